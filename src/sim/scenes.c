@@ -100,7 +100,7 @@ static bool is_new(const cake__trial_node_t *node)
 
 void cake__scene_weaken(cake__trial_node_t *node)
 {
-    cake__scene_of(node)->is_weak = true;
+    cake__scene_of(node)->is_weak = cake__scene_of(node)->was_weak = true;
     cake__scene_of(node)->is_away = false;
     cake__scene_of(node)->has_started = cake__scene_of(node)->has_counted = false;
 }
@@ -179,6 +179,19 @@ static void check_counting(cake__trial_node_t *node)
     scene->has_counted = true;
 }
 
+/* Checker "forgetting": nobody forgets a replica that has only been away for a short time. */
+static void check_remembered(const cake__trial_node_t *node)
+{
+    cake__trial_t *trial = node->trial;
+    for (uint32_t i = 0; i < trial->node_count; i++) {
+        const cake__scene_t *scene = cake__scene_of(trial->nodes[i]);
+        const cake__peer_t *peer = cake__peer_find(node->store, trial->nodes[i]->id);
+        if (peer != NULL && peer->length > 0 && !peer->is_replica && !scene->was_weak && !scene->is_forgotten)
+            cake__violation(trial, "forgetting", "node %u has forgotten node %u, which was not away for long", node->id,
+                            peer->node_id);
+    }
+}
+
 /* ---- clients ------------------------------------------------------------------------------------------------------*/
 
 cake__op_t *cake__scene_ask(cake__trial_node_t *node, cake__op_kind_t kind, cake_consistency_t level)
@@ -187,6 +200,8 @@ cake__op_t *cake__scene_ask(cake__trial_node_t *node, cake__op_kind_t kind, cake
     for (uint32_t i = 0; i < trial->node_count; i++)
         if (is_new(trial->nodes[i]) && cake__scene_does_count(trial->nodes[i]))
             check_counting(trial->nodes[i]);
+    if (node->state == CAKE__IS_UP)
+        check_remembered(node);
     cake__op_t *op = cake__op_new(trial, node);
     op->kind = (uint8_t)kind;
     op->level = (uint8_t)level;

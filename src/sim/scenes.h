@@ -23,6 +23,7 @@ typedef struct cake__scene {
     uint64_t lost_ns;              /* when the disk was lost; 0: never */
     bool is_away;                  /* it has had its disk since it is weak, and may not know yet that it was away */
     bool is_weak;                  /* see above */
+    bool was_weak;                 /* at any time */
     bool is_behind;                /* its time of day */
     bool is_forgotten;             /* it counts for nothing before it has returned */
     bool has_started, has_counted; /* since it became weak */

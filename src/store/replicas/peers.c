@@ -114,9 +114,21 @@ uint64_t cake__peer_silent_ms(const cake__peer_t *peer)
     return (cake__now_ns(peer->store->env) - peer->heard_ns) / CAKE_NS_PER_MS + peer->silent_before_ms;
 }
 
+/* That this node has not heard a replica may be the fault of this node, or of one line. */
+uint64_t cake__peer_missing_ms(const cake__peer_t *peer)
+{
+    return cake__peer_is_there(peer) ? 0 : cake__peer_silent_ms(peer) - peer->vouched_ms;
+}
+
+void cake__peer_vouch(cake__peer_t *peer, uint64_t ago_ms)
+{
+    uint64_t silent_ms = cake__peer_silent_ms(peer);
+    peer->vouched_ms = cake__max_u64(peer->vouched_ms, silent_ms - cake__min_u64(silent_ms, ago_ms));
+}
+
 bool cake__peer_is_silent(const cake__peer_t *peer)
 {
-    return !cake__peer_is_there(peer) && cake__peer_silent_ms(peer) > peer->store->options.forget_after_ms;
+    return cake__peer_missing_ms(peer) > peer->store->options.forget_after_ms;
 }
 
 /* What a registry says about the time before this run goes by wall clocks, and one of them may be wrong. So that counts
@@ -128,6 +140,7 @@ void cake__peer_heard_before(cake__peer_t *peer, uint64_t heard_wall_ms)
     bool is_to_come = heard_wall_ms > wall_ms && heard_wall_ms - wall_ms > most_ms / 4;
     peer->heard_wall_ms = heard_wall_ms;
     peer->heard_ns = cake__now_ns(peer->store->env);
+    peer->vouched_ms = 0;
     peer->silent_before_ms =
         is_to_come ? most_ms : cake__min_u64(wall_ms - cake__min_u64(wall_ms, heard_wall_ms), most_ms);
 }
@@ -257,7 +270,7 @@ cake__peer_t *cake__peer_heard(cake_store_t *store, const cake__hail_t *hail)
     cake__settle_heard(peer);
     peer->heard_wall_ms = cake__wall_ms(store->env);
     peer->heard_ns = cake__now_ns(store->env);
-    peer->silent_before_ms = 0;
+    peer->silent_before_ms = peer->vouched_ms = 0;
     peer->pulse_failures = 0;
     peer->reads_packed = hail->reads_packed;
     peer->is_new = !hail->is_joined && hail->digest == 0;
@@ -296,6 +309,8 @@ static void on_membership(void *arg, cake_membership_kind_t kind, const cake_mem
     bool has_moved = strcmp(peer->data_center, member->data_center) != 0;
     if (member->status == CAKE_ALIVE)
         cake__settle_heard(peer);
+    if (cake__peer_is_there(peer))
+        cake__peer_vouch(peer, 0); /* until now some member has reached it */
     see_member(peer, member);
     if (has_moved && peer->is_replica && store->state == CAKE__STORE_RUNNING)
         cake__registry_store(peer);

@@ -36,6 +36,7 @@ struct cake__peer {
     uint64_t heard_wall_ms, stored_wall_ms; /* last sign of life; the one that is on disk */
     uint64_t heard_ns;                      /* the last sign of life by the monotonic clock */
     uint64_t silent_before_ms;              /* how long it had been silent before heard_ns (peers.c) */
+    uint64_t vouched_ms;                    /* for so much of its silence others have heard it */
 
     cake__list_t queue, flights; /* cake__queued_t waiting; batches under way */
     size_t queue_bytes, queue_count;
@@ -88,12 +89,14 @@ cake__peer_t *cake__peer_find(cake_store_t *store, uint16_t node_id);
 cake__peer_t *cake__peer_learn(cake_store_t *store, uint16_t node_id); /* made when unknown; NULL: no memory, or self */
 cake__peer_t *cake__peer_heard(cake_store_t *store, const cake__hail_t *hail); /* likewise */
 bool cake__peer_is_there(const cake__peer_t *peer);                            /* can be called */
-bool cake__peer_is_outside(const cake__peer_t *peer);   /* it said that it is no part of the cluster yet */
-bool cake__peer_counts(const cake__peer_t *peer);       /* tombstones wait for it */
-bool cake__peer_has_vote(const cake__peer_t *peer);     /* levels count it */
-bool cake__peer_is_forgotten(const cake__peer_t *peer); /* and has not come back */
-bool cake__peer_is_silent(const cake__peer_t *peer);    /* past forget_after */
-uint64_t cake__peer_silent_ms(const cake__peer_t *peer);
+bool cake__peer_is_outside(const cake__peer_t *peer);       /* it said that it is no part of the cluster yet */
+bool cake__peer_counts(const cake__peer_t *peer);           /* tombstones wait for it */
+bool cake__peer_has_vote(const cake__peer_t *peer);         /* levels count it */
+bool cake__peer_is_forgotten(const cake__peer_t *peer);     /* and has not come back */
+bool cake__peer_is_silent(const cake__peer_t *peer);        /* missing for longer than forget_after */
+uint64_t cake__peer_silent_ms(const cake__peer_t *peer);    /* since this node heard it */
+uint64_t cake__peer_missing_ms(const cake__peer_t *peer);   /* since any node did, as far as this one knows */
+void cake__peer_vouch(cake__peer_t *peer, uint64_t ago_ms); /* another node has heard it then */
 /* Candidates for a selector, by node id; the store's, valid until the next change of a peer. */
 int cake__candidates(cake_store_t *store, const cake_candidate_t **out, size_t *count);
 /* The same for this level. CAKE_ENOTENOUGHNODES: too little is known of the other nodes to promise it; *result then has

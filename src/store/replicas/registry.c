@@ -356,7 +356,13 @@ static void put_entries(cake_store_t *store, cake__buf_t *out)
         put_entry(out, &own);
 }
 
-static int merge(cake_store_t *store, uint16_t sender, const entry_t *entry)
+/* Who has sent entries. */
+typedef struct {
+    uint16_t node_id;
+    uint64_t wall_ms; /* its time of day, by which its signs of life go; 0: it has no entry of its own */
+} sender_t;
+
+static int merge(cake_store_t *store, const sender_t *sender, const entry_t *entry)
 {
     if (entry->node_id == cake_node_id(store->node)) {
         if (entry->length > store->settling->own_length) {
@@ -370,8 +376,10 @@ static int merge(cake_store_t *store, uint16_t sender, const entry_t *entry)
     cake__peer_t *peer = cake__peer_learn(store, entry->node_id);
     if (peer == NULL)
         return CAKE_ENOMEM;
-    if (entry->node_id == sender)
+    if (entry->node_id == sender->node_id)
         cake__settle_look(store, cake__max_u64(entry->heard_wall_ms, cake__wall_ms(store->env)));
+    if (entry->length == peer->length && sender->wall_ms != 0)
+        cake__peer_vouch(peer, sender->wall_ms - cake__min_u64(sender->wall_ms, entry->heard_wall_ms));
     if (entry->length <= peer->length)
         return 0;
     if (!cake__peer_is_there(peer)) {
@@ -384,8 +392,8 @@ static int merge(cake_store_t *store, uint16_t sender, const entry_t *entry)
     return 0;
 }
 
-/* sender 0: only checks the entries, so that nothing of an invalid message is merged. */
-static int read_entries(cake_store_t *store, cake__reader_t reader, uint16_t sender)
+/* The first time it only checks the entries, so that nothing of an invalid message is merged. */
+static int read_entries(cake_store_t *store, cake__reader_t reader, sender_t *sender, bool merges)
 {
     uint64_t count = cake__get_varint(&reader);
     uint32_t last_id = 0;
@@ -398,7 +406,9 @@ static int read_entries(cake_store_t *store, cake__reader_t reader, uint16_t sen
             return CAKE_EPARSE;
         last_id = entry.node_id;
         entry.length = (uint32_t)length;
-        int err = sender != 0 ? merge(store, sender, &entry) : 0;
+        if (entry.node_id == sender->node_id)
+            sender->wall_ms = entry.heard_wall_ms;
+        int err = merges ? merge(store, sender, &entry) : 0;
         if (err != 0)
             return err;
     }
@@ -410,9 +420,10 @@ int cake__registry_take(cake_store_t *store, uint16_t sender, cake_slice_t entri
     cake__reader_t reader = cake__reader(entries.data, entries.len);
     uint32_t before = store->settling->registry;
     bool was_claimed = store->settling->is_claimed;
-    int err = read_entries(store, reader, 0);
+    sender_t from = {.node_id = sender};
+    int err = read_entries(store, reader, &from, false);
     if (err == 0)
-        err = read_entries(store, reader, sender);
+        err = read_entries(store, reader, &from, true);
     if (store->settling->registry != before)
         cake__registry_changed(store);
     if (store->is_joined || was_claimed)
@@ -563,8 +574,7 @@ static int forget(void *arg)
 static bool is_held_up(const cake__peer_t *peer)
 {
     const cake_store_options_t *options = &peer->store->options;
-    return !cake__peer_is_there(peer) && cake__peer_silent_ms(peer) > options->forget_after_ms / EARLIER &&
-           cake__purges_are_full(peer->store);
+    return cake__peer_missing_ms(peer) > options->forget_after_ms / EARLIER && cake__purges_are_full(peer->store);
 }
 
 /* Not before more than half of the replicas are there and agree: else two halves that are apart for long enough would

@@ -120,6 +120,34 @@ static void a_node_that_was_away_learns_who_was_forgotten(void **state)
     cluster_close(&cluster);
 }
 
+/* Node 1 has not heard of node 5 for longer than forget_after_ms, but the others have, until a moment ago. */
+static void a_replica_is_not_forgotten_by_one_that_alone_has_missed_it(void **state)
+{
+    (void)state;
+    enum { CUT_OFF, ONE_LINE, DEAD, WAYS };
+    for (int way = 0; way < WAYS; way++) {
+        cluster_t cluster = {.options.forget_after_ms = 120000};
+        cluster_open(&cluster, 5, 33, NULL);
+        cluster_wait(&cluster, cluster_takes_levels, 30000);
+        if (way == DEAD)
+            cluster_crash(&cluster, 1);
+        cluster_cut_off(&cluster, 1, way == CUT_OFF);
+        cake__world_cut_both(cluster.world, 1, 5, true);
+        cake__world_run_for(cluster.world, 150 * SECOND_NS);
+        cluster_crash(&cluster, 5);
+        cake__world_heal(cluster.world);
+        if (way == DEAD)
+            cluster_start(&cluster, 1);
+        cake__world_run_for(cluster.world, 100 * SECOND_NS);
+        for (int id = 1; id <= 4; id++)
+            assert_true(knows(&cluster, id, 5));
+        cake__world_run_for(cluster.world, 40 * SECOND_NS);
+        for (int id = 1; id <= 4; id++)
+            assert_false(knows(&cluster, id, 5));
+        cluster_close(&cluster);
+    }
+}
+
 /* Node 3 is away, and tombstones wait for it, more than there should be. */
 static void a_replica_does_not_hold_up_tombstones_without_end(void **state)
 {
@@ -546,6 +574,7 @@ int main(void)
         cmocka_unit_test(a_write_at_all_counts_a_replica_that_its_node_has_missed),
         cmocka_unit_test(a_quorum_counts_replicas_that_its_node_has_missed),
         cmocka_unit_test(a_node_that_was_away_learns_who_was_forgotten),
+        cmocka_unit_test(a_replica_is_not_forgotten_by_one_that_alone_has_missed_it),
         cmocka_unit_test(a_replica_does_not_hold_up_tombstones_without_end),
         cmocka_unit_test(who_is_forgotten_in_memory_alone_does_not_bring_back_what_was_deleted),
         cmocka_unit_test(new_nodes_that_are_cut_off_together_are_no_cluster),
