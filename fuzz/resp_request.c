@@ -1,7 +1,7 @@
 /* Commands of a client of Redis come out the same at once and in pieces. The first byte says how large these are. */
 #include <stdlib.h>
 
-#include "resp/request.h"
+#include "resp/protocol/request.h"
 
 static const cake__resp_limits_t limits = {.words = 1000, .word_bytes = 1 << 16, .bytes = 1 << 17};
 

@@ -2,7 +2,7 @@
 
 #include <stdio.h>
 
-#include "resp/commands.h"
+#include "resp/commands/table.h"
 #include "resp/scripts/script.h"
 #include "store/reading/read.h"
 
@@ -174,7 +174,7 @@ static bool run_command(cake__resp_client_t *client, size_t used)
 {
     cake__resp_server_t *server = client->server;
     cake__resp_call_t call = cake__call_of(client, client->request.words, client->request.count);
-    const cake__command_t *command = cake__command_find(call.words[0]);
+    const cake__command_t *command = cake__command_find(&server->table, call.words[0]);
     bool is_state = command != NULL && (command->flags & CAKE__COMMAND_STATE) != 0;
     bool is_exec = client->is_in_multi && command != NULL && command->run == cake__command_exec;
     bool is_queued = client->is_in_multi && !is_state && !is_exec;
@@ -686,6 +686,7 @@ static int make_server(cake_store_t *store, const cake_redis_options_t *options,
         cake__buf_init(&server->dbs[i].late, store->alloc);
     }
     cake__plan_begin(&server->plan);
+    cake__commands_init(&server->table);
     cake__map_init(&server->watched.by_key, store->alloc);
     cake__buf_init(&server->watched.late, store->alloc);
     cake__map_init(&server->channels.names, store->alloc);

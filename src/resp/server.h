@@ -10,9 +10,10 @@
 
 #include <datacake/redis.h>
 
-#include "resp/channels.h"
-#include "resp/client.h"
-#include "resp/watched.h"
+#include "resp/clients/channels.h"
+#include "resp/clients/client.h"
+#include "resp/clients/watched.h"
+#include "resp/commands/table.h"
 
 typedef struct cake__resp_db {
     struct cake__resp_server *server;
@@ -35,6 +36,7 @@ typedef struct cake__resp_server {
     uint32_t client_count, max_clients;
     uint64_t last_id, started_ms, commands, run, writes, last_place;
     cake__resp_db_t dbs[CAKE_REDIS_DBS_MAX];
+    cake__commands_t table;
     cake__watched_t watched;
     cake__channels_t channels;
     struct cake__scripts *scripts; /* NULL: there were none yet */
@@ -65,6 +67,7 @@ cake__resp_call_t cake__call_of(cake__resp_client_t *client, const cake_slice_t 
 bool cake__command_check(cake__resp_call_t *call, const cake__command_t *command);
 /* MULTI: notes a command; and what remains of EXEC once it is written. */
 void cake__client_queue(cake__resp_call_t *call, const cake__command_t *command);
+void cake__command_exec(cake__resp_call_t *call);
 void cake__client_settle_exec(cake__resp_client_t *client);
 
 #endif

@@ -3,7 +3,8 @@
 #include <lauxlib.h>
 #include <openssl/evp.h>
 
-#include "resp/commands.h"
+#include "resp/commands/table.h"
+#include "resp/server.h"
 #include "resp/scripts/script.h"
 #include "resp/server.h"
 
@@ -53,7 +54,7 @@ static bool run(cake__scripts_t *scripts, const cake_slice_t *words, size_t coun
 {
     cake__resp_call_t call = *scripts->call;
     cake__plan_t *plan = call.plan;
-    const cake__command_t *command = cake__command_find(words[0]);
+    const cake__command_t *command = cake__command_find(&scripts->call->client->server->table, words[0]);
     call.words = words;
     call.count = count;
     call.reply = (cake__reply_t){.out = &scripts->out, .version = scripts->version};

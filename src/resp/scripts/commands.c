@@ -2,7 +2,7 @@
 
 #include <lauxlib.h>
 
-#include "resp/commands.h"
+#include "resp/commands/table.h"
 #include "resp/scripts/script.h"
 #include "resp/server.h"
 
@@ -196,22 +196,22 @@ static void eval(cake__resp_call_t *call, bool is_digest, bool only_reads)
     enter(&job, run_script);
 }
 
-void cake__command_eval(cake__resp_call_t *call)
+static void run_eval(cake__resp_call_t *call)
 {
     eval(call, false, false);
 }
 
-void cake__command_evalsha(cake__resp_call_t *call)
+static void run_evalsha(cake__resp_call_t *call)
 {
     eval(call, true, false);
 }
 
-void cake__command_eval_ro(cake__resp_call_t *call)
+static void run_eval_ro(cake__resp_call_t *call)
 {
     eval(call, false, true);
 }
 
-void cake__command_evalsha_ro(cake__resp_call_t *call)
+static void run_evalsha_ro(cake__resp_call_t *call)
 {
     eval(call, true, true);
 }
@@ -251,7 +251,7 @@ static int forget(lua_State *lua)
     return 0;
 }
 
-void cake__command_script(cake__resp_call_t *call)
+static void run_script(cake__resp_call_t *call)
 {
     const cake_slice_t what = call->words[1];
     job_t job = {cake__scripts_of(call), call, call->count > 2 ? &call->words[2] : NULL, 0};
@@ -277,3 +277,12 @@ void cake__command_script(cake__resp_call_t *call)
                           (int)cake__min_u64(what.len, 128), (const char *)what.data);
     }
 }
+
+const cake__command_t cake__script_commands[] = {
+    {"eval", run_eval, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
+    {"eval_ro", run_eval_ro, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
+    {"evalsha", run_evalsha, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
+    {"evalsha_ro", run_evalsha_ro, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
+    {"script", run_script, -2, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
+    {NULL},
+};

@@ -12,7 +12,7 @@
 #define CAKE_RESP_SCRIPTS_SCRIPT_H
 
 #include "base/random.h"
-#include "resp/command.h"
+#include "resp/commands/command.h"
 
 typedef struct lua_State lua_State; /* as <lua.h> has it */
 

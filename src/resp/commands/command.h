@@ -1,0 +1,107 @@
+/* command.h: the table of commands, and what each is called with. */
+#ifndef CAKE_RESP_COMMAND_H
+#define CAKE_RESP_COMMAND_H
+
+#include "resp/keys/plan.h"
+#include "resp/protocol/reply.h"
+#include "types/record.h"
+
+#define CAKE__REDIS_VERSION "7.2.4" /* that clients are told */
+
+struct cake__resp_client;
+
+/* A step gives commands one of these. */
+typedef struct cake__resp_call {
+    struct cake__resp_client *client;
+    cake__plan_t *plan;
+    const cake_slice_t *words; /* the first is the name */
+    size_t count;
+    cake__reply_t reply;
+    uint64_t run;     /* of this server: whose shares of counters it writes */
+    uint64_t *writes; /* the number of the last change of any */
+    bool is_cache;    /* the database is one: this node decides alone what only one client may win */
+} cake__resp_call_t;
+
+typedef enum cake__command_flag {
+    CAKE__COMMAND_WRITES = 1,
+    CAKE__COMMAND_STATE = 2,       /* of the connection: it has a step of its own */
+    CAKE__COMMAND_EXCLUSIVE = 4,   /* only one client may win: not in databases of kind data */
+    CAKE__COMMAND_OPEN = 8,        /* before AUTH, too */
+    CAKE__COMMAND_SUBSCRIBED = 32, /* also while a connection of RESP2 has subscribed to something */
+    CAKE__COMMAND_NO_SCRIPT = 64,  /* not within one */
+    CAKE__COMMAND_DROPS = 16       /* whole databases: nothing else is written in its step */
+} cake__command_flag_t;
+
+typedef struct cake__command {
+    const char *name; /* in small letters */
+    void (*run)(cake__resp_call_t *call);
+    int words; /* with the name; -N: N or more */
+    unsigned flags;
+    int first, last, step; /* the places of keys; last -1: to the end */
+} cake__command_t;
+
+/* ---- for commands -------------------------------------------------------------------------------------------------*/
+
+bool cake__word_is(cake_slice_t word, const char *option); /* in letters of any size; option: in small ones */
+/* These answer with an error, and return false. */
+bool cake__word_integer(cake__resp_call_t *call, cake_slice_t word, int64_t *out);
+bool cake__word_double(cake__resp_call_t *call, cake_slice_t word, double *out);
+void cake__syntax_error(cake__resp_call_t *call);
+void cake__wrong_type(cake__resp_call_t *call);
+/* False, with the error: the database is of kind data, where two nodes could both say yes. */
+bool cake__may_exclude(cake__resp_call_t *call);
+
+/* ---- keys (key.c) -------------------------------------------------------------------------------------------------*/
+
+/* What a key is. Of several, since other nodes may have made it something else, the first. */
+typedef enum cake__key_kind {
+    CAKE__KEY_NONE,
+    CAKE__KEY_STRING,
+    CAKE__KEY_HASH,
+    CAKE__KEY_SET,
+    CAKE__KEY_SORTED,
+    CAKE__KEY_LIST
+} cake__key_kind_t;
+
+/* A string, which may be a number that nodes add to. */
+typedef struct cake__string {
+    bool is_there, has_document, has_shares;
+    cake__found_t document;
+    cake_slice_t text;
+    uint64_t expires_ms; /* 0: never */
+    int64_t added;       /* by shares */
+    char number[24];     /* text, where these count */
+} cake__string_t;
+
+void cake__string_get(cake__resp_call_t *call, cake_slice_t key, cake__string_t *out);
+void cake__string_set(cake__resp_call_t *call, cake_slice_t key, cake_slice_t value, uint64_t expires_ms);
+void cake__string_add(cake__resp_call_t *call, cake_slice_t key, int64_t by); /* answers */
+
+cake__key_kind_t cake__key_kind(cake__resp_call_t *call, cake_slice_t key);
+/* For a command on one kind. False, with the error: the key is of another. */
+bool cake__key_is(cake__resp_call_t *call, cake_slice_t key, cake__key_kind_t kind);
+bool cake__key_delete(cake__resp_call_t *call, cake_slice_t key);                        /* false: there was none */
+bool cake__key_expires(cake__resp_call_t *call, cake_slice_t key, uint64_t *expires_ms); /* false: there is none */
+void cake__key_expire(cake__resp_call_t *call, cake_slice_t key, uint64_t expires_ms);   /* it is there; 0: never */
+/* Each key once. false stops. */
+typedef bool (*cake__key_fn)(void *arg, cake_slice_t key, cake__key_kind_t kind);
+void cake__keys_walk(cake__resp_call_t *call, cake__key_fn fn, void *arg);
+
+/* ---- fields and members -------------------------------------------------------------------------------------------*/
+
+bool cake__element_get(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name,
+                       cake__found_t *out);
+void cake__element_put(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name,
+                       cake_slice_t value, uint64_t expires_ms);
+void cake__element_delete(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name);
+/* The key of what is found is the name. */
+void cake__elements_walk(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key, cake__found_fn fn,
+                         void *arg);
+size_t cake__elements_count(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key);
+
+const char *cake__kind_name(cake__key_kind_t kind);
+/* The options of HSCAN and SSCAN. False: answered with an error. */
+bool cake__read_scan(cake__resp_call_t *call, cake_slice_t *pattern, bool *without_values);
+bool cake__glob(cake_slice_t pattern, cake_slice_t text); /* as KEYS has it */
+
+#endif

@@ -1,0 +1,239 @@
+#include "resp/protocol/request.h"
+
+#include <stdio.h>
+
+static int refuse(cake__resp_request_t *request, const char *problem)
+{
+    snprintf(request->problem, sizeof request->problem, "Protocol error: %s", problem);
+    return CAKE_EPARSE;
+}
+
+bool cake__resp_integer(cake_slice_t text, int64_t *out)
+{
+    const char *at = text.data, *end = at + text.len;
+    bool is_negative = text.len > 0 && *at == '-';
+    uint64_t number = 0, most = (uint64_t)INT64_MAX + is_negative;
+    at += is_negative;
+    if (at == end || (*at == '0' && (end - at > 1 || is_negative)))
+        return false;
+    for (; at < end; at++) {
+        uint64_t digit = (uint64_t)(uint8_t)*at - '0';
+        if (digit > 9 || number > (most - digit) / 10)
+            return false;
+        number = number * 10 + digit;
+    }
+    *out = is_negative ? (int64_t)(0 - number) : (int64_t)number;
+    return true;
+}
+
+static int add_word(cake__resp_request_t *request, cake_slice_t word)
+{
+    cake_slice_t *words =
+        cake__grow(request->alloc, request->words, request->count, &request->capacity, sizeof *request->words);
+    if (words == NULL)
+        return CAKE_ENOMEM;
+    request->words = words;
+    request->words[request->count++] = word;
+    return 0;
+}
+
+/* The line from `at` on, without its end. CAKE_EBUSY: it has none yet. */
+static int find_line(const cake__resp_request_t *request, cake_slice_t data, cake_slice_t *line)
+{
+    const uint8_t *from = (const uint8_t *)data.data + request->at;
+    size_t left = data.len - request->at;
+    const uint8_t *end = left == 0 ? NULL : memchr(from, '\n', (size_t)cake__min_u64(left, CAKE__RESP_LINE_MAX));
+    if (end == NULL)
+        return left >= CAKE__RESP_LINE_MAX ? CAKE_ETOOBIG : CAKE_EBUSY;
+    *line = cake__slice(from, (size_t)(end - from));
+    return 0;
+}
+
+/* ---- words with their lengths -------------------------------------------------------------------------------------*/
+
+/* The number behind a `*` or `$`. */
+static int read_number(cake__resp_request_t *request, cake_slice_t data, const char *too_long, int64_t *out)
+{
+    cake_slice_t line;
+    int err = find_line(request, data, &line);
+    if (err == CAKE_ETOOBIG)
+        return refuse(request, too_long);
+    if (err != 0)
+        return err;
+    const char *text = line.data;
+    size_t len = line.len - (line.len > 1 && text[line.len - 1] == '\r');
+    if (!cake__resp_integer(cake__slice(text + 1, len - 1), out))
+        *out = INT64_MAX; /* above every limit */
+    request->at += line.len + 1;
+    return 0;
+}
+
+static int read_count(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data)
+{
+    int64_t count;
+    int err = read_number(request, data, "too big mbulk count string", &count);
+    if (err != 0)
+        return err;
+    if (count > 0 && (uint64_t)count > limits->words)
+        return refuse(request, count <= INT32_MAX ? "unauthenticated multibulk length" : "invalid multibulk length");
+    request->expected = count < 0 ? 0 : (uint64_t)count;
+    return 0;
+}
+
+static int read_len(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data)
+{
+    int64_t len;
+    char first = ((const char *)data.data)[request->at], problem[] = "expected '$', got ' '";
+    if (first != '$') {
+        problem[sizeof problem - 3] = (char)(first >= ' ' && first <= '~' ? first : '?');
+        return refuse(request, problem);
+    }
+    int err = read_number(request, data, "too big bulk count string", &len);
+    if (err != 0)
+        return err;
+    if (len < 0 || (uint64_t)len > limits->word_bytes)
+        return refuse(request, "invalid bulk length");
+    if (request->at + (uint64_t)len > limits->bytes)
+        return refuse(request, "the command is too long");
+    request->word_len = (uint64_t)len;
+    request->has_len = true;
+    return 0;
+}
+
+/* The words are kept as places until all are there, since the buffer may move. */
+static int read_words(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data)
+{
+    while (request->count < request->expected) {
+        int err = request->at == data.len ? CAKE_EBUSY : request->has_len ? 0 : read_len(request, limits, data);
+        if (err != 0)
+            return err;
+        if (data.len - request->at < request->word_len + 2)
+            return CAKE_EBUSY;
+        err = add_word(request, cake__slice((const void *)(uintptr_t)request->at, (size_t)request->word_len));
+        if (err != 0)
+            return err;
+        request->at += (size_t)request->word_len + 2;
+        request->has_len = false;
+    }
+    for (size_t i = 0; i < request->count; i++)
+        request->words[i].data = (const uint8_t *)data.data + (uintptr_t)request->words[i].data;
+    return 0;
+}
+
+/* ---- words in a line ----------------------------------------------------------------------------------------------*/
+
+static bool is_space(uint8_t c)
+{
+    return c == ' ' || (c >= '\t' && c <= '\r') || c == 0;
+}
+
+static int hex(uint8_t c)
+{
+    return c >= '0' && c <= '9' ? c - '0' : (c | 32) >= 'a' && (c | 32) <= 'f' ? (c | 32) - 'a' + 10 : -1;
+}
+
+/* One character of a word in double quotes, with what \ stands for. */
+static const uint8_t *take_escaped(const uint8_t *at, const uint8_t *end, uint8_t *out)
+{
+    static const char names[] = "nrtba", bytes[] = "\n\r\t\b\a";
+    *out = *at;
+    if (*at != '\\' || end - at < 2)
+        return at + 1;
+    if (end - at >= 4 && at[1] == 'x' && hex(at[2]) >= 0 && hex(at[3]) >= 0) {
+        *out = (uint8_t)(hex(at[2]) * 16 + hex(at[3]));
+        return at + 4;
+    }
+    const char *name = at[1] == 0 ? NULL : strchr(names, at[1]);
+    *out = name == NULL ? at[1] : (uint8_t)bytes[name - names];
+    return at + 2;
+}
+
+/* Appends the word to request->line. NULL: quotes do not end, or something follows them at once. */
+static const uint8_t *take_word(cake__resp_request_t *request, const uint8_t *at, const uint8_t *end)
+{
+    uint8_t quote = 0, c;
+    while (at < end && (quote != 0 || !is_space(*at))) {
+        if (quote == 0 && (*at == '"' || *at == '\'')) {
+            quote = *at++;
+            continue;
+        }
+        if (quote != 0 && *at == quote) {
+            at++;
+            return at == end || is_space(*at) ? at : NULL;
+        }
+        if (quote == '"') {
+            at = take_escaped(at, end, &c);
+        } else {
+            at += quote == '\'' && *at == '\\' && end - at > 1 && at[1] == '\'';
+            c = *at++;
+        }
+        cake__put_u8(&request->line, c);
+    }
+    return quote == 0 ? at : NULL;
+}
+
+static int read_line(cake__resp_request_t *request, cake_slice_t data)
+{
+    cake_slice_t line;
+    int err = find_line(request, data, &line);
+    if (err != 0)
+        return err == CAKE_ETOOBIG ? refuse(request, "too big inline request") : err;
+    const uint8_t *at = line.data, *end = at + line.len;
+    request->at += line.len + 1;
+    cake__buf_init(&request->line, request->alloc);
+    while (err == 0) {
+        while (at < end && is_space(*at))
+            at++;
+        if (at == end)
+            break;
+        size_t from = request->line.len;
+        at = take_word(request, at, end);
+        if (at == NULL)
+            return refuse(request, "unbalanced quotes in request");
+        err = add_word(request, cake__slice((const void *)(uintptr_t)from, request->line.len - from));
+    }
+    for (size_t i = 0; i < request->count && request->line.len > 0; i++) /* the buffer does not grow any more */
+        request->words[i].data = request->line.data + (uintptr_t)request->words[i].data;
+    return err != 0 ? err : request->line.err;
+}
+
+/* ---- commands -----------------------------------------------------------------------------------------------------*/
+
+static void begin(cake__resp_request_t *request)
+{
+    cake__buf_free(&request->line);
+    *request = (cake__resp_request_t){
+        .alloc = request->alloc, .words = request->words, .capacity = request->capacity, .line.alloc = request->alloc};
+}
+
+int cake__resp_read(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data, size_t *used)
+{
+    int err = 0;
+    if (request->at == 0)
+        begin(request);
+    if (data.len == 0)
+        return CAKE_EBUSY;
+    if (*(const uint8_t *)data.data != '*')
+        err = read_line(request, data);
+    else if (request->expected == 0)
+        err = read_count(request, limits, data);
+    if (err == 0 && request->expected > 0)
+        err = read_words(request, limits, data);
+    if (err == 0)
+        *used = request->at;
+    if (err != CAKE_EBUSY)
+        request->at = 0; /* the next call begins anew */
+    return err;
+}
+
+size_t cake__resp_needs(const cake__resp_request_t *request)
+{
+    return request->at + (request->has_len ? (size_t)request->word_len + 2 : 0);
+}
+
+void cake__resp_free(cake__resp_request_t *request)
+{
+    cake__free(request->alloc, request->words);
+    cake__buf_free(&request->line);
+    *request = (cake__resp_request_t){.alloc = request->alloc};
+}
