@@ -251,7 +251,7 @@ static int forget(lua_State *lua)
     return 0;
 }
 
-static void run_script(cake__resp_call_t *call)
+static void run_subcommand(cake__resp_call_t *call)
 {
     const cake_slice_t what = call->words[1];
     job_t job = {cake__scripts_of(call), call, call->count > 2 ? &call->words[2] : NULL, 0};
@@ -283,6 +283,6 @@ const cake__command_t cake__script_commands[] = {
     {"eval_ro", run_eval_ro, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
     {"evalsha", run_evalsha, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
     {"evalsha_ro", run_evalsha_ro, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
-    {"script", run_script, -2, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
+    {"script", run_subcommand, -2, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
     {NULL},
 };
