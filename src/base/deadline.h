@@ -1,15 +1,45 @@
 /* deadline.h: how a document with a deadline is kept. Its value begins with a head, and a bit in the seq of the row
  * says so. Storages keep both as they are, and cake_doc_new takes them apart.
  *
- *      head    deadline u64: Unix ms, or CAKE__NO_DEADLINE | since u64 (crdt/extension.h)      big-endian */
+ *      head     deadline u64: Unix ms, or CAKE__NO_DEADLINE | has lineage u8 | since u56 (crdt/extension.h) | lineage?
+ *      lineage  actor u64 | seq u64 | earliest deadline u64                                              big-endian */
 #ifndef CAKE_BASE_DEADLINE_H
 #define CAKE_BASE_DEADLINE_H
 
 #include "base/bytes.h"
 
 #define CAKE__SEQ_EXPIRES    (UINT64_C(1) << 61)
-#define CAKE__DEADLINE_BYTES 16u
+#define CAKE__DEADLINE_BYTES 16u /* without a lineage */
+#define CAKE__LINEAGE_BYTES  24u
 #define CAKE__NO_DEADLINE    UINT64_MAX /* it had one, and stays now */
+
+/* What an extension comes from. Who has seen that write and holds nothing of the document has seen it end: before
+ * earliest_ms, by a delete. */
+typedef struct cake__lineage {
+    cake_dot_t dot;       /* of the version, or of an earlier extension of it; seq 0: not known */
+    uint64_t earliest_ms; /* of the deadlines of that write and of those between; or CAKE__NO_DEADLINE */
+} cake__lineage_t;
+
+/* Of an extension of a write that has this lineage, dot and deadline (0: none). A lineage whose time has come says
+ * nothing any more, so then a new one begins. */
+static inline cake__lineage_t cake__lineage_next(cake__lineage_t lineage, cake_dot_t dot, uint64_t deadline_ms,
+                                                 uint64_t now_ms)
+{
+    if (lineage.dot.seq == 0 || lineage.earliest_ms <= now_ms)
+        lineage = (cake__lineage_t){dot, CAKE__NO_DEADLINE};
+    if (deadline_ms != 0)
+        lineage.earliest_ms = cake__min_u64(lineage.earliest_ms, deadline_ms);
+    return lineage;
+}
+
+/* Of the head that the value begins with; 0: it is too short for one. */
+static inline size_t cake__deadline_len(cake_slice_t value)
+{
+    if (value.len < CAKE__DEADLINE_BYTES)
+        return 0;
+    size_t len = CAKE__DEADLINE_BYTES + (((const uint8_t *)value.data)[8] == 0 ? 0 : CAKE__LINEAGE_BYTES);
+    return len <= value.len ? len : 0;
+}
 
 static inline uint64_t cake__deadline_ms(const void *head) /* 0: none */
 {
@@ -19,13 +49,40 @@ static inline uint64_t cake__deadline_ms(const void *head) /* 0: none */
 
 static inline uint64_t cake__deadline_since(const void *head)
 {
-    return cake__load_be((const uint8_t *)head + 8, 8);
+    return cake__load_be((const uint8_t *)head + 9, 7);
 }
 
-static inline void cake__deadline_put(void *head, uint64_t deadline_ms, uint64_t since)
+/* What a repair has written anew still has the bytes of one, but extends nothing. */
+static inline cake__lineage_t cake__deadline_lineage(cake_slice_t value)
+{
+    if (cake__deadline_len(value) <= CAKE__DEADLINE_BYTES || cake__deadline_since(value.data) == 0)
+        return (cake__lineage_t){.earliest_ms = 0};
+    const uint8_t *at = (const uint8_t *)value.data + CAKE__DEADLINE_BYTES;
+    return (cake__lineage_t){{cake__load_be(at, 8), cake__load_be(at + 8, 8)}, cake__load_be(at + 16, 8)};
+}
+
+/* Of a head that is there: it keeps its length. */
+static inline void cake__deadline_change(void *head, uint64_t deadline_ms, uint64_t since)
 {
     cake__store_be(head, deadline_ms == 0 ? CAKE__NO_DEADLINE : deadline_ms, 8);
-    cake__store_be((uint8_t *)head + 8, since, 8);
+    cake__store_be((uint8_t *)head + 9, since, 7);
+}
+
+/* Makes one without a lineage. */
+static inline void cake__deadline_put(void *head, uint64_t deadline_ms, uint64_t since)
+{
+    ((uint8_t *)head)[8] = 0;
+    cake__deadline_change(head, deadline_ms, since);
+}
+
+/* The head has room for it. */
+static inline void cake__deadline_add_lineage(void *head, const cake__lineage_t *lineage)
+{
+    uint8_t *at = (uint8_t *)head + CAKE__DEADLINE_BYTES;
+    ((uint8_t *)head)[8] = 1;
+    cake__store_be(at, lineage->dot.actor, 8);
+    cake__store_be(at + 8, lineage->dot.seq, 8);
+    cake__store_be(at + 16, lineage->earliest_ms, 8);
 }
 
 #endif

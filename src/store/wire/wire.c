@@ -63,12 +63,12 @@ void cake__get_operation(cake__reader_t *reader, uint64_t actor, cake_record_t *
     if (!record->is_tombstone)
         value->value = cake__get_string(reader, CAKE__UNIT_BYTES_MAX);
     bool is_seq = record->dot.seq != 0 && record->dot.seq <= CAKE_SEQ_MAX;
-    bool has_deadline = !value->expires || value->value.len >= CAKE__DEADLINE_BYTES;
+    bool has_deadline = !value->expires || cake__deadline_len(value->value) != 0;
     uint64_t since = value->expires && has_deadline ? cake__deadline_since(value->value.data) : 0;
     cake__set_since(record, since);
     record->is_tombstone |= has_deadline && cake__is_wipe(value);
-    bool is_valid = (flags <= IS_TOMBSTONE || flags == EXPIRES) && has_deadline && actor != 0 && is_seq &&
-                    since <= CAKE__SINCE_MAX && record->hlc > since;
+    bool is_valid =
+        (flags <= IS_TOMBSTONE || flags == EXPIRES) && has_deadline && actor != 0 && is_seq && record->hlc > since;
     if (reader->err == 0 && (!is_valid || cake__key_id(value->key, &record->id) != 0))
         reader->err = CAKE_EPARSE;
 }
