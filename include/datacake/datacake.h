@@ -12,6 +12,7 @@
 #include <datacake/storage.h>
 #include <datacake/store.h>
 #include <datacake/types.h>
+#include <datacake/users.h>
 #include <datacake/uv.h>
 #include <datacake/view.h>
 

@@ -1,0 +1,112 @@
+/* users.c: looking for a user in a set, and what it may do. */
+#include "users/users.h"
+
+#include <openssl/evp.h>
+
+cake_users_t *cake_users_retain(cake_users_t *users)
+{
+    if (users != NULL)
+        atomic_fetch_add(&users->references, 1);
+    return users;
+}
+
+void cake_users_release(cake_users_t *users)
+{
+    if (users == NULL || atomic_fetch_sub(&users->references, 1) > 1)
+        return;
+    cake_alloc_t alloc = users->alloc;
+    for (size_t i = 0; i < users->count; i++)
+        cake__free(&alloc, users->users[i].limits);
+    EVP_MD_free(users->sha256);
+    cake__free(&alloc, users->users);
+    cake__free(&alloc, users->text);
+    cake__free(&alloc, users);
+}
+
+size_t cake_users_count(const cake_users_t *users)
+{
+    return users->count;
+}
+
+const cake_user_t *cake_users_at(const cake_users_t *users, size_t index)
+{
+    return index < users->count ? &users->users[index] : NULL;
+}
+
+const cake_user_t *cake_users_find(const cake_users_t *users, cake_slice_t name)
+{
+    size_t low = 0, high = users->count;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        if (cake__slice_compare(users->users[middle].name, name) < 0)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low < users->count && cake__slice_equal(users->users[low].name, name) ? &users->users[low] : NULL;
+}
+
+int cake_users_login(const cake_users_t *users, cake_slice_t name, cake_slice_t password, const cake_user_t **user)
+{
+    static const cake__password_t of_nobody;
+    const cake_user_t *found = cake_users_find(users, name);
+    int err = cake__password_check(users->sha256, found != NULL ? &found->password : &of_nobody, password);
+    if (err == 0 && found == NULL)
+        err = CAKE_EUNAUTHENTICATED;
+    *user = err == 0 ? found : NULL;
+    return err;
+}
+
+const cake_user_t *cake_users_renew(const cake_users_t *users, const cake_user_t *user)
+{
+    const cake_user_t *found = cake_users_find(users, user->name);
+    return found != NULL && memcmp(&found->password, &user->password, sizeof(user->password)) == 0 ? found : NULL;
+}
+
+const char *cake_user_name(const cake_user_t *user)
+{
+    return user->name.data;
+}
+
+unsigned cake_user_rights(const cake_user_t *user)
+{
+    return user->rights;
+}
+
+size_t cake_user_line(const cake_user_t *user)
+{
+    return user->line;
+}
+
+const char *cake_user_keyspace(const cake_user_t *user, size_t index)
+{
+    return index < user->keyspace_count ? user->limits[index].data : NULL;
+}
+
+cake_slice_t cake_user_prefix(const cake_user_t *user, size_t index)
+{
+    return index < user->prefix_count ? user->limits[user->keyspace_count + index] : cake__slice(NULL, 0);
+}
+
+bool cake_user_has_keyspace(const cake_user_t *user, const char *keyspace)
+{
+    for (size_t i = 0; i < user->keyspace_count && keyspace != NULL; i++)
+        if (strcmp(user->limits[i].data, keyspace) == 0)
+            return true;
+    return user->keyspace_count == 0;
+}
+
+static bool has_key(const cake_user_t *user, cake_slice_t key)
+{
+    for (size_t i = 0; i < user->prefix_count; i++) {
+        cake_slice_t prefix = cake_user_prefix(user, i);
+        if (key.len >= prefix.len && cake__slice_equal(cake__slice(key.data, prefix.len), prefix))
+            return true;
+    }
+    return user->prefix_count == 0;
+}
+
+bool cake_user_may(const cake_user_t *user, unsigned rights, const char *keyspace, cake_slice_t key)
+{
+    return (user->rights & rights) == rights && cake_user_has_keyspace(user, keyspace) && has_key(user, key);
+}
