@@ -316,7 +316,7 @@ static void note_rested(void *arg)
 
 static int rest(void *arg)
 {
-    return cake__rpc_server_rest(((resting_t *)arg)->tls.fixture.server, note_rested, arg);
+    return cake__rpc_server_rest(((resting_t *)arg)->tls.fixture.server, NULL, note_rested, arg);
 }
 
 static int answer_parked(void *arg)

@@ -133,7 +133,8 @@ CAKE_API int cake_node_start(const cake_node_config_t *config, cake_node_t **nod
 
 /* Ends services, then extensions (the store is one: handlers may use it until they have answered), leaves the cluster,
  * and frees everything. When this returns, no callback will run again, and the ports are free. NULL allowed.
- * CAKE_EDEADLK on the loop thread.
+ * CAKE_EDEADLK on the loop thread. Calls that wait for members end with CAKE_ECLOSED at once. If handlers have not
+ * answered after 5 s, calls over the node's channels end with CAKE_ECONNECTION, since they may be waiting for these.
  * Must not be called from a CAKE_RPC_BLOCKING handler, not even after its answer: it would wait for itself. Have
  * another thread do it. */
 CAKE_API int cake_node_stop(cake_node_t *node);

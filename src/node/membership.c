@@ -252,7 +252,6 @@ void cake__membership_close(cake_node_t *node)
     env->ops->timer_cancel(env, &node->gossip_timer);
     env->ops->timer_cancel(env, &node->retry_timer);
     cake__carrier_close(node);
-    cake__waits_close(node);
 }
 
 void cake__membership_free(cake_node_t *node)

@@ -4,7 +4,10 @@
  *
  * A node stops in steps, each after the one before has ended. First the application's services end, since they use
  * extensions, such as the store. Then these stop, in reverse order; they may still call other nodes. Then gossip says
- * goodbye. Then everything else closes, and when nothing is left the node is freed. */
+ * goodbye. Then everything else closes, and when nothing is left the node is freed.
+ *
+ * So no handler may be left waiting for what only a later step ends: waits for members, and those of the store, end at
+ * once; calls to members end when the handlers' own calls are cut. */
 #include "node/node.h"
 
 #define PORT_ATTEMPTS   16
@@ -168,7 +171,8 @@ void cake__node_stop(cake_node_t *node, cake_event_fn stopped, void *arg)
     node->stopped = stopped;
     node->stopped_arg = arg;
     node->state = CAKE__NODE_STOPPING_SERVICES;
-    if (cake__rpc_server_rest(node->server, services_ended, node))
+    cake__waits_close(node);
+    if (cake__rpc_server_rest(node->server, cake__channels_reset, services_ended, node))
         services_ended(node);
 }
 

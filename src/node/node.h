@@ -274,6 +274,7 @@ void cake__channel_drop(cake_node_t *node, uint16_t id);                        
 cake_channel_t *cake__channel_make(cake_node_t *node, const cake_addr_t *addr, char text[CAKE_ADDR_TEXT_MAX]);
 void cake__channel_end(cake_node_t *node, cake_channel_t *channel); /* closes one that cake__channel_make has made */
 void cake__channels_lend_tls(cake_node_t *node);
+void cake__channels_reset(void *node); /* their calls end at once */
 void cake__channels_close(cake_node_t *node);
 
 void cake__extensions_stop(cake_node_t *node); /* calls cake__extensions_stopped once all have */

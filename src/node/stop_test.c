@@ -208,6 +208,63 @@ static void services_end_before_extensions(void **state)
     close_net(&net);
 }
 
+static void pass_back(cake_reply_t *reply, void *call)
+{
+    cake_rpc_fail(call, cake_reply_err(reply), NULL);
+    cake_reply_free(reply);
+}
+
+static void pass_on(cake_rpc_call_t *call, void *node)
+{
+    cake_call_options_t options = CAKE_CALL_OPTIONS_INIT;
+    cake_channel_t *channel;
+    options.timeout_ms = CAKE_NO_TIMEOUT;
+    assert_int_equal(cake_node_channel(node, 2, &channel), 0);
+    assert_int_equal(cake_channel_call_async(channel, "/test/hold", NULL, 0, &options, pass_back, call, NULL), 0);
+}
+
+static void forget_node(void *node)
+{
+    *(cake_node_t **)node = NULL;
+}
+
+static int begin_to_stop(void *node)
+{
+    cake__node_stop(*(cake_node_t **)node, forget_node, node);
+    return 0;
+}
+
+/* The handler answers when its own call has ended, which the other node may keep for ever. */
+static void a_call_that_was_passed_on_does_not_hold_up_the_stop(void **state)
+{
+    const cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
+    const char *seed = "10.0.0.1:7000";
+    const cake_rpc_method_t methods[] = {{"pass", pass_on, 0}, {"hold", hold, 0}};
+    cake_rpc_call_t *held = NULL;
+    cake_channel_t *channel;
+    net_t net;
+    (void)state;
+    open_net(&net, 23, 2);
+    assert_int_equal(start_with_seeds(&net, 1, 1, NULL, 0, config), 0);
+    assert_int_equal(start_with_seeds(&net, 2, 2, &seed, 1, config), 0);
+    assert_int_equal(cake_node_wait_for(net.nodes[1], ids, 2, 5000), 0);
+    const cake_rpc_service_t passing = {"test", &methods[0], 1, net.nodes[1], NULL};
+    const cake_rpc_service_t holding = {"test", &methods[1], 1, &held, NULL};
+    assert_int_equal(cake_node_add_service(net.nodes[1], &passing), 0);
+    assert_int_equal(cake_node_add_service(net.nodes[2], &holding), 0);
+    assert_int_equal(cake_node_channel(net.nodes[1], 1, &channel), 0);
+    assert_int_equal(cake_channel_call_async(channel, "/test/pass", NULL, 0, NULL, ignore_reply, NULL, NULL), 0);
+    cake__world_run_for(net.world, 1000 * CAKE_NS_PER_MS);
+    assert_non_null(held);
+    assert_int_equal(cake__run_on_loop(env_of(&net, 1), begin_to_stop, &net.nodes[1]), 0);
+    cake__world_run_for(net.world, 4000 * CAKE_NS_PER_MS);
+    assert_false(cake_rpc_is_canceled(held)); /* it has its time to end by itself */
+    cake__world_run_for(net.world, 4000 * CAKE_NS_PER_MS);
+    assert_null(net.nodes[1]);
+    cake_rpc_reply(held, NULL, 0);
+    close_net(&net);
+}
+
 static struct {
     const cake_env_ops_t *real;
     cake__world_t *world;
@@ -273,6 +330,7 @@ int main(void)
         cmocka_unit_test(what_is_asked_of_a_closing_node_is_refused),
         cmocka_unit_test(removing_a_service_waits_for_its_calls),
         cmocka_unit_test(services_end_before_extensions),
+        cmocka_unit_test(a_call_that_was_passed_on_does_not_hold_up_the_stop),
         cmocka_unit_test(a_service_may_be_removed_while_its_node_stops),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

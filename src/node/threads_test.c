@@ -58,6 +58,36 @@ static void who_waits_is_let_go_by_the_stop(void **state)
     }
 }
 
+static void wait_in_handler(cake_rpc_call_t *call, void *node)
+{
+    static const uint16_t nobody = 2;
+    cake_rpc_fail(call, cake_node_wait_for(node, &nobody, 1, 60000), NULL);
+}
+
+static void note_err(cake_reply_t *reply, void *err)
+{
+    *(int *)err = cake_reply_err(reply);
+    cake_reply_free(reply);
+}
+
+/* The stop waits for handlers, so these must not wait for the end of the stop. */
+static void a_handler_that_waits_is_let_go_by_the_stop(void **state)
+{
+    (void)state;
+    cake_node_t *node = start_node();
+    const cake_rpc_method_t method = {"wait", wait_in_handler, CAKE_RPC_BLOCKING};
+    const cake_rpc_service_t service = {"test", &method, 1, node, NULL};
+    cake_channel_t *channel;
+    int err = 0;
+    assert_int_equal(cake_node_add_service(node, &service), 0);
+    assert_int_equal(cake_node_channel(node, 1, &channel), 0);
+    assert_int_equal(cake_channel_call_async(channel, "/test/wait", NULL, 0, NULL, note_err, &err, NULL), 0);
+    while (cake__run_on_loop(node->env, count_waits, node) == 0)
+        ;
+    assert_int_equal(cake_node_stop(node), 0);
+    assert_int_equal(err, CAKE_ECLOSED);
+}
+
 typedef struct {
     cake_node_t *node;
     atomic_bool is_inside, has_left;
@@ -132,6 +162,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(who_waits_is_let_go_by_the_stop),
+        cmocka_unit_test(a_handler_that_waits_is_let_go_by_the_stop),
         cmocka_unit_test(a_node_stays_until_all_calls_have_left_it),
         cmocka_unit_test(as_many_handlers_block_at_once_as_the_configuration_says),
     };

@@ -24,8 +24,9 @@ int cake__channel_close(cake_channel_t *channel, cake_event_fn closed, void *arg
 /* As cake_rpc_add_service. ends_first: cake__rpc_server_rest ends its calls. */
 int cake__rpc_server_add(cake_rpc_server_t *server, const cake_rpc_service_t *service, bool ends_first);
 /* Such services take no more calls (CAKE_EUNAVAILABLE). Running ones are cut after drain_ms, but each has to be
- * answered. True: there are none. False: rested(arg) is called after the last one. */
-bool cake__rpc_server_rest(cake_rpc_server_t *server, cake_event_fn rested, void *arg);
+ * answered: cut(arg), which may be NULL, is to end what their handlers wait for, and is called again while any is left.
+ * True: there are none. False: rested(arg) is called after the last one. */
+bool cake__rpc_server_rest(cake_rpc_server_t *server, cake_event_fn cut, cake_event_fn rested, void *arg);
 
 /* As cake_rpc_remove_service on the loop thread, but for another thread that waits at the gate. */
 int cake__rpc_server_remove(cake_rpc_server_t *server, const char *name, cake_gate_t *gate);

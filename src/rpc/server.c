@@ -294,17 +294,20 @@ static void rest_over(void *arg)
     cake_rpc_server_t *server = arg;
     CAKE_LIST_FOR_EACH(link, &server->conns)
     cake__answer_cut(CAKE_CONTAINER_OF(link, cake__conn_t, link));
+    if (server->cut != NULL)
+        server->cut(server->rested_arg);
     cake__services_say_running(server);
     cake__timer_arm_ms(server->env, &server->drain, SAY_AGAIN_MS);
 }
 
-bool cake__rpc_server_rest(cake_rpc_server_t *server, cake_event_fn rested, void *arg)
+bool cake__rpc_server_rest(cake_rpc_server_t *server, cake_event_fn cut, cake_event_fn rested, void *arg)
 {
     CAKE_ASSERT(!server->is_closing && !server->is_resting);
     server->is_resting = true;
     server->services_version++; /* calls whose bodies are still coming look again */
     if (cake__services_rest(server))
         return true;
+    server->cut = cut;
     server->rested = rested;
     server->rested_arg = arg;
     server->drain = CAKE_TIMER_INIT(rest_over, server);

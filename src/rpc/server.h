@@ -77,7 +77,7 @@ struct cake_rpc_server {
 
     bool is_closing, has_ended;
     bool is_resting; /* services that end first take no calls */
-    cake_event_fn rested;
+    cake_event_fn cut, rested;
     void *rested_arg;
     cake_timer_t drain;
     cake_deferred_t step; /* checks whether closing can go on */
