@@ -41,7 +41,7 @@
 #define CLAIM_STAY      0x02u /* in a reply: its sender stays */
 #define CLAIM_AWAY      0x04u /* its sender was away when the other came */
 #define CLAIM_TRIES     3u
-#define CLAIM_TRIES_MAX 25u /* for a holder that has answered over RPC: then it is asked there again */
+#define CLAIM_TRIES_MAX 4u /* for a holder that has answered over RPC: then it is asked there again */
 #define CLAIM_RETRY_MS  200u
 #define WITNESSES       4u    /* asked at a time */
 #define TESTIMONY_MS    2000u /* wait for HELD_AWAY; less than a death takes, or a new run would seem old */
@@ -509,7 +509,9 @@ void cake__gossip_claim_run(cake__gossip_t *gossip)
         settle(gossip);
         return;
     }
-    if (claim->tries >= CLAIM_TRIES_MAX)
+    /* If the holder has ended since, that has to show in less time than a death takes. Else the next process that comes
+     * would have the id by right, while this one waits. */
+    if (claim->tries >= CLAIM_TRIES_MAX && !is_waiting)
         ask_holder(gossip);
     claim->tries++;
     claim->next_ns = gossip->now_ns + cake__gossip_ms(CLAIM_RETRY_MS);

@@ -234,6 +234,31 @@ static void who_was_not_cut_off_stays(void **state)
     }
 }
 
+/* The same, but the second process ends while the first one still waits for witnesses, and a third one follows it. */
+static void who_was_not_cut_off_stays_while_others_come_and_go(void **state)
+{
+    for (uint64_t seed = 1; seed <= 40 / CAKE_TEST_PART; seed++) {
+        virtual_t cluster;
+        settle(&cluster, 8, seed);
+        virtual_crash(&cluster, 6);
+        cluster.nodes[0].group = 1;
+        virtual_run(&cluster, 30 * VIRTUAL_SECOND);
+        cluster.nodes[0].group = 0;
+        for (uint32_t i = 7; i >= 6; i--) {
+            cluster.nodes[i].who.node_id = cluster.nodes[OLD].who.node_id;
+            cluster.nodes[i].who.generation = UINT64_C(100000) * (8 - i);
+        }
+        start_with_seed(&cluster, 7, 0);
+        virtual_run(&cluster, cake__random_below(&cluster.random, 3 * VIRTUAL_SECOND));
+        virtual_crash(&cluster, 7);
+        start_with_seed(&cluster, 6, 0);
+        virtual_run(&cluster, 30 * VIRTUAL_SECOND);
+        CHECK(&cluster, !cluster.nodes[OLD].is_refused);
+        CHECK(&cluster, do_all_hold(&cluster, &cluster.nodes[OLD]));
+        virtual_free(&cluster);
+    }
+}
+
 /* Most others have died before. So who is left holds most members dead, but was with the second process. */
 static void who_was_replaced_gives_way_also_if_few_are_left(void **state)
 {
@@ -292,6 +317,7 @@ int main(void)
         cmocka_unit_test(a_second_process_is_refused_however_often_it_is_started),
         cmocka_unit_test(several_second_processes_are_refused_together),
         cmocka_unit_test(who_was_not_cut_off_stays),
+        cmocka_unit_test(who_was_not_cut_off_stays_while_others_come_and_go),
         cmocka_unit_test(who_was_replaced_gives_way_also_if_few_are_left),
         cmocka_unit_test(a_later_cluster_that_is_met_ends_nobody),
     };
