@@ -9,6 +9,7 @@ struct cake_doc {
     cake_hlc_t hlc;
     cake_dot_t dot;
     uint64_t expires_ms;
+    cake__lineage_t lineage;
     size_t key_len, value_len;
     uint8_t bytes[];
 };
@@ -18,10 +19,13 @@ cake_doc_t *cake_doc_new(const cake_alloc_t *alloc, cake_slice_t key, cake_slice
 {
     size_t size;
     uint64_t expires_ms = 0;
-    if (dot.seq / CAKE__SEQ_EXPIRES == 1 && value.len >= CAKE__DEADLINE_BYTES) { /* no higher bit: no seq of ours */
+    cake__lineage_t lineage = {.earliest_ms = 0};
+    size_t head = dot.seq / CAKE__SEQ_EXPIRES == 1 ? cake__deadline_len(value) : 0; /* a higher bit: no seq of ours */
+    if (head != 0) {
+        lineage = cake__deadline_lineage(value);
         expires_ms = cake__deadline_ms(value.data);
         hlc -= cake__deadline_since(value.data);
-        value = cake__slice((const uint8_t *)value.data + CAKE__DEADLINE_BYTES, value.len - CAKE__DEADLINE_BYTES);
+        value = cake__slice((const uint8_t *)value.data + head, value.len - head);
         dot.seq -= CAKE__SEQ_EXPIRES;
     }
     alloc = cake__alloc_or_default(alloc);
@@ -30,8 +34,13 @@ cake_doc_t *cake_doc_new(const cake_alloc_t *alloc, cake_slice_t key, cake_slice
     cake_doc_t *doc = cake__malloc(alloc, size);
     if (doc == NULL)
         return NULL;
-    *doc = (cake_doc_t){
-        .alloc = *alloc, .hlc = hlc, .dot = dot, .expires_ms = expires_ms, .key_len = key.len, .value_len = value.len};
+    *doc = (cake_doc_t){.alloc = *alloc,
+                        .hlc = hlc,
+                        .dot = dot,
+                        .expires_ms = expires_ms,
+                        .lineage = lineage,
+                        .key_len = key.len,
+                        .value_len = value.len};
     uint8_t *to = doc->bytes;
     if (value.len > 0)
         memcpy(to, value.data, value.len);
@@ -46,9 +55,16 @@ cake_doc_t *cake_doc_new(const cake_alloc_t *alloc, cake_slice_t key, cake_slice
 cake_doc_t *cake__doc_copy(const cake_alloc_t *alloc, const cake_doc_t *doc)
 {
     cake_doc_t *copy = cake_doc_new(alloc, cake_doc_key(doc), cake_doc_value(doc), doc->hlc, doc->dot);
-    if (copy != NULL)
+    if (copy != NULL) {
         copy->expires_ms = doc->expires_ms;
+        copy->lineage = doc->lineage;
+    }
     return copy;
+}
+
+cake__lineage_t cake__doc_next_lineage(const cake_doc_t *doc, uint64_t now_ms)
+{
+    return cake__lineage_next(doc->lineage, doc->dot, doc->expires_ms, now_ms);
 }
 
 void cake__doc_cut_key(cake_doc_t *doc, size_t len)

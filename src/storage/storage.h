@@ -11,7 +11,7 @@
 
 #include <datacake/storage.h>
 
-#include "base/base.h"
+#include "base/deadline.h"
 
 #define CAKE__META_NAME_MAX  255u
 #define CAKE__VALUE_HARD_MAX (UINT32_C(1) << 29) /* what every storage of ours can keep; stores set a lower limit */
@@ -22,8 +22,9 @@ int cake__batch_check(const cake_batch_t *batch, unsigned lanes);
 /* The lane of a keyspace: FNV-1a of its name, mixed. It must never change, since data directories depend on it. */
 unsigned cake__lane_of(cake_slice_t keyspace, unsigned lanes);
 
-cake_doc_t *cake__doc_copy(const cake_alloc_t *alloc, const cake_doc_t *doc); /* NULL: out of memory */
-void cake__doc_cut_key(cake_doc_t *doc, size_t len);                          /* takes away its first bytes */
+cake_doc_t *cake__doc_copy(const cake_alloc_t *alloc, const cake_doc_t *doc);   /* NULL: out of memory */
+void cake__doc_cut_key(cake_doc_t *doc, size_t len);                            /* takes away its first bytes */
+cake__lineage_t cake__doc_next_lineage(const cake_doc_t *doc, uint64_t now_ms); /* of an extension of it */
 
 static inline bool cake__slice_has_prefix(cake_slice_t text, cake_slice_t prefix)
 {
