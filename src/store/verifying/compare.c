@@ -8,6 +8,7 @@
  *
  * Sets are walked through in pieces, each in a turn of the loop of its own. */
 #include "store/documents/keyspace.h"
+#include "store/documents/wipe.h"
 #include "store/reading/read.h"
 #include "store/store.h"
 #include "store/verifying/verify.h"
@@ -15,6 +16,13 @@
 
 #define COMPARE_TIMEOUT_MS 60000u
 #define NEXTS_PER_STEP     16u /* of cake_ranges_next: about half a millisecond */
+
+/* A wipe takes its documents a part at a time. Another node may be done, and have dropped the wipe: there nothing would
+ * tell that what is still here is no damage. */
+bool cake__sums_are_final(const cake__held_t *keyspace, const cake_ranges_t *ranges)
+{
+    return cake_ranges_are_exact(ranges) && !cake__wipes_are_taking(keyspace, UINT64_MAX);
+}
 
 /* ---- lists --------------------------------------------------------------------------------------------------------*/
 
@@ -179,8 +187,8 @@ static void end_answering(void *arg)
 static void put_sums(answering_t *answering)
 {
     cake__put_u64(&answering->out, cake__context_hash(cake__keyspace_context(answering->keyspace)));
-    if (!cake_ranges_are_exact(answering->list.ranges))
-        answering->err = CAKE_EBUSY; /* written to meanwhile */
+    if (!cake__sums_are_final(answering->keyspace, answering->list.ranges))
+        answering->err = CAKE_EBUSY;
     for (uint32_t i = 0; i >> answering->bits == 0; i++)
         cake__put_u64(&answering->out, cake_ranges_fingerprint(answering->list.ranges, answering->bits, i, NULL));
 }

@@ -75,6 +75,8 @@ void cake__compare_put_head(cake__buf_t *out, const char *keyspace, cake__compar
 /* Reads the answer to ROW. False: the node has no such row, or the answer is invalid. */
 bool cake__compare_get_row(cake__compare_answer_t *comparison, cake__compared_row_t *out);
 void cake__compare_end(cake__compare_answer_t *comparison);
+/* Whether the sums, which are complete, stand for the context of the keyspace as it is now. On the loop. */
+bool cake__sums_are_final(const cake__held_t *keyspace, const cake_ranges_t *ranges);
 
 /* All records in a range of a set. It is walked through in pieces: call step until it returns 0. On the loop. */
 typedef struct cake__range_list {

@@ -61,7 +61,7 @@ static int end_sums(void *arg)
 {
     ours_t *ours = arg;
     const cake_alloc_t *alloc = ours->verifying->store->alloc;
-    ours->is_exact = ours->ranges != NULL && cake_ranges_are_exact(ours->ranges);
+    ours->is_exact = ours->ranges != NULL && cake__sums_are_final(ours->verifying->keyspace, ours->ranges);
     ours->context_hash = cake__context_hash(cake__keyspace_context(ours->verifying->keyspace));
     ours->sums = ours->is_exact ? cake__malloc(alloc, sizeof(uint64_t) << ours->bits) : NULL;
     for (uint32_t i = 0; ours->sums != NULL && i >> ours->bits == 0; i++)

@@ -6,6 +6,15 @@
 
 static const char member[] = "\xffm1\0\0a", wipe[] = "\xffwm1\0"; /* the last zero is the end of the string */
 
+static int clear(cake_store_t *store)
+{
+    const cake_edit_t edit = {.key = cake_key_bytes(wipe, sizeof wipe),
+                              .value = CAKE__WIPE_VALUE,
+                              .len = strlen(CAKE__WIPE_VALUE),
+                              .ttl_ms = 1};
+    return cake_store_write(store, "ks", &edit, 1, NULL, NULL);
+}
+
 static int note_length(void *arg, const cake_row_t *row)
 {
     *(size_t *)arg = row->value.len;
@@ -22,15 +31,11 @@ static void a_wipe_comes_back_with_its_value(void **state)
     cluster_open(&cluster, 2, 331, NULL);
     cake_store_t *store = cluster.members[1].store;
     cake_storage_t *storage = cluster.members[1].storage;
-    const cake_edit_t clear = {.key = cake_key_bytes(wipe, sizeof wipe),
-                               .value = CAKE__WIPE_VALUE,
-                               .len = strlen(CAKE__WIPE_VALUE),
-                               .ttl_ms = 1};
     cake_write_t erase = {.kind = CAKE_WRITE_ERASE, .keyspace = cake__slice_str("ks")};
     const cake_batch_t batch = {.writes = &erase, .write_count = 1};
     assert_int_equal(cake__key_id(cake__slice(wipe, sizeof wipe), &erase.id), 0);
     assert_int_equal(cake_store_put(store, "ks", cake_key_bytes(member, sizeof member - 1), "v", 1, CAKE_ALL), 0);
-    assert_int_equal(cake_store_write(store, "ks", &clear, 1, NULL, NULL), 0);
+    assert_int_equal(clear(store), 0);
     cluster_wait(&cluster, cluster_is_equal, 10000);
     assert_int_equal(storage->ops->fetch(storage, erase.keyspace, &erase.id, 1, note_length, &before), 0);
     assert_int_equal(storage->ops->write(storage, &batch), 0);
@@ -43,10 +48,49 @@ static void a_wipe_comes_back_with_its_value(void **state)
     cluster_close(&cluster);
 }
 
+static int refuse_tombstones(cake_storage_t *storage, const cake_batch_t *batch)
+{
+    const refusing_t *refusing = (const refusing_t *)(uintptr_t)storage->ops;
+    bool has_one = batch->write_count > 0 && batch->writes[0].kind == CAKE_WRITE_TOMBSTONE;
+    return refusing->err != 0 && has_one ? refusing->err : refusing->inner->write(storage, batch);
+}
+
+/* The disk of node 2 has taken the wipe, and then no more. Node 1 is done with it, and has nothing left that tells. */
+static void what_a_replica_has_still_to_take_away_is_not_written_again(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    refusing_t refusing;
+    cake_verify_report_t report;
+    cake_store_stats_t stats;
+    cake_doc_t *doc = NULL;
+    cluster_open(&cluster, 2, 332, NULL);
+    cake_store_t *store = cluster.members[1].store;
+    const cake_key_t key = cake_key_bytes(member, sizeof member - 1);
+    assert_int_equal(cake_store_put(store, "ks", key, "v", 1, CAKE_ALL), 0);
+    refuse_documents(cluster.members[2].storage, &refusing, CAKE_ENOSPC);
+    refusing.ops.write = refuse_tombstones;
+    assert_int_equal(clear(store), 0);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    assert_int_equal(cake_store_stats(store, &stats), 0);
+    assert_int_equal(stats.tombstones, 0);
+    assert_int_equal(cake_store_verify(store, NULL, &report), 0);
+    assert_int_equal(cake_store_get(store, "ks", key, &doc), CAKE_ENOTFOUND);
+    assert_int_equal(report.different, 0);
+    assert_int_equal(report.not_compared, 1);
+    refusing.err = 0;
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_int_equal(cake_store_verify(store, NULL, &report), 0);
+    assert_int_equal(report.different + report.not_compared, 0);
+    assert_int_equal(cake_store_get(cluster.members[2].store, "ks", key, &doc), CAKE_ENOTFOUND);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_wipe_comes_back_with_its_value),
+        cmocka_unit_test(what_a_replica_has_still_to_take_away_is_not_written_again),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
