@@ -1,5 +1,6 @@
 /* Promises to several readers of a keyspace when the time of a document comes. */
 #include "store/cluster_test.h"
+#include "store/documents/wipe.h"
 
 typedef struct reader {
     cake_watch_t *watch;
@@ -59,10 +60,51 @@ static void who_was_ended_is_told_nothing_until_it_comes_back(void **state)
     end_the_other("a key that is longer than an id can hold, as the tokens of sessions are");
 }
 
+static void on_member(void *arg, const cake_change_t *change)
+{
+    reader_t *reader = arg;
+    bool is_member = ((const char *)change->key.data)[1] == 'm';
+    reader->puts += is_member && !change->is_delete;
+    reader->ends += is_member && change->is_delete;
+    if (is_member && !change->is_delete)
+        assert_true(cake__slice_equal(change->value, cake__slice_str("value")));
+}
+
+/* The round has begun, and the reader is slow. Meanwhile a wipe takes the values of what it was still to be told. */
+static void what_a_wipe_has_taken_is_not_told_as_empty(void **state)
+{
+    (void)state;
+    static const char members[2][8] = {"\xffm1\0\0a", "\xffm1\0\0b"}, wipe[] = "\xffwm1\0";
+    const cake_edit_t clear = {.key = cake_key_bytes(wipe, sizeof wipe),
+                               .value = CAKE__WIPE_VALUE,
+                               .len = strlen(CAKE__WIPE_VALUE),
+                               .ttl_ms = 1};
+    cluster_t cluster = {0};
+    reader_t reader = {0};
+    cake_watch_options_t options = CAKE_WATCH_OPTIONS_INIT;
+    options.keyspace = "ks";
+    options.credit = 1;
+    cluster_open(&cluster, 1, 652, NULL);
+    cake_store_t *store = cluster.members[1].store;
+    for (int i = 0; i < 2; i++)
+        assert_int_equal(cake_store_put(store, "ks", cake_key_bytes(members[i], 6), "value", 5, CAKE_NONE), 0);
+    assert_int_equal(cake_store_watch_from(store, &options, on_member, &reader, &reader.watch), 0);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_int_equal(cake_store_write(store, "ks", &clear, 1, NULL, NULL), 0);
+    cake__world_run_for(cluster.world, 2 * SECOND_NS);
+    assert_int_equal(cake_watch_grant(reader.watch, 100), 0);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_int_equal(reader.puts, 1);
+    assert_int_equal(reader.ends, 2);
+    cake_watch_stop(reader.watch);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(who_was_ended_is_told_nothing_until_it_comes_back),
+        cmocka_unit_test(what_a_wipe_has_taken_is_not_told_as_empty),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

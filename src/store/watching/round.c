@@ -43,6 +43,18 @@ void cake__round_rest(cake__round_t *round, const cake_alloc_t *alloc)
     round->records = NULL;
 }
 
+bool cake__round_knows_nothing(const cake__round_t *round)
+{
+    return cake__context_is_empty(&round->seen) && round->told.hlc == 0;
+}
+
+bool cake__round_needs(const cake__round_t *round, const cake_record_t *record)
+{
+    bool is_of_round = round->has_target && cake__context_contains(&round->target.context, record->dot);
+    return !cake__round_knows_nothing(round) && !cake__context_contains(&round->seen, record->dot) &&
+           !(is_of_round && cake__by_stamp(record, &round->told) <= 0);
+}
+
 static bool is_ordered(const cake__round_t *round)
 {
     size_t i = 1;

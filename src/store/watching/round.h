@@ -25,6 +25,9 @@ void cake__round_free(cake__round_t *round, const cake_alloc_t *alloc);
 int cake__round_gather(cake__round_t *round, cake_orswot_t *set, const cake_alloc_t *alloc);
 void cake__round_end(cake__round_t *round);                             /* `seen` stays */
 void cake__round_rest(cake__round_t *round, const cake_alloc_t *alloc); /* after its end: keeps no room for records */
+bool cake__round_knows_nothing(const cake__round_t *round);             /* its reader */
+/* Whether the reader was told of some records, but not of this one. */
+bool cake__round_needs(const cake__round_t *round, const cake_record_t *record);
 
 int cake__by_stamp(const void *a, const void *b); /* records; to sort them */
 

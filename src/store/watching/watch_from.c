@@ -20,9 +20,11 @@
  * A position is {seen, target, told} (position.h). Dots mean the same on every replica, and so do positions. */
 #include "store/watching/watch_from.h"
 
+#include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/task.h"
+#include "store/documents/wipe.h"
 #include "store/reading/read.h"
 #include "store/store.h"
 #include "store/watching/position.h"
@@ -121,8 +123,7 @@ static uint64_t losses_tag(const cake__held_t *keyspace)
 static bool has_missed(const from_watch_t *watch)
 {
     const cake__summary_t *now = cake__orswot_summary(watch->keyspace->set);
-    bool knows_nothing = cake__context_is_empty(&watch->round.seen) && watch->round.told.hlc == 0;
-    if (knows_nothing || (watch->tag & ~UINT64_C(1)) == losses_tag(watch->keyspace))
+    if (cake__round_knows_nothing(&watch->round) || (watch->tag & ~UINT64_C(1)) == losses_tag(watch->keyspace))
         return false;
     if (watch->keyspace->has_deadlines || watch->has_deadlines)
         return true;
@@ -131,15 +132,6 @@ static bool has_missed(const from_watch_t *watch)
                            : watch->round.has_target && cake__has_dropped_since(now, &watch->round.target);
     bool may_have = !watch->round.has_target || (watch->tag & 1) != 0 || has_dropped;
     return may_have && !cake__dropped_is_covered(&now->context, &now->dropped, &watch->round.seen);
-}
-
-/* Whether the reader was told of this record, or of none at all. */
-static bool needs_not(const from_watch_t *watch, const cake_record_t *record)
-{
-    bool is_of_round = watch->round.has_target && cake__context_contains(&watch->round.target.context, record->dot);
-    return (cake__context_is_empty(&watch->round.seen) && watch->round.told.hlc == 0) ||
-           cake__context_contains(&watch->round.seen, record->dot) ||
-           (is_of_round && cake__by_stamp(record, &watch->round.told) <= 0);
 }
 
 static void end_round(from_watch_t *watch)
@@ -268,7 +260,8 @@ static void fetch(from_watch_t *watch)
 }
 
 /* A row that is newer than its record belongs to a later round, or to the commit that is under way: it is passed over.
- * A row that has gone was either dropped, which g shows at the end of the round, or erased by a repair (is_lost). */
+ * A row that has gone was either dropped, which g shows at the end of the round, or erased by a repair (is_lost). If a
+ * wipe has taken its value since, that is told between rounds. */
 static void tell_rows(from_watch_t *watch)
 {
     while (watch->row_at < watch->row_count && watch->credit > 0 && !watch->is_stopped) {
@@ -276,11 +269,12 @@ static void tell_rows(from_watch_t *watch)
         const cake_record_t *record = &watch->round.records[row->index];
         watch->round.at = row->index + 1;
         watch->round.told = *record;
-        if (!cake__dot_equal(row->dot, record->dot) || cake__id_clears(&record->id))
-            continue;
         const cake__value_t value = {.key = cake__slice(watch->bytes.data + row->key_at, row->key_len),
                                      .value = cake__slice(watch->bytes.data + row->value_at, row->value_len),
                                      .expires = row->expires};
+        bool is_wiped = !record->is_tombstone && (row->is_tombstone || cake__value_expires_ms(&value) == CAKE__GONE_MS);
+        if (!cake__dot_equal(row->dot, record->dot) || cake__id_clears(&record->id) || is_wiped)
+            continue;
         cake_change_t change = cake__change_of(watch->keyspace, record, &value);
         change.is_local = false;
         /* its row stays as it was (expiry.h, clearing.h) */
@@ -515,7 +509,8 @@ static bool note_losses(cake__held_t *keyspace)
         CAKE_LIST_FOR_EACH(link, &keyspace->watches)
         {
             from_watch_t *watch = CAKE_CONTAINER_OF(link, from_watch_t, link);
-            watch->is_lost |= watch->state != IS_LIVE && record.is_tombstone && !needs_not(watch, &record);
+            watch->is_lost |=
+                watch->state != IS_LIVE && record.is_tombstone && cake__round_needs(&watch->round, &record);
         }
     }
     return is_killing;
