@@ -660,7 +660,8 @@ typedef struct {
     cake_rpc_call_t *call;
     cake_slice_t keyspace;
     cake_id_t id;
-    bool is_known;
+    uint32_t told; /* by what this node counted when it began to read (settle.h) */
+    bool was_outside, is_known;
     int err;
     cake__buf_t out;
 } answering_t;
@@ -681,10 +682,29 @@ static void run_answering(void *arg)
             : cake__fetch_newest(answering->store, answering->keyspace, &answering->id, on_asked_row, answering);
 }
 
+static void end_answering(void *arg);
+
+static void begin_answering(answering_t *answering)
+{
+    answering->told = cake__settle_told(answering->store);
+    answering->was_outside = cake__settle_is_outside(answering->store);
+    answering->is_known = false;
+    cake__buf_clear(&answering->out);
+    answering->work = (cake_work_t){.run = run_answering, .done = end_answering, .arg = answering};
+    cake__store_read(answering->store, answering->keyspace, &answering->work);
+}
+
+/* The hail says what the answer stands for. A row that was read before this node had caught up stands for less. */
 static void end_answering(void *arg)
 {
     answering_t *answering = arg;
     cake_store_t *store = answering->store;
+    bool is_same =
+        answering->told == cake__settle_told(store) && answering->was_outside == cake__settle_is_outside(store);
+    if (answering->err == 0 && !is_same) {
+        begin_answering(answering);
+        return;
+    }
     cake__buf_t head;
     cake__buf_init(&head, store->alloc);
     cake__put_hail(store, &head);
@@ -724,6 +744,5 @@ void cake__handle_read(cake_rpc_call_t *call, void *arg)
     answering->store = store;
     answering->call = call;
     cake__buf_init(&answering->out, store->alloc);
-    answering->work = (cake_work_t){.run = run_answering, .done = end_answering, .arg = answering};
-    cake__store_read(store, answering->keyspace, &answering->work);
+    begin_answering(answering);
 }

@@ -344,6 +344,73 @@ static void a_disk_does_not_read_for_who_has_given_up(void **state)
     cluster_close(&cluster);
 }
 
+/* A disk that takes no documents until it is read for the second time. That read ends once its node has caught up. */
+typedef struct {
+    refusing_t refusing; /* first */
+    cake_store_t *store;
+    cake_env_t *env;
+    cake_timer_t timer;
+    cake_gate_t gate;
+    int until_slow; /* reads */
+} late_disk_t;
+
+static int fetch_across_catching_up(cake_storage_t *storage, cake_slice_t keyspace, const cake_id_t *ids, size_t count,
+                                    cake_row_fn fn, void *arg)
+{
+    late_disk_t *disk = (late_disk_t *)(uintptr_t)storage->ops;
+    int err = disk->refusing.inner->fetch(storage, keyspace, ids, count, fn, arg);
+    if (--disk->until_slow == 0) {
+        disk->refusing.err = 0;
+        disk->env->ops->gate_init(disk->env, &disk->gate);
+        disk->env->ops->gate_wait(disk->env, &disk->gate);
+        disk->env->ops->gate_destroy(disk->env, &disk->gate);
+    }
+    return err;
+}
+
+static void end_fetch(void *arg)
+{
+    late_disk_t *disk = arg;
+    assert_int_equal(disk->until_slow, 0);
+    assert_false(cake__settle_is_outside(disk->store));
+    disk->env->ops->gate_open(disk->env, &disk->gate);
+}
+
+static int end_fetch_later(void *arg)
+{
+    late_disk_t *disk = arg;
+    disk->timer = CAKE_TIMER_INIT(end_fetch, disk);
+    cake__timer_arm_ms(disk->env, &disk->timer, 10000);
+    return 0;
+}
+
+static void an_answer_stands_for_no_more_than_its_replica_did_when_it_was_read(void **state)
+{
+    (void)state;
+    cluster_t cluster = {.options.timeout_ms = 60000};
+    late_disk_t disk = {0};
+    cluster_open(&cluster, 3, 409, NULL);
+    assert_int_equal(put_text(&cluster, 1, "a", "old", CAKE_ALL), 0);
+    cluster_crash(&cluster, 3);
+    cake__world_run_for(cluster.world, 20 * SECOND_NS);
+    assert_int_equal(cake_store_forget(cluster.members[1].store, 3), 0);
+    assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("a"), CAKE_ALL), 0);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    refuse_documents(cluster.members[3].storage, &disk.refusing, CAKE_EIO);
+    disk.refusing.ops.flags &= ~(uint32_t)CAKE_STORAGE_INLINE;
+    disk.refusing.ops.fetch = fetch_across_catching_up;
+    cluster_start(&cluster, 3);
+    cake__world_run_for(cluster.world, 5 * SECOND_NS);
+    assert_text(&cluster, 3, "a", "old");
+    disk.store = cluster.members[3].store;
+    disk.env = disk.store->env;
+    disk.until_slow = 2;
+    assert_int_equal(cake__run_on_loop(disk.env, end_fetch_later, &disk), 0);
+    assert_int_equal(get_at(&cluster, 1, CAKE_ALL, "old"), CAKE_ENOTFOUND);
+    assert_false(disk.timer.is_armed);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -356,6 +423,7 @@ int main(void)
         cmocka_unit_test(an_answer_without_memory_is_none),
         cmocka_unit_test(what_was_deleted_before_a_read_stays_so_while_tombstones_go),
         cmocka_unit_test(a_disk_does_not_read_for_who_has_given_up),
+        cmocka_unit_test(an_answer_stands_for_no_more_than_its_replica_did_when_it_was_read),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
