@@ -567,19 +567,35 @@ static int write_anew(cake__set_change_t *change, const cake_id_t *id, void *tag
     return 0;
 }
 
-int cake__change_reissue(cake__set_change_t *change, const cake_record_t *old, void *tag, bool came_from_sender)
+static int note_reissue(cake__set_change_t *change, const cake_record_t *old, const cake_record_t *made,
+                        bool came_from_sender)
 {
-    cake__reissue_t reissue = {.old = *old, .came_from_sender = came_from_sender};
-    reissue.dot_was_seen = cake__context_contains(cake__change_context(change), old->dot);
+    bool dot_was_seen = cake__context_contains(cake__change_context(change), old->dot);
     if (!cake__reserve(change->set->alloc, (void **)&change->reissues, change->reissue_count, &change->reissue_capacity,
                        sizeof *change->reissues))
         return failed(change);
-    int err = write_anew(change, &old->id, tag, &reissue.made);
+    change->reissues[change->reissue_count++] = (cake__reissue_t){*old, *made, dot_was_seen, came_from_sender};
+    return cake__change_add_dot(change, old->dot);
+}
+
+int cake__change_reissue(cake__set_change_t *change, const cake_record_t *old, void *tag, bool came_from_sender)
+{
+    cake_record_t made;
+    int err = write_anew(change, &old->id, tag, &made);
+    return err != 0 ? err : note_reissue(change, old, &made, came_from_sender);
+}
+
+int cake__change_delete_again(cake__set_change_t *change, const cake_record_t *extension, bool came_from_sender)
+{
+    cake_dot_t *last = &change->set->reissuer.last;
+    const cake_record_t made = {.id = extension->id,
+                                .hlc = cake__version_hlc(extension),
+                                .dot = {last->actor, ++last->seq},
+                                .is_tombstone = true};
+    int err = cake__change_add_dot(change, made.dot);
     if (err == 0)
-        err = cake__change_add_dot(change, old->dot);
-    if (err == 0)
-        change->reissues[change->reissue_count++] = reissue;
-    return err;
+        err = cake__change_note_dropped(change, &made);
+    return err != 0 ? err : note_reissue(change, extension, &made, came_from_sender);
 }
 
 /* Joining this raises g or H. */

@@ -131,6 +131,11 @@ const cake__hello_t *cake__receiver_hello(const cake__receiver_t *receiver)
     return &receiver->hello;
 }
 
+const cake__context_t *cake__receiver_theirs(const cake__receiver_t *receiver)
+{
+    return &receiver->welcome.summary.context;
+}
+
 cake__session_phase_t cake__receiver_phase(const cake__receiver_t *receiver)
 {
     return receiver->phase;
@@ -359,17 +364,31 @@ static void note_taken(cake__receiver_t *receiver, const cake__set_change_t *cha
         receiver->forgot_nothing = false;
 }
 
-static int resolve_ambiguous_here(cake__set_change_t *change, const cake_record_t *operation, void *tag)
+/* A replica with this context holds nothing of the document, and has not seen its extension. It may also have dropped
+ * the document at an earlier deadline, if any clock can be that far: then the extension was in time, and stays. */
+static bool was_deleted(const cake__set_change_t *change, const cake__context_t *seen, const cake__lineage_t *lineage)
+{
+    return lineage != NULL && cake__dot_is_valid(lineage->dot) && cake__context_contains(seen, lineage->dot) &&
+           lineage->earliest_ms > change->wall_ms &&
+           lineage->earliest_ms - change->wall_ms > change->set->clock->max_drift_ms;
+}
+
+static int resolve_ambiguous_here(cake__set_change_t *change, const cake_record_t *operation, void *tag,
+                                  const cake__lineage_t *lineage)
 {
     if (!operation->is_tombstone && !cake__change_clears(change, operation))
-        return cake__change_reissue(change, operation, tag, true);
+        return was_deleted(change, cake__change_context(change), lineage)
+                   ? cake__change_delete_again(change, operation, true)
+                   : cake__change_reissue(change, operation, tag, true);
     int err = cake__change_add_dot(change, operation->dot); /* dead either way: dropped on arrival */
     return err != 0 ? err : cake__change_note_dropped(change, operation);
 }
 
 /* CAKE_EDRIFT, CAKE_EINVAL: refused, and then the session must not finish. */
-static int take(cake__receiver_t *receiver, cake__set_change_t *change, const cake_record_t *operation, void *tag)
+static int take(cake__receiver_t *receiver, cake__set_change_t *change, const cake__chunk_t *chunk, size_t at)
 {
+    const cake_record_t *operation = &chunk->records[at];
+    void *tag = chunk->tags == NULL ? NULL : chunk->tags[at];
     const cake__summary_t *own = cake__change_summary(change);
     cake_verdict_t verdict;
     if (!cake__dot_is_valid(operation->dot))
@@ -377,7 +396,7 @@ static int take(cake__receiver_t *receiver, cake__set_change_t *change, const ca
     if (receiver->mode == CAKE__MODE_REPAIR && !cake__context_contains(&own->context, operation->dot) &&
         !cake__orswot_is_too_far_ahead(receiver->set, change->wall_ms, operation->hlc) &&
         is_ambiguous_here(receiver, change, operation, tag))
-        return resolve_ambiguous_here(change, operation, tag);
+        return resolve_ambiguous_here(change, operation, tag, chunk->lineages == NULL ? NULL : &chunk->lineages[at]);
     receiver->has_taken |= receiver->set->owner != NULL;
     int err = cake__change_receive(change, operation, CAKE_SOURCE_SYNC, tag, &verdict);
     if (err == 0 && receiver->mode == CAKE__MODE_REPAIR)
@@ -402,7 +421,7 @@ int cake__receiver_on_chunk(cake__receiver_t *receiver, cake__set_change_t *chan
     for (size_t i = 0; i < chunk->count; i++) {
         if (i + AHEAD < chunk->count)
             cake__table_prefetch(&receiver->set->table, &chunk->records[i + AHEAD].id);
-        int err = take(receiver, change, &chunk->records[i], chunk->tags == NULL ? NULL : chunk->tags[i]);
+        int err = take(receiver, change, chunk, i);
         if (err == CAKE_ENOMEM)
             return fail(receiver, err);
         if (err != 0) {
@@ -451,15 +470,26 @@ int cake__receiver_next_compare(cake__receiver_t *receiver, size_t limit, bool *
     return 0;
 }
 
-/* z holds nothing at this id. If it has seen our record, it dropped something above it: kill. If not, it may have
- * dropped a tombstone that neither of us can order against our record: write it again, right above both horizons. */
-static int resolve_absent(cake__receiver_t *receiver, cake__set_change_t *change, const cake_id_t *id)
+bool cake__receiver_needs_row(const cake__receiver_t *receiver, const cake_id_t *id)
 {
+    cake_record_t record;
+    return cake_orswot_get(receiver->set, id, &record) && cake__since(&record) != 0 &&
+           needs_comparison(receiver, &record) && !cake__context_contains(cake__receiver_theirs(receiver), record.dot);
+}
+
+/* z holds nothing at this id. If it has seen our record, or what that extends, it dropped something above it: kill.
+ * If not, it may have dropped a tombstone that neither of us can order against our record: write it again, right above
+ * both horizons. */
+static int resolve_absent(cake__receiver_t *receiver, cake__set_change_t *change, const cake_id_t *id,
+                          const cake__own_row_t *row)
+{
+    const cake__context_t *theirs = cake__receiver_theirs(receiver);
     cake_record_t record;
     void *tag;
     if (!cake__change_find(change, id, &record, &tag) || !needs_comparison(receiver, &record))
         return 0; /* replaced or dropped since the repair began */
-    if (!cake__context_contains(&receiver->welcome.summary.context, record.dot))
+    const cake__lineage_t *lineage = row != NULL && cake__dot_equal(row->dot, record.dot) ? &row->lineage : NULL;
+    if (!cake__context_contains(theirs, record.dot) && !was_deleted(change, theirs, lineage))
         return cake__change_reissue(change, &record, tag, false);
     if (!cake__reserve(receiver->set->alloc, (void **)&receiver->candidates, receiver->candidate_count,
                        &receiver->candidate_capacity, sizeof *receiver->candidates))
@@ -483,7 +513,7 @@ int cake__receiver_on_compared(cake__receiver_t *receiver, cake__set_change_t *c
     if (receiver->comparison != NULL)
         cake__comparison_take(receiver->comparison, reply);
     for (size_t i = 0; i < reply->absent_count; i++) {
-        int err = resolve_absent(receiver, change, &reply->absent[i]);
+        int err = resolve_absent(receiver, change, &reply->absent[i], reply->rows == NULL ? NULL : &reply->rows[i]);
         if (err == CAKE_ENOMEM)
             return fail(receiver, err);
         if (err != 0) {
@@ -600,6 +630,8 @@ static int stage_repair(cake__receiver_t *receiver, cake__set_change_t *change, 
         bool is_same =
             cake__change_find(change, &candidate->id, &record, NULL) && cake__dot_equal(record.dot, candidate->dot);
         err = is_same ? cake__change_erase(change, &candidate->id) : 0;
+        if (err == 0 && is_same && !cake__context_contains(cake__receiver_theirs(receiver), record.dot))
+            err = cake__change_delete_again(change, &record, false);
     }
     return err;
 }

@@ -153,7 +153,7 @@ bool cake__change_joins(const cake__set_change_t *change);    /* commit makes th
 const cake__context_t *cake__change_context(const cake__set_change_t *change);
 
 /* The records that the change writes anew by rule 5. Each is also among the puts, unless something newer took its
- * place. Valid until the change ends. For statistics, and to know which puts are writes of our own. */
+ * place. Valid until the change ends. Where `made` is a tombstone, `old` was deleted again, and nothing is put. */
 typedef struct cake__reissue {
     cake_record_t old, made;
     bool dot_was_seen, came_from_sender;

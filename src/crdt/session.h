@@ -17,6 +17,7 @@
 #ifndef CAKE_CRDT_SESSION_H
 #define CAKE_CRDT_SESSION_H
 
+#include "base/deadline.h"
 #include "crdt/replica.h"
 
 /* A table of retired actors (retired.h) is sent as a reference if the other side has the same one. HELLO refers to the
@@ -44,7 +45,8 @@ typedef struct cake__chunk {
     uint64_t session_id, token;
     uint32_t index;
     const cake_record_t *records;
-    void *const *tags; /* one per record, for cake__staged_t */
+    void *const *tags;               /* one per record, for cake__staged_t */
+    const cake__lineage_t *lineages; /* one per record; NULL: none is known */
     size_t count;
 } cake__chunk_t;
 
@@ -93,6 +95,12 @@ typedef struct cake__unequal {
     uint64_t parts[CAKE__RANGE_FAN];
 } cake__unequal_t;
 
+/* What the row of r says, which the set does not keep. */
+typedef struct cake__own_row {
+    cake_dot_t dot;
+    cake__lineage_t lineage;
+} cake__own_row_t;
+
 typedef struct cake__compared {
     uint64_t session_id, token, epoch;
     uint32_t index; /* of the COMPARE that this answers */
@@ -102,6 +110,7 @@ typedef struct cake__compared {
     size_t unequal_count;
     cake_id_t *absent; /* the ids asked about for which z has no record, not even a tombstone; owned by the message */
     size_t absent_count;
+    const cake__own_row_t *rows; /* does not travel. One per absent id, where cake__receiver_needs_row; or NULL */
 } cake__compared_t;
 
 /* Each message type has free, encode (appends to out) and decode, which is strict: CAKE_EPARSE, CAKE_ETOOBIG,
@@ -188,6 +197,10 @@ int cake__receiver_on_welcome(cake__receiver_t *receiver, cake__set_change_t *ch
 int cake__receiver_on_chunk(cake__receiver_t *receiver, cake__set_change_t *change, const cake__chunk_t *chunk);
 int cake__receiver_on_compared(cake__receiver_t *receiver, cake__set_change_t *change, const cake__compared_t *reply);
 int cake__receiver_on_fin(cake__receiver_t *receiver, cake__set_change_t *change, const cake__fin_t *fin);
+
+/* Whether the fate of the record of an id that is absent at z depends on its lineage. */
+bool cake__receiver_needs_row(const cake__receiver_t *receiver, const cake_id_t *id);
+const cake__context_t *cake__receiver_theirs(const cake__receiver_t *receiver); /* C_z as of WELCOME */
 
 /* As cake__sender_step: call it while *has_more, before cake__receiver_next_compare. While the change with the WELCOME
  * is open, there is nothing to do yet. */

@@ -157,6 +157,9 @@ int cake__change_add_dot(cake__set_change_t *change, cake_dot_t dot);
 /* Rule 5: writes a record anew, right above all that was dropped. CAKE_EDRIFT: refused, and the session must not
  * finish. */
 int cake__change_reissue(cake__set_change_t *change, const cake_record_t *old, void *tag, bool came_from_sender);
+/* Rule 5: deletes an extension of a version that was deleted, by a tombstone that is dropped at once. It has a dot,
+ * because replicas that hold the extension may have seen all else that this one has. */
+int cake__change_delete_again(cake__set_change_t *change, const cake_record_t *extension, bool came_from_sender);
 /* Joins C, g and H of a FIN with those of the change. */
 int cake__change_join(cake__set_change_t *change, const cake__summary_t *summary);
 

@@ -215,16 +215,48 @@ static void check_reissue(world_t *world, const node_t *node, const cake_record_
     }
 }
 
+/* Something must have ended the document that the extension's writer did not know of. */
+static void check_deleted_again(world_t *world, const node_t *node, const cake_record_t *extension)
+{
+    const write_t *extending = find_write(world, extension->dot), *base = find_write(world, extending->lineage.dot);
+    for (size_t i = 0; base != NULL && i < world->history_count; i++) {
+        const write_t *write = &world->history[i];
+        uint32_t key = key_of_id(&write->record.id);
+        bool is_earlier_end =
+            write->is_over && extending->lineage.earliest_ms != CAKE__NO_DEADLINE && write->version == base->version;
+        bool is_end = (write->record.is_tombstone || write->is_over) && write->record.hlc != UINT64_MAX;
+        bool is_above = is_greater(write, base) || (key == CLEARING && write->version == base->version);
+        if ((key == key_of_id(&extension->id) || key == CLEARING) && is_above && is_end && !is_earlier_end)
+            return;
+    }
+    violate(world, "node %u deleted an extension of what was not deleted", node->id);
+}
+
+void check_doubts(world_t *world, node_t *node, size_t first, const cake__context_t *seen)
+{
+    size_t count;
+    const cake__reissue_t *reissues = cake__change_reissues(node->change, &count);
+    for (size_t i = first; i < count; i++) {
+        cake__lineage_t lineage = lineage_of(world, node, reissues[i].old.dot);
+        if (!reissues[i].made.is_tombstone && lineage.earliest_ms == CAKE__NO_DEADLINE &&
+            cake__context_contains(seen, lineage.dot))
+            violate(world, "I5: node %u wrote anew an extension of what was seen deleted", node->id);
+    }
+}
+
 void check_reissues(world_t *world, node_t *node)
 {
     size_t count;
     const cake__reissue_t *reissues = cake__change_reissues(node->change, &count);
     for (size_t i = 0; i < count; i++) {
-        world->counts[COUNT_REISSUES]++;
-        check_reissue(world, node, &reissues[i].made);
+        world->counts[reissues[i].made.is_tombstone ? COUNT_DELETED_AGAIN : COUNT_REISSUES]++;
+        if (reissues[i].made.is_tombstone)
+            check_deleted_again(world, node, &reissues[i].old);
+        else
+            check_reissue(world, node, &reissues[i].made);
         if (is_strict(world))
             violate(world, "strict run: node %u reissued a write", node->id);
-        if (cake__table_clears(&node->set->table, &reissues[i].old))
+        if (!reissues[i].made.is_tombstone && cake__table_clears(&node->set->table, &reissues[i].old))
             violate(world, "node %u wrote anew what was cleared", node->id);
         if (reissues[i].came_from_sender && reissues[i].dot_was_seen)
             violate(world, "I5: node %u reissued a write whose fate it knew", node->id);

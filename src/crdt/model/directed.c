@@ -9,6 +9,7 @@ typedef struct replica {
     cake_orswot_t *set;
     cake__set_change_t *change;
     uint64_t wall_ms;
+    const cake__own_row_t *row; /* of its only record, if that is an extension */
 } replica_t;
 
 static replica_t replica_new(uint64_t actor, bool is_joined)
@@ -88,6 +89,7 @@ static bool compare_once(replica_t *r, cake__receiver_t *receiver, cake__sender_
     if (!has)
         return false;
     if (cake__sender_compare(sender, &request, &reply) == 0) {
+        reply.rows = r->row;
         must_be_ok(cake__receiver_on_compared(receiver, begin(r), &reply));
         commit(r);
         cake__compared_free(&reply, &cake__libc_alloc);
@@ -112,6 +114,7 @@ static void next_part(cake__sender_t *sender, uint64_t session_id, size_t limit,
     part->chunk.token = cake__sender_token(sender);
     part->chunk.records = part->records;
     part->chunk.tags = NULL;
+    part->chunk.lineages = NULL;
 }
 
 static void take_chunk(replica_t *r, cake__receiver_t *receiver, const part_t *part)
@@ -484,7 +487,39 @@ static bool clearingfirst(void)
     return is_fine;
 }
 
+static cake_record_t extend(replica_t *replica, const cake_id_t *id)
+{
+    cake_record_t record;
+    must_be_ok(cake__change_extend(begin(replica), id, NULL, &record));
+    commit(replica);
+    return record;
+}
+
+/* z brings the end of x forward, and drops it. r, which extends x later, takes that for a delete. y has seen all three
+ * writes and holds the last: only a dot more makes it hear of that. */
+static bool deletedagain(void)
+{
+    replica_t r = replica_new(1, true), z = replica_new(2, true), y = replica_new(3, true);
+    cake_record_t x = put(&z, 0, false), current;
+    (void)receive(&r, &x);
+    cake_record_t ended = extend(&z, &x.id);
+    r.wall_ms += 20;
+    const cake__own_row_t row = {extend(&r, &x.id).dot, {x.dot, CAKE__NO_DEADLINE}};
+    r.row = &row;
+    synchronise(&y, &z);
+    synchronise(&y, &r);
+    (void)cake__orswot_expire(z.set, &x.id, ended.hlc);
+    drop(&z, 0);
+    synchronise(&r, &z);
+    bool is_fine = !cake_orswot_get(r.set, &x.id, &current) && theorem_holds(&y, &r);
+    cake_orswot_free(r.set);
+    cake_orswot_free(z.set);
+    cake_orswot_free(y.set);
+    return is_fine;
+}
+
 const directed_t directed_schedules[] = {
+    {"deletedagain", deletedagain},
     {"clearingfirst", clearingfirst},
     {"latecompare", latecompare},
     {"repairepoch", repairepoch},

@@ -229,18 +229,45 @@ static void on_compare(world_t *world, node_t *node, uint32_t peer, const payloa
     cake__compare_free(&compare, &cake__libc_alloc);
 }
 
-static void receive_chunk(world_t *world, node_t *node, cake__receiver_t *receiver, const payload_t *payload)
+void stage_chunk(world_t *world, node_t *node, cake__receiver_t *receiver, cake__chunk_t chunk)
 {
     void *tags[BATCH_MAX];
-    for (size_t i = 0; i < payload->count; i++)
-        tags[i] = tag_of(world, &payload->records[i]);
+    cake__lineage_t lineages[BATCH_MAX];
+    cake__set_change_t *change = node_change(world, node);
+    size_t reissues = change->reissue_count;
+    for (size_t i = 0; i < chunk.count; i++) {
+        tags[i] = tag_of(world, &chunk.records[i]);
+        lineages[i] = lineage_of(world, node, chunk.records[i].dot);
+    }
+    chunk.tags = tags;
+    chunk.lineages = lineages;
+    must_be_ok(cake__receiver_on_chunk(receiver, change, &chunk));
+    check_doubts(world, node, reissues, &node->set->summary.context);
+}
+
+void stage_compared(world_t *world, node_t *node, cake__receiver_t *receiver, cake__compared_t compared)
+{
+    cake__own_row_t rows[BATCH_MAX] = {{.dot.seq = 0}};
+    cake__set_change_t *change = node_change(world, node);
+    size_t reissues = change->reissue_count;
+    for (size_t i = 0; i < compared.absent_count; i++) {
+        cake_dot_t dot = node->image.records[key_of_id(&compared.absent[i])].dot;
+        if (cake__receiver_needs_row(receiver, &compared.absent[i]))
+            rows[i] = (cake__own_row_t){dot, lineage_of(world, node, dot)};
+    }
+    compared.rows = rows;
+    must_be_ok(cake__receiver_on_compared(receiver, change, &compared));
+    check_doubts(world, node, reissues, cake__receiver_theirs(receiver));
+}
+
+static void receive_chunk(world_t *world, node_t *node, cake__receiver_t *receiver, const payload_t *payload)
+{
     cake__chunk_t chunk = {.session_id = payload->session_id,
                            .token = payload->token,
                            .index = payload->index,
                            .records = payload->records,
-                           .tags = tags,
                            .count = payload->count};
-    must_be_ok(cake__receiver_on_chunk(receiver, node_change(world, node), &chunk));
+    stage_chunk(world, node, receiver, chunk);
 }
 
 static void receive_encoded(world_t *world, node_t *node, receiving_t *receiving, const payload_t *payload)
@@ -263,7 +290,7 @@ static void receive_encoded(world_t *world, node_t *node, receiving_t *receiving
     } else {
         cake__compared_t compared;
         must_be_ok(cake__compared_decode(&compared, &cake__libc_alloc, &reader));
-        must_be_ok(cake__receiver_on_compared(receiving->receiver, change, &compared));
+        stage_compared(world, node, receiving->receiver, compared);
         cake__compared_free(&compared, &cake__libc_alloc);
     }
     if (!cake__reader_done(&reader))

@@ -261,12 +261,15 @@ static void register_staged(world_t *world, node_t *node)
             violate(world, "I3: node %u issued a stamp after a higher one", node->id);
         node->highest_issued_hlc = record->hlc;
         register_write(world, node, record, node->staged_versions[i], node->staged_values[i]);
+        find_write(world, record->dot)->lineage = node->staged_lineages[i];
     }
     for (size_t i = 0; i < count; i++) {
         const write_t *old = find_write(world, reissues[i].old.dot);
         if (old == NULL)
             violate(world, "node %u reissued what was never written", node->id);
         register_write(world, node, &reissues[i].made, reissues[i].made.hlc, old->value);
+        if (reissues[i].made.is_tombstone) /* above all extensions of its version */
+            find_write(world, reissues[i].made.dot)->record.hlc = UINT64_MAX;
     }
     check_reissues(world, node);
 }
@@ -330,6 +333,7 @@ static void note_staged(node_t *node, const cake_record_t *record, cake_hlc_t ve
 {
     node->staged_writes[node->staged_write_count] = *record;
     node->staged_versions[node->staged_write_count] = version;
+    node->staged_lineages[node->staged_write_count] = (cake__lineage_t){.earliest_ms = 0};
     node->staged_values[node->staged_write_count++] = value;
 }
 
@@ -362,6 +366,22 @@ static cake_hlc_t version_of(world_t *world, const node_t *node, cake_dot_t dot)
     return write == NULL ? 0 : write->version; /* 0: reissued by this change */
 }
 
+cake__lineage_t lineage_of(world_t *world, const node_t *node, cake_dot_t dot)
+{
+    for (size_t i = 0; i < node->staged_write_count; i++) {
+        if (cake__dot_equal(node->staged_writes[i].dot, dot))
+            return node->staged_lineages[i];
+    }
+    const write_t *write = find_write(world, dot);
+    return write == NULL ? (cake__lineage_t){.earliest_ms = 0} : write->lineage;
+}
+
+/* Every second write has no deadline. That of the others may come at any time. */
+static uint64_t deadline_of(cake_dot_t dot)
+{
+    return cake__mix64(dot.actor + dot.seq) % 2;
+}
+
 void node_extend(world_t *world, node_t *node, uint32_t key)
 {
     cake_id_t id = id_of_key(key);
@@ -375,6 +395,8 @@ void node_extend(world_t *world, node_t *node, uint32_t key)
     uint64_t value = tag != NULL ? (uint64_t)(uintptr_t)tag : node->image.values[key];
     cake_hlc_t version = version_of(world, node, seen.dot);
     const write_t *extended = find_write(world, seen.dot);
+    cake__lineage_t lineage =
+        cake__lineage_next(lineage_of(world, node, seen.dot), seen.dot, deadline_of(seen.dot), change->wall_ms);
     int err = cake__change_extend(change, &id, tag, &record);
     if (err == CAKE_EDRIFT || err == CAKE_ENOTJOINED || err == CAKE_ENOTFOUND || err == CAKE_EBUSY)
         return;
@@ -384,13 +406,14 @@ void node_extend(world_t *world, node_t *node, uint32_t key)
     world->counts[COUNT_EXTENSIONS]++;
     world->counts[COUNT_REVIVED] += extended != NULL && extended->is_over;
     note_staged(node, &record, version != 0 ? version : cake__version_hlc(&record), value);
+    node->staged_lineages[node->staged_write_count - 1] = lineage;
 }
 
 void node_expire(world_t *world, node_t *node, uint32_t key)
 {
     cake_id_t id = id_of_key(key);
     cake_record_t record;
-    if (cake_orswot_get(node->set, &id, &record) && !record.is_tombstone)
+    if (cake_orswot_get(node->set, &id, &record) && !record.is_tombstone && deadline_of(record.dot) != 0)
         find_write(world, record.dot)->is_over = true;
     node_expire_due(world, node);
 }

@@ -10,7 +10,7 @@ static void compare_some(world_t *world, cake__receiver_t *r_side, cake__sender_
     if (!*did)
         return;
     if (cake__sender_compare(z_side, &request, &reply) == 0) {
-        must_be_ok(cake__receiver_on_compared(r_side, node_change(world, receiver), &reply));
+        stage_compared(world, receiver, r_side, reply);
         cake__compared_free(&reply, &cake__libc_alloc);
     }
     cake__compare_free(&request, &cake__libc_alloc);
@@ -20,19 +20,15 @@ static void send_some(world_t *world, cake__receiver_t *r_side, cake__sender_t *
                       const node_t *sender)
 {
     cake_record_t records[BATCH_MAX];
-    void *tags[BATCH_MAX];
     cake__chunk_t chunk = {.session_id = cake__receiver_hello(r_side)->session_id,
                            .token = cake__sender_token(z_side),
-                           .records = records,
-                           .tags = tags};
+                           .records = records};
     cake__fin_t fin;
     bool has_fin;
     must_be_ok(cake__sender_next(z_side, world->chunk_limit, records, &chunk.count, &chunk.index, &has_fin, &fin));
     read_rows(sender, records, chunk.count);
-    for (size_t i = 0; i < chunk.count; i++)
-        tags[i] = tag_of(world, &records[i]);
     if (chunk.count > 0)
-        must_be_ok(cake__receiver_on_chunk(r_side, node_change(world, receiver), &chunk));
+        stage_chunk(world, receiver, r_side, chunk);
     if (has_fin) {
         must_be_ok(cake__receiver_on_fin(r_side, node_change(world, receiver), &fin));
         cake__fin_free(&fin);

@@ -56,6 +56,7 @@ const char *const count_names[COUNT_COUNT] = {"runs",
                                               "tombstones kept above a permanent hole",
                                               "extensions",
                                               "of what was over elsewhere",
+                                              "deleted again",
                                               "clearings",
                                               "steps"};
 

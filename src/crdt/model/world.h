@@ -42,6 +42,7 @@ typedef struct write {
     cake_record_t record;
     cake_hlc_t version; /* the stamp of what it extends, or its own */
     bool is_over;       /* its deadline has come, on some node at least */
+    cake__lineage_t lineage;
     uint64_t value;
     uint32_t owner, owner_boot;
     bool is_tracked;   /* its writer still waits for answers */
@@ -119,6 +120,7 @@ typedef struct node {
     cake_record_t staged_writes[BATCH_MAX]; /* own ones of the open change, in order of issue */
     uint64_t staged_values[BATCH_MAX];
     cake_hlc_t staged_versions[BATCH_MAX];
+    cake__lineage_t staged_lineages[BATCH_MAX];
     size_t staged_write_count;
     struct {
         uint32_t writer;
@@ -171,6 +173,7 @@ enum {
     COUNT_KEPT,
     COUNT_EXTENSIONS,
     COUNT_REVIVED,
+    COUNT_DELETED_AGAIN,
     COUNT_CLEARINGS,
     COUNT_STEPS,
     COUNT_COUNT
@@ -227,6 +230,8 @@ void node_crash(world_t *world, node_t *node);
 void node_lose_disk(world_t *world, node_t *node);
 void node_write(world_t *world, node_t *node, uint32_t key, bool is_tombstone);
 void node_extend(world_t *world, node_t *node, uint32_t key);
+/* Of a write of the history, or of the node's open change. */
+cake__lineage_t lineage_of(world_t *world, const node_t *node, cake_dot_t dot);
 void node_expire(world_t *world, node_t *node, uint32_t key); /* its clock is the first to get there */
 void node_expire_due(world_t *world, node_t *node);
 void node_bury(node_t *node); /* all that was cleared */
@@ -251,6 +256,9 @@ void open_session(world_t *world, node_t *node);
 void pump_sessions(world_t *world);
 void expire_sessions(world_t *world, node_t *node);
 void note_outcome(world_t *world, receiving_t *receiving);
+/* Stage these messages as a store does: with values and lineages. */
+void stage_chunk(world_t *world, node_t *node, cake__receiver_t *receiver, cake__chunk_t chunk);
+void stage_compared(world_t *world, node_t *node, cake__receiver_t *receiver, cake__compared_t compared);
 /* The values that travel with records: what the history says. */
 void *tag_of(world_t *world, const cake_record_t *record);
 void read_rows(const node_t *node, cake_record_t *records, size_t count);
@@ -262,6 +270,8 @@ void count_durable(world_t *world, node_t *writer, uint32_t holder, cake_dot_t d
 bool show_the_same(world_t *world, const node_t *a, const node_t *b); /* but for what is over */
 void check_node(world_t *world, node_t *node);
 void check_reissues(world_t *world, node_t *node);
+/* The reissues of the open change from `first` on, of records of which a replica with this context holds nothing. */
+void check_doubts(world_t *world, node_t *node, size_t first, const cake__context_t *seen);
 
 /* quiet.c */
 cake__session_mode_t whole_session(world_t *world, node_t *receiver, node_t *sender);

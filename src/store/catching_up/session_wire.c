@@ -17,6 +17,8 @@ void cake__session_answer_free(cake__session_answer_t *answer, const cake_alloc_
     cake__free(alloc, answer->records);
     cake__free(alloc, answer->values);
     cake__free(alloc, answer->tags);
+    cake__free(alloc, answer->lineages);
+    cake__free(alloc, answer->rows);
     memset(answer, 0, sizeof *answer);
 }
 
@@ -61,6 +63,20 @@ static int decode_records(cake__session_answer_t *out, cake_store_t *store, cake
     return records->err;
 }
 
+static int find_lineages(cake__session_answer_t *out, const cake_alloc_t *alloc)
+{
+    for (size_t i = 0; i < out->chunk.count; i++) {
+        if (cake__since(&out->records[i]) == 0)
+            continue;
+        if (out->lineages == NULL)
+            out->chunk.lineages = out->lineages = cake__calloc(alloc, out->chunk.count, sizeof *out->lineages);
+        if (out->lineages == NULL)
+            return CAKE_ENOMEM;
+        out->lineages[i] = cake__deadline_lineage(out->values[i].value);
+    }
+    return 0;
+}
+
 static int decode_chunk(cake__session_answer_t *out, cake_store_t *store, cake__reader_t *reader)
 {
     cake__chunk_t *chunk = &out->chunk;
@@ -71,7 +87,8 @@ static int decode_chunk(cake__session_answer_t *out, cake_store_t *store, cake__
         return CAKE_EPARSE;
     chunk->index = (uint32_t)index;
     chunk->count = (size_t)count;
-    return decode_records(out, store, reader);
+    int err = decode_records(out, store, reader);
+    return err != 0 ? err : find_lineages(out, store->alloc);
 }
 
 static int decode_parts(cake__session_answer_t *out, cake_store_t *store, cake__reader_t *reader)

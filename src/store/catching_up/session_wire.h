@@ -29,6 +29,8 @@ typedef struct cake__session_answer {
     cake_record_t *records;
     cake__value_t *values;
     void **tags;
+    cake__lineage_t *lineages; /* NULL unless the chunk has an extension */
+    cake__own_row_t *rows;     /* of `compared`, once they are read */
 } cake__session_answer_t;
 
 /* body must outlive the answer. On an error *out needs no free. */

@@ -12,6 +12,7 @@
 #include "store/documents/lane.h"
 #include "store/documents/stamps.h"
 #include "store/documents/task.h"
+#include "store/reading/read.h"
 #include "store/replicas/join.h"
 #include "store/replicas/peers.h"
 #include "store/sending/origin.h"
@@ -28,8 +29,8 @@
 /* A session as receiver. If an answer brings documents, and nothing is compared, the next answer is asked for before
  * this one is staged, so that both nodes work at the same time. It is kept in `ahead` until the task has ended.
  *
- * Invariants: at most one of `task` and `step` is under way, and always one of these two or a call. If a pull ends
- * while its call is under way (has_ended), it ignores the answer, and is freed then. */
+ * Invariants: at most one of `task`, `step` and `reading` is under way, and always one of these or a call. If a pull
+ * ends while its call is under way (has_ended), it ignores the answer, and is freed then. */
 typedef struct cake__store_pull {
     cake__task_t task; /* first */
     cake_store_t *store;
@@ -49,6 +50,8 @@ typedef struct cake__store_pull {
     bool is_refused;      /* the sender has no place for it now */
     bool was_slow;        /* the sender has taken its time for the answer */
     uint32_t idle_rounds; /* answers in a row that brought nothing, at once */
+    cake_work_t reading;  /* of answer.rows */
+    int reading_err;
     cake_post_t step; /* submits the task in another turn; in a repair also for the next piece that needs no message */
 } pull_t;
 
@@ -202,6 +205,63 @@ static void on_step(void *arg)
     cake__lane_submit(pull->keyspace->lane, &pull->task);
 }
 
+static int on_own_row(void *arg, const cake_row_t *row)
+{
+    const cake__value_t value = cake__row_value(row);
+    cake__own_row_t *own = arg;
+    own->dot = cake__row_record(row).dot;
+    if (value.expires)
+        own->lineage = cake__deadline_lineage(value.value);
+    return 0;
+}
+
+static void read_rows(void *arg)
+{
+    pull_t *pull = arg;
+    const cake__compared_t *compared = &pull->answer.compared;
+    cake_storage_t *storage = pull->store->storage;
+    cake_slice_t keyspace = cake__slice_str(pull->keyspace->name);
+    for (size_t i = 0; i < compared->absent_count && pull->reading_err == 0; i++) {
+        cake__own_row_t *row = &pull->answer.rows[i];
+        if (row->dot.seq != 0)
+            pull->reading_err = storage->ops->fetch(storage, keyspace, &compared->absent[i], 1, on_own_row, row);
+    }
+}
+
+static void on_rows(void *arg)
+{
+    pull_t *pull = arg;
+    if (pull->reading_err == 0) {
+        on_step(pull);
+        return;
+    }
+    release_answer(pull);
+    end_pull(pull, cake_strerror(pull->reading_err));
+}
+
+/* What our extensions come from stands only in their rows. Those that are needed get a seq, and are read before the
+ * answer is staged. False: none is. */
+static bool reads_rows(pull_t *pull)
+{
+    cake__session_answer_t *answer = &pull->answer;
+    for (size_t i = 0; i < answer->compared.absent_count && pull->reading_err == 0; i++) {
+        if (!cake__receiver_needs_row(pull->receiver, &answer->compared.absent[i]))
+            continue;
+        if (answer->rows == NULL)
+            answer->rows = cake__calloc(pull->store->alloc, answer->compared.absent_count, sizeof *answer->rows);
+        if (answer->rows == NULL)
+            pull->reading_err = CAKE_ENOMEM;
+        else
+            answer->rows[i].dot.seq = 1;
+    }
+    if (answer->rows == NULL && pull->reading_err == 0)
+        return false;
+    answer->compared.rows = answer->rows;
+    pull->reading = (cake_work_t){.run = read_rows, .done = on_rows, .arg = pull};
+    cake__store_read(pull->store, cake__slice_str(pull->keyspace->name), &pull->reading);
+    return true;
+}
+
 static void take_answer(pull_t *pull, cake_reply_t *reply);
 
 static void take_place(pull_t *pull)
@@ -310,7 +370,7 @@ static void take_answer(pull_t *pull, cake_reply_t *reply)
         take_place(pull);
     if (may_ask_ahead(pull) && ask_next(pull) == 0)
         step_later(pull); /* once the request has left */
-    else
+    else if (!reads_rows(pull))
         on_step(pull);
 }
 
