@@ -42,7 +42,8 @@ pkg_check_modules(SQLITE REQUIRED IMPORTED_TARGET sqlite3)
 pkg_check_modules(LMDB REQUIRED IMPORTED_TARGET lmdb)
 pkg_check_modules(ZSTD REQUIRED IMPORTED_TARGET libzstd)
 pkg_check_modules(XXHASH REQUIRED IMPORTED_TARGET libxxhash)
-pkg_check_modules(LUA REQUIRED IMPORTED_TARGET lua5.1) # for which scripts are written; later ones differ
+# Scripts are written for Lua 5.1, and expect these two of its libraries; later versions differ.
+pkg_check_modules(LUA REQUIRED IMPORTED_TARGET lua5.1-cjson lua5.1-bitop lua5.1)
 if(CAKE_PROGRAMS)
   pkg_check_modules(MICROHTTPD REQUIRED IMPORTED_TARGET libmicrohttpd)
   pkg_check_modules(JANSSON REQUIRED IMPORTED_TARGET jansson)
