@@ -255,6 +255,16 @@ static bool is_short(const read_at_t *read, size_t place, bool may_come)
     return place < read->tally.missing_count && read->tally.missing[place].count > coming;
 }
 
+/* Whether the newest answer is a document of which another replica knows nothing. That one has not got it yet, or has
+ * dropped its tombstone. */
+static bool is_contested(const read_at_t *read)
+{
+    bool is_unknown_somewhere = false;
+    for (size_t i = 0; i < read->asked_count; i++)
+        is_unknown_somewhere |= read->asked[i].has_answered && read->asked[i].hlc == 0;
+    return read->best.is_known && !read->best.record.is_tombstone && is_unknown_somewhere;
+}
+
 /* Whether an answer counts for the level. A node outside the cluster may still have what was deleted while it was away:
  * it counts for none. */
 static bool takes_answer(const read_at_t *read, uint32_t registry, bool is_outside)
@@ -263,13 +273,19 @@ static bool takes_answer(const read_at_t *read, uint32_t registry, bool is_outsi
            (!is_outside && cake__level_takes_answer(read->store, read->level, registry, false));
 }
 
-/* Whether all answers count: all nodes know the same replicas. */
+/* Whether all answers count: all nodes know the same replicas. At one, two and three that matters only if a node
+ * may have been forgotten without knowing it yet, and has what was deleted since. */
 static bool do_all_agree(const read_at_t *read)
 {
-    bool all = read->is_current && takes_answer(read, read->registry, false);
-    for (size_t i = 1; i < read->asked_count; i++)
-        all &= !read->asked[i].has_answered || takes_answer(read, read->asked[i].registry, read->asked[i].is_outside);
-    return all;
+    const cake_store_t *store = read->store;
+    bool all = read->is_current && takes_answer(read, read->registry, cake__settle_is_outside(store));
+    bool know_same = read->registry == store->settling->registry;
+    for (size_t i = 1; i < read->asked_count; i++) {
+        const struct asked *asked = &read->asked[i];
+        all &= !asked->has_answered || takes_answer(read, asked->registry, asked->is_outside);
+        know_same &= !asked->has_answered || cake__settle_standing(store, asked->registry) != CAKE__KNOWS_OTHERS;
+    }
+    return all && (know_same || !is_contested(read));
 }
 
 /* Whether the newest answer may have been deleted since it was given. */
@@ -279,11 +295,7 @@ static bool is_doubtful(const read_at_t *read)
     const cake_record_t *best = &read->best.record;
     cake__held_t *keyspace;
     cake_record_t now;
-    bool is_unknown_somewhere = false;
-    for (size_t i = 0; i < read->asked_count; i++)
-        is_unknown_somewhere |= read->asked[i].has_answered && read->asked[i].hlc == 0;
-    if (!read->best.is_known || best->is_tombstone || !is_unknown_somewhere ||
-        cake__keyspace_find(read->store, keyspace_of(read), false, &keyspace) != 0)
+    if (!is_contested(read) || cake__keyspace_find(read->store, keyspace_of(read), false, &keyspace) != 0)
         return false;
     if (cake_orswot_get(keyspace->set, &read->id, &now) && cake__dot_equal(now.dot, best->dot))
         return false;
