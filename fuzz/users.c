@@ -8,7 +8,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     char message[CAKE_USERS_MESSAGE_MAX];
     cake_users_t *users;
     int err = cake_users_parse(cake__slice(data, size), NULL, &users, message);
-    CAKE_ASSERT(err == 0 ? cake_users_count(users) > 0 : err == CAKE_EPARSE && users == NULL && message[0] != '\0');
+    CAKE_ASSERT(err == 0 ? cake_users_count(users) > 0 : users == NULL && message[0] != '\0');
     for (size_t i = 0; err == 0 && i < cake_users_count(users); i++) {
         const cake_user_t *user = cake_users_at(users, i);
         const char *keyspace = cake_user_keyspace(user, 0);

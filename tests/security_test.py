@@ -1,7 +1,10 @@
 #!/usr/bin/env python3
 """Cluster keys and certificates of `datacake serve`: who is let in, who is refused and why, changing both without a restart.
-And the certificate that its HTTP clients see.
+And the certificate that its HTTP clients see, and their users.
 Usage: security_test.py BIN_DIR [NAME...]"""
+import base64
+import json
+import re
 import signal
 import socket
 import subprocess
@@ -383,6 +386,132 @@ def test_certificates_for_https_are_checked_before_anything_starts(cluster):
     tls.key.chmod(0o644)
     cluster.tls = tls
     says(cluster.add("--storage", "memory"), f"others can read {tls.key}")
+
+
+def make_user(path, name, *words):
+    """Returns the headers by which it logs in. Its password is in a file of its name."""
+    made = run("user", str(path), name, *words)
+    assert made.status == 0, made.err
+    (path.parent / name).write_bytes(made.out)
+    return {"Authorization": "Basic " + base64.b64encode(name.encode() + b":" + made.out.strip()).decode()}
+
+
+def test_users_keep_to_their_rights_on_every_route(cluster):
+    users, token = cluster.dir / "users", cluster.dir / "token"
+    token.write_text("s3cret\n")
+    admin, reader, writer = (make_user(users, right, right) for right in ("admin", "read", "write"))
+    shop = make_user(users, "shop", "read", "write", "keyspace=web", "prefix=a/", "prefix=b%20")
+    node = cluster.add("--storage", "memory", "--users", str(users), "--http-token", str(token))
+    wrong = [{}, {"Authorization": "Basic"}, {"Authorization": "Basic ="}, {"Authorization": "Basic " + "QUFB" * 999},
+             *({"Authorization": "Basic " + base64.b64encode(text).decode()} for text in (b"admin", b"admin:", b"admin:s3cret"))]
+    for headers in wrong:
+        assert node.ask("GET", "/kv", headers=headers).status == 401
+    assert node.ask("PUT", "/kv/other/k", b"1", {"Authorization": "Bearer s3cret"}).status == 200
+
+    def may(headers, method, path):
+        connection = node.client()
+        connection.request(method, path, b"1" if method == "PUT" else None, headers)
+        status = connection.getresponse().status
+        connection.close()
+        assert status != 401 and status < 500, (method, path, status)
+        return status != 403
+    for pattern, item in node.ask("GET", "/openapi.json").json()["paths"].items():
+        for method in (name.upper() for name in item if name != "parameters" and "security" not in item[name]):
+            def at(keyspace, key, pattern=pattern):
+                return re.sub("{[^}]*}", key, pattern.replace("{keyspace}", keyspace).replace("{id}", "9"), count=1).replace("{", "a%2F")
+            own, has_key = at("web", "a%2F1"), pattern.count("{") > 1
+            is_admin = pattern in ("/verify", "/members/{id}")
+            is_sifted = pattern in ("/kv", "/watch/{keyspace}") or (method, pattern) == ("POST", "/kv/{keyspace}")
+            is_add = method == "POST" and pattern.startswith("/counters")
+            told = [may(who, method, own) for who in (admin, reader, writer, shop)]
+            assert told == [True, method == "GET", method != "GET" and not is_admin and not is_add, has_key or is_sifted], (method, own)
+            assert may(shop, method, at("web", "a")) == is_sifted, (method, pattern)
+            assert may(shop, method, at("other", "a%2F1")) == (pattern == "/kv"), (method, pattern)
+
+    lines = [line for key in ("a/1", "b 1", "c") for line in (
+        {"key": key, "value": "v"}, {"map": key + "m", "field": "a/", "value": "v"}, {"counter": key + "n", "value": 1})]
+    body = "".join(json.dumps(line) + "\n" for line in lines)
+    written = node.ask("POST", "/kv/web", body, shop).json()
+    assert [(error["line"], error["code"]) for error in written["errors"]] == [(n, "not_permitted") for n in (7, 8, 9)], written
+    assert node.ask("GET", "/kv/web/c", headers=admin).status == 404
+    assert node.ask("POST", "/kv/web", body, admin).json()["failed"] == 0
+    assert [keyspace["name"] for keyspace in node.ask("GET", "/kv", headers=shop).json()["keyspaces"]] == ["web"]
+    login = ("--http-user", "shop", "--http-password", str(cluster.dir / "shop"))
+    exported = [json.loads(line) for line in node.run("export", "web", "--prefix", "b ", *login).out.splitlines()]
+    assert [line.get("key") or line.get("map") or line["counter"] for line in exported] == ["b 1", "b 1m", "b 1n"]
+    assert node.ask("GET", "/kv/web?prefix=b+&after=a", headers=shop).body.count(b"\n") == 1
+    refused(node.run("ls", "web", *login), 5, "a%2F or b%20")
+    refused(node.run("ls", "web"), 5, "--http-user")
+    refused(node.run("ls", "web", "--http-user", "shop"), 2, "--http-password")
+
+
+def test_users_change_while_clients_watch(cluster):
+    users = cluster.dir / "users"
+    admin, shop = make_user(users, "admin", "admin"), make_user(users, "shop", "read", "prefix=b")
+    node = cluster.add("--storage", "memory", "--users", str(users))
+    assert node.ask("GET", "/kv").headers["WWW-Authenticate"].startswith("Basic")
+
+    def put(*paths):
+        assert all(node.ask("PUT", path, b"1", admin).status == 200 for path in paths)
+
+    def hear(stream):
+        event = json.loads(next(line for line in stream if line.startswith(b"data: "))[6:])
+        return event.get("key") or event["map"]
+
+    def change(*words):
+        count = log_of(node).count("read again: ")
+        assert run("user", str(users), "shop", *words).status == 0
+        node.process.send_signal(signal.SIGHUP)
+        wait_for("the new users", lambda: log_of(node).count("read again: ") > count)
+    put("/kv/web/a0")
+    streams = []
+    for query in ("", "?after="):
+        connection = node.client()
+        connection.request("GET", "/watch/web" + query, headers=shop)
+        streams.append(connection.getresponse())
+    put("/kv/web/a1", "/maps/web/a2/b", "/maps/web/b1/a")
+    assert [hear(stream) for stream in streams] == ["b1", "b1"]
+    change("read", "prefix=c")
+    put("/kv/web/b2", "/kv/web/c1")
+    assert [hear(stream) for stream in streams] == ["c1", "c1"]
+    good = users.read_text()
+    users.write_text(good + "eve hunter2 admin\n")
+    node.process.send_signal(signal.SIGHUP)
+    says(node, "line 4: word 2")
+    assert "hunter2" not in log_of(node) and node.ask("GET", "/kv/web/c1", headers=shop).status == 200
+    users.write_text(good)
+    change("--new-password")
+    put("/kv/web/c2")
+    assert all(b"data: " not in stream.read() for stream in streams)
+    assert node.ask("GET", "/kv/web/c1", headers=shop).status == 401
+
+
+def test_the_command_changes_one_line_of_a_file_of_users(cluster):
+    users = cluster.dir / "users"
+
+    def user(*words, stdin=b""):
+        return run("user", str(users), *words, stdin=stdin)
+    make_user(users, "anna", "admin")
+    assert users.stat().st_mode & 0o777 == 0o600
+    assert user("shop", "read", "--password", "-", stdin=b"sixteen or more bytes\r\n").out == b""
+    before = users.read_text().replace(" read\n", "\tread # the till\n")
+    users.write_bytes(before.replace("\n", "\r\n").encode("utf-16"))
+    users.chmod(0o640)
+    assert user("shop", "write", "prefix=a").out == b""
+    after = before.replace("\tread #", " write prefix=a #")
+    for words, status, text in ((("shop", "raed"), 2, "line 3: word 3"), (("shop",), 2, "--new-password"),
+                                (("eve", "--remove"), 1, "no user eve"), (("eve", "read\nx"), 2, "one word"),
+                                (("e:ve", "read"), 2, "a name"), (("eve", "read", "--password", "-"), 2, "16 characters")):
+        refused(user(*words, stdin=b"hunter2"), status, text)
+    assert users.read_text() == after and users.stat().st_mode & 0o777 == 0o640
+    assert user("anna", "--remove").status == 0
+    refused(user("shop", "--remove"), 2, "the last user")
+    users.write_bytes(users.read_text().replace("\n", "\r\n").encode("utf-16"))
+    node = cluster.add("--storage", "memory", "--users", str(users), "--max-memory-mib", "1")
+    shop = {"Authorization": "Basic " + base64.b64encode(b"shop:sixteen or more bytes").decode()}
+    assert [node.ask("PUT", f"/kv/web/a{n}", b"x" * 600_000, shop).status for n in (1, 2)] == [200, 507]
+    refused(run("serve", "--node-id", "1", "--data-dir", str(cluster.dir / "none"), "--max-memory-mib", "1"), 2, "--storage memory")
+    refused(run("serve", "--node-id", "1", "--storage", "memory", "--users", "/dev/null"), 2, "no user in it")
 
 
 sys.exit(main(globals()))

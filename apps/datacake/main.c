@@ -15,7 +15,7 @@ static const command_t *const commands[] = {
     &serve_command,     &put_command,     &expire_command, &get_command,     &del_command,    &ls_command,
     &keyspaces_command, &import_command,  &export_command, &members_command, &status_command, &watch_command,
     &verify_command,    &forget_command,  &demo_command,   &bench_command,   &sim_command,    &keygen_command,
-    &backup_command,    &restore_command, &count_command,  &drop_command,
+    &backup_command,    &restore_command, &count_command,  &drop_command,    &user_command,
 };
 
 #define COMMAND_COUNT (sizeof(commands) / sizeof(commands[0]))

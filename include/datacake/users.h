@@ -35,7 +35,7 @@ enum cake_right { CAKE_MAY_READ = 1, CAKE_MAY_WRITE = 2, CAKE_MAY_ADMIN = 4 };
 #define CAKE_PASSWORD_HASH_MAX 105u /* as text, with its zero */
 
 /* The text is not needed afterwards; alloc, which may be NULL, is copied. CAKE_EPARSE: message names the line and the
- * cause, and never quotes what may be a password. A text without any user is refused too. CAKE_ENOMEM. */
+ * cause, and never quotes what may be a password. CAKE_ENOTFOUND: it has no user. CAKE_ENOMEM. */
 CAKE_API int cake_users_parse(cake_slice_t text, const cake_alloc_t *alloc, cake_users_t **users,
                               char message[CAKE_USERS_MESSAGE_MAX]);
 /* A set is freed when it was released once more than it was retained. Both take NULL. */

@@ -222,7 +222,7 @@ static int take_lines(cake_users_t *users, size_t len, char *message)
     }
     if (users->count == 0) {
         snprintf(message, CAKE_USERS_MESSAGE_MAX, "there is no user in it");
-        return CAKE_EPARSE;
+        return CAKE_ENOTFOUND;
     }
     cake__sort(users->users, users->count, sizeof(cake_user_t), compare_users);
     for (const cake_user_t *user = users->users + 1; user < users->users + users->count; user++)

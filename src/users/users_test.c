@@ -84,7 +84,7 @@ static void errors_name_line_and_cause_and_no_password(void **state)
     for (size_t i = 0; i < CAKE_COUNT_OF(rows); i++) {
         char message[CAKE_USERS_MESSAGE_MAX];
         cake_users_t *users;
-        assert_int_equal(cake_users_parse(S(rows[i][0]), NULL, &users, message), CAKE_EPARSE);
+        assert_int_equal(cake_users_parse(S(rows[i][0]), NULL, &users, message), i == 0 ? CAKE_ENOTFOUND : CAKE_EPARSE);
         assert_null(users);
         if (strstr(message, rows[i][1]) != message || strstr(message, "hunter2") != NULL)
             fail_msg("%s: %s", rows[i][0], message);

@@ -3,6 +3,7 @@
 
 #include "client/client_tls.h"
 #include "input/token.h"
+#include "input/users_file.h"
 
 #include <errno.h>
 #include <netdb.h>
@@ -25,7 +26,7 @@
 struct client {
     char url[300], host[256], port[8];
     const char *address; /* url behind its scheme */
-    char *token;
+    char *authorization;
     client_tls_t *tls; /* NULL: plain HTTP */
     int socket;        /* -1: not connected */
     bool is_reused;
@@ -81,7 +82,7 @@ static int parse_url(client_t *client, const char *url)
     return 0;
 }
 
-int client_open(const char *url, const char *token, const char *ca_file, client_t **out)
+int client_open(const char *url, const char *authorization, const char *ca_file, client_t **out)
 {
     *out = NULL;
     client_t *client = calloc(1, sizeof(*client));
@@ -89,7 +90,7 @@ int client_open(const char *url, const char *token, const char *ca_file, client_
         return CAKE_ENOMEM;
     client->socket = -1;
     int err = parse_url(client, url);
-    if (err == 0 && token != NULL && (client->token = strdup(token)) == NULL)
+    if (err == 0 && authorization != NULL && (client->authorization = strdup(authorization)) == NULL)
         err = CAKE_ENOMEM;
     if (err == 0 && strncmp(client->url, "https", 5) == 0)
         err = client_tls_new(ca_file, &client->tls);
@@ -117,7 +118,7 @@ void client_close(client_t *client)
         return;
     disconnect(client);
     client_tls_free(client->tls);
-    free(client->token);
+    free(client->authorization);
     free(client);
 }
 
@@ -392,8 +393,8 @@ static int send_request(client_t *client, const char *method, const char *path, 
 {
     text_t head = TEXT_INIT(0);
     text_printf(&head, "%s %s HTTP/1.1\r\nHost: %s\r\n", method, path, client->address);
-    if (client->token != NULL)
-        text_printf(&head, "Authorization: Bearer %s\r\n", client->token);
+    if (client->authorization != NULL)
+        text_printf(&head, "Authorization: %s\r\n", client->authorization);
     if (body != NULL)
         text_printf(&head, "Content-Length: %zu\r\n", len);
     if (body != NULL && strcmp(method, "POST") == 0) /* documents, a line each: nothing is to be found out */
@@ -437,31 +438,69 @@ int client_request(client_t *client, const char *method, const char *path, const
 
 /* ---- for commands ------------------------------------------------------------------------------------------------ */
 
-/* DATACAKE_HTTP_TOKEN names a file, too. Who puts the token itself there does not want to see it in a message. */
-static int read_token(const args_t *args, tokens_t *tokens)
+/* A flag, or else the variable. NULL: neither. */
+static const char *setting(const args_t *args, const char *flag, const char *variable)
 {
-    const char *flag = args_value(args, "http-token", NULL),
-               *path = flag != NULL ? flag : getenv("DATACAKE_HTTP_TOKEN");
+    const char *value = args_value(args, flag, getenv(variable));
+    return value != NULL && *value != 0 ? value : NULL;
+}
+
+/* DATACAKE_HTTP_TOKEN names a file, too. Who puts the token itself there does not want to see it in a message. */
+static int read_token(const args_t *args, text_t *authorization)
+{
+    const char *path = setting(args, "http-token", "DATACAKE_HTTP_TOKEN");
     char message[PLAIN_MESSAGE_MAX];
-    tokens->count = 0;
-    if (path == NULL || *path == 0 || tokens_read(path, tokens, message) == 0)
+    tokens_t tokens;
+    if (path == NULL)
         return 0;
-    if (flag != NULL)
-        return fail(args, EXIT_USAGE, "--http-token %s: %s", flag, message);
+    if (tokens_read(path, &tokens, message) == 0) {
+        text_printf(authorization, "Bearer %s", tokens.tokens[0]);
+        return 0;
+    }
+    if (args_has(args, "http-token"))
+        return fail(args, EXIT_USAGE, "--http-token %s: %s", path, message);
     return fail(args, EXIT_USAGE, "DATACAKE_HTTP_TOKEN has to name a file that holds the token: %s", message);
+}
+
+/* Commands that open several clients read it for each, which standard input does not allow. */
+static int read_password(const args_t *args, const char *user, text_t *authorization)
+{
+    const char *path = setting(args, "http-password", "DATACAKE_HTTP_PASSWORD");
+    char message[PLAIN_MESSAGE_MAX] = "give one", password[CAKE_PASSWORD_MAX + 1];
+    text_t both = TEXT_INIT(0);
+    if (path == NULL || strcmp(path, "-") == 0 || password_read(path, password, message) != 0)
+        return fail(args, EXIT_USAGE,
+                    "--http-password or DATACAKE_HTTP_PASSWORD has to name a file with the user's password: %s",
+                    message);
+    text_printf(&both, "%s:%s", user, password);
+    text_add(authorization, "Basic ");
+    base64_encode(authorization, both.data, both.len);
+    authorization->failed |= both.failed;
+    text_free(&both);
+    return 0;
+}
+
+/* A flag goes before a variable, and a user before a token. */
+static int read_authorization(const args_t *args, text_t *authorization)
+{
+    const char *user = setting(args, "http-user", "DATACAKE_HTTP_USER");
+    if (user == NULL && args_has(args, "http-password"))
+        return fail(args, EXIT_USAGE, "--http-password needs --http-user NAME");
+    if (user == NULL || (args_has(args, "http-token") && !args_has(args, "http-user")))
+        return read_token(args, authorization);
+    return read_password(args, user, authorization);
 }
 
 int client_to(const args_t *args, const char *url, client_t **out)
 {
-    tokens_t tokens;
-    const char *ca_file = args_value(args, "http-ca", getenv("DATACAKE_HTTP_CA"));
+    text_t authorization = TEXT_INIT(0);
+    const char *ca_file = setting(args, "http-ca", "DATACAKE_HTTP_CA");
     *out = NULL;
-    int status = read_token(args, &tokens);
+    int status = read_authorization(args, &authorization);
     if (status != 0)
         return status;
-    if (ca_file != NULL && *ca_file == 0)
-        ca_file = NULL;
-    int err = client_open(url, tokens.count == 0 ? NULL : tokens.tokens[0], ca_file, out);
+    int err = authorization.failed ? CAKE_ENOMEM : client_open(url, authorization.data, ca_file, out);
+    text_free(&authorization);
     if (err == CAKE_EPARSE)
         return fail(
             args, EXIT_USAGE,
@@ -497,7 +536,10 @@ int client_explain(const response_t *response, char *message, size_t size)
     const char *text = json_string_value(json_object_get(error, "message"));
     int status = EXIT_OTHER;
     if (response->status == 401)
-        snprintf(message, size, "the node wants its token: give --http-token FILE");
+        snprintf(message, size, "%s",
+                 text != NULL && strstr(text, "Basic") != NULL
+                     ? "the node wants a user and its password: give --http-user NAME and --http-password FILE"
+                     : "the node wants its token: give --http-token FILE");
     else if (text != NULL)
         snprintf(message, size, "%s", text);
     else

@@ -22,10 +22,10 @@ typedef struct response {
     text_t body;    /* empty when a body_fn took it */
 } response_t;
 
-/* url: "http://host:port", "https://host:port" or "host:port", which means http. token may be NULL. ca_file too: then
- * https trusts the authorities of the system. The first request connects. CAKE_EPARSE, CAKE_EINVAL (no authority in
- * ca_file), CAKE_ENOMEM. */
-int client_open(const char *url, const char *token, const char *ca_file, client_t **out);
+/* url: "http://host:port", "https://host:port" or "host:port", which means http. authorization, the value of that
+ * header, may be NULL. ca_file too: then https trusts the authorities of the system. The first request connects.
+ * CAKE_EPARSE, CAKE_EINVAL (no authority in ca_file), CAKE_ENOMEM. */
+int client_open(const char *url, const char *authorization, const char *ca_file, client_t **out);
 void client_close(client_t *client);
 const char *client_url(const client_t *client);
 
@@ -41,6 +41,8 @@ const char *client_message(const client_t *client); /* of the last failure: "Con
 #define CLIENT_FLAGS                                                                                                   \
     {"http", "URL", "the node to talk to, http:// or https:// (DATACAKE_HTTP, or http://127.0.0.1:8001)"},             \
         {"http-ca", "FILE", "trust its authorities for https, not the system's (DATACAKE_HTTP_CA names one, too)"},    \
+        {"http-user", "NAME", "log in as this user (DATACAKE_HTTP_USER)"},                                             \
+        {"http-password", "FILE", "with the password in this file (DATACAKE_HTTP_PASSWORD names one, too)"},           \
     {                                                                                                                  \
         "http-token", "FILE", "send the token in this file (DATACAKE_HTTP_TOKEN names one, too)"                       \
     }
@@ -52,7 +54,7 @@ const char *client_message(const client_t *client); /* of the last failure: "Con
 
 int client_ttl(const args_t *args, uint64_t *seconds); /* 0: it was not given. As args_number */
 
-/* Opens a client as --http, --http-token and --http-ca say. Returns 0, or prints what is wrong and returns the exit
+/* Opens a client as CLIENT_FLAGS say. Returns 0, or prints what is wrong and returns the exit
  * status. */
 int client_from_args(const args_t *args, client_t **out);
 /* The same, but for the node at url. */

@@ -303,6 +303,8 @@ int http_start(const http_options_t *options, int socket, http_t **out)
 
     bool has_ticks = false;
     http->tokens = *options->tokens;
+    http->users = cake_users_retain(options->users);
+    http->has_users = options->users != NULL;
     http->asks_token = options->tokens->count > 0;
     int err = cake_node_watch(options->node, membership_changed, http, &http->membership_watch);
     if (err == 0 && pthread_create(&http->tick_thread, NULL, run_ticks, http) != 0)
@@ -396,6 +398,7 @@ void http_stop(http_t *http)
     pthread_mutex_destroy(&http->counted_lock);
     if (http->accept_wake >= 0)
         close(http->accept_wake);
+    cake_users_release(http->users);
     explicit_bzero(&http->tokens, sizeof(http->tokens));
     free(http);
 }

@@ -11,6 +11,7 @@
 
 #include <datacake/node.h>
 #include <datacake/store.h>
+#include <datacake/users.h>
 
 #include "input/token.h"
 #include "server/http_certificate.h"
@@ -20,6 +21,7 @@ typedef struct http http_t;
 
 typedef struct http_options {
     const tokens_t *tokens;         /* copied; of none, none is asked for */
+    cake_users_t *users;            /* retained; NULL: none */
     http_certificate_t certificate; /* borrowed */
     cake_node_t *node;
     cake_store_t *store;
@@ -53,6 +55,8 @@ void http_readiness(http_t *http, cake_readiness_t *out);
 
 /* Replaces the tokens that clients have to send. */
 void http_set_tokens(http_t *http, const tokens_t *tokens);
+/* Replaces the users of a server that began with some. Retains them. */
+void http_set_users(http_t *http, cake_users_t *users);
 /* For new connections; those that are there go on with the old one. Takes the certificate over. CAKE_EBUSY: too
  * many older ones still have clients. */
 int http_set_certificate(http_t *http, http_certificate_t *certificate);

@@ -114,7 +114,7 @@ enum MHD_Result request_respond(request_t *request, unsigned status, struct MHD_
         MHD_add_response_header(response, "Allow", allowed);
     }
     if (status == 401)
-        MHD_add_response_header(response, "WWW-Authenticate", "Bearer");
+        access_challenge(request, response);
     if (status == 503)
         MHD_add_response_header(response, "Retry-After", "1");
     if (atomic_load(&request->http->is_draining))

@@ -174,9 +174,17 @@ static void end_line(request_t *request, bulk_t *bulk)
         err = CAKE_EINVAL;
         message = "the ttl of a request is not for counters: give this one a line {\"counter\", \"expires\"}";
     }
+    if (err == 0 && request->user != NULL && !cake_user_may(request->user, 0, request->keyspace, line.key)) {
+        err = CAKE_EUNAUTHENTICATED;
+        message = "this user has only the keys that begin with its prefixes";
+    }
     bulk->is_held = err == 0 && bulk->count > 0 && batch_of(&line) != bulk->holds;
     if (err != 0)
-        note_bad_line(bulk, err == CAKE_ETOOBIG ? "too_large" : "invalid_argument", message);
+        note_bad_line(bulk,
+                      err == CAKE_ETOOBIG            ? "too_large"
+                      : err == CAKE_EUNAUTHENTICATED ? "not_permitted"
+                                                     : "invalid_argument",
+                      message);
     else if (!bulk->is_held)
         add_item(bulk, &line);
     line_free(&line);

@@ -30,12 +30,13 @@ static json_t *hex(uint64_t value)
 typedef struct keyspace_list {
     json_t *array;
     uint64_t total, max;
+    const cake_user_t *user; /* NULL: anybody */
 } keyspace_list_t;
 
 static void add_keyspace(void *arg, const cake_keyspace_info_t *info)
 {
     keyspace_list_t *list = arg;
-    if (list->total++ >= list->max)
+    if ((list->user != NULL && !cake_user_has_keyspace(list->user, info->name)) || list->total++ >= list->max)
         return;
     json_array_append_new(list->array,
                           json_pack("{s:s,s:o,s:o,s:o}", "name", info->name, "live", number(info->live), "tombstones",
@@ -50,7 +51,7 @@ static int pass_over(void *arg, const char *name)
 enum MHD_Result info_keyspaces(request_t *request)
 {
     cake_store_t *store = request->http->options.store;
-    keyspace_list_t list = {.array = json_array(), .max = UINT64_MAX};
+    keyspace_list_t list = {.array = json_array(), .max = UINT64_MAX, .user = request->user};
     int err = cake_store_keyspaces(store, pass_over, NULL); /* says whether these are all */
     if (err == 0)
         err = cake_store_keyspace_info(store, add_keyspace, &list);

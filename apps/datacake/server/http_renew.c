@@ -1,16 +1,9 @@
-/* http_renew.c: tokens and certificates that change while the server runs. libmicrohttpd cannot change a
+/* http_renew.c: certificates that change while the server runs. libmicrohttpd cannot change a
  * certificate. So new connections go to another daemon, and the one before it serves its own until they have gone.
  * Those who watch may stay for ever: when all places for such daemons are taken, the streams of the oldest one end. */
 #include "server/http_request.h"
 
 #include <string.h>
-
-void http_set_tokens(http_t *http, const tokens_t *tokens)
-{
-    pthread_mutex_lock(&http->lock);
-    http->tokens = *tokens;
-    pthread_mutex_unlock(&http->lock);
-}
 
 static bool has_clients(struct MHD_Daemon *daemon)
 {

@@ -5,7 +5,6 @@
 
 #include <arpa/inet.h>
 #include <assert.h>
-#include <netdb.h>
 #include <netinet/in.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -228,50 +227,6 @@ static void check_query(request_t *request)
                        "consistency is none, one, two, three, quorum, local_quorum, each_quorum or all");
 }
 
-static void write_address(struct MHD_Connection *connection, char out[HTTP_ADDRESS_MAX])
-{
-    const union MHD_ConnectionInfo *info = MHD_get_connection_info(connection, MHD_CONNECTION_INFO_CLIENT_ADDRESS);
-    const struct sockaddr *address = info == NULL ? NULL : info->client_addr;
-    socklen_t len =
-        address != NULL && address->sa_family == AF_INET6 ? sizeof(struct sockaddr_in6) : sizeof(struct sockaddr_in);
-    if (address == NULL || getnameinfo(address, len, out, HTTP_ADDRESS_MAX, NULL, 0, NI_NUMERICHOST) != 0)
-        snprintf(out, HTTP_ADDRESS_MAX, "an unknown address");
-}
-
-static void check_token(request_t *request)
-{
-    http_t *http = request->http;
-    const char *given = header(request, "Authorization");
-    if (!http->asks_token)
-        return;
-    pthread_mutex_lock(&http->lock);
-    bool is_right = given != NULL && strncasecmp(given, "Bearer ", 7) == 0 && tokens_have(&http->tokens, given + 7);
-    if (!is_right && given != NULL) {
-        http->wrong_tokens++;
-        write_address(request->connection, http->wrong_token_from);
-    }
-    pthread_mutex_unlock(&http->lock);
-    if (!is_right)
-        request_refuse(request, 401, "unauthorized", "send the token: Authorization: Bearer TOKEN");
-}
-
-void http_tell_tokens(http_t *http)
-{
-    char from[HTTP_ADDRESS_MAX] = "";
-    uint64_t count = 0, now_ms = monotonic_ms();
-    pthread_mutex_lock(&http->lock);
-    if (http->wrong_tokens > 0 && now_ms >= http->wrong_tokens_next_ms) {
-        count = http->wrong_tokens;
-        memcpy(from, http->wrong_token_from, sizeof(from));
-        http->wrong_tokens = 0;
-        http->wrong_tokens_next_ms = now_ms + HTTP_WRONG_TOKENS_MS;
-    }
-    pthread_mutex_unlock(&http->lock);
-    if (count > 0)
-        log_line(http->options.log, CAKE_LOG_WARN, "HTTP requests with a wrong token: %llu, the last one from %s",
-                 (unsigned long long)count, from);
-}
-
 /* An address, a name that no stranger can give out (one without a dot, or of .localhost), or one of the operator. */
 static bool is_name_of_ours(const http_t *http, const char *host)
 {
@@ -312,7 +267,7 @@ static bool came_over_loopback(const request_t *request)
  *   - any whose name has been made to lead to this machine (DNS rebinding), so that it and we look like one site.
  *     All browsers send Accept-Language, and Sec-Fetch-* only by https, where such a name has no certificate (Node.js,
  *     which is none, sends Accept-Language and Sec-Fetch-Mode).
- *     Where a token is asked for, the page does not know it. */
+ *     Where a token or password is asked for, the page does not know it. */
 static void check_site(request_t *request)
 {
     const char *site = header(request, "Sec-Fetch-Site"), *origin = header(request, "Origin");
@@ -324,7 +279,7 @@ static void check_site(request_t *request)
         request_refuse(request, 403, "forbidden", "pages of other sites may not write here");
     bool has_language = header(request, "Accept-Language") != NULL && header(request, "Sec-Fetch-Mode") == NULL;
     bool is_of_browser = origin != NULL || has_language;
-    if (is_of_browser && site == NULL && host != NULL && !request->http->asks_token &&
+    if (is_of_browser && site == NULL && host != NULL && !request->http->asks_token && !request->http->has_users &&
         !is_name_of_ours(request->http, host) && came_over_loopback(request))
         request_refuse(request, 403, "forbidden", "%.100s is no name of this node; if it is, start it with --http-name",
                        host);
@@ -395,13 +350,15 @@ static enum MHD_Result request_begin(request_t *request, const char *method, con
     request->path = path_of(request->uri);
     find_route(request, parts);
     if (request->route == NULL || !request->route->is_open)
-        check_token(request);
+        access_log_in(request);
     if (request->refusal == 0)
         check_site(request);
     if (request->refusal == 0)
         take_names(request, parts);
     if (request->refusal == 0)
         check_query(request);
+    if (request->refusal == 0)
+        access_check(request);
     if (request->refusal == 0 && !http_enter(request->http)) {
         request_refuse(request, 503, "closing", "this node is stopping");
     } else if (request->refusal == 0) {
@@ -505,6 +462,7 @@ void request_completed(void *cls, struct MHD_Connection *handle, void **own, enu
         request->route->end(request);
     cake_doc_free(request->answer.doc);
     request_drop_body(request);
+    cake_users_release(request->users);
     free(request->uri);
     free(request);
 }

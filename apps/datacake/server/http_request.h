@@ -53,6 +53,8 @@ typedef struct route {
     unsigned method;            /* of http_method_t */
     const char *const *queries; /* names it takes, NULL at the end */
     bool is_open;               /* needs no token */
+    unsigned rights;            /* that a user needs beside read for GET, and write for the others */
+    bool is_sifted;             /* the route itself keeps a user to its keys, as it comes to them */
     /* All of these but finish may be NULL.
      *   begin    the headers are there
      *   body     takes up to *len bytes, and sets *len to how many are left
@@ -78,7 +80,9 @@ typedef struct request {
     http_t *http;
     struct MHD_Connection *connection;
     const route_t *route;
-    char *uri; /* as it came, cut into parts at ? and & */
+    cake_users_t *users;     /* retained for the next */
+    const cake_user_t *user; /* NULL: it may everything */
+    char *uri;               /* as it came, cut into parts at ? and & */
     const char *path;
     struct {
         const char *name, *value;
@@ -158,7 +162,7 @@ struct http {
     uint16_t node_id;
 
     atomic_bool is_stopping, is_draining;
-    bool asks_token;
+    bool asks_token, has_users;
     atomic_bool has_greeted; /* the other nodes (http_readiness) */
     atomic_int inside;       /* threads of libmicrohttpd that use the store right now */
     atomic_int waiting;      /* suspended requests that the store will answer */
@@ -173,6 +177,7 @@ struct http {
     pthread_cond_t tick_wake;
     pthread_t tick_thread;
     tokens_t tokens;
+    cake_users_t *users;
     uint64_t wrong_tokens, wrong_tokens_next_ms; /* since the log told of any, and when it may do so again */
     char wrong_token_from[HTTP_ADDRESS_MAX];
     struct { /* that had other certificates, until their last client has gone */
@@ -219,6 +224,10 @@ void http_free_daemons(http_t *http);
 
 void http_add_event(http_t *http, const char *kind, const char *format, ...) __attribute__((format(printf, 3, 4)));
 
+/* Both may refuse the request. access_check comes when its names and its query are known. */
+void access_log_in(request_t *request);
+void access_check(request_t *request);
+void access_challenge(const request_t *request, struct MHD_Response *response); /* for a 401 */
 void http_tell_tokens(http_t *http); /* once a second: the log has a line a minute about wrong tokens */
 
 void http_list_methods(unsigned methods, char out[HTTP_METHODS_MAX]);
@@ -305,6 +314,7 @@ enum MHD_Result watch_cluster(request_t *request);
 
 json_t *info_status_json(http_t *http); /* NULL: out of memory, or the server is stopping */
 void watch_tick(http_t *http);          /* once a second, without the lock */
+void watch_renew_users(http_t *http);   /* with the lock, when http->users are others */
 void watch_end_all(http_t *http);
 void watch_end_older(http_t *http, uint64_t than_ms); /* streams that began before */
 

@@ -66,15 +66,16 @@ const route_t http_routes[] = {
     {.path = "/readyz", .method = METHOD_GET, .is_open = true, .finish = info_ready},
     {.path = "/metrics", .method = METHOD_GET, .finish = info_metrics},
     {.path = "/members", .method = METHOD_GET, .finish = info_members},
-    {.path = "/members/{}", .method = METHOD_DELETE, .finish = job_forget},
+    {.path = "/members/{}", .method = METHOD_DELETE, .rights = CAKE_MAY_ADMIN, .finish = job_forget},
     {.path = "/status", .method = METHOD_GET, .finish = info_status},
-    {.path = "/verify", .method = METHOD_POST, .finish = job_verify, .end = job_verify_end},
+    {.path = "/verify", .method = METHOD_POST, .rights = CAKE_MAY_ADMIN, .finish = job_verify, .end = job_verify_end},
     {.path = "/events", .method = METHOD_GET, .finish = watch_cluster},
-    {.path = "/kv", .method = METHOD_GET, .finish = info_keyspaces},
+    {.path = "/kv", .method = METHOD_GET, .is_sifted = true, .finish = info_keyspaces},
     {.path = "/kv/{}", .method = METHOD_GET, .queries = list_queries, .finish = list_documents},
     {.path = "/kv/{}",
      .method = METHOD_POST,
      .queries = put_queries,
+     .is_sifted = true,
      .begin = bulk_begin,
      .body = bulk_body,
      .finish = bulk_finish,
@@ -101,6 +102,7 @@ const route_t http_routes[] = {
     {.path = "/counters/{}/{}",
      .method = METHOD_POST,
      .queries = add_queries,
+     .rights = CAKE_MAY_READ, /* the answer is the sum */
      .begin = counters_begin,
      .finish = counters_finish,
      .end = counters_end},
@@ -130,7 +132,7 @@ const route_t http_routes[] = {
     COLLECTION_ROUTES("/maps", COLLECTION_MAP, list_queries, list_documents),
     COLLECTION_ROUTES("/sets", COLLECTION_SET, member_queries, list_documents),
     COLLECTION_ROUTES("/sorted", COLLECTION_SORTED, score_queries, sorted_list),
-    {.path = "/watch/{}", .method = METHOD_GET, .queries = watch_queries, .finish = watch_keyspace},
+    {.path = "/watch/{}", .method = METHOD_GET, .queries = watch_queries, .is_sifted = true, .finish = watch_keyspace},
 };
 
 const size_t http_route_count = sizeof(http_routes) / sizeof(http_routes[0]);

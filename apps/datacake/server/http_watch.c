@@ -25,13 +25,15 @@ typedef struct watcher {
     struct watcher *previous, *next; /* in http->watchers, under its lock */
     http_t *http;
     struct MHD_Connection *connection;
-    cake_watch_t *watch;                      /* under the lock of the list, too */
-    cake_watch_t *source;                     /* the same; constant from the first change on */
-    uint64_t since_ms;                        /* constant, like the next three */
-    bool is_of_cluster, has_values, is_paced; /* Paced: each change is asked for, while there is room */
-    bool has_types;                           /* documents whose keys begin with FF belong to them */
+    cake_watch_t *watch;                       /* under the lock of the list, too */
+    cake_watch_t *source;                      /* the same; constant from the first change on */
+    uint64_t since_ms;                         /* constant, like the next three */
+    bool is_of_cluster, has_values, is_paced;  /* Paced: each change is asked for, while there is room */
+    char keyspace[CAKE_KEYSPACE_NAME_MAX + 1]; /* empty: of the cluster */
+    bool has_types;                            /* documents whose keys begin with FF belong to them */
 
-    pthread_mutex_t lock; /* of all below */
+    pthread_mutex_t lock;    /* of all below */
+    const cake_user_t *user; /* of http->users; NULL: anybody, or it is ending */
     text_t text;
     size_t text_at; /* sent so far */
     unsigned quiet_ticks;
@@ -158,6 +160,29 @@ static void watcher_free(void *arg)
     free(watcher);
 }
 
+/* With the lock of the list. The stream of a user that is gone, or may not read this any more, ends. */
+static void renew_user(watcher_t *watcher)
+{
+    pthread_mutex_lock(&watcher->lock);
+    if (watcher->user != NULL) {
+        const cake_user_t *user = cake_users_renew(watcher->http->users, watcher->user);
+        bool may_go_on = user != NULL && (cake_user_rights(user) & CAKE_MAY_READ) != 0 &&
+                         (watcher->is_of_cluster ? cake_user_may(user, 0, NULL, (cake_slice_t){NULL, 0})
+                                                 : cake_user_has_keyspace(user, watcher->keyspace));
+        watcher->user = may_go_on ? user : NULL;
+        watcher->is_ending |= !may_go_on;
+    }
+    pthread_mutex_unlock(&watcher->lock);
+}
+
+void watch_renew_users(http_t *http)
+{
+    for (watcher_t *watcher = http->watchers; watcher != NULL; watcher = watcher->next) {
+        renew_user(watcher);
+        wake(watcher);
+    }
+}
+
 /* NULL: there are too many, and the request is refused. */
 static watcher_t *watcher_new(request_t *request, bool is_of_cluster, bool has_values)
 {
@@ -172,6 +197,8 @@ static watcher_t *watcher_new(request_t *request, bool is_of_cluster, bool has_v
     watcher->connection = request->connection;
     watcher->is_of_cluster = is_of_cluster;
     watcher->has_values = has_values;
+    watcher->user = request->user;
+    memcpy(watcher->keyspace, request->keyspace, sizeof(watcher->keyspace));
     watcher->text = TEXT_INIT(3 * WATCHER_BYTES);
     pthread_mutex_init(&watcher->lock, NULL);
     text_add(&watcher->text, GREETING);
@@ -183,6 +210,7 @@ static watcher_t *watcher_new(request_t *request, bool is_of_cluster, bool has_v
         if (watcher->next != NULL)
             watcher->next->previous = watcher;
         http->watchers = watcher;
+        renew_user(watcher);
     }
     pthread_mutex_unlock(&http->lock);
     if (has_room)
@@ -242,6 +270,14 @@ static bool is_ending(watcher_t *watcher)
     return is;
 }
 
+static bool may_see(watcher_t *watcher, cake_slice_t key)
+{
+    pthread_mutex_lock(&watcher->lock);
+    bool may = watcher->user == NULL || cake_user_may(watcher->user, CAKE_MAY_READ, watcher->keyspace, key);
+    pthread_mutex_unlock(&watcher->lock);
+    return may;
+}
+
 /* On the node's loop. */
 static void document_changed(void *arg, const cake_change_t *change)
 {
@@ -252,6 +288,11 @@ static void document_changed(void *arg, const cake_change_t *change)
     text_t data = TEXT_INIT(WATCHER_BYTES), id = TEXT_INIT(0);
     cake_typed_change_t room;
     const cake_typed_change_t *typed = watcher->has_types && cake_types_change(change, &room) ? &room : NULL;
+    if (!change->is_reset && !may_see(watcher, typed != NULL ? typed->key : change->key)) {
+        if (watcher->is_paced)
+            cake_watch_grant(watcher->source, 1);
+        return;
+    }
     bool is_of_whole = typed != NULL && typed->name.len == 0; /* or a counter: its value has to be read */
     bool is_put = is_of_whole ? !typed->is_cleared : !change->is_delete && !change->is_reset;
     bool has_value = watcher->has_values && is_put && !is_of_whole && change->value.len < WATCHER_BYTES;

@@ -79,3 +79,7 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, ch
     cake_addr_format(&addr, address);
     return 0;
 }
+
+void redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log)
+{
+}

@@ -3,14 +3,17 @@
 #define DATACAKE_APP_REDIS_H
 
 #include <datacake/redis.h>
+#include <datacake/users.h>
 
 #include "command.h"
+#include "server/log.h"
 
 typedef struct redis_flags {
     const char *address; /* NULL: none */
     cake_redis_db_t dbs[CAKE_REDIS_DBS_MAX];
     size_t db_count;
     char keyspaces[CAKE_REDIS_DBS_MAX][CAKE_KEYSPACE_NAME_MAX + 1];
+    cake_users_t *users; /* borrowed; NULL: none */
     cake_redis_t *redis; /* once it is open */
 } redis_flags_t;
 
@@ -18,5 +21,7 @@ typedef struct redis_flags {
 int redis_read(const args_t *args, redis_flags_t *out);
 /* 0, or the exit status. address: where it listens, for people */
 int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, char address[CAKE_ADDR_TEXT_MAX]);
+/* On SIGHUP, when flags->users may be others. */
+void redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log);
 
 #endif

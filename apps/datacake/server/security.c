@@ -239,7 +239,7 @@ static int reload_tls(cake_node_t *node, const security_t *security, const args_
 
 void security_warn(const args_t *args, const log_t *log)
 {
-    static const char *const names[] = {"cluster-key", "tls-key", "http-key", "http-token"};
+    static const char *const names[] = {"cluster-key", "tls-key", "http-key", "redis-key", "http-token", "users"};
     struct stat info;
     for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++) {
         const char *path = args_value(args, names[i], NULL);
@@ -250,7 +250,7 @@ void security_warn(const args_t *args, const log_t *log)
 
 void security_warn_of_ends(const args_t *args, const log_t *log)
 {
-    static const char *const names[] = {"tls-cert", "http-cert"};
+    static const char *const names[] = {"tls-cert", "http-cert", "redis-cert"};
     for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++) {
         const char *path = args_value(args, names[i], NULL);
         int days = path == NULL ? INT_MAX : certificate_days(path);

@@ -4,6 +4,7 @@
 #include "common/output.h"
 #include "common/text.h"
 #include "input/token.h"
+#include "input/users_file.h"
 #include "server/datadir.h"
 #include "server/faults.h"
 #include "server/http.h"
@@ -41,16 +42,21 @@ static const flag_t flags[] = {
     {"listen", "IP:PORT", "address for other nodes, TCP and UDP (127.0.0.1:7001; port 0: any)"},
     {"public", "IP:PORT", "address that other nodes are told (that of --listen)"},
     {"http", "HOST:PORT", "address of the REST side and the page (127.0.0.1:8001; port 0: any)"},
-    {"redis", "IP:PORT", "address for clients of Redis, on this machine only (none; port 0: any)"},
+    {"redis", "IP:PORT", "address for clients of Redis; without --users, on this machine only (none; port 0: any)"},
     {"redis-db", "N=KIND",
      "what database N is: data, or cache, where each node decides alone what only one client may win; several "
      "times (0=data)"},
+    {"redis-cert", "FILE", "speak TLS with clients of Redis: certificate for --redis; PEM"},
+    {"redis-key", "FILE", "key of that certificate"},
+    {"redis-max-clients", "N", "clients of Redis at once (10000)"},
+    {"users", "FILE", "clients of HTTP and Redis have to log in as one of these (see: datacake help user)"},
     {"seed", "HOST:PORT", "a node to join by; may be given several times"},
     {"data-center", "NAME", "where this node stands (default)"},
     {"cluster-id", "NAME", "nodes of other clusters are not heard (datacake)"},
     {"storage", "KIND", "sqlite, lmdb or memory (sqlite)"},
     {"lanes", "N", "independent writers of the storage, fixed by the first start (1)"},
     {"timeout-ms", "N", "how long a write waits for its consistency level (2000)"},
+    {"max-memory-mib", "N", "with --storage memory: keys and values together, in MiB (no limit)"},
     {"max-value-mib", "N", "largest document, in MiB (16)"},
     {"max-body-mib", "N", "request bodies held at once, in MiB (256)"},
     {"max-connections", "N", "HTTP connections at once (1024)"},
@@ -88,12 +94,13 @@ typedef struct server {
     const char *http_names[HTTP_NAMES_MAX + 2]; /* the host of --http first, NULL at the end */
     const char *storage_name;
     tokens_t tokens;
+    cake_users_t *users; /* NULL: none */
     security_t security; /* of the start */
     http_certificate_t certificate;
     redis_flags_t redis;
     char redis_address[CAKE_ADDR_TEXT_MAX];
     const char *scheme; /* http, or https by that certificate */
-    uint64_t node_id, lanes, timeout_ms, max_value_mib, max_body_mib, max_connections, idle_s, drain_s;
+    uint64_t node_id, lanes, timeout_ms, max_memory_mib, max_value_mib, max_body_mib, max_connections, idle_s, drain_s;
 } server_t;
 
 /* ---- flags ------------------------------------------------------------------------------------------------------- */
@@ -105,6 +112,16 @@ static int read_tokens(server_t *server)
     if (path == NULL || tokens_read(path, &server->tokens, message) == 0)
         return 0;
     return fail(server->args, EXIT_USAGE, "--http-token %s: %s", path, message);
+}
+
+static int read_users(server_t *server)
+{
+    const char *path = args_value(server->args, "users", NULL);
+    char message[PLAIN_MESSAGE_MAX];
+    if (path != NULL && users_file_read(path, &server->users, message) != 0)
+        return fail(server->args, EXIT_USAGE, "--users %s: %s; see: datacake help user", path, message);
+    server->redis.users = server->users;
+    return 0;
 }
 
 static int read_numbers(server_t *server)
@@ -122,6 +139,7 @@ static int read_numbers(server_t *server)
     if (args_number(args, "node-id", 1, UINT16_MAX, &server->node_id) != 0 ||
         args_number(args, "lanes", 1, CAKE_STORAGE_LANES_MAX, &server->lanes) != 0 ||
         args_number(args, "timeout-ms", 1, 3600000, &server->timeout_ms) != 0 ||
+        args_number(args, "max-memory-mib", 1, 1u << 30, &server->max_memory_mib) != 0 ||
         args_number(args, "max-value-mib", 1, VALUE_MAX_MIB, &server->max_value_mib) != 0 ||
         args_number(args, "max-body-mib", 4, 1u << 20, &server->max_body_mib) != 0 ||
         args_number(args, "max-connections", 1, 1u << 20, &server->max_connections) != 0 ||
@@ -200,6 +218,9 @@ static int read_storage(server_t *server)
         return fail(args, EXIT_USAGE, "--storage is sqlite, lmdb or memory, not \"%s\"", name);
     if (strcmp(server->storage_name, "memory") != 0 && !args_has(args, "data-dir"))
         return fail(args, EXIT_USAGE, "give --data-dir DIR, or --storage memory to keep nothing");
+    if (strcmp(server->storage_name, "memory") != 0 && args_has(args, "max-memory-mib"))
+        return fail(args, EXIT_USAGE, "--max-memory-mib is for --storage memory; %s is limited by its disk",
+                    server->storage_name);
     return 0;
 }
 
@@ -227,6 +248,8 @@ static int read_flags(server_t *server)
         err = check_name(args, "data-center");
     if (err == 0)
         err = read_numbers(server);
+    if (err == 0)
+        err = read_users(server);
     if (err == 0)
         err = redis_read(args, &server->redis);
     if (err == 0 && (security_read(&server->security, args) != 0 ||
@@ -263,7 +286,9 @@ static int open_storage(server_t *server)
                                      args_value(args, "cluster-id", "datacake"), server->storage_name) != 0)
         return fail(args, EXIT_OTHER, "%s", server->datadir.message);
     if (strcmp(server->storage_name, "memory") == 0) {
-        int err = cake_memory_open(&server->storage);
+        cake_memory_options_t memory = CAKE_MEMORY_OPTIONS_INIT;
+        memory.max_bytes = server->max_memory_mib << 20;
+        int err = cake_memory_open_with(&memory, &server->storage);
         return err == 0 ? 0 : fail(args, EXIT_OTHER, "%s", cake_strerror(err));
     }
     int err = open_files(server);
@@ -390,6 +415,7 @@ static int start_http(server_t *server)
 {
     http_options_t options = {
         .tokens = &server->tokens,
+        .users = server->users,
         .node = server->node,
         .store = server->store,
         .log = &server->log,
@@ -501,6 +527,25 @@ static void drain(server_t *server, const sigset_t *signals)
     }
 }
 
+static void reload_users(server_t *server)
+{
+    const char *path = args_value(server->args, "users", NULL);
+    char message[PLAIN_MESSAGE_MAX];
+    cake_users_t *users = NULL;
+    if (path != NULL && users_file_read(path, &users, message) != 0)
+        log_line(&server->log, CAKE_LOG_ERROR, "the users stay as they were: %s: %s", path, message);
+    if (users != NULL) {
+        http_set_users(server->http, users);
+        cake_users_release(server->users);
+        server->redis.users = server->users = users;
+    }
+    if (server->redis.redis != NULL)
+        redis_reload(server->args, &server->redis, &server->log);
+    if (users != NULL)
+        log_line(&server->log, CAKE_LOG_INFO, "read again: %zu user%s", cake_users_count(users),
+                 cake_users_count(users) == 1 ? "" : "s");
+}
+
 /* What HTTP clients meet changes without an end of their connections. */
 static void reload_http(server_t *server)
 {
@@ -549,6 +594,7 @@ static int wait_for_end(server_t *server, const sigset_t *signals)
         if (received == SIGHUP) {
             security_reload(server->node, server->args, &server->log);
             reload_http(server);
+            reload_users(server);
         }
         if (received == SIGHUP || monotonic_ms() >= certificates_ms) {
             security_warn_of_ends(server->args, &server->log);
@@ -574,6 +620,7 @@ static void stop(server_t *server)
     if (server->http_socket >= 0)
         close(server->http_socket);
     http_certificate_free(&server->certificate);
+    cake_users_release(server->users);
     if (server->env != NULL)
         server->env->ops->close(server->env);
     datadir_close(&server->datadir);
@@ -633,7 +680,7 @@ const command_t serve_command = {
     .summary = "run a node until SIGINT or SIGTERM, then leave gracefully",
     .details =
         "One line on standard output says that the node is ready, with the ports it has. The log is on standard\n"
-        "error. SIGHUP reads keys and certificates again.",
+        "error. SIGHUP reads keys, certificates and users again.",
     .flags = flags,
     .run = run,
 };

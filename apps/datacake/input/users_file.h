@@ -1,0 +1,16 @@
+/* users_file.h: the file of users (datacake/users.h), and a file with one password, as people save them. */
+#ifndef DATACAKE_APP_USERS_FILE_H
+#define DATACAKE_APP_USERS_FILE_H
+
+#include <datacake/users.h>
+
+#include "input/plain.h"
+
+#define USERS_FILE_MAX (16u << 20)
+
+/* Both return 0, or an error with the reason in message, which never shows a password. */
+int users_file_read(const char *path, cake_users_t **users, char message[PLAIN_MESSAGE_MAX]);
+/* One line; the spaces around it are no part of the password. */
+int password_read(const char *path, char password[CAKE_PASSWORD_MAX + 1], char message[PLAIN_MESSAGE_MAX]);
+
+#endif
