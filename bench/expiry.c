@@ -7,10 +7,12 @@
  *   plain, deadline   bytes and µs of processor for each document of 100 bytes, and the ratios of both
  *   ending            µs of processor for each document that ends, until its tombstone is gone, too; the share of a
  *                     core that this takes; and how long a call had to wait for the loop: one in a hundred, in ten
- *                     thousand, and the longest
+ *                     thousand, and the longest. Last the most processor time that the loop has taken while a call
+ *                     waited: the rest of a wait is the machine's
  *   idle              the same while nothing ends: what the machine itself does
  *
  * Memory is the growth of this process. Processor time is that of all threads. */
+#include <float.h>
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -42,6 +44,8 @@ typedef struct watcher {
     cake_gate_t gate;
     double waits[CALLS_MAX];
     size_t count;
+    clockid_t clock;            /* of the loop's thread */
+    double answered, most_busy; /* by that clock */
 } watcher_t;
 
 static void pause_for(long ns)
@@ -102,9 +106,19 @@ static void measure(const site_t *site, const char *name, uint64_t documents, do
 
 /* ---- how long a call waits for the loop ---------------------------------------------------------------------------*/
 
+static double busy_seconds(clockid_t clock)
+{
+    struct timespec now;
+    clock_gettime(clock, &now);
+    return (double)now.tv_sec + (double)now.tv_nsec / 1e9;
+}
+
 static void on_posted(void *arg)
 {
     watcher_t *watcher = arg;
+    if (watcher->count == 0)
+        pthread_getcpuclockid(pthread_self(), &watcher->clock);
+    watcher->answered = busy_seconds(watcher->clock);
     watcher->site->env->ops->gate_open(watcher->site->env, &watcher->gate);
 }
 
@@ -117,8 +131,11 @@ static void *watch(void *arg)
         env->ops->gate_init(env, &watcher->gate);
         watcher->post = (cake_post_t){.fn = on_posted, .arg = watcher};
         env->ops->post(env, &watcher->post);
+        double asked = watcher->count == 0 ? DBL_MAX : busy_seconds(watcher->clock);
         env->ops->gate_wait(env, &watcher->gate);
         env->ops->gate_destroy(env, &watcher->gate);
+        if (watcher->answered - asked > watcher->most_busy)
+            watcher->most_busy = watcher->answered - asked;
         watcher->waits[watcher->count++] = seconds() - began;
         pause_for(500000);
     }
@@ -154,8 +171,9 @@ static void observe(site_t *site, const char *name, double length, uint64_t docu
     pthread_join(thread, NULL);
     cpu = cpu_seconds() - cpu;
     qsort(watcher.waits, watcher.count, sizeof watcher.waits[0], by_length);
-    printf("%-9s %8.2f µs, %4.1f%% of a core; waits of %.2f, %.2f and %.2f ms\n", name, cpu * 1e6 / (double)ending,
-           cpu * 100 / (seconds() - began), part_of(&watcher, 0.99), part_of(&watcher, 0.9999), part_of(&watcher, 1));
+    printf("%-9s %8.2f µs, %4.1f%% of a core; waits of %.2f, %.2f and %.2f ms, busy for %.2f ms\n", name,
+           cpu * 1e6 / (double)ending, cpu * 100 / (seconds() - began), part_of(&watcher, 0.99),
+           part_of(&watcher, 0.9999), part_of(&watcher, 1), watcher.most_busy * 1e3);
     fflush(stdout);
 }
 

@@ -86,10 +86,27 @@ static void check_setting(const cake__ledger_t *ledger, uint32_t place, uint32_t
     }
 }
 
-void cake__counts_check(const cake__ledger_t *ledger, uint32_t place, int64_t value, const cake__viewer_t *viewer,
+/* An end takes all that is older, or nothing. */
+static cake_hlc_t oldest_shown(const cake__ledger_t *ledger, uint32_t place, int64_t value)
+{
+    cake_hlc_t oldest = 0;
+    for (uint32_t i = 0; i < ledger->count; i++) {
+        const cake__act_t *act = &ledger->acts[i];
+        bool is_shown = act->kind == CAKE__ACT_ADD ? (value & cake__addition(act->number)) != 0
+                                                   : act->kind == CAKE__ACT_SET && (value & SETTING) == act->number;
+        if (act->place == place && is_shown && (oldest == 0 || act->most < oldest))
+            oldest = act->most;
+    }
+    return oldest;
+}
+
+void cake__counts_check(const cake__ledger_t *ledger, uint32_t place, int64_t value, const cake__viewer_t *who,
                         char why[160])
 {
+    cake__viewer_t shown = *who;
+    const cake__viewer_t *viewer = &shown;
     uint64_t added = 0;
+    shown.oldest = oldest_shown(ledger, place, value);
     why[0] = '\0';
     check_setting(ledger, place, (uint32_t)(value & SETTING), viewer, why);
     for (uint32_t i = 0; i < ledger->count && why[0] == '\0'; i++) {

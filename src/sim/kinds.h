@@ -78,6 +78,7 @@ typedef struct cake__viewer {
     bool is_lenient;          /* writes may be lost, or written anew, with a later timestamp: it has to know nothing */
     uint64_t asked;           /* by ledger->events */
     uint64_t from_ms, now_ms; /* what ends before the first is gone, what ends after the last is there */
+    cake_hlc_t oldest;        /* of what it is shown of a counter: no end after that has come. 0: nothing */
 } cake__viewer_t;
 
 /* What was there. */

@@ -1,5 +1,4 @@
 /* Calls on counters: answered, or a change of our share, which batch.c writes. */
-#include "store/documents/clearing.h"
 #include "store/store.h"
 #include "types/record.h"
 #include "types/types.h"
@@ -38,16 +37,23 @@ static cake_hlc_t now(const cake__counter_t *counter)
     return cake__max_u64(cake_node_now(counter->types->store->node), cake__counter_below(counter));
 }
 
-/* Of the call's run. It begins if there is none, or anew if the last one was dropped. CAKE_ENOMEM */
-static cake__share_t *own_share(const cake__counter_call_t *call)
+static uint64_t writer_of(const cake__counter_call_t *call, cake_hlc_t below)
+{
+    const cake__counter_t *counter = call->counter;
+    return cake__shares_writer(&counter->shares, call->types->run + call->level, cake__counter_gone(counter), below);
+}
+
+/* Which the call changes. It begins if there is none, or anew if the last one was dropped. CAKE_ENOMEM */
+static cake__share_t *own_share(cake__counter_call_t *call)
 {
     cake__shares_t *shares = &call->counter->shares;
     cake_types_t *types = call->types;
     cake_hlc_t below = cake__counter_below(call->counter);
+    call->run = writer_of(call, below);
     cake__share_t *share, **last = cake__shares_find(shares, call->run);
     if (last != NULL && !cake__share_is_dropped(*last, below))
         return *last;
-    if (cake__share_begin(types->alloc, call->run, now(call->counter), below == 0 ? 0 : ++types->writes, &share) != 0)
+    if (cake__share_begin(types->alloc, call->run, now(call->counter), ++types->writes, &share) != 0)
         return NULL;
     if (cake__shares_put(types->alloc, shares, share) == 0)
         return share;
@@ -72,10 +78,8 @@ static int set(cake__counter_call_t *call, cake__share_t *share)
     cake__counter_t *counter = call->counter;
     cake_types_t *types = counter->types;
     const cake__setting_t setting = {now(counter), call->number, call->kind == CAKE__COUNTER_DEL, ++types->writes};
-    cake_hlc_t dropped = cake__cleared_below(types->store, cake__slice_str(types->keyspace));
     cake__share_t *later;
-    int err = cake__share_set(types->alloc, call->run, &counter->shares, cake__max_u64(dropped, counter->wiped),
-                              &setting, &later);
+    int err = cake__share_set(types->alloc, call->run, &counter->shares, cake__counter_gone(counter), &setting, &later);
     if (err != 0)
         return err;
     later->stored = share->stored;
@@ -141,9 +145,10 @@ static bool may_run(const cake__counter_call_t *call)
     const cake__counter_t *counter = call->counter;
     if (call->kind == CAKE__COUNTER_GET || counter->changes == 0)
         return true;
-    cake__share_t **share = cake__shares_find(&counter->shares, call->run);
+    cake_hlc_t below = cake__counter_below(counter);
+    cake__share_t **share = cake__shares_find(&counter->shares, writer_of(call, below));
     return call->kind == CAKE__COUNTER_ADD && !counter->is_setting &&
-           (share == NULL || !cake__share_is_dropped(*share, cake__counter_below(counter)));
+           (share == NULL || !cake__share_is_dropped(*share, below));
 }
 
 /* Calls that wait run in their order, as far as they may now. */
@@ -255,14 +260,8 @@ static int post(cake_types_t *types, cake__counter_kind_t kind, cake_key_t key, 
         cake__callers_leave(&types->callers);
         return err;
     }
-    *call = (cake__counter_call_t){.types = types,
-                                   .kind = kind,
-                                   .run = types->run + level,
-                                   .number = number,
-                                   .level = level,
-                                   .fn = fn,
-                                   .arg = arg,
-                                   .size = size};
+    *call = (cake__counter_call_t){
+        .types = types, .kind = kind, .number = number, .level = level, .fn = fn, .arg = arg, .size = size};
     cake__list_init(&call->link);
     memcpy(call + 1, name.data, name.len);
     call->key = cake__slice(call + 1, name.len);

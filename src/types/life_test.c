@@ -312,6 +312,61 @@ static void a_setting_takes_what_comes_back(void **state)
     cluster_close(&site.cluster);
 }
 
+/* Nodes 1 and 2 add to what has ended, as far as they know. Then they hear that node 3 had put the end off, or not. */
+static void what_was_added_before_and_after_the_end_comes_back(void **state)
+{
+    (void)state;
+    for (int is_put_off = 0; is_put_off < 2; is_put_off++) {
+        site_t site;
+        open_site(&site, NODES);
+        assert_int_equal(cake_counter_add(site.types[1], OUR, 10, CAKE_NONE, NULL), 0);
+        assert_int_equal(cake_counter_set(site.types[2], OUR, 100, CAKE_NONE), 0);
+        assert_int_equal(cake_counter_add(site.types[1], OUR, 1000, CAKE_NONE, NULL), 0);
+        cluster_wait(&site.cluster, cluster_is_equal, 60000);
+        int before = size_of(&site, 3, CAKE_COUNTER);
+        assert_int_equal(cake_types_expire(site.types[1], CAKE_COUNTER, OUR, 5000, CAKE_ALL), 0);
+        cluster_cut_off(&site.cluster, 3, true);
+        if (is_put_off)
+            assert_int_equal(cake_types_expire(site.types[3], CAKE_COUNTER, OUR, 0, CAKE_NONE), 0);
+        run_for(&site, 10);
+        add(&site, 1, CAKE_COUNTER, "");
+        assert_int_equal(size_of(&site, 1, CAKE_COUNTER), 1);
+        add(&site, 1, CAKE_COUNTER, "");
+        add(&site, 2, CAKE_COUNTER, "");
+        cluster_cut_off(&site.cluster, 3, false);
+        run_for(&site, 200);
+        add(&site, 1, CAKE_COUNTER, "");
+        restart(&site, 2);
+        run_for(&site, 60);
+        for (int id = 1; id <= NODES; id++)
+            assert_int_equal(size_of(&site, id, CAKE_COUNTER), (is_put_off ? before : 0) + 4);
+        cluster_close(&site.cluster);
+    }
+}
+
+/* A setting is left that has seen a share of node 1. That is gone, and so is the wipe, and node 1 remembers neither. */
+static void what_has_ended_is_not_subtracted_later(void **state)
+{
+    (void)state;
+    site_t site;
+    const cake_types_options_t few = {.size = sizeof few, .cached = 1};
+    open_site(&site, NODES);
+    assert_int_equal(cake_types_open(site.cluster.members[1].store, "ks", &few, &site.types[1]), 0);
+    assert_int_equal(cake_counter_add(site.types[1], OUR, 1000, CAKE_ALL, NULL), 0);
+    assert_int_equal(cake_types_expire(site.types[1], CAKE_COUNTER, OUR, 5000, CAKE_ALL), 0);
+    cluster_cut_off(&site.cluster, 3, true);
+    run_for(&site, 10);
+    assert_int_equal(cake_counter_set(site.types[2], OUR, 7, CAKE_NONE), 0);
+    cluster_cut_off(&site.cluster, 3, false);
+    run_for(&site, 300);
+    assert_int_equal(records_of(&site, 1), 1);
+    assert_int_equal(cake_counter_add(site.types[1], cake_key_str("another"), 1, CAKE_NONE, NULL), 0);
+    assert_int_equal(cake_counter_add(site.types[1], OUR, 1, CAKE_ALL, NULL), 0);
+    for (int id = 1; id <= NODES; id++)
+        assert_int_equal(size_of(&site, id, CAKE_COUNTER), 8);
+    cluster_close(&site.cluster);
+}
+
 static void bad_input_changes_nothing(void **state)
 {
     (void)state;
@@ -347,6 +402,8 @@ int main(void)
         cmocka_unit_test(setting_and_clearing_take_the_end_with_them),
         cmocka_unit_test(a_counter_that_has_ended_begins_anew),
         cmocka_unit_test(a_setting_takes_what_comes_back),
+        cmocka_unit_test(what_was_added_before_and_after_the_end_comes_back),
+        cmocka_unit_test(what_has_ended_is_not_subtracted_later),
         cmocka_unit_test(bad_input_changes_nothing),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

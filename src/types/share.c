@@ -105,6 +105,17 @@ int cake__shares_add(const cake__shares_t *shares, cake_hlc_t below, uint64_t ru
 
 /* ---- changes ------------------------------------------------------------------------------------------------------*/
 
+uint64_t cake__shares_writer(const cake__shares_t *shares, uint64_t run, cake_hlc_t gone, cake_hlc_t below)
+{
+    for (uint64_t writer = run;; writer += CAKE__SUCCESSOR) {
+        cake__share_t **share = cake__shares_find(shares, writer);
+        bool may_come_back =
+            share != NULL && cake__share_is_dropped(*share, below) && !cake__share_is_dropped(*share, gone);
+        if (!may_come_back || writer + CAKE__SUCCESSOR == run)
+            return writer;
+    }
+}
+
 int cake__share_begin(const cake_alloc_t *alloc, uint64_t run, cake_hlc_t since, uint64_t seen, cake__share_t **out)
 {
     cake__share_t *share = cake__calloc(alloc, 1, sizeof *share + sizeof share->seen[0]);

@@ -16,6 +16,9 @@
  * heard of the drop. Once it has, its run begins anew: with a share that has seen the run's part so far, as settings
  * that are left may have.
  *
+ * The end of the whole counter does the same. But until a wipe has made it final, another node may turn out to have put
+ * it off. So a share that has only ended stays as it is, and its run goes on under the name of a successor.
+ *
  * The shares of runs that have ended stay. Their node could add them up, but not forget them: if its disk is a copy
  * that was put back, another node may have more of such a run, and nothing would tell how much is added up already.
  *
@@ -28,7 +31,8 @@
 
 #include <datacake/hlc.h>
 
-#define CAKE__SHARE_SEEN_MAX 65536u /* runs */
+#define CAKE__SHARE_SEEN_MAX 65536u              /* runs */
+#define CAKE__SUCCESSOR      (UINT64_C(1) << 56) /* what a run's successor has more than the run */
 
 typedef struct cake__part {
     uint64_t run, writes, sum; /* writes: the number */
@@ -71,7 +75,8 @@ int cake__share_parse(const cake_alloc_t *alloc, uint64_t run, cake_slice_t valu
 void cake__share_write(const cake__share_t *share, cake__buf_t *out);
 
 /* The first share of a run, or its next one after a drop. CAKE_ENOMEM
- * seen: the number of a change that the run has not made, after all that it has; 0: its keyspace was never dropped. */
+ * seen: the number of a change that the run has not made, after all that it has: a setting may be left that has seen a
+ * share of the run of which nothing else tells any more. 0: there was none. */
 int cake__share_begin(const cake_alloc_t *alloc, uint64_t run, cake_hlc_t since, uint64_t seen, cake__share_t **out);
 
 /* In what follows `below` is the first time that the last drop has left alone; 0: there was none. */
@@ -79,6 +84,10 @@ static inline bool cake__share_is_dropped(const cake__share_t *share, cake_hlc_t
 {
     return share->since < below;
 }
+
+/* Whose share a run changes: its own, or a successor's. It has to begin if there is none, or if it is dropped.
+ * gone: as `below`, by drops and wipes alone, without an end that may still be put off. */
+uint64_t cake__shares_writer(const cake__shares_t *shares, uint64_t run, cake_hlc_t gone, cake_hlc_t below);
 
 /* CAKE_ENOTFOUND: nobody has written the counter, or it was deleted. Two sides of a split may pass the range together:
  * then it is the greatest or the least number. */

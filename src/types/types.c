@@ -18,13 +18,16 @@
 #define RETRY_MS   1000u
 #define CALLERS_MS 1u
 
+cake_hlc_t cake__counter_gone(const cake__counter_t *counter)
+{
+    cake_hlc_t dropped = cake__cleared_below(counter->types->store, cake__slice_str(counter->types->keyspace));
+    return cake__max_u64(dropped, counter->wiped);
+}
+
 cake_hlc_t cake__counter_below(const cake__counter_t *counter)
 {
-    const cake_store_t *store = counter->types->store;
-    cake_hlc_t dropped = cake__cleared_below(store, cake__slice_str(counter->types->keyspace));
-    bool is_over = counter->ends_ms != 0 && cake__is_over(store, counter->ends_ms);
-    return cake__max_u64(cake__max_u64(dropped, counter->wiped),
-                         is_over ? cake_hlc_from_parts(counter->ends_ms, 0) : 0);
+    bool is_over = counter->ends_ms != 0 && cake__is_over(counter->types->store, counter->ends_ms);
+    return cake__max_u64(cake__counter_gone(counter), is_over ? cake_hlc_from_parts(counter->ends_ms, 0) : 0);
 }
 
 /* ---- the table ----------------------------------------------------------------------------------------------------*/
@@ -41,7 +44,7 @@ static void free_counter(cake__counter_t *counter)
 bool cake__share_is_stored(const cake__counter_t *counter, const cake__share_t *share)
 {
     return !cake__is_our_run(counter->types, share->part.run) || share->stored == share->part.writes ||
-           cake__share_is_dropped(share, cake__counter_below(counter));
+           cake__share_is_dropped(share, cake__counter_gone(counter));
 }
 
 bool cake__counter_is_stored(const cake__counter_t *counter)

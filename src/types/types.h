@@ -90,7 +90,7 @@ struct cake_types {
 
 static inline bool cake__is_our_run(const cake_types_t *types, uint64_t run)
 {
-    return run - types->run <= CAKE_ALL;
+    return (run - types->run) % CAKE__SUCCESSOR <= CAKE_ALL;
 }
 
 /* Whether the keyspace is fit for types: CAKE_ECONFLICT, CAKE_ENOTJOINED and others as reads of the
@@ -104,6 +104,7 @@ int cake__collection_scan(cake_types_t *types, uint8_t kind, cake_key_t key, con
 /* Loop thread, as all that follows. Shares that have begun before this are gone (share.h): with a drop of the keyspace,
  * or because the counter has ended. */
 cake_hlc_t cake__counter_below(const cake__counter_t *counter);
+cake_hlc_t cake__counter_gone(const cake__counter_t *counter); /* for good: without an end that may be put off */
 /* The counter stays until it is released. CAKE_ENOMEM */
 int cake__counter_hold(cake_types_t *types, cake_slice_t key, cake__counter_t **out);
 void cake__counter_release(cake__counter_t *counter);
