@@ -162,7 +162,7 @@ static void run_waiting(cake__counter_t *counter)
         cake__list_remove(&call->link);
         run(call);
     }
-    if (!counter->is_loaded && !counter->is_loading && !cake__list_is_empty(&counter->waiting))
+    if (!counter->is_loaded && !counter->is_loading && counter->changes == 0 && !cake__list_is_empty(&counter->waiting))
         cake__counter_load(counter);
     cake__counter_release(counter);
 }

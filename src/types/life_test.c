@@ -221,6 +221,37 @@ static void conditions_know_what_is_over(void **state)
     cluster_close(&site.cluster);
 }
 
+static bool has_field(void *site)
+{
+    return size_of(site, 2, CAKE_MAP) == 1;
+}
+
+/* From the moment at which a read shows that the end was put off, and on a node that has started apart from the others
+ * and does not trust its clock yet. */
+static void conditions_see_what_reads_see(void **state)
+{
+    const cake_edit_t first = {.key = cake_key_str("a"), .value = "v", .len = 1, .has_condition = true};
+    (void)state;
+    for (int restarts = 0; restarts < 2; restarts++) {
+        site_t site;
+        open_site(&site, NODES);
+        add(&site, 1, CAKE_MAP, "a");
+        assert_int_equal(cake_types_expire(site.types[1], CAKE_MAP, OUR, 10000, CAKE_ALL), 0);
+        cluster_cut_off(&site.cluster, 2 + !restarts, true);
+        assert_int_equal(cake_types_expire(site.types[3], CAKE_MAP, OUR, 0, CAKE_NONE), 0);
+        if (restarts)
+            restart(&site, 2);
+        run_for(&site, 30);
+        assert_false(has_field(&site));
+        if (!restarts)
+            cluster_cut_off(&site.cluster, 3, false);
+        while (!restarts && !has_field(&site))
+            cake__world_run_for(site.cluster.world, SECOND_NS / 100);
+        assert_int_equal(cake_map_write(site.types[2], OUR, &first, 1, NULL, NULL), restarts ? 0 : CAKE_ECONFLICT);
+        cluster_close(&site.cluster);
+    }
+}
+
 /* What is over, and not cleared yet, as node 2 may have put that off. */
 static void a_store_closes_while_something_is_over(void **state)
 {
@@ -405,6 +436,7 @@ int main(void)
         cmocka_unit_test(what_was_added_before_and_after_the_end_comes_back),
         cmocka_unit_test(what_has_ended_is_not_subtracted_later),
         cmocka_unit_test(bad_input_changes_nothing),
+        cmocka_unit_test(conditions_see_what_reads_see),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -17,6 +17,7 @@ typedef struct cake__scored {
     cake_hlc_t hlc;    /* of its document */
     uint64_t score;    /* as it sorts */
     bool is_gone;      /* deleted while others were read (sorted.c): in no order */
+    bool may_end;      /* it has a deadline (sorted.c) */
     cake_slice_t name; /* behind the struct */
 } cake__scored_t;
 

@@ -54,6 +54,31 @@ static void what_was_cleared_apart_is_gone_everywhere(void **state)
     clear_apart(911, true);
 }
 
+/* Node 3 has the counter in memory, and hears nothing of its end until not even the wipe is left. */
+static void a_counter_that_a_repair_has_removed_is_gone(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    int64_t value;
+    cluster_open(&cluster, 3, 5, NULL);
+    cake_types_t *here = types_of(&cluster, 1), *away = types_of(&cluster, 3);
+    assert_int_equal(cake_counter_add(here, OUR, 10, CAKE_ALL, NULL), 0);
+    assert_int_equal(cake_counter_add(away, OUR, 100, CAKE_ALL, NULL), 0);
+    cluster_cut_off(&cluster, 3, true);
+    assert_int_equal(cake_types_expire(here, CAKE_COUNTER, OUR, 1000, CAKE_NONE), 0);
+    while (cake_store_forget(cluster.members[1].store, 3) == CAKE_EBUSY)
+        cake__world_run_for(cluster.world, SECOND_NS);
+    cake__world_run_for(cluster.world, 200 * SECOND_NS);
+    cluster_cut_off(&cluster, 3, false);
+    cake__world_run_for(cluster.world, 120 * SECOND_NS);
+    assert_int_equal(cake_counter_get(types_of(&cluster, 3), OUR, &value), CAKE_ENOTFOUND);
+    assert_int_equal(cake_counter_add(away, OUR, 1, CAKE_ALL, &value), 0);
+    assert_int_equal(value, 1);
+    assert_int_equal(cake_counter_get(here, OUR, &value), 0);
+    assert_int_equal(value, 1);
+    cluster_close(&cluster);
+}
+
 static void add_many(cake_types_t *types, const char *set, int from, int to)
 {
     char name[16];
@@ -110,6 +135,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(what_was_cleared_apart_is_gone_everywhere),
         cmocka_unit_test(a_set_is_cleared_after_the_disk_has_refused_it),
+        cmocka_unit_test(a_counter_that_a_repair_has_removed_is_gone),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -1,6 +1,8 @@
 #include "types/sorted.h"
 
+#include "base/heap.h"
 #include "env/env.h"
+#include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/reading/read.h"
@@ -12,7 +14,15 @@
 #define MEMBERS_MAX 10000000u /* of all sets, as long as there are several */
 #define LIMIT       1000u
 #define LIMIT_MAX   100000u
-#define STEP        1000u /* members that are read, or freed, before the loop does other things */
+#define STEP        1000u  /* members that are read, or freed, before the loop does other things */
+#define ENDED_MAX   10000u /* members that one question takes out; with more the set is read again */
+
+/* A member that may end. The watch tells that too late, if at all: reads hide it before (store/documents/expiry.h). */
+typedef struct ending {
+    cake__scored_t member; /* first */
+    cake__heap_node_t node;
+    uint64_t ends_ms;
+} ending_t;
 
 /* Members that were forgotten, and are freed a step at a time. */
 typedef struct garbage {
@@ -21,32 +31,56 @@ typedef struct garbage {
     size_t cursor;
 } garbage_t;
 
-/* Invariant: is_loaded or is_loading while it has members. Those in `members` that are not gone are in `order`. */
+/* Invariant: is_loaded or is_loading while it has members. Those in `members` that are not gone are in `order`, and in `endings` if they may end. */
 typedef struct sorted {
     cake_types_t *types;
     cake__list_t used_link; /* in types->sorted_used */
     cake__list_t waiting;   /* asks */
     bool is_loaded, is_loading;
-    bool has_missed; /* what is being read is out of date */
-    uint64_t repairs;
+    bool has_missed;     /* what is being read is out of date */
+    uint64_t untold;     /* as the store had it when reading began */
+    cake_hlc_t dropped;  /* the same of the keyspace's last drop */
+    uint64_t over_ms;    /* it lacks what has ended up to this time */
     cake__map_t members; /* name -> cake__scored_t */
     cake__order_t order;
+    cake__heap_t endings;
     garbage_t *garbage;
     cake_timer_t sweep; /* while there is garbage */
-    uint64_t ends_ms;   /* Unix; 0: never */
+    cake__life_t life;  /* as it was read, but for when it ends */
+    bool is_lease_told; /* since reading began */
     cake_slice_t key;   /* behind the struct */
 } sorted_t;
 
 /* ---- members ------------------------------------------------------------------------------------------------------*/
 
-static cake__scored_t *new_member(const cake_alloc_t *alloc, cake_slice_t name)
+/* ends_ms 0: never */
+static cake__scored_t *new_member(const cake_alloc_t *alloc, cake_slice_t name, cake_hlc_t hlc, cake_slice_t score,
+                                  uint64_t ends_ms)
 {
-    cake__scored_t *member = cake__calloc(alloc, 1, sizeof *member + name.len);
+    size_t size = ends_ms != 0 ? sizeof(ending_t) : sizeof(cake__scored_t);
+    uint8_t *block = cake__calloc(alloc, 1, size + name.len);
+    cake__scored_t *member = (void *)block;
     if (member == NULL)
         return NULL;
-    memcpy(member + 1, name.data, name.len);
-    member->name = cake__slice(member + 1, name.len);
+    memcpy(block + size, name.data, name.len);
+    member->name = cake__slice(block + size, name.len);
+    member->hlc = hlc;
+    member->is_gone = score.len != sizeof member->score;
+    member->score = member->is_gone ? 0 : cake__load_be(score.data, score.len);
+    member->may_end = ends_ms != 0;
+    if (member->may_end)
+        ((ending_t *)member)->ends_ms = ends_ms;
     return member;
+}
+
+static const ending_t *ending_of(const cake__heap_node_t *node)
+{
+    return (const void *)((const char *)node - offsetof(ending_t, node));
+}
+
+static bool ends_before(const cake__heap_node_t *a, const cake__heap_node_t *b)
+{
+    return ending_of(a)->ends_ms < ending_of(b)->ends_ms;
 }
 
 /* False: there are more than `most`. */
@@ -90,49 +124,66 @@ static void forget_members(sorted_t *set)
     set->types->sorted_members -= set->order.count;
     cake__map_init(&set->members, alloc);
     cake__order_free(&set->order);
+    cake__heap_init(&set->endings, ends_before);
     set->is_loaded = false;
     set->has_missed = set->is_loading;
 }
 
-static void take_out(sorted_t *set, const cake__scored_t *member)
+static void take_out(sorted_t *set, cake__scored_t *member)
 {
+    if (member->is_gone)
+        return;
+    if (member->may_end)
+        cake__heap_remove(&set->endings, &((ending_t *)member)->node);
     cake__order_remove(&set->order, member);
+    member->is_gone = true;
     set->types->sorted_members--;
 }
 
-/* Of two documents of one member the later one counts. A member that is deleted while others are read stays as gone:
- * they may bring it. */
-static int apply(sorted_t *set, cake_slice_t name, cake_hlc_t hlc, bool is_gone, uint64_t score)
+static void remove_member(sorted_t *set, cake__scored_t *member)
 {
-    cake__scored_t *member = cake__map_get(&set->members, name);
-    if (member != NULL && hlc < member->hlc)
-        return 0;
-    if (member != NULL && !member->is_gone)
-        take_out(set, member);
-    if (member != NULL && is_gone && !set->is_loading) {
-        cake__map_remove(&set->members, name);
+    take_out(set, member);
+    cake__map_remove(&set->members, member->name);
+    cake__free(set->types->alloc, member);
+}
+
+/* Takes the member. Of two documents of one the later one counts. One that is deleted while others are read stays as
+ * gone: they may bring it. */
+static int apply(sorted_t *set, cake__scored_t *member)
+{
+    cake__scored_t *last = cake__map_get(&set->members, member->name);
+    bool is_late = last != NULL && member->hlc < last->hlc;
+    member->is_gone |= member->hlc < set->life.below;
+    if (last != NULL && !is_late)
+        remove_member(set, last);
+    bool is_needed = !is_late && (!member->is_gone || set->is_loading);
+    if (!is_needed || cake__map_put(&set->members, member->name, member) != 0) {
         cake__free(set->types->alloc, member);
-        return 0;
+        return is_needed ? CAKE_ENOMEM : 0;
     }
-    if (member == NULL && is_gone && !set->is_loading)
+    if (member->is_gone)
         return 0;
-    if (member == NULL) {
-        member = new_member(set->types->alloc, name);
-        if (member == NULL || cake__map_put(&set->members, member->name, member) != 0) {
-            cake__free(set->types->alloc, member);
-            return CAKE_ENOMEM;
-        }
-    }
-    member->hlc = hlc;
-    member->score = score;
-    member->is_gone = true;
-    if (is_gone)
-        return 0;
-    if (cake__order_add(&set->order, member) != 0)
+    member->is_gone = cake__order_add(&set->order, member) != 0;
+    if (member->is_gone)
         return CAKE_ENOMEM;
-    member->is_gone = false;
+    if (member->may_end)
+        cake__heap_insert(&set->endings, &((ending_t *)member)->node);
     set->types->sorted_members++;
     return 0;
+}
+
+/* False: there are more than `most`. */
+static bool remove_ended(sorted_t *set, size_t most)
+{
+    const cake_store_t *store = set->types->store;
+    const cake__heap_node_t *node;
+    while ((node = cake__heap_least(&set->endings)) != NULL && cake__is_over(store, ending_of(node)->ends_ms)) {
+        if (most-- == 0)
+            return false;
+        remove_member(set, (cake__scored_t *)(uintptr_t)ending_of(node));
+    }
+    set->over_ms = __atomic_load_n(&store->expiry->last_ms, __ATOMIC_RELAXED);
+    return true;
 }
 
 static void drop_gone(sorted_t *set)
@@ -143,8 +194,7 @@ static void drop_gone(sorted_t *set)
         if (member == NULL) {
             cursor = 0;
         } else if (member->is_gone) {
-            cake__map_remove(&set->members, member->name); /* others may move back to where the cursor was */
-            cake__free(set->types->alloc, member);
+            remove_member(set, member); /* others may move back to where the cursor was */
         }
     }
 }
@@ -176,6 +226,7 @@ static sorted_t *new_set(cake_types_t *types, cake_slice_t key)
     set->order.alloc = types->alloc;
     set->sweep = CAKE_TIMER_INIT(sweep, set);
     cake__map_init(&set->members, types->alloc);
+    cake__heap_init(&set->endings, ends_before);
     cake__list_init(&set->used_link);
     cake__list_init(&set->waiting);
     if (cake__map_put(&types->sorted, set->key, set) == 0)
@@ -209,11 +260,24 @@ void cake__sorted_free(cake_types_t *types)
     cake__map_free(&types->sorted);
 }
 
+/* False: the set has to be read again. Not for each new end: some sets get one all the time. */
+static bool take_change(sorted_t *set, uint8_t kind, cake_slice_t name, const cake_change_t *change)
+{
+    if (kind == CAKE__WIPE_KIND)
+        return false;
+    if (kind == CAKE__LEASE_KIND) {
+        set->life.ends_ms = cake__lease_at(change->key, change->value);
+        set->is_lease_told = true;
+        return !set->life.is_over;
+    }
+    cake__scored_t *member = new_member(set->types->alloc, name, change->timestamp, change->value, change->expires_ms);
+    return member != NULL && apply(set, member) == 0;
+}
+
 void cake__sorted_changed(cake_types_t *types, const cake_change_t *change)
 {
     uint8_t key[CAKE_KEY_MAX];
     size_t len;
-    uint64_t score = 0;
     cake_slice_t name;
     bool is_life = (cake__record_parse(CAKE__WIPE_KIND, change->key, key, &len, &name) ||
                     cake__record_parse(CAKE__LEASE_KIND, change->key, key, &len, &name)) &&
@@ -223,15 +287,17 @@ void cake__sorted_changed(cake_types_t *types, const cake_change_t *change)
     sorted_t *set = cake__map_get(&types->sorted, cake__slice(key + is_life, len - is_life));
     if (set == NULL || (!set->is_loaded && !set->is_loading))
         return;
-    if (!is_life && !change->is_delete && change->value.len == sizeof score)
-        score = cake__load_be(change->value.data, sizeof score);
-    if (is_life || apply(set, name, change->timestamp, change->is_delete, score) != 0)
+    if (!take_change(set, ((const uint8_t *)change->key.data)[1], name, change))
         forget_members(set);
 }
 
-static bool is_over(const sorted_t *set)
+/* Whether reads show something else by now, of which the watch tells later, or never. */
+static bool is_outdated(const sorted_t *set)
 {
-    return set->ends_ms != 0 && cake__is_over(set->types->store, set->ends_ms);
+    const cake_store_t *store = set->types->store;
+    bool is_clock_back = set->over_ms != 0 && !cake__is_over(store, set->over_ms);
+    return set->untold != store->documents->untold || is_clock_back || cake__is_over(store, set->life.ends_ms) ||
+           set->dropped != cake__cleared_below(store, cake__slice_str(set->types->keyspace));
 }
 
 /* ---- reading the members ------------------------------------------------------------------------------------------
@@ -244,10 +310,10 @@ typedef struct load {
     cake__life_t life;
     size_t prefix_len;
     cake__scored_t *members[STEP];
-    bool may_end[STEP];
     size_t count, seen; /* of this step. seen: documents */
     uint8_t last[CAKE_KEY_MAX];
-    size_t last_len; /* 0: this is the first step */
+    size_t last_len;
+    bool is_first; /* step */
     int err;
 } load_t;
 
@@ -263,13 +329,11 @@ static int on_member(void *arg, const cake_doc_t *doc)
     memcpy(load->last, key.data, key.len);
     if (cake_doc_timestamp(doc) < load->life.below || value.len != sizeof(uint64_t))
         return 0;
-    cake__scored_t *member = new_member(
-        load->set->types->alloc, cake__slice((const uint8_t *)key.data + load->prefix_len, key.len - load->prefix_len));
+    cake_slice_t name = cake__slice((const uint8_t *)key.data + load->prefix_len, key.len - load->prefix_len);
+    cake__scored_t *member =
+        new_member(load->set->types->alloc, name, cake_doc_timestamp(doc), value, cake_doc_expires(doc));
     if (member == NULL)
         return CAKE_ENOMEM;
-    member->hlc = cake_doc_timestamp(doc);
-    member->score = cake__load_be(value.data, sizeof member->score);
-    load->may_end[load->count] = cake_doc_expires(doc) != 0;
     load->members[load->count++] = member;
     return 0;
 }
@@ -287,7 +351,8 @@ static void run_load(void *arg)
         .prefix = cake__slice(prefix.data, prefix.len), .after = cake__slice(after, load->last_len), .limit = STEP};
     load->prefix_len = prefix.len;
     load->count = load->seen = 0;
-    if (load->last_len == 0)
+    load->is_first = load->last_len == 0;
+    if (load->is_first)
         load->err = cake__life_read(types, &prefix, true, &load->life);
     if (load->err == 0)
         load->err = cake__store_scan(types->store, types->keyspace, &range, on_member, load);
@@ -308,18 +373,35 @@ static bool has_ended(const load_t *load, cake_slice_t name)
            !cake_orswot_get(keyspace->set, &id, &record) || record.is_tombstone;
 }
 
+/* What the watch has told before the first step was read goes before it. */
+static void take_life(sorted_t *set, const cake__life_t *life)
+{
+    cake__scored_t *member;
+    uint64_t told_ms = set->life.ends_ms;
+    set->life = *life;
+    if (set->is_lease_told)
+        set->life.ends_ms = told_ms;
+    set->has_missed |= set->is_lease_told && life->is_over;
+    for (size_t cursor = 0; (member = cake__map_next(&set->members, &cursor)) != NULL;) {
+        if (member->hlc < life->below)
+            take_out(set, member);
+    }
+}
+
 static int take_members(load_t *load)
 {
     sorted_t *set = load->set;
     int err = load->err;
-    set->ends_ms = load->life.ends_ms;
+    if (load->is_first)
+        take_life(set, &load->life);
     for (size_t i = 0; i < load->count; i++) {
-        const cake__scored_t *member = load->members[i];
+        cake__scored_t *member = load->members[i];
         bool is_told = cake__map_get(&set->members, member->name) != NULL; /* since then: it may have ended */
-        bool is_there = !is_told && (!load->may_end[i] || !has_ended(load, member->name));
+        bool is_there = !is_told && (!member->may_end || !has_ended(load, member->name));
         if (err == 0 && !set->has_missed && is_there)
-            err = apply(set, member->name, member->hlc, false, member->score);
-        cake__free(set->types->alloc, load->members[i]);
+            err = apply(set, member);
+        else
+            cake__free(set->types->alloc, member);
     }
     return err;
 }
@@ -349,14 +431,16 @@ static void end_step(void *arg)
 static void end_load(load_t *done, int err)
 {
     sorted_t *set = done->set;
-    bool has_missed = set->has_missed || is_over(set);
+    bool has_missed = set->has_missed || is_outdated(set);
     cake__free(set->types->alloc, done);
     set->is_loading = set->has_missed = false;
     set->is_loaded = err == 0 && !has_missed;
-    if (set->is_loaded)
+    if (set->is_loaded) {
         drop_gone(set);
-    else
+        (void)remove_ended(set, SIZE_MAX);
+    } else {
         forget_members(set);
+    }
     if (err == 0 && has_missed)
         load(set);
     else
@@ -374,7 +458,11 @@ static void load(sorted_t *set)
     load->work = (cake_work_t){.run = run_load, .done = end_step, .arg = load};
     load->next = CAKE_TIMER_INIT(read_step, load);
     set->is_loading = true;
-    set->repairs = set->types->store->stats.repairs_finished;
+    set->untold = set->types->store->documents->untold;
+    set->dropped = cake__cleared_below(set->types->store, cake__slice_str(set->types->keyspace));
+    set->over_ms = 0;
+    set->life = (cake__life_t){0};
+    set->is_lease_told = false;
     read_step(load);
 }
 
@@ -462,9 +550,7 @@ static void on_asked(void *arg)
     }
     cake__list_remove(&set->used_link);
     cake__list_push_back(&types->sorted_used, &set->used_link);
-    if (set->is_loaded && set->repairs != types->store->stats.repairs_finished)
-        forget_members(set); /* a watch is not told what a repair removes */
-    if (set->is_loaded && is_over(set))
+    if (set->is_loaded && (is_outdated(set) || !remove_ended(set, ENDED_MAX)))
         forget_members(set);
     if (set->is_loaded) {
         answer(ask, set, 0);

@@ -259,6 +259,116 @@ static void the_loop_goes_on_while_many_members_are_read(void **state)
     cluster_close(&site.cluster);
 }
 
+static void put_for(const site_t *site, int id, const char *member, double score, uint64_t ttl_ms)
+{
+    const cake_edit_t edit = {.key = cake_key_str(member), .value = &score, .len = sizeof score, .ttl_ms = ttl_ms};
+    assert_int_equal(cake_sorted_write(site->types[id], OUR, &edit, 1, NULL, NULL), 0);
+}
+
+static void restart(site_t *site, int id)
+{
+    cluster_crash(&site->cluster, id);
+    cluster_start(&site->cluster, id);
+    assert_int_equal(cake_types_open(site->cluster.members[id].store, "ks", NULL, &site->types[id]), 0);
+}
+
+static void a_drop_takes_the_order_at_once(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, 1);
+    put(&site, 1, "a", 1);
+    assert_range(&site, 1, NULL, 0, "a=1 ");
+    assert_int_equal(cake_store_drop(site.cluster.members[1].store, "ks", NULL, NULL), 0);
+    assert_range(&site, 1, NULL, 0, "");
+    cluster_close(&site.cluster);
+}
+
+/* Node 3 has started apart from the others, so it does not trust its clock enough to make tombstones. */
+static void members_leave_the_order_as_long_as_reads_hide_them(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, NODES);
+    put_for(&site, 3, "a", 1, 100000);
+    put_for(&site, 3, "b", 2, 100000);
+    put(&site, 3, "c", 3);
+    cluster_cut_off(&site.cluster, 3, true);
+    restart(&site, 3);
+    cake__world_run_for(site.cluster.world, 30 * SECOND_NS);
+    assert_range(&site, 3, NULL, 0, "a=1 b=2 c=3 ");
+    assert_int_equal(cake_sorted_expire(site.types[3], OUR, cake_key_str("b"), 0, NULL, NULL), 0);
+    assert_int_equal(cake_sorted_expire(site.types[3], OUR, cake_key_str("c"), 70000, NULL, NULL), 0);
+    cake__host_jump_clock(site.cluster.members[3].host, 80000);
+    assert_range(&site, 3, NULL, 0, "b=2 ");
+    cake__host_jump_clock(site.cluster.members[3].host, -80000);
+    assert_range(&site, 3, NULL, 0, "a=1 b=2 c=3 ");
+    cluster_close(&site.cluster);
+}
+
+/* No wipe takes it, as node 3 is still away. */
+static void what_arrives_after_the_end_is_not_ordered(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, NODES);
+    put(&site, 1, "a", 1);
+    cluster_cut_off(&site.cluster, 2, true);
+    cluster_cut_off(&site.cluster, 3, true);
+    assert_int_equal(cake_types_expire(site.types[1], CAKE_SORTED, OUR, 10000, CAKE_NONE), 0);
+    put(&site, 2, "early", 2);
+    cake__world_run_for(site.cluster.world, 20 * SECOND_NS);
+    put(&site, 2, "late", 3);
+    assert_range(&site, 1, NULL, 0, "");
+    cluster_cut_off(&site.cluster, 2, false);
+    cluster_cut_off(&site.cluster, 3, true);
+    cake__world_run_for(site.cluster.world, 60 * SECOND_NS);
+    assert_range(&site, 1, NULL, 0, "late=3 ");
+    cluster_close(&site.cluster);
+}
+
+typedef struct {
+    cake_types_t *types;
+    int left;
+} renewing_t;
+
+static void renew(const cake_result_t *result, void *arg)
+{
+    renewing_t *renewing = arg;
+    assert_true(result == NULL || result->err == 0);
+    if (renewing->left-- > 0)
+        assert_int_equal(cake_types_expire_async(renewing->types, CAKE_SORTED, OUR, 600000, CAKE_NONE, renew, arg), 0);
+}
+
+/* As of a set that ends when it is not used any more. */
+static void a_set_is_read_while_its_end_is_put_off_again_and_again(void **state)
+{
+    (void)state;
+    site_t site;
+    static char names[MANY][8];
+    static cake_edit_t edits[MANY];
+    const double score = 7;
+    uint64_t size;
+    open_site(&site, 1);
+    for (int i = 0; i < MANY; i++) {
+        snprintf(names[i], sizeof names[i], "%d", i);
+        edits[i] = (cake_edit_t){.key = cake_key_str(names[i]), .value = &score, .len = sizeof score};
+    }
+    assert_int_equal(cake_sorted_write(site.types[1], OUR, edits, MANY, NULL, NULL), 0);
+    renewing_t renewing = {.types = site.types[1], .left = 200};
+    renew(NULL, &renewing);
+    assert_int_equal(cake_sorted_size(site.types[1], OUR, &size), 0);
+    assert_int_equal(size, MANY);
+    assert_true(renewing.left > 0);
+    cake__world_run_for(site.cluster.world, 590 * SECOND_NS);
+    assert_int_equal(cake_sorted_size(site.types[1], OUR, &size), 0);
+    assert_int_equal(size, MANY);
+    cake__host_jump_clock(site.cluster.members[1].host, 20000);
+    assert_int_equal(cake_sorted_size(site.types[1], OUR, &size), 0);
+    assert_int_equal(size, 0);
+    cluster_close(&site.cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -268,6 +378,10 @@ int main(void)
         cmocka_unit_test(what_has_ended_stays_away_when_the_clock_is_put_back),
         cmocka_unit_test(members_may_end_while_they_are_read),
         cmocka_unit_test(the_loop_goes_on_while_many_members_are_read),
+        cmocka_unit_test(a_drop_takes_the_order_at_once),
+        cmocka_unit_test(members_leave_the_order_as_long_as_reads_hide_them),
+        cmocka_unit_test(what_arrives_after_the_end_is_not_ordered),
+        cmocka_unit_test(a_set_is_read_while_its_end_is_put_off_again_and_again),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -7,6 +7,7 @@
 #include "env/env.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
+#include "store/documents/keyspace.h"
 #include "store/reading/read.h"
 #include "store/store.h"
 #include "types/life.h"
@@ -99,6 +100,7 @@ int cake__counter_hold(cake_types_t *types, cake_slice_t key, cake__counter_t **
     cake__list_remove(&counter->used_link);
     cake__list_push_back(&types->used, &counter->used_link);
     counter->calls++;
+    counter->is_loaded &= counter->untold == types->store->documents->untold;
     return 0;
 }
 
@@ -161,7 +163,6 @@ static void note_life(cake_types_t *types, const cake_change_t *change)
     }
     if (counter->leased < counter->wiped)
         counter->ends_ms = 0;
-    counter->has_missed |= counter->is_loading;
 }
 
 static void on_change(void *arg, const cake_change_t *change)
@@ -307,6 +308,34 @@ static void run_load(void *arg)
         load->err = cake__store_scan(types->store, types->keyspace, &range, on_record, load);
 }
 
+/* The watch may have told something later meanwhile. */
+static void take_life(cake__counter_t *counter, const cake__life_t *life)
+{
+    counter->wiped = cake__max_u64(counter->wiped, life->wiped);
+    if (life->leased > counter->leased) {
+        counter->leased = life->leased;
+        counter->ends_ms = life->leased_ms;
+    }
+    if (counter->leased < counter->wiped)
+        counter->ends_ms = 0;
+}
+
+/* A repair may have removed some of it. */
+static void forget_stored(cake__counter_t *counter)
+{
+    cake__shares_t *shares = &counter->shares;
+    size_t kept = 0;
+    for (size_t i = 0; i < shares->count; i++) {
+        if (cake__share_is_stored(counter, shares->items[i]))
+            cake__free(counter->types->alloc, shares->items[i]);
+        else
+            shares->items[kept++] = shares->items[i];
+    }
+    shares->count = kept;
+    counter->leased = counter->ends_ms = 0;
+    counter->untold = counter->types->store->documents->untold;
+}
+
 static void end_load(void *arg)
 {
     load_t *load = arg;
@@ -315,11 +344,8 @@ static void end_load(void *arg)
     int err = load->err;
     if (err == 0)
         __atomic_store_n(&counter->types->is_checked, true, __ATOMIC_RELAXED);
-    if (err == 0 && !counter->has_missed) {
-        counter->wiped = cake__max_u64(counter->wiped, load->life.wiped);
-        counter->leased = load->life.leased;
-        counter->ends_ms = load->life.leased_ms;
-    }
+    if (err == 0)
+        take_life(counter, &load->life);
     for (size_t i = 0; i < load->count; i++) {
         uint64_t run = load->shares[i]->part.run;
         bool is_ours = cake__is_our_run(counter->types, run);
@@ -333,7 +359,8 @@ static void end_load(void *arg)
     cake__free(alloc, load->shares);
     cake__free(alloc, load);
     counter->is_loading = false;
-    counter->is_loaded = err == 0 && !counter->has_missed;
+    counter->is_loaded =
+        err == 0 && !counter->has_missed && counter->untold == counter->types->store->documents->untold;
     counter->has_missed = false;
     cake__counter_loaded(counter, err);
 }
@@ -346,6 +373,7 @@ void cake__counter_load(cake__counter_t *counter)
         cake__counter_loaded(counter, CAKE_ENOMEM);
         return;
     }
+    forget_stored(counter);
     load->counter = counter;
     load->is_first = !__atomic_load_n(&types->is_checked, __ATOMIC_RELAXED);
     load->work = (cake_work_t){.run = run_load, .done = end_load, .arg = load};

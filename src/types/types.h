@@ -29,6 +29,7 @@ typedef struct cake__counter {
     cake__list_t waiting;                 /* calls, until the shares are read, or changes before them have ended */
     bool is_loaded, is_loading, is_setting;
     bool has_missed;         /* a change, for lack of memory, while it was read */
+    uint64_t untold;         /* as the store had it when it was read (store/documents/keyspace.h) */
     uint32_t calls, changes; /* under way */
     cake__shares_t shares;
     cake_hlc_t wiped, leased; /* its wipe and its lease (store/documents/lease.h) */
@@ -110,7 +111,7 @@ int cake__counter_hold(cake_types_t *types, cake_slice_t key, cake__counter_t **
 void cake__counter_release(cake__counter_t *counter);
 bool cake__share_is_stored(const cake__counter_t *counter, const cake__share_t *share); /* or need not be */
 bool cake__counter_is_stored(const cake__counter_t *counter);                           /* all of its shares */
-void cake__counter_load(cake__counter_t *counter); /* cake__counter_loaded follows */
+void cake__counter_load(cake__counter_t *counter); /* without changes under way; cake__counter_loaded follows */
 void cake__counter_loaded(cake__counter_t *counter, int err);
 /* The store has other records than our shares say: calls have failed, or old ones came back. */
 void cake__counter_write(cake__counter_t *counter); /* those that differ */

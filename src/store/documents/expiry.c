@@ -304,8 +304,8 @@ static bool run(cake_store_t *store)
     return true;
 }
 
-/* Walks through the part of the heap that is over. */
-static bool is_over(const cake__held_t *keyspace, const cake_record_t *record)
+/* Walks through the part of the heap that is over. 0: the record's deadline is not there. */
+static uint64_t find_over(const cake__held_t *keyspace, const cake_record_t *record)
 {
     const cake_store_t *store = keyspace->store;
     const cake__expiry_t *expiry = store->expiry;
@@ -313,14 +313,14 @@ static bool is_over(const cake__held_t *keyspace, const cake_record_t *record)
     for (size_t at = 0;;) {
         bool has_come = at < expiry->count && expiry->deadlines[at].at / 2 <= until_ms;
         const cake__deadline_t *deadline = &expiry->deadlines[has_come ? at : 0];
-        if (has_come && deadline->at % 2 == 0 && deadline->hlc == record->hlc && deadline->keyspace == keyspace &&
+        if (has_come && deadline->hlc == record->hlc && deadline->keyspace == keyspace &&
             memcmp(&deadline->id, &record->id, sizeof record->id) == 0)
-            return true;
+            return deadline->at;
         at = has_come ? 2 * at + 1 : at;
         while (!has_come && at > 0 && at % 2 == 0)
             at = (at - 1) / 2;
         if (!has_come && at == 0)
-            return false;
+            return 0;
         at += !has_come;
     }
 }
@@ -333,7 +333,13 @@ void cake__expiry_settle(cake_store_t *store)
 
 bool cake__expiry_hides(const cake__held_t *keyspace, const cake_record_t *record)
 {
-    return is_first_over(keyspace->store) && is_over(keyspace, record);
+    uint64_t at = is_first_over(keyspace->store) ? find_over(keyspace, record) : 0;
+    return at != 0 && at % 2 == 0;
+}
+
+uint64_t cake__expiry_of_lease(const cake__held_t *keyspace, const cake_record_t *lease)
+{
+    return is_first_over(keyspace->store) ? find_over(keyspace, lease) / 2 : 0;
 }
 
 /* Without memory for the smaller copy, the next tick tries again. */

@@ -43,6 +43,8 @@ void cake__expiry_start(cake_store_t *store);
 void cake__expiry_settle(cake_store_t *store); /* makes tombstones of what is over, if that may be dropped now */
 /* Whether the document is over, and no tombstone yet. Quick after cake__expiry_settle. */
 bool cake__expiry_hides(const cake__held_t *keyspace, const cake_record_t *record);
+/* What the lease says (Unix ms), if that is over and it is still in the queue. Else 0. */
+uint64_t cake__expiry_of_lease(const cake__held_t *keyspace, const cake_record_t *lease);
 /* Keeps places for the documents of a batch, and gives them back. CAKE_ENOMEM */
 int cake__expiry_reserve(cake_store_t *store, size_t count);
 void cake__expiry_release(cake_store_t *store, size_t count);

@@ -62,6 +62,7 @@ typedef struct cake__documents {
     cake__map_t keyspaces; /* name -> cake__held_t */
     uint64_t version;      /* counts commits that changed a context */
     uint64_t digest;       /* over all keyspaces' contexts; equal digests: nothing to do */
+    uint64_t untold;       /* counts commits in which a repair removed documents: watches are not told them */
     cake__list_t changed;
     uint64_t seed; /* of the sets' indices; secret, since clients choose the keys (orswot.h) */
 } cake__documents_t;

@@ -331,6 +331,18 @@ static void note_deadlines(const cake__commit_lane_t *lane)
     }
 }
 
+static bool erases_documents(const cake__held_t *keyspace)
+{
+    size_t count;
+    cake_record_t record;
+    const cake_id_t *erases = cake__change_erases(keyspace->change, &count);
+    for (size_t i = 0; i < count; i++) {
+        if (cake_orswot_get(keyspace->set, &erases[i], &record) && !record.is_tombstone)
+            return true;
+    }
+    return false;
+}
+
 static void commit_keyspace(cake__held_t *keyspace)
 {
     cake_store_t *store = keyspace->store;
@@ -340,6 +352,7 @@ static void commit_keyspace(cake__held_t *keyspace)
         for (size_t i = 0; i < count; i++)
             cake__tell_change(keyspace, &puts[i]);
     }
+    store->documents->untold += erases_documents(keyspace);
     cake__watches_commit(keyspace);
     cake__change_commit(keyspace->change);
     keyspace->change = NULL;

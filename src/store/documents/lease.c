@@ -136,16 +136,19 @@ bool cake__lease_over(cake__held_t *keyspace, const cake_id_t *id, cake_hlc_t hl
 
 bool cake__lease_hides(const cake__held_t *keyspace, cake_slice_t key, const cake_record_t *record)
 {
-    const cake__map_t *over = &keyspace->store->leases->by_id;
-    cake__wipe_key_t wipe, lease;
+    cake__wipe_key_t wipe, lease_key;
+    cake_record_t lease;
     place_t place = {.keyspace = keyspace};
-    if (over->count == 0 || !cake__wipe_key(key, &wipe))
+    if (!keyspace->has_deadlines || !cake__wipe_key(key, &wipe))
         return false;
-    cake__lease_key(&wipe, &lease);
-    if (cake__key_id(cake__slice(lease.data, lease.len), &place.id) != 0)
+    cake__lease_key(&wipe, &lease_key);
+    if (cake__key_id(cake__slice(lease_key.data, lease_key.len), &place.id) != 0 ||
+        !cake_orswot_get(keyspace->set, &place.id, &lease) || lease.is_tombstone)
         return false;
-    const ending_t *ending = cake__map_get(over, cake__slice(&place, sizeof place));
-    return ending != NULL && cake_hlc_unix_ms(cake__version_hlc(record)) < ending->ends_ms;
+    const ending_t *ending = cake__map_get(&keyspace->store->leases->by_id, cake__slice(&place, sizeof place));
+    uint64_t ends_ms =
+        ending != NULL && ending->hlc == lease.hlc ? ending->ends_ms : cake__expiry_of_lease(keyspace, &lease);
+    return cake_hlc_unix_ms(cake__version_hlc(record)) < ends_ms;
 }
 
 static bool is_current(const ending_t *ending)
