@@ -539,14 +539,30 @@ static void read(cake__trial_node_t *node, uint32_t place)
 
 /* ---- clients ------------------------------------------------------------------------------------------------------*/
 
+/* It takes many acts on one counter until some node adds to it after an end that another one has put off. Drops would
+ * take what shows that. */
+static bool is_about_ends(const struct cake__kinds *kinds)
+{
+    return (kinds->allowed >> CAKE__ACT_END & 1) != 0 && (kinds->allowed >> CAKE__ACT_DROP & 1) == 0;
+}
+
+static void choose_busy(cake__trial_t *trial)
+{
+    struct cake__kinds *kinds = trial->kinds;
+    if (!is_about_ends(kinds) && below(trial, BUSY_FOR) == 0)
+        kinds->busy = (uint32_t)below(trial, CAKE__KIND_PLACES);
+    while (is_about_ends(kinds) && kinds->busy + 1 < CAKE__KIND_PLACES &&
+           (cake__kind_of(kinds->busy) != CAKE__OF_COUNTERS || kinds->additions[kinds->busy] == CAKE__ADDITIONS_MAX))
+        kinds->busy++;
+}
+
 static void on_client(void *arg)
 {
     cake__trial_t *trial = arg;
     cake__trial_node_t *node = cake__next_client(trial, CAKE__TRIAL_DRAW_KINDS, MEAN_MS, on_client);
     if (node == NULL || node->waiting != 0)
         return;
-    if (below(trial, BUSY_FOR) == 0)
-        trial->kinds->busy = (uint32_t)below(trial, CAKE__KIND_PLACES);
+    choose_busy(trial);
     uint32_t place = below(trial, 2) == 0 ? trial->kinds->busy : (uint32_t)below(trial, CAKE__KIND_PLACES);
     if (below(trial, 2) == 0)
         read(node, place);
