@@ -238,7 +238,7 @@ static void conditions_see_what_reads_see(void **state)
         add(&site, 1, CAKE_MAP, "a");
         assert_int_equal(cake_types_expire(site.types[1], CAKE_MAP, OUR, 10000, CAKE_ALL), 0);
         cluster_cut_off(&site.cluster, 2 + !restarts, true);
-        assert_int_equal(cake_types_expire(site.types[3], CAKE_MAP, OUR, 0, CAKE_NONE), 0);
+        assert_int_equal(cake_types_expire(site.types[3], CAKE_MAP, OUR, 7200000, CAKE_NONE), 0);
         if (restarts)
             restart(&site, 2);
         run_for(&site, 30);

@@ -205,6 +205,7 @@ static void what_has_ended_stays_away_when_the_clock_is_put_back(void **state)
     cake__world_run_for(site.cluster.world, SECOND_NS / 5);
     cake__host_jump_clock(site.cluster.members[1].host, -20500);
     assert_int_equal(cake_sorted_size(site.types[1], OUR, &size), 0);
+    assert_int_equal(size, 1);
     cake__world_run_for(site.cluster.world, 60 * SECOND_NS);
     assert_range(&site, 1, NULL, 0, "b=2 ");
     cluster_close(&site.cluster);
