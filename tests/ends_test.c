@@ -185,12 +185,39 @@ static void a_node_may_be_stopped_while_its_services_are_called(void **state)
     assert_int_equal(cake_channel_close(calls), 0);
 }
 
+static atomic_int waited; /* 1: the handler runs; then what its wait has returned */
+
+static void wait_for_nobody(cake_rpc_call_t *call, void *store)
+{
+    static const uint16_t nobody = 2;
+    waited = 1;
+    waited = cake_store_wait_for(store, &nobody, 1, 30000);
+    cake_rpc_fail(call, waited, NULL);
+}
+
+/* The store stops after the handlers have answered, so their waits must end before it does. */
+static void a_handler_that_waits_for_the_store_is_let_go_by_the_stop(void **state)
+{
+    static const cake_rpc_method_t method = {"wait", wait_for_nobody, CAKE_RPC_BLOCKING};
+    (void)state;
+    assert_int_equal(start(1, 0), 0);
+    const cake_rpc_service_t service = {"documents", &method, 1, stores[0], NULL};
+    assert_int_equal(cake_node_add_service(nodes[0], &service), 0);
+    assert_int_equal(cake_node_channel(nodes[0], 1, &channel), 0);
+    assert_int_equal(cake_channel_call_async(channel, "/documents/wait", NULL, 0, NULL, count_reply, NULL, NULL), 0);
+    while (waited == 0)
+        sched_yield();
+    assert_int_equal(cake_node_stop(nodes[0]), 0);
+    assert_int_equal(waited, CAKE_ECLOSED);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_program_may_end_without_a_stop), /* first, as it needs a process without threads */
         cmocka_unit_test(a_forked_process_has_no_node),
         cmocka_unit_test(a_node_may_be_stopped_while_its_services_are_called),
+        cmocka_unit_test(a_handler_that_waits_for_the_store_is_let_go_by_the_stop),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

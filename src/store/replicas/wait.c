@@ -28,12 +28,14 @@ static void look(void *arg)
     waiting_t *waiting = arg;
     cake_store_t *store = waiting->store;
     bool is_over = waiting->is_over(waiting), is_late = cake__now_ns(store->env) >= waiting->deadline_ns;
-    if (!is_over && !is_late && store->state == CAKE__STORE_RUNNING) {
+    /* A node stops its store only after its handlers have answered, and one of them may be who waits. */
+    bool is_closed = store->state != CAKE__STORE_RUNNING || cake__node_is_stopping(store->node);
+    if (!is_over && !is_late && !is_closed) {
         cake__timer_arm_ms(store->env, &waiting->timer, TICK_MS);
         return;
     }
     if (!is_over)
-        waiting->err = store->state != CAKE__STORE_RUNNING ? CAKE_ECLOSED : CAKE_ETIMEDOUT;
+        waiting->err = is_closed ? CAKE_ECLOSED : CAKE_ETIMEDOUT;
     store->reading->running--;
     store->env->ops->gate_open(store->env, &waiting->gate);
     cake__store_check_stopped(store);
