@@ -25,7 +25,7 @@ uint64_t cake__value_expires_ms(const cake__value_t *value)
 
 cake_slice_t cake__value_plain(const cake__value_t *value)
 {
-    size_t head = value->expires ? CAKE__DEADLINE_BYTES : 0;
+    size_t head = value->expires ? cake__deadline_len(value->value) : 0;
     return cake__slice((const uint8_t *)value->value.data + head, value->value.len - head);
 }
 

@@ -96,7 +96,7 @@ static int add_write(cake__commit_lane_t *lane, const cake_write_t *write)
 /* The bytes belong to the task. */
 static void set_since(const void *head, const cake_record_t *record)
 {
-    cake__deadline_put((void *)(uintptr_t)head, cake__deadline_ms(head), cake__since(record));
+    cake__deadline_change((void *)(uintptr_t)head, cake__deadline_ms(head), cake__since(record));
 }
 
 /* A record without a tag is one of ours under a new dot: key and value are filled in from its row (fill_reissued). */
@@ -264,7 +264,7 @@ static int on_reissued_row(void *arg, const cake_row_t *row)
     cake__put_bytes(reissue->into, row->value.data, row->value.len);
     if (reissue->into->err == 0 && reissue->expires) {
         void *head = reissue->into->data + reissue->into->len - row->value.len;
-        cake__deadline_put(head, cake__deadline_ms(head), 0);
+        cake__deadline_change(head, cake__deadline_ms(head), 0);
     }
     return reissue->into->err;
 }

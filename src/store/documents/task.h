@@ -44,14 +44,14 @@ static inline cake_record_t cake__row_record(const cake_row_t *row)
                             .hlc = row->hlc,
                             .dot = {row->dot.actor, row->dot.seq & ~CAKE__SEQ_EXPIRES},
                             .is_tombstone = row->is_tombstone};
-    if (row->dot.seq != record.dot.seq && row->value.len >= CAKE__DEADLINE_BYTES)
+    if (row->dot.seq != record.dot.seq && cake__deadline_len(row->value) != 0)
         cake__set_since(&record, cake__deadline_since(row->value.data));
     return record;
 }
 
 static inline cake__value_t cake__row_value(const cake_row_t *row)
 {
-    bool expires = (row->dot.seq & CAKE__SEQ_EXPIRES) != 0 && row->value.len >= CAKE__DEADLINE_BYTES; /* else damaged */
+    bool expires = (row->dot.seq & CAKE__SEQ_EXPIRES) != 0 && cake__deadline_len(row->value) != 0; /* else damaged */
     return (cake__value_t){.key = row->key, .value = row->value, .expires = expires};
 }
 
