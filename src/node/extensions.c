@@ -78,9 +78,10 @@ static int add_extension(void *arg)
         return CAKE_ENOMEM;
     }
     cake__list_push_back(&node->extensions, &entry->link);
+    bool was_extending = node->is_extending; /* an extension may add another one */
     node->is_extending = true;
     int err = entry->extension.init(node, entry->arg);
-    node->is_extending = false;
+    node->is_extending = was_extending;
     if (err != 0)
         free_extension(entry);
     return err;

@@ -265,6 +265,46 @@ static void a_call_that_was_passed_on_does_not_hold_up_the_stop(void **state)
     close_net(&net);
 }
 
+static void answer_what_is_held(cake_node_t *node, void *arg, cake_event_fn stopped, void *stopped_arg)
+{
+    cake_rpc_call_t **held = arg;
+    (void)node;
+    if (held != NULL)
+        cake_rpc_reply(*held, NULL, 0);
+    stopped(stopped_arg);
+}
+
+static int add_another_and_a_service(cake_node_t *node, void *held)
+{
+    static const cake_rpc_method_t method = {"hold", hold, 0};
+    const cake_rpc_service_t service = {"test", &method, 1, held, NULL};
+    const cake_extension_t inner = {"inner", begin_nothing, answer_what_is_held};
+    int err = cake_node_add_extension(node, &inner, NULL);
+    return err != 0 ? err : cake_node_add_service(node, &service);
+}
+
+/* It answers their calls when it is told to stop, so that must not wait for them. */
+static void services_of_an_extension_end_with_it(void **state)
+{
+    const cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
+    const cake_extension_t outer = {"outer", add_another_and_a_service, answer_what_is_held};
+    cake_rpc_call_t *held = NULL;
+    cake_channel_t *channel;
+    net_t net;
+    (void)state;
+    open_net(&net, 24, 1);
+    assert_int_equal(start_with_seeds(&net, 1, 1, NULL, 0, config), 0);
+    assert_int_equal(cake_node_add_extension(net.nodes[1], &outer, &held), 0);
+    assert_int_equal(cake_node_channel(net.nodes[1], 1, &channel), 0);
+    assert_int_equal(cake_channel_call_async(channel, "/test/hold", NULL, 0, NULL, ignore_reply, NULL, NULL), 0);
+    cake__world_run_for(net.world, 1000 * CAKE_NS_PER_MS);
+    assert_non_null(held);
+    assert_int_equal(cake__run_on_loop(env_of(&net, 1), begin_to_stop, &net.nodes[1]), 0);
+    cake__world_run_for(net.world, 20000 * CAKE_NS_PER_MS);
+    assert_null(net.nodes[1]);
+    close_net(&net);
+}
+
 static struct {
     const cake_env_ops_t *real;
     cake__world_t *world;
@@ -331,6 +371,7 @@ int main(void)
         cmocka_unit_test(removing_a_service_waits_for_its_calls),
         cmocka_unit_test(services_end_before_extensions),
         cmocka_unit_test(a_call_that_was_passed_on_does_not_hold_up_the_stop),
+        cmocka_unit_test(services_of_an_extension_end_with_it),
         cmocka_unit_test(a_service_may_be_removed_while_its_node_stops),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
