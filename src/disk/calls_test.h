@@ -245,6 +245,14 @@ static void calls_arm(uint64_t at, fault_t fault)
     calls.is_watched = true;
 }
 
+/* Closes a storage as the end of its process would: nothing more is written or synced. The machine goes on. */
+static inline void calls_end_process(cake_storage_t *storage)
+{
+    calls.is_off = true;
+    cake_storage_close(storage);
+    calls_arm(0, FAULT_NONE);
+}
+
 static void calls_forget(void)
 {
     for (size_t i = 0; i < calls.file_count; i++) {

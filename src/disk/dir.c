@@ -68,8 +68,11 @@ static int mkdir_one(const char *path, mode_t mode, const cake_log_t *log)
             cake__log(log, CAKE_LOG_ERROR, "cannot make directory %s durable: %s", path, strerror(errno));
         return err;
     }
-    if (errno == EEXIST && stat(path, &info) == 0 && S_ISDIR(info.st_mode))
+    if (errno == EEXIST && stat(path, &info) == 0 && S_ISDIR(info.st_mode)) {
+        (void)cake__parent_sync(
+            path); /* who made it may have ended before that; but it may be one that we can't read */
         return 0;
+    }
     int number = errno == EEXIST ? ENOTDIR : errno;
     cake__log(log, CAKE_LOG_ERROR, "cannot make directory %s: %s", path, strerror(number));
     return cake__err_of_errno(number);
@@ -81,6 +84,8 @@ int cake__dir_make(const char *dir, const cake_log_t *log)
     int len = snprintf(path, sizeof path, "%s", dir), err = 0;
     if (len <= 0 || (size_t)len >= sizeof path)
         return len == 0 ? CAKE_EINVAL : CAKE_ETOOBIG;
+    while (len > 1 && path[len - 1] == '/')
+        path[--len] = '\0';
     for (char *at = path + 1; *at != '\0' && err == 0; at++) {
         if (*at != '/')
             continue;
@@ -207,9 +212,9 @@ int cake__dir_lock(const char *dir, const cake_log_t *log, cake__dir_lock_t *loc
     *lock = CAKE__DIR_UNLOCKED;
     int err = cake__dir_refuse_unfinished(dir, log);
     if (err == 0)
-        err = cake__dir_make(dir, log);
-    if (err == 0)
         err = cake__path_join(path, dir, "lock");
+    if (err == 0 && !cake__path_exists(path)) /* else that was done to its end */
+        err = cake__dir_make(dir, log);
     if (err != 0)
         return err;
     lock->file = open(path, O_RDWR | O_CREAT | O_CLOEXEC, CAKE__FILE_MODE);
@@ -225,6 +230,7 @@ int cake__dir_lock(const char *dir, const cake_log_t *log, cake__dir_lock_t *loc
         cake__dir_unlock(lock);
         return err;
     }
+    (void)fsync(lock->dir); /* who gave a file its name may have ended before that was on the disk */
     const char *network = dir_network(dir);
     if (network != NULL)
         cake__log(log, CAKE_LOG_WARN,

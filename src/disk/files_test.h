@@ -49,6 +49,7 @@ static inline void files_are_private(void **state)
     crash_model_t model;
     cake_storage_t *storage = NULL;
     char copy[128];
+    struct stat info;
     mode_t before = umask(022);
     cake__test_dir_make(&dir);
     crash_model_init(&model);
@@ -60,6 +61,12 @@ static inline void files_are_private(void **state)
     assert_int_equal(storage->ops->backup(storage, copy), 0);
     assert_int_equal(files_check_modes(copy, 0600, 0600), 2);
     cake_storage_close(storage);
+    cake__test_dir_clear(&dir);
+    snprintf(copy, sizeof copy, "%s/", dir.path); /* a new directory, as a shell completes its name */
+    assert_int_equal(disk_open(kind, copy, 1, &storage), 0);
+    cake_storage_close(storage);
+    assert_int_equal(stat(dir.path, &info), 0);
+    assert_int_equal(info.st_mode & 0777, 0700);
     (void)umask(before);
     cake__test_dir_remove(&dir);
 }

@@ -311,6 +311,33 @@ static inline uint64_t power_make_once(crash_open_fn open_fn, uint64_t nth, fate
     return count;
 }
 
+/* The first process ends at its nth call, which fails. The next one finds what was never synced, and writes; then the
+ * power goes. False: there was no such call. */
+static inline bool power_inherit_once(crash_open_fn open_fn, uint64_t nth)
+{
+    cake__test_dir_t above;
+    crash_model_t model;
+    cake_storage_t *storage = NULL;
+    char dir[CAKE__PATH_MAX];
+    cake__test_dir_make(&above);
+    crash_model_init(&model);
+    snprintf(dir, sizeof dir, "%s/data/store", above.path);
+    calls_arm(nth, FAULT_EIO);
+    if (open_fn(dir, &storage) == 0)
+        (void)crash_write(storage, 1, &model);
+    bool has_failed = calls.calls >= nth;
+    calls_end_process(storage);
+    storage = crash_reopen(open_fn, dir, &model, model.last);
+    assert_int_equal(crash_write(storage, model.last + 1, &model), 0);
+    calls_end_process(storage);
+    calls_settle(dir, FATE_DROP_ALL, &(cake__random_t){{0}});
+    cake_storage_close(crash_reopen(open_fn, dir, &model, model.last));
+    *strrchr(dir, '/') = '\0';
+    assert_int_equal(nftw(dir, calls_remove, 8, FTW_DEPTH | FTW_PHYS), 0);
+    cake__test_dir_remove(&above);
+    return has_failed;
+}
+
 static inline void power_makes(crash_open_fn open_fn)
 {
     uint64_t count = power_make_once(open_fn, 0, FATE_KEEP_ALL);
@@ -410,6 +437,12 @@ static inline void loses_nothing_when_it_has_just_been_made(void **state)
     power_makes(((const power_kind_t *)*state)->open_fn);
 }
 
+static inline void builds_on_nothing_that_an_ended_process_left_unsynced(void **state)
+{
+    for (uint64_t nth = 1; power_inherit_once(((const power_kind_t *)*state)->open_fn, nth);)
+        nth += CAKE_TEST_PART;
+}
+
 static inline void survives_io_errors(void **state)
 {
     power_failures(((const power_kind_t *)*state)->open_fn, 40);
@@ -446,6 +479,7 @@ static inline int power_main(crash_open_fn open_fn, const power_versions_t *vers
     struct CMUnitTest tests[] = {
         cmocka_unit_test_prestate(loses_nothing_in_a_power_cut, &kind),
         cmocka_unit_test_prestate(loses_nothing_when_it_has_just_been_made, &kind),
+        cmocka_unit_test_prestate(builds_on_nothing_that_an_ended_process_left_unsynced, &kind),
         cmocka_unit_test_prestate(survives_io_errors, &kind),
         cmocka_unit_test_prestate(survives_one_fault_after_another, &kind),
         cmocka_unit_test_prestate(keyspaces_stay_apart_after_failed_writes, &kind),

@@ -53,13 +53,71 @@ static unsigned version_of(const char *dir)
     return version;
 }
 
+static cake_storage_t *open_two_lanes(const char *dir)
+{
+    cake_log_t log = {cake__test_log, NULL, CAKE_LOG_WARN};
+    cake__sqlite_settings_t settings = {CAKE_SQLITE_OPTIONS_INIT, &cake__sqlite_schema, 0, ROOM_STEP};
+    cake_storage_t *storage;
+    settings.given.log = &log;
+    settings.given.lanes = 2;
+    assert_int_equal(cake__sqlite_open(dir, &settings, &storage), 0);
+    return storage;
+}
+
+static int put_in_lane_1(cake_storage_t *storage, const char *name)
+{
+    const cake_meta_write_t meta = {cake__slice_str(name), cake__slice_str("value")};
+    return storage->ops->write(storage, &(cake_batch_t){.lane = 1, .metas = &meta, .meta_count = 1});
+}
+
+static int count_meta(void *count, cake_slice_t name, cake_slice_t value)
+{
+    (void)name, (void)value;
+    ++*(unsigned *)count;
+    return 0;
+}
+
+static unsigned count_in_lane_1(cake_storage_t *storage)
+{
+    unsigned count = 0;
+    assert_int_equal(storage->ops->metas(storage, 1, cake__slice(NULL, 0), count_meta, &count), 0);
+    return count;
+}
+
+/* A commit whose sync has failed is in the log as the next process reads it, but never on the disk: there the log ends
+ * before it, and before all that follows. Not in lane 0, which is opened twice, and merged in between. */
+static void no_commit_follows_one_that_the_disk_has_not(void **state)
+{
+    (void)state;
+    int err = CAKE_EIO;
+    for (uint64_t nth = 1; err != 0; nth++) {
+        cake__test_dir_t dir;
+        cake__test_dir_make(&dir);
+        cake_storage_t *storage = open_two_lanes(dir.path);
+        assert_int_equal(put_in_lane_1(storage, "first"), 0);
+        calls_arm(nth, FAULT_EIO);
+        err = put_in_lane_1(storage, "second");
+        calls_end_process(storage);
+        storage = open_two_lanes(dir.path);
+        assert_int_equal(put_in_lane_1(storage, "third"), 0);
+        unsigned count = count_in_lane_1(storage);
+        calls_end_process(storage);
+        calls_settle(dir.path, FATE_DROP_ALL, &(cake__random_t){{0}});
+        storage = open_two_lanes(dir.path);
+        assert_int_equal(count_in_lane_1(storage), count);
+        cake_storage_close(storage);
+        cake__test_dir_remove(&dir);
+    }
+}
+
 int main(void)
 {
+    const struct CMUnitTest tests[] = {cmocka_unit_test(no_commit_follows_one_that_the_disk_has_not)};
     const power_versions_t versions = {make_old,
                                        open_dir,
                                        open_new,
                                        version_of,
                                        (unsigned)cake__sqlite_schema.version,
                                        (unsigned)cake__sqlite_schema.version + 2};
-    return power_main(open_dir, &versions);
+    return cmocka_run_group_tests(tests, NULL, NULL) + power_main(open_dir, &versions);
 }
