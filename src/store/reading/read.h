@@ -19,9 +19,10 @@ int cake__store_get_with_wipes(cake_store_t *store, const char *keyspace, const 
                                cake_doc_t **docs);
 int cake__store_get_with_wipes_async(cake_store_t *store, const char *keyspace, const cake_key_t *keys, size_t count,
                                      cake_done_fn fn, void *arg);
-/* The same, and as cake_store_scan, inside such work, which must not wait for other work. Both tell wipes. */
+/* The same, and as cake_store_scan, inside such work, which must not wait for other work. They tell wipes. */
 int cake__store_get_in_work(cake_store_t *store, const char *keyspace, const cake_key_t *keys, size_t count,
                             cake_doc_t **docs);
+int cake__store_get_one(cake_store_t *store, cake_slice_t keyspace, cake_slice_t key, cake_doc_t **doc); /* or NULL */
 int cake__store_scan(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg);
 
 void cake__handle_read(cake_rpc_call_t *call, void *store);

@@ -13,9 +13,8 @@ typedef struct {
     const cake_item_t *items; /* to put, or */
     const cake_key_t *keys;   /* to delete */
     size_t count;
-    const cake_dot_t *extended; /* for each: the document as it was read, which it extends; NULL, seq 0: it does not */
-    bool is_drop;               /* the one edit is that of clearing.h */
-    cake_hlc_t as_of;           /* the one edit is a wipe, as of then */
+    const cake__edit_terms_t *terms; /* for each; or NULL */
+    bool is_drop;                    /* the one edit is that of clearing.h */
 } documents_t;
 
 static cake_edit_t edit_at(const documents_t *documents, size_t i)
@@ -33,14 +32,15 @@ static cake_slice_t value_of(const cake_edit_t *edit)
     return edit->is_delete ? cake__slice(NULL, 0) : cake__slice(edit->value, edit->len);
 }
 
-static cake_dot_t extended_at(const documents_t *documents, size_t i)
+static cake__edit_terms_t terms_at(const documents_t *documents, size_t i)
 {
-    return documents->extended == NULL ? (cake_dot_t){0} : documents->extended[i];
+    return documents->terms == NULL ? (cake__edit_terms_t){0} : documents->terms[i];
 }
 
 static size_t head_len(const documents_t *documents, size_t i, const cake_edit_t *edit)
 {
-    bool has_head = edit->ttl_ms != 0 || extended_at(documents, i).seq != 0 || documents->as_of != 0 ||
+    const cake__edit_terms_t terms = terms_at(documents, i);
+    bool has_head = edit->ttl_ms != 0 || terms.ends_ms != 0 || terms.extended.seq != 0 || terms.as_of != 0 ||
                     cake__is_lease(cake_key_slice(&edit->key), value_of(edit));
     return has_head ? CAKE__DEADLINE_BYTES : 0;
 }
@@ -91,8 +91,9 @@ static int copy_documents(cake__write_call_t *write, const char *keyspace, const
         item->value.value = cake__slice(head, (size_t)(at - head)); /* the deadline follows from the stamp */
         item->value.expires = head_len(documents, i, &edit) > 0;
         item->ttl_ms = edit.ttl_ms;
-        item->extended = extended_at(documents, i);
-        item->as_of = documents->as_of;
+        item->ends_ms = terms_at(documents, i).ends_ms;
+        item->extended = terms_at(documents, i).extended;
+        item->as_of = terms_at(documents, i).as_of;
         write->has_deadlines |= item->value.expires;
         item->is_wipe = cake__is_wipe(&item->value);
         write->clears |= item->is_wipe;
@@ -176,17 +177,18 @@ int cake__extend_async(cake_store_t *store, const char *keyspace, const cake_doc
                               .value = value.data,
                               .len = value.len,
                               .ttl_ms = ttl_ms};
-    const cake_dot_t dot = cake_doc_dot(doc);
-    const documents_t documents = {.edits = &edit, .count = 1, .extended = &dot};
+    const cake__edit_terms_t extends = {.extended = cake_doc_dot(doc)};
+    const documents_t documents = {.edits = &edit, .count = 1, .terms = &extends};
     const terms_t terms = {.level = options->level, .timeout_ms = options->timeout_ms};
     return write_documents(store, keyspace, &documents, &terms, fn, arg);
 }
 
 int cake__write_edits_async(cake_store_t *store, const char *keyspace, const cake_edit_t *edits,
-                            const cake_dot_t *extended, size_t count, cake_done_fn fn, void *arg)
+                            const cake__edit_terms_t *terms, size_t count, cake_consistency_t level, cake_done_fn fn,
+                            void *arg)
 {
-    const documents_t documents = {.edits = edits, .count = count, .extended = extended};
-    return write_documents(store, keyspace, &documents, &(terms_t){.level = CAKE_NONE}, fn, arg);
+    const documents_t documents = {.edits = edits, .count = count, .terms = terms};
+    return write_documents(store, keyspace, &documents, &(terms_t){.level = level}, fn, arg);
 }
 
 int cake__wipe_as_of_async(cake_store_t *store, const char *keyspace, const cake__wipe_key_t *wipe, cake_hlc_t as_of,
@@ -194,8 +196,8 @@ int cake__wipe_as_of_async(cake_store_t *store, const char *keyspace, const cake
 {
     const cake_edit_t edit = {
         .key = cake_key_bytes(wipe->data, wipe->len), .value = CAKE__WIPE_VALUE, .len = strlen(CAKE__WIPE_VALUE)};
-    const documents_t documents = {.edits = &edit, .count = 1, .as_of = as_of};
-    return write_documents(store, keyspace, &documents, &(terms_t){.level = CAKE_NONE}, fn, arg);
+    return cake__write_edits_async(store, keyspace, &edit, &(cake__edit_terms_t){.as_of = as_of}, 1, CAKE_NONE, fn,
+                                   arg);
 }
 
 int cake_store_drop_async(cake_store_t *store, const char *keyspace, const cake_write_options_t *options,

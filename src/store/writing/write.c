@@ -299,7 +299,19 @@ static bool is_without_stamps(const cake__write_call_t *write)
 
 static uint64_t expires_ms(const cake__write_item_t *item) /* 0: never */
 {
-    return item->is_wipe ? CAKE__GONE_MS : item->ttl_ms == 0 ? 0 : cake_hlc_unix_ms(item->record.hlc) + item->ttl_ms;
+    uint64_t stamp_ms = cake_hlc_unix_ms(item->record.hlc);
+    if (item->is_wipe)
+        return CAKE__GONE_MS;
+    return item->ttl_ms != 0 ? stamp_ms + item->ttl_ms : cake__min_u64(item->ends_ms, stamp_ms + CAKE_TTL_MAX_MS);
+}
+
+/* A lease takes what is stamped before its end. If that had come by the time of its own stamp, what was written
+ * together with it would stay for ever. The bytes belong to the write. */
+static void end_after_stamp(const cake__write_item_t *item)
+{
+    uint64_t ends_ms = cake__lease_of(&item->value), stamp_ms = cake_hlc_unix_ms(item->record.hlc);
+    if (ends_ms != 0 && ends_ms <= stamp_ms)
+        cake__lease_put(stamp_ms + 1, (uint8_t *)(uintptr_t)cake__value_plain(&item->value).data);
 }
 
 /* CAKE_ECONFLICT: the document is not the one that was read any more. */
@@ -332,8 +344,10 @@ static int stage_write(cake__task_t *task, cake__set_change_t *change)
     for (size_t i = 0; i < write->count && write->stage_err == 0; i++) {
         cake__write_item_t *item = &write->items[i];
         int err = stage_item(write, item, change);
-        if (err == 0 && item->value.expires)
+        if (err == 0 && item->value.expires) {
             cake__deadline_put((void *)(uintptr_t)item->value.value.data, expires_ms(item), cake__since(&item->record));
+            end_after_stamp(item);
+        }
         if (err == CAKE_EDRIFT || err == CAKE_ENOTJOINED || err == CAKE_ENOTFOUND || err == CAKE_ECONFLICT ||
             err == CAKE_EBUSY)
             write->stage_err = err;

@@ -18,9 +18,9 @@ typedef struct cake__write_item {
     cake__value_t value;
     cake_record_t record;
     cake_hlc_t expected;
-    uint64_t ttl_ms;     /* 0: none */
-    cake_dot_t extended; /* what it takes key and value from; seq 0: this is no extension */
-    cake_hlc_t as_of;    /* of a wipe: what it takes is older; 0: all that is older than itself */
+    uint64_t ttl_ms, ends_ms; /* from its stamp on, or the Unix time; both 0: it has no deadline */
+    cake_dot_t extended;      /* what it takes key and value from; seq 0: this is no extension */
+    cake_hlc_t as_of;         /* of a wipe: what it takes is older; 0: all that is older than itself */
     bool is_delete, is_wipe, has_condition;
 } cake__write_item_t;
 
@@ -75,10 +75,17 @@ void cake__write_post(cake__write_call_t *write);
 int cake__extend_async(cake_store_t *store, const char *keyspace, const cake_doc_t *doc, uint64_t ttl_ms,
                        const cake_write_options_t *options, cake_done_fn fn, void *arg);
 
-/* As cake_store_write_async, at level none. Each document with a dot in `extended` is extended, as above;
- * CAKE_ECONFLICT if one of these has changed. */
+/* What an edit may say beyond cake_edit_t. Zeroes: nothing. */
+typedef struct cake__edit_terms {
+    cake_dot_t extended; /* the document as it was read, which it extends, as above */
+    cake_hlc_t as_of;    /* it is a wipe, as below */
+    uint64_t ends_ms;    /* Unix: its deadline, in place of a time to live */
+} cake__edit_terms_t;
+
+/* As cake_store_write_async, with terms for each edit. CAKE_ECONFLICT: a document that is extended has changed. */
 int cake__write_edits_async(cake_store_t *store, const char *keyspace, const cake_edit_t *edits,
-                            const cake_dot_t *extended, size_t count, cake_done_fn fn, void *arg);
+                            const cake__edit_terms_t *terms, size_t count, cake_consistency_t level, cake_done_fn fn,
+                            void *arg);
 
 /* Writes a wipe (documents/wipe.h) that takes what is older than as_of, at level none. */
 int cake__wipe_as_of_async(cake_store_t *store, const char *keyspace, const cake__wipe_key_t *wipe, cake_hlc_t as_of,
