@@ -82,12 +82,12 @@ cake_room(store/catching_up SEES documents wire writing sending reading replicas
 cake_room(store/watching SEES documents reading replicas)
 cake_room(store/verifying SEES documents wire sending reading replicas)
 
-cake_layer(types USES base env hlc crdt node storage store TESTS_USE simenv)
+cake_layer(types USES base env hlc crdt node storage store LINKS PkgConfig::OPENSSL TESTS_USE simenv)
 
 cake_layer(users USES base LINKS PkgConfig::OPENSSL)
 
 cake_layer(resp ROOMS protocol keys commands clients scripts HEADERS redis
-           USES base env hlc node storage store types users
+           USES base env hlc crdt node storage store types users
            LINKS PkgConfig::LUA PkgConfig::OPENSSL TESTS_USE simenv)
 
 cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types simenv LINKS PkgConfig::SQLITE)

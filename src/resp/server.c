@@ -80,7 +80,11 @@ void cake__client_pushed(cake__resp_client_t *client)
 
 static void want_step(cake__resp_server_t *server)
 {
-    if (!server->is_running && !cake__list_is_empty(&server->ready))
+    if (server->is_running || cake__list_is_empty(&server->ready))
+        return;
+    if (server->has_paused)
+        cake__timer_arm_ms(server->store->env, &server->later, 0);
+    else
         server->store->env->ops->defer(server->store->env, &server->next);
 }
 
@@ -94,30 +98,23 @@ static void make_ready(cake__resp_client_t *client)
     want_step(client->server);
 }
 
-static bool on_kind(void *arg, const cake__found_t *found)
+static bool has_paused(cake__resp_server_t *server)
 {
-    cake__resp_db_t *db = arg;
-    int err = cake__kinds_add(&db->kinds, found->key);
-    if (err != 0)
-        db->server->plan.err = err;
-    return err == 0;
+    if (server->plan.err != CAKE__PAUSED)
+        return false;
+    server->plan.err = 0;
+    server->has_paused = true;
+    return true;
 }
 
-/* What a database has beside documents is looked up once; from then on a watch tells it. */
+/* False: the command has to wait for the next step. */
 static bool open_db(cake__resp_server_t *server, cake__resp_db_t *db)
 {
-    cake__plan_t *plan = &server->plan;
-    if (server->db == db)
-        return true;
-    if (server->db != NULL)
+    if (server->db != NULL && server->db != db)
         return false;
     server->db = db;
-    plan->keyspace = db->keyspace;
-    plan->kinds = &db->kinds;
-    if (!db->is_known)
-        cake__plan_scan(plan, cake__slice("\xff", 1), true, on_kind, db);
-    db->is_known = plan->err == 0;
-    return true;
+    cake__db_open(&db->keys, &server->plan);
+    return !has_paused(server);
 }
 
 static void settle(cake__resp_client_t *client)
@@ -134,8 +131,6 @@ cake__resp_call_t cake__call_of(cake__resp_client_t *client, const cake_slice_t 
                                .words = words,
                                .count = count,
                                .reply = {.out = &client->out, .version = client->version},
-                               .run = server->run,
-                               .writes = &server->writes,
                                .is_cache = server->dbs[client->db].is_cache};
 }
 
@@ -192,8 +187,17 @@ static bool run_command(cake__resp_client_t *client, size_t used)
         client->has_refused |= client->is_in_multi;
     } else {
         server->plan.now_ms = cake__wall_ms(server->store->env);
+        size_t published = server->channels.messages.len;
+        server->plan.may_pause = !is_state && !is_exec && (command->flags & CAKE__COMMAND_NO_SCRIPT) == 0;
         command->run(&call);
+        server->plan.may_pause = false;
         cake__plan_release(&server->plan);
+        if (has_paused(server)) {
+            client->out.len = answered;
+            server->channels.messages.len = published;
+            client->wants_to_wait = false;
+            return false;
+        }
     }
     unsigned push = CAKE__COMMAND_STATE | CAKE__COMMAND_SUBSCRIBED;
     bool is_push = command != NULL && (command->flags & push) == push;
@@ -265,17 +269,6 @@ static void run_step(void *arg)
 
 /* ---- its end ------------------------------------------------------------------------------------------------------*/
 
-static void take_late(cake__resp_db_t *db)
-{
-    for (size_t at = 0; at + sizeof(uint64_t) <= db->late.len; at += sizeof(uint64_t)) {
-        uint64_t hash = cake__load_le(db->late.data + at, sizeof hash);
-        if (cake__kinds_add_hash(&db->kinds, hash) != 0)
-            db->is_known = false;
-    }
-    db->is_known &= db->late.err == 0;
-    cake__buf_clear(&db->late);
-}
-
 /* Something was written, or a moment has passed. */
 static void wake_waiting(cake__resp_server_t *server, bool all)
 {
@@ -316,11 +309,11 @@ static void take_more(cake__resp_client_t *client)
 
 static void check_ended(cake__resp_server_t *server);
 
-static void end_step(cake__resp_server_t *server, int err)
+static void end_step(cake__resp_server_t *server, int err, bool is_written)
 {
     cake__list_t *link;
     bool has_written = server->plan.count > 0;
-    cake__plan_clear(&server->plan);
+    cake__plan_end(&server->plan, is_written);
     while ((link = cake__list_pop_front(&server->taking)) != NULL) {
         cake__resp_client_t *client = CAKE_CONTAINER_OF(link, cake__resp_client_t, ready_link);
         client->is_in_step = false;
@@ -382,13 +375,11 @@ static void refuse(cake__resp_server_t *server, int err)
             continue;
         client->out.len = client->kept;
         cake__reply_error(&reply, "%s %s", code_of(err),
-                          server->plan.problem != NULL ? server->plan.problem
-                          : err == CAKE_ETOOBIG        ? "a key has up to 490 bytes, together with its field or member"
-                                                       : cake_strerror(err));
+                          server->plan.problem != NULL ? server->plan.problem : cake_strerror(err));
     }
     server->tries = 0;
     server->alone--;
-    end_step(server, 0);
+    end_step(server, 0, false);
 }
 
 static void end_run(cake__resp_server_t *server, int err)
@@ -397,12 +388,12 @@ static void end_run(cake__resp_server_t *server, int err)
     if (err == 0) {
         server->tries = 0;
         server->alone -= server->alone > 0 && server->ran > 0;
-        end_step(server, 0);
+        end_step(server, 0, true);
     } else if (server->alone > 0 && server->ran > 0 && !(may_change && server->tries++ < TRIES)) {
         refuse(server, err);
     } else {
         server->alone = cake__max_u64(server->alone, server->ran);
-        end_step(server, err);
+        end_step(server, err, false);
     }
 }
 
@@ -427,10 +418,10 @@ static void drop(cake__resp_server_t *server)
     server->dropping = 1; /* until all have begun */
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
         const cake__resp_db_t *db = &server->dbs[i];
-        if (db->keyspace[0] == '\0' || (db != server->db && !are_all))
+        if (!db->is_there || (db != server->db && !are_all))
             continue;
         cake__watch_touch_all(&server->watched, (unsigned)i);
-        int err = cake_store_drop_async(server->store, db->keyspace, NULL, on_dropped, server);
+        int err = cake_store_drop_async(server->store, db->keys.keyspace, NULL, on_dropped, server);
         server->dropping += err == 0;
         server->drop_err = server->drop_err != 0 ? server->drop_err : err;
     }
@@ -443,14 +434,15 @@ static void on_ran(void *arg)
     int err = server->plan.err;
     server->is_reading = false;
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
-        take_late(&server->dbs[i]);
+        if (server->dbs[i].keys.late.len > 0 || server->dbs[i].keys.late.err != 0)
+            cake__db_catch_up(&server->dbs[i].keys);
     cake__watch_touch_late(&server->watched);
     if (err == 0 && server->drops != CAKE__DROPS_NONE) {
         drop(server);
         return;
     }
     if (err == 0 && server->plan.count > 0)
-        err = cake__plan_write(&server->plan, on_written, server);
+        err = cake__plan_write(&server->plan, CAKE_NONE, on_written, server);
     if (err != 0 || server->plan.count == 0)
         end_run(server, err);
 }
@@ -461,7 +453,9 @@ static void begin_step(void *arg)
     if (server->is_running || cake__list_is_empty(&server->ready))
         return;
     server->is_running = server->is_reading = true;
+    server->has_paused = false;
     server->ran = 0;
+    cake__plan_begin(&server->plan);
     server->drops = CAKE__DROPS_NONE;
     cake__list_splice(&server->taking, &server->ready);
     CAKE_LIST_FOR_EACH(link, &server->taking)
@@ -571,27 +565,22 @@ static void on_client(void *arg, cake_stream_t *stream)
 static void on_change(void *arg, const cake_change_t *change)
 {
     cake__resp_db_t *db = arg;
-    uint64_t hash;
     unsigned number = (unsigned)(db - db->server->dbs);
     cake__watch_touch(&db->server->watched, number, change->key, db->server->is_reading);
     if (change->is_expired)
         cake__notify_expired(db->server, number, change->key);
     if (!change->is_local && !db->server->is_running)
         wake_waiting(db->server, true);
-    if (change->key.len < 5 || !cake__kinds_hash(change->key, &hash))
-        return;
-    if (db->server->is_reading)
-        cake__put_u64(&db->late, hash);
-    else if (cake__kinds_add_hash(&db->kinds, hash) != 0)
-        db->is_known = false;
+    cake__db_changed(&db->keys, change, db->server->is_reading);
 }
 
 static void free_server(cake__resp_server_t *server)
 {
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
-        cake__map_free(&server->dbs[i].kinds.hashes);
-        cake__buf_free(&server->dbs[i].late);
+        if (server->dbs[i].is_there)
+            cake__db_free(&server->dbs[i].keys);
     }
+    cake__plan_free(&server->plan);
     cake__map_free(&server->watched.by_key);
     cake__buf_free(&server->watched.late);
     cake__map_free(&server->channels.names);
@@ -617,6 +606,7 @@ static void check_ended(cake__resp_server_t *server)
     void *arg = server->ended_arg;
     server->store->env->ops->defer_cancel(server->store->env, &server->next);
     server->store->env->ops->timer_cancel(server->store->env, &server->tick);
+    server->store->env->ops->timer_cancel(server->store->env, &server->later);
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
         cake_watch_stop(server->dbs[i].watch);
     free_server(server);
@@ -631,8 +621,8 @@ static int start(cake_node_t *node, void *arg)
     int err = env->ops->listen(env, &server->addr, on_client, server, &server->listener);
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX && err == 0; i++) {
         cake__resp_db_t *db = &server->dbs[i];
-        if (db->keyspace[0] != '\0')
-            err = cake_store_watch(server->store, db->keyspace, on_change, db, &db->watch);
+        if (db->is_there)
+            err = cake_store_watch(server->store, db->keys.keyspace, on_change, db, &db->watch);
     }
     if (err == 0)
         env->ops->listener_addr(server->listener, &server->addr);
@@ -656,12 +646,13 @@ static int take_dbs(cake__resp_server_t *server, const cake_redis_options_t *opt
         const cake_redis_db_t *from = &options->dbs[i];
         bool is_known = from->number < CAKE_REDIS_DBS_MAX && from->keyspace != NULL &&
                         cake__is_name(cake__slice_str(from->keyspace), CAKE_KEYSPACE_NAME_MAX);
-        if (!is_known || server->dbs[from->number].keyspace[0] != '\0')
+        if (!is_known || server->dbs[from->number].is_there)
             return CAKE_EINVAL;
-        memcpy(server->dbs[from->number].keyspace, from->keyspace, strlen(from->keyspace));
+        cake__db_init(&server->dbs[from->number].keys, server->store, from->keyspace);
+        server->dbs[from->number].is_there = true;
         server->dbs[from->number].is_cache = from->is_cache;
     }
-    return server->dbs[0].keyspace[0] == '\0' ? CAKE_EINVAL : 0;
+    return server->dbs[0].is_there ? 0 : CAKE_EINVAL;
 }
 
 static int make_server(cake_store_t *store, const cake_redis_options_t *options, cake__resp_server_t **out)
@@ -671,21 +662,17 @@ static int make_server(cake_store_t *store, const cake_redis_options_t *options,
         return CAKE_ENOMEM;
     server->store = store;
     server->alloc = store->alloc;
-    server->run = cake__draw_u64(store->env);
     server->started_ms = cake__wall_ms(store->env);
     server->max_clients = options->max_clients != 0 ? options->max_clients : 10000;
-    server->plan = (cake__plan_t){.store = store, .alloc = store->alloc};
+    cake__plan_init(&server->plan, store);
+    server->later = CAKE_TIMER_INIT(begin_step, server);
     server->next = CAKE_DEFERRED_INIT(begin_step, server);
     server->tick = CAKE_TIMER_INIT(on_tick, server);
     cake__list_t *const lists[] = {&server->clients, &server->ready, &server->taking};
     for (size_t i = 0; i < CAKE_COUNT_OF(lists); i++)
         cake__list_init(lists[i]);
-    for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
+    for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
         server->dbs[i].server = server;
-        cake__map_init(&server->dbs[i].kinds.hashes, store->alloc);
-        cake__buf_init(&server->dbs[i].late, store->alloc);
-    }
-    cake__plan_begin(&server->plan);
     cake__commands_init(&server->table);
     cake__map_init(&server->watched.by_key, store->alloc);
     cake__buf_init(&server->watched.late, store->alloc);

@@ -14,13 +14,12 @@
 #include "resp/clients/client.h"
 #include "resp/clients/watched.h"
 #include "resp/commands/table.h"
+#include "resp/keys/db.h"
 
 typedef struct cake__resp_db {
     struct cake__resp_server *server;
-    char keyspace[CAKE_KEYSPACE_NAME_MAX + 1]; /* empty: there is none of this number */
-    bool is_cache, is_known;                   /* is_known: what was there at the start is among the kinds */
-    cake__kinds_t kinds;
-    cake__buf_t late; /* hashes of kinds that came while a step was reading these */
+    bool is_there, is_cache;
+    cake__db_t keys;
     cake_watch_t *watch;
 } cake__resp_db_t;
 
@@ -34,7 +33,7 @@ typedef struct cake__resp_server {
     cake_addr_t addr;
     cake__list_t clients, ready;
     uint32_t client_count, max_clients;
-    uint64_t last_id, started_ms, commands, run, writes, last_place;
+    uint64_t last_id, started_ms, commands, last_place;
     cake__resp_db_t dbs[CAKE_REDIS_DBS_MAX];
     cake__commands_t table;
     cake__watched_t watched;
@@ -43,8 +42,10 @@ typedef struct cake__resp_server {
     char notifies[20];             /* notify-keyspace-events */
     cake_timer_t tick;             /* while somebody waits */
     cake_deferred_t next;
+    cake_timer_t later; /* the same, after a turn of the loop */
     /* the step under way */
     bool is_running, is_reading;
+    bool has_paused;     /* one of its commands: the loop has a turn before the next step */
     cake__list_t taking; /* clients */
     cake__resp_db_t *db; /* NULL: no command has needed one yet */
     cake__plan_t plan;

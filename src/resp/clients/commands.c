@@ -41,7 +41,7 @@ static void run_select(cake__resp_call_t *call)
     int64_t number;
     if (!cake__word_integer(call, call->words[1], &number))
         return;
-    if (number < 0 || number >= CAKE_REDIS_DBS_MAX || call->client->server->dbs[number].keyspace[0] == '\0') {
+    if (number < 0 || number >= CAKE_REDIS_DBS_MAX || !call->client->server->dbs[number].is_there) {
         cake__reply_error(&call->reply, "ERR DB index is out of range");
         return;
     }

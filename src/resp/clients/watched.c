@@ -1,27 +1,10 @@
 #include "resp/clients/watched.h"
 
 #include "resp/server.h"
-#include "store/documents/lease.h"
 
 static uint64_t hash_of(unsigned db, cake_slice_t key)
 {
     return (cake__hash_bytes(key.data, key.len) ^ cake__mix64(db + 1)) | 1;
-}
-
-/* The key that a record belongs to. */
-static cake_slice_t key_of(cake_slice_t record, uint8_t room[CAKE_KEY_MAX])
-{
-    const uint8_t *at = record.data;
-    size_t len = 0;
-    cake_slice_t rest;
-    if (record.len < 2 || at[0] != CAKE__RECORD_MARK)
-        return record;
-    if (at[1] == CAKE__RECORD_MARK)
-        return cake__slice(at + 1, record.len - 1);
-    if (!cake__record_parse(at[1], record, room, &len, &rest))
-        return record;
-    bool is_life = at[1] == CAKE__WIPE_KIND || at[1] == CAKE__LEASE_KIND; /* these begin with the kind */
-    return cake__slice(room + is_life, len - is_life);
 }
 
 int cake__watch_key(cake__resp_call_t *call, cake_slice_t key)
@@ -37,7 +20,7 @@ int cake__watch_key(cake__resp_call_t *call, cake_slice_t key)
                                    .client = client,
                                    .hash = hash,
                                    .db = client->db,
-                                   .was_there = cake__key_kind(call, key) != CAKE__KEY_NONE,
+                                   .was_there = cake__key_kind(call->plan, key) != CAKE__KEY_NONE,
                                    .key = cake__slice(watch + 1, key.len)};
     memcpy(watch + 1, key.data, key.len);
     if (cake__map_put_u64(&watched->by_key, hash, watch) != 0) {
@@ -79,7 +62,8 @@ bool cake__watch_has_changed(cake__resp_call_t *call)
     bool has_changed = client->has_changed;
     for (const cake__watched_key_t *watch = client->watched; watch != NULL && !has_changed;
          watch = watch->next_of_client)
-        has_changed = watch->db == client->db && watch->was_there && cake__key_kind(call, watch->key) == CAKE__KEY_NONE;
+        has_changed =
+            watch->db == client->db && watch->was_there && cake__key_kind(call->plan, watch->key) == CAKE__KEY_NONE;
     return has_changed;
 }
 
@@ -92,11 +76,13 @@ static void touch(cake__watched_t *watched, uint64_t hash)
 
 void cake__watch_touch(cake__watched_t *watched, unsigned db, cake_slice_t record, bool is_reading)
 {
-    uint8_t room[CAKE_KEY_MAX];
+    cake__owner_t owner;
+    if ((!is_reading && watched->by_key.count == 0) || !cake__owner_of(record, &owner))
+        return;
     if (is_reading)
-        cake__put_u64(&watched->late, hash_of(db, key_of(record, room)));
-    else if (watched->by_key.count > 0)
-        touch(watched, hash_of(db, key_of(record, room)));
+        cake__put_u64(&watched->late, hash_of(db, owner.key));
+    else
+        touch(watched, hash_of(db, owner.key));
 }
 
 void cake__watch_touch_late(cake__watched_t *watched)

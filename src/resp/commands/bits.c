@@ -7,7 +7,7 @@
 
 static bool read_string(cake__resp_call_t *call, cake_slice_t key, cake__string_t *out)
 {
-    cake__string_get(call, key, out);
+    cake__string_get(call->plan, key, out);
     return out->is_there || cake__key_is(call, key, CAKE__KEY_STRING);
 }
 
@@ -59,7 +59,7 @@ static void run_setbit(cake__resp_call_t *call)
     cake__reply_integer(&call->reply, bit_at(string.text, (uint64_t)at));
     uint8_t mask = (uint8_t)(0x80 >> at % 8);
     text[at / 8] = (uint8_t)(bit != 0 ? text[at / 8] | mask : text[at / 8] & ~mask);
-    cake__string_set(call, call->words[1], cake__slice(text, len), string.expires_ms);
+    cake__string_set(call->plan, call->words[1], cake__slice(text, len), string.expires_ms);
     cake__notify(call, '$', "setbit", call->words[1]);
     cake__free(call->plan->alloc, text);
 }
@@ -167,7 +167,7 @@ static void run_bitop(cake__resp_call_t *call)
         return;
     }
     for (size_t i = 3; i < call->count; i++) {
-        cake__string_get(call, call->words[i], &string);
+        cake__string_get(call->plan, call->words[i], &string);
         const uint8_t *bytes = string.text.data;
         for (size_t at = 0; at < len; at++) {
             uint8_t byte = at < string.text.len ? bytes[at] : 0;
@@ -178,9 +178,9 @@ static void run_bitop(cake__resp_call_t *call)
                                             : text[at] ^ byte);
         }
     }
-    (void)cake__key_delete(call, call->words[2]);
+    (void)cake__key_delete(call->plan, call->words[2]);
     if (len > 0)
-        cake__string_set(call, call->words[2], cake__slice(text, len), 0);
+        cake__string_set(call->plan, call->words[2], cake__slice(text, len), 0);
     cake__free(call->plan->alloc, text);
     cake__reply_integer(&call->reply, (int64_t)len);
 }

@@ -106,7 +106,7 @@ static double together(aggregate_t aggregate, double one, double two)
 static bool read_one(cake__resp_call_t *call, const terms_t *terms, size_t i, cake__items_t *out)
 {
     const cake_slice_t key = call->words[terms->first + i];
-    cake__key_kind_t kind = cake__key_kind(call, key);
+    cake__key_kind_t kind = cake__key_kind(call->plan, key);
     if (kind != CAKE__KEY_NONE && kind != CAKE__KEY_SET && kind != CAKE__KEY_SORTED) {
         cake__wrong_type(call);
         return false;
@@ -176,7 +176,7 @@ static void store(cake__resp_call_t *call, how_t how)
     cake__items_t items;
     if (!read_terms(call, 2, true, false, &terms) || !combine(call, &terms, &items))
         return;
-    (void)cake__key_delete(call, call->words[1]);
+    (void)cake__key_delete(call->plan, call->words[1]);
     for (size_t i = 0; i < items.count; i++)
         cake__sorted_put(call, call->words[1], items.all[i].name, items.all[i].score);
     cake__reply_integer(&call->reply, (int64_t)items.count);

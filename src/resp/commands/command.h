@@ -2,9 +2,8 @@
 #ifndef CAKE_RESP_COMMAND_H
 #define CAKE_RESP_COMMAND_H
 
-#include "resp/keys/plan.h"
+#include "resp/keys/key.h"
 #include "resp/protocol/reply.h"
-#include "types/record.h"
 
 #define CAKE__REDIS_VERSION "7.2.4" /* that clients are told */
 
@@ -17,9 +16,7 @@ typedef struct cake__resp_call {
     const cake_slice_t *words; /* the first is the name */
     size_t count;
     cake__reply_t reply;
-    uint64_t run;     /* of this server: whose shares of counters it writes */
-    uint64_t *writes; /* the number of the last change of any */
-    bool is_cache;    /* the database is one: this node decides alone what only one client may win */
+    bool is_cache; /* the database is one: this node decides alone what only one client may win */
 } cake__resp_call_t;
 
 typedef enum cake__command_flag {
@@ -51,53 +48,8 @@ void cake__wrong_type(cake__resp_call_t *call);
 /* False, with the error: the database is of kind data, where two nodes could both say yes. */
 bool cake__may_exclude(cake__resp_call_t *call);
 
-/* ---- keys (key.c) -------------------------------------------------------------------------------------------------*/
-
-/* What a key is. Of several, since other nodes may have made it something else, the first. */
-typedef enum cake__key_kind {
-    CAKE__KEY_NONE,
-    CAKE__KEY_STRING,
-    CAKE__KEY_HASH,
-    CAKE__KEY_SET,
-    CAKE__KEY_SORTED,
-    CAKE__KEY_LIST
-} cake__key_kind_t;
-
-/* A string, which may be a number that nodes add to. */
-typedef struct cake__string {
-    bool is_there, has_document, has_shares;
-    cake__found_t document;
-    cake_slice_t text;
-    uint64_t expires_ms; /* 0: never */
-    int64_t added;       /* by shares */
-    char number[24];     /* text, where these count */
-} cake__string_t;
-
-void cake__string_get(cake__resp_call_t *call, cake_slice_t key, cake__string_t *out);
-void cake__string_set(cake__resp_call_t *call, cake_slice_t key, cake_slice_t value, uint64_t expires_ms);
-void cake__string_add(cake__resp_call_t *call, cake_slice_t key, int64_t by); /* answers */
-
-cake__key_kind_t cake__key_kind(cake__resp_call_t *call, cake_slice_t key);
 /* For a command on one kind. False, with the error: the key is of another. */
 bool cake__key_is(cake__resp_call_t *call, cake_slice_t key, cake__key_kind_t kind);
-bool cake__key_delete(cake__resp_call_t *call, cake_slice_t key);                        /* false: there was none */
-bool cake__key_expires(cake__resp_call_t *call, cake_slice_t key, uint64_t *expires_ms); /* false: there is none */
-void cake__key_expire(cake__resp_call_t *call, cake_slice_t key, uint64_t expires_ms);   /* it is there; 0: never */
-/* Each key once. false stops. */
-typedef bool (*cake__key_fn)(void *arg, cake_slice_t key, cake__key_kind_t kind);
-void cake__keys_walk(cake__resp_call_t *call, cake__key_fn fn, void *arg);
-
-/* ---- fields and members -------------------------------------------------------------------------------------------*/
-
-bool cake__element_get(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name,
-                       cake__found_t *out);
-void cake__element_put(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name,
-                       cake_slice_t value, uint64_t expires_ms);
-void cake__element_delete(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name);
-/* The key of what is found is the name. */
-void cake__elements_walk(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key, cake__found_fn fn,
-                         void *arg);
-size_t cake__elements_count(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key);
 
 const char *cake__kind_name(cake__key_kind_t kind);
 /* The options of HSCAN and SSCAN. False: answered with an error. */

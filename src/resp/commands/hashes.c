@@ -11,20 +11,20 @@ static bool is_hash(cake__resp_call_t *call)
     return cake__key_is(call, call->words[1], CAKE__KEY_HASH);
 }
 
-static bool find(cake__resp_call_t *call, cake_slice_t field, cake__found_t *out)
+static bool find(cake__resp_call_t *call, cake_slice_t field, cake__element_t *out)
 {
-    return cake__element_get(call, CAKE__KEY_HASH, call->words[1], field, out);
+    return cake__element_get(call->plan, CAKE__KEY_HASH, call->words[1], field, out);
 }
 
 static void put(cake__resp_call_t *call, cake_slice_t field, cake_slice_t value)
 {
-    cake__element_put(call, CAKE__KEY_HASH, call->words[1], field, value, 0);
+    cake__element_put(call->plan, CAKE__KEY_HASH, call->words[1], field, value, 0);
 }
 
 static int64_t set_fields(cake__resp_call_t *call)
 {
     int64_t added = 0;
-    cake__found_t found;
+    cake__element_t found;
     if (call->count % 2 != 0) {
         cake__reply_error(&call->reply, "ERR wrong number of arguments for '%.*s' command", (int)call->words[0].len,
                           (const char *)call->words[0].data);
@@ -55,7 +55,7 @@ static void run_hmset(cake__resp_call_t *call)
 
 static void run_hsetnx(cake__resp_call_t *call)
 {
-    cake__found_t found;
+    cake__element_t found;
     if (!is_hash(call))
         return;
     bool is_there = find(call, call->words[2], &found);
@@ -66,7 +66,7 @@ static void run_hsetnx(cake__resp_call_t *call)
 
 static void reply_field(cake__resp_call_t *call, cake_slice_t field)
 {
-    cake__found_t found;
+    cake__element_t found;
     if (find(call, field, &found))
         cake__reply_bulk(&call->reply, found.value);
     else
@@ -91,31 +91,31 @@ static void run_hmget(cake__resp_call_t *call)
 static void run_hdel(cake__resp_call_t *call)
 {
     int64_t count = 0;
-    cake__found_t found;
+    cake__element_t found;
     if (!is_hash(call))
         return;
     for (size_t i = 2; i < call->count; i++) {
         bool is_there = find(call, call->words[i], &found);
-        cake__element_delete(call, CAKE__KEY_HASH, call->words[1], call->words[i]);
+        cake__element_delete(call->plan, CAKE__KEY_HASH, call->words[1], call->words[i]);
         count += is_there;
     }
     if (count > 0)
         cake__notify(call, 'h', "hdel", call->words[1]);
-    if (count > 0 && cake__key_kind(call, call->words[1]) == CAKE__KEY_NONE)
+    if (count > 0 && cake__key_kind(call->plan, call->words[1]) == CAKE__KEY_NONE)
         cake__notify(call, 'g', "del", call->words[1]);
     cake__reply_integer(&call->reply, count);
 }
 
 static void run_hexists(cake__resp_call_t *call)
 {
-    cake__found_t found;
+    cake__element_t found;
     if (is_hash(call))
         cake__reply_integer(&call->reply, find(call, call->words[2], &found));
 }
 
 static void run_hstrlen(cake__resp_call_t *call)
 {
-    cake__found_t found;
+    cake__element_t found;
     if (is_hash(call))
         cake__reply_integer(&call->reply, find(call, call->words[2], &found) ? (int64_t)found.value.len : 0);
 }
@@ -123,7 +123,7 @@ static void run_hstrlen(cake__resp_call_t *call)
 static void run_hlen(cake__resp_call_t *call)
 {
     if (is_hash(call))
-        cake__reply_integer(&call->reply, (int64_t)cake__elements_count(call, CAKE__KEY_HASH, call->words[1]));
+        cake__reply_integer(&call->reply, (int64_t)cake__elements_count(call->plan, CAKE__KEY_HASH, call->words[1]));
 }
 
 /* ---- all fields ---------------------------------------------------------------------------------------------------*/
@@ -136,13 +136,13 @@ typedef struct {
     size_t count;
 } list_t;
 
-static bool on_field(void *arg, const cake__found_t *found)
+static bool on_field(void *arg, const cake__element_t *found)
 {
     list_t *list = arg;
-    if (list->pattern.data != NULL && !cake__glob(list->pattern, found->key))
+    if (list->pattern.data != NULL && !cake__glob(list->pattern, found->name))
         return true;
     if (list->has_names)
-        cake__reply_bulk(&list->reply, found->key);
+        cake__reply_bulk(&list->reply, found->name);
     if (list->has_values)
         cake__reply_bulk(&list->reply, found->value);
     list->count++;
@@ -155,7 +155,7 @@ static void list_fields(cake__resp_call_t *call, list_t *list, bool has_names, b
     list->reply = (cake__reply_t){.out = &list->text, .version = call->reply.version};
     list->has_names = has_names;
     list->has_values = has_values;
-    cake__elements_walk(call, CAKE__KEY_HASH, call->words[1], on_field, list);
+    cake__elements_walk(call->plan, CAKE__KEY_HASH, call->words[1], NULL, 0, on_field, list);
     if (list->text.err != 0)
         call->plan->err = list->text.err;
 }
@@ -280,7 +280,7 @@ static void run_hrandfield(cake__resp_call_t *call)
 
 static void run_hincrby(cake__resp_call_t *call)
 {
-    cake__found_t found;
+    cake__element_t found;
     int64_t by, number = 0;
     char text[24];
     if (!cake__word_integer(call, call->words[3], &by) || !is_hash(call))
@@ -301,7 +301,7 @@ static void run_hincrby(cake__resp_call_t *call)
 
 static void run_hincrbyfloat(cake__resp_call_t *call)
 {
-    cake__found_t found;
+    cake__element_t found;
     double by, number = 0;
     char text[40];
     if (!cake__word_double(call, call->words[3], &by) || !is_hash(call))

@@ -66,10 +66,10 @@ void cake__items_order(cake__items_t *items)
         cake__sort(items->all, items->count, sizeof *items->all, by_score);
 }
 
-static bool on_found(void *arg, const cake__found_t *found)
+static bool on_found(void *arg, const cake__element_t *found)
 {
     cake__items_t *items = arg;
-    cake__item_t item = {.name = found->key, .value = found->value, .expires_ms = found->expires_ms};
+    cake__item_t item = {.name = found->name, .value = found->value, .expires_ms = found->expires_ms};
     if (found->value.len == sizeof(uint64_t))
         item.score = cake__score_of(cake__load_be(found->value.data, sizeof(uint64_t)));
     cake__items_add(items, &item);
@@ -80,7 +80,7 @@ cake__items_t cake__items_of(cake__resp_call_t *call, cake__key_kind_t kind, cak
 {
     cake__items_t items;
     cake__items_init(&items, call->plan->alloc);
-    cake__elements_walk(call, kind, key, on_found, &items);
+    cake__elements_walk(call->plan, kind, key, NULL, 0, on_found, &items);
     if (items.err != 0 || items.bytes.err != 0) {
         call->plan->err = CAKE_ENOMEM;
         items.count = 0;

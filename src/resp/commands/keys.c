@@ -10,7 +10,7 @@ static void run_del(cake__resp_call_t *call)
 {
     int64_t count = 0;
     for (size_t i = 1; i < call->count; i++) {
-        bool was_there = cake__key_delete(call, call->words[i]);
+        bool was_there = cake__key_delete(call->plan, call->words[i]);
         if (was_there)
             cake__notify(call, 'g', "del", call->words[i]);
         count += was_there;
@@ -22,7 +22,7 @@ static void run_exists(cake__resp_call_t *call)
 {
     int64_t count = 0;
     for (size_t i = 1; i < call->count; i++)
-        count += cake__key_kind(call, call->words[i]) != CAKE__KEY_NONE;
+        count += cake__key_kind(call->plan, call->words[i]) != CAKE__KEY_NONE;
     cake__reply_integer(&call->reply, count);
 }
 
@@ -34,7 +34,7 @@ const char *cake__kind_name(cake__key_kind_t kind)
 
 static void run_type(cake__resp_call_t *call)
 {
-    cake__reply_status(&call->reply, cake__kind_name(cake__key_kind(call, call->words[1])));
+    cake__reply_status(&call->reply, cake__kind_name(cake__key_kind(call->plan, call->words[1])));
 }
 
 /* ---- when they end ------------------------------------------------------------------------------------------------*/
@@ -42,7 +42,7 @@ static void run_type(cake__resp_call_t *call)
 static void reply_ttl(cake__resp_call_t *call, bool is_seconds, bool is_absolute)
 {
     uint64_t expires_ms, now_ms = call->plan->now_ms;
-    if (!cake__key_expires(call, call->words[1], &expires_ms)) {
+    if (!cake__key_expires(call->plan, call->words[1], &expires_ms)) {
         cake__reply_integer(&call->reply, -2);
     } else if (expires_ms == 0) {
         cake__reply_integer(&call->reply, -1);
@@ -126,16 +126,16 @@ static void expire(cake__resp_call_t *call, bool is_seconds, bool is_absolute)
         return;
     }
     int64_t then = number * (is_seconds ? 1000 : 1) + (is_absolute ? 0 : (int64_t)call->plan->now_ms);
-    bool is_there = cake__key_expires(call, call->words[1], &expires_ms);
+    bool is_there = cake__key_expires(call->plan, call->words[1], &expires_ms);
     if (!is_there || is_refused(&when, expires_ms, then)) {
         cake__reply_integer(&call->reply, 0);
         return;
     }
     bool is_over = then <= (int64_t)call->plan->now_ms;
     if (is_over)
-        (void)cake__key_delete(call, call->words[1]);
+        (void)cake__key_delete(call->plan, call->words[1]);
     else
-        cake__key_expire(call, call->words[1], (uint64_t)then);
+        cake__key_expire(call->plan, call->words[1], (uint64_t)then);
     cake__notify(call, 'g', is_over ? "del" : "expire", call->words[1]);
     cake__reply_integer(&call->reply, 1);
 }
@@ -163,9 +163,9 @@ static void run_pexpireat(cake__resp_call_t *call)
 static void run_persist(cake__resp_call_t *call)
 {
     uint64_t expires_ms;
-    bool has_end = cake__key_expires(call, call->words[1], &expires_ms) && expires_ms != 0;
+    bool has_end = cake__key_expires(call->plan, call->words[1], &expires_ms) && expires_ms != 0;
     if (has_end) {
-        cake__key_expire(call, call->words[1], 0);
+        cake__key_expire(call->plan, call->words[1], 0);
         cake__notify(call, 'g', "persist", call->words[1]);
     }
     cake__reply_integer(&call->reply, has_end);
@@ -214,7 +214,7 @@ static void run_keys(cake__resp_call_t *call)
     list_t list;
     begin_list(&list, call);
     list.pattern = call->words[1];
-    cake__keys_walk(call, on_listed, &list);
+    cake__keys_walk(call->plan, NULL, 0, 0, on_listed, &list);
     end_list(&list);
 }
 
@@ -253,7 +253,7 @@ static void run_scan(cake__resp_call_t *call)
     }
     cake__reply_array(&call->reply, 2);
     cake__reply_text(&call->reply, "0");
-    cake__keys_walk(call, on_listed, &list);
+    cake__keys_walk(call->plan, NULL, 0, 0, on_listed, &list);
     end_list(&list);
 }
 
@@ -267,7 +267,7 @@ static bool on_counted(void *arg, cake_slice_t key, cake__key_kind_t kind)
 static void run_dbsize(cake__resp_call_t *call)
 {
     int64_t count = 0;
-    cake__keys_walk(call, on_counted, &count);
+    cake__keys_walk(call->plan, NULL, 0, 0, on_counted, &count);
     cake__reply_integer(&call->reply, count);
 }
 
@@ -290,14 +290,14 @@ static void run_randomkey(cake__resp_call_t *call)
 {
     int64_t count = 0;
     pick_t pick = {0};
-    cake__keys_walk(call, on_counted, &count);
+    cake__keys_walk(call->plan, NULL, 0, 0, on_counted, &count);
     if (count == 0) {
         cake__reply_null(&call->reply);
         return;
     }
     cake__buf_init(&pick.key, call->plan->alloc);
     pick.left = cake__draw_u64(call->plan->store->env) % (uint64_t)count;
-    cake__keys_walk(call, on_picked, &pick);
+    cake__keys_walk(call->plan, NULL, 0, 0, on_picked, &pick);
     cake__reply_bulk(&call->reply, cake__buf_slice(&pick.key));
     cake__buf_free(&pick.key);
 }
@@ -313,11 +313,11 @@ typedef struct {
 
 #define COPIED_MAX 32000u
 
-static bool on_copied(void *arg, const cake__found_t *found)
+static bool on_copied(void *arg, const cake__element_t *found)
 {
     copy_t *copy = arg;
-    cake__element_put(copy->call, copy->kind, copy->to, found->key, found->value, found->expires_ms);
-    copy->bytes += found->key.len + found->value.len;
+    cake__element_put(copy->call->plan, copy->kind, copy->to, found->name, found->value, found->expires_ms);
+    copy->bytes += found->name.len + found->value.len;
     return ++copy->count < COPIED_MAX && copy->bytes < (48u << 20);
 }
 
@@ -326,30 +326,30 @@ static bool copy_key(cake__resp_call_t *call, cake_slice_t from, cake_slice_t to
 {
     uint64_t expires_ms;
     cake__string_t string;
-    cake__key_kind_t kind = cake__key_kind(call, from);
-    (void)cake__key_expires(call, from, &expires_ms);
+    cake__key_kind_t kind = cake__key_kind(call->plan, from);
+    (void)cake__key_expires(call->plan, from, &expires_ms);
     if (kind == CAKE__KEY_STRING) {
-        cake__string_get(call, from, &string);
-        (void)cake__key_delete(call, to);
-        cake__string_set(call, to, string.text, expires_ms);
+        cake__string_get(call->plan, from, &string);
+        (void)cake__key_delete(call->plan, to);
+        cake__string_set(call->plan, to, string.text, expires_ms);
         return true;
     }
     copy_t copy = {.call = call, .kind = kind, .to = to};
-    if (cake__elements_count(call, kind, from) >= COPIED_MAX) {
+    if (cake__elements_count(call->plan, kind, from) >= COPIED_MAX) {
         cake__reply_error(&call->reply, "ERR it has more than %u elements, which is too many to move at once",
                           COPIED_MAX);
         return false;
     }
-    (void)cake__key_delete(call, to);
-    cake__elements_walk(call, kind, from, on_copied, &copy);
+    (void)cake__key_delete(call->plan, to);
+    cake__elements_walk(call->plan, kind, from, NULL, 0, on_copied, &copy);
     if (expires_ms != 0)
-        cake__key_expire(call, to, expires_ms);
+        cake__key_expire(call->plan, to, expires_ms);
     return true;
 }
 
 static bool is_missing(cake__resp_call_t *call, cake_slice_t key)
 {
-    if (cake__key_kind(call, key) != CAKE__KEY_NONE)
+    if (cake__key_kind(call->plan, key) != CAKE__KEY_NONE)
         return false;
     cake__reply_error(&call->reply, "ERR no such key");
     return true;
@@ -362,7 +362,7 @@ static void run_rename(cake__resp_call_t *call)
     if (!cake__slice_equal(call->words[1], call->words[2])) {
         if (!copy_key(call, call->words[1], call->words[2]))
             return;
-        (void)cake__key_delete(call, call->words[1]);
+        (void)cake__key_delete(call->plan, call->words[1]);
         cake__notify(call, 'g', "rename_from", call->words[1]);
         cake__notify(call, 'g', "rename_to", call->words[2]);
     }
@@ -373,11 +373,11 @@ static void run_renamenx(cake__resp_call_t *call)
 {
     if (is_missing(call, call->words[1]))
         return;
-    bool is_there = cake__key_kind(call, call->words[2]) != CAKE__KEY_NONE;
+    bool is_there = cake__key_kind(call->plan, call->words[2]) != CAKE__KEY_NONE;
     if (!is_there) {
         if (!copy_key(call, call->words[1], call->words[2]))
             return;
-        (void)cake__key_delete(call, call->words[1]);
+        (void)cake__key_delete(call->plan, call->words[1]);
     }
     cake__reply_integer(&call->reply, !is_there);
 }
@@ -405,15 +405,15 @@ static void run_copy(cake__resp_call_t *call)
         cake__reply_error(&call->reply, "ERR source and destination objects are the same");
         return;
     }
-    bool may = cake__key_kind(call, call->words[1]) != CAKE__KEY_NONE &&
-               (replaces || cake__key_kind(call, call->words[2]) == CAKE__KEY_NONE);
+    bool may = cake__key_kind(call->plan, call->words[1]) != CAKE__KEY_NONE &&
+               (replaces || cake__key_kind(call->plan, call->words[2]) == CAKE__KEY_NONE);
     if (!may || copy_key(call, call->words[1], call->words[2]))
         cake__reply_integer(&call->reply, may);
 }
 
-static bool on_measured(void *arg, const cake__found_t *found)
+static bool on_measured(void *arg, const cake__element_t *found)
 {
-    *(uint64_t *)arg += found->key.len + found->value.len + ELEMENT_BYTES;
+    *(uint64_t *)arg += found->name.len + found->value.len + ELEMENT_BYTES;
     return true;
 }
 
@@ -426,16 +426,16 @@ static void run_memory(cake__resp_call_t *call)
         cake__syntax_error(call);
         return;
     }
-    cake__key_kind_t kind = cake__key_kind(call, call->words[2]);
+    cake__key_kind_t kind = cake__key_kind(call->plan, call->words[2]);
     if (kind == CAKE__KEY_NONE) {
         cake__reply_null(&call->reply);
         return;
     }
-    cake__string_get(call, call->words[2], &string);
+    cake__string_get(call->plan, call->words[2], &string);
     if (kind == CAKE__KEY_STRING)
         bytes += call->words[2].len + string.text.len;
     else
-        cake__elements_walk(call, kind, call->words[2], on_measured, &bytes);
+        cake__elements_walk(call->plan, kind, call->words[2], NULL, 0, on_measured, &bytes);
     cake__reply_integer(&call->reply, (int64_t)bytes);
 }
 
@@ -447,12 +447,12 @@ static void run_object(cake__resp_call_t *call)
         cake__syntax_error(call);
         return;
     }
-    cake__key_kind_t kind = cake__key_kind(call, call->words[2]);
+    cake__key_kind_t kind = cake__key_kind(call->plan, call->words[2]);
     if (kind == CAKE__KEY_NONE) {
         cake__reply_null(&call->reply);
     } else if (cake__word_is(call->words[1], "encoding")) {
         cake__string_t string;
-        cake__string_get(call, call->words[2], &string);
+        cake__string_get(call->plan, call->words[2], &string);
         bool is_number = string.is_there && cake__resp_integer(string.text, &number);
         cake__reply_text(&call->reply, is_number ? "int" : string.text.len > 44 ? "raw" : names[kind]);
     } else if (cake__word_is(call->words[1], "refcount")) {

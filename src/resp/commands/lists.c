@@ -20,8 +20,8 @@ static void push(cake__resp_call_t *call, cake_slice_t key, cake_slice_t value, 
     uint64_t *last = &call->client->server->last_place;
     *last = cake__max_u64(*last + 1, cake__wall_ms(call->plan->store->env) * 4096);
     cake__store_be(place, in_front ? MIDDLE - *last : MIDDLE + *last, sizeof *last);
-    cake__store_be(place + sizeof *last, call->run, sizeof call->run);
-    cake__element_put(call, CAKE__KEY_LIST, key, cake__slice(place, sizeof place), value, 0);
+    cake__store_be(place + sizeof *last, call->plan->run, sizeof call->plan->run);
+    cake__element_put(call->plan, CAKE__KEY_LIST, key, cake__slice(place, sizeof place), value, 0);
 }
 
 static void push_all(cake__resp_call_t *call, bool in_front, bool only_old)
@@ -29,7 +29,7 @@ static void push_all(cake__resp_call_t *call, bool in_front, bool only_old)
     const cake_slice_t key = call->words[1];
     if (!is_list(call, key))
         return;
-    size_t count = cake__elements_count(call, CAKE__KEY_LIST, key);
+    size_t count = cake__elements_count(call->plan, CAKE__KEY_LIST, key);
     if (only_old && count == 0) {
         cake__reply_integer(&call->reply, 0);
         return;
@@ -63,7 +63,7 @@ static void run_rpushx(cake__resp_call_t *call)
 static void run_llen(cake__resp_call_t *call)
 {
     if (is_list(call, call->words[1]))
-        cake__reply_integer(&call->reply, (int64_t)cake__elements_count(call, CAKE__KEY_LIST, call->words[1]));
+        cake__reply_integer(&call->reply, (int64_t)cake__elements_count(call->plan, CAKE__KEY_LIST, call->words[1]));
 }
 
 static void run_lrange(cake__resp_call_t *call)
@@ -109,7 +109,7 @@ static void run_lset(cake__resp_call_t *call)
                !cake__items_range(items.count, at, at, &first, &last)) {
         cake__reply_error(&call->reply, "ERR index out of range");
     } else {
-        cake__element_put(call, CAKE__KEY_LIST, call->words[1], items.all[first].name, call->words[3], 0);
+        cake__element_put(call->plan, CAKE__KEY_LIST, call->words[1], items.all[first].name, call->words[3], 0);
         cake__notify(call, 'l', "lset", call->words[1]);
         cake__reply_status(&call->reply, "OK");
     }
@@ -118,7 +118,7 @@ static void run_lset(cake__resp_call_t *call)
 
 static void remove_item(cake__resp_call_t *call, cake_slice_t key, const cake__item_t *item)
 {
-    cake__element_delete(call, CAKE__KEY_LIST, key, item->name);
+    cake__element_delete(call->plan, CAKE__KEY_LIST, key, item->name);
 }
 
 static void run_lrem(cake__resp_call_t *call)

@@ -54,7 +54,7 @@ static int find(cake__resp_call_t *call, const pop_t *pop, cake_slice_t *key)
         *key = call->words[i];
         if (!cake__key_is(call, *key, pop->kind))
             return -1;
-        if (cake__key_kind(call, *key) != CAKE__KEY_NONE)
+        if (cake__key_kind(call->plan, *key) != CAKE__KEY_NONE)
             return 1;
     }
     return 0;
@@ -74,7 +74,7 @@ static cake__items_t take(cake__resp_call_t *call, const pop_t *pop, cake_slice_
     }
     items.count = taken;
     for (size_t i = 0; i < taken; i++)
-        cake__element_delete(call, pop->kind, key, items.all[i].name);
+        cake__element_delete(call->plan, pop->kind, key, items.all[i].name);
     cake__notify(call, is_list ? 'l' : 'z',
                  is_list         ? (pop->from_end ? "rpop" : "lpop")
                  : pop->from_end ? "zpopmax"

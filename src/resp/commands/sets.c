@@ -10,8 +10,8 @@ static bool is_set(cake__resp_call_t *call, cake_slice_t key)
 
 static bool has(cake__resp_call_t *call, cake_slice_t key, cake_slice_t member)
 {
-    cake__found_t found;
-    return cake__element_get(call, CAKE__KEY_SET, key, member, &found);
+    cake__element_t found;
+    return cake__element_get(call->plan, CAKE__KEY_SET, key, member, &found);
 }
 
 static void run_sadd(cake__resp_call_t *call)
@@ -21,7 +21,7 @@ static void run_sadd(cake__resp_call_t *call)
         return;
     for (size_t i = 2; i < call->count; i++) {
         added += !has(call, call->words[1], call->words[i]);
-        cake__element_put(call, CAKE__KEY_SET, call->words[1], call->words[i], cake__slice(NULL, 0), 0);
+        cake__element_put(call->plan, CAKE__KEY_SET, call->words[1], call->words[i], cake__slice(NULL, 0), 0);
     }
     if (added > 0)
         cake__notify(call, 's', "sadd", call->words[1]);
@@ -35,11 +35,11 @@ static void run_srem(cake__resp_call_t *call)
         return;
     for (size_t i = 2; i < call->count; i++) {
         removed += has(call, call->words[1], call->words[i]);
-        cake__element_delete(call, CAKE__KEY_SET, call->words[1], call->words[i]);
+        cake__element_delete(call->plan, CAKE__KEY_SET, call->words[1], call->words[i]);
     }
     if (removed > 0)
         cake__notify(call, 's', "srem", call->words[1]);
-    if (removed > 0 && cake__key_kind(call, call->words[1]) == CAKE__KEY_NONE)
+    if (removed > 0 && cake__key_kind(call->plan, call->words[1]) == CAKE__KEY_NONE)
         cake__notify(call, 'g', "del", call->words[1]);
     cake__reply_integer(&call->reply, removed);
 }
@@ -62,7 +62,7 @@ static void run_smismember(cake__resp_call_t *call)
 static void run_scard(cake__resp_call_t *call)
 {
     if (is_set(call, call->words[1]))
-        cake__reply_integer(&call->reply, (int64_t)cake__elements_count(call, CAKE__KEY_SET, call->words[1]));
+        cake__reply_integer(&call->reply, (int64_t)cake__elements_count(call->plan, CAKE__KEY_SET, call->words[1]));
 }
 
 /* ---- members in memory --------------------------------------------------------------------------------------------*/
@@ -76,10 +76,10 @@ typedef struct {
     int err;
 } members_t;
 
-static bool on_member(void *arg, const cake__found_t *found)
+static bool on_member(void *arg, const cake__element_t *found)
 {
     members_t *members = arg;
-    if (members->pattern.data != NULL && !cake__glob(members->pattern, found->key))
+    if (members->pattern.data != NULL && !cake__glob(members->pattern, found->name))
         return true;
     cake_slice_t *items =
         cake__grow(members->alloc, members->items, members->count, &members->capacity, sizeof *members->items);
@@ -88,8 +88,8 @@ static bool on_member(void *arg, const cake__found_t *found)
         return false;
     }
     members->items = items;
-    items[members->count++] = cake__slice((const void *)(uintptr_t)members->names.len, found->key.len);
-    cake__put_bytes(&members->names, found->key.data, found->key.len);
+    items[members->count++] = cake__slice((const void *)(uintptr_t)members->names.len, found->name.len);
+    cake__put_bytes(&members->names, found->name.data, found->name.len);
     return members->names.err == 0;
 }
 
@@ -97,7 +97,7 @@ static members_t members_of(cake__resp_call_t *call, cake_slice_t key, cake_slic
 {
     members_t members = {.alloc = call->plan->alloc, .pattern = pattern};
     cake__buf_init(&members.names, call->plan->alloc);
-    cake__elements_walk(call, CAKE__KEY_SET, key, on_member, &members);
+    cake__elements_walk(call->plan, CAKE__KEY_SET, key, NULL, 0, on_member, &members);
     if (members.err != 0 || members.names.err != 0)
         call->plan->err = CAKE_ENOMEM;
     for (size_t i = 0; i < members.count; i++)
@@ -211,7 +211,7 @@ static void run_spop(cake__resp_call_t *call)
         cake__reply_null(&call->reply);
     for (size_t i = 0; i < taken; i++) {
         cake__reply_bulk(&call->reply, members.items[i]);
-        cake__element_delete(call, CAKE__KEY_SET, call->words[1], members.items[i]);
+        cake__element_delete(call->plan, CAKE__KEY_SET, call->words[1], members.items[i]);
     }
     free_members(&members);
 }
@@ -222,9 +222,9 @@ static void run_smove(cake__resp_call_t *call)
         return;
     bool is_there = has(call, call->words[1], call->words[3]);
     if (is_there) {
-        cake__element_delete(call, CAKE__KEY_SET, call->words[1], call->words[3]);
+        cake__element_delete(call->plan, CAKE__KEY_SET, call->words[1], call->words[3]);
         bool was_new = !has(call, call->words[2], call->words[3]);
-        cake__element_put(call, CAKE__KEY_SET, call->words[2], call->words[3], everything, 0);
+        cake__element_put(call->plan, CAKE__KEY_SET, call->words[2], call->words[3], everything, 0);
         cake__notify(call, 's', "srem", call->words[1]);
         if (was_new)
             cake__notify(call, 's', "sadd", call->words[2]);
@@ -254,7 +254,7 @@ static bool combine(cake__resp_call_t *call, how_t how, size_t first, size_t cou
             bool is_known = false;
             for (size_t earlier = first; earlier < i && !is_known; earlier++)
                 is_known = has(call, call->words[earlier], more.items[k]);
-            const cake__found_t found = {.key = more.items[k]};
+            const cake__element_t found = {.name = more.items[k]};
             if (!is_known)
                 (void)on_member(out, &found);
         }
@@ -288,9 +288,9 @@ static void store(cake__resp_call_t *call, how_t how)
     members_t members;
     if (!combine(call, how, 2, call->count - 2, &members))
         return;
-    (void)cake__key_delete(call, call->words[1]);
+    (void)cake__key_delete(call->plan, call->words[1]);
     for (size_t i = 0; i < members.count; i++)
-        cake__element_put(call, CAKE__KEY_SET, call->words[1], members.items[i], everything, 0);
+        cake__element_put(call->plan, CAKE__KEY_SET, call->words[1], members.items[i], everything, 0);
     cake__reply_integer(&call->reply, (int64_t)members.count);
     free_members(&members);
 }

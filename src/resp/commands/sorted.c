@@ -15,9 +15,9 @@ static bool is_sorted(cake__resp_call_t *call, cake_slice_t key)
 
 static bool find(cake__resp_call_t *call, cake_slice_t key, cake_slice_t member, double *score)
 {
-    cake__found_t found;
+    cake__element_t found;
     bool is_there =
-        cake__element_get(call, CAKE__KEY_SORTED, key, member, &found) && found.value.len == sizeof(uint64_t);
+        cake__element_get(call->plan, CAKE__KEY_SORTED, key, member, &found) && found.value.len == sizeof(uint64_t);
     *score = is_there ? cake__score_of(cake__load_be(found.value.data, sizeof(uint64_t))) : 0;
     return is_there;
 }
@@ -28,7 +28,7 @@ void cake__sorted_put(cake__resp_call_t *call, cake_slice_t key, cake_slice_t me
     uint8_t value[sizeof sortable];
     (void)cake__score_sortable(score, &sortable);
     cake__store_be(value, sortable, sizeof value);
-    cake__element_put(call, CAKE__KEY_SORTED, key, member, cake__slice(value, sizeof value), 0);
+    cake__element_put(call->plan, CAKE__KEY_SORTED, key, member, cake__slice(value, sizeof value), 0);
 }
 
 /* ---- adding -------------------------------------------------------------------------------------------------------*/
@@ -163,14 +163,14 @@ static void run_zmscore(cake__resp_call_t *call)
 static void run_zcard(cake__resp_call_t *call)
 {
     if (is_sorted(call, call->words[1]))
-        cake__reply_integer(&call->reply, (int64_t)cake__elements_count(call, CAKE__KEY_SORTED, call->words[1]));
+        cake__reply_integer(&call->reply, (int64_t)cake__elements_count(call->plan, CAKE__KEY_SORTED, call->words[1]));
 }
 
 static void tell_removed(cake__resp_call_t *call, const char *event, size_t removed)
 {
     if (removed > 0)
         cake__notify(call, 'z', event, call->words[1]);
-    if (removed > 0 && cake__key_kind(call, call->words[1]) == CAKE__KEY_NONE)
+    if (removed > 0 && cake__key_kind(call->plan, call->words[1]) == CAKE__KEY_NONE)
         cake__notify(call, 'g', "del", call->words[1]);
 }
 
@@ -182,7 +182,7 @@ static void run_zrem(cake__resp_call_t *call)
         return;
     for (size_t i = 2; i < call->count; i++) {
         removed += find(call, call->words[1], call->words[i], &score);
-        cake__element_delete(call, CAKE__KEY_SORTED, call->words[1], call->words[i]);
+        cake__element_delete(call->plan, CAKE__KEY_SORTED, call->words[1], call->words[i]);
     }
     tell_removed(call, "zrem", removed);
     cake__reply_integer(&call->reply, (int64_t)removed);
@@ -472,7 +472,7 @@ static void run_zrangestore(cake__resp_call_t *call)
     }
     cake__items_t items = cake__items_of(call, CAKE__KEY_SORTED, call->words[2]);
     cut(&range, &items);
-    (void)cake__key_delete(call, call->words[1]);
+    (void)cake__key_delete(call->plan, call->words[1]);
     for (size_t i = 0; i < items.count; i++)
         cake__sorted_put(call, call->words[1], items.all[i].name, items.all[i].score);
     cake__reply_integer(&call->reply, (int64_t)items.count);
@@ -508,7 +508,7 @@ static void remove_range(cake__resp_call_t *call, by_t by, const char *event)
     cake__items_t items = cake__items_of(call, CAKE__KEY_SORTED, call->words[1]);
     cut(&range, &items);
     for (size_t i = 0; i < items.count; i++)
-        cake__element_delete(call, CAKE__KEY_SORTED, call->words[1], items.all[i].name);
+        cake__element_delete(call->plan, CAKE__KEY_SORTED, call->words[1], items.all[i].name);
     tell_removed(call, event, items.count);
     cake__reply_integer(&call->reply, (int64_t)items.count);
     cake__items_free(&items);
@@ -548,7 +548,7 @@ static void pop(cake__resp_call_t *call, bool is_max)
         items.count = 0;
     cut(&range, &items);
     for (size_t i = 0; i < items.count; i++)
-        cake__element_delete(call, CAKE__KEY_SORTED, call->words[1], items.all[i].name);
+        cake__element_delete(call->plan, CAKE__KEY_SORTED, call->words[1], items.all[i].name);
     tell_removed(call, is_max ? "zpopmax" : "zpopmin", items.count);
     if (call->count == 2 && call->reply.version > 2 && items.count == 1) {
         cake__reply_array(&call->reply, 2);

@@ -8,7 +8,7 @@
 /* False, with the error: the key is of another type. */
 static bool read_string(cake__resp_call_t *call, cake_slice_t key, cake__string_t *out)
 {
-    cake__string_get(call, key, out);
+    cake__string_get(call->plan, key, out);
     return out->is_there || cake__key_is(call, key, CAKE__KEY_STRING);
 }
 
@@ -23,10 +23,10 @@ static void reply_string(cake__resp_call_t *call, const cake__string_t *string)
 /* In place of whatever the key is. */
 static void replace(cake__resp_call_t *call, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)
 {
-    cake__key_kind_t kind = cake__key_kind(call, key);
+    cake__key_kind_t kind = cake__key_kind(call->plan, key);
     if (kind != CAKE__KEY_NONE && kind != CAKE__KEY_STRING)
-        (void)cake__key_delete(call, key);
-    cake__string_set(call, key, value, expires_ms);
+        (void)cake__key_delete(call->plan, key);
+    cake__string_set(call->plan, key, value, expires_ms);
     cake__notify(call, '$', "set", key);
     if (expires_ms != 0)
         cake__notify(call, 'g', "expire", key);
@@ -119,8 +119,8 @@ static void run_set(cake__resp_call_t *call)
     if ((set.gets || set.has_value) && !read_string(call, call->words[1], &old))
         return;
     if (set.keeps)
-        cake__string_get(call, call->words[1], &old);
-    bool is_there = (set.only_new || set.only_old) && cake__key_kind(call, call->words[1]) != CAKE__KEY_NONE;
+        cake__string_get(call->plan, call->words[1], &old);
+    bool is_there = (set.only_new || set.only_old) && cake__key_kind(call->plan, call->words[1]) != CAKE__KEY_NONE;
     bool is_equal = !set.has_value || (old.is_there && cake__slice_equal(old.text, set.equal));
     bool is_refused = (set.only_new && is_there) || (set.only_old && !is_there) || !is_equal;
     if (set.gets)
@@ -155,9 +155,9 @@ static void run_psetex(cake__resp_call_t *call)
 
 static void run_setnx(cake__resp_call_t *call)
 {
-    bool is_there = cake__key_kind(call, call->words[1]) != CAKE__KEY_NONE;
+    bool is_there = cake__key_kind(call->plan, call->words[1]) != CAKE__KEY_NONE;
     if (!is_there)
-        cake__string_set(call, call->words[1], call->words[2], 0);
+        cake__string_set(call->plan, call->words[1], call->words[2], 0);
     cake__reply_integer(&call->reply, !is_there);
 }
 
@@ -167,7 +167,7 @@ static void run_getset(cake__resp_call_t *call)
     if (!read_string(call, call->words[1], &old))
         return;
     reply_string(call, &old);
-    cake__string_set(call, call->words[1], call->words[2], 0);
+    cake__string_set(call->plan, call->words[1], call->words[2], 0);
 }
 
 static void run_getdel(cake__resp_call_t *call)
@@ -177,7 +177,7 @@ static void run_getdel(cake__resp_call_t *call)
         return;
     reply_string(call, &old);
     if (old.is_there)
-        (void)cake__key_delete(call, call->words[1]);
+        (void)cake__key_delete(call->plan, call->words[1]);
 }
 
 static void run_getex(cake__resp_call_t *call)
@@ -188,7 +188,7 @@ static void run_getex(cake__resp_call_t *call)
         return;
     reply_string(call, &string);
     if (string.is_there && (set.has_expiry || (set.persists && string.expires_ms != 0)))
-        cake__key_expire(call, call->words[1], set.expires_ms);
+        cake__key_expire(call->plan, call->words[1], set.expires_ms);
 }
 
 static void run_mget(cake__resp_call_t *call)
@@ -196,7 +196,7 @@ static void run_mget(cake__resp_call_t *call)
     cake__reply_array(&call->reply, call->count - 1);
     for (size_t i = 1; i < call->count; i++) {
         cake__string_t string;
-        cake__string_get(call, call->words[i], &string);
+        cake__string_get(call->plan, call->words[i], &string);
         reply_string(call, &string);
     }
 }
@@ -229,7 +229,7 @@ static void run_msetnx(cake__resp_call_t *call)
     if (!has_pairs(call))
         return;
     for (size_t i = 1; i < call->count; i += 2)
-        is_there |= cake__key_kind(call, call->words[i]) != CAKE__KEY_NONE;
+        is_there |= cake__key_kind(call->plan, call->words[i]) != CAKE__KEY_NONE;
     if (!is_there)
         set_many(call);
     cake__reply_integer(&call->reply, !is_there);
@@ -257,7 +257,7 @@ static void write_at(cake__resp_call_t *call, const cake__string_t *string, uint
         memcpy(text, string->text.data, string->text.len);
     if (with.len > 0)
         memcpy(text + at, with.data, with.len);
-    cake__string_set(call, call->words[1], cake__slice(text, (size_t)len), string->expires_ms);
+    cake__string_set(call->plan, call->words[1], cake__slice(text, (size_t)len), string->expires_ms);
     cake__notify(call, '$', cake__word_is(call->words[0], "append") ? "append" : "setrange", call->words[1]);
     cake__free(call->plan->alloc, text);
     cake__reply_integer(&call->reply, (int64_t)len);
@@ -419,10 +419,16 @@ static void run_lcs(cake__resp_call_t *call)
 
 static void add(cake__resp_call_t *call, int64_t by)
 {
-    cake__string_t string;
-    if (!read_string(call, call->words[1], &string))
+    int64_t sum;
+    if (!cake__key_is(call, call->words[1], CAKE__KEY_STRING))
         return;
-    cake__string_add(call, call->words[1], by);
+    cake__added_t added = cake__string_add(call->plan, call->words[1], by, &sum);
+    if (added != CAKE__ADDED) {
+        cake__reply_error(&call->reply, added == CAKE__ADDED_TOO_MUCH ? "ERR increment or decrement would overflow"
+                                                                      : "ERR value is not an integer or out of range");
+        return;
+    }
+    cake__reply_integer(&call->reply, sum);
     cake__notify(call, '$', "incrby", call->words[1]);
 }
 
@@ -469,7 +475,7 @@ static void run_incrbyfloat(cake__resp_call_t *call)
         return;
     }
     const cake_slice_t text = cake__slice(room, cake__double_text(number, room));
-    cake__string_set(call, call->words[1], text, string.expires_ms);
+    cake__string_set(call->plan, call->words[1], text, string.expires_ms);
     cake__reply_bulk(&call->reply, text);
 }
 

@@ -55,6 +55,14 @@ void cake__wrong_type(cake__resp_call_t *call)
     cake__reply_error(&call->reply, "WRONGTYPE Operation against a key holding the wrong kind of value");
 }
 
+bool cake__key_is(cake__resp_call_t *call, cake_slice_t key, cake__key_kind_t kind)
+{
+    bool fits = cake__key_fits(call->plan, key, kind);
+    if (!fits)
+        cake__wrong_type(call);
+    return fits;
+}
+
 bool cake__may_exclude(cake__resp_call_t *call)
 {
     if (call->is_cache)

@@ -1,107 +1,102 @@
-#include "resp/keys/plan.h"
+#include "resp/keys/planned.h"
 
-#include "store/documents/expiry.h"
+#include "resp/keys/db.h"
+#include "storage/storage.h"
 #include "store/documents/lease.h"
 #include "store/reading/read.h"
 #include "store/writing/write.h"
 
-/* One block: the struct, key and value. */
-typedef struct {
-    cake__list_t link;            /* in plan->edits, in the order of writing */
-    cake__list_t collection_link; /* in its collection's */
-    cake_slice_t key, value;
-    uint64_t expires_ms;
-    cake_dot_t extended; /* seq 0: this is no extension */
-    bool is_delete;
-    uint64_t number; /* in the order of writing */
-} planned_t;
+#define READ_KEPT 256u /* places of plan->read between commands */
 
-/* What is planned for the elements of one map, set or other, so that a command on it need not look at all edits. */
-typedef struct {
-    cake__list_t edits;
-} collection_t;
-
-typedef struct {
-    cake__list_t link; /* in plan->read */
-    cake_doc_t *doc;
-} kept_t;
+void cake__plan_init(cake__plan_t *plan, cake_store_t *store)
+{
+    *plan = (cake__plan_t){.store = store, .alloc = store->alloc, .run = cake__draw_u64(store->env)};
+    plan->order.alloc = plan->alloc;
+    cake__map_init(&plan->by_key, plan->alloc);
+    cake__list_init(&plan->edits);
+    cake__list_init(&plan->unordered);
+    cake__list_init(&plan->replaced);
+}
 
 void cake__plan_begin(cake__plan_t *plan)
 {
-    cake__map_init(&plan->by_key, plan->alloc);
-    cake__map_init(&plan->planned.hashes, plan->alloc);
-    cake__list_init(&plan->edits);
-    cake__list_init(&plan->read);
-    cake__list_init(&plan->replaced);
-    plan->count = plan->bytes = plan->wipes = 0;
-    plan->last = 0;
-    plan->err = 0;
-    plan->problem = NULL;
+    CAKE_ASSERT(plan->db == NULL && plan->count == 0);
+    plan->repairs = plan->store->stats.repairs_finished;
     plan->now_ms = cake__wall_ms(plan->store->env);
 }
 
-static void free_edits(const cake__plan_t *plan, cake__list_t *edits)
+static cake__planned_t *planned_of(cake__list_t *link)
 {
-    while (!cake__list_is_empty(edits))
-        cake__free(plan->alloc, CAKE_CONTAINER_OF(cake__list_pop_front(edits), planned_t, link));
+    return CAKE_CONTAINER_OF(link, cake__planned_t, link);
 }
 
 void cake__plan_release(cake__plan_t *plan)
 {
-    free_edits(plan, &plan->replaced);
-    while (!cake__list_is_empty(&plan->read)) {
-        kept_t *kept = CAKE_CONTAINER_OF(cake__list_pop_front(&plan->read), kept_t, link);
-        cake_doc_free(kept->doc);
-        cake__free(plan->alloc, kept);
+    while (!cake__list_is_empty(&plan->replaced))
+        cake__free(plan->alloc, planned_of(cake__list_pop_front(&plan->replaced)));
+    while (plan->read_count > 0)
+        cake_doc_free(plan->read[--plan->read_count]);
+    if (plan->read_capacity > READ_KEPT) {
+        cake__free(plan->alloc, plan->read);
+        plan->read = NULL;
+        plan->read_capacity = 0;
     }
+    if (plan->db != NULL)
+        cake__outlines_trim(&plan->db->catalog.outlines, plan->now_ms);
 }
 
-void cake__plan_clear(cake__plan_t *plan)
+void cake__plan_end(cake__plan_t *plan, bool is_written)
 {
+    for (cake__list_t *link = plan->edits.next; link != &plan->edits && !is_written; link = link->next)
+        (void)cake__catalog_touch(&plan->db->catalog, planned_of(link)->place.name, true); /* it has known them */
+    cake__list_splice(&plan->replaced, &plan->edits);
     cake__plan_release(plan);
-    free_edits(plan, &plan->edits);
-    collection_t *collection;
-    for (size_t cursor = 0; (collection = cake__map_next(&plan->planned.hashes, &cursor)) != NULL;)
-        cake__free(plan->alloc, collection);
+    cake__list_init(&plan->unordered);
+    cake__order_free(&plan->order);
     cake__map_free(&plan->by_key);
-    cake__map_free(&plan->planned.hashes);
-    cake__plan_begin(plan);
+    plan->db = NULL;
+    plan->count = plan->bytes = 0;
+    plan->err = 0;
+    plan->problem = NULL;
 }
 
-static void fail(cake__plan_t *plan, int err)
+void cake__plan_free(cake__plan_t *plan)
+{
+    CAKE_ASSERT(plan->db == NULL);
+    cake__free(plan->alloc, plan->read);
+}
+
+void cake__plan_fail(cake__plan_t *plan, int err)
 {
     plan->err = plan->err != 0 ? plan->err : err;
 }
 
 void cake__plan_refuse(cake__plan_t *plan, const char *problem)
 {
-    fail(plan, CAKE_EINVAL);
-    plan->problem = problem;
+    if (plan->err == 0)
+        plan->problem = problem;
+    cake__plan_fail(plan, CAKE_EINVAL);
+}
+
+bool cake__plan_pause(cake__plan_t *plan)
+{
+    if (plan->may_pause)
+        cake__plan_fail(plan, CAKE__PAUSED);
+    return plan->may_pause;
 }
 
 /* ---- reading ------------------------------------------------------------------------------------------------------*/
 
-static bool tell_planned(const planned_t *planned, cake__found_t *out)
+cake__found_t cake__found_planned(const cake__planned_t *planned)
 {
-    *out = (cake__found_t){.key = planned->key,
+    return (cake__found_t){.key = planned->place.name,
                            .value = planned->value,
                            .expires_ms = planned->expires_ms,
-                           .hlc = UINT64_MAX,
+                           .hlc = planned->as_of != 0 ? planned->as_of : CAKE__PLANNED,
                            .dot = planned->extended};
-    return !planned->is_delete;
 }
 
-/* Whether a planned wipe takes this record, or all of this prefix, of which the storage has number 0. */
-static bool is_wiped(const cake__plan_t *plan, cake_slice_t key, uint64_t number)
-{
-    cake__wipe_key_t name;
-    if (plan->wipes == 0 || !cake__wipe_key(key, &name))
-        return false;
-    const planned_t *wipe = cake__map_get(&plan->by_key, cake__slice(name.data, name.len));
-    return wipe != NULL && wipe->number > number;
-}
-
-static cake__found_t found_in(const cake_doc_t *doc)
+cake__found_t cake__found_stored(const cake_doc_t *doc)
 {
     return (cake__found_t){.key = cake_doc_key(doc),
                            .value = cake_doc_value(doc),
@@ -110,190 +105,161 @@ static cake__found_t found_in(const cake_doc_t *doc)
                            .dot = cake_doc_dot(doc)};
 }
 
-bool cake__plan_may_have(const cake__plan_t *plan, cake_slice_t prefix)
-{
-    return cake__kinds_have(plan->kinds, prefix) || cake__kinds_have(&plan->planned, prefix);
-}
-
 bool cake__plan_get(cake__plan_t *plan, cake_slice_t key, cake__found_t *out)
 {
-    const planned_t *planned = plan->count == 0 ? NULL : cake__map_get(&plan->by_key, key);
-    if (planned != NULL)
-        return !is_wiped(plan, key, planned->number) && tell_planned(planned, out);
-    const cake_key_t name = cake_key_bytes(key.data, key.len);
-    cake_doc_t *doc = NULL;
-    if (is_wiped(plan, key, 0))
+    if (plan->err != 0)
         return false;
-    int err = cake__store_get_in_work(plan->store, plan->keyspace, &name, 1, &doc);
-    if (err != 0 && err != CAKE_ENOTFOUND)
-        fail(plan, err);
+    const cake__planned_t *planned = plan->count == 0 ? NULL : cake__map_get(&plan->by_key, key);
+    if (planned != NULL) {
+        *out = cake__found_planned(planned);
+        return !planned->is_delete;
+    }
+    cake_doc_t **read = cake__grow(plan->alloc, plan->read, plan->read_count, &plan->read_capacity, sizeof(void *));
+    cake_doc_t *doc = NULL;
+    plan->read = read != NULL ? read : plan->read;
+    cake__plan_fail(plan, read == NULL ? CAKE_ENOMEM : cake__store_get_one(plan->store, plan->db->name, key, &doc));
     if (doc == NULL)
         return false;
-    kept_t *kept = cake__malloc(plan->alloc, sizeof *kept);
-    if (kept == NULL) {
-        cake_doc_free(doc);
-        fail(plan, CAKE_ENOMEM);
-        return false;
-    }
-    kept->doc = doc;
-    cake__list_init(&kept->link);
-    cake__list_push_back(&plan->read, &kept->link);
-    *out = found_in(doc);
+    plan->read[plan->read_count++] = doc;
+    *out = cake__found_stored(doc);
     return true;
 }
 
-typedef struct {
-    const cake__plan_t *plan;
-    cake__found_fn fn;
-    void *arg;
-    bool is_over;
-} scan_t;
-
-static int on_doc(void *arg, const cake_doc_t *doc)
+/* Most steps scan nothing, and so never put their edits in order. */
+cake__planned_t *cake__planned_after(cake__plan_t *plan, cake_slice_t prefix, cake_slice_t after)
 {
-    scan_t *scan = arg;
-    const cake__found_t found = found_in(doc);
-    if ((scan->plan->count > 0 && cake__map_get(&scan->plan->by_key, found.key) != NULL) ||
-        is_wiped(scan->plan, found.key, 0))
-        return 0;
-    scan->is_over = !scan->fn(scan->arg, &found);
-    return scan->is_over ? CAKE_EBUSY : 0;
-}
-
-static bool begins_with(cake_slice_t key, cake_slice_t prefix)
-{
-    return key.len >= prefix.len && (prefix.len == 0 || memcmp(key.data, prefix.data, prefix.len) == 0);
-}
-
-void cake__plan_scan(cake__plan_t *plan, cake_slice_t prefix, bool keys_only, cake__found_fn fn, void *arg)
-{
-    scan_t scan = {.plan = plan, .fn = fn, .arg = arg};
-    const cake_scan_t range = {.prefix = prefix, .keys_only = keys_only};
-    int err = is_wiped(plan, prefix, 0) ? 0 : cake__store_scan(plan->store, plan->keyspace, &range, on_doc, &scan);
-    if (err != 0 && !scan.is_over)
-        fail(plan, err);
-    uint64_t hash;
-    bool is_collection = cake__kinds_hash(prefix, &hash);
-    collection_t *collection = is_collection ? cake__map_get_u64(&plan->planned.hashes, hash) : NULL;
-    if (is_collection && collection == NULL)
-        return;
-    cake__list_t *edits = is_collection ? &collection->edits : &plan->edits;
-    for (cake__list_t *link = edits->next; link != edits && !scan.is_over; link = link->next) {
-        const planned_t *planned = is_collection ? CAKE_CONTAINER_OF(link, planned_t, collection_link)
-                                                 : CAKE_CONTAINER_OF(link, planned_t, link);
-        cake__found_t found;
-        if (begins_with(planned->key, prefix) && !is_wiped(plan, planned->key, planned->number) &&
-            tell_planned(planned, &found))
-            scan.is_over = !fn(arg, &found);
+    while (!cake__list_is_empty(&plan->unordered) && plan->err == 0) {
+        cake__planned_t *planned = CAKE_CONTAINER_OF(plan->unordered.next, cake__planned_t, unordered_link);
+        cake__plan_fail(plan, cake__order_add(&plan->order, &planned->place));
+        if (plan->err == 0)
+            cake__list_remove(&planned->unordered_link);
     }
+    if (plan->err != 0 || plan->count == 0)
+        return NULL;
+    size_t place = cake__order_place(&plan->order, 0, after.len > 0 ? after : prefix);
+    cake__order_walk_t walk = cake__order_from(&plan->order, place, false);
+    const cake__scored_t *next = cake__order_next(&walk);
+    if (next != NULL && cake__slice_equal(next->name, after))
+        next = cake__order_next(&walk);
+    if (next == NULL || !cake__slice_has_prefix(next->name, prefix))
+        return NULL;
+    return CAKE_CONTAINER_OF((uintptr_t)next, cake__planned_t, place);
 }
 
 /* ---- planning -----------------------------------------------------------------------------------------------------*/
 
-static int note_collection(cake__plan_t *plan, planned_t *planned)
+/* Not out of plan->by_key. */
+static void take_out(cake__plan_t *plan, cake__planned_t *planned)
 {
-    uint64_t hash;
-    if (planned->is_delete || !cake__kinds_hash(planned->key, &hash))
-        return 0;
-    collection_t *collection = cake__map_get_u64(&plan->planned.hashes, hash);
-    if (collection == NULL) {
-        collection = cake__malloc(plan->alloc, sizeof *collection);
-        if (collection == NULL || cake__map_put_u64(&plan->planned.hashes, hash, collection) != 0) {
-            cake__free(plan->alloc, collection);
-            return CAKE_ENOMEM;
-        }
-        cake__list_init(&collection->edits);
-    }
-    cake__list_push_back(&collection->edits, &planned->collection_link);
-    return 0;
+    if (cake__list_is_linked(&planned->unordered_link))
+        cake__list_remove(&planned->unordered_link);
+    else
+        cake__order_remove(&plan->order, &planned->place);
+    cake__list_remove(&planned->link);
+    cake__list_push_back(&plan->replaced, &planned->link);
+    plan->count--;
+    plan->bytes -= planned->place.name.len + planned->value.len;
 }
 
-/* The last edit of a key stands for all; it moves behind the others, as what a wipe in between takes is gone. */
-static void add(cake__plan_t *plan, const planned_t *from)
+static void add(cake__plan_t *plan, cake_slice_t key, const cake__planned_t *from)
 {
-    size_t bytes = sizeof *from + from->key.len + from->value.len;
-    planned_t *planned = cake__malloc(plan->alloc, bytes);
+    if (plan->err != 0)
+        return;
+    cake__planned_t *last = plan->count == 0 ? NULL : cake__map_get(&plan->by_key, key);
+    cake__planned_t *planned = cake__malloc(plan->alloc, sizeof *from + key.len + from->value.len);
     if (planned == NULL) {
-        fail(plan, CAKE_ENOMEM);
+        plan->err = CAKE_ENOMEM;
         return;
     }
-    uint8_t *at = (uint8_t *)(planned + 1);
+    uint8_t *bytes = (uint8_t *)(planned + 1);
     *planned = *from;
-    planned->number = ++plan->last;
-    cake__list_init(&planned->link);
-    cake__list_init(&planned->collection_link);
-    memcpy(at, from->key.data, from->key.len);
-    planned->key = cake__slice(at, from->key.len);
+    memcpy(bytes, key.data, key.len);
     if (from->value.len > 0)
-        memcpy(at + from->key.len, from->value.data, from->value.len);
-    planned->value = cake__slice(at + from->key.len, from->value.len);
-    planned_t *last = cake__map_get(&plan->by_key, from->key);
-    if (cake__map_put(&plan->by_key, planned->key, planned) != 0) {
+        memcpy(bytes + key.len, from->value.data, from->value.len);
+    planned->place.name = cake__slice(bytes, key.len);
+    planned->value = cake__slice(bytes + key.len, from->value.len);
+    plan->err = cake__map_put(&plan->by_key, planned->place.name, planned);
+    if (plan->err != 0) {
         cake__free(plan->alloc, planned);
-        fail(plan, CAKE_ENOMEM);
         return;
     }
-    int err = note_collection(plan, planned);
-    if (err != 0)
-        fail(plan, err);
+    if (last != NULL)
+        take_out(plan, last);
+    cake__list_init(&planned->link);
+    cake__list_init(&planned->unordered_link);
     cake__list_push_back(&plan->edits, &planned->link);
-    plan->bytes += planned->key.len + planned->value.len;
-    plan->count += last == NULL;
-    if (last == NULL)
-        return;
-    plan->bytes -= last->key.len + last->value.len;
-    cake__list_remove(&last->link);
-    cake__list_remove(&last->collection_link);
-    cake__list_push_back(&plan->replaced, &last->link);
+    cake__list_push_back(&plan->unordered, &planned->unordered_link);
+    plan->count++;
+    plan->bytes += key.len + from->value.len;
+    plan->may_pause = false;
+    plan->err = cake__catalog_touch(&plan->db->catalog, key, from->is_delete);
+    if (plan->count > CAKE__MANY_MAX || plan->bytes > CAKE__UNIT_BYTES_MAX)
+        cake__plan_refuse(plan, "a command, transaction or script may write 65536 elements and 48 MiB, and no more");
 }
 
 void cake__plan_put(cake__plan_t *plan, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)
 {
-    add(plan, &(planned_t){.key = key, .value = value, .expires_ms = expires_ms});
-}
-
-void cake__plan_wipe(cake__plan_t *plan, cake_slice_t prefix)
-{
-    cake__wipe_key_t wipe;
-    if (!cake__wipe_key(prefix, &wipe))
-        return;
-    plan->wipes++;
-    cake__plan_put(plan, cake__slice(wipe.data, wipe.len), cake__slice_str(CAKE__WIPE_VALUE), plan->now_ms + 1);
+    if (value.len > plan->store->options.max_value_bytes)
+        cake__plan_refuse(plan, "string exceeds maximum allowed size (--max-value-mib)");
+    add(plan, key, &(cake__planned_t){.value = value, .expires_ms = expires_ms});
 }
 
 void cake__plan_delete(cake__plan_t *plan, cake_slice_t key)
 {
-    add(plan, &(planned_t){.key = key, .is_delete = true});
+    add(plan, key, &(cake__planned_t){.is_delete = true});
 }
 
 /* One that is planned itself is just planned anew. */
 void cake__plan_extend(cake__plan_t *plan, const cake__found_t *found, uint64_t expires_ms)
 {
-    add(plan, &(planned_t){.key = found->key, .value = found->value, .expires_ms = expires_ms, .extended = found->dot});
+    add(plan, found->key, &(cake__planned_t){.value = found->value, .expires_ms = expires_ms, .extended = found->dot});
+}
+
+static void forget_edits(cake__plan_t *plan, cake_slice_t prefix)
+{
+    cake__planned_t *planned;
+    while ((planned = cake__planned_after(plan, prefix, cake__slice(NULL, 0))) != NULL) {
+        (void)cake__map_remove(&plan->by_key, planned->place.name);
+        take_out(plan, planned);
+    }
+}
+
+/* What is planned for the collection so far need not be written at all. So whatever the plan has of it is newer. */
+void cake__plan_wipe(cake__plan_t *plan, cake_slice_t prefix, cake_hlc_t as_of)
+{
+    cake__wipe_key_t wipe, lease;
+    if (!cake__wipe_key(prefix, &wipe))
+        return;
+    if (as_of == CAKE__PLANNED) {
+        cake__lease_key(&wipe, &lease);
+        forget_edits(plan, prefix);
+        forget_edits(plan, cake__slice(lease.data, lease.len));
+    }
+    add(plan, cake__slice(wipe.data, wipe.len),
+        &(cake__planned_t){.value = cake__slice_str(CAKE__WIPE_VALUE),
+                           .expires_ms = CAKE__GONE_MS,
+                           .as_of = as_of == CAKE__PLANNED ? 0 : as_of});
 }
 
 /* ---- writing ------------------------------------------------------------------------------------------------------*/
 
-int cake__plan_write(cake__plan_t *plan, cake_done_fn fn, void *arg)
+int cake__plan_write(cake__plan_t *plan, cake_consistency_t level, cake_done_fn fn, void *arg)
 {
-    cake_edit_t *edits = cake__calloc(plan->alloc, plan->count, sizeof *edits);
-    cake_dot_t *extended = cake__calloc(plan->alloc, plan->count, sizeof *extended);
-    uint64_t now_ms = cake__wall_ms(plan->store->env);
+    cake_edit_t *edits = cake__malloc(plan->alloc, plan->count * (sizeof *edits + sizeof(cake__edit_terms_t)));
+    if (edits == NULL)
+        return CAKE_ENOMEM;
+    cake__edit_terms_t *terms = (cake__edit_terms_t *)(edits + plan->count);
     size_t count = 0;
-    int err = edits == NULL || extended == NULL ? CAKE_ENOMEM : 0;
-    for (cake__list_t *link = plan->edits.next; err == 0 && link != &plan->edits; link = link->next) {
-        const planned_t *planned = CAKE_CONTAINER_OF(link, planned_t, link);
-        uint64_t ttl_ms = planned->expires_ms > now_ms ? planned->expires_ms - now_ms : 1;
-        extended[count] = planned->extended;
-        edits[count++] = (cake_edit_t){.key = cake_key_bytes(planned->key.data, planned->key.len),
+    for (cake__list_t *link = plan->edits.next; link != &plan->edits; link = link->next) {
+        const cake__planned_t *planned = planned_of(link);
+        terms[count] = (cake__edit_terms_t){
+            .extended = planned->extended, .as_of = planned->as_of, .ends_ms = planned->expires_ms};
+        edits[count++] = (cake_edit_t){.key = cake_key_bytes(planned->place.name.data, planned->place.name.len),
                                        .value = planned->value.data,
                                        .len = planned->value.len,
-                                       .is_delete = planned->is_delete,
-                                       .ttl_ms = planned->expires_ms == 0 ? 0 : cake__min_u64(ttl_ms, CAKE_TTL_MAX_MS)};
+                                       .is_delete = planned->is_delete};
     }
-    if (err == 0)
-        err = cake__write_edits_async(plan->store, plan->keyspace, edits, extended, count, fn, arg);
+    int err = cake__write_edits_async(plan->store, plan->db->keyspace, edits, terms, count, level, fn, arg);
     cake__free(plan->alloc, edits);
-    cake__free(plan->alloc, extended);
     return err;
 }

@@ -2,60 +2,96 @@
  * what those before it have planned; then all of it is one atomic write.
  *
  *      get, scan ──▶ what is planned, and below it the storage
- *      put, delete, extend ──▶ the plan
+ *      put, delete, extend, wipe ──▶ the plan
  *
  * So commands are plain functions. They run where the storage may be read: on the loop with the one in memory, else on
- * a thread that reads. A step that fails has changed nothing, and may run again. */
-#ifndef CAKE_RESP_PLAN_H
-#define CAKE_RESP_PLAN_H
+ * a thread that reads. A step that fails has changed nothing, and may run again.
+ *
+ * Once `err` is set nothing is found, and nothing planned: a command need not look at it. That is also how a command
+ * *pauses* that has to read much before it can begin: what it has answered is thrown away, and it runs again in the
+ * next step, where the reading goes on. */
+#ifndef CAKE_RESP_KEYS_PLAN_H
+#define CAKE_RESP_KEYS_PLAN_H
 
 #include "base/list.h"
 #include "base/map.h"
-#include "resp/keys/kinds.h"
+#include "store/documents/wipe.h"
 #include "store/store.h"
+#include "types/order.h"
 
-/* A document. Its bytes are valid until the plan is written, or cake__plan_release. */
+#define CAKE__PAUSED       1          /* in place of an error */
+#define CAKE__PLANNED      UINT64_MAX /* the stamp of what is not written yet */
+#define CAKE__STEP_RECORDS 2048u      /* that a command reads before it lets others have their turn */
+
+/* A document. Its bytes are valid until cake__plan_release; those that a scan tells, for the call. */
 typedef struct cake__found {
     cake_slice_t key, value;
     uint64_t expires_ms; /* Unix; 0: never */
-    cake_hlc_t hlc;      /* of a planned one: above all others */
+    cake_hlc_t hlc;
     cake_dot_t dot;
 } cake__found_t;
+
+/* How far a scan has come. Zeroes: it has not begun. */
+typedef struct cake__cursor {
+    bool is_over;
+    size_t len;
+    uint8_t after[CAKE_KEY_MAX]; /* the last record */
+} cake__cursor_t;
 
 typedef struct cake__plan {
     cake_store_t *store;
     const cake_alloc_t *alloc;
-    const char *keyspace;
-    const cake__kinds_t *kinds; /* what there is beside plain documents */
+    uint64_t run, changes; /* whose shares of counters it writes; the number of its last change of any */
+    /* of the step */
+    struct cake__db *db; /* NULL: no command has needed one yet */
+    cake_hlc_t cleared_below;
+    uint64_t repairs;              /* that the store had finished when it began */
+    cake__map_t by_key;            /* what is planned */
+    cake__list_t edits, unordered; /* in the order of writing; those of them that no scan has needed yet */
+    cake__order_t order;           /* the others, by their keys */
+    size_t count, bytes;
+    int err;             /* the first one: nothing of this step may be written */
+    const char *problem; /* what to tell instead of it */
+    /* of the command */
     uint64_t now_ms;
-    cake__kinds_t planned; /* and what of that this step adds */
-    cake__map_t by_key;    /* what is planned */
-    cake__list_t edits;    /* in order */
-    size_t count, bytes, wipes;
-    uint64_t last;               /* number of an edit */
-    cake__list_t read, replaced; /* documents of the storage, and earlier edits, which the command may still use */
-    int err;                     /* the first one: nothing of this step may be written */
-    const char *problem;         /* what to tell instead of it */
+    bool may_pause;        /* it has planned nothing so far, and is no part of another one */
+    cake__list_t replaced; /* edits that it may still use, */
+    cake_doc_t **read;     /* and documents of the storage */
+    size_t read_count, read_capacity;
 } cake__plan_t;
 
-void cake__plan_begin(cake__plan_t *plan);
-void cake__plan_release(cake__plan_t *plan); /* what was read */
-void cake__plan_refuse(cake__plan_t *plan, const char *problem);
-void cake__plan_clear(cake__plan_t *plan); /* and what is planned */
+/* ---- on the loop ---- */
+void cake__plan_init(cake__plan_t *plan, cake_store_t *store);
+void cake__plan_free(cake__plan_t *plan);
+void cake__plan_begin(cake__plan_t *plan); /* a step */
+/* fn is called once the plan is written at that level, or has failed. It has edits. */
+int cake__plan_write(cake__plan_t *plan, cake_consistency_t level, cake_done_fn fn, void *arg);
+void cake__plan_end(cake__plan_t *plan, bool is_written);
 
-/* Whether there may be records with this prefix. */
-bool cake__plan_may_have(const cake__plan_t *plan, cake_slice_t prefix);
+/* ---- within a step ---- */
+void cake__plan_release(cake__plan_t *plan); /* after each command */
+void cake__plan_fail(cake__plan_t *plan, int err);
+void cake__plan_refuse(cake__plan_t *plan, const char *problem);
+bool cake__plan_pause(cake__plan_t *plan); /* false: the command has to go on */
+
 bool cake__plan_get(cake__plan_t *plan, cake_slice_t key, cake__found_t *out);
-/* In no order. fn returns false to stop. */
+
+typedef struct cake__range {
+    cake_slice_t prefix;
+    size_t most; /* records to tell; 0: all */
+    bool keys_only, only_planned;
+} cake__range_t;
+
+/* In the order of their keys, from behind the cursor on. fn returns false to stop; it may read and plan, and may move
+ * the cursor on. cursor may be NULL. */
 typedef bool (*cake__found_fn)(void *arg, const cake__found_t *found);
-void cake__plan_scan(cake__plan_t *plan, cake_slice_t prefix, bool keys_only, cake__found_fn fn, void *arg);
+void cake__plan_scan(cake__plan_t *plan, const cake__range_t *range, cake__cursor_t *cursor, cake__found_fn fn,
+                     void *arg);
 
 void cake__plan_put(cake__plan_t *plan, cake_slice_t key, cake_slice_t value, uint64_t expires_ms); /* 0: never */
 void cake__plan_delete(cake__plan_t *plan, cake_slice_t key);
-void cake__plan_wipe(cake__plan_t *plan, cake_slice_t prefix); /* all of a collection so far (store/documents/wipe.h) */
 void cake__plan_extend(cake__plan_t *plan, const cake__found_t *found, uint64_t expires_ms); /* of a document */
-
-/* On the loop. fn is called once the plan is written, or has failed; a plan without edits has to go elsewhere. */
-int cake__plan_write(cake__plan_t *plan, cake_done_fn fn, void *arg);
+/* Of a collection all that is older than as_of (store/documents/wipe.h); CAKE__PLANNED: all so far. */
+void cake__plan_wipe(cake__plan_t *plan, cake_slice_t prefix, cake_hlc_t as_of);
 
 #endif

@@ -1,0 +1,121 @@
+#include <stdio.h>
+
+#include "resp/keys/parts.h"
+#include "resp/protocol/request.h"
+
+static bool on_share(void *arg, const cake__found_t *found)
+{
+    cake__counter_t *counter = arg;
+    const cake_alloc_t *alloc = counter->plan->alloc;
+    cake__share_t *share;
+    if (found->key.len != counter->prefix.len + sizeof(uint64_t))
+        return true;
+    uint64_t run = cake__load_be((const uint8_t *)found->key.data + counter->prefix.len, sizeof run);
+    int err = cake__share_parse(alloc, run, found->value, &share);
+    if (err == 0 && (err = cake__shares_put(alloc, &counter->shares, share)) != 0)
+        cake__free(alloc, share);
+    cake__plan_fail(counter->plan, err);
+    return true;
+}
+
+void cake__counter_read(const cake__parts_t *parts, cake__counter_t *counter)
+{
+    const cake__range_t range = {.prefix = cake__record_bytes(&counter->prefix)};
+    counter->plan = parts->plan;
+    counter->below = parts->below;
+    counter->shares = (cake__shares_t){0};
+    if (parts->known != NULL && parts->below != CAKE__PLANNED) /* no share is planned behind a wipe (elements.c) */
+        cake__plan_scan(parts->plan, &range, NULL, on_share, counter);
+    counter->has_value = cake__shares_value(&counter->shares, counter->below, &counter->value) == 0;
+}
+
+void cake__counter_free(cake__counter_t *counter)
+{
+    cake__shares_free(counter->plan->alloc, &counter->shares);
+}
+
+static void put_share(const cake__counter_t *counter, const cake__share_t *share)
+{
+    cake__plan_t *plan = counter->plan;
+    uint8_t key[CAKE_KEY_MAX];
+    cake__buf_t value;
+    memcpy(key, counter->prefix.data, counter->prefix.len);
+    cake__store_be(key + counter->prefix.len, plan->run, sizeof plan->run);
+    cake__buf_init(&value, plan->alloc);
+    cake__share_write(share, &value);
+    cake__plan_fail(plan, value.err);
+    cake__plan_put(plan, cake__slice(key, counter->prefix.len + sizeof plan->run), cake__buf_slice(&value), 0);
+    cake__buf_free(&value);
+}
+
+static cake_hlc_t now_of(const cake__counter_t *counter)
+{
+    return cake__max_u64(cake_hlc_from_parts(counter->plan->now_ms, 0), counter->below);
+}
+
+void cake__counter_take(cake__counter_t *counter)
+{
+    cake__plan_t *plan = counter->plan;
+    cake__share_t *share = NULL;
+    if (!counter->has_value)
+        return;
+    const cake__setting_t setting = {.at = now_of(counter), .is_deleted = true, .number = ++plan->changes};
+    cake__plan_fail(plan, cake__share_set(plan->alloc, plan->run, &counter->shares, counter->below, &setting, &share));
+    if (share != NULL)
+        put_share(counter, share);
+    cake__free(plan->alloc, share);
+}
+
+static cake__share_t *own_share(cake__counter_t *counter)
+{
+    cake__plan_t *plan = counter->plan;
+    cake__share_t *share, **last = cake__shares_find(&counter->shares, plan->run);
+    if (last != NULL && !cake__share_is_dropped(*last, counter->below))
+        return *last;
+    uint64_t seen = counter->below == 0 ? 0 : ++plan->changes;
+    if (cake__share_begin(plan->alloc, plan->run, now_of(counter), seen, &share) != 0)
+        return NULL;
+    if (cake__shares_put(plan->alloc, &counter->shares, share) == 0)
+        return share;
+    cake__free(plan->alloc, share);
+    return NULL;
+}
+
+bool cake__counter_add(cake__counter_t *counter, int64_t by)
+{
+    cake__share_t *share = own_share(counter);
+    int64_t value;
+    if (share == NULL) {
+        cake__plan_fail(counter->plan, CAKE_ENOMEM);
+        return true;
+    }
+    if (cake__shares_add(&counter->shares, counter->below, counter->plan->run, by, &value) != 0)
+        return false;
+    if (share->taken.writes > share->part.writes)
+        share->part.sum = share->taken.sum;
+    share->part.sum += (uint64_t)by;
+    share->part.writes = ++counter->plan->changes;
+    put_share(counter, share);
+    return true;
+}
+
+bool cake__counter_text(const cake__counter_t *counter, const cake_slice_t *base, char room[CAKE__NUMBER_TEXT],
+                        cake_slice_t *out)
+{
+    int64_t sum;
+    cake__added_t added = cake__number_add(base, counter->value, &sum);
+    if (added == CAKE__ADDED_TO_NO_NUMBER)
+        return false;
+    if (added == CAKE__ADDED_TOO_MUCH) /* two sides of a split may pass the limit together */
+        sum = counter->value > 0 ? INT64_MAX : INT64_MIN;
+    *out = cake__slice(room, (size_t)snprintf(room, CAKE__NUMBER_TEXT, "%lld", (long long)sum));
+    return true;
+}
+
+cake__added_t cake__number_add(const cake_slice_t *number, int64_t by, int64_t *sum)
+{
+    *sum = 0;
+    if (number != NULL && !cake__resp_integer(*number, sum))
+        return CAKE__ADDED_TO_NO_NUMBER;
+    return __builtin_add_overflow(*sum, by, sum) ? CAKE__ADDED_TOO_MUCH : CAKE__ADDED;
+}
