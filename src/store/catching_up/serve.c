@@ -344,8 +344,9 @@ static void answer_next(serving_t *serving)
         finish_answer(serving, err);
 }
 
-/* The walk through the set begins with the WELCOME. It goes on in pieces, with other work in between. A COMPARE waits
- * for its end. If that is long in coming, an empty answer lets the receiver ask again. */
+/* The walk through the set begins with the WELCOME. It goes on in pieces, with other work in between. A COMPARE of
+ * ranges waits for its end. If that is long in coming, an empty answer lets the receiver ask again. One of ids must not
+ * wait: the next request would bring another. */
 static void on_step(void *arg)
 {
     serving_t *serving = arg;
@@ -539,7 +540,7 @@ void cake__handle_next(cake_rpc_call_t *call, void *arg)
     fit_part(serving);
     serving->call = call;
     serving->asked_ns = cake__now_ns(store->env);
-    if (!serving->has_compare || !serving->step_timer.is_armed)
+    if (!serving->has_compare || serving->compare.range_count == 0 || !serving->step_timer.is_armed)
         answer_next(serving);
 }
 

@@ -1,4 +1,5 @@
 /* Promises of sessions with this node as sender. */
+#include "crdt/set.h"
 #include "store/cluster_test.h"
 #include "store/documents/keyspace.h"
 #include "store/store.h"
@@ -50,10 +51,54 @@ static void a_lost_row_holds_up_no_other(void **state)
     }
 }
 
+static cake_store_stats_t stats_of(cluster_t *cluster, int id)
+{
+    cake_store_stats_t stats;
+    assert_int_equal(cake_store_stats(cluster->members[id].store, &stats), 0);
+    return stats;
+}
+
+static bool has_repaired(void *arg)
+{
+    return stats_of(arg, 2).repairs_finished > 0;
+}
+
+/* Node 2 has more ids to ask about than one question takes, and no ranges. The walk of node 1 takes longer than it lets
+ * a request wait. */
+static void no_question_is_lost_during_a_long_walk(void **state)
+{
+    (void)state;
+    static char keys[5000][8];
+    static cake_item_t items[5000];
+    cluster_t cluster = {.options.forget_after_ms = 30000};
+    cake__held_t *keyspace;
+    refusing_t refusing;
+    cluster_open(&cluster, 2, 2, NULL);
+    cluster_cut_off(&cluster, 2, true);
+    for (int i = 0; i < 5000; i++) {
+        snprintf(keys[i], sizeof keys[i], "%d", i);
+        items[i] = (cake_item_t){cake_key_str(keys[i]), "v", 1};
+    }
+    assert_int_equal(cake_store_put_many(cluster.members[2].store, "ks", items, 5000, CAKE_NONE), 0);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("a"), CAKE_NONE), 0);
+    cake__world_run_for(cluster.world, 100 * SECOND_NS);
+    assert_int_equal(stats_of(&cluster, 1).tombstones, 0);
+    assert_int_equal(cake__keyspace_find(cluster.members[1].store, cake__slice_str("ks"), false, &keyspace), 0);
+    keyspace->set->repair.least_bits = 12; /* 64 steps */
+    cake__host_slow(cluster.members[1].host, 80 * CAKE_NS_PER_MS);
+    refuse_documents(cluster.members[1].storage, &refusing, CAKE_ENOSPC); /* else it has the documents first */
+    cake__world_heal(cluster.world);
+    cluster_wait(&cluster, has_repaired, 120000);
+    cake__host_slow(cluster.members[1].host, 0);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_lost_row_holds_up_no_other),
+        cmocka_unit_test(no_question_is_lost_during_a_long_walk),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
