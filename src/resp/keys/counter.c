@@ -23,9 +23,11 @@ void cake__counter_read(const cake__parts_t *parts, cake__counter_t *counter)
     const cake__range_t range = {.prefix = cake__record_bytes(&counter->prefix)};
     counter->plan = parts->plan;
     counter->below = parts->below;
+    counter->gone = parts->gone;
     counter->shares = (cake__shares_t){0};
     if (parts->known != NULL && parts->below != CAKE__PLANNED) /* no share is planned behind a wipe (elements.c) */
         cake__plan_scan(parts->plan, &range, NULL, on_share, counter);
+    counter->run = cake__shares_writer(&counter->shares, parts->plan->run, counter->gone, counter->below);
     counter->has_value = cake__shares_value(&counter->shares, counter->below, &counter->value) == 0;
 }
 
@@ -40,11 +42,11 @@ static void put_share(const cake__counter_t *counter, const cake__share_t *share
     uint8_t key[CAKE_KEY_MAX];
     cake__buf_t value;
     memcpy(key, counter->prefix.data, counter->prefix.len);
-    cake__store_be(key + counter->prefix.len, plan->run, sizeof plan->run);
+    cake__store_be(key + counter->prefix.len, counter->run, sizeof counter->run);
     cake__buf_init(&value, plan->alloc);
     cake__share_write(share, &value);
     cake__plan_fail(plan, value.err);
-    cake__plan_put(plan, cake__slice(key, counter->prefix.len + sizeof plan->run), cake__buf_slice(&value), 0);
+    cake__plan_put(plan, cake__slice(key, counter->prefix.len + sizeof counter->run), cake__buf_slice(&value), 0);
     cake__buf_free(&value);
 }
 
@@ -57,10 +59,12 @@ void cake__counter_take(cake__counter_t *counter)
 {
     cake__plan_t *plan = counter->plan;
     cake__share_t *share = NULL;
-    if (!counter->has_value)
+    int64_t value;
+    if (cake__shares_value(&counter->shares, counter->gone, &value) != 0) /* what has only ended may come back */
         return;
     const cake__setting_t setting = {.at = now_of(counter), .is_deleted = true, .number = ++plan->changes};
-    cake__plan_fail(plan, cake__share_set(plan->alloc, plan->run, &counter->shares, counter->below, &setting, &share));
+    cake__plan_fail(plan,
+                    cake__share_set(plan->alloc, counter->run, &counter->shares, counter->gone, &setting, &share));
     if (share != NULL)
         put_share(counter, share);
     cake__free(plan->alloc, share);
@@ -69,11 +73,10 @@ void cake__counter_take(cake__counter_t *counter)
 static cake__share_t *own_share(cake__counter_t *counter)
 {
     cake__plan_t *plan = counter->plan;
-    cake__share_t *share, **last = cake__shares_find(&counter->shares, plan->run);
+    cake__share_t *share, **last = cake__shares_find(&counter->shares, counter->run);
     if (last != NULL && !cake__share_is_dropped(*last, counter->below))
         return *last;
-    uint64_t seen = counter->below == 0 ? 0 : ++plan->changes;
-    if (cake__share_begin(plan->alloc, plan->run, now_of(counter), seen, &share) != 0)
+    if (cake__share_begin(plan->alloc, counter->run, now_of(counter), ++plan->changes, &share) != 0)
         return NULL;
     if (cake__shares_put(plan->alloc, &counter->shares, share) == 0)
         return share;
@@ -89,7 +92,7 @@ bool cake__counter_add(cake__counter_t *counter, int64_t by)
         cake__plan_fail(counter->plan, CAKE_ENOMEM);
         return true;
     }
-    if (cake__shares_add(&counter->shares, counter->below, counter->plan->run, by, &value) != 0)
+    if (cake__shares_add(&counter->shares, counter->below, counter->run, by, &value) != 0)
         return false;
     if (share->taken.writes > share->part.writes)
         share->part.sum = share->taken.sum;

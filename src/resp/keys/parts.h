@@ -32,7 +32,8 @@ bool cake__elements_are_there(cake__plan_t *plan, cake__key_kind_t kind, cake_sl
 /* ---- counter.c: what nodes have added to a string, a field or a score (types/share.h) ---- */
 typedef struct cake__counter {
     cake__plan_t *plan;
-    cake_hlc_t below;
+    cake_hlc_t below, gone;
+    uint64_t run; /* whose share this node changes */
     cake__shares_t shares;
     bool has_value;
     int64_t value;

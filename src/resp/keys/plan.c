@@ -2,6 +2,7 @@
 
 #include "resp/keys/db.h"
 #include "storage/storage.h"
+#include "store/documents/keyspace.h"
 #include "store/documents/lease.h"
 #include "store/reading/read.h"
 #include "store/writing/write.h"
@@ -21,7 +22,7 @@ void cake__plan_init(cake__plan_t *plan, cake_store_t *store)
 void cake__plan_begin(cake__plan_t *plan)
 {
     CAKE_ASSERT(plan->db == NULL && plan->count == 0);
-    plan->repairs = plan->store->stats.repairs_finished;
+    plan->repairs = plan->store->documents->untold;
     plan->now_ms = cake__wall_ms(plan->store->env);
 }
 

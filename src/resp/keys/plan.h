@@ -45,7 +45,7 @@ typedef struct cake__plan {
     /* of the step */
     struct cake__db *db; /* NULL: no command has needed one yet */
     cake_hlc_t cleared_below;
-    uint64_t repairs;              /* that the store had finished when it began */
+    uint64_t repairs;              /* that had removed documents by its beginning, which watches are not told */
     cake__map_t by_key;            /* what is planned */
     cake__list_t edits, unordered; /* in the order of writing; those of them that no scan has needed yet */
     cake__order_t order;           /* the others, by their keys */
