@@ -423,6 +423,25 @@ def test_what_is_no_number_changes_no_counter(cluster):
     assert "begin with byte FF" in node.ask("POST", "/counters/old/x").json()["error"]["message"]
 
 
+def test_what_does_not_fit_a_collection_is_named(cluster):
+    node = cluster.add("--storage", "memory")
+    assert node.ask("PUT", "/maps/site/m/f", b"1").status == 200
+    for method, path, body, status, message in (
+            ("PUT", "/sets/site/s/a", b"1", 400, "members of a set have no value"),
+            ("PUT", "/sorted/site/s/a", b"nan", 400, "its score: a number"),
+            ("PUT", "/sorted/site/s/a", b"", 400, "its score: a number"),
+            ("PATCH", "/sets/site/m?ttl=5", None, 404, "there is no such set"),
+            ("PATCH", "/maps/site/m?ttl=0", None, 400, "from 1 to"),
+            ("PATCH", "/maps/site/m?ttl=9999999999", None, 400, "100 years")):
+        answer = node.ask(method, path, body)
+        assert (answer.status, message in answer.json()["error"]["message"]) == (status, True), (path, answer.body)
+    for line, message in (({"set": "s", "member": "a", "expires": "tomorrow"}, "is a time like"),
+                          ({"map": "m", "expires": 17}, "is a time like"),
+                          ({"counter": "c", "value": 1, "expires": "2099-01-01T00:00:00.000Z"}, "a line of its own")):
+        assert message in node.ask("POST", "/kv/site", json.dumps(line).encode()).json()["errors"][0]["message"]
+    assert [node.ask("GET", f"/{kind}/site").body for kind in ("sets", "sorted", "counters")] == [b""] * 3
+
+
 # ---- conditions -----------------------------------------------------------------------------------------------------
 
 def test_timestamps_are_conditions(cluster):

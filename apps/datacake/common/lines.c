@@ -226,9 +226,13 @@ static int take_element(line_t *line, const char *text, size_t len, size_t max_v
         return refuse(line, CAKE_EPARSE, "only documents can be deleted by such a line");
     int err = take_name(line, line_names[line->kind].key, &line->decoded_key, &line->key);
     const char *content = line->kind == LINE_COUNTER ? "value" : line_names[line->kind].name;
-    if (json_object_get(line->root, content) == NULL)
-        take_expires(line);
-    line->is_end = line->expires_ms != 0;
+    const json_t *expires = json_object_get(line->root, "expires");
+    take_expires(line);
+    if (err == 0 && expires != NULL && !json_is_null(expires) && line->expires_ms == 0)
+        return refuse(line, CAKE_EINVAL, "\"expires\" is a time like 2026-12-24T10:20:30.123Z");
+    line->is_end = line->expires_ms != 0 && json_object_get(line->root, content) == NULL;
+    if (err == 0 && line->kind == LINE_COUNTER && line->expires_ms != 0 && !line->is_end)
+        return refuse(line, CAKE_EINVAL, "when a counter ends stands in a line of its own, without \"value\"");
     if (err == 0 && line->is_end)
         return is_name_short(line)
                    ? 0
@@ -241,8 +245,6 @@ static int take_element(line_t *line, const char *text, size_t len, size_t max_v
         return take_value(line, text, len, max_value_bytes);
     if (err == 0 && line_names[line->kind].number != NULL)
         err = take_number(line, text, len);
-    if (err == 0 && line->kind != LINE_COUNTER)
-        take_expires(line);
     return err;
 }
 

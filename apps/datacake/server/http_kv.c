@@ -18,8 +18,9 @@ static cake_key_t key_of(const request_t *request)
 static void say_missing(request_t *request)
 {
     static const char *const names[] = {"document", "field", "member", "member"};
+    static const char *const wholes[] = {"keyspace", "map", "set", "sorted set"};
     snprintf(request->answer.message, sizeof(request->answer.message), "there is no such %s",
-             names[request->route->collection]);
+             (request->key_len > 0 ? names : wholes)[request->route->collection]);
 }
 
 /* ---- writing ----------------------------------------------------------------------------------------------------- */
@@ -148,8 +149,23 @@ static enum MHD_Result start_write(request_t *request, bool is_delete)
     return MHD_YES;
 }
 
+/* NULL: nothing. */
+static const char *what_is_wrong_with_body(const request_t *request)
+{
+    double score;
+    if (request->route->collection == COLLECTION_SET && request->body.len > 0)
+        return "members of a set have no value";
+    if (request->route->collection == COLLECTION_SORTED &&
+        (request->body.len == 0 || !read_score(request->body.data, request->body.len, &score)))
+        return "the value of a member of a sorted set is its score: a number";
+    return NULL;
+}
+
 enum MHD_Result kv_put(request_t *request)
 {
+    const char *wrong = request->is_started ? NULL : what_is_wrong_with_body(request);
+    if (wrong != NULL)
+        return request_error(request, CAKE_EINVAL, wrong);
     if (request->is_started && !is_to_be_tried_again(request))
         return answer_write(request);
     return start_write(request, false);
