@@ -64,11 +64,19 @@ static cake__share_t *own_share(cake__counter_call_t *call)
 static int add(cake__counter_call_t *call, cake__share_t *share)
 {
     cake__counter_t *counter = call->counter;
-    int err = cake__shares_add(&counter->shares, cake__counter_below(counter), call->run, call->number, &call->value);
+    const cake__summed_t *last = &counter->summed;
+    cake_hlc_t below = cake__counter_below(counter);
+    bool is_summed = last->writes != 0 && last->writes == share->part.writes && last->below == below;
+    call->value = last->value;
+    int err = is_summed ? cake__share_add(share, call->number, &call->value)
+                        : cake__shares_add(&counter->shares, below, call->run, call->number, &call->value);
     if (err != 0)
         return err;
+    int64_t before = call->value - call->number; /* at an end of the range it may stand for more */
+    bool is_exact = share->part.writes > share->taken.writes && before != INT64_MAX && before != INT64_MIN;
     share->part.sum += (uint64_t)call->number;
     share->part.writes = call->writes = ++counter->types->writes;
+    counter->summed = (cake__summed_t){is_exact ? call->writes : 0, below, call->value};
     return 0;
 }
 
@@ -85,13 +93,14 @@ static int set(cake__counter_call_t *call, cake__share_t *share)
     later->stored = share->stored;
     *cake__shares_find(&counter->shares, call->run) = later;
     counter->is_setting = true;
+    counter->summed.writes = 0;
     call->before = share;
     call->value = call->number;
     return 0;
 }
 
 /* If a setting has seen what was refused here, that belongs to what this run has added. */
-static bool keep_seen(const cake__counter_t *counter, cake__share_t *share)
+static bool keep_seen(cake__counter_t *counter, cake__share_t *share)
 {
     int64_t value;
     cake__refused_t *refused = &share->refused;
@@ -103,6 +112,7 @@ static bool keep_seen(const cake__counter_t *counter, cake__share_t *share)
     share->part.sum += refused->sum;
     share->part.writes = ++counter->types->writes;
     refused->sum = 0;
+    counter->summed.writes = 0;
     return true;
 }
 
@@ -181,6 +191,8 @@ void cake__counter_loaded(cake__counter_t *counter, int err)
 
 void cake__counter_changed(cake__counter_t *counter, int err)
 {
+    if (err != 0)
+        counter->summed.writes = 0;
     if (--counter->changes > 0)
         return;
     counter->is_setting = false;

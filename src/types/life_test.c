@@ -398,6 +398,33 @@ static void what_has_ended_is_not_subtracted_later(void **state)
     cluster_close(&site.cluster);
 }
 
+static void assert_sum(const site_t *site, cake_consistency_t level, int64_t sum)
+{
+    for (int i = 2; i >= 0; i--) {
+        int64_t value;
+        assert_int_equal(cake_counter_add(site->types[1], OUR, 1, level, &value), 0);
+        assert_int_equal(value, sum - i);
+    }
+}
+
+static void additions_tell_what_has_happened_between_them(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, NODES);
+    assert_sum(&site, CAKE_NONE, 3);
+    assert_int_equal(cake_counter_add(site.types[2], OUR, 100, CAKE_ALL, NULL), 0);
+    assert_sum(&site, CAKE_NONE, 106);
+    assert_sum(&site, CAKE_ALL, 109);
+    assert_sum(&site, CAKE_NONE, 112);
+    assert_int_equal(cake_counter_set(site.types[1], OUR, 10, CAKE_ALL), 0);
+    assert_sum(&site, CAKE_NONE, 13);
+    assert_int_equal(cake_types_expire(site.types[1], CAKE_COUNTER, OUR, 1000, CAKE_NONE), 0);
+    run_for(&site, 5);
+    assert_sum(&site, CAKE_NONE, 3);
+    cluster_close(&site.cluster);
+}
+
 static void bad_input_changes_nothing(void **state)
 {
     (void)state;
@@ -435,6 +462,7 @@ int main(void)
         cmocka_unit_test(a_setting_takes_what_comes_back),
         cmocka_unit_test(what_was_added_before_and_after_the_end_comes_back),
         cmocka_unit_test(what_has_ended_is_not_subtracted_later),
+        cmocka_unit_test(additions_tell_what_has_happened_between_them),
         cmocka_unit_test(bad_input_changes_nothing),
         cmocka_unit_test(conditions_see_what_reads_see),
     };

@@ -95,12 +95,17 @@ int cake__shares_value(const cake__shares_t *shares, cake_hlc_t below, int64_t *
     return 0;
 }
 
+int cake__share_add(const cake__share_t *share, int64_t by, int64_t *value)
+{
+    int64_t own = share == NULL ? 0 : (int64_t)(share->part.sum - share->taken.sum);
+    return __builtin_add_overflow(*value, by, value) || __builtin_add_overflow(own, by, &own) ? CAKE_ETOOBIG : 0;
+}
+
 int cake__shares_add(const cake__shares_t *shares, cake_hlc_t below, uint64_t run, int64_t by, int64_t *value)
 {
     (void)cake__shares_value(shares, below, value);
     cake__share_t **share = cake__shares_find(shares, run);
-    int64_t own = share == NULL ? 0 : (int64_t)((*share)->part.sum - (*share)->taken.sum);
-    return __builtin_add_overflow(*value, by, value) || __builtin_add_overflow(own, by, &own) ? CAKE_ETOOBIG : 0;
+    return cake__share_add(share == NULL ? NULL : *share, by, value);
 }
 
 /* ---- changes ------------------------------------------------------------------------------------------------------*/

@@ -95,6 +95,8 @@ int cake__shares_value(const cake__shares_t *shares, cake_hlc_t below, int64_t *
 
 /* What the value is once a run has added `by`. CAKE_ETOOBIG: it would pass 64 bits */
 int cake__shares_add(const cake__shares_t *shares, cake_hlc_t below, uint64_t run, int64_t by, int64_t *value);
+/* The same if *value is the value so far. share: the run's, or NULL. */
+int cake__share_add(const cake__share_t *share, int64_t by, int64_t *value);
 
 /* What a run's share becomes when it sets the counter, or deletes it: it has seen all of these shares, its own, of
  * run `run`, among them if there is one. CAKE_ENOMEM, CAKE_ETOOBIG */

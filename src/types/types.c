@@ -119,6 +119,7 @@ static int take_share(cake__counter_t *counter, cake__share_t *share)
     cake__share_t **last = cake__shares_find(&counter->shares, share->part.run);
     bool is_late = last != NULL && share->written < (*last)->written;
     int err = is_late ? 0 : cake__shares_put(alloc, &counter->shares, share);
+    counter->summed.writes = 0;
     if (is_late || err != 0)
         cake__free(alloc, share);
     return err;
@@ -332,7 +333,7 @@ static void forget_stored(cake__counter_t *counter)
             shares->items[kept++] = shares->items[i];
     }
     shares->count = kept;
-    counter->leased = counter->ends_ms = 0;
+    counter->leased = counter->ends_ms = counter->summed.writes = 0;
     counter->untold = counter->types->store->documents->untold;
 }
 

@@ -22,6 +22,14 @@
 
 #include <datacake/types.h>
 
+/* The value after an addition of ours, as long as nothing else has changed: so the next one need not look at all shares.
+ * Zeroes: none. */
+typedef struct cake__summed {
+    uint64_t writes; /* its number */
+    cake_hlc_t below;
+    int64_t value;
+} cake__summed_t;
+
 /* Invariant: it stays in the table while calls use it, and while a share of ours is not as the store has it. */
 typedef struct cake__counter {
     cake_types_t *types;
@@ -32,6 +40,7 @@ typedef struct cake__counter {
     uint64_t untold;         /* as the store had it when it was read (store/documents/keyspace.h) */
     uint32_t calls, changes; /* under way */
     cake__shares_t shares;
+    cake__summed_t summed;
     cake_hlc_t wiped, leased; /* its wipe and its lease (store/documents/lease.h) */
     uint64_t ends_ms;         /* what the lease says, also when that is over: another one may put it off. 0: never */
     cake_slice_t key;         /* behind the struct */
