@@ -1,40 +1,65 @@
-#include <stdio.h>
-
 #include <lauxlib.h>
 #include <openssl/evp.h>
 
-#include "resp/commands/table.h"
-#include "resp/server.h"
 #include "resp/scripts/script.h"
 #include "resp/server.h"
 
 #define WRITES_MAX 65536u /* documents of a script */
 #define WRITE_MAX  (48u << 20)
+#define CALL_STEPS 100u /* that a command takes, at least */
 
-static cake__scripts_t *scripts_of(lua_State *lua)
+/* Makes a call of the arguments, which answers into scripts->out. Its words are in memory that Lua frees. Returns why
+ * there is none. */
+static const char *take_call(lua_State *lua, cake__resp_call_t *call)
 {
-    return lua_touserdata(lua, lua_upvalueindex(1));
-}
-
-/* The words of a command, in memory that Lua frees. */
-static cake_slice_t *take_words(lua_State *lua, int count)
-{
+    cake__scripts_t *scripts = cake__scripts_in(lua);
+    int count = lua_gettop(lua);
     cake_slice_t *words = lua_newuserdata(lua, (size_t)count * sizeof *words);
+    *call = *scripts->call;
+    call->words = words;
+    call->count = (size_t)count;
+    call->reply = (cake__reply_t){.out = &scripts->out, .version = scripts->version};
+    cake__buf_clear(&scripts->out);
+    if (scripts->is_loading)
+        return "ERR Commands can not be called while a library is loaded";
     for (int i = 0; i < count; i++) {
         char text[40];
         if (lua_type(lua, i + 1) == LUA_TNUMBER) {
-            snprintf(text, sizeof text, "%.17g", lua_tonumber(lua, i + 1));
-            lua_pushstring(lua, text);
+            lua_pushlstring(lua, text, cake__double_text(lua_tonumber(lua, i + 1), text));
             lua_replace(lua, i + 1);
         } else if (lua_type(lua, i + 1) != LUA_TSTRING) {
-            return NULL;
+            return "ERR Command arguments must be strings or integers";
         }
         words[i].data = lua_tolstring(lua, i + 1, &words[i].len);
     }
-    return words;
+    return count == 0 ? "ERR Please specify at least one argument for this call" : NULL;
 }
 
-/* NULL: it may run. */
+static const cake__command_t *command_of(const cake__resp_call_t *call)
+{
+    return cake__command_find(&call->client->server->table, call->words[0]);
+}
+
+static bool is_select(const cake__command_t *command)
+{
+    return strcmp(command->name, "select") == 0;
+}
+
+/* Some scripts select the database that they have anyway. The connection's stays as it is. */
+static void note_database(cake__scripts_t *scripts, cake__resp_call_t *call)
+{
+    int64_t number;
+    if (!cake__word_integer(call, call->words[1], &number))
+        return;
+    if (number < 0 || number >= CAKE_REDIS_DBS_MAX || !call->client->server->dbs[number].is_there) {
+        cake__reply_error(&call->reply, "ERR DB index is out of range");
+        return;
+    }
+    scripts->is_elsewhere = number != call->client->db;
+    cake__reply_status(&call->reply, "OK");
+}
+
+/* What scripts are told in words of their own. NULL: nothing of that. */
 static const char *refusal_of(const cake__scripts_t *scripts, const cake__resp_call_t *call,
                               const cake__command_t *command)
 {
@@ -42,6 +67,10 @@ static const char *refusal_of(const cake__scripts_t *scripts, const cake__resp_c
         return "ERR Unknown command called from script";
     if (command->words > 0 ? call->count != (size_t)command->words : call->count < (size_t)-command->words)
         return "ERR Wrong number of args calling command from script";
+    if (is_select(command))
+        return NULL;
+    if (scripts->is_elsewhere)
+        return "ERR A script has one database, that of its connection";
     if ((command->flags & (CAKE__COMMAND_STATE | CAKE__COMMAND_DROPS | CAKE__COMMAND_NO_SCRIPT)) != 0)
         return "ERR This command is not allowed from script";
     if (scripts->only_reads && (command->flags & CAKE__COMMAND_WRITES) != 0)
@@ -49,64 +78,49 @@ static const char *refusal_of(const cake__scripts_t *scripts, const cake__resp_c
     return NULL;
 }
 
-/* Leaves its answer in scripts->out. False: this is no way to call it. */
-static bool run(cake__scripts_t *scripts, const cake_slice_t *words, size_t count)
+static void run(lua_State *lua, cake__resp_call_t *call, const cake__command_t *command)
 {
-    cake__resp_call_t call = *scripts->call;
-    cake__plan_t *plan = call.plan;
-    const cake__command_t *command = cake__command_find(&scripts->call->client->server->table, words[0]);
-    call.words = words;
-    call.count = count;
-    call.reply = (cake__reply_t){.out = &scripts->out, .version = scripts->version};
-    cake__buf_clear(&scripts->out);
-    scripts->steps += CAKE__SCRIPT_CALL;
-    const char *refusal = refusal_of(scripts, &call, command);
-    if (refusal != NULL) {
-        cake__reply_error(&call.reply, "%s", refusal);
-        return true;
+    if (!cake__command_check(call, command))
+        return;
+    if ((command->flags & CAKE__COMMAND_WRITES) != 0 && !cake__may_exclude(call))
+        return;
+    if (is_select(command))
+        note_database(cake__scripts_in(lua), call);
+    else
+        command->run(call);
+    cake__plan_release(call->plan);
+    if (call->client->wants_to_wait) { /* a script waits for nothing */
+        call->client->wants_to_wait = false;
+        cake__buf_clear(call->reply.out);
+        cake__reply_null(&call->reply);
     }
-    if ((command->flags & CAKE__COMMAND_WRITES) != 0 && !cake__may_exclude(&call))
-        return true;
-    command->run(&call);
-    cake__plan_release(plan);
-    if (call.client->wants_to_wait) { /* a script waits for nothing */
-        call.client->wants_to_wait = false;
-        cake__buf_clear(&scripts->out);
-        cake__reply_null(&call.reply);
-    }
-    if (plan->count > WRITES_MAX || plan->bytes > WRITE_MAX)
-        scripts->problem = "the script writes too much, and has written nothing";
-    else if (plan->err != 0 || scripts->out.err != 0)
-        scripts->problem = "a command has failed";
-    return scripts->problem == NULL;
+    if (call->plan->count > WRITES_MAX || call->plan->bytes > WRITE_MAX)
+        cake__script_end(lua, "the script writes too much, and has written nothing");
+    if (call->plan->err != 0)
+        cake__script_end(lua, "a command has failed");
 }
 
 static int call_command(lua_State *lua, bool raises)
 {
-    cake__scripts_t *scripts = scripts_of(lua);
-    int count = lua_gettop(lua);
-    const cake_slice_t *words = count == 0 ? NULL : take_words(lua, count);
-    const uint8_t *at;
-    if (count == 0) {
-        cake__script_push_error(lua, "ERR Please specify at least one argument for this redis.call() call");
-    } else if (words == NULL) {
-        cake__script_push_error(lua, "ERR Lua redis lib command arguments must be strings or integers");
-    } else if (!run(scripts, words, (size_t)count)) {
-        return luaL_error(lua, "%s", scripts->problem);
-    } else {
-        cake__put_u8(&scripts->out, 0); /* lines are looked through as text */
-        if (scripts->out.err != 0)
-            return luaL_error(lua, "not enough memory");
-        lua_settop(lua, 0); /* as many as there is room for */
-        at = scripts->out.data;
-        cake__script_push(lua, &at);
-    }
-    if (!raises || lua_type(lua, -1) != LUA_TTABLE)
-        return 1;
-    lua_getfield(lua, -1, "err");
-    bool is_error = lua_isstring(lua, -1);
-    lua_pop(lua, 1);
-    return is_error ? lua_error(lua) : 1;
+    cake__scripts_t *scripts = cake__scripts_in(lua);
+    cake__resp_call_t call;
+    const char *refusal = take_call(lua, &call);
+    const cake__command_t *command = refusal == NULL ? command_of(&call) : NULL;
+    refusal = refusal != NULL ? refusal : refusal_of(scripts, &call, command);
+    if (refusal != NULL)
+        cake__reply_error(&call.reply, "%s", refusal);
+    else
+        run(lua, &call, command);
+    cake__put_u8(&scripts->out, 0); /* lines are looked through as text */
+    if (scripts->out.err != 0)
+        cake__script_end(lua, CAKE__SCRIPT_NO_MEMORY);
+    scripts->steps += CALL_STEPS;
+    cake__script_look(lua);
+    lua_settop(lua, 0); /* as many as there is room for */
+    const uint8_t *at = scripts->out.data;
+    bool is_error = *at == '-';
+    cake__script_push(lua, &at);
+    return raises && is_error ? lua_error(lua) : 1;
 }
 
 static int call_raising(lua_State *lua)
@@ -119,6 +133,20 @@ static int call_telling(lua_State *lua)
     return call_command(lua, false);
 }
 
+static int check_rights(lua_State *lua)
+{
+    cake__resp_call_t call;
+    const char *refusal = take_call(lua, &call);
+    const cake__command_t *command = refusal == NULL ? command_of(&call) : NULL;
+    if (command == NULL) {
+        cake__script_push_error(lua,
+                                refusal != NULL ? refusal : "ERR Invalid command passed to server.acl_check_cmd()");
+        return lua_error(lua);
+    }
+    lua_pushboolean(lua, cake__command_check(&call, command));
+    return 1;
+}
+
 /* ---- the rest of `redis` ------------------------------------------------------------------------------------------*/
 
 static const char *only_text(lua_State *lua)
@@ -128,14 +156,14 @@ static const char *only_text(lua_State *lua)
     return lua_tostring(lua, 1);
 }
 
-/* As Redis has it: an error without a code gets ERR. */
+/* As Redis has it: the first of several words is the code, and one word alone gets ERR. */
 static int make_error(lua_State *lua)
 {
     const char *text = only_text(lua);
-    if (*text == '-')
-        cake__script_push_error(lua, text + 1);
-    else
-        cake__script_push_error(lua, lua_pushfstring(lua, "ERR %s", text));
+    text += *text == '-';
+    if (strchr(text, ' ') == NULL)
+        text = lua_pushfstring(lua, *text == '\0' ? "ERR%s" : "ERR %s", text);
+    cake__script_push_error(lua, text);
     return 1;
 }
 
@@ -152,8 +180,9 @@ void cake__script_digest(cake_slice_t text, char sha[CAKE__SHA_TEXT])
 {
     uint8_t digest[EVP_MAX_MD_SIZE] = {0};
     (void)EVP_Digest(text.data, text.len, digest, NULL, EVP_sha1(), NULL);
-    for (size_t i = 0; i < 20; i++)
-        snprintf(sha + 2 * i, 3, "%02x", digest[i]);
+    for (size_t i = 0; i + 1 < CAKE__SHA_TEXT; i++)
+        sha[i] = "0123456789abcdef"[(digest[i / 2] >> (i % 2 == 0 ? 4 : 0)) & 15];
+    sha[CAKE__SHA_TEXT - 1] = '\0';
 }
 
 static int digest(lua_State *lua)
@@ -173,11 +202,25 @@ static int set_version(lua_State *lua)
     double version = lua_gettop(lua) == 1 ? luaL_checknumber(lua, 1) : 0;
     if (version != 2 && version != 3)
         return luaL_error(lua, "RESP version must be 2 or 3.");
-    scripts_of(lua)->version = (unsigned)version;
+    cake__scripts_in(lua)->version = (unsigned)version;
     return 0;
 }
 
-static int do_nothing(lua_State *lua)
+/* A node's log is not for its clients. */
+static int log_nothing(lua_State *lua)
+{
+    if (lua_gettop(lua) < 2)
+        return luaL_error(lua, "server.log() requires two arguments or more.");
+    double level = luaL_checknumber(lua, 1);
+    return level >= 0 && level <= 3 ? 0 : luaL_error(lua, "Invalid log level.");
+}
+
+static int set_copies(lua_State *lua)
+{
+    return luaL_checknumber(lua, 1) == 3 ? 0 : luaL_error(lua, "Invalid replication flags: all nodes get all writes");
+}
+
+static int say_yes(lua_State *lua)
 {
     lua_pushboolean(lua, 1);
     return 1;
@@ -189,37 +232,35 @@ static int say_no(lua_State *lua)
     return 1;
 }
 
-void cake__script_make_calls(lua_State *lua, cake__scripts_t *scripts)
+int cake__script_open_redis(lua_State *lua)
 {
     static const luaL_Reg functions[] = {{"call", call_raising},
                                          {"pcall", call_telling},
+                                         {"acl_check_cmd", check_rights},
                                          {"error_reply", make_error},
                                          {"status_reply", make_status},
                                          {"sha1hex", digest},
                                          {"setresp", set_version},
-                                         {"log", do_nothing}, /* a node's log is not for its clients */
-                                         {"replicate_commands", do_nothing},
-                                         {"set_repl", do_nothing},
-                                         {"breakpoint", say_no}};
-    static const char *const numbers[] = {"LOG_DEBUG", "LOG_VERBOSE", "LOG_NOTICE", "LOG_WARNING"};
-    static const char *const copies[] = {"REPL_NONE", "REPL_AOF", "REPL_SLAVE", "REPL_ALL"};
+                                         {"register_function", cake__script_register},
+                                         {"log", log_nothing},
+                                         {"replicate_commands", say_yes},
+                                         {"set_repl", set_copies},
+                                         {"breakpoint", say_no},
+                                         {"debug", say_no},
+                                         {NULL, NULL}};
+    static const struct {
+        const char *name;
+        int number;
+    } numbers[] = {
+        {"LOG_DEBUG", 0}, {"LOG_VERBOSE", 1}, {"LOG_NOTICE", 2},   {"LOG_WARNING", 3}, {"REPL_NONE", 0},
+        {"REPL_AOF", 1},  {"REPL_SLAVE", 2},  {"REPL_REPLICA", 2}, {"REPL_ALL", 3},    {"REDIS_VERSION_NUM", 0x070204}};
     lua_newtable(lua);
-    for (size_t i = 0; i < CAKE_COUNT_OF(functions); i++) {
-        lua_pushlightuserdata(lua, scripts);
-        lua_pushcclosure(lua, functions[i].func, 1);
-        lua_setfield(lua, -2, functions[i].name);
+    luaL_register(lua, NULL, functions);
+    for (size_t i = 0; i < CAKE_COUNT_OF(numbers); i++) {
+        lua_pushinteger(lua, numbers[i].number);
+        lua_setfield(lua, -2, numbers[i].name);
     }
-    for (int i = 0; i < 4; i++) {
-        lua_pushinteger(lua, i);
-        lua_setfield(lua, -2, numbers[i]);
-        lua_pushinteger(lua, i);
-        lua_setfield(lua, -2, copies[i]);
-    }
-    lua_pushinteger(lua, 2);
-    lua_setfield(lua, -2, "REPL_REPLICA");
     lua_pushliteral(lua, CAKE__REDIS_VERSION);
     lua_setfield(lua, -2, "REDIS_VERSION");
-    lua_pushinteger(lua, 0x00070204);
-    lua_setfield(lua, -2, "REDIS_VERSION_NUM");
-    cake__script_protect(lua);
+    return 1;
 }

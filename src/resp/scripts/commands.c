@@ -4,285 +4,253 @@
 
 #include "resp/commands/table.h"
 #include "resp/scripts/script.h"
-#include "resp/server.h"
 
-#define GARBAGE_MAX (8u << 20) /* that stays from one script to the next */
+enum { FUNCTION = 1, FLAGS, TEXT }; /* of a known script; FLAGS: nil without a heading */
 
-typedef struct {
-    cake__scripts_t *scripts;
-    cake__resp_call_t *call;
-    const cake_slice_t *text; /* NULL: it is known by its digest */
-    size_t keys;              /* from word 3 on; arguments behind them */
-} job_t;
+/* ---- headings -----------------------------------------------------------------------------------------------------*/
 
-/* ---- known scripts ------------------------------------------------------------------------------------------------*/
+const char *const cake__script_flags[] = {
+    "no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys", NULL};
 
-/* What a first line like "#!lua flags=no-writes" says. False: it is not understood. The line itself is left empty. */
-static bool take_heading(cake_slice_t *text, bool *only_reads)
+unsigned cake__script_flag(cake_slice_t name)
 {
-    const char *line = text->data, *end = text->len == 0 ? NULL : memchr(line, '\n', text->len);
-    if (text->len < 2 || line[0] != '#' || line[1] != '!')
-        return true;
-    size_t len = end == NULL ? text->len : (size_t)(end - line);
-    *only_reads = len > 9 && memmem(line, len, "no-writes", 9) != NULL;
-    *text = cake__slice(line + len, text->len - len);
-    return len >= 5 && memcmp(line, "#!lua", 5) == 0 && (len == 5 || line[5] == ' ');
-}
-
-/* Leaves {function, only_reads} on the stack, and notes it. False: answered. */
-static bool compile(lua_State *lua, const job_t *job)
-{
-    cake__scripts_t *scripts = job->scripts;
-    cake_slice_t text = *job->text;
-    bool only_reads = false;
-    if (!take_heading(&text, &only_reads)) {
-        cake__reply_error(&job->call->reply, "ERR Unexpected engine in script shebang");
-        return false;
+    for (unsigned i = 0; cake__script_flags[i] != NULL; i++) {
+        if (cake__word_is(name, cake__script_flags[i]))
+            return 1u << i;
     }
-    bool is_text = text.len == 0 || *(const char *)text.data != LUA_SIGNATURE[0];
-    if (!is_text || luaL_loadbuffer(lua, text.data, text.len, "@user_script") != 0) {
-        cake__reply_error(&job->call->reply, "ERR Error compiling script (new function): %s",
-                          is_text ? lua_tostring(lua, -1) : "this is no text");
-        return false;
-    }
-    lua_createtable(lua, 2, 0);
-    lua_insert(lua, -2);
-    lua_rawseti(lua, -2, 1);
-    lua_pushboolean(lua, only_reads);
-    lua_rawseti(lua, -2, 2);
-    if (scripts->count == CAKE__SCRIPTS_MAX) {
-        lua_newtable(lua);
-        lua_setfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_KNOWN);
-        scripts->count = 0;
-    }
-    lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_KNOWN);
-    lua_pushvalue(lua, -2);
-    lua_setfield(lua, -2, scripts->sha);
-    lua_pop(lua, 1);
-    scripts->count++;
-    return true;
-}
-
-static bool is_known(lua_State *lua, const char *sha)
-{
-    lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_KNOWN);
-    lua_getfield(lua, -1, sha);
-    lua_remove(lua, -2);
-    if (!lua_isnil(lua, -1))
-        return true;
-    lua_pop(lua, 1);
-    return false;
-}
-
-/* ---- running ------------------------------------------------------------------------------------------------------*/
-
-/* Any error becomes {err = ...} with the place where it was made. */
-static int on_error(lua_State *lua)
-{
-    const cake__scripts_t *scripts = lua_touserdata(lua, lua_upvalueindex(1));
-    lua_Debug debug;
-    int line = 0;
-    for (int level = 1; line <= 0 && lua_getstack(lua, level, &debug) != 0; level++) {
-        (void)lua_getinfo(lua, "l", &debug);
-        line = debug.currentline;
-    }
-    const char *text = lua_tostring(lua, 1);
-    if (lua_type(lua, 1) == LUA_TTABLE) {
-        lua_pushliteral(lua, "err");
-        lua_rawget(lua, 1);
-        text = lua_tostring(lua, -1);
-    } else if (text != NULL) {
-        text = lua_pushfstring(lua, "ERR %s", text);
-    }
-    cake__script_push_error(lua,
-                            lua_pushfstring(lua, "%s script: %s, on @user_script:%d.",
-                                            text == NULL ? "ERR the script has failed" : text, scripts->sha, line));
-    return 1;
-}
-
-static void set_words(lua_State *lua, const char *name, const cake_slice_t *words, size_t count)
-{
-    lua_pushstring(lua, name);
-    lua_createtable(lua, (int)count, 0);
-    for (size_t i = 0; i < count; i++) {
-        lua_pushlstring(lua, words[i].data, words[i].len);
-        lua_rawseti(lua, -2, (int)i + 1);
-    }
-    lua_rawset(lua, -3);
-}
-
-static int run_script(lua_State *lua)
-{
-    const job_t *job = lua_touserdata(lua, 1);
-    cake__scripts_t *scripts = job->scripts;
-    const cake__resp_call_t *call = job->call;
-    lua_pushlightuserdata(lua, scripts);
-    lua_pushcclosure(lua, on_error, 1);
-    if (!is_known(lua, scripts->sha)) {
-        if (job->text == NULL) {
-            cake__reply_error(&call->reply, "NOSCRIPT No matching script. Please use EVAL.");
-            return 0;
-        }
-        if (!compile(lua, job))
-            return 0;
-    }
-    lua_rawgeti(lua, -1, 2);
-    scripts->only_reads |= lua_toboolean(lua, -1);
-    lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_GLOBALS);
-    set_words(lua, "KEYS", call->words + 3, job->keys);
-    set_words(lua, "ARGV", call->words + 3 + job->keys, call->count - 3 - job->keys);
-    lua_pop(lua, 2);
-    lua_rawgeti(lua, -1, 1);
-    if (lua_pcall(lua, 0, 1, 2) == LUA_ERRMEM) /* of others there is a table with `err`, to answer with */
-        scripts->problem = "the script takes more than 64 MiB, and has written nothing";
-    if (scripts->problem == NULL)
-        cake__script_answer(lua, scripts, &call->reply);
     return 0;
 }
 
-/* Runs a function in the state for this call. */
-static void enter(job_t *job, lua_CFunction function)
+bool cake__script_take_flags(lua_State *lua, unsigned flags)
 {
-    cake__scripts_t *scripts = job->scripts;
-    cake__resp_call_t *call = job->call;
-    size_t answered = call->reply.out->len;
-    scripts->call = call;
-    scripts->version = 2;
-    scripts->steps = 0;
-    scripts->problem = NULL;
-    scripts->until_ns = cake__deadline_ns(call->plan->store->env, CAKE__SCRIPT_MS);
-    cake__random_init(&scripts->random, 0); /* as in Redis: each run draws the same */
-    cake__script_watch(scripts->lua);
-    int err = lua_cpcall(scripts->lua, function, job);
-    if (err != 0) {
-        call->reply.out->len = answered;
-        cake__reply_error(&call->reply, "%s",
-                          err == LUA_ERRMEM ? "OOM the script takes too much memory" : "ERR the script has failed");
-        lua_settop(scripts->lua, 0);
+    cake__scripts_t *scripts = cake__scripts_in(lua);
+    if (scripts->only_reads && (flags & CAKE__SCRIPT_NO_WRITES) == 0) {
+        cake__reply_error(&scripts->call->reply, "ERR Can not execute a script with write flag using *_ro command.");
+        return false;
     }
-    if (scripts->bytes > GARBAGE_MAX)
-        (void)lua_gc(scripts->lua, LUA_GCCOLLECT, 0);
-    if (scripts->problem != NULL && call->plan->err == 0)
-        cake__plan_refuse(call->plan, scripts->problem);
-    scripts->call = NULL;
+    scripts->only_reads = (flags & CAKE__SCRIPT_NO_WRITES) != 0;
+    return true;
 }
 
-static void eval(cake__resp_call_t *call, bool is_digest, bool only_reads)
+cake_slice_t cake__script_cut(cake_slice_t *text, char separator)
 {
-    int64_t keys;
-    if (!cake__word_integer(call, call->words[2], &keys))
-        return;
-    if (keys < 0 || (uint64_t)keys > call->count - 3) {
-        cake__reply_error(&call->reply, keys < 0 ? "ERR Number of keys can't be negative"
-                                                 : "ERR Number of keys can't be greater than number of args");
-        return;
+    const char *from = text->data, *end = text->len == 0 ? NULL : memchr(from, separator, text->len);
+    cake_slice_t before = cake__slice(from, end == NULL ? text->len : (size_t)(end - from));
+    *text = end == NULL ? cake__slice("", 0) : cake__slice(end + 1, text->len - before.len - 1);
+    return before;
+}
+
+bool cake__script_option(cake_slice_t *word, const char *prefix)
+{
+    size_t len = strlen(prefix);
+    if (word->len < len || !cake__word_is(cake__slice(word->data, len), prefix))
+        return false;
+    *word = cake__slice((const char *)word->data + len, word->len - len);
+    return true;
+}
+
+bool cake__script_heading(cake_slice_t *text, cake_slice_t *heading)
+{
+    if (!cake__script_option(text, "#!"))
+        return false;
+    cake_slice_t rest = *text;
+    *heading = cake__script_cut(&rest, '\n');
+    *text = cake__slice((const char *)text->data + heading->len, text->len - heading->len);
+    *heading = cake__script_cut(heading, '\r');
+    return true;
+}
+
+static bool refuse_word(const cake__reply_t *reply, const char *problem, cake_slice_t word)
+{
+    cake__reply_error(reply, "ERR %s: %.*s", problem, (int)cake__min_u64(word.len, 128), (const char *)word.data);
+    return false;
+}
+
+/* "lua flags=no-writes,allow-oom". False: answered. */
+static bool read_flags(const cake__reply_t *reply, cake_slice_t heading, unsigned *flags)
+{
+    cake_slice_t word = cake__script_cut(&heading, ' ');
+    if (!cake__word_is(word, "lua"))
+        return refuse_word(reply, "Unexpected engine in script shebang", word);
+    while (heading.len > 0) {
+        word = cake__script_cut(&heading, ' ');
+        if (word.len > 0 && !cake__script_option(&word, "flags="))
+            return refuse_word(reply, "Unknown lua shebang option", word);
+        while (word.len > 0) {
+            cake_slice_t name = cake__script_cut(&word, ',');
+            if (cake__script_flag(name) == 0)
+                return refuse_word(reply, "Unexpected flag in script shebang", name);
+            *flags |= cake__script_flag(name);
+        }
     }
-    job_t job = {cake__scripts_of(call), call, is_digest ? NULL : &call->words[1], (size_t)keys};
-    if (job.scripts == NULL) {
-        cake__reply_error(&call->reply, "OOM there is no memory for scripts");
-        return;
+    return true;
+}
+
+/* ---- known scripts: these note the digest, and push it and what is known of the script ----------------------------*/
+
+static bool find_by_digest(lua_State *lua, cake_slice_t digest)
+{
+    char *sha = cake__scripts_in(lua)->name;
+    size_t len = digest.len == CAKE__SHA_TEXT - 1 ? digest.len : 0;
+    for (size_t i = 0; i < len; i++) {
+        char letter = ((const char *)digest.data)[i];
+        sha[i] = (char)(letter >= 'A' && letter <= 'F' ? letter | 32 : letter);
     }
-    char *sha = job.scripts->sha;
-    const cake_slice_t name = call->words[1];
-    if (!is_digest) {
-        cake__script_digest(name, sha);
-    } else {
-        size_t len = name.len < CAKE__SHA_TEXT ? name.len : 0;
-        for (size_t i = 0; i < len; i++)
-            sha[i] = (char)(((const char *)name.data)[i] | 32);
-        sha[len] = '\0';
+    sha[len] = '\0';
+    lua_pushlstring(lua, sha, len);
+    return cake__script_recall(lua) && lua_istable(lua, -1);
+}
+
+/* False: answered. */
+static bool expect_digest(lua_State *lua, cake_slice_t digest)
+{
+    if (find_by_digest(lua, digest))
+        return true;
+    cake__reply_error(&cake__scripts_in(lua)->call->reply, "NOSCRIPT No matching script. Please use EVAL.");
+    return false;
+}
+
+/* False: answered. */
+static bool learn(lua_State *lua, cake_slice_t text)
+{
+    cake__scripts_t *scripts = cake__scripts_in(lua);
+    cake_slice_t body = text, heading;
+    unsigned flags = 0;
+    cake__script_digest(text, scripts->name);
+    lua_pushstring(lua, scripts->name);
+    if (cake__script_recall(lua))
+        return true;
+    lua_createtable(lua, TEXT, 0);
+    if (cake__script_heading(&body, &heading)) {
+        if (!read_flags(&scripts->call->reply, heading, &flags))
+            return false;
+        lua_pushinteger(lua, flags);
+        lua_rawseti(lua, -2, FLAGS);
     }
-    job.scripts->only_reads = only_reads;
-    enter(&job, run_script);
+    if (!cake__script_compile(lua, body, "@user_script")) {
+        cake__reply_error(&scripts->call->reply, "ERR Error compiling script (new function): %s",
+                          lua_tostring(lua, -1));
+        return false;
+    }
+    lua_rawseti(lua, -2, FUNCTION);
+    lua_pushlstring(lua, text.data, text.len);
+    lua_rawseti(lua, -2, TEXT);
+    cake__script_remember(lua);
+    return true;
+}
+
+/* ---- EVAL ---------------------------------------------------------------------------------------------------------*/
+
+static int evaluate(lua_State *lua)
+{
+    cake__scripts_t *scripts = cake__scripts_in(lua);
+    cake_slice_t command = scripts->call->words[0], script = scripts->call->words[1];
+    bool is_digest = cake__script_option(&command, "evalsha");
+    scripts->only_reads = cake__word_is(command, is_digest ? "_ro" : "eval_ro");
+    lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_GLOBALS);
+    if (!cake__script_push_words(lua))
+        return 0;
+    lua_setfield(lua, 1, "ARGV");
+    lua_setfield(lua, 1, "KEYS");
+    if (!(is_digest ? expect_digest(lua, script) : learn(lua, script)))
+        return 0;
+    lua_rawgeti(lua, -1, FLAGS);
+    if (!lua_isnil(lua, -1) && !cake__script_take_flags(lua, (unsigned)lua_tointeger(lua, -1)))
+        return 0;
+    lua_rawgeti(lua, -2, FUNCTION);
+    (void)cake__script_run(lua, 0);
+    cake__script_answer(lua);
+    return 0;
 }
 
 static void run_eval(cake__resp_call_t *call)
 {
-    eval(call, false, false);
-}
-
-static void run_evalsha(cake__resp_call_t *call)
-{
-    eval(call, true, false);
-}
-
-static void run_eval_ro(cake__resp_call_t *call)
-{
-    eval(call, false, true);
-}
-
-static void run_evalsha_ro(cake__resp_call_t *call)
-{
-    eval(call, true, true);
+    cake__script_enter(call, evaluate, NULL);
 }
 
 /* ---- SCRIPT -------------------------------------------------------------------------------------------------------*/
 
-static int load(lua_State *lua)
+bool cake__script_is_flush(cake__resp_call_t *call, const char *command)
 {
-    const job_t *job = lua_touserdata(lua, 1);
-    if (is_known(lua, job->scripts->sha) || compile(lua, job))
-        cake__reply_text(&job->call->reply, job->scripts->sha);
-    return 0;
+    if (call->count == 2 ||
+        (call->count == 3 && (cake__word_is(call->words[2], "async") || cake__word_is(call->words[2], "sync"))))
+        return true;
+    cake__reply_error(&call->reply, "ERR %s FLUSH only supports SYNC|ASYNC option", command);
+    return false;
 }
 
-static int tell_known(lua_State *lua)
-{
-    const job_t *job = lua_touserdata(lua, 1);
-    const cake__resp_call_t *call = job->call;
-    cake__reply_array(&call->reply, call->count - 2);
-    for (size_t i = 2; i < call->count; i++) {
-        lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_KNOWN);
-        lua_pushlstring(lua, call->words[i].data, call->words[i].len);
-        lua_rawget(lua, -2);
-        cake__reply_integer(&call->reply, !lua_isnil(lua, -1));
-        lua_pop(lua, 2);
-    }
-    return 0;
-}
-
-static int forget(lua_State *lua)
-{
-    const job_t *job = lua_touserdata(lua, 1);
-    lua_newtable(lua);
-    lua_setfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_KNOWN);
-    job->scripts->count = 0;
-    cake__reply_status(&job->call->reply, "OK");
-    return 0;
-}
-
-static void run_subcommand(cake__resp_call_t *call)
+void cake__script_unknown(cake__resp_call_t *call, const char *command)
 {
     const cake_slice_t what = call->words[1];
-    job_t job = {cake__scripts_of(call), call, call->count > 2 ? &call->words[2] : NULL, 0};
-    if (job.scripts == NULL) {
-        cake__reply_error(&call->reply, "OOM there is no memory for scripts");
-    } else if (cake__word_is(what, "load") && call->count == 3) {
-        cake__script_digest(call->words[2], job.scripts->sha);
-        enter(&job, load);
-    } else if (cake__word_is(what, "exists") && call->count > 2) {
-        enter(&job, tell_known);
-    } else if (cake__word_is(what, "flush") &&
-               (call->count == 2 || (call->count == 3 && (cake__word_is(call->words[2], "async") ||
-                                                          cake__word_is(call->words[2], "sync"))))) {
-        enter(&job, forget);
-    } else if (cake__word_is(what, "flush")) {
-        cake__reply_error(&call->reply, "ERR SCRIPT FLUSH only support SYNC|ASYNC option");
-    } else if (cake__word_is(what, "kill") && call->count == 2) {
+    if (cake__word_is(what, "kill") && call->count == 2) /* no command runs while one does */
         cake__reply_error(&call->reply, "NOTBUSY No scripts in execution right now.");
-    } else {
-        cake__reply_error(&call->reply,
-                          "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try SCRIPT "
-                          "HELP.",
-                          (int)cake__min_u64(what.len, 128), (const char *)what.data);
+    else
+        cake__reply_error(&call->reply, "ERR unknown subcommand or wrong number of arguments for '%.*s'. Try %s HELP.",
+                          (int)cake__min_u64(what.len, 128), (const char *)what.data, command);
+}
+
+void cake__script_help(cake__resp_call_t *call, const char *lines)
+{
+    size_t count = 1;
+    for (const char *at = lines; *at != '\0'; at++)
+        count += *at == '\n';
+    cake__reply_array(&call->reply, count);
+    for (cake_slice_t left = cake__slice_str(lines); left.len > 0;)
+        cake__reply_bulk(&call->reply, cake__script_cut(&left, '\n'));
+}
+
+static void tell_known(lua_State *lua, const cake__resp_call_t *call)
+{
+    cake__reply_array(&call->reply, call->count - 2);
+    for (size_t i = 2; i < call->count; i++) {
+        cake__reply_integer(&call->reply, find_by_digest(lua, call->words[i]));
+        lua_settop(lua, 0);
     }
+}
+
+static int manage(lua_State *lua)
+{
+    cake__scripts_t *scripts = cake__scripts_in(lua);
+    cake__resp_call_t *call = scripts->call;
+    const cake_slice_t what = call->words[1];
+    if (cake__word_is(what, "load") && call->count == 3) {
+        if (learn(lua, call->words[2]))
+            cake__reply_text(&call->reply, scripts->name);
+    } else if (cake__word_is(what, "exists") && call->count > 2) {
+        tell_known(lua, call);
+    } else if (cake__word_is(what, "show") && call->count == 3) {
+        if (!expect_digest(lua, call->words[2]))
+            return 0;
+        lua_rawgeti(lua, -1, TEXT);
+        cake__script_answer(lua);
+    } else if (cake__word_is(what, "flush")) {
+        if (!cake__script_is_flush(call, "SCRIPT"))
+            return 0;
+        cake__script_forget_all(lua);
+        scripts->has_garbage = true;
+        cake__reply_status(&call->reply, "OK");
+    } else if (cake__word_is(what, "help") && call->count == 2) {
+        cake__script_help(call, "SCRIPT <subcommand> [<arg> ...]. Subcommands are:\nLOAD <script>\n"
+                                "EXISTS <sha1> [<sha1> ...]\nSHOW <sha1>\nFLUSH [ASYNC|SYNC]\nKILL");
+    } else {
+        cake__script_unknown(call, "SCRIPT");
+    }
+    return 0;
+}
+
+static void run_script(cake__resp_call_t *call)
+{
+    cake__script_enter(call, manage, NULL);
 }
 
 const cake__command_t cake__script_commands[] = {
     {"eval", run_eval, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
-    {"eval_ro", run_eval_ro, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
-    {"evalsha", run_evalsha, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
-    {"evalsha_ro", run_evalsha_ro, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
-    {"script", run_subcommand, -2, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
+    {"eval_ro", run_eval, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
+    {"evalsha", run_eval, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
+    {"evalsha_ro", run_eval, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
+    {"fcall", cake__command_fcall, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
+    {"fcall_ro", cake__command_fcall, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
+    {"function", cake__command_function, -2, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
+    {"script", run_script, -2, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
     {NULL},
 };

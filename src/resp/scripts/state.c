@@ -1,260 +1,239 @@
-#include <stdlib.h>
-
+/* A script is ended by its allocator: once there is a problem it gets no more memory, and Lua unwinds without calling
+ * any handler of the script's. Who catches that fails again at the next instruction. */
 #include <lauxlib.h>
-#include <lualib.h>
 
 #include "resp/scripts/script.h"
 #include "resp/server.h"
 
-#define HOOK_AFTER 10000u /* instructions */
-#define HOOK_STEPS 50u
-#define STEPS_MAX  100000u /* more than there are in 50 ms */
+#define STEPS_MAX   20000000u /* more than there are in 50 ms: where time stands still, these end a script */
+#define LOOK_AFTER  2000u     /* steps */
+#define HOOK_AFTER  200       /* instructions */
+#define HOOK_LARGE  8         /* the same, while there are large blocks */
+#define LARGE       (256u << 10)
+#define PIECE       4096u       /* of a text that is compiled */
+#define GARBAGE_MAX (8u << 20)  /* that stays from one script to the next */
+#define KNOWN_MAX   1000u       /* scripts; beyond, all are forgotten, and clients send them again */
+#define KEPT_MAX    (64u << 20) /* the same */
 
-static void *resize(void *arg, void *data, size_t old_size, size_t size)
-{
-    cake__scripts_t *scripts = arg;
-    if (size > old_size && scripts->bytes - old_size + size > CAKE__SCRIPT_BYTES)
-        return NULL;
-    void *moved = NULL;
-    if (size == 0)
-        cake__free(scripts->alloc, data);
-    else if ((moved = cake__realloc(scripts->alloc, data, size)) == NULL)
-        return NULL;
-    scripts->bytes = scripts->bytes - old_size + size;
-    return moved;
-}
+#define TOO_LONG  "the script has taken longer than 50 ms, and has written nothing"
+#define TOO_LARGE "the script takes more than 64 MiB, and has written nothing"
 
-static cake__scripts_t *scripts_in(lua_State *lua)
+/* ---- limits -------------------------------------------------------------------------------------------------------*/
+
+cake__scripts_t *cake__scripts_in(lua_State *lua)
 {
     void *scripts;
     (void)lua_getallocf(lua, &scripts);
     return scripts;
 }
 
-static void on_steps(lua_State *lua, lua_Debug *debug)
+static void on_instructions(lua_State *lua, lua_Debug *debug)
 {
-    cake__scripts_t *scripts = scripts_in(lua);
     (void)debug;
-    if (scripts->call == NULL)
+    cake__scripts_in(lua)->steps += (uint64_t)lua_gethookcount(lua);
+    cake__script_look(lua);
+}
+
+static void set_hook(const cake__scripts_t *scripts)
+{
+    int after = scripts->large > 0 ? HOOK_LARGE : HOOK_AFTER;
+    lua_sethook(scripts->lua, on_instructions, LUA_MASKCOUNT, scripts->problem != NULL ? 1 : after);
+}
+
+static void note_problem(cake__scripts_t *scripts, const char *problem)
+{
+    scripts->problem = scripts->problem != NULL ? scripts->problem : problem;
+    set_hook(scripts);
+}
+
+static void note_steps(cake__scripts_t *scripts, uint64_t steps)
+{
+    scripts->steps += steps;
+    if (scripts->steps < scripts->looks_at)
         return;
-    cake_env_t *env = scripts->call->plan->store->env;
-    scripts->steps += HOOK_STEPS;
-    if (scripts->steps > STEPS_MAX || cake__now_ns(env) > scripts->until_ns)
-        scripts->problem = "the script has taken longer than 50 ms, and has written nothing";
-    if (scripts->problem == NULL)
-        return;
-    lua_sethook(lua, on_steps, LUA_MASKCOUNT, 1); /* a script that catches it gets no further */
-    luaL_error(lua, "%s", scripts->problem);
+    scripts->looks_at = scripts->steps + LOOK_AFTER;
+    if (scripts->steps > STEPS_MAX || cake__now_ns(scripts->call->plan->store->env) > scripts->until_ns)
+        note_problem(scripts, TOO_LONG);
 }
 
-void cake__script_watch(lua_State *lua)
+void cake__script_end(lua_State *lua, const char *problem)
 {
-    lua_sethook(lua, on_steps, LUA_MASKCOUNT, HOOK_AFTER);
+    note_problem(cake__scripts_in(lua), problem);
+    (void)lua_newuserdata(lua, 1);
 }
 
-/* ---- what scripts may use -----------------------------------------------------------------------------------------*/
-
-static int refuse_change(lua_State *lua)
+void cake__script_spend(lua_State *lua, uint64_t steps)
 {
-    return luaL_error(lua, "Attempt to modify a readonly table");
+    cake__scripts_t *scripts = cake__scripts_in(lua);
+    note_steps(scripts, steps);
+    if (scripts->problem != NULL)
+        cake__script_end(lua, scripts->problem);
 }
 
-static int refuse_unknown(lua_State *lua)
+void cake__script_look(lua_State *lua)
 {
-    return luaL_error(lua, "Script attempted to access nonexistent global variable '%s'", luaL_optstring(lua, 2, "?"));
+    cake__scripts_in(lua)->looks_at = 0;
+    cake__script_spend(lua, 0);
 }
 
-void cake__script_protect(lua_State *lua)
+void cake__script_need(lua_State *lua, uint64_t bytes)
 {
-    lua_newtable(lua);
-    lua_createtable(lua, 0, 3);
-    lua_pushvalue(lua, -3);
-    lua_setfield(lua, -2, "__index");
-    lua_pushcfunction(lua, refuse_change);
-    lua_setfield(lua, -2, "__newindex");
-    lua_pushvalue(lua, -2); /* instead of the real one, which could be changed */
-    lua_setfield(lua, -2, "__metatable");
-    lua_setmetatable(lua, -2);
-    lua_remove(lua, -2);
+    const cake__scripts_t *scripts = cake__scripts_in(lua);
+    if (scripts->bytes + bytes > scripts->bytes_max)
+        cake__script_end(lua, TOO_LARGE);
 }
 
-static void check_changeable(lua_State *lua)
+static bool may_grow(cake__scripts_t *scripts, size_t by)
 {
-    luaL_checktype(lua, 1, LUA_TTABLE);
-    if (luaL_getmetafield(lua, 1, "__newindex") == 0)
-        return;
-    if (lua_tocfunction(lua, -1) == refuse_change)
-        (void)refuse_change(lua);
-    lua_pop(lua, 1);
+    if (scripts->call == NULL || scripts->is_in_cjson)
+        return true;
+    if (by > CAKE__SCRIPT_BYTES || scripts->bytes + by > scripts->bytes_max)
+        note_problem(scripts, TOO_LARGE);
+    else
+        note_steps(scripts, 8 + by / 64);
+    return scripts->problem == NULL;
 }
 
-/* A view has nothing in it: what is set past its guard would hide what is behind. */
-static int set_raw(lua_State *lua)
+static void *resize(void *arg, void *data, size_t old_size, size_t size)
 {
-    check_changeable(lua);
-    lua_settop(lua, 3);
-    lua_rawset(lua, 1);
-    return 1;
-}
-
-static int set_metatable(lua_State *lua)
-{
-    check_changeable(lua);
-    luaL_argcheck(lua, lua_isnoneornil(lua, 2) || lua_istable(lua, 2), 2, "nil or table expected");
-    if (luaL_getmetafield(lua, 1, "__metatable") != 0)
-        return luaL_error(lua, "cannot change a protected metatable");
-    lua_settop(lua, 2);
-    lua_setmetatable(lua, 1);
-    return 1;
-}
-
-/* As it is, except for compiled programs, which are not checked, and could do anything. */
-static int load_text(lua_State *lua)
-{
-    size_t len;
-    const char *text = luaL_checklstring(lua, 1, &len);
-    if (len > 0 && text[0] == LUA_SIGNATURE[0])
-        return luaL_error(lua, "only text can be loaded");
-    if (luaL_loadbuffer(lua, text, len, luaL_optstring(lua, 2, text)) == 0)
-        return 1;
-    lua_pushnil(lua);
-    lua_insert(lua, -2);
-    return 2;
-}
-
-static int draw(lua_State *lua)
-{
-    double unit = cake__random_unit(&scripts_in(lua)->random);
-    if (lua_gettop(lua) == 0) {
-        lua_pushnumber(lua, unit);
-        return 1;
+    cake__scripts_t *scripts = arg;
+    void *moved = NULL;
+    if (size > old_size && !may_grow(scripts, size - old_size))
+        return NULL;
+    if (size == 0)
+        cake__free(scripts->alloc, data);
+    else if ((moved = cake__realloc(scripts->alloc, data, size)) == NULL && size <= old_size)
+        moved = data; /* Lua counts on it that making smaller never fails */
+    if (moved == NULL && size > 0) {
+        if (scripts->call != NULL)
+            note_problem(scripts, CAKE__SCRIPT_NO_MEMORY);
+        return NULL;
     }
-    double from = lua_gettop(lua) == 1 ? 1 : luaL_checknumber(lua, 1), to = luaL_checknumber(lua, lua_gettop(lua));
-    if (!(from <= to && to - from < 9007199254740992.0))
-        return luaL_error(lua, "interval is empty");
-    lua_pushnumber(lua, from + (double)(uint64_t)(unit * (to - from + 1)));
+    scripts->bytes = scripts->bytes - old_size + size;
+    scripts->large = scripts->large - (old_size >= LARGE) + (size >= LARGE);
+    if (size >= LARGE && scripts->call != NULL)
+        set_hook(scripts);
+    return moved;
+}
+
+/* ---- compiling and running ----------------------------------------------------------------------------------------*/
+
+/* In pieces, as some texts take the square of their length. */
+static const char *read_piece(lua_State *lua, void *arg, size_t *len)
+{
+    cake_slice_t *left = arg;
+    const char *piece = left->data;
+    cake__script_look(lua);
+    *len = (size_t)cake__min_u64(left->len, PIECE);
+    if (*len > 0)
+        *left = cake__slice(piece + *len, left->len - *len);
+    return piece;
+}
+
+bool cake__script_compile(lua_State *lua, cake_slice_t text, const char *source)
+{
+    if (text.len > 0 &&
+        *(const char *)text.data == LUA_SIGNATURE[0]) { /* nothing checks these: they could do anything */
+        lua_pushliteral(lua, "compiled programs are not loaded");
+        return false;
+    }
+    int err = lua_load(lua, read_piece, &text, source);
+    cake__script_spend(lua, 0);
+    return err == 0;
+}
+
+/* Any error becomes {err = ...} with the place where it was made. */
+static int on_error(lua_State *lua)
+{
+    lua_Debug debug = {.currentline = 0};
+    for (int level = 1; debug.currentline <= 0 && lua_getstack(lua, level, &debug) != 0; level++)
+        (void)lua_getinfo(lua, "Sl", &debug);
+    const char *text = lua_tostring(lua, 1);
+    if (lua_type(lua, 1) == LUA_TTABLE) {
+        lua_pushliteral(lua, "err");
+        lua_rawget(lua, 1);
+        text = lua_tostring(lua, -1);
+    } else if (text != NULL) {
+        text = lua_pushfstring(lua, "ERR %s", text);
+    }
+    text = text == NULL ? "ERR unknown error" : text;
+    cake__script_push_error(lua, lua_pushfstring(lua, "%s script: %s, on @%s:%d.", text, cake__scripts_in(lua)->name,
+                                                 debug.short_src, debug.currentline));
     return 1;
 }
 
-static int seed(lua_State *lua)
+bool cake__script_run(lua_State *lua, int arguments)
 {
-    cake__random_init(&scripts_in(lua)->random, (uint64_t)(int64_t)luaL_checknumber(lua, 1));
-    return 0;
-}
-
-static int clock_s(lua_State *lua)
-{
-    lua_pushnumber(lua, (double)cake__now_ns(scripts_in(lua)->call->plan->store->env) / 1e9);
-    return 1;
-}
-
-static void open_library(lua_State *lua, const char *name, lua_CFunction open)
-{
-    lua_pushcfunction(lua, open);
-    lua_pushstring(lua, name);
-    lua_call(lua, 1, 0);
-}
-
-static void set_all(lua_State *lua, const luaL_Reg *functions)
-{
-    for (; functions->name != NULL; functions++) {
-        if (functions->func == NULL)
-            lua_pushnil(lua);
-        else
-            lua_pushcfunction(lua, functions->func);
-        lua_setfield(lua, -2, functions->name);
-    }
-}
-
-void cake__script_make_state(lua_State *lua, cake__scripts_t *scripts)
-{
-    static const luaL_Reg base[] = {{"dofile", NULL},
-                                    {"loadfile", NULL},
-                                    {"load", NULL},
-                                    {"print", NULL},
-                                    {"newproxy", NULL},
-                                    {"getfenv", NULL},
-                                    {"setfenv", NULL},
-                                    {"collectgarbage", NULL},
-                                    {"gcinfo", NULL},
-                                    {"rawset", set_raw},
-                                    {"setmetatable", set_metatable},
-                                    {"loadstring", load_text},
-                                    {NULL, NULL}};
-    static const luaL_Reg math[] = {{"random", draw}, {"randomseed", seed}, {NULL, NULL}};
-    static const luaL_Reg string[] = {{"dump", NULL}, {NULL, NULL}};
-    static const luaL_Reg os[] = {{"clock", clock_s}, {NULL, NULL}};
-    static const struct {
-        const char *name;
-        lua_CFunction open;
-        const luaL_Reg *changes;
-    } libraries[] = {{LUA_TABLIBNAME, luaopen_table, NULL},
-                     {LUA_STRLIBNAME, luaopen_string, string},
-                     {LUA_MATHLIBNAME, luaopen_math, math}};
-    open_library(lua, "", luaopen_base);
-    lua_pushvalue(lua, LUA_GLOBALSINDEX);
-    set_all(lua, base);
-    lua_newtable(lua);
-    set_all(lua, os);
-    lua_setfield(lua, -2, "os");
-    for (size_t i = 0; i < CAKE_COUNT_OF(libraries); i++) {
-        open_library(lua, libraries[i].name, libraries[i].open);
-        lua_getfield(lua, -1, libraries[i].name);
-        if (libraries[i].changes != NULL)
-            set_all(lua, libraries[i].changes);
-        cake__script_protect(lua);
-        lua_setfield(lua, -2, libraries[i].name);
-    }
-    lua_pushliteral(lua, ""); /* the methods of strings */
-    if (lua_getmetatable(lua, -1) != 0) {
-        lua_getfield(lua, -3, LUA_STRLIBNAME);
-        lua_setfield(lua, -2, "__metatable");
+    int handler = lua_gettop(lua) - arguments;
+    lua_pushcfunction(lua, on_error);
+    lua_insert(lua, handler);
+    int err = lua_pcall(lua, arguments, 1, handler);
+    lua_remove(lua, handler);
+    cake__script_spend(lua, 0);
+    if (err != 0 && err != LUA_ERRRUN) { /* the handler did not get to run */
         lua_pop(lua, 1);
+        cake__script_push_error(lua, "ERR the script has failed");
     }
-    lua_pop(lua, 1);
-    cake__script_make_calls(lua, scripts);
-    lua_pushvalue(lua, -1);
-    lua_setfield(lua, -3, "redis");
-    lua_setfield(lua, -2, "server");
-    lua_createtable(lua, 0, 1); /* globals that are not there */
-    lua_pushcfunction(lua, refuse_unknown);
-    lua_setfield(lua, -2, "__index");
-    lua_setmetatable(lua, -2);
-    lua_pushvalue(lua, -1);
-    lua_setfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_GLOBALS);
-    lua_pushvalue(lua, -1);
-    cake__script_protect(lua);
-    lua_pushvalue(lua, -1);
-    lua_setfield(lua, -3, "_G");
-    lua_replace(lua, LUA_GLOBALSINDEX);
-    lua_pop(lua, 1);
+    return err == 0;
+}
+
+/* ---- the state ----------------------------------------------------------------------------------------------------*/
+
+static void renew(lua_State *lua, const char *name)
+{
     lua_newtable(lua);
-    lua_setfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_KNOWN);
+    lua_setfield(lua, LUA_REGISTRYINDEX, name);
+}
+
+void cake__script_forget_all(lua_State *lua)
+{
+    renew(lua, CAKE__SCRIPT_KNOWN);
+    cake__scripts_in(lua)->count = 0;
+}
+
+bool cake__script_recall(lua_State *lua)
+{
+    lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_KNOWN);
+    lua_pushvalue(lua, -2);
+    lua_rawget(lua, -2);
+    lua_remove(lua, -2);
+    if (!lua_isnil(lua, -1))
+        return true;
+    lua_pop(lua, 1);
+    return false;
+}
+
+void cake__script_remember(lua_State *lua)
+{
+    if (cake__scripts_in(lua)->count == KNOWN_MAX)
+        cake__script_forget_all(lua);
+    lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_KNOWN);
+    lua_pushvalue(lua, -3);
+    lua_pushvalue(lua, -3);
+    lua_rawset(lua, -3);
+    lua_pop(lua, 1);
+    cake__scripts_in(lua)->count++;
 }
 
 static int make_state(lua_State *lua)
 {
-    cake__script_make_state(lua, lua_touserdata(lua, 1));
+    cake__script_forget_all(lua);
+    cake__script_make_globals(lua);
     return 0;
 }
 
-cake__scripts_t *cake__scripts_of(cake__resp_call_t *call)
+static cake__scripts_t *make_scripts(const cake_alloc_t *alloc)
 {
-    cake__resp_server_t *server = call->client->server;
-    if (server->scripts != NULL)
-        return server->scripts;
-    cake__scripts_t *scripts = cake__calloc(server->alloc, 1, sizeof *scripts);
+    cake__scripts_t *scripts = cake__calloc(alloc, 1, sizeof *scripts);
     if (scripts == NULL)
         return NULL;
-    scripts->alloc = server->alloc;
-    cake__buf_init(&scripts->out, server->alloc);
+    scripts->alloc = alloc;
+    cake__buf_init(&scripts->out, alloc);
     scripts->lua = lua_newstate(resize, scripts);
-    if (scripts->lua == NULL || lua_cpcall(scripts->lua, make_state, scripts) != 0) {
-        cake__scripts_free(scripts);
-        return NULL;
-    }
-    server->scripts = scripts;
-    return scripts;
+    if (scripts->lua != NULL && lua_cpcall(scripts->lua, make_state, NULL) == 0)
+        return scripts;
+    cake__scripts_free(scripts);
+    return NULL;
 }
 
 void cake__scripts_free(cake__scripts_t *scripts)
@@ -265,4 +244,81 @@ void cake__scripts_free(cake__scripts_t *scripts)
         lua_close(scripts->lua);
     cake__buf_free(&scripts->out);
     cake__free(scripts->alloc, scripts);
+}
+
+static void forget_last(lua_State *lua)
+{
+    renew(lua, CAKE__SCRIPT_OWN);
+    lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_GLOBALS);
+    lua_pushnil(lua);
+    lua_setfield(lua, -2, "KEYS");
+    lua_pushnil(lua);
+    lua_setfield(lua, -2, "ARGV");
+    lua_pop(lua, 1);
+}
+
+static int begin(lua_State *lua)
+{
+    const cake__lua_fn *fn = lua_touserdata(lua, 1);
+    lua_settop(lua, 0);
+    forget_last(lua);
+    return (*fn)(lua);
+}
+
+static int collect(lua_State *lua)
+{
+    cake__scripts_t *scripts = cake__scripts_in(lua);
+    forget_last(lua);
+    (void)lua_gc(lua, LUA_GCCOLLECT, 0);
+    if (scripts->bytes > KEPT_MAX) {
+        cake__script_forget_all(lua);
+        (void)lua_gc(lua, LUA_GCCOLLECT, 0);
+    }
+    scripts->kept = scripts->bytes;
+    scripts->has_garbage = false;
+    return 0;
+}
+
+static void set_limits(cake__scripts_t *scripts, cake__resp_call_t *call)
+{
+    scripts->call = call;
+    scripts->version = 2;
+    scripts->steps = 0;
+    scripts->looks_at = LOOK_AFTER;
+    scripts->until_ns = cake__deadline_ns(call->plan->store->env, CAKE__SCRIPT_MS);
+    scripts->bytes_max = scripts->bytes + CAKE__SCRIPT_BYTES;
+    scripts->only_reads = scripts->is_loading = scripts->is_elsewhere = scripts->is_in_cjson = false;
+    scripts->problem = NULL;
+    cake__random_init(&scripts->random, call->plan->run + ++scripts->runs);
+    set_hook(scripts);
+}
+
+void cake__script_enter(cake__resp_call_t *call, cake__lua_fn fn, const void *arg)
+{
+    cake__resp_server_t *server = call->client->server;
+    size_t answered = call->reply.out->len;
+    if (server->scripts == NULL)
+        server->scripts = make_scripts(server->alloc);
+    cake__scripts_t *scripts = server->scripts;
+    if (scripts == NULL) {
+        cake__reply_error(&call->reply, "OOM there is no memory for scripts");
+        return;
+    }
+    set_limits(scripts, call);
+    scripts->arg = arg;
+    if (lua_cpcall(scripts->lua, begin, &fn) != 0) {
+        call->reply.out->len = answered;
+        cake__reply_error(&call->reply, "ERR %s",
+                          scripts->problem != NULL ? scripts->problem : "the script has failed");
+        if (scripts->problem != NULL && call->plan->err == 0)
+            cake__plan_refuse(call->plan, scripts->problem);
+    }
+    scripts->call = NULL;
+    if (scripts->has_garbage || scripts->bytes > scripts->kept + GARBAGE_MAX)
+        (void)lua_cpcall(scripts->lua, collect, NULL);
+    lua_settop(scripts->lua, 0);
+    if (scripts->out.capacity >= LARGE) {
+        cake__buf_free(&scripts->out);
+        cake__buf_init(&scripts->out, scripts->alloc);
+    }
 }

@@ -7,7 +7,9 @@
  *      an error           {err = "ERR ..."}
  *      a list             a table with 1, 2, ...; to clients up to the first nil
  *
- * After redis.setresp(3) also booleans, {double = 1.5}, {map = {...}} and {set = {...}}. */
+ * After redis.setresp(3) also booleans, {double = 1.5}, {map = {...}} and {set = {...}}; to clients also
+ * {big_number = "1"} and {verbatim_string = {format = "txt", string = "..."}}. */
+#include <stdio.h>
 #include <stdlib.h>
 
 #include <lauxlib.h>
@@ -55,6 +57,7 @@ void cake__script_push(lua_State *lua, const uint8_t **at)
     char kind = (char)**at;
     const char *line = line_of(at, &len);
     luaL_checkstack(lua, 5, "too many answers in answers");
+    cake__script_spend(lua, 8);
     if (kind == ':') {
         lua_pushnumber(lua, (double)strtoll(line, NULL, 10));
     } else if (kind == '+' || kind == '-') {
@@ -73,6 +76,15 @@ void cake__script_push(lua_State *lua, const uint8_t **at)
         len = strtoul(line, NULL, 10);
         lua_pushlstring(lua, (const char *)*at, len);
         *at += len + 2;
+    } else if (kind == '=') { /* behind "txt:" */
+        len = strtoul(line, NULL, 10);
+        lua_createtable(lua, 0, 2);
+        lua_pushlstring(lua, (const char *)*at, 3);
+        lua_setfield(lua, -2, "format");
+        lua_pushlstring(lua, (const char *)*at + 4, len - 4);
+        lua_setfield(lua, -2, "string");
+        push_field(lua, "verbatim_string");
+        *at += len + 2;
     } else {
         push_many(lua, at, kind, (int)strtoul(line, NULL, 10));
     }
@@ -84,9 +96,48 @@ void cake__script_push_error(lua_State *lua, const char *text)
     push_field(lua, "err");
 }
 
+void cake__script_push_packed(lua_State *lua)
+{
+    const cake__buf_t *out = &cake__scripts_in(lua)->out;
+    if (out->err != 0)
+        cake__script_end(lua, CAKE__SCRIPT_NO_MEMORY);
+    lua_pushlstring(lua, out->len == 0 ? "" : (const char *)out->data, out->len);
+}
+
+static void push_list(lua_State *lua, const cake_slice_t *words, size_t count)
+{
+    lua_createtable(lua, (int)count, 0);
+    for (size_t i = 0; i < count; i++) {
+        lua_pushlstring(lua, words[i].data, words[i].len);
+        lua_rawseti(lua, -2, (int)i + 1);
+    }
+}
+
+bool cake__script_push_words(lua_State *lua)
+{
+    cake__resp_call_t *call = cake__scripts_in(lua)->call;
+    int64_t keys;
+    if (!cake__word_integer(call, call->words[2], &keys))
+        return false;
+    if (keys < 0 || (uint64_t)keys > call->count - 3) {
+        cake__reply_error(&call->reply, keys < 0 ? "ERR Number of keys can't be negative"
+                                                 : "ERR Number of keys can't be greater than number of args");
+        return false;
+    }
+    push_list(lua, call->words + 3, (size_t)keys);
+    push_list(lua, call->words + 3 + keys, call->count - 3 - (size_t)keys);
+    return true;
+}
+
 /* ---- to clients ---------------------------------------------------------------------------------------------------*/
 
-static void answer(lua_State *lua, const cake__scripts_t *scripts, const cake__reply_t *reply, int depth);
+typedef struct {
+    lua_State *lua;
+    const cake__reply_t *reply;
+    size_t before; /* of reply->out */
+} answering_t;
+
+static void answer(const answering_t *to, int depth);
 
 /* A member of the table on the stack. False: it has none of this name and type. */
 static bool get_field(lua_State *lua, const char *name, int type)
@@ -99,8 +150,10 @@ static bool get_field(lua_State *lua, const char *name, int type)
     return false;
 }
 
-static void answer_list(lua_State *lua, const cake__scripts_t *scripts, const cake__reply_t *reply, int depth)
+static void answer_list(const answering_t *to, int depth)
 {
+    lua_State *lua = to->lua;
+    const cake__reply_t *reply = to->reply;
     int count = 0;
     for (bool is_there = true; is_there; count += is_there) {
         lua_rawgeti(lua, -1, count + 1);
@@ -110,14 +163,15 @@ static void answer_list(lua_State *lua, const cake__scripts_t *scripts, const ca
     cake__reply_array(reply, (size_t)count);
     for (int i = 1; i <= count; i++) {
         lua_rawgeti(lua, -1, i);
-        answer(lua, scripts, reply, depth + 1);
+        answer(to, depth + 1);
     }
 }
 
 /* A map or set, which is on the stack. */
-static void answer_members(lua_State *lua, const cake__scripts_t *scripts, const cake__reply_t *reply, int depth,
-                           bool is_map)
+static void answer_members(const answering_t *to, int depth, bool is_map)
 {
+    lua_State *lua = to->lua;
+    const cake__reply_t *reply = to->reply;
     size_t count = 0;
     for (lua_pushnil(lua); lua_next(lua, -2) != 0; lua_pop(lua, 1))
         count++;
@@ -127,73 +181,113 @@ static void answer_members(lua_State *lua, const cake__scripts_t *scripts, const
         cake__reply_set(reply, count);
     for (lua_pushnil(lua); lua_next(lua, -2) != 0;) {
         lua_pushvalue(lua, -2);
-        answer(lua, scripts, reply, depth + 1);
+        answer(to, depth + 1);
         if (is_map)
-            answer(lua, scripts, reply, depth + 1);
+            answer(to, depth + 1);
         else
             lua_pop(lua, 1);
     }
 }
 
-/* What would end its line is a space. */
-static void answer_status(const cake__reply_t *reply, const char *text)
+/* The string on the stack as a line of this kind. What would end it is a space. */
+static void answer_line(const answering_t *to, char kind)
 {
-    char line[512];
-    size_t len = 0;
-    for (; text[len] != '\0' && len + 1 < sizeof line; len++)
-        line[len] = text[len] == '\r' || text[len] == '\n' ? ' ' : text[len];
-    line[len] = '\0';
-    cake__reply_status(reply, line);
+    const char *text = lua_tostring(to->lua, -1);
+    cake__buf_t *out = to->reply->out;
+    size_t len = strlen(text);
+    if (kind == '$') {
+        cake__reply_text(to->reply, text);
+    } else {
+        cake__put_u8(out, (uint8_t)kind);
+        cake__put_bytes(out, text, len);
+        cake__put_bytes(out, "\r\n", 2);
+    }
+    for (size_t i = out->len - 2 - len; out->err == 0 && i < out->len - 2; i++)
+        out->data[i] = out->data[i] == '\r' || out->data[i] == '\n' ? ' ' : out->data[i];
 }
 
-static int64_t integer_of(double number)
+/* {format = ..., string = ...} is on the stack. */
+static void answer_verbatim(const answering_t *to)
+{
+    char head[40];
+    size_t len = 0;
+    const char *format = "txt", *text = "";
+    if (get_field(to->lua, "format", LUA_TSTRING)) {
+        format = lua_tostring(to->lua, -1); /* the table keeps these */
+        lua_pop(to->lua, 1);
+    }
+    if (get_field(to->lua, "string", LUA_TSTRING)) {
+        text = lua_tolstring(to->lua, -1, &len);
+        lua_pop(to->lua, 1);
+    }
+    if (to->reply->version < 3) {
+        cake__reply_bulk(to->reply, cake__slice(text, len));
+        return;
+    }
+    cake__put_bytes(to->reply->out, head, (size_t)snprintf(head, sizeof head, "=%zu\r\n%-3.3s:", len + 4, format));
+    cake__put_bytes(to->reply->out, text, len);
+    cake__put_bytes(to->reply->out, "\r\n", 2);
+}
+
+int64_t cake__script_integer(double number)
 {
     return number >= -0x1p63 && number < 0x1p63 ? (int64_t)number : INT64_MIN;
 }
 
-static void answer_table(lua_State *lua, const cake__scripts_t *scripts, const cake__reply_t *reply, int depth)
+static void answer_table(const answering_t *to, int depth)
 {
+    lua_State *lua = to->lua;
+    const cake__reply_t *reply = to->reply;
     if (get_field(lua, "err", LUA_TSTRING)) {
         const char *text = lua_tostring(lua, -1);
         cake__reply_error(reply, "%s", text + (*text == '-'));
     } else if (get_field(lua, "ok", LUA_TSTRING)) {
-        answer_status(reply, lua_tostring(lua, -1));
+        answer_line(to, '+');
+    } else if (get_field(lua, "big_number", LUA_TSTRING)) {
+        answer_line(to, reply->version < 3 ? '$' : '(');
+    } else if (get_field(lua, "verbatim_string", LUA_TTABLE)) {
+        answer_verbatim(to);
     } else if (get_field(lua, "double", LUA_TNUMBER)) {
         cake__reply_double(reply, lua_tonumber(lua, -1));
     } else if (get_field(lua, "map", LUA_TTABLE)) {
-        answer_members(lua, scripts, reply, depth, true);
+        answer_members(to, depth, true);
     } else if (get_field(lua, "set", LUA_TTABLE)) {
-        answer_members(lua, scripts, reply, depth, false);
+        answer_members(to, depth, false);
     } else {
-        answer_list(lua, scripts, reply, depth);
+        answer_list(to, depth);
         return;
     }
     lua_pop(lua, 1);
 }
 
-static void answer(lua_State *lua, const cake__scripts_t *scripts, const cake__reply_t *reply, int depth)
+static void answer(const answering_t *to, int depth)
 {
+    lua_State *lua = to->lua;
+    const cake__reply_t *reply = to->reply;
     size_t len;
     const char *text;
     luaL_checkstack(lua, 5, "reached lua stack limit");
+    cake__script_spend(lua, 24); /* a table that is in another twice is answered twice */
+    if (reply->out->len - to->before > CAKE__SCRIPT_BYTES)
+        cake__script_end(lua, "the script answers with more than 64 MiB, and has written nothing");
     switch (depth > DEPTH_MAX ? LUA_TNONE : lua_type(lua, -1)) {
     case LUA_TSTRING:
         text = lua_tolstring(lua, -1, &len);
         cake__reply_bulk(reply, cake__slice(text, len));
         break;
     case LUA_TNUMBER:
-        cake__reply_integer(reply, integer_of(lua_tonumber(lua, -1)));
+        cake__reply_integer(reply, cake__script_integer(lua_tonumber(lua, -1)));
         break;
     case LUA_TBOOLEAN:
-        if (scripts->version == 3 && reply->version == 3)
+        if (cake__scripts_in(lua)->version == 3 && reply->version == 3)
             cake__put_bytes(reply->out, lua_toboolean(lua, -1) ? "#t\r\n" : "#f\r\n", 4);
-        else if (lua_toboolean(lua, -1))
-            cake__reply_integer(reply, 1);
+        else if (cake__scripts_in(lua)->version == 3 || lua_toboolean(lua, -1))
+            cake__reply_integer(reply, lua_toboolean(lua, -1));
         else
             cake__reply_null(reply);
         break;
     case LUA_TTABLE:
-        answer_table(lua, scripts, reply, depth);
+        answer_table(to, depth);
         break;
     case LUA_TNONE:
         cake__reply_error(reply, "ERR reached lua stack limit");
@@ -204,7 +298,8 @@ static void answer(lua_State *lua, const cake__scripts_t *scripts, const cake__r
     lua_pop(lua, 1);
 }
 
-void cake__script_answer(lua_State *lua, const cake__scripts_t *scripts, const cake__reply_t *reply)
+void cake__script_answer(lua_State *lua)
 {
-    answer(lua, scripts, reply, 0);
+    const cake__reply_t *reply = &cake__scripts_in(lua)->call->reply;
+    answer(&(answering_t){lua, reply, reply->out->len}, 0);
 }
