@@ -55,7 +55,7 @@ bool cake__settled_since(cake__held_t *keyspace, uint64_t ns)
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         const cake__acked_t *acked = cake__keyspace_acked(keyspace, peer->node_id, false);
         bool was_equal = peer->equal_ns >= ns || (acked != NULL && acked->covered_ns >= ns);
-        if (cake__purges_wait_for(peer) && !was_equal)
+        if ((cake__peer_has_vote(peer) || cake__purges_wait_for(peer)) && !was_equal)
             return false;
     }
     return true;
