@@ -21,12 +21,14 @@ typedef struct cake__resp_call {
 
 typedef enum cake__command_flag {
     CAKE__COMMAND_WRITES = 1,
-    CAKE__COMMAND_STATE = 2,       /* of the connection: it has a step of its own */
-    CAKE__COMMAND_EXCLUSIVE = 4,   /* only one client may win: not in databases of kind data */
-    CAKE__COMMAND_OPEN = 8,        /* before AUTH, too */
-    CAKE__COMMAND_SUBSCRIBED = 32, /* also while a connection of RESP2 has subscribed to something */
-    CAKE__COMMAND_NO_SCRIPT = 64,  /* not within one */
-    CAKE__COMMAND_DROPS = 16       /* whole databases: nothing else is written in its step */
+    CAKE__COMMAND_STATE = 2,         /* of the connection: it has a step of its own */
+    CAKE__COMMAND_EXCLUSIVE = 4,     /* only one client may win: not in databases of kind data */
+    CAKE__COMMAND_OPEN = 8,          /* before AUTH, too */
+    CAKE__COMMAND_SUBSCRIBED = 32,   /* also while a connection of RESP2 has subscribed to something */
+    CAKE__COMMAND_NO_SCRIPT = 64,    /* not within one */
+    CAKE__COMMAND_COUNTED = 1 << 16, /* word `first` is no key, but says how many follow it */
+    CAKE__COMMAND_STORES = 1 << 17, /* it writes its first key only, and reads the others; if COUNTED, that is word 1 */
+    CAKE__COMMAND_DROPS = 16        /* whole databases: nothing else is written in its step */
 } cake__command_flag_t;
 
 typedef struct cake__command {
@@ -36,6 +38,12 @@ typedef struct cake__command {
     unsigned flags;
     int first, last, step; /* the places of keys; last -1: to the end */
 } cake__command_t;
+
+/* The commands on data: the rows of each file, then NULL. */
+extern const cake__command_t *const cake__data_commands[];
+
+/* The place of the next key among the words of a command, behind place `after` (0 at first); 0: there is none. */
+size_t cake__command_key(const cake__command_t *command, const cake_slice_t *words, size_t count, size_t after);
 
 /* ---- for commands -------------------------------------------------------------------------------------------------*/
 
