@@ -1,5 +1,6 @@
 /* The calls that write. What a program passes in, in whichever form, becomes one block of memory (write.h), and is
  * posted to the loop. */
+#include "storage/storage.h"
 #include "store/documents/clearing.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lease.h"
@@ -40,6 +41,8 @@ static cake__edit_terms_t terms_at(const documents_t *documents, size_t i)
 static size_t head_len(const documents_t *documents, size_t i, const cake_edit_t *edit)
 {
     const cake__edit_terms_t terms = terms_at(documents, i);
+    if (terms.extended.seq != 0 && terms.lineage.dot.seq != 0)
+        return CAKE__DEADLINE_BYTES + CAKE__LINEAGE_BYTES;
     bool has_head = edit->ttl_ms != 0 || terms.ends_ms != 0 || terms.extended.seq != 0 || terms.as_of != 0 ||
                     cake__is_lease(cake_key_slice(&edit->key), value_of(edit));
     return has_head ? CAKE__DEADLINE_BYTES : 0;
@@ -90,6 +93,10 @@ static int copy_documents(cake__write_call_t *write, const char *keyspace, const
         at = copy_slice(at + head_len(documents, i, &edit), value_of(&edit), &item->value.value);
         item->value.value = cake__slice(head, (size_t)(at - head)); /* the deadline follows from the stamp */
         item->value.expires = head_len(documents, i, &edit) > 0;
+        if (item->value.expires)
+            cake__deadline_put(head, 0, 0);
+        if (head_len(documents, i, &edit) > CAKE__DEADLINE_BYTES)
+            cake__deadline_add_lineage(head, &documents->terms[i].lineage);
         item->ttl_ms = edit.ttl_ms;
         item->ends_ms = terms_at(documents, i).ends_ms;
         item->extended = terms_at(documents, i).extended;
@@ -177,7 +184,8 @@ int cake__extend_async(cake_store_t *store, const char *keyspace, const cake_doc
                               .value = value.data,
                               .len = value.len,
                               .ttl_ms = ttl_ms};
-    const cake__edit_terms_t extends = {.extended = cake_doc_dot(doc)};
+    const cake__edit_terms_t extends = {.extended = cake_doc_dot(doc),
+                                        .lineage = cake__doc_next_lineage(doc, cake__wall_ms(store->env))};
     const documents_t documents = {.edits = &edit, .count = 1, .terms = &extends};
     const terms_t terms = {.level = options->level, .timeout_ms = options->timeout_ms};
     return write_documents(store, keyspace, &documents, &terms, fn, arg);

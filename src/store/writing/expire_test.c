@@ -114,6 +114,80 @@ static void an_extension_in_time_brings_the_document_back(void **state)
     cluster_close(&cluster);
 }
 
+/* What node 3 does with its copy while it is cut off, and whether that had a deadline. */
+enum { TWICE = 1, RESTARTS = 2, NEVER_HAD_ONE = 4, WAYS = 8 };
+
+/* The others forget node 3, and drop what is left of the document, and a delete that it has not seen. */
+static void extend_and_stay_away(cluster_t *cluster, unsigned way)
+{
+    cake_store_stats_t stats;
+    assert_int_equal(cake_store_del(cluster->members[1].store, "ks", cake_key_str("b"), CAKE_QUORUM), 0);
+    assert_int_equal(expire(cluster, 3, 3600000, CAKE_NONE, NULL), 0);
+    if ((way & RESTARTS) != 0) {
+        cluster_crash(cluster, 3);
+        cluster_start(cluster, 3);
+        cake__world_run_for(cluster->world, 15 * SECOND_NS);
+    }
+    if ((way & TWICE) != 0)
+        assert_int_equal(expire(cluster, 3, 0, CAKE_NONE, NULL), 0);
+    cake__world_run_for(cluster->world, 100 * SECOND_NS);
+    assert_int_equal(cake_store_stats(cluster->members[1].store, &stats), 0);
+    assert_int_equal(stats.tombstones, 0);
+    cake__world_heal(cluster->world);
+    cluster_wait(cluster, cluster_is_equal, 60000);
+}
+
+static void a_forgotten_node_brings_no_deleted_document_back(void **state)
+{
+    (void)state;
+    for (unsigned way = 0; way < WAYS; way++) {
+        cluster_t cluster = {0};
+        cluster.options.forget_after_ms = 30000;
+        cluster_open(&cluster, 3, 720 + way, NULL);
+        assert_int_equal(put_for(&cluster, 1, "value", (way & NEVER_HAD_ONE) != 0 ? 0 : 600000, CAKE_ALL), 0);
+        cluster_cut_off(&cluster, 3, true);
+        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("a"), CAKE_QUORUM), 0);
+        extend_and_stay_away(&cluster, way);
+        all_show(&cluster, NULL);
+        cluster_close(&cluster);
+    }
+}
+
+/* All have seen that the first deadline was taken away. */
+static void nor_one_whose_first_deadline_is_long_past(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    cluster.options.forget_after_ms = 30000;
+    cluster_open(&cluster, 3, 740, NULL);
+    assert_int_equal(put_for(&cluster, 1, "value", 5000, CAKE_ALL), 0);
+    assert_int_equal(expire(&cluster, 2, 0, CAKE_ALL, NULL), 0);
+    cake__world_run_for(cluster.world, 10 * SECOND_NS);
+    cluster_cut_off(&cluster, 3, true);
+    assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("a"), CAKE_QUORUM), 0);
+    extend_and_stay_away(&cluster, 0);
+    all_show(&cluster, NULL);
+    cluster_close(&cluster);
+}
+
+/* The others know the deadline of the version, or that of an extension. */
+static void what_has_only_expired_elsewhere_is_kept(void **state)
+{
+    (void)state;
+    for (unsigned way = 0; way < WAYS; way++) {
+        cluster_t cluster = {0};
+        cluster.options.forget_after_ms = 30000;
+        cluster_open(&cluster, 3, 750 + way, NULL);
+        assert_int_equal(put_for(&cluster, 1, "value", (way & NEVER_HAD_ONE) != 0 ? 0 : 20000, CAKE_ALL), 0);
+        if ((way & NEVER_HAD_ONE) != 0)
+            assert_int_equal(expire(&cluster, 2, 20000, CAKE_ALL, NULL), 0);
+        cluster_cut_off(&cluster, 3, true);
+        extend_and_stay_away(&cluster, way);
+        all_show(&cluster, "value");
+        cluster_close(&cluster);
+    }
+}
+
 /* Node 1 knows after a restart of which version the document is. */
 static void a_restart_loses_no_deadline(void **state)
 {
@@ -311,6 +385,9 @@ int main(void)
         cmocka_unit_test(the_last_deadline_counts_on_every_node),
         cmocka_unit_test(what_is_newer_stays),
         cmocka_unit_test(an_extension_in_time_brings_the_document_back),
+        cmocka_unit_test(a_forgotten_node_brings_no_deleted_document_back),
+        cmocka_unit_test(nor_one_whose_first_deadline_is_long_past),
+        cmocka_unit_test(what_has_only_expired_elsewhere_is_kept),
         cmocka_unit_test(a_restart_loses_no_deadline),
         cmocka_unit_test(what_is_written_again_is_a_version_of_its_own),
         cmocka_unit_test(calls_at_once_all_count),

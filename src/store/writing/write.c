@@ -345,7 +345,8 @@ static int stage_write(cake__task_t *task, cake__set_change_t *change)
         cake__write_item_t *item = &write->items[i];
         int err = stage_item(write, item, change);
         if (err == 0 && item->value.expires) {
-            cake__deadline_put((void *)(uintptr_t)item->value.value.data, expires_ms(item), cake__since(&item->record));
+            cake__deadline_change((void *)(uintptr_t)item->value.value.data, expires_ms(item),
+                                  cake__since(&item->record));
             end_after_stamp(item);
         }
         if (err == CAKE_EDRIFT || err == CAKE_ENOTJOINED || err == CAKE_ENOTFOUND || err == CAKE_ECONFLICT ||

@@ -77,9 +77,10 @@ int cake__extend_async(cake_store_t *store, const char *keyspace, const cake_doc
 
 /* What an edit may say beyond cake_edit_t. Zeroes: nothing. */
 typedef struct cake__edit_terms {
-    cake_dot_t extended; /* the document as it was read, which it extends, as above */
-    cake_hlc_t as_of;    /* it is a wipe, as below */
-    uint64_t ends_ms;    /* Unix: its deadline, in place of a time to live */
+    cake_dot_t extended;     /* the document as it was read, which it extends, as above */
+    cake__lineage_t lineage; /* of that extension: cake__doc_next_lineage */
+    cake_hlc_t as_of;        /* it is a wipe, as below */
+    uint64_t ends_ms;        /* Unix: its deadline, in place of a time to live */
 } cake__edit_terms_t;
 
 /* As cake_store_write_async, with terms for each edit. CAKE_ECONFLICT: a document that is extended has changed. */
