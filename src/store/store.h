@@ -67,6 +67,14 @@ typedef enum cake__store_state {
     CAKE__STORE_CLOSING   /* lanes and storage close */
 } cake__store_state_t;
 
+/* A layer above that follows the writes of this node. Both are called on the loop. */
+struct cake__unit;
+typedef struct cake__witness {
+    void (*on_committed)(void *arg, void *write_arg); /* a write is on this node, and waits for its level */
+    void (*on_delivered)(void *arg, const cake__peer_t *peer, const struct cake__unit *unit);
+    void *arg;
+} cake__witness_t;
+
 /* What all rooms use, and what belongs to one of them. Each room has its part of the store in its own header. */
 struct cake_store {
     cake_node_t *node;
@@ -88,6 +96,7 @@ struct cake_store {
     cake_store_stats_t stats;
     cake__callers_t callers; /* calls under way on threads of the application */
     cake__list_t outcalls;
+    const cake__witness_t *witness; /* NULL: none */
 
     struct cake__documents *documents;
     struct cake__lanes *lanes;

@@ -242,6 +242,8 @@ static void settle(flight_t *flight, const uint8_t *bitmap, bool is_reached)
         bool is_acked = bitmap != NULL && (bitmap[i / 8] >> (i % 8) & 1) != 0;
         if (!is_acked && flight->peer != NULL)
             note_missed(flight->peer, flight->units[i]);
+        if (is_acked && flight->peer != NULL && flight->store->witness != NULL)
+            flight->store->witness->on_delivered(flight->store->witness->arg, flight->peer, flight->units[i]);
         if (write != NULL && is_acked)
             cake__write_acked(write, flight->node_id);
         else if (write != NULL)

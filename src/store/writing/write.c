@@ -490,6 +490,8 @@ static void finish_write(cake__task_t *task, int err)
         return;
     }
     store->env->ops->timer_arm(store->env, &write->timer, write->deadline_ns);
+    if (store->witness != NULL)
+        store->witness->on_committed(store->witness->arg, write->arg);
 }
 
 /* A selected node has failed. The peers that were to get the write with a later batch get it now. */
