@@ -40,7 +40,7 @@ static int pass_on(lua_State *lua, const char *name)
 static void measure(lua_State *lua, int depth, uint64_t *bytes)
 {
     *bytes += VALUE_BYTES + (lua_type(lua, -1) == LUA_TSTRING ? ESCAPE_BYTES * (uint64_t)lua_objlen(lua, -1) : 0);
-    cake__script_spend(lua, 16);
+    cake__script_spend(lua, 48);
     cake__script_need(lua, *bytes);
     if (!lua_istable(lua, -1))
         return;

@@ -172,7 +172,7 @@ static void push_text(lua_State *lua, cake__reader_t *in, size_t len)
 static double number_of(lua_State *lua, cake__reader_t *in, unsigned first)
 {
     size_t size = (size_t)1 << (first & 3);
-    uint64_t bits = take_number(lua, in, size), sign = UINT64_C(1) << (8 * size - 1);
+    uint64_t bits = take_number(lua, in, size), sign = UINT64_C(1) << ((8 * size - 1) & 63);
     uint32_t small_bits = (uint32_t)bits;
     float small;
     double number;

@@ -190,7 +190,7 @@ static const char *match_items(search_t *search, const char *at, const char *ite
             at = pass_captured(search, at, &item);
         } else {
             const char *end = end_of_item(search, item);
-            if (end < search->pattern_end && memchr("?*+-", *end, 4) != NULL)
+            if (end < search->pattern_end && (*end == '?' || *end == '*' || *end == '+' || *end == '-'))
                 return match_repeated(search, at, item, end);
             at = fits_at(search, at, item, end) ? at + 1 : NULL;
             item = end;

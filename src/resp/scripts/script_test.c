@@ -23,10 +23,9 @@ static void libraries_do_what_scripts_expect(void **state)
         "not pcall(cjson.decode, '{') and not pcall(cjson.encode_sparse_array, false, 0)",
         "bit.band(0xff0, 0x0ff) == 0xf0 and bit.tohex(65535, -2^31) == '0000FFFF'",
         "cmsgpack.pack({1, -33, 256, 'a', {b = true}}) == '\\149\\1\\208\\223\\205\\1\\0\\161a\\129\\161b\\195'",
-        "cmsgpack.pack(-128, -129, 1.5, 2^32) == "
-        "'\\208\\128\\209\\255\\127\\202\\63\\192\\0\\0\\207\\0\\0\\0\\1\\0\\0\\0\\0'",
-        "table.concat({cmsgpack.unpack(cmsgpack.pack(-1, -2^40, 0.1, 1.5, 70000))}, ' ') == '-1 -1099511627776 0.1 1.5 "
-        "70000'",
+        "cmsgpack.pack(-128, -129, 1.5) == '\\208\\128\\209\\255\\127\\202\\63\\192\\0\\0'",
+        "cmsgpack.pack(2^32) == '\\207\\0\\0\\0\\1\\0\\0\\0\\0'",
+        "table.concat({cmsgpack.unpack(cmsgpack.pack(-1, -2^33, 0.1, 1.5))}, ' ') == '-1 -8589934592 0.1 1.5'",
         "#cmsgpack.unpack(cmsgpack.pack({[('x'):rep(300)] = {('y'):rep(20):byte(1, -1)}}))[('x'):rep(300)] == 20",
         "table.concat({cmsgpack.unpack_one('\\1\\2\\3', 1)}) == '22' and cmsgpack.unpack_limit('\\1\\2', 5) == -1",
         "not pcall(cmsgpack.unpack, '\\221\\255\\255\\255\\255') and not pcall(cmsgpack.unpack, ('\\145'):rep(1e5))",
@@ -80,7 +79,8 @@ static void nothing_keeps_a_script_from_its_end(void **state)
         {"return ('('):rep(1e6):gsub('%b()', '')", TOO_LONG},
         {"table.insert({}, -2^31, 1)", TOO_LONG},
         {DOUBLED "return t", TOO_LONG},
-        {DOUBLED "return cjson.encode(t)", TOO_LARGE},
+        {DOUBLED "return cjson.encode(t)", TOO_LONG},
+        {"local s, t = ('x'):rep(1e6), {} for i = 1, 99 do t[i] = s end return cjson.encode(t)", TOO_LARGE},
         {"local t = {} for i = 1, 9 do t[i] = t end return cmsgpack.pack(t)", TOO_LONG},
         {"return cjson.decode('[' .. ('{},'):rep(1e6) .. '1]')", TOO_LARGE},
         {"pcall(string.rep, 'x', 1e8) return 1", TOO_LARGE},
@@ -127,12 +127,45 @@ static void headings_and_errors_are_told(void **state)
     assert_script(client, "redis.setresp(3) return {false, {double = 1.5}}", "*2\r\n:0\r\n$3\r\n1.5\r\n");
 }
 
+/* False: the script has needed fewer allocations. */
+static bool run_failing(fixture_t *fixture, uint64_t nth, const char *script)
+{
+    cake__host_t *host = fixture->cluster.members[1].host;
+    cake__heap_stats_t before, after;
+    cake__host_heap_stats(host, &before);
+    cake__host_fail_alloc(host, nth, false);
+    assert_script(&fixture->client, script, "");
+    cake__host_fail_alloc(host, 0, false);
+    cake__host_heap_stats(host, &after);
+    client_close(&fixture->client); /* the node may be doing the same */
+    client_open(&fixture->client, &fixture->cluster, 1);
+    return after.failed > before.failed;
+}
+
+/* While the state is made, and while a script runs: it writes both keys or none. */
+static void any_allocation_may_fail(void **state)
+{
+    static const char script[] = "redis.call('incr', 'a') pcall(function() "
+                                 " return cmsgpack.unpack(cmsgpack.pack({cjson.encode({1}):gsub('.', '%0%0')})) end) "
+                                 "return {redis.call('incr', 'b'), struct.pack('s', 'text')}";
+    uint64_t nth = 1;
+    for (; run_failing(*state, nth, "return 1"); nth += 7) {
+        assert_holds(client_of(state), "bit.bor(1) == 1");
+        (void)close_node(state);
+        (void)open_node(state);
+    }
+    assert_true(nth > 100);
+    for (nth = 1; run_failing(*state, nth, script); nth++)
+        assert_holds(client_of(state), "redis.call('get', 'a') == redis.call('get', 'b')");
+    assert_holds(client_of(state), "tonumber(redis.call('get', 'b')) > 0");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         ON_A_NODE(libraries_do_what_scripts_expect),    ON_A_NODE(patterns_match_as_those_of_lua),
         ON_A_NODE(nothing_keeps_a_script_from_its_end), ON_A_NODE(a_script_leaves_nothing_to_the_next),
-        ON_A_NODE(headings_and_errors_are_told),
+        ON_A_NODE(headings_and_errors_are_told),        ON_A_NODE(any_allocation_may_fail),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -6,6 +6,7 @@
 #include "resp/server.h"
 
 #define STEPS_MAX   20000000u /* more than there are in 50 ms: where time stands still, these end a script */
+#define STEPS_SURE  5000u     /* these it gets, also where the machine or its disk stalls */
 #define LOOK_AFTER  2000u     /* steps */
 #define HOOK_AFTER  200       /* instructions */
 #define HOOK_LARGE  8         /* the same, while there are large blocks */
@@ -49,7 +50,7 @@ static void note_problem(cake__scripts_t *scripts, const char *problem)
 static void note_steps(cake__scripts_t *scripts, uint64_t steps)
 {
     scripts->steps += steps;
-    if (scripts->steps < scripts->looks_at)
+    if (scripts->steps < scripts->looks_at || scripts->steps < STEPS_SURE)
         return;
     scripts->looks_at = scripts->steps + LOOK_AFTER;
     if (scripts->steps > STEPS_MAX || cake__now_ns(scripts->call->plan->store->env) > scripts->until_ns)
@@ -283,8 +284,7 @@ static void set_limits(cake__scripts_t *scripts, cake__resp_call_t *call)
 {
     scripts->call = call;
     scripts->version = 2;
-    scripts->steps = 0;
-    scripts->looks_at = LOOK_AFTER;
+    scripts->steps = scripts->looks_at = 0;
     scripts->until_ns = cake__deadline_ns(call->plan->store->env, CAKE__SCRIPT_MS);
     scripts->bytes_max = scripts->bytes + CAKE__SCRIPT_BYTES;
     scripts->only_reads = scripts->is_loading = scripts->is_elsewhere = scripts->is_in_cjson = false;
