@@ -86,6 +86,21 @@ static void check_setting(const cake__ledger_t *ledger, uint32_t place, uint32_t
     }
 }
 
+/* The value shows all that is in the sum, but for what has failed, and what settings have seen. */
+cake_hlc_t cake__counts_since(const cake__ledger_t *ledger, const cake__act_t *addition, int64_t value)
+{
+    cake_hlc_t since = addition->least;
+    for (uint32_t i = 0; i < ledger->count; i++) {
+        const cake__act_t *act = &ledger->acts[i];
+        if (act->place == addition->place && (act->kind == CAKE__ACT_SET || act->kind == CAKE__ACT_UNSET))
+            return 0;
+        if (act->kind == CAKE__ACT_ADD && act->place == addition->place && act->node_id == addition->node_id &&
+            ((value & cake__addition(act->number)) != 0 || act->fate != CAKE__IS_DONE))
+            since = cake__min_u64(since, act->least);
+    }
+    return since - 1;
+}
+
 /* An end takes all that is older, or nothing. */
 static cake_hlc_t oldest_shown(const cake__ledger_t *ledger, uint32_t place, int64_t value)
 {

@@ -243,8 +243,10 @@ static void on_counted(const cake_result_t *result, int64_t value, void *arg)
 {
     const ask_t *ask = arg;
     bool was_there = result->err != 0 || result->timestamp != 0;
-    (void)value;
-    if (ask->node->trial->kinds->acts[ask->act].kind == CAKE__ACT_UNSET && !was_there)
+    cake__act_t *act = &ask->node->trial->kinds->acts[ask->act];
+    if (act->kind == CAKE__ACT_ADD && result->err == 0)
+        act->since = cake__counts_since(&ask->node->trial->kinds->ledger, act, value);
+    if (act->kind == CAKE__ACT_UNSET && !was_there)
         end_act(arg, CAKE_ENOTFOUND, 0);
     else
         end_act(arg, result->err, result->timestamp);
@@ -348,6 +350,13 @@ static int call(ask_t *ask, const cake__act_t *act, cake_consistency_t level)
 
 /* ---- acts ---------------------------------------------------------------------------------------------------------*/
 
+/* It takes many acts on one counter until some node adds to it after an end that another one has put off. So some
+ * runs have node 1 put off what the others end, without drops and settings, which would take what shows that. */
+static bool is_about_ends(const struct cake__kinds *kinds)
+{
+    return (kinds->allowed >> CAKE__ACT_END & 1) != 0 && (kinds->allowed >> CAKE__ACT_DROP & 1) == 0;
+}
+
 static uint64_t draw_ttl(cake__trial_t *trial)
 {
     switch (below(trial, 5)) {
@@ -386,7 +395,11 @@ static void act_on(cake__trial_node_t *node, uint32_t place)
 {
     cake__trial_t *trial = node->trial;
     struct cake__kinds *kinds = trial->kinds;
-    const cake__act_kind_t kind = draw_act(trial, place);
+    cake__act_kind_t kind = draw_act(trial, place);
+    if (is_about_ends(kinds) && (kind == CAKE__ACT_SET || kind == CAKE__ACT_UNSET))
+        kind = node->id == 1 ? CAKE__ACT_END : CAKE__ACT_COUNT;
+    if (is_about_ends(kinds) && kind == CAKE__ACT_END && node->id != 1 && below(trial, 3) != 0)
+        kind = CAKE__ACT_COUNT; /* to end what is over makes that final */
     const cake_consistency_t level = below(trial, 2) == 0 ? CAKE_NONE : CAKE_QUORUM;
     if (kind == CAKE__ACT_COUNT || kinds->ledger.count == ACTS_MAX)
         return;
@@ -404,6 +417,8 @@ static void act_on(cake__trial_node_t *node, uint32_t place)
                          .knew = cake__cleared_below(node->store, cake__slice_str(space_of(place)))};
     if (kind == CAKE__ACT_PUT || kind == CAKE__ACT_EXTEND || kind == CAKE__ACT_END)
         act->ttl_ms = draw_ttl(trial);
+    if (kind == CAKE__ACT_END && is_about_ends(kinds))
+        act->ttl_ms = node->id == 1 ? LONG_MS : 1 + below(trial, SHORT_MS);
     if (kind == CAKE__ACT_ADD)
         act->number = kinds->additions[place]++;
     if (kind == CAKE__ACT_SET)
@@ -539,13 +554,6 @@ static void read(cake__trial_node_t *node, uint32_t place)
 
 /* ---- clients ------------------------------------------------------------------------------------------------------*/
 
-/* It takes many acts on one counter until some node adds to it after an end that another one has put off. Drops would
- * take what shows that. */
-static bool is_about_ends(const struct cake__kinds *kinds)
-{
-    return (kinds->allowed >> CAKE__ACT_END & 1) != 0 && (kinds->allowed >> CAKE__ACT_DROP & 1) == 0;
-}
-
 static void choose_busy(cake__trial_t *trial)
 {
     struct cake__kinds *kinds = trial->kinds;
@@ -563,7 +571,8 @@ static void on_client(void *arg)
     if (node == NULL || node->waiting != 0)
         return;
     choose_busy(trial);
-    uint32_t place = below(trial, 2) == 0 ? trial->kinds->busy : (uint32_t)below(trial, CAKE__KIND_PLACES);
+    uint32_t place = below(trial, is_about_ends(trial->kinds) ? 8 : 2) != 1 ? trial->kinds->busy
+                                                                            : (uint32_t)below(trial, CAKE__KIND_PLACES);
     if (below(trial, 2) == 0)
         read(node, place);
     else

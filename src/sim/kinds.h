@@ -63,6 +63,7 @@ typedef struct cake__act {
     uint32_t number;        /* ADD, SET: which one of this counter */
     uint64_t saw;           /* SET, UNSET: a bit for each addition that its node knew */
     cake_hlc_t knew;        /* ADD: the last drop that its node knew, and what came after it */
+    cake_hlc_t since;       /* ADD: the sum that its node keeps it in has not begun before */
 } cake__act_t;
 
 typedef struct cake__ledger {
@@ -121,6 +122,9 @@ void cake__ledger_check(const cake__ledger_t *ledger, uint32_t place, const cake
                         const cake__viewer_t *viewer, char why[160]);
 void cake__counts_check(const cake__ledger_t *ledger, uint32_t place, int64_t value, const cake__viewer_t *viewer,
                         char why[160]);
+
+/* For `since` of an addition that has ended with this value. */
+cake_hlc_t cake__counts_since(const cake__ledger_t *ledger, const cake__act_t *addition, int64_t value);
 
 /* Additions are of different powers of two, and settings of small numbers: so a value tells which ones it has. */
 static inline int64_t cake__addition(uint32_t number)

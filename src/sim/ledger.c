@@ -91,7 +91,7 @@ bool cake__may_have_ended(const cake__ledger_t *ledger, const cake__act_t *writt
         uint64_t earliest_ms = cake_hlc_unix_ms(act->least) + act->ttl_ms;
         bool is_put_off = viewer->oldest != 0 && cake_hlc_unix_ms(viewer->oldest) < earliest_ms;
         if (is_end(act, written->place) && earliest_ms <= viewer->now_ms && !is_put_off &&
-            (written->kind == CAKE__ACT_ADD || cake_hlc_unix_ms(written->least) <= latest_end_ms(act)))
+            cake_hlc_unix_ms(written->kind == CAKE__ACT_ADD ? written->since : written->least) <= latest_end_ms(act))
             return true;
     }
     return false;
