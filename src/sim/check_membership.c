@@ -18,12 +18,13 @@ static bool is_calm(const cake__trial_t *trial)
 }
 
 /* This node was refused for its id. If it had replaced a process that stood still, that is wrong, unless this node was
- * away itself, or all others were. */
+ * away itself, or all others were. If the old process was back before anybody had heard of this one, it has replaced
+ * nobody. */
 void cake__check_refusal(const cake__trial_node_t *node)
 {
     cake__trial_t *trial = node->trial;
     uint32_t excuses = CAKE_SIM_PARTITION | CAKE_SIM_CRASH | CAKE_SIM_STOP | CAKE_SIM_FORGET;
-    if (trial->replaced != NULL && node->pauses == 0 && (trial->plan.kinds & excuses) == 0)
+    if (trial->was_replaced_in_time && node->pauses == 0 && (trial->plan.kinds & excuses) == 0)
         cake__violation(trial, "membership", "node %u gives way to the process that it has replaced", node->id);
 }
 
@@ -34,6 +35,9 @@ void cake__check_membership_change(cake__trial_node_t *node, cake_membership_kin
     if (member->node_id == 0 || member->node_id > trial->node_count)
         return;
     const cake__trial_node_t *subject = trial->nodes[member->node_id - 1];
+    const cake__trial_node_t *old = trial->replaced;
+    if (old != NULL && old->is_paused && old->id == subject->id && node != subject && kind == CAKE_MEMBER_JOINED)
+        trial->was_replaced_in_time |= strcmp(member->address, subject->address) == 0;
     if (!trial->was_taken_over && trial->impostor_address[0] != '\0' && node != trial->replaced &&
         strcmp(member->address, trial->impostor_address) == 0) {
         cake__note_of(node, CAKE__MARK_EVENT, "takes the second node %u for the first", subject->id);

@@ -457,6 +457,7 @@ struct cake_sim {
     cake_log_t log;
     cake__trial_node_t *nodes[CAKE__TRIAL_NODES_MAX];
     cake__trial_node_t *replaced; /* a process that was replaced while it stood still; or NULL */
+    bool was_replaced_in_time;    /* a member had heard of the new process before the old one went on */
     cake__host_t *impostor;       /* the host of a second node with an id that is taken; NULL: none */
     cake_node_t *impostor_node;
     cake_store_t *impostor_store;
