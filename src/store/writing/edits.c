@@ -88,6 +88,7 @@ static int copy_documents(cake__write_call_t *write, const char *keyspace, const
     for (size_t i = 0; i < write->count; i++) {
         cake__write_item_t *item = &write->items[i];
         const cake_edit_t edit = edit_at(documents, i);
+        const cake__edit_terms_t terms = terms_at(documents, i);
         at = copy_slice(at, cake_key_slice(&edit.key), &item->value.key);
         uint8_t *head = at;
         at = copy_slice(at + head_len(documents, i, &edit), value_of(&edit), &item->value.value);
@@ -96,11 +97,11 @@ static int copy_documents(cake__write_call_t *write, const char *keyspace, const
         if (item->value.expires)
             cake__deadline_put(head, 0, 0);
         if (head_len(documents, i, &edit) > CAKE__DEADLINE_BYTES)
-            cake__deadline_add_lineage(head, &documents->terms[i].lineage);
+            cake__deadline_add_lineage(head, &terms.lineage);
         item->ttl_ms = edit.ttl_ms;
-        item->ends_ms = terms_at(documents, i).ends_ms;
-        item->extended = terms_at(documents, i).extended;
-        item->as_of = terms_at(documents, i).as_of;
+        item->ends_ms = terms.ends_ms;
+        item->extended = terms.extended;
+        item->as_of = terms.as_of;
         write->has_deadlines |= item->value.expires;
         item->is_wipe = cake__is_wipe(&item->value);
         write->clears |= item->is_wipe;
