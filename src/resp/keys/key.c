@@ -208,7 +208,8 @@ void cake__keys_walk(cake__plan_t *plan, cake__cursor_t *cursor, size_t most, ui
     cake__cursor_t whole = {0};
     walk_t walk = {plan, cursor != NULL ? cursor : &whole, cake_hlc_from_parts(since_ms, 0), fn, arg};
     bool may_pause = plan->may_pause;
+    size_t planned = plan->count;
     plan->may_pause = false; /* the cursor would be behind a key that was not told */
     cake__plan_scan(plan, &(cake__range_t){.most = most, .keys_only = true}, walk.cursor, on_record, &walk);
-    plan->may_pause = may_pause && plan->count == 0;
+    plan->may_pause = may_pause && plan->count == planned;
 }

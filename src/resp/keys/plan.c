@@ -94,7 +94,8 @@ cake__found_t cake__found_planned(const cake__planned_t *planned)
                            .value = planned->value,
                            .expires_ms = planned->expires_ms,
                            .hlc = planned->as_of != 0 ? planned->as_of : CAKE__PLANNED,
-                           .dot = planned->extended};
+                           .dot = planned->extended,
+                           .lineage = planned->lineage};
 }
 
 cake__found_t cake__found_stored(const cake_doc_t *doc)
@@ -103,7 +104,8 @@ cake__found_t cake__found_stored(const cake_doc_t *doc)
                            .value = cake_doc_value(doc),
                            .expires_ms = cake_doc_expires(doc),
                            .hlc = cake_doc_timestamp(doc),
-                           .dot = cake_doc_dot(doc)};
+                           .dot = cake_doc_dot(doc),
+                           .lineage = cake__doc_next_lineage(doc, 0)};
 }
 
 bool cake__plan_get(cake__plan_t *plan, cake_slice_t key, cake__found_t *out)
@@ -213,7 +215,12 @@ void cake__plan_delete(cake__plan_t *plan, cake_slice_t key)
 /* One that is planned itself is just planned anew. */
 void cake__plan_extend(cake__plan_t *plan, const cake__found_t *found, uint64_t expires_ms)
 {
-    add(plan, found->key, &(cake__planned_t){.value = found->value, .expires_ms = expires_ms, .extended = found->dot});
+    cake__lineage_t lineage = found->lineage;
+    if (found->hlc != CAKE__PLANNED) /* only now is the time known */
+        lineage = cake__lineage_next(lineage, found->dot, found->expires_ms, cake__wall_ms(plan->store->env));
+    add(plan, found->key,
+        &(cake__planned_t){
+            .value = found->value, .expires_ms = expires_ms, .extended = found->dot, .lineage = lineage});
 }
 
 static void forget_edits(cake__plan_t *plan, cake_slice_t prefix)
@@ -253,8 +260,10 @@ int cake__plan_write(cake__plan_t *plan, cake_consistency_t level, cake_done_fn 
     size_t count = 0;
     for (cake__list_t *link = plan->edits.next; link != &plan->edits; link = link->next) {
         const cake__planned_t *planned = planned_of(link);
-        terms[count] = (cake__edit_terms_t){
-            .extended = planned->extended, .as_of = planned->as_of, .ends_ms = planned->expires_ms};
+        terms[count] = (cake__edit_terms_t){.extended = planned->extended,
+                                            .lineage = planned->lineage,
+                                            .as_of = planned->as_of,
+                                            .ends_ms = planned->expires_ms};
         edits[count++] = (cake_edit_t){.key = cake_key_bytes(planned->place.name.data, planned->place.name.len),
                                        .value = planned->value.data,
                                        .len = planned->value.len,

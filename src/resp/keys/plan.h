@@ -29,6 +29,7 @@ typedef struct cake__found {
     uint64_t expires_ms; /* Unix; 0: never */
     cake_hlc_t hlc;
     cake_dot_t dot;
+    cake__lineage_t lineage; /* of an extension of it */
 } cake__found_t;
 
 /* How far a scan has come. Zeroes: it has not begun. */

@@ -12,7 +12,8 @@ typedef struct cake__planned {
     cake_slice_t value;
     uint64_t expires_ms;
     cake_dot_t extended; /* seq 0: this is no extension */
-    cake_hlc_t as_of;    /* of a wipe; 0: it is as of its own stamp */
+    cake__lineage_t lineage;
+    cake_hlc_t as_of; /* of a wipe; 0: it is as of its own stamp */
     bool is_delete;
 } cake__planned_t;
 
