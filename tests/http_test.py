@@ -7,7 +7,9 @@ import http.client
 import json
 import os
 import signal
+import socket
 import sqlite3
+import struct
 import sys
 import time
 import urllib.parse
@@ -629,6 +631,42 @@ def test_bulk_writes_take_no_conditions(cluster):
         answer = node.ask("POST", "/kv/books", b'{"key":"x","value":"2"}\n', {name: value})
         assert (answer.status, answer.code) == (400, "invalid_argument")
     assert node.get("books", "x").body == b"1"
+
+
+def test_writes_that_come_together_get_their_own_answers(cluster):
+    node = cluster.add("--storage", "memory")
+
+    def write(key):
+        """Several requests at once; then one more, whose answer is not waited for."""
+        heads = [f"PUT /kv/a/{key} HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n{condition}\r\n{value}" for value, condition in
+                 enumerate(("If-Match: *\r\n", "If-None-Match: *\r\n", "If-Match: *\r\n", "If-None-Match: *\r\n"))]
+        with node.connect() as connection, connection.makefile("rb") as answers:
+            connection.sendall("".join(heads).encode())
+            for status in (b"409", b"200", b"200", b"409"):
+                assert answers.readline().split()[1] == status
+                body = json.loads(answers.read(int(http.client.parse_headers(answers)["Content-Length"])))
+                assert status != b"200" or (body["keyspace"], body["key"]) == ("a", key)
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+            connection.sendall(b"PUT /kv/gone/x HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\n1")
+    keys = [f"k{number}" for number in range(64)]
+    with concurrent.futures.ThreadPoolExecutor(16) as pool:
+        list(pool.map(write, keys))
+    lines = [json.loads(line) for line in node.ask("GET", "/kv/a?values=1").body.splitlines()]
+    assert {line["key"]: line["value"] for line in lines} == dict.fromkeys(keys, "2")
+
+
+def test_a_write_waits_for_a_node_that_the_last_one_did_not_need(cluster):
+    one = cluster.add("--storage", "memory")
+    assert one.put("a", "alone", b"1", "all").status == 200
+    two = cluster.add("--storage", "memory")
+    cluster.wait_whole()
+    two.process.send_signal(signal.SIGSTOP)
+    with concurrent.futures.ThreadPoolExecutor(4) as pool:
+        writes = [pool.submit(one.put, "a", str(number), b"2", "all") for number in range(4)]
+        wait_for("the documents here", lambda: all(one.get("a", str(number)).status == 200 for number in range(4)))
+        were_answered = any(write.done() for write in writes)
+        two.process.send_signal(signal.SIGCONT)
+        assert not were_answered and [write.result().status for write in writes] == [200] * 4
 
 
 sys.exit(main(globals()))

@@ -6,6 +6,7 @@
 #include <netdb.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <sched.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -106,6 +107,7 @@ static void connection_changed(void *cls, struct MHD_Connection *handle, void **
         if (connection != NULL) {
             connection->socket = MHD_get_connection_info(handle, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd;
             connection->since_ms = monotonic_ms();
+            pthread_mutex_init(&connection->lock, NULL);
             notice_silence(connection->socket, http->options.idle_s);
             connection->next = http->connections;
             if (connection->next != NULL)
@@ -122,6 +124,7 @@ static void connection_changed(void *cls, struct MHD_Connection *handle, void **
             connection->next->previous = connection->previous;
         http->connection_count--;
         http_accept_wake(http);
+        pthread_mutex_destroy(&connection->lock);
         free(connection);
     }
     pthread_mutex_unlock(&http->lock);
@@ -146,13 +149,15 @@ static void cut_idle_connections(http_t *http)
     uint64_t now_ms = monotonic_ms();
     pthread_mutex_lock(&http->lock);
     for (connection_t *connection = http->connections; connection != NULL; connection = connection->next) {
+        pthread_mutex_lock(&connection->lock);
         bool is_over = connection->request != NULL ? is_given_up(connection)
-                                                   : now_ms - connection->since_ms >= 2000u * http->options.idle_s;
-        if (!is_over)
-            continue;
-        shutdown(connection->socket, SHUT_RDWR);
-        connection->since_ms = now_ms;
-        atomic_fetch_add(&http->connections_cut, 1);
+                                                   : now_ms >= connection->since_ms + 2000u * http->options.idle_s;
+        if (is_over) {
+            shutdown(connection->socket, SHUT_RDWR);
+            connection->since_ms = now_ms;
+            atomic_fetch_add(&http->connections_cut, 1);
+        }
+        pthread_mutex_unlock(&connection->lock);
     }
     pthread_mutex_unlock(&http->lock);
 }
@@ -257,6 +262,17 @@ enum MHD_Result request_handle(void *cls, struct MHD_Connection *handle, const c
                                const char *version, const char *data, size_t *len, void **own);
 void request_completed(void *cls, struct MHD_Connection *handle, void **own, enum MHD_RequestTerminationCode code);
 
+/* Reads of a disk keep their thread waiting. Without one, threads beyond the processors only take turns, each with
+ * fewer requests for being woken. */
+static unsigned count_threads(const http_t *http)
+{
+    cpu_set_t usable;
+    if (!http->is_in_memory || sched_getaffinity(0, sizeof(usable), &usable) != 0)
+        return HTTP_THREADS;
+    unsigned count = (unsigned)CPU_COUNT(&usable);
+    return count < 2 ? 2 : count < HTTP_THREADS ? count : HTTP_THREADS;
+}
+
 struct MHD_Daemon *http_start_daemon(http_t *http, const http_certificate_t *certificate)
 {
     bool is_plain = certificate->chain == NULL;
@@ -266,7 +282,7 @@ struct MHD_Daemon *http_start_daemon(http_t *http, const http_certificate_t *cer
                      MHD_USE_ERROR_LOG;
     return MHD_start_daemon(
         flags | (is_plain ? 0 : MHD_USE_TLS), 0, NULL, NULL, request_handle, http, MHD_OPTION_EXTERNAL_LOGGER,
-        log_of_daemon, http, MHD_OPTION_THREAD_POOL_SIZE, HTTP_THREADS, MHD_OPTION_CONNECTION_LIMIT, connections,
+        log_of_daemon, http, MHD_OPTION_THREAD_POOL_SIZE, count_threads(http), MHD_OPTION_CONNECTION_LIMIT, connections,
         MHD_OPTION_CONNECTION_TIMEOUT, http->options.idle_s, MHD_OPTION_CONNECTION_MEMORY_LIMIT,
         (size_t)HTTP_CONNECTION_MEMORY, MHD_OPTION_UNESCAPE_CALLBACK, keep_escapes, http, MHD_OPTION_URI_LOG_CALLBACK,
         request_new, http, MHD_OPTION_NOTIFY_COMPLETED, request_completed, http, MHD_OPTION_NOTIFY_CONNECTION,
@@ -289,6 +305,7 @@ int http_start(const http_options_t *options, int socket, http_t **out)
     http_address(socket, address);
     snprintf(http->address, sizeof(http->address), "%s%s", options->certificate.chain == NULL ? "" : "https://",
              address);
+    http->is_in_memory = strcmp(options->storage_name, "memory") == 0;
     http->started_ms = monotonic_ms();
     http->node_id = cake_node_id(options->node);
     pthread_condattr_t monotonic;
@@ -297,7 +314,10 @@ int http_start(const http_options_t *options, int socket, http_t **out)
     pthread_mutex_init(&http->lock, NULL);
     pthread_mutex_init(&http->daemon_lock, NULL);
     pthread_mutex_init(&http->counted_lock, NULL);
+    pthread_mutex_init(&http->gather_lock, NULL);
     pthread_cond_init(&http->tick_wake, &monotonic);
+    for (size_t i = 0; i < HTTP_GATHER_ENDS; i++)
+        pthread_cond_init(&http->gather_ends[i], &monotonic);
     pthread_cond_init(&http->has_ended, NULL);
     pthread_condattr_destroy(&monotonic);
 
@@ -350,9 +370,11 @@ bool http_is_drained(http_t *http)
     uint64_t now_ms = monotonic_ms();
     bool is_drained = true;
     pthread_mutex_lock(&http->lock);
-    for (const connection_t *connection = http->connections; connection != NULL; connection = connection->next) {
+    for (connection_t *connection = http->connections; connection != NULL; connection = connection->next) {
+        pthread_mutex_lock(&connection->lock);
         bool is_working = connection->request != NULL && !atomic_load(&connection->request->is_waiting);
-        is_drained = is_drained && !is_working && now_ms - connection->since_ms >= QUIET_MS;
+        is_drained = is_drained && !is_working && now_ms >= connection->since_ms + QUIET_MS;
+        pthread_mutex_unlock(&connection->lock);
     }
     pthread_mutex_unlock(&http->lock);
     return is_drained;
@@ -392,10 +414,13 @@ void http_stop(http_t *http)
     assert(http->watchers == NULL);
     counters_free(http);
     pthread_cond_destroy(&http->tick_wake);
+    for (size_t i = 0; i < HTTP_GATHER_ENDS; i++)
+        pthread_cond_destroy(&http->gather_ends[i]);
     pthread_cond_destroy(&http->has_ended);
     pthread_mutex_destroy(&http->lock);
     pthread_mutex_destroy(&http->daemon_lock);
     pthread_mutex_destroy(&http->counted_lock);
+    pthread_mutex_destroy(&http->gather_lock);
     if (http->accept_wake >= 0)
         close(http->accept_wake);
     cake_users_release(http->users);

@@ -2,7 +2,8 @@
  *
  * A few threads of libmicrohttpd run all requests. A request that has to wait for other nodes is suspended, until the
  * store calls back on the node's loop, which resumes it. So thousands of requests can wait without a thread. Reads of
- * this node's own storage run on the request's thread. With a certificate the server speaks only HTTPS.
+ * this node's own storage run on the request's thread, and small writes to memory go to the loop together
+ * (http_gather.c). With a certificate the server speaks only HTTPS.
  *
  * These are limited: connections, the size of a body, all bodies together, watchers and what waits for each, and the
  * time that a connection may be idle or slow. */

@@ -161,6 +161,11 @@ enum MHD_Result request_text(request_t *request, unsigned status, const char *ty
     return respond_with_text(request, status, type, text, 0);
 }
 
+enum MHD_Result request_stamped(request_t *request, text_t *json, cake_hlc_t stamp)
+{
+    return respond_with_text(request, 200, "application/json", json, stamp);
+}
+
 enum MHD_Result request_json(request_t *request, unsigned status, json_t *body, cake_hlc_t stamp)
 {
     text_t text = TEXT_INIT(0);

@@ -9,6 +9,7 @@
 #include <string.h>
 
 #define STAMP_OF_NONE 1u /* no document has it */
+#define TAG_MAX       64u
 
 static cake_key_t key_of(const request_t *request)
 {
@@ -120,33 +121,40 @@ static enum MHD_Result answer_write(request_t *request)
         return request_answer_error(request);
     char stamp[CAKE_HLC_TEXT_MAX];
     cake_hlc_format(request->answer.timestamp, stamp, sizeof(stamp));
-    json_t *body = json_pack("{s:s,s:s}", "keyspace", request->keyspace, "timestamp", stamp);
+    text_t body = TEXT_INIT(0); /* a tree of JSON would take longer than the write */
+    text_add(&body, "{\"keyspace\":");
+    text_json_bytes(&body, cake_slice_str(request->keyspace));
+    text_add(&body, ",\"timestamp\":\"");
+    text_add(&body, stamp);
+    text_add(&body, request->key_len + request->collection_len > 0 ? "\",\"key\":" : "\"");
     if (request->key_len > 0)
-        json_object_set_new(body, "key", bytes_to_json(request->key, request->key_len));
+        text_json_bytes(&body, (cake_slice_t){request->key, request->key_len});
     else if (request->collection_len > 0) /* it was cleared; else the keyspace was dropped */
-        json_object_set_new(body, "key", bytes_to_json(request->collection, request->collection_len));
-    return request_json(request, 200, body, request->answer.timestamp);
+        text_json_bytes(&body, (cake_slice_t){request->collection, request->collection_len});
+    text_add(&body, "}\n");
+    return request_stamped(request, &body, request->answer.timestamp);
 }
 
-static enum MHD_Result start_write(request_t *request, bool is_delete)
+int kv_write(request_t *request, cake_done_fn done)
 {
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
     const cake_edit_t edit = {.key = key_of(request),
                               .value = request->body.len == 0 ? "" : request->body.data,
                               .len = request->body.len,
-                              .is_delete = is_delete,
+                              .is_delete = request->method == METHOD_DELETE,
                               .has_condition = request->has_expected,
                               .expected = request->expected,
                               .ttl_ms = request->ttl_ms};
     options.level = request->level;
-    request_suspend(request);
-    int err = request->route->collection != COLLECTION_NONE
-                  ? collection_write(request, &edit, &options)
-                  : cake_store_write_async(request->http->options.store, request->keyspace, &edit, 1, &options,
-                                           request_done, request);
-    if (err != 0)
-        request_not_started(request, err);
-    return MHD_YES;
+    if (request->route->collection != COLLECTION_NONE)
+        return collection_write(request, &edit, &options);
+    return cake_store_write_async(request->http->options.store, request->keyspace, &edit, 1, &options, done, request);
+}
+
+static void on_written(const cake_result_t *result, void *arg)
+{
+    gather_learn(arg, result);
+    request_done(result, arg);
 }
 
 /* NULL: nothing. */
@@ -161,21 +169,23 @@ static const char *what_is_wrong_with_body(const request_t *request)
     return NULL;
 }
 
-enum MHD_Result kv_put(request_t *request)
+enum MHD_Result kv_change(request_t *request)
 {
-    const char *wrong = request->is_started ? NULL : what_is_wrong_with_body(request);
+    const char *wrong =
+        request->is_started || request->method == METHOD_DELETE ? NULL : what_is_wrong_with_body(request);
     if (wrong != NULL)
         return request_error(request, CAKE_EINVAL, wrong);
+    if (gather_suspends(request))
+        return MHD_YES;
     if (request->is_started && !is_to_be_tried_again(request))
         return answer_write(request);
-    return start_write(request, false);
-}
-
-enum MHD_Result kv_delete(request_t *request)
-{
-    if (request->is_started && !is_to_be_tried_again(request))
-        return answer_write(request);
-    return start_write(request, true);
+    if (request->route->collection == COLLECTION_NONE && gather_add(request))
+        return MHD_YES;
+    request_suspend(request);
+    int err = kv_write(request, on_written);
+    if (err != 0)
+        request_not_started(request, err);
+    return MHD_YES;
 }
 
 /* Only the time to live can be changed so far. Without one the answer is that of version 0.1.0. */
@@ -236,12 +246,27 @@ static void free_doc(void *doc)
     cake_doc_free(doc);
 }
 
-/* The version's own name: two writes may share a stamp, never stamp and dot. */
-static void format_tag(const cake_doc_t *doc, char *out, size_t size)
+/* As many digits as it takes, and `least` in any case. Returns their end. */
+static char *write_hex(char *out, uint64_t number, unsigned least)
+{
+    unsigned count = least;
+    while (count < 16 && number >> 4 * count != 0)
+        count++;
+    while (count-- > 0)
+        *out++ = "0123456789abcdef"[number >> 4 * count & 15];
+    return out;
+}
+
+/* The version's own name: two writes may share a stamp, never stamp and dot. Without snprintf, which is slow. */
+static void format_tag(const cake_doc_t *doc, char out[TAG_MAX])
 {
     cake_dot_t dot = cake_doc_dot(doc);
-    snprintf(out, size, "\"%016llx-%016llx-%llx\"", (unsigned long long)cake_doc_timestamp(doc),
-             (unsigned long long)dot.actor, (unsigned long long)dot.seq);
+    *out++ = '"';
+    out = write_hex(out, cake_doc_timestamp(doc), 16);
+    *out++ = '-';
+    out = write_hex(out, dot.actor, 16);
+    *out++ = '-';
+    memcpy(write_hex(out, dot.seq, 1), "\"", 2);
 }
 
 static enum MHD_Result wait_or_refuse(request_t *request)
@@ -267,8 +292,8 @@ static enum MHD_Result answer_document(request_t *request)
     cake_slice_t value = cake_doc_value(doc);
     cake_hlc_t stamp = cake_doc_timestamp(doc);
     uint64_t expires_ms = request->answer.expires_ms != 0 ? request->answer.expires_ms : cake_doc_expires(doc);
-    char tag[64];
-    format_tag(doc, tag, sizeof(tag));
+    char tag[TAG_MAX];
+    format_tag(doc, tag);
     const char *known = MHD_lookup_connection_value(request->connection, MHD_HEADER_KIND, "If-None-Match");
     bool is_known = known != NULL && (strcmp(known, "*") == 0 || strstr(known, tag) != NULL);
     if (!is_known && !request_take_room(request, value.len)) {

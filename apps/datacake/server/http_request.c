@@ -23,20 +23,21 @@ void request_completed(void *cls, struct MHD_Connection *handle, void **own, enu
 
 void *request_new(void *cls, const char *uri, struct MHD_Connection *handle)
 {
-    request_t *request = calloc(1, sizeof(*request));
+    size_t uri_size = strlen(uri) + 1;
+    request_t *request = malloc(sizeof(*request) + uri_size);
     if (request == NULL)
         return NULL;
-    request->http = cls;
-    request->connection = handle;
-    request->uri = strdup(uri);
-    request->level = CAKE_QUORUM;
-    request->began_us = monotonic_us();
-    request->body = TEXT_INIT(0);
-    if (request->uri == NULL) {
-        free(request);
-        return NULL;
-    }
+    *request = (request_t){.http = cls, .connection = handle, .level = CAKE_QUORUM, .began_us = monotonic_us()};
+    memcpy(request->uri, uri, uri_size);
     return request;
+}
+
+void request_free(request_t *request)
+{
+    cake_doc_free(request->answer.doc);
+    request_drop_body(request);
+    cake_users_release(request->users);
+    free(request);
 }
 
 void request_refuse(request_t *request, unsigned status, const char *code, const char *format, ...)
@@ -118,6 +119,8 @@ bool request_query_flag(request_t *request, const char *name)
 /* "http://host:port/kv" is "/kv", written as to a proxy. */
 static const char *path_of(const char *target)
 {
+    if (target[0] == '/')
+        return target;
     size_t scheme_len = strncasecmp(target, "http://", 7) == 0 ? 7 : strncasecmp(target, "https://", 8) == 0 ? 8 : 0;
     if (scheme_len == 0)
         return target;
@@ -130,7 +133,7 @@ static bool path_fits(const char *pattern, const char *path, cake_slice_t parts[
 {
     size_t count = 0;
     while (*pattern != 0) {
-        if (strncmp(pattern, "{}", 2) != 0) {
+        if (*pattern != '{') {
             if (*pattern++ != *path++)
                 return false;
             continue;
@@ -418,17 +421,17 @@ static enum MHD_Result request_finish(request_t *request)
 }
 
 /* request: NULL when it has ended. */
-static void set_request(http_t *http, struct MHD_Connection *handle, request_t *request)
+static void set_request(struct MHD_Connection *handle, request_t *request)
 {
     const union MHD_ConnectionInfo *info = MHD_get_connection_info(handle, MHD_CONNECTION_INFO_SOCKET_CONTEXT);
     connection_t *connection = info == NULL ? NULL : info->socket_context;
     if (connection == NULL)
         return;
-    pthread_mutex_lock(&http->lock);
+    pthread_mutex_lock(&connection->lock);
     connection->request = request;
     connection->received = UINT64_MAX;
-    connection->since_ms = monotonic_ms();
-    pthread_mutex_unlock(&http->lock);
+    connection->since_ms = request != NULL ? request->began_us / 1000 : monotonic_ms();
+    pthread_mutex_unlock(&connection->lock);
 }
 
 enum MHD_Result request_handle(void *cls, struct MHD_Connection *handle, const char *url, const char *method,
@@ -438,7 +441,7 @@ enum MHD_Result request_handle(void *cls, struct MHD_Connection *handle, const c
     if (request == NULL)
         return MHD_NO; /* out of memory when it began */
     if (!request->is_begun) {
-        set_request(request->http, handle, request);
+        set_request(handle, request);
         return request_begin(request, method, version);
     }
     /* Nothing is taken then; it comes again after the resume, which only this thread makes happen. is_waiting may
@@ -457,14 +460,11 @@ void request_completed(void *cls, struct MHD_Connection *handle, void **own, enu
     if (request == NULL)
         return;
     *own = NULL;
-    set_request(request->http, handle, NULL);
+    set_request(handle, NULL);
     if (request->route != NULL && request->route->end != NULL)
         request->route->end(request);
-    cake_doc_free(request->answer.doc);
-    request_drop_body(request);
-    cake_users_release(request->users);
-    free(request->uri);
-    free(request);
+    if (!gather_keeps(request))
+        request_free(request);
 }
 
 /* ---- waiting ----------------------------------------------------------------------------------------------------- */
@@ -507,7 +507,9 @@ void request_note(request_t *request, const cake_result_t *result)
         else
             cake_doc_free(result->docs[i]);
     }
-    snprintf(answer->message, sizeof(answer->message), "%s", result->message == NULL ? "" : result->message);
+    answer->message[0] = 0;
+    if (result->err != 0 && result->message != NULL)
+        snprintf(answer->message, sizeof(answer->message), "%s", result->message);
 }
 
 void request_done(const cake_result_t *result, void *arg)

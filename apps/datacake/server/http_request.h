@@ -17,6 +17,7 @@
 #define HTTP_DRAIN_MAX       (64 * MIB) /* so much of a refused body is read, so that the client gets to the answer */
 #define HTTP_QUERY_MAX       8u         /* names in a query */
 #define HTTP_WATCHERS_MAX    64u
+#define HTTP_GATHER_ENDS     16u
 #define HTTP_OLD_MAX         4u
 #define HTTP_COUNTED_MAX     64u /* keyspaces whose counters change */
 #define HTTP_NO_TYPES        "this keyspace has documents whose keys begin with byte FF, and takes no counters or maps"
@@ -76,13 +77,23 @@ typedef struct answer {
     char message[HTTP_MESSAGE_MAX];
 } answer_t;
 
+typedef enum gather_state { GATHER_NONE, GATHER_SENT, GATHER_SUSPENDED, GATHER_LEFT } gather_state_t;
+
+/* A write that goes to the store with others (http_gather.c). */
+typedef struct gather {
+    bool is_used, is_listed; /* only the request's thread looks at these */
+    struct request *next;
+    cake_post_t post;       /* of the first in a list */
+    gather_state_t state;   /* under http->gather_lock, like the next */
+    pthread_cond_t *waiter; /* of the last */
+} gather_t;
+
 typedef struct request {
     http_t *http;
     struct MHD_Connection *connection;
     const route_t *route;
     cake_users_t *users;     /* retained for the next */
     const cake_user_t *user; /* NULL: it may everything */
-    char *uri;               /* as it came, cut into parts at ? and & */
     const char *path;
     struct {
         const char *name, *value;
@@ -120,17 +131,20 @@ typedef struct request {
     struct request *next_for_room;
     uint64_t began_us;  /* monotonic */
     uint64_t paused_ms; /* how long it has waited while its body was under way */
+    gather_t gather;
     answer_t answer;
     int64_t number;          /* of counters */
     struct counted *counted; /* the types of its keyspace, once it has asked for them */
     bool changes_counters;
-    void *own; /* belongs to the route */
+    void *own;  /* belongs to the route */
+    char uri[]; /* as it came, cut into parts at ? and & */
 } request_t;
 
 /* Connections are listed, so that those that never finish a request can be cut. */
 typedef struct connection {
     struct connection *previous, *next;
     int socket;
+    pthread_mutex_t lock;    /* of all below; taken after that of the list */
     struct request *request; /* between its headers and the end of its answer; else NULL */
     uint64_t received;       /* bytes of its body, one tick ago */
     uint64_t since_ms;
@@ -200,6 +214,12 @@ struct http {
     bool is_job_running;  /* a /verify */
     cake_watch_t *membership_watch;
 
+    bool is_in_memory;
+    atomic_bool is_local[CAKE_ALL + 1];           /* the last write at that level needed no other node */
+    pthread_mutex_t gather_lock;                  /* of the next two */
+    pthread_cond_t gather_ends[HTTP_GATHER_ENDS]; /* taken in turn: threads seldom wake each other */
+    unsigned gather_count;
+
     pthread_mutex_t counted_lock; /* of the next two */
     struct counted *counted;
     uint32_t counted_count;
@@ -236,6 +256,7 @@ void http_list_methods(unsigned methods, char out[HTTP_METHODS_MAX]);
 enum MHD_Result request_respond(request_t *request, unsigned status, struct MHD_Response *response, cake_hlc_t stamp);
 enum MHD_Result request_json(request_t *request, unsigned status, json_t *body, cake_hlc_t stamp); /* takes body */
 enum MHD_Result request_text(request_t *request, unsigned status, const char *type, text_t *text); /* takes text */
+enum MHD_Result request_stamped(request_t *request, text_t *json, cake_hlc_t stamp);               /* 200; takes json */
 /* An answer of any length, made as the client reads it. free_arg is called also after an error. */
 enum MHD_Result request_stream(request_t *request, const char *type, MHD_ContentReaderCallback read, void *arg,
                                MHD_ContentReaderFreeCallback free_arg);
@@ -258,6 +279,15 @@ void request_suspend(request_t *request);                           /* before th
 void request_done(const cake_result_t *, void *arg);                /* ...which gets this and the request */
 void request_note(request_t *request, const cake_result_t *result); /* the same, but the request goes on waiting */
 void request_not_started(request_t *request, int err); /* the call itself failed: finish runs again, with its error */
+void request_free(request_t *request);
+
+/* In place of request_suspend and kv_write. False: this write is not gathered. */
+bool gather_add(request_t *request);
+void gather_learn(const request_t *request, const cake_result_t *result); /* from each write of a document */
+/* Both say whether the store still has the request's write. Then the first suspends the request, and after the second
+ * the request is freed when the write ends. */
+bool gather_suspends(request_t *request);
+bool gather_keeps(request_t *request);
 
 /* ---- what all requests may hold ---------------------------------------------------------------------------------- */
 void http_wake_for_room(http_t *http); /* once a second, and when the server stops */
@@ -271,9 +301,9 @@ void request_drop_body(request_t *request); /* and gives back all that it holds 
 void kv_begin_write(request_t *request);
 void kv_begin_delete(request_t *request);
 void kv_take_body(request_t *request, const char *data, size_t *len);
-enum MHD_Result kv_put(request_t *request);
+int kv_write(request_t *request, cake_done_fn done); /* asks the store to put or delete the document */
+enum MHD_Result kv_change(request_t *request);       /* PUT, POST and DELETE */
 enum MHD_Result kv_get(request_t *request);
-enum MHD_Result kv_delete(request_t *request);
 void kv_begin_expire(request_t *request);
 enum MHD_Result kv_expire(request_t *request);
 void kv_begin_drop(request_t *request);
