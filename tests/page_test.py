@@ -12,7 +12,7 @@ import signal
 import subprocess
 import sys
 
-from processes import PATIENCE_S, main, wait_for
+from processes import PATIENCE_S, main, run, wait_for
 
 CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
 
@@ -205,14 +205,18 @@ def test_a_document_is_not_shown_beside_the_keys_of_another_keyspace(cluster):
         assert browser.run("$('value').textContent") == ""
 
 
-def test_the_page_asks_for_the_token(cluster):
+def test_the_page_asks_for_the_token_or_a_password(cluster):
     token = cluster.dir / "token"
     token.write_text("s3cret\n")
-    node = cluster.add("--http-token", str(token))
+    password = run("user", str(cluster.dir / "users"), "anna", "read").out.decode().strip()
+    node = cluster.add("--http-token", str(token), "--users", str(cluster.dir / "users"))
     with Browser(cluster, node) as browser:
         browser.wait("!$('login').hidden")
         browser.run("$('token').value = 's3cret\\u200b'; $('login').requestSubmit()")
         browser.wait("$('state').textContent === 'live' && $('login').hidden")
+        browser.run(f"$('user').value = 'anna'; $('token').value = '{password}'; $('login').requestSubmit()")
+        browser.run("ask('/kv/a/b', {method: 'DELETE'}).then(answer => window.told = answer.status); 0")
+        browser.wait("window.told === 403")
 
 
 if CHROMIUM is None:
