@@ -1,10 +1,11 @@
 /* The storage in memory.
  *
- *      names: map name -> keyspace { rows: tree by key; long_ids: map id -> row, of keys too long for their id }
+ *      names: map name -> keyspace { rows: tree by key, and shortcuts; long_ids: id -> row, of keys that no id holds }
  *      metas: tree of rows whose key is the name
  *
- * Rows never change once they are in a tree: a write puts a new row in the place of the old one. A batch is first
- * copied to new rows, without the lock. Then these are put in place under the lock, and what was there is remembered.
+ * A write puts a new row in the place of the old one; if both have one size, and no snapshot is being read, they just
+ * swap what they hold. A batch is first copied to new rows, without the lock. Then these are put in place under the
+ * lock, and what was there is remembered.
  * If something fails on the way, everything is put back: that allocates nothing, so it cannot fail. Only then is the
  * lock released, so readers see all of a batch or nothing. Every map entry borrows its key from its value.
  *
@@ -14,7 +15,7 @@
  *
  *      snapshots:  3 - 3 - 7           versions are numbers of batches; a snapshot has all batches up to its own
  *      leftovers:  5 - 6 - 8 - 9       the end of both snapshots 3 frees 5 and 6 */
-#include "storage/tree.h"
+#include "storage/shortcuts.h"
 
 #include <stdatomic.h>
 
@@ -23,11 +24,14 @@
 #include "base/map.h"
 
 #define STAGED_KEPT 4096 /* entries of the work space kept between batches */
+#define SWAPPED_MAX 1024 /* bytes of a value: to copy more takes longer than to find its place */
+#define AHEAD       6    /* writes of a batch: so far ahead their rows are fetched, and their shortcuts twice as far */
 
 typedef struct keyspace {
     cake__tree_t rows;
+    cake__shortcuts_t shortcuts;
     cake__map_t long_ids;
-    size_t name_len;
+    size_t row_count, name_len;
     char name[];
 } keyspace_t;
 
@@ -37,6 +41,7 @@ typedef struct staged {
     cake__memory_row_t *old; /* what stood there; for an erase: the row that goes */
     keyspace_t *keyspace;    /* NULL: metas, or nothing to do */
     bool is_new_keyspace;
+    bool is_swapped; /* `row` is the one that was there, with what was to be put; `old` has what it held */
 } staged_t;
 
 /* A read under way, on the reader's stack. */
@@ -125,7 +130,7 @@ static cake__memory_row_t *find_by_id(const keyspace_t *keyspace, const cake_id_
 {
     char room[CAKE_ID_KEY_MAX];
     if (cake_id_holds_key(id))
-        return cake__tree_get(&keyspace->rows, cake_id_key(id, room));
+        return cake__shortcuts_get(&keyspace->shortcuts, &keyspace->rows, cake_id_key(id, room));
     return cake__map_get(&keyspace->long_ids, cake__slice(id->bytes, sizeof id->bytes));
 }
 
@@ -155,8 +160,18 @@ static keyspace_t *add_keyspace(memory_t *memory, cake_slice_t name)
 static void free_keyspace(memory_t *memory, keyspace_t *keyspace)
 {
     cake__tree_free(&keyspace->rows, &memory->alloc);
+    cake__shortcuts_free(&keyspace->shortcuts, &memory->alloc);
     cake__map_free(&keyspace->long_ids);
     cake__free(&memory->alloc, keyspace);
+}
+
+/* In the tree `row` has taken the place of `old`. Either may be NULL. */
+static void note_replaced(keyspace_t *keyspace, const cake__memory_row_t *old, cake__memory_row_t *row)
+{
+    if (keyspace == NULL)
+        return;
+    keyspace->row_count = keyspace->row_count + (row != NULL) - (old != NULL);
+    cake__shortcuts_replace(&keyspace->shortcuts, old, row);
 }
 
 /* ---- snapshots --------------------------------------------------------------------------------------------------- */
@@ -326,10 +341,43 @@ static int put_row(memory_t *memory, cake__tree_t *tree, cake__map_t *long_ids, 
             (void)cake__tree_put(tree, &memory->spares, staged->old);
         return err;
     }
+    note_replaced(staged->keyspace, staged->old, row);
     bool had_old = staged->old != NULL && !staged->old->is_erased; /* an erased one was subtracted before */
     memory->bytes += row_bytes(row);
     memory->bytes -= had_old ? row_bytes(staged->old) : 0;
     return 0;
+}
+
+/* They have one key, and values of one length. */
+static void swap_rows(cake__memory_row_t *one, cake__memory_row_t *other)
+{
+    uint8_t piece[256], *a = (uint8_t *)one, *b = (uint8_t *)other;
+    const cake_slice_t value = cake__row_value(one);
+    for (size_t left = (size_t)((const uint8_t *)value.data - a) + value.len, len; left > 0; left -= len) {
+        len = left < sizeof piece ? left : sizeof piece;
+        memcpy(piece, a, len);
+        memcpy(a, b, len);
+        memcpy(b, piece, len);
+        a += len;
+        b += len;
+    }
+}
+
+/* That spares the way down the tree. */
+static bool put_in_place(const memory_t *memory, staged_t *staged)
+{
+    cake__memory_row_t *row = staged->row;
+    if (memory->spares.frozen != 0 || row->value_len > SWAPPED_MAX)
+        return false;
+    cake__memory_row_t *there = cake__shortcuts_find(&staged->keyspace->shortcuts, cake__row_key(row));
+    if (there == NULL || there->is_erased || there->value_len != row->value_len ||
+        !cake__slice_equal(id_slice(there), id_slice(row)))
+        return false;
+    swap_rows(there, row);
+    staged->row = there;
+    staged->old = row;
+    staged->is_swapped = true;
+    return true;
 }
 
 static int erase_row(memory_t *memory, cake__tree_t *tree, cake__memory_row_t *row, staged_t *staged)
@@ -366,7 +414,8 @@ static int apply_write(memory_t *memory, const cake_write_t *write, keyspace_t *
         staged->is_new_keyspace = true;
     }
     *last = staged->keyspace = keyspace;
-    return put_row(memory, &keyspace->rows, &keyspace->long_ids, staged);
+    cake__shortcuts_fit(&keyspace->shortcuts, keyspace->row_count, &memory->alloc);
+    return put_in_place(memory, staged) ? 0 : put_row(memory, &keyspace->rows, &keyspace->long_ids, staged);
 }
 
 static int apply_meta(memory_t *memory, const cake_meta_write_t *meta, staged_t *staged)
@@ -384,7 +433,13 @@ static void take_back(memory_t *memory, staged_t *staged, bool was_applied)
     cake__memory_row_t *row = staged->row, *old = staged->old;
     if (row == NULL && old != NULL)
         old->is_erased = false;
+    if (staged->is_swapped) {
+        swap_rows(row, old);
+        cake__free(&memory->alloc, old);
+        return;
+    }
     if (row != NULL && was_applied) {
+        note_replaced(keyspace, row, old);
         if (old != NULL)
             (void)cake__tree_put(tree, &memory->spares, old);
         else
@@ -402,6 +457,15 @@ static void take_back(memory_t *memory, staged_t *staged, bool was_applied)
     cake__free(&memory->alloc, row);
 }
 
+/* Most batches are of one keyspace. */
+static void prefetch(const keyspace_t *last, const cake_batch_t *batch, size_t done)
+{
+    if (last != NULL && done + 2 * AHEAD < batch->write_count)
+        cake__shortcuts_prefetch(&last->shortcuts, batch->writes[done + 2 * AHEAD].key, false);
+    if (last != NULL && done + AHEAD < batch->write_count)
+        cake__shortcuts_prefetch(&last->shortcuts, batch->writes[done + AHEAD].key, true);
+}
+
 static int apply(memory_t *memory, const cake_batch_t *batch, leftover_t **leftover)
 {
     size_t count = batch->write_count + batch->meta_count, done = 0;
@@ -410,6 +474,7 @@ static int apply(memory_t *memory, const cake_batch_t *batch, leftover_t **lefto
     int err = freeze_snapshots(memory, count, leftover);
     for (; done < count && err == 0; done++) {
         staged_t *staged = &memory->staged[done];
+        prefetch(last, batch, done);
         err = done < batch->write_count ? apply_write(memory, &batch->writes[done], &last, staged)
                                         : apply_meta(memory, &batch->metas[done - batch->write_count], staged);
         most = cake__max_u64(most, memory->bytes);
@@ -444,6 +509,7 @@ static void settle_erases(memory_t *memory, size_t count)
             continue;
         }
         (void)cake__tree_remove(tree, &memory->spares, cake__row_key(old));
+        note_replaced(keyspace, old, NULL);
         if (keyspace != NULL && !cake_id_holds_key(&old->id))
             (void)cake__map_remove(&keyspace->long_ids, id_slice(old));
     }
@@ -482,13 +548,26 @@ static int memory_get(cake_storage_t *storage, cake_slice_t name, cake_slice_t k
     *doc = NULL;
     cake__rwlock_read(&memory->lock);
     const keyspace_t *keyspace = cake__map_get(&memory->names, name);
-    const cake__memory_row_t *row = keyspace == NULL ? NULL : cake__tree_get(&keyspace->rows, key);
+    const cake__memory_row_t *row =
+        keyspace == NULL ? NULL : cake__shortcuts_get(&keyspace->shortcuts, &keyspace->rows, key);
     if (row != NULL && !row->is_tombstone) {
         *doc = cake_doc_new(&memory->alloc, key, cake__row_value(row), row->hlc, row->dot);
         err = *doc == NULL ? CAKE_ENOMEM : 0;
     }
     cake__rwlock_give(&memory->lock);
     return err;
+}
+
+void cake__memory_prefetch(cake_storage_t *storage, cake_slice_t name, const cake_slice_t *keys, size_t count)
+{
+    if (storage->ops->get != memory_get)
+        return;
+    memory_t *memory = memory_of(storage);
+    cake__rwlock_read(&memory->lock);
+    const keyspace_t *keyspace = cake__map_get(&memory->names, name);
+    for (size_t i = 0; keyspace != NULL && i < 2 * count; i++)
+        cake__shortcuts_prefetch(&keyspace->shortcuts, keys[i < count ? i : i - count], i >= count);
+    cake__rwlock_give(&memory->lock);
 }
 
 static cake_row_t public_row(const cake__memory_row_t *row, bool with_value)

@@ -3,7 +3,7 @@
  *
  *   doc.c        documents
  *   storage.c    checks and rules that all storages share
- *   memory.c     the storage in memory, on the trees of tree.c
+ *   memory.c     the storage in memory, on the trees of tree.c and the shortcuts of shortcuts.c
  *   wrap.c       the wrappers: one reports every call, the other makes calls fail
  *   suite*.c     the conformance suite */
 #ifndef CAKE_STORAGE_STORAGE_H
@@ -30,5 +30,9 @@ static inline bool cake__slice_has_prefix(cake_slice_t text, cake_slice_t prefix
 {
     return text.len >= prefix.len && (prefix.len == 0 || memcmp(text.data, prefix.data, prefix.len) == 0);
 }
+
+/* These keys will be asked for soon: the processor fetches their rows side by side, not one after another. Does
+ * nothing unless this is the storage in memory. */
+void cake__memory_prefetch(cake_storage_t *storage, cake_slice_t keyspace, const cake_slice_t *keys, size_t count);
 
 #endif

@@ -81,6 +81,13 @@ static unsigned lower_bound(const cake__tree_node_t *node, unsigned low, tag_t t
     return low;
 }
 
+/* A search would wait for one line after another. */
+static void prefetch(const cake__tree_node_t *node)
+{
+    for (size_t at = 0; at < sizeof *node; at += 64)
+        __builtin_prefetch((const char *)node + at);
+}
+
 /* Down to the leaf that has the key, or would. */
 static bool descend(const cake__tree_t *tree, tag_t tag, cake_slice_t key, path_t *path)
 {
@@ -92,6 +99,7 @@ static bool descend(const cake__tree_t *tree, tag_t tag, cake_slice_t key, path_
         path->nodes[node->level] = node;
         path->at[node->level] = at;
         node = node->to[at].child;
+        prefetch(node);
     }
     path->nodes[0] = node;
     path->at[0] = lower_bound(node, 0, tag, key, &found);

@@ -1,6 +1,7 @@
 #include "resp/keys/db.h"
 
-#include "crdt/replica.h"
+#include "crdt/set.h"
+#include "storage/storage.h"
 #include "store/documents/clearing.h"
 #include "store/documents/keyspace.h"
 #include "store/writing/write.h"
@@ -34,6 +35,24 @@ void cake__db_open(cake__db_t *db, cake__plan_t *plan)
     plan->db = db;
     plan->cleared_below = cake__cleared_below(db->store, db->name);
     cake__catalog_open(&db->catalog, plan);
+}
+
+void cake__db_foresee(const cake__db_t *db, const cake_slice_t *keys, size_t count, bool may_write)
+{
+    cake_id_t ids[CAKE__DB_FORESEEN];
+    cake__held_t *keyspace;
+    size_t held = 0;
+    CAKE_ASSERT(count <= CAKE__DB_FORESEEN);
+    if (!db->store->is_inline) /* the set belongs to the loop */
+        return;
+    may_write = may_write && cake__keyspace_find(db->store, db->name, false, &keyspace) == 0;
+    for (size_t i = 0; may_write && i < count; i++) {
+        if (cake_id_of_key(keys[i], &ids[held]))
+            cake__table_prefetch(&keyspace->set->table, &ids[held++]);
+    }
+    cake__memory_prefetch(db->store->storage, db->name, keys, count);
+    for (size_t i = 0; i < held; i++)
+        cake__table_prefetch_record(&keyspace->set->table, &ids[i]);
 }
 
 /* ---- elements that SET or DEL have overtaken ------------------------------------------------------------------------

@@ -6,6 +6,7 @@
 #include "resp/keys/catalog.h"
 
 #define CAKE__DB_OVERTAKEN 64u
+#define CAKE__DB_FORESEEN  32u
 
 typedef struct cake__db {
     cake_store_t *store;
@@ -25,5 +26,8 @@ void cake__db_catch_up(cake__db_t *db);
 
 /* Within a step, before each command that needs it; all of a step have the same. It may pause (plan.h). */
 void cake__db_open(cake__db_t *db, cake__plan_t *plan);
+/* Within a step: commands on these strings are about to run, up to CAKE__DB_FORESEEN. To fetch from memory what they
+ * need takes most of their time, and little more for all of them than for one. */
+void cake__db_foresee(const cake__db_t *db, const cake_slice_t *keys, size_t count, bool may_write);
 
 #endif
