@@ -27,6 +27,7 @@ static void free_client(cake__resp_client_t *client)
     cake__unsubscribe_all(client);
     cake__list_remove(&client->link);
     cake__list_remove(&client->ready_link);
+    cake__listing_drop(&client->listing);
     cake__resp_free(&client->request);
     cake__buf_t *const bufs[] = {&client->in, &client->more, &client->out, &client->sent, &client->queued};
     for (size_t i = 0; i < CAKE_COUNT_OF(bufs); i++)
@@ -199,6 +200,7 @@ static bool run_command(cake__resp_client_t *client, size_t used)
             return false;
         }
     }
+    cake__listing_drop(&client->listing);
     unsigned push = CAKE__COMMAND_STATE | CAKE__COMMAND_SUBSCRIBED;
     bool is_push = command != NULL && (command->flags & push) == push;
     if ((client->is_silent || client->skips > 0) && !is_push)
@@ -317,6 +319,8 @@ static void end_step(cake__resp_server_t *server, int err, bool is_written)
     while ((link = cake__list_pop_front(&server->taking)) != NULL) {
         cake__resp_client_t *client = CAKE_CONTAINER_OF(link, cake__resp_client_t, ready_link);
         client->is_in_step = false;
+        if (!is_written)
+            cake__listing_drop(&client->listing);
         if (err == 0) {
             cake__client_settle_exec(client);
             settle(client);
@@ -580,6 +584,7 @@ static void free_server(cake__resp_server_t *server)
         if (server->dbs[i].is_there)
             cake__db_free(&server->dbs[i].keys);
     }
+    cake__cursors_free(&server->cursors);
     cake__plan_free(&server->plan);
     cake__map_free(&server->watched.by_key);
     cake__buf_free(&server->watched.late);
@@ -674,6 +679,7 @@ static int make_server(cake_store_t *store, const cake_redis_options_t *options,
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
         server->dbs[i].server = server;
     cake__commands_init(&server->table);
+    cake__cursors_init(&server->cursors, store->alloc);
     cake__map_init(&server->watched.by_key, store->alloc);
     cake__buf_init(&server->watched.late, store->alloc);
     cake__map_init(&server->channels.names, store->alloc);

@@ -13,6 +13,7 @@
 #include "resp/clients/channels.h"
 #include "resp/clients/client.h"
 #include "resp/clients/watched.h"
+#include "resp/commands/listing.h"
 #include "resp/commands/table.h"
 #include "resp/keys/db.h"
 
@@ -33,9 +34,10 @@ typedef struct cake__resp_server {
     cake_addr_t addr;
     cake__list_t clients, ready;
     uint32_t client_count, max_clients;
-    uint64_t last_id, started_ms, commands, last_place;
+    uint64_t last_id, started_ms, commands;
     cake__resp_db_t dbs[CAKE_REDIS_DBS_MAX];
     cake__commands_t table;
+    cake__cursors_t cursors;
     cake__watched_t watched;
     cake__channels_t channels;
     struct cake__scripts *scripts; /* NULL: there were none yet */

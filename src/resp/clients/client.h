@@ -38,6 +38,7 @@ typedef struct cake__resp_client {
     bool has_changed;                  /* one of these */
     struct cake__subscription *subscribed;
     size_t subscriptions;
+    struct cake__listing *listing; /* of its command that has paused */
     /* MULTI: the words of the commands so far */
     bool is_in_multi, has_refused, has_executed;
     cake__buf_t queued;

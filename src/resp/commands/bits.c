@@ -1,114 +1,114 @@
-/* Commands on the bits of strings. */
-#include "resp/clients/channels.h"
-#include "resp/commands/table.h"
+/* Commands on the bits of strings, of which the first is the highest of the first byte. Zeros follow the last. */
+#include "resp/commands/rows.h"
 #include "resp/protocol/request.h"
 
-#define BITS_MAX ((int64_t)4 << 30)
+#define BITS_MAX     ((int64_t)4 << 30)
+#define COMBINED_MAX (256u << 20) /* bytes that BITOP goes through: its result, once for each key */
 
-static bool read_string(cake__resp_call_t *call, cake_slice_t key, cake__string_t *out)
+/* Of up to 64. */
+static uint64_t get_bits(cake_slice_t text, uint64_t at, unsigned count)
 {
-    cake__string_get(call->plan, key, out);
-    return out->is_there || cake__key_is(call, key, CAKE__KEY_STRING);
+    uint64_t bits = 0;
+    for (uint64_t end = at + count; at < end; at++)
+        bits = bits << 1 | (at / 8 < text.len && (((const uint8_t *)text.data)[at / 8] & 0x80 >> at % 8) != 0);
+    return bits;
 }
 
-static bool read_offset(cake__resp_call_t *call, int64_t *out)
+static void set_bits(uint8_t *text, uint64_t at, unsigned count, uint64_t bits)
 {
-    if (cake__resp_integer(call->words[2], out) && *out >= 0 && *out < BITS_MAX)
-        return true;
-    cake__reply_error(&call->reply, "ERR bit offset is not an integer or out of range");
-    return false;
+    for (; count > 0; at++) {
+        unsigned mask = 0x80u >> at % 8;
+        text[at / 8] = (uint8_t)((bits >> --count & 1) != 0 ? text[at / 8] | mask : text[at / 8] & ~mask);
+    }
 }
 
-static int bit_at(cake_slice_t text, uint64_t at)
+/* #N is the place of the N-th field of this width; 0: there are no fields. */
+static bool read_offset(cake__resp_call_t *call, cake_slice_t word, unsigned width, int64_t *out)
 {
-    return at / 8 < text.len ? ((const uint8_t *)text.data)[at / 8] >> (7 - at % 8) & 1 : 0;
+    size_t is_index = width > 0 && word.len > 0 && *(const char *)word.data == '#';
+    return (cake__resp_integer(cake__slice((const char *)word.data + is_index, word.len - is_index), out) &&
+            !__builtin_mul_overflow(*out, is_index ? width : 1, out) && *out >= 0 && *out < BITS_MAX) ||
+           cake__answer_error(call, "ERR bit offset is not an integer or out of range");
 }
 
 static void run_getbit(cake__resp_call_t *call)
 {
     cake__string_t string;
     int64_t at;
-    if (read_offset(call, &at) && read_string(call, call->words[1], &string))
-        cake__reply_integer(&call->reply, bit_at(string.text, (uint64_t)at));
+    if (read_offset(call, call->words[2], 0, &at) && cake__read_string(call, call->words[1], &string))
+        cake__reply_integer(&call->reply, (int64_t)get_bits(string.text, (uint64_t)at, 1));
+}
+
+/* Frees the text. It is written though it is the same, to win over what another node has done a moment ago. */
+static void write_bits(cake__resp_call_t *call, const cake__string_t *old, uint8_t *text, size_t len)
+{
+    if (cake__slice_equal(old->text, cake__slice(text, len)))
+        cake__string_set(call->plan, call->words[1], old->text, old->expires_ms);
+    else
+        cake__write_string(call, call->words[1], cake__slice(text, len), old->expires_ms, "setbit");
+    cake__free(call->plan->alloc, text);
 }
 
 static void run_setbit(cake__resp_call_t *call)
 {
+    static const char *const bits[] = {"0", "1", NULL};
+    int bit = cake__word_among(call->words[3], bits);
     cake__string_t string;
-    int64_t at, bit;
-    if (!read_offset(call, &at))
-        return;
-    if (!cake__resp_integer(call->words[3], &bit) || (bit != 0 && bit != 1)) {
-        cake__reply_error(&call->reply, "ERR bit is not an integer or out of range");
-        return;
-    }
-    if (!read_string(call, call->words[1], &string))
+    int64_t at;
+    if (!read_offset(call, call->words[2], 0, &at) ||
+        (bit < 0 && !cake__answer_error(call, "ERR bit is not an integer or out of range")) ||
+        !cake__read_string(call, call->words[1], &string))
         return;
     size_t len = (size_t)cake__max_u64(string.text.len, (uint64_t)at / 8 + 1);
-    if (len > call->plan->store->options.max_value_bytes) {
-        cake__reply_error(&call->reply, "ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+    uint8_t *text = cake__copy_text(call, string.text, len);
+    if (text == NULL)
         return;
-    }
-    uint8_t *text = cake__calloc(call->plan->alloc, 1, len);
-    if (text == NULL) {
-        call->plan->err = CAKE_ENOMEM;
-        return;
-    }
-    if (string.text.len > 0)
-        memcpy(text, string.text.data, string.text.len);
-    cake__reply_integer(&call->reply, bit_at(string.text, (uint64_t)at));
-    uint8_t mask = (uint8_t)(0x80 >> at % 8);
-    text[at / 8] = (uint8_t)(bit != 0 ? text[at / 8] | mask : text[at / 8] & ~mask);
-    cake__string_set(call->plan, call->words[1], cake__slice(text, len), string.expires_ms);
-    cake__notify(call, '$', "setbit", call->words[1]);
-    cake__free(call->plan->alloc, text);
+    cake__reply_integer(&call->reply, (int64_t)get_bits(string.text, (uint64_t)at, 1));
+    set_bits(text, (uint64_t)at, 1, (uint64_t)bit);
+    write_bits(call, &string, text, len);
 }
 
-/* The bits from..to that words `i` and `i + 1` name, in bytes unless a word says BIT. False: none, or an error, which
- * *has_failed tells. */
-static bool read_bits(cake__resp_call_t *call, size_t i, size_t len, uint64_t *first, uint64_t *last, bool *has_failed)
+/* ---- ranges -------------------------------------------------------------------------------------------------------*/
+
+/* From word `i` on: [from [to [BYTE|BIT]]]. *out: in bits */
+static bool read_range(cake__resp_call_t *call, size_t i, cake__string_t *string, cake__span_t *out)
 {
-    int64_t from = 0, to = -1, count = (int64_t)len;
-    bool in_bits = call->count > i + 2 && cake__word_is(call->words[i + 2], "bit");
-    *has_failed = true;
-    if (call->count > i + 2 && !in_bits && !cake__word_is(call->words[i + 2], "byte")) {
-        cake__syntax_error(call);
+    static const char *const units[] = {"bit", "byte", NULL};
+    int unit = call->count > i + 2 ? cake__word_among(call->words[i + 2], units) : 1;
+    size_t bits = unit == 0 ? 1 : 8;
+    int64_t from = 0, to = -1;
+    if ((call->count > i + 3 && !cake__syntax_error(call)) ||
+        (call->count > i && !cake__word_integer(call, call->words[i], &from)) ||
+        (call->count > i + 1 && !cake__word_integer(call, call->words[i + 1], &to)) ||
+        (unit < 0 && !cake__syntax_error(call)) || !cake__read_string(call, call->words[1], string))
         return false;
-    }
-    if ((call->count > i && !cake__word_integer(call, call->words[i], &from)) ||
-        (call->count > i + 1 && !cake__word_integer(call, call->words[i + 1], &to)))
+    *out = cake__text_span(string->text.len * 8 / bits, from, to);
+    out->first *= bits;
+    out->count *= bits;
+    return true;
+}
+
+/* The next 64 bits in any order, if they begin a byte and come before `end`. */
+static bool is_word(cake_slice_t text, size_t at, size_t end, uint64_t *word)
+{
+    if (at % 8 != 0 || end - at < 64)
         return false;
-    *has_failed = false;
-    count *= in_bits ? 8 : 1;
-    bool is_backwards = from < 0 && to < 0 && from > to;
-    from = from < 0 ? (from + count < 0 ? 0 : from + count) : from;
-    to = to < 0 ? (to + count < 0 ? 0 : to + count) : to;
-    to = to >= count ? count - 1 : to;
-    *first = (uint64_t)from * (in_bits ? 1 : 8);
-    *last = in_bits ? (uint64_t)to : (uint64_t)to * 8 + 7;
-    return count > 0 && from <= to && !is_backwards;
+    *word = cake__load_le((const uint8_t *)text.data + at / 8, sizeof *word);
+    return true;
 }
 
 static void run_bitcount(cake__resp_call_t *call)
 {
     cake__string_t string;
-    uint64_t first, last;
+    cake__span_t span;
     int64_t count = 0;
-    bool has_failed;
-    if (call->count == 3 || call->count > 5) {
-        cake__syntax_error(call);
+    uint64_t word;
+    if (!read_range(call, 2, &string, &span))
         return;
-    }
-    if (!read_string(call, call->words[1], &string))
-        return;
-    bool has_some = read_bits(call, 2, string.text.len, &first, &last, &has_failed);
-    if (has_failed)
-        return;
-    const uint8_t *bytes = string.text.data;
-    for (uint64_t at = first; has_some && at <= last;) {
-        bool is_whole = at % 8 == 0 && at + 7 <= last;
-        count += is_whole ? __builtin_popcount(bytes[at / 8]) : bit_at(string.text, at);
-        at += is_whole ? 8 : 1;
+    for (size_t at = span.first, end = at + span.count; at < end;) {
+        bool is_whole = is_word(string.text, at, end, &word);
+        count += __builtin_popcountll(is_whole ? word : get_bits(string.text, at, 1));
+        at += is_whole ? 64 : 1;
     }
     cake__reply_integer(&call->reply, count);
 }
@@ -116,80 +116,182 @@ static void run_bitcount(cake__resp_call_t *call)
 static void run_bitpos(cake__resp_call_t *call)
 {
     cake__string_t string;
-    uint64_t first, last, at;
+    cake__span_t span;
     int64_t bit;
-    bool has_failed;
-    if (!cake__word_integer(call, call->words[2], &bit))
+    uint64_t word;
+    if (!cake__word_integer(call, call->words[2], &bit) ||
+        (bit != 0 && bit != 1 && !cake__answer_error(call, "ERR The bit argument must be 1 or 0.")) ||
+        !read_range(call, 3, &string, &span))
         return;
-    if (bit != 0 && bit != 1) {
-        cake__reply_error(&call->reply, "ERR The bit argument must be 1 or 0.");
-        return;
-    }
-    if (!read_string(call, call->words[1], &string))
-        return;
-    bool has_some = read_bits(call, 3, string.text.len, &first, &last, &has_failed);
-    if (has_failed)
-        return;
-    if (string.text.len == 0) {
-        cake__reply_integer(&call->reply, bit == 0 ? 0 : -1);
-        return;
-    }
-    for (at = first; has_some && at <= last && bit_at(string.text, at) != bit; at++)
-        ;
-    bool is_found = has_some && at <= last;
-    bool goes_on = bit == 0 && call->count < 5 && has_some; /* zeros follow the string */
-    cake__reply_integer(&call->reply, is_found ? (int64_t)at : goes_on ? (int64_t)string.text.len * 8 : -1);
+    size_t at = span.first, end = at + span.count;
+    while (at < end && get_bits(string.text, at, 1) != (uint64_t)bit)
+        at += is_word(string.text, at, end, &word) && word == (uint64_t)bit - 1 ? 64 : 1;
+    bool is_behind = bit == 0 && (!string.is_there || (call->count < 5 && span.count > 0)); /* no end was named */
+    cake__reply_integer(&call->reply, at < end || is_behind ? (int64_t)at : -1);
+}
+
+/* ---- several strings ----------------------------------------------------------------------------------------------*/
+
+typedef enum { AND, OR, XOR, NOT } operation_t;
+
+static void combine(operation_t operation, uint8_t *text, size_t len, cake_slice_t with)
+{
+    const uint8_t *bytes = with.data;
+    for (size_t i = 0; i < with.len && i < len; i++)
+        text[i] = (uint8_t)(operation == AND   ? text[i] & bytes[i]
+                            : operation == OR  ? text[i] | bytes[i]
+                            : operation == XOR ? text[i] ^ bytes[i]
+                                               : ~bytes[i]);
+    if (operation == AND && with.len < len)
+        memset(text + with.len, 0, len - with.len);
 }
 
 static void run_bitop(cake__resp_call_t *call)
 {
-    static const char *const names[] = {"and", "or", "xor", "not"};
-    size_t how = 0, len = 0;
+    static const char *const names[] = {"and", "or", "xor", "not", NULL};
+    int operation = cake__word_among(call->words[1], names);
     cake__string_t string;
-    while (how < 4 && !cake__word_is(call->words[1], names[how]))
-        how++;
-    if (how == 4) {
-        cake__syntax_error(call);
+    size_t len = 0;
+    if ((operation < 0 && !cake__syntax_error(call)) ||
+        (operation == NOT && call->count != 4 &&
+         !cake__answer_error(call, "ERR BITOP NOT must be called with a single source key.")))
         return;
-    }
-    if (how == 3 && call->count != 4) {
-        cake__reply_error(&call->reply, "ERR BITOP NOT must be called with a single source key.");
-        return;
-    }
     for (size_t i = 3; i < call->count; i++) {
-        if (!read_string(call, call->words[i], &string))
+        if (!cake__read_string(call, call->words[i], &string))
             return;
         len = (size_t)cake__max_u64(len, string.text.len);
+        if (len > COMBINED_MAX / (call->count - 3) &&
+            !cake__answer_error(call, "ERR BITOP combines 256 MiB, and no more"))
+            return;
     }
-    uint8_t *text = cake__calloc(call->plan->alloc, 1, len + 1);
-    if (text == NULL) {
-        call->plan->err = CAKE_ENOMEM;
+    uint8_t *text = cake__copy_text(call, cake__slice("", 0), len);
+    if (text == NULL)
         return;
-    }
     for (size_t i = 3; i < call->count; i++) {
         cake__string_get(call->plan, call->words[i], &string);
-        const uint8_t *bytes = string.text.data;
-        for (size_t at = 0; at < len; at++) {
-            uint8_t byte = at < string.text.len ? bytes[at] : 0;
-            text[at] = (uint8_t)(how == 3   ? ~byte
-                                 : i == 3   ? byte
-                                 : how == 0 ? text[at] & byte
-                                 : how == 1 ? text[at] | byte
-                                            : text[at] ^ byte);
-        }
+        combine(i == 3 && operation != NOT ? OR : (operation_t)operation, text, len, string.text);
     }
-    (void)cake__key_delete(call->plan, call->words[2]);
     if (len > 0)
-        cake__string_set(call->plan, call->words[2], cake__slice(text, len), 0);
+        cake__write_string(call, call->words[2], cake__slice(text, len), 0, "set");
+    else
+        (void)cake__delete(call, call->words[2]);
     cake__free(call->plan->alloc, text);
     cake__reply_integer(&call->reply, (int64_t)len);
 }
 
-const cake__command_t cake__bit_commands[] = {
-    {"bitcount", run_bitcount, -2, 0, 1, 1, 1},
-    {"bitop", run_bitop, -4, CAKE__COMMAND_WRITES, 2, -1, 1},
-    {"bitpos", run_bitpos, -3, 0, 1, 1, 1},
-    {"getbit", run_getbit, 3, 0, 1, 1, 1},
-    {"setbit", run_setbit, 4, CAKE__COMMAND_WRITES, 1, 1, 1},
-    {NULL},
+/* ---- fields -------------------------------------------------------------------------------------------------------*/
+
+typedef enum { GET, SET, INCRBY, OVERFLOW } verb_t;
+typedef enum { WRAP, SAT, FAIL } overflow_t;
+
+typedef struct {
+    verb_t verb;
+    overflow_t overflow; /* stays from one to the next */
+    bool is_signed;
+    unsigned width;
+    int64_t at, number;
+} field_t;
+
+static bool read_type(cake__resp_call_t *call, cake_slice_t word, field_t *field)
+{
+    const char *text = word.len > 0 ? word.data : "";
+    int64_t width = 0;
+    field->is_signed = (text[0] | 32) == 'i';
+    bool is_known =
+        (field->is_signed || (text[0] | 32) == 'u') && cake__resp_integer(cake__slice(text + 1, word.len - 1), &width);
+    field->width = (unsigned)width;
+    return (is_known && width >= 1 && width <= 63 + field->is_signed) ||
+           cake__answer_error(
+               call,
+               "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.");
+}
+
+/* The words from *i on, which then is behind them. */
+static bool read_field(cake__resp_call_t *call, size_t *i, field_t *field)
+{
+    static const char *const verbs[] = {"get", "set", "incrby", "overflow", NULL};
+    static const char *const overflows[] = {"wrap", "sat", "fail", NULL};
+    const cake_slice_t *words = call->words + *i;
+    int verb = cake__word_among(words[0], verbs);
+    *i += verb == OVERFLOW ? 2 : verb == GET ? 3 : 4;
+    if (verb < 0 || *i > call->count)
+        return cake__syntax_error(call);
+    field->verb = (verb_t)verb;
+    if (verb == OVERFLOW) {
+        int overflow = cake__word_among(words[1], overflows);
+        field->overflow = overflow < 0 ? WRAP : (overflow_t)overflow;
+        return overflow >= 0 || cake__answer_error(call, "ERR Invalid OVERFLOW type specified");
+    }
+    if (!read_type(call, words[1], field) || !read_offset(call, words[2], field->width, &field->at))
+        return false;
+    if (verb != GET && cake__is_named(call, "bitfield_ro"))
+        return cake__answer_error(call, "ERR BITFIELD_RO only supports the GET subcommand");
+    return verb == GET ||
+           (cake__word_integer(call, words[3], &field->number) && (verb == SET || cake__may_exclude(call)));
+}
+
+static int64_t get_field(cake_slice_t text, const field_t *field)
+{
+    uint64_t sign = field->is_signed ? UINT64_C(1) << (field->width - 1) : 0;
+    return (int64_t)((get_bits(text, (uint64_t)field->at, field->width) ^ sign) - sign);
+}
+
+/* False: the number does not fit, and is to fail. */
+static bool change_field(uint8_t *text, const field_t *field, int64_t old)
+{
+    int64_t most = (int64_t)((UINT64_C(1) << (field->width - field->is_signed)) - 1);
+    int64_t least = field->is_signed ? -most - 1 : 0, sum;
+    bool is_beyond = __builtin_add_overflow(field->verb == INCRBY ? old : 0, field->number, &sum);
+    bool is_low = field->number < 0 && (field->is_signed || field->verb == INCRBY); /* else it is taken as unsigned */
+    is_beyond |= sum < least || sum > most;
+    if (is_beyond && field->overflow == FAIL)
+        return false;
+    sum = !is_beyond || field->overflow == WRAP ? sum : is_low ? least : most;
+    set_bits(text, (uint64_t)field->at, field->width, (uint64_t)sum);
+    return true;
+}
+
+/* changed: the same bytes as text; NULL if no field is written */
+static void reply_fields(cake__resp_call_t *call, cake_slice_t text, uint8_t *changed)
+{
+    field_t field = {0};
+    for (size_t i = 2; i < call->count && read_field(call, &i, &field);) {
+        if (field.verb == OVERFLOW)
+            continue;
+        int64_t old = get_field(text, &field);
+        if (field.verb != GET && changed != NULL && !change_field(changed, &field, old))
+            cake__reply_null(&call->reply);
+        else
+            cake__reply_integer(&call->reply, field.verb == INCRBY ? get_field(text, &field) : old);
+    }
+}
+
+static void run_bitfield(cake__resp_call_t *call)
+{
+    cake__string_t string;
+    field_t field = {0};
+    size_t count = 0, needed = 0; /* bytes, by those that write */
+    for (size_t i = 2; i < call->count; count += field.verb != OVERFLOW) {
+        if (!read_field(call, &i, &field))
+            return;
+        if (field.verb == SET || field.verb == INCRBY)
+            needed = (size_t)cake__max_u64(needed, ((uint64_t)field.at + field.width + 7) / 8);
+    }
+    if (!cake__read_string(call, call->words[1], &string))
+        return;
+    size_t len = (size_t)cake__max_u64(needed, string.text.len);
+    uint8_t *text = needed > 0 ? cake__copy_text(call, string.text, len) : NULL;
+    if (needed > 0 && text == NULL)
+        return;
+    cake__reply_array(&call->reply, count);
+    reply_fields(call, text != NULL ? cake__slice(text, len) : string.text, text);
+    if (text != NULL)
+        write_bits(call, &string, text, len);
+}
+
+const cake__command_t cake__bit_rows[] = {
+    {"bitcount", run_bitcount, -2, READS, 1, 1, 1},    {"bitfield", run_bitfield, -2, WRITES, 1, 1, 1},
+    {"bitfield_ro", run_bitfield, -2, READS, 1, 1, 1}, {"bitop", run_bitop, -4, STORES, 2, -1, 1},
+    {"bitpos", run_bitpos, -3, READS, 1, 1, 1},        {"getbit", run_getbit, 3, READS, 1, 1, 1},
+    {"setbit", run_setbit, 4, WRITES, 1, 1, 1},        {NULL},
 };

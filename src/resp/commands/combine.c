@@ -1,247 +1,242 @@
-/* Sorted sets that are made of others: what these have in common, together, or apart. Plain sets may be among them:
- * their members have a score of 1. */
+/* Sets and sorted sets that are made of others: what these have together, in common, or only the first. Plain sets may
+ * stand for sorted ones: their members have a score of 1.
+ *
+ * A union reads all of them; the others read one, and look its members up in the rest. An answer is read in steps.
+ * What is stored is read in one, since the key that it replaces may be among those that it is made of. */
 #include <math.h>
 
-#include "resp/commands/table.h"
-#include "resp/commands/items.h"
-#include "resp/protocol/request.h"
-#include "types/order.h"
+#include "resp/commands/rows.h"
 
 typedef enum { UNION, INTER, DIFF } how_t;
 typedef enum { SUM, MIN, MAX } aggregate_t;
 
 typedef struct {
+    cake__key_kind_t kind;
+    double weight;
+} source_t;
+
+typedef struct {
+    cake__resp_call_t *call;
+    cake__key_kind_t kind;
     how_t how;
-    size_t first, count; /* the words that are keys */
-    size_t weights;      /* where those begin; 0: there are none */
+    bool is_stored, is_counted, has_scores;
     aggregate_t aggregate;
-    bool has_scores;
-    int64_t limit; /* of ZINTERCARD; 0: none */
+    int64_t limit; /* of what is counted; 0: none */
+    const cake_slice_t *keys;
+    source_t *sources;
+    size_t count;
+    cake__listing_t listing;
 } terms_t;
 
-/* The number of keys is word `at`. */
-static bool read_terms(cake__resp_call_t *call, size_t at, bool is_store, bool is_card, terms_t *out)
+/* ---- its words ----------------------------------------------------------------------------------------------------*/
+
+static bool read_keys(cake__resp_call_t *call, const char *name, terms_t *terms)
 {
-    int64_t count;
-    if (!cake__word_integer(call, call->words[at], &count))
-        return false;
-    if (count < 1) {
-        char name[24] = "";
-        for (size_t i = 0; i < call->words[0].len && i < sizeof name - 1; i++)
-            name[i] = (char)(((const char *)call->words[0].data)[i] | 32);
-        cake__reply_error(&call->reply,
-                          is_card ? "ERR numkeys should be greater than 0"
-                                  : "ERR at least 1 input key is needed for '%s' command",
-                          name);
-        return false;
-    }
-    if ((uint64_t)count > call->count - at - 1) {
-        if (is_card)
-            cake__reply_error(&call->reply, "ERR Number of keys can't be greater than number of args");
-        else
-            cake__syntax_error(call);
-        return false;
-    }
-    out->first = at + 1;
-    out->count = (size_t)count;
-    for (size_t i = out->first + out->count; i < call->count; i++) {
-        size_t left = call->count - i - 1;
-        if (!is_card && out->how != DIFF && cake__word_is(call->words[i], "weights") && left >= out->count) {
-            double weight;
-            out->weights = i + 1;
-            for (size_t k = 0; k < out->count; k++) {
-                cake__resp_call_t quiet = *call;
-                cake__buf_t spare;
-                cake__buf_init(&spare, call->plan->alloc);
-                quiet.reply.out = &spare;
-                bool is_number = cake__word_double(&quiet, call->words[i + 1 + k], &weight);
-                cake__buf_free(&spare);
-                if (!is_number) {
-                    cake__reply_error(&call->reply, "ERR weight value is not a float");
-                    return false;
-                }
-            }
-            i += out->count;
-        } else if (!is_card && out->how != DIFF && cake__word_is(call->words[i], "aggregate") && left > 0) {
-            const cake_slice_t name = call->words[++i];
-            out->aggregate = cake__word_is(name, "min") ? MIN : cake__word_is(name, "max") ? MAX : SUM;
-            if (out->aggregate == SUM && !cake__word_is(name, "sum")) {
-                cake__syntax_error(call);
-                return false;
-            }
-        } else if (!is_card && !is_store && cake__word_is(call->words[i], "withscores")) {
-            out->has_scores = true;
-        } else if (is_card && cake__word_is(call->words[i], "limit") && left > 0) {
-            if (!cake__resp_integer(call->words[++i], &out->limit) || out->limit < 0) {
-                cake__reply_error(&call->reply, "ERR LIMIT can't be negative");
-                return false;
-            }
-        } else {
-            cake__syntax_error(call);
+    size_t at = terms->is_stored ? 2 : 1;
+    int64_t count = (int64_t)(call->count - at);
+    if (terms->kind == CAKE__KEY_SORTED) {
+        if (!cake__word_integer(call, call->words[at++], &count))
             return false;
+        if (count < 1) {
+            cake__reply_error(&call->reply, "ERR at least 1 input key is needed for '%s' command", name);
+            return false;
+        }
+    } else if (terms->is_counted &&
+               !cake__word_at_least(call, call->words[at++], 1, "ERR numkeys should be greater than 0", &count)) {
+        return false;
+    }
+    if ((uint64_t)count > call->count - at)
+        return terms->kind == CAKE__KEY_SORTED
+                   ? cake__syntax_error(call)
+                   : cake__answer_error(call, "ERR Number of keys can't be greater than number of args");
+    terms->keys = call->words + at;
+    terms->count = (size_t)count;
+    return true;
+}
+
+static bool read_sources(cake__resp_call_t *call, terms_t *terms)
+{
+    terms->sources = cake__calloc(call->plan->alloc, terms->count, sizeof *terms->sources);
+    if (terms->sources == NULL) {
+        cake__plan_fail(call->plan, CAKE_ENOMEM);
+        return false;
+    }
+    for (size_t i = 0; i < terms->count; i++) {
+        cake__key_kind_t kind = cake__key_kind(call->plan, terms->keys[i]);
+        if (kind != CAKE__KEY_NONE && kind != CAKE__KEY_SET && kind != terms->kind)
+            return cake__wrong_type(call);
+        terms->sources[i] = (source_t){.kind = kind == CAKE__KEY_NONE ? terms->kind : kind, .weight = 1};
+    }
+    return true;
+}
+
+static bool read_weights(cake__resp_call_t *call, size_t first, const terms_t *terms)
+{
+    for (size_t i = 0; i < terms->count; i++) {
+        if (!cake__double_of(call->words[first + i], &terms->sources[i].weight))
+            return cake__answer_error(call, "ERR weight value is not a float");
+    }
+    return true;
+}
+
+static bool read_options(cake__resp_call_t *call, terms_t *terms)
+{
+    static const char *const aggregates[] = {"sum", "min", "max", NULL};
+    bool has_weights = !terms->is_counted && terms->how != DIFF;
+    for (size_t i = (size_t)(terms->keys - call->words) + terms->count; i < call->count; i++) {
+        const cake_slice_t option = call->words[i];
+        size_t left = call->count - i - 1;
+        int aggregate = left > 0 ? cake__word_among(call->words[i + 1], aggregates) : -1;
+        if (has_weights && left >= terms->count && cake__word_is(option, "weights")) {
+            if (!read_weights(call, i + 1, terms))
+                return false;
+            i += terms->count;
+        } else if (has_weights && aggregate >= 0 && cake__word_is(option, "aggregate")) {
+            terms->aggregate = (aggregate_t)aggregate;
+            i++;
+        } else if (!terms->is_counted && !terms->is_stored && cake__word_is(option, "withscores")) {
+            terms->has_scores = true;
+        } else if (terms->is_counted && left > 0 && cake__word_is(option, "limit")) {
+            if (!cake__word_at_least(call, call->words[++i], 0, "ERR LIMIT can't be negative", &terms->limit))
+                return false;
+        } else {
+            return cake__syntax_error(call);
         }
     }
     return true;
 }
 
-static double weighted(cake__resp_call_t *call, const terms_t *terms, size_t i, double score)
+/* ---- its members --------------------------------------------------------------------------------------------------*/
+
+static double score_in(const source_t *source, const cake__element_t *member)
 {
-    double weight = 1;
-    if (terms->weights != 0)
-        (void)cake__word_double(call, call->words[terms->weights + i], &weight);
-    double product = score * weight;
-    return isnan(product) ? 0 : product;
+    double score = source->weight * (source->kind == CAKE__KEY_SET ? 1 : cake__entry_of(source->kind, member).score);
+    return isnan(score) ? 0 : score;
 }
 
 static double together(aggregate_t aggregate, double one, double two)
 {
-    double sum = one + two;
-    return aggregate == MIN   ? (one < two ? one : two)
-           : aggregate == MAX ? (one > two ? one : two)
-           : isnan(sum)       ? 0
-                              : sum;
+    if (aggregate == SUM)
+        return isnan(one + two) ? 0 : one + two;
+    return (one < two) == (aggregate == MIN) ? one : two;
 }
 
-/* By name, so that two can be walked through together. False: a key is of another type. */
-static bool read_one(cake__resp_call_t *call, const terms_t *terms, size_t i, cake__items_t *out)
+static bool on_member(void *arg, const cake__element_t *member)
 {
-    const cake_slice_t key = call->words[terms->first + i];
-    cake__key_kind_t kind = cake__key_kind(call->plan, key);
-    if (kind != CAKE__KEY_NONE && kind != CAKE__KEY_SET && kind != CAKE__KEY_SORTED) {
-        cake__wrong_type(call);
-        return false;
+    terms_t *terms = arg;
+    cake__listing_t *listing = &terms->listing;
+    cake__entry_t entry = {.name = member->name, .score = score_in(&terms->sources[listing->source], member)};
+    for (size_t i = 0; i < terms->count && terms->how != UNION; i++) {
+        cake__element_t other;
+        if (i == listing->source)
+            continue;
+        bool is_there = cake__element_get(listing->plan, terms->sources[i].kind, terms->keys[i], entry.name, &other);
+        if (is_there != (terms->how == INTER))
+            return true;
+        if (is_there)
+            entry.score = together(terms->aggregate, entry.score, score_in(&terms->sources[i], &other));
     }
-    cake__items_t read = cake__items_of(call, kind == CAKE__KEY_SET ? CAKE__KEY_SET : CAKE__KEY_SORTED, key);
-    cake__items_init(out, call->plan->alloc);
-    for (size_t k = 0; k < read.count; k++) {
-        cake__item_t item = {.name = read.all[k].name};
-        item.score = weighted(call, terms, i, kind == CAKE__KEY_SET ? 1 : read.all[k].score);
-        cake__items_add(out, &item);
-    }
-    cake__items_sort(out, false);
-    cake__items_free(&read);
+    if (!terms->is_counted)
+        return cake__listing_add(listing, &entry);
+    listing->cursor.is_over = ++listing->total == (uint64_t)terms->limit;
     return true;
 }
 
-static int compare(cake_slice_t a, cake_slice_t b)
+static size_t smallest_source(const terms_t *terms)
 {
-    size_t len = (size_t)cake__min_u64(a.len, b.len);
-    int order = len == 0 ? 0 : memcmp(a.data, b.data, len);
-    return order != 0 ? order : (a.len > b.len) - (a.len < b.len);
-}
-
-static cake__items_t merge(const terms_t *terms, const cake__items_t *one, const cake__items_t *two)
-{
-    cake__items_t merged;
-    size_t i = 0, k = 0;
-    cake__items_init(&merged, one->alloc);
-    while (i < one->count || k < two->count) {
-        int order = i == one->count ? 1 : k == two->count ? -1 : compare(one->all[i].name, two->all[k].name);
-        cake__item_t item = order > 0 ? two->all[k] : one->all[i];
-        if (order == 0)
-            item.score = together(terms->aggregate, one->all[i].score, two->all[k].score);
-        bool stays = terms->how == UNION || (terms->how == INTER ? order == 0 : order < 0);
-        if (stays)
-            cake__items_add(&merged, &item);
-        i += order <= 0;
-        k += order >= 0;
+    size_t smallest = 0, least = SIZE_MAX;
+    for (size_t i = 0; i < terms->count && terms->count > 1 && least > 0; i++) {
+        size_t count = cake__elements_count(terms->call->plan, terms->sources[i].kind, terms->keys[i]);
+        smallest = count < least ? i : smallest;
+        least = count < least ? count : least;
     }
-    cake__items_sort(&merged, false);
-    return merged;
+    return smallest;
 }
 
-static bool combine(cake__resp_call_t *call, const terms_t *terms, cake__items_t *out)
+static void merge_twins(cake__listing_t *listing, aggregate_t aggregate)
 {
-    if (!read_one(call, terms, 0, out))
-        return false;
-    for (size_t i = 1; i < terms->count; i++) {
-        cake__items_t next;
-        if (!read_one(call, terms, i, &next)) {
-            cake__items_free(out);
-            return false;
+    size_t kept = 0;
+    cake__listing_sort(listing, false);
+    for (size_t i = 0; i < listing->count; i++) {
+        if (kept > 0 && cake__slice_equal(listing->all[kept - 1].name, listing->all[i].name))
+            listing->all[kept - 1].score = together(aggregate, listing->all[kept - 1].score, listing->all[i].score);
+        else
+            listing->all[kept++] = listing->all[i];
+    }
+    listing->count = kept;
+}
+
+static void gather(cake__resp_call_t *call, terms_t *terms)
+{
+    cake__listing_t *listing = &terms->listing;
+    (void)cake__listing_resume(listing, call);
+    if (terms->how == INTER && listing->records == 0)
+        listing->source = smallest_source(terms);
+    call->plan->may_pause &= !terms->is_stored;
+    for (size_t records; (records = cake__listing_next(listing, UINT64_MAX)) > 0;) {
+        size_t i = listing->source;
+        cake__elements_walk(call->plan, terms->sources[i].kind, terms->keys[i], &listing->cursor, records, on_member,
+                            terms);
+        if (terms->how == UNION && listing->cursor.is_over && i + 1 < terms->count) {
+            listing->source++;
+            listing->cursor = (cake__cursor_t){0};
+            listing->has_read = listing->count - listing->total >= CAKE__STEP_RECORDS; /* small ones share a step */
+            listing->total = listing->has_read ? listing->count : listing->total;
         }
-        cake__items_t merged = merge(terms, out, &next);
-        cake__items_free(out);
-        cake__items_free(&next);
-        *out = merged;
     }
-    if (out->err != 0 || out->bytes.err != 0)
-        call->plan->err = CAKE_ENOMEM;
-    return true;
+    if (terms->how == UNION && terms->count > 1 && call->plan->err == 0)
+        merge_twins(listing, terms->aggregate);
 }
 
-static void store(cake__resp_call_t *call, how_t how)
+static void answer(cake__resp_call_t *call, const char *name, terms_t *terms)
 {
-    terms_t terms = {.how = how};
-    cake__items_t items;
-    if (!read_terms(call, 2, true, false, &terms) || !combine(call, &terms, &items))
-        return;
-    (void)cake__key_delete(call->plan, call->words[1]);
-    for (size_t i = 0; i < items.count; i++)
-        cake__sorted_put(call, call->words[1], items.all[i].name, items.all[i].score);
-    cake__reply_integer(&call->reply, (int64_t)items.count);
-    cake__items_free(&items);
+    cake__listing_t *listing = &terms->listing;
+    if (terms->is_counted) {
+        cake__reply_integer(&call->reply, (int64_t)listing->total);
+    } else if (terms->is_stored) {
+        cake__listing_store(listing, call, terms->kind, name);
+    } else if (terms->kind == CAKE__KEY_SET) {
+        cake__listing_reply(listing, &call->reply, CAKE__SHOW_NAMES | CAKE__SHOW_SET);
+    } else {
+        cake__listing_sort(listing, true);
+        cake__listing_reply(listing, &call->reply,
+                            CAKE__SHOW_NAMES | CAKE__SHOW_PAIRS_3 | (terms->has_scores ? CAKE__SHOW_SCORES : 0));
+    }
 }
 
-static void tell(cake__resp_call_t *call, how_t how)
+/* The name of a command says how it combines, and what becomes of that. */
+static void run_combine(cake__resp_call_t *call)
 {
-    terms_t terms = {.how = how};
-    cake__items_t items;
-    if (!read_terms(call, 1, false, false, &terms) || !combine(call, &terms, &items))
-        return;
-    cake__items_order(&items);
-    cake__sorted_reply(call, &items, terms.has_scores);
-    cake__items_free(&items);
+    const cake__command_name_t name = cake__command_name(call);
+    terms_t terms = {.call = call,
+                     .kind = cake__kind_of_command(call),
+                     .how = strstr(name.text, "union") != NULL   ? UNION
+                            : strstr(name.text, "inter") != NULL ? INTER
+                                                                 : DIFF,
+                     .is_stored = strstr(name.text, "store") != NULL,
+                     .is_counted = strstr(name.text, "card") != NULL};
+    if (read_keys(call, name.text, &terms) && read_sources(call, &terms) && read_options(call, &terms)) {
+        gather(call, &terms);
+        answer(call, name.text, &terms);
+        cake__listing_leave(&terms.listing, call);
+    }
+    cake__free(call->plan->alloc, terms.sources);
 }
 
-static void run_zunion(cake__resp_call_t *call)
-{
-    tell(call, UNION);
-}
-
-static void run_zinter(cake__resp_call_t *call)
-{
-    tell(call, INTER);
-}
-
-static void run_zdiff(cake__resp_call_t *call)
-{
-    tell(call, DIFF);
-}
-
-static void run_zunionstore(cake__resp_call_t *call)
-{
-    store(call, UNION);
-}
-
-static void run_zinterstore(cake__resp_call_t *call)
-{
-    store(call, INTER);
-}
-
-static void run_zdiffstore(cake__resp_call_t *call)
-{
-    store(call, DIFF);
-}
-
-static void run_zintercard(cake__resp_call_t *call)
-{
-    terms_t terms = {.how = INTER};
-    cake__items_t items;
-    if (!read_terms(call, 1, false, true, &terms) || !combine(call, &terms, &items))
-        return;
-    uint64_t count = terms.limit == 0 ? items.count : cake__min_u64(items.count, (uint64_t)terms.limit);
-    cake__reply_integer(&call->reply, (int64_t)count);
-    cake__items_free(&items);
-}
-
-const cake__command_t cake__combine_commands[] = {
-    {"zdiff", run_zdiff, -3, 0, 0, 0, 0},
-    {"zdiffstore", run_zdiffstore, -4, CAKE__COMMAND_WRITES, 1, 1, 1},
-    {"zinter", run_zinter, -3, 0, 0, 0, 0},
-    {"zintercard", run_zintercard, -3, 0, 0, 0, 0},
-    {"zinterstore", run_zinterstore, -4, CAKE__COMMAND_WRITES, 1, 1, 1},
-    {"zunion", run_zunion, -3, 0, 0, 0, 0},
-    {"zunionstore", run_zunionstore, -4, CAKE__COMMAND_WRITES, 1, 1, 1},
+const cake__command_t cake__combine_rows[] = {
+    {"sdiff", run_combine, -2, READS, 1, -1, 1},
+    {"sdiffstore", run_combine, -3, STORES, 1, -1, 1},
+    {"sinter", run_combine, -2, READS, 1, -1, 1},
+    {"sintercard", run_combine, -3, READS | COUNTED, 1, 1, 1},
+    {"sinterstore", run_combine, -3, STORES, 1, -1, 1},
+    {"sunion", run_combine, -2, READS, 1, -1, 1},
+    {"sunionstore", run_combine, -3, STORES, 1, -1, 1},
+    {"zdiff", run_combine, -3, READS | COUNTED, 1, 1, 1},
+    {"zdiffstore", run_combine, -4, STORES | COUNTED, 2, 2, 1},
+    {"zinter", run_combine, -3, READS | COUNTED, 1, 1, 1},
+    {"zintercard", run_combine, -3, READS | COUNTED, 1, 1, 1},
+    {"zinterstore", run_combine, -4, STORES | COUNTED, 2, 2, 1},
+    {"zunion", run_combine, -3, READS | COUNTED, 1, 1, 1},
+    {"zunionstore", run_combine, -4, STORES | COUNTED, 2, 2, 1},
     {NULL},
 };

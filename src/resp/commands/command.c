@@ -1,9 +1,12 @@
-#include "resp/commands/table.h"
+/* The keys of a command, and what commands on any kind of them share. */
+#include "resp/clients/channels.h"
+#include "resp/commands/rows.h"
 #include "resp/protocol/request.h"
 
 const cake__command_t *const cake__data_commands[] = {
-    cake__bit_commands, cake__combine_commands, cake__hash_commands,   cake__key_commands,    cake__list_commands,
-    cake__pop_commands, cake__set_commands,     cake__sorted_commands, cake__string_commands, NULL};
+    cake__bit_rows,  cake__combine_rows, cake__draw_rows,   cake__element_rows, cake__expiry_rows,
+    cake__key_rows,  cake__list_rows,    cake__pop_rows,    cake__range_rows,   cake__refused_rows,
+    cake__scan_rows, cake__score_rows,   cake__string_rows, cake__text_rows,    NULL};
 
 size_t cake__command_key(const cake__command_t *command, const cake_slice_t *words, size_t count, size_t after)
 {
@@ -21,4 +24,91 @@ size_t cake__command_key(const cake__command_t *command, const cake_slice_t *wor
     }
     size_t next = after < first ? first : after + (size_t)command->step;
     return next < end && next < count ? next : 0;
+}
+
+bool cake__may_exclude(cake__resp_call_t *call)
+{
+    return call->is_cache ||
+           cake__answer_error(call,
+                              "ERR only one client may win this, and two nodes could both say yes: use a database "
+                              "of kind cache, where each node decides alone (--redis-db N=cache)");
+}
+
+bool cake__key_is(cake__resp_call_t *call, cake_slice_t key, cake__key_kind_t kind)
+{
+    return cake__key_fits(call->plan, key, kind) || cake__wrong_type(call);
+}
+
+bool cake__read_string(cake__resp_call_t *call, cake_slice_t key, cake__string_t *out)
+{
+    cake__string_get(call->plan, key, out);
+    return out->is_there || cake__key_is(call, key, CAKE__KEY_STRING);
+}
+
+const char *cake__kind_name(cake__key_kind_t kind)
+{
+    static const char *const names[] = {"none", "string", "hash", "set", "zset", "list"};
+    return names[kind];
+}
+
+/* B stands before those that block. */
+cake__key_kind_t cake__kind_of_command(const cake__resp_call_t *call)
+{
+    const char *name = call->words[0].data;
+    int letter = name[(name[0] | 32) == 'b'] | 32;
+    return letter == 'h'   ? CAKE__KEY_HASH
+           : letter == 's' ? CAKE__KEY_SET
+           : letter == 'z' ? CAKE__KEY_SORTED
+                           : CAKE__KEY_LIST;
+}
+
+void cake__answer_value(cake__resp_call_t *call, const cake_slice_t *value)
+{
+    if (value == NULL)
+        cake__reply_null(&call->reply);
+    else if (call->reply.out->len > CAKE__ANSWER_MAX)
+        cake__plan_refuse(call->plan, CAKE__ANSWER_TOO_LONG);
+    else
+        cake__reply_bulk(&call->reply, *value);
+}
+
+/* ---- events -------------------------------------------------------------------------------------------------------*/
+
+void cake__notify_new(cake__resp_call_t *call, cake_slice_t key)
+{
+    if (cake__key_kind(call->plan, key) == CAKE__KEY_NONE)
+        cake__notify(call, 'n', "new", key);
+}
+
+void cake__notify_change(cake__resp_call_t *call, cake__key_kind_t kind, const char *event, cake_slice_t key)
+{
+    static const char classes[] = {[CAKE__KEY_NONE] = 'g', [CAKE__KEY_STRING] = '$', [CAKE__KEY_HASH] = 'h',
+                                   [CAKE__KEY_SET] = 's',  [CAKE__KEY_SORTED] = 'z', [CAKE__KEY_LIST] = 'l'};
+    if (call->plan->err == 0)
+        cake__notify(call, classes[kind], event, key);
+}
+
+void cake__notify_removed(cake__resp_call_t *call, cake__key_kind_t kind, const char *event, cake_slice_t key)
+{
+    cake__notify_change(call, kind, event, key);
+    if (cake__key_kind(call->plan, key) == CAKE__KEY_NONE)
+        cake__notify_change(call, CAKE__KEY_NONE, "del", key);
+}
+
+bool cake__delete(cake__resp_call_t *call, cake_slice_t key)
+{
+    bool was_there = cake__key_delete(call->plan, key);
+    if (was_there)
+        cake__notify_change(call, CAKE__KEY_NONE, "del", key);
+    return was_there;
+}
+
+void cake__expire(cake__resp_call_t *call, cake_slice_t key, int64_t unix_ms)
+{
+    if (unix_ms <= (int64_t)call->plan->now_ms) {
+        (void)cake__delete(call, key);
+        return;
+    }
+    cake__key_expire(call->plan, key, (uint64_t)unix_ms);
+    cake__notify_change(call, CAKE__KEY_NONE, "expire", key);
 }

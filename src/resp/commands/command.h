@@ -21,14 +21,14 @@ typedef struct cake__resp_call {
 
 typedef enum cake__command_flag {
     CAKE__COMMAND_WRITES = 1,
-    CAKE__COMMAND_STATE = 2,         /* of the connection: it has a step of its own */
-    CAKE__COMMAND_EXCLUSIVE = 4,     /* only one client may win: not in databases of kind data */
-    CAKE__COMMAND_OPEN = 8,          /* before AUTH, too */
-    CAKE__COMMAND_SUBSCRIBED = 32,   /* also while a connection of RESP2 has subscribed to something */
-    CAKE__COMMAND_NO_SCRIPT = 64,    /* not within one */
-    CAKE__COMMAND_COUNTED = 1 << 16, /* word `first` is no key, but says how many follow it */
-    CAKE__COMMAND_STORES = 1 << 17, /* it writes its first key only, and reads the others; if COUNTED, that is word 1 */
-    CAKE__COMMAND_DROPS = 16        /* whole databases: nothing else is written in its step */
+    CAKE__COMMAND_STATE = 2,       /* of the connection: it has a step of its own */
+    CAKE__COMMAND_EXCLUSIVE = 4,   /* only one client may win: not in databases of kind data */
+    CAKE__COMMAND_OPEN = 8,        /* before AUTH, too */
+    CAKE__COMMAND_SUBSCRIBED = 32, /* also while a connection of RESP2 has subscribed to something */
+    CAKE__COMMAND_NO_SCRIPT = 64,  /* not within one */
+    CAKE__COMMAND_COUNTED = 128,   /* word `first` is no key, but says how many follow it */
+    CAKE__COMMAND_STORES = 256,    /* it writes its first key only, and reads the others; if COUNTED, that is word 1 */
+    CAKE__COMMAND_DROPS = 16       /* whole databases: nothing else is written in its step */
 } cake__command_flag_t;
 
 typedef struct cake__command {
@@ -45,23 +45,69 @@ extern const cake__command_t *const cake__data_commands[];
 /* The place of the next key among the words of a command, behind place `after` (0 at first); 0: there is none. */
 size_t cake__command_key(const cake__command_t *command, const cake_slice_t *words, size_t count, size_t after);
 
-/* ---- for commands -------------------------------------------------------------------------------------------------*/
+/* ---- its words (words.c) ------------------------------------------------------------------------------------------*/
 
-bool cake__word_is(cake_slice_t word, const char *option); /* in letters of any size; option: in small ones */
-/* These answer with an error, and return false. */
+typedef struct cake__command_name {
+    char text[24];
+} cake__command_name_t;
+
+cake__command_name_t cake__command_name(const cake__resp_call_t *call); /* in small letters */
+bool cake__word_is(cake_slice_t word, const char *option);           /* in letters of any size; option: in small ones */
+int cake__word_among(cake_slice_t word, const char *const *options); /* they end with NULL; -1: it is none */
+bool cake__double_of(cake_slice_t word, double *out);                /* never NaN */
+bool cake__glob(cake_slice_t pattern, cake_slice_t text);            /* as KEYS has it */
+
+/* For a function that runs several commands. */
+static inline bool cake__is_named(const cake__resp_call_t *call, const char *name)
+{
+    return cake__word_is(call->words[0], name);
+}
+
+/* All from here on that return false have answered with an error. These always do. */
+bool cake__answer_error(cake__resp_call_t *call, const char *error);
+bool cake__syntax_error(cake__resp_call_t *call);
+bool cake__wrong_type(cake__resp_call_t *call);
+bool cake__wrong_count(cake__resp_call_t *call);
+
 bool cake__word_integer(cake__resp_call_t *call, cake_slice_t word, int64_t *out);
+bool cake__word_at_least(cake__resp_call_t *call, cake_slice_t word, int64_t least, const char *error, int64_t *out);
 bool cake__word_double(cake__resp_call_t *call, cake_slice_t word, double *out);
-void cake__syntax_error(cake__resp_call_t *call);
-void cake__wrong_type(cake__resp_call_t *call);
-/* False, with the error: the database is of kind data, where two nodes could both say yes. */
-bool cake__may_exclude(cake__resp_call_t *call);
 
-/* For a command on one kind. False, with the error: the key is of another. */
-bool cake__key_is(cake__resp_call_t *call, cake_slice_t key, cake__key_kind_t kind);
+/* As the options of SET are called. */
+typedef enum cake__time_unit { CAKE__EX, CAKE__PX, CAKE__EXAT, CAKE__PXAT } cake__time_unit_t;
+
+bool cake__word_deadline(cake__resp_call_t *call, cake_slice_t word, cake__time_unit_t unit, int64_t least,
+                         int64_t *unix_ms);
+
+#define CAKE__FRACTION_TEXT 5000u /* the greatest long double has 4,933 digits */
+
+/* The number in *text and that in word, as text in room. */
+bool cake__word_add(cake__resp_call_t *call, cake_slice_t word, const char *error, char *room, cake_slice_t *text);
+
+/* ---- its keys (command.c) -----------------------------------------------------------------------------------------*/
+
+/* False: the database is of kind data, where two nodes could both say yes. */
+bool cake__may_exclude(cake__resp_call_t *call);
+bool cake__key_is(cake__resp_call_t *call, cake_slice_t key, cake__key_kind_t kind); /* or nothing */
+bool cake__read_string(cake__resp_call_t *call, cake_slice_t key, cake__string_t *out);
 
 const char *cake__kind_name(cake__key_kind_t kind);
-/* The options of HSCAN and SSCAN. False: answered with an error. */
-bool cake__read_scan(cake__resp_call_t *call, cake_slice_t *pattern, bool *without_values);
-bool cake__glob(cake_slice_t pattern, cake_slice_t text); /* as KEYS has it */
+cake__key_kind_t cake__kind_of_command(const cake__resp_call_t *call); /* on a collection: its name says which */
+
+#define CAKE__ANSWER_MAX      (512u << 20) /* bytes */
+#define CAKE__ANSWER_TOO_LONG "the answer would have more than 512 MiB: ask for it in parts"
+
+/* NULL: there is none. The plan fails if the answer gets too long, as by naming one key again and again. */
+void cake__answer_value(cake__resp_call_t *call, const cake_slice_t *value);
+
+/* Keyspace events. _new: before the key is written; it may pause. _change: of kind none if keys of any kind have it.
+ * _removed: after elements were, and so perhaps the key. */
+void cake__notify_new(cake__resp_call_t *call, cake_slice_t key);
+void cake__notify_change(cake__resp_call_t *call, cake__key_kind_t kind, const char *event, cake_slice_t key);
+void cake__notify_removed(cake__resp_call_t *call, cake__key_kind_t kind, const char *event, cake_slice_t key);
+
+/* With their events. */
+bool cake__delete(cake__resp_call_t *call, cake_slice_t key);                  /* false: there was none */
+void cake__expire(cake__resp_call_t *call, cake_slice_t key, int64_t unix_ms); /* it is there */
 
 #endif

@@ -13,7 +13,8 @@
 
 typedef struct cake__cursors {
     cake__map_t by_number;
-    cake__list_t all; /* the oldest first */
+    cake__list_t all;     /* the oldest first */
+    cake__cursor_t drawn; /* behind the keys of which RANDOMKEY took one last */
 } cake__cursors_t;
 
 typedef struct cake__scan_place {

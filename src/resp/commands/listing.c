@@ -1,9 +1,154 @@
 #include "resp/commands/listing.h"
 
+#include "base/sort.h"
+#include "resp/clients/client.h"
+
+void cake__listing_init(cake__listing_t *listing, cake__plan_t *plan)
+{
+    *listing = (cake__listing_t){.plan = plan};
+    cake__buf_init(&listing->bytes, plan->alloc);
+}
+
 void cake__listing_free(cake__listing_t *listing)
 {
     cake__free(listing->plan->alloc, listing->all);
     cake__buf_free(&listing->bytes);
+}
+
+/* The entries from `first` on have their bytes from `at` on. */
+static void point(const cake__listing_t *listing, size_t first, const uint8_t *at)
+{
+    for (cake__entry_t *entry = listing->all + first; entry < listing->all + listing->count; entry++) {
+        entry->name.data = at;
+        entry->value.data = at + entry->name.len;
+        at += entry->name.len + entry->value.len;
+    }
+}
+
+bool cake__listing_add(cake__listing_t *listing, const cake__entry_t *entry)
+{
+    cake__plan_t *plan = listing->plan;
+    cake__buf_t *bytes = &listing->bytes;
+    size_t at = bytes->len, capacity = bytes->capacity;
+    if (at + listing->count * sizeof *entry > CAKE__ANSWER_MAX)
+        cake__plan_refuse(plan, CAKE__ANSWER_TOO_LONG);
+    if (plan->err != 0)
+        return false;
+    cake__entry_t *all = cake__grow(plan->alloc, listing->all, listing->count, &listing->capacity, sizeof *all);
+    listing->all = all != NULL ? all : listing->all;
+    if (all == NULL || !cake__buf_reserve(bytes, entry->name.len + entry->value.len + 1)) {
+        cake__plan_fail(plan, CAKE_ENOMEM);
+        return false;
+    }
+    cake__put_bytes(bytes, entry->name.data, entry->name.len);
+    cake__put_bytes(bytes, entry->value.data, entry->value.len);
+    all[listing->count++] = *entry;
+    if (bytes->capacity != capacity)
+        point(listing, 0, bytes->data);
+    else
+        point(listing, listing->count - 1, bytes->data + at);
+    return true;
+}
+
+/* Entries of one name stay as they were added: their bytes say how. */
+static int by_name(const void *a, const void *b)
+{
+    const cake__entry_t *one = a, *two = b;
+    int order = cake__slice_compare(one->name, two->name);
+    return order != 0 ? order : (one->name.data > two->name.data) - (one->name.data < two->name.data);
+}
+
+static int by_score_and_name(const void *a, const void *b)
+{
+    const cake__entry_t *one = a, *two = b;
+    return one->score == two->score ? by_name(a, b) : one->score < two->score ? -1 : 1;
+}
+
+void cake__listing_sort(cake__listing_t *listing, bool by_score)
+{
+    if (listing->count > 1 && listing->plan->err == 0)
+        cake__sort(listing->all, listing->count, sizeof *listing->all, by_score ? by_score_and_name : by_name);
+}
+
+cake__entry_t cake__entry_of(cake__key_kind_t kind, const cake__element_t *element)
+{
+    cake__entry_t entry = {.name = element->name, .expires_ms = element->expires_ms};
+    if (kind == CAKE__KEY_SORTED)
+        entry.score = cake__score_of(cake__load_be(element->value.data, sizeof(uint64_t)));
+    else
+        entry.value = element->value;
+    return entry;
+}
+
+/* ---- from the order of a collection -------------------------------------------------------------------------------*/
+
+cake__span_t cake__span_of(size_t count, int64_t from, int64_t to)
+{
+    int64_t len = (int64_t)count;
+    from = from >= 0 ? from : from + len < 0 ? 0 : from + len;
+    to = to < 0 ? to + len : to >= len ? len - 1 : to;
+    return from > to ? (cake__span_t){0} : (cake__span_t){.first = (size_t)from, .count = (size_t)(to - from + 1)};
+}
+
+bool cake__listing_add_member(cake__listing_t *listing, cake__key_kind_t kind, cake_slice_t key,
+                              const cake__scored_t *member)
+{
+    cake__entry_t entry = {.name = member->name, .score = kind == CAKE__KEY_SORTED ? cake__score_of(member->score) : 0};
+    cake__element_t element;
+    if (kind == CAKE__KEY_HASH || kind == CAKE__KEY_LIST) {
+        if (!cake__element_get(listing->plan, kind, key, member->name, &element)) /* it has gone just now */
+            return listing->plan->err == 0;
+        entry.value = element.value;
+    }
+    return cake__listing_add(listing, &entry);
+}
+
+void cake__listing_add_span(cake__listing_t *listing, cake__key_kind_t kind, cake_slice_t key, cake__span_t span)
+{
+    cake__order_walk_t walk =
+        cake__order_from(cake__elements_order(listing->plan, kind, key), span.first, span.is_descending);
+    for (size_t left = (size_t)cake__min_u64(span.count, walk.left); left > 0; left--) {
+        if (!cake__listing_add_member(listing, kind, key, cake__order_next(&walk)))
+            return;
+    }
+}
+
+/* ---- in steps -----------------------------------------------------------------------------------------------------*/
+
+bool cake__listing_resume(cake__listing_t *listing, cake__resp_call_t *call)
+{
+    cake__listing_t *waiting = call->client->listing;
+    if (waiting == NULL) {
+        cake__listing_init(listing, call->plan);
+        return false;
+    }
+    *listing = *waiting;
+    listing->has_read = false;
+    cake__free(call->plan->alloc, waiting);
+    call->client->listing = NULL;
+    return true;
+}
+
+size_t cake__listing_next(cake__listing_t *listing, uint64_t most)
+{
+    size_t records = (size_t)cake__min_u64(most - listing->records, CAKE__STEP_RECORDS);
+    if (records == 0 || listing->cursor.is_over || listing->plan->err != 0 ||
+        (listing->has_read && cake__plan_pause(listing->plan)))
+        return 0;
+    listing->has_read = true;
+    listing->records += records;
+    return records;
+}
+
+void cake__listing_leave(cake__listing_t *listing, cake__resp_call_t *call)
+{
+    if (call->plan->err == CAKE__PAUSED) {
+        call->client->listing = cake__memdup(call->plan->alloc, listing, sizeof *listing);
+        if (call->client->listing != NULL)
+            return;
+        call->plan->err = CAKE_ENOMEM;
+    }
+    cake__listing_free(listing);
 }
 
 void cake__listing_drop(cake__listing_t **waiting)
@@ -13,4 +158,67 @@ void cake__listing_drop(cake__listing_t **waiting)
     cake__listing_free(*waiting);
     cake__free((*waiting)->plan->alloc, *waiting);
     *waiting = NULL;
+}
+
+/* ---- what is done with one ----------------------------------------------------------------------------------------*/
+
+void cake__listing_reply(const cake__listing_t *listing, const cake__reply_t *reply, unsigned shown)
+{
+    size_t each = (size_t)__builtin_popcount(shown & (CAKE__SHOW_NAMES | CAKE__SHOW_VALUES | CAKE__SHOW_SCORES));
+    bool are_pairs = each == 2 && (shown & (CAKE__SHOW_PAIRS | (reply->version > 2 ? CAKE__SHOW_PAIRS_3 : 0))) != 0;
+    if (listing->plan->err != 0)
+        return;
+    if ((shown & CAKE__SHOW_MAP) != 0)
+        cake__reply_map(reply, listing->count);
+    else if ((shown & CAKE__SHOW_SET) != 0)
+        cake__reply_set(reply, listing->count);
+    else if ((shown & CAKE__SHOW_BARE) == 0)
+        cake__reply_array(reply, listing->count * (are_pairs ? 1 : each));
+    else if (listing->count == 0)
+        cake__reply_null(reply);
+    for (size_t i = 0; i < listing->count; i++) {
+        if (are_pairs)
+            cake__reply_array(reply, 2);
+        if ((shown & CAKE__SHOW_NAMES) != 0)
+            cake__reply_bulk(reply, listing->all[i].name);
+        if ((shown & CAKE__SHOW_VALUES) != 0)
+            cake__reply_bulk(reply, listing->all[i].value);
+        if ((shown & CAKE__SHOW_SCORES) != 0)
+            cake__reply_double(reply, listing->all[i].score);
+    }
+}
+
+void cake__entry_put(cake__plan_t *plan, cake__key_kind_t kind, cake_slice_t key, const cake__entry_t *entry)
+{
+    uint64_t sortable;
+    uint8_t score[sizeof sortable];
+    (void)cake__score_sortable(entry->score, &sortable);
+    cake__store_be(score, sortable, sizeof score);
+    const cake_slice_t value = kind == CAKE__KEY_SORTED ? cake__slice(score, sizeof score) : entry->value;
+    cake__element_put(plan, kind, key, entry->name, value, entry->expires_ms);
+}
+
+void cake__listing_store(const cake__listing_t *listing, cake__resp_call_t *call, cake__key_kind_t kind,
+                         const char *event)
+{
+    const cake_slice_t key = call->words[1];
+    cake__reply_integer(&call->reply, (int64_t)listing->count);
+    if (listing->count == 0) {
+        (void)cake__delete(call, key);
+        return;
+    }
+    cake__notify_new(call, key);
+    (void)cake__key_delete(call->plan, key);
+    for (size_t i = 0; i < listing->count; i++)
+        cake__entry_put(call->plan, kind, key, &listing->all[i]);
+    cake__notify_change(call, kind, event, key);
+}
+
+void cake__listing_remove(const cake__listing_t *listing, cake__resp_call_t *call, cake__key_kind_t kind,
+                          cake_slice_t key, const char *event)
+{
+    for (size_t i = 0; i < listing->count; i++)
+        cake__element_delete(call->plan, kind, key, listing->all[i].name);
+    if (listing->count > 0)
+        cake__notify_removed(call, kind, event, key);
 }

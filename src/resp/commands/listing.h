@@ -7,8 +7,7 @@
 #define CAKE_RESP_COMMANDS_LISTING_H
 
 #include "resp/commands/command.h"
-
-#define CAKE__ANSWER_MAX (512u << 20) /* bytes of names and values */
+#include "resp/commands/cursors.h"
 
 typedef struct cake__entry {
     cake_slice_t name, value; /* of an item of a list the name is its place */
@@ -27,7 +26,8 @@ typedef struct cake__listing {
     uint64_t records; /* that were looked at, at most */
     size_t source;    /* for its command: which of several keys it reads */
     uint64_t total;   /* for its command: what it has counted */
-    uint64_t since_ms;
+    bool has_read;    /* as much as it may in this step */
+    cake__scan_place_t place;
 } cake__listing_t;
 
 void cake__listing_init(cake__listing_t *listing, cake__plan_t *plan);
@@ -58,7 +58,7 @@ void cake__listing_add_span(cake__listing_t *listing, cake__key_kind_t kind, cak
 /* In place of _init. True: it goes on. */
 bool cake__listing_resume(cake__listing_t *listing, cake__resp_call_t *call);
 /* How many records to read next, of `most` in all; 0: none, as it is complete, has failed or pauses. */
-size_t cake__listing_next(cake__listing_t *listing, uint64_t most, bool has_read);
+size_t cake__listing_next(cake__listing_t *listing, uint64_t most);
 /* In place of _free. */
 void cake__listing_leave(cake__listing_t *listing, cake__resp_call_t *call);
 /* For the server: the command has ended without a pause, its step has failed, or its client has gone. */
@@ -78,8 +78,8 @@ typedef enum cake__shown {
 } cake__shown_t;
 
 void cake__listing_reply(const cake__listing_t *listing, const cake__reply_t *reply, unsigned shown);
-void cake__listing_put(const cake__listing_t *listing, cake__key_kind_t kind, cake_slice_t key);
-/* These also tell of the event, if anything changes. _store: in place of whatever the key is; it answers with the count. */
+void cake__entry_put(cake__plan_t *plan, cake__key_kind_t kind, cake_slice_t key, const cake__entry_t *entry);
+/* These also tell of the event, if anything changes. _store: in place of word 1; it answers with the count. */
 void cake__listing_store(const cake__listing_t *listing, cake__resp_call_t *call, cake__key_kind_t kind,
                          const char *event);
 void cake__listing_remove(const cake__listing_t *listing, cake__resp_call_t *call, cake__key_kind_t kind,

@@ -1,250 +1,282 @@
-/* Commands on lists. An item is a record whose name is its place: the time at which it was pushed, before or behind the
- * middle. So what two nodes push at the same time stays, in that order. What is popped, only one client may win. */
-#include "resp/clients/channels.h"
-#include "resp/commands/table.h"
-#include "resp/commands/items.h"
-#include "resp/protocol/request.h"
-#include "resp/server.h"
+/* Commands on lists. An item is a record whose name is its place, and items stand in the order of these:
+ *
+ *      pushed       the middle, less or plus the time | tag         but always before the first or behind the last one
+ *      inserted     bytes that sort between its neighbours | tag
+ *
+ * The tag is drawn. So what two nodes add at the same time stays, and a place that was deleted is not used again. */
+#include "resp/commands/rows.h"
 
-#define MIDDLE (UINT64_C(1) << 63)
+#define MIDDLE       (UINT64_C(1) << 63)
+#define TICKS_PER_MS 4096u
 
-static bool is_list(cake__resp_call_t *call, cake_slice_t key)
+static bool is_list(cake__resp_call_t *call)
 {
-    return cake__key_is(call, key, CAKE__KEY_LIST);
+    return cake__key_is(call, call->words[1], CAKE__KEY_LIST);
 }
 
-/* Later than any before, and nobody else's: its end is the run of this server. */
-static void push(cake__resp_call_t *call, cake_slice_t key, cake_slice_t value, bool in_front)
+static const cake__order_t *order_of(cake__resp_call_t *call, cake_slice_t key)
+{
+    return cake__elements_order(call->plan, CAKE__KEY_LIST, key);
+}
+
+/* Empty if there is none. */
+static cake_slice_t place_at(const cake__order_t *order, size_t index)
+{
+    cake__order_walk_t walk = cake__order_from(order, index, false);
+    return walk.left > 0 ? cake__order_next(&walk)->name : cake__slice("", 0);
+}
+
+/* It does not end with a zero, so that there is room before each place. */
+static uint64_t draw_tag(cake__resp_call_t *call)
+{
+    return cake__draw_u64(call->plan->store->env) | 1;
+}
+
+static size_t put_at_end(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count,
+                         bool in_front)
 {
     uint8_t place[2 * sizeof(uint64_t)];
-    uint64_t *last = &call->client->server->last_place;
-    *last = cake__max_u64(*last + 1, cake__wall_ms(call->plan->store->env) * 4096);
-    cake__store_be(place, in_front ? MIDDLE - *last : MIDDLE + *last, sizeof *last);
-    cake__store_be(place + sizeof *last, call->plan->run, sizeof call->plan->run);
-    cake__element_put(call->plan, CAKE__KEY_LIST, key, cake__slice(place, sizeof place), value, 0);
-}
-
-static void push_all(cake__resp_call_t *call, bool in_front, bool only_old)
-{
-    const cake_slice_t key = call->words[1];
-    if (!is_list(call, key))
-        return;
-    size_t count = cake__elements_count(call->plan, CAKE__KEY_LIST, key);
-    if (only_old && count == 0) {
-        cake__reply_integer(&call->reply, 0);
-        return;
+    const cake__order_t *order = order_of(call, key);
+    const cake_slice_t end = place_at(order, in_front ? 0 : order->count - 1);
+    uint64_t ticks = call->plan->now_ms * TICKS_PER_MS;
+    uint64_t at = end.len >= sizeof at ? cake__load_be(end.data, sizeof at) : MIDDLE;
+    size_t len = order->count + count;
+    cake__store_be(place + sizeof at, draw_tag(call), sizeof at);
+    for (size_t i = 0; i < count; i++) {
+        at = in_front ? cake__min_u64(at - 1, MIDDLE - ticks) : cake__max_u64(at + 1, MIDDLE + ticks);
+        cake__store_be(place, at, sizeof at);
+        cake__element_put(call->plan, CAKE__KEY_LIST, key, cake__slice(place, sizeof place), values[i], 0);
     }
-    for (size_t i = 2; i < call->count; i++)
-        push(call, key, call->words[i], in_front);
-    cake__notify(call, 'l', in_front ? "lpush" : "rpush", key);
-    cake__reply_integer(&call->reply, (int64_t)(count + call->count - 2));
+    return len;
 }
 
-static void run_lpush(cake__resp_call_t *call)
+size_t cake__push(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count, bool in_front)
 {
-    push_all(call, true, false);
+    cake__notify_new(call, key);
+    size_t len = put_at_end(call, key, values, count, in_front);
+    cake__notify_change(call, CAKE__KEY_LIST, in_front ? "lpush" : "rpush", key);
+    return len;
 }
 
-static void run_rpush(cake__resp_call_t *call)
+static void run_push(cake__resp_call_t *call)
 {
-    push_all(call, false, false);
+    bool only_old = cake__is_named(call, "lpushx") || cake__is_named(call, "rpushx");
+    bool in_front = cake__is_named(call, "lpush") || cake__is_named(call, "lpushx");
+    if (!is_list(call))
+        return;
+    if (only_old && order_of(call, call->words[1])->count == 0)
+        cake__reply_integer(&call->reply, 0);
+    else
+        cake__reply_integer(&call->reply,
+                            (int64_t)cake__push(call, call->words[1], call->words + 2, call->count - 2, in_front));
 }
 
-static void run_lpushx(cake__resp_call_t *call)
-{
-    push_all(call, true, true);
-}
+/* ---- by their indices ---------------------------------------------------------------------------------------------*/
 
-static void run_rpushx(cake__resp_call_t *call)
-{
-    push_all(call, false, true);
-}
-
-static void run_llen(cake__resp_call_t *call)
-{
-    if (is_list(call, call->words[1]))
-        cake__reply_integer(&call->reply, (int64_t)cake__elements_count(call->plan, CAKE__KEY_LIST, call->words[1]));
-}
-
-static void run_lrange(cake__resp_call_t *call)
+static bool read_span(cake__resp_call_t *call, size_t *len, cake__span_t *out)
 {
     int64_t from, to;
-    size_t first, last;
-    if (!cake__word_integer(call, call->words[2], &from) || !cake__word_integer(call, call->words[3], &to) ||
-        !is_list(call, call->words[1]))
-        return;
-    cake__items_t items = cake__items_of(call, CAKE__KEY_LIST, call->words[1]);
-    bool has_some = cake__items_range(items.count, from, to, &first, &last);
-    cake__reply_array(&call->reply, has_some ? last - first + 1 : 0);
-    for (size_t i = first; has_some && i <= last; i++)
-        cake__reply_bulk(&call->reply, items.all[i].value);
-    cake__items_free(&items);
+    if (!cake__word_integer(call, call->words[2], &from) ||
+        !cake__word_integer(call, call->words[call->count - 1], &to) || !is_list(call))
+        return false;
+    *len = order_of(call, call->words[1])->count;
+    *out = cake__span_of(*len, from, to);
+    return true;
 }
 
-static void run_lindex(cake__resp_call_t *call)
+/* LINDEX is a range of one. */
+static void run_lrange(cake__resp_call_t *call)
 {
-    int64_t at;
-    size_t first, last;
-    if (!cake__word_integer(call, call->words[2], &at) || !is_list(call, call->words[1]))
+    cake__listing_t listing;
+    cake__span_t span;
+    size_t len;
+    if (!read_span(call, &len, &span))
         return;
-    cake__items_t items = cake__items_of(call, CAKE__KEY_LIST, call->words[1]);
-    bool is_there = at >= -(int64_t)items.count && cake__items_range(items.count, at, at, &first, &last);
-    if (is_there && at < (int64_t)items.count)
-        cake__reply_bulk(&call->reply, items.all[first].value);
-    else
-        cake__reply_null(&call->reply);
-    cake__items_free(&items);
-}
-
-static void run_lset(cake__resp_call_t *call)
-{
-    int64_t at;
-    size_t first, last;
-    if (!cake__word_integer(call, call->words[2], &at) || !is_list(call, call->words[1]))
-        return;
-    cake__items_t items = cake__items_of(call, CAKE__KEY_LIST, call->words[1]);
-    if (items.count == 0) {
-        cake__reply_error(&call->reply, "ERR no such key");
-    } else if (at < -(int64_t)items.count || at >= (int64_t)items.count ||
-               !cake__items_range(items.count, at, at, &first, &last)) {
-        cake__reply_error(&call->reply, "ERR index out of range");
-    } else {
-        cake__element_put(call->plan, CAKE__KEY_LIST, call->words[1], items.all[first].name, call->words[3], 0);
-        cake__notify(call, 'l', "lset", call->words[1]);
-        cake__reply_status(&call->reply, "OK");
-    }
-    cake__items_free(&items);
-}
-
-static void remove_item(cake__resp_call_t *call, cake_slice_t key, const cake__item_t *item)
-{
-    cake__element_delete(call->plan, CAKE__KEY_LIST, key, item->name);
-}
-
-static void run_lrem(cake__resp_call_t *call)
-{
-    int64_t count, removed = 0;
-    if (!cake__word_integer(call, call->words[2], &count) || !is_list(call, call->words[1]))
-        return;
-    cake__items_t items = cake__items_of(call, CAKE__KEY_LIST, call->words[1]);
-    int64_t most = count == 0 ? INT64_MAX : count < 0 ? -count : count;
-    for (size_t i = 0; i < items.count && removed < most; i++) {
-        const cake__item_t *item = &items.all[count < 0 ? items.count - 1 - i : i];
-        if (!cake__slice_equal(item->value, call->words[3]))
-            continue;
-        remove_item(call, call->words[1], item);
-        removed++;
-    }
-    if (removed > 0)
-        cake__notify(call, 'l', "lrem", call->words[1]);
-    cake__reply_integer(&call->reply, removed);
-    cake__items_free(&items);
+    cake__listing_init(&listing, call->plan);
+    cake__listing_add_span(&listing, CAKE__KEY_LIST, call->words[1], span);
+    cake__listing_reply(&listing, &call->reply, CAKE__SHOW_VALUES | (call->count == 3 ? CAKE__SHOW_BARE : 0));
+    cake__listing_free(&listing);
 }
 
 static void run_ltrim(cake__resp_call_t *call)
 {
-    int64_t from, to;
-    size_t first, last;
-    if (!cake__word_integer(call, call->words[2], &from) || !cake__word_integer(call, call->words[3], &to) ||
-        !is_list(call, call->words[1]))
+    const cake_slice_t key = call->words[1];
+    cake__listing_t listing;
+    cake__span_t kept;
+    size_t len;
+    if (!read_span(call, &len, &kept))
         return;
-    cake__items_t items = cake__items_of(call, CAKE__KEY_LIST, call->words[1]);
-    bool has_some = cake__items_range(items.count, from, to, &first, &last);
-    for (size_t i = 0; i < items.count; i++) {
-        if (!has_some || i < first || i > last)
-            remove_item(call, call->words[1], &items.all[i]);
-    }
-    cake__notify(call, 'l', "ltrim", call->words[1]);
+    cake__listing_init(&listing, call->plan);
+    cake__listing_add_span(&listing, CAKE__KEY_LIST, key, (cake__span_t){.count = kept.first});
+    cake__listing_add_span(&listing, CAKE__KEY_LIST, key,
+                           (cake__span_t){.first = kept.first + kept.count, .count = len});
+    cake__listing_remove(&listing, call, CAKE__KEY_LIST, key, "ltrim");
+    if (len > 0 && listing.count == 0)
+        cake__notify_change(call, CAKE__KEY_LIST, "ltrim", key);
     cake__reply_status(&call->reply, "OK");
-    cake__items_free(&items);
+    cake__listing_free(&listing);
 }
 
-/* ---- what only one client may win ---------------------------------------------------------------------------------*/
-
-static void pop(cake__resp_call_t *call, bool from_front)
+static void run_lset(cake__resp_call_t *call)
 {
-    int64_t count = 1;
-    if (call->count > 2 && (!cake__resp_integer(call->words[2], &count) || count < 0)) {
-        cake__reply_error(&call->reply, "ERR value is out of range, must be positive");
+    int64_t index;
+    if (!is_list(call))
+        return;
+    const cake__order_t *order = order_of(call, call->words[1]);
+    if ((order->count == 0 && !cake__answer_error(call, "ERR no such key")) ||
+        !cake__word_integer(call, call->words[2], &index))
+        return;
+    const cake__span_t span = cake__span_of(order->count, index, index);
+    if (span.count == 0) {
+        (void)cake__answer_error(call, "ERR index out of range");
         return;
     }
-    if (!is_list(call, call->words[1]))
+    cake__element_put(call->plan, CAKE__KEY_LIST, call->words[1], place_at(order, span.first), call->words[3], 0);
+    cake__notify_change(call, CAKE__KEY_LIST, "lset", call->words[1]);
+    cake__reply_status(&call->reply, "OK");
+}
+
+/* ---- by their values ----------------------------------------------------------------------------------------------*/
+
+typedef struct {
+    cake_slice_t value;
+    bool from_end;
+    uint64_t skipped;      /* of those that are equal */
+    uint64_t most, looked; /* to find, and to look at; 0: all */
+} search_t;
+
+/* The score of each is its index. */
+static void search_items(cake__resp_call_t *call, search_t search, cake__listing_t *out)
+{
+    const cake__order_t *order = order_of(call, call->words[1]);
+    cake__order_walk_t walk = cake__order_from(order, 0, search.from_end);
+    cake__element_t item;
+    cake__listing_init(out, call->plan);
+    for (size_t i = 0; i < order->count && (search.looked == 0 || i < search.looked); i++) {
+        if (!cake__element_get(call->plan, CAKE__KEY_LIST, call->words[1], cake__order_next(&walk)->name, &item) ||
+            !cake__slice_equal(item.value, search.value))
+            continue;
+        const cake__entry_t entry = {.name = item.name, .score = (double)(search.from_end ? order->count - 1 - i : i)};
+        if (search.skipped > 0)
+            search.skipped--;
+        else if (!cake__listing_add(out, &entry) || out->count == search.most)
+            return;
+    }
+}
+
+static uint64_t magnitude(int64_t number)
+{
+    return number < 0 ? 0 - (uint64_t)number : (uint64_t)number;
+}
+
+static void run_lrem(cake__resp_call_t *call)
+{
+    cake__listing_t found;
+    int64_t count;
+    if (!cake__word_integer(call, call->words[2], &count) || !is_list(call))
         return;
-    cake__items_t items = cake__items_of(call, CAKE__KEY_LIST, call->words[1]);
-    size_t taken = (size_t)cake__min_u64((uint64_t)count, items.count);
-    if (items.count == 0 && call->count > 2)
-        cake__reply_null_array(&call->reply);
-    else if (items.count == 0)
+    search_items(call, (search_t){.value = call->words[3], .from_end = count < 0, .most = magnitude(count)}, &found);
+    cake__listing_remove(&found, call, CAKE__KEY_LIST, call->words[1], "lrem");
+    cake__reply_integer(&call->reply, (int64_t)found.count);
+    cake__listing_free(&found);
+}
+
+static bool read_search(cake__resp_call_t *call, search_t *out, bool *has_count)
+{
+    static const char *const names[] = {"rank", "count", "maxlen", NULL};
+    static const char *const errors[] = {"ERR value is out of range", "ERR COUNT can't be negative",
+                                         "ERR MAXLEN can't be negative"};
+    int64_t numbers[] = {1, 1, 0};
+    for (size_t i = 3; i < call->count; i += 2) {
+        int option = i + 1 < call->count ? cake__word_among(call->words[i], names) : -1;
+        if (option < 0)
+            return cake__syntax_error(call);
+        if (!cake__word_at_least(call, call->words[i + 1], option == 0 ? -INT64_MAX : 0, errors[option],
+                                 &numbers[option]))
+            return false;
+        *has_count |= option == 1;
+    }
+    *out = (search_t){call->words[2], numbers[0] < 0, magnitude(numbers[0]) - 1, (uint64_t)numbers[1],
+                      (uint64_t)numbers[2]};
+    return numbers[0] != 0 ||
+           cake__answer_error(call,
+                              "ERR RANK can't be zero: use 1 to start from the first match, 2 from the second ... "
+                              "or use negative to start from the end of the list");
+}
+
+static void run_lpos(cake__resp_call_t *call)
+{
+    cake__listing_t found;
+    search_t search = {0};
+    bool has_count = false;
+    if (!read_search(call, &search, &has_count) || !is_list(call))
+        return;
+    search_items(call, search, &found);
+    if (has_count)
+        cake__reply_array(&call->reply, found.count);
+    else if (found.count == 0)
         cake__reply_null(&call->reply);
-    else if (call->count > 2)
-        cake__reply_array(&call->reply, taken);
-    for (size_t i = 0; i < taken; i++) {
-        const cake__item_t *item = &items.all[from_front ? i : items.count - 1 - i];
-        cake__reply_bulk(&call->reply, item->value);
-        remove_item(call, call->words[1], item);
+    for (size_t i = 0; i < found.count; i++)
+        cake__reply_integer(&call->reply, (int64_t)found.all[i].score);
+    cake__listing_free(&found);
+}
+
+/* Bytes that sort between two places, whatever follows them. */
+static void put_between(cake_slice_t low, cake_slice_t high, cake__buf_t *out)
+{
+    bool is_below_high = false;
+    for (size_t i = 0;; i++) {
+        int from = i < low.len ? ((const uint8_t *)low.data)[i] : -1;
+        int to = is_below_high || i >= high.len ? UINT8_MAX + 1 : ((const uint8_t *)high.data)[i];
+        int byte = to - from > 1 ? (from + to) / 2 : from < 0 ? 0 : from;
+        cake__put_u8(out, (uint8_t)byte);
+        if (to - from > 1)
+            return;
+        is_below_high |= byte < to;
     }
-    if (taken > 0)
-        cake__notify(call, 'l', from_front ? "lpop" : "rpop", call->words[1]);
-    if (taken > 0 && taken == items.count)
-        cake__notify(call, 'g', "del", call->words[1]);
-    cake__items_free(&items);
 }
 
-static void run_lpop(cake__resp_call_t *call)
+/* So that it gets this index. */
+static void insert(cake__resp_call_t *call, const cake__order_t *order, size_t index)
 {
-    pop(call, true);
-}
-
-static void run_rpop(cake__resp_call_t *call)
-{
-    pop(call, false);
-}
-
-static void move(cake__resp_call_t *call, bool from_front, bool to_front)
-{
-    if (!is_list(call, call->words[1]) || !is_list(call, call->words[2]))
+    uint8_t tag[sizeof(uint64_t)];
+    cake__buf_t place;
+    if (index == 0 || index >= order->count) {
+        (void)put_at_end(call, call->words[1], &call->words[4], 1, index == 0);
         return;
-    cake__items_t items = cake__items_of(call, CAKE__KEY_LIST, call->words[1]);
-    if (items.count == 0) {
-        cake__reply_null(&call->reply);
-    } else {
-        const cake__item_t *item = &items.all[from_front ? 0 : items.count - 1];
-        remove_item(call, call->words[1], item);
-        push(call, call->words[2], item->value, to_front);
-        cake__reply_bulk(&call->reply, item->value);
     }
-    cake__items_free(&items);
+    cake__buf_init(&place, call->plan->alloc);
+    put_between(place_at(order, index - 1), place_at(order, index), &place);
+    cake__store_be(tag, draw_tag(call), sizeof tag);
+    cake__put_bytes(&place, tag, sizeof tag);
+    cake__plan_fail(call->plan, place.err);
+    cake__element_put(call->plan, CAKE__KEY_LIST, call->words[1], cake__buf_slice(&place), call->words[4], 0);
+    cake__buf_free(&place);
 }
 
-void cake__command_rpoplpush(cake__resp_call_t *call)
+static void run_linsert(cake__resp_call_t *call)
 {
-    move(call, false, true);
+    static const char *const sides[] = {"before", "after", NULL};
+    int side = cake__word_among(call->words[2], sides);
+    cake__listing_t found;
+    if ((side < 0 && !cake__syntax_error(call)) || !is_list(call))
+        return;
+    search_items(call, (search_t){.value = call->words[3], .most = 1}, &found);
+    const cake__order_t *order = order_of(call, call->words[1]);
+    int64_t len = (int64_t)order->count;
+    if (found.count > 0) {
+        insert(call, order, (size_t)found.all[0].score + (size_t)side);
+        cake__notify_change(call, CAKE__KEY_LIST, "linsert", call->words[1]);
+    }
+    cake__reply_integer(&call->reply, found.count > 0 ? len + 1 : len == 0 ? 0 : -1);
+    cake__listing_free(&found);
 }
 
-void cake__command_lmove(cake__resp_call_t *call)
-{
-    bool from_front = cake__word_is(call->words[3], "left"), to_front = cake__word_is(call->words[4], "left");
-    if ((!from_front && !cake__word_is(call->words[3], "right")) ||
-        (!to_front && !cake__word_is(call->words[4], "right")))
-        cake__syntax_error(call);
-    else
-        move(call, from_front, to_front);
-}
-
-const cake__command_t cake__list_commands[] = {
-    {"lindex", run_lindex, 3, 0, 1, 1, 1},
-    {"llen", run_llen, 2, 0, 1, 1, 1},
-    {"lmove", cake__command_lmove, 5, CAKE__COMMAND_WRITES | CAKE__COMMAND_EXCLUSIVE, 1, 2, 1},
-    {"lpop", run_lpop, -2, CAKE__COMMAND_WRITES | CAKE__COMMAND_EXCLUSIVE, 1, 1, 1},
-    {"lpush", run_lpush, -3, CAKE__COMMAND_WRITES, 1, 1, 1},
-    {"lpushx", run_lpushx, -3, CAKE__COMMAND_WRITES, 1, 1, 1},
-    {"lrange", run_lrange, 4, 0, 1, 1, 1},
-    {"lrem", run_lrem, 4, CAKE__COMMAND_WRITES, 1, 1, 1},
-    {"lset", run_lset, 4, CAKE__COMMAND_WRITES, 1, 1, 1},
-    {"ltrim", run_ltrim, 4, CAKE__COMMAND_WRITES, 1, 1, 1},
-    {"rpop", run_rpop, -2, CAKE__COMMAND_WRITES | CAKE__COMMAND_EXCLUSIVE, 1, 1, 1},
-    {"rpoplpush", cake__command_rpoplpush, 3, CAKE__COMMAND_WRITES | CAKE__COMMAND_EXCLUSIVE, 1, 2, 1},
-    {"rpush", run_rpush, -3, CAKE__COMMAND_WRITES, 1, 1, 1},
-    {"rpushx", run_rpushx, -3, CAKE__COMMAND_WRITES, 1, 1, 1},
-    {NULL},
+const cake__command_t cake__list_rows[] = {
+    {"lindex", run_lrange, 3, READS, 1, 1, 1}, {"linsert", run_linsert, 5, WRITES, 1, 1, 1},
+    {"lpos", run_lpos, -3, READS, 1, 1, 1},    {"lpush", run_push, -3, WRITES, 1, 1, 1},
+    {"lpushx", run_push, -3, WRITES, 1, 1, 1}, {"lrange", run_lrange, 4, READS, 1, 1, 1},
+    {"lrem", run_lrem, 4, WRITES, 1, 1, 1},    {"lset", run_lset, 4, WRITES, 1, 1, 1},
+    {"ltrim", run_ltrim, 4, WRITES, 1, 1, 1},  {"rpush", run_push, -3, WRITES, 1, 1, 1},
+    {"rpushx", run_push, -3, WRITES, 1, 1, 1}, {NULL},
 };

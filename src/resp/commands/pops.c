@@ -1,17 +1,65 @@
-/* Commands that take from the first list or sorted set that has something, and those that wait until one has. Only one
- * client may win it, so databases of kind data refuse them. */
+/* Commands that take from an end of a list or sorted set, and those that wait until one has something. Only one client
+ * may win it, so databases of kind data refuse them. */
+#include "resp/clients/client.h"
+#include "resp/commands/rows.h"
 
-#include "resp/clients/channels.h"
-#include "resp/commands/table.h"
-#include "resp/commands/items.h"
-#include "resp/protocol/request.h"
-#include "resp/server.h"
+#define TIMEOUT_MAX_S 9e15 /* in milliseconds that fits 63 bits */
+
+typedef struct {
+    cake__key_kind_t kind;
+    const cake_slice_t *keys; /* it takes from the first one that has something */
+    size_t key_count;
+    bool from_end;     /* the last item, the greatest score */
+    int64_t most;      /* to take */
+    uint64_t until_ms; /* to wait; 0: not at all */
+    /* what it has found */
+    cake_slice_t key;
+    cake__listing_t taken;
+} pop_t;
+
+static pop_t pop_named(const cake__resp_call_t *call)
+{
+    static const char *const from_end[] = {"rpop", "brpop", "zpopmax", "bzpopmax", "rpoplpush", "brpoplpush", NULL};
+    return (pop_t){.kind = cake__kind_of_command(call),
+                   .keys = call->words + 1,
+                   .key_count = 1,
+                   .from_end = cake__word_among(call->words[0], from_end) >= 0,
+                   .most = 1};
+}
+
+bool cake__read_taken(cake__resp_call_t *call, int64_t *count)
+{
+    *count = 1;
+    if (call->count > 3)
+        return cake__kind_of_command(call) == CAKE__KEY_LIST ? cake__wrong_count(call) : cake__syntax_error(call);
+    return call->count == 2 ||
+           cake__word_at_least(call, call->words[2], 0, "ERR value is out of range, must be positive", count);
+}
+
+static bool read_end(cake__resp_call_t *call, cake_slice_t word, cake__key_kind_t kind, bool *is_last)
+{
+    *is_last = cake__word_is(word, kind == CAKE__KEY_LIST ? "right" : "max");
+    return *is_last || cake__word_is(word, kind == CAKE__KEY_LIST ? "left" : "min") || cake__syntax_error(call);
+}
+
+static bool read_timeout(cake__resp_call_t *call, cake_slice_t word, pop_t *pop)
+{
+    double seconds;
+    if (!cake__double_of(word, &seconds))
+        return cake__answer_error(call, "ERR timeout is not a float or out of range");
+    if (seconds < 0 || seconds > TIMEOUT_MAX_S)
+        return cake__answer_error(call, seconds < 0 ? "ERR timeout is negative" : "ERR timeout is out of range");
+    uint64_t ms = (uint64_t)(seconds * 1000);
+    ms += (double)ms < seconds * 1000; /* what is less than one waits, too */
+    pop->until_ms = ms == 0 ? UINT64_MAX : call->plan->now_ms + ms;
+    return true;
+}
 
 /* Whether the command runs again once something was written. False: its time is over, or it must not wait. */
 static bool waits(cake__resp_call_t *call, uint64_t until_ms)
 {
     cake__resp_client_t *client = call->client;
-    if (client->is_in_multi)
+    if (until_ms == 0 || client->is_in_multi || call->plan->err != 0)
         return false;
     if (client->waits_until_ms == 0)
         client->waits_until_ms = until_ms;
@@ -19,230 +67,136 @@ static bool waits(cake__resp_call_t *call, uint64_t until_ms)
     return client->wants_to_wait;
 }
 
-/* False, with the error. */
-static bool read_timeout(cake__resp_call_t *call, cake_slice_t text, uint64_t *until_ms)
+/* False: it has answered, with `none` if there is nothing, or it waits. Else pop->taken is to be freed. */
+static bool find(cake__resp_call_t *call, pop_t *pop, void (*none)(const cake__reply_t *reply))
 {
-    double seconds;
-    cake__buf_t spare;
-    cake__resp_call_t quiet = *call;
-    cake__buf_init(&spare, call->plan->alloc);
-    quiet.reply.out = &spare;
-    bool is_number = cake__word_double(&quiet, text, &seconds) && seconds < 1e12;
-    cake__buf_free(&spare);
-    if (!is_number || seconds < 0) {
-        cake__reply_error(&call->reply,
-                          is_number ? "ERR timeout is negative" : "ERR timeout is not a float or out of range");
-        return false;
+    for (size_t i = 0; i < pop->key_count; i++) {
+        pop->key = pop->keys[i];
+        if (!cake__key_is(call, pop->key, pop->kind))
+            return false;
+        if (cake__elements_count(call->plan, pop->kind, pop->key) == 0)
+            continue;
+        cake__listing_init(&pop->taken, call->plan);
+        cake__listing_add_span(&pop->taken, pop->kind, pop->key,
+                               (cake__span_t){.count = (size_t)pop->most, .is_descending = pop->from_end});
+        return true;
     }
-    uint64_t ms = (uint64_t)(seconds * 1000);
-    ms += (double)ms < seconds * 1000; /* what is less than one waits, too */
-    *until_ms = seconds == 0 ? UINT64_MAX : call->plan->now_ms + ms;
-    return true;
+    if (!waits(call, pop->until_ms))
+        none(&call->reply);
+    return false;
 }
 
-typedef struct {
-    cake__key_kind_t kind;
-    size_t first, count; /* the words that are keys */
-    bool from_end;       /* the last item, the greatest score */
-    size_t limit;        /* how many to take */
-} pop_t;
-
-/* The first key that has something. -1: another type, and answered; 0: none has. */
-static int find(cake__resp_call_t *call, const pop_t *pop, cake_slice_t *key)
+static void take(cake__resp_call_t *call, pop_t *pop, unsigned shown)
 {
-    for (size_t i = pop->first; i < pop->first + pop->count; i++) {
-        *key = call->words[i];
-        if (!cake__key_is(call, *key, pop->kind))
-            return -1;
-        if (cake__key_kind(call->plan, *key) != CAKE__KEY_NONE)
-            return 1;
-    }
-    return 0;
+    bool is_list = pop->kind == CAKE__KEY_LIST;
+    const char *event = is_list ? (pop->from_end ? "rpop" : "lpop") : pop->from_end ? "zpopmax" : "zpopmin";
+    cake__listing_remove(&pop->taken, call, pop->kind, pop->key, event);
+    cake__listing_reply(&pop->taken, &call->reply,
+                        shown | (is_list ? CAKE__SHOW_VALUES : CAKE__SHOW_NAMES | CAKE__SHOW_SCORES));
+    cake__listing_free(&pop->taken);
 }
 
-static cake__items_t take(cake__resp_call_t *call, const pop_t *pop, cake_slice_t key)
+static void reply_empty(const cake__reply_t *reply)
 {
-    cake__items_t items = cake__items_of(call, pop->kind, key);
-    size_t taken = items.count < pop->limit ? items.count : pop->limit;
-    bool is_all = taken == items.count, is_list = pop->kind == CAKE__KEY_LIST;
-    for (size_t i = 0; i < taken && pop->from_end; i++) {
-        const cake__item_t item = items.all[i];
-        if (i >= items.count - 1 - i)
-            break;
-        items.all[i] = items.all[items.count - 1 - i];
-        items.all[items.count - 1 - i] = item;
-    }
-    items.count = taken;
-    for (size_t i = 0; i < taken; i++)
-        cake__element_delete(call->plan, pop->kind, key, items.all[i].name);
-    cake__notify(call, is_list ? 'l' : 'z',
-                 is_list         ? (pop->from_end ? "rpop" : "lpop")
-                 : pop->from_end ? "zpopmax"
-                                 : "zpopmin",
-                 key);
-    if (is_all)
-        cake__notify(call, 'g', "del", key);
-    return items;
+    cake__reply_array(reply, 0);
 }
 
-/* ---- one, or wait for it: BLPOP key ... timeout -------------------------------------------------------------------*/
-
-static void pop_or_wait(cake__resp_call_t *call, cake__key_kind_t kind, bool from_end)
+static void run_lpop(cake__resp_call_t *call)
 {
-    const pop_t pop = {.kind = kind, .first = 1, .count = call->count - 2, .from_end = from_end, .limit = 1};
-    uint64_t until_ms;
-    cake_slice_t key;
-    if (!read_timeout(call, call->words[call->count - 1], &until_ms))
+    pop_t pop = pop_named(call);
+    if (cake__read_taken(call, &pop.most) &&
+        find(call, &pop, call->count > 2 ? cake__reply_null_array : cake__reply_null))
+        take(call, &pop, call->count > 2 ? 0 : CAKE__SHOW_BARE);
+}
+
+static void run_zpop(cake__resp_call_t *call)
+{
+    pop_t pop = pop_named(call);
+    if (cake__read_taken(call, &pop.most) && find(call, &pop, reply_empty))
+        take(call, &pop, call->count > 2 ? CAKE__SHOW_PAIRS_3 : 0);
+}
+
+/* BLPOP key ... timeout */
+static void run_blocking(cake__resp_call_t *call)
+{
+    pop_t pop = pop_named(call);
+    pop.key_count = call->count - 2;
+    if (!read_timeout(call, call->words[call->count - 1], &pop) || !find(call, &pop, cake__reply_null_array))
         return;
-    int found = find(call, &pop, &key);
-    if (found < 0 || (found == 0 && waits(call, until_ms)))
-        return;
-    if (found == 0) {
-        cake__reply_null_array(&call->reply);
-        return;
-    }
-    cake__items_t items = take(call, &pop, key);
-    cake__reply_array(&call->reply, kind == CAKE__KEY_LIST ? 2 : 3);
-    cake__reply_bulk(&call->reply, key);
-    cake__reply_bulk(&call->reply, kind == CAKE__KEY_LIST ? items.all[0].value : items.all[0].name);
-    if (kind == CAKE__KEY_SORTED)
-        cake__reply_double(&call->reply, items.all[0].score);
-    cake__items_free(&items);
+    cake__reply_array(&call->reply, pop.kind == CAKE__KEY_LIST || pop.taken.count == 0 ? 2 : 3);
+    cake__reply_bulk(&call->reply, pop.key);
+    take(call, &pop, CAKE__SHOW_BARE);
 }
 
-static void run_blpop(cake__resp_call_t *call)
-{
-    pop_or_wait(call, CAKE__KEY_LIST, false);
-}
-
-static void run_brpop(cake__resp_call_t *call)
-{
-    pop_or_wait(call, CAKE__KEY_LIST, true);
-}
-
-static void run_bzpopmin(cake__resp_call_t *call)
-{
-    pop_or_wait(call, CAKE__KEY_SORTED, false);
-}
-
-static void run_bzpopmax(cake__resp_call_t *call)
-{
-    pop_or_wait(call, CAKE__KEY_SORTED, true);
-}
-
-static void move_or_wait(cake__resp_call_t *call, void (*move)(cake__resp_call_t *call))
-{
-    const pop_t pop = {.kind = CAKE__KEY_LIST, .first = 1, .count = 1};
-    uint64_t until_ms;
-    cake_slice_t key;
-    if (!read_timeout(call, call->words[call->count - 1], &until_ms))
-        return;
-    int found = find(call, &pop, &key);
-    if (found > 0)
-        move(call);
-    else if (found == 0 && !waits(call, until_ms))
-        cake__reply_null(&call->reply);
-}
-
-static void run_blmove(cake__resp_call_t *call)
-{
-    move_or_wait(call, cake__command_lmove);
-}
-
-static void run_brpoplpush(cake__resp_call_t *call)
-{
-    move_or_wait(call, cake__command_rpoplpush);
-}
-
-/* ---- several: LMPOP numkeys key ... LEFT|RIGHT [COUNT n] ----------------------------------------------------------*/
-
+/* From word `at` on: numkeys key ... LEFT|RIGHT [COUNT n] */
 static bool read_many(cake__resp_call_t *call, size_t at, pop_t *pop)
 {
-    int64_t keys, limit = 1;
-    const char *front = pop->kind == CAKE__KEY_LIST ? "left" : "min",
-               *end = pop->kind == CAKE__KEY_LIST ? "right" : "max";
-    if (!cake__resp_integer(call->words[at], &keys) || keys <= 0) {
-        cake__reply_error(&call->reply, "ERR numkeys should be greater than 0");
+    int64_t keys;
+    if (!cake__word_at_least(call, call->words[at++], 1, "ERR numkeys should be greater than 0", &keys))
         return false;
-    }
-    pop->first = at + 1;
-    pop->count = (size_t)cake__min_u64((uint64_t)keys, call->count);
-    size_t where = pop->first + pop->count;
-    pop->from_end = where < call->count && cake__word_is(call->words[where], end);
-    bool is_known = pop->from_end || (where < call->count && cake__word_is(call->words[where], front));
-    bool has_limit = where + 3 == call->count && cake__word_is(call->words[where + 1], "count");
-    if (!is_known || (where + 1 != call->count && !has_limit)) {
-        cake__syntax_error(call);
+    if ((uint64_t)keys >= call->count - at)
+        return cake__syntax_error(call);
+    pop->keys = call->words + at;
+    pop->key_count = (size_t)keys;
+    at += pop->key_count;
+    if (!read_end(call, call->words[at++], pop->kind, &pop->from_end))
         return false;
+    if (at + 1 < call->count && cake__word_is(call->words[at], "count")) {
+        if (!cake__word_at_least(call, call->words[at + 1], 1, "ERR count should be greater than 0", &pop->most))
+            return false;
+        at += 2;
     }
-    if (has_limit && (!cake__resp_integer(call->words[where + 2], &limit) || limit <= 0)) {
-        cake__reply_error(&call->reply, "ERR count should be greater than 0");
-        return false;
-    }
-    pop->limit = (size_t)limit;
-    return true;
+    return at == call->count || cake__syntax_error(call);
 }
 
-static void pop_many(cake__resp_call_t *call, cake__key_kind_t kind, bool may_wait)
+static void run_many(cake__resp_call_t *call)
 {
-    pop_t pop = {.kind = kind};
-    uint64_t until_ms = 0;
-    cake_slice_t key;
-    if ((may_wait && !read_timeout(call, call->words[1], &until_ms)) || !read_many(call, may_wait ? 2 : 1, &pop))
+    pop_t pop = pop_named(call);
+    bool blocks = cake__is_named(call, "blmpop") || cake__is_named(call, "bzmpop");
+    if (!read_many(call, blocks ? 2 : 1, &pop) || (blocks && !read_timeout(call, call->words[1], &pop)) ||
+        !find(call, &pop, cake__reply_null_array))
         return;
-    int found = find(call, &pop, &key);
-    if (found < 0 || (found == 0 && may_wait && waits(call, until_ms)))
-        return;
-    if (found == 0) {
-        cake__reply_null_array(&call->reply);
-        return;
-    }
-    cake__items_t items = take(call, &pop, key);
     cake__reply_array(&call->reply, 2);
-    cake__reply_bulk(&call->reply, key);
-    cake__reply_array(&call->reply, items.count);
-    for (size_t i = 0; i < items.count; i++) {
-        if (kind == CAKE__KEY_LIST) {
-            cake__reply_bulk(&call->reply, items.all[i].value);
-        } else {
-            cake__reply_array(&call->reply, 2);
-            cake__reply_bulk(&call->reply, items.all[i].name);
-            cake__reply_double(&call->reply, items.all[i].score);
-        }
+    cake__reply_bulk(&call->reply, pop.key);
+    take(call, &pop, CAKE__SHOW_PAIRS);
+}
+
+/* from to [LEFT|RIGHT LEFT|RIGHT] [timeout]. It pushes first: a list that turns round keeps its deadline. */
+static void run_move(cake__resp_call_t *call)
+{
+    pop_t pop = pop_named(call);
+    bool to_end = false, blocks = call->count % 2 == 0;
+    if (call->count > 4 && (!read_end(call, call->words[3], pop.kind, &pop.from_end) ||
+                            !read_end(call, call->words[4], pop.kind, &to_end)))
+        return;
+    if ((blocks && !read_timeout(call, call->words[call->count - 1], &pop)) ||
+        !find(call, &pop, blocks && !call->client->is_in_multi ? cake__reply_null_array : cake__reply_null))
+        return;
+    if (!cake__key_is(call, call->words[2], CAKE__KEY_LIST)) {
+        cake__listing_free(&pop.taken);
+        return;
     }
-    cake__items_free(&items);
+    if (pop.taken.count > 0)
+        (void)cake__push(call, call->words[2], &pop.taken.all[0].value, 1, !to_end);
+    take(call, &pop, CAKE__SHOW_BARE);
 }
 
-static void run_lmpop(cake__resp_call_t *call)
-{
-    pop_many(call, CAKE__KEY_LIST, false);
-}
-
-static void run_blmpop(cake__resp_call_t *call)
-{
-    pop_many(call, CAKE__KEY_LIST, true);
-}
-
-static void run_zmpop(cake__resp_call_t *call)
-{
-    pop_many(call, CAKE__KEY_SORTED, false);
-}
-
-static void run_bzmpop(cake__resp_call_t *call)
-{
-    pop_many(call, CAKE__KEY_SORTED, true);
-}
-
-const cake__command_t cake__pop_commands[] = {
-    {"blmove", run_blmove, 6, CAKE__COMMAND_WRITES | CAKE__COMMAND_EXCLUSIVE, 1, 2, 1},
-    {"blmpop", run_blmpop, -5, CAKE__COMMAND_WRITES | CAKE__COMMAND_EXCLUSIVE, 0, 0, 0},
-    {"blpop", run_blpop, -3, CAKE__COMMAND_WRITES | CAKE__COMMAND_EXCLUSIVE, 1, -2, 1},
-    {"brpop", run_brpop, -3, CAKE__COMMAND_WRITES | CAKE__COMMAND_EXCLUSIVE, 1, -2, 1},
-    {"brpoplpush", run_brpoplpush, 4, CAKE__COMMAND_WRITES | CAKE__COMMAND_EXCLUSIVE, 1, 2, 1},
-    {"bzmpop", run_bzmpop, -5, CAKE__COMMAND_WRITES | CAKE__COMMAND_EXCLUSIVE, 0, 0, 0},
-    {"bzpopmax", run_bzpopmax, -3, CAKE__COMMAND_WRITES | CAKE__COMMAND_EXCLUSIVE, 1, -2, 1},
-    {"bzpopmin", run_bzpopmin, -3, CAKE__COMMAND_WRITES | CAKE__COMMAND_EXCLUSIVE, 1, -2, 1},
-    {"lmpop", run_lmpop, -4, CAKE__COMMAND_WRITES | CAKE__COMMAND_EXCLUSIVE, 0, 0, 0},
-    {"zmpop", run_zmpop, -4, CAKE__COMMAND_WRITES | CAKE__COMMAND_EXCLUSIVE, 0, 0, 0},
+const cake__command_t cake__pop_rows[] = {
+    {"blmove", run_move, 6, WINS, 1, 2, 1},
+    {"blmpop", run_many, -5, WINS | COUNTED, 2, 2, 1},
+    {"blpop", run_blocking, -3, WINS, 1, -2, 1},
+    {"brpop", run_blocking, -3, WINS, 1, -2, 1},
+    {"brpoplpush", run_move, 4, WINS, 1, 2, 1},
+    {"bzmpop", run_many, -5, WINS | COUNTED, 2, 2, 1},
+    {"bzpopmax", run_blocking, -3, WINS, 1, -2, 1},
+    {"bzpopmin", run_blocking, -3, WINS, 1, -2, 1},
+    {"lmove", run_move, 5, WINS, 1, 2, 1},
+    {"lmpop", run_many, -4, WINS | COUNTED, 1, 1, 1},
+    {"lpop", run_lpop, -2, WINS, 1, 1, 1},
+    {"rpop", run_lpop, -2, WINS, 1, 1, 1},
+    {"rpoplpush", run_move, 3, WINS, 1, 2, 1},
+    {"zmpop", run_many, -4, WINS | COUNTED, 1, 1, 1},
+    {"zpopmax", run_zpop, -2, WINS, 1, 1, 1},
+    {"zpopmin", run_zpop, -2, WINS, 1, 1, 1},
     {NULL},
 };

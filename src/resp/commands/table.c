@@ -10,15 +10,10 @@ static size_t place_of(cake_slice_t name)
     return hash % CAKE__COMMAND_PLACES;
 }
 
-void cake__commands_init(cake__commands_t *commands)
+static void add_rows(cake__commands_t *commands, const cake__command_t *const *files)
 {
-    const cake__command_t *const files[] = {cake__channel_commands, cake__client_commands, cake__bit_commands,
-                                            cake__combine_commands, cake__hash_commands,   cake__key_commands,
-                                            cake__list_commands,    cake__pop_commands,    cake__set_commands,
-                                            cake__sorted_commands,  cake__string_commands, cake__script_commands};
-    *commands = (cake__commands_t){0};
-    for (size_t i = 0; i < CAKE_COUNT_OF(files); i++) {
-        for (const cake__command_t *command = files[i]; command->name != NULL; command++) {
+    for (; *files != NULL; files++) {
+        for (const cake__command_t *command = *files; command->name != NULL; command++) {
             size_t at = place_of(cake__slice_str(command->name));
             while (commands->places[at] != NULL)
                 at = (at + 1) % CAKE__COMMAND_PLACES;
@@ -26,6 +21,14 @@ void cake__commands_init(cake__commands_t *commands)
             commands->count++;
         }
     }
+}
+
+void cake__commands_init(cake__commands_t *commands)
+{
+    const cake__command_t *const files[] = {cake__channel_commands, cake__client_commands, cake__script_commands, NULL};
+    *commands = (cake__commands_t){0};
+    add_rows(commands, files);
+    add_rows(commands, cake__data_commands);
     CAKE_ASSERT(commands->count < CAKE__COMMAND_PLACES / 2);
 }
 

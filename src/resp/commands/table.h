@@ -8,15 +8,6 @@
 
 extern const cake__command_t cake__channel_commands[];
 extern const cake__command_t cake__client_commands[];
-extern const cake__command_t cake__bit_commands[];
-extern const cake__command_t cake__combine_commands[];
-extern const cake__command_t cake__hash_commands[];
-extern const cake__command_t cake__key_commands[];
-extern const cake__command_t cake__list_commands[];
-extern const cake__command_t cake__pop_commands[];
-extern const cake__command_t cake__set_commands[];
-extern const cake__command_t cake__sorted_commands[];
-extern const cake__command_t cake__string_commands[];
 extern const cake__command_t cake__script_commands[];
 
 /* By the hash of the name; where that place is taken, at the next free one. */

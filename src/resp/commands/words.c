@@ -1,5 +1,7 @@
 /* What the words of a command say, and the errors that commands share. */
+#include <errno.h>
 #include <math.h>
+#include <stdio.h>
 #include <stdlib.h>
 
 #include "resp/commands/command.h"
@@ -22,56 +24,123 @@ bool cake__word_is(cake_slice_t word, const char *option)
     return option[word.len] == '\0';
 }
 
+int cake__word_among(cake_slice_t word, const char *const *options)
+{
+    for (int i = 0; options[i] != NULL; i++) {
+        if (cake__word_is(word, options[i]))
+            return i;
+    }
+    return -1;
+}
+
+cake__command_name_t cake__command_name(const cake__resp_call_t *call)
+{
+    cake__command_name_t name = {""};
+    for (size_t i = 0; i < call->words[0].len && i < sizeof name.text - 1; i++)
+        name.text[i] = (char)lower(((const uint8_t *)call->words[0].data)[i]);
+    return name;
+}
+
+/* ---- errors -------------------------------------------------------------------------------------------------------*/
+
+bool cake__answer_error(cake__resp_call_t *call, const char *error)
+{
+    cake__reply_error(&call->reply, "%s", error);
+    return false;
+}
+
+bool cake__syntax_error(cake__resp_call_t *call)
+{
+    return cake__answer_error(call, "ERR syntax error");
+}
+
+bool cake__wrong_type(cake__resp_call_t *call)
+{
+    return cake__answer_error(call, "WRONGTYPE Operation against a key holding the wrong kind of value");
+}
+
+bool cake__wrong_count(cake__resp_call_t *call)
+{
+    const cake__command_name_t name = cake__command_name(call);
+    cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s' command", name.text);
+    return false;
+}
+
+/* ---- numbers ------------------------------------------------------------------------------------------------------*/
+
+bool cake__word_at_least(cake__resp_call_t *call, cake_slice_t word, int64_t least, const char *error, int64_t *out)
+{
+    *out = 0;
+    return (cake__resp_integer(word, out) && *out >= least) || cake__answer_error(call, error);
+}
+
 bool cake__word_integer(cake__resp_call_t *call, cake_slice_t word, int64_t *out)
 {
-    if (cake__resp_integer(word, out))
+    return cake__word_at_least(call, word, INT64_MIN, "ERR value is not an integer or out of range", out);
+}
+
+bool cake__word_deadline(cake__resp_call_t *call, cake_slice_t word, cake__time_unit_t unit, int64_t least,
+                         int64_t *unix_ms)
+{
+    int64_t scale = unit == CAKE__EX || unit == CAKE__EXAT ? 1000 : 1;
+    int64_t from = unit == CAKE__EX || unit == CAKE__PX ? (int64_t)call->plan->now_ms : 0;
+    if (!cake__word_integer(call, word, unix_ms))
+        return false;
+    if (*unix_ms >= least && !__builtin_mul_overflow(*unix_ms, scale, unix_ms) &&
+        !__builtin_add_overflow(*unix_ms, from, unix_ms))
         return true;
-    cake__reply_error(&call->reply, "ERR value is not an integer or out of range");
+    const cake__command_name_t name = cake__command_name(call);
+    cake__reply_error(&call->reply, "ERR invalid expire time in '%s' command", name.text);
     return false;
+}
+
+/* A double is read as one: by way of a long one it would be rounded twice. */
+static bool read_fraction(cake_slice_t word, bool is_long, long double *out)
+{
+    char text[CAKE__FRACTION_TEXT], *end;
+    *out = 0;
+    if (word.len == 0 || word.len >= sizeof text)
+        return false;
+    memcpy(text, word.data, word.len);
+    text[word.len] = '\0';
+    errno = 0;
+    *out = is_long ? strtold(text, &end) : (long double)strtod(text, &end);
+    bool is_lost = errno == ERANGE && (isinf(*out) || *out == 0);
+    return end == text + word.len && text[0] > ' ' && !is_lost && !isnan(*out);
+}
+
+bool cake__double_of(cake_slice_t word, double *out)
+{
+    long double number;
+    bool is_number = read_fraction(word, false, &number);
+    *out = (double)number;
+    return is_number;
 }
 
 bool cake__word_double(cake__resp_call_t *call, cake_slice_t word, double *out)
 {
-    char text[128], *end = text;
-    if (word.len > 0 && word.len < sizeof text && memchr(word.data, 0, word.len) == NULL) {
-        memcpy(text, word.data, word.len);
-        text[word.len] = '\0';
-        bool is_number = strchr(" \t\n\r\v\f", text[0]) == NULL && strpbrk(text, "xX(") == NULL;
-        *out = is_number ? strtod(text, &end) : NAN;
-    }
-    if (end != text && *end == '\0' && !isnan(*out))
-        return true;
-    cake__reply_error(&call->reply, "ERR value is not a valid float");
-    return false;
+    return cake__double_of(word, out) || cake__answer_error(call, "ERR value is not a valid float");
 }
 
-void cake__syntax_error(cake__resp_call_t *call)
+/* With more digits than are shown, so that 1.1 and 2.2 make 3.3. */
+bool cake__word_add(cake__resp_call_t *call, cake_slice_t word, const char *error, char *room, cake_slice_t *text)
 {
-    cake__reply_error(&call->reply, "ERR syntax error");
+    long double number, by;
+    if (!read_fraction(word, true, &by))
+        return cake__answer_error(call, "ERR value is not a valid float");
+    if (!read_fraction(*text, true, &number))
+        return cake__answer_error(call, error);
+    if (!isfinite(number + by))
+        return cake__answer_error(call, "ERR increment would produce NaN or Infinity");
+    size_t len = (size_t)snprintf(room, CAKE__FRACTION_TEXT, "%.17Lf", number + by);
+    while (room[len - 1] == '0')
+        len--;
+    len -= room[len - 1] == '.';
+    *text = len == 2 && memcmp(room, "-0", 2) == 0 ? cake__slice_str("0") : cake__slice(room, len);
+    return true;
 }
 
-void cake__wrong_type(cake__resp_call_t *call)
-{
-    cake__reply_error(&call->reply, "WRONGTYPE Operation against a key holding the wrong kind of value");
-}
-
-bool cake__key_is(cake__resp_call_t *call, cake_slice_t key, cake__key_kind_t kind)
-{
-    bool fits = cake__key_fits(call->plan, key, kind);
-    if (!fits)
-        cake__wrong_type(call);
-    return fits;
-}
-
-bool cake__may_exclude(cake__resp_call_t *call)
-{
-    if (call->is_cache)
-        return true;
-    cake__reply_error(&call->reply,
-                      "ERR only one client may win this, and two nodes could both say yes: use a database "
-                      "of kind cache, where each node decides alone (--redis-db N=cache)");
-    return false;
-}
+/* ---- patterns -----------------------------------------------------------------------------------------------------*/
 
 /* Each * is tried at the shortest first; a later one makes earlier ones final, so this takes time in proportion to both
  * lengths. */

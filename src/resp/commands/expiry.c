@@ -1,0 +1,86 @@
+/* Commands on the deadlines of keys. */
+#include "resp/commands/rows.h"
+
+/* The options of EXPIRE, in the order of their names. */
+enum { IF_NONE = 1, IF_ANY = 2, IF_LATER = 4, IF_EARLIER = 8 };
+
+static void run_ttl(cake__resp_call_t *call)
+{
+    static const char *const names[] = {"ttl", "pttl", "expiretime", "pexpiretime", NULL};
+    cake__time_unit_t unit = (cake__time_unit_t)cake__word_among(call->words[0], names);
+    uint64_t ms;
+    bool is_there = cake__key_expires(call->plan, call->words[1], &ms);
+    if (!is_there || ms == 0) {
+        cake__reply_integer(&call->reply, is_there ? -1 : -2);
+        return;
+    }
+    if (unit == CAKE__EX || unit == CAKE__PX)
+        ms -= cake__min_u64(ms, call->plan->now_ms);
+    cake__reply_integer(&call->reply, (int64_t)(unit == CAKE__EX || unit == CAKE__EXAT ? (ms + 500) / 1000 : ms));
+}
+
+static bool read_conditions(cake__resp_call_t *call, unsigned *out)
+{
+    static const char *const names[] = {"nx", "xx", "gt", "lt", NULL};
+    *out = 0;
+    for (size_t i = 3; i < call->count; i++) {
+        int option = cake__word_among(call->words[i], names);
+        if (option < 0) {
+            cake__reply_error(&call->reply, "ERR Unsupported option %.*s", (int)cake__min_u64(call->words[i].len, 64),
+                              (const char *)call->words[i].data);
+            return false;
+        }
+        *out |= 1u << option;
+    }
+    if ((*out & IF_NONE) != 0 && *out != IF_NONE)
+        return cake__answer_error(call, "ERR NX and XX, GT or LT options at the same time are not compatible");
+    return (*out & IF_LATER) == 0 || (*out & IF_EARLIER) == 0 ||
+           cake__answer_error(call, "ERR GT and LT options at the same time are not compatible");
+}
+
+/* Without a deadline a key ends later than any time. */
+static unsigned conditions_met(uint64_t old_ms, int64_t new_ms)
+{
+    if (old_ms == 0)
+        return IF_NONE | IF_EARLIER;
+    return IF_ANY | (new_ms > (int64_t)old_ms ? IF_LATER : new_ms < (int64_t)old_ms ? IF_EARLIER : 0);
+}
+
+static void run_expire(cake__resp_call_t *call)
+{
+    static const char *const names[] = {"expire", "pexpire", "expireat", "pexpireat", NULL};
+    cake__time_unit_t unit = (cake__time_unit_t)cake__word_among(call->words[0], names);
+    unsigned conditions;
+    int64_t new_ms;
+    uint64_t old_ms;
+    if (!read_conditions(call, &conditions) || !cake__word_deadline(call, call->words[2], unit, INT64_MIN, &new_ms))
+        return;
+    bool may =
+        cake__key_expires(call->plan, call->words[1], &old_ms) && (conditions & ~conditions_met(old_ms, new_ms)) == 0;
+    if (may)
+        cake__expire(call, call->words[1], new_ms);
+    cake__reply_integer(&call->reply, may);
+}
+
+bool cake__persist(cake__resp_call_t *call, cake_slice_t key)
+{
+    uint64_t expires_ms;
+    if (!cake__key_expires(call->plan, key, &expires_ms) || expires_ms == 0)
+        return false;
+    cake__key_expire(call->plan, key, 0);
+    cake__notify_change(call, CAKE__KEY_NONE, "persist", key);
+    return true;
+}
+
+static void run_persist(cake__resp_call_t *call)
+{
+    cake__reply_integer(&call->reply, cake__persist(call, call->words[1]));
+}
+
+const cake__command_t cake__expiry_rows[] = {
+    {"expire", run_expire, -3, WRITES, 1, 1, 1},  {"expireat", run_expire, -3, WRITES, 1, 1, 1},
+    {"expiretime", run_ttl, 2, READS, 1, 1, 1},   {"persist", run_persist, 2, WRITES, 1, 1, 1},
+    {"pexpire", run_expire, -3, WRITES, 1, 1, 1}, {"pexpireat", run_expire, -3, WRITES, 1, 1, 1},
+    {"pexpiretime", run_ttl, 2, READS, 1, 1, 1},  {"pttl", run_ttl, 2, READS, 1, 1, 1},
+    {"ttl", run_ttl, 2, READS, 1, 1, 1},          {NULL},
+};

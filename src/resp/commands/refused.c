@@ -1,0 +1,50 @@
+/* Commands of Redis that have no meaning here. Each says why. */
+#include "resp/commands/rows.h"
+
+static void refuse(cake__resp_call_t *call, const char *why)
+{
+    const cake__command_name_t name = cake__command_name(call);
+    cake__reply_error(&call->reply, "ERR '%s' is not supported: %s", name.text, why);
+}
+
+static void no_streams(cake__resp_call_t *call)
+{
+    refuse(call, "there are no streams, since an entry from another node may sort before what was read already");
+}
+
+static void no_databases(cake__resp_call_t *call)
+{
+    refuse(call, "one write cannot change two databases");
+}
+
+static void no_dumps(cake__resp_call_t *call)
+{
+    refuse(call, "values are not stored in the format of Redis: use datacake export and import");
+}
+
+static void no_links(cake__resp_call_t *call)
+{
+    refuse(call, "every node takes writes, and they are linked by --seed");
+}
+
+static void no_modules(cake__resp_call_t *call)
+{
+    refuse(call, "modules are written for the insides of Redis");
+}
+
+const cake__command_t cake__refused_rows[] = {
+    {"dump", no_dumps, -1, READS, 0, 0, 0},         {"failover", no_links, -1, READS, 0, 0, 0},
+    {"migrate", no_dumps, -1, READS, 0, 0, 0},      {"module", no_modules, -1, READS, 0, 0, 0},
+    {"move", no_databases, -1, READS, 0, 0, 0},     {"psync", no_links, -1, READS, 0, 0, 0},
+    {"replconf", no_links, -1, READS, 0, 0, 0},     {"replicaof", no_links, -1, READS, 0, 0, 0},
+    {"restore", no_dumps, -1, READS, 0, 0, 0},      {"slaveof", no_links, -1, READS, 0, 0, 0},
+    {"swapdb", no_databases, -1, READS, 0, 0, 0},   {"sync", no_links, -1, READS, 0, 0, 0},
+    {"xack", no_streams, -1, READS, 0, 0, 0},       {"xadd", no_streams, -1, READS, 0, 0, 0},
+    {"xautoclaim", no_streams, -1, READS, 0, 0, 0}, {"xclaim", no_streams, -1, READS, 0, 0, 0},
+    {"xdel", no_streams, -1, READS, 0, 0, 0},       {"xgroup", no_streams, -1, READS, 0, 0, 0},
+    {"xinfo", no_streams, -1, READS, 0, 0, 0},      {"xlen", no_streams, -1, READS, 0, 0, 0},
+    {"xpending", no_streams, -1, READS, 0, 0, 0},   {"xrange", no_streams, -1, READS, 0, 0, 0},
+    {"xread", no_streams, -1, READS, 0, 0, 0},      {"xreadgroup", no_streams, -1, READS, 0, 0, 0},
+    {"xrevrange", no_streams, -1, READS, 0, 0, 0},  {"xsetid", no_streams, -1, READS, 0, 0, 0},
+    {"xtrim", no_streams, -1, READS, 0, 0, 0},      {NULL},
+};

@@ -1,0 +1,210 @@
+/* Commands that walk through all keys, or through all elements of one: at once, or a page for each cursor. */
+#include <stdio.h>
+
+#include "resp/commands/rows.h"
+#include "resp/server.h"
+
+#define KEYS_PAGE     10u  /* records, unless COUNT says otherwise */
+#define ELEMENTS_PAGE 256u /* programs count on getting a small collection whole */
+#define DRAWN_AMONG   64u
+#define ALL           UINT64_MAX
+
+typedef struct {
+    cake__listing_t listing;
+    cake__key_kind_t kind;              /* of the collection, which is word 1; none: it walks through keys */
+    const cake_slice_t *pattern, *type; /* NULL: any */
+    unsigned shown;                     /* 0: they are only counted */
+} walk_t;
+
+static bool take(walk_t *walk, const cake__entry_t *entry)
+{
+    if (walk->pattern != NULL && !cake__glob(*walk->pattern, entry->name))
+        return true;
+    walk->listing.total++;
+    return walk->shown == 0 || cake__listing_add(&walk->listing, entry);
+}
+
+static bool on_key(void *arg, cake_slice_t key, cake__key_kind_t kind)
+{
+    walk_t *walk = arg;
+    bool is_other = walk->type != NULL && !cake__word_is(*walk->type, cake__kind_name(kind));
+    return is_other || take(walk, &(cake__entry_t){.name = key});
+}
+
+static bool on_element(void *arg, const cake__element_t *element)
+{
+    walk_t *walk = arg;
+    cake__entry_t entry = cake__entry_of(walk->kind, element);
+    entry.value.len = (walk->shown & CAKE__SHOW_VALUES) != 0 ? entry.value.len : 0;
+    return take(walk, &entry);
+}
+
+static void gather(cake__resp_call_t *call, walk_t *walk, uint64_t most)
+{
+    cake__listing_t *listing = &walk->listing;
+    for (size_t records; (records = cake__listing_next(listing, most)) > 0;) {
+        if (walk->kind == CAKE__KEY_NONE)
+            cake__keys_walk(call->plan, &listing->cursor, records, listing->place.since_ms, on_key, walk);
+        else
+            cake__elements_walk(call->plan, walk->kind, call->words[1], &listing->cursor, records, on_element, walk);
+    }
+}
+
+/* ---- all at once --------------------------------------------------------------------------------------------------*/
+
+static void tell_all(cake__resp_call_t *call, cake__key_kind_t kind, const cake_slice_t *pattern, unsigned shown)
+{
+    walk_t walk = {.kind = kind, .pattern = pattern, .shown = shown};
+    if (kind != CAKE__KEY_NONE && !cake__key_is(call, call->words[1], kind))
+        return;
+    (void)cake__listing_resume(&walk.listing, call);
+    gather(call, &walk, ALL);
+    if (shown == 0)
+        cake__reply_integer(&call->reply, (int64_t)walk.listing.total);
+    else
+        cake__listing_reply(&walk.listing, &call->reply, shown);
+    cake__listing_leave(&walk.listing, call);
+}
+
+static void run_keys(cake__resp_call_t *call)
+{
+    tell_all(call, CAKE__KEY_NONE, &call->words[1], CAKE__SHOW_NAMES);
+}
+
+static void run_dbsize(cake__resp_call_t *call)
+{
+    tell_all(call, CAKE__KEY_NONE, NULL, 0);
+}
+
+static void run_hgetall(cake__resp_call_t *call)
+{
+    tell_all(call, CAKE__KEY_HASH, NULL, CAKE__SHOW_NAMES | CAKE__SHOW_VALUES | CAKE__SHOW_MAP);
+}
+
+static void run_hkeys(cake__resp_call_t *call)
+{
+    tell_all(call, CAKE__KEY_HASH, NULL, CAKE__SHOW_NAMES);
+}
+
+static void run_hvals(cake__resp_call_t *call)
+{
+    tell_all(call, CAKE__KEY_HASH, NULL, CAKE__SHOW_VALUES);
+}
+
+static void run_smembers(cake__resp_call_t *call)
+{
+    tell_all(call, CAKE__KEY_SET, NULL, CAKE__SHOW_NAMES | CAKE__SHOW_SET);
+}
+
+/* A storage cannot find the n-th key. So each call draws one of the next few, round and round. */
+static void run_randomkey(cake__resp_call_t *call)
+{
+    walk_t walk = {.shown = CAKE__SHOW_NAMES};
+    cake__listing_t *listing = &walk.listing;
+    cake__cursor_t *drawn = &call->client->server->cursors.drawn;
+    if (!cake__listing_resume(listing, call)) {
+        listing->cursor = *drawn;
+        listing->source = drawn->len > 0; /* those before it are left */
+    }
+    while (listing->count == 0 && call->plan->err == 0 && (!listing->cursor.is_over || listing->source > 0)) {
+        if (listing->cursor.is_over)
+            cake__listing_init(listing, call->plan);
+        gather(call, &walk, listing->records + (listing->records == 0 ? DRAWN_AMONG : CAKE__STEP_RECORDS));
+    }
+    if (call->plan->err == 0)
+        *drawn = listing->cursor.is_over ? (cake__cursor_t){0} : listing->cursor;
+    uint64_t at = cake__draw_u64(call->plan->store->env);
+    cake__answer_value(call, listing->count == 0 ? NULL : &listing->all[at % listing->count].name);
+    cake__listing_leave(listing, call);
+}
+
+/* ---- page by page -------------------------------------------------------------------------------------------------*/
+
+static bool read_cursor(cake__resp_call_t *call, cake_slice_t word, uint64_t *out)
+{
+    bool is_number = word.len > 0;
+    *out = 0;
+    for (size_t i = 0; i < word.len && is_number; i++) {
+        uint64_t digit = (uint64_t)((const uint8_t *)word.data)[i] - '0';
+        is_number = digit <= 9 && !__builtin_mul_overflow(*out, 10, out) && !__builtin_add_overflow(*out, digit, out);
+    }
+    return is_number || cake__answer_error(call, "ERR invalid cursor");
+}
+
+static bool read_options(cake__resp_call_t *call, size_t i, walk_t *walk, int64_t *page)
+{
+    static const char *const types[] = {"string", "hash", "set", "zset", "list", "stream", NULL};
+    for (; i < call->count; i++) {
+        const cake_slice_t option = call->words[i];
+        bool has_value = i + 1 < call->count;
+        if (has_value && cake__word_is(option, "match")) {
+            walk->pattern = &call->words[++i];
+        } else if (has_value && cake__word_is(option, "count")) {
+            if (!cake__word_integer(call, call->words[++i], page) || (*page < 1 && !cake__syntax_error(call)))
+                return false;
+        } else if (has_value && walk->kind == CAKE__KEY_NONE && cake__word_is(option, "type")) {
+            walk->type = &call->words[++i];
+            if (cake__word_among(*walk->type, types) < 0)
+                return cake__answer_error(call, "ERR unknown type name");
+        } else if ((walk->kind == CAKE__KEY_HASH && cake__word_is(option, "novalues")) ||
+                   (walk->kind == CAKE__KEY_SORTED && cake__word_is(option, "noscores"))) {
+            walk->shown = CAKE__SHOW_NAMES;
+        } else {
+            return cake__syntax_error(call);
+        }
+    }
+    return true;
+}
+
+static void tell_page(cake__resp_call_t *call, cake__key_kind_t kind, unsigned shown)
+{
+    walk_t walk = {.kind = kind, .shown = CAKE__SHOW_NAMES | shown};
+    cake__listing_t *listing = &walk.listing;
+    cake__cursors_t *cursors = &call->client->server->cursors;
+    size_t at = kind == CAKE__KEY_NONE ? 1 : 2;
+    int64_t page = kind == CAKE__KEY_NONE ? KEYS_PAGE : ELEMENTS_PAGE;
+    uint64_t number, most;
+    char text[CAKE__NUMBER_TEXT];
+    if (!read_cursor(call, call->words[at], &number) || !read_options(call, at + 1, &walk, &page) ||
+        (kind != CAKE__KEY_NONE && !cake__key_is(call, call->words[1], kind)))
+        return;
+    if (!cake__listing_resume(listing, call))
+        listing->place = cake__cursors_find(cursors, number, call->plan->now_ms, &listing->cursor);
+    gather(call, &walk, __builtin_mul_overflow(page, UINT64_C(1) << 2 * listing->place.restarts, &most) ? ALL : most);
+    number = cake__cursors_keep(cursors, call->plan, &listing->place, &listing->cursor);
+    (void)snprintf(text, sizeof text, "%llu", (unsigned long long)number);
+    cake__reply_array(&call->reply, 2);
+    cake__reply_text(&call->reply, text);
+    cake__listing_reply(listing, &(cake__reply_t){.out = call->reply.out, .version = 2},
+                        walk.shown); /* scores as text */
+    cake__listing_leave(listing, call);
+}
+
+static void run_scan(cake__resp_call_t *call)
+{
+    tell_page(call, CAKE__KEY_NONE, 0);
+}
+
+static void run_hscan(cake__resp_call_t *call)
+{
+    tell_page(call, CAKE__KEY_HASH, CAKE__SHOW_VALUES);
+}
+
+static void run_sscan(cake__resp_call_t *call)
+{
+    tell_page(call, CAKE__KEY_SET, 0);
+}
+
+static void run_zscan(cake__resp_call_t *call)
+{
+    tell_page(call, CAKE__KEY_SORTED, CAKE__SHOW_SCORES);
+}
+
+const cake__command_t cake__scan_rows[] = {
+    {"dbsize", run_dbsize, 1, READS, 0, 0, 0},       {"hgetall", run_hgetall, 2, READS, 1, 1, 1},
+    {"hkeys", run_hkeys, 2, READS, 1, 1, 1},         {"hscan", run_hscan, -3, READS, 1, 1, 1},
+    {"hvals", run_hvals, 2, READS, 1, 1, 1},         {"keys", run_keys, 2, READS, 0, 0, 0},
+    {"randomkey", run_randomkey, 1, READS, 0, 0, 0}, {"scan", run_scan, -2, READS, 0, 0, 0},
+    {"smembers", run_smembers, 2, READS, 1, 1, 1},   {"sscan", run_sscan, -3, READS, 1, 1, 1},
+    {"zscan", run_zscan, -3, READS, 1, 1, 1},        {NULL},
+};
