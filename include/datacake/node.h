@@ -135,6 +135,8 @@ CAKE_API int cake_node_start(const cake_node_config_t *config, cake_node_t **nod
  * and frees everything. When this returns, no callback will run again, and the ports are free. NULL allowed.
  * CAKE_EDEADLK on the loop thread. Calls that wait for members end with CAKE_ECLOSED at once. If handlers have not
  * answered after 5 s, calls over the node's channels end with CAKE_ECONNECTION, since they may be waiting for these.
+ * They may also be waiting for an extension: every 10 s from then on the last one is stopped, unless it is the
+ * library's own (its name begins with "datacake.").
  * Must not be called from a CAKE_RPC_BLOCKING handler, not even after its answer: it would wait for itself. Have
  * another thread do it. */
 CAKE_API int cake_node_stop(cake_node_t *node);
@@ -218,7 +220,8 @@ CAKE_API int cake_node_channel(cake_node_t *node, uint16_t id, cake_channel_t **
 
 /* ---- extensions -----------------------------------------------------------------------------------------------------
  * A part that lives with the node, as the store does: it can add services, watch members and publish keys. init and
- * stop run on the loop thread. */
+ * stop run on the loop thread. Services that init adds end with the extension. Those added later count as the
+ * application's, which a node ends first: answer their calls once they are canceled, not only in stop. */
 typedef struct cake_extension {
     const char *name;
     int (*init)(cake_node_t *node, void *arg); /* after an error it is not added, and adding it returns that error */

@@ -96,9 +96,8 @@ void cake__channels_lend_tls(cake_node_t *node)
     cake__carrier_lend_tls(node);
 }
 
-void cake__channels_reset(void *arg)
+void cake__channels_reset(cake_node_t *node)
 {
-    cake_node_t *node = arg;
     cake__node_channel_t *entry;
     for (size_t cursor = 0; (entry = cake__map_next(&node->channels, &cursor)) != NULL;)
         cake__channel_reset(entry->channel);

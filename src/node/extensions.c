@@ -1,6 +1,8 @@
 /* extensions.c: extensions are added while the node runs, and stopped one after another in reverse order. */
 #include "node/node.h"
 
+#define OWN_PREFIX "datacake."
+
 static void free_extension(cake__node_extension_t *entry)
 {
     cake__list_remove(&entry->link);
@@ -49,6 +51,16 @@ void cake__extensions_stop(cake_node_t *node)
         return;
     }
     stop_extension(CAKE_CONTAINER_OF(node->extensions.prev, cake__node_extension_t, link));
+}
+
+/* The library's own are never stopped early: handlers may use them until they have answered. */
+void cake__extensions_hurry(cake_node_t *node)
+{
+    if (cake__list_is_empty(&node->extensions))
+        return;
+    cake__node_extension_t *last = CAKE_CONTAINER_OF(node->extensions.prev, cake__node_extension_t, link);
+    if (strncmp(last->name, OWN_PREFIX, strlen(OWN_PREFIX)) != 0)
+        stop_extension(last);
 }
 
 typedef struct {

@@ -165,6 +165,17 @@ static void services_ended(void *arg)
     cake__extensions_stop(node);
 }
 
+/* Called again and again while handlers have not answered. If the first cut did not help, the service may be that of an
+ * extension, which added it after its init and answers when it is told to stop. */
+static void cut_calls(void *arg)
+{
+    cake_node_t *node = arg;
+    cake__channels_reset(node);
+    if (node->has_cut_calls)
+        cake__extensions_hurry(node);
+    node->has_cut_calls = true;
+}
+
 void cake__node_stop(cake_node_t *node, cake_event_fn stopped, void *arg)
 {
     CAKE_ASSERT(node->state == CAKE__NODE_RUNNING && node->stopped == NULL);
@@ -172,7 +183,7 @@ void cake__node_stop(cake_node_t *node, cake_event_fn stopped, void *arg)
     node->stopped_arg = arg;
     node->state = CAKE__NODE_STOPPING_SERVICES;
     cake__waits_close(node);
-    if (cake__rpc_server_rest(node->server, cake__channels_reset, services_ended, node))
+    if (cake__rpc_server_rest(node->server, cut_calls, services_ended, node))
         services_ended(node);
 }
 

@@ -179,6 +179,7 @@ struct cake_node {
 
     cake__list_t extensions; /* in the order in which they were added */
     bool is_extending;       /* one is being added: the services that it adds end with it */
+    bool has_cut_calls;      /* of handlers that the stop waits for */
     size_t closing_count;
     cake__callers_t callers; /* calls under way on threads of the application */
     cake_event_fn stopped;
@@ -274,10 +275,11 @@ void cake__channel_drop(cake_node_t *node, uint16_t id);                        
 cake_channel_t *cake__channel_make(cake_node_t *node, const cake_addr_t *addr, char text[CAKE_ADDR_TEXT_MAX]);
 void cake__channel_end(cake_node_t *node, cake_channel_t *channel); /* closes one that cake__channel_make has made */
 void cake__channels_lend_tls(cake_node_t *node);
-void cake__channels_reset(void *node); /* their calls end at once */
+void cake__channels_reset(cake_node_t *node); /* their calls end at once */
 void cake__channels_close(cake_node_t *node);
 
-void cake__extensions_stop(cake_node_t *node); /* calls cake__extensions_stopped once all have */
+void cake__extensions_stop(cake_node_t *node);  /* calls cake__extensions_stopped once all have */
+void cake__extensions_hurry(cake_node_t *node); /* stops the last one before its time, if it is the application's */
 void cake__extensions_stopped(cake_node_t *node);
 
 /* Call this before something is closed asynchronously, with cake__node_closed and the node as its callback. The node is

@@ -305,6 +305,68 @@ static void services_of_an_extension_end_with_it(void **state)
     close_net(&net);
 }
 
+static void need_no_call(cake_node_t *node, void *held, cake_event_fn stopped, void *stopped_arg)
+{
+    (void)node;
+    assert_null(*(cake_rpc_call_t **)held);
+    stopped(stopped_arg);
+}
+
+static void answer_and_forget(cake_node_t *node, void *held, cake_event_fn stopped, void *stopped_arg)
+{
+    cake_rpc_call_t *call = *(cake_rpc_call_t **)held;
+    *(cake_rpc_call_t **)held = NULL;
+    answer_what_is_held(node, call != NULL ? &call : NULL, stopped, stopped_arg);
+}
+
+/* Returns a minute after the stop has begun. The extension that was added last answers the call when it stops. */
+static void stop_with_a_held_call(net_t *net, const char *name, cake_rpc_call_t **held)
+{
+    const cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
+    const cake_extension_t first = {"datacake.store", begin_nothing, need_no_call};
+    const cake_extension_t last = {name, begin_nothing, answer_and_forget};
+    const cake_rpc_method_t method = {"hold", hold, 0};
+    const cake_rpc_service_t service = {"test", &method, 1, held, NULL};
+    cake_channel_t *channel;
+    open_net(net, 25, 1);
+    assert_int_equal(start_with_seeds(net, 1, 1, NULL, 0, config), 0);
+    assert_int_equal(cake_node_add_extension(net->nodes[1], &first, held), 0);
+    assert_int_equal(cake_node_add_extension(net->nodes[1], &last, held), 0);
+    assert_int_equal(cake_node_add_service(net->nodes[1], &service), 0);
+    assert_int_equal(cake_node_channel(net->nodes[1], 1, &channel), 0);
+    assert_int_equal(cake_channel_call_async(channel, "/test/hold", NULL, 0, NULL, ignore_reply, NULL, NULL), 0);
+    cake__world_run_for(net->world, 1000 * CAKE_NS_PER_MS);
+    assert_non_null(*held);
+    assert_int_equal(cake__run_on_loop(env_of(net, 1), begin_to_stop, &net->nodes[1]), 0);
+    cake__world_run_for(net->world, 60000 * CAKE_NS_PER_MS);
+}
+
+/* Nothing tells that the service is the extension's, which answers only when it is told to stop. */
+static void an_extension_may_add_a_service_later(void **state)
+{
+    cake_rpc_call_t *held = NULL;
+    net_t net;
+    (void)state;
+    stop_with_a_held_call(&net, "mine", &held);
+    assert_null(net.nodes[1]);
+    close_net(&net);
+}
+
+static void the_library_stays_for_a_handler_however_late(void **state)
+{
+    cake_rpc_call_t *held = NULL;
+    net_t net;
+    (void)state;
+    stop_with_a_held_call(&net, "datacake.types", &held);
+    assert_non_null(held);
+    assert_non_null(net.nodes[1]);
+    cake_rpc_reply(held, NULL, 0);
+    held = NULL;
+    cake__world_run_for(net.world, 5000 * CAKE_NS_PER_MS);
+    assert_null(net.nodes[1]);
+    close_net(&net);
+}
+
 static struct {
     const cake_env_ops_t *real;
     cake__world_t *world;
@@ -372,6 +434,8 @@ int main(void)
         cmocka_unit_test(services_end_before_extensions),
         cmocka_unit_test(a_call_that_was_passed_on_does_not_hold_up_the_stop),
         cmocka_unit_test(services_of_an_extension_end_with_it),
+        cmocka_unit_test(an_extension_may_add_a_service_later),
+        cmocka_unit_test(the_library_stays_for_a_handler_however_late),
         cmocka_unit_test(a_service_may_be_removed_while_its_node_stops),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
