@@ -69,8 +69,8 @@ static int mkdir_one(const char *path, mode_t mode, const cake_log_t *log)
         return err;
     }
     if (errno == EEXIST && stat(path, &info) == 0 && S_ISDIR(info.st_mode)) {
-        (void)cake__parent_sync(
-            path); /* who made it may have ended before that; but it may be one that we can't read */
+        /* Who made it may have ended before the sync. But the parent may be one that we can't read. */
+        (void)cake__parent_sync(path);
         return 0;
     }
     int number = errno == EEXIST ? ENOTDIR : errno;
@@ -123,6 +123,23 @@ int cake__file_sync(const char *path)
     if (fd < 0)
         return cake__err_of_errno(errno);
     int err = fsync(fd) == 0 ? 0 : cake__err_of_errno(errno);
+    close(fd);
+    return err;
+}
+
+int cake__file_write_again(const char *path)
+{
+    uint8_t bytes[32768];
+    ssize_t len;
+    int fd = open(path, O_RDWR | O_CLOEXEC);
+    if (fd < 0)
+        return errno == ENOENT ? CAKE_ENOTFOUND : cake__err_of_errno(errno);
+    for (off_t at = 0; (len = pread(fd, bytes, sizeof bytes, at)) > 0; at += len) {
+        len = pwrite(fd, bytes, (size_t)len, at);
+        if (len < 0)
+            break;
+    }
+    int err = len == 0 && fsync(fd) == 0 ? 0 : cake__err_of_errno(errno);
     close(fd);
     return err;
 }

@@ -37,6 +37,10 @@ int cake__file_reserve(int fd, int mode, off_t bytes);
 
 int cake__file_sync(const char *path);
 
+/* Writes a file over with its own bytes, and syncs it. After a sync has failed, reading may show bytes that are not on
+ * the disk, and that no later sync brings there. CAKE_ENOTFOUND: no such file. Not logged. */
+int cake__file_write_again(const char *path);
+
 /* Gives a file that is complete its real name, durably. Until then it has one that is never opened. */
 int cake__file_publish(const char *dir, const char *from, const char *to, const cake_log_t *log);
 

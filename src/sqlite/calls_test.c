@@ -84,11 +84,21 @@ static unsigned count_in_lane_1(cake_storage_t *storage)
     return count;
 }
 
+/* Another program, such as a shell, in the midst of a read: the log cannot start over. */
+static sqlite3 *begin_to_read_lane_1(const char *dir)
+{
+    char path[CAKE__PATH_MAX];
+    sqlite3 *db;
+    assert_int_equal(cake__path_join(path, dir, "lane-001.sqlite"), 0);
+    assert_int_equal(sqlite3_open_v2(path, &db, SQLITE_OPEN_READONLY, NULL), SQLITE_OK);
+    assert_int_equal(sqlite3_exec(db, "BEGIN; SELECT count(*) FROM metas", NULL, NULL, NULL), SQLITE_OK);
+    return db;
+}
+
 /* A commit whose sync has failed is in the log as the next process reads it, but never on the disk: there the log ends
  * before it, and before all that follows. Not in lane 0, which is opened twice, and merged in between. */
-static void no_commit_follows_one_that_the_disk_has_not(void **state)
+static void follow_a_failed_commit(bool has_reader)
 {
-    (void)state;
     int err = CAKE_EIO;
     for (uint64_t nth = 1; err != 0; nth++) {
         cake__test_dir_t dir;
@@ -98,9 +108,11 @@ static void no_commit_follows_one_that_the_disk_has_not(void **state)
         calls_arm(nth, FAULT_EIO);
         err = put_in_lane_1(storage, "second");
         calls_end_process(storage);
+        sqlite3 *reader = has_reader ? begin_to_read_lane_1(dir.path) : NULL;
         storage = open_two_lanes(dir.path);
         assert_int_equal(put_in_lane_1(storage, "third"), 0);
         unsigned count = count_in_lane_1(storage);
+        sqlite3_close(reader);
         calls_end_process(storage);
         calls_settle(dir.path, FATE_DROP_ALL, &(cake__random_t){{0}});
         storage = open_two_lanes(dir.path);
@@ -110,9 +122,54 @@ static void no_commit_follows_one_that_the_disk_has_not(void **state)
     }
 }
 
+static void no_commit_follows_one_that_the_disk_has_not(void **state)
+{
+    (void)state;
+    follow_a_failed_commit(false);
+}
+
+static void nor_does_one_while_another_program_reads(void **state)
+{
+    (void)state;
+    follow_a_failed_commit(true);
+}
+
+/* If it were merged, a power cut would lay the older pages of the log over some of its pages. */
+static void no_commit_is_merged_that_the_disk_has_not(void **state)
+{
+    static const char value[20000];
+    const cake_meta_write_t large = {cake__slice_str("second"), cake__slice(value, sizeof value)};
+    char report[256] = "";
+    (void)state;
+    int err = CAKE_EIO;
+    for (uint64_t nth = 1; err != 0; nth++) {
+        cake__test_dir_t dir;
+        cake__test_dir_make(&dir);
+        cake_storage_t *storage = open_two_lanes(dir.path);
+        assert_int_equal(put_in_lane_1(storage, "first"), 0);
+        calls_arm(nth, FAULT_EIO);
+        err = storage->ops->write(storage, &(cake_batch_t){.lane = 1, .metas = &large, .meta_count = 1});
+        calls_end_process(storage);
+        storage = open_two_lanes(dir.path);
+        unsigned count = count_in_lane_1(storage);
+        sqlite3 *reader = begin_to_read_lane_1(dir.path); /* or closing would remove the log */
+        calls_end_process(storage);
+        sqlite3_close(reader);
+        calls_settle(dir.path, FATE_DROP_ALL, &(cake__random_t){{0}});
+        storage = open_two_lanes(dir.path);
+        (void)storage->ops->check(storage, report, sizeof report);
+        assert_string_equal(report, "");
+        assert_int_equal(count_in_lane_1(storage), count);
+        cake_storage_close(storage);
+        cake__test_dir_remove(&dir);
+    }
+}
+
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(no_commit_follows_one_that_the_disk_has_not)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(no_commit_follows_one_that_the_disk_has_not),
+                                       cmocka_unit_test(nor_does_one_while_another_program_reads),
+                                       cmocka_unit_test(no_commit_is_merged_that_the_disk_has_not)};
     const power_versions_t versions = {make_old,
                                        open_dir,
                                        open_new,

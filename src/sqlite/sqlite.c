@@ -297,6 +297,29 @@ static int open_lanes(const char *dir, const cake__sqlite_settings_t *settings, 
     return 0;
 }
 
+/* A log that a process has left may show a commit whose sync has failed. After a power cut the log would end before
+ * it: later commits would be gone, and if it was merged, older pages would be laid over some of its own. So this comes
+ * before SQLite sees the files. SQLite has no locks on a log that closing it could drop.
+ *
+ * A full file system that copies on write takes none of it. The storage opens all the same, to be read and emptied. */
+static int secure_logs(const char *dir, const cake_log_t *log)
+{
+    for (unsigned i = 0; i < CAKE_STORAGE_LANES_MAX; i++) {
+        char path[CAKE__PATH_MAX], name[32];
+        snprintf(name, sizeof name, "lane-%03u.sqlite-wal", i);
+        int err = cake__path_join(path, dir, name);
+        if (err == 0)
+            err = cake__file_write_again(path);
+        if (err == 0 || err == CAKE_ENOTFOUND)
+            continue;
+        cake__log(log, err == CAKE_ENOSPC ? CAKE_LOG_WARN : CAKE_LOG_ERROR, "cannot write %s/%s: %s", dir, name,
+                  cake_strerror(err));
+        if (err != CAKE_ENOSPC)
+            return err;
+    }
+    return 0;
+}
+
 static int open_dir(const char *dir, const cake__sqlite_settings_t *settings, const cake__dir_lock_t *lock,
                     cake_storage_t **storage)
 {
@@ -319,7 +342,9 @@ int cake__sqlite_open(const char *dir, const cake__sqlite_settings_t *settings, 
     int err = cake__dir_lock(dir, options->log, &lock);
     if (err != 0)
         return err;
-    err = open_dir(dir, settings, &lock, storage);
+    err = secure_logs(dir, options->log);
+    if (err == 0)
+        err = open_dir(dir, settings, &lock, storage);
     /* SQLite makes 32 KiB of files beside each lane. On a full disk they get the room of the reserves. */
     if (err == CAKE_ENOSPC && cake__reserves_give_up(dir))
         err = open_dir(dir, settings, &lock, storage);

@@ -299,13 +299,7 @@ int cake__sqlite_writer_open(cake__sqlite_lane_t *lane)
         err = cake__reserve_open(&lane->reserve, lane->storage->dir, lane->number);
     if (err == 0)
         err = load_names(lane);
-    if (err == 0)
-        err = cake__sqlite_log_open(lane);
-    /* A log that a process has left may show a commit that is not on the disk, and that no sync brings there if one has
-     * failed. After a power cut the log would end before it, and before all later ones. */
-    if (err == 0)
-        (void)checkpoint(lane, SQLITE_CHECKPOINT_PASSIVE);
-    return err;
+    return err != 0 ? err : cake__sqlite_log_open(lane);
 }
 
 void cake__sqlite_writer_close(cake__sqlite_lane_t *lane)
