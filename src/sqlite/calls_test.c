@@ -13,6 +13,7 @@
 
 #define CHECKPOINT_PAGES 40    /* so that the log is merged and starts over within a few batches */
 #define ROOM_STEP        16384 /* few calls each time */
+#define PAGES_TO_RETRY   1010  /* after so many a merge that did not finish is tried again */
 
 static int open_dir(const char *dir, cake_storage_t **storage)
 {
@@ -56,7 +57,7 @@ static unsigned version_of(const char *dir)
 static cake_storage_t *open_two_lanes(const char *dir)
 {
     cake_log_t log = {cake__test_log, NULL, CAKE_LOG_WARN};
-    cake__sqlite_settings_t settings = {CAKE_SQLITE_OPTIONS_INIT, &cake__sqlite_schema, 0, ROOM_STEP};
+    cake__sqlite_settings_t settings = {CAKE_SQLITE_OPTIONS_INIT, &cake__sqlite_schema, CHECKPOINT_PAGES, ROOM_STEP};
     cake_storage_t *storage;
     settings.given.log = &log;
     settings.given.lanes = 2;
@@ -64,10 +65,16 @@ static cake_storage_t *open_two_lanes(const char *dir)
     return storage;
 }
 
+static int put_pages_in_lane_1(cake_storage_t *storage, const char *name, size_t pages)
+{
+    static char value[PAGES_TO_RETRY * 4096 + 1];
+    const cake_meta_write_t meta = {cake__slice_str(name), cake__slice(value, pages * 4096 + 1)};
+    return storage->ops->write(storage, &(cake_batch_t){.lane = 1, .metas = &meta, .meta_count = 1});
+}
+
 static int put_in_lane_1(cake_storage_t *storage, const char *name)
 {
-    const cake_meta_write_t meta = {cake__slice_str(name), cake__slice_str("value")};
-    return storage->ops->write(storage, &(cake_batch_t){.lane = 1, .metas = &meta, .meta_count = 1});
+    return put_pages_in_lane_1(storage, name, 0);
 }
 
 static int count_meta(void *count, cake_slice_t name, cake_slice_t value)
@@ -82,6 +89,17 @@ static unsigned count_in_lane_1(cake_storage_t *storage)
     unsigned count = 0;
     assert_int_equal(storage->ops->metas(storage, 1, cake__slice(NULL, 0), count_meta, &count), 0);
     return count;
+}
+
+static void cut_power_and_count(const char *dir, unsigned count)
+{
+    char report[256] = "";
+    calls_settle(dir, FATE_DROP_ALL, &(cake__random_t){{0}});
+    cake_storage_t *storage = open_two_lanes(dir);
+    (void)storage->ops->check(storage, report, sizeof report);
+    assert_string_equal(report, "");
+    assert_int_equal(count_in_lane_1(storage), count);
+    cake_storage_close(storage);
 }
 
 /* Another program, such as a shell, in the midst of a read: the log cannot start over. */
@@ -114,10 +132,7 @@ static void follow_a_failed_commit(bool has_reader)
         unsigned count = count_in_lane_1(storage);
         sqlite3_close(reader);
         calls_end_process(storage);
-        calls_settle(dir.path, FATE_DROP_ALL, &(cake__random_t){{0}});
-        storage = open_two_lanes(dir.path);
-        assert_int_equal(count_in_lane_1(storage), count);
-        cake_storage_close(storage);
+        cut_power_and_count(dir.path, count);
         cake__test_dir_remove(&dir);
     }
 }
@@ -137,9 +152,6 @@ static void nor_does_one_while_another_program_reads(void **state)
 /* If it were merged, a power cut would lay the older pages of the log over some of its pages. */
 static void no_commit_is_merged_that_the_disk_has_not(void **state)
 {
-    static const char value[20000];
-    const cake_meta_write_t large = {cake__slice_str("second"), cake__slice(value, sizeof value)};
-    char report[256] = "";
     (void)state;
     int err = CAKE_EIO;
     for (uint64_t nth = 1; err != 0; nth++) {
@@ -148,28 +160,51 @@ static void no_commit_is_merged_that_the_disk_has_not(void **state)
         cake_storage_t *storage = open_two_lanes(dir.path);
         assert_int_equal(put_in_lane_1(storage, "first"), 0);
         calls_arm(nth, FAULT_EIO);
-        err = storage->ops->write(storage, &(cake_batch_t){.lane = 1, .metas = &large, .meta_count = 1});
+        err = put_pages_in_lane_1(storage, "second", 5);
         calls_end_process(storage);
         storage = open_two_lanes(dir.path);
         unsigned count = count_in_lane_1(storage);
         sqlite3 *reader = begin_to_read_lane_1(dir.path); /* or closing would remove the log */
         calls_end_process(storage);
         sqlite3_close(reader);
-        calls_settle(dir.path, FATE_DROP_ALL, &(cake__random_t){{0}});
-        storage = open_two_lanes(dir.path);
-        (void)storage->ops->check(storage, report, sizeof report);
-        assert_string_equal(report, "");
-        assert_int_equal(count_in_lane_1(storage), count);
-        cake_storage_close(storage);
+        cut_power_and_count(dir.path, count);
         cake__test_dir_remove(&dir);
     }
+}
+
+/* A read holds up the first merge. The nth call of the write with the second one fails. Returns how many it makes. */
+static uint64_t merge_in_parts(uint64_t nth)
+{
+    cake__test_dir_t dir;
+    cake__test_dir_make(&dir);
+    calls_arm(0, FAULT_NONE);
+    cake_storage_t *storage = open_two_lanes(dir.path);
+    assert_int_equal(put_pages_in_lane_1(storage, "first", CHECKPOINT_PAGES / 2), 0);
+    sqlite3 *reader = begin_to_read_lane_1(dir.path);
+    assert_int_equal(put_pages_in_lane_1(storage, "second", CHECKPOINT_PAGES), 0);
+    sqlite3_close(reader);
+    calls_arm(nth, FAULT_EIO);
+    assert_int_equal(put_pages_in_lane_1(storage, "third", PAGES_TO_RETRY), 0);
+    uint64_t count = calls.calls;
+    cake_storage_close(storage);
+    cut_power_and_count(dir.path, 3);
+    cake__test_dir_remove(&dir);
+    return count;
+}
+
+/* SQLite syncs the database only when all of the log is merged: that is the last call. */
+static void a_merge_whose_sync_has_failed_begins_anew(void **state)
+{
+    (void)state;
+    (void)merge_in_parts(merge_in_parts(0));
 }
 
 int main(void)
 {
     const struct CMUnitTest tests[] = {cmocka_unit_test(no_commit_follows_one_that_the_disk_has_not),
                                        cmocka_unit_test(nor_does_one_while_another_program_reads),
-                                       cmocka_unit_test(no_commit_is_merged_that_the_disk_has_not)};
+                                       cmocka_unit_test(no_commit_is_merged_that_the_disk_has_not),
+                                       cmocka_unit_test(a_merge_whose_sync_has_failed_begins_anew)};
     const power_versions_t versions = {make_old,
                                        open_dir,
                                        open_new,

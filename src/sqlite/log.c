@@ -17,6 +17,10 @@
 #define HEAD_BYTES    24
 #define HEAD_PAGES_AT 4 /* 0: more pages follow */
 
+/* In the log's index (-shm), as SQLite's "WAL-mode File Format" has it. */
+#define INDEX_REGION_BYTES 32768
+#define INDEX_MERGED_AT    96 /* nBackfill: so many pages of the log are in the database */
+
 /* How much room the files have ahead of need. In the database's file it also serves batches that only remove, which may
  * split a few pages. */
 static int64_t spare_bytes(const cake__sqlite_lane_t *lane)
@@ -156,6 +160,15 @@ void cake__sqlite_log_done(cake__sqlite_lane_t *lane, int err)
 int64_t cake__sqlite_log_bytes(cake__sqlite_lane_t *lane)
 {
     return size_of(lane->log.file);
+}
+
+/* SQLite counts pages as merged without a sync if a read holds up the rest. A later sync that fails may lose them, but
+ * the next merge would not write them again. Counting fewer is safe at any time: the log has them until all are. */
+void cake__sqlite_log_unmerge(cake__sqlite_lane_t *lane)
+{
+    volatile void *region = NULL;
+    if (lane->file->pMethods->xShmMap(lane->file, 0, INDEX_REGION_BYTES, 0, &region) == SQLITE_OK && region != NULL)
+        atomic_store((volatile _Atomic uint32_t *)region + INDEX_MERGED_AT / sizeof(uint32_t), 0);
 }
 
 int cake__sqlite_log_open(cake__sqlite_lane_t *lane)

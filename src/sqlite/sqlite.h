@@ -201,6 +201,7 @@ int cake__sqlite_log_open(cake__sqlite_lane_t *lane); /* the log's file has to b
 void cake__sqlite_log_expect(cake__sqlite_lane_t *lane, bool makes_room);
 void cake__sqlite_log_done(cake__sqlite_lane_t *lane, int err); /* err: of COMMIT */
 int64_t cake__sqlite_log_bytes(cake__sqlite_lane_t *lane);      /* the size of its file */
+void cake__sqlite_log_unmerge(cake__sqlite_lane_t *lane);       /* the next merge begins with the first page */
 
 /* ---- read.c ------------------------------------------------------------------------------------------------------ */
 void cake__sqlite_readers_init(cake__sqlite_lane_t *lane);

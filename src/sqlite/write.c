@@ -147,8 +147,10 @@ static bool checkpoint(cake__sqlite_lane_t *lane, int mode)
     if (is_finished && mode == SQLITE_CHECKPOINT_TRUNCATE)
         lane->wal_pages = 0;
     lane->checkpoint_at = is_finished ? lane->storage->checkpoint_pages : lane->wal_pages + CHECKPOINT_RETRY;
-    if (code != SQLITE_OK && code != SQLITE_BUSY)
+    if (code != SQLITE_OK && code != SQLITE_BUSY) {
         cake__log(&lane->storage->log, CAKE_LOG_WARN, "%s: checkpoint: %s", lane->path, sqlite3_errmsg(lane->db));
+        cake__sqlite_log_unmerge(lane);
+    }
     return is_finished;
 }
 
