@@ -558,9 +558,30 @@ static int memory_get(cake_storage_t *storage, cake_slice_t name, cake_slice_t k
     return err;
 }
 
+static bool is_in_memory(const cake_storage_t *storage)
+{
+    return storage->ops->get == memory_get;
+}
+
+uint64_t cake__memory_limit(cake_storage_t *storage)
+{
+    return is_in_memory(storage) ? memory_of(storage)->max_bytes : 0;
+}
+
+uint64_t cake__memory_bytes(cake_storage_t *storage)
+{
+    if (!is_in_memory(storage))
+        return 0;
+    memory_t *memory = memory_of(storage);
+    cake__rwlock_read(&memory->lock);
+    uint64_t bytes = memory->bytes;
+    cake__rwlock_give(&memory->lock);
+    return bytes;
+}
+
 void cake__memory_prefetch(cake_storage_t *storage, cake_slice_t name, const cake_slice_t *keys, size_t count)
 {
-    if (storage->ops->get != memory_get)
+    if (!is_in_memory(storage))
         return;
     memory_t *memory = memory_of(storage);
     cake__rwlock_read(&memory->lock);

@@ -1,6 +1,7 @@
 #include "resp/keys/db.h"
 
 #include "crdt/set.h"
+#include "resp/keys/evictor.h"
 #include "storage/storage.h"
 #include "store/documents/clearing.h"
 #include "store/documents/keyspace.h"
@@ -105,7 +106,11 @@ static void touch(cake__db_t *db, cake_slice_t record, bool is_delete)
 void cake__db_changed(cake__db_t *db, const cake_change_t *change, bool is_read)
 {
     cake__owner_t owner;
-    if (!cake__owner_of(change->key, &owner) || owner.role == CAKE__ROLE_DOCUMENT)
+    if (!cake__owner_of(change->key, &owner))
+        return;
+    if (db->evictor != NULL && !change->is_delete)
+        cake__evictor_written(db, owner.key, change->key.len + change->value.len);
+    if (owner.role == CAKE__ROLE_DOCUMENT)
         return;
     if (!change->is_local && !change->is_delete && owner.role == CAKE__ROLE_PART && owner.kind != CAKE__KEY_STRING)
         wipe_overtaken(db, change, &owner);

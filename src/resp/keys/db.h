@@ -15,6 +15,10 @@ typedef struct cake__db {
     cake__catalog_t catalog;
     cake__buf_t late; /* changes that came while a step was reading: each a byte, 1 for a delete, and the record */
     uint64_t overtaken[CAKE__DB_OVERTAKEN]; /* hashes of wipes that were begun lately */
+    /* of a cache whose storage has a limit (evictor.h) */
+    struct cake__evictor *evictor; /* NULL: it is none */
+    cake__cursor_t hand;
+    bool has_evicted; /* since the hand began */
 } cake__db_t;
 
 /* ---- on the loop ---- */

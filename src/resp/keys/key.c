@@ -1,12 +1,18 @@
 /* Whole keys, and strings. */
+#include "resp/keys/evictor.h"
 #include "resp/keys/parts.h"
+
+#define WEIGHED_MAX 256u /* records of a collection */
 
 /* ---- strings ------------------------------------------------------------------------------------------------------*/
 
+/* Every command on a key of any kind comes here first. */
 static void read_document(cake__plan_t *plan, cake_slice_t key, cake__string_t *out)
 {
     cake__record_key_t room;
     cake_slice_t document;
+    if (plan->db->evictor != NULL && !plan->is_only_looking)
+        cake__evictor_used(plan->db, key);
     out->has_document = cake__document_of(key, &room, &document) && cake__plan_get(plan, document, &out->document);
     out->is_there = out->has_document;
     out->text = out->is_there ? out->document.value : cake__slice("", 0);
@@ -167,6 +173,30 @@ void cake__key_expire(cake__plan_t *plan, cake_slice_t key, uint64_t expires_ms)
         cake__parts_end_at(&parts, expires_ms);
 }
 
+static bool on_weighed(void *arg, const cake__found_t *found)
+{
+    *(uint64_t *)arg += found->key.len + found->value.len;
+    return true;
+}
+
+uint64_t cake__key_weight(cake__plan_t *plan, cake_slice_t key)
+{
+    cake__string_t string;
+    cake__parts_t parts;
+    read_document(plan, key, &string);
+    uint64_t bytes = string.text.len;
+    for (cake__key_kind_t kind = CAKE__KEY_STRING; kind <= CAKE__KEY_LIST; kind++) {
+        cake__cursor_t cursor = {0};
+        if (!cake__parts_find(plan, kind, key, &parts))
+            continue;
+        const cake__range_t range = {.prefix = cake__record_bytes(&parts.prefix), .most = WEIGHED_MAX};
+        cake__plan_scan(plan, &range, &cursor, on_weighed, &bytes);
+        if (!cursor.is_over)
+            return UINT64_MAX;
+    }
+    return bytes;
+}
+
 /* ---- all keys -----------------------------------------------------------------------------------------------------*/
 
 typedef struct {
@@ -208,8 +238,11 @@ void cake__keys_walk(cake__plan_t *plan, cake__cursor_t *cursor, size_t most, ui
     cake__cursor_t whole = {0};
     walk_t walk = {plan, cursor != NULL ? cursor : &whole, cake_hlc_from_parts(since_ms, 0), fn, arg};
     bool may_pause = plan->may_pause;
+    bool is_only_looking = plan->is_only_looking;
     size_t planned = plan->count;
+    plan->is_only_looking = true;
     plan->may_pause = false; /* the cursor would be behind a key that was not told */
     cake__plan_scan(plan, &(cake__range_t){.most = most, .keys_only = true}, walk.cursor, on_record, &walk);
     plan->may_pause = may_pause && plan->count == planned;
+    plan->is_only_looking = is_only_looking;
 }

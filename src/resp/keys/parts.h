@@ -26,6 +26,9 @@ bool cake__parts_open(cake__plan_t *plan, cake__key_kind_t kind, cake_slice_t ke
 void cake__parts_end_at(cake__parts_t *parts, uint64_t ends_ms); /* 0: never */
 void cake__refuse_key(cake__plan_t *plan);                       /* it is too long */
 
+/* ---- key.c ---- */
+uint64_t cake__key_weight(cake__plan_t *plan, cake_slice_t key); /* bytes that deleting it frees; UINT64_MAX: many */
+
 /* ---- elements.c ---- */
 bool cake__elements_are_there(cake__plan_t *plan, cake__key_kind_t kind, cake_slice_t key);
 

@@ -56,6 +56,7 @@ typedef struct cake__plan {
     /* of the command */
     uint64_t now_ms;
     bool may_pause;        /* it has planned nothing so far, and is no part of another one */
+    bool is_only_looking;  /* at keys: that is no use of them (evictor.h) */
     cake__list_t replaced; /* edits that it may still use, */
     cake_doc_t **read;     /* and documents of the storage */
     size_t read_count, read_capacity;

@@ -1,0 +1,367 @@
+#include "resp/keys/evictor.h"
+
+#include "resp/keys/parts.h"
+#include "storage/storage.h"
+#include "store/documents/keyspace.h"
+#include "store/replicas/peers.h"
+
+#define SERVICE     "datacake.redis.cache"
+#define ROUND_KEYS  1000u
+#define TICK_MS     100u
+#define ASK_MS      200u
+#define BITS_LEAST  (UINT64_C(1) << 12)
+#define BITS_MAX    (UINT64_C(1) << 27)
+#define URGENT_KEYS 16384u /* records that a step looks at */
+
+/* Of the limit. */
+#define ROUNDS_ABOVE(bytes) ((bytes) / 100 * 90)
+#define STEPS_ABOVE(bytes)  ((bytes) / 100 * 97)
+
+struct cake__evictor {
+    cake_store_t *store;
+    uint64_t limit, count;
+    uint8_t *periods[2]; /* this one, the last one; one block */
+    uint64_t bits, written;
+    cake_timer_t timer;
+    bool is_serving;
+    cake_event_fn ended;
+    void *ended_arg;
+    /* the round under way */
+    cake__db_t *db; /* NULL: there is none */
+    cake__plan_t plan;
+    cake__buf_t keys;                 /* strings */
+    uint8_t hashes[8 * ROUND_KEYS];   /* the question */
+    uint8_t are_used[ROUND_KEYS / 8]; /* its answers */
+    size_t key_count, calls;
+    size_t turn, cache_count;
+    cake__db_t *caches[];
+};
+
+/* ---- what was used lately -----------------------------------------------------------------------------------------*/
+
+/* The same on all nodes. */
+static uint64_t hash_of(const cake__db_t *db, cake_slice_t key)
+{
+    return cake__mix64(cake__hash_bytes(key.data, key.len) ^ cake__hash_bytes(db->name.data, db->name.len));
+}
+
+static bool has_bit(const uint8_t *bits, uint64_t at)
+{
+    return (bits[at / 8] >> at % 8 & 1) != 0;
+}
+
+static void set_bit(uint8_t *bits, uint64_t at)
+{
+    bits[at / 8] |= (uint8_t)(1u << at % 8);
+}
+
+static bool was_used(const cake__evictor_t *evictor, uint64_t hash)
+{
+    return has_bit(evictor->periods[0], hash % evictor->bits) || has_bit(evictor->periods[1], hash % evictor->bits);
+}
+
+static void end_period(cake__evictor_t *evictor)
+{
+    uint8_t *next = evictor->periods[1];
+    evictor->periods[1] = evictor->periods[0];
+    evictor->periods[0] = memset(next, 0, evictor->bits / 8);
+    evictor->written = 0;
+}
+
+void cake__evictor_used(const cake__db_t *db, cake_slice_t key)
+{
+    set_bit(db->evictor->periods[0], hash_of(db, key) % db->evictor->bits);
+}
+
+static uint64_t bytes_of(const cake__evictor_t *evictor)
+{
+    return cake__memory_bytes(evictor->store->storage);
+}
+
+static void look_after(cake__evictor_t *evictor, uint64_t ms)
+{
+    cake__timer_arm_ms(evictor->store->env, &evictor->timer, ms);
+}
+
+void cake__evictor_written(const cake__db_t *db, cake_slice_t key, size_t bytes)
+{
+    cake__evictor_t *evictor = db->evictor;
+    uint64_t part = evictor->limit / 128 + 1;
+    if (evictor->written / part != (evictor->written + bytes) / part && evictor->db == NULL)
+        look_after(evictor, 0);
+    evictor->written += bytes;
+    if (evictor->written > evictor->limit / 8)
+        end_period(evictor);
+    cake__evictor_used(db, key);
+}
+
+static void on_question(cake_rpc_call_t *call, void *arg)
+{
+    const cake_slice_t hashes = cake_rpc_body(call);
+    uint8_t are_used[ROUND_KEYS / 8] = {0};
+    if (hashes.len % 8 != 0 || hashes.len / 8 > ROUND_KEYS) {
+        (void)cake_rpc_fail(call, CAKE_EPARSE, NULL);
+        return;
+    }
+    for (size_t i = 0; i < hashes.len / 8; i++) {
+        if (was_used(arg, cake__load_le((const uint8_t *)hashes.data + 8 * i, 8)))
+            set_bit(are_used, i);
+    }
+    (void)cake_rpc_reply(call, are_used, sizeof are_used);
+}
+
+/* ---- the hand -----------------------------------------------------------------------------------------------------*/
+
+static void move_hand(cake__plan_t *plan, size_t most, cake__key_fn fn, void *arg)
+{
+    cake__db_t *db = plan->db;
+    cake__keys_walk(plan, &db->hand, most, 0, fn, arg);
+    if (!db->hand.is_over)
+        return;
+    bool has_keys = db->hand.len > 0;
+    db->hand = (cake__cursor_t){0};
+    if (has_keys && !db->has_evicted)
+        end_period(db->evictor);
+    db->has_evicted = false;
+}
+
+/* A counter that is deleted would keep its shares. */
+static void evict(cake__plan_t *plan, cake_slice_t key)
+{
+    cake__parts_t shares;
+    plan->db->evictor->count += cake__key_delete(plan, key);
+    plan->db->has_evicted = true;
+    if (cake__parts_find(plan, CAKE__KEY_STRING, key, &shares))
+        cake__plan_wipe(plan, cake__record_bytes(&shares.prefix), CAKE__PLANNED);
+}
+
+typedef struct {
+    cake__plan_t *plan;
+    uint64_t lacking; /* bytes */
+} urgent_t;
+
+/* Only a document's value is free with the write that deletes it. */
+static bool on_urgent(void *arg, cake_slice_t key, cake__key_kind_t kind)
+{
+    urgent_t *urgent = arg;
+    cake__plan_t *plan = urgent->plan;
+    cake__string_t string;
+    if (kind != CAKE__KEY_STRING || was_used(plan->db->evictor, hash_of(plan->db, key)))
+        return true;
+    cake__string_get(plan, key, &string);
+    if (!string.has_document || string.document.hlc == CAKE__PLANNED)
+        return true;
+    urgent->lacking -= cake__min_u64(urgent->lacking, string.document.value.len);
+    evict(plan, key);
+    return urgent->lacking > 0 && plan->count < CAKE__MANY_MAX - ROUND_KEYS;
+}
+
+void cake__evictor_make_room(cake__plan_t *plan)
+{
+    cake__evictor_t *evictor = plan->count == 0 || plan->err != 0 ? NULL : plan->db->evictor;
+    if (evictor == NULL || plan->bytes > evictor->limit / 2) /* no cache is emptied for one value */
+        return;
+    uint64_t needed = bytes_of(evictor) + plan->bytes, most = STEPS_ABOVE(evictor->limit);
+    urgent_t urgent = {plan, cake__min_u64(needed - cake__min_u64(needed, most), 2 * plan->bytes)};
+    /* to the end; then round, which may end this period, and round again, which may end the last one; and once more */
+    for (int i = 0; i < 4 && urgent.lacking > 0 && plan->count < CAKE__MANY_MAX - ROUND_KEYS; i++)
+        move_hand(plan, URGENT_KEYS / 4, on_urgent, &urgent);
+    cake__plan_release(plan);
+}
+
+/* ---- rounds -------------------------------------------------------------------------------------------------------*/
+
+static void end_round(cake__evictor_t *evictor, bool goes_on)
+{
+    evictor->db = NULL;
+    cake__buf_free(&evictor->keys);
+    look_after(evictor, goes_on || evictor->ended != NULL ? 0 : TICK_MS);
+}
+
+/* False: its catalog is not whole yet. */
+static bool begin_plan(cake__evictor_t *evictor)
+{
+    cake__plan_begin(&evictor->plan);
+    cake__db_open(evictor->db, &evictor->plan);
+    evictor->plan.is_only_looking = true;
+    return evictor->plan.err == 0;
+}
+
+static void on_written(const cake_result_t *result, void *arg)
+{
+    cake__evictor_t *evictor = arg;
+    cake__plan_end(&evictor->plan, result->err == 0);
+    end_round(evictor, result->err == 0);
+}
+
+static void evict_unused(cake__evictor_t *evictor)
+{
+    cake__reader_t reader = cake__reader(evictor->keys.data, evictor->keys.len);
+    cake__plan_t *plan = &evictor->plan;
+    bool may_go_on = begin_plan(evictor) && evictor->ended == NULL;
+    uint64_t lacking = bytes_of(evictor) - cake__min_u64(bytes_of(evictor), ROUNDS_ABOVE(evictor->limit));
+    for (size_t i = 0; may_go_on && lacking > 0 && i < evictor->key_count; i++) {
+        const cake_slice_t key = cake__get_string(&reader, CAKE_KEY_MAX);
+        if (has_bit(evictor->are_used, i) || was_used(evictor, hash_of(evictor->db, key)))
+            continue;
+        lacking -= cake__min_u64(lacking, cake__key_weight(plan, key));
+        evict(plan, key);
+        cake__plan_release(plan);
+    }
+    if (plan->err != 0 || plan->count == 0 || cake__plan_write(plan, CAKE_NONE, on_written, evictor) != 0) {
+        cake__plan_end(plan, false);
+        end_round(evictor, false);
+    }
+}
+
+/* A node that does not answer has used nothing. */
+static void on_answer(cake_reply_t *reply, void *arg)
+{
+    cake__evictor_t *evictor = arg;
+    const cake_slice_t are_used = cake_reply_body(reply);
+    for (size_t i = 0; cake_reply_err(reply) == 0 && are_used.len == sizeof evictor->are_used && i < are_used.len; i++)
+        evictor->are_used[i] |= ((const uint8_t *)are_used.data)[i];
+    cake_reply_free(reply);
+    if (--evictor->calls == 0)
+        evict_unused(evictor);
+}
+
+static void ask_others(cake__evictor_t *evictor)
+{
+    const cake_slice_t question = cake__slice(evictor->hashes, 8 * evictor->key_count);
+    memset(evictor->are_used, 0, sizeof evictor->are_used);
+    CAKE_LIST_FOR_EACH(link, &evictor->store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        evictor->calls +=
+            cake__peer_is_there(peer) && cake__store_call_path(evictor->store, peer->node_id, "/" SERVICE "/used",
+                                                               &question, 1, ASK_MS, on_answer, evictor, NULL) == 0;
+    }
+    if (evictor->calls == 0)
+        evict_unused(evictor);
+}
+
+static bool on_candidate(void *arg, cake_slice_t key, cake__key_kind_t kind)
+{
+    cake__evictor_t *evictor = arg;
+    uint64_t hash = hash_of(evictor->db, key);
+    (void)kind;
+    if (was_used(evictor, hash))
+        return true;
+    cake__put_string(&evictor->keys, key);
+    cake__store_le(evictor->hashes + 8 * evictor->key_count, hash, 8);
+    return ++evictor->key_count < ROUND_KEYS;
+}
+
+/* The next cache in turn that has something. What is being wiped there is not free yet, but will be soon. */
+static cake__db_t *next_cache(cake__evictor_t *evictor)
+{
+    for (size_t i = 0; i < evictor->cache_count; i++) {
+        cake__db_t *db = evictor->caches[evictor->turn++ % evictor->cache_count];
+        cake__held_t *keyspace;
+        if (cake__keyspace_find(evictor->store, db->name, false, &keyspace) == 0 &&
+            cake_orswot_live(keyspace->set) > 0 && !cake__wipes_are_taking(keyspace, UINT64_MAX))
+            return db;
+    }
+    return NULL;
+}
+
+static void begin_round(cake__evictor_t *evictor)
+{
+    evictor->db = bytes_of(evictor) > ROUNDS_ABOVE(evictor->limit) ? next_cache(evictor) : NULL;
+    if (evictor->db == NULL) {
+        look_after(evictor, TICK_MS);
+        return;
+    }
+    evictor->key_count = 0;
+    if (begin_plan(evictor))
+        move_hand(&evictor->plan, CAKE__STEP_RECORDS, on_candidate, evictor);
+    int err = evictor->plan.err != 0 ? evictor->plan.err : evictor->keys.err;
+    cake__plan_end(&evictor->plan, false);
+    if (err == 0 && evictor->key_count > 0)
+        ask_others(evictor);
+    else
+        end_round(evictor, err == CAKE__PAUSED || (err == 0 && evictor->db->hand.len > 0));
+}
+
+/* ---- beginning and end --------------------------------------------------------------------------------------------*/
+
+static void free_evictor(cake__evictor_t *evictor)
+{
+    const cake_alloc_t *alloc = evictor->store->alloc;
+    cake__plan_free(&evictor->plan);
+    cake__free(alloc, evictor->periods[evictor->periods[1] < evictor->periods[0]]);
+    cake__free(alloc, evictor);
+}
+
+static void on_timer(void *arg)
+{
+    cake__evictor_t *evictor = arg;
+    cake_event_fn ended = evictor->ended;
+    void *ended_arg = evictor->ended_arg;
+    if (evictor->db != NULL || (ended != NULL && evictor->is_serving))
+        return; /* their ends come here again */
+    if (ended == NULL) {
+        begin_round(evictor);
+        return;
+    }
+    for (size_t i = 0; i < evictor->cache_count; i++)
+        evictor->caches[i]->evictor = NULL;
+    free_evictor(evictor);
+    ended(ended_arg);
+}
+
+static void on_removed(void *arg)
+{
+    cake__evictor_t *evictor = arg;
+    evictor->is_serving = false;
+    look_after(evictor, 0);
+}
+
+int cake__evictor_start(cake_store_t *store, cake__db_t *const *caches, size_t count, cake__evictor_t **out)
+{
+    static const cake_rpc_method_t methods[] = {{"used", on_question, 0}};
+    uint64_t limit = cake__memory_limit(store->storage);
+    *out = NULL;
+    if (limit == 0 || count == 0)
+        return 0;
+    cake__evictor_t *evictor = cake__calloc(store->alloc, 1, sizeof *evictor + count * sizeof(void *));
+    if (evictor == NULL)
+        return CAKE_ENOMEM;
+    evictor->store = store;
+    evictor->limit = limit;
+    evictor->timer = CAKE_TIMER_INIT(on_timer, evictor);
+    evictor->cache_count = count;
+    cake__plan_init(&evictor->plan, store);
+    cake__buf_init(&evictor->keys, store->alloc);
+    evictor->bits = cake__min_u64(cake__max_u64(limit / 128 * 8, BITS_LEAST), BITS_MAX);
+    evictor->periods[0] = evictor->periods[1] = cake__calloc(store->alloc, 2, evictor->bits / 8);
+    const cake_rpc_service_t service = {SERVICE, methods, CAKE_COUNT_OF(methods), evictor, on_removed};
+    int err = evictor->periods[0] == NULL ? CAKE_ENOMEM : cake_node_add_service(store->node, &service);
+    if (err != 0) {
+        free_evictor(evictor);
+        return err;
+    }
+    evictor->periods[1] += evictor->bits / 8;
+    evictor->is_serving = true;
+    for (size_t i = 0; i < count; i++) {
+        evictor->caches[i] = caches[i];
+        caches[i]->evictor = evictor;
+    }
+    look_after(evictor, TICK_MS);
+    *out = evictor;
+    return 0;
+}
+
+void cake__evictor_stop(cake__evictor_t *evictor, cake_event_fn ended, void *arg)
+{
+    evictor->ended = ended;
+    evictor->ended_arg = arg;
+    if (!evictor->is_serving || cake_node_remove_service(evictor->store->node, SERVICE) != 0)
+        on_removed(evictor);
+}
+
+uint64_t cake__evictor_count(const cake__evictor_t *evictor)
+{
+    return evictor == NULL ? 0 : evictor->count;
+}
