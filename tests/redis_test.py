@@ -11,6 +11,7 @@ class Client:
 
     def __init__(self, node):
         self.file = wait_for("an answer for clients of Redis", lambda: self.connect(node)).makefile("rwb")
+        wait_for("the end of loading", lambda: "loading:1" not in str(self("INFO", "persistence")))
 
     @staticmethod
     def connect(node):
@@ -91,7 +92,7 @@ def test_keys_end_on_every_node(cluster):
 
 def test_what_only_one_may_win_is_refused_or_of_one_node(cluster):
     _, (client,) = start(cluster, 1, "--redis-db", "0=data", "--redis-db", "1=cache")
-    for words in (("SET", "lock", "me", "NX"), ("SETNX", "lock", "me"), ("LPOP", "jobs"), ("SPOP", "ids")):
+    for words in (("SET", "lock", "me", "NX"), ("SETNX", "lock", "me"), ("LPOP", "jobs"), ("WATCH", "lock")):
         assert "kind cache" in str(client(*words)), words
     assert client("EXISTS", "lock") == 0
     assert client("SELECT", 1) == b"OK"
@@ -100,7 +101,7 @@ def test_what_only_one_may_win_is_refused_or_of_one_node(cluster):
 
 
 def test_commands_together_take_effect_together(cluster):
-    _, (client,) = start(cluster, 1)
+    _, (client,) = start(cluster, 1, "--redis-db", "0=cache")
     other = Client(cluster.nodes[0])
     assert client("WATCH", "a") == b"OK" and client("MULTI") == b"OK"
     assert client("SET", "a", 1) == b"QUEUED" and client("INCR", "a") == b"QUEUED"

@@ -197,6 +197,10 @@ typedef struct cake_env_ops {
     /* Version 5: gives a flag that is false in processes that were forked from the one with the loop: nothing runs
      * there, and whoever waited would wait for ever. It lives as long as the environment. NULL: it can't tell. */
     const bool *(*is_here)(cake_env_t *env);
+
+    /* Version 6: as tls_open, for a third kind: only the server shows a certificate, and its clients may speak any
+     * protocol. For accepted streams. NULL in an environment without TLS. */
+    int (*tls_open_public)(cake_env_t *env, const char *cert_file, const char *key_file, cake_tls_t **out);
 } cake_env_ops_t;
 
 /* Implementations begin with this. */

@@ -12,6 +12,7 @@
 #define DATACAKE_REDIS_H
 
 #include <datacake/store.h>
+#include <datacake/users.h>
 
 #ifdef __cplusplus
 extern "C" {
@@ -25,24 +26,43 @@ typedef struct cake_redis_db {
     unsigned number; /* below CAKE_REDIS_DBS_MAX */
     const char *keyspace;
     bool is_cache;
+    cake_consistency_t level; /* that a write has reached when it is answered */
 } cake_redis_db_t;
 
 #define CAKE_REDIS_DBS_MAX 16u
 
+/* Of the process, for INFO. */
+typedef struct cake_redis_usage {
+    uint64_t resident_bytes; /* 0: unknown */
+    uint64_t user_us, system_us;
+} cake_redis_usage_t;
+
 typedef struct cake_redis_options {
     size_t size;
-    const char *listen_addr; /* (127.0.0.1:6379) port 0: any. There is no password yet: keep it on this machine */
+    const char *listen_addr; /* (127.0.0.1:6379) port 0: any. */
     const cake_redis_db_t *dbs;
     size_t db_count;
     uint32_t max_clients; /* (10,000) */
+    /* Who may do what; retained. NULL: whoever connects may do anything. Then listen_addr has to be one of this machine
+     * only, unless trusts_network. */
+    cake_users_t *users;
+    bool trusts_network;
+    const char *cert_file, *key_file;       /* PEM; with them, clients have to speak TLS 1.3 */
+    const char *events;                     /* notify-keyspace-events, to begin with; NULL: none */
+    void (*usage)(cake_redis_usage_t *out); /* on the loop thread; NULL: INFO leaves that out */
 } cake_redis_options_t;
 
 #define CAKE_REDIS_OPTIONS_INIT CAKE_SIZED(cake_redis_options_t)
 
-/* CAKE_EADDRINUSE; CAKE_EDUPLICATE: this node has one already */
+/* CAKE_EADDRINUSE; CAKE_EDUPLICATE: this node has one already; CAKE_ENOTFOUND, CAKE_EPARSE: the files of TLS */
 CAKE_API int cake_redis_open(cake_store_t *store, const cake_redis_options_t *options, cake_redis_t **redis);
 CAKE_API void cake_redis_addr(const cake_redis_t *redis, cake_addr_t *out); /* where it listens */
 CAKE_API int cake_redis_close(cake_redis_t *redis);                         /* not needed before cake_node_stop */
+
+/* Connections go on with their users' new rights. Those end whose user is gone or has another password. */
+CAKE_API int cake_redis_set_users(cake_redis_t *redis, cake_users_t *users);
+/* For new connections. After an error the certificate stays as it is. CAKE_EINVAL: it was opened without TLS. */
+CAKE_API int cake_redis_reload_tls(cake_redis_t *redis, const char *cert_file, const char *key_file);
 
 #ifdef __cplusplus
 }

@@ -1,10 +1,19 @@
-/* server.h: connections, and the steps in which their commands run.
+/* server.h: what answers clients of Redis on a node.
  *
- *      bytes ─▶ commands of all clients, one after another ─▶ one write per step ─▶ answers
+ *      bytes ─▶ commands of many clients, one after another ─▶ one write per step ─▶ answers ─▶ news
  *
- * A step plans in one go what the commands write (plan.h), in one database; while it is written, the next commands
- * gather. If it fails, nothing was written. Then each of its commands gets a step of its own, to find the one at
- * fault. */
+ * In clients/:
+ *      connection.c    bytes in and out                    step.c        steps
+ *      turn.c          one client's commands in a step     multi.c       MULTI, EXEC, WATCH
+ *      levels.c        levels and WAIT                     rights.c      users
+ *      interests.c     who wants to hear of what           news.c        changes of keys, and their events
+ *      channels.c      PUBLISH and SUBSCRIBE               relay.c       the same between nodes
+ *      tracking.c      keys that clients cache             statistics.c  counts, SLOWLOG, MONITOR
+ *      session.c, others.c, about.c, settings.c, info.c    commands about this connection, others, and the server
+ *
+ * A step may read on another thread. Meanwhile all of the server is its own, but for the part that says otherwise: the
+ * loop only moves bytes, and notes what happens. Commands that need more than data (CAKE__COMMAND_STATE) run on the
+ * loop, between steps, and so does all that tells one client of another's doing. */
 #ifndef CAKE_RESP_SERVER_H
 #define CAKE_RESP_SERVER_H
 
@@ -12,65 +21,68 @@
 
 #include "resp/clients/channels.h"
 #include "resp/clients/client.h"
-#include "resp/clients/watched.h"
-#include "resp/commands/listing.h"
-#include "resp/commands/table.h"
+#include "resp/clients/levels.h"
+#include "resp/clients/news.h"
+#include "resp/clients/relay.h"
+#include "resp/clients/statistics.h"
+#include "resp/clients/step.h"
+#include "resp/commands/cursors.h"
 #include "resp/keys/db.h"
 
 typedef struct cake__resp_db {
     struct cake__resp_server *server;
     bool is_there, is_cache;
+    cake_consistency_t level;
     cake__db_t keys;
     cake_watch_t *watch;
+    cake__receipts_t receipts;
 } cake__resp_db_t;
 
-typedef enum cake__drops { CAKE__DROPS_NONE, CAKE__DROPS_ONE, CAKE__DROPS_ALL } cake__drops_t;
-
-/* Invariant: is_running from when a step begins until what it writes is written. */
 typedef struct cake__resp_server {
     cake_store_t *store;
     const cake_alloc_t *alloc;
-    cake_listener_t *listener;
     cake_addr_t addr;
-    cake__list_t clients, ready;
-    uint32_t client_count, max_clients;
-    uint64_t last_id, started_ms, commands;
-    cake__resp_db_t dbs[CAKE_REDIS_DBS_MAX];
-    cake__commands_t table;
-    cake__cursors_t cursors;
-    cake__watched_t watched;
-    cake__channels_t channels;
-    struct cake__scripts *scripts; /* NULL: there were none yet */
-    char notifies[20];             /* notify-keyspace-events */
-    cake_timer_t tick;             /* while somebody waits */
-    cake_deferred_t next;
-    cake_timer_t later; /* the same, after a turn of the loop */
-    /* the step under way */
-    bool is_running, is_reading;
-    bool has_paused;     /* one of its commands: the loop has a turn before the next step */
-    cake__list_t taking; /* clients */
-    cake__resp_db_t *db; /* NULL: no command has needed one yet */
-    cake__plan_t plan;
-    cake_work_t work;
-    size_t ran;   /* commands that can be undone */
-    size_t alone; /* so many of the next commands have steps of their own */
-    unsigned tries;
-    cake__drops_t drops; /* instead of edits */
-    uint32_t dropping;
-    int drop_err;
+    uint32_t max_clients;
+    uint64_t started_ms;
+    void (*usage)(cake_redis_usage_t *out); /* NULL */
+
+    /* The loop's, at all times. */
+    cake_listener_t *listener;
+    cake_tls_t *tls;      /* NULL: none */
+    cake__list_t clients; /* by their ids */
+    cake__map_t by_id;
+    cake__list_t ready, paused, gone; /* of clients */
+    uint64_t last_id, rejected, bytes_in, bytes_out;
+    cake_users_t *next_users; /* from the next step on; NULL: the same */
+    cake__pause_t pause;
+    cake_timer_t pause_timer;
+    cake__news_t news;
+    cake__levels_t levels;
+    cake__relay_t relay;
     cake_event_fn ended; /* it closes */
     void *ended_arg;
+
+    cake_users_t *users; /* NULL: whoever connects may do anything */
+    cake__resp_db_t dbs[CAKE__FUNCTIONS_DB + 1];
+    cake__commands_t table;
+    cake__interests_t interests;
+    cake__buf_t messages; /* that go out once the step is written (channels.h) */
+    unsigned events;      /* notify-keyspace-events; changed on the loop only */
+    int64_t cached_max;   /* keys of CLIENT TRACKING */
+    cake__cursors_t cursors;
+    cake__statistics_t statistics;
+    struct cake__scripts *scripts; /* NULL: there were none yet */
+    cake__plan_t plan;
+    cake__step_t step;
 } cake__resp_server_t;
 
-/* ---- for commands about connections -------------------------------------------------------------------------------*/
+/* Something has ended that closing waits for. The server may be freed by it. */
+void cake__server_check_ended(cake__resp_server_t *server);
 
-void cake__client_begin(cake__resp_client_t *client);  /* as it is when it connects */
-void cake__client_pushed(cake__resp_client_t *client); /* it gets something that it has not asked for */
-cake__resp_call_t cake__call_of(cake__resp_client_t *client, const cake_slice_t *words, size_t count);
+/* False, with the error: the client may not run it now. */
 bool cake__command_check(cake__resp_call_t *call, const cake__command_t *command);
-/* MULTI: notes a command; and what remains of EXEC once it is written. */
-void cake__client_queue(cake__resp_call_t *call, const cake__command_t *command);
-void cake__command_exec(cake__resp_call_t *call);
-void cake__client_settle_exec(cake__resp_client_t *client);
+/* For a command within EXEC or a script, before it runs: the user's rights, and what the client caches. False: it is
+ * answered with an error. */
+bool cake__command_admit(cake__resp_call_t *call, const cake__command_t *command);
 
 #endif

@@ -261,7 +261,7 @@ static void close_env(cake_env_t *base)
 }
 
 static const cake_env_ops_t uv_ops = {
-    .version = 5,
+    .version = 6,
     .now_ns = now_ns,
     .wall_ms = wall_ms,
     .random = fill_random,
@@ -303,6 +303,7 @@ static const cake_env_ops_t uv_ops = {
     .stream_taken = cake__uv_stream_taken,
     .lane_run = cake__uv_lane_run,
     .is_here = is_here,
+    .tls_open_public = cake__tls_open_public,
 };
 
 int cake_uv_env_new(const cake_uv_options_t *given, cake_env_t **out)

@@ -30,8 +30,8 @@ static const unsigned char ALPN[] = {2, 'h', '2'};
 struct cake_tls {
     cake_alloc_t alloc;
     atomic_uint refs;
-    SSL_CTX *server, *client;
-    BIO_METHOD *method; /* between SSL and the bytes of a cake__tls_session_t, without a copy of ours */
+    SSL_CTX *server, *client; /* client NULL: only the server shows a certificate */
+    BIO_METHOD *method;       /* between SSL and the bytes of a cake__tls_session_t, without a copy of ours */
     struct {
         uint8_t key[PSK_BYTES];
         char name[PSK_NAME_LEN + 1];
@@ -246,7 +246,7 @@ static int load_files(const cake_env_t *env, SSL_CTX *ctx, const cake_tls_config
     if (SSL_CTX_use_certificate_chain_file(ctx, config->cert_file) != 1)
         return refuse_file(env, "certificate", config->cert_file);
     int err = load_key(env, ctx, config);
-    if (err != 0)
+    if (err != 0 || config->ca_file == NULL)
         return err;
     if (SSL_CTX_load_verify_locations(ctx, config->ca_file, NULL) != 1 ||
         (is_server && (names = SSL_load_client_CA_file(config->ca_file)) == NULL))
@@ -277,9 +277,9 @@ static int make_ctx(const cake_env_t *env, cake_tls_t *context, const cake_tls_c
     SSL_CTX_set_options(ctx, SSL_OP_NO_TICKET | SSL_OP_NO_RENEGOTIATION);
     SSL_CTX_set_num_tickets(ctx, 0); /* a key that was exchanged must not live on in tickets */
     SSL_CTX_set_mode(ctx, SSL_MODE_RELEASE_BUFFERS | SSL_MODE_AUTO_RETRY);
-    if (is_server)
+    if (is_server && (context->psk_count > 0 || config->ca_file != NULL))
         SSL_CTX_set_alpn_select_cb(ctx, select_h2, NULL);
-    else if (SSL_CTX_set_alpn_protos(ctx, ALPN, sizeof ALPN) != 0)
+    if (!is_server && SSL_CTX_set_alpn_protos(ctx, ALPN, sizeof ALPN) != 0)
         return CAKE_ENOMEM;
     if (context->psk_count == 0)
         return load_files(env, ctx, config, is_server);
@@ -357,24 +357,20 @@ static int check_config(const cake_env_t *env, const cake_tls_config_t *config)
     return are_there ? 0 : CAKE_ENOTFOUND;
 }
 
-int cake__tls_open(cake_env_t *env, const cake_tls_config_t *config, cake_tls_t **out)
+static int make_context(cake_env_t *env, const cake_tls_config_t *config, cake_tls_t **out)
 {
-    *out = NULL;
     ERR_clear_error();
-    int err = check_config(env, config);
-    if (err != 0)
-        return err;
     cake_tls_t *context = cake__calloc(&env->alloc, 1, sizeof *context);
     if (context == NULL)
         return CAKE_ENOMEM;
     context->alloc = env->alloc;
     atomic_init(&context->refs, 1);
-    err = add_psks(context, config);
+    int err = add_psks(context, config);
     if (err == 0 && (context->method = make_method()) == NULL)
         err = CAKE_ENOMEM;
     if (err == 0)
         err = make_ctx(env, context, config, true, &context->server);
-    if (err == 0)
+    if (err == 0 && (context->psk_count > 0 || config->ca_file != NULL))
         err = make_ctx(env, context, config, false, &context->client);
     if (err == CAKE_ENOMEM) {
         char text[120] = "";
@@ -387,6 +383,21 @@ int cake__tls_open(cake_env_t *env, const cake_tls_config_t *config, cake_tls_t 
         cake__tls_close(context);
     ERR_clear_error();
     return err;
+}
+
+int cake__tls_open(cake_env_t *env, const cake_tls_config_t *config, cake_tls_t **out)
+{
+    *out = NULL;
+    int err = check_config(env, config);
+    return err != 0 ? err : make_context(env, config, out);
+}
+
+int cake__tls_open_public(cake_env_t *env, const char *cert_file, const char *key_file, cake_tls_t **out)
+{
+    *out = NULL;
+    if (!can_be_read(env, cert_file) || !can_be_read(env, key_file))
+        return CAKE_ENOTFOUND;
+    return make_context(env, &(cake_tls_config_t){.cert_file = cert_file, .key_file = key_file}, out);
 }
 
 void cake__tls_close(cake_tls_t *context)
@@ -412,8 +423,10 @@ static bool tell_name(SSL *ssl)
 
 int cake__tls_new(cake_tls_t *context, bool is_server, cake__tls_pool_t *pool, cake__tls_session_t **out)
 {
-    cake__tls_session_t *tls = cake__calloc(&context->alloc, 1, sizeof *tls);
     *out = NULL;
+    if (!is_server && context->client == NULL)
+        return CAKE_EINVAL;
+    cake__tls_session_t *tls = cake__calloc(&context->alloc, 1, sizeof *tls);
     if (tls == NULL)
         return CAKE_ENOMEM;
     tls->ssl = SSL_new(is_server ? context->server : context->client);

@@ -3,6 +3,8 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/resource.h>
+#include <unistd.h>
 
 static bool is_of_this_machine(const cake_addr_t *addr)
 {
@@ -10,58 +12,118 @@ static bool is_of_this_machine(const cake_addr_t *addr)
     return addr->family == 4 ? addr->ip[0] == 127 : memcmp(addr->ip, loopback, sizeof(loopback)) == 0;
 }
 
-/* N=KIND or N=KIND,keyspace=NAME */
+/* N=KIND, and perhaps ,keyspace=NAME and ,level=LEVEL. name: room for that of its keyspace */
+static bool parse_db(const char *text, cake_redis_db_t *db, char name[CAKE_KEYSPACE_NAME_MAX + 1])
+{
+    char words[CAKE_KEYSPACE_NAME_MAX + 64], *end, *rest;
+    unsigned long number = strtoul(text, &end, 10);
+    if (end == text || *end != '=' || number >= CAKE_REDIS_DBS_MAX || strlen(end) >= sizeof(words))
+        return false;
+    snprintf(words, sizeof(words), "%s", end + 1);
+    snprintf(name, CAKE_KEYSPACE_NAME_MAX + 1, "redis-%lu", number);
+    const char *word = strtok_r(words, ",", &rest);
+    if (word == NULL || (strcmp(word, "cache") != 0 && strcmp(word, "data") != 0))
+        return false;
+    *db = (cake_redis_db_t){(unsigned)number, name, strcmp(word, "cache") == 0, CAKE_NONE};
+    while ((word = strtok_r(NULL, ",", &rest)) != NULL) {
+        if (strncmp(word, "keyspace=", 9) == 0 && word[9] != '\0' && strlen(word + 9) <= CAKE_KEYSPACE_NAME_MAX)
+            snprintf(name, CAKE_KEYSPACE_NAME_MAX + 1, "%s", word + 9);
+        else if (strncmp(word, "level=", 6) != 0 || cake_consistency_parse(word + 6, &db->level) != 0)
+            return false;
+    }
+    return true;
+}
+
 static int read_db(const args_t *args, const char *text, redis_flags_t *out)
 {
-    char *end;
-    unsigned long number = strtoul(text, &end, 10);
-    const char *kind = *end == '=' ? end + 1 : "", *more = strchr(kind, ',');
-    size_t kind_len = more == NULL ? strlen(kind) : (size_t)(more - kind);
-    bool is_cache = kind_len == 5 && memcmp(kind, "cache", 5) == 0;
-    bool is_data = kind_len == 4 && memcmp(kind, "data", 4) == 0;
-    const char *keyspace = more == NULL ? "" : strncmp(more, ",keyspace=", 10) == 0 ? more + 10 : NULL;
-    bool is_known = end != text && number < CAKE_REDIS_DBS_MAX && (is_cache || is_data) && keyspace != NULL &&
-                    strlen(keyspace) <= CAKE_KEYSPACE_NAME_MAX;
-    if (!is_known)
+    if (out->db_count == CAKE_REDIS_DBS_MAX)
+        return fail(args, EXIT_USAGE, "more than %u databases by --redis-db", CAKE_REDIS_DBS_MAX);
+    cake_redis_db_t *db = &out->dbs[out->db_count];
+    if (!parse_db(text, db, out->keyspaces[out->db_count]))
+        return fail(args, EXIT_USAGE,
+                    "--redis-db is N=data or N=cache, with N below %u, and perhaps ,keyspace=NAME and ,level=quorum "
+                    "(or another level) behind it; not \"%s\"",
+                    CAKE_REDIS_DBS_MAX, text);
+    for (size_t i = 0; i < out->db_count; i++) {
+        if (out->dbs[i].number == db->number)
+            return fail(args, EXIT_USAGE, "--redis-db names database %u twice", db->number);
+        if (strcmp(out->dbs[i].keyspace, db->keyspace) == 0)
+            return fail(args, EXIT_USAGE, "--redis-db gives keyspace %s to two databases", db->keyspace);
+    }
+    out->db_count++;
+    return 0;
+}
+
+static int read_listening(const args_t *args, redis_flags_t *out)
+{
+    cake_addr_t addr;
+    if (cake_addr_parse(out->address, &addr) != 0)
+        return fail(args, EXIT_USAGE, "--redis is IP:PORT, not \"%s\"", out->address);
+    if (out->users == NULL && !is_of_this_machine(&addr))
         return fail(
             args, EXIT_USAGE,
-            "--redis-db is N=data or N=cache, with N below %u, and perhaps ,keyspace=NAME behind it; not \"%s\"",
-            CAKE_REDIS_DBS_MAX, text);
-    for (size_t i = 0; i < out->db_count; i++)
-        if (out->dbs[i].number == number)
-            return fail(args, EXIT_USAGE, "--redis-db names database %lu twice", number);
-    char *name = out->keyspaces[out->db_count];
-    if (*keyspace != '\0')
-        snprintf(name, sizeof(out->keyspaces[0]), "%s", keyspace);
-    else
-        snprintf(name, sizeof(out->keyspaces[0]), "redis-%lu", number);
-    out->dbs[out->db_count++] = (cake_redis_db_t){(unsigned)number, name, is_cache};
-    return 0;
+            "--redis %s: without --users it listens on this machine only (127.0.0.1:%u); see: datacake help user",
+            out->address, addr.port);
+    if (args_has(args, "redis-cert") != args_has(args, "redis-key"))
+        return fail(args, EXIT_USAGE, "--redis-cert and --redis-key go together");
+    return args_number(args, "redis-max-clients", 1, 1000000, &out->max_clients);
 }
 
 int redis_read(const args_t *args, redis_flags_t *out)
 {
+    static const char *const others[] = {"redis-db", "redis-cert", "redis-key", "redis-max-clients", "redis-events"};
     const char *given[CAKE_REDIS_DBS_MAX + 1];
     size_t count = args_values(args, "redis-db", given, CAKE_REDIS_DBS_MAX + 1);
-    cake_addr_t addr;
     bool has_first = false;
     out->address = args_value(args, "redis", NULL);
+    for (size_t i = 0; i < sizeof(others) / sizeof(others[0]) && out->address == NULL; i++)
+        if (args_has(args, others[i]))
+            return fail(args, EXIT_USAGE, "--%s needs --redis IP:PORT", others[i]);
     if (out->address == NULL)
-        return count == 0 ? 0 : fail(args, EXIT_USAGE, "--redis-db needs --redis IP:PORT");
-    if (cake_addr_parse(out->address, &addr) != 0)
-        return fail(args, EXIT_USAGE, "--redis is IP:PORT, not \"%s\"", out->address);
-    if (!is_of_this_machine(&addr))
-        return fail(args, EXIT_USAGE,
-                    "--redis %s: there are no passwords for it yet, so it listens on this machine only (127.0.0.1:%u)",
-                    out->address, addr.port);
-    if (count > CAKE_REDIS_DBS_MAX)
-        return fail(args, EXIT_USAGE, "more than %u databases by --redis-db", CAKE_REDIS_DBS_MAX);
+        return 0;
+    if (read_listening(args, out) != 0)
+        return EXIT_USAGE;
     for (size_t i = 0; i < count; i++) {
         if (read_db(args, given[i], out) != 0)
             return EXIT_USAGE;
         has_first |= out->dbs[i].number == 0;
     }
     return has_first ? 0 : read_db(args, "0=data", out);
+}
+
+static uint64_t microseconds(struct timeval time)
+{
+    return (uint64_t)time.tv_sec * 1000000 + (uint64_t)time.tv_usec;
+}
+
+static void tell_usage(cake_redis_usage_t *out)
+{
+    struct rusage usage = {0};
+    char line[128], *resident;
+    getrusage(RUSAGE_SELF, &usage);
+    out->user_us = microseconds(usage.ru_utime);
+    out->system_us = microseconds(usage.ru_stime);
+    FILE *file = fopen("/proc/self/statm", "re");
+    if (file == NULL)
+        return;
+    if (fgets(line, sizeof(line), file) != NULL && (resident = strchr(line, ' ')) != NULL)
+        out->resident_bytes = strtoull(resident, NULL, 10) * (uint64_t)sysconf(_SC_PAGESIZE);
+    fclose(file);
+}
+
+static const char *reason_of(int err)
+{
+    switch (err) {
+    case CAKE_EADDRINUSE:
+        return "another program listens there";
+    case CAKE_ENOTFOUND:
+    case CAKE_EPARSE:
+        return "--redis-cert or --redis-key cannot be used";
+    case CAKE_EINVAL:
+        return "that is no address of this machine, or a keyspace of --redis-db or a letter of --redis-events is wrong";
+    default:
+        return cake_strerror(err);
+    }
 }
 
 int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, char address[CAKE_ADDR_TEXT_MAX])
@@ -71,10 +133,16 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, ch
     options.listen_addr = flags->address;
     options.dbs = flags->dbs;
     options.db_count = flags->db_count;
+    options.max_clients = (uint32_t)flags->max_clients;
+    options.users = flags->users;
+    options.cert_file = args_value(args, "redis-cert", NULL);
+    options.key_file = args_value(args, "redis-key", NULL);
+    options.events = args_value(args, "redis-events", NULL);
+    options.usage = tell_usage;
     int err = cake_redis_open(store, &options, &flags->redis);
     if (err != 0)
         return fail(args, err == CAKE_EINVAL ? EXIT_USAGE : EXIT_OTHER, "--redis %s: %s", flags->address,
-                    err == CAKE_EADDRINUSE ? "another program listens there" : cake_strerror(err));
+                    reason_of(err));
     cake_redis_addr(flags->redis, &addr);
     cake_addr_format(&addr, address);
     return 0;
@@ -82,4 +150,15 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, ch
 
 void redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log)
 {
+    const char *cert_file = args_value(args, "redis-cert", NULL);
+    int err = flags->users == NULL ? 0 : cake_redis_set_users(flags->redis, flags->users);
+    if (err != 0)
+        log_line(log, CAKE_LOG_ERROR, "the users of --redis stay as they were: %s", cake_strerror(err));
+    if (cert_file == NULL)
+        return;
+    err = cake_redis_reload_tls(flags->redis, cert_file, args_value(args, "redis-key", NULL));
+    if (err != 0)
+        log_line(log, CAKE_LOG_ERROR, "the certificate of --redis stays as it was: %s", reason_of(err));
+    else
+        log_line(log, CAKE_LOG_INFO, "read again: the certificate of --redis");
 }

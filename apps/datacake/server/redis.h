@@ -12,6 +12,7 @@ typedef struct redis_flags {
     const char *address; /* NULL: none */
     cake_redis_db_t dbs[CAKE_REDIS_DBS_MAX];
     size_t db_count;
+    uint64_t max_clients; /* 0: the default */
     char keyspaces[CAKE_REDIS_DBS_MAX][CAKE_KEYSPACE_NAME_MAX + 1];
     cake_users_t *users; /* borrowed; NULL: none */
     cake_redis_t *redis; /* once it is open */

@@ -1,318 +1,242 @@
 #include "resp/clients/channels.h"
 
-#include <stdio.h>
+#include "resp/clients/rights.h"
+#include "resp/clients/tracking.h"
 
-#include "resp/commands/table.h"
-#include "resp/server.h"
+#define MESSAGES_KEPT (1u << 20) /* bytes */
 
-static cake__map_t *map_of(cake__channels_t *channels, bool is_pattern)
+/* The names of commands and messages begin with it. */
+static const char *const letters[] = {[CAKE__CHANNEL] = "", [CAKE__PATTERN] = "p", [CAKE__SHARD] = "s"};
+
+bool cake__has_subscribers(const cake__resp_server_t *server)
 {
-    return is_pattern ? &channels->patterns : &channels->names;
+    const size_t *counts = server->interests.counts;
+    return counts[CAKE__CHANNEL] + counts[CAKE__PATTERN] + counts[CAKE__SHARD] > 0;
 }
 
 /* ---- messages -----------------------------------------------------------------------------------------------------*/
 
-static void tell(cake__resp_client_t *client, const cake__subscription_t *by, cake_slice_t channel, cake_slice_t text)
+static void tell_one(cake__resp_client_t *client, const cake__topic_t *topic, const cake__message_t *message)
 {
-    const cake__reply_t push = {.out = &client->out, .version = client->version};
-    cake__reply_push(&push, by->is_pattern ? 4 : 3);
-    cake__reply_text(&push, by->is_pattern ? "pmessage" : "message");
-    if (by->is_pattern)
-        cake__reply_bulk(&push, by->name);
-    cake__reply_bulk(&push, channel);
-    cake__reply_bulk(&push, text);
+    const cake__reply_t push = cake__reply_to(client);
+    bool is_pattern = topic->kind == CAKE__PATTERN;
+    if (client->is_closing || (message->is_event && !cake__may_read(client, message->db, message->key)))
+        return;
+    if (topic->kind == CAKE__MONITOR) {
+        cake__put_bytes(&client->out, message->text.data, message->text.len);
+    } else {
+        cake__reply_push(&push, is_pattern ? 4 : 3);
+        cake__reply_text(&push, is_pattern ? "pmessage" : topic->kind == CAKE__SHARD ? "smessage" : "message");
+        if (is_pattern)
+            cake__reply_bulk(&push, topic->name);
+        cake__reply_bulk(&push, message->channel);
+        cake__reply_bulk(&push, message->text);
+    }
     cake__client_pushed(client);
 }
 
-static size_t tell_all(cake__channels_t *channels, cake_slice_t channel, const cake_slice_t *text)
+static size_t reach_topic(cake__topic_t *topic, const cake__message_t *message, bool tells)
 {
-    size_t count = 0;
-    cake__subscription_t *by = cake__map_get(&channels->names, channel);
-    for (; by != NULL; by = by->next_of_name, count++) {
-        if (text != NULL)
-            tell(by->client, by, channel, *text);
-    }
-    for (size_t cursor = 0; (by = cake__map_next(&channels->patterns, &cursor)) != NULL;) {
-        for (bool fits = cake__glob(by->name, channel); fits && by != NULL; by = by->next_of_name, count++) {
-            if (text != NULL)
-                tell(by->client, by, channel, *text);
-        }
-    }
+    if (topic == NULL)
+        return 0;
+    for (cake__list_t *link = topic->interests.next; tells && link != &topic->interests; link = link->next)
+        tell_one(cake__interest_of_topic(link)->client, topic, message);
+    return topic->count;
+}
+
+/* How many subscriptions it is for. */
+static size_t reach(cake__resp_server_t *server, const cake__message_t *message, bool tells)
+{
+    cake__list_t *patterns = &server->interests.topics[CAKE__PATTERN];
+    size_t count = reach_topic(cake__topic_find(&server->interests, message->kind, message->channel), message, tells);
+    for (cake__list_t *link = patterns->next; message->kind == CAKE__CHANNEL && link != patterns; link = link->next)
+        if (cake__glob(cake__topic_at(link)->name, message->channel))
+            count += reach_topic(cake__topic_at(link), message, tells);
     return count;
 }
 
-size_t cake__publish_reaches(const cake__resp_server_t *server, cake_slice_t channel)
+void cake__message_tell(cake__resp_server_t *server, const cake__message_t *message)
 {
-    return tell_all((cake__channels_t *)(uintptr_t)&server->channels, channel, NULL);
+    (void)reach(server, message, true);
 }
 
-void cake__publish(cake__resp_server_t *server, cake_slice_t channel, cake_slice_t text)
+/* Without memory it is lost, as for a subscriber that is away. */
+void cake__message_add(cake__resp_server_t *server, const cake__message_t *message)
 {
-    cake__put_string(&server->channels.messages, channel);
-    cake__put_string(&server->channels.messages, text);
+    cake__buf_t *messages = &server->messages;
+    size_t len = messages->len;
+    cake__put_u8(messages, (uint8_t)message->kind);
+    cake__put_u8(messages, (uint8_t)(message->is_event ? message->db : CAKE__NO_DB));
+    cake__put_string(messages, message->key);
+    cake__put_string(messages, message->channel);
+    cake__put_string(messages, message->text);
+    messages->len = messages->err == 0 ? messages->len : len;
+    messages->err = 0;
 }
 
-void cake__publish_now(cake__resp_server_t *server)
+void cake__messages_send(cake__resp_server_t *server)
 {
-    cake__buf_t messages = server->channels.messages;
-    cake__reader_t reader = cake__reader(messages.data, messages.len);
-    if (messages.len == 0)
-        return;
-    cake__buf_init(&server->channels.messages, server->alloc);
-    while (cake__reader_left(&reader) > 0 && reader.err == 0) {
-        const cake_slice_t channel = cake__get_string(&reader, SIZE_MAX), text = cake__get_string(&reader, SIZE_MAX);
-        (void)tell_all(&server->channels, channel, &text);
+    cake__reader_t reader = cake__reader(server->messages.data, server->messages.len);
+    while (cake__reader_left(&reader) > 0) {
+        cake__message_t message = {.kind = (cake__interest_kind_t)cake__get_u8(&reader)};
+        message.db = cake__get_u8(&reader);
+        message.is_event = message.db != CAKE__NO_DB;
+        message.key = cake__get_string(&reader, SIZE_MAX);
+        message.channel = cake__get_string(&reader, SIZE_MAX);
+        message.text = cake__get_string(&reader, SIZE_MAX);
+        cake__message_tell(server, &message);
+        if (!message.is_event && message.kind != CAKE__MONITOR)
+            cake__relay_add(server, &message);
     }
-    cake__buf_free(&messages);
+    if (server->messages.capacity > MESSAGES_KEPT)
+        cake__buf_free(&server->messages);
+    cake__buf_clear(&server->messages);
 }
 
-#define CLASSES "g$lshzxetdn"
-#define ALL     9u /* of them are meant by A */
+/* ---- commands -----------------------------------------------------------------------------------------------------*/
 
-bool cake__notify_set(cake__resp_server_t *server, cake_slice_t classes)
+/* By the first letter of the command's name, if that has one more than `plain`. */
+static cake__interest_kind_t kind_of(const cake__resp_call_t *call, const char *plain)
 {
-    static const char known[] = CLASSES "KE";
-    const char *given = classes.data;
-    bool has[sizeof known] = {false}, has_all = true;
-    char *out = server->notifies;
-    for (size_t i = 0; i < classes.len; i++) {
-        const char *at = given[i] == '\0' ? NULL : strchr(known, given[i]);
-        if (at == NULL && given[i] != 'A')
-            return false;
-        for (size_t k = 0; k < ALL && given[i] == 'A'; k++)
-            has[k] = true;
-        if (at != NULL)
-            has[at - known] = true;
-    }
-    for (size_t k = 0; k < ALL; k++)
-        has_all &= has[k];
-    if (has_all)
-        *out++ = 'A';
-    for (size_t k = has_all ? ALL : 0; known[k] != '\0'; k++) {
-        if (has[k])
-            *out++ = known[k];
-    }
-    *out = '\0';
-    return true;
-}
-
-static bool is_told(const cake__resp_server_t *server, char class)
-{
-    return server->notifies[0] != '\0' && (strchr(server->notifies, class) != NULL ||
-                                           (strchr(server->notifies, 'A') != NULL && class != 'n' && class != 'd'));
-}
-
-static void notify(cake__resp_server_t *server, unsigned db, char class, const char *event, cake_slice_t key)
-{
-    const char *told = server->notifies;
-    char name[CAKE_KEY_MAX + 64];
-    if (!is_told(server, class))
-        return;
-    if (strchr(told, 'K') != NULL) {
-        int len = snprintf(name, sizeof name, "__keyspace@%u__:", db);
-        memcpy(name + len, key.data, key.len);
-        cake__publish(server, cake__slice(name, (size_t)len + key.len), cake__slice_str(event));
-    }
-    if (strchr(told, 'E') != NULL) {
-        int len = snprintf(name, sizeof name, "__keyevent@%u__:%s", db, event);
-        cake__publish(server, cake__slice(name, (size_t)len), key);
-    }
-}
-
-/* g: any key, $ l s h z: of that type, x: its time came, n: a new one; K E: under the key's name, or the event's. */
-void cake__notify(cake__resp_call_t *call, char class, const char *event, cake_slice_t key)
-{
-    notify(call->client->server, call->client->db, class, event, key);
-}
-
-void cake__notify_expired(cake__resp_server_t *server, unsigned db, cake_slice_t key)
-{
-    if (server->is_reading)
-        return; /* the messages are those of a step */
-    notify(server, db, 'x', "expired", key);
-    if (!server->is_running)
-        cake__publish_now(server);
-}
-
-/* ---- subscriptions ------------------------------------------------------------------------------------------------*/
-
-static cake__subscription_t *find(const cake__resp_client_t *client, bool is_pattern, cake_slice_t name)
-{
-    cake__subscription_t *at = client->subscribed;
-    while (at != NULL && (at->is_pattern != is_pattern || !cake__slice_equal(at->name, name)))
-        at = at->next_of_client;
-    return at;
-}
-
-static bool subscribe(cake__resp_client_t *client, bool is_pattern, cake_slice_t name)
-{
-    cake__map_t *map = map_of(&client->server->channels, is_pattern);
-    if (find(client, is_pattern, name) != NULL)
-        return true;
-    cake__subscription_t *made = cake__malloc(client->server->alloc, sizeof *made + name.len);
-    if (made == NULL)
-        return false;
-    *made = (cake__subscription_t){.next_of_name = cake__map_get(map, name),
-                                   .next_of_client = client->subscribed,
-                                   .client = client,
-                                   .is_pattern = is_pattern,
-                                   .name = cake__slice(made + 1, name.len)};
-    if (name.len > 0)
-        memcpy(made + 1, name.data, name.len);
-    if (cake__map_put(map, made->name, made) != 0) {
-        cake__free(client->server->alloc, made);
-        return false;
-    }
-    client->subscribed = made;
-    client->subscriptions++;
-    return true;
-}
-
-static void end_one(cake__subscription_t *ended)
-{
-    cake__resp_client_t *client = ended->client;
-    cake__map_t *map = map_of(&client->server->channels, ended->is_pattern);
-    cake__subscription_t *first = cake__map_get(map, ended->name), **at = &client->subscribed;
-    while (*at != ended)
-        at = &(*at)->next_of_client;
-    *at = ended->next_of_client;
-    client->subscriptions--;
-    if (first == ended && ended->next_of_name == NULL) {
-        (void)cake__map_remove(map, ended->name);
-    } else if (first == ended) {
-        (void)cake__map_put(map, ended->next_of_name->name, ended->next_of_name); /* replacing never fails */
-    } else {
-        while (first->next_of_name != ended)
-            first = first->next_of_name;
-        first->next_of_name = ended->next_of_name;
-    }
-    cake__free(client->server->alloc, ended);
-}
-
-void cake__unsubscribe_all(cake__resp_client_t *client)
-{
-    while (client->subscribed != NULL)
-        end_one(client->subscribed);
-}
-
-static void confirm(cake__resp_call_t *call, const char *what, const cake_slice_t *name)
-{
-    cake__reply_push(&call->reply, 3);
-    cake__reply_text(&call->reply, what);
-    if (name != NULL)
-        cake__reply_bulk(&call->reply, *name);
-    else
-        cake__reply_null(&call->reply);
-    cake__reply_integer(&call->reply, (int64_t)call->client->subscriptions);
-}
-
-static void subscribe_to(cake__resp_call_t *call, bool is_pattern)
-{
-    for (size_t i = 1; i < call->count; i++) {
-        if (!subscribe(call->client, is_pattern, call->words[i])) {
-            cake__reply_error(&call->reply, "OOM out of memory");
-            return;
-        }
-        confirm(call, is_pattern ? "psubscribe" : "subscribe", &call->words[i]);
-    }
-}
-
-static void unsubscribe_from(cake__resp_call_t *call, bool is_pattern)
-{
-    const char *what = is_pattern ? "punsubscribe" : "unsubscribe";
-    if (call->client->subscriptions == 0 && call->count > 1) {
-        cake__reply_error(&call->reply, "NOSUB '%s' command executed not in subscribed mode", what);
-        return;
-    }
-    cake__subscription_t *found;
-    size_t told = 0;
-    for (size_t i = 1; i < call->count; i++, told++) {
-        if ((found = find(call->client, is_pattern, call->words[i])) != NULL)
-            end_one(found);
-        confirm(call, what, &call->words[i]);
-    }
-    for (cake__subscription_t *at = call->client->subscribed, *next; call->count == 1 && at != NULL; at = next) {
-        next = at->next_of_client;
-        if (at->is_pattern != is_pattern)
-            continue;
-        uint8_t room[256];
-        size_t len = (size_t)cake__min_u64(at->name.len, sizeof room);
-        memcpy(room, at->name.data, len);
-        const cake_slice_t name = cake__slice(room, len);
-        end_one(at);
-        confirm(call, what, &name);
-        told++;
-    }
-    if (told == 0)
-        confirm(call, what, NULL);
-}
-
-static void run_subscribe(cake__resp_call_t *call)
-{
-    subscribe_to(call, false);
-}
-
-static void run_psubscribe(cake__resp_call_t *call)
-{
-    subscribe_to(call, true);
-}
-
-static void run_unsubscribe(cake__resp_call_t *call)
-{
-    unsubscribe_from(call, false);
-}
-
-static void run_punsubscribe(cake__resp_call_t *call)
-{
-    unsubscribe_from(call, true);
+    if (call->words[0].len == strlen(plain))
+        return CAKE__CHANNEL;
+    return (*(const char *)call->words[0].data | 32) == 'p' ? CAKE__PATTERN : CAKE__SHARD;
 }
 
 static void run_publish(cake__resp_call_t *call)
 {
-    cake__reply_integer(&call->reply, (int64_t)cake__publish_reaches(call->client->server, call->words[1]));
-    cake__publish(call->client->server, call->words[1], call->words[2]);
+    const cake__message_t message = {
+        .kind = kind_of(call, "publish"), .channel = call->words[1], .text = call->words[2]};
+    if (!cake__may_use_channel(call, CAKE_MAY_WRITE, message.channel, false))
+        return;
+    cake__reply_integer(&call->reply, (int64_t)reach(call->client->server, &message, false));
+    cake__message_add(call->client->server, &message);
+}
+
+/* name NULL: there was none. ended: so many of the client's subscriptions count no longer. */
+static void confirm(cake__resp_call_t *call, const char *what, const cake_slice_t *name, size_t ended)
+{
+    cake__interest_kind_t kind = kind_of(call, what);
+    const size_t *counts = call->client->interests.counts;
+    size_t count = kind == CAKE__SHARD ? counts[CAKE__SHARD] : counts[CAKE__CHANNEL] + counts[CAKE__PATTERN];
+    cake__buf_t text;
+    cake__buf_init(&text, call->plan->alloc);
+    cake__put_text(&text, "%s%s", letters[kind], what);
+    cake__reply_push(&call->reply, 3);
+    cake__reply_made(&call->reply, &text);
+    if (name != NULL)
+        cake__reply_bulk(&call->reply, *name);
+    else
+        cake__reply_null(&call->reply);
+    cake__reply_integer(&call->reply, (int64_t)(count - ended));
+}
+
+static void run_subscribe(cake__resp_call_t *call)
+{
+    cake__interest_kind_t kind = kind_of(call, "subscribe");
+    for (size_t i = 1; i < call->count; i++)
+        if (!cake__slice_equal(call->words[i], cake__slice_str(CAKE__INVALIDATIONS)) &&
+            !cake__may_use_channel(call, CAKE_MAY_READ, call->words[i], kind == CAKE__PATTERN))
+            return;
+    if (!cake__has_subscribers(call->client->server))
+        cake__relay_listen(call->client->server);
+    for (size_t i = 1; i < call->count; i++) {
+        if (cake__interest_add(call->client, kind, call->words[i], 0) == NULL) {
+            cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
+            return;
+        }
+        confirm(call, "subscribe", &call->words[i], 0);
+    }
+}
+
+static void run_unsubscribe(cake__resp_call_t *call)
+{
+    cake__interest_kind_t kind = kind_of(call, "unsubscribe");
+    cake__list_t *all = &call->client->interests.lists[kind];
+    if (call->count == 1 && cake__list_is_empty(all))
+        confirm(call, "unsubscribe", NULL, 0);
+    while (call->count == 1 && !cake__list_is_empty(all)) {
+        confirm(call, "unsubscribe", &cake__interest_of_client(all->next)->topic->name, 1);
+        cake__interest_end(cake__interest_of_client(all->next));
+    }
+    for (size_t i = 1; i < call->count; i++) {
+        cake__interest_t *interest = cake__interest_find(call->client, kind, call->words[i], 0);
+        if (interest != NULL)
+            cake__interest_end(interest);
+        confirm(call, "unsubscribe", &call->words[i], 0);
+    }
+}
+
+static cake__interest_kind_t kind_asked(const cake__resp_call_t *call)
+{
+    return (*(const char *)call->words[1].data | 32) == 's' ? CAKE__SHARD : CAKE__CHANNEL;
+}
+
+static size_t put_channels(cake__resp_call_t *call, bool tells)
+{
+    size_t count = 0;
+    CAKE_LIST_FOR_EACH(link, &call->client->server->interests.topics[kind_asked(call)])
+    {
+        const cake_slice_t name = cake__topic_at(link)->name;
+        if ((call->count > 2 && !cake__glob(call->words[2], name)) ||
+            !cake__may_read(call->client, call->client->db, name))
+            continue;
+        count++;
+        if (tells)
+            cake__reply_bulk(&call->reply, name);
+    }
+    return count;
+}
+
+static void list_channels(cake__resp_call_t *call)
+{
+    if (call->count > 3) {
+        cake__syntax_error(call);
+        return;
+    }
+    cake__reply_array(&call->reply, put_channels(call, false));
+    (void)put_channels(call, true);
+}
+
+static void count_subscribers(cake__resp_call_t *call)
+{
+    cake__reply_array(&call->reply, 2 * (call->count - 2));
+    for (size_t i = 2; i < call->count; i++) {
+        const cake_slice_t name = call->words[i];
+        const cake__topic_t *topic = cake__topic_find(&call->client->server->interests, kind_asked(call), name);
+        bool is_shown = topic != NULL && cake__may_read(call->client, call->client->db, name);
+        cake__reply_bulk(&call->reply, name);
+        cake__reply_integer(&call->reply, is_shown ? (int64_t)topic->count : 0);
+    }
+}
+
+static void count_patterns(cake__resp_call_t *call)
+{
+    cake__reply_integer(&call->reply, (int64_t)call->client->server->interests.by_name[CAKE__PATTERN].count);
 }
 
 static void run_pubsub(cake__resp_call_t *call)
 {
-    cake__channels_t *channels = &call->client->server->channels;
-    cake__subscription_t *at;
-    size_t count = 0;
-    if (cake__word_is(call->words[1], "channels") && call->count <= 3) {
-        for (int tells = 0; tells < 2; tells++) {
-            for (size_t cursor = 0; (at = cake__map_next(&channels->names, &cursor)) != NULL;) {
-                if (call->count == 3 && !cake__glob(call->words[2], at->name))
-                    continue;
-                count += !tells;
-                if (tells)
-                    cake__reply_bulk(&call->reply, at->name);
-            }
-            if (!tells)
-                cake__reply_array(&call->reply, count);
-        }
-    } else if (cake__word_is(call->words[1], "numsub")) {
-        cake__reply_array(&call->reply, 2 * (call->count - 2));
-        for (size_t i = 2; i < call->count; i++) {
-            count = 0;
-            for (at = cake__map_get(&channels->names, call->words[i]); at != NULL; at = at->next_of_name)
-                count++;
-            cake__reply_bulk(&call->reply, call->words[i]);
-            cake__reply_integer(&call->reply, (int64_t)count);
-        }
-    } else if (cake__word_is(call->words[1], "numpat") && call->count == 2) {
-        cake__reply_integer(&call->reply, (int64_t)channels->patterns.count);
-    } else {
-        cake__reply_error(&call->reply, "ERR unknown subcommand '%.*s'. Try PUBSUB HELP.",
-                          (int)cake__min_u64(call->words[1].len, 128), (const char *)call->words[1].data);
-    }
+    static const cake__subcommand_t rows[] = {
+        {"channels", list_channels, -2, false},        {"numpat", count_patterns, 2, false},
+        {"numsub", count_subscribers, -2, false},      {"shardchannels", list_channels, -2, false},
+        {"shardnumsub", count_subscribers, -2, false}, {NULL},
+    };
+    cake__run_subcommand(call, "pubsub", rows);
 }
 
+#define SUBSCRIBES (CAKE__COMMAND_STATE | CAKE__COMMAND_SUBSCRIBED | CAKE__COMMAND_PUSHES)
+#define PUBLISHES  (CAKE__COMMAND_NO_DATA | CAKE__COMMAND_MAY_WRITE)
+
 const cake__command_t cake__channel_commands[] = {
-    {"psubscribe", run_psubscribe, -2, CAKE__COMMAND_STATE | CAKE__COMMAND_SUBSCRIBED, 0, 0, 0},
-    {"publish", run_publish, 3, 0, 0, 0, 0},
-    {"pubsub", run_pubsub, -2, 0, 0, 0, 0},
-    {"punsubscribe", run_punsubscribe, -1, CAKE__COMMAND_STATE | CAKE__COMMAND_SUBSCRIBED, 0, 0, 0},
-    {"subscribe", run_subscribe, -2, CAKE__COMMAND_STATE | CAKE__COMMAND_SUBSCRIBED, 0, 0, 0},
-    {"unsubscribe", run_unsubscribe, -1, CAKE__COMMAND_STATE | CAKE__COMMAND_SUBSCRIBED, 0, 0, 0},
+    {"psubscribe", run_subscribe, -2, SUBSCRIBES, 0, 0, 0},
+    {"publish", run_publish, 3, PUBLISHES, 0, 0, 0},
+    {"pubsub", run_pubsub, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
+    {"punsubscribe", run_unsubscribe, -1, SUBSCRIBES, 0, 0, 0},
+    {"spublish", run_publish, 3, PUBLISHES, 0, 0, 0},
+    {"ssubscribe", run_subscribe, -2, SUBSCRIBES, 0, 0, 0},
+    {"subscribe", run_subscribe, -2, SUBSCRIBES, 0, 0, 0},
+    {"sunsubscribe", run_unsubscribe, -1, SUBSCRIBES, 0, 0, 0},
+    {"unsubscribe", run_unsubscribe, -1, SUBSCRIBES, 0, 0, 0},
     {NULL},
 };

@@ -1,48 +1,118 @@
 /* client.h: a connection, and what it has said of itself.
  *
- *      in       bytes that have arrived: commands that are done | under way | not looked at yet
- *      out      answers: of steps that are written | of the step under way
+ *      in       bytes that have arrived: commands that are done | from `at` on, those to come
+ *      out      answers that were not given to the stream yet
  *
- * A step takes commands of all clients that have some. If it cannot be written, these run again: so what changes a
- * connection itself has a step of its own. */
+ * While it is in a step it belongs to that, which may run on another thread; but for the part that says otherwise. A
+ * step that cannot be written is taken back: what its commands may have changed here is in `before`. */
 #ifndef CAKE_RESP_CLIENT_H
 #define CAKE_RESP_CLIENT_H
 
-#include "resp/commands/command.h"
+#include <datacake/redis.h>
+#include <datacake/users.h>
+
+#include "resp/clients/interests.h"
+#include "resp/commands/table.h"
 #include "resp/protocol/request.h"
 
-#define CAKE__CLIENT_NAME_MAX 64u
+#define CAKE__CLIENT_NAME_MAX 256u
+#define CAKE__UNREAD_MAX      (1u << 20)         /* answers that a client has not read: its commands wait */
+#define CAKE__COMMAND_MAX     (64u << 20)        /* bytes */
+#define CAKE__FUNCTIONS_DB    CAKE_REDIS_DBS_MAX /* that of FUNCTION, which no client selects, watches or flushes */
+#define CAKE__NO_DB           (CAKE__FUNCTIONS_DB + 1)
+
+/* Between MULTI and EXEC. */
+typedef struct cake__multi {
+    size_t from, count; /* its commands in client->queued */
+    unsigned selected;  /* the database, once these have run */
+    unsigned db;        /* that their keys are in; CAKE__NO_DB */
+    bool is_refused, writes, drops;
+} cake__multi_t;
+
+typedef struct cake__tracking {
+    bool is_on, is_broadcast, opts_in, opts_out, skips_own;
+    bool is_broken;    /* the other connection is gone */
+    uint64_t redirect; /* the id of the connection that is told; 0: this one */
+} cake__tracking_t;
+
+typedef struct cake__client_mark {
+    size_t at, out_len, queued_len;
+    unsigned db, skips;
+    bool is_in_multi, has_opted;
+    cake__multi_t multi;
+} cake__client_mark_t;
 
 typedef struct cake__resp_client {
     struct cake__resp_server *server;
-    cake__list_t link;       /* in server->clients */
-    cake__list_t ready_link; /* in server->ready, or in the step */
-    cake_stream_t *stream;
     uint64_t id, since_ms;
+    cake_addr_t peer;
+
+    /* The loop's, at all times. */
+    cake__list_t link;  /* in server->clients */
+    cake__list_t place; /* among those that are ready, in the step, paused, held for a level, or gone */
+    cake_stream_t *stream;
+    cake_timer_t timer;     /* while it waits */
+    cake__buf_t more, sent; /* what arrives while a step reads `in`; what the stream is writing */
+    uint64_t bytes_in, bytes_out;
+    bool is_in_step, is_held, is_writing, is_stopped; /* is_stopped: its stream is not read */
+    bool has_ended, is_closing, is_closed;            /* has_ended: no more will arrive */
+
     cake__resp_request_t request;
-    cake__buf_t in, more;                         /* more: what arrives while a step reads `in` */
-    size_t done, at;                              /* in `in` */
-    cake__buf_t out, sent;                        /* sent: what the stream is writing */
-    size_t kept;                                  /* of out: answers of steps that are written */
-    bool is_in_step, is_writing, is_closed, ends; /* ends: once all answers are out */
-    bool is_half;                                 /* the next command, until more arrives */
-    bool is_silent;                               /* CLIENT REPLY OFF */
-    /* A command that waits for something to take: it runs again after each write, until its time is over. */
-    bool wants_to_wait, is_waiting;
-    uint64_t waits_until_ms; /* 0: none */
-    unsigned skips;          /* SKIP: this command, and the next one */
+    cake__buf_t in, out;
+    size_t at;
+    struct cake__listing *listing; /* of its command that has paused */
+    cake__client_mark_t before;
+    bool is_half;      /* the next command, until more arrives */
+    bool ends;         /* once all answers are out */
+    bool has_had_turn; /* in this step */
+    bool has_written;  /* the same */
+    bool is_paused;    /* by CLIENT PAUSE */
+    /* A command that waits runs again when one of its keys has changed, and when its time is over. */
+    bool wants_to_wait, is_waiting, is_unblocked;
+    uint64_t waits_until_ms; /* Unix; 0: none */
+    int64_t wanted_replicas; /* by WAIT */
+
+    const cake_user_t *user; /* NULL: it has not said, or there are no users */
     unsigned version;        /* of the protocol */
     unsigned db;
+    bool is_silent; /* CLIENT REPLY OFF */
+    unsigned skips; /* SKIP: this command, and the next one */
     char name[CAKE__CLIENT_NAME_MAX], library[CAKE__CLIENT_NAME_MAX], library_version[CAKE__CLIENT_NAME_MAX];
-    struct cake__watched_key *watched; /* WATCH */
-    bool has_changed;                  /* one of these */
-    struct cake__subscription *subscribed;
-    size_t subscriptions;
-    struct cake__listing *listing; /* of its command that has paused */
-    /* MULTI: the words of the commands so far */
-    bool is_in_multi, has_refused, has_executed;
-    cake__buf_t queued;
-    size_t queued_count;
+    const char *last_command, *last_subcommand; /* NULL */
+    uint64_t active_ms, commands;
+
+    cake__interested_t interests;
+    cake__tracking_t tracking;
+    bool has_opted;   /* CLIENT CACHING: for the next command */
+    bool has_changed; /* a key that it watches */
+    bool unwatches;   /* once the step is written */
+    bool is_in_multi;
+    cake__multi_t multi;
+    cake__buf_t queued;                         /* commands, as clients send them */
+    cake__buf_t gaps;                           /* in the answer of EXEC (multi.c) */
+    cake__buf_t owed;                           /* answers that hold only if a level is reached (levels.c) */
+    cake_dot_t written[CAKE__FUNCTIONS_DB + 1]; /* all that it wrote has this dot or an earlier one */
 } cake__resp_client_t;
+
+static inline size_t cake__subscriptions(const cake__resp_client_t *client)
+{
+    const size_t *counts = client->interests.counts;
+    return counts[CAKE__CHANNEL] + counts[CAKE__PATTERN] + counts[CAKE__SHARD];
+}
+
+static inline cake__reply_t cake__reply_to(cake__resp_client_t *client)
+{
+    return (cake__reply_t){.out = &client->out, .version = client->version};
+}
+
+/* ---- connection.c: on the loop ------------------------------------------------------------------------------------*/
+
+void cake__client_accept(void *server, cake_stream_t *stream);
+void cake__client_reset(cake__resp_client_t *client); /* as it is when it connects */
+void cake__client_close(cake__resp_client_t *client); /* it is freed later, between steps */
+void cake__client_free(cake__resp_client_t *client);
+void cake__client_go_on(cake__resp_client_t *client);  /* sends what it may, and asks for a turn if it needs one */
+void cake__client_wake(cake__resp_client_t *client);   /* if it waits */
+void cake__client_pushed(cake__resp_client_t *client); /* it has got something that it has not asked for */
 
 #endif

@@ -1,6 +1,23 @@
 #include "resp/commands/table.h"
 
+#include <stdio.h>
+
+#include "resp/clients/rights.h"
+#include "resp/server.h"
+
 #define NAME_MAX_BYTES 32u
+
+/* What only the server needs to know of commands on data. */
+static const struct {
+    unsigned flag;
+    const char *names;
+} traits[] = {
+    {CAKE__COMMAND_BLIND, "set setex psetex mset del unlink expire pexpire expireat pexpireat persist hset hmset hdel "
+                          "sadd srem zrem lpush rpush pfadd flushdb flushall"},
+    {CAKE__COMMAND_NO_KEYS, "eval evalsha eval_ro evalsha_ro fcall fcall_ro function script"},
+    {CAKE__COMMAND_MAY_WRITE, "eval evalsha fcall function"},
+    {CAKE__COMMAND_ANY_KEY, "sort sort_ro georadius georadiusbymember"},
+};
 
 static size_t place_of(cake_slice_t name)
 {
@@ -10,34 +27,94 @@ static size_t place_of(cake_slice_t name)
     return hash % CAKE__COMMAND_PLACES;
 }
 
-static void add_rows(cake__commands_t *commands, const cake__command_t *const *files)
+static void add_rows(cake__commands_t *commands, const cake__command_t *rows)
 {
-    for (; *files != NULL; files++) {
-        for (const cake__command_t *command = *files; command->name != NULL; command++) {
-            size_t at = place_of(cake__slice_str(command->name));
-            while (commands->places[at] != NULL)
-                at = (at + 1) % CAKE__COMMAND_PLACES;
-            commands->places[at] = command;
-            commands->count++;
-        }
+    for (const cake__command_t *command = rows; command->name != NULL; command++) {
+        size_t at = place_of(cake__slice_str(command->name));
+        CAKE_ASSERT(cake__listed_find(commands, cake__slice_str(command->name)) == NULL);
+        while (commands->places[at].command != NULL)
+            at = (at + 1) % CAKE__COMMAND_PLACES;
+        commands->places[at] = (cake__listed_t){.command = command, .flags = command->flags};
+        commands->count++;
+        CAKE_ASSERT(commands->count < CAKE__COMMAND_PLACES / 2);
     }
 }
 
 void cake__commands_init(cake__commands_t *commands)
 {
-    const cake__command_t *const files[] = {cake__channel_commands, cake__client_commands, cake__script_commands, NULL};
-    *commands = (cake__commands_t){0};
-    add_rows(commands, files);
-    add_rows(commands, cake__data_commands);
-    CAKE_ASSERT(commands->count < CAKE__COMMAND_PLACES / 2);
+    const cake__command_t *const files[] = {cake__about_commands,    cake__channel_commands,   cake__info_commands,
+                                            cake__level_commands,    cake__multi_commands,     cake__other_commands,
+                                            cake__rights_commands,   cake__script_commands,    cake__session_commands,
+                                            cake__settings_commands, cake__statistics_commands};
+    memset(commands, 0, sizeof *commands);
+    for (size_t i = 0; cake__data_commands[i] != NULL; i++)
+        add_rows(commands, cake__data_commands[i]);
+    for (size_t i = 0; i < CAKE_COUNT_OF(files); i++)
+        add_rows(commands, files[i]);
+    for (size_t i = 0; i < CAKE_COUNT_OF(traits); i++) {
+        for (const char *name = traits[i].names; *name != '\0'; name += *name == ' ') {
+            size_t len = strcspn(name, " ");
+            cake__listed_t *listed = cake__listed_find(commands, cake__slice(name, len));
+            if (listed != NULL)
+                listed->flags |= traits[i].flag;
+            name += len;
+        }
+    }
 }
 
-const cake__command_t *cake__command_find(const cake__commands_t *commands, cake_slice_t name)
+cake__listed_t *cake__listed_find(cake__commands_t *commands, cake_slice_t name)
 {
     if (name.len > NAME_MAX_BYTES)
         return NULL;
-    size_t at = place_of(name);
-    while (commands->places[at] != NULL && !cake__word_is(name, commands->places[at]->name))
-        at = (at + 1) % CAKE__COMMAND_PLACES;
-    return commands->places[at];
+    for (size_t at = place_of(name); commands->places[at].command != NULL; at = (at + 1) % CAKE__COMMAND_PLACES)
+        if (cake__word_is(name, commands->places[at].command->name))
+            return &commands->places[at];
+    return NULL;
+}
+
+const cake__command_t *cake__command_find(cake__commands_t *commands, cake_slice_t name)
+{
+    const cake__listed_t *listed = cake__listed_find(commands, name);
+    return listed == NULL ? NULL : listed->command;
+}
+
+/* ---- subcommands --------------------------------------------------------------------------------------------------*/
+
+static const char *in_capitals(const char *name, char out[NAME_MAX_BYTES])
+{
+    snprintf(out, NAME_MAX_BYTES, "%s", name);
+    for (char *at = out; *at != '\0'; at++)
+        *at = (char)(*at >= 'a' && *at <= 'z' ? *at - 32 : *at);
+    return out;
+}
+
+static void help(cake__resp_call_t *call, const char *name, const cake__subcommand_t *rows)
+{
+    char line[128], room[NAME_MAX_BYTES];
+    size_t count = 0;
+    while (rows[count].name != NULL)
+        count++;
+    snprintf(line, sizeof line, "%s <subcommand> [<arg> ...], with one of these:", in_capitals(name, room));
+    cake__reply_array(&call->reply, count + 1);
+    cake__reply_status(&call->reply, line);
+    for (size_t i = 0; i < count; i++)
+        cake__reply_status(&call->reply, in_capitals(rows[i].name, room));
+}
+
+void cake__run_subcommand(cake__resp_call_t *call, const char *name, const cake__subcommand_t *rows)
+{
+    char room[NAME_MAX_BYTES];
+    const cake__subcommand_t *row = rows;
+    while (row->name != NULL && !cake__word_is(call->words[1], row->name))
+        row++;
+    call->client->last_subcommand = row->name;
+    if (row->name == NULL && cake__word_is(call->words[1], "help"))
+        help(call, name, rows);
+    else if (row->name == NULL)
+        cake__reply_error(&call->reply, "ERR unknown subcommand '%.*s'. Try %s HELP.", CAKE__QUOTED(call->words[1]),
+                          in_capitals(name, room));
+    else if (!cake__words_fit(row->words, call->count))
+        cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s|%s' command", name, row->name);
+    else if (!row->is_admins || cake__is_admin(call))
+        row->run(call);
 }

@@ -6,17 +6,70 @@
 
 #define CAKE__COMMAND_PLACES 1024u /* a power of two, and more than twice as many as there are commands */
 
-extern const cake__command_t cake__channel_commands[];
-extern const cake__command_t cake__client_commands[];
-extern const cake__command_t cake__script_commands[];
+/* More flags of rows, beside those of cake__command_flag_t. */
+enum cake__server_flag {
+    CAKE__COMMAND_NO_DATA = 1 << 20, /* it runs on the loop or in a step, and changes only what is taken back */
+    CAKE__COMMAND_NO_KEYS = 1 << 21, /* of its own, nor does it see all: it runs other commands, or is about them */
+    CAKE__COMMAND_AT_ONCE = 1 << 22, /* also after MULTI */
+    CAKE__COMMAND_PUSHES = 1 << 23,  /* its answers: also after CLIENT REPLY OFF */
+    CAKE__COMMAND_WATCHES = 1 << 24, /* WATCH */
+    CAKE__COMMAND_KEEPS_OPTION = 1 << 25, /* of CLIENT CACHING, for the next command */
+    CAKE__COMMAND_ADMIN = 1 << 26,        /* the right that it takes */
+    CAKE__COMMAND_SECRET = 1 << 27,       /* its words may be a password */
+    CAKE__COMMAND_BLIND = 1 << 28,        /* it writes, and tells nothing of what was there but how much */
+    CAKE__COMMAND_MAY_WRITE = 1 << 29,    /* by the commands that it runs */
+    CAKE__COMMAND_ANY_KEY = 1 << 30       /* its options name further keys */
+};
+
+extern const cake__command_t cake__about_commands[], cake__channel_commands[], cake__info_commands[],
+    cake__level_commands[], cake__multi_commands[], cake__other_commands[], cake__rights_commands[],
+    cake__script_commands[], cake__session_commands[], cake__settings_commands[], cake__statistics_commands[];
+
+typedef struct cake__listed {
+    const cake__command_t *command; /* NULL: the place is free */
+    unsigned flags;                 /* of its row, and what table.c adds */
+    uint64_t calls, ns, rejected, failed;
+} cake__listed_t;
 
 /* By the hash of the name; where that place is taken, at the next free one. */
 typedef struct cake__commands {
-    const cake__command_t *places[CAKE__COMMAND_PLACES]; /* NULL: free */
+    cake__listed_t places[CAKE__COMMAND_PLACES];
     size_t count;
 } cake__commands_t;
 
 void cake__commands_init(cake__commands_t *commands);
-const cake__command_t *cake__command_find(const cake__commands_t *commands, cake_slice_t name); /* in any case; NULL */
+cake__listed_t *cake__listed_find(cake__commands_t *commands, cake_slice_t name); /* in any case; NULL */
+const cake__command_t *cake__command_find(cake__commands_t *commands, cake_slice_t name);
+
+static inline bool cake__needs_data(const cake__listed_t *listed)
+{
+    return (listed->flags & (CAKE__COMMAND_STATE | CAKE__COMMAND_NO_DATA)) == 0;
+}
+
+static inline bool cake__may_write(const cake__listed_t *listed)
+{
+    return (listed->flags & (CAKE__COMMAND_WRITES | CAKE__COMMAND_MAY_WRITE)) != 0;
+}
+
+static inline bool cake__runs_scripts(const cake__listed_t *listed)
+{
+    return (listed->flags & (CAKE__COMMAND_NO_KEYS | CAKE__COMMAND_AT_ONCE)) == CAKE__COMMAND_NO_KEYS;
+}
+
+static inline bool cake__words_fit(int words, size_t count) /* words: as in a row */
+{
+    return words > 0 ? count == (size_t)words : count >= (size_t)-words;
+}
+
+/* ---- commands whose second word says what they do -----------------------------------------------------------------*/
+
+typedef struct cake__subcommand {
+    const char *name; /* NULL: the last row */
+    void (*run)(cake__resp_call_t *call);
+    int words; /* with both names */
+    bool is_admins;
+} cake__subcommand_t;
+
+void cake__run_subcommand(cake__resp_call_t *call, const char *name, const cake__subcommand_t *rows); /* also HELP */
 
 #endif

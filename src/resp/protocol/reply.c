@@ -26,6 +26,11 @@ static void put_number(const cake__reply_t *reply, char kind, int64_t number)
     put(reply, at, (size_t)(line + sizeof line - at));
 }
 
+void cake__reply_ok(const cake__reply_t *reply)
+{
+    put(reply, "+OK\r\n", 5);
+}
+
 void cake__reply_status(const cake__reply_t *reply, const char *text)
 {
     put(reply, "+", 1);
@@ -62,6 +67,64 @@ void cake__reply_bulk(const cake__reply_t *reply, cake_slice_t text)
 void cake__reply_text(const cake__reply_t *reply, const char *text)
 {
     cake__reply_bulk(reply, cake__slice_str(text));
+}
+
+void cake__reply_pair(const cake__reply_t *reply, const char *name, const char *value)
+{
+    cake__reply_text(reply, name);
+    cake__reply_text(reply, value);
+}
+
+void cake__reply_digits(const cake__reply_t *reply, uint64_t number)
+{
+    char text[24];
+    snprintf(text, sizeof text, "%llu", (unsigned long long)number);
+    cake__reply_text(reply, text);
+}
+
+void cake__reply_flags(const cake__reply_t *reply, const char *const *flags, size_t count)
+{
+    size_t told = 0;
+    for (size_t i = 0; i < count; i++)
+        told += flags[i] != NULL;
+    cake__reply_set(reply, told);
+    for (size_t i = 0; i < count; i++)
+        if (flags[i] != NULL)
+            cake__reply_status(reply, flags[i]);
+}
+
+void cake__put_text(cake__buf_t *text, const char *format, ...)
+{
+    va_list args, again;
+    va_start(args, format);
+    va_copy(again, args);
+    size_t len = (size_t)vsnprintf(NULL, 0, format, args);
+    if (cake__buf_reserve(text, len + 1))
+        text->len += (size_t)vsnprintf((char *)text->data + text->len, len + 1, format, again);
+    va_end(again);
+    va_end(args);
+}
+
+static void end_made(const cake__reply_t *reply, cake__buf_t *text)
+{
+    put(reply, (const char *)text->data, text->len);
+    put(reply, "\r\n", 2);
+    reply->out->err = reply->out->err != 0 ? reply->out->err : text->err;
+    cake__buf_free(text);
+}
+
+void cake__reply_made(const cake__reply_t *reply, cake__buf_t *text)
+{
+    put_number(reply, '$', (int64_t)text->len);
+    end_made(reply, text);
+}
+
+void cake__reply_verbatim(const cake__reply_t *reply, cake__buf_t *text)
+{
+    size_t kind_len = reply->version < 3 ? 0 : 4;
+    put_number(reply, reply->version < 3 ? '$' : '=', (int64_t)(kind_len + text->len));
+    put(reply, "txt:", kind_len);
+    end_made(reply, text);
 }
 
 size_t cake__double_text(double number, char *room)

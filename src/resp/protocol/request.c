@@ -2,6 +2,8 @@
 
 #include <stdio.h>
 
+#define PEEKED_MAX 16u /* words */
+
 static int refuse(cake__resp_request_t *request, const char *problem)
 {
     snprintf(request->problem, sizeof request->problem, "Protocol error: %s", problem);
@@ -51,10 +53,30 @@ static int find_line(const cake__resp_request_t *request, cake_slice_t data, cak
 
 /* ---- words with their lengths -------------------------------------------------------------------------------------*/
 
+/* The line at `at`, if it is as nearly all are: that sign, and a number of up to 6 digits. Where it ends, or 0. */
+static inline size_t take_short(cake_slice_t data, size_t at, uint8_t sign, size_t *out)
+{
+    const uint8_t *bytes = data.data;
+    size_t end = at + 1, number = 0;
+    if (data.len - at < 4 || bytes[at] != sign)
+        return 0;
+    for (; end + 2 < data.len && end - at <= 6 && bytes[end] >= '0' && bytes[end] <= '9'; end++)
+        number = number * 10 + bytes[end] - '0';
+    *out = number;
+    bool is_number = end == at + 2 || (end > at + 2 && bytes[at + 1] != '0');
+    return is_number && bytes[end] == '\r' && bytes[end + 1] == '\n' ? end + 2 : 0;
+}
+
 /* The number behind a `*` or `$`. */
 static int read_number(cake__resp_request_t *request, cake_slice_t data, const char *too_long, int64_t *out)
 {
     cake_slice_t line;
+    size_t number, end = take_short(data, request->at, ((const uint8_t *)data.data)[request->at], &number);
+    if (end != 0) {
+        *out = (int64_t)number;
+        request->at = end;
+        return 0;
+    }
     int err = find_line(request, data, &line);
     if (err == CAKE_ETOOBIG)
         return refuse(request, too_long);
@@ -75,7 +97,8 @@ static int read_count(cake__resp_request_t *request, const cake__resp_limits_t *
     if (err != 0)
         return err;
     if (count > 0 && (uint64_t)count > limits->words)
-        return refuse(request, count <= INT32_MAX ? "unauthenticated multibulk length" : "invalid multibulk length");
+        return refuse(request, limits->is_before_auth && count <= INT32_MAX ? "unauthenticated multibulk length"
+                                                                            : "invalid multibulk length");
     request->expected = count < 0 ? 0 : (uint64_t)count;
     return 0;
 }
@@ -92,7 +115,8 @@ static int read_len(cake__resp_request_t *request, const cake__resp_limits_t *li
     if (err != 0)
         return err;
     if (len < 0 || (uint64_t)len > limits->word_bytes)
-        return refuse(request, "invalid bulk length");
+        return refuse(request,
+                      limits->is_before_auth && len > 0 ? "unauthenticated bulk length" : "invalid bulk length");
     if (request->at + (uint64_t)len > limits->bytes)
         return refuse(request, "the command is too long");
     request->word_len = (uint64_t)len;
@@ -226,9 +250,19 @@ int cake__resp_read(cake__resp_request_t *request, const cake__resp_limits_t *li
     return err;
 }
 
-size_t cake__resp_needs(const cake__resp_request_t *request)
+size_t cake__resp_peek(cake_slice_t data, cake_slice_t words[2])
 {
-    return request->at + (request->has_len ? (size_t)request->word_len + 2 : 0);
+    size_t count, len, at = take_short(data, 0, '*', &count);
+    words[0] = words[1] = cake__slice(NULL, 0);
+    for (size_t i = 0; at != 0 && i < count; i++) {
+        at = take_short(data, at, '$', &len);
+        if (at == 0 || i >= PEEKED_MAX || data.len - at < len + 2)
+            return 0;
+        if (i < 2)
+            words[i] = cake__slice((const uint8_t *)data.data + at, len);
+        at += len + 2;
+    }
+    return at;
 }
 
 void cake__resp_free(cake__resp_request_t *request)

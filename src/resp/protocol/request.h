@@ -15,6 +15,7 @@
 typedef struct cake__resp_limits {
     uint64_t words, word_bytes;
     uint64_t bytes; /* of a command, together */
+    bool is_before_auth;
 } cake__resp_limits_t;
 
 /* Zeroes, except for alloc: nothing has been read. */
@@ -33,8 +34,9 @@ typedef struct cake__resp_request {
 /* Reads on in a command that begins at `data`. CAKE_EBUSY: it is not whole yet; give the same bytes again, and more.
  * 0: it is, and took *used bytes; words may be none. CAKE_EPARSE, CAKE_ENOMEM: the connection has to end. */
 int cake__resp_read(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data, size_t *used);
-/* How many bytes the command needs at least, of which some are here: room for that many is worth having. */
-size_t cake__resp_needs(const cake__resp_request_t *request);
+/* A look ahead: how many bytes the command has that begins there, and its first two words (empty, if it has none).
+ * 0: it is not whole, in a line, or long. What cake__resp_read would refuse may pass. */
+size_t cake__resp_peek(cake_slice_t data, cake_slice_t words[2]);
 void cake__resp_free(cake__resp_request_t *request);
 
 /* A whole number as commands have it: no spaces, no plus, no zeros in front. */

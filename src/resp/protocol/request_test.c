@@ -124,7 +124,7 @@ static void what_is_no_command_is_named(void **state)
     } wrong[] = {
         {BYTES("*20000000000\r\n"), "invalid multibulk length"},
         {BYTES("*x\r\n"), "invalid multibulk length"},
-        {BYTES("*1001\r\n"), "unauthenticated multibulk length"},
+        {BYTES("*1001\r\n"), "invalid multibulk length"},
         {BYTES("*1\r\nfoo\r\n"), "expected '$', got 'f'"},
         {BYTES("*1\r\n\001"), "expected '$', got '?'"},
         {BYTES("*1\r\n$-1\r\n"), "invalid bulk length"},
@@ -155,7 +155,6 @@ static void a_command_has_an_end(void **state)
     for (int i = 0; i < 3 && err == CAKE_EBUSY; i++) {
         len += (size_t)snprintf(bytes + len, sizeof bytes - len, "$1048576\r\n");
         err = cake__resp_read(&request, &limits, cake__slice(bytes, len), &used);
-        assert_int_equal(cake__resp_needs(&request), err == CAKE_EBUSY ? len + (1u << 20) + 2 : 0);
         len += (1 << 20) + 2;
     }
     assert_int_equal(err, CAKE_EPARSE);

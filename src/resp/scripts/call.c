@@ -80,7 +80,7 @@ static const char *refusal_of(const cake__scripts_t *scripts, const cake__resp_c
 
 static void run(lua_State *lua, cake__resp_call_t *call, const cake__command_t *command)
 {
-    if (!cake__command_check(call, command))
+    if (!cake__command_admit(call, command))
         return;
     if ((command->flags & CAKE__COMMAND_WRITES) != 0 && !cake__may_exclude(call))
         return;

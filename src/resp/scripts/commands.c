@@ -244,12 +244,12 @@ static void run_script(cake__resp_call_t *call)
 }
 
 const cake__command_t cake__script_commands[] = {
-    {"eval", run_eval, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
-    {"eval_ro", run_eval, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
-    {"evalsha", run_eval, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
-    {"evalsha_ro", run_eval, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
-    {"fcall", cake__command_fcall, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
-    {"fcall_ro", cake__command_fcall, -3, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
+    {"eval", run_eval, -3, CAKE__COMMAND_NO_SCRIPT | CAKE__COMMAND_COUNTED, 2, 2, 1},
+    {"eval_ro", run_eval, -3, CAKE__COMMAND_NO_SCRIPT | CAKE__COMMAND_COUNTED, 2, 2, 1},
+    {"evalsha", run_eval, -3, CAKE__COMMAND_NO_SCRIPT | CAKE__COMMAND_COUNTED, 2, 2, 1},
+    {"evalsha_ro", run_eval, -3, CAKE__COMMAND_NO_SCRIPT | CAKE__COMMAND_COUNTED, 2, 2, 1},
+    {"fcall", cake__command_fcall, -3, CAKE__COMMAND_NO_SCRIPT | CAKE__COMMAND_COUNTED, 2, 2, 1},
+    {"fcall_ro", cake__command_fcall, -3, CAKE__COMMAND_NO_SCRIPT | CAKE__COMMAND_COUNTED, 2, 2, 1},
     {"function", cake__command_function, -2, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
     {"script", run_script, -2, CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
     {NULL},

@@ -1,0 +1,293 @@
+/* The bytes of connections, and their beginning and end. */
+#include "resp/clients/rights.h"
+#include "resp/clients/tracking.h"
+#include "resp/commands/listing.h"
+#include "resp/server.h"
+
+#define PIECE         16384u      /* bytes to read at a time, at least */
+#define KEPT_MAX      (64u << 10) /* of a buffer that is empty */
+#define AHEAD_MAX     (1u << 20)  /* bytes that are read ahead of the commands */
+#define STRANGER_MAX  (1u << 18)  /* the same before AUTH */
+#define PUSHED_MAX    (8u << 20)  /* messages that a subscriber has not read: it is cut */
+#define AWAY_MAX      64u         /* that are told at a time that there are too many; others are just closed */
+#define WAIT_SLICE_MS 60000u      /* the time of day may jump */
+#define REPLICAS_MS   20u         /* between looks at what replicas have got by catching up */
+
+static const cake_env_ops_t *ops_of(const cake__resp_client_t *client)
+{
+    return client->server->store->env->ops;
+}
+
+static void empty(cake__buf_t *buf)
+{
+    if (buf->capacity > KEPT_MAX)
+        cake__buf_free(buf);
+    cake__buf_clear(buf);
+}
+
+void cake__client_close(cake__resp_client_t *client)
+{
+    if (!client->is_closing)
+        ops_of(client)->stream_close(client->stream);
+    client->is_closing = true;
+}
+
+/* ---- out ----------------------------------------------------------------------------------------------------------*/
+
+static void send_answers(cake__resp_client_t *client)
+{
+    if (client->is_writing || client->out.len == 0)
+        return;
+    const cake__buf_t sent = client->sent;
+    client->sent = client->out;
+    client->out = sent;
+    const cake_slice_t bytes = cake__buf_slice(&client->sent);
+    client->bytes_out += bytes.len;
+    client->server->bytes_out += bytes.len;
+    client->is_writing = ops_of(client)->stream_write(client->stream, &bytes, 1) == 0;
+    if (!client->is_writing)
+        cake__client_close(client);
+}
+
+void cake__client_pushed(cake__resp_client_t *client)
+{
+    if (client->out.len > PUSHED_MAX)
+        cake__client_close(client);
+    cake__client_go_on(client);
+}
+
+static void on_sent(void *arg, int err)
+{
+    cake__resp_client_t *client = arg;
+    client->is_writing = false;
+    empty(&client->sent);
+    if (err != 0)
+        cake__client_close(client);
+    cake__client_go_on(client);
+}
+
+/* ---- in -----------------------------------------------------------------------------------------------------------*/
+
+static bool is_read_by_step(const cake__resp_client_t *client)
+{
+    return client->is_in_step && client->server->step.is_reading;
+}
+
+/* Many clients send a whole pipeline before they read: while answers wait for that, we take much more of it. */
+static bool wants_bytes(const cake__resp_client_t *client)
+{
+    if (is_read_by_step(client))
+        return client->more.len < STRANGER_MAX;
+    size_t ahead = client->in.len - client->at;
+    if (client->is_half || ahead < STRANGER_MAX)
+        return true;
+    return !cake__is_stranger(client) && ahead < (client->out.len < CAKE__UNREAD_MAX ? AHEAD_MAX : CAKE__COMMAND_MAX);
+}
+
+/* Room grows with what has arrived, whatever length is announced. */
+static void on_buffer(void *arg, void **data, size_t *size)
+{
+    cake__resp_client_t *client = arg;
+    cake__buf_t *in = is_read_by_step(client) ? &client->more : &client->in;
+    client->is_stopped = !wants_bytes(client);
+    *size = 0;
+    if (client->is_stopped)
+        return;
+    if (!cake__buf_reserve(in, in->len < PIECE / 2 ? PIECE - in->len : PIECE)) {
+        cake__client_close(client);
+        return;
+    }
+    *size = (size_t)cake__min_u64(in->capacity - in->len, AHEAD_MAX);
+    *data = in->data + in->len;
+}
+
+static void on_read(void *arg, void *data, intptr_t len)
+{
+    cake__resp_client_t *client = arg;
+    (void)data;
+    if (len < 0) {
+        cake__client_close(client);
+        return;
+    }
+    client->has_ended = len == 0;
+    client->bytes_in += (size_t)len;
+    client->server->bytes_in += (size_t)len;
+    if (is_read_by_step(client)) {
+        client->more.len += (size_t)len;
+    } else {
+        client->in.len += (size_t)len;
+        client->is_half = false;
+    }
+    cake__client_go_on(client);
+}
+
+/* What is left moves to the front only when that is less than what was done: else long pipelines would take ages. */
+static void drop_done(cake__resp_client_t *client)
+{
+    size_t left = client->in.len - client->at;
+    if (client->at == 0 || left > client->at)
+        return;
+    memmove(client->in.data, client->in.data + client->at, left);
+    client->in.len = left;
+    client->at = 0;
+    if (left == 0)
+        empty(&client->in);
+    if (left == 0 && client->request.capacity * sizeof(cake_slice_t) > KEPT_MAX)
+        cake__resp_free(&client->request);
+}
+
+/* ---- turns --------------------------------------------------------------------------------------------------------*/
+
+void cake__client_wake(cake__resp_client_t *client)
+{
+    if (!client->is_waiting)
+        return;
+    client->is_waiting = false;
+    ops_of(client)->timer_cancel(client->server->store->env, &client->timer);
+    cake__client_go_on(client);
+}
+
+static void on_timer(void *arg)
+{
+    cake__client_wake(arg);
+}
+
+static void wait_on(cake__resp_client_t *client)
+{
+    cake_env_t *env = client->server->store->env;
+    if (client->timer.is_armed)
+        return;
+    uint64_t now_ms = cake__wall_ms(env),
+             left_ms = client->waits_until_ms - cake__min_u64(client->waits_until_ms, now_ms);
+    uint64_t most_ms = client->interests.counts[CAKE__REPLICAS] > 0 ? REPLICAS_MS : WAIT_SLICE_MS;
+    cake__timer_arm_ms(env, &client->timer, cake__min_u64(left_ms, most_ms));
+}
+
+void cake__client_go_on(cake__resp_client_t *client)
+{
+    if (client->is_in_step || client->is_held || client->is_closing)
+        return;
+    if (client->in.err != 0 || client->out.err != 0) {
+        cake__client_close(client);
+        return;
+    }
+    send_answers(client);
+    drop_done(client);
+    bool has_command = !client->ends && !client->is_half && !client->is_waiting && client->at < client->in.len;
+    bool is_over = client->ends || (client->has_ended && !has_command);
+    if (is_over && !client->is_writing)
+        cake__client_close(client);
+    if (client->is_closing)
+        return;
+    if (client->is_waiting)
+        wait_on(client);
+    if (client->is_stopped && wants_bytes(client)) {
+        client->is_stopped = false;
+        ops_of(client)->stream_resume(client->stream);
+    }
+    if (has_command && client->out.len < CAKE__UNREAD_MAX && !cake__list_is_linked(&client->place)) {
+        cake__list_push_back(&client->server->ready, &client->place);
+        cake__step_want(client->server);
+    }
+}
+
+/* ---- beginning and end --------------------------------------------------------------------------------------------*/
+
+void cake__client_reset(cake__resp_client_t *client)
+{
+    client->version = 2;
+    client->db = client->skips = 0;
+    client->name[0] = '\0';
+    client->user = NULL;
+    client->is_silent = false;
+    cake__multi_end(client);
+    cake__unwatch(client);
+    cake__tracking_end(client);
+    for (cake__interest_kind_t kind = 0; kind < CAKE__INTEREST_KINDS; kind++)
+        cake__interests_end(client, kind);
+}
+
+static void each_buffer(cake__resp_client_t *client, const cake_alloc_t *alloc)
+{
+    cake__buf_t *const bufs[] = {&client->in,     &client->more, &client->out, &client->sent,
+                                 &client->queued, &client->gaps, &client->owed};
+    for (size_t i = 0; i < CAKE_COUNT_OF(bufs); i++) {
+        cake__buf_free(bufs[i]);
+        cake__buf_init(bufs[i], alloc);
+    }
+}
+
+void cake__client_free(cake__resp_client_t *client)
+{
+    cake__resp_server_t *server = client->server;
+    cake__client_reset(client);
+    cake__listing_drop(&client->listing);
+    cake__list_remove(&client->link);
+    cake__list_remove(&client->place);
+    (void)cake__map_remove_u64(&server->by_id, client->id);
+    cake__resp_free(&client->request);
+    each_buffer(client, NULL);
+    cake__free(server->alloc, client);
+}
+
+static void on_closed(void *arg)
+{
+    cake__resp_client_t *client = arg;
+    cake__resp_server_t *server = client->server;
+    client->is_closed = client->is_closing = true;
+    ops_of(client)->timer_cancel(server->store->env, &client->timer);
+    if (client->is_in_step)
+        return;
+    cake__list_remove(&client->place);
+    cake__list_push_back(&server->gone, &client->place);
+    cake__step_want(server);
+}
+
+static cake__resp_client_t *make_client(cake__resp_server_t *server, cake_stream_t *stream)
+{
+    cake__resp_client_t *client = cake__calloc(server->alloc, 1, sizeof *client);
+    if (client == NULL || cake__map_put_u64(&server->by_id, server->last_id + 1, client) != 0) {
+        cake__free(server->alloc, client);
+        return NULL;
+    }
+    client->server = server;
+    client->stream = stream;
+    client->id = ++server->last_id;
+    client->since_ms = client->active_ms = cake__wall_ms(server->store->env);
+    client->timer = CAKE_TIMER_INIT(on_timer, client);
+    client->request.alloc = server->alloc;
+    client->version = 2;
+    ops_of(client)->stream_peer(stream, &client->peer);
+    each_buffer(client, server->alloc);
+    for (size_t kind = 0; kind < CAKE__INTEREST_KINDS; kind++)
+        cake__list_init(&client->interests.lists[kind]);
+    cake__list_init(&client->link);
+    cake__list_init(&client->place);
+    cake__list_push_back(&server->clients, &client->link);
+    return client;
+}
+
+void cake__client_accept(void *arg, cake_stream_t *stream)
+{
+    static const cake_stream_handlers_t handlers = {
+        .on_buffer = on_buffer, .on_read = on_read, .on_written = on_sent, .on_closed = on_closed};
+    cake__resp_server_t *server = arg;
+    const cake_env_ops_t *ops = server->store->env->ops;
+    bool is_extra = server->by_id.count >= server->max_clients;
+    size_t told_max = server->tls == NULL ? AWAY_MAX : 0; /* a handshake could take any time */
+    bool is_taken = server->ended == NULL && server->by_id.count < server->max_clients + told_max &&
+                    (server->tls == NULL || ops->stream_secure(stream, server->tls) == 0);
+    cake__resp_client_t *client = is_taken ? make_client(server, stream) : NULL;
+    server->rejected += is_extra;
+    if (client == NULL) {
+        ops->stream_close(stream);
+        return;
+    }
+    ops->stream_start(stream, &handlers, client);
+    if (is_extra) {
+        const cake__reply_t reply = cake__reply_to(client);
+        cake__reply_error(&reply, "ERR max number of clients reached");
+        client->ends = true;
+        cake__client_go_on(client);
+    }
+}

@@ -1,0 +1,264 @@
+/* What tools ask about the server: INFO, ROLE, SENTINEL. A figure that this node does not have is left out. */
+#include "resp/clients/session.h"
+#include "resp/scripts/script.h"
+#include "resp/server.h"
+#include "store/replicas/peers.h"
+
+static void put(cake__buf_t *text, const char *name, uint64_t number)
+{
+    cake__put_text(text, "%s:%llu\r\n", name, (unsigned long long)number);
+}
+
+static void put_server(cake__buf_t *text, const cake__resp_server_t *server)
+{
+    uint64_t now_ms = server->plan.now_ms, up_s = (now_ms - cake__min_u64(now_ms, server->started_ms)) / 1000;
+    cake__put_text(text, "redis_version:" CAKE__REDIS_VERSION "\r\ndatacake_version:%s\r\n", cake_version());
+    cake__put_text(text, "redis_git_sha1:00000000\r\nredis_mode:standalone\r\nrun_id:%040llx\r\n",
+                   (unsigned long long)server->relay.run);
+    put(text, "datacake_node_id", cake_node_id(server->store->node));
+    put(text, "arch_bits", 8 * sizeof(void *));
+    put(text, "tcp_port", server->addr.port);
+    put(text, "server_time_usec", now_ms * 1000);
+    put(text, "uptime_in_seconds", up_s);
+    put(text, "uptime_in_days", up_s / 86400);
+}
+
+static void put_clients(cake__buf_t *text, const cake__resp_server_t *server)
+{
+    uint64_t count = 0, blocked = 0, subscribed = 0, watching = 0;
+    CAKE_LIST_FOR_EACH(link, &server->clients)
+    {
+        const cake__resp_client_t *client = CAKE_CONTAINER_OF(link, cake__resp_client_t, link);
+        if (client->is_closing)
+            continue;
+        count++;
+        blocked += client->waits_until_ms != 0 || client->is_held || client->is_paused;
+        subscribed += cake__subscriptions(client) > 0;
+        watching += client->interests.counts[CAKE__WATCHED] > 0;
+    }
+    put(text, "connected_clients", count);
+    put(text, "maxclients", server->max_clients);
+    put(text, "blocked_clients", blocked);
+    put(text, "tracking_clients", server->interests.counts[CAKE__TRACKER]);
+    put(text, "pubsub_clients", subscribed);
+    put(text, "watching_clients", watching);
+    put(text, "total_watched_keys", server->interests.by_name[CAKE__WATCHED].count);
+    put(text, "total_blocking_keys", server->interests.by_name[CAKE__AWAITED].count);
+}
+
+static void put_memory(cake__buf_t *text, const cake__resp_server_t *server)
+{
+    cake_redis_usage_t usage = {0};
+    if (server->usage != NULL)
+        server->usage(&usage);
+    if (usage.resident_bytes != 0) {
+        put(text, "used_memory", usage.resident_bytes);
+        cake__put_text(text, "used_memory_human:%.2fM\r\n", (double)usage.resident_bytes / (1 << 20));
+        put(text, "used_memory_rss", usage.resident_bytes);
+    }
+    put(text, "used_memory_lua", server->scripts == NULL ? 0 : server->scripts->bytes);
+    put(text, "number_of_cached_scripts", server->scripts == NULL ? 0 : server->scripts->count);
+}
+
+static void put_persistence(cake__buf_t *text, const cake__resp_server_t *server)
+{
+    put(text, "loading", !server->store->is_joined);
+    cake__put_text(text, "rdb_bgsave_in_progress:0\r\naof_enabled:0\r\naof_rewrite_in_progress:0\r\n");
+}
+
+static void put_stats(cake__buf_t *text, const cake__resp_server_t *server)
+{
+    const cake__interests_t *interests = &server->interests;
+    put(text, "total_connections_received", server->last_id);
+    put(text, "total_commands_processed", server->statistics.commands);
+    put(text, "total_net_input_bytes", server->bytes_in);
+    put(text, "total_net_output_bytes", server->bytes_out);
+    put(text, "rejected_connections", server->rejected);
+    put(text, "pubsub_channels", interests->by_name[CAKE__CHANNEL].count);
+    put(text, "pubsub_patterns", interests->by_name[CAKE__PATTERN].count);
+    put(text, "pubsubshard_channels", interests->by_name[CAKE__SHARD].count);
+    put(text, "datacake_messages_relayed", server->relay.sent);
+    put(text, "datacake_messages_lost", server->relay.lost);
+    put(text, "tracking_total_keys", interests->by_name[CAKE__CACHED].count);
+    put(text, "tracking_total_items", interests->counts[CAKE__CACHED]);
+    put(text, "tracking_total_prefixes", interests->by_name[CAKE__PREFIX].count);
+    put(text, "total_error_replies", server->statistics.errors);
+}
+
+/* Other nodes are no replicas as Redis has them: clients would take them for read-only, and look for their ports. */
+static void put_replication(cake__buf_t *text, const cake__resp_server_t *server)
+{
+    uint64_t replicas = 0, there = 0;
+    CAKE_LIST_FOR_EACH(link, &server->store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        replicas += peer->is_replica;
+        there += peer->is_replica && cake__peer_is_there(peer);
+    }
+    cake__put_text(text, "role:master\r\nconnected_slaves:0\r\nmaster_repl_offset:0\r\n");
+    put(text, "datacake_other_replicas", replicas);
+    put(text, "datacake_other_replicas_there", there);
+}
+
+static void put_cpu(cake__buf_t *text, const cake__resp_server_t *server)
+{
+    cake_redis_usage_t usage = {0};
+    if (server->usage == NULL)
+        return;
+    server->usage(&usage);
+    cake__put_text(text, "used_cpu_sys:%.6f\r\nused_cpu_user:%.6f\r\n", (double)usage.system_us / 1e6,
+                   (double)usage.user_us / 1e6);
+}
+
+static void put_commands(cake__buf_t *text, const cake__resp_server_t *server)
+{
+    for (const cake__listed_t *listed = server->table.places; listed < server->table.places + CAKE__COMMAND_PLACES;
+         listed++)
+        if (listed->calls + listed->rejected > 0)
+            cake__put_text(
+                text, "cmdstat_%s:calls=%llu,usec=%llu,usec_per_call=%.2f,rejected_calls=%llu,failed_calls=%llu\r\n",
+                listed->command->name, (unsigned long long)listed->calls, (unsigned long long)(listed->ns / 1000),
+                (double)listed->ns / 1000 / (double)cake__max_u64(listed->calls, 1),
+                (unsigned long long)listed->rejected, (unsigned long long)listed->failed);
+}
+
+static void put_errors(cake__buf_t *text, const cake__resp_server_t *server)
+{
+    const struct cake__error_count *codes = server->statistics.codes;
+    for (size_t i = 0; i < CAKE__ERROR_CODES && codes[i].count > 0; i++)
+        cake__put_text(text, "errorstat_%s:count=%llu\r\n", codes[i].code, (unsigned long long)codes[i].count);
+}
+
+static void put_cluster(cake__buf_t *text, const cake__resp_server_t *server)
+{
+    (void)server;
+    put(text, "cluster_enabled", 0);
+}
+
+static void put_keyspace(cake__buf_t *text, const cake__resp_server_t *server)
+{
+    for (unsigned i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
+        const cake__resp_db_t *db = &server->dbs[i];
+        if (db->is_there)
+            cake__put_text(text, "datacake_db%u:kind=%s,keyspace=%s,level=%s\r\n", i, db->is_cache ? "cache" : "data",
+                           db->keys.keyspace, cake_consistency_name(db->level));
+    }
+}
+
+static void run_info(cake__resp_call_t *call)
+{
+    static const struct {
+        const char *name, *title;
+        void (*put)(cake__buf_t *text, const cake__resp_server_t *server);
+    } sections[] = {{"server", "Server", put_server},
+                    {"clients", "Clients", put_clients},
+                    {"memory", "Memory", put_memory},
+                    {"persistence", "Persistence", put_persistence},
+                    {"stats", "Stats", put_stats},
+                    {"replication", "Replication", put_replication},
+                    {"cpu", "CPU", put_cpu},
+                    {"commandstats", "Commandstats", put_commands},
+                    {"errorstats", "Errorstats", put_errors},
+                    {"cluster", "Cluster", put_cluster},
+                    {"keyspace", "Keyspace", put_keyspace}};
+    cake__buf_t text;
+    cake__buf_init(&text, call->plan->alloc);
+    for (size_t i = 0; i < CAKE_COUNT_OF(sections); i++) {
+        bool is_usual = sections[i].put != put_commands, is_asked = call->count == 1 && is_usual;
+        for (const cake_slice_t *word = call->words + 1; word < call->words + call->count; word++)
+            is_asked |= cake__word_is(*word, sections[i].name) || cake__word_is(*word, "all") ||
+                        cake__word_is(*word, "everything") || (is_usual && cake__word_is(*word, "default"));
+        if (!is_asked)
+            continue;
+        cake__put_text(&text, "%s# %s\r\n", text.len == 0 ? "" : "\r\n", sections[i].title);
+        sections[i].put(&text, call->client->server);
+    }
+    cake__reply_verbatim(&call->reply, &text);
+}
+
+static void run_role(cake__resp_call_t *call)
+{
+    cake__reply_array(&call->reply, 3);
+    cake__reply_text(&call->reply, "master");
+    cake__reply_integer(&call->reply, 0);
+    cake__reply_array(&call->reply, 0);
+}
+
+static void run_cluster(cake__resp_call_t *call)
+{
+    cake__reply_error(&call->reply, "ERR This instance has cluster support disabled");
+}
+
+/* ---- SENTINEL: each node names itself master, so a client that is given all of them takes one that answers -------*/
+
+/* False, with the error. */
+static bool own_host(cake__resp_call_t *call, char host[CAKE_ADDR_TEXT_MAX])
+{
+    static const uint8_t any[16] = {0};
+    cake_addr_t addr = call->client->server->addr;
+    if (memcmp(addr.ip, any, addr.family == 4 ? 4 : 16) == 0) {
+        cake__reply_error(&call->reply, "ERR SENTINEL needs an address to tell: give --redis one of this machine");
+        return false;
+    }
+    cake_addr_format(&addr, host);
+    *strrchr(host, ':') = '\0';
+    if (host[0] == '[') {
+        memmove(host, host + 1, strlen(host));
+        host[strlen(host) - 1] = '\0';
+    }
+    return true;
+}
+
+static void tell_address(cake__resp_call_t *call)
+{
+    char host[CAKE_ADDR_TEXT_MAX];
+    if (!own_host(call, host))
+        return;
+    cake__reply_array(&call->reply, 2);
+    cake__reply_text(&call->reply, host);
+    cake__reply_digits(&call->reply, call->client->server->addr.port);
+}
+
+static void tell_master(cake__resp_call_t *call)
+{
+    const cake__reply_t *reply = &call->reply;
+    char host[CAKE_ADDR_TEXT_MAX];
+    if (!own_host(call, host))
+        return;
+    if (call->count == 2)
+        cake__reply_array(reply, 1);
+    cake__reply_map(reply, 6);
+    cake__reply_text(reply, "name");
+    cake__reply_bulk(reply, call->count == 2 ? cake__slice_str("mymaster") : call->words[2]);
+    cake__reply_pair(reply, "ip", host);
+    cake__reply_text(reply, "port");
+    cake__reply_digits(reply, call->client->server->addr.port);
+    cake__reply_pair(reply, "flags", "master");
+    cake__reply_pair(reply, "num-slaves", "0");
+    cake__reply_pair(reply, "num-other-sentinels", "0");
+}
+
+static void tell_none(cake__resp_call_t *call)
+{
+    cake__reply_array(&call->reply, 0);
+}
+
+static void run_sentinel(cake__resp_call_t *call)
+{
+    static const cake__subcommand_t rows[] = {{"get-master-addr-by-name", tell_address, 3, false},
+                                              {"master", tell_master, 3, false},
+                                              {"masters", tell_master, 2, false},
+                                              {"replicas", tell_none, 3, false},
+                                              {"sentinels", tell_none, 3, false},
+                                              {"slaves", tell_none, 3, false},
+                                              {NULL}};
+    cake__run_subcommand(call, "sentinel", rows);
+}
+
+const cake__command_t cake__info_commands[] = {
+    {"cluster", run_cluster, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
+    {"info", run_info, -1, CAKE__COMMAND_STATE, 0, 0, 0},
+    {"role", run_role, 1, CAKE__COMMAND_NO_DATA, 0, 0, 0},
+    {"sentinel", run_sentinel, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
+    {NULL},
+};

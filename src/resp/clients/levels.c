@@ -1,0 +1,305 @@
+#include "resp/clients/levels.h"
+
+#include "resp/server.h"
+#include "store/documents/keyspace.h"
+#include "store/replicas/peers.h"
+#include "store/sending/distributor.h"
+
+#define SPAN_BYTES 16u /* in client->owed: where an answer begins and ends */
+
+/* The clients that wait for one write. */
+typedef struct cake__hold {
+    cake__resp_server_t *server;
+    cake__list_t clients;
+    bool is_committed;
+} hold_t;
+
+typedef struct cake__receipt {
+    uint16_t node_id;
+    uint64_t run; /* of that node: after a restart it may have nothing */
+    cake__context_t dots;
+} receipt_t;
+
+/* ---- receipts -----------------------------------------------------------------------------------------------------*/
+
+static cake__held_t *keyspace_of(const cake__resp_db_t *db) /* NULL */
+{
+    cake__held_t *keyspace;
+    return cake__keyspace_find(db->server->store, db->keys.name, false, &keyspace) == 0 ? keyspace : NULL;
+}
+
+static cake__context_t *dots_of(cake__resp_db_t *db, const cake__peer_t *peer) /* NULL: no memory */
+{
+    cake__receipts_t *receipts = &db->receipts;
+    size_t at = 0;
+    while (at < receipts->count && receipts->all[at].node_id != peer->node_id)
+        at++;
+    if (at == receipts->count) {
+        receipt_t *all = cake__grow(db->server->alloc, receipts->all, at, &receipts->capacity, sizeof *all);
+        if (all == NULL)
+            return NULL;
+        receipts->all = all;
+        all[receipts->count++] = (receipt_t){.node_id = peer->node_id};
+        cake__context_init(&all[at].dots, db->server->alloc);
+    }
+    if (receipts->all[at].run != peer->actor)
+        cake__context_free(&receipts->all[at].dots);
+    receipts->all[at].run = peer->actor;
+    return &receipts->all[at].dots;
+}
+
+/* Up to which of its dots a peer has all of an actor: by batches, or as it has said when the two compared. Without
+ * memory that is too little. */
+static uint64_t base_of(cake__resp_db_t *db, cake__held_t *keyspace, const cake__peer_t *peer, uint64_t actor)
+{
+    cake__context_t *dots = dots_of(db, peer);
+    const cake__acked_t *acked = cake__keyspace_acked(keyspace, peer->node_id, false);
+    uint64_t base = acked == NULL ? 0 : cake__context_base(&acked->context, actor);
+    if (keyspace->changed_version <= peer->equal_version)
+        base = cake__context_base(cake__keyspace_context(keyspace), actor);
+    if (dots == NULL)
+        return base;
+    if (base > cake__context_base(dots, actor))
+        (void)cake__context_add_run(dots, actor, 1, base);
+    return cake__max_u64(base, cake__context_base(dots, actor));
+}
+
+/* That a peer is equal shows only until the next write. */
+static void look_at_peers(cake__resp_db_t *db)
+{
+    cake__list_t *peers = &db->server->store->peers->all;
+    cake__held_t *keyspace = cake__list_is_empty(peers) ? NULL : keyspace_of(db);
+    for (cake__list_t *link = peers->next; keyspace != NULL && link != peers; link = link->next)
+        (void)base_of(db, keyspace, CAKE_CONTAINER_OF(link, cake__peer_t, link), keyspace->actor);
+}
+
+static void on_delivered(void *arg, const cake__peer_t *peer, const cake__unit_t *unit)
+{
+    cake__resp_server_t *server = arg;
+    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB && unit->keyspace != NULL; i++) {
+        cake__resp_db_t *db = &server->dbs[i];
+        if (!db->is_there || strcmp(db->keys.keyspace, unit->keyspace->name) != 0)
+            continue;
+        cake__context_t *dots = dots_of(db, peer);
+        if (dots != NULL)
+            (void)cake__context_add_run(dots, unit->last.actor, unit->last.seq - unit->count + 1, unit->last.seq);
+        (void)base_of(db, unit->keyspace, peer, unit->last.actor); /* closes the gaps of lost batches */
+        server->news.has_receipts = true;
+        if (server->step.is_reading || server->interests.counts[CAKE__REPLICAS] > 0)
+            cake__step_want(server);
+    }
+}
+
+void cake__level_note(cake__resp_client_t *client)
+{
+    cake__resp_server_t *server = client->server;
+    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++) {
+        cake__resp_db_t *db = &server->dbs[i];
+        bool is_written = db == server->step.db || (db->is_there && server->step.drops == CAKE__DROPS_ALL);
+        const cake__held_t *keyspace = is_written ? keyspace_of(db) : NULL;
+        if (keyspace == NULL)
+            continue;
+        if (db->receipts.last.actor != keyspace->actor)
+            db->receipts.former = db->receipts.last;
+        db->receipts.last.actor = keyspace->actor;
+        db->receipts.last.seq = cake__context_highest(cake__keyspace_context(keyspace), keyspace->actor);
+        client->written[i] = db->receipts.last;
+    }
+}
+
+/* ---- WAIT ---------------------------------------------------------------------------------------------------------*/
+
+static bool has_all(const cake__peer_t *peer, const cake__resp_client_t *client)
+{
+    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++) {
+        cake__resp_db_t *db = &client->server->dbs[i];
+        const cake_dot_t last = client->written[i], former = db->receipts.former;
+        cake__held_t *keyspace = last.seq == 0 ? NULL : keyspace_of(db);
+        if (keyspace != NULL && (base_of(db, keyspace, peer, last.actor) < last.seq ||
+                                 (former.seq != 0 && base_of(db, keyspace, peer, former.actor) < former.seq)))
+            return false;
+    }
+    return true;
+}
+
+static int64_t count_replicas(const cake__resp_client_t *client, bool hurries)
+{
+    int64_t count = 0;
+    CAKE_LIST_FOR_EACH(link, &client->server->store->peers->all)
+    {
+        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        if (!peer->is_replica || !cake__peer_is_there(peer))
+            continue;
+        if (has_all(peer, client))
+            count++;
+        else if (hurries)
+            cake__peer_flush_urgent(peer);
+    }
+    return count;
+}
+
+void cake__waits_check(cake__resp_server_t *server)
+{
+    const cake__topic_t *topic = cake__topic_find(&server->interests, CAKE__REPLICAS, cake__slice("", 0));
+    if (topic == NULL)
+        return;
+    CAKE_LIST_FOR_EACH(link, &topic->interests)
+    {
+        const cake__interest_t *waiting = cake__interest_of_topic(link);
+        if (waiting->client->is_waiting && count_replicas(waiting->client, false) >= waiting->client->wanted_replicas)
+            cake__client_wake(waiting->client);
+    }
+}
+
+static void run_wait(cake__resp_call_t *call)
+{
+    cake__resp_client_t *client = call->client;
+    int64_t timeout_ms;
+    uint64_t now_ms = cake__wall_ms(client->server->store->env);
+    if (!cake__word_integer(call, call->words[1], &client->wanted_replicas) ||
+        !cake__word_integer(call, call->words[2], &timeout_ms))
+        return;
+    if (timeout_ms < 0) {
+        cake__reply_error(&call->reply, "ERR timeout is negative");
+        return;
+    }
+    int64_t count = count_replicas(client, client->wanted_replicas > 0);
+    if (count < client->wanted_replicas && !client->is_in_multi) {
+        if (client->waits_until_ms == 0)
+            client->waits_until_ms = timeout_ms == 0 ? UINT64_MAX : now_ms + (uint64_t)timeout_ms;
+        client->wants_to_wait = now_ms < client->waits_until_ms &&
+                                cake__interest_add(client, CAKE__REPLICAS, cake__slice("", 0), 0) != NULL;
+    }
+    cake__reply_integer(&call->reply, count);
+}
+
+/* ---- levels -------------------------------------------------------------------------------------------------------*/
+
+void cake__level_owe(cake__resp_client_t *client, size_t answer)
+{
+    cake__put_u64(&client->owed, answer);
+    cake__put_u64(&client->owed, client->out.len);
+    cake__plan_fail(&client->server->plan, client->owed.err);
+    client->owed.err = 0;
+}
+
+void cake__level_owe_more(cake__resp_client_t *client, size_t was_len)
+{
+    uint8_t *end = client->owed.len == 0 ? NULL : client->owed.data + client->owed.len - SPAN_BYTES / 2;
+    if (end != NULL && cake__load_le(end, 8) == was_len)
+        cake__store_le(end, client->out.len, 8);
+}
+
+static void take_back_answers(cake__resp_client_t *client, int err)
+{
+    cake__reader_t spans = cake__reader(client->owed.data, client->owed.len);
+    cake__buf_t answers = client->out;
+    const cake__reply_t reply = cake__reply_to(client);
+    size_t copied = 0;
+    cake__buf_init(&client->out, client->server->alloc);
+    client->out.err = answers.err;
+    while (cake__reader_left(&spans) > 0 && client->out.err == 0) {
+        size_t from = (size_t)cake__get_u64(&spans), to = (size_t)cake__get_u64(&spans);
+        if (from == to || answers.data[from] == '-')
+            continue;
+        cake__put_bytes(&client->out, answers.data + copied, from - copied);
+        cake__reply_failure(&reply, CAKE_ECONSISTENCY, cake_strerror(err));
+        copied = to;
+    }
+    cake__put_bytes(&client->out, answers.data + copied, answers.len - copied);
+    cake__buf_free(&answers);
+}
+
+bool cake__level_holds(cake__resp_client_t *client)
+{
+    hold_t *hold = client->server->levels.of_step;
+    client->is_held = hold != NULL && client->owed.len > 0;
+    if (client->is_held)
+        cake__list_push_back(&hold->clients, &client->place);
+    else
+        client->owed.len = 0;
+    return client->is_held;
+}
+
+static void on_committed(void *arg, void *write_arg)
+{
+    cake__resp_server_t *server = arg;
+    if (write_arg == NULL || write_arg != server->levels.of_step)
+        return;
+    server->levels.of_step->is_committed = true;
+    cake__step_written(server, 0);
+    server->levels.of_step = NULL;
+}
+
+static void on_reached(const cake_result_t *result, void *arg)
+{
+    hold_t *hold = arg;
+    cake__resp_server_t *server = hold->server;
+    bool is_committed = hold->is_committed;
+    while (!cake__list_is_empty(&hold->clients)) {
+        cake__resp_client_t *client =
+            CAKE_CONTAINER_OF(cake__list_pop_front(&hold->clients), cake__resp_client_t, place);
+        if (result->err != 0)
+            take_back_answers(client, result->err);
+        client->owed.len = 0;
+        client->is_held = false;
+        cake__client_go_on(client);
+    }
+    cake__free(server->alloc, hold);
+    server->levels.holds--;
+    if (is_committed) {
+        cake__server_check_ended(server);
+        return;
+    }
+    server->levels.of_step = NULL;
+    cake__step_written(server, result->err);
+}
+
+static void on_written(const cake_result_t *result, void *server)
+{
+    cake__step_written(server, result->err);
+}
+
+int cake__level_write(cake__resp_server_t *server)
+{
+    cake__resp_db_t *db = server->step.db;
+    look_at_peers(db);
+    if (db->level == CAKE_NONE)
+        return cake__plan_write(&server->plan, CAKE_NONE, on_written, server);
+    hold_t *hold = cake__calloc(server->alloc, 1, sizeof *hold);
+    if (hold == NULL)
+        return CAKE_ENOMEM;
+    hold->server = server;
+    cake__list_init(&hold->clients);
+    int err = cake__plan_write(&server->plan, db->level, on_reached, hold);
+    if (err != 0) {
+        cake__free(server->alloc, hold);
+        return err;
+    }
+    server->levels.of_step = hold;
+    server->levels.holds++;
+    return 0;
+}
+
+void cake__levels_start(cake__resp_server_t *server)
+{
+    server->levels.witness = (cake__witness_t){on_committed, on_delivered, server};
+    server->store->witness = &server->levels.witness;
+}
+
+void cake__levels_free(cake__resp_server_t *server)
+{
+    if (server->levels.witness.arg != NULL)
+        server->store->witness = NULL;
+    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++) {
+        cake__receipts_t *receipts = &server->dbs[i].receipts;
+        for (size_t k = 0; k < receipts->count; k++)
+            cake__context_free(&receipts->all[k].dots);
+        cake__free(server->alloc, receipts->all);
+    }
+}
+
+const cake__command_t cake__level_commands[] = {
+    {"wait", run_wait, 3, CAKE__COMMAND_STATE, 0, 0, 0},
+    {NULL},
+};

@@ -1,0 +1,37 @@
+/* levels.h: what other nodes have of a client's writes.
+ *
+ * A step ends once its write is on this node. If the database has a level, the clients that have written are *held*
+ * until that is reached, and others go on. WAIT asks afterwards, by the dots that each replica has taken. */
+#ifndef CAKE_RESP_LEVELS_H
+#define CAKE_RESP_LEVELS_H
+
+#include "resp/clients/client.h"
+
+/* Of a database: what each peer is known to have of this node's writes. */
+typedef struct cake__receipts {
+    struct cake__receipt *all;
+    size_t count, capacity;
+    cake_dot_t last;   /* of the last step */
+    cake_dot_t former; /* the same, before the node began to write as another actor; seq 0: it has not */
+} cake__receipts_t;
+
+/* Of a server. */
+typedef struct cake__levels {
+    cake__witness_t witness;
+    struct cake__hold *of_step; /* NULL: its write waits for no level */
+    size_t holds;
+} cake__levels_t;
+
+void cake__levels_start(struct cake__resp_server *server);
+void cake__levels_free(struct cake__resp_server *server);
+
+/* In a step: its last answer, which begins there, holds only if the level is reached. */
+void cake__level_owe(cake__resp_client_t *client, size_t answer);
+void cake__level_owe_more(cake__resp_client_t *client, size_t was_len); /* its last answer has grown */
+
+int cake__level_write(struct cake__resp_server *server);  /* the plan; cake__step_written follows, unless it fails */
+void cake__level_note(cake__resp_client_t *client);       /* it has written in this step */
+bool cake__level_holds(cake__resp_client_t *client);      /* as it leaves the step */
+void cake__waits_check(struct cake__resp_server *server); /* between steps: replicas have got more */
+
+#endif

@@ -1,0 +1,240 @@
+/* Several commands at once. EXEC runs them within one step. Those that belong on the loop leave gaps in its answer, and
+ * run once the others are written. */
+#include "resp/clients/session.h"
+#include "resp/server.h"
+
+#define QUEUED_MAX (48u << 20) /* bytes */
+
+/* The words of a command that was queued; *at moves behind it. False: no memory. */
+static bool read_queued(cake__resp_client_t *client, cake__resp_request_t *request, size_t *at)
+{
+    static const cake__resp_limits_t limits = {1u << 20, UINT32_MAX, UINT32_MAX, false};
+    size_t used = 0;
+    int err =
+        cake__resp_read(request, &limits, cake__slice(client->queued.data + *at, client->queued.len - *at), &used);
+    *at += used;
+    return err == 0;
+}
+
+static void run_multi(cake__resp_call_t *call)
+{
+    cake__resp_client_t *client = call->client;
+    if (client->is_in_multi) {
+        cake__reply_error(&call->reply, "ERR MULTI calls can not be nested");
+        client->multi.is_refused = true;
+        return;
+    }
+    client->is_in_multi = true;
+    client->multi = (cake__multi_t){.from = client->queued.len, .selected = client->db, .db = CAKE__NO_DB};
+    cake__reply_ok(&call->reply);
+}
+
+/* The commands stay until cake__multi_finish, as the step may be taken back. */
+void cake__multi_end(cake__resp_client_t *client)
+{
+    client->is_in_multi = client->multi.writes = client->multi.drops = false;
+    client->unwatches = true;
+}
+
+static void run_discard(cake__resp_call_t *call)
+{
+    if (!call->client->is_in_multi) {
+        cake__reply_error(&call->reply, "ERR DISCARD without MULTI");
+        return;
+    }
+    cake__multi_end(call->client);
+    cake__reply_ok(&call->reply);
+}
+
+static const char *refusal_of(const cake__resp_client_t *client, const cake__listed_t *listed)
+{
+    const cake__multi_t *multi = &client->multi;
+    if (client->queued.len - multi->from > QUEUED_MAX)
+        return "a transaction may have 48 MiB of commands, and no more";
+    if (cake__needs_data(listed) && multi->db != CAKE__NO_DB &&
+        (multi->drops || (listed->flags & CAKE__COMMAND_DROPS) != 0))
+        return "FLUSHDB and FLUSHALL cannot be in one transaction with other commands on keys: send them before MULTI";
+    if (cake__needs_data(listed) && multi->db != CAKE__NO_DB && multi->db != cake__db_of(listed, multi->selected))
+        return "the keys of a transaction have to be in one database";
+    return NULL;
+}
+
+void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command)
+{
+    cake__resp_client_t *client = call->client;
+    cake__multi_t *multi = &client->multi;
+    const cake__listed_t *listed = cake__listed_find(&client->server->table, call->words[0]);
+    const cake__reply_t to = {.out = &client->queued, .version = 2};
+    const char *refusal = refusal_of(client, listed);
+    if (refusal != NULL)
+        cake__reply_error(&call->reply, "ERR %s", refusal);
+    if (refusal != NULL ||
+        (command->run == cake__run_select && !cake__word_db(call, call->words[1], &multi->selected))) {
+        multi->is_refused = true;
+        return;
+    }
+    multi->db = cake__needs_data(listed) ? cake__db_of(listed, multi->selected) : multi->db;
+    multi->writes |= cake__may_write(listed);
+    multi->drops |= (listed->flags & CAKE__COMMAND_DROPS) != 0;
+    multi->count++;
+    cake__reply_array(&to, call->count);
+    for (size_t i = 0; i < call->count; i++)
+        cake__reply_bulk(&to, call->words[i]);
+    cake__reply_status(&call->reply, "QUEUED");
+}
+
+static bool has_watched_changed(cake__resp_call_t *call)
+{
+    bool has_changed = call->client->has_changed;
+    CAKE_LIST_FOR_EACH(link, &call->client->interests.lists[CAKE__WATCHED])
+    {
+        const cake__interest_t *watched = cake__interest_of_client(link);
+        has_changed |= watched->expires_ms != 0 && watched->expires_ms <= call->plan->now_ms;
+    }
+    return has_changed;
+}
+
+static void run_queued(cake__resp_call_t *exec)
+{
+    cake__resp_client_t *client = exec->client;
+    cake__resp_request_t request = {.alloc = exec->plan->alloc};
+    for (size_t i = 0, at = client->multi.from; i < client->multi.count; i++) {
+        size_t from = at;
+        if (!read_queued(client, &request, &at)) {
+            cake__plan_fail(exec->plan, CAKE_ENOMEM);
+            break;
+        }
+        cake__resp_call_t call = cake__call_of(client, request.words, request.count);
+        const cake__command_t *command = cake__command_find(&client->server->table, request.words[0]);
+        size_t answer = client->out.len;
+        if ((command->flags & CAKE__COMMAND_STATE) != 0) {
+            cake__put_u64(&client->gaps, answer);
+            cake__put_u64(&client->gaps, from);
+        } else if (cake__command_admit(&call, command)) {
+            command->run(&call);
+            cake__plan_release(exec->plan);
+        }
+        cake__count_error(client->server, &client->out, answer);
+    }
+    cake__plan_fail(exec->plan, client->gaps.err);
+    client->gaps.err = 0;
+    cake__resp_free(&request);
+}
+
+void cake__multi_exec(cake__resp_call_t *call)
+{
+    cake__resp_client_t *client = call->client;
+    if (!client->is_in_multi) {
+        cake__reply_error(&call->reply, "ERR EXEC without MULTI");
+        return;
+    }
+    if (client->multi.is_refused || client->queued.err != 0) {
+        cake__reply_error(&call->reply, "EXECABORT Transaction discarded because of previous errors.");
+    } else if (has_watched_changed(call)) {
+        cake__reply_null_array(&call->reply);
+    } else {
+        cake__reply_array(&call->reply, client->multi.count);
+        run_queued(call);
+    }
+    cake__multi_end(client);
+}
+
+/* Each gap: its place in the answers, and that of its command in the queue. */
+static void fill_gaps(cake__resp_client_t *client)
+{
+    cake__resp_request_t request = {.alloc = client->server->alloc};
+    cake__reader_t gaps = cake__reader(client->gaps.data, client->gaps.len);
+    cake__buf_t answers = client->out;
+    size_t copied = 0;
+    bool is_answered = cake__load_le(client->gaps.data, 8) <= answers.len; /* else CLIENT REPLY has taken it */
+    cake__buf_init(&client->out, client->server->alloc);
+    client->out.err = answers.err;
+    client->is_in_multi = true; /* so that none of them waits */
+    while (cake__reader_left(&gaps) > 0 && client->out.err == 0) {
+        size_t place = (size_t)cake__get_u64(&gaps), at = (size_t)cake__get_u64(&gaps);
+        place = is_answered ? place : answers.len;
+        cake__put_bytes(&client->out, answers.data + copied, place - copied);
+        copied = place;
+        if (!read_queued(client, &request, &at)) {
+            client->out.err = CAKE_ENOMEM;
+            break;
+        }
+        cake__resp_call_t call = cake__call_of(client, request.words, request.count);
+        const cake__command_t *command = cake__command_find(&client->server->table, request.words[0]);
+        if (cake__command_admit(&call, command))
+            command->run(&call);
+    }
+    cake__put_bytes(&client->out, answers.data + copied, answers.len - copied);
+    client->out.len = is_answered ? client->out.len : cake__min_u64(client->out.len, answers.len);
+    cake__level_owe_more(client, answers.len);
+    client->is_in_multi = false;
+    cake__buf_free(&answers);
+    cake__buf_free(&client->gaps);
+    cake__resp_free(&request);
+}
+
+void cake__multi_finish(cake__resp_client_t *client)
+{
+    cake__buf_t *queued = &client->queued;
+    if (client->gaps.len > 0)
+        fill_gaps(client);
+    if (client->unwatches)
+        cake__unwatch(client);
+    if (!client->is_in_multi) {
+        cake__buf_free(queued);
+    } else if (client->multi.from > 0) {
+        queued->len -= client->multi.from;
+        memmove(queued->data, queued->data + client->multi.from, queued->len);
+        client->multi.from = 0;
+    }
+}
+
+/* ---- WATCH --------------------------------------------------------------------------------------------------------*/
+
+static void run_watch(cake__resp_call_t *call)
+{
+    cake__resp_client_t *client = call->client;
+    if (client->is_in_multi) {
+        cake__reply_error(&call->reply, "ERR WATCH inside MULTI is not allowed");
+        client->multi.is_refused = true;
+        return;
+    }
+    for (size_t i = 1; i < call->count && call->plan->err == 0; i++) {
+        if (cake__interest_find(client, CAKE__WATCHED, call->words[i], client->db) != NULL)
+            continue;
+        uint64_t expires_ms = 0;
+        bool is_there = cake__key_expires(call->plan, call->words[i], &expires_ms);
+        cake__interest_t *watched =
+            call->plan->err != 0 ? NULL : cake__interest_add(client, CAKE__WATCHED, call->words[i], client->db);
+        if (watched == NULL) {
+            cake__plan_fail(call->plan, CAKE_ENOMEM);
+            break;
+        }
+        watched->was_there = is_there;
+        watched->expires_ms = is_there ? expires_ms : 0;
+    }
+    cake__reply_ok(&call->reply);
+}
+
+void cake__unwatch(cake__resp_client_t *client)
+{
+    cake__interests_end(client, CAKE__WATCHED);
+    client->has_changed = client->unwatches = false;
+}
+
+static void run_unwatch(cake__resp_call_t *call)
+{
+    call->client->unwatches = true;
+    cake__reply_ok(&call->reply);
+}
+
+#define OWN (CAKE__COMMAND_NO_SCRIPT | CAKE__COMMAND_AT_ONCE)
+
+const cake__command_t cake__multi_commands[] = {
+    {"discard", run_discard, 1, OWN | CAKE__COMMAND_NO_DATA, 0, 0, 0},
+    {"exec", cake__multi_exec, 1, OWN | CAKE__COMMAND_NO_KEYS, 0, 0, 0},
+    {"multi", run_multi, 1, OWN | CAKE__COMMAND_NO_DATA, 0, 0, 0},
+    {"unwatch", run_unwatch, 1, CAKE__COMMAND_NO_SCRIPT | CAKE__COMMAND_NO_DATA, 0, 0, 0},
+    {"watch", run_watch, -2, OWN | CAKE__COMMAND_WATCHES | CAKE__COMMAND_EXCLUSIVE, 1, -1, 1},
+    {NULL},
+};

@@ -1,0 +1,219 @@
+#include "resp/clients/news.h"
+
+#include <stdio.h>
+
+#include "resp/clients/tracking.h"
+#include "resp/server.h"
+#include "store/documents/clearing.h"
+
+#define CHANGES_MAX  (64u << 20) /* bytes */
+#define CHANGES_KEPT (1u << 20)
+
+/* ---- events -------------------------------------------------------------------------------------------------------*/
+
+/* Each has the bit of its place. g: any key, $ l s h z: of that type, x: its time came, n: a new one; K, E: under the
+ * key's name, the event's. */
+static const char classes[] = "g$lshzxetdnKEm";
+#define ALL_CLASSES 0x3ffu /* that A stands for */
+
+static unsigned bit_of(char class)
+{
+    const char *at = class == '\0' ? NULL : strchr(classes, class);
+    return at == NULL ? 0 : 1u << (at - classes);
+}
+
+bool cake__events_read(cake_slice_t text, unsigned *events)
+{
+    *events = 0;
+    for (const char *at = text.data; at != (const char *)text.data + text.len; at++) {
+        if (*at != 'A' && bit_of(*at) == 0)
+            return false;
+        *events |= *at == 'A' ? ALL_CLASSES : bit_of(*at);
+    }
+    return true;
+}
+
+void cake__events_text(unsigned events, char out[CAKE__EVENTS_TEXT])
+{
+    if ((events & ALL_CLASSES) == ALL_CLASSES) {
+        *out++ = 'A';
+        events &= ~ALL_CLASSES;
+    }
+    for (const char *at = classes; *at != '\0'; at++)
+        if ((events & bit_of(*at)) != 0)
+            *out++ = *at;
+    *out = '\0';
+}
+
+static bool is_told(const cake__resp_server_t *server, char class)
+{
+    return server->events != 0 && (server->events & bit_of(class)) != 0 && cake__has_subscribers(server);
+}
+
+static void notify(cake__resp_server_t *server, unsigned db, const char *event, cake_slice_t key)
+{
+    char name[CAKE_KEY_MAX + 64];
+    cake__message_t message = {.kind = CAKE__CHANNEL, .is_event = true, .db = db, .key = key};
+    if ((server->events & bit_of('K')) != 0 && key.len <= CAKE_KEY_MAX) {
+        size_t len = (size_t)snprintf(name, sizeof name, "__keyspace@%u__:", db);
+        if (key.len > 0)
+            memcpy(name + len, key.data, key.len);
+        message.channel = cake__slice(name, len + key.len);
+        message.text = cake__slice_str(event);
+        cake__message_add(server, &message);
+    }
+    if ((server->events & bit_of('E')) != 0) {
+        message.channel = cake__slice(name, (size_t)snprintf(name, sizeof name, "__keyevent@%u__:%s", db, event));
+        message.text = key;
+        cake__message_add(server, &message);
+    }
+}
+
+bool cake__is_notified(const cake__resp_call_t *call, char class)
+{
+    return is_told(call->client->server, class);
+}
+
+void cake__notify(cake__resp_call_t *call, char class, const char *event, cake_slice_t key)
+{
+    if (cake__is_notified(call, class))
+        notify(call->client->server, call->client->db, event, key);
+}
+
+/* ---- noting -------------------------------------------------------------------------------------------------------*/
+
+/* What no command of this node has told. The first letter is the class. */
+enum { NO_EVENT, EXPIRED, DELETED, SET, PARTS };
+static const char *const events[] = {[EXPIRED] = "xexpired",
+                                     [DELETED] = "gdel",
+                                     [SET] = "$set",
+                                     [PARTS + 2 * CAKE__KEY_STRING] = "$incrby",
+                                     [PARTS + 2 * CAKE__KEY_HASH] = "hhset",
+                                     "hhdel",
+                                     [PARTS + 2 * CAKE__KEY_SET] = "ssadd",
+                                     "ssrem",
+                                     [PARTS + 2 * CAKE__KEY_SORTED] = "zzadd",
+                                     "zzrem",
+                                     [PARTS + 2 * CAKE__KEY_LIST + 1] = NULL};
+
+static unsigned event_of(const cake__resp_db_t *db, const cake_change_t *change, const cake__owner_t *owner)
+{
+    if (change->is_expired)
+        return owner->role == CAKE__ROLE_DOCUMENT || owner->role == CAKE__ROLE_LEASE ? EXPIRED : NO_EVENT;
+    if (change->is_local || change->timestamp < cake__cleared_below(db->keys.store, db->keys.name))
+        return NO_EVENT;
+    if (owner->role == CAKE__ROLE_DOCUMENT)
+        return change->is_delete ? DELETED : SET;
+    return owner->role == CAKE__ROLE_PART ? PARTS + 2u * owner->kind + change->is_delete : NO_EVENT;
+}
+
+/* A step that reads may be adding interests just now. */
+static bool may_matter(const cake__resp_server_t *server)
+{
+    const size_t *counts = server->interests.counts;
+    return server->step.is_reading || (server->events != 0 && cake__has_subscribers(server)) ||
+           counts[CAKE__WATCHED] + counts[CAKE__AWAITED] + counts[CAKE__TRACKER] > 0;
+}
+
+void cake__news_note(void *arg, const cake_change_t *change)
+{
+    cake__resp_db_t *db = arg;
+    cake__resp_server_t *server = db->server;
+    const cake__step_t *step = &server->step;
+    cake__buf_t *changes = &server->news.changes;
+    cake__owner_t owner;
+    cake__db_changed(&db->keys, change, step->is_reading);
+    if (!may_matter(server) || !cake__owner_of(change->key, &owner))
+        return;
+    bool is_authors = change->is_local && !step->is_reading && step->writers == 1 && step->db == db &&
+                      step->writer->tracking.skips_own && cake__map_get(&server->plan.by_key, change->key) != NULL;
+    cake__put_u8(changes, (uint8_t)(db - server->dbs));
+    cake__put_u8(changes, (uint8_t)(server->events == 0 ? NO_EVENT : event_of(db, change, &owner)));
+    cake__put_u8(changes, (uint8_t)((change->is_delete || owner.role == CAKE__ROLE_WIPE) | is_authors << 1));
+    cake__put_string(changes, owner.key);
+    cake__step_want(server);
+}
+
+bool cake__changed_next(cake__reader_t *changes, cake__changed_t *out)
+{
+    out->db = cake__get_u8(changes);
+    out->event = cake__get_u8(changes);
+    unsigned bits = cake__get_u8(changes);
+    out->is_delete = (bits & 1) != 0;
+    out->is_authors = (bits & 2) != 0;
+    out->key = cake__get_string(changes, CAKE_KEY_MAX);
+    return changes->err == 0;
+}
+
+void cake__news_init(cake__news_t *news, const cake_alloc_t *alloc)
+{
+    cake__buf_init(&news->changes, alloc);
+    news->changes.max = CHANGES_MAX;
+}
+
+/* ---- telling ------------------------------------------------------------------------------------------------------*/
+
+/* Of a key that is watched or waited for. dbs: a bit for each. To delete what was not there changes nothing. */
+static void touch(cake__topic_t *topic, uint32_t dbs, bool is_delete)
+{
+    if (topic == NULL)
+        return;
+    CAKE_LIST_FOR_EACH(link, &topic->interests)
+    {
+        const cake__interest_t *interest = cake__interest_of_topic(link);
+        if ((dbs >> interest->db & 1) == 0)
+            continue;
+        if (topic->kind == CAKE__WATCHED)
+            interest->client->has_changed |= interest->was_there || !is_delete;
+        else if (!is_delete)
+            cake__client_wake(interest->client);
+    }
+}
+
+static void touch_all(cake__resp_server_t *server, uint32_t dbs, bool is_delete)
+{
+    for (cake__interest_kind_t kind = CAKE__WATCHED; kind <= CAKE__AWAITED; kind++) {
+        CAKE_LIST_FOR_EACH(link, &server->interests.topics[kind])
+        touch(cake__topic_at(link), dbs, is_delete);
+    }
+    cake__invalidate_all(server);
+}
+
+static void tell_changes(cake__resp_server_t *server, cake_slice_t changes)
+{
+    cake__reader_t reader = cake__reader(changes.data, changes.len);
+    cake__changed_t changed, last = {.event = NO_EVENT};
+    while (cake__changed_next(&reader, &changed)) {
+        const char *event = events[changed.event];
+        for (cake__interest_kind_t kind = CAKE__WATCHED; kind <= CAKE__AWAITED; kind++)
+            touch(cake__topic_find(&server->interests, kind, changed.key), 1u << changed.db, changed.is_delete);
+        cake__invalidate(server, changed.key, changed.is_authors ? server->step.writer : NULL);
+        bool is_same = changed.event == last.event && changed.db == last.db && cake__slice_equal(changed.key, last.key);
+        if (event != NULL && !is_same && is_told(server, event[0]))
+            notify(server, changed.db, event + 1, changed.key);
+        last = changed;
+    }
+    cake__invalidate_prefixes(server, changes);
+    cake__messages_send(server);
+}
+
+void cake__news_tell(cake__resp_server_t *server)
+{
+    cake__news_t *news = &server->news;
+    if (news->dropped != 0)
+        touch_all(server, news->dropped, true);
+    if (news->changes.err != 0)
+        touch_all(server, UINT32_MAX, false);
+    if (news->changes.len > 0)
+        tell_changes(server, cake__buf_slice(&news->changes));
+    if (news->has_receipts)
+        cake__waits_check(server);
+    cake__tracking_trim(server);
+    if (news->changes.capacity > CHANGES_KEPT) {
+        cake__buf_free(&news->changes);
+        cake__news_init(news, server->alloc);
+    }
+    cake__buf_clear(&news->changes);
+    news->dropped = 0;
+    news->has_receipts = false;
+}

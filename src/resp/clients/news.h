@@ -1,0 +1,38 @@
+/* news.h: changes of keys, wherever they were made, for who watches, waits for or caches them; and keyspace events.
+ *
+ *      the store's watch ──▶ noted, at any time ──▶ told, between steps
+ *
+ * Commands of this node name their own events. Of other nodes only the records are known, so their events say what has
+ * become of a key: set, del, hset, hdel, sadd, srem, zadd, zrem, incrby; of lists, nothing. */
+#ifndef CAKE_RESP_NEWS_H
+#define CAKE_RESP_NEWS_H
+
+#include "resp/clients/client.h"
+
+#define CAKE__EVENTS_TEXT 20u
+
+typedef struct cake__news {
+    cake__buf_t changes; /* with an error: some are lost, so all keys count as changed */
+    uint32_t dropped;    /* a bit for each database */
+    bool has_receipts;   /* replicas have got more */
+} cake__news_t;
+
+typedef struct cake__changed {
+    cake_slice_t key;
+    unsigned db, event;
+    bool is_delete, is_authors; /* is_authors: the step's only writer has made it */
+} cake__changed_t;
+
+bool cake__changed_next(cake__reader_t *changes, cake__changed_t *out);
+
+void cake__news_init(cake__news_t *news, const cake_alloc_t *alloc);
+void cake__news_note(void *db, const cake_change_t *change);
+void cake__news_tell(struct cake__resp_server *server);
+
+/* Tells of a change of a key, if somebody has asked for that (CONFIG SET notify-keyspace-events). class: as there. */
+void cake__notify(cake__resp_call_t *call, char class, const char *event, cake_slice_t key);
+bool cake__is_notified(const cake__resp_call_t *call, char class);
+bool cake__events_read(cake_slice_t classes, unsigned *events); /* false: there is no such one */
+void cake__events_text(unsigned events, char out[CAKE__EVENTS_TEXT]);
+
+#endif

@@ -1,0 +1,238 @@
+#include "resp/clients/relay.h"
+
+#include "resp/server.h"
+#include "store/replicas/features.h"
+#include "store/replicas/peers.h"
+
+#define SERVICE    "datacake.redis"
+#define VERSION    1u
+#define HEAD_BYTES 19u
+#define QUEUED_MAX (8u << 20) /* bytes for one node, or from all: further messages are lost */
+#define QUIET_MS   1000u
+#define CALL_MS    5000u
+
+typedef struct line {
+    cake__list_t link;
+    cake__resp_server_t *server;
+    uint16_t node_id;
+    cake__buf_t queued;
+    uint64_t queued_count, sent_count;
+    bool is_due;           /* a call, even without messages */
+    cake__outcall_t *call; /* NULL: none is under way */
+    bool has_called;       /* the node, since ours began: its answer may be out of date */
+    uint64_t quiet_until_ns;
+    uint64_t heard_run, heard_number;
+} line_t;
+
+static line_t *line_to(cake__resp_server_t *server, uint16_t node_id) /* NULL: no memory */
+{
+    CAKE_LIST_FOR_EACH(link, &server->relay.lines)
+    if (CAKE_CONTAINER_OF(link, line_t, link)->node_id == node_id)
+        return CAKE_CONTAINER_OF(link, line_t, link);
+    line_t *line = cake__calloc(server->alloc, 1, sizeof *line);
+    if (line == NULL)
+        return NULL;
+    line->server = server;
+    line->node_id = node_id;
+    cake__buf_init(&line->queued, server->alloc);
+    cake__list_init(&line->link);
+    cake__list_push_back(&server->relay.lines, &line->link);
+    return line;
+}
+
+/* ---- sending ------------------------------------------------------------------------------------------------------*/
+
+static void flush_later(cake__resp_server_t *server)
+{
+    server->store->env->ops->defer(server->store->env, &server->relay.flush);
+}
+
+static void on_answer(cake_reply_t *reply, void *arg)
+{
+    line_t *line = arg;
+    cake__resp_server_t *server = line->server;
+    int err = cake_reply_err(reply);
+    const cake_slice_t body = cake_reply_body(reply);
+    bool has_nobody = err == CAKE_EUNAVAILABLE || (err == 0 && body.len == 1 && *(const uint8_t *)body.data == 0);
+    if (has_nobody && !line->has_called)
+        line->quiet_until_ns = cake__deadline_ns(server->store->env, QUIET_MS);
+    server->relay.lost += err != 0 && !has_nobody ? line->sent_count : 0;
+    line->call = NULL;
+    server->relay.calls--;
+    cake_reply_free(reply);
+    if (line->is_due)
+        flush_later(server);
+    cake__server_check_ended(server);
+}
+
+static void call(line_t *line)
+{
+    cake__resp_server_t *server = line->server;
+    uint8_t head[HEAD_BYTES] = {VERSION};
+    cake__store_le(head + 1, cake_node_id(server->store->node), 2);
+    cake__store_le(head + 3, server->relay.run, 8);
+    cake__store_le(head + 11, ++server->relay.number, 8);
+    const cake_slice_t parts[] = {cake__slice(head, sizeof head), cake__buf_slice(&line->queued)};
+    int err = cake__store_call_path(server->store, line->node_id, "/" SERVICE "/publish", parts,
+                                    line->queued.len > 0 ? 2 : 1, CALL_MS, on_answer, line, &line->call);
+    server->relay.calls += err == 0;
+    *(err == 0 ? &server->relay.sent : &server->relay.lost) += line->queued_count;
+    line->sent_count = line->queued_count;
+    line->queued_count = 0;
+    line->is_due = line->has_called = false;
+    cake__buf_free(&line->queued);
+}
+
+static void flush(void *arg)
+{
+    cake__resp_server_t *server = arg;
+    CAKE_LIST_FOR_EACH(link, &server->relay.lines)
+    {
+        line_t *line = CAKE_CONTAINER_OF(link, line_t, link);
+        if (line->is_due && line->call == NULL && server->ended == NULL)
+            call(line);
+    }
+}
+
+static void enqueue(line_t *line, const cake__message_t *message)
+{
+    cake__buf_t *queued = &line->queued;
+    size_t len = queued->len;
+    if (len < QUEUED_MAX) {
+        cake__put_u8(queued, message->kind == CAKE__SHARD);
+        cake__put_string(queued, message->channel);
+        cake__put_string(queued, message->text);
+    }
+    queued->len = queued->err == 0 ? queued->len : len;
+    queued->err = 0;
+    *(queued->len > len ? &line->queued_count : &line->server->relay.lost) += 1;
+}
+
+/* message NULL: a call, whether they have subscribers or not. Nodes of version 0.1.0 have no clients of Redis. */
+static void send_to_all(cake__resp_server_t *server, const cake__message_t *message)
+{
+    CAKE_LIST_FOR_EACH(link, &server->store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        bool may_have_some = cake__peer_is_there(peer) && cake__peer_understands(peer, CAKE__FEATURE_TELLS);
+        line_t *line = may_have_some ? line_to(server, peer->node_id) : NULL;
+        if (line == NULL || (message != NULL && server->step.now_ns < line->quiet_until_ns))
+            continue;
+        if (message != NULL)
+            enqueue(line, message);
+        line->is_due = true;
+        flush_later(server);
+    }
+}
+
+void cake__relay_add(cake__resp_server_t *server, const cake__message_t *message)
+{
+    send_to_all(server, message);
+}
+
+void cake__relay_listen(cake__resp_server_t *server)
+{
+    send_to_all(server, NULL);
+}
+
+/* ---- hearing ------------------------------------------------------------------------------------------------------*/
+
+static bool read_message(cake__reader_t *reader, cake__message_t *out)
+{
+    *out = (cake__message_t){.kind = cake__get_u8(reader) != 0 ? CAKE__SHARD : CAKE__CHANNEL};
+    out->channel = cake__get_string(reader, SIZE_MAX);
+    out->text = cake__get_string(reader, SIZE_MAX);
+    return reader->err == 0;
+}
+
+/* A call that its sender has given up may come after the next one. */
+static int hear(cake__resp_server_t *server, cake_slice_t body)
+{
+    cake__reader_t reader = cake__reader(body.data, body.len);
+    cake__buf_t *heard = &server->relay.heard;
+    cake__message_t message;
+    if (cake__get_u8(&reader) != VERSION)
+        return CAKE_EVERSION;
+    uint16_t node_id = cake__get_u16(&reader);
+    uint64_t run = cake__get_u64(&reader), number = cake__get_u64(&reader);
+    while (cake__reader_left(&reader) > 0)
+        (void)read_message(&reader, &message);
+    line_t *line = reader.err != 0 ? NULL : line_to(server, node_id);
+    if (line == NULL)
+        return reader.err != 0 ? CAKE_EPARSE : CAKE_ENOMEM;
+    if ((run == line->heard_run && number <= line->heard_number) || heard->len >= QUEUED_MAX)
+        return CAKE_EBUSY;
+    line->heard_run = run;
+    line->heard_number = number;
+    if (body.len == HEAD_BYTES) {
+        line->has_called = true;
+        line->quiet_until_ns = 0;
+    }
+    cake__put_bytes(heard, (const uint8_t *)body.data + HEAD_BYTES, body.len - HEAD_BYTES);
+    int err = heard->err;
+    heard->err = 0;
+    cake__step_want(server);
+    return err;
+}
+
+static void on_call(cake_rpc_call_t *call, void *arg)
+{
+    int err = hear(arg, cake_rpc_body(call));
+    const uint8_t has_some = cake__has_subscribers(arg);
+    (void)(err != 0 ? cake_rpc_fail(call, err, NULL) : cake_rpc_reply(call, &has_some, 1));
+}
+
+void cake__relay_tell(cake__resp_server_t *server)
+{
+    cake__reader_t reader = cake__reader(server->relay.heard.data, server->relay.heard.len);
+    cake__message_t message;
+    while (read_message(&reader, &message))
+        cake__message_tell(server, &message);
+    cake__buf_free(&server->relay.heard);
+}
+
+/* ---- beginning and end --------------------------------------------------------------------------------------------*/
+
+void cake__relay_init(cake__resp_server_t *server)
+{
+    cake__list_init(&server->relay.lines);
+    cake__buf_init(&server->relay.heard, server->alloc);
+    server->relay.flush = CAKE_DEFERRED_INIT(flush, server);
+    server->relay.run = cake__draw_u64(server->store->env);
+}
+
+/* Closing goes on in a later turn: this may be called within cake__relay_stop. */
+static void on_removed(void *arg)
+{
+    cake__resp_server_t *server = arg;
+    server->relay.is_serving = false;
+    cake__step_want(server);
+}
+
+int cake__relay_start(cake__resp_server_t *server)
+{
+    static const cake_rpc_method_t methods[] = {{"publish", on_call, 0}};
+    const cake_rpc_service_t service = {SERVICE, methods, CAKE_COUNT_OF(methods), server, on_removed};
+    int err = cake_node_add_service(server->store->node, &service);
+    server->relay.is_serving = err == 0;
+    return err;
+}
+
+void cake__relay_stop(cake__resp_server_t *server)
+{
+    CAKE_LIST_FOR_EACH(link, &server->relay.lines)
+    if (CAKE_CONTAINER_OF(link, line_t, link)->call != NULL)
+        cake_call_cancel(CAKE_CONTAINER_OF(link, line_t, link)->call->call);
+    if (cake_node_remove_service(server->store->node, SERVICE) != 0)
+        on_removed(server);
+}
+
+void cake__relay_free(cake__resp_server_t *server)
+{
+    while (!cake__list_is_empty(&server->relay.lines)) {
+        line_t *line = CAKE_CONTAINER_OF(cake__list_pop_front(&server->relay.lines), line_t, link);
+        cake__buf_free(&line->queued);
+        cake__free(server->alloc, line);
+    }
+    cake__buf_free(&server->relay.heard);
+}

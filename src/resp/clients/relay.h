@@ -1,0 +1,33 @@
+/* relay.h: what is published, on its way to the other nodes: at most once, and in order.
+ *
+ *      a call       version 1, the sender's id u16, its run u64, a number u64; each message: is_shard u8, channel, text
+ *      its answer   whether there are subscribers, u8
+ *
+ * One call to a node is under way at a time; meanwhile messages gather. A node without subscribers is left out for a
+ * second, or until it calls: it does so, without messages, when it gets its first one. */
+#ifndef CAKE_RESP_RELAY_H
+#define CAKE_RESP_RELAY_H
+
+#include "resp/clients/channels.h"
+
+typedef struct cake__relay {
+    cake__list_t lines; /* to other nodes */
+    cake__buf_t heard;  /* messages that wait for the end of a step */
+    cake_deferred_t flush;
+    uint64_t run, number; /* of the last call */
+    uint64_t sent, lost;  /* messages, for each node */
+    size_t calls;
+    bool is_serving;
+} cake__relay_t;
+
+void cake__relay_init(struct cake__resp_server *server);
+int cake__relay_start(struct cake__resp_server *server);
+void cake__relay_stop(struct cake__resp_server *server); /* it has ended when it neither serves nor has calls */
+void cake__relay_free(struct cake__resp_server *server);
+
+/* ---- between steps ---- */
+void cake__relay_add(struct cake__resp_server *server, const cake__message_t *message);
+void cake__relay_listen(struct cake__resp_server *server); /* this node gets its first subscriber */
+void cake__relay_tell(struct cake__resp_server *server);   /* what was heard */
+
+#endif

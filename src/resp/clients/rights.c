@@ -1,0 +1,311 @@
+#include "resp/clients/rights.h"
+
+#include "resp/clients/session.h"
+#include "resp/clients/tracking.h"
+#include "resp/scripts/script.h"
+
+#define NO_KEY cake__slice("", 0)
+
+static bool may(const cake__resp_client_t *client, unsigned rights, unsigned db, cake_slice_t key)
+{
+    if (client->server->users == NULL)
+        return true;
+    const char *keyspace = db == CAKE__NO_DB ? NULL : client->server->dbs[db].keys.keyspace;
+    return client->user != NULL && cake_user_may(client->user, rights, keyspace, key);
+}
+
+bool cake__may_read(const cake__resp_client_t *client, unsigned db, cake_slice_t key)
+{
+    return may(client, CAKE_MAY_READ, db, key);
+}
+
+static bool refuse_command(cake__resp_call_t *call)
+{
+    const cake__resp_client_t *client = call->client;
+    const char *part = client->last_subcommand;
+    cake__reply_error(&call->reply, "NOPERM User %s has no permissions to run the '%s%s%s' command",
+                      cake__user_name(client), cake__command_find(&client->server->table, call->words[0])->name,
+                      part == NULL ? "" : "|", part == NULL ? "" : part);
+    return false;
+}
+
+bool cake__is_admin(cake__resp_call_t *call)
+{
+    return may(call->client, CAKE_MAY_ADMIN, CAKE__NO_DB, NO_KEY) || refuse_command(call);
+}
+
+/* What all that fits a pattern begins with. */
+static cake_slice_t beginning_of(cake_slice_t pattern)
+{
+    size_t len = 0;
+    while (len < pattern.len && strchr("*?[\\", ((const char *)pattern.data)[len]) == NULL)
+        len++;
+    return cake__slice(pattern.data, len);
+}
+
+bool cake__may_use_channel(cake__resp_call_t *call, unsigned rights, cake_slice_t name, bool is_pattern)
+{
+    if (may(call->client, rights, call->client->db, is_pattern ? beginning_of(name) : name))
+        return true;
+    cake__reply_error(&call->reply, "NOPERM User %s has no permissions to access the '%.*s' channel",
+                      cake__user_name(call->client), CAKE__QUOTED(name));
+    return false;
+}
+
+/* ---- commands -----------------------------------------------------------------------------------------------------*/
+
+/* Of a command that names no keys: what all begin with that it may tell or change. */
+static cake_slice_t reach_of(const cake__resp_call_t *call)
+{
+    cake_slice_t pattern = cake__word_is(call->words[0], "keys") ? call->words[1] : NO_KEY;
+    for (size_t i = 2; cake__word_is(call->words[0], "scan") && i + 1 < call->count; i += 2)
+        pattern = cake__word_is(call->words[i], "match") ? call->words[i + 1] : pattern;
+    return beginning_of(pattern);
+}
+
+static unsigned rights_of(const cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    bool is_blind = (listed->flags & CAKE__COMMAND_BLIND) != 0;
+    for (size_t i = 3; i < call->count && cake__word_is(call->words[0], "set"); i++)
+        is_blind &= cake__word_is(call->words[i], "ex") || cake__word_is(call->words[i - 1], "ex") ||
+                    cake__word_is(call->words[i], "px") || cake__word_is(call->words[i - 1], "px");
+    if ((listed->flags & CAKE__COMMAND_WRITES) == 0)
+        return CAKE_MAY_READ;
+    return is_blind ? CAKE_MAY_WRITE : CAKE_MAY_WRITE | CAKE_MAY_READ;
+}
+
+static bool may_use_keys(cake__resp_call_t *call, const cake__listed_t *listed, unsigned db)
+{
+    const cake__resp_client_t *client = call->client;
+    const cake__command_t *command = listed->command;
+    unsigned rights = rights_of(call, listed);
+    bool stores = (listed->flags & CAKE__COMMAND_STORES) != 0;
+    if ((cake_user_rights(client->user) & rights) != rights)
+        return refuse_command(call);
+    if (command->first == 0 || (listed->flags & CAKE__COMMAND_ANY_KEY) != 0) {
+        bool is_all = cake__word_is(call->words[0], "flushall");
+        return may(client, rights, is_all ? CAKE__NO_DB : db, reach_of(call)) || refuse_command(call);
+    }
+    for (size_t at = 0; (at = cake__command_key(command, call->words, call->count, at)) != 0;) {
+        if (!may(client, rights, db, call->words[at])) {
+            cake__reply_error(&call->reply, "NOPERM User %s has no permissions to access the '%.*s' key",
+                              cake__user_name(client), CAKE__QUOTED(call->words[at]));
+            return false;
+        }
+        rights = stores ? CAKE_MAY_READ : rights;
+    }
+    return true;
+}
+
+/* Functions are those of all users. */
+static bool changes_for_all(const cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    if (listed->command->run == cake__command_function)
+        return !cake__word_is(call->words[1], "list") && !cake__word_is(call->words[1], "stats");
+    return (listed->flags & CAKE__COMMAND_ADMIN) != 0;
+}
+
+bool cake__has_rights(cake__resp_call_t *call, const cake__listed_t *listed, unsigned db)
+{
+    if ((listed->flags & CAKE__COMMAND_OPEN) != 0)
+        return true;
+    if (call->client->user == NULL) {
+        cake__reply_error(&call->reply, "NOAUTH Authentication required.");
+        return false;
+    }
+    if (changes_for_all(call, listed))
+        return cake__is_admin(call);
+    return !cake__needs_data(listed) || (listed->flags & CAKE__COMMAND_NO_KEYS) != 0 || may_use_keys(call, listed, db);
+}
+
+/* ---- users --------------------------------------------------------------------------------------------------------*/
+
+bool cake__login(cake__resp_call_t *call, cake_slice_t name, cake_slice_t password)
+{
+    const cake_users_t *users = call->client->server->users;
+    const cake_user_t *user = NULL;
+    int err = users != NULL                                         ? cake_users_login(users, name, password, &user)
+              : cake__slice_equal(name, cake__slice_str("default")) ? 0
+                                                                    : CAKE_EUNAUTHENTICATED;
+    if (err == CAKE_EUNAUTHENTICATED)
+        cake__reply_error(&call->reply, "WRONGPASS invalid username-password pair or user is disabled.");
+    else if (err != 0)
+        cake__reply_failure(&call->reply, err, NULL);
+    else
+        call->client->user = user;
+    return err == 0;
+}
+
+static bool may_stay(cake__resp_client_t *client)
+{
+    bool stays = client->interests.counts[CAKE__MONITOR] == 0 || may(client, CAKE_MAY_ADMIN, CAKE__NO_DB, NO_KEY);
+    for (cake__interest_kind_t kind = CAKE__CHANNEL; kind <= CAKE__SHARD; kind++) {
+        CAKE_LIST_FOR_EACH(link, &client->interests.lists[kind])
+        {
+            cake_slice_t name = cake__interest_of_client(link)->topic->name;
+            stays &= cake__slice_equal(name, cake__slice_str(CAKE__INVALIDATIONS)) ||
+                     may(client, CAKE_MAY_READ, client->db, kind == CAKE__PATTERN ? beginning_of(name) : name);
+        }
+    }
+    return stays;
+}
+
+/* A connection ends if its user is gone, or may no longer hear what it has subscribed to. */
+void cake__users_renew(cake__resp_server_t *server)
+{
+    cake_users_t *old = server->users;
+    if (server->next_users == NULL)
+        return;
+    server->users = server->next_users;
+    server->next_users = NULL;
+    CAKE_LIST_FOR_EACH(link, &server->clients)
+    {
+        cake__resp_client_t *client = CAKE_CONTAINER_OF(link, cake__resp_client_t, link);
+        bool was_known = client->user != NULL;
+        client->user = was_known ? cake_users_renew(server->users, client->user) : NULL;
+        if ((was_known && client->user == NULL) || !may_stay(client))
+            cake__client_close(client);
+    }
+    cake_users_release(old);
+}
+
+static void run_auth(cake__resp_call_t *call)
+{
+    if (call->count > 3)
+        cake__syntax_error(call);
+    else if (call->count == 2 && call->client->server->users == NULL)
+        cake__reply_error(&call->reply, "ERR AUTH <password> called without any password configured for the default "
+                                        "user. Are you sure your configuration is correct?");
+    else if (cake__login(call, call->count == 2 ? cake__slice_str("default") : call->words[1],
+                         call->words[call->count - 1]))
+        cake__reply_ok(&call->reply);
+}
+
+/* ---- ACL: users in the words of Redis. NULL stands for the one there is without a file. ---------------------------*/
+
+static const char *commands_of(const cake_user_t *user)
+{
+    unsigned rights = user == NULL ? CAKE_MAY_ADMIN : cake_user_rights(user);
+    if ((rights & CAKE_MAY_ADMIN) != 0)
+        return "+@all";
+    if ((rights & CAKE_MAY_WRITE) == 0)
+        return "+@all -@admin -@write";
+    return (rights & CAKE_MAY_READ) != 0 ? "+@all -@admin" : "+@all -@admin -@read";
+}
+
+static void put_patterns(cake__buf_t *text, const cake_user_t *user, const char *sign)
+{
+    for (size_t i = 0; i == 0 || (user != NULL && cake_user_prefix(user, i).len > 0); i++) {
+        const cake_slice_t prefix = user == NULL ? NO_KEY : cake_user_prefix(user, i);
+        cake__put_text(text, "%s%s", i == 0 ? "" : " ", sign);
+        cake__put_bytes(text, prefix.data, prefix.len);
+        cake__put_u8(text, '*');
+    }
+}
+
+static void list_users(cake__resp_call_t *call)
+{
+    const cake_users_t *users = call->client->server->users;
+    size_t count = users == NULL ? 1 : cake_users_count(users);
+    cake__buf_t text;
+    cake__buf_init(&text, call->plan->alloc);
+    cake__reply_array(&call->reply, count);
+    for (size_t i = 0; i < count; i++) {
+        const cake_user_t *user = users == NULL ? NULL : cake_users_at(users, i);
+        const char *name = user == NULL ? "default" : cake_user_name(user);
+        if (cake__word_is(call->words[1], "users")) {
+            cake__reply_text(&call->reply, name);
+            continue;
+        }
+        cake__put_text(&text, "user %s on %s", name, user == NULL ? "nopass " : "");
+        put_patterns(&text, user, "~");
+        cake__put_u8(&text, ' ');
+        put_patterns(&text, user, "&");
+        cake__put_text(&text, " %s", commands_of(user));
+        cake__reply_made(&call->reply, &text);
+    }
+}
+
+static void get_user(cake__resp_call_t *call)
+{
+    const cake_users_t *users = call->client->server->users;
+    const cake_user_t *user = users == NULL ? NULL : cake_users_find(users, call->words[2]);
+    const cake__reply_t *reply = &call->reply;
+    cake__buf_t text;
+    if (user == NULL && (users != NULL || !cake__slice_equal(call->words[2], cake__slice_str("default")))) {
+        cake__reply_null(reply);
+        return;
+    }
+    cake__buf_init(&text, call->plan->alloc);
+    cake__reply_map(reply, 6);
+    cake__reply_text(reply, "flags");
+    cake__reply_set(reply, user == NULL ? 2 : 1);
+    cake__reply_text(reply, "on");
+    if (user == NULL)
+        cake__reply_text(reply, "nopass");
+    cake__reply_text(reply, "passwords");
+    cake__reply_array(reply, 0);
+    cake__reply_pair(reply, "commands", commands_of(user));
+    for (int i = 0; i < 2; i++) {
+        cake__reply_text(reply, i == 0 ? "keys" : "channels");
+        put_patterns(&text, user, i == 0 ? "~" : "&");
+        cake__reply_made(reply, &text);
+    }
+    cake__reply_text(reply, "selectors");
+    cake__reply_array(reply, 0);
+}
+
+bool cake__is_of_category(const cake__listed_t *listed, cake_slice_t category)
+{
+    if (cake__word_is(category, "admin"))
+        return (listed->flags & CAKE__COMMAND_ADMIN) != 0;
+    if (cake__word_is(category, "write"))
+        return (listed->flags & CAKE__COMMAND_WRITES) != 0;
+    return cake__word_is(category, "read") && cake__needs_data(listed) &&
+           (listed->flags & (CAKE__COMMAND_WRITES | CAKE__COMMAND_NO_KEYS | CAKE__COMMAND_WATCHES)) == 0;
+}
+
+static void list_categories(cake__resp_call_t *call)
+{
+    static const char *const names[] = {"read", "write", "admin"};
+    bool is_known = false;
+    if (call->count == 2)
+        cake__reply_array(&call->reply, CAKE_COUNT_OF(names));
+    for (size_t i = 0; i < CAKE_COUNT_OF(names); i++) {
+        if (call->count == 2)
+            cake__reply_text(&call->reply, names[i]);
+        is_known |= call->count == 3 && cake__word_is(call->words[2], names[i]);
+    }
+    if (is_known)
+        cake__reply_names(call, cake__is_of_category, call->words[2]);
+    else if (call->count > 2)
+        cake__reply_error(&call->reply, "ERR Unknown category '%.*s'", CAKE__QUOTED(call->words[2]));
+}
+
+static void who_am_i(cake__resp_call_t *call)
+{
+    cake__reply_text(&call->reply, cake__user_name(call->client));
+}
+
+static void refuse_change(cake__resp_call_t *call)
+{
+    cake__reply_error(&call->reply, "ERR users are those of the file --users: change it by `datacake user`, and send "
+                                    "the server SIGHUP");
+}
+
+static void run_acl(cake__resp_call_t *call)
+{
+    static const cake__subcommand_t rows[] = {
+        {"cat", list_categories, -2, false},  {"deluser", refuse_change, -3, true},
+        {"getuser", get_user, 3, true},       {"list", list_users, 2, true},
+        {"setuser", refuse_change, -3, true}, {"users", list_users, 2, true},
+        {"whoami", who_am_i, 2, false},       {NULL},
+    };
+    cake__run_subcommand(call, "acl", rows);
+}
+
+const cake__command_t cake__rights_commands[] = {
+    {"acl", run_acl, -2, CAKE__COMMAND_STATE | CAKE__COMMAND_SECRET, 0, 0, 0},
+    {"auth", run_auth, -2, CAKE__COMMAND_STATE | CAKE__COMMAND_OPEN | CAKE__COMMAND_SECRET, 0, 0, 0},
+    {NULL},
+};

@@ -1,0 +1,179 @@
+/* Commands about the connection that sends them; and FLUSHDB, which is a kind of step. */
+#include "resp/clients/session.h"
+
+#include "resp/clients/rights.h"
+
+void cake__run_ok(cake__resp_call_t *call)
+{
+    cake__reply_ok(&call->reply);
+}
+
+static void run_ping(cake__resp_call_t *call)
+{
+    if (call->count > 2) {
+        cake__reply_error(&call->reply, "ERR wrong number of arguments for 'ping' command");
+    } else if (call->reply.version < 3 && cake__subscriptions(call->client) > 0) {
+        cake__reply_array(&call->reply, 2);
+        cake__reply_text(&call->reply, "pong");
+        cake__reply_bulk(&call->reply, call->count == 2 ? call->words[1] : cake__slice("", 0));
+    } else if (call->count == 2) {
+        cake__reply_bulk(&call->reply, call->words[1]);
+    } else {
+        cake__reply_status(&call->reply, "PONG");
+    }
+}
+
+static void run_echo(cake__resp_call_t *call)
+{
+    cake__reply_bulk(&call->reply, call->words[1]);
+}
+
+static void run_time(cake__resp_call_t *call)
+{
+    cake__reply_array(&call->reply, 2);
+    cake__reply_digits(&call->reply, call->plan->now_ms / 1000);
+    cake__reply_digits(&call->reply, call->plan->now_ms % 1000 * 1000);
+}
+
+static void run_quit(cake__resp_call_t *call)
+{
+    cake__reply_ok(&call->reply);
+    call->client->ends = true;
+}
+
+static void run_reset(cake__resp_call_t *call)
+{
+    cake__client_reset(call->client);
+    cake__reply_status(&call->reply, "RESET");
+}
+
+bool cake__word_db(cake__resp_call_t *call, cake_slice_t word, unsigned *db)
+{
+    const cake__resp_client_t *client = call->client;
+    int64_t number;
+    if (!cake__word_integer(call, word, &number))
+        return false;
+    if (number < 0 || number >= CAKE_REDIS_DBS_MAX || !client->server->dbs[number].is_there) {
+        cake__reply_error(&call->reply, "ERR DB index is out of range");
+        return false;
+    }
+    if (client->user != NULL && !cake_user_has_keyspace(client->user, client->server->dbs[number].keys.keyspace)) {
+        cake__reply_error(&call->reply, "NOPERM User %s has no permissions to access database %u",
+                          cake__user_name(client), (unsigned)number);
+        return false;
+    }
+    *db = (unsigned)number;
+    return true;
+}
+
+void cake__run_select(cake__resp_call_t *call)
+{
+    if (cake__word_db(call, call->words[1], &call->client->db))
+        cake__reply_ok(&call->reply);
+}
+
+bool cake__word_name(cake__resp_call_t *call, cake_slice_t word, const char *what, char out[CAKE__CLIENT_NAME_MAX])
+{
+    const uint8_t *at = word.data;
+    if (word.len >= CAKE__CLIENT_NAME_MAX) {
+        cake__reply_error(&call->reply, "ERR %s cannot be longer than %u bytes.", what, CAKE__CLIENT_NAME_MAX - 1);
+        return false;
+    }
+    for (size_t i = 0; i < word.len; i++) {
+        if (at[i] <= ' ' || at[i] > '~') {
+            cake__reply_error(&call->reply, "ERR %s cannot contain spaces, newlines or special characters.", what);
+            return false;
+        }
+    }
+    if (word.len > 0)
+        memcpy(out, word.data, word.len);
+    out[word.len] = '\0';
+    return true;
+}
+
+/* False, with the error: then none of them has taken effect. */
+static bool take_hello_options(cake__resp_call_t *call)
+{
+    char name[CAKE__CLIENT_NAME_MAX];
+    const cake_slice_t *login = NULL;
+    memcpy(name, call->client->name, sizeof name);
+    for (size_t i = 2; i < call->count; i++) {
+        if (cake__word_is(call->words[i], "auth") && i + 2 < call->count) {
+            login = &call->words[i + 1];
+            i += 2;
+        } else if (!cake__word_is(call->words[i], "setname") || i + 1 == call->count) {
+            cake__reply_error(&call->reply, "ERR Syntax error in HELLO option '%.*s'", CAKE__QUOTED(call->words[i]));
+            return false;
+        } else if (!cake__word_name(call, call->words[++i], "Client names", name)) {
+            return false;
+        }
+    }
+    if (login != NULL && !cake__login(call, login[0], login[1]))
+        return false;
+    if (cake__is_stranger(call->client)) {
+        cake__reply_error(&call->reply, "NOAUTH HELLO must be called with the client already authenticated, or with "
+                                        "AUTH <user> <pass>");
+        return false;
+    }
+    memcpy(call->client->name, name, sizeof name);
+    return true;
+}
+
+static void run_hello(cake__resp_call_t *call)
+{
+    cake__resp_client_t *client = call->client;
+    const cake__reply_t *reply = &call->reply;
+    int64_t version = client->version;
+    if (call->count > 1 && !cake__resp_integer(call->words[1], &version)) {
+        cake__reply_error(reply, "ERR Protocol version is not an integer or out of range");
+        return;
+    }
+    if (version < 2 || version > 3) {
+        cake__reply_error(reply, "NOPROTO unsupported protocol version");
+        return;
+    }
+    if (!take_hello_options(call))
+        return;
+    client->version = call->reply.version = (unsigned)version;
+    cake__reply_map(reply, 7);
+    cake__reply_pair(reply, "server", "redis");
+    cake__reply_pair(reply, "version", CAKE__REDIS_VERSION);
+    cake__reply_text(reply, "proto");
+    cake__reply_integer(reply, version);
+    cake__reply_text(reply, "id");
+    cake__reply_integer(reply, (int64_t)client->id);
+    cake__reply_pair(reply, "mode", "standalone");
+    cake__reply_pair(reply, "role", "master");
+    cake__reply_text(reply, "modules");
+    cake__reply_array(reply, 0);
+}
+
+static void run_flush(cake__resp_call_t *call)
+{
+    bool is_known =
+        call->count == 1 ||
+        (call->count == 2 && (cake__word_is(call->words[1], "async") || cake__word_is(call->words[1], "sync")));
+    if (!is_known) {
+        cake__syntax_error(call);
+        return;
+    }
+    call->client->server->step.drops = cake__word_is(call->words[0], "flushall") ? CAKE__DROPS_ALL : CAKE__DROPS_ONE;
+    cake__reply_ok(&call->reply);
+}
+
+#define ALWAYS (CAKE__COMMAND_STATE | CAKE__COMMAND_OPEN | CAKE__COMMAND_SUBSCRIBED | CAKE__COMMAND_AT_ONCE)
+
+const cake__command_t cake__session_commands[] = {
+    {"echo", run_echo, 2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
+    {"flushall", run_flush, -1, CAKE__COMMAND_WRITES | CAKE__COMMAND_DROPS, 0, 0, 0},
+    {"flushdb", run_flush, -1, CAKE__COMMAND_WRITES | CAKE__COMMAND_DROPS, 0, 0, 0},
+    {"hello", run_hello, -1, CAKE__COMMAND_STATE | CAKE__COMMAND_OPEN | CAKE__COMMAND_SECRET, 0, 0, 0},
+    {"ping", run_ping, -1, CAKE__COMMAND_NO_DATA | CAKE__COMMAND_SUBSCRIBED, 0, 0, 0},
+    {"quit", run_quit, -1, ALWAYS, 0, 0, 0},
+    {"readonly", cake__run_ok, 1, CAKE__COMMAND_NO_DATA, 0, 0, 0},
+    {"readwrite", cake__run_ok, 1, CAKE__COMMAND_NO_DATA, 0, 0, 0},
+    {"reset", run_reset, 1, ALWAYS, 0, 0, 0},
+    {"select", cake__run_select, 2, CAKE__COMMAND_NO_DATA | CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
+    {"time", run_time, 1, CAKE__COMMAND_NO_DATA, 0, 0, 0},
+    {NULL},
+};

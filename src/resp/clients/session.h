@@ -1,0 +1,29 @@
+/* session.h: what commands about connections and the server share. */
+#ifndef CAKE_RESP_SESSION_H
+#define CAKE_RESP_SESSION_H
+
+#include "resp/clients/client.h"
+
+/* ---- session.c ----------------------------------------------------------------------------------------------------*/
+
+void cake__run_ok(cake__resp_call_t *call);
+void cake__run_select(cake__resp_call_t *call);
+/* These answer with an error, and return false. */
+bool cake__word_db(cake__resp_call_t *call, cake_slice_t word, unsigned *db);
+bool cake__word_name(cake__resp_call_t *call, cake_slice_t word, const char *what, char out[CAKE__CLIENT_NAME_MAX]);
+
+/* ---- others.c -----------------------------------------------------------------------------------------------------*/
+
+void cake__pause_end(void *server);
+
+/* ---- settings.c ---------------------------------------------------------------------------------------------------*/
+
+bool cake__name_fits(cake_slice_t pattern, const char *name); /* pattern: in letters of any size */
+
+/* ---- about.c ------------------------------------------------------------------------------------------------------*/
+
+/* Of the commands that fit. */
+void cake__reply_names(cake__resp_call_t *call, bool (*fits)(const cake__listed_t *listed, cake_slice_t word),
+                       cake_slice_t word);
+
+#endif

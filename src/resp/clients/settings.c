@@ -1,0 +1,149 @@
+/* CONFIG. Most settings are flags of the program, and the few here last until it ends. Others that Redis is tuned by
+ * are taken and ignored, since frameworks set them; but none on whose effect somebody would rely for safety. */
+#include <stdio.h>
+
+#include "resp/clients/session.h"
+#include "resp/clients/tracking.h"
+#include "resp/server.h"
+
+#define EVENTS     "notify-keyspace-events"
+#define VALUE_TEXT 32u
+
+typedef struct setting {
+    const char *name;
+    char value[VALUE_TEXT];
+    int64_t *number; /* NULL: CONFIG SET does not change it, */
+    int64_t least, most;
+} setting_t;
+
+enum { SETTINGS = 13 };
+
+static void list_settings(cake__resp_server_t *server, setting_t out[SETTINGS])
+{
+    const setting_t all[SETTINGS] = {
+        {.name = EVENTS},
+        {.name = "maxclients"},
+        {.name = "port"},
+        {.name = "proto-max-bulk-len"},
+        {.name = "databases"},
+        {"slowlog-log-slower-than", "", &server->statistics.slow_us, -1, INT64_MAX},
+        {"slowlog-max-len", "", &server->statistics.slow_max, 0, 100000},
+        {"tracking-table-max-keys", "", &server->cached_max, 1, CAKE__CACHED_MAX},
+        {.name = "appendonly", .value = "no"},
+        {.name = "save"},
+        {.name = "timeout", .value = "0"},
+        {.name = "replica-read-only", .value = "no"},
+        {.name = "cluster-enabled", .value = "no"},
+    };
+    const uint64_t numbers[] = {server->max_clients, server->addr.port, server->store->options.max_value_bytes,
+                                CAKE_REDIS_DBS_MAX};
+    memcpy(out, all, sizeof all);
+    cake__events_text(server->events, out[0].value);
+    for (size_t i = 0; i < CAKE_COUNT_OF(numbers); i++)
+        snprintf(out[1 + i].value, VALUE_TEXT, "%llu", (unsigned long long)numbers[i]);
+    for (size_t i = 0; i < SETTINGS; i++)
+        if (out[i].number != NULL)
+            snprintf(out[i].value, VALUE_TEXT, "%lld", (long long)*out[i].number);
+}
+
+bool cake__name_fits(cake_slice_t pattern, const char *name)
+{
+    uint8_t small[128];
+    for (size_t i = 0; i < pattern.len && i < sizeof small; i++) {
+        uint8_t c = ((const uint8_t *)pattern.data)[i];
+        small[i] = c >= 'A' && c <= 'Z' ? c | 32 : c;
+    }
+    return pattern.len <= sizeof small && cake__glob(cake__slice(small, pattern.len), cake__slice_str(name));
+}
+
+static void run_get(cake__resp_call_t *call)
+{
+    setting_t settings[SETTINGS];
+    bool fits[SETTINGS] = {false};
+    size_t count = 0;
+    list_settings(call->client->server, settings);
+    for (size_t i = 0; i < SETTINGS; i++) {
+        for (size_t k = 2; k < call->count && !fits[i]; k++)
+            fits[i] = cake__name_fits(call->words[k], settings[i].name);
+        count += fits[i];
+    }
+    cake__reply_map(&call->reply, count);
+    for (size_t i = 0; i < SETTINGS; i++)
+        if (fits[i])
+            cake__reply_pair(&call->reply, settings[i].name, settings[i].value);
+}
+
+/* Why not; NULL: it is possible, and done if `does`. */
+static const char *set_one(cake__resp_server_t *server, cake_slice_t name, cake_slice_t value, bool does)
+{
+    static const char *const relied_on[] = {"requirepass", "bind",     "port",     "protected-mode",
+                                            "maxclients",  "tls-port", "daemonize"};
+    setting_t settings[SETTINGS];
+    unsigned events;
+    int64_t number;
+    for (size_t i = 0; i < CAKE_COUNT_OF(relied_on); i++)
+        if (cake__word_is(name, relied_on[i]))
+            return "can't set immutable config: it is a flag of the program";
+    if (cake__word_is(name, EVENTS)) {
+        if (!cake__events_read(value, &events))
+            return "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
+        server->events = does ? events : server->events;
+    }
+    list_settings(server, settings);
+    for (const setting_t *setting = settings; setting < settings + SETTINGS; setting++) {
+        if (setting->number == NULL || !cake__word_is(name, setting->name))
+            continue;
+        if (!cake__resp_integer(value, &number) || number < setting->least || number > setting->most)
+            return "argument must be an integer within its limits";
+        *setting->number = does ? number : *setting->number;
+    }
+    return NULL;
+}
+
+static void run_set(cake__resp_call_t *call)
+{
+    cake__resp_server_t *server = call->client->server;
+    if (call->count % 2 != 0) {
+        cake__reply_error(&call->reply, "ERR wrong number of arguments for 'config|set' command");
+        return;
+    }
+    for (size_t i = 2; i < call->count; i += 2) {
+        const char *problem = set_one(server, call->words[i], call->words[i + 1], false);
+        if (problem != NULL) {
+            cake__reply_error(&call->reply, "ERR CONFIG SET failed (possibly related to argument '%.*s') - %s",
+                              CAKE__QUOTED(call->words[i]), problem);
+            return;
+        }
+    }
+    for (size_t i = 2; i < call->count; i += 2)
+        (void)set_one(server, call->words[i], call->words[i + 1], true);
+    cake__slow_keep(server, (uint64_t)server->statistics.slow_max);
+    cake__tracking_trim(server);
+    cake__reply_ok(&call->reply);
+}
+
+static void run_resetstat(cake__resp_call_t *call)
+{
+    cake__statistics_reset(call->client->server);
+    cake__reply_ok(&call->reply);
+}
+
+static void run_rewrite(cake__resp_call_t *call)
+{
+    cake__reply_error(&call->reply, "ERR The server is running without a config file");
+}
+
+static void run_config(cake__resp_call_t *call)
+{
+    static const cake__subcommand_t rows[] = {{"get", run_get, -3, false},
+                                              {"resetstat", run_resetstat, 2, true},
+                                              {"rewrite", run_rewrite, 2, true},
+                                              {"set", run_set, -4, true},
+                                              {NULL}};
+    cake__run_subcommand(call, "config", rows);
+}
+
+const cake__command_t cake__settings_commands[] = {
+    {"config", run_config, -2, CAKE__COMMAND_STATE | CAKE__COMMAND_SECRET, 0, 0, 0},
+    {NULL},
+};

@@ -1,0 +1,216 @@
+#include "resp/clients/statistics.h"
+
+#include "resp/server.h"
+
+#define WORDS_KEPT 32u  /* of a slow command */
+#define BYTES_KEPT 128u /* of each */
+
+typedef struct slow {
+    cake__list_t link;
+    size_t len;
+    uint8_t answer[]; /* its part of SLOWLOG GET */
+} slow_t;
+
+void cake__statistics_init(cake__statistics_t *statistics)
+{
+    *statistics = (cake__statistics_t){.slow_us = 10000, .slow_max = 128};
+    cake__list_init(&statistics->slow);
+}
+
+void cake__statistics_reset(cake__resp_server_t *server)
+{
+    server->statistics.commands = server->statistics.errors = 0;
+    server->rejected = server->bytes_in = server->bytes_out = 0;
+    memset(server->statistics.codes, 0, sizeof server->statistics.codes);
+    for (size_t i = 0; i < CAKE__COMMAND_PLACES; i++) {
+        cake__listed_t *listed = &server->table.places[i];
+        listed->calls = listed->ns = listed->rejected = listed->failed = 0;
+    }
+}
+
+static cake_slice_t shown_word(const cake__resp_call_t *call, const cake__listed_t *listed, size_t at)
+{
+    bool is_secret = at > 0 && (listed->flags & CAKE__COMMAND_SECRET) != 0;
+    return is_secret ? cake__slice_str("(redacted)") : call->words[at];
+}
+
+/* ---- SLOWLOG ------------------------------------------------------------------------------------------------------*/
+
+void cake__slow_keep(cake__resp_server_t *server, uint64_t count)
+{
+    for (; server->statistics.slow_count > count; server->statistics.slow_count--) {
+        slow_t *oldest = CAKE_CONTAINER_OF(server->statistics.slow.prev, slow_t, link);
+        cake__list_remove(&oldest->link);
+        cake__free(server->alloc, oldest);
+    }
+}
+
+static void put_words(const cake__reply_t *to, const cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    size_t count = (size_t)cake__min_u64(call->count, WORDS_KEPT);
+    cake__buf_t text;
+    cake__buf_init(&text, call->plan->alloc);
+    cake__reply_array(to, count);
+    for (size_t i = 0; i < count; i++) {
+        const cake_slice_t word = shown_word(call, listed, i);
+        if (i + 1 == count && count < call->count) {
+            cake__put_text(&text, "... (%zu more arguments)", call->count - i);
+        } else {
+            cake__put_bytes(&text, word.data, (size_t)cake__min_u64(word.len, BYTES_KEPT));
+            if (word.len > BYTES_KEPT)
+                cake__put_text(&text, "... (%zu more bytes)", word.len - BYTES_KEPT);
+        }
+        cake__reply_made(to, &text);
+    }
+}
+
+static void keep_slow(const cake__resp_call_t *call, const cake__listed_t *listed, uint64_t us)
+{
+    cake__resp_server_t *server = call->client->server;
+    cake__statistics_t *statistics = &server->statistics;
+    char addr[CAKE_ADDR_TEXT_MAX];
+    cake__buf_t answer;
+    const cake__reply_t to = {.out = &answer, .version = 2};
+    cake__buf_init(&answer, server->alloc);
+    cake_addr_format(&call->client->peer, addr);
+    cake__reply_array(&to, 6);
+    cake__reply_integer(&to, (int64_t)statistics->slow_id++);
+    cake__reply_integer(&to, (int64_t)(call->plan->now_ms / 1000));
+    cake__reply_integer(&to, (int64_t)us);
+    put_words(&to, call, listed);
+    cake__reply_pair(&to, addr, call->client->name);
+    slow_t *slow = answer.err != 0 ? NULL : cake__malloc(server->alloc, sizeof *slow + answer.len);
+    if (slow != NULL) {
+        slow->len = answer.len;
+        memcpy(slow->answer, answer.data, answer.len);
+        cake__list_init(&slow->link);
+        cake__list_push_front(&statistics->slow, &slow->link);
+        statistics->slow_count++;
+        cake__slow_keep(server, (uint64_t)statistics->slow_max);
+    }
+    cake__buf_free(&answer);
+}
+
+static void get_slow(cake__resp_call_t *call)
+{
+    const cake__statistics_t *statistics = &call->client->server->statistics;
+    int64_t most = 10;
+    if (call->count > 3 || (call->count == 3 && (!cake__resp_integer(call->words[2], &most) || most < -1))) {
+        cake__reply_error(&call->reply, "ERR count should be greater than or equal to -1");
+        return;
+    }
+    size_t count = (size_t)cake__min_u64((uint64_t)most, statistics->slow_count);
+    cake__reply_array(&call->reply, count);
+    for (cake__list_t *link = statistics->slow.next; count-- > 0; link = link->next) {
+        const slow_t *slow = CAKE_CONTAINER_OF(link, slow_t, link);
+        cake__put_bytes(call->reply.out, slow->answer, slow->len);
+    }
+}
+
+static void count_slow(cake__resp_call_t *call)
+{
+    cake__reply_integer(&call->reply, (int64_t)call->client->server->statistics.slow_count);
+}
+
+static void reset_slow(cake__resp_call_t *call)
+{
+    cake__slow_keep(call->client->server, 0);
+    cake__reply_ok(&call->reply);
+}
+
+static void run_slowlog(cake__resp_call_t *call)
+{
+    static const cake__subcommand_t rows[] = {
+        {"get", get_slow, -2, true}, {"len", count_slow, 2, true}, {"reset", reset_slow, 2, true}, {NULL}};
+    cake__run_subcommand(call, "slowlog", rows);
+}
+
+/* ---- MONITOR ------------------------------------------------------------------------------------------------------*/
+
+static void put_quoted(cake__buf_t *text, cake_slice_t word)
+{
+    static const char bytes[] = "\\\"\n\r\t\a\b", names[] = "\\\"nrtab";
+    cake__put_bytes(text, " \"", 2);
+    for (size_t i = 0; i < word.len; i++) {
+        uint8_t c = ((const uint8_t *)word.data)[i];
+        const char *known = c == 0 ? NULL : strchr(bytes, c);
+        if (known != NULL)
+            cake__put_text(text, "\\%c", names[known - bytes]);
+        else if (c < ' ' || c > '~')
+            cake__put_text(text, "\\x%02x", c);
+        else
+            cake__put_u8(text, c);
+    }
+    cake__put_u8(text, '"');
+}
+
+void cake__monitor(cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    const cake__resp_client_t *client = call->client;
+    char addr[CAKE_ADDR_TEXT_MAX] = "lua";
+    cake__buf_t text;
+    if (client->server->interests.counts[CAKE__MONITOR] == 0 || (listed->flags & CAKE__COMMAND_ADMIN) != 0)
+        return;
+    if (call->reply.out == &client->out)
+        cake_addr_format(&client->peer, addr);
+    cake__buf_init(&text, call->plan->alloc);
+    cake__put_text(&text, "+%llu.%03u000 [%u %s]", (unsigned long long)(call->plan->now_ms / 1000),
+                   (unsigned)(call->plan->now_ms % 1000), client->db, addr);
+    for (size_t i = 0; i < call->count; i++)
+        put_quoted(&text, shown_word(call, listed, i));
+    cake__put_bytes(&text, "\r\n", 2);
+    if (text.err == 0)
+        cake__message_add(client->server, &(cake__message_t){.kind = CAKE__MONITOR, .text = cake__buf_slice(&text)});
+    cake__buf_free(&text);
+}
+
+static void run_monitor(cake__resp_call_t *call)
+{
+    if (cake__interest_add(call->client, CAKE__MONITOR, cake__slice("", 0), 0) != NULL)
+        cake__reply_ok(&call->reply);
+    else
+        cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
+}
+
+/* ---- counting -----------------------------------------------------------------------------------------------------*/
+
+bool cake__count_error(cake__resp_server_t *server, const cake__buf_t *out, size_t answer)
+{
+    cake__statistics_t *statistics = &server->statistics;
+    char code[sizeof statistics->codes[0].code] = "";
+    if (answer >= out->len || out->data[answer] != '-')
+        return false;
+    const uint8_t *at = out->data + answer + 1, *end = out->data + out->len;
+    for (size_t i = 0; i + 1 < sizeof code && at + i < end && at[i] >= 'A' && at[i] <= 'Z'; i++)
+        code[i] = (char)at[i];
+    statistics->errors++;
+    for (size_t i = 0; i < CAKE__ERROR_CODES && code[0] != '\0'; i++) {
+        if (statistics->codes[i].count == 0 || strcmp(statistics->codes[i].code, code) == 0) {
+            memcpy(statistics->codes[i].code, code, sizeof code);
+            statistics->codes[i].count++;
+            break;
+        }
+    }
+    return true;
+}
+
+void cake__count_command(cake__resp_call_t *call, cake__listed_t *listed, size_t answer)
+{
+    cake__resp_server_t *server = call->client->server;
+    uint64_t now_ns = cake__now_ns(server->store->env), ns = now_ns - server->step.now_ns;
+    server->step.now_ns = now_ns;
+    server->statistics.commands++;
+    listed->calls++;
+    listed->ns += ns;
+    listed->failed += cake__count_error(server, call->reply.out, answer);
+    if (ns / 1000 >= (uint64_t)server->statistics.slow_us)
+        keep_slow(call, listed, ns / 1000);
+    if (!cake__runs_scripts(listed))
+        cake__monitor(call, listed);
+}
+
+const cake__command_t cake__statistics_commands[] = {
+    {"monitor", run_monitor, 1, CAKE__COMMAND_STATE | CAKE__COMMAND_ADMIN, 0, 0, 0},
+    {"slowlog", run_slowlog, -2, CAKE__COMMAND_STATE | CAKE__COMMAND_ADMIN, 0, 0, 0},
+    {NULL},
+};

@@ -1,0 +1,30 @@
+/* statistics.h: commands that have run: counted, kept if they were slow, and shown to who monitors. One whose step
+ * fails counts each time that it runs. */
+#ifndef CAKE_RESP_STATISTICS_H
+#define CAKE_RESP_STATISTICS_H
+
+#include "resp/clients/client.h"
+
+#define CAKE__ERROR_CODES 32u /* further ones count in the sum only: scripts may make them up */
+
+typedef struct cake__statistics {
+    uint64_t commands, errors;
+    struct cake__error_count {
+        char code[16];
+        uint64_t count;
+    } codes[CAKE__ERROR_CODES];
+    cake__list_t slow; /* the newest first */
+    uint64_t slow_count, slow_id;
+    int64_t slow_us, slow_max; /* from when on a command is kept, or never if negative; how many */
+} cake__statistics_t;
+
+void cake__statistics_init(cake__statistics_t *statistics);
+void cake__statistics_reset(struct cake__resp_server *server); /* the counts */
+void cake__slow_keep(struct cake__resp_server *server, uint64_t count);
+
+/* It has run, and its answer begins there. Moves step.now_ns on. */
+void cake__count_command(cake__resp_call_t *call, cake__listed_t *listed, size_t answer);
+bool cake__count_error(struct cake__resp_server *server, const cake__buf_t *out, size_t answer); /* if it is one */
+void cake__monitor(cake__resp_call_t *call, const cake__listed_t *listed);
+
+#endif

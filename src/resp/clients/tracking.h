@@ -1,0 +1,32 @@
+/* tracking.h: clients that keep what they have read, and are told when it has changed: here or on any other node.
+ *
+ * Keys count by their names, in whichever database. A client may be told of a key that has not changed, never the
+ * other way. */
+#ifndef CAKE_RESP_TRACKING_H
+#define CAKE_RESP_TRACKING_H
+
+#include "resp/clients/client.h"
+
+#define CAKE__INVALIDATIONS "__redis__:invalidate" /* the channel, in RESP2 */
+#define CAKE__CACHED_MAX    1000000u               /* keys; beyond, clients are told to forget the oldest */
+
+void cake__track(cake__resp_call_t *call, const cake__listed_t *listed); /* before a command of one that has it on */
+void cake__tracking_end(cake__resp_client_t *client);
+
+/* ---- between steps. author: who has changed it, or NULL ----------------------------------------------------------*/
+void cake__invalidate(struct cake__resp_server *server, cake_slice_t key, const cake__resp_client_t *author);
+void cake__invalidate_prefixes(struct cake__resp_server *server, cake_slice_t changes); /* as news.h has them */
+void cake__invalidate_all(struct cake__resp_server *server);
+void cake__tracking_trim(struct cake__resp_server *server);
+
+void cake__run_tracking(cake__resp_call_t *call);
+void cake__run_trackinginfo(cake__resp_call_t *call);
+void cake__run_caching(cake__resp_call_t *call);
+void cake__run_getredir(cake__resp_call_t *call);
+
+static inline int64_t cake__redirect_of(const cake__resp_client_t *client)
+{
+    return client->tracking.is_on ? (int64_t)client->tracking.redirect : -1;
+}
+
+#endif

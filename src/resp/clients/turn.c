@@ -1,0 +1,349 @@
+/* One client's commands, as far as they can run here and now. */
+#include <stdio.h>
+
+#include "resp/clients/rights.h"
+#include "resp/clients/tracking.h"
+#include "resp/commands/listing.h"
+#include "resp/scripts/script.h"
+#include "resp/server.h"
+
+#define TURN_COMMANDS 1024u
+#define TURN_NS       (CAKE_NS_PER_MS / 2)
+#define EDITS_MAX     4096u      /* of a step: then it is written */
+#define BYTES_MAX     (8u << 20) /* the same, and of its messages */
+
+typedef enum outcome {
+    DONE,
+    ELSEWHERE, /* it has not run: it needs a step, another one, or the loop */
+    AGAIN      /* it has paused, or waits */
+} outcome_t;
+
+cake__resp_call_t cake__call_of(cake__resp_client_t *client, const cake_slice_t *words, size_t count)
+{
+    cake__resp_server_t *server = client->server;
+    return (cake__resp_call_t){.client = client,
+                               .plan = &server->plan,
+                               .words = words,
+                               .count = count,
+                               .reply = cake__reply_to(client),
+                               .is_cache = server->dbs[client->db].is_cache};
+}
+
+/* ---- refusals -----------------------------------------------------------------------------------------------------*/
+
+static void refuse_unknown(cake__resp_call_t *call)
+{
+    char words[160] = "";
+    for (size_t i = 1, len = 0; i < call->count && len < 128; i++)
+        len += (size_t)snprintf(words + len, sizeof words - len, "'%.*s' ",
+                                (int)cake__min_u64(call->words[i].len, 128 - len), (const char *)call->words[i].data);
+    cake__reply_error(&call->reply, "ERR unknown command '%.*s', with args beginning with: %s",
+                      CAKE__QUOTED(call->words[0]), words);
+}
+
+/* False, with the error. */
+static bool may_run(cake__resp_call_t *call, const cake__listed_t *listed, unsigned db)
+{
+    cake__resp_client_t *client = call->client;
+    if (listed == NULL) {
+        refuse_unknown(call);
+        return false;
+    }
+    const cake__command_t *command = listed->command;
+    if (!cake__words_fit(command->words, call->count)) {
+        cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s' command", command->name);
+        return false;
+    }
+    if (client->server->users != NULL && !cake__has_rights(call, listed, db))
+        return false;
+    if (client->version < 3 && cake__subscriptions(client) > 0 && (listed->flags & CAKE__COMMAND_SUBSCRIBED) == 0 &&
+        client->gaps.len == 0) {
+        cake__reply_error(&call->reply,
+                          "ERR Can't execute '%s': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are "
+                          "allowed in this context",
+                          command->name);
+        return false;
+    }
+    if (!client->server->step.is_joined && cake__needs_data(listed)) {
+        cake__reply_failure(&call->reply, CAKE_ENOTJOINED, NULL);
+        return false;
+    }
+    call->is_cache = client->server->dbs[db].is_cache;
+    return (listed->flags & CAKE__COMMAND_EXCLUSIVE) == 0 || cake__may_exclude(call);
+}
+
+unsigned cake__db_of(const cake__listed_t *listed, unsigned selected)
+{
+    return listed->command->run == cake__command_function ? CAKE__FUNCTIONS_DB : selected;
+}
+
+bool cake__command_check(cake__resp_call_t *call, const cake__command_t *command)
+{
+    cake__commands_t *table = &call->client->server->table;
+    return may_run(call, command == NULL ? NULL : cake__listed_find(table, call->words[0]), call->client->db);
+}
+
+bool cake__command_admit(cake__resp_call_t *call, const cake__command_t *command)
+{
+    cake__resp_client_t *client = call->client;
+    cake__listed_t *listed = cake__listed_find(&client->server->table, cake__slice_str(command->name));
+    if (!may_run(call, listed, client->db))
+        return false;
+    if (client->tracking.is_on)
+        cake__track(call, listed);
+    cake__monitor(call, listed);
+    listed->calls++;
+    return true;
+}
+
+/* ---- where a command runs -----------------------------------------------------------------------------------------*/
+
+static bool is_exec(const cake__listed_t *listed)
+{
+    return listed->command->run == cake__multi_exec;
+}
+
+static bool writes(const cake__resp_client_t *client, const cake__listed_t *listed)
+{
+    return is_exec(listed) ? client->multi.writes : cake__may_write(listed);
+}
+
+static bool has_paused(cake__plan_t *plan)
+{
+    bool has = plan->err == CAKE__PAUSED;
+    plan->err = has ? 0 : plan->err;
+    return has;
+}
+
+/* WATCH hears of changes once they are written. So it begins and ends in a step that has planned none so far. */
+static bool fits_step(const cake__resp_client_t *client, const cake__listed_t *listed, const cake__resp_db_t *db)
+{
+    const cake__resp_server_t *server = client->server;
+    bool is_about_watches = (listed->flags & CAKE__COMMAND_WATCHES) != 0 ||
+                            (is_exec(listed) && client->interests.counts[CAKE__WATCHED] > 0);
+    if (is_about_watches && (server->plan.count > 0 || client->unwatches))
+        return false;
+    if (((listed->flags & CAKE__COMMAND_DROPS) != 0 || client->multi.drops) && server->step.ran > 0)
+        return false;
+    return db == NULL || server->step.db == NULL || server->step.db == db;
+}
+
+static void await_keys(cake__resp_call_t *call, const cake__command_t *command)
+{
+    for (size_t at = 0; (at = cake__command_key(command, call->words, call->count, at)) != 0;)
+        if (cake__interest_add(call->client, CAKE__AWAITED, call->words[at], call->client->db) == NULL)
+            cake__plan_fail(call->plan, CAKE_ENOMEM);
+}
+
+static outcome_t run_plainly(cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    listed->command->run(call);
+    return call->client->wants_to_wait ? AGAIN : DONE;
+}
+
+static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *listed, cake__resp_db_t *db)
+{
+    cake__resp_client_t *client = call->client;
+    cake__resp_server_t *server = client->server;
+    cake__step_t *step = &server->step;
+    size_t answer = client->out.len, published = server->messages.len;
+    bool does_write = writes(client, listed);
+    if (db != NULL) {
+        step->db = db;
+        cake__db_open(&db->keys, call->plan);
+        if (has_paused(call->plan))
+            return AGAIN;
+    }
+    if (client->tracking.is_on)
+        cake__track(call, listed);
+    if (cake__runs_scripts(listed))
+        cake__monitor(call, listed);
+    call->plan->may_pause = (listed->flags & CAKE__COMMAND_NO_SCRIPT) == 0;
+    listed->command->run(call);
+    call->plan->may_pause = false;
+    cake__plan_release(call->plan);
+    if (call->plan->err != CAKE__PAUSED)
+        cake__listing_drop(&client->listing);
+    if (client->wants_to_wait)
+        await_keys(call, listed->command);
+    client->wants_to_wait &= call->plan->err == 0;
+    if (has_paused(call->plan) || client->wants_to_wait) {
+        server->messages.len = published;
+        return AGAIN;
+    }
+    step->ran++;
+    step->last = client;
+    step->last_answer = answer;
+    if (does_write && db != NULL && (call->plan->count > 0 || step->drops != CAKE__DROPS_NONE)) {
+        step->writers += !client->has_written;
+        step->writer = client;
+        client->has_written = true;
+        if (db->level != CAKE_NONE && !client->is_silent && client->skips == 0)
+            cake__level_owe(client, answer);
+    }
+    return DONE;
+}
+
+static outcome_t run_somewhere(cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    cake__resp_client_t *client = call->client;
+    cake__resp_server_t *server = client->server;
+    const cake__step_t *step = &server->step;
+    if (client->is_unblocked) {
+        cake__reply_error(&call->reply, "UNBLOCKED client unblocked via CLIENT UNBLOCK");
+        return DONE;
+    }
+    if ((listed->flags & CAKE__COMMAND_STATE) != 0)
+        return step->is_reading ? ELSEWHERE : run_plainly(call, listed);
+    client->is_paused = step->pause == CAKE__PAUSE_ALL || (step->pause == CAKE__PAUSE_WRITES && writes(client, listed));
+    if (client->is_paused)
+        return AGAIN;
+    if ((listed->flags & CAKE__COMMAND_NO_DATA) != 0)
+        return run_plainly(call, listed);
+    unsigned number = !is_exec(listed)      ? cake__db_of(listed, client->db)
+                      : client->is_in_multi ? client->multi.db
+                                            : CAKE__NO_DB;
+    cake__resp_db_t *db = number == CAKE__NO_DB ? NULL : &server->dbs[number];
+    return step->is_reading && fits_step(client, listed, db) ? run_in_step(call, listed, db) : ELSEWHERE;
+}
+
+/* ---- commands -----------------------------------------------------------------------------------------------------*/
+
+static void end_command(cake__resp_client_t *client, const cake__listed_t *listed, size_t answer)
+{
+    unsigned flags = listed == NULL ? 0 : listed->flags;
+    if ((client->is_silent || client->skips > 0) && (flags & CAKE__COMMAND_PUSHES) == 0)
+        client->out.len = answer;
+    client->skips -= client->skips > 0;
+    client->has_opted &= client->is_in_multi || (flags & CAKE__COMMAND_KEEPS_OPTION) != 0;
+    client->commands++;
+    client->active_ms = client->server->plan.now_ms;
+    if (client->waits_until_ms != 0) {
+        client->waits_until_ms = 0;
+        client->is_unblocked = false;
+        cake__interests_end(client, CAKE__AWAITED);
+        cake__interests_end(client, CAKE__REPLICAS);
+    }
+}
+
+static outcome_t run_command(cake__resp_client_t *client)
+{
+    cake__resp_call_t call = cake__call_of(client, client->request.words, client->request.count);
+    cake__listed_t *listed = cake__listed_find(&client->server->table, call.words[0]);
+    size_t answer = client->out.len;
+    client->last_command = listed == NULL ? NULL : listed->command->name;
+    client->last_subcommand = NULL;
+    if (!may_run(&call, listed, client->is_in_multi ? client->multi.selected : client->db)) {
+        client->multi.is_refused = true;
+        if (listed != NULL)
+            listed->rejected++;
+        cake__count_error(client->server, &client->out, answer);
+    } else if (client->is_in_multi && (listed->flags & CAKE__COMMAND_AT_ONCE) == 0) {
+        cake__multi_queue(&call, listed->command);
+    } else {
+        outcome_t outcome = run_somewhere(&call, listed);
+        if (outcome != DONE) {
+            client->out.len = answer;
+            client->is_waiting = client->wants_to_wait;
+            client->wants_to_wait = false;
+            return outcome;
+        }
+        cake__count_command(&call, listed, answer);
+    }
+    end_command(client, listed, answer);
+    return DONE;
+}
+
+/* A page on another site can have a browser send a request here, with commands in its body. */
+static bool is_of_browser(cake_slice_t name)
+{
+    return (name.len == 4 && cake__word_is(name, "post")) || (name.len == 5 && cake__word_is(name, "host:"));
+}
+
+/* A connection is ended on the loop only: that could not be taken back. */
+static outcome_t run_next(cake__resp_client_t *client)
+{
+    static const cake__resp_limits_t usual = {1u << 20, 512u << 20, CAKE__COMMAND_MAX, false};
+    static const cake__resp_limits_t of_strangers = {10, 16384, CAKE__COMMAND_MAX, true};
+    const cake_slice_t left = cake__slice(client->in.data + client->at, client->in.len - client->at);
+    size_t used = 0;
+    int err = cake__resp_read(&client->request, cake__is_stranger(client) ? &of_strangers : &usual, left, &used);
+    client->is_half = err == CAKE_EBUSY;
+    if (client->is_half)
+        return AGAIN;
+    if (err != 0 || (client->request.count > 0 && is_of_browser(client->request.words[0]))) {
+        const cake__reply_t reply = cake__reply_to(client);
+        if (client->server->step.is_reading)
+            return ELSEWHERE;
+        if (err != 0)
+            cake__reply_failure(&reply, err, err == CAKE_EPARSE ? client->request.problem : NULL);
+        client->ends = true;
+        return AGAIN;
+    }
+    outcome_t outcome = client->request.count == 0 ? DONE : run_command(client);
+    client->at += outcome == DONE ? used : 0;
+    return outcome;
+}
+
+static bool has_more(const cake__resp_client_t *client)
+{
+    return client->at < client->in.len && !client->ends && client->out.len < CAKE__UNREAD_MAX && client->gaps.len == 0;
+}
+
+void cake__turn_on_loop(cake__resp_client_t *client)
+{
+    cake__resp_server_t *server = client->server;
+    uint64_t until_ns = server->step.now_ns + TURN_NS;
+    outcome_t outcome = DONE;
+    for (size_t i = 0; outcome == DONE && i < TURN_COMMANDS && server->step.now_ns < until_ns; i++) {
+        outcome = has_more(client) && !client->is_closing ? run_next(client) : AGAIN;
+        if (client->unwatches)
+            cake__unwatch(client);
+        if (server->messages.len > 0)
+            cake__messages_send(server);
+    }
+    client->has_had_turn = outcome != ELSEWHERE;
+}
+
+static bool is_full(const cake__resp_server_t *server)
+{
+    const cake__step_t *step = &server->step;
+    return server->plan.err != 0 || step->drops != CAKE__DROPS_NONE || server->plan.count >= EDITS_MAX ||
+           server->plan.bytes + server->messages.len >= BYTES_MAX || (step->alone > 0 && step->ran > 0);
+}
+
+/* Returns up to where it has looked. */
+static size_t look_ahead(const cake__resp_client_t *client)
+{
+    cake_slice_t keys[CAKE__DB_FORESEEN], words[2];
+    size_t count = 0, at = client->at, len = 1;
+    bool may_write = false;
+    for (size_t i = 0; i < CAKE__DB_FORESEEN && len > 0 && at < client->in.len; i++, at += len) {
+        len = cake__resp_peek(cake__slice(client->in.data + at, client->in.len - at), words);
+        keys[count] = words[1];
+        count += len > 0 && words[1].len > 0;
+        may_write |= words[0].len > 0 && (*(const uint8_t *)words[0].data | 32) != 'g';
+    }
+    if (count > 1)
+        cake__db_foresee(&client->server->dbs[client->db].keys, keys, count, may_write);
+    return at;
+}
+
+void cake__turn_in_step(cake__resp_client_t *client)
+{
+    cake__resp_server_t *server = client->server;
+    cake__step_t *step = &server->step;
+    uint64_t until_ns = step->now_ns + TURN_NS;
+    outcome_t outcome = DONE;
+    if (step->now_ns >= step->until_ns)
+        return;
+    server->plan.now_ms = cake__wall_ms(server->store->env);
+    for (size_t i = 0, seen = 0; outcome == DONE && i < TURN_COMMANDS && step->now_ns < until_ns; i++) {
+        if (client->at >= seen)
+            seen = look_ahead(client);
+        outcome = has_more(client) && !is_full(server) ? run_next(client) : ELSEWHERE;
+        client->has_had_turn |= outcome != ELSEWHERE;
+    }
+    if (outcome == AGAIN && !client->is_half)
+        step->now_ns = cake__now_ns(server->store->env);
+}
