@@ -82,7 +82,8 @@ static bool read_range(cake__resp_call_t *call, size_t i, cake__string_t *string
         (call->count > i + 1 && !cake__word_integer(call, call->words[i + 1], &to)) ||
         (unit < 0 && !cake__syntax_error(call)) || !cake__read_string(call, call->words[1], string))
         return false;
-    *out = cake__text_span(string->text.len * 8 / bits, from, to);
+    size_t count = string->text.len * 8 / bits;
+    *out = cake__text_span(count, from, cake__is_named(call, "bitpos") && to < -(int64_t)count ? 0 : to);
     out->first *= bits;
     out->count *= bits;
     return true;

@@ -4,9 +4,10 @@
 #include "resp/protocol/request.h"
 
 const cake__command_t *const cake__data_commands[] = {
-    cake__bit_rows,  cake__combine_rows, cake__draw_rows,   cake__element_rows, cake__expiry_rows,
-    cake__key_rows,  cake__list_rows,    cake__pop_rows,    cake__range_rows,   cake__refused_rows,
-    cake__scan_rows, cake__score_rows,   cake__string_rows, cake__text_rows,    NULL};
+    cake__bit_rows,    cake__combine_rows, cake__draw_rows, cake__element_rows,
+    cake__expiry_rows, cake__key_rows,     cake__list_rows, cake__pop_rows,
+    cake__range_rows,  cake__refused_rows, cake__scan_rows, cake__score_rows,
+    cake__sort_rows,   cake__string_rows,  cake__text_rows, NULL};
 
 size_t cake__command_key(const cake__command_t *command, const cake_slice_t *words, size_t count, size_t after)
 {
@@ -76,7 +77,7 @@ void cake__answer_value(cake__resp_call_t *call, const cake_slice_t *value)
 
 void cake__notify_new(cake__resp_call_t *call, cake_slice_t key)
 {
-    if (cake__key_kind(call->plan, key) == CAKE__KEY_NONE)
+    if (key.len <= CAKE_KEY_MAX && cake__key_kind(call->plan, key) == CAKE__KEY_NONE)
         cake__notify(call, 'n', "new", key);
 }
 

@@ -1,4 +1,5 @@
 /* Commands on whole keys of any kind. */
+#include "resp/clients/channels.h"
 #include "resp/clients/client.h"
 #include "resp/commands/rows.h"
 #include "resp/protocol/request.h"
@@ -59,7 +60,6 @@ static bool copy_elements(cake__resp_call_t *call, cake__key_kind_t kind, bool m
     read_part(call, from, &part);
     size_t count = part.listing.count;
     if (count <= MOVED_MAX) {
-        cake__notify_new(call, to);
         (void)cake__key_delete(call->plan, to);
         for (size_t i = 0; i < count; i++)
             cake__entry_put(call->plan, kind, to, &part.listing.all[i]);
@@ -81,13 +81,14 @@ static bool copy_key(cake__resp_call_t *call, cake__key_kind_t kind, bool moves)
     cake__string_t string;
     if (kind == CAKE__KEY_STRING) {
         cake__string_get(call->plan, from, &string);
-        cake__notify_new(call, to);
         cake__string_set(call->plan, to, string.text, string.expires_ms);
         if (moves)
             (void)cake__key_delete(call->plan, from);
     } else if (!copy_elements(call, kind, moves)) {
         return false;
     }
+    if (call->plan->err == 0)
+        cake__notify(call, 'n', "new", to);
     if (moves)
         cake__notify_change(call, CAKE__KEY_NONE, "rename_from", from);
     cake__notify_change(call, CAKE__KEY_NONE, moves ? "rename_to" : "copy_to", to);

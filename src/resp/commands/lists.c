@@ -32,8 +32,8 @@ static uint64_t draw_tag(cake__resp_call_t *call)
     return cake__draw_u64(call->plan->store->env) | 1;
 }
 
-static size_t put_at_end(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count,
-                         bool in_front)
+size_t cake__put_at_end(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count,
+                        bool in_front)
 {
     uint8_t place[2 * sizeof(uint64_t)];
     const cake__order_t *order = order_of(call, key);
@@ -53,7 +53,7 @@ static size_t put_at_end(cake__resp_call_t *call, cake_slice_t key, const cake_s
 size_t cake__push(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count, bool in_front)
 {
     cake__notify_new(call, key);
-    size_t len = put_at_end(call, key, values, count, in_front);
+    size_t len = cake__put_at_end(call, key, values, count, in_front);
     cake__notify_change(call, CAKE__KEY_LIST, in_front ? "lpush" : "rpush", key);
     return len;
 }
@@ -191,7 +191,8 @@ static bool read_search(cake__resp_call_t *call, search_t *out, bool *has_count)
         int option = i + 1 < call->count ? cake__word_among(call->words[i], names) : -1;
         if (option < 0)
             return cake__syntax_error(call);
-        if (!cake__word_at_least(call, call->words[i + 1], option == 0 ? -INT64_MAX : 0, errors[option],
+        if ((option == 0 && !cake__word_integer(call, call->words[i + 1], &numbers[0])) ||
+            !cake__word_at_least(call, call->words[i + 1], option == 0 ? -INT64_MAX : 0, errors[option],
                                  &numbers[option]))
             return false;
         *has_count |= option == 1;
@@ -242,7 +243,7 @@ static void insert(cake__resp_call_t *call, const cake__order_t *order, size_t i
     uint8_t tag[sizeof(uint64_t)];
     cake__buf_t place;
     if (index == 0 || index >= order->count) {
-        (void)put_at_end(call, call->words[1], &call->words[4], 1, index == 0);
+        (void)cake__put_at_end(call, call->words[1], &call->words[4], 1, index == 0);
         return;
     }
     cake__buf_init(&place, call->plan->alloc);

@@ -16,9 +16,12 @@
 
 extern const cake__command_t cake__bit_rows[], cake__combine_rows[], cake__draw_rows[], cake__element_rows[],
     cake__expiry_rows[], cake__key_rows[], cake__list_rows[], cake__pop_rows[], cake__range_rows[],
-    cake__refused_rows[], cake__scan_rows[], cake__score_rows[], cake__string_rows[], cake__text_rows[];
+    cake__refused_rows[], cake__scan_rows[], cake__score_rows[], cake__sort_rows[], cake__string_rows[],
+    cake__text_rows[];
 
-/* Puts the values before the first item or behind the last one, and returns how many there are then (lists.c). */
+/* Before the first item or behind the last one; returns how many there are then. _push: with its events (lists.c). */
+size_t cake__put_at_end(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count,
+                        bool in_front);
 size_t cake__push(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count, bool in_front);
 
 /* The count of a pop, which is word 2; 1 if there is none (pops.c). */
@@ -30,7 +33,7 @@ bool cake__persist(cake__resp_call_t *call, cake_slice_t key);
 /* In place of whatever the key is, with its events (strings.c). */
 void cake__write_string(cake__resp_call_t *call, cake_slice_t key, cake_slice_t text, uint64_t expires_ms,
                         const char *event);
-/* A copy to change and to free, with zeros up to `len` bytes. NULL: it is too long, or the plan has failed (texts.c). */
+/* A copy to change and to free, with zeros up to `len` bytes. NULL: it is too long, or memory is short (texts.c). */
 uint8_t *cake__copy_text(cake__resp_call_t *call, cake_slice_t text, uint64_t len);
 /* The bytes or bits from..to of `count`. A range that ends before the first one has that one (texts.c). */
 cake__span_t cake__text_span(size_t count, int64_t from, int64_t to);

@@ -1,0 +1,168 @@
+/* SORT: the items or members of a key by their own values, or by those of the keys that a pattern makes of them. So it
+ * may read any key, and its rows name none. */
+#include "base/sort.h"
+#include "resp/commands/rows.h"
+
+#define LOOKUPS_MAX (1u << 22) /* by GET: a client chooses how many for each element */
+
+typedef struct {
+    const cake_slice_t *by, *target; /* NULL: none */
+    bool is_descending, is_text;
+    int64_t skipped, limit; /* limit below 0: all */
+    size_t gets;
+} terms_t;
+
+/* How many words the option at word `i` has; 0: it is none. */
+static size_t words_of(const cake__resp_call_t *call, size_t i)
+{
+    static const char *const names[] = {"asc", "desc", "alpha", "by", "get", "store", "limit", NULL};
+    static const size_t counts[] = {0, 1, 1, 1, 2, 2, 2, 3};
+    size_t count = counts[1 + cake__word_among(call->words[i], names)];
+    return i + count <= call->count ? count : 0;
+}
+
+static bool read_terms(cake__resp_call_t *call, terms_t *out)
+{
+    *out = (terms_t){.limit = -1};
+    for (size_t i = 2; i < call->count; i += words_of(call, i)) {
+        const cake_slice_t *words = call->words + i;
+        if (words_of(call, i) == 0 || (cake__word_is(*words, "store") && cake__is_named(call, "sort_ro")))
+            return cake__syntax_error(call);
+        if (cake__word_is(*words, "limit") &&
+            (!cake__word_integer(call, words[1], &out->skipped) || !cake__word_integer(call, words[2], &out->limit)))
+            return false;
+        out->is_descending = cake__word_is(*words, "desc") || (out->is_descending && !cake__word_is(*words, "asc"));
+        out->is_text |= cake__word_is(*words, "alpha");
+        out->by = cake__word_is(*words, "by") ? words + 1 : out->by;
+        out->target = cake__word_is(*words, "store") ? words + 1 : out->target;
+        out->gets += cake__word_is(*words, "get");
+    }
+    return true;
+}
+
+static const char *star_of(cake_slice_t pattern)
+{
+    return pattern.len == 0 ? NULL : memchr(pattern.data, '*', pattern.len);
+}
+
+/* Adds an entry with this name whose value is what the pattern gives: # the name itself, a*b the string of the key that
+ * has the name for the star, a*b->c a field of that key. Its score is 1 if there is such a value. */
+static void look_up(cake__listing_t *to, cake_slice_t pattern, cake_slice_t name)
+{
+    const char *text = pattern.data, *star = star_of(pattern);
+    cake__entry_t entry = {.name = name, .value = name, .score = 1};
+    cake__string_t string;
+    cake__element_t field;
+    cake__buf_t key;
+    cake__buf_init(&key, to->plan->alloc);
+    if (star != NULL) {
+        const char *end = text + pattern.len, *arrow = memmem(star, (size_t)(end - star) - 1, "->", 2);
+        cake__put_bytes(&key, text, (size_t)(star - text));
+        cake__put_bytes(&key, name.data, name.len);
+        cake__put_bytes(&key, star + 1, (size_t)((arrow != NULL ? arrow : end) - star - 1));
+        cake__plan_fail(to->plan, key.err);
+        cake__string_get(to->plan, cake__buf_slice(&key), &string);
+        if (arrow == NULL)
+            entry = (cake__entry_t){.name = name, .value = string.text, .score = string.is_there};
+        else if (!string.is_there && cake__element_get(to->plan, CAKE__KEY_HASH, cake__buf_slice(&key),
+                                                       cake__slice(arrow + 2, (size_t)(end - arrow - 2)), &field))
+            entry.value = field.value;
+        else
+            entry = (cake__entry_t){.name = name};
+    } else if (!cake__word_is(pattern, "#")) {
+        entry = (cake__entry_t){.name = name};
+    }
+    (void)cake__listing_add(to, &entry);
+    cake__buf_free(&key);
+}
+
+static int by_text(const void *a, const void *b)
+{
+    const cake__entry_t *one = a, *two = b;
+    int order =
+        one->score != two->score ? (one->score < two->score ? -1 : 1) : cake__slice_compare(one->value, two->value);
+    return order != 0 ? order : cake__slice_compare(one->name, two->name);
+}
+
+/* Their names are the items or members. By a pattern without a star they stay as they are. */
+static bool read_sorted(cake__resp_call_t *call, const terms_t *terms, cake__key_kind_t kind, cake__listing_t *out)
+{
+    cake__listing_t all;
+    cake__listing_init(&all, call->plan);
+    cake__listing_add_span(&all, kind, call->words[1], (cake__span_t){.count = SIZE_MAX});
+    for (size_t i = 0; i < all.count; i++)
+        look_up(out, terms->by != NULL ? *terms->by : cake__slice_str("#"),
+                kind == CAKE__KEY_LIST ? all.all[i].value : all.all[i].name);
+    cake__listing_free(&all);
+    if (call->plan->err != 0 || out->count == 0 || (terms->by != NULL && star_of(*terms->by) == NULL))
+        return call->plan->err == 0;
+    for (cake__entry_t *entry = out->all; entry < out->all + out->count && !terms->is_text; entry++) {
+        entry->score = 0;
+        if (entry->value.len > 0 && !cake__double_of(entry->value, &entry->score))
+            return cake__answer_error(call, "ERR One or more scores can't be converted into double");
+        entry->value.len = 0;
+    }
+    cake__sort(out->all, out->count, sizeof *out->all, by_text);
+    return true;
+}
+
+static void read_told(cake__resp_call_t *call, const terms_t *terms, const cake__listing_t *sorted,
+                      cake__listing_t *out)
+{
+    size_t first = (size_t)cake__min_u64(terms->skipped < 0 ? 0 : (uint64_t)terms->skipped, sorted->count);
+    size_t count = (size_t)cake__min_u64((uint64_t)terms->limit, sorted->count - first);
+    if (count * (terms->gets == 0 ? 0 : call->count / 2) > LOOKUPS_MAX)
+        cake__plan_refuse(call->plan, "SORT gets four million values, and no more");
+    for (size_t at = first; at < first + count && call->plan->err == 0; at++) {
+        const cake_slice_t name = sorted->all[terms->is_descending ? sorted->count - 1 - at : at].name;
+        if (terms->gets == 0)
+            look_up(out, cake__slice_str("#"), name);
+        for (size_t i = 2; i < call->count && terms->gets > 0; i += words_of(call, i)) {
+            if (cake__word_is(call->words[i], "get"))
+                look_up(out, call->words[i + 1], name);
+        }
+    }
+}
+
+static void answer(cake__resp_call_t *call, const terms_t *terms, const cake__listing_t *told)
+{
+    if (terms->target == NULL) {
+        cake__reply_array(&call->reply, told->count);
+        for (size_t i = 0; i < told->count; i++)
+            cake__answer_value(call, told->all[i].score != 0 ? &told->all[i].value : NULL);
+        return;
+    }
+    cake__reply_integer(&call->reply, (int64_t)told->count);
+    if (told->count == 0) {
+        (void)cake__delete(call, *terms->target);
+        return;
+    }
+    cake__notify_new(call, *terms->target);
+    (void)cake__key_delete(call->plan, *terms->target);
+    for (size_t i = 0; i < told->count; i++)
+        (void)cake__put_at_end(call, *terms->target, &told->all[i].value, 1, false);
+    cake__notify_change(call, CAKE__KEY_LIST, "sortstore", *terms->target);
+}
+
+static void run_sort(cake__resp_call_t *call)
+{
+    cake__key_kind_t kind = cake__key_kind(call->plan, call->words[1]);
+    cake__listing_t sorted, told;
+    terms_t terms;
+    if (!read_terms(call, &terms) || ((kind == CAKE__KEY_STRING || kind == CAKE__KEY_HASH) && !cake__wrong_type(call)))
+        return;
+    cake__listing_init(&sorted, call->plan);
+    cake__listing_init(&told, call->plan);
+    if (read_sorted(call, &terms, kind == CAKE__KEY_NONE ? CAKE__KEY_LIST : kind, &sorted)) {
+        read_told(call, &terms, &sorted, &told);
+        answer(call, &terms, &told);
+    }
+    cake__listing_free(&told);
+    cake__listing_free(&sorted);
+}
+
+const cake__command_t cake__sort_rows[] = {
+    {"sort", run_sort, -2, WRITES, 0, 0, 0},
+    {"sort_ro", run_sort, -2, READS, 0, 0, 0},
+    {NULL},
+};
