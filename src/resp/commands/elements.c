@@ -103,7 +103,8 @@ static void run_smove(cake__resp_call_t *call)
     if (is_there && !cake__slice_equal(from, to)) {
         cake__element_delete(call->plan, CAKE__KEY_SET, from, call->words[3]);
         cake__notify_removed(call, CAKE__KEY_SET, "srem", from);
-        (void)add_members(call, to, 3);
+        if (!cake__element_get(call->plan, CAKE__KEY_SET, to, call->words[3], &element))
+            (void)add_members(call, to, 3);
     }
     cake__reply_integer(&call->reply, is_there);
 }

@@ -1,0 +1,298 @@
+/* Promises of the commands on data, on simulated clusters. */
+#include <stdlib.h>
+
+#include "resp/clients_test.h"
+#include "resp/commands/table.h"
+
+#define END  "$3\r\nend\r\n"
+#define MANY 5000 /* more than two steps read */
+
+typedef struct {
+    cluster_t cluster;
+    client_t clients[3]; /* by node */
+} scene_t;
+
+static bool has_ended(void *arg)
+{
+    const cake__buf_t *in = &((client_t *)arg)->in;
+    return in->len >= strlen(END) && memcmp(in->data + in->len - strlen(END), END, strlen(END)) == 0;
+}
+
+/* The answer, until the next question. */
+static CAKE_PRINTF(2, 3) const char *ask(client_t *client, const char *format, ...)
+{
+    char line[1024];
+    va_list args;
+    va_start(args, format);
+    assert_in_range(vsnprintf(line, sizeof line, format, args), 1, sizeof line - 1);
+    va_end(args);
+    cake__buf_clear(&client->in);
+    client_send(client, cake__slice_str(line));
+    client_send(client, cake__slice_str("\r\nECHO end\r\n"));
+    assert_true(client_wait(client, has_ended));
+    client->in.data[client->in.len - strlen(END)] = '\0';
+    return (const char *)client->in.data;
+}
+
+static void assert_begins(const char *answer, const char *begin)
+{
+    if (strncmp(answer, begin, strlen(begin)) != 0)
+        fail_msg("%.100s instead of %s", answer, begin);
+}
+
+/* Each pair of words has its number twice. */
+static void fill(client_t *client, const char *command, int count)
+{
+    for (int i = 0; i < count;) {
+        char line[1000];
+        size_t len = 0;
+        for (; i < count && len < sizeof line - 32; i++)
+            len += (size_t)snprintf(line + len, sizeof line - len, " %d %d", i, i);
+        assert_true(ask(client, "%s%s", command, line)[0] != '-');
+    }
+}
+
+/* Database 2 is of kind data, 0 a cache. */
+static void scene_open(scene_t *scene, int nodes, int db)
+{
+    memset(scene, 0, sizeof *scene);
+    cluster_open(&scene->cluster, nodes, 7, NULL);
+    for (int id = 1; id <= nodes; id++) {
+        cluster_answer(&scene->cluster, id);
+        client_open(&scene->clients[id], &scene->cluster, id);
+        assert_string_equal(ask(&scene->clients[id], "SELECT %d", db), "+OK\r\n");
+    }
+}
+
+static void scene_meet(scene_t *scene)
+{
+    cluster_cut_off(&scene->cluster, 2, false);
+    cluster_wait(&scene->cluster, cluster_is_equal, 60000);
+}
+
+static void scene_close(scene_t *scene)
+{
+    for (int id = 1; id <= scene->cluster.count; id++)
+        client_close(&scene->clients[id]);
+    cluster_close(&scene->cluster);
+}
+
+/* ---- merging ------------------------------------------------------------------------------------------------------*/
+
+static void whole_numbers_that_two_nodes_add_to_fields_and_scores_add_up(void **state)
+{
+    scene_t scene;
+    scene_open(&scene, 2, 2);
+    assert_answer(&scene.clients[1], "ZADD z 0.5 m", ":1\r\n");
+    scene_meet(&scene);
+    cluster_cut_off(&scene.cluster, 2, true);
+    for (int id = 1; id <= 2; id++) {
+        assert_answer(&scene.clients[id], "HINCRBY h f 5", ":5\r\n");
+        assert_answer(&scene.clients[id], "ZINCRBY z 2 m", "$3\r\n2.5\r\n");
+        assert_answer(&scene.clients[id], "ZADD z INCR 1 m", "$3\r\n3.5\r\n");
+    }
+    scene_meet(&scene);
+    for (int id = 1; id <= 2; id++) {
+        assert_answer(&scene.clients[id], "HGETALL h", "*2\r\n$1\r\nf\r\n$2\r\n10\r\n");
+        assert_answer(&scene.clients[id], "ZRANGE z 0 -1 WITHSCORES", "*2\r\n$1\r\nm\r\n$3\r\n6.5\r\n");
+    }
+    scene_close(&scene);
+}
+
+static void what_would_not_merge_is_refused_for_data_and_done_in_a_cache(void **state)
+{
+    static const char *const lines[] = {"SET a 1 NX",
+                                        "SET a 1 GET",
+                                        "SETNX a 1",
+                                        "MSETNX a 1",
+                                        "GETSET a 1",
+                                        "GETDEL a",
+                                        "INCRBYFLOAT b 0.5",
+                                        "RENAMENX b c",
+                                        "HSETNX h f 1",
+                                        "HINCRBYFLOAT h f 0.5",
+                                        "ZINCRBY z 0.5 m",
+                                        "ZADD z INCR 0.5 m",
+                                        "ZPOPMIN z",
+                                        "SPOP s",
+                                        "SMOVE s t m",
+                                        "LPOP l",
+                                        "LMOVE l k LEFT LEFT",
+                                        "LMPOP 1 l LEFT",
+                                        "BITFIELD i INCRBY u8 0 1"};
+    scene_t scene;
+    client_t *client = &scene.clients[1];
+    scene_open(&scene, 1, 2);
+    for (size_t i = 0; i < CAKE_COUNT_OF(lines); i++)
+        assert_begins(ask(client, "%s", lines[i]), "-ERR only one client may win");
+    assert_begins(ask(client, "HINCRBY h %0600d 1", 1), "-ERR only one client may win");
+    assert_answer(client, "DBSIZE", ":0\r\n");
+    assert_answer(client, "SELECT 0", "+OK\r\n");
+    for (size_t i = 0; i < CAKE_COUNT_OF(lines); i++)
+        assert_true(ask(client, "%s", lines[i])[0] != '-');
+    assert_string_equal(ask(client, "HINCRBY h %0600d 1", 1), ":1\r\n");
+    assert_begins(ask(client, "XADD s * a b"), "-ERR 'xadd' is not supported: ");
+    scene_close(&scene);
+}
+
+static void a_rename_leaves_what_has_not_arrived(void **state)
+{
+    scene_t scene;
+    scene_open(&scene, 2, 2);
+    assert_answer(&scene.clients[1], "SADD old a", ":1\r\n");
+    scene_meet(&scene);
+    cluster_cut_off(&scene.cluster, 2, true);
+    assert_answer(&scene.clients[2], "SADD old b", ":1\r\n");
+    cake__world_run_for(scene.cluster.world, SECOND_NS);
+    assert_answer(&scene.clients[1], "RENAME old new", "+OK\r\n");
+    scene_meet(&scene);
+    for (int id = 1; id <= 2; id++) {
+        assert_answer(&scene.clients[id], "SMEMBERS new", "*1\r\n$1\r\na\r\n");
+        assert_answer(&scene.clients[id], "SMEMBERS old", "*1\r\n$1\r\nb\r\n");
+    }
+    scene_close(&scene);
+}
+
+static void a_list_keeps_its_order_though_a_clock_is_behind(void **state)
+{
+    scene_t scene;
+    scene_open(&scene, 2, 2);
+    cake__host_jump_clock(scene.cluster.members[2].host, -3000);
+    assert_answer(&scene.clients[1], "RPUSH l c", ":1\r\n");
+    assert_answer(&scene.clients[1], "LPUSH l b", ":2\r\n");
+    scene_meet(&scene);
+    assert_answer(&scene.clients[2], "RPUSH l d", ":3\r\n");
+    assert_answer(&scene.clients[2], "LPUSH l a", ":4\r\n");
+    assert_answer(&scene.clients[2], "LRANGE l 0 -1", "*4\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n$1\r\nd\r\n");
+    scene_close(&scene);
+}
+
+/* Each goes between the last two, so the room there is halved again and again. */
+static void there_is_always_room_between_two_items(void **state)
+{
+    enum { COUNT = 200 };
+    scene_t scene;
+    client_t *client = &scene.clients[1];
+    scene_open(&scene, 1, 2);
+    assert_answer(client, "RPUSH l 0 1", ":2\r\n");
+    for (int i = 2; i < COUNT; i++)
+        assert_begins(ask(client, "LINSERT l %s %d %d", i % 2 == 0 ? "BEFORE" : "AFTER", i - 1, i), ":");
+    for (int i = 0; i < COUNT; i++)
+        assert_int_equal(strtol(ask(client, "LPOS l %d", i) + 1, NULL, 10), i % 2 == 0 ? i / 2 : COUNT - 1 - i / 2);
+    scene_close(&scene);
+}
+
+/* ---- long answers -------------------------------------------------------------------------------------------------*/
+
+static void answers_that_take_several_steps_are_whole(void **state)
+{
+    static const char *const lines[][2] = {{"DBSIZE", ":5003\r\n"},
+                                           {"KEYS *", "*5003\r\n"},
+                                           {"HGETALL h", "*10000\r\n"},
+                                           {"SMEMBERS s", "*5000\r\n"},
+                                           {"SUNION s s", "*5000\r\n"},
+                                           {"ZINTER 2 s z", "*5000\r\n"},
+                                           {"ZINTERCARD 2 s z LIMIT 3000", ":3000\r\n"},
+                                           {"ZDIFF 2 z s", "*0\r\n"},
+                                           {"ZRANK z 4999", ":4999\r\n"},
+                                           {"ZCOUNT z (10 4000", ":3990\r\n"},
+                                           {"HSCAN h 0 COUNT 6000", "*2\r\n$1\r\n0\r\n*10000\r\n"},
+                                           {"SRANDMEMBER s 6000", "*5000\r\n"},
+                                           {"MULTI\r\nDBSIZE\r\nEXEC", "+OK\r\n+QUEUED\r\n*1\r\n:5003\r\n"},
+                                           {"SRANDMEMBER s -1000000000", "-ERR value is out of range"}};
+    scene_t scene;
+    client_t *client = &scene.clients[1];
+    scene_open(&scene, 1, 2);
+    fill(client, "MSET", MANY);
+    fill(client, "HSET h", MANY);
+    fill(client, "SADD s", MANY);
+    fill(client, "ZADD z", MANY);
+    for (size_t i = 0; i < CAKE_COUNT_OF(lines); i++)
+        assert_begins(ask(client, "%s", lines[i][0]), lines[i][1]);
+    scene_close(&scene);
+}
+
+/* Of the keys 0 to 299; each call goes to the next of so many nodes. Returns how many there were. */
+static int scan_all(scene_t *scene, int nodes, bool deletes)
+{
+    enum { KEYS = 300 };
+    bool was_told[KEYS] = {false};
+    unsigned long long cursor = 0;
+    int calls = 0;
+    fill(&scene->clients[1], "MSET", KEYS);
+    scene_meet(scene);
+    do {
+        client_t *client = &scene->clients[1 + calls % nodes];
+        const char *at = ask(client, "SCAN %llu COUNT 10", cursor);
+        long key = -1;
+        at = strchr(strchr(at, '$'), '\n');
+        cursor = strtoull(at, NULL, 10);
+        while ((at = strchr(at, '$')) != NULL) {
+            key = strtol(at = strchr(at, '\n'), NULL, 10);
+            was_told[key] = true;
+        }
+        if (deletes && key >= 0)
+            assert_string_equal(ask(client, "DEL %ld", key), ":1\r\n");
+        assert_true(++calls < KEYS);
+    } while (cursor != 0);
+    assert_null(memchr(was_told, false, sizeof was_told));
+    return calls;
+}
+
+static void a_scan_goes_page_by_page_and_misses_nothing_wherever_it_is_sent(void **state)
+{
+    scene_t scene;
+    scene_open(&scene, 2, 2);
+    assert_in_range(scan_all(&scene, 1, false), 30, 31);
+    assert_in_range(scan_all(&scene, 1, true), 30, 31);
+    assert_in_range(scan_all(&scene, 2, false), 2, 5);
+    scene_close(&scene);
+}
+
+/* ---- rows ---------------------------------------------------------------------------------------------------------*/
+
+static void each_command_tells_its_keys(void **state)
+{
+    static const char *const lines[] = {"get K",
+                                        "mset K v K v",
+                                        "blpop K K 0",
+                                        "bitop and K K K",
+                                        "zunionstore K 2 K K weights 1 2",
+                                        "zunion 1 K withscores",
+                                        "blmpop 0 2 K K left",
+                                        "sintercard 9 a",
+                                        "object encoding K",
+                                        "object help",
+                                        "keys *"};
+    static cake__commands_t table;
+    cake__commands_init(&table);
+    for (size_t i = 0; i < CAKE_COUNT_OF(lines); i++) {
+        cake_slice_t words[16];
+        size_t count = 0, key = 0;
+        for (const char *at = lines[i]; *at != '\0'; at += strspn(at, " ")) {
+            words[count] = cake__slice(at, strcspn(at, " "));
+            at += words[count++].len;
+        }
+        const cake__command_t *command = cake__command_find(&table, words[0]);
+        for (size_t at = 1; at < count; at++) {
+            if (*(const char *)words[at].data == 'K')
+                assert_int_equal(key = cake__command_key(command, words, count, key), at);
+        }
+        assert_int_equal(cake__command_key(command, words, count, key), 0);
+    }
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(whole_numbers_that_two_nodes_add_to_fields_and_scores_add_up),
+        cmocka_unit_test(what_would_not_merge_is_refused_for_data_and_done_in_a_cache),
+        cmocka_unit_test(a_rename_leaves_what_has_not_arrived),
+        cmocka_unit_test(a_list_keeps_its_order_though_a_clock_is_behind),
+        cmocka_unit_test(there_is_always_room_between_two_items),
+        cmocka_unit_test(answers_that_take_several_steps_are_whole),
+        cmocka_unit_test(a_scan_goes_page_by_page_and_misses_nothing_wherever_it_is_sent),
+        cmocka_unit_test(each_command_tells_its_keys),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
