@@ -79,8 +79,9 @@ static bool read_range(cake__resp_call_t *call, size_t i, cake__string_t *string
     int64_t from = 0, to = -1;
     if ((call->count > i + 3 && !cake__syntax_error(call)) ||
         (call->count > i && !cake__word_integer(call, call->words[i], &from)) ||
+        (unit < 0 && !cake__syntax_error(call)) ||
         (call->count > i + 1 && !cake__word_integer(call, call->words[i + 1], &to)) ||
-        (unit < 0 && !cake__syntax_error(call)) || !cake__read_string(call, call->words[1], string))
+        !cake__read_string(call, call->words[1], string))
         return false;
     size_t count = string->text.len * 8 / bits;
     *out = cake__text_span(count, from, cake__is_named(call, "bitpos") && to < -(int64_t)count ? 0 : to);

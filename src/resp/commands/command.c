@@ -1,5 +1,5 @@
 /* The keys of a command, and what commands on any kind of them share. */
-#include "resp/clients/channels.h"
+#include "resp/clients/news.h"
 #include "resp/commands/rows.h"
 #include "resp/protocol/request.h"
 
@@ -77,7 +77,7 @@ void cake__answer_value(cake__resp_call_t *call, const cake_slice_t *value)
 
 void cake__notify_new(cake__resp_call_t *call, cake_slice_t key)
 {
-    if (key.len <= CAKE_KEY_MAX && cake__key_kind(call->plan, key) == CAKE__KEY_NONE)
+    if (cake__is_notified(call, 'n') && key.len <= CAKE_KEY_MAX && cake__key_kind(call->plan, key) == CAKE__KEY_NONE)
         cake__notify(call, 'n', "new", key);
 }
 
@@ -92,7 +92,7 @@ void cake__notify_change(cake__resp_call_t *call, cake__key_kind_t kind, const c
 void cake__notify_removed(cake__resp_call_t *call, cake__key_kind_t kind, const char *event, cake_slice_t key)
 {
     cake__notify_change(call, kind, event, key);
-    if (cake__key_kind(call->plan, key) == CAKE__KEY_NONE)
+    if (cake__is_notified(call, 'g') && cake__key_kind(call->plan, key) == CAKE__KEY_NONE)
         cake__notify_change(call, CAKE__KEY_NONE, "del", key);
 }
 

@@ -1,5 +1,5 @@
 /* Commands on whole keys of any kind. */
-#include "resp/clients/channels.h"
+#include "resp/clients/news.h"
 #include "resp/clients/client.h"
 #include "resp/commands/rows.h"
 #include "resp/protocol/request.h"
