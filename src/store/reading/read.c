@@ -396,6 +396,7 @@ typedef struct {
     bool lacks_deadline, is_full, was_stopped; /* was_stopped: by one of the others */
     uint8_t last[CAKE_KEY_MAX];                /* key */
     size_t last_len;
+    uint8_t after[CAKE_KEY_MAX]; /* of the range: the storage looks at that while `last` changes */
 } scan_t;
 
 static int on_scanned(void *arg, const cake_row_t *row)
@@ -438,7 +439,7 @@ static bool scan_on(scan_t *scan)
     scan->range.keys_only &= !scan->lacks_deadline;
     scan->left -= scan->left == 0 ? 0 : scan->told;
     if (scan->last_len > 0)
-        scan->range.after = cake__slice(scan->last, scan->last_len);
+        scan->range.after = cake__slice(memcpy(scan->after, scan->last, scan->last_len), scan->last_len);
     bool is_short = limit != 0 && scan->hidden > 0 && scan->hidden + scan->told == limit;
     scan->range.limit = 0;
     return scan->err == 0 && !scan->is_full && (scan->lacks_deadline || is_short);

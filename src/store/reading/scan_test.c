@@ -57,10 +57,43 @@ static void the_node_goes_on_while_a_callback_waits_for_it(void **state)
     assert_int_equal(cake_node_stop(scanning.node), 0);
 }
 
+static int count_doc(void *arg, const cake_doc_t *doc)
+{
+    (void)doc;
+    ++*(unsigned *)arg;
+    return 0;
+}
+
+/* It goes on behind "4x", and then passes "a": together they look like "ax". */
+static void a_scan_that_goes_on_behind_hidden_keys_misses_none(void **state)
+{
+    (void)state;
+    static const char *const dropped[] = {"4x", "a"};
+    cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
+    cake_node_t *node;
+    cake_store_t *store;
+    cake_storage_t *storage;
+    unsigned count = 0;
+    config.node_id = 1;
+    config.listen_addr = "127.0.0.1:0";
+    assert_int_equal(cake_node_start(&config, &node), 0);
+    assert_int_equal(cake_memory_open(&storage), 0);
+    assert_int_equal(cake_store_open(node, storage, NULL, &store), 0);
+    assert_int_equal(cake_store_wait_for(store, NULL, 0, 60000), 0);
+    for (size_t i = 0; i < CAKE_COUNT_OF(dropped); i++)
+        assert_int_equal(cake_store_put(store, "ks", cake_key_str(dropped[i]), "old", 3, CAKE_NONE), 0);
+    assert_int_equal(cake_store_drop(store, "ks", NULL, NULL), 0);
+    assert_int_equal(cake_store_put(store, "ks", cake_key_str("ax"), "new", 3, CAKE_NONE), 0);
+    assert_int_equal(cake_store_scan(store, "ks", &(cake_scan_t){.limit = 1}, count_doc, &count), 0);
+    assert_int_equal(count, 1);
+    assert_int_equal(cake_node_stop(node), 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_node_goes_on_while_a_callback_waits_for_it),
+        cmocka_unit_test(a_scan_that_goes_on_behind_hidden_keys_misses_none),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
