@@ -15,7 +15,8 @@ typedef struct {
 static bool has_ended(void *arg)
 {
     const cake__buf_t *in = &((client_t *)arg)->in;
-    return in->len >= strlen(END) && memcmp(in->data + in->len - strlen(END), END, strlen(END)) == 0;
+    return client_is_closed(arg) ||
+           (in->len >= strlen(END) && memcmp(in->data + in->len - strlen(END), END, strlen(END)) == 0);
 }
 
 /* The answer, until the next question. */
@@ -30,6 +31,8 @@ static CAKE_PRINTF(2, 3) const char *ask(client_t *client, const char *format, .
     client_send(client, cake__slice_str(line));
     client_send(client, cake__slice_str("\r\nECHO end\r\n"));
     assert_true(client_wait(client, has_ended));
+    if (client->is_closed)
+        return "-closed";
     client->in.data[client->in.len - strlen(END)] = '\0';
     return (const char *)client->in.data;
 }
@@ -249,6 +252,36 @@ static void a_scan_goes_page_by_page_and_misses_nothing_wherever_it_is_sent(void
     scene_close(&scene);
 }
 
+/* The step runs again, or its command is refused: no answer is a part of what it should be. */
+static void a_lack_of_memory_shortens_no_answer(void **state)
+{
+    static const char *const lines[][2] = {
+        {"HGETALL h", "*80\r\n"},          {"SUNION s s", "*40\r\n"},      {"ZINTERSTORE to 2 s z", ":40\r\n"},
+        {"HRANDFIELD h -50", "*50\r\n"},   {"SORT l STORE to", ":80\r\n"}, {"COPY z to REPLACE", ":1\r\n"},
+        {"HSCAN h 0 COUNT 1", "*2\r\n$1"}, {"LCS 11 12", "$1\r\n1\r\n"},   {"LPOS l 7 COUNT 0", "*2\r\n"}};
+    scene_t scene;
+    client_t *client = &scene.clients[1];
+    scene_open(&scene, 1, 2);
+    for (const char *const *to = (const char *const[]){"MSET", "HSET h", "SADD s", "ZADD z", "RPUSH l", NULL};
+         *to != NULL; to++)
+        fill(client, *to, 40);
+    for (size_t i = 0; i < CAKE_COUNT_OF(lines); i++) {
+        for (uint64_t nth = 1; nth < 400; nth += 1 + nth / 16) {
+            cake__host_fail_alloc(scene.cluster.members[1].host, nth, false);
+            const char *answer = ask(client, "%s", lines[i][0]);
+            cake__host_fail_alloc(scene.cluster.members[1].host, 0, false);
+            if (client->is_closed) {
+                client_close(client);
+                client_open(client, &scene.cluster, 1);
+                assert_answer(client, "SELECT 2", "+OK\r\n");
+            } else if (strncmp(answer, "-OOM", 4) != 0) {
+                assert_begins(answer, lines[i][1]);
+            }
+        }
+    }
+    scene_close(&scene);
+}
+
 /* ---- rows ---------------------------------------------------------------------------------------------------------*/
 
 static void each_command_tells_its_keys(void **state)
@@ -292,6 +325,7 @@ int main(void)
         cmocka_unit_test(there_is_always_room_between_two_items),
         cmocka_unit_test(answers_that_take_several_steps_are_whole),
         cmocka_unit_test(a_scan_goes_page_by_page_and_misses_nothing_wherever_it_is_sent),
+        cmocka_unit_test(a_lack_of_memory_shortens_no_answer),
         cmocka_unit_test(each_command_tells_its_keys),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

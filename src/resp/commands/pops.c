@@ -72,9 +72,10 @@ static bool find(cake__resp_call_t *call, pop_t *pop, void (*none)(const cake__r
 {
     for (size_t i = 0; i < pop->key_count; i++) {
         pop->key = pop->keys[i];
-        if (!cake__key_is(call, pop->key, pop->kind))
-            return false;
-        if (cake__elements_count(call->plan, pop->kind, pop->key) == 0)
+        bool fits = cake__key_fits(call->plan, pop->key, pop->kind);
+        if (!fits && call->client->waits_until_ms == 0) /* who waits already goes on with that */
+            return cake__wrong_type(call);
+        if (!fits || cake__elements_count(call->plan, pop->kind, pop->key) == 0)
             continue;
         cake__listing_init(&pop->taken, call->plan);
         cake__listing_add_span(&pop->taken, pop->kind, pop->key,

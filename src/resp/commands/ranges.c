@@ -74,7 +74,7 @@ static bool read_options(cake__resp_call_t *call, size_t i, bool may_choose, ran
            cake__answer_error(call, "ERR syntax error, WITHSCORES not supported in combination with BYLEX");
 }
 
-/* How many members come before the bound; is_behind: and those at it. Names order members of one score only. */
+/* How many members come before the bound; is_behind: and those at it. By names: these rise as the scores do. */
 static size_t place_of(const cake__order_t *order, by_t by, const bound_t *bound, bool is_behind)
 {
     uint64_t score;
@@ -82,12 +82,16 @@ static size_t place_of(const cake__order_t *order, by_t by, const bound_t *bound
         (void)cake__score_sortable(bound->score, &score);
         return cake__order_place(order, score + is_behind, cake__slice("", 0));
     }
-    if (bound->end != 0 || order->count == 0)
-        return bound->end < 0 ? 0 : order->count;
-    cake__order_walk_t walk = cake__order_from(order, 0, false);
-    size_t place = cake__order_place(order, cake__order_next(&walk)->score, bound->name);
-    walk = cake__order_from(order, place, false);
-    return place + (is_behind && walk.left > 0 && cake__slice_equal(cake__order_next(&walk)->name, bound->name));
+    size_t low = bound->end > 0 ? order->count : 0, high = bound->end < 0 ? 0 : order->count;
+    while (low < high) {
+        size_t middle = low + (high - low) / 2;
+        cake__order_walk_t walk = cake__order_from(order, middle, false);
+        if (cake__slice_compare(cake__order_next(&walk)->name, bound->name) < (int)is_behind)
+            low = middle + 1;
+        else
+            high = middle;
+    }
+    return low;
 }
 
 static cake__span_t span_of(const cake__order_t *order, const range_t *range)

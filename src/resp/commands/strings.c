@@ -89,7 +89,7 @@ static void put(cake__resp_call_t *call, cake_slice_t text, int64_t ends_ms)
 static void set(cake__resp_call_t *call, const terms_t *terms)
 {
     const cake_slice_t key = call->words[1];
-    cake__string_t old;
+    cake__string_t old = {0};
     uint64_t kept_ms = 0;
     bool may = true;
     if (((terms->options & (ONLY_NEW | GETS | IF_EQUAL)) != 0 && !cake__may_exclude(call)) ||
