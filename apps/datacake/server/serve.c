@@ -44,8 +44,9 @@ static const flag_t flags[] = {
     {"http", "HOST:PORT", "address of the REST side and the page (127.0.0.1:8001; port 0: any)"},
     {"redis", "IP:PORT", "address for clients of Redis; without --users, on this machine only (none; port 0: any)"},
     {"redis-db", "N=KIND",
-     "what database N is: data, or cache, where each node decides alone what only one client may win; several "
-     "times (0=data)"},
+     "what database N is: data, or cache, where each node decides alone what only one client may win; behind it "
+     ",keyspace=NAME and ,level=quorum; several times (0=data)"},
+    {"redis-events", "LETTERS", "keyspace events for clients of Redis, as its notify-keyspace-events: Egx (none)"},
     {"redis-cert", "FILE", "speak TLS with clients of Redis: certificate for --redis; PEM"},
     {"redis-key", "FILE", "key of that certificate"},
     {"redis-max-clients", "N", "clients of Redis at once (10000)"},

@@ -163,9 +163,11 @@ void cake__evictor_make_room(cake__plan_t *plan)
         return;
     uint64_t needed = bytes_of(evictor) + plan->bytes, most = STEPS_ABOVE(evictor->limit);
     urgent_t urgent = {plan, cake__min_u64(needed - cake__min_u64(needed, most), 2 * plan->bytes)};
+    plan->is_only_looking = true;
     /* to the end; then round, which may end this period, and round again, which may end the last one; and once more */
     for (int i = 0; i < 4 && urgent.lacking > 0 && plan->count < CAKE__MANY_MAX - ROUND_KEYS; i++)
         move_hand(plan, URGENT_KEYS / 4, on_urgent, &urgent);
+    plan->is_only_looking = false;
     cake__plan_release(plan);
 }
 
