@@ -1,6 +1,5 @@
 /* text.c: stamps as text, "2026-11-22T10:20:30.123Z+0042". 48 bits of milliseconds reach the year 10889, so years have
  * four or five digits. Each stamp has exactly one text: the parser accepts only what the formatter writes. */
-#include <stdio.h>
 #include <string.h>
 
 #include <datacake/hlc.h>
@@ -36,14 +35,29 @@ static uint64_t days_of(civil_t date)
     return era * 146097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year - 719468;
 }
 
+/* So many digits, and the mark behind them. Every HTTP answer has a stamp, and snprintf is slow. */
+static char *write_number(char *at, uint32_t value, int digits, uint32_t base, char mark)
+{
+    for (int i = digits - 1; i >= 0; i--, value /= base)
+        at[i] = "0123456789abcdef"[value % base];
+    at[digits] = mark;
+    return at + digits + 1;
+}
+
 int cake_hlc_format(cake_hlc_t ts, char *out, size_t size)
 {
-    uint64_t ms = cake_hlc_unix_ms(ts), in_day = ms % MS_PER_DAY;
+    uint64_t ms = cake_hlc_unix_ms(ts);
+    uint32_t in_day = (uint32_t)(ms % MS_PER_DAY);
     civil_t date = civil_of(ms / MS_PER_DAY);
-    char text[64];
-    int len = snprintf(text, sizeof text, "%04u-%02u-%02uT%02u:%02u:%02u.%03uZ+%04x", date.year, date.month, date.day,
-                       (unsigned)(in_day / 3600000), (unsigned)(in_day / 60000 % 60), (unsigned)(in_day / 1000 % 60),
-                       (unsigned)(in_day % 1000), cake_hlc_counter(ts));
+    char text[64], *at = write_number(text, date.year, date.year > 9999 ? 5 : 4, 10, '-');
+    at = write_number(at, date.month, 2, 10, '-');
+    at = write_number(at, date.day, 2, 10, 'T');
+    at = write_number(at, in_day / 3600000, 2, 10, ':');
+    at = write_number(at, in_day / 60000 % 60, 2, 10, ':');
+    at = write_number(at, in_day / 1000 % 60, 2, 10, '.');
+    at = write_number(at, in_day % 1000, 3, 10, 'Z');
+    *at++ = '+';
+    int len = (int)(write_number(at, cake_hlc_counter(ts), 4, 16, '\0') - text) - 1;
     CAKE_ASSERT(len > 0 && (size_t)len < CAKE_HLC_TEXT_MAX);
     if ((size_t)len >= size)
         return CAKE_ETOOBIG;
