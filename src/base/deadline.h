@@ -1,8 +1,9 @@
 /* deadline.h: how a document with a deadline is kept. Its value begins with a head, and a bit in the seq of the row
  * says so. Storages keep both as they are, and cake_doc_new takes them apart.
  *
- *      head     deadline u64: Unix ms, or CAKE__NO_DEADLINE | has lineage u8 | since u56 (crdt/extension.h) | lineage?
- *      lineage  actor u64 | seq u64 | earliest deadline u64                                              big-endian */
+ *      head      deadline u64: Unix ms, or CAKE__NO_DEADLINE | follows u8 | since u56 (crdt/extension.h) | what follows
+ *      lineage   (1) actor u64 | seq u64 | earliest deadline u64
+ *      original  (2) version u64 | stamp u64 | 0 u64                                                      big-endian */
 #ifndef CAKE_BASE_DEADLINE_H
 #define CAKE_BASE_DEADLINE_H
 
@@ -12,6 +13,13 @@
 #define CAKE__DEADLINE_BYTES 16u /* without a lineage */
 #define CAKE__LINEAGE_BYTES  24u
 #define CAKE__NO_DEADLINE    UINT64_MAX /* it had one, and stays now */
+
+enum { CAKE__LINEAGE_FOLLOWS = 1, CAKE__ORIGINAL_FOLLOWS };
+
+/* The write that a repair has written anew: its stamp, and that of its version. 0: this is no such copy. */
+typedef struct cake__original {
+    uint64_t version, hlc;
+} cake__original_t;
 
 /* What an extension comes from. Who has seen that write and holds nothing of the document has seen it end: before
  * earliest_ms, by a delete. */
@@ -52,13 +60,26 @@ static inline uint64_t cake__deadline_since(const void *head)
     return cake__load_be((const uint8_t *)head + 9, 7);
 }
 
-/* What a repair has written anew still has the bytes of one, but extends nothing. */
+static inline uint8_t cake__deadline_follows(cake_slice_t value)
+{
+    return cake__deadline_len(value) == 0 ? 0 : ((const uint8_t *)value.data)[8];
+}
+
+/* What is written anew may still have the bytes of one, but extends nothing. */
 static inline cake__lineage_t cake__deadline_lineage(cake_slice_t value)
 {
-    if (cake__deadline_len(value) <= CAKE__DEADLINE_BYTES || cake__deadline_since(value.data) == 0)
+    if (cake__deadline_follows(value) != CAKE__LINEAGE_FOLLOWS || cake__deadline_since(value.data) == 0)
         return (cake__lineage_t){.earliest_ms = 0};
     const uint8_t *at = (const uint8_t *)value.data + CAKE__DEADLINE_BYTES;
     return (cake__lineage_t){{cake__load_be(at, 8), cake__load_be(at + 8, 8)}, cake__load_be(at + 16, 8)};
+}
+
+static inline cake__original_t cake__deadline_original(cake_slice_t value)
+{
+    if (cake__deadline_follows(value) != CAKE__ORIGINAL_FOLLOWS)
+        return (cake__original_t){0, 0};
+    const uint8_t *at = (const uint8_t *)value.data + CAKE__DEADLINE_BYTES;
+    return (cake__original_t){cake__load_be(at, 8), cake__load_be(at + 8, 8)};
 }
 
 /* Of a head that is there: it keeps its length. */
@@ -79,10 +100,20 @@ static inline void cake__deadline_put(void *head, uint64_t deadline_ms, uint64_t
 static inline void cake__deadline_add_lineage(void *head, const cake__lineage_t *lineage)
 {
     uint8_t *at = (uint8_t *)head + CAKE__DEADLINE_BYTES;
-    ((uint8_t *)head)[8] = 1;
+    ((uint8_t *)head)[8] = CAKE__LINEAGE_FOLLOWS;
     cake__store_be(at, lineage->dot.actor, 8);
     cake__store_be(at + 8, lineage->dot.seq, 8);
     cake__store_be(at + 16, lineage->earliest_ms, 8);
+}
+
+/* The same. */
+static inline void cake__deadline_add_original(void *head, cake__original_t original)
+{
+    uint8_t *at = (uint8_t *)head + CAKE__DEADLINE_BYTES;
+    ((uint8_t *)head)[8] = CAKE__ORIGINAL_FOLLOWS;
+    cake__store_be(at, original.version, 8);
+    cake__store_be(at + 8, original.hlc, 8);
+    cake__store_be(at + 16, 0, 8);
 }
 
 #endif

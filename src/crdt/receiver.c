@@ -473,8 +473,8 @@ int cake__receiver_next_compare(cake__receiver_t *receiver, size_t limit, bool *
 bool cake__receiver_needs_row(const cake__receiver_t *receiver, const cake_id_t *id)
 {
     cake_record_t record;
-    return cake_orswot_get(receiver->set, id, &record) && cake__since(&record) != 0 &&
-           needs_comparison(receiver, &record) && !cake__context_contains(cake__receiver_theirs(receiver), record.dot);
+    return cake_orswot_get(receiver->set, id, &record) && needs_comparison(receiver, &record) &&
+           !cake__context_contains(cake__receiver_theirs(receiver), record.dot);
 }
 
 /* z holds nothing at this id. If it has seen our record, or what that extends, it dropped something above it: kill.
@@ -488,7 +488,11 @@ static int resolve_absent(cake__receiver_t *receiver, cake__set_change_t *change
     void *tag;
     if (!cake__change_find(change, id, &record, &tag) || !needs_comparison(receiver, &record))
         return 0; /* replaced or dropped since the repair began */
-    const cake__lineage_t *lineage = row != NULL && cake__dot_equal(row->dot, record.dot) ? &row->lineage : NULL;
+    const cake__lineage_t *lineage = NULL;
+    if (row != NULL && cake__dot_equal(row->dot, record.dot)) {
+        lineage = &row->lineage;
+        tag = row->tag;
+    }
     if (!cake__context_contains(theirs, record.dot) && !was_deleted(change, theirs, lineage))
         return cake__change_reissue(change, &record, tag, false);
     if (!cake__reserve(receiver->set->alloc, (void **)&receiver->candidates, receiver->candidate_count,

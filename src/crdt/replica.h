@@ -20,6 +20,7 @@
 
 #include <datacake/orswot.h>
 
+#include "base/deadline.h"
 #include "crdt/context.h"
 
 /* ---- loading: before the first change -------------------------------------------------------------------------------
@@ -96,6 +97,11 @@ int cake__change_write(cake__set_change_t *change, const cake_id_t *id, bool is_
 /* Changes the deadline of the document that is there (extension.h). The caller's value goes on with it; tag NULL: that
  * of the row. Errors as above, and CAKE_ENOTFOUND: there is none; CAKE_EBUSY: a repair may be about to remove it. */
 int cake__change_extend(cake__set_change_t *change, const cake_id_t *id, void *tag, cake_record_t *out);
+
+/* Call it before a reissue from elsewhere is taken, with nothing else of its id staged. If that would replace an
+ * extension which is later than its original, the extension is made again, of the reissue, with tag NULL. Errors as
+ * cake__change_write: then the reissue must not be taken. */
+int cake__change_extend_reissue(cake__set_change_t *change, const cake_record_t *reissue, cake__original_t original);
 
 /* A tombstone in the place of a version with this stamp, which is in the past. A newer record of the id stays.
  * Errors as above. */

@@ -99,6 +99,7 @@ typedef struct cake__unequal {
 typedef struct cake__own_row {
     cake_dot_t dot;
     cake__lineage_t lineage;
+    void *tag; /* for its reissue; or NULL */
 } cake__own_row_t;
 
 typedef struct cake__compared {
@@ -198,7 +199,7 @@ int cake__receiver_on_chunk(cake__receiver_t *receiver, cake__set_change_t *chan
 int cake__receiver_on_compared(cake__receiver_t *receiver, cake__set_change_t *change, const cake__compared_t *reply);
 int cake__receiver_on_fin(cake__receiver_t *receiver, cake__set_change_t *change, const cake__fin_t *fin);
 
-/* Whether the fate of the record of an id that is absent at z depends on its lineage. */
+/* Whether the record of an id that is absent at z is written anew, unless its lineage says otherwise. */
 bool cake__receiver_needs_row(const cake__receiver_t *receiver, const cake_id_t *id);
 const cake__context_t *cake__receiver_theirs(const cake__receiver_t *receiver); /* C_z as of WELCOME */
 
@@ -216,6 +217,7 @@ int cake__receiver_go_on(cake__receiver_t *receiver, cake__set_change_t *change)
 int cake__receiver_next_compare(cake__receiver_t *receiver, size_t limit, bool *has, cake__compare_t *out);
 
 /* A reissue (rule 5) is a write of our own on an existing row. If the record came from z, the tag of the chunk leads to
- * its value. If the record is ours, the tag is NULL, and the caller copies key and value from the storage. */
+ * its value. If the record is ours, it is that of cake__own_row_t; if that is NULL, the caller copies key and value
+ * from the storage. */
 
 #endif
