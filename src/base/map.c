@@ -10,8 +10,12 @@ uint64_t cake__hash_bytes(const void *data, size_t len)
         hash = cake__mix64(hash ^ word) * UINT64_C(0x9e3779b97f4a7c15);
     }
     uint64_t tail = 0;
-    if (len > 0)
+    if (len > 0 && at != data && __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__) {
+        memcpy(&tail, at + len - 8, 8); /* one load; a copy of any length is a call, whose bytes are waited for */
+        tail >>= 64 - 8 * len;
+    } else if (len > 0) {
         memcpy(&tail, at, len);
+    }
     return cake__mix64(hash ^ tail ^ ((uint64_t)len << 56));
 }
 
