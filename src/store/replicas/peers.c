@@ -328,10 +328,26 @@ static void on_membership(void *arg, cake_membership_kind_t kind, const cake_mem
     cake__join_try(store);
 }
 
+/* This runs every CAKE__PULSE_MS, unless the process stands still. Who has come back meanwhile is not heard yet. */
+static void excuse_standstill(cake_store_t *store)
+{
+    uint64_t now_ns = cake__now_ns(store->env), gap_ms = (now_ns - store->peers->looked_ns) / CAKE_NS_PER_MS;
+    store->peers->looked_ns = now_ns;
+    if (gap_ms <= 2 * CAKE__PULSE_MS)
+        return;
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        uint64_t missing_ms = cake__peer_missing_ms(peer);
+        cake__peer_vouch(peer, missing_ms - cake__min_u64(missing_ms, gap_ms));
+    }
+}
+
 /* A replica that membership has not named until the join deadline, and that sends nothing, is taken for dead. */
 void cake__peers_give_up_unseen(cake_store_t *store)
 {
     cake__settle_look(store, cake__wall_ms(store->env));
+    excuse_standstill(store);
     cake__registry_drop_silent(store);
     uint64_t wall_ms = cake__wall_ms(store->env);
     if (cake__now_ns(store->env) < store->joining->deadline_ns)
@@ -347,5 +363,6 @@ void cake__peers_give_up_unseen(cake_store_t *store)
 
 int cake__peers_start(cake_store_t *store)
 {
+    store->peers->looked_ns = cake__now_ns(store->env);
     return cake_node_watch(store->node, on_membership, store, &store->peers->membership);
 }

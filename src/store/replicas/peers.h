@@ -36,7 +36,7 @@ struct cake__peer {
     uint64_t heard_wall_ms, stored_wall_ms; /* last sign of life; the one that is on disk */
     uint64_t heard_ns;                      /* the last sign of life by the monotonic clock */
     uint64_t silent_before_ms;              /* how long it had been silent before heard_ns (peers.c) */
-    uint64_t vouched_ms;                    /* for so much of its silence others have heard it */
+    uint64_t vouched_ms;                    /* for so much of its silence others have heard it, or may have */
 
     cake__list_t queue, flights; /* cake__queued_t waiting; batches under way */
     size_t queue_bytes, queue_count;
@@ -80,6 +80,7 @@ typedef struct cake__peers {
     uint64_t ended[CAKE__ENDED_MAX], ended_count;     /* those whose end it heard of last */
     cake_watch_t *membership;
     cake_timer_t pulse_timer;
+    uint64_t looked_ns; /* for those that are silent */
 } cake__peers_t;
 
 int cake__peers_start(cake_store_t *store);

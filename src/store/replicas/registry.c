@@ -524,9 +524,11 @@ void cake__registry_heard(cake__peer_t *peer, const cake__hail_t *hail)
     cake_store_t *store = peer->store;
     bool did_agree = cake__registry_agrees(peer);
     peer->registry = hail->registry;
-    cake__settle_hailed(peer);
     if (cake__settle_standing(store, hail->registry) == CAKE__KNOWS_OTHERS)
         peer->settling.is_met = false; /* a message that was sent before this one may still say otherwise */
+    else if (!peer->settling.is_met)
+        peer->registry = store->settling->registry + 1; /* and this may be that one: its answers do not count by it */
+    cake__settle_hailed(peer);
     bool was_behind = peer->heard_wall_ms > peer->stored_wall_ms; /* if not, the time of day was put back */
     uint64_t unstored_ms =
         was_behind ? peer->heard_wall_ms - peer->stored_wall_ms : peer->stored_wall_ms - peer->heard_wall_ms;

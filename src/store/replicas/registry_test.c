@@ -4,6 +4,7 @@
 #include "store/replicas/peers.h"
 #include "store/replicas/registry.h"
 #include "store/store.h"
+#include "store/writing/write.h"
 
 static void write_meta(cake_storage_t *storage, const char *name, cake_slice_t value)
 {
@@ -146,6 +147,66 @@ static void a_replica_is_not_forgotten_by_one_that_alone_has_missed_it(void **st
             assert_false(knows(&cluster, id, 5));
         cluster_close(&cluster);
     }
+}
+
+/* Node 3 comes back while node 1 stands still, which is not for long enough to be away. */
+static void a_replica_is_not_forgotten_by_one_that_stood_still_when_it_came_back(void **state)
+{
+    (void)state;
+    cluster_t cluster = {.options.forget_after_ms = 120000};
+    cluster_open(&cluster, 3, 34, NULL);
+    cluster_wait(&cluster, cluster_takes_levels, 30000);
+    uint32_t length = cluster.members[3].store->settling->own_length;
+    cluster_crash(&cluster, 3);
+    cake__world_run_for(cluster.world, 100 * SECOND_NS);
+    cake__host_pause(cluster.members[1].host);
+    cake__world_run_for(cluster.world, 10 * SECOND_NS);
+    cluster_start(&cluster, 3);
+    cake__world_run_for(cluster.world, 40 * SECOND_NS);
+    cake__host_resume(cluster.members[1].host);
+    cake__world_run_for(cluster.world, 10 * SECOND_NS);
+    assert_int_equal(cake__peer_find(cluster.members[1].store, 3)->length, length);
+    cluster_close(&cluster);
+}
+
+/* Node 2 answers the write when it knows other replicas. Then a request arrives that it has sent before that. */
+static int answer_and_overtake(void *arg)
+{
+    cake_store_t *store = arg;
+    cake__write_call_t *write = CAKE_CONTAINER_OF(store->writing->calls.next, cake__write_call_t, link);
+    cake__hail_t hail = {.node_id = 2, .actor = cake__peer_find(store, 2)->actor, .is_joined = true};
+    hail.tells_version = true;
+    hail.registry = store->settling->registry + 1000;
+    assert_non_null(cake__peer_heard(store, &hail));
+    cake__write_acked(write, 2);
+    hail.registry = store->settling->registry;
+    assert_non_null(cake__peer_heard(store, &hail));
+    cake__writes_recount(store); /* as whenever any other replica begins to count */
+    return 0;
+}
+
+static void note_err(const cake_result_t *result, void *err)
+{
+    *(int *)err = result->err;
+}
+
+static void an_answer_does_not_count_by_what_its_replica_knew_before(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    int err = 0;
+    cluster_open(&cluster, 3, 35, NULL);
+    cluster_wait(&cluster, cluster_takes_levels, 30000);
+    cake_store_t *store = cluster.members[1].store;
+    assert_int_equal(put_text(&cluster, 1, "a", "1", CAKE_ALL), 0);
+    cluster_cut_off(&cluster, 1, true);
+    assert_int_equal(cake_store_put_async(store, "ks", cake_key_str("a"), "2", 1, CAKE_QUORUM, note_err, &err), 0);
+    cake__world_run_for(cluster.world, SECOND_NS / 10);
+    assert_int_equal(cake__run_on_loop(store->env, answer_and_overtake, store), 0);
+    cake__world_run_for(cluster.world, 3 * SECOND_NS);
+    assert_int_equal(err, CAKE_ECONSISTENCY);
+    cake__world_heal(cluster.world);
+    cluster_close(&cluster);
 }
 
 /* Node 3 is away, and tombstones wait for it, more than there should be. */
@@ -575,6 +636,8 @@ int main(void)
         cmocka_unit_test(a_quorum_counts_replicas_that_its_node_has_missed),
         cmocka_unit_test(a_node_that_was_away_learns_who_was_forgotten),
         cmocka_unit_test(a_replica_is_not_forgotten_by_one_that_alone_has_missed_it),
+        cmocka_unit_test(a_replica_is_not_forgotten_by_one_that_stood_still_when_it_came_back),
+        cmocka_unit_test(an_answer_does_not_count_by_what_its_replica_knew_before),
         cmocka_unit_test(a_replica_does_not_hold_up_tombstones_without_end),
         cmocka_unit_test(who_is_forgotten_in_memory_alone_does_not_bring_back_what_was_deleted),
         cmocka_unit_test(new_nodes_that_are_cut_off_together_are_no_cluster),
