@@ -9,7 +9,7 @@
  * A read whose time is over before the disk comes to it is left out, here and by those that were asked.
  *
  * If a replica that answers knows other replicas than this node does, those that were asked may be no majority. Once
- * both know the same (registry.c), the read asks again, as many as it then takes.
+ * both know the same (registry.c), the read asks again, as many as it then takes; until then others, if there are any.
  *
  * Answers may be of different moments. A document that one replica still had, before it heard of a delete, is gone if
  * another has dropped the tombstone since and answers that it knows nothing. Tombstones are dropped only once all have
@@ -401,6 +401,14 @@ static struct asked *find_asked(const read_at_t *read, uint16_t node_id)
     return NULL;
 }
 
+/* When the read asks again: by what that node said last, its answer would not count. With a full disk that lasts. */
+static bool is_useless(const read_at_t *read, uint16_t node_id)
+{
+    const cake__peer_t *peer = read->round > 1 ? cake__peer_find(read->store, node_id) : NULL;
+    return peer != NULL && (!takes_answer(read, peer->registry, cake__peer_is_outside(peer)) ||
+                            cake__settle_standing(read->store, peer->registry) == CAKE__KNOWS_OTHERS);
+}
+
 /* A node with this place that is there and was not asked yet, healthy ones first; NULL: none. */
 static const cake_candidate_t *find_another(const read_at_t *read, size_t place)
 {
@@ -411,7 +419,8 @@ static const cake_candidate_t *find_another(const read_at_t *read, size_t place)
         return NULL;
     for (size_t i = 0; i < count; i++) {
         const cake_candidate_t *candidate = &candidates[i];
-        int rank = candidate->is_degraded * 2 + (candidate->status == CAKE_SUSPECT);
+        int rank =
+            is_useless(read, candidate->node_id) * 4 + candidate->is_degraded * 2 + (candidate->status == CAKE_SUSPECT);
         if (cake__candidate_is_there(candidate) && rank < least &&
             cake__tally_place(&read->tally, candidate->data_center) == place && !find_asked(read, candidate->node_id)) {
             best = candidate;
@@ -523,7 +532,7 @@ static bool choose_all(read_at_t *read, const cake_selection_t *selection)
     bool are_enough = true;
     for (size_t i = 0; i < selection->node_count; i++) {
         for (size_t k = 0; k < selection->count; k++) {
-            if (selection->candidates[k].node_id == selection->nodes[i])
+            if (selection->candidates[k].node_id == selection->nodes[i] && !is_useless(read, selection->nodes[i]))
                 choose(read, &selection->candidates[k]);
         }
     }

@@ -199,6 +199,34 @@ static void who_is_gone_is_replaced_by_another(void **state)
     }
 }
 
+static int refuse_all(cake_storage_t *storage, const cake_batch_t *batch)
+{
+    (void)storage;
+    (void)batch;
+    return CAKE_ENOSPC;
+}
+
+/* Node 3 is always chosen, as the only one in another data centre. Its disk has no room for the news of node 4. */
+static void who_does_not_count_is_replaced_by_another(void **state)
+{
+    (void)state;
+    static const char *const data_centers[] = {"dc-1", "dc-1", "dc-2"};
+    cluster_t cluster = {0};
+    refusing_t refusing;
+    cluster_open(&cluster, 3, 410, data_centers);
+    cluster_wait(&cluster, cluster_takes_levels, 30000);
+    refuse_documents(cluster.members[3].storage, &refusing, CAKE_ENOSPC);
+    refusing.ops.write = refuse_all;
+    cluster_add(&cluster);
+    cluster_start(&cluster, 4);
+    cake__world_run_for(cluster.world, 30 * SECOND_NS);
+    assert_int_equal(put_text(&cluster, 1, "a", "1", CAKE_TWO), 0);
+    assert_int_equal(get_at(&cluster, 1, CAKE_ONE, "1"), 0);
+    assert_int_equal(get_at(&cluster, 1, CAKE_TWO, "1"), 0);
+    cluster.members[3].storage->ops = refusing.inner;
+    cluster_close(&cluster);
+}
+
 /* If all are slow none is given up: the first answers count, however late they are. */
 static void slow_replicas_are_waited_for(void **state)
 {
@@ -419,6 +447,7 @@ int main(void)
         cmocka_unit_test(what_this_node_has_refused_is_not_sent_on),
         cmocka_unit_test(reads_of_keyspaces_that_nobody_has_leave_nothing),
         cmocka_unit_test(who_is_gone_is_replaced_by_another),
+        cmocka_unit_test(who_does_not_count_is_replaced_by_another),
         cmocka_unit_test(slow_replicas_are_waited_for),
         cmocka_unit_test(an_answer_without_memory_is_none),
         cmocka_unit_test(what_was_deleted_before_a_read_stays_so_while_tombstones_go),
