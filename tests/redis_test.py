@@ -1,16 +1,19 @@
 """Clients of Redis on real clusters: what they write on one node is on the others, also what two write at the same time."""
 import re
+import signal
 import socket
+import ssl
 import sys
 
-from processes import PATIENCE_S, main, wait_for
+from processes import PATIENCE_S, Tls, main, refused, run, wait_for
 
 
 class Client:
     """As much of the protocol as these tests need."""
 
-    def __init__(self, node):
-        self.file = wait_for("an answer for clients of Redis", lambda: self.connect(node)).makefile("rwb")
+    def __init__(self, node, tls=None):
+        plain = wait_for("an answer for clients of Redis", lambda: self.connect(node))
+        self.file = (tls.wrap_socket(plain, server_hostname="127.0.0.1") if tls else plain).makefile("rwb")
         wait_for("the end of loading", lambda: "loading:1" not in str(self("INFO", "persistence")))
 
     @staticmethod
@@ -137,6 +140,30 @@ def test_a_request_of_a_browser_ends_the_connection(cluster):
     client.file.flush()
     assert client.file.read() == b""
     assert Client(cluster.nodes[0])("GET", "a") is None
+
+
+def test_users_and_certificates_are_read_again(cluster):
+    users, tls = str(cluster.dir / "users"), Tls(cluster.dir)
+    refused(run("serve", "--node-id", "1", "--storage", "memory", "--redis", "0.0.0.0:0"), 2, "without --users")
+    password = run("user", users, "shop", "read", "write", "prefix=a").out.strip()
+    node = cluster.add("--storage", "memory", "--redis", "127.0.0.1:0", "--redis-db", "0=data,level=quorum", "--users", users,
+                       "--redis-cert", str(tls.cert), "--redis-key", str(tls.key))
+    old = tls.context
+    client = Client(node, old)
+    assert "NOAUTH" in str(client("GET", "a")) and "WRONGPASS" in str(client("AUTH", "shop", "guess"))
+    assert client("AUTH", "shop", password) == b"OK" and client("SET", "a", b"x" * 3000000) == b"OK"
+    assert client("GET", "a") == b"x" * 3000000 and "NOPERM" in str(client("GET", "b"))
+    tls.renew()
+    assert run("user", users, "shop", "read", "prefix=b").status == 0
+    node.process.send_signal(signal.SIGHUP)
+    wait_for("the new certificate", lambda: b"read again: the certificate of --redis" in (node.dir / "log").read_bytes())
+    assert client("GET", "b") is None and "NOPERM" in str(client("GET", "a"))
+    assert Client(node, tls.context)("AUTH", "shop", password) == b"OK"
+    try:
+        Client(node, old)
+    except ssl.SSLCertVerificationError:
+        return
+    raise AssertionError("the old certificate is still shown")
 
 
 sys.exit(main(globals()))

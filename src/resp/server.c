@@ -39,7 +39,7 @@ void cake__server_check_ended(cake__resp_server_t *server)
     cake_env_t *env = server->store->env;
     if (ended == NULL || server->listener != NULL || server->step.is_wanted || server->step.is_running ||
         !cake__list_is_empty(&server->clients) || server->levels.holds > 0 || server->relay.calls > 0 ||
-        server->relay.is_serving)
+        server->relay.is_serving || server->evictor != NULL)
         return;
     env->ops->defer_cancel(env, &server->relay.flush);
     env->ops->timer_cancel(env, &server->pause_timer);
@@ -56,6 +56,13 @@ static void on_listener_closed(void *arg)
     cake__server_check_ended(server);
 }
 
+static void on_evictor_ended(void *arg)
+{
+    cake__resp_server_t *server = arg;
+    server->evictor = NULL;
+    cake__server_check_ended(server);
+}
+
 static void stop(cake_node_t *node, void *arg, cake_event_fn ended, void *ended_arg)
 {
     cake__resp_server_t *server = arg;
@@ -65,6 +72,8 @@ static void stop(cake_node_t *node, void *arg, cake_event_fn ended, void *ended_
     server->store->env->ops->listener_close(server->listener, on_listener_closed, server);
     CAKE_LIST_FOR_EACH(link, &server->clients)
     cake__client_close(CAKE_CONTAINER_OF(link, cake__resp_client_t, link));
+    if (server->evictor != NULL)
+        cake__evictor_stop(server->evictor, on_evictor_ended, server);
     cake__relay_stop(server);
 }
 
@@ -101,6 +110,18 @@ static int start(cake_node_t *node, void *arg)
     return 0;
 }
 
+static int start_evictor(void *arg)
+{
+    cake__resp_server_t *server = arg;
+    cake__db_t *caches[CAKE_REDIS_DBS_MAX];
+    size_t count = 0;
+    for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
+        if (server->dbs[i].is_cache)
+            caches[count++] = &server->dbs[i].keys;
+    }
+    return cake__evictor_start(server->store, caches, count, &server->evictor);
+}
+
 static void add_db(cake__resp_server_t *server, const cake_redis_db_t *from)
 {
     cake__resp_db_t *db = &server->dbs[from->number];
@@ -118,6 +139,8 @@ static int take_dbs(cake__resp_server_t *server, const cake_redis_options_t *opt
         bool is_known = from->number < CAKE_REDIS_DBS_MAX && from->keyspace != NULL &&
                         cake__is_name(cake__slice_str(from->keyspace), CAKE_KEYSPACE_NAME_MAX) &&
                         cake_consistency_name(from->level) != NULL;
+        for (size_t k = 0; k < i && is_known; k++)
+            is_known = strcmp(options->dbs[k].keyspace, from->keyspace) != 0;
         if (!is_known || server->dbs[from->number].is_there)
             return CAKE_EINVAL;
         add_db(server, from);
@@ -165,7 +188,7 @@ static cake__resp_server_t *make_server(cake_store_t *store)
     server->started_ms = cake__wall_ms(store->env);
     server->cached_max = CAKE__CACHED_MAX;
     server->pause_timer = CAKE_TIMER_INIT(cake__pause_end, server);
-    cake__list_t *const lists[] = {&server->clients, &server->ready, &server->paused, &server->gone};
+    cake__list_t *const lists[] = {&server->clients, &server->ready, &server->woken, &server->paused, &server->gone};
     for (size_t i = 0; i < CAKE_COUNT_OF(lists); i++)
         cake__list_init(lists[i]);
     cake__map_init(&server->by_id, store->alloc);
@@ -197,10 +220,12 @@ int cake_redis_open(cake_store_t *store, const cake_redis_options_t *given, cake
     err = server == NULL ? CAKE_ENOMEM : take_options(server, &options);
     if (err == 0)
         err = cake_node_add_extension(store->node, &extension, server);
-    if (err == 0)
-        *redis = (cake_redis_t *)server;
-    else if (server != NULL)
+    if (err != 0 && server != NULL)
         free_server(server);
+    else if (err == 0 && (err = cake__store_run(store, start_evictor, server)) != 0)
+        (void)cake_redis_close((cake_redis_t *)server);
+    else if (err == 0)
+        *redis = (cake_redis_t *)server;
     cake__store_leave(store);
     return err;
 }

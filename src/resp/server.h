@@ -27,7 +27,7 @@
 #include "resp/clients/statistics.h"
 #include "resp/clients/step.h"
 #include "resp/commands/cursors.h"
-#include "resp/keys/db.h"
+#include "resp/keys/evictor.h"
 
 typedef struct cake__resp_db {
     struct cake__resp_server *server;
@@ -51,7 +51,7 @@ typedef struct cake__resp_server {
     cake_tls_t *tls;      /* NULL: none */
     cake__list_t clients; /* by their ids */
     cake__map_t by_id;
-    cake__list_t ready, paused, gone; /* of clients */
+    cake__list_t ready, woken, paused, gone; /* of clients; the woken come before the ready */
     uint64_t last_id, rejected, bytes_in, bytes_out;
     cake_users_t *next_users; /* from the next step on; NULL: the same */
     cake__pause_t pause;
@@ -59,7 +59,8 @@ typedef struct cake__resp_server {
     cake__news_t news;
     cake__levels_t levels;
     cake__relay_t relay;
-    cake_event_fn ended; /* it closes */
+    cake__evictor_t *evictor; /* NULL: the storage has no limit, or there is no cache */
+    cake_event_fn ended;      /* it closes */
     void *ended_arg;
 
     cake_users_t *users; /* NULL: whoever connects may do anything */

@@ -590,7 +590,7 @@ int cake__tls_handshake(cake__tls_session_t *tls)
             return CAKE_EUNAUTHENTICATED;
         }
         SSL_get0_alpn_selected(tls->ssl, &protocol, &protocol_len);
-        if (protocol_len == 2 && memcmp(protocol, "h2", 2) == 0)
+        if (tls->context->client == NULL || (protocol_len == 2 && memcmp(protocol, "h2", 2) == 0))
             return 0;
         cake__tls_fail(tls, "TLS: the peer does not speak HTTP/2");
         return CAKE_EUNAUTHENTICATED;

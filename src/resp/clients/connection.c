@@ -186,7 +186,8 @@ void cake__client_go_on(cake__resp_client_t *client)
         ops_of(client)->stream_resume(client->stream);
     }
     if (has_command && client->out.len < CAKE__UNREAD_MAX && !cake__list_is_linked(&client->place)) {
-        cake__list_push_back(&client->server->ready, &client->place);
+        cake__list_push_back(client->waits_until_ms != 0 ? &client->server->woken : &client->server->ready,
+                             &client->place);
         cake__step_want(client->server);
     }
 }

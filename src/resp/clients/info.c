@@ -2,6 +2,7 @@
 #include "resp/clients/session.h"
 #include "resp/scripts/script.h"
 #include "resp/server.h"
+#include "storage/storage.h"
 #include "store/replicas/peers.h"
 
 static void put(cake__buf_t *text, const char *name, uint64_t number)
@@ -51,6 +52,9 @@ static void put_memory(cake__buf_t *text, const cake__resp_server_t *server)
     cake_redis_usage_t usage = {0};
     if (server->usage != NULL)
         server->usage(&usage);
+    put(text, "maxmemory", cake__memory_limit(server->store->storage));
+    if (cake__memory_bytes(server->store->storage) != 0)
+        put(text, "used_memory_dataset", cake__memory_bytes(server->store->storage));
     if (usage.resident_bytes != 0) {
         put(text, "used_memory", usage.resident_bytes);
         cake__put_text(text, "used_memory_human:%.2fM\r\n", (double)usage.resident_bytes / (1 << 20));
@@ -71,6 +75,7 @@ static void put_stats(cake__buf_t *text, const cake__resp_server_t *server)
     const cake__interests_t *interests = &server->interests;
     put(text, "total_connections_received", server->last_id);
     put(text, "total_commands_processed", server->statistics.commands);
+    put(text, "evicted_keys", cake__evictor_count(server->evictor));
     put(text, "total_net_input_bytes", server->bytes_in);
     put(text, "total_net_output_bytes", server->bytes_out);
     put(text, "rejected_connections", server->rejected);

@@ -86,7 +86,8 @@ static void release_all(cake__resp_server_t *server)
 static void rest(cake__resp_server_t *server)
 {
     server->step.is_running = false;
-    if (!cake__list_is_empty(&server->ready) || !cake__list_is_empty(&server->gone) || server->next_users != NULL)
+    if (!cake__list_is_empty(&server->ready) || !cake__list_is_empty(&server->woken) ||
+        !cake__list_is_empty(&server->gone) || server->next_users != NULL)
         cake__step_want(server);
     cake__server_check_ended(server);
 }
@@ -248,6 +249,7 @@ static void read_step(void *arg)
     server->step.until_ns = server->step.now_ns + STEP_NS;
     CAKE_LIST_FOR_EACH(link, &server->step.clients)
     cake__turn_in_step(client_at(link));
+    cake__evictor_make_room(&server->plan);
 }
 
 static void catch_up(cake__resp_server_t *server)
@@ -257,6 +259,8 @@ static void catch_up(cake__resp_server_t *server)
     cake__users_renew(server);
     cake__news_tell(server);
     cake__relay_tell(server);
+    cake__list_splice(&server->woken, &server->ready);
+    cake__list_splice(&server->ready, &server->woken);
 }
 
 /* The clients that need data stay in the step. */
@@ -296,6 +300,7 @@ static void begin_step(void *arg)
     step->is_running = true;
     step->is_joined = server->store->is_joined;
     step->ran = 0;
+    step->wakes = false;
     step->drops = CAKE__DROPS_NONE;
     catch_up(server);
     take_clients(server);

@@ -32,6 +32,7 @@ typedef struct cake__step {
     size_t last_answer;          /* and where its answer begins */
     size_t writers;              /* clients that have written; */
     cake__resp_client_t *writer; /* the last of them */
+    bool wakes;                  /* it writes a key that somebody waits for, whose turn is next */
     cake__drops_t drops;         /* instead of edits */
 } cake__step_t;
 

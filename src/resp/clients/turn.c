@@ -135,6 +135,17 @@ static void await_keys(cake__resp_call_t *call, const cake__command_t *command)
             cake__plan_fail(call->plan, CAKE_ENOMEM);
 }
 
+static bool is_awaited(const cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    const cake__interests_t *interests = &call->client->server->interests;
+    if (interests->counts[CAKE__AWAITED] == 0)
+        return false;
+    for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;)
+        if (cake__topic_find(interests, CAKE__AWAITED, call->words[at]) != NULL)
+            return true;
+    return is_exec(listed);
+}
+
 static outcome_t run_plainly(cake__resp_call_t *call, const cake__listed_t *listed)
 {
     listed->command->run(call);
@@ -177,6 +188,7 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
     if (does_write && db != NULL && (call->plan->count > 0 || step->drops != CAKE__DROPS_NONE)) {
         step->writers += !client->has_written;
         step->writer = client;
+        step->wakes |= is_awaited(call, listed);
         client->has_written = true;
         if (db->level != CAKE_NONE && !client->is_silent && client->skips == 0)
             cake__level_owe(client, answer);
@@ -308,7 +320,7 @@ void cake__turn_on_loop(cake__resp_client_t *client)
 static bool is_full(const cake__resp_server_t *server)
 {
     const cake__step_t *step = &server->step;
-    return server->plan.err != 0 || step->drops != CAKE__DROPS_NONE || server->plan.count >= EDITS_MAX ||
+    return server->plan.err != 0 || step->wakes || step->drops != CAKE__DROPS_NONE || server->plan.count >= EDITS_MAX ||
            server->plan.bytes + server->messages.len >= BYTES_MAX || (step->alone > 0 && step->ran > 0);
 }
 

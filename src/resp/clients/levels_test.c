@@ -1,0 +1,84 @@
+/* What an answer says of other nodes. */
+#include "resp/clients/scene_test.h"
+
+static void a_write_with_a_level_is_on_most_nodes_and_holds_up_nobody(void **state)
+{
+    scene_t *scene = scene_open(state, 3);
+    client_t *writer = scene_client(scene, 1), *other = scene_client(scene, 1), *far = scene_client(scene, 2);
+    assert_answer(far, "SELECT 3", OK);
+    cluster_cut_off(&scene->cluster, 3, true);
+    assert_answer(writer, "SELECT 3\r\nSET k first", OK OK);
+    cluster_cut_off(&scene->cluster, 1, true);
+    assert_answer(far, "GET k", "$5\r\nfirst\r\n");
+    say(writer, "GET k\r\nSET k second\r\nPING\r\nMULTI\r\nINCR n\r\nCLIENT ID\r\nEXEC\r\n");
+    scene_pass(scene, 50);
+    assert_answer(other, "SET free 1", OK);
+    assert_int_equal(writer->in.len, 0);
+#define UNCERTAIN "-UNCERTAIN consistency level not reached in time; the write stays and goes on replicating\r\n"
+    assert_heard(writer, "$5\r\nfirst\r\n" UNCERTAIN "+PONG\r\n" OK QUEUED QUEUED UNCERTAIN);
+    scene_pass(scene, 60000);
+    assert_contains(writer, "SET k third", "-NOREPLICAS ");
+    assert_answer(writer, "GET k", "$6\r\nsecond\r\n");
+}
+
+static void a_client_or_its_node_may_end_while_a_level_is_waited_for(void **state)
+{
+    scene_t *scene = scene_open(state, 3);
+    client_t *killed = scene_client(scene, 1), *other = scene_client(scene, 1);
+    cluster_cut_off(&scene->cluster, 1, true);
+    say(killed, "SELECT 3\r\nSET k v\r\n");
+    scene_pass(scene, 50);
+    assert_answer(other, "CLIENT KILL ID 1", ":1\r\n");
+    say(other, "SELECT 3\r\nSET k v\r\n");
+    scene_pass(scene, 50);
+    assert_true(killed->is_closed);
+}
+
+static void wait_hurries_and_counts_those_that_have_all(void **state)
+{
+    scene_t *scene = scene_open(state, 3);
+    client_t *writer = scene_client(scene, 1), *idle = scene_client(scene, 1), *far = scene_client(scene, 3);
+    for (int i = 0; i < 3; i++) {
+        uint64_t began_ns = cake__world_now_ns(scene->cluster.world);
+        assert_answer(writer, "INCR n\r\nWAIT 2 0", i == 0 ? ":1\r\n:2\r\n" : i == 1 ? ":2\r\n:2\r\n" : ":3\r\n:2\r\n");
+        assert_true(cake__world_now_ns(scene->cluster.world) - began_ns < 20 * CAKE_NS_PER_MS);
+    }
+    assert_answer(far, "GET n", "$1\r\n3\r\n");
+    cluster_cut_off(&scene->cluster, 3, true);
+    assert_answer(writer, "SELECT 1\r\nSET k v\r\nSELECT 0\r\nWAIT 2 300", OK OK OK ":1\r\n");
+    assert_answer(idle, "WAIT 2 300", ":2\r\n");
+    say(writer, "WAIT 2 0\r\n");
+    scene_pass(scene, 40000);
+    assert_int_equal(writer->in.len, 0);
+    cluster_cut_off(&scene->cluster, 3, false);
+    assert_heard(writer, ":2\r\n");
+    assert_answer(far, "SELECT 1\r\nGET k", OK "$1\r\nv\r\n");
+}
+
+static void wait_does_not_count_a_node_that_has_lost_it(void **state)
+{
+    scene_t *scene = scene_open(state, 3);
+    client_t *writer = scene_client(scene, 1);
+    member_t *lost = &scene->cluster.members[3];
+    assert_answer(writer, "SET k v\r\nWAIT 2 0", OK ":2\r\n");
+    cluster_crash(&scene->cluster, 3);
+    cake_storage_close(lost->storage);
+    assert_int_equal(cake_memory_open(&lost->storage), 0);
+    refuse_documents(lost->storage, &scene->storages[3], CAKE_EIO);
+    scene_start(scene, 3);
+    scene_pass(scene, 5000);
+    assert_answer(writer, "WAIT 2 300", ":1\r\n");
+    scene->storages[3].err = 0;
+    assert_answer(writer, "WAIT 2 0", ":2\r\n");
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        ON_BOTH(a_write_with_a_level_is_on_most_nodes_and_holds_up_nobody),
+        ON_BOTH(a_client_or_its_node_may_end_while_a_level_is_waited_for),
+        ON_BOTH(wait_hurries_and_counts_those_that_have_all),
+        IN_MEMORY(wait_does_not_count_a_node_that_has_lost_it),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

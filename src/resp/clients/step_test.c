@@ -1,0 +1,271 @@
+/* Promises of steps, transactions and connections. */
+#include "resp/clients/scene_test.h"
+
+static void say_often(client_t *client, const char *lines, size_t count)
+{
+    cake__buf_t text;
+    cake__buf_init(&text, &cake__libc_alloc);
+    for (size_t i = 0; i < count; i++)
+        cake__put_bytes(&text, lines, strlen(lines));
+    client_send(client, cake__buf_slice(&text));
+    cake__buf_free(&text);
+}
+
+static void transactions_in_a_pipeline_are_written_together(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    client_t *client = scene_client(scene, 1);
+    const cake_store_t *store = scene->cluster.members[1].store;
+    uint64_t writes = store->stats.writes;
+    say_often(client, "SELECT 1\r\nMULTI\r\nSET a 1\r\nSET b 2\r\nEXEC\r\n", 100);
+    client->awaits = 100 * strlen(OK OK QUEUED QUEUED "*2\r\n" OK OK);
+    assert_true(client_wait(client, client_is_answered));
+    assert_int_equal(client->in.len, client->awaits);
+    assert_in_range(store->stats.writes - writes, 1, 10);
+}
+
+static void commands_about_connections_have_their_places_in_a_transaction(void **state)
+{
+    client_t *client = scene_client(scene_open(state, 1), 1);
+    assert_answer(client,
+                  "MULTI\r\nCLIENT SETNAME ada\r\nINCR n\r\nCLIENT GETNAME\r\nINCR n\r\nWAIT 1 0\r\nEXEC\r\nGET n",
+                  OK QUEUED QUEUED QUEUED QUEUED QUEUED "*5\r\n" OK ":1\r\n$3\r\nada\r\n:2\r\n:0\r\n$1\r\n2\r\n");
+    assert_answer(client, "CLIENT REPLY OFF\r\nMULTI\r\nINCR n\r\nCLIENT SETNAME b\r\nEXEC\r\nCLIENT REPLY ON", OK);
+    assert_answer(client, "CLIENT GETNAME\r\nGET n", "$1\r\nb\r\n$1\r\n3\r\n");
+}
+
+static void a_transaction_has_one_database(void **state)
+{
+    client_t *client = scene_client(scene_open(state, 1), 1);
+    assert_answer(client, "MULTI\r\nSELECT 1\r\nSET k one\r\nSELECT 0\r\nEXEC\r\nGET k\r\nSELECT 1\r\nGET k",
+                  OK QUEUED QUEUED QUEUED "*3\r\n" OK OK OK NIL OK "$3\r\none\r\n");
+    assert_answer(client, "MULTI\r\nSET k two\r\nSELECT 0", OK QUEUED QUEUED);
+    assert_contains(client, "SET k three", "-ERR the keys of a transaction have to be in one database");
+    assert_contains(client, "EXEC", "-EXECABORT");
+    assert_answer(client, "MULTI\r\nSET k four", OK QUEUED);
+    assert_contains(client, "FLUSHDB", "-ERR FLUSHDB and FLUSHALL cannot be in one transaction with other");
+    assert_answer(client, "DISCARD\r\nGET k", OK "$3\r\none\r\n");
+    assert_answer(client, "SET j 1\r\nMULTI\r\nFLUSHDB\r\nEXEC\r\nSET i 1\r\nDBSIZE",
+                  OK OK QUEUED "*1\r\n" OK OK ":1\r\n");
+}
+
+static void a_write_that_fails_takes_only_its_own_command(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    client_t *client = scene_client(scene, 1), *reader = scene_client(scene, 1);
+    assert_contains(reader, "SUBSCRIBE c", "subscribe");
+    assert_answer(client, "SET k old", OK);
+    scene->storages[1].err = CAKE_EIO;
+    assert_answer(client,
+                  "GET k\r\nPUBLISH c 1\r\nMULTI\r\nSET k new\r\nPUBLISH c 2\r\nCLIENT SETNAME x\r\nEXEC\r\n"
+                  "GET k\r\nSELECT 1\r\nGET k\r\nCLIENT GETNAME",
+                  "$3\r\nold\r\n:1\r\n" OK QUEUED QUEUED QUEUED
+                  "-MISCONF input/output error\r\n$3\r\nold\r\n" OK NIL NIL);
+    scene->storages[1].err = CAKE_ENOSPC;
+    assert_contains(client, "SET k v", scene->is_on_disk ? "-MISCONF " : "-OOM ");
+    scene->storages[1].err = 0;
+    scene_pass(scene, 100);
+    assert_heard(reader, "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\n1\r\n");
+}
+
+static void of_those_that_watch_a_key_one_wins(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    size_t winners = 0;
+    for (size_t i = 0; i < 8; i++)
+        assert_answer(scene_client(scene, 1), "WATCH k\r\nMULTI\r\nINCR k", OK OK QUEUED);
+    client_t *other = scene_client(scene, 1);
+    assert_answer(other, "CLIENT PAUSE 1000", OK); /* so that all come in one step */
+    for (size_t i = 0; i < 8; i++)
+        say(&scene->clients[i], "EXEC\r\n");
+    scene_pass(scene, 2000);
+    for (size_t i = 0; i < 8; i++)
+        winners += memcmp(scene->clients[i].in.data, "*1", 2) == 0;
+    assert_int_equal(winners, 1);
+    assert_answer(other, "SET k 5\r\nWATCH k\r\nMULTI\r\nINCR k\r\nEXEC", OK OK OK QUEUED "*1\r\n:6\r\n");
+    assert_answer(other, "WATCH k\r\nSET k 7\r\nMULTI\r\nINCR k\r\nEXEC", OK OK OK QUEUED "*-1\r\n");
+    assert_answer(other, "SET k 1 PX 500\r\nWATCH k", OK OK);
+    scene_pass(scene, 1000);
+    assert_answer(other, "MULTI\r\nEXEC", OK "*-1\r\n");
+}
+
+static void those_that_wait_are_served_in_order(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    client_t *first = scene_client(scene, 1), *second = scene_client(scene, 1), *pusher = scene_client(scene, 1);
+    say(first, "BLPOP jobs 0\r\n");
+    scene_pass(scene, 100);
+    say(second, "BLPOP jobs 5\r\n");
+    scene_pass(scene, 100);
+    assert_answer(pusher, "RPUSH jobs a\r\nLPOP jobs", ":1\r\n" NIL);
+    assert_heard(first, "*2\r\n$4\r\njobs\r\n$1\r\na\r\n");
+    assert_heard(second, "*-1\r\n");
+    say(first, "BLPOP jobs 0\r\n");
+    scene_pass(scene, 100);
+    assert_answer(pusher, "CLIENT UNBLOCK 1 ERROR", ":1\r\n");
+    assert_heard(first, "-UNBLOCKED client unblocked via CLIENT UNBLOCK\r\n");
+    assert_int_equal(scene_server(scene, 1)->interests.by_key.count, 0);
+}
+
+static int stop_reading(void *client)
+{
+    ((client_t *)client)->env->ops->stream_pause(((client_t *)client)->stream);
+    return 0;
+}
+
+static int read_again(void *client)
+{
+    ((client_t *)client)->env->ops->stream_resume(((client_t *)client)->stream);
+    return 0;
+}
+
+static uint64_t heap_bytes(scene_t *scene)
+{
+    cake__heap_stats_t heap;
+    cake__host_heap_stats(scene->cluster.members[1].host, &heap);
+    return heap.live_bytes;
+}
+
+static void who_does_not_read_waits_and_subscribers_are_cut(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    client_t *slow = scene_client(scene, 1), *reader = scene_client(scene, 1), *other = scene_client(scene, 1);
+    assert_answer(other, "SETRANGE big 99999 x", ":100000\r\n");
+    assert_contains(reader, "SUBSCRIBE c", "subscribe");
+    uint64_t before = heap_bytes(scene);
+    assert_int_equal(cake__run_on_loop(slow->env, stop_reading, slow), 0);
+    say_often(slow, "GET big\r\n", 200);
+    scene_pass(scene, 1000);
+    assert_answer(other, "PING", "+PONG\r\n");
+    assert_in_range(heap_bytes(scene) - before, 1 << 20, 4 << 20);
+    assert_int_equal(cake__run_on_loop(slow->env, read_again, slow), 0);
+    slow->awaits = 200 * (100000 + strlen("$100000\r\n\r\n"));
+    assert_true(client_wait(slow, client_is_answered) && !slow->is_closed);
+    scene_pass(scene, 100);
+    assert_true(heap_bytes(scene) < before + (1 << 18));
+    assert_int_equal(cake__run_on_loop(reader->env, stop_reading, reader), 0);
+    say_often(other, "EVAL \"redis.call('publish', 'c', redis.call('get', 'big'))\" 0\r\n", 200);
+    scene_pass(scene, 1000);
+    assert_int_equal(scene_server(scene, 1)->by_id.count, 2);
+    assert_int_equal(cake__run_on_loop(reader->env, read_again, reader), 0);
+}
+
+static void what_is_announced_takes_no_memory_and_has_limits(void **state)
+{
+    static const char *const refused[][2] = {
+        {"*2\r\n$3\r\nGET\r\n$10000000000", "-ERR Protocol error: invalid bulk length\r\n"},
+        {"*2\r\n$3\r\nGET\r\n$100000000", "-ERR Protocol error: the command is too long\r\n"},
+        {"*2000000", "-ERR Protocol error: invalid multibulk length\r\n"},
+        {"SET a 1\r\n*1\r\nx", OK "-ERR Protocol error: expected '$', got 'x'\r\n"}};
+    scene_t *scene = scene_open(state, 1);
+    uint64_t before = heap_bytes(scene);
+    say(scene_client(scene, 1), "*1000000\r\n$3\r\nSET\r\n$60000000\r\nhalf");
+    scene_pass(scene, 100);
+    assert_true(heap_bytes(scene) < before + (1 << 18));
+    for (size_t i = 0; i < CAKE_COUNT_OF(refused); i++) {
+        client_t *client = scene_client(scene, 1);
+        assert_answer(client, refused[i][0], refused[i][1]);
+        assert_true(client_wait(client, client_is_closed));
+    }
+}
+
+static int end_sending(void *client)
+{
+    ((client_t *)client)->env->ops->stream_shutdown(((client_t *)client)->stream);
+    return 0;
+}
+
+static void who_has_said_all_gets_all_answers(void **state)
+{
+    client_t *client = scene_client(scene_open(state, 1), 1);
+    say_often(client, "SET k v\r\n", 3000);
+    assert_int_equal(cake__run_on_loop(client->env, end_sending, client), 0);
+    assert_true(client_wait(client, client_is_closed));
+    assert_int_equal(client->in.len, 3000 * strlen(OK));
+}
+
+static void one_client_too_many_is_told_so(void **state)
+{
+    ((scene_t *)*state)->options.max_clients = 1;
+    scene_t *scene = scene_open(state, 1);
+    client_t *first = scene_client(scene, 1);
+    assert_answer(first, "PING", "+PONG\r\n");
+    assert_heard(scene_client(scene, 1), "-ERR max number of clients reached\r\n");
+    assert_answer(first, "QUIT", OK);
+    scene_pass(scene, 100);
+    assert_answer(scene_client(scene, 1), "PING", "+PONG\r\n");
+}
+
+static void a_node_that_has_not_joined_is_loading(void **state)
+{
+    scene_t *scene = *state;
+    scene_prepare(scene, 2);
+    scene_start(scene, 2);
+    client_t *client = scene_client(scene, 2);
+    assert_contains(client, "GET k", "-LOADING ");
+    assert_contains(client, "INFO", "loading:1");
+    scene_start(scene, 1);
+    cluster_wait(&scene->cluster, cluster_has_joined, 60000);
+    assert_answer(client, "GET k", NIL);
+}
+
+static void tools_are_told_what_has_happened(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    client_t *client = scene_client(scene, 1), *monitor = scene_client(scene, 1);
+    assert_answer(monitor, "MONITOR", OK);
+    assert_answer(client, "CONFIG SET slowlog-log-slower-than 0\r\nSET k \"a\\nb\"", OK OK);
+    assert_contains(client, "LPUSH k x", "-WRONGTYPE");
+    assert_contains(client, "INFO commandstats", "cmdstat_lpush:calls=1,");
+    assert_contains(client, "INFO", "errorstat_WRONGTYPE:count=1\r\n");
+    assert_contains(client, "SLOWLOG GET", "*3\r\n$5\r\nLPUSH\r\n$1\r\nk\r\n$1\r\nx\r\n");
+    assert_contains(monitor, "PING", "] \"SET\" \"k\" \"a\\nb\"\r\n");
+    assert_contains(client, "CLIENT LIST", "flags=O db=0");
+    assert_answer(client, "COMMAND GETKEYS EVAL x 1 a b", "*1\r\n$1\r\na\r\n");
+    assert_answer(client, "SENTINEL get-master-addr-by-name any", "*2\r\n$8\r\n10.0.0.1\r\n$4\r\n6379\r\n");
+    assert_contains(client, "CONFIG SET requirepass x", "-ERR CONFIG SET failed");
+    assert_answer(client, "CLIENT KILL TYPE normal", ":1\r\n");
+    assert_true(client_wait(monitor, client_is_closed));
+}
+
+/* Whichever allocation fails, the client is answered or cut, the node goes on, and nothing stays on its heap. */
+static void each_allocation_may_fail(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    cake__host_t *host = scene->cluster.members[1].host;
+    cake__heap_stats_t heap = {.failed = 1};
+    for (uint64_t nth = 1, failed = 0; heap.failed > failed; nth++) {
+        client_t client;
+        cake__host_heap_stats(host, &heap);
+        failed = heap.failed;
+        client_open(&client, &scene->cluster, 1);
+        cake__host_fail_alloc(host, nth, false);
+        say(&client, "HELLO 3\r\nCLIENT TRACKING ON\r\nSUBSCRIBE c\r\nWATCH w\r\nGET k\r\nMULTI\r\nSET k v\r\nINFO\r\n"
+                     "PUBLISH c m\r\nEXEC\r\nBLPOP l 0.01\r\nSELECT 3\r\nSET k v\r\nCLIENT LIST\r\nQUIT\r\n");
+        assert_true(client_wait(&client, client_is_closed));
+        cake__host_fail_alloc(host, 0, false);
+        client_close(&client);
+        cake__host_heap_stats(host, &heap);
+    }
+    assert_answer(scene_client(scene, 1), "GET k", "$1\r\nv\r\n");
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        ON_BOTH(transactions_in_a_pipeline_are_written_together),
+        ON_BOTH(commands_about_connections_have_their_places_in_a_transaction),
+        ON_BOTH(a_transaction_has_one_database),
+        ON_BOTH(a_write_that_fails_takes_only_its_own_command),
+        ON_BOTH(of_those_that_watch_a_key_one_wins),
+        ON_BOTH(those_that_wait_are_served_in_order),
+        IN_MEMORY(who_does_not_read_waits_and_subscribers_are_cut),
+        ON_BOTH(what_is_announced_takes_no_memory_and_has_limits),
+        ON_BOTH(who_has_said_all_gets_all_answers),
+        IN_MEMORY(one_client_too_many_is_told_so),
+        IN_MEMORY(a_node_that_has_not_joined_is_loading),
+        IN_MEMORY(tools_are_told_what_has_happened),
+        ON_BOTH(each_allocation_may_fail),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
