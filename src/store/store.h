@@ -67,11 +67,14 @@ typedef enum cake__store_state {
     CAKE__STORE_CLOSING   /* lanes and storage close */
 } cake__store_state_t;
 
-/* A layer above that follows the writes of this node. Both are called on the loop. */
+/* A layer above that follows what becomes of writes. All are called on the loop. */
 struct cake__unit;
 typedef struct cake__witness {
     void (*on_committed)(void *arg, void *write_arg); /* a write is on this node, and waits for its level */
     void (*on_delivered)(void *arg, const cake__peer_t *peer, const struct cake__unit *unit);
+    /* A delete that nobody has written, just before watches get the same change; also the end of a lease, which they
+     * do not get. */
+    void (*on_ended)(void *arg, const cake_change_t *change);
     void *arg;
 } cake__witness_t;
 

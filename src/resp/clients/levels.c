@@ -283,7 +283,7 @@ int cake__level_write(cake__resp_server_t *server)
 
 void cake__levels_start(cake__resp_server_t *server)
 {
-    server->levels.witness = (cake__witness_t){on_committed, on_delivered, server};
+    server->levels.witness = (cake__witness_t){on_committed, on_delivered, cake__news_note_ended, server};
     server->store->witness = &server->levels.witness;
 }
 

@@ -100,7 +100,7 @@ static unsigned event_of(const cake__resp_db_t *db, const cake_change_t *change,
 {
     if (change->is_expired)
         return owner->role == CAKE__ROLE_DOCUMENT || owner->role == CAKE__ROLE_LEASE ? EXPIRED : NO_EVENT;
-    if (change->is_local || change->timestamp < cake__cleared_below(db->keys.store, db->keys.name))
+    if (change->is_local || db->server->news.is_sweeping)
         return NO_EVENT;
     if (owner->role == CAKE__ROLE_DOCUMENT)
         return change->is_delete ? DELETED : SET;
@@ -115,14 +115,12 @@ static bool may_matter(const cake__resp_server_t *server)
            counts[CAKE__WATCHED] + counts[CAKE__AWAITED] + counts[CAKE__TRACKER] > 0;
 }
 
-void cake__news_note(void *arg, const cake_change_t *change)
+static void note(cake__resp_db_t *db, const cake_change_t *change)
 {
-    cake__resp_db_t *db = arg;
     cake__resp_server_t *server = db->server;
     const cake__step_t *step = &server->step;
     cake__buf_t *changes = &server->news.changes;
     cake__owner_t owner;
-    cake__db_changed(&db->keys, change, step->is_reading);
     if (!may_matter(server) || !cake__owner_of(change->key, &owner))
         return;
     bool is_authors = change->is_local && !step->is_reading && step->writers == 1 && step->db == db &&
@@ -132,6 +130,30 @@ void cake__news_note(void *arg, const cake_change_t *change)
     cake__put_u8(changes, (uint8_t)((change->is_delete || owner.role == CAKE__ROLE_WIPE) | is_authors << 1));
     cake__put_string(changes, owner.key);
     cake__step_want(server);
+}
+
+/* A wipe was told itself. Of another node's drop there is no word but by its documents. */
+void cake__news_note(void *arg, const cake_change_t *change)
+{
+    cake__resp_db_t *db = arg;
+    cake__resp_server_t *server = db->server;
+    cake__db_changed(&db->keys, change, server->step.is_reading);
+    if (!server->news.is_sweeping || change->timestamp < cake__cleared_below(server->store, db->keys.name))
+        note(db, change);
+    server->news.is_sweeping = false;
+}
+
+void cake__news_note_ended(void *arg, const cake_change_t *change)
+{
+    cake__resp_server_t *server = arg;
+    cake__owner_t owner;
+    for (cake__resp_db_t *db = server->dbs; db < server->dbs + CAKE_REDIS_DBS_MAX; db++) {
+        if (!db->is_there || strcmp(db->keys.keyspace, change->keyspace) != 0)
+            continue;
+        server->news.is_sweeping = !change->is_expired;
+        if (change->is_expired && cake__owner_of(change->key, &owner) && owner.role == CAKE__ROLE_LEASE)
+            note(db, change);
+    }
 }
 
 bool cake__changed_next(cake__reader_t *changes, cake__changed_t *out)

@@ -14,6 +14,7 @@
 typedef struct cake__news {
     cake__buf_t changes; /* with an error: some are lost, so all keys count as changed */
     uint32_t dropped;    /* a bit for each database */
+    bool is_sweeping;    /* the next change only tidies up after a wipe or a drop */
     bool has_receipts;   /* replicas have got more */
 } cake__news_t;
 
@@ -27,6 +28,7 @@ bool cake__changed_next(cake__reader_t *changes, cake__changed_t *out);
 
 void cake__news_init(cake__news_t *news, const cake_alloc_t *alloc);
 void cake__news_note(void *db, const cake_change_t *change);
+void cake__news_note_ended(void *server, const cake_change_t *change); /* as the store's witness */
 void cake__news_tell(struct cake__resp_server *server);
 
 /* Tells of a change of a key, if somebody has asked for that (CONFIG SET notify-keyspace-events). class: as there. */

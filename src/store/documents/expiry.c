@@ -165,6 +165,11 @@ static void tell(const cake__deadline_t *deadline, cake_slice_t key, cake_hlc_t 
                                   .timestamp = version,
                                   .is_delete = true,
                                   .is_expired = deadline->at != 0};
+    const cake__witness_t *witness = keyspace->store->witness;
+    if (witness != NULL)
+        witness->on_ended(witness->arg, &change);
+    if (deadline->at % 2 != 0) /* a lease stays until a wipe takes it */
+        return;
     cake__tell_all(keyspace, &change);
     cake__watches_expire(keyspace, &change);
 }
@@ -204,7 +209,7 @@ static void on_key(void *arg)
     bool is_to_tell = !is_replaced && store->state == CAKE__STORE_RUNNING;
     if (is_to_tell && look->key_len > 0)
         tell(&look->deadline, cake__slice(look->key, look->key_len), look->version);
-    else if (is_to_tell)
+    else if (is_to_tell && look->deadline.at % 2 == 0)
         cake__watches_lose(keyspace);
     keyspace->keys_read--;
     store->expiry->keys_read--;
@@ -261,6 +266,18 @@ static void end_document(const cake__deadline_t *deadline)
         note_ended(deadline, cake__version_hlc(&record));
 }
 
+static bool end_lease(const cake__deadline_t *deadline)
+{
+    cake__held_t *keyspace = deadline->keyspace;
+    cake_record_t record;
+    if (!cake__lease_over(keyspace, &deadline->id, deadline->hlc, deadline->at / 2))
+        return false;
+    if (keyspace->store->witness != NULL && cake_orswot_get(keyspace->set, &deadline->id, &record) &&
+        !record.is_tombstone && record.hlc == deadline->hlc)
+        tell_ended(deadline, record.hlc);
+    return true;
+}
+
 void cake__expiry_cleared(void *keyspace, const cake_record_t *record)
 {
     const cake__deadline_t deadline = {0, record->hlc, keyspace, record->id};
@@ -296,7 +313,7 @@ static bool run(cake_store_t *store)
         take_out(expiry, 0);
         if (deadline.at % 2 == 0) {
             end_document(&deadline);
-        } else if (!cake__lease_over(deadline.keyspace, &deadline.id, deadline.hlc, deadline.at / 2)) {
+        } else if (!end_lease(&deadline)) {
             deadline.at += 2 * (uint64_t)LATER_MS;
             add(expiry, &deadline); /* in its old place */
         }
