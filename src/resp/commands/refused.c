@@ -12,6 +12,11 @@ static void no_streams(cake__resp_call_t *call)
     refuse(call, "there are no streams, since an entry from another node may sort before what was read already");
 }
 
+static void no_estimates(cake__resp_call_t *call)
+{
+    refuse(call, "there is no HyperLogLog that nodes could merge: count the members of a set");
+}
+
 static void no_databases(cake__resp_call_t *call)
 {
     refuse(call, "one write cannot change two databases");
@@ -33,18 +38,35 @@ static void no_modules(cake__resp_call_t *call)
 }
 
 const cake__command_t cake__refused_rows[] = {
-    {"dump", no_dumps, -1, READS, 0, 0, 0},         {"failover", no_links, -1, READS, 0, 0, 0},
-    {"migrate", no_dumps, -1, READS, 0, 0, 0},      {"module", no_modules, -1, READS, 0, 0, 0},
-    {"move", no_databases, -1, READS, 0, 0, 0},     {"psync", no_links, -1, READS, 0, 0, 0},
-    {"replconf", no_links, -1, READS, 0, 0, 0},     {"replicaof", no_links, -1, READS, 0, 0, 0},
-    {"restore", no_dumps, -1, READS, 0, 0, 0},      {"slaveof", no_links, -1, READS, 0, 0, 0},
-    {"swapdb", no_databases, -1, READS, 0, 0, 0},   {"sync", no_links, -1, READS, 0, 0, 0},
-    {"xack", no_streams, -1, READS, 0, 0, 0},       {"xadd", no_streams, -1, READS, 0, 0, 0},
-    {"xautoclaim", no_streams, -1, READS, 0, 0, 0}, {"xclaim", no_streams, -1, READS, 0, 0, 0},
-    {"xdel", no_streams, -1, READS, 0, 0, 0},       {"xgroup", no_streams, -1, READS, 0, 0, 0},
-    {"xinfo", no_streams, -1, READS, 0, 0, 0},      {"xlen", no_streams, -1, READS, 0, 0, 0},
-    {"xpending", no_streams, -1, READS, 0, 0, 0},   {"xrange", no_streams, -1, READS, 0, 0, 0},
-    {"xread", no_streams, -1, READS, 0, 0, 0},      {"xreadgroup", no_streams, -1, READS, 0, 0, 0},
-    {"xrevrange", no_streams, -1, READS, 0, 0, 0},  {"xsetid", no_streams, -1, READS, 0, 0, 0},
-    {"xtrim", no_streams, -1, READS, 0, 0, 0},      {NULL},
+    {"dump", no_dumps, -1, READS, 0, 0, 0},
+    {"failover", no_links, -1, READS, 0, 0, 0},
+    {"migrate", no_dumps, -1, READS, 0, 0, 0},
+    {"module", no_modules, -1, READS, 0, 0, 0},
+    {"move", no_databases, -1, READS, 0, 0, 0},
+    {"pfadd", no_estimates, -1, READS, 0, 0, 0},
+    {"pfcount", no_estimates, -1, READS, 0, 0, 0},
+    {"pfmerge", no_estimates, -1, READS, 0, 0, 0},
+    {"psync", no_links, -1, READS, 0, 0, 0},
+    {"replconf", no_links, -1, READS, 0, 0, 0},
+    {"replicaof", no_links, -1, READS, 0, 0, 0},
+    {"restore", no_dumps, -1, READS, 0, 0, 0},
+    {"slaveof", no_links, -1, READS, 0, 0, 0},
+    {"swapdb", no_databases, -1, READS, 0, 0, 0},
+    {"sync", no_links, -1, READS, 0, 0, 0},
+    {"xack", no_streams, -1, READS, 0, 0, 0},
+    {"xadd", no_streams, -1, READS, 0, 0, 0},
+    {"xautoclaim", no_streams, -1, READS, 0, 0, 0},
+    {"xclaim", no_streams, -1, READS, 0, 0, 0},
+    {"xdel", no_streams, -1, READS, 0, 0, 0},
+    {"xgroup", no_streams, -1, READS, 0, 0, 0},
+    {"xinfo", no_streams, -1, READS, 0, 0, 0},
+    {"xlen", no_streams, -1, READS, 0, 0, 0},
+    {"xpending", no_streams, -1, READS, 0, 0, 0},
+    {"xrange", no_streams, -1, READS, 0, 0, 0},
+    {"xread", no_streams, -1, READS, 0, 0, 0},
+    {"xreadgroup", no_streams, -1, READS, 0, 0, 0},
+    {"xrevrange", no_streams, -1, READS, 0, 0, 0},
+    {"xsetid", no_streams, -1, READS, 0, 0, 0},
+    {"xtrim", no_streams, -1, READS, 0, 0, 0},
+    {NULL},
 };
