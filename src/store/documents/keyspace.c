@@ -18,6 +18,7 @@
 #define KEYSPACE_META "ks/"
 #define LATER_META    "later/"
 #define RETIRED_META  "retired/"
+#define SUMS_META     "sums/"
 
 enum { IS_JOINED = 1, IS_PART = 2, HAS_DEADLINES = 4 }; /* first byte of the first meta */
 
@@ -264,6 +265,16 @@ void cake__keyspace_retired_meta(cake__held_t *keyspace, cake__buf_t *out, size_
     }
 }
 
+/* Keys are not read at the start. So this says that fields may have shares, which else nobody needs to look for. */
+void cake__keyspace_sums_meta(cake__held_t *keyspace, cake__buf_t *out, size_t *name_len)
+{
+    if (!keyspace->writes_sums)
+        return;
+    keyspace->writes_sums = false;
+    put_name(keyspace, SUMS_META, out, name_len);
+    cake__put_u8(out, 1);
+}
+
 #define DEADLINES_LOADED 1024u /* looked up at a time */
 
 typedef struct {
@@ -400,6 +411,16 @@ static int on_later(void *arg, cake_slice_t name, cake_slice_t value)
     return loading->err = err;
 }
 
+static int on_sums(void *arg, cake_slice_t name, cake_slice_t value)
+{
+    const loading_t *loading = arg;
+    cake__held_t *keyspace = cake__map_get(&loading->store->documents->keyspaces, meta_keyspace(name, SUMS_META));
+    (void)value;
+    if (keyspace != NULL)
+        keyspace->has_sums = true;
+    return 0;
+}
+
 int cake__keyspaces_load(cake_store_t *store)
 {
     cake_storage_t *storage = store->storage;
@@ -421,6 +442,8 @@ int cake__keyspaces_load(cake_store_t *store)
         err = storage->ops->metas(storage, lane, cake__slice_str(KEYSPACE_META), on_meta, &loading);
     for (unsigned lane = 0; err == 0 && lane < store->lanes->count; lane++)
         err = storage->ops->metas(storage, lane, cake__slice_str(LATER_META), on_later, &loading);
+    for (unsigned lane = 0; err == 0 && lane < store->lanes->count; lane++)
+        err = storage->ops->metas(storage, lane, cake__slice_str(SUMS_META), on_sums, &loading);
     const cake__summary_t nothing = {.horizon = 0}; /* more than that is known, unless the meta is lost */
     cursor = 0;
     while (err == 0 && (loading.keyspace = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL) {

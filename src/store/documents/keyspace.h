@@ -46,6 +46,7 @@ struct cake__held {
     cake__held_t *next_cleared;          /* in a list of store->clearings, once cleared_below is set */
     cake__list_t clearing_link;          /* in store->clearings->burying */
     bool has_wipes;                      /* or had some (wipe.h) */
+    bool has_sums, writes_sums;          /* shares of elements (wipe.h): ever, which is stored; in this batch */
     uint64_t sweeps_begun, sweeps_ended; /* of them; in this order */
     struct cake__settled *settled;       /* NULL: nothing waits for that */
     uint32_t keys_read;                  /* for watches, of documents that have expired: purges wait for that */
@@ -77,6 +78,7 @@ void cake__keyspace_buried(cake__held_t *keyspace);    /* it has one more tombst
  * if the storage has this table of retired actors already. */
 void cake__keyspace_meta(cake__held_t *keyspace, cake__buf_t *out, size_t *name_len);
 void cake__keyspace_retired_meta(cake__held_t *keyspace, cake__buf_t *out, size_t *name_len);
+void cake__keyspace_sums_meta(cake__held_t *keyspace, cake__buf_t *out, size_t *name_len); /* if it writes_sums */
 cake__acked_t *cake__keyspace_acked(cake__held_t *keyspace, uint16_t node_id, bool may_create);
 bool cake__acked_lacks_missed(const cake__acked_t *acked);
 void cake__keyspace_forget_acked(cake__held_t *keyspace, uint16_t node_id);

@@ -233,6 +233,8 @@ static int make_batch(cake__commit_lane_t *lane)
             err = add_keyspace_meta(lane, keyspace, cake__keyspace_meta);
         if (err == 0)
             err = add_keyspace_meta(lane, keyspace, cake__keyspace_retired_meta);
+        if (err == 0)
+            err = add_keyspace_meta(lane, keyspace, cake__keyspace_sums_meta);
     }
     lane->clock_bound = 0;
     if (err == 0 && is_dirty)

@@ -35,6 +35,21 @@ bool cake__wipe_key(cake_slice_t document, cake__wipe_key_t *out)
     return true;
 }
 
+bool cake__is_element_share(cake_slice_t document)
+{
+    const size_t mark = sizeof CAKE__SHARE_MARK - 1, end = mark + sizeof(uint64_t);
+    cake__wipe_key_t wipe;
+    return document.len > end &&
+           memcmp((const uint8_t *)document.data + document.len - end, CAKE__SHARE_MARK, mark) == 0 &&
+           cake__wipe_key(document, &wipe) && wipe.len - 1 <= document.len - end && /* the mark is no part of NAME */
+           ((const uint8_t *)document.data)[1] != CAKE__LEASE_KIND;
+}
+
+static bool is_share(cake_slice_t document)
+{
+    return ((const uint8_t *)document.data)[1] == CAKE__SHARE_KIND || cake__is_element_share(document);
+}
+
 static cake__sweeping_t *new_sweeping(cake__held_t *keyspace, cake_slice_t wipe, cake_hlc_t below)
 {
     size_t len = wipe.len - 1;
@@ -45,6 +60,7 @@ static cake__sweeping_t *new_sweeping(cake__held_t *keyspace, cake_slice_t wipe,
     cake__list_init(&sweeping->link);
     memcpy(sweeping->prefix, wipe.data, 1);
     memcpy(sweeping->prefix + 1, (const uint8_t *)wipe.data + 2, len - 1);
+    sweeping->has_shares = sweeping->prefix[1] == CAKE__SHARE_KIND;
     keyspace->has_wipes = true;
     return sweeping;
 }
@@ -63,13 +79,13 @@ bool cake__wipe_takes(const cake__held_t *keyspace, const cake__set_change_t *ch
     return is_known && cake__version_hlc(record) < cake__version_hlc(&wipe);
 }
 
-/* A share of a counter has all that its run has added (types/share.h): what counts is when it began. */
+/* A share has all that its run has added (types/share.h): what counts is when it began. */
 static cake_record_t aged(const cake__value_t *document, const cake_record_t *record)
 {
     cake_record_t aged = *record;
     cake_slice_t value = cake__value_plain(document);
     uint64_t since = 0;
-    if (((const uint8_t *)document->key.data)[1] != CAKE__SHARE_KIND || value.len < 1 + sizeof since)
+    if (!is_share(document->key) || value.len < 1 + sizeof since)
         return aged;
     since = cake__load_le((const uint8_t *)value.data + 1, sizeof since);
     aged.hlc = cake__min_u64(since, cake__version_hlc(record));
@@ -108,6 +124,8 @@ int cake__wipe_row(cake__commit_lane_t *lane, cake__held_t *keyspace, const cake
         cake__list_push_back(&lane->sweepings, &sweeping->link);
         return 0;
     }
+    if (cake__is_element_share(row->key))
+        keyspace->has_sums = keyspace->writes_sums = true;
     if (!cake__wipe_takes(keyspace, keyspace->change, row->key, &age))
         return 0;
     make_gone(row, record, (void *)(uintptr_t)row->value.data);
@@ -177,6 +195,10 @@ void cake__wipes_finish(cake__commit_lane_t *lane, int err)
 static int on_row(void *arg, const cake_row_t *row)
 {
     cake__wipes_t *wipes = arg;
+    if (!wipes->has_values && is_share(row->key)) {
+        wipes->has_values = true;
+        return CAKE_EBUSY;
+    }
     cake_write_t *found = &wipes->rows[wipes->row_count++];
     const cake__value_t value = cake__row_value(row);
     const cake_record_t record = cake__row_record(row), age = aged(&value, &record);
@@ -196,6 +218,27 @@ static int scan(const cake_store_t *store, const cake__sweeping_t *sweeping, con
                                      store->wipes);
 }
 
+/* Values may be large, and are read only where there are shares. */
+static int scan_collection(const cake_store_t *store, cake__sweeping_t *sweeping)
+{
+    cake__wipes_t *wipes = store->wipes;
+    const size_t row_count = wipes->row_count, keys_len = wipes->keys.len;
+    cake_scan_t range = {.prefix = cake__slice(sweeping->prefix, sweeping->prefix_len),
+                         .after = cake__slice(wipes->last.data, wipes->last.len),
+                         .limit = STEP - row_count,
+                         .keys_only = !sweeping->has_shares};
+    wipes->below = sweeping->below;
+    wipes->has_values = sweeping->has_shares;
+    int err = scan(store, sweeping, &range);
+    if (wipes->has_values == sweeping->has_shares)
+        return err;
+    sweeping->has_shares = true;
+    wipes->row_count = row_count;
+    wipes->keys.len = keys_len;
+    range.keys_only = false;
+    return scan(store, sweeping, &range);
+}
+
 static void make_lease_key(const cake__sweeping_t *sweeping, cake__wipe_key_t *out)
 {
     cake__wipe_key_t wipe;
@@ -213,17 +256,12 @@ static void run(void *arg)
     cake__buf_clear(&wipes->keys);
     for (cake__list_t *at = wipes->running.next; at != &wipes->running && wipes->row_count < STEP; at = at->next) {
         cake__sweeping_t *sweeping = CAKE_CONTAINER_OF(at, cake__sweeping_t, link);
-        cake_scan_t range = {.prefix = cake__slice(sweeping->prefix, sweeping->prefix_len),
-                             .after = cake__slice(wipes->last.data, wipes->last.len),
-                             .limit = STEP - wipes->row_count,
-                             .keys_only = sweeping->prefix[1] != CAKE__SHARE_KIND};
         cake__wipe_key_t lease;
-        wipes->below = sweeping->below;
-        wipes->err = scan(store, sweeping, &range);
+        wipes->err = scan_collection(store, sweeping);
         sweeping->is_done = wipes->row_count < STEP;
         if (wipes->err == 0 && sweeping->is_done) {
             make_lease_key(sweeping, &lease);
-            range = (cake_scan_t){.prefix = cake__slice(lease.data, lease.len), .limit = 1, .keys_only = true};
+            const cake_scan_t range = {.prefix = cake__slice(lease.data, lease.len), .limit = 1, .keys_only = true};
             wipes->err = scan(store, sweeping, &range);
         }
         if (wipes->err != 0)

@@ -19,7 +19,8 @@
 #include "store/store.h"
 
 #define CAKE__WIPE_KIND  'w'
-#define CAKE__SHARE_KIND 's' /* of a counter */
+#define CAKE__SHARE_KIND 's'            /* of a counter */
+#define CAKE__SHARE_MARK "\0\xff/adds/" /* a share of an element ends with it, and a run (types/element.h) */
 #define CAKE__WIPE_VALUE "datacake wipe 1"
 #define CAKE__GONE_MS    1u /* the deadline of documents that are gone */
 
@@ -29,6 +30,7 @@ typedef struct cake__sweeping {
     cake__held_t *keyspace;
     cake_hlc_t below;
     bool is_done;
+    bool has_shares; /* so values have to be read */
     size_t prefix_len;
     uint8_t prefix[];
 } cake__sweeping_t;
@@ -50,6 +52,7 @@ typedef struct cake__wipes {
     cake__buf_t keys;      /* of the rows */
     cake_hlc_t below;      /* of the collection that is looked at */
     cake__wipe_key_t last; /* the key up to which the first one was looked at before; empty: none */
+    bool has_values;       /* it is read with them */
     int err;
 } cake__wipes_t;
 
@@ -59,9 +62,9 @@ static inline bool cake__may_be_collected(cake_slice_t key)
 }
 
 /* The key of the wipe for a document, or for what all documents of a collection begin with. False: it is of none. */
-
 bool cake__wipe_key(cake_slice_t document, cake__wipe_key_t *out);
 bool cake__is_wipe(const cake__value_t *document);
+bool cake__is_element_share(cake_slice_t document);
 
 /* ---- loop thread ---- */
 /* Whether a wipe that is known here takes this version of a document. change: the set together with that; or NULL. */
