@@ -152,6 +152,16 @@ def check_pairs(nodes: list[Node]) -> None:
         assert all(found[kind] == 0 for kind in ("missing", "strange", "wrong", "different")), found
 
 
+def check_deadline_refused(nodes: list[Node]) -> None:
+    """A released node would keep such a document for ever."""
+    today = next(node for node in nodes if node.program == DATACAKE)
+    answer = today.ask("PUT", "/kv/marks/ending?ttl=3600&consistency=none", b"v")
+    assert answer.status == 501, answer.body
+    message = answer.json()["error"]["message"]
+    assert any(f"node {node.id} (" in message for node in nodes if node.program == RELEASED), message
+    assert today.get("marks", "ending").status == 404
+
+
 def test_a_cluster_is_replaced_node_by_node(cluster: Cluster) -> None:
     for node_id in (1, 2, 3):
         node = Node(cluster, node_id)
@@ -168,6 +178,7 @@ def test_a_cluster_is_replaced_node_by_node(cluster: Cluster) -> None:
             cluster.wait_whole()
             if turn == 1:
                 check_together(writers)
+                check_deadline_refused(cluster.nodes)
         if program == RELEASED:  # joins nodes of the other version in the next round
             writers.append(Writer(cluster.add()))
             cluster.wait_whole()
