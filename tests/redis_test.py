@@ -133,6 +133,24 @@ def test_what_was_stored_is_there_after_a_restart(cluster):
     assert client("INCR", "n") == 6 and client("HGET", "h", "f") == b"v" and client("GET", "s") == b"v"
 
 
+def test_an_export_has_what_clients_see(cluster):
+    (node,), (client,) = start(cluster, 1, "--redis-db", "0=data", "--redis-db", "1=data")
+    fields = {b"%0700d" % i: b"%d" % i for i in range(600)}  # more than a page
+    assert client("HSET", "h", "n", 5, *(word for pair in fields.items() for word in pair)) == 601
+    assert client("HINCRBY", "h", "n", 1) == 6 and client("HINCRBY", "h", "m", 2) == 2
+    assert client("ZINCRBY", "z", 3, "a") == b"3" and client("SADD", "s", "x" * 600) == 1
+    assert client("SET", "k", 5) == b"OK" and client("INCR", "k") == 6
+    assert node.ask("GET", "/maps/redis-0/h/n").body == b"6"
+    assert len(node.ask("GET", "/maps/redis-0/h").body.splitlines()) == 602
+    lines = b"".join(node.ask("GET", f"/{root}/redis-0?values=1").body
+                     for root in ("kv", "maps", "sets", "sorted", "counters"))
+    assert node.ask("POST", "/kv/redis-1?consistency=none", lines).json()["put"] == 606
+    assert client("SELECT", 1) == b"OK"
+    found = client("HGETALL", "h")
+    assert dict(zip(found[::2], found[1::2])) == {b"n": b"6", b"m": b"2", **fields}
+    assert client("ZSCORE", "z", "a") == b"3" and client("SMEMBERS", "s") == [b"x" * 600] and client("GET", "k") == b"6"
+
+
 def test_a_request_of_a_browser_ends_the_connection(cluster):
     start(cluster, 1)
     client = Client(cluster.nodes[0])

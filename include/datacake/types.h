@@ -93,9 +93,12 @@ CAKE_API int cake_types_ends_async(cake_types_t *types, cake_kind_t kind, cake_k
  *   cake_set_add(types, cake_key_str("admins"), cake_key_str("ada"), CAKE_QUORUM);
  *
  *   - A map begins with its first field, and ends with its last one. A set does so, too.
- *   - The key and the name of a field or member have some 500 bytes together, and neither is empty: else CAKE_EINVAL.
+ *   - The key has at most 450 bytes, and neither it nor the name of a field or member is empty: else CAKE_EINVAL.
+ *     A name is long if both have more than some 500 bytes together. It then counts as a part of the value.
  *   - One key may have a counter, a map and a set. They have nothing to do with each other.
- *   - Errors are those of store.h. Until the node has caught up, calls on the loop may return CAKE_ENOTJOINED. */
+ *   - Errors are those of store.h. Until the node has caught up, calls on the loop may return CAKE_ENOTJOINED.
+ *   - Once clients of Redis have added to a field or a score in the keyspace, writes to maps and sorted sets read
+ *     first. On the loop thread that works only with the storage in memory: else CAKE_EDEADLK. */
 
 /* The documents of a call are fields, with all that store.h says of edits, conditions and times to live. */
 CAKE_API int cake_map_write(cake_types_t *types, cake_key_t map, const cake_edit_t *fields, size_t count,
@@ -121,8 +124,8 @@ CAKE_API int cake_set_has(cake_types_t *types, cake_key_t set, cake_key_t member
 /* The same, with its timestamp and when it ends. */
 CAKE_API int cake_set_get(cake_types_t *types, cake_key_t set, cake_key_t member, cake_doc_t **doc);
 
-/* The fields, or members, in bytewise order of their names. range is about names, and may be NULL: all. fn is as in
- * cake_store_scan; its documents have names for keys. */
+/* The fields, or members, in bytewise order of their names; long names come before the others, in an order of their
+ * own. range is about names, and may be NULL: all. fn is as in cake_store_scan; its documents have names for keys. */
 CAKE_API int cake_map_scan(cake_types_t *types, cake_key_t map, const cake_scan_t *range, cake_doc_fn fn, void *arg);
 CAKE_API int cake_set_scan(cake_types_t *types, cake_key_t set, const cake_scan_t *range, cake_doc_fn fn, void *arg);
 /* How many there are. This counts them one by one. */
@@ -233,11 +236,16 @@ CAKE_API int cake_types_allowed(cake_store_t *store, const char *keyspace);
 
 typedef struct cake_typed_change {
     cake_kind_t kind;
-    cake_slice_t key;  /* these are valid as long as this struct and the change are */
-    cake_slice_t name; /* of the field or member; empty: a counter has changed, or the whole as the next two say */
+    cake_slice_t key; /* these are valid as long as this struct and the change are */
+    /* Of the field or member. Empty: a counter has changed, or the whole as the next two say, or one with a long name
+     * is gone. */
+    cake_slice_t name;
     bool is_cleared;
-    uint64_t ends_ms; /* Unix; 0: never */
-    double score;     /* of a member that was put */
+    uint64_t ends_ms;   /* Unix; 0: never */
+    bool is_added;      /* a client of Redis has added to the field or score: read it for the sum */
+    bool is_silent;     /* nothing has changed that these calls show: pass it over */
+    cake_slice_t value; /* of a field that was put */
+    double score;       /* of a member that was put */
     uint8_t room[CAKE_KEY_MAX];
 } cake_typed_change_t;
 

@@ -1,4 +1,5 @@
 /* What a watch of the store tells is a document: here it is a field, a member or a counter again. */
+#include "types/element.h"
 #include "types/life.h"
 #include "types/order.h"
 #include "types/record.h"
@@ -16,17 +17,42 @@ static bool take_whole(const cake_change_t *change, uint8_t record, cake_typed_c
     return out->room[0] == record && len > 1;
 }
 
+/* A share that has seen its own part, as one that is written with a field, adds nothing. */
+static bool adds(cake_slice_t rest, cake_slice_t value)
+{
+    cake__share_t *share;
+    uint64_t run = cake__load_be((const uint8_t *)rest.data + rest.len - sizeof run, sizeof run);
+    int err = cake__share_parse(&cake__libc_alloc, run, value, &share);
+    if (err != 0)
+        return err == CAKE_ENOMEM;
+    bool has_added = true;
+    for (uint32_t i = 0; i < share->seen_count; i++)
+        has_added &= share->seen[i].run != run || share->seen[i].writes < share->part.writes;
+    cake__free(&cake__libc_alloc, share);
+    return has_added;
+}
+
 static bool take_element(const cake_change_t *change, uint8_t record, cake_typed_change_t *out)
 {
-    const cake_slice_t value = change->value;
+    cake_slice_t rest;
     size_t len;
-    if (!cake__record_parse(record, change->key, out->room, &len, &out->name))
+    if (!cake__record_parse(record, change->key, out->room, &len, &rest))
         return false;
     out->key = cake__slice(out->room, len);
     if (record == CAKE__RECORD_SHARE)
-        out->name = cake__slice(NULL, 0);
-    if (record == CAKE__RECORD_SCORED && value.len == sizeof out->score)
-        out->score = cake__score_of(cake__load_be(value.data, value.len));
+        return true;
+    if (cake__element_is_share(rest, &out->name)) {
+        out->is_added = out->name.len > 0 && adds(rest, change->value);
+        out->is_silent = !out->is_added;
+    } else if (cake__element_is_long(rest)) {
+        (void)cake__element_split(change->value, &out->value, &out->name); /* a delete does not tell the name */
+    } else {
+        out->name = rest;
+        out->value = change->value;
+        out->is_silent = rest.len == 0;
+    }
+    if (record == CAKE__RECORD_SCORED && out->value.len == sizeof out->score)
+        out->score = cake__score_of(cake__load_be(out->value.data, out->value.len));
     return true;
 }
 
@@ -38,5 +64,7 @@ bool cake_types_change(const cake_change_t *change, cake_typed_change_t *out)
         if (take_element(change, record, out) || take_whole(change, record, out))
             return true;
     }
-    return false;
+    out->is_silent = take_element(change, CAKE__RECORD_ITEM, out) || take_whole(change, CAKE__RECORD_ITEM, out) ||
+                     take_element(change, CAKE__RECORD_STRING, out);
+    return out->is_silent;
 }

@@ -1,10 +1,8 @@
-/* Maps and sets: each field and member is a document of the store, with a key as record.h says. */
-#include "storage/storage.h"
-#include "store/reading/read.h"
+/* Maps and sets: each field and member is a document of the store, with a key as record.h and element.h say. */
 #include "store/store.h"
-#include "types/life.h"
+#include "types/element.h"
 #include "types/order.h"
-#include "types/record.h"
+#include "types/shown.h"
 #include "types/types.h"
 
 /* ---- writing ------------------------------------------------------------------------------------------------------*/
@@ -15,15 +13,6 @@ typedef struct elements {
     const cake_edit_t *all;
     size_t count;
 } elements_t;
-
-static int put_key(const cake__record_key_t *prefix, cake_slice_t name, uint8_t *at)
-{
-    if (name.len == 0 || name.len > CAKE_KEY_MAX - prefix->len)
-        return CAKE_EINVAL;
-    memcpy(at, prefix->data, prefix->len);
-    memcpy(at + prefix->len, name.data, name.len);
-    return 0;
-}
 
 /* Members of a set have none, and those of a sorted set a score, for which there is room at `at`. */
 static int put_value(uint8_t kind, cake_edit_t *edit, uint8_t *at)
@@ -44,83 +33,118 @@ static int put_value(uint8_t kind, cake_edit_t *edit, uint8_t *at)
     return 0;
 }
 
-/* What the store is to write. *out is one block, with the keys behind the edits. */
-static int make_edits(const cake_types_t *types, const elements_t *elements, cake_edit_t **out)
+/* What the store is to write. */
+typedef struct writing {
+    cake_edit_t *edits; /* one block, with room for a share of each, and with their keys and scores */
+    size_t count;
+    cake__buf_t values; /* of those that have long names */
+    cake__buf_t shares;
+} writing_t;
+
+/* Its bytes may still move, so the edit has the length only. */
+static int join_name(const cake_types_t *types, cake_edit_t *edit, cake_slice_t name, cake__buf_t *values)
+{
+    size_t at = values->len;
+    if (edit->value == NULL && edit->len > 0)
+        return CAKE_EINVAL;
+    if (edit->len > types->store->options.max_value_bytes)
+        return CAKE_ETOOBIG;
+    cake__element_join(cake__slice(edit->value, edit->len), name, values);
+    edit->value = values;
+    edit->len = values->len - at;
+    return values->err;
+}
+
+static int make_edits(const cake_types_t *types, const elements_t *elements, cake__record_key_t *record, size_t most,
+                      writing_t *out)
+{
+    const size_t prefix_len = record->len, score_len = elements->kind == CAKE__RECORD_SCORED ? sizeof(double) : 0;
+    size_t bytes = most * sizeof *out->edits;
+    for (size_t i = 0; i < elements->count; i++)
+        bytes += prefix_len + CAKE__ELEMENT_LONG_BYTES + (size_t)cake__min_u64(elements->all[i].key.len, CAKE_KEY_MAX) +
+                 score_len;
+    out->edits = cake__malloc(types->alloc, bytes);
+    if (out->edits == NULL)
+        return CAKE_ENOMEM;
+    for (uint8_t *at = (uint8_t *)(out->edits + most); out->count < elements->count; out->count++) {
+        const cake_slice_t name = cake_key_slice(&elements->all[out->count].key);
+        cake_edit_t *edit = &out->edits[out->count];
+        *edit = elements->all[out->count];
+        record->len = prefix_len;
+        int err = cake__record_of_name(record, name);
+        if (err == 0)
+            err = put_value(elements->kind, edit, at);
+        if (err == 0 && !edit->is_delete && cake__element_takes_digest(prefix_len, name))
+            err = join_name(types, edit, name, &out->values);
+        if (err != 0)
+            return err;
+        edit->key = cake_key_bytes(memcpy(at + score_len, record->data, record->len), record->len);
+        at += score_len + record->len;
+    }
+    record->len = prefix_len;
+    for (size_t i = 0, at = 0; at < out->values.len; i++) {
+        if (out->edits[i].value == &out->values) {
+            out->edits[i].value = out->values.data + at;
+            at += out->edits[i].len;
+        }
+    }
+    return 0;
+}
+
+static void end_write(cake_types_t *types, writing_t *writing)
+{
+    cake__free(types->alloc, writing->edits);
+    cake__buf_free(&writing->values);
+    cake__buf_free(&writing->shares);
+    cake__callers_leave(&types->callers);
+}
+
+static int begin_write(cake_types_t *types, const elements_t *elements, writing_t *out)
 {
     cake__record_key_t prefix;
-    size_t count = elements->count, bytes = 0, score_len = elements->kind == CAKE__RECORD_SCORED ? sizeof(double) : 0;
-    if (elements->all == NULL || count == 0 ||
+    if (types == NULL || elements->all == NULL || elements->count == 0 ||
         cake__record_prefix(elements->kind, cake_key_slice(&elements->key), 1, &prefix) != 0)
         return CAKE_EINVAL;
-    if (count > CAKE__MANY_MAX)
-        return CAKE_ETOOBIG;
-    for (size_t i = 0; i < count; i++)
-        bytes += sizeof **out + prefix.len + (size_t)cake__min_u64(elements->all[i].key.len, CAKE_KEY_MAX) + score_len;
-    cake_edit_t *edits = cake__malloc(types->alloc, bytes);
-    if (edits == NULL)
-        return CAKE_ENOMEM;
-    uint8_t *at = (uint8_t *)(edits + count);
-    int err = 0;
-    for (size_t i = 0; i < count && err == 0; i++) {
-        const cake_slice_t name = cake_key_slice(&elements->all[i].key);
-        edits[i] = elements->all[i];
-        err = put_value(elements->kind, &edits[i], at);
-        at += score_len;
-        if (err == 0)
-            err = put_key(&prefix, name, at);
-        edits[i].key = cake_key_bytes(at, prefix.len + name.len);
-        at += prefix.len + name.len;
-    }
-    if (err != 0)
-        cake__free(types->alloc, edits);
-    else
-        *out = edits;
-    return err;
-}
-
-static int begin_write(cake_types_t *types, const elements_t *elements, cake_edit_t **edits)
-{
-    *edits = NULL;
-    int err = types == NULL ? CAKE_EINVAL : cake__callers_enter(&types->callers);
+    int err = elements->count > CAKE__MANY_MAX ? CAKE_ETOOBIG : cake__callers_enter(&types->callers);
     if (err != 0)
         return err;
+    bool has_sums = cake__may_have_sums(types, elements->kind);
+    *out = (writing_t){0};
+    cake__buf_init(&out->values, types->alloc);
+    cake__buf_init(&out->shares, types->alloc);
     err = cake__types_are_fit(types);
     if (err == 0)
-        err = make_edits(types, elements, edits);
+        err = make_edits(types, elements, &prefix, elements->count * (has_sums ? 2 : 1), out);
+    if (err == 0 && has_sums)
+        err = cake__sums_take(types, &prefix, out->edits, &out->count, &out->shares);
     if (err != 0)
-        cake__callers_leave(&types->callers);
+        end_write(types, out);
     return err;
-}
-
-static void end_write(cake_types_t *types, cake_edit_t *edits)
-{
-    cake__free(types->alloc, edits);
-    cake__callers_leave(&types->callers);
 }
 
 static int write(cake_types_t *types, const elements_t *elements, const cake_write_options_t *options,
                  cake_result_t *result)
 {
-    cake_edit_t *edits;
-    int err = begin_write(types, elements, &edits);
+    writing_t writing;
+    int err = begin_write(types, elements, &writing);
     if (err != 0 && result != NULL)
         *result = (cake_result_t){.err = err};
     if (err != 0)
         return err;
-    err = cake_store_write(types->store, types->keyspace, edits, elements->count, options, result);
-    end_write(types, edits);
+    err = cake_store_write(types->store, types->keyspace, writing.edits, writing.count, options, result);
+    end_write(types, &writing);
     return err;
 }
 
 static int write_async(cake_types_t *types, const elements_t *elements, const cake_write_options_t *options,
                        cake_done_fn fn, void *arg)
 {
-    cake_edit_t *edits;
-    int err = begin_write(types, elements, &edits);
+    writing_t writing;
+    int err = begin_write(types, elements, &writing);
     if (err != 0)
         return err;
-    err = cake_store_write_async(types->store, types->keyspace, edits, elements->count, options, fn, arg);
-    end_write(types, edits);
+    err = cake_store_write_async(types->store, types->keyspace, writing.edits, writing.count, options, fn, arg);
+    end_write(types, &writing);
     return err;
 }
 
@@ -146,23 +170,21 @@ typedef struct element {
     cake_key_t key, name;
 } element_t;
 
-static int begin_expire(cake_types_t *types, const element_t *element, uint8_t room[CAKE_KEY_MAX], cake_key_t *out)
+static int begin_expire(cake_types_t *types, const element_t *element, cake__record_key_t *room, cake_key_t *out)
 {
-    cake__record_key_t prefix;
-    const cake_slice_t name = cake_key_slice(&element->name);
-    if (types == NULL || cake__record_prefix(element->kind, cake_key_slice(&element->key), 1, &prefix) != 0 ||
-        put_key(&prefix, name, room) != 0)
+    if (types == NULL || cake__record_prefix(element->kind, cake_key_slice(&element->key), 1, room) != 0)
         return CAKE_EINVAL;
-    *out = cake_key_bytes(room, prefix.len + name.len);
-    return cake__callers_enter(&types->callers);
+    int err = cake__record_of_name(room, cake_key_slice(&element->name));
+    *out = cake_key_bytes(room->data, room->len);
+    return err != 0 ? err : cake__callers_enter(&types->callers);
 }
 
 static int expire(cake_types_t *types, const element_t *element, uint64_t ttl_ms, const cake_write_options_t *options,
                   cake_result_t *result)
 {
-    uint8_t room[CAKE_KEY_MAX];
+    cake__record_key_t room;
     cake_key_t key;
-    int err = begin_expire(types, element, room, &key);
+    int err = begin_expire(types, element, &room, &key);
     if (err != 0 && result != NULL)
         *result = (cake_result_t){.err = err};
     if (err != 0)
@@ -175,9 +197,9 @@ static int expire(cake_types_t *types, const element_t *element, uint64_t ttl_ms
 static int expire_async(cake_types_t *types, const element_t *element, uint64_t ttl_ms,
                         const cake_write_options_t *options, cake_done_fn fn, void *arg)
 {
-    uint8_t room[CAKE_KEY_MAX];
+    cake__record_key_t room;
     cake_key_t key;
-    int err = begin_expire(types, element, room, &key);
+    int err = begin_expire(types, element, &room, &key);
     if (err != 0)
         return err;
     err = cake_store_expire_async(types->store, types->keyspace, key, ttl_ms, options, fn, arg);
@@ -233,111 +255,7 @@ static int clear_async(cake_types_t *types, uint8_t kind, cake_key_t key, cake_c
     return err;
 }
 
-/* ---- reading ------------------------------------------------------------------------------------------------------
- * Until a node has taken away what a wipe has cleared, reads hide it. */
-
-static int get(cake_types_t *types, uint8_t kind, cake_key_t key, cake_key_t name, cake_doc_t **out)
-{
-    cake__record_key_t prefix;
-    cake__wipe_key_t rooms[2];
-    uint8_t element[CAKE_KEY_MAX];
-    cake_key_t keys[3];
-    cake_doc_t *docs[3];
-    const cake_slice_t slice = cake_key_slice(&name);
-    if (types == NULL || cake__record_prefix(kind, cake_key_slice(&key), 1, &prefix) != 0 ||
-        put_key(&prefix, slice, element) != 0 || !cake__life_keys(&prefix, rooms, keys + 1))
-        return CAKE_EINVAL;
-    keys[0] = cake_key_bytes(element, prefix.len + slice.len);
-    int err = cake__callers_enter(&types->callers);
-    if (err != 0)
-        return err;
-    err = cake__store_get_with_wipes(types->store, types->keyspace, keys, 3, docs);
-    cake__callers_leave(&types->callers);
-    if (err != 0)
-        return err;
-    bool is_there =
-        docs[0] != NULL && cake_doc_timestamp(docs[0]) >= cake__life_of(types->store, docs[1], docs[2]).below;
-    cake_doc_free(docs[1]);
-    cake_doc_free(docs[2]);
-    if (is_there && out != NULL) {
-        cake__doc_cut_key(docs[0], prefix.len);
-        *out = docs[0];
-    } else {
-        cake_doc_free(docs[0]);
-    }
-    return is_there ? 0 : CAKE_ENOTFOUND;
-}
-
-typedef struct scan {
-    cake_hlc_t below; /* older documents are hidden */
-    size_t prefix_len, left;
-    bool is_full, has_scores;
-    cake_doc_fn fn;
-    void *arg;
-} scan_t;
-
-/* In the document, which was made for this call. */
-static void show_score(const cake_doc_t *doc)
-{
-    const cake_slice_t value = cake_doc_value(doc);
-    double score = value.len == sizeof score ? cake__score_of(cake__load_be(value.data, sizeof score)) : 0;
-    if (value.len == sizeof score)
-        memcpy((void *)(uintptr_t)value.data, &score, sizeof score);
-}
-
-static int on_element(void *arg, const cake_doc_t *doc)
-{
-    scan_t *scan = arg;
-    if (cake_doc_timestamp(doc) < scan->below)
-        return 0;
-    cake__doc_cut_key((cake_doc_t *)(uintptr_t)doc, scan->prefix_len);
-    if (scan->has_scores)
-        show_score(doc);
-    int err = scan->fn(scan->arg, doc);
-    scan->is_full = err == 0 && --scan->left == 0;
-    return scan->is_full ? CAKE_EBUSY : err;
-}
-
-static bool has_room_for(const cake__record_key_t *prefix, cake_slice_t name)
-{
-    return name.len == 0 || (name.data != NULL && name.len <= CAKE_KEY_MAX - prefix->len);
-}
-
-static cake_slice_t append(cake__record_key_t *prefix, cake_slice_t name)
-{
-    size_t at = prefix->len;
-    if (name.len > 0)
-        memcpy(prefix->data + at, name.data, name.len);
-    prefix->len += name.len;
-    return cake__slice(prefix->data, prefix->len);
-}
-
-int cake__collection_scan(cake_types_t *types, uint8_t kind, cake_key_t key, const cake_scan_t *names, cake_doc_fn fn,
-                          void *arg)
-{
-    static const cake_scan_t everything = {0};
-    const cake_scan_t *given = names == NULL ? &everything : names;
-    cake__record_key_t prefix, after;
-    scan_t scan = {.left = given->limit, .has_scores = kind == CAKE__RECORD_SCORED, .fn = fn, .arg = arg};
-    if (types == NULL || fn == NULL || cake__record_prefix(kind, cake_key_slice(&key), 1, &prefix) != 0)
-        return CAKE_EINVAL;
-    if (!has_room_for(&prefix, given->prefix) || !has_room_for(&prefix, given->after))
-        return CAKE_EINVAL;
-    int err = cake__callers_enter(&types->callers);
-    if (err != 0)
-        return err;
-    cake__life_t life;
-    err = cake__life_read(types, &prefix, false, &life);
-    scan.below = life.below;
-    scan.prefix_len = after.len = prefix.len;
-    memcpy(after.data, prefix.data, prefix.len);
-    const cake_scan_t range = {
-        .prefix = append(&prefix, given->prefix), .after = append(&after, given->after), .keys_only = given->keys_only};
-    if (err == 0)
-        err = cake_store_scan(types->store, types->keyspace, &range, on_element, &scan);
-    cake__callers_leave(&types->callers);
-    return scan.is_full ? 0 : err;
-}
+/* ---- counting -----------------------------------------------------------------------------------------------------*/
 
 static int count(void *arg, const cake_doc_t *doc)
 {
@@ -389,7 +307,7 @@ int cake_map_get(cake_types_t *types, cake_key_t map, cake_key_t field, cake_doc
     if (doc == NULL)
         return CAKE_EINVAL;
     *doc = NULL;
-    return get(types, CAKE__RECORD_FIELD, map, field, doc);
+    return cake__collection_get(types, CAKE__RECORD_FIELD, map, field, doc);
 }
 
 int cake_map_expire(cake_types_t *types, cake_key_t map, cake_key_t field, uint64_t ttl_ms,
@@ -456,7 +374,7 @@ int cake_set_del(cake_types_t *types, cake_key_t set, cake_key_t member, cake_co
 
 int cake_set_has(cake_types_t *types, cake_key_t set, cake_key_t member)
 {
-    return get(types, CAKE__RECORD_MEMBER, set, member, NULL);
+    return cake__collection_get(types, CAKE__RECORD_MEMBER, set, member, NULL);
 }
 
 int cake_set_get(cake_types_t *types, cake_key_t set, cake_key_t member, cake_doc_t **doc)
@@ -464,7 +382,7 @@ int cake_set_get(cake_types_t *types, cake_key_t set, cake_key_t member, cake_do
     if (doc == NULL)
         return CAKE_EINVAL;
     *doc = NULL;
-    return get(types, CAKE__RECORD_MEMBER, set, member, doc);
+    return cake__collection_get(types, CAKE__RECORD_MEMBER, set, member, doc);
 }
 
 int cake_set_expire(cake_types_t *types, cake_key_t set, cake_key_t member, uint64_t ttl_ms,
@@ -549,7 +467,7 @@ int cake_sorted_get_doc(cake_types_t *types, cake_key_t set, cake_key_t member, 
         return CAKE_EINVAL;
     *score = 0;
     *doc = NULL;
-    int err = get(types, CAKE__RECORD_SCORED, set, member, doc);
+    int err = cake__collection_get(types, CAKE__RECORD_SCORED, set, member, doc);
     if (err == 0 && cake_doc_value(*doc).len == sizeof(uint64_t))
         *score = cake__score_of(cake__load_be(cake_doc_value(*doc).data, sizeof(uint64_t)));
     return err;

@@ -297,9 +297,10 @@ static void bad_input_changes_nothing(void **state)
     const cake_key_t name = cake_key_str("x"), none = cake_key_bytes("", 0), longest = cake_key_bytes(long_name, 507);
     assert_int_equal(cake_map_put(types, none, name, "v", 1, CAKE_NONE), CAKE_EINVAL);
     assert_int_equal(cake_map_put(types, OUR, none, "v", 1, CAKE_NONE), CAKE_EINVAL);
-    assert_int_equal(cake_map_put(types, OUR, longest, "v", 1, CAKE_NONE), CAKE_EINVAL);
+    assert_int_equal(cake_map_put(types, OUR, longest, NULL, 1, CAKE_NONE), CAKE_EINVAL);
+    assert_int_equal(cake_map_put(types, OUR, longest, "v", SIZE_MAX, CAKE_NONE), CAKE_ETOOBIG);
     assert_int_equal(cake_map_put(types, longest, name, "v", 1, CAKE_NONE), CAKE_EINVAL);
-    assert_int_equal(cake_map_get(types, OUR, longest, &doc), CAKE_EINVAL);
+    assert_int_equal(cake_map_get(types, cake_key_bytes(long_name, 480), longest, &doc), CAKE_EINVAL);
     assert_int_equal(cake_map_clear(types, longest, CAKE_NONE), CAKE_EINVAL);
     assert_int_equal(cake_map_put(NULL, OUR, name, "v", 1, CAKE_NONE), CAKE_EINVAL);
     assert_int_equal(cake_set_write(types, OUR, &with_value, 1, NULL, NULL), CAKE_EINVAL);

@@ -1,9 +1,12 @@
 #include "types/element.h"
 
 #include <openssl/evp.h>
+#include <stdio.h>
+
+#include "types/order.h"
 
 #define MARK         CAKE__ELEMENT_MARK_BYTES
-#define DIGEST_BYTES 32u /* SHA-256: clients choose the names */
+#define DIGEST_BYTES (CAKE__ELEMENT_LONG_BYTES - MARK)
 #define SHARE_BYTES  (MARK + sizeof(uint64_t))
 
 static void append(cake__record_key_t *record, const void *data, size_t len)
@@ -27,12 +30,17 @@ bool cake__element_is_share(cake_slice_t rest, cake_slice_t *of)
     return true;
 }
 
+bool cake__element_takes_digest(size_t prefix_len, cake_slice_t name)
+{
+    cake_slice_t of;
+    return name.len > CAKE_KEY_MAX - prefix_len || cake__element_is_long(name) || cake__element_is_share(name, &of);
+}
+
 int cake__element_record(cake__record_key_t *prefix, cake_slice_t name)
 {
     size_t room = sizeof prefix->data - prefix->len;
     uint8_t digest[DIGEST_BYTES];
-    cake_slice_t of;
-    if (name.len <= room && !cake__element_is_long(name) && !cake__element_is_share(name, &of)) {
+    if (!cake__element_takes_digest(prefix->len, name)) {
         append(prefix, name.data, name.len);
         return 0;
     }
@@ -72,4 +80,44 @@ bool cake__element_split(cake_slice_t stored, cake_slice_t *value, cake_slice_t 
     *value = cake__slice(bytes, both - name_len);
     *name = cake__slice(bytes + both - name_len, name_len);
     return true;
+}
+
+/* ---- sums ---------------------------------------------------------------------------------------------------------*/
+
+bool cake__number_of(cake_slice_t text, int64_t *out)
+{
+    const char *at = text.data, *end = at + text.len;
+    bool is_negative = text.len > 0 && *at == '-';
+    uint64_t number = 0, most = (uint64_t)INT64_MAX + is_negative;
+    at += is_negative;
+    if (at == end || (*at == '0' && (end - at > 1 || is_negative)))
+        return false;
+    for (; at < end; at++) {
+        uint64_t digit = (uint64_t)(uint8_t)*at - '0';
+        if (digit > 9 || number > (most - digit) / 10)
+            return false;
+        number = number * 10 + digit;
+    }
+    *out = is_negative ? (int64_t)(0 - number) : (int64_t)number;
+    return true;
+}
+
+bool cake__number_plus(const cake_slice_t *base, int64_t sum, char room[CAKE__SUM_TEXT], cake_slice_t *out)
+{
+    int64_t number = 0;
+    if (base != NULL && !cake__number_of(*base, &number))
+        return false;
+    if (__builtin_add_overflow(number, sum, &number)) /* two sides of a split may pass the limit together */
+        number = sum > 0 ? INT64_MAX : INT64_MIN;
+    *out = cake__slice(room, (size_t)snprintf(room, CAKE__SUM_TEXT, "%lld", (long long)number));
+    return true;
+}
+
+cake_slice_t cake__score_plus(const cake_slice_t *base, int64_t sum, char room[CAKE__SUM_TEXT])
+{
+    uint64_t sortable = 0;
+    double score = base == NULL ? 0 : cake__score_of(cake__load_be(base->data, sizeof sortable));
+    (void)cake__score_sortable(score + (double)sum, &sortable);
+    cake__store_be((uint8_t *)room, sortable, sizeof sortable);
+    return cake__slice(room, sizeof sortable);
 }

@@ -10,12 +10,16 @@
 #define CAKE_TYPES_ELEMENT_H
 
 #include "base/bytes.h"
+#include "store/documents/wipe.h"
 #include "types/record.h"
 
 #define CAKE__ELEMENT_MARK_BYTES 8u
 #define CAKE__ELEMENT_LONG       "\0\xff/long/"
-#define CAKE__ELEMENT_SHARE      "\0\xff/adds/"
+#define CAKE__ELEMENT_SHARE      CAKE__SHARE_MARK
+#define CAKE__ELEMENT_LONG_BYTES (CAKE__ELEMENT_MARK_BYTES + 32u) /* SHA-256: clients choose the names */
+#define CAKE__SUM_TEXT           24u
 
+bool cake__element_takes_digest(size_t prefix_len, cake_slice_t name);
 /* Appends what stands for the name to the prefix. CAKE_EINVAL: there is no room even for a digest; CAKE_ENOMEM */
 int cake__element_record(cake__record_key_t *prefix, cake_slice_t name);
 
@@ -28,5 +32,13 @@ bool cake__element_shares(cake__record_key_t *record, size_t prefix_len);
 
 void cake__element_join(cake_slice_t value, cake_slice_t name, cake__buf_t *out); /* the value of a long one */
 bool cake__element_split(cake_slice_t stored, cake_slice_t *value, cake_slice_t *name);
+
+/* A whole number of 64 bits as Redis takes it: only as it would write it. */
+bool cake__number_of(cake_slice_t text, int64_t *out);
+/* The text of a number with a sum added; base is NULL if there is none. False: that is no number, and sums
+ * do not show. */
+bool cake__number_plus(const cake_slice_t *base, int64_t sum, char room[CAKE__SUM_TEXT], cake_slice_t *out);
+/* The same for a score, as it is stored. */
+cake_slice_t cake__score_plus(const cake_slice_t *base, int64_t sum, char room[CAKE__SUM_TEXT]);
 
 #endif

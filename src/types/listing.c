@@ -3,6 +3,7 @@
 #include "store/documents/clearing.h"
 #include "types/life.h"
 #include "types/record.h"
+#include "types/shown.h"
 #include "types/types.h"
 
 typedef struct listing {
@@ -99,7 +100,7 @@ static int look_at(const listing_t *listing, cake_listed_t *listed)
     listed->ends_ms = life.ends_ms;
     if (err == 0 && listing->kind == CAKE__RECORD_SHARE)
         return add_up(listing->types, &prefix, &life, &listed->value);
-    if (err != 0 || life.below == 0)
+    if (err != 0 || (life.below == 0 && !cake__may_have_sums(listing->types, listing->kind)))
         return err;
     err = cake__collection_scan(listing->types, listing->kind, cake_key_bytes(listing->key, listing->len), &first,
                                 note_one, &has_any);

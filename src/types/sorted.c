@@ -6,9 +6,10 @@
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/reading/read.h"
+#include "types/element.h"
 #include "types/life.h"
 #include "types/order.h"
-#include "types/record.h"
+#include "types/shown.h"
 
 #define SETS_MAX    1024u
 #define MEMBERS_MAX 10000000u /* of all sets, as long as there are several */
@@ -16,6 +17,7 @@
 #define LIMIT_MAX   100000u
 #define STEP        1000u  /* members that are read, or freed, before the loop does other things */
 #define ENDED_MAX   10000u /* members that one question takes out; with more the set is read again */
+#define NOT_PLAIN   1      /* in place of an error: the set is not kept, and who asks has to read it */
 
 /* A member that may end. The watch tells that too late, if at all: reads hide it before (store/documents/expiry.h). */
 typedef struct ending {
@@ -31,13 +33,15 @@ typedef struct garbage {
     size_t cursor;
 } garbage_t;
 
-/* Invariant: is_loaded or is_loading while it has members. Those in `members` that are not gone are in `order`, and in `endings` if they may end. */
+/* Invariant: is_loaded or is_loading while it has members. Those in `members` that are not gone are in
+ * `order`, and in `endings` if they may end. */
 typedef struct sorted {
     cake_types_t *types;
     cake__list_t used_link; /* in types->sorted_used */
     cake__list_t waiting;   /* asks */
     bool is_loaded, is_loading;
     bool has_missed;     /* what is being read is out of date */
+    bool is_plain;       /* as far as the watch has told since reading began */
     uint64_t untold;     /* as the store had it when reading began */
     cake_hlc_t dropped;  /* the same of the keyspace's last drop */
     uint64_t over_ms;    /* it lacks what has ended up to this time */
@@ -52,6 +56,12 @@ typedef struct sorted {
 } sorted_t;
 
 /* ---- members ------------------------------------------------------------------------------------------------------*/
+
+/* The record is a member by itself. */
+static bool is_plain(cake_slice_t rest)
+{
+    return rest.len > 0 && !cake__element_takes_digest(0, rest);
+}
 
 /* ends_ms 0: never */
 static cake__scored_t *new_member(const cake_alloc_t *alloc, cake_slice_t name, cake_hlc_t hlc, cake_slice_t score,
@@ -270,6 +280,9 @@ static bool take_change(sorted_t *set, uint8_t kind, cake_slice_t name, const ca
         set->is_lease_told = true;
         return !set->life.is_over;
     }
+    set->is_plain &= is_plain(name);
+    if (!set->is_plain)
+        return false;
     cake__scored_t *member = new_member(set->types->alloc, name, change->timestamp, change->value, change->expires_ms);
     return member != NULL && apply(set, member) == 0;
 }
@@ -327,9 +340,11 @@ static int on_member(void *arg, const cake_doc_t *doc)
     load->seen++;
     load->last_len = key.len;
     memcpy(load->last, key.data, key.len);
+    cake_slice_t name = cake__slice((const uint8_t *)key.data + load->prefix_len, key.len - load->prefix_len);
+    if (!is_plain(name))
+        return NOT_PLAIN;
     if (cake_doc_timestamp(doc) < load->life.below || value.len != sizeof(uint64_t))
         return 0;
-    cake_slice_t name = cake__slice((const uint8_t *)key.data + load->prefix_len, key.len - load->prefix_len);
     cake__scored_t *member =
         new_member(load->set->types->alloc, name, cake_doc_timestamp(doc), value, cake_doc_expires(doc));
     if (member == NULL)
@@ -433,6 +448,7 @@ static void end_load(load_t *done, int err)
     sorted_t *set = done->set;
     bool has_missed = set->has_missed || is_outdated(set);
     cake__free(set->types->alloc, done);
+    err = err == 0 && !set->is_plain ? NOT_PLAIN : err;
     set->is_loading = set->has_missed = false;
     set->is_loaded = err == 0 && !has_missed;
     if (set->is_loaded) {
@@ -457,7 +473,7 @@ static void load(sorted_t *set)
     load->set = set;
     load->work = (cake_work_t){.run = run_load, .done = end_step, .arg = load};
     load->next = CAKE_TIMER_INIT(read_step, load);
-    set->is_loading = true;
+    set->is_loading = set->is_plain = true;
     set->untold = set->types->store->documents->untold;
     set->dropped = cake__cleared_below(set->types->store, cake__slice_str(set->types->keyspace));
     set->over_ms = 0;
@@ -511,7 +527,7 @@ static void copy_range(ask_t *ask, const sorted_t *set)
     }
 }
 
-static void answer(ask_t *ask, const sorted_t *set, int err)
+static void work_out(ask_t *ask, const sorted_t *set, int err)
 {
     const cake__scored_t *member = err == 0 ? cake__map_get(&set->members, ask->member) : NULL;
     ask->err = err;
@@ -526,6 +542,11 @@ static void answer(ask_t *ask, const sorted_t *set, int err)
         if (ask->is_descending)
             ask->number = set->order.count - 1 - ask->number;
     }
+}
+
+static void answer(ask_t *ask, const sorted_t *set, int err)
+{
+    work_out(ask, set, err);
     ask->types->store->env->ops->gate_open(ask->types->store->env, &ask->gate);
 }
 
@@ -561,6 +582,33 @@ static void on_asked(void *arg)
         load(set);
 }
 
+static int on_shown(void *arg, const cake_doc_t *doc)
+{
+    sorted_t *set = arg;
+    const cake_slice_t name = cake_doc_key(doc), value = cake_doc_value(doc);
+    double score;
+    if (value.len != sizeof score || cake__map_get(&set->members, name) != NULL)
+        return 0;
+    cake__scored_t *member = new_member(set->order.alloc, name, 0, value, 0);
+    if (member == NULL || cake__map_put(&set->members, member->name, member) != 0) {
+        cake__free(set->order.alloc, member);
+        return CAKE_ENOMEM;
+    }
+    memcpy(&score, value.data, sizeof score);
+    (void)cake__score_sortable(score, &member->score);
+    return cake__order_add(&set->order, member);
+}
+
+/* On the thread that asks, for this one question. */
+static void read_for(ask_t *ask, const cake_key_t *key)
+{
+    sorted_t set = {.order.alloc = ask->types->alloc};
+    cake__map_init(&set.members, ask->types->alloc);
+    work_out(ask, &set, cake__collection_scan(ask->types, CAKE__RECORD_SCORED, *key, NULL, on_shown, &set));
+    cake__order_free(&set.order);
+    (void)free_some(ask->types->alloc, &(garbage_t){.members = set.members}, SIZE_MAX);
+}
+
 static int wait_for(ask_t *ask, cake_types_t *types, const cake_key_t *key)
 {
     cake__record_key_t prefix;
@@ -581,6 +629,8 @@ static int wait_for(ask_t *ask, cake_types_t *types, const cake_key_t *key)
     env->ops->post(env, &ask->post);
     env->ops->gate_wait(env, &ask->gate);
     env->ops->gate_destroy(env, &ask->gate);
+    if (ask->err == NOT_PLAIN)
+        read_for(ask, key);
     return ask->err;
 }
 

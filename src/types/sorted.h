@@ -5,7 +5,8 @@
  *   loop                                     └─▶ is the set here?  yes: answered ──▲
  *                                                no: its members are read, and calls wait
  *
- * A watch keeps the sets that are here up to date, also while their members are read: what it tells is newer. */
+ * A watch keeps the sets that are here up to date, also while their members are read: what it tells is newer. A set
+ * with long names or shares (element.h) is not kept: who asks reads it. */
 #ifndef CAKE_TYPES_SORTED_H
 #define CAKE_TYPES_SORTED_H
 

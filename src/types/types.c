@@ -173,6 +173,8 @@ static void on_change(void *arg, const cake_change_t *change)
     size_t len;
     uint64_t run;
     cake__share_t *share;
+    if (cake__is_element_share(change->key))
+        __atomic_store_n(&types->has_sums, true, __ATOMIC_RELAXED);
     if (types->sorted.count > 0)
         cake__sorted_changed(types, change);
     if (types->counters.count == 0)
@@ -423,7 +425,10 @@ void cake__counter_write_later(cake__counter_t *counter)
 static int begin(cake_node_t *node, void *arg)
 {
     cake_types_t *types = arg;
+    cake__held_t *keyspace;
     (void)node;
+    if (cake__keyspace_find(types->store, cake__slice_str(types->keyspace), false, &keyspace) == 0)
+        types->has_sums = keyspace->has_sums;
     return cake_store_watch(types->store, types->keyspace, on_change, types, &types->watch);
 }
 

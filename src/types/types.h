@@ -18,12 +18,13 @@
 #include "base/list.h"
 #include "base/map.h"
 #include "store/documents/lease.h"
+#include "types/record.h"
 #include "types/share.h"
 
 #include <datacake/types.h>
 
-/* The value after an addition of ours, as long as nothing else has changed: so the next one need not look at all shares.
- * Zeroes: none. */
+/* The value after an addition of ours, as long as nothing else has changed: so the next one need not look at all
+ * shares. Zeroes: none. */
 typedef struct cake__summed {
     uint64_t writes; /* its number */
     cake_hlc_t below;
@@ -89,6 +90,7 @@ struct cake_types {
     cake__list_t refused;              /* counters whose share the store does not have: it is written again */
     cake_timer_t retry;                /* then: until all calls have ended */
     bool is_checked;                   /* atomic: the keyspace has no keys of others that begin with FF */
+    bool has_sums;                     /* atomic: fields or scores of the keyspace may have shares (element.h) */
     cake__list_t staged[CAKE_ALL + 1]; /* by level: calls whose changes are written at the end of this turn */
     uint32_t staged_count;
     cake_deferred_t flush;
@@ -103,13 +105,14 @@ static inline bool cake__is_our_run(const cake_types_t *types, uint64_t run)
     return (run - types->run) % CAKE__SUCCESSOR <= CAKE_ALL;
 }
 
+static inline bool cake__may_have_sums(const cake_types_t *types, uint8_t kind)
+{
+    return kind != CAKE__RECORD_MEMBER && __atomic_load_n(&types->has_sums, __ATOMIC_RELAXED);
+}
+
 /* Whether the keyspace is fit for types: CAKE_ECONFLICT, CAKE_ENOTJOINED and others as reads of the
  * store. Any thread, between enter and leave. */
 int cake__types_are_fit(cake_types_t *types);
-
-/* As cake_map_scan, of the records of a kind. */
-int cake__collection_scan(cake_types_t *types, uint8_t kind, cake_key_t key, const cake_scan_t *names, cake_doc_fn fn,
-                          void *arg);
 
 /* Loop thread, as all that follows. Shares that have begun before this are gone (share.h): with a drop of the keyspace,
  * or because the counter has ended. */

@@ -40,7 +40,7 @@ static int take_name(line_t *line, const char *member, text_t *decoded, cake_sli
 {
     const json_t *key = json_object_get(line->root, member);
     int err = key == NULL ? CAKE_EPARSE : json_bytes(key, decoded, out);
-    bool is_fit = out->len > 0 && out->len <= CAKE_KEY_MAX;
+    bool is_key = out == &line->key, is_fit = out->len > 0 && (!is_key || out->len <= CAKE_KEY_MAX);
     if (key == NULL)
         snprintf(line->message, sizeof(line->message), "there is no \"%s\"", member);
     else if (err == CAKE_ENOTFOUND)
@@ -48,7 +48,8 @@ static int take_name(line_t *line, const char *member, text_t *decoded, cake_sli
     else if (err != 0)
         snprintf(line->message, sizeof(line->message), "\"%s\" is no valid base64", member);
     else if (!is_fit)
-        snprintf(line->message, sizeof(line->message), "a %s has 1 to 511 bytes", member);
+        snprintf(line->message, sizeof(line->message), "a %s %s", member,
+                 is_key ? "has 1 to 511 bytes" : "is not empty");
     if (err == 0 && !is_fit)
         return CAKE_EINVAL;
     return err == CAKE_ENOTFOUND ? CAKE_EPARSE : err;
@@ -211,10 +212,12 @@ static int take_number(line_t *line, const char *text, size_t len)
     return is_read ? 0 : CAKE_EPARSE;
 }
 
-/* As they are stored together: each zero byte of the key takes two, and a counter needs eight more. */
+/* As they are stored together: each zero byte of the key takes two, a counter needs eight more, and a digest stands
+ * for a long name. */
 static bool is_name_short(const line_t *line)
 {
-    size_t len = line->key.len + (line->kind == LINE_COUNTER ? 8 : line->name.len);
+    const size_t digest = 40;
+    size_t len = line->key.len + (line->kind == LINE_COUNTER ? 8 : line->name.len < digest ? line->name.len : digest);
     for (size_t i = 0; i < line->key.len; i++)
         len += ((const char *)line->key.data)[i] == 0;
     return len <= CAKE_KEY_MAX - 4;
@@ -240,7 +243,7 @@ static int take_element(line_t *line, const char *text, size_t len, size_t max_v
     if (err == 0 && line_names[line->kind].name != NULL)
         err = take_name(line, line_names[line->kind].name, &line->decoded_name, &line->name);
     if (err == 0 && !is_name_short(line))
-        return refuse(line, CAKE_EINVAL, "the key, with the name of a field or member, has some 500 bytes at most");
+        return refuse(line, CAKE_EINVAL, "a key of a map, set or counter has some 450 bytes at most");
     if (err == 0 && line->kind == LINE_FIELD)
         return take_value(line, text, len, max_value_bytes);
     if (err == 0 && line_names[line->kind].number != NULL)

@@ -19,6 +19,7 @@
 typedef struct name {
     unsigned char bytes[CAKE_KEY_MAX];
     size_t len;
+    const text_t *longer; /* has the bytes, if there is no room here */
 } name_t;
 
 /* Up to where a listing has come. */
@@ -35,8 +36,9 @@ typedef struct listing {
     request_t *request; /* there for as long as the client reads */
     line_kind_t kind;
     text_t prefix, page;
-    size_t page_at; /* sent so far */
-    uint64_t room;  /* lines that the page may still have */
+    text_t long_names[2], *long_name; /* one for the place before this page, one for those in it */
+    size_t page_at;                   /* sent so far */
+    uint64_t room;                    /* lines that the page may still have */
     place_t at;
     bool has_values;
     bool has_met_records; /* of types */
@@ -58,12 +60,14 @@ static void listing_free(void *arg)
     listing_t *listing = arg;
     text_free(&listing->prefix);
     text_free(&listing->page);
+    text_free(&listing->long_names[0]);
+    text_free(&listing->long_names[1]);
     free(listing);
 }
 
 static cake_slice_t slice_of(const name_t *name)
 {
-    return (cake_slice_t){name->bytes, name->len};
+    return (cake_slice_t){name->len > sizeof(name->bytes) ? (const void *)name->longer->data : name->bytes, name->len};
 }
 
 static void set_name(name_t *name, cake_slice_t bytes)
@@ -79,6 +83,21 @@ static int end_line(listing_t *listing)
     return listing->room == 0 || listing->page.len >= PAGE_BYTES ? 1 : 0;
 }
 
+/* The same for the line of a document, field or member, behind which the listing goes on. */
+static int end_line_of(listing_t *listing, cake_slice_t name)
+{
+    name_t *last = &listing->at.name;
+    if (name.len <= sizeof(last->bytes)) {
+        set_name(last, name);
+        return end_line(listing);
+    }
+    text_clear(listing->long_name);
+    text_append(listing->long_name, name.data, name.len);
+    last->longer = listing->long_name;
+    last->len = name.len;
+    return listing->long_name->failed ? CAKE_ENOMEM : end_line(listing);
+}
+
 /* ---- documents --------------------------------------------------------------------------------------------------- */
 
 static int list_document(void *arg, const cake_doc_t *doc)
@@ -91,9 +110,8 @@ static int list_document(void *arg, const cake_doc_t *doc)
         return 1;
     line_write(&listing->page, key, listing->has_values ? &value : NULL, cake_doc_timestamp(doc),
                cake_doc_expires(doc));
-    set_name(&listing->at.name, key);
     listing->at.left--;
-    return end_line(listing);
+    return end_line_of(listing, key);
 }
 
 static int list_more_documents(listing_t *listing)
@@ -131,8 +149,7 @@ static int list_element(void *arg, const cake_doc_t *doc)
     if (line.kind == LINE_SCORED && line.value.len == sizeof(line.score))
         memcpy(&line.score, line.value.data, sizeof(line.score));
     line_write_element(&listing->page, &line, cake_doc_timestamp(doc));
-    set_name(&listing->at.name, line.name);
-    return end_line(listing);
+    return end_line_of(listing, line.name);
 }
 
 /* Behind all that it holds: what is written afterwards changes nothing about it. */
@@ -225,6 +242,7 @@ static int make_page(listing_t *listing)
     text_clear(&listing->page);
     listing->page_at = 0;
     listing->room = PAGE_LINES;
+    listing->long_name = &listing->long_names[before.name.longer == listing->long_names];
     while (err >= 0 && !listing->at.is_last && listing->room > 0 && listing->page.len < PAGE_BYTES)
         err = listing->kind == LINE_DOCUMENT ? list_more_documents(listing) : list_more_elements(listing);
     if (err < 0 || listing->page.failed)

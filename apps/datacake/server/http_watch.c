@@ -247,8 +247,9 @@ static void write_change(text_t *out, const cake_change_t *change, const cake_ty
         json_object_set_new(body, "timestamp", json_string(stamp));
         json_object_set_new(body, "local", json_boolean(change->is_local));
     }
+    const cake_slice_t value = typed == NULL ? change->value : typed->value;
     if (has_value && (typed == NULL || typed->kind == CAKE_MAP))
-        json_object_set_new(body, "value", bytes_to_json(change->value.data, change->value.len));
+        json_object_set_new(body, "value", bytes_to_json(value.data, value.len));
     else if (has_value && typed->kind == CAKE_SORTED)
         json_object_set_new(body, "score",
                             isinf(typed->score) ? json_string(score_text(typed->score, score))
@@ -288,14 +289,16 @@ static void document_changed(void *arg, const cake_change_t *change)
     text_t data = TEXT_INIT(WATCHER_BYTES), id = TEXT_INIT(0);
     cake_typed_change_t room;
     const cake_typed_change_t *typed = watcher->has_types && cake_types_change(change, &room) ? &room : NULL;
-    if (!change->is_reset && !may_see(watcher, typed != NULL ? typed->key : change->key)) {
+    bool is_silent = typed != NULL && typed->is_silent;
+    if (is_silent || (!change->is_reset && !may_see(watcher, typed != NULL ? typed->key : change->key))) {
         if (watcher->is_paced)
             cake_watch_grant(watcher->source, 1);
         return;
     }
     bool is_of_whole = typed != NULL && typed->name.len == 0; /* or a counter: its value has to be read */
     bool is_put = is_of_whole ? !typed->is_cleared : !change->is_delete && !change->is_reset;
-    bool has_value = watcher->has_values && is_put && !is_of_whole && change->value.len < WATCHER_BYTES;
+    bool has_value = watcher->has_values && is_put && !is_of_whole && (typed == NULL || !typed->is_added) &&
+                     change->value.len < WATCHER_BYTES;
     write_change(&data, change, typed, has_value);
     if (data.failed && has_value) /* too long with it: it is there to be read */
         write_change(&data, change, typed, false);
