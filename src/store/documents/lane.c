@@ -99,7 +99,8 @@ static void set_since(const void *head, const cake_record_t *record)
     cake__deadline_change((void *)(uintptr_t)head, cake__deadline_ms(head), cake__since(record));
 }
 
-/* A record without a tag is one of ours under a new dot: key and value are filled in from its row (fill_reissued). */
+/* A record without a tag is one of ours under a new dot: key and value are filled in from its row (fill_reissued).
+ * Until then the record stands in the place of the value. */
 static int add_rows(cake__commit_lane_t *lane, cake__held_t *keyspace)
 {
     size_t count;
@@ -112,7 +113,8 @@ static int add_rows(cake__commit_lane_t *lane, cake__held_t *keyspace)
                               .keyspace = cake__slice_str(keyspace->name),
                               .id = puts[i].record.id,
                               .hlc = puts[i].record.hlc,
-                              .dot = puts[i].record.dot};
+                              .dot = puts[i].record.dot,
+                              .value = cake__slice(&puts[i].record, sizeof puts[i].record)};
         if (value != NULL) {
             write.key = value->key;
             write.context = value->origin == NULL ? NULL : &value->origin->context;
@@ -251,6 +253,7 @@ static int make_batch(cake__commit_lane_t *lane)
 
 typedef struct {
     cake__buf_t *into;
+    const cake_record_t *record;
     size_t key_len, value_len;
     bool is_found, expires;
 } reissue_t;
@@ -264,10 +267,8 @@ static int on_reissued_row(void *arg, const cake_row_t *row)
     reissue->value_len = row->value.len;
     cake__put_bytes(reissue->into, row->key.data, row->key.len);
     cake__put_bytes(reissue->into, row->value.data, row->value.len);
-    if (reissue->into->err == 0 && reissue->expires) {
-        void *head = reissue->into->data + reissue->into->len - row->value.len;
-        cake__deadline_change(head, cake__deadline_ms(head), 0);
-    }
+    if (reissue->into->err == 0 && reissue->expires)
+        set_since(reissue->into->data + reissue->into->len - row->value.len, reissue->record);
     return reissue->into->err;
 }
 
@@ -278,7 +279,7 @@ static int fill_reissued(cake__commit_lane_t *lane)
         cake_write_t *write = &lane->writes[i];
         if (write->kind == CAKE_WRITE_ERASE || write->key.data != NULL)
             continue;
-        reissue_t reissue = {.into = &lane->reissued};
+        reissue_t reissue = {.into = &lane->reissued, .record = write->value.data};
         int err = storage->ops->fetch(storage, write->keyspace, &write->id, 1, on_reissued_row, &reissue);
         if (err != 0 || !reissue.is_found)
             return err != 0 ? err : CAKE_ECORRUPT;

@@ -161,7 +161,9 @@ static void free_all(const cake_alloc_t *alloc, cake__list_t *sweepings)
 static void give_back(cake_store_t *store)
 {
     cake__free(store->alloc, store->wipes->rows);
+    cake__free(store->alloc, store->wipes->ends);
     store->wipes->rows = NULL;
+    store->wipes->ends = NULL;
     cake__buf_free(&store->wipes->keys);
 }
 
@@ -202,7 +204,9 @@ static int on_row(void *arg, const cake_row_t *row)
     cake_write_t *found = &wipes->rows[wipes->row_count++];
     const cake__value_t value = cake__row_value(row);
     const cake_record_t record = cake__row_record(row), age = aged(&value, &record);
-    *found = (cake_write_t){.key.len = row->key.len, .hlc = wipes->below};
+    *found = (cake_write_t){.kind = CAKE_WRITE_TOMBSTONE, .key.len = row->key.len, .hlc = wipes->below};
+    if ((row->dot.seq & CAKE__SEQ_EXPIRES) != 0 && row->hlc >= wipes->below)
+        found->kind = CAKE_WRITE_PUT;                   /* perhaps written anew: read_heads */
     if (age.hlc < record.hlc && age.hlc < wipes->below) /* a share that has begun before, as long as it is this one */
         found->dot = record.dot;
     static const uint8_t head[CAKE__DEADLINE_BYTES];
@@ -210,6 +214,36 @@ static int on_row(void *arg, const cake_row_t *row)
     cake__put_bytes(&wipes->keys, head, sizeof head);
     int err = cake__key_id(row->key, &found->id);
     return err != 0 ? err : wipes->keys.err;
+}
+
+static int on_head(void *arg, const cake_row_t *row)
+{
+    cake_write_t *found = arg;
+    const cake__value_t value = cake__row_value(row);
+    cake_hlc_t version = value.expires ? cake__deadline_original(value.value).version : 0;
+    if (version != 0 && version < found->hlc)
+        found->dot = cake__row_record(row).dot;
+    else
+        found->kind = CAKE_WRITE_TOMBSTONE;
+    return 0;
+}
+
+/* Afterwards only those rows are puts whose original is taken. */
+static int read_heads(cake_store_t *store, const cake__held_t *keyspace)
+{
+    cake__wipes_t *wipes = store->wipes;
+    int err = 0;
+    for (cake_write_t *found = wipes->rows; err == 0 && found < wipes->rows + wipes->row_count; found++) {
+        if (found->kind != CAKE_WRITE_PUT)
+            continue;
+        err =
+            store->storage->ops->fetch(store->storage, cake__slice_str(keyspace->name), &found->id, 1, on_head, found);
+        if (err == 0 && found->kind == CAKE_WRITE_PUT && wipes->ends == NULL) {
+            wipes->ends = cake__malloc(store->alloc, STEP * sizeof *wipes->ends);
+            err = wipes->ends == NULL ? CAKE_ENOMEM : 0;
+        }
+    }
+    return err;
 }
 
 static int scan(const cake_store_t *store, const cake__sweeping_t *sweeping, const cake_scan_t *range)
@@ -271,6 +305,7 @@ static void run(void *arg)
             memcpy(wipes->last.data, wipes->keys.data + wipes->keys.len - CAKE__DEADLINE_BYTES - wipes->last.len,
                    wipes->last.len);
     }
+    wipes->err = read_heads(store, CAKE_CONTAINER_OF(wipes->running.next, cake__sweeping_t, link)->keyspace);
 }
 
 static bool has_one_of(const cake__list_t *sweepings, const void *keyspace, cake_hlc_t stamp)
@@ -310,16 +345,34 @@ static void end_step(cake_store_t *store, int err)
     look_after(store, err != 0 ? RETRY_MS : AGAIN_MS);
 }
 
+/* If that cannot be written now, the step is repeated. */
+static int stage_end(cake__wipes_t *wipes, cake__set_change_t *change, size_t at, uint8_t *key)
+{
+    const cake_write_t *found = &wipes->rows[at];
+    uint8_t *head = key + found->key.len;
+    cake_record_t made;
+    cake__deadline_put(head, CAKE__GONE_MS, 0);
+    wipes->ends[at] = (cake__value_t){
+        .key = cake__slice(key, found->key.len), .value = cake__slice(head, CAKE__DEADLINE_BYTES), .expires = true};
+    int err = cake__change_extend(change, &found->id, &wipes->ends[at], &made);
+    wipes->err = err != 0 ? err : wipes->err;
+    return err == CAKE_ENOMEM ? err : 0;
+}
+
 static int stage(cake__task_t *task, cake__set_change_t *change)
 {
     cake__wipes_t *wipes = CAKE_CONTAINER_OF(task, cake__wipes_t, task);
     uint8_t *key = wipes->keys.data;
     size_t count = 0;
-    for (size_t i = 0; i < wipes->row_count; i++) {
+    int err = 0;
+    for (size_t i = 0; err == 0 && i < wipes->row_count; i++) {
         const cake_write_t found = wipes->rows[i];
         cake_record_t record;
-        if (cake__change_find(change, &found.id, &record, NULL) && !record.is_tombstone &&
-            (cake__version_hlc(&record) < found.hlc || cake__dot_equal(record.dot, found.dot))) {
+        bool is_taken = cake__change_find(change, &found.id, &record, NULL) && !record.is_tombstone &&
+                        (cake__version_hlc(&record) < found.hlc || cake__dot_equal(record.dot, found.dot));
+        if (is_taken && found.kind == CAKE_WRITE_PUT && cake__dot_equal(record.dot, found.dot)) {
+            err = stage_end(wipes, change, i, key);
+        } else if (is_taken) {
             cake_write_t *row = &wipes->rows[count++];
             *row = (cake_write_t){.keyspace = cake__slice_str(task->keyspace->name),
                                   .key = cake__slice(key, found.key.len),
@@ -331,14 +384,14 @@ static int stage(cake__task_t *task, cake__set_change_t *change)
         key += found.key.len + CAKE__DEADLINE_BYTES;
     }
     task->row_count = count;
-    return 0;
+    return err;
 }
 
 static void finish(cake__task_t *task, int err)
 {
     for (size_t i = 0; err == 0 && i < task->row_count; i++)
         end_document(task->keyspace, &task->rows[i]);
-    end_step(task->keyspace->store, err);
+    end_step(task->keyspace->store, err != 0 ? err : task->keyspace->store->wipes->err);
 }
 
 static void done(void *arg)
