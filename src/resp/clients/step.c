@@ -242,11 +242,29 @@ static void on_read(void *arg)
 
 /* ---- its beginning ------------------------------------------------------------------------------------------------*/
 
+/* The first command of each has been read on the loop. */
+static void look_ahead(cake__resp_server_t *server)
+{
+    cake__list_t *clients = &server->step.clients;
+    cake_slice_t keys[CAKE__DB_FORESEEN];
+    size_t count = 0;
+    bool may_write = false;
+    for (cake__list_t *link = clients->next; link != clients && count < CAKE__DB_FORESEEN; link = link->next) {
+        const cake__resp_request_t *request = &client_at(link)->request;
+        if (request->count > 1)
+            keys[count++] = request->words[1];
+        may_write |= request->count > 2;
+    }
+    if (count > 1)
+        cake__db_foresee(&server->dbs[client_at(clients->next)->db].keys, keys, count, may_write);
+}
+
 static void read_step(void *arg)
 {
     cake__resp_server_t *server = arg;
     server->step.now_ns = cake__now_ns(server->store->env);
     server->step.until_ns = server->step.now_ns + STEP_NS;
+    look_ahead(server);
     CAKE_LIST_FOR_EACH(link, &server->step.clients)
     cake__turn_in_step(client_at(link));
     cake__evictor_make_room(&server->plan);
