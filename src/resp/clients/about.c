@@ -13,14 +13,15 @@ static void describe(const cake__reply_t *reply, const cake__listed_t *listed)
          stores = (listed->flags & CAKE__COMMAND_STORES) != 0;
     bool reads = cake__is_of_category(listed, cake__slice_str("read"));
     bool writes = (listed->flags & CAKE__COMMAND_WRITES) != 0, is_admins = (listed->flags & CAKE__COMMAND_ADMIN) != 0;
-    const char *const flags[] = {writes ? "write" : NULL,
-                                 reads ? "readonly" : NULL,
-                                 is_admins ? "admin" : NULL,
-                                 (listed->flags & (CAKE__COMMAND_STATE | CAKE__COMMAND_NO_SCRIPT)) != 0 ? "noscript"
-                                                                                                        : NULL,
-                                 cake__needs_data(listed) ? NULL : "loading",
-                                 (listed->flags & CAKE__COMMAND_OPEN) != 0 ? "no_auth" : NULL,
-                                 is_counted || (listed->flags & CAKE__COMMAND_ANY_KEY) != 0 ? "movablekeys" : NULL};
+    const char *const flags[] = {
+        writes ? "write" : NULL,
+        reads ? "readonly" : NULL,
+        is_admins ? "admin" : NULL,
+        strstr(command->name, "publish") != NULL || strstr(command->name, "subscribe") != NULL ? "pubsub" : NULL,
+        (listed->flags & (CAKE__COMMAND_STATE | CAKE__COMMAND_NO_SCRIPT)) != 0 ? "noscript" : NULL,
+        cake__needs_data(listed) ? NULL : "loading",
+        (listed->flags & CAKE__COMMAND_OPEN) != 0 ? "no_auth" : NULL,
+        is_counted || (listed->flags & CAKE__COMMAND_ANY_KEY) != 0 ? "movablekeys" : NULL};
     const char *const categories[] = {writes ? "@write" : NULL, reads ? "@read" : NULL, is_admins ? "@admin" : NULL};
     cake__reply_array(reply, 10);
     cake__reply_text(reply, command->name);

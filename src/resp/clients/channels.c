@@ -60,11 +60,12 @@ void cake__message_tell(cake__resp_server_t *server, const cake__message_t *mess
     (void)reach(server, message, true);
 }
 
-/* Without memory it is lost, as for a subscriber that is away. */
-void cake__message_add(cake__resp_server_t *server, const cake__message_t *message)
+bool cake__message_add(cake__resp_server_t *server, const cake__message_t *message)
 {
     cake__buf_t *messages = &server->messages;
     size_t len = messages->len;
+    if (len > CAKE__COMMAND_MAX)
+        return false;
     cake__put_u8(messages, (uint8_t)message->kind);
     cake__put_u8(messages, (uint8_t)(message->is_event ? message->db : CAKE__NO_DB));
     cake__put_string(messages, message->key);
@@ -72,6 +73,7 @@ void cake__message_add(cake__resp_server_t *server, const cake__message_t *messa
     cake__put_string(messages, message->text);
     messages->len = messages->err == 0 ? messages->len : len;
     messages->err = 0;
+    return messages->len > len;
 }
 
 void cake__messages_send(cake__resp_server_t *server)
@@ -109,8 +111,10 @@ static void run_publish(cake__resp_call_t *call)
         .kind = kind_of(call, "publish"), .channel = call->words[1], .text = call->words[2]};
     if (!cake__may_use_channel(call, CAKE_MAY_WRITE, message.channel, false))
         return;
-    cake__reply_integer(&call->reply, (int64_t)reach(call->client->server, &message, false));
-    cake__message_add(call->client->server, &message);
+    if (cake__message_add(call->client->server, &message))
+        cake__reply_integer(&call->reply, (int64_t)reach(call->client->server, &message, false));
+    else
+        cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
 }
 
 /* name NULL: there was none. ended: so many of the client's subscriptions count no longer. */

@@ -14,7 +14,7 @@ typedef struct cake__message {
 
 bool cake__has_subscribers(const struct cake__resp_server *server); /* subscriptions change on the loop only */
 
-void cake__message_add(struct cake__resp_server *server, const cake__message_t *message);
+bool cake__message_add(struct cake__resp_server *server, const cake__message_t *message); /* false: no room */
 /* ---- between steps ---- */
 void cake__messages_send(struct cake__resp_server *server);                                /* those that were added */
 void cake__message_tell(struct cake__resp_server *server, const cake__message_t *message); /* this node's clients */

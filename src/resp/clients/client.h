@@ -51,7 +51,7 @@ typedef struct cake__resp_client {
     cake__list_t link;  /* in server->clients */
     cake__list_t place; /* among those that are ready, in the step, paused, held for a level, or gone */
     cake_stream_t *stream;
-    cake_timer_t timer;     /* while it waits */
+    cake_timer_t timer;     /* while it waits, and until it has said who it is */
     cake__buf_t more, sent; /* what arrives while a step reads `in`; what the stream is writing */
     uint64_t bytes_in, bytes_out;
     bool is_in_step, is_held, is_writing, is_stopped; /* is_stopped: its stream is not read */
@@ -60,6 +60,7 @@ typedef struct cake__resp_client {
     cake__resp_request_t request;
     cake__buf_t in, out;
     size_t at;
+    size_t asked;                  /* in `out`, where the last answer ends */
     struct cake__listing *listing; /* of its command that has paused */
     cake__client_mark_t before;
     bool is_half;      /* the next command, until more arrives */

@@ -9,6 +9,8 @@
 #define AHEAD_MAX     (1u << 20)  /* bytes that are read ahead of the commands */
 #define STRANGER_MAX  (1u << 18)  /* the same before AUTH */
 #define PUSHED_MAX    (8u << 20)  /* messages that a subscriber has not read: it is cut */
+#define ANSWER_MAX    (1u << 30)  /* of one command: its client is cut */
+#define STRANGER_MS   60000u      /* for AUTH */
 #define AWAY_MAX      64u         /* that are told at a time that there are too many; others are just closed */
 #define WAIT_SLICE_MS 60000u      /* the time of day may jump */
 #define REPLICAS_MS   20u         /* between looks at what replicas have got by catching up */
@@ -41,6 +43,7 @@ static void send_answers(cake__resp_client_t *client)
     const cake__buf_t sent = client->sent;
     client->sent = client->out;
     client->out = sent;
+    client->asked = 0;
     const cake_slice_t bytes = cake__buf_slice(&client->sent);
     client->bytes_out += bytes.len;
     client->server->bytes_out += bytes.len;
@@ -51,7 +54,7 @@ static void send_answers(cake__resp_client_t *client)
 
 void cake__client_pushed(cake__resp_client_t *client)
 {
-    if (client->out.len > PUSHED_MAX)
+    if (client->is_writing && client->out.len > client->asked + PUSHED_MAX)
         cake__client_close(client);
     cake__client_go_on(client);
 }
@@ -149,7 +152,10 @@ void cake__client_wake(cake__resp_client_t *client)
 
 static void on_timer(void *arg)
 {
-    cake__client_wake(arg);
+    if (cake__is_stranger(arg))
+        cake__client_close(arg);
+    else
+        cake__client_wake(arg);
 }
 
 static void wait_on(cake__resp_client_t *client)
@@ -260,6 +266,9 @@ static cake__resp_client_t *make_client(cake__resp_server_t *server, cake_stream
     client->version = 2;
     ops_of(client)->stream_peer(stream, &client->peer);
     each_buffer(client, server->alloc);
+    client->out.max = client->sent.max = ANSWER_MAX;
+    if (server->users != NULL)
+        cake__timer_arm_ms(server->store->env, &client->timer, STRANGER_MS);
     for (size_t kind = 0; kind < CAKE__INTEREST_KINDS; kind++)
         cake__list_init(&client->interests.lists[kind]);
     cake__list_init(&client->link);

@@ -3,6 +3,7 @@
 #include "resp/scripts/script.h"
 #include "resp/server.h"
 #include "storage/storage.h"
+#include "store/documents/keyspace.h"
 #include "store/replicas/peers.h"
 
 static void put(cake__buf_t *text, const char *name, uint64_t number)
@@ -140,13 +141,20 @@ static void put_cluster(cake__buf_t *text, const cake__resp_server_t *server)
     put(text, "cluster_enabled", 0);
 }
 
+/* Records are counted, keys are not (DBSIZE walks): the two are the same while there are only strings. */
 static void put_keyspace(cake__buf_t *text, const cake__resp_server_t *server)
 {
     for (unsigned i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
         const cake__resp_db_t *db = &server->dbs[i];
-        if (db->is_there)
-            cake__put_text(text, "datacake_db%u:kind=%s,keyspace=%s,level=%s\r\n", i, db->is_cache ? "cache" : "data",
-                           db->keys.keyspace, cake_consistency_name(db->level));
+        cake__held_t *keyspace;
+        if (!db->is_there)
+            continue;
+        bool is_used = cake__keyspace_find(server->store, db->keys.name, false, &keyspace) == 0;
+        size_t records = is_used ? cake_orswot_live(keyspace->set) : 0;
+        if (records > 0 && db->keys.catalog.read.is_over && db->keys.catalog.keys.count == 0)
+            cake__put_text(text, "db%u:keys=%zu\r\n", i, records);
+        cake__put_text(text, "datacake_db%u:kind=%s,keyspace=%s,level=%s,records=%zu\r\n", i,
+                       db->is_cache ? "cache" : "data", db->keys.keyspace, cake_consistency_name(db->level), records);
     }
 }
 

@@ -196,8 +196,7 @@ static void take_back_answers(cake__resp_client_t *client, int err)
     cake__buf_t answers = client->out;
     const cake__reply_t reply = cake__reply_to(client);
     size_t copied = 0;
-    cake__buf_init(&client->out, client->server->alloc);
-    client->out.err = answers.err;
+    client->out = (cake__buf_t){.alloc = answers.alloc, .max = answers.max, .err = answers.err};
     while (cake__reader_left(&spans) > 0 && client->out.err == 0) {
         size_t from = (size_t)cake__get_u64(&spans), to = (size_t)cake__get_u64(&spans);
         if (from == to || answers.data[from] == '-')

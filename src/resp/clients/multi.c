@@ -105,11 +105,14 @@ static void run_queued(cake__resp_call_t *exec)
             break;
         }
         cake__resp_call_t call = cake__call_of(client, request.words, request.count);
-        const cake__command_t *command = cake__command_find(&client->server->table, request.words[0]);
+        const cake__listed_t *listed = cake__listed_find(&client->server->table, request.words[0]);
+        const cake__command_t *command = listed->command;
         size_t answer = client->out.len;
         if ((command->flags & CAKE__COMMAND_STATE) != 0) {
             cake__put_u64(&client->gaps, answer);
             cake__put_u64(&client->gaps, from);
+        } else if (cake__needs_data(listed) && cake__db_of(listed, client->db) != client->multi.db) {
+            cake__reply_error(&call.reply, "NOPERM the SELECT before this was refused");
         } else if (cake__command_admit(&call, command)) {
             command->run(&call);
             cake__plan_release(exec->plan);
@@ -147,8 +150,7 @@ static void fill_gaps(cake__resp_client_t *client)
     cake__buf_t answers = client->out;
     size_t copied = 0;
     bool is_answered = cake__load_le(client->gaps.data, 8) <= answers.len; /* else CLIENT REPLY has taken it */
-    cake__buf_init(&client->out, client->server->alloc);
-    client->out.err = answers.err;
+    client->out = (cake__buf_t){.alloc = answers.alloc, .max = answers.max, .err = answers.err};
     client->is_in_multi = true; /* so that none of them waits */
     while (cake__reader_left(&gaps) > 0 && client->out.err == 0) {
         size_t place = (size_t)cake__get_u64(&gaps), at = (size_t)cake__get_u64(&gaps);

@@ -105,7 +105,7 @@ static void describe(cake__buf_t *text, const cake__resp_client_t *client, uint6
     cake__put_text(text, " db=%u sub=%zu psub=%zu ssub=%zu multi=%lld watch=%zu", client->db, counts[CAKE__CHANNEL],
                    counts[CAKE__PATTERN], counts[CAKE__SHARD],
                    client->is_in_multi ? (long long)client->multi.count : -1, counts[CAKE__WATCHED]);
-    cake__put_text(text, " qbuf=%zu qbuf-free=%zu argv-mem=%zu multi-mem=%zu obl=%zu omem=%zu tot-mem=%zu",
+    cake__put_text(text, " qbuf=%zu qbuf-free=%zu argv-mem=%zu multi-mem=%zu obl=%zu oll=0 omem=%zu tot-mem=%zu",
                    client->in.len - client->at, client->in.capacity - client->in.len, words_bytes,
                    client->queued.capacity, client->out.len + client->sent.len, out_bytes,
                    sizeof *client + client->in.capacity + words_bytes + client->queued.capacity + out_bytes);

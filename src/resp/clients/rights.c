@@ -123,6 +123,7 @@ bool cake__has_rights(cake__resp_call_t *call, const cake__listed_t *listed, uns
 bool cake__login(cake__resp_call_t *call, cake_slice_t name, cake_slice_t password)
 {
     const cake_users_t *users = call->client->server->users;
+    cake_env_t *env = call->client->server->store->env;
     const cake_user_t *user = NULL;
     int err = users != NULL                                         ? cake_users_login(users, name, password, &user)
               : cake__slice_equal(name, cake__slice_str("default")) ? 0
@@ -131,9 +132,11 @@ bool cake__login(cake__resp_call_t *call, cake_slice_t name, cake_slice_t passwo
         cake__reply_error(&call->reply, "WRONGPASS invalid username-password pair or user is disabled.");
     else if (err != 0)
         cake__reply_failure(&call->reply, err, NULL);
-    else
-        call->client->user = user;
-    return err == 0;
+    if (err != 0)
+        return false;
+    call->client->user = user;
+    env->ops->timer_cancel(env, &call->client->timer);
+    return true;
 }
 
 static bool may_stay(cake__resp_client_t *client)

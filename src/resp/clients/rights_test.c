@@ -53,6 +53,9 @@ static void a_stranger_may_only_say_who_it_is(void **state)
     assert_answer(client, "AUTH secret\r\nACL WHOAMI\r\nRESET\r\nGET k",
                   OK "$7\r\ndefault\r\n+RESET\r\n-NOAUTH Authentication required.\r\n");
     assert_contains(client, "HELLO 3 AUTH shop secret", "%7\r\n");
+    client_t *silent = scene_client(scene, 1);
+    scene_pass(scene, 70000);
+    assert_true(silent->is_closed && !client->is_closed);
     assert_answer(scene_client(scene, 1), "*11", "-ERR Protocol error: unauthenticated multibulk length\r\n");
     assert_answer(scene_client(scene, 1), "*1\r\n$16385", "-ERR Protocol error: unauthenticated bulk length\r\n");
 }
@@ -140,6 +143,9 @@ static void new_users_hold_for_connections_that_are_there(void **state)
     assert_contains(shop, "EXEC", "-NOPERM ");
     assert_answer(shop, "SET t:a 1", OK);
     assert_true(client_wait(listener, client_is_closed));
+    assert_answer(shop, "MULTI\r\nSELECT 1\r\nSET t:b 1", OK QUEUED QUEUED);
+    set_users(scene, "read write keyspace=cache");
+    assert_contains(shop, "EXEC", "database 1\r\n-NOPERM ");
     set_users(scene, NULL);
     assert_true(client_wait(shop, client_is_closed));
     assert_answer(admin, "EXISTS s:a t:a", ":1\r\n");

@@ -5,6 +5,7 @@
 #include "resp/clients/session.h"
 #include "resp/clients/tracking.h"
 #include "resp/server.h"
+#include "storage/storage.h"
 
 #define EVENTS     "notify-keyspace-events"
 #define VALUE_TEXT 32u
@@ -16,16 +17,24 @@ typedef struct setting {
     int64_t least, most;
 } setting_t;
 
-enum { SETTINGS = 13 };
+enum { SETTINGS = 15 };
 
-static void list_settings(cake__resp_server_t *server, setting_t out[SETTINGS])
+static const char *policy_of(const cake__resp_client_t *client)
 {
+    return client->server->evictor != NULL && client->server->dbs[client->db].is_cache ? "allkeys-lru" : "noeviction";
+}
+
+static void list_settings(const cake__resp_client_t *client, setting_t out[SETTINGS])
+{
+    cake__resp_server_t *server = client->server;
     const setting_t all[SETTINGS] = {
         {.name = EVENTS},
         {.name = "maxclients"},
         {.name = "port"},
         {.name = "proto-max-bulk-len"},
         {.name = "databases"},
+        {.name = "maxmemory"},
+        {.name = "maxmemory-policy"},
         {"slowlog-log-slower-than", "", &server->statistics.slow_us, -1, INT64_MAX},
         {"slowlog-max-len", "", &server->statistics.slow_max, 0, 100000},
         {"tracking-table-max-keys", "", &server->cached_max, 1, CAKE__CACHED_MAX},
@@ -36,11 +45,12 @@ static void list_settings(cake__resp_server_t *server, setting_t out[SETTINGS])
         {.name = "cluster-enabled", .value = "no"},
     };
     const uint64_t numbers[] = {server->max_clients, server->addr.port, server->store->options.max_value_bytes,
-                                CAKE_REDIS_DBS_MAX};
+                                CAKE_REDIS_DBS_MAX, cake__memory_limit(server->store->storage)};
     memcpy(out, all, sizeof all);
     cake__events_text(server->events, out[0].value);
     for (size_t i = 0; i < CAKE_COUNT_OF(numbers); i++)
         snprintf(out[1 + i].value, VALUE_TEXT, "%llu", (unsigned long long)numbers[i]);
+    snprintf(out[1 + CAKE_COUNT_OF(numbers)].value, VALUE_TEXT, "%s", policy_of(client));
     for (size_t i = 0; i < SETTINGS; i++)
         if (out[i].number != NULL)
             snprintf(out[i].value, VALUE_TEXT, "%lld", (long long)*out[i].number);
@@ -61,7 +71,7 @@ static void run_get(cake__resp_call_t *call)
     setting_t settings[SETTINGS];
     bool fits[SETTINGS] = {false};
     size_t count = 0;
-    list_settings(call->client->server, settings);
+    list_settings(call->client, settings);
     for (size_t i = 0; i < SETTINGS; i++) {
         for (size_t k = 2; k < call->count && !fits[i]; k++)
             fits[i] = cake__name_fits(call->words[k], settings[i].name);
@@ -74,8 +84,9 @@ static void run_get(cake__resp_call_t *call)
 }
 
 /* Why not; NULL: it is possible, and done if `does`. */
-static const char *set_one(cake__resp_server_t *server, cake_slice_t name, cake_slice_t value, bool does)
+static const char *set_one(const cake__resp_client_t *client, cake_slice_t name, cake_slice_t value, bool does)
 {
+    cake__resp_server_t *server = client->server;
     static const char *const relied_on[] = {"requirepass", "bind",     "port",     "protected-mode",
                                             "maxclients",  "tls-port", "daemonize"};
     setting_t settings[SETTINGS];
@@ -89,7 +100,7 @@ static const char *set_one(cake__resp_server_t *server, cake_slice_t name, cake_
             return "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
         server->events = does ? events : server->events;
     }
-    list_settings(server, settings);
+    list_settings(client, settings);
     for (const setting_t *setting = settings; setting < settings + SETTINGS; setting++) {
         if (setting->number == NULL || !cake__word_is(name, setting->name))
             continue;
@@ -108,7 +119,7 @@ static void run_set(cake__resp_call_t *call)
         return;
     }
     for (size_t i = 2; i < call->count; i += 2) {
-        const char *problem = set_one(server, call->words[i], call->words[i + 1], false);
+        const char *problem = set_one(call->client, call->words[i], call->words[i + 1], false);
         if (problem != NULL) {
             cake__reply_error(&call->reply, "ERR CONFIG SET failed (possibly related to argument '%.*s') - %s",
                               CAKE__QUOTED(call->words[i]), problem);
@@ -116,7 +127,7 @@ static void run_set(cake__resp_call_t *call)
         }
     }
     for (size_t i = 2; i < call->count; i += 2)
-        (void)set_one(server, call->words[i], call->words[i + 1], true);
+        (void)set_one(call->client, call->words[i], call->words[i + 1], true);
     cake__slow_keep(server, (uint64_t)server->statistics.slow_max);
     cake__tracking_trim(server);
     cake__reply_ok(&call->reply);

@@ -169,6 +169,16 @@ static void what_is_announced_takes_no_memory_and_has_limits(void **state)
     }
 }
 
+static void a_long_answer_is_not_taken_for_messages_that_are_not_read(void **state)
+{
+    client_t *client = scene_client(scene_open(state, 1), 1);
+    assert_answer(client, "SETRANGE big 8999999 x", ":9000000\r\n");
+    assert_contains(client, "HELLO 3\r\nSUBSCRIBE c", "subscribe");
+    say(client, "MULTI\r\nGET big\r\nPUBLISH c m\r\nEXEC\r\n");
+    client->awaits = 9000000;
+    assert_true(client_wait(client, client_is_answered) && !client->is_closed);
+}
+
 static int end_sending(void *client)
 {
     ((client_t *)client)->env->ops->stream_shutdown(((client_t *)client)->stream);
@@ -220,6 +230,7 @@ static void tools_are_told_what_has_happened(void **state)
     assert_contains(client, "INFO", "errorstat_WRONGTYPE:count=1\r\n");
     assert_contains(client, "SLOWLOG GET", "*3\r\n$5\r\nLPUSH\r\n$1\r\nk\r\n$1\r\nx\r\n");
     assert_contains(monitor, "PING", "] \"SET\" \"k\" \"a\\nb\"\r\n");
+    assert_contains(client, "INFO keyspace", "db0:keys=1\r\n");
     assert_contains(client, "CLIENT LIST", "flags=O db=0");
     assert_answer(client, "COMMAND GETKEYS EVAL x 1 a b", "*1\r\n$1\r\na\r\n");
     assert_answer(client, "SENTINEL get-master-addr-by-name any", "*2\r\n$8\r\n10.0.0.1\r\n$4\r\n6379\r\n");
@@ -261,6 +272,7 @@ int main(void)
         ON_BOTH(those_that_wait_are_served_in_order),
         IN_MEMORY(who_does_not_read_waits_and_subscribers_are_cut),
         ON_BOTH(what_is_announced_takes_no_memory_and_has_limits),
+        IN_MEMORY(a_long_answer_is_not_taken_for_messages_that_are_not_read),
         ON_BOTH(who_has_said_all_gets_all_answers),
         IN_MEMORY(one_client_too_many_is_told_so),
         IN_MEMORY(a_node_that_has_not_joined_is_loading),

@@ -228,6 +228,7 @@ static void end_command(cake__resp_client_t *client, const cake__listed_t *liste
         client->out.len = answer;
     client->skips -= client->skips > 0;
     client->has_opted &= client->is_in_multi || (flags & CAKE__COMMAND_KEEPS_OPTION) != 0;
+    client->asked = client->out.len;
     client->commands++;
     client->active_ms = client->server->plan.now_ms;
     if (client->waits_until_ms != 0) {
