@@ -19,6 +19,12 @@
 #define CAKE__PART_COMPARED 4u
 #define CAKE__PART_FIN      8u
 
+/* A document that is kept as long as the answer. Key and value are behind it. */
+typedef struct cake__answer_copy {
+    struct cake__answer_copy *next;
+    cake__value_t value;
+} cake__answer_copy_t;
+
 typedef struct cake__session_answer {
     bool has_welcome, has_chunk, has_compared, has_fin;
     cake__welcome_t welcome;
@@ -31,6 +37,7 @@ typedef struct cake__session_answer {
     void **tags;
     cake__lineage_t *lineages; /* NULL unless the chunk has an extension */
     cake__own_row_t *rows;     /* of `compared`, once they are read */
+    cake__answer_copy_t *copies;
 } cake__session_answer_t;
 
 /* body must outlive the answer. On an error *out needs no free. */

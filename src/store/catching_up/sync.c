@@ -6,6 +6,7 @@
  *   open  hail, keyspace string, HELLO          next  hail, session u64, token u64, has_compare u8, COMPARE
  *   answer to both  hail, parts u8, WELCOME?, CHUNK?, COMPARED?, FIN? (serve.c) */
 #include "rpc/stall.h"
+#include "store/catching_up/reissues.h"
 #include "store/catching_up/session_wire.h"
 #include "store/catching_up/want.h"
 #include "store/documents/keyspace.h"
@@ -95,6 +96,8 @@ static int stage_answer(cake__task_t *task, cake__set_change_t *change)
     if (answer->has_welcome)
         err = cake__receiver_on_welcome(pull->receiver, change, &answer->welcome);
     if (err == 0 && answer->has_chunk)
+        err = cake__reissues_extend(answer, pull->receiver, change);
+    if (err == 0 && answer->has_chunk)
         err = cake__receiver_on_chunk(pull->receiver, change, &answer->chunk);
     if (err == 0 && answer->has_compared)
         err = cake__receiver_on_compared(pull->receiver, change, &answer->compared);
@@ -102,6 +105,8 @@ static int stage_answer(cake__task_t *task, cake__set_change_t *change)
         err = cake__receiver_on_fin(pull->receiver, change, &answer->fin);
     if (err == 0)
         err = cake__receiver_go_on(pull->receiver, change);
+    if (err == 0)
+        err = cake__reissues_mark(answer, pull->keyspace, change);
     note_actors(pull, change);
     return err;
 }
@@ -201,31 +206,15 @@ static void on_step(void *arg)
         return;
     }
     pull->task.bytes = cake_reply_body(pull->reply).len;
-    pull->task.is_apart = pull->answer.has_compared;
+    pull->task.is_apart = pull->answer.has_compared || cake__reissues_come(&pull->answer);
     cake__lane_submit(pull->keyspace->lane, &pull->task);
-}
-
-static int on_own_row(void *arg, const cake_row_t *row)
-{
-    const cake__value_t value = cake__row_value(row);
-    cake__own_row_t *own = arg;
-    own->dot = cake__row_record(row).dot;
-    if (value.expires)
-        own->lineage = cake__deadline_lineage(value.value);
-    return 0;
 }
 
 static void read_rows(void *arg)
 {
     pull_t *pull = arg;
-    const cake__compared_t *compared = &pull->answer.compared;
-    cake_storage_t *storage = pull->store->storage;
-    cake_slice_t keyspace = cake__slice_str(pull->keyspace->name);
-    for (size_t i = 0; i < compared->absent_count && pull->reading_err == 0; i++) {
-        cake__own_row_t *row = &pull->answer.rows[i];
-        if (row->dot.seq != 0)
-            pull->reading_err = storage->ops->fetch(storage, keyspace, &compared->absent[i], 1, on_own_row, row);
-    }
+    if (pull->reading_err == 0)
+        pull->reading_err = cake__reissues_read(&pull->answer, pull->keyspace);
 }
 
 static void on_rows(void *arg)
@@ -239,8 +228,7 @@ static void on_rows(void *arg)
     end_pull(pull, cake_strerror(pull->reading_err));
 }
 
-/* What our extensions come from stands only in their rows. Those that are needed get a seq, and are read before the
- * answer is staged. False: none is. */
+/* Rows of ours that may be written anew get a seq, and are read before the answer is staged. False: there is none. */
 static bool reads_rows(pull_t *pull)
 {
     cake__session_answer_t *answer = &pull->answer;
