@@ -6,7 +6,7 @@
  * is a zero byte. */
 struct cake_doc {
     cake_alloc_t alloc;
-    cake_hlc_t hlc;
+    cake_hlc_t hlc, original; /* 0: no repair has written it anew */
     cake_dot_t dot;
     uint64_t expires_ms;
     cake__lineage_t lineage;
@@ -18,11 +18,12 @@ cake_doc_t *cake_doc_new(const cake_alloc_t *alloc, cake_slice_t key, cake_slice
                          cake_dot_t dot)
 {
     size_t size;
-    uint64_t expires_ms = 0;
+    uint64_t expires_ms = 0, original = 0;
     cake__lineage_t lineage = {.earliest_ms = 0};
     size_t head = dot.seq / CAKE__SEQ_EXPIRES == 1 ? cake__deadline_len(value) : 0; /* a higher bit: no seq of ours */
     if (head != 0) {
         lineage = cake__deadline_lineage(value);
+        original = cake__deadline_original(value).version;
         expires_ms = cake__deadline_ms(value.data);
         hlc -= cake__deadline_since(value.data);
         value = cake__slice((const uint8_t *)value.data + head, value.len - head);
@@ -36,6 +37,7 @@ cake_doc_t *cake_doc_new(const cake_alloc_t *alloc, cake_slice_t key, cake_slice
         return NULL;
     *doc = (cake_doc_t){.alloc = *alloc,
                         .hlc = hlc,
+                        .original = original,
                         .dot = dot,
                         .expires_ms = expires_ms,
                         .lineage = lineage,
@@ -57,6 +59,7 @@ cake_doc_t *cake__doc_copy(const cake_alloc_t *alloc, const cake_doc_t *doc)
     cake_doc_t *copy = cake_doc_new(alloc, cake_doc_key(doc), cake_doc_value(doc), doc->hlc, doc->dot);
     if (copy != NULL) {
         copy->expires_ms = doc->expires_ms;
+        copy->original = doc->original;
         copy->lineage = doc->lineage;
     }
     return copy;
@@ -65,6 +68,11 @@ cake_doc_t *cake__doc_copy(const cake_alloc_t *alloc, const cake_doc_t *doc)
 cake__lineage_t cake__doc_next_lineage(const cake_doc_t *doc, uint64_t now_ms)
 {
     return cake__lineage_next(doc->lineage, doc->dot, doc->expires_ms, now_ms);
+}
+
+cake_hlc_t cake__doc_written(const cake_doc_t *doc)
+{
+    return doc->original != 0 ? doc->original : doc->hlc;
 }
 
 void cake__doc_cut_key(cake_doc_t *doc, size_t len)
