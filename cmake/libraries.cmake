@@ -97,7 +97,7 @@ function(cake_libraries)
     DESCRIPTION "Hybrid logical clock and replicated set of Datacake, alone")
   cake_library(datacake LAYERS base hlc crdt env view rpc gossip storage disk node store types users resp uv
     DESCRIPTION "Eventually consistent distributed systems: membership, RPC and replicated keyspaces"
-    LINKS PkgConfig::UV PkgConfig::NGHTTP2 PkgConfig::OPENSSL PkgConfig::ZSTD PkgConfig::XXHASH PkgConfig::LUA
+    LINKS PkgConfig::UV PkgConfig::NGHTTP2 PkgConfig::OPENSSL PkgConfig::ZSTD PkgConfig::XXHASH PkgConfig::LUA m
     PKG libuv libnghttp2 openssl libzstd libxxhash lua5.1-cjson lua5.1-bitop lua5.1
     SYSTEM uv nghttp2 ssl crypto zstd xxhash lua5.1-cjson lua5.1-bitop lua5.1 m pthread)
   cake_library(datacake-sqlite CORE LAYERS sqlite DESCRIPTION "SQLite storage of Datacake" PKG sqlite3 SYSTEM sqlite3)
