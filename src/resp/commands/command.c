@@ -3,11 +3,23 @@
 #include "resp/commands/rows.h"
 #include "resp/protocol/request.h"
 
-const cake__command_t *const cake__data_commands[] = {
-    cake__bit_rows,    cake__combine_rows, cake__draw_rows, cake__element_rows,
-    cake__expiry_rows, cake__key_rows,     cake__list_rows, cake__pop_rows,
-    cake__range_rows,  cake__refused_rows, cake__scan_rows, cake__score_rows,
-    cake__sort_rows,   cake__string_rows,  cake__text_rows, NULL};
+const cake__command_t *const cake__data_commands[] = {cake__bit_rows,
+                                                      cake__combine_rows,
+                                                      cake__draw_rows,
+                                                      cake__element_rows,
+                                                      cake__expiry_rows,
+                                                      cake__geo_rows,
+                                                      cake__key_rows,
+                                                      cake__list_rows,
+                                                      cake__pop_rows,
+                                                      cake__range_rows,
+                                                      cake__refused_rows,
+                                                      cake__scan_rows,
+                                                      cake__score_rows,
+                                                      cake__sort_rows,
+                                                      cake__string_rows,
+                                                      cake__text_rows,
+                                                      NULL};
 
 size_t cake__command_key(const cake__command_t *command, const cake_slice_t *words, size_t count, size_t after)
 {

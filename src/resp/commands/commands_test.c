@@ -185,6 +185,18 @@ static void there_is_always_room_between_two_items(void **state)
     scene_close(&scene);
 }
 
+static void a_search_finds_places_on_both_sides_of_the_date_line(void **state)
+{
+    scene_t scene;
+    client_t *client = &scene.clients[1];
+    scene_open(&scene, 1, 2);
+    assert_answer(client, "GEOADD g 179.9 0 a -179.8 0 b -179 0 c 0 0 d", ":4\r\n");
+    assert_answer(client, "GEOSEARCH g FROMMEMBER a BYRADIUS 50 km DESC", "*2\r\n$1\r\nb\r\n$1\r\na\r\n");
+    assert_answer(client, "GEOSEARCHSTORE to g FROMLONLAT 180 0 BYBOX 50000 10 km", ":4\r\n");
+    assert_begins(ask(client, "GEODIST g b c km"), "$7\r\n88.98");
+    scene_close(&scene);
+}
+
 /* ---- long answers -------------------------------------------------------------------------------------------------*/
 
 static void answers_that_take_several_steps_are_whole(void **state)
@@ -323,6 +335,7 @@ int main(void)
         cmocka_unit_test(a_rename_leaves_what_has_not_arrived),
         cmocka_unit_test(a_list_keeps_its_order_though_a_clock_is_behind),
         cmocka_unit_test(there_is_always_room_between_two_items),
+        cmocka_unit_test(a_search_finds_places_on_both_sides_of_the_date_line),
         cmocka_unit_test(answers_that_take_several_steps_are_whole),
         cmocka_unit_test(a_scan_goes_page_by_page_and_misses_nothing_wherever_it_is_sent),
         cmocka_unit_test(a_lack_of_memory_shortens_no_answer),

@@ -1,0 +1,404 @@
+/* Places on the earth, as members of a sorted set. The map is a grid of 2^26 by 2^26 cells, and a score has the bits of
+ * a cell's column and row in turns, as in Redis. So each square of 2^n by 2^n cells is a range of scores, and a search
+ * reads the few squares around its area. */
+#include <math.h>
+#include <stdio.h>
+
+#include "resp/commands/rows.h"
+
+#define GRID_BITS     26
+#define LONGITUDE_MAX 180.0
+#define LATITUDE_MAX  85.05112878 /* where the maps of the web end */
+#define RADIUS_M      6372797.560856
+#define RADIANS       (M_PI / 180)
+
+typedef struct {
+    double longitude, latitude;
+} point_t;
+
+/* ---- the grid -----------------------------------------------------------------------------------------------------*/
+
+/* The column or row; beyond the map it is negative, or greater than any. */
+static int64_t line_of(double degrees, double most)
+{
+    return (int64_t)floor((degrees + most) / (2 * most) * (1 << GRID_BITS));
+}
+
+static int64_t line_within(double degrees, double most)
+{
+    return (int64_t)cake__min_u64((uint64_t)line_of(fmax(degrees, -most), most), (1u << GRID_BITS) - 1);
+}
+
+static uint64_t cell_at(int64_t column, int64_t row)
+{
+    uint64_t cell = 0;
+    for (int i = 0; i < GRID_BITS; i++)
+        cell |= ((uint64_t)column >> i & 1) << (2 * i + 1) | ((uint64_t)row >> i & 1) << 2 * i;
+    return cell;
+}
+
+static uint64_t cell_of(point_t point, double latitude_max)
+{
+    return cell_at(line_within(point.longitude, LONGITUDE_MAX), line_within(point.latitude, latitude_max));
+}
+
+static double middle_of(uint64_t bits, double most)
+{
+    uint64_t line = 0;
+    for (int i = 0; i < GRID_BITS; i++)
+        line |= (bits >> 2 * i & 1) << i;
+    return ((double)line + 0.5) / (1 << GRID_BITS) * 2 * most - most;
+}
+
+static point_t point_of(double score)
+{
+    uint64_t cell = score >= 0 && score < 0x1p63 ? (uint64_t)score : 0;
+    return (point_t){middle_of(cell >> 1, LONGITUDE_MAX), middle_of(cell, LATITUDE_MAX)};
+}
+
+static double meters_between(point_t a, point_t b)
+{
+    double north = sin((b.latitude - a.latitude) * RADIANS / 2), east = sin((b.longitude - a.longitude) * RADIANS / 2);
+    return 2 * RADIUS_M *
+           asin(fmin(1, sqrt(north * north + cos(a.latitude * RADIANS) * cos(b.latitude * RADIANS) * east * east)));
+}
+
+/* ---- words and answers --------------------------------------------------------------------------------------------*/
+
+static bool read_point(cake__resp_call_t *call, const cake_slice_t *words, point_t *out)
+{
+    if (!cake__word_double(call, words[0], &out->longitude) || !cake__word_double(call, words[1], &out->latitude))
+        return false;
+    bool is_on_map = fabs(out->longitude) <= LONGITUDE_MAX && fabs(out->latitude) <= LATITUDE_MAX;
+    if (!is_on_map)
+        cake__reply_error(&call->reply, "ERR invalid longitude,latitude pair %f,%f", out->longitude, out->latitude);
+    return is_on_map;
+}
+
+static bool read_unit(cake__resp_call_t *call, cake_slice_t word, double *meters)
+{
+    static const char *const names[] = {"m", "km", "ft", "mi", NULL};
+    static const double lengths[] = {1, 1, 1000, 0.3048, 1609.34};
+    int unit = cake__word_among(word, names);
+    *meters = lengths[unit + 1];
+    return unit >= 0 || cake__answer_error(call, "ERR unsupported unit provided. please use M, KM, FT, MI");
+}
+
+static bool find(cake__resp_call_t *call, cake_slice_t key, cake_slice_t name, point_t *out)
+{
+    cake__element_t member;
+    bool is_there = cake__element_get(call->plan, CAKE__KEY_SORTED, key, name, &member);
+    *out = point_of(is_there ? cake__entry_of(CAKE__KEY_SORTED, &member).score : 0);
+    return is_there;
+}
+
+static void reply_point(const cake__reply_t *reply, point_t point)
+{
+    cake__reply_array(reply, 2);
+    cake__reply_double(reply, point.longitude);
+    cake__reply_double(reply, point.latitude);
+}
+
+static void reply_distance(const cake__reply_t *reply, double distance)
+{
+    char text[32];
+    (void)snprintf(text, sizeof text, "%.4f", distance);
+    cake__reply_text(reply, text);
+}
+
+/* The usual geohash, whose map goes to the poles. */
+static void reply_hash(const cake__reply_t *reply, point_t point)
+{
+    uint64_t cell = cell_of(point, 90);
+    char text[] = "00000000000";
+    for (int i = 0; i < 10; i++)
+        text[i] = "0123456789bcdefghjkmnpqrstuvwxyz"[cell >> (2 * GRID_BITS - 5 * (i + 1)) & 31];
+    cake__reply_text(reply, text);
+}
+
+/* ---- single members -----------------------------------------------------------------------------------------------*/
+
+static void run_geoadd(cake__resp_call_t *call)
+{
+    static const char *const names[] = {"nx", "xx", "ch", NULL};
+    enum { ONLY_NEW = 1, ONLY_OLD = 2, COUNTS_CHANGED = 4 };
+    const cake_slice_t key = call->words[1];
+    unsigned options = 0;
+    size_t first = 2;
+    int64_t added = 0, changed = 0;
+    point_t point, old;
+    for (int option; first < call->count && (option = cake__word_among(call->words[first], names)) >= 0; first++)
+        options |= 1u << option;
+    if ((first == call->count || (call->count - first) % 3 != 0 || (~options & (ONLY_NEW | ONLY_OLD)) == 0) &&
+        !cake__syntax_error(call))
+        return;
+    for (size_t i = first; i < call->count; i += 3) {
+        if (!read_point(call, call->words + i, &point))
+            return;
+    }
+    if (!cake__key_is(call, key, CAKE__KEY_SORTED))
+        return;
+    if ((options & ONLY_OLD) == 0)
+        cake__notify_new(call, key);
+    for (size_t i = first; i < call->count && read_point(call, call->words + i, &point); i += 3) {
+        uint64_t cell = cell_of(point, LATITUDE_MAX);
+        bool is_there = find(call, key, call->words[i + 2], &old);
+        if ((options & (is_there ? ONLY_NEW : ONLY_OLD)) != 0)
+            continue;
+        cake__entry_put(call->plan, CAKE__KEY_SORTED, key,
+                        &(cake__entry_t){.name = call->words[i + 2], .score = (double)cell});
+        added += !is_there;
+        changed += !is_there || cell != cell_of(old, LATITUDE_MAX);
+    }
+    if (changed > 0)
+        cake__notify_change(call, CAKE__KEY_SORTED, "zadd", key);
+    cake__reply_integer(&call->reply, (options & COUNTS_CHANGED) != 0 ? changed : added);
+}
+
+static void run_geopos(cake__resp_call_t *call)
+{
+    bool as_hash = cake__is_named(call, "geohash");
+    point_t point;
+    if (!cake__key_is(call, call->words[1], CAKE__KEY_SORTED))
+        return;
+    cake__reply_array(&call->reply, call->count - 2);
+    for (size_t i = 2; i < call->count; i++) {
+        if (find(call, call->words[1], call->words[i], &point))
+            (as_hash ? reply_hash : reply_point)(&call->reply, point);
+        else
+            (as_hash ? cake__reply_null : cake__reply_null_array)(&call->reply);
+    }
+}
+
+static void run_geodist(cake__resp_call_t *call)
+{
+    double unit_m = 1;
+    point_t a, b;
+    if ((call->count > 5 && !cake__syntax_error(call)) ||
+        (call->count == 5 && !read_unit(call, call->words[4], &unit_m)) ||
+        !cake__key_is(call, call->words[1], CAKE__KEY_SORTED))
+        return;
+    if (find(call, call->words[1], call->words[2], &a) && find(call, call->words[1], call->words[3], &b))
+        reply_distance(&call->reply, meters_between(a, b) / unit_m);
+    else
+        cake__reply_null(&call->reply);
+}
+
+/* ---- searches -----------------------------------------------------------------------------------------------------*/
+
+/* Their options, in the order of their names. */
+enum {
+    WITH_DISTANCE,
+    WITH_SCORE,
+    WITH_POINT,
+    ASCENDING,
+    DESCENDING,
+    ANY,
+    COUNT,
+    STORE_DISTANCE,
+    FROM_MEMBER,
+    FROM_POINT,
+    BY_RADIUS,
+    BY_BOX,
+    OPTIONS
+};
+
+typedef struct {
+    cake_slice_t key;
+    bool has[OPTIONS];
+    point_t center;
+    double north_m, east_m; /* how far from the center */
+    double unit_m;
+    int64_t most;
+} search_t;
+
+static bool read_area(cake__resp_call_t *call, const cake_slice_t *words, bool is_box, search_t *search)
+{
+    if (!cake__word_double(call, words[0], &search->east_m) ||
+        !cake__word_double(call, words[is_box], &search->north_m))
+        return false;
+    if (search->east_m < 0 || search->north_m < 0)
+        return cake__answer_error(call,
+                                  is_box ? "ERR height or width cannot be negative" : "ERR radius cannot be negative");
+    if (!read_unit(call, words[1 + is_box], &search->unit_m))
+        return false;
+    search->east_m = fmin(search->east_m * search->unit_m / (1 + is_box), M_PI * RADIUS_M);
+    search->north_m = fmin(search->north_m * search->unit_m / (1 + is_box), M_PI * RADIUS_M);
+    return true;
+}
+
+/* words: those that follow it */
+static bool read_option(cake__resp_call_t *call, int option, const cake_slice_t *words, search_t *search)
+{
+    switch (option) {
+    case COUNT:
+        return cake__word_at_least(call, *words, 1, "ERR COUNT must be > 0", &search->most);
+    case FROM_MEMBER:
+        return find(call, search->key, *words, &search->center) ||
+               cake__key_kind(call->plan, search->key) == CAKE__KEY_NONE ||
+               cake__answer_error(call, "ERR could not decode requested zset member");
+    case FROM_POINT:
+        return read_point(call, words, &search->center);
+    case BY_RADIUS:
+    case BY_BOX:
+        return read_area(call, words, option == BY_BOX, search);
+    default:
+        return true;
+    }
+}
+
+/* From word `i` on. */
+static bool read_search(cake__resp_call_t *call, size_t i, bool stores, search_t *search)
+{
+    static const char *const names[] = {"withdist",  "withhash",   "withcoord",  "asc",      "desc",  "any", "count",
+                                        "storedist", "frommember", "fromlonlat", "byradius", "bybox", NULL};
+    static const size_t words[OPTIONS] = {
+        [COUNT] = 1, [FROM_MEMBER] = 1, [FROM_POINT] = 2, [BY_RADIUS] = 2, [BY_BOX] = 3};
+    bool *has = search->has;
+    for (; i < call->count; i++) {
+        int option = cake__word_among(call->words[i], names);
+        if (option < 0 || i + words[option] >= call->count || (option == STORE_DISTANCE && !stores))
+            return cake__syntax_error(call);
+        has[option] = true;
+        if ((has[FROM_MEMBER] && has[FROM_POINT]) || (has[BY_RADIUS] && has[BY_BOX]))
+            return cake__syntax_error(call);
+        if (!read_option(call, option, call->words + i + 1, search))
+            return false;
+        i += words[option];
+    }
+    if (stores && (has[WITH_DISTANCE] || has[WITH_SCORE] || has[WITH_POINT]))
+        return cake__answer_error(call,
+                                  "ERR GEOSEARCHSTORE is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
+    if (!has[FROM_MEMBER] && !has[FROM_POINT])
+        return cake__answer_error(call, "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for GEOSEARCH");
+    if (!has[BY_RADIUS] && !has[BY_BOX])
+        return cake__answer_error(call, "ERR exactly one of BYRADIUS and BYBOX can be specified for GEOSEARCH");
+    return !has[ANY] || has[COUNT] || cake__answer_error(call, "ERR the ANY argument requires COUNT argument");
+}
+
+static bool is_within(const search_t *search, point_t point)
+{
+    if (!search->has[BY_BOX])
+        return meters_between(search->center, point) <= search->east_m;
+    return fabs(point.latitude - search->center.latitude) * RADIANS * RADIUS_M <= search->north_m &&
+           meters_between((point_t){search->center.longitude, point.latitude}, point) <= search->east_m;
+}
+
+/* The value of an entry is the member's score, and its score its distance: less than 0 if the farthest come first. */
+static void read_square(const search_t *search, const cake__order_t *order, uint64_t cell, int bits,
+                        cake__listing_t *out)
+{
+    uint64_t first;
+    (void)cake__score_sortable((double)cell, &first);
+    cake__order_walk_t walk = cake__order_from(order, cake__order_place(order, first, cake__slice("", 0)), false);
+    while (walk.left > 0 && out->plan->err == 0 && !(search->has[ANY] && out->count == (uint64_t)search->most)) {
+        const cake__scored_t *member = cake__order_next(&walk);
+        double score = cake__score_of(member->score);
+        if (score >= (double)(cell + (UINT64_C(1) << 2 * bits)))
+            return;
+        const point_t point = point_of(score);
+        if (is_within(search, point))
+            (void)cake__listing_add(
+                out, &(cake__entry_t){.name = member->name,
+                                      .value = cake__slice(&score, sizeof score),
+                                      .score = meters_between(search->center, point) /
+                                               (search->has[DESCENDING] ? -search->unit_m : search->unit_m)});
+    }
+}
+
+/* A meter is the more degrees wide, the nearer to a pole the area comes. Columns go round the earth. */
+static void read_squares(const search_t *search, cake__listing_t *out)
+{
+    const cake__order_t *order = cake__elements_order(out->plan, CAKE__KEY_SORTED, search->key);
+    const point_t center = search->center;
+    double high = search->north_m / RADIUS_M / RADIANS, farthest = fmin(fabs(center.latitude) + high, LATITUDE_MAX);
+    double wide = 2 * asin(fmin(1, sin(search->east_m / RADIUS_M / 2) / cos(farthest * RADIANS))) / RADIANS;
+    int64_t west = line_of(center.longitude + 360 - wide, LONGITUDE_MAX),
+            east = line_of(center.longitude + 360 + wide, LONGITUDE_MAX);
+    int64_t south = line_within(center.latitude - high, LATITUDE_MAX),
+            north = line_within(center.latitude + high, LATITUDE_MAX);
+    int bits = 0;
+    while ((east - west) >> bits > 3 || (north - south) >> bits > 3)
+        bits++;
+    for (int64_t column = west >> bits; column <= east >> bits && column - (west >> bits) < 1 << (GRID_BITS - bits);
+         column++) {
+        for (int64_t row = south >> bits; row <= north >> bits; row++)
+            read_square(search, order, cell_at(column << bits, row << bits), bits, out);
+    }
+}
+
+static double stored_score(const cake__entry_t *entry)
+{
+    double score;
+    memcpy(&score, entry->value.data, sizeof score);
+    return score;
+}
+
+static void reply_found(const cake__reply_t *reply, const search_t *search, const cake__listing_t *found)
+{
+    const bool *has = search->has;
+    size_t more = (size_t)has[WITH_DISTANCE] + has[WITH_SCORE] + has[WITH_POINT];
+    cake__reply_array(reply, found->count);
+    for (size_t i = 0; i < found->count; i++) {
+        const cake__entry_t *entry = &found->all[i];
+        if (more > 0)
+            cake__reply_array(reply, 1 + more);
+        cake__reply_bulk(reply, entry->name);
+        if (has[WITH_DISTANCE])
+            reply_distance(reply, fabs(entry->score));
+        if (has[WITH_SCORE])
+            cake__reply_integer(reply, (int64_t)stored_score(entry));
+        if (has[WITH_POINT])
+            reply_point(reply, point_of(stored_score(entry)));
+    }
+}
+
+/* GEORADIUS and GEORADIUSBYMEMBER have the center and the radius behind the key, without their names. */
+static bool read_command(cake__resp_call_t *call, bool stores, search_t *search)
+{
+    const cake__command_name_t name = cake__command_name(call);
+    int from = strstr(name.text, "member") != NULL ? FROM_MEMBER : FROM_POINT;
+    size_t area = from == FROM_MEMBER ? 3 : 4;
+    if (!cake__key_is(call, search->key, CAKE__KEY_SORTED))
+        return false;
+    if (strstr(name.text, "radius") == NULL)
+        return read_search(call, 2 + stores, stores, search);
+    search->has[from] = search->has[BY_RADIUS] = true;
+    return read_option(call, from, call->words + 2, search) && read_area(call, call->words + area, false, search) &&
+           read_search(call, area + 2, false, search);
+}
+
+static void run_search(cake__resp_call_t *call)
+{
+    bool stores = cake__is_named(call, "geosearchstore");
+    search_t search = {.key = call->words[1 + stores], .most = INT64_MAX};
+    cake__listing_t found;
+    if (!read_command(call, stores, &search))
+        return;
+    cake__listing_init(&found, call->plan);
+    read_squares(&search, &found);
+    if (search.has[ASCENDING] || search.has[DESCENDING] || (search.has[COUNT] && !search.has[ANY]))
+        cake__listing_sort(&found, true);
+    found.count = call->plan->err != 0 ? 0 : (size_t)cake__min_u64(found.count, (uint64_t)search.most);
+    for (size_t i = 0; i < found.count && stores; i++)
+        found.all[i].score = search.has[STORE_DISTANCE] ? fabs(found.all[i].score) : stored_score(&found.all[i]);
+    if (stores)
+        cake__listing_store(&found, call, CAKE__KEY_SORTED, "geosearchstore");
+    else
+        reply_found(&call->reply, &search, &found);
+    cake__listing_free(&found);
+}
+
+const cake__command_t cake__geo_rows[] = {
+    {"geoadd", run_geoadd, -5, WRITES, 1, 1, 1},
+    {"geodist", run_geodist, -4, READS, 1, 1, 1},
+    {"geohash", run_geopos, -2, READS, 1, 1, 1},
+    {"geopos", run_geopos, -2, READS, 1, 1, 1},
+    {"georadius", run_search, -6, READS, 1, 1, 1},
+    {"georadius_ro", run_search, -6, READS, 1, 1, 1},
+    {"georadiusbymember", run_search, -5, READS, 1, 1, 1},
+    {"georadiusbymember_ro", run_search, -5, READS, 1, 1, 1},
+    {"geosearch", run_search, -7, READS, 1, 1, 1},
+    {"geosearchstore", run_search, -8, STORES, 1, 2, 1},
+    {NULL},
+};
