@@ -177,9 +177,13 @@ static void run_lcs(cake__resp_call_t *call)
 {
     cake__string_t one, two;
     common_t common = {0};
-    if (!cake__read_string(call, call->words[1], &one) || !cake__read_string(call, call->words[2], &two) ||
+    bool fit = cake__key_fits(call->plan, call->words[1], CAKE__KEY_STRING) &&
+               cake__key_fits(call->plan, call->words[2], CAKE__KEY_STRING);
+    if ((!fit && !cake__answer_error(call, "ERR The specified keys must contain string values")) ||
         !read_common(call, &common))
         return;
+    cake__string_get(call->plan, call->words[1], &one);
+    cake__string_get(call->plan, call->words[2], &two);
     common.a = one.text.data;
     common.b = two.text.data;
     common.rows = one.text.len + 1;
