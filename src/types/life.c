@@ -1,5 +1,6 @@
 #include "types/life.h"
 
+#include "storage/storage.h"
 #include "store/reading/read.h"
 #include "store/store.h"
 #include "store/writing/write.h"
@@ -105,7 +106,7 @@ static void on_wiped(const cake_result_t *result, void *arg)
 static int on_record(void *arg, const cake_doc_t *doc)
 {
     call_t *call = arg;
-    call->is_there = cake_doc_timestamp(doc) >= call->life.below;
+    call->is_there = cake__doc_written(doc) >= call->life.below;
     return call->is_there ? CAKE_EBUSY : 0;
 }
 

@@ -118,7 +118,7 @@ static int on_part(void *arg, const cake_doc_t *doc)
                : cake__element_is_share(more, &of) && of.len == 0 ? take_share(element, doc)
                                                                   : 0;
     }
-    if (cake_doc_timestamp(doc) < element->of->below)
+    if (cake__doc_written(doc) < element->of->below)
         return 0;
     element->changed = cake_doc_timestamp(doc);
     element->record = copy_doc(element->of, doc);
@@ -173,7 +173,7 @@ static int get_plain(cake_types_t *types, const cake__record_key_t *prefix, cake
     if (err != 0)
         return err;
     bool is_there =
-        docs[0] != NULL && cake_doc_timestamp(docs[0]) >= cake__life_of(types->store, docs[1], docs[2]).below;
+        docs[0] != NULL && cake__doc_written(docs[0]) >= cake__life_of(types->store, docs[1], docs[2]).below;
     cake_doc_free(docs[1]);
     cake_doc_free(docs[2]);
     if (!is_there) {
@@ -281,7 +281,7 @@ static int on_record(void *arg, const cake_doc_t *doc)
     scan_t *scan = arg;
     const cake_slice_t key = cake_doc_key(doc), rest = behind(key, scan->of.prefix_len);
     int err = scan->held == NULL ? 0 : let_go(scan, key);
-    if (err != 0 || cake_doc_timestamp(doc) < scan->of.below || (scan->skips_long && cake__element_is_long(rest)))
+    if (err != 0 || cake__doc_written(doc) < scan->of.below || (scan->skips_long && cake__element_is_long(rest)))
         return err;
     if (cake__element_takes_digest(0, rest)) /* it is no name */
         return stop_at(scan, key);

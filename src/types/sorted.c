@@ -2,6 +2,7 @@
 
 #include "base/heap.h"
 #include "env/env.h"
+#include "storage/storage.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
@@ -343,10 +344,10 @@ static int on_member(void *arg, const cake_doc_t *doc)
     cake_slice_t name = cake__slice((const uint8_t *)key.data + load->prefix_len, key.len - load->prefix_len);
     if (!is_plain(name))
         return NOT_PLAIN;
-    if (cake_doc_timestamp(doc) < load->life.below || value.len != sizeof(uint64_t))
+    if (cake__doc_written(doc) < load->life.below || value.len != sizeof(uint64_t))
         return 0;
     cake__scored_t *member =
-        new_member(load->set->types->alloc, name, cake_doc_timestamp(doc), value, cake_doc_expires(doc));
+        new_member(load->set->types->alloc, name, cake__doc_written(doc), value, cake_doc_expires(doc));
     if (member == NULL)
         return CAKE_ENOMEM;
     load->members[load->count++] = member;
