@@ -70,6 +70,7 @@ typedef struct cake__resp_client {
     bool is_paused;    /* by CLIENT PAUSE */
     /* A command that waits runs again when one of its keys has changed, and when its time is over. */
     bool wants_to_wait, is_waiting, is_unblocked;
+    bool is_overdue; /* its timer has woken it once */
     uint64_t waits_until_ms; /* Unix; 0: none */
     int64_t wanted_replicas; /* by WAIT */
 

@@ -152,10 +152,13 @@ void cake__client_wake(cake__resp_client_t *client)
 
 static void on_timer(void *arg)
 {
-    if (cake__is_stranger(arg))
-        cake__client_close(arg);
-    else
-        cake__client_wake(arg);
+    cake__resp_client_t *client = arg;
+    if (cake__is_stranger(client)) {
+        cake__client_close(client);
+        return;
+    }
+    client->is_overdue = true;
+    cake__client_wake(client);
 }
 
 static void wait_on(cake__resp_client_t *client)
@@ -169,6 +172,17 @@ static void wait_on(cake__resp_client_t *client)
     cake__timer_arm_ms(env, &client->timer, cake__min_u64(left_ms, most_ms));
 }
 
+/* Who sends WAIT behind its writes gets all answers in one piece, unless that takes longer than REPLICAS_MS. */
+static bool lingers(const cake__resp_client_t *client)
+{
+    cake_slice_t words[2];
+    if (client->at == client->in.len || client->is_overdue || client->ends || client->has_ended ||
+        client->out.len >= PIECE)
+        return false;
+    return cake__resp_peek(cake__slice(client->in.data + client->at, client->in.len - client->at), words) > 0 &&
+           cake__word_is(words[0], "wait");
+}
+
 void cake__client_go_on(cake__resp_client_t *client)
 {
     if (client->is_in_step || client->is_held || client->is_closing)
@@ -177,7 +191,8 @@ void cake__client_go_on(cake__resp_client_t *client)
         cake__client_close(client);
         return;
     }
-    send_answers(client);
+    if (!lingers(client))
+        send_answers(client);
     drop_done(client);
     bool has_command = !client->ends && !client->is_half && !client->is_waiting && client->at < client->in.len;
     bool is_over = client->ends || (client->has_ended && !has_command);

@@ -47,7 +47,7 @@ static void wait_hurries_and_counts_those_that_have_all(void **state)
     cluster_cut_off(&scene->cluster, 3, true);
     assert_answer(writer, "SELECT 1\r\nSET k v\r\nSELECT 0\r\nWAIT 2 300", OK OK OK ":1\r\n");
     assert_answer(idle, "WAIT 2 300", ":2\r\n");
-    say(writer, "WAIT 2 0\r\n");
+    assert_answer(writer, "SET j v\r\n*3\r\n$4\r\nWAIT\r\n$1\r\n2\r\n$1\r\n0", OK);
     scene_pass(scene, 40000);
     assert_int_equal(writer->in.len, 0);
     cluster_cut_off(&scene->cluster, 3, false);

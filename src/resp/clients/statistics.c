@@ -205,7 +205,7 @@ void cake__count_command(cake__resp_call_t *call, cake__listed_t *listed, size_t
     listed->failed += cake__count_error(server, call->reply.out, answer);
     if (ns / 1000 >= (uint64_t)server->statistics.slow_us)
         keep_slow(call, listed, ns / 1000);
-    if (!cake__runs_scripts(listed))
+    if (!cake__runs_scripts(listed) && call->client->waits_until_ms == 0)
         cake__monitor(call, listed);
 }
 

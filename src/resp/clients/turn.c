@@ -233,7 +233,7 @@ static void end_command(cake__resp_client_t *client, const cake__listed_t *liste
     client->active_ms = client->server->plan.now_ms;
     if (client->waits_until_ms != 0) {
         client->waits_until_ms = 0;
-        client->is_unblocked = false;
+        client->is_unblocked = client->is_overdue = false;
         cake__interests_end(client, CAKE__AWAITED);
         cake__interests_end(client, CAKE__REPLICAS);
     }
@@ -254,9 +254,12 @@ static outcome_t run_command(cake__resp_client_t *client)
     } else if (client->is_in_multi && (listed->flags & CAKE__COMMAND_AT_ONCE) == 0) {
         cake__multi_queue(&call, listed->command);
     } else {
+        bool has_waited = client->waits_until_ms != 0;
         outcome_t outcome = run_somewhere(&call, listed);
         if (outcome != DONE) {
             client->out.len = answer;
+            if (client->wants_to_wait && !has_waited)
+                cake__monitor(&call, listed);
             client->is_waiting = client->wants_to_wait;
             client->wants_to_wait = false;
             return outcome;
