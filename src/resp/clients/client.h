@@ -37,6 +37,7 @@ typedef struct cake__tracking {
 
 typedef struct cake__client_mark {
     size_t at, out_len, queued_len;
+    uint64_t commands;
     unsigned db, skips;
     bool is_in_multi, has_opted;
     cake__multi_t multi;
@@ -82,6 +83,10 @@ typedef struct cake__resp_client {
     char name[CAKE__CLIENT_NAME_MAX], library[CAKE__CLIENT_NAME_MAX], library_version[CAKE__CLIENT_NAME_MAX];
     const char *last_command, *last_subcommand; /* NULL */
     uint64_t active_ms, commands;
+    struct {
+        uint64_t until;
+        int err;
+    } lost; /* what its commands up to there write was refused by the disk, and may be on other nodes: not again */
 
     cake__interested_t interests;
     cake__tracking_t tracking;

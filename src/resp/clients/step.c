@@ -31,6 +31,7 @@ static void mark(cake__resp_client_t *client)
     client->before = (cake__client_mark_t){.at = client->at,
                                            .out_len = client->out.len,
                                            .queued_len = client->queued.len,
+                                           .commands = client->commands,
                                            .db = client->db,
                                            .skips = client->skips,
                                            .is_in_multi = client->is_in_multi,
@@ -44,6 +45,7 @@ static void take_back(cake__resp_client_t *client)
     client->at = before->at;
     client->out.len = before->out_len;
     client->queued.len = before->queued_len;
+    client->commands = before->commands;
     client->db = before->db;
     client->skips = before->skips;
     client->is_in_multi = before->is_in_multi;
@@ -161,11 +163,27 @@ static void refuse(cake__resp_server_t *server, int err)
     end_step(server, true, false);
 }
 
+/* A batch is sent while the disk is busy with it. So to run its commands again might add or push twice. */
+static void lose_writes(cake__resp_server_t *server, int err)
+{
+    CAKE_LIST_FOR_EACH(link, &server->step.clients)
+    {
+        cake__resp_client_t *client = client_at(link);
+        client->lost.until = cake__max_u64(client->lost.until, client->commands);
+        client->lost.err = err;
+    }
+    end_step(server, false, false);
+}
+
 void cake__step_written(cake__resp_server_t *server, int err)
 {
     cake__step_t *step = &server->step;
     bool may_change = err == CAKE_ECONFLICT || err == CAKE_ENOTFOUND; /* a document that was extended */
     bool is_alone = step->alone > 0 && step->ran > 0;
+    if ((err == CAKE_EIO || err == CAKE_ENOSPC) && server->plan.err == 0 && !is_alone && !server->store->is_inline) {
+        lose_writes(server, err);
+        return;
+    }
     if (err != 0 && (!is_alone || (may_change && step->tries++ < TRIES))) {
         step->alone = (size_t)cake__max_u64(step->alone, step->ran);
         end_step(server, false, false);

@@ -68,6 +68,27 @@ static void a_write_that_fails_takes_only_its_own_command(void **state)
     assert_heard(reader, "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\n1\r\n");
 }
 
+static int write_or_refuse_once(cake_storage_t *storage, const cake_batch_t *batch)
+{
+    int err = write_or_refuse(storage, batch);
+    if (err != 0)
+        ((refusing_t *)(uintptr_t)storage->ops)->err = 0;
+    return err;
+}
+
+static void what_a_disk_has_refused_does_not_run_again(void **state)
+{
+    scene_t *scene = scene_open(state, 2);
+    client_t *client = scene_client(scene, 1);
+    assert_answer(client, "RPUSH l a", ":1\r\n");
+    scene_pass(scene, 1000);
+    scene->storages[1].ops.write = write_or_refuse_once;
+    scene->storages[1].err = CAKE_EIO;
+    assert_answer(client, "RPUSH l b\r\nPING",
+                  scene->is_on_disk ? "-MISCONF input/output error\r\n+PONG\r\n" : ":2\r\n+PONG\r\n");
+    assert_contains(client, "RPUSH l c", ":");
+}
+
 static void of_those_that_watch_a_key_one_wins(void **state)
 {
     scene_t *scene = scene_open(state, 1);
@@ -214,6 +235,7 @@ static void a_node_that_has_not_joined_is_loading(void **state)
     client_t *client = scene_client(scene, 2);
     assert_contains(client, "GET k", "-LOADING ");
     assert_contains(client, "INFO", "loading:1");
+    assert_contains(client, "MULTI\r\nGET k\r\nEXEC\r\nPING", "+PONG");
     scene_start(scene, 1);
     cluster_wait(&scene->cluster, cluster_has_joined, 60000);
     assert_answer(client, "GET k", NIL);
@@ -268,6 +290,7 @@ int main(void)
         ON_BOTH(commands_about_connections_have_their_places_in_a_transaction),
         ON_BOTH(a_transaction_has_one_database),
         ON_BOTH(a_write_that_fails_takes_only_its_own_command),
+        ON_BOTH(what_a_disk_has_refused_does_not_run_again),
         ON_BOTH(of_those_that_watch_a_key_one_wins),
         ON_BOTH(those_that_wait_are_served_in_order),
         IN_MEMORY(who_does_not_read_waits_and_subscribers_are_cut),

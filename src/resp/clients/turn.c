@@ -159,6 +159,12 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
     cake__step_t *step = &server->step;
     size_t answer = client->out.len, published = server->messages.len;
     bool does_write = writes(client, listed);
+    if (does_write && client->commands < client->lost.until) {
+        if (is_exec(listed))
+            cake__multi_end(client);
+        cake__reply_failure(&call->reply, client->lost.err, NULL);
+        return DONE;
+    }
     if (db != NULL) {
         step->db = db;
         cake__db_open(&db->keys, call->plan);
@@ -248,6 +254,8 @@ static outcome_t run_command(cake__resp_client_t *client)
     client->last_subcommand = NULL;
     if (!may_run(&call, listed, client->is_in_multi ? client->multi.selected : client->db)) {
         client->multi.is_refused = true;
+        if (listed != NULL && is_exec(listed) && client->is_in_multi)
+            cake__multi_end(client); /* for its client the transaction is over */
         if (listed != NULL)
             listed->rejected++;
         cake__count_error(client->server, &client->out, answer);
