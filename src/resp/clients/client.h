@@ -54,7 +54,6 @@ typedef struct cake__resp_client {
     cake_stream_t *stream;
     cake_timer_t timer;     /* while it waits, and until it has said who it is */
     cake__buf_t more, sent; /* what arrives while a step reads `in`; what the stream is writing */
-    uint64_t bytes_in, bytes_out;
     bool is_in_step, is_held, is_writing, is_stopped; /* is_stopped: its stream is not read */
     bool has_ended, is_closing, is_closed;            /* has_ended: no more will arrive */
 
@@ -71,7 +70,7 @@ typedef struct cake__resp_client {
     bool is_paused;    /* by CLIENT PAUSE */
     /* A command that waits runs again when one of its keys has changed, and when its time is over. */
     bool wants_to_wait, is_waiting, is_unblocked;
-    bool is_overdue; /* its timer has woken it once */
+    bool is_overdue;         /* its timer has woken it once */
     uint64_t waits_until_ms; /* Unix; 0: none */
     int64_t wanted_replicas; /* by WAIT */
 

@@ -45,7 +45,6 @@ static void send_answers(cake__resp_client_t *client)
     client->out = sent;
     client->asked = 0;
     const cake_slice_t bytes = cake__buf_slice(&client->sent);
-    client->bytes_out += bytes.len;
     client->server->bytes_out += bytes.len;
     client->is_writing = ops_of(client)->stream_write(client->stream, &bytes, 1) == 0;
     if (!client->is_writing)
@@ -113,7 +112,6 @@ static void on_read(void *arg, void *data, intptr_t len)
         return;
     }
     client->has_ended = len == 0;
-    client->bytes_in += (size_t)len;
     client->server->bytes_in += (size_t)len;
     if (is_read_by_step(client)) {
         client->more.len += (size_t)len;

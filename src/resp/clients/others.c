@@ -89,6 +89,7 @@ static unsigned long long seconds_since(uint64_t then_ms, uint64_t now_ms)
     return (now_ms - cake__min_u64(then_ms, now_ms)) / 1000;
 }
 
+/* Only fields of Redis 7.2: some clients fail on others. */
 static void describe(cake__buf_t *text, const cake__resp_client_t *client, uint64_t now_ms)
 {
     char addr[CAKE_ADDR_TEXT_MAX], own_addr[CAKE_ADDR_TEXT_MAX];
@@ -113,9 +114,7 @@ static void describe(cake__buf_t *text, const cake__resp_client_t *client, uint6
                    client->last_command == NULL ? "NULL" : client->last_command, part == NULL ? "" : "|",
                    part == NULL ? "" : part, cake__user_name(client), (long long)cake__redirect_of(client),
                    client->version);
-    cake__put_text(text, " lib-name=%s lib-ver=%s tot-net-in=%llu tot-net-out=%llu tot-cmds=%llu\n", client->library,
-                   client->library_version, (unsigned long long)client->bytes_in, (unsigned long long)client->bytes_out,
-                   (unsigned long long)client->commands);
+    cake__put_text(text, " lib-name=%s lib-ver=%s\n", client->library, client->library_version);
 }
 
 static void run_info(cake__resp_call_t *call)
