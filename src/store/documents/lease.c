@@ -214,7 +214,8 @@ static void on_key(void *arg)
     cake_store_t *store = ending->keyspace->store;
     store->reading->running--;
     bool is_running = store->state == CAKE__STORE_RUNNING;
-    int err = is_running && ending->wipe.len > 0
+    bool is_same = ending->hlc == ending->wiped; /* a later lease that has run out meanwhile is not settled yet */
+    int err = is_running && is_same && ending->wipe.len > 0
                   ? cake__wipe_as_of_async(store, ending->keyspace->name, &ending->wipe,
                                            cake_hlc_from_parts(ending->ends_ms, 0), on_wiped, ending)
                   : CAKE_ENOTFOUND;
