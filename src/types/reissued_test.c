@@ -127,6 +127,21 @@ static void a_member_ends_with_its_set(void **state)
     cluster_close(&cluster);
 }
 
+/* The wipe takes some seconds. */
+static void it_is_hidden_until_then(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    make_a_set_apart(&cluster, 20000, 932);
+    cake__world_run_for(cluster.world, 100 * SECOND_NS);
+    cake__world_heal(cluster.world);
+    for (int i = 0; i < 200; i++) {
+        cake__world_run_for(cluster.world, SECOND_NS / 10);
+        assert_int_equal(cake_set_has(types_of(&cluster, 1), OUR, KEY), CAKE_ENOTFOUND);
+    }
+    cluster_close(&cluster);
+}
+
 static void also_if_that_ends_after_the_repair(void **state)
 {
     (void)state;
@@ -173,9 +188,9 @@ static void what_was_cleared_stays_so(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_deadline_stays_taken_away), cmocka_unit_test(what_was_ended_early_stays_gone),
-        cmocka_unit_test(a_member_ends_with_its_set),  cmocka_unit_test(also_if_that_ends_after_the_repair),
-        cmocka_unit_test(what_was_cleared_stays_so),
+        cmocka_unit_test(a_deadline_stays_taken_away),        cmocka_unit_test(what_was_ended_early_stays_gone),
+        cmocka_unit_test(a_member_ends_with_its_set),         cmocka_unit_test(it_is_hidden_until_then),
+        cmocka_unit_test(also_if_that_ends_after_the_repair), cmocka_unit_test(what_was_cleared_stays_so),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
