@@ -90,7 +90,8 @@ cake_layer(resp ROOMS protocol keys commands clients scripts HEADERS redis
            USES base env hlc crdt node storage store types users
            LINKS PkgConfig::LUA PkgConfig::OPENSSL m TESTS_USE simenv)
 
-cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types simenv LINKS PkgConfig::SQLITE)
+cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types resp simenv
+           LINKS PkgConfig::SQLITE)
 
 cake_libraries()
 if(NOT CAKE_PROGRAMS)

@@ -124,7 +124,7 @@ static void check_stats(cake__trial_t *trial, cake__trial_node_t *node, uint64_t
 {
     cake_store_stats_t stats;
     int err = cake_store_stats(node->store, &stats);
-    live += cake__kinds_live(node);
+    live += cake__kinds_live(node) + cake__redis_live(node);
     if (err != 0 || (trial->options.workload == NULL && stats.live != live))
         cake__violation(trial, "convergence", "node %u counts %llu documents, its disk has %llu", node->id,
                         (unsigned long long)stats.live, (unsigned long long)live);
@@ -179,6 +179,13 @@ void cake__check_purged(cake__trial_t *trial)
                                 trial->nodes[i]->id, (unsigned)(at % trial->plan.keys));
         }
     }
+}
+
+bool cake__may_lose_writes(const cake__trial_t *trial)
+{
+    bool may_have_met = trial->result->joins > 0 && trial->result->partitions > 0; /* new nodes, cut off: a cluster */
+    return may_have_met || cake__has_lost_disks(trial) || trial->was_taken_over || trial->was_tomorrow ||
+           trial->result->forgotten > 0 || trial->plan.forget_after_ms != 0;
 }
 
 /* Deltas are enough, and no repair is needed (the model's strict runs), unless a disk is lost or taken for lost, a node

@@ -24,6 +24,7 @@ static void on_membership(void *arg, cake_membership_kind_t kind, const cake_mem
 static void on_change(void *arg, const cake_change_t *change)
 {
     cake__check_change(arg, change);
+    cake__redis_changed(arg, change);
 }
 
 static size_t key_count(const cake__trial_t *trial)
@@ -119,6 +120,8 @@ static int start_node(cake__trial_node_t *node, bool with_seeds)
         err = cake__streams_serve(node);
     if (err == 0)
         err = cake__kinds_open(node);
+    if (err == 0)
+        err = cake__redis_open(node);
     return err == 0 ? cake__workload_started(node) : err;
 }
 

@@ -208,6 +208,8 @@ void cake__plan_draw(cake__trial_t *trial)
     trial->plan.has_travellers = cake__below(trial, CAKE__TRIAL_DRAW_NAMES, 4) == 0;
     trial->plan.has_versions = cake__below(trial, CAKE__TRIAL_DRAW_NAMES, 4) == 0;
     trial->plan.has_kinds = cake__below(trial, CAKE__TRIAL_DRAW_KINDS, 3) == 0;
+    trial->plan.has_redis =
+        trial->plan.has_kinds && trial->options.workload == NULL && cake__below(trial, CAKE__TRIAL_DRAW_REDIS, 2) == 0;
 }
 
 static void append(char *out, size_t size, const char *format, ...) CAKE_PRINTF(3, 4);
@@ -248,6 +250,8 @@ void cake__plan_print(const cake__trial_t *trial, char *out, size_t size)
            plan->has_kinds ? " all kinds of documents," : "", plan->has_fetches ? " fetches," : "",
            plan->follower_credit > 0 ? " followers," : "", plan->unpacked != 0 ? " nodes that do not compress," : "",
            plan->condition_share > 0 ? " writes with conditions," : "");
+    if (plan->has_redis)
+        append(out, size, " clients of Redis,");
     if (trial->scenes != NULL) {
         char kinds[256];
         cake_sim_faults_format(plan->kinds, kinds, sizeof kinds);

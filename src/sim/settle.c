@@ -153,7 +153,8 @@ void cake__settle(cake__trial_t *trial)
 {
     uint64_t began_ns = cake__world_now_ns(trial->world);
     cake__verify_some(trial);
-    if (!await(trial, "convergence", is_whole, convergence_ns(trial)) ||
+    if (!await(trial, "redis", cake__are_talks_over, CONVERGENCE_NS) ||
+        !await(trial, "convergence", is_whole, convergence_ns(trial)) ||
         !await(trial, "kinds", cake__are_kinds_over, DEADLINES_NS))
         return;
     trial->result->converged_ms = (cake__world_now_ns(trial->world) - began_ns) / CAKE_NS_PER_MS;
@@ -167,6 +168,7 @@ void cake__settle(cake__trial_t *trial)
     cake__check_kept(trial);
     cake__check_kinds(trial);
     cake__check_told(trial);
+    cake__check_redis(trial);
     if (!has_checked_workload(trial))
         return;
     uint64_t age_ms = trial->plan.tombstone_min_age_ms + trial->plan.clock_offset_ms * 2;
@@ -209,5 +211,6 @@ void cake__settle(cake__trial_t *trial)
     if (has_last_round(trial)) {
         cake__check_final(trial);
         cake__check_kinds(trial);
+        cake__check_redis(trial);
     }
 }

@@ -85,6 +85,7 @@ static void run_phases(cake__trial_t *trial)
     trial->disks_hold = true;
     cake__workload_begin(trial);
     cake__kinds_new(trial);
+    cake__redis_new(trial);
     cake__cluster_new(trial);
     if (!cake__world_run_until(world, has_formed, trial, cake__world_now_ns(world) + FORMING_NS))
         cake__violation(trial, "forming", "the cluster has not formed within a minute");
@@ -107,6 +108,7 @@ static void run_phases(cake__trial_t *trial)
     cake__streams_start(trial);
     cake__names_start(trial);
     cake__kinds_start(trial);
+    cake__redis_start(trial);
     cake__world_run_until(world, is_failed, trial, trial->chaos_ends_ns);
     heal(trial);
 }
@@ -157,6 +159,7 @@ static void free_trial(cake__trial_t *trial)
     cake__streams_free(trial);
     cake__clients_free(trial);
     cake__kinds_free(trial);
+    cake__redis_free(trial);
     cake__scenes_free(trial);
     cake__free(&cake__libc_alloc, trial->floors);
     cake__free(&cake__libc_alloc, trial->deleted);

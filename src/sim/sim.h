@@ -8,6 +8,7 @@
  *   streams.c    calls with streaming bodies             names.c      keys published through gossip
  *   followers.c  applications that follow a keyspace     operators.c  waiting for others, looking for damage
  *   kinds.c      all that a keyspace can hold            ledger.c     and a plain model of that
+ *   redis*.c     clients of Redis, and their model
  *   workload.c   code of users: services, clients        check_*.c    the checkers, one each
  *   settle.c     healing, and what must hold then        last.c       all levels, asked for once more
  *   failures.c   one failure alone                       members.c    the membership core alone, a thousand of it
@@ -74,6 +75,7 @@ typedef struct cake__plan {
     bool has_fetches;
     bool has_names;      /* keys published through gossip */
     bool has_kinds;      /* documents that expire, counters, collections, drops (kinds.h) */
+    bool has_redis;      /* and clients of Redis (redis.h) */
     bool has_travellers; /* clients that go from node to node with the stamp of their last answer */
     bool all_have_seeds; /* the first node, too: none is there before the others */
     uint64_t unpacked;   /* bits of nodes that do not compress */
@@ -351,6 +353,18 @@ void cake__check_kinds(cake__trial_t *trial); /* once all replicas are equal */
 bool cake__is_of_kinds(cake_slice_t keyspace);
 uint64_t cake__kinds_live(const cake__trial_node_t *node); /* documents */
 
+/* ---- redis.c ------------------------------------------------------------------------------------------------------*/
+
+void cake__redis_new(cake__trial_t *trial);   /* before any node starts */
+void cake__redis_start(cake__trial_t *trial); /* the clients */
+int cake__redis_open(cake__trial_node_t *node);
+void cake__redis_changed(const cake__trial_node_t *node, const cake_change_t *change);
+void cake__redis_free(cake__trial_t *trial);
+bool cake__are_talks_over(cake__trial_t *trial, char *why, size_t size);
+void cake__check_redis(cake__trial_t *trial); /* once all replicas are equal; time passes */
+bool cake__is_of_redis(cake_slice_t keyspace);
+uint64_t cake__redis_live(const cake__trial_node_t *node); /* documents */
+
 /* ---- chaos.c, settle.c --------------------------------------------------------------------------------------------*/
 
 void cake__chaos_start(cake__trial_t *trial);
@@ -409,6 +423,7 @@ void cake__check_strict(cake__trial_t *trial);
 void cake__check_purged(cake__trial_t *trial);
 bool cake__are_tombstones_gone(cake__trial_t *trial, char *why, size_t size);
 bool cake__has_lost_disks(const cake__trial_t *trial); /* or what counts as one */
+bool cake__may_lose_writes(const cake__trial_t *trial); /* or a repair may have written some anew */
 /* check_state.c: what nodes say of themselves. */
 typedef struct cake__counted {
     uint64_t live, tombstones;
@@ -444,6 +459,7 @@ typedef enum cake__trial_draw {
     CAKE__TRIAL_DRAW_REPLACED,
     CAKE__TRIAL_DRAW_SCENES,
     CAKE__TRIAL_DRAW_KINDS,
+    CAKE__TRIAL_DRAW_REDIS,
     CAKE__TRIAL_DRAW_COUNT
 } cake__trial_draw_t;
 
@@ -487,6 +503,7 @@ struct cake_sim {
     uint64_t streaming_count;
     uint32_t last_published;
     struct cake__kinds *kinds; /* NULL: none */
+    struct cake__redis *redis; /* NULL: none */
     cake_hlc_t told;           /* the stamp in the last answer to any client */
     uint32_t writes_left;
     void *run; /* of the workload */

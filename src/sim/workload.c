@@ -112,7 +112,7 @@ bool cake__is_foreign(const cake__trial_t *trial, cake_slice_t keyspace)
 {
     uint32_t number;
     bool has_others = trial->options.workload != NULL && !cake__keyspace_parse(trial, keyspace, &number);
-    return has_others || cake__is_of_kinds(keyspace);
+    return has_others || cake__is_of_kinds(keyspace) || (trial->redis != NULL && cake__is_of_redis(keyspace));
 }
 
 /* ---- clients ------------------------------------------------------------------------------------------------------*/

@@ -1,0 +1,333 @@
+/* Checker "redis" (redis.h): each command is answered once, with errors only that the faults explain. What a node keeps
+ * in memory of a key (its type, size and order) is what a scan of it gives; the model says whether that may be. */
+#include "sim/redis.h"
+#include "storage/storage.h"
+
+#include <stdio.h>
+
+#define WORDS_MAX (2 * CAKE__REDIS_ADDITIONS)
+
+/* An answer, with all that its arrays have. */
+typedef struct {
+    cake__answer_t head;
+    uint32_t count;
+    cake__answer_t words[WORDS_MAX];
+} whole_t;
+
+static const char *const type_names[] = {"string", "hash", "set", "zset", "list", "none"};
+
+static void read_whole(cake_slice_t *bytes, whole_t *out)
+{
+    cake__answer_t word;
+    out->count = 0;
+    if (!cake__answer_next(bytes, &out->head))
+        out->head = (cake__answer_t){0};
+    for (int64_t left = out->head.kind == '*' ? out->head.number : 0; left > 0 && cake__answer_next(bytes, &word);
+         left--) {
+        if (word.kind == '*')
+            left += word.number;
+        else if (out->count < WORDS_MAX)
+            out->words[out->count++] = word;
+    }
+}
+
+/* `count`: it is none of them. */
+static uint32_t index_of(cake_slice_t text, const char *const *names, uint32_t count)
+{
+    uint32_t at = 0;
+    while (at < count && !cake__slice_equal(text, cake__slice_str(names[at])))
+        at++;
+    return at;
+}
+
+static bool is_error(const cake__answer_t *answer, const char *code)
+{
+    return answer->kind == '-' && cake__slice_has_prefix(answer->text, cake__slice_str(code));
+}
+
+static bool ends_with(cake_slice_t text, const char *end)
+{
+    size_t len = strlen(end);
+    return text.len >= len && memcmp((const char *)text.data + text.len - len, end, len) == 0;
+}
+
+static void object(const cake__redis_act_t *act, const char *why, cake_slice_t text)
+{
+    cake__violation(act->talk->node->trial, "redis", "node %u at act %u %s%.*s", act->talk->node->id,
+                    (unsigned)act->number, why, (int)text.len, text.len > 0 ? (const char *)text.data : "");
+}
+
+/* ---- errors -------------------------------------------------------------------------------------------------------*/
+
+static bool has_gone(const cake__talk_t *talk)
+{
+    return talk->node->state != CAKE__IS_UP || talk->node->starts != talk->starts;
+}
+
+static bool may_be_other_type(const cake__redis_act_t *act)
+{
+    const cake__history_t *history = &act->talk->node->trial->redis->keys[act->key];
+    for (uint32_t i = 0; i < history->count; i++) {
+        if (history->acts[i]->verb <= CAKE__VERB_ADD && history->acts[i]->type != act->type)
+            return true;
+    }
+    return false;
+}
+
+static bool is_explained(const cake__redis_act_t *act, const cake__answer_t *error)
+{
+    const cake__trial_t *trial = act->talk->node->trial;
+    const cake__plan_t *plan = &trial->plan;
+    bool has_level = trial->redis->level != CAKE_NONE;
+    if (act->talk->is_final)
+        return false;
+    if (is_error(error, "WRONGTYPE"))
+        return act->verb <= CAKE__VERB_REMOVE && may_be_other_type(act);
+    if (is_error(error, "OOM"))
+        return (plan->kinds & CAKE_SIM_ALLOC) != 0 || plan->pending_bytes != 0;
+    if (is_error(error, "MISCONF"))
+        return (plan->kinds & (CAKE_SIM_CLOCK | CAKE_SIM_DISK_ERROR)) != 0;
+    if (is_error(error, "READONLY"))
+        return trial->replaced != NULL || (plan->kinds & CAKE_SIM_DUPLICATE_ID) != 0;
+    if (is_error(error, "UNCERTAIN"))
+        return has_level || has_gone(act->talk);
+    if (is_error(error, "ERR"))
+        return plan->has_versions && ends_with(error->text, cake_strerror(CAKE_EVERSION));
+    return is_error(error, "LOADING") || (has_level && is_error(error, "NOREPLICAS"));
+}
+
+/* A step that a disk has refused may be on other nodes, and its commands run again. */
+static void fail(cake__redis_act_t *act, const cake__answer_t *error)
+{
+    cake__trial_node_t *node = act->talk->node;
+    bool is_unsure = is_error(error, "UNCERTAIN") || (node->trial->plan.kinds & CAKE_SIM_DISK_ERROR) != 0;
+    act->fate = is_unsure ? CAKE__MAY_BE : CAKE__IS_REFUSED;
+    cake__note_of(node, CAKE__MARK_NONE, "redis %u fails: %.*s", (unsigned)act->number, (int)error->text.len,
+                  (const char *)error->text.data);
+    if (!is_explained(act, error))
+        object(act, "answers ", error->text);
+    if (act->verb == CAKE__VERB_PAGE)
+        node->trial->redis->scan.is_asking = false;
+}
+
+void cake__check_unanswered(const cake__talk_t *talk)
+{
+    cake__trial_t *trial = talk->node->trial;
+    const cake__faults_t *net = &trial->plan.net;
+    double rates = net->stall_rate + net->reset_rate + net->half_open_rate + net->black_hole_rate +
+                   net->connect_refuse_rate + net->connect_timeout_rate + net->lane_stall_rate + net->alloc_fail_rate;
+    bool may_wait = trial->plan.pause_ms != 0 || trial->plan.slow_ms != 0 || trial->plan.replace_ms != 0;
+    cake__redis_act_t *const *acts = &trial->redis->acts[talk->first];
+    cake__note_of(talk->node, CAKE__MARK_NONE, "redis %u is not %s", (unsigned)talk->first,
+                  talk->is_sent ? "answered" : "sent");
+    for (uint32_t i = 0; i < talk->count; i++) {
+        acts[i]->fate = talk->is_sent ? CAKE__MAY_BE : CAKE__IS_REFUSED;
+        trial->redis->scan.is_asking &= acts[i]->verb != CAKE__VERB_PAGE;
+    }
+    if (talk->is_final || !(rates > 0 || may_wait || has_gone(talk)))
+        object(acts[0], "does not answer", cake__slice(NULL, 0));
+}
+
+/* ---- looks --------------------------------------------------------------------------------------------------------*/
+
+/* Names, or names and values, from this word on. False: one is there twice, or is none of ours. */
+static bool read_elements(const whole_t *whole, uint32_t from, bool has_values, int64_t values[CAKE__REDIS_NAMES])
+{
+    for (uint32_t i = 0; i < CAKE__REDIS_NAMES; i++)
+        values[i] = CAKE__REDIS_ABSENT;
+    for (uint32_t i = from; i + has_values < whole->count; i += 1 + has_values) {
+        uint32_t name = index_of(whole->words[i].text, cake__redis_names, CAKE__REDIS_NAMES);
+        if (name == CAKE__REDIS_NAMES || values[name] != CAKE__REDIS_ABSENT)
+            return false;
+        values[name] = has_values ? whole->words[i + 1].number : 0;
+    }
+    return true;
+}
+
+/* A bit for each, and the next one for a key that is none of ours. */
+static uint32_t read_keys(const whole_t *whole, uint32_t from)
+{
+    uint32_t keys = 0;
+    for (uint32_t i = from; i < whole->count; i++)
+        keys |= 1u << index_of(whole->words[i].text, cake__redis_keys, CAKE__REDIS_KEYS);
+    return keys;
+}
+
+/* These give what is wrong, or NULL. */
+static const char *read_sight(const whole_t *parts, cake__sight_t *out)
+{
+    out->type = (cake__redis_type_t)index_of(parts[CAKE__LOOK_TYPE].head.text, type_names, CAKE__REDIS_NONE);
+    const int64_t ends_ms = parts[CAKE__LOOK_ENDS].head.number;
+    const bool is_there = out->type != CAKE__REDIS_NONE;
+    out->ends_ms = ends_ms < 0 ? 0 : (uint64_t)ends_ms;
+    if (is_there != (ends_ms != -2))
+        return "differs in TYPE and PEXPIRETIME";
+    for (uint32_t type = 0; type < CAKE__REDIS_NONE; type++) {
+        if ((parts[CAKE__LOOK_GET + type].head.kind == '-') != (is_there && type != out->type))
+            return "differs in TYPE and WRONGTYPE";
+    }
+    const whole_t *all = &parts[CAKE__LOOK_GET + out->type % CAKE__REDIS_NONE];
+    const bool is_sorted = out->type == CAKE__REDIS_SORTED, is_list = out->type == CAKE__REDIS_LIST;
+    if (!read_elements(all, is_list ? all->count : is_sorted, out->type != CAKE__REDIS_SET, out->values))
+        return "shows an element twice, or one that nobody wrote";
+    if (all->head.kind == '$')
+        out->values[0] = all->head.number;
+    for (out->item_count = 0; is_list && out->item_count < all->count; out->item_count++)
+        out->items[out->item_count] = all->words[out->item_count].number;
+    return NULL;
+}
+
+static const char *compare_sizes(const whole_t *parts, const cake__sight_t *sight)
+{
+    static const uint8_t words_each[] = {0, 2, 1, 2, 1};
+    if ((parts[CAKE__LOOK_GET].head.kind == '$' && parts[CAKE__LOOK_GET].head.number >= 0) !=
+        (sight->type == CAKE__REDIS_STRING))
+        return "differs in TYPE and GET";
+    for (uint32_t type = CAKE__REDIS_HASH; type < CAKE__REDIS_NONE; type++) {
+        int64_t found = parts[CAKE__LOOK_GET + type].count / words_each[type]; /* without the cursor of ZSCAN */
+        if (found != parts[CAKE__LOOK_HLEN + type - CAKE__REDIS_HASH].head.number)
+            return "counts other elements than it shows";
+        if ((found > 0) != (type == sight->type))
+            return "differs in TYPE and the elements that it shows";
+    }
+    return NULL;
+}
+
+static const char *compare_order(const whole_t *range, const cake__sight_t *sight)
+{
+    int64_t scores[CAKE__REDIS_NAMES];
+    if (sight->type != CAKE__REDIS_SORTED)
+        return NULL;
+    if (!read_elements(range, 0, true, scores) || memcmp(scores, sight->values, sizeof scores) != 0)
+        return "differs in ZRANGE and ZSCAN";
+    for (uint32_t i = 3; i < range->count; i += 2) {
+        if (range->words[i].number < range->words[i - 2].number)
+            return "has scores out of order";
+    }
+    return NULL;
+}
+
+static const char *compare_keys(const whole_t *parts, const cake__redis_act_t *look, const cake__sight_t *sight)
+{
+    uint32_t keys = read_keys(&parts[CAKE__LOOK_KEYS], 0), count = parts[CAKE__LOOK_KEYS].count;
+    if (keys >> CAKE__REDIS_KEYS != 0 || (uint32_t)__builtin_popcount(keys) != count)
+        return "shows a key twice, or one that nobody wrote";
+    if ((keys >> look->key & 1) != (sight->type != CAKE__REDIS_NONE))
+        return "differs in TYPE and KEYS";
+    return parts[CAKE__LOOK_DBSIZE].head.number != count ? "differs in KEYS and DBSIZE" : NULL;
+}
+
+/* What a disk has just taken is read before the watch tells of it: then memory may be behind for a moment. */
+static void read_look(cake__redis_act_t *look, cake_slice_t *bytes)
+{
+    struct cake__redis *redis = look->talk->node->trial->redis;
+    whole_t parts[CAKE__LOOK_PARTS];
+    cake__sight_t sight = {0};
+    char why[160];
+    for (uint32_t i = 0; i < CAKE__LOOK_PARTS; i++)
+        read_whole(bytes, &parts[i]);
+    const char *wrong = read_sight(parts, &sight);
+    wrong = wrong != NULL ? wrong : compare_sizes(parts, &sight);
+    wrong = wrong != NULL ? wrong : compare_order(&parts[CAKE__LOOK_ZRANGE], &sight);
+    wrong = wrong != NULL ? wrong : compare_keys(parts, look, &sight);
+    cake__note_of(look->talk->node, CAKE__MARK_NONE, "redis %u finds %s %lld %lld %lld, %u items, until %llu",
+                  (unsigned)look->number, type_names[sight.type], (long long)sight.values[0],
+                  (long long)sight.values[1], (long long)sight.values[2], (unsigned)sight.item_count,
+                  (unsigned long long)sight.ends_ms);
+    if (wrong != NULL) {
+        if (look->talk->is_calm || look->talk->is_final)
+            object(look, wrong, cake__slice(NULL, 0));
+        return;
+    }
+    cake__model_check(&redis->keys[look->key], look, &sight, why);
+    if (why[0] != '\0')
+        object(look, why, cake__slice(NULL, 0));
+    cake__redis_act_t *next = look->number + 1 < redis->count ? redis->acts[look->number + 1] : look;
+    if (next->verb == CAKE__VERB_EXPIRE) {
+        next->type = sight.type;
+        next->value = sight.values[0];
+    }
+}
+
+/* ---- answers ------------------------------------------------------------------------------------------------------*/
+
+static void read_page(const cake__redis_act_t *page, const whole_t *whole)
+{
+    struct cake__redis *redis = page->talk->node->trial->redis;
+    const cake_slice_t cursor = whole->words[0].text;
+    char why[160];
+    snprintf(redis->scan.cursor, sizeof redis->scan.cursor, "%.*s", (int)cursor.len, (const char *)cursor.data);
+    redis->scan.told |= read_keys(whole, 1);
+    redis->scan.is_asking = false;
+    cake__note_of(page->talk->node, CAKE__MARK_NONE, "redis %u finds keys %x", (unsigned)page->number,
+                  (unsigned)read_keys(whole, 1));
+    if (whole->words[0].number != 0)
+        return;
+    for (uint32_t key = 0; key < CAKE__REDIS_KEYS; key++) {
+        const cake__redis_act_t *stayed =
+            (redis->scan.told >> key & 1) != 0 ? NULL : cake__model_stayed(&redis->keys[key], redis->scan.began, page);
+        if (stayed == NULL)
+            continue;
+        snprintf(why, sizeof why, "ends the scan of act %u without the key of act %u",
+                 (unsigned)redis->scan.began->number, (unsigned)stayed->number);
+        object(page, why, cake__slice(NULL, 0));
+    }
+    redis->scan.began = NULL;
+}
+
+static void read_act(cake__redis_act_t *act, cake_slice_t *bytes)
+{
+    whole_t whole;
+    if (act->verb == CAKE__VERB_LOOK) {
+        read_look(act, bytes);
+        return;
+    }
+    read_whole(bytes, &whole);
+    act->fate = act->verb == CAKE__VERB_EXPIRE && whole.head.number == 0 ? CAKE__IS_REFUSED : CAKE__IS_DONE;
+    if (whole.head.kind == '-')
+        fail(act, &whole.head);
+    else if ((act->verb == CAKE__VERB_PAGE) != (whole.count > 0))
+        object(act, "has the answer of another command: ", whole.head.text);
+    else if (act->verb == CAKE__VERB_PAGE)
+        read_page(act, &whole);
+    else
+        cake__note_of(act->talk->node, CAKE__MARK_NONE, "redis %u is answered %.*s", (unsigned)act->number,
+                      (int)whole.head.text.len, (const char *)whole.head.text.data);
+}
+
+/* The answers before those of its acts. False: it has failed. */
+static bool read_transaction(cake__redis_act_t *const *acts, cake_slice_t *bytes)
+{
+    cake__answer_t answer = {0}, error = {0};
+    int64_t commands = 0;
+    for (uint32_t i = 0; i < acts[0]->together; i++)
+        commands += acts[i]->verb == CAKE__VERB_LOOK ? CAKE__LOOK_PARTS : 1;
+    for (int64_t i = 0; i < commands + 2 && cake__answer_next(bytes, &answer); i++) {
+        error = error.kind == 0 && answer.kind == '-' ? answer : error;
+        if (i <= commands && answer.kind != '-' && !cake__slice_equal(answer.text, cake__slice_str(i == 0 ? "OK" : "QUEUED")))
+            object(acts[0], "answers within MULTI ", answer.text);
+    }
+    if (answer.kind == '*' && answer.number == commands && error.kind == 0)
+        return true;
+    if (answer.kind != '-')
+        object(acts[0], "answers EXEC by ", answer.text);
+    for (uint32_t i = 0; i < acts[0]->together && error.kind != 0; i++)
+        fail(acts[i], &error);
+    return false;
+}
+
+void cake__check_answers(cake__talk_t *talk)
+{
+    cake__trial_t *trial = talk->node->trial;
+    cake__redis_act_t *const *acts = &trial->redis->acts[talk->first];
+    cake_slice_t bytes = cake__buf_slice(&talk->in);
+    talk->hash = cake__hash_bytes(bytes.data, bytes.len);
+    for (uint32_t i = 0; i < talk->count && !cake__has_failed(trial);) {
+        if (acts[i]->together > 0 && !read_transaction(&acts[i], &bytes))
+            i += acts[i]->together;
+        else
+            read_act(acts[i++], &bytes);
+    }
+    if (bytes.len > 0)
+        object(acts[0], "answers more than it was asked", cake__slice(NULL, 0));
+}

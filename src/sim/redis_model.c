@@ -1,0 +1,338 @@
+/* A plain model of one key (redis.h). Each put and each increment is judged alone: if it is shown, nothing may have
+ * taken it for sure; if it is not, and the node has to know of it, something may have. */
+#include "sim/redis.h"
+
+#include <stdio.h>
+
+typedef cake__redis_act_t act_t;
+
+typedef struct {
+    const cake__history_t *history;
+    const act_t *look;
+    const cake__sight_t *sight;
+    bool is_lenient;
+} view_t;
+
+#define EACH(act, view)                                                                                                \
+    for (act_t *const *act##_at = (view)->history->acts, *act;                                                         \
+         act##_at < (view)->history->acts + (view)->history->count && (act = *act##_at) != NULL; act##_at++)           \
+        if (may_count(view, act))
+
+/* ---- order and knowledge ------------------------------------------------------------------------------------------*/
+
+static bool may_count(const view_t *view, const act_t *act)
+{
+    return act->fate != CAKE__IS_REFUSED && (act->talk != view->look->talk || act->number < view->look->number);
+}
+
+/* For sure: by their timestamps; and in time. */
+static bool is_older(const act_t *one, const act_t *other)
+{
+    return one->talk == other->talk ? one->number < other->number : one->talk->most < other->talk->least;
+}
+
+static bool is_earlier(const act_t *one, const act_t *other)
+{
+    return one->talk == other->talk ? one->number < other->number
+                                    : one->talk->ended != 0 && one->talk->ended < other->talk->asked;
+}
+
+/* Whether the node of `by` had the act for sure, or what has taken it: it has made it, or shown it. */
+static bool knows(const view_t *view, const act_t *by, const act_t *act)
+{
+    const cake__talk_t *talk = by->talk;
+    size_t at = talk->node->id - 1u;
+    if (view->is_lenient)
+        return false;
+    if (act->fate == CAKE__IS_DONE && (talk->is_final || (talk->node == act->talk->node && is_earlier(act, by))))
+        return true;
+    return at < CAKE_COUNT_OF(act->shown) && act->shown[at].since != 0 && act->shown[at].since < talk->asked &&
+           act->shown[at].starts == talk->starts && talk->node->starts == talk->starts;
+}
+
+static bool is_set(const act_t *act)
+{
+    return act->verb == CAKE__VERB_PUT && act->type == CAKE__REDIS_STRING;
+}
+
+static bool is_same_place(const act_t *one, const act_t *other)
+{
+    return one->type == other->type && one->name == other->name && one->type != CAKE__REDIS_LIST;
+}
+
+/* Of the whole key. A deadline that has passed when its command runs makes that a DEL. */
+static bool may_delete(const view_t *view, const act_t *act)
+{
+    const cake__talk_t *talk = act->talk->ended != 0 ? act->talk : view->look->talk;
+    return act->verb == CAKE__VERB_DEL || act->verb == CAKE__VERB_FLUSH ||
+           (act->ends_ms != 0 && act->ends_ms <= talk->to_ms);
+}
+
+/* ---- deadlines of strings: each version has its own ---------------------------------------------------------------*/
+
+static bool may_extend(const act_t *act, const act_t *set)
+{
+    return act->verb == CAKE__VERB_EXPIRE &&
+           (act->type == CAKE__REDIS_NONE ||
+            (act->type == CAKE__REDIS_STRING && act->value % CAKE__REDIS_ACTS == set->value));
+}
+
+static bool is_extended_after(const view_t *view, const act_t *set, const act_t *since)
+{
+    EACH (act, view) {
+        if (may_extend(act, set) && act->type == CAKE__REDIS_STRING && knows(view, view->look, act) &&
+            (since == set || is_older(since, act)))
+            return true;
+    }
+    return false;
+}
+
+/* Whether its deadline may be one of these. */
+static bool may_end_within(const view_t *view, const act_t *set, uint64_t from_ms, uint64_t to_ms)
+{
+    EACH (act, view) {
+        if ((act == set || may_extend(act, set)) && from_ms <= act->ends_ms && act->ends_ms <= to_ms &&
+            !is_extended_after(view, set, act))
+            return true;
+    }
+    return false;
+}
+
+/* ---- deadlines of collections and counters: a key has one, which takes all that is older --------------------------*/
+
+/* It is not before its own timestamp. */
+static uint64_t latest_end_ms(const act_t *act)
+{
+    return cake__max_u64(act->ends_ms, cake_hlc_unix_ms(act->talk->most) + 1);
+}
+
+/* Whether the extension is known to the look, and nothing may have changed the deadline since. An increment of a string
+ * gives its counter the deadline of the version that its node has. */
+static bool is_last_end(const view_t *view, const act_t *end, cake__redis_type_t type, bool but_increments)
+{
+    if (end->verb != CAKE__VERB_EXPIRE || end->type != type || !knows(view, view->look, end) ||
+        (type == CAKE__REDIS_STRING && end->value < CAKE__REDIS_ACTS))
+        return false;
+    EACH (act, view) {
+        bool is_harmless = act->type == CAKE__REDIS_STRING ? act->verb == CAKE__VERB_ADD && but_increments
+                                                           : act->verb <= CAKE__VERB_ADD;
+        if (act != end && !is_harmless && !is_older(act, end))
+            return false;
+    }
+    return true;
+}
+
+static const act_t *last_end(const view_t *view, cake__redis_type_t type, bool but_increments)
+{
+    const act_t *last = NULL;
+    EACH (act, view)
+        last = act->verb == CAKE__VERB_EXPIRE ? act : last;
+    return last != NULL && is_last_end(view, last, type, but_increments) ? last : NULL;
+}
+
+static bool has_ended(const view_t *view, const act_t *written)
+{
+    const act_t *end = is_set(written) ? NULL : last_end(view, written->type, false);
+    return end != NULL && end->ends_ms != 0 && latest_end_ms(end) < view->look->talk->from_ms &&
+           cake_hlc_unix_ms(written->talk->most) < end->ends_ms &&
+           (written->type != CAKE__REDIS_STRING || knows(view, end, written));
+}
+
+/* A node keeps what it adds as one sum. So an end takes also what it adds later, until it knows of that. */
+static bool may_have_ended(const view_t *view, const act_t *written, const act_t *end)
+{
+    if (end->ends_ms == 0 || end->ends_ms > view->look->talk->to_ms ||
+        (end->type != CAKE__REDIS_NONE && end->type != written->type))
+        return false;
+    const act_t *last = last_end(view, written->type, true);
+    if (last != NULL && last != end && written->type != CAKE__REDIS_STRING &&
+        cake_hlc_unix_ms(last->talk->most) < end->ends_ms)
+        return false; /* it was put off in time */
+    if (written->verb == CAKE__VERB_ADD)
+        return last != end || !knows(view, written, end) || latest_end_ms(end) >= written->talk->from_ms;
+    return cake_hlc_unix_ms(written->talk->least) <= latest_end_ms(end);
+}
+
+static bool may_be_its_end(const view_t *view)
+{
+    const cake__sight_t *sight = view->sight;
+    const act_t *last = last_end(view, sight->type, false);
+    if (last != NULL && (last->ends_ms == 0 || last->ends_ms > view->look->talk->to_ms))
+        return last->ends_ms <= sight->ends_ms && sight->ends_ms <= (last->ends_ms == 0 ? 0 : latest_end_ms(last));
+    EACH (act, view) {
+        if (act->ends_ms != 0 && act->ends_ms <= sight->ends_ms &&
+            (sight->ends_ms <= latest_end_ms(act) || sight->type == CAKE__REDIS_STRING))
+            return true;
+    }
+    return sight->ends_ms == 0;
+}
+
+/* ---- what takes a put or an increment -----------------------------------------------------------------------------*/
+
+/* SET and DEL take the elements that their node has; others may stay. */
+static bool takes(const view_t *view, const act_t *act, const act_t *written)
+{
+    bool is_whole = act->verb == CAKE__VERB_DEL || is_set(act);
+    bool is_for_place = is_whole ? written->type == CAKE__REDIS_STRING
+                                 : (act->verb == CAKE__VERB_PUT || act->verb == CAKE__VERB_REMOVE) &&
+                                       is_same_place(act, written);
+    if (act->verb == CAKE__VERB_FLUSH || (is_for_place && written->verb == CAKE__VERB_PUT))
+        return is_older(written, act);
+    return (is_whole || is_for_place) && knows(view, act, written);
+}
+
+static const act_t *taker_of(const view_t *view, const act_t *written)
+{
+    EACH (act, view) {
+        if (act != written && knows(view, view->look, act) && takes(view, act, written))
+            return act;
+    }
+    return NULL;
+}
+
+/* What is added to an element right after its key was deleted may be written as a put of the sum. */
+static bool may_be_put(const view_t *view, const act_t *addition)
+{
+    EACH (act, view) {
+        if (act->talk == addition->talk && act->number < addition->number && (is_set(act) || may_delete(view, act)))
+            return addition->type != CAKE__REDIS_STRING;
+    }
+    return false;
+}
+
+static bool may_take_addition(const view_t *view, const act_t *act, const act_t *addition)
+{
+    bool is_whole = is_set(act) || may_delete(view, act);
+    if (act->verb == CAKE__VERB_FLUSH || (is_whole && addition->type != CAKE__REDIS_STRING))
+        return !is_older(act, addition) || !knows(view, addition, act);
+    if (!is_whole && ((act->verb != CAKE__VERB_PUT && act->verb != CAKE__VERB_REMOVE) || !is_same_place(act, addition)))
+        return false;
+    return !is_earlier(act, addition) || (!is_older(act, addition) && may_be_put(view, addition));
+}
+
+static bool may_take_put(const view_t *view, const act_t *act, const act_t *put)
+{
+    if (is_older(act, put))
+        return false;
+    if (may_delete(view, act) || (act->verb == CAKE__VERB_REMOVE && is_same_place(act, put)))
+        return true;
+    return is_set(act) && (!is_set(put) || may_end_within(view, act, 1, view->look->talk->to_ms));
+}
+
+static bool may_be_gone(const view_t *view, const act_t *written)
+{
+    if (is_set(written) && may_end_within(view, written, 1, view->look->talk->to_ms))
+        return true;
+    EACH (act, view) {
+        if (act != written && (written->verb == CAKE__VERB_ADD ? may_take_addition : may_take_put)(view, act, written))
+            return true;
+    }
+    EACH (act, view) {
+        if (!is_set(written) && may_have_ended(view, written, act))
+            return true;
+    }
+    return false;
+}
+
+/* ---- what is shown ------------------------------------------------------------------------------------------------*/
+
+static uint32_t times_shown(const cake__sight_t *sight, const act_t *written)
+{
+    int64_t value = sight->values[written->name];
+    uint32_t times = 0;
+    if (written->type != sight->type)
+        return 0;
+    for (uint32_t i = 0; i < sight->item_count; i++)
+        times += sight->items[i] == written->value;
+    if (value == CAKE__REDIS_ABSENT)
+        return times;
+    return written->verb == CAKE__VERB_ADD ? (value & written->value) != 0 : value % CAKE__REDIS_ACTS == written->value;
+}
+
+/* Of its own place: another put that is shown there answers for itself. */
+static bool is_replaced(const cake__sight_t *sight, const act_t *written)
+{
+    int64_t value = sight->values[written->name];
+    return written->verb == CAKE__VERB_PUT && written->type == sight->type && value != CAKE__REDIS_ABSENT &&
+           (sight->type == CAKE__REDIS_SET || value % CAKE__REDIS_ACTS != 0);
+}
+
+static void check_shown(const view_t *view, act_t *written, char why[160])
+{
+    const cake__talk_t *talk = view->look->talk;
+    const act_t *taker = taker_of(view, written);
+    size_t at = talk->node->id - 1u;
+    if (times_shown(view->sight, written) > 1)
+        snprintf(why, 160, "shows act %u twice", (unsigned)written->number);
+    else if (taker != NULL)
+        snprintf(why, 160, "shows act %u, which act %u has taken", (unsigned)written->number, (unsigned)taker->number);
+    else if (has_ended(view, written))
+        snprintf(why, 160, "shows act %u, and its key has ended since", (unsigned)written->number);
+    else if (is_set(written) && !may_end_within(view, written, view->sight->ends_ms, view->sight->ends_ms))
+        snprintf(why, 160, "shows act %u, which was to end at another time", (unsigned)written->number);
+    if (at < CAKE_COUNT_OF(written->shown) && talk->node->starts == talk->starts &&
+        (written->shown[at].since == 0 || written->shown[at].starts != talk->starts)) {
+        written->shown[at].since = talk->ended;
+        written->shown[at].starts = talk->starts;
+    }
+}
+
+/* All that is shown is of some act. A member of a set does not tell of which. */
+static void check_rest(const view_t *view, const int64_t explained[CAKE__REDIS_NAMES], uint32_t items, char why[160])
+{
+    const cake__sight_t *sight = view->sight;
+    bool has_version = sight->type == CAKE__REDIS_STRING && sight->values[0] % CAKE__REDIS_ACTS != 0;
+    for (uint32_t i = 0; i < CAKE__REDIS_NAMES; i++) {
+        bool is_explained = explained[i] > 0 && (sight->type == CAKE__REDIS_SET || explained[i] == sight->values[i]);
+        if (sight->values[i] != CAKE__REDIS_ABSENT && !is_explained)
+            snprintf(why, 160, "shows in place %u what nobody has written, or what was taken", (unsigned)i);
+    }
+    if (items < sight->item_count)
+        snprintf(why, 160, "shows items that nobody has written");
+    if (sight->ends_ms != 0 && sight->ends_ms < view->look->talk->from_ms)
+        snprintf(why, 160, "shows what has ended %llu ms ago",
+                 (unsigned long long)(view->look->talk->from_ms - sight->ends_ms));
+    if (sight->type != CAKE__REDIS_NONE && !has_version && !may_be_its_end(view))
+        snprintf(why, 160, "shows a key that was to end at another time");
+}
+
+void cake__model_check(const cake__history_t *history, const act_t *look, const cake__sight_t *sight, char why[160])
+{
+    const view_t view = {history, look, sight, cake__may_lose_writes(look->talk->node->trial)};
+    int64_t explained[CAKE__REDIS_NAMES] = {0};
+    uint32_t items = 0;
+    why[0] = '\0';
+    EACH (act, &view) {
+        if (act->verb > CAKE__VERB_ADD || act->type > sight->type) /* hidden */
+            continue;
+        uint32_t times = times_shown(sight, act);
+        explained[act->name] += times * act->value;
+        items += times;
+        if (times > 0)
+            check_shown(&view, act, why);
+        else if (is_replaced(sight, act) && act->type == CAKE__REDIS_SET)
+            explained[act->name] = explained[act->name] > 0 || (!taker_of(&view, act) && !has_ended(&view, act));
+        else if (!is_replaced(sight, act) && knows(&view, look, act) && !may_be_gone(&view, act))
+            snprintf(why, 160, "lacks act %u", (unsigned)act->number);
+    }
+    if (why[0] == '\0')
+        check_rest(&view, explained, items, why);
+}
+
+/* A SET of its own node replaces the key at once; one of another node may arrive in parts. */
+const act_t *cake__model_stayed(const cake__history_t *history, const act_t *first, const act_t *last)
+{
+    const view_t view = {history, last, NULL, cake__may_lose_writes(last->talk->node->trial)};
+    EACH (written, &view) {
+        bool stays = written->verb <= CAKE__VERB_ADD && knows(&view, first, written);
+        EACH (act, &view) {
+            bool is_own_set = is_set(act) && act->talk->node == last->talk->node && act->fate == CAKE__IS_DONE;
+            bool may_take = written->verb == CAKE__VERB_ADD ? may_take_addition(&view, act, written)
+                                                            : act != written && may_take_put(&view, act, written);
+            stays &= (!may_take || is_own_set) && (act->ends_ms == 0 || act->ends_ms > last->talk->to_ms);
+        }
+        if (stays)
+            return written;
+    }
+    return NULL;
+}
