@@ -573,8 +573,11 @@ static void stay_away(cake__trial_t *trial)
     split(trial, bits);
     cake__scene_pass(trial, 5000);
     uint64_t others = below(trial, 2) == 0 ? trial->node_count - trial->node_count / 2 - count : 0;
-    for (uint64_t i = 0; i < others; i++)
+    for (uint64_t i = 0; i < others; i++) {
         crash(node_at(trial, first + count + i), CAKE__CRASH_DRAWN);
+        /* If one with a full disk has stayed, there is a majority that forgets them. */
+        cake__scene_of(node_at(trial, first + count + i))->was_weak = true;
+    }
     cake__world_run_for(trial->world, away_ns / 10 * 9);
     for (uint64_t i = 0; i < count; i++) {
         cake__scene_weaken(node_at(trial, first + i));
