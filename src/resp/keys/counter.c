@@ -50,9 +50,11 @@ static void put_share(const cake__counter_t *counter, const cake__share_t *share
     cake__buf_free(&value);
 }
 
+/* After all that this node has written or seen, whatever its time of day: what is older than those must not take it. */
 static cake_hlc_t now_of(const cake__counter_t *counter)
 {
-    return cake__max_u64(cake_hlc_from_parts(counter->plan->now_ms, 0), counter->below);
+    cake_hlc_t after = cake_clock_last(cake_node_clock(counter->plan->store->node)) + 1;
+    return cake__max_u64(cake__max_u64(cake_hlc_from_parts(counter->plan->now_ms, 0), after), counter->below);
 }
 
 void cake__counter_take(cake__counter_t *counter)

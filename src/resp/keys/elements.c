@@ -333,12 +333,14 @@ void cake__element_put(cake__plan_t *plan, cake__key_kind_t kind, cake_slice_t k
     take_shares(&parts, &record);
 }
 
-/* With its last element a collection loses its end: what is written next begins anew. */
+/* Also if its collection is not here: that may be on its way. With its last element a collection loses its end: what
+ * is written next begins anew. */
 void cake__element_delete(cake__plan_t *plan, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name)
 {
     cake__parts_t parts;
     cake__record_key_t record;
-    if (!cake__parts_find(plan, kind, key, &parts) || !record_of_name(&parts, name, &record))
+    if (!cake__prefix_of(kind, key, &record) || !cake__parts_open(plan, kind, key, &parts) ||
+        !record_of_name(&parts, name, &record))
         return;
     cake__plan_delete(plan, cake__record_bytes(&record));
     take_shares(&parts, &record);
@@ -355,7 +357,16 @@ bool cake__element_may_add(cake_slice_t key, cake_slice_t name)
     return cake__element_record(&record, name) == 0 && cake__element_shares(&record, prefix_len);
 }
 
-/* A share would have to begin after the wipe, whose stamp is not drawn yet. But nothing is left to add up with. */
+/* A DEL that has found nothing to wipe takes what arrives later (db.c). */
+static bool is_just_deleted(const cake__parts_t *parts, cake_slice_t key)
+{
+    cake__record_key_t room;
+    cake_slice_t document;
+    return parts->below == CAKE__PLANNED ||
+           (cake__document_of(key, &room, &document) && cake__plan_deletes(parts->plan, document));
+}
+
+/* A share would have to begin after the DEL, whose stamp is not drawn yet. But nothing is left to add up with. */
 static void put_sum(const cake__parts_t *parts, const cake__record_key_t *record, cake__element_t *element,
                     bool is_there, int64_t by)
 {
@@ -378,7 +389,7 @@ cake__added_t cake__element_add(cake__plan_t *plan, cake__key_kind_t kind, cake_
     bool is_there = add_counter(&parts, &counter, read_record(&parts, &record, &element), &element);
     cake__added_t added =
         kind == CAKE__KEY_SORTED ? CAKE__ADDED : cake__number_add(is_there ? &element.value : NULL, by, sum);
-    if (added == CAKE__ADDED && parts.below == CAKE__PLANNED)
+    if (added == CAKE__ADDED && !counter.has_value && is_just_deleted(&parts, key))
         put_sum(&parts, &record, &element, is_there, by);
     else if (added == CAKE__ADDED && !cake__counter_add(&counter, by))
         added = CAKE__ADDED_TOO_MUCH;

@@ -128,6 +128,12 @@ bool cake__plan_get(cake__plan_t *plan, cake_slice_t key, cake__found_t *out)
     return true;
 }
 
+bool cake__plan_deletes(const cake__plan_t *plan, cake_slice_t key)
+{
+    const cake__planned_t *planned = plan->count == 0 ? NULL : cake__map_get(&plan->by_key, key);
+    return planned != NULL && planned->is_delete;
+}
+
 /* Most steps scan nothing, and so never put their edits in order. */
 cake__planned_t *cake__planned_after(cake__plan_t *plan, cake_slice_t prefix, cake_slice_t after)
 {

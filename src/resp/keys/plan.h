@@ -77,6 +77,7 @@ void cake__plan_refuse(cake__plan_t *plan, const char *problem);
 bool cake__plan_pause(cake__plan_t *plan); /* false: the command has to go on */
 
 bool cake__plan_get(cake__plan_t *plan, cake_slice_t key, cake__found_t *out);
+bool cake__plan_deletes(const cake__plan_t *plan, cake_slice_t key);
 
 typedef struct cake__range {
     cake_slice_t prefix;
