@@ -91,8 +91,10 @@ static bool is_explained(const cake__redis_act_t *act, const cake__answer_t *err
         return trial->replaced != NULL || (plan->kinds & CAKE_SIM_DUPLICATE_ID) != 0;
     if (is_error(error, "UNCERTAIN"))
         return has_level || has_gone(act->talk);
-    if (is_error(error, "ERR"))
-        return plan->has_versions && ends_with(error->text, cake_strerror(CAKE_EVERSION));
+    if (ends_with(error->text, cake_strerror(CAKE_ENOTFOUND))) /* a clock that was put back shows what has ended */
+        return trial->result->jumps > 0;
+    if (is_error(error, "ERR")) /* of a new node the version is not known at once */
+        return (plan->has_versions || trial->result->joins > 0) && ends_with(error->text, cake_strerror(CAKE_EVERSION));
     return is_error(error, "LOADING") || (has_level && is_error(error, "NOREPLICAS"));
 }
 
@@ -304,7 +306,8 @@ static bool read_transaction(cake__redis_act_t *const *acts, cake_slice_t *bytes
         commands += acts[i]->verb == CAKE__VERB_LOOK ? CAKE__LOOK_PARTS : 1;
     for (int64_t i = 0; i < commands + 2 && cake__answer_next(bytes, &answer); i++) {
         error = error.kind == 0 && answer.kind == '-' ? answer : error;
-        if (i <= commands && answer.kind != '-' && !cake__slice_equal(answer.text, cake__slice_str(i == 0 ? "OK" : "QUEUED")))
+        if (i <= commands && answer.kind != '-' &&
+            !cake__slice_equal(answer.text, cake__slice_str(i == 0 ? "OK" : "QUEUED")))
             object(acts[0], "answers within MULTI ", answer.text);
     }
     if (answer.kind == '*' && answer.number == commands && error.kind == 0)

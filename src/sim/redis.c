@@ -10,7 +10,7 @@
 #define MEAN_MS    200u
 #define BUSY_FOR   40u /* acts */
 #define TALK_MAX   32u /* acts */
-#define FINAL_ACTS (2 * CAKE__TRIAL_NODES_MAX * CAKE__REDIS_KEYS)
+#define FINAL_ACTS (3 * CAKE__TRIAL_NODES_MAX * CAKE__REDIS_KEYS)
 #define LONG_MS    7200000u /* longer than any run, unless a day passes at once */
 #define FINAL_NS   (60 * CAKE__SECOND_NS)
 #define DEADLINES  (1u << CAKE__VERB_LOOK) /* among the allowed verbs: SET may have one */
@@ -34,11 +34,10 @@ bool cake__is_of_redis(cake_slice_t keyspace)
 static void add_look(cake__talk_t *talk, const char *key)
 {
     static const char *const parts[CAKE__LOOK_PARTS][2] = {
-        {"TYPE", ""},      {"PEXPIRETIME", ""},  {"GET", ""},
-        {"HGETALL", ""},   {"SMEMBERS", ""},     {"ZSCAN", " 0"},
-        {"LRANGE", " 0 -1"}, {"HLEN", ""},       {"SCARD", ""},
-        {"ZCARD", ""},     {"LLEN", ""},         {"ZRANGE", " 0 -1 WITHSCORES"},
-        {"KEYS", "*"},     {"DBSIZE", ""}};
+        {"TYPE", ""},     {"PEXPIRETIME", ""}, {"GET", ""},         {"HGETALL", ""},
+        {"SMEMBERS", ""}, {"ZSCAN", " 0"},     {"LRANGE", " 0 -1"}, {"HLEN", ""},
+        {"SCARD", ""},    {"ZCARD", ""},       {"LLEN", ""},        {"ZRANGE", " 0 -1 WITHSCORES"},
+        {"KEYS", "*"},    {"DBSIZE", ""}};
     for (size_t i = 0; i < CAKE__LOOK_PARTS; i++)
         cake__talk_add(talk, "%s %s%s", parts[i][0], i < CAKE__LOOK_KEYS ? key : "", parts[i][1]);
 }
@@ -137,8 +136,9 @@ static uint64_t draw_end(const cake__trial_node_t *node)
 
 static cake__verb_t draw_verb(cake__trial_t *trial, cake__redis_type_t type)
 {
-    static const uint8_t verbs[] = {CAKE__VERB_PUT, CAKE__VERB_PUT,    CAKE__VERB_ADD,    CAKE__VERB_ADD, CAKE__VERB_ADD,
-                                    CAKE__VERB_DEL, CAKE__VERB_REMOVE, CAKE__VERB_EXPIRE, CAKE__VERB_LOOK};
+    static const uint8_t verbs[] = {CAKE__VERB_PUT,    CAKE__VERB_PUT,    CAKE__VERB_ADD,
+                                    CAKE__VERB_ADD,    CAKE__VERB_ADD,    CAKE__VERB_DEL,
+                                    CAKE__VERB_REMOVE, CAKE__VERB_EXPIRE, CAKE__VERB_LOOK};
     cake__verb_t verb = (cake__verb_t)verbs[below(trial, sizeof verbs)];
     bool has_numbers = type != CAKE__REDIS_SET && type != CAKE__REDIS_LIST;
     if (verb == CAKE__VERB_ADD && !has_numbers)

@@ -13,7 +13,8 @@ typedef struct {
     bool is_lenient;
 } view_t;
 
-#define EACH(act, view)                                                                                                \
+/* The acts that may have been done when it looked. */
+#define FOR_EACH_ACT(act, view)                                                                                        \
     for (act_t *const *act##_at = (view)->history->acts, *act;                                                         \
          act##_at < (view)->history->acts + (view)->history->count && (act = *act##_at) != NULL; act##_at++)           \
         if (may_count(view, act))
@@ -79,7 +80,8 @@ static bool may_extend(const act_t *act, const act_t *set)
 
 static bool is_extended_after(const view_t *view, const act_t *set, const act_t *since)
 {
-    EACH (act, view) {
+    FOR_EACH_ACT(act, view)
+    {
         if (may_extend(act, set) && act->type == CAKE__REDIS_STRING && knows(view, view->look, act) &&
             (since == set || is_older(since, act)))
             return true;
@@ -90,7 +92,8 @@ static bool is_extended_after(const view_t *view, const act_t *set, const act_t 
 /* Whether its deadline may be one of these. */
 static bool may_end_within(const view_t *view, const act_t *set, uint64_t from_ms, uint64_t to_ms)
 {
-    EACH (act, view) {
+    FOR_EACH_ACT(act, view)
+    {
         if ((act == set || may_extend(act, set)) && from_ms <= act->ends_ms && act->ends_ms <= to_ms &&
             !is_extended_after(view, set, act))
             return true;
@@ -113,7 +116,8 @@ static bool is_last_end(const view_t *view, const act_t *end, cake__redis_type_t
     if (end->verb != CAKE__VERB_EXPIRE || end->type != type || !knows(view, view->look, end) ||
         (type == CAKE__REDIS_STRING && end->value < CAKE__REDIS_ACTS))
         return false;
-    EACH (act, view) {
+    FOR_EACH_ACT(act, view)
+    {
         bool is_harmless = act->type == CAKE__REDIS_STRING ? act->verb == CAKE__VERB_ADD && but_increments
                                                            : act->verb <= CAKE__VERB_ADD;
         if (act != end && !is_harmless && !is_older(act, end))
@@ -125,8 +129,8 @@ static bool is_last_end(const view_t *view, const act_t *end, cake__redis_type_t
 static const act_t *last_end(const view_t *view, cake__redis_type_t type, bool but_increments)
 {
     const act_t *last = NULL;
-    EACH (act, view)
-        last = act->verb == CAKE__VERB_EXPIRE ? act : last;
+    FOR_EACH_ACT(act, view)
+    last = act->verb == CAKE__VERB_EXPIRE ? act : last;
     return last != NULL && is_last_end(view, last, type, but_increments) ? last : NULL;
 }
 
@@ -159,7 +163,8 @@ static bool may_be_its_end(const view_t *view)
     const act_t *last = last_end(view, sight->type, false);
     if (last != NULL && (last->ends_ms == 0 || last->ends_ms > view->look->talk->to_ms))
         return last->ends_ms <= sight->ends_ms && sight->ends_ms <= (last->ends_ms == 0 ? 0 : latest_end_ms(last));
-    EACH (act, view) {
+    FOR_EACH_ACT(act, view)
+    {
         if (act->ends_ms != 0 && act->ends_ms <= sight->ends_ms &&
             (sight->ends_ms <= latest_end_ms(act) || sight->type == CAKE__REDIS_STRING))
             return true;
@@ -173,9 +178,9 @@ static bool may_be_its_end(const view_t *view)
 static bool takes(const view_t *view, const act_t *act, const act_t *written)
 {
     bool is_whole = act->verb == CAKE__VERB_DEL || is_set(act);
-    bool is_for_place = is_whole ? written->type == CAKE__REDIS_STRING
-                                 : (act->verb == CAKE__VERB_PUT || act->verb == CAKE__VERB_REMOVE) &&
-                                       is_same_place(act, written);
+    bool is_for_place =
+        is_whole ? written->type == CAKE__REDIS_STRING
+                 : (act->verb == CAKE__VERB_PUT || act->verb == CAKE__VERB_REMOVE) && is_same_place(act, written);
     if (act->verb == CAKE__VERB_FLUSH || (is_for_place && written->verb == CAKE__VERB_PUT))
         return is_older(written, act);
     return (is_whole || is_for_place) && knows(view, act, written);
@@ -183,7 +188,8 @@ static bool takes(const view_t *view, const act_t *act, const act_t *written)
 
 static const act_t *taker_of(const view_t *view, const act_t *written)
 {
-    EACH (act, view) {
+    FOR_EACH_ACT(act, view)
+    {
         if (act != written && knows(view, view->look, act) && takes(view, act, written))
             return act;
     }
@@ -193,7 +199,8 @@ static const act_t *taker_of(const view_t *view, const act_t *written)
 /* What is added to an element right after its key was deleted may be written as a put of the sum. */
 static bool may_be_put(const view_t *view, const act_t *addition)
 {
-    EACH (act, view) {
+    FOR_EACH_ACT(act, view)
+    {
         if (act->talk == addition->talk && act->number < addition->number && (is_set(act) || may_delete(view, act)))
             return addition->type != CAKE__REDIS_STRING;
     }
@@ -223,11 +230,13 @@ static bool may_be_gone(const view_t *view, const act_t *written)
 {
     if (is_set(written) && may_end_within(view, written, 1, view->look->talk->to_ms))
         return true;
-    EACH (act, view) {
+    FOR_EACH_ACT(act, view)
+    {
         if (act != written && (written->verb == CAKE__VERB_ADD ? may_take_addition : may_take_put)(view, act, written))
             return true;
     }
-    EACH (act, view) {
+    FOR_EACH_ACT(act, view)
+    {
         if (!is_set(written) && may_have_ended(view, written, act))
             return true;
     }
@@ -302,7 +311,8 @@ void cake__model_check(const cake__history_t *history, const act_t *look, const 
     int64_t explained[CAKE__REDIS_NAMES] = {0};
     uint32_t items = 0;
     why[0] = '\0';
-    EACH (act, &view) {
+    FOR_EACH_ACT(act, &view)
+    {
         if (act->verb > CAKE__VERB_ADD || act->type > sight->type) /* hidden */
             continue;
         uint32_t times = times_shown(sight, act);
@@ -323,9 +333,11 @@ void cake__model_check(const cake__history_t *history, const act_t *look, const 
 const act_t *cake__model_stayed(const cake__history_t *history, const act_t *first, const act_t *last)
 {
     const view_t view = {history, last, NULL, cake__may_lose_writes(last->talk->node->trial)};
-    EACH (written, &view) {
+    FOR_EACH_ACT(written, &view)
+    {
         bool stays = written->verb <= CAKE__VERB_ADD && knows(&view, first, written);
-        EACH (act, &view) {
+        FOR_EACH_ACT(act, &view)
+        {
             bool is_own_set = is_set(act) && act->talk->node == last->talk->node && act->fate == CAKE__IS_DONE;
             bool may_take = written->verb == CAKE__VERB_ADD ? may_take_addition(&view, act, written)
                                                             : act != written && may_take_put(&view, act, written);

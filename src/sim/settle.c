@@ -184,6 +184,7 @@ void cake__settle(cake__trial_t *trial)
     cake__note(trial, "the tombstones are gone");
     cake__check_final(trial);
     cake__check_purged(trial);
+    cake__check_redis(trial);
     if (!has_last_round(trial))
         return;
     cake__check_told(trial);

@@ -422,7 +422,7 @@ void cake__check_final(cake__trial_t *trial);
 void cake__check_strict(cake__trial_t *trial);
 void cake__check_purged(cake__trial_t *trial);
 bool cake__are_tombstones_gone(cake__trial_t *trial, char *why, size_t size);
-bool cake__has_lost_disks(const cake__trial_t *trial); /* or what counts as one */
+bool cake__has_lost_disks(const cake__trial_t *trial);  /* or what counts as one */
 bool cake__may_lose_writes(const cake__trial_t *trial); /* or a repair may have written some anew */
 /* check_state.c: what nodes say of themselves. */
 typedef struct cake__counted {
