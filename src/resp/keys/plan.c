@@ -103,7 +103,7 @@ cake__found_t cake__found_stored(const cake_doc_t *doc)
     return (cake__found_t){.key = cake_doc_key(doc),
                            .value = cake_doc_value(doc),
                            .expires_ms = cake_doc_expires(doc),
-                           .hlc = cake_doc_timestamp(doc),
+                           .hlc = cake__doc_written(doc),
                            .dot = cake_doc_dot(doc),
                            .lineage = cake__doc_next_lineage(doc, 0)};
 }
