@@ -3,9 +3,9 @@
  *   redis.c          what they ask, and when            redis_talk.c     their connections, from a host of their own
  *   check_redis.c    reads the answers                  redis_model.c    which acts allow what a node shows
  *
- * Each value tells which act has written it, and which increments it has. No answer tells a timestamp, so a talk has the
- * first and the last that its acts may have. The model objects only if no order of the acts gives what is shown, those
- * of unknown outcome done or not. */
+ * Each value tells which act has written it, and which increments it has. No answer tells a timestamp, so a talk has
+ * the first and the last that its acts may have. The model objects only if no order of the acts gives what is shown,
+ * those of unknown outcome done or not. */
 #ifndef CAKE_SIM_REDIS_H
 #define CAKE_SIM_REDIS_H
 

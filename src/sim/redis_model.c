@@ -130,7 +130,10 @@ static const act_t *last_end(const view_t *view, cake__redis_type_t type, bool b
 {
     const act_t *last = NULL;
     FOR_EACH_ACT(act, view)
-    last = act->verb == CAKE__VERB_EXPIRE ? act : last;
+    {
+        if (act->verb == CAKE__VERB_EXPIRE)
+            last = act;
+    }
     return last != NULL && is_last_end(view, last, type, but_increments) ? last : NULL;
 }
 
@@ -140,6 +143,19 @@ static bool has_ended(const view_t *view, const act_t *written)
     return end != NULL && end->ends_ms != 0 && latest_end_ms(end) < view->look->talk->from_ms &&
            cake_hlc_unix_ms(written->talk->most) < end->ends_ms &&
            (written->type != CAKE__REDIS_STRING || knows(view, end, written));
+}
+
+/* Whether the end of a collection was taken before it came, by a node that had it. */
+static bool is_called_off(const view_t *view, const act_t *end)
+{
+    FOR_EACH_ACT(act, view)
+    {
+        bool takes_it = act->verb == CAKE__VERB_FLUSH || (act->verb == CAKE__VERB_DEL && knows(view, act, end));
+        if (takes_it && end->type != CAKE__REDIS_STRING && is_older(end, act) && knows(view, view->look, act) &&
+            cake_hlc_unix_ms(act->talk->most) < end->ends_ms)
+            return true;
+    }
+    return false;
 }
 
 /* A node keeps what it adds as one sum. So an end takes also what it adds later, until it knows of that. */
@@ -166,7 +182,7 @@ static bool may_be_its_end(const view_t *view)
     FOR_EACH_ACT(act, view)
     {
         if (act->ends_ms != 0 && act->ends_ms <= sight->ends_ms &&
-            (sight->ends_ms <= latest_end_ms(act) || sight->type == CAKE__REDIS_STRING))
+            (sight->type == CAKE__REDIS_STRING || (sight->ends_ms <= latest_end_ms(act) && !is_called_off(view, act))))
             return true;
     }
     return sight->ends_ms == 0;
