@@ -138,6 +138,10 @@ static void confirm(cake__resp_call_t *call, const char *what, const cake_slice_
 static void run_subscribe(cake__resp_call_t *call)
 {
     cake__interest_kind_t kind = kind_of(call, "subscribe");
+    if (call->client->interests.counts[kind] + call->count - 1 > CAKE__INTERESTS_MAX) {
+        cake__reply_error(&call->reply, "ERR a connection may have %u subscriptions", CAKE__INTERESTS_MAX);
+        return;
+    }
     for (size_t i = 1; i < call->count; i++)
         if (!cake__slice_equal(call->words[i], cake__slice_str(CAKE__INVALIDATIONS)) &&
             !cake__may_use_channel(call, CAKE_MAY_READ, call->words[i], kind == CAKE__PATTERN))

@@ -73,7 +73,7 @@ cake__interest_t *cake__interest_add(cake__resp_client_t *client, cake__interest
 {
     cake__resp_server_t *server = client->server;
     cake__interest_t *interest = cake__interest_find(client, kind, name, db);
-    if (interest != NULL || client->interests.counts[kind] >= CAKE__INTERESTS_MAX)
+    if (interest != NULL || (kind != CAKE__CACHED && client->interests.counts[kind] >= CAKE__INTERESTS_MAX))
         return interest;
     cake__topic_t *topic = cake__topic_find(&server->interests, kind, name);
     if (topic == NULL && (topic = make_topic(server, kind, name)) == NULL)

@@ -11,7 +11,7 @@
 #include "base/list.h"
 #include "base/map.h"
 
-#define CAKE__INTERESTS_MAX (1u << 20) /* of one client and kind */
+#define CAKE__INTERESTS_MAX 65536u /* of one client and kind; cached keys have a limit for all together */
 
 typedef enum cake__interest_kind {
     CAKE__CHANNEL,

@@ -201,6 +201,10 @@ static void run_watch(cake__resp_call_t *call)
         client->multi.is_refused = true;
         return;
     }
+    if (client->interests.counts[CAKE__WATCHED] + call->count - 1 > CAKE__INTERESTS_MAX) {
+        cake__reply_error(&call->reply, "ERR a connection may watch %u keys", CAKE__INTERESTS_MAX);
+        return;
+    }
     for (size_t i = 1; i < call->count && call->plan->err == 0; i++) {
         if (cake__interest_find(client, CAKE__WATCHED, call->words[i], client->db) != NULL)
             continue;

@@ -190,6 +190,14 @@ static void what_is_announced_takes_no_memory_and_has_limits(void **state)
     }
 }
 
+static void a_connection_has_a_limit_for_subscriptions(void **state)
+{
+    client_t *client = scene_client(scene_open(state, 1), 1);
+    say(client, "*65538\r\n$9\r\nSUBSCRIBE\r\n");
+    say_often(client, "$1\r\nc\r\n", 65537);
+    assert_heard(client, "-ERR a connection may have 65536 subscriptions\r\n");
+}
+
 static void a_long_answer_is_not_taken_for_messages_that_are_not_read(void **state)
 {
     client_t *client = scene_client(scene_open(state, 1), 1);
@@ -295,6 +303,7 @@ int main(void)
         ON_BOTH(those_that_wait_are_served_in_order),
         IN_MEMORY(who_does_not_read_waits_and_subscribers_are_cut),
         ON_BOTH(what_is_announced_takes_no_memory_and_has_limits),
+        IN_MEMORY(a_connection_has_a_limit_for_subscriptions),
         IN_MEMORY(a_long_answer_is_not_taken_for_messages_that_are_not_read),
         ON_BOTH(who_has_said_all_gets_all_answers),
         IN_MEMORY(one_client_too_many_is_told_so),
