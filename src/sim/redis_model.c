@@ -38,17 +38,21 @@ static bool is_earlier(const act_t *one, const act_t *other)
                                     : one->talk->ended != 0 && one->talk->ended < other->talk->asked;
 }
 
-/* Whether the node of `by` had the act for sure, or what has taken it: it has made it, or shown it. */
+/* Whether the node of `by` had all that the act has written for sure, or what has taken that. */
+static bool has_whole(const view_t *view, const act_t *by, const act_t *act)
+{
+    return !view->is_lenient && act->fate == CAKE__IS_DONE &&
+           (by->talk->is_final || (by->talk->node == act->talk->node && is_earlier(act, by)));
+}
+
+/* Or has shown its value. A node that catches up may lack the other records. */
 static bool knows(const view_t *view, const act_t *by, const act_t *act)
 {
     const cake__talk_t *talk = by->talk;
     size_t at = talk->node->id - 1u;
-    if (view->is_lenient)
-        return false;
-    if (act->fate == CAKE__IS_DONE && (talk->is_final || (talk->node == act->talk->node && is_earlier(act, by))))
-        return true;
-    return at < CAKE_COUNT_OF(act->shown) && act->shown[at].since != 0 && act->shown[at].since < talk->asked &&
-           act->shown[at].starts == talk->starts && talk->node->starts == talk->starts;
+    return has_whole(view, by, act) || (!view->is_lenient && at < CAKE_COUNT_OF(act->shown) &&
+                                        act->shown[at].since != 0 && act->shown[at].since < talk->asked &&
+                                        act->shown[at].starts == talk->starts && talk->node->starts == talk->starts);
 }
 
 static bool is_set(const act_t *act)
@@ -206,7 +210,8 @@ static const act_t *taker_of(const view_t *view, const act_t *written)
 {
     FOR_EACH_ACT(act, view)
     {
-        if (act != written && knows(view, view->look, act) && takes(view, act, written))
+        bool is_its_record = written->verb == CAKE__VERB_PUT && is_same_place(act, written);
+        if (act != written && (is_its_record ? knows : has_whole)(view, view->look, act) && takes(view, act, written))
             return act;
     }
     return NULL;
