@@ -155,6 +155,6 @@ static void run_config(cake__resp_call_t *call)
 }
 
 const cake__command_t cake__settings_commands[] = {
-    {"config", run_config, -2, CAKE__COMMAND_STATE | CAKE__COMMAND_SECRET, 0, 0, 0},
+    {"config", run_config, -2, CAKE__COMMAND_STATE, 0, 0, 0},
     {NULL},
 };

@@ -30,7 +30,9 @@ void cake__statistics_reset(cake__resp_server_t *server)
 
 static cake_slice_t shown_word(const cake__resp_call_t *call, const cake__listed_t *listed, size_t at)
 {
-    bool is_secret = at > 0 && (listed->flags & CAKE__COMMAND_SECRET) != 0;
+    bool is_secret =
+        at > 0 && ((listed->flags & CAKE__COMMAND_SECRET) != 0 || cake__word_is(call->words[at - 1], "requirepass") ||
+                   cake__word_is(call->words[at - 1], "masterauth"));
     return is_secret ? cake__slice_str("(redacted)") : call->words[at];
 }
 

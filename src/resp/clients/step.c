@@ -321,7 +321,7 @@ static void take_clients(cake__resp_server_t *server)
         cake__multi_finish(client);
         if (client->has_had_turn) {
             cake__list_remove(link);
-            release(server, client, NULL);
+            release(server, client, &server->ready);
         } else {
             mark(client);
         }

@@ -57,7 +57,8 @@ static void invalidate_topic(cake__topic_t *topic, const cake__resp_client_t *au
     for (size_t left = topic->count; left > 0; left--) {
         cake__interest_t *interest = cake__interest_of_topic(topic->interests.next);
         cake__resp_client_t *client = interest->client;
-        cake__resp_client_t *to = client == author && client->tracking.skips_own ? NULL : begin_message(client);
+        bool is_own = author != NULL && client == author && author->tracking.skips_own;
+        cake__resp_client_t *to = is_own ? NULL : begin_message(client);
         if (to != NULL) {
             const cake__reply_t push = cake__reply_to(to);
             cake__reply_array(&push, 1);
@@ -65,7 +66,7 @@ static void invalidate_topic(cake__topic_t *topic, const cake__resp_client_t *au
             cake__client_pushed(to);
         }
         /* It may have read the key again after its own write, in the same step. */
-        if (client == author && client->tracking.skips_own) {
+        if (is_own) {
             cake__list_remove(&interest->of_topic);
             cake__list_push_back(&topic->interests, &interest->of_topic);
         } else {

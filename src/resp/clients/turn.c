@@ -45,10 +45,6 @@ static void refuse_unknown(cake__resp_call_t *call)
 static bool may_run(cake__resp_call_t *call, const cake__listed_t *listed, unsigned db)
 {
     cake__resp_client_t *client = call->client;
-    if (listed == NULL) {
-        refuse_unknown(call);
-        return false;
-    }
     const cake__command_t *command = listed->command;
     if (!cake__words_fit(command->words, call->count)) {
         cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s' command", command->name);
@@ -80,7 +76,9 @@ unsigned cake__db_of(const cake__listed_t *listed, unsigned selected)
 bool cake__command_check(cake__resp_call_t *call, const cake__command_t *command)
 {
     cake__commands_t *table = &call->client->server->table;
-    return may_run(call, command == NULL ? NULL : cake__listed_find(table, call->words[0]), call->client->db);
+    if (command == NULL)
+        refuse_unknown(call);
+    return command != NULL && may_run(call, cake__listed_find(table, call->words[0]), call->client->db);
 }
 
 bool cake__command_admit(cake__resp_call_t *call, const cake__command_t *command)
@@ -252,7 +250,9 @@ static outcome_t run_command(cake__resp_client_t *client)
     size_t answer = client->out.len;
     client->last_command = listed == NULL ? NULL : listed->command->name;
     client->last_subcommand = NULL;
-    if (!may_run(&call, listed, client->is_in_multi ? client->multi.selected : client->db)) {
+    if (listed == NULL)
+        refuse_unknown(&call);
+    if (listed == NULL || !may_run(&call, listed, client->is_in_multi ? client->multi.selected : client->db)) {
         client->multi.is_refused = true;
         if (listed != NULL && is_exec(listed) && client->is_in_multi)
             cake__multi_end(client); /* for its client the transaction is over */
