@@ -153,7 +153,7 @@ static void run_bitop(cake__resp_call_t *call)
     static const char *const names[] = {"and", "or", "xor", "not", NULL};
     int operation = cake__word_among(call->words[1], names);
     cake__string_t string;
-    size_t len = 0;
+    size_t len = 0, held = call->plan->read_count;
     if ((operation < 0 && !cake__syntax_error(call)) ||
         (operation == NOT && call->count != 4 &&
          !cake__answer_error(call, "ERR BITOP NOT must be called with a single source key.")))
@@ -162,6 +162,7 @@ static void run_bitop(cake__resp_call_t *call)
         if (!cake__read_string(call, call->words[i], &string))
             return;
         len = (size_t)cake__max_u64(len, string.text.len);
+        cake__let_go(call->plan, held);
         if (len > COMBINED_MAX / (call->count - 3) &&
             !cake__answer_error(call, "ERR BITOP combines 256 MiB, and no more"))
             return;
@@ -172,6 +173,7 @@ static void run_bitop(cake__resp_call_t *call)
     for (size_t i = 3; i < call->count; i++) {
         cake__string_get(call->plan, call->words[i], &string);
         combine(i == 3 && operation != NOT ? OR : (operation_t)operation, text, len, string.text);
+        cake__let_go(call->plan, held);
     }
     if (len > 0)
         cake__write_string(call, call->words[2], cake__slice(text, len), 0, "set");

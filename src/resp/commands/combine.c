@@ -126,15 +126,16 @@ static bool on_member(void *arg, const cake__element_t *member)
     terms_t *terms = arg;
     cake__listing_t *listing = &terms->listing;
     cake__entry_t entry = {.name = member->name, .score = score_in(&terms->sources[listing->source], member)};
-    for (size_t i = 0; i < terms->count && terms->how != UNION; i++) {
+    for (size_t i = 0, held = listing->plan->read_count; i < terms->count && terms->how != UNION; i++) {
         cake__element_t other;
         if (i == listing->source)
             continue;
         bool is_there = cake__element_get(listing->plan, terms->sources[i].kind, terms->keys[i], entry.name, &other);
-        if (is_there != (terms->how == INTER))
-            return true;
         if (is_there)
             entry.score = together(terms->aggregate, entry.score, score_in(&terms->sources[i], &other));
+        cake__let_go(listing->plan, held);
+        if (is_there != (terms->how == INTER))
+            return true;
     }
     if (!terms->is_counted)
         return cake__listing_add(listing, &entry);

@@ -16,6 +16,15 @@ static bool find(cake__resp_call_t *call, cake_slice_t name, cake__element_t *ou
     return cake__element_get(call->plan, cake__kind_of_command(call), call->words[1], name, out);
 }
 
+static bool has(cake__resp_call_t *call, cake_slice_t name)
+{
+    cake__element_t element;
+    size_t held = call->plan->read_count;
+    bool is_there = find(call, name, &element);
+    cake__let_go(call->plan, held);
+    return is_there;
+}
+
 /* ---- of any kind --------------------------------------------------------------------------------------------------*/
 
 static void run_size(cake__resp_call_t *call)
@@ -50,19 +59,20 @@ static void run_get_many(cake__resp_call_t *call)
     if (!fits(call))
         return;
     cake__reply_array(&call->reply, call->count - 2);
-    for (size_t i = 2; i < call->count; i++)
+    for (size_t i = 2, held = call->plan->read_count; i < call->count; i++) {
         reply_element(call, call->words[i]);
+        cake__let_go(call->plan, held);
+    }
 }
 
 static void run_remove(cake__resp_call_t *call)
 {
     cake__key_kind_t kind = cake__kind_of_command(call);
-    cake__element_t element;
     int64_t removed = 0;
     if (!fits(call))
         return;
     for (size_t i = 2; i < call->count; i++) {
-        removed += find(call, call->words[i], &element);
+        removed += has(call, call->words[i]);
         cake__element_delete(call->plan, kind, call->words[1], call->words[i]);
     }
     const cake__command_name_t name = cake__command_name(call);
@@ -113,11 +123,10 @@ static void run_smove(cake__resp_call_t *call)
 
 static int64_t set_fields(cake__resp_call_t *call)
 {
-    cake__element_t element;
     int64_t added = 0;
     cake__notify_new(call, call->words[1]);
     for (size_t i = 2; i < call->count; i += 2) {
-        added += !find(call, call->words[i], &element);
+        added += !has(call, call->words[i]);
         cake__element_put(call->plan, CAKE__KEY_HASH, call->words[1], call->words[i], call->words[i + 1], 0);
     }
     cake__notify_change(call, CAKE__KEY_HASH, "hset", call->words[1]);
@@ -137,16 +146,14 @@ static void run_hset(cake__resp_call_t *call)
 
 static void run_hsetnx(cake__resp_call_t *call)
 {
-    cake__element_t element;
     if (fits(call))
-        cake__reply_integer(&call->reply, find(call, call->words[2], &element) ? 0 : set_fields(call));
+        cake__reply_integer(&call->reply, has(call, call->words[2]) ? 0 : set_fields(call));
 }
 
 static void run_hexists(cake__resp_call_t *call)
 {
-    cake__element_t element;
     if (fits(call))
-        cake__reply_integer(&call->reply, find(call, call->words[2], &element));
+        cake__reply_integer(&call->reply, has(call, call->words[2]));
 }
 
 static void run_hstrlen(cake__resp_call_t *call)

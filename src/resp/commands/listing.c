@@ -95,12 +95,15 @@ bool cake__listing_add_member(cake__listing_t *listing, cake__key_kind_t kind, c
 {
     cake__entry_t entry = {.name = member->name, .score = kind == CAKE__KEY_SORTED ? cake__score_of(member->score) : 0};
     cake__element_t element;
+    size_t held = listing->plan->read_count;
     if (kind == CAKE__KEY_HASH || kind == CAKE__KEY_LIST) {
         if (!cake__element_get(listing->plan, kind, key, member->name, &element)) /* it has gone just now */
             return listing->plan->err == 0;
         entry.value = element.value;
     }
-    return cake__listing_add(listing, &entry);
+    bool is_added = cake__listing_add(listing, &entry);
+    cake__let_go(listing->plan, held);
+    return is_added;
 }
 
 void cake__listing_add_span(cake__listing_t *listing, cake__key_kind_t kind, cake_slice_t key, cake__span_t span)

@@ -151,8 +151,10 @@ static void search_items(cake__resp_call_t *call, search_t search, cake__listing
     const cake__order_t *order = order_of(call, call->words[1]);
     cake__order_walk_t walk = cake__order_from(order, 0, search.from_end);
     cake__element_t item;
+    size_t held = call->plan->read_count;
     cake__listing_init(out, call->plan);
     for (size_t i = 0; i < order->count && (search.looked == 0 || i < search.looked); i++) {
+        cake__let_go(call->plan, held);
         if (!cake__element_get(call->plan, CAKE__KEY_LIST, call->words[1], cake__order_next(&walk)->name, &item) ||
             !cake__slice_equal(item.value, search.value))
             continue;

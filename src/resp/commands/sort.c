@@ -54,6 +54,7 @@ static void look_up(cake__listing_t *to, cake_slice_t pattern, cake_slice_t name
     cake__string_t string;
     cake__element_t field;
     cake__buf_t key;
+    size_t held = to->plan->read_count;
     cake__buf_init(&key, to->plan->alloc);
     if (star != NULL) {
         const char *end = text + pattern.len, *arrow = memmem(star, (size_t)(end - star) - 1, "->", 2);
@@ -73,6 +74,7 @@ static void look_up(cake__listing_t *to, cake_slice_t pattern, cake_slice_t name
         entry = (cake__entry_t){.name = name};
     }
     (void)cake__listing_add(to, &entry);
+    cake__let_go(to->plan, held);
     cake__buf_free(&key);
 }
 

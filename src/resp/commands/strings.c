@@ -18,8 +18,10 @@ static void run_mget(cake__resp_call_t *call)
     cake__reply_array(&call->reply, call->count - 1);
     for (size_t i = 1; i < call->count; i++) {
         cake__string_t string;
+        size_t held = call->plan->read_count;
         cake__string_get(call->plan, call->words[i], &string);
         reply_string(call, &string);
+        cake__let_go(call->plan, held);
     }
 }
 

@@ -4,6 +4,12 @@
 
 #define WEIGHED_MAX 256u /* records of a collection */
 
+void cake__let_go(cake__plan_t *plan, size_t read_count)
+{
+    while (plan->read_count > read_count)
+        cake_doc_free(plan->read[--plan->read_count]);
+}
+
 /* ---- strings ------------------------------------------------------------------------------------------------------*/
 
 /* Every command on a key of any kind comes here first. */
@@ -113,7 +119,9 @@ static cake__key_kind_t collection_kind(cake__plan_t *plan, cake_slice_t key)
 static bool is_string(cake__plan_t *plan, cake_slice_t key)
 {
     cake__string_t string;
+    size_t held = plan->read_count;
     cake__string_get(plan, key, &string);
+    cake__let_go(plan, held);
     return string.is_there;
 }
 
@@ -150,7 +158,9 @@ bool cake__key_expires(cake__plan_t *plan, cake_slice_t key, uint64_t *expires_m
 {
     cake__string_t string;
     cake__parts_t parts;
+    size_t held = plan->read_count;
     cake__string_get(plan, key, &string);
+    cake__let_go(plan, held);
     *expires_ms = string.expires_ms;
     if (string.is_there)
         return true;
@@ -220,8 +230,10 @@ static bool on_record(void *arg, const cake__found_t *found)
     bool may_have_moved = walk->since != 0 && found->hlc >= walk->since;
     if (owner.role == CAKE__ROLE_WIPE && !may_have_moved)
         return true;
+    size_t held = walk->plan->read_count;
     cake__string_get(walk->plan, owner.key, &string);
     cake__key_kind_t kind = string.is_there ? CAKE__KEY_STRING : collection_kind(walk->plan, owner.key);
+    cake__let_go(walk->plan, held);
     bool is_here = owner.role == CAKE__ROLE_PART && kind == owner.kind && !string.has_document;
     bool is_told = is_here || (may_have_moved && kind != CAKE__KEY_NONE);
     if (is_told || walk->since == 0 || owner.kind != CAKE__KEY_STRING) { /* else a later share may tell of a SET */

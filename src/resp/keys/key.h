@@ -13,6 +13,10 @@
 
 typedef enum cake__added { CAKE__ADDED, CAKE__ADDED_TO_NO_NUMBER, CAKE__ADDED_TOO_MUCH } cake__added_t;
 
+/* Each value that is read is a copy. So a command that reads as many as its client likes takes plan->read_count before
+ * each, and gives it here once it is done with that value (key.c). */
+void cake__let_go(cake__plan_t *plan, size_t read_count);
+
 /* ---- whole keys (key.c) -------------------------------------------------------------------------------------------*/
 
 cake__key_kind_t cake__key_kind(cake__plan_t *plan, cake_slice_t key);
