@@ -66,9 +66,8 @@ static cake_slice_t reach_of(const cake__resp_call_t *call)
 static unsigned rights_of(const cake__resp_call_t *call, const cake__listed_t *listed)
 {
     bool is_blind = (listed->flags & CAKE__COMMAND_BLIND) != 0;
-    for (size_t i = 3; i < call->count && cake__word_is(call->words[0], "set"); i++)
-        is_blind &= cake__word_is(call->words[i], "ex") || cake__word_is(call->words[i - 1], "ex") ||
-                    cake__word_is(call->words[i], "px") || cake__word_is(call->words[i - 1], "px");
+    for (size_t i = 3; i < call->count && cake__word_is(call->words[0], "set"); i += 2)
+        is_blind &= cake__word_is(call->words[i], "ex") || cake__word_is(call->words[i], "px");
     if ((listed->flags & CAKE__COMMAND_WRITES) == 0)
         return CAKE_MAY_READ;
     return is_blind ? CAKE_MAY_WRITE : CAKE_MAY_WRITE | CAKE_MAY_READ;

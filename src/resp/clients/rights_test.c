@@ -116,6 +116,8 @@ static void to_read_and_to_write_are_two_rights(void **state)
     client_t *reader = log_in(scene, "reader"), *logger = log_in(scene, "logger"), *admin = log_in(scene, "default");
     assert_answer(logger, "SET k v EX 100", OK);
     assert_contains(logger, "SET k w GET", "-NOPERM ");
+    assert_contains(logger, "SET k ex GET", "-NOPERM ");
+    assert_contains(logger, "SET k w EX ex GET EX 100", "-NOPERM ");
     assert_contains(logger, "GETDEL k", "-NOPERM ");
     assert_contains(reader, "DEL k", "-NOPERM ");
     assert_contains(reader, "EVAL \"return redis.call('del', 'k')\" 0", "-NOPERM ");
@@ -151,6 +153,25 @@ static void new_users_hold_for_connections_that_are_there(void **state)
     assert_answer(admin, "EXISTS s:a t:a", ":1\r\n");
 }
 
+static bool has_paused(void *server)
+{
+    const cake__list_t *clients = &((cake__resp_server_t *)server)->clients;
+    return CAKE_CONTAINER_OF(clients->next, cake__resp_client_t, link)->listing != NULL;
+}
+
+static void what_a_refused_command_has_read_is_not_told_by_the_next(void **state)
+{
+    scene_t *scene = open_with_users(state);
+    client_t *shop = log_in(scene, "shop");
+    assert_answer(shop, "EVAL \"for i = 1, 2500 do redis.call('sadd', 's:a', i, -i, 'x' .. i, 'y' .. i) end\" 0", NIL);
+    say(shop, "SMEMBERS s:a\r\n");
+    cake__world_t *world = scene->cluster.world;
+    assert_true(cake__world_run_until(world, has_paused, scene->redis[1], cake__world_now_ns(world) + SECOND_NS));
+    set_users(scene, "read write prefix=t:");
+    assert_heard(shop, "-NOPERM User shop has no permissions to access the 's:a' key\r\n");
+    assert_answer(shop, "SMEMBERS t:a", "*0\r\n");
+}
+
 static void without_users_it_listens_on_its_own_machine_only(void **state)
 {
     static const cake_redis_db_t db = {.keyspace = "web"};
@@ -169,6 +190,7 @@ int main(void)
         IN_MEMORY(a_user_has_only_its_keys),
         IN_MEMORY(to_read_and_to_write_are_two_rights),
         ON_BOTH(new_users_hold_for_connections_that_are_there),
+        ON_BOTH(what_a_refused_command_has_read_is_not_told_by_the_next),
         IN_MEMORY(without_users_it_listens_on_its_own_machine_only),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

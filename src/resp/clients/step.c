@@ -157,7 +157,7 @@ static void refuse(cake__resp_server_t *server, int err)
     bool is_full = err == CAKE_ENOSPC && server->store->is_inline;
     client->out.len = server->step.last_answer;
     client->gaps.len = client->owed.len = 0;
-    if (!client->is_silent)
+    if (server->step.is_answered)
         cake__reply_failure(&reply, is_full ? CAKE_ENOMEM : err, server->plan.problem);
     cake__count_error(server, &client->out, server->step.last_answer);
     end_step(server, true, false);

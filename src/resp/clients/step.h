@@ -29,7 +29,8 @@ typedef struct cake__step {
     size_t ran;                  /* commands that have used it */
     size_t alone;                /* so many of the next such commands have steps of their own */
     cake__resp_client_t *last;   /* whose was the last of them, */
-    size_t last_answer;          /* and where its answer begins */
+    size_t last_answer;          /* where its answer begins, */
+    bool is_answered;            /* and whether CLIENT REPLY lets it have one */
     size_t writers;              /* clients that have written; */
     cake__resp_client_t *writer; /* the last of them */
     bool wakes;                  /* it writes a key that somebody waits for, whose turn is next */

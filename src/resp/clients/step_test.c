@@ -68,6 +68,15 @@ static void a_write_that_fails_takes_only_its_own_command(void **state)
     assert_heard(reader, "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\n1\r\n");
 }
 
+static void a_write_that_fails_has_no_answer_if_that_is_skipped(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    client_t *client = scene_client(scene, 1);
+    scene->storages[1].err = CAKE_ENOSPC;
+    assert_answer(client, "CLIENT REPLY SKIP\r\nSET k v\r\nPING", "+PONG\r\n");
+    scene->storages[1].err = 0;
+}
+
 static int write_or_refuse_once(cake_storage_t *storage, const cake_batch_t *batch)
 {
     int err = write_or_refuse(storage, batch);
@@ -299,6 +308,7 @@ int main(void)
         ON_BOTH(commands_about_connections_have_their_places_in_a_transaction),
         ON_BOTH(a_transaction_has_one_database),
         ON_BOTH(a_write_that_fails_takes_only_its_own_command),
+        ON_BOTH(a_write_that_fails_has_no_answer_if_that_is_skipped),
         ON_BOTH(what_a_disk_has_refused_does_not_run_again),
         ON_BOTH(of_those_that_watch_a_key_one_wins),
         ON_BOTH(those_that_wait_are_served_in_order),

@@ -189,12 +189,13 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
     step->ran++;
     step->last = client;
     step->last_answer = answer;
+    step->is_answered = !client->is_silent && client->skips == 0;
     if (does_write && db != NULL && (call->plan->count > 0 || step->drops != CAKE__DROPS_NONE)) {
         step->writers += !client->has_written;
         step->writer = client;
         step->wakes |= is_awaited(call, listed);
         client->has_written = true;
-        if (db->level != CAKE_NONE && !client->is_silent && client->skips == 0)
+        if (db->level != CAKE_NONE && step->is_answered)
             cake__level_owe(client, answer);
     }
     return DONE;
@@ -232,6 +233,7 @@ static void end_command(cake__resp_client_t *client, const cake__listed_t *liste
         client->out.len = answer;
     client->skips -= client->skips > 0;
     client->has_opted &= client->is_in_multi || (flags & CAKE__COMMAND_KEEPS_OPTION) != 0;
+    cake__listing_drop(&client->listing); /* it may have been refused after a pause */
     client->asked = client->out.len;
     client->commands++;
     client->active_ms = client->server->plan.now_ms;
