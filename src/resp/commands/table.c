@@ -16,7 +16,7 @@ static const struct {
                           "sadd srem zrem lpush rpush pfadd flushdb flushall"},
     {CAKE__COMMAND_NO_KEYS, "eval evalsha eval_ro evalsha_ro fcall fcall_ro function script"},
     {CAKE__COMMAND_MAY_WRITE, "eval evalsha fcall function"},
-    {CAKE__COMMAND_ANY_KEY, "sort sort_ro georadius georadiusbymember"},
+    {CAKE__COMMAND_ANY_KEY, "sort sort_ro"},
 };
 
 static size_t place_of(cake_slice_t name)
