@@ -185,12 +185,68 @@ static void what_was_cleared_stays_so(void **state)
         clear_and_come_back(seed);
 }
 
+/* Nodes 1 and 2 have the copy before they meet node 3, which has the wipe and drops it with its repair. */
+static void meet_the_copy_later(uint64_t seed)
+{
+    cluster_t cluster = {.options.forget_after_ms = 30000};
+    cluster_open(&cluster, 3, seed, NULL);
+    cluster_cut_off(&cluster, 1, true);
+    cluster_cut_off(&cluster, 3, true);
+    assert_int_equal(cake_set_add(types_of(&cluster, 1), OUR, KEY, CAKE_NONE), 0);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_int_equal(cake_set_clear(types_of(&cluster, 3), OUR, CAKE_NONE), 0);
+    cluster_crash(&cluster, 3);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_int_equal(cake_store_del(cluster.members[2].store, "ks", cake_key_str("c"), CAKE_NONE), 0);
+    come_back(&cluster);
+    assert_int_equal(live(&cluster, 2), 1);
+    cluster_start(&cluster, 3);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    all_have(&cluster, KEY, CAKE_ENOTFOUND);
+    assert_int_equal(live(&cluster, 1), 0);
+    cluster_close(&cluster);
+}
+
+/* Only with few seeds does node 3 end its repair before another node has asked it. */
+static void also_if_the_copy_comes_to_the_wipe(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 960; seed < 990; seed++)
+        meet_the_copy_later(seed);
+}
+
+/* The key of a negative number begins with FF, too. Version 0.1.0 could not read a head. */
+static void a_document_of_no_collection_gets_no_head(void **state)
+{
+    (void)state;
+    const cake_key_t key = cake_key_u64((uint64_t)-65536);
+    cluster_t cluster = {.options.forget_after_ms = 30000};
+    cluster_open(&cluster, 3, 960, NULL);
+    cluster_cut_off(&cluster, 3, true);
+    assert_int_equal(cake_store_put(cluster.members[3].store, "ks", key, "v", 1, CAKE_NONE), 0);
+    cake__world_run_for(cluster.world, 40 * SECOND_NS);
+    assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("c"), CAKE_QUORUM), 0);
+    come_back(&cluster);
+    for (int id = 1; id <= 3; id++) {
+        cake__held_t *keyspace;
+        assert_int_equal(live(&cluster, id), 1);
+        assert_int_equal(cake__keyspace_find(cluster.members[id].store, cake__slice_str("ks"), false, &keyspace), 0);
+        assert_false(keyspace->has_deadlines);
+    }
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_deadline_stays_taken_away),        cmocka_unit_test(what_was_ended_early_stays_gone),
-        cmocka_unit_test(a_member_ends_with_its_set),         cmocka_unit_test(it_is_hidden_until_then),
-        cmocka_unit_test(also_if_that_ends_after_the_repair), cmocka_unit_test(what_was_cleared_stays_so),
+        cmocka_unit_test(a_deadline_stays_taken_away),
+        cmocka_unit_test(what_was_ended_early_stays_gone),
+        cmocka_unit_test(a_member_ends_with_its_set),
+        cmocka_unit_test(it_is_hidden_until_then),
+        cmocka_unit_test(also_if_that_ends_after_the_repair),
+        cmocka_unit_test(what_was_cleared_stays_so),
+        cmocka_unit_test(also_if_the_copy_comes_to_the_wipe),
+        cmocka_unit_test(a_document_of_no_collection_gets_no_head),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -6,12 +6,14 @@
 #include "store/replicas/features.h"
 
 #define HEAD_BYTES (CAKE__DEADLINE_BYTES + CAKE__LINEAGE_BYTES)
+#define KINDS      "fikmo" /* of types/record.h, but for shares and what has a head anyway */
 
-/* A share says by itself how old it is. */
+/* A share says by itself how old it is. Programs have keys that begin with FF, too, such as negative numbers: they
+ * get no head, which version 0.1.0 could not read. */
 static bool is_collected(cake_slice_t key)
 {
     cake__wipe_key_t wipe;
-    return cake__wipe_key(key, &wipe) && ((const uint8_t *)key.data)[1] != CAKE__SHARE_KIND &&
+    return cake__wipe_key(key, &wipe) && memchr(KINDS, ((const uint8_t *)key.data)[1], strlen(KINDS)) != NULL &&
            !cake__is_element_share(key);
 }
 

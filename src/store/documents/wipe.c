@@ -50,33 +50,45 @@ static bool is_share(cake_slice_t document)
     return ((const uint8_t *)document.data)[1] == CAKE__SHARE_KIND || cake__is_element_share(document);
 }
 
-static cake__sweeping_t *new_sweeping(cake__held_t *keyspace, cake_slice_t wipe, cake_hlc_t below)
+/* Of the documents that begin with FF, and go on as the key does behind so many bytes. */
+static cake__sweeping_t *new_sweeping(cake__held_t *keyspace, cake_slice_t key, size_t skipped, cake_hlc_t below)
 {
-    size_t len = wipe.len - 1;
+    size_t len = 1 + key.len - skipped;
     cake__sweeping_t *sweeping = cake__malloc(keyspace->store->alloc, sizeof *sweeping + len);
     if (sweeping == NULL)
         return NULL;
     *sweeping = (cake__sweeping_t){.keyspace = keyspace, .below = below, .prefix_len = len};
     cake__list_init(&sweeping->link);
-    memcpy(sweeping->prefix, wipe.data, 1);
-    memcpy(sweeping->prefix + 1, (const uint8_t *)wipe.data + 2, len - 1);
+    memcpy(sweeping->prefix, key.data, 1);
+    memcpy(sweeping->prefix + 1, (const uint8_t *)key.data + skipped, len - 1);
     sweeping->has_shares = sweeping->prefix[1] == CAKE__SHARE_KIND;
     keyspace->has_wipes = true;
     return sweeping;
 }
 
-bool cake__wipe_takes(const cake__held_t *keyspace, const cake__set_change_t *change, cake_slice_t key,
-                      const cake_record_t *record)
+/* The stamp of the wipe for a document. 0: none is known here. */
+static cake_hlc_t wiped_below(const cake__held_t *keyspace, const cake__set_change_t *change, cake_slice_t key)
 {
     cake__wipe_key_t wipe_key;
     cake_record_t wipe;
     cake_id_t id;
     if (!keyspace->has_wipes || !cake__wipe_key(key, &wipe_key) ||
         cake__key_id(cake__slice(wipe_key.data, wipe_key.len), &id) != 0)
-        return false;
+        return 0;
     bool is_known =
         change != NULL ? cake__change_find(change, &id, &wipe, NULL) : cake_orswot_get(keyspace->set, &id, &wipe);
-    return is_known && cake__version_hlc(record) < cake__version_hlc(&wipe);
+    return is_known ? cake__version_hlc(&wipe) : 0;
+}
+
+bool cake__wipe_takes(const cake__held_t *keyspace, const cake__set_change_t *change, cake_slice_t key,
+                      const cake_record_t *record)
+{
+    return cake__version_hlc(record) < wiped_below(keyspace, change, key);
+}
+
+static cake_hlc_t original_version(const cake__value_t *document) /* 0: it is not written anew */
+{
+    return document->expires ? cake__deadline_original(document->value).version : 0;
 }
 
 /* A share has all that its run has added (types/share.h): what counts is when it began. */
@@ -113,23 +125,31 @@ static bool is_gone(const cake_write_t *row)
            ((row->dot.seq & CAKE__SEQ_EXPIRES) != 0 && cake__deadline_ms(row->value.data) == CAKE__GONE_MS);
 }
 
+static int sweep_later(cake__commit_lane_t *lane, cake__sweeping_t *sweeping)
+{
+    if (sweeping == NULL)
+        return CAKE_ENOMEM;
+    cake__list_push_back(&lane->sweepings, &sweeping->link);
+    return 0;
+}
+
+/* What was written anew elsewhere may come after its collection was swept here, and its writer may never get the wipe.
+ * Its end takes a write, so it gets a sweep of its own. */
 int cake__wipe_row(cake__commit_lane_t *lane, cake__held_t *keyspace, const cake__staged_t *staged, cake_write_t *row)
 {
     const cake_record_t *record = &staged->record;
     const cake_record_t age = aged(staged->tag, record);
-    if (cake__is_wipe(staged->tag)) {
-        cake__sweeping_t *sweeping = new_sweeping(keyspace, row->key, cake__version_hlc(record));
-        if (sweeping == NULL)
-            return CAKE_ENOMEM;
-        cake__list_push_back(&lane->sweepings, &sweeping->link);
-        return 0;
-    }
+    if (cake__is_wipe(staged->tag))
+        return sweep_later(lane, new_sweeping(keyspace, row->key, 2, cake__version_hlc(record)));
     if (cake__is_element_share(row->key))
         keyspace->has_sums = keyspace->writes_sums = true;
-    if (!cake__wipe_takes(keyspace, keyspace->change, row->key, &age))
-        return 0;
-    make_gone(row, record, (void *)(uintptr_t)row->value.data);
-    lane->has_wiped = true;
+    cake_hlc_t below = wiped_below(keyspace, keyspace->change, row->key), original = original_version(staged->tag);
+    if (cake__version_hlc(&age) < below) {
+        make_gone(row, record, (void *)(uintptr_t)row->value.data);
+        lane->has_wiped = true;
+    } else if (original != 0 && original < below && !is_gone(row)) {
+        return sweep_later(lane, new_sweeping(keyspace, row->key, 1, below));
+    }
     return 0;
 }
 
@@ -220,7 +240,7 @@ static int on_head(void *arg, const cake_row_t *row)
 {
     cake_write_t *found = arg;
     const cake__value_t value = cake__row_value(row);
-    cake_hlc_t version = value.expires ? cake__deadline_original(value.value).version : 0;
+    cake_hlc_t version = original_version(&value);
     if (version != 0 && version < found->hlc)
         found->dot = cake__row_record(row).dot;
     else
@@ -345,7 +365,8 @@ static void end_step(cake_store_t *store, int err)
     look_after(store, err != 0 ? RETRY_MS : AGAIN_MS);
 }
 
-/* If that cannot be written now, the step is repeated. */
+/* If that cannot be written now, the step is repeated. A set that has not joined leaves it to the others: the repair
+ * by which it joins waits for this sweep. */
 static int stage_end(cake__wipes_t *wipes, cake__set_change_t *change, size_t at, uint8_t *key)
 {
     const cake_write_t *found = &wipes->rows[at];
@@ -355,7 +376,7 @@ static int stage_end(cake__wipes_t *wipes, cake__set_change_t *change, size_t at
     wipes->ends[at] = (cake__value_t){
         .key = cake__slice(key, found->key.len), .value = cake__slice(head, CAKE__DEADLINE_BYTES), .expires = true};
     int err = cake__change_extend(change, &found->id, &wipes->ends[at], &made);
-    wipes->err = err != 0 ? err : wipes->err;
+    wipes->err = err != 0 && err != CAKE_ENOTJOINED ? err : wipes->err;
     return err == CAKE_ENOMEM ? err : 0;
 }
 
@@ -454,7 +475,7 @@ int cake__wipe_loaded(cake__held_t *keyspace, const cake_row_t *row)
     const cake__value_t value = cake__row_value(row);
     if (!cake__is_wipe(&value))
         return 0;
-    cake__sweeping_t *sweeping = new_sweeping(keyspace, row->key, cake__version_hlc(&record));
+    cake__sweeping_t *sweeping = new_sweeping(keyspace, row->key, 2, cake__version_hlc(&record));
     if (sweeping == NULL)
         return CAKE_ENOMEM;
     keyspace->sweeps_begun++;
