@@ -83,6 +83,8 @@ static bool is_explained(const cake__redis_act_t *act, const cake__answer_t *err
         return false;
     if (is_error(error, "WRONGTYPE"))
         return act->verb <= CAKE__VERB_REMOVE && may_be_other_type(act);
+    if (is_error(error, "EXECABORT")) /* there was no memory for its commands */
+        return (plan->kinds & CAKE_SIM_ALLOC) != 0;
     if (is_error(error, "OOM"))
         return (plan->kinds & CAKE_SIM_ALLOC) != 0 || plan->pending_bytes != 0;
     if (is_error(error, "MISCONF"))

@@ -7,7 +7,7 @@
 #include <stdio.h>
 
 #define KEYSPACE   "redis"
-#define MEAN_MS    200u
+#define MEAN_MS    260u
 #define BUSY_FOR   40u /* acts */
 #define TALK_MAX   32u /* acts */
 #define FINAL_ACTS (3 * CAKE__TRIAL_NODES_MAX * CAKE__REDIS_KEYS)
