@@ -52,6 +52,10 @@ static void change_beside_a_repair(cluster_t *cluster, uint64_t ttl_ms, uint64_t
     cake__world_heal(cluster->world);
     cluster_wait(cluster, has_reached_3, 60000);
     assert_int_equal(cake_store_expire(cluster->members[1].store, "ks", KEY, ttl_ms, &options, NULL), 0);
+}
+
+static void settle(cluster_t *cluster)
+{
     cake__world_run_for(cluster->world, 30 * SECOND_NS);
     assert_true(cluster_is_equal(cluster));
 }
@@ -61,10 +65,26 @@ static void a_deadline_stays_taken_away(void **state)
     (void)state;
     cluster_t cluster = {0};
     change_beside_a_repair(&cluster, 0, 790);
+    settle(&cluster);
     all_take_a_condition(&cluster);
     cake__world_run_for(cluster.world, 600 * SECOND_NS);
     for (int id = 1; id <= 3; id++)
         assert_text(&cluster, id, "a", "value");
+    cluster_close(&cluster);
+}
+
+/* It brings the copy to both before a session does. */
+static void also_after_a_read_at_all(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    cake_doc_t *doc = NULL;
+    change_beside_a_repair(&cluster, 0, 790);
+    assert_int_equal(cake_store_get_at(cluster.members[1].store, "ks", KEY, CAKE_ALL, &doc), 0);
+    cake_doc_free(doc);
+    settle(&cluster);
+    cake__world_run_for(cluster.world, 600 * SECOND_NS);
+    assert_text(&cluster, 3, "a", "value");
     cluster_close(&cluster);
 }
 
@@ -73,6 +93,7 @@ static void what_was_ended_early_stays_gone(void **state)
     (void)state;
     cluster_t cluster = {0};
     change_beside_a_repair(&cluster, 1, 790);
+    settle(&cluster);
     for (int id = 1; id <= 3; id++)
         assert_text(&cluster, id, "a", NULL);
     cluster_close(&cluster);
@@ -240,6 +261,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_deadline_stays_taken_away),
+        cmocka_unit_test(also_after_a_read_at_all),
         cmocka_unit_test(what_was_ended_early_stays_gone),
         cmocka_unit_test(a_member_ends_with_its_set),
         cmocka_unit_test(it_is_hidden_until_then),
