@@ -74,7 +74,8 @@ cake__added_t cake__string_add(cake__plan_t *plan, cake_slice_t key, int64_t by,
     return added;
 }
 
-/* All that a key has beside its document, which is replaced by one with this deadline. */
+/* All that a key has beside its document, which is replaced by one with this deadline. Also records that stand for
+ * nothing now: another node may have put off their end, or add to a share of them. */
 static void take_parts(cake__plan_t *plan, cake_slice_t key, uint64_t expires_ms)
 {
     cake__parts_t parts;
@@ -82,7 +83,7 @@ static void take_parts(cake__plan_t *plan, cake_slice_t key, uint64_t expires_ms
     if (cake__catalog_find(&plan->db->catalog, key) == NULL)
         return;
     for (cake__key_kind_t kind = CAKE__KEY_HASH; kind <= CAKE__KEY_LIST; kind++) {
-        if (cake__elements_are_there(plan, kind, key) && cake__parts_find(plan, kind, key, &parts))
+        if (cake__parts_are_left(plan, kind, key, &parts))
             cake__plan_wipe(plan, cake__record_bytes(&parts.prefix), CAKE__PLANNED);
     }
     if (!cake__parts_find(plan, CAKE__KEY_STRING, key, &parts))

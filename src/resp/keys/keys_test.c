@@ -45,6 +45,29 @@ static void a_member_is_removed_though_its_set_has_not_arrived(void **state)
     assert_both(&pair, "SMEMBERS s", "*1\r\n$1\r\nb\r\n");
 }
 
+static void del_takes_what_has_ended_here_and_was_extended_elsewhere(void **state)
+{
+    const pair_t pair = open_pair(state);
+    assert_answer(pair.one, "HSET h f v\r\nEXPIRE h 10", ":1\r\n:1\r\n");
+    part(&pair);
+    assert_answer(pair.two, "PERSIST h", ":1\r\n");
+    scene_pass(pair.scene, 10000);
+    assert_answer(pair.one, "DEL h", ":0\r\n");
+    meet(&pair);
+    assert_both(&pair, "EXISTS h", ":0\r\n");
+}
+
+static void del_takes_the_deadline_of_what_two_nodes_have_emptied(void **state)
+{
+    const pair_t pair = open_pair(state);
+    assert_answer(pair.one, "SADD s a b\r\nEXPIRE s 1000", ":2\r\n:1\r\n");
+    part(&pair);
+    assert_answer(pair.one, "SREM s a", ":1\r\n");
+    assert_answer(pair.two, "SREM s b", ":1\r\n");
+    meet(&pair);
+    assert_answer(pair.one, "DEL s\r\nSADD s c\r\nTTL s", ":0\r\n:1\r\n:-1\r\n");
+}
+
 static void what_a_node_adds_after_its_own_del_stays(void **state)
 {
     const pair_t pair = open_pair(state);
@@ -80,6 +103,8 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         ON_BOTH(a_member_is_removed_though_its_set_has_not_arrived),
+        ON_BOTH(del_takes_what_has_ended_here_and_was_extended_elsewhere),
+        ON_BOTH(del_takes_the_deadline_of_what_two_nodes_have_emptied),
         ON_BOTH(what_a_node_adds_after_its_own_del_stays),
         ON_BOTH(what_a_set_has_seen_stays_away_whatever_its_clock_says),
     };

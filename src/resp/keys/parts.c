@@ -47,6 +47,14 @@ bool cake__parts_find(cake__plan_t *plan, cake__key_kind_t kind, cake_slice_t ke
     return known != NULL && (known->has & CAKE__HAS_PARTS(kind)) != 0 && begin(plan, kind, key, known, out);
 }
 
+bool cake__parts_are_left(cake__plan_t *plan, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out)
+{
+    cake__known_t *known = cake__catalog_find(&plan->db->catalog, key);
+    unsigned has = known == NULL ? 0 : known->has & (CAKE__HAS_PARTS(kind) | CAKE__HAS_LIFE(kind));
+    return has != 0 && begin(plan, kind, key, known, out) &&
+           (has != CAKE__HAS_LIFE(kind) || out->ends_ms != 0 || out->is_over);
+}
+
 void cake__refuse_key(cake__plan_t *plan)
 {
     cake__plan_refuse(plan, "a key has 1 to 450 bytes");

@@ -21,6 +21,8 @@ typedef struct cake__parts {
 
 /* False: there are none for sure, and *out is of no use. */
 bool cake__parts_find(cake__plan_t *plan, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out);
+/* The same, but also if only their lease is left. */
+bool cake__parts_are_left(cake__plan_t *plan, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out);
 /* To write some. False: the key cannot have any, and the plan is refused. */
 bool cake__parts_open(cake__plan_t *plan, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out);
 void cake__parts_end_at(cake__parts_t *parts, uint64_t ends_ms); /* 0: never */
