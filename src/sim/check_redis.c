@@ -93,9 +93,9 @@ static bool is_explained(const cake__redis_act_t *act, const cake__answer_t *err
         return trial->replaced != NULL || (plan->kinds & CAKE_SIM_DUPLICATE_ID) != 0;
     if (is_error(error, "UNCERTAIN"))
         return has_level || has_gone(act->talk);
-    if (ends_with(error->text, cake_strerror(CAKE_ENOTFOUND))) /* a clock that was put back shows what has ended */
-        return trial->result->jumps > 0;
-    if (is_error(error, "ERR")) /* of a new node the version is not known at once */
+    if (ends_with(error->text, cake_strerror(CAKE_ENOTFOUND)) || ends_with(error->text, cake_strerror(CAKE_ECONFLICT)))
+        return trial->result->jumps > 0; /* a clock that was put back shows what has ended: that cannot be extended */
+    if (is_error(error, "ERR"))          /* of a new node the version is not known at once */
         return (plan->has_versions || trial->result->joins > 0) && ends_with(error->text, cake_strerror(CAKE_EVERSION));
     return is_error(error, "LOADING") || (has_level && is_error(error, "NOREPLICAS"));
 }
