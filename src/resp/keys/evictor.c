@@ -140,19 +140,64 @@ typedef struct {
     uint64_t lacking; /* bytes */
 } urgent_t;
 
-/* Only a document's value is free with the write that deletes it. */
+static void free_string(urgent_t *urgent, cake_slice_t key)
+{
+    cake__string_t string;
+    cake__string_get(urgent->plan, key, &string);
+    if (!string.has_document || string.document.hlc == CAKE__PLANNED)
+        return;
+    urgent->lacking -= cake__min_u64(urgent->lacking, string.document.value.len);
+    evict(urgent->plan, key);
+}
+
+static bool on_planned(void *arg, const cake__found_t *found)
+{
+    (void)found;
+    *(bool *)arg = true;
+    return false;
+}
+
+static bool on_freed(void *arg, const cake__found_t *found)
+{
+    urgent_t *urgent = arg;
+    urgent->lacking -= cake__min_u64(urgent->lacking, found->value.len);
+    cake__plan_delete(urgent->plan, found->key);
+    return true;
+}
+
+/* Record by record, since a wipe frees nothing at once. So it has to be small. */
+static void free_collection(urgent_t *urgent, cake_slice_t key, cake__key_kind_t kind)
+{
+    cake__plan_t *plan = urgent->plan;
+    cake__parts_t parts;
+    cake__record_key_t room;
+    cake_slice_t document;
+    bool is_planned = false;
+    if (!cake__parts_find(plan, kind, key, &parts))
+        return;
+    const cake_slice_t prefix = cake__record_bytes(&parts.prefix);
+    cake__plan_scan(plan, &(cake__range_t){.prefix = prefix, .only_planned = true}, NULL, on_planned, &is_planned);
+    if (is_planned || cake__key_weight(plan, key) == UINT64_MAX)
+        return;
+    cake__plan_scan(plan, &(cake__range_t){.prefix = prefix}, NULL, on_freed, urgent);
+    cake__parts_end_at(&parts, 0);
+    if (cake__document_of(key, &room, &document)) /* it takes the elements that have not arrived (db.c) */
+        cake__plan_delete(plan, document);
+    plan->db->evictor->count++;
+    plan->db->has_evicted = true;
+}
+
+/* Only values are free with the write that deletes them; members have none to speak of. */
 static bool on_urgent(void *arg, cake_slice_t key, cake__key_kind_t kind)
 {
     urgent_t *urgent = arg;
     cake__plan_t *plan = urgent->plan;
-    cake__string_t string;
-    if (kind != CAKE__KEY_STRING || was_used(plan->db->evictor, hash_of(plan->db, key)))
+    if (was_used(plan->db->evictor, hash_of(plan->db, key)))
         return true;
-    cake__string_get(plan, key, &string);
-    if (!string.has_document || string.document.hlc == CAKE__PLANNED)
-        return true;
-    urgent->lacking -= cake__min_u64(urgent->lacking, string.document.value.len);
-    evict(plan, key);
+    if (kind == CAKE__KEY_STRING)
+        free_string(urgent, key);
+    else if (kind == CAKE__KEY_HASH || kind == CAKE__KEY_LIST)
+        free_collection(urgent, key, kind);
     return urgent->lacking > 0 && plan->count < CAKE__MANY_MAX - ROUND_KEYS;
 }
 

@@ -77,6 +77,17 @@ static void a_full_cache_takes_every_write_and_keeps_what_is_read(void **state)
     scene_close(&scene);
 }
 
+static void hashes_make_room_at_once_too(void **state)
+{
+    (void)state;
+    scene_t scene;
+    scene_open(&scene, 1);
+    for (int first = 0; first < 3000; first += AT_ONCE)
+        write_keys(&scene.clients[1], "HSET", "f " VALUE, first, ":1\r\n");
+    assert_answer(&scene.clients[1], "SETRANGE large 99999 x\r\nHLEN k2999", ":100000\r\n:1\r\n");
+    scene_close(&scene);
+}
+
 static void a_value_that_is_larger_than_what_is_free_gets_room(void **state)
 {
     (void)state;
@@ -120,6 +131,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_full_cache_takes_every_write_and_keeps_what_is_read),
+        cmocka_unit_test(hashes_make_room_at_once_too),
         cmocka_unit_test(a_value_that_is_larger_than_what_is_free_gets_room),
         cmocka_unit_test(what_another_node_reads_stays),
         cmocka_unit_test(a_database_of_kind_data_loses_nothing_and_refuses),
