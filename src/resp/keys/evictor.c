@@ -181,7 +181,9 @@ static void free_collection(urgent_t *urgent, cake_slice_t key, cake__key_kind_t
         return;
     cake__plan_scan(plan, &(cake__range_t){.prefix = prefix}, NULL, on_freed, urgent);
     cake__parts_end_at(&parts, 0);
-    if (cake__document_of(key, &room, &document)) /* it takes the elements that have not arrived (db.c) */
+    if (cake__key_kind(plan, key) != CAKE__KEY_NONE) /* one of another kind that was hidden behind it */
+        (void)cake__key_delete(plan, key);
+    else if (cake__document_of(key, &room, &document)) /* it takes the elements that have not arrived (db.c) */
         cake__plan_delete(plan, document);
     plan->db->evictor->count++;
     plan->db->has_evicted = true;
