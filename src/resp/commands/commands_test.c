@@ -194,6 +194,7 @@ static void a_search_finds_places_on_both_sides_of_the_date_line(void **state)
     assert_answer(client, "GEOSEARCH g FROMMEMBER a BYRADIUS 50 km DESC", "*2\r\n$1\r\nb\r\n$1\r\na\r\n");
     assert_answer(client, "GEOSEARCHSTORE to g FROMLONLAT 180 0 BYBOX 50000 10 km", ":4\r\n");
     assert_begins(ask(client, "GEODIST g b c km"), "$7\r\n88.98");
+    assert_begins(ask(&scene.clients[1], "GEORADIUS g 0 0 1 m STORE o"), "-ERR STORE and STOREDIST are not supported");
     scene_close(&scene);
 }
 

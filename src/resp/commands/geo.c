@@ -252,11 +252,15 @@ static bool read_search(cake__resp_call_t *call, size_t i, bool stores, search_t
 {
     static const char *const names[] = {"withdist",  "withhash",   "withcoord",  "asc",      "desc",  "any", "count",
                                         "storedist", "frommember", "fromlonlat", "byradius", "bybox", NULL};
+    static const char *const storing[] = {"georadius", "georadiusbymember", NULL}; /* in Redis */
     static const size_t words[OPTIONS] = {
         [COUNT] = 1, [FROM_MEMBER] = 1, [FROM_POINT] = 2, [BY_RADIUS] = 2, [BY_BOX] = 3};
     bool *has = search->has;
     for (; i < call->count; i++) {
         int option = cake__word_among(call->words[i], names);
+        if ((option == STORE_DISTANCE || cake__word_is(call->words[i], "store")) &&
+            cake__word_among(call->words[0], storing) >= 0)
+            return cake__answer_error(call, "ERR STORE and STOREDIST are not supported: use GEOSEARCHSTORE");
         if (option < 0 || i + words[option] >= call->count || (option == STORE_DISTANCE && !stores))
             return cake__syntax_error(call);
         has[option] = true;
