@@ -27,7 +27,8 @@
  *   SHORT_POSITIONS   reads them (store/watching/position.h)
  *   DEADLINES         takes documents that have one (store/documents/expiry.h)
  *   DROPS             knows that a drop of a keyspace takes all that is older (store/documents/clearing.h), and a wipe
- *                     what is older of a collection (store/documents/wipe.h) */
+ *                     what is older of a collection (store/documents/wipe.h)
+ *   SUMS              notes that a keyspace has shares of fields or scores (types/element.h) */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -36,7 +37,8 @@
     X(CONTACTS, 4, "contacts")                                                                                         \
     X(SHORT_POSITIONS, 5, "short positions")                                                                           \
     X(DEADLINES, 6, "documents that expire")                                                                           \
-    X(DROPS, 7, "dropped keyspaces and cleared collections")
+    X(DROPS, 7, "dropped keyspaces and cleared collections")                                                           \
+    X(SUMS, 8, "additions to fields and scores")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

@@ -230,6 +230,14 @@ static void on_committed(void *arg, void *write_arg)
     server->levels.of_step = NULL;
 }
 
+static void on_written(const cake_result_t *result, void *arg)
+{
+    cake__resp_server_t *server = arg;
+    if (result->err == CAKE_EVERSION)
+        server->plan.problem = result->message; /* it names the node; the step ends within this call */
+    cake__step_written(server, result->err);
+}
+
 static void on_reached(const cake_result_t *result, void *arg)
 {
     hold_t *hold = arg;
@@ -251,12 +259,7 @@ static void on_reached(const cake_result_t *result, void *arg)
         return;
     }
     server->levels.of_step = NULL;
-    cake__step_written(server, result->err);
-}
-
-static void on_written(const cake_result_t *result, void *server)
-{
-    cake__step_written(server, result->err);
+    on_written(result, server);
 }
 
 int cake__level_write(cake__resp_server_t *server)

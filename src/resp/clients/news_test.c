@@ -44,6 +44,20 @@ static void a_released_node_gets_no_messages_and_one_that_is_away_a_limited_queu
     assert_in_range(relay->lost, 1, 4);
 }
 
+static void what_a_released_node_would_not_know_is_refused_by_its_name(void **state)
+{
+    scene_t *scene = *state;
+    scene_prepare(scene, 2);
+    scene->cluster.members[2].is_released = true;
+    for (int id = 1; id <= 2; id++)
+        scene_start(scene, id);
+    cluster_wait(&scene->cluster, cluster_has_joined, 60000);
+    client_t *client = scene_client(scene, 1);
+    assert_contains(client, "HINCRBY h f 1", "node 2 (0.1.0) does not understand additions to fields");
+    assert_contains(client, "SET k v EX 10", "node 2 (0.1.0) does not understand documents that expire");
+    assert_answer(client, "EXISTS h k\r\nSET k v", ":0\r\n+OK\r\n");
+}
+
 static void assert_event(client_t *client, const char *event, const char *key)
 {
     char text[200];
@@ -121,6 +135,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         ON_BOTH(messages_reach_other_nodes_once_and_in_order),
         IN_MEMORY(a_released_node_gets_no_messages_and_one_that_is_away_a_limited_queue),
+        IN_MEMORY(what_a_released_node_would_not_know_is_refused_by_its_name),
         ON_BOTH(each_node_tells_events_once),
         ON_BOTH(who_caches_a_key_hears_of_its_change_on_any_node),
         IN_MEMORY(a_prefix_is_told_to_another_connection),

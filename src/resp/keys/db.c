@@ -26,11 +26,9 @@ void cake__db_free(cake__db_t *db)
 
 void cake__db_open(cake__db_t *db, cake__plan_t *plan)
 {
-    CAKE_ASSERT(plan->db == NULL || plan->db == db);
-    if (plan->db == db && db->catalog.read.is_over)
-        return;
-    if (plan->db == db) {
-        cake__plan_fail(plan, CAKE__PAUSED); /* this step has read its part of the catalog */
+    if (plan->db != NULL) {
+        CAKE_ASSERT(plan->db == db);
+        cake__plan_fail(plan, db->catalog.read.is_over ? 0 : CAKE__PAUSED); /* this step has read its part of it */
         return;
     }
     plan->db = db;

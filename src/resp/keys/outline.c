@@ -99,8 +99,8 @@ void cake__outlines_trim(cake__outlines_t *outlines, uint64_t now_ms)
 
 void cake__outlines_free(cake__outlines_t *outlines)
 {
-    while (!cake__list_is_empty(&outlines->used))
-        cake__outline_drop(outlines, first_of(&outlines->used));
+    CAKE_LIST_FOR_EACH_SAFE(link, &outlines->used)
+    cake__outline_drop(outlines, CAKE_CONTAINER_OF(link, cake__outline_t, link));
     free_dropped(outlines, SIZE_MAX);
 }
 

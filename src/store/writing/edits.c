@@ -105,6 +105,7 @@ static int copy_documents(cake__write_call_t *write, const char *keyspace, const
         write->has_deadlines |= item->value.expires;
         item->is_wipe = cake__is_wipe(&item->value);
         write->clears |= item->is_wipe;
+        write->has_sums |= cake__is_element_share(item->value.key);
         item->is_delete = edit.is_delete;
         item->has_condition = edit.has_condition;
         item->expected = edit.expected;

@@ -507,6 +507,7 @@ void cake__write_lost_peer(cake__write_call_t *write)
 static bool is_beyond_others(const cake__write_call_t *write, char lacking[CAKE__LACKING_TEXT])
 {
     return (write->has_deadlines && cake__replicas_lack(write->store, CAKE__FEATURE_DEADLINES, lacking)) ||
+           (write->has_sums && cake__replicas_lack(write->store, CAKE__FEATURE_SUMS, lacking)) ||
            (write->clears && cake__replicas_lack(write->store, CAKE__FEATURE_DROPS, lacking));
 }
 

@@ -60,7 +60,7 @@ struct cake__write_call {
     cake__tally_t tally; /* of those answers that count */
     cake__unit_t *unit;
 
-    bool has_deadlines, clears; /* the keyspace, or a collection */
+    bool has_deadlines, has_sums, clears; /* the keyspace, or a collection */
     cake_slice_t keyspace_name;
     size_t size; /* of the block */
     size_t count;
