@@ -1,5 +1,3 @@
-#include <stdio.h>
-
 #include "resp/keys/parts.h"
 #include "resp/protocol/request.h"
 
@@ -101,19 +99,6 @@ bool cake__counter_add(cake__counter_t *counter, int64_t by)
     share->part.sum += (uint64_t)by;
     share->part.writes = ++counter->plan->changes;
     put_share(counter, share);
-    return true;
-}
-
-bool cake__counter_text(const cake__counter_t *counter, const cake_slice_t *base, char room[CAKE__NUMBER_TEXT],
-                        cake_slice_t *out)
-{
-    int64_t sum;
-    cake__added_t added = cake__number_add(base, counter->value, &sum);
-    if (added == CAKE__ADDED_TO_NO_NUMBER)
-        return false;
-    if (added == CAKE__ADDED_TOO_MUCH) /* two sides of a split may pass the limit together */
-        sum = counter->value > 0 ? INT64_MAX : INT64_MIN;
-    *out = cake__slice(room, (size_t)snprintf(room, CAKE__NUMBER_TEXT, "%lld", (long long)sum));
     return true;
 }
 

@@ -63,14 +63,6 @@ static uint64_t sortable_of(const cake__element_t *member)
     return cake__load_be(member->value.data, sizeof(uint64_t));
 }
 
-static void set_score(cake__element_t *member, double score)
-{
-    uint64_t sortable;
-    (void)cake__score_sortable(score, &sortable);
-    cake__store_be((uint8_t *)member->number, sortable, sizeof sortable);
-    member->value = cake__slice(member->number, sizeof sortable);
-}
-
 /* is_there: it has a record. Returns whether it is there with its shares. */
 static bool add_counter(const cake__parts_t *parts, const cake__counter_t *counter, bool is_there, cake__element_t *to)
 {
@@ -79,9 +71,9 @@ static bool add_counter(const cake__parts_t *parts, const cake__counter_t *count
         return is_there;
     to->expires_ms = is_there ? to->expires_ms : 0;
     if (parts->kind == CAKE__KEY_SORTED)
-        set_score(to, (is_there ? cake__score_of(sortable_of(to)) : 0) + (double)counter->value);
+        to->value = cake__score_plus(is_there ? &base : NULL, counter->value, to->number);
     else
-        (void)cake__counter_text(counter, is_there ? &base : NULL, to->number, &to->value);
+        (void)cake__number_plus(is_there ? &base : NULL, counter->value, to->number, &to->value);
     return true;
 }
 

@@ -1,6 +1,7 @@
 /* Whole keys, and strings. */
 #include "resp/keys/evictor.h"
 #include "resp/keys/parts.h"
+#include "types/element.h"
 
 #define WEIGHED_MAX 256u /* records of a collection */
 
@@ -35,7 +36,7 @@ static void read_counter(const cake__parts_t *shares, cake__counter_t *out)
 static void add_counter(const cake__parts_t *shares, const cake__counter_t *counter, cake__string_t *string)
 {
     const cake_slice_t *base = string->has_document ? &string->document.value : NULL;
-    if (!counter->has_value || !cake__counter_text(counter, base, string->number, &string->text))
+    if (!counter->has_value || !cake__number_plus(base, counter->value, string->number, &string->text))
         return;
     string->expires_ms = string->has_document ? string->expires_ms : shares->ends_ms;
     string->is_there = true;

@@ -51,9 +51,6 @@ void cake__counter_free(cake__counter_t *counter);
 bool cake__counter_add(cake__counter_t *counter, int64_t by); /* false: a sum would pass 64 bits */
 /* It has no value any more. What others add that this node does not know of counts on top. */
 void cake__counter_take(cake__counter_t *counter);
-/* The text of a number with the counter's value added; base is NULL if there is none. False: that is no number. */
-bool cake__counter_text(const cake__counter_t *counter, const cake_slice_t *base, char room[CAKE__NUMBER_TEXT],
-                        cake_slice_t *out);
 /* What a number, which may be NULL, is with `by` added. */
 cake__added_t cake__number_add(const cake_slice_t *number, int64_t by, int64_t *sum);
 

@@ -8,8 +8,6 @@
 
 #include "types/record.h"
 
-#define CAKE__RECORD_STRING 'k' /* its key is another k, and that of the string */
-
 /* What a key is. Of several, since other nodes may have made it something else, the first. */
 typedef enum cake__key_kind {
     CAKE__KEY_NONE,
