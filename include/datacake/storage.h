@@ -191,7 +191,8 @@ static inline void cake_storage_close(cake_storage_t *storage)
 /* ---- the storage in memory: keeps nothing beyond close --------------------------------------------------------------
  * Callbacks of scan and metadata may take their time, and may call the storage, but not close it. Writes go on
  * meanwhile. A read begins at once, however long it is, and copies nothing. What is replaced or erased during a read is
- * freed when the read has ended, and does not count for max_bytes. Until then erasing needs memory, too. */
+ * freed when the read has ended, and does not count for max_bytes. Until then erasing needs memory, too.
+ * A batch that only deletes may pass max_bytes by a sixteenth. */
 typedef struct cake_memory_options {
     size_t size;
     const cake_alloc_t *alloc; /* NULL: the C library's */

@@ -11,6 +11,7 @@
 
 #define CAKE__SEQ_EXPIRES    (UINT64_C(1) << 61)
 #define CAKE__DEADLINE_BYTES 16u /* without a lineage */
+#define CAKE__GONE_MS        1u  /* the deadline of documents that are gone */
 #define CAKE__LINEAGE_BYTES  24u
 #define CAKE__NO_DEADLINE    UINT64_MAX /* it had one, and stays now */
 

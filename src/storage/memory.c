@@ -21,6 +21,7 @@
 
 #include "base/list.h"
 #include "base/lock.h"
+#include "base/deadline.h"
 #include "base/map.h"
 
 #define STAGED_KEPT 4096 /* entries of the work space kept between batches */
@@ -466,6 +467,23 @@ static void prefetch(const keyspace_t *last, const cake_batch_t *batch, size_t d
         cake__shortcuts_prefetch(&last->shortcuts, batch->writes[done + AHEAD].key, true);
 }
 
+static bool is_delete(const cake_write_t *write)
+{
+    return write->kind != CAKE_WRITE_PUT ||
+           ((write->dot.seq & CAKE__SEQ_EXPIRES) != 0 && write->value.len >= CAKE__DEADLINE_BYTES &&
+            cake__deadline_ms(write->value.data) == CAKE__GONE_MS);
+}
+
+/* A delete may take more room before it gives any: that of a collection is one tombstone more, and its elements go
+ * later. Without some leeway for that, a storage that is full of collections would stay so. */
+static uint64_t limit_for(const memory_t *memory, const cake_batch_t *batch)
+{
+    bool only_deletes = batch->write_count > 0;
+    for (size_t i = 0; i < batch->write_count && only_deletes; i++)
+        only_deletes = is_delete(&batch->writes[i]);
+    return memory->max_bytes + (only_deletes ? memory->max_bytes / 16 : 0);
+}
+
 static int apply(memory_t *memory, const cake_batch_t *batch, leftover_t **leftover)
 {
     size_t count = batch->write_count + batch->meta_count, done = 0;
@@ -482,7 +500,8 @@ static int apply(memory_t *memory, const cake_batch_t *batch, leftover_t **lefto
     bool last_failed = err != 0;
     /* What is put and erased again asks whether there is room for it. */
     uint64_t bytes = memory->bytes == bytes_before ? most : memory->bytes;
-    if (err == 0 && memory->max_bytes != 0 && bytes > memory->max_bytes && bytes > bytes_before)
+    if (err == 0 && memory->max_bytes != 0 && bytes > memory->max_bytes && bytes > bytes_before &&
+        bytes > limit_for(memory, batch))
         err = CAKE_ENOSPC;
     if (err == 0)
         return 0;

@@ -127,6 +127,26 @@ static void a_database_of_kind_data_loses_nothing_and_refuses(void **state)
     scene_close(&scene);
 }
 
+/* To empty a collection is a record more, at first. */
+static void collections_go_though_not_a_byte_is_free(void **state)
+{
+    (void)state;
+    scene_t scene;
+    client_t *client = &scene.clients[1];
+    char line[64], answer[32];
+    scene_open(&scene, 1);
+    for (int first = 0; first < 2000; first += AT_ONCE)
+        write_keys(client, "HSET", "f " VALUE, first, ":1\r\n");
+    assert_answer(client, "SELECT 2\r\nHSET own f 1\r\nSET rest x", "+OK\r\n:1\r\n+OK\r\n");
+    uint64_t left = LIMIT - cake__memory_bytes(scene.cluster.members[1].storage);
+    snprintf(line, sizeof line, "SETRANGE rest %llu x\r\nDEL own", (unsigned long long)left);
+    snprintf(answer, sizeof answer, ":%llu\r\n:1\r\n", (unsigned long long)left + 1);
+    assert_answer(client, line, answer);
+    pass_ms(&scene, 5000);
+    assert_answer(client, "SELECT 0\r\nHSET new f " VALUE, "+OK\r\n:1\r\n");
+    scene_close(&scene);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -135,6 +155,7 @@ int main(void)
         cmocka_unit_test(a_value_that_is_larger_than_what_is_free_gets_room),
         cmocka_unit_test(what_another_node_reads_stays),
         cmocka_unit_test(a_database_of_kind_data_loses_nothing_and_refuses),
+        cmocka_unit_test(collections_go_though_not_a_byte_is_free),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -18,6 +18,7 @@
 #define CAKE_STORE_WIPE_H
 
 #include "base/bytes.h"
+#include "base/deadline.h"
 #include "store/documents/task.h"
 #include "store/store.h"
 
@@ -25,7 +26,6 @@
 #define CAKE__SHARE_KIND 's'            /* of a counter */
 #define CAKE__SHARE_MARK "\0\xff/adds/" /* a share of an element ends with it, and a run (types/element.h) */
 #define CAKE__WIPE_VALUE "datacake wipe 1"
-#define CAKE__GONE_MS    1u /* the deadline of documents that are gone */
 
 /* The documents of a collection that are to become tombstones. */
 typedef struct cake__sweeping {
