@@ -87,7 +87,7 @@ cake_layer(types USES base env hlc crdt node storage store LINKS PkgConfig::OPEN
 cake_layer(users USES base LINKS PkgConfig::OPENSSL)
 
 cake_layer(resp ROOMS protocol keys commands clients scripts HEADERS redis
-           USES base env hlc crdt node storage store types users
+           USES base env hlc crdt rpc node storage store types users
            LINKS PkgConfig::LUA PkgConfig::OPENSSL m TESTS_USE simenv)
 
 cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types resp simenv

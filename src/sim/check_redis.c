@@ -51,6 +51,12 @@ static bool ends_with(cake_slice_t text, const char *end)
     return text.len >= len && memcmp((const char *)text.data + text.len - len, end, len) == 0;
 }
 
+/* It names the node, unless it is about a drop. */
+static bool is_about_version(cake_slice_t text)
+{
+    return cake__slice_has_prefix(text, cake__slice_str("ERR node ")) || ends_with(text, cake_strerror(CAKE_EVERSION));
+}
+
 static void object(const cake__redis_act_t *act, const char *why, cake_slice_t text)
 {
     cake__violation(act->talk->node->trial, "redis", "node %u at act %u %s%.*s", act->talk->node->id,
@@ -96,7 +102,7 @@ static bool is_explained(const cake__redis_act_t *act, const cake__answer_t *err
     if (ends_with(error->text, cake_strerror(CAKE_ENOTFOUND)) || ends_with(error->text, cake_strerror(CAKE_ECONFLICT)))
         return trial->result->jumps > 0; /* a clock that was put back shows what has ended: that cannot be extended */
     if (is_error(error, "ERR"))          /* of a new node the version is not known at once */
-        return (plan->has_versions || trial->result->joins > 0) && ends_with(error->text, cake_strerror(CAKE_EVERSION));
+        return (plan->has_versions || trial->result->joins > 0) && is_about_version(error->text);
     return is_error(error, "LOADING") || (has_level && is_error(error, "NOREPLICAS"));
 }
 

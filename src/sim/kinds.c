@@ -52,14 +52,6 @@ bool cake__is_of_kinds(cake_slice_t keyspace)
     return is_it;
 }
 
-/* Whether writes may be lost, or a repair may have written some anew. */
-static bool is_lenient(const cake__trial_t *trial)
-{
-    bool may_have_met = trial->result->joins > 0 && trial->result->partitions > 0; /* new nodes, cut off: a cluster */
-    return may_have_met || cake__has_lost_disks(trial) || trial->was_taken_over || trial->was_tomorrow ||
-           trial->result->forgotten > 0 || trial->plan.forget_after_ms != 0;
-}
-
 /* ---- keys ---------------------------------------------------------------------------------------------------------*/
 
 static const char *space_of(uint32_t place)
@@ -106,7 +98,7 @@ static void look_now(const cake__trial_node_t *node, cake__viewer_t *viewer)
     viewer->from_ms = viewer->from_ms == 0 ? now_ms : cake__min_u64(viewer->from_ms, now_ms);
     now_ms = cake__max_u64(now_ms, cake__world_wall_ms(trial->world)) + off_ms;
     viewer->now_ms = cake__max_u64(viewer->now_ms, now_ms);
-    viewer->is_lenient = is_lenient(trial);
+    viewer->is_lenient = cake__may_lose_writes(trial);
 }
 
 static cake__viewer_t view_of(const cake__trial_node_t *node)
