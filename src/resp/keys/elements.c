@@ -194,6 +194,7 @@ static void mend_stale(cake__parts_t *parts, cake__outline_t *outline)
         const cake_slice_t rest = cake__outline_stale(outline);
         cake__record_key_t record;
         cake__element_t element;
+        size_t read_count = parts->plan->read_count;
         record_of_rest(parts, rest, &record);
         bool has_record = read_record(parts, &record, &element);
         element.name = has_record ? element.name : rest;
@@ -202,6 +203,7 @@ static void mend_stale(cake__parts_t *parts, cake__outline_t *outline)
         else
             cake__outline_remove(outlines_of(parts), outline, rest);
         cake__outline_mended(outline);
+        cake__let_go(parts->plan, read_count);
     }
 }
 
