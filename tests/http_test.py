@@ -357,7 +357,9 @@ def test_fields_and_members_are_documents_of_their_own(cluster):
     assert [lines(node.ask("GET", "/maps/site/user%2F7")) for node in nodes] == [[], [], []]
     assert [line["key"] for line in lines(nodes[0].ask("GET", "/sets/site/user%2F7"))] == ["name"]
     assert nodes[0].ask("PUT", "/sets/site/user%2F7/x", b"a value").status == 400
-    assert nodes[0].ask("PUT", f"/sets/site/{'x' * 300}/{'y' * 300}").status == 400
+    assert nodes[0].ask("PUT", f"/sets/site/{'x' * 300}/{'y' * 300}").status == 200  # a digest stands for the name
+    assert nodes[0].ask("GET", f"/sets/site/{'x' * 300}/{'y' * 300}").status == 200
+    assert nodes[0].ask("PUT", f"/sets/site/{'x' * 480}/{'y' * 300}").status == 400
 
 
 def test_members_have_scores_and_places(cluster):
