@@ -36,6 +36,7 @@ typedef struct cake__resp_db {
     cake__db_t keys;
     cake_watch_t *watch;
     cake__receipts_t receipts;
+    cake_hlc_t flushed_below; /* by this node: its clients were told that all older keys are gone */
 } cake__resp_db_t;
 
 typedef struct cake__resp_server {

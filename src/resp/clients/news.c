@@ -132,13 +132,14 @@ static void note(cake__resp_db_t *db, const cake_change_t *change)
     cake__step_want(server);
 }
 
-/* A wipe was told itself. Of another node's drop there is no word but by its documents. */
+/* A wipe was told itself, and so was a drop by this node. Of another node's drop there is no word but by its documents. */
 void cake__news_note(void *arg, const cake_change_t *change)
 {
     cake__resp_db_t *db = arg;
     cake__resp_server_t *server = db->server;
     cake__db_changed(&db->keys, change, server->step.is_reading);
-    if (!server->news.is_sweeping || change->timestamp < cake__cleared_below(server->store, db->keys.name))
+    bool is_dropped = change->timestamp < cake__cleared_below(server->store, db->keys.name);
+    if (is_dropped ? change->timestamp >= db->flushed_below : !server->news.is_sweeping)
         note(db, change);
     server->news.is_sweeping = false;
 }
@@ -222,6 +223,10 @@ static void tell_changes(cake__resp_server_t *server, cake_slice_t changes)
 void cake__news_tell(cake__resp_server_t *server)
 {
     cake__news_t *news = &server->news;
+    for (unsigned i = 0; news->dropped >> i != 0; i++) {
+        if ((news->dropped >> i & 1) != 0)
+            server->dbs[i].flushed_below = cake__cleared_below(server->store, server->dbs[i].keys.name);
+    }
     if (news->dropped != 0)
         touch_all(server, news->dropped, true);
     if (news->changes.err != 0)

@@ -121,6 +121,18 @@ static void who_caches_a_key_hears_of_its_change_on_any_node(void **state)
     assert_answer(cacher, "FLUSHDB", OK ">2\r\n$10\r\ninvalidate\r\n_\r\n");
 }
 
+static void what_was_flushed_is_not_told_again_key_by_key(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    client_t *listener = scene_client(scene, 1), *client = scene_client(scene, 1);
+    assert_answer(client, "SET a 1\r\nSET b 1 PX 300\r\nFLUSHDB", OK OK OK);
+    assert_contains(listener, "SUBSCRIBE __redis__:invalidate", "subscribe");
+    assert_answer(client, "CLIENT TRACKING ON BCAST REDIRECT 1", OK);
+    scene_pass(scene, 2000);
+    assert_answer(client, "SET c 1", OK);
+    assert_heard(listener, "*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n*1\r\n$1\r\nc\r\n");
+}
+
 static void a_prefix_is_told_to_another_connection(void **state)
 {
     scene_t *scene = scene_open(state, 1);
@@ -139,6 +151,7 @@ int main(void)
         ON_BOTH(each_node_tells_events_once),
         ON_BOTH(who_caches_a_key_hears_of_its_change_on_any_node),
         IN_MEMORY(a_prefix_is_told_to_another_connection),
+        IN_MEMORY(what_was_flushed_is_not_told_again_key_by_key),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
