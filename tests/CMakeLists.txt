@@ -28,4 +28,5 @@ foreach(script ${scripts})
   set_tests_properties(test-${stem} PROPERTIES TIMEOUT 1500 LABELS "integration;${marks}" COST 10)
 endforeach()
 # Random faults for two minutes, or for DATACAKE_SOAK_S seconds.
-set_tests_properties(test-soak PROPERTIES LABELS soak COST 100) # the longest begins first
+set_tests_properties(test-soak PROPERTIES LABELS soak COST 100) # the longest begin first
+set_tests_properties(test-mutants test-fetch PROPERTIES COST 200)
