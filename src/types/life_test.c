@@ -245,7 +245,7 @@ static void conditions_see_what_reads_see(void **state)
         assert_false(has_field(&site));
         if (!restarts)
             cluster_cut_off(&site.cluster, 3, false);
-        while (!restarts && !has_field(&site))
+        for (int i = 0; i < 6000 && !restarts && !has_field(&site); i++)
             cake__world_run_for(site.cluster.world, SECOND_NS / 100);
         assert_int_equal(cake_map_write(site.types[2], OUR, &first, 1, NULL, NULL), restarts ? 0 : CAKE_ECONFLICT);
         cluster_close(&site.cluster);

@@ -56,7 +56,7 @@ by_simulator() { # NAME SEEDS
 
 by_test() { # NAME FILE PROGRAM [SETTING]
     link "$1" "$2" "$3" || return
-    env ${4:+"$4"} timeout 600 "$1/$3" >"$1/out" 2>/dev/null && return
+    env ${4:+"$4"} timeout 120 "$1/$3" >"$1/out" 2>/dev/null && return
     by="$3${4:+ ${4#*=}}$(sed -n 's/^\(seed [0-9]*\|directed schedule [a-zA-Z]*\).*/, \1/p' "$1/out")"
 }
 

@@ -125,9 +125,8 @@ static void what_was_flushed_is_not_told_again_key_by_key(void **state)
 {
     scene_t *scene = scene_open(state, 1);
     client_t *listener = scene_client(scene, 1), *client = scene_client(scene, 1);
-    assert_answer(client, "SET a 1\r\nSET b 1 PX 300\r\nFLUSHDB", OK OK OK);
     assert_contains(listener, "SUBSCRIBE __redis__:invalidate", "subscribe");
-    assert_answer(client, "CLIENT TRACKING ON BCAST REDIRECT 1", OK);
+    assert_answer(client, "SET a 1\r\nSET b 1 PX 300\r\nFLUSHDB\r\nCLIENT TRACKING ON BCAST REDIRECT 1", OK OK OK OK);
     scene_pass(scene, 2000);
     assert_answer(client, "SET c 1", OK);
     assert_heard(listener, "*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n*1\r\n$1\r\nc\r\n");
