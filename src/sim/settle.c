@@ -1,6 +1,7 @@
 /* After the chaos everything is mended. Then, each within a bound of virtual time, the replicas must become equal,
  * tombstones must go, and the nodes must stop and leave nothing. */
 #include "sim/sim.h"
+#include "store/documents/lease.h"
 
 #include <stdio.h>
 
@@ -64,10 +65,25 @@ static bool is_whole(cake__trial_t *trial, char *why, size_t size)
            cake__has_given_way(trial, why, size);
 }
 
+/* The end of a collection is a write that no client asks for, and checks take some milliseconds. */
+static bool is_no_end_due(cake__trial_t *trial, char *why, size_t size)
+{
+    for (uint32_t i = 0; i < trial->node_count; i++) {
+        const cake_store_t *store = trial->nodes[i]->store;
+        const cake_timer_t *timer = &store->leases->timer;
+        bool is_soon = timer->is_armed && timer->deadline_ns < cake__now_ns(store->env) + POLL_NS;
+        if (store->leases->running == 0 && !is_soon)
+            continue;
+        snprintf(why, size, "node %u has collections to end, and does not get on", (unsigned)trial->nodes[i]->id);
+        return false;
+    }
+    return true;
+}
+
 /* All replicas are equal, and nothing is on its way to a disk, so that they can be checked at this instant. */
 static bool is_still(cake__trial_t *trial, char *why, size_t size)
 {
-    return is_whole(trial, why, size) && cake__are_queues_empty(trial, why, size);
+    return is_whole(trial, why, size) && cake__are_queues_empty(trial, why, size) && is_no_end_due(trial, why, size);
 }
 
 /* All of these hold at the same time. One after the other is not enough: a delete that a disk refused at the end may
