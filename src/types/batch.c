@@ -1,7 +1,11 @@
 /* Shares are written in batches: one for each level and turn of the loop. Each share is in it once, however many calls
- * have changed it. */
+ * have changed it.
+ *
+ * The store may hold a batch back, refuse it after all, and take the next one. That must not have in its records what
+ * the first one had added: so later calls on these shares stay behind such a batch until it has ended. */
 #include "store/documents/expiry.h"
 #include "store/store.h"
+#include "store/writing/write.h"
 #include "types/life.h"
 #include "types/record.h"
 #include "types/types.h"
@@ -11,7 +15,9 @@
 typedef struct batch {
     cake_types_t *types;
     cake_consistency_t level;
-    cake__list_t calls; /* they keep their counters */
+    bool is_held;
+    cake__list_t calls;  /* they keep their counters */
+    cake__list_t behind; /* calls */
 } batch_t;
 
 /* ---- afterwards ---------------------------------------------------------------------------------------------------*/
@@ -76,12 +82,25 @@ static void end_calls(cake__list_t *calls, const cake_result_t *result)
     }
 }
 
+static void mark_held(batch_t *batch, batch_t *held)
+{
+    CAKE_LIST_FOR_EACH(link, &batch->calls)
+    (*share_of(CAKE_CONTAINER_OF(link, cake__counter_call_t, link)))->held = held;
+}
+
 static void on_written(const cake_result_t *result, void *arg)
 {
     batch_t *batch = arg;
-    const cake_alloc_t *alloc = batch->types->alloc;
+    cake_types_t *types = batch->types;
+    const cake_alloc_t *alloc = types->alloc;
+    bool has_behind = !cake__list_is_empty(&batch->behind);
+    if (batch->is_held)
+        mark_held(batch, NULL);
+    cake__list_splice(&types->staged[batch->level], &batch->behind);
     end_calls(&batch->calls, result);
     cake__free(alloc, batch);
+    if (has_behind)
+        cake__batches_write(types);
 }
 
 /* ---- writing ------------------------------------------------------------------------------------------------------*/
@@ -166,12 +185,15 @@ static void write_level(cake_types_t *types, cake_consistency_t level)
     cake_edit_t *edits = cake__malloc(types->alloc, 2 * count * sizeof *edits);
     int err = CAKE_ENOMEM;
     if (batch != NULL && edits != NULL) {
-        *batch = (batch_t){.types = types, .level = level};
+        *batch = (batch_t){.types = types, .level = level, .is_held = !cake__writes_may_begin(types->store, level)};
         cake__list_init(&batch->calls);
+        cake__list_init(&batch->behind);
         cake__list_splice(&batch->calls, &calls);
         err = write_batch(batch, edits);
         if (err != 0)
             cake__list_splice(&calls, &batch->calls);
+        else if (batch->is_held)
+            mark_held(batch, batch);
     }
     cake__free(types->alloc, edits);
     if (err == 0)
@@ -194,6 +216,11 @@ void cake__batches_write(void *arg)
 void cake__batch_add(cake__counter_call_t *call)
 {
     cake_types_t *types = call->types;
+    batch_t *held = (*share_of(call))->held;
+    if (held != NULL) {
+        cake__list_push_back(&held->behind, &call->link);
+        return;
+    }
     cake__list_push_back(&types->staged[call->level], &call->link);
     if (++types->staged_count >= STAGED_MAX)
         cake__batches_write(types);

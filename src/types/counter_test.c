@@ -311,6 +311,39 @@ static void calls_that_wait_for_the_time_undo_no_others(void **state)
     close_counters(&counters);
 }
 
+static void cut_off_last(const cake_result_t *result, int64_t value, void *arg)
+{
+    cluster_t *cluster = arg;
+    (void)value;
+    assert_int_equal(result->err, 0);
+    cluster_cut_off(cluster, cluster->count, true);
+}
+
+/* Two calls wait for the node to join. It does so too late for the first one, and is gone after the second one. */
+static void a_call_that_waits_in_vain_counts_in_no_later_one(void **state)
+{
+    counters_t counters;
+    int refused = -1;
+    cake_key_t key = cake_key_str("stock");
+    (void)state;
+    open_counters(&counters, 1);
+    cluster_t *cluster = &counters.cluster;
+    cluster_add(cluster);
+    cluster_cut_off(cluster, 2, true);
+    cluster_start(cluster, 2);
+    cake_types_t *types = open_types(cluster, 2, 0);
+    assert_int_equal(cake_counter_add_async(types, key, 1, CAKE_ALL, note_error, &refused), 0);
+    cake__world_run_for(cluster->world, 19 * SECOND_NS / 10);
+    assert_int_equal(cake_counter_add_async(types, key, 10, CAKE_ALL, cut_off_last, cluster), 0);
+    while (refused == -1)
+        cake__world_run_for(cluster->world, CAKE_NS_PER_MS);
+    assert_int_equal(refused, CAKE_ENOTJOINED);
+    cluster_cut_off(cluster, 2, false);
+    cake__world_run_for(cluster->world, 10 * SECOND_NS);
+    assert_int_equal(value_of(counters.types[1], "stock"), 10);
+    close_counters(&counters);
+}
+
 /* Node 1 begins anew, on a storage that writes in a lane, and refuses documents when it is told to. */
 static void restart_on_lanes(counters_t *counters, refusing_t *refusing)
 {
@@ -549,6 +582,7 @@ int main(void)
         cmocka_unit_test(calls_without_memory_change_nothing),
         cmocka_unit_test(calls_that_fail_leave_others_as_they_are),
         cmocka_unit_test(calls_that_wait_for_the_time_undo_no_others),
+        cmocka_unit_test(a_call_that_waits_in_vain_counts_in_no_later_one),
         cmocka_unit_test(keyspaces_with_such_keys_stay_as_they_are),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -235,9 +235,9 @@ void cake__writes_acked_all(cake_store_t *store, uint16_t node_id, uint64_t vers
 static void begin(cake__write_call_t *write);
 
 /* After a start the time of day may be hours behind. What a level promises must not lose to what is older. */
-static bool may_begin(const cake__write_call_t *write)
+bool cake__writes_may_begin(const cake_store_t *store, cake_consistency_t level)
 {
-    return write->store->is_joined && (write->level == CAKE_NONE || cake__stamps_are_known(write->store, write->level));
+    return store->is_joined && (level == CAKE_NONE || cake__stamps_are_known(store, level));
 }
 
 static void on_deadline(void *arg)
@@ -545,7 +545,7 @@ static void on_posted(void *arg)
         fail(write, cake__store_is_stopping(store) ? CAKE_ECLOSED : CAKE_EDUPLICATE);
         return;
     }
-    if (!may_begin(write)) {
+    if (!cake__writes_may_begin(store, write->level)) {
         write->phase = CAKE__WRITE_HELD;
         store->env->ops->timer_arm(store->env, &write->timer, write->deadline_ns);
     } else {
@@ -571,7 +571,7 @@ void cake__writes_release_held(cake_store_t *store)
     CAKE_LIST_FOR_EACH_SAFE(link, &store->writing->calls)
     {
         cake__write_call_t *write = CAKE_CONTAINER_OF(link, cake__write_call_t, link);
-        if (write->phase != CAKE__WRITE_HELD || !may_begin(write))
+        if (write->phase != CAKE__WRITE_HELD || !cake__writes_may_begin(store, write->level))
             continue;
         store->env->ops->timer_cancel(store->env, &write->timer);
         begin(write);

@@ -116,6 +116,7 @@ void cake__writes_send_ahead(cake_store_t *store, cake__list_t *batch);
 /* Sends the writes under way, or one of them, to a peer that was not there when they were first sent. */
 void cake__writes_send_again(cake__peer_t *peer);
 void cake__write_send_again(cake__write_call_t *write, cake__peer_t *peer);
+bool cake__writes_may_begin(const cake_store_t *store, cake_consistency_t level); /* or else they are held */
 void cake__writes_release_held(cake_store_t *store); /* the node has joined, or heard what time it is */
 void cake__writes_fail_all(cake_store_t *store, int err);
 bool cake__writes_are_staged(const cake_store_t *store); /* some are not committed yet */
