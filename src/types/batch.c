@@ -1,8 +1,9 @@
 /* Shares are written in batches: one for each level and turn of the loop. Each share is in it once, however many calls
  * have changed it.
  *
- * The store may hold a batch back, refuse it after all, and take the next one. That must not have in its records what
- * the first one had added: so later calls on these shares stay behind such a batch until it has ended. */
+ * The store looks at a batch in a later turn, may hold it back, refuse it, and take the next one. That must not have in
+ * its records what the first one had added: so later calls on these shares stay behind a batch until the store has
+ * begun to write it, or it has ended. */
 #include "store/documents/expiry.h"
 #include "store/store.h"
 #include "store/writing/write.h"
@@ -13,12 +14,21 @@
 #define STAGED_MAX 1024u /* calls */
 
 typedef struct batch {
+    cake_post_t post; /* follows that of the store */
     cake_types_t *types;
     cake_consistency_t level;
-    bool is_held;
-    cake__list_t calls;  /* they keep their counters */
+    bool is_posted, is_held;
+    cake__list_t calls;  /* they keep their counters. None: it has ended */
     cake__list_t behind; /* calls */
 } batch_t;
+
+static void write_soon(cake_types_t *types)
+{
+    if (types->staged_count >= STAGED_MAX)
+        cake__batches_write(types);
+    else if (types->staged_count > 0)
+        types->store->env->ops->defer(types->store->env, &types->flush);
+}
 
 /* ---- afterwards ---------------------------------------------------------------------------------------------------*/
 
@@ -82,25 +92,51 @@ static void end_calls(cake__list_t *calls, const cake_result_t *result)
     }
 }
 
-static void mark_held(batch_t *batch, batch_t *held)
+static void set_held(batch_t *batch, bool is_held)
 {
+    if (batch->is_held == is_held)
+        return;
+    batch->is_held = is_held;
     CAKE_LIST_FOR_EACH(link, &batch->calls)
-    (*share_of(CAKE_CONTAINER_OF(link, cake__counter_call_t, link)))->held = held;
+    (*share_of(CAKE_CONTAINER_OF(link, cake__counter_call_t, link)))->held = is_held ? batch : NULL;
+    CAKE_LIST_FOR_EACH(link, &batch->behind)
+    batch->types->staged_count++;
+    cake__list_splice(&batch->types->staged[batch->level], &batch->behind);
 }
 
 static void on_written(const cake_result_t *result, void *arg)
 {
     batch_t *batch = arg;
     cake_types_t *types = batch->types;
-    const cake_alloc_t *alloc = types->alloc;
-    bool has_behind = !cake__list_is_empty(&batch->behind);
-    if (batch->is_held)
-        mark_held(batch, NULL);
-    cake__list_splice(&types->staged[batch->level], &batch->behind);
+    set_held(batch, false);
     end_calls(&batch->calls, result);
-    cake__free(alloc, batch);
-    if (has_behind)
-        cake__batches_write(types);
+    if (!batch->is_posted)
+        cake__free(types->alloc, batch);
+    write_soon(types);
+}
+
+static void on_looked_at(void *arg)
+{
+    batch_t *batch = arg;
+    cake_types_t *types = batch->types;
+    batch->is_posted = false;
+    if (cake__list_is_empty(&batch->calls))
+        cake__free(types->alloc, batch);
+    else if (cake__writes_may_begin(types->store, batch->level))
+        set_held(batch, false);
+    write_soon(types);
+    cake__callers_leave(&types->callers);
+}
+
+/* While the types close it is held until it ends. */
+static void hold(batch_t *batch)
+{
+    cake_env_t *env = batch->types->store->env;
+    set_held(batch, true);
+    batch->is_posted = cake__callers_enter(&batch->types->callers) == 0;
+    batch->post = (cake_post_t){.fn = on_looked_at, .arg = batch};
+    if (batch->is_posted)
+        env->ops->post(env, &batch->post);
 }
 
 /* ---- writing ------------------------------------------------------------------------------------------------------*/
@@ -185,15 +221,15 @@ static void write_level(cake_types_t *types, cake_consistency_t level)
     cake_edit_t *edits = cake__malloc(types->alloc, 2 * count * sizeof *edits);
     int err = CAKE_ENOMEM;
     if (batch != NULL && edits != NULL) {
-        *batch = (batch_t){.types = types, .level = level, .is_held = !cake__writes_may_begin(types->store, level)};
+        *batch = (batch_t){.types = types, .level = level};
         cake__list_init(&batch->calls);
         cake__list_init(&batch->behind);
         cake__list_splice(&batch->calls, &calls);
         err = write_batch(batch, edits);
         if (err != 0)
             cake__list_splice(&calls, &batch->calls);
-        else if (batch->is_held)
-            mark_held(batch, batch);
+        else
+            hold(batch);
     }
     cake__free(types->alloc, edits);
     if (err == 0)
@@ -222,8 +258,6 @@ void cake__batch_add(cake__counter_call_t *call)
         return;
     }
     cake__list_push_back(&types->staged[call->level], &call->link);
-    if (++types->staged_count >= STAGED_MAX)
-        cake__batches_write(types);
-    else
-        types->store->env->ops->defer(types->store->env, &types->flush);
+    types->staged_count++;
+    write_soon(types);
 }
