@@ -132,7 +132,7 @@ static void note(cake__resp_db_t *db, const cake_change_t *change)
     cake__step_want(server);
 }
 
-/* A wipe was told itself, and so was a drop by this node. Of another node's drop there is no word but by its documents. */
+/* A wipe was told itself, and so was a drop by this node. Of those by others there is no word but by documents. */
 void cake__news_note(void *arg, const cake_change_t *change)
 {
     cake__resp_db_t *db = arg;
