@@ -13,7 +13,7 @@
 static bool is_collected(cake_slice_t key)
 {
     cake__wipe_key_t wipe;
-    return cake__wipe_key(key, &wipe) && memchr(KINDS, ((const uint8_t *)key.data)[1], strlen(KINDS)) != NULL &&
+    return cake__wipe_key(key, &wipe) && memchr(KINDS, ((const uint8_t *)key.data)[1], sizeof KINDS - 1) != NULL &&
            !cake__is_element_share(key);
 }
 

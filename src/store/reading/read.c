@@ -194,7 +194,8 @@ static void on_read_posted(void *arg)
 static int post_read(cake_store_t *store, const char *keyspace, const cake_key_t *keys, size_t count, bool tells_wipes,
                      cake_done_fn fn, void *arg)
 {
-    size_t name_len = strlen(keyspace), bytes = name_len;
+    cake_slice_t name = cake__slice_str(keyspace);
+    size_t bytes = name.len;
     for (size_t i = 0; i < count; i++)
         bytes += keys[i].len;
     size_t size = sizeof(read_t) + count * (sizeof(cake_slice_t) + sizeof(cake_doc_t *)) + bytes;
@@ -212,9 +213,9 @@ static int post_read(cake_store_t *store, const char *keyspace, const cake_key_t
     read->keys = (cake_slice_t *)(read + 1);
     read->docs = (cake_doc_t **)(read->keys + count);
     uint8_t *at = (uint8_t *)(read->docs + count);
-    memcpy(at, keyspace, name_len);
-    read->keyspace = cake__slice(at, name_len);
-    at += name_len;
+    memcpy(at, name.data, name.len);
+    read->keyspace = cake__slice(at, name.len);
+    at += name.len;
     for (size_t i = 0; i < count; i++) {
         cake_slice_t key = cake_key_slice(&keys[i]);
         memcpy(at, key.data, key.len);

@@ -51,7 +51,7 @@ static int get_at(cluster_t *cluster, int id, cake_consistency_t level, const ch
     cake_doc_t *doc = NULL;
     int err = cake_store_get_at(cluster->members[id].store, "ks", cake_key_str("a"), level, &doc);
     if (err == 0)
-        assert_true(cake__slice_equal(cake_doc_value(doc), cake__slice_str(value)));
+        assert_true(value != NULL && cake__slice_equal(cake_doc_value(doc), cake__slice_str(value)));
     cake_doc_free(doc);
     return err;
 }
