@@ -124,7 +124,7 @@ def test_a_server_that_was_paused_makes_up_for_nothing(cluster):
                 while stream.next()[0] != "status":
                     pass
         wait_for_status(1)
-        os.kill(node.process.pid, signal.SIGSTOP)
+        node.pause()
         time.sleep(5)
         os.kill(node.process.pid, signal.SIGCONT)
         begun = time.monotonic()
@@ -137,7 +137,7 @@ def test_a_server_that_was_paused_makes_up_for_nothing(cluster):
 def test_a_read_that_fails_says_nothing_of_writes(cluster):
     one, two = cluster.of(2, "--storage", "memory", "--timeout-ms", "1000")
     assert one.put("books", "x", b"1", "all").status == 200
-    os.kill(two.process.pid, signal.SIGSTOP)
+    two.pause()
     code = None
     try:
         while code != "not_enough_nodes":  # consistency_failed, until its death is known
@@ -662,13 +662,14 @@ def test_a_write_waits_for_a_node_that_the_last_one_did_not_need(cluster):
     assert one.put("a", "alone", b"1", "all").status == 200
     two = cluster.add("--storage", "memory")
     cluster.wait_whole()
-    two.process.send_signal(signal.SIGSTOP)
+    two.pause()
     with concurrent.futures.ThreadPoolExecutor(4) as pool:
         writes = [pool.submit(one.put, "a", str(number), b"2", "all") for number in range(4)]
         wait_for("the documents here", lambda: all(one.get("a", str(number)).status == 200 for number in range(4)))
         were_answered = any(write.done() for write in writes)
         two.process.send_signal(signal.SIGCONT)
-        assert not were_answered and [write.result().status for write in writes] == [200] * 4
+        assert not were_answered
+        assert [write.result().status for write in writes] == [200] * 4
 
 
 sys.exit(main(globals()))

@@ -177,7 +177,7 @@ def test_a_node_that_hangs_or_takes_no_writes_is_not_live(cluster):
     one, two = cluster.of(2)
     with Browser(cluster, one) as browser:
         browser.wait("$('state').textContent === 'live' && $('state').className === 'good'")
-        one.process.send_signal(signal.SIGSTOP)
+        one.pause()
         try:
             browser.wait("$('state').textContent === 'the node does not answer' && $('state').className === 'bad'")
         finally:

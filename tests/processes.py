@@ -134,6 +134,11 @@ class Node:
         self.process = None
         assert status == 0, f"node {self.id} ended with {status}"
 
+    def pause(self):
+        """Until SIGCONT. Threads go on for a moment after the signal is sent, so this waits for the last one."""
+        self.process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
     def connect(self):
         """To its HTTP side, which sees bytes as they are sent."""
         connection = socket.create_connection(("127.0.0.1", self.http), timeout=PATIENCE_S)

@@ -782,7 +782,7 @@ def test_a_second_node_of_the_same_id_is_refused(cluster):
 def test_a_node_that_was_replaced_while_it_was_stopped_ends(cluster):
     one, old, three = cluster.of(3)
     assert old.put("books", "before", b"1", "quorum").status == 200
-    old.process.send_signal(signal.SIGSTOP)
+    old.pause()
     wait_for("a death that is known", lambda: all(node.status()["cluster"]["dead"] == 1 for node in (one, three)))
     new = Node(cluster, 2)
     new.dir = cluster.dir / "node-2-new"
@@ -1016,7 +1016,7 @@ def test_a_node_under_load_stops_in_order(cluster):
 
 def test_who_waits_is_told_that_the_node_stops(cluster):
     one, two = cluster.of(2)
-    two.process.send_signal(signal.SIGSTOP)
+    two.pause()
     try:
         with concurrent.futures.ThreadPoolExecutor() as pool:
             answer = pool.submit(one.put, "books", "x", b"1", "all")
