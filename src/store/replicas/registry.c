@@ -332,6 +332,13 @@ static void put_entry(cake__buf_t *out, const entry_t *entry)
     cake__put_string(out, entry->data_center);
 }
 
+/* By the time of day as it is now, which may have been set since. For earlier runs only the disk can tell. */
+static uint64_t heard_at_ms(const cake__peer_t *peer, uint64_t wall_ms)
+{
+    return peer->silent_before_ms != 0 ? peer->heard_wall_ms
+                                       : wall_ms - cake__min_u64(wall_ms, cake__peer_silent_ms(peer));
+}
+
 static void put_entries(cake_store_t *store, cake__buf_t *out)
 {
     const entry_t own = {cake_node_id(store->node), store->settling->own_length, cake__wall_ms(store->env),
@@ -348,7 +355,8 @@ static void put_entries(cake_store_t *store, cake__buf_t *out)
             put_entry(out, &own);
             has_own = false;
         }
-        const entry_t entry = {peer->node_id, peer->length, peer->heard_wall_ms, cake__slice_str(peer->data_center)};
+        const entry_t entry = {peer->node_id, peer->length, heard_at_ms(peer, own.heard_wall_ms),
+                               cake__slice_str(peer->data_center)};
         if (entry.length > 0)
             put_entry(out, &entry);
     }
@@ -378,8 +386,9 @@ static int merge(cake_store_t *store, const sender_t *sender, const entry_t *ent
         return CAKE_ENOMEM;
     if (entry->node_id == sender->node_id)
         cake__settle_look(store, cake__max_u64(entry->heard_wall_ms, cake__wall_ms(store->env)));
-    if (entry->length == peer->length && sender->wall_ms != 0)
-        cake__peer_vouch(peer, sender->wall_ms - cake__min_u64(sender->wall_ms, entry->heard_wall_ms));
+    bool is_past = sender->wall_ms != 0 && entry->heard_wall_ms <= sender->wall_ms; /* else a clock was wrong */
+    if (entry->length == peer->length && is_past)
+        cake__peer_vouch(peer, sender->wall_ms - entry->heard_wall_ms);
     if (entry->length <= peer->length)
         return 0;
     if (!cake__peer_is_there(peer)) {

@@ -169,6 +169,57 @@ static void a_replica_is_not_forgotten_by_one_that_stood_still_when_it_came_back
     cluster_close(&cluster);
 }
 
+#define YEAR_MS (INT64_C(365) * 86400 * 1000)
+
+static void move_clocks(cluster_t *cluster, int64_t by_ms)
+{
+    for (int id = 1; id <= cluster->count; id++)
+        cake__host_jump_clock(cluster->members[id].host, by_ms);
+}
+
+/* The last sign of life of node 3 is still to come by the right time. Node 2 tells it whenever it has started. */
+static void a_replica_that_died_while_clocks_were_ahead_is_forgotten(void **state)
+{
+    (void)state;
+    cluster_t cluster = {.options.forget_after_ms = 120000};
+    cluster_open(&cluster, 3, 35, NULL);
+    cluster_wait(&cluster, cluster_takes_levels, 30000);
+    move_clocks(&cluster, YEAR_MS);
+    cake__world_run_for(cluster.world, 30 * SECOND_NS);
+    cluster_crash(&cluster, 3);
+    move_clocks(&cluster, -YEAR_MS);
+    for (int run = 0; run < 4; run++) {
+        assert_true(run == 3 || knows(&cluster, 1, 3));
+        cluster_crash(&cluster, 2);
+        cluster_start(&cluster, 2);
+        cake__world_run_for(cluster.world, 40 * SECOND_NS);
+    }
+    assert_false(knows(&cluster, 1, 3));
+    cluster_close(&cluster);
+}
+
+/* Node 1 was away. Clocks are set just after the others have heard node 5 for the last time. */
+static void a_clock_that_is_set_makes_no_replica_silent(void **state)
+{
+    (void)state;
+    for (int64_t by_ms = -YEAR_MS; by_ms <= YEAR_MS; by_ms += 2 * YEAR_MS) {
+        cluster_t cluster = {.options.forget_after_ms = 120000};
+        cluster_open(&cluster, 5, 36, NULL);
+        cluster_wait(&cluster, cluster_takes_levels, 30000);
+        cluster_cut_off(&cluster, 1, true);
+        cake__world_run_for(cluster.world, 150 * SECOND_NS);
+        cluster_crash(&cluster, 5);
+        cake__world_run_for(cluster.world, 20 * SECOND_NS);
+        move_clocks(&cluster, by_ms);
+        cake__world_heal(cluster.world);
+        cake__world_run_for(cluster.world, 80 * SECOND_NS);
+        assert_true(knows(&cluster, 2, 5));
+        cake__world_run_for(cluster.world, 60 * SECOND_NS);
+        assert_false(knows(&cluster, 2, 5));
+        cluster_close(&cluster);
+    }
+}
+
 /* Node 2 answers the write when it knows other replicas. Then a request arrives that it has sent before that. */
 static int answer_and_overtake(void *arg)
 {
@@ -637,6 +688,8 @@ int main(void)
         cmocka_unit_test(a_node_that_was_away_learns_who_was_forgotten),
         cmocka_unit_test(a_replica_is_not_forgotten_by_one_that_alone_has_missed_it),
         cmocka_unit_test(a_replica_is_not_forgotten_by_one_that_stood_still_when_it_came_back),
+        cmocka_unit_test(a_replica_that_died_while_clocks_were_ahead_is_forgotten),
+        cmocka_unit_test(a_clock_that_is_set_makes_no_replica_silent),
         cmocka_unit_test(an_answer_does_not_count_by_what_its_replica_knew_before),
         cmocka_unit_test(a_replica_does_not_hold_up_tombstones_without_end),
         cmocka_unit_test(who_is_forgotten_in_memory_alone_does_not_bring_back_what_was_deleted),
