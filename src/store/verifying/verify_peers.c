@@ -295,8 +295,9 @@ static int is_wiped(void *arg)
 static bool is_ending(const cake__verifying_t *verifying, const cake__compared_row_t *row)
 {
     uint64_t expires_ms = cake__value_expires_ms(&row->value);
+    uint64_t earliest_ms = cake__max_u64(expires_ms, CAKE_CLOCK_MAX_DRIFT_MS + 1) - CAKE_CLOCK_MAX_DRIFT_MS;
     wiped_t wiped = {verifying->keyspace, row};
-    return (expires_ms != 0 && cake__is_over(verifying->store, expires_ms - CAKE_CLOCK_MAX_DRIFT_MS)) ||
+    return (expires_ms != 0 && cake__is_over(verifying->store, earliest_ms)) ||
            cake__run_on_loop(verifying->store->env, is_wiped, &wiped) > 0;
 }
 

@@ -3,6 +3,7 @@
 #include "store/documents/keyspace.h"
 #include "store/documents/wipe.h"
 #include "store/store.h"
+#include "store/writing/write.h"
 
 static const char member[] = "\xffm1\0\0a", wipe[] = "\xffwm1\0"; /* the last zero is the end of the string */
 
@@ -86,11 +87,39 @@ static void what_a_replica_has_still_to_take_away_is_not_written_again(void **st
     cluster_close(&cluster);
 }
 
+static void on_written(const cake_result_t *result, void *arg)
+{
+    *(int *)arg = result->err;
+}
+
+/* A wipe ends what a repair has written anew by such a deadline. Node 2, whose clock is ahead, only hides it so far. */
+static void what_is_written_as_gone_is_no_damage(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    cake_verify_report_t report;
+    const cake_edit_t edit = {.key = cake_key_bytes(member, sizeof member - 1)};
+    const cake__edit_terms_t terms = {.ends_ms = CAKE__GONE_MS};
+    int err = 1;
+    cluster_open(&cluster, 3, 333, NULL);
+    cake_store_t *store = cluster.members[1].store;
+    cake__host_jump_clock(cluster.members[2].host, 600000);
+    cake__world_run_for(cluster.world, 20 * SECOND_NS);
+    assert_int_equal(cake__write_edits_async(store, "ks", &edit, &terms, 1, CAKE_ALL, on_written, &err), 0);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_int_equal(err, 0);
+    assert_int_equal(cake_store_verify(store, NULL, &report), 0);
+    assert_int_equal(report.ranges_different, 1);
+    assert_int_equal(report.different, 0);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_wipe_comes_back_with_its_value),
         cmocka_unit_test(what_a_replica_has_still_to_take_away_is_not_written_again),
+        cmocka_unit_test(what_is_written_as_gone_is_no_damage),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
