@@ -262,30 +262,45 @@ static bool find_document(const cake__write_call_t *write, const cake__set_chang
                           const cake__write_item_t *item, cake_record_t *out)
 {
     const cake__held_t *keyspace = write->task.keyspace;
-    cake__expiry_settle(write->store);
     return cake__change_find(change, &item->id, out, NULL) && !out->is_tombstone &&
            !cake__expiry_hides(keyspace, out) && !cake__wipe_takes(keyspace, change, item->value.key, out) &&
            !cake__lease_hides(keyspace, item->value.key, out);
 }
 
-/* Checks the set together with what was staged before in this batch. So of two writes to one document in one batch,
- * only the first finds the timestamp that both expect. */
-static bool do_conditions_hold(cake__write_call_t *write, const cake__set_change_t *change)
+/* CAKE_ECONFLICT: the document is not the one that was expected, or was read. CAKE_EBUSY: a repair may remove the
+ * version in whose place the item is to stand. */
+static int check_item(cake__write_call_t *write, size_t at, const cake__set_change_t *change)
 {
-    for (size_t i = 0; i < write->count; i++) {
-        const cake__write_item_t *item = &write->items[i];
-        cake_record_t record;
-        if (write->count > 1 && item->extended.seq != 0 &&
-            !(find_document(write, change, item, &record) && cake__dot_equal(record.dot, item->extended)))
-            return false;
-        if (!item->has_condition)
-            continue;
-        write->found = find_document(write, change, item, &record) ? cake__version_hlc(&record) : 0;
-        write->conflict = i;
-        if (write->found != item->expected)
-            return false;
+    const cake__write_item_t *item = &write->items[at];
+    bool extends = item->extended.seq != 0;
+    cake_record_t record;
+    bool is_there = (extends || item->has_condition) && find_document(write, change, item, &record);
+    cake_hlc_t found = is_there ? cake__version_hlc(&record) : 0, version = extends ? found : item->as_of;
+    if (extends && !is_there && write->count == 1)
+        return CAKE_ENOTFOUND;
+    if (extends && !(is_there && cake__dot_equal(record.dot, item->extended)))
+        return CAKE_ECONFLICT;
+    if (item->has_condition && found != item->expected) {
+        write->found = found;
+        write->conflict = at;
+        return CAKE_ECONFLICT;
     }
-    return true;
+    return version != 0 && version <= cake__orswot_floor(write->task.keyspace->set) ? CAKE_EBUSY : 0;
+}
+
+/* Checks the set together with what was staged before in this batch. So of two writes to one document in one batch,
+ * only the first finds the timestamp that both expect. Between its check and its staging no document ends. */
+static int check_items(cake__write_call_t *write, const cake__set_change_t *change)
+{
+    bool reads = false;
+    int err = 0;
+    for (size_t i = 0; i < write->count; i++)
+        reads |= write->items[i].has_condition || write->items[i].extended.seq != 0;
+    if (reads)
+        cake__expiry_settle(write->store);
+    for (size_t i = 0; i < write->count && err == 0; i++)
+        err = check_item(write, i, change);
+    return err;
 }
 
 /* Whether the clock has no stamps for all documents now. */
@@ -314,43 +329,30 @@ static void end_after_stamp(const cake__write_item_t *item)
         cake__lease_put(stamp_ms + 1, (uint8_t *)(uintptr_t)cake__value_plain(&item->value).data);
 }
 
-/* CAKE_ECONFLICT: the document is not the one that was read any more. */
-static int stage_extension(cake__write_call_t *write, cake__write_item_t *item, cake__set_change_t *change)
-{
-    cake_record_t record;
-    if (!find_document(write, change, item, &record))
-        return CAKE_ENOTFOUND;
-    if (!cake__dot_equal(record.dot, item->extended))
-        return CAKE_ECONFLICT;
-    return cake__change_extend(change, &item->id, &item->value, &item->record);
-}
-
-static int stage_item(cake__write_call_t *write, cake__write_item_t *item, cake__set_change_t *change)
+static int stage_item(cake__write_item_t *item, cake__set_change_t *change)
 {
     if (item->extended.seq != 0)
-        return stage_extension(write, item, change);
+        return cake__change_extend(change, &item->id, &item->value, &item->record);
     if (item->as_of != 0)
         return cake__change_delete_as_of(change, &item->id, item->as_of, &item->value, &item->record);
     return cake__change_write(change, &item->id, item->is_delete || item->is_wipe, &item->value, &item->record);
 }
 
-/* All documents are staged, or none. So the clock is asked before the first one whether it has stamps for all. */
+/* All documents are staged, or none. So all that may stand against one is asked before the first: later the whole batch
+ * would have to fail, with the tasks of others. */
 static int stage_write(cake__task_t *task, cake__set_change_t *change)
 {
     cake__write_call_t *write = CAKE_CONTAINER_OF(task, cake__write_call_t, task);
-    write->stage_err = is_without_stamps(write) ? CAKE_EDRIFT : 0;
-    if (write->stage_err == 0 && !do_conditions_hold(write, change))
-        write->stage_err = CAKE_ECONFLICT;
+    write->stage_err = is_without_stamps(write) ? CAKE_EDRIFT : check_items(write, change);
     for (size_t i = 0; i < write->count && write->stage_err == 0; i++) {
         cake__write_item_t *item = &write->items[i];
-        int err = stage_item(write, item, change);
+        int err = stage_item(item, change);
         if (err == 0 && item->value.expires) {
             cake__deadline_change((void *)(uintptr_t)item->value.value.data, expires_ms(item),
                                   cake__since(&item->record));
             end_after_stamp(item);
         }
-        if (err == CAKE_EDRIFT || err == CAKE_ENOTJOINED || err == CAKE_ENOTFOUND || err == CAKE_ECONFLICT ||
-            err == CAKE_EBUSY)
+        if (err == CAKE_EDRIFT || err == CAKE_ENOTJOINED)
             write->stage_err = err;
         else if (err != 0)
             return err;

@@ -83,7 +83,8 @@ typedef struct cake__edit_terms {
     uint64_t ends_ms;        /* Unix: its deadline, in place of a time to live */
 } cake__edit_terms_t;
 
-/* As cake_store_write_async, with terms for each edit. CAKE_ECONFLICT: a document that is extended has changed. */
+/* As cake_store_write_async, with terms for each edit; a document that is extended has no other one. CAKE_ECONFLICT: it
+ * has changed. CAKE_EBUSY: a repair runs. */
 int cake__write_edits_async(cake_store_t *store, const char *keyspace, const cake_edit_t *edits,
                             const cake__edit_terms_t *terms, size_t count, cake_consistency_t level, cake_done_fn fn,
                             void *arg);
