@@ -421,18 +421,22 @@ int cake__change_extend(cake__set_change_t *change, const cake_id_t *id, void *t
     return version <= cake__orswot_floor(change->set) ? CAKE_EBUSY : write_local(change, id, false, version, tag, out);
 }
 
-int cake__change_extend_reissue(cake__set_change_t *change, const cake_record_t *reissue, cake__original_t original)
+bool cake__change_undoes(const cake__set_change_t *change, const cake_record_t *copy, cake__original_t original,
+                         cake_record_t *held)
 {
-    cake_record_t held, made;
-    if (!cake__change_find(change, &reissue->id, &held, NULL) || cake__change_clears(change, &held))
-        return 0;
-    bool is_later = cake__since(&held) != 0 && cake__version_hlc(&held) >= original.version && held.hlc > original.hlc;
-    if (!is_later || !cake__beats(reissue, &held))
-        return 0;
-    if (cake__orswot_is_too_far_ahead(change->set, change->wall_ms, reissue->hlc))
+    if (original.version == 0 || !cake__change_find(change, &copy->id, held, NULL) || cake__change_clears(change, held))
+        return false;
+    bool is_later = cake__version_hlc(held) >= original.version && held->hlc > original.hlc;
+    return is_later && (cake__since(held) != 0 || cake__is_reissuer(held->dot.actor)) && cake__beats(copy, held);
+}
+
+int cake__change_extend_copy(cake__set_change_t *change, const cake_record_t *copy, void *tag)
+{
+    cake_record_t made;
+    if (cake__orswot_is_too_far_ahead(change->set, change->wall_ms, copy->hlc))
         return CAKE_EDRIFT;
-    cake_clock_advance(change->set->clock, reissue->hlc);
-    return write_local(change, &reissue->id, false, reissue->hlc, NULL, &made);
+    cake_clock_advance(change->set->clock, copy->hlc);
+    return write_local(change, &copy->id, false, cake__version_hlc(copy), tag, &made);
 }
 
 int cake__change_delete_as_of(cake__set_change_t *change, const cake_id_t *id, cake_hlc_t version, void *tag,

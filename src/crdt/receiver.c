@@ -259,7 +259,7 @@ static bool needs_comparison(const cake__receiver_t *receiver, const cake_record
 static void take_reissuer(cake_orswot_t *set, const cake__context_t *own, cake_hlc_t horizon)
 {
     uint64_t random = cake__mix64(set->actor ^ cake__mix64(set->reissuer.last.actor + 1));
-    uint64_t actor = cake__actor_of(random, (uint16_t)(set->actor % CAKE__STAMP_CLASSES));
+    uint64_t actor = cake__actor_of(random, (uint16_t)(set->actor % CAKE__STAMP_CLASSES)) | CAKE__REISSUER_BITS;
     set->reissuer = (cake__reissuer_t){{actor, cake__context_highest(own, actor)}, horizon};
 }
 

@@ -98,10 +98,13 @@ int cake__change_write(cake__set_change_t *change, const cake_id_t *id, bool is_
  * of the row. Errors as above, and CAKE_ENOTFOUND: there is none; CAKE_EBUSY: a repair may be about to remove it. */
 int cake__change_extend(cake__set_change_t *change, const cake_id_t *id, void *tag, cake_record_t *out);
 
-/* Call it before a reissue from elsewhere is taken, with nothing else of its id staged. If that would replace an
- * extension which is later than its original, the extension is made again, of the reissue, with tag NULL. Errors as
- * cake__change_write: then the reissue must not be taken. */
-int cake__change_extend_reissue(cake__set_change_t *change, const cake_record_t *reissue, cake__original_t original);
+/* Whether a record from elsewhere that stands for this original would replace an extension, or another copy, which
+ * seems later: *held. Whether it is, only its row tells. */
+bool cake__change_undoes(const cake__set_change_t *change, const cake_record_t *copy, cake__original_t original,
+                         cake_record_t *held);
+/* Writes that again, as an extension of the copy's version, before the copy is taken. tag: as for cake__change_extend.
+ * Errors as cake__change_write: then the copy must not be taken. */
+int cake__change_extend_copy(cake__set_change_t *change, const cake_record_t *copy, void *tag);
 
 /* A tombstone in the place of a version with this stamp, which is in the past. A newer record of the id stays.
  * Errors as above. */

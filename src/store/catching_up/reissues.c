@@ -1,12 +1,13 @@
 #include "store/catching_up/reissues.h"
 
+#include "hlc/classes.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/wipe.h"
 #include "store/replicas/features.h"
 
-#define HEAD_BYTES (CAKE__DEADLINE_BYTES + CAKE__LINEAGE_BYTES)
-#define KINDS      "fikmo" /* of types/record.h, but for shares and what has a head anyway */
+#define SOME_VERSION 1u      /* of an original that is not named: below all others */
+#define KINDS        "fikmo" /* of types/record.h, but for shares and what has a head anyway */
 
 /* A share says by itself how old it is. Programs have keys that begin with FF, too, such as negative numbers: they
  * get no head, which version 0.1.0 could not read. */
@@ -17,9 +18,27 @@ static bool is_collected(cake_slice_t key)
            !cake__is_element_share(key);
 }
 
-static cake__original_t original_of(const cake__value_t *value)
+static cake__lineage_t lineage_of(const cake__value_t *value)
 {
-    return value->expires ? cake__deadline_original(value->value) : (cake__original_t){0, 0};
+    return value->expires ? cake__deadline_lineage(value->value) : (cake__lineage_t){.earliest_ms = 0};
+}
+
+/* What a write stands for: itself, unless it names something else. */
+static cake__original_t first_of(const cake_record_t *record, const cake__lineage_t *lineage)
+{
+    const cake__original_t named = lineage->original;
+    return (cake__original_t){named.version != 0 ? named.version : cake__version_hlc(record),
+                              named.hlc != 0 ? named.hlc : record->hlc};
+}
+
+/* version 0: it is neither a copy, nor an extension of one. */
+static cake__original_t original_of(const cake_record_t *record, const cake__value_t *value)
+{
+    const cake__lineage_t lineage = lineage_of(value);
+    const cake_dot_t root = lineage.root.seq != 0 ? lineage.root : lineage.dot.seq != 0 ? lineage.dot : record->dot;
+    if (lineage.original.version != 0)
+        return first_of(record, &lineage);
+    return (cake__original_t){cake__is_reissuer(root.actor) && !record->is_tombstone ? SOME_VERSION : 0, record->hlc};
 }
 
 /* The value of the copy begins with room for a head of this length. NULL: no memory. */
@@ -40,61 +59,129 @@ static cake__value_t *copy(cake__session_answer_t *answer, const cake_alloc_t *a
     return &made->value;
 }
 
-/* ---- those of this node -------------------------------------------------------------------------------------------*/
+/* Gives the document a new head. One that is too large for it stays as it is. */
+static int give_head(cake__session_answer_t *answer, const cake_alloc_t *alloc, cake__value_t *value, bool is_gone,
+                     const cake__lineage_t *lineage)
+{
+    size_t len = cake__head_len(cake__lineage_follows(lineage));
+    cake__value_t plain = *value;
+    plain.value = is_gone ? cake__slice(NULL, 0) : cake__value_plain(value);
+    if (plain.value.len > CAKE__UNIT_BYTES_MAX - len)
+        return 0;
+    const cake__value_t *made = copy(answer, alloc, &plain, len);
+    if (made == NULL)
+        return CAKE_ENOMEM;
+    void *head = (void *)(uintptr_t)made->value.data;
+    cake__deadline_put(head, is_gone ? CAKE__GONE_MS : cake__value_expires_ms(value), 0);
+    cake__deadline_add(head, lineage);
+    value->value = made->value;
+    value->expires = true;
+    return 0;
+}
+
+/* ---- the rows that it takes ---------------------------------------------------------------------------------------*/
+
+static int want_absent(cake__session_answer_t *answer, const cake__held_t *keyspace, const cake__receiver_t *receiver)
+{
+    for (size_t i = 0; i < answer->compared.absent_count; i++) {
+        if (!cake__receiver_needs_row(receiver, &answer->compared.absent[i]))
+            continue;
+        if (answer->rows == NULL)
+            answer->rows = cake__calloc(keyspace->store->alloc, answer->compared.absent_count, sizeof *answer->rows);
+        if (answer->rows == NULL)
+            return CAKE_ENOMEM;
+        answer->rows[i].dot.seq = 1;
+    }
+    answer->compared.rows = answer->rows;
+    return 0;
+}
+
+/* Also rows that are no extensions: they may be by the time that the chunk is staged. */
+static int want_met(cake__session_answer_t *answer, const cake__held_t *keyspace)
+{
+    for (size_t i = 0; i < answer->chunk.count; i++) {
+        const cake_record_t *record = &answer->records[i];
+        cake_record_t held;
+        if (original_of(record, &answer->values[i]).version == 0 ||
+            !cake_orswot_get(keyspace->set, &record->id, &held) || !cake__beats(record, &held))
+            continue;
+        if (answer->met == NULL)
+            answer->met = cake__calloc(keyspace->store->alloc, answer->chunk.count, sizeof *answer->met);
+        if (answer->met == NULL)
+            return CAKE_ENOMEM;
+        answer->met[i].is_wanted = true;
+    }
+    return 0;
+}
+
+int cake__reissues_want(cake__session_answer_t *answer, const cake__held_t *keyspace, const cake__receiver_t *receiver)
+{
+    answer->heads_all = keyspace->has_deadlines;
+    int err = want_absent(answer, keyspace, receiver);
+    return err != 0 ? err : want_met(answer, keyspace);
+}
 
 typedef struct {
     cake__session_answer_t *answer;
     const cake_alloc_t *alloc;
-    cake__own_row_t *row;
+    size_t at;
 } reading_t;
 
-static int on_row(void *arg, const cake_row_t *row)
+static int on_absent(void *arg, const cake_row_t *row)
 {
     const reading_t *reading = arg;
     const cake__value_t value = cake__row_value(row);
-    if (row->is_tombstone || (!value.expires && !is_collected(value.key)))
+    cake__own_row_t *own = &reading->answer->rows[reading->at];
+    if (row->is_tombstone || (!value.expires && !reading->answer->heads_all && !is_collected(value.key)))
         return 0;
-    reading->row->dot = cake__row_record(row).dot;
-    if (value.expires)
-        reading->row->lineage = cake__deadline_lineage(value.value);
-    reading->row->tag = copy(reading->answer, reading->alloc, &value, 0);
-    return reading->row->tag == NULL ? CAKE_ENOMEM : 0;
+    own->dot = cake__row_record(row).dot;
+    own->lineage = lineage_of(&value);
+    own->tag = copy(reading->answer, reading->alloc, &value, 0);
+    return own->tag == NULL ? CAKE_ENOMEM : 0;
+}
+
+static int on_met(void *arg, const cake_row_t *row)
+{
+    const reading_t *reading = arg;
+    const cake__value_t value = cake__row_value(row);
+    cake__met_row_t *met = &reading->answer->met[reading->at];
+    met->record = cake__row_record(row);
+    met->has_same_value =
+        !row->is_tombstone &&
+        cake__slice_equal(cake__value_plain(&value), cake__value_plain(&reading->answer->values[reading->at]));
+    if (cake__since(&met->record) == 0 && lineage_of(&value).original.version == 0)
+        return 0;
+    met->value = copy(reading->answer, reading->alloc, &value, 0);
+    return met->value == NULL ? CAKE_ENOMEM : 0;
 }
 
 int cake__reissues_read(cake__session_answer_t *answer, const cake__held_t *keyspace)
 {
     cake_storage_t *storage = keyspace->store->storage;
+    const cake_slice_t name = cake__slice_str(keyspace->name);
     int err = 0;
-    for (size_t i = 0; i < answer->compared.absent_count && err == 0; i++) {
-        reading_t reading = {answer, keyspace->store->alloc, &answer->rows[i]};
-        if (reading.row->dot.seq != 0)
-            err = storage->ops->fetch(storage, cake__slice_str(keyspace->name), &answer->compared.absent[i], 1, on_row,
-                                      &reading);
+    for (size_t i = 0; answer->rows != NULL && i < answer->compared.absent_count && err == 0; i++) {
+        reading_t reading = {answer, keyspace->store->alloc, i};
+        if (answer->rows[i].dot.seq != 0)
+            err = storage->ops->fetch(storage, name, &answer->compared.absent[i], 1, on_absent, &reading);
+    }
+    for (size_t i = 0; answer->met != NULL && i < answer->chunk.count && err == 0; i++) {
+        reading_t reading = {answer, keyspace->store->alloc, i};
+        if (answer->met[i].is_wanted)
+            err = storage->ops->fetch(storage, name, &answer->records[i].id, 1, on_met, &reading);
     }
     return err;
 }
+
+/* ---- those of this node -------------------------------------------------------------------------------------------*/
 
 /* A copy of a copy names the first original. What a wipe that is known here takes is written as gone. */
 static int mark(cake__session_answer_t *answer, const cake__held_t *keyspace, const cake__set_change_t *change,
                 const cake_record_t *old, cake__value_t *value)
 {
-    cake__original_t original = original_of(value);
-    cake__value_t plain = *value;
-    if (original.version == 0)
-        original = (cake__original_t){cake__version_hlc(old), old->hlc};
-    bool is_gone = cake__wipe_takes(keyspace, change, value->key, &(cake_record_t){.hlc = original.version});
-    plain.value = is_gone ? cake__slice(NULL, 0) : cake__value_plain(value);
-    if (plain.value.len > CAKE__UNIT_BYTES_MAX - HEAD_BYTES)
-        return 0;
-    const cake__value_t *made = copy(answer, keyspace->store->alloc, &plain, HEAD_BYTES);
-    if (made == NULL)
-        return CAKE_ENOMEM;
-    void *head = (void *)(uintptr_t)made->value.data;
-    cake__deadline_put(head, is_gone ? CAKE__GONE_MS : cake__value_expires_ms(value), 0);
-    cake__deadline_add_original(head, original);
-    value->value = made->value;
-    value->expires = true;
-    return 0;
+    const cake__lineage_t was = lineage_of(value), lineage = {.original = first_of(old, &was)};
+    bool is_gone = cake__wipe_takes(keyspace, change, value->key, &(cake_record_t){.hlc = lineage.original.version});
+    return give_head(answer, keyspace->store->alloc, value, is_gone, &lineage);
 }
 
 int cake__reissues_mark(cake__session_answer_t *answer, const cake__held_t *keyspace, cake__set_change_t *change)
@@ -110,7 +197,8 @@ int cake__reissues_mark(cake__session_answer_t *answer, const cake__held_t *keys
             !cake__dot_equal(record.dot, reissues[i].made.dot))
             continue;
         cake__value_t *value = tag;
-        if (value->expires || (takes_heads && is_collected(value->key)))
+        bool is_plain = answer->heads_all && !cake__may_be_collected(value->key);
+        if (value->expires || (takes_heads && (is_plain || is_collected(value->key))))
             err = mark(answer, keyspace, change, &reissues[i].old, value);
     }
     return err;
@@ -118,23 +206,50 @@ int cake__reissues_mark(cake__session_answer_t *answer, const cake__held_t *keys
 
 /* ---- those of others ----------------------------------------------------------------------------------------------*/
 
+bool cake__reissue_undoes(const cake__set_change_t *change, const cake_record_t *record, const cake__value_t *value)
+{
+    cake_record_t held;
+    return cake__change_undoes(change, record, original_of(record, value), &held);
+}
+
 bool cake__reissues_come(const cake__session_answer_t *answer)
 {
     for (size_t i = 0; i < answer->chunk.count; i++) {
-        if (original_of(&answer->values[i]).version != 0)
+        if (original_of(&answer->records[i], &answer->values[i]).version != 0)
             return true;
     }
     return false;
 }
 
-int cake__reissues_extend(const cake__session_answer_t *answer, cake__receiver_t *receiver, cake__set_change_t *change)
+/* An extension that has come since the row was read is no copy, and its row is taken as it is. */
+static int extend(cake__session_answer_t *answer, size_t at, const cake_alloc_t *alloc, cake__set_change_t *change)
+{
+    const cake_record_t *record = &answer->records[at];
+    const cake__original_t theirs = original_of(record, &answer->values[at]);
+    const cake__met_row_t met = answer->met != NULL ? answer->met[at] : (cake__met_row_t){.is_wanted = false};
+    cake_record_t held;
+    if (!cake__change_undoes(change, record, theirs, &held))
+        return 0;
+    bool has_same_value = met.has_same_value && cake__version_hlc(&met.record) == cake__version_hlc(&held);
+    if (theirs.version == SOME_VERSION && !has_same_value)
+        return 0;
+    if (met.value == NULL || !cake__dot_equal(met.record.dot, held.dot))
+        return cake__since(&held) == 0 ? 0 : cake__change_extend_copy(change, record, NULL);
+    cake__lineage_t lineage = lineage_of(met.value);
+    lineage.original = first_of(&held, &lineage);
+    if (lineage.original.version < theirs.version || lineage.original.hlc <= theirs.hlc)
+        return 0;
+    int err = give_head(answer, alloc, met.value, false, &lineage);
+    return err != 0 ? err : cake__change_extend_copy(change, record, met.value);
+}
+
+int cake__reissues_extend(cake__session_answer_t *answer, const cake__held_t *keyspace, cake__receiver_t *receiver,
+                          cake__set_change_t *change)
 {
     int err = 0;
-    for (size_t i = 0; i < answer->chunk.count && err == 0; i++) {
-        cake__original_t original = original_of(&answer->values[i]);
-        if (original.version != 0 && cake__receiver_phase(receiver) == CAKE__PHASE_RUNNING)
-            err = cake__change_extend_reissue(change, &answer->records[i], original);
-    }
+    for (size_t i = 0; i < answer->chunk.count && err == 0 && cake__receiver_phase(receiver) == CAKE__PHASE_RUNNING;
+         i++)
+        err = extend(answer, i, keyspace->store->alloc, change);
     if (err != 0 && err != CAKE_ENOMEM)
         cake__receiver_abort(receiver, "its timestamps are too far ahead of this machine's clock");
     return err == CAKE_ENOMEM ? err : 0;

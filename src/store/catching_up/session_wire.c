@@ -19,6 +19,7 @@ void cake__session_answer_free(cake__session_answer_t *answer, const cake_alloc_
     cake__free(alloc, answer->tags);
     cake__free(alloc, answer->lineages);
     cake__free(alloc, answer->rows);
+    cake__free(alloc, answer->met);
     while (answer->copies != NULL) {
         cake__answer_copy_t *copy = answer->copies;
         answer->copies = copy->next;

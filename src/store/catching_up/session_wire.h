@@ -25,6 +25,13 @@ typedef struct cake__answer_copy {
     cake__value_t value;
 } cake__answer_copy_t;
 
+/* The row of this node that a copy in the chunk may replace (reissues.h). */
+typedef struct cake__met_row {
+    bool is_wanted, has_same_value;
+    cake_record_t record; /* seq 0: not read */
+    cake__value_t *value; /* NULL: it is neither an extension nor a copy */
+} cake__met_row_t;
+
 typedef struct cake__session_answer {
     bool has_welcome, has_chunk, has_compared, has_fin;
     cake__welcome_t welcome;
@@ -37,6 +44,8 @@ typedef struct cake__session_answer {
     void **tags;
     cake__lineage_t *lineages; /* NULL unless the chunk has an extension */
     cake__own_row_t *rows;     /* of `compared`, once they are read */
+    cake__met_row_t *met;      /* one per record of the chunk; NULL: none is wanted */
+    bool heads_all;            /* every reissue gets a head */
     cake__answer_copy_t *copies;
 } cake__session_answer_t;
 

@@ -51,7 +51,7 @@ typedef struct cake__store_pull {
     bool is_refused;      /* the sender has no place for it now */
     bool was_slow;        /* the sender has taken its time for the answer */
     uint32_t idle_rounds; /* answers in a row that brought nothing, at once */
-    cake_work_t reading;  /* of answer.rows */
+    cake_work_t reading;  /* of rows of ours (reissues.h) */
     int reading_err;
     cake_post_t step; /* submits the task in another turn; in a repair also for the next piece that needs no message */
 } pull_t;
@@ -96,7 +96,7 @@ static int stage_answer(cake__task_t *task, cake__set_change_t *change)
     if (answer->has_welcome)
         err = cake__receiver_on_welcome(pull->receiver, change, &answer->welcome);
     if (err == 0 && answer->has_chunk)
-        err = cake__reissues_extend(answer, pull->receiver, change);
+        err = cake__reissues_extend(answer, pull->keyspace, pull->receiver, change);
     if (err == 0 && answer->has_chunk)
         err = cake__receiver_on_chunk(pull->receiver, change, &answer->chunk);
     if (err == 0 && answer->has_compared)
@@ -228,23 +228,12 @@ static void on_rows(void *arg)
     end_pull(pull, cake_strerror(pull->reading_err));
 }
 
-/* Rows of ours that may be written anew get a seq, and are read before the answer is staged. False: there is none. */
+/* Rows of ours that the set cannot judge by itself are read before the answer is staged. False: there is none. */
 static bool reads_rows(pull_t *pull)
 {
-    cake__session_answer_t *answer = &pull->answer;
-    for (size_t i = 0; i < answer->compared.absent_count && pull->reading_err == 0; i++) {
-        if (!cake__receiver_needs_row(pull->receiver, &answer->compared.absent[i]))
-            continue;
-        if (answer->rows == NULL)
-            answer->rows = cake__calloc(pull->store->alloc, answer->compared.absent_count, sizeof *answer->rows);
-        if (answer->rows == NULL)
-            pull->reading_err = CAKE_ENOMEM;
-        else
-            answer->rows[i].dot.seq = 1;
-    }
-    if (answer->rows == NULL && pull->reading_err == 0)
+    pull->reading_err = cake__reissues_want(&pull->answer, pull->keyspace, pull->receiver);
+    if (pull->answer.rows == NULL && pull->answer.met == NULL && pull->reading_err == 0)
         return false;
-    answer->compared.rows = answer->rows;
     pull->reading = (cake_work_t){.run = read_rows, .done = on_rows, .arg = pull};
     cake__store_read(pull->store, cake__slice_str(pull->keyspace->name), &pull->reading);
     return true;
@@ -356,9 +345,12 @@ static void take_answer(pull_t *pull, cake_reply_t *reply)
     pull->is_yielding = has_had_its_turn(pull);
     if (!pull->answer.has_fin)
         take_place(pull);
-    if (may_ask_ahead(pull) && ask_next(pull) == 0)
+    bool has_asked = may_ask_ahead(pull) && ask_next(pull) == 0;
+    if (reads_rows(pull))
+        return;
+    if (has_asked)
         step_later(pull); /* once the request has left */
-    else if (!reads_rows(pull))
+    else
         on_step(pull);
 }
 

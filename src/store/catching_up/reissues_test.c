@@ -1,0 +1,227 @@
+/* Beside a repair the last change of a deadline counts, as at any other time. */
+#include "store/cluster_test.h"
+#include "store/documents/task.h"
+
+#define KEY     cake_key_str("a")
+#define HOUR_MS UINT64_C(3600000)
+
+static int on(cluster_t *cluster, int id, const char *key, const char *value, uint64_t ttl_ms)
+{
+    const cake_edit_t edit = {.key = cake_key_str(key), .value = value, .len = strlen(value), .ttl_ms = ttl_ms};
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    options.level = CAKE_NONE;
+    return cake_store_write(cluster->members[id].store, "ks", &edit, 1, &options, NULL);
+}
+
+static uint64_t deadline_on(cluster_t *cluster, int id)
+{
+    cake_doc_t *doc;
+    assert_int_equal(cake_store_get(cluster->members[id].store, "ks", KEY, &doc), 0);
+    uint64_t deadline_ms = cake_doc_expires(doc);
+    cake_doc_free(doc);
+    return deadline_ms;
+}
+
+static void pass(cluster_t *cluster, uint64_t seconds)
+{
+    cake__world_run_for(cluster->world, seconds * SECOND_NS);
+}
+
+/* Returns the new deadline. */
+static uint64_t extend(cluster_t *cluster, int id, uint64_t ttl_ms)
+{
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    options.level = CAKE_NONE;
+    assert_int_equal(cake_store_expire(cluster->members[id].store, "ks", KEY, ttl_ms, &options, NULL), 0);
+    uint64_t deadline_ms = deadline_on(cluster, id);
+    cake__world_run_for(cluster->world, SECOND_NS / 100);
+    return deadline_ms;
+}
+
+static void connect_nodes(cluster_t *cluster, int a, int b, bool is_connected)
+{
+    cake__world_cut_both(cluster->world, (uint32_t)a, (uint32_t)b, !is_connected);
+}
+
+/* Alone, it drops a tombstone that nobody has seen: then it writes anew what is older and unknown to it. */
+static void drop_a_tombstone(cluster_t *cluster, int id)
+{
+    pass(cluster, 1);
+    assert_int_equal(cake_store_del(cluster->members[id].store, "ks", cake_key_str("b"), CAKE_NONE), 0);
+    pass(cluster, 100);
+}
+
+static bool has_document(cluster_t *cluster, int id)
+{
+    cake__held_t *keyspace;
+    cake_record_t record;
+    cake_id_t key_id;
+    return cake__key_id(cake__slice_str("a"), &key_id) == 0 &&
+           cake__keyspace_find(cluster->members[id].store, cake__slice_str("ks"), false, &keyspace) == 0 &&
+           cake_orswot_get(keyspace->set, &key_id, &record);
+}
+
+static bool has_reached_3(void *arg)
+{
+    return has_document(arg, 3);
+}
+
+/* All but node 3 have the document. */
+static void open_without_3(cluster_t *cluster, int count, uint64_t ttl_ms, uint64_t seed)
+{
+    *cluster = (cluster_t){.options.forget_after_ms = 30000};
+    cluster_open(cluster, count, seed, NULL);
+    cluster_cut_off(cluster, 3, true);
+    assert_int_equal(on(cluster, 1, "a", "value", ttl_ms), 0);
+    pass(cluster, 2);
+}
+
+/* Node 3 has just written it anew, and no two nodes hear each other. */
+static void let_3_copy(cluster_t *cluster)
+{
+    drop_a_tombstone(cluster, 3);
+    connect_nodes(cluster, 1, 3, true);
+    cluster_wait(cluster, has_reached_3, 60000);
+    for (int id = 1; id <= cluster->count; id++)
+        cluster_cut_off(cluster, id, true);
+    pass(cluster, 40); /* until its repair is given up */
+}
+
+static void all_end_at(cluster_t *cluster, const char *value, uint64_t deadline_ms)
+{
+    cake__world_heal(cluster->world);
+    pass(cluster, 60);
+    assert_true(cluster_is_equal(cluster));
+    for (int id = 1; id <= cluster->count; id++) {
+        assert_text(cluster, id, "a", value);
+        assert_int_equal(deadline_on(cluster, id), deadline_ms);
+    }
+    cluster_close(cluster);
+}
+
+static void a_first_deadline_stays(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    open_without_3(&cluster, 3, 0, 800);
+    let_3_copy(&cluster);
+    all_end_at(&cluster, "value", extend(&cluster, 1, HOUR_MS));
+}
+
+/* The copy of a plain document does not say what it is of. */
+static void but_not_for_another_value(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    open_without_3(&cluster, 3, 0, 801);
+    cluster_cut_off(&cluster, 2, true);
+    assert_int_equal(on(&cluster, 1, "a", "other", 0), 0);
+    let_3_copy(&cluster);
+    extend(&cluster, 2, HOUR_MS);
+    all_end_at(&cluster, "other", 0);
+}
+
+static void nor_for_the_same_value_written_again(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    open_without_3(&cluster, 3, 0, 802);
+    cluster_cut_off(&cluster, 2, true);
+    assert_int_equal(on(&cluster, 1, "a", "value", 0), 0);
+    pass(&cluster, 1);
+    extend(&cluster, 2, HOUR_MS);
+    pass(&cluster, 30);
+    all_end_at(&cluster, "value", 0);
+}
+
+static void one_given_long_before_stays_where_others_have_deadlines(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    open_without_3(&cluster, 3, 0, 803);
+    assert_int_equal(on(&cluster, 3, "c", "c", HOUR_MS), 0);
+    cluster_cut_off(&cluster, 2, true);
+    uint64_t deadline_ms = extend(&cluster, 2, HOUR_MS);
+    let_3_copy(&cluster);
+    all_end_at(&cluster, "value", deadline_ms);
+}
+
+/* Two of the three nodes change it, in each order. Node 3 meets one of the others first. */
+static void of_two_changes_the_later_stays(void **state)
+{
+    (void)state;
+    for (int way = 0; way < 24; way++) {
+        cluster_t cluster;
+        int first = 1 + way % 3, second = 1 + (first + way / 3 % 2) % 3;
+        open_without_3(&cluster, 3, way / 12 == 0 ? HOUR_MS : 0, 810);
+        let_3_copy(&cluster);
+        extend(&cluster, first, 3 * HOUR_MS);
+        uint64_t deadline_ms = extend(&cluster, second, 2 * HOUR_MS);
+        connect_nodes(&cluster, 3, 1 + way / 6 % 2, true);
+        pass(&cluster, 20);
+        all_end_at(&cluster, "value", deadline_ms);
+    }
+}
+
+/* Both are older than the copy, and are made again before they meet. */
+static void also_if_both_are_made_again(void **state)
+{
+    (void)state;
+    for (int way = 0; way < 2; way++) {
+        cluster_t cluster;
+        open_without_3(&cluster, 5, HOUR_MS, 820);
+        cluster_cut_off(&cluster, 2, true);
+        cluster_cut_off(&cluster, 4, true);
+        cluster_cut_off(&cluster, 5, true);
+        extend(&cluster, way == 0 ? 2 : 4, 3 * HOUR_MS);
+        uint64_t deadline_ms = extend(&cluster, way == 0 ? 4 : 2, 2 * HOUR_MS);
+        let_3_copy(&cluster);
+        connect_nodes(&cluster, 1, 3, true);
+        pass(&cluster, 40);
+        connect_nodes(&cluster, 1, 3, false);
+        connect_nodes(&cluster, 1, 2, true);
+        pass(&cluster, 40);
+        connect_nodes(&cluster, 3, 4, true);
+        pass(&cluster, 40);
+        all_end_at(&cluster, "value", deadline_ms);
+    }
+}
+
+static bool has_reached_4(void *arg)
+{
+    return has_document(arg, 4);
+}
+
+/* Node 4 copies the change, and node 3, with a later stamp, what was before it. */
+static void of_two_copies_that_of_the_later_stays(void **state)
+{
+    (void)state;
+    cluster_t cluster = {.options.forget_after_ms = 30000};
+    cluster_open(&cluster, 4, 830, NULL);
+    cluster_cut_off(&cluster, 3, true);
+    cluster_cut_off(&cluster, 4, true);
+    assert_int_equal(on(&cluster, 1, "a", "value", HOUR_MS), 0);
+    pass(&cluster, 2);
+    cluster_cut_off(&cluster, 2, true);
+    uint64_t deadline_ms = extend(&cluster, 2, 2 * HOUR_MS);
+    drop_a_tombstone(&cluster, 4);
+    connect_nodes(&cluster, 2, 4, true);
+    cluster_wait(&cluster, has_reached_4, 60000);
+    pass(&cluster, 20);
+    let_3_copy(&cluster);
+    all_end_at(&cluster, "value", deadline_ms);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_first_deadline_stays),
+        cmocka_unit_test(but_not_for_another_value),
+        cmocka_unit_test(nor_for_the_same_value_written_again),
+        cmocka_unit_test(one_given_long_before_stays_where_others_have_deadlines),
+        cmocka_unit_test(of_two_changes_the_later_stays),
+        cmocka_unit_test(also_if_both_are_made_again),
+        cmocka_unit_test(of_two_copies_that_of_the_later_stays),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
