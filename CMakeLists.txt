@@ -45,7 +45,7 @@ pkg_check_modules(XXHASH REQUIRED IMPORTED_TARGET libxxhash)
 # Scripts are written for Lua 5.1, and expect these two of its libraries; later versions differ.
 pkg_check_modules(LUA REQUIRED IMPORTED_TARGET lua5.1-cjson lua5.1-bitop lua5.1)
 if(CAKE_PROGRAMS)
-  pkg_check_modules(MICROHTTPD REQUIRED IMPORTED_TARGET libmicrohttpd)
+  find_library(HTTP_PARSER http_parser REQUIRED) # it has no pkg-config file
   pkg_check_modules(JANSSON REQUIRED IMPORTED_TARGET jansson)
   pkg_check_modules(ZLIB REQUIRED IMPORTED_TARGET zlib)
   pkg_check_modules(CMOCKA IMPORTED_TARGET cmocka)

@@ -194,6 +194,28 @@ def test_a_body_of_unclear_length_ends_the_connection(cluster):
     assert node.get("books", "x").status == 404
 
 
+def test_a_body_is_invited_unless_it_is_refused(cluster):
+    node = cluster.add("--storage", "memory", "--max-value-mib", "1")
+    head = b"PUT /kv/a/x HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: %d\r\n\r\n"
+    with node.connect() as connection, connection.makefile("rb") as answers:
+        connection.sendall(head % 2)
+        assert answers.readline() + answers.readline() == b"HTTP/1.1 100 Continue\r\n\r\n"
+        connection.sendall(b"ab" + head % 2_000_000)
+        assert [answer[:3] for answer in answers.read().split(b"HTTP/1.1 ")[1:]] == [b"200", b"413"]
+    assert node.get("a", "x").body == b"ab"
+
+
+def test_a_stream_for_an_old_client_ends_with_the_connection(cluster):
+    node = cluster.add("--storage", "memory")
+    assert node.put("a", "x", b"1").status == 200
+    with node.connect() as connection, connection.makefile("rb") as answers:
+        connection.sendall(b"GET /kv/a/x HTTP/1.0\r\nConnection: keep-alive\r\n\r\n"
+                           b"GET /kv/a HTTP/1.0\r\nConnection: keep-alive\r\n\r\n")
+        first, second, listing = answers.read().split(b"\r\n\r\n")
+    assert b"Connection: Keep-Alive" in first and second.startswith(b"1HTTP/1.1 200") and b"chunked" not in second
+    assert json.loads(listing)["key"] == "x"
+
+
 def test_a_request_names_one_host(cluster):
     node = cluster.add("--storage", "memory")
     for version, hosts, status in (("1.1", "", 400), ("1.1", "Host: x\r\nHost: y\r\n", 400), ("1.1", "Host:\r\n", 200), ("1.0", "", 200)):

@@ -13,7 +13,7 @@
 
 #define BASE64_BYTES_MAX (1u << 30) /* what OpenSSL counts in an int */
 
-static bool reserve(text_t *text, size_t more)
+bool text_reserve(text_t *text, size_t more)
 {
     if (text->failed)
         return false;
@@ -37,22 +37,6 @@ static bool reserve(text_t *text, size_t more)
     return true;
 }
 
-void text_append(text_t *text, const void *data, size_t len)
-{
-    if (!reserve(text, len))
-        return;
-    if (len > 0)
-        memcpy(text->data + text->len, data, len);
-    text->len += len;
-    text->data[text->len] = 0;
-    assert(text->len < text->size);
-}
-
-void text_add(text_t *text, const char *string)
-{
-    text_append(text, string, strlen(string));
-}
-
 void text_vprintf(text_t *text, const char *format, va_list list)
 {
     va_list again;
@@ -60,7 +44,7 @@ void text_vprintf(text_t *text, const char *format, va_list list)
     int len = vsnprintf(NULL, 0, format, list);
     if (len < 0)
         text->failed = true;
-    else if (reserve(text, (size_t)len)) {
+    else if (text_reserve(text, (size_t)len)) {
         vsnprintf(text->data + text->len, (size_t)len + 1, format, again);
         text->len += (size_t)len;
     }
@@ -148,7 +132,7 @@ void base64_encode(text_t *out, const void *data, size_t len)
 {
     size_t digits = (len + 2) / 3 * 4;
     out->failed = out->failed || len > BASE64_BYTES_MAX;
-    if (len == 0 || !reserve(out, digits))
+    if (len == 0 || !text_reserve(out, digits))
         return;
     EVP_EncodeBlock((unsigned char *)out->data + out->len, data, (int)len); /* ends with a zero */
     out->len += digits;
@@ -160,7 +144,7 @@ int base64_decode(text_t *out, const char *in, size_t len)
     size_t padding = end == NULL ? 0 : (size_t)(in + len - end), bytes = len / 4 * 3;
     if (len % 4 != 0 || padding > 2 || (padding == 2 && in[len - 1] != '='))
         return CAKE_EPARSE;
-    if (len > BASE64_BYTES_MAX || !reserve(out, bytes))
+    if (len > BASE64_BYTES_MAX || !text_reserve(out, bytes))
         return CAKE_ETOOBIG;
     /* It would pass over spaces around the digits; then it gives fewer bytes. */
     if (len > 0 &&

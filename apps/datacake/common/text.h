@@ -3,6 +3,7 @@
 #define DATACAKE_APP_TEXT_H
 
 #include <stdarg.h>
+#include <string.h>
 
 #include <datacake/base.h>
 #include <jansson.h>
@@ -18,8 +19,24 @@ typedef struct text {
 
 #define TEXT_INIT(max_bytes) ((text_t){.max = (max_bytes)})
 
-void text_append(text_t *text, const void *data, size_t len);
-void text_add(text_t *text, const char *string);
+bool text_reserve(text_t *text, size_t more); /* room for so many more bytes; false: it has failed */
+
+static inline void text_append(text_t *text, const void *data, size_t len)
+{
+    bool has_room = len < text->size - text->len && text->max == 0 && !text->failed;
+    if (!has_room && !text_reserve(text, len))
+        return;
+    if (len > 0)
+        memcpy(text->data + text->len, data, len);
+    text->len += len;
+    text->data[text->len] = 0;
+}
+
+static inline void text_add(text_t *text, const char *string)
+{
+    text_append(text, string, strlen(string));
+}
+
 void text_printf(text_t *text, const char *format, ...) __attribute__((format(printf, 2, 3)));
 void text_vprintf(text_t *text, const char *format, va_list list) __attribute__((format(printf, 2, 0)));
 void text_json(text_t *text, const json_t *value); /* on one line, without the newline */

@@ -1,9 +1,9 @@
-/* http.h: the server's REST side, on libmicrohttpd.
+/* http.h: the server's REST side: what it answers. Its connections are those of httpd/.
  *
- * A few threads of libmicrohttpd run all requests. A request that has to wait for other nodes is suspended, until the
- * store calls back on the node's loop, which resumes it. So thousands of requests can wait without a thread. Reads of
- * this node's own storage run on the request's thread, and small writes to memory go to the loop together
- * (http_gather.c). With a certificate the server speaks only HTTPS.
+ * A few workers run all requests. A request that has to wait for other nodes is suspended, until the store calls back
+ * on the node's loop, which resumes it. So thousands of requests can wait without a thread. Reads of this node's own
+ * storage run on the request's worker, and small writes go to the loop together (http_gather.c). With a certificate the
+ * server speaks only HTTPS.
  *
  * These are limited: connections, the size of a body, all bodies together, watchers and what waits for each, and the
  * time that a connection may be idle or slow. */
@@ -14,16 +14,16 @@
 #include <datacake/store.h>
 #include <datacake/users.h>
 
+#include "httpd/httpd.h"
 #include "input/token.h"
-#include "server/http_certificate.h"
 #include "server/log.h"
 
 typedef struct http http_t;
 
 typedef struct http_options {
-    const tokens_t *tokens;         /* copied; of none, none is asked for */
-    cake_users_t *users;            /* retained; NULL: none */
-    http_certificate_t certificate; /* borrowed */
+    const tokens_t *tokens; /* copied; of none, none is asked for */
+    cake_users_t *users;    /* retained; NULL: none */
+    SSL_CTX *certificate;   /* retained; NULL: plain HTTP */
     cake_node_t *node;
     cake_store_t *store;
     const log_t *log;
@@ -36,17 +36,9 @@ typedef struct http_options {
 } http_options_t;
 
 #define HTTP_NAMES_MAX   16u
-#define HTTP_MESSAGE_MAX 256
-#define HTTP_ADDRESS_MAX 128
 #define HTTP_GREETING_MS 5000u
 
-/* Binds the address. This comes before the node makes itself known to others. Returns the socket; or CAKE_EADDRINUSE,
- * CAKE_EPARSE, CAKE_EINVAL (no address of this machine) or CAKE_EIO, with a message of one line. */
-int http_listen(const char *address, char message[HTTP_MESSAGE_MAX]);
-/* The address of such a socket, with the port that it has got. A wildcard, such as 0.0.0.0, stays one. */
-void http_address(int socket, char out[HTTP_ADDRESS_MAX]);
-
-/* Takes the socket over, also after an error. CAKE_ENOMEM, CAKE_EINTERNAL. */
+/* Takes the socket of httpd_listen over, also after an error. CAKE_ENOMEM, CAKE_EIO, CAKE_EINTERNAL. */
 int http_start(const http_options_t *options, int socket, http_t **out);
 
 /* Whether this node takes writes at quorum now, and if not, why: what cake_store_readiness says. After its start a node
@@ -58,16 +50,15 @@ void http_readiness(http_t *http, cake_readiness_t *out);
 void http_set_tokens(http_t *http, const tokens_t *tokens);
 /* Replaces the users of a server that began with some. Retains them. */
 void http_set_users(http_t *http, cake_users_t *users);
-/* For new connections; those that are there go on with the old one. Takes the certificate over. CAKE_EBUSY: too
- * many older ones still have clients. */
-int http_set_certificate(http_t *http, http_certificate_t *certificate);
+/* For new connections; those that are there go on with the old one. Retains it. */
+void http_set_certificate(http_t *http, SSL_CTX *certificate);
 
 /* Takes no new connections, and ends each with its next answer. The server does its full work until http_quiesce. */
 void http_drain(http_t *http);
 /* Whether no client has asked anything for a while, or all wait for other nodes. */
 bool http_is_drained(http_t *http);
 
-/* From now on takes no new requests. Returns once no thread of libmicrohttpd is inside the store. Requests that still
+/* From now on takes no new requests. Returns once no worker is inside the store. Requests that still
  * wait for other nodes end when the store closes. */
 void http_quiesce(http_t *http);
 /* To be called after the store is closed. Waits for the last answers, and frees everything. NULL allowed. */

@@ -63,16 +63,14 @@ static int check_password(request_t *request, const char *encoded)
 static void count_wrong(request_t *request)
 {
     http_t *http = request->http;
-    const union MHD_ConnectionInfo *info =
-        MHD_get_connection_info(request->connection, MHD_CONNECTION_INFO_CLIENT_ADDRESS);
-    const struct sockaddr *address = info == NULL ? NULL : info->client_addr;
-    socklen_t len =
-        address != NULL && address->sa_family == AF_INET6 ? sizeof(struct sockaddr_in6) : sizeof(struct sockaddr_in);
+    struct sockaddr_storage peer;
+    struct sockaddr *address = (struct sockaddr *)&peer;
+    socklen_t len = sizeof(peer);
+    bool is_known = getpeername(httpd_socket(request->connection), address, &len) == 0;
     pthread_mutex_lock(&http->lock);
     http->wrong_tokens++;
-    if (address == NULL ||
-        getnameinfo(address, len, http->wrong_token_from, HTTP_ADDRESS_MAX, NULL, 0, NI_NUMERICHOST) != 0)
-        snprintf(http->wrong_token_from, HTTP_ADDRESS_MAX, "an unknown address");
+    if (!is_known || getnameinfo(address, len, http->wrong_token_from, HTTPD_ADDRESS_MAX, NULL, 0, NI_NUMERICHOST) != 0)
+        snprintf(http->wrong_token_from, HTTPD_ADDRESS_MAX, "an unknown address");
     pthread_mutex_unlock(&http->lock);
 }
 
@@ -81,7 +79,7 @@ void access_log_in(request_t *request)
     http_t *http = request->http;
     if (!http->asks_token && !http->has_users)
         return;
-    const char *given = MHD_lookup_connection_value(request->connection, MHD_HEADER_KIND, "Authorization");
+    const char *given = httpd_header(request->connection, "Authorization");
     int err = CAKE_EUNAUTHENTICATED;
     if (given != NULL && strncasecmp(given, "Bearer ", 7) == 0)
         err = check_token(http, given + 7);
@@ -99,18 +97,18 @@ void access_log_in(request_t *request)
 }
 
 /* A browser that is offered Basic opens a dialog. Pages with a form of their own say so by this header. */
-void access_challenge(const request_t *request, struct MHD_Response *response)
+void access_challenge(const request_t *request, httpd_answer_t *response)
 {
-    bool is_of_page = MHD_lookup_connection_value(request->connection, MHD_HEADER_KIND, "X-Requested-With") != NULL;
+    bool is_of_page = httpd_header(request->connection, "X-Requested-With") != NULL;
     if (request->http->has_users && !is_of_page)
-        MHD_add_response_header(response, "WWW-Authenticate", "Basic realm=\"datacake\", charset=\"UTF-8\"");
+        httpd_add_header(response, "WWW-Authenticate", "Basic realm=\"datacake\", charset=\"UTF-8\"");
     if (request->http->asks_token || is_of_page)
-        MHD_add_response_header(response, "WWW-Authenticate", "Bearer");
+        httpd_add_header(response, "WWW-Authenticate", "Bearer");
 }
 
 void http_tell_tokens(http_t *http)
 {
-    char from[HTTP_ADDRESS_MAX] = "";
+    char from[HTTPD_ADDRESS_MAX] = "";
     uint64_t count = 0, now_ms = monotonic_ms();
     pthread_mutex_lock(&http->lock);
     if (http->wrong_tokens > 0 && now_ms >= http->wrong_tokens_next_ms) {

@@ -6,8 +6,6 @@
 #include <stdlib.h>
 #include <string.h>
 
-#define STREAM_BLOCK_BYTES (32u << 10)
-
 typedef struct error_row {
     int err;
     unsigned status;
@@ -58,9 +56,8 @@ static const char *text_of(int err)
 
 /* What goes out is never below what the client has seen: one that sends back the last stamp it got stays in order. It
  * is that of a write. The time of day is none: if it is wrong, an answer would spread it. */
-static void add_stamp(request_t *request, struct MHD_Response *response, cake_hlc_t stamp)
+static void add_stamp(request_t *request, httpd_answer_t *response, cake_hlc_t stamp, char text[CAKE_HLC_TEXT_MAX])
 {
-    char text[CAKE_HLC_TEXT_MAX];
     if (stamp == 0 && http_enter(request->http)) {
         stamp = cake_clock_last(cake_node_clock(request->http->options.node));
         stamp = stamp == 0 ? 1 : stamp; /* nothing was ever written */
@@ -68,8 +65,8 @@ static void add_stamp(request_t *request, struct MHD_Response *response, cake_hl
     }
     if (stamp < request->seen)
         stamp = request->seen;
-    if (stamp != 0 && cake_hlc_format(stamp, text, sizeof(text)) > 0)
-        MHD_add_response_header(response, "X-Datacake-Timestamp", text);
+    if (stamp != 0 && cake_hlc_format(stamp, text, CAKE_HLC_TEXT_MAX) > 0)
+        httpd_add_header(response, "X-Datacake-Timestamp", text);
 }
 
 void http_list_methods(unsigned methods, char out[HTTP_METHODS_MAX])
@@ -100,73 +97,58 @@ static void count_answer(request_t *request, unsigned status)
     atomic_fetch_add(&latency->sum_us, spent_us);
 }
 
-enum MHD_Result request_respond(request_t *request, unsigned status, struct MHD_Response *response, cake_hlc_t stamp)
+httpd_next_t request_respond(request_t *request, httpd_answer_t *response, cake_hlc_t stamp)
 {
-    if (response == NULL)
-        return MHD_NO; /* out of memory: the connection is cut */
-    add_stamp(request, response, stamp);
-    MHD_add_response_header(response, "X-Content-Type-Options",
-                            "nosniff");                             /* a document is no page, whatever it holds */
-    MHD_add_response_header(response, "Cache-Control", "no-cache"); /* a proxy asks again, by the ETag */
-    if (status == 405) {
-        char allowed[HTTP_METHODS_MAX];
+    char stamp_text[CAKE_HLC_TEXT_MAX], allowed[HTTP_METHODS_MAX];
+    add_stamp(request, response, stamp, stamp_text);
+    httpd_add_header(response, "X-Content-Type-Options", "nosniff"); /* a document is no page, whatever it holds */
+    httpd_add_header(response, "Cache-Control", "no-cache");         /* a proxy asks again, by the ETag */
+    if (response->status == 405) {
         http_list_methods(request->allowed, allowed);
-        MHD_add_response_header(response, "Allow", allowed);
+        httpd_add_header(response, "Allow", allowed);
     }
-    if (status == 401)
+    if (response->status == 401)
         access_challenge(request, response);
-    if (status == 503)
-        MHD_add_response_header(response, "Retry-After", "1");
-    if (atomic_load(&request->http->is_draining))
-        MHD_add_response_header(response, "Connection", "close");
-    count_answer(request, status);
-    enum MHD_Result result = MHD_queue_response(request->connection, status, response);
-    MHD_destroy_response(response);
-    return result;
+    if (response->status == 503)
+        httpd_add_header(response, "Retry-After", "1");
+    response->is_last = atomic_load(&request->http->is_draining);
+    count_answer(request, response->status);
+    return httpd_answer(request->connection, response);
 }
 
-enum MHD_Result request_stream(request_t *request, const char *type, MHD_ContentReaderCallback read, void *arg,
-                               MHD_ContentReaderFreeCallback free_arg)
+httpd_next_t request_stream(request_t *request, const char *type, httpd_stream_fn read, void *arg,
+                            void (*free_arg)(void *arg))
 {
-    struct MHD_Response *response =
-        MHD_create_response_from_callback(MHD_SIZE_UNKNOWN, STREAM_BLOCK_BYTES, read, arg, free_arg);
-    if (response == NULL) {
-        free_arg(arg);
-        return MHD_NO;
-    }
-    /* libmicrohttpd ends the chunks of an answer to HEAD, which has none: the next answer would begin with that. */
-    if (request->is_head)
-        MHD_set_response_options(response, MHD_RF_HTTP_VERSION_1_0_ONLY, MHD_RO_END);
-    MHD_add_response_header(response, "Content-Type", type);
-    MHD_add_response_header(response, "X-Accel-Buffering", "no"); /* nginx would hold events back */
-    return request_respond(request, 200, response, 0);
+    httpd_answer_t response = {.status = 200, .stream = read, .release = free_arg, .arg = arg};
+    httpd_add_header(&response, "Content-Type", type);
+    httpd_add_header(&response, "X-Accel-Buffering", "no"); /* nginx would hold events back */
+    return request_respond(request, &response, 0);
 }
 
-static enum MHD_Result respond_with_text(request_t *request, unsigned status, const char *type, text_t *text,
-                                         cake_hlc_t stamp)
+static httpd_next_t respond_with_text(request_t *request, unsigned status, const char *type, text_t *text,
+                                      cake_hlc_t stamp)
 {
-    struct MHD_Response *response = NULL;
-    atomic_fetch_add(&request->http->sent_bytes, text->len);
-    if (!text->failed)
-        response = MHD_create_response_from_buffer(text->len, text->data, MHD_RESPMEM_MUST_FREE);
-    if (response == NULL)
+    if (text->failed) {
         text_free(text);
-    else
-        MHD_add_response_header(response, "Content-Type", type);
-    return request_respond(request, status, response, stamp);
+        return HTTPD_CUT;
+    }
+    httpd_answer_t response = {.status = status, .body = {text->data, text->len}, .release = free, .arg = text->data};
+    atomic_fetch_add(&request->http->sent_bytes, text->len);
+    httpd_add_header(&response, "Content-Type", type);
+    return request_respond(request, &response, stamp);
 }
 
-enum MHD_Result request_text(request_t *request, unsigned status, const char *type, text_t *text)
+httpd_next_t request_text(request_t *request, unsigned status, const char *type, text_t *text)
 {
     return respond_with_text(request, status, type, text, 0);
 }
 
-enum MHD_Result request_stamped(request_t *request, text_t *json, cake_hlc_t stamp)
+httpd_next_t request_stamped(request_t *request, text_t *json, cake_hlc_t stamp)
 {
     return respond_with_text(request, 200, "application/json", json, stamp);
 }
 
-enum MHD_Result request_json(request_t *request, unsigned status, json_t *body, cake_hlc_t stamp)
+httpd_next_t request_json(request_t *request, unsigned status, json_t *body, cake_hlc_t stamp)
 {
     text_t text = TEXT_INIT(0);
     text_json(&text, body);
@@ -176,15 +158,15 @@ enum MHD_Result request_json(request_t *request, unsigned status, json_t *body, 
 }
 
 /* What became of the request, where its level decides that. */
-static void describe_level(const request_t *request, char message[HTTP_MESSAGE_MAX])
+static void describe_level(const request_t *request, char message[HTTPD_MESSAGE_MAX])
 {
     const answer_t *answer = &request->answer;
     bool is_read = request->method == METHOD_GET;
     if (answer->err == CAKE_ENOTENOUGHNODES)
-        snprintf(message, HTTP_MESSAGE_MAX, "the level takes %u replicas and %u are there%s", answer->required,
+        snprintf(message, HTTPD_MESSAGE_MAX, "the level takes %u replicas and %u are there%s", answer->required,
                  answer->live, is_read ? "" : "; nothing was written");
     if (answer->err == CAKE_ECONSISTENCY)
-        snprintf(message, HTTP_MESSAGE_MAX, "%u of %u replicas had %s after %llu ms%s", answer->responses,
+        snprintf(message, HTTPD_MESSAGE_MAX, "%u of %u replicas had %s after %llu ms%s", answer->responses,
                  answer->required, is_read ? "answered" : "it", (unsigned long long)answer->timeout_ms,
                  is_read ? "" : "; the write stays and goes on replicating");
 }
@@ -194,7 +176,7 @@ json_t *request_error_body(const request_t *request, unsigned *status)
     const answer_t *answer = &request->answer;
     error_row_t row = row_of(answer->err);
     *status = row.status;
-    char message[HTTP_MESSAGE_MAX];
+    char message[HTTPD_MESSAGE_MAX];
     bool is_told = answer->message[0] != 0 && strcmp(answer->message, cake_strerror(answer->err)) != 0;
     snprintf(message, sizeof(message), "%s", is_told ? answer->message : text_of(answer->err));
     describe_level(request, message);
@@ -218,7 +200,7 @@ json_t *request_error_body(const request_t *request, unsigned *status)
     return json_pack("{s:o}", "error", error);
 }
 
-enum MHD_Result request_answer_error(request_t *request)
+httpd_next_t request_answer_error(request_t *request)
 {
     unsigned status;
     json_t *body = request_error_body(request, &status);
@@ -230,7 +212,7 @@ const char *request_error_code(int err)
     return row_of(err).code;
 }
 
-enum MHD_Result request_error(request_t *request, int err, const char *message)
+httpd_next_t request_error(request_t *request, int err, const char *message)
 {
     if (request->refusal == 0) {
         error_row_t row = row_of(err);

@@ -62,8 +62,8 @@ typedef struct bulk {
 
 void bulk_begin(request_t *request)
 {
-    if (MHD_lookup_connection_value(request->connection, MHD_HEADER_KIND, "If-Match") != NULL ||
-        MHD_lookup_connection_value(request->connection, MHD_HEADER_KIND, "If-None-Match") != NULL)
+    if (httpd_header(request->connection, "If-Match") != NULL ||
+        httpd_header(request->connection, "If-None-Match") != NULL)
         request_refuse(request, 400, "invalid_argument", "conditions are for writes of one document");
     request->wanted = request->announced < BATCH_ROOM / 2 ? 2 * request->announced : BATCH_ROOM;
     bulk_t *bulk = calloc(1, sizeof(*bulk));
@@ -343,7 +343,7 @@ static bool read_text(request_t *request, bulk_t *bulk, const char **data, size_
         return false;
     }
     if (!bulk->has_begun && (bulk->text_left > 0 || is_end)) {
-        const char *type = MHD_lookup_connection_value(request->connection, MHD_HEADER_KIND, "Content-Type");
+        const char *type = httpd_header(request->connection, "Content-Type");
         bool is_told = type != NULL && strcasecmp(type, "application/x-ndjson") == 0; /* as of a part of a file */
         bulk->format.kind = is_told ? FORMAT_JSON : format_guess_json(bulk->text, bulk->text_left);
         cutter_begin(&bulk->cutter, is_told ? CUT_LINES : cutter_kind_of_json(bulk->text, bulk->text_left), line_max);
@@ -382,7 +382,7 @@ void bulk_body(request_t *request, const char *data, size_t *len)
         *len = 0; /* read, so that the client gets to see the answer */
 }
 
-static enum MHD_Result answer_bulk(request_t *request, bulk_t *bulk)
+static httpd_next_t answer_bulk(request_t *request, bulk_t *bulk)
 {
     unsigned status = 200;
     free_text(bulk);
@@ -398,19 +398,19 @@ static enum MHD_Result answer_bulk(request_t *request, bulk_t *bulk)
     return request_json(request, status, body, request->answer.timestamp);
 }
 
-enum MHD_Result bulk_finish(request_t *request)
+httpd_next_t bulk_finish(request_t *request)
 {
     bulk_t *bulk = request->own;
     const char *data = "";
     size_t len = 0;
     go_on(request, bulk);
     if (!take_lines(request, bulk, &data, &len, true))
-        return bulk->is_over ? answer_bulk(request, bulk) : MHD_YES;
+        return bulk->is_over ? answer_bulk(request, bulk) : HTTPD_GO_ON;
     const char *complaint = cutter_complaint(&bulk->cutter);
     if (complaint != NULL && !bulk->has_complained)
         note_bad_line(bulk, "invalid_argument", complaint);
     bulk->has_complained = true;
     if (bulk->count > 0)
         flush(request, bulk);
-    return bulk->is_flushing ? MHD_YES : answer_bulk(request, bulk);
+    return bulk->is_flushing ? HTTPD_GO_ON : answer_bulk(request, bulk);
 }

@@ -4,7 +4,6 @@
 #include "input/plain.h"
 
 #include <errno.h>
-#include <microhttpd.h>
 #include <openssl/err.h>
 #include <openssl/pem.h>
 #include <openssl/ssl.h>
@@ -37,11 +36,34 @@ static int refuse_password(char *out, int size, int is_writing, void *was_asked)
     return -1;
 }
 
-/* NULL: they belong together. */
-static const char *find_fault(const http_certificate_t *certificate)
+static SSL_CTX *new_context(void)
+{
+    SSL_CTX *context = SSL_CTX_new(TLS_server_method());
+    if (context == NULL)
+        return NULL;
+    SSL_CTX_set_min_proto_version(context, TLS1_2_VERSION);
+    SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION);
+    SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF); /* clients keep tickets */
+    SSL_CTX_set_security_level(context, 1); /* whether a certificate is strong enough is for its clients to say */
+    return context;
+}
+
+static bool add_chain(SSL_CTX *context, BIO *chain)
+{
+    for (X509 *next; (next = PEM_read_bio_X509(chain, NULL, NULL, NULL)) != NULL;) {
+        if (SSL_CTX_add0_chain_cert(context, next) != 1) {
+            X509_free(next);
+            return false;
+        }
+    }
+    return true;
+}
+
+/* NULL: they belong together, and the context has them. */
+static const char *use(SSL_CTX *context, const char *chain_pem, const char *key_pem)
 {
     bool is_encrypted = false;
-    BIO *chain = BIO_new_mem_buf(certificate->chain, -1), *text = BIO_new_mem_buf(certificate->key, -1);
+    BIO *chain = BIO_new_mem_buf(chain_pem, -1), *text = BIO_new_mem_buf(key_pem, -1);
     X509 *first = chain == NULL ? NULL : PEM_read_bio_X509(chain, NULL, NULL, NULL);
     EVP_PKEY *key = text == NULL ? NULL : PEM_read_bio_PrivateKey(text, NULL, refuse_password, &is_encrypted);
     const char *fault = NULL;
@@ -51,6 +73,9 @@ static const char *find_fault(const http_certificate_t *certificate)
         fault = "they are not both in PEM";
     else if (X509_check_private_key(first, key) != 1)
         fault = "the key is that of another certificate";
+    else if (SSL_CTX_use_certificate(context, first) != 1 || SSL_CTX_use_PrivateKey(context, key) != 1 ||
+             !add_chain(context, chain))
+        fault = "a key or a signature is too weak, or of a kind that TLS does not have";
     ERR_clear_error();
     EVP_PKEY_free(key);
     X509_free(first);
@@ -59,24 +84,21 @@ static const char *find_fault(const http_certificate_t *certificate)
     return fault;
 }
 
-int http_certificate_read(const char *chain_file, const char *key_file, http_certificate_t *out, char *message,
-                          size_t size)
+int http_certificate_read(const char *chain_file, const char *key_file, SSL_CTX **out, char *message, size_t size)
 {
-    const char *fault = NULL;
     char reason[PLAIN_MESSAGE_MAX] = "";
-    *out = (http_certificate_t){.chain = read_text(chain_file, reason)};
-    if (out->chain != NULL)
-        out->key = read_text(key_file, reason);
-    if (out->key == NULL)
-        fault = reason;
-    else if (MHD_is_feature_supported(MHD_FEATURE_TLS) != MHD_YES)
-        fault = "the libmicrohttpd of this machine was built without TLS";
-    else
-        fault = find_fault(out);
+    char *chain = read_text(chain_file, reason), *key = chain == NULL ? NULL : read_text(key_file, reason);
+    *out = new_context();
+    const char *fault = key == NULL ? reason : *out == NULL ? "out of memory" : use(*out, chain, key);
+    if (key != NULL)
+        explicit_bzero(key, strlen(key));
+    free(key);
+    free(chain);
     if (fault == NULL)
         return 0;
     snprintf(message, size, "no HTTPS with the certificate in %s and the key in %s: %s", chain_file, key_file, fault);
-    http_certificate_free(out);
+    SSL_CTX_free(*out);
+    *out = NULL;
     return CAKE_EINVAL;
 }
 
@@ -96,13 +118,4 @@ int certificate_days(const char *file)
     BIO_free(chain);
     free(text);
     return days;
-}
-
-void http_certificate_free(http_certificate_t *certificate)
-{
-    if (certificate->key != NULL)
-        explicit_bzero(certificate->key, strlen(certificate->key));
-    free(certificate->key);
-    free(certificate->chain);
-    *certificate = (http_certificate_t){NULL, NULL};
 }

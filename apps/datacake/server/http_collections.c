@@ -150,7 +150,7 @@ static void take_number(request_t *request, const char *name, uint64_t least, ui
                        (unsigned long long)least);
 }
 
-enum MHD_Result sorted_list(request_t *request)
+httpd_next_t sorted_list(request_t *request)
 {
     cake_types_t *types;
     cake_score_range_t range = {.size = sizeof(range)};

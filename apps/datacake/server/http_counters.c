@@ -192,7 +192,7 @@ static int ask(request_t *request, cake_types_t *types)
     }
 }
 
-static enum MHD_Result answer(request_t *request)
+static httpd_next_t answer(request_t *request)
 {
     request_drop_body(request);
     if (request->answer.err != 0)
@@ -207,7 +207,7 @@ static enum MHD_Result answer(request_t *request)
     return request_json(request, 200, body, request->answer.timestamp);
 }
 
-enum MHD_Result counters_finish(request_t *request)
+httpd_next_t counters_finish(request_t *request)
 {
     const text_t *body = &request->body;
     cake_types_t *types;
@@ -226,5 +226,5 @@ enum MHD_Result counters_finish(request_t *request)
     err = ask(request, types);
     if (err != 0)
         request_not_started(request, err);
-    return MHD_YES;
+    return HTTPD_GO_ON;
 }

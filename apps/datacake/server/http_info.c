@@ -48,7 +48,7 @@ static int pass_over(void *arg, const char *name)
     return 0;
 }
 
-enum MHD_Result info_keyspaces(request_t *request)
+httpd_next_t info_keyspaces(request_t *request)
 {
     cake_store_t *store = request->http->options.store;
     keyspace_list_t list = {.array = json_array(), .max = UINT64_MAX, .user = request->user};
@@ -91,7 +91,7 @@ static json_t *members_json(http_t *http)
     return array;
 }
 
-enum MHD_Result info_members(request_t *request)
+httpd_next_t info_members(request_t *request)
 {
     return request_json(request, 200, json_pack("{s:o}", "members", members_json(request->http)), 0);
 }
@@ -246,7 +246,7 @@ json_t *info_status_json(http_t *http)
     return status;
 }
 
-enum MHD_Result info_status(request_t *request)
+httpd_next_t info_status(request_t *request)
 {
     return request_json(request, 200, info_status_json(request->http), 0);
 }
@@ -323,13 +323,13 @@ static void add_http_metrics(http_t *http, text_t *text)
         if (count > 0)
             text_printf(text, "datacake_http_answers_total{status=\"%zu\"} %llu\n", i, (unsigned long long)count);
     }
+    httpd_stats_t stats = httpd_stats(http->httpd);
     pthread_mutex_lock(&http->lock);
-    uint64_t connections = http->connection_count, watchers = http->watcher_count;
+    uint64_t watchers = http->watcher_count;
     pthread_mutex_unlock(&http->lock);
-    add_metric(text, "http_connections", "gauge", "Open HTTP connections.", connections);
+    add_metric(text, "http_connections", "gauge", "Open HTTP connections.", stats.connections);
     add_metric(text, "http_watchers", "gauge", "Clients that follow changes.", watchers);
-    add_metric(text, "http_connections_cut_total", "counter", "Connections cut for being idle or slow.",
-               atomic_load(&http->connections_cut));
+    add_metric(text, "http_connections_cut_total", "counter", "Connections cut for being idle or slow.", stats.cut);
     add_metric(text, "http_received_bytes_total", "counter", "Bytes of request bodies.",
                atomic_load(&http->received_bytes));
     add_metric(text, "http_sent_bytes_total", "counter", "Bytes of answers.", atomic_load(&http->sent_bytes));
@@ -401,7 +401,7 @@ static void add_process_metrics(http_t *http, text_t *text)
                     rows[i].name, rows[i].type, rows[i].name, rows[i].value);
 }
 
-enum MHD_Result info_metrics(request_t *request)
+httpd_next_t info_metrics(request_t *request)
 {
     text_t text = TEXT_INIT(0);
     text_printf(&text,
@@ -418,7 +418,7 @@ enum MHD_Result info_metrics(request_t *request)
 
 /* ---- health and the page ----------------------------------------------------------------------------------------- */
 
-enum MHD_Result info_health(request_t *request)
+httpd_next_t info_health(request_t *request)
 {
     return request_json(request, 200, json_pack("{s:s}", "status", "ok"), 0);
 }
@@ -467,7 +467,7 @@ void http_readiness(http_t *http, cake_readiness_t *out)
     }
 }
 
-enum MHD_Result info_ready(request_t *request)
+httpd_next_t info_ready(request_t *request)
 {
     cake_readiness_t readiness;
     http_readiness(request->http, &readiness);
@@ -477,26 +477,23 @@ enum MHD_Result info_ready(request_t *request)
     return request_error(request, readiness.err, NULL);
 }
 
-static enum MHD_Result answer_embedded(request_t *request, const char *text, size_t len, const char *type)
+static httpd_next_t answer_embedded(request_t *request, const char *text, size_t len, const char *type)
 {
-    struct MHD_Response *response =
-        MHD_create_response_from_buffer(len, (void *)(uintptr_t)text, MHD_RESPMEM_PERSISTENT);
-    if (response != NULL) {
-        MHD_add_response_header(response, "Content-Type", type);
-        MHD_add_response_header(response, "Content-Security-Policy",
-                                "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; "
-                                "connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; "
-                                "frame-ancestors 'none'");
-    }
-    return request_respond(request, 200, response, 0);
+    httpd_answer_t response = {.status = 200, .body = {text, len}};
+    httpd_add_header(&response, "Content-Type", type);
+    httpd_add_header(&response, "Content-Security-Policy",
+                     "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; "
+                     "connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; "
+                     "frame-ancestors 'none'");
+    return request_respond(request, &response, 0);
 }
 
-enum MHD_Result info_page(request_t *request)
+httpd_next_t info_page(request_t *request)
 {
     return answer_embedded(request, index_html, index_html_len, "text/html; charset=utf-8");
 }
 
-enum MHD_Result info_description(request_t *request)
+httpd_next_t info_description(request_t *request)
 {
     return answer_embedded(request, openapi_json, openapi_json_len, "application/json");
 }

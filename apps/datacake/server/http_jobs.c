@@ -36,7 +36,7 @@ static json_t *report_of(const cake_verify_report_t *report, json_t *found)
                      (json_int_t)report->not_compared, "damaged", (json_int_t)report->damaged, "damage", found);
 }
 
-/* A thread of its own: it may take long, and libmicrohttpd's threads are few. */
+/* A thread of its own: it may take long, and workers are few. */
 static void *run_verify(void *arg)
 {
     request_t *request = arg;
@@ -61,7 +61,7 @@ static void *run_verify(void *arg)
     return NULL;
 }
 
-static enum MHD_Result answer_verify(request_t *request)
+static httpd_next_t answer_verify(request_t *request)
 {
     json_t *answer = request->own;
     request->own = NULL;
@@ -88,7 +88,7 @@ void job_verify_end(request_t *request)
     json_decref(request->own); /* the client has gone */
 }
 
-enum MHD_Result job_verify(request_t *request)
+httpd_next_t job_verify(request_t *request)
 {
     http_t *http = request->http;
     if (request->is_started)
@@ -113,10 +113,10 @@ enum MHD_Result job_verify(request_t *request)
         end_job(http);
         request_not_started(request, CAKE_EBUSY);
     }
-    return MHD_YES;
+    return HTTPD_GO_ON;
 }
 
-enum MHD_Result job_forget(request_t *request)
+httpd_next_t job_forget(request_t *request)
 {
     uint64_t id;
     if (parse_number(request->keyspace, 1, UINT16_MAX, &id) != 0)

@@ -10,6 +10,7 @@
 
 #define STAMP_OF_NONE 1u /* no document has it */
 #define TAG_MAX       64u
+#define TTL_MAX       24u
 
 static cake_key_t key_of(const request_t *request)
 {
@@ -54,8 +55,8 @@ static bool parse_tag(const char *tag, cake_hlc_t *stamp)
 /* If-Match: one version, or * for any; If-None-Match: * where there must be no document. */
 static void take_condition(request_t *request)
 {
-    const char *match = MHD_lookup_connection_value(request->connection, MHD_HEADER_KIND, "If-Match");
-    const char *none = MHD_lookup_connection_value(request->connection, MHD_HEADER_KIND, "If-None-Match");
+    const char *match = httpd_header(request->connection, "If-Match");
+    const char *none = httpd_header(request->connection, "If-None-Match");
     if (match == NULL && none == NULL)
         return;
     request->has_expected = true;
@@ -114,7 +115,7 @@ static bool is_to_be_tried_again(request_t *request)
     return false;
 }
 
-static enum MHD_Result answer_write(request_t *request)
+static httpd_next_t answer_write(request_t *request)
 {
     request_drop_body(request); /* before the client can send the next */
     if (request->answer.err != 0)
@@ -135,7 +136,7 @@ static enum MHD_Result answer_write(request_t *request)
     return request_stamped(request, &body, request->answer.timestamp);
 }
 
-int kv_write(request_t *request, cake_done_fn done)
+void kv_write(request_t *request)
 {
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
     const cake_edit_t edit = {.key = key_of(request),
@@ -146,15 +147,12 @@ int kv_write(request_t *request, cake_done_fn done)
                               .expected = request->expected,
                               .ttl_ms = request->ttl_ms};
     options.level = request->level;
-    if (request->route->collection != COLLECTION_NONE)
-        return collection_write(request, &edit, &options);
-    return cake_store_write_async(request->http->options.store, request->keyspace, &edit, 1, &options, done, request);
-}
-
-static void on_written(const cake_result_t *result, void *arg)
-{
-    gather_learn(arg, result);
-    request_done(result, arg);
+    int err = request->route->collection != COLLECTION_NONE
+                  ? collection_write(request, &edit, &options)
+                  : cake_store_write_async(request->http->options.store, request->keyspace, &edit, 1, &options,
+                                           request_done, request);
+    if (err != 0)
+        request_not_started(request, err);
 }
 
 /* NULL: nothing. */
@@ -169,23 +167,18 @@ static const char *what_is_wrong_with_body(const request_t *request)
     return NULL;
 }
 
-enum MHD_Result kv_change(request_t *request)
+httpd_next_t kv_change(request_t *request)
 {
     const char *wrong =
         request->is_started || request->method == METHOD_DELETE ? NULL : what_is_wrong_with_body(request);
     if (wrong != NULL)
         return request_error(request, CAKE_EINVAL, wrong);
-    if (gather_suspends(request))
-        return MHD_YES;
     if (request->is_started && !is_to_be_tried_again(request))
         return answer_write(request);
-    if (request->route->collection == COLLECTION_NONE && gather_add(request))
-        return MHD_YES;
     request_suspend(request);
-    int err = kv_write(request, on_written);
-    if (err != 0)
-        request_not_started(request, err);
-    return MHD_YES;
+    if (!gather_add(request))
+        kv_write(request);
+    return HTTPD_GO_ON;
 }
 
 /* Only the time to live can be changed so far. Without one the answer is that of version 0.1.0. */
@@ -198,7 +191,7 @@ void kv_begin_expire(request_t *request)
                        "PATCH changes when something ends: with ttl=SECONDS, or ttl=none");
 }
 
-enum MHD_Result kv_expire(request_t *request)
+httpd_next_t kv_expire(request_t *request)
 {
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
     if (request->is_started && request->answer.err == CAKE_ENOTFOUND)
@@ -213,7 +206,7 @@ enum MHD_Result kv_expire(request_t *request)
                                             request->ttl_ms, &options, request_done, request);
     if (err != 0)
         request_not_started(request, err);
-    return MHD_YES;
+    return HTTPD_GO_ON;
 }
 
 void kv_begin_drop(request_t *request)
@@ -223,7 +216,7 @@ void kv_begin_drop(request_t *request)
         request_refuse(request, 400, "invalid_argument", "it is emptied whatever it holds: no If-Match");
 }
 
-enum MHD_Result kv_drop(request_t *request)
+httpd_next_t kv_drop(request_t *request)
 {
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
     if (request->is_started)
@@ -236,15 +229,10 @@ enum MHD_Result kv_drop(request_t *request)
             : cake_store_drop_async(request->http->options.store, request->keyspace, &options, request_done, request);
     if (err != 0)
         request_not_started(request, err);
-    return MHD_YES;
+    return HTTPD_GO_ON;
 }
 
 /* ---- reading ----------------------------------------------------------------------------------------------------- */
-
-static void free_doc(void *doc)
-{
-    cake_doc_free(doc);
-}
 
 /* As many digits as it takes, and `least` in any case. Returns their end. */
 static char *write_hex(char *out, uint64_t number, unsigned least)
@@ -269,32 +257,30 @@ static void format_tag(const cake_doc_t *doc, char out[TAG_MAX])
     memcpy(write_hex(out, dot.seq, 1), "\"", 2);
 }
 
-static enum MHD_Result wait_or_refuse(request_t *request)
+static httpd_next_t wait_or_refuse(request_t *request)
 {
-    return request->refusal == 0 ? MHD_YES : request_error(request, 0, NULL);
+    return request->refusal == 0 ? HTTPD_GO_ON : request_error(request, 0, NULL);
 }
 
 /* The seconds that are left, never 0. */
-static void add_ttl(struct MHD_Response *response, uint64_t expires_ms)
+static void add_ttl(httpd_answer_t *response, uint64_t expires_ms, char text[TTL_MAX])
 {
-    char text[24];
-    uint64_t now_ms = wall_ms();
     if (expires_ms == 0)
         return;
-    snprintf(text, sizeof(text), "%llu",
-             (unsigned long long)(expires_ms > now_ms ? (expires_ms - now_ms + 999) / 1000 : 1));
-    MHD_add_response_header(response, "X-Datacake-TTL", text);
+    uint64_t now_ms = wall_ms();
+    snprintf(text, TTL_MAX, "%llu", (unsigned long long)(expires_ms > now_ms ? (expires_ms - now_ms + 999) / 1000 : 1));
+    httpd_add_header(response, "X-Datacake-TTL", text);
 }
 
-static enum MHD_Result answer_document(request_t *request)
+static httpd_next_t answer_document(request_t *request)
 {
     cake_doc_t *doc = request->answer.doc;
     cake_slice_t value = cake_doc_value(doc);
     cake_hlc_t stamp = cake_doc_timestamp(doc);
     uint64_t expires_ms = request->answer.expires_ms != 0 ? request->answer.expires_ms : cake_doc_expires(doc);
-    char tag[TAG_MAX];
+    char tag[TAG_MAX], ttl[TTL_MAX];
     format_tag(doc, tag);
-    const char *known = MHD_lookup_connection_value(request->connection, MHD_HEADER_KIND, "If-None-Match");
+    const char *known = httpd_header(request->connection, "If-None-Match");
     bool is_known = known != NULL && (strcmp(known, "*") == 0 || strstr(known, tag) != NULL);
     if (!is_known && !request_take_room(request, value.len)) {
         cake_doc_free(doc); /* it is read again when there is room for it */
@@ -302,21 +288,16 @@ static enum MHD_Result answer_document(request_t *request)
         request->is_started = false;
         return wait_or_refuse(request);
     }
-    /* Of a 304 the value is not sent, but its length is (RFC 9110, 8.6). */
-    struct MHD_Response *response = MHD_create_response_from_buffer_with_free_callback_cls(
-        value.len, (void *)(uintptr_t)(value.len == 0 ? "" : value.data), free_doc, doc);
-    if (response != NULL) {
-        request->answer.doc = NULL; /* the response frees it */
-        atomic_fetch_add(&request->http->sent_bytes, is_known ? 0 : value.len);
-        MHD_add_response_header(response, "ETag", tag);
-        add_ttl(response, expires_ms);
-        if (!is_known)
-            MHD_add_response_header(response, "Content-Type", "application/octet-stream");
-    }
-    return request_respond(request, is_known ? 304 : 200, response, stamp);
+    httpd_answer_t response = {.status = is_known ? 304 : 200, .body = value}; /* the request keeps the document */
+    atomic_fetch_add(&request->http->sent_bytes, is_known ? 0 : value.len);
+    httpd_add_header(&response, "ETag", tag);
+    add_ttl(&response, expires_ms, ttl);
+    if (!is_known)
+        httpd_add_header(&response, "Content-Type", "application/octet-stream");
+    return request_respond(request, &response, stamp);
 }
 
-enum MHD_Result kv_get(request_t *request)
+httpd_next_t kv_get(request_t *request)
 {
     cake_store_t *store = request->http->options.store;
     if (!request_take_room(request, 0))
@@ -327,7 +308,7 @@ enum MHD_Result kv_get(request_t *request)
             cake_store_get_at_async(store, request->keyspace, key_of(request), request->level, request_done, request);
         if (err != 0)
             request_not_started(request, err);
-        return MHD_YES;
+        return HTTPD_GO_ON;
     }
     if (!request->is_started && request->route->collection != COLLECTION_NONE)
         request->answer.err = collection_get(request);

@@ -254,19 +254,19 @@ static int make_page(listing_t *listing)
     return request->refusal == 0 ? WAITS : CAKE_EBUSY;
 }
 
-static ssize_t read_listing(void *arg, uint64_t position, char *out, size_t max)
+static ssize_t read_listing(void *arg, char *out, size_t max)
 {
     listing_t *listing = arg;
     http_t *http = listing->request->http;
     while (listing->page_at == listing->page.len) {
         if (listing->at.is_last)
-            return MHD_CONTENT_READER_END_OF_STREAM;
+            return HTTPD_STREAM_ENDS;
         if (!http_enter(http))
-            return MHD_CONTENT_READER_END_WITH_ERROR;
+            return HTTPD_STREAM_BREAKS;
         int err = make_page(listing);
         http_leave(http);
         if (err != 0)
-            return err == WAITS ? 0 : MHD_CONTENT_READER_END_WITH_ERROR;
+            return err == WAITS ? 0 : HTTPD_STREAM_BREAKS;
     }
     size_t len = listing->page.len - listing->page_at;
     len = len < max ? len : max;
@@ -290,7 +290,7 @@ static void take_range(request_t *request, listing_t *listing)
     listing->has_values = request_query_flag(request, "values");
 }
 
-static enum MHD_Result list(request_t *request, line_kind_t kind)
+static httpd_next_t list(request_t *request, line_kind_t kind)
 {
     listing_t *listing = calloc(1, sizeof(*listing));
     if (listing == NULL)
@@ -302,17 +302,17 @@ static enum MHD_Result list(request_t *request, line_kind_t kind)
     int err = request->refusal != 0 ? CAKE_EINVAL : make_page(listing);
     if (err != 0) {
         listing_free(listing);
-        return err == WAITS ? MHD_YES : request_error(request, err, NULL);
+        return err == WAITS ? HTTPD_GO_ON : request_error(request, err, NULL);
     }
     return request_stream(request, "application/x-ndjson", read_listing, listing, listing_free);
 }
 
-enum MHD_Result list_documents(request_t *request)
+httpd_next_t list_documents(request_t *request)
 {
     return list(request, LINE_DOCUMENT);
 }
 
-enum MHD_Result list_elements(request_t *request)
+httpd_next_t list_elements(request_t *request)
 {
     static const line_kind_t kinds[] = {LINE_COUNTER, LINE_FIELD, LINE_MEMBER, LINE_SCORED};
     return list(request, kinds[request->route->collection]);

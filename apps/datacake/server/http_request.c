@@ -11,34 +11,9 @@
 #include <string.h>
 #include <strings.h>
 
-#define PARTS    3u /* {} in a route */
-#define ONE_HOST "HTTP/1.1 takes one header Host"
-
-void *request_new(void *cls, const char *uri, struct MHD_Connection *handle);
-enum MHD_Result request_handle(void *cls, struct MHD_Connection *handle, const char *url, const char *method,
-                               const char *version, const char *data, size_t *len, void **own);
-void request_completed(void *cls, struct MHD_Connection *handle, void **own, enum MHD_RequestTerminationCode code);
+#define PARTS 3u /* {} in a route */
 
 /* ---- what the request line and the headers say ------------------------------------------------------------------- */
-
-void *request_new(void *cls, const char *uri, struct MHD_Connection *handle)
-{
-    size_t uri_size = strlen(uri) + 1;
-    request_t *request = malloc(sizeof(*request) + uri_size);
-    if (request == NULL)
-        return NULL;
-    *request = (request_t){.http = cls, .connection = handle, .level = CAKE_QUORUM, .began_us = monotonic_us()};
-    memcpy(request->uri, uri, uri_size);
-    return request;
-}
-
-void request_free(request_t *request)
-{
-    cake_doc_free(request->answer.doc);
-    request_drop_body(request);
-    cake_users_release(request->users);
-    free(request);
-}
 
 void request_refuse(request_t *request, unsigned status, const char *code, const char *format, ...)
 {
@@ -54,7 +29,7 @@ void request_refuse(request_t *request, unsigned status, const char *code, const
 
 static const char *header(const request_t *request, const char *name)
 {
-    return MHD_lookup_connection_value(request->connection, MHD_HEADER_KIND, name);
+    return httpd_header(request->connection, name);
 }
 
 static void split_query(request_t *request)
@@ -253,7 +228,7 @@ static bool came_over_loopback(const request_t *request)
 {
     struct sockaddr_storage local = {0};
     socklen_t len = sizeof(local);
-    int socket = MHD_get_connection_info(request->connection, MHD_CONNECTION_INFO_CONNECTION_FD)->connect_fd;
+    int socket = httpd_socket(request->connection);
     const struct sockaddr_in *v4 = (const void *)&local;
     const struct sockaddr_in6 *v6 = (const void *)&local;
     if (getsockname(socket, (struct sockaddr *)&local, &len) != 0)
@@ -306,23 +281,6 @@ static void observe_stamp(request_t *request)
         request->seen = stamp;
 }
 
-/* A proxy in front of this server may go by the other of two lengths or hosts, and see other requests than it does. */
-static enum MHD_Result check_header(void *cls, enum MHD_ValueKind kind, const char *name, const char *value)
-{
-    request_t *request = cls;
-    if (name[strcspn(name, " \t")] != 0) /* "Content-Length : 5", which others take for a length (RFC 9112, 5.1) */
-        request_refuse(request, 400, "invalid_argument", "there is a space in the name of a header");
-    if (strcasecmp(name, "Host") == 0 && header(request, name) != value)
-        request_refuse(request, 400, "invalid_argument", ONE_HOST);
-    bool is_coding = strcasecmp(name, "Transfer-Encoding") == 0;
-    if (!is_coding && strcasecmp(name, "Content-Length") != 0)
-        return MHD_YES;
-    if (header(request, name) != value ||
-        (is_coding && (strcasecmp(value, "chunked") != 0 || header(request, "Content-Length") != NULL)))
-        request_refuse(request, 400, "invalid_argument", "say once how long the body is: Content-Length, or chunks");
-    return MHD_YES;
-}
-
 static http_method_t parse_method(const char *method)
 {
     if (strcmp(method, "GET") == 0 || strcmp(method, "HEAD") == 0)
@@ -336,17 +294,27 @@ static http_method_t parse_method(const char *method)
     return strcmp(method, "DELETE") == 0 ? METHOD_DELETE : 0;
 }
 
-static enum MHD_Result request_begin(request_t *request, const char *method, const char *version)
+static request_t *request_new(http_t *http, httpd_connection_t *connection)
+{
+    size_t uri_size = strlen(httpd_target(connection)) + 1;
+    request_t *request = malloc(sizeof(*request) + uri_size);
+    if (request == NULL)
+        return NULL;
+    *request = (request_t){.http = http,
+                           .connection = connection,
+                           .method = parse_method(httpd_method(connection)),
+                           .level = CAKE_QUORUM,
+                           .began_us = monotonic_us()};
+    memcpy(request->uri, httpd_target(connection), uri_size);
+    return request;
+}
+
+static httpd_next_t request_begin(void *http, httpd_connection_t *connection, void **own)
 {
     cake_slice_t parts[PARTS] = {{NULL, 0}};
-    request->is_begun = true;
-    request->method = parse_method(method);
-    request->is_head = strcmp(method, "HEAD") == 0;
-    MHD_get_connection_values(request->connection, MHD_HEADER_KIND, check_header, request);
-    if (strcmp(version, "HTTP/1.1") == 0 && header(request, "Host") == NULL)
-        request_refuse(request, 400, "invalid_argument", ONE_HOST);
-    if (request->refusal != 0)
-        return request_error(request, 0, NULL); /* before the body, which ends the connection */
+    request_t *request = *own = request_new(http, connection);
+    if (request == NULL)
+        return HTTPD_CUT;
     const char *length = header(request, "Content-Length");
     request->announced = length == NULL ? 0 : strtoull(length, NULL, 10);
     split_query(request);
@@ -373,20 +341,19 @@ static enum MHD_Result request_begin(request_t *request, const char *method, con
     /* A client that sends its body only when told to must not be told to; an endless one is not read to its end. */
     if (request->refusal != 0 && (header(request, "Expect") != NULL || request->announced > HTTP_DRAIN_MAX))
         return request_error(request, 0, NULL);
-    return MHD_YES;
+    return HTTPD_GO_ON;
 }
 
 /* ---- body and answer --------------------------------------------------------------------------------------------- */
 
-static enum MHD_Result request_take_body(request_t *request, const char *data, size_t *len)
+static httpd_next_t request_take_body(void *own, const char *data, size_t *len)
 {
+    request_t *request = own;
     uint64_t spent_ms = monotonic_ms() - request->began_us / 1000 - request->paused_ms;
     uint64_t allowed_ms = request->http->options.idle_s * 1000u + request->body_len / HTTP_BODY_LEAST_RATE;
     bool is_drained = request->refusal != 0 || request->route->body == NULL;
-    if (spent_ms > allowed_ms || (is_drained && request->body_len > HTTP_DRAIN_MAX)) {
-        atomic_fetch_add(&request->http->connections_cut, 1);
-        return MHD_NO;
-    }
+    if (spent_ms > allowed_ms || (is_drained && request->body_len > HTTP_DRAIN_MAX))
+        return HTTPD_CUT;
     size_t left = 0;
     if (!is_drained) {
         left = *len;
@@ -402,11 +369,12 @@ static enum MHD_Result request_take_body(request_t *request, const char *data, s
     request->body_len += *len - left;
     atomic_fetch_add(&request->http->received_bytes, *len - left);
     *len = left;
-    return MHD_YES;
+    return HTTPD_GO_ON;
 }
 
-static enum MHD_Result request_finish(request_t *request)
+static httpd_next_t request_finish(void *own)
 {
+    request_t *request = own;
     if (request->refusal != 0)
         return request_error(request, 0, NULL);
     bool is_inside = http_enter(request->http);
@@ -414,67 +382,31 @@ static enum MHD_Result request_finish(request_t *request)
         request_refuse(request, 503, "closing", "this node is stopping");
         return request_error(request, 0, NULL);
     }
-    enum MHD_Result result = request->route->finish(request);
+    httpd_next_t result = request->route->finish(request);
     if (is_inside)
         http_leave(request->http);
     return result;
 }
 
-/* request: NULL when it has ended. */
-static void set_request(struct MHD_Connection *handle, request_t *request)
+static void request_end(void *own)
 {
-    const union MHD_ConnectionInfo *info = MHD_get_connection_info(handle, MHD_CONNECTION_INFO_SOCKET_CONTEXT);
-    connection_t *connection = info == NULL ? NULL : info->socket_context;
-    if (connection == NULL)
-        return;
-    pthread_mutex_lock(&connection->lock);
-    connection->request = request;
-    connection->received = UINT64_MAX;
-    connection->since_ms = request != NULL ? request->began_us / 1000 : monotonic_ms();
-    pthread_mutex_unlock(&connection->lock);
-}
-
-enum MHD_Result request_handle(void *cls, struct MHD_Connection *handle, const char *url, const char *method,
-                               const char *version, const char *data, size_t *len, void **own)
-{
-    request_t *request = *own;
-    if (request == NULL)
-        return MHD_NO; /* out of memory when it began */
-    if (!request->is_begun) {
-        set_request(handle, request);
-        return request_begin(request, method, version);
-    }
-    /* Nothing is taken then; it comes again after the resume, which only this thread makes happen. is_waiting may
-     * say so too early. */
-    if (MHD_get_connection_info(handle, MHD_CONNECTION_INFO_CONNECTION_SUSPENDED)->suspended == MHD_YES)
-        return MHD_YES;
-    if (*len > 0)
-        return request_take_body(request, data, len);
-    atomic_store(&request->is_whole, true);
-    return request_finish(request);
-}
-
-void request_completed(void *cls, struct MHD_Connection *handle, void **own, enum MHD_RequestTerminationCode code)
-{
-    request_t *request = *own;
-    if (request == NULL)
-        return;
-    *own = NULL;
-    set_request(handle, NULL);
+    request_t *request = own;
     if (request->route != NULL && request->route->end != NULL)
         request->route->end(request);
-    if (!gather_keeps(request))
-        request_free(request);
+    cake_doc_free(request->answer.doc);
+    request_drop_body(request);
+    cake_users_release(request->users);
+    free(request);
 }
+
+const httpd_handlers_t request_handlers = {request_begin, request_take_body, request_finish, request_end, gather_send};
 
 /* ---- waiting ----------------------------------------------------------------------------------------------------- */
 
 void request_pause(request_t *request)
 {
-    atomic_fetch_add(&request->http->waiting, 1);
-    atomic_store(&request->is_waiting, true);
     request->paused_ms -= monotonic_ms(); /* request_resume adds the end of it */
-    MHD_suspend_connection(request->connection);
+    httpd_suspend(request->connection);
 }
 
 void request_suspend(request_t *request)
@@ -485,11 +417,8 @@ void request_suspend(request_t *request)
 
 void request_resume(request_t *request)
 {
-    http_t *http = request->http;
     request->paused_ms += monotonic_ms();
-    atomic_store(&request->is_waiting, false);
-    MHD_resume_connection(request->connection); /* from here on the request may be freed at any moment */
-    atomic_fetch_sub(&http->waiting, 1);
+    httpd_resume(request->connection);
 }
 
 void request_note(request_t *request, const cake_result_t *result)

@@ -2,7 +2,6 @@
 #ifndef DATACAKE_APP_HTTP_REQUEST_H
 #define DATACAKE_APP_HTTP_REQUEST_H
 
-#include <microhttpd.h>
 #include <pthread.h>
 #include <stdatomic.h>
 
@@ -13,12 +12,9 @@
 #include <datacake/types.h>
 
 #define MIB                  (UINT64_C(1) << 20)
-#define HTTP_THREADS         4u
 #define HTTP_DRAIN_MAX       (64 * MIB) /* so much of a refused body is read, so that the client gets to the answer */
 #define HTTP_QUERY_MAX       8u         /* names in a query */
 #define HTTP_WATCHERS_MAX    64u
-#define HTTP_GATHER_ENDS     16u
-#define HTTP_OLD_MAX         4u
 #define HTTP_COUNTED_MAX     64u /* keyspaces whose counters change */
 #define HTTP_NO_TYPES        "this keyspace has documents whose keys begin with byte FF, and takes no counters or maps"
 #define HTTP_EVENTS_MAX      64u    /* recent events kept for /status */
@@ -27,8 +23,6 @@
 #define HTTP_STATUS_MAX      600u
 #define HTTP_METHODS_MAX     40u /* "GET, HEAD, PUT, POST, DELETE" */
 #define HTTP_BODY_LEAST_RATE 4u  /* bytes per ms, after the idle time; a slower sender is cut */
-
-#define HTTP_CONNECTION_MEMORY (64u << 10) /* libmicrohttpd's, for one connection: headers and a piece of body */
 
 #define HTTP_LATENCY_BOUNDS 14u
 
@@ -62,7 +56,7 @@ typedef struct route {
      *   finish   the body is complete; called again after each resume, until it has answered */
     void (*begin)(struct request *request);
     void (*body)(struct request *request, const char *data, size_t *len);
-    enum MHD_Result (*finish)(struct request *request);
+    httpd_next_t (*finish)(struct request *request);
     void (*end)(struct request *request);
 } route_t;
 
@@ -74,23 +68,12 @@ typedef struct answer {
     uint64_t timeout_ms;
     cake_doc_t *doc;
     uint64_t expires_ms; /* of a score, whose doc is made here and does not know; 0: doc tells */
-    char message[HTTP_MESSAGE_MAX];
+    char message[HTTPD_MESSAGE_MAX];
 } answer_t;
-
-typedef enum gather_state { GATHER_NONE, GATHER_SENT, GATHER_SUSPENDED, GATHER_LEFT } gather_state_t;
-
-/* A write that goes to the store with others (http_gather.c). */
-typedef struct gather {
-    bool is_used, is_listed; /* only the request's thread looks at these */
-    struct request *next;
-    cake_post_t post;       /* of the first in a list */
-    gather_state_t state;   /* under http->gather_lock, like the next */
-    pthread_cond_t *waiter; /* of the last */
-} gather_t;
 
 typedef struct request {
     http_t *http;
-    struct MHD_Connection *connection;
+    httpd_connection_t *connection;
     const route_t *route;
     cake_users_t *users;     /* retained for the next */
     const cake_user_t *user; /* NULL: it may everything */
@@ -100,8 +83,7 @@ typedef struct request {
     } query[HTTP_QUERY_MAX];
     size_t query_count;
     http_method_t method; /* GET also for HEAD */
-    bool is_head;
-    unsigned allowed; /* with 405: the methods that the path takes */
+    unsigned allowed;     /* with 405: the methods that the path takes */
     char keyspace[CAKE_KEYSPACE_NAME_MAX + 1];
     unsigned char collection[CAKE_KEY_MAX];
     size_t collection_len;
@@ -115,23 +97,22 @@ typedef struct request {
     bool has_expected;
     bool expects_any; /* the document must exist, in any version */
 
-    bool is_begun, is_started; /* started: the store was asked at least once */
-    atomic_bool is_whole;      /* the body is complete */
-    atomic_bool is_waiting;    /* suspended; libmicrohttpd may still call in with the next piece of a body */
-    int refusal;               /* status, 0: none */
+    bool is_started; /* the store was asked at least once */
+    int refusal;     /* status, 0: none */
     const char *refusal_code;
-    char refusal_message[HTTP_MESSAGE_MAX];
+    char refusal_message[HTTPD_MESSAGE_MAX];
 
     text_t body;
-    uint64_t announced;            /* length of the body; 0: none, or not said */
-    atomic_uint_fast64_t body_len; /* received */
-    uint64_t charged;              /* bytes that it holds, of what all requests may hold */
-    uint64_t wanted;               /* bytes that it is to hold once there is room */
-    uint64_t wait_for_room_ms;     /* how long it has waited for room */
+    uint64_t announced;        /* length of the body; 0: none, or not said */
+    uint64_t body_len;         /* received */
+    uint64_t charged;          /* bytes that it holds, of what all requests may hold */
+    uint64_t wanted;           /* bytes that it is to hold once there is room */
+    uint64_t wait_for_room_ms; /* how long it has waited for room */
     struct request *next_for_room;
-    uint64_t began_us;  /* monotonic */
-    uint64_t paused_ms; /* how long it has waited while its body was under way */
-    gather_t gather;
+    uint64_t began_us;             /* monotonic */
+    uint64_t paused_ms;            /* how long it has waited while its body was under way */
+    struct request *next_gathered; /* http_gather.c, like the next */
+    cake_post_t post;
     answer_t answer;
     int64_t number;          /* of counters */
     struct counted *counted; /* the types of its keyspace, once it has asked for them */
@@ -139,16 +120,6 @@ typedef struct request {
     void *own;  /* belongs to the route */
     char uri[]; /* as it came, cut into parts at ? and & */
 } request_t;
-
-/* Connections are listed, so that those that never finish a request can be cut. */
-typedef struct connection {
-    struct connection *previous, *next;
-    int socket;
-    pthread_mutex_t lock;    /* of all below; taken after that of the list */
-    struct request *request; /* between its headers and the end of its answer; else NULL */
-    uint64_t received;       /* bytes of its body, one tick ago */
-    uint64_t since_ms;
-} connection_t;
 
 /* A histogram: how many answers took at most each bound, and more than the one before. The last: more than all. */
 typedef struct latency {
@@ -164,25 +135,18 @@ typedef struct event {
 
 struct http {
     http_options_t options;
-    char address[HTTP_ADDRESS_MAX + 8]; /* begins with https:// if the server speaks it */
-    int listen_socket;
-    int accept_wake; /* an eventfd */
-    pthread_t accept_thread;
-    bool is_accepting;
-    atomic_bool is_refusing;     /* no more connections are taken */
-    pthread_mutex_t daemon_lock; /* of the next */
-    struct MHD_Daemon *daemon;   /* gets new connections */
+    char address[HTTPD_ADDRESS_MAX + 8]; /* begins with https:// if the server speaks it */
+    httpd_t *httpd;
     uint64_t started_ms;
     uint16_t node_id;
 
     atomic_bool is_stopping, is_draining;
     bool asks_token, has_users;
     atomic_bool has_greeted; /* the other nodes (http_readiness) */
-    atomic_int inside;       /* threads of libmicrohttpd that use the store right now */
-    atomic_int waiting;      /* suspended requests that the store will answer */
+    atomic_int inside;       /* threads that use the store right now */
     atomic_uint_fast64_t body_bytes;
     atomic_uint_fast64_t answers[HTTP_STATUS_MAX];
-    atomic_uint_fast64_t received_bytes, sent_bytes, connections_cut;
+    atomic_uint_fast64_t received_bytes, sent_bytes;
     latency_t latencies[HTTP_METHOD_COUNT]; /* in the order of their bits */
     cake_store_stats_t sessions_told;       /* sessions that events have told; only ticks use this and the next */
     uint64_t sessions_next_ms;
@@ -193,17 +157,7 @@ struct http {
     tokens_t tokens;
     cake_users_t *users;
     uint64_t wrong_tokens, wrong_tokens_next_ms; /* since the log told of any, and when it may do so again */
-    char wrong_token_from[HTTP_ADDRESS_MAX];
-    struct { /* that had other certificates, until their last client has gone */
-        struct MHD_Daemon *daemon;
-        http_certificate_t certificate;
-        uint64_t until_ms; /* it got new connections */
-    } old[HTTP_OLD_MAX];
-    http_certificate_t certificate; /* NULLs: that of the options */
-    connection_t *connections;
-    unsigned connection_count;
-    unsigned given_count;  /* to libmicrohttpd, and not begun */
-    uint64_t given_ms;     /* the last one */
+    char wrong_token_from[HTTPD_ADDRESS_MAX];
     request_t *wants_room; /* suspended until others give some back */
     struct watcher *watchers;
     struct watcher *ending; /* its watch is being stopped by watch_end_all; NULL: none */
@@ -213,12 +167,6 @@ struct http {
     uint64_t event_count; /* ever */
     bool is_job_running;  /* a /verify */
     cake_watch_t *membership_watch;
-
-    bool is_in_memory;
-    atomic_bool is_local[CAKE_ALL + 1];           /* the last write at that level needed no other node */
-    pthread_mutex_t gather_lock;                  /* of the next two */
-    pthread_cond_t gather_ends[HTTP_GATHER_ENDS]; /* taken in turn: threads seldom wake each other */
-    unsigned gather_count;
 
     pthread_mutex_t counted_lock; /* of the next two */
     struct counted *counted;
@@ -230,39 +178,33 @@ extern const size_t http_route_count;
 
 extern const uint32_t http_latency_bounds_us[HTTP_LATENCY_BOUNDS];
 
-/* Threads of libmicrohttpd call these around every use of the store or node. False: the server stops, so keep out. */
+/* Workers call these around every use of the store or node. False: the server stops, so keep out. */
 bool http_enter(http_t *http);
 void http_leave(http_t *http);
 
-/* The thread that takes connections. http_accept_stop also closes the socket. */
-int http_accept_start(http_t *http);
-void http_accept_wake(http_t *http); /* a place is free */
-void http_accept_stop(http_t *http);
-/* NULL: it can't. */
-struct MHD_Daemon *http_start_daemon(http_t *http, const http_certificate_t *certificate);
-void http_free_daemons(http_t *http);
+extern const httpd_handlers_t request_handlers; /* their argument is the server */
 
 void http_add_event(http_t *http, const char *kind, const char *format, ...) __attribute__((format(printf, 3, 4)));
 
 /* Both may refuse the request. access_check comes when its names and its query are known. */
 void access_log_in(request_t *request);
 void access_check(request_t *request);
-void access_challenge(const request_t *request, struct MHD_Response *response); /* for a 401 */
+void access_challenge(const request_t *request, httpd_answer_t *response); /* for a 401 */
 void http_tell_tokens(http_t *http); /* once a second: the log has a line a minute about wrong tokens */
 
 void http_list_methods(unsigned methods, char out[HTTP_METHODS_MAX]);
 
 /* ---- answers: each request gets one of these, once; finish returns it -------------------------------------------- */
-enum MHD_Result request_respond(request_t *request, unsigned status, struct MHD_Response *response, cake_hlc_t stamp);
-enum MHD_Result request_json(request_t *request, unsigned status, json_t *body, cake_hlc_t stamp); /* takes body */
-enum MHD_Result request_text(request_t *request, unsigned status, const char *type, text_t *text); /* takes text */
-enum MHD_Result request_stamped(request_t *request, text_t *json, cake_hlc_t stamp);               /* 200; takes json */
+httpd_next_t request_respond(request_t *request, httpd_answer_t *response, cake_hlc_t stamp);
+httpd_next_t request_json(request_t *request, unsigned status, json_t *body, cake_hlc_t stamp); /* takes body */
+httpd_next_t request_text(request_t *request, unsigned status, const char *type, text_t *text); /* takes text */
+httpd_next_t request_stamped(request_t *request, text_t *json, cake_hlc_t stamp);               /* 200; takes json */
 /* An answer of any length, made as the client reads it. free_arg is called also after an error. */
-enum MHD_Result request_stream(request_t *request, const char *type, MHD_ContentReaderCallback read, void *arg,
-                               MHD_ContentReaderFreeCallback free_arg);
-enum MHD_Result request_error(request_t *request, int err, const char *message);
+httpd_next_t request_stream(request_t *request, const char *type, httpd_stream_fn read, void *arg,
+                            void (*free_arg)(void *arg));
+httpd_next_t request_error(request_t *request, int err, const char *message);
 const char *request_error_code(int err);
-enum MHD_Result request_answer_error(request_t *request); /* of request->answer */
+httpd_next_t request_answer_error(request_t *request); /* of request->answer */
 json_t *request_error_body(const request_t *request, unsigned *status);
 
 /* Refuses the request: its body is skipped, and its answer says why. Only the first refusal counts. */
@@ -279,15 +221,10 @@ void request_suspend(request_t *request);                           /* before th
 void request_done(const cake_result_t *, void *arg);                /* ...which gets this and the request */
 void request_note(request_t *request, const cake_result_t *result); /* the same, but the request goes on waiting */
 void request_not_started(request_t *request, int err); /* the call itself failed: finish runs again, with its error */
-void request_free(request_t *request);
 
-/* In place of request_suspend and kv_write. False: this write is not gathered. */
+/* In place of kv_write. False: this write is not gathered. */
 bool gather_add(request_t *request);
-void gather_learn(const request_t *request, const cake_result_t *result); /* from each write of a document */
-/* Both say whether the store still has the request's write. Then the first suspends the request, and after the second
- * the request is freed when the write ends. */
-bool gather_suspends(request_t *request);
-bool gather_keeps(request_t *request);
+void gather_send(void *http); /* before the worker sleeps */
 
 /* ---- what all requests may hold ---------------------------------------------------------------------------------- */
 void http_wake_for_room(http_t *http); /* once a second, and when the server stops */
@@ -301,51 +238,51 @@ void request_drop_body(request_t *request); /* and gives back all that it holds 
 void kv_begin_write(request_t *request);
 void kv_begin_delete(request_t *request);
 void kv_take_body(request_t *request, const char *data, size_t *len);
-int kv_write(request_t *request, cake_done_fn done); /* asks the store to put or delete the document */
-enum MHD_Result kv_change(request_t *request);       /* PUT, POST and DELETE */
-enum MHD_Result kv_get(request_t *request);
+void kv_write(request_t *request);          /* has the store put or delete the document of a suspended request */
+httpd_next_t kv_change(request_t *request); /* PUT, POST and DELETE */
+httpd_next_t kv_get(request_t *request);
 void kv_begin_expire(request_t *request);
-enum MHD_Result kv_expire(request_t *request);
+httpd_next_t kv_expire(request_t *request);
 void kv_begin_drop(request_t *request);
-enum MHD_Result kv_drop(request_t *request);
-enum MHD_Result list_documents(request_t *request); /* or fields, or members */
-enum MHD_Result list_elements(request_t *request);  /* maps and so on, or all that they hold */
+httpd_next_t kv_drop(request_t *request);
+httpd_next_t list_documents(request_t *request); /* or fields, or members */
+httpd_next_t list_elements(request_t *request);  /* maps and so on, or all that they hold */
 /* Of maps and sets: as cake_store_write_async and the like, for one document, with the request as argument. */
 int collection_write(request_t *request, const cake_edit_t *edit, const cake_write_options_t *options);
 int collection_get(request_t *request);
 int collection_expire(request_t *request, const cake_write_options_t *options);
 int collection_scan(request_t *request, const cake_scan_t *range, cake_doc_fn fn, void *arg);
 int collection_clear(request_t *request);
-enum MHD_Result sorted_list(request_t *request);
+httpd_next_t sorted_list(request_t *request);
 /* The types of the request's keyspace, until counters_end. CAKE_EBUSY: too many others are in use. */
 int counters_hold(request_t *request, cake_types_t **out);
 void counters_begin(request_t *request);
-enum MHD_Result counters_finish(request_t *request);
+httpd_next_t counters_finish(request_t *request);
 void counters_end(request_t *request);
 void counters_close(http_t *http); /* before the store closes, with nobody inside */
 void counters_free(http_t *http);  /* after the last request */
 void bulk_begin(request_t *request);
 void bulk_body(request_t *request, const char *data, size_t *len);
-enum MHD_Result bulk_finish(request_t *request);
+httpd_next_t bulk_finish(request_t *request);
 void bulk_end(request_t *request);
-enum MHD_Result info_keyspaces(request_t *request);
-enum MHD_Result info_members(request_t *request);
-enum MHD_Result info_status(request_t *request);
-enum MHD_Result info_metrics(request_t *request);
-enum MHD_Result info_health(request_t *request);
-enum MHD_Result info_ready(request_t *request);
-enum MHD_Result info_page(request_t *request);
-enum MHD_Result info_description(request_t *request);
-enum MHD_Result job_verify(request_t *request);
+httpd_next_t info_keyspaces(request_t *request);
+httpd_next_t info_members(request_t *request);
+httpd_next_t info_status(request_t *request);
+httpd_next_t info_metrics(request_t *request);
+httpd_next_t info_health(request_t *request);
+httpd_next_t info_ready(request_t *request);
+httpd_next_t info_page(request_t *request);
+httpd_next_t info_description(request_t *request);
+httpd_next_t job_verify(request_t *request);
 void job_verify_end(request_t *request);
-enum MHD_Result job_forget(request_t *request);
-enum MHD_Result watch_keyspace(request_t *request);
-enum MHD_Result watch_cluster(request_t *request);
+httpd_next_t job_forget(request_t *request);
+httpd_next_t watch_keyspace(request_t *request);
+httpd_next_t watch_cluster(request_t *request);
 
 json_t *info_status_json(http_t *http); /* NULL: out of memory, or the server is stopping */
 void watch_tick(http_t *http);          /* once a second, without the lock */
 void watch_renew_users(http_t *http);   /* with the lock, when http->users are others */
 void watch_end_all(http_t *http);
-void watch_end_older(http_t *http, uint64_t than_ms); /* streams that began before */
+void watch_end_streams(http_t *http);
 
 #endif

@@ -11,7 +11,7 @@
 #include "server/http_request.h"
 
 #define ROOM_WAIT_MS 5000u
-#define SMALL_BYTES  HTTP_CONNECTION_MEMORY /* a connection has as much in any case */
+#define SMALL_BYTES  HTTPD_PIECE_BYTES /* a connection has as much in any case */
 
 /* One that is alone gets what it needs, as it would not get it later either: the largest document bounds that. */
 static bool hold(request_t *request, uint64_t bytes)

@@ -1,6 +1,6 @@
 /* http_watch.c: server-sent events: the changes of a keyspace, and the state of the cluster once a second.
  *
- * The node's loop appends to a watcher's text and resumes its connection; libmicrohttpd's thread takes the text and
+ * The node's loop appends to a watcher's text and resumes its connection; the connection's worker takes the text and
  * suspends the connection when there is none.
  *
  * Who watches from now on hears of each change: a client that reads too slowly fills its text up to WATCHER_BYTES, is
@@ -24,11 +24,10 @@
 typedef struct watcher {
     struct watcher *previous, *next; /* in http->watchers, under its lock */
     http_t *http;
-    struct MHD_Connection *connection;
+    httpd_connection_t *connection;
     cake_watch_t *watch;                       /* under the lock of the list, too */
     cake_watch_t *source;                      /* the same; constant from the first change on */
-    uint64_t since_ms;                         /* constant, like the next three */
-    bool is_of_cluster, has_values, is_paced;  /* Paced: each change is asked for, while there is room */
+    bool is_of_cluster, has_values, is_paced;  /* constant. Paced: each change is asked for, while there is room */
     char keyspace[CAKE_KEYSPACE_NAME_MAX + 1]; /* empty: of the cluster */
     bool has_types;                            /* documents whose keys begin with FF belong to them */
 
@@ -48,11 +47,8 @@ static void wake(watcher_t *watcher)
     bool was_suspended = watcher->is_suspended;
     watcher->is_suspended = false;
     pthread_mutex_unlock(&watcher->lock);
-    if (was_suspended) {
-        http_t *http = watcher->http;
-        MHD_resume_connection(watcher->connection);
-        atomic_fetch_sub(&http->waiting, 1);
-    }
+    if (was_suspended)
+        httpd_resume(watcher->connection);
 }
 
 static bool is_half_full(const watcher_t *watcher)
@@ -85,7 +81,7 @@ static bool append_event(watcher_t *watcher, const char *name, const text_t *id,
     return !is_full;
 }
 
-/* On a thread of libmicrohttpd, without the lock: it waits for the loop, which may be in append_event. */
+/* On the worker, without the lock: it waits for the loop, which may be in append_event. */
 static void ask_for_more(watcher_t *watcher)
 {
     if (!watcher->is_paced || !http_enter(watcher->http))
@@ -101,7 +97,7 @@ static bool is_last(const watcher_t *watcher)
     return watcher->is_ending || atomic_load(&http->is_draining) || atomic_load(&http->is_stopping);
 }
 
-static ssize_t read_watcher(void *arg, uint64_t position, char *out, size_t max)
+static ssize_t read_watcher(void *arg, char *out, size_t max)
 {
     watcher_t *watcher = arg;
     ssize_t taken = 0;
@@ -121,11 +117,10 @@ static ssize_t read_watcher(void *arg, uint64_t position, char *out, size_t max)
             watcher->text_at = 0;
         }
     } else if (is_last(watcher)) {
-        taken = MHD_CONTENT_READER_END_OF_STREAM;
+        taken = HTTPD_STREAM_ENDS;
     } else {
         watcher->is_suspended = true;
-        atomic_fetch_add(&watcher->http->waiting, 1);
-        MHD_suspend_connection(watcher->connection);
+        httpd_suspend(watcher->connection);
     }
     bool has_room_again = watcher->is_full && !is_half_full(watcher);
     watcher->is_full = watcher->is_full && !has_room_again;
@@ -193,7 +188,6 @@ static watcher_t *watcher_new(request_t *request, bool is_of_cluster, bool has_v
         return NULL;
     }
     watcher->http = http;
-    watcher->since_ms = monotonic_ms();
     watcher->connection = request->connection;
     watcher->is_of_cluster = is_of_cluster;
     watcher->has_values = has_values;
@@ -332,7 +326,7 @@ static void tell_where_it_begins(watcher_t *watcher)
  * neither. Browsers send the header when they connect again, to the URL of the first time. */
 static const char *last_event(const request_t *request)
 {
-    const char *id = MHD_lookup_connection_value(request->connection, MHD_HEADER_KIND, "Last-Event-ID");
+    const char *id = httpd_header(request->connection, "Last-Event-ID");
     return id != NULL ? id : request_query(request, "after");
 }
 
@@ -347,7 +341,7 @@ static int take_position(const char *id, text_t *position)
     return err;
 }
 
-enum MHD_Result watch_keyspace(request_t *request)
+httpd_next_t watch_keyspace(request_t *request)
 {
     bool has_values = request_query_flag(request, "values");
     watcher_t *watcher = request->refusal == 0 ? watcher_new(request, false, has_values) : NULL;
@@ -391,7 +385,7 @@ static bool make_status(http_t *http, text_t *out)
     return !out->failed;
 }
 
-enum MHD_Result watch_cluster(request_t *request)
+httpd_next_t watch_cluster(request_t *request)
 {
     watcher_t *watcher = watcher_new(request, true, false);
     if (watcher == NULL)
@@ -404,7 +398,7 @@ enum MHD_Result watch_cluster(request_t *request)
 }
 
 /* A watcher is in the list until its connection is gone, and watcher_free waits for the lock of the list: while it
- * is held here none is freed. Waking with it held is fine: libmicrohttpd calls nothing of ours in a resume. */
+ * is held here none is freed. Waking with it held is fine: a resume calls nothing of ours. */
 void watch_tick(http_t *http)
 {
     text_t status = TEXT_INIT(0);
@@ -458,12 +452,10 @@ void watch_end_all(http_t *http)
     pthread_mutex_unlock(&http->lock);
 }
 
-void watch_end_older(http_t *http, uint64_t than_ms)
+void watch_end_streams(http_t *http)
 {
     pthread_mutex_lock(&http->lock);
     for (watcher_t *watcher = http->watchers; watcher != NULL; watcher = watcher->next) {
-        if (watcher->since_ms > than_ms)
-            continue;
         pthread_mutex_lock(&watcher->lock);
         watcher->is_ending = true;
         pthread_mutex_unlock(&watcher->lock);

@@ -182,12 +182,12 @@ static int read_files(security_t *security, const args_t *args)
     return err;
 }
 
-int security_read_http(security_t *security, const args_t *args, http_certificate_t *out)
+int security_read_http(security_t *security, const args_t *args, SSL_CTX **out)
 {
     static const char *const names[] = {"http-cert", "http-key"};
     const char *paths[2];
     int err = read_paths(security, args, names, 2, "--http-cert and --http-key", paths);
-    *out = (http_certificate_t){NULL, NULL};
+    *out = NULL;
     if (err != 0 || paths[0] == NULL)
         return err;
     return http_certificate_read(paths[0], paths[1], out, security->message, sizeof(security->message));

@@ -35,7 +35,7 @@ void security_configure(const security_t *security, cake_node_config_t *config);
 /* Reads everything again, gives it to the node, and logs the result. */
 void security_reload(cake_node_t *node, const args_t *args, const log_t *log);
 /* Like security_read, for --http-cert and --http-key. */
-int security_read_http(security_t *security, const args_t *args, http_certificate_t *out);
+int security_read_http(security_t *security, const args_t *args, SSL_CTX **out);
 /* Logs which certificates end within CERTIFICATE_DAYS, or have ended. */
 void security_warn_of_ends(const args_t *args, const log_t *log);
 /* Logs which files with keys or the token can be read by others. */

@@ -24,6 +24,7 @@
 #include <datacake/lmdb.h>
 #include <datacake/sqlite.h>
 #include <datacake/uv.h>
+#include <openssl/ssl.h>
 
 #define SEEDS_MAX       64u
 #define NAME_MAX_BYTES  63u
@@ -91,13 +92,13 @@ typedef struct server {
     cake_store_t *store;
     http_t *http;
     int http_socket; /* -1: none, or the HTTP side's */
-    char http_address[HTTP_ADDRESS_MAX];
+    char http_address[HTTPD_ADDRESS_MAX];
     const char *http_names[HTTP_NAMES_MAX + 2]; /* the host of --http first, NULL at the end */
     const char *storage_name;
     tokens_t tokens;
-    cake_users_t *users; /* NULL: none */
-    security_t security; /* of the start */
-    http_certificate_t certificate;
+    cake_users_t *users;  /* NULL: none */
+    security_t security;  /* of the start */
+    SSL_CTX *certificate; /* of the start; NULL: plain HTTP */
     redis_flags_t redis;
     char redis_address[CAKE_ADDR_TEXT_MAX];
     const char *scheme; /* http, or https by that certificate */
@@ -258,7 +259,7 @@ static int read_flags(server_t *server)
         err = fail(args, EXIT_USAGE, "%s", server->security.message);
     if (err == 0) {
         security_warn(args, &server->log);
-        server->scheme = server->certificate.chain == NULL ? "http" : "https";
+        server->scheme = server->certificate == NULL ? "http" : "https";
     }
     return err != 0 ? err : read_tokens(server);
 }
@@ -383,12 +384,12 @@ static int open_store(server_t *server)
 
 static int open_http(server_t *server)
 {
-    char message[HTTP_MESSAGE_MAX] = "";
-    int err = http_listen(server->http_names[0], message);
+    char message[HTTPD_MESSAGE_MAX] = "";
+    int err = httpd_listen(server->http_names[0], message);
     if (err < 0)
         return fail(server->args, err == CAKE_EPARSE ? EXIT_USAGE : EXIT_OTHER, "%s", message);
     server->http_socket = err;
-    http_address(err, server->http_address);
+    httpd_address(err, server->http_address);
     return 0;
 }
 
@@ -401,10 +402,10 @@ static int fail_duplicate(server_t *server)
 }
 
 /* Where others reach the HTTP side: behind a wildcard, that is where they reach the node. */
-static void tell_address(const server_t *server, char out[HTTP_ADDRESS_MAX])
+static void tell_address(const server_t *server, char out[HTTPD_ADDRESS_MAX])
 {
     cake_addr_t http, node;
-    snprintf(out, HTTP_ADDRESS_MAX, "%s", server->http_address);
+    snprintf(out, HTTPD_ADDRESS_MAX, "%s", server->http_address);
     if (!is_any_address(out) || cake_addr_parse(out, &http) != 0 ||
         cake_addr_parse(cake_node_address(server->node), &node) != 0)
         return;
@@ -428,9 +429,9 @@ static int start_http(server_t *server)
         .names = server->http_names,
         .certificate = server->certificate,
     };
-    char address[HTTP_ADDRESS_MAX], published[sizeof(address) + 8];
+    char address[HTTPD_ADDRESS_MAX], published[sizeof(address) + 8];
     tell_address(server, address);
-    snprintf(published, sizeof(published), "%s%s", server->certificate.chain == NULL ? "" : "https://", address);
+    snprintf(published, sizeof(published), "%s%s", server->certificate == NULL ? "" : "https://", address);
     int err = cake_node_publish(server->node, "http", published, strlen(published)); /* first: whoever asks finds it */
     if (err == 0) {
         err = http_start(&options, server->http_socket, &server->http);
@@ -554,7 +555,7 @@ static void reload_http(server_t *server)
     const char *path = args_value(server->args, "http-token", NULL);
     char message[PLAIN_MESSAGE_MAX];
     security_t security;
-    http_certificate_t certificate;
+    SSL_CTX *certificate;
     tokens_t tokens;
     if (path != NULL && tokens_read(path, &tokens, message) != 0) {
         log_line(log, CAKE_LOG_ERROR, "the HTTP tokens stay as they were: %s: %s", path, message);
@@ -562,17 +563,15 @@ static void reload_http(server_t *server)
         http_set_tokens(server->http, &tokens);
         log_line(log, CAKE_LOG_INFO, "read again: %zu HTTP token%s", tokens.count, tokens.count == 1 ? "" : "s");
     }
-    if (server->certificate.chain == NULL)
+    if (server->certificate == NULL)
         return;
-    int err = security_read_http(&security, server->args, &certificate);
-    if (err == 0 && (err = http_set_certificate(server->http, &certificate)) != 0) {
-        snprintf(security.message, sizeof(security.message), "%s", cake_strerror(err));
-        http_certificate_free(&certificate);
-    }
-    if (err == 0)
-        log_line(log, CAKE_LOG_INFO, "read again: the certificate of the HTTP side");
-    else
+    if (security_read_http(&security, server->args, &certificate) != 0) {
         log_line(log, CAKE_LOG_ERROR, "the certificate of the HTTP side stays as it was: %s", security.message);
+        return;
+    }
+    http_set_certificate(server->http, certificate);
+    SSL_CTX_free(certificate);
+    log_line(log, CAKE_LOG_INFO, "read again: the certificate of the HTTP side");
 }
 
 /* Until SIGINT or SIGTERM, or until another node with our id turns out to have been there first. On SIGHUP what may
@@ -620,7 +619,7 @@ static void stop(server_t *server)
     cake_storage_close(server->storage);
     if (server->http_socket >= 0)
         close(server->http_socket);
-    http_certificate_free(&server->certificate);
+    SSL_CTX_free(server->certificate);
     cake_users_release(server->users);
     if (server->env != NULL)
         server->env->ops->close(server->env);

@@ -1,0 +1,232 @@
+/* parser.c: see parser.h. */
+#include "httpd/parser.h"
+
+#include <string.h>
+#include <strings.h>
+
+#define KEPT_BYTES  4096u /* of the room of a head, for the next one */
+#define VERSION_LEN 8u    /* HTTP/1.1 */
+#define NO_HTTP     "this is no request of HTTP/1"
+#define ONE_HOST    "HTTP/1.1 takes one header Host"
+#define ONE_LENGTH  "say once how long the body is: Content-Length, or chunks"
+
+/* Returns what makes http-parser stop. */
+static int refuse(parser_t *parser, unsigned status, const char *why)
+{
+    if (parser->stage != PARSER_REFUSED) {
+        parser->stage = PARSER_REFUSED;
+        parser->status = status;
+        parser->why = why;
+    }
+    return -1;
+}
+
+static int keep(parser_t *parser, const char *data, size_t len)
+{
+    if (len > PARSER_HEAD_MAX - parser->head.len)
+        return parser->stage == PARSER_LINE ? refuse(parser, 414, "the first line of the request is too long")
+                                            : refuse(parser, 431, "the headers are too long");
+    text_append(&parser->head, data, len);
+    return parser->head.failed ? refuse(parser, 503, "out of memory; try again") : 0;
+}
+
+/* ---- headers ----------------------------------------------------------------------------------------------------- */
+
+static const char *name_at(const parser_t *parser, size_t i)
+{
+    return parser->head.data + parser->headers[i].at;
+}
+
+static const char *value_at(const parser_t *parser, size_t i)
+{
+    return name_at(parser, i) + parser->headers[i].name_len + 1;
+}
+
+static bool is_named(const parser_t *parser, size_t i, cake_slice_t name)
+{
+    return parser->headers[i].name_len == name.len && strcasecmp(name_at(parser, i), name.data) == 0;
+}
+
+const char *parser_header(const parser_t *parser, const char *name)
+{
+    for (size_t i = 0; i < parser->header_count; i++)
+        if ((*name_at(parser, i) | ' ') == (*name | ' ') && is_named(parser, i, cake_slice_str(name)))
+            return value_at(parser, i);
+    return NULL;
+}
+
+static int end_value(parser_t *parser)
+{
+    text_t *head = &parser->head;
+    while (head->data[head->len - 1] == ' ' || head->data[head->len - 1] == '\t') /* a zero is before the value */
+        head->len--;
+    parser->is_in_value = false;
+    return keep(parser, "", 1);
+}
+
+static int on_name(http_parser *framing, const char *data, size_t len)
+{
+    parser_t *parser = framing->data;
+    if (parser->stage != PARSER_HEADERS)
+        return 0; /* trailers mean nothing here */
+    if (parser->header_count == 0 || parser->is_in_value) {
+        if (parser->header_count == PARSER_HEADERS_MAX)
+            return refuse(parser, 431, "there are too many headers");
+        if (parser->is_in_value && end_value(parser) != 0)
+            return -1;
+        parser->headers[parser->header_count].at = (uint16_t)parser->head.len;
+        parser->headers[parser->header_count++].name_len = 0;
+    }
+    if (memchr(data, ' ', len) != NULL) /* "Content-Length : 5", which some take for a length (RFC 9112, 5.1) */
+        return refuse(parser, 400, "there is a space in the name of a header");
+    parser->headers[parser->header_count - 1].name_len += (uint16_t)len;
+    return keep(parser, data, len);
+}
+
+static int on_value(http_parser *framing, const char *data, size_t len)
+{
+    parser_t *parser = framing->data;
+    if (parser->stage != PARSER_HEADERS)
+        return 0;
+    if (!parser->is_in_value && keep(parser, "", 1) != 0)
+        return -1;
+    parser->is_in_value = true;
+    return memchr(data, 0, len) != NULL ? refuse(parser, 400, NO_HTTP) : keep(parser, data, len);
+}
+
+/* A proxy in front of this server may go by the other of two lengths or hosts, and see other requests than it does. */
+static int on_head(http_parser *framing)
+{
+    parser_t *parser = framing->data;
+    unsigned hosts = 0, lengths = 0;
+    if (parser->header_count > 0 && !parser->is_in_value)
+        return refuse(parser, 400, NO_HTTP);
+    if (parser->header_count > 0 && end_value(parser) != 0)
+        return -1;
+    for (size_t i = 0; i < parser->header_count; i++) {
+        bool is_coding = is_named(parser, i, cake_slice_str("Transfer-Encoding"));
+        hosts += is_named(parser, i, cake_slice_str("Host"));
+        lengths += is_coding || is_named(parser, i, cake_slice_str("Content-Length"));
+        if (lengths > 1 || (is_coding && strcasecmp(value_at(parser, i), "chunked") != 0))
+            return refuse(parser, 400, ONE_LENGTH);
+    }
+    if (hosts > 1 || (hosts == 0 && !parser->is_old))
+        return refuse(parser, 400, ONE_HOST);
+    parser->keeps_alive = http_should_keep_alive(framing) != 0;
+    parser->stage = PARSER_BODY;
+    return 0;
+}
+
+/* ---- the body ---------------------------------------------------------------------------------------------------- */
+
+static int on_body(http_parser *framing, const char *data, size_t len)
+{
+    parser_t *parser = framing->data;
+    if (parser->body_len == 0)
+        parser->body += data - parser->body;
+    else
+        memmove(parser->body + parser->body_len, data, len); /* over what stood between two chunks */
+    parser->body_len += len;
+    return 0;
+}
+
+static int on_whole(http_parser *framing)
+{
+    parser_t *parser = framing->data;
+    parser->stage = PARSER_WHOLE;
+    http_parser_pause(framing, 1);
+    return 0;
+}
+
+static size_t frame(parser_t *parser, const char *data, size_t len)
+{
+    static const http_parser_settings settings = {.on_header_field = on_name,
+                                                  .on_header_value = on_value,
+                                                  .on_headers_complete = on_head,
+                                                  .on_body = on_body,
+                                                  .on_message_complete = on_whole};
+    size_t taken = http_parser_execute(&parser->framing, &settings, data, len);
+    enum http_errno err = HTTP_PARSER_ERRNO(&parser->framing);
+    if (err == HPE_UNEXPECTED_CONTENT_LENGTH || err == HPE_INVALID_CONTENT_LENGTH)
+        refuse(parser, 400, ONE_LENGTH);
+    else if (err != HPE_OK && err != HPE_PAUSED)
+        refuse(parser, err == HPE_HEADER_OVERFLOW ? 431 : 400,
+               parser->stage == PARSER_BODY ? "the chunks of the body are not as HTTP has them" : NO_HTTP);
+    return taken;
+}
+
+/* ---- the first line ---------------------------------------------------------------------------------------------- */
+
+static bool has_controls(const char *text, size_t len)
+{
+    bool has = false;
+    for (size_t i = 0; i < len; i++)
+        has |= (unsigned char)text[i] < ' ' && text[i] != '\r' && text[i] != '\n';
+    return has;
+}
+
+/* METHOD TARGET HTTP/1.1, without its end. */
+static void cut_line(parser_t *parser, char *line, size_t len)
+{
+    char *before_target = memchr(line, ' ', len), *before_version = memrchr(line, ' ', len);
+    if (before_target == line || before_version == NULL || before_version - before_target < 2 ||
+        line + len - before_version != 1 + VERSION_LEN || memcmp(before_version, " HTTP/", 6) != 0 ||
+        memchr(line, '\r', len) != NULL) {
+        refuse(parser, 400, NO_HTTP);
+        return;
+    }
+    if (memcmp(before_version + 6, "1.", 2) != 0 || line[len - 1] < '0' || line[len - 1] > '9') {
+        refuse(parser, 505, "this server speaks HTTP/1.1");
+        return;
+    }
+    *before_target = *before_version = 0;
+    parser->target_at = (uint16_t)(before_target + 1 - line);
+    parser->is_old = line[len - 1] == '0';
+    parser->stage = PARSER_HEADERS;
+    const char *like_it = parser->is_old ? "PUT / HTTP/1.0\n" : "PUT / HTTP/1.1\n";
+    frame(parser, like_it, strlen(like_it));
+}
+
+static size_t take_line(parser_t *parser, const char *data, size_t len)
+{
+    if (parser->head.len == 0 && (*data == '\r' || *data == '\n'))
+        return 1; /* some clients end a body so */
+    const char *end = memchr(data, '\n', len);
+    size_t taken = end == NULL ? len : (size_t)(end + 1 - data);
+    if (has_controls(data, taken))
+        refuse(parser, 400, NO_HTTP); /* at once: what begins TLS may have no end of a line */
+    else if (keep(parser, data, taken) == 0 && end != NULL)
+        cut_line(parser, parser->head.data, parser->head.len - 1 - (parser->head.data[parser->head.len - 2] == '\r'));
+    return taken;
+}
+
+/* ---- all of it --------------------------------------------------------------------------------------------------- */
+
+void parser_begin(parser_t *parser)
+{
+    if (parser->head.size > KEPT_BYTES)
+        text_free(&parser->head);
+    text_clear(&parser->head);
+    parser->stage = PARSER_LINE;
+    parser->header_count = 0;
+    parser->is_in_value = parser->is_old = parser->keeps_alive = false;
+    http_parser_init(&parser->framing, HTTP_REQUEST);
+    parser->framing.data = parser;
+}
+
+cake_slice_t parser_feed(parser_t *parser, char **data, size_t *len)
+{
+    parser->body = *data;
+    parser->body_len = 0;
+    while (*len > 0 && parser->stage < PARSER_WHOLE) {
+        size_t taken = parser->stage == PARSER_LINE ? take_line(parser, *data, *len) : frame(parser, *data, *len);
+        *data += taken;
+        *len -= taken;
+    }
+    return (cake_slice_t){parser->body, parser->body_len};
+}
+
+void parser_free(parser_t *parser)
+{
+    text_free(&parser->head);
+}
