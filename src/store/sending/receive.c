@@ -6,6 +6,7 @@
  *            So a unit that this node cannot take holds up no other */
 #include "store/sending/receive.h"
 
+#include "store/catching_up/reissues.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/stamps.h"
@@ -70,15 +71,6 @@ static void answer(incoming_t *incoming)
     free_incoming(incoming);
 }
 
-/* A read at a level may bring what a repair has written anew. Only a session keeps the extension that this would
- * replace (catching_up/reissues.h). */
-static bool meets_extension(const cake__set_change_t *change, const cake_record_t *record, const cake__value_t *value)
-{
-    cake_record_t held;
-    return value->expires && cake__deadline_original(value->value).version != 0 &&
-           cake__change_find(change, &record->id, &held, NULL) && cake__since(&held) != 0 && cake__beats(record, &held);
-}
-
 /* What was put together is taken together: if one of its documents has to come by a session, all do. */
 int cake__stage_received(cake__set_change_t *change, const cake_record_t *records, cake__value_t *values, size_t count,
                          bool *are_known)
@@ -86,8 +78,10 @@ int cake__stage_received(cake__set_change_t *change, const cake_record_t *record
     cake_verdict_t verdict;
     int err = 0;
     *are_known = false;
-    if (count == 1 && meets_extension(change, records, values))
-        return 0;
+    for (size_t i = 0; i < count; i++) {
+        if (cake__reissue_undoes(change, &records[i], &values[i]))
+            return 0;
+    }
     if (count > 1 && !cake__change_takes_all(change, records, count))
         return 0;
     for (size_t i = 0; i < count && err == 0; i++)

@@ -42,7 +42,7 @@ static size_t head_len(const documents_t *documents, size_t i, const cake_edit_t
 {
     const cake__edit_terms_t terms = terms_at(documents, i);
     if (terms.extended.seq != 0 && terms.lineage.dot.seq != 0)
-        return CAKE__DEADLINE_BYTES + CAKE__LINEAGE_BYTES;
+        return cake__head_len(cake__lineage_follows(&terms.lineage));
     bool has_head = edit->ttl_ms != 0 || terms.ends_ms != 0 || terms.extended.seq != 0 || terms.as_of != 0 ||
                     cake__is_lease(cake_key_slice(&edit->key), value_of(edit));
     return has_head ? CAKE__DEADLINE_BYTES : 0;
@@ -97,7 +97,7 @@ static int copy_documents(cake__write_call_t *write, const char *keyspace, const
         if (item->value.expires)
             cake__deadline_put(head, 0, 0);
         if (head_len(documents, i, &edit) > CAKE__DEADLINE_BYTES)
-            cake__deadline_add_lineage(head, &terms.lineage);
+            cake__deadline_add(head, &terms.lineage);
         item->ttl_ms = edit.ttl_ms;
         item->ends_ms = terms.ends_ms;
         item->extended = terms.extended;
