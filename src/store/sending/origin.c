@@ -6,8 +6,6 @@
 
 #include "store/sending/origin.h"
 
-#include <stdio.h>
-
 #include "store/catching_up/serve.h"
 #include "store/replicas/peers.h"
 #include "store/sending/distributor.h"
@@ -101,8 +99,10 @@ void cake__origin_init(cake__origin_t *origin, cake_store_t *store, uint16_t nod
 {
     cake_channel_t *channel;
     *origin = (cake__origin_t){.store = store, .told_ns = cake__now_ns(store->env)};
-    if (cake_node_channel(store->node, node_id, &channel) == 0)
-        snprintf(origin->address, sizeof origin->address, "%s", cake_channel_address(channel));
+    if (cake_node_channel(store->node, node_id, &channel) == 0) {
+        const char *address = cake_channel_address(channel);
+        memcpy(origin->address, address, (size_t)cake__min_u64(strlen(address), sizeof origin->address - 1));
+    }
     origin->context = (cake_write_context_t){
         .node_id = node_id, .address = origin->address, .progress = progress, .arg = origin, .call = call};
 }

@@ -2,6 +2,7 @@
 
 #include "store/writing/write.h"
 
+#include "crdt/set.h"
 #include "hlc/classes.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
@@ -15,6 +16,8 @@
 #include "store/sending/distributor.h"
 #include "store/store.h"
 #include "store/wire/wire.h"
+
+#define ITEMS_AHEAD ((size_t)4)
 
 static void complete(cake__write_call_t *write, const cake_result_t *result)
 {
@@ -338,6 +341,16 @@ static int stage_item(cake__write_item_t *item, cake__set_change_t *change)
     return cake__change_write(change, &item->id, item->is_delete || item->is_wipe, &item->value, &item->record);
 }
 
+/* To fetch their records from memory takes most of the time, and little more for several than for one. */
+static void look_ahead(const cake__write_call_t *write, size_t staged)
+{
+    const cake__table_t *table = &write->task.keyspace->set->table;
+    if (staged + 2 * ITEMS_AHEAD < write->count)
+        cake__table_prefetch(table, &write->items[staged + 2 * ITEMS_AHEAD].id);
+    if (staged + ITEMS_AHEAD < write->count)
+        cake__table_prefetch_record(table, &write->items[staged + ITEMS_AHEAD].id);
+}
+
 /* All documents are staged, or none. So all that may stand against one is asked before the first: later the whole batch
  * would have to fail, with the tasks of others. */
 static int stage_write(cake__task_t *task, cake__set_change_t *change)
@@ -346,6 +359,7 @@ static int stage_write(cake__task_t *task, cake__set_change_t *change)
     write->stage_err = is_without_stamps(write) ? CAKE_EDRIFT : check_items(write, change);
     for (size_t i = 0; i < write->count && write->stage_err == 0; i++) {
         cake__write_item_t *item = &write->items[i];
+        look_ahead(write, i);
         int err = stage_item(item, change);
         if (err == 0 && item->value.expires) {
             cake__deadline_change((void *)(uintptr_t)item->value.value.data, expires_ms(item),
