@@ -72,6 +72,7 @@ static registration_t *set_length(cake__peer_t *peer, uint32_t length)
     if (peer->is_replica && !is_replica(length))
         cake__log(store->log, CAKE_LOG_WARN,
                   "node %u is forgotten: levels no longer count it; if it comes back, it joins anew", peer->node_id);
+    peer->outside_ms = peer->length != 0 ? cake__wall_ms(store->env) : peer->outside_ms;
     peer->length = length;
     peer->is_replica = is_replica(length);
     store->peers->candidates_are_valid = false;
