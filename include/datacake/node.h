@@ -135,8 +135,9 @@ CAKE_API int cake_node_start(const cake_node_config_t *config, cake_node_t **nod
  * and frees everything. When this returns, no callback will run again, and the ports are free. NULL allowed.
  * CAKE_EDEADLK on the loop thread. Calls that wait for members end with CAKE_ECLOSED at once. If handlers have not
  * answered after 5 s, calls over the node's channels end with CAKE_ECONNECTION, since they may be waiting for these.
- * They may also be waiting for an extension: every 10 s from then on the last one is stopped, unless it is the
- * library's own (its name begins with "datacake.").
+ * They may also be waiting for an extension: every 10 s from then on one more is told to stop, the last one first,
+ * whether or not later ones have stopped. The library's own (their names begin with "datacake.") stay until all have
+ * answered.
  * Must not be called from a CAKE_RPC_BLOCKING handler, not even after its answer: it would wait for itself. Have
  * another thread do it. */
 CAKE_API int cake_node_stop(cake_node_t *node);
@@ -226,7 +227,7 @@ typedef struct cake_extension {
     const char *name;
     int (*init)(cake_node_t *node, void *arg); /* after an error it is not added, and adding it returns that error */
     /* The node stops, or the extension is removed. End everything, and then call stopped(stopped_arg), now or later.
-     * The extension that was added last stops first. */
+     * The extension that was added last stops first, unless handlers are late (cake_node_stop). */
     void (*stop)(cake_node_t *node, void *arg, cake_event_fn stopped, void *stopped_arg);
 } cake_extension_t;
 

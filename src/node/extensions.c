@@ -53,14 +53,17 @@ void cake__extensions_stop(cake_node_t *node)
     stop_extension(CAKE_CONTAINER_OF(node->extensions.prev, cake__node_extension_t, link));
 }
 
-/* The library's own are never stopped early: handlers may use them until they have answered. */
+/* The library's own are never stopped early: handlers may use them until they have answered. One that is
+ * stopping already may be waiting for these, or for the handlers, so it does not hold up the next. */
 void cake__extensions_hurry(cake_node_t *node)
 {
-    if (cake__list_is_empty(&node->extensions))
-        return;
-    cake__node_extension_t *last = CAKE_CONTAINER_OF(node->extensions.prev, cake__node_extension_t, link);
-    if (strncmp(last->name, OWN_PREFIX, strlen(OWN_PREFIX)) != 0)
-        stop_extension(last);
+    for (cake__list_t *link = node->extensions.prev; link != &node->extensions; link = link->prev) {
+        cake__node_extension_t *entry = CAKE_CONTAINER_OF(link, cake__node_extension_t, link);
+        if (!entry->is_stopping && strncmp(entry->name, OWN_PREFIX, strlen(OWN_PREFIX)) != 0) {
+            stop_extension(entry);
+            return;
+        }
+    }
 }
 
 typedef struct {

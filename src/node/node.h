@@ -279,7 +279,7 @@ void cake__channels_reset(cake_node_t *node); /* their calls end at once */
 void cake__channels_close(cake_node_t *node);
 
 void cake__extensions_stop(cake_node_t *node);  /* calls cake__extensions_stopped once all have */
-void cake__extensions_hurry(cake_node_t *node); /* stops the last one before its time, if it is the application's */
+void cake__extensions_hurry(cake_node_t *node); /* stops the application's last one before its time */
 void cake__extensions_stopped(cake_node_t *node);
 
 /* Call this before something is closed asynchronously, with cake__node_closed and the node as its callback. The node is

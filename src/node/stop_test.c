@@ -319,19 +319,12 @@ static void answer_and_forget(cake_node_t *node, void *held, cake_event_fn stopp
     answer_what_is_held(node, call != NULL ? &call : NULL, stopped, stopped_arg);
 }
 
-/* Returns a minute after the stop has begun. The extension that was added last answers the call when it stops. */
-static void stop_with_a_held_call(net_t *net, const char *name, cake_rpc_call_t **held)
+/* Returns a minute after the stop has begun. */
+static void hold_a_call_and_stop(net_t *net, cake_rpc_call_t **held)
 {
-    const cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
-    const cake_extension_t first = {"datacake.store", begin_nothing, need_no_call};
-    const cake_extension_t last = {name, begin_nothing, answer_and_forget};
     const cake_rpc_method_t method = {"hold", hold, 0};
     const cake_rpc_service_t service = {"test", &method, 1, held, NULL};
     cake_channel_t *channel;
-    open_net(net, 25, 1);
-    assert_int_equal(start_with_seeds(net, 1, 1, NULL, 0, config), 0);
-    assert_int_equal(cake_node_add_extension(net->nodes[1], &first, held), 0);
-    assert_int_equal(cake_node_add_extension(net->nodes[1], &last, held), 0);
     assert_int_equal(cake_node_add_service(net->nodes[1], &service), 0);
     assert_int_equal(cake_node_channel(net->nodes[1], 1, &channel), 0);
     assert_int_equal(cake_channel_call_async(channel, "/test/hold", NULL, 0, NULL, ignore_reply, NULL, NULL), 0);
@@ -339,6 +332,19 @@ static void stop_with_a_held_call(net_t *net, const char *name, cake_rpc_call_t 
     assert_non_null(*held);
     assert_int_equal(cake__run_on_loop(env_of(net, 1), begin_to_stop, &net->nodes[1]), 0);
     cake__world_run_for(net->world, 60000 * CAKE_NS_PER_MS);
+}
+
+/* The extension that was added last answers the call when it stops. */
+static void stop_with_a_held_call(net_t *net, const char *name, cake_rpc_call_t **held)
+{
+    const cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
+    const cake_extension_t first = {"datacake.store", begin_nothing, need_no_call};
+    const cake_extension_t last = {name, begin_nothing, answer_and_forget};
+    open_net(net, 25, 1);
+    assert_int_equal(start_with_seeds(net, 1, 1, NULL, 0, config), 0);
+    assert_int_equal(cake_node_add_extension(net->nodes[1], &first, held), 0);
+    assert_int_equal(cake_node_add_extension(net->nodes[1], &last, held), 0);
+    hold_a_call_and_stop(net, held);
 }
 
 /* Nothing tells that the service is the extension's, which answers only when it is told to stop. */
@@ -365,6 +371,58 @@ static void the_library_stays_for_a_handler_however_late(void **state)
     cake__world_run_for(net.world, 5000 * CAKE_NS_PER_MS);
     assert_null(net.nodes[1]);
     close_net(&net);
+}
+
+/* Three extensions: one answers the call when it stops, one is the library's, and one ends only after the answer. */
+typedef struct {
+    cake_rpc_call_t *held;
+    cake_event_fn stopped;
+    void *stopped_arg;
+} waiting_t;
+
+static void wait_for_the_answer(cake_node_t *node, void *arg, cake_event_fn stopped, void *stopped_arg)
+{
+    waiting_t *waiting = arg;
+    (void)node;
+    waiting->stopped = stopped;
+    waiting->stopped_arg = stopped_arg;
+}
+
+static int end_waiting(void *arg)
+{
+    const waiting_t *waiting = arg;
+    waiting->stopped(waiting->stopped_arg);
+    return 0;
+}
+
+static void stop_in_order(const char *order)
+{
+    const cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
+    const cake_extension_t extensions[] = {{"answers", begin_nothing, answer_and_forget},
+                                           {"datacake.store", begin_nothing, need_no_call},
+                                           {"waits", begin_nothing, wait_for_the_answer}};
+    waiting_t waiting = {0};
+    void *args[] = {&waiting.held, &waiting.held, &waiting};
+    net_t net;
+    open_net(&net, 26, 1);
+    assert_int_equal(start_with_seeds(&net, 1, 1, NULL, 0, config), 0);
+    for (const char *at = order; *at != '\0'; at++)
+        assert_int_equal(cake_node_add_extension(net.nodes[1], &extensions[*at - '0'], args[*at - '0']), 0);
+    hold_a_call_and_stop(&net, &waiting.held);
+    assert_null(waiting.held);
+    assert_non_null(waiting.stopped);
+    assert_int_equal(cake__run_on_loop(env_of(&net, 1), end_waiting, &waiting), 0);
+    cake__world_run_for(net.world, 5000 * CAKE_NS_PER_MS);
+    assert_null(net.nodes[1]);
+    close_net(&net);
+}
+
+static void a_stop_ends_whatever_the_order_of_extensions(void **state)
+{
+    static const char *const orders[] = {"012", "021", "102", "120", "201", "210"};
+    (void)state;
+    for (size_t i = 0; i < CAKE_COUNT_OF(orders); i++)
+        stop_in_order(orders[i]);
 }
 
 static struct {
@@ -436,6 +494,7 @@ int main(void)
         cmocka_unit_test(services_of_an_extension_end_with_it),
         cmocka_unit_test(an_extension_may_add_a_service_later),
         cmocka_unit_test(the_library_stays_for_a_handler_however_late),
+        cmocka_unit_test(a_stop_ends_whatever_the_order_of_extensions),
         cmocka_unit_test(a_service_may_be_removed_while_its_node_stops),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
