@@ -229,6 +229,47 @@ static inline void power_keyspaces(crash_open_fn open_fn)
     cake__test_dir_remove(&dir);
 }
 
+typedef struct power_doubt {
+    fault_t fault;
+    bool is_erase; /* the batch that fails; else a put */
+    bool restarts; /* after it */
+    fate_t fate;   /* of the power cut at the end; FATES: only the process ends */
+} power_doubt_t;
+
+/* A batch fails at its nth call, and may be in the files all the same. The next one erases the row, and perhaps finds
+ * nothing to do: the row is gone for good even so. False: there was no such call. */
+static inline bool power_erase_in_doubt(crash_open_fn open_fn, uint64_t nth, power_doubt_t doubt)
+{
+    cake__test_dir_t dir;
+    cake__suite_t suite = {.keeps = true};
+    const cake_slice_t key = cake__slice_str("key");
+    const cake_write_t put = cake__suite_put("rows", key, key, 1), erase = cake__suite_erase("rows", key);
+    cake__test_dir_make(&dir);
+    calls_arm(0, FAULT_NONE);
+    assert_int_equal(open_fn(dir.path, &suite.storage), 0);
+    assert_int_equal(cake__suite_commit_one(&suite, put), 0);
+    if (!doubt.is_erase)
+        assert_int_equal(cake__suite_commit_one(&suite, erase), 0);
+    calls_arm(nth, doubt.fault);
+    (void)cake__suite_commit_one(&suite, doubt.is_erase ? erase : put);
+    bool has_failed = calls.calls >= nth;
+    calls_arm(0, FAULT_NONE);
+    if (doubt.restarts) {
+        calls_end_process(suite.storage);
+        assert_int_equal(open_fn(dir.path, &suite.storage), 0);
+    }
+    assert_int_equal(cake__suite_commit_one(&suite, erase), 0);
+    calls_end_process(suite.storage);
+    if (doubt.fate != FATES)
+        calls_settle(dir.path, doubt.fate, &(cake__random_t){{0}});
+    calls_forget();
+    assert_int_equal(open_fn(dir.path, &suite.storage), 0);
+    power_expect_rows(suite.storage, "rows", NULL);
+    cake_storage_close(suite.storage);
+    cake__test_dir_remove(&dir);
+    return has_failed;
+}
+
 /* Calls 1, 2, 3 ... until a whole run makes no more; then random ones of longer runs. */
 static inline void power_kills(crash_open_fn open_fn)
 {
@@ -443,6 +484,16 @@ static inline void builds_on_nothing_that_an_ended_process_left_unsynced(void **
         nth += CAKE_TEST_PART;
 }
 
+static inline void no_failed_batch_turns_up_behind_one_that_changed_nothing(void **state)
+{
+    for (unsigned way = 0; way < 16; way++) {
+        const power_doubt_t doubt = {way & 1 ? FAULT_TWICE : FAULT_EIO, (way & 2) != 0, (way & 4) != 0,
+                                     way & 8 ? FATE_DROP_ALL : FATES};
+        for (uint64_t nth = 1; power_erase_in_doubt(((const power_kind_t *)*state)->open_fn, nth, doubt);)
+            nth++;
+    }
+}
+
 static inline void survives_io_errors(void **state)
 {
     power_failures(((const power_kind_t *)*state)->open_fn, 40);
@@ -480,6 +531,7 @@ static inline int power_main(crash_open_fn open_fn, const power_versions_t *vers
         cmocka_unit_test_prestate(loses_nothing_in_a_power_cut, &kind),
         cmocka_unit_test_prestate(loses_nothing_when_it_has_just_been_made, &kind),
         cmocka_unit_test_prestate(builds_on_nothing_that_an_ended_process_left_unsynced, &kind),
+        cmocka_unit_test_prestate(no_failed_batch_turns_up_behind_one_that_changed_nothing, &kind),
         cmocka_unit_test_prestate(survives_io_errors, &kind),
         cmocka_unit_test_prestate(survives_one_fault_after_another, &kind),
         cmocka_unit_test_prestate(keyspaces_stay_apart_after_failed_writes, &kind),

@@ -113,6 +113,21 @@ static sqlite3 *begin_to_read_lane_1(const char *dir)
     return db;
 }
 
+/* Makes dir. Its process commits once, and ends after a second commit whose nth call fails. Returns what that gave.
+ * *reader begins between the two; NULL: nobody reads. */
+static int leave_a_failed_commit(cake__test_dir_t *dir, uint64_t nth, size_t pages, sqlite3 **reader)
+{
+    cake__test_dir_make(dir);
+    cake_storage_t *storage = open_two_lanes(dir->path);
+    assert_int_equal(put_in_lane_1(storage, "first"), 0);
+    if (reader != NULL)
+        *reader = begin_to_read_lane_1(dir->path);
+    calls_arm(nth, FAULT_EIO);
+    int err = put_pages_in_lane_1(storage, "second", pages);
+    calls_end_process(storage);
+    return err;
+}
+
 /* A commit whose sync has failed is in the log as the next process reads it, but never on the disk: there the log ends
  * before it, and before all that follows. Not in lane 0, which is opened twice, and merged in between. */
 static void follow_a_failed_commit(bool has_reader)
@@ -120,14 +135,9 @@ static void follow_a_failed_commit(bool has_reader)
     int err = CAKE_EIO;
     for (uint64_t nth = 1; err != 0; nth++) {
         cake__test_dir_t dir;
-        cake__test_dir_make(&dir);
-        cake_storage_t *storage = open_two_lanes(dir.path);
-        assert_int_equal(put_in_lane_1(storage, "first"), 0);
-        calls_arm(nth, FAULT_EIO);
-        err = put_in_lane_1(storage, "second");
-        calls_end_process(storage);
+        err = leave_a_failed_commit(&dir, nth, 0, NULL);
         sqlite3 *reader = has_reader ? begin_to_read_lane_1(dir.path) : NULL;
-        storage = open_two_lanes(dir.path);
+        cake_storage_t *storage = open_two_lanes(dir.path);
         assert_int_equal(put_in_lane_1(storage, "third"), 0);
         unsigned count = count_in_lane_1(storage);
         sqlite3_close(reader);
@@ -156,18 +166,33 @@ static void no_commit_is_merged_that_the_disk_has_not(void **state)
     int err = CAKE_EIO;
     for (uint64_t nth = 1; err != 0; nth++) {
         cake__test_dir_t dir;
-        cake__test_dir_make(&dir);
+        err = leave_a_failed_commit(&dir, nth, 5, NULL);
         cake_storage_t *storage = open_two_lanes(dir.path);
-        assert_int_equal(put_in_lane_1(storage, "first"), 0);
-        calls_arm(nth, FAULT_EIO);
-        err = put_pages_in_lane_1(storage, "second", 5);
-        calls_end_process(storage);
-        storage = open_two_lanes(dir.path);
         unsigned count = count_in_lane_1(storage);
         sqlite3 *reader = begin_to_read_lane_1(dir.path); /* or closing would remove the log */
         calls_end_process(storage);
         sqlite3_close(reader);
         cut_power_and_count(dir.path, count);
+        cake__test_dir_remove(&dir);
+    }
+}
+
+/* The reader keeps the log's index, so the next process does not see the failed commit, and has nothing to remove. */
+static void a_failed_commit_stays_away_after_a_restart(void **state)
+{
+    (void)state;
+    const cake_meta_write_t removal = {cake__slice_str("second"), cake__slice(NULL, 0)};
+    int err = CAKE_EIO;
+    for (uint64_t nth = 1; err != 0; nth++) {
+        cake__test_dir_t dir;
+        sqlite3 *reader;
+        err = leave_a_failed_commit(&dir, nth, 0, &reader);
+        cake_storage_t *storage = open_two_lanes(dir.path);
+        const cake_batch_t batch = {.lane = 1, .metas = &removal, .meta_count = 1};
+        assert_int_equal(storage->ops->write(storage, &batch), 0);
+        calls_end_process(storage);
+        sqlite3_close(reader);
+        cut_power_and_count(dir.path, 1);
         cake__test_dir_remove(&dir);
     }
 }
@@ -204,6 +229,7 @@ int main(void)
     const struct CMUnitTest tests[] = {cmocka_unit_test(no_commit_follows_one_that_the_disk_has_not),
                                        cmocka_unit_test(nor_does_one_while_another_program_reads),
                                        cmocka_unit_test(no_commit_is_merged_that_the_disk_has_not),
+                                       cmocka_unit_test(a_failed_commit_stays_away_after_a_restart),
                                        cmocka_unit_test(a_merge_whose_sync_has_failed_begins_anew)};
     const power_versions_t versions = {make_old,
                                        open_dir,

@@ -64,6 +64,7 @@ typedef enum cake__write_statement {
     CAKE__WRITE_BEGIN,
     CAKE__WRITE_COMMIT,
     CAKE__WRITE_ROLLBACK,
+    CAKE__WRITE_TOUCH,
     CAKE__WRITE_ROW,
     CAKE__WRITE_ERASE_KEY,
     CAKE__WRITE_ERASE_ID,
@@ -95,6 +96,7 @@ typedef struct cake__sqlite_lane {
     sqlite3 *db; /* the writer */
     sqlite3_stmt *statements[CAKE__WRITE_STATEMENTS];
     int wal_pages, checkpoint_at;
+    bool has_committed; /* the last commit was one of this process, and succeeded */
     int64_t page_bytes;
     sqlite3_file *file; /* the database's, as the writer has it open */
     int64_t room_pages; /* that the database's file has room for; 0: not known since the last merge */

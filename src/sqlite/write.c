@@ -20,6 +20,7 @@ static const char *const texts[CAKE__WRITE_STATEMENTS] = {
     [CAKE__WRITE_BEGIN] = "BEGIN IMMEDIATE",
     [CAKE__WRITE_COMMIT] = "COMMIT",
     [CAKE__WRITE_ROLLBACK] = "ROLLBACK",
+    [CAKE__WRITE_TOUCH] = "UPDATE lane SET rowid = -rowid",
     [CAKE__WRITE_ROW] = ("INSERT INTO documents (keyspace, key, hlc, actor, seq, id, value)"
                          " VALUES (?1, ?2, ?3, ?4, ?5, ?6, ?7) ON CONFLICT (keyspace, key) DO UPDATE SET"
                          " hlc = excluded.hlc, actor = excluded.actor, seq = excluded.seq, value = excluded.value"),
@@ -200,10 +201,20 @@ static int begin(cake__sqlite_lane_t *lane)
     return err != 0 ? err : advance(lane, CAKE__WRITE_STAY);
 }
 
+/* A commit that has failed may be whole in the log, and would show after a crash, until the next one is written over
+ * it. But SQLite writes none for a batch that changes nothing, such as the removal of what the failed one has put. So
+ * then something that nobody reads is changed. */
+static int cover_failed_commit(cake__sqlite_lane_t *lane)
+{
+    return lane->has_committed ? 0 : step(lane, CAKE__WRITE_TOUCH);
+}
+
 static int commit_batch(cake__sqlite_lane_t *lane, const cake_batch_t *batch, bool only_removes)
 {
     bool has_new_names = false;
     int err = begin(lane);
+    if (err == 0)
+        err = cover_failed_commit(lane);
     if (err == 0)
         err = write_rows(lane, batch, &has_new_names);
     if (err == 0)
@@ -214,6 +225,7 @@ static int commit_batch(cake__sqlite_lane_t *lane, const cake_batch_t *batch, bo
         err = step(lane, CAKE__WRITE_COMMIT);
         atomic_fetch_add(&lane->commits, 1);
         cake__sqlite_log_done(lane, err);
+        lane->has_committed = err == 0;
     }
     if (err != 0)
         sqlite3_reset(lane->statements[CAKE__WRITE_STAY]);
