@@ -124,10 +124,12 @@ static double phi_of(const cake__gossip_t *gossip, const cake__gossip_edge_t *ed
     const double least_deviation_ms = 100;
     double age_ms = (double)(gossip->now_ns - edge->evidence_ns) / 1e6;
     double variance_ms2 = edge->variance_ms2;
+    if (age_ms <= edge->mean_ms)
+        return 0;
     if (variance_ms2 < least_deviation_ms * least_deviation_ms)
         variance_ms2 = least_deviation_ms * least_deviation_ms;
     double y = (age_ms - edge->mean_ms) / square_root(variance_ms2);
-    return y <= 0 ? 0 : y * (1.5976 + 0.070566 * y * y) * 0.4342945;
+    return y * (1.5976 + 0.070566 * y * y) * 0.4342945;
 }
 
 double cake__gossip_edge_phi(const cake__gossip_t *gossip, const cake__gossip_peer_t *peer)

@@ -54,9 +54,11 @@ cake_channel_t *cake__channel_to(cake_node_t *node, uint16_t id, const cake_addr
 {
     char text[CAKE_ADDR_TEXT_MAX];
     cake__node_channel_t *entry = cake__map_get_u64(&node->channels, id);
+    if (entry != NULL && cake_addr_equal(&entry->addr, addr))
+        return entry->channel;
     if (entry != NULL) {
         cake_addr_format(addr, text);
-        if (!cake_addr_equal(&entry->addr, addr) && cake__channel_move(entry->channel, text) != 0)
+        if (cake__channel_move(entry->channel, text) != 0)
             return NULL;
         entry->addr = *addr;
         return entry->channel;
