@@ -35,7 +35,8 @@ static const char *const steps[] = {schema_1, schema_2};
  * keyspace was dropped (store/documents/clearing.h). */
 static const char view[] =
     "CREATE VIEW live_documents AS SELECT k.name AS keyspace, d.key AS key,"
-    " CASE d.seq >> 61 WHEN 1 THEN substr(d.value, CASE substr(d.value, 9, 1) WHEN x'00' THEN 17 ELSE 41 END)"
+    " CASE d.seq >> 61 WHEN 1 THEN substr(d.value,"
+    " CASE substr(d.value, 9, 1) WHEN x'00' THEN 17 WHEN x'03' THEN 73 ELSE 41 END)"
     " ELSE d.value END AS value,"
     " strftime('%Y-%m-%dT%H:%M:%fZ', (d.hlc >> 16) / 1000.0, 'unixepoch') AS written"
     " FROM keyspaces k LEFT JOIN documents c ON c.keyspace = k.number AND"
