@@ -1,10 +1,12 @@
 /* Shares are written in batches: one for each level and turn of the loop. Each share is in it once, however many calls
  * have changed it.
  *
- * The store looks at a batch in a later turn, may hold it back, refuse it, and take the next one. That must not have in
- * its records what the first one had added: so later calls on these shares stay behind a batch until the store has
- * begun to write it, or it has ended. */
+ * The store looks at a batch in a later turn, may hold it back, refuse it, also in its lane, and take the next one. That
+ * must not have in its records what the first one had added: so later calls on these shares stay behind a batch until it
+ * is on this disk, or has ended. */
 #include "store/documents/expiry.h"
+#include "store/documents/keyspace.h"
+#include "store/documents/lane.h"
 #include "store/store.h"
 #include "store/writing/write.h"
 #include "types/life.h"
@@ -14,10 +16,11 @@
 #define STAGED_MAX 1024u /* calls */
 
 typedef struct batch {
-    cake_post_t post; /* follows that of the store */
+    cake_post_t post;  /* follows that of the store */
+    cake__task_t task; /* then this follows its write through the lane */
     cake_types_t *types;
     cake_consistency_t level;
-    bool is_posted, is_held;
+    bool is_followed, is_held;
     cake__list_t calls;  /* they keep their counters. None: it has ended */
     cake__list_t behind; /* calls */
 } batch_t;
@@ -110,22 +113,42 @@ static void on_written(const cake_result_t *result, void *arg)
     cake_types_t *types = batch->types;
     set_held(batch, false);
     end_calls(&batch->calls, result);
-    if (!batch->is_posted)
+    if (!batch->is_followed)
         cake__free(types->alloc, batch);
     write_soon(types);
+}
+
+static void stop_following(batch_t *batch, bool is_on_disk)
+{
+    cake_types_t *types = batch->types;
+    batch->is_followed = false;
+    if (cake__list_is_empty(&batch->calls))
+        cake__free(types->alloc, batch);
+    else if (is_on_disk)
+        set_held(batch, false);
+    write_soon(types);
+    cake__callers_leave(&types->callers);
+}
+
+/* Had the write been refused, it would have ended by now. */
+static void on_passed(cake__task_t *task, int err)
+{
+    (void)err;
+    stop_following(CAKE_CONTAINER_OF(task, batch_t, task), true);
 }
 
 static void on_looked_at(void *arg)
 {
     batch_t *batch = arg;
-    cake_types_t *types = batch->types;
-    batch->is_posted = false;
-    if (cake__list_is_empty(&batch->calls))
-        cake__free(types->alloc, batch);
-    else if (cake__writes_may_begin(types->store, batch->level))
-        set_held(batch, false);
-    write_soon(types);
-    cake__callers_leave(&types->callers);
+    cake_store_t *store = batch->types->store;
+    cake__held_t *keyspace;
+    if (cake__list_is_empty(&batch->calls) || !cake__writes_may_begin(store, batch->level) ||
+        cake__keyspace_find(store, cake__slice_str(batch->types->keyspace), false, &keyspace) != 0) {
+        stop_following(batch, false);
+        return;
+    }
+    batch->task = (cake__task_t){.finish = on_passed};
+    cake__lane_submit(keyspace->lane, &batch->task);
 }
 
 /* While the types close it is held until it ends. */
@@ -133,9 +156,9 @@ static void hold(batch_t *batch)
 {
     cake_env_t *env = batch->types->store->env;
     set_held(batch, true);
-    batch->is_posted = cake__callers_enter(&batch->types->callers) == 0;
+    batch->is_followed = cake__callers_enter(&batch->types->callers) == 0;
     batch->post = (cake_post_t){.fn = on_looked_at, .arg = batch};
-    if (batch->is_posted)
+    if (batch->is_followed)
         env->ops->post(env, &batch->post);
 }
 

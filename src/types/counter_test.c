@@ -1,5 +1,7 @@
 /* Counters on simulated clusters. */
 #include "store/cluster_test.h"
+#include "store/documents/keyspace.h"
+#include "store/documents/lane.h"
 #include "types/types.h"
 
 #define NODES 3
@@ -455,6 +457,83 @@ static void a_setting_has_not_seen_what_is_refused(void **state)
     close_counters(&counters);
 }
 
+typedef struct {
+    cake__task_t task; /* first */
+    cake__host_t *host;
+} mending_t;
+
+static int mend_clock(cake__task_t *task, cake__set_change_t *change)
+{
+    (void)change;
+    cake__host_mend_clock(((mending_t *)task)->host);
+    return 0;
+}
+
+static void end_task(cake__task_t *task, int err)
+{
+    (void)task, (void)err;
+}
+
+static void on_put(const cake_result_t *result, void *arg)
+{
+    (void)result, (void)arg;
+}
+
+typedef struct {
+    const cake_alloc_t *alloc;
+    uint64_t most;
+} sums_t;
+
+static void note_sum(void *arg, const cake_change_t *change)
+{
+    sums_t *sums = arg;
+    cake__share_t *share;
+    if (cake__share_parse(sums->alloc, 1, change->value, &share) != 0)
+        return;
+    sums->most = cake__max_u64(sums->most, share->part.sum);
+    cake__free(sums->alloc, share);
+}
+
+/* Two additions wait for a slow disk. The clock is wrong when it is the first one's turn, and right for the second. No
+ * record may have the first: others would count it, and for ever if this node died then. */
+static void what_is_refused_in_the_lane_counts_in_no_later_call(void **state)
+{
+    static const cake__faults_t stalls = {.lane_stall_rate = 1, .lane_stall_max_ns = 2 * SECOND_NS};
+    counters_t counters;
+    refusing_t refusing;
+    cake__held_t *keyspace;
+    cake_watch_t *watch;
+    int refused = 0;
+    cake_key_t key = cake_key_str("stock");
+    (void)state;
+    open_counters(&counters, NODES);
+    cluster_t *cluster = &counters.cluster;
+    restart_on_lanes(&counters, &refusing);
+    sums_t sums = {cluster->members[1].store->alloc, 0};
+    mending_t mending = {{.stage = mend_clock, .finish = end_task}, cluster->members[1].host};
+    add(counters.types[1], "stock", 10, 10);
+    assert_everywhere(&counters, "stock", 10);
+    assert_int_equal(cake_store_watch(cluster->members[1].store, "ks", note_sum, &sums, &watch), 0);
+    assert_int_equal(cake__keyspace_find(cluster->members[1].store, cake__slice_str("ks"), false, &keyspace), 0);
+    cake__host_jump_clock(mending.host, -3600000);
+    cake__world_run_for(cluster->world, 100 * SECOND_NS);
+    cake__world_set_faults(cluster->world, &stalls);
+    assert_int_equal(cake_store_put_async(cluster->members[2].store, "ks", key, "", 0, CAKE_ALL, on_put, NULL), 0);
+    while (!keyspace->lane->is_busy)
+        cake__world_run_for(cluster->world, CAKE_NS_PER_MS / 10);
+    cake__world_run_for(cluster->world, CAKE_NS_PER_MS);
+    cake__world_set_faults(cluster->world, NULL);
+    assert_int_equal(cake_counter_add_async(counters.types[1], key, 500, CAKE_NONE, note_error, &refused), 0);
+    cake__world_run_for(cluster->world, CAKE_NS_PER_MS);
+    cake__lane_submit(keyspace->lane, &mending.task);
+    assert_int_equal(cake_counter_add_async(counters.types[1], key, 1, CAKE_NONE, on_nothing, NULL), 0);
+    cake__world_run_for(cluster->world, 5 * SECOND_NS);
+    assert_int_equal(refused, CAKE_EDRIFT);
+    assert_everywhere(&counters, "stock", 11);
+    assert_int_equal(sums.most, 11);
+    close_counters(&counters);
+}
+
 /* After a start a write at a level waits for the others' time. What was added before the drop goes with it, though it
  * is written later. */
 static void a_drop_takes_calls_that_it_overtakes(void **state)
@@ -574,6 +653,7 @@ int main(void)
         cmocka_unit_test(what_is_refused_is_not_taken_from_later_additions),
         cmocka_unit_test(a_setting_has_not_seen_what_is_refused),
         cmocka_unit_test(a_drop_takes_all_that_is_older),
+        cmocka_unit_test(what_is_refused_in_the_lane_counts_in_no_later_call),
         cmocka_unit_test(a_drop_takes_calls_that_it_overtakes),
         cmocka_unit_test(a_refused_beginning_leaves_nothing),
         cmocka_unit_test(counters_outlive_the_memory_of_a_node),

@@ -48,7 +48,7 @@ typedef struct cake__share {
     cake_hlc_t written; /* others': the timestamp of the record */
     uint64_t stored;    /* ours: the number in the record that the store has */
     const void *batch;  /* ours: that is being made, with this share */
-    void *held;         /* ours: a batch with this share that the store has not begun to write */
+    void *held;         /* ours: a batch with this share that is not on this disk yet */
     cake__refused_t refused;
     cake__part_t part;
     cake__part_t taken; /* of the part: what settings have seen, as cake__shares_value has last worked it out */
