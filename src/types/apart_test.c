@@ -2,8 +2,9 @@
 #include "store/cluster_test.h"
 #include "types/types.h"
 
-#define OUR cake_key_str("our")
-#define OLD cake_key_str("old")
+#define OUR   cake_key_str("our")
+#define OLD   cake_key_str("old")
+#define APART cake_key_str("apart")
 
 static cake_types_t *types_of(cluster_t *cluster, int id)
 {
@@ -19,6 +20,21 @@ static void cut_off_before_the_end(cluster_t *cluster, uint64_t seed)
     assert_int_equal(cake_set_add(types_of(cluster, 1), OUR, OLD, CAKE_ALL), 0);
     assert_int_equal(cake_types_expire(types_of(cluster, 1), CAKE_SET, OUR, 20000, CAKE_ALL), 0);
     cluster_cut_off(cluster, 3, true);
+}
+
+static void come_back(cluster_t *cluster)
+{
+    cake__world_heal(cluster->world);
+    if (cluster->members[3].store == NULL)
+        cluster_start(cluster, 3);
+    cake__world_run_for(cluster->world, 40 * SECOND_NS);
+    assert_true(cluster_is_equal(cluster));
+}
+
+static void all_have(cluster_t *cluster, cake_key_t member, int expected)
+{
+    for (int id = 1; id <= 3; id++)
+        assert_int_equal(cake_set_has(types_of(cluster, id), OUR, member), expected);
 }
 
 /* Node 3 cannot know that the others have put the end off. */
@@ -52,11 +68,51 @@ static void a_majority_does(void **state)
     cluster_close(&cluster);
 }
 
+/* The others have ended it, and dropped their wipe. Who repairs first depends on the seed. */
+static void what_only_the_forgotten_had_ends_too(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 932; seed < 938; seed++) {
+        cluster_t cluster = {0};
+        cut_off_before_the_end(&cluster, seed);
+        assert_int_equal(cake_set_add(types_of(&cluster, 3), OUR, APART, CAKE_NONE), 0);
+        cake__world_run_for(cluster.world, 150 * SECOND_NS);
+        assert_int_equal(cake_set_add(types_of(&cluster, 1), OUR, cake_key_str("anew"), CAKE_QUORUM), 0);
+        if (seed % 3 == 0)
+            cluster_crash(&cluster, 3);
+        come_back(&cluster);
+        all_have(&cluster, APART, CAKE_ENOTFOUND);
+        all_have(&cluster, cake_key_str("anew"), 0);
+        cluster_close(&cluster);
+    }
+}
+
+/* Nothing is left of the lease either, but the old member tells that the set has not ended. */
+static void but_not_if_the_end_was_taken_away(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 944; seed < 948; seed++) {
+        cluster_t cluster = {0};
+        cut_off_before_the_end(&cluster, seed);
+        assert_int_equal(cake_set_add(types_of(&cluster, 3), OUR, APART, CAKE_NONE), 0);
+        assert_int_equal(cake_types_expire(types_of(&cluster, 1), CAKE_SET, OUR, 0, CAKE_QUORUM), 0);
+        cake__world_run_for(cluster.world, 40 * SECOND_NS);
+        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", OLD, CAKE_QUORUM), 0);
+        cake__world_run_for(cluster.world, 110 * SECOND_NS);
+        come_back(&cluster);
+        all_have(&cluster, APART, 0);
+        all_have(&cluster, OLD, 0);
+        cluster_close(&cluster);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_minority_ends_no_set),
         cmocka_unit_test(a_majority_does),
+        cmocka_unit_test(what_only_the_forgotten_had_ends_too),
+        cmocka_unit_test(but_not_if_the_end_was_taken_away),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

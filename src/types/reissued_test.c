@@ -163,6 +163,31 @@ static void it_is_hidden_until_then(void **state)
     cluster_close(&cluster);
 }
 
+/* Node 1 is alone, so it writes no wipe. It has the order in memory when it makes a copy that is later than the end. */
+static void also_in_the_order_of_a_sorted_set(void **state)
+{
+    (void)state;
+    cluster_t cluster = {.options.forget_after_ms = 30000};
+    uint64_t size;
+    cluster_open(&cluster, 3, 932, NULL);
+    cake_types_t *types = types_of(&cluster, 1);
+    cluster_cut_off(&cluster, 3, true);
+    assert_int_equal(cake_sorted_put(types_of(&cluster, 3), OUR, KEY, 1, CAKE_NONE), 0);
+    assert_int_equal(cake_sorted_put(types, OUR, cake_key_str("b"), 2, CAKE_QUORUM), 0);
+    assert_int_equal(cake_types_expire(types, CAKE_SORTED, OUR, 10000, CAKE_QUORUM), 0);
+    cluster_crash(&cluster, 2);
+    cake__world_run_for(cluster.world, 20 * SECOND_NS);
+    assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("c"), CAKE_NONE), 0);
+    cake__world_run_for(cluster.world, 100 * SECOND_NS);
+    cake__world_heal(cluster.world);
+    for (int i = 0; i < 200; i++) {
+        assert_int_equal(cake_sorted_size(types, OUR, &size), 0);
+        assert_int_equal(size, 0);
+        cake__world_run_for(cluster.world, SECOND_NS / 10);
+    }
+    cluster_close(&cluster);
+}
+
 static void also_if_that_ends_after_the_repair(void **state)
 {
     (void)state;
@@ -265,6 +290,7 @@ int main(void)
         cmocka_unit_test(what_was_ended_early_stays_gone),
         cmocka_unit_test(a_member_ends_with_its_set),
         cmocka_unit_test(it_is_hidden_until_then),
+        cmocka_unit_test(also_in_the_order_of_a_sorted_set),
         cmocka_unit_test(also_if_that_ends_after_the_repair),
         cmocka_unit_test(what_was_cleared_stays_so),
         cmocka_unit_test(also_if_the_copy_comes_to_the_wipe),

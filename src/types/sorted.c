@@ -271,6 +271,15 @@ void cake__sorted_free(cake_types_t *types)
     cake__map_free(&types->sorted);
 }
 
+/* The watch tells the stamp of what a repair has written anew. Reads go by that of its original. */
+static bool may_be_older(const sorted_t *set, const cake_change_t *change)
+{
+    cake__held_t *keyspace;
+    return (set->is_loading || set->life.below != 0) && !change->is_delete &&
+           cake__keyspace_find(set->types->store, cake__slice_str(change->keyspace), false, &keyspace) == 0 &&
+           cake__is_written_anew(keyspace, change->key);
+}
+
 /* False: the set has to be read again. Not for each new end: some sets get one all the time. */
 static bool take_change(sorted_t *set, uint8_t kind, cake_slice_t name, const cake_change_t *change)
 {
@@ -282,7 +291,7 @@ static bool take_change(sorted_t *set, uint8_t kind, cake_slice_t name, const ca
         return !set->life.is_over;
     }
     set->is_plain &= is_plain(name);
-    if (!set->is_plain)
+    if (!set->is_plain || may_be_older(set, change))
         return false;
     cake__scored_t *member = new_member(set->types->alloc, name, change->timestamp, change->value, change->expires_ms);
     return member != NULL && apply(set, member) == 0;

@@ -4,6 +4,7 @@
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/settled.h"
+#include "store/documents/stamps.h"
 #include "store/reading/read.h"
 #include "store/writing/write.h"
 
@@ -13,6 +14,7 @@
 #define RUNNING_MAX 64u    /* wipes under way */
 #define OTHERS_MS   20000u /* after which other nodes than the writer do it: */
 #define APART_MS    1000u  /* each so much later */
+#define SCANNED_MAX 10000u /* documents of a collection that has copies: with more, all stay */
 
 /* ---- the document -------------------------------------------------------------------------------------------------*/
 
@@ -75,8 +77,12 @@ typedef struct {
     place_t place;     /* its key in leases->by_id */
     cake__held_t *keyspace;
     cake_hlc_t hlc;
-    cake_hlc_t wiped; /* the one that the wipe under way is for */
-    uint64_t ends_ms, over_ns, writer;
+    cake_hlc_t wiped;                /* the one that the wipe under way is for */
+    uint64_t wiped_ms, wiped_copies; /* and what was known of that: for the thread that reads */
+    uint64_t ends_ms, writer;
+    uint64_t over_ns; /* CAKE_NEVER: most replicas are not known to have that time of day yet */
+    uint64_t copies;  /* a sum over the ids of what this node wrote, and a repair wrote anew after the end. 0: none */
+    bool has_others;  /* than these, that are older than the end */
     cake_work_t work;
     cake__wipe_key_t wipe; /* empty: not read yet, or gone */
 } ending_t;
@@ -105,51 +111,141 @@ static void forget(ending_t *ending)
     cake__free(store->alloc, ending);
 }
 
-bool cake__lease_over(cake__held_t *keyspace, const cake_id_t *id, cake_hlc_t hlc, uint64_t ends_ms)
+/* Of this version of the lease. NULL: no memory. */
+static ending_t *ending_of(cake__held_t *keyspace, const cake_record_t *lease, uint64_t ends_ms)
 {
     cake_store_t *store = keyspace->store;
-    const place_t place = {keyspace, *id};
-    cake_record_t record;
-    if (!cake_orswot_get(keyspace->set, id, &record) || record.is_tombstone || record.hlc != hlc)
-        return true;
+    const place_t place = {keyspace, lease->id};
     ending_t *ending = cake__map_get(&store->leases->by_id, cake__slice(&place, sizeof place));
     if (ending == NULL) {
         ending = cake__calloc(store->alloc, 1, sizeof *ending);
         if (ending == NULL)
-            return false;
+            return NULL;
         ending->keyspace = keyspace;
         ending->place = place;
         cake__list_init(&ending->link);
         if (cake__map_put(&store->leases->by_id, place_of(ending), ending) != 0) {
             cake__free(store->alloc, ending);
-            return false;
+            return NULL;
         }
         cake__list_push_back(&store->leases->over, &ending->link);
     }
-    ending->hlc = hlc;
+    if (ending->hlc != lease->hlc) {
+        ending->copies = 0;
+        ending->over_ns = CAKE_NEVER;
+    }
+    ending->hlc = lease->hlc;
     ending->ends_ms = ends_ms;
-    ending->over_ns = cake__now_ns(store->env);
-    ending->writer = record.dot.actor;
+    ending->writer = lease->dot.actor;
     look_after(store);
-    return true;
+    return ending;
 }
 
-bool cake__lease_hides(const cake__held_t *keyspace, cake_slice_t key, const cake_record_t *record)
+bool cake__lease_over(cake__held_t *keyspace, const cake_id_t *id, cake_hlc_t hlc, uint64_t ends_ms)
+{
+    cake_record_t record;
+    if (!cake_orswot_get(keyspace->set, id, &record) || record.is_tombstone || record.hlc != hlc)
+        return true;
+    ending_t *ending = ending_of(keyspace, &record, ends_ms);
+    if (ending != NULL)
+        ending->over_ns = cake__now_ns(keyspace->store->env);
+    return ending != NULL;
+}
+
+/* When the collection of this document has ended, and by which lease. 0: it has not. */
+static uint64_t ended_ms(const cake__held_t *keyspace, cake_slice_t key, cake_record_t *by)
 {
     cake__wipe_key_t wipe, lease_key;
     cake_record_t lease;
     place_t place = {.keyspace = keyspace};
     if (!keyspace->has_deadlines || !cake__wipe_key(key, &wipe))
-        return false;
+        return 0;
     cake__lease_key(&wipe, &lease_key);
     if (cake__key_id(cake__slice(lease_key.data, lease_key.len), &place.id) != 0 ||
         !cake_orswot_get(keyspace->set, &place.id, &lease) || lease.is_tombstone)
-        return false;
+        return 0;
+    *by = lease;
     const ending_t *ending = cake__map_get(&keyspace->store->leases->by_id, cake__slice(&place, sizeof place));
-    uint64_t ends_ms =
-        ending != NULL && ending->hlc == lease.hlc ? ending->ends_ms : cake__expiry_of_lease(keyspace, &lease);
-    return cake_hlc_unix_ms(cake__version_hlc(record)) < ends_ms;
+    return ending != NULL && ending->hlc == lease.hlc ? ending->ends_ms : cake__expiry_of_lease(keyspace, &lease);
 }
+
+bool cake__lease_hides(const cake__held_t *keyspace, cake_slice_t key, const cake_record_t *record)
+{
+    cake_record_t lease;
+    return cake_hlc_unix_ms(cake__version_hlc(record)) < ended_ms(keyspace, key, &lease);
+}
+
+/* ---- a lease that a repair removes --------------------------------------------------------------------------------
+ * What goes wrong here, be it an allocation, a batch that comes twice or a restart, leaves the sums different: then
+ * all stays. */
+
+static uint64_t summand(const cake_id_t *id)
+{
+    return cake__hash_bytes(id->bytes, sizeof id->bytes);
+}
+
+/* It is older than the end, and its stamp is not. */
+static bool has_outlived(const cake__value_t *document, const cake_record_t *record, uint64_t ends_ms)
+{
+    return cake_hlc_unix_ms(cake__wipe_age(document, record)) < ends_ms &&
+           cake_hlc_unix_ms(cake__version_hlc(record)) >= ends_ms;
+}
+
+void cake__lease_note_copy(cake__held_t *keyspace, const cake__staged_t *staged)
+{
+    const cake__value_t *copy = staged->tag;
+    cake_record_t held, lease;
+    if (staged->is_new || !cake_orswot_get(keyspace->set, &staged->record.id, &held) || held.is_tombstone ||
+        (held.dot.actor - keyspace->actor) % CAKE__STAMP_CLASSES != 0 ||
+        cake__wipe_age(copy, &staged->record) > cake__version_hlc(&held))
+        return;
+    uint64_t ends_ms = ended_ms(keyspace, copy->key, &lease);
+    if (cake_hlc_unix_ms(cake__version_hlc(&held)) >= ends_ms || !has_outlived(copy, &staged->record, ends_ms))
+        return;
+    ending_t *ending = ending_of(keyspace, &lease, ends_ms);
+    if (ending == NULL || !cake__list_is_linked(&ending->link))
+        return;
+    ending->copies += summand(&held.id);
+    (void)cake__wipe_key(copy->key, &ending->wipe);
+}
+
+static bool is_removed_with_copies(const ending_t *ending)
+{
+    cake_record_t record;
+    return ending->copies != 0 && !cake_orswot_get(ending->keyspace->set, &ending->place.id, &record);
+}
+
+typedef struct {
+    const ending_t *ending;
+    uint64_t older; /* as ending->copies, over all that is older than the end */
+    size_t count;
+} summing_t;
+
+static int on_summed(void *arg, const cake_row_t *row)
+{
+    summing_t *summing = arg;
+    const cake__value_t value = cake__row_value(row);
+    const cake_record_t record = cake__row_record(row);
+    if (cake_hlc_unix_ms(cake__wipe_age(&value, &record)) < summing->ending->wiped_ms &&
+        cake__value_expires_ms(&value) != CAKE__GONE_MS)
+        summing->older += summand(&row->id);
+    return ++summing->count < SCANNED_MAX ? 0 : CAKE_ETOOBIG;
+}
+
+/* On the thread that reads. No wipe follows if anything is older than the end but for the copies. */
+static void look_for_others(void *arg)
+{
+    ending_t *ending = arg;
+    cake_storage_t *storage = ending->keyspace->store->storage;
+    cake__wipe_key_t prefix = ending->wipe;
+    summing_t summing = {ending};
+    prefix.data[1] = prefix.data[0];
+    const cake_scan_t range = {.prefix = cake__slice(prefix.data + 1, prefix.len - 1)};
+    int err = storage->ops->scan(storage, cake__slice_str(ending->keyspace->name), &range, on_summed, &summing);
+    ending->has_others = err != 0 || summing.older != ending->wiped_copies;
+}
+
+/* ---- its wipe -----------------------------------------------------------------------------------------------------*/
 
 static bool is_current(const ending_t *ending)
 {
@@ -169,7 +265,14 @@ static uint64_t due_ms(const ending_t *ending)
 /* A node that is alone does not know who else may put the end off (join.c). */
 static bool is_settled(const ending_t *ending)
 {
-    return !ending->keyspace->store->is_alone && cake__settled_since(ending->keyspace, ending->over_ns);
+    bool may_ask = !ending->keyspace->store->is_alone && ending->over_ns != CAKE_NEVER;
+    return may_ask && cake__settled_since(ending->keyspace, ending->over_ns);
+}
+
+/* So that nothing is missing here which tells that the end was taken away. */
+static bool is_repaired(const ending_t *ending)
+{
+    return ending->keyspace->pull == NULL && cake__time_has_come(ending->keyspace->store);
 }
 
 static void end(ending_t *ending, bool is_done)
@@ -215,23 +318,26 @@ static void on_key(void *arg)
     store->reading->running--;
     bool is_running = store->state == CAKE__STORE_RUNNING;
     bool is_same = ending->hlc == ending->wiped; /* a later lease that has run out meanwhile is not settled yet */
-    int err = is_running && is_same && ending->wipe.len > 0
+    int err = is_running && is_same && ending->wipe.len > 0 && !ending->has_others
                   ? cake__wipe_as_of_async(store, ending->keyspace->name, &ending->wipe,
                                            cake_hlc_from_parts(ending->ends_ms, 0), on_wiped, ending)
                   : CAKE_ENOTFOUND;
     if (err != 0)
-        end(ending, false);
+        end(ending, ending->has_others);
     cake__store_check_stopped(store);
 }
 
-static void begin(ending_t *ending)
+static void begin(ending_t *ending, void (*read)(void *ending))
 {
     cake_store_t *store = ending->keyspace->store;
     cake__list_remove(&ending->link);
     ending->wiped = ending->hlc;
+    ending->wiped_ms = ending->ends_ms;
+    ending->wiped_copies = ending->copies;
+    ending->has_others = false;
     store->leases->running++;
     store->reading->running++;
-    ending->work = (cake_work_t){.run = read_key, .done = on_key, .arg = ending};
+    ending->work = (cake_work_t){.run = read, .done = on_key, .arg = ending};
     cake__store_read(store, cake__slice_str(ending->keyspace->name), &ending->work);
 }
 
@@ -244,10 +350,11 @@ static void on_timer(void *arg)
     cake__list_init(&later);
     while (!cake__list_is_empty(&store->leases->over) && looks++ < LOOKS && store->leases->running < RUNNING_MAX) {
         ending_t *ending = CAKE_CONTAINER_OF(store->leases->over.next, ending_t, link);
-        if (!is_current(ending)) {
+        bool is_removed = is_removed_with_copies(ending);
+        if (!is_current(ending) && !is_removed) {
             forget(ending);
-        } else if (now_ms >= due_ms(ending) && is_settled(ending)) {
-            begin(ending);
+        } else if (is_removed ? is_repaired(ending) : now_ms >= due_ms(ending) && is_settled(ending)) {
+            begin(ending, is_removed ? look_for_others : read_key);
         } else {
             cake__list_remove(&ending->link);
             cake__list_push_back(&later, &ending->link);

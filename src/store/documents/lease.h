@@ -7,7 +7,11 @@
  * was written afterwards stays, wherever it was.
  *
  * The wipe waits until all is here that the replicas had written by then (settled.h): one of them may have put the end
- * off. The node that wrote the lease writes it, and others only if that one does not. */
+ * off. The node that wrote the lease writes it, and others only if that one does not.
+ *
+ * A node that was forgotten finds neither lease nor wipe when it is back: a repair removes its lease, and writes anew
+ * what only it had. So it does if the end was taken away; but then other documents are left that are older than the
+ * end. If there is none, this node writes the wipe again. */
 #ifndef CAKE_STORE_LEASE_H
 #define CAKE_STORE_LEASE_H
 
@@ -50,6 +54,8 @@ cake__life_t cake__life_of(const cake_store_t *store, const cake_doc_t *wipe, co
 bool cake__lease_over(cake__held_t *keyspace, const cake_id_t *id, cake_hlc_t hlc, uint64_t ends_ms);
 /* Whether the collection of this document is over, and took this version with it. */
 bool cake__lease_hides(const cake__held_t *keyspace, cake_slice_t key, const cake_record_t *record);
+/* A session brings this document of a collection, or writes it anew. */
+void cake__lease_note_copy(cake__held_t *keyspace, const cake__staged_t *staged);
 void cake__leases_start(cake_store_t *store);
 void cake__leases_free(cake_store_t *store);
 

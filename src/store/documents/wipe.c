@@ -105,6 +105,21 @@ static cake_record_t aged(const cake__value_t *document, const cake_record_t *re
     return aged;
 }
 
+cake_hlc_t cake__wipe_age(const cake__value_t *document, const cake_record_t *record)
+{
+    const cake_record_t age = aged(document, record);
+    return original_version(document) != 0 ? original_version(document) : cake__version_hlc(&age);
+}
+
+bool cake__is_written_anew(const cake__held_t *keyspace, cake_slice_t key)
+{
+    cake_record_t record;
+    cake_id_t id;
+    void *tag;
+    return keyspace->change != NULL && cake__key_id(key, &id) == 0 &&
+           cake__change_find(keyspace->change, &id, &record, &tag) && tag != NULL && original_version(tag) != 0;
+}
+
 /* ---- what a batch writes ------------------------------------------------------------------------------------------*/
 
 /* The row of a document that is gone. If its deadline was changed, a tombstone would not say which version that was of,
@@ -143,6 +158,8 @@ int cake__wipe_row(cake__commit_lane_t *lane, cake__held_t *keyspace, const cake
         return sweep_later(lane, new_sweeping(keyspace, row->key, 2, cake__version_hlc(record)));
     if (cake__is_element_share(row->key))
         keyspace->has_sums = keyspace->writes_sums = true;
+    if (keyspace->pull != NULL)
+        cake__lease_note_copy(keyspace, staged);
     cake_hlc_t below = wiped_below(keyspace, keyspace->change, row->key), original = original_version(staged->tag);
     if (cake__version_hlc(&age) < below) {
         make_gone(row, record, (void *)(uintptr_t)row->value.data);

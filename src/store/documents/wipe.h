@@ -69,11 +69,16 @@ static inline bool cake__may_be_collected(cake_slice_t key)
 bool cake__wipe_key(cake_slice_t document, cake__wipe_key_t *out);
 bool cake__is_wipe(const cake__value_t *document);
 bool cake__is_element_share(cake_slice_t document);
+/* The time by which wipes and ends take a document: that of its version, of its original, or when a share began. */
+cake_hlc_t cake__wipe_age(const cake__value_t *document, const cake_record_t *record);
 
 /* ---- loop thread ---- */
 /* Whether a wipe that is known here takes this version of a document. change: the set together with that; or NULL. */
 bool cake__wipe_takes(const cake__held_t *keyspace, const cake__set_change_t *change, cake_slice_t key,
                       const cake_record_t *record);
+
+/* Whether the change under way has this document as a repair has written it anew. */
+bool cake__is_written_anew(const cake__held_t *keyspace, cake_slice_t key);
 
 /* Whether documents that wipes up to this stamp take may still be there. */
 bool cake__wipes_are_taking(const void *keyspace, cake_hlc_t stamp);
