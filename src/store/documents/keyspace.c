@@ -22,7 +22,18 @@
 
 enum { IS_JOINED = 1, IS_PART = 2, HAS_DEADLINES = 4 }; /* first byte of the first meta */
 
-int cake__key_id(cake_slice_t key, cake_id_t *out)
+/* To look the algorithm up takes longer than the digest: so that is done once for each hasher. */
+static bool digest_key(cake__key_hasher_t *hasher, cake_slice_t key, uint8_t digest[EVP_MAX_MD_SIZE])
+{
+    const EVP_MD *algorithm = hasher->context == NULL ? EVP_blake2s256() : NULL;
+    if (hasher->context == NULL && (hasher->context = EVP_MD_CTX_new()) == NULL)
+        return false;
+    return EVP_DigestInit_ex2(hasher->context, algorithm, NULL) == 1 &&
+           EVP_DigestUpdate(hasher->context, key.data, key.len) == 1 &&
+           EVP_DigestFinal_ex(hasher->context, digest, NULL) == 1;
+}
+
+int cake__key_hasher_id(cake__key_hasher_t *hasher, cake_slice_t key, cake_id_t *out)
 {
     memset(out, 0, sizeof *out);
     if (key.len == 0 || key.len > CAKE_KEY_MAX)
@@ -30,12 +41,26 @@ int cake__key_id(cake_slice_t key, cake_id_t *out)
     if (cake_id_of_key(key, out))
         return 0;
     uint8_t digest[EVP_MAX_MD_SIZE];
-    unsigned len = 0;
-    if (EVP_Digest(key.data, key.len, digest, &len, EVP_blake2s256(), NULL) != 1 || len < 15)
+    if (!digest_key(hasher, key, digest))
         return CAKE_EINTERNAL;
     memcpy(out->bytes, digest, 15);
     out->bytes[15] = 0xff;
     return 0;
+}
+
+void cake__key_hasher_free(cake__key_hasher_t *hasher)
+{
+    if (hasher->context != NULL)
+        EVP_MD_CTX_free(hasher->context);
+    hasher->context = NULL;
+}
+
+int cake__key_id(cake_slice_t key, cake_id_t *out)
+{
+    cake__key_hasher_t hasher = {0};
+    int err = cake__key_hasher_id(&hasher, key, out);
+    cake__key_hasher_free(&hasher);
+    return err;
 }
 
 /* ---- making and freeing -------------------------------------------------------------------------------------------*/
@@ -92,11 +117,11 @@ static int make_keyspace(cake_store_t *store, cake_slice_t name, cake__held_t **
 
 int cake__keyspace_find(cake_store_t *store, cake_slice_t name, bool may_create, cake__held_t **out)
 {
-    if (!cake__is_name(name, CAKE_KEYSPACE_NAME_MAX))
-        return CAKE_EINVAL;
     *out = cake__map_get(&store->documents->keyspaces, name);
     if (*out != NULL)
         return 0;
+    if (!cake__is_name(name, CAKE_KEYSPACE_NAME_MAX))
+        return CAKE_EINVAL;
     if (!may_create)
         return CAKE_ENOTFOUND;
     int err = make_keyspace(store, name, out);
