@@ -115,16 +115,16 @@ bool cake__stamps_wait_for(const cake__peer_t *peer)
     return peer->store->was_behind || (peer->is_replica && !is_told(peer));
 }
 
-/* Who has not told yet in this run does not count as one of them, unless it never tells. */
+/* Who has not told yet in this run does not count as one of them, unless it never tells. Silent ones count by what they
+ * told last: they may be the majority, and this node the one that is away. */
 bool cake__time_has_come(const cake_store_t *store)
 {
     uint32_t replicas = 1, agreeing = 1;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        bool counts = peer->is_replica && cake__peer_counts(peer);
-        replicas += counts;
-        agreeing += counts && is_told(peer) && !is_ahead_of(store, now_of(peer, peer->told_day_ms));
+        replicas += peer->is_replica;
+        agreeing += peer->is_replica && is_told(peer) && !is_ahead_of(store, now_of(peer, peer->told_day_ms));
     }
     return 2 * agreeing > replicas;
 }
