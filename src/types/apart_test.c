@@ -106,6 +106,28 @@ static void but_not_if_the_end_was_taken_away(void **state)
     }
 }
 
+/* What node 2 has said before it put the end off arrives after that end. */
+static void a_slow_line_ends_no_set(void **state)
+{
+    (void)state;
+    for (uint64_t ttl_ms = 20000; ttl_ms < 23000; ttl_ms += 500) {
+        cluster_t cluster = {.options.sync_interval_ms = 1000};
+        cluster_open(&cluster, 2, 932, NULL);
+        assert_int_equal(cake_set_add(types_of(&cluster, 1), OUR, OLD, CAKE_ALL), 0);
+        assert_int_equal(cake_types_expire(types_of(&cluster, 1), CAKE_SET, OUR, ttl_ms, CAKE_ALL), 0);
+        cake__world_run_for(cluster.world, 15 * SECOND_NS);
+        cake__world_slow_link(cluster.world, 2, 1, 2 * SECOND_NS);
+        cake__world_run_for(cluster.world, (ttl_ms - 15200) * CAKE_NS_PER_MS);
+        assert_int_equal(cake_types_expire(types_of(&cluster, 2), CAKE_SET, OUR, 0, CAKE_NONE), 0);
+        cake__world_run_for(cluster.world, 5 * SECOND_NS);
+        cake__world_heal(cluster.world);
+        cake__world_run_for(cluster.world, 30 * SECOND_NS);
+        for (int id = 1; id <= 2; id++)
+            assert_int_equal(cake_set_has(types_of(&cluster, id), OUR, OLD), 0);
+        cluster_close(&cluster);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -113,6 +135,7 @@ int main(void)
         cmocka_unit_test(a_majority_does),
         cmocka_unit_test(what_only_the_forgotten_had_ends_too),
         cmocka_unit_test(but_not_if_the_end_was_taken_away),
+        cmocka_unit_test(a_slow_line_ends_no_set),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

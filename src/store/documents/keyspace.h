@@ -17,7 +17,6 @@ typedef struct cake__acked {
     /* The last writes of ours that it has to get by a session: of the set's actor, and of the actor before that. */
     cake_dot_t missed[2];
     uint64_t missed_ns;     /* when the first such write was made; 0: it lacks none */
-    uint64_t covered_ns;    /* when it last told a context that this node had all of */
     uint64_t settled_round; /* in which it has told enough (settled.h) */
 } cake__acked_t;
 

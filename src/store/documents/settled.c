@@ -43,22 +43,20 @@ void cake__settled_told(const cake__held_t *keyspace, cake__acked_t *peer, const
     const cake__settled_t *settled = keyspace->settled;
     if (cake__context_runs(context) >= CAKE__CONTEXT_TOLD_RUNS)
         return;
-    peer->covered_ns = cake__now_ns(keyspace->store->env);
     if (settled != NULL && cake__context_covers(context, &settled->next))
         peer->settled_round = settled->round;
 }
 
 bool cake__settled_since(cake__held_t *keyspace, uint64_t ns)
 {
+    bool is_settled = true;
     CAKE_LIST_FOR_EACH(link, &keyspace->store->peers->all)
     {
-        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        const cake__acked_t *acked = cake__keyspace_acked(keyspace, peer->node_id, false);
-        bool was_equal = peer->equal_ns >= ns || (acked != NULL && acked->covered_ns >= ns);
-        if ((cake__peer_has_vote(peer) || cake__purges_wait_for(peer)) && !was_equal)
-            return false;
+        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        if (cake__peer_has_vote(peer) || cake__purges_wait_for(peer))
+            is_settled &= cake__peer_catch_up(peer, ns);
     }
-    return true;
+    return is_settled;
 }
 
 static bool has_told(cake__held_t *keyspace, const cake__peer_t *peer)

@@ -22,8 +22,8 @@ typedef struct cake__settled {
 
 /* The peer has told this context, and C has all of it. */
 void cake__settled_told(const cake__held_t *keyspace, cake__acked_t *peer, const cake__context_t *context);
-/* Whether all is here that the replicas had then. Silent ones count until they are forgotten: they may be the majority,
- * and this node the one that is away. */
+/* Whether all is here that the replicas had then; if not, they are asked. Silent ones count until they are forgotten:
+ * they may be the majority, and this node the one that is away. */
 bool cake__settled_since(cake__held_t *keyspace, uint64_t ns);
 /* Ends the round if it can, and begins the next one, or the first. */
 void cake__settled_look(cake__held_t *keyspace);

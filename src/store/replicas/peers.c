@@ -300,6 +300,31 @@ cake__peer_t *cake__peer_heard(cake_store_t *store, const cake__hail_t *hail)
     return peer;
 }
 
+static void on_listed(cake_store_t *store, uint16_t node_id, int err)
+{
+    cake__peer_t *peer = cake__peer_find(store, node_id);
+    if (err == 0)
+        peer->listed_ns = peer->asked_ns;
+}
+
+/* Only the answer to a later question tells that: what the peer says by itself may have been long on its way. It is not
+ * asked while some of the last answer is lacking, or that might never end. */
+bool cake__peer_catch_up(cake__peer_t *peer, uint64_t ns)
+{
+    cake_store_t *store = peer->store;
+    uint64_t now_ns = cake__now_ns(store->env);
+    if (!store->is_joined || cake__lacks_listed(store, peer->node_id))
+        return false;
+    if (peer->listed_ns >= ns && peer->is_compared)
+        return true;
+    bool is_soon = now_ns - peer->asked_ns < CAKE__PULSE_MS / 2 * CAKE_NS_PER_MS;
+    if (cake__peer_is_there(peer) && !peer->is_listing && !is_soon) {
+        peer->asked_ns = now_ns;
+        (void)cake__list_peer(peer, on_listed);
+    }
+    return false;
+}
+
 static void on_membership(void *arg, cake_membership_kind_t kind, const cake_member_t *member)
 {
     cake_store_t *store = arg;

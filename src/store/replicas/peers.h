@@ -66,6 +66,7 @@ struct cake__peer {
     uint64_t pulsed_ns;                      /* when it was asked last */
     uint64_t equal_version;                  /* keyspaces that have not changed since this version are equal there */
     uint64_t equal_ns;                       /* when they last were */
+    uint64_t asked_ns, listed_ns;            /* for all that it has: when last, and when last with an answer */
     uint64_t told_version;                   /* it was sent the contexts of keyspaces that changed up to this version */
     cake__held_t *told;                      /* the one that changed at that version, perhaps; NULL: unknown */
 };
@@ -108,6 +109,8 @@ int cake__level_candidates(cake_store_t *store, cake_consistency_t level, const 
 /* Whether an answer counts for the level: from a node whose registry has this hash, and which may be outside. */
 bool cake__level_takes_answer(const cake_store_t *store, cake_consistency_t level, uint32_t registry, bool is_outside);
 void cake__peer_heard_before(cake__peer_t *peer, uint64_t heard_wall_ms); /* before this run, or by another node */
+/* Whether all is here that the peer had at that time. If not, it is asked for it. */
+bool cake__peer_catch_up(cake__peer_t *peer, uint64_t ns);
 void cake__peer_forget_acked(cake__peer_t *peer);
 void cake__actor_is_born(cake_store_t *store, uint64_t actor); /* some node writes by it from now on */
 
