@@ -1,9 +1,9 @@
 /* Shares are written in batches: one for each level and turn of the loop. Each share is in it once, however many calls
  * have changed it.
  *
- * The store looks at a batch in a later turn, may hold it back, refuse it, also in its lane, and take the next one. That
- * must not have in its records what the first one had added: so later calls on these shares stay behind a batch until it
- * is on this disk, or has ended. */
+ * The store looks at a batch in a later turn, may hold it back, refuse it, also in its lane, and take the next one.
+ * That must not have in its records what the first one had added: so later calls on these shares stay behind a batch
+ * until it is on this disk, or has ended. */
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"

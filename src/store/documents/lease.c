@@ -32,8 +32,8 @@ void cake__lease_put(uint64_t ends_ms, uint8_t value[CAKE__LEASE_BYTES])
 
 bool cake__is_lease(cake_slice_t key, cake_slice_t value)
 {
-    return cake__may_be_collected(key) && ((const uint8_t *)key.data)[1] == CAKE__LEASE_KIND &&
-           value.len == CAKE__LEASE_BYTES && memcmp(value.data, MARK, strlen(MARK)) == 0;
+    return cake__names_collection(key, CAKE__LEASE_KIND) && value.len == CAKE__LEASE_BYTES &&
+           memcmp(value.data, MARK, strlen(MARK)) == 0;
 }
 
 uint64_t cake__lease_at(cake_slice_t key, cake_slice_t value)
@@ -279,6 +279,7 @@ static void end(ending_t *ending, bool is_done)
 {
     cake_store_t *store = ending->keyspace->store;
     store->leases->running--;
+    store->leases->is_full &= is_done; /* what is refused would be so again at once */
     if (is_done && ending->hlc == ending->wiped)
         forget(ending);
     else

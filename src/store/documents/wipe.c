@@ -11,10 +11,20 @@
 #define AGAIN_MS 1u
 #define RETRY_MS 1000u /* after an error of the storage, or without memory */
 
+bool cake__names_collection(cake_slice_t key, uint8_t kind)
+{
+    const uint8_t *at = key.data;
+    size_t len = 5;
+    if (!cake__may_be_collected(key) || at[1] != kind || at[2] == CAKE__WIPE_KIND || at[2] == CAKE__LEASE_KIND)
+        return false;
+    while (len <= key.len && (at[len - 2] != 0 || at[len - 1] != 0))
+        len++;
+    return len == key.len && len > 5;
+}
+
 bool cake__is_wipe(const cake__value_t *document)
 {
-    return document->expires && cake__may_be_collected(document->key) &&
-           ((const uint8_t *)document->key.data)[1] == CAKE__WIPE_KIND &&
+    return document->expires && cake__names_collection(document->key, CAKE__WIPE_KIND) &&
            cake__slice_equal(cake__value_plain(document), cake__slice_str(CAKE__WIPE_VALUE));
 }
 

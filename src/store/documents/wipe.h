@@ -67,6 +67,8 @@ static inline bool cake__may_be_collected(cake_slice_t key)
 
 /* The key of the wipe for a document, or for what all documents of a collection begin with. False: it is of none. */
 bool cake__wipe_key(cake_slice_t document, cake__wipe_key_t *out);
+/* Whether the key is FF kind KIND NAME 00 00, and no more. */
+bool cake__names_collection(cake_slice_t key, uint8_t kind);
 bool cake__is_wipe(const cake__value_t *document);
 bool cake__is_element_share(cake_slice_t document);
 /* The time by which wipes and ends take a document: that of its version, of its original, or when a share began. */
