@@ -128,16 +128,6 @@ static inline void cake__deadline_put(void *head, uint64_t deadline_ms, uint64_t
     cake__deadline_change(head, deadline_ms, since);
 }
 
-/* The head has room for it. */
-static inline void cake__deadline_add_lineage(void *head, const cake__lineage_t *lineage)
-{
-    uint8_t *at = (uint8_t *)head + CAKE__DEADLINE_BYTES;
-    ((uint8_t *)head)[8] = CAKE__LINEAGE_FOLLOWS;
-    cake__store_be(at, lineage->dot.actor, 8);
-    cake__store_be(at + 8, lineage->dot.seq, 8);
-    cake__store_be(at + 16, lineage->earliest_ms, 8);
-}
-
 /* The head has room for it: cake__head_len(cake__lineage_follows(lineage)). */
 static inline void cake__deadline_add(void *head, const cake__lineage_t *lineage)
 {

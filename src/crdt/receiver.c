@@ -365,19 +365,26 @@ static void note_taken(cake__receiver_t *receiver, const cake__set_change_t *cha
 }
 
 /* A replica with this context holds nothing of the document, and has not seen its extension. It may also have dropped
- * the document at an earlier deadline, if any clock can be that far: then the extension was in time, and stays. */
-static bool was_deleted(const cake__set_change_t *change, const cake__context_t *seen, const cake__lineage_t *lineage)
+ * the document at an earlier deadline, if any clock can be that far: then the extension was in time, and stays, unless
+ * its writer was away. */
+static bool was_deleted(const cake__set_change_t *change, const cake__context_t *seen, const cake_record_t *extension,
+                        const cake__lineage_t *lineage, const uint64_t *away_ms)
 {
-    return lineage != NULL && cake__dot_is_valid(lineage->dot) && cake__context_contains(seen, lineage->dot) &&
-           lineage->earliest_ms > change->wall_ms &&
+    if (lineage == NULL)
+        return false;
+    bool is_seen = cake__dot_is_valid(lineage->dot) && cake__context_contains(seen, lineage->dot);
+    if (away_ms != NULL && cake_hlc_unix_ms(extension->hlc) <= away_ms[extension->dot.actor % CAKE__STAMP_CLASSES])
+        return is_seen || (cake__dot_is_valid(lineage->root) && cake__context_contains(seen, lineage->root));
+    return is_seen && lineage->earliest_ms > change->wall_ms &&
            lineage->earliest_ms - change->wall_ms > change->set->clock->max_drift_ms;
 }
 
-static int resolve_ambiguous_here(cake__set_change_t *change, const cake_record_t *operation, void *tag,
-                                  const cake__lineage_t *lineage)
+static int resolve_ambiguous_here(cake__set_change_t *change, const cake__chunk_t *chunk, size_t at, void *tag)
 {
+    const cake_record_t *operation = &chunk->records[at];
+    const cake__lineage_t *lineage = chunk->lineages == NULL ? NULL : &chunk->lineages[at];
     if (!operation->is_tombstone && !cake__change_clears(change, operation))
-        return was_deleted(change, cake__change_context(change), lineage)
+        return was_deleted(change, cake__change_context(change), operation, lineage, chunk->away_ms)
                    ? cake__change_delete_again(change, operation, true)
                    : cake__change_reissue(change, operation, tag, true);
     int err = cake__change_add_dot(change, operation->dot); /* dead either way: dropped on arrival */
@@ -396,7 +403,7 @@ static int take(cake__receiver_t *receiver, cake__set_change_t *change, const ca
     if (receiver->mode == CAKE__MODE_REPAIR && !cake__context_contains(&own->context, operation->dot) &&
         !cake__orswot_is_too_far_ahead(receiver->set, change->wall_ms, operation->hlc) &&
         is_ambiguous_here(receiver, change, operation, tag))
-        return resolve_ambiguous_here(change, operation, tag, chunk->lineages == NULL ? NULL : &chunk->lineages[at]);
+        return resolve_ambiguous_here(change, chunk, at, tag);
     receiver->has_taken |= receiver->set->owner != NULL;
     int err = cake__change_receive(change, operation, CAKE_SOURCE_SYNC, tag, &verdict);
     if (err == 0 && receiver->mode == CAKE__MODE_REPAIR)
@@ -480,9 +487,11 @@ bool cake__receiver_needs_row(const cake__receiver_t *receiver, const cake_id_t 
 /* z holds nothing at this id. If it has seen our record, or what that extends, it dropped something above it: kill.
  * If not, it may have dropped a tombstone that neither of us can order against our record: write it again, right above
  * both horizons. */
-static int resolve_absent(cake__receiver_t *receiver, cake__set_change_t *change, const cake_id_t *id,
-                          const cake__own_row_t *row)
+static int resolve_absent(cake__receiver_t *receiver, cake__set_change_t *change, const cake__compared_t *reply,
+                          size_t at)
 {
+    const cake_id_t *id = &reply->absent[at];
+    const cake__own_row_t *row = reply->rows == NULL ? NULL : &reply->rows[at];
     const cake__context_t *theirs = cake__receiver_theirs(receiver);
     cake_record_t record;
     void *tag;
@@ -493,7 +502,7 @@ static int resolve_absent(cake__receiver_t *receiver, cake__set_change_t *change
         lineage = &row->lineage;
         tag = row->tag;
     }
-    if (!cake__context_contains(theirs, record.dot) && !was_deleted(change, theirs, lineage))
+    if (!cake__context_contains(theirs, record.dot) && !was_deleted(change, theirs, &record, lineage, reply->away_ms))
         return cake__change_reissue(change, &record, tag, false);
     if (!cake__reserve(receiver->set->alloc, (void **)&receiver->candidates, receiver->candidate_count,
                        &receiver->candidate_capacity, sizeof *receiver->candidates))
@@ -517,7 +526,7 @@ int cake__receiver_on_compared(cake__receiver_t *receiver, cake__set_change_t *c
     if (receiver->comparison != NULL)
         cake__comparison_take(receiver->comparison, reply);
     for (size_t i = 0; i < reply->absent_count; i++) {
-        int err = resolve_absent(receiver, change, &reply->absent[i], reply->rows == NULL ? NULL : &reply->rows[i]);
+        int err = resolve_absent(receiver, change, reply, i);
         if (err == CAKE_ENOMEM)
             return fail(receiver, err);
         if (err != 0) {

@@ -48,6 +48,8 @@ typedef struct cake__chunk {
     void *const *tags;               /* one per record, for cake__staged_t */
     const cake__lineage_t *lineages; /* one per record; NULL: none is known */
     size_t count;
+    /* Does not travel. By class of writers: their extensions up to then come too late (rule 5). NULL: none does. */
+    const uint64_t *away_ms;
 } cake__chunk_t;
 
 typedef struct cake__fin {
@@ -112,6 +114,7 @@ typedef struct cake__compared {
     cake_id_t *absent; /* the ids asked about for which z has no record, not even a tombstone; owned by the message */
     size_t absent_count;
     const cake__own_row_t *rows; /* does not travel. One per absent id, where cake__receiver_needs_row; or NULL */
+    const uint64_t *away_ms;     /* as that of a chunk */
 } cake__compared_t;
 
 /* Each message type has free, encode (appends to out) and decode, which is strict: CAKE_EPARSE, CAKE_ETOOBIG,

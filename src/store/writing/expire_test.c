@@ -170,19 +170,72 @@ static void nor_one_whose_first_deadline_is_long_past(void **state)
     cluster_close(&cluster);
 }
 
-/* The others know the deadline of the version, or that of an extension. */
-static void what_has_only_expired_elsewhere_is_kept(void **state)
+/* The others cannot tell any more whether they have deleted it, or it has expired. Node 3 may have gone on extending it
+ * after that deadline, and may not be the only one that was away. */
+static void nor_once_the_old_deadline_has_passed(void **state)
+{
+    (void)state;
+    for (unsigned way = 0; way < 16; way++) {
+        cluster_t cluster = {.options.forget_after_ms = 30000};
+        cluster_open(&cluster, (way & 4) != 0 ? 5 : 3, 750 + way, NULL);
+        assert_int_equal(put_for(&cluster, 1, "value", 20000, CAKE_ALL), 0);
+        cluster_cut_off(&cluster, 3, true);
+        if (cluster.count == 5) {
+            cluster_cut_off(&cluster, 4, true);
+            cake__world_cut_both(cluster.world, 3, 4, false);
+        }
+        cake__world_run_for(cluster.world, 10 * SECOND_NS);
+        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("a"), CAKE_QUORUM), 0);
+        if ((way & 8) != 0) {
+            assert_int_equal(expire(&cluster, 3, 60000, CAKE_NONE, NULL), 0);
+            cake__world_run_for(cluster.world, 20 * SECOND_NS);
+        }
+        extend_and_stay_away(&cluster, way % 4);
+        all_show(&cluster, NULL);
+        cluster_close(&cluster);
+    }
+}
+
+/* Node 3 has seen it expire, and has dropped it with a tombstone that the others never saw. */
+static void a_forgotten_node_ends_nothing_that_a_quorum_has_extended(void **state)
 {
     (void)state;
     for (unsigned way = 0; way < WAYS; way++) {
-        cluster_t cluster = {0};
-        cluster.options.forget_after_ms = 30000;
-        cluster_open(&cluster, 3, 750 + way, NULL);
-        assert_int_equal(put_for(&cluster, 1, "value", (way & NEVER_HAD_ONE) != 0 ? 0 : 20000, CAKE_ALL), 0);
-        if ((way & NEVER_HAD_ONE) != 0)
-            assert_int_equal(expire(&cluster, 2, 20000, CAKE_ALL, NULL), 0);
+        cluster_t cluster = {.options.forget_after_ms = 30000};
+        cake_store_stats_t stats;
+        cluster_open(&cluster, 3, 770 + way, NULL);
+        assert_int_equal(put_for(&cluster, 1, "value", 20000, CAKE_ALL), 0);
         cluster_cut_off(&cluster, 3, true);
-        extend_and_stay_away(&cluster, way);
+        assert_int_equal(expire(&cluster, 1, 0, CAKE_QUORUM, NULL), 0);
+        assert_int_equal(cake_store_del(cluster.members[3].store, "ks", cake_key_str("b"), CAKE_NONE), 0);
+        cake__world_run_for(cluster.world, 100 * SECOND_NS);
+        assert_int_equal(cake_store_stats(cluster.members[3].store, &stats), 0);
+        assert_int_equal(stats.tombstones_purged, 2);
+        if ((way & RESTARTS) != 0) {
+            cluster_crash(&cluster, 1 + (int)way % 2 * 2);
+            cluster_start(&cluster, 1 + (int)way % 2 * 2);
+        }
+        cake__world_heal(cluster.world);
+        cake__world_run_for(cluster.world, 60 * SECOND_NS);
+        all_show(&cluster, "value");
+        cluster_close(&cluster);
+    }
+}
+
+/* Of two nodes neither is the cluster. */
+static void without_a_majority_what_has_only_expired_is_kept(void **state)
+{
+    (void)state;
+    for (int id = 1; id <= 2; id++) {
+        cluster_t cluster = {.options.forget_after_ms = 30000};
+        cluster_open(&cluster, 2, 780, NULL);
+        assert_int_equal(put_for(&cluster, 1, "value", 20000, CAKE_ALL), 0);
+        cluster_cut_off(&cluster, 2, true);
+        assert_int_equal(expire(&cluster, id, 0, CAKE_NONE, NULL), 0);
+        assert_int_equal(cake_store_del(cluster.members[3 - id].store, "ks", cake_key_str("b"), CAKE_NONE), 0);
+        cake__world_run_for(cluster.world, 100 * SECOND_NS);
+        cake__world_heal(cluster.world);
+        cake__world_run_for(cluster.world, 60 * SECOND_NS);
         all_show(&cluster, "value");
         cluster_close(&cluster);
     }
@@ -387,7 +440,9 @@ int main(void)
         cmocka_unit_test(an_extension_in_time_brings_the_document_back),
         cmocka_unit_test(a_forgotten_node_brings_no_deleted_document_back),
         cmocka_unit_test(nor_one_whose_first_deadline_is_long_past),
-        cmocka_unit_test(what_has_only_expired_elsewhere_is_kept),
+        cmocka_unit_test(nor_once_the_old_deadline_has_passed),
+        cmocka_unit_test(a_forgotten_node_ends_nothing_that_a_quorum_has_extended),
+        cmocka_unit_test(without_a_majority_what_has_only_expired_is_kept),
         cmocka_unit_test(a_restart_loses_no_deadline),
         cmocka_unit_test(what_is_written_again_is_a_version_of_its_own),
         cmocka_unit_test(calls_at_once_all_count),
