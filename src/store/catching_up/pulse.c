@@ -163,11 +163,9 @@ static int take_entry(cake_store_t *store, cake__peer_t *peer, cake__reader_t *r
     return err;
 }
 
-/* when_ns: it may have other writes since then. */
-static void note_equal(cake__peer_t *peer, uint64_t version, uint64_t when_ns)
+static void note_equal(cake__peer_t *peer, uint64_t version)
 {
     cake__peer_is_equal(peer, version);
-    peer->equal_ns = when_ns;
     peer->told_version = cake__max_u64(peer->told_version, version);
     peer->has_mismatch = false;
     peer->unexplained = 0;
@@ -247,7 +245,7 @@ static void on_pulse_answered(cake_reply_t *reply, void *arg)
     cake__writes_release_held(store);
     bool is_same_run = peer != NULL && err == 0 && (asking->actor == 0 || peer->actor == asking->actor);
     if (is_same_run && is_equal) {
-        note_equal(peer, asking->version, asking->sent_ns);
+        note_equal(peer, asking->version);
         peer->is_compared = true; /* only by our own pulse: one of the peer's may be older than this run */
         cake__writes_acked_all(store, peer->node_id, asking->version);
     } else if (is_same_run) {
@@ -381,7 +379,7 @@ void cake__handle_pulse(cake_rpc_call_t *call, void *arg)
         err = CAKE_ENOMEM;
     bool is_equal = err == 0 && hail.digest == store->documents->digest;
     if (is_equal) {
-        note_equal(peer, store->documents->version, cake__now_ns(store->env));
+        note_equal(peer, store->documents->version);
         cake__writes_acked_all(store, peer->node_id, store->documents->version);
     }
     for (uint64_t i = 0; err == 0 && store->is_joined && i < count; i++)

@@ -132,7 +132,7 @@ static int on_absent(void *arg, const cake_row_t *row)
     const reading_t *reading = arg;
     const cake__value_t value = cake__row_value(row);
     cake__own_row_t *own = &reading->answer->rows[reading->at];
-    if (row->is_tombstone || (!value.expires && !reading->answer->heads_all && !is_collected(value.key)))
+    if (row->is_tombstone || (!value.expires && !reading->answer->heads_all && !cake__may_be_collected(value.key)))
         return 0;
     own->dot = cake__row_record(row).dot;
     own->lineage = lineage_of(&value);

@@ -1,6 +1,7 @@
 /* Beside a repair the last change of a deadline counts, as at any other time. */
 #include "store/cluster_test.h"
 #include "store/documents/task.h"
+#include "store/writing/write.h"
 
 #define KEY     cake_key_str("a")
 #define HOUR_MS UINT64_C(3600000)
@@ -187,6 +188,56 @@ static void also_if_both_are_made_again(void **state)
     }
 }
 
+/* A storage that takes its time. Once, while it reads for a session, the document is extended. */
+typedef struct {
+    refusing_t slow; /* first */
+    cake_store_t *store;
+    cake__held_t *keyspace;
+    cake_doc_t *doc;
+} meddling_t;
+
+static void on_extended(const cake_result_t *result, void *arg)
+{
+    (void)arg;
+    assert_int_equal(result->err, 0);
+}
+
+static int fetch_and_meddle(cake_storage_t *storage, cake_slice_t keyspace, const cake_id_t *ids, size_t count,
+                            cake_row_fn fn, void *arg)
+{
+    meddling_t *meddling = (meddling_t *)(uintptr_t)storage->ops;
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    options.level = CAKE_NONE;
+    if (meddling->doc != NULL && meddling->keyspace->pull != NULL) {
+        assert_int_equal(cake__extend_async(meddling->store, "ks", meddling->doc, 0, &options, on_extended, NULL), 0);
+        cake_doc_free(meddling->doc);
+        meddling->doc = NULL;
+    }
+    return meddling->slow.inner->fetch(storage, keyspace, ids, count, fn, arg);
+}
+
+static void one_made_while_the_copy_arrives_stays(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    meddling_t meddling = {.doc = NULL};
+    open_without_3(&cluster, 3, HOUR_MS, 825);
+    let_3_copy(&cluster);
+    cluster_crash(&cluster, 1);
+    refuse_documents(cluster.members[1].storage, &meddling.slow, 0);
+    meddling.slow.ops.flags &= ~(uint32_t)CAKE_STORAGE_INLINE;
+    meddling.slow.ops.fetch = fetch_and_meddle;
+    cluster_start(&cluster, 1);
+    meddling.store = cluster.members[1].store;
+    assert_int_equal(cake__keyspace_find(meddling.store, cake__slice_str("ks"), false, &meddling.keyspace), 0);
+    pass(&cluster, 5);
+    assert_int_equal(cake_store_get(meddling.store, "ks", KEY, &meddling.doc), 0);
+    connect_nodes(&cluster, 1, 3, true);
+    pass(&cluster, 40);
+    assert_null(meddling.doc);
+    all_end_at(&cluster, "value", 0);
+}
+
 static bool has_reached_4(void *arg)
 {
     return has_document(arg, 4);
@@ -221,6 +272,7 @@ int main(void)
         cmocka_unit_test(one_given_long_before_stays_where_others_have_deadlines),
         cmocka_unit_test(of_two_changes_the_later_stays),
         cmocka_unit_test(also_if_both_are_made_again),
+        cmocka_unit_test(one_made_while_the_copy_arrives_stays),
         cmocka_unit_test(of_two_copies_that_of_the_later_stays),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -65,7 +65,6 @@ struct cake__peer {
     uint64_t answered_serial, failed_serial; /* of the last pulse that was answered; that failed */
     uint64_t pulsed_ns;                      /* when it was asked last */
     uint64_t equal_version;                  /* keyspaces that have not changed since this version are equal there */
-    uint64_t equal_ns;                       /* when they last were */
     uint64_t asked_ns, listed_ns;            /* for all that it has: when last, and when last with an answer */
     uint64_t told_version;                   /* it was sent the contexts of keyspaces that changed up to this version */
     cake__held_t *told;                      /* the one that changed at that version, perhaps; NULL: unknown */

@@ -163,6 +163,45 @@ static void nor_one_that_is_stamped_too_late(void **state)
     assert_int_equal(err, CAKE_ENOTFOUND);
 }
 
+/* What has expired is sent as it is stored. As a delete it would be later than a version that its writer never saw. */
+static void an_expired_extension_takes_no_newer_version(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    const cake_write_options_t options = at(CAKE_NONE);
+    open_with_document(&cluster, 856);
+    cluster_cut_off(&cluster, 3, true);
+    assert_int_equal(put_text(&cluster, 1, "a", "new", CAKE_QUORUM), 0);
+    pass(&cluster, 1);
+    assert_int_equal(cake_store_expire(cluster.members[3].store, "ks", KEY, 1, &options, NULL), 0);
+    cluster_crash(&cluster, 3);
+    cluster_start(&cluster, 3);
+    pass(&cluster, 30);
+    all_end_with(&cluster, "new");
+}
+
+/* The others are silent for node 3, but they may be the cluster, and its clock the wrong one. */
+static void a_wrong_clock_that_is_cut_off_ends_nothing(void **state)
+{
+    (void)state;
+    cluster_t cluster = {.options.forget_after_ms = 30000};
+    int err;
+    open_with_document(&cluster, 855);
+    extend_on_3(&cluster, CAKE_ALL, &err);
+    pass(&cluster, 5);
+    cluster_cut_off(&cluster, 3, true);
+    assert_int_equal(cake_store_del(cluster.members[3].store, "ks", cake_key_str("b"), CAKE_NONE), 0);
+    pass(&cluster, 60);
+    cake__host_jump_clock(cluster.members[3].host, 2 * HOUR_MS);
+    pass(&cluster, 20);
+    cake__host_mend_clock(cluster.members[3].host);
+    cake__world_heal(cluster.world);
+    pass(&cluster, 60);
+    for (int id = 1; id <= 3; id++)
+        assert_text(&cluster, id, "a", "value");
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -171,6 +210,8 @@ int main(void)
         cmocka_unit_test(and_one_by_a_clock_that_was_put_back),
         cmocka_unit_test(but_not_once_its_node_has_seen_the_end),
         cmocka_unit_test(nor_one_that_is_stamped_too_late),
+        cmocka_unit_test(an_expired_extension_takes_no_newer_version),
+        cmocka_unit_test(a_wrong_clock_that_is_cut_off_ends_nothing),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
