@@ -84,8 +84,10 @@ static uint8_t *copy_slice(uint8_t *at, cake_slice_t from, cake_slice_t *to)
 static int copy_documents(cake__write_call_t *write, const char *keyspace, const documents_t *documents)
 {
     uint8_t *at = (uint8_t *)&write->items[write->count];
+    cake__key_hasher_t hasher = {0};
+    int err = 0;
     at = copy_slice(at, cake__slice_str(keyspace), &write->keyspace_name);
-    for (size_t i = 0; i < write->count; i++) {
+    for (size_t i = 0; i < write->count && err == 0; i++) {
         cake__write_item_t *item = &write->items[i];
         const cake_edit_t edit = edit_at(documents, i);
         const cake__edit_terms_t terms = terms_at(documents, i);
@@ -109,11 +111,10 @@ static int copy_documents(cake__write_call_t *write, const char *keyspace, const
         item->is_delete = edit.is_delete;
         item->has_condition = edit.has_condition;
         item->expected = edit.expected;
-        int err = cake__key_id(item->value.key, &item->id);
-        if (err != 0)
-            return err;
+        err = cake__key_hasher_id(&hasher, item->value.key, &item->id);
     }
-    return 0;
+    cake__key_hasher_free(&hasher);
+    return err;
 }
 
 /* What a call asks for beside its documents. */
