@@ -212,6 +212,7 @@ typedef struct load {
     size_t count, capacity;
     cake__life_t life;
     bool is_first; /* nobody has looked yet whether the keyspace is fit for types */
+    bool has_life; /* the keyspace may have wipes or leases. The watch tells those that come later */
     int err;
 } load_t;
 
@@ -305,7 +306,7 @@ static void run_load(void *arg)
     const cake_types_t *types = load->counter->types;
     const cake_scan_t range = {.prefix = cake__slice(load->prefix.data, load->prefix.len)};
     load->err = load->is_first ? find_strangers(types->store, types->keyspace, cake__store_scan) : 0;
-    if (load->err == 0)
+    if (load->err == 0 && load->has_life)
         load->err = cake__life_read(types, &load->prefix, true, &load->life);
     if (load->err == 0)
         load->err = cake__store_scan(types->store, types->keyspace, &range, on_record, load);
@@ -368,6 +369,13 @@ static void end_load(void *arg)
     cake__counter_loaded(counter, err);
 }
 
+static bool has_deadlines(const cake_types_t *types)
+{
+    cake__held_t *keyspace;
+    return cake__keyspace_find(types->store, cake__slice_str(types->keyspace), false, &keyspace) == 0 &&
+           keyspace->has_deadlines;
+}
+
 void cake__counter_load(cake__counter_t *counter)
 {
     cake_types_t *types = counter->types;
@@ -379,6 +387,7 @@ void cake__counter_load(cake__counter_t *counter)
     forget_stored(counter);
     load->counter = counter;
     load->is_first = !__atomic_load_n(&types->is_checked, __ATOMIC_RELAXED);
+    load->has_life = has_deadlines(types);
     load->work = (cake_work_t){.run = run_load, .done = end_load, .arg = load};
     counter->is_loading = true;
     int err = cake__record_prefix(CAKE__RECORD_SHARE, counter->key, sizeof types->run, &load->prefix);
