@@ -87,6 +87,26 @@ static void what_only_the_forgotten_had_ends_too(void **state)
     }
 }
 
+static void so_does_what_it_has_added(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 938; seed < 944; seed++) {
+        cluster_t cluster = {.options.forget_after_ms = 30000};
+        int64_t value;
+        cluster_open(&cluster, 3, seed, NULL);
+        cake_types_t *types = types_of(&cluster, 3);
+        assert_int_equal(cake_counter_add(types, OUR, 5, CAKE_ALL, NULL), 0);
+        assert_int_equal(cake_types_expire(types, CAKE_COUNTER, OUR, 20000, CAKE_ALL), 0);
+        cluster_cut_off(&cluster, 3, true);
+        assert_int_equal(cake_counter_add(types, OUR, 1, CAKE_NONE, NULL), 0);
+        cake__world_run_for(cluster.world, 150 * SECOND_NS);
+        come_back(&cluster);
+        assert_int_equal(cake_counter_get(types, OUR, &value), CAKE_ENOTFOUND);
+        assert_int_equal(cake_counter_get(types_of(&cluster, 1), OUR, &value), CAKE_ENOTFOUND);
+        cluster_close(&cluster);
+    }
+}
+
 /* Nothing is left of the lease either, but the old member tells that the set has not ended. */
 static void but_not_if_the_end_was_taken_away(void **state)
 {
@@ -134,6 +154,7 @@ int main(void)
         cmocka_unit_test(a_minority_ends_no_set),
         cmocka_unit_test(a_majority_does),
         cmocka_unit_test(what_only_the_forgotten_had_ends_too),
+        cmocka_unit_test(so_does_what_it_has_added),
         cmocka_unit_test(but_not_if_the_end_was_taken_away),
         cmocka_unit_test(a_slow_line_ends_no_set),
     };
