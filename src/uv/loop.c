@@ -6,7 +6,8 @@
 #include "env/env.h"
 #include "uv/loop.h"
 
-#define TURN_STEPS_MAX 4096u /* deferred calls and later steps before sockets get their turn again */
+#define TURN_STEPS_MAX 4096u  /* deferred calls and later steps before sockets get their turn again */
+#define TURN_SHORT_NS  50000u /* until then what a turn has posted runs in it: a look at the sockets is a system call */
 
 /* ---- timers ---- */
 
@@ -97,16 +98,23 @@ static void do_not_sleep(uv_idle_t *handle)
     (void)handle;
 }
 
-/* Posts are taken once: those made by what runs here wait for the next turn, after the sockets. */
+static bool has_posts(cake__uvenv_t *env)
+{
+    return atomic_load_explicit(&env->posts, memory_order_relaxed) != NULL;
+}
+
+/* Once it has taken some time, posts made by what runs here wait for the next turn, after the sockets. */
 static void end_turn(uv_prepare_t *handle)
 {
     cake__uvenv_t *env = handle->data;
     unsigned steps = 0;
-    cake__uv_run_posts(env);
-    while (steps < TURN_STEPS_MAX && (cake__deferreds_run_one(&env->deferreds) || run_one_later(env)))
-        steps++;
-    bool is_left = env->deferreds.first != NULL || !cake__list_is_empty(&env->later) ||
-                   atomic_load_explicit(&env->posts, memory_order_relaxed) != NULL;
+    uint64_t until_ns = cake__now_ns(&env->base) + TURN_SHORT_NS;
+    do {
+        cake__uv_run_posts(env);
+        while (steps < TURN_STEPS_MAX && (cake__deferreds_run_one(&env->deferreds) || run_one_later(env)))
+            steps++;
+    } while (has_posts(env) && cake__now_ns(&env->base) < until_ns);
+    bool is_left = env->deferreds.first != NULL || !cake__list_is_empty(&env->later) || has_posts(env);
     if (is_left && !uv_is_active((uv_handle_t *)&env->idle))
         uv_idle_start(&env->idle, do_not_sleep);
     else if (!is_left)
@@ -152,7 +160,7 @@ void cake__uv_post(cake_env_t *base, cake_post_t *post)
 
 void cake__uv_run_posts(cake__uvenv_t *env)
 {
-    if (atomic_load_explicit(&env->posts, memory_order_relaxed) == NULL)
+    if (!has_posts(env))
         return;
     cake_post_t *newest = atomic_exchange_explicit(&env->posts, NULL, memory_order_acquire), *oldest = NULL;
     while (newest != NULL) {
