@@ -46,7 +46,7 @@ static void *libc_resize(void *ctx, void *block, size_t size)
         free(block);
         return NULL;
     }
-    return realloc(block, size);
+    return block == NULL ? malloc(size) : realloc(block, size);
 }
 
 const cake_alloc_t cake__libc_alloc = {libc_resize, NULL};
@@ -140,7 +140,7 @@ bool cake__is_name(cake_slice_t text, size_t max_len)
     if (text.len == 0 || text.len > max_len)
         return false;
     for (size_t left = text.len; left > 0;) {
-        size_t len = utf8_length(at, left);
+        size_t len = at[0] < 0x80 ? 1 : utf8_length(at, left);
         bool is_control = at[0] < 0x20 || at[0] == 0x7f || (len == 2 && at[0] == 0xc2 && at[1] < 0xa0);
         if (len == 0 || is_control)
             return false;

@@ -31,17 +31,6 @@ bool cake__buf_reserve(cake__buf_t *buf, size_t more)
     return true;
 }
 
-uint8_t *cake__buf_extend(cake__buf_t *buf, size_t len)
-{
-    if (buf->capacity - buf->len < len || buf->data == NULL || buf->err != 0 || buf->max != 0) {
-        if (!cake__buf_reserve(buf, len))
-            return NULL;
-    }
-    uint8_t *to = buf->data + buf->len;
-    buf->len += len;
-    return to;
-}
-
 void cake__put_varint(cake__buf_t *buf, uint64_t value)
 {
     uint8_t bytes[10];

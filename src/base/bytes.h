@@ -33,7 +33,16 @@ static inline void cake__buf_free(cake__buf_t *buf)
 bool cake__buf_reserve(cake__buf_t *buf, size_t more);
 
 /* Space for len more bytes, already counted in buf->len; NULL after an error. */
-uint8_t *cake__buf_extend(cake__buf_t *buf, size_t len);
+static inline uint8_t *cake__buf_extend(cake__buf_t *buf, size_t len)
+{
+    bool has_room = buf->capacity - buf->len >= len && buf->data != NULL && buf->err == 0 &&
+                    (buf->max == 0 || buf->len + len <= buf->max);
+    if (!has_room && !cake__buf_reserve(buf, len))
+        return NULL;
+    uint8_t *to = buf->data + buf->len;
+    buf->len += len;
+    return to;
+}
 
 static inline void cake__buf_clear(cake__buf_t *buf)
 {

@@ -13,8 +13,9 @@ uint64_t cake__hash_bytes(const void *data, size_t len)
     if (len > 0 && at != data && __BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__) {
         memcpy(&tail, at + len - 8, 8); /* one load; a copy of any length is a call, whose bytes are waited for */
         tail >>= 64 - 8 * len;
-    } else if (len > 0) {
-        memcpy(&tail, at, len);
+    } else {
+        for (size_t i = 0; i < len; i++)
+            tail |= (uint64_t)at[i] << 8 * i;
     }
     return cake__mix64(hash ^ tail ^ ((uint64_t)len << 56));
 }
@@ -132,6 +133,12 @@ int cake__map_put(cake__map_t *map, cake_slice_t key, void *value)
 void *cake__map_get(const cake__map_t *map, cake_slice_t key)
 {
     return get(map, bytes_key(key));
+}
+
+void cake__map_prefetch(const cake__map_t *map, cake_slice_t key)
+{
+    if (map->count > 0)
+        __builtin_prefetch(&map->slots[hash_of(bytes_key(key)) & (map->capacity - 1)]);
 }
 
 void *cake__map_remove(cake__map_t *map, cake_slice_t key)

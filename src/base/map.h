@@ -26,6 +26,7 @@ void cake__map_free(cake__map_t *map);                              /* the slots
 int cake__map_put(cake__map_t *map, cake_slice_t key, void *value); /* 0, or CAKE_ENOMEM and no change; replacing an
                                                                         entry (and its key) never fails */
 void *cake__map_get(const cake__map_t *map, cake_slice_t key);      /* NULL when there is none */
+void cake__map_prefetch(const cake__map_t *map, cake_slice_t key);  /* it is about to be looked for */
 void *cake__map_remove(cake__map_t *map, cake_slice_t key);         /* what was removed, or NULL */
 
 int cake__map_put_u64(cake__map_t *map, uint64_t key, void *value);
