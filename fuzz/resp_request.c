@@ -32,7 +32,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     size_t piece = size == 0 ? 1 : 1 + data[0];
     for (size_t at = 1; at < size && err == 0;) {
         size_t used = 0, again = 0;
-        cake_slice_t first[2];
+        cake_slice_t first[CAKE__RESP_PEEKED];
         size_t peeked = cake__resp_peek(cake__slice(data + at, size - at), first);
         err = cake__resp_read(&whole, &limits, cake__slice(data + at, size - at), &used);
         CAKE_ASSERT(peeked == 0 || err != 0 || peeked == used);

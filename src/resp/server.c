@@ -125,7 +125,7 @@ static int start_evictor(void *arg)
 static void add_db(cake__resp_server_t *server, const cake_redis_db_t *from)
 {
     cake__resp_db_t *db = &server->dbs[from->number];
-    cake__db_init(&db->keys, server->store, from->keyspace);
+    cake__db_init(&db->keys, server->store, from->keyspace, server->plan.run);
     db->server = server;
     db->is_there = true;
     db->is_cache = from->is_cache;

@@ -98,6 +98,7 @@ typedef struct cake__resp_client {
     cake__buf_t gaps;                           /* in the answer of EXEC (multi.c) */
     cake__buf_t owed;                           /* answers that hold only if a level is reached (levels.c) */
     cake_dot_t written[CAKE__FUNCTIONS_DB + 1]; /* all that it wrote has this dot or an earlier one */
+    uint32_t written_dbs;                       /* a bit for each of these that has one */
 } cake__resp_client_t;
 
 static inline size_t cake__subscriptions(const cake__resp_client_t *client)

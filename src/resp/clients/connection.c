@@ -173,10 +173,12 @@ static void wait_on(cake__resp_client_t *client)
 /* Who sends WAIT behind its writes gets all answers in one piece, unless that takes longer than REPLICAS_MS. */
 static bool lingers(const cake__resp_client_t *client)
 {
-    cake_slice_t words[2];
+    cake_slice_t words[CAKE__RESP_PEEKED];
     if (client->at == client->in.len || client->is_overdue || client->ends || client->has_ended ||
         client->out.len >= PIECE)
         return false;
+    if (client->interests.counts[CAKE__REPLICAS] > 0)
+        return true;
     return cake__resp_peek(cake__slice(client->in.data + client->at, client->in.len - client->at), words) > 0 &&
            cake__word_is(words[0], "wait");
 }

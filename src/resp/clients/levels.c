@@ -104,6 +104,7 @@ void cake__level_note(cake__resp_client_t *client)
         db->receipts.last.actor = keyspace->actor;
         db->receipts.last.seq = cake__context_highest(cake__keyspace_context(keyspace), keyspace->actor);
         client->written[i] = db->receipts.last;
+        client->written_dbs |= 1u << i;
     }
 }
 
@@ -111,7 +112,7 @@ void cake__level_note(cake__resp_client_t *client)
 
 static bool has_all(const cake__peer_t *peer, const cake__resp_client_t *client)
 {
-    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++) {
+    for (size_t i = 0; client->written_dbs >> i != 0; i++) {
         cake__resp_db_t *db = &client->server->dbs[i];
         const cake_dot_t last = client->written[i], former = db->receipts.former;
         cake__held_t *keyspace = last.seq == 0 ? NULL : keyspace_of(db);

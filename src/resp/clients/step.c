@@ -264,17 +264,15 @@ static void on_read(void *arg)
 static void look_ahead(cake__resp_server_t *server)
 {
     cake__list_t *clients = &server->step.clients;
-    cake_slice_t keys[CAKE__DB_FORESEEN];
+    cake__foreseen_t all[CAKE__DB_FORESEEN];
     size_t count = 0;
-    bool may_write = false;
     for (cake__list_t *link = clients->next; link != clients && count < CAKE__DB_FORESEEN; link = link->next) {
         const cake__resp_request_t *request = &client_at(link)->request;
         if (request->count > 1)
-            keys[count++] = request->words[1];
-        may_write |= request->count > 2;
+            all[count++] = (cake__foreseen_t){.key = request->words[1],
+                                              .name = request->count > 2 ? request->words[2] : cake__slice(NULL, 0)};
     }
-    if (count > 1)
-        cake__db_foresee(&server->dbs[client_at(clients->next)->db].keys, keys, count, may_write);
+    cake__db_foresee(&server->dbs[client_at(clients->next)->db].keys, all, count);
 }
 
 static void read_step(void *arg)

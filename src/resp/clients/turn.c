@@ -341,17 +341,15 @@ static bool is_full(const cake__resp_server_t *server)
 /* Returns up to where it has looked. */
 static size_t look_ahead(const cake__resp_client_t *client)
 {
-    cake_slice_t keys[CAKE__DB_FORESEEN], words[2];
+    cake__foreseen_t all[CAKE__DB_FORESEEN];
+    cake_slice_t words[CAKE__RESP_PEEKED];
     size_t count = 0, at = client->at, len = 1;
-    bool may_write = false;
     for (size_t i = 0; i < CAKE__DB_FORESEEN && len > 0 && at < client->in.len; i++, at += len) {
         len = cake__resp_peek(cake__slice(client->in.data + at, client->in.len - at), words);
-        keys[count] = words[1];
+        all[count] = (cake__foreseen_t){.key = words[1], .name = words[2]};
         count += len > 0 && words[1].len > 0;
-        may_write |= words[0].len > 0 && (*(const uint8_t *)words[0].data | 32) != 'g';
     }
-    if (count > 1)
-        cake__db_foresee(&client->server->dbs[client->db].keys, keys, count, may_write);
+    cake__db_foresee(&client->server->dbs[client->db].keys, all, count);
     return at;
 }
 

@@ -6,9 +6,9 @@
 #define LOOKS_EACH 3u   /* for a key that comes, or may have gone */
 #define LOOKS_MAX  512u /* in one step, unless very many are due */
 
-void cake__catalog_init(cake__catalog_t *catalog, const cake_alloc_t *alloc)
+void cake__catalog_init(cake__catalog_t *catalog, const cake_alloc_t *alloc, uint64_t run)
 {
-    *catalog = (cake__catalog_t){.alloc = alloc};
+    *catalog = (cake__catalog_t){.alloc = alloc, .run = run};
     cake__map_init(&catalog->keys, alloc);
     cake__outlines_init(&catalog->outlines, alloc);
 }
@@ -20,7 +20,7 @@ void cake__catalog_free(cake__catalog_t *catalog)
     for (size_t cursor = 0; (known = cake__map_next(&catalog->keys, &cursor)) != NULL;)
         cake__free(catalog->alloc, known);
     cake__map_free(&catalog->keys);
-    cake__catalog_init(catalog, catalog->alloc);
+    cake__catalog_init(catalog, catalog->alloc, catalog->run);
 }
 
 static cake_slice_t key_of(const cake__known_t *known)
@@ -48,6 +48,12 @@ static void doubt(cake__catalog_t *catalog, cake__known_t *known)
     known->era = (uint8_t)(catalog->era - 1);
 }
 
+static bool ends_with_run(cake_slice_t rest, uint64_t run)
+{
+    return rest.len >= sizeof run &&
+           cake__load_be((const uint8_t *)rest.data + rest.len - sizeof run, sizeof run) == run;
+}
+
 int cake__catalog_touch(cake__catalog_t *catalog, cake_slice_t record, bool may_be_gone)
 {
     cake__owner_t owner;
@@ -59,8 +65,11 @@ int cake__catalog_touch(cake__catalog_t *catalog, cake_slice_t record, bool may_
     cake_slice_t element = owner.rest;
     bool is_part = owner.role == CAKE__ROLE_PART;
     known->has |= is_part ? CAKE__HAS_PARTS(owner.kind) : CAKE__HAS_LIFE(owner.kind);
-    if (is_part && owner.kind != CAKE__KEY_STRING && cake__element_is_share(owner.rest, &element))
+    bool is_share = is_part && (owner.kind == CAKE__KEY_STRING || cake__element_is_share(owner.rest, &element));
+    if (is_share && owner.kind != CAKE__KEY_STRING)
         known->has |= CAKE__HAS_SUMS;
+    if (is_share && !ends_with_run(owner.rest, catalog->run))
+        known->has |= CAKE__HAS_OTHERS;
     if (may_be_gone || owner.role == CAKE__ROLE_WIPE)
         doubt(catalog, known);
     if (known->outline == NULL || known->outline->kind != owner.kind)
@@ -107,7 +116,7 @@ static void look_at(cake__catalog_t *catalog, cake__plan_t *plan, cake__known_t 
         has |= look_at_kind(plan, known, kind);
     if (plan->err != 0)
         return;
-    known->has = (uint16_t)(has | (known->has & CAKE__HAS_SUMS));
+    known->has = (uint16_t)(has | (known->has & (CAKE__HAS_SUMS | CAKE__HAS_OTHERS)));
     known->era = has < CAKE__HAS_LIFE(CAKE__KEY_NONE) ? catalog->era : known->era;
     if (has != 0)
         return;

@@ -13,6 +13,7 @@
 #define CAKE__HAS_PARTS(kind) (1u << (kind))       /* elements; of a string, shares */
 #define CAKE__HAS_LIFE(kind)  (1u << (8 + (kind))) /* a wipe or a lease of these */
 #define CAKE__HAS_SUMS        1u                   /* shares of elements */
+#define CAKE__HAS_OTHERS      (1u << 7)            /* shares of either sort that are not of `run` */
 
 typedef struct cake__known {
     cake__outline_t *outline; /* NULL */
@@ -23,6 +24,7 @@ typedef struct cake__known {
 
 typedef struct cake__catalog {
     const cake_alloc_t *alloc;
+    uint64_t run;     /* whose shares this node writes */
     cake__map_t keys; /* -> cake__known_t */
     cake__outlines_t outlines;
     cake__cursor_t read;
@@ -31,7 +33,7 @@ typedef struct cake__catalog {
     size_t turn, owed; /* the place of `keys` that is looked at next; how many looks are due */
 } cake__catalog_t;
 
-void cake__catalog_init(cake__catalog_t *catalog, const cake_alloc_t *alloc);
+void cake__catalog_init(cake__catalog_t *catalog, const cake_alloc_t *alloc, uint64_t run);
 void cake__catalog_free(cake__catalog_t *catalog); /* it can be made again afterwards */
 /* A record was planned or committed, or is not written after all. CAKE_ENOMEM */
 int cake__catalog_touch(cake__catalog_t *catalog, cake_slice_t record, bool may_be_gone);

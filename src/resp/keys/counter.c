@@ -16,15 +16,38 @@ static bool on_share(void *arg, const cake__found_t *found)
     return true;
 }
 
+static cake_slice_t record_of_share(const cake__counter_t *counter, uint64_t run, uint8_t room[CAKE_KEY_MAX])
+{
+    memcpy(room, counter->prefix.data, counter->prefix.len);
+    cake__store_be(room + counter->prefix.len, run, sizeof run);
+    return cake__slice(room, counter->prefix.len + sizeof run);
+}
+
+/* One record is found much sooner than a range. But a disk has a batch before the catalog hears of it: a SET of
+ * another node would show without its share, which takes what it had seen. */
+static void read_shares(const cake__known_t *known, cake__counter_t *counter)
+{
+    cake__plan_t *plan = counter->plan;
+    uint8_t room[CAKE_KEY_MAX];
+    cake__found_t found;
+    size_t held = plan->read_count;
+    if ((known->has & CAKE__HAS_OTHERS) != 0 || !plan->store->is_inline) {
+        cake__plan_scan(plan, &(cake__range_t){.prefix = cake__record_bytes(&counter->prefix)}, NULL, on_share,
+                        counter);
+    } else if (cake__plan_get(plan, record_of_share(counter, plan->run, room), &found)) {
+        (void)on_share(counter, &found);
+        cake__let_go(plan, held);
+    }
+}
+
 void cake__counter_read(const cake__parts_t *parts, cake__counter_t *counter)
 {
-    const cake__range_t range = {.prefix = cake__record_bytes(&counter->prefix)};
     counter->plan = parts->plan;
     counter->below = parts->below;
     counter->gone = parts->gone;
     counter->shares = (cake__shares_t){0};
     if (parts->known != NULL && parts->below != CAKE__PLANNED) /* no share is planned behind a wipe (elements.c) */
-        cake__plan_scan(parts->plan, &range, NULL, on_share, counter);
+        read_shares(parts->known, counter);
     counter->run = cake__shares_writer(&counter->shares, parts->plan->run, counter->gone, counter->below);
     counter->has_value = cake__shares_value(&counter->shares, counter->below, &counter->value) == 0;
 }
@@ -37,14 +60,12 @@ void cake__counter_free(cake__counter_t *counter)
 static void put_share(const cake__counter_t *counter, const cake__share_t *share)
 {
     cake__plan_t *plan = counter->plan;
-    uint8_t key[CAKE_KEY_MAX];
+    uint8_t room[CAKE_KEY_MAX];
     cake__buf_t value;
-    memcpy(key, counter->prefix.data, counter->prefix.len);
-    cake__store_be(key + counter->prefix.len, counter->run, sizeof counter->run);
     cake__buf_init(&value, plan->alloc);
     cake__share_write(share, &value);
     cake__plan_fail(plan, value.err);
-    cake__plan_put(plan, cake__slice(key, counter->prefix.len + sizeof counter->run), cake__buf_slice(&value), 0);
+    cake__plan_put(plan, record_of_share(counter, counter->run, room), cake__buf_slice(&value), 0);
     cake__buf_free(&value);
 }
 

@@ -1,19 +1,19 @@
 #include "resp/keys/db.h"
 
-#include "crdt/set.h"
 #include "resp/keys/evictor.h"
 #include "storage/storage.h"
 #include "store/documents/clearing.h"
 #include "store/documents/keyspace.h"
 #include "store/writing/write.h"
 
-#define LATE_BYTES (64u << 20) /* beyond, the catalog is made anew */
+#define LATE_BYTES     (64u << 20) /* beyond, the catalog is made anew */
+#define FORESEEN_LEAST 3u
 
-void cake__db_init(cake__db_t *db, cake_store_t *store, const char *keyspace)
+void cake__db_init(cake__db_t *db, cake_store_t *store, const char *keyspace, uint64_t run)
 {
     *db = (cake__db_t){.store = store, .name = cake__slice(db->keyspace, strlen(keyspace))};
     memcpy(db->keyspace, keyspace, db->name.len);
-    cake__catalog_init(&db->catalog, store->alloc);
+    cake__catalog_init(&db->catalog, store->alloc, run);
     cake__buf_init(&db->late, store->alloc);
     db->late.max = LATE_BYTES;
 }
@@ -36,22 +36,36 @@ void cake__db_open(cake__db_t *db, cake__plan_t *plan)
     cake__catalog_open(&db->catalog, plan);
 }
 
-void cake__db_foresee(const cake__db_t *db, const cake_slice_t *keys, size_t count, bool may_write)
+/* The key itself, or in room. */
+static cake_slice_t likely_record(const cake__db_t *db, const cake__foreseen_t *command, cake__record_key_t *room)
 {
-    cake_id_t ids[CAKE__DB_FORESEEN];
-    cake__held_t *keyspace;
-    size_t held = 0;
+    const cake__known_t *known = cake__catalog_find(&db->catalog, command->key);
+    uint8_t run[sizeof(uint64_t)];
+    cake__key_kind_t kind = CAKE__KEY_STRING;
+    while (known != NULL && kind < CAKE__KEY_LIST && (known->has & CAKE__HAS_PARTS(kind)) == 0)
+        kind++;
+    const cake_slice_t rest = kind == CAKE__KEY_STRING ? cake__slice(run, sizeof run) : command->name;
+    if (known == NULL || rest.len == 0 || !cake__prefix_of(kind, command->key, room) ||
+        rest.len > sizeof room->data - room->len)
+        return command->key;
+    cake__store_be(run, db->catalog.run, sizeof run);
+    memcpy(room->data + room->len, rest.data, rest.len);
+    room->len += rest.len;
+    return cake__record_bytes(room);
+}
+
+void cake__db_foresee(const cake__db_t *db, const cake__foreseen_t *all, size_t count)
+{
+    cake__record_key_t rooms[CAKE__DB_FORESEEN];
+    cake_slice_t records[CAKE__DB_FORESEEN];
     CAKE_ASSERT(count <= CAKE__DB_FORESEEN);
-    if (!db->store->is_inline) /* the set belongs to the loop */
+    if (!db->store->is_inline || count < FORESEEN_LEAST)
         return;
-    may_write = may_write && cake__keyspace_find(db->store, db->name, false, &keyspace) == 0;
-    for (size_t i = 0; may_write && i < count; i++) {
-        if (cake_id_of_key(keys[i], &ids[held]))
-            cake__table_prefetch(&keyspace->set->table, &ids[held++]);
-    }
-    cake__memory_prefetch(db->store->storage, db->name, keys, count);
-    for (size_t i = 0; i < held; i++)
-        cake__table_prefetch_record(&keyspace->set->table, &ids[i]);
+    for (size_t i = 0; i < count; i++)
+        cake__map_prefetch(&db->catalog.keys, all[i].key);
+    for (size_t i = 0; i < count; i++)
+        records[i] = likely_record(db, &all[i], &rooms[i]);
+    cake__memory_prefetch(db->store->storage, db->name, records, count);
 }
 
 /* ---- elements that SET or DEL have overtaken ------------------------------------------------------------------------

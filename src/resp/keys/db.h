@@ -22,7 +22,7 @@ typedef struct cake__db {
 } cake__db_t;
 
 /* ---- on the loop ---- */
-void cake__db_init(cake__db_t *db, cake_store_t *store, const char *keyspace);
+void cake__db_init(cake__db_t *db, cake_store_t *store, const char *keyspace, uint64_t run);
 void cake__db_free(cake__db_t *db);
 /* Each change that a watch of the keyspace tells. is_read: by a step just now; then cake__db_catch_up follows it. */
 void cake__db_changed(cake__db_t *db, const cake_change_t *change, bool is_read);
@@ -30,8 +30,13 @@ void cake__db_catch_up(cake__db_t *db);
 
 /* Within a step, before each command that needs it; all of a step have the same. It may pause (plan.h). */
 void cake__db_open(cake__db_t *db, cake__plan_t *plan);
-/* Within a step: commands on these strings are about to run, up to CAKE__DB_FORESEEN. To fetch from memory what they
- * need takes most of their time, and little more for all of them than for one. */
-void cake__db_foresee(const cake__db_t *db, const cake_slice_t *keys, size_t count, bool may_write);
+
+typedef struct cake__foreseen {
+    cake_slice_t key, name; /* words 1 and 2 of a command: of a collection, the second is likely to name an element */
+} cake__foreseen_t;
+
+/* Within a step: these commands are about to run, up to CAKE__DB_FORESEEN. To fetch from memory what they need takes
+ * most of their time, and little more for all of them than for one. */
+void cake__db_foresee(const cake__db_t *db, const cake__foreseen_t *all, size_t count);
 
 #endif

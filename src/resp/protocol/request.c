@@ -239,15 +239,15 @@ int cake__resp_read(cake__resp_request_t *request, const cake__resp_limits_t *li
     return err;
 }
 
-size_t cake__resp_peek(cake_slice_t data, cake_slice_t words[2])
+size_t cake__resp_peek(cake_slice_t data, cake_slice_t words[CAKE__RESP_PEEKED])
 {
     size_t count, len, at = take_short(data, 0, '*', &count);
-    words[0] = words[1] = cake__slice(NULL, 0);
+    words[0] = words[1] = words[2] = cake__slice(NULL, 0);
     for (size_t i = 0; at != 0 && i < count; i++) {
         at = take_short(data, at, '$', &len);
         if (at == 0 || i >= PEEKED_MAX || data.len - at < len + 2)
             return 0;
-        if (i < 2)
+        if (i < CAKE__RESP_PEEKED)
             words[i] = cake__slice((const uint8_t *)data.data + at, len);
         at += len + 2;
     }

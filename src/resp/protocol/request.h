@@ -11,6 +11,7 @@
 #include "base/bytes.h"
 
 #define CAKE__RESP_LINE_MAX 65536u /* bytes of a line, and of one with a number */
+#define CAKE__RESP_PEEKED   3u     /* words */
 
 typedef struct cake__resp_limits {
     uint64_t words, word_bytes;
@@ -34,9 +35,9 @@ typedef struct cake__resp_request {
 /* Reads on in a command that begins at `data`. CAKE_EBUSY: it is not whole yet; give the same bytes again, and more.
  * 0: it is, and took *used bytes; words may be none. CAKE_EPARSE, CAKE_ENOMEM: the connection has to end. */
 int cake__resp_read(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data, size_t *used);
-/* A look ahead: how many bytes the command has that begins there, and its first two words (empty, if it has none).
+/* A look ahead: how many bytes the command has that begins there, and its first words (empty, if it has none).
  * 0: it is not whole, in a line, or long. What cake__resp_read would refuse may pass. */
-size_t cake__resp_peek(cake_slice_t data, cake_slice_t words[2]);
+size_t cake__resp_peek(cake_slice_t data, cake_slice_t words[CAKE__RESP_PEEKED]);
 void cake__resp_free(cake__resp_request_t *request);
 
 /* A whole number as commands have it: no spaces, no plus, no zeros in front. */
