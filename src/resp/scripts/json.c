@@ -1,5 +1,5 @@
 /* cjson, which is Lua CJSON behind guards. The library has its buffers from malloc, and cannot be stopped: so what it
- * will take at most is measured before. Its settings would outlast a script: so each gets an instance of its own. */
+ * will take at most is measured before, and long texts are given to it in pieces. Its settings would outlast a script: so each gets an instance of its own. */
 #include <lauxlib.h>
 #include <lua-cjson.h>
 
@@ -11,6 +11,7 @@
 #define ESCAPE_BYTES 6u           /* \u0000 */
 #define MEMBER_BYTES 160u         /* of Lua's heap: a table, and a place in one that has just doubled */
 #define BUFFER_MAX   (256u << 10) /* that waits for the next collection */
+#define PIECE_MAX    (16u << 10) /* of text that is decoded at once: strings that Lua cannot tell apart take its square */
 
 /* Puts the library's function of this name below the arguments. */
 static void find_function(lua_State *lua, const char *name)
@@ -64,23 +65,123 @@ static int encode(lua_State *lua)
     return pass_on(lua, "encode");
 }
 
-static int decode(lua_State *lua)
+/* ---- decoding: the library's function is at the bottom of the stack, and the text above it ---- */
+
+typedef struct {
+    const char *first, *at, *end;
+    int depth_left;
+} text_t;
+
+/* The text on the stack becomes its value. */
+static void decode_piece(lua_State *lua)
 {
     cake__scripts_t *scripts = cake__scripts_in(lua);
-    size_t len, members = 1;
-    luaL_argcheck(lua, lua_gettop(lua) == 1, 1, "expected 1 argument");
-    const char *text = luaL_checklstring(lua, 1, &len);
-    for (size_t i = 0; i < len; i++)
-        members += text[i] == ',' || text[i] == ':' || text[i] == '[';
-    cake__script_need(lua, 2 * (uint64_t)len + MEMBER_BYTES * (uint64_t)members);
-    cake__script_spend(lua, len / 4);
-    find_function(lua, "decode");
+    cake__script_spend(lua, 16 + lua_objlen(lua, -1) / 4);
+    lua_pushvalue(lua, 1);
+    lua_insert(lua, -2);
     scripts->is_in_cjson = true;
     int err = lua_pcall(lua, 1, 1, 0);
     scripts->is_in_cjson = false;
-    cake__script_look(lua);
-    return err == 0 ? 1 : lua_error(lua);
+    if (err != 0)
+        lua_error(lua);
 }
+
+static bool is_among(char c, const char *characters)
+{
+    return c != '\0' && strchr(characters, c) != NULL;
+}
+
+/* Behind spaces; a zero at the end, as Lua's strings have it. */
+static char next_of(text_t *text)
+{
+    while (is_among(*text->at, " \t\r\n"))
+        text->at++;
+    return *text->at;
+}
+
+static bool take(text_t *text, char sign)
+{
+    bool is_next = next_of(text) == sign;
+    text->at += is_next;
+    return is_next;
+}
+
+static void expect(lua_State *lua, const text_t *text, bool is_there, const char *what)
+{
+    if (!is_there)
+        luaL_error(lua, "Expected %s at character %d", what, (int)(text->at - text->first) + 1);
+}
+
+/* A string, a number or a word. */
+static void decode_single(lua_State *lua, text_t *text)
+{
+    const char *from = text->at;
+    bool is_string = take(text, '"');
+    while (text->at < text->end && (is_string ? *text->at != '"' : !is_among(*text->at, ",:[]{}")))
+        text->at += *text->at == '\\' && text->end - text->at > 1 ? 2 : 1;
+    text->at += is_string && text->at < text->end;
+    expect(lua, text, text->at > from, "value");
+    lua_pushlstring(lua, from, (size_t)(text->at - from));
+    decode_piece(lua);
+}
+
+static void decode_value(lua_State *lua, text_t *text)
+{
+    bool is_object = take(text, '{');
+    if (!is_object && !take(text, '[')) {
+        decode_single(lua, text);
+        return;
+    }
+    expect(lua, text, text->depth_left-- > 0 && lua_checkstack(lua, 6) != 0, "fewer nested data structures");
+    lua_newtable(lua);
+    for (int count = 0; !take(text, is_object ? '}' : ']'); count++) {
+        expect(lua, text, count == 0 || take(text, ','), "comma or end");
+        if (is_object) {
+            expect(lua, text, next_of(text) == '"', "object key string");
+            decode_single(lua, text);
+            expect(lua, text, take(text, ':'), "colon");
+        } else {
+            lua_pushinteger(lua, count + 1);
+        }
+        decode_value(lua, text);
+        lua_rawset(lua, -3);
+    }
+    text->depth_left++;
+}
+
+static int depth_max(lua_State *lua)
+{
+    find_function(lua, "decode_max_depth");
+    lua_pushvalue(lua, 1);
+    lua_remove(lua, 1);
+    lua_call(lua, 0, 1);
+    int depth = (int)cake__min_u64((uint64_t)lua_tointeger(lua, -1), DEPTH_MAX);
+    lua_pop(lua, 1);
+    return depth;
+}
+
+static int decode(lua_State *lua)
+{
+    size_t len, members = 1;
+    luaL_argcheck(lua, lua_gettop(lua) == 1, 1, "expected 1 argument");
+    const char *bytes = luaL_checklstring(lua, 1, &len);
+    for (size_t i = 0; i < len; i++)
+        members += bytes[i] == ',' || bytes[i] == ':' || bytes[i] == '[';
+    cake__script_need(lua, 2 * (uint64_t)len + MEMBER_BYTES * (uint64_t)members);
+    find_function(lua, "decode");
+    if (len <= PIECE_MAX) {
+        decode_piece(lua);
+    } else {
+        text_t text = {.first = bytes, .at = bytes, .end = bytes + len, .depth_left = depth_max(lua)};
+        decode_value(lua, &text);
+        (void)next_of(&text);
+        expect(lua, &text, text.at == text.end, "the end");
+    }
+    cake__script_look(lua);
+    return 1;
+}
+
+/* ---- settings ---- */
 
 static int set_by_name(lua_State *lua)
 {

@@ -94,6 +94,37 @@ static void nothing_keeps_a_script_from_its_end(void **state)
     }
 }
 
+/* Behind so many spaces a text is decoded in pieces. */
+static void long_json_is_decoded_as_short(void **state)
+{
+    static const char *const texts[] = {
+        "{\"a\\\"]\" : [1 ,-2.5e3,true,null, \"\\\\\",[ ],{ }],\"b\":{\"\\u00e9\":false}} ",
+        "7",
+        "",
+        "[1,]",
+        "[,1]",
+        "[1 2]",
+        "{\"a\"}",
+        "{1:2}",
+        "{\"a\":1,}",
+        "[1}",
+        "[1]]",
+        "\"a",
+        "[\"a\\",
+        "[\"a\" \"b\"]",
+        "[tru]",
+        "[[[[1]]]]"};
+    char script[512];
+    for (size_t i = 0; i < CAKE_COUNT_OF(texts); i++) {
+        snprintf(script, sizeof script,
+                 "cjson.decode_max_depth(3) local function of(text) local is, value = pcall(cjson.decode, text) "
+                 "return is and cjson.encode(value) end local text = [==[%s]==] "
+                 "return {of(text) == of((' '):rep(2e4) .. text), of(text) ~= false}",
+                 texts[i]);
+        assert_script(client_of(state), script, i < 2 ? "*2\r\n:1\r\n:1\r\n" : "*2\r\n:1\r\n$-1\r\n");
+    }
+}
+
 static void a_script_leaves_nothing_to_the_next(void **state)
 {
     static const char *const scripts_and_conditions[][2] = {
@@ -166,6 +197,7 @@ int main(void)
         ON_A_NODE(libraries_do_what_scripts_expect),    ON_A_NODE(patterns_match_as_those_of_lua),
         ON_A_NODE(nothing_keeps_a_script_from_its_end), ON_A_NODE(a_script_leaves_nothing_to_the_next),
         ON_A_NODE(headings_and_errors_are_told),        ON_A_NODE(any_allocation_may_fail),
+        ON_A_NODE(long_json_is_decoded_as_short),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
