@@ -49,7 +49,7 @@ typedef struct cake_redis_options {
     bool trusts_network;
     const char *cert_file, *key_file;       /* PEM; with them, clients have to speak TLS 1.3 */
     const char *events;                     /* notify-keyspace-events, to begin with; NULL: none */
-    void (*usage)(cake_redis_usage_t *out); /* on the loop thread; NULL: INFO leaves that out */
+    void (*usage)(cake_redis_usage_t *out); /* on any thread of the node; NULL: INFO leaves that out */
 } cake_redis_options_t;
 
 #define CAKE_REDIS_OPTIONS_INIT CAKE_SIZED(cake_redis_options_t)

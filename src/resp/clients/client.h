@@ -18,12 +18,14 @@
 #define CAKE__CLIENT_NAME_MAX 256u
 #define CAKE__UNREAD_MAX      (1u << 20)         /* answers that a client has not read: its commands wait */
 #define CAKE__COMMAND_MAX     (64u << 20)        /* bytes */
+#define CAKE__ARGUMENTS_MAX   65536u             /* of a command: it runs in one piece, while others wait */
 #define CAKE__FUNCTIONS_DB    CAKE_REDIS_DBS_MAX /* that of FUNCTION, which no client selects, watches or flushes */
 #define CAKE__NO_DB           (CAKE__FUNCTIONS_DB + 1)
 
 /* Between MULTI and EXEC. */
 typedef struct cake__multi {
     size_t from, count; /* its commands in client->queued */
+    size_t words;       /* of all these */
     unsigned selected;  /* the database, once these have run */
     unsigned db;        /* that their keys are in; CAKE__NO_DB */
     bool is_refused, writes, drops;

@@ -189,6 +189,26 @@ static void run_info(cake__resp_call_t *call)
     cake__reply_verbatim(&call->reply, &text);
 }
 
+/* Within a step: it looks at nothing that is the loop's. */
+void cake__run_memory_stats(cake__resp_call_t *call)
+{
+    const cake__resp_server_t *server = call->client->server;
+    cake_redis_usage_t usage = {0};
+    if (server->usage != NULL)
+        server->usage(&usage);
+    const struct {
+        const char *name;
+        uint64_t bytes;
+    } figures[] = {{"total.allocated", usage.resident_bytes},
+                   {"dataset.bytes", cake__memory_bytes(server->store->storage)},
+                   {"lua.caches", server->scripts == NULL ? 0 : server->scripts->bytes}};
+    cake__reply_map(&call->reply, CAKE_COUNT_OF(figures));
+    for (size_t i = 0; i < CAKE_COUNT_OF(figures); i++) {
+        cake__reply_text(&call->reply, figures[i].name);
+        cake__reply_integer(&call->reply, (int64_t)figures[i].bytes);
+    }
+}
+
 static void run_role(cake__resp_call_t *call)
 {
     cake__reply_array(&call->reply, 3);

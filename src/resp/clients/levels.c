@@ -7,11 +7,20 @@
 
 #define SPAN_BYTES 16u /* in client->owed: where an answer begins and ends */
 
-/* The clients that wait for one write. */
+typedef struct {
+    struct cake__hold *hold;
+    bool is_committed;
+} held_write_t;
+
+/* The clients that wait for the writes of one step: it has one, but FLUSHALL one for each database. Both counts have
+ * one more until all have begun. */
 typedef struct cake__hold {
     cake__resp_server_t *server;
     cake__list_t clients;
-    bool is_committed;
+    size_t uncommitted, unreached;
+    int err, level_err; /* the first of a write that is not on this node; of one that is */
+    size_t count;
+    held_write_t writes[CAKE_REDIS_DBS_MAX];
 } hold_t;
 
 typedef struct cake__receipt {
@@ -221,16 +230,6 @@ bool cake__level_holds(cake__resp_client_t *client)
     return client->is_held;
 }
 
-static void on_committed(void *arg, void *write_arg)
-{
-    cake__resp_server_t *server = arg;
-    if (write_arg == NULL || write_arg != server->levels.of_step)
-        return;
-    server->levels.of_step->is_committed = true;
-    cake__step_written(server, 0);
-    server->levels.of_step = NULL;
-}
-
 static void on_written(const cake_result_t *result, void *arg)
 {
     cake__resp_server_t *server = arg;
@@ -239,49 +238,124 @@ static void on_written(const cake_result_t *result, void *arg)
     cake__step_written(server, result->err);
 }
 
-static void on_reached(const cake_result_t *result, void *arg)
+/* A write is on this node, or will not be. With the last one the step ends. */
+static void count_committed(hold_t *hold, const cake_result_t *result)
 {
-    hold_t *hold = arg;
+    hold->err = hold->err != 0 ? hold->err : result->err;
+    if (--hold->uncommitted > 0)
+        return;
+    on_written(hold->err == result->err ? result : &(cake_result_t){.err = hold->err}, hold->server);
+    hold->server->levels.of_step = NULL;
+}
+
+static void on_committed(void *arg, void *write_arg)
+{
+    hold_t *hold = ((cake__resp_server_t *)arg)->levels.of_step;
+    for (size_t i = 0; hold != NULL && i < hold->count; i++) {
+        if (write_arg != &hold->writes[i])
+            continue;
+        hold->writes[i].is_committed = true;
+        count_committed(hold, &(cake_result_t){.err = 0});
+        return;
+    }
+}
+
+static void count_reached(hold_t *hold)
+{
     cake__resp_server_t *server = hold->server;
-    bool is_committed = hold->is_committed;
+    if (--hold->unreached > 0)
+        return;
     while (!cake__list_is_empty(&hold->clients)) {
         cake__resp_client_t *client =
             CAKE_CONTAINER_OF(cake__list_pop_front(&hold->clients), cake__resp_client_t, place);
-        if (result->err != 0)
-            take_back_answers(client, result->err);
+        if (hold->level_err != 0)
+            take_back_answers(client, hold->level_err);
         client->owed.len = 0;
         client->is_held = false;
         cake__client_go_on(client);
     }
     cake__free(server->alloc, hold);
     server->levels.holds--;
-    if (is_committed) {
-        cake__server_check_ended(server);
-        return;
-    }
-    server->levels.of_step = NULL;
-    on_written(result, server);
+    cake__server_check_ended(server);
 }
 
-int cake__level_write(cake__resp_server_t *server)
+static void on_reached(const cake_result_t *result, void *arg)
+{
+    const held_write_t *write = arg;
+    hold_t *hold = write->hold;
+    if (write->is_committed)
+        hold->level_err = hold->level_err != 0 ? hold->level_err : result->err;
+    else
+        count_committed(hold, result);
+    count_reached(hold);
+}
+
+/* NULL: there is no memory, and the step has ended. */
+static hold_t *begin_hold(cake__resp_server_t *server)
+{
+    hold_t *hold = cake__calloc(server->alloc, 1, sizeof *hold);
+    if (hold == NULL) {
+        cake__step_written(server, CAKE_ENOMEM);
+        return NULL;
+    }
+    hold->server = server;
+    hold->uncommitted = hold->unreached = 1;
+    cake__list_init(&hold->clients);
+    for (size_t i = 0; i < CAKE_COUNT_OF(hold->writes); i++)
+        hold->writes[i].hold = hold;
+    server->levels.of_step = hold;
+    server->levels.holds++;
+    return hold;
+}
+
+/* The next write has begun, unless with an error. */
+static void add_to_hold(hold_t *hold, int err)
+{
+    hold->err = hold->err != 0 ? hold->err : err;
+    hold->count++;
+    hold->uncommitted += err == 0;
+    hold->unreached += err == 0;
+}
+
+static void close_hold(hold_t *hold)
+{
+    count_committed(hold, &(cake_result_t){.err = 0});
+    count_reached(hold);
+}
+
+void cake__level_write(cake__resp_server_t *server)
 {
     cake__resp_db_t *db = server->step.db;
     look_at_peers(db);
-    if (db->level == CAKE_NONE)
-        return cake__plan_write(&server->plan, CAKE_NONE, on_written, server);
-    hold_t *hold = cake__calloc(server->alloc, 1, sizeof *hold);
-    if (hold == NULL)
-        return CAKE_ENOMEM;
-    hold->server = server;
-    cake__list_init(&hold->clients);
-    int err = cake__plan_write(&server->plan, db->level, on_reached, hold);
-    if (err != 0) {
-        cake__free(server->alloc, hold);
-        return err;
+    if (db->level == CAKE_NONE) {
+        int err = cake__plan_write(&server->plan, CAKE_NONE, on_written, server);
+        if (err != 0)
+            cake__step_written(server, err);
+        return;
     }
-    server->levels.of_step = hold;
-    server->levels.holds++;
-    return 0;
+    hold_t *hold = begin_hold(server);
+    if (hold == NULL)
+        return;
+    add_to_hold(hold, cake__plan_write(&server->plan, db->level, on_reached, &hold->writes[0]));
+    close_hold(hold);
+}
+
+void cake__level_drop(cake__resp_server_t *server)
+{
+    hold_t *hold = begin_hold(server);
+    if (hold == NULL)
+        return;
+    for (unsigned i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
+        const cake__resp_db_t *db = &server->dbs[i];
+        cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+        if (!db->is_there || (db != server->step.db && server->step.drops != CAKE__DROPS_ALL))
+            continue;
+        options.level = db->level;
+        server->news.dropped |= 1u << i;
+        add_to_hold(hold, cake_store_drop_async(server->store, db->keys.keyspace, &options, on_reached,
+                                                &hold->writes[hold->count]));
+    }
+    close_hold(hold);
 }
 
 void cake__levels_start(cake__resp_server_t *server)

@@ -29,7 +29,10 @@ void cake__levels_free(struct cake__resp_server *server);
 void cake__level_owe(cake__resp_client_t *client, size_t answer);
 void cake__level_owe_more(cake__resp_client_t *client, size_t was_len); /* its last answer has grown */
 
-int cake__level_write(struct cake__resp_server *server);  /* the plan; cake__step_written follows, unless it fails */
+/* cake__step_written follows these, perhaps within them. */
+void cake__level_write(struct cake__resp_server *server); /* the plan */
+void cake__level_drop(struct cake__resp_server *server);  /* the step's database, or all */
+
 void cake__level_note(cake__resp_client_t *client);       /* it has written in this step */
 bool cake__level_holds(cake__resp_client_t *client);      /* as it leaves the step */
 void cake__waits_check(struct cake__resp_server *server); /* between steps: replicas have got more */

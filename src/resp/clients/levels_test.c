@@ -21,6 +21,21 @@ static void a_write_with_a_level_is_on_most_nodes_and_holds_up_nobody(void **sta
     assert_answer(writer, "GET k", "$6\r\nsecond\r\n");
 }
 
+static void a_flush_with_a_level_holds_up_nobody(void **state)
+{
+    scene_t *scene = scene_open(state, 3);
+    client_t *one = scene_client(scene, 1), *all = scene_client(scene, 1), *other = scene_client(scene, 1);
+    assert_answer(one, "SELECT 3\r\nSET k v\r\nFLUSHDB\r\nFLUSHALL\r\nSET k v", OK OK OK OK OK);
+    cluster_cut_off(&scene->cluster, 1, true);
+    say(one, "FLUSHDB\r\n");
+    say(all, "SET k v\r\nFLUSHALL\r\n");
+    scene_pass(scene, 50);
+    assert_answer(other, "EXISTS k\r\nSELECT 3\r\nEXISTS k", ":0\r\n" OK ":0\r\n");
+    assert_int_equal(one->in.len, 0);
+    assert_heard(one, UNCERTAIN);
+    assert_heard(all, OK UNCERTAIN);
+}
+
 static void a_client_or_its_node_may_end_while_a_level_is_waited_for(void **state)
 {
     scene_t *scene = scene_open(state, 3);
@@ -76,6 +91,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         ON_BOTH(a_write_with_a_level_is_on_most_nodes_and_holds_up_nobody),
+        ON_BOTH(a_flush_with_a_level_holds_up_nobody),
         ON_BOTH(a_client_or_its_node_may_end_while_a_level_is_waited_for),
         ON_BOTH(wait_hurries_and_counts_those_that_have_all),
         IN_MEMORY(wait_does_not_count_a_node_that_has_lost_it),

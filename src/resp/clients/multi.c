@@ -3,7 +3,8 @@
 #include "resp/clients/session.h"
 #include "resp/server.h"
 
-#define QUEUED_MAX (48u << 20) /* bytes */
+#define QUEUED_MAX (48u << 20)               /* bytes */
+#define WORDS_MAX  (4 * CAKE__ARGUMENTS_MAX) /* of all its commands, which run in one piece */
 
 /* The words of a command that was queued; *at moves behind it. False: no memory. */
 static bool read_queued(cake__resp_client_t *client, cake__resp_request_t *request, size_t *at)
@@ -46,11 +47,13 @@ static void run_discard(cake__resp_call_t *call)
     cake__reply_ok(&call->reply);
 }
 
-static const char *refusal_of(const cake__resp_client_t *client, const cake__listed_t *listed)
+static const char *refusal_of(const cake__resp_client_t *client, const cake__listed_t *listed, size_t words)
 {
     const cake__multi_t *multi = &client->multi;
     if (client->queued.len - multi->from > QUEUED_MAX)
         return "a transaction may have 48 MiB of commands, and no more";
+    if (multi->words + words > WORDS_MAX)
+        return "a transaction may have 262144 words of commands, and no more";
     if (cake__needs_data(listed) && multi->db != CAKE__NO_DB &&
         (multi->drops || (listed->flags & CAKE__COMMAND_DROPS) != 0))
         return "FLUSHDB and FLUSHALL cannot be in one transaction with other commands on keys: send them before MULTI";
@@ -65,7 +68,7 @@ void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command)
     cake__multi_t *multi = &client->multi;
     const cake__listed_t *listed = cake__listed_find(&client->server->table, call->words[0]);
     const cake__reply_t to = {.out = &client->queued, .version = 2};
-    const char *refusal = refusal_of(client, listed);
+    const char *refusal = refusal_of(client, listed, call->count);
     if (refusal != NULL)
         cake__reply_error(&call->reply, "ERR %s", refusal);
     if (refusal != NULL ||
@@ -77,6 +80,7 @@ void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command)
     multi->writes |= cake__may_write(listed);
     multi->drops |= (listed->flags & CAKE__COMMAND_DROPS) != 0;
     multi->count++;
+    multi->words += call->count;
     cake__reply_array(&to, call->count);
     for (size_t i = 0; i < call->count; i++)
         cake__reply_bulk(&to, call->words[i]);

@@ -6,6 +6,7 @@
 
 /* ---- session.c ----------------------------------------------------------------------------------------------------*/
 
+void cake__run_memory_stats(cake__resp_call_t *call); /* info.c */
 void cake__run_ok(cake__resp_call_t *call);
 void cake__run_select(cake__resp_call_t *call);
 /* These answer with an error, and return false. */

@@ -199,35 +199,6 @@ void cake__step_written(cake__resp_server_t *server, int err)
 
 /* ---- writing ------------------------------------------------------------------------------------------------------*/
 
-static void on_dropped(const cake_result_t *result, void *arg)
-{
-    cake__resp_server_t *server = arg;
-    cake__step_t *step = &server->step;
-    step->drop_err = step->drop_err != 0 ? step->drop_err : result->err;
-    if (--step->dropping == 0)
-        cake__step_written(server, step->drop_err);
-}
-
-static void drop(cake__resp_server_t *server)
-{
-    cake__step_t *step = &server->step;
-    step->alone = (size_t)cake__max_u64(step->alone, 1); /* it is not to run again */
-    step->drop_err = 0;
-    step->dropping = 1; /* until all have begun */
-    for (unsigned i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
-        const cake__resp_db_t *db = &server->dbs[i];
-        cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
-        if (!db->is_there || (db != step->db && step->drops != CAKE__DROPS_ALL))
-            continue;
-        options.level = db->level;
-        server->news.dropped |= 1u << i;
-        int err = cake_store_drop_async(server->store, db->keys.keyspace, &options, on_dropped, server);
-        step->dropping += err == 0;
-        step->drop_err = step->drop_err != 0 ? step->drop_err : err;
-    }
-    on_dropped(&(cake_result_t){.err = 0}, server);
-}
-
 /* What has arrived meanwhile goes behind the commands that are left. */
 static void take_more(cake__resp_client_t *client)
 {
@@ -249,13 +220,13 @@ static void on_read(void *arg)
         if (server->dbs[i].keys.late.len > 0 || server->dbs[i].keys.late.err != 0)
             cake__db_catch_up(&server->dbs[i].keys);
     if (err == 0 && server->step.drops != CAKE__DROPS_NONE) {
-        drop(server);
-        return;
-    }
-    if (err == 0 && server->plan.count > 0)
-        err = cake__level_write(server);
-    if (err != 0 || server->plan.count == 0)
+        server->step.alone = (size_t)cake__max_u64(server->step.alone, 1); /* it is not to run again */
+        cake__level_drop(server);
+    } else if (err == 0 && server->plan.count > 0) {
+        cake__level_write(server);
+    } else {
         cake__step_written(server, err);
+    }
 }
 
 /* ---- its beginning ------------------------------------------------------------------------------------------------*/

@@ -17,8 +17,6 @@ typedef struct cake__step {
     bool is_wanted, is_running, is_reading;
     cake_post_t post;
     cake_work_t work;
-    uint32_t dropping;
-    int drop_err;
     unsigned tries;
 
     cake__list_t clients;

@@ -202,9 +202,35 @@ static void what_is_announced_takes_no_memory_and_has_limits(void **state)
 static void a_connection_has_a_limit_for_subscriptions(void **state)
 {
     client_t *client = scene_client(scene_open(state, 1), 1);
-    say(client, "*65538\r\n$9\r\nSUBSCRIBE\r\n");
-    say_often(client, "$1\r\nc\r\n", 65537);
+    assert_contains(client, "SUBSCRIBE first", "subscribe");
+    say(client, "*65537\r\n$9\r\nSUBSCRIBE\r\n");
+    say_often(client, "$1\r\nc\r\n", 65536);
     assert_heard(client, "-ERR a connection may have 65536 subscriptions\r\n");
+}
+
+static void say_exists(client_t *client, size_t keys)
+{
+    char head[32];
+    snprintf(head, sizeof head, "*%zu\r\n$6\r\nEXISTS\r\n", keys + 1);
+    say(client, head);
+    say_often(client, "$1\r\nk\r\n", keys);
+}
+
+static void what_runs_in_one_piece_has_a_limit_for_words(void **state)
+{
+    client_t *client = scene_client(scene_open(state, 1), 1);
+    say_exists(client, 65537);
+    assert_heard(client, "-ERR too many arguments for 'exists' command: it may have 65536\r\n");
+    assert_answer(client, "SET k v", OK);
+    say_exists(client, 65536);
+    assert_heard(client, ":65536\r\n");
+    assert_answer(client, "MULTI", OK);
+    for (int i = 0; i < 4; i++) {
+        say_exists(client, 65535);
+        assert_heard(client, QUEUED);
+    }
+    assert_answer(client, "PING", "-ERR a transaction may have 262144 words of commands, and no more\r\n");
+    assert_contains(client, "EXEC", "-EXECABORT ");
 }
 
 static void a_long_answer_is_not_taken_for_messages_that_are_not_read(void **state)
@@ -270,6 +296,7 @@ static void tools_are_told_what_has_happened(void **state)
     assert_contains(client, "SLOWLOG GET", "*3\r\n$5\r\nLPUSH\r\n$1\r\nk\r\n$1\r\nx\r\n");
     assert_contains(monitor, "PING", "] \"SET\" \"k\" \"a\\nb\"\r\n");
     assert_contains(client, "INFO keyspace", "db0:keys=1\r\n");
+    assert_contains(client, "MEMORY STATS", "dataset.bytes\r\n:");
     assert_contains(client, "CLIENT LIST", "flags=O db=0");
     assert_answer(client, "COMMAND GETKEYS EVAL x 1 a b", "*1\r\n$1\r\na\r\n");
     assert_answer(client, "SENTINEL get-master-addr-by-name any", "*2\r\n$8\r\n10.0.0.1\r\n$4\r\n6379\r\n");
@@ -315,6 +342,7 @@ int main(void)
         IN_MEMORY(who_does_not_read_waits_and_subscribers_are_cut),
         ON_BOTH(what_is_announced_takes_no_memory_and_has_limits),
         IN_MEMORY(a_connection_has_a_limit_for_subscriptions),
+        IN_MEMORY(what_runs_in_one_piece_has_a_limit_for_words),
         IN_MEMORY(a_long_answer_is_not_taken_for_messages_that_are_not_read),
         ON_BOTH(who_has_said_all_gets_all_answers),
         IN_MEMORY(one_client_too_many_is_told_so),

@@ -50,6 +50,11 @@ static bool may_run(cake__resp_call_t *call, const cake__listed_t *listed, unsig
         cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s' command", command->name);
         return false;
     }
+    if (call->count - 1 > CAKE__ARGUMENTS_MAX) {
+        cake__reply_error(&call->reply, "ERR too many arguments for '%s' command: it may have %u", command->name,
+                          CAKE__ARGUMENTS_MAX);
+        return false;
+    }
     if (client->server->users != NULL && !cake__has_rights(call, listed, db))
         return false;
     if (client->version < 3 && cake__subscriptions(client) > 0 && (listed->flags & CAKE__COMMAND_SUBSCRIBED) == 0 &&
@@ -195,7 +200,7 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
         step->writer = client;
         step->wakes |= is_awaited(call, listed);
         client->has_written = true;
-        if (db->level != CAKE_NONE && step->is_answered)
+        if ((db->level != CAKE_NONE || step->drops != CAKE__DROPS_NONE) && step->is_answered)
             cake__level_owe(client, answer);
     }
     return DONE;

@@ -1,6 +1,6 @@
 /* Commands on whole keys of any kind. */
 #include "resp/clients/news.h"
-#include "resp/clients/client.h"
+#include "resp/clients/session.h"
 #include "resp/commands/rows.h"
 #include "resp/protocol/request.h"
 
@@ -157,13 +157,12 @@ static bool is_subcommand(cake__resp_call_t *call, bool is_known, const char *he
 }
 
 /* An estimate, of a collection from its first elements. */
-static void run_memory(cake__resp_call_t *call)
+static void tell_usage(cake__resp_call_t *call)
 {
     int64_t samples = SAMPLES;
     cake__string_t string;
     bool has_samples = call->count == 5 && cake__word_is(call->words[3], "samples");
-    if (!is_subcommand(call, cake__word_is(call->words[1], "usage") && (call->count == 3 || has_samples),
-                       "MEMORY USAGE <key> [SAMPLES <count>]") ||
+    if ((call->count > 3 && !has_samples && !cake__syntax_error(call)) ||
         (has_samples && !cake__word_at_least(call, call->words[4], 0, "ERR syntax error", &samples)))
         return;
     const cake_slice_t key = call->words[2];
@@ -182,6 +181,15 @@ static void run_memory(cake__resp_call_t *call)
         cake__reply_integer(&call->reply, (int64_t)(count * each));
         cake__listing_free(&part.listing);
     }
+}
+
+static void run_memory(cake__resp_call_t *call)
+{
+    static const cake__subcommand_t rows[] = {{"purge", cake__run_ok, 2, false},
+                                              {"stats", cake__run_memory_stats, 2, false},
+                                              {"usage", tell_usage, -3, false},
+                                              {NULL}};
+    cake__run_subcommand(call, "memory", rows);
 }
 
 /* Tools expect the names of Redis: those of its forms that come nearest. When a key was used is not known. */
