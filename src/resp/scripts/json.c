@@ -1,5 +1,6 @@
 /* cjson, which is Lua CJSON behind guards. The library has its buffers from malloc, and cannot be stopped: so what it
- * will take at most is measured before, and long texts are given to it in pieces. Its settings would outlast a script: so each gets an instance of its own. */
+ * will take at most is measured before, and long texts are given to it in pieces. Its settings would outlast a script:
+ * so each gets an instance of its own. */
 #include <lauxlib.h>
 #include <lua-cjson.h>
 
@@ -11,7 +12,7 @@
 #define ESCAPE_BYTES 6u           /* \u0000 */
 #define MEMBER_BYTES 160u         /* of Lua's heap: a table, and a place in one that has just doubled */
 #define BUFFER_MAX   (256u << 10) /* that waits for the next collection */
-#define PIECE_MAX    (16u << 10) /* of text that is decoded at once: strings that Lua cannot tell apart take its square */
+#define PIECE_MAX    (16u << 10)  /* of text to decode at once: strings of one hash take its square in time */
 
 /* Puts the library's function of this name below the arguments. */
 static void find_function(lua_State *lua, const char *name)
@@ -86,15 +87,10 @@ static void decode_piece(lua_State *lua)
         lua_error(lua);
 }
 
-static bool is_among(char c, const char *characters)
-{
-    return c != '\0' && strchr(characters, c) != NULL;
-}
-
 /* Behind spaces; a zero at the end, as Lua's strings have it. */
 static char next_of(text_t *text)
 {
-    while (is_among(*text->at, " \t\r\n"))
+    while (*text->at == ' ' || *text->at == '\t' || *text->at == '\r' || *text->at == '\n')
         text->at++;
     return *text->at;
 }
@@ -117,7 +113,13 @@ static void decode_single(lua_State *lua, text_t *text)
 {
     const char *from = text->at;
     bool is_string = take(text, '"');
-    while (text->at < text->end && (is_string ? *text->at != '"' : !is_among(*text->at, ",:[]{}")))
+    text->at += strcspn(text->at, is_string ? "\"\\" : ",:[]{}");
+    if (is_string && *text->at == '"') { /* nothing in it is escaped */
+        cake__script_spend(lua, 16);
+        lua_pushlstring(lua, from + 1, (size_t)(text->at++ - from) - 1);
+        return;
+    }
+    while (is_string && text->at < text->end && *text->at != '"')
         text->at += *text->at == '\\' && text->end - text->at > 1 ? 2 : 1;
     text->at += is_string && text->at < text->end;
     expect(lua, text, text->at > from, "value");
