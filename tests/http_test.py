@@ -14,7 +14,7 @@ import sys
 import time
 import urllib.parse
 
-from processes import main, wait_for
+from processes import Node, Tls, main, wait_for
 
 
 class Stream:
@@ -200,8 +200,8 @@ def test_a_body_is_invited_unless_it_is_refused(cluster):
     with node.connect() as connection, connection.makefile("rb") as answers:
         connection.sendall(head % 2)
         assert answers.readline() + answers.readline() == b"HTTP/1.1 100 Continue\r\n\r\n"
-        connection.sendall(b"ab" + head % 2_000_000)
-        assert [answer[:3] for answer in answers.read().split(b"HTTP/1.1 ")[1:]] == [b"200", b"413"]
+        connection.sendall(b"ab" + head.replace(b"/x", b"/empty") % 0 + head % 2_000_000)
+        assert [answer[:3] for answer in answers.read().split(b"HTTP/1.1 ")[1:]] == [b"200", b"100", b"200", b"413"]
     assert node.get("a", "x").body == b"ab"
 
 
@@ -214,6 +214,48 @@ def test_a_stream_for_an_old_client_ends_with_the_connection(cluster):
         first, second, listing = answers.read().split(b"\r\n\r\n")
     assert b"Connection: Keep-Alive" in first and second.startswith(b"1HTTP/1.1 200") and b"chunked" not in second
     assert json.loads(listing)["key"] == "x"
+
+
+def test_an_old_client_sees_that_a_stream_broke_off(cluster):
+    """nginx is one, unless it is told otherwise."""
+    node = cluster.add("--storage", "memory", "--drain-s", "0")
+    lines = "".join(json.dumps({"key": str(i), "value": "x" * 200000}) + "\n" for i in range(100))
+    assert node.ask("POST", "/kv/a", lines).json()["put"] == 100
+    with node.connect() as connection:
+        connection.sendall(b"GET /kv/a?values=1 HTTP/1.0\r\n\r\n")
+        assert connection.recv(12) == b"HTTP/1.1 200"
+        node.stop()
+        with contextlib.suppress(ConnectionResetError):
+            while os.read(connection.fileno(), 1 << 20):  # below TLS, where Python makes nothing of a reset
+                pass
+            raise AssertionError("it ends as if it were whole")
+
+
+def test_a_write_over_tls_needs_nobody_to_read_its_answer(cluster):
+    cluster.tls = Tls(cluster.dir)
+    node = cluster.add("--storage", "memory")
+    value = b"x" * 1000000
+    for key in range(5):
+        with node.connect() as connection:
+            connection.sendall(b"PUT /kv/a/%d HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n" % (key, len(value)) + value)
+        wait_for("the document", lambda key=key: node.get("a", str(key)).body == value)
+
+
+def test_many_requests_at_once_keep_nobody_else_waiting(cluster):
+    node = Node(cluster, 1, "--storage", "memory")
+    cluster.nodes.append(node)
+    node.start(limit=lambda: os.sched_setaffinity(0, {min(os.sched_getaffinity(0))}))  # one worker
+    with contextlib.closing(node.client()) as many, contextlib.closing(node.client()) as other:
+        for client in (other, many):
+            client.request("GET", "/healthz")
+            client.getresponse().read()
+        node.pause()
+        many.sock.sendall(b"GET /nope HTTP/1.1\r\nHost: a\r\n\r\n" * 400)
+        other.request("GET", "/metrics")
+        node.process.send_signal(signal.SIGCONT)
+        before = [line for line in other.getresponse().read().splitlines() if b'"404"' in line]
+        assert sum(int(line.split()[-1]) for line in before) < 100, before
+        wait_for("all answers", lambda: b'"404"} 400\n' in node.ask("GET", "/metrics").body)
 
 
 def test_a_request_names_one_host(cluster):

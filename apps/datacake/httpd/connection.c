@@ -4,7 +4,7 @@
  *     |                  |                   ^  `----> LINGER
  *     `------------------`--- refused -------'
  *
- * A turn reads once, and writes about TURN_BYTES: so no client keeps a worker from the others. */
+ * A turn reads once, and writes about TURN_BYTES or TURN_ANSWERS: so no client keeps a worker from the others. */
 #include "httpd/connection.h"
 
 #include <assert.h>
@@ -13,13 +13,14 @@
 #include <strings.h>
 
 #define TURN_BYTES   (256u << 10)
+#define TURN_ANSWERS 16u /* one read may hold a thousand requests, and a short answer may take long */
 #define LINGER_TICKS 2u
 
 typedef enum step { STEP_AGAIN, STEP_WAITS_TO_READ, STEP_WAITS_TO_WRITE, STEP_IS_OVER, STEP_CUT } step_t;
 
 typedef struct turn {
     bool may_read;
-    size_t written;
+    size_t written, answers;
 } turn_t;
 
 const char *httpd_method(const httpd_connection_t *connection)
@@ -124,7 +125,7 @@ static bool keep_input(httpd_connection_t *connection)
 /* STEP_AGAIN: all is sent, or the connection is suspended. */
 static step_t send_all(httpd_connection_t *connection, turn_t *turn)
 {
-    for (cake_slice_t next; turn->written < TURN_BYTES;) {
+    for (cake_slice_t next; turn->written < TURN_BYTES && turn->answers < TURN_ANSWERS;) {
         if (answer_next(connection, &next) != 0)
             return STEP_IS_OVER;
         if (next.len == 0)
@@ -148,9 +149,10 @@ static void await_request(httpd_connection_t *connection)
     atomic_store_explicit(&connection->quiet_since_ms, uv_now(&connection->worker->loop), memory_order_relaxed);
 }
 
+/* Also with an empty body: Java's client takes no answer before it was invited. */
 static bool is_waiting_for_invitation(const parser_t *parser)
 {
-    const char *expect = parser->stage == PARSER_WHOLE || parser->is_old ? NULL : parser_header(parser, "Expect");
+    const char *expect = parser->is_old ? NULL : parser_header(parser, "Expect");
     return expect != NULL && strcasecmp(expect, "100-continue") == 0;
 }
 
@@ -208,6 +210,7 @@ static step_t send_answer(httpd_connection_t *connection, turn_t *turn)
     if (step != STEP_AGAIN || connection->is_suspended)
         return step;
     bool is_last = connection->out.is_last;
+    turn->answers++;
     end_request(connection);
     await_request(connection);
     if (is_last) {
@@ -360,6 +363,8 @@ void connection_close(httpd_connection_t *connection)
     assert(!connection->is_suspended && connection->stage != STAGE_NEW);
     if (connection->stage == STAGE_CLOSED)
         return;
+    if (connection->out.stream != NULL && connection->parser.is_old) /* without chunks a close says that this was all */
+        transport_break(&connection->transport);
     end_request(connection);
     connection->stage = STAGE_CLOSED;
     uv_close((uv_handle_t *)&connection->poll, on_closed);

@@ -9,6 +9,7 @@
 #define NO_HTTP     "this is no request of HTTP/1"
 #define ONE_HOST    "HTTP/1.1 takes one header Host"
 #define ONE_LENGTH  "say once how long the body is: Content-Length, or chunks"
+#define BAD_CHUNKS  "the chunks of the body are not as HTTP has them"
 
 /* Returns what makes http-parser stop. */
 static int refuse(parser_t *parser, unsigned status, const char *why)
@@ -109,10 +110,13 @@ static int on_head(http_parser *framing)
         lengths += is_coding || is_named(parser, i, cake_slice_str("Content-Length"));
         if (lengths > 1 || (is_coding && strcasecmp(value_at(parser, i), "chunked") != 0))
             return refuse(parser, 400, ONE_LENGTH);
+        parser->chunks.are_there |= is_coding;
     }
     if (hosts > 1 || (hosts == 0 && !parser->is_old))
         return refuse(parser, 400, ONE_HOST);
-    parser->keeps_alive = http_should_keep_alive(framing) != 0;
+    /* http-parser goes by Proxy-Connection, too; who sends only that waits for the end of the connection. */
+    parser->keeps_alive =
+        http_should_keep_alive(framing) != 0 && (!parser->is_old || parser_header(parser, "Connection") != NULL);
     parser->stage = PARSER_BODY;
     return 0;
 }
@@ -130,6 +134,13 @@ static int on_body(http_parser *framing, const char *data, size_t len)
     return 0;
 }
 
+static int on_chunk(http_parser *framing)
+{
+    parser_t *parser = framing->data;
+    parser->chunks.left = framing->content_length;
+    return 0;
+}
+
 static int on_whole(http_parser *framing)
 {
     parser_t *parser = framing->data;
@@ -144,26 +155,42 @@ static size_t frame(parser_t *parser, const char *data, size_t len)
                                                   .on_header_value = on_value,
                                                   .on_headers_complete = on_head,
                                                   .on_body = on_body,
+                                                  .on_chunk_header = on_chunk,
                                                   .on_message_complete = on_whole};
     size_t taken = http_parser_execute(&parser->framing, &settings, data, len);
     enum http_errno err = HTTP_PARSER_ERRNO(&parser->framing);
     if (err == HPE_UNEXPECTED_CONTENT_LENGTH || err == HPE_INVALID_CONTENT_LENGTH)
         refuse(parser, 400, ONE_LENGTH);
     else if (err != HPE_OK && err != HPE_PAUSED)
-        refuse(parser, err == HPE_HEADER_OVERFLOW ? 431 : 400,
-               parser->stage == PARSER_BODY ? "the chunks of the body are not as HTTP has them" : NO_HTTP);
+        refuse(parser, err == HPE_HEADER_OVERFLOW ? 431 : 400, parser->stage == PARSER_BODY ? BAD_CHUNKS : NO_HTTP);
     return taken;
 }
 
-/* ---- the first line ---------------------------------------------------------------------------------------------- */
-
-static bool has_controls(const char *text, size_t len)
+/* A line may end with a bare newline, but not behind an extension: a proxy may take that for a part of it. */
+static size_t take_chunks(parser_t *parser, const char *data, size_t len)
 {
-    bool has = false;
-    for (size_t i = 0; i < len; i++)
-        has |= (unsigned char)text[i] < ' ' && text[i] != '\r' && text[i] != '\n';
-    return has;
+    chunks_t *chunks = &parser->chunks;
+    if (chunks->left > 0) {
+        len = len < chunks->left ? len : (size_t)chunks->left;
+        chunks->left -= len;
+        chunks->is_behind = true;
+        return frame(parser, data, len);
+    }
+    if (*data == '\n' && (chunks->has_return || !chunks->has_extension)) {
+        *chunks = (chunks_t){.are_there = true};
+        frame(parser, "\r\n", 2);
+    } else if (*data == '\n' || chunks->has_return || (chunks->is_behind && *data != '\r')) {
+        refuse(parser, 400, BAD_CHUNKS);
+    } else if (*data == '\r') {
+        chunks->has_return = true;
+    } else {
+        chunks->has_extension |= *data == ';';
+        frame(parser, data, 1);
+    }
+    return 1;
 }
+
+/* ---- the first line ---------------------------------------------------------------------------------------------- */
 
 /* METHOD TARGET HTTP/1.1, without its end. */
 static void cut_line(parser_t *parser, char *line, size_t len)
@@ -180,22 +207,27 @@ static void cut_line(parser_t *parser, char *line, size_t len)
         return;
     }
     *before_target = *before_version = 0;
-    parser->target_at = (uint16_t)(before_target + 1 - line);
+    parser->target_at = (uint16_t)(before_target + 1 + strspn(before_target + 1, " ") - line);
     parser->is_old = line[len - 1] == '0';
     parser->stage = PARSER_HEADERS;
     const char *like_it = parser->is_old ? "PUT / HTTP/1.0\n" : "PUT / HTTP/1.1\n";
     frame(parser, like_it, strlen(like_it));
 }
 
+static size_t line_len(const char *data, size_t len)
+{
+    const char *end = memchr(data, '\n', len);
+    return end == NULL ? len : (size_t)(end + 1 - data);
+}
+
 static size_t take_line(parser_t *parser, const char *data, size_t len)
 {
     if (parser->head.len == 0 && (*data == '\r' || *data == '\n'))
         return 1; /* some clients end a body so */
-    const char *end = memchr(data, '\n', len);
-    size_t taken = end == NULL ? len : (size_t)(end + 1 - data);
-    if (has_controls(data, taken))
+    size_t taken = line_len(data, len);
+    if (memchr(data, 0, taken) != NULL || (parser->head.len == 0 && (unsigned char)*data < ' '))
         refuse(parser, 400, NO_HTTP); /* at once: what begins TLS may have no end of a line */
-    else if (keep(parser, data, taken) == 0 && end != NULL)
+    else if (keep(parser, data, taken) == 0 && data[taken - 1] == '\n')
         cut_line(parser, parser->head.data, parser->head.len - 1 - (parser->head.data[parser->head.len - 2] == '\r'));
     return taken;
 }
@@ -210,8 +242,18 @@ void parser_begin(parser_t *parser)
     parser->stage = PARSER_LINE;
     parser->header_count = 0;
     parser->is_in_value = parser->is_old = parser->keeps_alive = false;
+    parser->chunks = (chunks_t){0};
     http_parser_init(&parser->framing, HTTP_REQUEST);
     parser->framing.data = parser;
+}
+
+static size_t take(parser_t *parser, const char *data, size_t len)
+{
+    if (parser->stage == PARSER_LINE)
+        return take_line(parser, data, len);
+    if (parser->stage == PARSER_HEADERS)
+        return frame(parser, data, line_len(data, len)); /* so that it stops before the body */
+    return parser->chunks.are_there ? take_chunks(parser, data, len) : frame(parser, data, len);
 }
 
 cake_slice_t parser_feed(parser_t *parser, char **data, size_t *len)
@@ -219,7 +261,7 @@ cake_slice_t parser_feed(parser_t *parser, char **data, size_t *len)
     parser->body = *data;
     parser->body_len = 0;
     while (*len > 0 && parser->stage < PARSER_WHOLE) {
-        size_t taken = parser->stage == PARSER_LINE ? take_line(parser, *data, *len) : frame(parser, *data, *len);
+        size_t taken = take(parser, *data, *len);
         *data += taken;
         *len -= taken;
     }

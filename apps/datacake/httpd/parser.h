@@ -1,7 +1,8 @@
 /* parser.h: one request of HTTP/1, from bytes that come in any pieces.
  *
  * Headers and the framing of the body are http-parser's. The first line is cut here: that library knows a fixed list of
- * methods, and has its own idea of what a target may hold, while keys are any bytes. */
+ * methods, and has its own idea of what a target may hold, while keys are any bytes. The ends of the lines between
+ * chunks are found here, too: it takes any two bytes behind a chunk for one, and no bare newline. */
 #ifndef DATACAKE_APP_HTTPD_PARSER_H
 #define DATACAKE_APP_HTTPD_PARSER_H
 
@@ -13,6 +14,12 @@
 #define PARSER_HEADERS_MAX 256u
 
 typedef enum parser_stage { PARSER_LINE, PARSER_HEADERS, PARSER_BODY, PARSER_WHOLE, PARSER_REFUSED } parser_stage_t;
+
+typedef struct chunks {
+    bool are_there;
+    uint64_t left;                             /* bytes of this one */
+    bool is_behind, has_extension, has_return; /* of the line that is under way; behind a chunk it must be empty */
+} chunks_t;
 
 /* All zero is a parser that parser_begin can begin with. What it tells of a head holds from PARSER_BODY on. */
 typedef struct parser {
@@ -31,6 +38,7 @@ typedef struct parser {
     bool is_in_value;
 
     http_parser framing;
+    chunks_t chunks;
     char *body; /* while parser_feed runs */
     size_t body_len;
 } parser_t;

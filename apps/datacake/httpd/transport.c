@@ -86,6 +86,12 @@ void transport_end(transport_t *transport)
     shutdown(transport->socket, SHUT_WR);
 }
 
+void transport_break(transport_t *transport)
+{
+    const struct linger reset = {.l_onoff = 1, .l_linger = 0};
+    setsockopt(transport->socket, SOL_SOCKET, SO_LINGER, &reset, sizeof(reset));
+}
+
 void transport_close(transport_t *transport)
 {
     SSL_free(transport->tls);

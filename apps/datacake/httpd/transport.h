@@ -23,6 +23,8 @@ ssize_t transport_read(transport_t *transport, void *out, size_t size);
 ssize_t transport_write(transport_t *transport, const void *data, size_t len);
 /* Says that nothing more is written. What comes from then on is read as it is, without TLS. */
 void transport_end(transport_t *transport);
+/* Makes the close an error for the other side. */
+void transport_break(transport_t *transport);
 void transport_close(transport_t *transport);
 
 #endif

@@ -43,7 +43,9 @@ static SSL_CTX *new_context(void)
         return NULL;
     SSL_CTX_set_min_proto_version(context, TLS1_2_VERSION);
     SSL_CTX_set_options(context, SSL_OP_NO_RENEGOTIATION);
-    SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF); /* clients keep tickets */
+    SSL_CTX_set_session_cache_mode(context, SSL_SESS_CACHE_OFF);
+    /* Those of TLS 1.3 come unasked: a client that sends and closes with them unread resets what it has sent. */
+    SSL_CTX_set_num_tickets(context, 0);
     SSL_CTX_set_security_level(context, 1); /* whether a certificate is strong enough is for its clients to say */
     return context;
 }
