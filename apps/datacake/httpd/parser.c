@@ -176,17 +176,16 @@ static size_t take_chunks(parser_t *parser, const char *data, size_t len)
         chunks->is_behind = true;
         return frame(parser, data, len);
     }
-    if (*data == '\n' && (chunks->has_return || !chunks->has_extension)) {
+    if (*data == '\n' && (parser->has_return || !chunks->has_extension)) {
         *chunks = (chunks_t){.are_there = true};
         frame(parser, "\r\n", 2);
-    } else if (*data == '\n' || chunks->has_return || (chunks->is_behind && *data != '\r')) {
+    } else if (*data == '\n' || (chunks->is_behind && *data != '\r')) {
         refuse(parser, 400, BAD_CHUNKS);
-    } else if (*data == '\r') {
-        chunks->has_return = true;
-    } else {
+    } else if (*data != '\r') {
         chunks->has_extension |= *data == ';';
         frame(parser, data, 1);
     }
+    parser->has_return = *data == '\r';
     return 1;
 }
 
@@ -241,18 +240,33 @@ void parser_begin(parser_t *parser)
     text_clear(&parser->head);
     parser->stage = PARSER_LINE;
     parser->header_count = 0;
-    parser->is_in_value = parser->is_old = parser->keeps_alive = false;
+    parser->is_in_value = parser->has_return = parser->is_old = parser->keeps_alive = false;
     parser->chunks = (chunks_t){0};
     http_parser_init(&parser->framing, HTTP_REQUEST);
     parser->framing.data = parser;
 }
 
+/* A line at most, so that http-parser stops before the body. It would take any byte behind a return for a newline. */
+static size_t take_header(parser_t *parser, const char *data, size_t len)
+{
+    len = line_len(data, len);
+    const char *stray = memchr(data, '\r', len - 1);
+    if (stray != NULL && stray[1] != '\n')
+        len = (size_t)(stray + 1 - data);
+    parser->has_return = data[len - 1] == '\r';
+    return frame(parser, data, len);
+}
+
 static size_t take(parser_t *parser, const char *data, size_t len)
 {
+    if (parser->has_return && *data != '\n') {
+        refuse(parser, 400, parser->stage == PARSER_BODY ? BAD_CHUNKS : NO_HTTP);
+        return 1;
+    }
     if (parser->stage == PARSER_LINE)
         return take_line(parser, data, len);
     if (parser->stage == PARSER_HEADERS)
-        return frame(parser, data, line_len(data, len)); /* so that it stops before the body */
+        return take_header(parser, data, len);
     return parser->chunks.are_there ? take_chunks(parser, data, len) : frame(parser, data, len);
 }
 

@@ -17,8 +17,8 @@ typedef enum parser_stage { PARSER_LINE, PARSER_HEADERS, PARSER_BODY, PARSER_WHO
 
 typedef struct chunks {
     bool are_there;
-    uint64_t left;                             /* bytes of this one */
-    bool is_behind, has_extension, has_return; /* of the line that is under way; behind a chunk it must be empty */
+    uint64_t left;                 /* bytes of this one */
+    bool is_behind, has_extension; /* of the line that is under way; behind a chunk it must be empty */
 } chunks_t;
 
 /* All zero is a parser that parser_begin can begin with. What it tells of a head holds from PARSER_BODY on. */
@@ -36,6 +36,7 @@ typedef struct parser {
     } headers[PARSER_HEADERS_MAX];
     size_t header_count;
     bool is_in_value;
+    bool has_return; /* the last byte of a header or between chunks was one: a newline has to follow */
 
     http_parser framing;
     chunks_t chunks;

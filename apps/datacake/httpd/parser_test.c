@@ -33,6 +33,8 @@ static const struct {
     {PUT "Transfer-Encoding: gzip, chunked\r\n\r\n0\r\n\r\n", "400"},
     {PUT "A: a\r\n Content-Length: 1\r\n\r\n", "PUT /a Host=h A=a Content-Length: 1 [];"},
     {PUT "A: a\rContent-Length: 1\r\n\r\na", "400"},
+    {PUT "A:\rxContent-Length: 1\r\n\r\na", "400"},
+    {PUT "\rx", "400"},
     {PUT "Host: h\r\n\r\n", "400"},
     {CHUNKED "x\r\n", "400"},
     {CHUNKED "2\r\nabcd0\r\n\r\n", "400"},
