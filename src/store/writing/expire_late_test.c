@@ -146,21 +146,29 @@ static void but_not_once_its_node_has_seen_the_end(void **state)
     assert_int_equal(err, CAKE_ENOTFOUND);
 }
 
-/* The deadline comes between reading the document and stamping the extension. */
+/* The deadline comes between reading the document and stamping the extension: for all, or by the clock of node 3 alone,
+ * which then only hides the document. */
 static void nor_one_that_is_stamped_too_late(void **state)
 {
     (void)state;
-    cluster_t cluster = {0};
-    const cake_write_options_t options = at(CAKE_NONE);
-    cake_doc_t *doc;
-    int err = 1;
-    open_with_document(&cluster, 854);
-    assert_int_equal(cake_store_get(cluster.members[3].store, "ks", KEY, &doc), 0);
-    cake__world_jump_clock(cluster.world, TTL_MS);
-    assert_int_equal(cake__extend_async(cluster.members[3].store, "ks", doc, HOUR_MS, &options, on_done, &err), 0);
-    cake_doc_free(doc);
-    all_end_with(&cluster, NULL);
-    assert_int_equal(err, CAKE_ENOTFOUND);
+    for (int is_alone = 0; is_alone < 2; is_alone++) {
+        cluster_t cluster = {0};
+        const cake_write_options_t options = at(CAKE_NONE);
+        cake_doc_t *doc;
+        int err = 1;
+        open_with_document(&cluster, 854);
+        assert_int_equal(cake_store_get(cluster.members[3].store, "ks", KEY, &doc), 0);
+        if (is_alone)
+            cake__host_jump_clock(cluster.members[3].host, HOUR_MS);
+        else
+            cake__world_jump_clock(cluster.world, TTL_MS);
+        assert_int_equal(cake__extend_async(cluster.members[3].store, "ks", doc, HOUR_MS, &options, on_done, &err), 0);
+        cake_doc_free(doc);
+        pass(&cluster, 1);
+        assert_int_equal(err, CAKE_ENOTFOUND);
+        cake__host_mend_clock(cluster.members[3].host);
+        all_end_with(&cluster, NULL);
+    }
 }
 
 /* What has expired is sent as it is stored. As a delete it would be later than a version that its writer never saw. */
