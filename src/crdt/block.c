@@ -74,12 +74,13 @@ bool cake__block_reshape(const cake_alloc_t *alloc, cake__block_t *block, cake__
 
 /* Free positions count too. Many at once, by instructions for vectors: one after the other a part of a session
  * whose records go to a sparse block would look at half a block for each of them. */
-static bool is_among(const cake__block_t *block, uint32_t word, uint16_t offset)
+static bool may_be_among(const cake__block_t *block, uint32_t word, uint16_t offset)
 {
     const uint16_t *offsets = cake__block_offsets(block) + word * 64;
-    uint32_t count = block->shape.capacity < 64 ? block->shape.capacity : 64;
     uint16_t found = 0;
-    for (uint32_t i = 0; i < count; i++)
+    if (block->shape.capacity < 64)
+        return true;
+    for (uint32_t i = 0; i < 64; i++) /* gcc makes no vectors of a loop whose length it does not know */
         found |= (uint16_t)(offsets[i] == offset);
     return found != 0;
 }
@@ -94,7 +95,7 @@ uint32_t cake__block_find(const cake__block_t *block, uint64_t seq)
         return is_there ? (uint32_t)offset : CAKE__BLOCK_POSITIONS;
     }
     for (uint32_t word = 0; word < cake__block_words(block); word++) {
-        uint64_t left = is_among(block, word, (uint16_t)offset) ? cake__block_word(block, word)->occupied : 0;
+        uint64_t left = may_be_among(block, word, (uint16_t)offset) ? cake__block_word(block, word)->occupied : 0;
         for (; left != 0; left &= left - 1) {
             uint32_t position = word * 64 + (uint32_t)__builtin_ctzll(left);
             if (cake__block_offsets(block)[position] == offset)
