@@ -288,9 +288,26 @@ static void run_sentinel(cake__resp_call_t *call)
     cake__run_subcommand(call, "sentinel", rows);
 }
 
+/* ---- LATENCY: as in Redis with its monitor turned off -------------------------------------------------------------*/
+
+static void tell_no_histogram(cake__resp_call_t *call)
+{
+    cake__reply_map(&call->reply, 0);
+}
+
+static void run_latency(cake__resp_call_t *call)
+{
+    static const cake__subcommand_t rows[] = {{"histogram", tell_no_histogram, -2, false},
+                                              {"history", tell_none, 3, false},
+                                              {"latest", tell_none, 2, false},
+                                              {NULL}};
+    cake__run_subcommand(call, "latency", rows);
+}
+
 const cake__command_t cake__info_commands[] = {
     {"cluster", run_cluster, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
     {"info", run_info, -1, CAKE__COMMAND_STATE, 0, 0, 0},
+    {"latency", run_latency, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
     {"role", run_role, 1, CAKE__COMMAND_NO_DATA, 0, 0, 0},
     {"sentinel", run_sentinel, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
     {NULL},

@@ -297,6 +297,7 @@ static void tools_are_told_what_has_happened(void **state)
     assert_contains(monitor, "PING", "] \"SET\" \"k\" \"a\\nb\"\r\n");
     assert_contains(client, "INFO keyspace", "db0:keys=1\r\n");
     assert_contains(client, "MEMORY STATS", "dataset.bytes\r\n:");
+    assert_answer(client, "LATENCY LATEST\r\nMODULE LIST", "*0\r\n*0\r\n");
     assert_contains(client, "CLIENT LIST", "flags=O db=0");
     assert_answer(client, "COMMAND GETKEYS EVAL x 1 a b", "*1\r\n$1\r\na\r\n");
     assert_answer(client, "SENTINEL get-master-addr-by-name any", "*2\r\n$8\r\n10.0.0.1\r\n$4\r\n6379\r\n");

@@ -34,12 +34,23 @@ static void no_links(cake__resp_call_t *call)
 
 static void no_modules(cake__resp_call_t *call)
 {
-    refuse(call, "modules are written for the insides of Redis");
+    if (call->count == 2 && cake__word_is(call->words[1], "list"))
+        cake__reply_array(&call->reply, 0);
+    else
+        refuse(call, "modules are written for the insides of Redis");
+}
+
+static void no_files(cake__resp_call_t *call)
+{
+    refuse(call, "a storage on disk has each write at once; for a copy use datacake backup");
 }
 
 const cake__command_t cake__refused_rows[] = {
+    {"bgrewriteaof", no_files, -1, READS, 0, 0, 0},
+    {"bgsave", no_files, -1, READS, 0, 0, 0},
     {"dump", no_dumps, -1, READS, 0, 0, 0},
     {"failover", no_links, -1, READS, 0, 0, 0},
+    {"lastsave", no_files, -1, READS, 0, 0, 0},
     {"migrate", no_dumps, -1, READS, 0, 0, 0},
     {"module", no_modules, -1, READS, 0, 0, 0},
     {"move", no_databases, -1, READS, 0, 0, 0},
@@ -50,6 +61,7 @@ const cake__command_t cake__refused_rows[] = {
     {"replconf", no_links, -1, READS, 0, 0, 0},
     {"replicaof", no_links, -1, READS, 0, 0, 0},
     {"restore", no_dumps, -1, READS, 0, 0, 0},
+    {"save", no_files, -1, READS, 0, 0, 0},
     {"slaveof", no_links, -1, READS, 0, 0, 0},
     {"swapdb", no_databases, -1, READS, 0, 0, 0},
     {"sync", no_links, -1, READS, 0, 0, 0},
