@@ -133,7 +133,7 @@ static int read_units(cake__reader_t reader, size_t unit_count, incoming_t *inco
         for (uint64_t k = 0; k < count && reader.err == 0; k++, total++) {
             cake_record_t record;
             cake__value_t value;
-            cake__get_operation(&reader, actor, &record, &value);
+            cake__get_operation_no_id(&reader, actor, &record, &value);
             if (incoming != NULL) {
                 incoming->records[total] = record;
                 incoming->values[total] = value;
@@ -143,6 +143,16 @@ static int read_units(cake__reader_t reader, size_t unit_count, incoming_t *inco
     }
     *operations = total;
     return cake__reader_done(&reader) ? 0 : CAKE_EPARSE;
+}
+
+static int make_ids(incoming_t *incoming, size_t operations)
+{
+    cake__key_hasher_t hasher = {0};
+    int err = 0;
+    for (size_t i = 0; i < operations && err == 0; i++)
+        err = cake__key_hasher_id(&hasher, incoming->values[i].key, &incoming->records[i].id);
+    cake__key_hasher_free(&hasher);
+    return err;
 }
 
 static incoming_t *make_incoming(cake_store_t *store, size_t unit_count, size_t operations)
@@ -227,13 +237,17 @@ void cake__handle_batch(cake_rpc_call_t *call, void *arg)
         err = CAKE_EBUSY;
     if (err == 0 && (incoming = make_incoming(store, (size_t)unit_count, operations)) == NULL)
         err = CAKE_ENOMEM;
+    if (err == 0)
+        err = read_units(reader, (size_t)unit_count, incoming, &operations);
+    if (err == 0)
+        err = make_ids(incoming, operations);
     if (err != 0) {
+        if (incoming != NULL)
+            free_incoming(incoming);
         cake__buf_free(&unpacked);
         cake_rpc_fail(call, err, NULL);
         return;
     }
-    err = read_units(reader, (size_t)unit_count, incoming, &operations);
-    CAKE_ASSERT(err == 0);
     for (size_t i = 0; i < operations; i++)
         (void)cake__stamps_take(store, hail.leads, incoming->records[i].hlc); /* refused ones are not staged */
     incoming->call = call;

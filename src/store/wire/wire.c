@@ -50,7 +50,7 @@ int cake__put_row(cake__buf_t *out, const cake_row_t *row)
     return out->err;
 }
 
-void cake__get_operation(cake__reader_t *reader, uint64_t actor, cake_record_t *record, cake__value_t *value)
+void cake__get_operation_no_id(cake__reader_t *reader, uint64_t actor, cake_record_t *record, cake__value_t *value)
 {
     uint8_t flags = cake__get_u8(reader);
     *value = (cake__value_t){0};
@@ -69,7 +69,14 @@ void cake__get_operation(cake__reader_t *reader, uint64_t actor, cake_record_t *
     record->is_tombstone |= has_deadline && cake__is_wipe(value);
     bool is_valid =
         (flags <= IS_TOMBSTONE || flags == EXPIRES) && has_deadline && actor != 0 && is_seq && record->hlc > since;
-    if (reader->err == 0 && (!is_valid || cake__key_id(value->key, &record->id) != 0))
+    if (reader->err == 0 && (!is_valid || value->key.len == 0))
+        reader->err = CAKE_EPARSE;
+}
+
+void cake__get_operation(cake__reader_t *reader, uint64_t actor, cake_record_t *record, cake__value_t *value)
+{
+    cake__get_operation_no_id(reader, actor, record, value);
+    if (reader->err == 0 && cake__key_id(value->key, &record->id) != 0)
         reader->err = CAKE_EPARSE;
 }
 

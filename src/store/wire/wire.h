@@ -9,6 +9,8 @@ void cake__put_operation(cake__buf_t *out, const cake_record_t *record, const ca
 int cake__put_row(cake__buf_t *out, const cake_row_t *row); /* its actor, then the operation */
 /* Key and value borrow from the bytes that are read. actor is that of the unit; in chunks, the one named last. */
 void cake__get_operation(cake__reader_t *reader, uint64_t actor, cake_record_t *record, cake__value_t *value);
+/* The same but for the id, which takes a digest if the key is long. */
+void cake__get_operation_no_id(cake__reader_t *reader, uint64_t actor, cake_record_t *record, cake__value_t *value);
 typedef struct cake__hail {
     uint16_t node_id;
     uint64_t actor, digest;
