@@ -8,8 +8,9 @@
  *   ending            µs of processor for each document that ends, until its tombstone is gone, too; the share of a
  *                     core that this takes; and how long a call had to wait for the loop: one in a hundred, in ten
  *                     thousand, and the longest. Last the most processor time that the loop has taken while a call
- *                     waited: the rest of a wait is the machine's
- *   idle              the same while nothing ends: what the machine itself does
+ *                     waited: the rest of a wait is the machine's. Its own limit is how much too late a thread has
+ *                     woken meanwhile that only sleeps
+ *   idle              the same while nothing ends
  *
  * Memory is the growth of this process. Processor time is that of all threads. */
 #include <float.h>
@@ -27,7 +28,8 @@
 #define VALUE_BYTES 100
 #define MANY        1000
 #define FIRST_S     10 /* from the last write to the first deadline, at least */
-#define IDLE_S      20
+#define IDLE_S      10
+#define PAUSE_NS    500000
 #define FOR_LONG_MS UINT64_C(86400000)
 #define CALLS_MAX   400000
 
@@ -46,6 +48,7 @@ typedef struct watcher {
     size_t count;
     clockid_t clock;            /* of the loop's thread */
     double answered, most_busy; /* by that clock */
+    double most_late; /* of the thread that only sleeps */
 } watcher_t;
 
 static void pause_for(long ns)
@@ -137,7 +140,19 @@ static void *watch(void *arg)
         if (watcher->answered - asked > watcher->most_busy)
             watcher->most_busy = watcher->answered - asked;
         watcher->waits[watcher->count++] = seconds() - began;
-        pause_for(500000);
+        pause_for(PAUSE_NS);
+    }
+    return NULL;
+}
+
+static void *only_sleep(void *arg)
+{
+    watcher_t *watcher = arg;
+    for (double before = seconds(); !watcher->is_over;) {
+        pause_for(PAUSE_NS);
+        double now = seconds(), late = now - before - PAUSE_NS / 1e9;
+        watcher->most_late = late > watcher->most_late ? late : watcher->most_late;
+        before = now;
     }
     return NULL;
 }
@@ -157,23 +172,25 @@ static double part_of(const watcher_t *watcher, double part)
 static void observe(site_t *site, const char *name, double length, uint64_t documents, uint64_t ending)
 {
     static watcher_t watcher;
-    pthread_t thread;
+    pthread_t thread, sleeper;
     cake_store_stats_t stats;
     memset(&watcher, 0, sizeof watcher);
     watcher.site = site;
     double cpu = cpu_seconds(), began = seconds();
     check(pthread_create(&thread, NULL, watch, &watcher) == 0 ? 0 : CAKE_ENOMEM, "thread");
+    check(pthread_create(&sleeper, NULL, only_sleep, &watcher) == 0 ? 0 : CAKE_ENOMEM, "thread");
     do {
         pause_for(100000000);
         check(cake_store_stats(site->store, &stats), "statistics");
     } while (length > 0 ? seconds() - began < length : stats.live > documents - ending || stats.tombstones > 0);
     watcher.is_over = true;
     pthread_join(thread, NULL);
+    pthread_join(sleeper, NULL);
     cpu = cpu_seconds() - cpu;
     qsort(watcher.waits, watcher.count, sizeof watcher.waits[0], by_length);
-    printf("%-9s %8.2f µs, %4.1f%% of a core; waits of %.2f, %.2f and %.2f ms, busy for %.2f ms\n", name,
+    printf("%-9s %8.2f µs, %4.1f%% of a core; waits of %.2f, %.2f and %.2f ms, busy for %.2f ms; a bare thread %.2f ms\n", name,
            cpu * 1e6 / (double)ending, cpu * 100 / (seconds() - began), part_of(&watcher, 0.99),
-           part_of(&watcher, 0.9999), part_of(&watcher, 1), watcher.most_busy * 1e3);
+           part_of(&watcher, 0.9999), part_of(&watcher, 1), watcher.most_busy * 1e3, watcher.most_late * 1e3);
     fflush(stdout);
 }
 

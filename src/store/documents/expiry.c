@@ -10,7 +10,7 @@
 
 #define TICK_MS     100u
 #define AGAIN_MS    1u    /* after a step that has not done all */
-#define STEP        1000u /* documents: the loop has other things to do */
+#define STEP        250u  /* documents: the loop has other things to do */
 #define LATER_MS    1000u /* without memory */
 #define READ_MAX    256u  /* keys under way */
 #define PUT_BACK_MS 1000u /* more would end documents that are written afterwards */

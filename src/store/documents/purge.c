@@ -18,7 +18,8 @@
 
 #define CROWDED_PER_TICK 64u     /* keyspaces looked at */
 #define CROWDED_AGAIN_MS 10000u  /* until the same one again: perhaps all is acknowledged then */
-#define MORE_MS          1u      /* until the next part of a purge */
+#define MORE_MS          0u      /* until the next part of a purge */
+#define ON_LOOP_COUNT    100u    /* tombstones in such a part, if it is the loop that erases their rows, too */
 #define BUSY_MS          1000u   /* until a keyspace is looked at again that a session or a watch holds up */
 #define YOUNG_MAX_MS     10000u  /* the same if its tombstones are too young: the clock may be put right meanwhile */
 #define IDLE_MIN_MS      10000u  /* the same if nothing could be dropped; eight times as long each time, up to */
@@ -72,6 +73,11 @@ static bool is_held(const cake__held_t *keyspace)
            cake__watches_hold(keyspace);
 }
 
+static size_t part_count(const cake_store_t *store)
+{
+    return store->is_inline ? ON_LOOP_COUNT : CAKE__PURGE_COUNT;
+}
+
 static int stage_purge(cake__task_t *task, cake__set_change_t *change)
 {
     purge_t *purge = CAKE_CONTAINER_OF(task, purge_t, task);
@@ -91,7 +97,7 @@ static int stage_purge(cake__task_t *task, cake__set_change_t *change)
                                   .peer_count = count,
                                   .min_age_ms = options->tombstone_min_age_ms,
                                   .hole_age_ms = options->hole_age_ms,
-                                  .max_count = CAKE__PURGE_COUNT};
+                                  .max_count = part_count(keyspace->store)};
     err = cake__change_purge(change, &policy, &purge->dropped);
     cake__free(keyspace->store->alloc, acked);
     return err;
@@ -163,7 +169,8 @@ static void finish_purge(cake__task_t *task, int err)
     if (keyspace->store->state != CAKE__STORE_RUNNING || !cake__list_is_linked(&keyspace->tombstone_link))
         return;
     look_after(keyspace, is_busy ? BUSY_MS : purging->idle_looks == 0 ? 0 : idle_ms(keyspace));
-    if (dropped == CAKE__PURGE_COUNT) /* in another turn: with a storage in memory all would be done in this one */
+    /* in another turn: with a storage in memory all would be done in this one */
+    if (dropped == part_count(keyspace->store))
         cake__timer_arm_ms(keyspace->store->env, &keyspace->store->purges->timer, MORE_MS);
 }
 
