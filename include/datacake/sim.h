@@ -203,6 +203,8 @@ CAKE_API bool cake_sim_is_mended(const cake_sim_t *sim);      /* the faults are 
 CAKE_API uint32_t cake_sim_node_count(const cake_sim_t *sim); /* their ids are 1 to this */
 CAKE_API cake_node_t *cake_sim_node(const cake_sim_t *sim, uint16_t id);   /* NULL while it is not up */
 CAKE_API cake_store_t *cake_sim_store(const cake_sim_t *sim, uint16_t id); /* likewise */
+/* A fault of your own: cuts all ways between this node and the others, or mends them. */
+CAKE_API void cake_sim_cut_off(cake_sim_t *sim, uint16_t id, bool is_cut);
 
 /* ---- a picture --------------------------------------------------------------------------------------------------- */
 
