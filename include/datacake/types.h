@@ -228,6 +228,9 @@ typedef int (*cake_listed_fn)(void *arg, const cake_listed_t *listed);
  * and may be NULL: all. On the loop thread it works only with the storage in memory. */
 CAKE_API int cake_types_list(cake_types_t *types, cake_kind_t kind, const cake_scan_t *range, cake_listed_fn fn,
                              void *arg);
+/* The keys with this prefix of which lists and scans leave something out, since only clients of Redis can read it: lists,
+ * strings whose key is empty or begins with byte FF, and maps and sets that have an empty name. */
+CAKE_API int cake_types_unlisted(cake_types_t *types, cake_slice_t prefix, cake_listed_fn fn, void *arg);
 /* Whether documents of this keyspace whose keys begin with byte FF, if there are any, belong to types. CAKE_ECONFLICT:
  * they are a program's own, and the keyspace takes no types. */
 CAKE_API int cake_types_allowed(cake_store_t *store, const char *keyspace);

@@ -1,6 +1,8 @@
 /* Which counters, maps and sets there are. The records of one stand together (record.h), so the first of each is looked
  * for, behind all that the one before may have. */
+#include "storage/storage.h"
 #include "store/documents/clearing.h"
+#include "types/element.h"
 #include "types/life.h"
 #include "types/record.h"
 #include "types/shown.h"
@@ -12,6 +14,7 @@ typedef struct listing {
     cake__record_key_t prefix, after;
     uint8_t key[CAKE_KEY_MAX]; /* the one that was found; len 0: none */
     size_t len;
+    int (*look_at)(const struct listing *listing, cake_listed_t *listed); /* CAKE_ENOTFOUND: it is not told */
 } listing_t;
 
 static int take_key(void *arg, const cake_doc_t *doc)
@@ -120,7 +123,7 @@ static int list(listing_t *listing, uint64_t limit, cake_listed_fn fn, void *arg
         int err = cake_store_scan(types->store, types->keyspace, &range, take_key, listing);
         if (err != 0 || listing->len == 0)
             return err;
-        err = look_at(listing, &listed);
+        err = listing->look_at(listing, &listed);
         if (err != 0 && err != CAKE_ENOTFOUND)
             return err;
         bool is_there = err == 0;
@@ -128,7 +131,7 @@ static int list(listing_t *listing, uint64_t limit, cake_listed_fn fn, void *arg
         if (err != 0)
             return err;
         told += is_there;
-        (void)go_behind(listing, listed.key);
+        (void)go_behind(listing, cake__slice(listing->key, listing->len));
     }
     return 0;
 }
@@ -138,7 +141,7 @@ int cake_types_list(cake_types_t *types, cake_kind_t kind, const cake_scan_t *ra
     static const cake_scan_t everything = {0};
     if (types == NULL || fn == NULL || cake__record_of(kind) == 0)
         return CAKE_EINVAL;
-    listing_t listing = {.types = types, .kind = cake__record_of(kind)};
+    listing_t listing = {.types = types, .kind = cake__record_of(kind), .look_at = look_at};
     const cake_scan_t *given = range == NULL ? &everything : range;
     int err = begin(&listing, given);
     if (err == 0)
@@ -148,6 +151,84 @@ int cake_types_list(cake_types_t *types, cake_kind_t kind, const cake_scan_t *ra
     err = cake__types_are_fit(types);
     if (err == 0)
         err = list(&listing, given->limit, fn, arg);
+    cake__callers_leave(&types->callers);
+    return err;
+}
+
+/* ---- what only Redis shows ----------------------------------------------------------------------------------------*/
+
+static int stop_at_current(void *below, const cake_doc_t *doc)
+{
+    return cake__doc_written(doc) >= *(cake_hlc_t *)below;
+}
+
+static int stop_at_no_name(void *len, const cake_doc_t *doc)
+{
+    cake_slice_t key = cake_doc_key(doc), name;
+    name = cake__slice((const uint8_t *)key.data + *(size_t *)len, key.len - *(size_t *)len);
+    (void)cake__element_is_share(name, &name);
+    return name.len == 0 ? 1 : CAKE_ENOTFOUND;
+}
+
+/* 1: there are such records, and they have not ended. */
+static int has_current(const cake_types_t *types, const cake__record_key_t *prefix, const cake_scan_t *range)
+{
+    cake__life_t life;
+    int err = cake__life_read(types, prefix, false, &life);
+    return err != 0 ? err : cake_store_scan(types->store, types->keyspace, range, stop_at_current, &life.below);
+}
+
+/* The record of an empty name comes first; so do its shares among those that begin with their mark. */
+static int has_empty_name(const cake_types_t *types, const cake__record_key_t *prefix)
+{
+    cake__record_key_t starts[2] = {*prefix, *prefix};
+    size_t count = cake__element_shares(&starts[1], prefix->len) ? 2 : 1, len = prefix->len;
+    int found = 0;
+    for (size_t i = 0; i < count && found == 0; i++) {
+        const cake_scan_t first = {.prefix = cake__slice(starts[i].data, starts[i].len), .limit = 1, .keys_only = true};
+        found = cake_store_scan(types->store, types->keyspace, &first, stop_at_no_name, &len);
+        found = found == 1 ? has_current(types, prefix, &first) : found == CAKE_ENOTFOUND ? 0 : found;
+    }
+    return found;
+}
+
+static int look_at_unlisted(const listing_t *listing, cake_listed_t *listed)
+{
+    size_t skipped = listing->kind == CAKE__RECORD_STRING;
+    cake__record_key_t prefix;
+    *listed = (cake_listed_t){.key = cake__slice(listing->key + skipped, listing->len - skipped)};
+    if (listing->kind == CAKE__RECORD_STRING)
+        return 0;
+    (void)cake__record_prefix(listing->kind, listed->key, 0, &prefix); /* it was in a record */
+    const cake_scan_t all = {.prefix = cake__slice(prefix.data, prefix.len), .keys_only = true};
+    int found = listing->kind == CAKE__RECORD_ITEM ? has_current(listing->types, &prefix, &all)
+                                                   : has_empty_name(listing->types, &prefix);
+    return found == 1 ? 0 : found == 0 ? CAKE_ENOTFOUND : found;
+}
+
+static int list_unlisted(cake_types_t *types, uint8_t kind, cake_slice_t prefix, cake_listed_fn fn, void *arg)
+{
+    listing_t listing = {.types = types, .kind = kind, .look_at = look_at_unlisted};
+    uint8_t start[CAKE_KEY_MAX + 1] = {kind};
+    size_t skipped = kind == CAKE__RECORD_STRING;
+    if (prefix.len > 0)
+        memcpy(start + skipped, prefix.data, prefix.len);
+    bool fits = begin(&listing, &(cake_scan_t){.prefix = cake__slice(start, skipped + prefix.len)}) == 0;
+    return fits ? list(&listing, 0, fn, arg) : 0;
+}
+
+int cake_types_unlisted(cake_types_t *types, cake_slice_t prefix, cake_listed_fn fn, void *arg)
+{
+    static const uint8_t kinds[] = {CAKE__RECORD_ITEM, CAKE__RECORD_STRING, CAKE__RECORD_FIELD, CAKE__RECORD_MEMBER,
+                                    CAKE__RECORD_SCORED};
+    if (types == NULL || fn == NULL || prefix.len > CAKE_KEY_MAX || (prefix.len > 0 && prefix.data == NULL))
+        return CAKE_EINVAL;
+    int err = cake__callers_enter(&types->callers);
+    if (err != 0)
+        return err;
+    err = cake__types_are_fit(types);
+    for (size_t i = 0; i < sizeof kinds && err == 0; i++)
+        err = list_unlisted(types, kinds[i], prefix, fn, arg);
     cake__callers_leave(&types->callers);
     return err;
 }

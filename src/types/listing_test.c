@@ -129,6 +129,37 @@ static void documents_of_a_program_are_told_from_records(void **state)
     cluster_close(&cluster);
 }
 
+static void assert_unlisted(cake_types_t *types, const char *prefix, const char *expected)
+{
+    char text[1000] = "";
+    assert_int_equal(cake_types_unlisted(types, cake__slice_str(prefix), tell, text), 0);
+    assert_string_equal(text, expected);
+}
+
+#define PUT_RECORD(cluster, key)                                                                                       \
+    assert_int_equal(cake_store_put(STORE(cluster), "ks", cake_key_bytes(key, sizeof key - 1), "", 0, CAKE_NONE), 0)
+
+static void what_only_redis_shows_is_named(void **state)
+{
+    cluster_t cluster = {0};
+    (void)state;
+    cake_types_t *types = open_one(&cluster);
+    assert_int_equal(cake_set_add(types, cake_key_str("plain"), cake_key_str("a"), CAKE_NONE), 0);
+    assert_int_equal(cake_set_add(types, cake_key_str("set"), cake_key_str("a"), CAKE_NONE), 0);
+    assert_unlisted(types, "", "");
+    PUT_RECORD(&cluster, "\377ilist\0\0001");
+    PUT_RECORD(&cluster, "\377ilist\0\0002");
+    PUT_RECORD(&cluster, "\377kk\0\0");
+    PUT_RECORD(&cluster, "\377kk\377x\0\0");
+    PUT_RECORD(&cluster, "\377mset\0\0");
+    PUT_RECORD(&cluster, "\377fsum\0\0" CAKE__SHARE_MARK "12345678");
+    assert_unlisted(types, "", "list=0 =0 \377x=0 sum=0 set=0 ");
+    assert_unlisted(types, "se", "set=0 ");
+    assert_int_equal(cake_set_clear(types, cake_key_str("set"), CAKE_NONE), 0);
+    assert_unlisted(types, "se", "");
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -136,6 +167,7 @@ int main(void)
         cmocka_unit_test(what_has_ended_is_not_listed),
         cmocka_unit_test(scores_are_told_by_name),
         cmocka_unit_test(documents_of_a_program_are_told_from_records),
+        cmocka_unit_test(what_only_redis_shows_is_named),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -39,25 +39,54 @@ static int check_name(const args_t *args)
                : fail(args, EXIT_NOT_FOUND, "there is no keyspace \"%s\"; see: datacake keyspaces", args->operands[0]);
 }
 
+static void add_path(text_t *path, const args_t *args, const char *root, const char *query)
+{
+    const char *prefix = args_value(args, "prefix", NULL);
+    text_add(path, root);
+    percent_encode(path, args->operands[0], strlen(args->operands[0]));
+    text_add(path, query);
+    if (prefix != NULL) {
+        text_add(path, *query == 0 ? "?prefix=" : "&prefix=");
+        percent_encode(path, prefix, strlen(prefix));
+    }
+}
+
 /* A node of a version without types has no such path. */
 static int print_all(const args_t *args, client_t *client, const char *root, uint64_t *bytes)
 {
     text_t path = TEXT_INIT(0);
     response_t response;
-    const char *prefix = args_value(args, "prefix", NULL);
-    text_add(&path, root);
-    percent_encode(&path, args->operands[0], strlen(args->operands[0]));
-    text_add(&path, "?values=1");
-    if (prefix != NULL) {
-        text_add(&path, "&prefix=");
-        percent_encode(&path, prefix, strlen(prefix));
-    }
+    add_path(&path, args, root, "?values=1");
     int err = path.failed ? CAKE_ENOMEM
                           : client_request(client, "GET", path.data, NULL, 0, count_and_print, bytes, &response);
     bool is_done = err == 0 && (response.status == 200 || (response.status == 404 && strcmp(root, "/kv/") != 0));
     int status = is_done ? 0 : client_fail(args, client, err, &response);
     if (!path.failed)
         response_free(&response);
+    text_free(&path);
+    return status;
+}
+
+/* Who takes the export for a copy has to hear that it is none. */
+static int check_whole(const args_t *args, client_t *client)
+{
+    text_t path = TEXT_INIT(0);
+    response_t response = {0};
+    add_path(&path, args, "/unlisted/", "");
+    int err = path.failed ? CAKE_ENOMEM : client_request(client, "GET", path.data, NULL, 0, NULL, NULL, &response);
+    bool is_told = err == 0 && response.status == 200;
+    int status = is_told || (err == 0 && response.status == 404) ? 0 : client_fail(args, client, err, &response);
+    json_t *root = is_told ? json_loadb(response.body.data, response.body.len, 0, NULL) : NULL;
+    const json_t *count = json_object_get(root, "count");
+    if (is_told && !json_is_integer(count))
+        status = fail(args, EXIT_OTHER, "the node's answer does not say whether the export is whole");
+    else if (json_integer_value(count) > 0)
+        status = fail(args, EXIT_OTHER,
+                      "the export lacks what only Redis shows, of %lld keys: lists, empty names, and keys that are "
+                      "empty or begin with byte FF. A backup has all",
+                      (long long)json_integer_value(count));
+    json_decref(root);
+    response_free(&response);
     text_free(&path);
     return status;
 }
@@ -70,6 +99,8 @@ static int run_export(const args_t *args)
     int status = client_from_args(args, &client);
     for (size_t i = 0; i < sizeof(roots) / sizeof(roots[0]) && status == 0; i++)
         status = print_all(args, client, roots[i], &bytes);
+    if (status == 0)
+        status = check_whole(args, client);
     client_close(client);
     return status == 0 && bytes == 0 ? check_name(args) : status;
 }
