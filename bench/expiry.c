@@ -48,7 +48,7 @@ typedef struct watcher {
     size_t count;
     clockid_t clock;            /* of the loop's thread */
     double answered, most_busy; /* by that clock */
-    double most_late; /* of the thread that only sleeps */
+    double most_late;           /* of the thread that only sleeps */
 } watcher_t;
 
 static void pause_for(long ns)
@@ -188,8 +188,9 @@ static void observe(site_t *site, const char *name, double length, uint64_t docu
     pthread_join(sleeper, NULL);
     cpu = cpu_seconds() - cpu;
     qsort(watcher.waits, watcher.count, sizeof watcher.waits[0], by_length);
-    printf("%-9s %8.2f µs, %4.1f%% of a core; waits of %.2f, %.2f and %.2f ms, busy for %.2f ms; a bare thread %.2f ms\n", name,
-           cpu * 1e6 / (double)ending, cpu * 100 / (seconds() - began), part_of(&watcher, 0.99),
+    printf("%-9s %8.2f µs, %4.1f%% of a core; waits of %.2f, %.2f and %.2f ms, busy for %.2f ms; "
+           "a bare thread %.2f ms\n",
+           name, cpu * 1e6 / (double)ending, cpu * 100 / (seconds() - began), part_of(&watcher, 0.99),
            part_of(&watcher, 0.9999), part_of(&watcher, 1), watcher.most_busy * 1e3, watcher.most_late * 1e3);
     fflush(stdout);
 }

@@ -68,6 +68,11 @@ CAKE_API int cake_counter_get(cake_types_t *types, cake_key_t key, int64_t *valu
 CAKE_API int cake_counter_set(cake_types_t *types, cake_key_t key, int64_t value, cake_consistency_t level);
 CAKE_API int cake_counter_del(cake_types_t *types, cake_key_t key, cake_consistency_t level);
 
+/* To clients of Redis a number is the sum of a document and the counter of its key. *doc is that document, or NULL, and
+ * becomes what they read, with the timestamp of its last change; it stays if it is no number, or there is no counter.
+ * On the loop thread this works only with the storage in memory. */
+CAKE_API int cake_counter_sum(cake_types_t *types, cake_key_t key, cake_doc_t **doc);
+
 /* On the loop thread. value: as the blocking call gives it, 0 after an error. *result is valid for the call. */
 typedef void (*cake_counter_fn)(const cake_result_t *result, int64_t value, void *arg);
 
@@ -228,7 +233,7 @@ typedef int (*cake_listed_fn)(void *arg, const cake_listed_t *listed);
  * and may be NULL: all. On the loop thread it works only with the storage in memory. */
 CAKE_API int cake_types_list(cake_types_t *types, cake_kind_t kind, const cake_scan_t *range, cake_listed_fn fn,
                              void *arg);
-/* The keys with this prefix of which lists and scans leave something out, since only clients of Redis can read it: lists,
+/* The keys with this prefix of which listings leave something out, since only clients of Redis can read it: lists,
  * strings whose key is empty or begins with byte FF, and maps and sets that have an empty name. */
 CAKE_API int cake_types_unlisted(cake_types_t *types, cake_slice_t prefix, cake_listed_fn fn, void *arg);
 /* Whether documents of this keyspace whose keys begin with byte FF, if there are any, belong to types. CAKE_ECONFLICT:

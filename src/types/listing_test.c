@@ -160,6 +160,32 @@ static void what_only_redis_shows_is_named(void **state)
     cluster_close(&cluster);
 }
 
+static void assert_sum(cluster_t *cluster, cake_types_t *types, const char *expected)
+{
+    cake_doc_t *doc;
+    (void)cake_store_get(STORE(cluster), "ks", cake_key_str("k"), &doc);
+    assert_int_equal(cake_counter_sum(types, cake_key_str("k"), &doc), 0);
+    assert_true(expected == NULL ? doc == NULL : cake__slice_equal(cake_doc_value(doc), cake__slice_str(expected)));
+    cake_doc_free(doc);
+}
+
+static void a_number_is_a_document_and_its_counter(void **state)
+{
+    cluster_t cluster = {0};
+    (void)state;
+    cake_types_t *types = open_one(&cluster);
+    assert_sum(&cluster, types, NULL);
+    assert_int_equal(cake_counter_add(types, cake_key_str("k"), -2, CAKE_NONE, NULL), 0);
+    assert_sum(&cluster, types, "-2");
+    assert_int_equal(put_text(&cluster, 1, "k", "text", CAKE_NONE), 0);
+    assert_sum(&cluster, types, "text");
+    assert_int_equal(put_text(&cluster, 1, "k", "7", CAKE_NONE), 0);
+    assert_sum(&cluster, types, "5");
+    assert_int_equal(cake_counter_del(types, cake_key_str("k"), CAKE_NONE), 0);
+    assert_sum(&cluster, types, "7");
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -168,6 +194,7 @@ int main(void)
         cmocka_unit_test(scores_are_told_by_name),
         cmocka_unit_test(documents_of_a_program_are_told_from_records),
         cmocka_unit_test(what_only_redis_shows_is_named),
+        cmocka_unit_test(a_number_is_a_document_and_its_counter),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

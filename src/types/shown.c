@@ -160,6 +160,55 @@ static int show(const element_t *element, cake_doc_t **out)
     return *out == NULL ? CAKE_ENOMEM : 0;
 }
 
+/* ---- a document with its counter ----------------------------------------------------------------------------------*/
+
+static int on_counter_share(void *arg, const cake_doc_t *doc)
+{
+    element_t *counter = arg;
+    return cake_doc_key(doc).len == counter->key.len + sizeof(uint64_t) ? take_share(counter, doc) : 0;
+}
+
+static int add_counter(cake_types_t *types, const cake__record_key_t *prefix, cake_slice_t key, cake_doc_t **doc)
+{
+    const cake_slice_t base = cake_doc_value(*doc);
+    char room[CAKE__SUM_TEXT];
+    cake_slice_t value;
+    collection_t of;
+    element_t counter = {.of = &of, .key = bytes_of(prefix), .changed = cake_doc_timestamp(*doc)};
+    int err = open_collection(types, prefix, &of);
+    if (err == 0)
+        err = cake_store_scan(types->store, types->keyspace, &(cake_scan_t){.prefix = counter.key}, on_counter_share,
+                              &counter);
+    if (err == 0 && cake__shares_value(&counter.shares, of.below, &counter.sum) == 0 &&
+        cake__number_plus(*doc == NULL ? NULL : &base, counter.sum, room, &value)) {
+        cake_doc_t *sum = new_doc(types->alloc, key, value, counter.changed, *doc);
+        err = sum == NULL ? CAKE_ENOMEM : 0;
+        if (sum != NULL) {
+            cake_doc_free(*doc);
+            *doc = sum;
+        }
+    }
+    free_element(&counter);
+    return err;
+}
+
+int cake_counter_sum(cake_types_t *types, cake_key_t key, cake_doc_t **doc)
+{
+    cake__record_key_t prefix;
+    if (types == NULL || doc == NULL)
+        return CAKE_EINVAL;
+    if (cake__record_prefix(CAKE__RECORD_SHARE, cake_key_slice(&key), sizeof(uint64_t), &prefix) != 0)
+        return 0; /* no counter has such a key */
+    int err = cake__callers_enter(&types->callers);
+    if (err != 0)
+        return err;
+    err = cake__types_are_fit(types);
+    if (err == 0)
+        err = add_counter(types, &prefix, cake_key_slice(&key), doc);
+    cake__callers_leave(&types->callers);
+    return err;
+}
+
 /* ---- getting ------------------------------------------------------------------------------------------------------*/
 
 static int get_plain(cake_types_t *types, const cake__record_key_t *prefix, cake_slice_t record, cake_doc_t **out)
