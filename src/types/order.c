@@ -2,9 +2,15 @@
 
 #include <math.h>
 
+/* With its score, so that a search has to fetch only members of the same one. */
+typedef struct entry {
+    uint64_t score;
+    const cake__scored_t *member;
+} entry_t;
+
 struct cake__order_block {
     size_t count;
-    cake__scored_t *members[CAKE__ORDER_BLOCK];
+    entry_t entries[CAKE__ORDER_BLOCK];
 };
 
 #define SIGN (UINT64_C(1) << 63)
@@ -26,13 +32,14 @@ double cake__score_of(uint64_t sortable)
     return score;
 }
 
-static bool is_before(const cake__scored_t *member, uint64_t score, cake_slice_t name)
+static bool is_before(entry_t entry, uint64_t score, cake_slice_t name)
 {
-    size_t common = member->name.len < name.len ? member->name.len : name.len;
-    int order = member->score != score || common == 0 ? 0 : memcmp(member->name.data, name.data, common);
-    if (member->score != score)
-        return member->score < score;
-    return order != 0 ? order < 0 : member->name.len < name.len;
+    if (entry.score != score)
+        return entry.score < score;
+    const cake_slice_t own = entry.member->name;
+    size_t common = own.len < name.len ? own.len : name.len;
+    int order = common == 0 ? 0 : memcmp(own.data, name.data, common);
+    return order != 0 ? order < 0 : own.len < name.len;
 }
 
 /* The last block that begins before, or the first one. */
@@ -41,7 +48,7 @@ static size_t find_block(const cake__order_t *order, uint64_t score, cake_slice_
     size_t from = 0, to = order->block_count;
     while (to - from > 1) {
         size_t middle = from + (to - from) / 2;
-        if (is_before(order->blocks[middle]->members[0], score, name))
+        if (is_before(order->blocks[middle]->entries[0], score, name))
             from = middle;
         else
             to = middle;
@@ -55,7 +62,7 @@ static size_t find_in(const cake__order_block_t *block, uint64_t score, cake_sli
     size_t from = 0, to = block->count;
     while (from < to) {
         size_t middle = from + (to - from) / 2;
-        if (is_before(block->members[middle], score, name))
+        if (is_before(block->entries[middle], score, name))
             from = middle + 1;
         else
             to = middle;
@@ -93,14 +100,14 @@ int cake__order_add(cake__order_t *order, cake__scored_t *member)
             return CAKE_ENOMEM;
         size_t half = block->count / 2;
         next->count = block->count - half;
-        memcpy(next->members, block->members + half, next->count * sizeof(void *));
+        memcpy(next->entries, block->entries + half, next->count * sizeof(entry_t));
         block->count = half;
-        if (is_before(next->members[0], member->score, member->name))
+        if (is_before(next->entries[0], member->score, member->name))
             block = next;
     }
     size_t at = find_in(block, member->score, member->name);
-    memmove(block->members + at + 1, block->members + at, (block->count - at) * sizeof(void *));
-    block->members[at] = member;
+    memmove(block->entries + at + 1, block->entries + at, (block->count - at) * sizeof(entry_t));
+    block->entries[at] = (entry_t){member->score, member};
     block->count++;
     order->count++;
     return 0;
@@ -110,14 +117,14 @@ void cake__order_remove(cake__order_t *order, const cake__scored_t *member)
 {
     size_t index = find_block(order, member->score, member->name);
     /* a block that begins with it is not before it */
-    if (index + 1 < order->block_count && order->blocks[index + 1]->members[0] == member)
+    if (index + 1 < order->block_count && order->blocks[index + 1]->entries[0].member == member)
         index++;
     cake__order_block_t *block = order->blocks[index];
     size_t at = find_in(block, member->score, member->name);
-    CAKE_ASSERT(at < block->count && block->members[at] == member);
+    CAKE_ASSERT(at < block->count && block->entries[at].member == member);
     block->count--;
     order->count--;
-    memmove(block->members + at, block->members + at + 1, (block->count - at) * sizeof(void *));
+    memmove(block->entries + at, block->entries + at + 1, (block->count - at) * sizeof(entry_t));
     if (block->count > 0)
         return;
     cake__free(order->alloc, block);
@@ -160,7 +167,7 @@ const cake__scored_t *cake__order_next(cake__order_walk_t *walk)
     if (walk->left == 0)
         return NULL;
     const cake__order_block_t *block = walk->order->blocks[walk->block];
-    const cake__scored_t *member = block->members[walk->at];
+    const cake__scored_t *member = block->entries[walk->at].member;
     if (--walk->left == 0)
         return member;
     if (walk->is_descending && walk->at == 0)
