@@ -25,8 +25,8 @@ typedef struct cake__original {
     uint64_t version, hlc;
 } cake__original_t;
 
-/* What an extension comes from. Who has seen that write and holds nothing of the document has seen it end: before
- * earliest_ms, by a delete. */
+/* What an extension or a copy comes from. Who has seen that write and holds nothing of the document has seen it end:
+ * before earliest_ms, by a delete. */
 typedef struct cake__lineage {
     cake_dot_t dot;       /* of the version, or of an earlier extension of it; seq 0: not known */
     uint64_t earliest_ms; /* of the deadlines of that write and of those between; or CAKE__NO_DEADLINE */
@@ -99,12 +99,11 @@ static inline cake__original_t cake__deadline_original(cake_slice_t value)
     return (cake__original_t){cake__load_be(at, 8), cake__load_be(at + 8, 8)};
 }
 
-/* What is written anew may still have the bytes of one, but extends nothing. */
 static inline cake__lineage_t cake__deadline_lineage(cake_slice_t value)
 {
     cake__lineage_t lineage = {.original = cake__deadline_original(value)};
     uint8_t follows = cake__deadline_follows(value);
-    if ((follows != CAKE__LINEAGE_FOLLOWS && follows != CAKE__BOTH_FOLLOW) || cake__deadline_since(value.data) == 0)
+    if (follows != CAKE__LINEAGE_FOLLOWS && follows != CAKE__BOTH_FOLLOW)
         return lineage;
     const uint8_t *at = (const uint8_t *)value.data + CAKE__DEADLINE_BYTES;
     lineage.dot = (cake_dot_t){cake__load_be(at, 8), cake__load_be(at + 8, 8)};

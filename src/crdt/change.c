@@ -426,8 +426,10 @@ bool cake__change_undoes(const cake__set_change_t *change, const cake_record_t *
 {
     if (original.version == 0 || !cake__change_find(change, &copy->id, held, NULL) || cake__change_clears(change, held))
         return false;
-    bool is_later = cake__version_hlc(held) >= original.version && held->hlc > original.hlc;
-    return is_later && (cake__since(held) != 0 || cake__is_reissuer(held->dot.actor)) && cake__beats(copy, held);
+    bool is_later = cake__since(held) != 0 && held->hlc > original.hlc;
+    /* A copy of an extension may have a lower stamp than that. */
+    is_later |= cake__is_reissuer(held->dot.actor) && held->hlc < cake__version_hlc(copy);
+    return is_later && cake__version_hlc(held) >= original.version && cake__beats(copy, held);
 }
 
 int cake__change_extend_copy(cake__set_change_t *change, const cake_record_t *copy, void *tag)

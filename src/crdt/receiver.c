@@ -373,7 +373,8 @@ static bool was_deleted(const cake__set_change_t *change, const cake__context_t 
     if (lineage == NULL)
         return false;
     bool is_seen = cake__dot_is_valid(lineage->dot) && cake__context_contains(seen, lineage->dot);
-    if (away_ms != NULL && cake_hlc_unix_ms(extension->hlc) <= away_ms[extension->dot.actor % CAKE__STAMP_CLASSES])
+    cake_hlc_t written = lineage->original.hlc != 0 ? lineage->original.hlc : extension->hlc;
+    if (away_ms != NULL && cake_hlc_unix_ms(written) <= away_ms[written % CAKE__STAMP_CLASSES])
         return is_seen || (cake__dot_is_valid(lineage->root) && cake__context_contains(seen, lineage->root));
     return is_seen && lineage->earliest_ms > change->wall_ms &&
            lineage->earliest_ms - change->wall_ms > change->set->clock->max_drift_ms;

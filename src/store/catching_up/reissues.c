@@ -175,11 +175,14 @@ int cake__reissues_read(cake__session_answer_t *answer, const cake__held_t *keys
 
 /* ---- those of this node -------------------------------------------------------------------------------------------*/
 
-/* A copy of a copy names the first original. What a wipe that is known here takes is written as gone. */
+/* A copy of a copy names the first original. Its lineage goes on from the very write that it copies: others may have
+ * seen that deleted. What a wipe that is known here takes is written as gone. */
 static int mark(cake__session_answer_t *answer, const cake__held_t *keyspace, const cake__set_change_t *change,
                 const cake_record_t *old, cake__value_t *value)
 {
-    const cake__lineage_t was = lineage_of(value), lineage = {.original = first_of(old, &was)};
+    const cake__lineage_t was = lineage_of(value);
+    cake__lineage_t lineage = cake__lineage_next(was, old->dot, cake__value_expires_ms(value), UINT64_MAX);
+    lineage.original = first_of(old, &was);
     bool is_gone = cake__wipe_takes(keyspace, change, value->key, &(cake_record_t){.hlc = lineage.original.version});
     return give_head(answer, keyspace->store->alloc, value, is_gone, &lineage);
 }

@@ -243,7 +243,7 @@ static bool has_reached_4(void *arg)
     return has_document(arg, 4);
 }
 
-/* Node 4 copies the change, and node 3, with a later stamp, what was before it. */
+/* Node 4 copies the later change, under a stamp below both, and node 3 the earlier one, under a stamp above. */
 static void of_two_copies_that_of_the_later_stays(void **state)
 {
     (void)state;
@@ -254,8 +254,9 @@ static void of_two_copies_that_of_the_later_stays(void **state)
     assert_int_equal(on(&cluster, 1, "a", "value", HOUR_MS), 0);
     pass(&cluster, 2);
     cluster_cut_off(&cluster, 2, true);
-    uint64_t deadline_ms = extend(&cluster, 2, 2 * HOUR_MS);
     drop_a_tombstone(&cluster, 4);
+    extend(&cluster, 1, 3 * HOUR_MS);
+    uint64_t deadline_ms = extend(&cluster, 2, 2 * HOUR_MS);
     connect_nodes(&cluster, 2, 4, true);
     cluster_wait(&cluster, has_reached_4, 60000);
     pass(&cluster, 20);

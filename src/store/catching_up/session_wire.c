@@ -72,7 +72,7 @@ static int decode_records(cake__session_answer_t *out, cake_store_t *store, cake
 static int find_lineages(cake__session_answer_t *out, const cake_alloc_t *alloc)
 {
     for (size_t i = 0; i < out->chunk.count; i++) {
-        if (cake__since(&out->records[i]) == 0)
+        if (!out->values[i].expires || cake__deadline_follows(out->values[i].value) == 0)
             continue;
         if (out->lineages == NULL)
             out->chunk.lineages = out->lineages = cake__calloc(alloc, out->chunk.count, sizeof *out->lineages);

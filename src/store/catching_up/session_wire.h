@@ -42,7 +42,7 @@ typedef struct cake__session_answer {
     cake_record_t *records;
     cake__value_t *values;
     void **tags;
-    cake__lineage_t *lineages; /* NULL unless the chunk has an extension */
+    cake__lineage_t *lineages; /* NULL unless the chunk has an extension or a copy */
     cake__own_row_t *rows;     /* of `compared`, once they are read */
     cake__met_row_t *met;      /* one per record of the chunk; NULL: none is wanted */
     bool heads_all;            /* every reissue gets a head */

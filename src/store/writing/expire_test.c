@@ -196,6 +196,34 @@ static void nor_once_the_old_deadline_has_passed(void **state)
     }
 }
 
+/* Node 4 has seen the document expire, and writes anew the extension that it gets from node 3 while both are away. */
+static void nor_by_a_copy_that_two_such_nodes_have_made(void **state)
+{
+    (void)state;
+    for (int is_seen = 0; is_seen < 2; is_seen++) {
+        cluster_t cluster = {.options.forget_after_ms = 30000};
+        cluster_open(&cluster, 5, 768, NULL);
+        assert_int_equal(put_for(&cluster, 1, "value", 20000, CAKE_ALL), 0);
+        cluster_cut_off(&cluster, 4, true);
+        cluster_cut_off(&cluster, 3, !is_seen);
+        cake__world_cut_both(cluster.world, 3, 4, true);
+        assert_int_equal(expire(&cluster, 3, 0, is_seen ? CAKE_QUORUM : CAKE_NONE, NULL), 0);
+        cake__world_run_for(cluster.world, SECOND_NS);
+        cluster_cut_off(&cluster, 3, true);
+        assert_int_equal(cake_store_del(cluster.members[4].store, "ks", cake_key_str("b"), CAKE_NONE), 0);
+        cake__world_run_for(cluster.world, 5 * SECOND_NS);
+        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("a"), CAKE_QUORUM), 0);
+        cake__world_run_for(cluster.world, 60 * SECOND_NS);
+        cake__world_cut_both(cluster.world, 3, 4, false);
+        cake__world_run_for(cluster.world, 60 * SECOND_NS);
+        assert_text(&cluster, 4, "a", "value");
+        cake__world_heal(cluster.world);
+        cake__world_run_for(cluster.world, 60 * SECOND_NS);
+        all_show(&cluster, NULL);
+        cluster_close(&cluster);
+    }
+}
+
 /* Node 3 has seen it expire, and has dropped it with a tombstone that the others never saw. */
 static void a_forgotten_node_ends_nothing_that_a_quorum_has_extended(void **state)
 {
@@ -441,6 +469,7 @@ int main(void)
         cmocka_unit_test(a_forgotten_node_brings_no_deleted_document_back),
         cmocka_unit_test(nor_one_whose_first_deadline_is_long_past),
         cmocka_unit_test(nor_once_the_old_deadline_has_passed),
+        cmocka_unit_test(nor_by_a_copy_that_two_such_nodes_have_made),
         cmocka_unit_test(a_forgotten_node_ends_nothing_that_a_quorum_has_extended),
         cmocka_unit_test(without_a_majority_what_has_only_expired_is_kept),
         cmocka_unit_test(a_restart_loses_no_deadline),
