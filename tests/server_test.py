@@ -745,7 +745,7 @@ def test_addresses_that_cannot_be_had_are_named(cluster):
 def test_a_node_without_enough_files_names_the_least_number(cluster):
     for few in (16, 20, 24, 28, 32, 36):
         refused(run("serve", "--node-id", "1", "--storage", "memory", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0",
-                    limit=lambda few=few: resource.setrlimit(resource.RLIMIT_NOFILE, (few, few))), 5, f" {few} ", " 37 ")
+                    limit=lambda few=few: resource.setrlimit(resource.RLIMIT_NOFILE, (few, few))), 5, f" {few} ", " 45 ")
 
 
 def test_a_directory_belongs_to_one_node_and_one_process(cluster):

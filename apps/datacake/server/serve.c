@@ -30,7 +30,7 @@
 #define NAME_MAX_BYTES  63u
 #define VALUE_MAX_MIB   46u  /* of the 48 that the store takes at once, as with a bulk's other lines */
 #define OTHER_FILES     256u /* that a node has open beside HTTP connections: other nodes' and those of its storage */
-#define LEAST_FILES     32u  /* without clients, other nodes and lanes */
+#define LEAST_FILES     40u  /* without clients, other nodes and lanes */
 #define LANE_FILES      5u
 #define LOOK_FIRST_NS   10000000 /* between two looks whether the node is ready */
 #define LOOK_LAST_NS    200000000
