@@ -151,6 +151,28 @@ def test_an_export_has_what_clients_see(cluster):
     assert client("ZSCORE", "z", "a") == b"3" and client("SMEMBERS", "s") == [b"x" * 600] and client("GET", "k") == b"6"
 
 
+def test_an_export_says_what_it_leaves_out(cluster):
+    (node,), (client,) = start(cluster, 1, "--redis-db", "0=data")
+    assert client("HSET", "h", "f", "v") == 1 and node.run("export", "redis-0").status == 0
+    assert client("RPUSH", "l", "a", "b") == 2 and client("HSET", "h", "", "v") == 1
+    assert client("SET", "", "v") == b"OK" and client("SET", b"\xff", "v") == b"OK"
+    done = node.run("export", "redis-0")
+    assert done.status == 5 and "of 4 keys" in done.err and len(done.out.splitlines()) == 1
+    assert client("DEL", "l", "h") == 2 and node.ask("GET", "/unlisted/redis-0").json() == {"count": 2}
+
+
+def test_http_reads_and_writes_numbers_as_clients_do(cluster):
+    (node,), (client,) = start(cluster, 1, "--redis-db", "0=data")
+    path = "/kv/redis-0/k?consistency=none"
+    assert node.ask("GET", path).status == 404
+    assert client("INCR", "k") == 1 and node.ask("GET", path).body == b"1"
+    assert node.ask("PUT", path, b"5").status == 200 and client("INCR", "k") == 6
+    assert node.ask("GET", path).body == b"6" and node.ask("GET", "/kv/redis-0/k?consistency=all").body == b"6"
+    assert node.ask("DELETE", path).status == 200
+    assert client("GET", "k") is None and node.ask("GET", path).status == 404
+    assert node.ask("PUT", "/kv/redis-0/" + "k" * 511, b"5").status == 200
+
+
 def test_a_request_of_a_browser_ends_the_connection(cluster):
     start(cluster, 1)
     client = Client(cluster.nodes[0])

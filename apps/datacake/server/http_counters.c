@@ -228,3 +228,52 @@ httpd_next_t counters_finish(request_t *request)
         request_not_started(request, err);
     return HTTPD_GO_ON;
 }
+
+/* ---- numbers of Redis -------------------------------------------------------------------------------------------- */
+
+static bool is_of_redis(const request_t *request)
+{
+    static const char start[] = "redis-"; /* and the number (redis.c) */
+    const char *number = request->keyspace + strlen(start);
+    return request->route->collection == COLLECTION_NONE && strncmp(request->keyspace, start, strlen(start)) == 0 &&
+           *number != 0 && number[strspn(number, "0123456789")] == 0;
+}
+
+int counters_add_to_document(request_t *request)
+{
+    cake_types_t *types;
+    if (!is_of_redis(request))
+        return 0;
+    int err = counters_hold(request, &types);
+    if (err == 0)
+        err = cake_counter_sum(types, cake_key_bytes(request->key, request->key_len), &request->answer.doc);
+    return err == CAKE_ECONFLICT ? 0 : err; /* a keyspace that takes no types has no counters */
+}
+
+static void on_deleted(const cake_result_t *result, int64_t value, void *arg)
+{
+    (void)value;
+    if (result->err == 0 || result->err == CAKE_ECONFLICT)
+        request_resume(arg); /* with the answer of the write */
+    else
+        request_done(result, arg);
+}
+
+bool counters_follow_write(request_t *request)
+{
+    cake_types_t *types;
+    bool is_written = request->answer.err == 0 || request->answer.err == CAKE_ECONSISTENCY;
+    if (!is_written || request->changes_counters || !is_of_redis(request))
+        return false;
+    request->changes_counters = true;
+    int err = counters_hold(request, &types);
+    request_suspend(request);
+    if (err == 0)
+        err = cake_counter_del_async(types, cake_key_bytes(request->key, request->key_len), request->level, on_deleted,
+                                     request);
+    if (err == CAKE_EINVAL) /* no counter has such a key */
+        request_resume(request);
+    else if (err != 0)
+        request_not_started(request, err);
+    return true;
+}

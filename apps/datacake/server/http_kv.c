@@ -174,7 +174,7 @@ httpd_next_t kv_change(request_t *request)
     if (wrong != NULL)
         return request_error(request, CAKE_EINVAL, wrong);
     if (request->is_started && !is_to_be_tried_again(request))
-        return answer_write(request);
+        return counters_follow_write(request) ? HTTPD_GO_ON : answer_write(request);
     request_suspend(request);
     if (!gather_add(request))
         kv_write(request);
@@ -314,6 +314,9 @@ httpd_next_t kv_get(request_t *request)
         request->answer.err = collection_get(request);
     else if (!request->is_started)
         request->answer.err = cake_store_get(store, request->keyspace, key_of(request), &request->answer.doc);
+    if (request->route->collection == COLLECTION_NONE &&
+        (request->answer.err == 0 || request->answer.err == CAKE_ENOTFOUND))
+        request->answer.err = counters_add_to_document(request);
     if (request->answer.err == 0 && request->answer.doc == NULL)
         request->answer.err = CAKE_ENOTFOUND;
     if (request->answer.err == CAKE_ENOTFOUND)

@@ -317,3 +317,26 @@ httpd_next_t list_elements(request_t *request)
     static const line_kind_t kinds[] = {LINE_COUNTER, LINE_FIELD, LINE_MEMBER, LINE_SCORED};
     return list(request, kinds[request->route->collection]);
 }
+
+static int count_key(void *count, const cake_listed_t *listed)
+{
+    (void)listed;
+    ++*(json_int_t *)count;
+    return 0;
+}
+
+httpd_next_t list_unlisted(request_t *request)
+{
+    listing_t listing = {.request = request};
+    cake_types_t *types;
+    json_int_t count = 0;
+    int err = request_query_bytes(request, "prefix", &listing.prefix);
+    if (err == 0)
+        err = look_for_records(&listing);
+    if (err == 0 && listing.has_met_records && (err = counters_hold(request, &types)) == 0)
+        err = cake_types_unlisted(types, (cake_slice_t){listing.prefix.data, listing.prefix.len}, count_key, &count);
+    text_free(&listing.prefix);
+    if (err != 0 && err != CAKE_ECONFLICT) /* a keyspace that takes no types lists all */
+        return request_error(request, err, NULL);
+    return request_json(request, 200, json_pack("{s:I}", "count", count), 0);
+}

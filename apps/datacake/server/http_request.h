@@ -246,6 +246,7 @@ httpd_next_t kv_expire(request_t *request);
 void kv_begin_drop(request_t *request);
 httpd_next_t kv_drop(request_t *request);
 httpd_next_t list_documents(request_t *request); /* or fields, or members */
+httpd_next_t list_unlisted(request_t *request);  /* how many keys listings leave something out of */
 httpd_next_t list_elements(request_t *request);  /* maps and so on, or all that they hold */
 /* Of maps and sets: as cake_store_write_async and the like, for one document, with the request as argument. */
 int collection_write(request_t *request, const cake_edit_t *edit, const cake_write_options_t *options);
@@ -258,6 +259,9 @@ httpd_next_t sorted_list(request_t *request);
 int counters_hold(request_t *request, cake_types_t **out);
 void counters_begin(request_t *request);
 httpd_next_t counters_finish(request_t *request);
+/* In the databases of Redis a number is a document and a counter. Elsewhere these do nothing. */
+int counters_add_to_document(request_t *request); /* of the answer */
+bool counters_follow_write(request_t *request);   /* deletes the counter, once. True: the request is suspended */
 void counters_end(request_t *request);
 void counters_close(http_t *http); /* before the store closes, with nobody inside */
 void counters_free(http_t *http);  /* after the last request */

@@ -6,6 +6,7 @@ static const char *const delete_queries[] = {"consistency", NULL};
 static const char *const add_queries[] = {"consistency", "add", NULL};
 static const char *const read_queries[] = {"consistency", NULL};
 static const char *const list_queries[] = {"prefix", "after", "limit", "values", NULL};
+static const char *const prefix_queries[] = {"prefix", NULL};
 static const char *const member_queries[] = {"prefix", "after", "limit", NULL};
 static const char *const score_queries[] = {"least", "most", "skip", "limit", "descending", NULL};
 static const char *const watch_queries[] = {"after", "values", NULL};
@@ -86,13 +87,15 @@ const route_t http_routes[] = {
      .queries = put_queries,
      .begin = kv_begin_write,
      .body = kv_take_body,
-     .finish = kv_change},
-    {.path = "/kv/{}/{}", .method = METHOD_GET, .queries = read_queries, .finish = kv_get},
+     .finish = kv_change,
+     .end = counters_end},
+    {.path = "/kv/{}/{}", .method = METHOD_GET, .queries = read_queries, .finish = kv_get, .end = counters_end},
     {.path = "/kv/{}/{}",
      .method = METHOD_DELETE,
      .queries = delete_queries,
      .begin = kv_begin_delete,
-     .finish = kv_change},
+     .finish = kv_change,
+     .end = counters_end},
     {.path = "/kv/{}/{}",
      .method = METHOD_PATCH,
      .queries = put_queries,
@@ -132,6 +135,11 @@ const route_t http_routes[] = {
     COLLECTION_ROUTES("/maps", COLLECTION_MAP, list_queries, list_documents),
     COLLECTION_ROUTES("/sets", COLLECTION_SET, member_queries, list_documents),
     COLLECTION_ROUTES("/sorted", COLLECTION_SORTED, score_queries, sorted_list),
+    {.path = "/unlisted/{}",
+     .method = METHOD_GET,
+     .queries = prefix_queries,
+     .finish = list_unlisted,
+     .end = counters_end},
     {.path = "/watch/{}", .method = METHOD_GET, .queries = watch_queries, .is_sifted = true, .finish = watch_keyspace},
 };
 
