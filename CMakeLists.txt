@@ -84,13 +84,16 @@ cake_room(store/verifying SEES documents wire sending reading replicas)
 
 cake_layer(types USES base env hlc crdt node storage store LINKS PkgConfig::OPENSSL TESTS_USE simenv)
 
+cake_layer(paxos USES base)
+cake_layer(register HEADERS registers lock USES base env hlc gossip rpc node crdt storage store paxos TESTS_USE simenv uv)
+
 cake_layer(users USES base LINKS PkgConfig::OPENSSL)
 
 cake_layer(resp ROOMS protocol keys commands clients scripts HEADERS redis
-           USES base env hlc crdt rpc node storage store types users
+           USES base env hlc crdt rpc node storage store types register users
            LINKS PkgConfig::LUA PkgConfig::OPENSSL m TESTS_USE simenv)
 
-cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types resp simenv
+cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types paxos register resp simenv
            LINKS PkgConfig::SQLITE)
 
 cake_libraries()

@@ -95,7 +95,7 @@ function(cake_libraries)
 
   cake_library(datacake-crdt LAYERS base hlc crdt
     DESCRIPTION "Hybrid logical clock and replicated set of Datacake, alone")
-  cake_library(datacake LAYERS base hlc crdt env view rpc gossip storage disk node store types users resp uv
+  cake_library(datacake LAYERS base hlc crdt env view rpc gossip storage disk node store types paxos register users resp uv
     DESCRIPTION "Eventually consistent distributed systems: membership, RPC and replicated keyspaces"
     LINKS PkgConfig::UV PkgConfig::NGHTTP2 PkgConfig::OPENSSL PkgConfig::ZSTD PkgConfig::XXHASH PkgConfig::LUA m
     PKG libuv libnghttp2 openssl libzstd libxxhash lua5.1-cjson lua5.1-bitop lua5.1

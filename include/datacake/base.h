@@ -74,7 +74,8 @@ extern "C" {
     X(EADDRINUSE, -22, "address already in use")                                                                       \
     X(EUNAUTHENTICATED, -23, "not authenticated")                                                                      \
     X(EVERSION, -24, "made by a version that is not understood")                                                       \
-    X(ENOTJOINED, -25, "this node has not joined its cluster yet; try again")
+    X(ENOTJOINED, -25, "this node has not joined its cluster yet; try again")                                          \
+    X(EUNCERTAIN, -26, "nobody can tell whether the change has happened, or still will; read the register")
 
 enum cake_err {
 #define CAKE_ERROR_ENUM(name, number, text) CAKE_##name = (number),

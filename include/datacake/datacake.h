@@ -8,6 +8,7 @@
 #include <datacake/node.h>
 #include <datacake/orswot.h>
 #include <datacake/redis.h>
+#include <datacake/registers.h>
 #include <datacake/rpc.h>
 #include <datacake/storage.h>
 #include <datacake/store.h>

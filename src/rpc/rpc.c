@@ -26,6 +26,7 @@ int cake_rpc_status(int err)
     case CAKE_EBUSY:
     case CAKE_ENOTENOUGHNODES:
     case CAKE_ENOTJOINED:
+    case CAKE_EUNCERTAIN:
         return 503;
     case CAKE_ETIMEDOUT:
     case CAKE_ECONSISTENCY:

@@ -1,0 +1,60 @@
+/* disk.h: an acceptor and its storage. These calls block: they run on a lane, or before the registers have started.
+ *
+ *   rows    keyspace "SET-SINCE", by the voter that this node is; key: the register's name. So who joins again begins
+ *           with nothing at once, and the rows of before are erased at leisure.
+ *   metas   "acceptor": format u8, serial, bound, gone (u64 each), then what serve.c has made of the stance
+ *           CAKE_JOINED_META: 1, or 2 in a backup */
+#ifndef CAKE_REGISTER_DISK_H
+#define CAKE_REGISTER_DISK_H
+
+#include "paxos/acceptor.h"
+#include "register/registers.h"
+#include "store/documents/keyspace.h"
+
+#define CAKE__PLEDGES_MAX     65536u
+#define CAKE__ANSWERS_BYTES   (16u << 20) /* in one reply; items behind them get "not now" */
+#define CAKE__ROWS_NAME_BYTES 36u
+
+/* The items of one call. */
+typedef struct cake__register_request {
+    cake__list_t link;
+    cake_slice_t items; /* well-formed, and for this way */
+    cake__buf_t answers;
+} cake__register_request_t;
+
+/* Invariants: `pledges` has every promise above the floor. `saved` is on disk, unless is_dirty. */
+typedef struct cake__acceptor_disk {
+    cake_storage_t *storage;
+    const cake_alloc_t *alloc;
+    cake__acceptor_t acceptor, saved;
+    uint64_t serial; /* batches that the storage has taken, ever */
+    uint64_t highest;
+    bool is_dirty;
+    bool has_old_rows; /* may have */
+    char rows[CAKE__ROWS_NAME_BYTES];
+    cake__map_t pledges;
+    cake__key_hasher_t hasher;
+    cake_write_t *writes; /* of the last batch; they point into its requests */
+    size_t write_count, write_capacity;
+} cake__acceptor_disk_t;
+
+/* Requests that are answered together. */
+typedef struct cake__register_batch {
+    cake__list_t requests;
+    char rows[CAKE__ROWS_NAME_BYTES];
+    bool is_joint;
+    cake__acceptor_t acceptor; /* for reads: as it was before they began */
+    cake__buf_t stance;        /* for writes, like the next */
+    bool has_news;             /* the stance has to be written, whatever else is */
+    int err;                   /* then no answer may leave */
+    bool has_written;
+} cake__register_batch_t;
+
+/* stance gets what was saved last; nothing, if the storage is new. */
+int cake__disk_load(cake__acceptor_disk_t *disk, cake__buf_t *stance, bool *is_backup);
+void cake__disk_write(cake__acceptor_disk_t *disk, cake__register_batch_t *batch);
+/* Beside the other, if the storage allows that. */
+void cake__disk_read(cake_storage_t *storage, cake__register_batch_t *batch);
+void cake__disk_free(cake__acceptor_disk_t *disk); /* all but the storage */
+
+#endif

@@ -1,0 +1,96 @@
+/* forming.c: the first configuration is prepared and accepted at *all* nodes that have registers. So two nodes that
+ * form at once get one set if they have any node in common, and the next one finishes what a crash has left. A node
+ * that knows a set answers with that instead. */
+#include "register/keeper.h"
+#include "register/view.h"
+
+static void ask_all(cake_registers_t *registers, cake__register_item_t item);
+
+static void end(cake_registers_t *registers)
+{
+    cake__forming_t *forming = &registers->keeper->forming;
+    cake__free(registers->alloc, forming->nodes);
+    forming->nodes = NULL;
+    if (!forming->has_failed)
+        cake__configuration_learn(registers, &forming->configuration);
+    cake__keeper_go_on(registers, !forming->has_failed);
+}
+
+static void accept(cake_registers_t *registers)
+{
+    cake__forming_t *forming = &registers->keeper->forming;
+    cake__buf_t value, row;
+    cake__buf_init(&value, registers->alloc);
+    cake__buf_init(&row, registers->alloc);
+    cake__put_configuration(&value, &forming->configuration);
+    cake__paxos_change_t put = {.verb = CAKE__PAXOS_PUT, .value = cake__buf_slice(&value)}, *changes = &put;
+    cake__paxos_row_make(&(cake__paxos_making_t){.base.is_deleted = true, .ballot = forming->ballot}, &changes, 1,
+                         &row);
+    forming->is_accepting = true;
+    forming->has_failed = value.err != 0 || row.err != 0;
+    ask_all(registers, (cake__register_item_t){.kind = CAKE__ITEM_ACCEPT, .row = cake__buf_slice(&row)});
+    cake__buf_free(&value);
+    cake__buf_free(&row);
+}
+
+static void on_answer(void *arg, bool has_come, cake__reader_t *answers)
+{
+    cake_registers_t *registers = arg;
+    cake__forming_t *forming = &registers->keeper->forming;
+    const cake__register_answer_t answer = cake__get_register_answer(answers);
+    cake__paxos_row_t row;
+    registers->highest = cake__max_u64(registers->highest, answer.floor);
+    if (answer.verdict != CAKE__SAYS_YES || !cake__paxos_row_read(answer.row, &row)) {
+        forming->has_failed = true;
+    } else if (cake__ballot_compare(row.ballot, forming->newest) > 0) {
+        cake__reader_t value = cake__reader(row.value.data, row.value.len);
+        cake__get_configuration(&value, &forming->configuration);
+        forming->newest = row.ballot;
+        forming->has_failed |= forming->configuration.set == 0;
+    }
+    if (--forming->under_way > 0)
+        return;
+    if (forming->has_failed || forming->is_accepting)
+        end(registers);
+    else
+        accept(registers);
+}
+
+static void ask_all(cake_registers_t *registers, cake__register_item_t item)
+{
+    cake__forming_t *forming = &registers->keeper->forming;
+    char name[CAKE__SUCCESSOR_NAME_LEN];
+    cake__buf_t items;
+    cake__buf_init(&items, registers->alloc);
+    item.name = cake__successor_name(0, name);
+    for (size_t i = 0; !forming->has_failed && i < forming->count; i++) {
+        cake__put_register_item(&items, &item);
+        forming->has_failed = cake__exchange(registers, forming->nodes[i].node_id, forming->nodes[i].storage,
+                                             CAKE__WAY_WRITE, &items, on_answer, registers) != 0;
+        forming->under_way += !forming->has_failed;
+    }
+    if (forming->under_way == 0)
+        end(registers);
+}
+
+void cake__forming_begin(cake_registers_t *registers, const cake__wanted_t *wanted)
+{
+    const cake_node_t *node = registers->node;
+    cake__forming_t *forming = &registers->keeper->forming;
+    CAKE_ASSERT(forming->nodes == NULL && cake__configuration(registers)->set == 0);
+    const cake__configuration_t none = {.set = cake__draw_u64(registers->env) | 1,
+                                        .formed_ms = cake__wall_ms(registers->env)};
+    *forming = (cake__forming_t){.nodes = cake__calloc(registers->alloc, node->told_count + 1, sizeof *forming->nodes),
+                                 .ballot = cake__next_ballot(registers),
+                                 .configuration = cake__configuration_joint(&none, wanted->voters, wanted->count)};
+    forming->configuration.old = forming->configuration.new;
+    forming->configuration.new = 0;
+    forming->has_failed = forming->nodes == NULL;
+    for (size_t i = 0; forming->nodes != NULL && i <= node->told_count; i++) {
+        const uint16_t id = i < node->told_count ? node->told[i].member.node_id : node->id;
+        cake__stance_t stance;
+        if ((id != node->id || i == node->told_count) && cake__stance_of(registers, id, &stance))
+            forming->nodes[forming->count++] = (cake__seat_t){.node_id = id, .storage = stance.storage};
+    }
+    ask_all(registers, (cake__register_item_t){.kind = CAKE__ITEM_PREPARE, .ballot = forming->ballot});
+}

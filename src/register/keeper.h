@@ -1,0 +1,99 @@
+/* keeper.h: forms the set of acceptors and changes it, by itself or because it is told to.
+ *
+ * The configuration of epoch e + 1 is the value of a register that is written once, by the acceptors of epoch e. That
+ * of the first epoch is written by all nodes.
+ *
+ *   none --forming.c--> {old} --propose--> {old, new} --moving.c, propose--> {new}
+ *
+ * Any number of nodes may be at it at once, and any may die at it: the next one goes on. */
+#ifndef CAKE_REGISTER_KEEPER_H
+#define CAKE_REGISTER_KEEPER_H
+
+#include "register/link.h"
+
+/* Waits are counted in ticks, not by a clock: a node that was paused has not watched anybody meanwhile. */
+#define CAKE__PATIENCE_TICKS 60u
+#define CAKE__QUIET_TICKS    (CAKE__PATIENCE_TICKS / 2)
+#define CAKE__FIT_TICKS      (10 * CAKE__PATIENCE_TICKS)
+#define CAKE__AWAY_TICKS     (30 * CAKE__PATIENCE_TICKS)
+
+#define CAKE__SUCCESSOR_NAME_LEN 14u
+
+typedef struct cake__wanted {
+    cake__seat_t voters[CAKE__ACCEPTORS_MAX];
+    unsigned count;
+} cake__wanted_t;
+
+/* Of an operator, who waits for it. */
+typedef struct cake__order {
+    cake__wanted_t wanted;
+    uint64_t moved_ns;
+    int err;
+    char message[CAKE_REGISTER_MESSAGE_MAX];
+    cake_gate_t gate;
+} cake__order_t;
+
+typedef struct cake__forming {
+    cake__seat_t *nodes; /* all that have registers; NULL: it is not at it */
+    size_t count, under_way;
+    bool is_accepting, has_failed;
+    cake__ballot_t ballot, newest;
+    cake__configuration_t configuration;
+} cake__forming_t;
+
+/* What one voter has of a page of rows, and then what it gets. */
+typedef struct cake__load {
+    cake_registers_t *registers;
+    cake__buf_t bytes;
+    size_t count; /* of the items */
+} cake__load_t;
+
+typedef struct cake__moving {
+    uint64_t epoch; /* that the rest is of */
+    char after[CAKE__NAME_MAX], until[CAKE__NAME_MAX];
+    size_t after_len, until_len; /* of the page; until 0: it is the last */
+    bool is_done, is_copying, has_failed;
+    size_t under_way;
+    cake__voters_t answered;
+    uint64_t floor, gone;
+    cake__load_t loads[CAKE__VOTERS_MAX];
+} cake__moving_t;
+
+typedef struct cake__keeper {
+    cake_watch_t *membership;
+    cake_deferred_t renew;
+    cake__voters_t alive, dead, lost; /* view.c; who is in none of them may be there */
+    bool is_published;
+
+    cake_timer_t tick, step;
+    bool is_wanted, is_busy;
+    uint64_t company;                 /* a hash of who is there */
+    unsigned quiet_ticks, calm_ticks; /* since that has changed, or somebody was missing; since the configuration has */
+    unsigned away_ticks[CAKE__VOTERS_MAX], lost_ticks[CAKE__VOTERS_MAX];
+    cake__order_t *order;
+    uint64_t proposed_epoch;
+    cake__forming_t forming;
+    cake__moving_t moving;
+} cake__keeper_t;
+
+int cake__keeper_start(cake_registers_t *registers);
+void cake__keeper_stop(cake_registers_t *registers);
+void cake__keeper_renew(cake_registers_t *registers);                 /* the configuration is another */
+void cake__keeper_go_on(cake_registers_t *registers, bool has_moved); /* what it was busy with has ended */
+cake_slice_t cake__successor_name(uint64_t epoch, char out[CAKE__SUCCESSOR_NAME_LEN]);
+cake__wanted_t cake__acceptors_at_once(cake_registers_t *registers); /* that it would choose; count 0: no memory */
+
+/* Both end with cake__keeper_go_on, maybe at once. */
+void cake__forming_begin(cake_registers_t *registers, const cake__wanted_t *wanted);
+void cake__moving_page(cake_registers_t *registers);
+
+/* choice.c: who the acceptors should be. Pure. */
+typedef struct cake__nominee {
+    cake__seat_t voter;
+    const char *data_center;
+    enum { CAKE__NOMINEE_STAYS, CAKE__NOMINEE_IS_FIT, CAKE__NOMINEE_MAY_GO } as; /* the first and last are acceptors */
+} cake__nominee_t;
+
+cake__wanted_t cake__choose_acceptors(const cake__nominee_t *nominees, size_t count);
+
+#endif

@@ -1,0 +1,215 @@
+/* moving.c: while the set changes, all rows get to the new acceptors, a page at a time.
+ *
+ *   1. A majority of the old lists the page. Each does so in the joint epoch, and so has ended the one before.
+ *   2. A row that a majority of the old has is chosen: it is copied as it is, to those of the new that lack it.
+ *   3. Any other is read, which writes it anew if acceptors differ. Copying the newest would not do: two new acceptors
+ *      would make it look chosen, beside a later one that an old acceptor has which was not asked.
+ *   4. The new get the floor and `gone` of the old, for the rows that these have removed. */
+#include "paxos/proposer.h"
+#include "register/calls.h"
+#include "register/keeper.h"
+#include "register/view.h"
+
+/* A voter's list, and the row that is next in it; name empty: none. */
+typedef struct listed {
+    cake__reader_t rest;
+    cake_slice_t name, row;
+    cake__ballot_t ballot;
+} listed_t;
+
+static void end_step(cake_registers_t *registers);
+
+static bool take_next(listed_t *listed)
+{
+    cake__paxos_row_t row = {0};
+    const cake_slice_t before = listed->name;
+    listed->name.len = 0;
+    if (cake__reader_left(&listed->rest) == 0)
+        return true;
+    listed->name = cake__get_string(&listed->rest, CAKE__NAME_MAX);
+    listed->row = cake__get_string(&listed->rest, SIZE_MAX);
+    bool is_sound = listed->rest.err == 0 && listed->row.len > 0 && cake__paxos_row_read(listed->row, &row) &&
+                    cake__slice_compare(before, listed->name) < 0;
+    listed->ballot = row.ballot;
+    return is_sound;
+}
+
+static unsigned voter_of(const cake__load_t *load)
+{
+    return (unsigned)(load - load->registers->keeper->moving.loads);
+}
+
+static void send_load(cake_registers_t *registers, unsigned voter, cake__buf_t *items, cake__exchanged_fn done)
+{
+    cake__moving_t *moving = &registers->keeper->moving;
+    const cake__seat_t *to = &cake__configuration(registers)->voters[voter];
+    moving->loads[voter].registers = registers;
+    if ((cake__voters_alive(registers) >> voter & 1) != 0)
+        moving->under_way += cake__exchange(registers, to->node_id, to->storage, CAKE__WAY_WRITE, items, done,
+                                            &moving->loads[voter]) == 0;
+    cake__buf_free(items);
+}
+
+/* ---- to the new -------------------------------------------------------------------------------------------------- */
+
+static void on_read(const cake_register_result_t *result, void *arg)
+{
+    cake_registers_t *registers = arg;
+    cake_doc_free(result->doc);
+    registers->keeper->moving.has_failed |= result->err != 0 && result->err != CAKE_ENOTFOUND;
+    end_step(registers);
+}
+
+static void on_copied(void *arg, bool has_come, cake__reader_t *answers)
+{
+    cake__load_t *load = arg;
+    bool has_all = true;
+    for (size_t i = 0; has_all && i < load->count; i++)
+        has_all = cake__get_register_answer(answers).verdict == CAKE__SAYS_YES;
+    load->registers->keeper->moving.answered |= (cake__voters_t)has_all << voter_of(load);
+    end_step(load->registers);
+}
+
+static void move_row(cake_registers_t *registers, listed_t *lists, cake_slice_t name, cake__buf_t *copies)
+{
+    const cake__configuration_t *configuration = cake__configuration(registers);
+    cake__moving_t *moving = &registers->keeper->moving;
+    cake__register_item_t copy = {.kind = CAKE__ITEM_COPY, .name = name};
+    cake__ballot_t newest = CAKE__BALLOT_NONE;
+    cake__poll_t poll;
+    cake__poll_begin(&poll);
+    for (unsigned i = 0; i < configuration->count; i++) {
+        if (!cake__slice_equal(lists[i].name, name))
+            continue;
+        cake__poll_add(&poll, i, lists[i].ballot);
+        if (cake__ballot_compare(lists[i].ballot, newest) > 0) {
+            newest = lists[i].ballot;
+            copy.row = lists[i].row;
+        }
+        (void)take_next(&lists[i]);
+    }
+    const cake__voters_t holders = cake__poll_holders(&poll, newest);
+    if (!cake__is_majority(holders, configuration->old)) {
+        int err = cake__register_own(registers, CAKE__CALL_PLAIN, name,
+                                     &(cake__paxos_change_t){.verb = CAKE__PAXOS_READ}, on_read, registers);
+        moving->under_way += err == 0;
+        moving->has_failed |= err != 0;
+        return;
+    }
+    for (unsigned i = 0; i < configuration->count; i++) {
+        if (((configuration->new & ~holders) >> i & 1) != 0) {
+            cake__put_register_item(&copies[i], &copy);
+            moving->loads[i].count++;
+        }
+    }
+}
+
+/* Empty: there is none within the page. */
+static cake_slice_t first_name(const cake__moving_t *moving, const listed_t *lists, unsigned count)
+{
+    cake_slice_t first = {NULL, 0};
+    for (unsigned i = 0; i < count; i++)
+        if (lists[i].name.len > 0 && (first.len == 0 || cake__slice_compare(lists[i].name, first) < 0))
+            first = lists[i].name;
+    bool is_behind =
+        moving->until_len > 0 && cake__slice_compare(first, cake__slice(moving->until, moving->until_len)) > 0;
+    return is_behind ? cake__slice(NULL, 0) : first;
+}
+
+static void copy_page(cake_registers_t *registers)
+{
+    const cake__configuration_t *configuration = cake__configuration(registers);
+    cake__moving_t *moving = &registers->keeper->moving;
+    const cake__register_item_t raise = {.kind = CAKE__ITEM_RAISE, .ballot = {moving->floor, moving->gone}};
+    listed_t lists[CAKE__VOTERS_MAX];
+    cake__buf_t copies[CAKE__VOTERS_MAX];
+    moving->is_copying = true;
+    moving->answered = 0;
+    moving->under_way = 1;
+    for (unsigned i = 0; i < CAKE__VOTERS_MAX; i++) {
+        lists[i] = (listed_t){.rest = cake__reader(moving->loads[i].bytes.data, moving->loads[i].bytes.len)};
+        (void)take_next(&lists[i]);
+        cake__buf_init(&copies[i], registers->alloc);
+        moving->loads[i].count = 1;
+    }
+    for (cake_slice_t name; (name = first_name(moving, lists, configuration->count)).len > 0;)
+        move_row(registers, lists, name, copies);
+    for (unsigned i = 0; i < configuration->count; i++) {
+        if ((configuration->new >> i & 1) != 0) {
+            cake__put_register_item(&copies[i], &raise);
+            send_load(registers, i, &copies[i], on_copied);
+        }
+    }
+    end_step(registers);
+}
+
+/* ---- from the old ------------------------------------------------------------------------------------------------ */
+
+static void on_listed(void *arg, bool has_come, cake__reader_t *answers)
+{
+    cake__load_t *load = arg;
+    cake__moving_t *moving = &load->registers->keeper->moving;
+    const cake__register_answer_t answer = cake__get_register_answer(answers);
+    listed_t listed = {.rest = cake__reader(answer.row.data, answer.row.len),
+                       .name = {moving->after, moving->after_len}};
+    cake_slice_t last = {NULL, 0};
+    bool is_sound = answer.verdict >= CAKE__SAYS_YES;
+    while (is_sound && (is_sound = take_next(&listed)) && listed.name.len > 0)
+        last = listed.name;
+    cake__buf_init(&load->bytes, load->registers->alloc);
+    if (is_sound && (answer.verdict != CAKE__SAYS_MORE || last.len > 0)) {
+        cake__put_bytes(&load->bytes, answer.row.data, answer.row.len);
+        moving->has_failed |= load->bytes.err != 0;
+        moving->answered |= 1u << voter_of(load);
+        moving->floor = cake__max_u64(moving->floor, answer.floor);
+        moving->gone = cake__max_u64(moving->gone, answer.gone);
+        if (answer.verdict == CAKE__SAYS_MORE &&
+            (moving->until_len == 0 || cake__slice_compare(last, cake__slice(moving->until, moving->until_len)) < 0))
+            memcpy(moving->until, last.data, moving->until_len = last.len);
+    }
+    end_step(load->registers);
+}
+
+static void end_step(cake_registers_t *registers)
+{
+    const cake__configuration_t *configuration = cake__configuration(registers);
+    cake__moving_t *moving = &registers->keeper->moving;
+    if (--moving->under_way > 0)
+        return;
+    bool has_moved = !moving->has_failed && moving->epoch == configuration->epoch && !registers->is_stopping &&
+                     cake__is_majority(moving->answered, moving->is_copying ? configuration->new : configuration->old);
+    if (has_moved && !moving->is_copying) {
+        copy_page(registers);
+        return;
+    }
+    for (unsigned i = 0; i < CAKE__VOTERS_MAX; i++)
+        cake__buf_free(&moving->loads[i].bytes);
+    if (has_moved) {
+        memcpy(moving->after, moving->until, moving->after_len = moving->until_len);
+        moving->is_done = moving->until_len == 0;
+    }
+    cake__keeper_go_on(registers, has_moved);
+}
+
+void cake__moving_page(cake_registers_t *registers)
+{
+    const cake__configuration_t *configuration = cake__configuration(registers);
+    cake__moving_t *moving = &registers->keeper->moving;
+    CAKE_ASSERT(configuration->new != 0 && moving->under_way == 0);
+    if (moving->epoch != configuration->epoch)
+        *moving = (cake__moving_t){.epoch = configuration->epoch};
+    moving->is_copying = moving->has_failed = false;
+    moving->answered = 0;
+    moving->until_len = 0;
+    moving->under_way = 1;
+    for (unsigned i = 0; i < configuration->count; i++) {
+        cake__buf_t items;
+        cake__buf_init(&items, registers->alloc);
+        if ((configuration->old >> i & 1) == 0)
+            continue;
+        cake__put_register_item(
+            &items, &(cake__register_item_t){.kind = CAKE__ITEM_LIST, .name = {moving->after, moving->after_len}});
+        send_load(registers, i, &items, on_listed);
+    }
+    end_step(registers);
+}

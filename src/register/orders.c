@@ -1,0 +1,163 @@
+/* orders.c: what an operator asks about the acceptors, and of them. */
+#include "register/keeper.h"
+#include "register/view.h"
+
+#include <inttypes.h>
+#include <stdarg.h>
+#include <stdio.h>
+
+typedef struct asking {
+    cake_registers_t *registers;
+    const uint16_t *ids;
+    size_t count;
+    cake_registers_state_t *state;
+    cake__order_t order;
+} asking_t;
+
+static int refuse(asking_t *asking, int err, const char *format, ...) CAKE_PRINTF(3, 4);
+
+static int refuse(asking_t *asking, int err, const char *format, ...)
+{
+    va_list list;
+    va_start(list, format);
+    vsnprintf(asking->order.message, sizeof asking->order.message, format, list);
+    va_end(list);
+    return err;
+}
+
+static int tell(const asking_t *asking, int err, char message[CAKE_REGISTER_MESSAGE_MAX])
+{
+    if (message != NULL)
+        snprintf(message, CAKE_REGISTER_MESSAGE_MAX, "%s",
+                 err == 0 || asking->order.message[0] != 0 ? asking->order.message : cake_strerror(err));
+    return err;
+}
+
+/* ---- the state --------------------------------------------------------------------------------------------------- */
+
+static int read_state(void *arg)
+{
+    const asking_t *asking = arg;
+    cake_registers_t *registers = asking->registers;
+    const cake__configuration_t *configuration = cake__configuration(registers);
+    cake_registers_state_t *state = asking->state;
+    *state = registers->counts;
+    state->set = configuration->set;
+    state->epoch = configuration->epoch;
+    state->count = configuration->count;
+    for (unsigned i = 0; i < configuration->count; i++)
+        state->acceptors[i] =
+            (cake_acceptor_t){.node_id = configuration->voters[i].node_id,
+                              .is_alive = (registers->keeper->alive >> i & 1) != 0,
+                              .is_lost = (registers->keeper->lost >> i & 1) != 0,
+                              .is_joining = (configuration->old >> i & 1) == 0,
+                              .is_leaving = configuration->new != 0 && (configuration->new >> i & 1) == 0};
+    state->err = cake__registers_trouble(registers, state->why);
+    return 0;
+}
+
+int cake_registers_state(cake_registers_t *registers, cake_registers_state_t *out)
+{
+    cake_registers_state_t state;
+    if (registers == NULL || out == NULL || out->size < sizeof out->size || out->size > CAKE__OPTIONS_MAX)
+        return CAKE_EINVAL;
+    int err = cake__registers_run(registers, read_state, &(asking_t){.registers = registers, .state = &state});
+    state.size = out->size;
+    if (err == 0)
+        memcpy(out, &state, cake__min_u64(sizeof state, state.size));
+    return err;
+}
+
+/* ---- a change ---------------------------------------------------------------------------------------------------- */
+
+static int find_wanted(asking_t *asking)
+{
+    cake_registers_t *registers = asking->registers;
+    cake__wanted_t *wanted = &asking->order.wanted;
+    if (asking->count == 0)
+        *wanted = cake__acceptors_at_once(registers);
+    for (size_t i = 0; i < asking->count; i++) {
+        cake__stance_t stance;
+        for (size_t j = 0; j < i; j++)
+            if (asking->ids[j] == asking->ids[i])
+                return refuse(asking, CAKE_EINVAL, "node %u is named twice", asking->ids[i]);
+        if (!cake__stance_of(registers, asking->ids[i], &stance) || stance.is_stopped)
+            return refuse(asking, CAKE_ENOTENOUGHNODES, "node %u is not there, or has no registers", asking->ids[i]);
+        wanted->voters[wanted->count++] = (cake__seat_t){.node_id = asking->ids[i], .storage = stance.storage};
+    }
+    return wanted->count == 0 ? CAKE_ENOMEM : 0;
+}
+
+static int begin_change(void *arg)
+{
+    asking_t *asking = arg;
+    cake_registers_t *registers = asking->registers;
+    if (registers->is_stopping)
+        return CAKE_ECLOSED;
+    cake__view_renew(registers);
+    if (registers->keeper->order != NULL || (asking->count == 0 && cake__configuration(registers)->new != 0))
+        return refuse(asking, CAKE_EBUSY, "the acceptors are changing already; try again when that is done");
+    int err = find_wanted(asking);
+    if (err != 0)
+        return err;
+    asking->order.moved_ns = cake__now_ns(registers->env);
+    registers->keeper->order = &asking->order;
+    cake__timer_arm_ms(registers->env, &registers->keeper->step, 0);
+    return 0;
+}
+
+int cake_registers_change(cake_registers_t *registers, const uint16_t *ids, size_t count,
+                          char message[CAKE_REGISTER_MESSAGE_MAX])
+{
+    asking_t asking = {.registers = registers, .ids = ids, .count = count};
+    if (registers == NULL || (ids == NULL && count > 0) || count > CAKE_ACCEPTORS_MAX)
+        return tell(&asking, refuse(&asking, CAKE_EINVAL, "there are 1 to %u acceptors", CAKE_ACCEPTORS_MAX), message);
+    int err = cake__callers_enter(&registers->callers);
+    if (err != 0)
+        return tell(&asking, err, message);
+    err = cake__run_and_wait(registers->env, begin_change, &asking, &asking.order.gate);
+    cake__callers_leave(&registers->callers);
+    return tell(&asking, err != 0 ? err : asking.order.err, message);
+}
+
+/* ---- a rescue ---------------------------------------------------------------------------------------------------- */
+
+/* Nobody chooses this configuration. Its epoch is above all that those who are gone can have come to, and above that of
+ * a rescue by a node with a lower id. */
+static int rescue(void *arg)
+{
+    asking_t *asking = arg;
+    cake_registers_t *registers = asking->registers;
+    cake__view_renew(registers);
+    const cake__configuration_t *lost = cake__configuration(registers);
+    if (lost->set == 0)
+        return refuse(asking, CAKE_ECONFLICT, "there are no acceptors yet, so nothing is lost");
+    if (cake__is_quorum(lost, registers->keeper->alive) && !registers->stance.is_stopped)
+        return refuse(asking, CAKE_ECONFLICT, "a majority of the acceptors is there: they need no rescue");
+    cake__configuration_t left = {.set = lost->set,
+                                  .formed_ms = lost->formed_ms,
+                                  .epoch = ((lost->epoch >> 32) + 1) << 32 | (uint64_t)registers->node->id << 16};
+    for (unsigned i = 0; i < lost->count; i++) {
+        cake__stance_t stance;
+        const cake__seat_t *voter = &lost->voters[i];
+        if ((lost->old >> i & 1) != 0 && cake__stance_of(registers, voter->node_id, &stance) &&
+            stance.configuration.set == lost->set && stance.since == voter->since)
+            left.voters[left.count++] = (cake__seat_t){voter->node_id, stance.storage, voter->since};
+    }
+    refuse(asking, 0,
+           left.count == 0 ? "no acceptor's data was left: registers begin empty"
+                           : "registers go on with the data of %u of %u acceptors; the last changes may be missing",
+           left.count, (unsigned)__builtin_popcount(lost->old));
+    if (left.count == 0)
+        left.voters[left.count++] = (cake__seat_t){registers->node->id, registers->stance.storage, left.epoch};
+    left.old = (1u << left.count) - 1;
+    cake__log(registers->node->log, CAKE_LOG_WARN, "%s", asking->order.message);
+    cake__configuration_learn(registers, &left);
+    return 0;
+}
+
+int cake_registers_rescue(cake_registers_t *registers, char message[CAKE_REGISTER_MESSAGE_MAX])
+{
+    asking_t asking = {.registers = registers};
+    return tell(&asking, registers == NULL ? CAKE_EINVAL : cake__registers_run(registers, rescue, &asking), message);
+}

@@ -1,0 +1,80 @@
+/* register: the registers of a node, an extension beside the store. It drives the steps of src/paxos, for all keys at
+ * once. docs/registers.md has the rules.
+ *
+ *   a call        api.c ──> call.c ──┬─> read.c      asks all acceptors; waits for a change
+ *                                    ├─> forward.c   to the key's proposer, if that is another node
+ *                                    └─> key.c       rounds, for all changes that wait for a key
+ *   between nodes link.c (outboxes, questions), exchange.c (one call and its answer), wire.c, witness.c
+ *   an acceptor   serve.c (takes requests) ──lane──> disk.c (rules, rows, one sync for all); chores.c (leases, deletes)
+ *   the set       view.c (who is there, which configuration holds), forming.c, moving.c, keeper.c, choice.c,
+ *                 orders.c (of operators)
+ *
+ * All of it runs on the loop, but for disk.c. */
+#ifndef CAKE_REGISTER_REGISTERS_H
+#define CAKE_REGISTER_REGISTERS_H
+
+#include <datacake/registers.h>
+
+#include "node/node.h"
+#include "register/wire.h"
+
+#define CAKE__REGISTERS "datacake.registers" /* the extension, its service, and what it publishes */
+
+/* What this node is to the set. It is on disk before an acceptor's answer rests on it. */
+typedef struct cake__stance {
+    uint64_t storage; /* random; another one for a copy */
+    uint64_t since;   /* of the voter whose rows the storage has, which it may only be a copy of; 0: it has none */
+    bool is_stopped;  /* it has met an earlier set */
+    cake__configuration_t configuration; /* the latest that it knows to be chosen */
+} cake__stance_t;
+
+struct cake_registers {
+    cake_node_t *node;
+    cake_env_t *env;
+    const cake_alloc_t *alloc;
+    cake_registers_options_t options;
+    cake__callers_t callers;
+
+    cake__stance_t stance;
+    uint64_t run;     /* of ballots */
+    uint64_t highest; /* the greatest number of a ballot that it has used or heard of */
+
+    struct cake__register_calls *calls;
+    struct cake__links *links;
+    struct cake__serving *serving;
+    struct cake__chores *chores;
+    struct cake__keeper *keeper;
+    cake_registers_state_t counts;
+
+    bool is_stopping;
+    size_t pending; /* callbacks that are still to come: calls to other nodes, work on lanes, the service */
+};
+
+static inline const cake__configuration_t *cake__configuration(const cake_registers_t *registers)
+{
+    return &registers->stance.configuration;
+}
+
+/* This node among the voters; -1: it is none. */
+static inline int cake__own_voter(const cake_registers_t *registers)
+{
+    return cake__voter_find(cake__configuration(registers), registers->node->id, registers->stance.storage);
+}
+
+/* Any thread. It leaves no trace in the node's clock. */
+static inline uint64_t cake__registers_time(const cake_registers_t *registers)
+{
+    uint64_t wall = cake_hlc_from_parts(cake__wall_ms(registers->env), 0);
+    return cake__min_u64(cake__max_u64(wall, cake_clock_last(&registers->node->clock)), CAKE__PAXOS_CLOCK);
+}
+
+static inline cake__ballot_t cake__next_ballot(cake_registers_t *registers)
+{
+    registers->highest = cake__max_u64(registers->highest + 1, cake__registers_time(registers));
+    return (cake__ballot_t){registers->highest, registers->run};
+}
+
+/* Runs fn on the loop, unless the registers are closing. */
+int cake__registers_run(cake_registers_t *registers, cake__loop_fn fn, void *arg);
+
+#endif

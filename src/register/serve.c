@@ -1,0 +1,305 @@
+/* serve.c: see serve.h.
+ *
+ * The stance, as it is saved: node id u16, cluster id, place, storage, since (u64 each), is_stopped u8, the
+ * configuration, and what witness.c keeps. */
+#include "register/serve.h"
+
+#include "register/calls.h"
+#include "register/chores.h"
+#include "register/link.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#define WAITING_BYTES (128u << 20)
+#define FAILED_MS     1000u
+#define ERASE_MS      20u
+#define BATCH_BYTES   (16u << 20)
+
+typedef struct served {
+    cake__register_request_t request;
+    uint64_t set, epoch, target;
+    cake__answers_fn done;
+    void *arg;
+} served_t;
+
+static served_t *served_of(cake__list_t *link)
+{
+    return CAKE_CONTAINER_OF(link, served_t, request.link);
+}
+
+/* Nodes that know no set answer each other, to form one. */
+static bool is_for_now(const cake_registers_t *registers, const served_t *served)
+{
+    const cake__stance_t *stance = &registers->stance;
+    const cake__configuration_t *configuration = &stance->configuration;
+    return served->set == configuration->set && served->epoch == configuration->epoch &&
+           served->target == stance->storage && (configuration->set == 0 || cake__own_voter(registers) >= 0) &&
+           !stance->is_stopped && !registers->is_stopping && !cake_node_is_duplicate(registers->node);
+}
+
+/* What has changed meanwhile may have taken the rows from under a read. */
+static void end_all(cake_registers_t *registers, cake__list_t *requests, bool has_failed)
+{
+    for (cake__list_t *link; (link = cake__list_pop_front(requests)) != NULL;) {
+        served_t *served = served_of(link);
+        const cake__buf_t *answers = &served->request.answers;
+        bool holds = !has_failed && answers->err == 0 && is_for_now(registers, served);
+        served->done(served->arg, holds ? cake__buf_slice(answers) : cake__slice(NULL, 0));
+        cake__buf_free(&served->request.answers);
+        cake__free(registers->alloc, served);
+    }
+}
+
+/* ---- the stance ------------------------------------------------------------------------------------------------ */
+
+static void put_stance(const cake_registers_t *registers, cake__buf_t *out)
+{
+    const cake__stance_t *stance = &registers->stance;
+    cake__buf_clear(out);
+    cake__put_u16(out, registers->node->id);
+    cake__put_string(out, cake__slice_str(registers->node->cluster_id));
+    cake__put_u64(out, registers->options.place);
+    cake__put_u64(out, stance->storage);
+    cake__put_u64(out, stance->since);
+    cake__put_u8(out, stance->is_stopped);
+    cake__put_configuration(out, &stance->configuration);
+    cake__witness_save(registers, out);
+}
+
+static int get_stance(cake_registers_t *registers, cake_slice_t bytes, bool is_backup)
+{
+    cake__stance_t *stance = &registers->stance;
+    const cake_node_t *node = registers->node;
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    uint16_t node_id = cake__get_u16(&reader);
+    cake_slice_t cluster_id = cake__get_string(&reader, CAKE__NODE_NAME_MAX);
+    uint64_t place = cake__get_u64(&reader), storage = cake__get_u64(&reader);
+    stance->since = cake__get_u64(&reader);
+    stance->is_stopped = cake__get_u8(&reader) != 0;
+    cake__get_configuration(&reader, &stance->configuration);
+    int err = cake__witness_load(registers, &reader);
+    if (err != 0 || !cake__reader_done(&reader))
+        return err != 0 ? err : CAKE_ECORRUPT;
+    if (node_id != node->id || !cake__slice_equal(cluster_id, cake__slice_str(node->cluster_id))) {
+        cake__log(node->log, CAKE_LOG_ERROR,
+                  "the storage has the registers of node %u of cluster \"%.*s\": give this node one of its own",
+                  node_id, (int)cluster_id.len, (const char *)cluster_id.data);
+        return CAKE_ECONFLICT;
+    }
+    if (!is_backup && place == registers->options.place)
+        stance->storage = storage;
+    else if (stance->since != 0)
+        cake__log(node->log, CAKE_LOG_WARN, "the registers here are a copy, which does not vote for the original");
+    return 0;
+}
+
+static void name_rows(const cake__stance_t *stance, char out[CAKE__ROWS_NAME_BYTES])
+{
+    snprintf(out, CAKE__ROWS_NAME_BYTES, "%" PRIx64 "-%" PRIx64, stance->configuration.set, stance->since);
+}
+
+/* ---- batches ----------------------------------------------------------------------------------------------------- */
+
+static bool is_writer(const cake__register_lane_t *lane)
+{
+    return lane == &lane->registers->serving->writer;
+}
+
+static void run_batch(void *arg)
+{
+    cake__register_lane_t *lane = arg;
+    cake__acceptor_disk_t *disk = &lane->registers->serving->disk;
+    if (is_writer(lane))
+        cake__disk_write(disk, &lane->batch);
+    else
+        cake__disk_read(disk->storage, &lane->batch);
+}
+
+static void take_written(cake_registers_t *registers, const cake__register_batch_t *batch)
+{
+    cake__serving_t *serving = registers->serving;
+    const cake__acceptor_disk_t *disk = &serving->disk;
+    if (batch->err != 0 && batch->err != serving->err)
+        cake__log(registers->node->log, CAKE_LOG_ERROR, "the storage of the registers refuses writes: %s",
+                  cake_strerror(batch->err));
+    serving->err = batch->err;
+    if ((disk->is_dirty || disk->has_old_rows) && !serving->again.is_armed && !registers->is_stopping)
+        cake__timer_arm_ms(registers->env, &serving->again, disk->is_dirty ? FAILED_MS : ERASE_MS);
+    registers->counts.commits += batch->has_written && batch->err == 0;
+    registers->counts.commits_failed += batch->err != 0;
+    if (batch->err != 0 || registers->is_stopping)
+        return;
+    serving->acceptor = disk->acceptor;
+    serving->serial = disk->serial;
+    registers->highest = cake__max_u64(registers->highest, disk->highest);
+    for (size_t i = 0; i < disk->write_count; i++) {
+        registers->counts.collected += disk->writes[i].kind == CAKE_WRITE_ERASE;
+        cake__chores_note(registers, disk->writes[i].key, disk->writes[i].value);
+        cake__waits_wake(registers, disk->writes[i].key);
+    }
+}
+
+static void end_batch(void *arg)
+{
+    cake__register_lane_t *lane = arg;
+    cake_registers_t *registers = lane->registers;
+    if (is_writer(lane))
+        take_written(registers, &lane->batch);
+    end_all(registers, &lane->batch.requests, lane->batch.err != 0);
+    lane->is_running = false;
+    registers->pending--;
+    if (!registers->is_stopping &&
+        (!cake__list_is_empty(&lane->waiting) || (is_writer(lane) && registers->serving->has_news)))
+        registers->env->ops->defer(registers->env, &lane->start);
+}
+
+static void start_batch(void *arg)
+{
+    cake__register_lane_t *lane = arg;
+    cake_registers_t *registers = lane->registers;
+    cake__serving_t *serving = registers->serving;
+    cake__register_batch_t *batch = &lane->batch;
+    cake__list_t refused;
+    if (lane->is_running || (!is_writer(lane) && cake__list_is_empty(&lane->waiting)))
+        return;
+    cake__list_init(&refused);
+    for (size_t bytes = 0; bytes < BATCH_BYTES && !cake__list_is_empty(&lane->waiting);) {
+        served_t *served = served_of(cake__list_pop_front(&lane->waiting));
+        bytes += served->request.items.len;
+        lane->waiting_bytes -= served->request.items.len + sizeof *served;
+        cake__list_push_back(is_for_now(registers, served) ? &batch->requests : &refused, &served->request.link);
+    }
+    name_rows(&registers->stance, batch->rows);
+    batch->is_joint = cake__configuration(registers)->new != 0;
+    batch->acceptor = serving->acceptor;
+    if (is_writer(lane)) {
+        put_stance(registers, &batch->stance);
+        batch->has_news = serving->has_news;
+        serving->has_news = false;
+    }
+    lane->is_running = true;
+    registers->pending++;
+    end_all(registers, &refused, true);
+    if (lane->thread != NULL) {
+        registers->env->ops->lane_submit(lane->thread, &lane->work);
+        return;
+    }
+    run_batch(lane);
+    end_batch(lane);
+}
+
+int cake__serve(cake_registers_t *registers, cake__way_t way, const cake__register_head_t *head, cake_slice_t items,
+                cake__answers_fn done, void *arg)
+{
+    cake__register_lane_t *lane = way == CAKE__WAY_READ ? &registers->serving->reader : &registers->serving->writer;
+    if (registers->is_stopping || lane->waiting_bytes > WAITING_BYTES)
+        return registers->is_stopping ? CAKE_ECLOSED : CAKE_EBUSY;
+    served_t *served = cake__malloc(registers->alloc, sizeof *served);
+    if (served == NULL)
+        return CAKE_ENOMEM;
+    *served = (served_t){.request.items = items,
+                         .set = head->configuration.set,
+                         .epoch = head->configuration.epoch,
+                         .target = head->target,
+                         .done = done,
+                         .arg = arg};
+    cake__buf_init(&served->request.answers, registers->alloc);
+    cake__list_init(&served->request.link);
+    cake__list_push_back(&lane->waiting, &served->request.link);
+    lane->waiting_bytes += items.len + sizeof *served;
+    registers->env->ops->defer(registers->env, &lane->start);
+    return 0;
+}
+
+void cake__serving_save(cake_registers_t *registers)
+{
+    registers->serving->has_news = true;
+    registers->env->ops->defer(registers->env, &registers->serving->writer.start);
+}
+
+/* ---- start and end ----------------------------------------------------------------------------------------------- */
+
+static void init_lane(cake_registers_t *registers, cake__register_lane_t *lane)
+{
+    lane->registers = registers;
+    lane->start = CAKE_DEFERRED_INIT(start_batch, lane);
+    lane->work = (cake_work_t){.run = run_batch, .done = end_batch, .arg = lane};
+    cake__list_init(&lane->waiting);
+    cake__list_init(&lane->batch.requests);
+    cake__buf_init(&lane->batch.stance, registers->alloc);
+}
+
+int cake__serving_load(cake_registers_t *registers, cake_storage_t *storage)
+{
+    cake__serving_t *serving = registers->serving;
+    cake__register_batch_t *batch = &serving->writer.batch;
+    bool is_backup;
+    init_lane(registers, &serving->reader);
+    init_lane(registers, &serving->writer);
+    serving->disk = (cake__acceptor_disk_t){.storage = storage, .alloc = registers->alloc};
+    const uint64_t drawn = registers->stance.storage = cake__draw_u64(registers->env) | 1;
+    int err = cake__disk_load(&serving->disk, &batch->stance, &is_backup);
+    if (err == 0 && batch->stance.len > 0)
+        err = get_stance(registers, cake__buf_slice(&batch->stance), is_backup);
+    serving->serial = serving->first_serial = serving->disk.serial;
+    serving->acceptor = serving->disk.acceptor;
+    serving->has_news = registers->stance.storage == drawn;
+    registers->highest = serving->acceptor.floor;
+    return err;
+}
+
+int cake__serving_start(cake_registers_t *registers)
+{
+    cake__serving_t *serving = registers->serving;
+    cake_env_t *env = registers->env;
+    const uint32_t flags = serving->disk.storage->ops->flags;
+    serving->again = CAKE_TIMER_INIT(start_batch, &serving->writer);
+    cake__timer_arm_ms(env, &serving->again, 0);
+    if ((flags & CAKE_STORAGE_INLINE) != 0)
+        return 0;
+    int err = env->ops->lane_open(env, "cake-acceptor", &serving->writer.thread);
+    serving->reader.thread = serving->writer.thread;
+    if (err == 0 && (flags & CAKE_STORAGE_CONCURRENT_READS) != 0 &&
+        env->ops->lane_open(env, "cake-asked", &serving->reader.thread) != 0)
+        serving->reader.thread = serving->writer.thread;
+    return err;
+}
+
+void cake__serving_stop(cake_registers_t *registers)
+{
+    cake__register_lane_t *lanes[] = {&registers->serving->reader, &registers->serving->writer};
+    registers->env->ops->timer_cancel(registers->env, &registers->serving->again);
+    for (size_t i = 0; i < CAKE_COUNT_OF(lanes); i++) {
+        registers->env->ops->defer_cancel(registers->env, &lanes[i]->start);
+        end_all(registers, &lanes[i]->waiting, true);
+    }
+}
+
+static void close_storage(void *arg)
+{
+    cake_storage_close(((cake_registers_t *)arg)->serving->disk.storage);
+}
+
+static void on_ended(void *arg)
+{
+    ((cake_registers_t *)arg)->pending--;
+}
+
+void cake__serving_close(cake_registers_t *registers, bool closes_storage)
+{
+    cake__serving_t *serving = registers->serving;
+    const cake_env_ops_t *ops = registers->env->ops;
+    cake_lane_t *reader = serving->reader.thread, *writer = serving->writer.thread;
+    if (closes_storage && writer == NULL)
+        close_storage(registers);
+    if (writer == NULL)
+        return;
+    registers->pending += 1 + closes_storage + (reader != writer);
+    serving->writer.work = (cake_work_t){.run = close_storage, .done = on_ended, .arg = registers};
+    if (closes_storage)
+        ops->lane_submit(writer, &serving->writer.work);
+    if (reader != writer)
+        ops->lane_close(reader, on_ended, registers);
+    ops->lane_close(writer, on_ended, registers);
+}

@@ -1,0 +1,44 @@
+/* serve.h: the acceptor on the loop. Requests wait while a batch runs on its lane, and are the next one together. */
+#ifndef CAKE_REGISTER_SERVE_H
+#define CAKE_REGISTER_SERVE_H
+
+#include "register/disk.h"
+
+/* Gets the answers, one for each item as far as they go; none: it was refused. */
+typedef void (*cake__answers_fn)(void *arg, cake_slice_t answers);
+
+typedef struct cake__register_lane {
+    cake_registers_t *registers;
+    cake_lane_t *thread; /* NULL: the storage does not block */
+    cake__list_t waiting;
+    size_t waiting_bytes;
+    cake_deferred_t start;
+    cake_work_t work;
+    bool is_running;
+    cake__register_batch_t batch;
+} cake__register_lane_t;
+
+typedef struct cake__serving {
+    cake__acceptor_disk_t disk; /* the writer's, while that runs */
+    cake__register_lane_t reader, writer;
+    /* As of the last batch that has ended. */
+    cake__acceptor_t acceptor;
+    uint64_t serial, first_serial;
+    int err;
+
+    bool has_news;      /* for the next one */
+    cake_timer_t again; /* a storage that has failed is tried again, and old rows go, a batch at a time */
+} cake__serving_t;
+
+int cake__serving_load(cake_registers_t *registers, cake_storage_t *storage); /* blocks */
+int cake__serving_start(cake_registers_t *registers);
+void cake__serving_save(cake_registers_t *registers); /* the stance has changed */
+void cake__serving_stop(cake_registers_t *registers);
+void cake__serving_close(cake_registers_t *registers, bool closes_storage); /* once nothing is pending */
+
+/* Items that were made for the configuration of this set and epoch, and for the storage `target`. They are borrowed
+ * until done runs, which is once and later. After an error it does not. */
+int cake__serve(cake_registers_t *registers, cake__way_t way, const cake__register_head_t *head, cake_slice_t items,
+                cake__answers_fn done, void *arg);
+
+#endif

@@ -1,0 +1,265 @@
+/* view.c: see view.h. A node publishes its storage and since (u64 each), is_stopped u8, and its configuration. */
+#include "register/view.h"
+
+#include "register/chores.h"
+#include "register/keeper.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#define PUBLISHED CAKE__NODE_KEY_PREFIX CAKE__REGISTERS
+#define STOPPED                                                                                                        \
+    "this cluster has an earlier set of acceptors than the one that this node knows: start it again with an empty "    \
+    "storage for registers"
+
+/* ---- what nodes publish ------------------------------------------------------------------------------------------ */
+
+static void publish(cake_registers_t *registers)
+{
+    const cake__stance_t *stance = &registers->stance;
+    cake__buf_t bytes;
+    cake__buf_init(&bytes, registers->alloc);
+    cake__put_u64(&bytes, stance->storage);
+    cake__put_u64(&bytes, stance->since);
+    cake__put_u8(&bytes, stance->is_stopped);
+    cake__put_configuration(&bytes, &stance->configuration);
+    registers->keeper->is_published =
+        bytes.err == 0 && cake_node_publish(registers->node, CAKE__REGISTERS, bytes.data, bytes.len) == 0;
+    cake__buf_free(&bytes);
+}
+
+bool cake__stance_of(const cake_registers_t *registers, uint16_t node_id, cake__stance_t *out)
+{
+    cake__gossip_member_t member;
+    cake_slice_t bytes;
+    const cake_member_t *told = cake__node_told(registers->node, node_id);
+    *out = registers->stance;
+    if (node_id == registers->node->id)
+        return true;
+    if (told == NULL || told->status != CAKE_ALIVE ||
+        !cake__gossip_find_member(registers->node->gossip, node_id, &member) ||
+        !cake__gossip_get_key(&member, cake__slice_str(PUBLISHED), &bytes))
+        return false;
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    out->storage = cake__get_u64(&reader);
+    out->since = cake__get_u64(&reader);
+    out->is_stopped = cake__get_u8(&reader) != 0;
+    cake__get_configuration(&reader, &out->configuration);
+    return reader.err == 0;
+}
+
+static void look_at_voters(cake_registers_t *registers)
+{
+    const cake__configuration_t *configuration = cake__configuration(registers);
+    cake__keeper_t *keeper = registers->keeper;
+    keeper->alive = keeper->dead = keeper->lost = 0;
+    for (unsigned i = 0; i < configuration->count; i++) {
+        const cake__seat_t *voter = &configuration->voters[i];
+        const cake_member_t *member = cake__node_told(registers->node, voter->node_id);
+        cake__stance_t stance;
+        if (cake__stance_of(registers, voter->node_id, &stance))
+            *(stance.storage == voter->storage ? &keeper->alive : &keeper->lost) |= 1u << i;
+        else if (member != NULL && !cake__member_is_live(member))
+            keeper->dead |= 1u << i;
+    }
+}
+
+void cake__view_renew(void *arg)
+{
+    cake_registers_t *registers = arg;
+    cake__stance_t stance;
+    for (size_t i = 0; i < registers->node->told_count; i++)
+        if (cake__stance_of(registers, registers->node->told[i].member.node_id, &stance) && !stance.is_stopped)
+            cake__configuration_learn(registers, &stance.configuration);
+    look_at_voters(registers);
+    if (!registers->keeper->is_published)
+        publish(registers);
+}
+
+/* ---- the configuration ------------------------------------------------------------------------------------------- */
+
+void cake__stance_changed(cake_registers_t *registers)
+{
+    cake__serving_save(registers);
+    look_at_voters(registers);
+    registers->keeper->is_published = false;
+    registers->env->ops->defer(registers->env, &registers->keeper->renew);
+}
+
+static void list_nodes(const cake__configuration_t *configuration, cake__voters_t voters, char *out, size_t size)
+{
+    out[0] = 0;
+    for (unsigned i = 0; i < configuration->count; i++)
+        if ((voters >> i & 1) != 0)
+            snprintf(out + strlen(out), size - strlen(out), "%s%u", out[0] == 0 ? "" : ", ",
+                     configuration->voters[i].node_id);
+}
+
+/* A copy keeps its rows while the original is an acceptor: a rescue may need them. */
+static uint64_t own_since(const cake_registers_t *registers)
+{
+    const cake__configuration_t *configuration = cake__configuration(registers);
+    const int own = cake__own_voter(registers);
+    if (own >= 0)
+        return configuration->voters[own].since;
+    for (unsigned i = 0; i < configuration->count; i++)
+        if (configuration->voters[i].node_id == registers->node->id &&
+            configuration->voters[i].since == registers->stance.since)
+            return registers->stance.since;
+    return 0;
+}
+
+static void meet_other_set(cake_registers_t *registers, const cake__configuration_t *other)
+{
+    const cake__configuration_t *own = cake__configuration(registers);
+    bool is_earlier = other->formed_ms != own->formed_ms ? other->formed_ms < own->formed_ms : other->set < own->set;
+    if (!is_earlier || registers->stance.is_stopped)
+        return;
+    cake__log(registers->node->log, CAKE_LOG_ERROR, "registers stop here: %s", STOPPED);
+    registers->stance.is_stopped = true;
+    cake__links_reset(registers);
+    cake__stance_changed(registers);
+}
+
+void cake__configuration_learn(cake_registers_t *registers, const cake__configuration_t *told)
+{
+    cake__stance_t *stance = &registers->stance;
+    char old[8 * CAKE__ACCEPTORS_MAX], new[sizeof old];
+    if (told->set == 0 || registers->is_stopping)
+        return;
+    if (stance->configuration.set != 0 && told->set != stance->configuration.set) {
+        meet_other_set(registers, told);
+        return;
+    }
+    if (told->epoch <= stance->configuration.epoch)
+        return;
+    stance->configuration = *told;
+    stance->is_stopped = false;
+    const uint64_t since = own_since(registers);
+    if (since != stance->since)
+        cake__chores_reset(registers);
+    stance->since = since;
+    list_nodes(told, told->old, old, sizeof old);
+    list_nodes(told, told->new, new, sizeof new);
+    cake__log(registers->node->log, CAKE_LOG_INFO, "the acceptors of registers are %s%s%s (epoch %" PRIu64 ")", old,
+              told->new != 0 ? ", and change to " : "", new, told->epoch);
+    cake__links_reset(registers);
+    cake__stance_changed(registers);
+    cake__keeper_renew(registers);
+}
+
+/* ---- who is missing ---------------------------------------------------------------------------------------------- */
+
+cake__voters_t cake__voters_alive(const cake_registers_t *registers)
+{
+    return registers->keeper->alive;
+}
+
+static bool is_alive(const cake_registers_t *registers, uint16_t node_id)
+{
+    const cake_member_t *member = cake__node_told(registers->node, node_id);
+    return node_id == registers->node->id || (member != NULL && member->status == CAKE_ALIVE);
+}
+
+bool cake__is_forgotten(cake_registers_t *registers, uint16_t node_id)
+{
+    cake_peer_info_t *peers = NULL;
+    size_t count = 0;
+    bool is = registers->options.store != NULL && !is_alive(registers, node_id) &&
+              cake_store_peers(registers->options.store, &peers, &count) == 0;
+    for (size_t i = 0; is && i < count; i++)
+        is = peers[i].node_id != node_id;
+    cake_peers_free(peers);
+    return is;
+}
+
+/* 0: none. -1: that cannot be told now. */
+static int missing_node(cake_registers_t *registers)
+{
+    const cake_node_t *node = registers->node;
+    cake_peer_info_t *peers = NULL;
+    size_t count = 0;
+    int missing = 0;
+    for (size_t i = 0; missing == 0 && i < node->told_count; i++) {
+        const uint16_t id = node->told[i].member.node_id;
+        missing = is_alive(registers, id) || cake__is_forgotten(registers, id) ? 0 : id;
+    }
+    if (missing == 0 && registers->options.store != NULL &&
+        cake_store_peers(registers->options.store, &peers, &count) != 0)
+        return -1;
+    for (size_t i = 0; missing == 0 && i < count; i++)
+        missing = peers[i].is_replica && !is_alive(registers, peers[i].node_id) ? peers[i].node_id : 0;
+    cake_peers_free(peers);
+    return missing;
+}
+
+bool cake__somebody_is_missing(cake_registers_t *registers, char why[CAKE_REGISTER_MESSAGE_MAX])
+{
+    static const char what_to_do[] = "may know some: start it, or say that it does not (datacake acceptors --set)";
+    const char *seed = cake__node_missing_seed(registers->node);
+    const int node_id = seed == NULL ? missing_node(registers) : 0;
+    if (why != NULL && seed != NULL)
+        snprintf(why, CAKE_REGISTER_MESSAGE_MAX, "registers have no acceptors yet, and the seed %.100s %s", seed,
+                 what_to_do);
+    else if (why != NULL && node_id > 0)
+        snprintf(why, CAKE_REGISTER_MESSAGE_MAX, "registers have no acceptors yet, and node %d %s", node_id,
+                 what_to_do);
+    return seed != NULL || node_id != 0;
+}
+
+int cake__registers_refusal(const cake_registers_t *registers)
+{
+    const cake__keeper_t *keeper = registers->keeper;
+    if (registers->stance.is_stopped || cake_node_is_duplicate(registers->node))
+        return CAKE_EDUPLICATE;
+    bool may_answer = cake__configuration(registers)->set == 0
+                          ? !registers->options.is_manual
+                          : cake__is_quorum(cake__configuration(registers), ~(keeper->dead | keeper->lost));
+    return may_answer ? 0 : CAKE_ENOTENOUGHNODES;
+}
+
+static int trouble_of_forming(cake_registers_t *registers, char why[CAKE_REGISTER_MESSAGE_MAX])
+{
+    const unsigned ticks = registers->keeper->quiet_ticks;
+    const uint64_t left_ms = ticks >= CAKE__QUIET_TICKS
+                                 ? 0
+                                 : (CAKE__QUIET_TICKS - ticks) * registers->options.patience_ms / CAKE__PATIENCE_TICKS;
+    if (registers->options.is_manual) {
+        snprintf(why, CAKE_REGISTER_MESSAGE_MAX,
+                 "registers have no acceptors yet: name them (datacake acceptors --set)");
+        return CAKE_ENOTENOUGHNODES;
+    }
+    snprintf(why, CAKE_REGISTER_MESSAGE_MAX,
+             "registers have no acceptors yet. These are chosen in %" PRIu64 " s, unless a node comes that knows some; "
+             "or now, by: datacake acceptors --set auto",
+             (left_ms + 999) / 1000);
+    return cake__somebody_is_missing(registers, why) || left_ms > 0 ? CAKE_ENOTENOUGHNODES : 0;
+}
+
+int cake__registers_trouble(cake_registers_t *registers, char why[CAKE_REGISTER_MESSAGE_MAX])
+{
+    const cake__configuration_t *configuration = cake__configuration(registers);
+    const cake__keeper_t *keeper = registers->keeper;
+    char away[8 * CAKE__VOTERS_MAX];
+    int err = 0;
+    if (cake__registers_refusal(registers) == CAKE_EDUPLICATE) {
+        snprintf(why, CAKE_REGISTER_MESSAGE_MAX, "%s",
+                 registers->stance.is_stopped ? STOPPED : "another process has this node's id");
+        err = CAKE_EDUPLICATE;
+    } else if (configuration->set == 0) {
+        err = trouble_of_forming(registers, why);
+    } else if (!cake__is_quorum(configuration, keeper->alive)) {
+        bool is_for_good = !cake__is_quorum(configuration, ~keeper->lost);
+        list_nodes(configuration, is_for_good ? keeper->lost : ~keeper->alive, away, sizeof away);
+        snprintf(why, CAKE_REGISTER_MESSAGE_MAX,
+                 is_for_good ? "registers have no majority: acceptors %s have lost their disks, or run on copies. Go "
+                               "on with what is left by: datacake acceptors --rescue"
+                             : "registers have no majority: acceptors %s are not there. Start them; if they are lost "
+                               "for good: datacake acceptors --rescue",
+                 away);
+        err = CAKE_ENOTENOUGHNODES;
+    }
+    if (err == 0)
+        why[0] = 0;
+    return err;
+}

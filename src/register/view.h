@@ -1,0 +1,25 @@
+/* view.h: what this node knows of the set. Gossip says where nodes are and what they know, never who counts: that is in
+ * the configuration, which is only ever told once it is chosen. */
+#ifndef CAKE_REGISTER_VIEW_H
+#define CAKE_REGISTER_VIEW_H
+
+#include "register/registers.h"
+
+/* Takes it if it is later. Questions of the one before are closed. */
+void cake__configuration_learn(cake_registers_t *registers, const cake__configuration_t *told);
+void cake__stance_changed(cake_registers_t *registers);
+/* What a node has published, or this one's own. False: it is not ALIVE, or has no registers. */
+bool cake__stance_of(const cake_registers_t *registers, uint16_t node_id, cake__stance_t *out);
+void cake__view_renew(void *registers); /* members have changed */
+
+cake__voters_t cake__voters_alive(const cake_registers_t *registers); /* and on the storage that they joined with */
+int cake__registers_refusal(const cake_registers_t *registers);       /* why no call needs to be tried; 0: it may be */
+/* The same, or why it will probably fail; with what to do. */
+int cake__registers_trouble(cake_registers_t *registers, char why[CAKE_REGISTER_MESSAGE_MAX]);
+/* Whether a node may be missing that knows a set. why may be NULL. */
+bool cake__somebody_is_missing(cake_registers_t *registers, char why[CAKE_REGISTER_MESSAGE_MAX]);
+bool cake__is_forgotten(cake_registers_t *registers, uint16_t node_id);
+
+void cake__acceptors_wanted(cake_registers_t *registers); /* keeper.c: a call has found none */
+
+#endif
