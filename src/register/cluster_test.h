@@ -77,7 +77,7 @@ static inline void restart(voting_t *voting, int id)
 static inline void voting_begin(voting_t *voting, int count, const char *const *data_centers)
 {
     voting->options.size = sizeof voting->options;
-    voting->options.patience_ms = PATIENCE_MS;
+    voting->options.patience_ms += voting->options.patience_ms == 0 ? PATIENCE_MS : 0;
     cluster_open(&voting->cluster, count, 1, data_centers);
     for (int id = 1; id <= count; id++)
         open_registers(voting, id);

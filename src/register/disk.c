@@ -265,7 +265,7 @@ static int save(cake__acceptor_disk_t *disk, cake_slice_t stance)
     return err;
 }
 
-void cake__disk_write(cake__acceptor_disk_t *disk, cake__register_batch_t *batch)
+void cake__acceptor_disk_write(cake__acceptor_disk_t *disk, cake__register_batch_t *batch)
 {
     if (strcmp(disk->rows, batch->rows) != 0) {
         forget_all(disk);
@@ -298,7 +298,7 @@ void cake__disk_write(cake__acceptor_disk_t *disk, cake__register_batch_t *batch
 }
 
 /* Rule 3. */
-void cake__disk_read(cake_storage_t *storage, cake__register_batch_t *batch)
+void cake__acceptor_disk_read(cake_storage_t *storage, cake__register_batch_t *batch)
 {
     CAKE_LIST_FOR_EACH(link, &batch->requests)
     {
@@ -348,7 +348,7 @@ static int load_meta(void *arg, cake_slice_t name, cake_slice_t value)
     return loading->stance->err;
 }
 
-int cake__disk_load(cake__acceptor_disk_t *disk, cake__buf_t *stance, bool *is_backup)
+int cake__acceptor_disk_load(cake__acceptor_disk_t *disk, cake__buf_t *stance, bool *is_backup)
 {
     loading_t loading = {disk, stance, is_backup};
     *is_backup = false;
@@ -359,7 +359,7 @@ int cake__disk_load(cake__acceptor_disk_t *disk, cake__buf_t *stance, bool *is_b
     return err;
 }
 
-void cake__disk_free(cake__acceptor_disk_t *disk)
+void cake__acceptor_disk_free(cake__acceptor_disk_t *disk)
 {
     forget_all(disk);
     cake__key_hasher_free(&disk->hasher);

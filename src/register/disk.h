@@ -51,10 +51,10 @@ typedef struct cake__register_batch {
 } cake__register_batch_t;
 
 /* stance gets what was saved last; nothing, if the storage is new. */
-int cake__disk_load(cake__acceptor_disk_t *disk, cake__buf_t *stance, bool *is_backup);
-void cake__disk_write(cake__acceptor_disk_t *disk, cake__register_batch_t *batch);
+int cake__acceptor_disk_load(cake__acceptor_disk_t *disk, cake__buf_t *stance, bool *is_backup);
+void cake__acceptor_disk_write(cake__acceptor_disk_t *disk, cake__register_batch_t *batch);
 /* Beside the other, if the storage allows that. */
-void cake__disk_read(cake_storage_t *storage, cake__register_batch_t *batch);
-void cake__disk_free(cake__acceptor_disk_t *disk); /* all but the storage */
+void cake__acceptor_disk_read(cake_storage_t *storage, cake__register_batch_t *batch);
+void cake__acceptor_disk_free(cake__acceptor_disk_t *disk); /* all but the storage */
 
 #endif

@@ -47,7 +47,7 @@ int cake__registers_run(cake_registers_t *registers, cake__loop_fn fn, void *arg
 
 static void free_house(house_t *house)
 {
-    cake__disk_free(&house->serving.disk);
+    cake__acceptor_disk_free(&house->serving.disk);
     cake__buf_free(&house->serving.writer.batch.stance);
     cake__links_free(&house->registers);
     cake__free(house->registers.alloc, house);
@@ -62,6 +62,7 @@ static void end_when_quiet(void *arg)
     cake__register_calls_stop(registers);
     if (is_alone && registers->pending == 0 && !house->is_closed) {
         house->is_closed = true;
+        cake__locks_free(registers);
         cake__serving_close(registers, house->owns_storage);
     }
     if (!is_alone || registers->pending > 0) {
@@ -168,6 +169,7 @@ static house_t *make_house(cake_node_t *node, const cake_registers_options_t *op
         cake__min_u64(options->patience_ms != 0 ? options->patience_ms : 60000, CAKE__TIME_MAX_MS);
     cake__register_calls_init(registers);
     cake__links_init(registers);
+    cake__list_init(&registers->locks);
     cake__chores_init(registers);
     return house;
 }

@@ -1,5 +1,5 @@
 /* register: the registers of a node, an extension beside the store. It drives the steps of src/paxos, for all keys at
- * once. docs/registers.md has the rules.
+ * once. docs/acceptors.md has the rules.
  *
  *   a call        api.c ──> call.c ──┬─> read.c      asks all acceptors; waits for a change
  *                                    ├─> forward.c   to the key's proposer, if that is another node
@@ -8,6 +8,7 @@
  *   an acceptor   serve.c (takes requests) ──lane──> disk.c (rules, rows, one sync for all); chores.c (leases, deletes)
  *   the set       view.c (who is there, which configuration holds), forming.c, moving.c, keeper.c, choice.c,
  *                 orders.c (of operators)
+ *   on top        lock.c
  *
  * All of it runs on the loop, but for disk.c. */
 #ifndef CAKE_REGISTER_REGISTERS_H
@@ -44,6 +45,7 @@ struct cake_registers {
     struct cake__serving *serving;
     struct cake__chores *chores;
     struct cake__keeper *keeper;
+    cake__list_t locks;
     cake_registers_state_t counts;
 
     bool is_stopping;
@@ -76,5 +78,6 @@ static inline cake__ballot_t cake__next_ballot(cake_registers_t *registers)
 
 /* Runs fn on the loop, unless the registers are closing. */
 int cake__registers_run(cake_registers_t *registers, cake__loop_fn fn, void *arg);
+void cake__locks_free(cake_registers_t *registers);
 
 #endif

@@ -111,9 +111,9 @@ static void run_batch(void *arg)
     cake__register_lane_t *lane = arg;
     cake__acceptor_disk_t *disk = &lane->registers->serving->disk;
     if (is_writer(lane))
-        cake__disk_write(disk, &lane->batch);
+        cake__acceptor_disk_write(disk, &lane->batch);
     else
-        cake__disk_read(disk->storage, &lane->batch);
+        cake__acceptor_disk_read(disk->storage, &lane->batch);
 }
 
 static void take_written(cake_registers_t *registers, const cake__register_batch_t *batch)
@@ -239,7 +239,7 @@ int cake__serving_load(cake_registers_t *registers, cake_storage_t *storage)
     init_lane(registers, &serving->writer);
     serving->disk = (cake__acceptor_disk_t){.storage = storage, .alloc = registers->alloc};
     const uint64_t drawn = registers->stance.storage = cake__draw_u64(registers->env) | 1;
-    int err = cake__disk_load(&serving->disk, &batch->stance, &is_backup);
+    int err = cake__acceptor_disk_load(&serving->disk, &batch->stance, &is_backup);
     if (err == 0 && batch->stance.len > 0)
         err = get_stance(registers, cake__buf_slice(&batch->stance), is_backup);
     serving->serial = serving->first_serial = serving->disk.serial;

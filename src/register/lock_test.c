@@ -1,0 +1,112 @@
+/* Locks have one holder, as far as any clock can say, and tokens that grow. ctest: no-tsan: one thread */
+#include "register/cluster_test.h"
+
+#include <datacake/lock.h>
+
+#define LEASE_MS 3000u
+
+static void count_loss(void *arg)
+{
+    ++*(int *)arg;
+}
+
+static int take(voting_t *voting, int id, uint64_t wait_ms, int *losses, cake_lock_t **lock)
+{
+    const char holder = (char)('0' + id);
+    cake_lock_options_t options = {
+        .size = sizeof options, .lease_ms = LEASE_MS, .wait_ms = wait_ms, .holder = {&holder, 1}, .lost = count_loss};
+    options.arg = losses;
+    return cake_lock_take(voting->nodes[id].registers, "job", &options, lock);
+}
+
+static void a_lock_is_kept_until_it_is_released(void **state)
+{
+    voting_t voting = {0};
+    cake_lock_t *first, *second;
+    cake_doc_t *holder;
+    int losses = 0;
+    voting_open(&voting, 4);
+    assert_int_equal(cake_lock_holder(voting.nodes[2].registers, "job", 0, 500, &holder), CAKE_ENOTFOUND);
+    assert_int_equal(take(&voting, 4, 0, &losses, &first), 0);
+    const uint64_t token = cake_lock_token(first);
+    crash(&voting, 1);
+    assert_int_equal(take(&voting, 2, 0, &losses, &second), CAKE_ECONFLICT);
+    assert_int_equal(take(&voting, 2, 5 * LEASE_MS, &losses, &second), CAKE_ECONFLICT);
+    assert_true(cake_lock_is_held(first));
+    assert_int_equal(cake_lock_holder(voting.nodes[3].registers, "job", 0, 500, &holder), 0);
+    assert_string_equal(cake_doc_value(holder).data, "4");
+    assert_int_equal(cake_doc_timestamp(holder), token);
+    cake_doc_free(holder);
+    assert_int_equal(cake_lock_release(first), 0);
+    assert_int_equal(take(&voting, 2, 0, &losses, &second), 0);
+    assert_true(cake_lock_token(second) > token);
+    assert_int_equal(losses, 0);
+    voting_close(&voting); /* frees the second */
+}
+
+static void who_is_cut_off_knows_it_before_the_next_has_the_lock(void **state)
+{
+    voting_t voting = {0};
+    cake_lock_t *first, *second;
+    int losses = 0;
+    voting_open(&voting, 3);
+    assert_int_equal(take(&voting, 1, 0, &losses, &first), 0);
+    cake__host_jump_clock(voting.cluster.members[2].host, 3600000);
+    pass_ms(&voting, LEASE_MS / 3 + 50);
+    cluster_cut_off(&voting.cluster, 1, true);
+    const uint64_t cut_ms = now_ms(&voting);
+    assert_int_equal(take(&voting, 2, CAKE_NO_TIMEOUT, &losses, &second), 0);
+    assert_in_range(now_ms(&voting) - cut_ms, LEASE_MS, LEASE_MS + LEASE_MS / 10 + 500);
+    assert_int_equal(losses, 1);
+    assert_false(cake_lock_is_held(first));
+    assert_true(cake_lock_token(second) > cake_lock_token(first));
+    cluster_cut_off(&voting.cluster, 1, false);
+    pass_ms(&voting, 20000);
+    assert_int_equal(cake_lock_release(first), CAKE_ECONFLICT);
+    assert_true(cake_lock_is_held(second));
+    assert_int_equal(cake_lock_release(second), 0);
+    assert_int_equal(losses, 1);
+    voting_close(&voting);
+}
+
+static void who_was_paused_has_lost_it_when_it_wakes(void **state)
+{
+    voting_t voting = {0};
+    cake_lock_t *first, *second;
+    int losses = 0;
+    voting_open(&voting, 3);
+    assert_int_equal(take(&voting, 3, 0, &losses, &first), 0);
+    cake__host_pause(voting.cluster.members[3].host);
+    assert_int_equal(take(&voting, 1, 2 * LEASE_MS, &losses, &second), 0);
+    assert_false(cake_lock_is_held(first));
+    cake__host_resume(voting.cluster.members[3].host);
+    pass_ms(&voting, 2 * LEASE_MS);
+    assert_int_equal(losses, 1);
+    assert_true(cake_lock_is_held(second) && !cake_lock_is_held(first));
+    voting_close(&voting);
+}
+
+static void a_taker_waits_for_the_first_acceptors(void **state)
+{
+    voting_t voting = {0};
+    cake_lock_t *lock;
+    int losses = 0;
+    voting_begin(&voting, 3, NULL);
+    const cake_lock_options_t short_lease = {.size = sizeof short_lease, .lease_ms = CAKE_LOCK_LEASE_MIN_MS - 1};
+    assert_int_equal(cake_lock_take(voting.nodes[1].registers, "job", &short_lease, &lock), CAKE_EINVAL);
+    assert_int_equal(cake_lock_take(voting.nodes[1].registers, "", NULL, &lock), CAKE_EINVAL);
+    assert_int_equal(take(&voting, 1, PATIENCE_MS, &losses, &lock), 0);
+    assert_true(cake_lock_is_held(lock));
+    voting_close(&voting);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_lock_is_kept_until_it_is_released),
+        cmocka_unit_test(who_is_cut_off_knows_it_before_the_next_has_the_lock),
+        cmocka_unit_test(who_was_paused_has_lost_it_when_it_wakes),
+        cmocka_unit_test(a_taker_waits_for_the_first_acceptors),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
