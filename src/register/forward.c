@@ -151,14 +151,15 @@ static cake__register_peer_t *choose(const cake__register_call_t *call)
 bool cake__forward(cake__register_call_t *call)
 {
     cake_registers_t *registers = call->registers;
-    cake__register_peer_t *peer = call->forwards < FORWARDS_MAX ? choose(call) : NULL;
+    const bool may_succeed = cake__is_quorum(cake__configuration(registers), cake__voters_alive(registers));
+    cake__register_peer_t *peer = may_succeed && call->forwards < FORWARDS_MAX ? choose(call) : NULL;
     if (peer == NULL)
         return false;
     const uint64_t now_ns = cake__now_ns(registers->env);
     const uint64_t left_ms = call->deadline_ns > now_ns ? (call->deadline_ns - now_ns) / CAKE_NS_PER_MS : 0;
     cake__letter_t letter = {.ticket = ++registers->links->last_ticket,
                              .name = call->name,
-                             .timeout_ms = cake__min_u64(left_ms, registers->options.timeout_ms),
+                             .timeout_ms = cake__min_u64(left_ms, registers->options.timeout_ms) * 3 / 4,
                              .change = call->change};
     if (letter.change.twins == CAKE__TWINS_NONE)
         letter.change.twins = CAKE__TWINS_ELSEWHERE;
@@ -177,7 +178,8 @@ bool cake__forward(cake__register_call_t *call)
     call->ticket = letter.ticket;
     call->forwards++;
     cake__list_push_back(&peer->forwarded, &call->link);
-    cake__register_wake_at(call, letter.timeout_ms / 2); /* a result may be lost, too */
+    /* A result may be lost, too. But one that says that nothing was sent comes first. */
+    cake__register_wake_at(call, letter.timeout_ms * 9 / 8);
     return true;
 }
 
