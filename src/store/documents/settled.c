@@ -8,11 +8,10 @@ static void begin_round(cake__held_t *keyspace)
 {
     cake__settled_t *settled = keyspace->settled;
     const cake_store_t *store = keyspace->store;
-    uint64_t last = settled->round;
-    settled->round = 0;
-    if (cake__context_copy(&settled->next, cake__keyspace_context(keyspace)) != 0)
+    settled->is_begun = cake__context_copy(&settled->next, cake__keyspace_context(keyspace)) == 0;
+    if (!settled->is_begun)
         return;
-    settled->round = last + 1;
+    settled->round++;
     settled->version = store->documents->version;
     settled->sweeps = keyspace->sweeps_begun;
 }
@@ -70,7 +69,7 @@ static bool has_told(cake__held_t *keyspace, const cake__peer_t *peer)
 static bool has_ended(cake__held_t *keyspace)
 {
     const cake__settled_t *settled = keyspace->settled;
-    if (settled->round == 0 || keyspace->sweeps_ended < settled->sweeps)
+    if (keyspace->sweeps_ended < settled->sweeps)
         return false;
     CAKE_LIST_FOR_EACH(link, &keyspace->store->peers->all)
     {
@@ -86,7 +85,7 @@ void cake__settled_look(cake__held_t *keyspace)
     cake__settled_t *settled = keyspace->settled;
     if (settled == NULL) {
         start(keyspace);
-    } else if (settled->round == 0) {
+    } else if (!settled->is_begun) {
         begin_round(keyspace);
     } else if (has_ended(keyspace)) {
         cake__context_swap(&settled->all, &settled->next);

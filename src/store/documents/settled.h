@@ -15,7 +15,8 @@
 
 typedef struct cake__settled {
     cake__context_t all, next; /* C as the last round began that has ended, and this one */
-    uint64_t round;            /* its number; 0: there was no memory to begin one */
+    bool is_begun;             /* false: there was no memory for it */
+    uint64_t round;            /* its number, which no other round has had */
     uint64_t version;          /* of the store's documents, as it began */
     uint64_t sweeps;           /* how many had begun by then (wipe.c) */
 } cake__settled_t;

@@ -373,6 +373,21 @@ bool cake__wipes_are_taking(const void *keyspace, cake_hlc_t stamp)
     return has_one_of(&wipes->waiting, keyspace, stamp) || has_one_of(&wipes->running, keyspace, stamp);
 }
 
+/* Those of other keyspaces go first. Its own keep their order, since they are only counted (settled.c). */
+static void put_off(cake__wipes_t *wipes)
+{
+    const cake__held_t *keyspace = CAKE_CONTAINER_OF(wipes->running.next, cake__sweeping_t, link)->keyspace;
+    CAKE_LIST_FOR_EACH_SAFE(link, &wipes->waiting)
+    {
+        if (CAKE_CONTAINER_OF(link, cake__sweeping_t, link)->keyspace != keyspace)
+            continue;
+        cake__list_remove(link);
+        cake__list_push_back(&wipes->running, link);
+    }
+    cake__list_splice(&wipes->waiting, &wipes->running);
+    wipes->last.len = 0; /* the first of them begins anew */
+}
+
 static void end_step(cake_store_t *store, int err)
 {
     cake__wipes_t *wipes = store->wipes;
@@ -386,8 +401,8 @@ static void end_step(cake_store_t *store, int err)
         cake__list_remove(link);
         cake__free(store->alloc, sweeping);
     }
-    if (err != 0) /* the first of them begins anew */
-        wipes->last.len = 0;
+    if (err != 0)
+        put_off(wipes);
     wipes->is_running = false;
     look_after(store, err != 0 ? RETRY_MS : AGAIN_MS);
 }
