@@ -369,6 +369,27 @@ static int take_back(const cake__lmdb_lane_t *lane, bool *is_changed)
                : errno;
 }
 
+/* Pages whose write has failed are not written again by a later sync: so they are written here. */
+int cake__lmdb_env_make_sure(cake__lmdb_lane_t *lane)
+{
+    uint8_t meta[META_BYTES];
+    MDB_stat stat_of_main;
+    if (lane->is_sure)
+        return 0;
+    int fd, code = mdb_env_stat(lane->env, &stat_of_main);
+    if (code == 0)
+        code = mdb_env_get_fd(lane->env, &fd);
+    if (code != 0)
+        return code;
+    errno = EIO; /* for what is cut short */
+    for (off_t at = 0; at <= stat_of_main.ms_psize; at += stat_of_main.ms_psize) {
+        if (pread(fd, meta, META_BYTES, at) != META_BYTES || pwrite(fd, meta, META_BYTES, at) != META_BYTES)
+            return errno;
+    }
+    lane->is_sure = fdatasync(fd) == 0;
+    return lane->is_sure ? 0 : errno;
+}
+
 /* A line about a reader, as for take_oldest. */
 static int is_of_us(const char *line, void *is_found)
 {
@@ -443,6 +464,9 @@ int cake__lmdb_env_open(cake__lmdb_lane_t *lane, unsigned *lanes)
         if (size_before >= 0 && !is_unsure && truncate(lane->path, size_before) != 0)
             cake__log(log, CAKE_LOG_WARN, "%s: %s", lane->path, strerror(errno));
     }
+    lane->is_sure = false;
+    if (err == 0 && (code = cake__lmdb_env_make_sure(lane)) != 0) /* it can be read all the same */
+        cake__log(log, CAKE_LOG_WARN, "%s: its last commit may not be on the disk: %s", lane->path, mdb_strerror(code));
     return err;
 }
 

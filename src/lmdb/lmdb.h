@@ -93,6 +93,7 @@ typedef struct cake__lmdb_lane {
     MDB_env *env;
     MDB_dbi tables[CAKE__TABLES];
     uint64_t refused;    /* the last transaction, if its commit failed: it must not show; 0: it did not fail */
+    bool is_sure;        /* the meta pages that were found at opening are on the disk */
     int64_t next_name;   /* the number of the next new keyspace */
     bool is_map_largest; /* it could not grow */
     cake__late_t late;
@@ -166,6 +167,8 @@ void cake__lmdb_env_grow_ahead(cake__lmdb_lane_t *lane); /* the same, if much of
 /* A meta page could not be written: LMDB refuses all further use, and the transaction may be on the disk or not. */
 bool cake__lmdb_env_is_broken(cake__lmdb_lane_t *lane);
 int cake__lmdb_env_reopen(cake__lmdb_lane_t *lane); /* when it is broken */
+/* A commit that has failed may show at opening, though the disk has not got it. Returns a code of LMDB. */
+int cake__lmdb_env_make_sure(cake__lmdb_lane_t *lane);
 /* Whether the file has so much room in pages that are free, and that no reader sees. */
 bool cake__lmdb_env_has_free(cake__lmdb_lane_t *lane, uint64_t bytes);
 

@@ -60,8 +60,62 @@ static void survives_two_faults_while_it_migrates(void **state)
     assert_in_range(stayed, 1, count * FATES - 1);
 }
 
+static int count_meta(void *count, cake_slice_t name, cake_slice_t value)
+{
+    (void)name;
+    (void)value;
+    ++*(unsigned *)count;
+    return 0;
+}
+
+static unsigned count_metas(cake_storage_t *storage)
+{
+    unsigned count = 0;
+    assert_int_equal(storage->ops->metas(storage, 0, cake__slice(NULL, 0), count_meta, &count), 0);
+    return count;
+}
+
+/* It says so before it takes the commit back. */
+static void end_process(void *arg, cake_log_level_t level, const char *message)
+{
+    (void)arg;
+    (void)level;
+    (void)message;
+    calls.is_off = true;
+}
+
+/* Peers are told what a start has loaded, and a batch that changes nothing is no commit. */
+static void what_shows_after_a_failed_commit_is_on_the_disk(void **state)
+{
+    (void)state;
+    const cake_meta_write_t meta = {cake__slice_str("name"), cake__slice_str("value")};
+    const cake_batch_t batch = {.metas = &meta, .meta_count = 1};
+    cake_log_t log = {end_process, NULL, CAKE_LOG_ERROR};
+    cake__lmdb_settings_t settings = {.given = CAKE_LMDB_OPTIONS_INIT, .late_least = 5};
+    settings.given.log = &log;
+    int err = CAKE_EIO;
+    for (uint64_t nth = 1; err != 0; nth++) {
+        cake__test_dir_t dir;
+        cake_storage_t *storage;
+        cake__test_dir_make(&dir);
+        assert_int_equal(cake__lmdb_open(dir.path, &settings, &storage), 0);
+        calls_arm(nth, FAULT_TWICE);
+        err = storage->ops->write(storage, &batch);
+        calls_end_process(storage);
+        assert_int_equal(open_dir(dir.path, &storage), 0);
+        unsigned shown = count_metas(storage);
+        calls_end_process(storage);
+        calls_settle(dir.path, FATE_DROP_ALL, &(cake__random_t){{0}});
+        assert_int_equal(open_dir(dir.path, &storage), 0);
+        assert_int_equal(count_metas(storage), shown);
+        cake_storage_close(storage);
+        cake__test_dir_remove(&dir);
+    }
+}
+
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(survives_two_faults_while_it_migrates)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(survives_two_faults_while_it_migrates),
+                                       cmocka_unit_test(what_shows_after_a_failed_commit_is_on_the_disk)};
     return cmocka_run_group_tests(tests, NULL, NULL) + power_main(open_dir, &versions);
 }

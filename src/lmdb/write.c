@@ -165,7 +165,9 @@ static int attempt(cake__lmdb_lane_t *lane, const cake_batch_t *batch)
     MDB_txn *txn;
     int64_t next_name = lane->next_name;
     clear_dead_readers(lane);
-    int code = mdb_txn_begin(lane->env, NULL, 0, &txn);
+    int code = cake__lmdb_env_make_sure(lane);
+    if (code == 0)
+        code = mdb_txn_begin(lane->env, NULL, 0, &txn);
     if (code != 0)
         return code;
     cake__late_begin(lane);
