@@ -680,6 +680,21 @@ static void a_registry_that_makes_no_sense_changes_nothing(void **state)
     cluster_close(&cluster);
 }
 
+static void a_replica_that_was_just_heard_is_not_given_up_when_the_clock_is_set(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    cluster_open(&cluster, 2, 350, NULL);
+    cake__world_run_for(cluster.world, 20 * SECOND_NS);
+    assert_int_equal(put_text(&cluster, 1, "a", "v", CAKE_ALL), 0);
+    cake__peer_t *two = cake__peer_find(cluster.members[1].store, 2);
+    two->is_member = false; /* as if only its store had been heard */
+    cake__host_jump_clock(cluster.members[1].host, 30000);
+    cake__peers_give_up_unseen(cluster.members[1].store);
+    assert_int_equal(two->status, CAKE_ALIVE);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -701,6 +716,7 @@ int main(void)
         cmocka_unit_test(a_lost_disk_counts_again_with_what_a_majority_had),
         cmocka_unit_test(a_callback_may_forget_a_replica),
         cmocka_unit_test(a_registry_that_makes_no_sense_changes_nothing),
+        cmocka_unit_test(a_replica_that_was_just_heard_is_not_given_up_when_the_clock_is_set),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
