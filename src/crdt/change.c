@@ -427,8 +427,9 @@ bool cake__change_undoes(const cake__set_change_t *change, const cake_record_t *
     if (original.version == 0 || !cake__change_find(change, &copy->id, held, NULL) || cake__change_clears(change, held))
         return false;
     bool is_later = cake__since(held) != 0 && held->hlc > original.hlc;
-    /* A copy of an extension may have a lower stamp than that. */
-    is_later |= cake__is_reissuer(held->dot.actor) && held->hlc < cake__version_hlc(copy);
+    /* A copy of an extension may have a lower stamp than that. No repair copies a document twice. */
+    is_later |=
+        cake__is_reissuer(held->dot.actor) && held->dot.actor != copy->dot.actor && held->hlc < cake__version_hlc(copy);
     return is_later && cake__version_hlc(held) >= original.version && cake__beats(copy, held);
 }
 

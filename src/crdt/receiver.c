@@ -524,9 +524,7 @@ int cake__receiver_on_compared(cake__receiver_t *receiver, cake__set_change_t *c
         cake__receiver_abort(receiver, "the sender dropped something during the repair");
         return 0;
     }
-    if (receiver->comparison != NULL)
-        cake__comparison_take(receiver->comparison, reply);
-    for (size_t i = 0; i < reply->absent_count; i++) {
+    for (size_t i = 0; i < reply->absent_count - reply->absent_left; i++) {
         int err = resolve_absent(receiver, change, reply, i);
         if (err == CAKE_ENOMEM)
             return fail(receiver, err);
@@ -535,6 +533,10 @@ int cake__receiver_on_compared(cake__receiver_t *receiver, cake__set_change_t *c
             return 0;
         }
     }
+    if (reply->absent_left > 0)
+        return 0;
+    if (receiver->comparison != NULL)
+        cake__comparison_take(receiver->comparison, reply);
     int err = cake__context_add(&receiver->compares_answered, (cake_dot_t){0, (uint64_t)reply->index + 1});
     return err != 0 ? fail(receiver, err) : try_to_finish(receiver, change);
 }

@@ -115,6 +115,7 @@ typedef struct cake__compared {
     size_t absent_count;
     const cake__own_row_t *rows; /* does not travel. One per absent id, where cake__receiver_needs_row; or NULL */
     const uint64_t *away_ms;     /* as that of a chunk */
+    size_t absent_left; /* does not travel. So many of the last ids are left for another call, with only those */
 } cake__compared_t;
 
 /* Each message type has free, encode (appends to out) and decode, which is strict: CAKE_EPARSE, CAKE_ETOOBIG,

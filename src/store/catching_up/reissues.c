@@ -3,6 +3,7 @@
 #include "hlc/classes.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
+#include "store/documents/lane.h"
 #include "store/documents/wipe.h"
 #include "store/replicas/features.h"
 
@@ -124,14 +125,15 @@ int cake__reissues_want(cake__session_answer_t *answer, const cake__held_t *keys
 typedef struct {
     cake__session_answer_t *answer;
     const cake_alloc_t *alloc;
-    size_t at;
+    size_t at, bytes;
 } reading_t;
 
 static int on_absent(void *arg, const cake_row_t *row)
 {
-    const reading_t *reading = arg;
+    reading_t *reading = arg;
     const cake__value_t value = cake__row_value(row);
     cake__own_row_t *own = &reading->answer->rows[reading->at];
+    reading->bytes += row->value.len; /* what is not copied here, the lane reads */
     if (row->is_tombstone || (!value.expires && !reading->answer->heads_all && !cake__may_be_collected(value.key)))
         return 0;
     own->dot = cake__row_record(row).dot;
@@ -159,16 +161,20 @@ int cake__reissues_read(cake__session_answer_t *answer, const cake__held_t *keys
 {
     cake_storage_t *storage = keyspace->store->storage;
     const cake_slice_t name = cake__slice_str(keyspace->name);
+    cake__compared_t *compared = &answer->compared;
+    reading_t reading = {answer, keyspace->store->alloc};
     int err = 0;
-    for (size_t i = 0; answer->rows != NULL && i < answer->compared.absent_count && err == 0; i++) {
-        reading_t reading = {answer, keyspace->store->alloc, i};
-        if (answer->rows[i].dot.seq != 0)
-            err = storage->ops->fetch(storage, name, &answer->compared.absent[i], 1, on_absent, &reading);
+    for (; answer->rows != NULL && reading.at < compared->absent_count && err == 0; reading.at++) {
+        if (reading.bytes >= CAKE__LANE_BATCH_BYTES) {
+            compared->absent_left = compared->absent_count - reading.at;
+            break;
+        }
+        if (answer->rows[reading.at].dot.seq != 0)
+            err = storage->ops->fetch(storage, name, &compared->absent[reading.at], 1, on_absent, &reading);
     }
-    for (size_t i = 0; answer->met != NULL && i < answer->chunk.count && err == 0; i++) {
-        reading_t reading = {answer, keyspace->store->alloc, i};
-        if (answer->met[i].is_wanted)
-            err = storage->ops->fetch(storage, name, &answer->records[i].id, 1, on_met, &reading);
+    for (reading.at = 0; answer->met != NULL && reading.at < answer->chunk.count && err == 0; reading.at++) {
+        if (answer->met[reading.at].is_wanted)
+            err = storage->ops->fetch(storage, name, &answer->records[reading.at].id, 1, on_met, &reading);
     }
     return err;
 }

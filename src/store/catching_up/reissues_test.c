@@ -1,6 +1,7 @@
 /* Beside a repair the last change of a deadline counts, as at any other time. */
 #include "store/cluster_test.h"
 #include "store/documents/task.h"
+#include "store/sending/receive.h"
 #include "store/writing/write.h"
 
 #define KEY     cake_key_str("a")
@@ -264,6 +265,81 @@ static void of_two_copies_that_of_the_later_stays(void **state)
     all_end_at(&cluster, "value", deadline_ms);
 }
 
+#define LARGE_BYTES (1u << 20)
+#define LARGE_COUNT 20
+
+static size_t largest_batch;
+
+static int write_and_measure(cake_storage_t *storage, const cake_batch_t *batch)
+{
+    size_t bytes = 0;
+    for (size_t i = 0; i < batch->write_count; i++)
+        bytes += batch->writes[i].value.len;
+    largest_batch = bytes > largest_batch ? bytes : largest_batch;
+    return write_or_refuse(storage, batch);
+}
+
+/* One answer names thousands of ids, however large their documents are. Node 1 takes none until node 2 is done. */
+static void large_documents_are_written_anew_in_parts(void **state)
+{
+    (void)state;
+    static char value[LARGE_BYTES];
+    cluster_t cluster = {.options.forget_after_ms = 30000};
+    refusing_t refusing, measuring;
+    cake_store_stats_t stats;
+    cluster_open(&cluster, 2, 840, NULL);
+    cluster_cut_off(&cluster, 2, true);
+    for (uint64_t i = 0; i < LARGE_COUNT; i++)
+        assert_int_equal(
+            cake_store_put(cluster.members[2].store, "ks", cake_key_u64(i), value, sizeof value, CAKE_NONE), 0);
+    drop_a_tombstone(&cluster, 1);
+    refuse_documents(cluster.members[1].storage, &refusing, CAKE_EIO);
+    refuse_documents(cluster.members[2].storage, &measuring, 0);
+    measuring.ops.write = write_and_measure;
+    cake__world_heal(cluster.world);
+    for (int i = 0; i < 600 && largest_batch == 0; i++)
+        cake__world_run_for(cluster.world, SECOND_NS / 10);
+    pass(&cluster, 1);
+    assert_in_range(largest_batch, LARGE_BYTES, CAKE__LANE_BATCH_BYTES + LARGE_BYTES);
+    assert_int_equal(cake_store_stats(cluster.members[2].store, &stats), 0);
+    assert_int_equal(stats.repairs_finished, 1);
+    refusing.err = 0;
+    cluster_wait(&cluster, cluster_is_equal, 60000);
+    for (int id = 1; id <= 2; id++) {
+        cake__held_t *keyspace;
+        assert_int_equal(cake__keyspace_find(cluster.members[id].store, cake__slice_str("ks"), false, &keyspace), 0);
+        assert_int_equal(cake_orswot_live(keyspace->set), LARGE_COUNT);
+    }
+    cluster_close(&cluster);
+}
+
+/* One run in 256 of version 0.1.0 has an actor that looks like that of a repair. */
+static void an_actor_that_overwrites_its_own_write_makes_no_copy(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    cake__held_t *keyspace;
+    cake__set_change_t *change;
+    cluster_open(&cluster, 2, 841, NULL);
+    assert_int_equal(put_text(&cluster, 1, "a", "0", CAKE_ALL), 0);
+    assert_int_equal(cake__keyspace_find(cluster.members[1].store, cake__slice_str("ks"), false, &keyspace), 0);
+    cake__value_t value = {.key = cake__slice_str("a")};
+    cake_record_t record;
+    cake_id_t id;
+    assert_int_equal(cake__key_id(value.key, &id), 0);
+    assert_true(cake_orswot_get(keyspace->set, &id, &record));
+    assert_int_equal(cake__change_begin(keyspace->set, cake_hlc_unix_ms(record.hlc), &change), 0);
+    for (uint64_t seq = 1; seq <= 2; seq++) {
+        bool is_known;
+        record.dot = (cake_dot_t){UINT64_MAX, seq};
+        record.hlc++;
+        assert_int_equal(cake__stage_received(change, &record, &value, 1, &is_known), 0);
+        assert_true(is_known);
+    }
+    cake__change_refuse(change);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -275,6 +351,8 @@ int main(void)
         cmocka_unit_test(also_if_both_are_made_again),
         cmocka_unit_test(one_made_while_the_copy_arrives_stays),
         cmocka_unit_test(of_two_copies_that_of_the_later_stays),
+        cmocka_unit_test(large_documents_are_written_anew_in_parts),
+        cmocka_unit_test(an_actor_that_overwrites_its_own_write_makes_no_copy),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -28,6 +28,20 @@ void cake__session_answer_free(cake__session_answer_t *answer, const cake_alloc_
     memset(answer, 0, sizeof *answer);
 }
 
+void cake__session_answer_keep_left(cake__session_answer_t *answer, const cake_alloc_t *alloc)
+{
+    cake__compared_t left = answer->compared;
+    answer->has_compared = false;
+    cake__session_answer_free(answer, alloc);
+    memmove(left.absent, left.absent + left.absent_count - left.absent_left, left.absent_left * sizeof *left.absent);
+    left.absent_count = left.absent_left;
+    left.absent_left = 0;
+    left.rows = NULL;
+    left.away_ms = NULL;
+    answer->compared = left;
+    answer->has_compared = true;
+}
+
 /* Reads the records. A packed payload is unpacked first, and must have nothing behind them. */
 static int decode_records(cake__session_answer_t *out, cake_store_t *store, cake__reader_t *reader)
 {

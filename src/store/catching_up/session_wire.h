@@ -53,5 +53,7 @@ typedef struct cake__session_answer {
 int cake__session_answer_decode(cake__session_answer_t *out, cake_store_t *store, cake_slice_t body,
                                 cake__hail_t *hail);
 void cake__session_answer_free(cake__session_answer_t *answer, const cake_alloc_t *alloc);
+/* Frees all but the absent ids that were left: they are an answer of their own. */
+void cake__session_answer_keep_left(cake__session_answer_t *answer, const cake_alloc_t *alloc);
 
 #endif

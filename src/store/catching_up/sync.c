@@ -300,6 +300,14 @@ static void finish_answer(cake__task_t *task, int err)
     pull->idle_rounds = is_idle && !pull->was_slow ? pull->idle_rounds + 1 : 0;
     if (pull->answer.has_welcome)
         pull->token = pull->answer.welcome.token;
+    if (err == 0 && pull->answer.compared.absent_left > 0 &&
+        cake__receiver_phase(pull->receiver) == CAKE__PHASE_RUNNING) {
+        cake__session_answer_keep_left(&pull->answer, pull->store->alloc);
+        give_sign(pull);
+        if (!reads_rows(pull))
+            step_later(pull);
+        return;
+    }
     release_answer(pull);
     pull->is_staging = false;
     cake__want_stored(pull->store, err != 0);
