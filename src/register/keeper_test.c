@@ -248,6 +248,7 @@ static void a_disk_that_is_put_back_helps_no_second_winner(void **state)
     cake_storage_close(snapshot);
     restart(&voting, 1);
     restart(&voting, 3);
+    assert_refused(&voting, 1, CAKE_ENOTENOUGHNODES, "no majority");
     assert_int_equal(put_if(&voting, 1, "a", "second", 0, NULL), CAKE_ENOTENOUGHNODES);
     restart(&voting, 2);
     assert_int_equal(put_if(&voting, 1, "a", "second", 0, NULL), CAKE_ECONFLICT);

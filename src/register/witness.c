@@ -20,6 +20,7 @@ bool cake__witness_hear(cake_registers_t *registers, cake__register_peer_t *peer
                   "node %u has seen later registers here: these are a copy, which does not vote for the original",
                   peer->node_id);
         registers->stance.storage = cake__draw_u64(registers->env) | 1;
+        cake__links_reset(registers); /* its own votes so far do not count either */
         cake__stance_changed(registers);
     }
     if (has_gone_back(&peer->heard, &head->own, head->first_serial))
