@@ -293,6 +293,7 @@ int datadir_open(datadir_t *datadir, const char *path, uint16_t node_id, const c
         return report(datadir, CAKE_EINVAL, "the path of the data directory is empty or too long");
     memcpy(datadir->path, path, len);
     snprintf(datadir->store_path, sizeof(datadir->store_path), "%s/store", datadir->path);
+    snprintf(datadir->registers_path, sizeof(datadir->registers_path), "%s/registers", datadir->path);
     int err = make_directories(datadir);
     if (err == 0)
         err = refuse_half(datadir);

@@ -6,6 +6,7 @@
  *   DIR/generation   a number that grows with each start: it tells a restarted node from its earlier run; written in
  *                    place
  *   DIR/store/       the storage
+ *   DIR/registers/   that of the registers, and the file that tells it from a copy (place.h)
  *   DIR/unfinished   only in copies that are being made or were cut short (backup.c): no node starts there */
 #ifndef DATACAKE_APP_DATADIR_H
 #define DATACAKE_APP_DATADIR_H
@@ -25,7 +26,7 @@ typedef struct datadir_owner {
 
 typedef struct datadir {
     char path[DATADIR_PATH_MAX];
-    char store_path[DATADIR_PATH_MAX + 8];
+    char store_path[DATADIR_PATH_MAX + 8], registers_path[DATADIR_PATH_MAX + 16];
     int lock; /* -1: not held */
     uint64_t generation;
     datadir_owner_t owner;

@@ -11,6 +11,7 @@
 #define DATACAKE_APP_HTTP_H
 
 #include <datacake/node.h>
+#include <datacake/registers.h>
 #include <datacake/store.h>
 #include <datacake/users.h>
 
@@ -26,6 +27,7 @@ typedef struct http_options {
     SSL_CTX *certificate;   /* retained; NULL: plain HTTP */
     cake_node_t *node;
     cake_store_t *store;
+    cake_registers_t *registers;
     const log_t *log;
     uint64_t max_value_bytes; /* of one document */
     uint64_t max_body_bytes;  /* held for all requests together */
@@ -59,9 +61,9 @@ void http_drain(http_t *http);
 bool http_is_drained(http_t *http);
 
 /* From now on takes no new requests. Returns once no worker is inside the store. Requests that still
- * wait for other nodes end when the store closes. */
+ * wait for other nodes end when the registers and the store close. */
 void http_quiesce(http_t *http);
-/* To be called after the store is closed. Waits for the last answers, and frees everything. NULL allowed. */
+/* To be called after these are closed. Waits for the last answers, and frees everything. NULL allowed. */
 void http_stop(http_t *http);
 
 #endif

@@ -28,6 +28,7 @@ static const error_row_t error_rows[] = {
     {CAKE_ETIMEDOUT, 503, "timed_out"},
     {CAKE_EUNAVAILABLE, 503, "unavailable"},
     {CAKE_ECONNECTION, 503, "unavailable"},
+    {CAKE_EUNCERTAIN, 504, "uncertain"},
     {CAKE_EVERSION, 501, "not_understood"},
     {CAKE_ENOSPC, 507, "storage_full"},
     {CAKE_ENOMEM, 503, "out_of_memory"},
@@ -125,27 +126,29 @@ httpd_next_t request_stream(request_t *request, const char *type, httpd_stream_f
     return request_respond(request, &response, 0);
 }
 
-static httpd_next_t respond_with_text(request_t *request, unsigned status, const char *type, text_t *text,
-                                      cake_hlc_t stamp)
+httpd_next_t request_respond_text(request_t *request, httpd_answer_t *response, const char *type, text_t *text,
+                                  cake_hlc_t stamp)
 {
     if (text->failed) {
         text_free(text);
         return HTTPD_CUT;
     }
-    httpd_answer_t response = {.status = status, .body = {text->data, text->len}, .release = free, .arg = text->data};
+    response->body = (cake_slice_t){text->data, text->len};
+    response->release = free;
+    response->arg = text->data;
     atomic_fetch_add(&request->http->sent_bytes, text->len);
-    httpd_add_header(&response, "Content-Type", type);
-    return request_respond(request, &response, stamp);
+    httpd_add_header(response, "Content-Type", type);
+    return request_respond(request, response, stamp);
 }
 
 httpd_next_t request_text(request_t *request, unsigned status, const char *type, text_t *text)
 {
-    return respond_with_text(request, status, type, text, 0);
+    return request_respond_text(request, &(httpd_answer_t){.status = status}, type, text, 0);
 }
 
 httpd_next_t request_stamped(request_t *request, text_t *json, cake_hlc_t stamp)
 {
-    return respond_with_text(request, 200, "application/json", json, stamp);
+    return request_respond_text(request, &(httpd_answer_t){.status = 200}, "application/json", json, stamp);
 }
 
 httpd_next_t request_json(request_t *request, unsigned status, json_t *body, cake_hlc_t stamp)
@@ -154,7 +157,7 @@ httpd_next_t request_json(request_t *request, unsigned status, json_t *body, cak
     text_json(&text, body);
     text_append(&text, "\n", 1);
     json_decref(body);
-    return respond_with_text(request, status, "application/json", &text, stamp);
+    return request_respond_text(request, &(httpd_answer_t){.status = status}, "application/json", &text, stamp);
 }
 
 /* What became of the request, where its level decides that. */

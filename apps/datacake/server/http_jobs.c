@@ -6,6 +6,24 @@
 #include <stdio.h>
 #include <string.h>
 
+bool job_start(request_t *request, void *(*run)(void *request))
+{
+    http_t *http = request->http;
+    pthread_t thread;
+    pthread_attr_t detached;
+    request_suspend(request);
+    atomic_fetch_add(&http->inside, 1);
+    pthread_attr_init(&detached);
+    pthread_attr_setdetachstate(&detached, PTHREAD_CREATE_DETACHED);
+    int failed = pthread_create(&thread, &detached, run, request);
+    pthread_attr_destroy(&detached);
+    if (failed != 0) {
+        http_leave(http);
+        request_not_started(request, CAKE_EBUSY);
+    }
+    return failed == 0;
+}
+
 static void end_job(http_t *http)
 {
     pthread_mutex_lock(&http->lock);
@@ -99,20 +117,8 @@ httpd_next_t job_verify(request_t *request)
     pthread_mutex_unlock(&http->lock);
     if (!is_free)
         return request_error(request, CAKE_EBUSY, "a comparison is under way already; try again");
-
-    pthread_t thread;
-    pthread_attr_t detached;
-    request_suspend(request);
-    atomic_fetch_add(&http->inside, 1); /* run_verify leaves */
-    pthread_attr_init(&detached);
-    pthread_attr_setdetachstate(&detached, PTHREAD_CREATE_DETACHED);
-    int failed = pthread_create(&thread, &detached, run_verify, request);
-    pthread_attr_destroy(&detached);
-    if (failed != 0) {
-        http_leave(http);
+    if (!job_start(request, run_verify))
         end_job(http);
-        request_not_started(request, CAKE_EBUSY);
-    }
     return HTTPD_GO_ON;
 }
 

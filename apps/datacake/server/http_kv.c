@@ -10,7 +10,6 @@
 
 #define STAMP_OF_NONE 1u /* no document has it */
 #define TAG_MAX       64u
-#define TTL_MAX       24u
 
 static cake_key_t key_of(const request_t *request)
 {
@@ -27,10 +26,16 @@ static void say_missing(request_t *request)
 
 /* ---- writing ----------------------------------------------------------------------------------------------------- */
 
+static uint64_t max_bytes(const request_t *request)
+{
+    uint64_t own = request->route->max_body_bytes;
+    return own != 0 ? own : request->http->options.max_value_bytes;
+}
+
 static void refuse_large(request_t *request)
 {
     request_refuse(request, 413, "too_large", "a value has up to %llu bytes here",
-                   (unsigned long long)request->http->options.max_value_bytes);
+                   (unsigned long long)max_bytes(request));
 }
 
 /* The stamp of a tag that this API gave, which alone decides; or the text of one, as writes and listings tell it. */
@@ -75,18 +80,23 @@ void kv_begin_delete(request_t *request)
     take_condition(request);
 }
 
+void kv_expect_body(request_t *request)
+{
+    request->wanted = request->announced;
+    if (request->announced > max_bytes(request))
+        refuse_large(request);
+}
+
 void kv_begin_write(request_t *request)
 {
     take_condition(request);
-    request->wanted = request->announced;
-    if (request->announced > request->http->options.max_value_bytes)
-        refuse_large(request);
+    kv_expect_body(request);
 }
 
 void kv_take_body(request_t *request, const char *data, size_t *len)
 {
     uint64_t total = request->body.len + *len;
-    if (total > request->http->options.max_value_bytes) {
+    if (total > max_bytes(request)) {
         refuse_large(request);
     } else if (request_take_room(request, total)) {
         text_append(&request->body, data, *len);
@@ -176,7 +186,7 @@ httpd_next_t kv_change(request_t *request)
     if (request->is_started && !is_to_be_tried_again(request))
         return counters_follow_write(request) ? HTTPD_GO_ON : answer_write(request);
     request_suspend(request);
-    if (!gather_add(request))
+    if (!gather_add(request, kv_write))
         kv_write(request);
     return HTTPD_GO_ON;
 }
@@ -263,12 +273,13 @@ static httpd_next_t wait_or_refuse(request_t *request)
 }
 
 /* The seconds that are left, never 0. */
-static void add_ttl(httpd_answer_t *response, uint64_t expires_ms, char text[TTL_MAX])
+void kv_add_ttl(httpd_answer_t *response, uint64_t expires_ms, char text[HTTP_TTL_MAX])
 {
     if (expires_ms == 0)
         return;
     uint64_t now_ms = wall_ms();
-    snprintf(text, TTL_MAX, "%llu", (unsigned long long)(expires_ms > now_ms ? (expires_ms - now_ms + 999) / 1000 : 1));
+    snprintf(text, HTTP_TTL_MAX, "%llu",
+             (unsigned long long)(expires_ms > now_ms ? (expires_ms - now_ms + 999) / 1000 : 1));
     httpd_add_header(response, "X-Datacake-TTL", text);
 }
 
@@ -278,7 +289,7 @@ static httpd_next_t answer_document(request_t *request)
     cake_slice_t value = cake_doc_value(doc);
     cake_hlc_t stamp = cake_doc_timestamp(doc);
     uint64_t expires_ms = request->answer.expires_ms != 0 ? request->answer.expires_ms : cake_doc_expires(doc);
-    char tag[TAG_MAX], ttl[TTL_MAX];
+    char tag[TAG_MAX], ttl[HTTP_TTL_MAX];
     format_tag(doc, tag);
     const char *known = httpd_header(request->connection, "If-None-Match");
     bool is_known = known != NULL && (strcmp(known, "*") == 0 || strstr(known, tag) != NULL);
@@ -291,7 +302,7 @@ static httpd_next_t answer_document(request_t *request)
     httpd_answer_t response = {.status = is_known ? 304 : 200, .body = value}; /* the request keeps the document */
     atomic_fetch_add(&request->http->sent_bytes, is_known ? 0 : value.len);
     httpd_add_header(&response, "ETag", tag);
-    add_ttl(&response, expires_ms, ttl);
+    kv_add_ttl(&response, expires_ms, ttl);
     if (!is_known)
         httpd_add_header(&response, "Content-Type", "application/octet-stream");
     return request_respond(request, &response, stamp);

@@ -103,10 +103,13 @@ static const char *path_of(const char *target)
     return *target == 0 ? "/" : target;
 }
 
-/* Whether pattern fits path. Parts of path that stand for {} come out raw. */
-static bool path_fits(const char *pattern, const char *path, cake_slice_t parts[PARTS])
+/* Whether the route fits path. Parts of path that stand for {} come out raw. */
+static bool path_fits(const route_t *route, const char *path, cake_slice_t parts[PARTS])
 {
+    const char *pattern = route->path;
     size_t count = 0;
+    if (route->keyspace != NULL)
+        parts[count++] = cake_slice_str(route->keyspace);
     while (*pattern != 0) {
         if (*pattern != '{') {
             if (*pattern++ != *path++)
@@ -127,7 +130,7 @@ static void find_route(request_t *request, cake_slice_t parts[PARTS])
     for (size_t i = 0; i < http_route_count; i++) {
         const route_t *route = &http_routes[i];
         cake_slice_t found[PARTS] = {{NULL, 0}};
-        if (!path_fits(route->path, request->path, found))
+        if (!path_fits(route, request->path, found))
             continue;
         if ((route->method & request->method) != 0) {
             request->route = route;

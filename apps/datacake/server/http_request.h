@@ -22,7 +22,8 @@
 #define HTTP_WRONG_TOKENS_MS 60000u /* between two lines of the log about wrong tokens */
 #define HTTP_STATUS_MAX      600u
 #define HTTP_METHODS_MAX     40u /* "GET, HEAD, PUT, POST, DELETE" */
-#define HTTP_BODY_LEAST_RATE 4u  /* bytes per ms, after the idle time; a slower sender is cut */
+#define HTTP_TTL_MAX         24u
+#define HTTP_BODY_LEAST_RATE 4u /* bytes per ms, after the idle time; a slower sender is cut */
 
 #define HTTP_LATENCY_BOUNDS 14u
 
@@ -43,8 +44,10 @@ struct watcher;
 typedef enum collection { COLLECTION_NONE, COLLECTION_MAP, COLLECTION_SET, COLLECTION_SORTED } collection_t;
 
 typedef struct route {
-    const char *path; /* "/kv/{}/{}": a {} stands for one part; the last one takes the rest */
+    const char *path;     /* "/kv/{}/{}": a {} stands for one part; the last one takes the rest */
+    const char *keyspace; /* that it is about, if the path names only a key */
     collection_t collection;
+    uint32_t max_body_bytes;    /* 0: those of a document */
     unsigned method;            /* of http_method_t */
     const char *const *queries; /* names it takes, NULL at the end */
     bool is_open;               /* needs no token */
@@ -67,9 +70,20 @@ typedef struct answer {
     uint32_t live, responses, required;
     uint64_t timeout_ms;
     cake_doc_t *doc;
-    uint64_t expires_ms; /* of a score, whose doc is made here and does not know; 0: doc tells */
+    uint64_t expires_ms; /* of a score or a register, whose doc does not know; 0: doc tells */
     char message[HTTPD_MESSAGE_MAX];
 } answer_t;
+
+/* What a request has to do with a register, beside what it would with a document. */
+typedef struct register_call {
+    cake_register_verb_t verb;
+    bool has_id;
+    uint8_t id[CAKE_REGISTER_ID_LEN];
+    uint64_t lease_ms;
+    uint64_t wait_ms, waited_ms; /* how long it may wait, and how long it had when its last try began */
+    uint64_t piece_ms;           /* the call under way is a wait of so long; 0: it is the one of verb */
+    uint64_t version;            /* by the last call */
+} register_call_t;
 
 typedef struct request {
     http_t *http;
@@ -111,10 +125,12 @@ typedef struct request {
     struct request *next_for_room;
     uint64_t began_us;             /* monotonic */
     uint64_t paused_ms;            /* how long it has waited while its body was under way */
-    struct request *next_gathered; /* http_gather.c, like the next */
+    struct request *next_gathered; /* http_gather.c, like the next two */
+    void (*start)(struct request *request);
     cake_post_t post;
     answer_t answer;
-    int64_t number;          /* of counters */
+    register_call_t call;
+    int64_t number;          /* of counters and sequences */
     struct counted *counted; /* the types of its keyspace, once it has asked for them */
     bool changes_counters;
     void *own;  /* belongs to the route */
@@ -196,6 +212,8 @@ void http_list_methods(unsigned methods, char out[HTTP_METHODS_MAX]);
 
 /* ---- answers: each request gets one of these, once; finish returns it -------------------------------------------- */
 httpd_next_t request_respond(request_t *request, httpd_answer_t *response, cake_hlc_t stamp);
+httpd_next_t request_respond_text(request_t *request, httpd_answer_t *response, const char *type, text_t *text,
+                                  cake_hlc_t stamp);                                            /* takes text */
 httpd_next_t request_json(request_t *request, unsigned status, json_t *body, cake_hlc_t stamp); /* takes body */
 httpd_next_t request_text(request_t *request, unsigned status, const char *type, text_t *text); /* takes text */
 httpd_next_t request_stamped(request_t *request, text_t *json, cake_hlc_t stamp);               /* 200; takes json */
@@ -222,8 +240,8 @@ void request_done(const cake_result_t *, void *arg);                /* ...which 
 void request_note(request_t *request, const cake_result_t *result); /* the same, but the request goes on waiting */
 void request_not_started(request_t *request, int err); /* the call itself failed: finish runs again, with its error */
 
-/* In place of kv_write. False: this write is not gathered. */
-bool gather_add(request_t *request);
+/* Has the loop call start. False: this request is not gathered, so call it yourself. */
+bool gather_add(request_t *request, void (*start)(request_t *request));
 void gather_send(void *http); /* before the worker sleeps */
 
 /* ---- what all requests may hold ---------------------------------------------------------------------------------- */
@@ -235,6 +253,8 @@ void request_give_back(request_t *request);
 void request_drop_body(request_t *request); /* and gives back all that it holds */
 
 /* ---- routes ------------------------------------------------------------------------------------------------------ */
+void kv_expect_body(request_t *request);
+void kv_add_ttl(httpd_answer_t *response, uint64_t expires_ms, char text[HTTP_TTL_MAX]);
 void kv_begin_write(request_t *request);
 void kv_begin_delete(request_t *request);
 void kv_take_body(request_t *request, const char *data, size_t *len);
@@ -263,8 +283,16 @@ httpd_next_t counters_finish(request_t *request);
 int counters_add_to_document(request_t *request); /* of the answer */
 bool counters_follow_write(request_t *request);   /* deletes the counter, once. True: the request is suspended */
 void counters_end(request_t *request);
-void counters_close(http_t *http); /* before the store closes, with nobody inside */
-void counters_free(http_t *http);  /* after the last request */
+void counters_close(http_t *http);           /* before the store closes, with nobody inside */
+void counters_free(http_t *http);            /* after the last request */
+void register_begin_get(request_t *request); /* or of a lock */
+void register_begin_change(request_t *request);
+void lock_begin_change(request_t *request);
+httpd_next_t register_finish(request_t *request); /* of all three */
+httpd_next_t acceptors_get(request_t *request);
+httpd_next_t acceptors_change(request_t *request);
+httpd_next_t acceptors_rescue(request_t *request);
+json_t *acceptors_json(const cake_registers_state_t *state); /* NULL: out of memory */
 void bulk_begin(request_t *request);
 void bulk_body(request_t *request, const char *data, size_t *len);
 httpd_next_t bulk_finish(request_t *request);
@@ -277,6 +305,9 @@ httpd_next_t info_health(request_t *request);
 httpd_next_t info_ready(request_t *request);
 httpd_next_t info_page(request_t *request);
 httpd_next_t info_description(request_t *request);
+/* Suspends the request, and gives it a thread of its own, which has to call http_leave and then to resume it. False:
+ * there is none, and finish runs again, with an error. */
+bool job_start(request_t *request, void *(*run)(void *request));
 httpd_next_t job_verify(request_t *request);
 void job_verify_end(request_t *request);
 httpd_next_t job_forget(request_t *request);

@@ -10,6 +10,12 @@ static const char *const prefix_queries[] = {"prefix", NULL};
 static const char *const member_queries[] = {"prefix", "after", "limit", NULL};
 static const char *const score_queries[] = {"least", "most", "skip", "limit", "descending", NULL};
 static const char *const watch_queries[] = {"after", "values", NULL};
+static const char *const wait_queries[] = {"wait", NULL};
+static const char *const ttl_queries[] = {"ttl", NULL};
+static const char *const sequence_queries[] = {"add", "ttl", NULL};
+static const char *const take_queries[] = {"lease", "wait", NULL};
+static const char *const renew_queries[] = {"token", "lease", NULL};
+static const char *const release_queries[] = {"token", NULL};
 
 /* What maps and sets have in common. names: what the query of a listing takes. */
 #define COLLECTION_ROUTES(root, kind, names, list)                                                                     \
@@ -101,6 +107,64 @@ const route_t http_routes[] = {
      .queries = put_queries,
      .begin = kv_begin_expire,
      .finish = kv_expire},
+    {.path = "/registers/{}/{}",
+     .method = METHOD_GET,
+     .queries = wait_queries,
+     .begin = register_begin_get,
+     .finish = register_finish},
+    {.path = "/registers/{}/{}",
+     .method = METHOD_PUT,
+     .queries = ttl_queries,
+     .begin = register_begin_change,
+     .max_body_bytes = CAKE_REGISTER_VALUE_MAX,
+     .body = kv_take_body,
+     .finish = register_finish},
+    {.path = "/registers/{}/{}",
+     .method = METHOD_POST,
+     .queries = sequence_queries,
+     .begin = register_begin_change,
+     .rights = CAKE_MAY_READ, /* the answer is the sum */
+     .finish = register_finish},
+    {.path = "/registers/{}/{}", .method = METHOD_DELETE, .begin = register_begin_change, .finish = register_finish},
+    {.path = "/registers/{}/{}",
+     .method = METHOD_PATCH,
+     .queries = ttl_queries,
+     .begin = register_begin_change,
+     .finish = register_finish},
+    {.path = "/locks/{}",
+     .keyspace = CAKE_LOCKS,
+     .method = METHOD_GET,
+     .queries = wait_queries,
+     .begin = register_begin_get,
+     .finish = register_finish},
+    {.path = "/locks/{}",
+     .keyspace = CAKE_LOCKS,
+     .method = METHOD_POST,
+     .queries = take_queries,
+     .begin = lock_begin_change,
+     .max_body_bytes = CAKE_REGISTER_VALUE_MAX,
+     .body = kv_take_body,
+     .finish = register_finish},
+    {.path = "/locks/{}",
+     .keyspace = CAKE_LOCKS,
+     .method = METHOD_PATCH,
+     .queries = renew_queries,
+     .begin = lock_begin_change,
+     .finish = register_finish},
+    {.path = "/locks/{}",
+     .keyspace = CAKE_LOCKS,
+     .method = METHOD_DELETE,
+     .queries = release_queries,
+     .begin = lock_begin_change,
+     .finish = register_finish},
+    {.path = "/acceptors", .method = METHOD_GET, .finish = acceptors_get},
+    {.path = "/acceptors",
+     .method = METHOD_PUT,
+     .rights = CAKE_MAY_ADMIN,
+     .max_body_bytes = 1024,
+     .body = kv_take_body,
+     .finish = acceptors_change},
+    {.path = "/acceptors/rescue", .method = METHOD_POST, .rights = CAKE_MAY_ADMIN, .finish = acceptors_rescue},
     {.path = "/counters/{}/{}", .method = METHOD_GET, .finish = counters_finish, .end = counters_end},
     {.path = "/counters/{}/{}",
      .method = METHOD_POST,

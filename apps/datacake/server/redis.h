@@ -3,6 +3,7 @@
 #define DATACAKE_APP_REDIS_H
 
 #include <datacake/redis.h>
+#include <datacake/registers.h>
 #include <datacake/users.h>
 
 #include "command.h"
@@ -14,8 +15,9 @@ typedef struct redis_flags {
     size_t db_count;
     uint64_t max_clients; /* 0: the default */
     char keyspaces[CAKE_REDIS_DBS_MAX][CAKE_KEYSPACE_NAME_MAX + 1];
-    cake_users_t *users; /* borrowed; NULL: none */
-    cake_redis_t *redis; /* once it is open */
+    cake_users_t *users;         /* borrowed; NULL: none */
+    cake_registers_t *registers; /* borrowed; set before redis_open */
+    cake_redis_t *redis;         /* once it is open */
 } redis_flags_t;
 
 /* 0, or EXIT_USAGE, and then it has said why. */

@@ -1,4 +1,4 @@
-/* serve.c: `datacake serve`: a node, its store and its HTTP side, from start to the end of the process. */
+/* serve.c: `datacake serve`: a node, its store, its registers and its HTTP side, from start to the end of the process. */
 #include "command.h"
 #include "common/clock.h"
 #include "common/output.h"
@@ -9,6 +9,7 @@
 #include "server/faults.h"
 #include "server/http.h"
 #include "server/memory.h"
+#include "server/place.h"
 #include "server/redis.h"
 #include "server/security.h"
 
@@ -58,6 +59,8 @@ static const flag_t flags[] = {
     {"storage", "KIND", "sqlite, lmdb or memory (sqlite)"},
     {"lanes", "N", "independent writers of the storage, fixed by the first start (1)"},
     {"timeout-ms", "N", "how long a write waits for its consistency level (2000)"},
+    {"acceptors", "HOW", "auto: the nodes choose and replace those that keep registers; manual: you do (auto)"},
+    {"acceptors-patience-s", "N", "after so many seconds an acceptor that has lost its disk is replaced (60)"},
     {"max-memory-mib", "N", "with --storage memory: keys and values together, in MiB (no limit)"},
     {"max-value-mib", "N", "largest document, in MiB (16)"},
     {"max-body-mib", "N", "request bodies held at once, in MiB (256)"},
@@ -87,9 +90,12 @@ typedef struct server {
     cake_log_t hook;
     datadir_t datadir;
     cake_env_t *env;
-    cake_storage_t *storage;
+    cake_storage_t *storage; /* until the store or the registers have it */
     cake_node_t *node;
     cake_store_t *store;
+    cake_registers_t *registers;
+    bool has_manual_acceptors;
+    uint64_t patience_s; /* 0: the default */
     http_t *http;
     int http_socket; /* -1: none, or the HTTP side's */
     char http_address[HTTPD_ADDRESS_MAX];
@@ -145,6 +151,7 @@ static int read_numbers(server_t *server)
         args_number(args, "max-value-mib", 1, VALUE_MAX_MIB, &server->max_value_mib) != 0 ||
         args_number(args, "max-body-mib", 4, 1u << 20, &server->max_body_mib) != 0 ||
         args_number(args, "max-connections", 1, 1u << 20, &server->max_connections) != 0 ||
+        args_number(args, "acceptors-patience-s", 1, 86400, &server->patience_s) != 0 ||
         args_number(args, "idle-s", 1, 3600, &server->idle_s) != 0 ||
         args_number(args, "drain-s", 0, 3600, &server->drain_s) != 0)
         return EXIT_USAGE;
@@ -209,6 +216,11 @@ static int check_name(const args_t *args, const char *flag)
 
 static const char *const storages[] = {"sqlite", "lmdb", "memory"};
 
+static bool is_in_memory(const server_t *server)
+{
+    return strcmp(server->storage_name, "memory") == 0;
+}
+
 static int read_storage(server_t *server)
 {
     const args_t *args = server->args;
@@ -218,9 +230,9 @@ static int read_storage(server_t *server)
             server->storage_name = storages[i];
     if (server->storage_name == NULL)
         return fail(args, EXIT_USAGE, "--storage is sqlite, lmdb or memory, not \"%s\"", name);
-    if (strcmp(server->storage_name, "memory") != 0 && !args_has(args, "data-dir"))
+    if (!is_in_memory(server) && !args_has(args, "data-dir"))
         return fail(args, EXIT_USAGE, "give --data-dir DIR, or --storage memory to keep nothing");
-    if (strcmp(server->storage_name, "memory") != 0 && args_has(args, "max-memory-mib"))
+    if (!is_in_memory(server) && args_has(args, "max-memory-mib"))
         return fail(args, EXIT_USAGE, "--max-memory-mib is for --storage memory; %s is limited by its disk",
                     server->storage_name);
     return 0;
@@ -235,6 +247,11 @@ static int read_flags(server_t *server)
         return fail(args, EXIT_USAGE, "--log-level is debug, info, warn or error, not \"%s\"", level);
     if (!server->log.is_json && strcasecmp(format, "text") != 0)
         return fail(args, EXIT_USAGE, "--log-format is text or json, not \"%s\"", format);
+    const char *acceptors = args_value(args, "acceptors", "auto");
+    server->has_manual_acceptors = strcasecmp(acceptors, "manual") == 0;
+    if (!server->has_manual_acceptors && strcasecmp(acceptors, "auto") != 0)
+        return fail(args, EXIT_USAGE, "--acceptors is auto or manual, not \"%s\"; see: datacake help acceptors",
+                    acceptors);
     if (read_storage(server) != 0)
         return EXIT_USAGE;
     if (args_values(args, "seed", NULL, 0) > SEEDS_MAX)
@@ -266,34 +283,28 @@ static int read_flags(server_t *server)
 
 /* ---- start ------------------------------------------------------------------------------------------------------- */
 
-static int open_files(server_t *server)
+static int open_kind(server_t *server, const char *path, unsigned lanes)
 {
-    if (strcmp(server->storage_name, "lmdb") == 0) {
-        cake_lmdb_options_t lmdb = CAKE_LMDB_OPTIONS_INIT;
-        lmdb.lanes = (unsigned)server->lanes;
-        lmdb.log = &server->hook;
-        return cake_lmdb_open(server->datadir.store_path, &lmdb, &server->storage);
-    }
-    cake_sqlite_options_t sqlite = CAKE_SQLITE_OPTIONS_INIT;
-    sqlite.lanes = (unsigned)server->lanes;
-    sqlite.log = &server->hook;
-    return cake_sqlite_open(server->datadir.store_path, &sqlite, &server->storage);
-}
-
-static int open_storage(server_t *server)
-{
-    const args_t *args = server->args;
-    const char *path = args_value(args, "data-dir", NULL);
-    if (path != NULL && datadir_open(&server->datadir, path, (uint16_t)server->node_id,
-                                     args_value(args, "cluster-id", "datacake"), server->storage_name) != 0)
-        return fail(args, EXIT_OTHER, "%s", server->datadir.message);
-    if (strcmp(server->storage_name, "memory") == 0) {
+    if (is_in_memory(server)) {
         cake_memory_options_t memory = CAKE_MEMORY_OPTIONS_INIT;
         memory.max_bytes = server->max_memory_mib << 20;
-        int err = cake_memory_open_with(&memory, &server->storage);
-        return err == 0 ? 0 : fail(args, EXIT_OTHER, "%s", cake_strerror(err));
+        return cake_memory_open_with(&memory, &server->storage);
     }
-    int err = open_files(server);
+    if (strcmp(server->storage_name, "lmdb") == 0) {
+        cake_lmdb_options_t lmdb = CAKE_LMDB_OPTIONS_INIT;
+        lmdb.lanes = lanes;
+        lmdb.log = &server->hook;
+        return cake_lmdb_open(path, &lmdb, &server->storage);
+    }
+    cake_sqlite_options_t sqlite = CAKE_SQLITE_OPTIONS_INIT;
+    sqlite.lanes = lanes;
+    sqlite.log = &server->hook;
+    return cake_sqlite_open(path, &sqlite, &server->storage);
+}
+
+static int open_storage(server_t *server, const char *path, unsigned lanes)
+{
+    int err = open_kind(server, path, lanes);
     if (err == 0)
         return 0;
     const char *hint = "";
@@ -304,9 +315,19 @@ static int open_storage(server_t *server)
     char kept[LOG_KEPT_MAX];
     log_kept(&server->log, "", kept);
     if (kept[0] != 0)
-        return fail(args, EXIT_OTHER, "%s%s", kept, hint);
-    return fail(args, EXIT_OTHER, "cannot open the storage in %s: %s%s", server->datadir.store_path, cake_strerror(err),
-                hint);
+        return fail(server->args, EXIT_OTHER, "%s%s", kept, hint);
+    return fail(server->args, EXIT_OTHER, "cannot open the storage in %s: %s%s", is_in_memory(server) ? "memory" : path,
+                cake_strerror(err), hint);
+}
+
+static int open_data(server_t *server)
+{
+    const args_t *args = server->args;
+    const char *path = args_value(args, "data-dir", NULL);
+    if (path != NULL && datadir_open(&server->datadir, path, (uint16_t)server->node_id,
+                                     args_value(args, "cluster-id", "datacake"), server->storage_name) != 0)
+        return fail(args, EXIT_OTHER, "%s", server->datadir.message);
+    return open_storage(server, server->datadir.store_path, (unsigned)server->lanes);
 }
 
 static int fail_node(server_t *server, const cake_node_config_t *config, int err)
@@ -358,28 +379,67 @@ static int start_node(server_t *server)
     return err == 0 ? 0 : fail_node(server, &config, err);
 }
 
+/* Whoever starts it again, as systemd does after other failures, would take the id when the other is down. */
+static int fail_duplicate(server_t *server)
+{
+    char why[LOG_KEPT_MAX];
+    log_kept(&server->log, "another node of the cluster has the same node id", why);
+    return fail(server->args, EXIT_USAGE, "%s; give this one another --node-id and an empty --data-dir", why);
+}
+
+/* what: "store" or "registers", which has refused the storage in path */
+static int fail_to_open(server_t *server, const char *what, const char *path, int err)
+{
+    char why[LOG_KEPT_MAX];
+    log_kept(&server->log, cake_strerror(err), why);
+    if (err == CAKE_ECONFLICT)
+        return fail(server->args, EXIT_OTHER,
+                    "%s holds the data of another node or cluster (%s); give another --data-dir", path, why);
+    if (err == CAKE_ECORRUPT)
+        return fail(server->args, EXIT_OTHER,
+                    "the data in %s is damaged (%s); move it away and start again: the node gets "
+                    "its data from the others",
+                    path, why);
+    return fail(server->args, EXIT_OTHER, "cannot open the %s: %s", what, why);
+}
+
 static int open_store(server_t *server)
 {
     cake_store_options_t options = CAKE_STORE_OPTIONS_INIT;
     options.timeout_ms = server->timeout_ms;
     options.max_value_bytes = server->max_value_mib << 20;
     int err = cake_store_open(server->node, server->storage, &options, &server->store);
-    if (err == 0) {
-        server->storage = NULL; /* the store's now */
-        return datadir_own(&server->datadir) == 0 ? 0 : fail(server->args, EXIT_OTHER, "%s", server->datadir.message);
-    }
-    char why[LOG_KEPT_MAX];
-    log_kept(&server->log, cake_strerror(err), why);
-    if (err == CAKE_ECONFLICT)
-        return fail(server->args, EXIT_OTHER,
-                    "%s holds the data of another node or cluster (%s); give another --data-dir",
-                    server->datadir.store_path, why);
-    if (err == CAKE_ECORRUPT)
-        return fail(server->args, EXIT_OTHER,
-                    "the data in %s is damaged (%s); move it away and start again: the node gets "
-                    "its data from the others",
-                    server->datadir.store_path, why);
-    return fail(server->args, EXIT_OTHER, "cannot open the store: %s", why);
+    if (err != 0)
+        return fail_to_open(server, "store", server->datadir.store_path, err);
+    server->storage = NULL; /* the store's now */
+    return datadir_own(&server->datadir) == 0 ? 0 : fail(server->args, EXIT_OTHER, "%s", server->datadir.message);
+}
+
+static int open_registers(server_t *server)
+{
+    const char *path = server->datadir.registers_path;
+    cake_registers_options_t options = CAKE_REGISTERS_OPTIONS_INIT;
+    place_t place = {0};
+    int status = open_storage(server, path, 1);
+    if (status != 0)
+        return status;
+    if (!is_in_memory(server) && place_find(path, &place) != 0)
+        return fail(server->args, EXIT_OTHER, "cannot use %s/place: %s", path, strerror(errno));
+    if (!is_in_memory(server) && place.marks.born_ns == 0 && place.marks.inode == 0)
+        log_line(&server->log, CAKE_LOG_INFO,
+                 "this file system cannot tell %s from a copy: copy it only with datacake backup", path);
+    options.store = server->store;
+    options.timeout_ms = server->timeout_ms;
+    options.is_manual = server->has_manual_acceptors;
+    options.patience_ms = server->patience_s * 1000;
+    options.place = place.number;
+    int err = cake_registers_open(server->node, server->storage, &options, &server->registers);
+    if (err != 0)
+        return cake_node_is_duplicate(server->node) ? fail_duplicate(server)
+                                                    : fail_to_open(server, "registers", path, err);
+    server->storage = NULL;
+    server->redis.registers = server->registers;
+    return 0;
 }
 
 static int open_http(server_t *server)
@@ -391,14 +451,6 @@ static int open_http(server_t *server)
     server->http_socket = err;
     httpd_address(err, server->http_address);
     return 0;
-}
-
-/* Whoever starts it again, as systemd does after other failures, would take the id when the other is down. */
-static int fail_duplicate(server_t *server)
-{
-    char why[LOG_KEPT_MAX];
-    log_kept(&server->log, "another node of the cluster has the same node id", why);
-    return fail(server->args, EXIT_USAGE, "%s; give this one another --node-id and an empty --data-dir", why);
 }
 
 /* Where others reach the HTTP side: behind a wildcard, that is where they reach the node. */
@@ -420,6 +472,7 @@ static int start_http(server_t *server)
         .users = server->users,
         .node = server->node,
         .store = server->store,
+        .registers = server->registers,
         .log = &server->log,
         .max_value_bytes = server->max_value_mib << 20,
         .max_body_bytes = server->max_body_mib << 20,
@@ -450,7 +503,7 @@ static int start_http(server_t *server)
 static int share_files(server_t *server)
 {
     struct rlimit limit;
-    uint64_t least = LEAST_FILES + LANE_FILES * server->lanes;
+    uint64_t least = LEAST_FILES + LANE_FILES * (server->lanes + 1); /* the registers have one */
     if (getrlimit(RLIMIT_NOFILE, &limit) != 0)
         return 0;
     limit.rlim_cur = limit.rlim_max;
@@ -613,6 +666,7 @@ static void stop(server_t *server)
 {
     cake_redis_close(server->redis.redis);
     http_quiesce(server->http);
+    cake_registers_close(server->registers);
     cake_store_close(server->store);
     http_stop(server->http);
     cake_node_stop(server->node);
@@ -649,11 +703,13 @@ static int run(const args_t *given)
     if (status == 0)
         status = open_http(&server);
     if (status == 0)
-        status = open_storage(&server);
+        status = open_data(&server);
     if (status == 0)
         status = start_node(&server);
     if (status == 0)
         status = open_store(&server);
+    if (status == 0)
+        status = open_registers(&server);
     if (status == 0 && server.redis.address != NULL)
         status = redis_open(&args, &server.redis, server.store, server.redis_address);
     if (status == 0)

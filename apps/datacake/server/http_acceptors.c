@@ -1,0 +1,96 @@
+/* http_acceptors.c: the nodes that keep the registers: who they are, and what an operator says about that. */
+#include "server/http_request.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+json_t *acceptors_json(const cake_registers_state_t *state)
+{
+    char set[24], epoch[24];
+    json_t *list = json_array();
+    snprintf(set, sizeof(set), "%" PRIu64, state->set);
+    snprintf(epoch, sizeof(epoch), "%" PRIu64, state->epoch);
+    for (size_t i = 0; i < state->count; i++) {
+        const cake_acceptor_t *one = &state->acceptors[i];
+        if (json_array_append_new(list, json_pack("{s:i,s:b,s:b,s:b,s:b}", "id", one->node_id, "alive", one->is_alive,
+                                                  "lost", one->is_lost, "joining", one->is_joining, "leaving",
+                                                  one->is_leaving)) != 0) {
+            json_decref(list);
+            return NULL;
+        }
+    }
+    return json_pack("{s:s,s:s,s:b,s:s,s:o}", "set", set, "epoch", epoch, "ready", state->err == 0, "why", state->why,
+                     "acceptors", list);
+}
+
+/* message may be NULL. */
+static httpd_next_t answer_state(request_t *request, const char *message)
+{
+    cake_registers_state_t state = CAKE_REGISTERS_STATE_INIT;
+    int err = CAKE_ECLOSED;
+    if (http_enter(request->http)) {
+        err = cake_registers_state(request->http->options.registers, &state);
+        http_leave(request->http);
+    }
+    json_t *body = err == 0 ? acceptors_json(&state) : NULL;
+    if (body == NULL)
+        return request_error(request, err != 0 ? err : CAKE_ENOMEM, NULL);
+    if (message != NULL)
+        json_object_set_new(body, "message", json_string(message));
+    return request_json(request, 200, body, 0);
+}
+
+httpd_next_t acceptors_get(request_t *request)
+{
+    return answer_state(request, NULL);
+}
+
+static bool read_ids(const text_t *body, uint16_t ids[CAKE_ACCEPTORS_MAX], size_t *count)
+{
+    json_t *list = NULL, *root = json_loadb(body->len == 0 ? "" : body->data, body->len, JSON_REJECT_DUPLICATES, NULL);
+    bool is_good = json_unpack(root, "{s:o!}", "ids", &list) == 0 && json_is_array(list) &&
+                   json_array_size(list) <= CAKE_ACCEPTORS_MAX;
+    for (*count = 0; is_good && *count < json_array_size(list); ++*count) {
+        json_int_t id = json_integer_value(json_array_get(list, *count));
+        is_good = id >= 1 && id <= UINT16_MAX;
+        ids[*count] = (uint16_t)id;
+    }
+    json_decref(root);
+    return is_good;
+}
+
+static void *run_change(void *arg)
+{
+    request_t *request = arg;
+    answer_t *answer = &request->answer;
+    uint16_t ids[CAKE_ACCEPTORS_MAX];
+    size_t count;
+    snprintf(answer->message, sizeof(answer->message),
+             "the body is {\"ids\":[1,2,3]}: up to %u node ids, or none for those that this node would choose",
+             CAKE_ACCEPTORS_MAX);
+    answer->err = read_ids(&request->body, ids, &count)
+                      ? cake_registers_change(request->http->options.registers, ids, count, answer->message)
+                      : CAKE_EINVAL;
+    http_leave(request->http);
+    request_resume(request);
+    return NULL;
+}
+
+httpd_next_t acceptors_change(request_t *request)
+{
+    const answer_t *answer = &request->answer;
+    if (!request->is_started) {
+        (void)job_start(request, run_change);
+        return HTTPD_GO_ON;
+    }
+    if (answer->err != 0)
+        return request_error(request, answer->err, answer->message);
+    return answer_state(request, answer->message[0] != 0 ? answer->message : "these are the acceptors now");
+}
+
+httpd_next_t acceptors_rescue(request_t *request)
+{
+    char message[CAKE_REGISTER_MESSAGE_MAX];
+    int err = cake_registers_rescue(request->http->options.registers, message);
+    return err != 0 ? request_error(request, err, message) : answer_state(request, message);
+}
