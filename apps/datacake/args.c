@@ -97,11 +97,8 @@ int args_parse(args_t *args, const command_t *command, int argc, char **argv)
         if (err != 0)
             return err;
     }
-    for (; optind < argc; optind++) {
-        if (args->operand_count == ARGS_OPERANDS_MAX)
-            return fail(args, EXIT_USAGE, "more than %u operands", ARGS_OPERANDS_MAX);
-        args->operands[args->operand_count++] = argv[optind];
-    }
+    args->operands = argv + optind;
+    args->operand_count = (size_t)(argc - optind);
     return check_operands(args);
 }
 
@@ -270,6 +267,22 @@ int args_number(const args_t *args, const char *name, uint64_t least, uint64_t m
         return 0;
     return fail(args, EXIT_USAGE, "--%s is a number from %llu to %llu, not \"%s\"", name, (unsigned long long)least,
                 (unsigned long long)most, text);
+}
+
+int args_time(const args_t *args, const char *name, uint64_t least_ms, uint64_t most_ms, uint64_t *ms)
+{
+    const char *text = args_value(args, name, NULL);
+    uint64_t seconds;
+    if (text == NULL)
+        return 0;
+    if (args_read_number("ttl", text, (least_ms + 999) / 1000, most_ms / 1000, &seconds) == 0) {
+        *ms = seconds * 1000;
+        return 0;
+    }
+    if (strcasestr(text, "ms") != NULL && args_read_number("-ms", text, least_ms, most_ms, ms) == 0)
+        return 0;
+    return fail(args, EXIT_USAGE, "--%s is a number of seconds, or 500ms, 30m, 12h, from %llums to %llus; not \"%s\"",
+                name, (unsigned long long)least_ms, (unsigned long long)most_ms / 1000, text);
 }
 
 const flag_t no_flags[] = {{NULL, NULL, NULL}};

@@ -19,7 +19,8 @@ static const command_t command = {.name = "test", .operands = "A [B]", .least = 
 
 static int parse(args_t *args, const char *const *words)
 {
-    char *argv[32] = {(char *)(uintptr_t) "test"};
+    static char *argv[32]; /* the operands stay in it */
+    argv[0] = (char *)(uintptr_t) "test";
     int argc = 1;
     for (; words[argc - 1] != NULL; argc++)
         argv[argc] = (char *)(uintptr_t)words[argc - 1];

@@ -12,7 +12,10 @@ enum exit_status {
     EXIT_USAGE = 2,
     EXIT_UNREACHABLE = 3,
     EXIT_CONSISTENCY = 4,
-    EXIT_OTHER = 5
+    EXIT_OTHER = 5,
+    EXIT_CONFLICT = 6,  /* a condition does not hold, or another has the lock */
+    EXIT_UNCERTAIN = 7, /* a register may have changed, or may still */
+    EXIT_LOCK_LOST = 8
 };
 
 /* A flag: `--name value`, or `--name` alone if value is NULL. Tables of flags end with a NULL name. */
@@ -35,9 +38,8 @@ typedef struct command {
     int (*run)(const struct args *args);
 } command_t;
 
-#define ARGS_FLAGS_MAX    64u  /* flags that a command knows */
-#define ARGS_VALUES_MAX   256u /* flags given in one call, repeats included */
-#define ARGS_OPERANDS_MAX 64u
+#define ARGS_FLAGS_MAX  64u  /* flags that a command knows */
+#define ARGS_VALUES_MAX 256u /* flags given in one call, repeats included */
 
 typedef struct args {
     const command_t *command;
@@ -47,7 +49,7 @@ typedef struct args {
         bool is_from_file;
     } given[ARGS_VALUES_MAX];
     size_t given_count;
-    const char *operands[ARGS_OPERANDS_MAX];
+    char *const *operands; /* the end of argv */
     size_t operand_count;
     char *file; /* text of --config, which values point into */
 } args_t;
@@ -64,6 +66,8 @@ const char *args_value(const args_t *args, const char *name, const char *otherwi
 size_t args_values(const args_t *args, const char *name, const char **out, size_t max);
 /* Returns 0, or prints what is wrong and returns EXIT_USAGE. If the flag was not given, *out keeps its value. */
 int args_number(const args_t *args, const char *name, uint64_t least, uint64_t most, uint64_t *out);
+/* The same for a time: seconds, or 500ms, 30m, 12h. */
+int args_time(const args_t *args, const char *name, uint64_t least_ms, uint64_t most_ms, uint64_t *ms);
 /* 0 or -1; text may have a unit of that flag, as 30m. */
 int args_read_number(const char *name, const char *text, uint64_t least, uint64_t most, uint64_t *out);
 int parse_number(const char *text, uint64_t least, uint64_t most, uint64_t *out); /* 0 or -1; decimal digits only */
@@ -82,6 +86,6 @@ extern const flag_t no_flags[];
 extern const command_t serve_command, put_command, expire_command, drop_command, get_command, del_command, ls_command,
     keyspaces_command, import_command, export_command, members_command, status_command, watch_command, verify_command,
     forget_command, demo_command, bench_command, sim_command, keygen_command, backup_command, restore_command,
-    count_command, user_command;
+    count_command, user_command, register_command, lock_command, acceptors_command;
 
 #endif

@@ -12,10 +12,11 @@
 #include <datacake/base.h>
 
 static const command_t *const commands[] = {
-    &serve_command,     &put_command,     &expire_command, &get_command,     &del_command,    &ls_command,
-    &keyspaces_command, &import_command,  &export_command, &members_command, &status_command, &watch_command,
-    &verify_command,    &forget_command,  &demo_command,   &bench_command,   &sim_command,    &keygen_command,
-    &backup_command,    &restore_command, &count_command,  &drop_command,    &user_command,
+    &serve_command,     &put_command,       &expire_command, &get_command,     &del_command,    &ls_command,
+    &keyspaces_command, &import_command,    &export_command, &members_command, &status_command, &watch_command,
+    &verify_command,    &forget_command,    &demo_command,   &bench_command,   &sim_command,    &keygen_command,
+    &backup_command,    &restore_command,   &count_command,  &drop_command,    &user_command,   &register_command,
+    &lock_command,      &acceptors_command,
 };
 
 #define COMMAND_COUNT (sizeof(commands) / sizeof(commands[0]))
@@ -35,8 +36,10 @@ static void print_overview(FILE *out)
         fprintf(out, "  %-10s %s\n", commands[i]->name, commands[i]->summary);
     fprintf(out, "  %-10s %s\n  %-10s %s\n\n", "help", "this list, or the flags of a command: datacake help serve",
             "--version", "the version");
-    fprintf(out, "Exit status: 0 done, 1 not found, 2 usage, 3 cannot reach the node, 4 consistency not reached, "
-                 "5 other failure.\n");
+    fprintf(
+        out,
+        "Exit status: 0 done, 1 not found, 2 usage, 3 cannot reach the node, 4 consistency not reached, "
+        "5 other failure;\nof registers and locks also 6 another has won, 7 nobody can tell, 8 the lock was lost.\n");
 }
 
 static int help(int argc, char **argv)

@@ -32,7 +32,10 @@ struct client {
     bool is_reused;
     bool has_answered; /* ever */
     bool is_patient;   /* waits as long as the connection is there */
-    size_t at, len;    /* unread bytes of buffer */
+    uint64_t timeout_ms;
+    const char *headers;
+    unsigned unanswered;
+    size_t at, len; /* unread bytes of buffer */
     char message[256];
     char buffer[BUFFER_BYTES];
 };
@@ -89,6 +92,7 @@ int client_open(const char *url, const char *authorization, const char *ca_file,
     if (client == NULL)
         return CAKE_ENOMEM;
     client->socket = -1;
+    client->timeout_ms = CLIENT_TIMEOUT_MS;
     int err = parse_url(client, url);
     if (err == 0 && authorization != NULL && (client->authorization = strdup(authorization)) == NULL)
         err = CAKE_ENOMEM;
@@ -132,6 +136,31 @@ const char *client_message(const client_t *client)
     return client->message;
 }
 
+unsigned client_unanswered(const client_t *client)
+{
+    return client->unanswered;
+}
+
+void client_set_headers(client_t *client, const char *lines)
+{
+    client->headers = lines;
+}
+
+static void limit_wait(const client_t *client, int option, uint64_t ms) /* 0: no limit */
+{
+    struct timeval time = {.tv_sec = (time_t)(ms / 1000), .tv_usec = (suseconds_t)(ms % 1000 * 1000)};
+    setsockopt(client->socket, SOL_SOCKET, option, &time, sizeof(time));
+}
+
+void client_set_timeout(client_t *client, uint64_t ms)
+{
+    client->timeout_ms = ms;
+    if (client->socket < 0)
+        return;
+    limit_wait(client, SO_SNDTIMEO, ms);
+    limit_wait(client, SO_RCVTIMEO, ms);
+}
+
 void response_free(response_t *response)
 {
     text_free(&response->body);
@@ -155,28 +184,25 @@ static int lose_by_errno(client_t *client)
 
 static int try_connect(client_t *client, const struct addrinfo *where)
 {
-    struct timeval connect_time = {.tv_sec = CONNECT_TIMEOUT_MS / 1000};
-    struct timeval idle_time = {.tv_sec = CLIENT_TIMEOUT_MS / 1000};
-    struct timeval answer_time = {.tv_sec = client->is_patient ? 0 : idle_time.tv_sec}; /* 0: no limit */
     int on = 1, keepalive_s = CLIENT_TIMEOUT_MS / 1000;
     client->socket = socket(where->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
     if (client->socket < 0)
         return lose_by_errno(client);
-    setsockopt(client->socket, SOL_SOCKET, SO_SNDTIMEO, &connect_time, sizeof(connect_time));
+    limit_wait(client, SO_SNDTIMEO, client->timeout_ms < CONNECT_TIMEOUT_MS ? client->timeout_ms : CONNECT_TIMEOUT_MS);
     if (connect(client->socket, where->ai_addr, where->ai_addrlen) != 0) {
         if (errno == EINPROGRESS)
             errno = ETIMEDOUT;
         return lose_by_errno(client);
     }
-    setsockopt(client->socket, SOL_SOCKET, SO_SNDTIMEO, &idle_time, sizeof(idle_time));
-    setsockopt(client->socket, SOL_SOCKET, SO_RCVTIMEO, &idle_time, sizeof(idle_time));
+    client_set_timeout(client, client->timeout_ms);
     setsockopt(client->socket, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof(on));
     setsockopt(client->socket, IPPROTO_TCP, TCP_KEEPIDLE, &keepalive_s, sizeof(keepalive_s));
     setsockopt(client->socket, IPPROTO_TCP, TCP_NODELAY, &on, sizeof(on));
     const char *failure = client->tls == NULL ? NULL : client_tls_begin(client->tls, client->socket, client->host);
     if (failure != NULL)
         return lose(client, CAKE_ECONNECTION, failure);
-    setsockopt(client->socket, SOL_SOCKET, SO_RCVTIMEO, &answer_time, sizeof(answer_time));
+    if (client->is_patient)
+        limit_wait(client, SO_RCVTIMEO, 0);
     return 0;
 }
 
@@ -281,6 +307,10 @@ static int take_header(const char *line, head_t *head, response_t *response)
         head->is_closing = strcasecmp(value, "close") == 0;
     if (len == 20 && strncasecmp(line, "X-Datacake-Timestamp", len) == 0)
         snprintf(response->stamp, sizeof(response->stamp), "%s", value);
+    if (len == 4 && strncasecmp(line, "ETag", len) == 0 && *value == '"')
+        response->version = strtoull(value + 1, NULL, 10);
+    if (len == 14 && strncasecmp(line, "X-Datacake-TTL", len) == 0)
+        response->ttl_s = strtoull(value, NULL, 10);
     return 0;
 }
 
@@ -395,6 +425,8 @@ static int send_request(client_t *client, const char *method, const char *path, 
     text_printf(&head, "%s %s HTTP/1.1\r\nHost: %s\r\n", method, path, client->address);
     if (client->authorization != NULL)
         text_printf(&head, "Authorization: %s\r\n", client->authorization);
+    if (client->headers != NULL)
+        text_add(&head, client->headers);
     if (body != NULL)
         text_printf(&head, "Content-Length: %zu\r\n", len);
     if (body != NULL && strcmp(method, "POST") == 0) /* documents, a line each: nothing is to be found out */
@@ -411,6 +443,7 @@ int client_request(client_t *client, const char *method, const char *path, const
 {
     int err = 0;
     client->message[0] = 0;
+    client->unanswered = 0;
     for (int attempt = 0; attempt < 2; attempt++) {
         memset(response, 0, sizeof(*response));
         response->body = TEXT_INIT(CLIENT_BODY_MAX);
@@ -421,6 +454,7 @@ int client_request(client_t *client, const char *method, const char *path, const
         err = send_request(client, method, path, body, len);
         if (err == 0)
             err = read_answer(client, strcmp(method, "HEAD") == 0, take, arg, response);
+        client->unanswered += err != 0;
         client->is_reused = err == 0 && client->socket >= 0;
         client->has_answered = client->has_answered || response->status != 0;
         bool is_stale = was_reused && response->status == 0 && (err == CAKE_ECLOSED || err == CAKE_ECONNECTION);
@@ -510,6 +544,17 @@ int client_to(const args_t *args, const char *url, client_t **out)
     if (err != 0)
         return fail(args, EXIT_OTHER, "%s", cake_strerror(err));
     return 0;
+}
+
+int client_read_stdin(const args_t *args, const char *what, text_t *value)
+{
+    char piece[64 << 10];
+    ssize_t len = 0;
+    while (!value->failed && (len = read(STDIN_FILENO, piece, sizeof(piece))) > 0)
+        text_append(value, piece, (size_t)len);
+    if (value->failed) /* an endless one, too */
+        return fail(args, EXIT_OTHER, "standard input is too large for %s", what);
+    return len < 0 ? fail(args, EXIT_OTHER, "cannot read standard input: %s", strerror(errno)) : 0;
 }
 
 int client_ttl(const args_t *args, uint64_t *seconds)

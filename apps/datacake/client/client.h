@@ -18,8 +18,10 @@ typedef int (*client_body_fn)(void *arg, const char *data, size_t len);
 
 typedef struct response {
     int status;
-    char stamp[64]; /* X-Datacake-Timestamp, or empty */
-    text_t body;    /* empty when a body_fn took it */
+    char stamp[64];   /* X-Datacake-Timestamp, or empty */
+    uint64_t version; /* the ETag of a register, or 0 */
+    uint64_t ttl_s;   /* X-Datacake-TTL, or 0 */
+    text_t body;      /* empty when a body_fn took it */
 } response_t;
 
 /* url: "http://host:port", "https://host:port" or "host:port", which means http. authorization, the value of that
@@ -28,6 +30,9 @@ typedef struct response {
 int client_open(const char *url, const char *authorization, const char *ca_file, client_t **out);
 void client_close(client_t *client);
 const char *client_url(const client_t *client);
+/* For the requests from now on. lines: more headers, each with its \r\n; they are not copied, and may be NULL. */
+void client_set_headers(client_t *client, const char *lines);
+void client_set_timeout(client_t *client, uint64_t ms); /* in place of CLIENT_TIMEOUT_MS; not 0 */
 
 /* Makes a request. Returns 0 if there is an answer, whatever its status; CAKE_ECONNECTION, CAKE_ETIMEDOUT, CAKE_EPARSE
  * (not HTTP), CAKE_ETOOBIG, or what `take` returned. Only bodies of answers with status 200 go to `take`. If an older
@@ -36,6 +41,7 @@ int client_request(client_t *client, const char *method, const char *path, const
                    client_body_fn take, void *arg, response_t *response);
 void response_free(response_t *response);
 const char *client_message(const client_t *client); /* of the last failure: "Connection refused" */
+unsigned client_unanswered(const client_t *client); /* how often the last request was sent, and got no whole answer */
 
 /* ---- for commands ------------------------------------------------------------------------------------------------ */
 #define CLIENT_FLAGS                                                                                                   \
@@ -52,6 +58,8 @@ const char *client_message(const client_t *client); /* of the last failure: "Con
         "ttl", "TIME", "gone after so many seconds, or 30m, 12h, 7d (it stays)"                                        \
     }
 
+/* Adds standard input to value. what: "a document", for which it may be too large. As args_number */
+int client_read_stdin(const args_t *args, const char *what, text_t *value);
 int client_ttl(const args_t *args, uint64_t *seconds); /* 0: it was not given. As args_number */
 
 /* Opens a client as CLIENT_FLAGS say. Returns 0, or prints what is wrong and returns the exit

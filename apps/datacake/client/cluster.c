@@ -1,4 +1,5 @@
-/* cluster.c: members, status, verify, forget: what a node knows of its cluster, and what an operator asks of it. */
+/* cluster.c: members, status, verify, forget, acceptors: what a node knows of its cluster, and what an operator asks
+ * of it. */
 #include "client/client.h"
 #include "common/lines.h"
 
@@ -6,6 +7,14 @@
 #include <string.h>
 
 static const flag_t cluster_flags[] = {
+    {"json", NULL, "print the node's answer"},
+    CLIENT_FLAGS,
+    {NULL, NULL, NULL},
+};
+
+static const flag_t acceptors_flags[] = {
+    {"set", "IDS", "make these nodes the acceptors, as 1,2,3; auto: those that the cluster would choose"},
+    {"rescue", NULL, "a majority is lost for good: go on with what is left. Acknowledged changes may be missing then"},
     {"json", NULL, "print the node's answer"},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
@@ -23,13 +32,13 @@ static long long number_of(const json_t *object, const char *name)
 }
 
 /* Makes a request; *root is its answer in JSON, which is printed where a machine reads it. */
-static int ask(const args_t *args, const char *method, const char *path, json_t **root)
+static int ask_with(const args_t *args, const char *method, const char *path, const text_t *body, json_t **root)
 {
     text_t path_text = TEXT_INIT(0);
     response_t response;
     *root = NULL;
     text_add(&path_text, path);
-    int status = client_ask(args, method, &path_text, NULL, NULL, NULL, &response);
+    int status = client_ask(args, method, &path_text, body, NULL, NULL, &response);
     if (status == 0 && args_has(args, "json"))
         client_print(NULL, response.body.data, response.body.len);
     if (status == 0) {
@@ -40,6 +49,11 @@ static int ask(const args_t *args, const char *method, const char *path, json_t 
     response_free(&response);
     text_free(&path_text);
     return status;
+}
+
+static int ask(const args_t *args, const char *method, const char *path, json_t **root)
+{
+    return ask_with(args, method, path, NULL, root);
 }
 
 static void print_members(const json_t *members)
@@ -267,6 +281,75 @@ static int run_forget(const args_t *args)
     return status;
 }
 
+/* "1,2,3" or "auto", as the node takes it. */
+static int read_acceptors(const args_t *args, const char *given, text_t *body)
+{
+    text_add(body, "{\"ids\":[");
+    for (const char *at = strcmp(given, "auto") == 0 ? NULL : given; at != NULL;) {
+        char digits[8];
+        uint64_t id;
+        size_t len = strcspn(at, ",");
+        snprintf(digits, sizeof(digits), "%.*s", (int)len, at);
+        if (len >= sizeof(digits) || parse_number(digits, 1, UINT16_MAX, &id) != 0)
+            return fail(args, EXIT_USAGE, "--set takes ids of nodes, as 1,2,3, or auto; not \"%s\"", given);
+        text_printf(body, "%s%u", at == given ? "" : ",", (unsigned)id);
+        at = at[len] == 0 ? NULL : at + len + 1;
+    }
+    text_add(body, "]}");
+    return body->failed ? fail(args, EXIT_OTHER, "out of memory") : 0;
+}
+
+static bool is_so(const json_t *object, const char *name)
+{
+    return json_is_true(json_object_get(object, name));
+}
+
+static void print_acceptors(const json_t *root)
+{
+    json_t *acceptor;
+    size_t i;
+    if (json_string_length(json_object_get(root, "message")) > 0)
+        printf("%s\n", text_of(root, "message"));
+    json_array_foreach(json_object_get(root, "acceptors"), i, acceptor)
+    {
+        const char *status = is_so(acceptor, "alive") ? "alive" : "away";
+        printf("acceptor %-7lld %s%s%s\n", number_of(acceptor, "id"), is_so(acceptor, "lost") ? "lost" : status,
+               is_so(acceptor, "joining") ? ", joining" : "", is_so(acceptor, "leaving") ? ", leaving" : "");
+    }
+    if (is_so(root, "ready"))
+        printf("ready            yes\n");
+    else
+        printf("ready            no: %s\n", text_of(root, "why"));
+}
+
+static int run_acceptors(const args_t *args)
+{
+    const char *ids = args_value(args, "set", NULL);
+    bool is_rescue = args_has(args, "rescue");
+    text_t body = TEXT_INIT(0);
+    json_t *root = NULL;
+    if (ids != NULL && is_rescue)
+        return fail(args, EXIT_USAGE, "--set and --rescue don't go together");
+    int status = ids == NULL ? 0 : read_acceptors(args, ids, &body);
+    if (status == 0 && ids != NULL)
+        status = ask_with(args, "PUT", "/acceptors", &body, &root);
+    else if (status == 0)
+        status = is_rescue ? ask(args, "POST", "/acceptors/rescue", &root) : ask(args, "GET", "/acceptors", &root);
+    if (root != NULL && !args_has(args, "json"))
+        print_acceptors(root);
+    json_decref(root);
+    text_free(&body);
+    return status;
+}
+
+const command_t acceptors_command = {
+    .name = "acceptors",
+    .operands = "",
+    .summary = "show or choose the nodes that keep registers and locks",
+    .flags = acceptors_flags,
+    .is_patient = true,
+    .run = run_acceptors,
+};
 const command_t members_command = {
     .name = "members",
     .operands = "",

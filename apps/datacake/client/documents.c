@@ -179,17 +179,6 @@ static int check_names(const args_t *args)
     return 0;
 }
 
-static int read_stdin(const args_t *args, text_t *value)
-{
-    char piece[64 << 10];
-    ssize_t len = 0;
-    while (!value->failed && (len = read(STDIN_FILENO, piece, sizeof(piece))) > 0)
-        text_append(value, piece, (size_t)len);
-    if (value->failed) /* an endless one, too */
-        return fail(args, EXIT_OTHER, "standard input is too large for a document");
-    return len < 0 ? fail(args, EXIT_OTHER, "cannot read standard input: %s", strerror(errno)) : 0;
-}
-
 /* For commands that take COLLECTION_FLAGS. */
 static int check_place(const args_t *args)
 {
@@ -235,7 +224,7 @@ static int run_put(const args_t *args)
     if (args_has(args, "set"))
         status = args->operand_count < 3 ? 0 : fail(args, EXIT_USAGE, "members of a set have no value");
     else if (args->operand_count < 3 || strcmp(args->operands[2], "-") == 0)
-        status = read_stdin(args, &value);
+        status = client_read_stdin(args, "a document", &value);
     else
         text_add(&value, args->operands[2]);
     if (status == 0)
