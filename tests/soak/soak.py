@@ -379,4 +379,5 @@ def main():
     soak.say("nothing found")
 
 
-main()
+if __name__ == "__main__":
+    main()
