@@ -52,8 +52,14 @@ void cake__proposer_prepare(cake__proposer_t *proposer, const cake__configuratio
     proposer->ballot = ballot;
     proposer->newest = CAKE__BALLOT_NONE;
     proposer->gone = 0;
+    proposer->has_latecomer = false;
     cake__buf_clear(&proposer->row);
     cake__poll_begin(&proposer->poll);
+}
+
+void cake__proposer_join(cake__proposer_t *proposer)
+{
+    proposer->has_latecomer = true;
 }
 
 /* Rule 6. */
@@ -84,7 +90,7 @@ cake__round_step_t cake__proposer_promised(cake__proposer_t *proposer, const cak
 /* Rule 7. A read gets here because acceptors differ: the accept mends that. */
 static bool needs_accept(const cake__proposer_t *proposer, cake__paxos_change_t *const *changes, size_t count)
 {
-    bool needs = !proposer->is_agreed;
+    bool needs = !proposer->is_agreed || proposer->has_latecomer;
     for (size_t i = 0; i < count; i++)
         needs |= changes[i]->is_noted || changes[i]->was_sent ||
                  (changes[i]->verb == CAKE__PAXOS_READ && proposer->newest.number != 0);

@@ -39,6 +39,7 @@ typedef struct cake__proposer {
     uint64_t gone;
     bool is_agreed; /* a quorum has just named the newest */
     bool is_chosen; /* that, or a quorum has accepted it before */
+    bool has_latecomer;
 } cake__proposer_t;
 
 typedef enum cake__round_step {
@@ -54,6 +55,8 @@ bool cake__proposer_is_ready(const cake__proposer_t *proposer, const cake__confi
 /* Then send prepare(ballot) to all. The ballot is greater than all that this run has used. */
 void cake__proposer_prepare(cake__proposer_t *proposer, const cake__configuration_t *configuration,
                             cake__ballot_t ballot);
+/* For each change that begins to wait: promises that are on their way may be older than what its caller has seen. */
+void cake__proposer_join(cake__proposer_t *proposer);
 /* row: well-formed, or empty. */
 cake__round_step_t cake__proposer_promised(cake__proposer_t *proposer, const cake__configuration_t *configuration,
                                            unsigned voter, cake_slice_t row, uint64_t gone);
