@@ -20,7 +20,8 @@
 
 static uint64_t seed_under_way;
 
-/* Runs that have found a bug: the seed, the faults that it may draw, whether all of them are on, and what it was. */
+/* Runs that have found a bug: the seed, the faults that it may draw, whether all of them are on, and what it was.
+ * They have no registers, with whose messages they would be other runs. */
 static const struct {
     uint64_t seed;
     const char *faults;
@@ -157,6 +158,7 @@ static void a_new_node_behind_a_slow_line_passes(void **state)
     cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;
     uint64_t repairs = 0;
     options.nodes = 8;
+    options.no_registers = true;
     options.force_faults = true;
     options.faults = CAKE_SIM_SCENES | CAKE_SIM_LINE;
     assert_int_equal(run(6, 1, &options, &repairs), 0);
@@ -180,6 +182,7 @@ static void a_node_that_is_restored_passes(void **state)
     options.nodes = 3;
     options.seconds = 50;
     options.writes = 1500;
+    options.no_registers = true;
     assert_int_equal(run(6, 1, &options, &repairs), 0);
 }
 
@@ -190,10 +193,30 @@ static void small_and_large_clusters_pass(void **state)
     static const uint32_t sizes[] = {1, 2, 3, 9};
     for (size_t i = 0; i < sizeof sizes / sizeof sizes[0]; i++) {
         options.nodes = sizes[i];
+        options.no_registers = sizes[i] > 5;
         /* 9 nodes, seed 9: pings in answer to acknowledgements multiplied without end */
         assert_int_equal(run(sizes[i] > 5 ? 8 : 1, (sizes[i] > 5 ? 2 : 10) / CAKE_TEST_PART + 1, &options, &repairs),
                          0);
     }
+}
+
+/* The checkers of registers see nothing unless there are calls, and acceptors that change. */
+static void registers_are_used(void **state)
+{
+    cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;
+    cake_sim_result_t result;
+    uint64_t changes = 0;
+    options.nodes = 4;
+    options.writes = 10;
+    for (uint64_t seed = 1; seed <= 8; seed++) {
+        assert_int_equal(cake_sim_run(seed, &options, &result), 0);
+        assert_true(result.ok && result.register_calls > 0);
+        changes += result.acceptor_changes;
+    }
+    assert_true(changes > 0);
+    options.no_registers = true;
+    assert_int_equal(cake_sim_run(1, &options, &result), 0);
+    assert_int_equal(result.register_calls, 0);
 }
 
 static void count_line(void *arg, const char *line)
@@ -231,6 +254,7 @@ static void old_bugs_stay_away(void **state)
         assert_int_equal(cake_sim_faults_parse(regressions[i].faults, &options.faults), 0);
         options.faults &= ~(uint32_t)CAKE_SIM_SCENES; /* all of these are chaos */
         options.force_faults = regressions[i].force;
+        options.no_registers = true;
         options.nodes = regressions[i].nodes != 0 ? regressions[i].nodes : 5;
         if (run(regressions[i].seed, 1, &options, &repairs) != 0)
             fail_msg("this seed once found: %s", regressions[i].what);
@@ -365,6 +389,7 @@ int main(void)
         cmocka_unit_test(faults_have_names),
         cmocka_unit_test(old_bugs_stay_away),
         cmocka_unit_test(a_seed_gives_one_run),
+        cmocka_unit_test(registers_are_used),
         cmocka_unit_test(repairs_pass),
         cmocka_unit_test(scenes_pass),
         cmocka_unit_test(a_new_node_behind_a_slow_line_passes),

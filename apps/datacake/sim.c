@@ -26,6 +26,7 @@ static const flag_t flags[] = {
     {"seconds", "N", "virtual time of a run (60)"},
     {"writes", "N", "documents put and deleted in a run (500)"},
     {"storage", "KIND", "memory or sqlite, whose files are on a disk that fails (drawn: sqlite in one run of 16)"},
+    {"no-registers", NULL, "nodes have a store only"},
     {"failures", "N", "end after so many failed seeds (1)"},
     {"jobs", "N", "seeds at once (one per core)"},
     {"trace", NULL, "with --seed: every event"},
@@ -53,6 +54,7 @@ typedef struct campaign {
     pthread_mutex_t lock; /* of all below */
     progress_t progress;
     uint64_t next, done, failures, events, writes_acked, crashes, partitions, virtual_ms;
+    uint64_t register_calls, acceptor_changes, rescues;
 } campaign_t;
 
 /* The seed of each thread, for the last words of a run that an assertion ends. */
@@ -85,6 +87,9 @@ static int note_result(void *arg, const cake_sim_result_t *result)
     campaign->done++;
     campaign->events += result->events;
     campaign->writes_acked += result->writes_acked;
+    campaign->register_calls += result->register_calls;
+    campaign->acceptor_changes += result->acceptor_changes;
+    campaign->rescues += result->rescues;
     campaign->crashes += result->crashes;
     campaign->partitions += result->partitions;
     campaign->virtual_ms += result->virtual_ms;
@@ -185,11 +190,14 @@ static int run_campaign(campaign_t *campaign)
     double spent_s = (double)(monotonic_ms() - campaign->progress.started_ms) / 1000;
     printf(
         "%llu seeds from %llu, %llu failed, in %.1f s (%.0f seeds per minute): %llu events, %.1f virtual hours, %llu "
-        "writes acknowledged, %llu crashes, %llu partitions\n",
+        "writes acknowledged, %llu crashes, %llu partitions, %llu calls of registers, %llu changes of acceptors, %llu "
+        "rescues\n",
         (unsigned long long)campaign->done, (unsigned long long)campaign->from, (unsigned long long)campaign->failures,
         spent_s, spent_s > 0 ? (double)campaign->done * 60 / spent_s : 0.0, (unsigned long long)campaign->events,
         (double)campaign->virtual_ms / 3600000, (unsigned long long)campaign->writes_acked,
-        (unsigned long long)campaign->crashes, (unsigned long long)campaign->partitions);
+        (unsigned long long)campaign->crashes, (unsigned long long)campaign->partitions,
+        (unsigned long long)campaign->register_calls, (unsigned long long)campaign->acceptor_changes,
+        (unsigned long long)campaign->rescues);
     int status = write_ledger(campaign);
     return status != 0 ? status : campaign->failures == 0 ? EXIT_DONE : EXIT_OTHER;
 }
@@ -211,6 +219,8 @@ static void print_result(const cake_sim_result_t *result)
            (unsigned long long)result->writes_asked, (unsigned long long)result->writes_acked,
            (unsigned long long)result->writes_refused, (unsigned long long)result->writes_unknown,
            (unsigned long long)result->reads);
+    printf("registers: %u calls, %u changes of acceptors, %u rescues\n", (unsigned)result->register_calls,
+           (unsigned)result->acceptor_changes, (unsigned)result->rescues);
     printf(
         "faults: %llu crashes, %llu stops, %llu disks lost, %llu disk errors, %llu partitions, %llu pauses, %llu clock "
         "jumps, %llu joins\n",
@@ -230,9 +240,9 @@ static void print_options(const cake_sim_options_t *options, uint64_t seed)
     char faults[512];
     cake_sim_faults_format(options->faults, faults, sizeof(faults));
     static const char *const storages[] = {"", " --storage memory", " --storage sqlite"};
-    printf("smaller: datacake sim --seed %llu --nodes %u --seconds %u --writes %u --faults %s%s\n",
+    printf("smaller: datacake sim --seed %llu --nodes %u --seconds %u --writes %u --faults %s%s%s\n",
            (unsigned long long)seed, options->nodes, options->seconds, options->writes, faults,
-           storages[options->storage]);
+           storages[options->storage], options->no_registers ? " --no-registers" : "");
 }
 
 static int draw(campaign_t *campaign, uint64_t seed)
@@ -379,6 +389,9 @@ static int read_options(campaign_t *campaign)
     options->has_log = level != NULL;
     if (level != NULL && log_level_parse(level, &options->least_log) != 0)
         return fail(args, EXIT_USAGE, "--log-level is debug, info, warn or error, not \"%s\"", level);
+    options->no_registers = args_has(args, "no-registers");
+    if (options->no_registers)
+        snprintf(campaign->flags_text, sizeof(campaign->flags_text), " --no-registers");
     static const char *const replayed[] = {"faults", "nodes", "seconds", "writes", "storage"};
     for (size_t i = 0; i < sizeof(replayed) / sizeof(replayed[0]); i++) {
         const char *value = args_value(args, replayed[i], NULL);

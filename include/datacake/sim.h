@@ -93,6 +93,7 @@ typedef struct cake_sim_options {
     const struct cake_sim_workload *workload; /* (none) code of yours that runs in the cluster */
     uint32_t steps;                           /* (200) of the workload's clients */
     cake_sim_storage_t storage;               /* (drawn: SQLite in one run of 16) unless the workload brings its own */
+    bool no_registers;                        /* nodes have none; with a workload they never have */
 } cake_sim_options_t;
 
 #define CAKE_SIM_OPTIONS_INIT CAKE_SIZED(cake_sim_options_t)
@@ -100,8 +101,9 @@ typedef struct cake_sim_options {
 typedef struct cake_sim_result {
     uint64_t seed;
     bool ok;
-    char violation[512];               /* the first one, with the checker's name and the virtual time; empty when ok */
-    char faults[1024];                 /* what the seed drew, for people */
+    char violation[512]; /* the first one, with the checker's name and the virtual time; empty when ok */
+    char faults[1012];   /* what the seed drew, for people */
+    uint32_t register_calls, acceptor_changes, rescues;
     uint64_t trace_hash;               /* equal for equal runs */
     uint64_t virtual_ms, converged_ms; /* of the whole run; from healing until all are equal */
     uint32_t nodes;                    /* at the beginning */

@@ -11,6 +11,7 @@ static void end(cake_registers_t *registers)
     cake__forming_t *forming = &registers->keeper->forming;
     cake__free(registers->alloc, forming->nodes);
     forming->nodes = NULL;
+    registers->keeper->rivals_met += forming->is_refused;
     if (!forming->has_failed)
         cake__configuration_learn(registers, &forming->configuration);
     cake__keeper_go_on(registers, !forming->has_failed);
@@ -39,6 +40,7 @@ static void on_answer(void *arg, bool has_come, cake__reader_t *answers)
     cake__forming_t *forming = &registers->keeper->forming;
     const cake__register_answer_t answer = cake__get_register_answer(answers);
     cake__paxos_row_t row;
+    forming->is_refused |= answer.verdict == CAKE__SAYS_NO;
     registers->highest = cake__max_u64(registers->highest, answer.floor);
     if (answer.verdict != CAKE__SAYS_YES || !cake__paxos_row_read(answer.row, &row)) {
         forming->has_failed = true;

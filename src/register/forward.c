@@ -216,8 +216,8 @@ static void take_result(cake__register_call_t *call, const cake__paxos_change_t 
     if (err == CAKE_EUNCERTAIN && !told->was_sent && change->twins == CAKE__TWINS_NONE) {
         /* It took too long on the way for the proposer to be sure. This node is: it has not tried it anywhere. */
         change->since = cake__max_u64(change->since, told->outcome.version);
-        call->peer = NULL;
-        cake__register_propose(call);
+        cake__register_pause(call, 0);
+        call->peer = NULL; /* it may have it again */
     } else if (err == 0 || err == CAKE_ECONFLICT || err == CAKE_ENOTFOUND || err == CAKE_EPARSE ||
                err == CAKE_ETOOBIG || (err == CAKE_EUNCERTAIN && !told->was_sent)) {
         const cake__found_t found = {told->outcome.version, told->value, (uint64_t)told->number};

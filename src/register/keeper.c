@@ -7,8 +7,9 @@
 
 #include <stdio.h>
 
-#define AGAIN_MS 200u /* at most, after a step that has failed */
-#define STALL_MS 30000u
+#define AGAIN_MS   200u /* at most, after a step that has failed */
+#define RIVALS_MAX 6u   /* each doubles that, while there is no set: forming takes all nodes, so any rival stops it */
+#define STALL_MS   30000u
 
 cake_slice_t cake__successor_name(uint64_t epoch, char out[CAKE__SUCCESSOR_NAME_LEN])
 {
@@ -20,12 +21,13 @@ cake_slice_t cake__successor_name(uint64_t epoch, char out[CAKE__SUCCESSOR_NAME_
 void cake__keeper_go_on(cake_registers_t *registers, bool has_moved)
 {
     cake__keeper_t *keeper = registers->keeper;
+    const uint64_t most_ms = (uint64_t)AGAIN_MS << cake__min_u64(keeper->rivals_met, RIVALS_MAX);
     keeper->is_busy = false;
     if (has_moved && keeper->order != NULL)
         keeper->order->moved_ns = cake__now_ns(registers->env);
     if (!registers->is_stopping)
         cake__timer_arm_ms(registers->env, &keeper->step,
-                           has_moved ? 0 : AGAIN_MS / 2 + cake__draw_u64(registers->env) % AGAIN_MS / 2);
+                           has_moved ? 0 : (most_ms + cake__draw_u64(registers->env) % most_ms) / 2);
 }
 
 /* ---- the next configuration -------------------------------------------------------------------------------------- */
@@ -213,7 +215,7 @@ void cake__acceptors_wanted(cake_registers_t *registers)
 void cake__keeper_renew(cake_registers_t *registers)
 {
     cake__keeper_t *keeper = registers->keeper;
-    keeper->calm_ticks = 0;
+    keeper->calm_ticks = keeper->rivals_met = 0;
     memset(keeper->away_ticks, 0, sizeof keeper->away_ticks);
     memset(keeper->lost_ticks, 0, sizeof keeper->lost_ticks);
     cake__timer_arm_ms(registers->env, &keeper->step, 0);

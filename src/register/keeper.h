@@ -36,7 +36,7 @@ typedef struct cake__order {
 typedef struct cake__forming {
     cake__seat_t *nodes; /* all that have registers; NULL: it is not at it */
     size_t count, under_way;
-    bool is_accepting, has_failed;
+    bool is_accepting, has_failed, is_refused;
     cake__ballot_t ballot, newest;
     cake__configuration_t configuration;
 } cake__forming_t;
@@ -72,6 +72,7 @@ typedef struct cake__keeper {
     unsigned away_ticks[CAKE__VOTERS_MAX], lost_ticks[CAKE__VOTERS_MAX];
     cake__order_t *order;
     uint64_t proposed_epoch;
+    unsigned rivals_met; /* tries to form a set that were refused */
     cake__forming_t forming;
     cake__moving_t moving;
 } cake__keeper_t;
@@ -82,6 +83,9 @@ void cake__keeper_renew(cake_registers_t *registers);                 /* the con
 void cake__keeper_go_on(cake_registers_t *registers, bool has_moved); /* what it was busy with has ended */
 cake_slice_t cake__successor_name(uint64_t epoch, char out[CAKE__SUCCESSOR_NAME_LEN]);
 cake__wanted_t cake__acceptors_at_once(cake_registers_t *registers); /* that it would choose; count 0: no memory */
+
+/* orders.c: cake_registers_change on the loop, without its wait. After 0 the order's gate opens when it has ended. */
+int cake__order_give(cake_registers_t *registers, const uint16_t *ids, size_t count, cake__order_t *order);
 
 /* Both end with cake__keeper_go_on, maybe at once. */
 void cake__forming_begin(cake_registers_t *registers, const cake__wanted_t *wanted);

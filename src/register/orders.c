@@ -14,13 +14,13 @@ typedef struct asking {
     cake__order_t order;
 } asking_t;
 
-static int refuse(asking_t *asking, int err, const char *format, ...) CAKE_PRINTF(3, 4);
+static int refuse(cake__order_t *order, int err, const char *format, ...) CAKE_PRINTF(3, 4);
 
-static int refuse(asking_t *asking, int err, const char *format, ...)
+static int refuse(cake__order_t *order, int err, const char *format, ...)
 {
     va_list list;
     va_start(list, format);
-    vsnprintf(asking->order.message, sizeof asking->order.message, format, list);
+    vsnprintf(order->message, sizeof order->message, format, list);
     va_end(list);
     return err;
 }
@@ -70,40 +70,44 @@ int cake_registers_state(cake_registers_t *registers, cake_registers_state_t *ou
 
 /* ---- a change ---------------------------------------------------------------------------------------------------- */
 
-static int find_wanted(asking_t *asking)
+static int find_wanted(cake_registers_t *registers, const uint16_t *ids, size_t count, cake__order_t *order)
 {
-    cake_registers_t *registers = asking->registers;
-    cake__wanted_t *wanted = &asking->order.wanted;
-    if (asking->count == 0)
+    cake__wanted_t *wanted = &order->wanted;
+    wanted->count = 0;
+    if (count == 0)
         *wanted = cake__acceptors_at_once(registers);
-    for (size_t i = 0; i < asking->count; i++) {
+    for (size_t i = 0; i < count; i++) {
         cake__stance_t stance;
         for (size_t j = 0; j < i; j++)
-            if (asking->ids[j] == asking->ids[i])
-                return refuse(asking, CAKE_EINVAL, "node %u is named twice", asking->ids[i]);
-        if (!cake__stance_of(registers, asking->ids[i], &stance) || stance.is_stopped)
-            return refuse(asking, CAKE_ENOTENOUGHNODES, "node %u is not there, or has no registers", asking->ids[i]);
-        wanted->voters[wanted->count++] = (cake__seat_t){.node_id = asking->ids[i], .storage = stance.storage};
+            if (ids[j] == ids[i])
+                return refuse(order, CAKE_EINVAL, "node %u is named twice", ids[i]);
+        if (!cake__stance_of(registers, ids[i], &stance) || stance.is_stopped)
+            return refuse(order, CAKE_ENOTENOUGHNODES, "node %u is not there, or has no registers", ids[i]);
+        wanted->voters[wanted->count++] = (cake__seat_t){.node_id = ids[i], .storage = stance.storage};
     }
     return wanted->count == 0 ? CAKE_ENOMEM : 0;
+}
+
+int cake__order_give(cake_registers_t *registers, const uint16_t *ids, size_t count, cake__order_t *order)
+{
+    if (registers->is_stopping)
+        return CAKE_ECLOSED;
+    cake__view_renew(registers);
+    if (registers->keeper->order != NULL || (count == 0 && cake__configuration(registers)->new != 0))
+        return refuse(order, CAKE_EBUSY, "the acceptors are changing already; try again when that is done");
+    int err = find_wanted(registers, ids, count, order);
+    if (err != 0)
+        return err;
+    order->moved_ns = cake__now_ns(registers->env);
+    registers->keeper->order = order;
+    cake__timer_arm_ms(registers->env, &registers->keeper->step, 0);
+    return 0;
 }
 
 static int begin_change(void *arg)
 {
     asking_t *asking = arg;
-    cake_registers_t *registers = asking->registers;
-    if (registers->is_stopping)
-        return CAKE_ECLOSED;
-    cake__view_renew(registers);
-    if (registers->keeper->order != NULL || (asking->count == 0 && cake__configuration(registers)->new != 0))
-        return refuse(asking, CAKE_EBUSY, "the acceptors are changing already; try again when that is done");
-    int err = find_wanted(asking);
-    if (err != 0)
-        return err;
-    asking->order.moved_ns = cake__now_ns(registers->env);
-    registers->keeper->order = &asking->order;
-    cake__timer_arm_ms(registers->env, &registers->keeper->step, 0);
-    return 0;
+    return cake__order_give(asking->registers, asking->ids, asking->count, &asking->order);
 }
 
 int cake_registers_change(cake_registers_t *registers, const uint16_t *ids, size_t count,
@@ -111,7 +115,8 @@ int cake_registers_change(cake_registers_t *registers, const uint16_t *ids, size
 {
     asking_t asking = {.registers = registers, .ids = ids, .count = count};
     if (registers == NULL || (ids == NULL && count > 0) || count > CAKE_ACCEPTORS_MAX)
-        return tell(&asking, refuse(&asking, CAKE_EINVAL, "there are 1 to %u acceptors", CAKE_ACCEPTORS_MAX), message);
+        return tell(&asking, refuse(&asking.order, CAKE_EINVAL, "there are 1 to %u acceptors", CAKE_ACCEPTORS_MAX),
+                    message);
     int err = cake__callers_enter(&registers->callers);
     if (err != 0)
         return tell(&asking, err, message);
@@ -131,9 +136,9 @@ static int rescue(void *arg)
     cake__view_renew(registers);
     const cake__configuration_t *lost = cake__configuration(registers);
     if (lost->set == 0)
-        return refuse(asking, CAKE_ECONFLICT, "there are no acceptors yet, so nothing is lost");
+        return refuse(&asking->order, CAKE_ECONFLICT, "there are no acceptors yet, so nothing is lost");
     if (cake__is_quorum(lost, registers->keeper->alive) && !registers->stance.is_stopped)
-        return refuse(asking, CAKE_ECONFLICT, "a majority of the acceptors is there: they need no rescue");
+        return refuse(&asking->order, CAKE_ECONFLICT, "a majority of the acceptors is there: they need no rescue");
     cake__configuration_t left = {.set = lost->set,
                                   .formed_ms = lost->formed_ms,
                                   .epoch = ((lost->epoch >> 32) + 1) << 32 | (uint64_t)registers->node->id << 16};
@@ -144,7 +149,7 @@ static int rescue(void *arg)
             stance.configuration.set == lost->set && stance.since == voter->since)
             left.voters[left.count++] = (cake__seat_t){voter->node_id, stance.storage, voter->since};
     }
-    refuse(asking, 0,
+    refuse(&asking->order, 0,
            left.count == 0 ? "no acceptor's data was left: registers begin empty"
                            : "registers go on with the data of %u of %u acceptors; the last changes may be missing",
            left.count, (unsigned)__builtin_popcount(lost->old));

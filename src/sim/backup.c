@@ -15,6 +15,7 @@ void cake__backup_lane(cake__disk_t *disk, unsigned lane)
     if (disk->backup == NULL) {
         disk->backup = cake__sim_alloc(sizeof *disk->backup);
         disk->backup->seen = cake__sim_alloc(cake__seen_bytes(trial));
+        cake__votes_back_up(disk->votes);
     }
     int err = cake__memory_copy(disk->lanes[lane], &disk->backup->lanes[lane]);
     CAKE_ASSERT(err == 0);
@@ -41,6 +42,7 @@ void cake__backup_restore(cake__disk_t *disk)
 {
     cake__backup_t *backup = disk->backup;
     cake__disk_lose(disk);
+    cake__votes_restore(disk->votes);
     for (unsigned i = 0; i < disk->lane_count; i++) {
         cake_storage_t *empty = disk->lanes[i];
         disk->lanes[i] = backup->lanes[i];

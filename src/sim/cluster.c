@@ -7,6 +7,7 @@
  * Starting a node waits at gates, in an event of the scenario. Other events run meanwhile, but none of them crashes,
  * stops or pauses a host that is starting. */
 #include "node/node.h"
+#include "sim/registers.h"
 #include "sim/scenes.h"
 #include "store/replicas/peers.h"
 
@@ -122,6 +123,8 @@ static int start_node(cake__trial_node_t *node, bool with_seeds)
         err = cake__kinds_open(node);
     if (err == 0)
         err = cake__redis_open(node);
+    if (err == 0)
+        err = cake__registers_open(node);
     return err == 0 ? cake__workload_started(node) : err;
 }
 
@@ -158,6 +161,7 @@ static void forget_process(cake__trial_node_t *node)
     cake__follower_gone(node);
     cake__names_gone(node);
     cake__kinds_gone(node);
+    cake__registers_gone(node);
     node->is_forgetting = node->is_asking = node->is_streaming = false;
     node->pauses = 0;
     node->read_floor = 0; /* reads may give other nodes' stamps: no promise across restarts */
@@ -295,6 +299,9 @@ void cake__node_impersonate(cake__trial_node_t *node)
     if (cake_node_start(&config, &trial->impostor_node) == 0 && has_store && cake_memory_open(&storage) == 0 &&
         cake_store_open(trial->impostor_node, storage, &options, &trial->impostor_store) != 0)
         cake_storage_close(storage);
+    cake_registers_t *registers;
+    if (trial->impostor_store != NULL && trial->registers != NULL && cake_memory_open(&trial->impostor_votes) == 0)
+        (void)cake_registers_open(trial->impostor_node, trial->impostor_votes, NULL, &registers);
     trial->blocking--;
     trial->is_impostor_starting = false;
 }
@@ -321,6 +328,8 @@ void cake__impostor_end(cake__trial_t *trial)
     cake__note(trial, "the second node is gone");
     cake__host_crash(trial->impostor, CAKE__CRASH_DRAWN);
     cake_storage_close(storage);
+    cake_storage_close(trial->impostor_votes);
+    trial->impostor_votes = NULL;
     trial->impostor = NULL;
     trial->impostor_node = NULL;
     trial->impostor_store = NULL;

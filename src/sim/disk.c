@@ -51,7 +51,7 @@ static uint8_t *copy(uint8_t *at, cake_slice_t *slice)
     return at + slice->len;
 }
 
-static void keep_pending(cake__trial_t *trial, cake__pending_t *pending, const cake_batch_t *batch)
+void cake__pending_keep(cake__pending_t *pending, const cake_batch_t *batch)
 {
     size_t bytes = 1 + batch->write_count * sizeof *batch->writes + batch->meta_count * sizeof *batch->metas;
     for (size_t i = 0; i < batch->write_count; i++)
@@ -69,7 +69,6 @@ static void keep_pending(cake__trial_t *trial, cake__pending_t *pending, const c
         at = copy(at, &writes[i].keyspace);
         at = copy(at, &writes[i].key);
         at = copy(at, &writes[i].value);
-        cake__check_may_turn_up(trial, &writes[i]);
     }
     for (size_t i = 0; i < batch->meta_count; i++) {
         metas[i] = batch->metas[i];
@@ -79,7 +78,7 @@ static void keep_pending(cake__trial_t *trial, cake__pending_t *pending, const c
     pending->batch = (cake_batch_t){0, writes, batch->write_count, metas, batch->meta_count};
 }
 
-static void drop_pending(cake__pending_t *pending)
+void cake__pending_drop(cake__pending_t *pending)
 {
     cake__free(&cake__libc_alloc, pending->block);
     *pending = (cake__pending_t){0};
@@ -200,7 +199,7 @@ static int write_or_refuse(cake__disk_t *disk, const cake_batch_t *batch)
         !cake__chance(trial, CAKE__TRIAL_DRAW_DISK, trial->plan.write_error_rate)) {
         int err = apply(disk, batch->lane, batch);
         if (err == 0)
-            drop_pending(&disk->pending[batch->lane]);
+            cake__pending_drop(&disk->pending[batch->lane]);
         return err;
     }
     trial->result->disk_errors++;
@@ -209,7 +208,9 @@ static int write_or_refuse(cake__disk_t *disk, const cake_batch_t *batch)
     cake__note_of(disk->node, CAKE__MARK_EVENT, "a write of %zu rows fails: %s%s", batch->write_count,
                   cake_err_name(err), is_ambiguous ? ", it may turn up" : "");
     if (is_ambiguous)
-        keep_pending(trial, &disk->pending[batch->lane], batch);
+        cake__pending_keep(&disk->pending[batch->lane], batch);
+    for (size_t i = 0; is_ambiguous && i < batch->write_count; i++)
+        cake__check_may_turn_up(trial, &batch->writes[i]);
     return err;
 }
 
@@ -408,7 +409,7 @@ static void drop_lanes(cake__disk_t *disk)
     for (unsigned i = 0; i < disk->lane_count; i++) {
         if (disk->rows == NULL)
             cake_storage_close(disk->lanes[i]);
-        drop_pending(&disk->pending[i]);
+        cake__pending_drop(&disk->pending[i]);
     }
 }
 
@@ -430,6 +431,7 @@ void cake__disk_new(cake__trial_t *trial, cake__trial_node_t *node)
     if (disk->rows != NULL && !is_of_user)
         disk->files = cake__files_new(disk);
     make_lanes(disk);
+    cake__votes_new(disk);
 }
 
 void cake__disk_free(cake__disk_t *disk)
@@ -437,6 +439,7 @@ void cake__disk_free(cake__disk_t *disk)
     cake__disk_crash(disk, false);
     cake__files_free(disk->files);
     cake__backup_free(disk);
+    cake__votes_free(disk->votes);
     drop_lanes(disk);
     cake__free(&cake__libc_alloc, disk->seen);
     cake__free(&cake__libc_alloc, disk->rows);
@@ -464,6 +467,7 @@ void cake__disk_lose(cake__disk_t *disk)
         memset(disk->rows, 0, cake__seen_bytes(disk->trial));
     disk->is_empty = true;
     disk->generation++;
+    cake__votes_lose(disk->votes);
     if (disk->files != NULL)
         cake__files_lose(disk->files);
 }
@@ -543,7 +547,7 @@ int cake__disk_open(cake__disk_t *disk)
             err = apply(disk, i, &pending->batch);
             CAKE_ASSERT(err == 0 || disk->rows != NULL);
         }
-        drop_pending(pending);
+        cake__pending_drop(pending);
     }
     return 0;
 }

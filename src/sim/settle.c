@@ -13,6 +13,7 @@
 #define CALL_NS        (10 * CAKE__SECOND_NS)
 #define STOP_NS        (30 * CAKE__SECOND_NS)
 #define RESTART_ONE_IN 8
+#define COLLECT_ONE_IN 4
 #define CALM_NS        (15 * CAKE__SECOND_NS) /* by then all calls have ended or timed out */
 #define FOLLOWER_NS    (60 * CAKE__SECOND_NS) /* followers grant at least one change a second */
 
@@ -115,12 +116,35 @@ static void sum_up(cake__trial_t *trial)
     }
 }
 
+/* A lost acceptor is replaced only after its time, which in scenes is long. */
+static bool have_registers_last_round(cake__trial_t *trial)
+{
+    if (trial->registers == NULL)
+        return true;
+    if (!await(trial, "acceptors", cake__are_acceptors_whole, 2 * CONVERGENCE_NS))
+        return false;
+    cake__registers_last_round(trial);
+    if (!await(trial, "registers", cake__have_registers_answered, CALM_NS))
+        return false;
+    cake__check_registers(trial);
+    return !cake__has_failed(trial);
+}
+
+/* Deleted registers take half a minute to go: so not every run waits for that. */
+static bool have_registers_gone(cake__trial_t *trial)
+{
+    return trial->registers == NULL || cake__below(trial, CAKE__TRIAL_DRAW_REGISTERS, COLLECT_ONE_IN) != 0 ||
+           await(trial, "acceptors", cake__are_registers_gone, 2 * CONVERGENCE_NS);
+}
+
 /* After the last round all replicas are equal again. */
 static bool has_last_round(cake__trial_t *trial)
 {
     if (trial->options.writes == 0)
         return true;
     cake__note(trial, "the last round");
+    if (!have_registers_last_round(trial))
+        return false;
     cake__last_begin(trial);
     for (int step = 0; step < CAKE__LAST_STEPS; step++) {
         cake__last_step(trial, step);
@@ -201,7 +225,7 @@ void cake__settle(cake__trial_t *trial)
     cake__check_final(trial);
     cake__check_purged(trial);
     cake__check_redis(trial);
-    if (!has_last_round(trial))
+    if (!has_last_round(trial) || !have_registers_gone(trial))
         return;
     cake__check_told(trial);
     cake__check_strict(trial);

@@ -86,12 +86,14 @@ static void run_phases(cake__trial_t *trial)
     cake__workload_begin(trial);
     cake__kinds_new(trial);
     cake__redis_new(trial);
+    cake__registers_new(trial);
     cake__cluster_new(trial);
     if (!cake__world_run_until(world, has_formed, trial, cake__world_now_ns(world) + FORMING_NS))
         cake__violation(trial, "forming", "the cluster has not formed within a minute");
     if (cake__has_failed(trial))
         return;
     cake__note(trial, "the cluster has formed");
+    cake__registers_start(trial);
     trial->disks_hold = false;
     uint64_t chaos_ns = trial->options.seconds * CAKE__SECOND_NS * 2 / 3;
     trial->chaos_ends_ns = cake__world_now_ns(world) + chaos_ns;
@@ -160,6 +162,7 @@ static void free_trial(cake__trial_t *trial)
     cake__clients_free(trial);
     cake__kinds_free(trial);
     cake__redis_free(trial);
+    cake__registers_free(trial);
     cake__scenes_free(trial);
     cake__free(&cake__libc_alloc, trial->floors);
     cake__free(&cake__libc_alloc, trial->deleted);

@@ -8,7 +8,7 @@
  *   streams.c    calls with streaming bodies             names.c      keys published through gossip
  *   followers.c  applications that follow a keyspace     operators.c  waiting for others, looking for damage
  *   kinds.c      all that a keyspace can hold            ledger.c     and a plain model of that
- *   redis*.c     clients of Redis, and their model
+ *   redis*.c     clients of Redis, and their model       registers.h  registers, their clients and acceptors
  *   workload.c   code of users: services, clients        check_*.c    the checkers, one each
  *   settle.c     healing, and what must hold then        last.c       all levels, asked for once more
  *   failures.c   one failure alone                       members.c    the membership core alone, a thousand of it
@@ -127,8 +127,11 @@ typedef struct cake__disk {
     bool is_refusing[CAKE__TRIAL_LANES_MAX]; /* the last batch of this run failed */
     uint64_t batches[CAKE__TRIAL_LANES_MAX]; /* that were written */
     struct cake__backup *backup;             /* or NULL */
+    struct cake__votes *votes;               /* the storage of registers; or NULL */
 } cake__disk_t;
 
+void cake__pending_keep(cake__pending_t *pending, const cake_batch_t *batch);
+void cake__pending_drop(cake__pending_t *pending);
 unsigned cake__disk_lane(cake__disk_t *disk, uint32_t keyspace);
 void cake__disk_new(cake__trial_t *trial, cake__trial_node_t *node);
 void cake__disk_free(cake__disk_t *disk);
@@ -190,6 +193,7 @@ struct cake__trial_node {
     char address[CAKE_ADDR_TEXT_MAX], data_center[16];
     cake_node_t *node;
     cake_store_t *store;
+    struct cake_registers *registers;
     cake_watch_t *watch;
     cake__disk_t disk;
     cake_hlc_t now_floor;               /* the greatest stamp that its application took, below the bound on disk */
@@ -365,6 +369,26 @@ void cake__check_redis(cake__trial_t *trial); /* once all replicas are equal; ti
 bool cake__is_of_redis(cake_slice_t keyspace);
 uint64_t cake__redis_live(const cake__trial_node_t *node); /* documents */
 
+/* ---- registers.h --------------------------------------------------------------------------------------------------*/
+
+void cake__registers_new(cake__trial_t *trial);   /* before any node starts */
+void cake__registers_start(cake__trial_t *trial); /* before the faults; time passes */
+int cake__registers_open(cake__trial_node_t *node);
+void cake__registers_gone(cake__trial_node_t *node); /* with the process */
+void cake__registers_free(cake__trial_t *trial);
+/* Once all is mended, in this order, and only in runs that have registers. */
+bool cake__are_acceptors_whole(cake__trial_t *trial, char *why, size_t size); /* and does what an operator would */
+void cake__registers_last_round(cake__trial_t *trial);
+bool cake__have_registers_answered(cake__trial_t *trial, char *why, size_t size);
+void cake__check_registers(cake__trial_t *trial);
+bool cake__are_registers_gone(cake__trial_t *trial, char *why, size_t size);
+/* Their storages; NULL is fine. */
+void cake__votes_new(cake__disk_t *disk);
+void cake__votes_lose(struct cake__votes *votes);
+void cake__votes_back_up(struct cake__votes *votes);
+void cake__votes_restore(struct cake__votes *votes);
+void cake__votes_free(struct cake__votes *votes);
+
 /* ---- chaos.c, settle.c --------------------------------------------------------------------------------------------*/
 
 void cake__chaos_start(cake__trial_t *trial);
@@ -460,6 +484,7 @@ typedef enum cake__trial_draw {
     CAKE__TRIAL_DRAW_SCENES,
     CAKE__TRIAL_DRAW_KINDS,
     CAKE__TRIAL_DRAW_REDIS,
+    CAKE__TRIAL_DRAW_REGISTERS,
     CAKE__TRIAL_DRAW_COUNT
 } cake__trial_draw_t;
 
@@ -477,6 +502,7 @@ struct cake_sim {
     cake__host_t *impostor;       /* the host of a second node with an id that is taken; NULL: none */
     cake_node_t *impostor_node;
     cake_store_t *impostor_store;
+    cake_storage_t *impostor_votes; /* of its registers */
     bool is_impostor_starting;
     char impostor_address[CAKE_ADDR_TEXT_MAX]; /* of the last one */
     bool was_taken_over; /* it was taken for the first while that was out of sight: counts as a lost disk */
@@ -502,9 +528,10 @@ struct cake_sim {
     cake__streaming_t **streaming;
     uint64_t streaming_count;
     uint32_t last_published;
-    struct cake__kinds *kinds; /* NULL: none */
-    struct cake__redis *redis; /* NULL: none */
-    cake_hlc_t told;           /* the stamp in the last answer to any client */
+    struct cake__kinds *kinds;               /* NULL: none */
+    struct cake__redis *redis;               /* NULL: none */
+    struct cake__trial_registers *registers; /* NULL: none */
+    cake_hlc_t told;                         /* the stamp in the last answer to any client */
     uint32_t writes_left;
     void *run; /* of the workload */
     uint32_t steps_left;

@@ -1,0 +1,391 @@
+/* Clients of registers. They come in bursts, so that calls for one key meet. A key is left for a new one when its
+ * history is long, or has many changes of unknown outcome: each of these doubles the checker's work. */
+#include "sim/registers.h"
+
+#include "sim/scenes.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#define KEYSPACE     "registers"
+#define WISHES_MAX   (CAKE__HISTORY_CALLS - 8u) /* the last rounds read each key */
+#define UNKNOWN_MAX  7u
+#define LAST_CALL_MS 10000u
+#define STALE_NS     (30 * CAKE__SECOND_NS) /* for so long there may be old connections that lead nowhere */
+
+static uint64_t below(cake__trial_t *trial, uint64_t bound)
+{
+    return cake__register_below(trial, bound);
+}
+
+/* ---- answers ------------------------------------------------------------------------------------------------------*/
+
+static bool is_answer(const cake__wish_t *wish, int err)
+{
+    return err == 0 || err == CAKE_ECONFLICT || err == CAKE_ENOTFOUND ||
+           (err == CAKE_ETIMEDOUT && wish->request.verb == CAKE_REGISTER_WAIT);
+}
+
+static bool is_explained(const cake__wish_t *wish, int err)
+{
+    const cake__trial_t *trial = wish->history->trial;
+    const uint32_t kinds = trial->plan.kinds;
+    switch (err) {
+    case CAKE_EUNCERTAIN:
+        return !cake__is_reading(wish);
+    case CAKE_ENOTENOUGHNODES:
+    case CAKE_ECLOSED:
+        return true;
+    case CAKE_ENOMEM:
+        return (kinds & CAKE_SIM_ALLOC) != 0;
+    case CAKE_EDRIFT:
+        return (kinds & CAKE_SIM_CLOCK) != 0 || trial->scenes != NULL;
+    case CAKE_EDUPLICATE:
+        return (kinds & CAKE_SIM_DUPLICATE_ID) != 0 || trial->replaced != NULL ||
+               trial->registers->acceptors.has_two_sets;
+    default:
+        return false;
+    }
+}
+
+static cake__shown_t shown_by(const cake__wish_t *wish, const cake_register_result_t *result)
+{
+    cake__shown_t shown = {.version = result->version};
+    if (result->err == CAKE_ETIMEDOUT)
+        shown = (cake__shown_t){wish->expected, wish->request.expected};
+    else if (result->doc != NULL)
+        shown.value = strtoll(cake_doc_value(result->doc).data, NULL, 10);
+    else if (result->err == 0 && !cake__is_reading(wish))
+        shown.value = wish->request.verb == CAKE_REGISTER_ADD ? result->number : wish->request.number;
+    return shown;
+}
+
+static void take_answer(cake__wish_t *wish, int err, cake__shown_t shown)
+{
+    cake__history_t *history = wish->history;
+    cake__trial_t *trial = history->trial;
+    bool is_other = err != wish->err || shown.value != wish->shown.value || shown.version != wish->shown.version;
+    if (wish->ended_ns != 0 && is_other && !trial->registers->acceptors.has_two_sets)
+        cake__violation(trial, "registers", "call %u is tried again with its id, and has another result",
+                        (unsigned)wish->number);
+    if (wish->ended_ns != 0)
+        return;
+    if (wish->request.verb == CAKE_REGISTER_WAIT && err == 0 && shown.version == wish->request.expected)
+        cake__violation(trial, "registers", "call %u has waited for another version, and gets the same",
+                        (unsigned)wish->number);
+    wish->ended_ns = cake__world_now_ns(trial->world);
+    wish->err = err;
+    wish->shown = shown;
+    if (cake__is_reading(wish) || (err == 0 && wish->request.verb != CAKE_REGISTER_EXPIRE))
+        history->last = shown.value != 0 ? shown : (cake__shown_t){0};
+}
+
+static void on_result(const cake_register_result_t *result, void *arg)
+{
+    cake__try_t *try = arg;
+    cake__wish_t *wish = try->wish;
+    const cake__shown_t shown = shown_by(wish, result);
+    CAKE_ASSERT(try->node != NULL && "a call of a register has ended twice");
+    cake__note_of(try->node, CAKE__MARK_NONE, "call %u of register %u: %s, %" PRId64 ", version %" PRIx64,
+                  (unsigned)wish->number, (unsigned)wish->history->key,
+                  result->err == 0 ? "ok" : cake_err_name(result->err), shown.value, shown.version);
+    cake_doc_free(result->doc);
+    try->node = NULL;
+    wish->under_way--;
+    wish->may_happen |= result->err == CAKE_EUNCERTAIN;
+    if (is_answer(wish, result->err))
+        take_answer(wish, result->err, shown);
+    else if (!is_explained(wish, result->err))
+        cake__violation(wish->history->trial, "answers", "call %u of a register fails with %s", (unsigned)wish->number,
+                        cake_err_name(result->err));
+    else if (wish->ended_ns == 0)
+        wish->err = result->err;
+}
+
+/* ---- asking -------------------------------------------------------------------------------------------------------*/
+
+static void try_at(cake__wish_t *wish, cake__trial_node_t *node)
+{
+    static const char *const verbs[] = {"get", "put", "delete", "add", "expire", "wait"};
+    static const char *const conditions[] = {"", ", if as expected", ", if there"};
+    cake_register_request_t request = wish->request;
+    char key[16], value[24];
+    snprintf(key, sizeof key, "%u", (unsigned)wish->history->key);
+    request.key = cake_key_str(key);
+    request.value = cake__slice(value, (size_t)snprintf(value, sizeof value, "%" PRId64, request.number));
+    cake__try_t *try = &wish->tries[wish->try_count++];
+    *try = (cake__try_t){wish, node};
+    wish->under_way++;
+    node->trial->result->register_calls++;
+    cake__note_of(node, CAKE__MARK_NONE, "call %u of register %s: %s %s%s, expects %" PRId64 ", for %u ms%s%s",
+                  (unsigned)wish->number, key, verbs[request.verb], value, conditions[request.condition],
+                  wish->expected, (unsigned)request.ttl_ms, request.keeps_ttl ? " if new" : "",
+                  request.id != NULL ? ", with an id" : "");
+    int err = cake_register_async(node->registers, &request, on_result, try);
+    if (err != 0)
+        on_result(&(cake_register_result_t){.err = err}, try);
+}
+
+static cake__wish_t *new_wish(cake__history_t *history, cake_register_verb_t verb)
+{
+    cake__trial_t *trial = history->trial;
+    CAKE_ASSERT(history->count < CAKE__HISTORY_CALLS);
+    cake__wish_t *wish = &history->wishes[history->count++];
+    bool has_number = verb == CAKE_REGISTER_PUT || verb == CAKE_REGISTER_ADD;
+    *wish = (cake__wish_t){.history = history,
+                           .number = trial->registers->wish_count++,
+                           .request = {.size = sizeof wish->request,
+                                       .verb = verb,
+                                       .expected = history->last.version,
+                                       .keyspace = KEYSPACE,
+                                       .number = has_number ? 1 + (int64_t)below(trial, UINT64_C(1) << 48) : 0,
+                                       .timeout_ms = trial->is_chaotic ? 0 : LAST_CALL_MS},
+                           .expected = history->last.value,
+                           .began_ns = cake__world_now_ns(trial->world)};
+    return wish;
+}
+
+static bool is_full(const cake__history_t *history)
+{
+    unsigned unknown = 0;
+    for (const cake__wish_t *wish = history->wishes; wish < history->wishes + history->count; wish++)
+        unknown += !cake__is_reading(wish) && wish->ended_ns == 0 && (wish->may_happen || wish->under_way > 0);
+    return history->count >= WISHES_MAX || unknown >= UNKNOWN_MAX || history->is_void;
+}
+
+static cake__history_t *history_at(cake__trial_t *trial, uint64_t place)
+{
+    struct cake__trial_registers *all = trial->registers;
+    if (all->in_use[place] != NULL && !is_full(all->in_use[place]))
+        return all->in_use[place];
+    all->histories = cake__grow(&cake__libc_alloc, all->histories, all->count, &all->capacity, sizeof(void *));
+    CAKE_ASSERT(all->histories != NULL);
+    cake__history_t *history = cake__sim_alloc(sizeof *history);
+    history->trial = trial;
+    history->key = (uint32_t)all->count;
+    return all->in_use[place] = all->histories[all->count++] = history;
+}
+
+static cake_register_verb_t draw_verb(cake__trial_t *trial)
+{
+    const struct cake__trial_registers *all = trial->registers;
+    if (below(trial, 5) < 2)
+        return below(trial, 8) == 0 ? CAKE_REGISTER_WAIT : CAKE_REGISTER_GET;
+    if (below(trial, 100) < all->delete_share)
+        return CAKE_REGISTER_DEL;
+    if (below(trial, 300) < all->ttl_share)
+        return CAKE_REGISTER_EXPIRE;
+    return below(trial, 2) == 0 ? CAKE_REGISTER_ADD : CAKE_REGISTER_PUT;
+}
+
+static void ask_anew(cake__trial_node_t *node, cake__history_t *history)
+{
+    static const cake_register_condition_t conditions[] = {CAKE_REGISTER_ALWAYS, CAKE_REGISTER_ALWAYS,
+                                                           CAKE_REGISTER_IF_VERSION, CAKE_REGISTER_IF_VERSION,
+                                                           CAKE_REGISTER_IF_EXISTS};
+    cake__trial_t *trial = node->trial;
+    cake__wish_t *wish = new_wish(history, draw_verb(trial));
+    cake_register_request_t *request = &wish->request;
+    if (request->verb == CAKE_REGISTER_WAIT)
+        request->timeout_ms = 1 + below(trial, 800);
+    if (!cake__is_reading(wish)) {
+        request->condition = conditions[below(trial, CAKE_COUNT_OF(conditions))];
+        request->keeps_ttl = request->number != 0 && below(trial, 3) == 0;
+        if (request->verb != CAKE_REGISTER_DEL && below(trial, 100) < trial->registers->ttl_share)
+            request->ttl_ms = 1 + below(trial, 4000);
+        if (below(trial, 100) < trial->registers->id_share) {
+            cake_register_id(node->registers, wish->id);
+            request->id = wish->id;
+        }
+    }
+    try_at(wish, node);
+}
+
+/* Mostly one that has failed. But a client may also lose its patience, or the answer. */
+static cake__wish_t *to_try_again(cake__history_t *history)
+{
+    for (unsigned i = history->count; i > 0 && i + 12 > history->count; i--) {
+        cake__wish_t *wish = &history->wishes[i - 1];
+        bool has_failed = wish->ended_ns == 0 && wish->under_way == 0;
+        if (wish->request.id != NULL && wish->try_count < CAKE__TRIES_MAX &&
+            below(history->trial, has_failed            ? 2
+                                  : wish->ended_ns == 0 ? 4
+                                                        : 24) == 0)
+            return wish;
+    }
+    return NULL;
+}
+
+static void on_client(void *arg)
+{
+    cake__trial_t *trial = arg;
+    struct cake__trial_registers *all = trial->registers;
+    if (all->wishes_left == 0)
+        return;
+    const uint32_t burst_ms = 1 + (uint32_t)(trial->plan.latency_max_ns / CAKE_NS_PER_MS);
+    const uint32_t mean_ms = below(trial, 4) == 0 ? 4 * all->mean_ms : burst_ms;
+    cake__trial_node_t *node = cake__next_client(trial, CAKE__TRIAL_DRAW_REGISTERS, mean_ms, on_client);
+    if (node == NULL)
+        return;
+    if (trial->replaced != NULL && trial->replaced->id == node->id && trial->replaced->state == CAKE__IS_UP &&
+        below(trial, 2) == 0)
+        node = trial->replaced;
+    cake__history_t *history = history_at(trial, below(trial, 1 + below(trial, all->keys))); /* some rest for long */
+    cake__wish_t *wish = to_try_again(history);
+    all->wishes_left--;
+    if (wish != NULL)
+        try_at(wish, node);
+    else
+        ask_anew(node, history);
+}
+
+void cake__registers_ask_any(cake__trial_node_t *node)
+{
+    try_at(new_wish(history_at(node->trial, 0), CAKE_REGISTER_GET), node);
+}
+
+/* ---- the last round -----------------------------------------------------------------------------------------------*/
+
+bool cake__have_registers_answered(cake__trial_t *trial, char *why, size_t size)
+{
+    const struct cake__trial_registers *all = trial->registers;
+    for (size_t i = 0; all != NULL && i < all->count; i++) {
+        for (unsigned j = 0; j < all->histories[i]->count; j++) {
+            const cake__wish_t *wish = &all->histories[i]->wishes[j];
+            if (wish->under_way == 0)
+                continue;
+            snprintf(why, size, "call %u of a register has not ended", (unsigned)wish->number);
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Each key is read, and each node changes one. */
+void cake__registers_last_round(cake__trial_t *trial)
+{
+    struct cake__trial_registers *all = trial->registers;
+    all->round_from = all->wish_count;
+    for (size_t i = 0; i < all->count; i++) {
+        if (!all->histories[i]->is_void && all->histories[i]->count < CAKE__HISTORY_CALLS)
+            try_at(new_wish(all->histories[i], CAKE_REGISTER_GET), trial->nodes[below(trial, trial->node_count)]);
+    }
+    for (uint32_t i = 0; i < trial->node_count; i++)
+        try_at(new_wish(history_at(trial, i % all->keys), CAKE_REGISTER_ADD), trial->nodes[i]);
+}
+
+void cake__check_registers(cake__trial_t *trial)
+{
+    const struct cake__trial_registers *all = trial->registers;
+    for (size_t i = 0; i < all->count; i++) {
+        const cake__history_t *history = all->histories[i];
+        if (history->is_void)
+            continue;
+        cake__check_history(history);
+        for (const cake__wish_t *wish = history->wishes; wish < history->wishes + history->count; wish++) {
+            bool may_be_stale = trial->plan.kinds != 0 || trial->was_failing;
+            may_be_stale &= wish->began_ns < trial->calm_since_ns + STALE_NS && wish->err == CAKE_EUNCERTAIN;
+            if (wish->number >= all->round_from && wish->ended_ns == 0 && !may_be_stale)
+                cake__violation(trial, "registers", "call %u ends with %s, and nothing is wrong",
+                                (unsigned)wish->number, cake_err_name(wish->err));
+        }
+    }
+}
+
+void cake__histories_end(cake__trial_t *trial)
+{
+    const struct cake__trial_registers *all = trial->registers;
+    for (size_t i = 0; i < all->count; i++) {
+        if (!all->histories[i]->is_void && !all->acceptors.has_two_sets)
+            cake__check_history(all->histories[i]);
+        all->histories[i]->is_void = true;
+    }
+}
+
+/* ---- life ---------------------------------------------------------------------------------------------------------*/
+
+/* Each sixtieth of the patience is an event of each node: so it is seldom short. */
+void cake__registers_new(cake__trial_t *trial)
+{
+    static const uint8_t shares[] = {0, 10, 30, 60};
+    if (trial->options.workload != NULL || trial->options.no_registers)
+        return;
+    struct cake__trial_registers *all = trial->registers = cake__sim_alloc(sizeof *all);
+    all->is_first_use_forming = below(trial, 6) == 0;
+    bool does_it_matter =
+        all->is_first_use_forming || (trial->plan.kinds & (CAKE_SIM_DISK_LOSS | CAKE_SIM_FORGET)) != 0;
+    all->patience_ms = trial->scenes != NULL || !does_it_matter ? 30000 : 9000;
+    if (trial->scenes == NULL && !all->is_first_use_forming && below(trial, 40) == 0)
+        all->patience_ms = 1200; /* less than gossip may take: forming would miss nodes */
+    all->timeout_ms = 300 + below(trial, 4000);
+    all->keys = 1 + (uint32_t)below(trial, CAKE__KEYS_IN_USE);
+    all->mean_ms = below(trial, 16) == 0 ? 100 : 800;
+    all->wishes_left = trial->options.seconds * 1000 / all->mean_ms;
+    all->order_ms = below(trial, 2) == 0 ? 0 : 12 * all->mean_ms;
+    all->id_share = shares[below(trial, CAKE_COUNT_OF(shares))];
+    all->ttl_share = shares[below(trial, CAKE_COUNT_OF(shares))];
+    all->delete_share = shares[1 + below(trial, CAKE_COUNT_OF(shares) - 1)];
+    all->round_from = UINT32_MAX;
+    if (trial->scenes != NULL) {
+        all->mean_ms *= 2;
+        all->order_ms *= 8;
+    }
+}
+
+void cake__registers_start(cake__trial_t *trial)
+{
+    if (trial->registers == NULL)
+        return;
+    cake__acceptors_start(trial);
+    cake__world_at(trial->world, cake__world_now_ns(trial->world) + 1, on_client, trial);
+}
+
+int cake__registers_open(cake__trial_node_t *node)
+{
+    const struct cake__trial_registers *all = node->trial->registers;
+    if (all == NULL)
+        return 0;
+    const cake_registers_options_t options = {
+        .size = sizeof options, .store = node->store, .timeout_ms = all->timeout_ms, .patience_ms = all->patience_ms};
+    cake__votes_open(node->disk.votes);
+    int err = cake_registers_open(node->node, &node->disk.votes->base, &options, &node->registers);
+    node->disk.votes->is_open = err == 0;
+    return err;
+}
+
+void cake__registers_gone(cake__trial_node_t *node)
+{
+    const struct cake__trial_registers *all = node->trial->registers;
+    if (all == NULL)
+        return;
+    if (node->is_stopped && node->disk.votes->is_open)
+        cake__violation(node->trial, "resources", "node %u has stopped and left its registers open", node->id);
+    node->registers = NULL;
+    node->disk.votes->is_open = node->disk.votes->is_ordering = false;
+    for (size_t i = 0; i < all->count; i++) {
+        for (unsigned j = 0; j < all->histories[i]->count * CAKE__TRIES_MAX; j++) {
+            cake__try_t *try = &all->histories[i]->wishes[j / CAKE__TRIES_MAX].tries[j % CAKE__TRIES_MAX];
+            if (try->node != node)
+                continue;
+            if (node->is_stopped)
+                cake__violation(node->trial, "answers", "node %u has stopped, and call %u of a register has not ended",
+                                node->id, (unsigned)try->wish->number);
+            try->node = NULL;
+            try->wish->under_way--;
+            try->wish->may_happen = true;
+        }
+    }
+}
+
+void cake__registers_free(cake__trial_t *trial)
+{
+    struct cake__trial_registers *all = trial->registers;
+    if (all == NULL)
+        return;
+    for (size_t i = 0; i < all->count; i++)
+        cake__free(&cake__libc_alloc, all->histories[i]);
+    cake__free(&cake__libc_alloc, all->histories);
+    cake__free(&cake__libc_alloc, all->acceptors.seen);
+    cake__free(&cake__libc_alloc, all);
+}

@@ -1,0 +1,99 @@
+/* Registers in a trial: each node has them beside its store, and clients call them on all nodes.
+ *
+ *   registers.c        the clients, and what they were told      votes.c             the storages of acceptors
+ *   acceptors.c        the set: watched, changed, and rescued    check_registers.c   whether a history can have been
+ *
+ * All values are numbers, drawn from so many that no two changes lead to the same one. So a value tells which changes
+ * have made it, and a condition on a version is one on the value that came with it. 0: there is none. */
+#ifndef CAKE_SIM_REGISTERS_H
+#define CAKE_SIM_REGISTERS_H
+
+#include "register/keeper.h"
+#include "sim/sim.h"
+
+#define CAKE__HISTORY_CALLS 64u /* of one key, at most */
+#define CAKE__TRIES_MAX     3u
+#define CAKE__KEYS_IN_USE   8u
+
+typedef struct cake__shown {
+    int64_t value;
+    uint64_t version;
+} cake__shown_t;
+
+typedef struct cake__try {
+    struct cake__wish *wish;
+    cake__trial_node_t *node; /* NULL: it has ended */
+} cake__try_t;
+
+/* What a client wants of a register. With an id it may ask for that several times, on any nodes. */
+typedef struct cake__wish {
+    struct cake__history *history;
+    uint32_t number;
+    cake_register_request_t request;
+    int64_t expected; /* the value that came with request.expected */
+    uint8_t id[CAKE_REGISTER_ID_LEN];
+    cake__try_t tries[CAKE__TRIES_MAX];
+    unsigned try_count, under_way;
+    bool may_happen;             /* a try has ended, and nobody can tell how */
+    uint64_t began_ns, ended_ns; /* the first try; the first answer, or 0 */
+    int err;                     /* of that answer; without one, of the last try */
+    cake__shown_t shown;
+} cake__wish_t;
+
+typedef struct cake__history {
+    cake__trial_t *trial;
+    uint32_t key;
+    bool is_void; /* a rescue may have taken changes back */
+    cake__shown_t last;
+    unsigned count;
+    cake__wish_t wishes[CAKE__HISTORY_CALLS];
+} cake__history_t;
+
+typedef struct cake__acceptors {
+    cake__configuration_t *seen; /* all that any node has known */
+    size_t count, capacity;
+    bool has_two_sets;
+} cake__acceptors_t;
+
+struct cake__trial_registers {
+    uint64_t patience_ms, timeout_ms;
+    bool is_first_use_forming; /* else an order is, before the faults */
+    uint32_t keys, mean_ms, order_ms, wishes_left;
+    uint32_t id_share, ttl_share, delete_share; /* percent */
+    cake__history_t **histories, *in_use[CAKE__KEYS_IN_USE];
+    size_t count, capacity;
+    uint32_t wish_count;
+    uint32_t round_from; /* the first wish of this last round */
+    cake__acceptors_t acceptors;
+};
+
+/* The storage of a node's registers. It shares the fate of the node's disk. */
+typedef struct cake__votes {
+    cake_storage_t base;
+    cake__disk_t *disk;
+    cake_storage_t *kept, *backup;
+    cake__pending_t pending;
+    bool is_open;
+    cake__order_t order; /* of an operator at this node */
+    cake_post_t order_post;
+    bool is_ordering;
+} cake__votes_t;
+
+static inline uint64_t cake__register_below(cake__trial_t *trial, uint64_t bound)
+{
+    return cake__below(trial, CAKE__TRIAL_DRAW_REGISTERS, bound);
+}
+
+static inline bool cake__is_reading(const cake__wish_t *wish)
+{
+    return wish->request.verb == CAKE_REGISTER_GET || wish->request.verb == CAKE_REGISTER_WAIT;
+}
+
+void cake__registers_ask_any(cake__trial_node_t *node); /* a read */
+void cake__histories_end(cake__trial_t *trial);         /* checks them; clients go on with other keys */
+void cake__votes_open(cake__votes_t *votes);            /* draws whether a refused batch turns up */
+void cake__acceptors_start(cake__trial_t *trial);
+void cake__acceptors_see(const cake__trial_node_t *node);
+void cake__check_history(const cake__history_t *history);
+
+#endif

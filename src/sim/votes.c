@@ -1,0 +1,160 @@
+/* The storages of registers: one in memory for each disk, which fails, fills, is lost and is restored with that disk.
+ * As there (disk.c), a batch that was refused may turn up at the next start, unless a later one was written. */
+#include "sim/registers.h"
+#include "storage/copy.h"
+
+static cake__votes_t *votes_of(cake_storage_t *storage)
+{
+    return CAKE_CONTAINER_OF(storage, cake__votes_t, base);
+}
+
+static bool fails(const cake__votes_t *votes, double rate)
+{
+    cake__trial_t *trial = votes->disk->trial;
+    bool does = !trial->disks_hold && votes->disk->may_fail && cake__chance(trial, CAKE__TRIAL_DRAW_REGISTERS, rate);
+    trial->result->disk_errors += does;
+    return does;
+}
+
+static int votes_write(cake_storage_t *storage, const cake_batch_t *batch)
+{
+    cake__votes_t *votes = votes_of(storage);
+    cake__trial_t *trial = votes->disk->trial;
+    CAKE_ASSERT(votes->is_open);
+    cake__acceptors_see(votes->disk->node);
+    if (votes->disk->is_full)
+        return CAKE_ENOSPC;
+    if (!fails(votes, trial->plan.write_error_rate)) {
+        cake__pending_drop(&votes->pending);
+        return votes->kept->ops->write(votes->kept, batch);
+    }
+    bool is_ambiguous = cake__chance(trial, CAKE__TRIAL_DRAW_REGISTERS, trial->plan.ambiguous_share);
+    cake__note_of(votes->disk->node, CAKE__MARK_EVENT, "a write of %zu registers fails%s", batch->write_count,
+                  is_ambiguous ? ", it may turn up" : "");
+    if (is_ambiguous)
+        cake__pending_keep(&votes->pending, batch);
+    return CAKE_EIO;
+}
+
+/* NULL: this read fails. */
+static cake_storage_t *to_read(cake_storage_t *storage)
+{
+    cake__votes_t *votes = votes_of(storage);
+    CAKE_ASSERT(votes->is_open);
+    return fails(votes, votes->disk->trial->plan.read_error_rate) ? NULL : votes->kept;
+}
+
+static int votes_get(cake_storage_t *storage, cake_slice_t keyspace, cake_slice_t key, cake_doc_t **doc)
+{
+    cake_storage_t *kept = to_read(storage);
+    cake_doc_t *found;
+    *doc = NULL;
+    int err = kept == NULL ? CAKE_EIO : kept->ops->get(kept, keyspace, key, &found);
+    if (err != 0)
+        return err;
+    *doc = cake__doc_copy(&cake__host_env(votes_of(storage)->disk->node->host)->alloc, found);
+    cake_doc_free(found);
+    return *doc == NULL ? CAKE_ENOMEM : 0;
+}
+
+static int votes_scan(cake_storage_t *storage, cake_slice_t keyspace, const cake_scan_t *range, cake_row_fn fn,
+                      void *arg)
+{
+    cake_storage_t *kept = to_read(storage);
+    return kept == NULL ? CAKE_EIO : kept->ops->scan(kept, keyspace, range, fn, arg);
+}
+
+static int votes_keyspaces(cake_storage_t *storage, cake_name_fn fn, void *arg)
+{
+    cake_storage_t *kept = to_read(storage);
+    return kept == NULL ? CAKE_EIO : kept->ops->keyspaces(kept, fn, arg);
+}
+
+static int votes_metas(cake_storage_t *storage, unsigned lane, cake_slice_t prefix, cake_meta_fn fn, void *arg)
+{
+    cake_storage_t *kept = to_read(storage);
+    return kept == NULL ? CAKE_EIO : kept->ops->metas(kept, lane, prefix, fn, arg);
+}
+
+static unsigned votes_lanes(cake_storage_t *storage)
+{
+    return 1;
+}
+
+static void votes_close(cake_storage_t *storage)
+{
+    CAKE_ASSERT(votes_of(storage)->is_open && "closed twice");
+    votes_of(storage)->is_open = false;
+}
+
+/* Only what registers call. */
+static const cake_storage_ops_t votes_ops = {
+    .version = CAKE_STORAGE_VERSION,
+    .flags = CAKE_STORAGE_CONCURRENT_READS,
+    .lanes = votes_lanes,
+    .write = votes_write,
+    .get = votes_get,
+    .scan = votes_scan,
+    .keyspaces = votes_keyspaces,
+    .metas = votes_metas,
+    .close = votes_close,
+};
+
+/* ---- life ---------------------------------------------------------------------------------------------------------*/
+
+void cake__votes_new(cake__disk_t *disk)
+{
+    if (disk->trial->registers == NULL)
+        return;
+    disk->votes = cake__sim_alloc(sizeof *disk->votes);
+    *disk->votes = (cake__votes_t){.base.ops = &votes_ops, .disk = disk};
+    cake__votes_lose(disk->votes);
+}
+
+void cake__votes_open(cake__votes_t *votes)
+{
+    CAKE_ASSERT(!votes->is_open);
+    votes->is_open = true;
+    if (votes->pending.block != NULL && cake__register_below(votes->disk->trial, 2) == 0) {
+        cake__note_of(votes->disk->node, CAKE__MARK_EVENT, "%zu registers of a failed write turn up",
+                      votes->pending.batch.write_count);
+        int err = votes->kept->ops->write(votes->kept, &votes->pending.batch);
+        CAKE_ASSERT(err == 0);
+    }
+    cake__pending_drop(&votes->pending);
+}
+
+void cake__votes_lose(cake__votes_t *votes)
+{
+    if (votes == NULL)
+        return;
+    cake__pending_drop(&votes->pending);
+    cake_storage_close(votes->kept);
+    int err = cake_memory_open(&votes->kept);
+    CAKE_ASSERT(err == 0);
+}
+
+void cake__votes_back_up(cake__votes_t *votes)
+{
+    int err = votes == NULL ? 0 : cake__memory_copy(votes->kept, &votes->backup);
+    CAKE_ASSERT(err == 0);
+}
+
+void cake__votes_restore(cake__votes_t *votes)
+{
+    if (votes == NULL)
+        return;
+    cake_storage_close(votes->kept);
+    votes->kept = votes->backup;
+    votes->backup = NULL;
+}
+
+void cake__votes_free(cake__votes_t *votes)
+{
+    if (votes == NULL)
+        return;
+    cake__pending_drop(&votes->pending);
+    cake_storage_close(votes->kept);
+    cake_storage_close(votes->backup);
+    cake__free(&cake__libc_alloc, votes);
+}
