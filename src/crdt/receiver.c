@@ -426,7 +426,7 @@ int cake__receiver_on_chunk(cake__receiver_t *receiver, cake__set_change_t *chan
         cake__receiver_abort(receiver, "the receiver dropped something while a chunk was on the way");
         return 0;
     }
-    for (size_t i = 0; i < chunk->count; i++) {
+    for (size_t i = 0; i < chunk->count - chunk->left; i++) {
         if (i + AHEAD < chunk->count)
             cake__table_prefetch(&receiver->set->table, &chunk->records[i + AHEAD].id);
         int err = take(receiver, change, chunk, i);
@@ -439,6 +439,8 @@ int cake__receiver_on_chunk(cake__receiver_t *receiver, cake__set_change_t *chan
             return 0;
         }
     }
+    if (chunk->left > 0)
+        return 0;
     int err = cake__context_add(&receiver->chunks_taken, index);
     return err != 0 ? fail(receiver, err) : try_to_finish(receiver, change);
 }

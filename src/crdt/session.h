@@ -50,6 +50,7 @@ typedef struct cake__chunk {
     size_t count;
     /* Does not travel. By class of writers: their extensions up to then come too late (rule 5). NULL: none does. */
     const uint64_t *away_ms;
+    size_t left; /* does not travel. So many of the last records are left for another call, with only those */
 } cake__chunk_t;
 
 typedef struct cake__fin {

@@ -116,6 +116,7 @@ static void next_part(cake__sender_t *sender, uint64_t session_id, size_t limit,
     part->chunk.tags = NULL;
     part->chunk.lineages = NULL;
     part->chunk.away_ms = NULL;
+    part->chunk.left = 0;
 }
 
 static void take_chunk(replica_t *r, cake__receiver_t *receiver, const part_t *part)

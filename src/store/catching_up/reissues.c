@@ -144,9 +144,10 @@ static int on_absent(void *arg, const cake_row_t *row)
 
 static int on_met(void *arg, const cake_row_t *row)
 {
-    const reading_t *reading = arg;
+    reading_t *reading = arg;
     const cake__value_t value = cake__row_value(row);
     cake__met_row_t *met = &reading->answer->met[reading->at];
+    reading->bytes += row->value.len;
     met->record = cake__row_record(row);
     met->has_same_value =
         !row->is_tombstone &&
@@ -164,17 +165,21 @@ int cake__reissues_read(cake__session_answer_t *answer, const cake__held_t *keys
     cake__compared_t *compared = &answer->compared;
     reading_t reading = {answer, keyspace->store->alloc};
     int err = 0;
-    for (; answer->rows != NULL && reading.at < compared->absent_count && err == 0; reading.at++) {
+    for (; answer->met != NULL && reading.at < answer->chunk.count && err == 0; reading.at++) {
+        if (reading.bytes >= CAKE__LANE_BATCH_BYTES) {
+            answer->chunk.left = answer->chunk.count - reading.at;
+            break;
+        }
+        if (answer->met[reading.at].is_wanted)
+            err = storage->ops->fetch(storage, name, &answer->records[reading.at].id, 1, on_met, &reading);
+    }
+    for (reading.at = 0; answer->rows != NULL && reading.at < compared->absent_count && err == 0; reading.at++) {
         if (reading.bytes >= CAKE__LANE_BATCH_BYTES) {
             compared->absent_left = compared->absent_count - reading.at;
             break;
         }
         if (answer->rows[reading.at].dot.seq != 0)
             err = storage->ops->fetch(storage, name, &compared->absent[reading.at], 1, on_absent, &reading);
-    }
-    for (reading.at = 0; answer->met != NULL && reading.at < answer->chunk.count && err == 0; reading.at++) {
-        if (answer->met[reading.at].is_wanted)
-            err = storage->ops->fetch(storage, name, &answer->records[reading.at].id, 1, on_met, &reading);
     }
     return err;
 }
@@ -255,9 +260,9 @@ static int extend(cake__session_answer_t *answer, size_t at, const cake_alloc_t 
 int cake__reissues_extend(cake__session_answer_t *answer, const cake__held_t *keyspace, cake__receiver_t *receiver,
                           cake__set_change_t *change)
 {
+    const size_t count = answer->chunk.count - answer->chunk.left;
     int err = 0;
-    for (size_t i = 0; i < answer->chunk.count && err == 0 && cake__receiver_phase(receiver) == CAKE__PHASE_RUNNING;
-         i++)
+    for (size_t i = 0; i < count && err == 0 && cake__receiver_phase(receiver) == CAKE__PHASE_RUNNING; i++)
         err = extend(answer, i, keyspace->store->alloc, change);
     if (err != 0 && err != CAKE_ENOMEM)
         cake__receiver_abort(receiver, "its timestamps are too far ahead of this machine's clock");

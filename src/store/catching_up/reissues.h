@@ -13,7 +13,7 @@
 #include "store/catching_up/session_wire.h"
 
 /* ---- where the storage may be read ---- */
-/* Fills in the rows that are wanted. Absent ids that are too much for one batch are left (cake__compared_t). */
+/* Fills in the rows that are wanted. Records and absent ids whose rows are too much for one batch are left. */
 int cake__reissues_read(cake__session_answer_t *answer, const cake__held_t *keyspace);
 
 /* ---- loop thread; the only error is CAKE_ENOMEM ---- */

@@ -313,6 +313,60 @@ static void large_documents_are_written_anew_in_parts(void **state)
     cluster_close(&cluster);
 }
 
+static bool has_all_at_3(void *arg)
+{
+    cluster_t *cluster = arg;
+    cake__held_t *keyspace;
+    return cake__keyspace_find(cluster->members[3].store, cake__slice_str("ks"), false, &keyspace) == 0 &&
+           cake_orswot_live(keyspace->set) == LARGE_COUNT;
+}
+
+static void put_all(cluster_t *cluster, int id, const char *value, size_t len)
+{
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    options.level = CAKE_NONE;
+    for (uint64_t i = 0; i < LARGE_COUNT; i++) {
+        const cake_edit_t edit = {.key = cake_key_u64(i), .value = value, .len = len, .ttl_ms = HOUR_MS};
+        assert_int_equal(cake_store_write(cluster->members[id].store, "ks", &edit, 1, &options, NULL), 0);
+    }
+    pass(cluster, 1);
+}
+
+/* Node 3 copies small documents, all in one chunk. Node 2 has large ones in their place, without deadlines by now. */
+static void large_extensions_are_made_again_in_parts(void **state)
+{
+    (void)state;
+    static char value[LARGE_BYTES];
+    cluster_t cluster = {.options.forget_after_ms = 30000};
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    refusing_t measuring;
+    options.level = CAKE_NONE;
+    cluster_open(&cluster, 3, 842, NULL);
+    cluster_cut_off(&cluster, 2, true);
+    cluster_cut_off(&cluster, 3, true);
+    put_all(&cluster, 1, value, 1);
+    put_all(&cluster, 2, value, sizeof value);
+    for (uint64_t i = 0; i < LARGE_COUNT; i++)
+        assert_int_equal(cake_store_expire(cluster.members[2].store, "ks", cake_key_u64(i), 0, &options, NULL), 0);
+    drop_a_tombstone(&cluster, 3);
+    connect_nodes(&cluster, 1, 3, true);
+    cluster_wait(&cluster, has_all_at_3, 60000);
+    refuse_documents(cluster.members[2].storage, &measuring, 0);
+    measuring.ops.write = write_and_measure;
+    largest_batch = 0;
+    cake__world_heal(cluster.world);
+    cluster_wait(&cluster, cluster_is_equal, 60000);
+    assert_in_range(largest_batch, LARGE_BYTES, CAKE__LANE_BATCH_BYTES + LARGE_BYTES);
+    for (uint64_t i = 0; i < LARGE_COUNT; i++) {
+        cake_doc_t *doc;
+        assert_int_equal(cake_store_get(cluster.members[3].store, "ks", cake_key_u64(i), &doc), 0);
+        assert_int_equal(cake_doc_value(doc).len, sizeof value);
+        assert_int_equal(cake_doc_expires(doc), 0);
+        cake_doc_free(doc);
+    }
+    cluster_close(&cluster);
+}
+
 /* One run in 256 of version 0.1.0 has an actor that looks like that of a repair. */
 static void an_actor_that_overwrites_its_own_write_makes_no_copy(void **state)
 {
@@ -352,6 +406,7 @@ int main(void)
         cmocka_unit_test(one_made_while_the_copy_arrives_stays),
         cmocka_unit_test(of_two_copies_that_of_the_later_stays),
         cmocka_unit_test(large_documents_are_written_anew_in_parts),
+        cmocka_unit_test(large_extensions_are_made_again_in_parts),
         cmocka_unit_test(an_actor_that_overwrites_its_own_write_makes_no_copy),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

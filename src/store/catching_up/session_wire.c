@@ -5,6 +5,19 @@
 #include "store/wire/pack.h"
 #include "store/wire/wire.h"
 
+static void free_own_rows(cake__session_answer_t *answer, const cake_alloc_t *alloc)
+{
+    cake__free(alloc, answer->rows);
+    cake__free(alloc, answer->met);
+    answer->compared.rows = answer->rows = NULL;
+    answer->met = NULL;
+    while (answer->copies != NULL) {
+        cake__answer_copy_t *copy = answer->copies;
+        answer->copies = copy->next;
+        cake__free(alloc, copy);
+    }
+}
+
 void cake__session_answer_free(cake__session_answer_t *answer, const cake_alloc_t *alloc)
 {
     if (answer->has_welcome)
@@ -18,28 +31,32 @@ void cake__session_answer_free(cake__session_answer_t *answer, const cake_alloc_
     cake__free(alloc, answer->values);
     cake__free(alloc, answer->tags);
     cake__free(alloc, answer->lineages);
-    cake__free(alloc, answer->rows);
-    cake__free(alloc, answer->met);
-    while (answer->copies != NULL) {
-        cake__answer_copy_t *copy = answer->copies;
-        answer->copies = copy->next;
-        cake__free(alloc, copy);
-    }
+    free_own_rows(answer, alloc);
     memset(answer, 0, sizeof *answer);
 }
 
-void cake__session_answer_keep_left(cake__session_answer_t *answer, const cake_alloc_t *alloc)
+static void keep_last(void *items, size_t size, size_t count, size_t left)
 {
-    cake__compared_t left = answer->compared;
-    answer->has_compared = false;
-    cake__session_answer_free(answer, alloc);
-    memmove(left.absent, left.absent + left.absent_count - left.absent_left, left.absent_left * sizeof *left.absent);
-    left.absent_count = left.absent_left;
-    left.absent_left = 0;
-    left.rows = NULL;
-    left.away_ms = NULL;
-    answer->compared = left;
-    answer->has_compared = true;
+    if (items != NULL)
+        memmove(items, (uint8_t *)items + (count - left) * size, left * size);
+}
+
+bool cake__session_answer_keep_left(cake__session_answer_t *answer, const cake_alloc_t *alloc)
+{
+    cake__chunk_t *chunk = &answer->chunk;
+    cake__compared_t *compared = &answer->compared;
+    if (chunk->left == 0 && compared->absent_left == 0)
+        return false;
+    free_own_rows(answer, alloc);
+    keep_last(answer->records, sizeof *answer->records, chunk->count, chunk->left);
+    keep_last(answer->values, sizeof *answer->values, chunk->count, chunk->left);
+    keep_last(answer->lineages, sizeof *answer->lineages, chunk->count, chunk->left);
+    keep_last(compared->absent, sizeof *compared->absent, compared->absent_count, compared->absent_left);
+    chunk->count = chunk->left;
+    compared->absent_count = compared->absent_left;
+    chunk->left = compared->absent_left = 0;
+    chunk->away_ms = compared->away_ms = NULL;
+    return true;
 }
 
 /* Reads the records. A packed payload is unpacked first, and must have nothing behind them. */

@@ -53,7 +53,8 @@ typedef struct cake__session_answer {
 int cake__session_answer_decode(cake__session_answer_t *out, cake_store_t *store, cake_slice_t body,
                                 cake__hail_t *hail);
 void cake__session_answer_free(cake__session_answer_t *answer, const cake_alloc_t *alloc);
-/* Frees all but the absent ids that were left: they are an answer of their own. */
-void cake__session_answer_keep_left(cake__session_answer_t *answer, const cake_alloc_t *alloc);
+/* Of the records and absent ids only those stay that were left, so that it can be staged again: a receiver ignores the
+ * messages that it has taken. False: none were. */
+bool cake__session_answer_keep_left(cake__session_answer_t *answer, const cake_alloc_t *alloc);
 
 #endif

@@ -277,11 +277,9 @@ static void go_on(pull_t *pull)
 {
     cake__session_phase_t phase = cake__receiver_phase(pull->receiver);
     cake_reply_t *ahead = pull->ahead;
-    if (phase == CAKE__PHASE_FINISHED) {
-        end_pull(pull, NULL);
-    } else if (phase == CAKE__PHASE_ABORTED) {
+    if (phase == CAKE__PHASE_ABORTED) {
         end_pull(pull, cake__receiver_reason(pull->receiver));
-    } else if (pull->is_yielding) {
+    } else if (phase == CAKE__PHASE_FINISHED || pull->is_yielding) {
         end_pull(pull, NULL);
     } else if (pull->idle_rounds > 3 || cake__store_is_stopping(pull->store)) {
         end_pull(pull, "nothing more comes");
@@ -300,9 +298,8 @@ static void finish_answer(cake__task_t *task, int err)
     pull->idle_rounds = is_idle && !pull->was_slow ? pull->idle_rounds + 1 : 0;
     if (pull->answer.has_welcome)
         pull->token = pull->answer.welcome.token;
-    if (err == 0 && pull->answer.compared.absent_left > 0 &&
-        cake__receiver_phase(pull->receiver) == CAKE__PHASE_RUNNING) {
-        cake__session_answer_keep_left(&pull->answer, pull->store->alloc);
+    if (err == 0 && cake__receiver_phase(pull->receiver) == CAKE__PHASE_RUNNING &&
+        cake__session_answer_keep_left(&pull->answer, pull->store->alloc)) {
         give_sign(pull);
         if (!reads_rows(pull))
             step_later(pull);

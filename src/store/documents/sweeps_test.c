@@ -52,6 +52,49 @@ static void a_sweep_that_fails_holds_up_no_other_keyspace(void **state)
     cluster_close(&cluster);
 }
 
+typedef struct {
+    refusing_t slow; /* first */
+    const cake__held_t *keyspace;
+    size_t live;
+    bool is_taking;
+} closing_t;
+
+static void look_and_close(cake_storage_t *storage)
+{
+    closing_t *closing = (closing_t *)(uintptr_t)storage->ops;
+    closing->live = cake_orswot_live(closing->keyspace->set);
+    closing->is_taking = cake__wipes_are_taking(closing->keyspace, UINT64_MAX);
+    closing->slow.inner->close(storage);
+}
+
+static bool is_sweeping(void *store)
+{
+    return ((const cake_store_t *)store)->wipes->is_running;
+}
+
+/* The end of a repair may still wait in the lane: it would drop the wipe, and leave what that has to take. */
+static void a_sweep_that_a_stop_cuts_short_has_not_ended(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    closing_t closing = {.live = 0};
+    cluster_open(&cluster, 1, 342, NULL);
+    cluster_crash(&cluster, 1);
+    refuse_documents(cluster.members[1].storage, &closing.slow, 0);
+    closing.slow.ops.flags &= ~(uint32_t)CAKE_STORAGE_INLINE;
+    closing.slow.ops.close = look_and_close;
+    cluster_start(&cluster, 1);
+    cluster_wait(&cluster, cluster_has_joined, 20000);
+    cake_store_t *store = cluster.members[1].store;
+    fill_and_clear(store, "ks");
+    closing.keyspace = keyspace_of(store, "ks");
+    assert_true(
+        cake__world_run_until(cluster.world, is_sweeping, store, cake__world_now_ns(cluster.world) + SECOND_NS));
+    cluster_close(&cluster);
+    assert_int_equal(closing.live, 1);
+    assert_true(closing.is_taking);
+}
+
 static void what_was_told_in_one_round_ends_no_later_one(void **state)
 {
     (void)state;
@@ -77,6 +120,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_sweep_that_fails_holds_up_no_other_keyspace),
+        cmocka_unit_test(a_sweep_that_a_stop_cuts_short_has_not_ended),
         cmocka_unit_test(what_was_told_in_one_round_ends_no_later_one),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

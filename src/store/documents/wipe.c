@@ -462,7 +462,9 @@ static void done(void *arg)
     cake_store_t *store = arg;
     cake__wipes_t *wipes = store->wipes;
     store->reading->running--;
-    if (wipes->err == 0 && wipes->row_count > 0 && store->state == CAKE__STORE_RUNNING) {
+    if (store->state != CAKE__STORE_RUNNING) /* it is not over: the end of a repair may still wait in the lane */
+        wipes->err = CAKE_ECLOSED;
+    if (wipes->err == 0 && wipes->row_count > 0) {
         cake__held_t *keyspace = CAKE_CONTAINER_OF(wipes->running.next, cake__sweeping_t, link)->keyspace;
         wipes->task = (cake__task_t){.keyspace = keyspace, .stage = stage, .finish = finish, .rows = wipes->rows};
         cake__lane_submit(keyspace->lane, &wipes->task);
