@@ -428,7 +428,7 @@ def test_copies_that_were_cut_short_say_so_and_are_made_again(cluster):
     cut_short(copy, place, *restore)
     refused(run("serve", "--node-id", "1", "--http", "127.0.0.1:0", "--data-dir", str(place)), 5, str(place), "restore")
     wait_for("the restore", lambda: run(*restore).status == 0)
-    assert sorted(at.name for at in place.iterdir()) == ["node", "store"]
+    assert sorted(at.name for at in place.iterdir()) == ["node", "registers", "store"]
     shutil.rmtree(data)
     place.rename(data)
     cluster.nodes.append(node)
@@ -448,7 +448,7 @@ def killed_at_every_step(cluster, library, target, *words):
         if not is_whole:
             result = run(*words)
             assert result.status == 0, (step, result.err)
-        assert sorted(at.name for at in target.iterdir()) == ["node", "store"], step
+        assert sorted(at.name for at in target.iterdir()) == ["node", "registers", "store"], step
         shutil.rmtree(target)
 
 

@@ -1,7 +1,8 @@
 /* backup.c: `datacake backup` and `datacake restore`: copies of a node's data directory, also while the node runs.
  *
- *   TO/node      as in the data directory: whose data it is
- *   TO/store/    the storage, copied in one snapshot per lane
+ *   TO/node        as in the data directory: whose data it is
+ *   TO/store/      the storage, copied in one snapshot per lane
+ *   TO/registers/  that of the registers, if the node has them. It knows that it is a copy, and does not vote
  *
  * A copy is made in TO.new and gets its name when it is whole and has been checked. Where there is an empty directory
  * already it is filled instead: a disk may be mounted there, or the one above not be ours to write. Until the copy is
@@ -80,7 +81,7 @@ static int write_node(const copy_t *copy)
 
 /* ---- the storage ------------------------------------------------------------------------------------------------- */
 
-static int copy_store(const copy_t *copy, const char *from, const char *to)
+static int copy_storage(const copy_t *copy, const char *from, const char *to)
 {
     cake_log_t log = {print_log, NULL, CAKE_LOG_ERROR};
     int err = CAKE_EINVAL;
@@ -88,12 +89,17 @@ static int copy_store(const copy_t *copy, const char *from, const char *to)
         err = cake_sqlite_copy(from, to, &log);
     if (strcmp(copy->owner.storage, "lmdb") == 0)
         err = cake_lmdb_copy(from, to, &log);
+    return err;
+}
+
+static int fail_to_copy(const copy_t *copy, const char *from, int err)
+{
     if (err == CAKE_ENOTFOUND)
         return fail(copy->args, EXIT_OTHER, "%s holds no storage", from);
     if (err == CAKE_EINVAL)
         return fail(copy->args, EXIT_OTHER, "this program has no storage \"%s\" that could be copied",
                     copy->owner.storage);
-    return err == 0 ? 0 : fail(copy->args, EXIT_OTHER, "cannot copy %s: %s", from, cake_strerror(err));
+    return fail(copy->args, EXIT_OTHER, "cannot copy %s: %s", from, cake_strerror(err));
 }
 
 static int open_store(const copy_t *copy, const char *dir, cake_storage_t **storage)
@@ -202,7 +208,8 @@ static void remove_tree(const char *path)
 /* What an attempt has left; a directory that was there before it stays. */
 static void discard_draft(const copy_t *copy)
 {
-    static const char *const made[] = {"store", "store.unfinished", "node", "node.new", DATADIR_UNFINISHED};
+    static const char *const made[] = {"store", "store.unfinished", "registers",       "registers.unfinished",
+                                       "node",  "node.new",         DATADIR_UNFINISHED};
     char path[PATH_BYTES];
     for (size_t i = 0; i < sizeof(made) / sizeof(made[0]); i++) {
         snprintf(path, sizeof(path), "%s/%s", copy->draft, made[i]);
@@ -275,13 +282,24 @@ static int publish(const copy_t *copy)
     return 0;
 }
 
-static int copy_and_check(copy_t *copy)
+static int copy_part(copy_t *copy, const char *name, bool is_needed)
 {
     char from[PATH_BYTES], to[PATH_BYTES];
-    snprintf(from, sizeof(from), "%s/store", copy->from);
-    snprintf(to, sizeof(to), "%s/store", copy->draft);
-    int status = copy_store(copy, from, to);
-    return status == 0 ? check_store(copy, to) : status;
+    snprintf(from, sizeof(from), "%s/%s", copy->from, name);
+    snprintf(to, sizeof(to), "%s/%s", copy->draft, name);
+    int err = copy_storage(copy, from, to);
+    if (err == CAKE_ENOTFOUND && !is_needed)
+        return 0;
+    return err == 0 ? check_store(copy, to) : fail_to_copy(copy, from, err);
+}
+
+/* Registers come first: the documents that they name are then in the copy. Version 0.1.0 has none. */
+static int copy_and_check(copy_t *copy)
+{
+    int status = copy_part(copy, "registers", false);
+    copy->keyspaces = 0; /* these are counts of documents */
+    copy->documents = 0;
+    return status == 0 ? copy_part(copy, "store", true) : status;
 }
 
 static bool pass_on(int pipe_end, const copy_t *copy)
@@ -468,7 +486,8 @@ const command_t backup_command = {
     .least = 1,
     .most = 1,
     .summary = "copy a node's data into the new directory TO, also while it runs",
-    .details = "The copy is one snapshot per lane, compact, checked, and a data directory like any other.",
+    .details = "The copy is one snapshot per lane, compact, checked, and a data directory like any other. It has the\n"
+               "registers if this node is one of their acceptors.",
     .flags = backup_flags,
     .run = run_backup,
 };
@@ -481,7 +500,8 @@ const command_t restore_command = {
     .summary = "make a data directory from a backup",
     .details =
         "The node gets what it missed since from the others, and counts for quorums once it has. What they lack of\n"
-        "the backup goes to them.",
+        "the backup goes to them. Its registers do not vote: the other acceptors replace it. If most of these are\n"
+        "restored or empty, start all nodes, and then say: datacake acceptors --rescue",
     .flags = restore_flags,
     .run = run_restore,
 };

@@ -11,10 +11,12 @@
 #include <string.h>
 #include <sys/file.h>
 #include <sys/stat.h>
+#include <sys/statvfs.h>
 #include <unistd.h>
 
-#define SMALL_FILE_MAX 512
-#define SLOT_BYTES     512
+#define SMALL_FILE_MAX       512
+#define SLOT_BYTES           512
+#define REGISTERS_ROOM_BYTES (UINT64_C(16) << 20)
 
 static int report(datadir_t *datadir, int err, const char *format, ...) __attribute__((format(printf, 3, 4)));
 
@@ -304,6 +306,13 @@ int datadir_open(datadir_t *datadir, const char *path, uint16_t node_id, const c
     if (err == 0)
         err = raise_generation(datadir);
     return err;
+}
+
+bool datadir_has_room_for_registers(const datadir_t *datadir)
+{
+    struct statvfs disk;
+    return access(datadir->registers_path, F_OK) == 0 || statvfs(datadir->path, &disk) != 0 || disk.f_blocks == 0 ||
+           (uint64_t)disk.f_bavail * disk.f_frsize >= REGISTERS_ROOM_BYTES;
 }
 
 void datadir_close(datadir_t *datadir)

@@ -41,6 +41,8 @@ int datadir_open(datadir_t *datadir, const char *path, uint16_t node_id, const c
 /* Writes whose it is, if that is not there. Call it when the storage has agreed: it may know another node. CAKE_ENOSPC,
  * CAKE_EIO */
 int datadir_own(datadir_t *datadir);
+/* Or has them already. Their first files must not take the room that the store keeps for deletes. */
+bool datadir_has_room_for_registers(const datadir_t *datadir);
 void datadir_close(datadir_t *datadir);
 
 /* For `datacake backup`, which copies and makes directories without opening them. After CAKE_EIO errno says why. */

@@ -27,7 +27,7 @@ typedef struct http_options {
     SSL_CTX *certificate;   /* retained; NULL: plain HTTP */
     cake_node_t *node;
     cake_store_t *store;
-    cake_registers_t *registers;
+    cake_registers_t *registers; /* NULL: HTTP_NO_REGISTERS */
     const log_t *log;
     uint64_t max_value_bytes; /* of one document */
     uint64_t max_body_bytes;  /* held for all requests together */
@@ -37,8 +37,9 @@ typedef struct http_options {
     const char *const *names; /* NULL at the end: HOST or HOST:PORT by which browsers reach it; kept by the caller */
 } http_options_t;
 
-#define HTTP_NAMES_MAX   16u
-#define HTTP_GREETING_MS 5000u
+#define HTTP_NAMES_MAX    16u
+#define HTTP_GREETING_MS  5000u
+#define HTTP_NO_REGISTERS "this node has no registers, since its disk was nearly full: make room, and start it again"
 
 /* Takes the socket of httpd_listen over, also after an error. CAKE_ENOMEM, CAKE_EIO, CAKE_EINTERNAL. */
 int http_start(const http_options_t *options, int socket, http_t **out);

@@ -4,6 +4,12 @@
 #include <inttypes.h>
 #include <stdio.h>
 
+void acceptors_begin(request_t *request)
+{
+    if (request->http->options.registers == NULL)
+        request_refuse(request, 507, request_error_code(CAKE_ENOSPC), HTTP_NO_REGISTERS);
+}
+
 json_t *acceptors_json(const cake_registers_state_t *state)
 {
     char set[24], epoch[24];

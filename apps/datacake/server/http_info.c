@@ -118,7 +118,7 @@ static json_t *peers_json(http_t *http)
     return array;
 }
 
-/* The store's figures: their names in /status, which are the members', and in /metrics. */
+/* Figures of the store and of the registers: their names in /status, which are the members', and in /metrics. */
 typedef struct figure {
     const char *name, *metric, *type, *help;
     size_t offset;
@@ -156,10 +156,31 @@ static const figure_t store_figures[] = {
 
 #define STORE_FIGURE_COUNT (sizeof(store_figures) / sizeof(store_figures[0]))
 
-static uint64_t store_figure(const cake_store_stats_t *stats, size_t i)
+#define REGISTER_FIGURE(name_, help_)                                                                                  \
+    {                                                                                                                  \
+#name_, "registers_" #name_ "_total", "counter", help_, offsetof(cake_registers_state_t, name_)                \
+    }
+
+static const figure_t register_figures[] = {
+    REGISTER_FIGURE(reads, "Reads of registers asked of this node."),
+    REGISTER_FIGURE(changes, "Changes of registers asked of this node."),
+    REGISTER_FIGURE(conflicts, "Changes whose condition did not hold."),
+    REGISTER_FIGURE(uncertain, "Changes of which nobody could tell whether they happened."),
+    REGISTER_FIGURE(failed, "Reads and changes that failed, and changed nothing."),
+    REGISTER_FIGURE(rounds, "Rounds that this node has proposed."),
+    REGISTER_FIGURE(rounds_again, "Rounds that had to begin anew."),
+    REGISTER_FIGURE(taken_over, "Changes taken over from a node that fell silent."),
+    REGISTER_FIGURE(commits, "Commits of the storage of the registers."),
+    REGISTER_FIGURE(commits_failed, "Commits that the storage of the registers refused."),
+    REGISTER_FIGURE(collected, "Deleted registers that have left the storage."),
+};
+
+#define REGISTER_FIGURE_COUNT (sizeof(register_figures) / sizeof(register_figures[0]))
+
+static uint64_t figure_in(const void *stats, const figure_t *figure)
 {
     uint64_t value;
-    memcpy(&value, (const char *)stats + store_figures[i].offset, sizeof(value));
+    memcpy(&value, (const char *)stats + figure->offset, sizeof(value));
     return value;
 }
 
@@ -167,8 +188,17 @@ static json_t *store_json(const cake_store_stats_t *stats)
 {
     json_t *store = json_pack("{s:b,s:o}", "joined", stats->is_joined, "fingerprint", hex(stats->fingerprint));
     for (size_t i = 0; i < STORE_FIGURE_COUNT; i++)
-        json_object_set_new(store, store_figures[i].name, number(store_figure(stats, i)));
+        json_object_set_new(store, store_figures[i].name, number(figure_in(stats, &store_figures[i])));
     return store;
+}
+
+static json_t *registers_json(http_t *http)
+{
+    cake_registers_state_t state = CAKE_REGISTERS_STATE_INIT;
+    json_t *registers = cake_registers_state(http->options.registers, &state) == 0 ? acceptors_json(&state) : NULL;
+    for (size_t i = 0; registers != NULL && i < REGISTER_FIGURE_COUNT; i++)
+        json_object_set_new(registers, register_figures[i].name, number(figure_in(&state, &register_figures[i])));
+    return registers;
 }
 
 static json_t *cluster_json(const cake_node_stats_t *stats)
@@ -237,6 +267,7 @@ json_t *info_status_json(http_t *http)
     json_object_set_new(status, "cluster", cluster_json(&node));
     json_object_set_new(status, "members", members_json(http));
     json_object_set_new(status, "store", store_json(&store));
+    json_object_set_new(status, "registers", registers_json(http));
     json_object_set_new(status, "peers", peers_json(http));
     json_object_set_new(status, "keyspaces", list.array);
     json_object_set_new(status, "keyspaces_omitted", number(list.total > list.max ? list.total - list.max : 0));
@@ -259,20 +290,38 @@ static void add_metric(text_t *text, const char *name, const char *type, const c
                 (unsigned long long)value);
 }
 
+static void add_figures(text_t *text, const void *stats, const figure_t *figures, size_t count)
+{
+    for (size_t i = 0; i < count; i++)
+        add_metric(text, figures[i].metric, figures[i].type, figures[i].help, figure_in(stats, &figures[i]));
+}
+
 static void add_store_metrics(http_t *http, text_t *text)
 {
     cake_store_stats_t stats = {0};
     if (cake_store_stats(http->options.store, &stats) != 0)
         return;
-    for (size_t i = 0; i < STORE_FIGURE_COUNT; i++)
-        add_metric(text, store_figures[i].metric, store_figures[i].type, store_figures[i].help,
-                   store_figure(&stats, i));
+    add_figures(text, &stats, store_figures, STORE_FIGURE_COUNT);
     add_metric(text, "joined", "gauge", "Whether this node has caught up for the first time.", stats.is_joined);
     cake_readiness_t readiness;
     http_readiness(http, &readiness);
     add_metric(text, "ready", "gauge", "Whether this node takes writes at quorum.", readiness.err == 0);
     add_metric(text, "replicas_away", "gauge", "Replicas that count for consistency levels, and are not there.",
                readiness.replicas_away);
+}
+
+static void add_register_metrics(http_t *http, text_t *text)
+{
+    cake_registers_state_t state = CAKE_REGISTERS_STATE_INIT;
+    uint64_t away = 0;
+    if (cake_registers_state(http->options.registers, &state) != 0)
+        return;
+    for (size_t i = 0; i < state.count; i++)
+        away += !state.acceptors[i].is_alive;
+    add_figures(text, &state, register_figures, REGISTER_FIGURE_COUNT);
+    add_metric(text, "registers_ready", "gauge", "Whether registers can be used on this node.", state.err == 0);
+    add_metric(text, "acceptors", "gauge", "Nodes that keep the registers; 0 before the first use.", state.count);
+    add_metric(text, "acceptors_away", "gauge", "Acceptors that are not there, or have lost their disks.", away);
 }
 
 static void add_node_metrics(http_t *http, text_t *text)
@@ -408,6 +457,7 @@ httpd_next_t info_metrics(request_t *request)
                 "# HELP datacake_info The version.\n# TYPE datacake_info gauge\ndatacake_info{version=\"%s\"} 1\n",
                 cake_version());
     add_store_metrics(request->http, &text);
+    add_register_metrics(request->http, &text);
     add_node_metrics(request->http, &text);
     add_peer_metrics(request->http, &text);
     add_http_metrics(request->http, &text);

@@ -75,6 +75,7 @@ static void take_name_and_wait(request_t *request)
 {
     const char *wait = request_query(request, "wait");
     size_t most = CAKE_REGISTER_NAME_MAX - strlen(request->keyspace);
+    acceptors_begin(request);
     if (request->key_len > most)
         request_refuse(request, 400, "invalid_argument", "%s has up to %zu bytes",
                        is_of_lock(request) ? "the name of a lock" : "in this keyspace the key of a register", most);

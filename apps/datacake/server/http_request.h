@@ -292,6 +292,7 @@ httpd_next_t register_finish(request_t *request); /* of all three */
 httpd_next_t acceptors_get(request_t *request);
 httpd_next_t acceptors_change(request_t *request);
 httpd_next_t acceptors_rescue(request_t *request);
+void acceptors_begin(request_t *request);                    /* refuses it if this node has no registers */
 json_t *acceptors_json(const cake_registers_state_t *state); /* NULL: out of memory */
 void bulk_begin(request_t *request);
 void bulk_body(request_t *request, const char *data, size_t *len);

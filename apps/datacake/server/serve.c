@@ -1,4 +1,4 @@
-/* serve.c: `datacake serve`: a node, its store, its registers and its HTTP side, from start to the end of the process. */
+/* serve.c: `datacake serve`: a node, its store, registers and HTTP side, from start to the end of the process. */
 #include "command.h"
 #include "common/clock.h"
 #include "common/output.h"
@@ -46,8 +46,9 @@ static const flag_t flags[] = {
     {"http", "HOST:PORT", "address of the REST side and the page (127.0.0.1:8001; port 0: any)"},
     {"redis", "IP:PORT", "address for clients of Redis; without --users, on this machine only (none; port 0: any)"},
     {"redis-db", "N=KIND",
-     "what database N is: data, or cache, where each node decides alone what only one client may win; behind it "
-     ",keyspace=NAME and ,level=quorum; several times (0=data)"},
+     "what database N is: data; cache, where each node decides alone what only one client may win; or strong, where a "
+     "majority does; behind it ,keyspace=NAME and ,level=quorum; several times (0=data)"},
+    {"redis-strong", "PREFIX", "keys of Redis that begin so are strong in every database; several times (none)"},
     {"redis-events", "LETTERS", "keyspace events for clients of Redis, as its notify-keyspace-events: Egx (none)"},
     {"redis-cert", "FILE", "speak TLS with clients of Redis: certificate for --redis; PEM"},
     {"redis-key", "FILE", "key of that certificate"},
@@ -62,6 +63,7 @@ static const flag_t flags[] = {
     {"acceptors", "HOW", "auto: the nodes choose and replace those that keep registers; manual: you do (auto)"},
     {"acceptors-patience-s", "N", "after so many seconds an acceptor that has lost its disk is replaced (60)"},
     {"max-memory-mib", "N", "with --storage memory: keys and values together, in MiB (no limit)"},
+    {"max-tombstones", "N", "deletes of a keyspace that wait for a replica, before it is forgotten early (4000000)"},
     {"max-value-mib", "N", "largest document, in MiB (16)"},
     {"max-body-mib", "N", "request bodies held at once, in MiB (256)"},
     {"max-connections", "N", "HTTP connections at once (1024)"},
@@ -93,9 +95,9 @@ typedef struct server {
     cake_storage_t *storage; /* until the store or the registers have it */
     cake_node_t *node;
     cake_store_t *store;
-    cake_registers_t *registers;
+    cake_registers_t *registers; /* NULL: there was no room for them */
     bool has_manual_acceptors;
-    uint64_t patience_s; /* 0: the default */
+    uint64_t patience_s, max_tombstones; /* 0: the default */
     http_t *http;
     int http_socket; /* -1: none, or the HTTP side's */
     char http_address[HTTPD_ADDRESS_MAX];
@@ -152,6 +154,7 @@ static int read_numbers(server_t *server)
         args_number(args, "max-body-mib", 4, 1u << 20, &server->max_body_mib) != 0 ||
         args_number(args, "max-connections", 1, 1u << 20, &server->max_connections) != 0 ||
         args_number(args, "acceptors-patience-s", 1, 86400, &server->patience_s) != 0 ||
+        args_number(args, "max-tombstones", 1, UINT64_C(1) << 40, &server->max_tombstones) != 0 ||
         args_number(args, "idle-s", 1, 3600, &server->idle_s) != 0 ||
         args_number(args, "drain-s", 0, 3600, &server->drain_s) != 0)
         return EXIT_USAGE;
@@ -283,7 +286,7 @@ static int read_flags(server_t *server)
 
 /* ---- start ------------------------------------------------------------------------------------------------------- */
 
-static int open_kind(server_t *server, const char *path, unsigned lanes)
+static int open_storage(server_t *server, const char *path, unsigned lanes)
 {
     if (is_in_memory(server)) {
         cake_memory_options_t memory = CAKE_MEMORY_OPTIONS_INIT;
@@ -302,11 +305,8 @@ static int open_kind(server_t *server, const char *path, unsigned lanes)
     return cake_sqlite_open(path, &sqlite, &server->storage);
 }
 
-static int open_storage(server_t *server, const char *path, unsigned lanes)
+static int fail_storage(server_t *server, const char *path, int err)
 {
-    int err = open_kind(server, path, lanes);
-    if (err == 0)
-        return 0;
     const char *hint = "";
     if (err == CAKE_ECORRUPT)
         hint = "; move it away and start again: the node gets its data from the others";
@@ -327,7 +327,8 @@ static int open_data(server_t *server)
     if (path != NULL && datadir_open(&server->datadir, path, (uint16_t)server->node_id,
                                      args_value(args, "cluster-id", "datacake"), server->storage_name) != 0)
         return fail(args, EXIT_OTHER, "%s", server->datadir.message);
-    return open_storage(server, server->datadir.store_path, (unsigned)server->lanes);
+    int err = open_storage(server, server->datadir.store_path, (unsigned)server->lanes);
+    return err == 0 ? 0 : fail_storage(server, server->datadir.store_path, err);
 }
 
 static int fail_node(server_t *server, const cake_node_config_t *config, int err)
@@ -408,6 +409,7 @@ static int open_store(server_t *server)
     cake_store_options_t options = CAKE_STORE_OPTIONS_INIT;
     options.timeout_ms = server->timeout_ms;
     options.max_value_bytes = server->max_value_mib << 20;
+    options.max_tombstones = server->max_tombstones;
     int err = cake_store_open(server->node, server->storage, &options, &server->store);
     if (err != 0)
         return fail_to_open(server, "store", server->datadir.store_path, err);
@@ -420,9 +422,13 @@ static int open_registers(server_t *server)
     const char *path = server->datadir.registers_path;
     cake_registers_options_t options = CAKE_REGISTERS_OPTIONS_INIT;
     place_t place = {0};
-    int status = open_storage(server, path, 1);
-    if (status != 0)
-        return status;
+    if (!is_in_memory(server) && !datadir_has_room_for_registers(&server->datadir)) {
+        log_line(&server->log, CAKE_LOG_WARN, "%s", HTTP_NO_REGISTERS);
+        return 0;
+    }
+    int err = open_storage(server, path, 1);
+    if (err != 0)
+        return fail_storage(server, path, err);
     if (!is_in_memory(server) && place_find(path, &place) != 0)
         return fail(server->args, EXIT_OTHER, "cannot use %s/place: %s", path, strerror(errno));
     if (!is_in_memory(server) && place.marks.born_ns == 0 && place.marks.inode == 0)
@@ -433,7 +439,7 @@ static int open_registers(server_t *server)
     options.is_manual = server->has_manual_acceptors;
     options.patience_ms = server->patience_s * 1000;
     options.place = place.number;
-    int err = cake_registers_open(server->node, server->storage, &options, &server->registers);
+    err = cake_registers_open(server->node, server->storage, &options, &server->registers);
     if (err != 0)
         return cake_node_is_duplicate(server->node) ? fail_duplicate(server)
                                                     : fail_to_open(server, "registers", path, err);
