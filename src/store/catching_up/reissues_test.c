@@ -313,12 +313,13 @@ static void large_documents_are_written_anew_in_parts(void **state)
     cluster_close(&cluster);
 }
 
-static bool has_all_at_3(void *arg)
+static cake_hlc_t stamp_on(cluster_t *cluster, int id)
 {
-    cluster_t *cluster = arg;
-    cake__held_t *keyspace;
-    return cake__keyspace_find(cluster->members[3].store, cake__slice_str("ks"), false, &keyspace) == 0 &&
-           cake_orswot_live(keyspace->set) == LARGE_COUNT;
+    cake_doc_t *doc;
+    assert_int_equal(cake_store_get(cluster->members[id].store, "ks", KEY, &doc), 0);
+    cake_hlc_t stamp = cake_doc_timestamp(doc);
+    cake_doc_free(doc);
+    return stamp;
 }
 
 static void put_all(cluster_t *cluster, int id, const char *value, size_t len)
@@ -345,12 +346,13 @@ static void large_extensions_are_made_again_in_parts(void **state)
     cluster_cut_off(&cluster, 2, true);
     cluster_cut_off(&cluster, 3, true);
     put_all(&cluster, 1, value, 1);
+    assert_int_equal(on(&cluster, 1, "a", "last in the chunk", HOUR_MS), 0);
     put_all(&cluster, 2, value, sizeof value);
     for (uint64_t i = 0; i < LARGE_COUNT; i++)
         assert_int_equal(cake_store_expire(cluster.members[2].store, "ks", cake_key_u64(i), 0, &options, NULL), 0);
     drop_a_tombstone(&cluster, 3);
     connect_nodes(&cluster, 1, 3, true);
-    cluster_wait(&cluster, has_all_at_3, 60000);
+    cluster_wait(&cluster, has_reached_3, 60000);
     refuse_documents(cluster.members[2].storage, &measuring, 0);
     measuring.ops.write = write_and_measure;
     largest_batch = 0;
@@ -364,6 +366,8 @@ static void large_extensions_are_made_again_in_parts(void **state)
         assert_int_equal(cake_doc_expires(doc), 0);
         cake_doc_free(doc);
     }
+    assert_text(&cluster, 2, "a", "last in the chunk");
+    assert_int_equal(stamp_on(&cluster, 2), stamp_on(&cluster, 3));
     cluster_close(&cluster);
 }
 
