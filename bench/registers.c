@@ -229,8 +229,9 @@ int main(int argc, char **argv)
         return in_one_process();
     if (argc == 3 && strcmp(argv[1], "etcd") == 0) {
         check(cake_uv_env_new(NULL, &run.env), "an environment");
+        /* gRPC measures the line by pings. */
         const cake_channel_config_t config = {
-            .size = sizeof config, .env = run.env, .limits.max_pings_per_s = UINT32_MAX}; /* gRPC measures by pings */
+            .size = sizeof config, .env = run.env, .limits.max_pings_per_s = UINT32_MAX};
         check(cake_channel_open(argv[2], &config, &run.etcd), "a channel");
     } else {
         check(argc < 4 ? CAKE_EINVAL : 0, "see the head of bench/registers.c");
