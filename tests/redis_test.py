@@ -1,4 +1,5 @@
 """Clients of Redis on real clusters: what they write on one node is on the others, also what two write at the same time."""
+import importlib.util
 import re
 import signal
 import socket
@@ -13,6 +14,7 @@ class Client:
 
     def __init__(self, node, tls=None):
         plain = wait_for("an answer for clients of Redis", lambda: self.connect(node))
+        self.port = plain.getpeername()[1]
         self.file = (tls.wrap_socket(plain, server_hostname="127.0.0.1") if tls else plain).makefile("rwb")
         wait_for("the end of loading", lambda: "loading:1" not in str(self("INFO", "persistence")))
 
@@ -96,11 +98,32 @@ def test_keys_end_on_every_node(cluster):
 def test_what_only_one_may_win_is_refused_or_of_one_node(cluster):
     _, (client,) = start(cluster, 1, "--redis-db", "0=data", "--redis-db", "1=cache")
     for words in (("SET", "lock", "me", "NX"), ("SETNX", "lock", "me"), ("LPOP", "jobs"), ("WATCH", "lock")):
-        assert "kind cache" in str(client(*words)), words
+        assert re.search("kind strong.*kind cache", str(client(*words))), words
     assert client("EXISTS", "lock") == 0
     assert client("SELECT", 1) == b"OK"
     assert [client("SET", "lock", name, "NX") for name in ("me", "you")] == [b"OK", None]
     assert isinstance(client("SELECT", 2), RuntimeError)
+
+
+def test_strong_keys_are_registers(cluster):
+    refused(run("serve", "--node-id", "1", "--storage", "memory", "--redis", "127.0.0.1:0", "--redis-db", "0=strong,level=all"),
+            2, "no level")
+    nodes, clients = start(cluster, 3, "--redis-db", "1=strong", "--redis-strong", "lock:")
+    wait_for("acceptors", lambda: nodes[0].run("acceptors", "1", "2", "3").status == 0)
+    wait_for("their word", lambda: all(client("EXISTS", "lock:a") == 0 for client in clients))
+    assert [client("SET", "lock:a", i, "NX", "PX", 60000) for i, client in enumerate(clients)] == [b"OK", None, None]
+    assert nodes[1].ask("GET", "/registers/redis-0/lock:a").body == b"0"
+    assert [clients[2]("DELIFEQ", "lock:a", holder) for holder in (2, 0)] == [0, 1]
+    assert [(client("SELECT", 1), client("INCR", "id"))[1] for client in clients] == [1, 2, 3]
+    if importlib.util.find_spec("redis") is None:
+        return
+    library = importlib.import_module("redis")
+    ours, theirs = (library.Redis("127.0.0.1", client.port).lock("lock:b", timeout=60) for client in clients[:2])
+    assert ours.acquire(blocking=False) and not theirs.acquire(blocking=False)
+    assert ours.extend(60) and clients[2]("SELECT", 0) == b"OK" and clients[2]("TTL", "lock:b") > 60
+    assert ours.reacquire() and ours.owned() and theirs.locked()
+    ours.release()
+    assert theirs.acquire(blocking=False)
 
 
 def test_commands_together_take_effect_together(cluster):

@@ -7,10 +7,11 @@
  *   options.db_count = 2;
  *   err = cake_redis_open(store, &options, &redis);
  *
- * It ends with its node. Who closes the store alone has to close this first. */
+ * It ends with its node. Who closes the store or the registers alone has to close this first. */
 #ifndef DATACAKE_REDIS_H
 #define DATACAKE_REDIS_H
 
+#include <datacake/registers.h>
 #include <datacake/store.h>
 #include <datacake/users.h>
 
@@ -21,12 +22,13 @@ extern "C" {
 typedef struct cake_redis cake_redis_t;
 
 /* What clients select by its number. In a cache this node alone decides what only one client may win (SET NX, SPOP); in
- * others such commands are refused, since two nodes could both say yes. */
+ * a strong one a majority does; in others such commands are refused, since two nodes could both say yes. */
 typedef struct cake_redis_db {
     unsigned number; /* below CAKE_REDIS_DBS_MAX */
     const char *keyspace;
     bool is_cache;
     cake_consistency_t level; /* that a write has reached when it is answered */
+    bool is_strong;           /* its keys are the registers of that keyspace. It is no cache, and has no level */
 } cake_redis_db_t;
 
 #define CAKE_REDIS_DBS_MAX 16u
@@ -50,6 +52,9 @@ typedef struct cake_redis_options {
     const char *cert_file, *key_file;       /* PEM; with them, clients have to speak TLS 1.3 */
     const char *events;                     /* notify-keyspace-events, to begin with; NULL: none */
     void (*usage)(cake_redis_usage_t *out); /* on any thread of the node; NULL: INFO leaves that out */
+    cake_registers_t *registers;            /* the node's; needed for strong keys */
+    const char *const *strong_prefixes;     /* keys that begin with one are strong in every database */
+    size_t strong_prefix_count;
 } cake_redis_options_t;
 
 #define CAKE_REDIS_OPTIONS_INIT CAKE_SIZED(cake_redis_options_t)

@@ -155,20 +155,22 @@ static inline void assert_answer(client_t *client, const char *line, const char 
     cake__buf_clear(&client->in);
 }
 
-/* Each node of the cluster answers clients, in the same databases: 0 and 1 are caches, 2 is not, 3 has a level. */
+/* Each node of the cluster answers clients, in the same databases: 0 and 1 are caches, 2 is not, 3 has a level.
+ * With registers, 4 is strong. */
 static inline cake_redis_t *cluster_answer_with(cluster_t *cluster, int id, cake_redis_options_t options)
 {
-    static const cake_redis_db_t dbs[] = {{0, "cache", true, CAKE_NONE},
-                                          {1, "other", true, CAKE_NONE},
-                                          {2, "data", false, CAKE_NONE},
-                                          {3, "safe", false, CAKE_QUORUM}};
+    static const cake_redis_db_t dbs[] = {{0, "cache", true, CAKE_NONE, false},
+                                          {1, "other", true, CAKE_NONE, false},
+                                          {2, "data", false, CAKE_NONE, false},
+                                          {3, "safe", false, CAKE_QUORUM, false},
+                                          {4, "ks", false, CAKE_NONE, true}};
     char addr[32];
     cake_redis_t *redis;
     snprintf(addr, sizeof addr, "10.0.0.%d:%d", id, REDIS_PORT);
     options.listen_addr = addr;
     options.trusts_network = true;
     options.dbs = dbs;
-    options.db_count = CAKE_COUNT_OF(dbs);
+    options.db_count = CAKE_COUNT_OF(dbs) - (options.registers == NULL);
     assert_int_equal(cake_redis_open(cluster->members[id].store, &options, &redis), 0);
     return redis;
 }

@@ -28,6 +28,7 @@ static void free_server(cake__resp_server_t *server)
     cake__map_free(&server->by_id);
     cake__buf_free(&server->news.changes);
     cake__buf_free(&server->messages);
+    cake__buf_free(&server->strong.prefixes);
     cake__scripts_free(server->scripts);
     cake__free(server->alloc, server);
 }
@@ -39,7 +40,7 @@ void cake__server_check_ended(cake__resp_server_t *server)
     cake_env_t *env = server->store->env;
     if (ended == NULL || server->listener != NULL || server->step.is_wanted || server->step.is_running ||
         !cake__list_is_empty(&server->clients) || server->levels.holds > 0 || server->relay.calls > 0 ||
-        server->relay.is_serving || server->evictor != NULL)
+        server->relay.is_serving || server->evictor != NULL || server->strong.calls > 0)
         return;
     env->ops->defer_cancel(env, &server->relay.flush);
     env->ops->timer_cancel(env, &server->pause_timer);
@@ -129,6 +130,7 @@ static void add_db(cake__resp_server_t *server, const cake_redis_db_t *from)
     db->server = server;
     db->is_there = true;
     db->is_cache = from->is_cache;
+    db->is_strong = from->is_strong;
     db->level = from->level;
 }
 
@@ -138,7 +140,8 @@ static int take_dbs(cake__resp_server_t *server, const cake_redis_options_t *opt
         const cake_redis_db_t *from = &options->dbs[i];
         bool is_known = from->number < CAKE_REDIS_DBS_MAX && from->keyspace != NULL &&
                         cake__is_name(cake__slice_str(from->keyspace), CAKE_KEYSPACE_NAME_MAX) &&
-                        cake_consistency_name(from->level) != NULL;
+                        cake_consistency_name(from->level) != NULL &&
+                        (!from->is_strong || (!from->is_cache && from->level == CAKE_NONE));
         for (size_t k = 0; k < i && is_known; k++)
             is_known = strcmp(options->dbs[k].keyspace, from->keyspace) != 0;
         if (!is_known || server->dbs[from->number].is_there)
@@ -175,6 +178,8 @@ static int take_options(cake__resp_server_t *server, const cake_redis_options_t 
         (options->events != NULL && !cake__events_read(cake__slice_str(options->events), &server->events)))
         return CAKE_EINVAL;
     int err = take_dbs(server, options);
+    if (err == 0)
+        err = cake__strong_init(&server->strong, options);
     return err != 0 ? err : open_tls(server->store->env, options->cert_file, options->key_file, &server->tls);
 }
 
@@ -193,6 +198,7 @@ static cake__resp_server_t *make_server(cake_store_t *store)
         cake__list_init(lists[i]);
     cake__map_init(&server->by_id, store->alloc);
     cake__buf_init(&server->messages, store->alloc);
+    cake__buf_init(&server->strong.prefixes, store->alloc);
     cake__commands_init(&server->table);
     cake__cursors_init(&server->cursors, store->alloc);
     cake__interests_init(&server->interests, store->alloc);

@@ -9,6 +9,7 @@
  *      interests.c     who wants to hear of what           news.c        changes of keys, and their events
  *      channels.c      PUBLISH and SUBSCRIBE               relay.c       the same between nodes
  *      tracking.c      keys that clients cache             statistics.c  counts, SLOWLOG, MONITOR
+ *      strong.c        keys that are registers             errand.c      a command on one
  *      session.c, others.c, about.c, settings.c, info.c    commands about this connection, others, and the server
  *
  * A step may read on another thread. Meanwhile all of the server is its own, but for the part that says otherwise: the
@@ -26,12 +27,13 @@
 #include "resp/clients/relay.h"
 #include "resp/clients/statistics.h"
 #include "resp/clients/step.h"
+#include "resp/clients/strong.h"
 #include "resp/commands/cursors.h"
 #include "resp/keys/evictor.h"
 
 typedef struct cake__resp_db {
     struct cake__resp_server *server;
-    bool is_there, is_cache;
+    bool is_there, is_cache, is_strong;
     cake_consistency_t level;
     cake__db_t keys;
     cake_watch_t *watch;
@@ -66,6 +68,7 @@ typedef struct cake__resp_server {
 
     cake_users_t *users; /* NULL: whoever connects may do anything */
     cake__resp_db_t dbs[CAKE__FUNCTIONS_DB + 1];
+    cake__strong_t strong;
     cake__commands_t table;
     cake__interests_t interests;
     cake__buf_t messages; /* that go out once the step is written (channels.h) */

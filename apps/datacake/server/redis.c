@@ -22,9 +22,11 @@ static bool parse_db(const char *text, cake_redis_db_t *db, char name[CAKE_KEYSP
     snprintf(words, sizeof(words), "%s", end + 1);
     snprintf(name, CAKE_KEYSPACE_NAME_MAX + 1, "redis-%lu", number);
     const char *word = strtok_r(words, ",", &rest);
-    if (word == NULL || (strcmp(word, "cache") != 0 && strcmp(word, "data") != 0))
+    if (word == NULL)
         return false;
-    *db = (cake_redis_db_t){(unsigned)number, name, strcmp(word, "cache") == 0, CAKE_NONE};
+    *db = (cake_redis_db_t){(unsigned)number, name, strcmp(word, "cache") == 0, CAKE_NONE, strcmp(word, "strong") == 0};
+    if (!db->is_cache && !db->is_strong && strcmp(word, "data") != 0)
+        return false;
     while ((word = strtok_r(NULL, ",", &rest)) != NULL) {
         if (strncmp(word, "keyspace=", 9) == 0 && word[9] != '\0' && strlen(word + 9) <= CAKE_KEYSPACE_NAME_MAX)
             snprintf(name, CAKE_KEYSPACE_NAME_MAX + 1, "%s", word + 9);
@@ -41,9 +43,11 @@ static int read_db(const args_t *args, const char *text, redis_flags_t *out)
     cake_redis_db_t *db = &out->dbs[out->db_count];
     if (!parse_db(text, db, out->keyspaces[out->db_count]))
         return fail(args, EXIT_USAGE,
-                    "--redis-db is N=data or N=cache, with N below %u, and perhaps ,keyspace=NAME and ,level=quorum "
-                    "(or another level) behind it; not \"%s\"",
+                    "--redis-db is N=data, N=cache or N=strong, with N below %u, and perhaps ,keyspace=NAME and "
+                    ",level=quorum (or another level) behind it; not \"%s\"",
                     CAKE_REDIS_DBS_MAX, text);
+    if (db->is_strong && db->level != CAKE_NONE)
+        return fail(args, EXIT_USAGE, "--redis-db %s: a strong database has no level; a majority has each write", text);
     for (size_t i = 0; i < out->db_count; i++) {
         if (out->dbs[i].number == db->number)
             return fail(args, EXIT_USAGE, "--redis-db names database %u twice", db->number);
@@ -69,9 +73,22 @@ static int read_listening(const args_t *args, redis_flags_t *out)
     return args_number(args, "redis-max-clients", 1, 1000000, &out->max_clients);
 }
 
+static int read_prefixes(const args_t *args, redis_flags_t *out)
+{
+    out->prefix_count = args_values(args, "redis-strong", out->prefixes, REDIS_PREFIXES_MAX + 1);
+    if (out->prefix_count > REDIS_PREFIXES_MAX)
+        return fail(args, EXIT_USAGE, "more than %u prefixes by --redis-strong", REDIS_PREFIXES_MAX);
+    for (size_t i = 0; i < out->prefix_count; i++)
+        if (out->prefixes[i][0] == '\0' || strlen(out->prefixes[i]) > CAKE_REGISTER_NAME_MAX)
+            return fail(args, EXIT_USAGE,
+                        "--redis-strong is what keys begin with, such as lock:; for all keys see --redis-db N=strong");
+    return 0;
+}
+
 int redis_read(const args_t *args, redis_flags_t *out)
 {
-    static const char *const others[] = {"redis-db", "redis-cert", "redis-key", "redis-max-clients", "redis-events"};
+    static const char *const others[] = {"redis-db",  "redis-strong",      "redis-cert",
+                                         "redis-key", "redis-max-clients", "redis-events"};
     const char *given[CAKE_REDIS_DBS_MAX + 1];
     size_t count = args_values(args, "redis-db", given, CAKE_REDIS_DBS_MAX + 1);
     bool has_first = false;
@@ -81,7 +98,7 @@ int redis_read(const args_t *args, redis_flags_t *out)
             return fail(args, EXIT_USAGE, "--%s needs --redis IP:PORT", others[i]);
     if (out->address == NULL)
         return 0;
-    if (read_listening(args, out) != 0)
+    if (read_listening(args, out) != 0 || read_prefixes(args, out) != 0)
         return EXIT_USAGE;
     for (size_t i = 0; i < count; i++) {
         if (read_db(args, given[i], out) != 0)
@@ -130,6 +147,11 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, ch
 {
     cake_redis_options_t options = CAKE_REDIS_OPTIONS_INIT;
     cake_addr_t addr;
+    bool needs_registers = flags->prefix_count > 0;
+    for (size_t i = 0; i < flags->db_count; i++)
+        needs_registers |= flags->dbs[i].is_strong;
+    if (needs_registers && flags->registers == NULL)
+        return fail(args, EXIT_OTHER, "strong keys of --redis are registers, and this node has none: see its log");
     options.listen_addr = flags->address;
     options.dbs = flags->dbs;
     options.db_count = flags->db_count;
@@ -139,6 +161,9 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, ch
     options.key_file = args_value(args, "redis-key", NULL);
     options.events = args_value(args, "redis-events", NULL);
     options.usage = tell_usage;
+    options.registers = flags->registers;
+    options.strong_prefixes = flags->prefixes;
+    options.strong_prefix_count = flags->prefix_count;
     int err = cake_redis_open(store, &options, &flags->redis);
     if (err != 0)
         return fail(args, err == CAKE_EINVAL ? EXIT_USAGE : EXIT_OTHER, "--redis %s: %s", flags->address,

@@ -1,4 +1,4 @@
-/* redis.h: --redis and --redis-db: for clients of Redis. */
+/* redis.h: --redis and its flags: for clients of Redis. */
 #ifndef DATACAKE_APP_REDIS_H
 #define DATACAKE_APP_REDIS_H
 
@@ -9,14 +9,18 @@
 #include "command.h"
 #include "server/log.h"
 
+#define REDIS_PREFIXES_MAX 16u
+
 typedef struct redis_flags {
     const char *address; /* NULL: none */
     cake_redis_db_t dbs[CAKE_REDIS_DBS_MAX];
     size_t db_count;
     uint64_t max_clients; /* 0: the default */
     char keyspaces[CAKE_REDIS_DBS_MAX][CAKE_KEYSPACE_NAME_MAX + 1];
+    const char *prefixes[REDIS_PREFIXES_MAX + 1]; /* of strong keys */
+    size_t prefix_count;
+    cake_registers_t *registers; /* borrowed; NULL: none */
     cake_users_t *users;         /* borrowed; NULL: none */
-    cake_registers_t *registers; /* borrowed; set before redis_open */
     cake_redis_t *redis;         /* once it is open */
 } redis_flags_t;
 

@@ -29,6 +29,8 @@ typedef struct cake__multi {
     unsigned selected;  /* the database, once these have run */
     unsigned db;        /* that their keys are in; CAKE__NO_DB */
     bool is_refused, writes, drops;
+    size_t key_at, key_len; /* of its strong key, behind `from`; 0: it has none */
+    bool has_others;        /* commands that cannot go with one */
 } cake__multi_t;
 
 typedef struct cake__tracking {
@@ -64,6 +66,7 @@ typedef struct cake__resp_client {
     size_t at;
     size_t asked;                  /* in `out`, where the last answer ends */
     struct cake__listing *listing; /* of its command that has paused */
+    struct cake__errand *errand;   /* of its command on a strong key (strong.h) */
     cake__client_mark_t before;
     bool is_half;      /* the next command, until more arrives */
     bool ends;         /* once all answers are out */

@@ -206,7 +206,8 @@ void cake__client_go_on(cake__resp_client_t *client)
         client->is_stopped = false;
         ops_of(client)->stream_resume(client->stream);
     }
-    if (has_command && client->out.len < CAKE__UNREAD_MAX && !cake__list_is_linked(&client->place)) {
+    if (has_command && client->out.len < CAKE__UNREAD_MAX && !cake__list_is_linked(&client->place) &&
+        !cake__errand_is_out(client)) {
         cake__list_push_back(client->waits_until_ms != 0 ? &client->server->woken : &client->server->ready,
                              &client->place);
         cake__step_want(client->server);
@@ -244,6 +245,7 @@ void cake__client_free(cake__resp_client_t *client)
     cake__resp_server_t *server = client->server;
     cake__client_reset(client);
     cake__listing_drop(&client->listing);
+    cake__errand_drop(client);
     cake__list_remove(&client->link);
     cake__list_remove(&client->place);
     (void)cake__map_remove_u64(&server->by_id, client->id);

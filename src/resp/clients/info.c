@@ -154,7 +154,10 @@ static void put_keyspace(cake__buf_t *text, const cake__resp_server_t *server)
         if (records > 0 && db->keys.catalog.read.is_over && db->keys.catalog.keys.count == 0)
             cake__put_text(text, "db%u:keys=%zu\r\n", i, records);
         cake__put_text(text, "datacake_db%u:kind=%s,keyspace=%s,level=%s,records=%zu\r\n", i,
-                       db->is_cache ? "cache" : "data", db->keys.keyspace, cake_consistency_name(db->level), records);
+                       db->is_strong  ? "strong"
+                       : db->is_cache ? "cache"
+                                      : "data",
+                       db->keys.keyspace, cake_consistency_name(db->level), records);
     }
 }
 

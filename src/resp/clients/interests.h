@@ -41,6 +41,8 @@ typedef struct cake__interest {
     cake__list_t of_topic, of_client;
     bool was_there;      /* of a watched key, when that began; */
     uint64_t expires_ms; /* and its deadline then, or 0 */
+    bool is_strong;
+    uint64_t version; /* of the register, if it is */
 } cake__interest_t;
 
 /* Of a server. */

@@ -47,6 +47,28 @@ static void run_discard(cake__resp_call_t *call)
     cake__reply_ok(&call->reply);
 }
 
+#define WITH_OTHERS                                                                                                    \
+    "CROSSSLOT " CAKE__ONE_KEY                                                                                         \
+    ": a transaction that has or watches one has no other key, no SELECT, and nothing about the connection"
+
+static cake_slice_t strong_key(const cake__resp_client_t *client)
+{
+    const cake__multi_t *multi = &client->multi;
+    return cake__slice(multi->key_len == 0 ? NULL : client->queued.data + multi->from + multi->key_at, multi->key_len);
+}
+
+/* Of a command that is about to be queued. False: answered. */
+static bool fits_strong_key(cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    cake__resp_client_t *client = call->client;
+    cake__multi_t *multi = &client->multi;
+    bool has_key = multi->key_len > 0 && client->queued.err == 0;
+    multi->has_others |= call->is_strong
+                             ? has_key && !cake__slice_equal(strong_key(client), cake__first_key(call, listed))
+                             : (listed->flags & CAKE__COMMAND_NO_DATA) == 0 || listed->command->run == cake__run_select;
+    return !multi->has_others || !(has_key || call->is_strong) || cake__answer_error(call, WITH_OTHERS);
+}
+
 static const char *refusal_of(const cake__resp_client_t *client, const cake__listed_t *listed, size_t words)
 {
     const cake__multi_t *multi = &client->multi;
@@ -71,7 +93,7 @@ void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command)
     const char *refusal = refusal_of(client, listed, call->count);
     if (refusal != NULL)
         cake__reply_error(&call->reply, "ERR %s", refusal);
-    if (refusal != NULL ||
+    if (refusal != NULL || !fits_strong_key(call, listed) ||
         (command->run == cake__run_select && !cake__word_db(call, call->words[1], &multi->selected))) {
         multi->is_refused = true;
         return;
@@ -82,18 +104,49 @@ void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command)
     multi->count++;
     multi->words += call->count;
     cake__reply_array(&to, call->count);
-    for (size_t i = 0; i < call->count; i++)
+    size_t key = call->is_strong ? cake__command_key(command, call->words, call->count, 0) : call->count;
+    for (size_t i = 0; i < call->count; i++) {
         cake__reply_bulk(&to, call->words[i]);
+        if (i == key) {
+            multi->key_len = call->words[i].len;
+            multi->key_at = client->queued.len - strlen("\r\n") - multi->key_len - multi->from;
+        }
+    }
     cake__reply_status(&call->reply, "QUEUED");
+}
+
+bool cake__multi_is_strong(const cake__resp_client_t *client)
+{
+    const cake__list_t *watched = &client->interests.lists[CAKE__WATCHED];
+    bool is_strong = client->multi.key_len > 0;
+    for (cake__list_t *link = watched->next; link != watched; link = link->next)
+        is_strong |= cake__interest_of_client(link)->is_strong;
+    return is_strong && client->is_in_multi && !client->multi.is_refused && client->queued.err == 0;
+}
+
+bool cake__multi_key(cake__resp_call_t *exec, cake_slice_t *key)
+{
+    cake__resp_client_t *client = exec->client;
+    bool is_alone = !client->multi.has_others;
+    *key = strong_key(client);
+    CAKE_LIST_FOR_EACH(link, &client->interests.lists[CAKE__WATCHED])
+    {
+        const cake__interest_t *watched = cake__interest_of_client(link);
+        *key = key->len > 0 ? *key : watched->topic->name;
+        is_alone &= watched->db == client->db && cake__slice_equal(watched->topic->name, *key);
+    }
+    return is_alone || cake__answer_error(exec, WITH_OTHERS);
 }
 
 static bool has_watched_changed(cake__resp_call_t *call)
 {
-    bool has_changed = call->client->has_changed;
+    const cake__copy_t *copy = call->plan->copy;
+    bool has_changed = copy == NULL && call->client->has_changed;
     CAKE_LIST_FOR_EACH(link, &call->client->interests.lists[CAKE__WATCHED])
     {
         const cake__interest_t *watched = cake__interest_of_client(link);
-        has_changed |= watched->expires_ms != 0 && watched->expires_ms <= call->plan->now_ms;
+        has_changed |= copy != NULL ? watched->version != copy->version || watched->expires_ms != copy->found.expires_ms
+                                    : watched->expires_ms != 0 && watched->expires_ms <= call->plan->now_ms;
     }
     return has_changed;
 }
@@ -221,6 +274,8 @@ static void run_watch(cake__resp_call_t *call)
             break;
         }
         watched->was_there = is_there;
+        watched->is_strong = call->plan->copy != NULL;
+        watched->version = watched->is_strong ? call->plan->copy->version : 0;
         watched->expires_ms = is_there ? expires_ms : 0;
     }
     cake__reply_ok(&call->reply);

@@ -6,12 +6,17 @@
 #define NO_NAME      cake__slice("", 0)
 #define PREFIXES_MAX 1024u /* of a client */
 
+bool cake__will_cache(const cake__resp_client_t *client)
+{
+    const cake__tracking_t *tracking = &client->tracking;
+    return tracking->is_on && (tracking->opts_in ? client->has_opted : !tracking->opts_out || !client->has_opted);
+}
+
 void cake__track(cake__resp_call_t *call, const cake__listed_t *listed)
 {
     cake__resp_client_t *client = call->client;
-    const cake__tracking_t *tracking = &client->tracking;
-    bool is_wanted = tracking->opts_in ? client->has_opted : !tracking->opts_out || !client->has_opted;
-    if (tracking->is_broadcast || !is_wanted || !cake__is_of_category(listed, cake__slice_str("read")))
+    if (client->tracking.is_broadcast || !cake__will_cache(client) ||
+        !cake__is_of_category(listed, cake__slice_str("read")))
         return;
     for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;)
         if (cake__interest_add(client, CAKE__CACHED, call->words[at], 0) == NULL)

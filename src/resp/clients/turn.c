@@ -70,7 +70,8 @@ static bool may_run(cake__resp_call_t *call, const cake__listed_t *listed, unsig
         return false;
     }
     call->is_cache = client->server->dbs[db].is_cache;
-    return (listed->flags & CAKE__COMMAND_EXCLUSIVE) == 0 || cake__may_exclude(call);
+    return cake__strong_route(call, listed, db) &&
+           ((listed->flags & CAKE__COMMAND_EXCLUSIVE) == 0 || cake__may_exclude(call));
 }
 
 unsigned cake__db_of(const cake__listed_t *listed, unsigned selected)
@@ -90,7 +91,7 @@ bool cake__command_admit(cake__resp_call_t *call, const cake__command_t *command
 {
     cake__resp_client_t *client = call->client;
     cake__listed_t *listed = cake__listed_find(&client->server->table, cake__slice_str(command->name));
-    if (!may_run(call, listed, client->db))
+    if (!may_run(call, listed, client->db) || !cake__strong_admits(call, listed))
         return false;
     if (client->tracking.is_on)
         cake__track(call, listed);
@@ -222,6 +223,8 @@ static outcome_t run_somewhere(cake__resp_call_t *call, const cake__listed_t *li
         return AGAIN;
     if ((listed->flags & CAKE__COMMAND_NO_DATA) != 0)
         return run_plainly(call, listed);
+    if (call->is_strong || (is_exec(listed) && cake__multi_is_strong(client)))
+        return step->is_reading ? ELSEWHERE : cake__errand_run(call, listed) ? DONE : AGAIN;
     unsigned number = !is_exec(listed)      ? cake__db_of(listed, client->db)
                       : client->is_in_multi ? client->multi.db
                                             : CAKE__NO_DB;
@@ -259,7 +262,9 @@ static outcome_t run_command(cake__resp_client_t *client)
     client->last_subcommand = NULL;
     if (listed == NULL)
         refuse_unknown(&call);
-    if (listed == NULL || !may_run(&call, listed, client->is_in_multi ? client->multi.selected : client->db)) {
+    call.is_strong = client->errand != NULL; /* it may have happened: to refuse it now would be a lie */
+    if (listed == NULL ||
+        (!call.is_strong && !may_run(&call, listed, client->is_in_multi ? client->multi.selected : client->db))) {
         client->multi.is_refused = true;
         if (listed != NULL && is_exec(listed) && client->is_in_multi)
             cake__multi_end(client); /* for its client the transaction is over */

@@ -41,9 +41,10 @@ size_t cake__command_key(const cake__command_t *command, const cake_slice_t *wor
 
 bool cake__may_exclude(cake__resp_call_t *call)
 {
-    return call->is_cache ||
+    return call->is_cache || call->is_strong ||
            cake__answer_error(call,
                               "ERR only one client may win this, and two nodes could both say yes: use a database "
+                              "of kind strong, where a majority decides (--redis-db N=strong; strings only), or "
                               "of kind cache, where each node decides alone (--redis-db N=cache)");
 }
 

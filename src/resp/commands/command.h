@@ -16,7 +16,8 @@ typedef struct cake__resp_call {
     const cake_slice_t *words; /* the first is the name */
     size_t count;
     cake__reply_t reply;
-    bool is_cache; /* the database is one: this node decides alone what only one client may win */
+    bool is_cache;  /* the database is one: this node decides alone what only one client may win */
+    bool is_strong; /* its key is a register: a majority decides */
 } cake__resp_call_t;
 
 typedef enum cake__command_flag {
@@ -68,6 +69,9 @@ bool cake__answer_error(cake__resp_call_t *call, const char *error);
 bool cake__syntax_error(cake__resp_call_t *call);
 bool cake__wrong_type(cake__resp_call_t *call);
 bool cake__wrong_count(cake__resp_call_t *call);
+
+#define CAKE__NO_INTEGER "value is not an integer or out of range"
+#define CAKE__OVERFLOW   "increment or decrement would overflow"
 
 bool cake__word_integer(cake__resp_call_t *call, cake_slice_t word, int64_t *out);
 bool cake__word_at_least(cake__resp_call_t *call, cake_slice_t word, int64_t least, const char *error, int64_t *out);

@@ -35,6 +35,14 @@ static void run_getdel(cake__resp_call_t *call)
         (void)cake__delete(call, call->words[1]);
 }
 
+static void run_delifeq(cake__resp_call_t *call)
+{
+    cake__string_t string;
+    if (cake__read_string(call, call->words[1], &string))
+        cake__reply_integer(&call->reply, string.is_there && cake__slice_equal(string.text, call->words[2]) &&
+                                              cake__delete(call, call->words[1]));
+}
+
 void cake__write_string(cake__resp_call_t *call, cake_slice_t key, cake_slice_t text, uint64_t expires_ms,
                         const char *event)
 {
@@ -84,6 +92,8 @@ static void put(cake__resp_call_t *call, cake_slice_t text, int64_t ends_ms)
         return;
     }
     cake__write_string(call, call->words[1], text, (uint64_t)ends_ms, "set");
+    if (call->plan->copy != NULL)
+        call->plan->copy->is_renewed = true;
     if (ends_ms != 0)
         cake__notify_change(call, CAKE__KEY_NONE, "expire", call->words[1]);
 }
@@ -175,8 +185,7 @@ static void add(cake__resp_call_t *call, bool is_less)
     cake__notify_new(call, call->words[1]);
     cake__added_t added = cake__string_add(call->plan, call->words[1], is_less ? -by : by, &sum);
     if (added != CAKE__ADDED) {
-        (void)cake__answer_error(call, added == CAKE__ADDED_TOO_MUCH ? "ERR increment or decrement would overflow"
-                                                                     : "ERR value is not an integer or out of range");
+        (void)cake__answer_error(call, added == CAKE__ADDED_TOO_MUCH ? "ERR " CAKE__OVERFLOW : "ERR " CAKE__NO_INTEGER);
         return;
     }
     cake__notify_change(call, CAKE__KEY_STRING, "incrby", call->words[1]);
@@ -208,21 +217,13 @@ static void run_incrbyfloat(cake__resp_call_t *call)
 }
 
 const cake__command_t cake__string_rows[] = {
-    {"decr", run_decr, 2, WRITES, 1, 1, 1},
-    {"decrby", run_decr, 3, WRITES, 1, 1, 1},
-    {"get", run_get, 2, READS, 1, 1, 1},
-    {"getdel", run_getdel, 2, WINS, 1, 1, 1},
-    {"getex", run_getex, -2, WRITES, 1, 1, 1},
-    {"getset", run_getset, 3, WINS, 1, 1, 1},
-    {"incr", run_incr, 2, WRITES, 1, 1, 1},
-    {"incrby", run_incr, 3, WRITES, 1, 1, 1},
-    {"incrbyfloat", run_incrbyfloat, 3, WINS, 1, 1, 1},
-    {"mget", run_mget, -2, READS, 1, -1, 1},
-    {"mset", run_mset, -3, WRITES, 1, -1, 2},
-    {"msetnx", run_mset, -3, WINS, 1, -1, 2},
-    {"psetex", run_setex, 4, WRITES, 1, 1, 1},
-    {"set", run_set, -3, WRITES, 1, 1, 1},
-    {"setex", run_setex, 4, WRITES, 1, 1, 1},
-    {"setnx", run_mset, 3, WINS, 1, 1, 1},
-    {NULL},
+    {"decr", run_decr, 2, WRITES, 1, 1, 1},     {"decrby", run_decr, 3, WRITES, 1, 1, 1},
+    {"delifeq", run_delifeq, 3, WINS, 1, 1, 1}, {"get", run_get, 2, READS, 1, 1, 1},
+    {"getdel", run_getdel, 2, WINS, 1, 1, 1},   {"getex", run_getex, -2, WRITES, 1, 1, 1},
+    {"getset", run_getset, 3, WINS, 1, 1, 1},   {"incr", run_incr, 2, WRITES, 1, 1, 1},
+    {"incrby", run_incr, 3, WRITES, 1, 1, 1},   {"incrbyfloat", run_incrbyfloat, 3, WINS, 1, 1, 1},
+    {"mget", run_mget, -2, READS, 1, -1, 1},    {"mset", run_mset, -3, WRITES, 1, -1, 2},
+    {"msetnx", run_mset, -3, WINS, 1, -1, 2},   {"psetex", run_setex, 4, WRITES, 1, 1, 1},
+    {"set", run_set, -3, WRITES, 1, 1, 1},      {"setex", run_setex, 4, WRITES, 1, 1, 1},
+    {"setnx", run_mset, 3, WINS, 1, 1, 1},      {NULL},
 };

@@ -17,6 +17,12 @@ static const struct {
     {CAKE__COMMAND_NO_KEYS, "eval evalsha eval_ro evalsha_ro fcall fcall_ro function script"},
     {CAKE__COMMAND_MAY_WRITE, "eval evalsha fcall function"},
     {CAKE__COMMAND_ANY_KEY, "sort sort_ro"},
+    {CAKE__COMMAND_STRONG | CAKE__COMMAND_PLAIN,
+     "set setnx setex psetex mset msetnx del unlink expire pexpire expireat pexpireat"},
+    {CAKE__COMMAND_STRONG | CAKE__COMMAND_ADDS, "incr incrby decr decrby"},
+    {CAKE__COMMAND_STRONG, "get mget getset getdel getex delifeq incrbyfloat append setrange getrange substr strlen "
+                           "getbit setbit bitcount bitpos bitfield bitfield_ro exists touch type persist ttl pttl "
+                           "expiretime pexpiretime watch eval evalsha eval_ro evalsha_ro"},
 };
 
 static size_t place_of(cake_slice_t name)

@@ -8,6 +8,9 @@
 
 /* More flags of rows, beside those of cake__command_flag_t. */
 enum cake__server_flag {
+    CAKE__COMMAND_STRONG = 1 << 17,  /* also for a key that is a register */
+    CAKE__COMMAND_PLAIN = 1 << 18,   /* but for some options, it needs to know only whether its key is there */
+    CAKE__COMMAND_ADDS = 1 << 19,    /* a whole number, and answers with the sum */
     CAKE__COMMAND_NO_DATA = 1 << 20, /* it runs on the loop or in a step, and changes only what is taken back */
     CAKE__COMMAND_NO_KEYS = 1 << 21, /* of its own, nor does it see all: it runs other commands, or is about them */
     CAKE__COMMAND_AT_ONCE = 1 << 22, /* also after MULTI */

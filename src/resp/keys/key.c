@@ -54,6 +54,17 @@ void cake__string_get(cake__plan_t *plan, cake_slice_t key, cake__string_t *out)
     cake__counter_free(&counter);
 }
 
+/* A register has no shares. */
+static cake__added_t add_in_place(cake__plan_t *plan, cake_slice_t key, int64_t by, int64_t *sum)
+{
+    cake__string_t string;
+    read_document(plan, key, &string);
+    cake__added_t added = cake__number_add(string.is_there ? &string.text : NULL, by, sum);
+    if (added == CAKE__ADDED && cake__number_plus(NULL, *sum, string.number, &string.text))
+        cake__string_set(plan, key, string.text, string.expires_ms);
+    return added;
+}
+
 /* What is added to a document ends with it. */
 cake__added_t cake__string_add(cake__plan_t *plan, cake_slice_t key, int64_t by, int64_t *sum)
 {
@@ -61,6 +72,8 @@ cake__added_t cake__string_add(cake__plan_t *plan, cake_slice_t key, int64_t by,
     cake__parts_t shares;
     cake__counter_t counter;
     *sum = 0;
+    if (plan->copy != NULL)
+        return add_in_place(plan, key, by, sum);
     if (!cake__parts_open(plan, CAKE__KEY_STRING, key, &shares))
         return CAKE__ADDED;
     read_document(plan, key, &string);

@@ -56,6 +56,7 @@ void cake__plan_end(cake__plan_t *plan, bool is_written)
     cake__order_free(&plan->order);
     cake__map_free(&plan->by_key);
     plan->db = NULL;
+    plan->copy = NULL;
     plan->count = plan->bytes = 0;
     plan->err = 0;
     plan->problem = NULL;
@@ -116,6 +117,10 @@ bool cake__plan_get(cake__plan_t *plan, cake_slice_t key, cake__found_t *out)
     if (planned != NULL) {
         *out = cake__found_planned(planned);
         return !planned->is_delete;
+    }
+    if (plan->copy != NULL) {
+        *out = plan->copy->found;
+        return plan->copy->version != 0;
     }
     cake_doc_t **read = cake__grow(plan->alloc, plan->read, plan->read_count, &plan->read_capacity, sizeof(void *));
     cake_doc_t *doc = NULL;
@@ -210,6 +215,8 @@ void cake__plan_put(cake__plan_t *plan, cake_slice_t key, cake_slice_t value, ui
 {
     if (value.len > plan->store->options.max_value_bytes)
         cake__plan_refuse(plan, "string exceeds maximum allowed size (--max-value-mib)");
+    if (plan->copy != NULL)
+        plan->copy->is_put = true;
     add(plan, key, &(cake__planned_t){.value = value, .expires_ms = expires_ms});
 }
 
@@ -224,6 +231,8 @@ void cake__plan_extend(cake__plan_t *plan, const cake__found_t *found, uint64_t 
     cake__lineage_t lineage = found->lineage;
     if (found->hlc != CAKE__PLANNED) /* only now is the time known */
         lineage = cake__lineage_next(lineage, found->dot, found->expires_ms, cake__wall_ms(plan->store->env));
+    if (plan->copy != NULL)
+        plan->copy->is_renewed = true;
     add(plan, found->key,
         &(cake__planned_t){
             .value = found->value, .expires_ms = expires_ms, .extended = found->dot, .lineage = lineage});

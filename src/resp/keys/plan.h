@@ -39,12 +39,21 @@ typedef struct cake__cursor {
     uint8_t after[CAKE_KEY_MAX]; /* the last record */
 } cake__cursor_t;
 
+/* A register, in place of the storage: commands run on it alone, and the plan is never written (clients/errand.c). */
+typedef struct cake__copy {
+    cake_slice_t key;
+    uint64_t version; /* 0: there is none */
+    cake__found_t found;
+    bool is_put, is_renewed; /* a command has set its value; its deadline, be it the same */
+} cake__copy_t;
+
 typedef struct cake__plan {
     cake_store_t *store;
     const cake_alloc_t *alloc;
     uint64_t run, changes; /* whose shares of counters it writes; the number of its last change of any */
     /* of the step */
     struct cake__db *db; /* NULL: no command has needed one yet */
+    cake__copy_t *copy;  /* NULL */
     cake_hlc_t cleared_below;
     uint64_t repairs;              /* that had removed documents by its beginning, which watches are not told */
     cake__map_t by_key;            /* what is planned */

@@ -1,0 +1,324 @@
+/* A command on a strong key. It is *rehearsed* on a copy of the register: that gives an answer, and perhaps a change.
+ * The answer is sent once it is known to be true.
+ *
+ *      most         read ─▶ rehearse ─▶ change, if the version is still that ─▶ answer
+ *                    ▲─────────────────────────── overtaken ──┘
+ *      plain ones   rehearse with a key and with none ─▶ change, on the condition that this needs ─▶ one of the answers
+ *
+ * A change is sent again only when it is known not to have happened. */
+#include "resp/clients/strong.h"
+
+#include "resp/keys/db.h"
+#include "resp/server.h"
+
+#define PATIENCE_MS 5000u /* of one that is overtaken again and again */
+
+typedef struct rehearsal {
+    cake__buf_t answer, messages, value;
+    bool has_change;
+    cake_register_request_t change;
+} rehearsal_t;
+
+typedef enum stage { READING, CHANGING, CHANGING_PLAINLY } stage_t;
+
+/* Invariant: it belongs to its call while that is out, and else to its client. */
+typedef struct cake__errand {
+    cake__resp_server_t *server;
+    cake__resp_client_t *client; /* NULL: it has gone */
+    stage_t stage;
+    bool is_out;
+    uint64_t until_ns;
+    cake_register_result_t result; /* of the last call */
+    rehearsal_t sent, otherwise;   /* otherwise: of a plain one whose condition does not hold */
+} errand_t;
+
+/* Its words move between turns. */
+typedef struct turn {
+    errand_t *errand;
+    cake__resp_call_t *call;
+    const cake__listed_t *listed;
+    cake_slice_t key;
+} turn_t;
+
+static void each_buffer(errand_t *errand)
+{
+    cake__buf_t *const bufs[] = {&errand->sent.answer,      &errand->sent.messages,      &errand->sent.value,
+                                 &errand->otherwise.answer, &errand->otherwise.messages, &errand->otherwise.value};
+    for (size_t i = 0; i < CAKE_COUNT_OF(bufs); i++) {
+        cake__buf_free(bufs[i]);
+        cake__buf_init(bufs[i], errand->server->alloc);
+    }
+}
+
+static void free_errand(errand_t *errand)
+{
+    each_buffer(errand);
+    cake_doc_free(errand->result.doc);
+    cake__free(errand->server->alloc, errand);
+}
+
+void cake__errand_drop(cake__resp_client_t *client)
+{
+    if (cake__errand_is_out(client))
+        client->errand->client = NULL;
+    else if (client->errand != NULL)
+        free_errand(client->errand);
+    client->errand = NULL;
+}
+
+bool cake__errand_is_out(const cake__resp_client_t *client)
+{
+    return client->errand != NULL && client->errand->is_out;
+}
+
+/* ---- rehearsing ---------------------------------------------------------------------------------------------------*/
+
+static bool is_exec(const turn_t *turn)
+{
+    return turn->listed->command->run == cake__multi_exec;
+}
+
+/* A transaction stays as it is, for the next time. */
+static void run_command(const turn_t *turn)
+{
+    cake__resp_client_t *client = turn->call->client;
+    const cake__multi_t multi = client->multi;
+    if (cake__runs_scripts(turn->listed))
+        cake__monitor(turn->call, turn->listed);
+    turn->listed->command->run(turn->call);
+    if (is_exec(turn)) {
+        client->multi = multi;
+        client->is_in_multi = true;
+        client->unwatches = false;
+    }
+}
+
+/* A deadline that nobody has set stays the lease that it is: counted anew by this node's clock, it could end early. */
+static void note_change(cake__plan_t *plan, rehearsal_t *out)
+{
+    const cake__copy_t *copy = plan->copy;
+    cake__string_t string;
+    cake__string_get(plan, copy->key, &string);
+    bool keeps = copy->version != 0 && !copy->is_renewed && string.expires_ms == copy->found.expires_ms;
+    uint64_t ttl_ms = keeps || string.expires_ms <= plan->now_ms ? 0 : string.expires_ms - plan->now_ms;
+    cake__buf_clear(&out->value);
+    out->has_change = plan->err == 0 && plan->count > 0 && (string.is_there || copy->version != 0);
+    if (out->has_change && string.text.len > CAKE_REGISTER_VALUE_MAX)
+        cake__plan_refuse(plan, "the value of a strong key may have 1 MiB, and no more");
+    else if (out->has_change)
+        cake__put_bytes(&out->value, string.text.data, string.text.len);
+    cake__plan_fail(plan, out->value.err);
+    out->change = (cake_register_request_t){.verb = string.is_there ? CAKE_REGISTER_PUT : CAKE_REGISTER_DEL,
+                                            .condition = CAKE_REGISTER_IF_VERSION,
+                                            .expected = copy->version,
+                                            .value = cake__buf_slice(&out->value),
+                                            .ttl_ms = cake__min_u64(ttl_ms, CAKE_TTL_MAX_MS),
+                                            .keeps_ttl = keeps};
+}
+
+static int move_end(cake__buf_t *from, size_t at, cake__buf_t *to)
+{
+    cake__buf_clear(to);
+    if (from->len > at)
+        cake__put_bytes(to, from->data + at, from->len - at);
+    from->len = at;
+    return from->err != 0 ? from->err : to->err;
+}
+
+/* False: it has failed, and is answered. */
+static bool rehearse(const turn_t *turn, cake__copy_t *copy, rehearsal_t *out)
+{
+    cake__resp_server_t *server = turn->errand->server;
+    cake__plan_t *plan = &server->plan;
+    cake__buf_t *answers = turn->call->reply.out;
+    size_t answered = answers->len, published = server->messages.len;
+    cake__record_key_t room;
+    cake__db_t empty; /* the documents of the keyspace are not this key's */
+    cake__db_init(&empty, server->store, "", plan->run);
+    cake__plan_begin(plan);
+    plan->db = &empty;
+    plan->copy = copy;
+    copy->key = turn->key;
+    copy->found.hlc = CAKE__PLANNED;
+    if (!cake__document_of(turn->key, &room, &copy->found.key))
+        cake__plan_refuse(plan, "the key is too long");
+    run_command(turn);
+    note_change(plan, out);
+    cake__plan_fail(plan, move_end(answers, answered, &out->answer));
+    cake__plan_fail(plan, move_end(&server->messages, published, &out->messages));
+    bool has_run = plan->err == 0;
+    if (!has_run)
+        cake__reply_failure(&turn->call->reply, plan->err, plan->problem);
+    cake__plan_end(plan, true);
+    cake__db_free(&empty);
+    return has_run;
+}
+
+/* ---- calls. From here on, true: the command is answered -----------------------------------------------------------*/
+
+static bool answer(const turn_t *turn, const rehearsal_t *rehearsal)
+{
+    cake__buf_t *messages = &turn->errand->server->messages;
+    cake__put_bytes(turn->call->reply.out, rehearsal->answer.data, rehearsal->answer.len);
+    cake__put_bytes(messages, rehearsal->messages.data, rehearsal->messages.len);
+    messages->err = 0; /* they come at most once */
+    return true;
+}
+
+static bool fail(const turn_t *turn, int err, const char *problem)
+{
+    if (err == CAKE_EUNCERTAIN)
+        cake__reply_error(&turn->call->reply,
+                          "UNCERTAIN no majority has answered in time. The key may have changed, or "
+                          "may still: read it before you send this again");
+    else
+        cake__reply_failure(&turn->call->reply, err, problem);
+    return true;
+}
+
+static void on_result(const cake_register_result_t *result, void *arg)
+{
+    errand_t *errand = arg;
+    cake__resp_server_t *server = errand->server;
+    cake_doc_free(errand->result.doc);
+    errand->result = *result;
+    errand->is_out = false;
+    server->strong.calls--;
+    if (errand->client != NULL)
+        cake__client_go_on(errand->client);
+    else
+        free_errand(errand);
+    cake__server_check_ended(server);
+}
+
+static bool send(const turn_t *turn, stage_t stage, cake_register_request_t request)
+{
+    errand_t *errand = turn->errand;
+    request.size = sizeof request;
+    request.keyspace = errand->server->dbs[errand->client->db].keys.keyspace;
+    request.key = cake_key_bytes(turn->key.data, turn->key.len);
+    int err = cake_register_async(errand->server->strong.registers, &request, on_result, errand);
+    if (err != 0)
+        return fail(turn, err, NULL);
+    errand->stage = stage;
+    errand->is_out = true;
+    errand->server->strong.calls++;
+    return false;
+}
+
+/* ---- with a read --------------------------------------------------------------------------------------------------*/
+
+static bool begin_reading(const turn_t *turn)
+{
+    return send(turn, READING, (cake_register_request_t){.verb = CAKE_REGISTER_GET});
+}
+
+static bool end_reading(const turn_t *turn, const cake_register_result_t *result)
+{
+    rehearsal_t *sent = &turn->errand->sent;
+    cake__copy_t copy = {0};
+    if (result->err != 0 && result->err != CAKE_ENOTFOUND)
+        return fail(turn, result->err, result->message);
+    if (result->doc != NULL)
+        copy = (cake__copy_t){.version = result->version,
+                              .found = {.value = cake_doc_value(result->doc), .expires_ms = result->ends_ms}};
+    if (!rehearse(turn, &copy, sent))
+        return true;
+    return sent->has_change ? send(turn, CHANGING, sent->change) : answer(turn, sent);
+}
+
+static bool end_changing(const turn_t *turn, const cake_register_result_t *result)
+{
+    const errand_t *errand = turn->errand;
+    if (result->err != CAKE_ECONFLICT)
+        return result->err == 0 ? answer(turn, &errand->sent) : fail(turn, result->err, result->message);
+    if (cake__now_ns(errand->server->store->env) >= errand->until_ns)
+        return fail(turn, result->err, "others have changed the key first, again and again; this has changed nothing");
+    return begin_reading(turn);
+}
+
+/* ---- without one --------------------------------------------------------------------------------------------------*/
+
+/* What it does and says depends only on whether the key is there; or it adds. */
+static bool is_plain(const turn_t *turn)
+{
+    const cake__resp_call_t *call = turn->call;
+    bool is = (turn->listed->flags & (CAKE__COMMAND_PLAIN | CAKE__COMMAND_ADDS)) != 0;
+    for (size_t i = 3; i < call->count && is; i++)
+        is = cake__word_among(call->words[i], (const char *const[]){"get", "ifeq", NULL}) < 0 &&
+             strstr(turn->listed->command->name, "expire") == NULL;
+    return is;
+}
+
+static bool begin_plainly(const turn_t *turn)
+{
+    rehearsal_t *sent = &turn->errand->sent, *otherwise = &turn->errand->otherwise;
+    cake__copy_t some = {.version = 1, .found = {.value = cake__slice_str("0"), .expires_ms = 1}}, none = {0};
+    if (!rehearse(turn, &some, sent) || !rehearse(turn, &none, otherwise))
+        return true;
+    if (!sent->has_change && !otherwise->has_change)
+        return cake__slice_equal(cake__buf_slice(&sent->answer), cake__buf_slice(&otherwise->answer))
+                   ? answer(turn, sent)
+                   : begin_reading(turn);
+    if (sent->has_change) {
+        sent->change.condition = otherwise->has_change ? CAKE_REGISTER_ALWAYS : CAKE_REGISTER_IF_EXISTS;
+    } else {
+        const rehearsal_t was = *sent;
+        *sent = *otherwise;
+        *otherwise = was;
+    }
+    if (some.is_renewed && !some.is_put)
+        sent->change.verb = CAKE_REGISTER_EXPIRE;
+    if ((turn->listed->flags & CAKE__COMMAND_ADDS) != 0 && cake__resp_integer(sent->change.value, &sent->change.number))
+        sent->change.verb = CAKE_REGISTER_ADD;
+    return send(turn, CHANGING_PLAINLY, sent->change);
+}
+
+static bool end_plainly(const turn_t *turn, const cake_register_result_t *result)
+{
+    rehearsal_t *sent = &turn->errand->sent;
+    if (result->err == CAKE_ECONFLICT || result->err == CAKE_ENOTFOUND)
+        return answer(turn, &turn->errand->otherwise);
+    if (result->err == CAKE_EPARSE || result->err == CAKE_ETOOBIG)
+        return fail(turn, result->err, result->err == CAKE_EPARSE ? CAKE__NO_INTEGER : CAKE__OVERFLOW);
+    if (result->err != 0)
+        return fail(turn, result->err, result->message);
+    if (sent->change.verb == CAKE_REGISTER_ADD) {
+        cake__buf_clear(&sent->answer);
+        cake__reply_integer(&turn->call->reply, result->number);
+    }
+    return answer(turn, sent);
+}
+
+/* ---- turns --------------------------------------------------------------------------------------------------------*/
+
+static bool begin(turn_t *turn)
+{
+    cake__resp_client_t *client = turn->call->client;
+    cake__resp_server_t *server = client->server;
+    turn->errand = client->errand = cake__calloc(server->alloc, 1, sizeof *turn->errand);
+    if (turn->errand == NULL)
+        return fail(turn, CAKE_ENOMEM, NULL);
+    turn->errand->server = server;
+    turn->errand->client = client;
+    turn->errand->until_ns = cake__deadline_ns(server->store->env, PATIENCE_MS);
+    each_buffer(turn->errand);
+    return is_plain(turn) ? begin_plainly(turn) : begin_reading(turn);
+}
+
+bool cake__errand_run(cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    static bool (*const ends[])(const turn_t *, const cake_register_result_t *) = {
+        [READING] = end_reading, [CHANGING] = end_changing, [CHANGING_PLAINLY] = end_plainly};
+    turn_t turn = {.errand = call->client->errand, .call = call, .listed = listed};
+    CAKE_ASSERT(!cake__errand_is_out(call->client));
+    if (!is_exec(&turn))
+        turn.key = cake__first_key(call, listed);
+    bool is_answered = (is_exec(&turn) && !cake__multi_key(call, &turn.key)) ||
+                       (turn.errand == NULL ? begin(&turn) : ends[turn.errand->stage](&turn, &turn.errand->result));
+    if (is_answered && is_exec(&turn))
+        cake__multi_end(call->client);
+    if (is_answered)
+        cake__errand_drop(call->client);
+    return is_answered;
+}

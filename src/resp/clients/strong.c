@@ -1,0 +1,86 @@
+#include "resp/clients/strong.h"
+
+#include "resp/clients/rights.h"
+#include "resp/clients/tracking.h"
+#include "storage/storage.h"
+
+int cake__strong_init(cake__strong_t *strong, const cake_redis_options_t *options)
+{
+    bool is_wanted = options->strong_prefix_count > 0;
+    for (size_t i = 0; i < options->db_count; i++)
+        is_wanted |= options->dbs[i].is_strong;
+    if (is_wanted && options->registers == NULL)
+        return CAKE_EINVAL;
+    strong->registers = is_wanted ? options->registers : NULL;
+    for (size_t i = 0; i < options->strong_prefix_count; i++) {
+        const char *prefix = options->strong_prefixes == NULL ? NULL : options->strong_prefixes[i];
+        if (prefix == NULL || *prefix == '\0' || strlen(prefix) > CAKE_REGISTER_NAME_MAX)
+            return CAKE_EINVAL;
+        cake__put_string(&strong->prefixes, cake__slice_str(prefix));
+    }
+    return strong->prefixes.err;
+}
+
+static bool is_strong(const cake__resp_db_t *db, cake_slice_t key)
+{
+    const cake__buf_t *all = &db->server->strong.prefixes;
+    for (cake__reader_t left = cake__reader(all->data, all->len); cake__reader_left(&left) > 0;)
+        if (cake__slice_has_prefix(key, cake__get_string(&left, CAKE_REGISTER_NAME_MAX)))
+            return true;
+    return db->is_strong;
+}
+
+cake_slice_t cake__first_key(const cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    return call->words[cake__command_key(listed->command, call->words, call->count, 0)];
+}
+
+static bool refuse_kind(cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    cake__reply_error(&call->reply,
+                      "ERR '%s' is not for strong keys: they are strings, and " CAKE__ONE_KEY
+                      ". Use a database of kind data or cache",
+                      listed->command->name);
+    return false;
+}
+
+static bool check_key(cake__resp_call_t *call, const cake__resp_db_t *db, cake_slice_t key)
+{
+    size_t most = CAKE_REGISTER_NAME_MAX - db->keys.name.len;
+    if (key.len == 0 || key.len > most)
+        cake__reply_error(&call->reply, "ERR a strong key of this database has 1 to %zu bytes", most);
+    return key.len > 0 && key.len <= most;
+}
+
+bool cake__strong_route(cake__resp_call_t *call, const cake__listed_t *listed, unsigned number)
+{
+    const cake__resp_db_t *db = &call->client->server->dbs[number];
+    bool is_one = true;
+    call->is_strong = false;
+    if (call->client->server->strong.registers == NULL || !cake__needs_data(listed))
+        return true;
+    if (listed->command->first == 0)
+        return !db->is_strong || (listed->flags & CAKE__COMMAND_NO_KEYS) != 0 || refuse_kind(call, listed);
+    for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;) {
+        call->is_strong |= is_strong(db, call->words[at]);
+        is_one &= cake__slice_equal(call->words[at], cake__first_key(call, listed));
+    }
+    if (!call->is_strong)
+        return true;
+    if ((listed->flags & CAKE__COMMAND_STRONG) == 0)
+        return refuse_kind(call, listed);
+    if (!is_one)
+        return cake__answer_error(call, "CROSSSLOT " CAKE__ONE_KEY ": send a command for each");
+    if (cake__will_cache(call->client) && cake__is_of_category(listed, cake__slice_str("read")))
+        return cake__answer_error(call, "ERR CLIENT TRACKING cannot tell of changes of strong keys: read them without");
+    return check_key(call, db, cake__first_key(call, listed));
+}
+
+bool cake__strong_admits(cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    const cake__copy_t *copy = call->plan->copy;
+    bool fits = call->is_strong ? copy != NULL && cake__slice_equal(copy->key, cake__first_key(call, listed))
+                                : copy == NULL || !cake__needs_data(listed);
+    return fits || cake__answer_error(call, "CROSSSLOT " CAKE__ONE_KEY ": a script that uses one has it as KEYS[1], "
+                                            "and uses no other key");
+}

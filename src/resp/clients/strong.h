@@ -1,0 +1,39 @@
+/* strong.h: keys that are registers: all of a strong database, and in others those with a strong prefix.
+ *
+ *      strong.c   which commands go there, and which are refused
+ *      errand.c   how one runs
+ *
+ * The commands are the same as everywhere. They run on the loop, between steps, on a copy of the one register (plan.h),
+ * and what they have made of it is sent as a change. Meanwhile their client is in no step, and others go on. */
+#ifndef CAKE_RESP_STRONG_H
+#define CAKE_RESP_STRONG_H
+
+#include "resp/clients/client.h"
+
+#define CAKE__ONE_KEY "a majority decides on each strong key alone"
+
+/* Of a server. */
+typedef struct cake__strong {
+    cake_registers_t *registers; /* NULL: no key is strong */
+    cake__buf_t prefixes;        /* as strings of base/bytes.h */
+    size_t calls;                /* the loop's: that are under way */
+} cake__strong_t;
+
+/* ---- strong.c -----------------------------------------------------------------------------------------------------*/
+
+int cake__strong_init(cake__strong_t *strong, const cake_redis_options_t *options); /* CAKE_EINVAL, CAKE_ENOMEM */
+cake_slice_t cake__first_key(const cake__resp_call_t *call, const cake__listed_t *listed); /* it has one */
+
+/* These answer with an error, and return false. _route sets call->is_strong; _admits follows it, for a command within
+ * EXEC or a script. */
+bool cake__strong_route(cake__resp_call_t *call, const cake__listed_t *listed, unsigned db);
+bool cake__strong_admits(cake__resp_call_t *call, const cake__listed_t *listed);
+
+/* ---- errand.c: on the loop ----------------------------------------------------------------------------------------*/
+
+/* False: it waits, and is to run again once its client has a turn. */
+bool cake__errand_run(cake__resp_call_t *call, const cake__listed_t *listed);
+bool cake__errand_is_out(const cake__resp_client_t *client); /* so it takes no turn */
+void cake__errand_drop(cake__resp_client_t *client);         /* if it has one. A change that is out goes on */
+
+#endif
