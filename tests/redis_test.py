@@ -109,7 +109,7 @@ def test_strong_keys_are_registers(cluster):
     refused(run("serve", "--node-id", "1", "--storage", "memory", "--redis", "127.0.0.1:0", "--redis-db", "0=strong,level=all"),
             2, "no level")
     nodes, clients = start(cluster, 3, "--redis-db", "1=strong", "--redis-strong", "lock:")
-    wait_for("acceptors", lambda: nodes[0].run("acceptors", "1", "2", "3").status == 0)
+    wait_for("acceptors", lambda: nodes[0].ask("PUT", "/acceptors", b'{"ids":[1,2,3]}').status == 200)
     wait_for("their word", lambda: all(client("EXISTS", "lock:a") == 0 for client in clients))
     assert [client("SET", "lock:a", i, "NX", "PX", 60000) for i, client in enumerate(clients)] == [b"OK", None, None]
     assert nodes[1].ask("GET", "/registers/redis-0/lock:a").body == b"0"
