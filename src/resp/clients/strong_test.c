@@ -157,6 +157,7 @@ static void a_lease_ends_late_never_early(void **state)
     voting_t *voting = voting_of(state);
     uint64_t began_ms = now_ms(voting);
     assert_answer(on(state, 1), "SET lock a NX PX 3000", OK);
+    cake__host_jump_clock(voting->cluster.members[3].host, 2000); /* for this node it has one second left */
     assert_answer(on(state, 3), "APPEND lock b", ":2\r\n");
     do {
         assert_true(now_ms(voting) < began_ms + 6000);
