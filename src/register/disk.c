@@ -169,8 +169,9 @@ static void list(cake__acceptor_disk_t *disk, cake_slice_t after, cake__buf_t *a
     int err = disk->storage->ops->scan(disk->storage, cake__slice_str(disk->rows), &range, list_row, &page);
     cake__register_answer_t answer = {.verdict = CAKE__SAYS_NOT_NOW};
     if (err >= 0 && page.rows.err == 0)
-        answer = (cake__register_answer_t){err > 0 ? CAKE__SAYS_MORE : CAKE__SAYS_YES, disk->acceptor.floor,
-                                           disk->acceptor.gone, cake__buf_slice(&page.rows)};
+        answer = (cake__register_answer_t){err > 0 ? CAKE__SAYS_MORE : CAKE__SAYS_YES,
+                                           cake__max_u64(disk->acceptor.floor, disk->highest), disk->acceptor.gone,
+                                           cake__buf_slice(&page.rows)};
     cake__put_register_answer(answers, &answer);
     cake__buf_free(&page.rows);
 }

@@ -200,6 +200,7 @@ void cake__key_queue(cake__register_key_t *key, cake__register_call_t *call)
 {
     call->key = key;
     cake__list_push_back(&key->queued, &call->link);
+    cake__proposer_join(&key->proposer);
     if (!key->is_running)
         make_due(key);
 }

@@ -4,7 +4,8 @@
  *   2. A row that a majority of the old has is chosen: it is copied as it is, to those of the new that lack it.
  *   3. Any other is read, which writes it anew if acceptors differ. Copying the newest would not do: two new acceptors
  *      would make it look chosen, beside a later one that an old acceptor has which was not asked.
- *   4. The new get the floor and `gone` of the old, for the rows that these have removed. */
+ *   4. The new get a floor above all that the old had promised: a row that was not listed must not beat later ones.
+ *      And `gone`, for the rows that the old have removed: a listed row may have been, by one that was not asked. */
 #include "paxos/proposer.h"
 #include "register/calls.h"
 #include "register/keeper.h"
@@ -15,6 +16,7 @@ typedef struct listed {
     cake__reader_t rest;
     cake_slice_t name, row;
     cake__ballot_t ballot;
+    uint64_t top;
 } listed_t;
 
 static void end_step(cake_registers_t *registers);
@@ -31,6 +33,7 @@ static bool take_next(listed_t *listed)
     bool is_sound = listed->rest.err == 0 && listed->row.len > 0 && cake__paxos_row_read(listed->row, &row) &&
                     cake__slice_compare(before, listed->name) < 0;
     listed->ballot = row.ballot;
+    listed->top = row.top;
     return is_sound;
 }
 
@@ -76,12 +79,14 @@ static void move_row(cake_registers_t *registers, listed_t *lists, cake_slice_t 
     cake__moving_t *moving = &registers->keeper->moving;
     cake__register_item_t copy = {.kind = CAKE__ITEM_COPY, .name = name};
     cake__ballot_t newest = CAKE__BALLOT_NONE;
+    uint64_t top = 0;
     cake__poll_t poll;
     cake__poll_begin(&poll);
     for (unsigned i = 0; i < configuration->count; i++) {
         if (!cake__slice_equal(lists[i].name, name))
             continue;
         cake__poll_add(&poll, i, lists[i].ballot);
+        top = cake__max_u64(top, lists[i].top);
         if (cake__ballot_compare(lists[i].ballot, newest) > 0) {
             newest = lists[i].ballot;
             copy.row = lists[i].row;
@@ -92,6 +97,7 @@ static void move_row(cake_registers_t *registers, listed_t *lists, cake_slice_t 
     if (!cake__is_majority(holders, configuration->old)) {
         int err = cake__register_own(registers, CAKE__CALL_PLAIN, name,
                                      &(cake__paxos_change_t){.verb = CAKE__PAXOS_READ}, on_read, registers);
+        moving->gone = cake__max_u64(moving->gone, top);
         moving->under_way += err == 0;
         moving->has_failed |= err != 0;
         return;
@@ -120,7 +126,6 @@ static void copy_page(cake_registers_t *registers)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
     cake__moving_t *moving = &registers->keeper->moving;
-    const cake__register_item_t raise = {.kind = CAKE__ITEM_RAISE, .ballot = {moving->floor, moving->gone}};
     listed_t lists[CAKE__VOTERS_MAX];
     cake__buf_t copies[CAKE__VOTERS_MAX];
     moving->is_copying = true;
@@ -134,6 +139,7 @@ static void copy_page(cake_registers_t *registers)
     }
     for (cake_slice_t name; (name = first_name(moving, lists, configuration->count)).len > 0;)
         move_row(registers, lists, name, copies);
+    const cake__register_item_t raise = {.kind = CAKE__ITEM_RAISE, .ballot = {moving->floor, moving->gone}};
     for (unsigned i = 0; i < configuration->count; i++) {
         if ((configuration->new >> i & 1) != 0) {
             cake__put_register_item(&copies[i], &raise);
@@ -161,7 +167,8 @@ static void on_listed(void *arg, bool has_come, cake__reader_t *answers)
         cake__put_bytes(&load->bytes, answer.row.data, answer.row.len);
         moving->has_failed |= load->bytes.err != 0;
         moving->answered |= 1u << voter_of(load);
-        moving->floor = cake__max_u64(moving->floor, answer.floor);
+        if (moving->after_len == 0) /* later promises are of the joint epoch, and the new have given them, too */
+            moving->floor = cake__max_u64(moving->floor, answer.floor);
         moving->gone = cake__max_u64(moving->gone, answer.gone);
         if (answer.verdict == CAKE__SAYS_MORE &&
             (moving->until_len == 0 || cake__slice_compare(last, cake__slice(moving->until, moving->until_len)) < 0))

@@ -13,7 +13,6 @@ typedef struct asking {
     uint64_t epoch;
     cake__buf_t items;
     cake__verdict_t verdict;
-    cake__ballot_t ballot; /* of the row in the answer */
     cake__paxos_change_t change;
     cake__configuration_t configuration;
     int err;
@@ -40,9 +39,7 @@ static void on_answers(void *arg, cake_slice_t answers)
     asking_t *asking = arg;
     cake__reader_t reader = cake__reader(answers.data, answers.len);
     const cake__register_answer_t answer = cake__get_register_answer(&reader);
-    cake__reader_t row = cake__reader(answer.row.data, answer.row.len);
     asking->verdict = answer.verdict;
-    asking->ballot = cake__get_ballot(&row);
     asking->has_ended = true;
     cake__buf_free(&asking->items);
 }
@@ -57,15 +54,7 @@ static int serve(void *arg)
     asking->item.name = NAME;
     cake__buf_init(&asking->items, &cake__libc_alloc);
     cake__put_register_item(&asking->items, &asking->item);
-    return cake__serve(registers, asking->item.kind == CAKE__ITEM_ASK ? CAKE__WAY_READ : CAKE__WAY_WRITE, &head,
-                       cake__buf_slice(&asking->items), on_answers, asking);
-}
-
-static cake__ballot_t ballot_at(voting_t *voting, int id)
-{
-    asking_t asking = {.item.kind = CAKE__ITEM_ASK};
-    run_at(voting, id, serve, &asking);
-    return asking.ballot;
+    return cake__serve(registers, CAKE__WAY_WRITE, &head, cake__buf_slice(&asking->items), on_answers, asking);
 }
 
 /* Above all floors. */
@@ -227,17 +216,26 @@ static void a_ballot_that_has_timed_out_is_not_used_again(void **state)
     voting_close(&voting);
 }
 
-static void a_promise_is_worth_nothing_in_the_next_epoch(void **state)
+/* The promises for the first call are late, and tell of the time before the second. */
+static void no_call_is_refused_by_answers_that_are_older_than_itself(void **state)
 {
     voting_t voting = {0};
-    voting_open(&voting, 4);
-    assert_int_equal(put_here(&voting, 1, "1", 3), 0);
-    assert_int_equal(change_to(&voting, 4, "4"), 0);
-    pass_ms(&voting, 1000);
-    assert_true(takes(&voting, 4, (cake__ballot_t){ballot_at(&voting, 4).number + 1, 0}, "10"));
-    asking_t add = {.change = {.verb = CAKE__PAXOS_ADD, .number = 1}};
-    run_at(&voting, 1, propose, &add);
-    assert_register(&voting, 4, "a", "11");
+    asking_t first = {.change.verb = CAKE__PAXOS_DELETE}, second = first;
+    voting_open(&voting, 3);
+    pass_ms(&voting, 5000);
+    assert_register(&voting, 1, "a", NULL);
+    first.registers = second.registers = voting.nodes[1].registers;
+    for (uint32_t id = 2; id <= 3; id++)
+        cake__world_cut(voting.cluster.world, id, 1, true);
+    assert_int_equal(cake__registers_run(first.registers, propose, &first), 0);
+    pass_ms(&voting, 20);
+    const cake__ballot_t ballot = new_ballot(&voting);
+    assert_true(takes(&voting, 2, ballot, "x") && takes(&voting, 3, ballot, "x"));
+    assert_int_equal(cake__registers_run(second.registers, propose, &second), 0);
+    cake__world_heal(voting.cluster.world);
+    pass_ms(&voting, 2100);
+    assert_true(first.err == 0 || second.err == 0);
+    assert_register(&voting, 1, "a", NULL);
     voting_close(&voting);
 }
 
@@ -311,6 +309,19 @@ static void a_row_moves_that_only_one_of_those_in_reach_has(void **state)
     crash(&voting, 3);
     assert_int_equal(change_to(&voting, 1, "4"), 0);
     assert_register(&voting, 4, "a", "x");
+    assert_true(voting.nodes[4].registers->serving->acceptor.gone > ballot.number); /* node 3 may have removed it */
+    voting_close(&voting);
+}
+
+/* A row of that ballot may be at an acceptor that stays, and was not asked. */
+static void what_the_old_have_promised_binds_the_new(void **state)
+{
+    voting_t voting = {0};
+    voting_open(&voting, 4);
+    const cake__ballot_t earlier = new_ballot(&voting), promised = {earlier.number + 1, 2};
+    assert_true(promises(&voting, 1, promised, 0) && promises(&voting, 2, promised, 0));
+    assert_int_equal(change_to(&voting, 4, "4"), 0);
+    assert_false(takes(&voting, 4, earlier, "x"));
     voting_close(&voting);
 }
 
@@ -359,11 +370,12 @@ int main(void)
         cmocka_unit_test(what_was_read_is_read_again_by_any_majority),
         cmocka_unit_test(no_read_is_answered_by_what_a_proposer_wrote_last),
         cmocka_unit_test(a_ballot_that_has_timed_out_is_not_used_again),
-        cmocka_unit_test(a_promise_is_worth_nothing_in_the_next_epoch),
+        cmocka_unit_test(no_call_is_refused_by_answers_that_are_older_than_itself),
         cmocka_unit_test(answers_count_for_the_acceptors_that_were_asked),
         cmocka_unit_test(a_change_that_is_older_than_the_history_is_forwarded_again),
         cmocka_unit_test(many_that_form_a_set_far_apart_do_not_stop_each_other_for_ever),
         cmocka_unit_test(a_row_moves_that_only_one_of_those_in_reach_has),
+        cmocka_unit_test(what_the_old_have_promised_binds_the_new),
         cmocka_unit_test(a_row_that_was_not_chosen_is_not_copied),
         cmocka_unit_test(who_joins_again_has_the_rows_of_now_and_no_others),
     };
