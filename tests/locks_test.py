@@ -124,6 +124,8 @@ def test_what_got_no_answer_happens_once(cluster):
         assert run("register", "add", "ids", "next", *at(free_port(), port, node.http)).out == b"1\n"
         assert run("lock", "job", "--lease", "1h", "--wait", "0", *at(port, node.http), "--", "true").status == 0
         assert methods == ["POST", "POST"]
+        wrong = "01900000-0000-4000-8000-000000000000"  # the second node refuses it, which says nothing of the first
+        refused(run("register", "add", "ids", "next", "--id", wrong, *at(port, node.http)), 7, f"--id {wrong}")
     assert node.run("register", "get", "ids", "next").out == b"1"
 
 

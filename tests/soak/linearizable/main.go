@@ -32,6 +32,11 @@ type register struct {
 	value   string // "": there is none
 	version uint64 // the greatest that was told
 	isTold  bool   // that is the version of this value
+
+	// These only keep the search small. An uncertain change that has no effect, or that the next call overwrites,
+	// could stand almost anywhere: it has to stand behind the call END, which comes after all answers.
+	isGuess bool // the last call was an uncertain change
+	isOver  bool
 }
 
 // An answer says that the value has this version.
@@ -40,7 +45,7 @@ func (r register) told(version uint64) (bool, register) {
 		return true, r
 	}
 	fits := r.isTold && version == r.version || !r.isTold && version > r.version
-	return fits, register{r.value, version, true}
+	return fits, register{value: r.value, version: version, isTold: true}
 }
 
 func (r register) meets(c call) bool {
@@ -58,8 +63,14 @@ func (r register) meets(c call) bool {
 func step(state, input, _ interface{}) (bool, interface{}) {
 	r, c := state.(register), input.(call)
 	changes := r.meets(c) && (c.Method == "PUT" || r.value != "")
+	wasGuess := r.isGuess
+	r.isGuess = false
 	var fits bool
 	switch {
+	case c.Method == "END" || r.isOver:
+		return true, register{isOver: true}
+	case wasGuess && c.Method == "PUT" && c.Condition == "":
+		return false, r
 	case c.Status == 404:
 		return r.value == "", r
 	case c.Method == "GET":
@@ -67,9 +78,9 @@ func step(state, input, _ interface{}) (bool, interface{}) {
 	case c.Status == 412:
 		fits = !r.meets(c) && (r.value == "") == (c.Version == 0)
 	case changes:
-		fits, r = true, register{c.Value, r.version, false}
+		fits, r = true, register{value: c.Value, version: r.version, isGuess: c.Status == 0}
 	default:
-		return c.Status == 0, r
+		return false, r
 	}
 	isInOrder, r := r.told(c.Version)
 	return fits && isInOrder, r
@@ -102,6 +113,8 @@ func main() {
 	}
 	results := map[porcupine.CheckResult]int{}
 	for key, history := range histories {
+		end := porcupine.Operation{Input: call{Method: "END"}, Call: math.MaxInt64 - 1, Return: math.MaxInt64 - 1}
+		history = append(history, end)
 		result := porcupine.CheckOperationsTimeout(model, history, searchTime)
 		results[result]++
 		if result == porcupine.Illegal {
