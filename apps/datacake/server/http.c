@@ -107,9 +107,9 @@ static unsigned count_workers(const http_options_t *options)
 {
     cpu_set_t usable;
     if (strcmp(options->storage_name, "memory") != 0 || sched_getaffinity(0, sizeof(usable), &usable) != 0)
-        return HTTPD_WORKERS_MAX;
+        return options->max_workers;
     unsigned count = (unsigned)CPU_COUNT(&usable) - 1; /* one is for the loop of the node */
-    return count == 0 ? 1 : count < HTTPD_WORKERS_MAX ? count : HTTPD_WORKERS_MAX;
+    return count == 0 ? 1 : count < options->max_workers ? count : options->max_workers;
 }
 
 static int start_connections(http_t *http, int socket)

@@ -32,7 +32,8 @@ typedef struct http_options {
     uint64_t max_value_bytes; /* of one document */
     uint64_t max_body_bytes;  /* held for all requests together */
     uint32_t max_connections;
-    uint32_t idle_s; /* so long without a request, or in the middle of one: the connection is cut */
+    unsigned max_workers; /* 1 to HTTPD_WORKERS_MAX */
+    uint32_t idle_s;      /* so long without a request, or in the middle of one: the connection is cut */
     const char *storage_name;
     const char *const *names; /* NULL at the end: HOST or HOST:PORT by which browsers reach it; kept by the caller */
 } http_options_t;

@@ -27,16 +27,17 @@
 #include <datacake/uv.h>
 #include <openssl/ssl.h>
 
-#define SEEDS_MAX       64u
-#define NAME_MAX_BYTES  63u
-#define VALUE_MAX_MIB   46u  /* of the 48 that the store takes at once, as with a bulk's other lines */
-#define OTHER_FILES     256u /* that a node has open beside HTTP connections: other nodes' and those of its storage */
-#define LEAST_FILES     40u  /* without clients, other nodes and lanes */
-#define LANE_FILES      5u
-#define LOOK_FIRST_NS   10000000 /* between two looks whether the node is ready */
-#define LOOK_LAST_NS    200000000
-#define DAY_MS          (24u * 3600u * 1000u)
-#define UNREADY_TOLD_MS 10000u
+#define SEEDS_MAX        64u
+#define NAME_MAX_BYTES   63u
+#define VALUE_MAX_MIB    46u  /* of the 48 that the store takes at once, as with a bulk's other lines */
+#define OTHER_FILES      256u /* that a node has open beside HTTP connections: other nodes' and those of its storage */
+#define LEAST_FILES      40u  /* with the registers and one HTTP worker; without clients, other nodes and lanes */
+#define LANE_FILES       5u
+#define FILES_PER_WORKER 64u      /* each has four itself */
+#define LOOK_FIRST_NS    10000000 /* between two looks whether the node is ready */
+#define LOOK_LAST_NS     200000000
+#define DAY_MS           (24u * 3600u * 1000u)
+#define UNREADY_TOLD_MS  10000u
 
 static const flag_t flags[] = {
     {"node-id", "N", "this node's number, 1 to 65535, unique in the cluster (required)"},
@@ -96,6 +97,7 @@ typedef struct server {
     cake_node_t *node;
     cake_store_t *store;
     cake_registers_t *registers; /* NULL: there was no room for them */
+    unsigned max_workers;
     bool has_manual_acceptors;
     uint64_t patience_s, max_tombstones; /* 0: the default */
     http_t *http;
@@ -483,6 +485,7 @@ static int start_http(server_t *server)
         .max_value_bytes = server->max_value_mib << 20,
         .max_body_bytes = server->max_body_mib << 20,
         .max_connections = (uint32_t)server->max_connections,
+        .max_workers = server->max_workers,
         .idle_s = (uint32_t)server->idle_s,
         .storage_name = server->storage_name,
         .names = server->http_names,
@@ -509,7 +512,8 @@ static int start_http(server_t *server)
 static int share_files(server_t *server)
 {
     struct rlimit limit;
-    uint64_t least = LEAST_FILES + LANE_FILES * (server->lanes + 1); /* the registers have one */
+    uint64_t least = LEAST_FILES + LANE_FILES * server->lanes;
+    server->max_workers = HTTPD_WORKERS_MAX;
     if (getrlimit(RLIMIT_NOFILE, &limit) != 0)
         return 0;
     limit.rlim_cur = limit.rlim_max;
@@ -520,6 +524,8 @@ static int share_files(server_t *server)
                     "this process may open %llu files, and needs %llu at least, better some thousand (ulimit -n, "
                     "LimitNOFILE=)",
                     (unsigned long long)files, (unsigned long long)least);
+    if (files / FILES_PER_WORKER < HTTPD_WORKERS_MAX)
+        server->max_workers = files < FILES_PER_WORKER ? 1 : (unsigned)(files / FILES_PER_WORKER);
     if (files == RLIM_INFINITY || server->max_connections <= most)
         return 0;
     log_line(&server->log, CAKE_LOG_WARN,
