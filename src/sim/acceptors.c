@@ -34,7 +34,7 @@ static bool are_equal(const cake__configuration_t *a, const cake__configuration_
 /* Those who form a set may never have heard of those who know one, or have forgotten them. */
 static bool may_form_twice(const cake__trial_t *trial)
 {
-    bool have_few_seeds = trial->scenes != NULL && trial->scenes->seeds > 0;
+    bool have_few_seeds = trial->first_count == 1 || (trial->scenes != NULL && trial->scenes->seeds > 0);
     return (trial->plan.kinds & CAKE_SIM_FORGET) != 0 || trial->was_taken_over ||
            (have_few_seeds && cake__has_lost_disks(trial));
 }
@@ -188,21 +188,21 @@ static cake__voters_t voters_left(const cake__trial_t *trial, const cake__config
     return left;
 }
 
+/* And no order is left that would change it. */
 static bool do_all_agree(cake__trial_t *trial)
 {
     bool all = true;
-    for (uint32_t i = 0; i < trial->node_count && !cake__has_failed(trial); i++) {
-        cake__trial_node_t *node = trial->nodes[i];
-        if (node->registers->stance.is_stopped)
-            begin_empty(node);
-    }
-    for (uint32_t i = 0; all && i < trial->node_count && !cake__has_failed(trial); i++) {
+    for (uint32_t i = 0; i < trial->node_count; i++) {
         const cake_registers_t *registers = trial->nodes[i]->registers;
         const cake__configuration_t *known = cake__configuration(registers);
-        all = are_equal(known, cake__configuration(trial->nodes[0]->registers)) &&
-              registers->keeper->alive == voters_left(trial, known);
+        if (registers->stance.is_stopped) {
+            begin_empty(trial->nodes[i]);
+            return false;
+        }
+        all = all && are_equal(known, cake__configuration(trial->nodes[0]->registers)) &&
+              registers->keeper->alive == voters_left(trial, known) && registers->keeper->order == NULL;
     }
-    return all && !cake__has_failed(trial);
+    return all;
 }
 
 bool cake__are_acceptors_whole(cake__trial_t *trial, char *why, size_t size)
