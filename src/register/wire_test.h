@@ -40,7 +40,7 @@ static inline bool wire_check_part(wire_part_t part, cake_slice_t bytes)
     if (is_taken) {
         reader = cake__reader(first.data, first.len);
         const bool is_taken_again = wire_copy(part, &reader, &second);
-        CAKE_ASSERT(is_taken_again && cake__reader_done(&reader));
+        CAKE_ASSERT(is_taken_again && cake__reader_done(&reader) && first.data != NULL && second.data != NULL);
         CAKE_ASSERT(cake__slice_equal(cake__buf_slice(&first), cake__buf_slice(&second)));
     }
     cake__buf_free(&first);
