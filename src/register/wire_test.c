@@ -96,7 +96,8 @@ static void what_is_written_is_read_and_no_part_of_it(void **state)
         put_part(&bytes, part);
         cake__reader_t reader = cake__reader(bytes.data, bytes.len);
         assert_true(wire_copy(part, &reader, &again));
-        assert_true(cake__slice_equal(cake__buf_slice(&bytes), cake__buf_slice(&again)));
+        assert_int_equal(again.len, bytes.len);
+        assert_memory_equal(again.data, bytes.data, bytes.len);
         for (size_t len = 0; len < bytes.len; len++)
             assert_false(wire_check_part(part, cake__slice(bytes.data, len)));
         for (unsigned n = 0; n < 10; n++) {

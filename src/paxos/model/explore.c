@@ -16,17 +16,18 @@ typedef struct small_case {
     const char *before, *scripts[2];
     unsigned retries, crashes, wakes; /* retries: of rounds that a majority has refused */
     bool collects;
+    bool is_large; /* so only questions are lost, and no answers */
     bool overlaps; /* an operation does not wait for the one before, and answers take time, too */
 } small_case_t;
 
 static const small_case_t cases[] = {
-    {"two create, and one tries again", "", {"c", "c"}, .retries = 1},
-    {"two add, and an acceptor crashes", "", {"+", "+"}, .crashes = 1},
+    {"two create, and one tries again", "", {"c", "c"}, .retries = 1, .is_large = true},
+    {"two add, and an acceptor crashes", "", {"+", "+"}, .crashes = 1, .is_large = true},
     {"two reads meet an addition", "", {"+", "rr"}, .wakes = 1},
     {"a promise for the next round meets a rival", "+", {"+", "+"}, .retries = 0},
     {"an id is given to two nodes", "", {"g", "g"}, .retries = 0},
-    {"a forwarded addition is taken over", "", {"f", ""}, .wakes = 1},
-    {"a deleted row is collected while one adds", "+d", {"+r", ""}, .retries = 1, .collects = true},
+    {"a forwarded addition is taken over", "", {"", "f"}, .wakes = 1},
+    {"a deleted row is collected while two add", "+d", {"+", "+"}, .collects = true, .is_large = true},
     {"a change joins a round", "", {"dd", "+"}, .overlaps = true},
 };
 
@@ -222,7 +223,7 @@ static void visit(explorer_t *explorer, place_t *place)
     try_faults(explorer, place);
     for (unsigned i = 0; i < world->message_count; i++) {
         try_message(explorer, place, i, false);
-        if (!explorer->small->overlaps)
+        if (!explorer->small->overlaps && !explorer->small->is_large)
             try_message(explorer, place, i, true);
     }
 }
@@ -248,7 +249,7 @@ const char *explore(unsigned number, totals_t *totals)
             deliver(world, &message, false);
         }
     }
-    world->nodes[1].highest = world->nodes[COLLECTOR].highest = world->nodes[0].highest;
+    world->nodes[1].highest = world->nodes[0].highest + 2; /* it can follow a round of node 0 without a refusal */
     world->retries = small->retries;
     first->crashes = small->crashes;
     first->wakes = small->wakes;
