@@ -63,6 +63,11 @@ static bool has_document(cluster_t *cluster, int id)
            cake_orswot_get(keyspace->set, &key_id, &record);
 }
 
+static bool has_reached_2(void *arg)
+{
+    return has_document(arg, 2);
+}
+
 static bool has_reached_3(void *arg)
 {
     return has_document(arg, 3);
@@ -333,6 +338,17 @@ static void put_all(cluster_t *cluster, int id, const char *value, size_t len)
     pass(cluster, 1);
 }
 
+static void assert_large(cake_store_t *store, uint64_t count)
+{
+    for (uint64_t i = 0; i < count; i++) {
+        cake_doc_t *doc;
+        assert_int_equal(cake_store_get(store, "ks", cake_key_u64(i), &doc), 0);
+        assert_int_equal(cake_doc_value(doc).len, LARGE_BYTES);
+        assert_int_equal(cake_doc_expires(doc), 0);
+        cake_doc_free(doc);
+    }
+}
+
 /* Node 3 copies small documents, all in one chunk. Node 2 has large ones in their place, without deadlines by now. */
 static void large_extensions_are_made_again_in_parts(void **state)
 {
@@ -359,15 +375,55 @@ static void large_extensions_are_made_again_in_parts(void **state)
     cake__world_heal(cluster.world);
     cluster_wait(&cluster, cluster_is_equal, 60000);
     assert_in_range(largest_batch, LARGE_BYTES, CAKE__LANE_BATCH_BYTES + LARGE_BYTES);
-    for (uint64_t i = 0; i < LARGE_COUNT; i++) {
-        cake_doc_t *doc;
-        assert_int_equal(cake_store_get(cluster.members[3].store, "ks", cake_key_u64(i), &doc), 0);
-        assert_int_equal(cake_doc_value(doc).len, sizeof value);
-        assert_int_equal(cake_doc_expires(doc), 0);
-        cake_doc_free(doc);
-    }
+    assert_large(cluster.members[3].store, LARGE_COUNT);
     assert_text(&cluster, 2, "a", "last in the chunk");
     assert_int_equal(stamp_on(&cluster, 2), stamp_on(&cluster, 3));
+    cluster_close(&cluster);
+}
+
+/* The first answer of node 3 is full with one document. The second has its copies, and the ids that it lacks. Node 3
+ * takes nothing until node 2 is done. */
+static void one_answer_leaves_both_records_and_ids(void **state)
+{
+    (void)state;
+    static char value[LARGE_BYTES];
+    cluster_t cluster = {.options.forget_after_ms = 30000};
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    refusing_t refusing, measuring;
+    cake_store_stats_t stats;
+    options.level = CAKE_NONE;
+    cluster_open(&cluster, 3, 843, NULL);
+    cake_store_t *second = cluster.members[2].store, *third = cluster.members[3].store;
+    cluster_cut_off(&cluster, 2, true);
+    cluster_cut_off(&cluster, 3, true);
+    put_all(&cluster, 1, value, 1);
+    assert_int_equal(on(&cluster, 1, "a", "last in the chunk", HOUR_MS), 0);
+    put_all(&cluster, 2, value, sizeof value);
+    for (uint64_t i = 0; i < LARGE_COUNT; i++) {
+        assert_int_equal(cake_store_expire(second, "ks", cake_key_u64(i), 0, &options, NULL), 0);
+        assert_int_equal(cake_store_put(second, "ks", cake_key_u64(LARGE_COUNT + i), value, sizeof value, CAKE_NONE),
+                         0);
+    }
+    assert_int_equal(cake_store_put(third, "ks", cake_key_str("first"), value, sizeof value, CAKE_NONE), 0);
+    drop_a_tombstone(&cluster, 3);
+    connect_nodes(&cluster, 1, 3, true);
+    cluster_wait(&cluster, has_reached_3, 60000);
+    cluster_cut_off(&cluster, 1, true);
+    refuse_documents(cluster.members[3].storage, &refusing, CAKE_EIO);
+    refuse_documents(cluster.members[2].storage, &measuring, 0);
+    measuring.ops.write = write_and_measure;
+    largest_batch = 0;
+    connect_nodes(&cluster, 2, 3, true);
+    cluster_wait(&cluster, has_reached_2, 60000);
+    pass(&cluster, 1);
+    assert_in_range(largest_batch, LARGE_BYTES, CAKE__LANE_BATCH_BYTES + LARGE_BYTES);
+    assert_int_equal(cake_store_stats(second, &stats), 0);
+    assert_int_equal(stats.repairs_finished, 1);
+    assert_int_equal(stamp_on(&cluster, 2), stamp_on(&cluster, 3));
+    refusing.err = 0;
+    cake__world_heal(cluster.world);
+    cluster_wait(&cluster, cluster_is_equal, 60000);
+    assert_large(third, 2 * (uint64_t)LARGE_COUNT);
     cluster_close(&cluster);
 }
 
@@ -411,6 +467,7 @@ int main(void)
         cmocka_unit_test(of_two_copies_that_of_the_later_stays),
         cmocka_unit_test(large_documents_are_written_anew_in_parts),
         cmocka_unit_test(large_extensions_are_made_again_in_parts),
+        cmocka_unit_test(one_answer_leaves_both_records_and_ids),
         cmocka_unit_test(an_actor_that_overwrites_its_own_write_makes_no_copy),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
