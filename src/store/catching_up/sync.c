@@ -89,25 +89,25 @@ static void note_actors(const pull_t *pull, const cake__set_change_t *change)
         note_actor(pull, context->actors[i].actor);
 }
 
-/* Rule 5: where just one of the two is outside the cluster, the other is right about the end of a document. Not against
+/* Rule 5: where just one of the two is away (settle.h), the other is right about the end of a document. Not against
  * what a replica has written since it is in the cluster: a quorum may have acknowledged that. */
 static void note_away(pull_t *pull, uint64_t away_ms[CAKE__STAMP_CLASSES])
 {
     cake_store_t *store = pull->store;
     const cake__peer_t *sender = cake__peer_find(store, pull->node_id);
-    bool is_outside = cake__settle_is_outside(store);
-    if (!store->is_joined || sender == NULL || is_outside == cake__peer_is_outside(sender))
+    bool is_away = cake__settle_is_away(store);
+    if (!store->is_joined || sender == NULL || is_away == sender->is_away)
         return;
     memset(away_ms, 0xff, CAKE__STAMP_CLASSES * sizeof *away_ms);
-    if (!is_outside)
+    if (!is_away)
         away_ms[cake_node_id(store->node) % CAKE__STAMP_CLASSES] = 0;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (peer->is_replica && !cake__peer_is_silent(peer) && !cake__peer_is_outside(peer))
+        if (peer->is_replica && !cake__peer_is_silent(peer) && !peer->is_away)
             away_ms[peer->node_id % CAKE__STAMP_CLASSES] = peer->outside_ms;
     }
-    *(is_outside ? &pull->answer.compared.away_ms : &pull->answer.chunk.away_ms) = away_ms;
+    *(is_away ? &pull->answer.compared.away_ms : &pull->answer.chunk.away_ms) = away_ms;
 }
 
 static int stage_answer(cake__task_t *task, cake__set_change_t *change)

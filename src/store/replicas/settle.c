@@ -501,3 +501,11 @@ bool cake__settle_is_outside(const cake_store_t *store)
         settling->own_base[CAKE__HERE] != store->settling->own_length && !settling->is_settled[CAKE__EVERYWHERE];
     return store->is_alone || (store->is_joined && is_behind);
 }
+
+bool cake__settle_is_away(const cake_store_t *store)
+{
+    const cake__settling_t *settling = store->settling;
+    bool is_behind =
+        settling->own_base[CAKE__EVERYWHERE] != settling->own_length && !settling->is_settled[CAKE__EVERYWHERE];
+    return cake__settle_is_outside(store) || (store->is_joined && is_behind);
+}

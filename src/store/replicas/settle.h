@@ -103,5 +103,7 @@ void cake__base_written(cake_store_t *store, cake__base_meta_t *base,
 /* This node is alone (join.c), or it was forgotten or away for long since it counted last, and has not even caught up
  * with its data centre: it may have what was deleted meanwhile. */
 bool cake__settle_is_outside(const cake_store_t *store);
+/* It is outside, or has caught up with its data centre only: it may lack what a quorum has acknowledged long ago. */
+bool cake__settle_is_away(const cake_store_t *store);
 
 #endif

@@ -250,6 +250,46 @@ static void a_forgotten_node_ends_nothing_that_a_quorum_has_extended(void **stat
     }
 }
 
+static const char *const two_centres[] = {"dc-1", "dc-1", "dc-2"};
+
+/* Node 3 never lacks the majority of its data centre. That does not make it the cluster. */
+static void a_data_centre_that_was_away_brings_no_deleted_document_back(void **state)
+{
+    (void)state;
+    for (unsigned way = 0; way < 4; way++) {
+        cluster_t cluster = {.options.forget_after_ms = 30000};
+        cluster_open(&cluster, 3, 785 + way, two_centres);
+        assert_int_equal(put_for(&cluster, 1, "value", 20000, CAKE_ALL), 0);
+        cluster_cut_off(&cluster, 3, true);
+        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("a"), CAKE_QUORUM), 0);
+        extend_and_stay_away(&cluster, way);
+        all_show(&cluster, NULL);
+        cluster_close(&cluster);
+    }
+}
+
+/* Not even while those who have the extension were apart, too. */
+static void nor_does_it_end_what_a_quorum_has_extended(void **state)
+{
+    (void)state;
+    for (unsigned way = 0; way < 4; way++) {
+        cluster_t cluster = {.options.forget_after_ms = 30000};
+        cluster_open(&cluster, 3, 790 + way, two_centres);
+        assert_int_equal(put_for(&cluster, 1, "value", 20000, CAKE_ALL), 0);
+        cluster_cut_off(&cluster, 3, true);
+        assert_int_equal(expire(&cluster, 1, 0, CAKE_QUORUM, NULL), 0);
+        cluster_cut_off(&cluster, 1, true);
+        assert_int_equal(cake_store_del(cluster.members[3].store, "ks", cake_key_str("b"), CAKE_NONE), 0);
+        cake__world_run_for(cluster.world, 100 * SECOND_NS);
+        cake__world_cut_both(cluster.world, 1 + way % 2, 3, false);
+        cake__world_run_for(cluster.world, 30 * SECOND_NS);
+        cake__world_heal(cluster.world);
+        cake__world_run_for(cluster.world, 60 * SECOND_NS);
+        all_show(&cluster, "value");
+        cluster_close(&cluster);
+    }
+}
+
 /* Of two nodes neither is the cluster. */
 static void without_a_majority_what_has_only_expired_is_kept(void **state)
 {
@@ -471,6 +511,8 @@ int main(void)
         cmocka_unit_test(nor_once_the_old_deadline_has_passed),
         cmocka_unit_test(nor_by_a_copy_that_two_such_nodes_have_made),
         cmocka_unit_test(a_forgotten_node_ends_nothing_that_a_quorum_has_extended),
+        cmocka_unit_test(a_data_centre_that_was_away_brings_no_deleted_document_back),
+        cmocka_unit_test(nor_does_it_end_what_a_quorum_has_extended),
         cmocka_unit_test(without_a_majority_what_has_only_expired_is_kept),
         cmocka_unit_test(a_restart_loses_no_deadline),
         cmocka_unit_test(what_is_written_again_is_a_version_of_its_own),
