@@ -1,6 +1,7 @@
 /* row.c: see row.h.
  *
- *   row     ballot, version, top, lost, foreign (u64 each), flags u8, [lease: id, ttl_ms, ends_ms], entries u8, value
+ *   row     ballot, version, top, lost, lost_given, foreign (u64 each), flags u8, [lease: id, ttl_ms, ends_ms],
+ *           entries u8, value
  *   entry   id, mark u64, result u64, flags u8, -err u8. result: the sum; or, with ENTRY_KEPT, the version that
  * stayed */
 #include "paxos/row.h"
@@ -27,6 +28,7 @@ bool cake__paxos_row_read(cake_slice_t bytes, cake__paxos_row_t *out)
     out->version = cake__get_u64(&reader);
     out->top = cake__get_u64(&reader);
     out->lost = cake__get_u64(&reader);
+    out->lost_given = cake__get_u64(&reader);
     out->foreign = cake__get_u64(&reader);
     uint8_t flags = cake__get_u8(&reader);
     out->is_deleted = (flags & ROW_DELETED) != 0;
@@ -90,6 +92,8 @@ static void shorten(cake__paxos_row_t *row, size_t added)
         if (is_young && count + added <= CAKE__HISTORY_MAX)
             break;
         row->lost = mark_of(entry);
+        if ((flags_of(entry) & ENTRY_GIVEN) != 0)
+            row->lost_given = row->lost;
     }
     row->history = cake__slice(entry, count * ENTRY_BYTES);
 }
@@ -97,7 +101,7 @@ static void shorten(cake__paxos_row_t *row, size_t added)
 /* Whether a change that is not in the history may be among what that has lost. */
 static bool is_in_doubt(const cake__paxos_row_t *row, const cake__paxos_change_t *change)
 {
-    if (row->lost <= change->since)
+    if ((change->twins == CAKE__TWINS_GIVEN ? row->lost_given : row->lost) <= change->since)
         return false;
     if (change->was_sent || change->twins >= CAKE__TWINS_ANYWHERE)
         return true;
@@ -208,6 +212,7 @@ static void write_row(const draft_t *draft, cake__buf_t *out)
     cake__put_u64(out, row->version);
     cake__put_u64(out, row->top);
     cake__put_u64(out, row->lost);
+    cake__put_u64(out, row->lost_given);
     cake__put_u64(out, row->foreign);
     cake__put_u8(out, (row->is_deleted ? ROW_DELETED : 0) | (row->lease.id != 0 ? ROW_LEASED : 0));
     if (row->lease.id != 0) {
@@ -230,7 +235,7 @@ void cake__paxos_row_make(const cake__paxos_making_t *making, cake__paxos_change
     draft.entries_len = 0;
     *row = making->base;
     if (row->ballot.number == 0) /* it may have been there, and removed */
-        row->top = row->lost = making->gone;
+        row->lost_given = row->top = row->lost = making->gone;
     if (row->ballot.number == 0 || row->ballot.run != making->ballot.run)
         row->foreign = row->top;
     row->ballot = making->ballot;

@@ -27,7 +27,8 @@ typedef struct cake__paxos_row {
     cake__ballot_t ballot;
     uint64_t version; /* 0 if deleted */
     uint64_t top, lost;
-    uint64_t foreign; /* no mark above it was given by another run than that of the ballot */
+    uint64_t lost_given; /* like lost, but of ids that callers have given: other changes put these in no doubt */
+    uint64_t foreign;    /* no mark above it was given by another run than that of the ballot */
     bool is_deleted;
     cake__paxos_lease_t lease;
     cake_slice_t history, value;

@@ -161,11 +161,30 @@ static void a_full_history_makes_no_change_twice(void **state)
     cake__buf_free(&rows[1]);
 }
 
+static void changes_without_ids_put_no_given_one_in_doubt(void **state)
+{
+    cake__paxos_making_t making = {.base.is_deleted = true, .ballot = {1, 1}};
+    cake__buf_t rows[2];
+    cake__buf_init(&rows[0], cake__alloc_or_default(NULL));
+    cake__buf_init(&rows[1], rows[0].alloc);
+    for (uint8_t i = 1; i <= 20; i++) {
+        cake__paxos_change_t change = {.verb = CAKE__PAXOS_ADD, .number = 1, .id = {i}}, *changes[] = {&change};
+        change.twins = i == 20 ? CAKE__TWINS_GIVEN : CAKE__TWINS_NONE;
+        cake__buf_clear(&rows[i % 2]);
+        cake__paxos_row_make(&making, changes, 1, &rows[i % 2]);
+        assert_true(cake__paxos_row_read(cake__buf_slice(&rows[i % 2]), &making.base));
+        assert_int_equal(change.outcome.number, i);
+    }
+    cake__buf_free(&rows[0]);
+    cake__buf_free(&rows[1]);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {cmocka_unit_test(what_is_written_is_read_and_no_part_of_it),
                                        cmocka_unit_test(any_row_that_is_taken_can_be_changed),
-                                       cmocka_unit_test(a_full_history_makes_no_change_twice)};
+                                       cmocka_unit_test(a_full_history_makes_no_change_twice),
+                                       cmocka_unit_test(changes_without_ids_put_no_given_one_in_doubt)};
     cake__random_init(&dice, 1);
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
