@@ -407,6 +407,7 @@ def test_users_keep_to_their_rights_on_every_route(cluster):
     for headers in wrong:
         assert node.ask("GET", "/kv", headers=headers).status == 401
     assert node.ask("PUT", "/kv/other/k", b"1", {"Authorization": "Bearer s3cret"}).status == 200
+    assert node.ask("PUT", "/acceptors", b'{"ids":[1]}', admin).status == 200
 
     def may(headers, method, path):
         connection = node.client()
@@ -420,9 +421,9 @@ def test_users_keep_to_their_rights_on_every_route(cluster):
             def at(keyspace, key, pattern=pattern):
                 return re.sub("{[^}]*}", key, pattern.replace("{keyspace}", keyspace).replace("{id}", "9"), count=1).replace("{", "a%2F")
             own, has_key = at("web", "a%2F1"), pattern.count("{") > 1
-            is_admin = pattern in ("/verify", "/members/{id}")
+            is_admin = pattern in ("/verify", "/members/{id}", "/acceptors", "/acceptors/rescue")
             is_sifted = pattern in ("/kv", "/watch/{keyspace}") or (method, pattern) == ("POST", "/kv/{keyspace}")
-            is_add = method == "POST" and pattern.startswith("/counters")
+            is_add = method == "POST" and pattern.startswith(("/counters", "/registers"))
             told = [may(who, method, own) for who in (admin, reader, writer, shop)]
             assert told == [True, method == "GET", method != "GET" and not is_admin and not is_add, has_key or is_sifted], (method, own)
             assert may(shop, method, at("web", "a")) == is_sifted, (method, pattern)
