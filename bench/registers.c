@@ -1,5 +1,5 @@
-/* Registers on disk, and etcd by the same clients. A client has a key of its own, with a value of 100 bytes, and one call
- * under way: a put on the condition of the version that it has written last, or a linearizable read.
+/* Registers on disk, and etcd by the same clients. A client has a key of its own, with a value of 100 bytes, and one
+ * call under way: a put on the condition of the version that it has written last, or a linearizable read.
  *
  *   bench-registers
  *       Three nodes in this process, in memory: what the protocol alone costs.

@@ -108,7 +108,8 @@ static unsigned count_workers(const http_options_t *options)
     cpu_set_t usable;
     if (strcmp(options->storage_name, "memory") != 0 || sched_getaffinity(0, sizeof(usable), &usable) != 0)
         return options->max_workers;
-    unsigned count = (unsigned)CPU_COUNT(&usable) - 1; /* one is for the loop of the node */
+    /* One is for the loop of the node, unless TLS is most of the work. */
+    unsigned count = (unsigned)CPU_COUNT(&usable) - (options->certificate == NULL);
     return count == 0 ? 1 : count < options->max_workers ? count : options->max_workers;
 }
 
