@@ -7,7 +7,6 @@
 #include "register/serve.h"
 #include "register/view.h"
 #include "sim/registers.h"
-#include "sim/scenes.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -110,7 +109,7 @@ static void on_operator(void *arg)
     cake__trial_t *trial = arg;
     cake__trial_node_t *node =
         cake__next_client(trial, CAKE__TRIAL_DRAW_REGISTERS, trial->registers->order_ms, on_operator);
-    if (node != NULL && cake__configuration(node->registers)->set != 0)
+    if (node != NULL && !cake__do_registers_rest(trial) && cake__configuration(node->registers)->set != 0)
         order_at(node);
 }
 

@@ -8,7 +8,6 @@
  * stops or pauses a host that is starting. */
 #include "node/node.h"
 #include "sim/registers.h"
-#include "sim/scenes.h"
 #include "store/replicas/peers.h"
 
 #include <stdio.h>

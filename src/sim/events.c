@@ -702,12 +702,13 @@ static void join_slowly(cake__trial_t *trial)
                (unsigned long long)takes_ms);
     cake__scene_weaken(node);
     cake__host_limit_line(node->host, per_s);
+    trial->scenes->is_line_slow = true;
     cake__scene_start(node);
     trial->plan.max_value_bytes = 300; /* what it writes itself has to get through the line in the time of one call */
     uint64_t until_ns = cake__world_now_ns(trial->world) + (takes_ms * 13 / 10 + 10000) * CAKE_NS_PER_MS;
     if (!cake__scene_await_write(node, until_ns, "it has started behind a slow line"))
         return;
-    cake__scene_of(node)->is_weak = false;
+    cake__scene_of(node)->is_weak = trial->scenes->is_line_slow = false;
     cake__host_limit_line(node->host, 0);
 }
 

@@ -2,8 +2,6 @@
  * history is long, or has many changes of unknown outcome: each of these doubles the checker's work. */
 #include "sim/registers.h"
 
-#include "sim/scenes.h"
-
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -226,7 +224,7 @@ static void on_client(void *arg)
     const uint32_t burst_ms = 1 + (uint32_t)(trial->plan.latency_max_ns / CAKE_NS_PER_MS);
     const uint32_t mean_ms = below(trial, 4) == 0 ? 4 * all->mean_ms : burst_ms;
     cake__trial_node_t *node = cake__next_client(trial, CAKE__TRIAL_DRAW_REGISTERS, mean_ms, on_client);
-    if (node == NULL)
+    if (node == NULL || cake__do_registers_rest(trial))
         return;
     if (trial->replaced != NULL && trial->replaced->id == node->id && trial->replaced->state == CAKE__IS_UP &&
         below(trial, 2) == 0)

@@ -9,7 +9,7 @@
 #define CAKE_SIM_REGISTERS_H
 
 #include "register/keeper.h"
-#include "sim/sim.h"
+#include "sim/scenes.h"
 
 #define CAKE__HISTORY_CALLS 64u /* of one key, at most */
 #define CAKE__TRIES_MAX     3u
@@ -82,6 +82,11 @@ typedef struct cake__votes {
 static inline uint64_t cake__register_below(cake__trial_t *trial, uint64_t bound)
 {
     return cake__below(trial, CAKE__TRIAL_DRAW_REGISTERS, bound);
+}
+
+static inline bool cake__do_registers_rest(const cake__trial_t *trial)
+{
+    return trial->scenes != NULL && trial->scenes->is_line_slow;
 }
 
 static inline bool cake__is_reading(const cake__wish_t *wish)

@@ -35,6 +35,7 @@ struct cake__scenes {
     bool is_long_over; /* there was a long cut: one is enough, since it is slow */
     uint64_t whole_ns; /* when all nodes were there last, and saw each other */
     bool is_time_wrong;
+    bool is_line_slow; /* registers rest meanwhile: the time that a new node gets is for documents */
     cake__scene_t nodes[CAKE__TRIAL_NODES_MAX];
 };
 
