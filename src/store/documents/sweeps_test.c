@@ -95,6 +95,32 @@ static void a_sweep_that_a_stop_cuts_short_has_not_ended(void **state)
     assert_true(closing.is_taking);
 }
 
+/* Node 2 lacks the wipe, as if it had dropped it. */
+static void a_share_that_its_own_node_takes_is_gone_everywhere(void **state)
+{
+    (void)state;
+    static const char its_wipe[] = "\xffws1\0", share[] = "\xffs1\0\0/the/run", began_at_1[9] = {0, 1};
+    const cake_key_t key = cake_key_bytes(share, sizeof share - 1);
+    const cake_edit_t edit = {.key = cake_key_bytes(its_wipe, sizeof its_wipe),
+                              .value = CAKE__WIPE_VALUE,
+                              .len = strlen(CAKE__WIPE_VALUE),
+                              .ttl_ms = 1};
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    cluster_t cluster = {0};
+    refusing_t refusing;
+    cake_doc_t *doc = NULL;
+    options.level = CAKE_ALL;
+    cluster_open(&cluster, 2, 343, NULL);
+    assert_int_equal(put_text(&cluster, 1, "a", "a", CAKE_ALL), 0);
+    refuse_documents(cluster.members[2].storage, &refusing, CAKE_EIO);
+    assert_int_equal(cake_store_write(cluster.members[1].store, "ks", &edit, 1, &options, NULL), CAKE_ECONSISTENCY);
+    refusing.err = 0;
+    assert_int_equal(cake_store_put(cluster.members[1].store, "ks", key, began_at_1, sizeof began_at_1, CAKE_ALL), 0);
+    assert_int_equal(keyspace_of(cluster.members[2].store, "ks")->sweeps_begun, 0);
+    assert_int_equal(cake_store_get(cluster.members[2].store, "ks", key, &doc), CAKE_ENOTFOUND);
+    cluster_close(&cluster);
+}
+
 static void what_was_told_in_one_round_ends_no_later_one(void **state)
 {
     (void)state;
@@ -121,6 +147,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_sweep_that_fails_holds_up_no_other_keyspace),
         cmocka_unit_test(a_sweep_that_a_stop_cuts_short_has_not_ended),
+        cmocka_unit_test(a_share_that_its_own_node_takes_is_gone_everywhere),
         cmocka_unit_test(what_was_told_in_one_round_ends_no_later_one),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

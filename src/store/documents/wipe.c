@@ -115,6 +115,15 @@ static cake_record_t aged(const cake__value_t *document, const cake_record_t *re
     return aged;
 }
 
+bool cake__wipe_takes_share(const cake__held_t *keyspace, const cake__set_change_t *change,
+                            const cake__value_t *document)
+{
+    if (!keyspace->has_wipes || !cake__may_be_collected(document->key) || !is_share(document->key))
+        return false;
+    const cake_record_t age = aged(document, &(cake_record_t){.hlc = UINT64_MAX});
+    return cake__wipe_takes(keyspace, change, document->key, &age);
+}
+
 cake_hlc_t cake__wipe_age(const cake__value_t *document, const cake_record_t *record)
 {
     const cake_record_t age = aged(document, record);

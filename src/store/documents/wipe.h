@@ -79,6 +79,10 @@ cake_hlc_t cake__wipe_age(const cake__value_t *document, const cake_record_t *re
 bool cake__wipe_takes(const cake__held_t *keyspace, const cake__set_change_t *change, cake_slice_t key,
                       const cake_record_t *record);
 
+/* Whether this is a share that began before such a wipe, which takes it whenever it is written. */
+bool cake__wipe_takes_share(const cake__held_t *keyspace, const cake__set_change_t *change,
+                            const cake__value_t *document);
+
 /* Whether the change under way has this document as a repair has written it anew. */
 bool cake__is_written_anew(const cake__held_t *keyspace, cake_slice_t key);
 

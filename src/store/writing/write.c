@@ -332,12 +332,14 @@ static void end_after_stamp(const cake__write_item_t *item)
         cake__lease_put(stamp_ms + 1, (uint8_t *)(uintptr_t)cake__value_plain(&item->value).data);
 }
 
-static int stage_item(cake__write_item_t *item, cake__set_change_t *change)
+/* A share that is gone as soon as it is written travels as a delete: others may have dropped the wipe that takes it. */
+static int stage_item(const cake__held_t *keyspace, cake__write_item_t *item, cake__set_change_t *change)
 {
     if (item->extended.seq != 0)
         return cake__change_extend(change, &item->id, &item->value, &item->record);
     if (item->as_of != 0)
         return cake__change_delete_as_of(change, &item->id, item->as_of, &item->value, &item->record);
+    item->is_delete = item->is_delete || cake__wipe_takes_share(keyspace, change, &item->value);
     return cake__change_write(change, &item->id, item->is_delete || item->is_wipe, &item->value, &item->record);
 }
 
@@ -360,7 +362,7 @@ static int stage_write(cake__task_t *task, cake__set_change_t *change)
     for (size_t i = 0; i < write->count && write->stage_err == 0; i++) {
         cake__write_item_t *item = &write->items[i];
         look_ahead(write, i);
-        int err = stage_item(item, change);
+        int err = stage_item(task->keyspace, item, change);
         if (err == 0 && item->value.expires) {
             cake__deadline_change((void *)(uintptr_t)item->value.value.data, expires_ms(item),
                                   cake__since(&item->record));
