@@ -19,7 +19,8 @@ struct cake_lock {
     atomic_uint_fast64_t until_ns; /* 0: it is lost */
     uint64_t sent_ns;              /* the last renewal */
     cake_timer_t renewal, end;
-    bool is_renewing; /* then it is freed by the result, if it has left the list */
+    bool may_be_taken; /* by one of the tries so far */
+    bool is_renewing;  /* then it is freed by the result, if it has left the list */
     char name[];
 };
 
@@ -146,6 +147,7 @@ static int try_to_take(cake_lock_t *lock, uint64_t *found)
     lock->sent_ns = cake__now_ns(env);
     int err = call_surely(lock->registers, request, found);
     lock->token = *found;
+    lock->may_be_taken |= err == 0 || err == CAKE_EUNCERTAIN;
     if (err != 0 || cake__now_ns(env) - lock->sent_ns < lease_ns(lock) / 3)
         return err;
     lock->sent_ns = cake__now_ns(env);
@@ -163,7 +165,7 @@ static int take(cake_lock_t *lock)
         const int err = try_to_take(lock, &found);
         if (err != CAKE_ECONFLICT && err != CAKE_EUNCERTAIN && err != CAKE_ENOTENOUGHNODES)
             return err;
-        found = err == CAKE_ECONFLICT ? found : UINT64_MAX;
+        found = err == CAKE_ECONFLICT && found != 0 ? found : UINT64_MAX; /* 0: it ended before it was renewed */
         do {
             const uint64_t now_ns = cake__now_ns(registers->env);
             cake_doc_t *doc = NULL;
@@ -204,6 +206,8 @@ int cake_lock_take(cake_registers_t *registers, const char *name, const cake_loc
         cake__list_init(&lock->link);
     }
     err = lock == NULL ? CAKE_ENOMEM : take(lock);
+    if (err != 0 && lock != NULL && lock->may_be_taken)
+        err = CAKE_EUNCERTAIN;
     if (err == 0 && (err = cake__registers_run(registers, keep, lock)) == 0)
         *out = lock;
     else

@@ -100,6 +100,42 @@ static void a_taker_waits_for_the_first_acceptors(void **state)
     voting_close(&voting);
 }
 
+static void heal(void *world)
+{
+    cake__world_heal(world);
+}
+
+static void a_lock_that_ended_on_its_way_is_taken_again(void **state)
+{
+    voting_t voting = {0};
+    cake_lock_t *lock;
+    const cake_lock_options_t options = {.size = sizeof options, .lease_ms = CAKE_LOCK_LEASE_MIN_MS, .wait_ms = 20000};
+    voting_open(&voting, 4);
+    cake__world_t *world = voting.cluster.world;
+    for (uint32_t id = 1; id <= 3; id++)
+        cake__world_slow_link(world, 4, id, 2 * options.lease_ms * CAKE_NS_PER_MS);
+    cake__world_at(world, (now_ms(&voting) + 2000) * CAKE_NS_PER_MS, heal, world);
+    assert_int_equal(cake_lock_take(voting.nodes[4].registers, "job", &options, &lock), 0);
+    assert_true(cake_lock_is_held(lock));
+    voting_close(&voting);
+}
+
+static void who_may_have_taken_it_is_not_told_that_nothing_has_changed(void **state)
+{
+    voting_t voting = {0};
+    cake_lock_t *lock;
+    cake_doc_t *holder;
+    const cake_lock_options_t options = {.size = sizeof options, .lease_ms = 60000, .wait_ms = 10000};
+    voting_open(&voting, 4);
+    for (uint32_t id = 1; id <= 3; id++)
+        cake__world_cut(voting.cluster.world, id, 4, true);
+    const int err = cake_lock_take(voting.nodes[4].registers, "job", &options, &lock);
+    assert_int_equal(cake_lock_holder(voting.nodes[1].registers, "job", 0, 0, &holder), 0);
+    cake_doc_free(holder);
+    assert_int_equal(err, CAKE_EUNCERTAIN);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -107,6 +143,8 @@ int main(void)
         cmocka_unit_test(who_is_cut_off_knows_it_before_the_next_has_the_lock),
         cmocka_unit_test(who_was_paused_has_lost_it_when_it_wakes),
         cmocka_unit_test(a_taker_waits_for_the_first_acceptors),
+        cmocka_unit_test(a_lock_that_ended_on_its_way_is_taken_again),
+        cmocka_unit_test(who_may_have_taken_it_is_not_told_that_nothing_has_changed),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
