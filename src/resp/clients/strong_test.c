@@ -210,6 +210,7 @@ static void a_prefix_makes_keys_strong_among_others(void **state)
                   ":1\r\n" OK ":0\r\n:1\r\n");
     assert_contains(on(state, 1), "SETNX b 1", "kind strong");
     assert_contains(on(state, 1), "DEL a lock:a", "-CROSSSLOT");
+    assert_contains(on(state, 1), "SORT list STORE lock:a", "not for strong keys");
     assert_contains(on(state, 1), "EVAL \"return redis.call('get','lock:a')\" 1 a", "-CROSSSLOT");
     assert_contains(on(state, 1), "EVAL \"return redis.call('get','a')\" 1 lock:a", "-CROSSSLOT");
 }
