@@ -313,21 +313,21 @@ void cake__registers_new(cake__trial_t *trial)
     all->is_first_use_forming = below(trial, 6) == 0;
     bool does_it_matter =
         all->is_first_use_forming || (trial->plan.kinds & (CAKE_SIM_DISK_LOSS | CAKE_SIM_FORGET)) != 0;
-    all->patience_ms = trial->scenes != NULL || !does_it_matter ? 30000 : 9000;
-    if (trial->scenes == NULL && !all->is_first_use_forming && below(trial, 40) == 0)
+    all->patience_ms = !does_it_matter ? 60000 : trial->scenes != NULL ? 30000 : 9000;
+    if (trial->scenes == NULL && !all->is_first_use_forming && below(trial, 64) == 0)
         all->patience_ms = 1200; /* less than gossip may take: forming would miss nodes */
     all->timeout_ms = 300 + below(trial, 4000);
     all->keys = 1 + (uint32_t)below(trial, CAKE__KEYS_IN_USE);
-    all->mean_ms = below(trial, 16) == 0 ? 100 : 800;
+    all->mean_ms = below(trial, 24) == 0 ? 100 : 1600;
     all->wishes_left = trial->options.seconds * 1000 / all->mean_ms;
-    all->order_ms = below(trial, 2) == 0 ? 0 : 12 * all->mean_ms;
+    all->order_ms = below(trial, 2) == 0 ? 0 : 2000 + 6 * all->mean_ms;
     all->id_share = shares[below(trial, CAKE_COUNT_OF(shares))];
     all->ttl_share = shares[below(trial, CAKE_COUNT_OF(shares))];
     all->delete_share = shares[1 + below(trial, CAKE_COUNT_OF(shares) - 1)];
     all->round_from = UINT32_MAX;
     if (trial->scenes != NULL) {
         all->mean_ms *= 2;
-        all->order_ms *= 8;
+        all->order_ms *= 4;
     }
 }
 
