@@ -5,7 +5,8 @@
 
 #include <stdio.h>
 
-#define LOOK_AGAIN_MS 20u /* whether there are acceptors now */
+#define OWN_MS        4000u /* at least: the set has to change, and leases to end, however short callers wait */
+#define LOOK_AGAIN_MS 20u   /* whether there are acceptors now */
 
 /* ---- the end ----------------------------------------------------------------------------------------------------- */
 
@@ -223,9 +224,8 @@ int cake__register_own(cake_registers_t *registers, cake__call_kind_t kind, cake
                        const cake__paxos_change_t *change, cake_register_fn fn, void *arg)
 {
     cake__register_call_t *call;
-    int err = registers->is_stopping
-                  ? CAKE_ECLOSED
-                  : cake__register_new(registers, name, change, registers->options.timeout_ms, &call);
+    const uint64_t timeout_ms = cake__max_u64(registers->options.timeout_ms, OWN_MS);
+    int err = registers->is_stopping ? CAKE_ECLOSED : cake__register_new(registers, name, change, timeout_ms, &call);
     if (err != 0)
         return err;
     call->kind = kind;

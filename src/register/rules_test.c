@@ -300,6 +300,14 @@ static void many_that_form_a_set_far_apart_do_not_stop_each_other_for_ever(void 
     voting_close(&voting);
 }
 
+static void the_set_changes_although_callers_would_not_wait_for_it(void **state)
+{
+    voting_t voting = {.options.timeout_ms = 1};
+    voting_open(&voting, 4);
+    assert_int_equal(change_to(&voting, 1, "4"), 0);
+    voting_close(&voting);
+}
+
 static void a_row_moves_that_only_one_of_those_in_reach_has(void **state)
 {
     voting_t voting = {0};
@@ -374,6 +382,7 @@ int main(void)
         cmocka_unit_test(answers_count_for_the_acceptors_that_were_asked),
         cmocka_unit_test(a_change_that_is_older_than_the_history_is_forwarded_again),
         cmocka_unit_test(many_that_form_a_set_far_apart_do_not_stop_each_other_for_ever),
+        cmocka_unit_test(the_set_changes_although_callers_would_not_wait_for_it),
         cmocka_unit_test(a_row_moves_that_only_one_of_those_in_reach_has),
         cmocka_unit_test(what_the_old_have_promised_binds_the_new),
         cmocka_unit_test(a_row_that_was_not_chosen_is_not_copied),
