@@ -101,9 +101,8 @@ typedef struct cake_sim_options {
 typedef struct cake_sim_result {
     uint64_t seed;
     bool ok;
-    char violation[512]; /* the first one, with the checker's name and the virtual time; empty when ok */
-    char faults[1012];   /* what the seed drew, for people */
-    uint32_t register_calls, acceptor_changes, rescues;
+    char violation[512];               /* the first one, with the checker's name and the virtual time; empty when ok */
+    char faults[1024];                 /* what the seed drew, for people */
     uint64_t trace_hash;               /* equal for equal runs */
     uint64_t virtual_ms, converged_ms; /* of the whole run; from healing until all are equal */
     uint32_t nodes;                    /* at the beginning */
@@ -115,11 +114,13 @@ typedef struct cake_sim_result {
         ids_doubled;
     uint64_t sessions, repairs, tombstones_purged, steps, calls, calls_failed, fetches;
     uint64_t peak_heap_bytes; /* of the host with the most */
+    uint64_t register_calls, acceptor_changes, rescues;
 } cake_sim_result_t;
 
 /* Runs one seed. Returns 0 also if a rule was broken: then result->ok is false. CAKE_EINVAL: the options make no sense,
  * or result is NULL. CAKE_EVERSION: libdatacake is not of the version of this library. */
-CAKE_API int cake_sim_run(uint64_t seed, const cake_sim_options_t *options, cake_sim_result_t *result);
+CAKE_API int cake_sim_run(uint64_t seed, const cake_sim_options_t *options, cake_sim_result_t *result)
+    CAKE_SYMBOL("cake_sim_run_0_2");
 
 /* Many seeds, from `from` on, until `count` have run, `failures_max` have failed, or `done` ends it. Seeds that are
  * multiples of 20 run twice, and must give the same hash. */
@@ -142,7 +143,7 @@ CAKE_API uint64_t cake_sim_run_range(const cake_sim_range_t *range, const cake_s
  * seconds. It may have another seed. *options is the run that failed, and afterwards the smallest one found; *result is
  * that of the smallest, with its seed. Returns how many runs this took. */
 CAKE_API unsigned cake_sim_shrink(uint64_t seed, cake_sim_options_t *options, cake_sim_result_t *result,
-                                  unsigned runs_max);
+                                  unsigned runs_max) CAKE_SYMBOL("cake_sim_shrink_0_2");
 
 /* ---- code of yours in simulated clusters ----------------------------------------------------------------------------
  * A workload: services, extensions, a storage, clients, and a rule that must hold.
@@ -215,7 +216,8 @@ CAKE_API void cake_sim_cut_off(cake_sim_t *sim, uint16_t id, bool is_cut);
 /* Runs the seed and draws it as SVG: a row for each node, time to the right, with messages, faults, operations and the
  * violation. Of a long run only the last part is drawn, and of its messages the last ones. result may be NULL. Returns
  * what cake_sim_run does, or CAKE_EIO. */
-CAKE_API int cake_sim_draw_svg(uint64_t seed, const cake_sim_options_t *options, FILE *out, cake_sim_result_t *result);
+CAKE_API int cake_sim_draw_svg(uint64_t seed, const cake_sim_options_t *options, FILE *out, cake_sim_result_t *result)
+    CAKE_SYMBOL("cake_sim_draw_svg_0_2");
 
 /* ---- the membership core alone --------------------------------------------------------------------------------------
  * For clusters of a thousand: message by message, without hosts and stores, with crashes, pauses, partitions and loss.
