@@ -14,14 +14,18 @@ typedef struct listing {
     cake__record_key_t prefix, after;
     uint8_t key[CAKE_KEY_MAX]; /* the one that was found; len 0: none */
     size_t len;
+    cake__record_key_t stranger; /* what was found instead, and is no record; len 0: none */
     int (*look_at)(const struct listing *listing, cake_listed_t *listed); /* CAKE_ENOTFOUND: it is not told */
 } listing_t;
 
 static int take_key(void *arg, const cake_doc_t *doc)
 {
     listing_t *listing = arg;
-    cake_slice_t rest;
-    (void)cake__record_parse(listing->kind, cake_doc_key(doc), listing->key, &listing->len, &rest);
+    cake_slice_t found = cake_doc_key(doc), rest;
+    if (!cake__record_parse(listing->kind, found, listing->key, &listing->len, &rest)) {
+        memcpy(listing->stranger.data, found.data, found.len);
+        listing->stranger.len = found.len;
+    }
     return 0;
 }
 
@@ -119,8 +123,12 @@ static int list(listing_t *listing, uint64_t limit, cake_listed_fn fn, void *arg
                                    .limit = 1,
                                    .keys_only = true};
         cake_listed_t listed;
-        listing->len = 0;
+        listing->len = listing->stranger.len = 0;
         int err = cake_store_scan(types->store, types->keyspace, &range, take_key, listing);
+        if (err == 0 && listing->stranger.len > 0) {
+            listing->after = listing->stranger;
+            continue;
+        }
         if (err != 0 || listing->len == 0)
             return err;
         err = listing->look_at(listing, &listed);

@@ -139,6 +139,21 @@ static void assert_unlisted(cake_types_t *types, const char *prefix, const char 
 #define PUT_RECORD(cluster, key)                                                                                       \
     assert_int_equal(cake_store_put(STORE(cluster), "ks", cake_key_bytes(key, sizeof key - 1), "", 0, CAKE_NONE), 0)
 
+static void a_key_that_is_no_record_ends_no_listing(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    cake_types_t *types = open_one(&cluster);
+    assert_int_equal(cake_set_add(types, cake_key_str("a"), cake_key_str("x"), CAKE_NONE), 0);
+    assert_int_equal(cake_set_add(types, cake_key_str("c"), cake_key_str("x"), CAKE_NONE), 0);
+    PUT_RECORD(&cluster, "\377mb");
+    PUT_RECORD(&cluster, "\377mb\0\1");
+    PUT_RECORD(&cluster, "\377mc\0\0");
+    assert_list(types, CAKE_SET, &(cake_scan_t){.limit = 2}, "a=0 c=0 ");
+    assert_unlisted(types, "", "c=0 ");
+    cluster_close(&cluster);
+}
+
 static void what_only_redis_shows_is_named(void **state)
 {
     cluster_t cluster = {0};
@@ -193,6 +208,7 @@ int main(void)
         cmocka_unit_test(what_has_ended_is_not_listed),
         cmocka_unit_test(scores_are_told_by_name),
         cmocka_unit_test(documents_of_a_program_are_told_from_records),
+        cmocka_unit_test(a_key_that_is_no_record_ends_no_listing),
         cmocka_unit_test(what_only_redis_shows_is_named),
         cmocka_unit_test(a_number_is_a_document_and_its_counter),
     };
