@@ -50,6 +50,7 @@ typedef struct cake__store_pull {
     const char *problem; /* of one that has ended */
     cake__session_answer_t answer;
     bool is_refused;      /* the sender has no place for it now */
+    bool was_away;        /* the sender, as it gave the answer; it may have said otherwise since */
     bool was_slow;        /* the sender has taken its time for the answer */
     uint32_t idle_rounds; /* answers in a row that brought nothing, at once */
     cake_work_t reading;  /* of rows of ours (reissues.h) */
@@ -94,9 +95,8 @@ static void note_actors(const pull_t *pull, const cake__set_change_t *change)
 static void note_away(pull_t *pull, uint64_t away_ms[CAKE__STAMP_CLASSES])
 {
     cake_store_t *store = pull->store;
-    const cake__peer_t *sender = cake__peer_find(store, pull->node_id);
     bool is_away = cake__settle_is_away(store);
-    if (!store->is_joined || sender == NULL || is_away == sender->is_away)
+    if (!store->is_joined || cake__peer_find(store, pull->node_id) == NULL || is_away == pull->was_away)
         return;
     memset(away_ms, 0xff, CAKE__STAMP_CLASSES * sizeof *away_ms);
     if (!is_away)
@@ -365,6 +365,7 @@ static void take_answer(pull_t *pull, cake_reply_t *reply)
         return;
     }
     cake__peer_heard(store, &hail);
+    pull->was_away = hail.is_away;
     take_stamps(store, &hail, &pull->answer);
     for (size_t i = 0; i < pull->answer.chunk.count; i++)
         pull->answer.values[i].origin = &pull->origin;

@@ -290,6 +290,51 @@ static void nor_does_it_end_what_a_quorum_has_extended(void **state)
     }
 }
 
+static void write_on(const cake_result_t *result, void *store)
+{
+    if (result == NULL || result->err == 0)
+        (void)cake_store_put_async(store, "ks", cake_key_str("c"), "", 0, CAKE_NONE, write_on, store);
+}
+
+/* As if, whenever an answer of node 3 waits for the disk, a later message said that it has caught up. */
+static bool hear_of_return(void *arg)
+{
+    const cluster_t *cluster = arg;
+    for (int id = 1; id <= 2; id++)
+        cake__peer_find(cluster->members[id].store, 3)->is_away = false;
+    return false;
+}
+
+static void an_answer_counts_as_what_its_sender_was_then(void **state)
+{
+    (void)state;
+    for (unsigned seed = 800; seed < 804; seed++) {
+        cluster_t cluster = {.options.forget_after_ms = 30000};
+        refusing_t slow[2];
+        cluster_open(&cluster, 3, seed, NULL);
+        for (int id = 1; id <= 2; id++) {
+            cluster_crash(&cluster, id);
+            refuse_documents(cluster.members[id].storage, &slow[id - 1], 0);
+            slow[id - 1].ops.flags &= ~(uint32_t)CAKE_STORAGE_INLINE;
+            cluster_start(&cluster, id);
+            cake__world_run_for(cluster.world, 10 * SECOND_NS);
+        }
+        assert_int_equal(put_for(&cluster, 1, "value", 20000, CAKE_ALL), 0);
+        assert_int_equal(put_text(&cluster, 1, "b", "old", CAKE_ALL), 0);
+        cluster_cut_off(&cluster, 3, true);
+        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("a"), CAKE_QUORUM), 0);
+        assert_int_equal(expire(&cluster, 3, 0, CAKE_NONE, NULL), 0);
+        cake__world_run_for(cluster.world, 100 * SECOND_NS);
+        cake__world_heal(cluster.world);
+        for (int i = 0; i < 4; i++) /* so that answers wait */
+            write_on(NULL, cluster.members[1 + i % 2].store);
+        cake__world_run_until(cluster.world, hear_of_return, &cluster,
+                              cake__world_now_ns(cluster.world) + 15 * SECOND_NS);
+        all_show(&cluster, NULL);
+        cluster_close(&cluster);
+    }
+}
+
 /* Of two nodes neither is the cluster. */
 static void without_a_majority_what_has_only_expired_is_kept(void **state)
 {
@@ -513,6 +558,7 @@ int main(void)
         cmocka_unit_test(a_forgotten_node_ends_nothing_that_a_quorum_has_extended),
         cmocka_unit_test(a_data_centre_that_was_away_brings_no_deleted_document_back),
         cmocka_unit_test(nor_does_it_end_what_a_quorum_has_extended),
+        cmocka_unit_test(an_answer_counts_as_what_its_sender_was_then),
         cmocka_unit_test(without_a_majority_what_has_only_expired_is_kept),
         cmocka_unit_test(a_restart_loses_no_deadline),
         cmocka_unit_test(what_is_written_again_is_a_version_of_its_own),
