@@ -20,6 +20,7 @@
 #include "store/documents/task.h"
 #include "store/reading/read.h"
 #include "store/replicas/peers.h"
+#include "store/replicas/settle.h"
 #include "store/sending/distributor.h"
 #include "store/store.h"
 #include "store/wire/pack.h"
@@ -45,6 +46,7 @@ typedef struct serving {
     uint64_t session_id, token, idle_since_ns;
     cake_rpc_call_t *call;
     bool is_over, may_pack, may_be_long; /* may_be_long: parts of more than CAKE__CHUNK_RECORDS are understood */
+    bool was_away;                       /* this node, when the answer under way was asked for (settle.h) */
     uint32_t plain_parts;                /* how many to send without trying to pack, since one did not pack */
     size_t part_bytes, sent_bytes;       /* of rows: how many a part may have, and how many the last one had */
     uint64_t asked_ns, replied_ns;       /* when the answer under way was asked for; when the last one was given */
@@ -155,8 +157,11 @@ static void reply_parts(serving_t *serving)
     cake__buf_free(&tail);
 }
 
+/* Rule 5 judges an answer by the standing in its hail, so that has to be the one in which it was made. */
 static void finish_answer(serving_t *serving, int err)
 {
+    if (err == 0 && serving->was_away != cake__settle_is_away(serving->store))
+        err = CAKE_ECONFLICT;
     if (err == 0)
         reply_parts(serving);
     else
@@ -435,6 +440,7 @@ static int make_serving(cake__held_t *keyspace, uint16_t node_id, const cake__he
     serving->token = token;
     serving->part_bytes = PART_BYTES_MIN;
     serving->asked_ns = cake__now_ns(store->env);
+    serving->was_away = cake__settle_is_away(store);
     cake__list_init(&serving->link);
     cake__buf_init(&serving->rows, store->alloc);
     serving->step_timer = CAKE_TIMER_INIT(on_step, serving);
@@ -540,6 +546,7 @@ void cake__handle_next(cake_rpc_call_t *call, void *arg)
     fit_part(serving);
     serving->call = call;
     serving->asked_ns = cake__now_ns(store->env);
+    serving->was_away = cake__settle_is_away(store);
     if (!serving->has_compare || serving->compare.range_count == 0 || !serving->step_timer.is_armed)
         answer_next(serving);
 }

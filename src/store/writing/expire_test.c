@@ -1,7 +1,9 @@
 /* Promises of documents whose deadline is changed. */
+#include "store/catching_up/serve.h"
 #include "store/cluster_test.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/task.h"
+#include "store/replicas/settle.h"
 
 static int put_for(cluster_t *cluster, int id, const char *value, uint64_t ttl_ms, cake_consistency_t level)
 {
@@ -335,6 +337,69 @@ static void an_answer_counts_as_what_its_sender_was_then(void **state)
     }
 }
 
+static struct {
+    cake_env_ops_t ops;
+    const cake_env_ops_t *inner;
+    cake_store_t *store;
+    cake_post_t ends[8];
+    size_t count;
+} stalled;
+
+/* The rows for an answer are read at once, but the disk is long in saying so. */
+static void submit_or_stall(cake_lane_t *lane, cake_work_t *work)
+{
+    CAKE_LIST_FOR_EACH(link, &stalled.store->servings->all)
+    {
+        if (link == work->arg && stalled.count < CAKE_COUNT_OF(stalled.ends)) {
+            work->run(work->arg);
+            stalled.ends[stalled.count++] = (cake_post_t){.fn = work->done, .arg = work->arg};
+            return;
+        }
+    }
+    stalled.inner->lane_submit(lane, work);
+}
+
+static bool has_returned(void *store)
+{
+    return stalled.count > 0 && !cake__settle_is_away(store);
+}
+
+static void nor_is_what_it_read_while_away_sent_as_the_clusters(void **state)
+{
+    (void)state;
+    for (unsigned seed = 810; seed < 814; seed++) {
+        cluster_t cluster = {.options.forget_after_ms = 30000};
+        refusing_t slow;
+        cluster_open(&cluster, 3, seed, NULL);
+        cluster_crash(&cluster, 3);
+        refuse_documents(cluster.members[3].storage, &slow, 0);
+        slow.ops.flags &= ~(uint32_t)CAKE_STORAGE_INLINE;
+        cluster_start(&cluster, 3);
+        cake__world_run_for(cluster.world, 10 * SECOND_NS);
+        assert_int_equal(put_for(&cluster, 1, "value", 20000, CAKE_ALL), 0);
+        cluster_cut_off(&cluster, 3, true);
+        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("a"), CAKE_QUORUM), 0);
+        assert_int_equal(expire(&cluster, 3, 0, CAKE_NONE, NULL), 0);
+        cake__world_run_for(cluster.world, 100 * SECOND_NS);
+        cake_env_t *env = cluster.members[3].store->env;
+        stalled.store = cluster.members[3].store;
+        stalled.count = 0;
+        stalled.inner = env->ops;
+        stalled.ops = *env->ops;
+        stalled.ops.lane_submit = submit_or_stall;
+        env->ops = &stalled.ops;
+        cake__world_heal(cluster.world);
+        assert_true(cake__world_run_until(cluster.world, has_returned, stalled.store,
+                                          cake__world_now_ns(cluster.world) + 60 * SECOND_NS));
+        env->ops = stalled.inner;
+        for (size_t i = 0; i < stalled.count; i++)
+            env->ops->post(env, &stalled.ends[i]);
+        cake__world_run_for(cluster.world, 30 * SECOND_NS);
+        all_show(&cluster, NULL);
+        cluster_close(&cluster);
+    }
+}
+
 /* Of two nodes neither is the cluster. */
 static void without_a_majority_what_has_only_expired_is_kept(void **state)
 {
@@ -559,6 +624,7 @@ int main(void)
         cmocka_unit_test(a_data_centre_that_was_away_brings_no_deleted_document_back),
         cmocka_unit_test(nor_does_it_end_what_a_quorum_has_extended),
         cmocka_unit_test(an_answer_counts_as_what_its_sender_was_then),
+        cmocka_unit_test(nor_is_what_it_read_while_away_sent_as_the_clusters),
         cmocka_unit_test(without_a_majority_what_has_only_expired_is_kept),
         cmocka_unit_test(a_restart_loses_no_deadline),
         cmocka_unit_test(what_is_written_again_is_a_version_of_its_own),
