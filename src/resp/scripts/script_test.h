@@ -54,6 +54,7 @@ static inline void assert_begins(client_t *client, const char *before, const cha
     cake__put_bytes(&line, "\" ", 2);
     cake__put_bytes(&line, behind, strlen(behind));
     cake__put_bytes(&line, "\r\n", 2);
+    CAKE_ASSERT(line.err == 0 && line.data != NULL);
     client->awaits = 1;
     client_send(client, cake__buf_slice(&line));
     assert_true(client_wait(client, client_is_answered));
