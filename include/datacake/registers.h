@@ -175,7 +175,7 @@ typedef struct cake_acceptor {
 } cake_acceptor_t;
 
 /* As this node knows it. Set size first, as CAKE_REGISTERS_STATE_INIT does. */
-typedef struct cake_registers_state {
+typedef struct {
     size_t size;
     uint64_t set;   /* names the acceptors of this cluster, whichever they are; 0: there are none yet */
     uint64_t epoch; /* grows with each step of a change */

@@ -53,7 +53,7 @@ static cake__shown_t shown_by(const cake__wish_t *wish, const cake_register_resu
     if (result->err == CAKE_ETIMEDOUT)
         shown = (cake__shown_t){wish->expected, wish->request.expected};
     else if (result->doc != NULL)
-        shown.value = strtoll(cake_doc_value(result->doc).data, NULL, 10);
+        shown.value = (int64_t)strtoull(cake_doc_value(result->doc).data, NULL, 10);
     else if (result->err == 0 && !cake__is_reading(wish))
         shown.value = wish->request.verb == CAKE_REGISTER_ADD ? result->number : wish->request.number;
     return shown;
