@@ -363,6 +363,5 @@ int cake__acceptor_disk_load(cake__acceptor_disk_t *disk, cake__buf_t *stance, b
 void cake__acceptor_disk_free(cake__acceptor_disk_t *disk)
 {
     forget_all(disk);
-    cake__key_hasher_free(&disk->hasher);
     cake__free(disk->alloc, disk->writes);
 }

@@ -108,12 +108,12 @@ static void end_turn(uv_prepare_t *handle)
 {
     cake__uvenv_t *env = handle->data;
     unsigned steps = 0;
-    uint64_t until_ns = cake__now_ns(&env->base) + TURN_SHORT_NS;
+    uint64_t until_ns = uv_hrtime() + TURN_SHORT_NS;
     do {
         cake__uv_run_posts(env);
         while (steps < TURN_STEPS_MAX && (cake__deferreds_run_one(&env->deferreds) || run_one_later(env)))
             steps++;
-    } while (has_posts(env) && cake__now_ns(&env->base) < until_ns);
+    } while (has_posts(env) && uv_hrtime() < until_ns);
     bool is_left = env->deferreds.first != NULL || !cake__list_is_empty(&env->later) || has_posts(env);
     if (is_left && !uv_is_active((uv_handle_t *)&env->idle))
         uv_idle_start(&env->idle, do_not_sleep);
