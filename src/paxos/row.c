@@ -2,11 +2,12 @@
  *
  *   row     ballot, version, top, lost, lost_given, foreign (u64 each), flags u8, [lease: id, ttl_ms, ends_ms],
  *           entries u8, value
- *   entry   id, mark u64, result u64, flags u8, -err u8. result: the sum; or, with ENTRY_KEPT, the version that
- * stayed */
+ *   entry   id, mark u64, result u64, flags u8, -err u8
+ *   result  the sum; or, with ENTRY_KEPT, the version that stayed */
 #include "paxos/row.h"
 
 #include "base/map.h"
+#include "base/number.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -117,21 +118,6 @@ typedef struct draft {
     size_t entries_len;
 } draft_t;
 
-/* Only as it is written here: no plus, no space, no zero in front. */
-static bool read_number(cake_slice_t text, int64_t *out)
-{
-    const char *at = text.data;
-    bool is_negative = text.len > 1 && at[0] == '-';
-    if (text.len == 0 || (at[is_negative] == '0' && text.len > 1))
-        return false;
-    *out = 0;
-    for (size_t i = is_negative; i < text.len; i++)
-        if (at[i] < '0' || at[i] > '9' || __builtin_mul_overflow(*out, 10, out) ||
-            __builtin_add_overflow(*out, is_negative ? '0' - at[i] : at[i] - '0', out))
-            return false;
-    return true;
-}
-
 static int check(const cake__paxos_row_t *row, const cake__paxos_change_t *change, int64_t *sum)
 {
     if ((change->condition == CAKE__PAXOS_IF_VERSION && row->version != change->expected) ||
@@ -142,7 +128,7 @@ static int check(const cake__paxos_row_t *row, const cake__paxos_change_t *chang
         return 0;
     if (change->verb != CAKE__PAXOS_ADD)
         return row->is_deleted ? CAKE_ENOTFOUND : 0;
-    if (!row->is_deleted && !read_number(row->value, sum))
+    if (!row->is_deleted && !cake__number_of(row->value, sum))
         return CAKE_EPARSE;
     return __builtin_add_overflow(*sum, change->number, sum) ? CAKE_ETOOBIG : 0;
 }

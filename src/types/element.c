@@ -3,6 +3,7 @@
 #include <openssl/evp.h>
 #include <stdio.h>
 
+#include "base/number.h"
 #include "types/order.h"
 
 #define MARK         CAKE__ELEMENT_MARK_BYTES
@@ -83,24 +84,6 @@ bool cake__element_split(cake_slice_t stored, cake_slice_t *value, cake_slice_t 
 }
 
 /* ---- sums ---------------------------------------------------------------------------------------------------------*/
-
-bool cake__number_of(cake_slice_t text, int64_t *out)
-{
-    const char *at = text.data, *end = at + text.len;
-    bool is_negative = text.len > 0 && *at == '-';
-    uint64_t number = 0, most = (uint64_t)INT64_MAX + is_negative;
-    at += is_negative;
-    if (at == end || (*at == '0' && (end - at > 1 || is_negative)))
-        return false;
-    for (; at < end; at++) {
-        uint64_t digit = (uint64_t)(uint8_t)*at - '0';
-        if (digit > 9 || number > (most - digit) / 10)
-            return false;
-        number = number * 10 + digit;
-    }
-    *out = is_negative ? (int64_t)(0 - number) : (int64_t)number;
-    return true;
-}
 
 bool cake__number_plus(const cake_slice_t *base, int64_t sum, char room[CAKE__SUM_TEXT], cake_slice_t *out)
 {

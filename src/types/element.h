@@ -33,8 +33,6 @@ bool cake__element_shares(cake__record_key_t *record, size_t prefix_len);
 void cake__element_join(cake_slice_t value, cake_slice_t name, cake__buf_t *out); /* the value of a long one */
 bool cake__element_split(cake_slice_t stored, cake_slice_t *value, cake_slice_t *name);
 
-/* A whole number of 64 bits as Redis takes it: only as it would write it. */
-bool cake__number_of(cake_slice_t text, int64_t *out);
 /* The text of a number with a sum added; base is NULL if there is none. False: that is no number, and sums
  * do not show. */
 bool cake__number_plus(const cake_slice_t *base, int64_t sum, char room[CAKE__SUM_TEXT], cake_slice_t *out);

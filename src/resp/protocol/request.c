@@ -1,6 +1,6 @@
 #include "resp/protocol/request.h"
 
-#include "types/element.h"
+#include "base/number.h"
 
 #include <stdio.h>
 
