@@ -266,7 +266,7 @@ static int save(cake__acceptor_disk_t *disk, cake_slice_t stance)
     return err;
 }
 
-void cake__acceptor_disk_write(cake__acceptor_disk_t *disk, cake__register_batch_t *batch)
+static void write_batch(cake__acceptor_disk_t *disk, cake__register_batch_t *batch)
 {
     if (strcmp(disk->rows, batch->rows) != 0) {
         forget_all(disk);
@@ -296,6 +296,12 @@ void cake__acceptor_disk_write(cake__acceptor_disk_t *disk, cake__register_batch
     disk->serial += batch->has_written;
     if (disk->has_old_rows && cake__list_is_empty(&batch->requests))
         disk->is_dirty = erase_old_rows(disk) != 0;
+}
+
+void cake__acceptor_disk_write(cake__acceptor_disk_t *disk, cake__register_batch_t *batch)
+{
+    write_batch(disk, batch);
+    cake__key_hasher_free(&disk->hasher); /* it is not of the environment's heap, which a simulated crash frees */
 }
 
 /* Rule 3. */

@@ -110,13 +110,10 @@ static void run_batch(void *arg)
 {
     cake__register_lane_t *lane = arg;
     cake__acceptor_disk_t *disk = &lane->registers->serving->disk;
-    if (!is_writer(lane)) {
+    if (is_writer(lane))
+        cake__acceptor_disk_write(disk, &lane->batch);
+    else
         cake__acceptor_disk_read(disk->storage, &lane->batch);
-        return;
-    }
-    cake__acceptor_disk_write(disk, &lane->batch);
-    cake__key_hasher_free(&disk->hasher); /* it is not of the environment's heap, which a simulated crash frees */
-    disk->hasher = (cake__key_hasher_t){0};
 }
 
 static void take_written(cake_registers_t *registers, const cake__register_batch_t *batch)
