@@ -57,6 +57,15 @@ void text_json_bytes(text_t *text, cake_slice_t bytes); /* the same, as text */
 /* The text is a whole number of 64 bits; a score may have a point or exponent, or be inf. A line's end may follow. */
 bool read_integer(const char *text, size_t len, int64_t *out);
 bool read_score(const char *text, size_t len, double *out);
+/* Writes up to 20 digits in front of `end`, and returns the first. Without snprintf, which is slow. */
+static inline char *digits_before(char *end, uint64_t number)
+{
+    do
+        *--end = (char)('0' + number % 10);
+    while ((number /= 10) != 0);
+    return end;
+}
+
 /* As short as it can be read back. */
 #define SCORE_TEXT_MAX 32u
 const char *score_text(double score, char out[SCORE_TEXT_MAX]);

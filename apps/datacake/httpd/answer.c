@@ -13,11 +13,9 @@
 
 static void add_number(text_t *text, size_t number)
 {
-    char digits[20], *at = digits + sizeof(digits);
-    do {
-        *--at = (char)('0' + number % 10);
-    } while ((number /= 10) > 0);
-    text_append(text, at, (size_t)(digits + sizeof(digits) - at));
+    char digits[20], *end = digits + sizeof(digits);
+    const char *first = digits_before(end, number);
+    text_append(text, first, (size_t)(end - first));
 }
 
 static const char *date_of(worker_t *worker)

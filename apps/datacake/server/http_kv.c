@@ -10,6 +10,7 @@
 
 #define STAMP_OF_NONE 1u /* no document has it */
 #define TAG_MAX       64u
+#define TTL_MAX       24u
 
 static cake_key_t key_of(const request_t *request)
 {
@@ -38,17 +39,25 @@ static void refuse_large(request_t *request)
                    (unsigned long long)max_bytes(request));
 }
 
+bool kv_unquote_tag(const char *tag, char *out, size_t size)
+{
+    tag += strncmp(tag, "W/", 2) == 0 ? 2 : 0; /* a proxy that compresses makes it weak: the version is the same */
+    size_t len = strlen(tag);
+    if (len < 2 || len - 2 >= size || tag[0] != '"' || tag[len - 1] != '"')
+        return false;
+    memcpy(out, tag + 1, len - 2);
+    out[len - 2] = 0;
+    return true;
+}
+
 /* The stamp of a tag that this API gave, which alone decides; or the text of one, as writes and listings tell it. */
 static bool parse_tag(const char *tag, cake_hlc_t *stamp)
 {
     char text[64];
-    tag += strncmp(tag, "W/", 2) == 0 ? 2 : 0; /* a proxy that compresses makes it weak: the version is the same */
-    size_t len = strlen(tag);
     unsigned long long number = 0;
     int end = 0;
-    if (len < 2 || len - 2 >= sizeof(text) || tag[0] != '"' || tag[len - 1] != '"')
+    if (!kv_unquote_tag(tag, text, sizeof(text)))
         return false;
-    snprintf(text, sizeof(text), "%.*s", (int)len - 2, tag + 1);
     if (cake_hlc_parse(text, stamp) != 0) {
         if (sscanf(text, "%16llx-%*16[0-9a-f]-%*16[0-9a-f]%n", &number, &end) != 1 || end == 0 || text[end] != 0)
             return false;
@@ -146,7 +155,7 @@ static httpd_next_t answer_write(request_t *request)
     return request_stamped(request, &body, request->answer.timestamp);
 }
 
-void kv_write(request_t *request)
+static void kv_write(request_t *request)
 {
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
     const cake_edit_t edit = {.key = key_of(request),
@@ -267,52 +276,47 @@ static void format_tag(const cake_doc_t *doc, char out[TAG_MAX])
     memcpy(write_hex(out, dot.seq, 1), "\"", 2);
 }
 
-static httpd_next_t wait_or_refuse(request_t *request)
-{
-    return request->refusal == 0 ? HTTPD_GO_ON : request_error(request, 0, NULL);
-}
-
 /* The seconds that are left, never 0. */
-void kv_add_ttl(httpd_answer_t *response, uint64_t expires_ms, char text[HTTP_TTL_MAX])
+static void add_ttl(httpd_answer_t *response, uint64_t expires_ms, char text[TTL_MAX])
 {
     if (expires_ms == 0)
         return;
     uint64_t now_ms = wall_ms();
-    snprintf(text, HTTP_TTL_MAX, "%llu",
-             (unsigned long long)(expires_ms > now_ms ? (expires_ms - now_ms + 999) / 1000 : 1));
+    snprintf(text, TTL_MAX, "%llu", (unsigned long long)(expires_ms > now_ms ? (expires_ms - now_ms + 999) / 1000 : 1));
     httpd_add_header(response, "X-Datacake-TTL", text);
+}
+
+httpd_next_t kv_answer_value(request_t *request, bool is_known, const char *tag, uint64_t expires_ms, cake_hlc_t stamp)
+{
+    const cake_slice_t value = cake_doc_value(request->answer.doc);
+    char ttl[TTL_MAX];
+    httpd_answer_t response = {.status = is_known ? 304 : 200, .body = value}; /* the request keeps the document */
+    atomic_fetch_add(&request->http->sent_bytes, is_known ? 0 : value.len);
+    httpd_add_header(&response, "ETag", tag);
+    add_ttl(&response, expires_ms, ttl);
+    if (!is_known)
+        httpd_add_header(&response, "Content-Type", "application/octet-stream");
+    return request_respond(request, &response, stamp);
 }
 
 static httpd_next_t answer_document(request_t *request)
 {
-    cake_doc_t *doc = request->answer.doc;
-    cake_slice_t value = cake_doc_value(doc);
-    cake_hlc_t stamp = cake_doc_timestamp(doc);
+    const cake_doc_t *doc = request->answer.doc;
     uint64_t expires_ms = request->answer.expires_ms != 0 ? request->answer.expires_ms : cake_doc_expires(doc);
-    char tag[TAG_MAX], ttl[HTTP_TTL_MAX];
+    char tag[TAG_MAX];
     format_tag(doc, tag);
     const char *known = httpd_header(request->connection, "If-None-Match");
     bool is_known = known != NULL && (strcmp(known, "*") == 0 || strstr(known, tag) != NULL);
-    if (!is_known && !request_take_room(request, value.len)) {
-        cake_doc_free(doc); /* it is read again when there is room for it */
-        request->answer.doc = NULL;
-        request->is_started = false;
-        return wait_or_refuse(request);
-    }
-    httpd_answer_t response = {.status = is_known ? 304 : 200, .body = value}; /* the request keeps the document */
-    atomic_fetch_add(&request->http->sent_bytes, is_known ? 0 : value.len);
-    httpd_add_header(&response, "ETag", tag);
-    kv_add_ttl(&response, expires_ms, ttl);
-    if (!is_known)
-        httpd_add_header(&response, "Content-Type", "application/octet-stream");
-    return request_respond(request, &response, stamp);
+    if (!is_known && !request_take_room(request, cake_doc_value(doc).len))
+        return request_read_again(request);
+    return kv_answer_value(request, is_known, tag, expires_ms, cake_doc_timestamp(doc));
 }
 
 httpd_next_t kv_get(request_t *request)
 {
     cake_store_t *store = request->http->options.store;
     if (!request_take_room(request, 0))
-        return wait_or_refuse(request);
+        return request_wait_or_refuse(request);
     if (!request->is_started && request->has_level && request->level != CAKE_NONE) {
         request_suspend(request);
         int err =

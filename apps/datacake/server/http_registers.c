@@ -41,14 +41,8 @@ static bool parse_seconds(const char *text, uint64_t most_ms, uint64_t *ms)
 
 static bool parse_tag(const char *tag, uint64_t *version)
 {
-    char digits[NUMBER_MAX];
-    tag += strncmp(tag, "W/", 2) == 0 ? 2 : 0; /* a proxy that compresses makes it weak: the version is the same */
-    size_t len = strlen(tag);
-    if (len < 2 || len > sizeof(digits) || tag[0] != '"' || tag[len - 1] != '"')
-        return false;
-    memcpy(digits, tag + 1, len - 2);
-    digits[len - 2] = 0;
-    return parse_number(digits, 0, UINT64_MAX, version) == 0;
+    char digits[NUMBER_MAX - 1];
+    return kv_unquote_tag(tag, digits, sizeof(digits)) && parse_number(digits, 0, UINT64_MAX, version) == 0;
 }
 
 /* A UUID of version 7; in quotes too, as the header's standard has it. */
@@ -188,18 +182,13 @@ static void call_registers(request_t *request)
         request_not_started(request, err);
 }
 
-static void forget_answer(request_t *request)
-{
-    cake_doc_free(request->answer.doc);
-    request->answer.doc = NULL;
-}
-
 /* piece_ms 0: what the request asks for; else a wait for so long. */
 static httpd_next_t start(request_t *request, uint64_t piece_ms)
 {
     if (atomic_load(&request->http->is_stopping))
         return request_error(request, CAKE_ECLOSED, NULL);
-    forget_answer(request);
+    cake_doc_free(request->answer.doc);
+    request->answer.doc = NULL;
     request->call.piece_ms = piece_ms;
     request_suspend(request);
     if (!gather_add(request, call_registers))
@@ -221,14 +210,11 @@ static bool has_client_gone(const request_t *request)
 
 /* ---- answers ----------------------------------------------------------------------------------------------------- */
 
-/* In quotes, which makes it an ETag, and a string of JSON. Without snprintf, which is slow. */
+/* In quotes, which makes it an ETag, and a string of JSON. */
 static const char *quote(uint64_t number, char out[NUMBER_MAX])
 {
-    char *at = out + NUMBER_MAX - 2;
-    memcpy(at, "\"", 2);
-    do
-        *--at = (char)('0' + number % 10);
-    while ((number /= 10) != 0);
+    char *end = out + NUMBER_MAX - 2, *at = digits_before(end, number);
+    memcpy(end, "\"", 2);
     *--at = '"';
     return at;
 }
@@ -320,22 +306,12 @@ static httpd_next_t answer_read(request_t *request)
     const bool is_known = is_unchanged(request);
     if (!is_known && request->answer.err != 0)
         return answer_error(request);
-    const cake_slice_t value = request->answer.doc == NULL ? cake_slice_str("") : cake_doc_value(request->answer.doc);
-    if (!is_known && !request_take_room(request, value.len)) {
-        forget_answer(request); /* it is read again when there is room for it */
-        request->is_started = false;
-        return request->refusal == 0 ? HTTPD_GO_ON : request_error(request, 0, NULL);
-    }
+    if (!is_known && !request_take_room(request, cake_doc_value(request->answer.doc).len))
+        return request_read_again(request);
     if (!is_known && is_of_lock(request))
         return answer_json(request);
-    char tag[NUMBER_MAX], ttl[HTTP_TTL_MAX];
-    httpd_answer_t response = {.status = is_known ? 304 : 200, .body = value}; /* the request keeps the document */
-    atomic_fetch_add(&request->http->sent_bytes, is_known ? 0 : value.len);
-    httpd_add_header(&response, "ETag", quote(request->call.version, tag));
-    kv_add_ttl(&response, request->answer.expires_ms, ttl);
-    if (!is_known)
-        httpd_add_header(&response, "Content-Type", "application/octet-stream");
-    return request_respond(request, &response, 0);
+    char tag[NUMBER_MAX];
+    return kv_answer_value(request, is_known, quote(request->call.version, tag), request->answer.expires_ms, 0);
 }
 
 httpd_next_t register_finish(request_t *request)
@@ -346,7 +322,7 @@ httpd_next_t register_finish(request_t *request)
     if (!request->is_started && call->verb == CAKE_REGISTER_ADD && request->body_len > 0)
         return request_error(request, CAKE_EINVAL, "POST adds the number in ?add=, and has no body; PUT sets a value");
     if (!request->is_started && is_read && !request_take_room(request, 0))
-        return request->refusal == 0 ? HTTPD_GO_ON : request_error(request, 0, NULL);
+        return request_wait_or_refuse(request);
     if (!request->is_started)
         return start(request, 0);
     const uint64_t spent_ms = call->wait_ms == 0 ? 0 : (monotonic_us() - request->began_us) / 1000;

@@ -22,8 +22,7 @@
 #define HTTP_WRONG_TOKENS_MS 60000u /* between two lines of the log about wrong tokens */
 #define HTTP_STATUS_MAX      600u
 #define HTTP_METHODS_MAX     40u /* "GET, HEAD, PUT, POST, DELETE" */
-#define HTTP_TTL_MAX         24u
-#define HTTP_BODY_LEAST_RATE 4u /* bytes per ms, after the idle time; a slower sender is cut */
+#define HTTP_BODY_LEAST_RATE 4u  /* bytes per ms, after the idle time; a slower sender is cut */
 
 #define HTTP_LATENCY_BOUNDS 14u
 
@@ -249,16 +248,19 @@ void http_wake_for_room(http_t *http); /* once a second, and when the server sto
 /* Lets a request hold so many bytes in all, or as many as it wanted before, if that is more. False: it is refused; or
  * it waits, and its handler is called again when there may be room. */
 bool request_take_room(request_t *request, uint64_t bytes);
+httpd_next_t request_wait_or_refuse(request_t *request); /* what a handler returns after that false */
+httpd_next_t request_read_again(request_t *request);     /* the same, for a document that it has no room to send */
 void request_give_back(request_t *request);
 void request_drop_body(request_t *request); /* and gives back all that it holds */
 
 /* ---- routes ------------------------------------------------------------------------------------------------------ */
 void kv_expect_body(request_t *request);
-void kv_add_ttl(httpd_answer_t *response, uint64_t expires_ms, char text[HTTP_TTL_MAX]);
+bool kv_unquote_tag(const char *tag, char *out, size_t size); /* false: it has no quotes, or does not fit */
+/* Sends the request's document; or 304, if the client knows that version. */
+httpd_next_t kv_answer_value(request_t *request, bool is_known, const char *tag, uint64_t expires_ms, cake_hlc_t stamp);
 void kv_begin_write(request_t *request);
 void kv_begin_delete(request_t *request);
 void kv_take_body(request_t *request, const char *data, size_t *len);
-void kv_write(request_t *request);          /* has the store put or delete the document of a suspended request */
 httpd_next_t kv_change(request_t *request); /* PUT, POST and DELETE */
 httpd_next_t kv_get(request_t *request);
 void kv_begin_expire(request_t *request);

@@ -70,6 +70,19 @@ bool request_take_room(request_t *request, uint64_t bytes)
     return is_held;
 }
 
+httpd_next_t request_wait_or_refuse(request_t *request)
+{
+    return request->refusal == 0 ? HTTPD_GO_ON : request_error(request, 0, NULL);
+}
+
+httpd_next_t request_read_again(request_t *request)
+{
+    cake_doc_free(request->answer.doc);
+    request->answer.doc = NULL;
+    request->is_started = false;
+    return request_wait_or_refuse(request);
+}
+
 void request_drop_body(request_t *request)
 {
     text_free(&request->body);
