@@ -230,7 +230,7 @@ void cake__client_reset(cake__resp_client_t *client)
         cake__interests_end(client, kind);
 }
 
-static void each_buffer(cake__resp_client_t *client, const cake_alloc_t *alloc)
+static void reset_buffers(cake__resp_client_t *client, const cake_alloc_t *alloc)
 {
     cake__buf_t *const bufs[] = {&client->in,     &client->more, &client->out, &client->sent,
                                  &client->queued, &client->gaps, &client->owed};
@@ -250,7 +250,7 @@ void cake__client_free(cake__resp_client_t *client)
     cake__list_remove(&client->place);
     (void)cake__map_remove_u64(&server->by_id, client->id);
     cake__resp_free(&client->request);
-    each_buffer(client, NULL);
+    reset_buffers(client, NULL);
     cake__free(server->alloc, client);
 }
 
@@ -282,7 +282,7 @@ static cake__resp_client_t *make_client(cake__resp_server_t *server, cake_stream
     client->request.alloc = server->alloc;
     client->version = 2;
     ops_of(client)->stream_peer(stream, &client->peer);
-    each_buffer(client, server->alloc);
+    reset_buffers(client, server->alloc);
     client->out.max = client->sent.max = ANSWER_MAX;
     if (server->users != NULL)
         cake__timer_arm_ms(server->store->env, &client->timer, STRANGER_MS);

@@ -40,7 +40,7 @@ typedef struct turn {
     cake_slice_t key;
 } turn_t;
 
-static void each_buffer(errand_t *errand)
+static void reset_buffers(errand_t *errand)
 {
     cake__buf_t *const bufs[] = {&errand->sent.answer,      &errand->sent.messages,      &errand->sent.value,
                                  &errand->otherwise.answer, &errand->otherwise.messages, &errand->otherwise.value};
@@ -52,7 +52,7 @@ static void each_buffer(errand_t *errand)
 
 static void free_errand(errand_t *errand)
 {
-    each_buffer(errand);
+    reset_buffers(errand);
     cake_doc_free(errand->result.doc);
     cake__free(errand->server->alloc, errand);
 }
@@ -302,7 +302,7 @@ static bool begin(turn_t *turn)
     turn->errand->server = server;
     turn->errand->client = client;
     turn->errand->until_ns = cake__deadline_ns(server->store->env, PATIENCE_MS);
-    each_buffer(turn->errand);
+    reset_buffers(turn->errand);
     return is_plain(turn) ? begin_plainly(turn) : begin_reading(turn);
 }
 
