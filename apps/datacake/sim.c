@@ -219,8 +219,9 @@ static void print_result(const cake_sim_result_t *result)
            (unsigned long long)result->writes_asked, (unsigned long long)result->writes_acked,
            (unsigned long long)result->writes_refused, (unsigned long long)result->writes_unknown,
            (unsigned long long)result->reads);
-    printf("registers: %u calls, %u changes of acceptors, %u rescues\n", (unsigned)result->register_calls,
-           (unsigned)result->acceptor_changes, (unsigned)result->rescues);
+    printf("registers: %llu calls, %llu changes of acceptors, %llu rescues\n",
+           (unsigned long long)result->register_calls, (unsigned long long)result->acceptor_changes,
+           (unsigned long long)result->rescues);
     printf(
         "faults: %llu crashes, %llu stops, %llu disks lost, %llu disk errors, %llu partitions, %llu pauses, %llu clock "
         "jumps, %llu joins\n",
