@@ -60,7 +60,7 @@ def test_what_one_node_takes_is_on_all(cluster):
     assert first("SADD", "admins", "ada") == 1
     assert first("ZADD", "players", 1815, "ada") == 1
     assert first("RPUSH", "log", "a", "b") == 2
-    wait_for("all of it", lambda: last("DBSIZE") == 5)
+    wait_for("all of it", lambda: all(client("DBSIZE") == 5 for client in clients))
     wait_for("the list", lambda: last("LRANGE", "log", 0, -1) == [b"a", b"b"])
     assert last("GET", "greeting") == b"hello" and last("HGET", "user", "city") == b"London"
     assert last("SMEMBERS", "admins") == [b"ada"] and last("ZSCORE", "players", "ada") == b"1815"
