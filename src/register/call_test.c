@@ -75,6 +75,34 @@ static void a_sequence_gives_each_number_once_and_in_few_rounds(void **state)
     voting_close(&voting);
 }
 
+/* Returns how many of these changes the node has proposed itself. */
+static uint64_t count_up(voting_t *voting, int id, unsigned changes, uint64_t *version)
+{
+    const uint64_t before = state_of(voting, id).rounds;
+    for (unsigned i = 0; i < changes; i++)
+        assert_int_equal(put_if(voting, id, "k", "v", *version, version), 0);
+    return state_of(voting, id).rounds - before;
+}
+
+static void a_node_proposes_for_a_key_as_long_as_it_is_the_only_one_to_change_it(void **state)
+{
+    voting_t voting = {0};
+    uint64_t version = 0;
+    voting_open(&voting, 5);
+    assert_int_equal(count_up(&voting, 4, 4, &version), 0);
+    count_up(&voting, 4, 20, &version);
+    assert_int_equal(count_up(&voting, 4, 10, &version), 10);
+    assert_int_equal(count_up(&voting, 5, 1, &version), 0);
+    count_up(&voting, 4, 1, &version);
+    for (int i = 0; i < 40; i++)
+        assert_int_equal(count_up(&voting, 4 + i % 2, 1, &version), 0);
+    count_up(&voting, 5, 20, &version);
+    assert_int_equal(count_up(&voting, 5, 1, &version), 1);
+    pass_ms(&voting, 10000);
+    assert_int_equal(count_up(&voting, 5, 1, &version), 0);
+    voting_close(&voting);
+}
+
 static void a_change_with_an_id_happens_once_and_so_does_its_refusal(void **state)
 {
     voting_t voting = {0};
@@ -255,6 +283,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(one_wins_and_versions_grow_over_deletes),
         cmocka_unit_test(a_sequence_gives_each_number_once_and_in_few_rounds),
+        cmocka_unit_test(a_node_proposes_for_a_key_as_long_as_it_is_the_only_one_to_change_it),
         cmocka_unit_test(a_change_with_an_id_happens_once_and_so_does_its_refusal),
         cmocka_unit_test(an_acceptor_that_hangs_delays_no_call_for_long),
         cmocka_unit_test(without_a_majority_nothing_is_claimed),

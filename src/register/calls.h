@@ -56,11 +56,12 @@ typedef struct cake__register_call {
     void *arg;
     cake__register_peer_t *sender; /* in place of these: it was forwarded to this node */
     uint64_t sender_ticket;
+    bool is_alone; /* so were the last calls for its key, and of the same node */
     size_t size;
     char bytes[]; /* name and value */
 } cake__register_call_t;
 
-/* A key that calls wait for, or that has a promise for the next round. */
+/* A key that calls wait for, that has a promise for the next round, or that was handed over. */
 typedef struct cake__register_key {
     cake_registers_t *registers;
     cake__list_t link;          /* among those that are due, or idle */
@@ -70,7 +71,10 @@ typedef struct cake__register_key {
     cake__question_t question;
     cake_timer_t again;
     bool is_running;
+    bool is_handed_over; /* to this node, which proposes for it until a round has to begin anew */
     unsigned attempts;
+    uint16_t caller;     /* the node that has forwarded the last call; 0: this one */
+    unsigned lone_calls; /* of that node in a row, none of which has met another */
     uint64_t idle_since_ns;
     cake_slice_t name;
     char bytes[];
@@ -126,7 +130,9 @@ void cake__waits_wake(cake_registers_t *registers, cake_slice_t name); /* this n
 /* key.c */
 cake__register_key_t *cake__key_get(cake_registers_t *registers, cake_slice_t name); /* NULL: no memory */
 void cake__key_queue(cake__register_key_t *key, cake__register_call_t *call);
-void cake__key_let_go(cake__register_key_t *key); /* a call has left it */
+void cake__key_let_go(cake__register_key_t *key);                         /* a call has left it */
+void cake__key_hand_over(cake_registers_t *registers, cake_slice_t name); /* to this node */
+bool cake__key_is_handed_over(const cake_registers_t *registers, cake_slice_t name);
 void cake__keys_start(void *registers);
 void cake__keys_tick(cake_registers_t *registers); /* idle ones go; all, if the registers stop */
 

@@ -1,5 +1,6 @@
 /* forward.c: all changes of a key go to one proposer, so that rounds do not stop each other. Nothing rests on it but
- * speed: who does not hear from that node sends the change to the next, or proposes it itself, under the same id.
+ * speed: who does not hear from that node sends the change to the next, or proposes it itself, under the same id. A
+ * node that is the only one to change a key is told so, and saves the way there and back until it meets a rival.
  *
  *   caller   ── change ──>  proposer      each in a call that is answered at once
  *            <── result ──
@@ -153,7 +154,7 @@ bool cake__forward(cake__register_call_t *call)
     cake_registers_t *registers = call->registers;
     const bool may_succeed = cake__is_quorum(cake__configuration(registers), cake__voters_alive(registers));
     cake__register_peer_t *peer = may_succeed && call->forwards < FORWARDS_MAX ? choose(call) : NULL;
-    if (peer == NULL)
+    if (peer == NULL || cake__key_is_handed_over(registers, call->name))
         return false;
     const uint64_t now_ns = cake__now_ns(registers->env);
     const uint64_t left_ms = call->deadline_ns > now_ns ? (call->deadline_ns - now_ns) / CAKE_NS_PER_MS : 0;
@@ -209,10 +210,13 @@ void cake__forward_take_back(cake__register_call_t *call)
     go_on_elsewhere(call, true);
 }
 
-static void take_result(cake__register_call_t *call, const cake__paxos_change_t *told)
+static void take_result(cake__register_call_t *call, const cake__letter_t *letter)
 {
+    const cake__paxos_change_t *told = &letter->change;
     cake__paxos_change_t *change = &call->change;
     const int err = told->outcome.err;
+    if (letter->is_alone)
+        cake__key_hand_over(call->registers, call->name);
     if (err == CAKE_EUNCERTAIN && !told->was_sent && change->twins == CAKE__TWINS_NONE) {
         /* It took too long on the way for the proposer to be sure. This node is: it has not tried it anywhere. */
         change->since = cake__max_u64(change->since, told->outcome.version);
@@ -234,6 +238,7 @@ void cake__forward_result(const cake__register_call_t *call, const cake__found_t
 {
     cake__letter_t letter = {.ticket = call->sender_ticket,
                              .is_result = true,
+                             .is_alone = call->is_alone && call->change.outcome.err == 0,
                              .change = {.outcome = call->change.outcome, .was_sent = call->change.was_sent}};
     if (found != NULL) {
         letter.change.outcome.version = found->version;
@@ -265,6 +270,6 @@ void cake__forward_receive(cake__register_peer_t *peer, cake__reader_t letters)
         if (!letter.is_result)
             take_change(peer, &letter);
         else if (call != NULL && call->peer == peer)
-            take_result(call, &letter.change);
+            take_result(call, &letter);
     }
 }

@@ -1,12 +1,13 @@
 /* key.c: the rounds of a key. All calls that wait for it when a quorum has promised, up to 64, make one row.
  *
  * A key is due (a round begins at the end of this turn), running, or neither. Then it is freed, unless calls wait for a
- * change of it, or it has a promise for its next round: that it keeps for IDLE_MS. */
+ * change of it, or it has a promise for its next round, or was handed over: these it keeps for IDLE_MS. */
 #include "register/calls.h"
 
 #define IDLE_MS        5000u
 #define IDLE_KEYS_MAX  16384u
 #define IDLE_ROW_BYTES (16u << 10)
+#define LONE_CALLS     8u /* to hand a key over costs two prepares, and to take it back a refusal */
 #define BACK_OFF_STEPS 7u /* up to 2, 4 ... 128 ms */
 
 static cake__register_call_t *call_at(cake__list_t *link)
@@ -40,6 +41,7 @@ static void stop_round(cake__register_key_t *key)
 static void drop(cake__register_key_t *key)
 {
     leave_lists(key);
+    key->is_handed_over = false;
     cake__proposer_give_up(&key->proposer);
     cake__buf_free(&key->proposer.row);
     if (!cake__list_is_empty(&key->waits))
@@ -51,7 +53,7 @@ static void drop(cake__register_key_t *key)
 static void rest(cake__register_key_t *key)
 {
     cake__register_calls_t *calls = key->registers->calls;
-    if (key->proposer.phase != CAKE__READY || key->proposer.row.capacity > IDLE_ROW_BYTES) {
+    if ((key->proposer.phase != CAKE__READY && !key->is_handed_over) || key->proposer.row.capacity > IDLE_ROW_BYTES) {
         drop(key);
         return;
     }
@@ -96,6 +98,8 @@ static void on_again(void *arg)
 {
     cake__register_key_t *key = arg;
     key->attempts++;
+    key->is_handed_over = false;
+    key->lone_calls = 0;
     key->registers->counts.rounds_again++;
     cake__list_splice(&key->taken, &key->queued);
     cake__list_splice(&key->queued, &key->taken);
@@ -198,6 +202,11 @@ cake__register_key_t *cake__key_get(cake_registers_t *registers, cake_slice_t na
 
 void cake__key_queue(cake__register_key_t *key, cake__register_call_t *call)
 {
+    const uint16_t caller = call->sender != NULL ? call->sender->node_id : 0;
+    const bool is_lone = caller == key->caller && cake__list_is_empty(&key->queued) && !key->is_running;
+    key->lone_calls = is_lone ? key->lone_calls + 1 : 0;
+    key->caller = caller;
+    call->is_alone = key->lone_calls >= LONE_CALLS;
     call->key = key;
     cake__list_push_back(&key->queued, &call->link);
     cake__proposer_join(&key->proposer);
@@ -215,6 +224,21 @@ void cake__key_let_go(cake__register_key_t *key)
         cake__proposer_give_up(&key->proposer);
     }
     make_due(key);
+}
+
+void cake__key_hand_over(cake_registers_t *registers, cake_slice_t name)
+{
+    cake__register_key_t *key = cake__key_get(registers, name);
+    if (key == NULL)
+        return;
+    key->is_handed_over = true;
+    cake__key_let_go(key);
+}
+
+bool cake__key_is_handed_over(const cake_registers_t *registers, cake_slice_t name)
+{
+    const cake__register_key_t *key = cake__map_get(&registers->calls->keys, name);
+    return key != NULL && key->is_handed_over;
 }
 
 void cake__keys_tick(cake_registers_t *registers)

@@ -121,6 +121,7 @@ void cake__put_letter(cake__buf_t *out, const cake__letter_t *letter)
     if (letter->is_result) {
         cake__put_u8(out, (uint8_t)-change->outcome.err);
         cake__put_u8(out, change->was_sent);
+        cake__put_u8(out, letter->is_alone);
         cake__put_u64(out, change->outcome.version);
         cake__put_varint(out, (uint64_t)change->outcome.number);
         return;
@@ -147,6 +148,7 @@ bool cake__get_letter(cake__reader_t *reader, cake__letter_t *out)
     if (out->is_result) {
         change->outcome.err = -(int)cake__get_u8(reader);
         change->was_sent = cake__get_u8(reader) != 0;
+        out->is_alone = cake__get_u8(reader) != 0;
         change->outcome.version = cake__get_u64(reader);
         change->outcome.number = (int64_t)cake__get_varint(reader);
         check(reader, is_number(change->outcome.version));

@@ -84,6 +84,7 @@ cake__register_answer_t cake__get_register_answer(cake__reader_t *reader);
 typedef struct cake__letter {
     uint64_t ticket;
     bool is_result;
+    bool is_alone;     /* of a result: nobody else asks for this key, so the caller may propose */
     cake_slice_t name; /* of a change, like the next */
     uint64_t timeout_ms;
     cake__paxos_change_t change; /* of a result: outcome and was_sent; for a read also value, and number: ends_ms */
