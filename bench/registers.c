@@ -1,5 +1,6 @@
 /* Registers on disk, and etcd by the same clients. A client has a key of its own, with a value of 100 bytes, and one
- * call under way: a put on the condition of the version that it has written last, or a linearizable read.
+ * call under way: a put on the condition of the version that it has written last, or a linearizable read. With "new"
+ * each put is that of a key which is not there yet.
  *
  *   bench-registers
  *       Three nodes in this process, in memory: what the protocol alone costs.
@@ -8,7 +9,7 @@
  *   bench-registers etcd ADDRESS
  *       Clients of that member, by gRPC on one connection. Prints "ready".
  *
- * The last two read lines "put|get - CLIENTS SECONDS -", as scripts/bench-registers sends them, and answer
+ * The last two read lines "put|new|get - CLIENTS SECONDS -", as scripts/bench-registers sends them, and answer
  *   row SYSTEM 3 - OP - CLIENTS CALLS/S CPU_US DONE FAILED LONGEST_MS */
 #include <semaphore.h>
 #include <string.h>
@@ -32,10 +33,10 @@ static struct {
     cake_env_t *env;
     cake_registers_t *registers;
     cake_channel_t *etcd;
-    client_t clients[CLIENTS_MAX];
-    bool reads;
+    client_t clients[2][CLIENTS_MAX]; /* by makes_keys */
+    bool reads, makes_keys;
     unsigned count, running;
-    uint64_t done, failed;
+    uint64_t done, failed, made_keys;
     double end_s, longest_s;
     sem_t ended;
 } run;
@@ -132,6 +133,8 @@ static void on_register(const cake_register_result_t *result, void *arg)
 
 static void call(client_t *client)
 {
+    if (run.makes_keys)
+        *client = (client_t){.key = CLIENTS_MAX + ++run.made_keys, .began_s = client->began_s};
     const cake_register_request_t request = {.size = sizeof request,
                                              .verb = run.reads ? CAKE_REGISTER_GET : CAKE_REGISTER_PUT,
                                              .condition = CAKE_REGISTER_IF_VERSION,
@@ -179,9 +182,10 @@ static void form(cake_node_t *node)
 static void begin_clients(void *arg)
 {
     for (unsigned i = 0; i < run.count; i++) {
-        run.clients[i].key = i + 1;
-        run.clients[i].began_s = seconds();
-        call(&run.clients[i]);
+        client_t *client = &run.clients[run.makes_keys][i];
+        client->key = i + 1;
+        client->began_s = seconds();
+        call(client);
     }
 }
 
@@ -191,6 +195,7 @@ static void measure(const char *system, const char *op, unsigned clients, double
     const double began_s = seconds(), began_cpu_s = cpu_seconds();
     check(clients == 0 || clients > CLIENTS_MAX ? CAKE_EINVAL : 0, "the number of clients");
     run.reads = strcmp(op, "get") == 0;
+    run.makes_keys = strcmp(op, "new") == 0;
     run.count = run.running = clients;
     run.done = run.failed = 0;
     run.longest_s = 0;
