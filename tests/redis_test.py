@@ -196,6 +196,13 @@ def test_http_reads_and_writes_numbers_as_clients_do(cluster):
     assert node.ask("PUT", "/kv/redis-0/" + "k" * 511, b"5").status == 200
 
 
+def test_http_shows_the_numbers_of_a_database_under_any_name(cluster):
+    (node,), (client,) = start(cluster, 1, "--redis-db", "0=data,keyspace=sessions")
+    assert client("SET", "k", 5) == b"OK" and client("INCR", "k") == 6
+    assert node.ask("GET", "/kv/sessions/k").body == b"6"
+    assert node.ask("DELETE", "/kv/sessions/k?consistency=none").status == 200 and client("GET", "k") is None
+
+
 def test_a_request_of_a_browser_ends_the_connection(cluster):
     start(cluster, 1)
     client = Client(cluster.nodes[0])

@@ -11,6 +11,7 @@
 #define DATACAKE_APP_HTTP_H
 
 #include <datacake/node.h>
+#include <datacake/redis.h>
 #include <datacake/registers.h>
 #include <datacake/store.h>
 #include <datacake/users.h>
@@ -36,6 +37,8 @@ typedef struct http_options {
     uint32_t idle_s;      /* so long without a request, or in the middle of one: the connection is cut */
     const char *storage_name;
     const char *const *names; /* NULL at the end: HOST or HOST:PORT by which browsers reach it; kept by the caller */
+    const cake_redis_db_t *redis_dbs; /* of --redis; the same */
+    size_t redis_db_count;
 } http_options_t;
 
 #define HTTP_NAMES_MAX    16u

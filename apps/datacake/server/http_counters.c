@@ -231,12 +231,19 @@ httpd_next_t counters_finish(request_t *request)
 
 /* ---- numbers of Redis -------------------------------------------------------------------------------------------- */
 
+/* The usual names count on a node without --redis, too. */
 static bool is_of_redis(const request_t *request)
 {
     static const char start[] = "redis-"; /* and the number (redis.c) */
+    const http_options_t *options = &request->http->options;
     const char *number = request->keyspace + strlen(start);
-    return request->route->collection == COLLECTION_NONE && strncmp(request->keyspace, start, strlen(start)) == 0 &&
-           *number != 0 && number[strspn(number, "0123456789")] == 0;
+    if (request->route->collection != COLLECTION_NONE)
+        return false;
+    for (size_t i = 0; i < options->redis_db_count; i++)
+        if (strcmp(request->keyspace, options->redis_dbs[i].keyspace) == 0)
+            return true;
+    return strncmp(request->keyspace, start, strlen(start)) == 0 && *number != 0 &&
+           number[strspn(number, "0123456789")] == 0;
 }
 
 int counters_add_to_document(request_t *request)

@@ -489,6 +489,8 @@ static int start_http(server_t *server)
         .idle_s = (uint32_t)server->idle_s,
         .storage_name = server->storage_name,
         .names = server->http_names,
+        .redis_dbs = server->redis.dbs,
+        .redis_db_count = server->redis.db_count,
         .certificate = server->certificate,
     };
     char address[HTTPD_ADDRESS_MAX], published[sizeof(address) + 8];
