@@ -74,10 +74,10 @@ typedef struct {
     struct asked {
         uint16_t node_id;
         bool has_answered, has_failed;
+        bool has_nothing;  /* of the document, not even a tombstone */
         size_t place;      /* in the tally: others with the same one may answer in its place */
         bool is_outside;   /* as it said with its answer */
         uint32_t registry; /* hash of the replicas that it knew when it answered */
-        uint64_t hlc;
         cake_dot_t dot;
     } * asked;          /* [0] is this node */
     size_t asked_count; /* first as many as the level takes, then those asked in the place of others */
@@ -125,7 +125,7 @@ static int take_answer(read_at_t *read, size_t index, const cake_record_t *recor
         read->best = (answer_t){*record, best, asked->node_id, true};
     }
     asked->has_answered = true;
-    asked->hlc = record == NULL ? 0 : record->hlc;
+    asked->has_nothing = record == NULL || cake__id_clears(&record->id);
     asked->dot = record == NULL ? (cake_dot_t){0} : record->dot;
     if (index > 0)
         cake__tally_add(&read->tally, asked->place);
@@ -261,7 +261,7 @@ static bool is_contested(const read_at_t *read)
 {
     bool is_unknown_somewhere = false;
     for (size_t i = 0; i < read->asked_count; i++)
-        is_unknown_somewhere |= read->asked[i].has_answered && read->asked[i].hlc == 0;
+        is_unknown_somewhere |= read->asked[i].has_answered && read->asked[i].has_nothing;
     return read->best.is_known && !read->best.record.is_tombstone && is_unknown_somewhere;
 }
 

@@ -279,7 +279,7 @@ static void on_read(const cake_result_t *result, void *err)
 
 /* Node 1 is cut off, and still has what the others have deleted, when it asks node `away`, which cannot answer. When it
  * asks the third one, all have seen the delete, and that one has dropped the tombstone. */
-static void read_across_a_purge(int away)
+static void read_across_a_purge(int away, bool was_dropped)
 {
     cluster_t cluster = {0};
     int err = 1;
@@ -287,6 +287,8 @@ static void read_across_a_purge(int away)
     cluster.options.timeout_ms = 240000; /* others are asked after a quarter of it */
     cluster_open(&cluster, 3, 407, NULL);
     cluster_wait(&cluster, cluster_takes_levels, 30000);
+    if (was_dropped) /* once: who knows nothing of the document answers with that */
+        assert_int_equal(cake_store_drop(cluster.members[1].store, "ks", NULL, NULL), 0);
     assert_int_equal(put_text(&cluster, 1, "a", "1", CAKE_ALL), 0);
     cake__world_cut_both(cluster.world, 1, 2, true);
     cake__world_cut_both(cluster.world, 1, 3, true);
@@ -305,8 +307,10 @@ static void read_across_a_purge(int away)
 static void what_was_deleted_before_a_read_stays_so_while_tombstones_go(void **state)
 {
     (void)state;
-    read_across_a_purge(2);
-    read_across_a_purge(3);
+    for (int away = 2; away <= 3; away++) {
+        read_across_a_purge(away, false);
+        read_across_a_purge(away, true);
+    }
 }
 
 /* ---- slow disks ---------------------------------------------------------------------------------------------------*/

@@ -14,11 +14,13 @@ static void note_found(const cake_result_t *result, void *found)
 }
 
 /* Node 3 is away. It is forgotten by command, or else after forget_after_ms. */
-static void delete_without_3(cluster_t *cluster, way_t way, bool is_by_command, uint64_t seed)
+static void delete_without_3(cluster_t *cluster, way_t way, bool is_by_command, bool was_dropped, uint64_t seed)
 {
     cluster->options.forget_after_ms = is_by_command ? 0 : 60000;
     cluster_open(cluster, 3, seed, NULL);
     cluster_wait(cluster, cluster_takes_levels, 30000);
+    if (was_dropped) /* once: who knows nothing of the document answers with that */
+        assert_int_equal(cake_store_drop(cluster->members[1].store, "ks", NULL, NULL), 0);
     assert_int_equal(put_text(cluster, 1, "k", "old", CAKE_ALL), 0);
     if (way == STANDS_STILL)
         cake__host_pause(cluster->members[3].host);
@@ -57,7 +59,7 @@ static void no_level_reads_what_was_deleted(void **state)
     static const cake_consistency_t levels[] = {CAKE_ONE, CAKE_TWO, CAKE_QUORUM, CAKE_LOCAL_QUORUM, CAKE_ALL};
     for (uint64_t seed = 0; seed < CAKE_COUNT_OF(levels) * WAYS * 4; seed++) {
         cluster_t cluster = {0};
-        delete_without_3(&cluster, (way_t)(seed % WAYS), seed % 2 == 0, seed + 1);
+        delete_without_3(&cluster, (way_t)(seed % WAYS), seed % 2 == 0, seed % 7 < 3, seed + 1);
         assert_int_equal(count_found(&cluster, seed % 4 < 2 ? 3 : 1, levels[seed % CAKE_COUNT_OF(levels)]), 0);
         cluster_close(&cluster);
     }
