@@ -29,10 +29,10 @@ typedef struct cake__verifying {
     size_t peer_count;
     bool has_all;    /* no replica is away */
     cake__buf_t own; /* key and value of a row of this node */
-    /* The last copy that was written again in this keyspace. They have old stamps, and the stamps of an actor rise with
-     * its seqs: so they get an actor of their own. 0: none yet. */
+    /* The last copy that was written again in this keyspace, and what it had to be above. They have old stamps, and the
+     * stamps of an actor rise with its seqs: so they get actors of their own. 0: none yet. */
     cake_dot_t renewed;
-    cake_hlc_t renewed_hlc;
+    cake_hlc_t renewed_hlc, renewed_above;
 } cake__verifying_t;
 
 /* One row as a replica has it; borrows from the answer. */

@@ -4,14 +4,16 @@
  *
  * The newest copy that any replica has is kept, also if it is a delete: it is written again, with a stamp right behind
  * its own. So it wins over what the others have, but not over a write that they take meanwhile. Where one side has
- * nothing at all, nobody can tell which of both is right, and the document stays. */
+ * nothing at all, nobody can tell which of both is right, and the document stays, unless a drop has taken it. */
 
+#include "crdt/clearing.h"
 #include "hlc/classes.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/task.h"
 #include "store/documents/wipe.h"
+#include "store/replicas/features.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/wait.h"
 #include "store/sending/distributor.h"
@@ -22,6 +24,11 @@
 #define RECORDS_PER_RANGE 64u    /* about, in the finest */
 #define DIFFERENCES_MAX   65536u /* of one keyspace and replica; more are found by the next call */
 #define SENT_TIMEOUT_MS   1000u
+
+typedef struct {
+    cake_id_t id;
+    cake_hlc_t version; /* of the newest copy, once they are put in order */
+} difference_t;
 
 /* One side of a comparison. */
 typedef struct {
@@ -35,8 +42,9 @@ typedef struct {
     cake__context_t seen; /* C of both, if ranges differ */
     /* Documents that differ. They are healed only once all have been found: healing is a write, and changes the
      * contexts. */
-    cake_id_t *differences;
+    difference_t *differences;
     size_t count, capacity;
+    cake_hlc_t cleared_below; /* by the last drop that any replica knows of, if documents differ */
 } ours_t;
 
 /* ---- this node's set: on the loop ---------------------------------------------------------------------------------*/
@@ -181,26 +189,59 @@ typedef struct {
     const look_t *look;
     const cake__compared_row_t *newest;
     cake__value_t value;
+    cake__buf_t headed; /* the value, if it has got a new head */
     cake_record_t record;
     cake_gate_t gate;
     int err;
 } renewal_t;
 
-/* The next stamp above the copy, and above all tombstones that were dropped. */
+/* The next stamp above the copy, and above all tombstones that were dropped. After a later copy that takes another
+ * actor. */
 static cake_record_t renew(cake__verifying_t *verifying, const cake_record_t *newest, const cake__set_change_t *change)
 {
     cake_store_t *store = verifying->store;
     uint16_t node_id = cake_node_id(store->node);
-    cake_hlc_t dropped = cake__change_summary(change)->horizon;
-    cake_hlc_t least = cake__max_u64(cake__max_u64(cake__version_hlc(newest), dropped), verifying->renewed_hlc) + 1;
-    if (verifying->renewed.actor == 0) {
+    cake_hlc_t above = cake__max_u64(cake__version_hlc(newest), cake__change_summary(change)->horizon);
+    if (verifying->renewed.actor == 0 || above < verifying->renewed_above) {
         verifying->renewed = (cake_dot_t){.actor = cake__actor_of(cake__draw_u64(store->env), node_id)};
+        verifying->renewed_hlc = 0;
         cake__actor_is_born(store, verifying->renewed.actor);
     }
+    verifying->renewed_above = above;
+    cake_hlc_t least = cake__max_u64(above, verifying->renewed_hlc) + 1;
     return (cake_record_t){.id = newest->id,
                            .hlc = least + (node_id - least) % CAKE__STAMP_CLASSES,
                            .dot = {verifying->renewed.actor, verifying->renewed.seq + 1},
                            .is_tombstone = newest->is_tombstone};
+}
+
+/* The copy is a new version, which would win over a deadline that is changed elsewhere. So it names its original, as
+ * that of a repair does (catching_up/reissues.h). */
+static int name_original(renewal_t *renewal)
+{
+    const cake__held_t *keyspace = renewal->task.keyspace;
+    const cake_record_t *record = &renewal->newest->record;
+    cake__value_t *value = &renewal->value;
+    const cake_slice_t plain = cake__value_plain(value);
+    cake__lineage_t lineage =
+        value->expires ? cake__deadline_lineage(value->value) : (cake__lineage_t){.earliest_ms = 0};
+    if (lineage.original.version == 0)
+        lineage.original.version = cake__version_hlc(record);
+    if (lineage.original.hlc == 0)
+        lineage.original.hlc = record->hlc;
+    size_t len = cake__head_len(cake__lineage_follows(&lineage));
+    bool takes_head = value->expires || (keyspace->has_deadlines && !cake__may_be_collected(value->key) &&
+                                         cake__replicas_understand(keyspace->store, CAKE__FEATURE_DEADLINES));
+    if (record->is_tombstone || !takes_head || plain.len > CAKE__UNIT_BYTES_MAX - len)
+        return 0;
+    uint8_t head[CAKE__DEADLINE_BYTES + CAKE__BOTH_BYTES];
+    cake__deadline_put(head, cake__value_expires_ms(value), 0);
+    cake__deadline_add(head, &lineage);
+    cake__put_bytes(&renewal->headed, head, len);
+    cake__put_bytes(&renewal->headed, plain.data, plain.len);
+    value->value = cake__buf_slice(&renewal->headed);
+    value->expires = true;
+    return renewal->headed.err;
 }
 
 /* Not if something has become of the document here since it was looked at: also a delete, or one whose tombstone was
@@ -220,7 +261,7 @@ static int stage_renewal(cake__task_t *task, cake__set_change_t *change)
     renewal->err = !cake__orswot_is_joined(set) ? CAKE_ENOTJOINED
                    : !is_as_seen                ? CAKE_ECONFLICT
                    : is_in_repair               ? CAKE_EBUSY
-                                                : 0;
+                                                : name_original(renewal);
     if (renewal->err != 0)
         return 0;
     renewal->record = renew(verifying, &renewal->newest->record, change);
@@ -276,7 +317,9 @@ static bool heal(cake__verifying_t *verifying, const look_t *ours, const cake__c
                                   .stage = stage_renewal,
                                   .finish = finish_renewal,
                                   .is_apart = true}; /* its dot is not among those that are sent ahead */
+    cake__buf_init(&renewal.headed, verifying->store->alloc);
     int err = cake__run_and_wait(verifying->store->env, begin_renewal, &renewal, &renewal.gate);
+    cake__buf_free(&renewal.headed);
     return err == 0 && renewal.err == 0;
 }
 
@@ -314,12 +357,45 @@ static bool tell_difference(const ours_t *compared, uint16_t node_id, const cake
         err = find_newest(verifying, &ours, &answer, &row);
     if (row.record.hlc == 0)
         return err == 0; /* it has gone everywhere since */
+    row.record.is_tombstone |= cake__version_hlc(&row.record) < compared->cleared_below;
     if (cake__context_contains(&compared->seen, row.record.dot) && !is_ending(verifying, &row)) {
         bool is_healed = err == 0 && !verifying->options.only_report && heal(verifying, &ours, &row);
         cake__verify_tell(verifying, CAKE_DAMAGE_DIFFERENT, node_id, id, row.value.key, is_healed);
     }
     cake__compare_end(&answer);
     return true;
+}
+
+/* Of the newest row of this id; 0: there is none. Errors as find_newest. */
+static int find_version(cake__verifying_t *verifying, const cake_id_t *id, cake_hlc_t *version)
+{
+    cake__compared_row_t row = {0};
+    cake__compare_answer_t answer = {0};
+    look_t ours = {.verifying = verifying, .id = id};
+    int err = cake__run_on_loop(verifying->store->env, look, &ours);
+    if (err == 0)
+        err = find_newest(verifying, &ours, &answer, &row);
+    *version = cake__version_hlc(&row.record);
+    cake__compare_end(&answer);
+    return err;
+}
+
+static int by_version(const void *a, const void *b)
+{
+    const difference_t *left = a, *right = b;
+    return left->version < right->version ? -1 : left->version > right->version;
+}
+
+/* The oldest are healed first, so that one actor does for all. Who does not answer now is asked again for each. */
+static void prepare_healing(ours_t *ours)
+{
+    const cake_id_t clearing = cake__clearing_id();
+    cake_hlc_t dropped;
+    (void)find_version(ours->verifying, &clearing, &dropped);
+    ours->cleared_below = dropped == 0 ? 0 : dropped + 1;
+    for (size_t i = 0; i < ours->count; i++)
+        (void)find_version(ours->verifying, &ours->differences[i].id, &ours->differences[i].version);
+    cake__sort(ours->differences, ours->count, sizeof *ours->differences, by_version);
 }
 
 /* ---- one range ----------------------------------------------------------------------------------------------------*/
@@ -353,12 +429,12 @@ static int note(ours_t *ours, const cake_id_t *id)
 {
     if (ours->count == DIFFERENCES_MAX)
         return 0;
-    cake_id_t *more =
+    difference_t *more =
         cake__grow(ours->verifying->store->alloc, ours->differences, ours->count, &ours->capacity, sizeof *more);
     if (more == NULL)
         return CAKE_ENOMEM;
     ours->differences = more;
-    ours->differences[ours->count++] = *id;
+    ours->differences[ours->count++] = (difference_t){.id = *id};
     return 0;
 }
 
@@ -447,9 +523,11 @@ static int compare_with(cake__verifying_t *verifying, uint16_t node_id)
     }
     if (err == 0)
         verifying->report->ranges_different = ranges;
+    if (err == 0 && ours.count > 0 && !verifying->options.only_report)
+        prepare_healing(&ours);
     bool are_known = true;
     for (size_t i = 0; err == 0 && i < ours.count; i++)
-        are_known &= tell_difference(&ours, node_id, &ours.differences[i]);
+        are_known &= tell_difference(&ours, node_id, &ours.differences[i].id);
     if (err == 0 && !are_known)
         err = CAKE_EUNAVAILABLE;
     cake__compare_end(&answer);
@@ -467,7 +545,6 @@ static bool is_worth_a_try(int err)
 int cake__verify_peers(cake__verifying_t *verifying)
 {
     verifying->renewed = (cake_dot_t){0};
-    verifying->renewed_hlc = 0;
     for (size_t i = 0; i < verifying->peer_count; i++) {
         int err = CAKE_EBUSY;
         for (uint32_t tries = 0; is_worth_a_try(err) && tries < TRIES_MAX; tries++) {

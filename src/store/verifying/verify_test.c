@@ -3,7 +3,8 @@
 #include "store/documents/keyspace.h"
 #include "store/store.h"
 
-#define KEYS 500
+#define KEYS    500
+#define TO_HEAL 3 /* fetches at a replica: of the drop, for the order, and of the row that is written again */
 
 /* ---- damage -------------------------------------------------------------------------------------------------------*/
 
@@ -354,7 +355,7 @@ typedef struct {
     cake_storage_ops_t ops; /* first: storage->ops leads back to the struct */
     const cake_storage_ops_t *inner;
     cluster_t *cluster;
-    int deletes; /* so many are to come */
+    int fetches; /* until then */
 } deleting_t;
 
 static void on_deleted(const cake_result_t *result, void *arg)
@@ -375,11 +376,9 @@ static int fetch_and_delete(cake_storage_t *storage, cake_slice_t keyspace, cons
                             cake_row_fn fn, void *arg)
 {
     deleting_t *deleting = (deleting_t *)(uintptr_t)storage->ops;
-    if (deleting->deletes > 0) {
-        deleting->deletes--;
+    if (--deleting->fetches == 0)
         cake__world_at(deleting->cluster->world, cake__world_now_ns(deleting->cluster->world), delete_at_three,
                        deleting);
-    }
     return deleting->inner->fetch(storage, keyspace, ids, count, fn, arg);
 }
 
@@ -395,12 +394,12 @@ static void a_delete_that_comes_while_a_row_is_fetched_stays(void **state)
     cluster_start(&cluster, 2);
     assert_int_equal(cake_store_wait_for(cluster.members[2].store, (uint16_t[]){1, 2, 3}, 3, 30000), 0);
     cake_storage_t *storage = cluster.members[1].storage;
-    deleting_t deleting = {.ops = *storage->ops, .inner = storage->ops, .cluster = &cluster, .deletes = 1};
+    deleting_t deleting = {.ops = *storage->ops, .inner = storage->ops, .cluster = &cluster, .fetches = TO_HEAL};
     deleting.ops.fetch = fetch_and_delete;
     storage->ops = &deleting.ops;
     cake__world_slow_link(cluster.world, 1, 2, SECOND_NS);
     (void)verify(&cluster, 2, false, &found);
-    assert_int_equal(deleting.deletes, 0);
+    assert_true(deleting.fetches <= 0);
     cake__world_heal(cluster.world);
     cluster_wait(&cluster, cluster_is_equal, 20000);
     for (int i = 1; i <= 3; i++)
@@ -454,7 +453,7 @@ static void a_write_that_comes_before_a_row_is_healed_stays(void **state)
     cluster_start(&cluster, 2);
     assert_int_equal(cake_store_wait_for(cluster.members[2].store, (uint16_t[]){1, 2, 3}, 3, 30000), 0);
     cake_storage_t *storage = cluster.members[3].storage;
-    writing_t writing = {.ops = *storage->ops, .inner = storage->ops, .cluster = &cluster, .fetches = 1};
+    writing_t writing = {.ops = *storage->ops, .inner = storage->ops, .cluster = &cluster, .fetches = TO_HEAL};
     writing.ops.fetch = fetch_then_write;
     storage->ops = &writing.ops;
     cake__world_slow_link(cluster.world, 1, 2, SECOND_NS);

@@ -1,0 +1,171 @@
+/* Promises of what verify writes again: it wins over the copies that it was made of, and over nothing else. */
+#include "store/cluster_test.h"
+#include "store/documents/clearing.h"
+#include "store/store.h"
+
+#define KEYS 16
+
+static const char *key_of(int i, char room[16])
+{
+    snprintf(room, 16, "k%d", i);
+    return room;
+}
+
+/* The node must be down. */
+static void lose_row(cluster_t *cluster, int id, cake_slice_t key)
+{
+    cake_storage_t *storage = cluster->members[id].storage;
+    cake_write_t erase = {.kind = CAKE_WRITE_ERASE, .keyspace = cake__slice_str("ks")};
+    const cake_batch_t batch = {.writes = &erase, .write_count = 1};
+    assert_int_equal(cake__key_id(key, &erase.id), 0);
+    assert_int_equal(storage->ops->write(storage, &batch), 0);
+}
+
+static void start_again(cluster_t *cluster, int id)
+{
+    cluster_start(cluster, id);
+    cake__world_run_for(cluster->world, 30 * SECOND_NS);
+}
+
+static uint64_t count_healed(cluster_t *cluster, int id)
+{
+    cake_verify_report_t report;
+    assert_int_equal(cake_store_verify(cluster->members[id].store, NULL, &report), 0);
+    return report.healed;
+}
+
+static void meet(cluster_t *cluster)
+{
+    cake__world_heal(cluster->world);
+    cluster_wait(cluster, cluster_is_equal, 60000);
+}
+
+static uint32_t count_actors(cluster_t *cluster)
+{
+    cake__held_t *keyspace;
+    assert_int_equal(cake__keyspace_find(cluster->members[1].store, cake__slice_str("ks"), false, &keyspace), 0);
+    return cake__keyspace_context(keyspace)->count;
+}
+
+/* Node 3 is cut off, and writes or deletes the even keys. Later node 1 writes the odd ones. Node 2 loses all. */
+static void an_old_copy_does_not_take_the_stamp_of_a_later_one(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    char key[16];
+    cluster_open(&cluster, 3, 341, NULL);
+    for (int i = 0; i < KEYS; i += 2)
+        assert_int_equal(put_text(&cluster, 1, key_of(i, key), "old", CAKE_ALL), 0);
+    cluster_cut_off(&cluster, 3, true);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    for (int i = 0; i < KEYS; i += 4) {
+        assert_int_equal(put_text(&cluster, 3, key_of(i, key), "new", CAKE_NONE), 0);
+        assert_int_equal(cake_store_del(cluster.members[3].store, "ks", cake_key_str(key_of(i + 2, key)), CAKE_NONE),
+                         0);
+    }
+    cake__world_run_for(cluster.world, 30 * SECOND_NS);
+    for (int i = 1; i < KEYS; i += 2)
+        assert_int_equal(put_text(&cluster, 1, key_of(i, key), "new", CAKE_QUORUM), 0);
+    cluster_crash(&cluster, 2);
+    for (int i = 0; i < KEYS; i++)
+        lose_row(&cluster, 2, cake__slice_str(key_of(i, key)));
+    start_again(&cluster, 2);
+    uint32_t actors = count_actors(&cluster);
+    assert_int_equal(count_healed(&cluster, 1), KEYS);
+    assert_int_equal(count_actors(&cluster), actors + 1);
+    meet(&cluster);
+    for (int i = 0; i < 3 * KEYS; i++)
+        assert_text(&cluster, 1 + i / KEYS, key_of(i % KEYS, key), i % 4 == 2 ? NULL : "new");
+    cluster_close(&cluster);
+}
+
+/* The later document is missing on the replica that is compared first, or on the other one. */
+static void nor_that_of_one_that_another_replica_has_lost(void **state)
+{
+    (void)state;
+    for (int first = 2; first <= 3; first++) {
+        cluster_t cluster = {0};
+        cluster_open(&cluster, 4, 342, NULL);
+        assert_int_equal(put_text(&cluster, 1, "early", "old", CAKE_ALL), 0);
+        cluster_cut_off(&cluster, 4, true);
+        cake__world_run_for(cluster.world, SECOND_NS);
+        assert_int_equal(put_text(&cluster, 4, "early", "new", CAKE_NONE), 0);
+        cake__world_run_for(cluster.world, 30 * SECOND_NS);
+        assert_int_equal(put_text(&cluster, 1, "late", "new", CAKE_QUORUM), 0);
+        for (int id = 2; id <= 3; id++) {
+            cluster_crash(&cluster, id);
+            lose_row(&cluster, id, cake__slice_str(id == first ? "late" : "early"));
+            start_again(&cluster, id);
+        }
+        assert_int_equal(count_healed(&cluster, 1), 2);
+        meet(&cluster);
+        for (int id = 1; id <= 4; id++)
+            assert_text(&cluster, id, "early", "new");
+        cluster_close(&cluster);
+    }
+}
+
+/* Node 3 is cut off. It takes the deadline from one document, and gives one to another. */
+static void a_deadline_that_was_changed_elsewhere_stays_so(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    const cake_edit_t edits[] = {{.key = cake_key_str("stays"), .value = "v", .len = 1, .ttl_ms = 300000},
+                                 {.key = cake_key_str("ends"), .value = "v", .len = 1}};
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    options.level = CAKE_ALL;
+    cluster_open(&cluster, 3, 343, NULL);
+    assert_int_equal(cake_store_write(cluster.members[1].store, "ks", edits, 2, &options, NULL), 0);
+    cluster_cut_off(&cluster, 3, true);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    cluster_crash(&cluster, 2);
+    for (size_t i = 0; i < 2; i++) {
+        assert_int_equal(cake_store_expire(cluster.members[3].store, "ks", edits[i].key, i * 300000, NULL, NULL), 0);
+        lose_row(&cluster, 2, cake_key_slice(&edits[i].key));
+    }
+    start_again(&cluster, 2);
+    assert_int_equal(count_healed(&cluster, 1), 2);
+    meet(&cluster);
+    cake__world_run_for(cluster.world, 300 * SECOND_NS);
+    for (int id = 1; id <= 3; id++) {
+        assert_text(&cluster, id, "stays", "v");
+        assert_text(&cluster, id, "ends", NULL);
+    }
+    cluster_close(&cluster);
+}
+
+/* Node 2 loses the row of the drop, and so shows what that has taken. Node 1 has no tombstones of it any more, nor of a
+ * later delete. */
+static void what_a_drop_has_taken_is_not_written_again(void **state)
+{
+    (void)state;
+    for (int from = 1; from <= 2; from++) {
+        cluster_t cluster = {0};
+        cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+        options.level = CAKE_ALL;
+        cluster_open(&cluster, 2, 344, NULL);
+        assert_int_equal(put_text(&cluster, 1, "k", "old", CAKE_ALL), 0);
+        assert_int_equal(cake_store_drop(cluster.members[1].store, "ks", &options, NULL), 0);
+        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("other"), CAKE_ALL), 0);
+        cluster_crash(&cluster, 2);
+        lose_row(&cluster, 2, cake__clearing_key());
+        start_again(&cluster, 2);
+        assert_text(&cluster, 2, "k", "old");
+        assert_int_equal(count_healed(&cluster, from), 1);
+        meet(&cluster);
+        for (int id = 1; id <= 2; id++)
+            assert_text(&cluster, id, "k", NULL);
+        cluster_close(&cluster);
+    }
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(an_old_copy_does_not_take_the_stamp_of_a_later_one),
+        cmocka_unit_test(nor_that_of_one_that_another_replica_has_lost),
+        cmocka_unit_test(a_deadline_that_was_changed_elsewhere_stays_so),
+        cmocka_unit_test(what_a_drop_has_taken_is_not_written_again),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
