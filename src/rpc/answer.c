@@ -527,7 +527,7 @@ static void on_data(void *arg, cake__h2_stream_t *stream, const uint8_t *data, s
 {
     cake_rpc_call_t *call = call_of(stream);
     cake__conn_t *conn = arg;
-    bool is_stream = call->is_dispatched && (call->method->flags & CAKE_RPC_STREAM) != 0;
+    bool is_stream = call->is_dispatched; /* others begin when the body has ended. The method may be freed by now */
     if (call->is_answered) {
         discard(call, len);
     } else if (is_stream && call->events != NULL) {
@@ -583,7 +583,7 @@ static void on_end(void *arg, cake__h2_stream_t *stream)
     const cake__method_t *method = call->found;
     if (call->found_version != call->server->services_version) /* it may have been removed since the headers came */
         method = cake__service_find(call->server, cake__slice(call->path, call->path_len));
-    if (method == NULL)
+    if (method == NULL || (method->method.flags & CAKE_RPC_STREAM) != 0) /* that has missed the body, and its end */
         reject(call, CAKE_EUNAVAILABLE, NULL);
     else
         dispatch(call, method);
