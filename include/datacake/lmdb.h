@@ -34,13 +34,14 @@ typedef struct cake_lmdb_options {
 
 /* Opens the directory, or makes it. options may be NULL. Blocks. CAKE_EINVAL, CAKE_ENOMEM, CAKE_EIO, CAKE_ENOSPC,
  * CAKE_ECORRUPT (not our file, damaged, or a copy cut short), CAKE_EVERSION (made by a newer version), CAKE_EBUSY
- * (another process has it open), CAKE_ECONFLICT (another number of lanes, or a storage on SQLite is there). */
+ * (another process has it open, or this one is in cake_lmdb_copy of it), CAKE_ECONFLICT (another number of lanes, or a
+ * storage on SQLite is there). */
 CAKE_API int cake_lmdb_open(const char *dir, const cake_lmdb_options_t *options, cake_storage_t **storage);
 
 /* Copies the storage in directory `from` into the new directory `to`, as ops->backup does. The storage may be open in
  * another process, but not in this one. log may be NULL. CAKE_ECONFLICT: `to` exists. CAKE_ENOTFOUND: `from` has no
  * storage. CAKE_EBUSY: another copy to `to` is being made; or another process has just enlarged its map, try again; or
- * this process has the storage open, and LMDB would forget its readers (only noticed on Linux). */
+ * this process has the storage open or copies it already, and LMDB would forget its readers (only noticed on Linux). */
 CAKE_API int cake_lmdb_copy(const char *from, const char *to, const cake_log_t *log);
 
 #ifdef __cplusplus

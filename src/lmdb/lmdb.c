@@ -2,6 +2,7 @@
 
 #include <dirent.h>
 #include <errno.h>
+#include <fcntl.h>
 #include <sys/resource.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -383,6 +384,26 @@ static int open_dir(const char *dir, const cake__lmdb_settings_t *settings, cons
     return err != 0 ? err : open_lanes(dir, settings, lanes, lock, storage);
 }
 
+/* LMDB knows the readers of a process by locks that the process loses when it opens the files a second time. So a
+ * storage and a copy both keep dir/lock open, as fd, and first look whether this process has it open once more. */
+static int refuse_second_use(int fd, const char *dir, const cake_log_t *log)
+{
+    struct stat lock, info;
+    const struct dirent *entry;
+    unsigned count = 0;
+    DIR *mine = fstat(fd, &lock) == 0 ? opendir("/proc/self/fd") : NULL;
+    if (mine == NULL)
+        return 0;
+    while ((entry = readdir(mine)) != NULL)
+        count += fstatat(dirfd(mine), entry->d_name, &info, 0) == 0 && info.st_ino == lock.st_ino &&
+                 info.st_dev == lock.st_dev;
+    closedir(mine);
+    if (count <= 1)
+        return 0;
+    cake__log(log, CAKE_LOG_ERROR, "this process has %s open already, or is copying it", dir);
+    return CAKE_EBUSY;
+}
+
 int cake__lmdb_open(const char *dir, const cake__lmdb_settings_t *settings, cake_storage_t **storage)
 {
     cake__dir_lock_t lock;
@@ -392,7 +413,9 @@ int cake__lmdb_open(const char *dir, const cake__lmdb_settings_t *settings, cake
     int err = cake__dir_lock(dir, settings->given.log, &lock);
     if (err != 0)
         return err;
-    err = open_dir(dir, settings, &lock, storage);
+    err = refuse_second_use(lock.file, dir, settings->given.log);
+    if (err == 0)
+        err = open_dir(dir, settings, &lock, storage);
     /* A lock file beside each lane needs a page: on a full disk in the room of the reserves. */
     if (err == CAKE_ENOSPC && cake__reserves_give_up(dir))
         err = open_dir(dir, settings, &lock, storage);
@@ -416,25 +439,6 @@ int cake_lmdb_open(const char *dir, const cake_lmdb_options_t *given, cake_stora
 
 /* ---- copying the files of another process ------------------------------------------------------------------------ */
 
-/* Whether this process holds the directory's lock, which it does as long as it has the storage open. LMDB knows the
- * readers of a process by locks that the process loses when it closes the file a second time. */
-static bool is_open_here(const char *dir)
-{
-    char path[CAKE__PATH_MAX];
-    struct stat lock, info;
-    const struct dirent *entry;
-    bool is_open = false;
-    if (cake__path_join(path, dir, "lock") != 0 || stat(path, &lock) != 0)
-        return false;
-    DIR *mine = opendir("/proc/self/fd");
-    while (mine != NULL && !is_open && (entry = readdir(mine)) != NULL)
-        is_open = fstatat(dirfd(mine), entry->d_name, &info, 0) == 0 && info.st_ino == lock.st_ino &&
-                  info.st_dev == lock.st_dev;
-    if (mine != NULL)
-        closedir(mine);
-    return is_open;
-}
-
 static int copy_lane(const char *from, unsigned number, const char *draft, const cake_log_t *log, unsigned *lanes)
 {
     char path[CAKE__PATH_MAX];
@@ -454,7 +458,7 @@ static int copy_lane(const char *from, unsigned number, const char *draft, const
 
 int cake_lmdb_copy(const char *from, const char *to, const cake_log_t *log)
 {
-    char first[CAKE__PATH_MAX];
+    char first[CAKE__PATH_MAX], lock[CAKE__PATH_MAX];
     cake__copy_t copy;
     unsigned lanes = 1;
     int err = lane_path(from, 0, first);
@@ -464,11 +468,10 @@ int cake_lmdb_copy(const char *from, const char *to, const cake_log_t *log)
         err = cake__copy_begin(&copy, to, log);
     if (err != 0)
         return err;
-    if (is_open_here(from)) {
-        cake__log(log, CAKE_LOG_ERROR, "%s is open in this process, which copies it by backup only", from);
-        err = CAKE_EBUSY;
-    }
+    int fd = cake__path_join(lock, from, "lock") == 0 ? open(lock, O_RDONLY | O_CLOEXEC) : -1; /* a backup has none */
+    err = fd < 0 ? 0 : refuse_second_use(fd, from, log);
     for (unsigned i = 0; i < lanes && err == 0; i++)
         err = copy_lane(from, i, copy.draft, log, &lanes);
+    cake__close_fd(&fd);
     return cake__copy_end(&copy, err, log);
 }
