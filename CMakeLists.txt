@@ -62,7 +62,7 @@ cake_layer(view USES base LINKS PkgConfig::XXHASH)
 # rpc includes nothing of uv, but calls cake_uv_env_new when it is given no environment.
 cake_layer(rpc ROOMS h2 USES base env LINKS PkgConfig::NGHTTP2 cake_uv TESTS_USE simenv uv)
 cake_layer(gossip USES base LINKS PkgConfig::XXHASH)
-cake_layer(storage USES base hlc)
+cake_layer(storage USES base hlc LINKS PkgConfig::XXHASH)
 cake_layer(disk USES base storage)
 cake_layer(sqlite USES base storage disk LINKS PkgConfig::SQLITE)
 cake_layer(lmdb USES base storage disk LINKS PkgConfig::LMDB)

@@ -1,5 +1,7 @@
 #include "base/map.h"
 
+#define CLEARED_SLOTS_MAX 4096u
+
 uint64_t cake__hash_bytes(const void *data, size_t len)
 {
     const uint8_t *at = data;
@@ -30,6 +32,15 @@ void cake__map_free(cake__map_t *map)
     if (map->alloc != NULL)
         cake__free(map->alloc, map->slots);
     *map = (cake__map_t){.alloc = map->alloc};
+}
+
+void cake__map_clear(cake__map_t *map)
+{
+    if (map->capacity > 8 * (map->count + 1) || map->capacity > CLEARED_SLOTS_MAX)
+        cake__map_free(map);
+    else if (map->count > 0)
+        memset(map->slots, 0, map->capacity * sizeof *map->slots);
+    map->count = 0;
 }
 
 /* A number is a key without data whose length field holds it: one slot type serves both. */

@@ -79,6 +79,20 @@ static void every_length_of_key_hashes_all_its_bytes(void **state)
     }
 }
 
+static void a_cleared_map_is_empty_and_keeps_only_the_room_that_it_has_used(void **state)
+{
+    cake__map_t map;
+    cake__map_init(&map, &cake__libc_alloc);
+    for (uint64_t key = 0; key < 100; key++)
+        assert_int_equal(cake__map_put_u64(&map, key, &map), 0);
+    cake__map_clear(&map);
+    assert_true(map.count == 0 && map.capacity >= 100);
+    assert_int_equal(cake__map_put_u64(&map, 100, &map), 0);
+    assert_null(cake__map_get_u64(&map, 7));
+    cake__map_clear(&map);
+    assert_null(map.slots);
+}
+
 static void *refuse(void *ctx, void *block, size_t size)
 {
     return NULL;
@@ -108,6 +122,7 @@ int main(void)
         cmocka_unit_test(numbers_behave_as_an_array),
         cmocka_unit_test(bytes_and_numbers_and_the_empty_key_are_apart),
         cmocka_unit_test(every_length_of_key_hashes_all_its_bytes),
+        cmocka_unit_test(a_cleared_map_is_empty_and_keeps_only_the_room_that_it_has_used),
         cmocka_unit_test(out_of_memory_changes_nothing),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

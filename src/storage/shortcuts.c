@@ -1,6 +1,7 @@
 #include "storage/shortcuts.h"
 
-#include "base/map.h"
+#define XXH_INLINE_ALL
+#include <xxhash.h>
 
 #define WAYS       6u
 #define LINE_BYTES 64u
@@ -14,7 +15,7 @@ typedef struct cake__shortcut_line {
 
 static uint64_t hash_of(cake_slice_t key)
 {
-    return cake__hash_bytes(key.data, key.len);
+    return XXH3_64bits(key.data, key.len);
 }
 
 static line_t *line_of(const cake__shortcuts_t *shortcuts, uint64_t hash)

@@ -54,7 +54,7 @@ void cake__plan_end(cake__plan_t *plan, bool is_written)
     cake__plan_release(plan);
     cake__list_init(&plan->unordered);
     cake__order_free(&plan->order);
-    cake__map_free(&plan->by_key);
+    cake__map_clear(&plan->by_key);
     plan->db = NULL;
     plan->copy = NULL;
     plan->count = plan->bytes = 0;
@@ -65,6 +65,7 @@ void cake__plan_end(cake__plan_t *plan, bool is_written)
 void cake__plan_free(cake__plan_t *plan)
 {
     CAKE_ASSERT(plan->db == NULL);
+    cake__map_free(&plan->by_key);
     cake__free(plan->alloc, plan->read);
 }
 

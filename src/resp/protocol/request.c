@@ -4,7 +4,7 @@
 
 #include <stdio.h>
 
-#define PEEKED_MAX 16u /* words */
+#define USUAL_WORDS_MAX 16u
 
 static int refuse(cake__resp_request_t *request, const char *problem)
 {
@@ -46,14 +46,34 @@ static int find_line(const cake__resp_request_t *request, cake_slice_t data, cak
 static inline size_t take_short(cake_slice_t data, size_t at, uint8_t sign, size_t *out)
 {
     const uint8_t *bytes = data.data;
-    size_t end = at + 1, number = 0;
-    if (data.len - at < 4 || bytes[at] != sign)
+    if (data.len - at < 4 || bytes[at] != sign || bytes[at + 1] < '0' || bytes[at + 1] > '9')
         return 0;
-    for (; end + 2 < data.len && end - at <= 6 && bytes[end] >= '0' && bytes[end] <= '9'; end++)
+    size_t end = at + 2, number = bytes[at + 1] - (size_t)'0';
+    for (; bytes[end] != '\r'; end++) {
+        if (number == 0 || number > 99999 || bytes[end] < '0' || bytes[end] > '9' || end + 2 == data.len)
+            return 0;
         number = number * 10 + bytes[end] - '0';
+    }
     *out = number;
-    bool is_number = end == at + 2 || (end > at + 2 && bytes[at + 1] != '0');
-    return is_number && bytes[end] == '\r' && bytes[end + 1] == '\n' ? end + 2 : 0;
+    return bytes[end + 1] == '\n' ? end + 2 : 0;
+}
+
+/* A command that is whole, and all of whose lengths are such: how many bytes it has, or 0. Of its *count words the
+ * first `room` go into `words`. */
+static inline size_t take_usual(cake_slice_t data, cake_slice_t *words, size_t room, size_t *count)
+{
+    size_t len, at = take_short(data, 0, '*', count);
+    if (at == 0 || *count > USUAL_WORDS_MAX)
+        return 0;
+    for (size_t i = 0, all = *count; i < all; i++) {
+        at = take_short(data, at, '$', &len);
+        if (at == 0 || data.len - at < len + 2)
+            return 0;
+        if (i < room)
+            words[i] = cake__slice((const uint8_t *)data.data + at, len);
+        at += len + 2;
+    }
+    return at;
 }
 
 /* The number behind a `*` or `$`. */
@@ -219,9 +239,24 @@ static void begin(cake__resp_request_t *request)
         .alloc = request->alloc, .words = request->words, .capacity = request->capacity, .line.alloc = request->alloc};
 }
 
+/* In one go, where there is room for the words and no limit is near. */
+static bool read_usual(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data,
+                       size_t *used)
+{
+    size_t count, len = take_usual(data, request->words, request->capacity, &count);
+    if (len == 0 || count > request->capacity || count > limits->words || len > limits->word_bytes ||
+        len > limits->bytes || request->line.data != NULL)
+        return false;
+    request->count = count;
+    *used = len;
+    return true;
+}
+
 int cake__resp_read(cake__resp_request_t *request, const cake__resp_limits_t *limits, cake_slice_t data, size_t *used)
 {
     int err = 0;
+    if (request->at == 0 && read_usual(request, limits, data, used))
+        return 0;
     if (request->at == 0)
         begin(request);
     if (data.len == 0)
@@ -241,17 +276,9 @@ int cake__resp_read(cake__resp_request_t *request, const cake__resp_limits_t *li
 
 size_t cake__resp_peek(cake_slice_t data, cake_slice_t words[CAKE__RESP_PEEKED])
 {
-    size_t count, len, at = take_short(data, 0, '*', &count);
+    size_t count;
     words[0] = words[1] = words[2] = cake__slice(NULL, 0);
-    for (size_t i = 0; at != 0 && i < count; i++) {
-        at = take_short(data, at, '$', &len);
-        if (at == 0 || i >= PEEKED_MAX || data.len - at < len + 2)
-            return 0;
-        if (i < CAKE__RESP_PEEKED)
-            words[i] = cake__slice((const uint8_t *)data.data + at, len);
-        at += len + 2;
-    }
-    return at;
+    return take_usual(data, words, CAKE__RESP_PEEKED, &count);
 }
 
 void cake__resp_free(cake__resp_request_t *request)
