@@ -118,6 +118,80 @@ static void no_watch_begins_anew_for_it(void **state)
     cluster_close(&cluster);
 }
 
+static bool node_4_counts(void *arg)
+{
+    const cake_store_t *store = ((cluster_t *)arg)->members[4].store;
+    return !cake__settle_is_away(store) && store->settling->is_settled[CAKE__EVERYWHERE];
+}
+
+static bool node_4_hears_5(void *arg)
+{
+    const cake__peer_t *peer = cake__peer_find(((cluster_t *)arg)->members[4].store, 5);
+    return cake__peer_is_there(peer) && peer->is_away;
+}
+
+/* Once more what node 4 said while it was away, and what it has said since. */
+static void hail_late(cluster_t *cluster, int id)
+{
+    cake_store_t *store = cluster->members[id].store;
+    const cake__peer_t *peer = cake__peer_find(store, 4);
+    cake__hail_t hail = {
+        .node_id = 4, .actor = peer->actor, .registry = peer->registry, .is_joined = true, .tells_version = true};
+    for (int is_away = 1; is_away >= 0; is_away--) {
+        hail.is_away = is_away;
+        assert_non_null(cake__peer_heard(store, &hail));
+    }
+}
+
+/* Nodes 4 and 5 were forgotten. Node 4 is back, and extends the document at a quorum while 1 is cut off. Node 5 gets
+ * that long before it has caught up. Then it meets 1, which has seen the document expire. To both it seems that 4 was
+ * still away when it wrote: its clock is behind, or a message of it was long on its way. */
+static void what_a_quorum_has_extended_is_not_ended_by_a_node_that_has_missed_it(void **state)
+{
+    (void)state;
+    for (int is_late = 0; is_late < 2; is_late++) {
+        cluster_t cluster = {.options = {.forget_after_ms = 200000, .chunk_records = 1}};
+        const cake_edit_t edit = {.key = cake_key_str("a"), .value = "old", .len = 3, .ttl_ms = 300000};
+        cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+        cake_store_stats_t stats;
+        options.level = CAKE_QUORUM;
+        cluster_open(&cluster, 5, 645, NULL);
+        assert_int_equal(cake_store_write(cluster.members[1].store, "ks", &edit, 1, &options, NULL), 0);
+        assert_int_equal(put_text(&cluster, 1, "other", "x", CAKE_ALL), 0);
+        cake__world_run_for(cluster.world, 2 * SECOND_NS);
+        cut_off(&cluster, 4, 0, true);
+        cut_off(&cluster, 5, 0, true);
+        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("other"), CAKE_QUORUM), 0);
+        for (uint64_t key = 0; key < 50; key++)
+            assert_int_equal(cake_store_put(cluster.members[2].store, "ks", cake_key_u64(key), "", 0, CAKE_QUORUM), 0);
+        cake__world_run_for(cluster.world, 250 * SECOND_NS);
+        cake__host_jump_clock(cluster.members[4].host, is_late ? 0 : -40000);
+        cut_off(&cluster, 4, 5, false);
+        cluster_wait(&cluster, node_4_counts, 20000);
+        cake__world_run_for(cluster.world, 5 * SECOND_NS);
+        cut_off(&cluster, 1, 0, true);
+        cake__world_cut_both(cluster.world, 4, 5, false);
+        cake__world_slow_link(cluster.world, 5, 4, SECOND_NS / 4);
+        cluster_wait(&cluster, node_4_hears_5, 20000);
+        assert_int_equal(cake_store_expire(cluster.members[4].store, "ks", edit.key, 0, &options, NULL), 0);
+        cake__world_run_for(cluster.world, 2 * SECOND_NS);
+        cut_off(&cluster, 5, 0, true);
+        for (int id = 1; is_late && id <= 5; id += 4)
+            hail_late(&cluster, id);
+        cake__world_run_for(cluster.world, 45 * SECOND_NS);
+        assert_text(&cluster, 5, "a", "old");
+        assert_int_equal(cake_store_stats(cluster.members[1].store, &stats), 0);
+        assert_int_equal(stats.tombstones_purged, 2);
+        cake__world_cut_both(cluster.world, 1, 5, false);
+        cake__world_run_for(cluster.world, 20 * SECOND_NS);
+        cake__world_heal(cluster.world);
+        cluster_wait(&cluster, cluster_is_equal, 60000);
+        for (int id = 1; id <= 5; id++)
+            assert_text(&cluster, id, "a", "old");
+        cluster_close(&cluster);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -125,6 +199,7 @@ int main(void)
         cmocka_unit_test(it_wins_over_no_later_write),
         cmocka_unit_test(it_wins_over_no_later_delete),
         cmocka_unit_test(no_watch_begins_anew_for_it),
+        cmocka_unit_test(what_a_quorum_has_extended_is_not_ended_by_a_node_that_has_missed_it),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

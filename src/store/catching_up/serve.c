@@ -17,6 +17,7 @@
 
 #include "store/catching_up/session_wire.h"
 #include "store/documents/keyspace.h"
+#include "store/documents/purge.h"
 #include "store/documents/task.h"
 #include "store/reading/read.h"
 #include "store/replicas/peers.h"
@@ -47,6 +48,7 @@ typedef struct serving {
     cake_rpc_call_t *call;
     bool is_over, may_pack, may_be_long; /* may_be_long: parts of more than CAKE__CHUNK_RECORDS are understood */
     bool was_away;                       /* this node, when the answer under way was asked for (settle.h) */
+    bool knows_extensions;               /* the receiver is later than version 0.1.0 */
     uint32_t plain_parts;                /* how many to send without trying to pack, since one did not pack */
     size_t part_bytes, sent_bytes;       /* of rows: how many a part may have, and how many the last one had */
     uint64_t asked_ns, replied_ns;       /* when the answer under way was asked for; when the last one was given */
@@ -113,11 +115,20 @@ static void free_serving(serving_t *serving)
 
 /* ---- answering ----------------------------------------------------------------------------------------------------*/
 
+/* A receiver that is away may delete an extension again because this node holds nothing of the document. */
+static bool is_unconfirmed(const serving_t *serving)
+{
+    bool is_judge = serving->has_compared && serving->compared.absent_count > 0 && !serving->was_away;
+    return is_judge && serving->knows_extensions && !cake__purge_confirm(serving->keyspace);
+}
+
 static void encode_answer(serving_t *serving, bool is_last, cake__buf_t *head, cake__buf_t *tail)
 {
     unsigned parts = (serving->has_welcome ? CAKE__PART_WELCOME : 0) |
                      (serving->part_count > 0 ? CAKE__PART_CHUNK : 0) |
                      (serving->has_compared ? CAKE__PART_COMPARED : 0) | (is_last ? CAKE__PART_FIN : 0);
+    if (is_unconfirmed(serving))
+        parts |= CAKE__PART_UNCONFIRMED;
     cake__put_hail(serving->store, head);
     cake__put_u8(head, (uint8_t)parts);
     if (serving->has_welcome)
@@ -504,6 +515,7 @@ void cake__handle_open(cake_rpc_call_t *call, void *arg)
         return;
     }
     serving->call = call;
+    serving->knows_extensions = hail.tells_version;
     serving->may_pack = hail.reads_packed && !store->options.no_compression;
     serving->may_be_long = may_be_long && store->options.chunk_records == CAKE__CHUNK_RECORDS;
     fetch_records(serving);

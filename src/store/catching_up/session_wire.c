@@ -132,7 +132,8 @@ static int decode_parts(cake__session_answer_t *out, cake_store_t *store, cake__
 {
     const cake_alloc_t *alloc = store->alloc;
     uint8_t parts = cake__get_u8(reader);
-    int err = reader->err != 0 || parts > 15 ? CAKE_EPARSE : 0;
+    int err = reader->err != 0 || parts > 31 ? CAKE_EPARSE : 0;
+    out->is_unconfirmed = (parts & CAKE__PART_UNCONFIRMED) != 0;
     if (err == 0 && (parts & CAKE__PART_WELCOME) != 0) {
         err = cake__welcome_decode(&out->welcome, alloc, reader);
         out->has_welcome = err == 0;

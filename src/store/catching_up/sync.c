@@ -12,6 +12,7 @@
 #include "store/catching_up/want.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
+#include "store/documents/purge.h"
 #include "store/documents/stamps.h"
 #include "store/documents/task.h"
 #include "store/reading/read.h"
@@ -110,6 +111,24 @@ static void note_away(pull_t *pull, uint64_t away_ms[CAKE__STAMP_CLASSES])
     *(is_away ? &pull->answer.compared.away_ms : &pull->answer.chunk.away_ms) = away_ms;
 }
 
+/* Whether an extension is in doubt, and the one of the two that would be right about it may just have missed it. */
+static bool is_judged_too_early(const pull_t *pull)
+{
+    const cake__chunk_t *chunk = &pull->answer.chunk;
+    const cake__compared_t *compared = &pull->answer.compared;
+    if (cake__receiver_mode(pull->receiver) != CAKE__MODE_REPAIR)
+        return false;
+    if (chunk->away_ms != NULL)
+        return chunk->lineages != NULL && !cake__purge_confirm(pull->keyspace);
+    if (compared->away_ms == NULL || compared->rows == NULL || !pull->answer.is_unconfirmed)
+        return false;
+    for (size_t i = 0; i < compared->absent_count; i++) {
+        if (compared->rows[i].lineage.dot.seq != 0)
+            return true;
+    }
+    return false;
+}
+
 static int stage_answer(cake__task_t *task, cake__set_change_t *change)
 {
     pull_t *pull = CAKE_CONTAINER_OF(task, pull_t, task);
@@ -119,6 +138,9 @@ static int stage_answer(cake__task_t *task, cake__set_change_t *change)
     note_away(pull, away_ms);
     if (answer->has_welcome)
         err = cake__receiver_on_welcome(pull->receiver, change, &answer->welcome);
+    if (err == 0 && is_judged_too_early(pull))
+        cake__receiver_abort(pull->receiver,
+                             "one of the two was away, and the other has to hear from most replicas first");
     if (err == 0 && answer->has_chunk)
         err = cake__reissues_extend(answer, pull->keyspace, pull->receiver, change);
     if (err == 0 && answer->has_chunk)
@@ -434,6 +456,8 @@ static void end_pull(pull_t *pull, const char *problem)
     store->stats.sessions_finished += problem == NULL;
     store->stats.sessions_failed += problem != NULL;
     store->stats.repairs_finished += problem == NULL && is_repair;
+    if (problem == NULL && is_repair)
+        cake__purge_note_drop(keyspace);
     cake__receiver_free(pull->receiver);
     cake__pull_end_t end = pull->is_refused    ? CAKE__PULL_BUSY
                            : problem != NULL   ? CAKE__PULL_FAILED

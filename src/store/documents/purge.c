@@ -13,6 +13,7 @@
 #include "store/documents/stamps.h"
 #include "store/documents/task.h"
 #include "store/replicas/peers.h"
+#include "store/replicas/settle.h"
 #include "store/store.h"
 #include "store/watching/watch_from.h"
 
@@ -24,6 +25,7 @@
 #define YOUNG_MAX_MS     10000u  /* the same if its tombstones are too young: the clock may be put right meanwhile */
 #define IDLE_MIN_MS      10000u  /* the same if nothing could be dropped; eight times as long each time, up to */
 #define IDLE_MAX_MS      600000u /* this */
+#define CONFIRM_MS       15000u  /* by then a repair that has to wait is tried again */
 
 typedef struct {
     cake__task_t task; /* first */
@@ -70,7 +72,23 @@ static int gather_acked(cake__held_t *keyspace, const cake__context_t ***out, si
 static bool is_held(const cake__held_t *keyspace)
 {
     return keyspace->pull != NULL || keyspace->serving_count > 0 || keyspace->keys_read > 0 ||
-           cake__watches_hold(keyspace);
+           cake__watches_hold(keyspace) || cake__now_ns(keyspace->store->env) < keyspace->purging.held_until_ns;
+}
+
+void cake__purge_note_drop(cake__held_t *keyspace)
+{
+    keyspace->purging.dropped_ns = cake__now_ns(keyspace->store->env);
+    keyspace->purging.is_confirmed = false;
+}
+
+bool cake__purge_confirm(cake__held_t *keyspace)
+{
+    cake__purging_t *purging = &keyspace->purging;
+    if (!keyspace->has_deadlines || purging->is_confirmed)
+        return true;
+    purging->is_confirmed = cake__settle_has_all(keyspace->store, purging->dropped_ns);
+    purging->held_until_ns = purging->is_confirmed ? 0 : cake__deadline_ns(keyspace->store->env, CONFIRM_MS);
+    return purging->is_confirmed;
 }
 
 static size_t part_count(const cake_store_t *store)
@@ -165,6 +183,8 @@ static void finish_purge(cake__task_t *task, int err)
     purging->is_running = false;
     purging->idle_looks = dropped > 0 || purging->is_due_again || is_busy ? 0 : purging->idle_looks + 1;
     keyspace->store->stats.tombstones_purged += dropped;
+    if (dropped > 0)
+        cake__purge_note_drop(keyspace);
     cake__free(keyspace->store->alloc, purge);
     if (keyspace->store->state != CAKE__STORE_RUNNING || !cake__list_is_linked(&keyspace->tombstone_link))
         return;

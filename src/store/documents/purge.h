@@ -15,7 +15,10 @@ struct cake__held;
 typedef struct cake__purging {
     cake__heap_node_t node; /* in purges->due while is_waiting */
     uint64_t due_ns;
-    uint32_t idle_looks; /* in a row that have found nothing */
+    uint64_t dropped_ns;    /* when tombstones were dropped last */
+    uint64_t held_until_ns; /* none are until then: a repair waits for is_confirmed */
+    uint32_t idle_looks;    /* in a row that have found nothing */
+    bool is_confirmed;      /* all is here that a quorum had acknowledged at dropped_ns */
     bool is_waiting;
     bool is_running;   /* a purge is in the lane */
     bool is_due_again; /* something has changed meanwhile */
@@ -31,6 +34,12 @@ typedef struct cake__purges {
 } cake__purges_t;
 
 void cake__purge_again(struct cake__held *keyspace); /* perhaps something can be dropped now */
+
+void cake__purge_note_drop(struct cake__held *keyspace);
+/* An expired document is dropped without waiting for extensions, also by a node that is cut off for a while. So before
+ * it is right against a node that is away (rule 5), it has to know that no quorum has extended what it has dropped.
+ * False: it asks the replicas, and drops nothing more meanwhile. */
+bool cake__purge_confirm(struct cake__held *keyspace);
 
 /* Tombstones wait until that replica has seen them. */
 bool cake__purges_wait_for(const struct cake__peer *peer);

@@ -324,6 +324,23 @@ static bool has_followed(const cake_store_t *store, cake__scope_t scope)
     return !store->settling->has_base && has_followed_released && are_enough;
 }
 
+/* One that is away is part of no quorum, and may be the very one that waits for the answer. */
+bool cake__settle_has_all(cake_store_t *store, uint64_t ns)
+{
+    const cake__settling_t *settling = store->settling;
+    cake__passage_t passage = {0};
+    ns = cake__max_u64(ns, settling->began_ns + 1);
+    cake__passage_count(&passage, settling->own_base[CAKE__EVERYWHERE], settling->own_length, true);
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        bool is_away = peer->is_away && cake__peer_is_there(peer) && peer->heard_ns >= ns;
+        bool is_caught = peer->is_replica && (is_away || cake__peer_catch_up(peer, ns));
+        cake__passage_count(&passage, peer->settling.base[CAKE__EVERYWHERE], peer->length, is_caught);
+    }
+    return cake__passage_is_open(&passage);
+}
+
 /* ---- being apart --------------------------------------------------------------------------------------------------*/
 
 /* Others drop tombstones when a replica is silent for forget_after. By their clocks that may be half of it. A peer that

@@ -105,5 +105,7 @@ void cake__base_written(cake_store_t *store, cake__base_meta_t *base,
 bool cake__settle_is_outside(const cake_store_t *store);
 /* It is outside, or has caught up with its data centre only: it may lack what a quorum has acknowledged long ago. */
 bool cake__settle_is_away(const cake_store_t *store);
+/* Whether all is here that a quorum had acknowledged at that time. If not, the replicas are asked for it. */
+bool cake__settle_has_all(cake_store_t *store, uint64_t ns);
 
 #endif
