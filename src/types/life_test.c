@@ -448,6 +448,49 @@ static void bad_input_changes_nothing(void **state)
     cluster_close(&site.cluster);
 }
 
+/* Node 3 misses the end of a counter, and adds to it. When it is back, node 1 has dropped the wipe. */
+static void add_while_forgotten(bool has_2_the_wipe)
+{
+    site_t site = {.cluster.options.forget_after_ms = 30000};
+    cluster_open(&site.cluster, NODES, 3, NULL);
+    if (has_2_the_wipe)
+        site.cluster.members[2].store->options.tombstone_min_age_ms = 150000;
+    for (int id = 1; id <= NODES; id++)
+        site.types[id] = open_types(&site.cluster, id);
+    add(&site, 3, CAKE_COUNTER, NULL);
+    run_for(&site, 5);
+    cluster_cut_off(&site.cluster, 3, true);
+    assert_int_equal(cake_types_expire(site.types[2], CAKE_COUNTER, OUR, 1000, CAKE_NONE), 0);
+    run_for(&site, 100);
+    assert_true(records_of(&site, 1) == 0 && (records_of(&site, 2) > 0) == has_2_the_wipe);
+    add(&site, 3, CAKE_COUNTER, NULL);
+    assert_int_equal(size_of(&site, 1, CAKE_COUNTER), 0);
+    const uint64_t writes = site.cluster.members[3].store->stats.writes;
+    cake__world_cut_both(site.cluster.world, 1, 3, false); /* so that it never gets the wipe */
+    run_for(&site, 30);
+    cake__world_heal(site.cluster.world);
+    run_for(&site, 170);
+    assert_int_equal(site.cluster.members[3].store->stats.writes, writes); /* not its share again, over the end */
+    for (int id = 1; id <= NODES; id++) {
+        assert_int_equal(size_of(&site, id, CAKE_COUNTER), has_2_the_wipe ? 0 : 2);
+        assert_int_equal(records_of(&site, id), has_2_the_wipe ? 0 : 1);
+    }
+    cluster_close(&site.cluster);
+}
+
+static void what_a_forgotten_node_has_added_ends_everywhere(void **state)
+{
+    (void)state;
+    add_while_forgotten(true);
+}
+
+/* Also on node 2, which has had the counter in memory since it was wiped. */
+static void or_counts_everywhere_if_nobody_has_the_wipe(void **state)
+{
+    (void)state;
+    add_while_forgotten(false);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -463,6 +506,8 @@ int main(void)
         cmocka_unit_test(what_was_added_before_and_after_the_end_comes_back),
         cmocka_unit_test(what_has_ended_is_not_subtracted_later),
         cmocka_unit_test(additions_tell_what_has_happened_between_them),
+        cmocka_unit_test(what_a_forgotten_node_has_added_ends_everywhere),
+        cmocka_unit_test(or_counts_everywhere_if_nobody_has_the_wipe),
         cmocka_unit_test(bad_input_changes_nothing),
         cmocka_unit_test(conditions_see_what_reads_see),
     };

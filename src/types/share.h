@@ -18,6 +18,8 @@
  *
  * The end of the whole counter does the same. But until a wipe has made it final, another node may turn out to have put
  * it off. So a share that has only ended stays as it is, and its run goes on under the name of a successor.
+ * A run that has missed a wipe may write a share from before it at any later time. Who still has the wipe ends that for
+ * all (store/documents/wipe.h); if nobody has, it counts again, on every node.
  *
  * The shares of runs that have ended stay. Their node could add them up, but not forget them: if its disk is a copy
  * that was put back, another node may have more of such a run, and nothing would tell how much is added up already.

@@ -166,6 +166,26 @@ static void note_life(cake_types_t *types, const cake_change_t *change)
         counter->ends_ms = 0;
 }
 
+static void read_again(cake__counter_t *counter) /* when it is needed */
+{
+    counter->is_loaded = false;
+    counter->has_missed = counter->is_loading;
+}
+
+/* A share has ended. If by a wipe that never came here, only the store knows what is left. */
+static void note_ended(cake__counter_t *counter, uint64_t run)
+{
+    cake__share_t **share = cake__shares_find(&counter->shares, run);
+    if (share == NULL ? counter->is_loading : !cake__share_is_dropped(*share, cake__counter_gone(counter)))
+        read_again(counter);
+}
+
+static cake_hlc_t began_at(const cake_change_t *share)
+{
+    return cake__wipe_age(&(cake__value_t){.key = share->key, .value = share->value},
+                          &(cake_record_t){.hlc = share->timestamp});
+}
+
 static void on_change(void *arg, const cake_change_t *change)
 {
     cake_types_t *types = arg;
@@ -183,8 +203,16 @@ static void on_change(void *arg, const cake_change_t *change)
     if (!parse_key(change->key, key, &len, &run))
         return;
     cake__counter_t *counter = cake__map_get(&types->counters, cake__slice(key, len));
-    if (counter == NULL || change->is_delete)
+    if (counter == NULL)
         return;
+    if (change->is_delete || change->expires_ms == CAKE__GONE_MS) {
+        note_ended(counter, run);
+        return;
+    }
+    if (began_at(change) < counter->wiped) { /* the store may have dropped that wipe: then the share counts */
+        read_again(counter);
+        return;
+    }
     if (cake__is_our_run(types, run) && cake__shares_find(&counter->shares, run) != NULL) {
         note_own(counter, run, change->value);
         return;
@@ -196,10 +224,8 @@ static void on_change(void *arg, const cake_change_t *change)
         err = take_share(counter, share);
         cake__counter_seen(counter);
     }
-    if (err != 0) { /* read again when it is needed: then a call gets the error */
-        counter->is_loaded = false;
-        counter->has_missed = counter->is_loading;
-    }
+    if (err != 0) /* then a call gets the error */
+        read_again(counter);
 }
 
 /* ---- reading ------------------------------------------------------------------------------------------------------*/
@@ -336,7 +362,7 @@ static void forget_stored(cake__counter_t *counter)
             shares->items[kept++] = shares->items[i];
     }
     shares->count = kept;
-    counter->leased = counter->ends_ms = counter->summed.writes = 0;
+    counter->wiped = counter->leased = counter->ends_ms = counter->summed.writes = 0;
     counter->untold = counter->types->store->documents->untold;
 }
 

@@ -37,7 +37,7 @@ typedef struct cake__counter {
     cake__list_t used_link, refused_link; /* in types->used, types->refused */
     cake__list_t waiting;                 /* calls, until the shares are read, or changes before them have ended */
     bool is_loaded, is_loading, is_setting;
-    bool has_missed;         /* a change, for lack of memory, while it was read */
+    bool has_missed;         /* a change that it could not follow, while it was read */
     uint64_t untold;         /* as the store had it when it was read (store/documents/keyspace.h) */
     uint32_t calls, changes; /* under way */
     cake__shares_t shares;

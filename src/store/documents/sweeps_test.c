@@ -121,6 +121,35 @@ static void a_share_that_its_own_node_takes_is_gone_everywhere(void **state)
     cluster_close(&cluster);
 }
 
+static void a_share_that_only_another_node_takes_is_the_same_everywhere(void **state)
+{
+    (void)state;
+    static const char its_wipe[] = "\xffws1\0", share[] = "\xffs1\0\0/the/run", began_at_1[9] = {0, 1};
+    const cake_key_t key = cake_key_bytes(share, sizeof share - 1);
+    const cake_edit_t edit = {.key = cake_key_bytes(its_wipe, sizeof its_wipe),
+                              .value = CAKE__WIPE_VALUE,
+                              .len = strlen(CAKE__WIPE_VALUE),
+                              .ttl_ms = 1};
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    cluster_t cluster = {0};
+    cake_doc_t *docs[2] = {0};
+    cake_store_stats_t stats;
+    options.level = CAKE_ALL;
+    cluster_open(&cluster, 2, 343, NULL);
+    cluster.members[2].store->options.tombstone_min_age_ms = 90000;
+    assert_int_equal(cake_store_write(cluster.members[1].store, "ks", &edit, 1, &options, NULL), 0);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    assert_int_equal(cake_store_stats(cluster.members[1].store, &stats), 0);
+    assert_int_equal(stats.tombstones, 0);
+    assert_int_equal(cake_store_put(cluster.members[1].store, "ks", key, began_at_1, sizeof began_at_1, CAKE_ALL), 0);
+    cake__world_run_for(cluster.world, 300 * SECOND_NS);
+    assert_int_equal(cake_store_get(cluster.members[1].store, "ks", key, &docs[0]),
+                     cake_store_get(cluster.members[2].store, "ks", key, &docs[1]));
+    cake_doc_free(docs[0]);
+    cake_doc_free(docs[1]);
+    cluster_close(&cluster);
+}
+
 static void what_was_told_in_one_round_ends_no_later_one(void **state)
 {
     (void)state;
@@ -148,6 +177,7 @@ int main(void)
         cmocka_unit_test(a_sweep_that_fails_holds_up_no_other_keyspace),
         cmocka_unit_test(a_sweep_that_a_stop_cuts_short_has_not_ended),
         cmocka_unit_test(a_share_that_its_own_node_takes_is_gone_everywhere),
+        cmocka_unit_test(a_share_that_only_another_node_takes_is_the_same_everywhere),
         cmocka_unit_test(what_was_told_in_one_round_ends_no_later_one),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -130,6 +130,15 @@ cake_hlc_t cake__wipe_age(const cake__value_t *document, const cake_record_t *re
     return original_version(document) != 0 ? original_version(document) : cake__version_hlc(&age);
 }
 
+/* Whether a wipe takes the document though its version is not older: by its original, or by when a share began. */
+static bool is_taken_by_age(const cake__value_t *document, const cake_record_t *record, cake_hlc_t below)
+{
+    const cake_record_t age = aged(document, record);
+    cake_hlc_t original = original_version(document);
+    return cake__version_hlc(record) >= below &&
+           (cake__version_hlc(&age) < below || (original != 0 && original < below));
+}
+
 bool cake__is_written_anew(const cake__held_t *keyspace, cake_slice_t key)
 {
     cake_record_t record;
@@ -167,23 +176,22 @@ static int sweep_later(cake__commit_lane_t *lane, cake__sweeping_t *sweeping)
     return 0;
 }
 
-/* What was written anew elsewhere may come after its collection was swept here, and its writer may never get the wipe.
- * Its end takes a write, so it gets a sweep of its own. */
+/* What is taken by its age may come after its collection was swept here, and its writer may never get the wipe. Its end
+ * takes a write, so it gets a sweep of its own. */
 int cake__wipe_row(cake__commit_lane_t *lane, cake__held_t *keyspace, const cake__staged_t *staged, cake_write_t *row)
 {
     const cake_record_t *record = &staged->record;
-    const cake_record_t age = aged(staged->tag, record);
     if (cake__is_wipe(staged->tag))
         return sweep_later(lane, new_sweeping(keyspace, row->key, 2, cake__version_hlc(record)));
     if (cake__is_element_share(row->key))
         keyspace->has_sums = keyspace->writes_sums = true;
     if (keyspace->pull != NULL)
         cake__lease_note_copy(keyspace, staged);
-    cake_hlc_t below = wiped_below(keyspace, keyspace->change, row->key), original = original_version(staged->tag);
-    if (cake__version_hlc(&age) < below) {
+    cake_hlc_t below = wiped_below(keyspace, keyspace->change, row->key);
+    if (cake__version_hlc(record) < below) {
         make_gone(row, record, (void *)(uintptr_t)row->value.data);
         lane->has_wiped = true;
-    } else if (original != 0 && original < below && !is_gone(row)) {
+    } else if (!is_gone(row) && is_taken_by_age(staged->tag, record, below)) {
         return sweep_later(lane, new_sweeping(keyspace, row->key, 1, below));
     }
     return 0;
@@ -259,12 +267,11 @@ static int on_row(void *arg, const cake_row_t *row)
     }
     cake_write_t *found = &wipes->rows[wipes->row_count++];
     const cake__value_t value = cake__row_value(row);
-    const cake_record_t record = cake__row_record(row), age = aged(&value, &record);
+    const cake_record_t record = cake__row_record(row);
     *found = (cake_write_t){.kind = CAKE_WRITE_TOMBSTONE, .key.len = row->key.len, .hlc = wipes->below};
-    if ((row->dot.seq & CAKE__SEQ_EXPIRES) != 0 && row->hlc >= wipes->below)
-        found->kind = CAKE_WRITE_PUT;                   /* perhaps written anew: read_heads */
-    if (age.hlc < record.hlc && age.hlc < wipes->below) /* a share that has begun before, as long as it is this one */
-        found->dot = record.dot;
+    bool has_head = (row->dot.seq & CAKE__SEQ_EXPIRES) != 0;
+    if (row->hlc >= wipes->below && (has_head || is_taken_by_age(&value, &record, wipes->below)))
+        found->kind = CAKE_WRITE_PUT; /* read_heads decides: the value may not have been read */
     static const uint8_t head[CAKE__DEADLINE_BYTES];
     cake__put_bytes(&wipes->keys, row->key.data, row->key.len);
     cake__put_bytes(&wipes->keys, head, sizeof head);
@@ -276,15 +283,15 @@ static int on_head(void *arg, const cake_row_t *row)
 {
     cake_write_t *found = arg;
     const cake__value_t value = cake__row_value(row);
-    cake_hlc_t version = original_version(&value);
-    if (version != 0 && version < found->hlc)
-        found->dot = cake__row_record(row).dot;
+    const cake_record_t record = cake__row_record(row);
+    if (is_taken_by_age(&value, &record, found->hlc))
+        found->dot = record.dot;
     else
         found->kind = CAKE_WRITE_TOMBSTONE;
     return 0;
 }
 
-/* Afterwards only those rows are puts whose original is taken. */
+/* Afterwards only those rows are puts that are taken by their age. */
 static int read_heads(cake_store_t *store, const cake__held_t *keyspace)
 {
     cake__wipes_t *wipes = store->wipes;
@@ -440,11 +447,10 @@ static int stage(cake__task_t *task, cake__set_change_t *change)
     for (size_t i = 0; err == 0 && i < wipes->row_count; i++) {
         const cake_write_t found = wipes->rows[i];
         cake_record_t record;
-        bool is_taken = cake__change_find(change, &found.id, &record, NULL) && !record.is_tombstone &&
-                        (cake__version_hlc(&record) < found.hlc || cake__dot_equal(record.dot, found.dot));
-        if (is_taken && found.kind == CAKE_WRITE_PUT && cake__dot_equal(record.dot, found.dot)) {
+        bool is_live = cake__change_find(change, &found.id, &record, NULL) && !record.is_tombstone;
+        if (is_live && found.kind == CAKE_WRITE_PUT && cake__dot_equal(record.dot, found.dot)) {
             err = stage_end(wipes, change, i, key);
-        } else if (is_taken) {
+        } else if (is_live && cake__version_hlc(&record) < found.hlc) {
             cake_write_t *row = &wipes->rows[count++];
             *row = (cake_write_t){.keyspace = cake__slice_str(task->keyspace->name),
                                   .key = cake__slice(key, found.key.len),

@@ -12,8 +12,9 @@
  * A wipe may be as of an earlier time: then it stands in the place of a version of that time (crdt/extension.h), and
  * takes what is older than that.
  *
- * What a repair has written anew is taken by the age of its original (catching_up/reissues.h). Others may have dropped
- * the wipe before they get such a copy, so its end is written and sent: an extension whose deadline has passed. */
+ * What a repair has written anew is taken by the age of its original (catching_up/reissues.h), and a share by when it
+ * began (types/share.h). Others may have dropped the wipe before they get such a version, and H does not hold it off,
+ * so its end is written and sent: an extension whose deadline has passed. */
 #ifndef CAKE_STORE_WIPE_H
 #define CAKE_STORE_WIPE_H
 
@@ -52,7 +53,7 @@ typedef struct cake__wipes {
     cake__task_t task;
     cake_write_t *rows; /* what this step has found */
     size_t row_count;
-    cake__value_t *ends;   /* of those of them that were written anew; NULL: none so far */
+    cake__value_t *ends;   /* of those of them that are taken by their age; NULL: none so far */
     cake__buf_t keys;      /* of the rows */
     cake_hlc_t below;      /* of the collection that is looked at */
     cake__wipe_key_t last; /* the key up to which the first one was looked at before; empty: none */
