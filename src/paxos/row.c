@@ -133,12 +133,14 @@ static int check(const cake__paxos_row_t *row, const cake__paxos_change_t *chang
     return __builtin_add_overflow(*sum, change->number, sum) ? CAKE_ETOOBIG : 0;
 }
 
-/* A mark would not do for its id: that of a row which was never chosen can be given again, much later. */
-static cake__paxos_lease_t lease_of(const cake__paxos_change_t *change, uint64_t wall_ms)
+/* An acceptor counts a lease from when it first saw it, maybe in a row that was never chosen. So a change that is made
+ * again, after others, has another lease. Neither its id nor its mark would do for that: both can come again. */
+static cake__paxos_lease_t lease_of(const cake__paxos_change_t *change, cake__ballot_t ballot, uint64_t wall_ms)
 {
     if (change->ttl_ms == 0)
         return (cake__paxos_lease_t){0};
-    return (cake__paxos_lease_t){cake__hash_bytes(change->id, CAKE__CHANGE_ID_LEN) | 1, change->ttl_ms,
+    const uint64_t round = cake__mix64(cake__mix64(ballot.number) ^ ballot.run);
+    return (cake__paxos_lease_t){(cake__hash_bytes(change->id, CAKE__CHANGE_ID_LEN) ^ round) | 1, change->ttl_ms,
                                  wall_ms + change->ttl_ms};
 }
 
@@ -149,7 +151,7 @@ static void apply(draft_t *draft, cake__paxos_change_t *change, uint64_t mark, u
     if (deletes)
         row->lease = (cake__paxos_lease_t){0};
     else if (!change->keeps_lease || row->is_deleted)
-        row->lease = lease_of(change, wall_ms);
+        row->lease = lease_of(change, row->ballot, wall_ms);
     if (change->verb == CAKE__PAXOS_RENEW)
         return;
     change->outcome.version = mark;

@@ -1,4 +1,5 @@
 /* Locks have one holder, as far as any clock can say, and tokens that grow. ctest: no-tsan: one thread */
+#include "register/calls.h"
 #include "register/cluster_test.h"
 
 #include <datacake/lock.h>
@@ -136,6 +137,46 @@ static void who_may_have_taken_it_is_not_told_that_nothing_has_changed(void **st
     voting_close(&voting);
 }
 
+/* The acceptor that is asked in this place to propose for the lock. */
+static int proposer(voting_t *voting, unsigned rank)
+{
+    const cake__configuration_t *configuration = cake__configuration(voting->nodes[1].registers);
+    unsigned voter = 0;
+    while (cake__proposer_rank(configuration, cake__slice(CAKE_LOCKS "\0job", sizeof CAKE_LOCKS + 3), voter) != rank)
+        voter++;
+    return configuration->voters[voter].node_id;
+}
+
+/* The first renewal gets to one disk only, and the second to the two others. Then the first comes again, by a slow way:
+ * that acceptor must not count its lease from when it first saw it. */
+static void a_renewal_that_is_late_does_not_shorten_the_next(void **state)
+{
+    voting_t voting = {0};
+    cake_lock_t *first, *second;
+    const cake_lock_options_t options = {.size = sizeof options, .lease_ms = 6000, .wait_ms = 20000};
+    voting_open(&voting, 4);
+    const int slow = proposer(&voting, 0), other = proposer(&voting, 1), early = proposer(&voting, 2);
+    assert_int_equal(cake_lock_holder(voting.nodes[4].registers, "job", 0, 0, &(cake_doc_t *){NULL}), CAKE_ENOTFOUND);
+    assert_int_equal(cake_lock_take(voting.nodes[4].registers, "job", &options, &first), 0);
+    pass_ms(&voting, 1900);
+    cake__world_slow_link(voting.cluster.world, 4, (uint32_t)slow, 3000 * CAKE_NS_PER_MS);
+    voting.nodes[slow].refusing.err = voting.nodes[other].refusing.err = CAKE_ENOSPC;
+    pass_ms(&voting, 2200);
+    voting.nodes[slow].refusing.err = voting.nodes[other].refusing.err = 0;
+    voting.nodes[early].refusing.err = CAKE_ENOSPC;
+    cake__host_pause(voting.cluster.members[early].host);
+    pass_ms(&voting, 800);
+    cake__host_resume(voting.cluster.members[early].host);
+    pass_ms(&voting, 700);
+    voting.nodes[early].refusing.err = 0;
+    cluster_cut_off(&voting.cluster, 4, true);
+    pass_ms(&voting, 1000);
+    assert_true(cake_lock_is_held(first));
+    assert_int_equal(cake_lock_take(voting.nodes[other].registers, "job", &options, &second), 0);
+    assert_false(cake_lock_is_held(first));
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -145,6 +186,7 @@ int main(void)
         cmocka_unit_test(a_taker_waits_for_the_first_acceptors),
         cmocka_unit_test(a_lock_that_ended_on_its_way_is_taken_again),
         cmocka_unit_test(who_may_have_taken_it_is_not_told_that_nothing_has_changed),
+        cmocka_unit_test(a_renewal_that_is_late_does_not_shorten_the_next),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

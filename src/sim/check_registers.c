@@ -1,6 +1,7 @@
 /* Checker "registers": the calls for a key have an order that agrees with their answers, and with time. The search for
  * it (Wing and Gong, with a memory of where it has been) knows values only. A change of unknown outcome happens at any
- * time after its first try, or never; a time to live ends at any time once it is over.
+ * time after its first try, or never; a time to live ends at any time once it is over, counted from when its change and
+ * all before it had begun.
  *
  * Versions are checked apart from that: each value has one, and they grow, over deletes too. */
 #include "base/map.h"
@@ -9,7 +10,8 @@
 typedef struct {
     uint64_t done; /* bits of wishes */
     int64_t value;
-    uint64_t ends_ns; /* at the earliest; 0: it stays */
+    uint64_t ends_ns;  /* at the earliest; 0: it stays */
+    uint64_t began_ns; /* the latest of the changes in `done` */
 } moment_t;
 
 typedef struct {
@@ -38,8 +40,9 @@ static bool happen(const cake__wish_t *wish, moment_t *moment)
     int err = refusal_of(wish, moment->value);
     if (err != 0 || (wish->ended_ns != 0 && wish->err != 0))
         return wish->ended_ns != 0 && wish->err == err;
+    moment->began_ns = cake__max_u64(moment->began_ns, wish->began_ns);
     if (!request->keeps_ttl || moment->value == 0)
-        moment->ends_ns = request->ttl_ms == 0 ? 0 : wish->began_ns + request->ttl_ms * CAKE_NS_PER_MS;
+        moment->ends_ns = request->ttl_ms == 0 ? 0 : moment->began_ns + request->ttl_ms * CAKE_NS_PER_MS;
     if (request->verb != CAKE_REGISTER_EXPIRE)
         moment->value = request->number + (request->verb == CAKE_REGISTER_ADD ? moment->value : 0);
     return wish->ended_ns == 0 || request->verb != CAKE_REGISTER_ADD || moment->value == wish->shown.value;
@@ -78,7 +81,7 @@ static bool has_order(search_t *search, moment_t moment) /* NOLINT(misc-no-recur
     for (size_t kind = 0; kind < CAKE_COUNT_OF(kinds); kind++) {
         for (uint64_t left = kinds[kind] & ~moment.done; left != 0; left &= left - 1) {
             const cake__wish_t *wish = &search->history->wishes[__builtin_ctzll(left)];
-            moment_t next = {moment.done | (left & -left), moment.value, moment.ends_ns};
+            moment_t next = {moment.done | (left & -left), moment.value, moment.ends_ns, moment.began_ns};
             if (wish->began_ns > urgent->ended_ns || !happen(wish, &next))
                 continue;
             if (has_order(search, next))
@@ -88,7 +91,7 @@ static bool has_order(search_t *search, moment_t moment) /* NOLINT(misc-no-recur
         }
     }
     return moment.ends_ns != 0 && moment.ends_ns <= urgent->ended_ns &&
-           has_order(search, (moment_t){.done = moment.done});
+           has_order(search, (moment_t){.done = moment.done, .began_ns = moment.began_ns});
 }
 
 static void check_order(const cake__history_t *history)

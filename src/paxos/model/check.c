@@ -79,7 +79,7 @@ void check_outcome(world_t *world, const call_t *call)
     if (op->change.verb == CAKE__PAXOS_READ) {
         op->outcome.version = row_at(call->row)->is.version;
         op->value = value_of(call->row);
-        op->lease = row_at(call->row)->is.lease.id;
+        op->lease = row_at(call->row)->is.lease;
     }
     check_version(world, op);
 }
@@ -96,7 +96,7 @@ static int take(const op_t *op, state_t *state)
     const cake__paxos_change_t *change = &op->change;
     if ((change->condition == CAKE__PAXOS_IF_VERSION && state->value != op->expected_value) ||
         (change->condition == CAKE__PAXOS_IF_EXISTS && state->value == 0) ||
-        (change->verb == CAKE__PAXOS_END && state->lease != change->expected))
+        (change->verb == CAKE__PAXOS_END && (state->lease == 0 || state->lease != change->ttl_ms)))
         return CAKE_ECONFLICT;
     if (state->value == 0 && change->verb != CAKE__PAXOS_PUT && change->verb != CAKE__PAXOS_ADD)
         return CAKE_ENOTFOUND;
@@ -105,7 +105,7 @@ static int take(const op_t *op, state_t *state)
         return 0;
     }
     if (!change->keeps_lease || state->value == 0)
-        state->lease = change->ttl_ms == 0 ? 0 : cake__hash_bytes(change->id, sizeof change->id) | 1;
+        state->lease = change->ttl_ms;
     if (change->verb != CAKE__PAXOS_RENEW)
         state->value = (change->verb == CAKE__PAXOS_ADD ? state->value : 0) + (uint64_t)change->number;
     return 0;
@@ -114,7 +114,7 @@ static int take(const op_t *op, state_t *state)
 static bool fits(const op_t *op, bool is_answered, state_t *state)
 {
     if (op->change.verb == CAKE__PAXOS_READ)
-        return is_answered && op->value == state->value && op->lease == state->lease;
+        return is_answered && op->value == state->value && op->lease.ttl_ms == state->lease;
     const int err = take(op, state);
     if (!is_answered)
         return err == 0;

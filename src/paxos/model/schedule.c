@@ -85,11 +85,12 @@ static void begin_op(schedule_t *schedule)
         change.verb = CAKE__PAXOS_DELETE;
     change.since = schedule->clock - below(schedule, schedule->clock / 4);
     if (change.verb == CAKE__PAXOS_END) {
-        change.expected = seen->lease | 1;
+        change.expected = seen->lease.id | 1;
+        change.ttl_ms = seen->lease.ttl_ms;
     } else if (change.verb != CAKE__PAXOS_READ) {
         change.condition = happens(schedule, 500) ? CAKE__PAXOS_ALWAYS : below(schedule, CAKE__PAXOS_CONDITIONS);
         change.expected = value == 0 ? 0 : seen->outcome.version;
-        change.ttl_ms = below(schedule, 2);
+        change.ttl_ms = (uint64_t)below(schedule, 2) * (schedule->world.op_count + 1);
         change.keeps_lease = change.verb != CAKE__PAXOS_RENEW && happens(schedule, 300);
         change.twins = happens(schedule, schedule->shape.given) ? CAKE__TWINS_GIVEN : CAKE__TWINS_NONE;
     }

@@ -30,7 +30,8 @@ typedef struct op {
     uint64_t expected_value; /* that belongs to the expected version */
     uint64_t before;         /* bit i: operation i had its answer when this one began */
     cake__paxos_outcome_t outcome;
-    uint64_t value, lease; /* that a read has got; 0: none */
+    uint64_t value;            /* that a read has got, like the next; 0: none */
+    cake__paxos_lease_t lease; /* the search knows it by its length: i + 1 of operation i. An END has that, too */
 } op_t;
 
 typedef enum call_state { ENDED, ASKING, QUEUED, TAKEN, FORWARDED, MAILED } call_state_t;
