@@ -9,7 +9,7 @@
 #include <datacake/lock.h>
 
 #define LEASE_MS 10000u
-#define TRIES    3u /* of a change whose outcome is uncertain */
+#define PATIENCE 3u /* times that of other calls: a change that stays uncertain costs a lease */
 
 struct cake_lock {
     cake_registers_t *registers;
@@ -121,18 +121,13 @@ void cake__locks_free(cake_registers_t *registers)
 
 /* ---- taking ------------------------------------------------------------------------------------------------------ */
 
+/* One long call, not several with an id: that has a time, and is in doubt while it is before what the acceptors have
+ * forgotten. A clock that was ahead once would keep everybody from new locks. */
 static int call_surely(cake_registers_t *registers, cake_register_request_t request, uint64_t *version)
 {
-    uint8_t id[CAKE_REGISTER_ID_LEN];
-    cake_register_result_t result = {.err = CAKE_EUNCERTAIN};
-    int err = CAKE_EUNCERTAIN;
-    cake_register_id(registers, id);
-    request.id = id;
-    for (unsigned tries = 0; tries < TRIES && result.err == CAKE_EUNCERTAIN; tries++) {
-        cake_register_call(registers, &request, &result);
-        if (tries == 0 || result.err == 0 || result.err == CAKE_ECONFLICT) /* else the try before may still happen */
-            err = result.err;
-    }
+    cake_register_result_t result;
+    request.timeout_ms = PATIENCE * registers->options.timeout_ms;
+    const int err = cake_register_call(registers, &request, &result);
     *version = result.version;
     return err;
 }

@@ -177,6 +177,26 @@ static void a_renewal_that_is_late_does_not_shorten_the_next(void **state)
     voting_close(&voting);
 }
 
+/* What a node has deleted while its clock was ahead is newer than any id that the others can make. */
+static void a_clock_that_was_ahead_keeps_nobody_from_a_lock(void **state)
+{
+    voting_t voting = {0};
+    cake_lock_t *lock;
+    uint64_t version;
+    int losses = 0;
+    voting_open(&voting, 4);
+    cake__host_jump_clock(voting.cluster.members[4].host, 3600000);
+    assert_int_equal(put_if(&voting, 4, "other", "x", 0, &version), 0);
+    assert_int_equal(cake_register_del_if(voting.nodes[4].registers, "ks", cake_key_str("other"), version), 0);
+    cake__host_jump_clock(voting.cluster.members[4].host, -3600000);
+    pass_ms(&voting, 11000);
+    for (int id = 1; id <= 4; id++) {
+        assert_int_equal(take(&voting, id, 0, &losses, &lock), 0);
+        assert_int_equal(cake_lock_release(lock), 0);
+    }
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -187,6 +207,7 @@ int main(void)
         cmocka_unit_test(a_lock_that_ended_on_its_way_is_taken_again),
         cmocka_unit_test(who_may_have_taken_it_is_not_told_that_nothing_has_changed),
         cmocka_unit_test(a_renewal_that_is_late_does_not_shorten_the_next),
+        cmocka_unit_test(a_clock_that_was_ahead_keeps_nobody_from_a_lock),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
