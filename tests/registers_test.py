@@ -5,13 +5,14 @@ import base64
 import concurrent.futures
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import time
 import uuid
 from typing import Any
 
-from processes import Answer, Cluster, Node, main, refused, run, wait_for
+from processes import PATIENCE_S, Answer, Cluster, Node, main, refused, run, wait_for
 from storage_test import SmallDisk
 
 MEMORY = ("--storage", "memory")
@@ -191,6 +192,18 @@ def threads_one_wins_and_waits_end_with_their_node(cluster: Cluster) -> None:
     nodes[1].stop()
     wait_for("no majority", lambda: "are not there" in acceptors(nodes[0])["why"])
     bad(nodes[0].ask("POST", "/locks/other?lease=1"), 503, "not_enough_nodes", "Start them")
+
+
+def test_a_change_of_acceptors_that_waits_ends_with_its_node(cluster: Cluster) -> None:
+    first, second = formed(cluster, 2, *MEMORY)
+    second.pause()
+    with concurrent.futures.ThreadPoolExecutor(1) as pool:
+        change = pool.submit(first.ask, "PUT", "/acceptors", '{"ids":[1]}')
+        wait_for("it is under way", lambda: first.ask("PUT", "/acceptors", '{"ids":[9]}').code == "busy")
+        first.process.send_signal(signal.SIGINT)
+        bad(change.result(), 503, "closing")
+    second.process.send_signal(signal.SIGCONT)
+    assert first.process.wait(PATIENCE_S) == 0
 
 
 # ---- disks ------------------------------------------------------------------------------------------------------------

@@ -203,6 +203,9 @@ CAKE_API int cake_registers_state(cake_registers_t *registers, cake_registers_st
  * be missing: you say that none of them knows any. count 0: those that it would choose itself. */
 CAKE_API int cake_registers_change(cake_registers_t *registers, const uint16_t *ids, size_t count,
                                    char message[CAKE_REGISTER_MESSAGE_MAX]);
+/* The same without the wait: fn is as that of cake_register_async, and gets err and message. */
+CAKE_API int cake_registers_change_async(cake_registers_t *registers, const uint16_t *ids, size_t count,
+                                         cake_register_fn fn, void *arg);
 /* For when a majority is lost for good, or all run on backups: goes on with the acceptors whose data is there, or else
  * with none of it. Changes that were acknowledged may be missing then, and the others must never run again before they
  * can reach these. CAKE_ECONFLICT: a majority is there. */

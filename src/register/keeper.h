@@ -24,13 +24,13 @@ typedef struct cake__wanted {
     unsigned count;
 } cake__wanted_t;
 
-/* Of an operator, who waits for it. */
+/* Of an operator. */
 typedef struct cake__order {
     cake__wanted_t wanted;
     uint64_t moved_ns;
     int err;
     char message[CAKE_REGISTER_MESSAGE_MAX];
-    cake_gate_t gate;
+    void (*ended)(struct cake__order *order); /* may be NULL */
 } cake__order_t;
 
 typedef struct cake__forming {
@@ -84,7 +84,7 @@ void cake__keeper_go_on(cake_registers_t *registers, bool has_moved); /* what it
 cake_slice_t cake__successor_name(uint64_t epoch, char out[CAKE__SUCCESSOR_NAME_LEN]);
 cake__wanted_t cake__acceptors_at_once(cake_registers_t *registers); /* that it would choose; count 0: no memory */
 
-/* orders.c: cake_registers_change on the loop, without its wait. After 0 the order's gate opens when it has ended. */
+/* orders.c: cake_registers_change on the loop, without its wait. After 0 the order is borrowed until it has ended. */
 int cake__order_give(cake_registers_t *registers, const uint16_t *ids, size_t count, cake__order_t *order);
 
 /* Both end with cake__keeper_go_on, maybe at once. */

@@ -8,8 +8,6 @@
 
 typedef struct asking {
     cake_registers_t *registers;
-    const uint16_t *ids;
-    size_t count;
     cake_registers_state_t *state;
     cake__order_t order;
 } asking_t;
@@ -25,11 +23,11 @@ static int refuse(cake__order_t *order, int err, const char *format, ...)
     return err;
 }
 
-static int tell(const asking_t *asking, int err, char message[CAKE_REGISTER_MESSAGE_MAX])
+static int tell(const cake__order_t *order, int err, char message[CAKE_REGISTER_MESSAGE_MAX])
 {
     if (message != NULL)
         snprintf(message, CAKE_REGISTER_MESSAGE_MAX, "%s",
-                 err == 0 || asking->order.message[0] != 0 ? asking->order.message : cake_strerror(err));
+                 err == 0 || order->message[0] != 0 ? order->message : cake_strerror(err));
     return err;
 }
 
@@ -104,25 +102,94 @@ int cake__order_give(cake_registers_t *registers, const uint16_t *ids, size_t co
     return 0;
 }
 
-static int begin_change(void *arg)
+typedef struct change {
+    cake_registers_t *registers;
+    uint16_t ids[CAKE_ACCEPTORS_MAX];
+    size_t count;
+    cake_post_t post;
+    cake__order_t order;
+    cake_register_fn fn;
+    void *arg;
+} change_t;
+
+static void end_change(cake__order_t *order)
 {
-    asking_t *asking = arg;
-    return cake__order_give(asking->registers, asking->ids, asking->count, &asking->order);
+    change_t *change = CAKE_CONTAINER_OF(order, change_t, order);
+    cake_register_result_t result = {.err = order->err};
+    tell(order, order->err, result.message);
+    change->fn(&result, change->arg);
+    cake__free(change->registers->alloc, change);
+}
+
+static void begin_change(void *arg)
+{
+    change_t *change = arg;
+    cake_registers_t *registers = change->registers;
+    change->order.err = cake__order_give(registers, change->ids, change->count, &change->order);
+    if (change->order.err != 0)
+        end_change(&change->order);
+    cake__callers_leave(&registers->callers);
+}
+
+int cake_registers_change_async(cake_registers_t *registers, const uint16_t *ids, size_t count, cake_register_fn fn,
+                                void *arg)
+{
+    if (registers == NULL || (ids == NULL && count > 0) || count > CAKE_ACCEPTORS_MAX || fn == NULL)
+        return CAKE_EINVAL;
+    int err = cake__callers_enter(&registers->callers);
+    if (err != 0)
+        return err;
+    change_t *change = cake__malloc(registers->alloc, sizeof *change);
+    if (change == NULL) {
+        cake__callers_leave(&registers->callers);
+        return CAKE_ENOMEM;
+    }
+    *change = (change_t){.registers = registers,
+                         .count = count,
+                         .post = {.fn = begin_change, .arg = change},
+                         .order.ended = end_change,
+                         .fn = fn,
+                         .arg = arg};
+    for (size_t i = 0; i < count; i++)
+        change->ids[i] = ids[i];
+    registers->env->ops->post(registers->env, &change->post);
+    return 0;
+}
+
+typedef struct ordering {
+    cake_registers_t *registers;
+    const uint16_t *ids;
+    size_t count;
+    cake_gate_t gate;
+    cake__order_t outcome;
+} ordering_t;
+
+static void on_changed(const cake_register_result_t *result, void *arg)
+{
+    ordering_t *ordering = arg;
+    ordering->outcome.err = refuse(&ordering->outcome, result->err, "%s", result->message);
+    ordering->registers->env->ops->gate_open(ordering->registers->env, &ordering->gate);
+}
+
+static int order_change(void *arg)
+{
+    ordering_t *ordering = arg;
+    return cake_registers_change_async(ordering->registers, ordering->ids, ordering->count, on_changed, ordering);
 }
 
 int cake_registers_change(cake_registers_t *registers, const uint16_t *ids, size_t count,
                           char message[CAKE_REGISTER_MESSAGE_MAX])
 {
-    asking_t asking = {.registers = registers, .ids = ids, .count = count};
+    ordering_t ordering = {.registers = registers, .ids = ids, .count = count};
+    cake__order_t *outcome = &ordering.outcome;
     if (registers == NULL || (ids == NULL && count > 0) || count > CAKE_ACCEPTORS_MAX)
-        return tell(&asking, refuse(&asking.order, CAKE_EINVAL, "there are 1 to %u acceptors", CAKE_ACCEPTORS_MAX),
-                    message);
+        return tell(outcome, refuse(outcome, CAKE_EINVAL, "there are 1 to %u acceptors", CAKE_ACCEPTORS_MAX), message);
     int err = cake__callers_enter(&registers->callers);
     if (err != 0)
-        return tell(&asking, err, message);
-    err = cake__run_and_wait(registers->env, begin_change, &asking, &asking.order.gate);
+        return tell(outcome, err, message);
+    err = cake__run_and_wait(registers->env, order_change, &ordering, &ordering.gate);
     cake__callers_leave(&registers->callers);
-    return tell(&asking, err != 0 ? err : asking.order.err, message);
+    return tell(outcome, err != 0 ? err : outcome->err, message);
 }
 
 /* ---- a rescue ---------------------------------------------------------------------------------------------------- */
@@ -164,5 +231,6 @@ static int rescue(void *arg)
 int cake_registers_rescue(cake_registers_t *registers, char message[CAKE_REGISTER_MESSAGE_MAX])
 {
     asking_t asking = {.registers = registers};
-    return tell(&asking, registers == NULL ? CAKE_EINVAL : cake__registers_run(registers, rescue, &asking), message);
+    return tell(&asking.order, registers == NULL ? CAKE_EINVAL : cake__registers_run(registers, rescue, &asking),
+                message);
 }

@@ -65,30 +65,38 @@ static bool read_ids(const text_t *body, uint16_t ids[CAKE_ACCEPTORS_MAX], size_
     return is_good;
 }
 
-static void *run_change(void *arg)
+static void on_changed(const cake_register_result_t *result, void *arg)
 {
     request_t *request = arg;
-    answer_t *answer = &request->answer;
+    request->answer.err = result->err;
+    snprintf(request->answer.message, sizeof(request->answer.message), "%s", result->message);
+    request_resume(request);
+}
+
+/* It holds up no stop of the server: the registers end it when they close. */
+static httpd_next_t start_change(request_t *request)
+{
     uint16_t ids[CAKE_ACCEPTORS_MAX];
     size_t count;
-    snprintf(answer->message, sizeof(answer->message),
-             "the body is {\"ids\":[1,2,3]}: up to %u node ids, or none for those that this node would choose",
-             CAKE_ACCEPTORS_MAX);
-    answer->err = read_ids(&request->body, ids, &count)
-                      ? cake_registers_change(request->http->options.registers, ids, count, answer->message)
-                      : CAKE_EINVAL;
-    http_leave(request->http);
-    request_resume(request);
-    return NULL;
+    if (!read_ids(&request->body, ids, &count)) {
+        request_refuse(
+            request, 400, "invalid_argument",
+            "the body is {\"ids\":[1,2,3]}: up to %u node ids, or none for those that this node would choose",
+            CAKE_ACCEPTORS_MAX);
+        return request_error(request, 0, NULL);
+    }
+    request_suspend(request);
+    int err = cake_registers_change_async(request->http->options.registers, ids, count, on_changed, request);
+    if (err != 0)
+        request_not_started(request, err);
+    return HTTPD_GO_ON;
 }
 
 httpd_next_t acceptors_change(request_t *request)
 {
     const answer_t *answer = &request->answer;
-    if (!request->is_started) {
-        (void)job_start(request, run_change);
-        return HTTPD_GO_ON;
-    }
+    if (!request->is_started)
+        return start_change(request);
     if (answer->err != 0)
         return request_error(request, answer->err, answer->message);
     return answer_state(request, answer->message[0] != 0 ? answer->message : "these are the acceptors now");
