@@ -1,4 +1,5 @@
 /* Promises of what verify writes again: it wins over the copies that it was made of, and over nothing else. */
+#include "crdt/clearing.h"
 #include "store/cluster_test.h"
 #include "store/documents/clearing.h"
 #include "store/store.h"
@@ -136,27 +137,104 @@ static void a_deadline_that_was_changed_elsewhere_stays_so(void **state)
 
 /* Node 2 loses the row of the drop, and so shows what that has taken. Node 1 has no tombstones of it any more, nor of a
  * later delete. */
+static void lose_a_drop(cluster_t *cluster)
+{
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    options.level = CAKE_ALL;
+    cluster_open(cluster, 2, 344, NULL);
+    assert_int_equal(put_text(cluster, 1, "k", "old", CAKE_ALL), 0);
+    assert_int_equal(cake_store_drop(cluster->members[1].store, "ks", &options, NULL), 0);
+    assert_int_equal(cake_store_del(cluster->members[1].store, "ks", cake_key_str("other"), CAKE_ALL), 0);
+    cluster_crash(cluster, 2);
+    lose_row(cluster, 2, cake__clearing_key());
+    start_again(cluster, 2);
+    assert_text(cluster, 2, "k", "old");
+}
+
 static void what_a_drop_has_taken_is_not_written_again(void **state)
 {
     (void)state;
     for (int from = 1; from <= 2; from++) {
         cluster_t cluster = {0};
-        cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
-        options.level = CAKE_ALL;
-        cluster_open(&cluster, 2, 344, NULL);
-        assert_int_equal(put_text(&cluster, 1, "k", "old", CAKE_ALL), 0);
-        assert_int_equal(cake_store_drop(cluster.members[1].store, "ks", &options, NULL), 0);
-        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("other"), CAKE_ALL), 0);
-        cluster_crash(&cluster, 2);
-        lose_row(&cluster, 2, cake__clearing_key());
-        start_again(&cluster, 2);
-        assert_text(&cluster, 2, "k", "old");
+        lose_a_drop(&cluster);
         assert_int_equal(count_healed(&cluster, from), 1);
         meet(&cluster);
         for (int id = 1; id <= 2; id++)
             assert_text(&cluster, id, "k", NULL);
         cluster_close(&cluster);
     }
+}
+
+static const cake_storage_ops_t *sound_ops;
+
+static int fetch_all_but_the_drop(cake_storage_t *storage, cake_slice_t keyspace, const cake_id_t *ids, size_t count,
+                                  cake_row_fn fn, void *arg)
+{
+    return count == 1 && cake__id_clears(ids) ? CAKE_EIO : sound_ops->fetch(storage, keyspace, ids, count, fn, arg);
+}
+
+/* The same, but at first node 1 cannot read the row of the drop. */
+static void nor_while_the_drop_cannot_be_read(void **state)
+{
+    (void)state;
+    for (int from = 1; from <= 2; from++) {
+        cluster_t cluster = {0};
+        lose_a_drop(&cluster);
+        cake_storage_t *storage = cluster.members[1].storage;
+        cake_storage_ops_t failing = *storage->ops;
+        failing.fetch = fetch_all_but_the_drop;
+        sound_ops = storage->ops;
+        storage->ops = &failing;
+        uint64_t healed = count_healed(&cluster, from);
+        storage->ops = sound_ops;
+        assert_text(&cluster, 1, "k", NULL);
+        assert_int_equal(healed, 0);
+        assert_int_equal(count_healed(&cluster, from), 1);
+        meet(&cluster);
+        for (int id = 1; id <= 2; id++)
+            assert_text(&cluster, id, "k", NULL);
+        cluster_close(&cluster);
+    }
+}
+
+/* Node 3 is cut off, writes one document and deletes another. The others forget it, and drop later tombstones. */
+static void heal_below_the_horizon(int from)
+{
+    cluster_t cluster = {.options.max_tombstones = 1};
+    char key[16];
+    cluster_open(&cluster, 3, 345, NULL);
+    assert_int_equal(put_text(&cluster, 1, "written", "old", CAKE_ALL), 0);
+    assert_int_equal(put_text(&cluster, 1, "deleted", "old", CAKE_ALL), 0);
+    cluster_cut_off(&cluster, 3, true);
+    assert_int_equal(put_text(&cluster, 3, "written", "new", CAKE_NONE), 0);
+    assert_int_equal(cake_store_del(cluster.members[3].store, "ks", cake_key_str("deleted"), CAKE_NONE), 0);
+    cake__world_run_for(cluster.world, 30 * SECOND_NS);
+    for (int i = 0; i < KEYS; i++)
+        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str(key_of(i, key)), CAKE_QUORUM), 0);
+    cake__world_run_for(cluster.world, 180 * SECOND_NS);
+    assert_true(cluster.members[1].store->stats.tombstones_purged > 0);
+    cluster_crash(&cluster, 2);
+    lose_row(&cluster, 2, cake__slice_str("written"));
+    lose_row(&cluster, 2, cake__slice_str("deleted"));
+    start_again(&cluster, 2);
+    assert_int_equal(count_healed(&cluster, from), 2);
+    cake__world_run_for(cluster.world, 5 * SECOND_NS);
+    for (int id = 1; id <= 2; id++)
+        assert_text(&cluster, id, "written", "old");
+    assert_int_equal(count_healed(&cluster, from), 0);
+    meet(&cluster);
+    for (int id = 1; id <= 3; id++) {
+        assert_text(&cluster, id, "written", "new");
+        assert_text(&cluster, id, "deleted", NULL);
+    }
+    cluster_close(&cluster);
+}
+
+static void a_copy_is_not_lifted_over_what_an_absent_replica_has(void **state)
+{
+    (void)state;
+    for (int from = 1; from <= 2; from++)
+        heal_below_the_horizon(from);
 }
 
 int main(void)
@@ -166,6 +244,8 @@ int main(void)
         cmocka_unit_test(nor_that_of_one_that_another_replica_has_lost),
         cmocka_unit_test(a_deadline_that_was_changed_elsewhere_stays_so),
         cmocka_unit_test(what_a_drop_has_taken_is_not_written_again),
+        cmocka_unit_test(nor_while_the_drop_cannot_be_read),
+        cmocka_unit_test(a_copy_is_not_lifted_over_what_an_absent_replica_has),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -551,6 +551,7 @@ static int begin(void *arg)
         if (is_asked)
             verifying->peers[verifying->peer_count++] = peer->node_id;
         verifying->has_all &= is_asked || !cake__peer_has_vote(peer);
+        verifying->has_forgotten |= cake__peer_is_forgotten(peer);
     }
     return 0;
 }

@@ -27,8 +27,9 @@ typedef struct cake__verifying {
     cake__held_t *keyspace;                 /* the one that is looked at; keyspaces live as long as the store */
     uint16_t peers[CAKE__VERIFY_PEERS_MAX]; /* live replicas */
     size_t peer_count;
-    bool has_all;    /* no replica is away */
-    cake__buf_t own; /* key and value of a row of this node */
+    bool has_all;       /* no replica is away */
+    bool has_forgotten; /* a former one is, and may come back */
+    cake__buf_t own;    /* key and value of a row of this node */
     /* The last copy that was written again in this keyspace, and what it had to be above. They have old stamps, and the
      * stamps of an actor rise with its seqs: so they get actors of their own. 0: none yet. */
     cake_dot_t renewed;

@@ -45,6 +45,7 @@ typedef struct {
     difference_t *differences;
     size_t count, capacity;
     cake_hlc_t cleared_below; /* by the last drop that any replica knows of, if documents differ */
+    bool may_heal;            /* it is asked for, and all have answered about that drop */
 } ours_t;
 
 /* ---- this node's set: on the loop ---------------------------------------------------------------------------------*/
@@ -195,13 +196,14 @@ typedef struct {
     int err;
 } renewal_t;
 
-/* The next stamp above the copy, and above all tombstones that were dropped. After a later copy that takes another
- * actor. */
+/* The next stamp above the copy. After a later copy that takes another actor. Above H the others take it at once, but
+ * there it may win over a write that only an absent node has. Then it stays below, and a session brings it. */
 static cake_record_t renew(cake__verifying_t *verifying, const cake_record_t *newest, const cake__set_change_t *change)
 {
     cake_store_t *store = verifying->store;
     uint16_t node_id = cake_node_id(store->node);
-    cake_hlc_t above = cake__max_u64(cake__version_hlc(newest), cake__change_summary(change)->horizon);
+    cake_hlc_t horizon = verifying->has_all && !verifying->has_forgotten ? cake__change_summary(change)->horizon : 0;
+    cake_hlc_t above = cake__max_u64(cake__version_hlc(newest), horizon);
     if (verifying->renewed.actor == 0 || above < verifying->renewed_above) {
         verifying->renewed = (cake_dot_t){.actor = cake__actor_of(cake__draw_u64(store->env), node_id)};
         verifying->renewed_hlc = 0;
@@ -359,7 +361,7 @@ static bool tell_difference(const ours_t *compared, uint16_t node_id, const cake
         return err == 0; /* it has gone everywhere since */
     row.record.is_tombstone |= cake__version_hlc(&row.record) < compared->cleared_below;
     if (cake__context_contains(&compared->seen, row.record.dot) && !is_ending(verifying, &row)) {
-        bool is_healed = err == 0 && !verifying->options.only_report && heal(verifying, &ours, &row);
+        bool is_healed = err == 0 && compared->may_heal && heal(verifying, &ours, &row);
         cake__verify_tell(verifying, CAKE_DAMAGE_DIFFERENT, node_id, id, row.value.key, is_healed);
     }
     cake__compare_end(&answer);
@@ -386,12 +388,12 @@ static int by_version(const void *a, const void *b)
     return left->version < right->version ? -1 : left->version > right->version;
 }
 
-/* The oldest are healed first, so that one actor does for all. Who does not answer now is asked again for each. */
+/* The oldest are healed first, so that one actor does for all. Who does not answer about one now is asked again. */
 static void prepare_healing(ours_t *ours)
 {
     const cake_id_t clearing = cake__clearing_id();
     cake_hlc_t dropped;
-    (void)find_version(ours->verifying, &clearing, &dropped);
+    ours->may_heal = find_version(ours->verifying, &clearing, &dropped) == 0;
     ours->cleared_below = dropped == 0 ? 0 : dropped + 1;
     for (size_t i = 0; i < ours->count; i++)
         (void)find_version(ours->verifying, &ours->differences[i].id, &ours->differences[i].version);
