@@ -108,6 +108,17 @@ static void a_copy_is_whole_though_the_storage_is_opened_meanwhile(void **state)
     copy_and_check(open_and_write);
 }
 
+/* A backup has only the files of its lanes. */
+static void a_copy_of_a_backup_is_whole_though_that_is_opened_meanwhile(void **state)
+{
+    char lock[CAKE__PATH_MAX];
+    (void)state;
+    make_dir();
+    assert_int_equal(cake__path_join(lock, dir.path, "lock"), 0);
+    assert_int_equal(unlink(lock), 0);
+    copy_and_check(open_and_write);
+}
+
 /* Says that it is ready, waits until it is told to write, and says when it has. */
 static void be_the_other_process(int socket)
 {
@@ -151,6 +162,7 @@ static void a_copy_is_whole_though_another_is_begun_meanwhile(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {cmocka_unit_test(a_copy_is_whole_though_the_storage_is_opened_meanwhile),
+                                       cmocka_unit_test(a_copy_of_a_backup_is_whole_though_that_is_opened_meanwhile),
                                        cmocka_unit_test(a_copy_is_whole_though_another_is_begun_meanwhile)};
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

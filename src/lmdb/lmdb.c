@@ -456,9 +456,20 @@ static int copy_lane(const char *from, unsigned number, const char *draft, const
     return err;
 }
 
+/* dir/lock, which a backup does not have yet. -1 where nothing can be written: nobody opens a storage there. */
+static int open_lock(const char *dir)
+{
+    char path[CAKE__PATH_MAX];
+    if (cake__path_join(path, dir, "lock") != 0)
+        return -1;
+    if (!cake__path_exists(path)) /* the file says that its directory is on the disk */
+        (void)cake__dir_make(dir, NULL);
+    return open(path, O_RDONLY | O_CREAT | O_CLOEXEC, CAKE__FILE_MODE);
+}
+
 int cake_lmdb_copy(const char *from, const char *to, const cake_log_t *log)
 {
-    char first[CAKE__PATH_MAX], lock[CAKE__PATH_MAX];
+    char first[CAKE__PATH_MAX];
     cake__copy_t copy;
     unsigned lanes = 1;
     int err = lane_path(from, 0, first);
@@ -468,7 +479,7 @@ int cake_lmdb_copy(const char *from, const char *to, const cake_log_t *log)
         err = cake__copy_begin(&copy, to, log);
     if (err != 0)
         return err;
-    int fd = cake__path_join(lock, from, "lock") == 0 ? open(lock, O_RDONLY | O_CLOEXEC) : -1; /* a backup has none */
+    int fd = open_lock(from);
     err = fd < 0 ? 0 : refuse_second_use(fd, from, log);
     for (unsigned i = 0; i < lanes && err == 0; i++)
         err = copy_lane(from, i, copy.draft, log, &lanes);
