@@ -24,7 +24,7 @@ typedef struct peer {
     uint8_t in[16384], *out;
     size_t received, sent, out_len;
     int connect_err, read_err, write_err, write_count;
-    bool is_writing, is_over, is_closed, closes_at_once, holds, takes_one;
+    bool is_writing, is_over, is_closed, closes_at_once, holds, takes_one, takes_all;
     latch_t connected, over, written, closed;
 } peer_t;
 
@@ -391,6 +391,70 @@ static void suite_shutdown(cake_env_t *env)
     latch_init(&server->written, env);
     peer_unlisten(server);
     peer_free(server);
+}
+
+#define SUITE_LAST_BYTES 100u
+
+static int peer_write_last(void *arg)
+{
+    peer_t *peer = arg;
+    cake_slice_t slice = {peer->out, SUITE_LAST_BYTES};
+    peer->is_writing = true;
+    CAKE_ASSERT(peer->env->ops->stream_write(peer->stream, &slice, 1) == 0);
+    return 0;
+}
+
+/* Has room for one byte, and for no more until it is resumed. */
+static void sip_on_buffer(void *arg, void **data, size_t *size)
+{
+    peer_t *peer = arg;
+    *data = peer->in;
+    *size = peer->received == 0 ? 1 : peer->takes_all ? sizeof peer->in : 0;
+}
+
+static const cake_stream_handlers_t sip_handlers = {peer_on_connect, sip_on_buffer, peer_on_read, peer_on_written,
+                                                    peer_on_closed};
+
+static int sip_all(void *arg)
+{
+    ((peer_t *)arg)->takes_all = true;
+    return peer_resume(arg);
+}
+
+/* Both sides have sent their ends, so the system says that the connection is over while bytes are still to be read. */
+static int suite_sip_until(cake_env_t *env, cake__loop_fn end)
+{
+    peer_t *server = peer_new(env, &peer_handlers), *client = peer_new(env, &sip_handlers);
+    peers_connect(server, client);
+    cake__run_on_loop(env, peer_pause, client);
+    cake__run_on_loop(env, peer_shutdown, client);
+    latch_wait(&server->over);
+    cake__run_on_loop(env, peer_write_last, server);
+    latch_wait(&server->written);
+    cake__run_on_loop(env, end, server);
+    suite_let_run(env);
+    cake__run_on_loop(env, peer_resume, client);
+    suite_let_run(env);
+    cake__run_on_loop(env, sip_all, client);
+    latch_wait(&client->over);
+    CAKE_ASSERT(client->received == SUITE_LAST_BYTES);
+    int err = client->read_err;
+    cake__run_on_loop(env, peer_close, client);
+    latch_wait(&client->closed);
+    if (end != peer_close)
+        cake__run_on_loop(env, peer_close, server);
+    latch_wait(&server->closed);
+    peer_free(client);
+    latch_init(&server->written, env);
+    peer_unlisten(server);
+    peer_free(server);
+    return err;
+}
+
+static void suite_end_behind_bytes(cake_env_t *env)
+{
+    CAKE_ASSERT(suite_sip_until(env, peer_shutdown) == 0);
+    (void)suite_sip_until(env, peer_close); /* with TLS that is no goodbye, but an error */
 }
 
 /* Nobody reads, so the second write does not end. After close only on_closed comes, and then the buffer may be

@@ -289,7 +289,9 @@ static void hand_over(cake_stream_t *stream)
     }
     if (stream->is_closing)
         return;
-    if (stream->is_read_over)
+    if (secure->is_gone && !secure->has_ended && !is_full(secure))
+        fail(stream, CAKE_ECONNECTION); /* no goodbye was among the last records */
+    else if (stream->is_read_over)
         uv_read_stop((uv_stream_t *)&stream->tcp);
     else if (!is_full(secure))
         cake__uv_start_reading(stream);
@@ -359,6 +361,11 @@ void cake__secure_got(cake_stream_t *stream, void *data, ssize_t count)
         return;
     }
     secure->is_gone = true;
+    if (is_full(secure)) { /* libuv tells a hang-up unasked, right after the last bytes: these are handed over first */
+        stream->is_read_over = true;
+        uv_read_stop((uv_stream_t *)&stream->tcp);
+        return;
+    }
     if (!secure->is_ready)
         cake__tls_fail(secure->tls, "TLS: the peer closed the connection before it was secured");
     fail(stream, count == UV_ENOBUFS ? CAKE_ENOMEM : CAKE_ECONNECTION); /* without a goodbye: it may have been cut */
