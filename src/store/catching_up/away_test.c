@@ -192,6 +192,68 @@ static void what_a_quorum_has_extended_is_not_ended_by_a_node_that_has_missed_it
     }
 }
 
+static void start_again(cluster_t *cluster, int id, bool has_new_disk)
+{
+    member_t *member = &cluster->members[id];
+    cluster_crash(cluster, id);
+    if (has_new_disk) {
+        cake_storage_close(member->storage);
+        assert_int_equal(cake_memory_open(&member->storage), 0);
+    }
+    cluster_start(cluster, id);
+    cake__world_run_for(cluster->world, 20 * SECOND_NS);
+}
+
+/* Nodes 4 and 5 are cut off together, and 4 extends what the others delete. It comes back with a new disk, so only 5
+ * has seen the extension. That one first meets a node which has not seen 4 come back in its present run. */
+static void come_back_with_extension(int met, bool restarts, bool has_new_disk)
+{
+    cluster_t cluster = {.options.forget_after_ms = 60000};
+    const cake_edit_t edit = {.key = cake_key_str("a"), .value = "old", .len = 3, .ttl_ms = 100000};
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    options.level = CAKE_ALL;
+    cluster_open(&cluster, 5, 651, NULL);
+    assert_int_equal(cake_store_write(cluster.members[1].store, "ks", &edit, 1, &options, NULL), 0);
+    cut_off(&cluster, 4, 5, true);
+    cut_off(&cluster, 5, 4, true);
+    options.level = CAKE_NONE;
+    assert_int_equal(cake_store_expire(cluster.members[4].store, "ks", edit.key, 0, &options, NULL), 0);
+    cake__world_run_for(cluster.world, 2 * SECOND_NS);
+    assert_int_equal(cake_store_del(cluster.members[1].store, "ks", edit.key, CAKE_QUORUM), 0);
+    cake__world_run_for(cluster.world, 180 * SECOND_NS);
+    assert_text(&cluster, 5, "a", "old");
+    cut_off(&cluster, 5, 0, true);
+    cut_off(&cluster, 4, 5, false);
+    start_again(&cluster, 4, true);
+    if (restarts)
+        start_again(&cluster, met, has_new_disk);
+    cake__world_cut_both(cluster.world, 5, (uint32_t)met, false);
+    cake__world_run_for(cluster.world, 30 * SECOND_NS);
+    cake__world_heal(cluster.world);
+    cluster_wait(&cluster, cluster_is_equal, 60000);
+    for (int id = 1; id <= 5; id++)
+        assert_text(&cluster, id, "a", NULL);
+    cluster_close(&cluster);
+}
+
+static void an_extension_undoes_no_delete_at_a_node_that_has_restarted(void **state)
+{
+    (void)state;
+    come_back_with_extension(1, true, false);
+}
+
+static void nor_at_one_with_a_new_disk(void **state)
+{
+    (void)state;
+    come_back_with_extension(1, true, true);
+}
+
+static void nor_at_the_new_disk_of_its_writer(void **state)
+{
+    (void)state;
+    come_back_with_extension(4, false, false);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -200,6 +262,9 @@ int main(void)
         cmocka_unit_test(it_wins_over_no_later_delete),
         cmocka_unit_test(no_watch_begins_anew_for_it),
         cmocka_unit_test(what_a_quorum_has_extended_is_not_ended_by_a_node_that_has_missed_it),
+        cmocka_unit_test(an_extension_undoes_no_delete_at_a_node_that_has_restarted),
+        cmocka_unit_test(nor_at_one_with_a_new_disk),
+        cmocka_unit_test(nor_at_the_new_disk_of_its_writer),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

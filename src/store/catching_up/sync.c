@@ -92,7 +92,8 @@ static void note_actors(const pull_t *pull, const cake__set_change_t *change)
 }
 
 /* Rule 5: where just one of the two is away (settle.h), the other is right about the end of a document. Not against
- * what a replica has written since it is in the cluster: a quorum may have acknowledged that. */
+ * what a replica has written since it is in the cluster: a quorum may have acknowledged that. What this node has
+ * written and not seen is of a disk that it has lost. */
 static void note_away(pull_t *pull, uint64_t away_ms[CAKE__STAMP_CLASSES])
 {
     cake_store_t *store = pull->store;
@@ -100,8 +101,6 @@ static void note_away(pull_t *pull, uint64_t away_ms[CAKE__STAMP_CLASSES])
     if (!store->is_joined || cake__peer_find(store, pull->node_id) == NULL || is_away == pull->was_away)
         return;
     memset(away_ms, 0xff, CAKE__STAMP_CLASSES * sizeof *away_ms);
-    if (!is_away)
-        away_ms[cake_node_id(store->node) % CAKE__STAMP_CLASSES] = 0;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
