@@ -143,53 +143,96 @@ static void hail_late(cluster_t *cluster, int id)
     }
 }
 
-/* Nodes 4 and 5 were forgotten. Node 4 is back, and extends the document at a quorum while 1 is cut off. Node 5 gets
- * that long before it has caught up. Then it meets 1, which has seen the document expire. To both it seems that 4 was
- * still away when it wrote: its clock is behind, or a message of it was long on its way. */
+/* Nodes 4 and 5 were forgotten. Node 4 is back, and 1 is cut off. Node 5 reaches only 4, and is long in catching up. */
+static void come_back_in_turn(cluster_t *cluster, int64_t jump_ms)
+{
+    const cake_edit_t edit = {.key = cake_key_str("a"), .value = "old", .len = 3, .ttl_ms = 300000};
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    options.level = CAKE_QUORUM;
+    *cluster = (cluster_t){.options = {.forget_after_ms = 200000, .chunk_records = 1}};
+    cluster_open(cluster, 5, 645, NULL);
+    assert_int_equal(cake_store_write(cluster->members[1].store, "ks", &edit, 1, &options, NULL), 0);
+    assert_int_equal(put_text(cluster, 1, "other", "x", CAKE_ALL), 0);
+    cake__world_run_for(cluster->world, 2 * SECOND_NS);
+    cut_off(cluster, 4, 0, true);
+    cut_off(cluster, 5, 0, true);
+    assert_int_equal(cake_store_del(cluster->members[1].store, "ks", cake_key_str("other"), CAKE_QUORUM), 0);
+    for (uint64_t key = 0; key < 50; key++)
+        assert_int_equal(cake_store_put(cluster->members[2].store, "ks", cake_key_u64(key), "", 0, CAKE_QUORUM), 0);
+    cake__world_run_for(cluster->world, 250 * SECOND_NS);
+    cake__host_jump_clock(cluster->members[4].host, jump_ms);
+    cut_off(cluster, 4, 5, false);
+    cluster_wait(cluster, node_4_counts, 20000);
+    cake__world_run_for(cluster->world, 5 * SECOND_NS);
+    cut_off(cluster, 1, 0, true);
+    cake__world_cut_both(cluster->world, 4, 5, false);
+    cake__world_slow_link(cluster->world, 5, 4, SECOND_NS / 4);
+    cluster_wait(cluster, node_4_hears_5, 20000);
+}
+
+/* Node 5 has got the extension of 4, and meets 1, which has seen the document expire. */
+static void meet_after_deadline(cluster_t *cluster, bool is_late, bool has_majority)
+{
+    cake_store_stats_t stats;
+    cake__world_run_for(cluster->world, 2 * SECOND_NS);
+    cut_off(cluster, 5, 0, true);
+    for (int id = 1; is_late && id <= 5; id += 4)
+        hail_late(cluster, id);
+    cake__world_run_for(cluster->world, 45 * SECOND_NS);
+    assert_text(cluster, 5, "a", "old");
+    assert_int_equal(cake_store_stats(cluster->members[1].store, &stats), 0);
+    assert_int_equal(stats.tombstones_purged, 2);
+    if (has_majority) {
+        cake__world_cut_both(cluster->world, 1, 2, false);
+        cake__world_cut_both(cluster->world, 1, 3, false);
+        cake__world_run_for(cluster->world, 5 * SECOND_NS);
+    }
+    cake__world_cut_both(cluster->world, 1, 5, false);
+    cake__world_run_for(cluster->world, 20 * SECOND_NS);
+    cake__world_heal(cluster->world);
+    cluster_wait(cluster, cluster_is_equal, 60000);
+}
+
+/* To 1 and 5 it seems that 4 was still away when it wrote: its clock is behind, or a message was long on its way. */
 static void what_a_quorum_has_extended_is_not_ended_by_a_node_that_has_missed_it(void **state)
 {
     (void)state;
     for (int is_late = 0; is_late < 2; is_late++) {
-        cluster_t cluster = {.options = {.forget_after_ms = 200000, .chunk_records = 1}};
-        const cake_edit_t edit = {.key = cake_key_str("a"), .value = "old", .len = 3, .ttl_ms = 300000};
+        cluster_t cluster;
         cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
-        cake_store_stats_t stats;
         options.level = CAKE_QUORUM;
-        cluster_open(&cluster, 5, 645, NULL);
-        assert_int_equal(cake_store_write(cluster.members[1].store, "ks", &edit, 1, &options, NULL), 0);
-        assert_int_equal(put_text(&cluster, 1, "other", "x", CAKE_ALL), 0);
-        cake__world_run_for(cluster.world, 2 * SECOND_NS);
-        cut_off(&cluster, 4, 0, true);
-        cut_off(&cluster, 5, 0, true);
-        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("other"), CAKE_QUORUM), 0);
-        for (uint64_t key = 0; key < 50; key++)
-            assert_int_equal(cake_store_put(cluster.members[2].store, "ks", cake_key_u64(key), "", 0, CAKE_QUORUM), 0);
-        cake__world_run_for(cluster.world, 250 * SECOND_NS);
-        cake__host_jump_clock(cluster.members[4].host, is_late ? 0 : -40000);
-        cut_off(&cluster, 4, 5, false);
-        cluster_wait(&cluster, node_4_counts, 20000);
-        cake__world_run_for(cluster.world, 5 * SECOND_NS);
-        cut_off(&cluster, 1, 0, true);
-        cake__world_cut_both(cluster.world, 4, 5, false);
-        cake__world_slow_link(cluster.world, 5, 4, SECOND_NS / 4);
-        cluster_wait(&cluster, node_4_hears_5, 20000);
-        assert_int_equal(cake_store_expire(cluster.members[4].store, "ks", edit.key, 0, &options, NULL), 0);
-        cake__world_run_for(cluster.world, 2 * SECOND_NS);
-        cut_off(&cluster, 5, 0, true);
-        for (int id = 1; is_late && id <= 5; id += 4)
-            hail_late(&cluster, id);
-        cake__world_run_for(cluster.world, 45 * SECOND_NS);
-        assert_text(&cluster, 5, "a", "old");
-        assert_int_equal(cake_store_stats(cluster.members[1].store, &stats), 0);
-        assert_int_equal(stats.tombstones_purged, 2);
-        cake__world_cut_both(cluster.world, 1, 5, false);
-        cake__world_run_for(cluster.world, 20 * SECOND_NS);
-        cake__world_heal(cluster.world);
-        cluster_wait(&cluster, cluster_is_equal, 60000);
+        come_back_in_turn(&cluster, is_late ? 0 : -40000);
+        assert_int_equal(cake_store_expire(cluster.members[4].store, "ks", cake_key_str("a"), 0, &options, NULL), 0);
+        meet_after_deadline(&cluster, is_late, false);
         for (int id = 1; id <= 5; id++)
             assert_text(&cluster, id, "a", "old");
         cluster_close(&cluster);
     }
+}
+
+static void on_done(const cake_result_t *result, void *err)
+{
+    *(int *)err = result->err;
+}
+
+/* The call is ready to wait until long after the repair. */
+static void no_quorum_acknowledges_an_extension_that_was_ended_on_its_way(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    int err = 1;
+    options.level = CAKE_QUORUM;
+    options.timeout_ms = 200000;
+    come_back_in_turn(&cluster, 0);
+    cut_off(&cluster, 4, 5, true);
+    cake_store_t *writer = cluster.members[4].store;
+    assert_int_equal(cake_store_expire_async(writer, "ks", cake_key_str("a"), 0, &options, on_done, &err), 0);
+    meet_after_deadline(&cluster, false, true);
+    cake__world_run_for(cluster.world, 10 * SECOND_NS);
+    assert_text(&cluster, 4, "a", NULL);
+    assert_int_equal(err, CAKE_ECONSISTENCY);
+    cluster_close(&cluster);
 }
 
 static void start_again(cluster_t *cluster, int id, bool has_new_disk)
@@ -262,6 +305,7 @@ int main(void)
         cmocka_unit_test(it_wins_over_no_later_delete),
         cmocka_unit_test(no_watch_begins_anew_for_it),
         cmocka_unit_test(what_a_quorum_has_extended_is_not_ended_by_a_node_that_has_missed_it),
+        cmocka_unit_test(no_quorum_acknowledges_an_extension_that_was_ended_on_its_way),
         cmocka_unit_test(an_extension_undoes_no_delete_at_a_node_that_has_restarted),
         cmocka_unit_test(nor_at_one_with_a_new_disk),
         cmocka_unit_test(nor_at_the_new_disk_of_its_writer),

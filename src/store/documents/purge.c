@@ -27,6 +27,8 @@
 #define IDLE_MAX_MS      600000u /* this */
 #define CONFIRM_MS       15000u  /* by then a repair that has to wait is tried again */
 
+#define LAST_ACK_MS (CAKE__EXTENSION_GRACE_MS + 1000u) /* after a drop, with a second for clocks that differ */
+
 typedef struct {
     cake__task_t task; /* first */
     cake__held_t *keyspace;
@@ -86,7 +88,8 @@ bool cake__purge_confirm(cake__held_t *keyspace)
     cake__purging_t *purging = &keyspace->purging;
     if (!keyspace->has_deadlines || purging->is_confirmed)
         return true;
-    purging->is_confirmed = cake__settle_has_all(keyspace->store, purging->dropped_ns);
+    uint64_t dropped_ns = cake__max_u64(purging->dropped_ns, keyspace->store->settling->began_ns);
+    purging->is_confirmed = cake__settle_has_all(keyspace->store, dropped_ns + LAST_ACK_MS * CAKE_NS_PER_MS);
     purging->held_until_ns = purging->is_confirmed ? 0 : cake__deadline_ns(keyspace->store->env, CONFIRM_MS);
     return purging->is_confirmed;
 }

@@ -18,7 +18,7 @@ typedef struct cake__purging {
     uint64_t dropped_ns;    /* when tombstones were dropped last */
     uint64_t held_until_ns; /* none are until then: a repair waits for is_confirmed */
     uint32_t idle_looks;    /* in a row that have found nothing */
-    bool is_confirmed;      /* all is here that a quorum had acknowledged at dropped_ns */
+    bool is_confirmed;      /* all is here that a quorum has acknowledged of what was dropped then */
     bool is_waiting;
     bool is_running;   /* a purge is in the lane */
     bool is_due_again; /* something has changed meanwhile */
@@ -34,6 +34,9 @@ typedef struct cake__purges {
 } cake__purges_t;
 
 void cake__purge_again(struct cake__held *keyspace); /* perhaps something can be dropped now */
+
+/* So long after a document's deadline an extension of it may still be acknowledged. */
+#define CAKE__EXTENSION_GRACE_MS 2000u
 
 void cake__purge_note_drop(struct cake__held *keyspace);
 /* An expired document is dropped without waiting for extensions, also by a node that is cut off for a while. So before

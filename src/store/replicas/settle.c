@@ -329,7 +329,6 @@ bool cake__settle_has_all(cake_store_t *store, uint64_t ns)
 {
     const cake__settling_t *settling = store->settling;
     cake__passage_t passage = {0};
-    ns = cake__max_u64(ns, settling->began_ns + 1);
     cake__passage_count(&passage, settling->own_base[CAKE__EVERYWHERE], settling->own_length, true);
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
