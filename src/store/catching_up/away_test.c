@@ -143,8 +143,8 @@ static void hail_late(cluster_t *cluster, int id)
     }
 }
 
-/* Nodes 4 and 5 were forgotten. Node 4 is back, and 1 is cut off. Node 5 reaches only 4, and is long in catching up. */
-static void come_back_in_turn(cluster_t *cluster, int64_t jump_ms)
+/* The document has some 48 s left. */
+static void forget_two(cluster_t *cluster)
 {
     const cake_edit_t edit = {.key = cake_key_str("a"), .value = "old", .len = 3, .ttl_ms = 300000};
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
@@ -160,6 +160,12 @@ static void come_back_in_turn(cluster_t *cluster, int64_t jump_ms)
     for (uint64_t key = 0; key < 50; key++)
         assert_int_equal(cake_store_put(cluster->members[2].store, "ks", cake_key_u64(key), "", 0, CAKE_QUORUM), 0);
     cake__world_run_for(cluster->world, 250 * SECOND_NS);
+}
+
+/* Nodes 4 and 5 were forgotten. Node 4 is back, and 1 is cut off. Node 5 reaches only 4, and is long in catching up. */
+static void come_back_in_turn(cluster_t *cluster, int64_t jump_ms)
+{
+    forget_two(cluster);
     cake__host_jump_clock(cluster->members[4].host, jump_ms);
     cut_off(cluster, 4, 5, false);
     cluster_wait(cluster, node_4_counts, 20000);
@@ -297,6 +303,49 @@ static void nor_at_the_new_disk_of_its_writer(void **state)
     come_back_with_extension(4, false, false);
 }
 
+static bool node_5_has_extension(void *arg)
+{
+    cake_doc_t *doc;
+    assert_int_equal(cake_store_get(((cluster_t *)arg)->members[5].store, "ks", cake_key_str("a"), &doc), 0);
+    bool has_it = cake_doc_expires(doc) == 0;
+    cake_doc_free(doc);
+    return has_it;
+}
+
+/* Nodes 4 and 5 were forgotten. Node 3 extends the document at a quorum with 2, and 5 gets that long before it has
+ * caught up. Then 3 loses its disk, and is long in joining by 1, which has seen the document expire. */
+static void a_lost_disk_is_no_witness_that_no_quorum_has_extended(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    options.level = CAKE_QUORUM;
+    forget_two(&cluster);
+    cut_off(&cluster, 1, 0, true);
+    assert_int_equal(cake_store_expire(cluster.members[3].store, "ks", cake_key_str("a"), 0, &options, NULL), 0);
+    for (uint64_t key = 50; key < 100; key++)
+        assert_int_equal(cake_store_put(cluster.members[3].store, "ks", cake_key_u64(key), "", 0, CAKE_QUORUM), 0);
+    cake__world_cut_both(cluster.world, 3, 5, false);
+    cake__world_slow_link(cluster.world, 5, 3, SECOND_NS / 10);
+    for (int i = 0; i < 400 && !node_5_has_extension(&cluster); i++)
+        cake__world_run_for(cluster.world, SECOND_NS / 10);
+    cut_off(&cluster, 5, 0, true);
+    cut_off(&cluster, 3, 0, true);
+    cake__world_run_for(cluster.world, 50 * SECOND_NS);
+    assert_text(&cluster, 5, "a", "old");
+    assert_text(&cluster, 1, "a", NULL);
+    cake__world_cut_both(cluster.world, 1, 3, false);
+    cake__world_slow_link(cluster.world, 3, 1, SECOND_NS / 2);
+    cake__world_cut_both(cluster.world, 1, 5, false);
+    start_again(&cluster, 3, true);
+    assert_false(cluster.members[3].store->is_joined);
+    cake__world_heal(cluster.world);
+    cluster_wait(&cluster, cluster_is_equal, 120000);
+    for (int id = 1; id <= 5; id++)
+        assert_text(&cluster, id, "a", "old");
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -309,6 +358,7 @@ int main(void)
         cmocka_unit_test(an_extension_undoes_no_delete_at_a_node_that_has_restarted),
         cmocka_unit_test(nor_at_one_with_a_new_disk),
         cmocka_unit_test(nor_at_the_new_disk_of_its_writer),
+        cmocka_unit_test(a_lost_disk_is_no_witness_that_no_quorum_has_extended),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
