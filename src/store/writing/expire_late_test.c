@@ -210,6 +210,35 @@ static void a_wrong_clock_that_is_cut_off_ends_nothing(void **state)
     cluster_close(&cluster);
 }
 
+/* Nodes 2 and 3 are forgotten, each with a version that only it has. Node 3 has the older one, and is back first. */
+static void no_repair_writes_anew_what_has_expired(void **state)
+{
+    (void)state;
+    const cake_edit_t edit = {.key = KEY, .value = "old", .len = 3, .ttl_ms = 2 * TTL_MS};
+    cluster_t cluster = {.options.forget_after_ms = 30000};
+    cluster_open(&cluster, 3, 860, NULL);
+    pass(&cluster, 3);
+    cluster_cut_off(&cluster, 2, true);
+    cluster_cut_off(&cluster, 3, true);
+    assert_int_equal(cake_store_write(cluster.members[3].store, "ks", &edit, 1, NULL, NULL), 0);
+    pass(&cluster, 1);
+    assert_int_equal(put_text(&cluster, 2, "a", "new", CAKE_NONE), 0);
+    pass(&cluster, 1);
+    assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("b"), CAKE_NONE), 0);
+    pass(&cluster, 60);
+    assert_int_equal(stats_of(&cluster, 1).tombstones_purged, 1);
+    for (int id = 1; id <= 3; id++) /* a copy would still be there when node 2 comes */
+        cluster.members[id].store->options.tombstone_min_age_ms = HOUR_MS;
+    cake__world_cut_both(cluster.world, 1, 3, false);
+    pass(&cluster, 30);
+    assert_true(stats_of(&cluster, 3).repairs_finished > 0);
+    cake__world_heal(cluster.world);
+    pass(&cluster, 60);
+    for (int id = 1; id <= 3; id++)
+        assert_text(&cluster, id, "a", "new");
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -220,6 +249,7 @@ int main(void)
         cmocka_unit_test(nor_one_that_is_stamped_too_late),
         cmocka_unit_test(an_expired_extension_takes_no_newer_version),
         cmocka_unit_test(a_wrong_clock_that_is_cut_off_ends_nothing),
+        cmocka_unit_test(no_repair_writes_anew_what_has_expired),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
