@@ -313,10 +313,9 @@ static bool node_5_has_extension(void *arg)
 }
 
 /* Nodes 4 and 5 were forgotten. Node 3 extends the document at a quorum with 2, and 5 gets that long before it has
- * caught up. Then 3 loses its disk, and is long in joining by 1, which has seen the document expire. */
-static void a_lost_disk_is_no_witness_that_no_quorum_has_extended(void **state)
+ * caught up. Then 3 restarts, is away, and has a slow line to 1, which has seen the document expire. */
+static void meet_writer_that_is_away(bool has_new_disk, int64_t behind_ms)
 {
-    (void)state;
     cluster_t cluster;
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
     options.level = CAKE_QUORUM;
@@ -337,13 +336,27 @@ static void a_lost_disk_is_no_witness_that_no_quorum_has_extended(void **state)
     cake__world_cut_both(cluster.world, 1, 3, false);
     cake__world_slow_link(cluster.world, 3, 1, SECOND_NS / 2);
     cake__world_cut_both(cluster.world, 1, 5, false);
-    start_again(&cluster, 3, true);
-    assert_false(cluster.members[3].store->is_joined);
+    cake__host_jump_clock(cluster.members[3].host, -behind_ms);
+    start_again(&cluster, 3, has_new_disk);
+    assert_int_equal(cluster.members[3].store->is_joined, !has_new_disk);
+    cake__host_jump_clock(cluster.members[3].host, behind_ms);
     cake__world_heal(cluster.world);
     cluster_wait(&cluster, cluster_is_equal, 120000);
     for (int id = 1; id <= 5; id++)
         assert_text(&cluster, id, "a", "old");
     cluster_close(&cluster);
+}
+
+static void a_lost_disk_is_no_witness_that_no_quorum_has_extended(void **state)
+{
+    (void)state;
+    meet_writer_that_is_away(true, 0);
+}
+
+static void nor_is_a_replica_that_has_only_just_gone_away(void **state)
+{
+    (void)state;
+    meet_writer_that_is_away(false, 200000);
 }
 
 int main(void)
@@ -359,6 +372,7 @@ int main(void)
         cmocka_unit_test(nor_at_one_with_a_new_disk),
         cmocka_unit_test(nor_at_the_new_disk_of_its_writer),
         cmocka_unit_test(a_lost_disk_is_no_witness_that_no_quorum_has_extended),
+        cmocka_unit_test(nor_is_a_replica_that_has_only_just_gone_away),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

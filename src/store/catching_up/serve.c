@@ -119,7 +119,7 @@ static void free_serving(serving_t *serving)
 static bool is_unconfirmed(const serving_t *serving)
 {
     bool is_judge = serving->has_compared && serving->compared.absent_count > 0 && !serving->was_away;
-    return is_judge && serving->knows_extensions && !cake__purge_confirm(serving->keyspace);
+    return is_judge && serving->knows_extensions && !cake__purge_confirm(serving->keyspace, serving->node_id);
 }
 
 static void encode_answer(serving_t *serving, bool is_last, cake__buf_t *head, cake__buf_t *tail)

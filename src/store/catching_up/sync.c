@@ -118,7 +118,7 @@ static bool is_judged_too_early(const pull_t *pull)
     if (cake__receiver_mode(pull->receiver) != CAKE__MODE_REPAIR)
         return false;
     if (chunk->away_ms != NULL)
-        return chunk->lineages != NULL && !cake__purge_confirm(pull->keyspace);
+        return chunk->lineages != NULL && !cake__purge_confirm(pull->keyspace, pull->node_id);
     if (compared->away_ms == NULL || compared->rows == NULL || !pull->answer.is_unconfirmed)
         return false;
     for (size_t i = 0; i < compared->absent_count; i++) {

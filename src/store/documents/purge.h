@@ -41,8 +41,8 @@ void cake__purge_again(struct cake__held *keyspace); /* perhaps something can be
 void cake__purge_note_drop(struct cake__held *keyspace);
 /* An expired document is dropped without waiting for extensions, also by a node that is cut off for a while. So before
  * it is right against a node that is away (rule 5), it has to know that no quorum has extended what it has dropped.
- * False: it asks the replicas, and drops nothing more meanwhile. */
-bool cake__purge_confirm(struct cake__held *keyspace);
+ * False: it asks the replicas, and drops nothing more meanwhile. node_id: the other side of the repair. */
+bool cake__purge_confirm(struct cake__held *keyspace, uint16_t node_id);
 
 /* Tombstones wait until that replica has seen them. */
 bool cake__purges_wait_for(const struct cake__peer *peer);

@@ -324,8 +324,8 @@ static bool has_followed(const cake_store_t *store, cake__scope_t scope)
     return !store->settling->has_base && has_followed_released && are_enough;
 }
 
-/* One that is away is part of no quorum, and may be the very one that waits for the answer. One that has not joined may
- * have been part of any, with the disk that it has lost: it keeps that length until it has got the documents. */
+/* One whose repair waits for the answer has been away for long, and part of no quorum. Any other that is away may have
+ * been until just now. So may one that has not joined, with the disk that it has lost: it still has that length. */
 bool cake__settle_has_all(cake_store_t *store, uint64_t ns)
 {
     const cake__settling_t *settling = store->settling;
@@ -334,7 +334,7 @@ bool cake__settle_has_all(cake_store_t *store, uint64_t ns)
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        bool is_away = peer->is_away && cake__peer_is_there(peer) && peer->heard_ns >= ns;
+        bool is_away = peer->is_away && cake__peer_is_there(peer) && peer->settling.waited_ns >= ns;
         bool is_caught = peer->is_replica && peer->is_joined && (is_away || cake__peer_catch_up(peer, ns));
         cake__passage_count(&passage, peer->settling.base[CAKE__EVERYWHERE], peer->length, is_caught);
     }

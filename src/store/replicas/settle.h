@@ -38,6 +38,7 @@ typedef struct cake__peer_settling {
     uint8_t was_settled, is_followed;
     bool is_left;             /* this node could not join by it, and tries others first (join.c) */
     uint64_t heard_before_ms; /* Unix: the last sign of life before this run; 0: there is none */
+    uint64_t waited_ns;       /* when a repair with it last had to wait for cake__settle_has_all */
 } cake__peer_settling_t;
 
 #define CAKE__SETTLE_AWAY (1u << 31) /* above all lengths */
