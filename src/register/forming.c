@@ -75,6 +75,14 @@ static void ask_all(cake_registers_t *registers, cake__register_item_t item)
         end(registers);
 }
 
+static bool asks(const cake__forming_t *forming, const cake__seat_t *voter)
+{
+    for (size_t i = 0; i < forming->count; i++)
+        if (forming->nodes[i].node_id == voter->node_id)
+            return forming->nodes[i].storage == voter->storage;
+    return false;
+}
+
 void cake__forming_begin(cake_registers_t *registers, const cake__wanted_t *wanted)
 {
     const cake_node_t *node = registers->node;
@@ -94,5 +102,7 @@ void cake__forming_begin(cake_registers_t *registers, const cake__wanted_t *want
         if ((id != node->id || i == node->told_count) && cake__stance_of(registers, id, &stance))
             forming->nodes[forming->count++] = (cake__seat_t){.node_id = id, .storage = stance.storage};
     }
+    for (unsigned i = 0; i < wanted->count; i++) /* one that has gone since the order may form a set elsewhere */
+        forming->has_failed |= !asks(forming, &wanted->voters[i]);
     ask_all(registers, (cake__register_item_t){.kind = CAKE__ITEM_PREPARE, .ballot = forming->ballot});
 }

@@ -103,6 +103,31 @@ static void seeds_that_have_lost_their_disks_form_no_second_set(void **state)
     voting_close(&voting);
 }
 
+static void on_ordered(const cake_register_result_t *result, void *arg)
+{
+    *(int *)arg = result->err;
+}
+
+/* Its set would be the earlier one, and stop the one that has answered calls. */
+static void who_is_cut_off_after_an_order_forms_nothing_without_the_named(void **state)
+{
+    voting_t voting = {.options.is_manual = true};
+    int err = 0;
+    voting_begin(&voting, 3, NULL);
+    cluster_cut_off(&voting.cluster, 1, true);
+    assert_int_equal(cake_registers_change_async(voting.nodes[1].registers, (uint16_t[]){1, 2, 3}, 3, on_ordered, &err),
+                     0);
+    pass_ms(&voting, 45000);
+    assert_int_equal(state_of(&voting, 1).set, 0);
+    assert_int_equal(err, CAKE_ETIMEDOUT);
+    assert_int_equal(change_to(&voting, 2, "23"), 0);
+    assert_int_equal(put_if(&voting, 2, "a", "first", 0, NULL), 0);
+    cluster_cut_off(&voting.cluster, 1, false);
+    pass_ms(&voting, 30000);
+    assert_register(&voting, 1, "a", "first");
+    voting_close(&voting);
+}
+
 static void of_two_sets_that_meet_the_later_stops(void **state)
 {
     voting_t voting = {0};
@@ -301,6 +326,7 @@ int main(void)
         cmocka_unit_test(first_uses_at_once_form_one_set),
         cmocka_unit_test(nothing_is_formed_while_a_replica_is_missing),
         cmocka_unit_test(seeds_that_have_lost_their_disks_form_no_second_set),
+        cmocka_unit_test(who_is_cut_off_after_an_order_forms_nothing_without_the_named),
         cmocka_unit_test(of_two_sets_that_meet_the_later_stops),
         cmocka_unit_test(all_rows_move_when_all_acceptors_change),
         cmocka_unit_test(acceptors_are_replaced_in_their_time),
