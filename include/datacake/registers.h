@@ -112,7 +112,8 @@ typedef enum cake_register_verb {
     CAKE_REGISTER_DEL, /* CAKE_ENOTFOUND, as the next but one */
     CAKE_REGISTER_ADD,
     CAKE_REGISTER_EXPIRE, /* gives it another time to live; value and version stay */
-    CAKE_REGISTER_WAIT    /* until its version is not `expected` */
+    CAKE_REGISTER_WAIT,   /* until its version is not `expected` */
+    CAKE_REGISTER_TOUCH   /* as EXPIRE, but with a new version: so conditions and waits see it */
 } cake_register_verb_t;
 
 typedef enum cake_register_condition {
@@ -130,8 +131,8 @@ typedef struct cake_register_request {
     cake_key_t key;
     cake_slice_t value; /* PUT */
     int64_t number;     /* ADD */
-    /* PUT, ADD, EXPIRE: it is deleted once an acceptor has had it for so long, by its own clock. That is never earlier
-     * than ttl_ms after this call began, and later if all acceptors restart. 0: it stays. */
+    /* PUT, ADD, EXPIRE, TOUCH: it is deleted once an acceptor has had it for so long, by its own clock. That is never
+     * earlier than ttl_ms after this call began, and later if all acceptors restart. 0: it stays. */
     uint64_t ttl_ms;
     bool keeps_ttl; /* PUT, ADD: ttl_ms is only for one that was not there */
     /* (none) A UUID of version 7 that names this change: calls with the same id, on any node, change it once, and get

@@ -157,7 +157,8 @@ static void apply(draft_t *draft, cake__paxos_change_t *change, uint64_t mark, u
     change->outcome.version = mark;
     row->is_deleted = deletes;
     row->version = deletes ? 0 : mark;
-    row->value = deletes ? cake__slice(NULL, 0) : change->value;
+    if (change->verb != CAKE__PAXOS_TOUCH)
+        row->value = deletes ? cake__slice(NULL, 0) : change->value;
     if (change->verb == CAKE__PAXOS_ADD)
         row->value =
             cake__slice(draft->number, (size_t)snprintf(draft->number, NUMBER_MAX, "%" PRId64, change->outcome.number));

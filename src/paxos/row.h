@@ -1,6 +1,6 @@
 /* row.h: what a register holds, and what changes make of it (rule 9).
  *
- * Each change that leaves a trace gets a *mark*, greater than all before; that of a put, delete or addition is the new
+ * Each change that leaves a trace gets a *mark*, greater than all before; but for a renewal or a refusal it is the new
  * version. The history has the ids of the last ones, so that a change which is tried again happens once:
  *
  *      marks:   ... lost ] [ history ............. top ]
@@ -43,6 +43,7 @@ typedef enum cake__paxos_verb {
     CAKE__PAXOS_ADD,   /* to a decimal number, or to 0 */
     CAKE__PAXOS_RENEW, /* another lease; the version stays */
     CAKE__PAXOS_END,   /* deletes, if the lease is `expected` */
+    CAKE__PAXOS_TOUCH, /* another lease and another version; the value stays */
     CAKE__PAXOS_VERBS
 } cake__paxos_verb_t;
 

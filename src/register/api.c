@@ -35,7 +35,8 @@ static int take_change(cake_registers_t *registers, const cake_register_request_
     static const cake__paxos_verb_t verbs[] = {
         [CAKE_REGISTER_GET] = CAKE__PAXOS_READ,     [CAKE_REGISTER_PUT] = CAKE__PAXOS_PUT,
         [CAKE_REGISTER_DEL] = CAKE__PAXOS_DELETE,   [CAKE_REGISTER_ADD] = CAKE__PAXOS_ADD,
-        [CAKE_REGISTER_EXPIRE] = CAKE__PAXOS_RENEW, [CAKE_REGISTER_WAIT] = CAKE__PAXOS_READ};
+        [CAKE_REGISTER_EXPIRE] = CAKE__PAXOS_RENEW, [CAKE_REGISTER_WAIT] = CAKE__PAXOS_READ,
+        [CAKE_REGISTER_TOUCH] = CAKE__PAXOS_TOUCH};
     static const cake__paxos_condition_t conditions[] = {[CAKE_REGISTER_ALWAYS] = CAKE__PAXOS_ALWAYS,
                                                          [CAKE_REGISTER_IF_VERSION] = CAKE__PAXOS_IF_VERSION,
                                                          [CAKE_REGISTER_IF_EXISTS] = CAKE__PAXOS_IF_EXISTS};
@@ -44,12 +45,13 @@ static int take_change(cake_registers_t *registers, const cake_register_request_
         return CAKE_EINVAL;
     if (request->value.len > CAKE_REGISTER_VALUE_MAX)
         return CAKE_ETOOBIG;
+    const bool has_value = request->verb == CAKE_REGISTER_PUT || request->verb == CAKE_REGISTER_ADD;
     *change = (cake__paxos_change_t){.verb = verbs[request->verb],
                                      .condition = conditions[request->condition],
                                      .expected = request->expected,
                                      .number = request->number,
                                      .ttl_ms = request->ttl_ms,
-                                     .keeps_lease = request->keeps_ttl && request->verb != CAKE_REGISTER_EXPIRE};
+                                     .keeps_lease = request->keeps_ttl && has_value};
     if (request->verb == CAKE_REGISTER_PUT)
         change->value = request->value;
     return request->id == NULL || change->verb == CAKE__PAXOS_READ ? 0 : take_id(registers, request->id, change);

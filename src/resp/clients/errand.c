@@ -268,7 +268,7 @@ static bool begin_plainly(const turn_t *turn)
         *otherwise = was;
     }
     if (some.is_renewed && !some.is_put)
-        sent->change.verb = CAKE_REGISTER_EXPIRE;
+        sent->change.verb = CAKE_REGISTER_TOUCH;
     if ((turn->listed->flags & CAKE__COMMAND_ADDS) != 0 && cake__resp_integer(sent->change.value, &sent->change.number))
         sent->change.verb = CAKE_REGISTER_ADD;
     return send(turn, CHANGING_PLAINLY, sent->change);

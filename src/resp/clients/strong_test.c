@@ -180,6 +180,20 @@ static void watch_sees_changes_on_any_node(void **state)
                   OK OK QUEUED QUEUED QUEUED "*3\r\n:1\r\n+PONG\r\n:1\r\n:50\r\n");
 }
 
+/* In either order the later deadline stays. */
+static void expire_overtakes_what_has_read_the_deadline(void **state)
+{
+    for (int i = 0; i < 6; i++) {
+        client_t *careful = on(state, 1 + i % 3), *plain = on(state, 1 + (i + 1 + i / 3) % 3);
+        assert_answer(plain, "SET k v EX 10", OK);
+        say(careful, "EXPIRE k 100 GT\r\n");
+        assert_answer(plain, "EXPIRE k 1000", ":1\r\n");
+        assert_true(client_wait(careful, has_line));
+        (void)heard(careful);
+        assert_answer(plain, "TTL k\r\nGET k", ":1000\r\n$1\r\nv\r\n");
+    }
+}
+
 static void what_spans_keys_or_is_no_string_is_refused(void **state)
 {
     static const char *const lines[][2] = {
@@ -283,6 +297,7 @@ int main(void)
         ON_THREE(scripts_and_transactions_run_again_when_overtaken),
         ON_THREE(a_lease_ends_late_never_early),
         ON_THREE(watch_sees_changes_on_any_node),
+        ON_THREE(expire_overtakes_what_has_read_the_deadline),
         ON_THREE(what_spans_keys_or_is_no_string_is_refused),
         ON_THREE(a_prefix_makes_keys_strong_among_others),
         ON_THREE(a_message_of_a_script_comes_once_it_has_happened),
