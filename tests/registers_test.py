@@ -4,6 +4,7 @@ Usage: registers_test.py BIN_DIR [NAME... | threads]"""
 import base64
 import concurrent.futures
 import os
+import resource
 import shutil
 import signal
 import subprocess
@@ -203,6 +204,21 @@ def test_a_change_of_acceptors_that_waits_ends_with_its_node(cluster: Cluster) -
         first.process.send_signal(signal.SIGINT)
         bad(change.result(), 503, "closing")
     second.process.send_signal(signal.SIGCONT)
+    assert first.process.wait(PATIENCE_S) == 0
+
+
+def test_a_comparison_that_waits_ends_with_its_node(cluster: Cluster) -> None:
+    first, second = cluster.of(2)
+    first.stop()
+    first.start(limit=lambda: signal.signal(signal.SIGXFSZ, signal.SIG_IGN))
+    cluster.wait_whole()
+    resource.prlimit(first.process.pid, resource.RLIMIT_FSIZE, (65536, 65536))  # so it waits until it gives up
+    good(second.put("docs", "a", os.urandom(1 << 19), "none"))
+    with concurrent.futures.ThreadPoolExecutor(2) as pool:
+        answered = concurrent.futures.as_completed([pool.submit(first.ask, "POST", "/verify") for _ in range(2)])
+        assert next(answered).result().code == "busy"
+        first.process.send_signal(signal.SIGINT)
+        bad(next(answered).result(), 503, "closing")
     assert first.process.wait(PATIENCE_S) == 0
 
 

@@ -362,6 +362,9 @@ typedef struct cake_verify_options {
     bool only_report;                                      /* mends nothing */
     void (*found)(void *arg, const cake_damage_t *damage); /* on the caller's thread; *damage is valid for the call */
     void *arg;
+    /* On the caller's thread, before anything waits. From then on another thread may close the store: that ends the
+     * call with CAKE_ECLOSED. */
+    void (*began)(void *arg);
 } cake_verify_options_t;
 
 #define CAKE_VERIFY_OPTIONS_INIT CAKE_SIZED(cake_verify_options_t)

@@ -33,9 +33,23 @@ static void end_job(http_t *http)
 
 #define DAMAGE_TOLD_MAX 1000u /* documents named in an answer; the counts are of all */
 
+typedef struct verifying {
+    http_t *inside; /* NULL: it has left */
+    json_t *found;
+} verifying_t;
+
+/* It holds up no stop of the server: the store ends it when it closes. */
+static void leave(void *arg)
+{
+    verifying_t *verifying = arg;
+    if (verifying->inside != NULL)
+        http_leave(verifying->inside);
+    verifying->inside = NULL;
+}
+
 static void on_damage(void *arg, const cake_damage_t *damage)
 {
-    json_t *found = arg;
+    json_t *found = ((verifying_t *)arg)->found;
     if (json_array_size(found) >= DAMAGE_TOLD_MAX)
         return;
     json_t *key = bytes_to_json(damage->key.data, damage->key.len);
@@ -62,8 +76,10 @@ static void *run_verify(void *arg)
     cake_verify_options_t options = CAKE_VERIFY_OPTIONS_INIT;
     cake_verify_report_t report;
     json_t *found = json_array();
+    verifying_t verifying = {http, found};
     options.found = found == NULL ? NULL : on_damage;
-    options.arg = found;
+    options.began = leave;
+    options.arg = &verifying;
     int err = cake_store_verify(http->options.store, &options, &report);
     if (err == 0)
         request->own = report_of(&report, found);
@@ -74,7 +90,7 @@ static void *run_verify(void *arg)
     cake_result_t result = {.err = err,
                             .message = is_behind ? "this node does not get all that others have; its log says why"
                                                  : cake_strerror(err)};
-    http_leave(http);
+    leave(&verifying);
     request_done(&result, request);
     return NULL;
 }

@@ -565,6 +565,8 @@ static int verify(cake_store_t *store, const cake_verify_options_t *options, cak
         (options != NULL && cake__options_copy(&verifying.options, sizeof verifying.options, options) != 0))
         return CAKE_EINVAL;
     *report = (cake_verify_report_t){0};
+    if (verifying.options.began != NULL)
+        verifying.options.began(verifying.options.arg);
     int err = cake_store_sync(store);
     if (err == 0)
         err = cake__run_on_loop(store->env, begin, &beginning);
