@@ -126,6 +126,8 @@ static const char *fault_of_versions(const cake__wish_t *a, const cake__wish_t *
 
 void cake__check_history(const cake__history_t *history)
 {
+    if (history->is_lock)
+        cake__check_lock(history);
     check_order(history);
     for (const cake__wish_t *a = history->wishes; a < history->wishes + history->count; a++) {
         for (const cake__wish_t *b = history->wishes; b < history->wishes + history->count; b++) {

@@ -103,7 +103,7 @@ static void on_result(const cake_register_result_t *result, void *arg)
 
 /* ---- asking -------------------------------------------------------------------------------------------------------*/
 
-static void try_at(cake__wish_t *wish, cake__trial_node_t *node)
+void cake__wish_try(cake__wish_t *wish, cake__trial_node_t *node)
 {
     static const char *const verbs[] = {"get", "put", "delete", "add", "expire", "wait"};
     static const char *const conditions[] = {"", ", if as expected", ", if there"};
@@ -114,6 +114,7 @@ static void try_at(cake__wish_t *wish, cake__trial_node_t *node)
     request.value = cake__slice(value, (size_t)snprintf(value, sizeof value, "%" PRId64, request.number));
     cake__try_t *try = &wish->tries[wish->try_count++];
     *try = (cake__try_t){wish, node};
+    wish->node_id = node->id;
     wish->under_way++;
     node->trial->result->register_calls++;
     cake__note_of(node, CAKE__MARK_NONE, "call %u of register %s: %s %s%s, expects %" PRId64 ", for %u ms%s%s",
@@ -125,7 +126,7 @@ static void try_at(cake__wish_t *wish, cake__trial_node_t *node)
         on_result(&(cake_register_result_t){.err = err}, try);
 }
 
-static cake__wish_t *new_wish(cake__history_t *history, cake_register_verb_t verb)
+cake__wish_t *cake__wish_new(cake__history_t *history, cake_register_verb_t verb)
 {
     cake__trial_t *trial = history->trial;
     CAKE_ASSERT(history->count < CAKE__HISTORY_CALLS);
@@ -152,17 +153,23 @@ static bool is_full(const cake__history_t *history)
     return history->count >= WISHES_MAX || unknown >= UNKNOWN_MAX || history->is_void;
 }
 
-static cake__history_t *history_at(cake__trial_t *trial, uint64_t place)
+cake__history_t *cake__history_with_room(cake__trial_t *trial, cake__history_t *history)
 {
     struct cake__trial_registers *all = trial->registers;
-    if (all->in_use[place] != NULL && !is_full(all->in_use[place]))
-        return all->in_use[place];
+    if (history != NULL && !is_full(history))
+        return history;
     all->histories = cake__grow(&cake__libc_alloc, all->histories, all->count, &all->capacity, sizeof(void *));
     CAKE_ASSERT(all->histories != NULL);
-    cake__history_t *history = cake__sim_alloc(sizeof *history);
+    history = cake__sim_alloc(sizeof *history);
     history->trial = trial;
     history->key = (uint32_t)all->count;
-    return all->in_use[place] = all->histories[all->count++] = history;
+    return all->histories[all->count++] = history;
+}
+
+static cake__history_t *history_at(cake__trial_t *trial, uint64_t place)
+{
+    cake__history_t **in_use = &trial->registers->in_use[place];
+    return *in_use = cake__history_with_room(trial, *in_use);
 }
 
 static cake_register_verb_t draw_verb(cake__trial_t *trial)
@@ -183,7 +190,7 @@ static void ask_anew(cake__trial_node_t *node, cake__history_t *history)
                                                            CAKE_REGISTER_IF_VERSION, CAKE_REGISTER_IF_VERSION,
                                                            CAKE_REGISTER_IF_EXISTS};
     cake__trial_t *trial = node->trial;
-    cake__wish_t *wish = new_wish(history, draw_verb(trial));
+    cake__wish_t *wish = cake__wish_new(history, draw_verb(trial));
     cake_register_request_t *request = &wish->request;
     if (request->verb == CAKE_REGISTER_WAIT)
         request->timeout_ms = 1 + below(trial, 800);
@@ -197,7 +204,7 @@ static void ask_anew(cake__trial_node_t *node, cake__history_t *history)
             request->id = wish->id;
         }
     }
-    try_at(wish, node);
+    cake__wish_try(wish, node);
 }
 
 /* Mostly one that has failed. But a client may also lose its patience, or the answer. */
@@ -233,14 +240,14 @@ static void on_client(void *arg)
     cake__wish_t *wish = to_try_again(history);
     all->wishes_left--;
     if (wish != NULL)
-        try_at(wish, node);
+        cake__wish_try(wish, node);
     else
         ask_anew(node, history);
 }
 
 void cake__registers_ask_any(cake__trial_node_t *node)
 {
-    try_at(new_wish(history_at(node->trial, 0), CAKE_REGISTER_GET), node);
+    cake__wish_try(cake__wish_new(history_at(node->trial, 0), CAKE_REGISTER_GET), node);
 }
 
 /* ---- the last round -----------------------------------------------------------------------------------------------*/
@@ -267,10 +274,11 @@ void cake__registers_last_round(cake__trial_t *trial)
     all->round_from = all->wish_count;
     for (size_t i = 0; i < all->count; i++) {
         if (!all->histories[i]->is_void && all->histories[i]->count < CAKE__HISTORY_CALLS)
-            try_at(new_wish(all->histories[i], CAKE_REGISTER_GET), trial->nodes[below(trial, trial->node_count)]);
+            cake__wish_try(cake__wish_new(all->histories[i], CAKE_REGISTER_GET),
+                           trial->nodes[below(trial, trial->node_count)]);
     }
     for (uint32_t i = 0; i < trial->node_count; i++)
-        try_at(new_wish(history_at(trial, i % all->keys), CAKE_REGISTER_ADD), trial->nodes[i]);
+        cake__wish_try(cake__wish_new(history_at(trial, i % all->keys), CAKE_REGISTER_ADD), trial->nodes[i]);
 }
 
 void cake__check_registers(cake__trial_t *trial)
@@ -336,6 +344,7 @@ void cake__registers_start(cake__trial_t *trial)
     if (trial->registers == NULL)
         return;
     cake__acceptors_start(trial);
+    cake__locks_start(trial);
     cake__world_at(trial->world, cake__world_now_ns(trial->world) + 1, on_client, trial);
 }
 

@@ -2,6 +2,7 @@
  *
  *   registers.c        the clients, and what they were told      votes.c             the storages of acceptors
  *   acceptors.c        the set: watched, changed, and rescued    check_registers.c   whether a history can have been
+ *   locks.c            clients that take, renew and release one
  *
  * All values are numbers, drawn from so many that no two changes lead to the same one. So a value tells which changes
  * have made it, and a condition on a version is one on the value that came with it. 0: there is none. */
@@ -29,6 +30,7 @@ typedef struct cake__try {
 typedef struct cake__wish {
     struct cake__history *history;
     uint32_t number;
+    uint16_t node_id; /* of the last try */
     cake_register_request_t request;
     int64_t expected; /* the value that came with request.expected */
     uint8_t id[CAKE_REGISTER_ID_LEN];
@@ -43,6 +45,7 @@ typedef struct cake__wish {
 typedef struct cake__history {
     cake__trial_t *trial;
     uint32_t key;
+    bool is_lock;
     bool is_void; /* a rescue may have taken changes back */
     cake__shown_t last;
     unsigned count;
@@ -62,6 +65,8 @@ struct cake__trial_registers {
     uint32_t id_share, ttl_share, delete_share; /* percent */
     cake__history_t **histories, *in_use[CAKE__KEYS_IN_USE];
     size_t count, capacity;
+    cake__history_t *lock; /* the one in use */
+    uint32_t lease_ms, lock_calls_left;
     uint32_t wish_count;
     uint32_t round_from; /* the first wish of this last round */
     cake__acceptors_t acceptors;
@@ -94,6 +99,11 @@ static inline bool cake__is_reading(const cake__wish_t *wish)
     return wish->request.verb == CAKE_REGISTER_GET || wish->request.verb == CAKE_REGISTER_WAIT;
 }
 
+cake__history_t *cake__history_with_room(cake__trial_t *trial, cake__history_t *history); /* it, or a new one */
+cake__wish_t *cake__wish_new(cake__history_t *history, cake_register_verb_t verb);
+void cake__wish_try(cake__wish_t *wish, cake__trial_node_t *node);
+void cake__locks_start(cake__trial_t *trial);
+void cake__check_lock(const cake__history_t *history);
 void cake__registers_ask_any(cake__trial_node_t *node); /* a read */
 void cake__histories_end(cake__trial_t *trial);         /* checks them; clients go on with other keys */
 void cake__votes_open(cake__votes_t *votes);            /* draws whether a refused batch turns up */

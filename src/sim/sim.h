@@ -485,6 +485,7 @@ typedef enum cake__trial_draw {
     CAKE__TRIAL_DRAW_KINDS,
     CAKE__TRIAL_DRAW_REDIS,
     CAKE__TRIAL_DRAW_REGISTERS,
+    CAKE__TRIAL_DRAW_LOCKS,
     CAKE__TRIAL_DRAW_COUNT
 } cake__trial_draw_t;
 
