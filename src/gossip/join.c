@@ -25,6 +25,7 @@
  *   - Nor does a process believe this of a member that was away itself until now, while most members were with the
  *     process all the time: then it is that member which did not know who had the id.
  *   - A process that may have been cut off gives the others time to say so, before it claims its id or keeps it.
+ *     Those that were with it are believed only at first: its own wait does not give the id to the other process.
  *   - If all other members were restarted meanwhile, none of them knows. So a process that was paused for long counts
  *     as running only since the end of the pause.
  *
@@ -297,7 +298,7 @@ void cake__gossip_on_welcome(cake__gossip_t *gossip, cake__gossip_frame_t *frame
 
 /* The node at a member's address does not know us: it was restarted while we were cut off, or has forgotten us. The
  * JOIN goes to where the answered frame went, since the WHO may come from another address (NAT), or be forged. At most
- * ten are sent a second, and one per frame of ours. */
+ * ten are sent a second, and one per frame of ours. Also during a claim: the answer says who has our id by now. */
 void cake__gossip_on_who(cake__gossip_t *gossip, cake__gossip_frame_t *frame)
 {
     uint64_t seq = cake__get_u64(&frame->body);
@@ -308,7 +309,7 @@ void cake__gossip_on_who(cake__gossip_t *gossip, cake__gossip_frame_t *frame)
     bool is_answer = seq > gossip->who_seq && seq <= gossip->frame_seq && seq + GOSSIP_WINDOW > gossip->frame_seq;
     const cake__gossip_peer_t *peer =
         is_answer ? cake__gossip_peer_find(gossip, gossip->sent_to[seq % GOSSIP_WINDOW]) : NULL;
-    if (peer == NULL || gossip->now_ns < gossip->next_who_ns || gossip->claim.is_active || gossip->is_leaving)
+    if (peer == NULL || gossip->now_ns < gossip->next_who_ns || gossip->is_leaving)
         return;
     gossip->who_seq = seq;
     gossip->next_who_ns = gossip->now_ns + cake__gossip_ms(WHO_INTERVAL_MS);
@@ -375,12 +376,17 @@ static bool is_past(const cake__gossip_t *gossip, uint64_t time_ns)
     return time_ns == 0 || gossip->now_ns - time_ns >= cake__gossip_death_ns(gossip);
 }
 
-/* Whether the others were cut off from this member, rather than we from most. */
-static bool was_itself_away(const cake__gossip_t *gossip, const cake__gossip_who_t *who)
+/* Whether we believe a member who says that we were away when the holder came. One that is back only now knows that if
+ * we were cut off from most, rather than the others from it. One that was with us has said at once what it knows: if it
+ * says so only later, that is because the holder has grown old while we waited. */
+static bool is_believed(const cake__gossip_t *gossip, const cake__gossip_who_t *who)
 {
+    if (!is_old_member(gossip, who))
+        return false;
     const cake__gossip_peer_t *peer = cake__gossip_peer_find(gossip, who->node_id);
-    bool was_away = peer != NULL && (!cake__gossip_is_live(peer) || !is_past(gossip, peer->back_ns));
-    return was_away && is_past(gossip, gossip->few_ns);
+    if (!cake__gossip_is_live(peer) || !is_past(gossip, peer->back_ns))
+        return !is_past(gossip, gossip->few_ns);
+    return !gossip->claim.is_active || gossip->now_ns < gossip->claim.since_ns + cake__gossip_ms(TESTIMONY_MS / 2);
 }
 
 void cake__gossip_on_held(cake__gossip_t *gossip, cake__gossip_frame_t *frame)
@@ -400,8 +406,7 @@ void cake__gossip_on_held(cake__gossip_t *gossip, cake__gossip_frame_t *frame)
     bool is_live = record.status == CAKE__GOSSIP_ALIVE || record.status == CAKE__GOSSIP_SUSPECT;
     if (cake__gossip_same_process(&record.who, &frame->from) && gossip->live_count > 0)
         return; /* we have asked a second process itself: it is no witness. The members tell it who holds its id */
-    bool were_we_away =
-        (flags & HELD_AWAY) != 0 && is_old_member(gossip, &frame->from) && !was_itself_away(gossip, &frame->from);
+    bool were_we_away = (flags & HELD_AWAY) != 0 && is_believed(gossip, &frame->from);
     if (is_other && is_live && !gossip->is_leaving)
         cake__gossip_claim_start(gossip, &record.who, &record.addr, were_we_away);
     else
@@ -460,19 +465,27 @@ bool cake__gossip_claim_pinged(cake__gossip_t *gossip, uint64_t token, bool is_a
     return true;
 }
 
+/* If a later process has taken the id from the holder, the claim turns to that one at once, and does not wait for
+ * witnesses anew. Else that one would grow old, and so have the id by right, while we ask one that has ended. */
 void cake__gossip_claim_start(cake__gossip_t *gossip, const cake__gossip_who_t *holder, const cake_addr_t *addr,
                               bool were_we_away)
 {
     cake__gossip_claim_t *claim = &gossip->claim;
-    if (claim->is_active) {
-        if (holder->generation > claim->holder.generation)
-            claim->holder.generation = holder->generation;
-        if (claim->tries == 0 && cake__gossip_same_process(&claim->holder, holder))
-            claim->were_we_away |= were_we_away;
+    if (cake__gossip_same_run(holder, &gossip->refused))
+        return; /* that is decided: who still holds it has not heard from us since */
+    if (!claim->is_active) {
+        *claim = (cake__gossip_claim_t){.is_active = true, .since_ns = gossip->now_ns};
+    } else if (cake__gossip_same_process(&claim->holder, holder)) {
+        claim->holder.generation = cake__max_u64(claim->holder.generation, holder->generation);
+        claim->were_we_away |= were_we_away && claim->tries == 0;
+        return;
+    } else if (holder->generation <= claim->holder.generation) {
         return;
     }
-    *claim = (cake__gossip_claim_t){
-        .is_active = true, .holder = *holder, .addr = *addr, .next_ns = gossip->now_ns, .were_we_away = were_we_away};
+    claim->holder = *holder;
+    claim->addr = *addr;
+    claim->next_ns = gossip->now_ns;
+    claim->were_we_away |= were_we_away;
     if (cake_addr_equal(addr, &gossip->self->addr))
         settle(gossip); /* we have its port, so the holder has ended */
     else
@@ -483,7 +496,7 @@ void cake__gossip_claim_start(cake__gossip_t *gossip, const cake__gossip_who_t *
  * to have been there for long. */
 static void ask_witnesses(cake__gossip_t *gossip)
 {
-    if (gossip->now_ns >= gossip->claim.asked_ns + cake__gossip_ms(2 * CLAIM_RETRY_MS))
+    if (gossip->now_ns >= gossip->claim.since_ns + cake__gossip_ms(2 * CLAIM_RETRY_MS))
         return;
     size_t start = cake__random_below(&gossip->random, gossip->member_count);
     for (size_t i = 0; i < gossip->member_count && i <= WITNESSES; i++) {
@@ -498,7 +511,7 @@ void cake__gossip_claim_run(cake__gossip_t *gossip)
     cake__gossip_claim_t *claim = &gossip->claim;
     if (!claim->is_active || gossip->now_ns < claim->next_ns)
         return;
-    if (claim->tries == 0 && !claim->were_we_away && may_hear_more(gossip, claim->asked_ns)) {
+    if (claim->tries == 0 && !claim->were_we_away && may_hear_more(gossip, claim->since_ns)) {
         ask_witnesses(gossip);
         claim->next_ns = gossip->now_ns + cake__gossip_ms(CLAIM_RETRY_MS);
         return;
@@ -536,6 +549,7 @@ static void keep(cake__gossip_t *gossip, const cake__gossip_who_t *other, const 
 {
     gossip->claim.is_active = false;
     gossip->is_verified = true;
+    gossip->refused = *other;
     cake__gossip_notice_heard(gossip, other->node_id, &gossip->self->addr, addr);
     if (other->generation >= gossip->self->who.generation)
         cake__gossip_raise_generation(gossip, other->generation);

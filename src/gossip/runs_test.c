@@ -174,6 +174,49 @@ static void a_second_process_is_refused_however_often_it_is_started(void **state
     }
 }
 
+/* Starts the last node as a second process, at the address of this number, with the time of day as its generation. */
+static void start_second_at(virtual_t *cluster, uint32_t place)
+{
+    virtual_node_t *second = &cluster->nodes[cluster->count - 1];
+    virtual_crash(cluster, cluster->count - 1);
+    second->addr = virtual_addr((cluster->count - 1) * 32 + place);
+    second->who.node_id = cluster->nodes[OLD].who.node_id;
+    second->who.generation = cluster->now_ns / VIRTUAL_MS;
+    virtual_start(cluster, cluster->count - 1, 2);
+}
+
+/* A member is dead, so the first process waits for witnesses before it claims its id. A second process has taken that
+ * in a short pause, and is killed. Others follow it: elsewhere and in another pause, or in its place. None of them
+ * comes to have the id by right because of the time that the first one takes. */
+static void who_claims_its_id_is_not_away(void **state)
+{
+    for (uint64_t seed = 1; seed <= 160 / CAKE_TEST_PART; seed++) {
+        virtual_t cluster;
+        virtual_init(&cluster, 5 + (uint32_t)seed % 3, seed);
+        cluster.delay_max_ns = (1 + seed % 20) * VIRTUAL_MS;
+        cluster.are_all_sought = true; /* the last one is the dead member */
+        for (uint32_t i = 0; i + 1 < cluster.count; i++)
+            virtual_start(&cluster, i, 2);
+        virtual_run(&cluster, 10 * VIRTUAL_SECOND);
+        run_a_while(&cluster);
+        cluster.are_all_sought = false;
+        pause_old(&cluster, 1500 * VIRTUAL_MS, false);
+        uint64_t life_ns = 1500 * VIRTUAL_MS + cake__random_below(&cluster.random, 2 * VIRTUAL_SECOND);
+        for (int i = 0; i < (seed % 2 == 0 ? 1 : 6); i++) {
+            start_second_at(&cluster, 1);
+            virtual_run(&cluster, life_ns);
+        }
+        if (seed % 2 == 0)
+            pause_old(&cluster, 2 * VIRTUAL_SECOND + cake__random_below(&cluster.random, 1500 * VIRTUAL_MS), false);
+        start_second_at(&cluster, 2);
+        virtual_run(&cluster, 15 * VIRTUAL_SECOND);
+        CHECK(&cluster, !cluster.nodes[OLD].is_refused);
+        CHECK(&cluster, cluster.nodes[cluster.count - 1].is_refused);
+        CHECK(&cluster, do_all_hold(&cluster, &cluster.nodes[OLD]));
+        virtual_free(&cluster);
+    }
+}
+
 /* They claim the id in turn, while another member is dead: so the holder first waits for what others may know. */
 static void several_second_processes_are_refused_together(void **state)
 {
@@ -315,6 +358,7 @@ int main(void)
         cmocka_unit_test(who_was_replaced_while_cut_off_gives_way),
         cmocka_unit_test(a_second_process_started_in_a_short_pause_is_refused),
         cmocka_unit_test(a_second_process_is_refused_however_often_it_is_started),
+        cmocka_unit_test(who_claims_its_id_is_not_away),
         cmocka_unit_test(several_second_processes_are_refused_together),
         cmocka_unit_test(who_was_not_cut_off_stays),
         cmocka_unit_test(who_was_not_cut_off_stays_while_others_come_and_go),

@@ -187,6 +187,7 @@ typedef struct cake__gossip_claim {
     cake__gossip_who_t holder;
     cake_addr_t addr;
     uint32_t tries;
+    uint64_t since_ns; /* when it began, perhaps with a holder before this one */
     uint64_t next_ns, asked_ns;
     uint64_t token;    /* of the ping over RPC; 0: none is under way */
     bool is_there;     /* the holder has answered that ping */
@@ -255,6 +256,7 @@ struct cake__gossip {
     bool is_isolated;             /* at least half of the members that this node pings are silent */
     bool is_cut_off;              /* what the owner was told of that, which lasts longer (cake__gossip_is_cut_off) */
     cake__gossip_claim_t claim;
+    cake__gossip_who_t refused; /* the last run that had to give way to us */
     bool is_leaving, is_over;
     uint64_t leave_until_ns, leave_next_ns;
     uint64_t leave_seq;
