@@ -492,12 +492,8 @@ void cake__gossip_claim_start(cake__gossip_t *gossip, const cake__gossip_who_t *
         ask_holder(gossip);
 }
 
-/* A member answers with HELD, and tells whether we were away. Only asked at first: later the other process would seem
- * to have been there for long. */
-static void ask_witnesses(cake__gossip_t *gossip)
+static void knock_at_members(cake__gossip_t *gossip)
 {
-    if (gossip->now_ns >= gossip->claim.since_ns + cake__gossip_ms(2 * CLAIM_RETRY_MS))
-        return;
     size_t start = cake__random_below(&gossip->random, gossip->member_count);
     for (size_t i = 0; i < gossip->member_count && i <= WITNESSES; i++) {
         const cake__gossip_peer_t *witness = gossip->members[(start + i) % gossip->member_count];
@@ -512,7 +508,9 @@ void cake__gossip_claim_run(cake__gossip_t *gossip)
     if (!claim->is_active || gossip->now_ns < claim->next_ns)
         return;
     if (claim->tries == 0 && !claim->were_we_away && may_hear_more(gossip, claim->since_ns)) {
-        ask_witnesses(gossip);
+        /* They answer with HELD, and tell whether we were away. Only at first: later the other would seem old. */
+        if (gossip->now_ns < claim->since_ns + cake__gossip_ms(2 * CLAIM_RETRY_MS))
+            knock_at_members(gossip);
         claim->next_ns = gossip->now_ns + cake__gossip_ms(CLAIM_RETRY_MS);
         return;
     }
@@ -547,12 +545,15 @@ static void give_way(cake__gossip_t *gossip, const cake_addr_t *kept)
 
 static void keep(cake__gossip_t *gossip, const cake__gossip_who_t *other, const cake_addr_t *addr)
 {
+    bool was_replaced = gossip->claim.is_active;
     gossip->claim.is_active = false;
     gossip->is_verified = true;
     gossip->refused = *other;
     cake__gossip_notice_heard(gossip, other->node_id, &gossip->self->addr, addr);
     if (other->generation >= gossip->self->who.generation)
         cake__gossip_raise_generation(gossip, other->generation);
+    if (was_replaced)
+        knock_at_members(gossip); /* before the other is started again, and takes over the time that it had the id */
 }
 
 /* What is remembered of the process that has sent a CLAIM; NULL: the CLAIM is replayed. (Its sender is no member, so it

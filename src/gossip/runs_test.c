@@ -192,7 +192,7 @@ static void who_claims_its_id_is_not_away(void **state)
 {
     for (uint64_t seed = 1; seed <= 160 / CAKE_TEST_PART; seed++) {
         virtual_t cluster;
-        virtual_init(&cluster, 5 + (uint32_t)seed % 3, seed);
+        virtual_init(&cluster, 5 + (uint32_t)seed % 5, seed);
         cluster.delay_max_ns = (1 + seed % 20) * VIRTUAL_MS;
         cluster.are_all_sought = true; /* the last one is the dead member */
         for (uint32_t i = 0; i + 1 < cluster.count; i++)
@@ -201,10 +201,9 @@ static void who_claims_its_id_is_not_away(void **state)
         run_a_while(&cluster);
         cluster.are_all_sought = false;
         pause_old(&cluster, 1500 * VIRTUAL_MS, false);
-        uint64_t life_ns = 1500 * VIRTUAL_MS + cake__random_below(&cluster.random, 2 * VIRTUAL_SECOND);
         for (int i = 0; i < (seed % 2 == 0 ? 1 : 6); i++) {
             start_second_at(&cluster, 1);
-            virtual_run(&cluster, life_ns);
+            virtual_run(&cluster, 1500 * VIRTUAL_MS + cake__random_below(&cluster.random, 3 * VIRTUAL_SECOND));
         }
         if (seed % 2 == 0)
             pause_old(&cluster, 2 * VIRTUAL_SECOND + cake__random_below(&cluster.random, 1500 * VIRTUAL_MS), false);
