@@ -549,7 +549,7 @@ static void keep(cake__gossip_t *gossip, const cake__gossip_who_t *other, const 
     gossip->claim.is_active = false;
     gossip->is_verified = true;
     gossip->refused = *other;
-    cake__gossip_notice_heard(gossip, other->node_id, &gossip->self->addr, addr);
+    cake__gossip_notice_heard(gossip, other->node_id, &gossip->self->addr, addr, true);
     if (other->generation >= gossip->self->who.generation)
         cake__gossip_raise_generation(gossip, other->generation);
     if (was_replaced)

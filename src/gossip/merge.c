@@ -220,7 +220,7 @@ static void follow_raise(cake__gossip_t *gossip, cake__gossip_peer_t *peer, cons
 void cake__gossip_merge(cake__gossip_t *gossip, const cake__gossip_record_t *record, cake__gossip_source_t source)
 {
     if (record->is_notice) {
-        cake__gossip_notice_heard(gossip, record->who.node_id, &record->addr, &record->refused);
+        cake__gossip_notice_heard(gossip, record->who.node_id, &record->addr, &record->refused, false);
         return;
     }
     if (record->who.node_id == gossip->self->who.node_id) {

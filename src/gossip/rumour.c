@@ -49,8 +49,10 @@ static size_t append(cake__gossip_t *gossip, cake__buf_t *frame, size_t limit)
 
 /* ---- notices of duplicate ids ------------------------------------------------------------------------------------ */
 
+/* Only our own decision takes the place of a notice that is still remembered. That one would be news again when it
+ * comes back, and take the place of the next: they would go round for ever. */
 void cake__gossip_notice_heard(cake__gossip_t *gossip, uint16_t node_id, const cake_addr_t *kept,
-                               const cake_addr_t *refused)
+                               const cake_addr_t *refused, bool is_ours)
 {
     const uint64_t remember_ns = cake__gossip_ms(NOTICE_REMEMBER_MS);
     cake__gossip_notice_t *place = &gossip->notices[0];
@@ -62,6 +64,8 @@ void cake__gossip_notice_heard(cake__gossip_t *gossip, uint16_t node_id, const c
         if (notice->expires_ns < place->expires_ns)
             place = notice;
     }
+    if (!is_ours && place->expires_ns > gossip->now_ns)
+        return;
     cake__gossip_action_t *action = cake__gossip_act(gossip, CAKE__GOSSIP_DUPLICATE);
     if (action == NULL)
         return; /* no memory: the notice will come again */

@@ -216,6 +216,24 @@ static void who_claims_its_id_is_not_away(void **state)
     }
 }
 
+/* More are refused than members remember notices, each at another address. */
+static void notices_of_second_processes_end(void **state)
+{
+    enum { STARTS = 20 };
+    for (uint64_t seed = 1; seed <= 5; seed += 2) {
+        virtual_t cluster;
+        settle(&cluster, 6, seed);
+        for (uint32_t i = 1; i <= STARTS; i++) {
+            start_second_at(&cluster, i);
+            virtual_run(&cluster, seed * 200 * VIRTUAL_MS);
+        }
+        virtual_run(&cluster, 100 * VIRTUAL_SECOND);
+        for (uint32_t i = 0; i + 1 < cluster.count; i++)
+            CHECK(&cluster, cluster.nodes[i].duplicates_seen > 0 && cluster.nodes[i].duplicates_seen <= 2 * STARTS);
+        virtual_free(&cluster);
+    }
+}
+
 /* They claim the id in turn, while another member is dead: so the holder first waits for what others may know. */
 static void several_second_processes_are_refused_together(void **state)
 {
@@ -358,6 +376,7 @@ int main(void)
         cmocka_unit_test(a_second_process_started_in_a_short_pause_is_refused),
         cmocka_unit_test(a_second_process_is_refused_however_often_it_is_started),
         cmocka_unit_test(who_claims_its_id_is_not_away),
+        cmocka_unit_test(notices_of_second_processes_end),
         cmocka_unit_test(several_second_processes_are_refused_together),
         cmocka_unit_test(who_was_not_cut_off_stays),
         cmocka_unit_test(who_was_not_cut_off_stays_while_others_come_and_go),

@@ -494,7 +494,7 @@ uint64_t cake__gossip_rumours_due(const cake__gossip_t *gossip);
 void cake__gossip_rumours_append(cake__gossip_t *gossip, cake__buf_t *frame); /* as many as fit */
 void cake__gossip_notices_again(cake__gossip_t *gossip);
 void cake__gossip_notice_heard(cake__gossip_t *gossip, uint16_t node_id, const cake_addr_t *kept,
-                               const cake_addr_t *refused);
+                               const cake_addr_t *refused, bool is_ours);
 
 /* sync.c */
 void cake__gossip_sync_run(cake__gossip_t *gossip);
