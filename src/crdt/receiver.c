@@ -346,6 +346,11 @@ static bool takes_others(const cake_orswot_t *set, const cake_record_t *operatio
            (operation->is_tombstone && tag != NULL && set->owner != NULL && set->owner->takes_others(tag));
 }
 
+static bool has_expired(const cake_orswot_t *set, const void *tag)
+{
+    return tag != NULL && set->owner != NULL && set->owner->has_expired(set->owner_arg, tag);
+}
+
 /* r may have dropped a tombstone above this operation that z has never seen. */
 static bool is_ambiguous_here(const cake__receiver_t *receiver, const cake__set_change_t *change,
                               const cake_record_t *operation, const void *tag)
@@ -384,7 +389,7 @@ static int resolve_ambiguous_here(cake__set_change_t *change, const cake__chunk_
 {
     const cake_record_t *operation = &chunk->records[at];
     const cake__lineage_t *lineage = chunk->lineages == NULL ? NULL : &chunk->lineages[at];
-    if (!operation->is_tombstone && !cake__change_clears(change, operation))
+    if (!operation->is_tombstone && !cake__change_clears(change, operation) && !has_expired(change->set, tag))
         return was_deleted(change, cake__change_context(change), operation, lineage, chunk->away_ms)
                    ? cake__change_delete_again(change, operation, true)
                    : cake__change_reissue(change, operation, tag, true);
@@ -505,7 +510,8 @@ static int resolve_absent(cake__receiver_t *receiver, cake__set_change_t *change
         lineage = &row->lineage;
         tag = row->tag;
     }
-    if (!cake__context_contains(theirs, record.dot) && !was_deleted(change, theirs, &record, lineage, reply->away_ms))
+    if (!cake__context_contains(theirs, record.dot) && !was_deleted(change, theirs, &record, lineage, reply->away_ms) &&
+        !has_expired(receiver->set, tag))
         return cake__change_reissue(change, &record, tag, false);
     if (!cake__reserve(receiver->set->alloc, (void **)&receiver->candidates, receiver->candidate_count,
                        &receiver->candidate_capacity, sizeof *receiver->candidates))

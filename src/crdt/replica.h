@@ -69,6 +69,8 @@ typedef struct cake__set_owner {
     bool (*takes_others)(const void *tag);
     /* Whether some of what such tombstones take, up to this stamp, is still live here. Then no repair ends. */
     bool (*is_taking)(const void *arg, cake_hlc_t stamp);
+    /* Whether the document with this tag is past its deadline, and may be dropped: no repair writes it anew. */
+    bool (*has_expired)(const void *arg, const void *tag);
 } cake__set_owner_t;
 void cake__orswot_set_owner(cake_orswot_t *set, const cake__set_owner_t *owner, void *arg);
 

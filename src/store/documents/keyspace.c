@@ -10,6 +10,7 @@
 #include "store/documents/expiry.h"
 #include "store/documents/lane.h"
 #include "store/documents/settled.h"
+#include "store/documents/stamps.h"
 #include "store/documents/wipe.h"
 #include "store/replicas/peers.h"
 #include "store/store.h"
@@ -82,9 +83,15 @@ static bool takes_others(const void *tag)
     return cake__is_wipe(tag);
 }
 
+static bool has_expired(const void *keyspace, const void *tag)
+{
+    const cake_store_t *store = ((const cake__held_t *)keyspace)->store;
+    return cake__is_over(store, cake__value_expires_ms(tag)) && cake__time_has_come(store);
+}
+
 static int make_keyspace(cake_store_t *store, cake_slice_t name, cake__held_t **out)
 {
-    static const cake__set_owner_t owner = {cake__expiry_cleared, takes_others, cake__wipes_are_taking};
+    static const cake__set_owner_t owner = {cake__expiry_cleared, takes_others, cake__wipes_are_taking, has_expired};
     if (store->documents->keyspaces.count >= CAKE__KEYSPACES_MAX)
         return CAKE_ETOOBIG;
     cake__held_t *keyspace = cake__calloc(store->alloc, 1, sizeof *keyspace + name.len + 1);

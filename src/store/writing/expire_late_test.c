@@ -211,12 +211,12 @@ static void a_wrong_clock_that_is_cut_off_ends_nothing(void **state)
 }
 
 /* Nodes 2 and 3 are forgotten, each with a version that only it has. Node 3 has the older one, and is back first. */
-static void no_repair_writes_anew_what_has_expired(void **state)
+static void bring_what_has_expired(uint64_t seed, bool restarts)
 {
-    (void)state;
-    const cake_edit_t edit = {.key = KEY, .value = "old", .len = 3, .ttl_ms = 2 * TTL_MS};
+    const cake_edit_t edit = {.key = KEY, .value = "old", .len = 3, .ttl_ms = TTL_MS};
     cluster_t cluster = {.options.forget_after_ms = 30000};
-    cluster_open(&cluster, 3, 860, NULL);
+    cluster_open(&cluster, 3, seed, NULL);
+    cluster.options.tombstone_min_age_ms = cluster.members[3].store->options.tombstone_min_age_ms = HOUR_MS;
     pass(&cluster, 3);
     cluster_cut_off(&cluster, 2, true);
     cluster_cut_off(&cluster, 3, true);
@@ -227,8 +227,11 @@ static void no_repair_writes_anew_what_has_expired(void **state)
     assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("b"), CAKE_NONE), 0);
     pass(&cluster, 60);
     assert_int_equal(stats_of(&cluster, 1).tombstones_purged, 1);
-    for (int id = 1; id <= 3; id++) /* a copy would still be there when node 2 comes */
-        cluster.members[id].store->options.tombstone_min_age_ms = HOUR_MS;
+    cluster.members[1].store->options.tombstone_min_age_ms = HOUR_MS;
+    if (restarts) {
+        cluster_crash(&cluster, 3);
+        cluster_start(&cluster, 3);
+    }
     cake__world_cut_both(cluster.world, 1, 3, false);
     pass(&cluster, 30);
     assert_true(stats_of(&cluster, 3).repairs_finished > 0);
@@ -237,6 +240,14 @@ static void no_repair_writes_anew_what_has_expired(void **state)
     for (int id = 1; id <= 3; id++)
         assert_text(&cluster, id, "a", "new");
     cluster_close(&cluster);
+}
+
+/* Its copy would be later than the newer version. Who asks whom first depends on the seed. */
+static void no_repair_writes_anew_what_has_expired(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 860; seed < 876; seed++)
+        bring_what_has_expired(seed, seed % 2 == 0);
 }
 
 int main(void)
