@@ -1,5 +1,7 @@
 /* What a replica brings that was away until the others had forgotten it. */
 #include "store/cluster_test.h"
+#include "store/documents/keyspace.h"
+#include "store/documents/purge.h"
 
 static void cut_off(cluster_t *cluster, uint32_t id, uint32_t except, bool is_cut)
 {
@@ -359,6 +361,37 @@ static void nor_is_a_replica_that_has_only_just_gone_away(void **state)
     meet_writer_that_is_away(false, 200000);
 }
 
+/* The clock of 4 is 40 s behind, so it extends what has expired for all others. 1 has made sure before that no quorum
+ * has done so, and will end it. */
+static void nor_one_that_comes_too_late_by_the_clocks_of_the_others(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    options.level = CAKE_QUORUM;
+    forget_two(&cluster);
+    cake__host_jump_clock(cluster.members[4].host, -40000);
+    cake__world_run_for(cluster.world, 35 * SECOND_NS);
+    cut_off(&cluster, 4, 5, false);
+    cluster_wait(&cluster, node_4_counts, 20000);
+    cake__held_t *ks;
+    assert_int_equal(cake__keyspace_find(cluster.members[1].store, cake__slice_str("ks"), false, &ks), 0);
+    for (int i = 0; i < 300 && cluster.members[1].store->stats.tombstones_purged < 2; i++)
+        cake__world_run_for(cluster.world, SECOND_NS / 10);
+    assert_int_equal(cluster.members[1].store->stats.tombstones_purged, 2);
+    for (int i = 0; i < 100 && !cake__purge_confirm(ks, 5); i++)
+        cake__world_run_for(cluster.world, SECOND_NS / 10);
+    assert_true(cake__purge_confirm(ks, 5));
+    cut_off(&cluster, 1, 0, true);
+    cake__world_cut_both(cluster.world, 4, 5, false);
+    cake__world_slow_link(cluster.world, 5, 4, SECOND_NS / 4);
+    cluster_wait(&cluster, node_4_hears_5, 20000);
+    options.timeout_ms = 10000;
+    assert_int_equal(cake_store_expire(cluster.members[4].store, "ks", cake_key_str("a"), 0, &options, NULL),
+                     CAKE_ECONSISTENCY);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -368,6 +401,7 @@ int main(void)
         cmocka_unit_test(no_watch_begins_anew_for_it),
         cmocka_unit_test(what_a_quorum_has_extended_is_not_ended_by_a_node_that_has_missed_it),
         cmocka_unit_test(no_quorum_acknowledges_an_extension_that_was_ended_on_its_way),
+        cmocka_unit_test(nor_one_that_comes_too_late_by_the_clocks_of_the_others),
         cmocka_unit_test(an_extension_undoes_no_delete_at_a_node_that_has_restarted),
         cmocka_unit_test(nor_at_one_with_a_new_disk),
         cmocka_unit_test(nor_at_the_new_disk_of_its_writer),

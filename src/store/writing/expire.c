@@ -2,7 +2,6 @@
  * between, all that begins anew. If it has not, the storage has another write than the one that this node knows, and it
  * would begin anew for ever. */
 #include "store/documents/keyspace.h"
-#include "store/documents/purge.h"
 #include "store/store.h"
 #include "store/writing/write.h"
 
@@ -52,19 +51,6 @@ static void on_written(const cake_result_t *result, void *arg)
     end(expire, result);
 }
 
-/* Soon after the old deadline a repair may end an extension that no quorum has (purge.h). Replicas that have seen it
- * end would still acknowledge it. */
-static cake_write_options_t options_for(const expire_t *expire, const cake_doc_t *doc)
-{
-    cake_write_options_t options = expire->options;
-    uint64_t ends_ms = cake_doc_expires(doc), wall_ms = cake__wall_ms(expire->store->env);
-    uint64_t most_ms = ends_ms - cake__min_u64(ends_ms, wall_ms) + CAKE__EXTENSION_GRACE_MS;
-    uint64_t timeout_ms = options.timeout_ms != 0 ? options.timeout_ms : expire->store->options.timeout_ms;
-    if (ends_ms != 0 && options.level != CAKE_NONE)
-        options.timeout_ms = cake__min_u64(timeout_ms, most_ms);
-    return options;
-}
-
 static void on_read(const cake_result_t *result, void *arg)
 {
     expire_t *expire = arg;
@@ -75,9 +61,8 @@ static void on_read(const cake_result_t *result, void *arg)
     cake_doc_t *doc = result->docs[0];
     bool has_changed = !cake__dot_equal(cake_doc_dot(doc), expire->found);
     expire->found = cake_doc_dot(doc);
-    const cake_write_options_t options = options_for(expire, doc);
     int err = !has_changed ? CAKE_ECORRUPT
-                           : cake__extend_async(expire->store, expire->keyspace, doc, expire->ttl_ms, &options,
+                           : cake__extend_async(expire->store, expire->keyspace, doc, expire->ttl_ms, &expire->options,
                                                 on_written, expire);
     cake_doc_free(doc);
     if (err != 0)

@@ -8,6 +8,7 @@
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/lease.h"
+#include "store/documents/purge.h"
 #include "store/documents/stamps.h"
 #include "store/documents/wipe.h"
 #include "store/documents/task.h"
@@ -63,9 +64,17 @@ cake_result_t cake__write_result(const cake__write_call_t *write, int err)
                            .message = cake_strerror(err)};
 }
 
+/* Soon after the old deadline a repair may end an extension that no quorum has (purge.h), and replicas that have seen
+ * it end would still acknowledge it. */
+static bool is_too_late(const cake__write_call_t *write)
+{
+    return write->was_ending_ms != 0 && write->selected_count > 0 &&
+           cake__latest_day_ms(write->store) > write->was_ending_ms + CAKE__EXTENSION_GRACE_MS;
+}
+
 static void succeed(cake__write_call_t *write)
 {
-    cake_result_t result = cake__write_result(write, 0);
+    cake_result_t result = cake__write_result(write, is_too_late(write) ? CAKE_ECONSISTENCY : 0);
     complete(write, &result);
 }
 
