@@ -250,7 +250,9 @@ static bool on_record(void *arg, const cake__found_t *found)
     cake__key_kind_t kind = string.is_there ? CAKE__KEY_STRING : collection_kind(walk->plan, owner.key);
     cake__let_go(walk->plan, held);
     bool is_here = owner.role == CAKE__ROLE_PART && kind == owner.kind && !string.has_document;
-    bool is_told = is_here || (may_have_moved && kind != CAKE__KEY_NONE);
+    /* What hides these records may have come from another node after the walk began, however old it is. */
+    bool is_hidden = walk->since != 0 && owner.role == CAKE__ROLE_PART && kind != owner.kind;
+    bool is_told = is_here || ((may_have_moved || is_hidden) && kind != CAKE__KEY_NONE);
     if (is_told || walk->since == 0 || owner.kind != CAKE__KEY_STRING) { /* else a later share may tell of a SET */
         size_t prefix_len = found->key.len - owner.rest.len;
         memset(walk->cursor->after + prefix_len, 0xff, CAKE_KEY_MAX - prefix_len);

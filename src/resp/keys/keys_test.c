@@ -99,6 +99,25 @@ static void what_a_set_has_seen_stays_away_whatever_its_clock_says(void **state)
     assert_both(&pair, "GET n", "$3\r\n100\r\n");
 }
 
+static void a_scan_tells_a_key_whose_kind_an_older_write_changes_meanwhile(void **state)
+{
+    const pair_t pair = open_pair(state);
+    char line[64];
+    part(&pair);
+    assert_answer(pair.two, "SADD k a", ":1\r\n");
+    assert_answer(pair.one, "ZADD k 1 a\r\nSADD z a", ":1\r\n:1\r\n");
+    scene_pass(pair.scene, 100);
+    client_send(pair.one, cake__slice_str("SCAN 0 COUNT 1\r\n"));
+    scene_pass(pair.scene, 100);
+    cake__put_u8(&pair.one->in, 0);
+    const char *page = (const char *)pair.one->in.data, *cursor = strchr(strchr(page, '$'), '\n') + 1;
+    assert_non_null(strstr(page, "*1\r\n$1\r\nz\r\n"));
+    (void)snprintf(line, sizeof line, "SCAN %.*s", (int)strcspn(cursor, "\r"), cursor);
+    meet(&pair);
+    assert_answer(pair.one, "TYPE k", "+set\r\n");
+    assert_answer(pair.one, line, "*2\r\n$1\r\n0\r\n*1\r\n$1\r\nk\r\n");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -107,6 +126,7 @@ int main(void)
         ON_BOTH(del_takes_the_deadline_of_what_two_nodes_have_emptied),
         ON_BOTH(what_a_node_adds_after_its_own_del_stays),
         ON_BOTH(what_a_set_has_seen_stays_away_whatever_its_clock_says),
+        ON_BOTH(a_scan_tells_a_key_whose_kind_an_older_write_changes_meanwhile),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
