@@ -392,6 +392,108 @@ static void nor_one_that_comes_too_late_by_the_clocks_of_the_others(void **state
     cluster_close(&cluster);
 }
 
+static void put_many(cluster_t *cluster, int id, uint64_t from, cake_consistency_t level)
+{
+    for (uint64_t key = from; key < from + 50; key++)
+        assert_int_equal(cake_store_put(cluster->members[id].store, "ks", cake_key_u64(key), "", 0, level), 0);
+}
+
+/* Nodes 4 and 5 were forgotten, with a document that only they have. Node 1 has dropped a tombstone since, knows that
+ * no quorum has extended anything, and is cut off. Then 4 is back, and extends the document; for 5 it ends. */
+static cake__held_t *extend_what_1_has_never_seen(cluster_t *cluster, bool knows_deadlines, uint64_t deletes,
+                                                  cake_dot_t *dot)
+{
+    cake_edit_t edit = {.key = cake_key_str("other"), .value = "old", .len = 3, .ttl_ms = knows_deadlines ? 270000 : 0};
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    cake__held_t *ks;
+    cake_doc_t *doc;
+    *cluster = (cluster_t){.options = {.forget_after_ms = 200000, .chunk_records = 1}};
+    cluster_open(cluster, 5, 645, NULL);
+    for (int id = 2; id <= 5; id++)
+        cluster->members[id].store->options.tombstone_min_age_ms = 3600000;
+    options.level = CAKE_ALL;
+    assert_int_equal(cake_store_write(cluster->members[1].store, "ks", &edit, 1, &options, NULL), 0);
+    cut_off(cluster, 4, 5, true);
+    cut_off(cluster, 5, 4, true);
+    edit = (cake_edit_t){.key = cake_key_str("a"), .value = "old", .len = 3, .ttl_ms = 280000};
+    options.level = CAKE_NONE;
+    assert_int_equal(cake_store_write(cluster->members[5].store, "ks", &edit, 1, &options, NULL), 0);
+    assert_int_equal(cake_store_get(cluster->members[5].store, "ks", edit.key, &doc), 0);
+    *dot = cake_doc_dot(doc);
+    cake_doc_free(doc);
+    cake__world_run_for(cluster->world, 2 * SECOND_NS);
+    assert_int_equal(cake_store_del(cluster->members[1].store, "ks", cake_key_str("other"), CAKE_QUORUM), 0);
+    for (uint64_t key = 100; key < 100 + deletes; key++) /* 5 will not get all of these before the extension */
+        assert_int_equal(cake_store_del(cluster->members[1 + key % 3].store, "ks", cake_key_u64(key), CAKE_QUORUM), 0);
+    cake__world_run_for(cluster->world, 250 * SECOND_NS);
+    assert_int_equal(cluster->members[1].store->stats.tombstones_purged, 1 + deletes);
+    assert_int_equal(cake__keyspace_find(cluster->members[1].store, cake__slice_str("ks"), false, &ks), 0);
+    for (int i = 0; i < 100 && !cake__purge_confirm(ks, 5); i++)
+        cake__world_run_for(cluster->world, SECOND_NS / 10);
+    assert_true(cake__purge_confirm(ks, 5));
+    cut_off(cluster, 1, 0, true);
+    cut_off(cluster, 5, 0, true);
+    put_many(cluster, 5, 0, CAKE_NONE);
+    cake__world_cut_both(cluster->world, 4, 2, false);
+    cake__world_cut_both(cluster->world, 4, 3, false);
+    cluster_wait(cluster, node_4_counts, 20000);
+    options.level = CAKE_QUORUM;
+    assert_int_equal(cake_store_expire(cluster->members[4].store, "ks", edit.key, 0, &options, NULL), 0);
+    put_many(cluster, 4, 50, CAKE_QUORUM);
+    cake__world_run_for(cluster->world, 30 * SECOND_NS);
+    assert_text(cluster, 5, "a", NULL);
+    return ks;
+}
+
+/* Node 1 drops the document as it comes from 5, in a repair that does not end before 5 has got the extension. */
+static void drop_on_arrival(bool knows_deadlines, bool breaks_off)
+{
+    cluster_t cluster;
+    cake_dot_t dot;
+    const cake__held_t *ks = extend_what_1_has_never_seen(&cluster, knows_deadlines, breaks_off ? 60 : 0, &dot);
+    cake__world_cut_both(cluster.world, 1, 5, false);
+    cake__world_slow_link(cluster.world, 5, 1, SECOND_NS / 5);
+    for (int i = 0; i < 300 && !cake__context_contains(cake__keyspace_context(ks), dot); i++)
+        cake__world_run_for(cluster.world, SECOND_NS / 10);
+    assert_true(cake__context_contains(cake__keyspace_context(ks), dot));
+    cake__world_cut_both(cluster.world, 1, 5, breaks_off);
+    cake__world_cut_both(cluster.world, 4, 5, false);
+    cake__world_slow_link(cluster.world, 5, 4, SECOND_NS / 10);
+    cake_doc_t *doc = NULL;
+    for (int i = 0; i < 300 && cake_store_get(cluster.members[5].store, "ks", cake_key_str("a"), &doc) != 0; i++)
+        cake__world_run_for(cluster.world, SECOND_NS / 10);
+    assert_non_null(doc);
+    cake_doc_free(doc);
+    assert_int_equal(cluster.members[1].store->stats.repairs_finished, 0);
+    cake__world_cut_both(cluster.world, 4, 5, true);
+    cake__world_run_for(cluster.world, breaks_off ? 10 * SECOND_NS : 0);
+    cake__world_cut_both(cluster.world, 1, 5, false);
+    cake__world_run_for(cluster.world, 30 * SECOND_NS);
+    cake__world_heal(cluster.world);
+    cluster_wait(&cluster, cluster_is_equal, 120000);
+    for (int id = 1; id <= 5; id++)
+        assert_text(&cluster, id, "a", "old");
+    cluster_close(&cluster);
+}
+
+static void what_a_repair_drops_on_arrival_may_have_been_extended_by_a_quorum(void **state)
+{
+    (void)state;
+    drop_on_arrival(true, true);
+}
+
+static void also_while_that_repair_goes_on(void **state)
+{
+    (void)state;
+    drop_on_arrival(true, false);
+}
+
+static void also_at_a_node_that_has_never_held_a_deadline(void **state)
+{
+    (void)state;
+    drop_on_arrival(false, true);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -407,6 +509,9 @@ int main(void)
         cmocka_unit_test(nor_at_the_new_disk_of_its_writer),
         cmocka_unit_test(a_lost_disk_is_no_witness_that_no_quorum_has_extended),
         cmocka_unit_test(nor_is_a_replica_that_has_only_just_gone_away),
+        cmocka_unit_test(what_a_repair_drops_on_arrival_may_have_been_extended_by_a_quorum),
+        cmocka_unit_test(also_while_that_repair_goes_on),
+        cmocka_unit_test(also_at_a_node_that_has_never_held_a_deadline),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -53,6 +53,8 @@ typedef struct cake__store_pull {
     bool is_refused;      /* the sender has no place for it now */
     bool was_away;        /* the sender, as it gave the answer; it may have said otherwise since */
     bool was_slow;        /* the sender has taken its time for the answer */
+    bool is_confirmed;    /* for what was dropped here before the session (cake__purge_confirm) */
+    uint64_t epoch;       /* of the set, after the last step */
     uint32_t idle_rounds; /* answers in a row that brought nothing, at once */
     cake_work_t reading;  /* of rows of ours (reissues.h) */
     int reading_err;
@@ -110,15 +112,34 @@ static void note_away(pull_t *pull, uint64_t away_ms[CAKE__STAMP_CLASSES])
     *(is_away ? &pull->answer.compared.away_ms : &pull->answer.chunk.away_ms) = away_ms;
 }
 
+static bool came_since_hello(const pull_t *pull, cake_dot_t dot)
+{
+    return dot.seq != 0 && cake__context_contains(cake__keyspace_context(pull->keyspace), dot) &&
+           !cake__context_contains(&cake__receiver_hello(pull->receiver)->summary.context, dot);
+}
+
+/* What the session itself drops on arrival counts only against extensions of just that. Else a long one would end after
+ * every chunk. */
+static bool may_judge(pull_t *pull, const cake__chunk_t *chunk)
+{
+    for (size_t i = 0; i < chunk->count; i++) {
+        if (came_since_hello(pull, chunk->lineages[i].dot) || came_since_hello(pull, chunk->lineages[i].root))
+            pull->is_confirmed = false;
+    }
+    pull->keyspace->has_deadlines = true; /* also if all that had one was dropped on arrival */
+    pull->is_confirmed = pull->is_confirmed || cake__purge_confirm(pull->keyspace, pull->node_id);
+    return pull->is_confirmed;
+}
+
 /* Whether an extension is in doubt, and the one of the two that would be right about it may just have missed it. */
-static bool is_judged_too_early(const pull_t *pull)
+static bool is_judged_too_early(pull_t *pull)
 {
     const cake__chunk_t *chunk = &pull->answer.chunk;
     const cake__compared_t *compared = &pull->answer.compared;
     if (cake__receiver_mode(pull->receiver) != CAKE__MODE_REPAIR)
         return false;
     if (chunk->away_ms != NULL)
-        return chunk->lineages != NULL && !cake__purge_confirm(pull->keyspace, pull->node_id);
+        return chunk->lineages != NULL && !may_judge(pull, chunk);
     if (compared->away_ms == NULL || compared->rows == NULL || !pull->answer.is_unconfirmed)
         return false;
     for (size_t i = 0; i < compared->absent_count; i++) {
@@ -312,10 +333,20 @@ static void go_on(pull_t *pull)
     }
 }
 
+/* A repair drops records long before its end, which may never come. */
+static void note_drops(pull_t *pull)
+{
+    uint64_t epoch = cake__orswot_epoch(pull->keyspace->set);
+    if (epoch != pull->epoch && cake__receiver_mode(pull->receiver) == CAKE__MODE_REPAIR)
+        cake__purge_note_drop(pull->keyspace);
+    pull->epoch = epoch;
+}
+
 static void finish_answer(cake__task_t *task, int err)
 {
     pull_t *pull = CAKE_CONTAINER_OF(task, pull_t, task);
     bool is_idle = !pull->answer.has_welcome && !pull->answer.has_chunk && !pull->answer.has_compared;
+    note_drops(pull);
     pull->idle_rounds = is_idle && !pull->was_slow ? pull->idle_rounds + 1 : 0;
     if (pull->answer.has_welcome)
         pull->token = pull->answer.welcome.token;
@@ -489,6 +520,7 @@ int cake__pull_start(cake__held_t *keyspace, cake__want_source_t *source)
     pull->source = source;
     pull->node_id = source->node_id;
     pull->step = (cake_post_t){.fn = on_step, .arg = pull};
+    pull->epoch = cake__orswot_epoch(keyspace->set);
     pull->began_ns = cake__now_ns(store->env);
     pull->task =
         (cake__task_t){.keyspace = keyspace, .stage = stage_answer, .finish = finish_answer, .origin = &pull->origin};

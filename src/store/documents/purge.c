@@ -86,14 +86,15 @@ void cake__purge_note_drop(cake__held_t *keyspace)
 bool cake__purge_confirm(cake__held_t *keyspace, uint16_t node_id)
 {
     cake__purging_t *purging = &keyspace->purging;
-    if (!keyspace->has_deadlines || purging->is_confirmed)
+    if (purging->is_confirmed)
         return true;
     cake__peer_t *peer = cake__peer_find(keyspace->store, node_id);
     if (peer != NULL)
         peer->settling.waited_ns = cake__now_ns(keyspace->store->env);
     uint64_t dropped_ns = cake__max_u64(purging->dropped_ns, keyspace->store->settling->began_ns);
     purging->is_confirmed = cake__settle_has_all(keyspace->store, dropped_ns + LAST_ACK_MS * CAKE_NS_PER_MS);
-    purging->held_until_ns = purging->is_confirmed ? 0 : cake__deadline_ns(keyspace->store->env, CONFIRM_MS);
+    bool holds = !purging->is_confirmed && keyspace->has_deadlines; /* without, an extension will hardly be in doubt */
+    purging->held_until_ns = holds ? cake__deadline_ns(keyspace->store->env, CONFIRM_MS) : 0;
     return purging->is_confirmed;
 }
 
