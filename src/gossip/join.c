@@ -11,7 +11,8 @@
  * Which process stays: the one that gets a CLAIM decides, and its answer binds both. The one that has run longer stays,
  * unless it was away (paused, suspended, cut off) when the other came, and so was replaced. If both have sent a CLAIM
  * before they got one, the one that began with the lower generation stays, or else the one with the lower nonce. Both
- * know these, so they come to the same result.
+ * know these, so they come to the same result. But a CLAIM may be so late that only its receiver takes it for such a
+ * case. So the one that has run longer does not give way then before it has the answer to its own.
  *
  * Which process was away: neither generations nor the time of day tell. A replacement on an empty disk may have lower
  * ones, and the clock of a suspended machine goes on where it stood. But the other members know. If a run came while
@@ -66,6 +67,7 @@ static void send_join(cake__gossip_t *gossip, const cake_addr_t *to, uint32_t ta
     cake__put_u8(frame, gossip->is_verified && !gossip->claim.is_active ? JOIN_VERIFIED : 0);
     cake__put_u64(frame, cookie);
     (void)cake__gossip_put_record(gossip, frame, gossip->self, true);
+    cake__put_u32(frame, gossip->silent_tag);
     size_t padding = size > frame->len ? size - frame->len : 0;
     uint8_t *zeroes = cake__buf_extend(frame, padding);
     if (zeroes != NULL)
@@ -217,6 +219,15 @@ static bool open_join(const cake__gossip_t *gossip, cake__gossip_frame_t *frame,
            cake__gossip_same_run(&record->who, &frame->from);
 }
 
+/* Whether the sender of an opened JOIN has asked this holder. One that names none, as in 0.1.0, is believed. */
+static bool has_asked(cake__gossip_frame_t *join, uint8_t flags, const cake__gossip_peer_t *holder)
+{
+    if (holder == NULL || (flags & JOIN_VERIFIED) == 0)
+        return false;
+    uint32_t tag = cake__reader_left(&join->body) >= sizeof tag ? cake__get_u32(&join->body) : 0;
+    return tag == 0 || tag == cake__gossip_tag(holder->who.nonce);
+}
+
 /* Whether another process holds the id. A newer one may take it over, but if the holder is alive at another address,
  * only after asking it. */
 static bool is_held(const cake__gossip_peer_t *peer, const cake__gossip_record_t *record, bool is_verified)
@@ -243,7 +254,7 @@ void cake__gossip_on_join(cake__gossip_t *gossip, cake__gossip_frame_t *frame, c
         return;
     }
     cake__gossip_peer_t *peer = cake__gossip_peer_find(gossip, record.who.node_id);
-    if (is_held(peer, &record, (flags & JOIN_VERIFIED) != 0)) {
+    if (is_held(peer, &record, has_asked(frame, flags, peer))) {
         cake__gossip_answer_held(gossip, frame, from, peer);
         return;
     }
@@ -433,6 +444,7 @@ static void settle(cake__gossip_t *gossip)
     uint64_t held = gossip->claim.holder.generation;
     gossip->claim.is_active = false;
     gossip->is_verified = true;
+    gossip->silent_tag = cake__gossip_tag(gossip->claim.holder.nonce);
     cake__gossip_raise_generation(gossip, held);
     gossip->next_join_ns = gossip->now_ns;
     gossip->join_retry_ms = gossip->params.join_retry_min_ms;
@@ -548,6 +560,7 @@ static void keep(cake__gossip_t *gossip, const cake__gossip_who_t *other, const 
     bool was_replaced = gossip->claim.is_active;
     gossip->claim.is_active = false;
     gossip->is_verified = true;
+    gossip->silent_tag = 0;
     gossip->refused = *other;
     cake__gossip_notice_heard(gossip, other->node_id, &gossip->self->addr, addr, true);
     if (other->generation >= gossip->self->who.generation)
@@ -612,14 +625,18 @@ void cake__gossip_on_claim(cake__gossip_t *gossip, cake__gossip_frame_t *frame, 
     }
     if (!is_reply && !is_asked && !was_other_away && may_hear_more(gossip, claimant->since_ns))
         return; /* it asks again */
-    if (is_reply)
+    bool are_we_older = gossip->now_ns - gossip->awake_ns >= uptime_ns;
+    if (is_reply) {
         do_we_stay = (flags & CLAIM_STAY) == 0;
-    else if (was_other_away != (is_asked && gossip->claim.were_we_away))
+    } else if (was_other_away != (is_asked && gossip->claim.were_we_away)) {
         do_we_stay = was_other_away;
-    else if (is_asked)
+    } else if (is_asked) {
         do_we_stay = gossip->born != born ? gossip->born < born : order < 0;
-    else
-        do_we_stay = gossip->now_ns - gossip->awake_ns >= uptime_ns;
+        if (!do_we_stay && are_we_older)
+            return; /* if this CLAIM is late, its sender asks no more and gives way to ours: its answer decides */
+    } else {
+        do_we_stay = are_we_older || cake__gossip_same_run(other, &gossip->refused); /* an answer is not taken back */
+    }
     if (!is_reply)
         send_claim(gossip, from, other->nonce, CLAIM_REPLY | (do_we_stay ? CLAIM_STAY : 0));
     if (do_we_stay)

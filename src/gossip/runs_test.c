@@ -216,6 +216,82 @@ static void who_claims_its_id_is_not_away(void **state)
     }
 }
 
+/* A second process has taken the id in a short pause, and is killed. While a third one asks it in vain, the first
+ * gets its id back. The third does not take that from it. */
+static void who_has_asked_an_ended_process_displaces_no_other(void **state)
+{
+    for (uint64_t seed = 1; seed <= 20; seed += 2) {
+        virtual_t cluster;
+        settle(&cluster, 5, seed);
+        pause_old(&cluster, 1500 * VIRTUAL_MS, false);
+        start_second_at(&cluster, 1);
+        virtual_run(&cluster, (1200 + 10 * seed) * VIRTUAL_MS);
+        start_second_at(&cluster, 2);
+        const virtual_node_t *third = &cluster.nodes[cluster.count - 1];
+        for (int ms = 0; ms < 5000; ms++) {
+            cake__gossip_member_t member;
+            virtual_run(&cluster, VIRTUAL_MS);
+            CHECK(&cluster, cake__gossip_find_member(cluster.nodes[0].gossip, third->who.node_id, &member));
+            CHECK(&cluster, !cake_addr_equal(&member.addr, &third->addr));
+        }
+        CHECK(&cluster, third->is_refused);
+        CHECK(&cluster, do_all_hold(&cluster, &cluster.nodes[OLD]));
+        virtual_free(&cluster);
+    }
+}
+
+static bool delay_claims(virtual_t *cluster, uint32_t from, uint32_t to, cake_slice_t frame)
+{
+    enum { TYPE_AT = 3, CLAIM = 5 };
+    if (((const uint8_t *)frame.data)[TYPE_AT] != CLAIM)
+        return false;
+    virtual_item_t *item = virtual__item(VIRTUAL_DATAGRAM, frame.data, frame.len);
+    item->from = cluster->nodes[from].addr;
+    virtual__push(cluster, cluster->now_ns + cake__random_below(&cluster->random, 2 * VIRTUAL_SECOND), to, item);
+    return true;
+}
+
+/* A CLAIM comes when its sender no longer waits for the answer. */
+static void late_claims_never_end_both(void **state)
+{
+    for (uint64_t seed = 1; seed <= 80 / CAKE_TEST_PART; seed++) {
+        virtual_t cluster;
+        virtual_init(&cluster, 4, seed);
+        for (uint32_t i = 0; i + 1 < cluster.count; i++)
+            virtual_start(&cluster, i, 2);
+        virtual_run(&cluster, 10 * VIRTUAL_SECOND);
+        cluster.is_datagram_lost = delay_claims;
+        pause_old(&cluster, 1100 * VIRTUAL_MS, false);
+        const virtual_node_t *old = &cluster.nodes[OLD], *second = start_second(&cluster, seed % 4 == 0 ? 400 : -400);
+        virtual_run(&cluster, 15 * VIRTUAL_SECOND);
+        CHECK(&cluster, !old->is_refused || !second->is_refused);
+        CHECK(&cluster, old->is_refused || second->is_refused);
+        CHECK(&cluster, do_all_hold(&cluster, old->is_refused ? second : old));
+        virtual_free(&cluster);
+    }
+}
+
+/* Two halves were started apart, each with the id in one generation. So both processes are told of the other, and send
+ * CLAIMs. Who has answered the first of them does not answer the next otherwise. */
+static void claims_that_cross_never_end_both(void **state)
+{
+    for (uint64_t seed = 1; seed <= 200; seed++) {
+        virtual_t cluster;
+        virtual_init(&cluster, 4, seed);
+        cluster.is_datagram_lost = delay_claims;
+        cluster.nodes[1].group = cluster.nodes[3].group = 1;
+        for (uint32_t i = 0; i + 1 < cluster.count; i++)
+            virtual_start(&cluster, i, 2);
+        virtual_run(&cluster, 3 * VIRTUAL_SECOND);
+        const virtual_node_t *old = &cluster.nodes[OLD], *second = start_second(&cluster, 0);
+        run_a_while(&cluster);
+        cluster.nodes[1].group = cluster.nodes[3].group = 0;
+        virtual_run(&cluster, 25 * VIRTUAL_SECOND);
+        CHECK(&cluster, old->is_refused != second->is_refused);
+        virtual_free(&cluster);
+    }
+}
+
 /* More are refused than members remember notices, each at another address. */
 static void notices_of_second_processes_end(void **state)
 {
@@ -376,6 +452,9 @@ int main(void)
         cmocka_unit_test(a_second_process_started_in_a_short_pause_is_refused),
         cmocka_unit_test(a_second_process_is_refused_however_often_it_is_started),
         cmocka_unit_test(who_claims_its_id_is_not_away),
+        cmocka_unit_test(who_has_asked_an_ended_process_displaces_no_other),
+        cmocka_unit_test(late_claims_never_end_both),
+        cmocka_unit_test(claims_that_cross_never_end_both),
         cmocka_unit_test(notices_of_second_processes_end),
         cmocka_unit_test(several_second_processes_are_refused_together),
         cmocka_unit_test(who_was_not_cut_off_stays),

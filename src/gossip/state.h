@@ -256,6 +256,7 @@ struct cake__gossip {
     bool is_isolated;             /* at least half of the members that this node pings are silent */
     bool is_cut_off;              /* what the owner was told of that, which lasts longer (cake__gossip_is_cut_off) */
     cake__gossip_claim_t claim;
+    uint32_t silent_tag;        /* with is_verified: of the run that did not answer; 0: it gave way */
     cake__gossip_who_t refused; /* the last run that had to give way to us */
     bool is_leaving, is_over;
     uint64_t leave_until_ns, leave_next_ns;
@@ -347,7 +348,7 @@ uint32_t cake__gossip_log2(size_t n); /* rounded up; at least 1 */
 /* ---- frame.c ----------------------------------------------------------------------------------------------------- */
 
 typedef enum cake__gossip_frame_type {
-    GOSSIP_JOIN = 1,  /* flags, cookie, own record; as large as a datagram may be, so that no answer is larger */
+    GOSSIP_JOIN = 1,  /* flags, cookie, own record, tag; padded, so that no answer is larger */
     GOSSIP_WELCOME,   /* seq of the JOIN, records */
     GOSSIP_WHO,       /* seq of the frame that it answers: "I do not know you, send a JOIN" */
     GOSSIP_HELD,      /* record: the run that holds your node id */
