@@ -76,4 +76,10 @@ size_t cake__tally_place(const cake__tally_t *tally, const char *data_center);
 void cake__tally_add(cake__tally_t *tally, size_t place); /* a replica has answered */
 bool cake__tally_is_full(const cake__tally_t *tally);
 
+/* Whether the level takes a majority of all replicas. */
+static inline bool cake__level_takes_most(cake_consistency_t level)
+{
+    return level == CAKE_QUORUM || level == CAKE_EACH_QUORUM || level == CAKE_ALL;
+}
+
 #endif

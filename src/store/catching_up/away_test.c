@@ -1,4 +1,5 @@
 /* What a replica brings that was away until the others had forgotten it. */
+#include "store/catching_up/want.h"
 #include "store/cluster_test.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/purge.h"
@@ -126,6 +127,20 @@ static bool node_4_counts(void *arg)
     return !cake__settle_is_away(store) && store->settling->is_settled[CAKE__EVERYWHERE];
 }
 
+static bool node_4_sees_three(void *arg)
+{
+    cake_store_t *store = ((cluster_t *)arg)->members[4].store;
+    bool sees = true;
+    for (uint16_t id = 1; id <= 3; id++)
+        sees &= cake__peer_is_there(cake__peer_find(store, id));
+    return sees;
+}
+
+static bool node_4_has_begun_to_pull(void *arg)
+{
+    return node_4_sees_three(arg) && ((cluster_t *)arg)->members[4].store->wants->pulls_running > 0;
+}
+
 static bool node_4_hears_5(void *arg)
 {
     const cake__peer_t *peer = cake__peer_find(((cluster_t *)arg)->members[4].store, 5);
@@ -241,6 +256,33 @@ static void no_quorum_acknowledges_an_extension_that_was_ended_on_its_way(void *
     assert_text(&cluster, 4, "a", NULL);
     assert_int_equal(err, CAKE_ECONSISTENCY);
     cluster_close(&cluster);
+}
+
+/* Nobody else has the first extension, so the deadline that the second one changes is not the one that others go by. */
+static void nor_a_second_one_of_a_node_that_is_away(void **state)
+{
+    (void)state;
+    for (int has_just_returned = 0; has_just_returned < 2; has_just_returned++) {
+        cluster_t cluster;
+        cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+        cake_doc_t *doc = NULL;
+        int err = 1;
+        forget_two(&cluster);
+        cake_store_t *writer = cluster.members[4].store;
+        assert_int_equal(cake_store_expire(writer, "ks", cake_key_str("a"), 1000000, &options, NULL), 0);
+        cake__world_run_for(cluster.world, 60 * SECOND_NS);
+        for (uint32_t id = 1; id <= 3; id++)
+            cake__world_slow_link(cluster.world, id, 4, SECOND_NS / 4);
+        cut_off(&cluster, 4, 5, false);
+        cluster_wait(&cluster, has_just_returned ? node_4_has_begun_to_pull : node_4_sees_three, 20000);
+        options = (cake_write_options_t){sizeof options, CAKE_QUORUM, 200000};
+        assert_int_equal(cake_store_expire_async(writer, "ks", cake_key_str("a"), 0, &options, on_done, &err), 0);
+        cake__world_run_for(cluster.world, 210 * SECOND_NS);
+        int found = cake_store_get(cluster.members[1].store, "ks", cake_key_str("a"), &doc);
+        assert_true(err < 0 || found == 0);
+        cake_doc_free(doc);
+        cluster_close(&cluster);
+    }
 }
 
 static void start_again(cluster_t *cluster, int id, bool has_new_disk)
@@ -503,6 +545,7 @@ int main(void)
         cmocka_unit_test(no_watch_begins_anew_for_it),
         cmocka_unit_test(what_a_quorum_has_extended_is_not_ended_by_a_node_that_has_missed_it),
         cmocka_unit_test(no_quorum_acknowledges_an_extension_that_was_ended_on_its_way),
+        cmocka_unit_test(nor_a_second_one_of_a_node_that_is_away),
         cmocka_unit_test(nor_one_that_comes_too_late_by_the_clocks_of_the_others),
         cmocka_unit_test(an_extension_undoes_no_delete_at_a_node_that_has_restarted),
         cmocka_unit_test(nor_at_one_with_a_new_disk),

@@ -1,5 +1,6 @@
 #include "store/documents/stamps.h"
 
+#include "node/level.h"
 #include "store/replicas/features.h"
 #include "store/replicas/peers.h"
 #include "store/store.h"
@@ -175,8 +176,7 @@ bool cake__stamps_are_known(const cake_store_t *store, cake_consistency_t level)
     if (store->is_confirmed)
         return true;
     times_t times = count_times(store);
-    bool takes_most = level == CAKE_QUORUM || level == CAKE_EACH_QUORUM || level == CAKE_ALL;
-    bool are_enough = !takes_most && times.agreeing > 1 && times.ahead == 0;
+    bool are_enough = !cake__level_takes_most(level) && times.agreeing > 1 && times.ahead == 0;
     return times.awaited == 0 && (times.unsure == 0 || are_enough);
 }
 

@@ -14,6 +14,7 @@
 #include "store/documents/task.h"
 #include "store/replicas/features.h"
 #include "store/replicas/peers.h"
+#include "store/replicas/settle.h"
 #include "store/sending/distributor.h"
 #include "store/store.h"
 #include "store/wire/wire.h"
@@ -292,6 +293,9 @@ static int check_item(cake__write_call_t *write, size_t at, const cake__set_chan
         return CAKE_ENOTFOUND;
     if (extends && !(is_there && cake__dot_equal(record.dot, item->extended)))
         return CAKE_ECONFLICT;
+    if (extends && cake__since(&record) != 0 && cake__level_takes_most(write->level) &&
+        cake__settle_is_away(write->store))
+        return CAKE_EBUSY; /* the others may go by an earlier deadline, which is_too_late does not know */
     if (item->has_condition && found != item->expected) {
         write->found = found;
         write->conflict = at;
