@@ -92,6 +92,9 @@ export -f by_simulator by_test by_explorer hunt
 
 trim() { sed 's/^ *//; s/ *$//' <<<"$1"; }
 
+for name; do
+    grep -q -- "^$name *@" "$here/list" || { echo "there is no mutant $name" >&2; exit 2; }
+done
 names=() programs=()
 [ -n "$tests_only" ] || programs=(mutants-hunt)
 while IFS='@' read -r name file change text test; do
