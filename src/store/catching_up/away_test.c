@@ -403,6 +403,11 @@ static void nor_is_a_replica_that_has_only_just_gone_away(void **state)
     meet_writer_that_is_away(false, 200000);
 }
 
+static bool is_confirmed(cake__held_t *ks)
+{
+    return cake__purge_confirm(ks, 5, cake__now_ns(ks->store->env));
+}
+
 /* The clock of 4 is 40 s behind, so it extends what has expired for all others. 1 has made sure before that no quorum
  * has done so, and will end it. */
 static void nor_one_that_comes_too_late_by_the_clocks_of_the_others(void **state)
@@ -421,9 +426,9 @@ static void nor_one_that_comes_too_late_by_the_clocks_of_the_others(void **state
     for (int i = 0; i < 300 && cluster.members[1].store->stats.tombstones_purged < 2; i++)
         cake__world_run_for(cluster.world, SECOND_NS / 10);
     assert_int_equal(cluster.members[1].store->stats.tombstones_purged, 2);
-    for (int i = 0; i < 100 && !cake__purge_confirm(ks, 5); i++)
+    for (int i = 0; i < 100 && !is_confirmed(ks); i++)
         cake__world_run_for(cluster.world, SECOND_NS / 10);
-    assert_true(cake__purge_confirm(ks, 5));
+    assert_true(is_confirmed(ks));
     cut_off(&cluster, 1, 0, true);
     cake__world_cut_both(cluster.world, 4, 5, false);
     cake__world_slow_link(cluster.world, 5, 4, SECOND_NS / 4);
@@ -470,9 +475,9 @@ static cake__held_t *extend_what_1_has_never_seen(cluster_t *cluster, bool knows
     cake__world_run_for(cluster->world, 250 * SECOND_NS);
     assert_int_equal(cluster->members[1].store->stats.tombstones_purged, 1 + deletes);
     assert_int_equal(cake__keyspace_find(cluster->members[1].store, cake__slice_str("ks"), false, &ks), 0);
-    for (int i = 0; i < 100 && !cake__purge_confirm(ks, 5); i++)
+    for (int i = 0; i < 100 && !is_confirmed(ks); i++)
         cake__world_run_for(cluster->world, SECOND_NS / 10);
-    assert_true(cake__purge_confirm(ks, 5));
+    assert_true(is_confirmed(ks));
     cut_off(cluster, 1, 0, true);
     cut_off(cluster, 5, 0, true);
     put_many(cluster, 5, 0, CAKE_NONE);
@@ -484,6 +489,7 @@ static cake__held_t *extend_what_1_has_never_seen(cluster_t *cluster, bool knows
     put_many(cluster, 4, 50, CAKE_QUORUM);
     cake__world_run_for(cluster->world, 30 * SECOND_NS);
     assert_text(cluster, 5, "a", NULL);
+    ks->purging.confirmed_ns = cake__now_ns(ks->store->env); /* so that it is not its age that makes 1 ask again */
     return ks;
 }
 
@@ -536,6 +542,49 @@ static void also_at_a_node_that_has_never_held_a_deadline(void **state)
     drop_on_arrival(false, true);
 }
 
+/* Node 4 extends the document while it is away. Only 1 drops it at the old deadline, makes sure that no quorum has
+ * extended it, and is cut off. Then 4 is back with its extension, which a quorum extends. 5 takes that to 1. */
+static void the_word_of_a_majority_does_not_hold_for_ever(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    cake__held_t *ks;
+    forget_two(&cluster);
+    for (int id = 2; id <= 5; id++)
+        cluster.members[id].store->options.tombstone_min_age_ms = 3600000;
+    cake_store_t *writer = cluster.members[4].store;
+    assert_int_equal(cake_store_expire(writer, "ks", cake_key_str("a"), 1000000, &options, NULL), 0);
+    assert_int_equal(cake_store_expire(cluster.members[5].store, "ks", cake_key_str("a"), 500000, &options, NULL), 0);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    assert_int_equal(cluster.members[1].store->stats.tombstones_purged, 2);
+    assert_int_equal(cake__keyspace_find(cluster.members[1].store, cake__slice_str("ks"), false, &ks), 0);
+    for (int i = 0; i < 100 && !is_confirmed(ks); i++)
+        cake__world_run_for(cluster.world, SECOND_NS / 10);
+    assert_true(is_confirmed(ks));
+    cut_off(&cluster, 1, 0, true);
+    cake__world_cut_both(cluster.world, 4, 2, false);
+    cake__world_cut_both(cluster.world, 4, 3, false);
+    cluster_wait(&cluster, node_4_counts, 20000);
+    cake__world_run_for(cluster.world, 20 * SECOND_NS);
+    options.level = CAKE_QUORUM;
+    assert_int_equal(cake_store_expire(writer, "ks", cake_key_str("a"), 0, &options, NULL), 0);
+    put_many(&cluster, 4, 50, CAKE_QUORUM);
+    cake__world_cut_both(cluster.world, 4, 5, false);
+    cake__world_slow_link(cluster.world, 5, 4, SECOND_NS / 10);
+    for (int i = 0; i < 400 && !node_5_has_extension(&cluster); i++)
+        cake__world_run_for(cluster.world, SECOND_NS / 10);
+    assert_true(node_5_has_extension(&cluster) && cake__settle_is_away(cluster.members[5].store));
+    cut_off(&cluster, 5, 0, true);
+    cake__world_cut_both(cluster.world, 1, 5, false);
+    cake__world_run_for(cluster.world, 20 * SECOND_NS);
+    cake__world_heal(cluster.world);
+    cluster_wait(&cluster, cluster_is_equal, 120000);
+    for (int id = 1; id <= 5; id++)
+        assert_text(&cluster, id, "a", "old");
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -555,6 +604,7 @@ int main(void)
         cmocka_unit_test(what_a_repair_drops_on_arrival_may_have_been_extended_by_a_quorum),
         cmocka_unit_test(also_while_that_repair_goes_on),
         cmocka_unit_test(also_at_a_node_that_has_never_held_a_deadline),
+        cmocka_unit_test(the_word_of_a_majority_does_not_hold_for_ever),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

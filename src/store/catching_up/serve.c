@@ -44,7 +44,7 @@ typedef struct serving {
     cake__held_t *keyspace;
     cake__sender_t *sender;
     uint16_t node_id; /* of the receiver */
-    uint64_t session_id, token, idle_since_ns;
+    uint64_t session_id, token, began_ns, idle_since_ns;
     cake_rpc_call_t *call;
     bool is_over, may_pack, may_be_long; /* may_be_long: parts of more than CAKE__CHUNK_RECORDS are understood */
     bool was_away;                       /* this node, when the answer under way was asked for (settle.h) */
@@ -119,7 +119,8 @@ static void free_serving(serving_t *serving)
 static bool is_unconfirmed(const serving_t *serving)
 {
     bool is_judge = serving->has_compared && serving->compared.absent_count > 0 && !serving->was_away;
-    return is_judge && serving->knows_extensions && !cake__purge_confirm(serving->keyspace, serving->node_id);
+    return is_judge && serving->knows_extensions &&
+           !cake__purge_confirm(serving->keyspace, serving->node_id, serving->began_ns);
 }
 
 static void encode_answer(serving_t *serving, bool is_last, cake__buf_t *head, cake__buf_t *tail)
@@ -450,7 +451,7 @@ static int make_serving(cake__held_t *keyspace, uint16_t node_id, const cake__he
     serving->session_id = hello->session_id;
     serving->token = token;
     serving->part_bytes = PART_BYTES_MIN;
-    serving->asked_ns = cake__now_ns(store->env);
+    serving->began_ns = serving->asked_ns = cake__now_ns(store->env);
     serving->was_away = cake__settle_is_away(store);
     cake__list_init(&serving->link);
     cake__buf_init(&serving->rows, store->alloc);

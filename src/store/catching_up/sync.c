@@ -127,7 +127,7 @@ static bool may_judge(pull_t *pull, const cake__chunk_t *chunk)
             pull->is_confirmed = false;
     }
     pull->keyspace->has_deadlines = true; /* also if all that had one was dropped on arrival */
-    pull->is_confirmed = pull->is_confirmed || cake__purge_confirm(pull->keyspace, pull->node_id);
+    pull->is_confirmed = pull->is_confirmed || cake__purge_confirm(pull->keyspace, pull->node_id, pull->began_ns);
     return pull->is_confirmed;
 }
 

@@ -80,22 +80,24 @@ static bool is_held(const cake__held_t *keyspace)
 void cake__purge_note_drop(cake__held_t *keyspace)
 {
     keyspace->purging.dropped_ns = cake__now_ns(keyspace->store->env);
-    keyspace->purging.is_confirmed = false;
 }
 
-bool cake__purge_confirm(cake__held_t *keyspace, uint16_t node_id)
+bool cake__purge_confirm(cake__held_t *keyspace, uint16_t node_id, uint64_t began_ns)
 {
     cake__purging_t *purging = &keyspace->purging;
-    if (purging->is_confirmed)
+    uint64_t dropped_ns = cake__max_u64(purging->dropped_ns, keyspace->store->settling->began_ns);
+    uint64_t fresh_ns = began_ns - cake__min_u64(began_ns, CONFIRM_MS * CAKE_NS_PER_MS);
+    uint64_t needed_ns = cake__max_u64(dropped_ns + LAST_ACK_MS * CAKE_NS_PER_MS, fresh_ns);
+    if (purging->confirmed_ns >= needed_ns)
         return true;
     cake__peer_t *peer = cake__peer_find(keyspace->store, node_id);
     if (peer != NULL)
         peer->settling.waited_ns = cake__now_ns(keyspace->store->env);
-    uint64_t dropped_ns = cake__max_u64(purging->dropped_ns, keyspace->store->settling->began_ns);
-    purging->is_confirmed = cake__settle_has_all(keyspace->store, dropped_ns + LAST_ACK_MS * CAKE_NS_PER_MS);
-    bool holds = !purging->is_confirmed && keyspace->has_deadlines; /* without, an extension will hardly be in doubt */
+    bool is_confirmed = cake__settle_has_all(keyspace->store, needed_ns);
+    purging->confirmed_ns = is_confirmed ? needed_ns : purging->confirmed_ns;
+    bool holds = !is_confirmed && keyspace->has_deadlines; /* without, an extension will hardly be in doubt */
     purging->held_until_ns = holds ? cake__deadline_ns(keyspace->store->env, CONFIRM_MS) : 0;
-    return purging->is_confirmed;
+    return is_confirmed;
 }
 
 static size_t part_count(const cake_store_t *store)
