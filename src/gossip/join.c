@@ -626,16 +626,17 @@ void cake__gossip_on_claim(cake__gossip_t *gossip, cake__gossip_frame_t *frame, 
     if (!is_reply && !is_asked && !was_other_away && may_hear_more(gossip, claimant->since_ns))
         return; /* it asks again */
     bool are_we_older = gossip->now_ns - gossip->awake_ns >= uptime_ns;
+    bool has_our_answer = cake__gossip_same_process(other, &gossip->refused); /* or may get it: it is not taken back */
     if (is_reply) {
         do_we_stay = (flags & CLAIM_STAY) == 0;
     } else if (was_other_away != (is_asked && gossip->claim.were_we_away)) {
         do_we_stay = was_other_away;
     } else if (is_asked) {
         do_we_stay = gossip->born != born ? gossip->born < born : order < 0;
-        if (!do_we_stay && are_we_older)
+        if (!do_we_stay && (are_we_older || has_our_answer))
             return; /* if this CLAIM is late, its sender asks no more and gives way to ours: its answer decides */
     } else {
-        do_we_stay = are_we_older || cake__gossip_same_run(other, &gossip->refused); /* an answer is not taken back */
+        do_we_stay = are_we_older || has_our_answer;
     }
     if (!is_reply)
         send_claim(gossip, from, other->nonce, CLAIM_REPLY | (do_we_stay ? CLAIM_STAY : 0));

@@ -292,6 +292,27 @@ static void claims_that_cross_never_end_both(void **state)
     }
 }
 
+/* The two are nearly of one age, so a late CLAIM makes each take itself for the older one. Each says that it stays and
+ * raises its generation, and the other asks again. */
+static void an_answer_holds_for_later_generations(void **state)
+{
+    for (uint64_t seed = 1; seed <= 200; seed++) {
+        virtual_t cluster;
+        virtual_init(&cluster, 4, seed);
+        cluster.is_datagram_lost = delay_claims;
+        for (uint32_t i = 0; i + 1 < cluster.count; i++)
+            virtual_start(&cluster, i, 2);
+        virtual_run(&cluster, 500 * VIRTUAL_MS);
+        pause_old(&cluster, 1500 * VIRTUAL_MS, false);
+        virtual_node_t *old = &cluster.nodes[OLD], *second = start_second(&cluster, 0);
+        virtual_run(&cluster, 1200 * VIRTUAL_MS);
+        second->paused_until_ns = cluster.now_ns + 1500 * VIRTUAL_MS;
+        virtual_run(&cluster, 15 * VIRTUAL_SECOND);
+        CHECK(&cluster, old->is_refused != second->is_refused);
+        virtual_free(&cluster);
+    }
+}
+
 /* More are refused than members remember notices, each at another address. */
 static void notices_of_second_processes_end(void **state)
 {
@@ -455,6 +476,7 @@ int main(void)
         cmocka_unit_test(who_has_asked_an_ended_process_displaces_no_other),
         cmocka_unit_test(late_claims_never_end_both),
         cmocka_unit_test(claims_that_cross_never_end_both),
+        cmocka_unit_test(an_answer_holds_for_later_generations),
         cmocka_unit_test(notices_of_second_processes_end),
         cmocka_unit_test(several_second_processes_are_refused_together),
         cmocka_unit_test(who_was_not_cut_off_stays),
