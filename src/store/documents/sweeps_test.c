@@ -95,6 +95,42 @@ static void a_sweep_that_a_stop_cuts_short_has_not_ended(void **state)
     assert_true(closing.is_taking);
 }
 
+static int fetch_nothing(cake_storage_t *storage, cake_slice_t keyspace, const cake_id_t *ids, size_t count,
+                         cake_row_fn fn, void *arg)
+{
+    (void)storage, (void)keyspace, (void)ids, (void)count, (void)fn, (void)arg;
+    return CAKE_EIO;
+}
+
+static bool has_no_tombstones(void *arg)
+{
+    return cake_orswot_tombstones(keyspace_of(((cluster_t *)arg)->members[1].store, "ks")->set) == 0;
+}
+
+/* Node 2 acknowledges the wipe, but cannot send what it wrote before. */
+static void a_wipe_stays_until_all_is_here_that_it_may_take(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    refusing_t refusing;
+    cluster_open(&cluster, 2, 345, NULL);
+    refuse_documents(cluster.members[2].storage, &refusing, 0);
+    refusing.ops.fetch = fetch_nothing;
+    cluster_cut_off(&cluster, 2, true);
+    cake__world_run_for(cluster.world, 20 * SECOND_NS);
+    assert_int_equal(put_text(&cluster, 2, "a", "a", CAKE_NONE), 0);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    fill_and_clear(cluster.members[1].store, "ks");
+    cluster_cut_off(&cluster, 2, false);
+    cake__world_run_for(cluster.world, 120 * SECOND_NS);
+    assert_text(&cluster, 1, "a", NULL);
+    assert_false(has_no_tombstones(&cluster));
+    refusing.ops.fetch = refusing.inner->fetch;
+    cluster_wait(&cluster, has_no_tombstones, 700000);
+    assert_text(&cluster, 1, "a", "a");
+    cluster_close(&cluster);
+}
+
 /* Node 2 lacks the wipe, as if it had dropped it. */
 static void a_share_that_its_own_node_takes_is_gone_everywhere(void **state)
 {
@@ -176,6 +212,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_sweep_that_fails_holds_up_no_other_keyspace),
         cmocka_unit_test(a_sweep_that_a_stop_cuts_short_has_not_ended),
+        cmocka_unit_test(a_wipe_stays_until_all_is_here_that_it_may_take),
         cmocka_unit_test(a_share_that_its_own_node_takes_is_gone_everywhere),
         cmocka_unit_test(a_share_that_only_another_node_takes_is_the_same_everywhere),
         cmocka_unit_test(what_was_told_in_one_round_ends_no_later_one),
