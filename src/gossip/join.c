@@ -9,10 +9,12 @@
  *      joiner -- CLAIM --> (nobody, three times, nor over RPC)     the holder has ended: raise the generation, JOIN
  *
  * Which process stays: the one that gets a CLAIM decides, and its answer binds both. The one that has run longer stays,
- * unless it was away (paused, suspended, cut off) when the other came, and so was replaced. If both have sent a CLAIM
- * before they got one, the one that began with the lower generation stays, or else the one with the lower nonce. Both
- * know these, so they come to the same result. But a CLAIM may be so late that only its receiver takes it for such a
- * case. So the one that has run longer does not give way then before it has the answer to its own.
+ * unless it was away (paused, suspended, cut off) when the other came, and so was replaced. But frames cross, and come
+ * late, so both may decide, and differently. For that they have an order that never changes: the first is the one that
+ * began with the lower generation, or else has the lower nonce. Two rules see to it that of two, one is left:
+ *
+ *   - Who has told the other that it stays gives way only to the same answer, and only if it is not the first.
+ *   - The first, once it has sent a CLAIM, does not give way to a CLAIM. It asks, and gives way to the answer.
  *
  * Which process was away: neither generations nor the time of day tell. A replacement on an empty disk may have lower
  * ones, and the clock of a suspended machine goes on where it stood. But the other members know. If a run came while
@@ -30,9 +32,9 @@
  *   - If all other members were restarted meanwhile, none of them knows. So a process that was paused for long counts
  *     as running only since the end of the pause.
  *
- * This decides which process goes on, not which data is kept. One process decides and both obey, so they never both
- * end. And a store accepts and counts only answers of the run that its own node takes for the holder of an id. So what
- * either process has acknowledged at a level above none is on other members, too. */
+ * This decides which process goes on, not which data is kept. A store accepts and counts only answers of the run that
+ * its own node takes for the holder of an id. So what either process has acknowledged at a level above none is on other
+ * members, too. */
 #include <xxhash.h>
 
 #include "gossip/state.h"
@@ -537,6 +539,7 @@ void cake__gossip_claim_run(cake__gossip_t *gossip)
     if (claim->tries >= CLAIM_TRIES_MAX && !is_waiting)
         ask_holder(gossip);
     claim->tries++;
+    gossip->has_claimed = true;
     claim->next_ns = gossip->now_ns + cake__gossip_ms(CLAIM_RETRY_MS);
     send_claim(gossip, &claim->addr, claim->holder.nonce, 0);
 }
@@ -591,6 +594,7 @@ static cake__gossip_claimant_t *take_claimant(cake__gossip_t *gossip, const cake
     place->since_ns = is_waiting ? place->since_ns : gossip->now_ns;
     place->heard_ns = gossip->now_ns;
     place->seq = frame->seq;
+    place->was_refused = false;
     memcpy(place->nonce, frame->from.nonce, sizeof place->nonce);
     return place;
 }
@@ -618,26 +622,27 @@ void cake__gossip_on_claim(cake__gossip_t *gossip, cake__gossip_frame_t *frame, 
     bool is_for_us = other->node_id == own->node_id && order != 0 &&
                      memcmp(nonce, own->nonce, sizeof own->nonce) == 0 && (!is_reply || is_asked) &&
                      !gossip->is_leaving;
-    const cake__gossip_claimant_t *claimant = is_for_us ? take_claimant(gossip, frame) : NULL;
+    cake__gossip_claimant_t *claimant = is_for_us ? take_claimant(gossip, frame) : NULL;
     if (claimant == NULL) {
         gossip->counters.frames_unknown++; /* for an earlier run here, or decided already */
         return;
     }
     if (!is_reply && !is_asked && !was_other_away && may_hear_more(gossip, claimant->since_ns))
         return; /* it asks again */
-    bool are_we_older = gossip->now_ns - gossip->awake_ns >= uptime_ns;
-    bool has_our_answer = cake__gossip_same_process(other, &gossip->refused); /* or may get it: it is not taken back */
-    if (is_reply) {
-        do_we_stay = (flags & CLAIM_STAY) == 0;
-    } else if (was_other_away != (is_asked && gossip->claim.were_we_away)) {
+    bool are_we_first = gossip->born != born ? gossip->born < born : order < 0;
+    if (is_reply)
+        do_we_stay = (flags & CLAIM_STAY) == 0 || (claimant->was_refused && are_we_first);
+    else if (claimant->was_refused)
+        do_we_stay = true;
+    else if (was_other_away != (is_asked && gossip->claim.were_we_away))
         do_we_stay = was_other_away;
-    } else if (is_asked) {
-        do_we_stay = gossip->born != born ? gossip->born < born : order < 0;
-        if (!do_we_stay && (are_we_older || has_our_answer))
-            return; /* if this CLAIM is late, its sender asks no more and gives way to ours: its answer decides */
-    } else {
-        do_we_stay = are_we_older || has_our_answer;
+    else
+        do_we_stay = gossip->now_ns - gossip->awake_ns >= uptime_ns;
+    if (!is_reply && !do_we_stay && are_we_first && gossip->has_claimed) {
+        cake__gossip_claim_start(gossip, other, &addr, false); /* it may give way to a CLAIM of ours just now */
+        return;
     }
+    claimant->was_refused = do_we_stay;
     if (!is_reply)
         send_claim(gossip, from, other->nonce, CLAIM_REPLY | (do_we_stay ? CLAIM_STAY : 0));
     if (do_we_stay)

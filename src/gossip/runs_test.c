@@ -240,10 +240,15 @@ static void who_has_asked_an_ended_process_displaces_no_other(void **state)
     }
 }
 
-static bool delay_claims(virtual_t *cluster, uint32_t from, uint32_t to, cake_slice_t frame)
+static bool is_claim(cake_slice_t frame)
 {
     enum { TYPE_AT = 3, CLAIM = 5 };
-    if (((const uint8_t *)frame.data)[TYPE_AT] != CLAIM)
+    return ((const uint8_t *)frame.data)[TYPE_AT] == CLAIM;
+}
+
+static bool delay_claims(virtual_t *cluster, uint32_t from, uint32_t to, cake_slice_t frame)
+{
+    if (!is_claim(frame))
         return false;
     virtual_item_t *item = virtual__item(VIRTUAL_DATAGRAM, frame.data, frame.len);
     item->from = cluster->nodes[from].addr;
@@ -307,6 +312,38 @@ static void an_answer_holds_for_later_generations(void **state)
         virtual_node_t *old = &cluster.nodes[OLD], *second = start_second(&cluster, 0);
         virtual_run(&cluster, 1200 * VIRTUAL_MS);
         second->paused_until_ns = cluster.now_ns + 1500 * VIRTUAL_MS;
+        virtual_run(&cluster, 15 * VIRTUAL_SECOND);
+        CHECK(&cluster, old->is_refused != second->is_refused);
+        virtual_free(&cluster);
+    }
+}
+
+static bool lose_or_delay_claims(virtual_t *cluster, uint32_t from, uint32_t to, cake_slice_t frame)
+{
+    bool is_lost = cake__random_below(&cluster->random, 4) < cluster->seed % 3;
+    return (is_lost && is_claim(frame)) || delay_claims(cluster, from, to, frame);
+}
+
+/* Both processes are paused now and then, also for so long that they count as younger than they were. */
+static void one_of_two_is_left_in_any_order(void **state)
+{
+    for (uint64_t seed = 1; seed <= 600 / CAKE_TEST_PART; seed++) {
+        virtual_t cluster;
+        virtual_init(&cluster, 4, seed);
+        cluster.is_datagram_lost = lose_or_delay_claims;
+        for (uint32_t i = 0; i + 1 < cluster.count; i++)
+            virtual_start(&cluster, i, 2);
+        virtual_run(&cluster, cake__random_below(&cluster.random, VIRTUAL_SECOND));
+        cluster.nodes[OLD].paused_until_ns = cluster.now_ns + cake__random_below(&cluster.random, 3 * VIRTUAL_SECOND);
+        const virtual_node_t *old = &cluster.nodes[OLD], *second = start_second(&cluster, seed % 2 == 0 ? 400 : -400);
+        for (int i = 0; i < 6; i++) {
+            virtual_run(&cluster, cake__random_below(&cluster.random, 2 * VIRTUAL_SECOND));
+            virtual_node_t *node = &cluster.nodes[OLD + cake__random_below(&cluster.random, 2)];
+            if (node->paused_until_ns <= cluster.now_ns)
+                node->paused_until_ns = cluster.now_ns + cake__random_below(&cluster.random, 8 * VIRTUAL_SECOND);
+        }
+        virtual_run(&cluster, 10 * VIRTUAL_SECOND);
+        cluster.is_datagram_lost = NULL;
         virtual_run(&cluster, 15 * VIRTUAL_SECOND);
         CHECK(&cluster, old->is_refused != second->is_refused);
         virtual_free(&cluster);
@@ -477,6 +514,7 @@ int main(void)
         cmocka_unit_test(late_claims_never_end_both),
         cmocka_unit_test(claims_that_cross_never_end_both),
         cmocka_unit_test(an_answer_holds_for_later_generations),
+        cmocka_unit_test(one_of_two_is_left_in_any_order),
         cmocka_unit_test(notices_of_second_processes_end),
         cmocka_unit_test(several_second_processes_are_refused_together),
         cmocka_unit_test(who_was_not_cut_off_stays),
