@@ -246,14 +246,19 @@ static bool is_claim(cake_slice_t frame)
     return ((const uint8_t *)frame.data)[TYPE_AT] == CLAIM;
 }
 
-static bool delay_claims(virtual_t *cluster, uint32_t from, uint32_t to, cake_slice_t frame)
+static bool delay_claim(virtual_t *cluster, uint32_t from, uint32_t to, cake_slice_t frame, uint64_t most_s)
 {
     if (!is_claim(frame))
         return false;
     virtual_item_t *item = virtual__item(VIRTUAL_DATAGRAM, frame.data, frame.len);
     item->from = cluster->nodes[from].addr;
-    virtual__push(cluster, cluster->now_ns + cake__random_below(&cluster->random, 2 * VIRTUAL_SECOND), to, item);
+    virtual__push(cluster, cluster->now_ns + cake__random_below(&cluster->random, most_s * VIRTUAL_SECOND), to, item);
     return true;
+}
+
+static bool delay_claims(virtual_t *cluster, uint32_t from, uint32_t to, cake_slice_t frame)
+{
+    return delay_claim(cluster, from, to, frame, 2);
 }
 
 /* A CLAIM comes when its sender no longer waits for the answer. */
@@ -321,7 +326,7 @@ static void an_answer_holds_for_later_generations(void **state)
 static bool lose_or_delay_claims(virtual_t *cluster, uint32_t from, uint32_t to, cake_slice_t frame)
 {
     bool is_lost = cake__random_below(&cluster->random, 4) < cluster->seed % 3;
-    return (is_lost && is_claim(frame)) || delay_claims(cluster, from, to, frame);
+    return (is_lost && is_claim(frame)) || delay_claim(cluster, from, to, frame, 5);
 }
 
 /* Both processes are paused now and then, also for so long that they count as younger than they were. */
@@ -334,13 +339,14 @@ static void one_of_two_is_left_in_any_order(void **state)
         for (uint32_t i = 0; i + 1 < cluster.count; i++)
             virtual_start(&cluster, i, 2);
         virtual_run(&cluster, cake__random_below(&cluster.random, VIRTUAL_SECOND));
-        cluster.nodes[OLD].paused_until_ns = cluster.now_ns + cake__random_below(&cluster.random, 3 * VIRTUAL_SECOND);
+        pause_old(&cluster, cake__random_below(&cluster.random, 3 * VIRTUAL_SECOND), false);
         const virtual_node_t *old = &cluster.nodes[OLD], *second = start_second(&cluster, seed % 2 == 0 ? 400 : -400);
         for (int i = 0; i < 6; i++) {
             virtual_run(&cluster, cake__random_below(&cluster.random, 2 * VIRTUAL_SECOND));
             virtual_node_t *node = &cluster.nodes[OLD + cake__random_below(&cluster.random, 2)];
             if (node->paused_until_ns <= cluster.now_ns)
-                node->paused_until_ns = cluster.now_ns + cake__random_below(&cluster.random, 8 * VIRTUAL_SECOND);
+                node->paused_until_ns =
+                    cluster.now_ns + cake__random_below(&cluster.random, (i % 3 == 2 ? 8 : 2) * VIRTUAL_SECOND);
         }
         virtual_run(&cluster, 10 * VIRTUAL_SECOND);
         cluster.is_datagram_lost = NULL;
