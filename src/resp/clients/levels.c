@@ -283,10 +283,11 @@ static void on_reached(const cake_result_t *result, void *arg)
 {
     const held_write_t *write = arg;
     hold_t *hold = write->hold;
-    if (write->is_committed)
+    const bool is_here = write->is_committed || result->err == CAKE_ECONSISTENCY; /* it must not run again */
+    if (is_here)
         hold->level_err = hold->level_err != 0 ? hold->level_err : result->err;
-    else
-        count_committed(hold, result);
+    if (!write->is_committed)
+        count_committed(hold, is_here ? &(cake_result_t){.err = 0} : result);
     count_reached(hold);
 }
 
