@@ -180,7 +180,10 @@ void cake__step_written(cake__resp_server_t *server, int err)
     cake__step_t *step = &server->step;
     bool may_change = err == CAKE_ECONFLICT || err == CAKE_ENOTFOUND; /* a document that was extended */
     bool is_alone = step->alone > 0 && step->ran > 0;
-    if ((err == CAKE_EIO || err == CAKE_ENOSPC) && server->plan.err == 0 && !is_alone && !server->store->is_inline) {
+    bool may_be_sent = (err == CAKE_EIO || err == CAKE_ENOSPC) && server->plan.err == 0 && !server->store->is_inline;
+    if (may_be_sent)
+        cake__plan_doubt(&server->plan);
+    if (may_be_sent && !is_alone) {
         lose_writes(server, err);
         return;
     }

@@ -65,6 +65,7 @@ static void put_share(const cake__counter_t *counter, const cake__share_t *share
     cake__buf_init(&value, plan->alloc);
     cake__share_write(share, &value);
     cake__plan_fail(plan, value.err);
+    plan->has_shares = true;
     cake__plan_put(plan, record_of_share(counter, counter->run, room), cake__buf_slice(&value), 0);
     cake__buf_free(&value);
 }

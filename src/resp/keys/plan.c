@@ -46,6 +46,12 @@ void cake__plan_release(cake__plan_t *plan)
         cake__outlines_trim(&plan->db->catalog.outlines, plan->now_ms);
 }
 
+void cake__plan_doubt(cake__plan_t *plan)
+{
+    if (plan->has_shares)
+        plan->run = cake__draw_u64(plan->store->env);
+}
+
 void cake__plan_end(cake__plan_t *plan, bool is_written)
 {
     for (cake__list_t *link = plan->edits.next; link != &plan->edits && !is_written; link = link->next)
@@ -57,6 +63,7 @@ void cake__plan_end(cake__plan_t *plan, bool is_written)
     cake__map_clear(&plan->by_key);
     plan->db = NULL;
     plan->copy = NULL;
+    plan->has_shares = false;
     plan->count = plan->bytes = 0;
     plan->err = 0;
     plan->problem = NULL;

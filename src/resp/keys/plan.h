@@ -51,6 +51,7 @@ typedef struct cake__plan {
     cake_store_t *store;
     const cake_alloc_t *alloc;
     uint64_t run, changes; /* whose shares of counters it writes; the number of its last change of any */
+    bool has_shares;       /* of that run are planned */
     /* of the step */
     struct cake__db *db; /* NULL: no command has needed one yet */
     cake__copy_t *copy;  /* NULL */
@@ -77,6 +78,8 @@ void cake__plan_free(cake__plan_t *plan);
 void cake__plan_begin(cake__plan_t *plan); /* a step */
 /* fn is called once the plan is written at that level, or has failed. It has edits. */
 int cake__plan_write(cake__plan_t *plan, cake_consistency_t level, cake_done_fn fn, void *arg);
+/* The disk has refused it, but peers may have got it. Sums in its shares must not be written again without it. */
+void cake__plan_doubt(cake__plan_t *plan);
 void cake__plan_end(cake__plan_t *plan, bool is_written);
 
 /* ---- within a step ---- */
