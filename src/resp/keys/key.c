@@ -232,6 +232,12 @@ typedef struct {
     void *arg;
 } walk_t;
 
+static bool is_of_others(const cake__plan_t *plan, const cake__string_t *string)
+{
+    return string->has_document && string->document.hlc != CAKE__PLANNED &&
+           string->document.dot.actor != plan->store->actor;
+}
+
 /* A key is told where the records of its kind stand: a number with its document, if it has one. */
 static bool on_record(void *arg, const cake__found_t *found)
 {
@@ -251,7 +257,8 @@ static bool on_record(void *arg, const cake__found_t *found)
     cake__let_go(walk->plan, held);
     bool is_here = owner.role == CAKE__ROLE_PART && kind == owner.kind && !string.has_document;
     /* What hides these records may have come from another node after the walk began, however old it is. */
-    bool is_hidden = walk->since != 0 && owner.role == CAKE__ROLE_PART && kind != owner.kind;
+    bool is_hidden =
+        walk->since != 0 && owner.role == CAKE__ROLE_PART && (kind != owner.kind || is_of_others(walk->plan, &string));
     bool is_told = is_here || ((may_have_moved || is_hidden) && kind != CAKE__KEY_NONE);
     if (is_told || walk->since == 0 || owner.kind != CAKE__KEY_STRING) { /* else a later share may tell of a SET */
         size_t prefix_len = found->key.len - owner.rest.len;
