@@ -75,7 +75,7 @@ typedef struct cake__register_key {
     unsigned attempts;
     uint16_t caller;     /* the node that has forwarded the last call; 0: this one */
     unsigned lone_calls; /* of that node in a row, none of which has met another */
-    uint64_t idle_since_ns;
+    uint64_t asked_ns, idle_since_ns;
     cake_slice_t name;
     char bytes[];
 } cake__register_key_t;

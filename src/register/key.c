@@ -4,11 +4,12 @@
  * change of it, or it has a promise for its next round, or was handed over: these it keeps for IDLE_MS. */
 #include "register/calls.h"
 
-#define IDLE_MS        5000u
-#define IDLE_KEYS_MAX  16384u
-#define IDLE_ROW_BYTES (16u << 10)
-#define LONE_CALLS     8u /* to hand a key over costs two prepares, and to take it back a refusal */
-#define BACK_OFF_STEPS 7u /* up to 2, 4 ... 128 ms */
+#define IDLE_MS         5000u
+#define IDLE_KEYS_MAX   16384u
+#define IDLE_ROW_BYTES  (16u << 10)
+#define LONE_CALLS      8u /* to hand a key over costs two prepares, and to take it back a refusal */
+#define BACK_OFF_STEPS  7u /* up to 2, 4 ... 128 ms */
+#define BACK_OFF_MAX_NS (2000 * CAKE_NS_PER_MS)
 
 static cake__register_call_t *call_at(cake__list_t *link)
 {
@@ -74,7 +75,12 @@ static void back_off(cake__register_key_t *key, bool is_refused)
         return;
     const uint64_t most_ns = 2 * CAKE_NS_PER_MS
                              << (key->attempts < BACK_OFF_STEPS ? key->attempts : BACK_OFF_STEPS - 1);
-    uint64_t delay_ns = is_lost && is_refused && key->attempts == 0 ? 0 : cake__draw_u64(env) % most_ns;
+    /* Rivals that are far apart need room for a whole round of one of them. */
+    const uint64_t rounds_ns =
+        is_refused ? (cake__now_ns(env) - key->asked_ns) * 2 * cake__min_u64(key->attempts, 4) : 0;
+    uint64_t delay_ns = is_lost && is_refused && key->attempts == 0
+                            ? 0
+                            : cake__draw_u64(env) % (most_ns + cake__min_u64(rounds_ns, BACK_OFF_MAX_NS));
     if (!is_lost)
         delay_ns += 10 * most_ns; /* the others may be waiting for their disks */
     env->ops->timer_arm(env, &key->again, cake__now_ns(env) + delay_ns);
@@ -83,6 +89,7 @@ static void back_off(cake__register_key_t *key, bool is_refused)
 static void ask(cake__register_key_t *key, cake__register_item_t item)
 {
     item.name = key->name;
+    key->asked_ns = cake__now_ns(key->registers->env);
     key->registers->env->ops->timer_cancel(key->registers->env, &key->again);
     key->proposer.poll.missed = cake__question_ask(key->registers, &key->question, &item);
     back_off(key, false);
