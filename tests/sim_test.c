@@ -261,6 +261,27 @@ static void old_bugs_stay_away(void **state)
     }
 }
 
+/* As `datacake sim --seed N` runs them. */
+static void seeds_of_whole_runs_that_once_failed_pass(void **state)
+{
+    static const struct {
+        uint64_t seed;
+        const char *what;
+    } found[] = {
+        {9002829, "the checker wanted all of an end or nothing at a node whose clock was behind"},
+        {9010693, "an INCR that the disk had refused reached a peer, and was subtracted later"},
+        {9011134, "a step ran again whose EXPIRE had reached its level too late"},
+        {9011509, "proposers that were far apart stopped each other for 10 s"},
+        {9011894, "SCAN missed a number whose document came from another node meanwhile"},
+    };
+    for (size_t i = 0; i < sizeof found / sizeof found[0]; i++) {
+        cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;
+        uint64_t repairs = 0;
+        if (run(found[i].seed, 1, &options, &repairs) != 0)
+            fail_msg("this seed once found: %s", found[i].what);
+    }
+}
+
 static void options_are_checked(void **state)
 {
     cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;
@@ -382,6 +403,7 @@ static void faults_have_names(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(seeds_of_whole_runs_that_once_failed_pass),
         cmocka_unit_test(options_are_checked),
         cmocka_unit_test(options_of_older_and_newer_programs_are_understood),
         cmocka_unit_test(ranges_of_older_and_newer_programs_are_understood),

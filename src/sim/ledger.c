@@ -89,7 +89,9 @@ bool cake__may_have_ended(const cake__ledger_t *ledger, const cake__act_t *writt
     for (uint32_t i = 0; i < ledger->count; i++) {
         const cake__act_t *act = &ledger->acts[i];
         uint64_t earliest_ms = cake_hlc_unix_ms(act->least) + act->ttl_ms;
-        bool is_put_off = viewer->oldest != 0 && cake_hlc_unix_ms(viewer->oldest) < earliest_ms;
+        /* A node whose clock is not yet there hears of the end from others, perhaps of one share before another. */
+        bool sees_parts = viewer->node_id != 0 && viewer->from_ms < earliest_ms;
+        bool is_put_off = !sees_parts && viewer->oldest != 0 && cake_hlc_unix_ms(viewer->oldest) < earliest_ms;
         if (is_end(act, written->place) && earliest_ms <= viewer->now_ms && !is_put_off &&
             cake_hlc_unix_ms(written->kind == CAKE__ACT_ADD ? written->since : written->least) <= latest_end_ms(act))
             return true;
