@@ -272,6 +272,7 @@ static void seeds_of_whole_runs_that_once_failed_pass(void **state)
         {9010693, "an INCR that the disk had refused reached a peer, and was subtracted later"},
         {9011134, "a step ran again whose EXPIRE had reached its level too late"},
         {9011509, "proposers that were far apart stopped each other for 10 s"},
+        {9013270, "a wipe was dropped before the sweep of a share that had come last"},
         {9011894, "SCAN missed a number whose document came from another node meanwhile"},
     };
     for (size_t i = 0; i < sizeof found / sizeof found[0]; i++) {

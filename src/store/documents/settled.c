@@ -13,7 +13,7 @@ static void begin_round(cake__held_t *keyspace)
         return;
     settled->round++;
     settled->version = store->documents->version;
-    settled->sweeps = keyspace->sweeps_begun;
+    settled->sweeps = UINT64_MAX;
 }
 
 static void start(cake__held_t *keyspace)
@@ -68,16 +68,15 @@ static bool has_told(cake__held_t *keyspace, const cake__peer_t *peer)
 
 static bool has_ended(cake__held_t *keyspace)
 {
-    const cake__settled_t *settled = keyspace->settled;
-    if (keyspace->sweeps_ended < settled->sweeps)
-        return false;
+    cake__settled_t *settled = keyspace->settled;
     CAKE_LIST_FOR_EACH(link, &keyspace->store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         if (cake__purges_wait_for(peer) && !has_told(keyspace, peer))
             return false;
     }
-    return true;
+    settled->sweeps = cake__min_u64(settled->sweeps, keyspace->sweeps_begun);
+    return keyspace->sweeps_ended >= settled->sweeps;
 }
 
 void cake__settled_look(cake__held_t *keyspace)

@@ -7,7 +7,8 @@
  *
  *      begin    remember C as it is now
  *      a peer   has told a context that has all of that C, while C here had all of the peer's
- *      end      all replicas that purges wait for have done so: what any of them had before it had that C is here */
+ *      end      all replicas that purges wait for have done so: what any of them had before it had that C is here, and
+ *               the sweeps have ended that this has begun */
 #ifndef CAKE_STORE_SETTLED_H
 #define CAKE_STORE_SETTLED_H
 
@@ -18,7 +19,7 @@ typedef struct cake__settled {
     bool is_begun;             /* false: there was no memory for it */
     uint64_t round;            /* its number, which no other round has had */
     uint64_t version;          /* of the store's documents, as it began */
-    uint64_t sweeps;           /* how many had begun by then (wipe.c) */
+    uint64_t sweeps;           /* how many had begun when all had told (wipe.c); UINT64_MAX until then */
 } cake__settled_t;
 
 /* The peer has told this context, and C has all of it. */
