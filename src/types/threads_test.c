@@ -9,6 +9,7 @@
 
 #include <cmocka.h>
 
+#include "env/env.h"
 #include "types/types.h"
 
 #define THREADS   4
@@ -68,6 +69,8 @@ static void *visit(void *arg)
         int64_t before = visitor->last;
         int err = cake_counter_add(visitor->site->types, cake_key_str("visitors"), 1, CAKE_NONE, &visitor->last);
         visitor->wrong += err != 0 || visitor->last <= before;
+        if (err != 0)
+            print_error("an addition ends with %s\n", cake_err_name(err));
     }
     return NULL;
 }
@@ -106,6 +109,13 @@ static void threads_that_add_at_once_lose_nothing(void **state)
     }
 }
 
+static int count_calls(void *arg)
+{
+    const cake_types_t *types = arg;
+    const cake__counter_t *counter = cake__map_get(&types->counters, cake__slice_str("visitors"));
+    return counter == NULL ? 0 : (int)counter->calls;
+}
+
 static void a_node_that_stops_waits_for_threads_in_calls(void **state)
 {
     (void)state;
@@ -116,7 +126,7 @@ static void a_node_that_stops_waits_for_threads_in_calls(void **state)
         open_site(&site, 0);
         __atomic_store_n(&site.is_held, 1, __ATOMIC_SEQ_CST);
         begin(&site, visitors, 1);
-        while (atomic_load(&site.types->callers.count) < 2 * THREADS) /* each thread, and its call */
+        while (cake__run_on_loop(cake_node_env(site.node), count_calls, site.types) < THREADS)
             sched_yield();
         __atomic_store_n(&site.is_held, 0, __ATOMIC_SEQ_CST);
         sem_post(&site.may_go_on);
