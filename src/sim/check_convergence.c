@@ -152,6 +152,24 @@ static void check_node(cake__trial_t *trial, cake__trial_node_t *node, shown_t *
     cake__check_peers(node);
 }
 
+/* Names a live record of one node that the other lacks, if there is one. */
+static void name_difference(const cake__trial_node_t *node, const cake__trial_node_t *other)
+{
+    cake__held_t *ours, *theirs;
+    cake_record_t record, same;
+    for (size_t at = 0; (ours = cake__map_next(&node->store->documents->keyspaces, &at)) != NULL;) {
+        cake_orswot_cursor_t cursor = {0};
+        bool has_keyspace = cake__keyspace_find(other->store, cake__slice_str(ours->name), false, &theirs) == 0;
+        while (has_keyspace && cake_orswot_next(ours->set, &cursor, &record, 1) == 1) {
+            bool is_live = cake_orswot_get(theirs->set, &record.id, &same) && !same.is_tombstone;
+            if (!record.is_tombstone && !(is_live && cake__dot_equal(same.dot, record.dot)))
+                cake__violation(node->trial, "convergence", "row %08x of %s is live on node %u as %llx, and not on %u",
+                                cake__trace_id(&record.id), ours->name, node->id, (unsigned long long)record.hlc,
+                                other->id);
+        }
+    }
+}
+
 void cake__check_final(cake__trial_t *trial)
 {
     shown_t first = {0};
@@ -162,8 +180,11 @@ void cake__check_final(cake__trial_t *trial)
         bool are_equal = shown.fingerprint == first.fingerprint;
         for (uint32_t keyspace = 0; keyspace < trial->plan.keyspaces; keyspace++)
             are_equal &= shown.infos[keyspace].fingerprint == first.infos[keyspace].fingerprint;
-        if (!are_equal)
-            cake__violation(trial, "convergence", "the fingerprints of nodes 1 and %u differ", trial->nodes[i]->id);
+        if (are_equal)
+            continue;
+        name_difference(trial->nodes[0], trial->nodes[i]);
+        name_difference(trial->nodes[i], trial->nodes[0]);
+        cake__violation(trial, "convergence", "the fingerprints of nodes 1 and %u differ", trial->nodes[i]->id);
     }
 }
 

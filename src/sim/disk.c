@@ -169,6 +169,8 @@ static int apply(cake__disk_t *disk, unsigned lane, const cake_batch_t *batch)
     if (changes_nothing(batch))
         return err;
     for (size_t i = 0; i < batch->write_count; i++) {
+        if (err == 0)
+            cake__trace_row(disk->node, &batch->writes[i]);
         if (cake__is_foreign(disk->trial, batch->writes[i].keyspace))
             continue;
         if (err != 0) {

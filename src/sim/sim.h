@@ -574,6 +574,11 @@ static inline bool cake__has_failed(const cake__trial_t *trial)
 
 /* Only the first one counts. */
 void cake__violation(cake__trial_t *trial, const char *checker, const char *format, ...) CAKE_PRINTF(3, 4);
+void cake__trace_row(const cake__trial_node_t *node, const cake_write_t *row); /* with the log of debug; not hashed */
+static inline unsigned cake__trace_id(const cake_id_t *id)                     /* by which such lines are found */
+{
+    return (unsigned)cake__hash_bytes(id, sizeof *id);
+}
 void cake__dump(cake__trial_t *trial); /* the state of all replicas into the trace, when there is one */
 /* Something that happened: a line of the trace (and of its hash), with the time in front, and a mark in the picture. */
 typedef enum cake__mark {

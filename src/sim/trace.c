@@ -1,5 +1,6 @@
 /* The trace: a line for each thing that happens, with the virtual time in front, and a hash of all lines, by which two
  * runs of a seed are compared. */
+#include "base/deadline.h"
 #include "sim/sim.h"
 #include "store/catching_up/want.h"
 #include "store/documents/keyspace.h"
@@ -87,6 +88,36 @@ static void on_log(void *ctx, cake_log_level_t level, const char *message)
 cake_log_t cake__trace_log(cake__trial_t *trial)
 {
     return (cake_log_t){on_log, trial, trial->options.least_log};
+}
+
+/* Keys of the types have any bytes. */
+static void print_key(cake_slice_t key, char *out, size_t size)
+{
+    const uint8_t *at = key.data;
+    size_t len = 0;
+    out[0] = 0;
+    for (size_t i = 0; i < key.len && len + 4 < size; i++)
+        len += (size_t)snprintf(out + len, size - len, at[i] > ' ' && at[i] < 0x7f ? "%c" : "%%%02x", at[i]);
+}
+
+void cake__trace_row(const cake__trial_node_t *node, const cake_write_t *row)
+{
+    cake__trial_t *trial = node->trial;
+    const char *kind = row->kind == CAKE_WRITE_PUT ? "put" : row->kind == CAKE_WRITE_ERASE ? "erased" : "tombstone";
+    char key[120], head[160] = "", line[480];
+    if (trial->options.trace == NULL || !trial->options.has_log || trial->options.least_log > CAKE_LOG_DEBUG)
+        return;
+    print_key(row->key, key, sizeof key);
+    if (row->kind == CAKE_WRITE_PUT && (row->dot.seq & CAKE__SEQ_EXPIRES) != 0 && cake__deadline_len(row->value) > 0)
+        snprintf(head, sizeof head, ", version %llx, original %llx, ends %llu",
+                 (unsigned long long)(row->hlc - cake__deadline_since(row->value.data)),
+                 (unsigned long long)cake__deadline_original(row->value).version,
+                 (unsigned long long)cake__deadline_ms(row->value.data));
+    size_t len = put_time(trial, line, sizeof line);
+    snprintf(line + len, sizeof line - len, "node %u: row %08x %.*s/%s: %s %llx, dot %04llx:%u%s", (unsigned)node->id,
+             cake__trace_id(&row->id), (int)row->keyspace.len, (const char *)row->keyspace.data, key, kind,
+             (unsigned long long)row->hlc, (unsigned long long)row->dot.actor >> 48, (unsigned)row->dot.seq, head);
+    trial->options.trace(trial->options.trace_arg, line);
 }
 
 /* ---- the state of all replicas, to find causes --------------------------------------------------------------------*/
