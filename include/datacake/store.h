@@ -186,8 +186,7 @@ CAKE_API int cake_store_write(cake_store_t *store, const char *keyspace, const c
 
 /* Changes when a document that is there will be gone: ttl_ms from now, or never (0). Value and timestamp stay. It
  * belongs to the version that this node has: if another node has a newer one, or gets it, that keeps its own deadline.
- * Of several such calls for one version the last one counts. A level that is reached more than 2 s after the old
- * deadline, by the clock of any replica, counts as missed (CAKE_ECONSISTENCY).
+ * Of several such calls for one version the last one counts.
  *   CAKE_ENOTFOUND  there is no document, or its time has come
  *   CAKE_EBUSY      the document kept changing, or a repair is about to decide whether it stays: nothing was done */
 CAKE_API int cake_store_expire(cake_store_t *store, const char *keyspace, cake_key_t key, uint64_t ttl_ms,

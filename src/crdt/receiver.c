@@ -15,6 +15,7 @@
 typedef struct candidate {
     cake_id_t id;
     cake_dot_t dot;
+    bool has_ended; /* the sender holds this very record, as a tombstone */
 } candidate_t;
 
 struct cake__receiver {
@@ -370,18 +371,11 @@ static void note_taken(cake__receiver_t *receiver, const cake__set_change_t *cha
 }
 
 /* A replica with this context holds nothing of the document, and has not seen its extension. It may also have dropped
- * the document at an earlier deadline, if any clock can be that far: then the extension was in time, and stays, unless
- * its writer was away. */
-static bool was_deleted(const cake__set_change_t *change, const cake__context_t *seen, const cake_record_t *extension,
-                        const cake__lineage_t *lineage, const uint64_t *away_ms)
+ * the document at an earlier deadline, if any clock can be that far: then the extension was in time, and stays. */
+static bool was_deleted(const cake__set_change_t *change, const cake__context_t *seen, const cake__lineage_t *lineage)
 {
-    if (lineage == NULL)
-        return false;
-    bool is_seen = cake__dot_is_valid(lineage->dot) && cake__context_contains(seen, lineage->dot);
-    cake_hlc_t written = lineage->original.hlc != 0 ? lineage->original.hlc : extension->hlc;
-    if (away_ms != NULL && cake_hlc_unix_ms(written) <= away_ms[written % CAKE__STAMP_CLASSES])
-        return is_seen || (cake__dot_is_valid(lineage->root) && cake__context_contains(seen, lineage->root));
-    return is_seen && lineage->earliest_ms > change->wall_ms &&
+    return lineage != NULL && cake__dot_is_valid(lineage->dot) && cake__context_contains(seen, lineage->dot) &&
+           lineage->earliest_ms > change->wall_ms &&
            lineage->earliest_ms - change->wall_ms > change->set->clock->max_drift_ms;
 }
 
@@ -390,7 +384,7 @@ static int resolve_ambiguous_here(cake__set_change_t *change, const cake__chunk_
     const cake_record_t *operation = &chunk->records[at];
     const cake__lineage_t *lineage = chunk->lineages == NULL ? NULL : &chunk->lineages[at];
     if (!operation->is_tombstone && !cake__change_clears(change, operation) && !has_expired(change->set, tag))
-        return was_deleted(change, cake__change_context(change), operation, lineage, chunk->away_ms)
+        return was_deleted(change, cake__change_context(change), lineage)
                    ? cake__change_delete_again(change, operation, true)
                    : cake__change_reissue(change, operation, tag, true);
     int err = cake__change_add_dot(change, operation->dot); /* dead either way: dropped on arrival */
@@ -492,6 +486,24 @@ bool cake__receiver_needs_row(const cake__receiver_t *receiver, const cake_id_t 
            !cake__context_contains(cake__receiver_theirs(receiver), record.dot);
 }
 
+static int add_candidate(cake__receiver_t *receiver, const cake_record_t *record, bool has_ended)
+{
+    if (!cake__reserve(receiver->set->alloc, (void **)&receiver->candidates, receiver->candidate_count,
+                       &receiver->candidate_capacity, sizeof *receiver->candidates))
+        return CAKE_ENOMEM;
+    receiver->candidates[receiver->candidate_count++] = (candidate_t){record->id, record->dot, has_ended};
+    return 0;
+}
+
+/* Each side has seen what the other holds, so it is one record (I1). What has ended it at z may be dropped there. */
+static int resolve_ended(cake__receiver_t *receiver, const cake__set_change_t *change, const cake_id_t *id)
+{
+    cake_record_t record;
+    bool is_same = cake__change_find(change, id, &record, NULL) && needs_comparison(receiver, &record) &&
+                   cake__context_contains(cake__receiver_theirs(receiver), record.dot);
+    return is_same ? add_candidate(receiver, &record, true) : 0;
+}
+
 /* z holds nothing at this id. If it has seen our record, or what that extends, it dropped something above it: kill.
  * If not, it may have dropped a tombstone that neither of us can order against our record: write it again, right above
  * both horizons. */
@@ -510,14 +522,10 @@ static int resolve_absent(cake__receiver_t *receiver, cake__set_change_t *change
         lineage = &row->lineage;
         tag = row->tag;
     }
-    if (!cake__context_contains(theirs, record.dot) && !was_deleted(change, theirs, &record, lineage, reply->away_ms) &&
+    if (!cake__context_contains(theirs, record.dot) && !was_deleted(change, theirs, lineage) &&
         !has_expired(receiver->set, tag))
         return cake__change_reissue(change, &record, tag, false);
-    if (!cake__reserve(receiver->set->alloc, (void **)&receiver->candidates, receiver->candidate_count,
-                       &receiver->candidate_capacity, sizeof *receiver->candidates))
-        return CAKE_ENOMEM;
-    receiver->candidates[receiver->candidate_count++] = (candidate_t){*id, record.dot};
-    return 0;
+    return add_candidate(receiver, &record, false);
 }
 
 int cake__receiver_on_compared(cake__receiver_t *receiver, cake__set_change_t *change, const cake__compared_t *reply)
@@ -543,6 +551,10 @@ int cake__receiver_on_compared(cake__receiver_t *receiver, cake__set_change_t *c
     }
     if (reply->absent_left > 0)
         return 0;
+    for (size_t i = 0; i < reply->ended_count; i++) {
+        if (resolve_ended(receiver, change, &reply->ended[i]) != 0)
+            return fail(receiver, CAKE_ENOMEM);
+    }
     if (receiver->comparison != NULL)
         cake__comparison_take(receiver->comparison, reply);
     int err = cake__context_add(&receiver->compares_answered, (cake_dot_t){0, (uint64_t)reply->index + 1});
@@ -654,6 +666,8 @@ static int stage_repair(cake__receiver_t *receiver, cake__set_change_t *change, 
         bool is_same =
             cake__change_find(change, &candidate->id, &record, NULL) && cake__dot_equal(record.dot, candidate->dot);
         err = is_same ? cake__change_erase(change, &candidate->id) : 0;
+        if (err == 0 && is_same && candidate->has_ended)
+            err = cake__change_note_dropped(change, &record);
         if (err == 0 && is_same && !cake__context_contains(cake__receiver_theirs(receiver), record.dot))
             err = cake__change_delete_again(change, &record, false);
     }

@@ -15,7 +15,7 @@ struct cake__sender {
     uint32_t place_index; /* where the next chunk begins: an actor of C_z, and a seq */
     uint64_t place_seq;
     uint32_t chunk_count;
-    bool is_finished, is_looking, expects_compare, lacks_table;
+    bool is_finished, is_looking, expects_compare, lacks_table, tells_ended;
     uint64_t known;           /* hash of the table that r has */
     cake__context_t answered; /* COMPARE indices + 1, as dots of actor 0 */
     bool knows_compares;
@@ -62,6 +62,7 @@ int cake__sender_new(cake_orswot_t *set, uint16_t node_id, const cake__hello_t *
     sender->node_id = node_id;
     sender->session_id = hello->session_id;
     sender->token = token;
+    sender->tells_ended = hello->knows_ended;
     sender->place_seq = 1;
     cake__context_init(&sender->covered, set->alloc);
     cake__context_init(&sender->answered, set->alloc);
@@ -309,11 +310,15 @@ static int compare_ids(const cake__sender_t *sender, const cake__compare_t *requ
 {
     const cake_orswot_t *set = sender->set;
     out->absent = cake__malloc(set->alloc, request->count * sizeof *out->absent);
-    if (out->absent == NULL)
+    out->ended = cake__malloc(set->alloc, request->count * sizeof *out->ended);
+    if (out->absent == NULL || out->ended == NULL)
         return CAKE_ENOMEM;
     for (size_t i = 0; i < request->count; i++) {
-        if (cake__table_find(&set->table, &request->ids[i]) == CAKE__SLOT_NONE)
+        cake_record_t record;
+        if (!cake_orswot_get(set, &request->ids[i], &record))
             out->absent[out->absent_count++] = request->ids[i];
+        else if (sender->tells_ended && record.is_tombstone && cake__context_contains(&sender->theirs, record.dot))
+            out->ended[out->ended_count++] = request->ids[i];
     }
     return 0;
 }

@@ -26,7 +26,8 @@
  * which is whole now, goes out again. */
 typedef struct cake__hello {
     uint64_t session_id;
-    bool is_whole; /* for the encoder */
+    bool is_whole;    /* for the encoder */
+    bool knows_ended; /* does not travel. r reads the `ended` of a COMPARED, which version 0.1.0 does not */
     uint16_t node_id;
     uint64_t actor;
     cake__summary_t summary;
@@ -48,8 +49,6 @@ typedef struct cake__chunk {
     void *const *tags;               /* one per record, for cake__staged_t */
     const cake__lineage_t *lineages; /* one per record; NULL: none is known */
     size_t count;
-    /* Does not travel. By class of writers: their extensions up to then come too late (rule 5). NULL: none does. */
-    const uint64_t *away_ms;
     size_t left; /* does not travel. So many of the last records are left for another call, with only those */
 } cake__chunk_t;
 
@@ -114,8 +113,9 @@ typedef struct cake__compared {
     size_t unequal_count;
     cake_id_t *absent; /* the ids asked about for which z has no record, not even a tombstone; owned by the message */
     size_t absent_count;
+    cake_id_t *ended; /* those for which z has a tombstone that r has seen: perhaps r's very record; owned, too */
+    size_t ended_count;
     const cake__own_row_t *rows; /* does not travel. One per absent id, where cake__receiver_needs_row; or NULL */
-    const uint64_t *away_ms;     /* as that of a chunk */
     size_t absent_left; /* does not travel. So many of the last ids are left for another call, with only those */
 } cake__compared_t;
 

@@ -5,8 +5,8 @@
  *                 | flags u8 (joined 1, compare 2, lacks table 4) | range bits u8 | summary
  *      FIN      2 | session u64 | token u64 | epoch u64 | chunks u32 | summary
  *      COMPARE  2 | session u64 | token u64 | index u32 | last u8 | ranges, each with its sum u64 | varint ids | ids
- *      COMPARED 2 | session u64 | token u64 | epoch u64 | index u32 | parts u8 | ranges, each with 16 sums u64 if parts
- *                 | varint absent | ids
+ *      COMPARED 2 | session u64 | token u64 | epoch u64 | index u32 | flags u8 (parts 1, ended 2)
+ *                 | ranges, each with 16 sums u64 if parts | varint absent | ids | if ended: varint count | ids
  *      ranges   varint count | [bits u8 | per range: varint index - the one before - 1 (the first: index)]
  *      id       varint length, key; or 16, 16 B: the ids that are no padded key */
 #include "crdt/session.h"
@@ -18,6 +18,8 @@
 #define FLAG_JOIN 1u
 #define FLAG_COMP 2u
 #define FLAG_LACK 4u
+#define HAS_PARTS 1u
+#define HAS_ENDED 2u
 
 static int check_version(cake__reader_t *reader)
 {
@@ -299,7 +301,9 @@ void cake__compared_free(cake__compared_t *message, const cake_alloc_t *alloc)
 {
     cake__free(alloc, message->unequal);
     cake__free(alloc, message->absent);
+    cake__free(alloc, message->ended);
     message->unequal = NULL;
+    message->ended = NULL;
     message->absent = NULL;
 }
 
@@ -311,7 +315,7 @@ void cake__compared_encode(const cake__compared_t *message, cake__buf_t *out)
     cake__put_u64(out, message->token);
     cake__put_u64(out, message->epoch);
     cake__put_u32(out, message->index);
-    cake__put_u8(out, message->has_parts);
+    cake__put_u8(out, (message->has_parts ? HAS_PARTS : 0) | (message->ended_count > 0 ? HAS_ENDED : 0));
     put_head(out, message->bits, message->unequal_count);
     for (size_t i = 0; i < message->unequal_count; i++) {
         put_index(out, &next, message->unequal[i].index);
@@ -319,6 +323,8 @@ void cake__compared_encode(const cake__compared_t *message, cake__buf_t *out)
             cake__put_u64(out, message->unequal[i].parts[k]);
     }
     put_ids(out, message->absent, message->absent_count);
+    if (message->ended_count > 0)
+        put_ids(out, message->ended, message->ended_count);
 }
 
 int cake__compared_decode(cake__compared_t *out, const cake_alloc_t *alloc, cake__reader_t *reader)
@@ -331,11 +337,15 @@ int cake__compared_decode(cake__compared_t *out, const cake_alloc_t *alloc, cake
     out->token = cake__get_u64(reader);
     out->epoch = cake__get_u64(reader);
     out->index = cake__get_u32(reader);
-    uint8_t has_parts = cake__get_u8(reader);
-    out->has_parts = has_parts == 1;
-    err = has_parts > 1 ? CAKE_EPARSE : get_unequal(reader, alloc, out);
+    uint8_t flags = cake__get_u8(reader);
+    out->has_parts = (flags & HAS_PARTS) != 0;
+    err = flags > (HAS_PARTS | HAS_ENDED) ? CAKE_EPARSE : get_unequal(reader, alloc, out);
     if (err == 0)
         err = get_ids(reader, alloc, &out->absent, &out->absent_count);
+    if (err == 0 && (flags & HAS_ENDED) != 0) {
+        err = get_ids(reader, alloc, &out->ended, &out->ended_count);
+        err = err == 0 && out->ended_count == 0 ? CAKE_EPARSE : err;
+    }
     if (err != 0)
         cake__compared_free(out, alloc);
     return err;

@@ -168,10 +168,7 @@ static void describe_level(const request_t *request, char message[HTTPD_MESSAGE_
     if (answer->err == CAKE_ENOTENOUGHNODES)
         snprintf(message, HTTPD_MESSAGE_MAX, "the level takes %u replicas and %u are there%s", answer->required,
                  answer->live, is_read ? "" : "; nothing was written");
-    if (answer->err == CAKE_ECONSISTENCY && answer->timeout_ms == 0 && answer->responses >= answer->required)
-        snprintf(message, HTTPD_MESSAGE_MAX,
-                 "the replicas got it after the old deadline, so the document may still end");
-    else if (answer->err == CAKE_ECONSISTENCY)
+    if (answer->err == CAKE_ECONSISTENCY)
         snprintf(message, HTTPD_MESSAGE_MAX, "%u of %u replicas had %s after %llu ms%s", answer->responses,
                  answer->required, is_read ? "answered" : "it", (unsigned long long)answer->timeout_ms,
                  is_read ? "" : "; the write stays and goes on replicating");

@@ -115,7 +115,6 @@ static void next_part(cake__sender_t *sender, uint64_t session_id, size_t limit,
     part->chunk.records = part->records;
     part->chunk.tags = NULL;
     part->chunk.lineages = NULL;
-    part->chunk.away_ms = NULL;
     part->chunk.left = 0;
 }
 

@@ -197,6 +197,7 @@ static void on_hello(world_t *world, node_t *node, uint32_t peer, const payload_
     }
     sending_t *sending = &node->sending[node->sending_count++];
     *sending = (sending_t){.session_id = hello.session_id, .peer = peer};
+    hello.knows_ended = true;
     must_be_ok(
         cake__sender_new(node->set, (uint16_t)node->id, &hello, cake__random_u64(&world->random), &sending->sender));
     must_be_ok(cake__sender_welcome(sending->sender, &welcome));

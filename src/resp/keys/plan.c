@@ -237,18 +237,13 @@ void cake__plan_delete(cake__plan_t *plan, cake_slice_t key)
 void cake__plan_extend(cake__plan_t *plan, const cake__found_t *found, uint64_t expires_ms)
 {
     cake__lineage_t lineage = found->lineage;
-    const cake__planned_t *last = plan->count == 0 ? NULL : cake__map_get(&plan->by_key, found->key);
-    uint64_t was_ending_ms = last != NULL ? last->was_ending_ms : found->expires_ms;
     if (found->hlc != CAKE__PLANNED) /* only now is the time known */
         lineage = cake__lineage_next(lineage, found->dot, found->expires_ms, cake__wall_ms(plan->store->env));
     if (plan->copy != NULL)
         plan->copy->is_renewed = true;
     add(plan, found->key,
-        &(cake__planned_t){.value = found->value,
-                           .expires_ms = expires_ms,
-                           .extended = found->dot,
-                           .lineage = lineage,
-                           .was_ending_ms = was_ending_ms});
+        &(cake__planned_t){
+            .value = found->value, .expires_ms = expires_ms, .extended = found->dot, .lineage = lineage});
 }
 
 static void forget_edits(cake__plan_t *plan, cake_slice_t prefix)
@@ -290,7 +285,6 @@ int cake__plan_write(cake__plan_t *plan, cake_consistency_t level, cake_done_fn 
         const cake__planned_t *planned = planned_of(link);
         terms[count] = (cake__edit_terms_t){.extended = planned->extended,
                                             .lineage = planned->lineage,
-                                            .was_ending_ms = planned->was_ending_ms,
                                             .as_of = planned->as_of,
                                             .ends_ms = planned->expires_ms};
         edits[count++] = (cake_edit_t){.key = cake_key_bytes(planned->place.name.data, planned->place.name.len),

@@ -11,8 +11,7 @@ typedef struct cake__planned {
     cake__list_t unordered_link; /* not linked: it is in plan->order */
     cake_slice_t value;
     uint64_t expires_ms;
-    cake_dot_t extended;    /* seq 0: this is no extension */
-    uint64_t was_ending_ms; /* the deadline of that one */
+    cake_dot_t extended; /* seq 0: this is no extension */
     cake__lineage_t lineage;
     cake_hlc_t as_of; /* of a wipe; 0: it is as of its own stamp */
     bool is_delete;

@@ -1,8 +1,6 @@
 /* What a replica brings that was away until the others had forgotten it. */
-#include "store/catching_up/want.h"
 #include "store/cluster_test.h"
 #include "store/documents/keyspace.h"
-#include "store/documents/purge.h"
 
 static void cut_off(cluster_t *cluster, uint32_t id, uint32_t except, bool is_cut)
 {
@@ -124,40 +122,13 @@ static void no_watch_begins_anew_for_it(void **state)
 static bool node_4_counts(void *arg)
 {
     const cake_store_t *store = ((cluster_t *)arg)->members[4].store;
-    return !cake__settle_is_away(store) && store->settling->is_settled[CAKE__EVERYWHERE];
-}
-
-static bool node_4_sees_three(void *arg)
-{
-    cake_store_t *store = ((cluster_t *)arg)->members[4].store;
-    bool sees = true;
-    for (uint16_t id = 1; id <= 3; id++)
-        sees &= cake__peer_is_there(cake__peer_find(store, id));
-    return sees;
-}
-
-static bool node_4_has_begun_to_pull(void *arg)
-{
-    return node_4_sees_three(arg) && ((cluster_t *)arg)->members[4].store->wants->pulls_running > 0;
+    return !cake__settle_is_outside(store) && store->settling->is_settled[CAKE__EVERYWHERE];
 }
 
 static bool node_4_hears_5(void *arg)
 {
     const cake__peer_t *peer = cake__peer_find(((cluster_t *)arg)->members[4].store, 5);
-    return cake__peer_is_there(peer) && peer->is_away;
-}
-
-/* Once more what node 4 said while it was away, and what it has said since. */
-static void hail_late(cluster_t *cluster, int id)
-{
-    cake_store_t *store = cluster->members[id].store;
-    const cake__peer_t *peer = cake__peer_find(store, 4);
-    cake__hail_t hail = {
-        .node_id = 4, .actor = peer->actor, .registry = peer->registry, .is_joined = true, .tells_version = true};
-    for (int is_away = 1; is_away >= 0; is_away--) {
-        hail.is_away = is_away;
-        assert_non_null(cake__peer_heard(store, &hail));
-    }
+    return cake__peer_is_there(peer) && cake__peer_is_outside(peer);
 }
 
 /* The document has some 48 s left. */
@@ -180,10 +151,9 @@ static void forget_two(cluster_t *cluster)
 }
 
 /* Nodes 4 and 5 were forgotten. Node 4 is back, and 1 is cut off. Node 5 reaches only 4, and is long in catching up. */
-static void come_back_in_turn(cluster_t *cluster, int64_t jump_ms)
+static void come_back_in_turn(cluster_t *cluster)
 {
     forget_two(cluster);
-    cake__host_jump_clock(cluster->members[4].host, jump_ms);
     cut_off(cluster, 4, 5, false);
     cluster_wait(cluster, node_4_counts, 20000);
     cake__world_run_for(cluster->world, 5 * SECOND_NS);
@@ -194,13 +164,11 @@ static void come_back_in_turn(cluster_t *cluster, int64_t jump_ms)
 }
 
 /* Node 5 has got the extension of 4, and meets 1, which has seen the document expire. */
-static void meet_after_deadline(cluster_t *cluster, bool is_late, bool has_majority)
+static void meet_after_deadline(cluster_t *cluster, bool has_majority)
 {
     cake_store_stats_t stats;
     cake__world_run_for(cluster->world, 2 * SECOND_NS);
     cut_off(cluster, 5, 0, true);
-    for (int id = 1; is_late && id <= 5; id += 4)
-        hail_late(cluster, id);
     cake__world_run_for(cluster->world, 45 * SECOND_NS);
     assert_text(cluster, 5, "a", "old");
     assert_int_equal(cake_store_stats(cluster->members[1].store, &stats), 0);
@@ -216,21 +184,17 @@ static void meet_after_deadline(cluster_t *cluster, bool is_late, bool has_major
     cluster_wait(cluster, cluster_is_equal, 60000);
 }
 
-/* To 1 and 5 it seems that 4 was still away when it wrote: its clock is behind, or a message was long on its way. */
 static void what_a_quorum_has_extended_is_not_ended_by_a_node_that_has_missed_it(void **state)
 {
     (void)state;
-    for (int is_late = 0; is_late < 2; is_late++) {
-        cluster_t cluster;
-        cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
-        options.level = CAKE_QUORUM;
-        come_back_in_turn(&cluster, is_late ? 0 : -40000);
-        assert_int_equal(cake_store_expire(cluster.members[4].store, "ks", cake_key_str("a"), 0, &options, NULL), 0);
-        meet_after_deadline(&cluster, is_late, false);
-        for (int id = 1; id <= 5; id++)
-            assert_text(&cluster, id, "a", "old");
-        cluster_close(&cluster);
-    }
+    cluster_t cluster;
+    const cake_write_options_t options = {sizeof options, CAKE_QUORUM, 0};
+    come_back_in_turn(&cluster);
+    assert_int_equal(cake_store_expire(cluster.members[4].store, "ks", cake_key_str("a"), 0, &options, NULL), 0);
+    meet_after_deadline(&cluster, false);
+    for (int id = 1; id <= 5; id++)
+        assert_text(&cluster, id, "a", "old");
+    cluster_close(&cluster);
 }
 
 static void on_done(const cake_result_t *result, void *err)
@@ -239,7 +203,7 @@ static void on_done(const cake_result_t *result, void *err)
 }
 
 /* The call is ready to wait until long after the repair. */
-static void no_quorum_acknowledges_an_extension_that_was_ended_on_its_way(void **state)
+static void nor_is_an_extension_on_its_way_to_a_quorum(void **state)
 {
     (void)state;
     cluster_t cluster;
@@ -247,195 +211,15 @@ static void no_quorum_acknowledges_an_extension_that_was_ended_on_its_way(void *
     int err = 1;
     options.level = CAKE_QUORUM;
     options.timeout_ms = 200000;
-    come_back_in_turn(&cluster, 0);
+    come_back_in_turn(&cluster);
     cut_off(&cluster, 4, 5, true);
     cake_store_t *writer = cluster.members[4].store;
     assert_int_equal(cake_store_expire_async(writer, "ks", cake_key_str("a"), 0, &options, on_done, &err), 0);
-    meet_after_deadline(&cluster, false, true);
+    meet_after_deadline(&cluster, true);
     cake__world_run_for(cluster.world, 10 * SECOND_NS);
-    assert_text(&cluster, 4, "a", NULL);
-    assert_int_equal(err, CAKE_ECONSISTENCY);
-    cluster_close(&cluster);
-}
-
-/* Nobody else has the first extension, so the deadline that the second one changes is not the one that others go by. */
-static void nor_a_second_one_of_a_node_that_is_away(void **state)
-{
-    (void)state;
-    for (int has_just_returned = 0; has_just_returned < 2; has_just_returned++) {
-        cluster_t cluster;
-        cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
-        cake_doc_t *doc = NULL;
-        int err = 1;
-        forget_two(&cluster);
-        cake_store_t *writer = cluster.members[4].store;
-        assert_int_equal(cake_store_expire(writer, "ks", cake_key_str("a"), 1000000, &options, NULL), 0);
-        cake__world_run_for(cluster.world, 60 * SECOND_NS);
-        for (uint32_t id = 1; id <= 3; id++)
-            cake__world_slow_link(cluster.world, id, 4, SECOND_NS / 4);
-        cut_off(&cluster, 4, 5, false);
-        cluster_wait(&cluster, has_just_returned ? node_4_has_begun_to_pull : node_4_sees_three, 20000);
-        options = (cake_write_options_t){sizeof options, CAKE_QUORUM, 200000};
-        assert_int_equal(cake_store_expire_async(writer, "ks", cake_key_str("a"), 0, &options, on_done, &err), 0);
-        cake__world_run_for(cluster.world, 210 * SECOND_NS);
-        int found = cake_store_get(cluster.members[1].store, "ks", cake_key_str("a"), &doc);
-        assert_true(err < 0 || found == 0);
-        cake_doc_free(doc);
-        cluster_close(&cluster);
-    }
-}
-
-static void start_again(cluster_t *cluster, int id, bool has_new_disk)
-{
-    member_t *member = &cluster->members[id];
-    cluster_crash(cluster, id);
-    if (has_new_disk) {
-        cake_storage_close(member->storage);
-        assert_int_equal(cake_memory_open(&member->storage), 0);
-    }
-    cluster_start(cluster, id);
-    cake__world_run_for(cluster->world, 20 * SECOND_NS);
-}
-
-/* Nodes 4 and 5 are cut off together, and 4 extends what the others delete. It comes back with a new disk, so only 5
- * has seen the extension. That one first meets a node which has not seen 4 come back in its present run. */
-static void come_back_with_extension(int met, bool restarts, bool has_new_disk)
-{
-    cluster_t cluster = {.options.forget_after_ms = 60000};
-    const cake_edit_t edit = {.key = cake_key_str("a"), .value = "old", .len = 3, .ttl_ms = 100000};
-    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
-    options.level = CAKE_ALL;
-    cluster_open(&cluster, 5, 651, NULL);
-    assert_int_equal(cake_store_write(cluster.members[1].store, "ks", &edit, 1, &options, NULL), 0);
-    cut_off(&cluster, 4, 5, true);
-    cut_off(&cluster, 5, 4, true);
-    options.level = CAKE_NONE;
-    assert_int_equal(cake_store_expire(cluster.members[4].store, "ks", edit.key, 0, &options, NULL), 0);
-    cake__world_run_for(cluster.world, 2 * SECOND_NS);
-    assert_int_equal(cake_store_del(cluster.members[1].store, "ks", edit.key, CAKE_QUORUM), 0);
-    cake__world_run_for(cluster.world, 180 * SECOND_NS);
-    assert_text(&cluster, 5, "a", "old");
-    cut_off(&cluster, 5, 0, true);
-    cut_off(&cluster, 4, 5, false);
-    start_again(&cluster, 4, true);
-    if (restarts)
-        start_again(&cluster, met, has_new_disk);
-    cake__world_cut_both(cluster.world, 5, (uint32_t)met, false);
-    cake__world_run_for(cluster.world, 30 * SECOND_NS);
-    cake__world_heal(cluster.world);
-    cluster_wait(&cluster, cluster_is_equal, 60000);
-    for (int id = 1; id <= 5; id++)
-        assert_text(&cluster, id, "a", NULL);
-    cluster_close(&cluster);
-}
-
-static void an_extension_undoes_no_delete_at_a_node_that_has_restarted(void **state)
-{
-    (void)state;
-    come_back_with_extension(1, true, false);
-}
-
-static void nor_at_one_with_a_new_disk(void **state)
-{
-    (void)state;
-    come_back_with_extension(1, true, true);
-}
-
-static void nor_at_the_new_disk_of_its_writer(void **state)
-{
-    (void)state;
-    come_back_with_extension(4, false, false);
-}
-
-static bool node_5_has_extension(void *arg)
-{
-    cake_doc_t *doc;
-    assert_int_equal(cake_store_get(((cluster_t *)arg)->members[5].store, "ks", cake_key_str("a"), &doc), 0);
-    bool has_it = cake_doc_expires(doc) == 0;
-    cake_doc_free(doc);
-    return has_it;
-}
-
-/* Nodes 4 and 5 were forgotten. Node 3 extends the document at a quorum with 2, and 5 gets that long before it has
- * caught up. Then 3 restarts, is away, and has a slow line to 1, which has seen the document expire. */
-static void meet_writer_that_is_away(bool has_new_disk, int64_t behind_ms)
-{
-    cluster_t cluster;
-    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
-    options.level = CAKE_QUORUM;
-    forget_two(&cluster);
-    cut_off(&cluster, 1, 0, true);
-    assert_int_equal(cake_store_expire(cluster.members[3].store, "ks", cake_key_str("a"), 0, &options, NULL), 0);
-    for (uint64_t key = 50; key < 100; key++)
-        assert_int_equal(cake_store_put(cluster.members[3].store, "ks", cake_key_u64(key), "", 0, CAKE_QUORUM), 0);
-    cake__world_cut_both(cluster.world, 3, 5, false);
-    cake__world_slow_link(cluster.world, 5, 3, SECOND_NS / 10);
-    for (int i = 0; i < 400 && !node_5_has_extension(&cluster); i++)
-        cake__world_run_for(cluster.world, SECOND_NS / 10);
-    cut_off(&cluster, 5, 0, true);
-    cut_off(&cluster, 3, 0, true);
-    cake__world_run_for(cluster.world, 50 * SECOND_NS);
-    assert_text(&cluster, 5, "a", "old");
-    assert_text(&cluster, 1, "a", NULL);
-    cake__world_cut_both(cluster.world, 1, 3, false);
-    cake__world_slow_link(cluster.world, 3, 1, SECOND_NS / 2);
-    cake__world_cut_both(cluster.world, 1, 5, false);
-    cake__host_jump_clock(cluster.members[3].host, -behind_ms);
-    start_again(&cluster, 3, has_new_disk);
-    assert_int_equal(cluster.members[3].store->is_joined, !has_new_disk);
-    cake__host_jump_clock(cluster.members[3].host, behind_ms);
-    cake__world_heal(cluster.world);
-    cluster_wait(&cluster, cluster_is_equal, 120000);
+    assert_true(err <= 0);
     for (int id = 1; id <= 5; id++)
         assert_text(&cluster, id, "a", "old");
-    cluster_close(&cluster);
-}
-
-static void a_lost_disk_is_no_witness_that_no_quorum_has_extended(void **state)
-{
-    (void)state;
-    meet_writer_that_is_away(true, 0);
-}
-
-static void nor_is_a_replica_that_has_only_just_gone_away(void **state)
-{
-    (void)state;
-    meet_writer_that_is_away(false, 200000);
-}
-
-static bool is_confirmed(cake__held_t *ks)
-{
-    return cake__purge_confirm(ks, 5, cake__now_ns(ks->store->env));
-}
-
-/* The clock of 4 is 40 s behind, so it extends what has expired for all others. 1 has made sure before that no quorum
- * has done so, and will end it. */
-static void nor_one_that_comes_too_late_by_the_clocks_of_the_others(void **state)
-{
-    (void)state;
-    cluster_t cluster;
-    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
-    options.level = CAKE_QUORUM;
-    forget_two(&cluster);
-    cake__host_jump_clock(cluster.members[4].host, -40000);
-    cake__world_run_for(cluster.world, 35 * SECOND_NS);
-    cut_off(&cluster, 4, 5, false);
-    cluster_wait(&cluster, node_4_counts, 20000);
-    cake__held_t *ks;
-    assert_int_equal(cake__keyspace_find(cluster.members[1].store, cake__slice_str("ks"), false, &ks), 0);
-    for (int i = 0; i < 300 && cluster.members[1].store->stats.tombstones_purged < 2; i++)
-        cake__world_run_for(cluster.world, SECOND_NS / 10);
-    assert_int_equal(cluster.members[1].store->stats.tombstones_purged, 2);
-    for (int i = 0; i < 100 && !is_confirmed(ks); i++)
-        cake__world_run_for(cluster.world, SECOND_NS / 10);
-    assert_true(is_confirmed(ks));
-    cut_off(&cluster, 1, 0, true);
-    cake__world_cut_both(cluster.world, 4, 5, false);
-    cake__world_slow_link(cluster.world, 5, 4, SECOND_NS / 4);
-    cluster_wait(&cluster, node_4_hears_5, 20000);
-    options.timeout_ms = 10000;
-    assert_int_equal(cake_store_expire(cluster.members[4].store, "ks", cake_key_str("a"), 0, &options, NULL),
-                     CAKE_ECONSISTENCY);
     cluster_close(&cluster);
 }
 
@@ -445,12 +229,11 @@ static void put_many(cluster_t *cluster, int id, uint64_t from, cake_consistency
         assert_int_equal(cake_store_put(cluster->members[id].store, "ks", cake_key_u64(key), "", 0, level), 0);
 }
 
-/* Nodes 4 and 5 were forgotten, with a document that only they have. Node 1 has dropped a tombstone since, knows that
- * no quorum has extended anything, and is cut off. Then 4 is back, and extends the document; for 5 it ends. */
-static cake__held_t *extend_what_1_has_never_seen(cluster_t *cluster, bool knows_deadlines, uint64_t deletes,
-                                                  cake_dot_t *dot)
+/* Nodes 4 and 5 were forgotten, with a document that only they have. Node 1 has dropped a tombstone since, and is cut
+ * off. Then 4 is back, and extends the document; for 5 it ends. */
+static cake__held_t *extend_what_1_has_never_seen(cluster_t *cluster, uint64_t deletes, cake_dot_t *dot)
 {
-    cake_edit_t edit = {.key = cake_key_str("other"), .value = "old", .len = 3, .ttl_ms = knows_deadlines ? 270000 : 0};
+    cake_edit_t edit = {.key = cake_key_str("other"), .value = "old", .len = 3, .ttl_ms = 270000};
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
     cake__held_t *ks;
     cake_doc_t *doc;
@@ -475,9 +258,6 @@ static cake__held_t *extend_what_1_has_never_seen(cluster_t *cluster, bool knows
     cake__world_run_for(cluster->world, 250 * SECOND_NS);
     assert_int_equal(cluster->members[1].store->stats.tombstones_purged, 1 + deletes);
     assert_int_equal(cake__keyspace_find(cluster->members[1].store, cake__slice_str("ks"), false, &ks), 0);
-    for (int i = 0; i < 100 && !is_confirmed(ks); i++)
-        cake__world_run_for(cluster->world, SECOND_NS / 10);
-    assert_true(is_confirmed(ks));
     cut_off(cluster, 1, 0, true);
     cut_off(cluster, 5, 0, true);
     put_many(cluster, 5, 0, CAKE_NONE);
@@ -489,16 +269,15 @@ static cake__held_t *extend_what_1_has_never_seen(cluster_t *cluster, bool knows
     put_many(cluster, 4, 50, CAKE_QUORUM);
     cake__world_run_for(cluster->world, 30 * SECOND_NS);
     assert_text(cluster, 5, "a", NULL);
-    ks->purging.confirmed_ns = cake__now_ns(ks->store->env); /* so that it is not its age that makes 1 ask again */
     return ks;
 }
 
 /* Node 1 drops the document as it comes from 5, in a repair that does not end before 5 has got the extension. */
-static void drop_on_arrival(bool knows_deadlines, bool breaks_off)
+static void drop_on_arrival(bool breaks_off)
 {
     cluster_t cluster;
     cake_dot_t dot;
-    const cake__held_t *ks = extend_what_1_has_never_seen(&cluster, knows_deadlines, breaks_off ? 60 : 0, &dot);
+    const cake__held_t *ks = extend_what_1_has_never_seen(&cluster, breaks_off ? 60 : 0, &dot);
     cake__world_cut_both(cluster.world, 1, 5, false);
     cake__world_slow_link(cluster.world, 5, 1, SECOND_NS / 5);
     for (int i = 0; i < 300 && !cake__context_contains(cake__keyspace_context(ks), dot); i++)
@@ -527,62 +306,13 @@ static void drop_on_arrival(bool knows_deadlines, bool breaks_off)
 static void what_a_repair_drops_on_arrival_may_have_been_extended_by_a_quorum(void **state)
 {
     (void)state;
-    drop_on_arrival(true, true);
+    drop_on_arrival(true);
 }
 
 static void also_while_that_repair_goes_on(void **state)
 {
     (void)state;
-    drop_on_arrival(true, false);
-}
-
-static void also_at_a_node_that_has_never_held_a_deadline(void **state)
-{
-    (void)state;
-    drop_on_arrival(false, true);
-}
-
-/* Node 4 extends the document while it is away. Only 1 drops it at the old deadline, makes sure that no quorum has
- * extended it, and is cut off. Then 4 is back with its extension, which a quorum extends. 5 takes that to 1. */
-static void the_word_of_a_majority_does_not_hold_for_ever(void **state)
-{
-    (void)state;
-    cluster_t cluster;
-    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
-    cake__held_t *ks;
-    forget_two(&cluster);
-    for (int id = 2; id <= 5; id++)
-        cluster.members[id].store->options.tombstone_min_age_ms = 3600000;
-    cake_store_t *writer = cluster.members[4].store;
-    assert_int_equal(cake_store_expire(writer, "ks", cake_key_str("a"), 1000000, &options, NULL), 0);
-    assert_int_equal(cake_store_expire(cluster.members[5].store, "ks", cake_key_str("a"), 500000, &options, NULL), 0);
-    cake__world_run_for(cluster.world, 60 * SECOND_NS);
-    assert_int_equal(cluster.members[1].store->stats.tombstones_purged, 2);
-    assert_int_equal(cake__keyspace_find(cluster.members[1].store, cake__slice_str("ks"), false, &ks), 0);
-    for (int i = 0; i < 100 && !is_confirmed(ks); i++)
-        cake__world_run_for(cluster.world, SECOND_NS / 10);
-    assert_true(is_confirmed(ks));
-    cut_off(&cluster, 1, 0, true);
-    cake__world_cut_both(cluster.world, 4, 2, false);
-    cake__world_cut_both(cluster.world, 4, 3, false);
-    cluster_wait(&cluster, node_4_counts, 20000);
-    cake__world_run_for(cluster.world, 20 * SECOND_NS);
-    options.level = CAKE_QUORUM;
-    assert_int_equal(cake_store_expire(writer, "ks", cake_key_str("a"), 0, &options, NULL), 0);
-    put_many(&cluster, 4, 50, CAKE_QUORUM);
-    cake__world_cut_both(cluster.world, 4, 5, false);
-    cake__world_slow_link(cluster.world, 5, 4, SECOND_NS / 10);
-    for (int i = 0; i < 400 && !node_5_has_extension(&cluster); i++)
-        cake__world_run_for(cluster.world, SECOND_NS / 10);
-    assert_true(node_5_has_extension(&cluster) && cake__settle_is_away(cluster.members[5].store));
-    cut_off(&cluster, 5, 0, true);
-    cake__world_cut_both(cluster.world, 1, 5, false);
-    cake__world_run_for(cluster.world, 20 * SECOND_NS);
-    cake__world_heal(cluster.world);
-    cluster_wait(&cluster, cluster_is_equal, 120000);
-    for (int id = 1; id <= 5; id++)
-        assert_text(&cluster, id, "a", "old");
-    cluster_close(&cluster);
+    drop_on_arrival(false);
 }
 
 int main(void)
@@ -593,18 +323,9 @@ int main(void)
         cmocka_unit_test(it_wins_over_no_later_delete),
         cmocka_unit_test(no_watch_begins_anew_for_it),
         cmocka_unit_test(what_a_quorum_has_extended_is_not_ended_by_a_node_that_has_missed_it),
-        cmocka_unit_test(no_quorum_acknowledges_an_extension_that_was_ended_on_its_way),
-        cmocka_unit_test(nor_a_second_one_of_a_node_that_is_away),
-        cmocka_unit_test(nor_one_that_comes_too_late_by_the_clocks_of_the_others),
-        cmocka_unit_test(an_extension_undoes_no_delete_at_a_node_that_has_restarted),
-        cmocka_unit_test(nor_at_one_with_a_new_disk),
-        cmocka_unit_test(nor_at_the_new_disk_of_its_writer),
-        cmocka_unit_test(a_lost_disk_is_no_witness_that_no_quorum_has_extended),
-        cmocka_unit_test(nor_is_a_replica_that_has_only_just_gone_away),
+        cmocka_unit_test(nor_is_an_extension_on_its_way_to_a_quorum),
         cmocka_unit_test(what_a_repair_drops_on_arrival_may_have_been_extended_by_a_quorum),
         cmocka_unit_test(also_while_that_repair_goes_on),
-        cmocka_unit_test(also_at_a_node_that_has_never_held_a_deadline),
-        cmocka_unit_test(the_word_of_a_majority_does_not_hold_for_ever),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -17,11 +17,10 @@
 
 #include "store/catching_up/session_wire.h"
 #include "store/documents/keyspace.h"
-#include "store/documents/purge.h"
 #include "store/documents/task.h"
+#include "store/documents/wipe.h"
 #include "store/reading/read.h"
 #include "store/replicas/peers.h"
-#include "store/replicas/settle.h"
 #include "store/sending/distributor.h"
 #include "store/store.h"
 #include "store/wire/pack.h"
@@ -44,11 +43,9 @@ typedef struct serving {
     cake__held_t *keyspace;
     cake__sender_t *sender;
     uint16_t node_id; /* of the receiver */
-    uint64_t session_id, token, began_ns, idle_since_ns;
+    uint64_t session_id, token, idle_since_ns;
     cake_rpc_call_t *call;
     bool is_over, may_pack, may_be_long; /* may_be_long: parts of more than CAKE__CHUNK_RECORDS are understood */
-    bool was_away;                       /* this node, when the answer under way was asked for (settle.h) */
-    bool knows_extensions;               /* the receiver is later than version 0.1.0 */
     uint32_t plain_parts;                /* how many to send without trying to pack, since one did not pack */
     size_t part_bytes, sent_bytes;       /* of rows: how many a part may have, and how many the last one had */
     uint64_t asked_ns, replied_ns;       /* when the answer under way was asked for; when the last one was given */
@@ -115,21 +112,11 @@ static void free_serving(serving_t *serving)
 
 /* ---- answering ----------------------------------------------------------------------------------------------------*/
 
-/* A receiver that is away may delete an extension again because this node holds nothing of the document. */
-static bool is_unconfirmed(const serving_t *serving)
-{
-    bool is_judge = serving->has_compared && serving->compared.absent_count > 0 && !serving->was_away;
-    return is_judge && serving->knows_extensions &&
-           !cake__purge_confirm(serving->keyspace, serving->node_id, serving->began_ns);
-}
-
 static void encode_answer(serving_t *serving, bool is_last, cake__buf_t *head, cake__buf_t *tail)
 {
     unsigned parts = (serving->has_welcome ? CAKE__PART_WELCOME : 0) |
                      (serving->part_count > 0 ? CAKE__PART_CHUNK : 0) |
                      (serving->has_compared ? CAKE__PART_COMPARED : 0) | (is_last ? CAKE__PART_FIN : 0);
-    if (is_unconfirmed(serving))
-        parts |= CAKE__PART_UNCONFIRMED;
     cake__put_hail(serving->store, head);
     cake__put_u8(head, (uint8_t)parts);
     if (serving->has_welcome)
@@ -169,11 +156,8 @@ static void reply_parts(serving_t *serving)
     cake__buf_free(&tail);
 }
 
-/* Rule 5 judges an answer by the standing in its hail, so that has to be the one in which it was made. */
 static void finish_answer(serving_t *serving, int err)
 {
-    if (err == 0 && serving->was_away != cake__settle_is_away(serving->store))
-        err = CAKE_ECONFLICT;
     if (err == 0)
         reply_parts(serving);
     else
@@ -451,8 +435,7 @@ static int make_serving(cake__held_t *keyspace, uint16_t node_id, const cake__he
     serving->session_id = hello->session_id;
     serving->token = token;
     serving->part_bytes = PART_BYTES_MIN;
-    serving->began_ns = serving->asked_ns = cake__now_ns(store->env);
-    serving->was_away = cake__settle_is_away(store);
+    serving->asked_ns = cake__now_ns(store->env);
     cake__list_init(&serving->link);
     cake__buf_init(&serving->rows, store->alloc);
     serving->step_timer = CAKE_TIMER_INIT(on_step, serving);
@@ -508,6 +491,9 @@ void cake__handle_open(cake_rpc_call_t *call, void *arg)
     if (err == 0 && may_be_long && hail.is_joined &&
         cake__peer_gets_rest(keyspace, hail.node_id, &hello.summary.context))
         err = CAKE_EBUSY; /* it would come twice */
+    if (err == 0 && cake__wipes_are_taking(keyspace, hello.summary.horizon))
+        err = CAKE_EBUSY; /* the receiver may have dropped that wipe, and would keep what it takes here */
+    hello.knows_ended = hail.tells_version;
     if (err == 0)
         err = make_serving(keyspace, hail.node_id, &hello, &serving);
     cake__hello_free(&hello);
@@ -516,7 +502,6 @@ void cake__handle_open(cake_rpc_call_t *call, void *arg)
         return;
     }
     serving->call = call;
-    serving->knows_extensions = hail.tells_version;
     serving->may_pack = hail.reads_packed && !store->options.no_compression;
     serving->may_be_long = may_be_long && store->options.chunk_records == CAKE__CHUNK_RECORDS;
     fetch_records(serving);
@@ -559,7 +544,6 @@ void cake__handle_next(cake_rpc_call_t *call, void *arg)
     fit_part(serving);
     serving->call = call;
     serving->asked_ns = cake__now_ns(store->env);
-    serving->was_away = cake__settle_is_away(store);
     if (!serving->has_compare || serving->compare.range_count == 0 || !serving->step_timer.is_armed)
         answer_next(serving);
 }

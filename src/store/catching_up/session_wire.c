@@ -55,7 +55,6 @@ bool cake__session_answer_keep_left(cake__session_answer_t *answer, const cake_a
     chunk->count = chunk->left;
     compared->absent_count = compared->absent_left;
     chunk->left = compared->absent_left = 0;
-    chunk->away_ms = compared->away_ms = NULL;
     return true;
 }
 
@@ -132,8 +131,7 @@ static int decode_parts(cake__session_answer_t *out, cake_store_t *store, cake__
 {
     const cake_alloc_t *alloc = store->alloc;
     uint8_t parts = cake__get_u8(reader);
-    int err = reader->err != 0 || parts > 31 ? CAKE_EPARSE : 0;
-    out->is_unconfirmed = (parts & CAKE__PART_UNCONFIRMED) != 0;
+    int err = reader->err != 0 || parts > 15 ? CAKE_EPARSE : 0;
     if (err == 0 && (parts & CAKE__PART_WELCOME) != 0) {
         err = cake__welcome_decode(&out->welcome, alloc, reader);
         out->has_welcome = err == 0;

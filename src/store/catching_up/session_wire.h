@@ -14,12 +14,11 @@
 
 #define CAKE__PART_RECORDS_MAX 65536u /* of a CHUNK; CAKE__CHUNK_RECORDS for nodes that lack CAKE__FEATURE_LONG_PARTS */
 
-#define CAKE__ACTOR_FOLLOWS    2u /* in the place of an operation's flags, which are 0, 1 or 4 */
-#define CAKE__PART_WELCOME     1u
-#define CAKE__PART_CHUNK       2u
-#define CAKE__PART_COMPARED    4u
-#define CAKE__PART_FIN         8u
-#define CAKE__PART_UNCONFIRMED 16u
+#define CAKE__ACTOR_FOLLOWS 2u /* in the place of an operation's flags, which are 0, 1 or 4 */
+#define CAKE__PART_WELCOME  1u
+#define CAKE__PART_CHUNK    2u
+#define CAKE__PART_COMPARED 4u
+#define CAKE__PART_FIN      8u
 
 /* A document that is kept as long as the answer. Key and value are behind it. */
 typedef struct cake__answer_copy {
@@ -35,7 +34,7 @@ typedef struct cake__met_row {
 } cake__met_row_t;
 
 typedef struct cake__session_answer {
-    bool has_welcome, has_chunk, has_compared, has_fin, is_unconfirmed;
+    bool has_welcome, has_chunk, has_compared, has_fin;
     cake__welcome_t welcome;
     cake__chunk_t chunk;  /* points to records and tags below; keys and values borrow from the body */
     cake__buf_t unpacked; /* or from here, if they came packed */

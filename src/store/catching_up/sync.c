@@ -5,14 +5,12 @@
  *
  *   open  hail, keyspace string, HELLO          next  hail, session u64, token u64, has_compare u8, COMPARE
  *   answer to both  hail, parts u8, WELCOME?, CHUNK?, COMPARED?, FIN? (serve.c) */
-#include "hlc/classes.h"
 #include "rpc/stall.h"
 #include "store/catching_up/reissues.h"
 #include "store/catching_up/session_wire.h"
 #include "store/catching_up/want.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
-#include "store/documents/purge.h"
 #include "store/documents/stamps.h"
 #include "store/documents/task.h"
 #include "store/reading/read.h"
@@ -51,10 +49,7 @@ typedef struct cake__store_pull {
     const char *problem; /* of one that has ended */
     cake__session_answer_t answer;
     bool is_refused;      /* the sender has no place for it now */
-    bool was_away;        /* the sender, as it gave the answer; it may have said otherwise since */
     bool was_slow;        /* the sender has taken its time for the answer */
-    bool is_confirmed;    /* for what was dropped here before the session (cake__purge_confirm) */
-    uint64_t epoch;       /* of the set, after the last step */
     uint32_t idle_rounds; /* answers in a row that brought nothing, at once */
     cake_work_t reading;  /* of rows of ours (reissues.h) */
     int reading_err;
@@ -93,74 +88,13 @@ static void note_actors(const pull_t *pull, const cake__set_change_t *change)
         note_actor(pull, context->actors[i].actor);
 }
 
-/* Rule 5: where just one of the two is away (settle.h), the other is right about the end of a document. Not against
- * what a replica has written since it is in the cluster: a quorum may have acknowledged that. What this node has
- * written and not seen is of a disk that it has lost. */
-static void note_away(pull_t *pull, uint64_t away_ms[CAKE__STAMP_CLASSES])
-{
-    cake_store_t *store = pull->store;
-    bool is_away = cake__settle_is_away(store);
-    if (!store->is_joined || cake__peer_find(store, pull->node_id) == NULL || is_away == pull->was_away)
-        return;
-    memset(away_ms, 0xff, CAKE__STAMP_CLASSES * sizeof *away_ms);
-    CAKE_LIST_FOR_EACH(link, &store->peers->all)
-    {
-        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (peer->is_replica && !cake__peer_is_silent(peer) && !peer->is_away)
-            away_ms[peer->node_id % CAKE__STAMP_CLASSES] = peer->outside_ms;
-    }
-    *(is_away ? &pull->answer.compared.away_ms : &pull->answer.chunk.away_ms) = away_ms;
-}
-
-static bool came_since_hello(const pull_t *pull, cake_dot_t dot)
-{
-    return dot.seq != 0 && cake__context_contains(cake__keyspace_context(pull->keyspace), dot) &&
-           !cake__context_contains(&cake__receiver_hello(pull->receiver)->summary.context, dot);
-}
-
-/* What the session itself drops on arrival counts only against extensions of just that. Else a long one would end after
- * every chunk. */
-static bool may_judge(pull_t *pull, const cake__chunk_t *chunk)
-{
-    for (size_t i = 0; i < chunk->count; i++) {
-        if (came_since_hello(pull, chunk->lineages[i].dot) || came_since_hello(pull, chunk->lineages[i].root))
-            pull->is_confirmed = false;
-    }
-    pull->keyspace->has_deadlines = true; /* also if all that had one was dropped on arrival */
-    pull->is_confirmed = pull->is_confirmed || cake__purge_confirm(pull->keyspace, pull->node_id, pull->began_ns);
-    return pull->is_confirmed;
-}
-
-/* Whether an extension is in doubt, and the one of the two that would be right about it may just have missed it. */
-static bool is_judged_too_early(pull_t *pull)
-{
-    const cake__chunk_t *chunk = &pull->answer.chunk;
-    const cake__compared_t *compared = &pull->answer.compared;
-    if (cake__receiver_mode(pull->receiver) != CAKE__MODE_REPAIR)
-        return false;
-    if (chunk->away_ms != NULL)
-        return chunk->lineages != NULL && !may_judge(pull, chunk);
-    if (compared->away_ms == NULL || compared->rows == NULL || !pull->answer.is_unconfirmed)
-        return false;
-    for (size_t i = 0; i < compared->absent_count; i++) {
-        if (compared->rows[i].lineage.dot.seq != 0)
-            return true;
-    }
-    return false;
-}
-
 static int stage_answer(cake__task_t *task, cake__set_change_t *change)
 {
     pull_t *pull = CAKE_CONTAINER_OF(task, pull_t, task);
     cake__session_answer_t *answer = &pull->answer;
     int err = 0;
-    uint64_t away_ms[CAKE__STAMP_CLASSES];
-    note_away(pull, away_ms);
     if (answer->has_welcome)
         err = cake__receiver_on_welcome(pull->receiver, change, &answer->welcome);
-    if (err == 0 && is_judged_too_early(pull))
-        cake__receiver_abort(pull->receiver,
-                             "one of the two was away, and the other has to hear from most replicas first");
     if (err == 0 && answer->has_chunk)
         err = cake__reissues_extend(answer, pull->keyspace, pull->receiver, change);
     if (err == 0 && answer->has_chunk)
@@ -333,20 +267,10 @@ static void go_on(pull_t *pull)
     }
 }
 
-/* A repair drops records long before its end, which may never come. */
-static void note_drops(pull_t *pull)
-{
-    uint64_t epoch = cake__orswot_epoch(pull->keyspace->set);
-    if (epoch != pull->epoch && cake__receiver_mode(pull->receiver) == CAKE__MODE_REPAIR)
-        cake__purge_note_drop(pull->keyspace);
-    pull->epoch = epoch;
-}
-
 static void finish_answer(cake__task_t *task, int err)
 {
     pull_t *pull = CAKE_CONTAINER_OF(task, pull_t, task);
     bool is_idle = !pull->answer.has_welcome && !pull->answer.has_chunk && !pull->answer.has_compared;
-    note_drops(pull);
     pull->idle_rounds = is_idle && !pull->was_slow ? pull->idle_rounds + 1 : 0;
     if (pull->answer.has_welcome)
         pull->token = pull->answer.welcome.token;
@@ -417,7 +341,6 @@ static void take_answer(pull_t *pull, cake_reply_t *reply)
         return;
     }
     cake__peer_heard(store, &hail);
-    pull->was_away = hail.is_away;
     take_stamps(store, &hail, &pull->answer);
     for (size_t i = 0; i < pull->answer.chunk.count; i++)
         pull->answer.values[i].origin = &pull->origin;
@@ -486,8 +409,6 @@ static void end_pull(pull_t *pull, const char *problem)
     store->stats.sessions_finished += problem == NULL;
     store->stats.sessions_failed += problem != NULL;
     store->stats.repairs_finished += problem == NULL && is_repair;
-    if (problem == NULL && is_repair)
-        cake__purge_note_drop(keyspace);
     cake__receiver_free(pull->receiver);
     cake__pull_end_t end = pull->is_refused    ? CAKE__PULL_BUSY
                            : problem != NULL   ? CAKE__PULL_FAILED
@@ -520,7 +441,6 @@ int cake__pull_start(cake__held_t *keyspace, cake__want_source_t *source)
     pull->source = source;
     pull->node_id = source->node_id;
     pull->step = (cake_post_t){.fn = on_step, .arg = pull};
-    pull->epoch = cake__orswot_epoch(keyspace->set);
     pull->began_ns = cake__now_ns(store->env);
     pull->task =
         (cake__task_t){.keyspace = keyspace, .stage = stage_answer, .finish = finish_answer, .origin = &pull->origin};

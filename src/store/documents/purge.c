@@ -25,9 +25,6 @@
 #define YOUNG_MAX_MS     10000u  /* the same if its tombstones are too young: the clock may be put right meanwhile */
 #define IDLE_MIN_MS      10000u  /* the same if nothing could be dropped; eight times as long each time, up to */
 #define IDLE_MAX_MS      600000u /* this */
-#define CONFIRM_MS       15000u  /* by then a repair that has to wait is tried again */
-
-#define LAST_ACK_MS (CAKE__EXTENSION_GRACE_MS + 1000u) /* after a drop, with a second for clocks that differ */
 
 typedef struct {
     cake__task_t task; /* first */
@@ -74,30 +71,7 @@ static int gather_acked(cake__held_t *keyspace, const cake__context_t ***out, si
 static bool is_held(const cake__held_t *keyspace)
 {
     return keyspace->pull != NULL || keyspace->serving_count > 0 || keyspace->keys_read > 0 ||
-           cake__watches_hold(keyspace) || cake__now_ns(keyspace->store->env) < keyspace->purging.held_until_ns;
-}
-
-void cake__purge_note_drop(cake__held_t *keyspace)
-{
-    keyspace->purging.dropped_ns = cake__now_ns(keyspace->store->env);
-}
-
-bool cake__purge_confirm(cake__held_t *keyspace, uint16_t node_id, uint64_t began_ns)
-{
-    cake__purging_t *purging = &keyspace->purging;
-    uint64_t dropped_ns = cake__max_u64(purging->dropped_ns, keyspace->store->settling->began_ns);
-    uint64_t fresh_ns = began_ns - cake__min_u64(began_ns, CONFIRM_MS * CAKE_NS_PER_MS);
-    uint64_t needed_ns = cake__max_u64(dropped_ns + LAST_ACK_MS * CAKE_NS_PER_MS, fresh_ns);
-    if (purging->confirmed_ns >= needed_ns)
-        return true;
-    cake__peer_t *peer = cake__peer_find(keyspace->store, node_id);
-    if (peer != NULL)
-        peer->settling.waited_ns = cake__now_ns(keyspace->store->env);
-    bool is_confirmed = cake__settle_has_all(keyspace->store, needed_ns);
-    purging->confirmed_ns = is_confirmed ? needed_ns : purging->confirmed_ns;
-    bool holds = !is_confirmed && keyspace->has_deadlines; /* without, an extension will hardly be in doubt */
-    purging->held_until_ns = holds ? cake__deadline_ns(keyspace->store->env, CONFIRM_MS) : 0;
-    return is_confirmed;
+           cake__watches_hold(keyspace);
 }
 
 static size_t part_count(const cake_store_t *store)
@@ -192,8 +166,6 @@ static void finish_purge(cake__task_t *task, int err)
     purging->is_running = false;
     purging->idle_looks = dropped > 0 || purging->is_due_again || is_busy ? 0 : purging->idle_looks + 1;
     keyspace->store->stats.tombstones_purged += dropped;
-    if (dropped > 0)
-        cake__purge_note_drop(keyspace);
     cake__free(keyspace->store->alloc, purge);
     if (keyspace->store->state != CAKE__STORE_RUNNING || !cake__list_is_linked(&keyspace->tombstone_link))
         return;

@@ -15,10 +15,7 @@ struct cake__held;
 typedef struct cake__purging {
     cake__heap_node_t node; /* in purges->due while is_waiting */
     uint64_t due_ns;
-    uint64_t dropped_ns;    /* when tombstones were dropped last */
-    uint64_t held_until_ns; /* none are until then: a repair waits for cake__purge_confirm */
-    uint64_t confirmed_ns;  /* all is here that a quorum had acknowledged by then */
-    uint32_t idle_looks;    /* in a row that have found nothing */
+    uint32_t idle_looks; /* in a row that have found nothing */
     bool is_waiting;
     bool is_running;   /* a purge is in the lane */
     bool is_due_again; /* something has changed meanwhile */
@@ -34,16 +31,6 @@ typedef struct cake__purges {
 } cake__purges_t;
 
 void cake__purge_again(struct cake__held *keyspace); /* perhaps something can be dropped now */
-
-/* So long after a document's deadline an extension of it may still be acknowledged. */
-#define CAKE__EXTENSION_GRACE_MS 2000u
-
-void cake__purge_note_drop(struct cake__held *keyspace);
-/* An expired document is dropped without waiting for extensions, also by a node that is cut off for a while. So before
- * it is right against a node that is away (rule 5), it has to know that no quorum has extended what it has dropped.
- * That has to be news when the session begins: an extension that came late may be extended by a quorum at any time.
- * False: it asks the replicas, and drops nothing more meanwhile. node_id: the other side of the repair. */
-bool cake__purge_confirm(struct cake__held *keyspace, uint16_t node_id, uint64_t began_ns);
 
 /* Tombstones wait until that replica has seen them. */
 bool cake__purges_wait_for(const struct cake__peer *peer);

@@ -130,20 +130,6 @@ bool cake__time_has_come(const cake_store_t *store)
     return 2 * agreeing > replicas;
 }
 
-uint64_t cake__latest_day_ms(const cake_store_t *store)
-{
-    const uint64_t own_ms = cake__wall_ms(store->env);
-    uint64_t latest_ms = own_ms;
-    CAKE_LIST_FOR_EACH(link, &store->peers->all)
-    {
-        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        const uint64_t day_ms = peer->is_replica ? now_of(peer, peer->told_day_ms) : 0;
-        if (!cake_clock_is_too_far_ahead(cake_node_clock(store->node), own_ms, cake_hlc_from_parts(day_ms, 0)))
-            latest_ms = cake__max_u64(latest_ms, day_ms);
-    }
-    return latest_ms;
-}
-
 /* What is known of the others' time of day, this node included. */
 typedef struct {
     uint32_t replicas, agreeing, ahead;

@@ -47,8 +47,5 @@ bool cake__stamps_are_known(const cake_store_t *store, cake_consistency_t level)
 bool cake__stamps_wait_for(const cake__peer_t *peer);
 /* Whether most replicas, this node included, have a time of day that this node's is not ahead of, whoever leads. */
 bool cake__time_has_come(const cake_store_t *store);
-/* The latest time of day of any replica, as they have told it. Those that are too far ahead drop nothing, and are left
- * out. */
-uint64_t cake__latest_day_ms(const cake_store_t *store);
 
 #endif

@@ -279,8 +279,6 @@ cake__peer_t *cake__peer_heard(cake_store_t *store, const cake__hail_t *hail)
     if (hail->is_joined && hail->digest != 0 && !store->is_joined)
         __atomic_store_n(&store->lacks_data, true, __ATOMIC_RELAXED);
     peer->is_alone = hail->is_alone;
-    peer->is_away = hail->is_away;
-    peer->outside_ms = hail->is_away && hail->is_joined ? peer->heard_wall_ms : peer->outside_ms;
     peer->sees_new = hail->sees_new;
     peer->leads = hail->leads;
     peer->refuses = hail->refuses;

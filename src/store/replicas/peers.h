@@ -51,8 +51,6 @@ struct cake__peer {
     /* As it said last: it has joined; it is not part of a cluster yet (join.c); its storage takes no documents, so it
      * may lack what the others have. */
     bool is_joined, is_alone, refuses;
-    bool is_away;        /* as it said last (settle.h) */
-    uint64_t outside_ms; /* Unix: when this node last learned that it may have been outside; 0: never */
     /* As it said last: its stamps are ahead of its time of day; what it held stamps against, its time of day, and when
      * that was (stamps.h). */
     bool leads;

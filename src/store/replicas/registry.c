@@ -17,7 +17,7 @@
  *             entries: count varint, by node id: id u16, length varint, heard u64 (Unix ms), data centre string
  *
  * Meta "replica/ID": version u8, heard u64 (Unix ms), length u32, data centre string. Version 1 has no length, and is
- * always a replica. Meta "outside/ID" is written with it: outside_ms u64 (peers.h), unless that is 0. */
+ * always a replica. */
 
 #include "store/replicas/registry.h"
 
@@ -40,7 +40,6 @@
 #include "store/writing/write.h"
 
 #define REPLICA_META        "replica/"
-#define OUTSIDE_META        "outside/"
 #define META_VERSION        2u
 #define EXCHANGE_TIMEOUT_MS 5000u
 #define EARLIER             1440u /* options.max_tombstones */
@@ -73,8 +72,6 @@ static registration_t *set_length(cake__peer_t *peer, uint32_t length)
     if (peer->is_replica && !is_replica(length))
         cake__log(store->log, CAKE_LOG_WARN,
                   "node %u is forgotten: levels no longer count it; if it comes back, it joins anew", peer->node_id);
-    if (peer->length != 0 || !store->settling->has_base) /* a new disk cannot know who was outside before it */
-        peer->outside_ms = cake__wall_ms(store->env);
     peer->length = length;
     peer->is_replica = is_replica(length);
     store->peers->candidates_are_valid = false;
@@ -166,10 +163,9 @@ struct registration {
     forget_request_t *request; /* NULL: nobody waits for it */
     uint16_t node_id;
     uint32_t length;
-    cake_meta_write_t
-        metas[4]; /* the entry, for a peer its version and outside_ms, the base if that is not there yet */
-    char name[24], outside_name[24];
-    uint8_t value[96], outside[8];
+    cake_meta_write_t metas[3]; /* the entry, for a peer its version, the base if that is not there yet */
+    char name[24];
+    uint8_t value[96];
     cake__version_meta_t version;
     cake__base_meta_t base;
 };
@@ -210,15 +206,6 @@ static void finish_registration(cake__task_t *task, int err)
         cake__join_try(store);
 }
 
-static void add_outside(registration_t *registration, const cake__peer_t *peer)
-{
-    char *name = registration->outside_name;
-    snprintf(name, sizeof registration->outside_name, OUTSIDE_META "%u", (unsigned)peer->node_id);
-    cake__store_le(registration->outside, peer->outside_ms, sizeof registration->outside);
-    registration->metas[registration->task.meta_count++] =
-        (cake_meta_write_t){cake__slice_str(name), cake__slice(registration->outside, sizeof registration->outside)};
-}
-
 /* peer NULL: this node. */
 static registration_t *store_entry(cake_store_t *store, uint16_t node_id, cake__peer_t *peer)
 {
@@ -249,8 +236,6 @@ static registration_t *store_entry(cake_store_t *store, uint16_t node_id, cake__
         registration->metas[registration->task.meta_count++] = registration->version.write;
         peer->stored_wall_ms = peer->heard_wall_ms;
     }
-    if (peer != NULL && peer->outside_ms != 0)
-        add_outside(registration, peer);
     if (has_base)
         registration->metas[registration->task.meta_count++] = registration->base.write;
     store->settling->storing++;
@@ -317,20 +302,6 @@ static int on_entry(void *arg, cake_slice_t name, cake_slice_t value)
     return 0;
 }
 
-static int on_outside(void *arg, cake_slice_t name, cake_slice_t value)
-{
-    cake_store_t *store = arg;
-    char expected[24];
-    CAKE_LIST_FOR_EACH(link, &store->peers->all)
-    {
-        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        snprintf(expected, sizeof expected, OUTSIDE_META "%u", (unsigned)peer->node_id);
-        if (cake__slice_equal(name, cake__slice_str(expected)) && value.len == 8)
-            peer->outside_ms = cake__load_le(value.data, 8);
-    }
-    return 0;
-}
-
 int cake__registry_load(cake_store_t *store)
 {
     loading_t loading = {.store = store};
@@ -339,8 +310,6 @@ int cake__registry_load(cake_store_t *store)
         return loading.err != 0 ? loading.err : err;
     store->settling->stored_registry = store->settling->registry;
     err = cake__versions_load(store);
-    if (err == 0)
-        err = store->storage->ops->metas(store->storage, 0, cake__slice_str(OUTSIDE_META), on_outside, store);
     if (err == 0)
         err = cake__contacts_load(store);
     return err != 0 ? err : cake__settle_load(store);

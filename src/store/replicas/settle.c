@@ -324,23 +324,6 @@ static bool has_followed(const cake_store_t *store, cake__scope_t scope)
     return !store->settling->has_base && has_followed_released && are_enough;
 }
 
-/* One whose repair waits for the answer has been away for long, and part of no quorum. Any other that is away may have
- * been until just now. So may one that has not joined, with the disk that it has lost: it still has that length. */
-bool cake__settle_has_all(cake_store_t *store, uint64_t ns)
-{
-    const cake__settling_t *settling = store->settling;
-    cake__passage_t passage = {0};
-    cake__passage_count(&passage, settling->own_base[CAKE__EVERYWHERE], settling->own_length, true);
-    CAKE_LIST_FOR_EACH(link, &store->peers->all)
-    {
-        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        bool is_away = peer->is_away && cake__peer_is_there(peer) && peer->settling.waited_ns >= ns;
-        bool is_caught = peer->is_replica && peer->is_joined && (is_away || cake__peer_catch_up(peer, ns));
-        cake__passage_count(&passage, peer->settling.base[CAKE__EVERYWHERE], peer->length, is_caught);
-    }
-    return cake__passage_is_open(&passage);
-}
-
 /* ---- being apart --------------------------------------------------------------------------------------------------*/
 
 /* Others drop tombstones when a replica is silent for forget_after. By their clocks that may be half of it. A peer that
@@ -517,12 +500,4 @@ bool cake__settle_is_outside(const cake_store_t *store)
     bool is_behind =
         settling->own_base[CAKE__HERE] != store->settling->own_length && !settling->is_settled[CAKE__EVERYWHERE];
     return store->is_alone || (store->is_joined && is_behind);
-}
-
-bool cake__settle_is_away(const cake_store_t *store)
-{
-    const cake__settling_t *settling = store->settling;
-    bool is_behind =
-        settling->own_base[CAKE__EVERYWHERE] != settling->own_length && !settling->is_settled[CAKE__EVERYWHERE];
-    return cake__settle_is_outside(store) || (store->is_joined && is_behind);
 }

@@ -38,7 +38,6 @@ typedef struct cake__peer_settling {
     uint8_t was_settled, is_followed;
     bool is_left;             /* this node could not join by it, and tries others first (join.c) */
     uint64_t heard_before_ms; /* Unix: the last sign of life before this run; 0: there is none */
-    uint64_t waited_ns;       /* when a repair with it last had to wait for cake__settle_has_all */
 } cake__peer_settling_t;
 
 #define CAKE__SETTLE_AWAY (1u << 31) /* above all lengths */
@@ -104,9 +103,5 @@ void cake__base_written(cake_store_t *store, cake__base_meta_t *base,
 /* This node is alone (join.c), or it was forgotten or away for long since it counted last, and has not even caught up
  * with its data centre: it may have what was deleted meanwhile. */
 bool cake__settle_is_outside(const cake_store_t *store);
-/* It is outside, or has caught up with its data centre only: it may lack what a quorum has acknowledged long ago. */
-bool cake__settle_is_away(const cake_store_t *store);
-/* Whether all is here that a quorum had acknowledged at that time. If not, the replicas are asked for it. */
-bool cake__settle_has_all(cake_store_t *store, uint64_t ns);
 
 #endif

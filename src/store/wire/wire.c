@@ -29,7 +29,6 @@
 #define HAIL_TELLS        16u
 #define HAIL_LEADS        32u
 #define HAIL_REFUSES      64u
-#define HAIL_AWAY         128u
 
 void cake__put_operation(cake__buf_t *out, const cake_record_t *record, const cake__value_t *value)
 {
@@ -90,7 +89,6 @@ void cake__put_hail(cake_store_t *store, cake__buf_t *out)
     cake__put_u8(out, (store->is_joined ? HAIL_JOINED : 0) | (store->options.no_compression ? 0 : HAIL_READS_PACKED) |
                           (store->joining->sees_new ? HAIL_SEES_NEW : 0) |
                           (cake__settle_is_outside(store) ? HAIL_ALONE : 0) |
-                          (cake__settle_is_away(store) ? HAIL_AWAY : 0) |
                           (cake__version_understands(&store->node->version, CAKE__FEATURE_TELLS) ? HAIL_TELLS : 0) |
                           (cake__stamps_lead(store) ? HAIL_LEADS : 0) | (cake__lanes_refuse(store) ? HAIL_REFUSES : 0));
     cake__put_u32(out, cake__settle_told(store));
@@ -127,7 +125,6 @@ int cake__get_hail(cake_store_t *store, cake__reader_t *reader, cake__hail_t *ou
     out->reads_packed = (flags & HAIL_READS_PACKED) != 0;
     out->sees_new = (flags & HAIL_SEES_NEW) != 0;
     out->is_alone = (flags & HAIL_ALONE) != 0;
-    out->is_away = (flags & HAIL_AWAY) != 0 || out->is_alone || !out->is_joined;
     out->tells_version = (flags & HAIL_TELLS) != 0;
     out->leads = (flags & HAIL_LEADS) != 0;
     out->refuses = (flags & HAIL_REFUSES) != 0;

@@ -15,7 +15,7 @@ typedef struct cake__hail {
     uint16_t node_id;
     uint64_t actor, digest;
     uint32_t registry;
-    bool is_joined, is_alone, is_away, reads_packed, sees_new, tells_version, leads, refuses;
+    bool is_joined, is_alone, reads_packed, sees_new, tells_version, leads, refuses;
 } cake__hail_t; /* what every message of the store begins with */
 void cake__put_hail(cake_store_t *store, cake__buf_t *out);
 /* CAKE_EPARSE, CAKE_EVERSION; CAKE_EBUSY: from another process than the one that membership knows by this id;

@@ -103,8 +103,6 @@ static int copy_documents(cake__write_call_t *write, const char *keyspace, const
         item->ttl_ms = edit.ttl_ms;
         item->ends_ms = terms.ends_ms;
         item->extended = terms.extended;
-        if (terms.was_ending_ms != 0 && (write->was_ending_ms == 0 || terms.was_ending_ms < write->was_ending_ms))
-            write->was_ending_ms = terms.was_ending_ms;
         item->as_of = terms.as_of;
         write->has_deadlines |= item->value.expires;
         item->is_wipe = cake__is_wipe(&item->value);
@@ -190,7 +188,6 @@ int cake__extend_async(cake_store_t *store, const char *keyspace, const cake_doc
                               .len = value.len,
                               .ttl_ms = ttl_ms};
     const cake__edit_terms_t extends = {.extended = cake_doc_dot(doc),
-                                        .was_ending_ms = cake_doc_expires(doc),
                                         .lineage = cake__doc_next_lineage(doc, cake__wall_ms(store->env))};
     const documents_t documents = {.edits = &edit, .count = 1, .terms = &extends};
     const terms_t terms = {.level = options->level, .timeout_ms = options->timeout_ms};

@@ -172,58 +172,29 @@ static void nor_one_whose_first_deadline_is_long_past(void **state)
     cluster_close(&cluster);
 }
 
-/* The others cannot tell any more whether they have deleted it, or it has expired. Node 3 may have gone on extending it
- * after that deadline, and may not be the only one that was away. */
-static void nor_once_the_old_deadline_has_passed(void **state)
-{
-    (void)state;
-    for (unsigned way = 0; way < 16; way++) {
-        cluster_t cluster = {.options.forget_after_ms = 30000};
-        cluster_open(&cluster, (way & 4) != 0 ? 5 : 3, 750 + way, NULL);
-        assert_int_equal(put_for(&cluster, 1, "value", 20000, CAKE_ALL), 0);
-        cluster_cut_off(&cluster, 3, true);
-        if (cluster.count == 5) {
-            cluster_cut_off(&cluster, 4, true);
-            cake__world_cut_both(cluster.world, 3, 4, false);
-        }
-        cake__world_run_for(cluster.world, 10 * SECOND_NS);
-        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("a"), CAKE_QUORUM), 0);
-        if ((way & 8) != 0) {
-            assert_int_equal(expire(&cluster, 3, 60000, CAKE_NONE, NULL), 0);
-            cake__world_run_for(cluster.world, 20 * SECOND_NS);
-        }
-        extend_and_stay_away(&cluster, way % 4);
-        all_show(&cluster, NULL);
-        cluster_close(&cluster);
-    }
-}
-
 /* Node 4 has seen the document expire, and writes anew the extension that it gets from node 3 while both are away. */
 static void nor_by_a_copy_that_two_such_nodes_have_made(void **state)
 {
     (void)state;
-    for (int is_seen = 0; is_seen < 2; is_seen++) {
-        cluster_t cluster = {.options.forget_after_ms = 30000};
-        cluster_open(&cluster, 5, 768, NULL);
-        assert_int_equal(put_for(&cluster, 1, "value", 20000, CAKE_ALL), 0);
-        cluster_cut_off(&cluster, 4, true);
-        cluster_cut_off(&cluster, 3, !is_seen);
-        cake__world_cut_both(cluster.world, 3, 4, true);
-        assert_int_equal(expire(&cluster, 3, 0, is_seen ? CAKE_QUORUM : CAKE_NONE, NULL), 0);
-        cake__world_run_for(cluster.world, SECOND_NS);
-        cluster_cut_off(&cluster, 3, true);
-        assert_int_equal(cake_store_del(cluster.members[4].store, "ks", cake_key_str("b"), CAKE_NONE), 0);
-        cake__world_run_for(cluster.world, 5 * SECOND_NS);
-        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("a"), CAKE_QUORUM), 0);
-        cake__world_run_for(cluster.world, 60 * SECOND_NS);
-        cake__world_cut_both(cluster.world, 3, 4, false);
-        cake__world_run_for(cluster.world, 60 * SECOND_NS);
-        assert_text(&cluster, 4, "a", "value");
-        cake__world_heal(cluster.world);
-        cake__world_run_for(cluster.world, 60 * SECOND_NS);
-        all_show(&cluster, NULL);
-        cluster_close(&cluster);
-    }
+    cluster_t cluster = {.options.forget_after_ms = 30000};
+    cluster_open(&cluster, 5, 768, NULL);
+    assert_int_equal(put_for(&cluster, 1, "value", 20000, CAKE_ALL), 0);
+    cluster_cut_off(&cluster, 4, true);
+    cake__world_cut_both(cluster.world, 3, 4, true);
+    assert_int_equal(expire(&cluster, 3, 0, CAKE_QUORUM, NULL), 0);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    cluster_cut_off(&cluster, 3, true);
+    assert_int_equal(cake_store_del(cluster.members[4].store, "ks", cake_key_str("b"), CAKE_NONE), 0);
+    cake__world_run_for(cluster.world, 5 * SECOND_NS);
+    assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("a"), CAKE_QUORUM), 0);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    cake__world_cut_both(cluster.world, 3, 4, false);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    assert_text(&cluster, 4, "a", "value");
+    cake__world_heal(cluster.world);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    all_show(&cluster, NULL);
+    cluster_close(&cluster);
 }
 
 /* Node 3 has seen it expire, and has dropped it with a tombstone that the others never saw. */
@@ -254,24 +225,8 @@ static void a_forgotten_node_ends_nothing_that_a_quorum_has_extended(void **stat
 
 static const char *const two_centres[] = {"dc-1", "dc-1", "dc-2"};
 
-/* Node 3 never lacks the majority of its data centre. That does not make it the cluster. */
-static void a_data_centre_that_was_away_brings_no_deleted_document_back(void **state)
-{
-    (void)state;
-    for (unsigned way = 0; way < 4; way++) {
-        cluster_t cluster = {.options.forget_after_ms = 30000};
-        cluster_open(&cluster, 3, 785 + way, two_centres);
-        assert_int_equal(put_for(&cluster, 1, "value", 20000, CAKE_ALL), 0);
-        cluster_cut_off(&cluster, 3, true);
-        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("a"), CAKE_QUORUM), 0);
-        extend_and_stay_away(&cluster, way);
-        all_show(&cluster, NULL);
-        cluster_close(&cluster);
-    }
-}
-
 /* Not even while those who have the extension were apart, too. */
-static void nor_does_it_end_what_a_quorum_has_extended(void **state)
+static void nor_does_a_data_centre_that_was_away(void **state)
 {
     (void)state;
     for (unsigned way = 0; way < 4; way++) {
@@ -292,121 +247,14 @@ static void nor_does_it_end_what_a_quorum_has_extended(void **state)
     }
 }
 
-static void write_on(const cake_result_t *result, void *store)
-{
-    if (result == NULL || result->err == 0)
-        (void)cake_store_put_async(store, "ks", cake_key_str("c"), "", 0, CAKE_NONE, write_on, store);
-}
-
-/* As if, whenever an answer of node 3 waits for the disk, a later message said that it has caught up. */
-static bool hear_of_return(void *arg)
-{
-    const cluster_t *cluster = arg;
-    for (int id = 1; id <= 2; id++)
-        cake__peer_find(cluster->members[id].store, 3)->is_away = false;
-    return false;
-}
-
-static void an_answer_counts_as_what_its_sender_was_then(void **state)
+/* Nobody can tell any more whether the others have deleted it, or it has expired for them. */
+static void what_a_forgotten_node_has_extended_in_time_is_kept(void **state)
 {
     (void)state;
-    for (unsigned seed = 800; seed < 804; seed++) {
+    for (int way = 0; way < 8; way++) {
+        const int id = 1 + way % 2;
         cluster_t cluster = {.options.forget_after_ms = 30000};
-        refusing_t slow[2];
-        cluster_open(&cluster, 3, seed, NULL);
-        for (int id = 1; id <= 2; id++) {
-            cluster_crash(&cluster, id);
-            refuse_documents(cluster.members[id].storage, &slow[id - 1], 0);
-            slow[id - 1].ops.flags &= ~(uint32_t)CAKE_STORAGE_INLINE;
-            cluster_start(&cluster, id);
-            cake__world_run_for(cluster.world, 10 * SECOND_NS);
-        }
-        assert_int_equal(put_for(&cluster, 1, "value", 20000, CAKE_ALL), 0);
-        assert_int_equal(put_text(&cluster, 1, "b", "old", CAKE_ALL), 0);
-        cluster_cut_off(&cluster, 3, true);
-        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("a"), CAKE_QUORUM), 0);
-        assert_int_equal(expire(&cluster, 3, 0, CAKE_NONE, NULL), 0);
-        cake__world_run_for(cluster.world, 100 * SECOND_NS);
-        cake__world_heal(cluster.world);
-        for (int i = 0; i < 4; i++) /* so that answers wait */
-            write_on(NULL, cluster.members[1 + i % 2].store);
-        cake__world_run_until(cluster.world, hear_of_return, &cluster,
-                              cake__world_now_ns(cluster.world) + 15 * SECOND_NS);
-        all_show(&cluster, NULL);
-        cluster_close(&cluster);
-    }
-}
-
-static struct {
-    cake_env_ops_t ops;
-    const cake_env_ops_t *inner;
-    cake_store_t *store;
-    cake_post_t ends[8];
-    size_t count;
-} stalled;
-
-/* The rows for an answer are read at once, but the disk is long in saying so. */
-static void submit_or_stall(cake_lane_t *lane, cake_work_t *work)
-{
-    CAKE_LIST_FOR_EACH(link, &stalled.store->servings->all)
-    {
-        if (link == work->arg && stalled.count < CAKE_COUNT_OF(stalled.ends)) {
-            work->run(work->arg);
-            stalled.ends[stalled.count++] = (cake_post_t){.fn = work->done, .arg = work->arg};
-            return;
-        }
-    }
-    stalled.inner->lane_submit(lane, work);
-}
-
-static bool has_returned(void *store)
-{
-    return stalled.count > 0 && !cake__settle_is_away(store);
-}
-
-static void nor_is_what_it_read_while_away_sent_as_the_clusters(void **state)
-{
-    (void)state;
-    for (unsigned seed = 810; seed < 814; seed++) {
-        cluster_t cluster = {.options.forget_after_ms = 30000};
-        refusing_t slow;
-        cluster_open(&cluster, 3, seed, NULL);
-        cluster_crash(&cluster, 3);
-        refuse_documents(cluster.members[3].storage, &slow, 0);
-        slow.ops.flags &= ~(uint32_t)CAKE_STORAGE_INLINE;
-        cluster_start(&cluster, 3);
-        cake__world_run_for(cluster.world, 10 * SECOND_NS);
-        assert_int_equal(put_for(&cluster, 1, "value", 20000, CAKE_ALL), 0);
-        cluster_cut_off(&cluster, 3, true);
-        assert_int_equal(cake_store_del(cluster.members[1].store, "ks", cake_key_str("a"), CAKE_QUORUM), 0);
-        assert_int_equal(expire(&cluster, 3, 0, CAKE_NONE, NULL), 0);
-        cake__world_run_for(cluster.world, 100 * SECOND_NS);
-        cake_env_t *env = cluster.members[3].store->env;
-        stalled.store = cluster.members[3].store;
-        stalled.count = 0;
-        stalled.inner = env->ops;
-        stalled.ops = *env->ops;
-        stalled.ops.lane_submit = submit_or_stall;
-        env->ops = &stalled.ops;
-        cake__world_heal(cluster.world);
-        assert_true(cake__world_run_until(cluster.world, has_returned, stalled.store,
-                                          cake__world_now_ns(cluster.world) + 60 * SECOND_NS));
-        env->ops = stalled.inner;
-        for (size_t i = 0; i < stalled.count; i++)
-            env->ops->post(env, &stalled.ends[i]);
-        cake__world_run_for(cluster.world, 30 * SECOND_NS);
-        all_show(&cluster, NULL);
-        cluster_close(&cluster);
-    }
-}
-
-/* Of two nodes neither is the cluster. */
-static void without_a_majority_what_has_only_expired_is_kept(void **state)
-{
-    (void)state;
-    for (int id = 1; id <= 2; id++) {
-        cluster_t cluster = {.options.forget_after_ms = 30000};
-        cluster_open(&cluster, 2, 780, NULL);
+        cluster_open(&cluster, way < 2 ? 2 : 3, 780 + (unsigned)way, NULL);
         assert_int_equal(put_for(&cluster, 1, "value", 20000, CAKE_ALL), 0);
         cluster_cut_off(&cluster, 2, true);
         assert_int_equal(expire(&cluster, id, 0, CAKE_NONE, NULL), 0);
@@ -618,14 +466,10 @@ int main(void)
         cmocka_unit_test(an_extension_in_time_brings_the_document_back),
         cmocka_unit_test(a_forgotten_node_brings_no_deleted_document_back),
         cmocka_unit_test(nor_one_whose_first_deadline_is_long_past),
-        cmocka_unit_test(nor_once_the_old_deadline_has_passed),
         cmocka_unit_test(nor_by_a_copy_that_two_such_nodes_have_made),
         cmocka_unit_test(a_forgotten_node_ends_nothing_that_a_quorum_has_extended),
-        cmocka_unit_test(a_data_centre_that_was_away_brings_no_deleted_document_back),
-        cmocka_unit_test(nor_does_it_end_what_a_quorum_has_extended),
-        cmocka_unit_test(an_answer_counts_as_what_its_sender_was_then),
-        cmocka_unit_test(nor_is_what_it_read_while_away_sent_as_the_clusters),
-        cmocka_unit_test(without_a_majority_what_has_only_expired_is_kept),
+        cmocka_unit_test(nor_does_a_data_centre_that_was_away),
+        cmocka_unit_test(what_a_forgotten_node_has_extended_in_time_is_kept),
         cmocka_unit_test(a_restart_loses_no_deadline),
         cmocka_unit_test(what_is_written_again_is_a_version_of_its_own),
         cmocka_unit_test(calls_at_once_all_count),

@@ -8,7 +8,6 @@
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/lease.h"
-#include "store/documents/purge.h"
 #include "store/documents/stamps.h"
 #include "store/documents/wipe.h"
 #include "store/documents/task.h"
@@ -65,17 +64,9 @@ cake_result_t cake__write_result(const cake__write_call_t *write, int err)
                            .message = cake_strerror(err)};
 }
 
-/* Soon after the old deadline a repair may end an extension that no quorum has (purge.h), and replicas that have seen
- * it end would still acknowledge it. */
-static bool is_too_late(const cake__write_call_t *write)
-{
-    return write->was_ending_ms != 0 && write->selected_count > 0 &&
-           cake__latest_day_ms(write->store) > write->was_ending_ms + CAKE__EXTENSION_GRACE_MS;
-}
-
 static void succeed(cake__write_call_t *write)
 {
-    cake_result_t result = cake__write_result(write, is_too_late(write) ? CAKE_ECONSISTENCY : 0);
+    cake_result_t result = cake__write_result(write, 0);
     complete(write, &result);
 }
 
@@ -293,9 +284,6 @@ static int check_item(cake__write_call_t *write, size_t at, const cake__set_chan
         return CAKE_ENOTFOUND;
     if (extends && !(is_there && cake__dot_equal(record.dot, item->extended)))
         return CAKE_ECONFLICT;
-    if (extends && cake__since(&record) != 0 && cake__level_takes_most(write->level) &&
-        cake__settle_is_away(write->store))
-        return CAKE_EBUSY; /* the others may go by an earlier deadline, which is_too_late does not know */
     if (item->has_condition && found != item->expected) {
         write->found = found;
         write->conflict = at;

@@ -46,7 +46,6 @@ struct cake__write_call {
     cake_done_fn done;
     void *arg;
     uint64_t timeout_ms, deadline_ns;
-    uint64_t was_ending_ms; /* the earliest deadline that it changes; 0: none */
     int stage_err;
     cake_hlc_t found; /* the document whose condition does not hold, and its item */
     size_t conflict;
@@ -80,7 +79,6 @@ int cake__extend_async(cake_store_t *store, const char *keyspace, const cake_doc
 typedef struct cake__edit_terms {
     cake_dot_t extended;     /* the document as it was read, which it extends, as above */
     cake__lineage_t lineage; /* of that extension: cake__doc_next_lineage */
-    uint64_t was_ending_ms;  /* the deadline of that document; 0: none */
     cake_hlc_t as_of;        /* it is a wipe, as below */
     uint64_t ends_ms;        /* Unix: its deadline, in place of a time to live */
 } cake__edit_terms_t;
