@@ -8,13 +8,14 @@
  *      joiner -- CLAIM --> holder -- CLAIM --> joiner              two live processes have one id: one gives way
  *      joiner -- CLAIM --> (nobody, three times, nor over RPC)     the holder has ended: raise the generation, JOIN
  *
- * Which process stays: the one that gets a CLAIM decides, and its answer binds both. The one that has run longer stays,
- * unless it was away (paused, suspended, cut off) when the other came, and so was replaced. But frames cross, and come
- * late, so both may decide, and differently. For that they have an order that never changes: the first is the one that
- * began with the lower generation, or else has the lower nonce. Two rules see to it that of two, one is left:
+ * Which process stays: the one that gets a CLAIM judges. The one that has run longer should stay, unless it was away
+ * (paused, suspended, cut off) when the other came, and so was replaced. But frames cross, and come late, so several
+ * may judge, and differently. Therefore a judgement alone ends nobody. Runs are ordered by generation, then by nonce:
  *
- *   - Who has told the other that it stays gives way only to the same answer, and only if it is not the first.
- *   - The first, once it has sent a CLAIM, does not give way to a CLAIM. It asks, and gives way to the answer.
+ *   - A process gives way only to a frame of a run that is above its own. Generations never fall, so the highest run of
+ *     an id never gives way, however many there are and whatever they have heard.
+ *   - Who should stay raises its generation above the other's, and then says that it stays. If that was the other's
+ *     judgement, this is the answer to its answer. Who misses it is below now, hears so from the members, and asks.
  *
  * Which process was away: neither generations nor the time of day tell. A replacement on an empty disk may have lower
  * ones, and the clock of a suspended machine goes on where it stood. But the other members know. If a run came while
@@ -42,8 +43,9 @@
 #define JOIN_VERIFIED   0x01u
 #define HELD_AWAY       0x01u /* its receiver was away when the holder came */
 #define CLAIM_REPLY     0x01u
-#define CLAIM_STAY      0x02u /* in a reply: its sender stays */
-#define CLAIM_AWAY      0x04u /* its sender was away when the other came */
+#define CLAIM_STAY      0x02u      /* in a reply: its sender stays. Without it: its receiver should */
+#define CLAIM_AWAY      0x04u      /* its sender was away when the other came */
+#define CLAIM_NO_BORN   UINT64_MAX /* in a reply, unless it is of 0.1.0 */
 #define CLAIM_TRIES     3u
 #define CLAIM_TRIES_MAX 4u /* for a holder that has answered over RPC: then it is asked there again */
 #define CLAIM_RETRY_MS  200u
@@ -432,7 +434,7 @@ static void send_claim(cake__gossip_t *gossip, const cake_addr_t *to, const uint
     cake__buf_t *frame = &gossip->frame;
     cake__gossip_frame_begin(gossip, frame, GOSSIP_CLAIM);
     cake__put_u8(frame, flags | (gossip->claim.is_active && gossip->claim.were_we_away ? CLAIM_AWAY : 0));
-    cake__put_u64(frame, gossip->born);
+    cake__put_u64(frame, (flags & CLAIM_REPLY) != 0 ? CLAIM_NO_BORN : gossip->born); /* 0.1.0 judges by it */
     cake__put_u64(frame, gossip->now_ns - gossip->awake_ns);
     cake__put_bytes(frame, holder_nonce, CAKE__GOSSIP_NONCE_LEN);
     size_t before = frame->len;
@@ -447,6 +449,7 @@ static void settle(cake__gossip_t *gossip)
     gossip->claim.is_active = false;
     gossip->is_verified = true;
     gossip->silent_tag = cake__gossip_tag(gossip->claim.holder.nonce);
+    gossip->refused = (cake__gossip_who_t){0}; /* it may live on, and our JOINs no longer take its place */
     cake__gossip_raise_generation(gossip, held);
     gossip->next_join_ns = gossip->now_ns;
     gossip->join_retry_ms = gossip->params.join_retry_min_ms;
@@ -486,7 +489,7 @@ void cake__gossip_claim_start(cake__gossip_t *gossip, const cake__gossip_who_t *
 {
     cake__gossip_claim_t *claim = &gossip->claim;
     if (cake__gossip_same_run(holder, &gossip->refused))
-        return; /* that is decided: who still holds it has not heard from us since */
+        return; /* that is decided: who still holds it has not had our JOIN since */
     if (!claim->is_active) {
         *claim = (cake__gossip_claim_t){.is_active = true, .since_ns = gossip->now_ns};
     } else if (cake__gossip_same_process(&claim->holder, holder)) {
@@ -539,7 +542,6 @@ void cake__gossip_claim_run(cake__gossip_t *gossip)
     if (claim->tries >= CLAIM_TRIES_MAX && !is_waiting)
         ask_holder(gossip);
     claim->tries++;
-    gossip->has_claimed = true;
     claim->next_ns = gossip->now_ns + cake__gossip_ms(CLAIM_RETRY_MS);
     send_claim(gossip, &claim->addr, claim->holder.nonce, 0);
 }
@@ -594,9 +596,15 @@ static cake__gossip_claimant_t *take_claimant(cake__gossip_t *gossip, const cake
     place->since_ns = is_waiting ? place->since_ns : gossip->now_ns;
     place->heard_ns = gossip->now_ns;
     place->seq = frame->seq;
-    place->was_refused = false;
     memcpy(place->nonce, frame->from.nonce, sizeof place->nonce);
     return place;
+}
+
+static bool is_above(const cake__gossip_who_t *run, const cake__gossip_who_t *other)
+{
+    if (run->generation != other->generation)
+        return run->generation > other->generation;
+    return memcmp(run->nonce, other->nonce, sizeof run->nonce) > 0;
 }
 
 void cake__gossip_on_claim(cake__gossip_t *gossip, cake__gossip_frame_t *frame, const cake_addr_t *from)
@@ -615,13 +623,12 @@ void cake__gossip_on_claim(cake__gossip_t *gossip, cake__gossip_frame_t *frame, 
         return;
     }
     const cake__gossip_who_t *own = &gossip->self->who, *other = &frame->from;
-    int order = memcmp(own->nonce, other->nonce, sizeof own->nonce);
     bool is_asked =
         gossip->claim.is_active && gossip->claim.tries > 0 && cake__gossip_same_process(&gossip->claim.holder, other);
     bool is_reply = (flags & CLAIM_REPLY) != 0, was_other_away = (flags & CLAIM_AWAY) != 0, do_we_stay;
-    bool is_for_us = other->node_id == own->node_id && order != 0 &&
-                     memcmp(nonce, own->nonce, sizeof own->nonce) == 0 && (!is_reply || is_asked) &&
-                     !gossip->is_leaving;
+    bool does_other_stay = (flags & CLAIM_STAY) != 0;
+    bool is_for_us = other->node_id == own->node_id && memcmp(nonce, own->nonce, sizeof own->nonce) == 0 &&
+                     (!is_reply || is_asked || does_other_stay) && !gossip->is_leaving;
     cake__gossip_claimant_t *claimant = is_for_us ? take_claimant(gossip, frame) : NULL;
     if (claimant == NULL) {
         gossip->counters.frames_unknown++; /* for an earlier run here, or decided already */
@@ -629,25 +636,19 @@ void cake__gossip_on_claim(cake__gossip_t *gossip, cake__gossip_frame_t *frame, 
     }
     if (!is_reply && !is_asked && !was_other_away && may_hear_more(gossip, claimant->since_ns))
         return; /* it asks again */
-    bool are_we_first = gossip->born != born ? gossip->born < born : order < 0;
     if (is_reply)
-        do_we_stay = (flags & CLAIM_STAY) == 0 || (claimant->was_refused && are_we_first);
-    else if (claimant->was_refused)
-        do_we_stay = true;
+        do_we_stay = !does_other_stay;
     else if (was_other_away != (is_asked && gossip->claim.were_we_away))
         do_we_stay = was_other_away;
     else
         do_we_stay = gossip->now_ns - gossip->awake_ns >= uptime_ns;
-    if (!is_reply && !do_we_stay && are_we_first && gossip->has_claimed) {
-        cake__gossip_claim_start(gossip, other, &addr, false); /* it may give way to a CLAIM of ours just now */
-        return;
-    }
-    claimant->was_refused = do_we_stay;
-    if (!is_reply)
-        send_claim(gossip, from, other->nonce, CLAIM_REPLY | (do_we_stay ? CLAIM_STAY : 0));
     if (do_we_stay)
         keep(gossip, other, &addr);
-    else
+    if (do_we_stay || !is_reply)
+        send_claim(gossip, from, other->nonce, CLAIM_REPLY | (do_we_stay ? CLAIM_STAY : 0));
+    /* 0.1.0 raises its generation only after it has answered, and only so often. So its answer has to be enough. */
+    bool is_old_answer = is_reply && is_asked && born != CLAIM_NO_BORN;
+    if (!do_we_stay && (is_above(other, own) || is_old_answer))
         give_way(gossip, &addr);
 }
 

@@ -5,7 +5,9 @@
 #include <stdint.h>
 
 #include <cmocka.h>
+#include <xxhash.h>
 
+#include "base/bytes.h"
 #include "gossip/virtual.h"
 
 #define OLD 2u /* the first process with the id; the last node is the second one */
@@ -329,31 +331,95 @@ static bool lose_or_delay_claims(virtual_t *cluster, uint32_t from, uint32_t to,
     return (is_lost && is_claim(frame)) || delay_claim(cluster, from, to, frame, 5);
 }
 
-/* Both processes are paused now and then, also for so long that they count as younger than they were. */
-static void one_of_two_is_left_in_any_order(void **state)
+/* Starts processes with the id of OLD, which is one of them. All are paused now and then, also for so long that they
+ * count as younger than they were. Their clocks differ, or they are copies with one generation. Every second time they
+ * are nearly of one age, and each other's seeds: then they ask each other in a ring. */
+static void run_rivals(virtual_t *cluster, uint32_t rivals)
 {
-    for (uint64_t seed = 1; seed <= 600 / CAKE_TEST_PART; seed++) {
-        virtual_t cluster;
-        virtual_init(&cluster, 4, seed);
-        cluster.is_datagram_lost = lose_or_delay_claims;
-        for (uint32_t i = 0; i + 1 < cluster.count; i++)
-            virtual_start(&cluster, i, 2);
-        virtual_run(&cluster, cake__random_below(&cluster.random, VIRTUAL_SECOND));
-        pause_old(&cluster, cake__random_below(&cluster.random, 3 * VIRTUAL_SECOND), false);
-        const virtual_node_t *old = &cluster.nodes[OLD], *second = start_second(&cluster, seed % 2 == 0 ? 400 : -400);
-        for (int i = 0; i < 6; i++) {
-            virtual_run(&cluster, cake__random_below(&cluster.random, 2 * VIRTUAL_SECOND));
-            virtual_node_t *node = &cluster.nodes[OLD + cake__random_below(&cluster.random, 2)];
-            if (node->paused_until_ns <= cluster.now_ns)
-                node->paused_until_ns =
-                    cluster.now_ns + cake__random_below(&cluster.random, (i % 3 == 2 ? 8 : 2) * VIRTUAL_SECOND);
-        }
-        virtual_run(&cluster, 10 * VIRTUAL_SECOND);
-        cluster.is_datagram_lost = NULL;
-        virtual_run(&cluster, 15 * VIRTUAL_SECOND);
-        CHECK(&cluster, old->is_refused != second->is_refused);
-        virtual_free(&cluster);
+    cake__random_t *random = &cluster->random;
+    uint64_t generation = cluster->nodes[OLD].who.generation;
+    uint32_t started = 1;
+    bool is_ring = cluster->seed % 2 == 0;
+    for (uint32_t i = 0; i < 3 * rivals || started < rivals; i++) {
+        virtual_run(cluster, cake__random_below(random, (is_ring && started < rivals ? 100 : 2000) * VIRTUAL_MS));
+        virtual_node_t *node = &cluster->nodes[OLD + cake__random_below(random, started)];
+        if (node->paused_until_ns <= cluster->now_ns)
+            node->paused_until_ns = cluster->now_ns + cake__random_below(random, (i % 3 == 2 ? 8 : 3) * VIRTUAL_SECOND);
+        if (started == rivals)
+            continue;
+        cluster->nodes[OLD + started].who.node_id = node->who.node_id;
+        cluster->nodes[OLD + started].who.generation = generation - 400 + 400 * cake__random_below(random, 3);
+        virtual_start(cluster, OLD + started++, is_ring ? cluster->count : 2);
     }
+}
+
+/* Of two, three or four. */
+static void check_one_is_left(uint64_t seed)
+{
+    virtual_t cluster;
+    uint32_t rivals = 2 + (uint32_t)(seed / 3 % 3), left = 0, holder = OLD;
+    virtual_init(&cluster, OLD + rivals, seed);
+    cluster.is_datagram_lost = lose_or_delay_claims;
+    for (uint32_t i = 0; i <= OLD; i++)
+        virtual_start(&cluster, i, 2);
+    run_rivals(&cluster, rivals);
+    virtual_run(&cluster, 10 * VIRTUAL_SECOND);
+    cluster.is_datagram_lost = NULL;
+    virtual_run(&cluster, 15 * VIRTUAL_SECOND);
+    for (uint32_t i = OLD; i < cluster.count; i++) {
+        left += !cluster.nodes[i].is_refused;
+        holder = cluster.nodes[i].is_refused ? holder : i;
+    }
+    CHECK(&cluster, left > 0);
+    CHECK(&cluster, left == 1);
+    CHECK(&cluster, do_all_hold(&cluster, &cluster.nodes[holder]));
+    virtual_free(&cluster);
+}
+
+/* CAKE_GOSSIP_SEEDS runs more. */
+static void one_is_left_in_any_order(void **state)
+{
+    const char *wanted = getenv("CAKE_GOSSIP_SEEDS");
+    uint64_t seeds = wanted != NULL ? strtoull(wanted, NULL, 10) : 900 / CAKE_TEST_PART;
+    for (uint64_t seed = 1; seed <= seeds; seed++)
+        check_one_is_left(seed);
+}
+
+/* With these seeds a process says that it stays to the one that the members hold, which does not get that. Then it asks
+ * a third one in vain, so that its JOINs name this one, and the members do not let it in. */
+static void who_was_refused_in_vain_is_asked_again(void **state)
+{
+    check_one_is_left(14146);
+    check_one_is_left(28709);
+}
+
+/* Makes the CLAIMs of OLD those of a process of 0.1.0 that has raised its generation as often as it can. */
+static bool answer_as_old(virtual_t *cluster, uint32_t from, uint32_t to, cake_slice_t frame)
+{
+    enum { GENERATION_AT = 22, BORN_AT = 47, CHECK_LEN = 8 };
+    if (from != OLD || !is_claim(frame))
+        return false;
+    virtual_item_t *item = virtual__item(VIRTUAL_DATAGRAM, frame.data, frame.len);
+    size_t end = frame.len - CHECK_LEN;
+    uint64_t cluster_hash = XXH3_64bits(cluster->cluster_id, strlen(cluster->cluster_id));
+    cake__store_le(item->data + GENERATION_AT, 1, 8);
+    cake__store_le(item->data + BORN_AT, 1, 8);
+    cake__store_le(item->data + end, XXH3_64bits_withSeed(item->data, end, cluster_hash), CHECK_LEN);
+    item->from = cluster->nodes[from].addr;
+    virtual__push(cluster, cluster->now_ns + VIRTUAL_MS, to, item);
+    return true;
+}
+
+static void the_answer_of_an_old_holder_is_enough(void **state)
+{
+    virtual_t cluster;
+    settle(&cluster, 4, 1);
+    cluster.is_datagram_lost = answer_as_old;
+    const virtual_node_t *second = start_second(&cluster, 400);
+    virtual_run(&cluster, 5 * VIRTUAL_SECOND);
+    CHECK(&cluster, second->is_refused);
+    CHECK(&cluster, do_all_hold(&cluster, &cluster.nodes[OLD]) && !cluster.nodes[OLD].is_refused);
+    virtual_free(&cluster);
 }
 
 /* More are refused than members remember notices, each at another address. */
@@ -520,7 +586,9 @@ int main(void)
         cmocka_unit_test(late_claims_never_end_both),
         cmocka_unit_test(claims_that_cross_never_end_both),
         cmocka_unit_test(an_answer_holds_for_later_generations),
-        cmocka_unit_test(one_of_two_is_left_in_any_order),
+        cmocka_unit_test(one_is_left_in_any_order),
+        cmocka_unit_test(who_was_refused_in_vain_is_asked_again),
+        cmocka_unit_test(the_answer_of_an_old_holder_is_enough),
         cmocka_unit_test(notices_of_second_processes_end),
         cmocka_unit_test(several_second_processes_are_refused_together),
         cmocka_unit_test(who_was_not_cut_off_stays),

@@ -200,7 +200,6 @@ typedef struct cake__gossip_claimant {
     uint64_t seq; /* of its newest claim; 0: this place is free */
     uint64_t heard_ns;
     uint64_t since_ns; /* when the wait for what other members know about the two began */
-    bool was_refused;  /* we have told it that we stay */
 } cake__gossip_claimant_t;
 
 typedef struct cake__gossip_stale cake__gossip_stale_t;
@@ -257,9 +256,8 @@ struct cake__gossip {
     bool is_isolated;             /* at least half of the members that this node pings are silent */
     bool is_cut_off;              /* what the owner was told of that, which lasts longer (cake__gossip_is_cut_off) */
     cake__gossip_claim_t claim;
-    bool has_claimed;           /* a CLAIM of ours may be on its way */
     uint32_t silent_tag;        /* with is_verified: of the run that did not answer; 0: it gave way */
-    cake__gossip_who_t refused; /* the last run that had to give way to us */
+    cake__gossip_who_t refused; /* the last run that had to give way to us; only while silent_tag is 0 */
     bool is_leaving, is_over;
     uint64_t leave_until_ns, leave_next_ns;
     uint64_t leave_seq;
