@@ -71,10 +71,74 @@ static void the_first_write_succeeds(void **state)
     }
 }
 
+static bool knows_node_2(void *arg)
+{
+    cake_store_t *store = ((cluster_t *)arg)->members[1].store;
+    const cake__peer_t *peer = cake__peer_find(store, 2);
+    return cake__peer_is_there(peer) && peer->has_store;
+}
+
+static void resume(void *host)
+{
+    cake__host_resume(host);
+}
+
+/* The time of day of node 1 stood still while it was off. Node 2 tells its own only when the write has waited for
+ * that in vain, and has a stamp; it answers before the disk of node 1 does. False: it has told it too soon. */
+static bool write_without_the_time(uint64_t seed)
+{
+    const cake__world_options_t options = {.seed = seed, .lane_min_ns = SECOND_NS / 5, .lane_max_ns = SECOND_NS / 5};
+    cluster_t cluster = {.options = {.size = sizeof cluster.options}};
+    refusing_t slow;
+    assert_int_equal(cake__world_new(&options, &cluster.world), 0);
+    for (int id = 1; id <= 3; id++) {
+        cluster_add(&cluster);
+        cluster_start(&cluster, id);
+    }
+    cluster_wait(&cluster, cluster_has_joined, 20000);
+    cluster_wait(&cluster, cluster_takes_levels, 20000);
+    assert_int_equal(put_text(&cluster, 1, "a", "first", CAKE_ALL), 0);
+    cluster_crash(&cluster, 1);
+    cake__world_run_for(cluster.world, 120 * SECOND_NS);
+    assert_int_equal(put_text(&cluster, 2, "a", "earlier", CAKE_QUORUM), 0);
+    cluster_crash(&cluster, 3);
+    refuse_documents(cluster.members[1].storage, &slow, 0);
+    slow.ops.flags &= ~(uint32_t)CAKE_STORAGE_INLINE;
+    (void)cake__host_start(cluster.members[1].host);
+    cake__host_jump_clock(cluster.members[1].host, -120000);
+    cluster_start(&cluster, 1);
+    cluster_wait(&cluster, knows_node_2, 20000);
+    if (cake__peer_find(cluster.members[1].store, 2)->told_wall_ms != 0) {
+        cluster_close(&cluster);
+        return false;
+    }
+    cake__host_pause(cluster.members[2].host);
+    assert_int_equal(put_text(&cluster, 1, "other", "v", CAKE_NONE), 0); /* the first write is not sent ahead */
+    cake__world_at(cluster.world, cake__world_now_ns(cluster.world) + 2010 * CAKE_NS_PER_MS, resume,
+                   cluster.members[2].host);
+    int err = put_text(&cluster, 1, "a", "later", CAKE_QUORUM);
+    cake__host_mend_clock(cluster.members[1].host);
+    cluster_wait(&cluster, cluster_is_equal, 60000);
+    assert_text(&cluster, 2, "a", "earlier");
+    assert_int_equal(err, CAKE_ECONSISTENCY);
+    cluster_close(&cluster);
+    return true;
+}
+
+static void a_write_that_has_not_heard_the_time_is_not_acknowledged(void **state)
+{
+    (void)state;
+    int count = 0;
+    for (uint64_t seed = 1; seed <= 5; seed++)
+        count += write_without_the_time(seed);
+    assert_true(count > 0);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_first_write_succeeds),
+        cmocka_unit_test(a_write_that_has_not_heard_the_time_is_not_acknowledged),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -104,9 +104,12 @@ static int select_nodes(cake__write_call_t *write, cake_result_t *result)
     return err != 0 ? err : cake__tally_begin(&write->tally, store->alloc, &selection);
 }
 
-/* A node that is behind may lack what others have acknowledged: it waits until it is settled (settle.h). */
+/* A node that is behind may lack what others have acknowledged: it waits until it is settled (settle.h). A write
+ * that is overdue may have a stamp below what they have, also if they answer before this node's disk does. */
 static bool is_reached(const cake__write_call_t *write)
 {
+    if (write->is_overdue && write->selected_count > 0)
+        return false;
     return cake__level_takes_answer(write->store, write->level, write->store->settling->registry, false) &&
            cake__tally_is_full(&write->tally);
 }
@@ -248,6 +251,7 @@ static void on_deadline(void *arg)
 {
     cake__write_call_t *write = arg;
     if (write->phase == CAKE__WRITE_HELD && write->store->is_joined) {
+        write->is_overdue = true;
         begin(write); /* it stays, as any write whose level is not reached in time */
         return;
     }

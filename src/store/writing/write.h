@@ -49,6 +49,7 @@ struct cake__write_call {
     int stage_err;
     cake_hlc_t found; /* the document whose condition does not hold, and its item */
     size_t conflict;
+    bool is_overdue; /* it was held until its time-out, and is written without knowing the time of the others */
     bool has_lost_peer;
     bool has_new_peer; /* a peer has come since it was sent ahead: sent again with the commit */
 
