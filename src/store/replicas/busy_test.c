@@ -1,4 +1,5 @@
 /* Promises of what waits for others while all nodes write: there is always something under way. */
+#include "store/catching_up/pulse.h"
 #include "store/cluster_test.h"
 #include "store/store.h"
 
@@ -138,12 +139,34 @@ static void verifying_goes_on_while_others_write(void **state)
     cluster_close(&cluster);
 }
 
+static int ask_node_2(void *store)
+{
+    return cake__list_peer(cake__peer_find(store, 2), NULL);
+}
+
+/* Node 2 has answered an earlier question before it writes, and that answer is still on its way. */
+static void a_sync_goes_by_no_answer_that_is_older_than_the_call(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    cluster_open(&cluster, 2, 3, NULL);
+    cake__world_run_for(cluster.world, 10 * SECOND_NS);
+    cake__world_slow_link(cluster.world, 2, 1, SECOND_NS / 5);
+    assert_int_equal(cake__store_run(cluster.members[1].store, ask_node_2, cluster.members[1].store), 0);
+    cake__world_run_for(cluster.world, SECOND_NS / 10);
+    assert_int_equal(put_text(&cluster, 2, "k", "v", CAKE_NONE), 0);
+    assert_int_equal(cake_store_sync(cluster.members[1].store), 0);
+    assert_text(&cluster, 1, "k", "v");
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(replicas_count_again_though_the_writes_never_end),
         cmocka_unit_test(who_joins_has_all_that_was_there_when_it_compared),
         cmocka_unit_test(verifying_goes_on_while_others_write),
+        cmocka_unit_test(a_sync_goes_by_no_answer_that_is_older_than_the_call),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -65,8 +65,9 @@ struct cake__peer {
     uint64_t pulsed_ns;                      /* when it was asked last */
     uint64_t equal_version;                  /* keyspaces that have not changed since this version are equal there */
     uint64_t asked_ns, listed_ns;            /* for all that it has: when last, and when last with an answer */
-    uint64_t told_version;                   /* it was sent the contexts of keyspaces that changed up to this version */
-    cake__held_t *told;                      /* the one that changed at that version, perhaps; NULL: unknown */
+    uint64_t asked_sync;   /* the last call of cake_store_sync that it was asked for, or left out of */
+    uint64_t told_version; /* it was sent the contexts of keyspaces that changed up to this version */
+    cake__held_t *told;    /* the one that changed at that version, perhaps; NULL: unknown */
 };
 
 /* Of a store: all other nodes that it has heard of. */
@@ -80,7 +81,8 @@ typedef struct cake__peers {
     uint64_t ended[CAKE__ENDED_MAX], ended_count;     /* those whose end it heard of last */
     cake_watch_t *membership;
     cake_timer_t pulse_timer;
-    uint64_t looked_ns; /* for those that are silent */
+    uint64_t looked_ns;  /* for those that are silent */
+    uint64_t sync_count; /* calls of cake_store_sync so far */
 } cake__peers_t;
 
 int cake__peers_start(cake_store_t *store);

@@ -19,6 +19,7 @@ typedef struct waiting {
     uint64_t timeout_ms, deadline_ns;
     const uint16_t *ids;
     size_t count;
+    uint64_t sync;                            /* its number, if it is one */
     bool (*is_over)(struct waiting *waiting); /* may set err */
     int err;
 } waiting_t;
@@ -63,33 +64,35 @@ static int wait_on_loop(waiting_t *waiting, int (*start)(void *arg))
 
 /* ---- comparing now ------------------------------------------------------------------------------------------------*/
 
+/* The answer to a question that is under way may be older than the call. So that peer is asked again after it. */
 static bool is_compared(waiting_t *waiting)
 {
-    const cake_store_t *store = waiting->store;
+    cake_store_t *store = waiting->store;
+    bool is_over = true;
+    if (store->state != CAKE__STORE_RUNNING)
+        return false;
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
-        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (peer->is_listing || cake__lacks_listed(store, peer->node_id))
-            return false;
+        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        if (peer->asked_sync < waiting->sync && !peer->is_listing) {
+            int err = cake__peer_is_there(peer) && peer->has_store ? cake__list_peer(peer, NULL) : 0;
+            waiting->err = err == CAKE_ECLOSED ? 0 : err; /* it has just left */
+            if (waiting->err != 0)
+                return true;
+            peer->asked_sync = store->peers->sync_count;
+        }
+        is_over &= !peer->is_listing && !cake__lacks_listed(store, peer->node_id);
     }
-    return true;
+    return is_over;
 }
 
 static int begin_sync(void *arg)
 {
     waiting_t *waiting = arg;
-    cake_store_t *store = waiting->store;
-    if (store->state != CAKE__STORE_RUNNING)
+    if (waiting->store->state != CAKE__STORE_RUNNING)
         return CAKE_ECLOSED;
-    int err = 0;
-    CAKE_LIST_FOR_EACH(link, &store->peers->all)
-    {
-        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (err == 0 && cake__peer_is_there(peer) && peer->has_store && !peer->is_listing)
-            err = cake__list_peer(peer, NULL);
-        err = err == CAKE_ECLOSED ? 0 : err; /* it has just left */
-    }
-    return err != 0 ? err : begin(waiting);
+    waiting->sync = ++waiting->store->peers->sync_count;
+    return begin(waiting);
 }
 
 int cake_store_sync(cake_store_t *store)
