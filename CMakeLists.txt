@@ -80,7 +80,7 @@ cake_room(store/reading SEES documents wire sending replicas)
 cake_room(store/replicas SEES documents wire writing sending reading catching_up)
 cake_room(store/catching_up SEES documents wire writing sending reading replicas)
 cake_room(store/watching SEES documents reading replicas)
-cake_room(store/verifying SEES documents wire sending reading replicas)
+cake_room(store/verifying SEES documents wire sending reading replicas catching_up)
 
 cake_layer(types USES base env hlc crdt node storage store LINKS PkgConfig::OPENSSL TESTS_USE simenv)
 

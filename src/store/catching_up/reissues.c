@@ -186,14 +186,27 @@ int cake__reissues_read(cake__session_answer_t *answer, const cake__held_t *keys
 
 /* ---- those of this node -------------------------------------------------------------------------------------------*/
 
+bool cake__copy_takes_head(const cake_store_t *store, bool has_deadlines, const cake__value_t *value)
+{
+    bool needs_one = cake__may_be_collected(value->key) ? is_collected(value->key) : has_deadlines;
+    return value->expires || (needs_one && cake__replicas_understand(store, CAKE__FEATURE_DEADLINES));
+}
+
 /* A copy of a copy names the first original. Its lineage goes on from the very write that it copies: others may have
- * seen that deleted. What a wipe that is known here takes is written as gone. */
-static int mark(cake__session_answer_t *answer, const cake__held_t *keyspace, const cake__set_change_t *change,
-                const cake_record_t *old, cake__value_t *value)
+ * seen that deleted. */
+cake__lineage_t cake__copy_lineage(const cake_record_t *old, const cake__value_t *value)
 {
     const cake__lineage_t was = lineage_of(value);
     cake__lineage_t lineage = cake__lineage_next(was, old->dot, cake__value_expires_ms(value), UINT64_MAX);
     lineage.original = first_of(old, &was);
+    return lineage;
+}
+
+/* What a wipe that is known here takes is written as gone. */
+static int mark(cake__session_answer_t *answer, const cake__held_t *keyspace, const cake__set_change_t *change,
+                const cake_record_t *old, cake__value_t *value)
+{
+    const cake__lineage_t lineage = cake__copy_lineage(old, value);
     bool is_gone = cake__wipe_takes(keyspace, change, value->key, &(cake_record_t){.hlc = lineage.original.version});
     return give_head(answer, keyspace->store->alloc, value, is_gone, &lineage);
 }
@@ -202,7 +215,6 @@ int cake__reissues_mark(cake__session_answer_t *answer, const cake__held_t *keys
 {
     size_t count;
     const cake__reissue_t *reissues = cake__change_reissues(change, &count);
-    bool takes_heads = count > 0 && cake__replicas_understand(keyspace->store, CAKE__FEATURE_DEADLINES);
     int err = 0;
     for (size_t i = 0; i < count && err == 0; i++) {
         cake_record_t record;
@@ -210,10 +222,8 @@ int cake__reissues_mark(cake__session_answer_t *answer, const cake__held_t *keys
         if (!cake__change_find(change, &reissues[i].made.id, &record, &tag) || tag == NULL ||
             !cake__dot_equal(record.dot, reissues[i].made.dot))
             continue;
-        cake__value_t *value = tag;
-        bool is_plain = answer->heads_all && !cake__may_be_collected(value->key);
-        if (value->expires || (takes_heads && (is_plain || is_collected(value->key))))
-            err = mark(answer, keyspace, change, &reissues[i].old, value);
+        if (cake__copy_takes_head(keyspace->store, answer->heads_all, tag))
+            err = mark(answer, keyspace, change, &reissues[i].old, tag);
     }
     return err;
 }

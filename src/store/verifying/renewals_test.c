@@ -237,6 +237,54 @@ static void a_copy_is_not_lifted_over_what_an_absent_replica_has(void **state)
         heal_below_the_horizon(from);
 }
 
+/* Node 3 is cut off, and deletes one of two documents. Both are mended while it is only away. Later it is forgotten,
+ * and drops its tombstone. */
+static void heal_what_is_deleted(const cake_key_t keys[2], uint64_t other_ttl_ms, int from)
+{
+    cluster_t cluster = {.options.forget_after_ms = 100000};
+    const cake_edit_t edits[] = {{.key = keys[0], .value = "v", .len = 1},
+                                 {.key = keys[1], .value = "v", .len = 1},
+                                 {.key = cake_key_str("other"), .value = "v", .len = 1, .ttl_ms = other_ttl_ms}};
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    options.level = CAKE_ALL;
+    cluster_open(&cluster, 3, 346, NULL);
+    assert_int_equal(cake_store_write(cluster.members[1].store, "ks", edits, 3, &options, NULL), 0);
+    cluster_cut_off(&cluster, 3, true);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_int_equal(cake_store_del(cluster.members[3].store, "ks", keys[0], CAKE_NONE), 0);
+    cluster_crash(&cluster, 2);
+    for (size_t i = 0; i < 2; i++)
+        lose_row(&cluster, 2, cake_key_slice(&keys[i]));
+    start_again(&cluster, 2);
+    assert_int_equal(count_healed(&cluster, from), 2);
+    cake__world_run_for(cluster.world, 200 * SECOND_NS);
+    assert_int_equal(cluster.members[3].store->stats.tombstones_purged, 1);
+    meet(&cluster);
+    for (int i = 0; i < 3 * 2; i++) {
+        cake_doc_t *doc = NULL;
+        assert_int_equal(cake_store_get(cluster.members[1 + i / 2].store, "ks", keys[i % 2], &doc),
+                         i % 2 == 0 ? CAKE_ENOTFOUND : 0);
+        cake_doc_free(doc);
+    }
+    cluster_close(&cluster);
+}
+
+static void a_copy_undoes_no_delete_of_a_forgotten_replica(void **state)
+{
+    (void)state;
+    const cake_key_t keys[] = {cake_key_str("deleted"), cake_key_str("stays")};
+    for (int from = 1; from <= 2; from++)
+        heal_what_is_deleted(keys, 3600000, from);
+}
+
+static void nor_does_that_of_a_member(void **state)
+{
+    (void)state;
+    const cake_key_t keys[] = {cake_key_bytes("\xffm1\0\0a", 6), cake_key_bytes("\xffm1\0\0b", 6)};
+    for (int from = 1; from <= 2; from++)
+        heal_what_is_deleted(keys, 0, from);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -246,6 +294,8 @@ int main(void)
         cmocka_unit_test(what_a_drop_has_taken_is_not_written_again),
         cmocka_unit_test(nor_while_the_drop_cannot_be_read),
         cmocka_unit_test(a_copy_is_not_lifted_over_what_an_absent_replica_has),
+        cmocka_unit_test(a_copy_undoes_no_delete_of_a_forgotten_replica),
+        cmocka_unit_test(nor_does_that_of_a_member),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

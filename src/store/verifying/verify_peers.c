@@ -8,12 +8,12 @@
 
 #include "crdt/clearing.h"
 #include "hlc/classes.h"
+#include "store/catching_up/reissues.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/task.h"
 #include "store/documents/wipe.h"
-#include "store/replicas/features.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/wait.h"
 #include "store/sending/distributor.h"
@@ -154,15 +154,18 @@ static int look(void *arg)
 
 /* The newest row that this node and the replicas have now, live or deleted. An error also if one of them does not
  * answer: it may have a newer one. *row then is the newest of the others, without a stamp if there is none. */
-static int find_newest(cake__verifying_t *verifying, const look_t *look, cake__compare_answer_t *answer,
+static int find_newest(cake__verifying_t *verifying, look_t *ours, cake__compare_answer_t *answer,
                        cake__compared_row_t *row)
 {
-    int err = look->has_record ? cake__verify_read(verifying, &look->record, row) : 0;
-    bool has_row = look->has_record && err == 0;
+    int err = cake__run_on_loop(verifying->store->env, look, ours);
+    if (err != 0)
+        return err;
+    err = ours->has_record ? cake__verify_read(verifying, &ours->record, row) : 0;
+    bool has_row = ours->has_record && err == 0;
     cake__buf_t request;
     cake__buf_init(&request, verifying->store->alloc);
     cake__compare_put_head(&request, verifying->keyspace->name, CAKE__COMPARE_ROW, 0);
-    cake__put_bytes(&request, look->id->bytes, sizeof look->id->bytes);
+    cake__put_bytes(&request, ours->id->bytes, sizeof ours->id->bytes);
     for (size_t i = 0; i < verifying->peer_count; i++) {
         cake__compare_answer_t other;
         cake__compared_row_t theirs;
@@ -217,23 +220,17 @@ static cake_record_t renew(cake__verifying_t *verifying, const cake_record_t *ne
                            .is_tombstone = newest->is_tombstone};
 }
 
-/* The copy is a new version, which would win over a deadline that is changed elsewhere. So it names its original, as
- * that of a repair does (catching_up/reissues.h). */
+/* The copy is a new version, which would win over a deadline that is changed elsewhere, and outlive a delete whose
+ * tombstone an absent replica has dropped. So it names its original, as that of a repair does. */
 static int name_original(renewal_t *renewal)
 {
     const cake__held_t *keyspace = renewal->task.keyspace;
     const cake_record_t *record = &renewal->newest->record;
     cake__value_t *value = &renewal->value;
     const cake_slice_t plain = cake__value_plain(value);
-    cake__lineage_t lineage =
-        value->expires ? cake__deadline_lineage(value->value) : (cake__lineage_t){.earliest_ms = 0};
-    if (lineage.original.version == 0)
-        lineage.original.version = cake__version_hlc(record);
-    if (lineage.original.hlc == 0)
-        lineage.original.hlc = record->hlc;
+    const cake__lineage_t lineage = cake__copy_lineage(record, value);
     size_t len = cake__head_len(cake__lineage_follows(&lineage));
-    bool takes_head = value->expires || (keyspace->has_deadlines && !cake__may_be_collected(value->key) &&
-                                         cake__replicas_understand(keyspace->store, CAKE__FEATURE_DEADLINES));
+    bool takes_head = cake__copy_takes_head(keyspace->store, keyspace->has_deadlines, value);
     if (record->is_tombstone || !takes_head || plain.len > CAKE__UNIT_BYTES_MAX - len)
         return 0;
     uint8_t head[CAKE__DEADLINE_BYTES + CAKE__BOTH_BYTES];
@@ -354,9 +351,7 @@ static bool tell_difference(const ours_t *compared, uint16_t node_id, const cake
     cake__compared_row_t row = {0};
     cake__compare_answer_t answer = {0};
     look_t ours = {.verifying = verifying, .id = id};
-    int err = cake__run_on_loop(verifying->store->env, look, &ours);
-    if (err == 0)
-        err = find_newest(verifying, &ours, &answer, &row);
+    int err = find_newest(verifying, &ours, &answer, &row);
     if (row.record.hlc == 0)
         return err == 0; /* it has gone everywhere since */
     row.record.is_tombstone |= cake__version_hlc(&row.record) < compared->cleared_below;
@@ -374,9 +369,7 @@ static int find_version(cake__verifying_t *verifying, const cake_id_t *id, cake_
     cake__compared_row_t row = {0};
     cake__compare_answer_t answer = {0};
     look_t ours = {.verifying = verifying, .id = id};
-    int err = cake__run_on_loop(verifying->store->env, look, &ours);
-    if (err == 0)
-        err = find_newest(verifying, &ours, &answer, &row);
+    int err = find_newest(verifying, &ours, &answer, &row);
     *version = cake__version_hlc(&row.record);
     cake__compare_end(&answer);
     return err;
@@ -388,7 +381,8 @@ static int by_version(const void *a, const void *b)
     return left->version < right->version ? -1 : left->version > right->version;
 }
 
-/* The oldest are healed first, so that one actor does for all. Who does not answer about one now is asked again. */
+/* The oldest are healed first, so that one actor does for all. Lists do not tell versions, and the rows are too much to
+ * keep: so the replicas are asked for each of them now, and again when it is healed. */
 static void prepare_healing(ours_t *ours)
 {
     const cake_id_t clearing = cake__clearing_id();
