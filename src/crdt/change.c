@@ -468,8 +468,10 @@ int cake__change_receive(cake__set_change_t *change, const cake_record_t *record
     if (!cake__dot_is_valid(record->dot))
         return CAKE_EINVAL;
     look_up(change, &record->id, &found);
+    bool is_held = found.is_there && !(found.record.is_tombstone && cake__beats(record, &found.record) &&
+                                       cake__orswot_may_be_taken(change->set, tag));
     *verdict = cake__orswot_verdict(change->set, change->wall_ms, cake__change_summary(change), record,
-                                    found.is_there ? &found.record : NULL, source);
+                                    is_held ? &found.record : NULL, source);
     /* The commit of this change may be what makes the set joined. */
     if (*verdict == CAKE_VERDICT_HELD && change->joins)
         *verdict = CAKE_VERDICT_BELOW_HORIZON;

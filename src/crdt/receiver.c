@@ -36,6 +36,7 @@ struct cake__receiver {
     bool forgot_nothing; /* while a chunk is taken: G_r is a subset of C_z, as of WELCOME */
     bool is_opening;     /* the change with the WELCOME is open: what it puts cannot be walked yet */
     bool has_taken;      /* the open change has records of the session, which may take others or be taken */
+    bool has_untold;     /* z holds a tombstone below a record in doubt, and has not said so: HELLO lacked it */
     bool must_compare, last_compare_sent, is_finishing;
     cake__comparison_t *comparison; /* NULL: nothing to compare */
     uint32_t compares_sent;
@@ -352,13 +353,20 @@ static bool has_expired(const cake_orswot_t *set, const void *tag)
     return tag != NULL && set->owner != NULL && set->owner->has_expired(set->owner_arg, tag);
 }
 
+static bool is_decided_by_held(const cake__set_change_t *change, const cake_record_t *operation, const void *tag)
+{
+    cake_record_t held;
+    return cake__change_find(change, &operation->id, &held, NULL) &&
+           (!held.is_tombstone || operation->is_tombstone || !cake__beats(operation, &held) ||
+            !cake__orswot_may_be_taken(change->set, tag));
+}
+
 /* r may have dropped a tombstone above this operation that z has never seen. */
 static bool is_ambiguous_here(const cake__receiver_t *receiver, const cake__set_change_t *change,
                               const cake_record_t *operation, const void *tag)
 {
-    cake_record_t current;
     return cake__version_hlc(operation) <= cake__change_summary(change)->horizon &&
-           !cake__change_find(change, &operation->id, &current, NULL) && !receiver->forgot_nothing &&
+           !is_decided_by_held(change, operation, tag) && !receiver->forgot_nothing &&
            !takes_others(receiver->set, operation, tag);
 }
 
@@ -383,12 +391,23 @@ static int resolve_ambiguous_here(cake__set_change_t *change, const cake__chunk_
 {
     const cake_record_t *operation = &chunk->records[at];
     const cake__lineage_t *lineage = chunk->lineages == NULL ? NULL : &chunk->lineages[at];
+    int err = cake__change_drop(change, &operation->id, 1); /* an older tombstone must not stand for it (I1) */
+    if (err != 0)
+        return err;
     if (!operation->is_tombstone && !cake__change_clears(change, operation) && !has_expired(change->set, tag))
         return was_deleted(change, cake__change_context(change), lineage)
                    ? cake__change_delete_again(change, operation, true)
                    : cake__change_reissue(change, operation, tag, true);
-    int err = cake__change_add_dot(change, operation->dot); /* dead either way: dropped on arrival */
+    err = cake__change_add_dot(change, operation->dot); /* dead either way: dropped on arrival */
     return err != 0 ? err : cake__change_note_dropped(change, operation);
+}
+
+static bool is_untold(const cake__receiver_t *receiver, const cake__set_change_t *change,
+                      const cake_record_t *operation, const void *tag)
+{
+    cake_record_t held;
+    return receiver->must_compare && operation->is_tombstone && cake__orswot_may_be_taken(receiver->set, tag) &&
+           cake__change_find(change, &operation->id, &held, NULL) && needs_comparison(receiver, &held);
 }
 
 /* CAKE_EDRIFT, CAKE_EINVAL: refused, and then the session must not finish. */
@@ -408,6 +427,7 @@ static int take(cake__receiver_t *receiver, cake__set_change_t *change, const ca
     int err = cake__change_receive(change, operation, CAKE_SOURCE_SYNC, tag, &verdict);
     if (err == 0 && receiver->mode == CAKE__MODE_REPAIR)
         note_taken(receiver, change, operation->dot);
+    receiver->has_untold |= err == 0 && verdict == CAKE_VERDICT_OLDER && is_untold(receiver, change, operation, tag);
     return err == 0 && verdict == CAKE_VERDICT_TOO_FAR_AHEAD ? CAKE_EDRIFT : err;
 }
 
@@ -495,18 +515,12 @@ static int add_candidate(cake__receiver_t *receiver, const cake_record_t *record
     return 0;
 }
 
-/* Each side has seen what the other holds, so it is one record (I1). What has ended it at z may be dropped there. */
-static int resolve_ended(cake__receiver_t *receiver, const cake__set_change_t *change, const cake_id_t *id)
-{
-    cake_record_t record;
-    bool is_same = cake__change_find(change, id, &record, NULL) && needs_comparison(receiver, &record) &&
-                   cake__context_contains(cake__receiver_theirs(receiver), record.dot);
-    return is_same ? add_candidate(receiver, &record, true) : 0;
-}
-
 /* z holds nothing at this id. If it has seen our record, or what that extends, it dropped something above it: kill.
  * If not, it may have dropped a tombstone that neither of us can order against our record: write it again, right above
- * both horizons. */
+ * both horizons.
+ *
+ * Or z holds a tombstone that we have seen. If it has seen our record, the two are one (I1), and what has ended it at z
+ * may be dropped there. If not, ours is the later one, and in doubt only where a wipe could take it. */
 static int resolve_absent(cake__receiver_t *receiver, cake__set_change_t *change, const cake__compared_t *reply,
                           size_t at)
 {
@@ -522,8 +536,12 @@ static int resolve_absent(cake__receiver_t *receiver, cake__set_change_t *change
         lineage = &row->lineage;
         tag = row->tag;
     }
-    if (!cake__context_contains(theirs, record.dot) && !was_deleted(change, theirs, lineage) &&
-        !has_expired(receiver->set, tag))
+    bool has_ended = at + reply->ended_count >= reply->absent_count;
+    if (cake__context_contains(theirs, record.dot))
+        return add_candidate(receiver, &record, has_ended);
+    if (has_ended && !cake__orswot_may_be_taken(receiver->set, tag))
+        return 0;
+    if (!was_deleted(change, theirs, lineage) && !has_expired(receiver->set, tag))
         return cake__change_reissue(change, &record, tag, false);
     return add_candidate(receiver, &record, false);
 }
@@ -551,10 +569,6 @@ int cake__receiver_on_compared(cake__receiver_t *receiver, cake__set_change_t *c
     }
     if (reply->absent_left > 0)
         return 0;
-    for (size_t i = 0; i < reply->ended_count; i++) {
-        if (resolve_ended(receiver, change, &reply->ended[i]) != 0)
-            return fail(receiver, CAKE_ENOMEM);
-    }
     if (receiver->comparison != NULL)
         cake__comparison_take(receiver->comparison, reply);
     int err = cake__context_add(&receiver->compares_answered, (cake_dot_t){0, (uint64_t)reply->index + 1});
@@ -716,6 +730,10 @@ static int try_to_finish(cake__receiver_t *receiver, cake__set_change_t *change)
         return 0;
     if (is_taking(receiver)) {
         cake__receiver_abort(receiver, "what was cleared before is still being removed");
+        return 0;
+    }
+    if (receiver->has_untold) {
+        cake__receiver_abort(receiver, "what has come has to be compared, too");
         return 0;
     }
     bool is_done = !has_enough_to_do(receiver, change);

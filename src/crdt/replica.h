@@ -67,12 +67,17 @@ typedef struct cake__set_owner {
     void (*buried)(void *arg, const cake_record_t *record);
     /* Whether the tombstone with this tag takes other records with it: no repair drops it on arrival (rule 5). */
     bool (*takes_others)(const void *tag);
+    /* Whether such a tombstone could take the document with this tag. */
+    bool (*may_be_taken)(const void *tag);
     /* Whether some of what such tombstones take, up to this stamp, is still live here. Then no repair ends. */
     bool (*is_taking)(const void *arg, cake_hlc_t stamp);
     /* Whether the document with this tag is past its deadline, and may be dropped: no repair writes it anew. */
     bool (*has_expired)(const void *arg, const void *tag);
 } cake__set_owner_t;
 void cake__orswot_set_owner(cake_orswot_t *set, const cake__set_owner_t *owner, void *arg);
+/* A wipe that was dropped may be above the tombstone of such a document, and above what replaces that. So the tombstone
+ * tells no more than if nothing were held (rules 2 and 5). */
+bool cake__orswot_may_be_taken(const cake_orswot_t *set, const void *tag);
 
 /* ---- changes ----------------------------------------------------------------------------------------------------- */
 typedef struct cake__set_change cake__set_change_t;

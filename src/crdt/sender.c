@@ -310,15 +310,21 @@ static int compare_ids(const cake__sender_t *sender, const cake__compare_t *requ
 {
     const cake_orswot_t *set = sender->set;
     out->absent = cake__malloc(set->alloc, request->count * sizeof *out->absent);
-    out->ended = cake__malloc(set->alloc, request->count * sizeof *out->ended);
-    if (out->absent == NULL || out->ended == NULL)
+    if (out->absent == NULL)
         return CAKE_ENOMEM;
     for (size_t i = 0; i < request->count; i++) {
         cake_record_t record;
-        if (!cake_orswot_get(set, &request->ids[i], &record))
-            out->absent[out->absent_count++] = request->ids[i];
-        else if (sender->tells_ended && record.is_tombstone && cake__context_contains(&sender->theirs, record.dot))
-            out->ended[out->ended_count++] = request->ids[i];
+        bool is_there = cake_orswot_get(set, &request->ids[i], &record);
+        bool has_ended = is_there && sender->tells_ended && record.is_tombstone &&
+                         cake__context_contains(&sender->theirs, record.dot);
+        if (is_there && !has_ended)
+            continue;
+        size_t at = out->absent_count - (has_ended ? 0 : out->ended_count);
+        if (at < out->absent_count) /* the first of the ended ones makes way */
+            out->absent[out->absent_count] = out->absent[at];
+        out->absent[at] = request->ids[i];
+        out->absent_count++;
+        out->ended_count += has_ended;
     }
     return 0;
 }

@@ -27,7 +27,7 @@
 typedef struct cake__hello {
     uint64_t session_id;
     bool is_whole;    /* for the encoder */
-    bool knows_ended; /* does not travel. r reads the `ended` of a COMPARED, which version 0.1.0 does not */
+    bool knows_ended; /* does not travel. r reads the ended_count of a COMPARED, which version 0.1.0 does not */
     uint16_t node_id;
     uint64_t actor;
     cake__summary_t summary;
@@ -111,10 +111,9 @@ typedef struct cake__compared {
     bool has_parts; /* false: these are the finest */
     cake__unequal_t *unequal;
     size_t unequal_count;
-    cake_id_t *absent; /* the ids asked about for which z has no record, not even a tombstone; owned by the message */
+    cake_id_t *absent; /* the ids asked about for which z has no record; owned by the message */
     size_t absent_count;
-    cake_id_t *ended; /* those for which z has a tombstone that r has seen: perhaps r's very record; owned, too */
-    size_t ended_count;
+    size_t ended_count; /* but for so many of the last it has a tombstone that r has seen: perhaps r's very record */
     const cake__own_row_t *rows; /* does not travel. One per absent id, where cake__receiver_needs_row; or NULL */
     size_t absent_left; /* does not travel. So many of the last ids are left for another call, with only those */
 } cake__compared_t;

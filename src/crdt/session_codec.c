@@ -6,7 +6,7 @@
  *      FIN      2 | session u64 | token u64 | epoch u64 | chunks u32 | summary
  *      COMPARE  2 | session u64 | token u64 | index u32 | last u8 | ranges, each with its sum u64 | varint ids | ids
  *      COMPARED 2 | session u64 | token u64 | epoch u64 | index u32 | flags u8 (parts 1, ended 2)
- *                 | ranges, each with 16 sums u64 if parts | varint absent | ids | if ended: varint count | ids
+ *                 | ranges, each with 16 sums u64 if parts | varint absent | ids | if ended: varint count
  *      ranges   varint count | [bits u8 | per range: varint index - the one before - 1 (the first: index)]
  *      id       varint length, key; or 16, 16 B: the ids that are no padded key */
 #include "crdt/session.h"
@@ -301,9 +301,7 @@ void cake__compared_free(cake__compared_t *message, const cake_alloc_t *alloc)
 {
     cake__free(alloc, message->unequal);
     cake__free(alloc, message->absent);
-    cake__free(alloc, message->ended);
     message->unequal = NULL;
-    message->ended = NULL;
     message->absent = NULL;
 }
 
@@ -324,7 +322,7 @@ void cake__compared_encode(const cake__compared_t *message, cake__buf_t *out)
     }
     put_ids(out, message->absent, message->absent_count);
     if (message->ended_count > 0)
-        put_ids(out, message->ended, message->ended_count);
+        cake__put_varint(out, message->ended_count);
 }
 
 int cake__compared_decode(cake__compared_t *out, const cake_alloc_t *alloc, cake__reader_t *reader)
@@ -343,8 +341,9 @@ int cake__compared_decode(cake__compared_t *out, const cake_alloc_t *alloc, cake
     if (err == 0)
         err = get_ids(reader, alloc, &out->absent, &out->absent_count);
     if (err == 0 && (flags & HAS_ENDED) != 0) {
-        err = get_ids(reader, alloc, &out->ended, &out->ended_count);
-        err = err == 0 && out->ended_count == 0 ? CAKE_EPARSE : err;
+        uint64_t ended = cake__get_varint(reader);
+        out->ended_count = (size_t)ended;
+        err = reader->err != 0 || ended == 0 || ended > out->absent_count ? CAKE_EPARSE : 0;
     }
     if (err != 0)
         cake__compared_free(out, alloc);

@@ -76,6 +76,11 @@ void cake__orswot_set_owner(cake_orswot_t *set, const cake__set_owner_t *owner, 
     set->owner_arg = arg;
 }
 
+bool cake__orswot_may_be_taken(const cake_orswot_t *set, const void *tag)
+{
+    return tag != NULL && set->owner != NULL && set->owner->may_be_taken(tag);
+}
+
 void cake__orswot_take_actor(cake_orswot_t *set, uint64_t actor)
 {
     CAKE_ASSERT(actor != 0 && set->change == NULL);

@@ -33,8 +33,8 @@ int cake__life_read(const cake_types_t *types, const cake__record_key_t *prefix,
 
 /* ---- calls --------------------------------------------------------------------------------------------------------*/
 
-/* posted ─> read ─> told, or: its lease is written. Before that, if it is over already, a wipe, so that nothing of it
- * comes back */
+/* posted ─> read ─> told, or: its lease is written. If it is over already, a wipe is part of that write, so that
+ * nothing of it comes back where the lease arrives */
 typedef struct {
     cake_types_t *types;
     cake_done_fn written; /* or */
@@ -84,23 +84,16 @@ static void write_lease(call_t *call)
 {
     cake_types_t *types = call->types;
     uint8_t value[CAKE__LEASE_BYTES];
-    cake_edit_t edit = {.key = call->keys[1], .is_delete = call->ttl_ms == 0};
-    if (!edit.is_delete) {
-        cake__lease_put(cake_hlc_unix_ms(cake_node_now(types->store->node)) + call->ttl_ms, value);
-        edit.value = value;
-        edit.len = sizeof value;
-    }
-    int err = cake_store_write_async(types->store, types->keyspace, &edit, 1, &call->options, on_written, call);
+    cake__lease_put(cake_hlc_unix_ms(cake_node_now(types->store->node)) + call->ttl_ms, value);
+    const cake_edit_t edits[2] = {
+        {.key = call->keys[0], .value = CAKE__WIPE_VALUE, .len = strlen(CAKE__WIPE_VALUE)},
+        {.key = call->keys[1], .value = value, .len = sizeof value, .is_delete = call->ttl_ms == 0}};
+    const cake__edit_terms_t terms[2] = {{.as_of = call->life.below}};
+    size_t first = call->life.is_over ? 0 : 1;
+    int err = cake__write_edits_async(types->store, types->keyspace, edits + first, terms + first, 2 - first,
+                                      call->options.level, on_written, call);
     if (err != 0)
         end_with(call, err);
-}
-
-static void on_wiped(const cake_result_t *result, void *arg)
-{
-    if (result->err == 0)
-        write_lease(arg);
-    else
-        end(arg, result);
 }
 
 static int on_record(void *arg, const cake_doc_t *doc)
@@ -125,17 +118,11 @@ static void run(void *arg)
 static void on_read(void *arg)
 {
     call_t *call = arg;
-    const cake_types_t *types = call->types;
     int err = call->err != 0 ? call->err : call->is_there ? 0 : CAKE_ENOTFOUND;
-    if (err != 0 || call->told != NULL) {
+    if (err != 0 || call->told != NULL)
         end_with(call, err);
-    } else if (call->life.is_over) {
-        err = cake__wipe_as_of_async(types->store, types->keyspace, &call->rooms[0], call->life.below, on_wiped, call);
-        if (err != 0)
-            end_with(call, err);
-    } else {
+    else
         write_lease(call);
-    }
 }
 
 static void read(call_t *call)

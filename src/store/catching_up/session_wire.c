@@ -54,6 +54,7 @@ bool cake__session_answer_keep_left(cake__session_answer_t *answer, const cake_a
     keep_last(compared->absent, sizeof *compared->absent, compared->absent_count, compared->absent_left);
     chunk->count = chunk->left;
     compared->absent_count = compared->absent_left;
+    compared->ended_count = (size_t)cake__min_u64(compared->ended_count, compared->absent_left);
     chunk->left = compared->absent_left = 0;
     return true;
 }

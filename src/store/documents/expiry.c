@@ -397,7 +397,8 @@ static int on_loaded(void *arg, const cake_row_t *row)
     const cake__value_t value = cake__row_value(row);
     cake_record_t record = cake__row_record(row);
     const cake__deadline_t deadline = {deadline_at(&value), row->hlc, keyspace, row->id};
-    record.is_tombstone = cake__is_wipe(&value);
+    /* What a wipe has taken waits for no deadline: the wipe may be dropped, and a repair would keep it. */
+    record.is_tombstone = cake__is_wipe(&value) || cake__value_expires_ms(&value) == CAKE__GONE_MS;
     if (deadline.at != 0 && !record.is_tombstone)
         add(keyspace->store->expiry, &deadline);
     int err = cake__wipe_loaded(keyspace, row);

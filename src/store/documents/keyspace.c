@@ -83,6 +83,12 @@ static bool takes_others(const void *tag)
     return cake__is_wipe(tag);
 }
 
+static bool may_be_taken(const void *tag)
+{
+    cake__wipe_key_t wipe;
+    return cake__wipe_key(((const cake__value_t *)tag)->key, &wipe);
+}
+
 static bool has_expired(const void *keyspace, const void *tag)
 {
     const cake_store_t *store = ((const cake__held_t *)keyspace)->store;
@@ -91,7 +97,8 @@ static bool has_expired(const void *keyspace, const void *tag)
 
 static int make_keyspace(cake_store_t *store, cake_slice_t name, cake__held_t **out)
 {
-    static const cake__set_owner_t owner = {cake__expiry_cleared, takes_others, cake__wipes_are_taking, has_expired};
+    static const cake__set_owner_t owner = {cake__expiry_cleared, takes_others, may_be_taken, cake__wipes_are_taking,
+                                            has_expired};
     if (store->documents->keyspaces.count >= CAKE__KEYSPACES_MAX)
         return CAKE_ETOOBIG;
     cake__held_t *keyspace = cake__calloc(store->alloc, 1, sizeof *keyspace + name.len + 1);
