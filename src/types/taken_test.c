@@ -188,30 +188,58 @@ static void an_extension_is_sent_to_the_tombstone(void **state)
     none_ends_with_the_member(&cluster);
 }
 
-/* Its row is no tombstone, but has a deadline that has passed. Without a majority no deadline comes after a start. */
+/* Node 2 has the member extended, and 6 as it was before; both are forgotten. Of the rest only node 1 stays in reach,
+ * which has dropped the wipe. Its row is no tombstone, but has a deadline that has passed; and without a majority no
+ * deadline comes after a start. */
+static void leave_a_taken_extension(cluster_t *cluster)
+{
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    options.level = CAKE_ALL;
+    options.timeout_ms = 100;
+    *cluster = (cluster_t){.options.queue_bytes = 1000};
+    cluster_open(cluster, 6, 1004, NULL);
+    cluster_wait(cluster, cluster_takes_levels, 20000);
+    assert_int_equal(cake_set_add(types_of(cluster, 2), OUR, MEMBER, CAKE_ALL), 0);
+    cluster_crash(cluster, 6);
+    drop_queues_of(cluster, 2);
+    assert_int_equal(cake_set_expire(types_of(cluster, 2), OUR, MEMBER, HOUR_MS, &options, NULL), CAKE_ECONSISTENCY);
+    cluster_cut_off(cluster, 2, true);
+    assert_int_equal(cake_set_clear(types_of(cluster, 3), OUR, CAKE_NONE), 0);
+    cake__world_run_for(cluster->world, 20 * SECOND_NS);
+    for (uint16_t id = 2; id <= 6; id += 4)
+        assert_int_equal(cake_store_forget(cluster->members[1].store, id), 0);
+    cake__world_run_for(cluster->world, 30 * SECOND_NS);
+    assert_int_equal(stats_of(cluster, 1).tombstones_purged, 1);
+    assert_int_equal(stats_of(cluster, 1).tombstones, 1);
+    cluster_cut_off(cluster, 1, true);
+    cluster_cut_off(cluster, 6, true);
+    cluster_start(cluster, 6);
+}
+
+static void meet(cluster_t *cluster, uint32_t one, uint32_t other)
+{
+    cake__world_cut_both(cluster->world, one, other, false);
+    cake__world_run_for(cluster->world, 30 * SECOND_NS);
+}
+
 static void an_extension_stays_taken_after_a_restart(void **state)
 {
     (void)state;
-    cluster_t cluster = {.options.queue_bytes = 1000};
-    cake_write_options_t all = CAKE_WRITE_OPTIONS_INIT;
-    all.level = CAKE_ALL;
-    cluster_open(&cluster, 4, 1004, NULL);
-    cluster_wait(&cluster, cluster_takes_levels, 20000);
-    assert_int_equal(cake_set_add(types_of(&cluster, 2), OUR, MEMBER, CAKE_ALL), 0);
-    drop_queues_of(&cluster, 2);
-    assert_int_equal(cake_set_expire(types_of(&cluster, 2), OUR, MEMBER, HOUR_MS, &all, NULL), 0);
-    cluster_cut_off(&cluster, 2, true);
-    assert_int_equal(cake_set_clear(types_of(&cluster, 3), OUR, CAKE_NONE), 0);
-    cake__world_run_for(cluster.world, 20 * SECOND_NS);
-    assert_int_equal(cake_store_forget(cluster.members[1].store, 2), 0);
-    cake__world_run_for(cluster.world, 30 * SECOND_NS);
-    assert_int_equal(stats_of(&cluster, 1).tombstones_purged, 1);
-    assert_int_equal(stats_of(&cluster, 1).tombstones, 1);
-    cluster_cut_off(&cluster, 1, true);
+    cluster_t cluster;
+    leave_a_taken_extension(&cluster);
     cluster_crash(&cluster, 1);
     cluster_start(&cluster, 1);
-    cake__world_cut_both(cluster.world, 1, 2, false);
-    cake__world_run_for(cluster.world, 30 * SECOND_NS);
+    meet(&cluster, 1, 2);
+    none_ends_with_the_member(&cluster);
+}
+
+static void an_extension_stays_taken_where_it_is_sent(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    leave_a_taken_extension(&cluster);
+    meet(&cluster, 1, 6);
+    meet(&cluster, 2, 6);
     none_ends_with_the_member(&cluster);
 }
 
@@ -245,6 +273,7 @@ int main(void)
         cmocka_unit_test(the_tombstone_comes_to_a_later_version),
         cmocka_unit_test(an_extension_is_sent_to_the_tombstone),
         cmocka_unit_test(an_extension_stays_taken_after_a_restart),
+        cmocka_unit_test(an_extension_stays_taken_where_it_is_sent),
         cmocka_unit_test(a_new_end_comes_with_the_wipe_of_the_old_one),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

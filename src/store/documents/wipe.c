@@ -188,12 +188,11 @@ int cake__wipe_row(cake__commit_lane_t *lane, cake__held_t *keyspace, const cake
     if (keyspace->pull != NULL)
         cake__lease_note_copy(keyspace, staged);
     cake_hlc_t below = wiped_below(keyspace, keyspace->change, row->key);
-    if (cake__version_hlc(record) < below) {
+    if (cake__version_hlc(record) < below)
         make_gone(row, record, (void *)(uintptr_t)row->value.data);
-        lane->has_wiped = true;
-    } else if (!is_gone(row) && is_taken_by_age(staged->tag, record, below)) {
+    else if (!is_gone(row) && is_taken_by_age(staged->tag, record, below))
         return sweep_later(lane, new_sweeping(keyspace, row->key, 1, below));
-    }
+    lane->has_wiped |= is_gone(row); /* also by a wipe that only others have had: no repair may find it live */
     return 0;
 }
 
