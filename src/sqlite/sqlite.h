@@ -30,8 +30,11 @@
  * that is written over costs half as much as syncing one that grows. The longer the log, the more changes of one page
  * are merged at once; but its index is one table only up to 4,062 pages. */
 #define CAKE__SQLITE_CHECKPOINT_PAGES 4000
-#define CAKE__SQLITE_ROOM_STEP        (1 << 20)    /* bytes by which the files grow */
-#define CAKE__SQLITE_GATHERED_BYTES   (65536 + 24) /* the largest page that SQLite has, with its head */
+/* Also after so many commits, if each is synced anyway. The index has a page as often as the log has, in one run of slots:
+ * a read of a page whose hash falls there goes through them all. */
+#define CAKE__SQLITE_CHECKPOINT_COMMITS 500
+#define CAKE__SQLITE_ROOM_STEP          (1 << 20)    /* bytes by which the files grow */
+#define CAKE__SQLITE_GATHERED_BYTES     (65536 + 24) /* the largest page that SQLite has, with its head */
 
 typedef enum cake__read_statement {
     CAKE__READ_BEGIN,
@@ -96,6 +99,7 @@ typedef struct cake__sqlite_lane {
     sqlite3 *db; /* the writer */
     sqlite3_stmt *statements[CAKE__WRITE_STATEMENTS];
     int wal_pages, checkpoint_at;
+    int synced_commits; /* since the last attempt to merge the log */
     bool has_committed; /* the last commit was one of this process, and succeeded */
     int64_t page_bytes;
     sqlite3_file *file; /* the database's, as the writer has it open */

@@ -479,6 +479,24 @@ static void a_small_commit_is_one_write(void **state)
     cake__test_dir_remove(&dir);
 }
 
+static void the_log_starts_over_after_many_commits_of_one_page(void **state)
+{
+    (void)state;
+    cake__test_dir_t dir;
+    cake_storage_t *storage;
+    cake__test_dir_make(&dir);
+    assert_int_equal(open_dir(dir.path, &storage), 0);
+    const cake__sqlite_lane_t *lane = &cake__sqlite_of(storage)->lanes[0];
+    assert_int_equal(cake__sqlite_exec(lane->db, "PRAGMA synchronous = OFF", NULL), 0); /* for the test's time */
+    for (int i = 0; i < CAKE__SQLITE_CHECKPOINT_COMMITS + 10; i++) {
+        const cake_meta_write_t meta = {cake__slice_str("count"), cake__slice(&i, sizeof i)};
+        assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.metas = &meta, .meta_count = 1}), 0);
+    }
+    assert_int_equal(lane->wal_pages, 10);
+    cake_storage_close(storage);
+    cake__test_dir_remove(&dir);
+}
+
 static int open_with_a_small_cache(const char *dir, cake_storage_t **storage)
 {
     int err = open_dir(dir, storage);
@@ -543,6 +561,7 @@ int main(void)
         cmocka_unit_test(a_file_has_no_holes),
         cmocka_unit_test(says_why_it_does_not_open),
         cmocka_unit_test(a_small_commit_is_one_write),
+        cmocka_unit_test(the_log_starts_over_after_many_commits_of_one_page),
         cmocka_unit_test(survives_being_killed_with_a_small_cache),
         cmocka_unit_test(keeps_all_where_commits_move_pages),
     };

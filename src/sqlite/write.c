@@ -4,7 +4,7 @@
  * A batch commits only once the database's file has room for all of its pages (log.c). So the log can be merged on a
  * full disk, too. Then it starts over in the room that it has, and deletes go on without any more.
  *
- * The log is merged into the database here, by the lane's thread, every so many pages; SQLite's own trigger is off. A
+ * The log is merged into the database here, by the lane's thread, every so many pages or commits; SQLite's own trigger is off. A
  * reader that stays in one snapshot for long keeps the log from starting over. Past WAL_PAGES_MAX a merge waits a
  * little for such readers. */
 #include "sqlite/sqlite.h"
@@ -143,6 +143,7 @@ static bool checkpoint(cake__sqlite_lane_t *lane, int mode)
     int code = sqlite3_wal_checkpoint_v2(lane->db, NULL, mode, &pages, &merged);
     sqlite3_busy_timeout(lane->db, CAKE__SQLITE_BUSY_MS);
     bool is_finished = code == SQLITE_OK && pages == merged;
+    lane->synced_commits = 0;
     lane->room_pages = 0; /* SQLite has cut the file to what it needs */
     lane->log.room_bytes = 0;
     if (is_finished && mode == SQLITE_CHECKPOINT_TRUNCATE)
@@ -261,7 +262,8 @@ int cake__sqlite_write(cake_storage_t *storage, const cake_batch_t *batch)
     err = write_batch(lane, batch);
     if (err != 0)
         return err;
-    if (lane->wal_pages >= lane->checkpoint_at)
+    lane->synced_commits += !sqlite->is_relaxed;
+    if (lane->wal_pages >= lane->checkpoint_at || lane->synced_commits >= CAKE__SQLITE_CHECKPOINT_COMMITS)
         (void)checkpoint(lane, usual_mode(lane));
     return 0;
 }
