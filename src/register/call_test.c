@@ -1,4 +1,5 @@
 /* What calls for a register promise, on a set of acceptors that stays. ctest: no-tsan: one thread */
+#include "register/chores.h"
 #include "register/cluster_test.h"
 
 static int call(voting_t *voting, int id, cake_register_request_t request, cake_register_result_t *result)
@@ -210,6 +211,74 @@ static void a_time_to_live_ends_late_and_never_early(void **state)
     voting_close(&voting);
 }
 
+#define FEW_CHORES 8u
+
+static void open_with_few_chores(voting_t *voting)
+{
+    voting_open(voting, 3);
+    for (int id = 1; id <= 3; id++)
+        voting->nodes[id].registers->chores->most = FEW_CHORES;
+}
+
+/* Of the keys from `first` on, at node 1. Returns how many calls succeed. */
+static unsigned call_each(voting_t *voting, uint64_t first, unsigned count, cake_register_request_t request)
+{
+    unsigned done = 0;
+    for (uint64_t i = first; i < first + count; i++) {
+        cake_register_result_t result;
+        request.key = cake_key_u64(i);
+        done += call(voting, 1, request, &result) == 0 && result.version != 0;
+        cake_doc_free(result.doc);
+        assert_true(voting->nodes[1].registers->chores->all.count <= 2 * FEW_CHORES);
+    }
+    return done;
+}
+
+static void more_leases_than_memory_has_room_for_end_in_their_time(void **state)
+{
+    const cake_register_request_t get = {.verb = CAKE_REGISTER_GET};
+    voting_t voting = {0};
+    open_with_few_chores(&voting);
+    assert_int_equal(
+        call_each(&voting, 1000, 1100, (cake_register_request_t){.verb = CAKE_REGISTER_ADD, .ttl_ms = 3600000}), 1100);
+    const uint64_t began_ms = now_ms(&voting);
+    assert_int_equal(
+        call_each(&voting, 5000, 40, (cake_register_request_t){.verb = CAKE_REGISTER_ADD, .ttl_ms = 20000}), 40);
+    assert_int_equal(call_each(&voting, 0, 1, (cake_register_request_t){.verb = CAKE_REGISTER_ADD, .ttl_ms = 500}), 1);
+    pass_ms(&voting, 550);
+    assert_int_equal(call_each(&voting, 0, 1, get), 0);
+    pass_ms(&voting, began_ms + 19000 - now_ms(&voting));
+    assert_int_equal(
+        call_each(&voting, 5000, 40, (cake_register_request_t){.verb = CAKE_REGISTER_ADD, .keeps_ttl = true}), 40);
+    assert_int_equal(call_each(&voting, 5000, 40, get), 40);
+    pass_ms(&voting, 3000);
+    assert_int_equal(call_each(&voting, 5000, 40, get), 0);
+    pass_ms(&voting, 30000);
+    for (int id = 1; id <= 3; id++)
+        assert_int_equal(state_of(&voting, id).collected, 41);
+    assert_int_equal(call_each(&voting, 1000, 1100, get), 1100);
+    voting_close(&voting);
+}
+
+static void deleted_rows_that_cannot_go_yet_keep_no_lease_from_ending(void **state)
+{
+    voting_t voting = {0};
+    open_with_few_chores(&voting);
+    assert_int_equal(call_each(&voting, 100, 40, (cake_register_request_t){.verb = CAKE_REGISTER_ADD}), 40);
+    crash(&voting, 3);
+    (void)call_each(&voting, 100, 40, (cake_register_request_t){.verb = CAKE_REGISTER_DEL});
+    pass_ms(&voting, 30000);
+    assert_int_equal(call_each(&voting, 0, 1, (cake_register_request_t){.verb = CAKE_REGISTER_ADD, .ttl_ms = 500}), 1);
+    pass_ms(&voting, 800);
+    assert_int_equal(call_each(&voting, 0, 1, (cake_register_request_t){.verb = CAKE_REGISTER_GET}), 0);
+    assert_int_equal(state_of(&voting, 1).collected, 0);
+    restart(&voting, 3);
+    pass_ms(&voting, 120000);
+    for (int id = 1; id <= 3; id++)
+        assert_int_equal(state_of(&voting, id).collected, 41);
+    voting_close(&voting);
+}
+
 static int append(void *arg, const cake_doc_t *present, cake_slice_t *next)
 {
     static char text[8];
@@ -288,6 +357,8 @@ int main(void)
         cmocka_unit_test(an_acceptor_that_hangs_delays_no_call_for_long),
         cmocka_unit_test(without_a_majority_nothing_is_claimed),
         cmocka_unit_test(a_time_to_live_ends_late_and_never_early),
+        cmocka_unit_test(more_leases_than_memory_has_room_for_end_in_their_time),
+        cmocka_unit_test(deleted_rows_that_cannot_go_yet_keep_no_lease_from_ending),
         cmocka_unit_test(an_update_begins_again_if_another_came_between),
         cmocka_unit_test(bad_input_changes_nothing),
         cmocka_unit_test(calls_end_when_the_registers_close),

@@ -13,7 +13,8 @@
 
 typedef struct entry {
     cake__pledge_t pledge;
-    size_t write; /* 1 + the place of its row in this batch; 0: it is in the storage */
+    size_t write;             /* 1 + the place of its row in this batch; 0: it is in the storage */
+    uint64_t lease, since_ms; /* of its row */
     size_t name_len;
     char name[];
 } entry_t;
@@ -64,12 +65,20 @@ static int read_row(cake_storage_t *storage, const char *rows, cake_slice_t name
     return cake__paxos_row_read(cake_doc_value(*doc), row) ? 0 : CAKE_ECORRUPT;
 }
 
-static entry_t *add_entry(cake__acceptor_disk_t *disk, cake_slice_t name, cake__ballot_t accepted)
+static uint64_t since_ms_of(const cake__acceptor_disk_t *disk, cake_hlc_t timestamp, cake_dot_t dot)
+{
+    return dot.actor == disk->run ? timestamp : disk->began_ms;
+}
+
+static entry_t *add_entry(cake__acceptor_disk_t *disk, cake_slice_t name, const cake__paxos_row_t *row,
+                          const cake_doc_t *doc)
 {
     entry_t *entry = cake__calloc(disk->alloc, 1, sizeof *entry + name.len);
     if (entry == NULL)
         return NULL;
-    entry->pledge.accepted = accepted;
+    entry->pledge.accepted = row->ballot;
+    entry->lease = row->lease.id;
+    entry->since_ms = since_ms_of(disk, cake_doc_timestamp(doc), cake_doc_dot(doc));
     entry->name_len = name.len;
     memcpy(entry->name, name.data, name.len);
     if (cake__map_put(&disk->pledges, cake__slice(entry->name, name.len), entry) == 0)
@@ -92,6 +101,23 @@ static cake_write_t *next_write(cake__acceptor_disk_t *disk, const char *rows, c
     *write = (cake_write_t){
         .kind = CAKE_WRITE_ERASE, .keyspace = cake__slice_str(rows), .key = name, .hlc = 1, .dot = {1, 1}};
     return cake__key_hasher_id(&disk->hasher, name, &write->id) == 0 ? write : NULL;
+}
+
+/* A change that keeps the lease does not count it anew. */
+static void set_row(const cake__acceptor_disk_t *disk, const cake__register_batch_t *batch, entry_t *entry,
+                    cake_slice_t bytes, cake_write_t *write)
+{
+    cake__paxos_row_t row;
+    (void)cake__paxos_row_read(bytes, &row);
+    if (row.lease.id == 0 || row.lease.id != entry->lease)
+        entry->since_ms = batch->now_ms;
+    entry->lease = row.lease.id;
+    write->kind = bytes.len > 0 ? CAKE_WRITE_PUT : CAKE_WRITE_ERASE;
+    write->value = bytes;
+    if (cake__row_waits(&row)) {
+        write->hlc = entry->since_ms;
+        write->dot.actor = disk->run;
+    }
 }
 
 static cake__vote_t vote(cake__acceptor_disk_t *disk, const cake__register_batch_t *batch,
@@ -127,15 +153,14 @@ static void take_item(cake__acceptor_disk_t *disk, const cake__register_batch_t 
         bytes = cake_doc_value(doc);
     }
     if (err == 0 && entry == NULL)
-        entry = add_entry(disk, item->name, row.ballot);
+        entry = add_entry(disk, item->name, &row, doc);
     bool may_write = item->kind != CAKE__ITEM_PREPARE;
     cake_write_t *write = may_write ? next_write(disk, disk->rows, item->name) : NULL;
     cake__register_answer_t answer = {.verdict = CAKE__SAYS_NOT_NOW};
     if (err == 0 && entry != NULL && may_write == (write != NULL)) {
         cake__vote_t voted = vote(disk, batch, item, &entry->pledge, &row);
         if (voted == CAKE__VOTE_WRITE && write != NULL) {
-            write->kind = item->row.len > 0 ? CAKE_WRITE_PUT : CAKE_WRITE_ERASE;
-            write->value = item->row;
+            set_row(disk, batch, entry, item->row, write);
             entry->write = ++disk->write_count;
         }
         disk->highest = cake__max_u64(disk->highest, entry->pledge.promised.number);
@@ -192,6 +217,44 @@ static void take_request(cake__acceptor_disk_t *disk, const cake__register_batch
             take_item(disk, batch, &item, &request->answers);
         }
     }
+}
+
+/* ---- rows that wait ---------------------------------------------------------------------------------------------- */
+
+typedef struct search {
+    const cake__acceptor_disk_t *disk;
+    cake__buf_t *rows;
+    size_t count, bytes, last_len;
+    char last[CAKE__NAME_MAX];
+} search_t;
+
+static int note_if_waiting(void *arg, const cake_row_t *found)
+{
+    search_t *search = arg;
+    cake__paxos_row_t row;
+    if (found->key.len > sizeof search->last)
+        return CAKE_ECORRUPT;
+    memcpy(search->last, found->key.data, search->last_len = found->key.len);
+    if (cake__paxos_row_read(found->value, &row) && cake__row_waits(&row)) {
+        cake__put_string(search->rows, found->key);
+        cake__put_u64(search->rows, since_ms_of(search->disk, found->hlc, found->dot));
+        cake__put_string(search->rows, cake__slice(found->value.data, found->value.len - row.value.len));
+    }
+    search->bytes += found->value.len;
+    return ++search->count == PAGE_ROWS || search->bytes >= PAGE_BYTES;
+}
+
+static int find_waiting(const cake__acceptor_disk_t *disk, cake__waiting_rows_t *page)
+{
+    search_t search = {.disk = disk, .rows = &page->rows};
+    const cake_scan_t range = {.after = {page->after, page->after_len}};
+    const int err =
+        disk->storage->ops->scan(disk->storage, cake__slice_str(disk->rows), &range, note_if_waiting, &search);
+    if (err < 0 || page->rows.err != 0)
+        return err < 0 ? err : page->rows.err;
+    page->has_more = err > 0;
+    memcpy(page->after, search.last, page->after_len = search.last_len);
+    return 0;
 }
 
 /* ---- rows of a voter that this node is no more --------------------------------------------------------------------*/
@@ -301,6 +364,8 @@ static void write_batch(cake__acceptor_disk_t *disk, cake__register_batch_t *bat
 void cake__acceptor_disk_write(cake__acceptor_disk_t *disk, cake__register_batch_t *batch)
 {
     write_batch(disk, batch);
+    if (batch->waiting.is_wanted)
+        batch->waiting.err = find_waiting(disk, &batch->waiting);
     cake__key_hasher_free(&disk->hasher); /* it is not of the environment's heap, which a simulated crash frees */
 }
 

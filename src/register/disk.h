@@ -2,6 +2,8 @@
  *
  *   rows    keyspace "SET-SINCE", by the voter that this node is; key: the register's name. So who joins again begins
  *           with nothing at once, and the rows of before are erased at leisure.
+ *           A row that waits, for the end of its lease or to be collected, has as its timestamp since when it does, by
+ *           the monotonic clock, and as its actor the run of that clock. One of another run waits since this one began.
  *   metas   "acceptor": format u8, serial, bound, gone (u64 each), then what serve.c has made of the stance
  *           CAKE_JOINED_META: 1, or 2 in a backup */
 #ifndef CAKE_REGISTER_DISK_H
@@ -22,6 +24,20 @@ typedef struct cake__register_request {
     cake__buf_t answers;
 } cake__register_request_t;
 
+static inline bool cake__row_waits(const cake__paxos_row_t *row)
+{
+    return row->ballot.number != 0 && (row->is_deleted || row->lease.id != 0);
+}
+
+/* A page of a scan for the rows that wait, as they are after the writes of its batch. */
+typedef struct cake__waiting_rows {
+    bool is_wanted, has_more;
+    int err;
+    char after[CAKE__NAME_MAX]; /* the last name of the pages so far */
+    size_t after_len;
+    cake__buf_t rows; /* each: name, since_ms u64, the row without its value */
+} cake__waiting_rows_t;
+
 /* Invariants: `pledges` has every promise above the floor. `saved` is on disk, unless is_dirty. */
 typedef struct cake__acceptor_disk {
     cake_storage_t *storage;
@@ -29,6 +45,7 @@ typedef struct cake__acceptor_disk {
     cake__acceptor_t acceptor, saved;
     uint64_t serial; /* batches that the storage has taken, ever */
     uint64_t highest;
+    uint64_t run, began_ms;
     bool is_dirty;
     bool has_old_rows; /* may have */
     char rows[CAKE__ROWS_NAME_BYTES];
@@ -48,6 +65,8 @@ typedef struct cake__register_batch {
     bool has_news;             /* the stance has to be written, whatever else is */
     int err;                   /* then no answer may leave */
     bool has_written;
+    uint64_t now_ms; /* its requests have come by then */
+    cake__waiting_rows_t waiting;
 } cake__register_batch_t;
 
 /* stance gets what was saved last; nothing, if the storage is new. */

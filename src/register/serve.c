@@ -101,6 +101,12 @@ static void name_rows(const cake__stance_t *stance, char out[CAKE__ROWS_NAME_BYT
 
 /* ---- batches ----------------------------------------------------------------------------------------------------- */
 
+/* Rounded up, so that no lease ends early. */
+static uint64_t next_ms(const cake_registers_t *registers)
+{
+    return cake__now_ns(registers->env) / CAKE_NS_PER_MS + 1;
+}
+
 static bool is_writer(const cake__register_lane_t *lane)
 {
     return lane == &lane->registers->serving->writer;
@@ -135,7 +141,7 @@ static void take_written(cake_registers_t *registers, const cake__register_batch
     registers->highest = cake__max_u64(registers->highest, disk->highest);
     for (size_t i = 0; i < disk->write_count; i++) {
         registers->counts.collected += disk->writes[i].kind == CAKE_WRITE_ERASE;
-        cake__chores_note(registers, disk->writes[i].key, disk->writes[i].value);
+        cake__chores_note(registers, disk->writes[i].key, disk->writes[i].value, disk->writes[i].hlc);
         cake__waits_wake(registers, disk->writes[i].key);
     }
 }
@@ -144,13 +150,16 @@ static void end_batch(void *arg)
 {
     cake__register_lane_t *lane = arg;
     cake_registers_t *registers = lane->registers;
-    if (is_writer(lane))
+    if (is_writer(lane)) {
         take_written(registers, &lane->batch);
+        cake__chores_take_page(registers, &lane->batch.waiting);
+        cake__buf_free(&lane->batch.waiting.rows);
+    }
     end_all(registers, &lane->batch.requests, lane->batch.err != 0);
     lane->is_running = false;
     registers->pending--;
-    if (!registers->is_stopping &&
-        (!cake__list_is_empty(&lane->waiting) || (is_writer(lane) && registers->serving->has_news)))
+    const bool has_more = registers->serving->has_news || registers->chores->scan == CAKE__SCAN_WANTS_PAGE;
+    if (!registers->is_stopping && (!cake__list_is_empty(&lane->waiting) || (is_writer(lane) && has_more)))
         registers->env->ops->defer(registers->env, &lane->start);
 }
 
@@ -177,6 +186,8 @@ static void start_batch(void *arg)
         put_stance(registers, &batch->stance);
         batch->has_news = serving->has_news;
         serving->has_news = false;
+        batch->now_ms = next_ms(registers);
+        cake__chores_ask_page(registers, &batch->waiting);
     }
     lane->is_running = true;
     registers->pending++;
@@ -228,6 +239,7 @@ static void init_lane(cake_registers_t *registers, cake__register_lane_t *lane)
     cake__list_init(&lane->waiting);
     cake__list_init(&lane->batch.requests);
     cake__buf_init(&lane->batch.stance, registers->alloc);
+    cake__buf_init(&lane->batch.waiting.rows, registers->alloc);
 }
 
 int cake__serving_load(cake_registers_t *registers, cake_storage_t *storage)
@@ -237,7 +249,8 @@ int cake__serving_load(cake_registers_t *registers, cake_storage_t *storage)
     bool is_backup;
     init_lane(registers, &serving->reader);
     init_lane(registers, &serving->writer);
-    serving->disk = (cake__acceptor_disk_t){.storage = storage, .alloc = registers->alloc};
+    serving->disk = (cake__acceptor_disk_t){
+        .storage = storage, .alloc = registers->alloc, .run = registers->run, .began_ms = next_ms(registers)};
     const uint64_t drawn = registers->stance.storage = cake__draw_u64(registers->env) | 1;
     int err = cake__acceptor_disk_load(&serving->disk, &batch->stance, &is_backup);
     if (err == 0 && batch->stance.len > 0)
