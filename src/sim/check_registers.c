@@ -3,13 +3,15 @@
  * time after its first try, or never; a time to live ends at any time once it is over, counted from when its change and
  * all before it had begun.
  *
- * Versions are checked apart from that: each value has one, and they grow, over deletes too. */
+ * Versions are checked apart from that: each value has one, and they grow, over deletes too. Only in a history with
+ * touches, which no value shows, does the search follow the versions as well. */
 #include "base/map.h"
 #include "sim/registers.h"
 
 typedef struct {
     uint64_t done; /* bits of wishes */
     int64_t value;
+    uint64_t version;  /* 0: nobody has been told it so far, or the history has no touches */
     uint64_t ends_ns;  /* at the earliest; 0: it stays */
     uint64_t began_ns; /* the latest of the changes in `done` */
 } moment_t;
@@ -21,29 +23,40 @@ typedef struct {
     uint64_t furthest; /* the most of `answered` that any order has explained */
 } search_t;
 
-static int refusal_of(const cake__wish_t *wish, int64_t value)
+static int refusal_of(const cake__wish_t *wish, const moment_t *moment)
 {
     const cake_register_request_t *request = &wish->request;
-    if ((request->condition == CAKE_REGISTER_IF_VERSION && value != wish->expected) ||
+    const int64_t value = moment->value;
+    const bool is_touched = wish->history->has_touches && value != 0 && moment->version != request->expected;
+    if ((request->condition == CAKE_REGISTER_IF_VERSION && (value != wish->expected || is_touched)) ||
         (request->condition == CAKE_REGISTER_IF_EXISTS && value == 0))
         return CAKE_ECONFLICT;
-    bool needs_one = request->verb == CAKE_REGISTER_DEL || request->verb == CAKE_REGISTER_EXPIRE;
+    bool needs_one = request->verb != CAKE_REGISTER_PUT && request->verb != CAKE_REGISTER_ADD;
     return needs_one && value == 0 ? CAKE_ENOTFOUND : 0;
+}
+
+static uint64_t version_told(const cake__wish_t *wish)
+{
+    return wish->history->has_touches && wish->request.verb != CAKE_REGISTER_DEL ? wish->shown.version : 0;
 }
 
 /* False: it cannot have happened at this moment. */
 static bool happen(const cake__wish_t *wish, moment_t *moment)
 {
     const cake_register_request_t *request = &wish->request;
-    if (cake__is_reading(wish))
-        return moment->value == wish->shown.value;
-    int err = refusal_of(wish, moment->value);
+    if (cake__is_reading(wish)) {
+        moment->version = moment->version != 0 ? moment->version : version_told(wish);
+        return moment->value == wish->shown.value && moment->version == version_told(wish);
+    }
+    int err = refusal_of(wish, moment);
     if (err != 0 || (wish->ended_ns != 0 && wish->err != 0))
         return wish->ended_ns != 0 && wish->err == err;
     moment->began_ns = cake__max_u64(moment->began_ns, wish->began_ns);
     if (!request->keeps_ttl || moment->value == 0)
         moment->ends_ns = request->ttl_ms == 0 ? 0 : moment->began_ns + request->ttl_ms * CAKE_NS_PER_MS;
     if (request->verb != CAKE_REGISTER_EXPIRE)
+        moment->version = version_told(wish);
+    if (request->verb != CAKE_REGISTER_EXPIRE && request->verb != CAKE_REGISTER_TOUCH)
         moment->value = request->number + (request->verb == CAKE_REGISTER_ADD ? moment->value : 0);
     return wish->ended_ns == 0 || request->verb != CAKE_REGISTER_ADD || moment->value == wish->shown.value;
 }
@@ -51,6 +64,7 @@ static bool happen(const cake__wish_t *wish, moment_t *moment)
 static bool is_new(search_t *search, const moment_t *moment)
 {
     uint64_t hash = cake__mix64(cake__mix64(cake__mix64(moment->done) + (uint64_t)moment->value) + moment->ends_ns);
+    hash = cake__mix64(hash + moment->version);
     if (cake__map_get_u64(&search->been, hash) != NULL)
         return false;
     int err = cake__map_put_u64(&search->been, hash, search);
@@ -81,12 +95,13 @@ static bool has_order(search_t *search, moment_t moment) /* NOLINT(misc-no-recur
     for (size_t kind = 0; kind < CAKE_COUNT_OF(kinds); kind++) {
         for (uint64_t left = kinds[kind] & ~moment.done; left != 0; left &= left - 1) {
             const cake__wish_t *wish = &search->history->wishes[__builtin_ctzll(left)];
-            moment_t next = {moment.done | (left & -left), moment.value, moment.ends_ns, moment.began_ns};
+            moment_t next = {moment.done | (left & -left), moment.value, moment.version, moment.ends_ns,
+                             moment.began_ns};
             if (wish->began_ns > urgent->ended_ns || !happen(wish, &next))
                 continue;
             if (has_order(search, next))
                 return true;
-            if (kind == 0 && (cake__is_reading(wish) || wish->err != 0))
+            if (kind == 0 && (cake__is_reading(wish) || wish->err != 0) && next.version == moment.version)
                 return false; /* what changes nothing is no better later */
         }
     }
@@ -119,7 +134,8 @@ static const char *fault_of_versions(const cake__wish_t *a, const cake__wish_t *
     if (a->ended_ns < b->began_ns && b->shown.version < a->shown.version + makes_one)
         return "a version that has not grown since";
     bool have_values = a->shown.value != 0 && b->shown.value != 0;
-    if (have_values && (a->shown.value == b->shown.value) != (a->shown.version == b->shown.version))
+    bool is_same = a->shown.value == b->shown.value;
+    if (have_values && is_same != (a->shown.version == b->shown.version) && !(is_same && a->history->has_touches))
         return "a version that does not go with the value of";
     return NULL;
 }

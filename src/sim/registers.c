@@ -2,6 +2,8 @@
  * history is long, or has many changes of unknown outcome: each of these doubles the checker's work. */
 #include "sim/registers.h"
 
+#include "register/chores.h"
+
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -54,6 +56,8 @@ static cake__shown_t shown_by(const cake__wish_t *wish, const cake_register_resu
         shown = (cake__shown_t){wish->expected, wish->request.expected};
     else if (result->doc != NULL)
         shown.value = (int64_t)strtoull(cake_doc_value(result->doc).data, NULL, 10);
+    else if (result->err == 0 && wish->request.verb == CAKE_REGISTER_TOUCH)
+        shown.value = wish->request.condition == CAKE_REGISTER_IF_VERSION ? wish->expected : 0;
     else if (result->err == 0 && !cake__is_reading(wish))
         shown.value = wish->request.verb == CAKE_REGISTER_ADD ? result->number : wish->request.number;
     return shown;
@@ -75,7 +79,7 @@ static void take_answer(cake__wish_t *wish, int err, cake__shown_t shown)
     wish->ended_ns = cake__world_now_ns(trial->world);
     wish->err = err;
     wish->shown = shown;
-    if (cake__is_reading(wish) || (err == 0 && wish->request.verb != CAKE_REGISTER_EXPIRE))
+    if (cake__is_reading(wish) || (err == 0 && (shown.value != 0 || wish->request.verb == CAKE_REGISTER_DEL)))
         history->last = shown.value != 0 ? shown : (cake__shown_t){0};
 }
 
@@ -105,7 +109,7 @@ static void on_result(const cake_register_result_t *result, void *arg)
 
 void cake__wish_try(cake__wish_t *wish, cake__trial_node_t *node)
 {
-    static const char *const verbs[] = {"get", "put", "delete", "add", "expire", "wait"};
+    static const char *const verbs[] = {"get", "put", "delete", "add", "expire", "wait", "touch"};
     static const char *const conditions[] = {"", ", if as expected", ", if there"};
     cake_register_request_t request = wish->request;
     char key[16], value[24];
@@ -131,6 +135,7 @@ cake__wish_t *cake__wish_new(cake__history_t *history, cake_register_verb_t verb
     cake__trial_t *trial = history->trial;
     CAKE_ASSERT(history->count < CAKE__HISTORY_CALLS);
     cake__wish_t *wish = &history->wishes[history->count++];
+    history->has_touches |= verb == CAKE_REGISTER_TOUCH;
     bool has_number = verb == CAKE_REGISTER_PUT || verb == CAKE_REGISTER_ADD;
     *wish = (cake__wish_t){.history = history,
                            .number = trial->registers->wish_count++,
@@ -181,6 +186,8 @@ static cake_register_verb_t draw_verb(cake__trial_t *trial)
         return CAKE_REGISTER_DEL;
     if (below(trial, 300) < all->ttl_share)
         return CAKE_REGISTER_EXPIRE;
+    if (below(trial, 100) < all->touch_share)
+        return CAKE_REGISTER_TOUCH;
     return below(trial, 2) == 0 ? CAKE_REGISTER_ADD : CAKE_REGISTER_PUT;
 }
 
@@ -332,6 +339,9 @@ void cake__registers_new(cake__trial_t *trial)
     all->id_share = shares[below(trial, CAKE_COUNT_OF(shares))];
     all->ttl_share = shares[below(trial, CAKE_COUNT_OF(shares))];
     all->delete_share = shares[1 + below(trial, CAKE_COUNT_OF(shares) - 1)];
+    all->touch_share = below(trial, 3) == 0 ? 30 : 0;
+    all->chores_max = below(trial, 3) == 0 ? 1 + below(trial, 3) : CAKE__CHORES_MAX;
+    cake__map_init(&all->leases, &cake__libc_alloc);
     all->round_from = UINT32_MAX;
     if (trial->scenes != NULL) {
         all->mean_ms *= 2;
@@ -358,6 +368,8 @@ int cake__registers_open(cake__trial_node_t *node)
     cake__votes_open(node->disk.votes);
     int err = cake_registers_open(node->node, &node->disk.votes->base, &options, &node->registers);
     node->disk.votes->is_open = err == 0;
+    if (err == 0)
+        node->registers->chores->most = all->chores_max;
     return err;
 }
 
@@ -393,6 +405,10 @@ void cake__registers_free(cake__trial_t *trial)
     for (size_t i = 0; i < all->count; i++)
         cake__free(&cake__libc_alloc, all->histories[i]);
     cake__free(&cake__libc_alloc, all->histories);
+    void *end;
+    for (size_t cursor = 0; (end = cake__map_next(&all->leases, &cursor)) != NULL;)
+        cake__free(&cake__libc_alloc, end);
+    cake__map_free(&all->leases);
     cake__free(&cake__libc_alloc, all->acceptors.seen);
     cake__free(&cake__libc_alloc, all);
 }

@@ -5,7 +5,8 @@
  *   locks.c            clients that take, renew and release one
  *
  * All values are numbers, drawn from so many that no two changes lead to the same one. So a value tells which changes
- * have made it, and a condition on a version is one on the value that came with it. 0: there is none. */
+ * have made it, and a condition on a version is one on the value that came with it. 0: there is none.
+ * Only a touch gives a value another version. */
 #ifndef CAKE_SIM_REGISTERS_H
 #define CAKE_SIM_REGISTERS_H
 
@@ -45,7 +46,7 @@ typedef struct cake__wish {
 typedef struct cake__history {
     cake__trial_t *trial;
     uint32_t key;
-    bool is_lock;
+    bool is_lock, has_touches;
     bool is_void; /* a rescue may have taken changes back */
     cake__shown_t last;
     unsigned count;
@@ -62,7 +63,9 @@ struct cake__trial_registers {
     uint64_t patience_ms, timeout_ms;
     bool is_first_use_forming; /* else an order is, before the faults */
     uint32_t keys, mean_ms, order_ms, wishes_left;
-    uint32_t id_share, ttl_share, delete_share; /* percent */
+    uint32_t id_share, ttl_share, delete_share, touch_share; /* percent */
+    size_t chores_max;
+    cake__map_t leases; /* all that were written, by id: the end that each tells */
     cake__history_t **histories, *in_use[CAKE__KEYS_IN_USE];
     size_t count, capacity;
     cake__history_t *lock; /* the one in use */

@@ -16,12 +16,32 @@ static bool fails(const cake__votes_t *votes, double rate)
     return does;
 }
 
+/* Rule 11. A renewal that is made again later under the same name ends a lock early at an acceptor that has counted since
+ * the first time, but only after a rare chain of faults. The name shows it at once. */
+static void check_lease(cake__trial_t *trial, cake_slice_t bytes)
+{
+    cake__paxos_row_t row;
+    if (!cake__paxos_row_read(bytes, &row) || row.lease.id == 0)
+        return;
+    uint64_t *ends_ms = cake__map_get_u64(&trial->registers->leases, row.lease.id);
+    if (ends_ms == NULL) {
+        ends_ms = cake__sim_alloc(sizeof *ends_ms);
+        *ends_ms = row.lease.ends_ms;
+        int err = cake__map_put_u64(&trial->registers->leases, row.lease.id, ends_ms);
+        CAKE_ASSERT(err == 0);
+    }
+    if (*ends_ms != row.lease.ends_ms)
+        cake__violation(trial, "locks", "a lease is made again under its name, by which acceptors count it already");
+}
+
 static int votes_write(cake_storage_t *storage, const cake_batch_t *batch)
 {
     cake__votes_t *votes = votes_of(storage);
     cake__trial_t *trial = votes->disk->trial;
     CAKE_ASSERT(votes->is_open);
     cake__acceptors_see(votes->disk->node);
+    for (size_t i = 0; i < batch->write_count; i++)
+        check_lease(trial, batch->writes[i].value);
     if (votes->disk->is_full)
         return CAKE_ENOSPC;
     if (!fails(votes, trial->plan.write_error_rate)) {

@@ -1,5 +1,5 @@
 /* check.c: the invariants, and the search for an order of the operations (Wing and Gong, with memory). That one knows
- * only what clients were told, and of this no version. */
+ * only what clients were told, and of this no version, unless one has touched the register: nothing else shows that. */
 #include "paxos/model/world.h"
 
 #include "base/map.h"
@@ -88,33 +88,48 @@ void check_outcome(world_t *world, const call_t *call)
 
 typedef struct state {
     uint64_t done, value, lease; /* value 0: deleted */
+    uint64_t version;            /* 0: nobody has been told it so far, or versions do not count */
 } state_t;
+
+static bool do_versions_count;
+
+static bool is_expected(const op_t *op, const state_t *state)
+{
+    return state->value == op->expected_value &&
+           (!do_versions_count || state->value == 0 || state->version == op->change.expected);
+}
 
 /* What a register on one machine would do. */
 static int take(const op_t *op, state_t *state)
 {
     const cake__paxos_change_t *change = &op->change;
-    if ((change->condition == CAKE__PAXOS_IF_VERSION && state->value != op->expected_value) ||
+    if ((change->condition == CAKE__PAXOS_IF_VERSION && !is_expected(op, state)) ||
         (change->condition == CAKE__PAXOS_IF_EXISTS && state->value == 0) ||
         (change->verb == CAKE__PAXOS_END && (state->lease == 0 || state->lease != change->ttl_ms)))
         return CAKE_ECONFLICT;
     if (state->value == 0 && change->verb != CAKE__PAXOS_PUT && change->verb != CAKE__PAXOS_ADD)
         return CAKE_ENOTFOUND;
     if (change->verb == CAKE__PAXOS_DELETE || change->verb == CAKE__PAXOS_END) {
-        state->value = state->lease = 0;
+        state->value = state->lease = state->version = 0;
         return 0;
     }
     if (!change->keeps_lease || state->value == 0)
         state->lease = change->ttl_ms;
-    if (change->verb != CAKE__PAXOS_RENEW)
+    if (change->verb != CAKE__PAXOS_RENEW && do_versions_count)
+        state->version = op->outcome.version;
+    if (!keeps_value(change->verb))
         state->value = (change->verb == CAKE__PAXOS_ADD ? state->value : 0) + (uint64_t)change->number;
     return 0;
 }
 
 static bool fits(const op_t *op, bool is_answered, state_t *state)
 {
-    if (op->change.verb == CAKE__PAXOS_READ)
-        return is_answered && op->value == state->value && op->lease.ttl_ms == state->lease;
+    if (op->change.verb == CAKE__PAXOS_READ) {
+        if (do_versions_count && state->version == 0)
+            state->version = op->outcome.version;
+        return is_answered && op->value == state->value && op->lease.ttl_ms == state->lease &&
+               (!do_versions_count || op->outcome.version == state->version);
+    }
     const int err = take(op, state);
     if (!is_answered)
         return err == 0;
@@ -146,7 +161,7 @@ static bool has_order(const world_t *world, state_t state)
     for (unsigned turn = 0; turn < 2; turn++) {
         for (uint64_t rest = turns[turn]; rest != 0; rest &= rest - 1) {
             const op_t *op = &world->ops[__builtin_ctzll(rest)];
-            state_t next = {state.done | (rest & -rest), state.value, state.lease};
+            state_t next = {state.done | (rest & -rest), state.value, state.lease, state.version};
             if ((op->before & ~state.done) == 0 && fits(op, turn == 0, &next) && has_order(world, next))
                 return true;
         }
@@ -157,6 +172,9 @@ static bool has_order(const world_t *world, state_t state)
 void check_history(world_t *world)
 {
     search_number++;
+    do_versions_count = false;
+    for (unsigned i = 0; i < world->op_count; i++)
+        do_versions_count |= world->ops[i].change.verb == CAKE__PAXOS_TOUCH;
     if (world->broken == NULL)
         expect(world, has_order(world, (state_t){0}), "the history is not linearizable");
 }

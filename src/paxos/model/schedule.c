@@ -35,6 +35,7 @@ typedef struct schedule {
     unsigned eagerness; /* to begin operations, in thousandths */
     uint64_t clock;     /* of ids: it stands, or has a tick a step, or jumps */
     uint64_t tick;
+    unsigned touches;             /* in thousandths */
     message_t late[MESSAGES_MAX]; /* they take much longer than others */
     unsigned late_count, sorted;  /* so many messages of the world are known not to be late */
 } schedule_t;
@@ -63,7 +64,7 @@ static const op_t *draw_seen(schedule_t *schedule)
     const world_t *world = &schedule->world;
     for (unsigned i = world->op_count; i-- > 0;) {
         const op_t *op = &world->ops[i];
-        const bool knows = op->change.verb != CAKE__PAXOS_RENEW && op->outcome.err == 0;
+        const bool knows = !keeps_value(op->change.verb) && op->outcome.err == 0;
         if ((world->answered >> i & 1) != 0 && knows && !happens(schedule, 200))
             return op;
     }
@@ -83,6 +84,8 @@ static void begin_op(schedule_t *schedule)
     cake__paxos_change_t change = {.verb = verbs[below(schedule, CAKE_COUNT_OF(verbs))]};
     if (happens(schedule, schedule->shape.deletes))
         change.verb = CAKE__PAXOS_DELETE;
+    else if (happens(schedule, schedule->touches))
+        change.verb = CAKE__PAXOS_TOUCH;
     change.since = schedule->clock - below(schedule, schedule->clock / 4);
     if (change.verb == CAKE__PAXOS_END) {
         change.expected = seen->lease.id | 1;
@@ -91,7 +94,7 @@ static void begin_op(schedule_t *schedule)
         change.condition = happens(schedule, 500) ? CAKE__PAXOS_ALWAYS : below(schedule, CAKE__PAXOS_CONDITIONS);
         change.expected = value == 0 ? 0 : seen->outcome.version;
         change.ttl_ms = (uint64_t)below(schedule, 2) * (schedule->world.op_count + 1);
-        change.keeps_lease = change.verb != CAKE__PAXOS_RENEW && happens(schedule, 300);
+        change.keeps_lease = !keeps_value(change.verb) && happens(schedule, 300);
         change.twins = happens(schedule, schedule->shape.given) ? CAKE__TWINS_GIVEN : CAKE__TWINS_NONE;
     }
     const unsigned op = op_new(&schedule->world, change, value), node = below(schedule, CLIENTS);
@@ -247,6 +250,7 @@ const char *run_schedule(uint64_t seed, totals_t *totals)
     cake__random_init(&schedule.random, seed);
     schedule.shape = shapes[seed % CAKE_COUNT_OF(shapes)];
     schedule.shape.ops -= below(&schedule, schedule.shape.ops / 2);
+    schedule.touches = seed / CAKE_COUNT_OF(shapes) % 8 == 7 ? 250 : 0;
     schedule.lagging = below(&schedule, ACCEPTORS + 1);
     schedule.patience = 5u << below(&schedule, 5);
     schedule.eagerness = 20u << below(&schedule, 3);

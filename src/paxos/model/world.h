@@ -34,6 +34,11 @@ typedef struct op {
     cake__paxos_lease_t lease; /* the search knows it by its length: i + 1 of operation i. An END has that, too */
 } op_t;
 
+static inline bool keeps_value(cake__paxos_verb_t verb)
+{
+    return verb == CAKE__PAXOS_RENEW || verb == CAKE__PAXOS_TOUCH;
+}
+
 typedef enum call_state { ENDED, ASKING, QUEUED, TAKEN, FORWARDED, MAILED } call_state_t;
 
 typedef struct call {
