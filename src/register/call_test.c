@@ -240,7 +240,7 @@ static void more_leases_than_memory_has_room_for_end_in_their_time(void **state)
     voting_t voting = {0};
     open_with_few_chores(&voting);
     assert_int_equal(
-        call_each(&voting, 1000, 1100, (cake_register_request_t){.verb = CAKE_REGISTER_ADD, .ttl_ms = 3600000}), 1100);
+        call_each(&voting, 1000, 1100, (cake_register_request_t){.verb = CAKE_REGISTER_ADD, .ttl_ms = 90000}), 1100);
     const uint64_t began_ms = now_ms(&voting);
     assert_int_equal(
         call_each(&voting, 5000, 40, (cake_register_request_t){.verb = CAKE_REGISTER_ADD, .ttl_ms = 20000}), 40);
@@ -257,6 +257,8 @@ static void more_leases_than_memory_has_room_for_end_in_their_time(void **state)
     for (int id = 1; id <= 3; id++)
         assert_int_equal(state_of(&voting, id).collected, 41);
     assert_int_equal(call_each(&voting, 1000, 1100, get), 1100);
+    pass_ms(&voting, 180000); /* each scan brings so few */
+    assert_int_equal(call_each(&voting, 1000, 1100, get), 0);
     voting_close(&voting);
 }
 
