@@ -1,8 +1,8 @@
 /* datacake/sqlite.h: a storage on SQLite files, one per lane. docs/storage.md has the schema, for the sqlite3 shell.
  *
  * Caveats, and what to do about them
- *   - The directory must be on a local disk: the files are mapped for reading, and locked by the kernel. An I/O error
- *     while reading a mapped page ends the process.
+ *   - The directory must be on a local disk: the index of the log is mapped, and the files are locked by the kernel.
+ *   - Each thread that reads at the same time as others has a cache of up to 16 MiB.
  *   - During a long read (a scan whose callback waits) the write-ahead log cannot start over, and grows.
  *   - Other programs may read the files at any time. If one keeps a write transaction open, writes fail with CAKE_EBUSY
  *     after five seconds. */

@@ -13,9 +13,9 @@
 
 #define CAKE__CHORES_MAX 131072u /* of each kind */
 
-/* Leases and deleted rows have one each: while an acceptor is away none of the latter goes, and they would leave no room
- * for a lock. Invariant: each such row has its chore, or is due at left_ns or later, or the scan under way will come to
- * it. */
+/* Leases and deleted rows have one each: while an acceptor is away none of the latter goes, and they would leave no
+ * room for a lock. Invariant: each such row has its chore, or is due at left_ns or later, or the scan under way will
+ * come to it. */
 typedef struct cake__agenda {
     cake__heap_t by_due; /* the last first */
     size_t count;

@@ -16,8 +16,8 @@ static bool fails(const cake__votes_t *votes, double rate)
     return does;
 }
 
-/* Rule 11. A renewal that is made again later under the same name ends a lock early at an acceptor that has counted since
- * the first time, but only after a rare chain of faults. The name shows it at once. */
+/* Rule 11. A renewal that is made again later under the same name ends a lock early at an acceptor that has counted
+ * since the first time, but only after a rare chain of faults. The name shows it at once. */
 static void check_lease(cake__trial_t *trial, cake_slice_t bytes)
 {
     cake__paxos_row_t row;

@@ -10,8 +10,7 @@
 
 #define POOL_MAX         16u
 #define READER_CACHE_KIB "16384"
-#define READER_MMAP      "2147418112" /* bytes; what is above it is read into the cache: half as fast, measured */
-#define BOUND_MAX        512          /* above every key and meta name: that many bytes of 0xff */
+#define BOUND_MAX        512 /* above every key and meta name: that many bytes of 0xff */
 
 #define ROW_COLUMNS "key, hlc, actor, seq, id"
 
@@ -83,6 +82,8 @@ void cake__sqlite_readers_let_go(cake__sqlite_lane_t *lane)
     cake__lock_give(&lane->pool_lock);
 }
 
+/* The file is not mapped. SQLite looks for a mapped page in the log, and checks all its cells, at every visit; for one
+ * in its cache it does so once. */
 static int open_reader(cake__sqlite_lane_t *lane, cake__reader_connection_t **out)
 {
     const cake_log_t *log = &lane->storage->log;
@@ -93,8 +94,7 @@ static int open_reader(cake__sqlite_lane_t *lane, cake__reader_connection_t **ou
     int err = cake__sqlite_connect(lane->path, &way, &reader->db);
     if (err == 0)
         err = cake__sqlite_exec(
-            reader->db,
-            "PRAGMA query_only = ON; PRAGMA mmap_size = " READER_MMAP "; PRAGMA cache_size = -" READER_CACHE_KIB, log);
+            reader->db, "PRAGMA query_only = ON; PRAGMA mmap_size = 0; PRAGMA cache_size = -" READER_CACHE_KIB, log);
     if (err == 0)
         err = cake__sqlite_prepare(reader->db, texts, CAKE__READ_STATEMENTS, reader->statements, log);
     if (err != 0) {

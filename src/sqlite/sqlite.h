@@ -30,8 +30,8 @@
  * that is written over costs half as much as syncing one that grows. The longer the log, the more changes of one page
  * are merged at once; but its index is one table only up to 4,062 pages. */
 #define CAKE__SQLITE_CHECKPOINT_PAGES 4000
-/* Also after so many commits, if each is synced anyway. The index has a page as often as the log has, in one run of slots:
- * a read of a page whose hash falls there goes through them all. */
+/* Also after so many commits, if each is synced anyway. The index has a page as often as the log has, in one run of
+ * slots: whoever looks for a page whose hash falls there goes through them all. */
 #define CAKE__SQLITE_CHECKPOINT_COMMITS 500
 #define CAKE__SQLITE_ROOM_STEP          (1 << 20)    /* bytes by which the files grow */
 #define CAKE__SQLITE_GATHERED_BYTES     (65536 + 24) /* the largest page that SQLite has, with its head */

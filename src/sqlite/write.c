@@ -4,9 +4,9 @@
  * A batch commits only once the database's file has room for all of its pages (log.c). So the log can be merged on a
  * full disk, too. Then it starts over in the room that it has, and deletes go on without any more.
  *
- * The log is merged into the database here, by the lane's thread, every so many pages or commits; SQLite's own trigger is off. A
- * reader that stays in one snapshot for long keeps the log from starting over. Past WAL_PAGES_MAX a merge waits a
- * little for such readers. */
+ * The log is merged into the database here, by the lane's thread, every so many pages or commits; SQLite's own trigger
+ * is off. A reader that stays in one snapshot for long keeps the log from starting over. Past WAL_PAGES_MAX a merge
+ * waits a little for such readers. */
 #include "sqlite/sqlite.h"
 
 #define WAL_PAGES_MAX      64000 /* 256 MiB */
