@@ -65,9 +65,10 @@ static bool is_behind(const cake_store_t *store)
     return 2 * ahead > there || (ahead > 0 && replicas > 2 && !store->is_confirmed);
 }
 
+/* Until most have agreed, one that is back counts by what it told before: a write does not wait until it tells again. */
 bool cake__stamps_are_right(const cake_store_t *store)
 {
-    if (store->was_behind && is_behind(store))
+    if ((store->was_behind || !store->is_confirmed) && is_behind(store))
         return false;
     bool has_refused = store->refused_stamp_ns != 0 && /* while it was leading */
                        cake__now_ns(store->env) - store->refused_stamp_ns < REFUSED_MS * CAKE_NS_PER_MS;

@@ -134,11 +134,51 @@ static void a_write_that_has_not_heard_the_time_is_not_acknowledged(void **state
     assert_true(count > 0);
 }
 
+static bool sees_node_3(void *arg)
+{
+    return cake__peer_is_there(cake__peer_find(((cluster_t *)arg)->members[1].store, 3));
+}
+
+/* The time of day of nodes 1 and 2 stood still while they were off. Node 3 tells its own, and is away for a while. */
+static void a_replica_that_is_back_counts_by_the_time_that_it_told(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    cluster_open(&cluster, 5, 1, NULL);
+    cluster_wait(&cluster, cluster_takes_levels, 20000);
+    assert_int_equal(put_text(&cluster, 1, "a", "first", CAKE_ALL), 0);
+    cluster_crash(&cluster, 1);
+    cluster_crash(&cluster, 2);
+    cake__world_run_for(cluster.world, 600 * SECOND_NS);
+    assert_int_equal(put_text(&cluster, 3, "a", "earlier", CAKE_QUORUM), 0);
+    for (int id = 1; id <= 2; id++) {
+        cluster_crash(&cluster, id + 3);
+        (void)cake__host_start(cluster.members[id].host);
+        cake__host_jump_clock(cluster.members[id].host, -600000);
+        cluster_start(&cluster, id);
+    }
+    cake__world_run_for(cluster.world, 30 * SECOND_NS);
+    assert_int_equal(put_text(&cluster, 1, "a", "later", CAKE_QUORUM), CAKE_EDRIFT);
+    cluster_cut_off(&cluster, 3, true);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    assert_false(sees_node_3(&cluster));
+    cluster_cut_off(&cluster, 3, false);
+    cluster_wait(&cluster, sees_node_3, 60000);
+    int err = put_text(&cluster, 1, "a", "later", CAKE_QUORUM);
+    for (int id = 1; id <= 2; id++)
+        cake__host_mend_clock(cluster.members[id].host);
+    cluster_wait(&cluster, cluster_is_equal, 60000);
+    assert_text(&cluster, 1, "a", "earlier");
+    assert_int_equal(err, CAKE_EDRIFT);
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_first_write_succeeds),
         cmocka_unit_test(a_write_that_has_not_heard_the_time_is_not_acknowledged),
+        cmocka_unit_test(a_replica_that_is_back_counts_by_the_time_that_it_told),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
