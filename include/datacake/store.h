@@ -317,8 +317,9 @@ CAKE_API int cake_store_stats(cake_store_t *store, cake_store_stats_t *out);
 CAKE_API int cake_store_peers(cake_store_t *store, cake_peer_info_t **peers, size_t *count);
 CAKE_API void cake_peers_free(cake_peer_info_t *peers);
 
-/* Compares this node with all live replicas now, and gets what it lacks. CAKE_ETIMEDOUT after a minute. A replica that
- * goes away meanwhile is left out, and that is no error. */
+/* Compares this node with all live replicas now, and gets what it lacks. CAKE_ETIMEDOUT after a minute, also if one
+ * stays alive and does not answer. A replica that goes away meanwhile is left out, and that is no error; so is one that
+ * this node has not met since its start (cake_store_wait_for). */
 CAKE_API int cake_store_sync(cake_store_t *store);
 
 /* ---- looking for damage ---------------------------------------------------------------------------------------------

@@ -160,6 +160,37 @@ static void a_sync_goes_by_no_answer_that_is_older_than_the_call(void **state)
     cluster_close(&cluster);
 }
 
+static void heal(void *world)
+{
+    cake__world_heal(world);
+}
+
+/* Node 2 stays a live member, since node 3 reaches both. */
+static void a_sync_asks_again_who_has_not_answered(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    cake_verify_report_t report;
+    cluster_open(&cluster, 3, 4, NULL);
+    assert_int_equal(put_text(&cluster, 2, "first", "v", CAKE_ALL), 0);
+    cake__world_run_for(cluster.world, 10 * SECOND_NS);
+    cake_store_t *one = cluster.members[1].store;
+    refusing_t full;
+    refuse_documents(cluster.members[3].storage, &full, CAKE_ENOSPC);
+    cake__world_cut_both(cluster.world, 1, 2, true);
+    assert_int_equal(put_text(&cluster, 2, "k", "v", CAKE_NONE), 0);
+    assert_int_equal(cake_store_sync(one), CAKE_ETIMEDOUT);
+    assert_true(cake__peer_is_there(cake__peer_find(one, 2)));
+    assert_int_equal(cake_store_verify(one, NULL, &report), 0);
+    assert_int_equal(report.not_compared, 1);
+    cake__world_at(cluster.world, cake__world_now_ns(cluster.world) + 20 * SECOND_NS, heal, cluster.world);
+    assert_int_equal(cake_store_sync(one), 0);
+    assert_text(&cluster, 1, "k", "v");
+    cluster_crash(&cluster, 2);
+    assert_int_equal(cake_store_sync(one), 0); /* who goes away is left out */
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -167,6 +198,7 @@ int main(void)
         cmocka_unit_test(who_joins_has_all_that_was_there_when_it_compared),
         cmocka_unit_test(verifying_goes_on_while_others_write),
         cmocka_unit_test(a_sync_goes_by_no_answer_that_is_older_than_the_call),
+        cmocka_unit_test(a_sync_asks_again_who_has_not_answered),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

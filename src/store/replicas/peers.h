@@ -66,6 +66,7 @@ struct cake__peer {
     uint64_t equal_version;                  /* keyspaces that have not changed since this version are equal there */
     uint64_t asked_ns, listed_ns;            /* for all that it has: when last, and when last with an answer */
     uint64_t asked_sync;   /* the last call of cake_store_sync that it was asked for, or left out of */
+    uint64_t unsynced_ns;  /* when that question failed; 0: it has not */
     uint64_t told_version; /* it was sent the contexts of keyspaces that changed up to this version */
     cake__held_t *told;    /* the one that changed at that version, perhaps; NULL: unknown */
 };

@@ -11,6 +11,7 @@
 
 #define TICK_MS         20u
 #define SYNC_TIMEOUT_MS 60000u
+#define ASK_AGAIN_NS    (200u * CAKE_NS_PER_MS)
 
 typedef struct waiting {
     cake_store_t *store;
@@ -20,6 +21,7 @@ typedef struct waiting {
     const uint16_t *ids;
     size_t count;
     uint64_t sync;                            /* its number, if it is one */
+    bool insists;                             /* on an answer of each peer that stays there */
     bool (*is_over)(struct waiting *waiting); /* may set err */
     int err;
 } waiting_t;
@@ -64,6 +66,13 @@ static int wait_on_loop(waiting_t *waiting, int (*start)(void *arg))
 
 /* ---- comparing now ------------------------------------------------------------------------------------------------*/
 
+/* It is of no use to ask again one whose store has gone, or which has more keyspaces than this node takes. */
+static void on_listed(cake_store_t *store, uint16_t node_id, int err)
+{
+    if (err != 0 && err != CAKE_EUNAVAILABLE && err != CAKE_ETOOBIG)
+        cake__peer_find(store, node_id)->unsynced_ns = cake__now_ns(store->env);
+}
+
 /* The answer to a question that is under way may be older than the call. So that peer is asked again after it. */
 static bool is_compared(waiting_t *waiting)
 {
@@ -74,14 +83,18 @@ static bool is_compared(waiting_t *waiting)
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (peer->asked_sync < waiting->sync && !peer->is_listing) {
-            int err = cake__peer_is_there(peer) && peer->has_store ? cake__list_peer(peer, NULL) : 0;
+        bool is_there = cake__peer_is_there(peer) && peer->has_store;
+        bool is_owed = waiting->insists && is_there && peer->unsynced_ns != 0;
+        bool is_due = is_owed && cake__now_ns(store->env) - peer->unsynced_ns >= ASK_AGAIN_NS;
+        if ((peer->asked_sync < waiting->sync || is_due) && !peer->is_listing) {
+            int err = is_there ? cake__list_peer(peer, on_listed) : 0;
             waiting->err = err == CAKE_ECLOSED ? 0 : err; /* it has just left */
             if (waiting->err != 0)
                 return true;
             peer->asked_sync = store->peers->sync_count;
+            peer->unsynced_ns = 0;
         }
-        is_over &= !peer->is_listing && !cake__lacks_listed(store, peer->node_id);
+        is_over &= !is_owed && !peer->is_listing && !cake__lacks_listed(store, peer->node_id);
     }
     return is_over;
 }
@@ -96,6 +109,12 @@ static int begin_sync(void *arg)
 }
 
 int cake_store_sync(cake_store_t *store)
+{
+    waiting_t waiting = {.store = store, .timeout_ms = SYNC_TIMEOUT_MS, .insists = true, .is_over = is_compared};
+    return wait_on_loop(&waiting, begin_sync);
+}
+
+int cake__sync_once(cake_store_t *store)
 {
     waiting_t waiting = {.store = store, .timeout_ms = SYNC_TIMEOUT_MS, .is_over = is_compared};
     return wait_on_loop(&waiting, begin_sync);

@@ -5,5 +5,7 @@
 #include "store/store.h"
 
 int cake__wait_sent(cake_store_t *store, uint64_t timeout_ms); /* until no write is queued for or under way to a peer */
+/* As cake_store_sync, but a replica that is there and does not answer is left out, too. */
+int cake__sync_once(cake_store_t *store);
 
 #endif

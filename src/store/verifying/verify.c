@@ -567,7 +567,7 @@ static int verify(cake_store_t *store, const cake_verify_options_t *options, cak
     *report = (cake_verify_report_t){0};
     if (verifying.options.began != NULL)
         verifying.options.began(verifying.options.arg);
-    int err = cake_store_sync(store);
+    int err = cake__sync_once(store);
     if (err == 0)
         err = cake__run_on_loop(store->env, begin, &beginning);
     if (err != 0)

@@ -549,7 +549,7 @@ int cake__verify_peers(cake__verifying_t *verifying)
             bool waits = tries > 0 || verifying->renewed.actor != 0;
             int sent = waits ? cake__wait_sent(verifying->store, SENT_TIMEOUT_MS) : 0;
             if (sent != CAKE_ECLOSED && tries > 0)
-                sent = cake_store_sync(verifying->store);
+                sent = cake__sync_once(verifying->store);
             if (sent == CAKE_ECLOSED)
                 return sent;
             err = compare_with(verifying, verifying->peers[i]);
