@@ -16,6 +16,7 @@
  *     an id never gives way, however many there are and whatever they have heard.
  *   - Who should stay raises its generation above the other's, and then says that it stays. If that was the other's
  *     judgement, this is the answer to its answer. Who misses it is below now, hears so from the members, and asks.
+ *     Or it is told again, when it answers a JOIN as the holder.
  *
  * Which process was away: neither generations nor the time of day tell. A replacement on an empty disk may have lower
  * ones, and the clock of a suspended machine goes on where it stood. But the other members know. If a run came while
@@ -68,10 +69,10 @@ static void send_join(cake__gossip_t *gossip, const cake_addr_t *to, uint32_t ta
     cake__buf_t *frame = &gossip->frame;
     cake__gossip_frame_begin(gossip, frame, GOSSIP_JOIN);
     gossip->asked[gossip->next_asked++ % GOSSIP_JOINS] = (cake__gossip_asked_t){gossip->frame_seq, *to};
-    cake__put_u8(frame, gossip->is_verified && !gossip->claim.is_active ? JOIN_VERIFIED : 0);
+    cake__put_u8(frame, gossip->asked_tag != 0 && !gossip->claim.is_active ? JOIN_VERIFIED : 0);
     cake__put_u64(frame, cookie);
     (void)cake__gossip_put_record(gossip, frame, gossip->self, true);
-    cake__put_u32(frame, gossip->silent_tag);
+    cake__put_u32(frame, gossip->asked_tag);
     size_t padding = size > frame->len ? size - frame->len : 0;
     uint8_t *zeroes = cake__buf_extend(frame, padding);
     if (zeroes != NULL)
@@ -447,8 +448,7 @@ static void settle(cake__gossip_t *gossip)
 {
     uint64_t held = gossip->claim.holder.generation;
     gossip->claim.is_active = false;
-    gossip->is_verified = true;
-    gossip->silent_tag = cake__gossip_tag(gossip->claim.holder.nonce);
+    gossip->asked_tag = cake__gossip_tag(gossip->claim.holder.nonce);
     gossip->refused = (cake__gossip_who_t){0}; /* it may live on, and our JOINs no longer take its place */
     cake__gossip_raise_generation(gossip, held);
     gossip->next_join_ns = gossip->now_ns;
@@ -488,8 +488,11 @@ void cake__gossip_claim_start(cake__gossip_t *gossip, const cake__gossip_who_t *
                               bool were_we_away)
 {
     cake__gossip_claim_t *claim = &gossip->claim;
-    if (cake__gossip_same_run(holder, &gossip->refused))
-        return; /* that is decided: who still holds it has not had our JOIN since */
+    if (cake__gossip_same_run(holder, &gossip->refused)) {
+        /* That is decided. But it may have missed our answer, and have no members that would tell it. */
+        send_claim(gossip, addr, holder->nonce, CLAIM_REPLY | CLAIM_STAY);
+        return;
+    }
     if (!claim->is_active) {
         *claim = (cake__gossip_claim_t){.is_active = true, .since_ns = gossip->now_ns};
     } else if (cake__gossip_same_process(&claim->holder, holder)) {
@@ -560,12 +563,13 @@ static void give_way(cake__gossip_t *gossip, const cake_addr_t *kept)
     gossip->is_over = true;
 }
 
+/* This settles the matter with that process only. If a third one holds the id, that has to be asked as ever. */
 static void keep(cake__gossip_t *gossip, const cake__gossip_who_t *other, const cake_addr_t *addr)
 {
-    bool was_replaced = gossip->claim.is_active;
-    gossip->claim.is_active = false;
-    gossip->is_verified = true;
-    gossip->silent_tag = 0;
+    bool was_replaced = gossip->claim.is_active && cake__gossip_same_process(&gossip->claim.holder, other);
+    if (was_replaced)
+        gossip->claim.is_active = false;
+    gossip->asked_tag = cake__gossip_tag(other->nonce);
     gossip->refused = *other;
     cake__gossip_notice_heard(gossip, other->node_id, &gossip->self->addr, addr, true);
     if (other->generation >= gossip->self->who.generation)

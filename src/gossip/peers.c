@@ -81,6 +81,7 @@ void cake__gossip_peer_set_status(cake__gossip_t *gossip, cake__gossip_peer_t *p
     else if (is_live && !was_live)
         gossip->healed_ns = peer->back_ns = gossip->now_ns;
     peer->was_live |= is_live;
+    peer->is_fading = false;   /* a new status is news, also LEFT after DEAD */
     if (was_live && is_live) { /* it stays in live, and keeps its edge */
         gossip->suspect_count += status == CAKE__GOSSIP_SUSPECT ? 1 : -(size_t)1;
         peer->status = status;

@@ -478,6 +478,64 @@ static void start_with_seed(virtual_t *cluster, uint32_t index, uint32_t seed)
     (void)virtual_step(cluster, index, &event);
 }
 
+/* Loses the first CLAIM which says that its sender stays. */
+static bool lose_first_stay(virtual_t *cluster, uint32_t from, uint32_t to, cake_slice_t frame)
+{
+    enum { FLAGS_AT = 46, STAY = 2 };
+    bool is_stay = is_claim(frame) && (((const uint8_t *)frame.data)[FLAGS_AT] & STAY) != 0;
+    if (is_stay)
+        cluster->is_datagram_lost = NULL;
+    return is_stay;
+}
+
+/* The later process is the only seed of the first, so no member can tell it what it has missed. */
+static void a_seed_that_misses_its_refusal_is_told_again(void **state)
+{
+    virtual_t cluster;
+    virtual_init(&cluster, 2, 1);
+    virtual_node_t *first = &cluster.nodes[0], *second = &cluster.nodes[1];
+    cluster.is_datagram_lost = lose_first_stay;
+    start_with_seed(&cluster, 0, 1);
+    virtual_run(&cluster, 10 * VIRTUAL_SECOND);
+    second->who.node_id = first->who.node_id;
+    second->who.generation = 100000;
+    virtual_start(&cluster, 1, 0);
+    virtual_run(&cluster, 600 * VIRTUAL_SECOND);
+    CHECK(&cluster, cluster.is_datagram_lost == NULL);
+    CHECK(&cluster, second->is_refused && !first->is_refused);
+    virtual_free(&cluster);
+}
+
+/* The first process is cut off alone, and replaced. It refuses a third one, and so gets the highest generation.
+ * That gives it no right to the place of the second. */
+static void who_has_refused_one_process_displaces_no_other(void **state)
+{
+    for (uint64_t seed = 1; seed <= 40 / CAKE_TEST_PART; seed++) {
+        enum { THIRD = 5 };
+        virtual_t cluster;
+        virtual_init(&cluster, THIRD + 2, seed);
+        for (uint32_t i = 0; i < THIRD; i++)
+            virtual_start(&cluster, i, 2);
+        virtual_run(&cluster, 20 * VIRTUAL_SECOND);
+        virtual_node_t *old = &cluster.nodes[OLD], *third = &cluster.nodes[THIRD];
+        old->group = third->group = 1;
+        virtual_run(&cluster, 30 * VIRTUAL_SECOND);
+        const virtual_node_t *second = start_second(&cluster, 400);
+        run_a_while(&cluster);
+        virtual_run(&cluster, 10 * VIRTUAL_SECOND);
+        third->who.node_id = old->who.node_id;
+        third->who.generation = 100000;
+        start_with_seed(&cluster, THIRD, OLD);
+        virtual_run(&cluster, 5 * VIRTUAL_SECOND);
+        CHECK(&cluster, third->is_refused);
+        old->group = 0;
+        virtual_run(&cluster, 20 * VIRTUAL_SECOND);
+        CHECK(&cluster, old->is_refused && !second->is_refused);
+        CHECK(&cluster, do_all_hold(&cluster, second));
+        virtual_free(&cluster);
+    }
+}
+
 /* A member that was cut off alone holds the others dead, and takes a second process for a replacement. But it was away
  * itself. So who was with the others stays, also if that member is the first that the second process meets. */
 static void who_was_not_cut_off_stays(void **state)
@@ -591,6 +649,8 @@ int main(void)
         cmocka_unit_test(the_answer_of_an_old_holder_is_enough),
         cmocka_unit_test(notices_of_second_processes_end),
         cmocka_unit_test(several_second_processes_are_refused_together),
+        cmocka_unit_test(a_seed_that_misses_its_refusal_is_told_again),
+        cmocka_unit_test(who_has_refused_one_process_displaces_no_other),
         cmocka_unit_test(who_was_not_cut_off_stays),
         cmocka_unit_test(who_was_not_cut_off_stays_while_others_come_and_go),
         cmocka_unit_test(who_was_replaced_gives_way_also_if_few_are_left),

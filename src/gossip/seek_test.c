@@ -94,6 +94,24 @@ static void halves_find_each_other_after_any_time(void **state)
     }
 }
 
+/* One node is cut off for longer than a death is told of. Another one leaves meanwhile, which is told of for longer. */
+static void a_goodbye_renews_an_old_death(void **state)
+{
+    virtual_t cluster;
+    const cake__gossip_event_t leave = {.kind = CAKE__GOSSIP_LEAVE};
+    settle(&cluster, 4, 1, 1);
+    cluster.nodes[3].group = 1;
+    virtual_run(&cluster, 16 * MINUTE);
+    (void)virtual_step(&cluster, 2, &leave);
+    virtual_run(&cluster, 3 * VIRTUAL_SECOND);
+    virtual_crash(&cluster, 2);
+    cluster.nodes[3].group = 0;
+    virtual_run(&cluster, MINUTE);
+    CHECK(&cluster, virtual_status(&cluster, 3, 2) == CAKE__GOSSIP_LEFT);
+    CHECK(&cluster, virtual_all_equal(&cluster));
+    virtual_free(&cluster);
+}
+
 static bool is_first_known(virtual_t *cluster)
 {
     for (uint32_t i = 1; i < cluster->count; i++)
@@ -198,6 +216,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(any_that_return_find_each_other),
         cmocka_unit_test(halves_find_each_other_after_any_time),
+        cmocka_unit_test(a_goodbye_renews_an_old_death),
         cmocka_unit_test(who_runs_meets_who_returns),
         cmocka_unit_test(seeking_costs_little),
         cmocka_unit_test(figures_stay_until_their_cause_is_gone),

@@ -252,12 +252,12 @@ struct cake__gossip {
     uint64_t withhold_until_ns; /* no accusations until then, because this node is isolated */
     uint64_t withhold_again_ns;
     uint32_t join_retry_ms;
-    bool has_joined, is_verified; /* our id is ours: another run that held it did not answer, or gave way */
-    bool is_isolated;             /* at least half of the members that this node pings are silent */
-    bool is_cut_off;              /* what the owner was told of that, which lasts longer (cake__gossip_is_cut_off) */
+    bool has_joined;
+    bool is_isolated; /* at least half of the members that this node pings are silent */
+    bool is_cut_off;  /* what the owner was told of that, which lasts longer (cake__gossip_is_cut_off) */
     cake__gossip_claim_t claim;
-    uint32_t silent_tag;        /* with is_verified: of the run that did not answer; 0: it gave way */
-    cake__gossip_who_t refused; /* the last run that had to give way to us; only while silent_tag is 0 */
+    uint32_t asked_tag;         /* of the last run with our id that did not answer, or had to give way; 0: none */
+    cake__gossip_who_t refused; /* the last run that had to give way to us; only while asked_tag is its tag */
     bool is_leaving, is_over;
     uint64_t leave_until_ns, leave_next_ns;
     uint64_t leave_seq;

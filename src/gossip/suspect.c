@@ -90,8 +90,6 @@ void cake__gossip_clear_suspicion(cake__gossip_peer_t *peer)
     peer->is_accused_by_us = peer->is_declared = peer->is_declared_rumour = false;
     peer->last_ping_token = 0;
     peer->has_last_ping_failed = false;
-    if (cake__gossip_is_live(peer))
-        peer->is_fading = false;
 }
 
 static bool add_accuser(cake__gossip_peer_t *peer, uint16_t node_id)
