@@ -385,14 +385,6 @@ static void one_is_left_in_any_order(void **state)
         check_one_is_left(seed);
 }
 
-/* With these seeds a process says that it stays to the one that the members hold, which does not get that. Then it asks
- * a third one in vain, so that its JOINs name this one, and the members do not let it in. */
-static void who_was_refused_in_vain_is_asked_again(void **state)
-{
-    check_one_is_left(14146);
-    check_one_is_left(28709);
-}
-
 /* Makes the CLAIMs of OLD those of a process of 0.1.0 that has raised its generation as often as it can. */
 static bool answer_as_old(virtual_t *cluster, uint32_t from, uint32_t to, cake_slice_t frame)
 {
@@ -478,31 +470,49 @@ static void start_with_seed(virtual_t *cluster, uint32_t index, uint32_t seed)
     (void)virtual_step(cluster, index, &event);
 }
 
-/* Loses the first CLAIM which says that its sender stays. */
-static bool lose_first_stay(virtual_t *cluster, uint32_t from, uint32_t to, cake_slice_t frame)
+static bool lose_refusals(virtual_t *cluster, uint32_t from, uint32_t to, cake_slice_t frame)
 {
-    enum { FLAGS_AT = 46, STAY = 2 };
-    bool is_stay = is_claim(frame) && (((const uint8_t *)frame.data)[FLAGS_AT] & STAY) != 0;
-    if (is_stay)
-        cluster->is_datagram_lost = NULL;
-    return is_stay;
+    enum { FLAGS_AT = 46, STAY = 2, THIRD = 2 };
+    return is_claim(frame) && (to == THIRD || (((const uint8_t *)frame.data)[FLAGS_AT] & STAY) != 0);
 }
 
-/* The later process is the only seed of the first, so no member can tell it what it has missed. */
+/* Starts a later process with the id of node 0, as the only seed of that. No member can tell it what it misses. */
+static void start_as_seed(virtual_t *cluster, uint32_t index)
+{
+    start_with_seed(cluster, 0, index);
+    virtual_run(cluster, 10 * VIRTUAL_SECOND);
+    cluster->nodes[index].who.node_id = cluster->nodes[0].who.node_id;
+    cluster->nodes[index].who.generation = UINT64_C(100000) * index;
+    cluster->is_datagram_lost = lose_refusals;
+    virtual_start(cluster, index, 0);
+    virtual_run(cluster, 5 * VIRTUAL_SECOND);
+    CHECK(cluster, !cluster->nodes[index].is_refused);
+}
+
 static void a_seed_that_misses_its_refusal_is_told_again(void **state)
 {
     virtual_t cluster;
     virtual_init(&cluster, 2, 1);
-    virtual_node_t *first = &cluster.nodes[0], *second = &cluster.nodes[1];
-    cluster.is_datagram_lost = lose_first_stay;
+    start_as_seed(&cluster, 1);
+    cluster.is_datagram_lost = NULL;
+    virtual_run(&cluster, 60 * VIRTUAL_SECOND);
+    CHECK(&cluster, cluster.nodes[1].is_refused && !cluster.nodes[0].is_refused);
+    virtual_free(&cluster);
+}
+
+/* After a refusal that is never heard, a process asks a third one in vain. Now its JOINs name this one, so that members
+ * would not let it in. */
+static void who_was_refused_in_vain_is_asked_again(void **state)
+{
+    virtual_t cluster;
+    virtual_init(&cluster, 3, 1);
+    start_as_seed(&cluster, 1);
+    start_as_seed(&cluster, 2);
+    virtual_crash(&cluster, 2);
+    virtual_run(&cluster, 5 * VIRTUAL_SECOND);
     start_with_seed(&cluster, 0, 1);
-    virtual_run(&cluster, 10 * VIRTUAL_SECOND);
-    second->who.node_id = first->who.node_id;
-    second->who.generation = 100000;
-    virtual_start(&cluster, 1, 0);
-    virtual_run(&cluster, 600 * VIRTUAL_SECOND);
-    CHECK(&cluster, cluster.is_datagram_lost == NULL);
-    CHECK(&cluster, second->is_refused && !first->is_refused);
+    virtual_run(&cluster, 5 * VIRTUAL_SECOND);
+    CHECK(&cluster, cluster.nodes[1].is_refused && !cluster.nodes[0].is_refused);
     virtual_free(&cluster);
 }
 
