@@ -68,6 +68,27 @@ static void first_uses_at_once_form_one_set(void **state)
     }
 }
 
+/* An older program has a store, and no registers. */
+static void a_cluster_that_is_upgraded_node_by_node_has_one_set(void **state)
+{
+    voting_t voting = {.options = {.size = sizeof voting.options, .patience_ms = PATIENCE_MS}};
+    cluster_open(&voting.cluster, 3, 1, NULL);
+    pass_ms(&voting, 2 * PATIENCE_MS);
+    for (int id = 3; id >= 1; id--) {
+        crash(&voting, id);
+        restart(&voting, id);
+        pass_ms(&voting, PATIENCE_MS);
+        assert_int_equal(put_if(&voting, id, "a", "first", 0, NULL), id == 3 ? 0 : CAKE_ECONFLICT);
+        assert_acceptors(&voting, id, "3");
+        assert_int_equal(state_of(&voting, id).set, state_of(&voting, 3).set);
+    }
+    pass_ms(&voting, 22 * PATIENCE_MS);
+    assert_acceptors(&voting, 1, "123");
+    crash(&voting, 3);
+    assert_register(&voting, 1, "a", "first");
+    voting_close(&voting);
+}
+
 static void nothing_is_formed_while_a_replica_is_missing(void **state)
 {
     voting_t voting = {0};
@@ -324,6 +345,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(first_uses_at_once_form_one_set),
+        cmocka_unit_test(a_cluster_that_is_upgraded_node_by_node_has_one_set),
         cmocka_unit_test(nothing_is_formed_while_a_replica_is_missing),
         cmocka_unit_test(seeds_that_have_lost_their_disks_form_no_second_set),
         cmocka_unit_test(who_is_cut_off_after_an_order_forms_nothing_without_the_named),
