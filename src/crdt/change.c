@@ -327,6 +327,11 @@ static int stage_put(cake__set_change_t *change, const cake_record_t *record, vo
     return 0;
 }
 
+int cake__change_expect_puts(cake__set_change_t *change, size_t count)
+{
+    return overlay_reserve(change, count) ? 0 : failed(change);
+}
+
 int cake__change_expect_erases(cake__set_change_t *change, size_t count)
 {
     size_t capacity = change->erase_count + count;

@@ -152,6 +152,7 @@ static inline bool cake__reserve(const cake_alloc_t *alloc, void **items, size_t
 
 int cake__change_erase(cake__set_change_t *change, const cake_id_t *id);  /* the id must have a record in the change */
 int cake__change_expect_erases(cake__set_change_t *change, size_t count); /* makes room for so many erases */
+int cake__change_expect_puts(cake__set_change_t *change, size_t count);   /* the same for records */
 int cake__change_note_dropped(cake__set_change_t *change, const cake_record_t *record);
 int cake__change_add_dot(cake__set_change_t *change, cake_dot_t dot);
 /* Rule 5: writes a record anew, right above all that was dropped. CAKE_EDRIFT: refused, and the session must not

@@ -6,6 +6,7 @@
  *            So a unit that this node cannot take holds up no other */
 #include "store/sending/receive.h"
 
+#include "crdt/set.h"
 #include "store/catching_up/reissues.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
@@ -17,6 +18,8 @@
 #include "store/store.h"
 #include "store/wire/pack.h"
 #include "store/wire/wire.h"
+
+#define RECORDS_AHEAD ((size_t)6)
 
 typedef struct incoming incoming_t;
 
@@ -71,12 +74,26 @@ static void answer(incoming_t *incoming)
     free_incoming(incoming);
 }
 
+/* To fetch the present records from memory takes most of the time, and little more for several than for one. */
+static int receive_all(cake__set_change_t *change, const cake_record_t *records, cake__value_t *values, size_t count)
+{
+    const cake__table_t *table = &change->set->table;
+    cake_verdict_t verdict;
+    int err = cake__change_expect_puts(change, count);
+    for (size_t i = 0; i < count && err == 0; i++) {
+        if (i + 2 * RECORDS_AHEAD < count)
+            cake__table_prefetch(table, &records[i + 2 * RECORDS_AHEAD].id);
+        if (i + RECORDS_AHEAD < count)
+            cake__table_prefetch_record(table, &records[i + RECORDS_AHEAD].id);
+        err = cake__change_receive(change, &records[i], CAKE_SOURCE_EAGER, &values[i], &verdict);
+    }
+    return err;
+}
+
 /* What was put together is taken together: if one of its documents has to come by a session, all do. */
 int cake__stage_received(cake__set_change_t *change, const cake_record_t *records, cake__value_t *values, size_t count,
                          bool *are_known)
 {
-    cake_verdict_t verdict;
-    int err = 0;
     *are_known = false;
     for (size_t i = 0; i < count; i++) {
         if (cake__reissue_undoes(change, &records[i], &values[i]))
@@ -84,8 +101,7 @@ int cake__stage_received(cake__set_change_t *change, const cake_record_t *record
     }
     if (count > 1 && !cake__change_takes_all(change, records, count))
         return 0;
-    for (size_t i = 0; i < count && err == 0; i++)
-        err = cake__change_receive(change, &records[i], CAKE_SOURCE_EAGER, &values[i], &verdict);
+    int err = receive_all(change, records, values, count);
     *are_known = err == 0;
     for (size_t i = 0; i < count && *are_known; i++)
         *are_known = cake__context_contains(cake__change_context(change), records[i].dot);
@@ -214,6 +230,18 @@ static int open_payload(cake_store_t *store, cake__reader_t *reader, cake__buf_t
     return err;
 }
 
+/* If the latest is taken, all are: that spares a look at the clock for each. Refused ones are not staged. */
+static void take_stamps(cake_store_t *store, bool sender_leads, const cake_record_t *records, size_t count)
+{
+    cake_hlc_t latest = 0;
+    for (size_t i = 0; i < count; i++)
+        latest = cake__max_u64(latest, records[i].hlc);
+    if (cake__stamps_take(store, sender_leads, latest))
+        return;
+    for (size_t i = 0; i < count; i++)
+        (void)cake__stamps_take(store, sender_leads, records[i].hlc);
+}
+
 void cake__handle_batch(cake_rpc_call_t *call, void *arg)
 {
     cake_store_t *store = arg;
@@ -248,8 +276,7 @@ void cake__handle_batch(cake_rpc_call_t *call, void *arg)
         cake_rpc_fail(call, err, NULL);
         return;
     }
-    for (size_t i = 0; i < operations; i++)
-        (void)cake__stamps_take(store, hail.leads, incoming->records[i].hlc); /* refused ones are not staged */
+    take_stamps(store, hail.leads, incoming->records, operations);
     incoming->call = call;
     incoming->unpacked = unpacked;
     cake__origin_init(&incoming->origin, store, hail.node_id);
