@@ -79,7 +79,7 @@ void cake__shortcuts_prefetch(const cake__shortcuts_t *shortcuts, cake_slice_t k
     __builtin_prefetch(line);
     for (unsigned way = 0; of_row && way < WAYS; way++) {
         const char *row = (const char *)row_at(line, way, hash);
-        for (size_t at = 0; row != NULL && at < 3 * LINE_BYTES; at += LINE_BYTES)
+        for (size_t at = 0; row != NULL && at < 4 * LINE_BYTES; at += LINE_BYTES)
             __builtin_prefetch((const void *)((uintptr_t)row + at));
     }
 }
