@@ -182,6 +182,9 @@ def test_an_export_says_what_it_leaves_out(cluster):
     done = node.run("export", "redis-0")
     assert done.status == 5 and "of 4 keys" in done.err and len(done.out.splitlines()) == 1
     assert client("DEL", "l", "h") == 2 and node.ask("GET", "/unlisted/redis-0").json() == {"count": 2}
+    assert all(client("RPUSH", f"l{i}", "a") == 1 for i in range(1100))  # more than are looked at in one go
+    assert node.ask("GET", "/unlisted/redis-0").json() == {"count": 1102}
+    assert "of 1102 keys" in node.run("export", "redis-0").err
 
 
 def test_http_reads_and_writes_numbers_as_clients_do(cluster):

@@ -234,8 +234,10 @@ typedef int (*cake_listed_fn)(void *arg, const cake_listed_t *listed);
 CAKE_API int cake_types_list(cake_types_t *types, cake_kind_t kind, const cake_scan_t *range, cake_listed_fn fn,
                              void *arg);
 /* The keys with this prefix of which listings leave something out, since only clients of Redis can read it: lists,
- * strings whose key is empty or begins with byte FF, and maps and sets that have an empty name. */
-CAKE_API int cake_types_unlisted(cake_types_t *types, cake_slice_t prefix, cake_listed_fn fn, void *arg);
+ * strings whose key is empty or begins with byte FF, and maps and sets that have an empty name. One call looks at
+ * some hundred keys. *place_len is 0 for the first; call again with the place that it has left, until that is 0. */
+CAKE_API int cake_types_unlisted(cake_types_t *types, cake_slice_t prefix, uint8_t place[CAKE_KEY_MAX],
+                                 size_t *place_len, cake_listed_fn fn, void *arg);
 /* Whether documents of this keyspace whose keys begin with byte FF, if there are any, belong to types. CAKE_ECONFLICT:
  * they are a program's own, and the keyspace takes no types. */
 CAKE_API int cake_types_allowed(cake_store_t *store, const char *keyspace);

@@ -8,6 +8,8 @@
 #include "types/shown.h"
 #include "types/types.h"
 
+#define UNLISTED_LOOKS 512u /* keys, in one call */
+
 typedef struct listing {
     cake_types_t *types;
     uint8_t kind; /* of records */
@@ -15,6 +17,7 @@ typedef struct listing {
     uint8_t key[CAKE_KEY_MAX]; /* the one that was found; len 0: none */
     size_t len;
     cake__record_key_t stranger; /* what was found instead, and is no record; len 0: none */
+    uint64_t looks_left;         /* at keys, told or not. Not 0 afterwards: there are no more, or enough are told */
     int (*look_at)(const struct listing *listing, cake_listed_t *listed); /* CAKE_ENOTFOUND: it is not told */
 } listing_t;
 
@@ -117,7 +120,7 @@ static int look_at(const listing_t *listing, cake_listed_t *listed)
 static int list(listing_t *listing, uint64_t limit, cake_listed_fn fn, void *arg)
 {
     const cake_types_t *types = listing->types;
-    for (uint64_t told = 0; limit == 0 || told < limit;) {
+    for (uint64_t told = 0; (limit == 0 || told < limit) && listing->looks_left > 0; listing->looks_left--) {
         const cake_scan_t range = {.prefix = cake__slice(listing->prefix.data, listing->prefix.len),
                                    .after = cake__slice(listing->after.data, listing->after.len),
                                    .limit = 1,
@@ -149,7 +152,7 @@ int cake_types_list(cake_types_t *types, cake_kind_t kind, const cake_scan_t *ra
     static const cake_scan_t everything = {0};
     if (types == NULL || fn == NULL || cake__record_of(kind) == 0)
         return CAKE_EINVAL;
-    listing_t listing = {.types = types, .kind = cake__record_of(kind), .look_at = look_at};
+    listing_t listing = {.types = types, .kind = cake__record_of(kind), .looks_left = UINT64_MAX, .look_at = look_at};
     const cake_scan_t *given = range == NULL ? &everything : range;
     int err = begin(&listing, given);
     if (err == 0)
@@ -214,29 +217,47 @@ static int look_at_unlisted(const listing_t *listing, cake_listed_t *listed)
     return found == 1 ? 0 : found == 0 ? CAKE_ENOTFOUND : found;
 }
 
-static int list_unlisted(cake_types_t *types, uint8_t kind, cake_slice_t prefix, cake_listed_fn fn, void *arg)
+/* From behind the place, if that is one of this kind. Afterwards it is empty unless there may be more of them. */
+static int list_unlisted(listing_t *listing, cake_slice_t prefix, cake__record_key_t *place, cake_listed_fn fn,
+                         void *arg)
 {
-    listing_t listing = {.types = types, .kind = kind, .look_at = look_at_unlisted};
-    uint8_t start[CAKE_KEY_MAX + 1] = {kind};
-    size_t skipped = kind == CAKE__RECORD_STRING;
+    uint8_t start[CAKE_KEY_MAX + 1] = {listing->kind};
+    size_t skipped = listing->kind == CAKE__RECORD_STRING;
+    if (place->len > 0 && place->data[1] != listing->kind)
+        return 0;
     if (prefix.len > 0)
         memcpy(start + skipped, prefix.data, prefix.len);
-    bool fits = begin(&listing, &(cake_scan_t){.prefix = cake__slice(start, skipped + prefix.len)}) == 0;
-    return fits ? list(&listing, 0, fn, arg) : 0;
+    listing->after = *place;
+    bool fits = begin(listing, &(cake_scan_t){.prefix = cake__slice(start, skipped + prefix.len)}) == 0;
+    int err = fits ? list(listing, 0, fn, arg) : 0;
+    *place = listing->after;
+    place->len = listing->looks_left == 0 ? place->len : 0;
+    return err;
 }
 
-int cake_types_unlisted(cake_types_t *types, cake_slice_t prefix, cake_listed_fn fn, void *arg)
+int cake_types_unlisted(cake_types_t *types, cake_slice_t prefix, uint8_t place[CAKE_KEY_MAX], size_t *place_len,
+                        cake_listed_fn fn, void *arg)
 {
     static const uint8_t kinds[] = {CAKE__RECORD_ITEM, CAKE__RECORD_STRING, CAKE__RECORD_FIELD, CAKE__RECORD_MEMBER,
                                     CAKE__RECORD_SCORED};
-    if (types == NULL || fn == NULL || prefix.len > CAKE_KEY_MAX || (prefix.len > 0 && prefix.data == NULL))
+    if (types == NULL || fn == NULL || prefix.len > CAKE_KEY_MAX || (prefix.len > 0 && prefix.data == NULL) ||
+        place == NULL || place_len == NULL || *place_len > CAKE_KEY_MAX)
+        return CAKE_EINVAL;
+    if (*place_len > 0 && (*place_len < 2 || memchr(kinds, place[1], sizeof kinds) == NULL))
         return CAKE_EINVAL;
     int err = cake__callers_enter(&types->callers);
     if (err != 0)
         return err;
+    cake__record_key_t at = {.len = *place_len};
+    listing_t listing = {.types = types, .looks_left = UNLISTED_LOOKS, .look_at = look_at_unlisted};
+    memcpy(at.data, place, at.len);
     err = cake__types_are_fit(types);
-    for (size_t i = 0; i < sizeof kinds && err == 0; i++)
-        err = list_unlisted(types, kinds[i], prefix, fn, arg);
+    for (size_t i = 0; i < sizeof kinds && err == 0 && listing.looks_left > 0; i++) {
+        listing.kind = kinds[i];
+        err = list_unlisted(&listing, prefix, &at, fn, arg);
+    }
+    memcpy(place, at.data, at.len);
+    *place_len = at.len;
     cake__callers_leave(&types->callers);
     return err;
 }

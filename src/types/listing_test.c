@@ -129,11 +129,17 @@ static void documents_of_a_program_are_told_from_records(void **state)
     cluster_close(&cluster);
 }
 
-static void assert_unlisted(cake_types_t *types, const char *prefix, const char *expected)
+/* Returns how many calls it took. */
+static unsigned assert_unlisted(cake_types_t *types, const char *prefix, const char *expected)
 {
     char text[1000] = "";
-    assert_int_equal(cake_types_unlisted(types, cake__slice_str(prefix), tell, text), 0);
+    uint8_t place[CAKE_KEY_MAX];
+    size_t len = 0;
+    unsigned calls = 0;
+    while (calls++ == 0 || len > 0)
+        assert_int_equal(cake_types_unlisted(types, cake__slice_str(prefix), place, &len, tell, text), 0);
     assert_string_equal(text, expected);
+    return calls - 1;
 }
 
 #define PUT_RECORD(cluster, key)                                                                                       \
@@ -172,6 +178,11 @@ static void what_only_redis_shows_is_named(void **state)
     assert_unlisted(types, "se", "set=0 ");
     assert_int_equal(cake_set_clear(types, cake_key_str("set"), CAKE_NONE), 0);
     assert_unlisted(types, "se", "");
+    for (uint64_t i = 0; i < 1100; i++)
+        assert_int_equal(cake_set_add(types, cake_key_u64(i + 1), cake_key_str("a"), CAKE_NONE), 0);
+    PUT_RECORD(&cluster, "\377mlast\0\0");
+    PUT_RECORD(&cluster, "\377oa\0\0");
+    assert_int_equal(assert_unlisted(types, "", "list=0 =0 \377x=0 sum=0 last=0 a=0 "), 3);
     cluster_close(&cluster);
 }
 

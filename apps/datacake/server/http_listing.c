@@ -3,7 +3,8 @@
  *   /kv/{}                                documents, without the records of types, which stand behind them
  *   /maps/{}/{}, /sets/{}/{}              fields and members, as documents
  *   /maps/{}, /sets/{}, /sorted/{}, /counters/{}
- *                                         which of them there are; with values=1 all that they hold */
+ *                                         which of them there are; with values=1 all that they hold
+ *   /unlisted/{}                          of how many keys these leave something out */
 #include "server/http_request.h"
 
 #include "command.h"
@@ -33,14 +34,16 @@ typedef struct place {
 } place_t;
 
 typedef struct listing {
-    request_t *request; /* there for as long as the client reads */
+    request_t *request;                        /* there for as long as the client reads */
+    int (*make_page)(struct listing *listing); /* WAITS: the request is suspended; to be called again */
     line_kind_t kind;
     text_t prefix, page;
     text_t long_names[2], *long_name; /* one for the place before this page, one for those in it */
     size_t page_at;                   /* sent so far */
     uint64_t room;                    /* lines that the page may still have */
+    uint64_t unlisted;                /* keys, so far */
     place_t at;
-    bool has_values;
+    bool has_values, has_paused;
     bool has_met_records; /* of types */
     bool shows_records;   /* they are the program's own */
 } listing_t;
@@ -263,7 +266,7 @@ static ssize_t read_listing(void *arg, char *out, size_t max)
             return HTTPD_STREAM_ENDS;
         if (!http_enter(http))
             return HTTPD_STREAM_BREAKS;
-        int err = make_page(listing);
+        int err = listing->make_page(listing);
         http_leave(http);
         if (err != 0)
             return err == WAITS ? 0 : HTTPD_STREAM_BREAKS;
@@ -296,6 +299,7 @@ static httpd_next_t list(request_t *request, line_kind_t kind)
     if (listing == NULL)
         return request_error(request, CAKE_ENOMEM, NULL);
     listing->request = request;
+    listing->make_page = make_page;
     listing->kind = kind;
     listing->at.left = UINT64_MAX / 2;
     take_range(request, listing);
@@ -318,25 +322,60 @@ httpd_next_t list_elements(request_t *request)
     return list(request, kinds[request->route->collection]);
 }
 
-static int count_key(void *count, const cake_listed_t *listed)
+/* ---- what only Redis shows --------------------------------------------------------------------------------------- */
+
+static int count_key(void *arg, const cake_listed_t *listed)
 {
     (void)listed;
-    ++*(json_int_t *)count;
+    ((listing_t *)arg)->unlisted++;
     return 0;
+}
+
+/* The page is a space, which shows that the answer is being made, or the answer. */
+static int count_more(listing_t *listing)
+{
+    const cake_slice_t prefix = {listing->prefix.data, listing->prefix.len};
+    name_t *place = &listing->at.key;
+    cake_types_t *types;
+    int err = look_for_records(listing);
+    if (err == 0 && listing->has_met_records && (err = counters_hold(listing->request, &types)) == 0)
+        err = cake_types_unlisted(types, prefix, place->bytes, &place->len, count_key, listing);
+    if (err != 0 && err != CAKE_ECONFLICT) /* a keyspace that takes no types lists all */
+        return err;
+    listing->at.is_last = err != 0 || place->len == 0;
+    text_clear(&listing->page);
+    listing->page_at = 0;
+    if (listing->at.is_last)
+        text_printf(&listing->page, "{\"count\":%llu}\n", (unsigned long long)listing->unlisted);
+    else
+        text_add(&listing->page, " ");
+    return listing->page.failed ? CAKE_ENOMEM : 0;
+}
+
+/* After each page the other connections of this worker have their turn. */
+static int make_count_page(listing_t *listing)
+{
+    listing->has_paused = !listing->has_paused;
+    if (!listing->has_paused)
+        return count_more(listing);
+    request_pause(listing->request);
+    request_resume(listing->request);
+    return WAITS;
 }
 
 httpd_next_t list_unlisted(request_t *request)
 {
-    listing_t listing = {.request = request};
-    cake_types_t *types;
-    json_int_t count = 0;
-    int err = request_query_bytes(request, "prefix", &listing.prefix);
+    listing_t *listing = calloc(1, sizeof(*listing));
+    if (listing == NULL)
+        return request_error(request, CAKE_ENOMEM, NULL);
+    listing->request = request;
+    listing->make_page = make_count_page;
+    int err = request_query_bytes(request, "prefix", &listing->prefix);
     if (err == 0)
-        err = look_for_records(&listing);
-    if (err == 0 && listing.has_met_records && (err = counters_hold(request, &types)) == 0)
-        err = cake_types_unlisted(types, (cake_slice_t){listing.prefix.data, listing.prefix.len}, count_key, &count);
-    text_free(&listing.prefix);
-    if (err != 0 && err != CAKE_ECONFLICT) /* a keyspace that takes no types lists all */
+        err = count_more(listing);
+    if (err != 0) {
+        listing_free(listing);
         return request_error(request, err, NULL);
-    return request_json(request, 200, json_pack("{s:I}", "count", count), 0);
+    }
+    return request_stream(request, "application/json", read_listing, listing, listing_free);
 }
