@@ -364,6 +364,8 @@ static int stage_write(cake__task_t *task, cake__set_change_t *change)
 {
     cake__write_call_t *write = CAKE_CONTAINER_OF(task, cake__write_call_t, task);
     write->stage_err = is_without_stamps(write) ? CAKE_EDRIFT : check_items(write, change);
+    if (write->stage_err == 0 && cake__change_expect_puts(change, write->count) != 0)
+        return CAKE_ENOMEM;
     for (size_t i = 0; i < write->count && write->stage_err == 0; i++) {
         cake__write_item_t *item = &write->items[i];
         look_ahead(write, i);
