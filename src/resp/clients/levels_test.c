@@ -1,5 +1,6 @@
 /* What an answer says of other nodes. */
 #include "resp/clients/scene_test.h"
+#include "store/documents/lane.h"
 
 static void a_write_with_a_level_is_on_most_nodes_and_holds_up_nobody(void **state)
 {
@@ -87,6 +88,32 @@ static void wait_does_not_count_a_node_that_has_lost_it(void **state)
     assert_answer(writer, "WAIT 2 0", ":2\r\n");
 }
 
+static int count_record(void *count, const cake_doc_t *doc)
+{
+    (void)doc;
+    ++*(size_t *)count;
+    return 0;
+}
+
+static void a_disk_that_refuses_again_and_again_adds_few_shares(void **state)
+{
+    scene_t *scene = scene_open(state, 3);
+    client_t *writer = scene_client(scene, 1);
+    const cake_scan_t shares = {.prefix = cake__slice_str("\377sn")};
+    size_t count = 0;
+    assert_answer(writer, "SELECT 3", OK);
+    for (unsigned i = 0; i < 2 * CAKE__REFUSED_AHEAD_MAX; i++) {
+        assert_contains(writer, "INCR n", ":");
+        scene->storages[1].err = CAKE_EIO;
+        assert_contains(writer, "INCR n", "-MISCONF ");
+        scene->storages[1].err = 0;
+        assert_answer(writer, "SET k v", OK);
+        scene_pass(scene, 5000);
+    }
+    assert_int_equal(cake_store_scan(scene->cluster.members[1].store, "safe", &shares, count_record, &count), 0);
+    assert_int_equal(count, scene->is_on_disk ? CAKE__REFUSED_AHEAD_MAX + 1 : 1);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -95,6 +122,7 @@ int main(void)
         ON_BOTH(a_client_or_its_node_may_end_while_a_level_is_waited_for),
         ON_BOTH(wait_hurries_and_counts_those_that_have_all),
         IN_MEMORY(wait_does_not_count_a_node_that_has_lost_it),
+        ON_BOTH(a_disk_that_refuses_again_and_again_adds_few_shares),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

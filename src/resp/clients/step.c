@@ -181,8 +181,6 @@ void cake__step_written(cake__resp_server_t *server, int err)
     bool may_change = err == CAKE_ECONFLICT || err == CAKE_ENOTFOUND; /* a document that was extended */
     bool is_alone = step->alone > 0 && step->ran > 0;
     bool may_be_sent = (err == CAKE_EIO || err == CAKE_ENOSPC) && server->plan.err == 0 && !server->store->is_inline;
-    if (may_be_sent)
-        cake__plan_doubt(&server->plan);
     if (may_be_sent && !is_alone) {
         lose_writes(server, err);
         return;

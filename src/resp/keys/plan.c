@@ -3,6 +3,7 @@
 #include "resp/keys/db.h"
 #include "storage/storage.h"
 #include "store/documents/keyspace.h"
+#include "store/documents/lane.h"
 #include "store/documents/lease.h"
 #include "store/reading/read.h"
 #include "store/writing/write.h"
@@ -24,6 +25,7 @@ void cake__plan_init(cake__plan_t *plan, cake_store_t *store)
 void cake__plan_begin(cake__plan_t *plan)
 {
     CAKE_ASSERT(plan->db == NULL && plan->count == 0);
+    plan->refused_ahead = plan->store->lanes->refused_ahead;
     plan->repairs = plan->store->documents->untold;
     plan->now_ms = cake__wall_ms(plan->store->env);
 }
@@ -66,14 +68,11 @@ void cake__plan_release(cake__plan_t *plan)
         cake__outlines_trim(&plan->db->catalog.outlines, plan->now_ms);
 }
 
-void cake__plan_doubt(cake__plan_t *plan)
-{
-    if (plan->has_shares)
-        plan->run = cake__draw_u64(plan->store->env);
-}
-
+/* If the disk has refused it, peers may have got it. Then sums in its shares must not be written again without it. */
 void cake__plan_end(cake__plan_t *plan, bool is_written)
 {
+    if (!is_written && plan->has_shares && plan->refused_ahead != plan->store->lanes->refused_ahead)
+        plan->run = cake__draw_u64(plan->store->env);
     for (cake__list_t *link = plan->edits.next; link != &plan->edits && !is_written; link = link->next)
         (void)cake__catalog_touch(&plan->db->catalog, planned_of(link)->place.name, true); /* it has known them */
     cake__list_splice(&plan->replaced, &plan->edits);

@@ -58,6 +58,7 @@ typedef struct cake__plan {
     cake__copy_t *copy;  /* NULL */
     cake_hlc_t cleared_below;
     uint64_t repairs;              /* that had removed documents by its beginning, which watches are not told */
+    unsigned refused_ahead;        /* batches, by its beginning (store/documents/lane.h) */
     cake__map_t by_key;            /* what is planned */
     cake__list_t edits, unordered; /* in the order of writing; those of them that no scan has needed yet */
     cake__order_t order;           /* the others, by their keys */
@@ -79,8 +80,6 @@ void cake__plan_free(cake__plan_t *plan);
 void cake__plan_begin(cake__plan_t *plan); /* a step */
 /* fn is called once the plan is written at that level, or has failed. It has edits. */
 int cake__plan_write(cake__plan_t *plan, cake_consistency_t level, cake_done_fn fn, void *arg);
-/* The disk has refused it, but peers may have got it. Sums in its shares must not be written again without it. */
-void cake__plan_doubt(cake__plan_t *plan);
 void cake__plan_end(cake__plan_t *plan, bool is_written);
 
 /* ---- within a step ---- */

@@ -377,6 +377,8 @@ static bool may_go_ahead(const cake__commit_lane_t *lane)
     const cake_store_t *store = lane->store;
     bool is_bounded = cake_clock_last(cake_node_clock(store->node)) < store->lanes->clock_bound;
     bool has_room = !lane->has_failed && lane->room.err == 0;
+    if (store->lanes->refused_ahead >= CAKE__REFUSED_AHEAD_MAX)
+        return false;
     return is_bounded && !store->storage_fetches && !lane->has_reissued && has_room;
 }
 
@@ -396,6 +398,7 @@ static void finish_batch(cake__commit_lane_t *lane, int err)
 {
     cake_store_t *store = lane->store;
     cake__list_t done;
+    store->lanes->refused_ahead += err != 0 && lane->is_ahead && lane->touched_count > 0;
     if (err != 0 && lane->touched_count > 0)
         cake__room_look(lane->touched[0]);
     for (size_t i = 0; i < lane->touched_count; i++) {

@@ -48,6 +48,10 @@ struct cake__commit_lane {
     cake_work_t work;
 };
 
+/* Each batch that is refused after it was sent ahead leaves something for good: an actor, and a share in each counter
+ * that Redis adds to afterwards. So after that many, nothing is sent ahead until the store is opened again. */
+#define CAKE__REFUSED_AHEAD_MAX 32u
+
 /* Of a store. */
 typedef struct cake__lanes {
     cake__commit_lane_t *all;
@@ -56,6 +60,7 @@ typedef struct cake__lanes {
     cake_deferred_t drain;
     size_t pending_bytes;   /* of tasks */
     cake_hlc_t clock_bound; /* above all stamps that were given; on disk */
+    unsigned refused_ahead; /* batches that peers may have all the same */
 } cake__lanes_t;
 
 int cake__lanes_open(cake_store_t *store);
