@@ -92,7 +92,9 @@ static bool is_explained(const cake__redis_act_t *act, const cake__answer_t *err
     if (is_error(error, "EXECABORT")) /* there was no memory for its commands */
         return (plan->kinds & CAKE_SIM_ALLOC) != 0;
     if (is_error(error, "OOM"))
-        return (plan->kinds & CAKE_SIM_ALLOC) != 0 || plan->pending_bytes != 0;
+        return (plan->kinds & CAKE_SIM_ALLOC) != 0;
+    if (is_error(error, "TRYAGAIN")) /* too much is under way, or a repair decides whether the key stays */
+        return plan->pending_bytes != 0 || cake__may_lose_writes(trial) || (plan->kinds & CAKE_SIM_ALLOC) != 0;
     if (is_error(error, "MISCONF"))
         return (plan->kinds & (CAKE_SIM_CLOCK | CAKE_SIM_DISK_ERROR)) != 0;
     if (is_error(error, "READONLY"))

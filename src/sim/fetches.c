@@ -1,14 +1,15 @@
 /* Storages that fetch from the node of origin what is too large for a message (CAKE_STORAGE_FETCHES). Each fourth
  * operation counts as that large. A lane's thread fetches its bytes before it writes the batch, while everything else
- * goes on. Checker "fetches": the node that is asked has the write on its disk. Two exceptions: a repair may have given
- * the document a new stamp, or it may have been deleted there meanwhile. */
+ * goes on. Checker "fetches": the node that is asked has had the write on its disk, or a later one. Where a repair has
+ * given the document a new stamp, its first one counts. */
+#include "hlc/classes.h"
 #include "sim/sim.h"
 
 #include <datacake/rpc.h>
 
 #define SERVICE    "trial-large"
 #define TIMEOUT_MS 1000u
-#define BODY_BYTES 16u /* place u32, stamp u64, operation u32 */
+#define BODY_BYTES 12u /* place u32, stamp u64 */
 
 static uint64_t answer_to(uint32_t place, cake_hlc_t hlc)
 {
@@ -28,9 +29,7 @@ static void on_read(cake_rpc_call_t *call, void *arg)
     }
     cake_hlc_t hlc = cake__load_le((const uint8_t *)body.data + 4, 8);
     const cake__stamp_t *seen = &node->disk.seen[place];
-    bool has_document = !seen->is_tombstone && seen->op == (uint32_t)cake__load_le((const uint8_t *)body.data + 12, 4);
-    bool was_deleted = seen->is_tombstone && trial->plan.forget_after_ms != 0;
-    if (seen->hlc < hlc && !has_document && !was_deleted && !cake__has_lost_disks(trial))
+    if (seen->hlc < hlc && !cake__has_lost_disks(trial))
         cake__violation(trial, "fetches", "node %u is asked for %llx, and its disk has %llx", node->id,
                         (unsigned long long)hlc, (unsigned long long)seen->hlc);
     uint8_t reply[8];
@@ -49,14 +48,14 @@ static int fetch(cake__disk_t *disk, uint32_t place, uint32_t op, const cake_wri
 {
     uint8_t body[BODY_BYTES];
     cake_reply_t *reply;
+    cake_hlc_t hlc = cake__is_reissuer(write->dot.actor) ? disk->trial->ops[op]->first_stamp : write->hlc;
     cake__store_le(body, place, 4);
-    cake__store_le(body + 4, write->hlc, 8);
-    cake__store_le(body + 12, op, 4);
+    cake__store_le(body + 4, hlc, 8);
     int err = write->context->call(write->context->arg, "/" SERVICE "/read", body, sizeof body, TIMEOUT_MS, &reply);
     if (err != 0)
         return CAKE_EIO;
     cake_slice_t got = cake_reply_body(reply);
-    if (got.len != 8 || cake__load_le(got.data, 8) != answer_to(place, write->hlc))
+    if (got.len != 8 || cake__load_le(got.data, 8) != answer_to(place, hlc))
         cake__violation(disk->trial, "fetches", "node %u is sent other bytes than it asked for", disk->node->id);
     cake_reply_free(reply);
     write->context->progress(write->context->arg);

@@ -193,9 +193,30 @@ static void draw_streams(cake__trial_t *trial)
     trial->plan.streams = is_drawn && trial->options.writes > 0 ? streams : 0;
 }
 
+/* Wipes that are dropped while a node is away need much at once, which would meet in one run of 400: collections, nodes
+ * that are forgotten, and queues so short that contexts have holes. */
+static bool draws_wipes(cake__trial_t *trial)
+{
+    const uint32_t kinds = CAKE_SIM_FORGET | CAKE_SIM_PARTITION;
+    bool is_drawn = cake__below(trial, CAKE__TRIAL_DRAW_WIPES, 16) == 0 && trial->options.workload == NULL &&
+                    (trial->options.faults & kinds) == kinds;
+    trial->plan.kinds |= is_drawn ? kinds : 0;
+    return is_drawn;
+}
+
+static void draw_wipes(cake__trial_t *trial)
+{
+    cake__plan_t *plan = &trial->plan;
+    plan->has_kinds = plan->has_redis = true;
+    plan->absence_ms = 3000 + (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_WIPES, 6000);
+    plan->tombstone_min_age_ms = 500 + (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_WIPES, 1500);
+    plan->queue_bytes = 500 + (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_WIPES, 2000);
+}
+
 void cake__plan_draw(cake__trial_t *trial)
 {
     draw_kinds(trial);
+    bool has_wipes = draws_wipes(trial);
     draw_net(trial);
     draw_hosts(trial);
     draw_work(trial);
@@ -210,6 +231,8 @@ void cake__plan_draw(cake__trial_t *trial)
     trial->plan.has_kinds = cake__below(trial, CAKE__TRIAL_DRAW_KINDS, 3) == 0;
     trial->plan.has_redis =
         trial->plan.has_kinds && trial->options.workload == NULL && cake__below(trial, CAKE__TRIAL_DRAW_REDIS, 2) == 0;
+    if (has_wipes)
+        draw_wipes(trial);
 }
 
 static void append(char *out, size_t size, const char *format, ...) CAKE_PRINTF(3, 4);

@@ -486,6 +486,7 @@ typedef enum cake__trial_draw {
     CAKE__TRIAL_DRAW_REDIS,
     CAKE__TRIAL_DRAW_REGISTERS,
     CAKE__TRIAL_DRAW_LOCKS,
+    CAKE__TRIAL_DRAW_WIPES,
     CAKE__TRIAL_DRAW_COUNT
 } cake__trial_draw_t;
 

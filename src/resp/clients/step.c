@@ -122,8 +122,9 @@ static const char *code_of(int err)
 {
     switch (err) {
     case CAKE_ENOMEM:
-    case CAKE_EBUSY:
         return "OOM";
+    case CAKE_EBUSY:
+        return "TRYAGAIN";
     case CAKE_ENOSPC:
     case CAKE_EIO:
     case CAKE_EDRIFT:

@@ -65,7 +65,8 @@ static bool is_behind(const cake_store_t *store)
     return 2 * ahead > there || (ahead > 0 && replicas > 2 && !store->is_confirmed);
 }
 
-/* Until most have agreed, one that is back counts by what it told before: a write does not wait until it tells again. */
+/* Until most have agreed, one that is back counts by what it told before: a write does not wait until it tells
+ * again. */
 bool cake__stamps_are_right(const cake_store_t *store)
 {
     if ((store->was_behind || !store->is_confirmed) && is_behind(store))
