@@ -4,8 +4,8 @@
  *      metas: tree of rows whose key is the name
  *
  * A write puts a new row in the place of the old one; if both have one size, and no snapshot is being read, they just
- * swap what they hold. A batch is first copied to new rows, without the lock. Then these are put in place under the
- * lock, and what was there is remembered.
+ * swap what they hold. A batch is first copied to new rows, without the lock; those of a large one lie in a pile. Then
+ * these are put in place under the lock, and what was there is remembered.
  * If something fails on the way, everything is put back: that allocates nothing, so it cannot fail. Only then is the
  * lock released, so readers see all of a batch or nothing. Every map entry borrows its key from its value.
  *
@@ -23,6 +23,7 @@
 #include "base/lock.h"
 #include "base/deadline.h"
 #include "base/map.h"
+#include "base/pile.h"
 
 #define STAGED_KEPT 4096 /* entries of the work space kept between batches */
 #define SWAPPED_MAX 1024 /* bytes of a value: to copy more takes longer than to find its place */
@@ -71,7 +72,8 @@ typedef struct memory {
     cake__spares_t spares;
     staged_t *staged;
     size_t staged_capacity;
-    cake__lock_t snapshots_lock;       /* of what follows; taken within the other or alone */
+    cake__pile_t pile;           /* staged rows: who swaps needs them no longer, who puts one in a tree copies it */
+    cake__lock_t snapshots_lock; /* of what follows; taken within the other or alone */
     cake__list_t snapshots, leftovers; /* both by version */
     atomic_uint snapshot_count;
 } memory_t;
@@ -91,7 +93,7 @@ static uint64_t row_bytes(const cake__memory_row_t *row)
 static cake__memory_row_t *new_row(memory_t *memory, const cake_id_t *id, cake_slice_t key, cake_slice_t value)
 {
     size_t key_len = key.len <= CAKE_ID_PLAIN_MAX ? 0 : key.len;
-    cake__memory_row_t *row = cake__malloc(&memory->alloc, sizeof *row + key_len + value.len);
+    cake__memory_row_t *row = cake__pile_take(&memory->pile, &memory->alloc, sizeof *row + key_len + value.len);
     if (row == NULL)
         return NULL;
     row->id = *id;
@@ -261,7 +263,7 @@ static void keep_leftover(memory_t *memory, leftover_t *leftover, size_t count)
 {
     cake__list_t unseen;
     for (size_t i = 0; i < count; i++) {
-        if (memory->staged[i].old != NULL)
+        if (memory->staged[i].old != NULL && !cake__pile_has(&memory->pile, memory->staged[i].old))
             leftover->rows[leftover->count++] = memory->staged[i].old;
     }
     leftover->nodes = memory->spares.replaced;
@@ -296,6 +298,7 @@ static int reserve_staged(memory_t *memory, size_t count)
 
 static void trim_staged(memory_t *memory)
 {
+    cake__pile_clear(&memory->pile, &memory->alloc);
     if (memory->staged_capacity <= STAGED_KEPT)
         return;
     cake__free(&memory->alloc, memory->staged);
@@ -319,7 +322,7 @@ static int stage(memory_t *memory, const cake_batch_t *batch)
         if (staged->row != NULL)
             continue;
         while (i-- > 0)
-            cake__free(&memory->alloc, memory->staged[i].row);
+            cake__pile_give(&memory->pile, &memory->alloc, memory->staged[i].row);
         err = CAKE_ENOMEM;
         break;
     }
@@ -329,6 +332,11 @@ static int stage(memory_t *memory, const cake_batch_t *batch)
 static int put_row(memory_t *memory, cake__tree_t *tree, cake__map_t *long_ids, staged_t *staged)
 {
     cake__memory_row_t *row = staged->row;
+    if (cake__pile_has(&memory->pile, row)) {
+        if ((row = cake__malloc(&memory->alloc, cake__row_size(row))) == NULL)
+            return CAKE_ENOMEM;
+        staged->row = memcpy(row, staged->row, cake__row_size(staged->row));
+    }
     int err = cake__spares_fill(&memory->spares, tree);
     if (err != 0)
         return err;
@@ -349,21 +357,6 @@ static int put_row(memory_t *memory, cake__tree_t *tree, cake__map_t *long_ids, 
     return 0;
 }
 
-/* They have one key, and values of one length. */
-static void swap_rows(cake__memory_row_t *one, cake__memory_row_t *other)
-{
-    uint8_t piece[256], *a = (uint8_t *)one, *b = (uint8_t *)other;
-    const cake_slice_t value = cake__row_value(one);
-    for (size_t left = (size_t)((const uint8_t *)value.data - a) + value.len, len; left > 0; left -= len) {
-        len = left < sizeof piece ? left : sizeof piece;
-        memcpy(piece, a, len);
-        memcpy(a, b, len);
-        memcpy(b, piece, len);
-        a += len;
-        b += len;
-    }
-}
-
 /* That spares the way down the tree. */
 static bool put_in_place(const memory_t *memory, staged_t *staged)
 {
@@ -374,7 +367,7 @@ static bool put_in_place(const memory_t *memory, staged_t *staged)
     if (there == NULL || there->is_erased || there->value_len != row->value_len ||
         !cake__slice_equal(id_slice(there), id_slice(row)))
         return false;
-    swap_rows(there, row);
+    cake__rows_swap(there, row);
     staged->row = there;
     staged->old = row;
     staged->is_swapped = true;
@@ -435,8 +428,8 @@ static void take_back(memory_t *memory, staged_t *staged, bool was_applied)
     if (row == NULL && old != NULL)
         old->is_erased = false;
     if (staged->is_swapped) {
-        swap_rows(row, old);
-        cake__free(&memory->alloc, old);
+        cake__rows_swap(row, old);
+        cake__pile_give(&memory->pile, &memory->alloc, old);
         return;
     }
     if (row != NULL && was_applied) {
@@ -451,11 +444,11 @@ static void take_back(memory_t *memory, staged_t *staged, bool was_applied)
         else if (is_long)
             (void)cake__map_remove(&keyspace->long_ids, id_slice(row));
     }
-    if (staged->is_new_keyspace) {
+    if (keyspace != NULL && staged->is_new_keyspace) {
         (void)cake__map_remove(&memory->names, cake__slice(keyspace->name, keyspace->name_len));
         free_keyspace(memory, keyspace);
     }
-    cake__free(&memory->alloc, row);
+    cake__pile_give(&memory->pile, &memory->alloc, row);
 }
 
 /* Most batches are of one keyspace. */
@@ -506,7 +499,7 @@ static int apply(memory_t *memory, const cake_batch_t *batch, leftover_t **lefto
     if (err == 0)
         return 0;
     for (size_t i = count; i > done; i--)
-        cake__free(&memory->alloc, memory->staged[i - 1].row);
+        cake__pile_give(&memory->pile, &memory->alloc, memory->staged[i - 1].row);
     for (size_t i = done; i > 0; i--)
         take_back(memory, &memory->staged[i - 1], !(last_failed && i == done));
     memory->bytes = bytes_before;
@@ -541,8 +534,10 @@ static int memory_write(cake_storage_t *storage, const cake_batch_t *batch)
     if (err != 0)
         return err;
     err = stage(memory, batch);
-    if (err != 0)
+    if (err != 0) {
+        trim_staged(memory);
         return err;
+    }
     size_t count = batch->write_count + batch->meta_count;
     leftover_t *leftover;
     cake__rwlock_write(&memory->lock);
@@ -553,7 +548,7 @@ static int memory_write(cake_storage_t *storage, const cake_batch_t *batch)
     if (leftover != NULL)
         keep_leftover(memory, leftover, err == 0 ? count : 0);
     for (size_t i = 0; leftover == NULL && err == 0 && i < count; i++)
-        cake__free(&memory->alloc, memory->staged[i].old);
+        cake__pile_give(&memory->pile, &memory->alloc, memory->staged[i].old);
     trim_staged(memory);
     return err;
 }
@@ -750,6 +745,7 @@ static void memory_close(cake_storage_t *storage)
     cake__tree_free(&memory->metas, &memory->alloc);
     cake__spares_free(&memory->spares);
     cake__free(&alloc, memory->staged);
+    cake__pile_free(&memory->pile, &alloc);
     cake__lock_destroy(&memory->snapshots_lock);
     cake__rwlock_destroy(&memory->lock);
     cake__free(&alloc, memory);

@@ -6,15 +6,17 @@
 #include <cmocka.h>
 
 #include "base/random.h"
+#include "storage/heap_test.h"
 #include "storage/suite.h"
 
 #define KEYS  12000u
-#define BATCH 40u
+#define BATCH 160u /* enough for a pile */
 #define LIMIT (4u << 20)
 
 typedef struct {
     cake__suite_t suite;
     cake__random_t random;
+    counting_heap_t heap;
     uint64_t written[KEYS]; /* the number of the write that each key shows; 0: none */
     uint64_t last;
     cake_hlc_t before; /* of the last write before a scan */
@@ -56,8 +58,10 @@ static void write_batch(model_t *model, unsigned erased_share, bool is_refused)
                         : cake__suite_put("k", name, value_of(model->last, values[i]), model->last);
     }
     writes[BATCH] = cake__suite_put("k", cake__slice_str("too much"), cake__slice(filler, sizeof filler), 1);
-    assert_int_equal(cake__suite_commit(&model->suite, writes, BATCH + is_refused, NULL, 0),
-                     is_refused ? CAKE_ENOSPC : 0);
+    model->heap.left = is_refused ? cake__random_below(&model->random, BATCH) : UINT64_MAX;
+    int err = cake__suite_commit(&model->suite, writes, BATCH + is_refused, NULL, 0);
+    assert_true(is_refused ? err == CAKE_ENOSPC || (err == CAKE_ENOMEM && model->heap.left == 0) : err == 0);
+    model->heap.left = UINT64_MAX;
     for (size_t i = 0; i < BATCH && !is_refused; i++)
         model->written[keys[i]] = writes[i].kind == CAKE_WRITE_ERASE ? 0 : model->last - (BATCH - 1 - i);
     for (size_t key = first; key < first + BATCH; key++)
@@ -69,6 +73,8 @@ static int open_model(void **state)
     model_t *model = test_calloc(1, sizeof *model);
     cake_memory_options_t options = CAKE_MEMORY_OPTIONS_INIT;
     options.max_bytes = LIMIT;
+    options.alloc = &(cake_alloc_t){.resize = counting_resize, .ctx = &model->heap};
+    model->heap.left = UINT64_MAX;
     cake__random_init(&model->random, 1);
     for (unsigned key = 0; key < KEYS; key++)
         snprintf(model->keys[key], sizeof model->keys[key], key % 2 == 0 ? "%u" : "a key that no id holds %u", key);
@@ -79,6 +85,7 @@ static int open_model(void **state)
 static int close_model(void **state)
 {
     cake_storage_close(((model_t *)*state)->suite.storage);
+    assert_int_equal(((model_t *)*state)->heap.live, 0);
     test_free(*state);
     return 0;
 }
@@ -88,8 +95,8 @@ static void rows_are_found_as_they_were_left_while_a_keyspace_grows_and_shrinks(
     static const unsigned erased_shares[] = {2, 30, 100, 5};
     model_t *model = *state;
     for (size_t phase = 0; phase < CAKE_COUNT_OF(erased_shares); phase++) {
-        for (size_t i = 0; i < 1500; i++)
-            write_batch(model, erased_shares[phase], i % 50 == 0);
+        for (size_t i = 0; i < 400; i++)
+            write_batch(model, erased_shares[phase], i % 10 == 0);
         for (size_t key = 0; key < KEYS; key++)
             check(model, key);
     }
@@ -99,7 +106,7 @@ static int write_while_scanned(void *arg, const cake_row_t *row)
 {
     model_t *model = arg;
     assert_true(row->hlc <= model->before);
-    if (cake__random_below(&model->random, 20) == 0)
+    if (cake__random_below(&model->random, 80) == 0)
         write_batch(model, 0, false);
     return 0;
 }
@@ -107,7 +114,7 @@ static int write_while_scanned(void *arg, const cake_row_t *row)
 static void a_scan_shows_no_row_that_is_written_meanwhile(void **state)
 {
     model_t *model = *state;
-    for (size_t i = 0; i < 1000; i++)
+    for (size_t i = 0; i < 250; i++)
         write_batch(model, 0, false);
     cake_storage_t *storage = model->suite.storage;
     model->before = cake__suite_put("k", cake__slice_str("any"), cake__slice(NULL, 0), model->last).hlc;

@@ -32,6 +32,19 @@ struct cake__tree_node {
 
 typedef cake__tree_cursor_t path_t;
 
+void cake__rows_swap(cake__memory_row_t *one, cake__memory_row_t *other)
+{
+    uint8_t piece[256], *a = (uint8_t *)one, *b = (uint8_t *)other;
+    for (size_t left = cake__row_size(one), len; left > 0; left -= len) {
+        len = left < sizeof piece ? left : sizeof piece;
+        memcpy(piece, a, len);
+        memcpy(a, b, len);
+        memcpy(b, piece, len);
+        a += len;
+        b += len;
+    }
+}
+
 static tag_t tag_of(cake_slice_t key)
 {
     uint8_t bytes[16] = {0};

@@ -73,6 +73,13 @@ static inline cake_slice_t cake__row_value(const cake__memory_row_t *row)
     return cake__slice(row->bytes + (cake__row_is_short(row) ? 0 : row->key_len), row->value_len);
 }
 
+static inline size_t cake__row_size(const cake__memory_row_t *row)
+{
+    return sizeof *row + (cake__row_is_short(row) ? 0u : row->key_len) + row->value_len;
+}
+
+void cake__rows_swap(cake__memory_row_t *one, cake__memory_row_t *other); /* of one key, with values of one length */
+
 /* Enough for one cake__tree_put() or cake__tree_thaw() to this tree. 0 or CAKE_ENOMEM. */
 int cake__spares_fill(cake__spares_t *spares, const cake__tree_t *tree);
 void cake__spares_free(cake__spares_t *spares);

@@ -8,9 +8,7 @@
 #include "store/reading/read.h"
 #include "store/writing/write.h"
 
-#define READ_KEPT  256u /* places of plan->read between commands */
-#define FEW_EDITS  7u   /* so many freed blocks of a size malloc keeps at hand; for more it has to search */
-#define PILE_BYTES (512u << 10)
+#define READ_KEPT 256u /* places of plan->read between commands */
 
 void cake__plan_init(cake__plan_t *plan, cake_store_t *store)
 {
@@ -35,28 +33,10 @@ static cake__planned_t *planned_of(cake__list_t *link)
     return CAKE_CONTAINER_OF(link, cake__planned_t, link);
 }
 
-static cake__planned_t *new_edit(cake__plan_t *plan, size_t size)
-{
-    size += -size % _Alignof(cake__planned_t);
-    bool is_for_pile = plan->count >= FEW_EDITS && size <= PILE_BYTES - plan->piled;
-    if (is_for_pile && plan->pile == NULL)
-        plan->pile = cake__malloc(plan->alloc, PILE_BYTES);
-    if (!is_for_pile || plan->pile == NULL)
-        return cake__malloc(plan->alloc, size);
-    plan->piled += size;
-    return (cake__planned_t *)(void *)(plan->pile + plan->piled - size);
-}
-
-static void free_edit(const cake__plan_t *plan, cake__planned_t *planned)
-{
-    if ((uintptr_t)planned - (uintptr_t)plan->pile >= plan->piled)
-        cake__free(plan->alloc, planned);
-}
-
 void cake__plan_release(cake__plan_t *plan)
 {
     while (!cake__list_is_empty(&plan->replaced))
-        free_edit(plan, planned_of(cake__list_pop_front(&plan->replaced)));
+        cake__pile_give(&plan->pile, plan->alloc, planned_of(cake__list_pop_front(&plan->replaced)));
     while (plan->read_count > 0)
         cake_doc_free(plan->read[--plan->read_count]);
     if (plan->read_capacity > READ_KEPT) {
@@ -80,10 +60,11 @@ void cake__plan_end(cake__plan_t *plan, bool is_written)
     cake__list_init(&plan->unordered);
     cake__order_free(&plan->order);
     cake__map_clear(&plan->by_key);
+    cake__pile_clear(&plan->pile, plan->alloc);
     plan->db = NULL;
     plan->copy = NULL;
     plan->has_shares = false;
-    plan->count = plan->bytes = plan->piled = 0;
+    plan->count = plan->bytes = 0;
     plan->err = 0;
     plan->problem = NULL;
 }
@@ -92,7 +73,7 @@ void cake__plan_free(cake__plan_t *plan)
 {
     CAKE_ASSERT(plan->db == NULL);
     cake__map_free(&plan->by_key);
-    cake__free(plan->alloc, plan->pile);
+    cake__pile_free(&plan->pile, plan->alloc);
     cake__free(plan->alloc, plan->read);
 }
 
@@ -208,7 +189,7 @@ static void add(cake__plan_t *plan, cake_slice_t key, const cake__planned_t *fro
     if (plan->err != 0)
         return;
     cake__planned_t *last = plan->count == 0 ? NULL : cake__map_get(&plan->by_key, key);
-    cake__planned_t *planned = new_edit(plan, sizeof *from + key.len + from->value.len);
+    cake__planned_t *planned = cake__pile_take(&plan->pile, plan->alloc, sizeof *from + key.len + from->value.len);
     if (planned == NULL) {
         plan->err = CAKE_ENOMEM;
         return;
@@ -222,7 +203,7 @@ static void add(cake__plan_t *plan, cake_slice_t key, const cake__planned_t *fro
     planned->value = cake__slice(bytes + key.len, from->value.len);
     plan->err = cake__map_put(&plan->by_key, planned->place.name, planned);
     if (plan->err != 0) {
-        free_edit(plan, planned);
+        cake__pile_give(&plan->pile, plan->alloc, planned);
         return;
     }
     if (last != NULL)

@@ -15,6 +15,7 @@
 
 #include "base/list.h"
 #include "base/map.h"
+#include "base/pile.h"
 #include "store/documents/wipe.h"
 #include "store/store.h"
 #include "types/order.h"
@@ -52,7 +53,6 @@ typedef struct cake__plan {
     const cake_alloc_t *alloc;
     uint64_t run, changes; /* whose shares of counters it writes; the number of its last change of any */
     bool has_shares;       /* of that run are planned */
-    uint8_t *pile;         /* NULL; the edits of a step with many lie here one behind the other, as far as they fit */
     /* of the step */
     struct cake__db *db; /* NULL: no command has needed one yet */
     cake__copy_t *copy;  /* NULL */
@@ -62,7 +62,8 @@ typedef struct cake__plan {
     cake__map_t by_key;            /* what is planned */
     cake__list_t edits, unordered; /* in the order of writing; those of them that no scan has needed yet */
     cake__order_t order;           /* the others, by their keys */
-    size_t count, bytes, piled;
+    cake__pile_t pile;             /* has them */
+    size_t count, bytes;
     int err;             /* the first one: nothing of this step may be written */
     const char *problem; /* what to tell instead of it */
     /* of the command */
