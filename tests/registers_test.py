@@ -193,6 +193,10 @@ def threads_one_wins_and_waits_end_with_their_node(cluster: Cluster) -> None:
     nodes[1].stop()
     wait_for("no majority", lambda: "are not there" in acceptors(nodes[0])["why"])
     bad(nodes[0].ask("POST", "/locks/other?lease=1"), 503, "not_enough_nodes", "Start them")
+    metrics = nodes[0].ask("GET", "/metrics").body.decode().splitlines()
+    assert {"datacake_acceptors 3", "datacake_acceptors_away 2", "datacake_registers_ready 0",
+            "datacake_registers_failed_total 1", "datacake_registers_uncertain_total 0",
+            "datacake_registers_commits_failed_total 0"} <= {*metrics}, metrics
 
 
 def test_a_change_of_acceptors_that_waits_ends_with_its_node(cluster: Cluster) -> None:
