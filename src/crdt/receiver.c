@@ -36,7 +36,7 @@ struct cake__receiver {
     bool forgot_nothing; /* while a chunk is taken: G_r is a subset of C_z, as of WELCOME */
     bool is_opening;     /* the change with the WELCOME is open: what it puts cannot be walked yet */
     bool has_taken;      /* the open change has records of the session, which may take others or be taken */
-    bool has_untold;     /* z holds a tombstone below a record in doubt, and has not said so: HELLO lacked it */
+    bool has_untold;     /* z holds a tombstone for a record in doubt, and has not said so: HELLO lacked it */
     bool must_compare, last_compare_sent, is_finishing;
     cake__comparison_t *comparison; /* NULL: nothing to compare */
     uint32_t compares_sent;
@@ -70,6 +70,8 @@ int cake__receiver_new(cake_orswot_t *set, uint16_t node_id, uint64_t session_id
         cake__receiver_free(receiver);
         return err;
     }
+    if (set->change != NULL) /* it may drop a wipe, and z has to be done with that (rule 5) */
+        receiver->hello.summary.horizon = cake__change_summary(set->change)->horizon;
     const cake__context_t *context = &set->summary.context;
     receiver->is_large = context->count > CAKE__CONTEXT_ACTORS_FIRST || cake__context_runs(context) > set->first_runs;
     set->sends_part = set->sends_part && receiver->is_large;
@@ -402,11 +404,14 @@ static int resolve_ambiguous_here(cake__set_change_t *change, const cake__chunk_
     return err != 0 ? err : cake__change_note_dropped(change, operation);
 }
 
+/* An extension that has ended travels as one whose deadline has passed. What r has seen came after HELLO. */
 static bool is_untold(const cake__receiver_t *receiver, const cake__set_change_t *change,
-                      const cake_record_t *operation, const void *tag)
+                      const cake_record_t *operation, const void *tag, cake_verdict_t verdict)
 {
     cake_record_t held;
-    return receiver->must_compare && operation->is_tombstone && cake__orswot_may_be_taken(receiver->set, tag) &&
+    bool is_unused = verdict == CAKE_VERDICT_OLDER || (verdict == CAKE_VERDICT_SEEN && !receiver->is_cut);
+    return receiver->must_compare && is_unused && cake__orswot_may_be_taken(receiver->set, tag) &&
+           (operation->is_tombstone || has_expired(receiver->set, tag)) &&
            cake__change_find(change, &operation->id, &held, NULL) && needs_comparison(receiver, &held);
 }
 
@@ -427,7 +432,7 @@ static int take(cake__receiver_t *receiver, cake__set_change_t *change, const ca
     int err = cake__change_receive(change, operation, CAKE_SOURCE_SYNC, tag, &verdict);
     if (err == 0 && receiver->mode == CAKE__MODE_REPAIR)
         note_taken(receiver, change, operation->dot);
-    receiver->has_untold |= err == 0 && verdict == CAKE_VERDICT_OLDER && is_untold(receiver, change, operation, tag);
+    receiver->has_untold |= err == 0 && is_untold(receiver, change, operation, tag, verdict);
     return err == 0 && verdict == CAKE_VERDICT_TOO_FAR_AHEAD ? CAKE_EDRIFT : err;
 }
 

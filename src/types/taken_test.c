@@ -1,6 +1,8 @@
 /* What a wipe takes becomes a tombstone under its own dot, so contexts do not tell who has taken it. Replicas end equal
  * all the same where one of them has dropped the wipe. */
 #include "store/cluster_test.h"
+#include "store/sending/receive.h"
+#include "types/record.h"
 #include "types/types.h"
 
 #define OUR     cake_key_str("our")
@@ -19,6 +21,13 @@ static cake_store_stats_t stats_of(cluster_t *cluster, int id)
     cake_store_stats_t stats;
     assert_int_equal(cake_store_stats(cluster->members[id].store, &stats), 0);
     return stats;
+}
+
+static cake__held_t *keyspace_of(cluster_t *cluster, int id)
+{
+    cake__held_t *keyspace;
+    assert_int_equal(cake__keyspace_find(cluster->members[id].store, cake__slice_str("ks"), false, &keyspace), 0);
+    return keyspace;
 }
 
 static void none_ends_with_the_member(cluster_t *cluster)
@@ -67,37 +76,83 @@ static int fail_to_scan(cake_storage_t *storage, cake_slice_t keyspace, const ca
     return CAKE_EIO;
 }
 
-/* Only node 3 has the member. It gets the wipe from 2, and is slow to take the member when it meets 1. */
+/* Only node 3 has the member. It gets the wipe from 2 while 1 is cut off, and is slow to take the member. */
+static void leave_a_slow_node(cluster_t *cluster, refusing_t *slow)
+{
+    for (int id = 2; id <= 3; id++)
+        cluster->members[id].store->options.tombstone_min_age_ms = HOUR_MS;
+    cluster_cut_off(cluster, 3, true);
+    assert_int_equal(cake_set_add(types_of(cluster, 3), OUR, MEMBER, CAKE_NONE), 0);
+    cake__world_run_for(cluster->world, SECOND_NS);
+    assert_int_equal(cake_set_clear(types_of(cluster, 1), OUR, CAKE_QUORUM), 0);
+    cake__world_run_for(cluster->world, 100 * SECOND_NS);
+    refuse_documents(cluster->members[3].storage, slow, 0);
+    slow->ops.scan = fail_to_scan;
+    cluster_cut_off(cluster, 1, true);
+    cake__world_cut_both(cluster->world, 2, 3, false);
+    cake__world_run_for(cluster->world, 10 * SECOND_NS);
+    assert_int_equal(stats_of(cluster, 3).tombstones, 1);
+}
+
 static void a_node_has_not_taken_yet_what_it_would_send(void **state)
 {
     (void)state;
     cluster_t cluster = {.options.forget_after_ms = 30000};
     refusing_t slow;
     cluster_open(&cluster, 3, 1001, NULL);
-    for (int id = 2; id <= 3; id++)
-        cluster.members[id].store->options.tombstone_min_age_ms = HOUR_MS;
-    cluster_cut_off(&cluster, 3, true);
-    assert_int_equal(cake_set_add(types_of(&cluster, 3), OUR, MEMBER, CAKE_NONE), 0);
-    cake__world_run_for(cluster.world, SECOND_NS);
-    assert_int_equal(cake_set_clear(types_of(&cluster, 1), OUR, CAKE_QUORUM), 0);
-    cake__world_run_for(cluster.world, 100 * SECOND_NS);
+    leave_a_slow_node(&cluster, &slow);
     assert_int_equal(stats_of(&cluster, 1).tombstones_purged, 1);
-    refuse_documents(cluster.members[3].storage, &slow, 0);
-    slow.ops.scan = fail_to_scan;
-    cluster_cut_off(&cluster, 1, true);
-    cake__world_cut_both(cluster.world, 2, 3, false);
-    cake__world_run_for(cluster.world, 10 * SECOND_NS);
-    assert_int_equal(stats_of(&cluster, 3).tombstones, 1);
     cake__world_cut_both(cluster.world, 1, 3, false);
     cake__world_run_for(cluster.world, 20 * SECOND_NS);
     slow.ops.scan = slow.inner->scan;
     none_ends_with_the_member(&cluster);
 }
 
-/* Node 1 drops the wipe and keeps the tombstone of the member, as above; 2 keeps both. 3 is forgotten meanwhile, and
- * has the member in a version that the wipe takes, too: the one that 4 wrote, or one of its own, or both in turn. */
-static void leave_a_tombstone(cluster_t *cluster, bool gets_first, bool writes_again)
+static bool is_dropping(void *arg)
 {
+    const cake__held_t *keyspace = arg;
+    return keyspace->change != NULL && cake__change_summary(keyspace->change)->horizon != 0;
+}
+
+static bool is_pulling(void *keyspace)
+{
+    return ((const cake__held_t *)keyspace)->pull != NULL;
+}
+
+static void a_session_begins_while_the_wipe_is_being_dropped(void **state)
+{
+    (void)state;
+    cluster_t cluster = {.options = {.forget_after_ms = 30000, .tombstone_min_age_ms = HOUR_MS}};
+    refusing_t slow, disk;
+    cluster_open(&cluster, 3, 1005, NULL);
+    cluster_crash(&cluster, 1);
+    refuse_documents(cluster.members[1].storage, &disk, 0);
+    disk.ops.flags &= ~(uint32_t)CAKE_STORAGE_INLINE;
+    cluster_start(&cluster, 1);
+    cluster_wait(&cluster, cluster_takes_levels, 20000);
+    leave_a_slow_node(&cluster, &slow);
+    cake__held_t *keyspace = keyspace_of(&cluster, 1);
+    keyspace->store->options.tombstone_min_age_ms = 1;
+    cake__world_set_faults(cluster.world,
+                           &(cake__faults_t){.lane_stall_rate = 1, .lane_stall_max_ns = 600 * SECOND_NS});
+    uint64_t until_ns = cake__world_now_ns(cluster.world) + 3600 * SECOND_NS;
+    assert_true(cake__world_run_until(cluster.world, is_dropping, keyspace, until_ns));
+    cake__world_set_faults(cluster.world, NULL);
+    cake__world_cut_both(cluster.world, 1, 3, false);
+    assert_true(cake__world_run_until(cluster.world, is_pulling, keyspace, until_ns));
+    assert_true(is_dropping(keyspace));
+    cake__world_run_for(cluster.world, 600 * SECOND_NS);
+    slow.ops.scan = slow.inner->scan;
+    none_ends_with_the_member(&cluster);
+}
+
+/* Node 1 drops the wipe and keeps the tombstone of the member, as above; 2 keeps both. 3 is forgotten meanwhile, and
+ * has the member in a version that the wipe takes, too: the one that 4 wrote, or one of its own, or both in turn.
+ * ttl_ms: what 4 gives its version afterwards, or 0. */
+static void leave_a_tombstone(cluster_t *cluster, bool gets_first, bool writes_again, uint64_t ttl_ms)
+{
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    options.level = CAKE_QUORUM;
     *cluster = (cluster_t){.options = {.queue_bytes = 1000, .forget_after_ms = 30000}};
     cluster_open(cluster, 4, 1002, NULL);
     cluster_wait(cluster, cluster_takes_levels, 20000);
@@ -107,6 +162,8 @@ static void leave_a_tombstone(cluster_t *cluster, bool gets_first, bool writes_a
     cluster_cut_off(cluster, 3, !gets_first);
     drop_queues_of(cluster, 4);
     assert_int_equal(cake_set_add(types, OUR, MEMBER, gets_first ? CAKE_ALL : CAKE_TWO), 0);
+    if (ttl_ms != 0)
+        assert_int_equal(cake_set_expire(types, OUR, MEMBER, ttl_ms, &options, NULL), 0);
     cluster_crash(cluster, 4);
     cluster_cut_off(cluster, 3, true);
     cluster->count = 3;
@@ -129,12 +186,16 @@ static void leave_a_tombstone(cluster_t *cluster, bool gets_first, bool writes_a
     cake_storage_close(cluster->members[4].storage);
 }
 
-/* Nodes 1 and 3 meet, and at first only one of them gets what the other has. */
-static void meet_over_a_tombstone(int waiting, bool gets_first)
+/* Nodes 1 and 3 meet, and at first only one of them gets what the other has. After a start no deadline comes on 3. */
+static void meet_over_a_tombstone(int waiting, bool gets_first, uint64_t ttl_ms)
 {
     cluster_t cluster;
     refusing_t refusing;
-    leave_a_tombstone(&cluster, gets_first, true);
+    leave_a_tombstone(&cluster, gets_first, true, ttl_ms);
+    if (ttl_ms != 0) {
+        cluster_crash(&cluster, 3);
+        cluster_start(&cluster, 3);
+    }
     refuse_documents(cluster.members[waiting].storage, &refusing, CAKE_EIO);
     cluster_cut_off(&cluster, 2, true);
     cake__world_cut_both(cluster.world, 1, 3, false);
@@ -147,19 +208,31 @@ static void meet_over_a_tombstone(int waiting, bool gets_first)
 static void a_later_version_comes_to_the_tombstone(void **state)
 {
     (void)state;
-    meet_over_a_tombstone(3, true);
+    meet_over_a_tombstone(3, true, 0);
 }
 
 static void a_later_version_is_compared_with_the_tombstone(void **state)
 {
     (void)state;
-    meet_over_a_tombstone(1, true);
+    meet_over_a_tombstone(1, true, 0);
 }
 
 static void the_tombstone_comes_to_a_later_version(void **state)
 {
     (void)state;
-    meet_over_a_tombstone(1, false);
+    meet_over_a_tombstone(1, false, 0);
+}
+
+static void a_taken_extension_comes_to_a_later_version(void **state)
+{
+    (void)state;
+    meet_over_a_tombstone(1, false, HOUR_MS);
+}
+
+static void what_expired_before_the_wipe_comes_to_a_later_version(void **state)
+{
+    (void)state;
+    meet_over_a_tombstone(1, false, 500);
 }
 
 static int fail_to_fetch(cake_storage_t *storage, cake_slice_t keyspace, const cake_id_t *ids, size_t count,
@@ -175,7 +248,7 @@ static void an_extension_is_sent_to_the_tombstone(void **state)
     (void)state;
     cluster_t cluster;
     refusing_t slow;
-    leave_a_tombstone(&cluster, true, false);
+    leave_a_tombstone(&cluster, true, false, 0);
     refuse_documents(cluster.members[1].storage, &slow, 0);
     slow.ops.fetch = fail_to_fetch;
     cluster_cut_off(&cluster, 2, true);
@@ -243,6 +316,93 @@ static void an_extension_stays_taken_where_it_is_sent(void **state)
     none_ends_with_the_member(&cluster);
 }
 
+/* All are apart. Node 3 adds the member after the wipe; 4 drops a tombstone that is later still, and gets what the wipe
+ * has taken while no deadline can come. */
+static void a_taken_extension_is_not_written_anew(void **state)
+{
+    (void)state;
+    cluster_t cluster = {.options.forget_after_ms = 30000};
+    cluster_open(&cluster, 4, 1006, NULL);
+    cluster_wait(&cluster, cluster_takes_levels, 20000);
+    cluster.members[1].store->options.tombstone_min_age_ms = HOUR_MS;
+    for (int id = 2; id <= 4; id++)
+        cluster_cut_off(&cluster, id, true);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    cake_types_t *types = types_of(&cluster, 1);
+    assert_int_equal(cake_set_add(types, OUR, MEMBER, CAKE_NONE), 0);
+    assert_int_equal(cake_set_expire(types, OUR, MEMBER, HOUR_MS, NULL, NULL), 0);
+    assert_int_equal(cake_set_clear(types, OUR, CAKE_NONE), 0);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_int_equal(cake_set_add(types_of(&cluster, 3), OUR, MEMBER, CAKE_NONE), 0);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_int_equal(cake_store_del(cluster.members[4].store, "ks", cake_key_u64(1), CAKE_NONE), 0);
+    cake__world_run_for(cluster.world, 30 * SECOND_NS);
+    assert_int_equal(stats_of(&cluster, 4).tombstones_purged, 1);
+    cluster.options.tombstone_min_age_ms = HOUR_MS;
+    cluster_crash(&cluster, 4);
+    cluster_start(&cluster, 4);
+    meet(&cluster, 1, 4);
+    meet(&cluster, 3, 4);
+    cake__world_heal(cluster.world);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    for (int id = 1; id <= 4; id++)
+        assert_int_equal(cake_set_has(types_of(&cluster, id), OUR, MEMBER), 0);
+    cluster_close(&cluster);
+}
+
+typedef struct {
+    cake__task_t task; /* first */
+    cake_record_t record;
+    cake__value_t value;
+    bool is_known;
+} late_t;
+
+static int stage_late(cake__task_t *task, cake__set_change_t *change)
+{
+    late_t *late = (late_t *)task;
+    return cake__stage_received(change, &late->record, &late->value, 1, &late->is_known);
+}
+
+static void finish_late(cake__task_t *task, int err)
+{
+    (void)task;
+    assert_int_equal(err, 0);
+}
+
+static void submit_late(void *arg)
+{
+    cake__task_t *task = arg;
+    cake__lane_submit(task->keyspace->lane, task);
+}
+
+/* Node 3 gets the member from its writer, very late: just when it has asked node 1, which has the tombstone. */
+static void the_member_comes_between_hello_and_welcome(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    late_t late = {.task = {.stage = stage_late, .finish = finish_late}};
+    cake__record_key_t key;
+    cake_id_t id;
+    leave_a_tombstone(&cluster, false, false, 0);
+    assert_int_equal(cake__record_prefix(cake__record_of(CAKE_SET), cake__slice_str("our"), 1, &key), 0);
+    key.data[key.len++] = 'a';
+    late.value.key = cake__slice(key.data, key.len);
+    assert_int_equal(cake__key_id(late.value.key, &id), 0);
+    assert_true(cake_orswot_get(keyspace_of(&cluster, 1)->set, &id, &late.record));
+    late.record.is_tombstone = false;
+    assert_int_equal(put_text(&cluster, 3, "own", "v", CAKE_NONE), 0);
+    late.task.keyspace = keyspace_of(&cluster, 3);
+    cluster_cut_off(&cluster, 2, true);
+    cake__world_cut_both(cluster.world, 1, 3, false);
+    uint64_t until_ns = cake__world_now_ns(cluster.world) + 60 * SECOND_NS;
+    assert_true(cake__world_run_until(cluster.world, is_pulling, late.task.keyspace, until_ns));
+    cake_post_t post = {.fn = submit_late, .arg = &late.task};
+    cluster.members[3].store->env->ops->post(cluster.members[3].store->env, &post);
+    cake__world_run_for(cluster.world, 20 * SECOND_NS);
+    assert_true(late.is_known);
+    none_ends_with_the_member(&cluster);
+}
+
 /* The node that would write the wipe is gone. The wipe is as of an end below H, so only a session brings it. */
 static void a_new_end_comes_with_the_wipe_of_the_old_one(void **state)
 {
@@ -268,12 +428,17 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_wipe_is_dropped_before_what_it_has_taken),
         cmocka_unit_test(a_node_has_not_taken_yet_what_it_would_send),
+        cmocka_unit_test(a_session_begins_while_the_wipe_is_being_dropped),
         cmocka_unit_test(a_later_version_comes_to_the_tombstone),
         cmocka_unit_test(a_later_version_is_compared_with_the_tombstone),
         cmocka_unit_test(the_tombstone_comes_to_a_later_version),
+        cmocka_unit_test(a_taken_extension_comes_to_a_later_version),
+        cmocka_unit_test(what_expired_before_the_wipe_comes_to_a_later_version),
         cmocka_unit_test(an_extension_is_sent_to_the_tombstone),
         cmocka_unit_test(an_extension_stays_taken_after_a_restart),
         cmocka_unit_test(an_extension_stays_taken_where_it_is_sent),
+        cmocka_unit_test(a_taken_extension_is_not_written_anew),
+        cmocka_unit_test(the_member_comes_between_hello_and_welcome),
         cmocka_unit_test(a_new_end_comes_with_the_wipe_of_the_old_one),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

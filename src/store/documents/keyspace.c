@@ -92,7 +92,8 @@ static bool may_be_taken(const void *tag)
 static bool has_expired(const void *keyspace, const void *tag)
 {
     const cake_store_t *store = ((const cake__held_t *)keyspace)->store;
-    return cake__is_over(store, cake__value_expires_ms(tag)) && cake__time_has_come(store);
+    uint64_t expires_ms = cake__value_expires_ms(tag);
+    return expires_ms == CAKE__GONE_MS || (cake__is_over(store, expires_ms) && cake__time_has_come(store));
 }
 
 static int make_keyspace(cake_store_t *store, cake_slice_t name, cake__held_t **out)

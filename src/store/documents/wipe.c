@@ -437,6 +437,7 @@ static int stage_end(cake__wipes_t *wipes, cake__set_change_t *change, size_t at
     return err == CAKE_ENOMEM ? err : 0;
 }
 
+/* Also what has expired gets a row that is gone: as it is, it would be live where that deadline has not come. */
 static int stage(cake__task_t *task, cake__set_change_t *change)
 {
     cake__wipes_t *wipes = CAKE_CONTAINER_OF(task, cake__wipes_t, task);
@@ -446,10 +447,11 @@ static int stage(cake__task_t *task, cake__set_change_t *change)
     for (size_t i = 0; err == 0 && i < wipes->row_count; i++) {
         const cake_write_t found = wipes->rows[i];
         cake_record_t record;
-        bool is_live = cake__change_find(change, &found.id, &record, NULL) && !record.is_tombstone;
-        if (is_live && found.kind == CAKE_WRITE_PUT && cake__dot_equal(record.dot, found.dot)) {
+        bool is_there = cake__change_find(change, &found.id, &record, NULL);
+        if (is_there && !record.is_tombstone && found.kind == CAKE_WRITE_PUT &&
+            cake__dot_equal(record.dot, found.dot)) {
             err = stage_end(wipes, change, i, key);
-        } else if (is_live && cake__version_hlc(&record) < found.hlc) {
+        } else if (is_there && cake__version_hlc(&record) < found.hlc) {
             cake_write_t *row = &wipes->rows[count++];
             *row = (cake_write_t){.keyspace = cake__slice_str(task->keyspace->name),
                                   .key = cake__slice(key, found.key.len),
