@@ -355,6 +355,12 @@ static bool has_expired(const cake_orswot_t *set, const void *tag)
     return tag != NULL && set->owner != NULL && set->owner->has_expired(set->owner_arg, tag);
 }
 
+/* Its copy could only take a newer version with it. */
+static bool is_taken(const cake_orswot_t *set, const cake_record_t *record, const void *tag)
+{
+    return tag != NULL && set->owner != NULL && set->owner->is_taken(set->owner_arg, record, tag);
+}
+
 static bool is_decided_by_held(const cake__set_change_t *change, const cake_record_t *operation, const void *tag)
 {
     cake_record_t held;
@@ -397,7 +403,7 @@ static int resolve_ambiguous_here(cake__set_change_t *change, const cake__chunk_
     if (err != 0)
         return err;
     if (!operation->is_tombstone && !cake__change_clears(change, operation) && !has_expired(change->set, tag))
-        return was_deleted(change, cake__change_context(change), lineage)
+        return was_deleted(change, cake__change_context(change), lineage) || is_taken(change->set, operation, tag)
                    ? cake__change_delete_again(change, operation, true)
                    : cake__change_reissue(change, operation, tag, true);
     err = cake__change_add_dot(change, operation->dot); /* dead either way: dropped on arrival */
@@ -546,7 +552,8 @@ static int resolve_absent(cake__receiver_t *receiver, cake__set_change_t *change
         return add_candidate(receiver, &record, has_ended);
     if (has_ended && !cake__orswot_may_be_taken(receiver->set, tag))
         return 0;
-    if (!was_deleted(change, theirs, lineage) && !has_expired(receiver->set, tag))
+    if (!was_deleted(change, theirs, lineage) && !has_expired(receiver->set, tag) &&
+        !is_taken(receiver->set, &record, tag))
         return cake__change_reissue(change, &record, tag, false);
     return add_candidate(receiver, &record, false);
 }

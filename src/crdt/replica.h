@@ -69,6 +69,8 @@ typedef struct cake__set_owner {
     bool (*takes_others)(const void *tag);
     /* Whether such a tombstone could take the document with this tag. */
     bool (*may_be_taken)(const void *tag);
+    /* Whether one that the open change knows of takes this version: no repair writes it anew. */
+    bool (*is_taken)(const void *arg, const cake_record_t *record, const void *tag);
     /* Whether some of what such tombstones take, up to this stamp, is still live here. Then no repair ends. */
     bool (*is_taking)(const void *arg, cake_hlc_t stamp);
     /* Whether the document with this tag is past its deadline, and may be dropped: no repair writes it anew. */

@@ -316,38 +316,85 @@ static void an_extension_stays_taken_where_it_is_sent(void **state)
     none_ends_with_the_member(&cluster);
 }
 
-/* All are apart. Node 3 adds the member after the wipe; 4 drops a tombstone that is later still, and gets what the wipe
- * has taken while no deadline can come. */
+/* All are apart. Node 1 adds the member, and 3 does so after the wipe; 4 drops a tombstone that is later still, and is
+ * started again, so that no deadline can come there. */
+static void leave_a_later_member(cluster_t *cluster, int wiping)
+{
+    *cluster = (cluster_t){.options.forget_after_ms = 30000};
+    cluster_open(cluster, 4, 1006, NULL);
+    cluster_wait(cluster, cluster_takes_levels, 20000);
+    for (int id = 1; id <= 3; id++) {
+        cluster->members[id].store->options.tombstone_min_age_ms = HOUR_MS;
+        cluster_cut_off(cluster, id, true);
+    }
+    cake__world_run_for(cluster->world, 60 * SECOND_NS);
+    cake_types_t *types = types_of(cluster, 1);
+    assert_int_equal(cake_set_add(types, OUR, MEMBER, CAKE_NONE), 0);
+    assert_int_equal(cake_set_expire(types, OUR, MEMBER, HOUR_MS, NULL, NULL), 0);
+    cake__world_run_for(cluster->world, SECOND_NS);
+    assert_int_equal(cake_set_clear(types_of(cluster, wiping), OUR, CAKE_NONE), 0);
+    cake__world_run_for(cluster->world, SECOND_NS);
+    assert_int_equal(cake_set_add(types_of(cluster, 3), OUR, MEMBER, CAKE_NONE), 0);
+    cake__world_run_for(cluster->world, SECOND_NS);
+    assert_int_equal(cake_store_del(cluster->members[4].store, "ks", cake_key_u64(1), CAKE_NONE), 0);
+    cake__world_run_for(cluster->world, 30 * SECOND_NS);
+    assert_int_equal(stats_of(cluster, 4).tombstones_purged, 1);
+    cluster->options.tombstone_min_age_ms = HOUR_MS;
+    cluster_crash(cluster, 4);
+    cluster_start(cluster, 4);
+    meet(cluster, (uint32_t)wiping, 4);
+    cluster_cut_off(cluster, wiping, true);
+}
+
+static void all_end_with_the_member(cluster_t *cluster)
+{
+    cake__world_heal(cluster->world);
+    cake__world_run_for(cluster->world, 60 * SECOND_NS);
+    for (int id = 1; id <= cluster->count; id++)
+        assert_int_equal(cake_set_has(types_of(cluster, id), OUR, MEMBER), 0);
+    cluster_close(cluster);
+}
+
 static void a_taken_extension_is_not_written_anew(void **state)
 {
     (void)state;
-    cluster_t cluster = {.options.forget_after_ms = 30000};
-    cluster_open(&cluster, 4, 1006, NULL);
-    cluster_wait(&cluster, cluster_takes_levels, 20000);
-    cluster.members[1].store->options.tombstone_min_age_ms = HOUR_MS;
-    for (int id = 2; id <= 4; id++)
-        cluster_cut_off(&cluster, id, true);
-    cake__world_run_for(cluster.world, 60 * SECOND_NS);
-    cake_types_t *types = types_of(&cluster, 1);
-    assert_int_equal(cake_set_add(types, OUR, MEMBER, CAKE_NONE), 0);
-    assert_int_equal(cake_set_expire(types, OUR, MEMBER, HOUR_MS, NULL, NULL), 0);
-    assert_int_equal(cake_set_clear(types, OUR, CAKE_NONE), 0);
-    cake__world_run_for(cluster.world, SECOND_NS);
-    assert_int_equal(cake_set_add(types_of(&cluster, 3), OUR, MEMBER, CAKE_NONE), 0);
-    cake__world_run_for(cluster.world, SECOND_NS);
-    assert_int_equal(cake_store_del(cluster.members[4].store, "ks", cake_key_u64(1), CAKE_NONE), 0);
-    cake__world_run_for(cluster.world, 30 * SECOND_NS);
-    assert_int_equal(stats_of(&cluster, 4).tombstones_purged, 1);
-    cluster.options.tombstone_min_age_ms = HOUR_MS;
-    cluster_crash(&cluster, 4);
-    cluster_start(&cluster, 4);
-    meet(&cluster, 1, 4);
+    cluster_t cluster;
+    leave_a_later_member(&cluster, 1);
     meet(&cluster, 3, 4);
-    cake__world_heal(cluster.world);
-    cake__world_run_for(cluster.world, 60 * SECOND_NS);
-    for (int id = 1; id <= 4; id++)
-        assert_int_equal(cake_set_has(types_of(&cluster, id), OUR, MEMBER), 0);
-    cluster_close(&cluster);
+    all_end_with_the_member(&cluster);
+}
+
+/* The disk of node 1 takes nothing at first: it only sends. */
+static void who_has_the_wipe_writes_nothing_anew_that_it_takes(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    refusing_t refusing;
+    leave_a_later_member(&cluster, 2);
+    refuse_documents(cluster.members[1].storage, &refusing, CAKE_EIO);
+    meet(&cluster, 1, 4);
+    cluster_cut_off(&cluster, 1, true);
+    meet(&cluster, 3, 4);
+    refusing.err = 0;
+    all_end_with_the_member(&cluster);
+}
+
+/* The disk of node 4 takes nothing at first, and 1 is slow to take its own member. */
+static void nor_does_who_has_just_got_it(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    refusing_t refusing, slow;
+    leave_a_later_member(&cluster, 2);
+    refuse_documents(cluster.members[4].storage, &refusing, CAKE_EIO);
+    refuse_documents(cluster.members[1].storage, &slow, 0);
+    slow.ops.scan = fail_to_scan;
+    meet(&cluster, 1, 4);
+    refusing.err = 0;
+    slow.ops.scan = slow.inner->scan;
+    cluster_cut_off(&cluster, 4, true);
+    meet(&cluster, 1, 3);
+    all_end_with_the_member(&cluster);
 }
 
 typedef struct {
@@ -438,6 +485,8 @@ int main(void)
         cmocka_unit_test(an_extension_stays_taken_after_a_restart),
         cmocka_unit_test(an_extension_stays_taken_where_it_is_sent),
         cmocka_unit_test(a_taken_extension_is_not_written_anew),
+        cmocka_unit_test(who_has_the_wipe_writes_nothing_anew_that_it_takes),
+        cmocka_unit_test(nor_does_who_has_just_got_it),
         cmocka_unit_test(the_member_comes_between_hello_and_welcome),
         cmocka_unit_test(a_new_end_comes_with_the_wipe_of_the_old_one),
     };

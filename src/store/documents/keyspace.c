@@ -89,6 +89,15 @@ static bool may_be_taken(const void *tag)
     return cake__wipe_key(((const cake__value_t *)tag)->key, &wipe);
 }
 
+static bool is_taken(const void *arg, const cake_record_t *record, const void *tag)
+{
+    const cake__held_t *keyspace = arg;
+    const cake__value_t *document = tag;
+    return keyspace->has_wipes && cake__may_be_collected(document->key) &&
+           cake__wipe_takes(keyspace, keyspace->change, document->key,
+                            &(cake_record_t){.hlc = cake__wipe_age(document, record)});
+}
+
 static bool has_expired(const void *keyspace, const void *tag)
 {
     const cake_store_t *store = ((const cake__held_t *)keyspace)->store;
@@ -98,8 +107,8 @@ static bool has_expired(const void *keyspace, const void *tag)
 
 static int make_keyspace(cake_store_t *store, cake_slice_t name, cake__held_t **out)
 {
-    static const cake__set_owner_t owner = {cake__expiry_cleared, takes_others, may_be_taken, cake__wipes_are_taking,
-                                            has_expired};
+    static const cake__set_owner_t owner = {cake__expiry_cleared,   takes_others, may_be_taken, is_taken,
+                                            cake__wipes_are_taking, has_expired};
     if (store->documents->keyspaces.count >= CAKE__KEYSPACES_MAX)
         return CAKE_ETOOBIG;
     cake__held_t *keyspace = cake__calloc(store->alloc, 1, sizeof *keyspace + name.len + 1);
