@@ -92,13 +92,13 @@ static void on_written(const cake_result_t *result, void *arg)
     *(int *)arg = result->err;
 }
 
-/* A wipe ends what a repair has written anew by such a deadline. Node 2, whose clock is ahead, only hides it so far. */
+/* Node 2, whose clock is ahead, only hides it so far. In a collection it would be a tombstone at once. */
 static void what_is_written_as_gone_is_no_damage(void **state)
 {
     (void)state;
     cluster_t cluster = {0};
     cake_verify_report_t report;
-    const cake_edit_t edit = {.key = cake_key_bytes(member, sizeof member - 1)};
+    const cake_edit_t edit = {.key = cake_key_str("plain")};
     const cake__edit_terms_t terms = {.ends_ms = CAKE__GONE_MS};
     int err = 1;
     cluster_open(&cluster, 3, 333, NULL);
