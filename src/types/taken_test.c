@@ -186,16 +186,12 @@ static void leave_a_tombstone(cluster_t *cluster, bool gets_first, bool writes_a
     cake_storage_close(cluster->members[4].storage);
 }
 
-/* Nodes 1 and 3 meet, and at first only one of them gets what the other has. After a start no deadline comes on 3. */
+/* Nodes 1 and 3 meet, and at first only one of them gets what the other has. */
 static void meet_over_a_tombstone(int waiting, bool gets_first, uint64_t ttl_ms)
 {
     cluster_t cluster;
     refusing_t refusing;
     leave_a_tombstone(&cluster, gets_first, true, ttl_ms);
-    if (ttl_ms != 0) {
-        cluster_crash(&cluster, 3);
-        cluster_start(&cluster, 3);
-    }
     refuse_documents(cluster.members[waiting].storage, &refusing, CAKE_EIO);
     cluster_cut_off(&cluster, 2, true);
     cake__world_cut_both(cluster.world, 1, 3, false);
@@ -229,12 +225,6 @@ static void a_taken_extension_comes_to_a_later_version(void **state)
     meet_over_a_tombstone(1, false, HOUR_MS);
 }
 
-static void what_expired_before_the_wipe_comes_to_a_later_version(void **state)
-{
-    (void)state;
-    meet_over_a_tombstone(1, false, 500);
-}
-
 static int fail_to_fetch(cake_storage_t *storage, cake_slice_t keyspace, const cake_id_t *ids, size_t count,
                          cake_row_fn fn, void *arg)
 {
@@ -263,8 +253,8 @@ static void an_extension_is_sent_to_the_tombstone(void **state)
 
 /* Node 2 has the member extended, and 6 as it was before; both are forgotten. Of the rest only node 1 stays in reach,
  * which has dropped the wipe. Its row is no tombstone, but has a deadline that has passed; and without a majority no
- * deadline comes after a start. */
-static void leave_a_taken_extension(cluster_t *cluster)
+ * deadline comes after a start. expires: it does so before the wipe, and 2 writes it again. */
+static void leave_a_taken_extension(cluster_t *cluster, bool expires)
 {
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
     options.level = CAKE_ALL;
@@ -275,8 +265,13 @@ static void leave_a_taken_extension(cluster_t *cluster)
     assert_int_equal(cake_set_add(types_of(cluster, 2), OUR, MEMBER, CAKE_ALL), 0);
     cluster_crash(cluster, 6);
     drop_queues_of(cluster, 2);
-    assert_int_equal(cake_set_expire(types_of(cluster, 2), OUR, MEMBER, HOUR_MS, &options, NULL), CAKE_ECONSISTENCY);
+    assert_int_equal(cake_set_expire(types_of(cluster, 2), OUR, MEMBER, expires ? 500 : HOUR_MS, &options, NULL),
+                     CAKE_ECONSISTENCY);
     cluster_cut_off(cluster, 2, true);
+    if (expires) {
+        assert_int_equal(cake_set_add(types_of(cluster, 2), OUR, MEMBER, CAKE_NONE), 0);
+        cake__world_run_for(cluster->world, SECOND_NS);
+    }
     assert_int_equal(cake_set_clear(types_of(cluster, 3), OUR, CAKE_NONE), 0);
     cake__world_run_for(cluster->world, 20 * SECOND_NS);
     for (uint16_t id = 2; id <= 6; id += 4)
@@ -299,7 +294,18 @@ static void an_extension_stays_taken_after_a_restart(void **state)
 {
     (void)state;
     cluster_t cluster;
-    leave_a_taken_extension(&cluster);
+    leave_a_taken_extension(&cluster, false);
+    cluster_crash(&cluster, 1);
+    cluster_start(&cluster, 1);
+    meet(&cluster, 1, 2);
+    none_ends_with_the_member(&cluster);
+}
+
+static void what_had_expired_stays_taken_after_a_restart(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    leave_a_taken_extension(&cluster, true);
     cluster_crash(&cluster, 1);
     cluster_start(&cluster, 1);
     meet(&cluster, 1, 2);
@@ -310,7 +316,7 @@ static void an_extension_stays_taken_where_it_is_sent(void **state)
 {
     (void)state;
     cluster_t cluster;
-    leave_a_taken_extension(&cluster);
+    leave_a_taken_extension(&cluster, false);
     meet(&cluster, 1, 6);
     meet(&cluster, 2, 6);
     none_ends_with_the_member(&cluster);
@@ -379,6 +385,12 @@ static void who_has_the_wipe_writes_nothing_anew_that_it_takes(void **state)
     all_end_with_the_member(&cluster);
 }
 
+static int fail_to_write(cake_storage_t *storage, const cake_batch_t *batch)
+{
+    (void)storage, (void)batch;
+    return CAKE_EIO;
+}
+
 /* The disk of node 4 takes nothing at first, and 1 is slow to take its own member. */
 static void nor_does_who_has_just_got_it(void **state)
 {
@@ -386,11 +398,12 @@ static void nor_does_who_has_just_got_it(void **state)
     cluster_t cluster;
     refusing_t refusing, slow;
     leave_a_later_member(&cluster, 2);
-    refuse_documents(cluster.members[4].storage, &refusing, CAKE_EIO);
+    refuse_documents(cluster.members[4].storage, &refusing, 0);
+    refusing.ops.write = fail_to_write;
     refuse_documents(cluster.members[1].storage, &slow, 0);
     slow.ops.scan = fail_to_scan;
     meet(&cluster, 1, 4);
-    refusing.err = 0;
+    refusing.ops.write = refusing.inner->write;
     slow.ops.scan = slow.inner->scan;
     cluster_cut_off(&cluster, 4, true);
     meet(&cluster, 1, 3);
@@ -480,9 +493,9 @@ int main(void)
         cmocka_unit_test(a_later_version_is_compared_with_the_tombstone),
         cmocka_unit_test(the_tombstone_comes_to_a_later_version),
         cmocka_unit_test(a_taken_extension_comes_to_a_later_version),
-        cmocka_unit_test(what_expired_before_the_wipe_comes_to_a_later_version),
         cmocka_unit_test(an_extension_is_sent_to_the_tombstone),
         cmocka_unit_test(an_extension_stays_taken_after_a_restart),
+        cmocka_unit_test(what_had_expired_stays_taken_after_a_restart),
         cmocka_unit_test(an_extension_stays_taken_where_it_is_sent),
         cmocka_unit_test(a_taken_extension_is_not_written_anew),
         cmocka_unit_test(who_has_the_wipe_writes_nothing_anew_that_it_takes),
