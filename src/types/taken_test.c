@@ -108,6 +108,32 @@ static void a_node_has_not_taken_yet_what_it_would_send(void **state)
     none_ends_with_the_member(&cluster);
 }
 
+/* Its end would drop the wipe, and nothing would take the member after a restart. */
+static void a_repair_waits_for_the_sweep(void **state)
+{
+    (void)state;
+    cluster_t cluster = {.options.forget_after_ms = 30000};
+    refusing_t slow;
+    cluster_open(&cluster, 2, 1007, NULL);
+    cake_types_t *types = types_of(&cluster, 1);
+    assert_int_equal(cake_set_add(types, OUR, MEMBER, CAKE_ALL), 0);
+    cluster_cut_off(&cluster, 2, true);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    refuse_documents(cluster.members[1].storage, &slow, 0);
+    slow.ops.scan = fail_to_scan;
+    assert_int_equal(cake_set_clear(types, OUR, CAKE_NONE), 0);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_int_equal(cake_store_del(cluster.members[2].store, "ks", cake_key_u64(1), CAKE_NONE), 0);
+    cake__world_run_for(cluster.world, 30 * SECOND_NS);
+    assert_int_equal(stats_of(&cluster, 2).tombstones_purged, 1);
+    cluster_cut_off(&cluster, 2, false);
+    cake__world_run_for(cluster.world, 30 * SECOND_NS);
+    cluster_crash(&cluster, 1);
+    slow.ops.scan = slow.inner->scan;
+    cluster_start(&cluster, 1);
+    none_ends_with_the_member(&cluster);
+}
+
 static bool is_dropping(void *arg)
 {
     const cake__held_t *keyspace = arg;
@@ -253,7 +279,7 @@ static void an_extension_is_sent_to_the_tombstone(void **state)
 
 /* Node 2 has the member extended, and 6 as it was before; both are forgotten. Of the rest only node 1 stays in reach,
  * which has dropped the wipe. Its row is no tombstone, but has a deadline that has passed; and without a majority no
- * deadline comes after a start. expires: it does so before the wipe, and 2 writes it again. */
+ * deadline comes after a start. expires: it does so before the wipe, 2 writes it again, and 3 keeps the wipe. */
 static void leave_a_taken_extension(cluster_t *cluster, bool expires)
 {
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
@@ -269,6 +295,7 @@ static void leave_a_taken_extension(cluster_t *cluster, bool expires)
                      CAKE_ECONSISTENCY);
     cluster_cut_off(cluster, 2, true);
     if (expires) {
+        cluster->members[3].store->options.tombstone_min_age_ms = HOUR_MS;
         assert_int_equal(cake_set_add(types_of(cluster, 2), OUR, MEMBER, CAKE_NONE), 0);
         cake__world_run_for(cluster->world, SECOND_NS);
     }
@@ -488,6 +515,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_wipe_is_dropped_before_what_it_has_taken),
         cmocka_unit_test(a_node_has_not_taken_yet_what_it_would_send),
+        cmocka_unit_test(a_repair_waits_for_the_sweep),
         cmocka_unit_test(a_session_begins_while_the_wipe_is_being_dropped),
         cmocka_unit_test(a_later_version_comes_to_the_tombstone),
         cmocka_unit_test(a_later_version_is_compared_with_the_tombstone),
