@@ -420,7 +420,8 @@ void cake__gossip_on_held(cake__gossip_t *gossip, cake__gossip_frame_t *frame)
     }
     bool is_other = !cake__gossip_same_process(&record.who, &gossip->self->who);
     bool is_live = record.status == CAKE__GOSSIP_ALIVE || record.status == CAKE__GOSSIP_SUSPECT;
-    if (cake__gossip_same_process(&record.who, &frame->from) && gossip->live_count > 0)
+    bool is_refused = cake__gossip_same_process(&record.who, &gossip->refused); /* and yet it goes on */
+    if (cake__gossip_same_process(&record.who, &frame->from) && gossip->live_count > 0 && !is_refused)
         return; /* we have asked a second process itself: it is no witness. The members tell it who holds its id */
     bool were_we_away = (flags & HELD_AWAY) != 0 && is_believed(gossip, &frame->from);
     if (is_other && is_live && !gossip->is_leaving)

@@ -500,6 +500,29 @@ static void a_seed_that_misses_its_refusal_is_told_again(void **state)
     virtual_free(&cluster);
 }
 
+/* The first process gets a member before its refusal is heard. That one does not know the seed, which the second time
+ * raises its generation meanwhile, to refuse a third process. */
+static void a_seed_is_told_again_by_who_has_members_now(void **state)
+{
+    for (uint32_t count = 3; count <= 4; count++) {
+        virtual_t cluster;
+        virtual_init(&cluster, count, count);
+        start_as_seed(&cluster, 1);
+        start_with_seed(&cluster, 2, 0);
+        virtual_run(&cluster, VIRTUAL_SECOND);
+        if (count == 4) {
+            cluster.nodes[3].who.node_id = cluster.nodes[0].who.node_id;
+            cluster.nodes[3].who.generation = 300000;
+            start_with_seed(&cluster, 3, 1);
+            virtual_run(&cluster, VIRTUAL_SECOND);
+        }
+        cluster.is_datagram_lost = NULL;
+        virtual_run(&cluster, 60 * VIRTUAL_SECOND);
+        CHECK(&cluster, cluster.nodes[1].is_refused && !cluster.nodes[0].is_refused);
+        virtual_free(&cluster);
+    }
+}
+
 /* After a refusal that is never heard, a process asks a third one in vain. Now its JOINs name this one, so that members
  * would not let it in. */
 static void who_was_refused_in_vain_is_asked_again(void **state)
@@ -660,6 +683,7 @@ int main(void)
         cmocka_unit_test(notices_of_second_processes_end),
         cmocka_unit_test(several_second_processes_are_refused_together),
         cmocka_unit_test(a_seed_that_misses_its_refusal_is_told_again),
+        cmocka_unit_test(a_seed_is_told_again_by_who_has_members_now),
         cmocka_unit_test(who_has_refused_one_process_displaces_no_other),
         cmocka_unit_test(who_was_not_cut_off_stays),
         cmocka_unit_test(who_was_not_cut_off_stays_while_others_come_and_go),
