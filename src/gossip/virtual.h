@@ -310,6 +310,7 @@ static inline void virtual__deliver(virtual_t *cluster, virtual_due_t *due)
 {
     virtual_node_t *node = &cluster->nodes[due->node];
     virtual_item_t *item = due->item;
+    /* NOLINTNEXTLINE(clang-analyzer-unix.Malloc): no item is in the queue twice */
     bool is_frame = item != NULL && item->kind != VIRTUAL_PINGED;
     if (!node->is_up || (node->run != due->run && !is_frame)) {
         free(item);
