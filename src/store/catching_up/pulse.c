@@ -1,13 +1,15 @@
 /* Pulses: once a second a node sends every peer the digest of its contexts, and the contexts of the keyspaces that have
  * changed since the last pulse to that peer. From these the peer learns what is durable here (for levels and for
  * dropping tombstones), and what it lacks itself. If the digests are equal there is nothing to do, and the pulse takes
- * some thirty bytes. A peer that was equal last time, with nothing changed since, gets a pulse only every
+ * some forty bytes. A peer that was equal last time, with nothing changed since, gets a pulse only every
  * sync_interval_ms, unless its time of day is needed (stamps.h).
  *
  *   pulse  hail, is_complete u8, count varint, entries: keyspace string, context    answer  hail, is_equal u8, and for
  *                                                                                           who understands them, two
  *                                                                                           times u64 (stamps.h)
  *   list   hail, after string, a digest u64 per bucket of keyspaces                 answer  hail, has_more u8, entries
+ *
+ * A pulse and both answers end with the sender's last stamp (wire.h).
  *
  * A list has the contexts of all keyspaces in the buckets that differ, in order of bucket and name; `after` is the last
  * name of the answer before. A node asks for it at the first contact, and when digests differ and pulses do not explain
@@ -207,6 +209,7 @@ static void put_pulse(cake__peer_t *peer, asking_t *asking, cake__buf_t *out)
     cake__put_u8(out, !asking->is_partial);
     cake__put_varint(out, count);
     cake__put_bytes(out, entries.data, entries.len);
+    cake__put_newest(store, out, out);
     if (entries.err != 0)
         out->err = entries.err;
     cake__buf_free(&entries);
@@ -346,6 +349,8 @@ static void answer(cake_rpc_call_t *call, const cake__peer_t *peer, bool is_equa
         cake__put_u64(&out, cake__stamps_wall_ms(store));
         cake__put_u64(&out, cake__wall_ms(store->env));
     }
+    if (cake__version_understands(&peer->version, CAKE__FEATURE_TELLS))
+        cake__put_newest(store, &out, &out);
     cake__end_request(call, 0, &out);
 }
 
@@ -482,6 +487,8 @@ void cake__handle_list(cake_rpc_call_t *call, void *arg)
         put_listed(&entries, differing.found[sent], hail.tells_version);
     cake__put_hail(store, &out);
     cake__put_u8(&out, sent < differing.count || differing.has_more);
+    if (hail.tells_version)
+        cake__put_newest(store, &out, &entries);
     if (differing.found == NULL || entries.err != 0 || out.err != 0) {
         cake_rpc_fail(call, CAKE_ENOMEM, NULL);
     } else {

@@ -189,3 +189,9 @@ bool cake__stamps_refuse(const cake__peer_t *peer)
     cake_hlc_t next = cake_hlc_from_parts(wall_ms_of(peer), 0);
     return !peer->leads && cake_clock_is_too_far_ahead(cake_node_clock(store->node), cake__stamps_wall_ms(store), next);
 }
+
+bool cake__stamps_outrun(const cake_store_t *store, cake_hlc_t newest, cake_hlc_t stamp, uint64_t stamped_ns)
+{
+    uint64_t passed_ms = (cake__now_ns(store->env) - stamped_ns) / CAKE_NS_PER_MS;
+    return cake_clock_is_too_far_ahead(cake_node_clock(store->node), cake_hlc_unix_ms(stamp) + passed_ms, newest);
+}

@@ -13,7 +13,11 @@
  * it would itself refuse what most replicas write, its time of day is behind. After a start that goes for what any of
  * them writes, until most have agreed with it. Who leads and still refuses a stamp may be behind, too, unless most
  * replicas lead: then the stamp that was refused is the one that is wrong. Until its time of day is right, this node
- * gives no stamps: its writes would lose to older ones. */
+ * gives no stamps: its writes would lose to older ones.
+ *
+ * All that goes by what was told before, and spares writes that are in vain. What a level promises does not rest on it:
+ * each message that acknowledges a write tells the sender's last stamp, and does not count if that outruns the write's,
+ * unless half of the replicas say otherwise (write.c). */
 #ifndef CAKE_STORE_STAMPS_H
 #define CAKE_STORE_STAMPS_H
 
@@ -39,6 +43,8 @@ bool cake__stamps_told(cake__peer_t *peer, uint64_t sent_ns, uint64_t wall_ms, u
 bool cake__stamps_are_refused(const cake__peer_t *peer);
 /* The other way round. */
 bool cake__stamps_refuse(const cake__peer_t *peer);
+/* Whether newest is too far ahead of a stamp that was given at stamped_ns, with all the time that has passed since. */
+bool cake__stamps_outrun(const cake_store_t *store, cake_hlc_t newest, cake_hlc_t stamp, uint64_t stamped_ns);
 /* Whether stamps_are_right can tell, for a write at this level: most replicas have told their time of day in this run,
  * or all that may be there. A level that a minority can reach is not held up by replicas that may be dead, or have no
  * store, unless somebody is ahead: then it takes them all to say whose time is wrong. */

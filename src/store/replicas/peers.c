@@ -282,6 +282,7 @@ cake__peer_t *cake__peer_heard(cake_store_t *store, const cake__hail_t *hail)
     peer->sees_new = hail->sees_new;
     peer->leads = hail->leads;
     peer->refuses = hail->refuses;
+    peer->newest = cake__max_u64(hail->newest, peer->actor == hail->actor ? peer->newest : 0);
     cake__peer_hailed(peer, hail->tells_version);
     if (!peer->has_store) {
         peer->has_store = true;

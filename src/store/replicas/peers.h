@@ -55,6 +55,7 @@ struct cake__peer {
      * that was (stamps.h). */
     bool leads;
     uint64_t told_wall_ms, told_day_ms, told_wall_ns;
+    cake_hlc_t newest; /* the greatest stamp that its present run has told with what it acknowledged */
     uint32_t pack_misses, plain_batches; /* batches in a row that did not pack; how many to send without trying */
 
     bool is_compared; /* all that it had when its present run was first heard from is here or wanted */

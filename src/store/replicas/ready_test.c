@@ -231,7 +231,8 @@ static void a_time_of_day_that_is_ahead_is_told(void **state)
     assert_ready(&cluster, 1);
     cake__host_jump_clock(cluster.members[3].host, -hours_ms);
     assert_ready(&cluster, 3);
-    for (int id = 1; id <= 3; id++) /* all follow what was written meanwhile */
+    cluster_wait(&cluster, cluster_is_equal, 30000); /* until then a write may be hours below that one, and fails */
+    for (int id = 1; id <= 3; id++)                  /* all follow what was written meanwhile */
         assert_ready(&cluster, id);
     cake__host_jump_clock(cluster.members[1].host, hours_ms); /* two of three are a majority */
     cake__host_jump_clock(cluster.members[2].host, hours_ms);

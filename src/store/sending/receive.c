@@ -3,7 +3,7 @@
  *   request  hail, flight u64 (its number there), payload (pack.h): count varint,
  *            units: keyspace string, actor u64, count varint, operations
  *   answer   hail, one bit per unit: every operation of it is durable here (model, rule 2: what was ignored is not).
- *            So a unit that this node cannot take holds up no other */
+ *            So a unit that this node cannot take holds up no other. Then its last stamp (wire.h) */
 #include "store/sending/receive.h"
 
 #include "crdt/set.h"
@@ -39,7 +39,8 @@ struct incoming {
     cake__origin_t origin;
     cake__buf_t unpacked; /* if the units came packed: what the values borrow from */
     size_t unit_count, running, taken;
-    int err; /* of a unit that was not taken */
+    int err;           /* of a unit that was not taken */
+    bool takes_newest; /* the sender is later than 0.1.0 */
     uint8_t *bitmap;
     cake_record_t *records;
     cake__value_t *values;
@@ -59,18 +60,13 @@ static void free_incoming(incoming_t *incoming)
 static void answer(incoming_t *incoming)
 {
     cake_store_t *store = incoming->store;
-    cake__buf_t head;
-    cake__buf_init(&head, store->alloc);
-    cake__put_hail(store, &head);
-    int err = incoming->taken > 0 || incoming->err == 0 ? head.err : incoming->err;
-    if (err != 0) {
-        cake_rpc_fail(incoming->call, err, NULL);
-    } else {
-        const cake_slice_t parts[] = {cake__buf_slice(&head),
-                                      cake__slice(incoming->bitmap, (incoming->unit_count + 7) / 8)};
-        cake_rpc_replyv(incoming->call, parts, CAKE_COUNT_OF(parts));
-    }
-    cake__buf_free(&head);
+    cake__buf_t out;
+    cake__buf_init(&out, store->alloc);
+    cake__put_hail(store, &out);
+    cake__put_bytes(&out, incoming->bitmap, (incoming->unit_count + 7) / 8);
+    if (incoming->takes_newest)
+        cake__put_newest(store, &out, &out);
+    cake__end_request(incoming->call, incoming->taken > 0 ? 0 : incoming->err, &out);
     free_incoming(incoming);
 }
 
@@ -278,6 +274,7 @@ void cake__handle_batch(cake_rpc_call_t *call, void *arg)
     }
     take_stamps(store, hail.leads, incoming->records, operations);
     incoming->call = call;
+    incoming->takes_newest = hail.tells_version;
     incoming->unpacked = unpacked;
     cake__origin_init(&incoming->origin, store, hail.node_id);
     incoming->origin.flight_id = flight_id;

@@ -3,7 +3,7 @@
  *   hail       version u8, node id u16, run u32, actor u64, flags u8, registry u32 (registry.c), digest u64
  *              flags: 1 has joined, 2 reads packed payloads, 4 it and all nodes that it knows are new or alone,
  *              8 is alone (join.c), 16 tells its version by membership (features.h), 32 leads (stamps.h),
- *              64 its storage takes no documents now, 128 is away (settle.h)
+ *              64 its storage takes no documents now, 128 the message ends with its last stamp u64 (wire.h)
  *   operation  flags u8 (1: tombstone, 4: the value begins with a head, base/deadline.h), seq varint, hlc u64, key
  *              string, value string unless it is a tombstone */
 #include "store/wire/wire.h"
@@ -29,6 +29,8 @@
 #define HAIL_TELLS        16u
 #define HAIL_LEADS        32u
 #define HAIL_REFUSES      64u
+#define HAIL_NEWEST       128u
+#define HAIL_FLAGS_AT     15u /* behind version, node id, run and actor */
 
 void cake__put_operation(cake__buf_t *out, const cake_record_t *record, const cake__value_t *value)
 {
@@ -95,6 +97,25 @@ void cake__put_hail(cake_store_t *store, cake__buf_t *out)
     cake__put_u64(out, store->documents->digest);
 }
 
+void cake__put_newest(cake_store_t *store, cake__buf_t *head, cake__buf_t *tail)
+{
+    if (head->err != 0 || !cake__version_understands(&store->node->version, CAKE__FEATURE_TELLS))
+        return;
+    head->data[HAIL_FLAGS_AT] |= HAIL_NEWEST;
+    cake__put_u64(tail, cake_clock_last(cake_node_clock(store->node)));
+}
+
+static cake_hlc_t take_newest(cake__reader_t *reader)
+{
+    if (reader->err != 0 || cake__reader_left(reader) < sizeof(cake_hlc_t)) {
+        reader->err = CAKE_EPARSE;
+        return 0;
+    }
+    reader->end -= sizeof(cake_hlc_t);
+    cake__reader_t last = cake__reader(reader->end, sizeof(cake_hlc_t));
+    return cake__get_u64(&last);
+}
+
 static int refuse_version(cake_store_t *store, uint16_t node_id, uint8_t version)
 {
     uint64_t now_ns = cake__now_ns(store->env);
@@ -120,7 +141,7 @@ int cake__get_hail(cake_store_t *store, cake__reader_t *reader, cake__hail_t *ou
     out->node_id = cake__get_u16(reader);
     uint32_t run = cake__get_u32(reader);
     out->actor = cake__get_u64(reader);
-    uint8_t flags = cake__get_u8(reader); /* unknown flags are of a later version, and ignored */
+    uint8_t flags = cake__get_u8(reader); /* version 0.1.0 ignores those that it does not know */
     out->is_joined = (flags & HAIL_JOINED) != 0;
     out->reads_packed = (flags & HAIL_READS_PACKED) != 0;
     out->sees_new = (flags & HAIL_SEES_NEW) != 0;
@@ -132,6 +153,7 @@ int cake__get_hail(cake_store_t *store, cake__reader_t *reader, cake__hail_t *ou
     out->digest = cake__get_u64(reader);
     if (reader->err == 0 && version != WIRE_VERSION)
         return refuse_version(store, out->node_id, version);
+    out->newest = (flags & HAIL_NEWEST) != 0 ? take_newest(reader) : 0;
     bool is_valid = out->node_id != 0 && out->node_id != cake_node_id(store->node) && out->actor != 0;
     if (reader->err != 0 || !is_valid)
         return CAKE_EPARSE;

@@ -14,10 +14,14 @@ void cake__get_operation_no_id(cake__reader_t *reader, uint64_t actor, cake_reco
 typedef struct cake__hail {
     uint16_t node_id;
     uint64_t actor, digest;
+    cake_hlc_t newest; /* the sender's last stamp; 0: it does not tell it */
     uint32_t registry;
     bool is_joined, is_alone, reads_packed, sees_new, tells_version, leads, refuses;
 } cake__hail_t; /* what every message of the store begins with */
 void cake__put_hail(cake_store_t *store, cake__buf_t *out);
+/* Ends a message that acknowledges writes with this node's last stamp (stamps.h), which cake__get_hail takes off again.
+ * It begins with head and ends with tail, which may be one. Version 0.1.0 overlooks that in a pulse, and only there. */
+void cake__put_newest(cake_store_t *store, cake__buf_t *head, cake__buf_t *tail);
 /* CAKE_EPARSE, CAKE_EVERSION; CAKE_EBUSY: from another process than the one that membership knows by this id;
  * CAKE_EDUPLICATE: this node itself is a duplicate */
 int cake__get_hail(cake_store_t *store, cake__reader_t *reader, cake__hail_t *out);

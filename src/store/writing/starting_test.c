@@ -1,4 +1,5 @@
 /* Nodes that have just started take writes at once, whoever is away: the first one at a level succeeds. */
+#include "base/random.h"
 #include "store/cluster_test.h"
 #include "store/store.h"
 
@@ -173,12 +174,81 @@ static void a_replica_that_is_back_counts_by_the_time_that_it_told(void **state)
     cluster_close(&cluster);
 }
 
+/* Ten minutes pass, but not for the machines whose bit is set. */
+static void let_time_pass(cluster_t *cluster, uint64_t standing)
+{
+    for (int id = 1; id <= cluster->count; id++) {
+        if ((standing >> id & 1) == 0)
+            cake__host_jump_clock(cluster->members[id].host, 600000);
+    }
+}
+
+static void disturb(cluster_t *cluster, cake__random_t *random)
+{
+    int id = 1 + (int)(cake__random_u64(random) % (uint64_t)cluster->count);
+    uint64_t kind = cake__random_u64(random) % 8, bits = cake__random_u64(random);
+    if (kind <= 1) {
+        let_time_pass(cluster, bits & bits >> 8);
+    } else if (kind == 2) {
+        cluster_cut_off(cluster, id, true);
+    } else if (kind == 3 && cluster->members[id].store != NULL) {
+        cluster_crash(cluster, id);
+    } else if (kind == 4 || kind == 5) {
+        cake__world_heal(cluster->world);
+    }
+    for (id = 1; id <= cluster->count && kind >= 5; id++) {
+        if (cluster->members[id].store == NULL)
+            cluster_start(cluster, id);
+    }
+    cake__world_run_for(cluster->world, (bits >> 16) % 2 * ((bits >> 17) % 2000) * CAKE_NS_PER_MS);
+}
+
+/* Each write has a key of its own, so that its stamp can be read. Gives the number of those that were acknowledged. */
+static int write_among_wrong_clocks(uint64_t seed)
+{
+    cluster_t cluster = {0};
+    cake__random_t random;
+    uint64_t newest_ms = 0;
+    int count = 0;
+    cake__random_init(&random, seed);
+    cluster_open(&cluster, seed % 4 == 0 ? 5 : 3, seed, NULL);
+    cluster_wait(&cluster, cluster_takes_levels, 20000);
+    for (int step = 0; step < 30; step++) {
+        const char key[] = {(char)('A' + step), 0};
+        int id = 1 + (int)(cake__random_u64(&random) % (uint64_t)cluster.count);
+        cake_doc_t *doc = NULL;
+        if (cluster.members[id].store != NULL && put_text(&cluster, id, key, "v", CAKE_QUORUM) == 0) {
+            assert_int_equal(cake_store_get(cluster.members[id].store, "ks", cake_key_str(key), &doc), 0);
+            uint64_t stamp_ms = cake_hlc_unix_ms(cake_doc_timestamp(doc));
+            cake_doc_free(doc);
+            if (stamp_ms + 65000 < newest_ms) /* the drift, and the time of a call */
+                fail_msg("seed %d, step %d: %d s below an earlier write", (int)seed, step,
+                         (int)((newest_ms - stamp_ms) / 1000));
+            newest_ms = cake__max_u64(newest_ms, stamp_ms);
+            count++;
+        }
+        disturb(&cluster, &random);
+    }
+    cluster_close(&cluster);
+    return count;
+}
+
+static void no_quorum_acknowledges_a_write_far_below_an_earlier_one(void **state)
+{
+    (void)state;
+    int count = 0;
+    for (uint64_t seed = 1; seed <= 100; seed++)
+        count += write_among_wrong_clocks(seed);
+    assert_true(count > 500);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(the_first_write_succeeds),
         cmocka_unit_test(a_write_that_has_not_heard_the_time_is_not_acknowledged),
         cmocka_unit_test(a_replica_that_is_back_counts_by_the_time_that_it_told),
+        cmocka_unit_test(no_quorum_acknowledges_a_write_far_below_an_earlier_one),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -104,12 +104,9 @@ static int select_nodes(cake__write_call_t *write, cake_result_t *result)
     return err != 0 ? err : cake__tally_begin(&write->tally, store->alloc, &selection);
 }
 
-/* A node that is behind may lack what others have acknowledged: it waits until it is settled (settle.h). A write
- * that is overdue may have a stamp below what they have, also if they answer before this node's disk does. */
+/* A node that is behind may lack what others have acknowledged: it waits until it is settled (settle.h). */
 static bool is_reached(const cake__write_call_t *write)
 {
-    if (write->is_overdue && write->selected_count > 0)
-        return false;
     return cake__level_takes_answer(write->store, write->level, write->store->settling->registry, false) &&
            cake__tally_is_full(&write->tally);
 }
@@ -123,27 +120,42 @@ bool cake__write_wants(const cake__write_call_t *write, uint16_t node_id)
     return write->has_lost_peer;
 }
 
+static bool takes_answer(const cake__write_call_t *write, const cake__peer_t *peer)
+{
+    return peer != NULL &&
+           cake__level_takes_answer(write->store, write->level, peer->registry, cake__peer_is_outside(peer));
+}
+
+static bool is_outrun(const cake__write_call_t *write, cake_hlc_t newest)
+{
+    return cake__stamps_outrun(write->store, newest, write->stamp, write->stamped_ns);
+}
+
+/* Whether half of the replicas have the write, and nothing far newer. One of them is in every quorum, so who is far
+ * ahead has nothing that a quorum has acknowledged: its own clock is wrong. This node may have got more since
+ * it gave the stamp, as it settled. */
+static bool is_vouched_for(const cake__write_call_t *write)
+{
+    uint32_t replicas = 1, vouching = !is_outrun(write, cake_clock_last(cake_node_clock(write->store->node)));
+    CAKE_LIST_FOR_EACH(link, &write->store->peers->all)
+    replicas += cake__peer_has_vote(CAKE_CONTAINER_OF(link, cake__peer_t, link));
+    for (size_t i = 0; i < write->answered_count; i++) {
+        const cake__peer_t *peer = cake__peer_find(write->store, write->answered[i]);
+        vouching += takes_answer(write, peer) && !is_outrun(write, peer->newest);
+    }
+    return 2 * vouching >= replicas;
+}
+
 static void count_answer(cake__write_call_t *write, uint16_t node_id)
 {
     const cake__peer_t *peer = cake__peer_find(write->store, node_id);
-    if (peer == NULL ||
-        !cake__level_takes_answer(write->store, write->level, peer->registry, cake__peer_is_outside(peer)))
+    if (!takes_answer(write, peer))
         return; /* cake__writes_recount comes back to it */
-    cake__tally_add(&write->tally, cake__tally_place(&write->tally, peer->data_center));
-}
-
-void cake__write_acked(cake__write_call_t *write, uint16_t node_id)
-{
-    if (write->answered_count == write->answered_capacity)
+    if (is_outrun(write, peer->newest) && !is_vouched_for(write)) {
+        write->is_doubted = true;
         return;
-    for (size_t i = 0; i < write->answered_count; i++) {
-        if (write->answered[i] == node_id)
-            return;
     }
-    write->answered[write->answered_count++] = node_id;
-    count_answer(write, node_id);
-    if (write->phase == CAKE__WRITE_WAITING && is_reached(write))
-        succeed(write);
+    cake__tally_add(&write->tally, cake__tally_place(&write->tally, peer->data_center));
 }
 
 static int grow_answered(cake__write_call_t *write, size_t capacity)
@@ -177,6 +189,23 @@ static void recount(cake__write_call_t *write)
     err = cake__tally_begin(&write->tally, store->alloc, &selection);
     for (size_t i = 0; err == 0 && i < write->answered_count; i++)
         count_answer(write, write->answered[i]);
+}
+
+void cake__write_acked(cake__write_call_t *write, uint16_t node_id)
+{
+    if (write->answered_count == write->answered_capacity)
+        return;
+    for (size_t i = 0; i < write->answered_count; i++) {
+        if (write->answered[i] == node_id)
+            return;
+    }
+    write->answered[write->answered_count++] = node_id;
+    if (write->is_doubted)
+        recount(write);
+    else
+        count_answer(write, node_id);
+    if (write->phase == CAKE__WRITE_WAITING && is_reached(write))
+        succeed(write);
 }
 
 void cake__writes_recount(cake_store_t *store)
@@ -251,7 +280,6 @@ static void on_deadline(void *arg)
 {
     cake__write_call_t *write = arg;
     if (write->phase == CAKE__WRITE_HELD && write->store->is_joined) {
-        write->is_overdue = true;
         begin(write); /* it stays, as any write whose level is not reached in time */
         return;
     }
@@ -381,6 +409,10 @@ static int stage_write(cake__task_t *task, cake__set_change_t *change)
             return err;
         if (write->stage_err != 0 && i > 0)
             return write->stage_err; /* the documents before it must not be written without it */
+    }
+    if (write->level != CAKE_NONE) {
+        write->stamp = cake_clock_last(cake_node_clock(write->store->node));
+        write->stamped_ns = cake__now_ns(write->store->env);
     }
     return 0;
 }

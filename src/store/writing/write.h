@@ -49,7 +49,9 @@ struct cake__write_call {
     int stage_err;
     cake_hlc_t found; /* the document whose condition does not hold, and its item */
     size_t conflict;
-    bool is_overdue; /* it was held until its time-out, and is written without knowing the time of the others */
+    cake_hlc_t stamp; /* this node's last one when the write was staged, and when that was */
+    uint64_t stamped_ns;
+    bool is_doubted; /* an answer was not counted since its replica has far newer stamps */
     bool has_lost_peer;
     bool has_new_peer; /* a peer has come since it was sent ahead: sent again with the commit */
 
