@@ -145,22 +145,29 @@ static bool is_pulling(void *keyspace)
     return ((const cake__held_t *)keyspace)->pull != NULL;
 }
 
+/* As above, but node 1 may drop the wipe only from now on, and its disk stalls. */
+static void leave_a_wipe_to_drop(cluster_t *cluster, refusing_t *slow, refusing_t *disk)
+{
+    *cluster = (cluster_t){.options = {.forget_after_ms = 30000, .tombstone_min_age_ms = HOUR_MS}};
+    cluster_open(cluster, 3, 1005, NULL);
+    cluster_crash(cluster, 1);
+    refuse_documents(cluster->members[1].storage, disk, 0);
+    disk->ops.flags &= ~(uint32_t)CAKE_STORAGE_INLINE;
+    cluster_start(cluster, 1);
+    cluster_wait(cluster, cluster_takes_levels, 20000);
+    leave_a_slow_node(cluster, slow);
+    cluster->members[1].store->options.tombstone_min_age_ms = 1;
+    cake__world_set_faults(cluster->world,
+                           &(cake__faults_t){.lane_stall_rate = 1, .lane_stall_max_ns = 600 * SECOND_NS});
+}
+
 static void a_session_begins_while_the_wipe_is_being_dropped(void **state)
 {
     (void)state;
-    cluster_t cluster = {.options = {.forget_after_ms = 30000, .tombstone_min_age_ms = HOUR_MS}};
+    cluster_t cluster;
     refusing_t slow, disk;
-    cluster_open(&cluster, 3, 1005, NULL);
-    cluster_crash(&cluster, 1);
-    refuse_documents(cluster.members[1].storage, &disk, 0);
-    disk.ops.flags &= ~(uint32_t)CAKE_STORAGE_INLINE;
-    cluster_start(&cluster, 1);
-    cluster_wait(&cluster, cluster_takes_levels, 20000);
-    leave_a_slow_node(&cluster, &slow);
+    leave_a_wipe_to_drop(&cluster, &slow, &disk);
     cake__held_t *keyspace = keyspace_of(&cluster, 1);
-    keyspace->store->options.tombstone_min_age_ms = 1;
-    cake__world_set_faults(cluster.world,
-                           &(cake__faults_t){.lane_stall_rate = 1, .lane_stall_max_ns = 600 * SECOND_NS});
     uint64_t until_ns = cake__world_now_ns(cluster.world) + 3600 * SECOND_NS;
     assert_true(cake__world_run_until(cluster.world, is_dropping, keyspace, until_ns));
     cake__world_set_faults(cluster.world, NULL);
@@ -440,7 +447,9 @@ static void nor_does_who_has_just_got_it(void **state)
 typedef struct {
     cake__task_t task; /* first */
     cake_record_t record;
+    cake__record_key_t key;
     cake__value_t value;
+    cake_post_t post;
     bool is_known;
 } late_t;
 
@@ -462,31 +471,81 @@ static void submit_late(void *arg)
     cake__lane_submit(task->keyspace->lane, task);
 }
 
+/* The member as its writer has sent it. */
+static void make_late(late_t *late, const cake__held_t *holder, cake__held_t *to)
+{
+    cake_id_t id;
+    *late = (late_t){.task = {.keyspace = to, .stage = stage_late, .finish = finish_late},
+                     .post = {.fn = submit_late, .arg = &late->task}};
+    assert_int_equal(cake__record_prefix(cake__record_of(CAKE_SET), cake__slice_str("our"), 1, &late->key), 0);
+    late->key.data[late->key.len++] = 'a';
+    late->value.key = cake__slice(late->key.data, late->key.len);
+    assert_int_equal(cake__key_id(late->value.key, &id), 0);
+    assert_true(cake_orswot_get(holder->set, &id, &late->record));
+    late->record.is_tombstone = false;
+}
+
+static void send_late(late_t *late)
+{
+    cake_env_t *env = late->task.keyspace->store->env;
+    env->ops->post(env, &late->post);
+}
+
 /* Node 3 gets the member from its writer, very late: just when it has asked node 1, which has the tombstone. */
 static void the_member_comes_between_hello_and_welcome(void **state)
 {
     (void)state;
     cluster_t cluster;
-    late_t late = {.task = {.stage = stage_late, .finish = finish_late}};
-    cake__record_key_t key;
-    cake_id_t id;
+    late_t late;
     leave_a_tombstone(&cluster, false, false, 0);
-    assert_int_equal(cake__record_prefix(cake__record_of(CAKE_SET), cake__slice_str("our"), 1, &key), 0);
-    key.data[key.len++] = 'a';
-    late.value.key = cake__slice(key.data, key.len);
-    assert_int_equal(cake__key_id(late.value.key, &id), 0);
-    assert_true(cake_orswot_get(keyspace_of(&cluster, 1)->set, &id, &late.record));
-    late.record.is_tombstone = false;
     assert_int_equal(put_text(&cluster, 3, "own", "v", CAKE_NONE), 0);
-    late.task.keyspace = keyspace_of(&cluster, 3);
+    make_late(&late, keyspace_of(&cluster, 1), keyspace_of(&cluster, 3));
     cluster_cut_off(&cluster, 2, true);
     cake__world_cut_both(cluster.world, 1, 3, false);
     uint64_t until_ns = cake__world_now_ns(cluster.world) + 60 * SECOND_NS;
     assert_true(cake__world_run_until(cluster.world, is_pulling, late.task.keyspace, until_ns));
-    cake_post_t post = {.fn = submit_late, .arg = &late.task};
-    cluster.members[3].store->env->ops->post(cluster.members[3].store->env, &post);
+    send_late(&late);
     cake__world_run_for(cluster.world, 20 * SECOND_NS);
     assert_true(late.is_known);
+    none_ends_with_the_member(&cluster);
+}
+
+static void on_put(const cake_result_t *result, void *arg)
+{
+    (void)result, (void)arg;
+}
+
+static bool is_writing(void *keyspace)
+{
+    return ((const cake__held_t *)keyspace)->change != NULL;
+}
+
+static bool is_purging(void *keyspace)
+{
+    return ((const cake__held_t *)keyspace)->purging.is_running;
+}
+
+/* The member waits for the disk of node 1, and behind it the purge that drops the wipe. */
+static void the_member_comes_in_one_batch_with_the_purge(void **state)
+{
+    (void)state;
+    cluster_t cluster;
+    refusing_t slow, disk;
+    late_t late;
+    leave_a_wipe_to_drop(&cluster, &slow, &disk);
+    slow.ops.scan = slow.inner->scan;
+    cake__held_t *keyspace = keyspace_of(&cluster, 1);
+    make_late(&late, keyspace_of(&cluster, 3), keyspace);
+    uint64_t until_ns = cake__world_now_ns(cluster.world) + 3600 * SECOND_NS;
+    assert_int_equal(cake_store_put_async(keyspace->store, "ks", cake_key_u64(1), "v", 1, CAKE_NONE, on_put, NULL), 0);
+    assert_true(cake__world_run_until(cluster.world, is_writing, keyspace, until_ns));
+    cake__world_set_faults(cluster.world, NULL);
+    send_late(&late);
+    assert_true(cake__world_run_until(cluster.world, is_purging, keyspace, until_ns));
+    assert_false(late.is_known);
+    assert_true(cake__world_run_until(cluster.world, is_dropping, keyspace, until_ns));
+    assert_true(late.is_known);
+    cake__world_run_for(cluster.world, 10 * SECOND_NS);
     none_ends_with_the_member(&cluster);
 }
 
@@ -529,6 +588,7 @@ int main(void)
         cmocka_unit_test(who_has_the_wipe_writes_nothing_anew_that_it_takes),
         cmocka_unit_test(nor_does_who_has_just_got_it),
         cmocka_unit_test(the_member_comes_between_hello_and_welcome),
+        cmocka_unit_test(the_member_comes_in_one_batch_with_the_purge),
         cmocka_unit_test(a_new_end_comes_with_the_wipe_of_the_old_one),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -76,7 +76,8 @@ static cake__sweeping_t *new_sweeping(cake__held_t *keyspace, cake_slice_t key, 
     return sweeping;
 }
 
-/* The stamp of the wipe for a document. 0: none is known here. */
+/* The stamp of the wipe for a document. 0: none is known here. One that the change drops still counts: what was staged
+ * before that was not held off by H. */
 static cake_hlc_t wiped_below(const cake__held_t *keyspace, const cake__set_change_t *change, cake_slice_t key)
 {
     cake__wipe_key_t wipe_key;
@@ -86,7 +87,7 @@ static cake_hlc_t wiped_below(const cake__held_t *keyspace, const cake__set_chan
         cake__key_id(cake__slice(wipe_key.data, wipe_key.len), &id) != 0)
         return 0;
     bool is_known =
-        change != NULL ? cake__change_find(change, &id, &wipe, NULL) : cake_orswot_get(keyspace->set, &id, &wipe);
+        (change != NULL && cake__change_find(change, &id, &wipe, NULL)) || cake_orswot_get(keyspace->set, &id, &wipe);
     return is_known ? cake__version_hlc(&wipe) : 0;
 }
 
