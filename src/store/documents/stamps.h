@@ -17,7 +17,7 @@
  *
  * All that goes by what was told before, and spares writes that are in vain. What a level promises does not rest on it:
  * each message that acknowledges a write tells the sender's last stamp, and does not count if that outruns the write's,
- * unless half of the replicas say otherwise (write.c). */
+ * unless half of the replicas say otherwise. None counts if this node's own does (write.c). */
 #ifndef CAKE_STORE_STAMPS_H
 #define CAKE_STORE_STAMPS_H
 

@@ -242,6 +242,66 @@ static void no_quorum_acknowledges_a_write_far_below_an_earlier_one(void **state
     assert_true(count > 500);
 }
 
+static void note_err(const cake_result_t *result, void *err)
+{
+    *(int *)err = result->err;
+}
+
+static void drop_docs(const cake_result_t *result, void *arg)
+{
+    (void)arg;
+    for (size_t i = 0; i < result->doc_count; i++)
+        cake_doc_free(result->docs[i]);
+}
+
+/* Only node 2 has the earlier write, since node 3 has lost its disk. Node 3 answers the later one before it has caught
+ * up. That it has, node 1 may learn by the answer to a read, which tells no stamp. */
+static int write_while_both_settle(uint64_t seed)
+{
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    const cake_edit_t edit = {.key = cake_key_str("a"), .value = "later", .len = 5};
+    cluster_t cluster = {0};
+    int err = 1;
+    options.level = CAKE_QUORUM;
+    options.timeout_ms = 15000;
+    cluster_open(&cluster, 3, seed, NULL);
+    cluster_wait(&cluster, cluster_takes_levels, 20000);
+    assert_int_equal(put_text(&cluster, 1, "a", "first", CAKE_ALL), 0);
+    cluster_cut_off(&cluster, 1, true);
+    let_time_pass(&cluster, 1u << 1);
+    assert_int_equal(put_text(&cluster, 2, "a", "earlier", CAKE_QUORUM), 0);
+    cluster_crash(&cluster, 3);
+    cake_storage_close(cluster.members[3].storage);
+    cluster.members[3].storage = NULL;
+    cake__host_mend_clock(cluster.members[3].host);
+    cake__world_heal(cluster.world);
+    cluster_cut_off(&cluster, 2, true);
+    cluster_start(&cluster, 3);
+    cake__world_run_for(cluster.world, 15 * SECOND_NS);
+    cake_store_t *store = cluster.members[1].store;
+    assert_int_equal(cake_store_write_async(store, "ks", &edit, 1, &options, note_err, &err), 0);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_int_equal(err, 1);
+    let_time_pass(&cluster, 1u << 2);
+    cake__world_heal(cluster.world);
+    while (err == 1) {
+        if (!cluster_takes_levels(&cluster))
+            (void)cake_store_get_at_async(store, "ks", cake_key_str("b"), CAKE_TWO, drop_docs, NULL);
+        cake__world_run_for(cluster.world, CAKE_NS_PER_MS / 2);
+    }
+    cluster_wait(&cluster, cluster_is_equal, 60000);
+    assert_text(&cluster, 1, "a", "earlier");
+    cluster_close(&cluster);
+    return err;
+}
+
+static void nor_one_whose_replicas_catch_up_after_they_have_answered(void **state)
+{
+    (void)state;
+    for (uint64_t seed = 1; seed <= 60; seed++)
+        assert_int_equal(write_while_both_settle(seed), CAKE_ECONSISTENCY);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -249,6 +309,7 @@ int main(void)
         cmocka_unit_test(a_write_that_has_not_heard_the_time_is_not_acknowledged),
         cmocka_unit_test(a_replica_that_is_back_counts_by_the_time_that_it_told),
         cmocka_unit_test(no_quorum_acknowledges_a_write_far_below_an_earlier_one),
+        cmocka_unit_test(nor_one_whose_replicas_catch_up_after_they_have_answered),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

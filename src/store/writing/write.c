@@ -104,9 +104,17 @@ static int select_nodes(cake__write_call_t *write, cake_result_t *result)
     return err != 0 ? err : cake__tally_begin(&write->tally, store->alloc, &selection);
 }
 
-/* A node that is behind may lack what others have acknowledged: it waits until it is settled (settle.h). */
+static bool is_outrun(const cake__write_call_t *write, cake_hlc_t newest)
+{
+    return cake__stamps_outrun(write->store, newest, write->stamp, write->stamped_ns);
+}
+
+/* A node that is behind may lack what others have acknowledged: it waits until it is settled (settle.h). Then it has
+ * that, and only its own last stamp is sure to show it: others may have answered before they had caught up. */
 static bool is_reached(const cake__write_call_t *write)
 {
+    if (write->selected_count > 0 && is_outrun(write, cake_clock_last(cake_node_clock(write->store->node))))
+        return false;
     return cake__level_takes_answer(write->store, write->level, write->store->settling->registry, false) &&
            cake__tally_is_full(&write->tally);
 }
@@ -126,17 +134,11 @@ static bool takes_answer(const cake__write_call_t *write, const cake__peer_t *pe
            cake__level_takes_answer(write->store, write->level, peer->registry, cake__peer_is_outside(peer));
 }
 
-static bool is_outrun(const cake__write_call_t *write, cake_hlc_t newest)
-{
-    return cake__stamps_outrun(write->store, newest, write->stamp, write->stamped_ns);
-}
-
 /* Whether half of the replicas have the write, and nothing far newer. One of them is in every quorum, so who is far
- * ahead has nothing that a quorum has acknowledged: its own clock is wrong. This node may have got more since
- * it gave the stamp, as it settled. */
+ * ahead has nothing that a quorum has acknowledged: its own clock is wrong. is_reached looks at this node. */
 static bool is_vouched_for(const cake__write_call_t *write)
 {
-    uint32_t replicas = 1, vouching = !is_outrun(write, cake_clock_last(cake_node_clock(write->store->node)));
+    uint32_t replicas = 1, vouching = 1;
     CAKE_LIST_FOR_EACH(link, &write->store->peers->all)
     replicas += cake__peer_has_vote(CAKE_CONTAINER_OF(link, cake__peer_t, link));
     for (size_t i = 0; i < write->answered_count; i++) {
