@@ -23,6 +23,7 @@ shift $((OPTIND - 1))
 few=$((seeds < 150 ? seeds : 150))
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
+ulimit -c 0
 cd "$work" && mkdir said || exit 2
 export here root build seeds few from work tests_only
 
@@ -31,7 +32,7 @@ export here root build seeds few from work tests_only
 compile() { # NAME FILE
     local command
     command=$(grep -m 1 -- " -c $root/$2\$" commands)
-    (cd "$build" && eval "${command%% -MD *} -w -o $work/$1/code.o -c $work/$1/code.c") >&2
+    (cd "$build" && eval "${command%% -MD *} -w -g0 -o $work/$1/code.o -c $work/$1/code.c") >&2
 }
 
 # The changed file stands before the libraries, so that the linker does not look for it there.
@@ -56,7 +57,7 @@ by_simulator() { # NAME SEEDS
 
 by_test() { # NAME FILE PROGRAM [SETTING]
     link "$1" "$2" "$3" || return
-    env ${4:+"$4"} timeout 120 "$1/$3" >"$1/out" 2>/dev/null && return
+    { env CMOCKA_TEST_ABORT=1 ${4:+"$4"} timeout 120 "$1/$3" >"$1/out"; } 2>/dev/null && return # one failure is enough
     by="$3${4:+ ${4#*=}}$(sed -n 's/^\(seed [0-9]*\|directed schedule [a-zA-Z]*\).*/, \1/p' "$1/out")"
 }
 
