@@ -7,6 +7,7 @@
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/task.h"
+#include "store/documents/wipe.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/wait.h"
 #include "store/store.h"
@@ -259,6 +260,7 @@ typedef struct {
     cake_record_t row, record;
     bool has_row, has_record;
     bool has_deadline; /* the row */
+    bool has_wipes;    /* the keyspace */
     uint8_t key[CAKE_KEY_MAX];
     size_t key_len;
     int err;
@@ -286,6 +288,7 @@ static void look_at_row(void *arg)
 static void look_at_record(void *arg)
 {
     look_t *look = arg;
+    look->has_wipes = look->keyspace->has_wipes;
     look->has_record = cake_orswot_get(look->keyspace->set, &look->id, &look->record);
     if (look->has_record)
         follow(look->keyspace, look->has_deadline, &look->record, &look->row);
@@ -357,6 +360,28 @@ static int mend_row(const look_t *look, const cake__value_t *value)
     mend.write.dot.seq = cake__row_seq(mend.write.dot.seq, kind == CAKE_WRITE_PUT && value->expires);
     mend.task.rows = &mend.write;
     return run_mend(&mend);
+}
+
+/* Makes the row of a tombstone from its record. A plain one would not say which version an extension was of, and win
+ * over later ones; nor would it be a wipe. */
+static int mend_tombstone(const look_t *look, cake_slice_t key)
+{
+    uint8_t value[CAKE__DEADLINE_BYTES + sizeof CAKE__WIPE_VALUE];
+    uint64_t since = cake__since(&look->record);
+    bool is_wipe = look->has_wipes && cake__names_collection(key, CAKE__WIPE_KIND);
+    cake__deadline_put(value, CAKE__GONE_MS, since);
+    memcpy(value + CAKE__DEADLINE_BYTES, CAKE__WIPE_VALUE, sizeof CAKE__WIPE_VALUE);
+    return mend_row(look,
+                    &(cake__value_t){.key = key,
+                                     .value = cake__slice(value, is_wipe ? sizeof value - 1 : CAKE__DEADLINE_BYTES),
+                                     .expires = is_wipe || since != 0});
+}
+
+/* A wipe has taken the document here, and not yet at the replica that has this row: it would be live after a start. */
+static bool is_unswept(const look_t *look, const cake__value_t *value)
+{
+    return look->record.is_tombstone && cake__may_be_collected(value->key) && !cake__is_wipe(value) && value->expires &&
+           !cake__is_over(look->keyspace->store, cake__value_expires_ms(value));
 }
 
 static bool is_row_of(const cake__held_t *keyspace, cake__compared_row_t *row, const cake_record_t *record)
@@ -457,14 +482,14 @@ static bool heal(cake__verifying_t *verifying, const look_t *look)
     if (!look->has_record)
         return mend_row(look, &none) == 0;
     if (cake__verify_fetch(verifying, &look->record, &answer, &row) == 0) {
-        int err = mend_row(look, &row.value);
+        int err = is_unswept(look, &row.value) ? mend_tombstone(look, row.value.key) : mend_row(look, &row.value);
         cake__compare_end(&answer);
         return err == 0;
     }
     char room[CAKE_ID_KEY_MAX];
     cake_slice_t key = cake_id_key(&look->id, room);
     if (look->record.is_tombstone && key.len > 0)
-        return mend_row(look, &(cake__value_t){.key = key}) == 0;
+        return mend_tombstone(look, key) == 0;
     /* The others would ask for it for ever. What they have of the document before that write is found next. */
     mend_t giving_up = {.look = look, .gives_up = true};
     if (!look->has_row && is_nowhere(verifying, &look->record))

@@ -114,12 +114,119 @@ static void what_is_written_as_gone_is_no_damage(void **state)
     cluster_close(&cluster);
 }
 
+static void lose_row(cake_storage_t *storage, const char *key, size_t len)
+{
+    cake_write_t erase = {.kind = CAKE_WRITE_ERASE, .keyspace = cake__slice_str("ks")};
+    assert_int_equal(cake__key_id(cake__slice(key, len), &erase.id), 0);
+    assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.writes = &erase, .write_count = 1}), 0);
+}
+
+static void heal_one_and_restart(cluster_t *cluster)
+{
+    cake_verify_report_t report;
+    assert_int_equal(cake_store_verify(cluster->members[1].store, NULL, &report), 0);
+    assert_int_equal(report.healed, 1);
+    cluster_crash(cluster, 1);
+    cluster_start(cluster, 1);
+}
+
+static void all_end_with(cluster_t *cluster, const char *key, size_t len, int expected)
+{
+    cake__world_heal(cluster->world);
+    cake__world_run_for(cluster->world, 60 * SECOND_NS);
+    for (int id = 1; id <= cluster->count; id++) {
+        cake_doc_t *doc = NULL;
+        assert_int_equal(cake_store_get(cluster->members[id].store, "ks", cake_key_bytes(key, len), &doc), expected);
+        cake_doc_free(doc);
+    }
+    cluster_close(cluster);
+}
+
+static void a_wipe_that_no_replica_has_is_a_wipe_again(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    cluster_open(&cluster, 2, 334, NULL);
+    cake_store_t *store = cluster.members[1].store;
+    cluster_cut_off(&cluster, 2, true);
+    assert_int_equal(
+        cake_store_put(cluster.members[2].store, "ks", cake_key_bytes(member, sizeof member - 1), "v", 1, CAKE_NONE),
+        0);
+    cake__world_run_for(cluster.world, 20 * SECOND_NS);
+    assert_int_equal(clear(store), 0);
+    lose_row(cluster.members[1].storage, wipe, sizeof wipe);
+    heal_one_and_restart(&cluster);
+    all_end_with(&cluster, member, sizeof member - 1, CAKE_ENOTFOUND);
+}
+
+/* Node 2 writes the document again, and 1 then extends the version before, whose end comes. */
+static void an_ended_extension_that_no_replica_has_keeps_its_version(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    cluster_open(&cluster, 3, 335, NULL);
+    cake_store_t *store = cluster.members[1].store;
+    assert_int_equal(put_text(&cluster, 1, "a", "old", CAKE_ALL), 0);
+    cluster_cut_off(&cluster, 2, true);
+    assert_int_equal(put_text(&cluster, 2, "a", "new", CAKE_NONE), 0);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_int_equal(cake_store_expire(store, "ks", cake_key_str("a"), 1000, NULL, NULL), 0);
+    cake__world_run_for(cluster.world, 3 * SECOND_NS);
+    cluster_cut_off(&cluster, 3, true);
+    cake__world_run_for(cluster.world, 20 * SECOND_NS);
+    lose_row(cluster.members[1].storage, "a", 1);
+    heal_one_and_restart(&cluster);
+    all_end_with(&cluster, "a", 1, 0);
+}
+
+static int fail_to_scan(cake_storage_t *storage, cake_slice_t keyspace, const cake_scan_t *range, cake_row_fn fn,
+                        void *arg)
+{
+    (void)storage, (void)keyspace, (void)range, (void)fn, (void)arg;
+    return CAKE_EIO;
+}
+
+/* Node 1 has dropped the wipe, and keeps the tombstone of the member: it lacks a write before that. 2 is slow. */
+static void what_was_taken_is_not_mended_by_a_row_that_is_still_live(void **state)
+{
+    (void)state;
+    static const char large[600];
+    const cake_edit_t edit = {.key = cake_key_bytes(member, sizeof member - 1), .ttl_ms = 3600000};
+    cluster_t cluster = {.options.queue_bytes = 1000};
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    refusing_t slow;
+    options.level = CAKE_ALL;
+    cluster_open(&cluster, 3, 336, NULL);
+    cluster_wait(&cluster, cluster_takes_levels, 20000);
+    cake_store_t *store = cluster.members[1].store, *writer = cluster.members[3].store;
+    for (uint64_t key = 0; key < 2; key++)
+        assert_int_equal(cake_store_put(writer, "ks", cake_key_u64(key), large, sizeof large, CAKE_NONE), 0);
+    assert_int_equal(cake_store_write(writer, "ks", &edit, 1, &options, NULL), 0);
+    cluster_crash(&cluster, 3);
+    cluster.count = 2;
+    refuse_documents(cluster.members[2].storage, &slow, 0);
+    slow.ops.scan = fail_to_scan;
+    assert_int_equal(clear(store), 0);
+    cake__world_run_for(cluster.world, 20 * SECOND_NS);
+    assert_int_equal(cake_store_forget(store, 3), 0);
+    cake__world_run_for(cluster.world, 30 * SECOND_NS);
+    assert_int_equal(store->stats.tombstones_purged, 1);
+    lose_row(cluster.members[1].storage, member, sizeof member - 1);
+    heal_one_and_restart(&cluster);
+    slow.ops.scan = slow.inner->scan;
+    cake_storage_close(cluster.members[3].storage);
+    all_end_with(&cluster, member, sizeof member - 1, CAKE_ENOTFOUND);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_wipe_comes_back_with_its_value),
         cmocka_unit_test(what_a_replica_has_still_to_take_away_is_not_written_again),
         cmocka_unit_test(what_is_written_as_gone_is_no_damage),
+        cmocka_unit_test(a_wipe_that_no_replica_has_is_a_wipe_again),
+        cmocka_unit_test(an_ended_extension_that_no_replica_has_keeps_its_version),
+        cmocka_unit_test(what_was_taken_is_not_mended_by_a_row_that_is_still_live),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
