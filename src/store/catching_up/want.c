@@ -405,7 +405,7 @@ static void start_next(cake_store_t *store, cake__want_source_t *source)
         free_want(want);
     else if (peer == NULL || !cake__peer_is_there(peer))
         give_up(want); /* when the peer comes back, its pulse leads to a new want */
-    else if (comes_from_others(want) || has_better(want))
+    else if (keyspace->sweeps_ended < keyspace->sweeps_first || comes_from_others(want) || has_better(want))
         postpone(want, BUSY_MS * CAKE_NS_PER_MS);
     else if (cake__pull_start(keyspace, source) != 0)
         postpone(want, backoff_ns(++want->failures));

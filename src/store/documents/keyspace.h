@@ -47,6 +47,7 @@ struct cake__held {
     bool has_wipes;                      /* or had some (wipe.h) */
     bool has_sums, writes_sums;          /* shares of elements (wipe.h): ever, which is stored; in this batch */
     uint64_t sweeps_begun, sweeps_ended; /* of them; in this order */
+    uint64_t sweeps_first;               /* no pull begins until so many have ended: a repair was in their way */
     struct cake__settled *settled;       /* NULL: nothing waits for that */
     uint32_t keys_read;                  /* for watches, of documents that have expired: purges wait for that */
     cake__acked_t *acked;

@@ -186,6 +186,74 @@ static void a_share_that_only_another_node_takes_is_the_same_everywhere(void **s
     cluster_close(&cluster);
 }
 
+static bool is_repairing(void *keyspace)
+{
+    return cake__orswot_floor(((const cake__held_t *)keyspace)->set) != 0;
+}
+
+static bool is_not_repairing(void *keyspace)
+{
+    return !is_repairing(keyspace);
+}
+
+/* The next repair of node 1 takes longer than a source is put off, as if it had much to compare. */
+static void repair_slowly(cluster_t *cluster, cake__held_t *keyspace)
+{
+    uint64_t until_ns = cake__world_now_ns(cluster->world) + 60 * SECOND_NS;
+    assert_true(cake__world_run_until(cluster->world, is_repairing, keyspace, until_ns));
+    cake__host_pause(cluster->members[1].host);
+    cake__world_run_for(cluster->world, 5200 * CAKE_NS_PER_MS);
+    cake__host_resume(cluster->members[1].host);
+    assert_true(cake__world_run_until(cluster->world, is_not_repairing, keyspace, until_ns));
+}
+
+static bool has_sweep(void *keyspace)
+{
+    return cake__wipes_are_taking(keyspace, UINT64_MAX);
+}
+
+/* The share that a repair brings can be ended only between two repairs, and none of them ends before that. They are
+ * long, so one of the two sources is always due. */
+static void repairs_make_way_for_a_sweep_that_has_to_write(void **state)
+{
+    (void)state;
+    static const char its_wipe[] = "\xffws1\0", share[] = "\xffs1\0\0/the/run", began_at_1[9] = {0, 1};
+    const cake_key_t key = cake_key_bytes(share, sizeof share - 1);
+    const cake_edit_t edit = {.key = cake_key_bytes(its_wipe, sizeof its_wipe),
+                              .value = CAKE__WIPE_VALUE,
+                              .len = strlen(CAKE__WIPE_VALUE),
+                              .ttl_ms = 1};
+    cluster_t cluster = {.options.forget_after_ms = 30000};
+    refusing_t refusing[2];
+    cake_doc_t *doc = NULL;
+    cluster_open(&cluster, 3, 346, NULL);
+    cake_store_t *store = cluster.members[1].store, *other = cluster.members[2].store;
+    store->options.tombstone_min_age_ms = 3600000;
+    for (uint64_t i = 0; i < 100; i++)
+        assert_int_equal(cake_store_put(other, "ks", cake_key_u64(i), "v", 1, CAKE_NONE), 0);
+    cluster_wait(&cluster, cluster_is_equal, 10000);
+    cluster_cut_off(&cluster, 1, true);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    assert_int_equal(cake_store_write(store, "ks", &edit, 1, NULL, NULL), 0);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_int_equal(cake_store_put(other, "ks", key, began_at_1, sizeof began_at_1, CAKE_NONE), 0);
+    assert_int_equal(cake_store_del(other, "ks", cake_key_u64(1), CAKE_NONE), 0);
+    cake__world_run_for(cluster.world, 30 * SECOND_NS);
+    assert_int_equal(other->stats.tombstones_purged, 1);
+    for (int id = 2; id <= 3; id++) /* they must not get the wipe first */
+        refuse_documents(cluster.members[id].storage, &refusing[id - 2], CAKE_EIO);
+    store->stats.repairs_finished = 0;
+    cluster_cut_off(&cluster, 1, false);
+    assert_true(cake__world_run_until(cluster.world, has_sweep, keyspace_of(store, "ks"),
+                                      cake__world_now_ns(cluster.world) + 60 * SECOND_NS));
+    refusing[0].err = refusing[1].err = 0;
+    for (int i = 0; i < 3 && store->stats.repairs_finished == 0; i++)
+        repair_slowly(&cluster, keyspace_of(store, "ks"));
+    assert_int_equal(store->stats.repairs_finished, 1);
+    assert_int_equal(cake_store_get(store, "ks", key, &doc), CAKE_ENOTFOUND);
+    cluster_close(&cluster);
+}
+
 static void what_was_told_in_one_round_ends_no_later_one(void **state)
 {
     (void)state;
@@ -215,6 +283,7 @@ int main(void)
         cmocka_unit_test(a_wipe_stays_until_all_is_here_that_it_may_take),
         cmocka_unit_test(a_share_that_its_own_node_takes_is_gone_everywhere),
         cmocka_unit_test(a_share_that_only_another_node_takes_is_the_same_everywhere),
+        cmocka_unit_test(repairs_make_way_for_a_sweep_that_has_to_write),
         cmocka_unit_test(what_was_told_in_one_round_ends_no_later_one),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -389,10 +389,12 @@ bool cake__wipes_are_taking(const void *keyspace, cake_hlc_t stamp)
     return has_one_of(&wipes->waiting, keyspace, stamp) || has_one_of(&wipes->running, keyspace, stamp);
 }
 
-/* Those of other keyspaces go first. Its own keep their order, since they are only counted (settled.c). */
-static void put_off(cake__wipes_t *wipes)
+/* Those of other keyspaces go first. Its own keep their order, since they are only counted (settled.c). A repair lets
+ * no end be written, and does not finish before that: so the next one has to wait. */
+static void put_off(cake__wipes_t *wipes, int err)
 {
-    const cake__held_t *keyspace = CAKE_CONTAINER_OF(wipes->running.next, cake__sweeping_t, link)->keyspace;
+    cake__held_t *keyspace = CAKE_CONTAINER_OF(wipes->running.next, cake__sweeping_t, link)->keyspace;
+    keyspace->sweeps_first = err == CAKE_EBUSY && keyspace->pull != NULL ? keyspace->sweeps_begun : 0;
     CAKE_LIST_FOR_EACH_SAFE(link, &wipes->waiting)
     {
         if (CAKE_CONTAINER_OF(link, cake__sweeping_t, link)->keyspace != keyspace)
@@ -418,7 +420,7 @@ static void end_step(cake_store_t *store, int err)
         cake__free(store->alloc, sweeping);
     }
     if (err != 0)
-        put_off(wipes);
+        put_off(wipes, err);
     wipes->is_running = false;
     look_after(store, err != 0 ? RETRY_MS : AGAIN_MS);
 }
