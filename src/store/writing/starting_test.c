@@ -302,6 +302,54 @@ static void nor_one_whose_replicas_catch_up_after_they_have_answered(void **stat
         assert_int_equal(write_while_both_settle(seed), CAKE_ECONSISTENCY);
 }
 
+/* Batches that no call waits for are rare here: the others must get the write as soon as they are needed. */
+static void write_beside_one_that_is_ahead(int count, int ahead)
+{
+    static const cake_consistency_t levels[] = {CAKE_ONE, CAKE_TWO, CAKE_QUORUM, CAKE_LOCAL_QUORUM, CAKE_ALL};
+    cluster_t cluster = {.options.batch_interval_ms = 10000};
+    cluster_open(&cluster, count, 1, NULL);
+    cluster_wait(&cluster, cluster_takes_levels, 20000);
+    cake__host_jump_clock(cluster.members[ahead].host, 600000);
+    assert_int_equal(put_text(&cluster, ahead, "b", "ahead", CAKE_NONE), 0);
+    for (size_t i = 0; i < 4 * CAKE_COUNT_OF(levels); i++) {
+        int err = put_text(&cluster, 1, "a", "v", levels[i / 4]);
+        if (err != 0)
+            fail_msg("node %d of %d is ahead, level %s: %s", ahead, count, cake_consistency_name(levels[i / 4]),
+                     cake_strerror(err));
+    }
+    cluster_close(&cluster);
+}
+
+static void one_replica_that_is_ahead_stops_no_write_of_the_others(void **state)
+{
+    (void)state;
+    for (int count = 3; count <= 5; count++) {
+        for (int ahead = 2; ahead <= count; ahead++)
+            write_beside_one_that_is_ahead(count, ahead);
+    }
+}
+
+/* It was away for long, and reaches too few replicas to catch up. */
+static void nor_does_one_that_does_not_count_yet(void **state)
+{
+    static const char *const data_centers[] = {"a", "b", "c", "d", "e"};
+    (void)state;
+    for (int away = 2; away <= 5; away++) {
+        cluster_t cluster = {.options = {.batch_interval_ms = 10000, .forget_after_ms = 120000}};
+        cluster_open(&cluster, 5, 1, data_centers);
+        cluster_wait(&cluster, cluster_takes_levels, 20000);
+        cluster_cut_off(&cluster, away, true);
+        cake__world_run_for(cluster.world, 70 * SECOND_NS);
+        cake__world_cut_both(cluster.world, 1, (uint32_t)away, false);
+        cake__world_run_for(cluster.world, 30 * SECOND_NS);
+        assert_true(cake__peer_is_there(cake__peer_find(cluster.members[1].store, (uint16_t)away)));
+        assert_false(cluster.members[away].store->settling->is_settled[CAKE__EVERYWHERE]);
+        for (int i = 0; i < 4; i++)
+            assert_int_equal(put_text(&cluster, 1, "a", "v", CAKE_QUORUM), 0);
+        cluster_close(&cluster);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -310,6 +358,8 @@ int main(void)
         cmocka_unit_test(a_replica_that_is_back_counts_by_the_time_that_it_told),
         cmocka_unit_test(no_quorum_acknowledges_a_write_far_below_an_earlier_one),
         cmocka_unit_test(nor_one_whose_replicas_catch_up_after_they_have_answered),
+        cmocka_unit_test(one_replica_that_is_ahead_stops_no_write_of_the_others),
+        cmocka_unit_test(nor_does_one_that_does_not_count_yet),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

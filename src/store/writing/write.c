@@ -151,10 +151,13 @@ static bool is_vouched_for(const cake__write_call_t *write)
 static void count_answer(cake__write_call_t *write, uint16_t node_id)
 {
     const cake__peer_t *peer = cake__peer_find(write->store, node_id);
-    if (!takes_answer(write, peer))
+    if (!takes_answer(write, peer)) {
+        cake__write_lost_peer(write);
         return; /* cake__writes_recount comes back to it */
+    }
     if (is_outrun(write, peer->newest) && !is_vouched_for(write)) {
         write->is_doubted = true;
+        cake__write_lost_peer(write);
         return;
     }
     cake__tally_add(&write->tally, cake__tally_place(&write->tally, peer->data_center));
@@ -553,7 +556,7 @@ static void finish_write(cake__task_t *task, int err)
         store->witness->on_committed(store->witness->arg, write->arg);
 }
 
-/* A selected node has failed. The peers that were to get the write with a later batch get it now. */
+/* A node has failed, or its answer does not count. Peers that were to get the write with a later batch get it now. */
 void cake__write_lost_peer(cake__write_call_t *write)
 {
     if (write->has_lost_peer)
