@@ -4,9 +4,11 @@
  *     SUMS     -                           answer  hail, hash of the context u64, a sum u64 per range of `bits`
  *     LIST     index u32                   answer  hail, hash of the context u64, count varint,
  *                                                  (id, hlc u64, actor u64, seq varint)...
- *     ROW      id                          answer  hail, (actor u64, operation)? where there is a row, live or dead
+ *     ROW      id                          answer  hail, (actor u64, operation)? where there is a row, live or dead;
+ *                                                  CAKE_EBUSY while a wipe has still to take it
  *
  * Sets are walked through in pieces, each in a turn of the loop of its own. */
+#include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/wipe.h"
 #include "store/reading/read.h"
@@ -165,6 +167,8 @@ typedef struct {
     cake_timer_t timer;
     cake_work_t work;
     cake_id_t id;
+    cake_record_t record;  /* of its row */
+    cake__wipe_key_t live; /* its key, unless it is gone */
     int err;
     cake__buf_t out;
 } answering_t;
@@ -230,6 +234,12 @@ static void on_step(void *arg)
 static int on_row(void *arg, const cake_row_t *row)
 {
     answering_t *answering = arg;
+    const cake__value_t value = cake__row_value(row);
+    bool is_gone = row->is_tombstone || cake__value_expires_ms(&value) == CAKE__GONE_MS;
+    answering->record = cake__row_record(row);
+    answering->live.len = is_gone || row->key.len > sizeof answering->live.data ? 0 : row->key.len;
+    if (answering->live.len > 0)
+        memcpy(answering->live.data, row->key.data, row->key.len);
     return cake__put_row(&answering->out, row);
 }
 
@@ -239,6 +249,16 @@ static void run_fetch(void *arg)
     cake_storage_t *storage = answering->store->storage;
     answering->err =
         storage->ops->fetch(storage, cake__slice_str(answering->keyspace->name), &answering->id, 1, on_row, answering);
+}
+
+/* Who asks may have dropped the wipe, and would keep a row that is still to be taken here. */
+static void on_fetched(void *arg)
+{
+    answering_t *answering = arg;
+    const cake_slice_t key = cake__slice(answering->live.data, answering->live.len);
+    if (answering->err == 0 && cake__wipe_takes(answering->keyspace, NULL, key, &answering->record))
+        answering->err = CAKE_EBUSY;
+    end_answering(answering);
 }
 
 static int read_request(answering_t *answering, cake__reader_t *reader)
@@ -287,7 +307,7 @@ void cake__handle_compare(cake_rpc_call_t *call, void *arg)
     } else if (answering->kind != CAKE__COMPARE_ROW) {
         on_step(answering);
     } else {
-        answering->work = (cake_work_t){.run = run_fetch, .done = end_answering, .arg = answering};
+        answering->work = (cake_work_t){.run = run_fetch, .done = on_fetched, .arg = answering};
         cake__store_read(store, cake__slice_str(answering->keyspace->name), &answering->work);
     }
 }

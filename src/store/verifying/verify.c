@@ -299,6 +299,7 @@ typedef struct {
     cake__task_t task;
     cake_write_t write;
     const look_t *look;
+    cake__value_t value;
     bool gives_up; /* the record, instead */
     cake_gate_t gate;
     int err;
@@ -313,7 +314,12 @@ static int stage_mend(cake__task_t *task, cake__set_change_t *change)
     if (mend->gives_up)
         return is_as_seen ? cake__change_give_up(change, &mend->look->id) : 0;
     task->row_count = is_as_seen;
-    return 0;
+    if (!is_as_seen || mend->write.kind != CAKE_WRITE_PUT || !cake__may_be_collected(mend->write.key) ||
+        (cake__since(&record) != 0 && !mend->value.expires)) /* a damaged row, which has no room for its end */
+        return 0;
+    /* A sweep goes by rows, and may have passed while this one was lost. */
+    const cake__staged_t staged = {.record = record, .tag = &mend->value, .is_new = true};
+    return cake__wipe_row(task->keyspace->lane, task->keyspace, &staged, &mend->write);
 }
 
 static void finish_mend(cake__task_t *task, int err)
@@ -349,7 +355,7 @@ static int mend_row(const look_t *look, const cake__value_t *value)
     cake_write_kind_t kind = !look->has_record                              ? CAKE_WRITE_ERASE
                              : look->record.is_tombstone && !value->expires ? CAKE_WRITE_TOMBSTONE
                                                                             : CAKE_WRITE_PUT;
-    mend_t mend = {.look = look};
+    mend_t mend = {.look = look, .value = *value};
     mend.write = (cake_write_t){.kind = kind,
                                 .keyspace = cake__slice_str(look->keyspace->name),
                                 .key = value->key,

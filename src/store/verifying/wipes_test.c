@@ -187,9 +187,9 @@ static int fail_to_scan(cake_storage_t *storage, cake_slice_t keyspace, const ca
 }
 
 /* Node 1 has dropped the wipe, and keeps the tombstone of the member: it lacks a write before that. 2 is slow. */
-static void what_was_taken_is_not_mended_by_a_row_that_is_still_live(void **state)
+static void mend_what_was_taken(int64_t ahead_ms)
 {
-    (void)state;
+    cake_verify_report_t report;
     static const char large[600];
     const cake_edit_t edit = {.key = cake_key_bytes(member, sizeof member - 1), .ttl_ms = 3600000};
     cluster_t cluster = {.options.queue_bytes = 1000};
@@ -212,10 +212,63 @@ static void what_was_taken_is_not_mended_by_a_row_that_is_still_live(void **stat
     cake__world_run_for(cluster.world, 30 * SECOND_NS);
     assert_int_equal(store->stats.tombstones_purged, 1);
     lose_row(cluster.members[1].storage, member, sizeof member - 1);
-    heal_one_and_restart(&cluster);
+    cake__host_jump_clock(cluster.members[1].host, ahead_ms);
+    assert_int_equal(cake_store_verify(store, NULL, &report), 0);
+    assert_int_equal(report.healed, 1);
+    cluster_crash(&cluster, 1);
+    cake__host_jump_clock(cluster.members[1].host, -ahead_ms);
+    cluster_start(&cluster, 1);
     slow.ops.scan = slow.inner->scan;
     cake_storage_close(cluster.members[3].storage);
     all_end_with(&cluster, member, sizeof member - 1, CAKE_ENOTFOUND);
+}
+
+static void what_was_taken_is_not_mended_by_a_row_that_is_still_live(void **state)
+{
+    (void)state;
+    mend_what_was_taken(0);
+}
+
+static void nor_by_one_that_is_over_by_a_wrong_clock(void **state)
+{
+    (void)state;
+    mend_what_was_taken(7200000);
+}
+
+/* A sweep goes by rows, and so leaves the record of the lost one live. Node 2 takes no wipe, or is slow with it. */
+static void mend_after_the_sweep(bool has_wipe)
+{
+    cluster_t cluster = {0};
+    cake_verify_report_t report;
+    refusing_t other;
+    cluster_open(&cluster, 2, 337, NULL);
+    cake_store_t *store = cluster.members[1].store;
+    assert_int_equal(cake_store_put(store, "ks", cake_key_bytes(member, sizeof member - 1), "v", 1, CAKE_ALL), 0);
+    lose_row(cluster.members[1].storage, member, sizeof member - 1);
+    refuse_documents(cluster.members[2].storage, &other, has_wipe ? 0 : CAKE_ENOSPC);
+    other.ops.scan = fail_to_scan;
+    assert_int_equal(clear(store), 0);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    assert_int_equal(store->stats.tombstones_purged, has_wipe);
+    assert_int_equal(cake_store_verify(store, NULL, &report), 0);
+    assert_int_equal(report.missing, 1);
+    other.err = 0;
+    other.ops.scan = other.inner->scan;
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    assert_int_equal(cake_store_verify(store, NULL, &report), 0);
+    all_end_with(&cluster, member, sizeof member - 1, CAKE_ENOTFOUND);
+}
+
+static void a_row_that_was_lost_before_a_wipe_is_taken_as_it_is_mended(void **state)
+{
+    (void)state;
+    mend_after_the_sweep(false);
+}
+
+static void a_replica_hands_out_no_row_that_it_has_still_to_take_away(void **state)
+{
+    (void)state;
+    mend_after_the_sweep(true);
 }
 
 int main(void)
@@ -227,6 +280,9 @@ int main(void)
         cmocka_unit_test(a_wipe_that_no_replica_has_is_a_wipe_again),
         cmocka_unit_test(an_ended_extension_that_no_replica_has_keeps_its_version),
         cmocka_unit_test(what_was_taken_is_not_mended_by_a_row_that_is_still_live),
+        cmocka_unit_test(nor_by_one_that_is_over_by_a_wrong_clock),
+        cmocka_unit_test(a_row_that_was_lost_before_a_wipe_is_taken_as_it_is_mended),
+        cmocka_unit_test(a_replica_hands_out_no_row_that_it_has_still_to_take_away),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
