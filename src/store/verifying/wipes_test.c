@@ -77,7 +77,7 @@ static void what_a_replica_has_still_to_take_away_is_not_written_again(void **st
     assert_int_equal(stats.tombstones, 0);
     assert_int_equal(cake_store_verify(store, NULL, &report), 0);
     assert_int_equal(cake_store_get(store, "ks", key, &doc), CAKE_ENOTFOUND);
-    assert_int_equal(report.different, 0);
+    assert_int_equal(report.different + report.ranges_different, 0);
     assert_int_equal(report.not_compared, 1);
     refusing.err = 0;
     cake__world_run_for(cluster.world, SECOND_NS);
