@@ -271,6 +271,27 @@ static void a_replica_hands_out_no_row_that_it_has_still_to_take_away(void **sta
     mend_after_the_sweep(true);
 }
 
+/* Once the wipe is dropped, that record is all that would make the forgotten node keep its row. */
+static void a_record_that_a_sweep_has_missed_is_given_up(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    cake_verify_report_t report;
+    cluster_open(&cluster, 3, 338, NULL);
+    cake_store_t *store = cluster.members[1].store;
+    assert_int_equal(cake_store_put(store, "ks", cake_key_bytes(member, sizeof member - 1), "v", 1, CAKE_ALL), 0);
+    cluster_cut_off(&cluster, 3, true);
+    cake__world_run_for(cluster.world, 20 * SECOND_NS);
+    assert_int_equal(cake_store_forget(store, 3), 0);
+    lose_row(cluster.members[1].storage, member, sizeof member - 1);
+    assert_int_equal(clear(store), 0);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    assert_int_equal(store->stats.tombstones_purged, 1);
+    assert_int_equal(cake_store_verify(store, NULL, &report), 0);
+    assert_int_equal(report.missing, 1);
+    all_end_with(&cluster, member, sizeof member - 1, CAKE_ENOTFOUND);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -283,6 +304,7 @@ int main(void)
         cmocka_unit_test(nor_by_one_that_is_over_by_a_wrong_clock),
         cmocka_unit_test(a_row_that_was_lost_before_a_wipe_is_taken_as_it_is_mended),
         cmocka_unit_test(a_replica_hands_out_no_row_that_it_has_still_to_take_away),
+        cmocka_unit_test(a_record_that_a_sweep_has_missed_is_given_up),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
