@@ -5,7 +5,7 @@
  *     LIST     index u32                   answer  hail, hash of the context u64, count varint,
  *                                                  (id, hlc u64, actor u64, seq varint)...
  *     ROW      id                          answer  hail, (actor u64, operation)? where there is a row, live or dead;
- *                                                  CAKE_EBUSY while a wipe has still to take it
+ *                                                  CAKE_EBUSY while a wipe may have to take it
  *
  * Sets are walked through in pieces, each in a turn of the loop of its own. */
 #include "store/documents/expiry.h"
@@ -24,6 +24,16 @@
 bool cake__sums_are_final(const cake__held_t *keyspace, const cake_ranges_t *ranges)
 {
     return cake_ranges_are_exact(ranges) && !cake__wipes_are_taking(keyspace, UINT64_MAX);
+}
+
+bool cake__wipe_may_have_passed(const cake__held_t *keyspace, cake_slice_t key, uint64_t epoch)
+{
+    return keyspace->has_wipes && cake__may_be_collected(key) && cake__orswot_epoch(keyspace->set) != epoch;
+}
+
+bool cake__compare_is_gone(const cake_record_t *record, const cake__value_t *value)
+{
+    return record->is_tombstone || cake__value_expires_ms(value) == CAKE__GONE_MS;
 }
 
 /* ---- lists --------------------------------------------------------------------------------------------------------*/
@@ -169,6 +179,7 @@ typedef struct {
     cake_id_t id;
     cake_record_t record;  /* of its row */
     cake__wipe_key_t live; /* its key, unless it is gone */
+    uint64_t epoch;        /* of the set, before the row was read */
     int err;
     cake__buf_t out;
 } answering_t;
@@ -235,8 +246,8 @@ static int on_row(void *arg, const cake_row_t *row)
 {
     answering_t *answering = arg;
     const cake__value_t value = cake__row_value(row);
-    bool is_gone = row->is_tombstone || cake__value_expires_ms(&value) == CAKE__GONE_MS;
     answering->record = cake__row_record(row);
+    bool is_gone = cake__compare_is_gone(&answering->record, &value);
     answering->live.len = is_gone || row->key.len > sizeof answering->live.data ? 0 : row->key.len;
     if (answering->live.len > 0)
         memcpy(answering->live.data, row->key.data, row->key.len);
@@ -257,6 +268,8 @@ static void on_fetched(void *arg)
     answering_t *answering = arg;
     const cake_slice_t key = cake__slice(answering->live.data, answering->live.len);
     if (answering->err == 0 && cake__wipe_takes(answering->keyspace, NULL, key, &answering->record))
+        answering->err = CAKE_EBUSY;
+    if (answering->err == 0 && cake__wipe_may_have_passed(answering->keyspace, key, answering->epoch))
         answering->err = CAKE_EBUSY;
     end_answering(answering);
 }
@@ -307,6 +320,7 @@ void cake__handle_compare(cake_rpc_call_t *call, void *arg)
     } else if (answering->kind != CAKE__COMPARE_ROW) {
         on_step(answering);
     } else {
+        answering->epoch = cake__orswot_epoch(answering->keyspace->set);
         answering->work = (cake_work_t){.run = run_fetch, .done = on_fetched, .arg = answering};
         cake__store_read(store, cake__slice_str(answering->keyspace->name), &answering->work);
     }

@@ -261,6 +261,7 @@ typedef struct {
     bool has_row, has_record;
     bool has_deadline; /* the row */
     bool has_wipes;    /* the keyspace */
+    uint64_t epoch;    /* of the set */
     uint8_t key[CAKE_KEY_MAX];
     size_t key_len;
     int err;
@@ -289,6 +290,7 @@ static void look_at_record(void *arg)
 {
     look_t *look = arg;
     look->has_wipes = look->keyspace->has_wipes;
+    look->epoch = cake__orswot_epoch(look->keyspace->set);
     look->has_record = cake_orswot_get(look->keyspace->set, &look->id, &look->record);
     if (look->has_record)
         follow(look->keyspace, look->has_deadline, &look->record, &look->row);
@@ -313,6 +315,11 @@ static int stage_mend(cake__task_t *task, cake__set_change_t *change)
     bool is_as_seen = has_record == mend->look->has_record && (!has_record || is_same(&record, &mend->look->record));
     if (mend->gives_up)
         return is_as_seen ? cake__change_give_up(change, &mend->look->id) : 0;
+    if (is_as_seen && has_record && !record.is_tombstone &&
+        cake__wipe_may_have_passed(task->keyspace, mend->write.key, mend->look->epoch)) {
+        mend->err = CAKE_EBUSY;
+        return 0;
+    }
     task->row_count = is_as_seen;
     if (!is_as_seen || mend->write.kind != CAKE_WRITE_PUT || !cake__may_be_collected(mend->write.key) ||
         (cake__since(&record) != 0 && !mend->value.expires)) /* a damaged row, which has no room for its end */
@@ -326,7 +333,7 @@ static void finish_mend(cake__task_t *task, int err)
 {
     mend_t *mend = CAKE_CONTAINER_OF(task, mend_t, task);
     cake_env_t *env = task->keyspace->store->env;
-    mend->err = err;
+    mend->err = err != 0 ? err : mend->err;
     env->ops->gate_open(env, &mend->gate);
 }
 

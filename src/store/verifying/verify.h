@@ -78,6 +78,11 @@ bool cake__compare_get_row(cake__compare_answer_t *comparison, cake__compared_ro
 void cake__compare_end(cake__compare_answer_t *comparison);
 /* Whether the sums, which are complete, stand for the context of the keyspace as it is now. On the loop. */
 bool cake__sums_are_final(const cake__held_t *keyspace, const cake_ranges_t *ranges);
+/* Whether a wipe of this key may have been dropped since the set had this epoch. Then nothing tells any more that it
+ * takes a row which was read before. On the loop. */
+bool cake__wipe_may_have_passed(const cake__held_t *keyspace, cake_slice_t key, uint64_t epoch);
+/* Whether the row says that its write has ended, whatever the time is. */
+bool cake__compare_is_gone(const cake_record_t *record, const cake__value_t *value);
 
 /* All records in a range of a set. It is walked through in pieces: call step until it returns 0. On the loop. */
 typedef struct cake__range_list {

@@ -152,6 +152,13 @@ static int look(void *arg)
     return 0;
 }
 
+/* A wipe leaves the write its dot. Of two rows of one write, the one that is gone is the later. */
+static bool was_taken(const cake__compared_row_t *row, const cake__compared_row_t *other)
+{
+    return cake__dot_equal(row->record.dot, other->record.dot) &&
+           cake__compare_is_gone(&other->record, &other->value) && !cake__compare_is_gone(&row->record, &row->value);
+}
+
 /* The newest row that this node and the replicas have now, live or deleted. An error also if one of them does not
  * answer: it may have a newer one. *row then is the newest of the others, without a stamp if there is none. */
 static int find_newest(cake__verifying_t *verifying, look_t *ours, cake__compare_answer_t *answer,
@@ -170,9 +177,12 @@ static int find_newest(cake__verifying_t *verifying, look_t *ours, cake__compare
         cake__compare_answer_t other;
         cake__compared_row_t theirs;
         int failed = cake__compare_ask(verifying->store, verifying->peers[i], &request, &other);
+        bool has_theirs = failed == 0 && cake__compare_get_row(&other, &theirs);
+        if (has_row && has_theirs && was_taken(row, &theirs))
+            row->record.is_tombstone = true;
         if (failed != 0) {
             err = failed == CAKE_ENOTFOUND ? err : failed; /* it has nothing of this keyspace yet */
-        } else if (cake__compare_get_row(&other, &theirs) && (!has_row || cake__beats(&theirs.record, &row->record))) {
+        } else if (has_theirs && (!has_row || cake__beats(&theirs.record, &row->record))) {
             cake__compare_end(answer);
             *answer = other;
             *row = theirs;

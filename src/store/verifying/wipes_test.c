@@ -2,6 +2,7 @@
 #include "store/cluster_test.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/wipe.h"
+#include "store/reading/read.h"
 #include "store/store.h"
 #include "store/writing/write.h"
 
@@ -292,6 +293,146 @@ static void a_record_that_a_sweep_has_missed_is_given_up(void **state)
     all_end_with(&cluster, member, sizeof member - 1, CAKE_ENOTFOUND);
 }
 
+/* Node 1 goes down before its sweep, and loses the wipe. Node 2 keeps its tombstones, since 3 is away. */
+static void mend_a_missed_sweep(bool is_extended)
+{
+    cluster_t cluster = {0};
+    cake_verify_report_t report;
+    refusing_t slow;
+    const cake_key_t key = cake_key_bytes(member, sizeof member - 1);
+    cluster_open(&cluster, 3, 339, NULL);
+    cake_store_t *store = cluster.members[2].store;
+    assert_int_equal(cake_store_put(store, "ks", key, "v", 1, CAKE_ALL), 0);
+    if (is_extended)
+        assert_int_equal(cake_store_expire(store, "ks", key, 3600000, NULL, NULL), 0);
+    cluster_cut_off(&cluster, 3, true);
+    refuse_documents(cluster.members[1].storage, &slow, 0);
+    slow.ops.scan = fail_to_scan;
+    assert_int_equal(clear(store), 0);
+    cake__world_run_for(cluster.world, 20 * SECOND_NS);
+    cluster_crash(&cluster, 1);
+    slow.ops.scan = slow.inner->scan;
+    lose_row(cluster.members[1].storage, wipe, sizeof wipe);
+    cluster_start(&cluster, 1);
+    cake__world_run_for(cluster.world, 20 * SECOND_NS);
+    assert_int_equal(cake_store_verify(cluster.members[1].store, NULL, &report), 0);
+    assert_int_equal(report.healed, 1);
+    all_end_with(&cluster, member, sizeof member - 1, CAKE_ENOTFOUND);
+}
+
+static void a_write_that_was_taken_on_one_replica_is_mended_as_gone(void **state)
+{
+    (void)state;
+    mend_a_missed_sweep(false);
+}
+
+static void so_is_an_extension(void **state)
+{
+    (void)state;
+    mend_a_missed_sweep(true);
+}
+
+/* A thread stalls with the row of the member in its hands, until node 2 has swept and all have dropped the wipe. */
+static struct {
+    cluster_t cluster;
+    refusing_t disk; /* of node 2 */
+    const cake_env_ops_t *sound;
+    cake_env_ops_t ops;
+    cake_lane_t *lane;
+    cake_work_t *batch;
+    cake_timer_t timer;
+    bool has_row;
+} stall;
+
+static void begin_stall(int err)
+{
+    cluster_t *cluster = &stall.cluster;
+    memset(&stall, 0, sizeof stall);
+    cluster_make_new(cluster, 2, 340);
+    refuse_documents(cluster->members[2].storage, &stall.disk, 0);
+    stall.disk.ops.flags &= ~CAKE_STORAGE_INLINE;
+    for (int id = 1; id <= 2; id++)
+        cluster_start(cluster, id);
+    cluster_wait(cluster, cluster_takes_levels, 60000);
+    cake_store_t *store = cluster->members[1].store;
+    assert_int_equal(cake_store_put(store, "ks", cake_key_bytes(member, sizeof member - 1), "v", 1, CAKE_ALL), 0);
+    lose_row(cluster->members[1].storage, member, sizeof member - 1);
+    stall.disk.err = err;
+    stall.disk.ops.scan = fail_to_scan;
+    assert_int_equal(clear(store), 0);
+    cake__world_run_for(cluster->world, 60 * SECOND_NS);
+    assert_int_equal(store->stats.tombstones_purged, err == 0);
+    stall.disk.ops.scan = stall.disk.inner->scan;
+    stall.sound = store->env->ops;
+    stall.ops = *stall.sound;
+}
+
+static void end_stall(void)
+{
+    cake_verify_report_t report;
+    for (int i = 0; i < 2; i++) {
+        assert_int_equal(cake_store_verify(stall.cluster.members[1].store, NULL, &report), 0);
+        assert_int_equal(stall.cluster.members[2].store->stats.tombstones_purged, 2);
+    }
+    all_end_with(&stall.cluster, member, sizeof member - 1, CAKE_ENOTFOUND);
+}
+
+/* The batch of the sweep waits until the next read, and the end of that read waits for long. */
+static void submit_slowly(cake_lane_t *lane, cake_work_t *work)
+{
+    cake_store_t *store = stall.cluster.members[2].store;
+    if (lane != store->reading->thread) {
+        assert_null(stall.batch);
+        stall.lane = lane;
+        stall.batch = work;
+    } else if (stall.batch == NULL) {
+        stall.sound->lane_submit(lane, work);
+    } else {
+        store->env->ops = stall.sound;
+        work->run(work->arg);
+        stall.sound->lane_submit(stall.lane, stall.batch);
+        stall.timer = CAKE_TIMER_INIT(work->done, work->arg);
+        cake__timer_arm_ms(store->env, &stall.timer, 40000);
+    }
+}
+
+static void a_row_that_was_read_before_a_wipe_was_dropped_is_not_handed_out(void **state)
+{
+    (void)state;
+    begin_stall(0);
+    stall.ops.lane_submit = submit_slowly;
+    stall.cluster.members[2].store->env->ops = &stall.ops;
+    cake__world_run_for(stall.cluster.world, 2 * SECOND_NS);
+    end_stall();
+}
+
+static int note_fetch(cake_storage_t *storage, cake_slice_t keyspace, const cake_id_t *ids, size_t count,
+                      cake_row_fn fn, void *arg)
+{
+    stall.has_row = true;
+    return stall.disk.inner->fetch(storage, keyspace, ids, count, fn, arg);
+}
+
+static void wake_late(cake_env_t *env, cake_gate_t *gate)
+{
+    stall.sound->gate_wait(env, gate);
+    if (!stall.has_row)
+        return;
+    env->ops = stall.sound;
+    stall.disk.err = 0;
+    cake__world_run_for(stall.cluster.world, 120 * SECOND_NS);
+}
+
+static void nor_is_it_written_by_who_has_asked_for_it(void **state)
+{
+    (void)state;
+    begin_stall(CAKE_ENOSPC);
+    stall.disk.ops.fetch = note_fetch;
+    stall.ops.gate_wait = wake_late;
+    stall.cluster.members[1].store->env->ops = &stall.ops;
+    end_stall();
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -305,6 +446,10 @@ int main(void)
         cmocka_unit_test(a_row_that_was_lost_before_a_wipe_is_taken_as_it_is_mended),
         cmocka_unit_test(a_replica_hands_out_no_row_that_it_has_still_to_take_away),
         cmocka_unit_test(a_record_that_a_sweep_has_missed_is_given_up),
+        cmocka_unit_test(a_write_that_was_taken_on_one_replica_is_mended_as_gone),
+        cmocka_unit_test(so_is_an_extension),
+        cmocka_unit_test(a_row_that_was_read_before_a_wipe_was_dropped_is_not_handed_out),
+        cmocka_unit_test(nor_is_it_written_by_who_has_asked_for_it),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
