@@ -25,6 +25,18 @@ set_target_properties(datacake-command PROPERTIES OUTPUT_NAME datacake)
 target_link_libraries(datacake-command PRIVATE datacake_app)
 install(TARGETS datacake-command RUNTIME DESTINATION ${CMAKE_INSTALL_BINDIR})
 
+# The program writes its man pages and completion itself, so a build for another processor has them only with an emulator.
+if(NOT CAKE_SANITIZE AND NOT CAKE_COVERAGE AND (NOT CMAKE_CROSSCOMPILING OR CMAKE_CROSSCOMPILING_EMULATOR))
+  set(share ${PROJECT_BINARY_DIR}/share)
+  add_custom_command(OUTPUT ${share}/zsh/site-functions/_datacake # the last one written
+    COMMAND ${CMAKE_COMMAND} -E rm -rf ${share}
+    COMMAND datacake-command manual ${share}
+    DEPENDS datacake-command VERBATIM)
+  add_custom_target(manual ALL DEPENDS ${share}/zsh/site-functions/_datacake)
+  install(DIRECTORY ${share}/man/man1 DESTINATION ${CMAKE_INSTALL_MANDIR})
+  install(DIRECTORY ${share}/bash-completion ${share}/zsh DESTINATION ${CMAKE_INSTALL_DATADIR})
+endif()
+
 if(BUILD_TESTING AND CMOCKA_FOUND)
   foreach(source ${tests})
     get_filename_component(stem ${source} NAME_WE)

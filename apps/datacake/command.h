@@ -18,7 +18,8 @@ enum exit_status {
     EXIT_LOCK_LOST = 8
 };
 
-/* A flag: `--name value`, or `--name` alone if value is NULL. Tables of flags end with a NULL name. */
+/* A flag: `--name value`, or `--name` alone if value is NULL. Tables of flags end with a NULL name.
+ * Shells complete a value FILE or DIR, and the words of a help that begins like "text or json". */
 typedef struct flag {
     const char *name;
     const char *value;
@@ -86,6 +87,9 @@ extern const flag_t no_flags[];
 extern const command_t serve_command, put_command, expire_command, drop_command, get_command, del_command, ls_command,
     keyspaces_command, import_command, export_command, members_command, status_command, watch_command, verify_command,
     forget_command, demo_command, bench_command, sim_command, keygen_command, backup_command, restore_command,
-    count_command, user_command, register_command, lock_command, acceptors_command;
+    count_command, user_command, register_command, lock_command, acceptors_command, manual_command;
+
+extern const command_t *const commands[]; /* ends with NULL */
+extern const char exit_status_help[];
 
 #endif

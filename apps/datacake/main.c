@@ -11,19 +11,9 @@
 
 #include <datacake/base.h>
 
-static const command_t *const commands[] = {
-    &serve_command,     &put_command,       &expire_command, &get_command,     &del_command,    &ls_command,
-    &keyspaces_command, &import_command,    &export_command, &members_command, &status_command, &watch_command,
-    &verify_command,    &forget_command,    &demo_command,   &bench_command,   &sim_command,    &keygen_command,
-    &backup_command,    &restore_command,   &count_command,  &drop_command,    &user_command,   &register_command,
-    &lock_command,      &acceptors_command,
-};
-
-#define COMMAND_COUNT (sizeof(commands) / sizeof(commands[0]))
-
 static const command_t *find_command(const char *name)
 {
-    for (size_t i = 0; i < COMMAND_COUNT; i++)
+    for (size_t i = 0; commands[i] != NULL; i++)
         if (strcmp(commands[i]->name, name) == 0)
             return commands[i];
     return NULL;
@@ -32,14 +22,11 @@ static const command_t *find_command(const char *name)
 static void print_overview(FILE *out)
 {
     fprintf(out, "usage: datacake COMMAND ...\n\n");
-    for (size_t i = 0; i < COMMAND_COUNT; i++)
+    for (size_t i = 0; commands[i] != NULL; i++)
         fprintf(out, "  %-10s %s\n", commands[i]->name, commands[i]->summary);
     fprintf(out, "  %-10s %s\n  %-10s %s\n\n", "help", "this list, or the flags of a command: datacake help serve",
             "--version", "the version");
-    fprintf(
-        out,
-        "Exit status: 0 done, 1 not found, 2 usage, 3 cannot reach the node, 4 consistency not reached, "
-        "5 other failure;\nof registers and locks also 6 another has won, 7 nobody can tell, 8 the lock was lost.\n");
+    fprintf(out, "Exit status: %s\n", exit_status_help);
 }
 
 static int help(int argc, char **argv)

@@ -1,0 +1,66 @@
+/* manual.c: `datacake manual DIR`: puts each file where man and the shells look for it below a `share` directory. */
+#include "manual/manual.h"
+
+#include <errno.h>
+#include <limits.h>
+#include <string.h>
+#include <sys/stat.h>
+
+/* Makes the directories that lead to it, too. If one cannot be made, fopen tells. */
+static FILE *create(char *path)
+{
+    for (char *slash = strchr(path + 1, '/'); slash != NULL; slash = strchr(slash + 1, '/')) {
+        *slash = 0;
+        (void)mkdir(path, 0777);
+        *slash = '/';
+    }
+    return fopen(path, "w");
+}
+
+/* The file has what `print` prints, or else the page of `command`. */
+static int write_file(const args_t *args, const char *name, void (*print)(FILE *), const command_t *command)
+{
+    char path[PATH_MAX];
+    if (snprintf(path, sizeof(path), "%s/%s", args->operands[0], name) >= (int)sizeof(path))
+        return fail(args, EXIT_USAGE, "the name of the directory is too long");
+    FILE *out = create(path);
+    if (out == NULL)
+        return fail(args, EXIT_OTHER, "cannot write %s: %s", path, strerror(errno));
+    if (print != NULL)
+        print(out);
+    else
+        man_command(out, command);
+    bool has_failed = ferror(out) != 0;
+    if (fclose(out) != 0 || has_failed)
+        return fail(args, EXIT_OTHER, "cannot write %s: %s", path, strerror(errno));
+    return EXIT_DONE;
+}
+
+static int run_manual(const args_t *args)
+{
+    if (*args->operands[0] == 0)
+        return fail(args, EXIT_USAGE, "the name of the directory is empty");
+    int status = write_file(args, "man/man1/datacake.1", man_overview, NULL);
+    for (const command_t *const *command = commands; status == 0 && *command != NULL; command++) {
+        char name[64];
+        snprintf(name, sizeof(name), "man/man1/datacake-%s.1", (*command)->name);
+        status = write_file(args, name, NULL, *command);
+    }
+    if (status == 0)
+        status = write_file(args, "bash-completion/completions/datacake", completion_bash, NULL);
+    if (status == 0)
+        status = write_file(args, "zsh/site-functions/_datacake", completion_zsh, NULL);
+    return status;
+}
+
+const command_t manual_command = {
+    .name = "manual",
+    .operands = "DIR",
+    .least = 1,
+    .most = 1,
+    .summary = "write man pages, and completion for bash and zsh, below a directory such as ~/.local/share",
+    .details =
+        "An installation has them already. They go to man/man1, bash-completion/completions and zsh/site-functions.",
+    .flags = no_flags,
+    .run = run_manual,
+};
