@@ -12,7 +12,7 @@ static const char *key_of(int i, char room[16])
     return room;
 }
 
-/* The node must be down. */
+/* A node that is up keeps the record. */
 static void lose_row(cluster_t *cluster, int id, cake_slice_t key)
 {
     cake_storage_t *storage = cluster->members[id].storage;
@@ -237,6 +237,44 @@ static void a_copy_is_not_lifted_over_what_an_absent_replica_has(void **state)
         heal_below_the_horizon(from);
 }
 
+/* Node 3 joins, is cut off and writes. The others forget it, and drop a later tombstone. */
+static void come_and_go(void *arg, const cake_damage_t *damage)
+{
+    cluster_t *cluster = arg;
+    if (damage->kind != CAKE_DAMAGE_MISSING)
+        return;
+    cluster_add(cluster);
+    start_again(cluster, 3);
+    cluster_cut_off(cluster, 3, true);
+    assert_int_equal(put_text(cluster, 3, "written", "new", CAKE_NONE), 0);
+    cake__world_run_for(cluster->world, 30 * SECOND_NS);
+    assert_int_equal(cake_store_del(cluster->members[1].store, "ks", cake_key_str("other"), CAKE_QUORUM), 0);
+    assert_int_equal(cake_store_forget(cluster->members[1].store, 3), 0);
+    cake__world_run_for(cluster->world, 60 * SECOND_NS);
+    assert_int_equal(cluster->members[1].store->stats.tombstones_purged, 1);
+}
+
+static void nor_over_what_one_has_that_came_during_the_call(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    cake_verify_report_t report;
+    const cake_verify_options_t options = {.size = sizeof options, .found = come_and_go, .arg = &cluster};
+    cluster_open(&cluster, 2, 347, NULL);
+    assert_int_equal(put_text(&cluster, 1, "written", "old", CAKE_ALL), 0);
+    assert_int_equal(put_text(&cluster, 1, "other", "old", CAKE_ALL), 0);
+    cluster_crash(&cluster, 2);
+    lose_row(&cluster, 2, cake__slice_str("written"));
+    start_again(&cluster, 2);
+    lose_row(&cluster, 1, cake__slice_str("other"));
+    assert_int_equal(cake_store_verify(cluster.members[1].store, &options, &report), 0);
+    assert_int_equal(report.healed, 2);
+    meet(&cluster);
+    for (int id = 1; id <= 3; id++)
+        assert_text(&cluster, id, "written", "new");
+    cluster_close(&cluster);
+}
+
 /* Node 3 is cut off, and deletes one of two documents. Both are mended while it is only away. Later it is forgotten,
  * and drops its tombstone. */
 static void heal_what_is_deleted(const cake_key_t keys[2], uint64_t other_ttl_ms, int from)
@@ -294,6 +332,7 @@ int main(void)
         cmocka_unit_test(what_a_drop_has_taken_is_not_written_again),
         cmocka_unit_test(nor_while_the_drop_cannot_be_read),
         cmocka_unit_test(a_copy_is_not_lifted_over_what_an_absent_replica_has),
+        cmocka_unit_test(nor_over_what_one_has_that_came_during_the_call),
         cmocka_unit_test(a_copy_undoes_no_delete_of_a_forgotten_replica),
         cmocka_unit_test(nor_does_that_of_a_member),
     };

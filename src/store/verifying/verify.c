@@ -39,6 +39,21 @@ void cake__verify_tell(cake__verifying_t *verifying, cake_damage_kind_t kind, ui
         verifying->options.found(verifying->options.arg, &damage);
 }
 
+int cake__verify_note_absent(void *arg)
+{
+    cake__verifying_t *verifying = arg;
+    CAKE_LIST_FOR_EACH(link, &verifying->store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        bool is_asked = false;
+        for (size_t i = 0; i < verifying->peer_count; i++)
+            is_asked |= verifying->peers[i] == peer->node_id;
+        verifying->has_all &= is_asked || !cake__peer_has_vote(peer);
+        verifying->has_forgotten |= cake__peer_is_forgotten(peer);
+    }
+    return 0;
+}
+
 /* ---- in the lane ----------------------------------------------------------------------------------------------------
  * `run` is called on the lane's thread between two batches, then `done` on the loop. Batches and these calls end on the
  * loop in the order in which they ran. So the set that `done` sees has the same writes as the storage that `run`
@@ -465,10 +480,11 @@ int cake__verify_read(cake__verifying_t *verifying, const cake_record_t *record,
 }
 
 /* Whether each replica says that it has not got this write, nor a later one. */
-static bool is_nowhere(const cake__verifying_t *verifying, const cake_record_t *record)
+static bool is_nowhere(cake__verifying_t *verifying, const cake_record_t *record)
 {
     cake__buf_t request;
-    bool is_nowhere = verifying->has_all;
+    bool is_nowhere =
+        cake__run_on_loop(verifying->store->env, cake__verify_note_absent, verifying) == 0 && verifying->has_all;
     cake__buf_init(&request, verifying->store->alloc);
     cake__compare_put_head(&request, verifying->keyspace->name, CAKE__COMPARE_ROW, 0);
     cake__put_bytes(&request, record->id.bytes, sizeof record->id.bytes);
@@ -588,10 +604,8 @@ static int begin(void *arg)
                         verifying->peer_count < CAKE__VERIFY_PEERS_MAX;
         if (is_asked)
             verifying->peers[verifying->peer_count++] = peer->node_id;
-        verifying->has_all &= is_asked || !cake__peer_has_vote(peer);
-        verifying->has_forgotten |= cake__peer_is_forgotten(peer);
     }
-    return 0;
+    return cake__verify_note_absent(verifying);
 }
 
 static int verify(cake_store_t *store, const cake_verify_options_t *options, cake_verify_report_t *report)

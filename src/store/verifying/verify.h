@@ -27,7 +27,7 @@ typedef struct cake__verifying {
     cake__held_t *keyspace;                 /* the one that is looked at; keyspaces live as long as the store */
     uint16_t peers[CAKE__VERIFY_PEERS_MAX]; /* live replicas */
     size_t peer_count;
-    bool has_all;       /* no replica is away */
+    bool has_all;       /* no replica was left out so far (cake__verify_note_absent) */
     bool has_forgotten; /* a former one is, and may come back */
     cake__buf_t own;    /* key and value of a row of this node */
     /* The last copy that was written again in this keyspace, and what it had to be above. They have old stamps, and the
@@ -57,6 +57,8 @@ static inline int cake__by_id(const void *a, const void *b)
 /* ---- verify.c -----------------------------------------------------------------------------------------------------*/
 void cake__verify_tell(cake__verifying_t *verifying, cake_damage_kind_t kind, uint16_t node_id, const cake_id_t *id,
                        cake_slice_t key, bool is_healed);
+/* Brings has_all and has_forgotten up to date: a replica may come, and go again, during the call. On the loop. */
+int cake__verify_note_absent(void *verifying);
 /* Fetches the row of this record from a replica that has exactly this record. *out borrows from *answer, which has to
  * be ended (cake__compare_end). CAKE_ENOTFOUND: no replica has it. */
 int cake__verify_fetch(cake__verifying_t *verifying, const cake_record_t *record, cake__compare_answer_t *answer,

@@ -4,7 +4,7 @@
  *
  * The newest copy that any replica has is kept, also if it is a delete: it is written again, with a stamp right behind
  * its own. So it wins over what the others have, but not over a write that they take meanwhile. Where one side has
- * nothing at all, nobody can tell which of both is right, and the document stays, unless a drop has taken it. */
+ * nothing at all, nobody can tell which of both is right, and the document stays, unless a drop or wipe takes it. */
 
 #include "crdt/clearing.h"
 #include "hlc/classes.h"
@@ -215,6 +215,7 @@ static cake_record_t renew(cake__verifying_t *verifying, const cake_record_t *ne
 {
     cake_store_t *store = verifying->store;
     uint16_t node_id = cake_node_id(store->node);
+    (void)cake__verify_note_absent(verifying);
     cake_hlc_t horizon = verifying->has_all && !verifying->has_forgotten ? cake__change_summary(change)->horizon : 0;
     cake_hlc_t above = cake__max_u64(cake__version_hlc(newest), horizon);
     if (verifying->renewed.actor == 0 || above < verifying->renewed_above) {
@@ -335,22 +336,26 @@ static bool heal(cake__verifying_t *verifying, const look_t *ours, const cake__c
 typedef struct {
     const cake__held_t *keyspace;
     const cake__compared_row_t *row;
+    cake_record_t wipe; /* that takes it */
 } wiped_t;
 
 static int is_wiped(void *arg)
 {
-    const wiped_t *wiped = arg;
-    return cake__wipe_takes(wiped->keyspace, NULL, wiped->row->value.key, &wiped->row->record);
+    wiped_t *wiped = arg;
+    const cake_slice_t key = wiped->row->value.key;
+    cake__wipe_key_t wipe;
+    cake_id_t id;
+    return cake__wipe_takes(wiped->keyspace, NULL, key, &wiped->row->record) && cake__wipe_key(key, &wipe) &&
+           cake__key_id(cake__slice(wipe.data, wipe.len), &id) == 0 &&
+           cake_orswot_get(wiped->keyspace->set, &id, &wiped->wipe);
 }
 
-/* Each node takes a document away by itself, at its deadline or after a wipe. */
+/* Each node takes a document away by itself, at its deadline. */
 static bool is_ending(const cake__verifying_t *verifying, const cake__compared_row_t *row)
 {
     uint64_t expires_ms = cake__value_expires_ms(&row->value);
     uint64_t earliest_ms = cake__max_u64(expires_ms, CAKE_CLOCK_MAX_DRIFT_MS + 1) - CAKE_CLOCK_MAX_DRIFT_MS;
-    wiped_t wiped = {verifying->keyspace, row};
-    return (expires_ms != 0 && cake__is_over(verifying->store, earliest_ms)) ||
-           cake__run_on_loop(verifying->store->env, is_wiped, &wiped) > 0;
+    return expires_ms != 0 && cake__is_over(verifying->store, earliest_ms);
 }
 
 /* What was written since they were compared is no damage. False: nobody who has the document has answered, so that it
@@ -364,8 +369,12 @@ static bool tell_difference(const ours_t *compared, uint16_t node_id, const cake
     int err = find_newest(verifying, &ours, &answer, &row);
     if (row.record.hlc == 0)
         return err == 0; /* it has gone everywhere since */
-    row.record.is_tombstone |= cake__version_hlc(&row.record) < compared->cleared_below;
-    if (cake__context_contains(&compared->seen, row.record.dot) && !is_ending(verifying, &row)) {
+    /* Sums are compared only once both have swept: who has seen the wipe, and still has the document, keeps it. */
+    wiped_t wiped = {.keyspace = verifying->keyspace, .row = &row};
+    bool is_taken = cake__run_on_loop(verifying->store->env, is_wiped, &wiped) > 0;
+    row.record.is_tombstone |= is_taken || cake__version_hlc(&row.record) < compared->cleared_below;
+    bool is_damage = is_taken ? cake__context_contains(&compared->seen, wiped.wipe.dot) : !is_ending(verifying, &row);
+    if (is_damage && cake__context_contains(&compared->seen, row.record.dot)) {
         bool is_healed = err == 0 && compared->may_heal && heal(verifying, &ours, &row);
         cake__verify_tell(verifying, CAKE_DAMAGE_DIFFERENT, node_id, id, row.value.key, is_healed);
     }

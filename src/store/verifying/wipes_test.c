@@ -294,7 +294,7 @@ static void a_record_that_a_sweep_has_missed_is_given_up(void **state)
 }
 
 /* Node 1 goes down before its sweep, and loses the wipe. Node 2 keeps its tombstones, since 3 is away. */
-static void mend_a_missed_sweep(bool is_extended)
+static void mend_a_missed_sweep(bool is_extended, int from)
 {
     cluster_t cluster = {0};
     cake_verify_report_t report;
@@ -315,7 +315,7 @@ static void mend_a_missed_sweep(bool is_extended)
     lose_row(cluster.members[1].storage, wipe, sizeof wipe);
     cluster_start(&cluster, 1);
     cake__world_run_for(cluster.world, 20 * SECOND_NS);
-    assert_int_equal(cake_store_verify(cluster.members[1].store, NULL, &report), 0);
+    assert_int_equal(cake_store_verify(cluster.members[from].store, NULL, &report), 0);
     assert_int_equal(report.healed, 1);
     all_end_with(&cluster, member, sizeof member - 1, CAKE_ENOTFOUND);
 }
@@ -323,13 +323,15 @@ static void mend_a_missed_sweep(bool is_extended)
 static void a_write_that_was_taken_on_one_replica_is_mended_as_gone(void **state)
 {
     (void)state;
-    mend_a_missed_sweep(false);
+    for (int from = 1; from <= 2; from++)
+        mend_a_missed_sweep(false, from);
 }
 
 static void so_is_an_extension(void **state)
 {
     (void)state;
-    mend_a_missed_sweep(true);
+    for (int from = 1; from <= 2; from++)
+        mend_a_missed_sweep(true, from);
 }
 
 /* A thread stalls with the row of the member in its hands, until node 2 has swept and all have dropped the wipe. */
