@@ -333,21 +333,26 @@ static bool heal(cake__verifying_t *verifying, const look_t *ours, const cake__c
     return err == 0 && renewal.err == 0;
 }
 
-typedef struct {
-    const cake__held_t *keyspace;
-    const cake__compared_row_t *row;
-    cake_record_t wipe; /* that takes it */
-} wiped_t;
-
-static int is_wiped(void *arg)
+/* The newest wipe that any replica has for this key; without a stamp if there is none. Errors as find_newest. */
+static int find_wipe(cake__verifying_t *verifying, cake_slice_t key, cake_record_t *wipe)
 {
-    wiped_t *wiped = arg;
-    const cake_slice_t key = wiped->row->value.key;
-    cake__wipe_key_t wipe;
+    cake__wipe_key_t wipe_key;
     cake_id_t id;
-    return cake__wipe_takes(wiped->keyspace, NULL, key, &wiped->row->record) && cake__wipe_key(key, &wipe) &&
-           cake__key_id(cake__slice(wipe.data, wipe.len), &id) == 0 &&
-           cake_orswot_get(wiped->keyspace->set, &id, &wiped->wipe);
+    *wipe = (cake_record_t){0};
+    if (!cake__wipe_key(key, &wipe_key) || cake__key_id(cake__slice(wipe_key.data, wipe_key.len), &id) != 0)
+        return 0;
+    cake__compared_row_t row = {0};
+    cake__compare_answer_t answer = {0};
+    look_t ours = {.verifying = verifying, .id = &id};
+    const cake__buf_t borrowed = verifying->own; /* by the row of the document */
+    cake__buf_init(&verifying->own, verifying->store->alloc);
+    int err = find_newest(verifying, &ours, &answer, &row);
+    if (cake__is_wipe(&row.value))
+        *wipe = row.record;
+    cake__compare_end(&answer);
+    cake__buf_free(&verifying->own);
+    verifying->own = borrowed;
+    return err;
 }
 
 /* Each node takes a document away by itself, at its deadline. */
@@ -370,12 +375,13 @@ static bool tell_difference(const ours_t *compared, uint16_t node_id, const cake
     if (row.record.hlc == 0)
         return err == 0; /* it has gone everywhere since */
     /* Sums are compared only once both have swept: who has seen the wipe, and still has the document, keeps it. */
-    wiped_t wiped = {.keyspace = verifying->keyspace, .row = &row};
-    bool is_taken = cake__run_on_loop(verifying->store->env, is_wiped, &wiped) > 0;
+    cake_record_t wipe;
+    bool has_answers = find_wipe(verifying, row.value.key, &wipe) == 0 && err == 0;
+    bool is_taken = cake__version_hlc(&row.record) < cake__version_hlc(&wipe);
     row.record.is_tombstone |= is_taken || cake__version_hlc(&row.record) < compared->cleared_below;
-    bool is_damage = is_taken ? cake__context_contains(&compared->seen, wiped.wipe.dot) : !is_ending(verifying, &row);
+    bool is_damage = is_taken ? cake__context_contains(&compared->seen, wipe.dot) : !is_ending(verifying, &row);
     if (is_damage && cake__context_contains(&compared->seen, row.record.dot)) {
-        bool is_healed = err == 0 && compared->may_heal && heal(verifying, &ours, &row);
+        bool is_healed = has_answers && compared->may_heal && heal(verifying, &ours, &row);
         cake__verify_tell(verifying, CAKE_DAMAGE_DIFFERENT, node_id, id, row.value.key, is_healed);
     }
     cake__compare_end(&answer);

@@ -293,8 +293,9 @@ static void a_record_that_a_sweep_has_missed_is_given_up(void **state)
     all_end_with(&cluster, member, sizeof member - 1, CAKE_ENOTFOUND);
 }
 
-/* Node 1 goes down before its sweep, and loses the wipe. Node 2 keeps its tombstones, since 3 is away. */
-static void mend_a_missed_sweep(bool is_extended, int from)
+/* Node 1 goes down before its sweep, and loses the wipe. Node 2 keeps its tombstones, since 3 is away, unless it
+ * loses one. */
+static void mend_a_missed_sweep(bool is_extended, cake_slice_t lost, int from)
 {
     cluster_t cluster = {0};
     cake_verify_report_t report;
@@ -314,6 +315,11 @@ static void mend_a_missed_sweep(bool is_extended, int from)
     slow.ops.scan = slow.inner->scan;
     lose_row(cluster.members[1].storage, wipe, sizeof wipe);
     cluster_start(&cluster, 1);
+    if (lost.len > 0) {
+        cluster_crash(&cluster, 2);
+        lose_row(cluster.members[2].storage, lost.data, lost.len);
+        cluster_start(&cluster, 2);
+    }
     cake__world_run_for(cluster.world, 20 * SECOND_NS);
     assert_int_equal(cake_store_verify(cluster.members[from].store, NULL, &report), 0);
     assert_int_equal(report.healed, 1);
@@ -324,14 +330,30 @@ static void a_write_that_was_taken_on_one_replica_is_mended_as_gone(void **state
 {
     (void)state;
     for (int from = 1; from <= 2; from++)
-        mend_a_missed_sweep(false, from);
+        mend_a_missed_sweep(false, cake__slice(NULL, 0), from);
 }
 
 static void so_is_an_extension(void **state)
 {
     (void)state;
     for (int from = 1; from <= 2; from++)
-        mend_a_missed_sweep(true, from);
+        mend_a_missed_sweep(true, cake__slice(NULL, 0), from);
+}
+
+static void so_is_one_of_which_only_the_wipe_is_left_there(void **state)
+{
+    (void)state;
+    for (int from = 1; from <= 2; from++) {
+        mend_a_missed_sweep(false, cake__slice(member, sizeof member - 1), from);
+        mend_a_missed_sweep(true, cake__slice(member, sizeof member - 1), from);
+    }
+}
+
+static void or_only_its_tombstone(void **state)
+{
+    (void)state;
+    for (int from = 1; from <= 2; from++)
+        mend_a_missed_sweep(false, cake__slice(wipe, sizeof wipe), from);
 }
 
 /* A thread stalls with the row of the member in its hands, until node 2 has swept and all have dropped the wipe. */
@@ -450,6 +472,8 @@ int main(void)
         cmocka_unit_test(a_record_that_a_sweep_has_missed_is_given_up),
         cmocka_unit_test(a_write_that_was_taken_on_one_replica_is_mended_as_gone),
         cmocka_unit_test(so_is_an_extension),
+        cmocka_unit_test(so_is_one_of_which_only_the_wipe_is_left_there),
+        cmocka_unit_test(or_only_its_tombstone),
         cmocka_unit_test(a_row_that_was_read_before_a_wipe_was_dropped_is_not_handed_out),
         cmocka_unit_test(nor_is_it_written_by_who_has_asked_for_it),
     };
