@@ -1,16 +1,26 @@
 # Datacake: one target per layer of docs/architecture.md, then the libraries made of them, then the programs.
 cmake_minimum_required(VERSION 3.22)
+project(datacake LANGUAGES C) # a VERSION here would become that of a project above, if it has none
 file(STRINGS include/datacake/base.h version REGEX "^#define CAKE_VERSION_") # major, minor, patch
 string(REGEX REPLACE "[^0-9;]" "" version "${version}")
-string(REPLACE ";" "." version "${version}")
-project(datacake VERSION ${version} LANGUAGES C)
+string(REPLACE ";" "." PROJECT_VERSION "${version}")
 
-# As a part of another project (FetchContent, add_subdirectory) there are only the libraries, as datacake::core and so on.
+# As a part of another project (FetchContent, add_subdirectory) there are only the libraries, as datacake::core and so on,
+# and only those are built that it links.
 option(CAKE_PROGRAMS "the server, examples, tests, benchmarks and what is installed" ${PROJECT_IS_TOP_LEVEL})
 if(CAKE_PROGRAMS)
   include(CTest)
+  include(GNUInstallDirs)
+  option(CAKE_WERROR "treat warnings as errors" OFF)
+  option(CAKE_FUZZ "build the fuzz targets (clang only)" OFF)
+  set(CAKE_SANITIZE "" CACHE STRING "sanitizers, as in -fsanitize=")
+  option(CAKE_COVERAGE "instrument for coverage" OFF)
+  set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 else()
   set(BUILD_TESTING OFF)
+  if(NOT PROJECT_IS_TOP_LEVEL)
+    set_property(DIRECTORY PROPERTY EXCLUDE_FROM_ALL ON)
+  endif()
 endif()
 if(PROJECT_IS_TOP_LEVEL AND NOT CMAKE_BUILD_TYPE)
   set(CMAKE_BUILD_TYPE RelWithDebInfo CACHE STRING "kind of build" FORCE)
@@ -20,34 +30,31 @@ set(CMAKE_C_STANDARD_REQUIRED ON)
 set(CMAKE_C_EXTENSIONS OFF)
 set(CMAKE_C_VISIBILITY_PRESET hidden)
 set(CMAKE_POSITION_INDEPENDENT_CODE ON)
-set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
+set(CMAKE_UNITY_BUILD OFF) # files have static functions of the same name
 
-option(CAKE_WERROR "treat warnings as errors" OFF)
-option(CAKE_FUZZ "build the fuzz targets (clang only)" OFF)
-set(CAKE_SANITIZE "" CACHE STRING "sanitizers, as in -fsanitize=")
-option(CAKE_COVERAGE "instrument for coverage" OFF)
-
-include(GNUInstallDirs)
+include(cmake/needs.cmake)
 include(cmake/layer.cmake)
 include(cmake/libraries.cmake)
 # Within this tree records have one more member (crdt/extension.h), which is 0 where they are written out.
 target_compile_definitions(cake_flags INTERFACE CAKE__INSIDE)
 target_compile_options(cake_flags INTERFACE -Wno-missing-field-initializers)
 
-find_package(PkgConfig REQUIRED)
-pkg_check_modules(UV REQUIRED IMPORTED_TARGET libuv)
-pkg_check_modules(NGHTTP2 REQUIRED IMPORTED_TARGET libnghttp2)
-pkg_check_modules(OPENSSL REQUIRED IMPORTED_TARGET openssl)
-pkg_check_modules(SQLITE REQUIRED IMPORTED_TARGET sqlite3)
-pkg_check_modules(LMDB REQUIRED IMPORTED_TARGET lmdb)
-pkg_check_modules(ZSTD REQUIRED IMPORTED_TARGET libzstd)
-pkg_check_modules(XXHASH REQUIRED IMPORTED_TARGET libxxhash)
+cake_needs(UV core libuv1-dev libuv)
+cake_needs(NGHTTP2 core libnghttp2-dev libnghttp2)
+cake_needs(OPENSSL core libssl-dev openssl)
+cake_needs(ZSTD core libzstd-dev libzstd)
+cake_needs(XXHASH core libxxhash-dev libxxhash)
 # Scripts are written for Lua 5.1, and expect these two of its libraries; later versions differ.
-pkg_check_modules(LUA REQUIRED IMPORTED_TARGET lua5.1-cjson lua5.1-bitop lua5.1)
+cake_needs(LUA core "liblua5.1-0-dev;lua-cjson-dev;lua-bitop-dev" lua5.1-cjson lua5.1-bitop lua5.1)
+cake_needs(SQLITE sqlite libsqlite3-dev sqlite3)
+cake_needs(LMDB lmdb liblmdb-dev lmdb)
 if(CAKE_PROGRAMS)
-  find_library(HTTP_PARSER http_parser REQUIRED) # it has no pkg-config file
-  pkg_check_modules(JANSSON REQUIRED IMPORTED_TARGET jansson)
-  pkg_check_modules(ZLIB REQUIRED IMPORTED_TARGET zlib)
+  cake_needs(HTTP_PARSER programs libhttp-parser-dev)
+  cake_needs(JANSSON programs libjansson-dev jansson)
+  cake_needs(ZLIB programs zlib1g-dev zlib)
+endif()
+cake_report_missing()
+if(BUILD_TESTING)
   pkg_check_modules(CMOCKA IMPORTED_TARGET cmocka)
 endif()
 
@@ -57,18 +64,18 @@ cake_layer(hlc USES base)
 cake_layer(crdt HEADERS orswot USES base hlc)
 cake_layer(env USES base)
 cake_layer(simenv FOLDER sim/env USES base env)
-cake_layer(uv USES base env LINKS PkgConfig::UV PkgConfig::OPENSSL)
-cake_layer(view USES base LINKS PkgConfig::XXHASH)
+cake_layer(uv USES base env LINKS cake::UV cake::OPENSSL)
+cake_layer(view USES base LINKS cake::XXHASH)
 # rpc includes nothing of uv, but calls cake_uv_env_new when it is given no environment.
-cake_layer(rpc ROOMS h2 USES base env LINKS PkgConfig::NGHTTP2 cake_uv TESTS_USE simenv uv)
-cake_layer(gossip USES base LINKS PkgConfig::XXHASH)
-cake_layer(storage USES base hlc LINKS PkgConfig::XXHASH)
+cake_layer(rpc ROOMS h2 USES base env LINKS cake::NGHTTP2 cake_uv TESTS_USE simenv uv)
+cake_layer(gossip USES base LINKS cake::XXHASH)
+cake_layer(storage USES base hlc LINKS cake::XXHASH)
 cake_layer(disk USES base storage)
-cake_layer(sqlite USES base storage disk LINKS PkgConfig::SQLITE)
-cake_layer(lmdb USES base storage disk LINKS PkgConfig::LMDB)
-cake_layer(node USES base env hlc gossip rpc LINKS PkgConfig::OPENSSL TESTS_USE simenv uv)
+cake_layer(sqlite USES base storage disk LINKS cake::SQLITE)
+cake_layer(lmdb USES base storage disk LINKS cake::LMDB)
+cake_layer(node USES base env hlc gossip rpc LINKS cake::OPENSSL TESTS_USE simenv uv)
 cake_layer(store ROOMS documents wire writing sending reading replicas catching_up watching verifying
-           USES base env hlc gossip rpc node crdt storage LINKS PkgConfig::ZSTD PkgConfig::OPENSSL
+           USES base env hlc gossip rpc node crdt storage LINKS cake::ZSTD cake::OPENSSL
            TESTS_USE simenv uv)
 
 # Which other rooms of the store each may look into; all may use store/store.h.
@@ -82,19 +89,19 @@ cake_room(store/catching_up SEES documents wire writing sending reading replicas
 cake_room(store/watching SEES documents reading replicas)
 cake_room(store/verifying SEES documents wire sending reading replicas catching_up)
 
-cake_layer(types USES base env hlc crdt node storage store LINKS PkgConfig::OPENSSL TESTS_USE simenv)
+cake_layer(types USES base env hlc crdt node storage store LINKS cake::OPENSSL TESTS_USE simenv)
 
 cake_layer(paxos USES base)
 cake_layer(register HEADERS registers lock USES base env hlc gossip rpc node crdt storage store paxos TESTS_USE simenv uv)
 
-cake_layer(users USES base LINKS PkgConfig::OPENSSL)
+cake_layer(users USES base LINKS cake::OPENSSL)
 
 cake_layer(resp ROOMS protocol keys commands clients scripts HEADERS redis
            USES base env hlc crdt rpc node storage store types register users
-           LINKS PkgConfig::LUA PkgConfig::OPENSSL m TESTS_USE simenv)
+           LINKS cake::LUA cake::OPENSSL m TESTS_USE simenv)
 
 cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types paxos register resp simenv
-           LINKS PkgConfig::SQLITE)
+           LINKS cake::SQLITE)
 
 cake_libraries()
 if(NOT CAKE_PROGRAMS)

@@ -18,16 +18,14 @@
 
 set(CAKE_ABI 0) # raise when a public symbol or struct changes in a way that breaks programs built before
 
-# cake_library(NAME LAYERS layer... [CORE] [DESCRIPTION text] [LINKS target...] [PKG module...] [SYSTEM library...])
-#   CORE     needs libdatacake
-#   LINKS    libraries of other projects that the shared library links
+# cake_library(NAME LAYERS layer... [NEEDS name...] [DESCRIPTION text] [LINKS target...] [PKG module...] [SYSTEM library...])
+#   NEEDS    libraries of this project that it links
+#   LINKS    libraries of other projects that it links
 #   PKG      the same as pkg-config modules, for programs that link the static library
-#   SYSTEM   the same as linker names, for the CMake package
+#   SYSTEM   the same as linker names, for the installed CMake package
 function(cake_library name)
-  cmake_parse_arguments(ARG "CORE" "DESCRIPTION" "LAYERS;PKG;LINKS;SYSTEM" ${ARGN})
-  foreach(layer ${ARG_LAYERS})
-    list(APPEND objects $<TARGET_OBJECTS:cake_${layer}>)
-  endforeach()
+  cmake_parse_arguments(ARG "" "DESCRIPTION" "LAYERS;NEEDS;PKG;LINKS;SYSTEM" ${ARGN})
+  list(TRANSFORM ARG_LAYERS REPLACE "(.+)" "$<TARGET_OBJECTS:cake_\\1>" OUTPUT_VARIABLE objects)
   string(REGEX REPLACE "^datacake-?" "" component ${name})
   if(NOT component)
     set(component core)
@@ -39,18 +37,26 @@ function(cake_library name)
   set_target_properties(lib${name} PROPERTIES OUTPUT_NAME ${name} EXPORT_NAME ${component}
     VERSION ${PROJECT_VERSION} SOVERSION ${CAKE_ABI} LINK_DEPENDS ${map} INSTALL_RPATH "$ORIGIN" LINKER_LANGUAGE C)
   set_target_properties(lib${name}-static PROPERTIES OUTPUT_NAME ${name} EXPORT_NAME ${component}-static LINKER_LANGUAGE C)
-  target_link_options(lib${name} PRIVATE -Wl,--version-script=${map} -Wl,--exclude-libs,ALL -Wl,-z,defs)
+  target_link_options(lib${name} PRIVATE -Wl,--version-script=${map} -Wl,--exclude-libs,ALL)
+  if(PROJECT_IS_TOP_LEVEL AND NOT CMAKE_C_FLAGS MATCHES "-fsanitize") # clang leaves a sanitizer's symbols to the program
+    target_link_options(lib${name} PRIVATE -Wl,-z,defs)
+  endif()
   target_link_libraries(lib${name} PRIVATE ${ARG_LINKS})
-  if(ARG_CORE)
-    # libdatacake comes first: public symbols are taken from it, and only internal ones from the archives.
-    target_link_libraries(lib${name} PUBLIC libdatacake)
+  # Our libraries come first: public symbols are taken from them, and only internal ones from the archives.
+  foreach(needed ${ARG_NEEDS})
+    target_link_libraries(lib${name} PUBLIC lib${needed})
+    target_link_libraries(lib${name}-static INTERFACE lib${needed}-static)
+  endforeach()
+  if(ARG_NEEDS)
     foreach(layer ${ARG_LAYERS})
       target_link_libraries(lib${name} PRIVATE $<TARGET_PROPERTY:cake_${layer},INTERFACE_LINK_LIBRARIES>)
     endforeach()
-    target_link_libraries(lib${name}-static INTERFACE libdatacake-static)
   endif()
   foreach(system ${ARG_SYSTEM})
-    target_link_libraries(lib${name}-static INTERFACE ${system})
+    target_link_libraries(lib${name}-static INTERFACE $<INSTALL_INTERFACE:${system}>)
+  endforeach()
+  foreach(link ${ARG_LINKS}) # by target, since a project above may have a `uv` or `ssl` of its own
+    target_link_libraries(lib${name}-static INTERFACE $<BUILD_INTERFACE:$<LINK_ONLY:${link}>>)
   endforeach()
   foreach(target lib${name} lib${name}-static)
     target_include_directories(${target} INTERFACE $<INSTALL_INTERFACE:${CMAKE_INSTALL_INCLUDEDIR}>
@@ -65,7 +71,7 @@ function(cake_library name)
   set(CAKE_PC_NAME ${name})
   file(RELATIVE_PATH CAKE_PC_TO_PREFIX /${CMAKE_INSTALL_LIBDIR}/pkgconfig /) # so that an installed tree can be moved
   set(CAKE_PC_DESCRIPTION ${ARG_DESCRIPTION})
-  if(ARG_CORE)
+  if(ARG_NEEDS)
     set(CAKE_PC_REQUIRES "datacake = ${PROJECT_VERSION}")
   endif()
   list(JOIN ARG_PKG ", " CAKE_PC_REQUIRES_PRIVATE)
@@ -88,23 +94,32 @@ function(cake_everything)
 endfunction()
 
 function(cake_libraries)
-  cake_everything()
-  if(CAKE_SANITIZE OR CAKE_COVERAGE)
-    return() # instrumented builds are for tests, which link the layers
+  if(CAKE_PROGRAMS)
+    cake_everything()
+    if(CAKE_SANITIZE OR CAKE_COVERAGE)
+      return() # instrumented builds are for tests, which link the layers
+    endif()
+    pkg_check_modules(CAKE_UV_STATIC QUIET libuv-static)
+  endif()
+  set(uv libuv)
+  if(CAKE_UV_STATIC_FOUND) # its archive may have a name that the module libuv does not tell, as libuv_a.a
+    set(uv libuv-static)
   endif()
 
   cake_library(datacake-crdt LAYERS base hlc crdt
     DESCRIPTION "Hybrid logical clock and replicated set of Datacake, alone")
   cake_library(datacake LAYERS base hlc crdt env view rpc gossip storage disk node store types paxos register users resp uv
     DESCRIPTION "Eventually consistent distributed systems: membership, RPC and replicated keyspaces"
-    LINKS PkgConfig::UV PkgConfig::NGHTTP2 PkgConfig::OPENSSL PkgConfig::ZSTD PkgConfig::XXHASH PkgConfig::LUA m
-    PKG libuv libnghttp2 openssl libzstd libxxhash lua5.1-cjson lua5.1-bitop lua5.1
+    LINKS cake::UV cake::NGHTTP2 cake::OPENSSL cake::ZSTD cake::XXHASH cake::LUA m pthread
+    PKG ${uv} libnghttp2 openssl libzstd libxxhash lua5.1-cjson lua5.1-bitop lua5.1
     SYSTEM uv nghttp2 ssl crypto zstd xxhash lua5.1-cjson lua5.1-bitop lua5.1 m pthread)
-  cake_library(datacake-sqlite CORE LAYERS sqlite DESCRIPTION "SQLite storage of Datacake" PKG sqlite3 SYSTEM sqlite3)
-  cake_library(datacake-lmdb CORE LAYERS lmdb DESCRIPTION "LMDB storage of Datacake" PKG lmdb SYSTEM lmdb)
-  cake_library(datacake-sim CORE LAYERS sim simenv DESCRIPTION "Deterministic simulator of Datacake clusters"
-    LINKS libdatacake-sqlite PkgConfig::SQLITE PKG datacake-sqlite sqlite3 SYSTEM sqlite3)
-  target_link_libraries(libdatacake-sim-static INTERFACE libdatacake-sqlite-static)
+  cake_library(datacake-sqlite LAYERS sqlite NEEDS datacake DESCRIPTION "SQLite storage of Datacake"
+    LINKS cake::SQLITE PKG sqlite3 SYSTEM sqlite3)
+  cake_library(datacake-lmdb LAYERS lmdb NEEDS datacake DESCRIPTION "LMDB storage of Datacake"
+    LINKS cake::LMDB PKG lmdb SYSTEM lmdb)
+  cake_library(datacake-sim LAYERS sim simenv NEEDS datacake-sqlite datacake
+    DESCRIPTION "Deterministic simulator of Datacake clusters"
+    LINKS cake::SQLITE PKG datacake-sqlite sqlite3 SYSTEM sqlite3)
 
   if(NOT CAKE_PROGRAMS)
     return()

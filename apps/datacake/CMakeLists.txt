@@ -19,7 +19,7 @@ endforeach()
 add_library(datacake_app STATIC ${sources} ${embedded})
 target_include_directories(datacake_app PUBLIC ${CMAKE_CURRENT_SOURCE_DIR}) # for the folders in it
 target_link_libraries(datacake_app PUBLIC cake_resp cake_register cake_users cake_types cake_uv cake_sqlite cake_lmdb cake_sim
-  ${HTTP_PARSER} PkgConfig::UV PkgConfig::OPENSSL PkgConfig::JANSSON PkgConfig::ZLIB PkgConfig::ZSTD)
+  cake::HTTP_PARSER cake::UV cake::OPENSSL cake::JANSSON cake::ZLIB cake::ZSTD)
 add_executable(datacake-command main.c)
 set_target_properties(datacake-command PROPERTIES OUTPUT_NAME datacake)
 target_link_libraries(datacake-command PRIVATE datacake_app)
