@@ -273,6 +273,11 @@ static void seeds_of_whole_runs_that_once_failed_pass(void **state)
         {9011134, "a step ran again whose EXPIRE had reached its level too late"},
         {9011509, "proposers that were far apart stopped each other for 10 s"},
         {9013270, "a wipe was dropped before the sweep of a share that had come last"},
+        {248948820, "a wipe was dropped before what it had taken, and a node that had missed it kept that"},
+        {9008196, "the checker compared sets before the tick that ends what is over"},
+        {10005886, "tombstones waited 80 s for the next look at a round of wipes"},
+        {10006538, "the checker wanted all of an end or nothing at a node that had a later one"},
+        {10007934, "the checker left a slow line no time for what is told of 162 keyspaces"},
         {9011894, "SCAN missed a number whose document came from another node meanwhile"},
     };
     for (size_t i = 0; i < sizeof found / sizeof found[0]; i++) {

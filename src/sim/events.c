@@ -670,10 +670,10 @@ static int add_bytes(void *arg, const cake_doc_t *doc)
     return 0;
 }
 
-/* What a new node has to receive. */
+/* What a new node has to receive: the documents, and from each node what it has of each keyspace. */
 static uint64_t count_bytes(cake__trial_node_t *node)
 {
-    uint64_t bytes = 0;
+    uint64_t bytes = (uint64_t)node->trial->plan.keyspaces * node->trial->node_count * 100;
     for (uint32_t i = 0; i < node->trial->plan.keyspaces; i++) {
         char name[32];
         cake__keyspace_name(i, name);

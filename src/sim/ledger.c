@@ -82,6 +82,17 @@ static uint64_t latest_end_ms(const cake__act_t *end)
     return end->most == UINT64_MAX ? CAKE__NEVER_MS : cake_hlc_unix_ms(end->most) + end->ttl_ms;
 }
 
+/* By a node that did not know of the end, after it had come. */
+static bool is_put_off_late(const cake__ledger_t *ledger, uint32_t place, uint64_t end_ms)
+{
+    for (const cake__act_t *act = ledger->acts; act < ledger->acts + ledger->count; act++) {
+        if (act->kind == CAKE__ACT_END && act->fate != CAKE__IS_REFUSED && cake__is_one_whole(act->place, place) &&
+            cake_hlc_unix_ms(act->most) >= end_ms)
+            return true;
+    }
+    return false;
+}
+
 /* A node keeps what it adds to a counter as one sum. So the end takes also what it adds later, until it knows, by its
  * own clock, that the counter has ended. */
 bool cake__may_have_ended(const cake__ledger_t *ledger, const cake__act_t *written, const cake__viewer_t *viewer)
@@ -89,8 +100,10 @@ bool cake__may_have_ended(const cake__ledger_t *ledger, const cake__act_t *writt
     for (uint32_t i = 0; i < ledger->count; i++) {
         const cake__act_t *act = &ledger->acts[i];
         uint64_t earliest_ms = cake_hlc_unix_ms(act->least) + act->ttl_ms;
-        /* A node whose clock is not yet there hears of the end from others, perhaps of one share before another. */
-        bool sees_parts = viewer->node_id != 0 && viewer->from_ms < earliest_ms;
+        /* A node whose clock is not yet there, or that has a later end, hears of this one from others, perhaps of one
+         * share before another. */
+        bool sees_parts = viewer->node_id != 0 && is_end(act, written->place) &&
+                          (viewer->from_ms < earliest_ms || is_put_off_late(ledger, act->place, earliest_ms));
         bool is_put_off = !sees_parts && viewer->oldest != 0 && cake_hlc_unix_ms(viewer->oldest) < earliest_ms;
         if (is_end(act, written->place) && earliest_ms <= viewer->now_ms && !is_put_off &&
             cake_hlc_unix_ms(written->kind == CAKE__ACT_ADD ? written->since : written->least) <= latest_end_ms(act))

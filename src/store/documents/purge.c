@@ -196,8 +196,8 @@ static void look_at(cake__held_t *keyspace, uint64_t wall_ms)
     uint64_t old_ms = oldest_ms + keyspace->store->options.tombstone_min_age_ms;
     if (!cake__list_is_linked(&keyspace->tombstone_link) || keyspace->purging.is_running)
         return;
-    if (keyspace->has_wipes)
-        cake__settled_look(keyspace);
+    if (keyspace->has_wipes && cake__settled_look(keyspace))
+        keyspace->purging.idle_looks = 0;
     if (old_ms > wall_ms)
         look_after(keyspace, cake__min_u64(old_ms - wall_ms, YOUNG_MAX_MS));
     else if (is_held(keyspace))

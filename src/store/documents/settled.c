@@ -79,7 +79,7 @@ static bool has_ended(cake__held_t *keyspace)
     return keyspace->sweeps_ended >= settled->sweeps;
 }
 
-void cake__settled_look(cake__held_t *keyspace)
+bool cake__settled_look(cake__held_t *keyspace)
 {
     cake__settled_t *settled = keyspace->settled;
     if (settled == NULL) {
@@ -89,5 +89,7 @@ void cake__settled_look(cake__held_t *keyspace)
     } else if (has_ended(keyspace)) {
         cake__context_swap(&settled->all, &settled->next);
         begin_round(keyspace);
+        return !cake__context_covers(&settled->all, cake__keyspace_context(keyspace));
     }
+    return false;
 }

@@ -27,8 +27,8 @@ void cake__settled_told(const cake__held_t *keyspace, cake__acked_t *peer, const
 /* Whether all is here that the replicas had then; if not, they are asked. Silent ones count until they are forgotten:
  * they may be the majority, and this node the one that is away. */
 bool cake__settled_since(cake__held_t *keyspace, uint64_t ns);
-/* Ends the round if it can, and begins the next one, or the first. */
-void cake__settled_look(cake__held_t *keyspace);
+/* Ends the round if it can, and begins the next one, or the first. True: that one will settle more. */
+bool cake__settled_look(cake__held_t *keyspace);
 void cake__settled_free(cake__held_t *keyspace);
 
 #endif
