@@ -100,6 +100,8 @@ static inline cake_slice_t cake_slice_str(const char *text) /* without its zero 
     return slice;
 }
 
+CAKE_API cake_slice_t cake_slice_from_str(const char *text); /* the same, not inline: for bindings */
+
 /* The allocator hook. resize(ctx, NULL, n) allocates; resize(ctx, p, 0) frees and returns NULL; otherwise it works like
  * realloc, and if it fails, it returns NULL and the old block stays. It may be called from any thread that uses the
  * object it was given to. */

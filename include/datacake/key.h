@@ -53,6 +53,12 @@ static inline cake_slice_t cake_key_slice(const cake_key_t *key)
     return slice;
 }
 
+/* The same four as functions of the library, for bindings of other languages, which cannot call inline ones. */
+CAKE_API cake_key_t cake_key_from_u64(uint64_t n);
+CAKE_API cake_key_t cake_key_from_bytes(const void *data, size_t len);
+CAKE_API cake_key_t cake_key_from_str(const char *text);
+CAKE_API cake_slice_t cake_key_to_slice(const cake_key_t *key);
+
 /* The internal name of a document. The last byte says what the others are:
  *
  *      0..15      a key of that length as it is, then zeroes

@@ -121,6 +121,20 @@ typedef struct cake_node_config {
 
 #define CAKE_NODE_CONFIG_INIT CAKE_SIZED(cake_node_config_t)
 
+/* A configuration for bindings of other languages, which then need no copy of the struct. Settings have the names of
+ * its members, and are copied. An error changes nothing. cake_node_start judges them as a whole.
+ *   numbers  node_id, generation, max_drift_ms, gossip_over_rpc, connect_timeout_ms, worker_lanes, max_blocking
+ *   bytes    listen_addr, public_addr, cluster_id, data_center; of tls: cert_file, key_file, ca_file, peer_name;
+ *            seed and cluster_key, of which each call adds one
+ * CAKE_ENOTFOUND: there is no such setting of this kind. CAKE_EINVAL: a number out of range, a zero byte in text, a key
+ * of another length. CAKE_ETOOBIG: too many seeds or keys. CAKE_ENOMEM. All take only what cake_node_config_new has
+ * made, and one thread at a time. */
+CAKE_API cake_node_config_t *cake_node_config_new(void);         /* NULL: out of memory */
+CAKE_API void cake_node_config_free(cake_node_config_t *config); /* NULL allowed */
+CAKE_API int cake_node_config_set_number(cake_node_config_t *config, const char *name, uint64_t number);
+CAKE_API int cake_node_config_set_bytes(cake_node_config_t *config, const char *name, const void *data, size_t len);
+CAKE_API int cake_node_config_set_log(cake_node_config_t *config, const cake_log_t *log); /* NULL: the default */
+
 /* Starts a node. The strings and arrays of config are copied. After an error *node is NULL.
  *   CAKE_EINVAL        node id 0, a name out of bounds, 0.0.0.0 without public_addr, an address that is not this
  *                      machine's, keys, tls

@@ -188,6 +188,8 @@ static inline void cake_storage_close(cake_storage_t *storage)
         storage->ops->close(storage);
 }
 
+CAKE_API void cake_storage_free(cake_storage_t *storage); /* the same, not inline: for bindings */
+
 /* ---- the storage in memory: keeps nothing beyond close --------------------------------------------------------------
  * Callbacks of scan and metadata may take their time, and may call the storage, but not close it. Writes go on
  * meanwhile. A read begins at once, however long it is, and copies nothing. What is replaced or erased during a read is
