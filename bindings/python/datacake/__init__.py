@@ -1,0 +1,74 @@
+"""Replicated data in your program: documents, counters, maps, sets, registers and locks.
+
+    with datacake.Node(1, data="hello-data") as node:
+        node.wait_ready()
+        users = node.keyspace("users", json)
+        users["ada"] = {"born": 1815}
+
+Any thread may use any object. `datacake.aio` has the same for asyncio.
+"""
+from . import _c, aio
+from ._blocking import Counter, Keyspace, Lock, Map, Node, Register, Set, SortedSet, Watch
+from ._values import BYTES, TEXT, TLS, Change, Changed, Codec, Delete, Entry, Level, Member, Put, Reset
+from .aio._store import Batch
+from .errors import (
+    BusyError,
+    ClosedError,
+    ConflictError,
+    Error,
+    InvalidError,
+    LevelNotReachedError,
+    LockLostError,
+    NotEnoughNodesError,
+    NotFoundError,
+    NotJoinedError,
+    StorageError,
+    TimedOutError,
+    TooBigError,
+    UnavailableError,
+    UncertainError,
+    VersionError,
+)
+
+__version__ = _c.text(_c.lib.cake_version())
+__all__ = [
+    "BYTES",
+    "TEXT",
+    "TLS",
+    "Batch",
+    "BusyError",
+    "Change",
+    "Changed",
+    "ClosedError",
+    "Codec",
+    "ConflictError",
+    "Counter",
+    "Delete",
+    "Entry",
+    "Error",
+    "InvalidError",
+    "Keyspace",
+    "Level",
+    "LevelNotReachedError",
+    "Lock",
+    "LockLostError",
+    "Map",
+    "Member",
+    "Node",
+    "NotEnoughNodesError",
+    "NotFoundError",
+    "NotJoinedError",
+    "Put",
+    "Register",
+    "Reset",
+    "Set",
+    "SortedSet",
+    "StorageError",
+    "TimedOutError",
+    "TooBigError",
+    "UnavailableError",
+    "UncertainError",
+    "VersionError",
+    "Watch",
+    "aio",
+]

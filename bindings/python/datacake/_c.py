@@ -1,0 +1,160 @@
+"""Python's values as C's, and back. A struct does not keep alive what it points to: its maker has to."""
+import datetime
+import math
+import operator
+import platform
+from typing import Any, NamedTuple
+
+from . import errors
+from ._values import Codec, Duration, Entry, V
+
+try:
+    from ._native import ffi, lib
+except ImportError as cause:
+    raise ImportError(f"datacake cannot load its library on this {platform.machine()} machine ({cause}): "
+                      "run `make wheel` in Datacake's source here, and install that wheel with pip") from None
+
+_ERRORS: dict[str, type[errors.Error]] = {
+    "CAKE_EINVAL": errors.InvalidError,
+    "CAKE_EPARSE": errors.InvalidError,
+    "CAKE_ETOOBIG": errors.TooBigError,
+    "CAKE_ENOTFOUND": errors.NotFoundError,
+    "CAKE_ECONFLICT": errors.ConflictError,
+    "CAKE_EDUPLICATE": errors.ConflictError,
+    "CAKE_EADDRINUSE": errors.ConflictError,
+    "CAKE_EDRIFT": errors.UnavailableError,
+    "CAKE_ENOTENOUGHNODES": errors.NotEnoughNodesError,
+    "CAKE_ENOTJOINED": errors.NotJoinedError,
+    "CAKE_EBUSY": errors.BusyError,
+    "CAKE_EUNCERTAIN": errors.UncertainError,
+    "CAKE_ECONSISTENCY": errors.LevelNotReachedError,
+    "CAKE_ETIMEDOUT": errors.TimedOutError,
+    "CAKE_EIO": errors.StorageError,
+    "CAKE_ENOSPC": errors.StorageError,
+    "CAKE_ECORRUPT": errors.StorageError,
+    "CAKE_EVERSION": errors.VersionError,
+    "CAKE_ECLOSED": errors.ClosedError,
+}
+
+
+def check(result: int, message: str = "", about: str = "") -> int:
+    """Raises what a negative result stands for."""
+    if result >= 0:
+        return result
+    code, message = text(lib.cake_err_name(result)), message or text(lib.cake_strerror(result))
+    if result == lib.CAKE_ECLOSED:
+        message = "the node is closed, not started, or belongs to the process that this one was forked from"
+    error = _ERRORS.get(code, errors.Error)(f"{about}: {message}" if about else message)
+    error.code = code
+    raise error
+
+
+def allocated(pointer: Any) -> Any:
+    if not pointer:
+        raise MemoryError
+    return pointer
+
+
+def text(pointer: Any) -> str:
+    return decode(ffi.string(pointer))
+
+
+def decode(data: bytes) -> str:
+    return data.decode(errors="surrogateescape")
+
+
+def encode(key: str) -> bytes:
+    if not isinstance(key, str):
+        raise TypeError(f"keys and names are str, not {type(key).__name__}")
+    return key.encode(errors="surrogateescape")
+
+
+def name(of: str) -> bytes:
+    if b"\0" in (data := encode(of)):
+        raise errors.InvalidError(f"a name has no zero byte: {of!r}")
+    return data
+
+
+class Key(bytes):
+    """An argument that C gets as a cake_key_t."""
+
+
+def key(of: str) -> Key:
+    return Key(encode(of))
+
+
+def dump(codec: Codec[V], value: V) -> bytes:
+    data = codec.dumps(value)
+    return data.encode() if isinstance(data, str) else data
+
+
+def int64(number: int) -> int:
+    if not -2**63 <= operator.index(number) < 2**63:
+        raise errors.TooBigError(f"{number} has more than 64 bits")
+    return operator.index(number)
+
+
+def seconds(duration: Duration) -> float:
+    return duration.total_seconds() if isinstance(duration, datetime.timedelta) else duration
+
+
+def milliseconds(duration: Duration | None) -> int:
+    """To C, 0 is "for ever" or "the default". So only None gives it."""
+    if duration is None:
+        return 0
+    if not 0 < seconds(duration) < 2**40:
+        raise errors.InvalidError(f"a duration is above 0 and finite, not {duration}")
+    return math.ceil(seconds(duration) * 1000)
+
+
+def sized(struct: str, **members: Any) -> Any:
+    return ffi.new(f"{struct} *", {"size": ffi.sizeof(struct), **members})
+
+
+def borrowed(data: bytes) -> dict[str, Any]:
+    """For a slice or key in a struct, as long as `data` lives."""
+    return {"data": ffi.from_buffer(data), "len": len(data)}
+
+
+def copied(piece: Any) -> bytes:
+    return ffi.buffer(piece.data, piece.len)[:] if piece.len else b""
+
+
+DOCUMENT = -100  # the kind of a letter that has one
+
+
+class Letter(NamedTuple):
+    """A letter_t of native/glue.h."""
+
+    err: int = 0
+    kind: int = 0
+    number: int = 0
+    version: int = 0
+    expires_ms: int = 0
+    key: bytes = b""
+    value: bytes = b""
+    note: bytes = b""
+
+    def checked(self) -> "Letter":
+        check(self.err, decode(self.note))
+        return self
+
+    def entry(self, key: str, codec: Codec[V]) -> Entry[V]:
+        return Entry(key, codec.loads(self.value), self.version, self.expires)
+
+    @property
+    def expires(self) -> datetime.datetime | None:
+        if not self.expires_ms:
+            return None
+        return datetime.datetime.fromtimestamp(self.expires_ms / 1000, datetime.UTC)
+
+
+def read_document(doc: Any, expires_ms: int = 0) -> Letter:
+    return Letter(kind=DOCUMENT, version=lib.cake_doc_timestamp(doc), value=copied(lib.cake_doc_value(doc)),
+                  expires_ms=expires_ms or lib.cake_doc_expires(doc))
+
+
+def read_letter(c: Any) -> Letter:
+    if c.doc and not c.err:
+        return read_document(c.doc, c.expires_ms)._replace(number=c.number)
+    return Letter(c.err, c.kind, c.number, c.version, c.expires_ms, copied(c.key), copied(c.value), copied(c.note))

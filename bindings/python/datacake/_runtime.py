@@ -1,0 +1,139 @@
+"""A node's handles, and the two ways to use them: `call` through its gate, and `ask` for a letter (native/glue.h)."""
+import atexit
+import contextlib
+import itertools
+import logging
+import os
+import threading
+from typing import Any
+
+from . import _c, errors
+from ._c import Letter, ffi, lib
+from ._waiting import Deliver, briefly, delivery
+
+_LOG_LEVELS = (logging.DEBUG, logging.INFO, logging.WARNING, logging.ERROR)
+_log = logging.getLogger("datacake")
+_running: set["Runtime"] = set()
+
+
+def through(gate: Any, function: str, *arguments: Any) -> int:
+    """Calls cake_FUNCTION without the GIL, unless the gate is shut."""
+    converted = [lib.cake_key_from_bytes(a, len(a)) if isinstance(a, _c.Key) else a for a in arguments]
+    return int(getattr(lib, f"gated_cake_{function}")(gate, *converted))
+
+
+class Runtime:
+    def __init__(self, node_id: int) -> None:
+        self.gate = ffi.new("gate_t *")  # of no process until it is opened
+        self.mailbox = ffi.gc(_c.allocated(lib.mailbox_new()), lib.mailbox_free)
+        self.log = ffi.new("cake_log_t *", [lib.on_log, self.mailbox, lib.CAKE_LOG_INFO])
+        self.node = ffi.new("cake_node_t **")
+        self.store = self.registers = ffi.NULL
+        self.routes: dict[int, Deliver] = {}
+        self.new_route = itertools.count(1).__next__
+        self._id = node_id
+        self._types: dict[bytes, Any] = {}
+        self._courier = threading.Thread(target=self._carry, name=f"datacake-{node_id}", daemon=True)
+
+    def open(self) -> None:
+        if self.gate.process:
+            raise errors.InvalidError("a node starts only once")
+        self.gate.process = os.getpid()
+        _running.add(self)
+        self._courier.start()
+
+    def close(self) -> None:
+        if self.gate.process == os.getpid():
+            lib.node_close(self.gate, self.node, self.mailbox)
+            if self._courier.is_alive() and threading.current_thread() is not self._courier:
+                self._courier.join()
+            _running.discard(self)
+
+    @property
+    def is_open(self) -> bool:
+        return bool(self.gate.process == os.getpid() and not self.gate.is_shut)
+
+    def inner_gate(self) -> Any:
+        return ffi.new("gate_t *", {"outer": self.gate, "process": self.gate.process})
+
+    def call(self, function: str, *arguments: Any, about: str = "") -> int:
+        return _c.check(through(self.gate, function, *arguments), about=about)
+
+    def check_may_wait(self) -> None:
+        if not self.is_open:
+            _c.check(lib.CAKE_ECLOSED)
+        if threading.current_thread() is self._courier:
+            raise errors.Error("a handler of the node's log cannot wait for that node")
+
+    async def ask(self, function: str, *arguments: Any, callback: Any = lib.on_done) -> Letter:
+        """Calls cake_FUNCTION_async, which copies its arguments, and waits for the result."""
+        self.check_may_wait()
+        route = self.new_route()
+
+        def order(deliver: Deliver) -> None:
+            self.routes[route] = deliver
+            letter = _c.allocated(lib.letter_new(self.mailbox, route))
+            if err := through(self.gate, f"{function}_async", *arguments, callback, letter):
+                lib.letter_free(letter)
+                _c.check(err)
+
+        try:
+            answer: Letter = await delivery(order)
+        finally:
+            self.routes.pop(route, None)
+        return answer.checked()
+
+    def document(self, function: str, *arguments: Any) -> Letter:
+        doc = ffi.new("cake_doc_t **")
+        try:
+            self.call(function, *arguments, doc)
+            return _c.read_document(doc[0])
+        finally:
+            lib.cake_doc_free(doc[0])
+
+    def rows(self, function: str, *arguments: Any, max_bytes: int = 0) -> list[Letter]:
+        page = ffi.new("page_t *", {"max_bytes": max_bytes})
+        try:
+            self.call(function, *arguments, page)
+            rows, row = [], page.newest
+            while row:
+                rows.append(_c.read_letter(row))
+                row = row.next
+            return rows[::-1]
+        finally:
+            lib.page_clear(page)
+
+    async def types(self, keyspace: bytes) -> Any:
+        """The handle of a keyspace's counters, maps and sets. The node frees it."""
+        def open_types() -> None:
+            types = ffi.new("cake_types_t **")
+            self.call("types_open", self.store, keyspace, ffi.NULL, types)
+            self._types.setdefault(keyspace, types[0])
+
+        if keyspace not in self._types:
+            await briefly(open_types)
+        return self._types[keyspace]
+
+    def _carry(self) -> None:
+        while pointer := lib.mailbox_take(self.mailbox):
+            with contextlib.suppress(Exception):  # of a log handler: every wait depends on this thread
+                self._hand_over(pointer)
+            lib.letter_free(pointer)
+        for deliver in self.routes.copy().values():
+            deliver(Letter(err=lib.CAKE_ECLOSED))
+
+    def _hand_over(self, pointer: Any) -> None:
+        try:
+            letter = _c.read_letter(pointer)
+        except MemoryError:
+            letter = Letter(err=lib.CAKE_ENOMEM)
+        if pointer.route == 0:
+            _log.log(_LOG_LEVELS[letter.kind], "node %d: %s", self._id, _c.decode(letter.note))
+        elif deliver := self.routes.get(pointer.route):
+            deliver(letter)
+
+
+@atexit.register
+def _close_all() -> None:
+    for runtime in _running.copy():
+        runtime.close()

@@ -1,0 +1,127 @@
+"""The changes of a keyspace, never faster than their reader."""
+import collections
+import weakref
+from typing import Generic, Literal, Self
+
+from .. import _c, errors
+from .._c import Letter, ffi, lib
+from .._runtime import Runtime, through
+from .._values import Change, Changed, Codec, Delete, Duration, Put, Reset, V
+from .._waiting import Deadline, Deliver, delivery
+
+_CREDIT = 128  # changes that may wait for the reader
+_KINDS: tuple[Literal["counter", "map", "set", "sorted_set"], ...] = ("counter", "map", "set", "sorted_set")
+
+
+class _Feed:
+    """The part of a watch that the node keeps alive for as long as C may use it."""
+
+    def __init__(self, runtime: Runtime) -> None:
+        self.runtime, self.gate, self.route = runtime, runtime.inner_gate(), runtime.new_route()
+        self.c = ffi.gc(ffi.new("feed_t *"), lambda feed: lib.letter_free(feed.last))
+        self.c.last = _c.allocated(lib.letter_new(runtime.mailbox, self.route))
+        self.letters: collections.deque[Letter] = collections.deque()
+        self.readers: set[Deliver] = set()
+        runtime.routes[self.route] = self.receive
+
+    def receive(self, letter: Letter) -> None:
+        self.letters.append(letter)
+        self.wake()
+
+    def wake(self) -> None:
+        for reader in self.readers.copy():
+            reader(None)
+
+    async def wait(self, timeout: float) -> None:
+        """Takes nothing, so a reader that is canceled loses nothing."""
+        mine: list[Deliver] = []
+
+        def order(deliver: Deliver) -> None:
+            mine.append(deliver)
+            self.readers.add(deliver)
+            if self.letters or self.gate.is_shut:
+                deliver(None)
+
+        try:
+            await delivery(order, timeout)
+        finally:
+            self.readers.difference_update(mine)
+
+    def stop(self) -> None:
+        if lib.gate_shut(self.gate) and through(self.runtime.gate, "watch_stop", self.c.watch) == 0:
+            del self.runtime.routes[self.route]
+        self.wake()
+
+
+class Watch(Generic[V]):
+    """Tells `Put`, `Delete`, `Changed` and `Reset`, until it is closed. Of a key that changes faster than it is read,
+    only the last change may be told. `position` is the place after the last one that was read."""
+
+    def __init__(self, runtime: Runtime, keyspace: bytes, codec: Codec[V], since: bytes | None, existing: bool) -> None:
+        self.position = since
+        self._codec, self._read = codec, 0
+        self._feed = feed = _Feed(runtime)
+        weakref.finalize(self, feed.stop).atexit = False
+        name, position = ffi.new("char[]", keyspace), since or b""
+        options = _c.sized("cake_watch_options_t", keyspace=name, position=_c.borrowed(position), credit=_CREDIT,
+                           only_new=not existing and not since)
+        runtime.call("store_watch_from", runtime.store, options, lib.on_change, feed.c, ffi.addressof(feed.c, "watch"))
+
+    async def get(self, timeout: Duration | None = None) -> Change[V]:
+        """The next change, or TimedOutError."""
+        feed, deadline = self._feed, Deadline(timeout)
+        while not feed.gate.is_shut:
+            feed.runtime.check_may_wait()
+            if change := self._take():
+                return change
+            if not deadline.left:
+                raise errors.TimedOutError("nothing has changed")
+            await feed.wait(deadline.left)
+        raise errors.ClosedError("the watch is closed")
+
+    def close(self) -> None:
+        """Ends loops over the watch, also those of other threads and tasks."""
+        self._feed.stop()
+
+    def _take(self) -> Change[V] | None:
+        feed = self._feed
+        while True:
+            if self._read >= _CREDIT // 2:
+                read, self._read = self._read, 0
+                through(feed.gate, "watch_grant", feed.c.watch, read)  # fails only once it is closed
+            try:
+                letter = feed.letters.popleft()
+            except IndexError:
+                return None
+            if letter.err:
+                feed.receive(letter)  # it stays failed
+                letter.checked()
+            self._read += letter.kind != lib.CHANGE_RESET
+            self.position = letter.note
+            if letter.kind != lib.CHANGE_SILENT:
+                return self._change(letter)
+
+    def _change(self, letter: Letter) -> Change[V]:
+        key = _c.decode(letter.key)
+        if letter.kind == lib.CHANGE_PUT:
+            return Put(key, self._codec.loads(letter.value), letter.version, letter.expires)
+        if letter.kind in (lib.CHANGE_DELETE, lib.CHANGE_EXPIRED):
+            return Delete(key, letter.kind == lib.CHANGE_EXPIRED)
+        if letter.kind == lib.CHANGE_RESET:
+            return Reset()
+        return Changed(_KINDS[letter.kind], key, _c.decode(letter.value) or None)
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> Change[V]:
+        try:
+            return await self.get()
+        except errors.ClosedError:
+            raise StopAsyncIteration from None
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        self.close()

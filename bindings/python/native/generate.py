@@ -1,0 +1,44 @@
+"""Describes the module datacake._native to cffi: library.cdef, the glue, and a gate around each call with a handle."""
+import pathlib
+import re
+import shlex
+import subprocess
+
+import cffi  # type: ignore
+
+HERE = pathlib.Path(__file__).parent
+LIBRARIES = ("datacake >= 0.2", "datacake-sqlite", "datacake-lmdb")
+
+
+def flags(kind: str) -> list[str]:
+    try:
+        return shlex.split(subprocess.check_output(["pkg-config", kind, *LIBRARIES], text=True, stderr=subprocess.PIPE))
+    except (OSError, subprocess.CalledProcessError):
+        raise SystemExit("datacake: pkg-config finds no libdatacake 0.2: run `make install` in Datacake's source, "
+                         "set PKG_CONFIG_PATH, or install the wheel that `make wheel` builds") from None
+
+
+def gated(result: str, name: str, parameters: str) -> tuple[str, str]:
+    """The head and the body of gated_NAME."""
+    kinds = [kind.strip() for kind in parameters.split(",")]
+    names = [f"a{i}" for i in range(len(kinds))]
+    call = f"{name}({', '.join(names)})"
+    head = f"int64_t gated_{name}(gate_t *gate, {', '.join(map(' '.join, zip(kinds, names)))})"
+    return head, f"""{{
+        if (!gate_enter(gate))
+            return CAKE_ECLOSED;
+        int64_t result = {f"({call}, 0)" if result == "void" else call};
+        gate_count(gate, -1);
+        return result;
+    }}"""
+
+
+free, guarded = (HERE / "library.cdef").read_text().split("/* Behind a gate")
+gates = [gated(*function) for function in re.findall(r"^(\w+) (\w+)\(([^)]*)\);", guarded, re.MULTILINE)]
+
+ffi = cffi.FFI()
+ffi.cdef(free + (HERE / "glue.h").read_text() + "".join(f"{head};\n" for head, _ in gates))
+ffi.set_source("datacake._native",
+               (HERE / "glue.c").read_text() + "".join(f"static {head}\n{body}\n" for head, body in gates),
+               include_dirs=[str(HERE)], extra_link_args=flags("--libs"),
+               extra_compile_args=[*flags("--cflags"), "-O1", "-g0", "-Werror=incompatible-pointer-types"])

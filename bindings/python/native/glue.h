@@ -1,0 +1,65 @@
+/* glue.h: what lets Python call the library safely. cffi reads this file too, so it has no directives.
+ *
+ * Gates: every call that takes a handle passes one, and who frees the handle shuts it first. That is done here and not
+ * in Python, where a signal handler may run, or raise, between any two steps.
+ *
+ * Letters: callbacks never enter Python, so the loop thread never waits for the GIL. They put their result into the
+ * node's mailbox, which a Python thread empties. */
+
+typedef struct gate {
+    struct gate *outer; /* of the node, for a watch or lock; it is passed too */
+    int process;        /* a forked one has none of the node's threads */
+    int is_shut, users; /* atomic */
+} gate_t;
+
+bool gate_shut(gate_t *gate); /* waits for calls under way. True for the one caller that has to free the handle. */
+
+typedef struct mailbox mailbox_t;
+
+/* A result, a change, a line of the log, or a row of a page. */
+typedef struct letter {
+    struct letter *next;
+    mailbox_t *mailbox;
+    uint64_t route; /* who waits for it; 0: the log */
+    int err, kind;
+    int64_t number;
+    uint64_t version, expires_ms;
+    cake_slice_t key, value, note; /* note: the message of an error, the position of a change */
+    cake_doc_t *doc;               /* owned */
+} letter_t;
+
+enum { CHANGE_PUT = -1, CHANGE_DELETE = -2, CHANGE_EXPIRED = -3, CHANGE_RESET = -4, CHANGE_SILENT = -5 };
+
+letter_t *letter_new(mailbox_t *mailbox, uint64_t route); /* the argument of the next three, which cannot fail then */
+void letter_free(letter_t *letter);
+void on_done(const cake_result_t *result, void *letter);
+void on_counted(const cake_result_t *result, int64_t value, void *letter);
+void on_agreed(const cake_register_result_t *result, void *letter);
+
+mailbox_t *mailbox_new(void);
+void mailbox_free(mailbox_t *mailbox);
+letter_t *mailbox_take(mailbox_t *mailbox); /* waits; NULL: the node has stopped, and all is taken */
+void on_log(void *mailbox, cake_log_level_t level, const char *message);
+void node_close(gate_t *gate, cake_node_t **node, mailbox_t *mailbox); /* any number of times */
+
+/* The argument of a watch, whose credit bounds its letters. */
+typedef struct {
+    cake_watch_t *watch;
+    letter_t *last; /* is sent when there is no memory for a change; then NULL, and nothing follows */
+} feed_t;
+
+void on_change(void *feed, const cake_change_t *change);
+
+/* The argument of scans. They end with 1 once it has max_bytes. */
+typedef struct {
+    letter_t *newest;
+    size_t bytes, max_bytes;
+} page_t;
+
+int on_row(void *page, const cake_doc_t *doc);
+int on_scored(void *page, const cake_scored_t *scored);
+int on_name(void *page, const char *name);
+void page_clear(page_t *page);
+
+uint64_t birth_ns(const char *path); /* 0: the file system does not say */
+int node_address(gate_t *gate, cake_node_t *node, char *out, size_t size);

@@ -1,0 +1,204 @@
+"""The package as programs use it, on one cluster of three nodes."""
+import asyncio
+import concurrent.futures
+import datetime
+import itertools
+import json
+import pathlib
+import tempfile
+import unittest
+
+import datacake
+from datacake import TEXT, Changed, Delete, Level, Node, Put, aio
+
+PATIENCE = 60
+nodes = []
+
+
+def setUpModule():
+    for id in 1, 2, 3:
+        nodes.append(Node(id, seeds=[node.address for node in nodes], keys=[b"k" * 32], timeout=PATIENCE))
+        unittest.addModuleCleanup(nodes[-1].close)
+    for node in nodes:
+        node.wait_ready(1, 2, 3)
+    nodes[0].choose_acceptors(1, 2, 3)
+
+
+class OnThreeNodes(unittest.TestCase):
+    def setUp(self):
+        self.here, self.there = (node.keyspace(self.id(), json, level=Level.ALL) for node in nodes[:2])
+
+    def test_a_keyspace_is_a_mapping(self):
+        here, there = self.here, self.there
+        self.assertFalse(there)
+        here["ada"] = {"born": 1815}
+        here.update({"bob": None, "\udc80": 3}, eve=4)
+        here.counter("hidden").add()
+        self.assertEqual(dict(there.items()), {"ada": {"born": 1815}, "bob": None, "eve": 4, "\udc80": 3})
+        self.assertEqual((len(there), there.pop("eve"), "eve" in here, here.get("bob", 1)), (4, 4, False, None))
+        self.assertEqual([entry.key for entry in there.scan("a")], ["ada"])
+        self.assertEqual(there.entry("ada", level=Level.QUORUM), here.entry("ada"))
+        self.assertIsNone(there.entry("eve", level=Level.QUORUM))
+        with self.assertRaises(KeyError):
+            del here["eve"]
+        self.assertIn(self.id(), nodes[2].keyspaces())
+        here.clear()
+        self.assertEqual(list(there), [])
+
+    def test_scans_go_on_over_pages(self):
+        values = {f"{i:04}": "x" * (1 << 20 if i < 6 else 1) for i in range(2100)}
+        self.here.update(values)
+        self.assertEqual(list(self.there.items()), list(values.items()))
+
+    def test_conditions_batches_and_ends(self):
+        version = self.here.put("a", 1, if_version=0, ttl=datetime.timedelta(hours=1))
+        self.assertGreater(self.there.entry("a").expires, datetime.datetime.now(datetime.UTC))
+        self.here.expire("a", None)
+        self.assertIsNone(self.there.entry("a").expires)
+        with self.assertRaises(datacake.ConflictError), self.here.batch() as batch:
+            batch["b"] = 2
+            batch.delete("a", if_version=version + 1)
+        with self.assertRaises(ZeroDivisionError), self.here.batch() as batch:
+            batch["b"] = 2
+            batch["c"] = 1 / 0
+        self.assertEqual(self.there, {"a": 1})
+        with self.here.batch() as batch:
+            batch["b"] = 2
+            batch.delete("a", if_version=version)
+        self.assertEqual(self.there, {"b": 2})
+        self.assertRaises(datacake.InvalidError, batch.put, "late", 1)
+
+    def test_bad_input_changes_nothing(self):
+        for error, call in [
+            (TypeError, lambda: self.here.put(1, 1)),
+            (TypeError, lambda: nodes[0].keyspace(self.id()).put("a", "text")),
+            (ValueError, lambda: self.here.put("", 1)),
+            (ValueError, lambda: self.here.put("\udcff", 1)),
+            (ValueError, lambda: self.here.put("a", 1, ttl=0)),
+            (ValueError, lambda: self.here.put("a", 1, level="most")),
+            (ValueError, lambda: nodes[0].keyspace(self.id() + "\0b").put("a", b"")),
+            (datacake.VersionError, lambda: self.here.watch(since=b"nonsense")),
+            (ValueError, lambda: Node(0)),
+            (ValueError, lambda: Node(9, "nowhere")),
+            (ValueError, lambda: Node(9, keys=[b"short"])),
+            (datacake.TooBigError, lambda: self.here.counter("n").add(2**63)),
+            (datacake.ConflictError, lambda: Node(9, nodes[0].address)),
+            (datacake.NotEnoughNodesError, lambda: self.here.put("a", 1, level=Level.THREE)),
+            (TimeoutError, lambda: nodes[0].wait_ready(9, timeout=0)),
+        ]:
+            with self.subTest(line=call.__code__.co_firstlineno):
+                self.assertRaises(error, call)
+        self.assertEqual(self.here, {})
+
+    def test_types(self):
+        here, there = self.here, self.there
+        self.assertEqual((here.counter("n").get(), here.counter("n").add(5), there.counter("n").add(-2)), (0, 5, 3))
+        here.counter("n").set(7)
+        self.assertEqual(int(there.counter("n")), 7)
+        here.map("m")["a"], there.map("m")["b" * 600] = [1], 2
+        self.assertEqual(here.map("m"), {"a": [1], "b" * 600: 2})
+        here.map("m").expire_all(3600)
+        here.set("s").update("abc")
+        there.set("s").remove("b")
+        self.assertEqual((here.set("s") & {"a", "b"}, len(here.set("s"))), ({"a"}, 2))
+        here.sorted_set("z").update(ada=3, bob=1.5, eve=2)
+        scores = there.sorted_set("z")
+        self.assertEqual(scores.range(reverse=True, limit=2), [("ada", 3), ("eve", 2)])
+        self.assertEqual((scores["bob"], scores.rank("eve"), scores.range(0, 1.5)), (1.5, 1, [("bob", 1.5)]))
+        self.assertEqual(list(scores.values()), [3, 1.5, 2])
+        for whole in here.map("m"), here.set("s"), here.sorted_set("z"), here.counter("n"):
+            whole.clear()
+        self.assertFalse(there.map("m") or there.set("s") or scores or there.counter("n").get())
+
+    def test_a_watch_tells_changes_and_goes_on_elsewhere(self):
+        self.here["old"] = 0
+        with self.there.watch() as watch:
+            self.assertRaises(TimeoutError, watch.get, 0)
+            version = self.here.put("a", 1)
+            self.assertEqual(watch.get(PATIENCE), Put("a", 1, version, None))
+            self.here.map("m")["f"] = 1
+            self.assertEqual(watch.get(PATIENCE), Changed("map", "m", "f"))
+        self.assertEqual(list(watch), [])
+        del self.here["a"]
+        self.assertEqual(self.here.watch(since=watch.position).get(PATIENCE), Delete("a", expired=False))
+
+    def test_a_watch_waits_for_its_reader(self):
+        with self.here.watch(existing=True) as watch:
+            self.here.update({str(i): i for i in range(1000)})
+            self.here["last"] = 1000
+            self.assertLessEqual(len(watch._aio._feed.letters), 128)
+            self.assertEqual({change.value for change in itertools.islice(watch, 1001)}, set(range(1001)))
+
+    def test_registers(self):
+        here, there = (node.register("names", "ada", TEXT) for node in nodes[:2])
+        self.assertIsNone(here.get())
+        version = here.put("", if_version=0)
+        self.assertRaises(datacake.ConflictError, there.put, "other", if_version=0)
+        self.assertRaises(TimeoutError, there.wait, version, 0.05)
+        self.assertEqual(there.update(lambda value: value + "x"), "x")
+        entry = here.wait(version, PATIENCE)
+        self.assertEqual((entry.value, here.delete(), here.delete()), ("x", True, False))
+        self.assertIsNone(there.wait(entry.version, PATIENCE))
+        with concurrent.futures.ThreadPoolExecutor(3) as pool:
+            numbers = pool.map(lambda node: node.register("ids", "next").add(), nodes * 3)
+        self.assertEqual(sorted(numbers), list(range(1, 10)))
+
+    def test_locks(self):
+        other = nodes[1].lock("report", timeout=0)
+        with nodes[0].lock("report", holder="first") as lock:
+            token = lock.token
+            self.assertEqual((lock.held, other.acquire(), other.holder().value), (True, False, "first"))
+            self.assertRaises(TimeoutError, other.__enter__)
+        self.assertFalse(lock.held)
+        with self.assertRaises(datacake.LockLostError), other:
+            self.assertGreater(other.token, token)
+            nodes[2].register("datacake.locks", "report").delete()
+
+    def test_members(self):
+        self.assertEqual([(m.id, m.address) for m in nodes[0].members()], [(n.id, n.address) for n in nodes])
+
+
+class OnDisk(unittest.TestCase):
+    def test_data_stays(self):
+        for storage in "sqlite", "lmdb":
+            with self.subTest(storage), tempfile.TemporaryDirectory() as directory:
+                options = {"data": pathlib.Path(directory, "a", "b"), "storage": storage, "timeout": PATIENCE}
+                with Node(1, **options) as node:
+                    node.wait_ready()
+                    node.choose_acceptors(1)
+                    node.keyspace("k")["a"] = b"\0"
+                    node.register("ids", "next").add()
+                    with self.assertLogs("datacake"):
+                        self.assertRaises(datacake.BusyError, Node, 1, **options)
+                with Node(1, **options) as node:
+                    self.assertEqual((node.keyspace("k")["a"], node.register("ids", "next").add()), (b"\0", 2))
+
+
+class WithAsyncio(unittest.IsolatedAsyncioTestCase):
+    async def asyncSetUp(self):
+        self.node = aio.Node(1, timeout=PATIENCE)
+        await self.node.start()
+        self.addAsyncCleanup(self.node.close)
+        await self.node.wait_ready()
+
+    async def test_calls_run_side_by_side(self):
+        words = self.node.keyspace("words", TEXT)
+        async with words.watch() as watch:
+            with self.assertRaises(asyncio.TimeoutError):
+                await asyncio.wait_for(watch.get(), 0.01)
+            first = asyncio.create_task(anext(watch))
+            await asyncio.gather(*(words.put(str(i), "x") for i in range(100)))
+            self.assertEqual((await first).key, "0")
+        async with words.batch() as batch:
+            del batch["0"]
+        self.assertEqual((await words.get("0"), await words.get("1"), await words.count()), (None, "x", 99))
+        await words.set("s").add("a")
+        self.assertEqual([member async for member in words.set("s")], ["a"])
+
+    async def test_a_canceled_wait_leaves_the_lock_to_others(self):
+        await self.node.choose_acceptors(1)
+        async with self.node.lock("l"):
+            with self.assertRaises(asyncio.TimeoutError):
+                await asyncio.wait_for(self.node.lock("l").acquire(), 0.05)
+        async with self.node.lock("l", timeout=PATIENCE) as lock:
+            self.assertTrue(lock.held)
