@@ -9,6 +9,7 @@ from ._waiting import block, block_each
 from .aio._store import Batch, Collection
 
 T = TypeVar("T")
+_NO_DEFAULT = object()
 
 
 def _documented_by(original: type) -> Callable[[T], T]:
@@ -28,7 +29,7 @@ class Watch(Generic[V]):
         self._aio = watch
 
     @property
-    def position(self) -> bytes | None:
+    def position(self) -> bytes:
         return self._aio.position
 
     def get(self, timeout: Duration | None = None) -> Change[V]:
@@ -107,6 +108,15 @@ class _Mapping(MutableMapping[str, V]):
 
     def values(self) -> ValuesView[V]:
         return _Values(self)
+
+    # The usual one looks twice, and would fail at a key that has gone meanwhile, even with a default.
+    def pop(self, key: str, default: Any = _NO_DEFAULT) -> Any:
+        if entry := self.entry(key):
+            self.delete(key)
+            return entry.value
+        if default is _NO_DEFAULT:
+            raise KeyError(key)
+        return default
 
     def entry(self, key: str) -> Entry[V] | None:
         return block(self._aio.entry(key))

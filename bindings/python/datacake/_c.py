@@ -1,6 +1,7 @@
 """Python's values as C's, and back. A struct does not keep alive what it points to: its maker has to."""
 import datetime
 import math
+import numbers
 import operator
 import platform
 from typing import Any, NamedTuple
@@ -70,8 +71,8 @@ def encode(key: str) -> bytes:
 
 
 def name(of: str) -> bytes:
-    if b"\0" in (data := encode(of)):
-        raise errors.InvalidError(f"a name has no zero byte: {of!r}")
+    if not (data := encode(of)) or b"\0" in data:
+        raise errors.InvalidError(f"a name is not empty, and has no zero byte: {of!r}")
     return data
 
 
@@ -80,12 +81,22 @@ class Key(bytes):
 
 
 def key(of: str) -> Key:
-    return Key(encode(of))
+    if not (data := encode(of)):
+        raise errors.InvalidError("a key cannot be empty")
+    return Key(data)
 
 
 def dump(codec: Codec[V], value: V) -> bytes:
     data = codec.dumps(value)
-    return data.encode() if isinstance(data, str) else data
+    if not isinstance(data, (str, bytes, bytearray, memoryview)):
+        raise TypeError(f"dumps of a codec gives bytes or str, not {type(data).__name__}")
+    return data.encode() if isinstance(data, str) else bytes(data)  # a codec may use its buffer again
+
+
+def codec(given: Codec[V]) -> Codec[V]:
+    if not (hasattr(given, "dumps") and hasattr(given, "loads")):
+        raise TypeError(f"a codec has dumps and loads, like json or datacake.TEXT: {given!r} is none")
+    return given
 
 
 def int64(number: int) -> int:
@@ -95,15 +106,19 @@ def int64(number: int) -> int:
 
 
 def seconds(duration: Duration) -> float:
-    return duration.total_seconds() if isinstance(duration, datetime.timedelta) else duration
+    if isinstance(duration, datetime.timedelta):
+        return duration.total_seconds()
+    if not isinstance(duration, numbers.Real):
+        raise TypeError(f"a duration is a number of seconds or a timedelta, not {type(duration).__name__}")
+    return float(duration)
 
 
 def milliseconds(duration: Duration | None) -> int:
     """To C, 0 is "for ever" or "the default". So only None gives it."""
     if duration is None:
         return 0
-    if not 0 < seconds(duration) < 2**40:
-        raise errors.InvalidError(f"a duration is above 0 and finite, not {duration}")
+    if not 0 < seconds(duration) <= 100 * 365.25 * 86400:
+        raise errors.InvalidError(f"a duration is above 0 and at most 100 years, not {duration}")
     return math.ceil(seconds(duration) * 1000)
 
 

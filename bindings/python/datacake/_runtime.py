@@ -4,6 +4,7 @@ import contextlib
 import itertools
 import logging
 import os
+import queue
 import threading
 from typing import Any
 
@@ -12,6 +13,8 @@ from ._c import Letter, ffi, lib
 from ._waiting import Deliver, briefly, delivery
 
 _LOG_LEVELS = (logging.DEBUG, logging.INFO, logging.WARNING, logging.ERROR)
+_LOG_LINES = 1024  # that wait for handlers; more are dropped
+_LOG_PATIENCE = 5  # seconds that closing waits for them: its caller may be inside one
 _log = logging.getLogger("datacake")
 _running: set["Runtime"] = set()
 
@@ -34,6 +37,9 @@ class Runtime:
         self._id = node_id
         self._types: dict[bytes, Any] = {}
         self._courier = threading.Thread(target=self._carry, name=f"datacake-{node_id}", daemon=True)
+        # Handlers have a thread of their own: who waits for the courier may have the lock of one.
+        self._lines: queue.SimpleQueue[Letter | None] = queue.SimpleQueue()
+        self._scribe = threading.Thread(target=self._write_log, name=f"datacake-{node_id}-log", daemon=True)
 
     def open(self) -> None:
         if self.gate.process:
@@ -41,12 +47,14 @@ class Runtime:
         self.gate.process = os.getpid()
         _running.add(self)
         self._courier.start()
+        self._scribe.start()
 
     def close(self) -> None:
         if self.gate.process == os.getpid():
             lib.node_close(self.gate, self.node, self.mailbox)
-            if self._courier.is_alive() and threading.current_thread() is not self._courier:
-                self._courier.join()
+            for thread, patience in (self._courier, None), (self._scribe, _LOG_PATIENCE):
+                if thread.is_alive() and threading.current_thread() not in (thread, self._courier):
+                    thread.join(patience)
             _running.discard(self)
 
     @property
@@ -63,7 +71,7 @@ class Runtime:
         if not self.is_open:
             _c.check(lib.CAKE_ECLOSED)
         if threading.current_thread() is self._courier:
-            raise errors.Error("a handler of the node's log cannot wait for that node")
+            raise errors.Error("a finalizer that runs on the node's thread cannot wait for that node")
 
     async def ask(self, function: str, *arguments: Any, callback: Any = lib.on_done) -> Letter:
         """Calls cake_FUNCTION_async, which copies its arguments, and waits for the result."""
@@ -116,11 +124,17 @@ class Runtime:
 
     def _carry(self) -> None:
         while pointer := lib.mailbox_take(self.mailbox):
-            with contextlib.suppress(Exception):  # of a log handler: every wait depends on this thread
+            with contextlib.suppress(Exception):  # every wait depends on this thread
                 self._hand_over(pointer)
             lib.letter_free(pointer)
         for deliver in self.routes.copy().values():
             deliver(Letter(err=lib.CAKE_ECLOSED))
+        self._lines.put(None)
+
+    def _write_log(self) -> None:
+        while line := self._lines.get():
+            with contextlib.suppress(Exception):  # of a handler
+                _log.log(_LOG_LEVELS[line.kind], "node %d: %s", self._id, _c.decode(line.note))
 
     def _hand_over(self, pointer: Any) -> None:
         try:
@@ -128,7 +142,8 @@ class Runtime:
         except MemoryError:
             letter = Letter(err=lib.CAKE_ENOMEM)
         if pointer.route == 0:
-            _log.log(_LOG_LEVELS[letter.kind], "node %d: %s", self._id, _c.decode(letter.note))
+            if self._lines.qsize() < _LOG_LINES:
+                self._lines.put(letter)
         elif deliver := self.routes.get(pointer.route):
             deliver(letter)
 

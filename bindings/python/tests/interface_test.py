@@ -6,6 +6,7 @@ import itertools
 import json
 import pathlib
 import tempfile
+import types
 import unittest
 
 import datacake
@@ -81,6 +82,9 @@ class OnThreeNodes(unittest.TestCase):
             (ValueError, lambda: Node(0)),
             (ValueError, lambda: Node(9, "nowhere")),
             (ValueError, lambda: Node(9, keys=[b"short"])),
+            (TypeError, lambda: Node(9, keys=[None])),
+            (TypeError, lambda: Node(9, tls=datacake.TLS(None, None, None))),
+            (TypeError, lambda: nodes[0].keyspace(self.id(), Level.NONE)),
             (datacake.TooBigError, lambda: self.here.counter("n").add(2**63)),
             (datacake.ConflictError, lambda: Node(9, nodes[0].address)),
             (datacake.NotEnoughNodesError, lambda: self.here.put("a", 1, level=Level.THREE)),
@@ -89,6 +93,26 @@ class OnThreeNodes(unittest.TestCase):
             with self.subTest(line=call.__code__.co_firstlineno):
                 self.assertRaises(error, call)
         self.assertEqual(self.here, {})
+
+    def test_what_a_codec_gives_is_checked_and_copied(self):
+        buffer = bytearray(1)
+
+        def dumps(value):
+            if value is not None:
+                buffer[0] = value
+                return buffer
+
+        digits = nodes[0].keyspace(self.id(), types.SimpleNamespace(dumps=dumps, loads=ord))
+        digits.update(a=1, b=2)
+        self.assertRaises(TypeError, digits.put, "a", None)
+        self.assertEqual(digits, {"a": 1, "b": 2})
+
+    def test_pop_takes_a_key_that_goes_meanwhile(self):
+        self.here["a"] = 1
+        codec = types.SimpleNamespace(dumps=str, loads=lambda data: self.here.delete("a") or data)
+        self.assertEqual(nodes[0].keyspace(self.id(), codec).pop("a", None), b"1")
+        self.assertIsNone(self.here.pop("a", None))
+        self.assertRaises(KeyError, self.here.pop, "a")
 
     def test_types(self):
         here, there = self.here, self.there
@@ -122,6 +146,14 @@ class OnThreeNodes(unittest.TestCase):
         del self.here["a"]
         self.assertEqual(self.here.watch(since=watch.position).get(PATIENCE), Delete("a", expired=False))
 
+    def test_a_watch_that_was_not_read_goes_on_where_it_began(self):
+        self.here["old"] = 0
+        with self.here.watch() as of_new, self.here.watch(existing=True) as of_all:
+            self.here["new"] = 1
+        self.assertEqual(self.here.watch(since=of_new.position).get(PATIENCE).key, "new")
+        again = self.here.watch(since=of_all.position)
+        self.assertEqual({again.get(PATIENCE).key for _ in range(2)}, {"old", "new"})
+
     def test_a_watch_waits_for_its_reader(self):
         with self.here.watch(existing=True) as watch:
             self.here.update({str(i): i for i in range(1000)})
@@ -153,6 +185,17 @@ class OnThreeNodes(unittest.TestCase):
         with self.assertRaises(datacake.LockLostError), other:
             self.assertGreater(other.token, token)
             nodes[2].register("datacake.locks", "report").delete()
+
+    def test_threads_that_share_a_lock_take_turns_even_if_it_is_lost(self):
+        lock = nodes[0].lock("shared")
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            with self.assertRaises(datacake.LockLostError), lock:
+                token = lock.token
+                nodes[0].register("datacake.locks", "shared").delete()
+                self.assertEqual((pool.submit(lock.acquire, 0).result(), lock.token), (False, token))
+                second = pool.submit(lock.acquire, PATIENCE)
+            self.assertTrue(second.result() and lock.held)
+        lock.release()
 
     def test_members(self):
         self.assertEqual([(m.id, m.address) for m in nodes[0].members()], [(n.id, n.address) for n in nodes])

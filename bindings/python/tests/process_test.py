@@ -74,6 +74,22 @@ class InAProcess(unittest.TestCase):
             until_closed(lambda: docs.get("a"))
         """)
 
+    def test_who_is_inside_a_handler_of_the_log_may_call_while_the_node_logs(self):
+        self.check("""
+            import logging
+            handler, has_logged = logging.StreamHandler(sys.stdout), threading.Event()
+            handler.addFilter(lambda record: "forgotten" in record.getMessage() and not has_logged.set())
+            logging.getLogger().addHandler(handler)
+            with datacake.Node(2, seeds=[node.address]):
+                node.wait_ready(2)
+            with handler.lock:
+                while node.members()[1].status in ("alive", "suspect"):
+                    pass
+                node.forget(2)
+                has_logged.wait()
+                docs["a"] = b"goes on"
+        """)
+
     def test_exit_without_closing(self):
         self.check("""
             for call in calls + waits:

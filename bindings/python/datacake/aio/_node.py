@@ -1,5 +1,5 @@
 """A node, with its store and its registers."""
-import dataclasses
+import operator
 import os
 import pathlib
 from collections.abc import Iterable
@@ -30,7 +30,7 @@ class Node:
                  storage: Literal["sqlite", "lmdb"] = "sqlite", advertise: str | None = None, cluster: str = "datacake",
                  data_center: str = "default", keys: Iterable[bytes] = (), tls: TLS | None = None,
                  timeout: Duration = 2) -> None:
-        if not 1 <= id <= 65535:
+        if not 1 <= operator.index(id) <= 65535:
             raise errors.InvalidError(f"the id of a node is 1 to 65535, not {id}")
         if storage not in ("sqlite", "lmdb"):
             raise errors.InvalidError(f"storage is 'sqlite' or 'lmdb', not {storage!r}")
@@ -41,9 +41,10 @@ class Node:
         self._data = None if data is None else pathlib.Path(data).absolute()
         self._runtime = Runtime(id)
         self._config = _config(id, self._runtime.log, [
-            ("listen_addr", listen), ("public_addr", advertise), ("cluster_id", cluster), ("data_center", data_center),
+            ("listen_addr", listen), ("cluster_id", cluster), ("data_center", data_center),
+            *([] if advertise is None else [("public_addr", advertise)]),
             *(("seed", seed) for seed in seeds), *(("cluster_key", key) for key in keys),
-            *(dataclasses.asdict(tls).items() if tls else ())])
+            *([] if tls is None else _tls_settings(tls))])
 
     def __repr__(self) -> str:
         return f"<Node {self.id} at {self.address}{', closed' if self.closed else ''}>"
@@ -86,7 +87,7 @@ class Node:
     def keyspace(self, name: str, codec: Codec[V], *, level: Level = ...) -> Keyspace[V]: ...
     def keyspace(self, name: str, codec: Codec[Any] = BYTES, *, level: Level = Level.QUORUM) -> Keyspace[Any]:
         """The documents of this name, written at `level`. It need not exist."""
-        return Keyspace(self._runtime, name, codec, level)
+        return Keyspace(self._runtime, name, _c.codec(codec), level)
 
     @overload
     def register(self, keyspace: str, key: str) -> Register[bytes]: ...
@@ -94,7 +95,7 @@ class Node:
     def register(self, keyspace: str, key: str, codec: Codec[V]) -> Register[V]: ...
     def register(self, keyspace: str, key: str, codec: Codec[Any] = BYTES) -> Register[Any]:
         """A register. Their keyspaces have nothing to do with those of documents."""
-        return Register(self._runtime, keyspace, key, codec)
+        return Register(self._runtime, keyspace, key, _c.codec(codec))
 
     def lock(self, name: str, *, timeout: Duration | None = None, lease: Duration = 10, holder: str = "") -> Lock:
         """A lock, not yet acquired. `with` waits for up to `timeout`. `holder` is what others are told of this one."""
@@ -160,14 +161,21 @@ class Node:
             lib.cake_members_free(members[0])
 
 
+def _tls_settings(tls: TLS) -> list[tuple[str, Any]]:
+    if not isinstance(tls, TLS):
+        raise TypeError(f"tls is a datacake.TLS, not {type(tls).__name__}")
+    return [(name, value) for name, value in vars(tls).items() if (name, value) != ("peer_name", None)]
+
+
 def _config(id: int, log: Any, settings: list[tuple[str, Any]]) -> Any:
     config = ffi.gc(_c.allocated(lib.cake_node_config_new()), lib.cake_node_config_free)
     _c.check(lib.cake_node_config_set_number(config, b"node_id", id))
     _c.check(lib.cake_node_config_set_log(config, log))
     for name, value in settings:
-        if value is not None:
-            data = os.fsencode(value)
-            _c.check(lib.cake_node_config_set_bytes(config, name.encode(), data, len(data)), about=name)
+        if not isinstance(value, (str, bytes, os.PathLike)):  # to pass over None would leave the node unprotected
+            raise TypeError(f"{name} is str or bytes, not {type(value).__name__}")
+        data = os.fsencode(value)
+        _c.check(lib.cake_node_config_set_bytes(config, name.encode(), data, len(data)), about=name)
     return config
 
 

@@ -106,13 +106,34 @@ class _Hold(threading.Thread):
         return through(self._gate, "lock_is_held", self._c[0]) == 1
 
     def run(self) -> None:
-        if err := self._take():
+        if err := self._await_turn():
             return self._taken(err)
+        try:
+            tell, err = self._keep()
+        finally:
+            self._of._turn.release()
+        tell(err)
+
+    def _await_turn(self) -> int:
+        while not self._of._turn.acquire(timeout=min(self._deadline.left, 0.1)):
+            if not self._runtime.is_open:
+                return int(lib.CAKE_ECLOSED)
+            if self._is_over():
+                return int(lib.CAKE_ECONFLICT)
+        return 0
+
+    def _is_over(self) -> bool:
+        return not self._deadline.left or not self.ends.empty()
+
+    def _keep(self) -> tuple[Deliver, int]:
+        """Returns whom to tell how it has ended, and what."""
+        if err := self._take():
+            return self._taken, err
         self.token = through(self._gate, "lock_token", self._c[0])
         self._taken(min(self.token, 0))
         released = self.ends.get()
         lib.gate_shut(self._gate)
-        released(through(self._runtime.gate, "lock_release", self._c[0]))
+        return released, through(self._runtime.gate, "lock_release", self._c[0])
 
     def _take(self) -> int:
         lock, runtime = self._of, self._runtime
@@ -121,7 +142,7 @@ class _Hold(threading.Thread):
             options.wait_ms = self._deadline.step_ms(0.5) if self._deadline.left else 0
             err = through(runtime.gate, "lock_take", runtime.registers, lock._name, options, self._c)
             may_pass = err in (lib.CAKE_ECONFLICT, lib.CAKE_ENOTENOUGHNODES, lib.CAKE_EUNCERTAIN)
-            if not may_pass or not self._deadline.left or not self.ends.empty():
+            if not may_pass or self._is_over():
                 return err
 
 
@@ -130,9 +151,13 @@ class Lock:
 
     def __init__(self, runtime: Runtime, name: str, lease: Duration, holder: str, timeout: Duration | None) -> None:
         self.name = name
-        self._runtime, self._name, self._holder = runtime, _c.name(name), holder.encode()
+        self._runtime, self._name, self._holder = runtime, _c.name(name), _c.encode(holder)
         self._lease_ms, self._timeout = _c.milliseconds(lease), timeout
+        if 0 < self._lease_ms < 100:
+            raise errors.InvalidError(f"a lease is at least 0.1 s, not {lease}")
         self._hold: _Hold | None = None
+        # One hold at a time, even after its lease: else a thread would get the token of the next, and release its lock.
+        self._turn = threading.Lock()
 
     async def acquire(self, timeout: Duration | None = None) -> bool:
         """False if another still has it after `timeout`. 0 tries once; None waits as long as `Node.lock` was told."""

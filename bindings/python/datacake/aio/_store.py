@@ -15,6 +15,7 @@ from ._watch import Watch
 
 T = TypeVar("T")
 _PAGE_ROWS, _PAGE_BYTES = 1024, 4 << 20
+_KEY_MAX = 511
 _OF_TYPES = b"\xff"  # begins the keys of counters, maps and sets, and no UTF-8
 
 
@@ -216,6 +217,8 @@ class Keyspace(Collection[V]):
     def _key(self, key: str) -> _c.Key:
         if (encoded := _c.key(key)).startswith(_OF_TYPES):
             raise errors.InvalidError("keys that begin with byte FF belong to counters, maps and sets")
+        if len(encoded) > _KEY_MAX:
+            raise errors.InvalidError(f"a key has at most {_KEY_MAX} bytes, not {len(encoded)}")
         return encoded
 
     async def _target(self) -> tuple[Any, bytes]:

@@ -47,6 +47,14 @@ class _Feed:
         finally:
             self.readers.difference_update(mine)
 
+    def position(self) -> bytes:
+        position = ffi.new("cake_position_t *")
+        try:
+            _c.check(through(self.gate, "watch_position", self.c.watch, position))
+            return _c.copied(position)
+        finally:
+            lib.cake_position_free(position)
+
     def stop(self) -> None:
         if lib.gate_shut(self.gate) and through(self.runtime.gate, "watch_stop", self.c.watch) == 0:
             del self.runtime.routes[self.route]
@@ -55,17 +63,22 @@ class _Feed:
 
 class Watch(Generic[V]):
     """Tells `Put`, `Delete`, `Changed` and `Reset`, until it is closed. Of a key that changes faster than it is read,
-    only the last change may be told. `position` is the place after the last one that was read."""
+    only the last change may be told. `position` is the place after the last one that was read, or where it began."""
 
     def __init__(self, runtime: Runtime, keyspace: bytes, codec: Codec[V], since: bytes | None, existing: bool) -> None:
-        self.position = since
+        if not isinstance(since, bytes | None):
+            raise TypeError(f"a position is bytes, not {type(since).__name__}")
+        only_new = since is None and not existing
+        self.position = position = since or b""  # empty: before all that is there
         self._codec, self._read = codec, 0
         self._feed = feed = _Feed(runtime)
         weakref.finalize(self, feed.stop).atexit = False
-        name, position = ffi.new("char[]", keyspace), since or b""
+        name = ffi.new("char[]", keyspace)
         options = _c.sized("cake_watch_options_t", keyspace=name, position=_c.borrowed(position), credit=_CREDIT,
-                           only_new=not existing and not since)
+                           only_new=only_new)
         runtime.call("store_watch_from", runtime.store, options, lib.on_change, feed.c, ffi.addressof(feed.c, "watch"))
+        if only_new:
+            self.position = feed.position()
 
     async def get(self, timeout: Duration | None = None) -> Change[V]:
         """The next change, or TimedOutError."""
