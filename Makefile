@@ -6,7 +6,7 @@ RELEASE := build/release
 CMAKE = cmake --preset
 
 .DEFAULT_GOAL := all
-.PHONY: all demo check bench install format tidy coverage clean help
+.PHONY: all demo check bench install uninstall dist deb wheel format tidy coverage clean help
 
 all: ## build the libraries, the server and the examples (build/release)
 	@scripts/setup build
@@ -29,6 +29,28 @@ install: all ## install into PREFIX (/usr/local), DESTDIR is honoured
 	@cmake --install $(RELEASE) --prefix "$(PREFIX)" >$(RELEASE)/install.log || { cat $(RELEASE)/install.log; exit 1; }
 	@if [ -z "$(DESTDIR)" ] && [ "$$(id -u)" = 0 ]; then ldconfig; fi
 	@echo "installed into $(DESTDIR)$(PREFIX)"
+
+# It installs into an empty folder to learn the names: CMake's own list is that of the last PREFIX, and gone after `make clean`.
+uninstall: all ## remove what `make install` puts into PREFIX
+	@rm -rf $(RELEASE)/installed
+	@DESTDIR="$(abspath $(RELEASE))/installed" cmake --install $(RELEASE) --prefix /prefix >/dev/null
+	@find $(RELEASE)/installed/prefix ! -type d -printf '%P\n' | while read -r file; do rm -f "$(DESTDIR)$(PREFIX)/$$file" || exit 1; done
+	@find $(RELEASE)/installed/prefix -type d -name datacake -printf '%P\n' | while read -r folder; do \
+		rmdir "$(DESTDIR)$(PREFIX)/$$folder" 2>/dev/null || true; done
+	@rm -rf $(RELEASE)/installed
+	@if [ -z "$(DESTDIR)" ] && [ "$$(id -u)" = 0 ]; then ldconfig; fi
+	@echo "removed from $(DESTDIR)$(PREFIX)"
+
+dist: ## a tarball of the source (build/datacake-VERSION.tar.gz)
+	@scripts/package dist
+
+deb: ## Debian packages of the server, the libraries and the development files (build/deb)
+	@scripts/setup deb
+	@scripts/package deb
+
+wheel: all ## the Python package, with its libraries (build/dist)
+	@scripts/setup wheel
+	@scripts/wheel $(RELEASE) build/dist
 
 format: ## run clang-format on every C file
 	@scripts/setup check
