@@ -93,17 +93,24 @@ function(cake_everything)
   endforeach()
 endfunction()
 
+# Where libuv's archive is libuv_a.a, as on Debian 12, `cc -static` finds nothing for -luv. The pkg-config files can't
+# name that archive instead, since no shared object can link it. So a linker script libuv.a leads to it, from a directory
+# that is searched last: compilers put what has -Wl behind their own directories.
+function(cake_uv_archive)
+  if(EXISTS "${CAKE_UV_LIBDIR}/libuv_a.a")
+    file(WRITE ${PROJECT_BINARY_DIR}/pkgconfig/libuv.a "INPUT(-luv_a)\n")
+    install(FILES ${PROJECT_BINARY_DIR}/pkgconfig/libuv.a DESTINATION ${CMAKE_INSTALL_LIBDIR}/cmake/datacake)
+    set(CAKE_PC_LAST_DIRECTORY " -Wl,-L\${libdir}/cmake/datacake" PARENT_SCOPE)
+  endif()
+endfunction()
+
 function(cake_libraries)
   if(CAKE_PROGRAMS)
     cake_everything()
     if(CAKE_SANITIZE OR CAKE_COVERAGE)
       return() # instrumented builds are for tests, which link the layers
     endif()
-    pkg_check_modules(CAKE_UV_STATIC QUIET libuv-static)
-  endif()
-  set(uv libuv)
-  if(CAKE_UV_STATIC_FOUND) # its archive may have a name that the module libuv does not tell, as libuv_a.a
-    set(uv libuv-static)
+    cake_uv_archive()
   endif()
 
   cake_library(datacake-crdt LAYERS base hlc crdt
@@ -111,7 +118,7 @@ function(cake_libraries)
   cake_library(datacake LAYERS base hlc crdt env view rpc gossip storage disk node store types paxos register users resp uv
     DESCRIPTION "Eventually consistent distributed systems: membership, RPC and replicated keyspaces"
     LINKS cake::UV cake::NGHTTP2 cake::OPENSSL cake::ZSTD cake::XXHASH cake::LUA m pthread
-    PKG ${uv} libnghttp2 openssl libzstd libxxhash lua5.1-cjson lua5.1-bitop lua5.1
+    PKG libuv libnghttp2 openssl libzstd libxxhash lua5.1-cjson lua5.1-bitop lua5.1
     SYSTEM uv nghttp2 ssl crypto zstd xxhash lua5.1-cjson lua5.1-bitop lua5.1 m pthread)
   cake_library(datacake-sqlite LAYERS sqlite NEEDS datacake DESCRIPTION "SQLite storage of Datacake"
     LINKS cake::SQLITE PKG sqlite3 SYSTEM sqlite3)
