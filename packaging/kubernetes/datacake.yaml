@@ -1,4 +1,5 @@
-# Three nodes, for Kubernetes 1.32 or later with IPv4. Build the image (../container), put its name below, and then:
+# Three nodes, for Kubernetes 1.32 or later with IPv4 and three machines that take pods (with fewer, see whenUnsatisfiable).
+# Build the image (../container), put its name below, and then:
 #
 #   (umask 077; datacake keygen >cluster.key; datacake keygen >token)
 #   kubectl create secret generic datacake --from-file=cluster.key --from-file=token
@@ -44,8 +45,8 @@ spec:
   replicas: 3
   ordinals: {start: 1} # a pod's number is its node id, and those begin with 1
   podManagementPolicy: Parallel # the first one would never be ready alone
-  updateStrategy: {type: RollingUpdate} # one at a time, and the next when it has been ready for minReadySeconds
-  minReadySeconds: 10
+  updateStrategy: {type: RollingUpdate} # one at a time, and the next when it is ready
+  minReadySeconds: 10 # and so much later, in versions of Kubernetes that heed this with Parallel
   selector:
     matchLabels: {app.kubernetes.io/name: datacake}
   template:
@@ -65,7 +66,7 @@ spec:
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: DoNotSchedule
+          whenUnsatisfiable: DoNotSchedule # a pod waits for a machine of its own; to try it on fewer: ScheduleAnyway
           labelSelector:
             matchLabels: {app.kubernetes.io/name: datacake}
       containers:
