@@ -31,12 +31,13 @@ install: all ## install into PREFIX (/usr/local), DESTDIR is honoured
 	@echo "installed into $(DESTDIR)$(PREFIX)"
 
 # It installs into an empty folder to learn the names: CMake's own list is that of the last PREFIX, and gone after `make clean`.
+# The names are whole paths, since only CMake knows what it makes of a PREFIX that is empty or relative.
 uninstall: all ## remove what `make install` puts into PREFIX
 	@rm -rf $(RELEASE)/installed
-	@DESTDIR="$(abspath $(RELEASE))/installed" cmake --install $(RELEASE) --prefix /prefix >/dev/null
-	@find $(RELEASE)/installed/prefix ! -type d -printf '%P\n' | while read -r file; do rm -f "$(DESTDIR)$(PREFIX)/$$file" || exit 1; done
-	@find $(RELEASE)/installed/prefix -type d -name datacake -printf '%P\n' | while read -r folder; do \
-		rmdir "$(DESTDIR)$(PREFIX)/$$folder" 2>/dev/null || true; done
+	@DESTDIR="$(abspath $(RELEASE))/installed" cmake --install $(RELEASE) --prefix "$(PREFIX)" >/dev/null
+	@find $(RELEASE)/installed ! -type d -printf '%P\n' | while read -r file; do rm -f "$(DESTDIR)/$$file" || exit 1; done
+	@find $(RELEASE)/installed -type d -name datacake -printf '%P\n' | while read -r folder; do \
+		rmdir "$(DESTDIR)/$$folder" 2>/dev/null || true; done
 	@rm -rf $(RELEASE)/installed
 	@if [ -z "$(DESTDIR)" ] && [ "$$(id -u)" = 0 ]; then ldconfig; fi
 	@echo "removed from $(DESTDIR)$(PREFIX)"
