@@ -61,6 +61,7 @@ int cake__hello_decode(cake__hello_t *out, const cake_alloc_t *alloc, cake__read
     if (err != 0)
         return err;
     out->is_whole = true;
+    out->knows_ended = false;
     out->session_id = cake__get_u64(reader);
     out->node_id = cake__get_u16(reader);
     out->actor = cake__get_u64(reader);
