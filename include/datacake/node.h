@@ -241,7 +241,8 @@ typedef struct cake_extension {
     const char *name;
     int (*init)(cake_node_t *node, void *arg); /* after an error it is not added, and adding it returns that error */
     /* The node stops, or the extension is removed. End everything, and then call stopped(stopped_arg), now or later.
-     * The extension that was added last stops first, unless handlers are late (cake_node_stop). */
+     * The extension that was added last stops first, unless handlers are late (cake_node_stop). It is never called
+     * from within another callback. */
     void (*stop)(cake_node_t *node, void *arg, cake_event_fn stopped, void *stopped_arg);
 } cake_extension_t;
 

@@ -35,12 +35,20 @@ static void on_stopped(void *arg)
         cake__extensions_stop(node);
 }
 
+static void call_stop(void *arg)
+{
+    cake__node_extension_t *entry = arg;
+    entry->extension.stop(entry->node, entry->arg, on_stopped, entry);
+}
+
+/* Not now: what has led here may be one of its own callbacks, such as that of the last write of a handler. */
 static void stop_extension(cake__node_extension_t *entry)
 {
     if (entry->is_stopping)
         return;
     entry->is_stopping = true;
-    entry->extension.stop(entry->node, entry->arg, on_stopped, entry);
+    entry->stop = CAKE_DEFERRED_INIT(call_stop, entry);
+    entry->node->env->ops->defer(entry->node->env, &entry->stop);
 }
 
 void cake__extensions_stop(cake_node_t *node)

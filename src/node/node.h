@@ -93,6 +93,7 @@ typedef struct cake__node_extension {
     char *name;
     void *arg;
     bool is_stopping;
+    cake_deferred_t stop;
     cake_event_fn removed; /* tells the caller of cake_node_remove_extension; NULL: the node stops */
     void *removed_arg;
 } cake__node_extension_t;

@@ -425,6 +425,38 @@ static void a_stop_ends_whatever_the_order_of_extensions(void **state)
         stop_in_order(orders[i]);
 }
 
+static int end_waiting_and_look(void *arg)
+{
+    const waiting_t *waiting = arg;
+    waiting[1].stopped(waiting[1].stopped_arg);
+    return waiting[0].stopped != NULL;
+}
+
+/* The last one may end in a callback of the one before it, as with its last write to the store. */
+static void an_extension_is_not_stopped_within_the_end_of_another(void **state)
+{
+    const cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
+    const cake_extension_t first = {"first", begin_nothing, wait_for_the_answer};
+    const cake_extension_t last = {"last", begin_nothing, wait_for_the_answer};
+    waiting_t waiting[2] = {0};
+    net_t net;
+    (void)state;
+    open_net(&net, 27, 1);
+    assert_int_equal(start_with_seeds(&net, 1, 1, NULL, 0, config), 0);
+    assert_int_equal(cake_node_add_extension(net.nodes[1], &first, &waiting[0]), 0);
+    assert_int_equal(cake_node_add_extension(net.nodes[1], &last, &waiting[1]), 0);
+    assert_int_equal(cake__run_on_loop(env_of(&net, 1), begin_to_stop, &net.nodes[1]), 0);
+    cake__world_run_for(net.world, 1000 * CAKE_NS_PER_MS);
+    assert_non_null(waiting[1].stopped);
+    assert_int_equal(cake__run_on_loop(env_of(&net, 1), end_waiting_and_look, waiting), 0);
+    cake__world_run_for(net.world, CAKE_NS_PER_MS);
+    assert_non_null(waiting[0].stopped);
+    assert_int_equal(cake__run_on_loop(env_of(&net, 1), end_waiting, &waiting[0]), 0);
+    cake__world_run_for(net.world, 5000 * CAKE_NS_PER_MS);
+    assert_null(net.nodes[1]);
+    close_net(&net);
+}
+
 static struct {
     const cake_env_ops_t *real;
     cake__world_t *world;
@@ -495,6 +527,7 @@ int main(void)
         cmocka_unit_test(an_extension_may_add_a_service_later),
         cmocka_unit_test(the_library_stays_for_a_handler_however_late),
         cmocka_unit_test(a_stop_ends_whatever_the_order_of_extensions),
+        cmocka_unit_test(an_extension_is_not_stopped_within_the_end_of_another),
         cmocka_unit_test(a_service_may_be_removed_while_its_node_stops),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -20,33 +20,11 @@
 
 #define ITEMS_AHEAD ((size_t)4)
 
-/* Through a list of calls, each of which may end when it has its turn. Its callback may end others, too: then the walk
- * begins anew, so a second turn must do no harm. */
-typedef struct {
-    const cake__writing_t *writing;
-    cake__list_t *head, *at, *next;
-    uint64_t ended;
-} walk_t;
-
-static walk_t walk_of(const cake_store_t *store, cake__list_t *calls)
-{
-    return (walk_t){store->writing, calls, NULL, calls->next, store->writing->ended};
-}
-
-static bool walk_on(walk_t *walk)
-{
-    walk->at = walk->writing->ended > walk->ended + 1 ? walk->head->next : walk->next;
-    walk->next = walk->at->next;
-    walk->ended = walk->writing->ended;
-    return walk->at != walk->head;
-}
-
 static void complete(cake__write_call_t *write, const cake_result_t *result)
 {
     cake_store_t *store = write->store;
     CAKE_ASSERT(write->phase != CAKE__WRITE_DONE);
     write->phase = CAKE__WRITE_DONE;
-    store->writing->ended++;
     store->env->ops->timer_cancel(store->env, &write->timer);
     cake__list_remove(&write->link);
     cake__list_remove(&write->keyspace_link);
@@ -237,8 +215,9 @@ void cake__write_acked(cake__write_call_t *write, uint16_t node_id)
 
 void cake__writes_recount(cake_store_t *store)
 {
-    for (walk_t walk = walk_of(store, &store->writing->calls); walk_on(&walk);) {
-        cake__write_call_t *write = CAKE_CONTAINER_OF(walk.at, cake__write_call_t, link);
+    CAKE_LIST_FOR_EACH_SAFE(link, &store->writing->calls)
+    {
+        cake__write_call_t *write = CAKE_CONTAINER_OF(link, cake__write_call_t, link);
         bool is_counted = write->phase == CAKE__WRITE_STAGED || write->phase == CAKE__WRITE_WAITING;
         if (!is_counted || write->level == CAKE_NONE)
             continue;
@@ -271,8 +250,9 @@ void cake__writes_drop_answers(cake_store_t *store, uint16_t node_id)
 /* If a peer's context has every dot of a write, the peer has the write on disk, however it got there. */
 void cake__writes_check_context(cake__held_t *keyspace, uint16_t node_id, const cake__context_t *context)
 {
-    for (walk_t walk = walk_of(keyspace->store, &keyspace->writes); walk_on(&walk);) {
-        cake__write_call_t *write = CAKE_CONTAINER_OF(walk.at, cake__write_call_t, keyspace_link);
+    CAKE_LIST_FOR_EACH_SAFE(link, &keyspace->writes)
+    {
+        cake__write_call_t *write = CAKE_CONTAINER_OF(link, cake__write_call_t, keyspace_link);
         bool has_all = true;
         for (size_t i = 0; i < write->count && has_all; i++)
             has_all = cake__context_contains(context, write->items[i].record.dot);
@@ -283,8 +263,9 @@ void cake__writes_check_context(cake__held_t *keyspace, uint16_t node_id, const 
 
 void cake__writes_acked_all(cake_store_t *store, uint16_t node_id, uint64_t version)
 {
-    for (walk_t walk = walk_of(store, &store->writing->calls); walk_on(&walk);) {
-        cake__write_call_t *write = CAKE_CONTAINER_OF(walk.at, cake__write_call_t, link);
+    CAKE_LIST_FOR_EACH_SAFE(link, &store->writing->calls)
+    {
+        cake__write_call_t *write = CAKE_CONTAINER_OF(link, cake__write_call_t, link);
         if (write->phase == CAKE__WRITE_WAITING && write->task.keyspace->changed_version <= version)
             cake__write_acked(write, node_id);
     }
@@ -649,8 +630,9 @@ void cake__writes_send_again(cake__peer_t *peer)
 
 void cake__writes_release_held(cake_store_t *store)
 {
-    for (walk_t walk = walk_of(store, &store->writing->calls); walk_on(&walk);) {
-        cake__write_call_t *write = CAKE_CONTAINER_OF(walk.at, cake__write_call_t, link);
+    CAKE_LIST_FOR_EACH_SAFE(link, &store->writing->calls)
+    {
+        cake__write_call_t *write = CAKE_CONTAINER_OF(link, cake__write_call_t, link);
         if (write->phase != CAKE__WRITE_HELD || !cake__writes_may_begin(store, write->level))
             continue;
         store->env->ops->timer_cancel(store->env, &write->timer);
@@ -661,8 +643,9 @@ void cake__writes_release_held(cake_store_t *store)
 /* Those in a lane end with their batch. */
 void cake__writes_fail_all(cake_store_t *store, int err)
 {
-    for (walk_t walk = walk_of(store, &store->writing->calls); walk_on(&walk);) {
-        cake__write_call_t *write = CAKE_CONTAINER_OF(walk.at, cake__write_call_t, link);
+    CAKE_LIST_FOR_EACH_SAFE(link, &store->writing->calls)
+    {
+        cake__write_call_t *write = CAKE_CONTAINER_OF(link, cake__write_call_t, link);
         if (write->phase == CAKE__WRITE_HELD || write->phase == CAKE__WRITE_WAITING)
             fail(write, err);
     }

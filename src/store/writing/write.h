@@ -105,7 +105,6 @@ cake__write_call_t *cake__staged_write(cake__task_t *task);
 /* Of a store. */
 typedef struct cake__writing {
     cake__list_t calls; /* waiting for their level, or until this node has joined */
-    uint64_t ended;     /* how many of them have */
     size_t bytes;       /* atomic: memory of calls that are not done */
     cake__lock_t failure_lock;
     cake_result_t last_failure;
