@@ -279,6 +279,7 @@ static void seeds_of_whole_runs_that_once_failed_pass(void **state)
         {10006538, "the checker wanted all of an end or nothing at a node that had a later one"},
         {10007934, "the checker left a slow line no time for what is told of 162 keyspaces"},
         {10015325, "the callback of a write ended the one that was to be counted next, and the loop spun"},
+        {3418452908, "a node with a full disk was left there, and checked as one that had been away"},
         {9011894, "SCAN missed a number whose document came from another node meanwhile"},
     };
     for (size_t i = 0; i < sizeof found / sizeof found[0]; i++) {

@@ -561,7 +561,7 @@ static void stay_away(cake__trial_t *trial)
     for (uint64_t i = 0; i < count; i++) {
         cake__trial_node_t *node = node_at(trial, first + i);
         uint64_t way = below(trial, 4);
-        if (!cake__scene_is_strong(node))
+        if (node->state != CAKE__IS_UP)
             continue;
         if (way == 0)
             crash(node, CAKE__CRASH_DRAWN);
