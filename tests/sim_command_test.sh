@@ -22,6 +22,16 @@ if sim --seeds 1 --seconds 3 --writes 1 --ledger "$work/none" >/dev/null 2>&1; t
     exit 1
 fi
 
+if sim --seeds 1 --from 7 --faults none --nodes 32 --seconds 86400 --limit-s 1 >/dev/null 2>"$work/endless"; then
+    echo "a seed goes on beyond its limit"
+    exit 1
+fi
+grep -q 'no end within --limit-s of seed 7$' "$work/endless"
+if sim --seeds 2 --seconds 1000000 >/dev/null 2>&1; then
+    echo "seeds that cannot be run pass"
+    exit 1
+fi
+
 sim --explore purges=0,forgets=0,crashes=0 --states 100000 | grep -q '^[0-9]* states, [0-9]* transitions, .*all there are$'
 
 hash() { sed -n 's/.*hash \([0-9a-f]*\)$/\1/p' "$1"; }

@@ -28,6 +28,7 @@ static const flag_t flags[] = {
     {"storage", "KIND", "memory or sqlite, whose files are on a disk that fails (drawn: sqlite in one run of 16)"},
     {"no-registers", NULL, "nodes have a store only"},
     {"failures", "N", "end after so many failed seeds (1)"},
+    {"limit-s", "N", "with --seeds: seconds of processor for each (300; no limit with --nodes, --seconds or --writes)"},
     {"jobs", "N", "seeds at once (one per core)"},
     {"trace", NULL, "with --seed: every event"},
     {"log-level", "LEVEL", "with --trace: the nodes' own log, from debug, info, warn or error up"},
@@ -44,11 +45,13 @@ static const flag_t flags[] = {
 
 #define JOBS_MAX        256u
 #define SHRINK_RUNS_MAX 600u
+#define LIMIT_S         300u
 
 typedef struct campaign {
     const args_t *args;
     cake_sim_options_t options;
     uint64_t from, count, failures_max, jobs;
+    uint64_t limit_s;     /* 0: none */
     char flags_text[256]; /* those that a replay needs as well */
 
     pthread_mutex_t lock; /* of all below */
@@ -57,22 +60,46 @@ typedef struct campaign {
     uint64_t register_calls, acceptor_changes, rescues;
 } campaign_t;
 
-/* The seed of each thread, for the last words of a run that an assertion ends. */
+/* The seed of each thread, for the last words of a run that does not come to its end. */
 static _Thread_local uint64_t running_seed;
+static _Thread_local bool has_result; /* of that seed; if not, the simulator does not take the options */
 
 /* Only what a signal handler may do. */
-static void say_seed(int signal)
+static void say_seed(const char *text, uint64_t seed)
 {
-    static const char text[] = "datacake sim: an assertion ended the run of seed ";
     char digits[24];
     size_t at = sizeof(digits);
-    uint64_t seed = running_seed;
     digits[--at] = '\n';
     do
         digits[--at] = (char)('0' + seed % 10);
     while ((seed /= 10) != 0);
-    if (write(STDERR_FILENO, text, sizeof(text) - 1) < 0 || write(STDERR_FILENO, digits + at, sizeof(digits) - at) < 0)
+    if (write(STDERR_FILENO, text, strlen(text)) < 0 || write(STDERR_FILENO, digits + at, sizeof(digits) - at) < 0)
         _exit(EXIT_OTHER);
+}
+
+static void on_assertion(int signal)
+{
+    say_seed("datacake sim: an assertion ended the run of seed ", running_seed);
+}
+
+/* Any thread may get the signal, so it names the seed. */
+static void on_limit(int signal, siginfo_t *info, void *context)
+{
+    if (info->si_code == SI_TIMER)
+        say_seed("datacake sim: no end within --limit-s of seed ", *(const uint64_t *)info->si_value.sival_ptr);
+    _exit(EXIT_OTHER);
+}
+
+/* Virtual time stands still in a run that spins, so only the time of the processor shows it. False: there is no limit. */
+static bool start_limit(uint64_t limit_s, timer_t *timer)
+{
+    struct sigevent event = {
+        .sigev_notify = SIGEV_SIGNAL, .sigev_signo = SIGALRM, .sigev_value.sival_ptr = &running_seed};
+    const struct itimerspec when = {.it_value.tv_sec = (time_t)limit_s};
+    if (limit_s == 0 || timer_create(CLOCK_THREAD_CPUTIME_ID, &event, timer) != 0)
+        return false;
+    (void)timer_settime(*timer, 0, &when, NULL);
+    return true;
 }
 
 static void note_seed(void *arg, uint64_t seed)
@@ -83,6 +110,7 @@ static void note_seed(void *arg, uint64_t seed)
 static int note_result(void *arg, const cake_sim_result_t *result)
 {
     campaign_t *campaign = arg;
+    has_result = true;
     pthread_mutex_lock(&campaign->lock);
     campaign->done++;
     campaign->events += result->events;
@@ -121,7 +149,13 @@ static void *run_seeds(void *arg)
         range.begin = note_seed;
         range.done = note_result;
         range.arg = campaign;
+        timer_t timer;
+        bool has_limit = start_limit(campaign->limit_s, &timer);
         cake_sim_run_range(&range, &campaign->options);
+        if (has_limit)
+            timer_delete(timer);
+        if (!has_result)
+            return NULL;
     }
 }
 
@@ -187,6 +221,8 @@ static int run_campaign(campaign_t *campaign)
     if (started == 0)
         return fail(campaign->args, EXIT_OTHER, "no thread can be started");
     progress_clear(&campaign->progress);
+    if (campaign->done == 0)
+        return fail(campaign->args, EXIT_OTHER, "cannot run that: give fewer --seconds or --writes");
     double spent_s = (double)(monotonic_ms() - campaign->progress.started_ms) / 1000;
     printf(
         "%llu seeds from %llu, %llu failed, in %.1f s (%.0f seeds per minute): %llu events, %.1f virtual hours, %llu "
@@ -409,17 +445,20 @@ static int run(const args_t *args)
     uint64_t seed = 0;
     long cores = sysconf(_SC_NPROCESSORS_ONLN);
     campaign.jobs = cores < 1 ? 1 : cores > (long)JOBS_MAX ? JOBS_MAX : (uint64_t)cores;
+    campaign.limit_s = args_has(args, "nodes") || args_has(args, "seconds") || args_has(args, "writes") ? 0 : LIMIT_S;
     if (args_number(args, "seed", 0, UINT64_MAX, &seed) != 0 ||
         args_number(args, "seeds", 1, UINT64_MAX, &campaign.count) != 0 ||
         args_number(args, "from", 0, UINT64_MAX, &campaign.from) != 0 ||
         args_number(args, "failures", 1, UINT64_MAX, &campaign.failures_max) != 0 ||
+        args_number(args, "limit-s", 0, UINT32_MAX, &campaign.limit_s) != 0 ||
         args_number(args, "jobs", 1, JOBS_MAX, &campaign.jobs) != 0 || read_options(&campaign) != 0)
         return EXIT_USAGE;
     if (args_has(args, "seed") && args_has(args, "seeds"))
         return fail(args, EXIT_USAGE, "give --seed to replay one, or --seeds to run many");
     if (args_has(args, "explore"))
         return explore(args);
-    signal(SIGABRT, say_seed);
+    signal(SIGABRT, on_assertion);
+    sigaction(SIGALRM, &(struct sigaction){.sa_sigaction = on_limit, .sa_flags = SA_SIGINFO}, NULL);
     if (args_has(args, "members"))
         return run_members(args, args_has(args, "seed") ? seed : campaign.from,
                            args_has(args, "seeds") ? campaign.count : 1);
