@@ -27,6 +27,7 @@
 
 typedef struct {
     cake_id_t id;
+    cake_dot_t live[2]; /* of what each side has listed; no actor: nothing */
     cake_hlc_t version; /* of the newest copy, once they are put in order */
 } difference_t;
 
@@ -169,6 +170,8 @@ static int find_newest(cake__verifying_t *verifying, look_t *ours, cake__compare
         return err;
     err = ours->has_record ? cake__verify_read(verifying, &ours->record, row) : 0;
     bool has_row = ours->has_record && err == 0;
+    if (has_row && row->value.expires)
+        row->record.is_tombstone = false; /* as it is stored: an absent replica may have changed the deadline */
     cake__buf_t request;
     cake__buf_init(&request, verifying->store->alloc);
     cake__compare_put_head(&request, verifying->keyspace->name, CAKE__COMPARE_ROW, 0);
@@ -180,9 +183,12 @@ static int find_newest(cake__verifying_t *verifying, look_t *ours, cake__compare
         bool has_theirs = failed == 0 && cake__compare_get_row(&other, &theirs);
         if (has_row && has_theirs && was_taken(row, &theirs))
             row->record.is_tombstone = true;
+        bool is_taken = has_row && has_theirs && was_taken(&theirs, row); /* then theirs tells the deadline */
+        if (is_taken)
+            theirs.record.is_tombstone = true;
         if (failed != 0) {
             err = failed == CAKE_ENOTFOUND ? err : failed; /* it has nothing of this keyspace yet */
-        } else if (has_theirs && (!has_row || cake__beats(&theirs.record, &row->record))) {
+        } else if (has_theirs && (!has_row || is_taken || cake__beats(&theirs.record, &row->record))) {
             cake__compare_end(answer);
             *answer = other;
             *row = theirs;
@@ -355,9 +361,14 @@ static int find_wipe(cake__verifying_t *verifying, cake_slice_t key, cake_record
     return err;
 }
 
-/* Each node takes a document away by itself, at its deadline. */
-static bool is_ending(const cake__verifying_t *verifying, const cake__compared_row_t *row)
+/* Each node takes a document away by itself, at its deadline. That does not explain an older write on one side. */
+static bool is_ending(const cake__verifying_t *verifying, const difference_t *difference,
+                      const cake__compared_row_t *row)
 {
+    for (size_t i = 0; i < CAKE_COUNT_OF(difference->live); i++) {
+        if (difference->live[i].actor != 0 && !cake__dot_equal(difference->live[i], row->record.dot))
+            return false;
+    }
     uint64_t expires_ms = cake__value_expires_ms(&row->value);
     uint64_t earliest_ms = cake__max_u64(expires_ms, CAKE_CLOCK_MAX_DRIFT_MS + 1) - CAKE_CLOCK_MAX_DRIFT_MS;
     return expires_ms != 0 && cake__is_over(verifying->store, earliest_ms);
@@ -365,9 +376,10 @@ static bool is_ending(const cake__verifying_t *verifying, const cake__compared_r
 
 /* What was written since they were compared is no damage. False: nobody who has the document has answered, so that it
  * may only be about to end. */
-static bool tell_difference(const ours_t *compared, uint16_t node_id, const cake_id_t *id)
+static bool tell_difference(const ours_t *compared, uint16_t node_id, const difference_t *difference)
 {
     cake__verifying_t *verifying = compared->verifying;
+    const cake_id_t *id = &difference->id;
     cake__compared_row_t row = {0};
     cake__compare_answer_t answer = {0};
     look_t ours = {.verifying = verifying, .id = id};
@@ -379,7 +391,8 @@ static bool tell_difference(const ours_t *compared, uint16_t node_id, const cake
     bool has_answers = find_wipe(verifying, row.value.key, &wipe) == 0 && err == 0;
     bool is_taken = cake__version_hlc(&row.record) < cake__version_hlc(&wipe);
     row.record.is_tombstone |= is_taken || cake__version_hlc(&row.record) < compared->cleared_below;
-    bool is_damage = is_taken ? cake__context_contains(&compared->seen, wipe.dot) : !is_ending(verifying, &row);
+    bool is_damage =
+        is_taken ? cake__context_contains(&compared->seen, wipe.dot) : !is_ending(verifying, difference, &row);
     if (is_damage && cake__context_contains(&compared->seen, row.record.dot)) {
         bool is_healed = has_answers && compared->may_heal && heal(verifying, &ours, &row);
         cake__verify_tell(verifying, CAKE_DAMAGE_DIFFERENT, node_id, id, row.value.key, is_healed);
@@ -446,7 +459,7 @@ static int read_list(cake__compare_answer_t *answer, const cake_alloc_t *alloc, 
     return cake__reader_done(reader) ? 0 : CAKE_EPARSE;
 }
 
-static int note(ours_t *ours, const cake_id_t *id)
+static int note(ours_t *ours, const difference_t *difference)
 {
     if (ours->count == DIFFERENCES_MAX)
         return 0;
@@ -455,7 +468,7 @@ static int note(ours_t *ours, const cake_id_t *id)
     if (more == NULL)
         return CAKE_ENOMEM;
     ours->differences = more;
-    ours->differences[ours->count++] = (difference_t){.id = *id};
+    ours->differences[ours->count++] = *difference;
     return 0;
 }
 
@@ -466,9 +479,11 @@ static int compare_lists(ours_t *ours, const cake_record_t *theirs, size_t count
     int err = 0;
     while (err == 0 && (i < list->count || k < count)) {
         int order = i == list->count ? 1 : k == count ? -1 : cake__by_id(&list->records[i], &theirs[k]);
-        const cake_id_t *id = order <= 0 ? &list->records[i].id : &theirs[k].id;
+        const difference_t difference = {.id = order <= 0 ? list->records[i].id : theirs[k].id,
+                                         .live = {order <= 0 ? list->records[i].dot : (cake_dot_t){0},
+                                                  order >= 0 ? theirs[k].dot : (cake_dot_t){0}}};
         if (order != 0 || !cake__dot_equal(list->records[i].dot, theirs[k].dot))
-            err = note(ours, id);
+            err = note(ours, &difference);
         i += order <= 0;
         k += order >= 0;
     }
@@ -548,7 +563,7 @@ static int compare_with(cake__verifying_t *verifying, uint16_t node_id)
         prepare_healing(&ours);
     bool are_known = true;
     for (size_t i = 0; err == 0 && i < ours.count; i++)
-        are_known &= tell_difference(&ours, node_id, &ours.differences[i].id);
+        are_known &= tell_difference(&ours, node_id, &ours.differences[i]);
     if (err == 0 && !are_known)
         err = CAKE_EUNAVAILABLE;
     cake__compare_end(&answer);

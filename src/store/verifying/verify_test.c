@@ -349,6 +349,51 @@ static void an_old_row_does_not_undo_a_delete(void **state)
     }
 }
 
+/* The old row has replaced one with a deadline, which is near or over. If node 3 is cut off, it takes that away in
+ * time. */
+static void mend_what_ends(uint64_t ttl_ms, bool is_kept, int from)
+{
+    cluster_t cluster = {.options = {.tombstone_min_age_ms = 3600000}};
+    const cake_edit_t edit = {.key = cake_key_str("k7"), .value = "new", .len = 3, .ttl_ms = ttl_ms};
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    found_t found;
+    options.level = CAKE_ALL;
+    open_filled(&cluster, 3, 309);
+    const old_row_t old = keep_row(&cluster);
+    assert_int_equal(cake_store_write(cluster.members[1].store, "ks", &edit, 1, &options, NULL), 0);
+    if (is_kept) {
+        cluster_cut_off(&cluster, 3, true);
+        assert_int_equal(cake_store_expire(cluster.members[3].store, "ks", edit.key, 0, NULL, NULL), 0);
+    }
+    cluster_crash(&cluster, 2);
+    put_back(&old);
+    cluster_start(&cluster, 2);
+    cake__world_run_for(cluster.world, 30 * SECOND_NS);
+    assert_text(&cluster, 2, "k7", "value");
+    assert_int_equal(verify(&cluster, from, false, &found).healed, 1);
+    cake__world_heal(cluster.world);
+    cake__world_run_for(cluster.world, 60 * SECOND_NS);
+    for (int i = 1; i <= 3; i++)
+        assert_text(&cluster, i, "k7", is_kept ? "new" : NULL);
+    cluster_close(&cluster);
+}
+
+static void nor_a_deadline(void **state)
+{
+    (void)state;
+    for (int from = 1; from <= 3; from++) {
+        mend_what_ends(10000, false, from);
+        mend_what_ends(60000, false, from);
+    }
+}
+
+static void and_a_deadline_that_an_absent_replica_has_taken_away_ends_nothing(void **state)
+{
+    (void)state;
+    for (int from = 1; from <= 2; from++)
+        mend_what_ends(10000, true, from);
+}
+
 /* ---- what is written meanwhile ------------------------------------------------------------------------------------*/
 
 typedef struct {
@@ -785,6 +830,8 @@ int main(void)
         cmocka_unit_test(rows_lost_before_a_restart_come_back),
         cmocka_unit_test(an_old_row_that_a_restart_has_loaded_gives_way),
         cmocka_unit_test(an_old_row_does_not_undo_a_delete),
+        cmocka_unit_test(nor_a_deadline),
+        cmocka_unit_test(and_a_deadline_that_an_absent_replica_has_taken_away_ends_nothing),
         cmocka_unit_test(a_delete_that_comes_while_a_row_is_fetched_stays),
         cmocka_unit_test(a_write_that_comes_before_a_row_is_healed_stays),
         cmocka_unit_test(a_watch_tells_what_was_healed),

@@ -352,8 +352,10 @@ static void so_is_one_of_which_only_the_wipe_is_left_there(void **state)
 static void or_only_its_tombstone(void **state)
 {
     (void)state;
-    for (int from = 1; from <= 2; from++)
+    for (int from = 1; from <= 2; from++) {
         mend_a_missed_sweep(false, cake__slice(wipe, sizeof wipe), from);
+        mend_a_missed_sweep(true, cake__slice(wipe, sizeof wipe), from);
+    }
 }
 
 /* A thread stalls with the row of the member in its hands, until node 2 has swept and all have dropped the wipe. */
