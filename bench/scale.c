@@ -2,12 +2,14 @@
  * connected over loopback.
  *
  *   bench-scale [documents (1000000)] [keyspaces (100000)] [nodes (7)] [part ...]
- *       parts: empty, keyspaces, documents, nodes, simulated; without any: all of them
+ *       parts: empty, keyspaces, documents, joining, nodes, simulated; without any: all of them
  *
  *   empty       keyspaces without documents that were read from, on one node: a row for each tenfold number, with the
  *               time of one put among them
  *   keyspaces   the same with one small document in each keyspace, and the time to open them again after a restart
  *   documents   the same with documents of 100 bytes in one keyspace
+ *   joining     a third node joins two that have the keyspaces: CPU of all three (limit 10 s for 100,000). Then it is
+ *               away while each keyspace is written to: CPU of an idle node (limit 1%)
  *   nodes       nodes with a store each: memory per node, the time until each knows all replicas, CPU of an idle node,
  *               the latency of a put at level ALL, and the CPU time that each node spends on it
  *   simulated   5, 10 and 20 nodes in the simulator, without faults: a minute with 500 writes at all levels, including
@@ -176,21 +178,67 @@ static void wait_for_replicas(cake_store_t *const stores[], int count)
     }
 }
 
+static void wait_for_documents(cake_store_t *store, uint64_t count)
+{
+    double end = seconds() + PATIENCE_S;
+    for (;;) {
+        cake_store_stats_t stats;
+        check(cake_store_stats(store, &stats), "statistics");
+        if (stats.is_joined && stats.live == count && stats.sessions_running == 0)
+            return;
+        check(seconds() < end ? 0 : CAKE_ETIMEDOUT, "waiting for the documents");
+        nanosleep(&(struct timespec){.tv_nsec = 200000000}, NULL);
+    }
+}
+
+static double idle_share(int count, time_t duration_s)
+{
+    double begin = cpu_seconds();
+    nanosleep(&(struct timespec){.tv_sec = duration_s}, NULL);
+    return (cpu_seconds() - begin) / (double)duration_s / count;
+}
+
+static void start_in_memory(int index, cake_node_t *nodes[], cake_store_t *stores[])
+{
+    cake_storage_t *storage;
+    check(cake_memory_open(&storage), "memory");
+    start(index, index == 0 ? NULL : cake_node_address(nodes[0]), storage, &nodes[index], &stores[index]);
+}
+
+static void measure_joining(uint64_t keyspaces)
+{
+    cake_node_t *nodes[3];
+    cake_store_t *stores[3];
+    start_in_memory(0, nodes, stores);
+    start_in_memory(1, nodes, stores);
+    wait_for_replicas(stores, 2);
+    put_in_keyspaces(nodes[0], stores[0], 0, keyspaces);
+    wait_for_documents(stores[1], keyspaces);
+    double begin = cpu_seconds();
+    start_in_memory(2, nodes, stores);
+    wait_for_documents(stores[2], keyspaces);
+    check(cake_store_put(stores[2], "first", cake_key_u64(0), "x", 1, CAKE_ALL), "put at all");
+    double joined = cpu_seconds() - begin;
+    check(cake_node_stop(nodes[2]), "stop");
+    put_in_keyspaces(nodes[0], stores[0], 0, keyspaces);
+    (void)idle_share(2, 15); /* the two tell each other what they have */
+    printf("%-10s %10llu %11.2f s %12.3f %%\n", "joining", (unsigned long long)keyspaces, joined,
+           idle_share(2, 20) * 100);
+    fflush(stdout);
+    check(cake_node_stop(nodes[1]), "stop");
+    check(cake_node_stop(nodes[0]), "stop");
+}
+
 static void measure_nodes(int count)
 {
     cake_node_t *nodes[NODES_MAX];
     cake_store_t *stores[NODES_MAX];
     double before = memory_bytes(), begin = seconds();
-    for (int i = 0; i < count; i++) {
-        cake_storage_t *storage;
-        check(cake_memory_open(&storage), "memory");
-        start(i, i == 0 ? NULL : cake_node_address(nodes[0]), storage, &nodes[i], &stores[i]);
-    }
+    for (int i = 0; i < count; i++)
+        start_in_memory(i, nodes, stores);
     wait_for_replicas(stores, count);
     double formed = seconds() - begin, memory = memory_bytes() - before;
-    double idle = cpu_seconds();
-    nanosleep(&(struct timespec){.tv_sec = 5}, NULL);
-    idle = (cpu_seconds() - idle) / 5 / count;
+    double idle = idle_share(count, 5);
     double cpu = cpu_seconds(), took = seconds();
     for (uint64_t i = 0; i < MANY; i++)
         check(cake_store_put(stores[0], "first", cake_key_u64(i), "x", 1, CAKE_ALL), "put at all");
@@ -253,6 +301,10 @@ int main(int argc, char **argv)
         grow("keyspaces", keyspaces, true, put_in_keyspaces);
     if (is_asked(argc, argv, "documents"))
         grow("documents", documents, true, put_documents);
+    if (is_asked(argc, argv, "joining")) {
+        printf("%-10s %10s %13s %14s\n", "what", "keyspaces", "CPU to join", "idle CPU each");
+        measure_joining(keyspaces);
+    }
     if (is_asked(argc, argv, "nodes")) {
         printf("%-10s %10s %13s %11s %12s %13s %13s\n", "what", "count", "memory each", "formed in", "idle CPU each",
                "put at all", "CPU per node");
