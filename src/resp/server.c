@@ -111,9 +111,8 @@ static int start(cake_node_t *node, void *arg)
     return 0;
 }
 
-static int start_evictor(void *arg)
+static int start_evictor(cake__resp_server_t *server)
 {
-    cake__resp_server_t *server = arg;
     cake__db_t *caches[CAKE_REDIS_DBS_MAX];
     size_t count = 0;
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
@@ -210,9 +209,22 @@ static cake__resp_server_t *make_server(cake_store_t *store)
     return server;
 }
 
-int cake_redis_open(cake_store_t *store, const cake_redis_options_t *given, cake_redis_t **redis)
+typedef struct {
+    cake__resp_server_t *server;
+    bool is_added; /* then the node frees it, and may have done so already */
+} opening_t;
+
+static int open_on_loop(void *arg)
 {
     static const cake_extension_t extension = {NAME, start, stop};
+    opening_t *opening = arg;
+    int err = cake_node_add_extension(opening->server->store->node, &extension, opening->server);
+    opening->is_added = err == 0;
+    return err != 0 ? err : start_evictor(opening->server);
+}
+
+int cake_redis_open(cake_store_t *store, const cake_redis_options_t *given, cake_redis_t **redis)
+{
     cake_redis_options_t options = {0};
     if (store == NULL || given == NULL || redis == NULL)
         return CAKE_EINVAL;
@@ -222,16 +234,16 @@ int cake_redis_open(cake_store_t *store, const cake_redis_options_t *given, cake
         err = cake__store_enter(store);
     if (err != 0)
         return err;
-    cake__resp_server_t *server = make_server(store);
-    err = server == NULL ? CAKE_ENOMEM : take_options(server, &options);
+    opening_t opening = {.server = make_server(store)};
+    err = opening.server == NULL ? CAKE_ENOMEM : take_options(opening.server, &options);
     if (err == 0)
-        err = cake_node_add_extension(store->node, &extension, server);
-    if (err != 0 && server != NULL)
-        free_server(server);
-    else if (err == 0 && (err = cake__store_run(store, start_evictor, server)) != 0)
-        (void)cake_redis_close((cake_redis_t *)server);
-    else if (err == 0)
-        *redis = (cake_redis_t *)server;
+        err = cake__run_on_loop(store->env, open_on_loop, &opening);
+    if (err == 0)
+        *redis = (cake_redis_t *)opening.server;
+    else if (opening.is_added)
+        (void)cake_node_remove_extension(store->node, NAME);
+    else if (opening.server != NULL)
+        free_server(opening.server);
     cake__store_leave(store);
     return err;
 }

@@ -327,6 +327,64 @@ static void every_node_takes_commands_and_all_count(void **state)
     cluster_close(&cluster);
 }
 
+static struct {
+    const cake_env_ops_t *real;
+    cluster_t *cluster;
+    int turns; /* until the stop */
+} racing;
+
+static void note_stopped(void *member)
+{
+    *(member_t *)member = (member_t){.host = ((member_t *)member)->host};
+}
+
+static int begin_to_stop(void *member)
+{
+    cake__node_stop(((member_t *)member)->node, note_stopped, member);
+    return 0;
+}
+
+/* As if the calling thread lost its processor on its way to the loop, and another one stopped the node meanwhile. */
+static bool on_loop_later(cake_env_t *env)
+{
+    if (!racing.real->on_loop(env) && --racing.turns == 0) {
+        assert_int_equal(cake__run_on_loop(env, begin_to_stop, &racing.cluster->members[1]), 0);
+        cake__world_run_for(racing.cluster->world, 20 * SECOND_NS);
+    }
+    return racing.real->on_loop(env);
+}
+
+static void a_node_may_stop_while_its_server_opens(void **state)
+{
+    const cake_redis_db_t db = {.keyspace = "ks"};
+    cake_redis_options_t options = CAKE_REDIS_OPTIONS_INIT;
+    (void)state;
+    options.dbs = &db;
+    options.db_count = 1;
+    options.listen_addr = "10.0.0.1:6379";
+    options.trusts_network = true;
+    for (int turn = 1; racing.turns <= 0; turn++) {
+        cluster_t cluster = {0};
+        cake__heap_stats_t heap;
+        cake_redis_t *redis;
+        cluster_open(&cluster, 1, 6, NULL);
+        cake_env_t *env = cake__host_env(cluster.members[1].host);
+        cake_env_ops_t ops = *env->ops;
+        ops.on_loop = on_loop_later;
+        racing.real = env->ops;
+        racing.cluster = &cluster;
+        racing.turns = turn;
+        env->ops = &ops;
+        int err = cake_redis_open(cluster.members[1].store, &options, &redis);
+        env->ops = racing.real;
+        assert_int_equal(err, racing.turns > 0 ? 0 : CAKE_ECLOSED);
+        cake__world_run_for(cluster.world, 20 * SECOND_NS);
+        cake__host_heap_stats(cluster.members[1].host, &heap);
+        assert_true(racing.turns > 0 || heap.live_blocks == 0);
+        cluster_close(&cluster);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -335,6 +393,7 @@ int main(void)
         cmocka_unit_test(scripts_are_commands),
         cmocka_unit_test(scripts_end),
         cmocka_unit_test(every_node_takes_commands_and_all_count),
+        cmocka_unit_test(a_node_may_stop_while_its_server_opens),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
