@@ -13,7 +13,7 @@ int cake__clock_now_of(cake_clock_t *clock, uint64_t wall_ms, uint64_t class, ca
 
 #define CAKE__REISSUER_BITS (UINT64_C(0xff) << 56)
 
-/* Whether this actor's writes are what a repair has written anew (rule 5). One of version 0.1.0 may be so by chance. */
+/* Whether this actor's writes are written anew, by a repair (rule 5) or verify. One of 0.1.0 may be so by chance. */
 static inline bool cake__is_reissuer(uint64_t actor)
 {
     return actor >= CAKE__REISSUER_BITS;

@@ -135,6 +135,36 @@ static void a_deadline_that_was_changed_elsewhere_stays_so(void **state)
     cluster_close(&cluster);
 }
 
+/* Nodes 3 and 4 are cut off from 1 and 2. One side takes the deadline away, and both mend the document. */
+static void also_if_both_sides_write_it_again(void **state)
+{
+    (void)state;
+    const cake_edit_t edit = {.key = cake_key_str("stays"), .value = "v", .len = 1, .ttl_ms = 300000};
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    options.level = CAKE_ALL;
+    for (int changer = 1; changer <= 3; changer += 2) {
+        cluster_t cluster = {0};
+        cluster_open(&cluster, 4, 348, NULL);
+        assert_int_equal(cake_store_write(cluster.members[1].store, "ks", &edit, 1, &options, NULL), 0);
+        for (uint32_t i = 0; i < 4; i++)
+            cake__world_cut_both(cluster.world, 1 + i / 2, 3 + i % 2, true);
+        cake__world_run_for(cluster.world, SECOND_NS);
+        assert_int_equal(cake_store_expire(cluster.members[changer].store, "ks", edit.key, 0, NULL, NULL), 0);
+        cake__world_run_for(cluster.world, SECOND_NS);
+        for (int id = 2; id <= 4; id += 2) {
+            cluster_crash(&cluster, id);
+            lose_row(&cluster, id, cake_key_slice(&edit.key));
+            start_again(&cluster, id);
+            assert_int_equal(count_healed(&cluster, id - 1), 1);
+        }
+        meet(&cluster);
+        cake__world_run_for(cluster.world, 300 * SECOND_NS);
+        for (int id = 1; id <= 4; id++)
+            assert_text(&cluster, id, "stays", "v");
+        cluster_close(&cluster);
+    }
+}
+
 /* Node 2 loses the row of the drop, and so shows what that has taken. Node 1 has no tombstones of it any more, nor of a
  * later delete. */
 static void lose_a_drop(cluster_t *cluster)
@@ -329,6 +359,7 @@ int main(void)
         cmocka_unit_test(an_old_copy_does_not_take_the_stamp_of_a_later_one),
         cmocka_unit_test(nor_that_of_one_that_another_replica_has_lost),
         cmocka_unit_test(a_deadline_that_was_changed_elsewhere_stays_so),
+        cmocka_unit_test(also_if_both_sides_write_it_again),
         cmocka_unit_test(what_a_drop_has_taken_is_not_written_again),
         cmocka_unit_test(nor_while_the_drop_cannot_be_read),
         cmocka_unit_test(a_copy_is_not_lifted_over_what_an_absent_replica_has),

@@ -275,6 +275,7 @@ typedef struct {
     cake_record_t row, record;
     bool has_row, has_record;
     bool has_deadline; /* the row */
+    bool is_gone;      /* the row, whatever the time is */
     bool has_wipes;    /* the keyspace */
     uint64_t epoch;    /* of the set */
     uint8_t key[CAKE_KEY_MAX];
@@ -286,8 +287,10 @@ static int on_looked(void *arg, const cake_row_t *row)
 {
     look_t *look = arg;
     look->has_row = true;
-    look->has_deadline = cake__row_value(row).expires;
+    const cake__value_t value = cake__row_value(row);
+    look->has_deadline = value.expires;
     look->row = cake__row_record(row);
+    look->is_gone = cake__compare_is_gone(&look->row, &value);
     look->key_len = row->key.len <= sizeof look->key ? row->key.len : 0;
     if (look->key_len > 0)
         memcpy(look->key, row->key.data, look->key_len);
@@ -301,6 +304,13 @@ static void look_at_row(void *arg)
     look->err = storage->ops->fetch(storage, cake__slice_str(look->keyspace->name), &look->id, 1, on_looked, look);
 }
 
+/* Unlike a deadline, a sweep leaves no row as it is. */
+static bool has_outlived_sweep(const look_t *look)
+{
+    return look->has_row && !look->is_gone && !cake__wipes_are_taking(look->keyspace, UINT64_MAX) &&
+           cake__wipe_takes(look->keyspace, NULL, cake__slice(look->key, look->key_len), &look->row);
+}
+
 static void look_at_record(void *arg)
 {
     look_t *look = arg;
@@ -308,7 +318,7 @@ static void look_at_record(void *arg)
     look->epoch = cake__orswot_epoch(look->keyspace->set);
     look->has_record = cake_orswot_get(look->keyspace->set, &look->id, &look->record);
     if (look->has_record)
-        follow(look->keyspace, look->has_deadline, &look->record, &look->row);
+        follow(look->keyspace, look->has_deadline && !has_outlived_sweep(look), &look->record, &look->row);
 }
 
 /* Writes or erases one row, unless its record in the set has changed since it was looked at. */
