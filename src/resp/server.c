@@ -46,6 +46,7 @@ void cake__server_check_ended(cake__resp_server_t *server)
     env->ops->timer_cancel(env, &server->pause_timer);
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
         cake_watch_stop(server->dbs[i].watch);
+    cake__store_take_back(server->store);
     free_server(server);
     ended(arg);
 }
@@ -108,6 +109,7 @@ static int start(cake_node_t *node, void *arg)
     }
     env->ops->listener_addr(server->listener, &server->addr);
     cake__levels_start(server);
+    cake__store_lend(server->store);
     return 0;
 }
 

@@ -1,4 +1,6 @@
 /* Promises of the server, on simulated clusters. */
+#include <datacake/types.h>
+
 #include "base/random.h"
 #include "resp/clients_test.h"
 
@@ -385,6 +387,31 @@ static void a_node_may_stop_while_its_server_opens(void **state)
     }
 }
 
+static void a_store_is_not_closed_under_its_server_or_types(void **state)
+{
+    const cake_redis_db_t db = {.keyspace = "ks"};
+    cake_redis_options_t options = CAKE_REDIS_OPTIONS_INIT;
+    cluster_t cluster = {0};
+    cake_redis_t *redis;
+    cake_types_t *types;
+    (void)state;
+    options.dbs = &db;
+    options.db_count = 1;
+    options.listen_addr = "10.0.0.1:6379";
+    options.trusts_network = true;
+    cluster_open(&cluster, 1, 7, NULL);
+    cake_store_t *store = cluster.members[1].store;
+    assert_int_equal(cake_redis_open(store, &options, &redis), 0);
+    assert_int_equal(cake_store_close(store), CAKE_EBUSY);
+    assert_int_equal(cake_redis_close(redis), 0);
+    assert_int_equal(cake_types_open(store, "ks", NULL, &types), 0);
+    assert_int_equal(cake_store_close(store), CAKE_EBUSY);
+    assert_int_equal(cake_types_close(types), 0);
+    assert_int_equal(cake_store_close(store), 0);
+    cluster.members[1].store = NULL;
+    cluster_close(&cluster);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -394,6 +421,7 @@ int main(void)
         cmocka_unit_test(scripts_end),
         cmocka_unit_test(every_node_takes_commands_and_all_count),
         cmocka_unit_test(a_node_may_stop_while_its_server_opens),
+        cmocka_unit_test(a_store_is_not_closed_under_its_server_or_types),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -632,5 +632,7 @@ int cake_store_open(cake_node_t *node, cake_storage_t *storage, const cake_store
 
 int cake_store_close(cake_store_t *store)
 {
+    if (store != NULL && __atomic_load_n(&store->borrowers, __ATOMIC_RELAXED) > 0)
+        return CAKE_EBUSY;
     return store == NULL ? 0 : cake_node_remove_extension(store->node, CAKE__STORE_EXTENSION);
 }

@@ -98,6 +98,7 @@ struct cake_store {
     bool is_confirmed;         /* its time of day: most replicas have agreed in this run (stamps.h) */
     cake_store_stats_t stats;
     cake__callers_t callers; /* calls under way on threads of the application */
+    uint32_t borrowers;      /* open types and Redis servers; only the loop changes it */
     cake__list_t outcalls;
     const cake__witness_t *witness; /* NULL: none */
 
@@ -123,6 +124,16 @@ struct cake_store {
 /* Every call of the application runs between enter and leave. Until it has left, the store, its storage and its
  * environment stay. After an error there is nothing to leave: CAKE_EINVAL (store is NULL), CAKE_ECLOSED. An
  * asynchronous call leaves on the loop, in what it has posted there. */
+static inline void cake__store_lend(cake_store_t *store)
+{
+    __atomic_fetch_add(&store->borrowers, 1, __ATOMIC_RELAXED);
+}
+
+static inline void cake__store_take_back(cake_store_t *store)
+{
+    __atomic_fetch_sub(&store->borrowers, 1, __ATOMIC_RELAXED);
+}
+
 static inline void cake__store_leave(cake_store_t *store)
 {
     cake__callers_leave(&store->callers);

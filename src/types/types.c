@@ -464,7 +464,10 @@ static int begin(cake_node_t *node, void *arg)
     (void)node;
     if (cake__keyspace_find(types->store, cake__slice_str(types->keyspace), false, &keyspace) == 0)
         types->has_sums = keyspace->has_sums;
-    return cake_store_watch(types->store, types->keyspace, on_change, types, &types->watch);
+    int err = cake_store_watch(types->store, types->keyspace, on_change, types, &types->watch);
+    if (err == 0)
+        cake__store_lend(types->store);
+    return err;
 }
 
 static void check_ended(void *arg)
@@ -478,6 +481,7 @@ static void check_ended(void *arg)
     }
     cake_watch_stop(types->watch);
     types->store->env->ops->defer_cancel(types->store->env, &types->flush);
+    cake__store_take_back(types->store);
     free_types(types);
     ended(ended_arg);
 }
