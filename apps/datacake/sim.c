@@ -28,7 +28,7 @@ static const flag_t flags[] = {
     {"storage", "KIND", "memory or sqlite, whose files are on a disk that fails (drawn: sqlite in one run of 16)"},
     {"no-registers", NULL, "nodes have a store only"},
     {"failures", "N", "end after so many failed seeds (1)"},
-    {"limit-s", "N", "with --seeds: seconds of processor for each (300; no limit with --nodes, --seconds or --writes)"},
+    {"limit-s", "N", "seconds of processor for each of many clusters (300; none with --nodes, --seconds, --writes)"},
     {"jobs", "N", "seeds at once (one per core)"},
     {"trace", NULL, "with --seed: every event"},
     {"log-level", "LEVEL", "with --trace: the nodes' own log, from debug, info, warn or error up"},
@@ -90,7 +90,7 @@ static void on_limit(int signal, siginfo_t *info, void *context)
     _exit(EXIT_OTHER);
 }
 
-/* Virtual time stands still in a run that spins, so only the time of the processor shows it. False: there is no limit. */
+/* Virtual time stands still in a run that spins, so only processor time shows it. False: there is no limit. */
 static bool start_limit(uint64_t limit_s, timer_t *timer)
 {
     struct sigevent event = {
@@ -151,6 +151,7 @@ static void *run_seeds(void *arg)
         range.arg = campaign;
         timer_t timer;
         bool has_limit = start_limit(campaign->limit_s, &timer);
+        has_result = false;
         cake_sim_run_range(&range, &campaign->options);
         if (has_limit)
             timer_delete(timer);
