@@ -165,6 +165,50 @@ static void also_if_both_sides_write_it_again(void **state)
     }
 }
 
+static struct {
+    const cake_env_ops_t *real;
+    cluster_t *cluster;
+    int turns; /* of the call, until the deadline is given */
+} racing;
+
+static bool on_loop_later(cake_env_t *env)
+{
+    if (!racing.real->on_loop(env) && --racing.turns == 0) {
+        cluster_cut_off(racing.cluster, 3, true);
+        assert_int_equal(
+            cake_store_expire(racing.cluster->members[3].store, "ks", cake_key_str("k"), 300000, NULL, NULL), 0);
+    }
+    return racing.real->on_loop(env);
+}
+
+/* All are there at first. At some point of the call node 3 is cut off, and gives the keyspace its first deadline. */
+static void also_if_it_is_given_during_the_call(void **state)
+{
+    (void)state;
+    for (int turn = 1; racing.turns <= 0; turn++) {
+        cluster_t cluster = {0};
+        cluster_open(&cluster, 3, 349, NULL);
+        assert_int_equal(put_text(&cluster, 1, "k", "v", CAKE_ALL), 0);
+        cluster_crash(&cluster, 2);
+        lose_row(&cluster, 2, cake__slice_str("k"));
+        start_again(&cluster, 2);
+        cake_env_t *env = cake__host_env(cluster.members[1].host);
+        cake_env_ops_t ops = *env->ops;
+        ops.on_loop = on_loop_later;
+        racing.real = env->ops;
+        racing.cluster = &cluster;
+        racing.turns = turn;
+        env->ops = &ops;
+        (void)count_healed(&cluster, 1);
+        env->ops = racing.real;
+        meet(&cluster);
+        cake__world_run_for(cluster.world, 300 * SECOND_NS);
+        for (int id = 1; id <= 3; id++)
+            assert_text(&cluster, id, "k", racing.turns > 0 ? "v" : NULL);
+        cluster_close(&cluster);
+    }
+}
+
 /* Node 2 loses the row of the drop, and so shows what that has taken. Node 1 has no tombstones of it any more, nor of a
  * later delete. */
 static void lose_a_drop(cluster_t *cluster)
@@ -360,6 +404,7 @@ int main(void)
         cmocka_unit_test(nor_that_of_one_that_another_replica_has_lost),
         cmocka_unit_test(a_deadline_that_was_changed_elsewhere_stays_so),
         cmocka_unit_test(also_if_both_sides_write_it_again),
+        cmocka_unit_test(also_if_it_is_given_during_the_call),
         cmocka_unit_test(what_a_drop_has_taken_is_not_written_again),
         cmocka_unit_test(nor_while_the_drop_cannot_be_read),
         cmocka_unit_test(a_copy_is_not_lifted_over_what_an_absent_replica_has),

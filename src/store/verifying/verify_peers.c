@@ -216,8 +216,8 @@ typedef struct {
 } renewal_t;
 
 /* The next stamp above the copy. After a later copy that takes another actor. Above H the others take it at once, but
- * there it may win over a write that only an absent node has. Then it stays below, and a session brings it. That node
- * may change the deadline, too, and knows by the actor of a reissuer that it has to do so again (reissues.h). */
+ * there it may win over a write that only an absent node has. Then it stays below, and a session brings it. Any node
+ * may change the deadline meanwhile, and knows by a reissuer's actor that it has to do so again (reissues.h). */
 static cake_record_t renew(cake__verifying_t *verifying, const cake_record_t *newest, const cake__set_change_t *change)
 {
     cake_store_t *store = verifying->store;
@@ -226,10 +226,9 @@ static cake_record_t renew(cake__verifying_t *verifying, const cake_record_t *ne
     bool is_one_absent = !verifying->has_all || verifying->has_forgotten;
     cake_hlc_t horizon = is_one_absent ? 0 : cake__change_summary(change)->horizon;
     cake_hlc_t above = cake__max_u64(cake__version_hlc(newest), horizon);
-    if (verifying->renewed.actor == 0 || above < verifying->renewed_above ||
-        cake__is_reissuer(verifying->renewed.actor) != is_one_absent) {
+    if (verifying->renewed.actor == 0 || above < verifying->renewed_above) {
         verifying->renewed = (cake_dot_t){.actor = cake__actor_of(cake__draw_u64(store->env), node_id)};
-        verifying->renewed.actor |= is_one_absent ? CAKE__REISSUER_BITS : 0;
+        verifying->renewed.actor |= CAKE__REISSUER_BITS;
         verifying->renewed_hlc = 0;
         cake__actor_is_born(store, verifying->renewed.actor);
     }
