@@ -121,9 +121,6 @@ struct cake_store {
     struct cake__ending *ending; /* store.c */
 };
 
-/* Every call of the application runs between enter and leave. Until it has left, the store, its storage and its
- * environment stay. After an error there is nothing to leave: CAKE_EINVAL (store is NULL), CAKE_ECLOSED. An
- * asynchronous call leaves on the loop, in what it has posted there. */
 static inline void cake__store_lend(cake_store_t *store)
 {
     __atomic_fetch_add(&store->borrowers, 1, __ATOMIC_RELAXED);
@@ -134,6 +131,9 @@ static inline void cake__store_take_back(cake_store_t *store)
     __atomic_fetch_sub(&store->borrowers, 1, __ATOMIC_RELAXED);
 }
 
+/* Every call of the application runs between enter and leave. Until it has left, the store, its storage and its
+ * environment stay. After an error there is nothing to leave: CAKE_EINVAL (store is NULL), CAKE_ECLOSED. An
+ * asynchronous call leaves on the loop, in what it has posted there. */
 static inline void cake__store_leave(cake_store_t *store)
 {
     cake__callers_leave(&store->callers);
