@@ -167,6 +167,7 @@ struct cake_node {
     bool is_sealed, has_own_tls, is_tls_by_keys; /* as it was started */
     cake__refusal_t refusal;
     cake_timer_t gossip_timer, retry_timer, resolve_timer;
+    uint32_t resolve_pause_ms;
     cake__seed_t *seeds;
     size_t seed_count;
     cake__told_t *told;

@@ -93,7 +93,7 @@ static void look_up(cake__seed_t *seed)
     seed->is_missing |= err == CAKE_EPARSE;
 }
 
-/* Names are looked up again and again, since a seed may come back at another address. */
+/* Names are looked up again and again, since a seed may come back at another address. At first more often: seeds that start with this node may not have their names yet. */
 static void resolve_seeds(void *arg)
 {
     cake_node_t *node = arg;
@@ -107,8 +107,10 @@ static void resolve_seeds(void *arg)
         has_names = true;
         look_up(seed);
     }
+    node->resolve_pause_ms =
+        (uint32_t)cake__min_u64(node->resolve_pause_ms + CAKE__SEED_RESOLVE_MS / 20, CAKE__SEED_RESOLVE_MS);
     if (has_names)
-        cake__timer_arm_ms(node->env, &node->resolve_timer, CAKE__SEED_RESOLVE_MS);
+        cake__timer_arm_ms(node->env, &node->resolve_timer, node->resolve_pause_ms);
 }
 
 static bool is_loopback(const cake_addr_t *addr)

@@ -75,6 +75,23 @@ static void a_seed_that_moves_is_found(void **state)
     close_net(&net);
 }
 
+/* As that of a container, which has a name only once it runs. */
+static void a_seed_that_starts_with_this_node_is_found_soon(void **state)
+{
+    (void)state;
+    net_t net;
+    cake_env_ops_t ops;
+    open_net(&net, 1, 2);
+    start_plain(&net, 2, NULL);
+    use_names(&net, 1, &ops);
+    seed_is = "nobody:7000";
+    start_plain(&net, 1, "seed:7000");
+    assert_int_equal(cake_node_wait_for(net.nodes[1], ids, 2, 1000), CAKE_ETIMEDOUT);
+    seed_is = "host-2:7000";
+    assert_int_equal(cake_node_wait_for(net.nodes[1], ids, 2, 3000), 0);
+    close_net(&net);
+}
+
 static void keep_line(void *line, cake_log_level_t level, const char *message)
 {
     (void)level;
@@ -415,6 +432,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_seed_that_moves_is_found),
+        cmocka_unit_test(a_seed_that_starts_with_this_node_is_found_soon),
         cmocka_unit_test(a_seed_that_is_no_address_is_named),
         cmocka_unit_test(seeds_are_members_by_any_of_their_addresses),
         cmocka_unit_test(a_node_alone_with_its_own_seed_is_at_peace),
