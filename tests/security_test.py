@@ -4,6 +4,7 @@ And the certificate that its HTTP clients see, and their users.
 Usage: security_test.py BIN_DIR [NAME...]"""
 import base64
 import json
+import os
 import re
 import signal
 import socket
@@ -99,6 +100,15 @@ def test_keys_are_made_and_read(cluster):
     file.chmod(0o644)
     node = cluster.add("--cluster-key", str(file))
     says(node, "chmod 600")
+    if os.geteuid() == 0:  # A file of somebody else is read by way of its group, as a secret of Kubernetes is.
+        shared = cluster.dir / "shared.key"
+        shared.write_bytes(file.read_bytes())
+        os.chown(shared, 1, 0)
+        shared.chmod(0o440)
+        node.stop()
+        node.flags = ("--cluster-key", str(shared))
+        node.start()
+        assert f"others can read {shared}" not in (node.dir / "log").read_text()
     known = Stranger(cluster, 2, node, DATACAKE_CLUSTER_KEY=f"{key.upper()}, {'0' * 64}")
     other = Stranger(cluster, 3, node, DATACAKE_CLUSTER_KEY=f"{'0' * 64}, {key}")  # the first one counts
     try:

@@ -124,7 +124,7 @@ spec:
             - {name: temporary, mountPath: /tmp}
       volumes:
         - name: secrets
-          secret: {secretName: datacake, defaultMode: 0440} # the log warns that its group may read them, which is the pod's
+          secret: {secretName: datacake, defaultMode: 0440}
         - name: temporary
           emptyDir: {}
   volumeClaimTemplates:

@@ -243,7 +243,10 @@ void security_warn(const args_t *args, const log_t *log)
     struct stat info;
     for (size_t i = 0; i < sizeof(names) / sizeof(names[0]); i++) {
         const char *path = args_value(args, names[i], NULL);
-        if (path != NULL && stat(path, &info) == 0 && S_ISREG(info.st_mode) && (info.st_mode & 077) != 0)
+        if (path == NULL || stat(path, &info) != 0 || !S_ISREG(info.st_mode))
+            continue;
+        mode_t others = info.st_uid == geteuid() ? 077 : 007; /* that of another user is read by way of its group */
+        if ((info.st_mode & others) != 0)
             log_line(log, CAKE_LOG_WARN, "others can read %s, too: chmod 600 would keep it a secret", path);
     }
 }
