@@ -5,6 +5,7 @@ import datetime
 import itertools
 import json
 import pathlib
+import subprocess
 import tempfile
 import types
 import unittest
@@ -215,6 +216,27 @@ class OnDisk(unittest.TestCase):
                         self.assertRaises(datacake.BusyError, Node, 1, **options)
                 with Node(1, **options) as node:
                     self.assertEqual((node.keyspace("k")["a"], node.register("ids", "next").add()), (b"\0", 2))
+
+
+class WithCertificates(unittest.TestCase):
+    def certify(self, name):
+        directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        cert, key = directory / "cert.pem", directory / "key.pem"
+        subprocess.run(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+                        "-subj", f"/CN={name}", "-keyout", key, "-out", cert], check=True, capture_output=True)
+        return datacake.TLS(cert, key, cert)
+
+    def test_only_nodes_of_one_authority_share_documents(self):
+        ours, other = self.certify("ours"), self.certify("other")
+        first = self.enterContext(Node(1, tls=ours, timeout=PATIENCE))
+        first.wait_ready()
+        stranger = self.enterContext(Node(3, seeds=[first.address], tls=other))
+        second = self.enterContext(Node(2, seeds=[first.address], tls=ours, timeout=PATIENCE))
+        for node in first, second:
+            node.wait_ready(1, 2)
+        first.keyspace("docs").put("a", b"1", level=Level.ONE)
+        self.assertEqual(second.keyspace("docs")["a"], b"1")
+        self.assertRaises(TimeoutError, stranger.wait_ready, 1, timeout=1)
 
 
 class WithAsyncio(unittest.IsolatedAsyncioTestCase):
