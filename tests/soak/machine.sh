@@ -27,9 +27,17 @@ printf '%064d\n' 7 | install -o datacake -m 400 /dev/stdin /etc/datacake.key
 systemctl enable --now datacake || true
 eventually systemctl is-failed datacake
 [ "$(state NRestarts)" = 0 ]
+sed -i 's/^sead/seed/' /etc/datacake.conf
+
+echo "-- nor is a missing library, and the log says what to do"
+library=$(ldd /usr/bin/datacake | awk '/liblmdb/ { print $3 }')
+mv "$library" /library
+systemctl restart datacake || true
+eventually logged 'a library is missing'
+[ "$(state NRestarts)" = 0 ]
+mv /library "$library"
 
 echo "-- each reads what the other has written"
-sed -i 's/^sead/seed/' /etc/datacake.conf
 systemctl restart datacake
 meet joined
 datacake members
