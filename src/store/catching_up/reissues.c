@@ -32,14 +32,17 @@ static cake__original_t first_of(const cake_record_t *record, const cake__lineag
                               named.hlc != 0 ? named.hlc : record->hlc};
 }
 
-/* version 0: it is neither a copy, nor an extension of one. */
+/* version 0: it is neither a copy, nor an extension of one. A named original may be a copy that names nothing. */
 static cake__original_t original_of(const cake_record_t *record, const cake__value_t *value)
 {
     const cake__lineage_t lineage = lineage_of(value);
     const cake_dot_t root = lineage.root.seq != 0 ? lineage.root : lineage.dot.seq != 0 ? lineage.dot : record->dot;
-    if (lineage.original.version != 0)
-        return first_of(record, &lineage);
-    return (cake__original_t){cake__is_reissuer(root.actor) && !record->is_tombstone ? SOME_VERSION : 0, record->hlc};
+    cake__original_t first = first_of(record, &lineage);
+    if (cake__is_reissuer(root.actor) && !record->is_tombstone)
+        first.version = SOME_VERSION;
+    else if (lineage.original.version == 0)
+        first.version = 0;
+    return first;
 }
 
 /* The value of the copy begins with room for a head of this length. NULL: no memory. */
@@ -255,13 +258,14 @@ static int extend(cake__session_answer_t *answer, size_t at, const cake_alloc_t 
     if (!cake__change_undoes(change, record, theirs, &held))
         return 0;
     bool has_same_value = met.has_same_value && cake__version_hlc(&met.record) == cake__version_hlc(&held);
-    if (theirs.version == SOME_VERSION && !has_same_value)
+    cake_hlc_t named = lineage_of(&answer->values[at]).original.version;
+    if (!has_same_value && (named == 0 || cake__version_hlc(&held) < named))
         return 0;
     if (met.value == NULL || !cake__dot_equal(met.record.dot, held.dot))
         return cake__since(&held) == 0 ? 0 : cake__change_extend_copy(change, record, NULL);
     cake__lineage_t lineage = lineage_of(met.value);
     lineage.original = first_of(&held, &lineage);
-    if (lineage.original.version < theirs.version || lineage.original.hlc <= theirs.hlc)
+    if (lineage.original.version < (has_same_value ? theirs.version : named) || lineage.original.hlc <= theirs.hlc)
         return 0;
     int err = give_head(answer, alloc, met.value, false, &lineage);
     return err != 0 ? err : cake__change_extend_copy(change, record, met.value);

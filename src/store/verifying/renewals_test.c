@@ -165,6 +165,38 @@ static void also_if_both_sides_write_it_again(void **state)
     }
 }
 
+/* Node 3 is cut off, and gives a deadline. The document is mended twice: before the keyspace has had deadlines on the
+ * other side, and after. There the first one is given earlier, to another document or to this one. */
+static void also_if_a_copy_that_names_nothing_is_copied(void **state)
+{
+    (void)state;
+    for (int is_same = 0; is_same <= 1; is_same++) {
+        cluster_t cluster = {0};
+        const cake_key_t key = cake_key_str("k"), first = is_same ? key : cake_key_str("other");
+        cluster_open(&cluster, 3, 350, NULL);
+        assert_int_equal(put_text(&cluster, 1, "k", "v", CAKE_ALL), 0);
+        assert_int_equal(put_text(&cluster, 1, "other", "v", CAKE_ALL), 0);
+        cluster_cut_off(&cluster, 3, true);
+        for (int i = 0; i < 2; i++) {
+            if (i == 1)
+                assert_int_equal(cake_store_expire(cluster.members[1].store, "ks", first, 200000, NULL, NULL), 0);
+            cake__world_run_for(cluster.world, SECOND_NS);
+            cluster_crash(&cluster, 2);
+            lose_row(&cluster, 2, cake_key_slice(&key));
+            start_again(&cluster, 2);
+            assert_int_equal(count_healed(&cluster, 1), 1);
+        }
+        assert_int_equal(cake_store_expire(cluster.members[3].store, "ks", key, 600000, NULL, NULL), 0);
+        meet(&cluster);
+        for (int i = 0; i < 2; i++) {
+            cake__world_run_for(cluster.world, 300 * SECOND_NS);
+            for (int id = 1; id <= 3; id++)
+                assert_text(&cluster, id, "k", i == 0 ? "v" : NULL);
+        }
+        cluster_close(&cluster);
+    }
+}
+
 static struct {
     const cake_env_ops_t *real;
     cluster_t *cluster;
@@ -404,6 +436,7 @@ int main(void)
         cmocka_unit_test(nor_that_of_one_that_another_replica_has_lost),
         cmocka_unit_test(a_deadline_that_was_changed_elsewhere_stays_so),
         cmocka_unit_test(also_if_both_sides_write_it_again),
+        cmocka_unit_test(also_if_a_copy_that_names_nothing_is_copied),
         cmocka_unit_test(also_if_it_is_given_during_the_call),
         cmocka_unit_test(what_a_drop_has_taken_is_not_written_again),
         cmocka_unit_test(nor_while_the_drop_cannot_be_read),
