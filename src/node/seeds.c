@@ -93,7 +93,8 @@ static void look_up(cake__seed_t *seed)
     seed->is_missing |= err == CAKE_EPARSE;
 }
 
-/* Names are looked up again and again, since a seed may come back at another address. At first more often: seeds that start with this node may not have their names yet. */
+/* Names are looked up again and again, since a seed may come back at another address. At first more often: seeds
+ * that start with this node may not have their names yet. */
 static void resolve_seeds(void *arg)
 {
     cake_node_t *node = arg;
