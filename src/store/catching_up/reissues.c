@@ -195,21 +195,20 @@ bool cake__copy_takes_head(const cake_store_t *store, bool has_deadlines, const 
     return value->expires || (needs_one && cake__replicas_understand(store, CAKE__FEATURE_DEADLINES));
 }
 
-/* A copy of a copy names the first original. Its lineage goes on from the very write that it copies: others may have
- * seen that deleted. */
-cake__lineage_t cake__copy_lineage(const cake_record_t *old, const cake__value_t *value)
+/* A copy of a copy names the first original. */
+cake__lineage_t cake__copy_lineage(const cake_record_t *old, const cake__value_t *value, uint64_t now_ms)
 {
     const cake__lineage_t was = lineage_of(value);
-    cake__lineage_t lineage = cake__lineage_next(was, old->dot, cake__value_expires_ms(value), UINT64_MAX);
+    cake__lineage_t lineage = cake__lineage_next(was, old->dot, cake__value_expires_ms(value), now_ms);
     lineage.original = first_of(old, &was);
     return lineage;
 }
 
-/* What a wipe that is known here takes is written as gone. */
+/* What a wipe that is known here takes is written as gone. Others may have seen the very write deleted. */
 static int mark(cake__session_answer_t *answer, const cake__held_t *keyspace, const cake__set_change_t *change,
                 const cake_record_t *old, cake__value_t *value)
 {
-    const cake__lineage_t lineage = cake__copy_lineage(old, value);
+    const cake__lineage_t lineage = cake__copy_lineage(old, value, UINT64_MAX);
     bool is_gone = cake__wipe_takes(keyspace, change, value->key, &(cake_record_t){.hlc = lineage.original.version});
     return give_head(answer, keyspace->store->alloc, value, is_gone, &lineage);
 }

@@ -17,9 +17,10 @@
 int cake__reissues_read(cake__session_answer_t *answer, const cake__held_t *keyspace);
 
 /* ---- loop thread; the only error is CAKE_ENOMEM ---- */
-/* Whether a copy of this document names its original, and what its head says then. Verify makes copies, too. */
+/* Whether a copy of this document names its original, and what its head says then. Verify makes copies, too. The
+ * lineage goes on as that of an extension at now_ms; UINT64_MAX: from the very write that is copied. */
 bool cake__copy_takes_head(const cake_store_t *store, bool has_deadlines, const cake__value_t *value);
-cake__lineage_t cake__copy_lineage(const cake_record_t *old, const cake__value_t *value);
+cake__lineage_t cake__copy_lineage(const cake_record_t *old, const cake__value_t *value, uint64_t now_ms);
 /* Notes which rows have to be read before the answer is staged. None: answer->rows and answer->met stay NULL. */
 int cake__reissues_want(cake__session_answer_t *answer, const cake__held_t *keyspace, const cake__receiver_t *receiver);
 /* After the answer is staged: gives what the change writes anew its head. */

@@ -429,6 +429,43 @@ static void nor_does_that_of_a_member(void **state)
         heal_what_is_deleted(keys, 0, from);
 }
 
+/* Node 3 is cut off (c), deletes a document, and is forgotten. Elsewhere it is mended (m), and its deadline taken away
+ * (e). In the last history the first deadline comes before they meet. */
+static void nor_that_of_a_write_that_it_has_not_seen(void **state)
+{
+    (void)state;
+    static const char *const histories[] = {"cmm", "cem", "cemm", "cmem", "ecmm"};
+    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    options.level = CAKE_ALL;
+    for (size_t i = 0; i < CAKE_COUNT_OF(histories); i++) {
+        cluster_t cluster = {.options.forget_after_ms = 100000};
+        const cake_edit_t edit = {
+            .key = cake_key_str("k"), .value = "v", .len = 1, .ttl_ms = histories[i][0] == 'e' ? 200000 : 3600000};
+        cluster_open(&cluster, 3, 352, NULL);
+        assert_int_equal(cake_store_write(cluster.members[1].store, "ks", &edit, 1, &options, NULL), 0);
+        for (const char *act = histories[i]; *act != 0; act++) {
+            if (*act == 'c') {
+                cluster_cut_off(&cluster, 3, true);
+            } else if (*act == 'e') {
+                assert_int_equal(cake_store_expire(cluster.members[1].store, "ks", edit.key, 0, NULL, NULL), 0);
+            } else {
+                cluster_crash(&cluster, 2);
+                lose_row(&cluster, 2, cake_key_slice(&edit.key));
+                start_again(&cluster, 2);
+                assert_int_equal(count_healed(&cluster, 1), 1);
+            }
+            cake__world_run_for(cluster.world, 15 * SECOND_NS);
+        }
+        assert_int_equal(cake_store_del(cluster.members[3].store, "ks", edit.key, CAKE_NONE), 0);
+        cake__world_run_for(cluster.world, 200 * SECOND_NS);
+        assert_int_equal(cluster.members[3].store->stats.tombstones_purged, 1);
+        meet(&cluster);
+        for (int id = 1; id <= 3; id++)
+            assert_text(&cluster, id, "k", NULL);
+        cluster_close(&cluster);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -444,6 +481,7 @@ int main(void)
         cmocka_unit_test(nor_over_what_one_has_that_came_during_the_call),
         cmocka_unit_test(a_copy_undoes_no_delete_of_a_forgotten_replica),
         cmocka_unit_test(nor_does_that_of_a_member),
+        cmocka_unit_test(nor_that_of_a_write_that_it_has_not_seen),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

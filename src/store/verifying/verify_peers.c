@@ -24,6 +24,7 @@
 #define RECORDS_PER_RANGE 64u    /* about, in the finest */
 #define DIFFERENCES_MAX   65536u /* of one keyspace and replica; more are found by the next call */
 #define SENT_TIMEOUT_MS   1000u
+#define ON_ITS_WAY_MS     10000u /* a replica that was heard so long after a write is taken to have it */
 
 typedef struct {
     cake_id_t id;
@@ -240,6 +241,19 @@ static cake_record_t renew(cake__verifying_t *verifying, const cake_record_t *ne
                            .is_tombstone = newest->is_tombstone};
 }
 
+/* A replica may lack this write, and have deleted what it comes from. A copy is newer than its stamp. */
+static bool may_be_unseen(const cake_store_t *store, const cake_record_t *record)
+{
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        if ((cake__peer_has_vote(peer) || cake__peer_is_forgotten(peer)) &&
+            peer->heard_wall_ms <= cake_hlc_unix_ms(record->hlc) + ON_ITS_WAY_MS)
+            return true;
+    }
+    return cake__is_reissuer(record->dot.actor);
+}
+
 /* The copy is a new version, which would win over a deadline that is changed elsewhere, and outlive a delete whose
  * tombstone an absent replica has dropped. So it names its original, as that of a repair does. */
 static int name_original(renewal_t *renewal)
@@ -248,7 +262,8 @@ static int name_original(renewal_t *renewal)
     const cake_record_t *record = &renewal->newest->record;
     cake__value_t *value = &renewal->value;
     const cake_slice_t plain = cake__value_plain(value);
-    const cake__lineage_t lineage = cake__copy_lineage(record, value);
+    uint64_t now_ms = may_be_unseen(keyspace->store, record) ? cake__wall_ms(keyspace->store->env) : UINT64_MAX;
+    const cake__lineage_t lineage = cake__copy_lineage(record, value, now_ms);
     size_t len = cake__head_len(cake__lineage_follows(&lineage));
     bool takes_head = cake__copy_takes_head(keyspace->store, keyspace->has_deadlines, value);
     if (record->is_tombstone || !takes_head || plain.len > CAKE__UNIT_BYTES_MAX - len)
