@@ -207,7 +207,7 @@ static void calls_undo_entries(fate_t fate, cake__random_t *random)
             assert_int_equal(nftw(entry->path, calls_remove, 8, FTW_DEPTH | FTW_PHYS), 0);
             continue;
         }
-        assert_int_equal(syscall(SYS_rename, entry->path, entry->from), 0);
+        assert_int_equal(syscall(SYS_renameat2, AT_FDCWD, entry->path, AT_FDCWD, entry->from, 0), 0);
         calls_move_file(entry->path, entry->from);
     }
 }
@@ -466,7 +466,8 @@ int fallocate(int fd, int mode, off_t at, off_t len)
 
 int mkdir(const char *path, mode_t mode)
 {
-    int result = calls.is_watched && calls.is_off ? calls_fail(FAULT_EIO) : (int)syscall(SYS_mkdir, path, mode);
+    int result =
+        calls.is_watched && calls.is_off ? calls_fail(FAULT_EIO) : (int)syscall(SYS_mkdirat, AT_FDCWD, path, mode);
     if (result == 0)
         calls_note_entry("", path);
     return result;
@@ -474,7 +475,8 @@ int mkdir(const char *path, mode_t mode)
 
 int rename(const char *from, const char *to)
 {
-    int result = calls.is_watched && calls.is_off ? calls_fail(FAULT_EIO) : (int)syscall(SYS_rename, from, to);
+    int result = calls.is_watched && calls.is_off ? calls_fail(FAULT_EIO)
+                                                  : (int)syscall(SYS_renameat2, AT_FDCWD, from, AT_FDCWD, to, 0);
     if (result == 0)
         calls_note_entry(from, to);
     return result;
