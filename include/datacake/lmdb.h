@@ -24,8 +24,8 @@ typedef struct cake_lmdb_options {
     /* Files. 0: as many as the directory has, 1 for a new one. Fixed when the directory is made: CAKE_ECONFLICT for
      * another number later. */
     unsigned lanes;
-    /* Address space per lane at first; 0: 64 GiB, or 1 GiB where the process has a limit (RLIMIT_AS). Doubled when it
-     * gets full. */
+    /* Address space per lane at first; 0: 64 GiB, or 1 GiB where the process has a limit (RLIMIT_AS). Less if the
+     * system refuses that. Doubled when it gets full. */
     uint64_t map_bytes;
     bool lose_last_writes_on_power_cut; /* MDB_NOMETASYNC: faster, and what its name says; never a damaged file */
 } cake_lmdb_options_t;

@@ -84,7 +84,7 @@ static int make_lock_room(const char *path)
     return code == ENOSPC || code == EDQUOT ? code : 0;
 }
 
-static int open_env(const char *path, uint64_t map_bytes, unsigned flags, MDB_env **env)
+static int open_with_map(const char *path, uint64_t map_bytes, unsigned flags, MDB_env **env)
 {
     int code = (flags & MDB_NOLOCK) != 0 ? 0 : make_lock_room(path);
     if (code == 0)
@@ -103,6 +103,18 @@ static int open_env(const char *path, uint64_t map_bytes, unsigned flags, MDB_en
         *env = NULL;
     }
     return code;
+}
+
+/* map_bytes 0: as the file says. A system may refuse a large map though no limit tells, and the file may come from one
+ * that gave it: a small one does, too, as it grows. */
+static int open_env(const char *path, uint64_t map_bytes, unsigned flags, MDB_env **env)
+{
+    struct stat file;
+    int code = open_with_map(path, map_bytes, flags, env);
+    if (code != ENOMEM || stat(path, &file) != 0)
+        return code;
+    uint64_t small = ((uint64_t)file.st_size / CAKE__LMDB_MAP_BYTES + 1) * CAKE__LMDB_MAP_BYTES;
+    return map_bytes == 0 || map_bytes > small ? open_with_map(path, small, flags, env) : code;
 }
 
 static int put_number(MDB_txn *txn, MDB_dbi table, const char *name, uint32_t number)

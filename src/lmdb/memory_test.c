@@ -91,9 +91,47 @@ static void goes_on_without_address_space(void **state)
     cake__test_dir_remove(&dir);
 }
 
+/* Some kernels of arm64 give a process 512 GiB in all, and no limit tells. The file, too, names the map that it had. */
+static void opens_where_a_large_map_is_refused(void **state)
+{
+    (void)state;
+    cake__test_dir_t dir;
+    cake_lmdb_options_t options = CAKE_LMDB_OPTIONS_INIT;
+    cake__suite_t suite = {.keeps = true};
+    const cake_log_t log = {0};
+    struct rlimit before, limit;
+    char path[CAKE__PATH_MAX];
+    MDB_env *env = NULL;
+    unsigned lanes;
+    options.map_bytes = 64 * CAKE__LMDB_MAP_BYTES;
+    cake__test_dir_make(&dir);
+    assert_int_equal(cake_lmdb_open(dir.path, &options, &suite.storage), 0);
+    assert_int_equal(cake__suite_commit_one(&suite, cake__suite_put("k", cake__slice("a", 1), cake__slice("b", 1), 1)),
+                     0);
+    snprintf(path, sizeof path, "%s", cake__lmdb_of(suite.storage)->lanes[0].path);
+    cake_storage_close(suite.storage);
+
+    assert_int_equal(getrlimit(RLIMIT_AS, &before), 0);
+    limit = before;
+    limit.rlim_cur = 8 * CAKE__LMDB_MAP_BYTES;
+    assert_int_equal(setrlimit(RLIMIT_AS, &limit), 0);
+    int err_of_copy = cake__lmdb_open_for_copy(path, &env, &lanes, &log);
+    if (env != NULL)
+        mdb_env_close(env);
+    int err = cake_lmdb_open(dir.path, &options, &suite.storage);
+    assert_int_equal(setrlimit(RLIMIT_AS, &before), 0);
+    assert_int_equal(err_of_copy, 0);
+    assert_int_equal(err, 0);
+    cake__suite_expect_counts(&suite, "k", 1, 0);
+    assert_string_equal(suite.why, "");
+    cake_storage_close(suite.storage);
+    cake__test_dir_remove(&dir);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {cmocka_unit_test(survives_failed_allocations_of_lmdb),
-                                       cmocka_unit_test(goes_on_without_address_space)};
+                                       cmocka_unit_test(goes_on_without_address_space),
+                                       cmocka_unit_test(opens_where_a_large_map_is_refused)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
