@@ -11,6 +11,8 @@ target_include_directories(cake_flags INTERFACE ${PROJECT_SOURCE_DIR}/src ${PROJ
 target_compile_definitions(cake_flags INTERFACE _GNU_SOURCE)
 target_compile_options(cake_flags INTERFACE -Wall -Wextra -Wshadow -Wstrict-prototypes -Wmissing-prototypes
   -Wpointer-arith -Wcast-qual -Wwrite-strings -Wundef -Wvla -Wno-unused-parameter -fno-strict-aliasing)
+# On arm64 clang would multiply and add in one step, which rounds once: the same input would give other numbers there.
+target_compile_options(cake_flags INTERFACE -ffp-contract=off)
 if(CMAKE_C_COMPILER_ID STREQUAL "GNU")
   # gcc warns wherever snprintf might cut its output, even if the code checks the length, as it always does here.
   target_compile_options(cake_flags INTERFACE -Wno-format-truncation)
