@@ -1,6 +1,9 @@
 # Datacake: one target per layer of docs/architecture.md, then the libraries made of them, then the programs.
 cmake_minimum_required(VERSION 3.22)
 project(datacake LANGUAGES C) # a VERSION here would become that of a project above, if it has none
+if(CMAKE_SIZEOF_VOID_P LESS 8)
+  message(FATAL_ERROR " datacake needs a system of 64 bits: build it on, or for, amd64 or arm64") # the space: one line
+endif()
 file(STRINGS include/datacake/base.h version REGEX "^#define CAKE_VERSION_") # major, minor, patch
 string(REGEX REPLACE "[^0-9;]" "" version "${version}")
 string(REPLACE ";" "." PROJECT_VERSION "${version}")
