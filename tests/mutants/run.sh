@@ -32,7 +32,7 @@ export here root build seeds few from work tests_only
 compile() { # NAME FILE
     local command
     command=$(grep -m 1 -- " -c $root/$2\$" commands)
-    (cd "$build" && eval "${command%% -MD *} -w -g0 -o $work/$1/code.o -c $work/$1/code.c") >&2
+    (cd "$build" && eval "${command%% -MD *} -w -g0 ${tests_only:+-O0} -o $work/$1/code.o -c $work/$1/code.c") >&2
 }
 
 # The changed file stands before the libraries, so that the linker does not look for it there.
