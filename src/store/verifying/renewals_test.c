@@ -430,23 +430,23 @@ static void nor_does_that_of_a_member(void **state)
 }
 
 /* Node 3 is cut off (c), deletes a document, and is forgotten. Elsewhere it is mended (m), and its deadline taken away
- * (e). In the last history the first deadline comes before they meet. */
+ * (e; E: just before the next step). Where that is first, the first deadline comes before they meet. */
 static void nor_that_of_a_write_that_it_has_not_seen(void **state)
 {
     (void)state;
-    static const char *const histories[] = {"cmm", "cem", "cemm", "cmem", "ecmm"};
+    static const char *const histories[] = {"cmm", "cem", "cemm", "cmem", "ecmm", "Ecm", "EEcm"};
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
     options.level = CAKE_ALL;
     for (size_t i = 0; i < CAKE_COUNT_OF(histories); i++) {
         cluster_t cluster = {.options.forget_after_ms = 100000};
         const cake_edit_t edit = {
-            .key = cake_key_str("k"), .value = "v", .len = 1, .ttl_ms = histories[i][0] == 'e' ? 200000 : 3600000};
+            .key = cake_key_str("k"), .value = "v", .len = 1, .ttl_ms = histories[i][0] != 'c' ? 200000 : 3600000};
         cluster_open(&cluster, 3, 352, NULL);
         assert_int_equal(cake_store_write(cluster.members[1].store, "ks", &edit, 1, &options, NULL), 0);
         for (const char *act = histories[i]; *act != 0; act++) {
             if (*act == 'c') {
                 cluster_cut_off(&cluster, 3, true);
-            } else if (*act == 'e') {
+            } else if (*act != 'm') {
                 assert_int_equal(cake_store_expire(cluster.members[1].store, "ks", edit.key, 0, NULL, NULL), 0);
             } else {
                 cluster_crash(&cluster, 2);
@@ -454,7 +454,7 @@ static void nor_that_of_a_write_that_it_has_not_seen(void **state)
                 start_again(&cluster, 2);
                 assert_int_equal(count_healed(&cluster, 1), 1);
             }
-            cake__world_run_for(cluster.world, 15 * SECOND_NS);
+            cake__world_run_for(cluster.world, (*act == 'E' ? 3 : 15) * SECOND_NS);
         }
         assert_int_equal(cake_store_del(cluster.members[3].store, "ks", edit.key, CAKE_NONE), 0);
         cake__world_run_for(cluster.world, 200 * SECOND_NS);

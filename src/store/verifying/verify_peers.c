@@ -242,12 +242,15 @@ static cake_record_t renew(cake__verifying_t *verifying, const cake_record_t *ne
 }
 
 /* A replica may lack this write, and have deleted what it comes from. A copy is newer than its stamp. */
-static bool may_be_unseen(const cake_store_t *store, const cake_record_t *record)
+static bool may_be_unseen(cake__held_t *keyspace, const cake_record_t *record)
 {
-    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    CAKE_LIST_FOR_EACH(link, &keyspace->store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if ((cake__peer_has_vote(peer) || cake__peer_is_forgotten(peer)) &&
+        const cake__acked_t *acked = cake__keyspace_acked(keyspace, peer->node_id, false);
+        bool has_told = acked != NULL && cake__context_contains(&acked->context, record->dot);
+        has_told |= peer->equal_version != 0 && keyspace->changed_version <= peer->equal_version;
+        if ((cake__peer_has_vote(peer) || cake__peer_is_forgotten(peer)) && !has_told &&
             peer->heard_wall_ms <= cake_hlc_unix_ms(record->hlc) + ON_ITS_WAY_MS)
             return true;
     }
@@ -258,11 +261,11 @@ static bool may_be_unseen(const cake_store_t *store, const cake_record_t *record
  * tombstone an absent replica has dropped. So it names its original, as that of a repair does. */
 static int name_original(renewal_t *renewal)
 {
-    const cake__held_t *keyspace = renewal->task.keyspace;
+    cake__held_t *keyspace = renewal->task.keyspace;
     const cake_record_t *record = &renewal->newest->record;
     cake__value_t *value = &renewal->value;
     const cake_slice_t plain = cake__value_plain(value);
-    uint64_t now_ms = may_be_unseen(keyspace->store, record) ? cake__wall_ms(keyspace->store->env) : UINT64_MAX;
+    uint64_t now_ms = may_be_unseen(keyspace, record) ? cake__wall_ms(keyspace->store->env) : UINT64_MAX;
     const cake__lineage_t lineage = cake__copy_lineage(record, value, now_ms);
     size_t len = cake__head_len(cake__lineage_follows(&lineage));
     bool takes_head = cake__copy_takes_head(keyspace->store, keyspace->has_deadlines, value);
