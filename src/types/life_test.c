@@ -175,6 +175,32 @@ static void who_is_away_puts_the_end_off(void **state)
     cluster_close(&site.cluster);
 }
 
+/* Node 2 has missed the wipe, and gets the next end before it has caught up. */
+static void a_new_end_does_not_bring_back_what_has_ended(void **state)
+{
+    (void)state;
+    site_t site;
+    refusing_t refusing;
+    open_site(&site, 2);
+    add_to_all(&site, 1, "a");
+    expire_all(&site, 1, 10);
+    cluster_wait(&site.cluster, cluster_is_equal, 5000);
+    refuse_documents(site.cluster.members[2].storage, &refusing, CAKE_EIO);
+    run_for(&site, 40);
+    assert_sizes(&site, 0);
+    refusing.err = 0;
+    add_to_all(&site, 1, "b");
+    expire_all(&site, 1, 3600);
+    for (int i = 0; i < 1000; i++) {
+        cake__world_run_for(site.cluster.world, SECOND_NS / 100);
+        for (size_t k = 0; k < CAKE_COUNT_OF(kinds); k++)
+            assert_in_range(size_of(&site, 2, kinds[k]), 0, 1);
+    }
+    cluster_wait(&site.cluster, cluster_is_equal, 60000);
+    assert_sizes(&site, 1);
+    cluster_close(&site.cluster);
+}
+
 /* Node 3 has not heard that the counter ends, and adds to it before and after that. It keeps both as one sum. */
 static void what_is_added_in_ignorance_ends_with_the_rest(void **state)
 {
@@ -497,6 +523,7 @@ int main(void)
         cmocka_unit_test(all_of_it_ends_on_every_node),
         cmocka_unit_test(what_is_written_afterwards_stays),
         cmocka_unit_test(who_is_away_puts_the_end_off),
+        cmocka_unit_test(a_new_end_does_not_bring_back_what_has_ended),
         cmocka_unit_test(what_is_added_in_ignorance_ends_with_the_rest),
         cmocka_unit_test(conditions_know_what_is_over),
         cmocka_unit_test(a_store_closes_while_something_is_over),

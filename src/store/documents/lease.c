@@ -175,6 +175,30 @@ bool cake__lease_hides(const cake__held_t *keyspace, cake_slice_t key, const cak
     return cake_hlc_unix_ms(cake__version_hlc(record)) < ended_ms(keyspace, key, &lease);
 }
 
+static bool has_wipe_of(cake_slice_t lease, const cake__value_t *values, size_t count)
+{
+    cake__wipe_key_t wipe;
+    bool has = false;
+    (void)cake__wipe_key(lease, &wipe);
+    for (size_t i = 0; i < count && !has; i++)
+        has = cake__slice_equal(values[i].key, cake__slice(wipe.data, wipe.len));
+    return has;
+}
+
+bool cake__lease_overtakes_wipe(const cake__held_t *keyspace, const cake__set_change_t *change,
+                                const cake_record_t *records, const cake__value_t *values, size_t count)
+{
+    for (size_t i = 0; keyspace->has_deadlines && i < count; i++) {
+        const cake_slice_t key = values[i].key;
+        cake_record_t held;
+        uint64_t ends_ms = cake__names_collection(key, CAKE__LEASE_KIND) ? ended_ms(keyspace, key, &held) : 0;
+        if (ends_ms != 0 && cake_hlc_unix_ms(records[i].hlc) >= ends_ms && cake__beats(&records[i], &held) &&
+            !cake__wipe_takes(keyspace, change, key, &held) && !has_wipe_of(key, values, count))
+            return true;
+    }
+    return false;
+}
+
 /* ---- a lease that a repair removes --------------------------------------------------------------------------------
  * What goes wrong here, be it an allocation, a batch that comes twice or a restart, leaves the sums different: then
  * all stays. */

@@ -54,6 +54,10 @@ cake__life_t cake__life_of(const cake_store_t *store, const cake_doc_t *wipe, co
 bool cake__lease_over(cake__held_t *keyspace, const cake_id_t *id, cake_hlc_t hlc, uint64_t ends_ms);
 /* Whether the collection of this document is over, and took this version with it. */
 bool cake__lease_hides(const cake__held_t *keyspace, cake_slice_t key, const cake_record_t *record);
+/* Whether this write of another node replaces a lease that was over, and the wipe is not here. Without it, all that has
+ * ended would show again: so the write waits for a session, which brings both. */
+bool cake__lease_overtakes_wipe(const cake__held_t *keyspace, const cake__set_change_t *change,
+                                const cake_record_t *records, const cake__value_t *values, size_t count);
 /* A session brings this document of a collection, or writes it anew. */
 void cake__lease_note_copy(cake__held_t *keyspace, const cake__staged_t *staged);
 void cake__leases_start(cake_store_t *store);

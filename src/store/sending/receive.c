@@ -10,6 +10,7 @@
 #include "store/catching_up/reissues.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
+#include "store/documents/lease.h"
 #include "store/documents/stamps.h"
 #include "store/documents/task.h"
 #include "store/replicas/peers.h"
@@ -107,6 +108,8 @@ int cake__stage_received(cake__set_change_t *change, const cake_record_t *record
 static int stage_unit(cake__task_t *task, cake__set_change_t *change)
 {
     incoming_unit_t *unit = CAKE_CONTAINER_OF(task, incoming_unit_t, task);
+    if (cake__lease_overtakes_wipe(task->keyspace, change, unit->records, unit->values, unit->count))
+        return 0;
     return cake__stage_received(change, unit->records, unit->values, unit->count, &unit->is_known);
 }
 
