@@ -102,6 +102,20 @@ static void nothing_is_formed_while_a_replica_is_missing(void **state)
     voting_close(&voting);
 }
 
+/* To it they look like nodes without registers, as do those whose news have not come yet. */
+static void nor_by_an_isolated_node_that_knows_nothing_of_the_others(void **state)
+{
+    voting_t voting = {.options = {.size = sizeof voting.options, .patience_ms = 9000}};
+    int done = 0;
+    cluster_open(&voting.cluster, 4, 1, NULL);
+    cluster_cut_off(&voting.cluster, 4, true);
+    open_registers(&voting, 4);
+    put_later(&voting, 4, cake_key_str("a"), &done);
+    pass_ms(&voting, 60000);
+    assert_int_equal(state_of(&voting, 4).set, 0);
+    voting_close(&voting);
+}
+
 static void seeds_that_have_lost_their_disks_form_no_second_set(void **state)
 {
     voting_t voting = {0};
@@ -347,6 +361,7 @@ int main(void)
         cmocka_unit_test(first_uses_at_once_form_one_set),
         cmocka_unit_test(a_cluster_that_is_upgraded_node_by_node_has_one_set),
         cmocka_unit_test(nothing_is_formed_while_a_replica_is_missing),
+        cmocka_unit_test(nor_by_an_isolated_node_that_knows_nothing_of_the_others),
         cmocka_unit_test(seeds_that_have_lost_their_disks_form_no_second_set),
         cmocka_unit_test(who_is_cut_off_after_an_order_forms_nothing_without_the_named),
         cmocka_unit_test(of_two_sets_that_meet_the_later_stops),

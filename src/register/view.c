@@ -182,7 +182,9 @@ static int missing_node(cake_registers_t *registers)
     int missing = 0;
     for (size_t i = 0; missing == 0 && i < node->told_count; i++) {
         const uint16_t id = node->told[i].member.node_id;
-        missing = is_alive(registers, id) || cake__is_forgotten(registers, id) ? 0 : id;
+        cake__stance_t stance;
+        bool is_heard = !node->is_isolated || cake__stance_of(registers, id, &stance); /* else it may have registers */
+        missing = (is_alive(registers, id) && is_heard) || cake__is_forgotten(registers, id) ? 0 : id;
     }
     if (missing == 0 && registers->options.store != NULL &&
         cake_store_peers(registers->options.store, &peers, &count) != 0)
