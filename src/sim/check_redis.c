@@ -103,8 +103,9 @@ static bool is_explained(const cake__redis_act_t *act, const cake__answer_t *err
         return has_level || has_gone(act->talk);
     if (ends_with(error->text, cake_strerror(CAKE_ENOTFOUND)) || ends_with(error->text, cake_strerror(CAKE_ECONFLICT)))
         return trial->result->jumps > 0; /* a clock that was put back shows what has ended: that cannot be extended */
-    if (is_error(error, "ERR"))          /* of a new node the version is not known at once */
-        return (plan->has_versions || trial->result->joins > 0) && is_about_version(error->text);
+    if (is_error(error, "ERR"))          /* a new node and the others do not know all versions at once */
+        return (plan->has_versions || trial->result->joins + trial->result->disk_losses > 0) &&
+               is_about_version(error->text);
     return is_error(error, "LOADING") || (has_level && is_error(error, "NOREPLICAS"));
 }
 

@@ -86,6 +86,27 @@ void cake__peer_hailed(cake__peer_t *peer, bool tells_version)
         set_version(peer, &(cake__version_t){.features = UINT64_C(1) << CAKE__FEATURE_TELLS});
 }
 
+bool cake__peer_lacks_version(const cake__peer_t *peer)
+{
+    return peer != NULL && peer->is_replica && peer->version.text[0] == '\0' && !cake__peer_is_there(peer);
+}
+
+void cake__put_version_of(cake__buf_t *out, const cake__peer_t *peer)
+{
+    uint8_t bytes[CAKE__VERSION_BYTES_MAX];
+    bool is_known = peer != NULL && peer->version.text[0] != '\0';
+    cake__put_string(out, cake__slice(bytes, is_known ? cake__version_put(&peer->version, bytes) : 0));
+}
+
+/* One that has sent messages of a later version is no longer what the other has known as 0.1.0. */
+void cake__get_version_of(cake__reader_t *reader, cake__peer_t *peer)
+{
+    cake__version_t version;
+    if (cake__version_read(cake__get_string(reader, CAKE__VERSION_BYTES_MAX), &version) &&
+        cake__peer_lacks_version(peer) && (peer->version.features & ~version.features) == 0)
+        set_version(peer, &version);
+}
+
 /* ---- on disk ------------------------------------------------------------------------------------------------------*/
 
 void cake__version_meta(const cake__peer_t *peer, cake__version_meta_t *out)

@@ -1,5 +1,6 @@
 /* features: what the replicas understand (see node/features.h). A replica that is away counts with what it last told,
- * also after a restart of this node. One that is unknown counts as version 0.1.0, which understands none of it. */
+ * also after a restart of this node; who has never met it asks the others (whereabouts.c). One that is unknown counts
+ * as version 0.1.0, which understands none of it. */
 #ifndef CAKE_STORE_FEATURES_H
 #define CAKE_STORE_FEATURES_H
 
@@ -16,6 +17,11 @@ bool cake__replicas_lack(const cake_store_t *store, cake__feature_t feature, cha
 /* ---- for peers.c and registry.c ---- */
 void cake__peer_see_version(cake__peer_t *peer);                /* membership has news of it */
 void cake__peer_hailed(cake__peer_t *peer, bool tells_version); /* it has sent a message of the store */
+
+/* ---- for whereabouts.c: of a replica that is away ---- */
+bool cake__peer_lacks_version(const cake__peer_t *peer);               /* NULL: no */
+void cake__put_version_of(cake__buf_t *out, const cake__peer_t *peer); /* a string; empty: NULL, or unknown */
+void cake__get_version_of(cake__reader_t *reader, cake__peer_t *peer); /* taken only if it lacks one */
 
 /* Meta "version/ID" is written whenever "replica/ID" is: heard u64 as there, then the version. A node of version 0.1.0
  * leaves it as it is, and then the two times differ: what it says is out of date. */

@@ -91,6 +91,27 @@ static void a_replica_that_is_away_counts_as_what_it_was(void **state)
     cluster_close(&cluster);
 }
 
+static void so_it_does_for_a_node_that_has_never_met_it(void **state)
+{
+    (void)state;
+    for (int is_released = 0; is_released <= 1; is_released++) {
+        cluster_t cluster = {0};
+        cluster.members[3].is_released = is_released;
+        cluster_open(&cluster, 3, 306, NULL);
+        cake__world_run_for(cluster.world, 3 * SECOND_NS);
+        cluster_crash(&cluster, 3);
+        cake__world_run_for(cluster.world, 1200 * SECOND_NS); /* gossip has forgotten it */
+        cluster_add(&cluster);
+        cluster_start(&cluster, 4);
+        cake__world_run_for(cluster.world, 5 * SECOND_NS);
+        if (is_released)
+            assert_lacking(&cluster, 4, "node 3 (0.1.0) does not understand versions");
+        else
+            assert_true(understand(&cluster, 4));
+        cluster_close(&cluster);
+    }
+}
+
 /* Version 0.1.0 wrote a later entry of the replica: what was said of its version is out of date. */
 static void a_version_that_an_older_node_left_behind_does_not_count(void **state)
 {
@@ -146,6 +167,7 @@ int main(void)
         cmocka_unit_test(the_last_released_replica_decides),
         cmocka_unit_test(who_joins_or_restarts_interrupts_nobody),
         cmocka_unit_test(a_replica_that_is_away_counts_as_what_it_was),
+        cmocka_unit_test(so_it_does_for_a_node_that_has_never_met_it),
         cmocka_unit_test(a_version_that_an_older_node_left_behind_does_not_count),
         cmocka_unit_test(who_speaks_another_protocol_is_named_with_both_versions),
     };

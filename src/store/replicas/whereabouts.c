@@ -1,9 +1,10 @@
 /* Where replicas were seen last, as others know it. Two that have both moved while the other was off find each other
  * only through a third one that has met them since, and that one may be gone when both are there. So while replicas are
- * away, a node asks another member every second where these were, one after the other.
+ * away, a node asks another member every second where these were, one after the other. So it also learns the
+ * version of those that it has never met.
  *
  *   contacts  hail, count varint, node ids u16...    answer  hail, for each id the newest address: family u8 (0: none),
- *                                                            port u16, ip 16 */
+ *                                                            port u16, ip 16; and the version, a string */
 #include "store/replicas/contacts.h"
 #include "store/replicas/features.h"
 #include "store/replicas/peers.h"
@@ -46,6 +47,27 @@ static bool is_away(const cake__contacts_t *contacts, const cake__contact_t *con
     return contact->count > 0 && contact->node_id != cake_node_id(node) && !is_live;
 }
 
+/* Writes at most `most` ids, and returns how many. ids NULL: it only counts. */
+static size_t list_away(cake__contacts_t *contacts, uint16_t *ids, size_t most)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < contacts->count && count < most; i++) {
+        if (is_away(contacts, &contacts->items[i]) && ids != NULL)
+            ids[count] = contacts->items[i].node_id;
+        count += is_away(contacts, &contacts->items[i]);
+    }
+    CAKE_LIST_FOR_EACH(link, &contacts->store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        bool is_next =
+            count < most && cake__peer_lacks_version(peer) && cake__contact_addr(contacts, peer->node_id) == NULL;
+        if (is_next && ids != NULL)
+            ids[count] = peer->node_id;
+        count += is_next;
+    }
+    return count;
+}
+
 static void on_answered(cake_reply_t *reply, void *arg)
 {
     asking_t *asking = arg;
@@ -60,6 +82,7 @@ static void on_answered(cake_reply_t *reply, void *arg)
         bool is_known = cake__get_contact_addr(contacts, &reader, &addr);
         if (reader.err == 0 && is_known)
             cake__contact_told(contacts, asking->ids[i], &addr);
+        cake__get_version_of(&reader, cake__peer_find(store, asking->ids[i]));
     }
     cake__free(store->alloc, asking);
     cake_reply_free(reply);
@@ -85,20 +108,14 @@ static int ask(asking_t *asking)
 void cake__contacts_ask(cake__contacts_t *contacts)
 {
     const cake__peer_t *peer = contacts->is_asking ? NULL : next_peer(contacts);
-    size_t count = 0;
-    for (size_t i = 0; i < contacts->count; i++)
-        count += is_away(contacts, &contacts->items[i]);
-    if (peer == NULL || count == 0)
+    size_t count = peer == NULL ? 0 : list_away(contacts, NULL, ASKED_MAX);
+    if (count == 0)
         return;
-    count = cake__min_u64(count, ASKED_MAX);
     asking_t *asking = cake__malloc(contacts->store->alloc, sizeof *asking + count * sizeof asking->ids[0]);
     if (asking == NULL)
         return;
     *asking = (asking_t){.contacts = contacts, .node_id = peer->node_id};
-    for (size_t i = 0; asking->count < count; i++) {
-        if (is_away(contacts, &contacts->items[i]))
-            asking->ids[asking->count++] = contacts->items[i].node_id;
-    }
+    asking->count = list_away(contacts, asking->ids, count);
     contacts->asked = peer->node_id;
     contacts->is_asking = ask(asking) == 0;
     if (!contacts->is_asking)
@@ -119,7 +136,10 @@ void cake__handle_contacts(cake_rpc_call_t *call, void *arg)
         err = CAKE_EPARSE;
     cake__buf_init(&out, store->alloc);
     cake__put_hail(store, &out);
-    for (uint64_t i = 0; err == 0 && i < count; i++)
-        cake__put_contact_addr(&out, cake__contact_addr(store->settling->contacts, cake__get_u16(&reader)));
+    for (uint64_t i = 0; err == 0 && i < count; i++) {
+        uint16_t node_id = cake__get_u16(&reader);
+        cake__put_contact_addr(&out, cake__contact_addr(store->settling->contacts, node_id));
+        cake__put_version_of(&out, cake__peer_find(store, node_id));
+    }
     cake__end_request(call, err, &out);
 }
