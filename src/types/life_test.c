@@ -201,6 +201,30 @@ static void a_new_end_does_not_bring_back_what_has_ended(void **state)
     cluster_close(&site.cluster);
 }
 
+/* The clock of node 1 is behind: it puts off an end that has just come for the others. */
+static void a_clock_that_is_a_little_behind_waits_for_no_session(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, NODES);
+    cake__host_jump_clock(site.cluster.members[1].host, -500);
+    for (uint64_t ttl_ms = 10000; ttl_ms < 12000; ttl_ms += 50) {
+        uint64_t ends_ms;
+        restart(&site, 3); /* its pulses come at another time */
+        run_for(&site, 5);
+        add(&site, 1, CAKE_SET, "a");
+        assert_int_equal(cake_types_expire(site.types[1], CAKE_SET, OUR, ttl_ms, CAKE_ALL), 0);
+        assert_int_equal(cake_types_ends(site.types[1], CAKE_SET, OUR, &ends_ms), 0);
+        cake__world_run_for(site.cluster.world, (ends_ms - cake__world_wall_ms(site.cluster.world)) * CAKE_NS_PER_MS);
+        add(&site, 2, CAKE_MAP, "brings its stamp");
+        cake__world_run_for(site.cluster.world, SECOND_NS / 5);
+        uint64_t began_ms = cake__world_wall_ms(site.cluster.world);
+        assert_int_equal(cake_types_expire(site.types[1], CAKE_SET, OUR, 3600000, CAKE_ALL), 0);
+        assert_in_range(cake__world_wall_ms(site.cluster.world) - began_ms, 0, 100);
+    }
+    cluster_close(&site.cluster);
+}
+
 /* Node 3 has not heard that the counter ends, and adds to it before and after that. It keeps both as one sum. */
 static void what_is_added_in_ignorance_ends_with_the_rest(void **state)
 {
@@ -524,6 +548,7 @@ int main(void)
         cmocka_unit_test(what_is_written_afterwards_stays),
         cmocka_unit_test(who_is_away_puts_the_end_off),
         cmocka_unit_test(a_new_end_does_not_bring_back_what_has_ended),
+        cmocka_unit_test(a_clock_that_is_a_little_behind_waits_for_no_session),
         cmocka_unit_test(what_is_added_in_ignorance_ends_with_the_rest),
         cmocka_unit_test(conditions_know_what_is_over),
         cmocka_unit_test(a_store_closes_while_something_is_over),

@@ -185,6 +185,14 @@ static bool has_wipe_of(cake_slice_t lease, const cake__value_t *values, size_t 
     return has;
 }
 
+/* Whether its writer may have had the wipe: one of its own is missing here, or there was time for that of another. One
+ * whose clock is just a little behind has only put the end off. */
+static bool may_follow_wipe(const cake__set_change_t *change, const cake_record_t *first, uint64_t ends_ms)
+{
+    bool has_gap = cake__context_base(cake__change_context(change), first->dot.actor) + 1 < first->dot.seq;
+    return cake_hlc_unix_ms(first->hlc) >= ends_ms + (has_gap ? 0 : TICK_MS);
+}
+
 bool cake__lease_overtakes_wipe(const cake__held_t *keyspace, const cake__set_change_t *change,
                                 const cake_record_t *records, const cake__value_t *values, size_t count)
 {
@@ -192,7 +200,7 @@ bool cake__lease_overtakes_wipe(const cake__held_t *keyspace, const cake__set_ch
         const cake_slice_t key = values[i].key;
         cake_record_t held;
         uint64_t ends_ms = cake__names_collection(key, CAKE__LEASE_KIND) ? ended_ms(keyspace, key, &held) : 0;
-        if (ends_ms != 0 && cake_hlc_unix_ms(records[i].hlc) >= ends_ms && cake__beats(&records[i], &held) &&
+        if (ends_ms != 0 && may_follow_wipe(change, &records[0], ends_ms) && cake__beats(&records[i], &held) &&
             !cake__wipe_takes(keyspace, change, key, &held) && !has_wipe_of(key, values, count))
             return true;
     }
