@@ -282,6 +282,7 @@ static void seeds_of_whole_runs_that_once_failed_pass(void **state)
         {3418452908, "a node with a full disk was left there, and checked as one that had been away"},
         {20004168, "a new lease came before the wipe of the old one, and a count that had ended showed again"},
         {20010726, "a node without its disk did not know the version of a replica that was away"},
+        {20011597, "a clock that was put back stamped an addition before an end that had come"},
         {9011894, "SCAN missed a number whose document came from another node meanwhile"},
     };
     for (size_t i = 0; i < sizeof found / sizeof found[0]; i++) {

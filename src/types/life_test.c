@@ -146,6 +146,25 @@ static void what_is_written_afterwards_stays(void **state)
     }
 }
 
+/* What was over stays so if the clock is put back a little. */
+static void also_if_the_clock_is_put_back_before_the_end(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, 1);
+    add_to_all(&site, 1, "a");
+    expire_all(&site, 1, 10);
+    cake__world_run_for(site.cluster.world, 10 * SECOND_NS + SECOND_NS / 10);
+    assert_sizes(&site, 0);
+    cake__host_jump_clock(site.cluster.members[1].host, -800);
+    add_to_all(&site, 1, "b");
+    assert_sizes(&site, 1);
+    run_for(&site, 100);
+    restart(&site, 1);
+    assert_sizes(&site, 1);
+    cluster_close(&site.cluster);
+}
+
 /* Node 3 is cut off, and puts the end off. The others hide it until they hear of that, also who first reads it then. */
 static void who_is_away_puts_the_end_off(void **state)
 {
@@ -546,6 +565,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(all_of_it_ends_on_every_node),
         cmocka_unit_test(what_is_written_afterwards_stays),
+        cmocka_unit_test(also_if_the_clock_is_put_back_before_the_end),
         cmocka_unit_test(who_is_away_puts_the_end_off),
         cmocka_unit_test(a_new_end_does_not_bring_back_what_has_ended),
         cmocka_unit_test(a_clock_that_is_a_little_behind_waits_for_no_session),

@@ -58,6 +58,14 @@ bool cake__is_over(const cake_store_t *store, uint64_t expires_ms)
     return true;
 }
 
+void cake__expiry_advance_clock(const cake_store_t *store)
+{
+    cake_clock_t *clock = cake_node_clock(store->node);
+    uint64_t known = __atomic_load_n(&store->expiry->last_ms, __ATOMIC_RELAXED);
+    if (known > cake_hlc_unix_ms(cake_clock_last(clock)) && known <= over_ms(store))
+        cake_clock_advance(clock, cake_hlc_from_parts(known, 0));
+}
+
 /* ---- the heap -----------------------------------------------------------------------------------------------------*/
 
 static void sift_up(cake__deadline_t *heap, size_t at)

@@ -396,6 +396,7 @@ static void look_ahead(const cake__write_call_t *write, size_t staged)
 static int stage_write(cake__task_t *task, cake__set_change_t *change)
 {
     cake__write_call_t *write = CAKE_CONTAINER_OF(task, cake__write_call_t, task);
+    cake__expiry_advance_clock(write->store);
     write->stage_err = is_without_stamps(write) ? CAKE_EDRIFT : check_items(write, change);
     if (write->stage_err == 0 && cake__change_expect_puts(change, write->count) != 0)
         return CAKE_ENOMEM;
