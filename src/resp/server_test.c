@@ -3,6 +3,7 @@
 
 #include "base/random.h"
 #include "resp/clients_test.h"
+#include "store/racing_test.h"
 
 /* %k: a key, %m: a member, a field or a value, %n: a number */
 static const char *const lines[] = {
@@ -329,12 +330,6 @@ static void every_node_takes_commands_and_all_count(void **state)
     cluster_close(&cluster);
 }
 
-static struct {
-    const cake_env_ops_t *real;
-    cluster_t *cluster;
-    int turns; /* until the stop */
-} racing;
-
 static void note_stopped(void *member)
 {
     *(member_t *)member = (member_t){.host = ((member_t *)member)->host};
@@ -346,62 +341,54 @@ static int begin_to_stop(void *member)
     return 0;
 }
 
-/* As if the calling thread lost its processor on its way to the loop, and another one stopped the node meanwhile. */
-static bool on_loop_later(cake_env_t *env)
+static void stop_node(cluster_t *cluster)
 {
-    if (!racing.real->on_loop(env) && --racing.turns == 0) {
-        assert_int_equal(cake__run_on_loop(env, begin_to_stop, &racing.cluster->members[1]), 0);
-        cake__world_run_for(racing.cluster->world, 20 * SECOND_NS);
-    }
-    return racing.real->on_loop(env);
+    member_t *member = &cluster->members[1];
+    assert_int_equal(cake__run_on_loop(cake__host_env(member->host), begin_to_stop, member), 0);
+    cake__world_run_for(cluster->world, 20 * SECOND_NS);
 }
 
-static void a_node_may_stop_while_its_server_opens(void **state)
+static int open_server(cake_store_t *store, cake_redis_t **redis)
 {
     const cake_redis_db_t db = {.keyspace = "ks"};
     cake_redis_options_t options = CAKE_REDIS_OPTIONS_INIT;
-    (void)state;
     options.dbs = &db;
     options.db_count = 1;
     options.listen_addr = "10.0.0.1:6379";
     options.trusts_network = true;
-    for (int turn = 1; racing.turns <= 0; turn++) {
+    return cake_redis_open(store, &options, redis);
+}
+
+static void a_node_may_stop_while_its_server_opens(void **state)
+{
+    bool has_stopped = true;
+    (void)state;
+    for (int turn = 1; has_stopped; turn++) {
         cluster_t cluster = {0};
         cake__heap_stats_t heap;
         cake_redis_t *redis;
+        racing_t racing;
         cluster_open(&cluster, 1, 6, NULL);
-        cake_env_t *env = cake__host_env(cluster.members[1].host);
-        cake_env_ops_t ops = *env->ops;
-        ops.on_loop = on_loop_later;
-        racing.real = env->ops;
-        racing.cluster = &cluster;
-        racing.turns = turn;
-        env->ops = &ops;
-        int err = cake_redis_open(cluster.members[1].store, &options, &redis);
-        env->ops = racing.real;
-        assert_int_equal(err, racing.turns > 0 ? 0 : CAKE_ECLOSED);
+        racing_begin(&racing, &cluster, turn, stop_node);
+        int err = open_server(cluster.members[1].store, &redis);
+        has_stopped = racing_end(&racing);
+        assert_int_equal(err, has_stopped ? CAKE_ECLOSED : 0);
         cake__world_run_for(cluster.world, 20 * SECOND_NS);
         cake__host_heap_stats(cluster.members[1].host, &heap);
-        assert_true(racing.turns > 0 || heap.live_blocks == 0);
+        assert_true(!has_stopped || heap.live_blocks == 0);
         cluster_close(&cluster);
     }
 }
 
 static void a_store_is_not_closed_under_its_server_or_types(void **state)
 {
-    const cake_redis_db_t db = {.keyspace = "ks"};
-    cake_redis_options_t options = CAKE_REDIS_OPTIONS_INIT;
     cluster_t cluster = {0};
     cake_redis_t *redis;
     cake_types_t *types;
     (void)state;
-    options.dbs = &db;
-    options.db_count = 1;
-    options.listen_addr = "10.0.0.1:6379";
-    options.trusts_network = true;
     cluster_open(&cluster, 1, 7, NULL);
     cake_store_t *store = cluster.members[1].store;
-    assert_int_equal(cake_redis_open(store, &options, &redis), 0);
+    assert_int_equal(open_server(store, &redis), 0);
     assert_int_equal(cake_store_close(store), CAKE_EBUSY);
     assert_int_equal(cake_redis_close(redis), 0);
     assert_int_equal(cake_types_open(store, "ks", NULL, &types), 0);

@@ -2,6 +2,7 @@
 #include "crdt/clearing.h"
 #include "store/cluster_test.h"
 #include "store/documents/clearing.h"
+#include "store/racing_test.h"
 #include "store/store.h"
 
 #define KEYS 16
@@ -197,46 +198,32 @@ static void also_if_a_copy_that_names_nothing_is_copied(void **state)
     }
 }
 
-static struct {
-    const cake_env_ops_t *real;
-    cluster_t *cluster;
-    int turns; /* of the call, until the deadline is given */
-} racing;
-
-static bool on_loop_later(cake_env_t *env)
+static void give_deadline_apart(cluster_t *cluster)
 {
-    if (!racing.real->on_loop(env) && --racing.turns == 0) {
-        cluster_cut_off(racing.cluster, 3, true);
-        assert_int_equal(
-            cake_store_expire(racing.cluster->members[3].store, "ks", cake_key_str("k"), 300000, NULL, NULL), 0);
-    }
-    return racing.real->on_loop(env);
+    cluster_cut_off(cluster, 3, true);
+    assert_int_equal(cake_store_expire(cluster->members[3].store, "ks", cake_key_str("k"), 300000, NULL, NULL), 0);
 }
 
 /* All are there at first. At some point of the call node 3 is cut off, and gives the keyspace its first deadline. */
 static void also_if_it_is_given_during_the_call(void **state)
 {
     (void)state;
-    for (int turn = 1; racing.turns <= 0; turn++) {
+    bool is_given = true;
+    for (int turn = 1; is_given; turn++) {
         cluster_t cluster = {0};
+        racing_t racing;
         cluster_open(&cluster, 3, 349, NULL);
         assert_int_equal(put_text(&cluster, 1, "k", "v", CAKE_ALL), 0);
         cluster_crash(&cluster, 2);
         lose_row(&cluster, 2, cake__slice_str("k"));
         start_again(&cluster, 2);
-        cake_env_t *env = cake__host_env(cluster.members[1].host);
-        cake_env_ops_t ops = *env->ops;
-        ops.on_loop = on_loop_later;
-        racing.real = env->ops;
-        racing.cluster = &cluster;
-        racing.turns = turn;
-        env->ops = &ops;
+        racing_begin(&racing, &cluster, turn, give_deadline_apart);
         (void)count_healed(&cluster, 1);
-        env->ops = racing.real;
+        is_given = racing_end(&racing);
         meet(&cluster);
         cake__world_run_for(cluster.world, 300 * SECOND_NS);
         for (int id = 1; id <= 3; id++)
-            assert_text(&cluster, id, "k", racing.turns > 0 ? "v" : NULL);
+            assert_text(&cluster, id, "k", is_given ? NULL : "v");
         cluster_close(&cluster);
     }
 }
