@@ -18,7 +18,7 @@ static int open_socket(const char *address, const struct addrinfo *where, char m
 {
     int on = 1, handle = socket(where->ai_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (handle < 0) {
-        snprintf(message, HTTPD_MESSAGE_MAX, "no socket for the HTTP address: %s", strerror(errno));
+        snprintf(message, HTTPD_MESSAGE_MAX, "cannot create a socket for the HTTP address: %s", strerror(errno));
         return CAKE_EIO;
     }
     setsockopt(handle, SOL_SOCKET, SO_REUSEADDR, &on, sizeof(on));
@@ -27,7 +27,8 @@ static int open_socket(const char *address, const struct addrinfo *where, char m
     int err = errno == EADDRINUSE ? CAKE_EADDRINUSE : errno == EADDRNOTAVAIL ? CAKE_EINVAL : CAKE_EIO;
     if (err == CAKE_EADDRINUSE)
         snprintf(message, HTTPD_MESSAGE_MAX,
-                 "the HTTP address %s is in use; stop what listens there, or give another --http", address);
+                 "the HTTP address %s is in use; stop the process that listens there, or use a different --http",
+                 address);
     else
         snprintf(message, HTTPD_MESSAGE_MAX, "cannot listen on the HTTP address %s: %s", address, strerror(errno));
     close(handle);
@@ -58,8 +59,8 @@ int httpd_listen(const char *address, char message[HTTPD_MESSAGE_MAX])
         snprintf(host, sizeof(host), "%.*s", (int)len, address);
     if (colon == NULL || colon[1] == 0 || strlen(colon) > 6 || len == 0 || len >= sizeof(host) ||
         (!is_bracketed && strchr(host, ':') != NULL) || getaddrinfo(host, colon + 1, &hints, &found) != 0) {
-        snprintf(message, HTTPD_MESSAGE_MAX, "\"%s\" is no HTTP address; give --http HOST:PORT, like 127.0.0.1:8001",
-                 address);
+        snprintf(message, HTTPD_MESSAGE_MAX,
+                 "\"%s\" is not a valid HTTP address; use --http HOST:PORT, for example 127.0.0.1:8001", address);
         return CAKE_EPARSE;
     }
     int handle = open_socket(address, found, message);

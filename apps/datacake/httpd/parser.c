@@ -6,10 +6,10 @@
 
 #define KEPT_BYTES  4096u /* of the room of a head, for the next one */
 #define VERSION_LEN 8u    /* HTTP/1.1 */
-#define NO_HTTP     "this is no request of HTTP/1"
-#define ONE_HOST    "HTTP/1.1 takes one header Host"
-#define ONE_LENGTH  "say once how long the body is: Content-Length, or chunks"
-#define BAD_CHUNKS  "the chunks of the body are not as HTTP has them"
+#define NO_HTTP     "malformed HTTP/1 request"
+#define ONE_HOST    "an HTTP/1.1 request must have exactly one Host header"
+#define ONE_LENGTH  "ambiguous body length; send either one Content-Length header or Transfer-Encoding: chunked"
+#define BAD_CHUNKS  "malformed chunked encoding in the request body"
 
 /* Returns what makes http-parser stop. */
 static int refuse(parser_t *parser, unsigned status, const char *why)
@@ -25,7 +25,7 @@ static int refuse(parser_t *parser, unsigned status, const char *why)
 static int keep(parser_t *parser, const char *data, size_t len)
 {
     if (len > PARSER_HEAD_MAX - parser->head.len)
-        return parser->stage == PARSER_LINE ? refuse(parser, 414, "the first line of the request is too long")
+        return parser->stage == PARSER_LINE ? refuse(parser, 414, "the request line is too long")
                                             : refuse(parser, 431, "the headers are too long");
     text_append(&parser->head, data, len);
     return parser->head.failed ? refuse(parser, 503, "out of memory; try again") : 0;
@@ -79,7 +79,7 @@ static int on_name(http_parser *framing, const char *data, size_t len)
         parser->headers[parser->header_count++].name_len = 0;
     }
     if (memchr(data, ' ', len) != NULL) /* "Content-Length : 5", which some take for a length (RFC 9112, 5.1) */
-        return refuse(parser, 400, "there is a space in the name of a header");
+        return refuse(parser, 400, "a header name contains a space");
     parser->headers[parser->header_count - 1].name_len += (uint16_t)len;
     return keep(parser, data, len);
 }
@@ -202,7 +202,7 @@ static void cut_line(parser_t *parser, char *line, size_t len)
         return;
     }
     if (memcmp(before_version + 6, "1.", 2) != 0 || line[len - 1] < '0' || line[len - 1] > '9') {
-        refuse(parser, 505, "this server speaks HTTP/1.1");
+        refuse(parser, 505, "unsupported HTTP version; use HTTP/1.1");
         return;
     }
     *before_target = *before_version = 0;

@@ -56,7 +56,7 @@ static int take_path(const args_t *args, const char *text, char out[DATADIR_PATH
     while (len > 1 && text[len - 1] == '/')
         len--;
     if (len == 0 || len + 32 >= DATADIR_PATH_MAX)
-        return fail(args, EXIT_USAGE, "a path is empty or too long");
+        return fail(args, EXIT_USAGE, "a directory path is empty or too long");
     memcpy(out, text, len);
     out[len] = 0;
     return 0;
@@ -68,7 +68,7 @@ static int read_node(copy_t *copy)
     if (err == CAKE_ECORRUPT)
         return fail(copy->args, EXIT_OTHER, "%s/node is damaged", copy->from);
     if (err != 0)
-        return fail(copy->args, EXIT_OTHER, "%s is no data directory of a node: it has no file \"node\" (%s)",
+        return fail(copy->args, EXIT_OTHER, "%s is not a Datacake data directory: cannot read its file \"node\" (%s)",
                     copy->from, strerror(errno));
     return 0;
 }
@@ -95,9 +95,10 @@ static int copy_storage(const copy_t *copy, const char *from, const char *to)
 static int fail_to_copy(const copy_t *copy, const char *from, int err)
 {
     if (err == CAKE_ENOTFOUND)
-        return fail(copy->args, EXIT_OTHER, "%s holds no storage", from);
+        return fail(copy->args, EXIT_OTHER, "%s contains no database files", from);
     if (err == CAKE_EINVAL)
-        return fail(copy->args, EXIT_OTHER, "this program has no storage \"%s\" that could be copied",
+        return fail(copy->args, EXIT_OTHER,
+                    "cannot copy data of the storage backend \"%s\"; only sqlite and lmdb can be copied",
                     copy->owner.storage);
     return fail(copy->args, EXIT_OTHER, "cannot copy %s: %s", from, cake_strerror(err));
 }
@@ -188,7 +189,8 @@ static int check_store(copy_t *copy, const char *dir)
     free(names.text);
     cake_storage_close(storage);
     if (err != 0)
-        return fail(copy->args, EXIT_OTHER, "the copy is not sound: %s", *report ? report : cake_strerror(err));
+        return fail(copy->args, EXIT_OTHER, "the copy failed its integrity check: %s",
+                    *report ? report : cake_strerror(err));
     remove_traces(dir, lanes);
     return 0;
 }
@@ -243,15 +245,15 @@ static int begin_draft(copy_t *copy)
     if (!copy->is_there)
         (void)rmdir(copy->draft); /* empty: of an attempt that was cut short at once */
     if (!copy->is_there && !was_cut && mkdir(copy->draft, 0700) != 0)
-        return fail(copy->args, EXIT_OTHER, "cannot make %s: %s%s", copy->draft, strerror(errno),
-                    errno == EEXIST ? "; remove it, or give another directory" : "");
+        return fail(copy->args, EXIT_OTHER, "cannot create %s: %s%s", copy->draft, strerror(errno),
+                    errno == EEXIST ? "; remove it, or use a different directory" : "");
     snprintf(path, sizeof(path), "%s/%s", copy->draft, DATADIR_UNFINISHED);
     copy->mark = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (copy->mark < 0)
-        return fail(copy->args, EXIT_OTHER, "cannot make %s: %s", path, strerror(errno));
+        return fail(copy->args, EXIT_OTHER, "cannot create %s: %s", path, strerror(errno));
     bool is_locked = flock(copy->mark, LOCK_EX | LOCK_NB) == 0 || errno != EWOULDBLOCK;
     if (!is_locked || !has_name(copy->mark, path))
-        return fail(copy->args, EXIT_OTHER, "another copy is being made in %s", copy->draft);
+        return fail(copy->args, EXIT_OTHER, "another backup or restore is writing to %s", copy->draft);
     if (was_cut) {
         discard_draft(copy);
         close(copy->mark);
@@ -275,7 +277,7 @@ static int publish(const copy_t *copy)
     if (is_named && !copy->is_there)
         is_named = rename(copy->draft, copy->to) == 0 && datadir_sync(slash == NULL ? "." : parent) == 0;
     if (!is_named)
-        return fail(copy->args, EXIT_OTHER, "cannot make %s: %s", copy->to, strerror(errno));
+        return fail(copy->args, EXIT_OTHER, "cannot create %s: %s", copy->to, strerror(errno));
     snprintf(mark, sizeof(mark), "%s/%s", copy->to, DATADIR_UNFINISHED);
     if (unlink(mark) != 0 || datadir_sync(copy->to) != 0)
         return fail(copy->args, EXIT_OTHER, "cannot finish %s: %s", copy->to, strerror(errno));
@@ -366,8 +368,8 @@ static int copy_apart(copy_t *copy)
     if (interrupted != 0)
         return EXIT_OTHER;
     if (WIFSIGNALED(state))
-        return fail(copy->args, EXIT_OTHER, "%s is damaged: reading it ended with \"%s\"", copy->from,
-                    strsignal(WTERMSIG(state)));
+        return fail(copy->args, EXIT_OTHER, "%s is damaged: the process that read it was killed by the signal \"%s\"",
+                    copy->from, strsignal(WTERMSIG(state)));
     copy->keyspaces = (unsigned)counts[0];
     copy->documents = counts[1];
     return WEXITSTATUS(state) == 0 && !is_told ? EXIT_OTHER : WEXITSTATUS(state);
@@ -391,7 +393,7 @@ static int make_copy(copy_t *copy)
         discard_draft(copy);
     if (interrupted == 0)
         return status;
-    fail(copy->args, status, "stopped: nothing is left in %s", copy->to);
+    fail(copy->args, status, "interrupted; the incomplete copy was removed, and nothing is left in %s", copy->to);
     signal(interrupted, SIG_DFL);
     raise(interrupted);
     return status;
@@ -403,7 +405,7 @@ static int take_paths(copy_t *copy, const char *from, const char *to)
 {
     const char *dir = args_value(copy->args, "data-dir", NULL);
     if (dir == NULL)
-        return fail(copy->args, EXIT_USAGE, "give --data-dir DIR");
+        return fail(copy->args, EXIT_USAGE, "--data-dir is required");
     int status = take_path(copy->args, from == NULL ? dir : from, copy->from);
     if (status == 0)
         status = take_path(copy->args, to == NULL ? dir : to, copy->to);
@@ -419,7 +421,7 @@ static int run_backup(const args_t *args)
         return status;
     copy.is_there = is_unfinished(copy.to);
     if (!copy.is_there && lstat(copy.to, &info) == 0)
-        return fail(args, EXIT_USAGE, "%s exists; give a new directory", copy.to);
+        return fail(args, EXIT_USAGE, "%s already exists; back up into a new directory", copy.to);
     status = make_copy(&copy);
     if (status != 0 && copy.is_there)
         (void)rmdir(copy.to);
@@ -471,12 +473,12 @@ static int run_restore(const args_t *args)
 }
 
 static const flag_t backup_flags[] = {
-    {"data-dir", "DIR", "the node's data directory; the node may be running (required)"},
+    {"data-dir", "DIR", "The data directory to back up. The node may be running. Required."},
     {NULL, NULL, NULL},
 };
 
 static const flag_t restore_flags[] = {
-    {"data-dir", "DIR", "the directory to make; it must be missing or empty (required)"},
+    {"data-dir", "DIR", "The data directory to restore into. It must be empty or not exist. Required."},
     {NULL, NULL, NULL},
 };
 
@@ -485,9 +487,10 @@ const command_t backup_command = {
     .operands = "TO",
     .least = 1,
     .most = 1,
-    .summary = "copy a node's data into the new directory TO, also while it runs",
-    .details = "The copy is one snapshot per lane, compact, checked, and a data directory like any other. It has the\n"
-               "registers if this node is one of their acceptors.",
+    .summary = "Back up a node's data directory",
+    .details = "Copies the data into the new directory TO and checks the copy. The node may be running. The backup is "
+               "a compacted snapshot of each worker lane, and has the layout of a data directory. It includes the "
+               "registers if the node is an acceptor.",
     .flags = backup_flags,
     .run = run_backup,
 };
@@ -497,11 +500,12 @@ const command_t restore_command = {
     .operands = "FROM",
     .least = 1,
     .most = 1,
-    .summary = "make a data directory from a backup",
-    .details =
-        "The node gets what it missed since from the others, and counts for quorums once it has. What they lack of\n"
-        "the backup goes to them. Its registers do not vote: the other acceptors replace it. If most of these are\n"
-        "restored or empty, start all nodes, and then say: datacake acceptors --rescue",
+    .summary = "Restore a data directory from a backup",
+    .details = "Creates a data directory from the backup in the directory FROM. When the restored node starts, it "
+               "fetches the writes that it missed from the other nodes, and then counts for quorums again. The other "
+               "nodes receive any data that only the backup has.\n\n"
+               "A restored acceptor does not vote on registers, and the other acceptors replace it. If a majority of "
+               "the acceptors were restored or are empty, start all nodes and then run datacake acceptors --rescue.",
     .flags = restore_flags,
     .run = run_restore,
 };

@@ -63,9 +63,9 @@ static int make_directories(datadir_t *datadir)
     }
     struct stat info;
     if (make_directory(path, 0700) != 0)
-        return report(datadir, CAKE_EIO, "cannot make the data directory %s: %s", path, strerror(errno));
+        return report(datadir, CAKE_EIO, "cannot create the data directory %s: %s", path, strerror(errno));
     if (stat(path, &info) != 0 || !S_ISDIR(info.st_mode))
-        return report(datadir, CAKE_EIO, "%s is no directory; give --data-dir another path", path);
+        return report(datadir, CAKE_EIO, "%s is not a directory; use a different --data-dir", path);
     return 0;
 }
 
@@ -146,9 +146,10 @@ static int refuse_half(datadir_t *datadir)
     snprintf(path, sizeof(path), "%s/%s", datadir->path, DATADIR_UNFINISHED);
     if (access(path, F_OK) != 0)
         return 0;
-    return report(datadir, CAKE_ECORRUPT,
-                  "the copy in %s is not finished: run \"datacake restore\" into it again, or remove the directory",
-                  datadir->path);
+    return report(
+        datadir, CAKE_ECORRUPT,
+        "%s contains an unfinished backup or restore; run \"datacake restore\" into it again, or remove the directory",
+        datadir->path);
 }
 
 static int take_lock(datadir_t *datadir)
@@ -157,14 +158,14 @@ static int take_lock(datadir_t *datadir)
     snprintf(path, sizeof(path), "%s/lock", datadir->path);
     datadir->lock = open(path, O_RDWR | O_CREAT | O_CLOEXEC, 0600);
     if (datadir->lock < 0)
-        return report(datadir, CAKE_EIO, "cannot write into the data directory %s: %s", datadir->path, strerror(errno));
+        return report(datadir, CAKE_EIO, "cannot write to the data directory %s: %s", datadir->path, strerror(errno));
     if (flock(datadir->lock, LOCK_EX | LOCK_NB) != 0) {
         ssize_t len = read(datadir->lock, holder, sizeof(holder) - 1);
         holder[len > 0 ? strspn(holder, "0123456789") : 0] = 0;
         close(datadir->lock);
         datadir->lock = -1;
         return report(datadir, CAKE_EBUSY, "the data directory %s is in use by process %s; stop it first",
-                      datadir->path, *holder ? holder : "of another datacake");
+                      datadir->path, *holder ? holder : "(ID unknown)");
     }
     char text[24]; /* of the same length each time: on a full disk, one cut short could not grow again */
     int len = snprintf(text, sizeof(text), "%-20ld\n", (long)getpid());
@@ -193,22 +194,22 @@ static int check_owner(datadir_t *datadir, uint16_t node_id, const char *cluster
     }
     if (err == CAKE_ECORRUPT)
         return report(datadir, err,
-                      "%s/node is damaged; its three lines should read: node-id N, cluster-id NAME, storage KIND",
-                      path);
+                      "%s/node is damaged; it must have three lines: node-id N, cluster-id NAME, storage KIND", path);
     if (err != 0)
         return report(datadir, err, "cannot read %s/node: %s", path, strerror(errno));
     if (owner.node_id != node_id)
         return report(datadir, CAKE_ECONFLICT,
-                      "%s holds the data of node %u, not of node %u; give another --data-dir or --node-id %u", path,
+                      "%s holds the data of node %u, not of node %u; use a different --data-dir, or --node-id %u", path,
                       owner.node_id, node_id, owner.node_id);
     if (strcmp(owner.cluster, cluster_id) != 0)
         return report(datadir, CAKE_ECONFLICT,
-                      "%s holds data of cluster \"%s\", not of \"%s\"; give another --data-dir or --cluster-id", path,
-                      owner.cluster, cluster_id);
+                      "%s holds data of cluster \"%s\", not of \"%s\"; use a different --data-dir or --cluster-id",
+                      path, owner.cluster, cluster_id);
     if (strcmp(owner.storage, storage) != 0)
-        return report(datadir, CAKE_ECONFLICT,
-                      "%s was made with --storage %s, not %s; give that, or another --data-dir", path, owner.storage,
-                      storage);
+        return report(
+            datadir, CAKE_ECONFLICT,
+            "%s was created with --storage %s, not %s; use the original storage backend, or a different --data-dir",
+            path, owner.storage, storage);
     return 0;
 }
 
@@ -262,7 +263,8 @@ static int raise_in(datadir_t *datadir, int file, const char *path)
     uint64_t first = read_slot(text), second = read_slot(text + SLOT_BYTES);
     if (first == 0 && second == 0)
         return report(datadir, CAKE_ECORRUPT,
-                      "%s is damaged; it should hold a number above that of every earlier start, and its complement",
+                      "%s is damaged; it must contain a generation number higher than that of every earlier start, "
+                      "followed by its bitwise complement in hexadecimal",
                       path);
     datadir->generation = next_generation(first > second ? first : second);
     fill_slot(slot, datadir->generation);

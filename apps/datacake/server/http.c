@@ -69,7 +69,7 @@ static void tell_sessions(http_t *http)
     uint64_t repairs = now.repairs_finished - told->repairs_finished;
     if (err != 0 || finished + failed + repairs == 0)
         return;
-    http_add_event(http, "sync", "syncs with other nodes: %llu done, %llu failed; repairs: %llu",
+    http_add_event(http, "sync", "sync sessions: %llu finished, %llu failed; repair sessions: %llu",
                    (unsigned long long)finished, (unsigned long long)failed, (unsigned long long)repairs);
     *told = now;
     http->sessions_next_ms = monotonic_ms() + HTTP_SESSIONS_MS;

@@ -41,9 +41,11 @@ typedef struct http_options {
     size_t redis_db_count;
 } http_options_t;
 
-#define HTTP_NAMES_MAX    16u
-#define HTTP_GREETING_MS  5000u
-#define HTTP_NO_REGISTERS "this node has no registers, since its disk was nearly full: make room, and start it again"
+#define HTTP_NAMES_MAX   16u
+#define HTTP_GREETING_MS 5000u
+#define HTTP_NO_REGISTERS                                                                                              \
+    "registers are disabled on this node because its disk was nearly full at startup; free some disk space and "       \
+    "restart the node"
 
 /* Takes the socket of httpd_listen over, also after an error. CAKE_ENOMEM, CAKE_EIO, CAKE_EINTERNAL. */
 int http_start(const http_options_t *options, int socket, http_t **out);

@@ -79,10 +79,10 @@ static httpd_next_t start_change(request_t *request)
     uint16_t ids[CAKE_ACCEPTORS_MAX];
     size_t count;
     if (!read_ids(&request->body, ids, &count)) {
-        request_refuse(
-            request, 400, "invalid_argument",
-            "the body is {\"ids\":[1,2,3]}: up to %u node ids, or none for those that this node would choose",
-            CAKE_ACCEPTORS_MAX);
+        request_refuse(request, 400, "invalid_argument",
+                       "the body must look like {\"ids\":[1,2,3]}, with up to %u node IDs; an empty list lets this "
+                       "node choose the acceptors",
+                       CAKE_ACCEPTORS_MAX);
         return request_error(request, 0, NULL);
     }
     request_suspend(request);
@@ -99,7 +99,7 @@ httpd_next_t acceptors_change(request_t *request)
         return start_change(request);
     if (answer->err != 0)
         return request_error(request, answer->err, answer->message);
-    return answer_state(request, answer->message[0] != 0 ? answer->message : "these are the acceptors now");
+    return answer_state(request, answer->message[0] != 0 ? answer->message : "the acceptors have been set");
 }
 
 httpd_next_t acceptors_rescue(request_t *request)

@@ -90,10 +90,12 @@ void access_log_in(request_t *request)
     if (err == CAKE_ENOMEM)
         request_refuse(request, 503, "out_of_memory", "out of memory; try again");
     else if (err != 0 && http->has_users)
-        request_refuse(request, 401, "unauthorized", "send the name and password of a user: Authorization: Basic%s",
-                       http->asks_token ? "; or the token: Authorization: Bearer TOKEN" : "");
+        request_refuse(request, 401, "unauthorized",
+                       "authentication failed; send a user name and password (Authorization: Basic)%s",
+                       http->asks_token ? " or a token (Authorization: Bearer TOKEN)" : "");
     else if (err != 0)
-        request_refuse(request, 401, "unauthorized", "send the token: Authorization: Bearer TOKEN");
+        request_refuse(request, 401, "unauthorized",
+                       "authentication failed; send a valid token (Authorization: Bearer TOKEN)");
 }
 
 /* A browser that is offered Basic opens a dialog. Pages with a form of their own say so by this header. */
@@ -147,9 +149,9 @@ static void check_keys(request_t *request)
             percent_encode(&own, cake_user_prefix(user, i).data, cake_user_prefix(user, i).len);
         }
         bool is_listing = request->method == METHOD_GET && request->key_len + request->collection_len == 0;
-        request_refuse(request, 403, "not_permitted", "%s has only the keys that begin with %.120s%s",
+        request_refuse(request, 403, "not_permitted", "user %s may use only keys that start with %.120s%s",
                        cake_user_name(user), own.len > 0 ? own.data : "its prefixes",
-                       is_listing ? "; give that as the prefix" : "");
+                       is_listing ? "; list with an allowed prefix" : "");
     }
     text_free(&prefix);
     text_free(&own);
@@ -165,15 +167,17 @@ void access_check(request_t *request)
     unsigned needed = route->rights | (request->method == METHOD_GET ? CAKE_MAY_READ : CAKE_MAY_WRITE);
     unsigned missing = needed & ~cake_user_rights(user);
     if (missing != 0)
-        request_refuse(request, 403, "not_permitted", "this takes the right %s, which %s does not have",
+        request_refuse(request, 403, "not_permitted", "this request requires the %s right, which user %s does not have",
                        missing >= CAKE_MAY_ADMIN   ? "admin"
                        : missing >= CAKE_MAY_WRITE ? "write"
                                                    : "read",
                        name);
     else if (request->keyspace[0] == 0 && !route->is_sifted && !cake_user_may(user, 0, NULL, (cake_slice_t){NULL, 0}))
-        request_refuse(request, 403, "not_permitted", "this is about the whole node, and %s has only a part", name);
+        request_refuse(request, 403, "not_permitted",
+                       "this request covers the whole node, but user %s is restricted to certain keyspaces or prefixes",
+                       name);
     else if (request->keyspace[0] != 0 && !cake_user_has_keyspace(user, request->keyspace))
-        request_refuse(request, 403, "not_permitted", "%s does not have this keyspace", name);
+        request_refuse(request, 403, "not_permitted", "user %s may not use this keyspace", name);
     else if (!route->is_sifted)
         check_keys(request);
 }

@@ -50,8 +50,8 @@ static const char *text_of(int err)
     if (err == CAKE_ECLOSED)
         return "this node is stopping";
     if (err == CAKE_EDRIFT)
-        return "timestamps here are too far ahead of this machine's clock, which is behind or was ahead; nothing was "
-               "written";
+        return "this node has timestamps too far ahead of its system clock, which is slow or was set back; nothing was "
+               "written; check the clock";
     return cake_strerror(err);
 }
 
@@ -166,12 +166,14 @@ static void describe_level(const request_t *request, char message[HTTPD_MESSAGE_
     const answer_t *answer = &request->answer;
     bool is_read = request->method == METHOD_GET;
     if (answer->err == CAKE_ENOTENOUGHNODES)
-        snprintf(message, HTTPD_MESSAGE_MAX, "the level takes %u replicas and %u are there%s", answer->required,
-                 answer->live, is_read ? "" : "; nothing was written");
+        snprintf(message, HTTPD_MESSAGE_MAX, "consistency level %s requires %u replicas, but only %u %s up%s",
+                 cake_consistency_name(request->level), answer->required, answer->live,
+                 answer->live == 1 ? "is" : "are", is_read ? "" : "; nothing was written");
     if (answer->err == CAKE_ECONSISTENCY)
-        snprintf(message, HTTPD_MESSAGE_MAX, "%u of %u replicas had %s after %llu ms%s", answer->responses,
-                 answer->required, is_read ? "answered" : "it", (unsigned long long)answer->timeout_ms,
-                 is_read ? "" : "; the write stays and goes on replicating");
+        snprintf(message, HTTPD_MESSAGE_MAX, "only %u of %u required replicas %s within %llu ms%s", answer->responses,
+                 answer->required, is_read ? "responded" : "acknowledged the write",
+                 (unsigned long long)answer->timeout_ms,
+                 is_read ? "" : "; the write is not rolled back and continues to replicate");
 }
 
 json_t *request_error_body(const request_t *request, unsigned *status)
@@ -184,7 +186,8 @@ json_t *request_error_body(const request_t *request, unsigned *status)
     snprintf(message, sizeof(message), "%s", is_told ? answer->message : text_of(answer->err));
     describe_level(request, message);
     if (answer->err == CAKE_ECONFLICT && !is_told)
-        snprintf(message, sizeof(message), "the document is not what the condition says; nothing was written");
+        snprintf(message, sizeof(message),
+                 "the document does not match the If-Match or If-None-Match condition; nothing was written");
     json_t *error = json_pack("{s:s,s:s}", "code", row.code, "message", message);
     if (error == NULL)
         error = json_pack("{s:s,s:s}", "code", row.code, "message", cake_strerror(answer->err));
@@ -224,6 +227,6 @@ httpd_next_t request_error(request_t *request, int err, const char *message)
     json_t *body =
         json_pack("{s:{s:s,s:s}}", "error", "code", request->refusal_code, "message", request->refusal_message);
     if (body == NULL) /* the message quoted something that is not UTF-8 */
-        body = json_pack("{s:{s:s,s:s}}", "error", "code", request->refusal_code, "message", "not understood");
+        body = json_pack("{s:{s:s,s:s}}", "error", "code", request->refusal_code, "message", "the request is invalid");
     return request_json(request, (unsigned)request->refusal, body, 0);
 }

@@ -64,7 +64,7 @@ void bulk_begin(request_t *request)
 {
     if (httpd_header(request->connection, "If-Match") != NULL ||
         httpd_header(request->connection, "If-None-Match") != NULL)
-        request_refuse(request, 400, "invalid_argument", "conditions are for writes of one document");
+        request_refuse(request, 400, "invalid_argument", "bulk writes do not support If-Match or If-None-Match");
     request->wanted = request->announced < BATCH_ROOM / 2 ? 2 * request->announced : BATCH_ROOM;
     bulk_t *bulk = calloc(1, sizeof(*bulk));
     request->own = bulk;
@@ -105,7 +105,8 @@ static void note_bad_line(bulk_t *bulk, const char *code, const char *message)
         return;
     json_t *error = json_pack("{s:I,s:s,s:s}", "line", (json_int_t)bulk->cutter.line, "code", code, "message", message);
     if (error == NULL)
-        error = json_pack("{s:I,s:s,s:s}", "line", (json_int_t)bulk->cutter.line, "code", code, "message", "refused");
+        error = json_pack("{s:I,s:s,s:s}", "line", (json_int_t)bulk->cutter.line, "code", code, "message",
+                          "the line was rejected");
     json_array_append_new(bulk->errors, error);
 }
 
@@ -172,11 +173,12 @@ static void end_line(request_t *request, bulk_t *bulk)
     }
     if (err == 0 && line.kind == LINE_COUNTER && !line.is_end && request->ttl_ms != 0) {
         err = CAKE_EINVAL;
-        message = "the ttl of a request is not for counters: give this one a line {\"counter\", \"expires\"}";
+        message = "the ttl parameter does not apply to counters; set the counter's TTL with a separate {\"counter\", "
+                  "\"expires\"} line";
     }
     if (err == 0 && request->user != NULL && !cake_user_may(request->user, 0, request->keyspace, line.key)) {
         err = CAKE_EUNAUTHENTICATED;
-        message = "this user has only the keys that begin with its prefixes";
+        message = "this user may use only keys that start with one of its prefixes";
     }
     bulk->is_held = err == 0 && bulk->count > 0 && batch_of(&line) != bulk->holds;
     if (err != 0)

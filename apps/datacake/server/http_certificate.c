@@ -25,7 +25,7 @@ static char *read_text(const char *path, char message[PLAIN_MESSAGE_MAX])
     if (plain_read_file(path, PEM_MAX, &text, message) == 0 && text.len > 0)
         return text.data;
     if (text.len == 0 && message[0] == 0)
-        snprintf(message, PLAIN_MESSAGE_MAX, "they are not both in PEM");
+        snprintf(message, PLAIN_MESSAGE_MAX, "both files must be in PEM format");
     text_free(&text);
     return NULL;
 }
@@ -70,14 +70,14 @@ static const char *use(SSL_CTX *context, const char *chain_pem, const char *key_
     EVP_PKEY *key = text == NULL ? NULL : PEM_read_bio_PrivateKey(text, NULL, refuse_password, &is_encrypted);
     const char *fault = NULL;
     if (is_encrypted)
-        fault = "the key is encrypted, and there is nobody to ask for its password";
+        fault = "the key is encrypted; use a key without a passphrase";
     else if (first == NULL || key == NULL)
-        fault = "they are not both in PEM";
+        fault = "both files must be in PEM format";
     else if (X509_check_private_key(first, key) != 1)
-        fault = "the key is that of another certificate";
+        fault = "the key does not match the certificate";
     else if (SSL_CTX_use_certificate(context, first) != 1 || SSL_CTX_use_PrivateKey(context, key) != 1 ||
              !add_chain(context, chain))
-        fault = "a key or a signature is too weak, or of a kind that TLS does not have";
+        fault = "a key or signature is too weak, or of a type that TLS does not support";
     ERR_clear_error();
     EVP_PKEY_free(key);
     X509_free(first);
@@ -98,7 +98,8 @@ int http_certificate_read(const char *chain_file, const char *key_file, SSL_CTX 
     free(chain);
     if (fault == NULL)
         return 0;
-    snprintf(message, size, "no HTTPS with the certificate in %s and the key in %s: %s", chain_file, key_file, fault);
+    snprintf(message, size, "cannot enable HTTPS with the certificate in %s and the key in %s: %s", chain_file,
+             key_file, fault);
     SSL_CTX_free(*out);
     *out = NULL;
     return CAKE_EINVAL;

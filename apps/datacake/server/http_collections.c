@@ -139,14 +139,14 @@ static void take_bound(request_t *request, const char *name, bool *is_given, dou
     const char *text = request_query(request, name);
     *is_given = text != NULL;
     if (text != NULL && !read_score(text, strlen(text), bound))
-        request_refuse(request, 400, "invalid_argument", "%s is a number", name);
+        request_refuse(request, 400, "invalid_argument", "%s must be a number", name);
 }
 
 static void take_number(request_t *request, const char *name, uint64_t least, uint64_t *out)
 {
     const char *text = request_query(request, name);
     if (text != NULL && parse_number(text, least, UINT64_MAX / 2, out) != 0)
-        request_refuse(request, 400, "invalid_argument", "%s is a number from %llu on", name,
+        request_refuse(request, 400, "invalid_argument", "%s must be an integer of at least %llu", name,
                        (unsigned long long)least);
 }
 

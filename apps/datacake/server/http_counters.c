@@ -133,9 +133,9 @@ void counters_begin(request_t *request)
     const char *add = request_query(request, "add");
     request->number = 1;
     if (request->method == METHOD_PUT && request->announced > NUMBER_BYTES)
-        request_refuse(request, 413, "too_large", "a counter is a whole number of 64 bits");
+        request_refuse(request, 413, "too_large", "the body is too long; a counter value must be a 64-bit integer");
     if (add != NULL && !read_integer(add, strlen(add), &request->number))
-        request_refuse(request, 400, "invalid_argument", "add is a whole number of 64 bits");
+        request_refuse(request, 400, "invalid_argument", "add must be a whole number that fits in 64 bits");
 }
 
 static void on_counter(const cake_result_t *result, int64_t value, void *arg)
@@ -144,7 +144,7 @@ static void on_counter(const cake_result_t *result, int64_t value, void *arg)
     cake_result_t told = *result;
     request->number = value;
     if (told.err == CAKE_ETOOBIG)
-        told.message = "the sum would pass 64 bits; nothing was added";
+        told.message = "the sum would overflow a 64-bit integer; nothing was added";
     if (told.err == CAKE_ENOTFOUND)
         told.message = "there is no such counter";
     if (told.err == CAKE_ECONFLICT)
@@ -215,11 +215,13 @@ httpd_next_t counters_finish(request_t *request)
         return answer(request);
     bool is_number = read_integer(body->data, body->len, &request->number);
     if (request->method == METHOD_PUT && !is_number)
-        return request_error(request, CAKE_EINVAL, "the body is the number to set: a whole one of 64 bits");
+        return request_error(request, CAKE_EINVAL, "the body must be the new counter value, a 64-bit integer");
     request->changes_counters = request->method != METHOD_GET;
     int err = counters_hold(request, &types);
     if (err == CAKE_EBUSY)
-        return request_error(request, err, "counters change in as many keyspaces as this node has room for");
+        return request_error(
+            request, err,
+            "a node can change counters in at most 64 keyspaces per hour; try again later, or use another node");
     if (err != 0)
         return request_error(request, err, NULL);
     request_suspend(request);

@@ -130,28 +130,35 @@ typedef struct figure {
     }
 
 static const figure_t store_figures[] = {
-    STORE_FIGURE(keyspaces, "keyspaces", "gauge", "Keyspaces."),
-    STORE_FIGURE(live, "documents", "gauge", "Documents."),
-    STORE_FIGURE(tombstones, "tombstones", "gauge",
-                 "Tombstones of deleted documents that not every replica has acknowledged."),
-    STORE_FIGURE(replicas, "replicas", "gauge", "Replicas that count for consistency levels, this node included."),
-    STORE_FIGURE(writes, "writes_total", "counter", "Writes asked of this node."),
+    STORE_FIGURE(keyspaces, "keyspaces", "gauge", "Number of keyspaces on this node."),
+    STORE_FIGURE(live, "documents", "gauge", "Number of documents on this node, excluding tombstones."),
+    STORE_FIGURE(
+        tombstones, "tombstones", "gauge",
+        "Number of tombstones on this node. A tombstone is kept until every replica has acknowledged the delete."),
+    STORE_FIGURE(replicas, "replicas", "gauge",
+                 "Number of replicas that count for consistency levels, including this node."),
+    STORE_FIGURE(writes, "writes_total", "counter", "Writes that clients sent to this node."),
     STORE_FIGURE(writes_failed, "writes_failed_total", "counter",
-                 "Writes that failed, or whose level was not reached."),
-    STORE_FIGURE(reads, "reads_total", "counter", "Reads asked of this node."),
-    STORE_FIGURE(writes_received, "writes_received_total", "counter", "Writes that came from other nodes."),
+                 "Writes that failed or did not reach their consistency level."),
+    STORE_FIGURE(reads, "reads_total", "counter", "Reads that clients sent to this node."),
+    STORE_FIGURE(writes_received, "writes_received_total", "counter",
+                 "Writes replicated to this node from other nodes."),
     STORE_FIGURE(batches_sent, "batches_sent_total", "counter", "Batches of writes sent to other nodes."),
-    STORE_FIGURE(batches_received, "batches_received_total", "counter", "Batches of writes received."),
-    STORE_FIGURE(batches_failed, "batches_failed_total", "counter", "Batches that a peer did not acknowledge."),
-    STORE_FIGURE(batch_bytes_sent, "batch_sent_bytes_total", "counter", "Bytes of batches sent."),
-    STORE_FIGURE(sessions_running, "sessions_running", "gauge", "Sync sessions under way."),
-    STORE_FIGURE(sessions_finished, "sessions_finished_total", "counter", "Sync sessions that ended well."),
-    STORE_FIGURE(sessions_failed, "sessions_failed_total", "counter", "Sync sessions that failed."),
-    STORE_FIGURE(repairs_finished, "repairs_finished_total", "counter", "Repair sessions that ended well."),
-    STORE_FIGURE(commits, "commits_total", "counter", "Commits of the storage."),
-    STORE_FIGURE(commits_failed, "commits_failed_total", "counter", "Commits that the storage refused."),
+    STORE_FIGURE(batches_received, "batches_received_total", "counter", "Batches of writes received from other nodes."),
+    STORE_FIGURE(batches_failed, "batches_failed_total", "counter",
+                 "Batches of writes that a peer did not acknowledge."),
+    STORE_FIGURE(batch_bytes_sent, "batch_sent_bytes_total", "counter",
+                 "Bytes sent to other nodes in batches of writes."),
+    STORE_FIGURE(sessions_running, "sessions_running", "gauge", "Anti-entropy sync sessions in progress."),
+    STORE_FIGURE(sessions_finished, "sessions_finished_total", "counter",
+                 "Anti-entropy sync sessions that completed successfully."),
+    STORE_FIGURE(sessions_failed, "sessions_failed_total", "counter", "Anti-entropy sync sessions that failed."),
+    STORE_FIGURE(repairs_finished, "repairs_finished_total", "counter",
+                 "Anti-entropy repair sessions that completed successfully."),
+    STORE_FIGURE(commits, "commits_total", "counter", "Commits to the storage backend."),
+    STORE_FIGURE(commits_failed, "commits_failed_total", "counter", "Commits to the storage backend that failed."),
     STORE_FIGURE(tombstones_purged, "tombstones_purged_total", "counter",
-                 "Tombstones dropped once every replica had them."),
+                 "Tombstones purged after every replica had acknowledged them."),
 };
 
 #define STORE_FIGURE_COUNT (sizeof(store_figures) / sizeof(store_figures[0]))
@@ -162,17 +169,17 @@ static const figure_t store_figures[] = {
     }
 
 static const figure_t register_figures[] = {
-    REGISTER_FIGURE(reads, "Reads of registers asked of this node."),
-    REGISTER_FIGURE(changes, "Changes of registers asked of this node."),
-    REGISTER_FIGURE(conflicts, "Changes whose condition did not hold."),
-    REGISTER_FIGURE(uncertain, "Changes of which nobody could tell whether they happened."),
-    REGISTER_FIGURE(failed, "Reads and changes that failed, and changed nothing."),
-    REGISTER_FIGURE(rounds, "Rounds that this node has proposed."),
-    REGISTER_FIGURE(rounds_again, "Rounds that had to begin anew."),
-    REGISTER_FIGURE(taken_over, "Changes taken over from a node that fell silent."),
-    REGISTER_FIGURE(commits, "Commits of the storage of the registers."),
-    REGISTER_FIGURE(commits_failed, "Commits that the storage of the registers refused."),
-    REGISTER_FIGURE(collected, "Deleted registers that have left the storage."),
+    REGISTER_FIGURE(reads, "Register reads that clients sent to this node."),
+    REGISTER_FIGURE(changes, "Register changes that clients sent to this node."),
+    REGISTER_FIGURE(conflicts, "Register changes rejected because their condition was not met."),
+    REGISTER_FIGURE(uncertain, "Register changes whose outcome is unknown."),
+    REGISTER_FIGURE(failed, "Register reads and changes that failed without changing anything."),
+    REGISTER_FIGURE(rounds, "Paxos rounds that this node proposed."),
+    REGISTER_FIGURE(rounds_again, "Paxos rounds that had to be retried."),
+    REGISTER_FIGURE(taken_over, "Register changes that this node took over from a node that stopped responding."),
+    REGISTER_FIGURE(commits, "Commits to the storage backend of the registers."),
+    REGISTER_FIGURE(commits_failed, "Commits to the storage backend of the registers that failed."),
+    REGISTER_FIGURE(collected, "Deleted registers that were purged from the storage backend."),
 };
 
 #define REGISTER_FIGURE_COUNT (sizeof(register_figures) / sizeof(register_figures[0]))
@@ -302,11 +309,13 @@ static void add_store_metrics(http_t *http, text_t *text)
     if (cake_store_stats(http->options.store, &stats) != 0)
         return;
     add_figures(text, &stats, store_figures, STORE_FIGURE_COUNT);
-    add_metric(text, "joined", "gauge", "Whether this node has caught up for the first time.", stats.is_joined);
+    add_metric(text, "joined", "gauge", "1 if this node has completed its initial sync with the cluster, otherwise 0.",
+               stats.is_joined);
     cake_readiness_t readiness;
     http_readiness(http, &readiness);
-    add_metric(text, "ready", "gauge", "Whether this node takes writes at quorum.", readiness.err == 0);
-    add_metric(text, "replicas_away", "gauge", "Replicas that count for consistency levels, and are not there.",
+    add_metric(text, "ready", "gauge", "1 if this node accepts quorum writes, otherwise 0.", readiness.err == 0);
+    add_metric(text, "replicas_away", "gauge",
+               "Number of replicas that count for consistency levels but are down or unreachable.",
                readiness.replicas_away);
 }
 
@@ -319,9 +328,12 @@ static void add_register_metrics(http_t *http, text_t *text)
     for (size_t i = 0; i < state.count; i++)
         away += !state.acceptors[i].is_alive;
     add_figures(text, &state, register_figures, REGISTER_FIGURE_COUNT);
-    add_metric(text, "registers_ready", "gauge", "Whether registers can be used on this node.", state.err == 0);
-    add_metric(text, "acceptors", "gauge", "Nodes that keep the registers; 0 before the first use.", state.count);
-    add_metric(text, "acceptors_away", "gauge", "Acceptors that are not there, or have lost their disks.", away);
+    add_metric(text, "registers_ready", "gauge", "1 if registers are available on this node, otherwise 0.",
+               state.err == 0);
+    add_metric(text, "acceptors", "gauge",
+               "Number of acceptors, the nodes that store registers. 0 until registers are first used.", state.count);
+    add_metric(text, "acceptors_away", "gauge",
+               "Number of acceptors that are down, are unreachable or have lost their data.", away);
 }
 
 static void add_node_metrics(http_t *http, text_t *text)
@@ -330,16 +342,20 @@ static void add_node_metrics(http_t *http, text_t *text)
     if (cake_node_stats(http->options.node, &stats) != 0)
         return;
     text_printf(text,
-                "# HELP datacake_members Members by status.\n# TYPE datacake_members gauge\n"
-                "datacake_members{status=\"alive\"} %u\ndatacake_members{status=\"suspect\"} %u\n"
+                "# HELP datacake_members Number of cluster members, by status.\n"
+                "# TYPE datacake_members gauge\n"
+                "datacake_members{status=\"alive\"} %u\n"
+                "datacake_members{status=\"suspect\"} %u\n"
                 "datacake_members{status=\"dead\"} %u\n",
                 stats.alive, stats.suspect, stats.dead);
-    add_metric(text, "isolated", "gauge", "Whether half of this node's probes go unanswered.", stats.is_isolated);
+    add_metric(text, "isolated", "gauge",
+               "1 if at least half of this node's gossip probes get no response, otherwise 0.", stats.is_isolated);
     add_metric(text, "gossip_sent_bytes_total", "counter", "Bytes of gossip sent.", stats.gossip_sent_bytes);
     add_metric(text, "gossip_received_bytes_total", "counter", "Bytes of gossip received.",
                stats.gossip_received_bytes);
-    add_metric(text, "gossip_bad_frames_total", "counter", "Frames not understood.", stats.gossip_bad_frames);
-    add_metric(text, "rpc_connections", "gauge", "RPC connections from other nodes.", stats.rpc_connections);
+    add_metric(text, "gossip_bad_frames_total", "counter", "Gossip frames that this node could not decode.",
+               stats.gossip_bad_frames);
+    add_metric(text, "rpc_connections", "gauge", "Open RPC connections from other nodes.", stats.rpc_connections);
     add_metric(text, "rpc_calls_total", "counter", "RPC calls served.", stats.rpc_calls_started);
     add_metric(text, "rpc_calls_failed_total", "counter", "RPC calls that failed.", stats.rpc_calls_failed);
 }
@@ -365,7 +381,7 @@ static void add_peer_metrics(http_t *http, text_t *text)
 
 static void add_http_metrics(http_t *http, text_t *text)
 {
-    text_add(text, "# HELP datacake_http_answers_total HTTP answers by status.\n"
+    text_add(text, "# HELP datacake_http_answers_total HTTP responses, by status code.\n"
                    "# TYPE datacake_http_answers_total counter\n");
     for (size_t i = 0; i < HTTP_STATUS_MAX; i++) {
         uint64_t count = atomic_load(&http->answers[i]);
@@ -377,11 +393,13 @@ static void add_http_metrics(http_t *http, text_t *text)
     uint64_t watchers = http->watcher_count;
     pthread_mutex_unlock(&http->lock);
     add_metric(text, "http_connections", "gauge", "Open HTTP connections.", stats.connections);
-    add_metric(text, "http_watchers", "gauge", "Clients that follow changes.", watchers);
-    add_metric(text, "http_connections_cut_total", "counter", "Connections cut for being idle or slow.", stats.cut);
-    add_metric(text, "http_received_bytes_total", "counter", "Bytes of request bodies.",
+    add_metric(text, "http_watchers", "gauge", "Open HTTP watch and event streams.", watchers);
+    add_metric(text, "http_connections_cut_total", "counter",
+               "HTTP connections closed because they were idle or too slow.", stats.cut);
+    add_metric(text, "http_received_bytes_total", "counter", "Bytes received in HTTP request bodies.",
                atomic_load(&http->received_bytes));
-    add_metric(text, "http_sent_bytes_total", "counter", "Bytes of answers.", atomic_load(&http->sent_bytes));
+    add_metric(text, "http_sent_bytes_total", "counter", "Bytes sent in HTTP response bodies.",
+               atomic_load(&http->sent_bytes));
 }
 
 /* How long clients wait, by method: from the request's first line to its answer. */
@@ -389,7 +407,10 @@ static void add_latency_metrics(http_t *http, text_t *text)
 {
     static const char *const methods[HTTP_METHOD_COUNT] = {"GET", "PUT", "POST", "DELETE", "PATCH"};
     const char *name = "datacake_http_request_duration_seconds";
-    text_printf(text, "# HELP %s Time from a request to its answer.\n# TYPE %s histogram\n", name, name);
+    text_printf(text,
+                "# HELP %s HTTP request latency in seconds, by method.\n"
+                "# TYPE %s histogram\n",
+                name, name);
     for (size_t i = 0; i < HTTP_METHOD_COUNT; i++) {
         latency_t *latency = &http->latencies[i];
         uint64_t sum_us = atomic_load(&latency->sum_us), count = 0;
@@ -440,11 +461,12 @@ static void add_process_metrics(http_t *http, text_t *text)
     const struct {
         const char *name, *type, *help;
         double value;
-    } rows[] = {{"cpu_seconds_total", "counter", "CPU time of the process.", cpu_s},
-                {"resident_memory_bytes", "gauge", "Memory of the process.", (double)resident_bytes()},
-                {"open_fds", "gauge", "Open files and sockets.", (double)open_files()},
-                {"max_fds", "gauge", "How many may be open.", (double)files.rlim_cur},
-                {"start_time_seconds", "gauge", "Unix time of the start.", started_s}};
+    } rows[] = {
+        {"cpu_seconds_total", "counter", "User and system CPU time of the process, in seconds.", cpu_s},
+        {"resident_memory_bytes", "gauge", "Resident memory of the process, in bytes.", (double)resident_bytes()},
+        {"open_fds", "gauge", "Number of open file descriptors.", (double)open_files()},
+        {"max_fds", "gauge", "Maximum number of open file descriptors.", (double)files.rlim_cur},
+        {"start_time_seconds", "gauge", "Start time of the process, in seconds since the Unix epoch.", started_s}};
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++)
         text_printf(text, "# HELP process_%s %s\n# TYPE process_%s %s\nprocess_%s %.15g\n", rows[i].name, rows[i].help,
                     rows[i].name, rows[i].type, rows[i].name, rows[i].value);
@@ -454,7 +476,9 @@ httpd_next_t info_metrics(request_t *request)
 {
     text_t text = TEXT_INIT(0);
     text_printf(&text,
-                "# HELP datacake_info The version.\n# TYPE datacake_info gauge\ndatacake_info{version=\"%s\"} 1\n",
+                "# HELP datacake_info Always 1. The version label is the Datacake version.\n"
+                "# TYPE datacake_info gauge\n"
+                "datacake_info{version=\"%s\"} 1\n",
                 cake_version());
     add_store_metrics(request->http, &text);
     add_register_metrics(request->http, &text);
@@ -507,7 +531,7 @@ void http_readiness(http_t *http, cake_readiness_t *out)
             atomic_store(&http->has_greeted, true);
         if (!has_greeted) {
             out->err = CAKE_ENOTJOINED;
-            snprintf(out->why, sizeof(out->why), "this node has just started, and meets the others");
+            snprintf(out->why, sizeof(out->why), "this node has just started and is still contacting the other nodes");
         }
         http_leave(http);
     }

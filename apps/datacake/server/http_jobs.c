@@ -88,7 +88,8 @@ static void *run_verify(void *arg)
     end_job(http);
     bool is_behind = err == CAKE_ETIMEDOUT; /* the comparison begins with getting what the others have */
     cake_result_t result = {.err = err,
-                            .message = is_behind ? "this node does not get all that others have; its log says why"
+                            .message = is_behind ? "verification timed out because this node could not catch up with "
+                                                   "the other replicas; see its log for the reason"
                                                  : cake_strerror(err)};
     leave(&verifying);
     request_done(&result, request);
@@ -132,7 +133,7 @@ httpd_next_t job_verify(request_t *request)
     http->is_job_running = true;
     pthread_mutex_unlock(&http->lock);
     if (!is_free)
-        return request_error(request, CAKE_EBUSY, "a comparison is under way already; try again");
+        return request_error(request, CAKE_EBUSY, "a verification is already running; try again later");
     if (!job_start(request, run_verify))
         end_job(http);
     return HTTPD_GO_ON;
@@ -142,14 +143,15 @@ httpd_next_t job_forget(request_t *request)
 {
     uint64_t id;
     if (parse_number(request->keyspace, 1, UINT16_MAX, &id) != 0)
-        return request_error(request, CAKE_EINVAL, "a node id is a number from 1 to 65535");
+        return request_error(request, CAKE_EINVAL, "a node ID must be a number from 1 to 65535");
     if (id == request->http->node_id)
-        return request_error(request, CAKE_ECONFLICT, "that is this node: stop it, then tell another to forget it");
+        return request_error(request, CAKE_ECONFLICT,
+                             "this node cannot remove itself; stop it, then run datacake forget against another node");
     int err = cake_store_forget(request->http->options.store, (uint16_t)id);
     if (err == CAKE_ENOTFOUND)
         return request_error(request, err, "there is no such replica");
     if (err == CAKE_EBUSY)
-        return request_error(request, CAKE_ECONFLICT, "that node is alive; stop it first");
+        return request_error(request, CAKE_ECONFLICT, "cannot remove a node that is alive; stop it first");
     if (err != 0)
         return request_error(request, err, NULL);
     return request_json(request, 200, json_pack("{s:I}", "forgotten", (json_int_t)id), 0);

@@ -35,7 +35,7 @@ static uint64_t max_bytes(const request_t *request)
 
 static void refuse_large(request_t *request)
 {
-    request_refuse(request, 413, "too_large", "a value has up to %llu bytes here",
+    request_refuse(request, 413, "too_large", "the value is too large; the maximum is %llu bytes",
                    (unsigned long long)max_bytes(request));
 }
 
@@ -81,7 +81,7 @@ static void take_condition(request_t *request)
     if (!is_known)
         request_refuse(
             request, 400, "invalid_argument",
-            "writes take If-Match: * or one ETag or timestamp of a document, in quotes, or If-None-Match: *");
+            "invalid condition; use If-Match with * or with one quoted ETag or timestamp, or use If-None-Match: *");
 }
 
 void kv_begin_delete(request_t *request)
@@ -179,10 +179,10 @@ static const char *what_is_wrong_with_body(const request_t *request)
 {
     double score;
     if (request->route->collection == COLLECTION_SET && request->body.len > 0)
-        return "members of a set have no value";
+        return "members of a set have no value; send an empty body";
     if (request->route->collection == COLLECTION_SORTED &&
         (request->body.len == 0 || !read_score(request->body.data, request->body.len, &score)))
-        return "the value of a member of a sorted set is its score: a number";
+        return "the body must be a number, the score of the sorted set member";
     return NULL;
 }
 
@@ -207,7 +207,7 @@ void kv_begin_expire(request_t *request)
     request->allowed = is_whole ? METHOD_GET | METHOD_DELETE : METHOD_GET | METHOD_PUT | METHOD_POST | METHOD_DELETE;
     if (request_query(request, "ttl") == NULL)
         request_refuse(request, 405, "method_not_allowed",
-                       "PATCH changes when something ends: with ttl=SECONDS, or ttl=none");
+                       "PATCH changes the TTL and requires ttl=SECONDS or ttl=none");
 }
 
 httpd_next_t kv_expire(request_t *request)
@@ -232,7 +232,8 @@ void kv_begin_drop(request_t *request)
 {
     take_condition(request);
     if (request->has_expected)
-        request_refuse(request, 400, "invalid_argument", "it is emptied whatever it holds: no If-Match");
+        request_refuse(request, 400, "invalid_argument",
+                       "If-Match and If-None-Match are not supported when deleting a whole keyspace or collection");
 }
 
 httpd_next_t kv_drop(request_t *request)

@@ -289,7 +289,7 @@ static void take_range(request_t *request, listing_t *listing)
                  (cake_slice_t){after.data, after.len});
     text_free(&after);
     if (limit != NULL && parse_number(limit, 1, UINT64_MAX / 2, &listing->at.left) != 0)
-        request_refuse(request, 400, "invalid_argument", "limit is a number above 0");
+        request_refuse(request, 400, "invalid_argument", "limit must be a positive integer");
     listing->has_values = request_query_flag(request, "values");
 }
 

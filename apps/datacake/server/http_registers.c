@@ -71,10 +71,10 @@ static void take_name_and_wait(request_t *request)
     size_t most = CAKE_REGISTER_NAME_MAX - strlen(request->keyspace);
     acceptors_begin(request);
     if (request->key_len > most)
-        request_refuse(request, 400, "invalid_argument", "%s has up to %zu bytes",
-                       is_of_lock(request) ? "the name of a lock" : "in this keyspace the key of a register", most);
+        request_refuse(request, 400, "invalid_argument", "%s must be at most %zu bytes long",
+                       is_of_lock(request) ? "a lock name" : "a register key in this keyspace", most);
     if (wait != NULL && !parse_seconds(wait, WAIT_MAX_MS, &request->call.wait_ms))
-        refuse(request, "wait is a number of seconds, up to 3600");
+        refuse(request, "wait must be a number of seconds, at most 3600");
 }
 
 static void begin_change(request_t *request, cake_register_verb_t verb)
@@ -86,10 +86,10 @@ static void begin_change(request_t *request, cake_register_verb_t verb)
     call->verb = verb;
     call->has_id = id != NULL;
     if (id != NULL && !parse_id(id, call->id))
-        refuse(request, "Idempotency-Key is a UUID of version 7, like 019b76da-a800-7c3e-9f41-5b0e8a6d2c17: make a new "
-                        "one for each change");
+        refuse(request, "Idempotency-Key must be a version 7 UUID, such as 019b76da-a800-7c3e-9f41-5b0e8a6d2c17; "
+                        "generate a new one for each change");
     if (id != NULL && call->wait_ms > 0)
-        refuse(request, "an Idempotency-Key names one try, and wait makes many: leave one of them out");
+        refuse(request, "Idempotency-Key cannot be combined with wait, which makes several attempts; omit one of them");
 }
 
 void register_begin_get(request_t *request)
@@ -98,7 +98,8 @@ void register_begin_get(request_t *request)
     take_name_and_wait(request);
     request->has_expected = known != NULL && parse_tag(known, &request->expected);
     if (request_query(request, "wait") != NULL && !request->has_expected)
-        refuse(request, "wait goes with If-None-Match: the version that you know, in quotes, or \"0\" for none");
+        refuse(request, "wait requires If-None-Match with the last version that you saw, in quotes, or \"0\" if the "
+                        "register did not exist");
 }
 
 void register_begin_change(request_t *request)
@@ -114,12 +115,13 @@ void register_begin_change(request_t *request)
     request->expects_any = match != NULL && strcmp(match, "*") == 0;
     if (none != NULL ? match != NULL || strcmp(none, "*") != 0
                      : match != NULL && !request->expects_any && !parse_tag(match, &request->expected))
-        refuse(request, "changes take If-Match: * or one version, a decimal number in quotes; or If-None-Match: *");
+        refuse(request, "invalid condition; use If-Match with * or with one version (a decimal number in quotes), or "
+                        "use If-None-Match: *");
     request->number = 1;
     if (add != NULL && !read_integer(add, strlen(add), &request->number))
-        refuse(request, "add is a whole number of 64 bits");
+        refuse(request, "add must be a whole number that fits in 64 bits");
     if (request->method == METHOD_PATCH && request_query(request, "ttl") == NULL)
-        refuse(request, "PATCH changes when a register ends: give ttl=SECONDS, or ttl=none");
+        refuse(request, "PATCH changes the TTL of a register and requires ttl=SECONDS or ttl=none");
 }
 
 /* It ends a tenth later than its holder thinks: clocks differ in speed. */
@@ -133,11 +135,12 @@ void lock_begin_change(request_t *request)
     request->has_expected = true;
     if (request->method != METHOD_DELETE &&
         (lease == NULL || !parse_seconds(lease, LEASE_MAX_MS, lease_ms) || *lease_ms == 0))
-        refuse(request, "give lease=SECONDS, from 0.001 to a year: so long the lock is held, unless it is renewed");
+        refuse(request, "lease=SECONDS is required, from 0.001 seconds to one year; the lock expires after that time "
+                        "unless it is renewed");
     request->ttl_ms = *lease_ms + (*lease_ms + 9) / 10;
     if (request->method != METHOD_POST &&
         (token == NULL || parse_number(token, 1, UINT64_MAX, &request->expected) != 0))
-        refuse(request, "give token=NUMBER, the one that taking the lock gave you");
+        refuse(request, "token=NUMBER is required; use the fencing token that you received when you acquired the lock");
 }
 
 /* ---- the call ---------------------------------------------------------------------------------------------------- */
@@ -223,14 +226,15 @@ static httpd_next_t answer_conflict(request_t *request)
 {
     char version[NUMBER_MAX];
     if (is_of_lock(request))
-        return request_error(request, CAKE_ECONFLICT,
-                             request->method == METHOD_POST
-                                 ? "the lock is held; try again, or give wait=SECONDS"
-                                 : "that token does not hold the lock, or no longer: stop what it has guarded");
+        return request_error(
+            request, CAKE_ECONFLICT,
+            request->method == METHOD_POST
+                ? "the lock is held; try again, or use wait=SECONDS"
+                : "this token does not hold the lock, or its lease has expired; stop the work that the lock protects");
     snprintf(version, sizeof(version), "%" PRIu64, request->call.version);
     const char *message = request->call.version == 0
-                              ? "there is no such register, so nothing was changed; If-None-Match: * makes one"
-                              : "the register has another version, so nothing was changed; read it again";
+                              ? "there is no such register, so nothing was changed; to create it, use If-None-Match: *"
+                              : "the register has a different version, so nothing was changed; read it again";
     return request_json(
         request, 412,
         json_pack("{s:{s:s,s:s,s:s}}", "error", "code", "conflict", "message", message, "version", version), 0);
@@ -245,12 +249,14 @@ static httpd_next_t answer_error(request_t *request)
     if (err == CAKE_ENOTFOUND && is_of_lock(request))
         message = "nobody holds this lock";
     else if (err == CAKE_EUNCERTAIN && request->call.has_id)
-        message = "it may have changed, or may still; send it again with this Idempotency-Key, and if that is too old "
-                  "to tell, read it";
+        message = "the outcome is unknown: the change may have been applied, or may still be; retry with the same "
+                  "Idempotency-Key, or read the register if that key is too old";
     else if (err == CAKE_EUNCERTAIN)
-        message = "it may have changed, or may still; read it. With an Idempotency-Key a change can be sent again";
+        message = "the outcome is unknown: the change may have been applied, or may still be; read the register to "
+                  "find out, and use an Idempotency-Key to make retries safe";
     else if (err == CAKE_EDRIFT)
-        message = "the time in the Idempotency-Key is too far ahead of this node's clock; look at both clocks";
+        message = "the time in the Idempotency-Key is too far ahead of this node's clock; check the clocks of the "
+                  "client and the node";
     return request_error(request, err, err == CAKE_ECLOSED ? NULL : message);
 }
 
@@ -320,7 +326,8 @@ httpd_next_t register_finish(request_t *request)
     const int err = request->answer.err;
     const bool is_read = call->verb == CAKE_REGISTER_GET;
     if (!request->is_started && call->verb == CAKE_REGISTER_ADD && request->body_len > 0)
-        return request_error(request, CAKE_EINVAL, "POST adds the number in ?add=, and has no body; PUT sets a value");
+        return request_error(request, CAKE_EINVAL,
+                             "POST adds the number in ?add= and does not accept a body; use PUT to set a value");
     if (!request->is_started && is_read && !request_take_room(request, 0))
         return request_wait_or_refuse(request);
     if (!request->is_started)

@@ -43,7 +43,8 @@ static void split_query(request_t *request)
         if (next != NULL)
             *next++ = 0;
         if (request->query_count == HTTP_QUERY_MAX) {
-            request_refuse(request, 400, "invalid_argument", "more than %u names in the query", HTTP_QUERY_MAX);
+            request_refuse(request, 400, "invalid_argument", "too many query parameters; the maximum is %u",
+                           HTTP_QUERY_MAX);
             return;
         }
         char *value = strchr(at, '=');
@@ -76,7 +77,7 @@ int request_query_bytes(request_t *request, const char *name, text_t *out)
         form[i] = raw[i] == '+' ? ' ' : raw[i];
     int err = raw_len > sizeof(form) ? CAKE_ETOOBIG : percent_decode(form, raw_len, bytes, sizeof(bytes), &len);
     if (err != 0) {
-        request_refuse(request, 400, "invalid_argument", "%s must be percent-encoded bytes, 511 at most", name);
+        request_refuse(request, 400, "invalid_argument", "%s must be percent-encoded and at most 511 bytes long", name);
         return err;
     }
     text_append(out, bytes, len);
@@ -87,7 +88,7 @@ bool request_query_flag(request_t *request, const char *name)
 {
     const char *value = request_query(request, name);
     if (value != NULL && strcmp(value, "0") != 0 && strcmp(value, "1") != 0)
-        request_refuse(request, 400, "invalid_argument", "%s is 0 or 1", name);
+        request_refuse(request, 400, "invalid_argument", "%s must be 0 or 1", name);
     return value != NULL && strcmp(value, "1") == 0;
 }
 
@@ -142,9 +143,10 @@ static void find_route(request_t *request, cake_slice_t parts[PARTS])
     char methods[HTTP_METHODS_MAX];
     http_list_methods(request->allowed, methods);
     if (request->allowed == 0)
-        request_refuse(request, 404, "not_found", "there is nothing at %.100s", request->path);
+        request_refuse(request, 404, "not_found", "no such path: %.100s", request->path);
     else
-        request_refuse(request, 405, "method_not_allowed", "%.100s takes %s", request->path, methods);
+        request_refuse(request, 405, "method_not_allowed", "method not allowed; %.100s accepts %s", request->path,
+                       methods);
 }
 
 static void take_key(request_t *request, cake_slice_t part, unsigned char key[CAKE_KEY_MAX], size_t *len)
@@ -153,9 +155,10 @@ static void take_key(request_t *request, cake_slice_t part, unsigned char key[CA
         return;
     int err = percent_decode(part.data, part.len, key, CAKE_KEY_MAX, len);
     if (err == CAKE_EPARSE)
-        request_refuse(request, 400, "invalid_argument", "the key holds a %% that is not followed by two hex digits");
+        request_refuse(request, 400, "invalid_argument",
+                       "the key contains a %% that is not followed by two hex digits");
     else if (err != 0 || *len == 0)
-        request_refuse(request, 400, "invalid_argument", "a key has 1 to 511 bytes");
+        request_refuse(request, 400, "invalid_argument", "a key must be 1 to 511 bytes long");
 }
 
 static void take_names(request_t *request, const cake_slice_t parts[PARTS])
@@ -165,7 +168,7 @@ static void take_names(request_t *request, const cake_slice_t parts[PARTS])
         int err = percent_decode(parts[0].data, parts[0].len, request->keyspace, CAKE_KEYSPACE_NAME_MAX, &len);
         if (err != 0 || len == 0 || !is_utf8_name(request->keyspace, len))
             request_refuse(request, 400, "invalid_argument",
-                           "a keyspace name has 1 to 127 bytes of UTF-8 without control characters");
+                           "a keyspace name must be 1 to 127 bytes of UTF-8 without control characters");
         else
             request->keyspace[len] = 0;
     }
@@ -181,7 +184,7 @@ static void take_ttl(request_t *request)
     uint64_t seconds = 0;
     bool is_none = request->method == METHOD_PATCH && ttl != NULL && strcmp(ttl, "none") == 0;
     if (ttl != NULL && !is_none && parse_number(ttl, 1, CAKE_TTL_MAX_MS / 1000, &seconds) != 0)
-        request_refuse(request, 400, "invalid_argument", "ttl is a number of seconds, from 1 to %llu (100 years)",
+        request_refuse(request, 400, "invalid_argument", "ttl must be a number of seconds from 1 to %llu (100 years)",
                        (unsigned long long)CAKE_TTL_MAX_MS / 1000);
     request->ttl_ms = seconds * 1000;
 }
@@ -193,10 +196,10 @@ static void check_query(request_t *request)
         for (const char *const *name = request->route->queries; name != NULL && *name != NULL; name++)
             is_known = is_known || strcmp(*name, request->query[i].name) == 0;
         if (!is_known)
-            request_refuse(request, 400, "invalid_argument", "unknown name in the query: %.60s",
-                           request->query[i].name);
+            request_refuse(request, 400, "invalid_argument", "unknown query parameter: %.60s", request->query[i].name);
         if (request_query(request, request->query[i].name) != request->query[i].value)
-            request_refuse(request, 400, "invalid_argument", "%.60s stands in the query twice", request->query[i].name);
+            request_refuse(request, 400, "invalid_argument", "the query parameter %.60s is given twice",
+                           request->query[i].name);
     }
     take_ttl(request);
     const char *level = request_query(request, "consistency");
@@ -205,7 +208,7 @@ static void check_query(request_t *request)
     request->has_level = true;
     if (cake_consistency_parse(level, &request->level) != 0)
         request_refuse(request, 400, "invalid_argument",
-                       "consistency is none, one, two, three, quorum, local_quorum, each_quorum or all");
+                       "consistency must be none, one, two, three, quorum, local_quorum, each_quorum or all");
 }
 
 /* An address, a name that no stranger can give out (one without a dot, or of .localhost), or one of the operator. */
@@ -257,13 +260,13 @@ static void check_site(request_t *request)
     if (site != NULL)
         is_own = strcmp(site, "same-origin") == 0 || strcmp(site, "none") == 0;
     if (request->method != METHOD_GET && !is_own)
-        request_refuse(request, 403, "forbidden", "pages of other sites may not write here");
+        request_refuse(request, 403, "forbidden", "cross-origin writes from a browser are not allowed");
     bool has_language = header(request, "Accept-Language") != NULL && header(request, "Sec-Fetch-Mode") == NULL;
     bool is_of_browser = origin != NULL || has_language;
     if (is_of_browser && site == NULL && host != NULL && !request->http->asks_token && !request->http->has_users &&
         !is_name_of_ours(request->http, host) && came_over_loopback(request))
-        request_refuse(request, 403, "forbidden", "%.100s is no name of this node; if it is, start it with --http-name",
-                       host);
+        request_refuse(request, 403, "forbidden",
+                       "the host name %.100s is not allowed; to allow it, start the node with --http-name", host);
 }
 
 static void observe_stamp(request_t *request)
@@ -273,7 +276,8 @@ static void observe_stamp(request_t *request)
         return;
     cake_hlc_t stamp;
     if (cake_hlc_parse(text, &stamp) != 0) {
-        request_refuse(request, 400, "invalid_argument", "X-Datacake-Timestamp must be one that a node gave");
+        request_refuse(request, 400, "invalid_argument",
+                       "X-Datacake-Timestamp is invalid; send the value from an earlier response unchanged");
         return;
     }
     if (cake_node_observe(request->http->options.node, stamp) != 0)

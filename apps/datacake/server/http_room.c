@@ -66,7 +66,7 @@ bool request_take_room(request_t *request, uint64_t bytes)
     }
     pthread_mutex_unlock(&http->lock);
     if (!is_held && !waits)
-        request_refuse(request, 503, "busy", "too many large requests at once; try again");
+        request_refuse(request, 503, "busy", "too many concurrent large requests (see --max-body-mib); try again");
     return is_held;
 }
 

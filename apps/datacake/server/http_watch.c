@@ -209,7 +209,7 @@ static watcher_t *watcher_new(request_t *request, bool is_of_cluster, bool has_v
     pthread_mutex_unlock(&http->lock);
     if (has_room)
         return watcher;
-    request_refuse(request, 503, "busy", "%u clients watch this node already", HTTP_WATCHERS_MAX);
+    request_refuse(request, 503, "busy", "too many watch streams; this node allows at most %u", HTTP_WATCHERS_MAX);
     pthread_mutex_destroy(&watcher->lock);
     text_free(&watcher->text);
     free(watcher);
@@ -370,8 +370,9 @@ httpd_next_t watch_keyspace(request_t *request)
         return request_stream(request, "text/event-stream", read_watcher, watcher, watcher_free);
     watcher_free(watcher);
     if (err == CAKE_EINVAL || err == CAKE_EPARSE || err == CAKE_EVERSION || err == CAKE_ETOOBIG)
-        return request_error(request, CAKE_EINVAL,
-                             "that is no id of an event of this keyspace; begin anew with after=");
+        return request_error(
+            request, CAKE_EINVAL,
+            "the event ID is not a valid watch position for this keyspace; restart the watch with an empty after=");
     return request_error(request, err, NULL);
 }
 

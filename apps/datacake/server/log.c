@@ -75,7 +75,7 @@ static void write_line(void *ctx, cake_log_level_t level, const char *message)
         if (is_kept || count > KIND_LINES_MAX)
             return;
         if (count == KIND_LINES_MAX) {
-            snprintf(last, sizeof(last), "%.1900s (more of these are left out for up to a minute)", message);
+            snprintf(last, sizeof(last), "%.1900s (similar messages are suppressed for up to a minute)", message);
             message = last;
         }
     }

@@ -58,7 +58,7 @@ static void warnings_that_repeat_are_said_ten_times(void **state)
         take_standard_error(fail_often, &log);
         assert_int_equal(count_of("the storage refused"), 10);
         assert_int_equal(count_of(": no space"), 10);
-        assert_int_equal(count_of("more of these are left out"), 2);
+        assert_int_equal(count_of("similar messages are suppressed"), 2);
         assert_int_equal(count_of("is alive"), 30);
         assert_int_equal(count_of("something else"), 1);
     }

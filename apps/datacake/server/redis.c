@@ -39,20 +39,23 @@ static bool parse_db(const char *text, cake_redis_db_t *db, char name[CAKE_KEYSP
 static int read_db(const args_t *args, const char *text, redis_flags_t *out)
 {
     if (out->db_count == CAKE_REDIS_DBS_MAX)
-        return fail(args, EXIT_USAGE, "more than %u databases by --redis-db", CAKE_REDIS_DBS_MAX);
+        return fail(args, EXIT_USAGE, "too many --redis-db flags; the maximum is %u", CAKE_REDIS_DBS_MAX);
     cake_redis_db_t *db = &out->dbs[out->db_count];
     if (!parse_db(text, db, out->keyspaces[out->db_count]))
         return fail(args, EXIT_USAGE,
-                    "--redis-db is N=data, N=cache or N=strong, with N below %u, and perhaps ,keyspace=NAME and "
-                    ",level=quorum (or another level) behind it; not \"%s\"",
+                    "--redis-db must be N=data, N=cache or N=strong with N below %u, optionally followed by "
+                    ",keyspace=NAME and ,level=LEVEL; got \"%s\"",
                     CAKE_REDIS_DBS_MAX, text);
     if (db->is_strong && db->level != CAKE_NONE)
-        return fail(args, EXIT_USAGE, "--redis-db %s: a strong database has no level; a majority has each write", text);
+        return fail(args, EXIT_USAGE,
+                    "--redis-db %s: a strong database does not accept a consistency level, because every write goes to "
+                    "a majority of the acceptors",
+                    text);
     for (size_t i = 0; i < out->db_count; i++) {
         if (out->dbs[i].number == db->number)
-            return fail(args, EXIT_USAGE, "--redis-db names database %u twice", db->number);
+            return fail(args, EXIT_USAGE, "--redis-db defines database %u twice", db->number);
         if (strcmp(out->dbs[i].keyspace, db->keyspace) == 0)
-            return fail(args, EXIT_USAGE, "--redis-db gives keyspace %s to two databases", db->keyspace);
+            return fail(args, EXIT_USAGE, "--redis-db assigns keyspace %s to two databases", db->keyspace);
     }
     out->db_count++;
     return 0;
@@ -62,14 +65,14 @@ static int read_listening(const args_t *args, redis_flags_t *out)
 {
     cake_addr_t addr;
     if (cake_addr_parse(out->address, &addr) != 0)
-        return fail(args, EXIT_USAGE, "--redis is IP:PORT, not \"%s\"", out->address);
+        return fail(args, EXIT_USAGE, "--redis must be IP:PORT, not \"%s\"", out->address);
     if (out->users == NULL && !is_of_this_machine(&addr))
-        return fail(
-            args, EXIT_USAGE,
-            "--redis %s: without --users it listens on this machine only (127.0.0.1:%u); see: datacake help user",
-            out->address, addr.port);
+        return fail(args, EXIT_USAGE,
+                    "--redis %s: without --users, the Redis port must use a loopback address such as 127.0.0.1:%u; "
+                    "see: datacake help user",
+                    out->address, addr.port);
     if (args_has(args, "redis-cert") != args_has(args, "redis-key"))
-        return fail(args, EXIT_USAGE, "--redis-cert and --redis-key go together");
+        return fail(args, EXIT_USAGE, "--redis-cert and --redis-key must be used together");
     return args_number(args, "redis-max-clients", 1, 1000000, &out->max_clients);
 }
 
@@ -77,11 +80,12 @@ static int read_prefixes(const args_t *args, redis_flags_t *out)
 {
     out->prefix_count = args_values(args, "redis-strong", out->prefixes, REDIS_PREFIXES_MAX + 1);
     if (out->prefix_count > REDIS_PREFIXES_MAX)
-        return fail(args, EXIT_USAGE, "more than %u prefixes by --redis-strong", REDIS_PREFIXES_MAX);
+        return fail(args, EXIT_USAGE, "too many --redis-strong flags; the maximum is %u", REDIS_PREFIXES_MAX);
     for (size_t i = 0; i < out->prefix_count; i++)
         if (out->prefixes[i][0] == '\0' || strlen(out->prefixes[i]) > CAKE_REGISTER_NAME_MAX)
             return fail(args, EXIT_USAGE,
-                        "--redis-strong is what keys begin with, such as lock:; for all keys see --redis-db N=strong");
+                        "--redis-strong must be a key prefix of 1 to 510 bytes, such as \"lock:\"; to make all keys "
+                        "strong, use --redis-db N=strong");
     return 0;
 }
 
@@ -95,7 +99,7 @@ int redis_read(const args_t *args, redis_flags_t *out)
     out->address = args_value(args, "redis", NULL);
     for (size_t i = 0; i < sizeof(others) / sizeof(others[0]) && out->address == NULL; i++)
         if (args_has(args, others[i]))
-            return fail(args, EXIT_USAGE, "--%s needs --redis IP:PORT", others[i]);
+            return fail(args, EXIT_USAGE, "--%s requires --redis IP:PORT", others[i]);
     if (out->address == NULL)
         return 0;
     if (read_listening(args, out) != 0 || read_prefixes(args, out) != 0)
@@ -132,12 +136,13 @@ static const char *reason_of(int err)
 {
     switch (err) {
     case CAKE_EADDRINUSE:
-        return "another program listens there";
+        return "the address is in use by another process";
     case CAKE_ENOTFOUND:
     case CAKE_EPARSE:
-        return "--redis-cert or --redis-key cannot be used";
+        return "cannot load --redis-cert or --redis-key";
     case CAKE_EINVAL:
-        return "that is no address of this machine, or a keyspace of --redis-db or a letter of --redis-events is wrong";
+        return "the address does not belong to this machine, or a --redis-db keyspace or a --redis-events letter is "
+               "invalid";
     default:
         return cake_strerror(err);
     }
@@ -151,7 +156,8 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, ch
     for (size_t i = 0; i < flags->db_count; i++)
         needs_registers |= flags->dbs[i].is_strong;
     if (needs_registers && flags->registers == NULL)
-        return fail(args, EXIT_OTHER, "strong keys of --redis are registers, and this node has none: see its log");
+        return fail(args, EXIT_OTHER,
+                    "strong Redis keys require registers, which are disabled on this node; see the log for the reason");
     options.listen_addr = flags->address;
     options.dbs = flags->dbs;
     options.db_count = flags->db_count;
@@ -178,12 +184,14 @@ void redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log)
     const char *cert_file = args_value(args, "redis-cert", NULL);
     int err = flags->users == NULL ? 0 : cake_redis_set_users(flags->redis, flags->users);
     if (err != 0)
-        log_line(log, CAKE_LOG_ERROR, "the users of --redis stay as they were: %s", cake_strerror(err));
+        log_line(log, CAKE_LOG_ERROR, "cannot reload the users of the Redis port, keeping the old ones: %s",
+                 cake_strerror(err));
     if (cert_file == NULL)
         return;
     err = cake_redis_reload_tls(flags->redis, cert_file, args_value(args, "redis-key", NULL));
     if (err != 0)
-        log_line(log, CAKE_LOG_ERROR, "the certificate of --redis stays as it was: %s", reason_of(err));
+        log_line(log, CAKE_LOG_ERROR, "cannot reload the certificate of the Redis port, keeping the old one: %s",
+                 reason_of(err));
     else
-        log_line(log, CAKE_LOG_INFO, "read again: the certificate of --redis");
+        log_line(log, CAKE_LOG_INFO, "reloaded the certificate of the Redis port");
 }

@@ -59,11 +59,12 @@ static int parse_line(security_t *security, const char *where, unsigned number, 
     line[strcspn(line, "#")] = 0;
     for (char *word = strtok_r(line, ", \t\r", &save); word != NULL; word = strtok_r(NULL, ", \t\r", &save)) {
         if (security->key_count == CAKE_CLUSTER_KEYS_MAX)
-            return wrong(security, "%s: more than %d keys; keep the one in use and the one that follows it", where,
+            return wrong(security,
+                         "%s: more than %d keys; keep only the current key and the key that you are rotating to", where,
                          CAKE_CLUSTER_KEYS_MAX);
         if (!parse_key(word, security->keys[security->key_count]))
-            return wrong(security, "%s:%u: a key is %u hexadecimal digits; make one with: datacake keygen", where,
-                         number, KEY_DIGITS);
+            return wrong(security, "%s:%u: a key must be %u hexadecimal digits; create one with: datacake keygen",
+                         where, number, KEY_DIGITS);
         security->key_count++;
     }
     return 0;
@@ -81,7 +82,7 @@ int security_parse_keys(security_t *security, const char *where, char *text)
         line = end;
     }
     if (err == 0 && security->key_count == 0)
-        return wrong(security, "%s holds no key; make one with: datacake keygen", where);
+        return wrong(security, "%s contains no key; create one with: datacake keygen", where);
     return err;
 }
 
@@ -93,7 +94,8 @@ static int read_key_file(security_t *security, const char *path)
     if (err == CAKE_EIO || err == CAKE_ENOMEM)
         err = wrong(security, "cannot read the cluster key in %s: %s", path, message);
     else if (err != 0 || (text.len > 0 && strlen(text.data) != text.len))
-        err = wrong(security, "%s is no file of keys: lines of %u hexadecimal digits", path, KEY_DIGITS);
+        err =
+            wrong(security, "%s is not a cluster key file; each line must be %u hexadecimal digits", path, KEY_DIGITS);
     else
         err = security_parse_keys(security, path, text.data == NULL ? message : text.data);
     if (text.data != NULL)
@@ -129,7 +131,7 @@ static int read_paths(security_t *security, const args_t *args, const char *cons
         given += paths[i] != NULL;
     }
     if (given != 0 && given != count)
-        return wrong(security, "give %s together, or none of them", all);
+        return wrong(security, "use %s together, or omit all of them", all);
     for (size_t i = 0; i < given; i++) {
         FILE *file = fopen(paths[i], "re");
         if (file == NULL)
@@ -219,10 +221,10 @@ static void reload_keys(cake_node_t *node, const security_t *security, const log
 {
     int err = cake_node_reload_keys(node, (const uint8_t(*)[CAKE_CLUSTER_KEY_LEN])security->keys, security->key_count);
     if (err == 0)
-        log_line(log, CAKE_LOG_INFO, "read again: %zu cluster key%s, the first of which seals", security->key_count,
-                 security->key_count == 1 ? "" : "s");
+        log_line(log, CAKE_LOG_INFO, "reloaded %zu cluster key%s; the first key is used to encrypt",
+                 security->key_count, security->key_count == 1 ? "" : "s");
     else
-        log_line(log, CAKE_LOG_ERROR, "the cluster keys stay as they were: %s", cake_strerror(err));
+        log_line(log, CAKE_LOG_ERROR, "cannot reload the cluster keys, keeping the old ones: %s", cake_strerror(err));
 }
 
 static int reload_tls(cake_node_t *node, const security_t *security, const args_t *args, const log_t *log)
@@ -230,10 +232,10 @@ static int reload_tls(cake_node_t *node, const security_t *security, const args_
     const char *path = args_value(args, "tls-cert", "");
     int err = security->tls.cert_file == NULL ? 0 : cake_node_reload_tls(node, &security->tls);
     if (err != 0)
-        log_line(log, CAKE_LOG_ERROR, "the certificate stays as it was%s: that in %s: %s",
-                 security->key_count > 0 ? ", and the keys stay as they were" : "", path, cake_strerror(err));
+        log_line(log, CAKE_LOG_ERROR, "cannot reload the node certificate, keeping the old one%s: %s: %s",
+                 security->key_count > 0 ? " and the old cluster keys" : "", path, cake_strerror(err));
     else if (security->tls.cert_file != NULL)
-        log_line(log, CAKE_LOG_INFO, "read again: the certificate in %s", path);
+        log_line(log, CAKE_LOG_INFO, "reloaded the certificate in %s", path);
     return err;
 }
 
@@ -247,7 +249,7 @@ void security_warn(const args_t *args, const log_t *log)
             continue;
         mode_t others = info.st_uid == geteuid() ? 077 : 007; /* that of another user is read by way of its group */
         if ((info.st_mode & others) != 0)
-            log_line(log, CAKE_LOG_WARN, "others can read %s, too: chmod 600 would keep it a secret", path);
+            log_line(log, CAKE_LOG_WARN, "other users can access the secret file %s; restrict it with chmod 600", path);
     }
 }
 
@@ -259,9 +261,10 @@ void security_warn_of_ends(const args_t *args, const log_t *log)
         int days = path == NULL ? INT_MAX : certificate_days(path);
         if (days < 0)
             log_line(log, CAKE_LOG_ERROR,
-                     "the certificate in %s has ended: others refuse it. Renew it, then send SIGHUP", path);
+                     "the certificate in %s has expired, so peers and clients reject it; renew it, then send SIGHUP",
+                     path);
         else if (days < CERTIFICATE_DAYS)
-            log_line(log, CAKE_LOG_WARN, "the certificate in %s ends in %d days: renew it, then send SIGHUP", path,
+            log_line(log, CAKE_LOG_WARN, "the certificate in %s expires in %d days; renew it, then send SIGHUP", path,
                      days);
     }
 }
@@ -270,7 +273,8 @@ void security_reload(cake_node_t *node, const args_t *args, const log_t *log)
 {
     security_t security;
     if (security_read(&security, args) != 0)
-        log_line(log, CAKE_LOG_ERROR, "keys and certificates stay as they were: %s", security.message);
+        log_line(log, CAKE_LOG_ERROR, "cannot reload the cluster keys and certificates, keeping the old ones: %s",
+                 security.message);
     else if (reload_tls(node, &security, args, log) == 0 && security.key_count > 0) /* keys that can be read are good */
         reload_keys(node, &security, log);
     security_wipe(&security);
@@ -282,7 +286,7 @@ static int run_keygen(const args_t *args)
 {
     uint8_t key[CAKE_CLUSTER_KEY_LEN];
     if (getrandom(key, sizeof(key), 0) != (ssize_t)sizeof(key))
-        return fail(args, EXIT_OTHER, "no random numbers: %s", strerror(errno));
+        return fail(args, EXIT_OTHER, "cannot get random bytes from the system: %s", strerror(errno));
     for (size_t i = 0; i < sizeof(key); i++)
         printf("%02x", key[i]);
     printf("\n");
@@ -293,9 +297,10 @@ static int run_keygen(const args_t *args)
 const command_t keygen_command = {
     .name = "keygen",
     .operands = "",
-    .summary = "a new cluster key on standard output, for the file of serve --cluster-key",
-    .details =
-        "All nodes of a cluster have the same key. Keep it from others: (umask 077; datacake keygen >cluster.key)",
+    .summary = "Generate a cluster key",
+    .details = "Prints a new random key for datacake serve --cluster-key on standard output. All nodes of a cluster "
+               "need the same key. Keep the key secret, for example in a file that only you can read:\n\n"
+               "  (umask 077; datacake keygen >cluster.key)",
     .flags = no_flags,
     .run = run_keygen,
 };

@@ -12,6 +12,7 @@
 #include "server/place.h"
 #include "server/redis.h"
 #include "server/security.h"
+#include "server/serve_flags.h"
 
 #include <errno.h>
 #include <signal.h>
@@ -38,54 +39,6 @@
 #define LOOK_LAST_NS     200000000
 #define DAY_MS           (24u * 3600u * 1000u)
 #define UNREADY_TOLD_MS  10000u
-
-static const flag_t flags[] = {
-    {"node-id", "N", "this node's number, 1 to 65535, unique in the cluster (required)"},
-    {"data-dir", "DIR", "where this node keeps its data; made when missing (required unless --storage memory)"},
-    {"listen", "IP:PORT", "address for other nodes, TCP and UDP (127.0.0.1:7001; port 0: any)"},
-    {"public", "IP:PORT", "address that other nodes are told (that of --listen)"},
-    {"http", "HOST:PORT", "address of the REST side and the page (127.0.0.1:8001; port 0: any)"},
-    {"redis", "IP:PORT", "address for clients of Redis; without --users, on this machine only (none; port 0: any)"},
-    {"redis-db", "N=KIND",
-     "what database N is: data; cache, where each node decides alone what only one client may win; or strong, where a "
-     "majority does; behind it ,keyspace=NAME and ,level=quorum; several times (0=data)"},
-    {"redis-strong", "PREFIX", "keys of Redis that begin so are strong in every database; several times (none)"},
-    {"redis-events", "LETTERS", "keyspace events for clients of Redis, as its notify-keyspace-events: Egx (none)"},
-    {"redis-cert", "FILE", "speak TLS with clients of Redis: certificate for --redis; PEM"},
-    {"redis-key", "FILE", "key of that certificate"},
-    {"redis-max-clients", "N", "clients of Redis at once (10000)"},
-    {"users", "FILE", "clients of HTTP and Redis have to log in as one of these (see: datacake help user)"},
-    {"seed", "HOST:PORT", "a node to join by; may be given several times"},
-    {"data-center", "NAME", "where this node stands (default)"},
-    {"cluster-id", "NAME", "nodes of other clusters are not heard (datacake)"},
-    {"storage", "KIND", "sqlite, lmdb or memory (sqlite)"},
-    {"lanes", "N", "independent writers of the storage, fixed by the first start (1)"},
-    {"timeout-ms", "N", "how long a write waits for its consistency level (2000)"},
-    {"acceptors", "HOW", "auto: the nodes choose and replace those that keep registers; manual: you do (auto)"},
-    {"acceptors-patience-s", "N", "after so many seconds an acceptor that has lost its disk is replaced (60)"},
-    {"max-memory-mib", "N", "with --storage memory: keys and values together, in MiB (no limit)"},
-    {"max-tombstones", "N", "deletes of a keyspace that wait for a replica, before it is forgotten early (4000000)"},
-    {"max-value-mib", "N", "largest document, in MiB (16)"},
-    {"max-body-mib", "N", "request bodies held at once, in MiB (256)"},
-    {"max-connections", "N", "HTTP connections at once (1024)"},
-    {"drain-s", "N", "on SIGTERM, let HTTP clients and proxies go for up to so many seconds (10)"},
-    {"idle-s", "N", "HTTP connections idle or stalled for so many seconds are cut (30)"},
-    {"http-cert", "FILE", "speak HTTPS: certificate for --http, with those between it and its authority; PEM"},
-    {"http-key", "FILE", "key of that certificate"},
-    {"http-token", "FILE", "clients have to send the token in this file"},
-    {"http-name", "NAME",
-     "a name with a dot by which browsers on this machine, or a proxy, reach --http; several times"},
-    {"cluster-key", "FILE",
-     "key of the cluster (see: datacake keygen), or $" SECURITY_KEY_VARIABLE ": only its nodes are heard"},
-    {"tls-cert", "FILE", "certificate of this node, for calls between nodes; read again on SIGHUP, as the next two"},
-    {"tls-key", "FILE", "key of that certificate"},
-    {"tls-ca", "FILE", "authority that has signed the certificates of all nodes"},
-    {"demo-faults", NULL, "on SIGHUP, do not hear the addresses in DATA_DIR/blocked (see: datacake demo)"},
-    {"config", "FILE", "more flags, as lines of name = value; the command line wins"},
-    {"log-level", "LEVEL", "debug, info, warn or error (info)"},
-    {"log-format", "FORMAT", "text or json (text)"},
-    {NULL, NULL, NULL},
-};
 
 typedef struct server {
     const args_t *args;
@@ -147,7 +100,8 @@ static int read_numbers(server_t *server)
     server->idle_s = 30;
     server->drain_s = 10;
     if (!args_has(args, "node-id"))
-        return fail(args, EXIT_USAGE, "give --node-id N, a number that no other node of the cluster has");
+        return fail(args, EXIT_USAGE,
+                    "--node-id is required; choose a number from 1 to 65535 that no other node of the cluster uses");
     if (args_number(args, "node-id", 1, UINT16_MAX, &server->node_id) != 0 ||
         args_number(args, "lanes", 1, CAKE_STORAGE_LANES_MAX, &server->lanes) != 0 ||
         args_number(args, "timeout-ms", 1, 3600000, &server->timeout_ms) != 0 ||
@@ -177,8 +131,8 @@ static int check_address(const args_t *args, const char *flag, bool takes_names,
                     (takes_names || strncmp(text, "localhost:", strlen("localhost:")) == 0);
     if (has_name && parse_number(colon + 1, 0, 65535, &port) == 0)
         return 0;
-    return fail(args, EXIT_USAGE, "--%s \"%s\" is no address; give %s:PORT, like 127.0.0.1:7001", flag, text,
-                takes_names ? "HOST" : "IP");
+    return fail(args, EXIT_USAGE, "--%s \"%s\" is not a valid address; use %s:PORT, for example 127.0.0.1:7001", flag,
+                text, takes_names ? "HOST" : "IP");
 }
 
 static bool is_any_address(const char *text)
@@ -203,10 +157,13 @@ static int check_addresses(const args_t *args)
     }
     const char *listen = args_value(args, "listen", "127.0.0.1:7001"), *public = args_value(args, "public", NULL);
     if (public == NULL && is_any_address(listen))
-        return fail(args, EXIT_USAGE, "with --listen %s give --public IP:PORT, where the other nodes reach this one",
+        return fail(args, EXIT_USAGE,
+                    "--listen %s is a wildcard address; also set --public IP:PORT to the address at which other nodes "
+                    "reach this node",
                     listen);
     if (public != NULL && is_any_address(public))
-        return fail(args, EXIT_USAGE, "--public %s is not where other nodes reach this one; give IP:PORT", public);
+        return fail(args, EXIT_USAGE,
+                    "--public %s is a wildcard address; use the IP:PORT at which other nodes reach this node", public);
     return 0;
 }
 
@@ -216,7 +173,8 @@ static int check_name(const args_t *args, const char *flag)
     size_t len = strlen(name);
     if (len > 0 && len <= NAME_MAX_BYTES && is_utf8_name(name, len))
         return 0;
-    return fail(args, EXIT_USAGE, "--%s has 1 to %u bytes of UTF-8 without control characters", flag, NAME_MAX_BYTES);
+    return fail(args, EXIT_USAGE, "--%s must be 1 to %u bytes of UTF-8 without control characters", flag,
+                NAME_MAX_BYTES);
 }
 
 static const char *const storages[] = {"sqlite", "lmdb", "memory"};
@@ -234,11 +192,11 @@ static int read_storage(server_t *server)
         if (strcasecmp(name, storages[i]) == 0)
             server->storage_name = storages[i];
     if (server->storage_name == NULL)
-        return fail(args, EXIT_USAGE, "--storage is sqlite, lmdb or memory, not \"%s\"", name);
+        return fail(args, EXIT_USAGE, "--storage must be sqlite, lmdb or memory, not \"%s\"", name);
     if (!is_in_memory(server) && !args_has(args, "data-dir"))
-        return fail(args, EXIT_USAGE, "give --data-dir DIR, or --storage memory to keep nothing");
+        return fail(args, EXIT_USAGE, "--data-dir is required; to run without persistence, use --storage memory");
     if (!is_in_memory(server) && args_has(args, "max-memory-mib"))
-        return fail(args, EXIT_USAGE, "--max-memory-mib is for --storage memory; %s is limited by its disk",
+        return fail(args, EXIT_USAGE, "--max-memory-mib requires --storage memory; %s is limited only by disk space",
                     server->storage_name);
     return 0;
 }
@@ -249,20 +207,20 @@ static int read_flags(server_t *server)
     const char *level = args_value(args, "log-level", "info"), *format = args_value(args, "log-format", "text");
     server->log.is_json = strcasecmp(format, "json") == 0;
     if (log_level_parse(level, &server->log.least) != 0)
-        return fail(args, EXIT_USAGE, "--log-level is debug, info, warn or error, not \"%s\"", level);
+        return fail(args, EXIT_USAGE, "--log-level must be debug, info, warn or error, not \"%s\"", level);
     if (!server->log.is_json && strcasecmp(format, "text") != 0)
-        return fail(args, EXIT_USAGE, "--log-format is text or json, not \"%s\"", format);
+        return fail(args, EXIT_USAGE, "--log-format must be text or json, not \"%s\"", format);
     const char *acceptors = args_value(args, "acceptors", "auto");
     server->has_manual_acceptors = strcasecmp(acceptors, "manual") == 0;
     if (!server->has_manual_acceptors && strcasecmp(acceptors, "auto") != 0)
-        return fail(args, EXIT_USAGE, "--acceptors is auto or manual, not \"%s\"; see: datacake help acceptors",
+        return fail(args, EXIT_USAGE, "--acceptors must be auto or manual, not \"%s\"; see: datacake help acceptors",
                     acceptors);
     if (read_storage(server) != 0)
         return EXIT_USAGE;
     if (args_values(args, "seed", NULL, 0) > SEEDS_MAX)
-        return fail(args, EXIT_USAGE, "more than %u seeds", SEEDS_MAX);
+        return fail(args, EXIT_USAGE, "too many --seed flags; the maximum is %u", SEEDS_MAX);
     if (args_values(args, "http-name", server->http_names + 1, HTTP_NAMES_MAX) > HTTP_NAMES_MAX)
-        return fail(args, EXIT_USAGE, "more than %u names by --http-name", HTTP_NAMES_MAX);
+        return fail(args, EXIT_USAGE, "too many --http-name flags; the maximum is %u", HTTP_NAMES_MAX);
     server->http_names[0] = args_value(args, "http", "127.0.0.1:8001");
     server->hook = log_hook(&server->log);
     int err = check_addresses(args);
@@ -311,15 +269,16 @@ static int fail_storage(server_t *server, const char *path, int err)
 {
     const char *hint = "";
     if (err == CAKE_ECORRUPT)
-        hint = "; move it away and start again: the node gets its data from the others";
+        hint =
+            "; move the damaged directory away and restart the node, which then copies the data from the other nodes";
     else if (err == CAKE_ECONFLICT)
-        hint = "; give the --lanes it was made with, or another --data-dir";
+        hint = "; use the --lanes value that the data directory was created with, or a different --data-dir";
     char kept[LOG_KEPT_MAX];
     log_kept(&server->log, "", kept);
     if (kept[0] != 0)
         return fail(server->args, EXIT_OTHER, "%s%s", kept, hint);
-    return fail(server->args, EXIT_OTHER, "cannot open the storage in %s: %s%s", is_in_memory(server) ? "memory" : path,
-                cake_strerror(err), hint);
+    return fail(server->args, EXIT_OTHER, "cannot open the storage backend in %s: %s%s",
+                is_in_memory(server) ? "memory" : path, cake_strerror(err), hint);
 }
 
 static int open_data(server_t *server)
@@ -339,16 +298,19 @@ static int fail_node(server_t *server, const cake_node_config_t *config, int err
     char why[LOG_KEPT_MAX];
     log_kept(&server->log, "", why);
     if (err == CAKE_EADDRINUSE)
-        return fail(args, EXIT_OTHER, "the address %s is in use; stop what listens there, or give another --listen",
+        return fail(args, EXIT_OTHER,
+                    "the address %s is in use; stop the process that listens there, or use a different --listen",
                     config->listen_addr);
     if (err == CAKE_EINVAL)
         return fail(args, EXIT_OTHER,
-                    "--listen %s is no address of this machine; behind a port mapping, that is --public",
+                    "--listen %s is not an address of this machine; behind a port mapping (NAT), set the external "
+                    "address with --public",
                     config->listen_addr);
     if (why[0] != 0 && err == CAKE_EIO) /* the address, and what the system has against it */
-        return fail(args, EXIT_OTHER, "%s; give another --listen, or the right to it", why);
+        return fail(args, EXIT_OTHER,
+                    "%s; use a different --listen, or give the process permission to bind this address", why);
     if (why[0] != 0 && config->tls != NULL)
-        return fail(args, EXIT_OTHER, "%s; look at --tls-cert, --tls-key and --tls-ca", why);
+        return fail(args, EXIT_OTHER, "%s; check --tls-cert, --tls-key and --tls-ca", why);
     return fail(args, EXIT_OTHER, "cannot start the node: %s", why[0] != 0 ? why : cake_strerror(err));
 }
 
@@ -386,8 +348,9 @@ static int start_node(server_t *server)
 static int fail_duplicate(server_t *server)
 {
     char why[LOG_KEPT_MAX];
-    log_kept(&server->log, "another node of the cluster has the same node id", why);
-    return fail(server->args, EXIT_USAGE, "%s; give this one another --node-id and an empty --data-dir", why);
+    log_kept(&server->log, "another node of the cluster has the same node ID", why);
+    return fail(server->args, EXIT_USAGE, "%s; start this node with a different --node-id and an empty --data-dir",
+                why);
 }
 
 /* what: "store" or "registers", which has refused the storage in path */
@@ -397,11 +360,11 @@ static int fail_to_open(server_t *server, const char *what, const char *path, in
     log_kept(&server->log, cake_strerror(err), why);
     if (err == CAKE_ECONFLICT)
         return fail(server->args, EXIT_OTHER,
-                    "%s holds the data of another node or cluster (%s); give another --data-dir", path, why);
+                    "%s holds the data of another node or cluster (%s); use a different --data-dir", path, why);
     if (err == CAKE_ECORRUPT)
         return fail(server->args, EXIT_OTHER,
-                    "the data in %s is damaged (%s); move it away and start again: the node gets "
-                    "its data from the others",
+                    "the data in %s is damaged (%s); move the damaged directory away and restart the node, which then "
+                    "copies the data from the other nodes",
                     path, why);
     return fail(server->args, EXIT_OTHER, "cannot open the %s: %s", what, why);
 }
@@ -435,7 +398,8 @@ static int open_registers(server_t *server)
         return fail(server->args, EXIT_OTHER, "cannot use %s/place: %s", path, strerror(errno));
     if (!is_in_memory(server) && place.marks.born_ns == 0 && place.marks.inode == 0)
         log_line(&server->log, CAKE_LOG_INFO,
-                 "this file system cannot tell %s from a copy: copy it only with datacake backup", path);
+                 "on this file system, the node cannot tell %s from a copy of it; copy it only with datacake backup",
+                 path);
     options.store = server->store;
     options.timeout_ms = server->timeout_ms;
     options.is_manual = server->has_manual_acceptors;
@@ -523,15 +487,16 @@ static int share_files(server_t *server)
     uint64_t files = limit.rlim_max, most = files > 2 * OTHER_FILES ? files - OTHER_FILES : files / 2;
     if (files < least)
         return fail(server->args, EXIT_OTHER,
-                    "this process may open %llu files, and needs %llu at least, better some thousand (ulimit -n, "
-                    "LimitNOFILE=)",
+                    "this process may open only %llu files, but a node needs at least %llu files; raise the limit to "
+                    "several thousand (ulimit -n, LimitNOFILE=)",
                     (unsigned long long)files, (unsigned long long)least);
     if (files / FILES_PER_WORKER < HTTPD_WORKERS_MAX)
         server->max_workers = files < FILES_PER_WORKER ? 1 : (unsigned)(files / FILES_PER_WORKER);
     if (files == RLIM_INFINITY || server->max_connections <= most)
         return 0;
     log_line(&server->log, CAKE_LOG_WARN,
-             "%llu HTTP connections at once, not %llu: this process may open %llu files (ulimit -n, LimitNOFILE=)",
+             "allowing only %llu HTTP connections instead of %llu, because the open file limit is %llu; raise it "
+             "(ulimit -n, LimitNOFILE=)",
              (unsigned long long)most, (unsigned long long)server->max_connections, (unsigned long long)files);
     server->max_connections = most;
     return 0;
@@ -565,12 +530,12 @@ static void look_whether_ready(const server_t *server, watch_t *watch)
             say_ready(server);
             memory_release_start();
         } else if (watch->told_err != 0) {
-            log_line(&server->log, CAKE_LOG_INFO, "this node takes writes at quorum again");
+            log_line(&server->log, CAKE_LOG_INFO, "this node accepts quorum writes again");
         }
         *watch = (watch_t){.was_ready = true, .ready_ms = monotonic_ms()};
     } else if (watch->told_err != readiness.err && monotonic_ms() - watch->ready_ms > UNREADY_TOLD_MS) {
         watch->told_err = readiness.err;
-        log_line(&server->log, CAKE_LOG_WARN, "this node takes no writes at quorum: %s", readiness.why);
+        log_line(&server->log, CAKE_LOG_WARN, "this node cannot accept quorum writes: %s", readiness.why);
     }
 }
 
@@ -579,7 +544,7 @@ static void read_faults(server_t *server)
     char path[DATADIR_PATH_MAX + 16];
     snprintf(path, sizeof(path), "%s/blocked", server->datadir.path);
     size_t count = faults_read(server->env, path);
-    log_line(&server->log, CAKE_LOG_WARN, "addresses that are not heard: %zu, by %s", count, path);
+    log_line(&server->log, CAKE_LOG_WARN, "blocked addresses: %zu, listed in %s", count, path);
 }
 
 /* Lets HTTP clients go: a proxy has sent requests here, and passes the next ones to other nodes since this one
@@ -602,7 +567,7 @@ static void reload_users(server_t *server)
     char message[PLAIN_MESSAGE_MAX];
     cake_users_t *users = NULL;
     if (path != NULL && users_file_read(path, &users, message) != 0)
-        log_line(&server->log, CAKE_LOG_ERROR, "the users stay as they were: %s: %s", path, message);
+        log_line(&server->log, CAKE_LOG_ERROR, "cannot reload the users, keeping the old ones: %s: %s", path, message);
     if (users != NULL) {
         http_set_users(server->http, users);
         cake_users_release(server->users);
@@ -611,7 +576,7 @@ static void reload_users(server_t *server)
     if (server->redis.redis != NULL)
         redis_reload(server->args, &server->redis, &server->log);
     if (users != NULL)
-        log_line(&server->log, CAKE_LOG_INFO, "read again: %zu user%s", cake_users_count(users),
+        log_line(&server->log, CAKE_LOG_INFO, "reloaded %zu user%s", cake_users_count(users),
                  cake_users_count(users) == 1 ? "" : "s");
 }
 
@@ -625,20 +590,20 @@ static void reload_http(server_t *server)
     SSL_CTX *certificate;
     tokens_t tokens;
     if (path != NULL && tokens_read(path, &tokens, message) != 0) {
-        log_line(log, CAKE_LOG_ERROR, "the HTTP tokens stay as they were: %s: %s", path, message);
+        log_line(log, CAKE_LOG_ERROR, "cannot reload the HTTP tokens, keeping the old ones: %s: %s", path, message);
     } else if (path != NULL) {
         http_set_tokens(server->http, &tokens);
-        log_line(log, CAKE_LOG_INFO, "read again: %zu HTTP token%s", tokens.count, tokens.count == 1 ? "" : "s");
+        log_line(log, CAKE_LOG_INFO, "reloaded %zu HTTP token%s", tokens.count, tokens.count == 1 ? "" : "s");
     }
     if (server->certificate == NULL)
         return;
     if (security_read_http(&security, server->args, &certificate) != 0) {
-        log_line(log, CAKE_LOG_ERROR, "the certificate of the HTTP side stays as it was: %s", security.message);
+        log_line(log, CAKE_LOG_ERROR, "cannot reload the HTTPS certificate, keeping the old one: %s", security.message);
         return;
     }
     http_set_certificate(server->http, certificate);
     SSL_CTX_free(certificate);
-    log_line(log, CAKE_LOG_INFO, "read again: the certificate of the HTTP side");
+    log_line(log, CAKE_LOG_INFO, "reloaded the HTTPS certificate");
 }
 
 /* Until SIGINT or SIGTERM, or until another node with our id turns out to have been there first. On SIGHUP what may
@@ -735,7 +700,7 @@ static int run(const args_t *given)
         if (server.redis.address != NULL)
             log_line(&server.log, CAKE_LOG_INFO, "clients of Redis are served at %s", server.redis_address);
         status = wait_for_end(&server, &signals);
-        log_line(&server.log, CAKE_LOG_INFO, "node %u leaves", cake_node_id(server.node));
+        log_line(&server.log, CAKE_LOG_INFO, "node %u is shutting down", cake_node_id(server.node));
         pthread_sigmask(SIG_UNBLOCK, &signals, NULL); /* a second signal ends the process at once */
     }
     stop(&server);
@@ -747,10 +712,10 @@ static int run(const args_t *given)
 const command_t serve_command = {
     .name = "serve",
     .operands = "",
-    .summary = "run a node until SIGINT or SIGTERM, then leave gracefully",
-    .details =
-        "One line on standard output says that the node is ready, with the ports it has. The log is on standard\n"
-        "error. SIGHUP reads keys, certificates and users again.",
-    .flags = flags,
+    .summary = "Run a node",
+    .details = "When the node is ready, it prints one line with its addresses on standard output. It logs to standard "
+               "error. SIGINT or SIGTERM shuts the node down gracefully. SIGHUP reloads cluster keys, certificates, "
+               "HTTP tokens and users.",
+    .flags = serve_flags,
     .run = run,
 };

@@ -20,9 +20,11 @@
 #define PASSWORD_LEAST 16u /* bytes of one that somebody chose */
 
 static const flag_t flags[] = {
-    {"new-password", NULL, "make another password for a user that is there"},
-    {"password", "FILE", "take the password in this file (- is standard input): 16 random characters or more"},
-    {"remove", NULL, "take the user out"},
+    {"new-password", NULL, "Generates a new password for an existing user."},
+    {"password", "FILE",
+     "Reads the password from FILE instead of generating one. Use - for standard input. The password must have at "
+     "least 16 characters and should be random."},
+    {"remove", NULL, "Removes the user."},
     {NULL, NULL, NULL},
 };
 
@@ -62,7 +64,7 @@ static int read_file(edit_t *edit)
     if (stat(edit->path, &edit->info) != 0)
         return errno == ENOENT ? 0 : fail_file(edit, strerror(errno));
     if (!S_ISREG(edit->info.st_mode))
-        return fail_file(edit, "it is no plain file");
+        return fail_file(edit, "not a regular file");
     return plain_read_file(edit->path, USERS_FILE_MAX, &edit->before, message) == 0 ? 0 : fail_file(edit, message);
 }
 
@@ -71,7 +73,7 @@ static int find_line(edit_t *edit)
     char message[CAKE_USERS_MESSAGE_MAX];
     cake_users_t *users;
     if (edit->before.len == 0 || edit->before.data[edit->before.len - 1] != '\n')
-        text_add(&edit->before, edit->before.len == 0 ? "# The users of datacake serve --users.\n" : "\n");
+        text_add(&edit->before, edit->before.len == 0 ? "# Users for datacake serve --users.\n" : "\n");
     if (edit->before.failed)
         return fail_file(edit, cake_strerror(CAKE_ENOMEM));
     int err = cake_users_parse((cake_slice_t){edit->before.data, edit->before.len}, NULL, &users, message);
@@ -103,14 +105,14 @@ static int make_password(edit_t *edit)
     char message[PLAIN_MESSAGE_MAX];
     uint8_t random[CAKE_PASSWORD_SALT_LEN + RANDOM_BYTES];
     if (getrandom(random, sizeof(random), 0) != (ssize_t)sizeof(random))
-        return fail(edit->args, EXIT_OTHER, "no random numbers: %s", strerror(errno));
+        return fail(edit->args, EXIT_OTHER, "cannot get random bytes from the system: %s", strerror(errno));
     for (size_t i = 0; i < RANDOM_BYTES; i++)
         snprintf(edit->password + 2 * i, 3, "%02x", random[CAKE_PASSWORD_SALT_LEN + i]);
     if (path != NULL && password_read(path, edit->password, message) != 0)
         return fail(edit->args, EXIT_USAGE, "--password FILE: %s", message);
     if (strlen(edit->password) < PASSWORD_LEAST)
-        return fail(edit->args, EXIT_USAGE, "a password has %u characters at least; without --password one is made",
-                    PASSWORD_LEAST);
+        return fail(edit->args, EXIT_USAGE,
+                    "the password must have at least %u characters; omit --password to generate one", PASSWORD_LEAST);
     int err = cake_password_hash(cake_slice_str(edit->password), random, edit->hash);
     return err == 0 ? 0 : fail(edit->args, EXIT_OTHER, "%s", cake_strerror(err));
 }
@@ -146,8 +148,11 @@ static int make_text(edit_t *edit)
     int err = cake_users_parse((cake_slice_t){edit->after.data, edit->after.len}, NULL, &users, message);
     cake_users_release(users);
     if (err == CAKE_ENOTFOUND)
-        return fail(edit->args, EXIT_USAGE, "%s is the last user, and a server needs one", edit->name);
-    return err == 0 ? 0 : fail(edit->args, EXIT_USAGE, "nothing was changed; it would be wrong in %s", message);
+        return fail(edit->args, EXIT_USAGE,
+                    "cannot remove %s, the last user; a users file must contain at least one user", edit->name);
+    return err == 0
+               ? 0
+               : fail(edit->args, EXIT_USAGE, "nothing was changed, because the file would be invalid: %s", message);
 }
 
 /* The server may run as somebody else than this command: the file keeps its owner and its mode. A password that cannot
@@ -166,7 +171,7 @@ static int write_file(edit_t *edit)
          (fchown(file, edit->info.st_uid, edit->info.st_gid) == 0 && fchmod(file, edit->info.st_mode & 0777) == 0)) &&
         write(file, edit->after.data, edit->after.len) == (ssize_t)edit->after.len && fsync(file) == 0 &&
         (!is_shown || (printf("%s\n", edit->password) > 0 && fflush(stdout) == 0)) && rename(draft, edit->path) == 0;
-    int status = is_done ? 0 : fail(edit->args, EXIT_OTHER, "%s stays as it was: %s", edit->path, strerror(errno));
+    int status = is_done ? 0 : fail(edit->args, EXIT_OTHER, "%s was not changed: %s", edit->path, strerror(errno));
     close(file);
     if (is_done)
         (void)fsync(edit->directory);
@@ -185,11 +190,12 @@ static int check_words(const args_t *args)
         for (const char *at = word; is_word && *at != 0; at++)
             is_word = plain_space(at) == 0;
         if (!is_word)
-            return fail(args, EXIT_USAGE, "a name, right or limit is one word, and no comment; %%20 is a space");
+            return fail(args, EXIT_USAGE,
+                        "each name, right or limit must be one word that does not start with #; write a space as %%20");
     }
     if (args_has(args, "remove") &&
         (args->operand_count > 2 || args_has(args, "password") || args_has(args, "new-password")))
-        return fail(args, EXIT_USAGE, "--remove takes a file and a name, and nothing else");
+        return fail(args, EXIT_USAGE, "--remove accepts only FILE and NAME, without rights or password flags");
     return 0;
 }
 
@@ -199,10 +205,12 @@ static int change(edit_t *edit)
     bool is_new = edit->line == edit->line_end;
     bool sets_password = is_new || args_has(args, "new-password") || args_has(args, "password");
     if (is_new && args->operand_count == 2)
-        return fail(args, EXIT_NOT_FOUND, "there is no user %s in %s; a new one needs rights: read, write or admin",
-                    edit->name, args->operands[0]);
+        return fail(args, EXIT_NOT_FOUND,
+                    "there is no user %s in %s; to create the user, add its rights: read, write or admin", edit->name,
+                    args->operands[0]);
     if (!sets_password && args->operand_count == 2 && !args_has(args, "remove"))
-        return fail(args, EXIT_USAGE, "give the rights that %s is to have, --new-password or --remove", edit->name);
+        return fail(args, EXIT_USAGE, "nothing to change for %s; specify new rights, --new-password or --remove",
+                    edit->name);
     int status = sets_password ? make_password(edit) : 0;
     if (status == 0)
         status = make_text(edit);
@@ -232,10 +240,13 @@ const command_t user_command = {
     .operands = "FILE NAME [read] [write] [admin] [keyspace=NAME]... [prefix=TEXT]...",
     .least = 2,
     .most = 2 + 3 + CAKE_USER_LIMITS_MAX,
-    .summary = "make, change or remove a user in the file of serve --users",
-    .details =
-        "The password of a new user is on standard output, this once. A user that is there keeps its password, and\n"
-        "has these rights and limits in place of the old ones. Copy the file to each node, and send it SIGHUP.",
+    .summary = "Create, change or remove a user",
+    .details = "Edits FILE, the users file for datacake serve --users, and creates it if necessary. The rights are "
+               "read, write and admin. The limits keyspace=NAME and prefix=TEXT restrict the user to those keyspaces "
+               "and key prefixes.\n\n"
+               "The password of a new user is printed once on standard output and cannot be shown again. An existing "
+               "user keeps the password, and the given rights and limits replace the old ones. To apply a change, copy "
+               "the file to every node and send each node SIGHUP.",
     .flags = flags,
     .run = run_user,
 };

@@ -1,0 +1,91 @@
+/* serve_flags.c: the flags of `datacake serve` and their help texts. serve.c reads and checks the values. */
+#include "server/serve_flags.h"
+
+#include "server/security.h"
+
+const flag_t serve_flags[] = {
+    {"node-id", "N", "The ID of this node, from 1 to 65535. Each node of the cluster needs a different ID. Required."},
+    {"data-dir", "DIR",
+     "The directory for this node's data. It is created if it does not exist. Required unless --storage is memory."},
+    {"listen", "IP:PORT",
+     "The address on which this node listens for other nodes, on both TCP and UDP. Port 0 selects a free port. "
+     "Default: 127.0.0.1:7001."},
+    {"public", "IP:PORT",
+     "The address at which other nodes reach this node. Set it if --listen is 0.0.0.0 or behind a port mapping (NAT). "
+     "Default: the --listen address."},
+    {"http", "HOST:PORT",
+     "The address of the HTTP API and the web UI. Port 0 selects a free port. Default: 127.0.0.1:8001."},
+    {"redis", "IP:PORT",
+     "The address of the Redis port. Without --users, it must be a loopback address. Port 0 selects a free port. "
+     "Default: no Redis port."},
+    {"redis-db", "N=MODE",
+     "Sets the mode of Redis database N, from 0 to 15. The full syntax is N=MODE[,keyspace=NAME][,level=LEVEL]. Mode "
+     "data rejects commands such as SET NX and pops, mode cache runs them on the local node, and mode strong is "
+     "linearizable. The keyspace is redis-N and the consistency level is none unless you set them. Repeatable. "
+     "Default: 0=data."},
+    {"redis-strong", "PREFIX",
+     "Makes the Redis keys that start with PREFIX strong (linearizable) in every database. Repeatable."},
+    {"redis-events", "LETTERS",
+     "Enables keyspace notifications on the Redis port. The letters are those of notify-keyspace-events in Redis, for "
+     "example Egx. Default: no notifications."},
+    {"redis-cert", "FILE", "Enables TLS on the Redis port with this certificate, in PEM format. Requires --redis-key."},
+    {"redis-key", "FILE", "The private key for --redis-cert, in PEM format."},
+    {"redis-max-clients", "N", "The maximum number of concurrent Redis connections. Default: 10000."},
+    {"users", "FILE",
+     "Requires HTTP and Redis clients to log in as one of the users in this file. To create the file, see datacake "
+     "help user."},
+    {"seed", "HOST:PORT",
+     "The address of a node to contact in order to join the cluster. Give all nodes the same two or three seeds. "
+     "Repeatable."},
+    {"data-center", "NAME", "The name of the data center in which this node runs. Default: \"default\"."},
+    {"cluster-id", "NAME",
+     "The name of the cluster. Nodes with a different cluster ID are ignored. Default: datacake."},
+    {"storage", "KIND", "sqlite, lmdb or memory. Selects the storage backend. Default: sqlite."},
+    {"lanes", "N",
+     "The number of worker lanes that write to the storage backend in parallel. It cannot be changed after the first "
+     "start. Default: 1."},
+    {"timeout-ms", "N", "How long a request waits to reach its consistency level, in milliseconds. Default: 2000."},
+    {"acceptors", "MODE",
+     "auto or manual. Selects how the acceptors, the nodes that store registers, are chosen and replaced. With manual, "
+     "you do that with datacake acceptors --set. Default: auto."},
+    {"acceptors-patience-s", "N",
+     "How long to wait before replacing an acceptor that has lost its data, in seconds. An acceptor that is only down "
+     "is replaced after 30 times as long. Default: 60."},
+    {"max-memory-mib", "N",
+     "The maximum total size of keys and values, in MiB. Requires --storage memory. Default: no limit."},
+    {"max-tombstones", "N",
+     "While a keyspace has more tombstones than this, a replica that is down is removed from the cluster after one "
+     "minute instead of 24 hours, so that they can be purged. Default: 4000000."},
+    {"max-value-mib", "N", "The maximum size of a value, in MiB, up to 46. Default: 16."},
+    {"max-body-mib", "N",
+     "The maximum total size of the HTTP bodies that are held in memory at the same time, in MiB. Default: 256."},
+    {"max-connections", "N", "The maximum number of concurrent HTTP connections. Default: 1024."},
+    {"drain-s", "N", "How long to wait for open HTTP connections to finish after SIGTERM, in seconds. Default: 10."},
+    {"idle-s", "N", "Closes HTTP connections that have been idle or stalled for this many seconds. Default: 30."},
+    {"http-cert", "FILE",
+     "Enables HTTPS with this certificate, in PEM format, followed by any intermediate certificates. Requires "
+     "--http-key."},
+    {"http-key", "FILE", "The private key for --http-cert, in PEM format."},
+    {"http-token", "FILE",
+     "Requires HTTP clients to send a bearer token from this file, which has one token per line. A token has full "
+     "admin rights."},
+    {"http-name", "NAME",
+     "Allows a host name under which local browsers or a local proxy reach the HTTP API. Other names that contain a "
+     "dot are rejected to prevent DNS rebinding. Repeatable."},
+    {"cluster-key", "FILE",
+     "Encrypts and authenticates all traffic between nodes with the cluster key in this file. Create a key with "
+     "datacake keygen. Default: the key in $" SECURITY_KEY_VARIABLE ", if that variable is set."},
+    {"tls-cert", "FILE",
+     "Enables mTLS for RPC between nodes with this certificate, in PEM format. Requires --tls-key and --tls-ca. To "
+     "protect gossip as well, also set --cluster-key."},
+    {"tls-key", "FILE", "The private key for --tls-cert, in PEM format."},
+    {"tls-ca", "FILE", "The certificate of the CA that signed the certificates of all nodes, in PEM format."},
+    {"demo-faults", NULL,
+     "Simulates network partitions for datacake demo. On SIGHUP, the node blocks the addresses that are listed in "
+     "DATA_DIR/blocked."},
+    {"config", "FILE",
+     "Reads more flags from this file, one name = value per line. Flags on the command line take precedence."},
+    {"log-level", "LEVEL", "debug, info, warn or error. Sets the lowest severity that is logged. Default: info."},
+    {"log-format", "FORMAT", "text or json. Selects the format of log lines. Default: text."},
+    {NULL, NULL, NULL},
+};
