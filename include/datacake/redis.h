@@ -1,13 +1,17 @@
-/* datacake/redis.h: a store for the clients that people have for Redis: strings, numbers, hashes, sets and lists, on
- * every node at the same time (docs/redis.md).
+/* datacake/redis.h: the Redis port, which serves a node's store to Redis clients.
+ *
+ * Clients can use strings, numbers, hashes, sets, sorted sets and lists, and every node accepts writes. See
+ * docs/reference/redis.md for the database modes and the differences from Redis.
  *
  *   const cake_redis_db_t dbs[] = {{.number = 0, .keyspace = "web"}, {.number = 1, .keyspace = "page", .is_cache = 1}};
  *   cake_redis_options_t options = CAKE_REDIS_OPTIONS_INIT;
+ *   cake_redis_t *redis;
  *   options.dbs = dbs;
  *   options.db_count = 2;
- *   err = cake_redis_open(store, &options, &redis);
+ *   int err = cake_redis_open(store, &options, &redis);
  *
- * It ends with its node. Who closes the store or the registers alone has to close this first. */
+ * The Redis port closes when its node stops. If you close the store or the registers without stopping the node, close
+ * the Redis port first. */
 #ifndef DATACAKE_REDIS_H
 #define DATACAKE_REDIS_H
 
@@ -19,54 +23,111 @@
 extern "C" {
 #endif
 
+/* This handle represents a node's Redis port. cake_redis_open creates the handle, and cake_redis_close or
+ * cake_node_stop frees it. */
 typedef struct cake_redis cake_redis_t;
 
-/* What clients select by its number. In a cache this node alone decides what only one client may win (SET NX, SPOP); in
- * a strong one a majority does; in others such commands are refused, since two nodes could both say yes. */
+/* This struct defines one Redis database. Its database mode determines how the node handles commands that must succeed
+ * for only one client, such as SET NX and SPOP. In the default mode, data, the node rejects these commands, because two
+ * nodes could both report success. is_cache and is_strong select the other two modes. */
 typedef struct cake_redis_db {
-    unsigned number; /* below CAKE_REDIS_DBS_MAX */
+    /* Clients select the database by this number, which must be less than CAKE_REDIS_DBS_MAX. */
+    unsigned number;
+    /* This keyspace holds the database's keys. Every database must have a different keyspace. */
     const char *keyspace;
+    /* If this member is true, the database mode is cache. The node decides commands such as SET NX from its local copy
+     * alone, and may evict keys when an in-memory storage backend is full. */
     bool is_cache;
-    cake_consistency_t level; /* that a write has reached when it is answered */
-    bool is_strong;           /* its keys are the registers of that keyspace. It is no cache, and has no level */
+    /* The node replies to a write once the write has reached this consistency level. Default: CAKE_NONE. */
+    cake_consistency_t level;
+    /* If this member is true, the database mode is strong. Each key is a linearizable register in the keyspace, and a
+     * majority of the acceptors decides every command. is_cache must then be false and level must be CAKE_NONE. */
+    bool is_strong;
 } cake_redis_db_t;
 
+/* This is the maximum number of Redis databases. Database numbers start at 0. */
 #define CAKE_REDIS_DBS_MAX 16u
 
-/* Of the process, for INFO. */
+/* This struct holds the resource usage of the process, which the INFO command reports. */
 typedef struct cake_redis_usage {
-    uint64_t resident_bytes; /* 0: unknown */
+    /* This is the resident memory of the process in bytes, or 0 if it is unknown. */
+    uint64_t resident_bytes;
+    /* These are the user and system CPU times of the process, in microseconds. */
     uint64_t user_us, system_us;
 } cake_redis_usage_t;
 
+/* These are the options of cake_redis_open. Initialize the struct with CAKE_REDIS_OPTIONS_INIT. A member that is zero
+ * selects its default. */
 typedef struct cake_redis_options {
+    /* CAKE_REDIS_OPTIONS_INIT sets this member to the size of the struct. */
     size_t size;
-    const char *listen_addr; /* (127.0.0.1:6379) port 0: any. */
+    /* The Redis port listens on this numeric address. Port 0 selects a free port. Default: "127.0.0.1:6379". */
+    const char *listen_addr;
+    /* This array defines the databases. It is required and must include database 0. */
     const cake_redis_db_t *dbs;
+    /* This is the number of entries in dbs. */
     size_t db_count;
-    uint32_t max_clients; /* (10,000) */
-    /* Who may do what; retained. NULL: whoever connects may do anything. Then listen_addr has to be one of this machine
-     * only, unless trusts_network. */
+    /* This is the maximum number of connected clients. Default: 10,000. */
+    uint32_t max_clients;
+    /* Clients must log in as one of these users. The Redis port retains its own reference to the set. Default: NULL,
+     * which gives every client all rights. Without users, listen_addr must be a loopback address unless trusts_network
+     * is true. */
     cake_users_t *users;
+    /* If this member is true, the Redis port may listen on any address even though users is NULL. Default: false. */
     bool trusts_network;
-    const char *cert_file, *key_file;       /* PEM; with them, clients have to speak TLS 1.3 */
-    const char *events;                     /* notify-keyspace-events, to begin with; NULL: none */
-    void (*usage)(cake_redis_usage_t *out); /* on any thread of the node; NULL: INFO leaves that out */
-    cake_registers_t *registers;            /* the node's; needed for strong keys */
-    const char *const *strong_prefixes;     /* keys that begin with one are strong in every database */
+    /* These are the paths of a PEM certificate and its private key. If both are set, clients must connect with TLS 1.3.
+     * Default: no TLS. */
+    const char *cert_file, *key_file;
+    /* This is the initial value of the Redis setting notify-keyspace-events. Default: no keyspace notifications. */
+    const char *events;
+    /* The node calls this function, on any of its threads, to obtain the resource usage for INFO. Default: NULL, which
+     * omits these fields from INFO. */
+    void (*usage)(cake_redis_usage_t *out);
+    /* These are the node's registers. They are required if there is a strong database or a strong prefix. */
+    cake_registers_t *registers;
+    /* A key that begins with one of these prefixes is a linearizable register in every database. Default: none. */
+    const char *const *strong_prefixes;
+    /* This is the number of entries in strong_prefixes. */
     size_t strong_prefix_count;
 } cake_redis_options_t;
 
+/* This macro initializes a cake_redis_options_t with the defaults. */
 #define CAKE_REDIS_OPTIONS_INIT CAKE_SIZED(cake_redis_options_t)
 
-/* CAKE_EADDRINUSE; CAKE_EDUPLICATE: this node has one already; CAKE_ENOTFOUND, CAKE_EPARSE: the files of TLS */
+/* Opens the Redis port for a store and stores its handle in *redis. options must not be NULL. The function copies the
+ * strings and arrays in the options. Any thread may call this function.
+ *
+ * Returns 0 or one of these errors:
+ *
+ * - CAKE_EINVAL: An option violates the rules in cake_redis_options_t or cake_redis_db_t.
+ * - CAKE_EADDRINUSE: Another socket already listens on the address.
+ * - CAKE_EDUPLICATE: The node already has a Redis port.
+ * - CAKE_ENOTFOUND or CAKE_EPARSE: The certificate file or the key file is missing or invalid.
+ * - CAKE_ENOMEM or CAKE_ECLOSED: The node is out of memory, or the store is closing. */
 CAKE_API int cake_redis_open(cake_store_t *store, const cake_redis_options_t *options, cake_redis_t **redis);
-CAKE_API void cake_redis_addr(const cake_redis_t *redis, cake_addr_t *out); /* where it listens */
-CAKE_API int cake_redis_close(cake_redis_t *redis);                         /* not needed before cake_node_stop */
 
-/* Connections go on with their users' new rights. Those end whose user is gone or has another password. */
+/* Stores the address on which the Redis port listens in *out. Any thread may call this function. */
+CAKE_API void cake_redis_addr(const cake_redis_t *redis, cake_addr_t *out);
+
+/* Closes the Redis port, disconnects its clients and frees the handle. redis may be NULL. cake_node_stop also closes
+ * the Redis port, so you do not need to call this function before you stop the node.
+ *
+ * The call blocks. Returns 0, or CAKE_EDEADLK on the event loop thread. */
+CAKE_API int cake_redis_close(cake_redis_t *redis);
+
+/* Replaces the set of users. The Redis port retains its own reference to the new set. Open connections continue with
+ * their users' new rights. A connection is closed if its user was removed or has a different password.
+ *
+ * Any thread may call this function. Returns 0, CAKE_EINVAL if an argument is NULL, or CAKE_ECLOSED. */
 CAKE_API int cake_redis_set_users(cake_redis_t *redis, cake_users_t *users);
-/* For new connections. After an error the certificate stays as it is. CAKE_EINVAL: it was opened without TLS. */
+
+/* Loads a new PEM certificate and private key, which apply to new connections. After an error, the previous certificate
+ * stays in use. Any thread may call this function.
+ *
+ * Returns 0, CAKE_ECLOSED, or one of these errors:
+ *
+ * - CAKE_EINVAL: An argument is NULL, or the Redis port was opened without TLS.
+ * - CAKE_ENOTFOUND or CAKE_EPARSE: The certificate file or the key file is missing or invalid. */
 CAKE_API int cake_redis_reload_tls(cake_redis_t *redis, const char *cert_file, const char *key_file);
 
 #ifdef __cplusplus

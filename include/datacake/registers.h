@@ -1,29 +1,42 @@
-/* datacake/registers.h: what only one may win. A register is a key whose changes a majority of a few nodes, the
- * acceptors, has agreed on before a call returns: all calls on all nodes happen in one order. There is no leader and no
- * log. <datacake/lock.h> has locks and elections on top; docs/registers.md says when to take a document instead.
+/* datacake/registers.h: linearizable keys, for compare-and-set, unique IDs, locks and leader election.
+ *
+ * A register is a key that is stored on a few nodes, the acceptors. A majority of the acceptors agrees on every change
+ * before the call returns, so all calls on one register take effect in a single order, whichever node makes them. The
+ * protocol (CASPaxos) has no leader and no log. <datacake/lock.h> builds locks and leader election on registers.
+ * docs/concepts/registers.md explains when to use a register and when to use a document.
  *
  *   cake_storage_t *storage;
  *   cake_registers_t *registers;
  *   cake_sqlite_open("registers", NULL, &storage);
  *   cake_registers_open(node, storage, NULL, &registers);
  *   int err = cake_register_put_if(registers, "names", cake_key_str("ada"), "user 7", 6, 0, NULL);
- *   if (err == CAKE_ECONFLICT) ... somebody else has it ...
+ *   if (err == CAKE_ECONFLICT)
+ *       puts("the name is already in use");
  *
- * What to know first
- *   - Registers have keyspaces of their own: they are no documents. Keyspace and key have 510 bytes together.
- *   - Each change gives a greater version than any that the key had before, also before a delete. 0: there is none.
- *   - The first call chooses the acceptors, once all nodes have been there for 30 s. They replace each other by
- *     themselves.
- *   - Any thread may call. On the node's loop thread use cake_register_async: all that waits is CAKE_EDEADLK there.
+ * These rules apply to the whole header:
  *
- * Errors
- *   Nothing has changed:
- *     CAKE_EINVAL, CAKE_ETOOBIG, CAKE_ENOMEM, CAKE_ECLOSED, CAKE_EBUSY (too much is under way)
- *     CAKE_ECONFLICT         the condition does not hold
- *     CAKE_ENOTENOUGHNODES   no majority of the acceptors answers, or there are none yet
- *     CAKE_EDUPLICATE        another process has this node's id, or the cluster has an earlier set of acceptors
- *   It may have changed, or may still:
- *     CAKE_EUNCERTAIN        read it, or try again with the same id */
+ * - Registers have their own keyspaces. A register and a document with the same keyspace name and key are unrelated.
+ * - Every put, addition or delete gives the key a version that is greater than all of its earlier versions, including
+ *   the versions from before a delete. Version 0 means that the register does not exist.
+ * - The first call in a cluster chooses the acceptors, once all nodes have been up for 30 seconds. The cluster replaces
+ *   lost acceptors automatically.
+ * - Any thread may call these functions. On the node's event loop thread, the blocking functions return CAKE_EDEADLK.
+ *   Use cake_register_async there.
+ *
+ * The functions that read or change a register have these common errors. After any of them, the register is unchanged:
+ *
+ * - CAKE_EINVAL: An argument is invalid, for example a key that is empty or too long.
+ * - CAKE_ETOOBIG: The value is larger than CAKE_REGISTER_VALUE_MAX.
+ * - CAKE_ENOMEM: The node is out of memory.
+ * - CAKE_ECLOSED: The registers are closing.
+ * - CAKE_EBUSY: Too many calls are in progress.
+ * - CAKE_ECONFLICT: The condition of the change is not met.
+ * - CAKE_ENOTENOUGHNODES: No majority of the acceptors responded, or the cluster has no acceptors yet.
+ * - CAKE_EDUPLICATE: Another process uses this node's ID, or the cluster has an older set of acceptors than the set
+ *   that this node belongs to.
+ *
+ * One more common error, CAKE_EUNCERTAIN, means that the outcome is unknown: the change may have taken effect, or may
+ * still take effect later. Read the register, or retry the change with the same id (see cake_register_request_t). */
 #ifndef DATACAKE_REGISTERS_H
 #define DATACAKE_REGISTERS_H
 
@@ -33,183 +46,354 @@
 extern "C" {
 #endif
 
+/* This handle gives a node access to the registers of its cluster. cake_registers_open creates the handle, and
+ * cake_registers_close or cake_node_stop frees it. */
 typedef struct cake_registers cake_registers_t;
 
-#define CAKE_REGISTER_NAME_MAX    510u       /* bytes of keyspace and key */
-#define CAKE_REGISTER_VALUE_MAX   (1u << 20) /* bytes */
-#define CAKE_REGISTER_ID_LEN      16u
+/* This is the maximum combined length of a register's keyspace name and key, in bytes. */
+#define CAKE_REGISTER_NAME_MAX 510u
+
+/* This is the maximum size of a register's value, in bytes (1 MiB). */
+#define CAKE_REGISTER_VALUE_MAX (1u << 20)
+
+/* This is the length of a change ID, in bytes. See cake_register_id. */
+#define CAKE_REGISTER_ID_LEN 16u
+
+/* This is the size of the message buffers in this header, including the terminating zero byte. */
 #define CAKE_REGISTER_MESSAGE_MAX 256u
-#define CAKE_ACCEPTORS_MAX        7u
 
-#define CAKE_LOCKS "datacake.locks" /* the keyspace of locks: the value is the holder, the version its token */
+/* This is the maximum number of acceptors in a cluster. */
+#define CAKE_ACCEPTORS_MAX 7u
 
-/* A member that is zero has the default, in parentheses. */
+/* Locks are stored as registers in this keyspace. The key is the name of the lock, the value describes the holder, and
+ * the version is the fencing token. */
+#define CAKE_LOCKS "datacake.locks"
+
+/* These are the options of cake_registers_open. Initialize the struct with CAKE_REGISTERS_OPTIONS_INIT. A member that
+ * is zero selects its default. */
 typedef struct cake_registers_options {
+    /* CAKE_REGISTERS_OPTIONS_INIT sets this member to the size of the struct. */
     size_t size;
-    /* (none) The node's store, to be closed after the registers. It remembers nodes that are away: no acceptors are
-     * chosen while a replica is missing, and one that is forgotten is replaced soon. */
+    /* This is the node's store, which remembers the replicas that are down. If it is set, the first acceptors are not
+     * chosen while a replica is down, and an acceptor whose node was removed (cake_store_forget) is replaced sooner.
+     * Close the registers before the store. Default: no store. */
     cake_store_t *store;
-    uint64_t timeout_ms; /* (2,000) of calls */
-    bool is_manual;      /* (false) true: acceptors are chosen and replaced only by the calls at the end of this page */
-    /* (60,000) An acceptor that has lost its disk, or is forgotten, is replaced after so long; one that is away after
-     * 30 times as long. A node is there for half of it before the first acceptors are chosen, and for 10 times as long
-     * before it replaces one. */
+    /* This is the timeout of each call, in milliseconds. Default: 2,000. */
+    uint64_t timeout_ms;
+    /* If this member is true, the node never chooses or replaces acceptors automatically, and you manage them with
+     * cake_registers_change. Default: false. */
+    bool is_manual;
+    /* This period, in milliseconds, controls the automatic choice of acceptors. An acceptor that has lost its disk, or
+     * whose node was removed, is replaced after one period. An acceptor that is down is replaced after 30 periods. The
+     * nodes must be up for half a period before the first acceptors are chosen, and a node must be up for 10 periods
+     * before it replaces an acceptor. Default: 60,000. */
     uint64_t patience_ms;
-    /* (none) Something that a copy of the storage's files would not have, like the time at which one was made. If it is
-     * another than before, these are taken for a copy, as those of a backup are: they never vote as the original. */
+    /* This number detects copies of the storage backend's files. Set it to a value that a copy would not share with the
+     * original, such as the creation time of one of the files. If the value differs from the value at the previous
+     * start, the node treats the files as a copy, like a restored backup. A copy never votes as the original acceptor.
+     * Default: 0, which detects only backups. */
     uint64_t place;
 } cake_registers_options_t;
 
+/* This macro initializes a cake_registers_options_t with the defaults. */
 #define CAKE_REGISTERS_OPTIONS_INIT CAKE_SIZED(cake_registers_options_t)
 
-/* storage: one of their own, with one lane. Then they own it, and close it; after an error it is still the caller's.
- * options may be NULL.
- *   CAKE_ECONFLICT   the storage belongs to another node id or cluster, or to a store
- *   CAKE_EDUPLICATE  the node has registers already
- *   CAKE_EVERSION    a newer program has written the data
- *   CAKE_EDEADLK     on the loop thread
- *   CAKE_ECORRUPT and other errors of the storage */
+/* Starts the registers on a node and stores their handle in *registers. options may be NULL. The call blocks.
+ *
+ * storage must be a storage backend with exactly one lane that no store uses. On success, the registers own the storage
+ * backend and close it later. After an error, the caller still owns it.
+ *
+ * Returns 0 or one of these errors:
+ *
+ * - CAKE_EINVAL: An argument is invalid, or the storage backend has more than one lane.
+ * - CAKE_ECONFLICT: The stored data belongs to another node ID, to another cluster, or to a store.
+ * - CAKE_EDUPLICATE: Registers are already open on this node.
+ * - CAKE_EVERSION: A newer version of Datacake wrote the data.
+ * - CAKE_EDEADLK: The call was made on the event loop thread.
+ * - CAKE_ENOMEM, CAKE_ECORRUPT or another error of the storage backend: The data could not be loaded. */
 CAKE_API int cake_registers_open(cake_node_t *node, cake_storage_t *storage, const cake_registers_options_t *options,
                                  cake_registers_t **registers);
-/* Calls under way end with CAKE_ECLOSED or CAKE_EUNCERTAIN. When this returns the registers are freed. Not needed
- * before cake_node_stop. NULL allowed. CAKE_EDEADLK on the loop thread. */
+
+/* Closes the registers and their storage backend, and frees the handle. registers may be NULL. Calls that are in
+ * progress fail with CAKE_ECLOSED or CAKE_EUNCERTAIN. cake_node_stop also closes the registers, so you do not need to
+ * call this function before you stop the node.
+ *
+ * The call blocks. Returns 0, or CAKE_EDEADLK on the event loop thread. */
 CAKE_API int cake_registers_close(cake_registers_t *registers);
 
-/* ---- reading and changing. version may be NULL; it gets the new one, or with CAKE_ECONFLICT the one found
- * --------- */
+/* ---- Reading and changing a register ----------------------------------------------------------------------------- */
 
-/* The document's timestamp is the version. CAKE_ENOTFOUND. */
+/* Reads the current value of a register from a majority of the acceptors and stores it in *doc. The document's
+ * timestamp (cake_doc_timestamp) is the register's version. The caller frees the document with cake_doc_free.
+ *
+ * The call blocks. Returns 0, CAKE_ENOTFOUND if the register does not exist, or a common error. */
 CAKE_API int cake_register_get(cake_registers_t *registers, const char *keyspace, cake_key_t key, cake_doc_t **doc);
+
+/* Sets a register to the len bytes at value and removes its TTL, if it has one. If version is not NULL, *version
+ * receives the new version.
+ *
+ * The call blocks. Returns 0 or a common error. */
 CAKE_API int cake_register_put(cake_registers_t *registers, const char *keyspace, cake_key_t key, const void *value,
                                size_t len, uint64_t *version);
-/* Only if its version is `expected`; 0: only if there is none. */
+
+/* Performs a compare-and-set: works like cake_register_put, but only if the register's version equals expected. Pass 0
+ * as expected to write only if the register does not exist. If version is not NULL, *version receives the new version
+ * on success, or the current version after CAKE_ECONFLICT.
+ *
+ * The call blocks. Returns 0, CAKE_ECONFLICT if the version differs, or another common error. */
 CAKE_API int cake_register_put_if(cake_registers_t *registers, const char *keyspace, cake_key_t key, const void *value,
                                   size_t len, uint64_t expected, uint64_t *version);
+
+/* Deletes a register if its version equals expected.
+ *
+ * The call blocks. Returns 0, CAKE_ECONFLICT if the version differs, CAKE_ENOTFOUND if expected is 0 and the register
+ * does not exist, or another common error. */
 CAKE_API int cake_register_del_if(cake_registers_t *registers, const char *keyspace, cake_key_t key, uint64_t expected);
 
-/* A sequence: adds to a decimal number, or to 0 where there is none, and tells the sum. No two calls get the same one
- * by adding 1. CAKE_EPARSE: the value is no such number. CAKE_ETOOBIG: the sum would pass 64 bits. */
+/* Atomically adds number to a register that holds a decimal integer. A register that does not exist counts as 0, and an
+ * existing TTL is kept. If sum is not NULL, *sum receives the result. Calls that each add 1 never receive the same
+ * result, so you can use this function to generate unique IDs.
+ *
+ * The call blocks. Returns 0, a common error, or one of these errors:
+ *
+ * - CAKE_EPARSE: The register's value is not a decimal integer.
+ * - CAKE_ETOOBIG: The result would overflow a signed 64-bit integer. */
 CAKE_API int cake_register_add(cake_registers_t *registers, const char *keyspace, cake_key_t key, int64_t number,
                                int64_t *sum);
 
-/* Makes the next value of the present one (NULL: there is none). *next has to live until the function is called again,
- * or cake_register_update returns; data NULL deletes. Anything but 0 ends it without a change, and is its result. */
+/* cake_register_update calls a function of this type, on the caller's thread, to compute a register's next value.
+ * present is the current value, or NULL if the register does not exist. The library owns that document.
+ *
+ * Set *next to the new value and return 0. The bytes must stay valid until the function is called again or until
+ * cake_register_update returns. To delete the register, set next->data to NULL. To stop without a change, return a
+ * nonzero value, which cake_register_update then returns. */
 typedef int (*cake_update_fn)(void *arg, const cake_doc_t *present, cake_slice_t *next);
-/* Reads, and writes on that condition, until nobody came between. CAKE_EBUSY: others did for all of timeout_ms. */
+
+/* Performs an atomic read-modify-write. The function reads the register, calls fn with arg, and writes the result with
+ * a compare-and-set. If another client changed the register in between, the function repeats these steps, so fn may run
+ * several times. An existing TTL is kept. If version is not NULL, *version receives the new version.
+ *
+ * The call blocks. Returns 0, the nonzero result of fn, CAKE_EBUSY if other clients kept changing the register for the
+ * whole timeout_ms of the registers, or another common error. */
 CAKE_API int cake_register_update(cake_registers_t *registers, const char *keyspace, cake_key_t key, cake_update_fn fn,
                                   void *arg, uint64_t *version);
 
-/* Until its version is another one. *doc: what it is then, or NULL: deleted; doc may be NULL. Of several changes in a
- * row only the last may be seen. CAKE_ETIMEDOUT: it has stayed. */
+/* Blocks until the register's version differs from version. Pass 0 as version to wait for the register to be created.
+ * A timeout_ms of 0 selects the timeout of the registers. If the register changes several times in quick succession,
+ * the call may report only the last change.
+ *
+ * If doc is not NULL, *doc receives the new value, or NULL if the register was deleted. The caller frees the document
+ * with cake_doc_free.
+ *
+ * Returns 0, CAKE_ETIMEDOUT if the version did not change within timeout_ms, or a common error. */
 CAKE_API int cake_register_wait(cake_registers_t *registers, const char *keyspace, cake_key_t key, uint64_t version,
                                 uint64_t timeout_ms, cake_doc_t **doc);
 
-/* ---- one call that can say everything ---------------------------------------------------------------------------- */
+/* ---- General requests: TTLs, safe retries and asynchronous calls ------------------------------------------------- */
 
+/* This enumeration selects the operation of a cake_register_request_t. */
 typedef enum cake_register_verb {
+    /* Reads the register. The result is CAKE_ENOTFOUND if the register does not exist. */
     CAKE_REGISTER_GET,
+    /* Sets the register to the request's value. */
     CAKE_REGISTER_PUT,
-    CAKE_REGISTER_DEL, /* CAKE_ENOTFOUND, as the next but one */
+    /* Deletes the register. The result is CAKE_ENOTFOUND if the register does not exist. */
+    CAKE_REGISTER_DEL,
+    /* Adds the request's number to the register, as cake_register_add does. */
     CAKE_REGISTER_ADD,
-    CAKE_REGISTER_EXPIRE, /* gives it another time to live; value and version stay */
-    CAKE_REGISTER_WAIT,   /* until its version is not `expected` */
-    CAKE_REGISTER_TOUCH   /* as EXPIRE, but with a new version: so conditions and waits see it */
+    /* Replaces the register's TTL, and keeps its value and version. The result is CAKE_ENOTFOUND if the register does
+     * not exist. */
+    CAKE_REGISTER_EXPIRE,
+    /* Waits until the register's version differs from the request's expected member, as cake_register_wait does. */
+    CAKE_REGISTER_WAIT,
+    /* Works like CAKE_REGISTER_EXPIRE, but also assigns a new version, so conditions and waiting calls notice the
+     * change. */
+    CAKE_REGISTER_TOUCH
 } cake_register_verb_t;
 
+/* This enumeration selects the condition of a change. If the condition is not met, the result is CAKE_ECONFLICT. */
 typedef enum cake_register_condition {
+    /* The change is unconditional. */
     CAKE_REGISTER_ALWAYS,
-    CAKE_REGISTER_IF_VERSION, /* is `expected` */
+    /* The register's version must equal the request's expected member. */
+    CAKE_REGISTER_IF_VERSION,
+    /* The register must exist. */
     CAKE_REGISTER_IF_EXISTS
 } cake_register_condition_t;
 
+/* This struct describes one operation for cake_register_call or cake_register_async. Initialize it with
+ * CAKE_REGISTER_REQUEST_INIT. */
 typedef struct cake_register_request {
+    /* CAKE_REGISTER_REQUEST_INIT sets this member to the size of the struct. */
     size_t size;
+    /* This is the operation to perform. Default: CAKE_REGISTER_GET. */
     cake_register_verb_t verb;
-    cake_register_condition_t condition; /* of changes */
+    /* This is the condition of a change. Reads and waits ignore it. Default: CAKE_REGISTER_ALWAYS. */
+    cake_register_condition_t condition;
+    /* CAKE_REGISTER_IF_VERSION and CAKE_REGISTER_WAIT compare the register's version with this number. The number 0
+     * stands for a register that does not exist. */
     uint64_t expected;
+    /* This is the name of the register's keyspace. */
     const char *keyspace;
+    /* This is the register's key. */
     cake_key_t key;
-    cake_slice_t value; /* PUT */
-    int64_t number;     /* ADD */
-    /* PUT, ADD, EXPIRE, TOUCH: it is deleted once an acceptor has had it for so long, by its own clock. That is never
-     * earlier than ttl_ms after this call began, and later if all acceptors restart. 0: it stays. */
+    /* CAKE_REGISTER_PUT writes this value. */
+    cake_slice_t value;
+    /* CAKE_REGISTER_ADD adds this number, which may be negative. */
+    int64_t number;
+    /* The verbs PUT, ADD, EXPIRE and TOUCH give the register this TTL, in milliseconds. The register is deleted once an
+     * acceptor has stored it for that long, measured by the acceptor's own clock. The register therefore never expires
+     * earlier than ttl_ms after the call began. It expires later if all acceptors restart, because a restarted acceptor
+     * counts from zero again. Default: 0, which means that the register does not expire. */
     uint64_t ttl_ms;
-    bool keeps_ttl; /* PUT, ADD: ttl_ms is only for one that was not there */
-    /* (none) A UUID of version 7 that names this change: calls with the same id, on any node, change it once, and get
-     * the same result. CAKE_EUNCERTAIN once the register has changed too often since the id's time to tell.
-     * CAKE_EDRIFT: that time is ahead by more than the node's max_drift_ms. */
+    /* If this member is true, PUT and ADD keep the TTL of an existing register, and ttl_ms applies only if they create
+     * the register. Default: false. */
+    bool keeps_ttl;
+    /* This member points to an idempotency key of CAKE_REGISTER_ID_LEN bytes, which must be a version 7 UUID (see
+     * cake_register_id). Calls with the same ID, on any node, change the register once and receive the same result.
+     * The result is CAKE_EUNCERTAIN if the register has changed so often since the time in the UUID that it no longer
+     * remembers the ID. The result is CAKE_EDRIFT if that time is more than the node's max_drift_ms in the future.
+     * Default: NULL, which makes every call a separate change. */
     const uint8_t *id;
-    uint64_t timeout_ms; /* (that of the registers) */
+    /* This is the timeout of the call, in milliseconds. Default: the timeout_ms option of the registers. */
+    uint64_t timeout_ms;
 } cake_register_request_t;
 
+/* This macro initializes a cake_register_request_t with the defaults. */
 #define CAKE_REGISTER_REQUEST_INIT CAKE_SIZED(cake_register_request_t)
 
+/* This struct holds the result of a cake_register_request_t. */
 typedef struct cake_register_result {
+    /* This is 0 on success, or a negative error code. */
     int err;
-    uint64_t version; /* that it has now; of a delete the one that this took */
-    int64_t number;   /* ADD: the sum */
-    cake_doc_t *doc;  /* GET, WAIT: yours to free; NULL: there is none */
-    uint64_t ends_ms; /* GET, WAIT: about when its time to live ends, in Unix time; 0: it stays */
-    char message[CAKE_REGISTER_MESSAGE_MAX]; /* of an error: why, and what to do */
+    /* This is the register's version after the call. After CAKE_ECONFLICT it is the version that was found, and after a
+     * delete it is the version that was assigned to the delete. */
+    uint64_t version;
+    /* After CAKE_REGISTER_ADD, this is the register's new value. */
+    int64_t number;
+    /* After CAKE_REGISTER_GET or CAKE_REGISTER_WAIT, this document holds the register's value. It is NULL if the
+     * register does not exist. The receiver of the result frees the document with cake_doc_free. */
+    cake_doc_t *doc;
+    /* After CAKE_REGISTER_GET or CAKE_REGISTER_WAIT, this is the register's estimated expiry time in Unix milliseconds,
+     * or 0 if the register has no TTL. */
+    uint64_t ends_ms;
+    /* After an error, this string explains the cause and what to do. */
+    char message[CAKE_REGISTER_MESSAGE_MAX];
 } cake_register_result_t;
 
-/* Returns result->err. */
+/* Performs a request and fills in *result. The call blocks. Returns result->err, which is 0, a common error, or an
+ * error that is documented for the request's verb or id. */
 CAKE_API int cake_register_call(cake_registers_t *registers, const cake_register_request_t *request,
                                 cake_register_result_t *result);
 
-/* On the loop thread. *result is valid for the call. */
+/* A function of this type receives the result of an asynchronous call. It runs on the event loop thread and must not
+ * block. *result is valid only until the function returns, but the function owns result->doc. */
 typedef void (*cake_register_fn)(const cake_register_result_t *result, void *arg);
-/* The request is copied. After 0 fn runs exactly once, and never from inside this call; after an error never. */
+
+/* Starts a request without blocking. The request and the data that it points to are copied. Any thread may call this
+ * function, including the event loop thread.
+ *
+ * If the function returns 0, fn is called exactly once with the result and arg, and never from inside this call. If the
+ * function returns an error (CAKE_EINVAL, CAKE_ETOOBIG, CAKE_EDRIFT, CAKE_EBUSY, CAKE_ENOMEM or CAKE_ECLOSED), fn is
+ * never called. */
 CAKE_API int cake_register_async(cake_registers_t *registers, const cake_register_request_t *request,
                                  cake_register_fn fn, void *arg);
 
-/* A new id for a change. */
+/* Writes a new version 7 UUID to out, for use as the id of a cake_register_request_t. The call does not block and
+ * cannot fail. */
 CAKE_API void cake_register_id(cake_registers_t *registers, uint8_t out[CAKE_REGISTER_ID_LEN]);
 
-/* ---- the acceptors ----------------------------------------------------------------------------------------------- */
+/* ---- Managing the acceptors (docs/operations/acceptors.md) ------------------------------------------------------- */
 
+/* This struct describes one acceptor, as the local node sees it. */
 typedef struct cake_acceptor {
+    /* This is the ID of the acceptor's node. */
     uint16_t node_id;
+    /* This member is true if the acceptor is up and reachable. */
     bool is_alive;
-    bool is_lost; /* its node runs on another storage now, or on a copy: it never votes again */
+    /* This member is true if the node now runs on a different storage backend or on a copy of the original one. A lost
+     * acceptor never votes again and must be replaced. */
+    bool is_lost;
+    /* While the set of acceptors changes, is_joining is true for an acceptor that is being added, and is_leaving is
+     * true for an acceptor that is being removed. */
     bool is_joining, is_leaving;
 } cake_acceptor_t;
 
-/* As this node knows it. Set size first, as CAKE_REGISTERS_STATE_INIT does. */
+/* This struct holds the local node's view of the acceptors, and the node's statistics since it started. Initialize the
+ * struct with CAKE_REGISTERS_STATE_INIT before you pass it to cake_registers_state. */
 typedef struct {
+    /* CAKE_REGISTERS_STATE_INIT sets this member to the size of the struct. */
     size_t size;
-    uint64_t set;   /* names the acceptors of this cluster, whichever they are; 0: there are none yet */
-    uint64_t epoch; /* grows with each step of a change */
+    /* This number identifies the cluster's set of acceptors, and stays the same when acceptors are replaced. It is 0 if
+     * no acceptors have been chosen yet. */
+    uint64_t set;
+    /* This number increases with every step of a change to the set of acceptors. */
+    uint64_t epoch;
+    /* This is the number of valid entries in acceptors. */
     size_t count;
+    /* This array lists the acceptors. During a change, it contains both the old and the new acceptors. */
     cake_acceptor_t acceptors[2 * CAKE_ACCEPTORS_MAX];
-    int err;                               /* that a call would get now; 0: none */
-    char why[CAKE_REGISTER_MESSAGE_MAX];   /* and what to do */
-    uint64_t reads, changes;               /* that callers on this node have asked for, since it started */
-    uint64_t conflicts, uncertain, failed; /* of these */
-    uint64_t rounds, rounds_again;         /* that it has proposed; that had to begin anew */
-    uint64_t taken_over;                   /* changes, from a node that fell silent */
-    uint64_t commits, commits_failed;      /* of its storage */
-    uint64_t collected;                    /* deleted registers that have left it */
+    /* This is the error that a register call would return now, or 0 if registers are available. */
+    int err;
+    /* If err is not 0, this string explains the cause and what to do. */
+    char why[CAKE_REGISTER_MESSAGE_MAX];
+    /* These members count the reads and the changes that callers on this node have requested. */
+    uint64_t reads, changes;
+    /* These members count the requests that returned CAKE_ECONFLICT, that returned CAKE_EUNCERTAIN, and that failed for
+     * another reason. */
+    uint64_t conflicts, uncertain, failed;
+    /* rounds counts the Paxos rounds that this node has proposed, and rounds_again counts the rounds that it had to
+     * restart. */
+    uint64_t rounds, rounds_again;
+    /* This member counts the changes that were taken over from a node that stopped responding. */
+    uint64_t taken_over;
+    /* These members count the commits of the registers' storage backend, and the commits that failed. */
+    uint64_t commits, commits_failed;
+    /* This member counts the deleted registers that have been purged from the storage backend. */
+    uint64_t collected;
 } cake_registers_state_t;
 
+/* This macro initializes a cake_registers_state_t. */
 #define CAKE_REGISTERS_STATE_INIT CAKE_SIZED(cake_registers_state_t)
 
+/* Fills in *out without contacting other nodes. Any thread may call this function, including the event loop thread.
+ * Returns 0, CAKE_EINVAL if out->size is not set, or CAKE_ECLOSED. */
 CAKE_API int cake_registers_state(cake_registers_t *registers, cake_registers_state_t *out);
 
-/* These wait until it is done. message may be NULL. CAKE_ENOTENOUGHNODES: a node that is needed is not there, or has no
- * registers. CAKE_EBUSY: another change is under way. CAKE_ETIMEDOUT: nothing has moved for 30 s; it goes on by itself
- * when it can.
+/* Makes the count nodes in ids the acceptors, and blocks until the change is complete. If count is 0, the node selects
+ * the acceptors as it would automatically. If message is not NULL, it receives an explanation of any error.
  *
- * cake_registers_change makes these nodes the acceptors. Where there are none yet it does not wait for nodes that may
- * be missing: you say that none of them knows any. count 0: those that it would choose itself. */
+ * If the cluster has no acceptors yet, the function does not wait for nodes that may be down. By calling it, you
+ * confirm that none of those nodes already belongs to a set of acceptors.
+ *
+ * Returns 0 or one of these errors:
+ *
+ * - CAKE_EINVAL: count is greater than CAKE_ACCEPTORS_MAX, or ids names a node twice.
+ * - CAKE_ENOTENOUGHNODES: A required node is unreachable or has not opened its registers.
+ * - CAKE_EBUSY: Another change of the acceptors is in progress.
+ * - CAKE_ETIMEDOUT: The change made no progress for 30 seconds. It resumes automatically when it can.
+ * - CAKE_EDEADLK: The call was made on the event loop thread.
+ * - CAKE_ENOMEM or CAKE_ECLOSED: The node is out of memory, or the registers are closing. */
 CAKE_API int cake_registers_change(cake_registers_t *registers, const uint16_t *ids, size_t count,
                                    char message[CAKE_REGISTER_MESSAGE_MAX]);
-/* The same without the wait: fn is as that of cake_register_async, and gets err and message. */
+
+/* Starts cake_registers_change without blocking. ids is copied. Any thread may call this function.
+ *
+ * If the function returns 0, fn is called exactly once on the event loop thread, with the outcome in the err and
+ * message members of the result. If the function returns CAKE_EINVAL, CAKE_ENOMEM or CAKE_ECLOSED, fn is never
+ * called. */
 CAKE_API int cake_registers_change_async(cake_registers_t *registers, const uint16_t *ids, size_t count,
                                          cake_register_fn fn, void *arg);
-/* For when a majority is lost for good, or all run on backups: goes on with the acceptors whose data is there, or else
- * with none of it. Changes that were acknowledged may be missing then, and the others must never run again before they
- * can reach these. CAKE_ECONFLICT: a majority is there. */
+
+/* Recovers the registers after a majority of the acceptors is permanently lost, or after all acceptors were restored
+ * from backups. The registers continue with the data of the reachable acceptors. If no such data is left, the registers
+ * start empty. If message is not NULL, it receives a description of the outcome. Any thread may call this function.
+ *
+ * Acknowledged changes may be missing after a rescue. The lost acceptors must never run again unless they can reach the
+ * rescued ones.
+ *
+ * Returns 0, CAKE_EINVAL, CAKE_ECLOSED, or CAKE_ECONFLICT if a majority of the acceptors is reachable or the cluster
+ * has no acceptors yet. */
 CAKE_API int cake_registers_rescue(cake_registers_t *registers, char message[CAKE_REGISTER_MESSAGE_MAX]);
 
 #ifdef __cplusplus
