@@ -1,15 +1,17 @@
-# Three nodes, for Kubernetes 1.32 or later with IPv4 and three machines that take pods (with fewer, see whenUnsatisfiable).
-# Build the image (../container), put its name below, and then:
+# This example runs a three-node Datacake cluster. It requires Kubernetes 1.32 or later, IPv4, and three machines that
+# can run pods. For fewer machines, see whenUnsatisfiable below.
+# Build the image from ../container/Containerfile, enter its name in the image field below, and run:
 #
 #   (umask 077; datacake keygen >cluster.key; datacake keygen >token)
 #   kubectl create secret generic datacake --from-file=cluster.key --from-file=token
 #   kubectl apply -f datacake.yaml
 #
-# Clients talk to http://datacake:8001 and send the token. With fewer replicas, `datacake forget` the nodes that are gone.
+# Clients connect to http://datacake:8001 and send the token. After you reduce the number of replicas, remove the
+# deleted nodes from the cluster with `datacake forget`.
 apiVersion: v1
 kind: Service
 metadata:
-  name: datacake # for clients: only the nodes that are ready
+  name: datacake # Clients use this service, which routes only to nodes that are ready.
 spec:
   selector: {app.kubernetes.io/name: datacake}
   ports:
@@ -18,10 +20,10 @@ spec:
 apiVersion: v1
 kind: Service
 metadata:
-  name: datacake-nodes # the names of the seeds
+  name: datacake-nodes # This headless service provides the DNS names of the seeds.
 spec:
   clusterIP: None
-  publishNotReadyAddresses: true # no node is ready before it has found the others
+  publishNotReadyAddresses: true # Nodes must find each other before any of them can become ready.
   selector: {app.kubernetes.io/name: datacake}
   ports:
     - {name: calls, port: 7001, protocol: TCP}
@@ -32,7 +34,7 @@ kind: PodDisruptionBudget
 metadata:
   name: datacake
 spec:
-  maxUnavailable: 1 # two of three are a quorum
+  maxUnavailable: 1 # A quorum requires two of the three nodes.
   selector:
     matchLabels: {app.kubernetes.io/name: datacake}
 ---
@@ -43,10 +45,10 @@ metadata:
 spec:
   serviceName: datacake-nodes
   replicas: 3
-  ordinals: {start: 1} # a pod's number is its node id, and those begin with 1
-  podManagementPolicy: Parallel # the first one would never be ready alone
-  updateStrategy: {type: RollingUpdate} # one at a time, and the next when it is ready
-  minReadySeconds: 10 # and so much later, in versions of Kubernetes that heed this with Parallel
+  ordinals: {start: 1} # The pod ordinal is the node ID, and node IDs start at 1.
+  podManagementPolicy: Parallel # The first pod cannot become ready on its own.
+  updateStrategy: {type: RollingUpdate} # Update one pod at a time, and wait until it is ready.
+  minReadySeconds: 10 # Then wait 10 more seconds. Some Kubernetes versions ignore this with Parallel.
   selector:
     matchLabels: {app.kubernetes.io/name: datacake}
   template:
@@ -55,7 +57,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 30 # more than the sleep below and --drain-s
+      terminationGracePeriodSeconds: 30 # This must exceed the preStop sleep plus --drain-s.
       securityContext:
         runAsNonRoot: true
         runAsUser: 7001
@@ -66,7 +68,7 @@ spec:
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: DoNotSchedule # a pod waits for a machine of its own; to try it on fewer: ScheduleAnyway
+          whenUnsatisfiable: DoNotSchedule # Each pod needs its own machine. To test on fewer, use ScheduleAnyway.
           labelSelector:
             matchLabels: {app.kubernetes.io/name: datacake}
       containers:
@@ -91,13 +93,13 @@ spec:
             - name: POD_IP
               valueFrom:
                 fieldRef: {fieldPath: status.podIP}
-            - name: DATACAKE_HTTP_TOKEN # for: kubectl exec datacake-1 -- datacake status
+            - name: DATACAKE_HTTP_TOKEN # The CLI reads this, as in: kubectl exec datacake-1 -- datacake status
               value: /etc/datacake/token
           ports:
             - {name: http, containerPort: 8001}
             - {name: calls, containerPort: 7001, protocol: TCP}
             - {name: gossip, containerPort: 7001, protocol: UDP}
-          startupProbe: # a node with many documents takes its time to open them
+          startupProbe: # A node with many documents can take minutes to start.
             httpGet: {path: /healthz, port: http}
             periodSeconds: 2
             failureThreshold: 300
@@ -108,9 +110,9 @@ spec:
           readinessProbe:
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
-            failureThreshold: 2 # nodes catch up for a moment when another one joins
+            failureThreshold: 2 # A node is briefly not ready while it syncs with a node that joins.
           lifecycle:
-            preStop: # after SIGTERM it refuses new connections, so first let the service take it out
+            preStop: # The node refuses new connections after SIGTERM, so first let the service stop routing to it.
               sleep: {seconds: 5}
           resources:
             requests: {cpu: 250m, memory: 512Mi}
