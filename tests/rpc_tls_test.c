@@ -273,8 +273,8 @@ static void test_keys_that_are_being_changed(void **state)
 static void test_plain_and_encrypted_refuse_each_other(void **state)
 {
     cake_tls_config_t config = by_key(KEY);
-    assert_refused(&config, NULL, "the peer encrypts by TLS", "the peer does not encrypt");
-    assert_refused(NULL, &config, "the peer does not encrypt", "the peer encrypts by TLS");
+    assert_refused(&config, NULL, "the peer uses TLS", "the peer does not use TLS");
+    assert_refused(NULL, &config, "the peer does not use TLS", "the peer uses TLS");
 }
 
 static void test_strangers_are_refused(void **state)
@@ -285,9 +285,9 @@ static void test_strangers_are_refused(void **state)
     named.peer_name = "other.example";
     cake_tls_config_t foreign = by_files(&others); /* trusts us, but its certificate is of another authority */
     foreign.ca_file = files.ca;
-    assert_refused(&ours, &theirs, "certificate is refused", "TLS: ");
-    assert_refused(&ours, &foreign, "TLS: ", "certificate is refused");
-    assert_refused(&ours, &named, "certificate is refused", "TLS: ");
+    assert_refused(&ours, &theirs, "certificate was rejected", "TLS: ");
+    assert_refused(&ours, &foreign, "TLS: ", "certificate was rejected");
+    assert_refused(&ours, &named, "certificate was rejected", "TLS: ");
     assert_refused(&key, &other_key, "another cluster key", "another cluster key");
     assert_refused(&key, &ours, "TLS: ", "the peer uses certificates");
     assert_refused(&ours, &key, "the peer uses certificates", "TLS: ");
@@ -352,7 +352,7 @@ static void test_calls_are_cut_beside_a_refused_client(void **state)
         cake_channel_call_async(fixture->channel, "/application/park", NULL, 0, NULL, note, &resting.outcome, NULL), 0);
     fixture_wait(fixture, is_parked, fixture);
     int refused = connect_plainly(cake_rpc_address(fixture->server), "hello\r\n");
-    wait_until_server_says(&resting.tls, "does not encrypt");
+    wait_until_server_says(&resting.tls, "does not use TLS");
     assert_false(cake__run_on_loop(fixture->server_env, rest, &resting));
     fixture_wait(fixture, is_done, &resting.outcome);
     assert_int_equal(cake__run_on_loop(fixture->server_env, answer_parked, fixture), 0);
@@ -521,21 +521,21 @@ static void test_files_of_no_use_are_named(void **state)
     config.ca_file = "/nonexistent/ca.pem";
     assert_no_use(&config, CAKE_ENOTFOUND, "no such file", config.ca_file);
     config.ca_file = "/dev/null";
-    assert_no_use(&config, CAKE_EPARSE, "authority's certificate in /dev/null: no cert", config.ca_file);
+    assert_no_use(&config, CAKE_EPARSE, "CA certificate in /dev/null: no cert", config.ca_file);
     config = by_files(&files);
     config.cert_file = files.dir;
     assert_no_use(&config, CAKE_EPARSE, "certificate in ", files.dir);
     config.cert_file = files.key;
-    assert_no_use(&config, CAKE_EPARSE, "it holds none in PEM", files.key);
+    assert_no_use(&config, CAKE_EPARSE, "the file does not contain one in PEM", files.key);
     config = by_files(&files);
     config.key_file = files.cert;
-    assert_no_use(&config, CAKE_EPARSE, ": it holds none in PEM", files.cert);
+    assert_no_use(&config, CAKE_EPARSE, ": the file does not contain one in PEM", files.cert);
     config.key_file = others.key;
-    assert_no_use(&config, CAKE_EPARSE, "is not that of the certificate in ", others.key);
+    assert_no_use(&config, CAKE_EPARSE, "does not match the certificate in ", others.key);
     write_rsa_key(&others);
-    assert_no_use(&config, CAKE_EPARSE, "is not that of the certificate in ", others.key);
+    assert_no_use(&config, CAKE_EPARSE, "does not match the certificate in ", others.key);
     encrypt_key(&others);
-    assert_no_use(&config, CAKE_EPARSE, "it is encrypted", others.key);
+    assert_no_use(&config, CAKE_EPARSE, "the file is encrypted", others.key);
     remove_files(&files);
     remove_files(&others);
 }
@@ -551,7 +551,7 @@ static void test_reload_without_restart(void **state)
     missing.key_file = "/nonexistent/key.pem";
     assert_int_equal(cake_rpc_reload_tls(tls.fixture.server, &missing), CAKE_ENOTFOUND);
     assert_true(server_says(&tls, "cannot read /nonexistent/key.pem: no such file"));
-    assert_true(server_says(&tls, "TLS stays as it was"));
+    assert_true(server_says(&tls, "cannot reload TLS, keeping the previous configuration"));
     assert_int_equal(cake_rpc_reload_tls(tls.fixture.server, NULL), CAKE_EINVAL);
     assert_int_equal(cake_rpc_reload_tls(tls.fixture.server, &next), 0);
     assert_int_equal(call(&tls, 10, message), 0); /* open connections go on */

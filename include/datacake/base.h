@@ -55,27 +55,27 @@ extern "C" {
     X(ENOTFOUND, -3, "not found")                                                                                      \
     X(ETIMEDOUT, -4, "timed out")                                                                                      \
     X(ENOTENOUGHNODES, -5, "not enough live nodes for this consistency level; nothing was written")                    \
-    X(ECONSISTENCY, -6, "consistency level not reached in time; the write stays and goes on replicating")              \
+    X(ECONSISTENCY, -6, "consistency level not reached in time; the write is kept and continues to replicate")         \
     X(EDRIFT, -7, "timestamp too far ahead of the local wall clock")                                                   \
     X(EPARSE, -8, "cannot be parsed")                                                                                  \
-    X(ETOOBIG, -9, "larger than the limit")                                                                            \
+    X(ETOOBIG, -9, "size limit exceeded")                                                                              \
     X(EBUSY, -10, "busy; try again")                                                                                   \
     X(EIO, -11, "input/output error")                                                                                  \
-    X(ENOSPC, -12, "no space left in the storage")                                                                     \
+    X(ENOSPC, -12, "no space left in the storage backend")                                                             \
     X(ECORRUPT, -13, "stored or received data is damaged")                                                             \
-    X(EDEADLK, -14, "a blocking call on the loop thread would never return")                                           \
+    X(EDEADLK, -14, "a blocking call on the event loop thread would deadlock")                                         \
     X(ECLOSED, -15, "closed")                                                                                          \
     X(EUNAVAILABLE, -16, "service or method is not available")                                                         \
     X(EINTERNAL, -17, "internal error")                                                                                \
     X(ECONNECTION, -18, "connection failed or was lost")                                                               \
     X(EDUPLICATE, -19, "already in use")                                                                               \
-    X(ECONFLICT, -20, "belongs to something else or was changed meanwhile")                                            \
+    X(ECONFLICT, -20, "conflict: changed concurrently, or belongs to another owner")                                   \
     X(ECANCELED, -21, "canceled")                                                                                      \
     X(EADDRINUSE, -22, "address already in use")                                                                       \
     X(EUNAUTHENTICATED, -23, "not authenticated")                                                                      \
-    X(EVERSION, -24, "made by a version that is not understood")                                                       \
+    X(EVERSION, -24, "unsupported format or protocol version")                                                         \
     X(ENOTJOINED, -25, "this node has not joined its cluster yet; try again")                                          \
-    X(EUNCERTAIN, -26, "nobody can tell whether the change has happened, or still will; read the register")
+    X(EUNCERTAIN, -26, "outcome unknown: the change may have been applied or may still be; read the register")
 
 enum cake_err {
 #define CAKE_ERROR_ENUM(name, number, text) CAKE_##name = (number),

@@ -83,14 +83,14 @@ int cake__options_copy(void *options, size_t size, const void *given)
     memcpy(&given_size, given, sizeof given_size);
     if (given_size < sizeof given_size || given_size > CAKE__OPTIONS_MAX) {
         cake__log(&cake__log_default, CAKE_LOG_ERROR,
-                  "options or a configuration without a size: begin with their CAKE_..._INIT");
+                  "an options or configuration struct has no valid size: initialize it with its CAKE_..._INIT macro");
         return CAKE_EINVAL;
     }
     for (size_t i = size; i < given_size; i++) {
         if (bytes[i] != 0) {
             cake__log(&cake__log_default, CAKE_LOG_ERROR,
-                      "the program was built for a later version than %s, which runs, and sets an option that this one "
-                      "does not know: install that version, or leave the option at 0",
+                      "the program was built for a newer libdatacake than the installed %s and sets an option that "
+                      "this version does not support: upgrade the library, or leave the option at 0",
                       cake_version());
             return CAKE_EINVAL;
         }

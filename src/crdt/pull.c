@@ -252,14 +252,14 @@ int cake_pull_take(cake_pull_t *pull, uint64_t wall_ms, cake_slice_t reply)
         err = take_compared(pull, change, &reader);
         break;
     case 'X':
-        cake__receiver_abort(pull->receiver, "there is no such session any more");
+        cake__receiver_abort(pull->receiver, "the session no longer exists on the sender");
         break;
     default:
         err = CAKE_EPARSE;
     }
     pull->wall_ms = wall_ms;
     if (end_change(pull, change, err) != 0)
-        cake__receiver_abort(pull->receiver, "a reply makes no sense");
+        cake__receiver_abort(pull->receiver, "a response is invalid");
     return err;
 }
 

@@ -231,7 +231,7 @@ static void pick_mode(cake__receiver_t *receiver, const cake__set_change_t *chan
         receiver->mode = is_empty ? CAKE__MODE_JOIN : CAKE__MODE_REPAIR;
         receiver->is_exclusive = true;
     } else if (!forgot_nothing && hello_was_acceptable(receiver)) {
-        cake__receiver_abort(receiver, "the receiver dropped something while HELLO and WELCOME were on the way");
+        cake__receiver_abort(receiver, "the receiver purged tombstones during the session handshake");
     } else if (forgot_nothing && sender_forgot_nothing_new(change, &receiver->welcome.summary)) {
         receiver->mode = CAKE__MODE_DELTA;
     } else {
@@ -282,7 +282,7 @@ static int start_exclusive(cake__receiver_t *receiver, const cake__set_change_t 
                                     &receiver->comparison);
     /* Written since a HELLO that was empty: z does not wait for a comparison, so a new session has to. */
     if (!cake__context_is_empty(own))
-        cake__receiver_abort(receiver, "the receiver began to write while HELLO was on the way");
+        cake__receiver_abort(receiver, "the receiver made its first write during the session handshake");
     return 0;
 }
 
@@ -318,11 +318,11 @@ int cake__receiver_on_welcome(cake__receiver_t *receiver, cake__set_change_t *ch
     attach(receiver, change);
     bool is_resolved = resolve(receiver, &receiver->welcome.summary);
     if (welcome->lacks_table || !is_resolved) {
-        cake__receiver_abort(receiver, "the sender has other retired actors");
+        cake__receiver_abort(receiver, "the sender has a different list of retired actors");
     } else if (!welcome->is_joined) {
-        cake__receiver_abort(receiver, "the sender has not joined");
+        cake__receiver_abort(receiver, "the sender has not joined the cluster");
     } else if (horizon_is_refused(receiver, change, &welcome->summary)) {
-        cake__receiver_abort(receiver, "the horizon of the sender is too far ahead");
+        cake__receiver_abort(receiver, "the sender's tombstone purge horizon is too far ahead of this machine's clock");
     } else {
         pick_mode(receiver, change);
         if (receiver->phase == CAKE__PHASE_OPENING && !may_start(receiver))
@@ -453,7 +453,7 @@ int cake__receiver_on_chunk(cake__receiver_t *receiver, cake__set_change_t *chan
     attach(receiver, change);
     receiver->forgot_nothing = receiver_forgot_nothing_new(receiver, change);
     if (receiver->mode != CAKE__MODE_REPAIR && !receiver->forgot_nothing) {
-        cake__receiver_abort(receiver, "the receiver dropped something while a chunk was on the way");
+        cake__receiver_abort(receiver, "the receiver purged tombstones while a chunk was in flight");
         return 0;
     }
     for (size_t i = 0; i < chunk->count - chunk->left; i++) {
@@ -464,8 +464,8 @@ int cake__receiver_on_chunk(cake__receiver_t *receiver, cake__set_change_t *chan
             return fail(receiver, err);
         if (err != 0) {
             cake__receiver_abort(receiver, err == CAKE_EDRIFT
-                                               ? "its timestamps are too far ahead of this machine's clock"
-                                               : "an operation was refused");
+                                               ? "the sender's timestamps are too far ahead of this machine's clock"
+                                               : "an operation was rejected");
             return 0;
         }
     }
@@ -567,7 +567,7 @@ int cake__receiver_on_compared(cake__receiver_t *receiver, cake__set_change_t *c
     attach(receiver, change);
     /* A delta that z took for a repair, because the HELLO was old, needs no comparison: its FIN is checked. */
     if (receiver->mode != CAKE__MODE_DELTA && sender_forgot_something(receiver, reply->epoch)) {
-        cake__receiver_abort(receiver, "the sender dropped something during the repair");
+        cake__receiver_abort(receiver, "the sender purged tombstones during the repair session");
         return 0;
     }
     for (size_t i = 0; i < reply->absent_count - reply->absent_left; i++) {
@@ -575,7 +575,7 @@ int cake__receiver_on_compared(cake__receiver_t *receiver, cake__set_change_t *c
         if (err == CAKE_ENOMEM)
             return fail(receiver, err);
         if (err != 0) {
-            cake__receiver_abort(receiver, "the clock is too far ahead for a reissue");
+            cake__receiver_abort(receiver, "the clock is too far ahead to reissue a write");
             return 0;
         }
     }
@@ -607,7 +607,7 @@ int cake__receiver_on_fin(cake__receiver_t *receiver, cake__set_change_t *change
         return fail(receiver, err);
     receiver->has_fin = resolve(receiver, &receiver->fin.summary);
     if (!receiver->has_fin)
-        cake__receiver_abort(receiver, "the sender has other retired actors");
+        cake__receiver_abort(receiver, "the sender has a different list of retired actors");
     return try_to_finish(receiver, change);
 }
 
@@ -728,24 +728,24 @@ static int try_to_finish(cake__receiver_t *receiver, cake__set_change_t *change)
     if (receiver->phase != CAKE__PHASE_RUNNING || !receiver->has_fin || !all_chunks_arrived(receiver))
         return 0;
     if (horizon_is_refused(receiver, change, theirs)) {
-        cake__receiver_abort(receiver, "the horizon of the sender is too far ahead");
+        cake__receiver_abort(receiver, "the sender's tombstone purge horizon is too far ahead of this machine's clock");
         return 0;
     }
     bool is_delta = receiver->mode == CAKE__MODE_DELTA;
     if (is_delta ? !sender_forgot_nothing_new(change, theirs)
                  : sender_forgot_something(receiver, receiver->fin.epoch)) {
-        cake__receiver_abort(receiver, is_delta ? "the sender dropped something the receiver has not seen"
-                                                : "the sender dropped something during the session");
+        cake__receiver_abort(receiver, is_delta ? "the sender purged tombstones that the receiver has not seen"
+                                                : "the sender purged tombstones during the session");
         return 0;
     }
     if (!is_delta && !comparison_is_over(receiver))
         return 0;
     if (is_taking(receiver)) {
-        cake__receiver_abort(receiver, "what was cleared before is still being removed");
+        cake__receiver_abort(receiver, "an earlier keyspace drop is still being applied");
         return 0;
     }
     if (receiver->has_untold) {
-        cake__receiver_abort(receiver, "what has come has to be compared, too");
+        cake__receiver_abort(receiver, "the received data requires a repair session");
         return 0;
     }
     bool is_done = !has_enough_to_do(receiver, change);

@@ -489,7 +489,8 @@ static void what_cannot_be_received_aborts_the_session(void **state)
     script.messages[1].records[0].hlc = cake_hlc_from_parts(WALL_MS + 3600000, 0);
     deliver(&script, 1, receiver);
     assert_int_equal(cake__receiver_phase(receiver), CAKE__PHASE_ABORTED);
-    assert_string_equal(cake__receiver_reason(receiver), "its timestamps are too far ahead of this machine's clock");
+    assert_string_equal(cake__receiver_reason(receiver),
+                        "the sender's timestamps are too far ahead of this machine's clock");
     cake__receiver_free(receiver);
     script_free(&script);
     receiver = record(&pair, 8, &script);
@@ -509,7 +510,8 @@ static void what_cannot_be_received_aborts_the_session(void **state)
     script.messages[script.count - 1].fin.summary.horizon = UINT64_MAX;
     for (size_t at = 1; at < script.count; at++)
         deliver(&script, at, receiver);
-    assert_string_equal(cake__receiver_reason(receiver), "the horizon of the sender is too far ahead");
+    assert_string_equal(cake__receiver_reason(receiver),
+                        "the sender's tombstone purge horizon is too far ahead of this machine's clock");
     cake__receiver_free(receiver);
     script_free(&script);
     converges(&pair, CAKE__MODE_DELTA);

@@ -42,7 +42,7 @@ static int copy_lock(cake__copy_t *copy, const cake_log_t *log)
         locked.st_ino == named.st_ino && locked.st_dev == named.st_dev)
         return 0;
     cake__close_fd(&copy->lock_fd);
-    cake__log(log, CAKE_LOG_ERROR, "another copy is being made in %s", copy->draft);
+    cake__log(log, CAKE_LOG_ERROR, "another copy is already in progress in %s", copy->draft);
     return CAKE_EBUSY;
 }
 
@@ -69,7 +69,7 @@ int cake__copy_end(cake__copy_t *copy, int err, const cake_log_t *log)
     if (err == 0 && rename(copy->draft, copy->dir) != 0)
         err = errno == ENOTEMPTY || errno == EEXIST ? CAKE_ECONFLICT : cake__err_of_errno(errno);
     if (err != 0) {
-        cake__log(log, CAKE_LOG_ERROR, "cannot make a copy in %s: %s", copy->dir, cake_strerror(err));
+        cake__log(log, CAKE_LOG_ERROR, "cannot create a copy in %s: %s", copy->dir, cake_strerror(err));
         cake__dir_discard(copy->draft);
     }
     cake__close_fd(&copy->lock_fd);

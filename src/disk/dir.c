@@ -65,7 +65,7 @@ static int mkdir_one(const char *path, mode_t mode, const cake_log_t *log)
     if (mkdir(path, mode) == 0) {
         int err = cake__parent_sync(path);
         if (err != 0)
-            cake__log(log, CAKE_LOG_ERROR, "cannot make directory %s durable: %s", path, strerror(errno));
+            cake__log(log, CAKE_LOG_ERROR, "cannot fsync the parent of directory %s: %s", path, strerror(errno));
         return err;
     }
     if (errno == EEXIST && stat(path, &info) == 0 && S_ISDIR(info.st_mode)) {
@@ -74,7 +74,7 @@ static int mkdir_one(const char *path, mode_t mode, const cake_log_t *log)
         return 0;
     }
     int number = errno == EEXIST ? ENOTDIR : errno;
-    cake__log(log, CAKE_LOG_ERROR, "cannot make directory %s: %s", path, strerror(number));
+    cake__log(log, CAKE_LOG_ERROR, "cannot create directory %s: %s", path, strerror(number));
     return cake__err_of_errno(number);
 }
 
@@ -104,7 +104,7 @@ int cake__file_make(const char *path, const cake_log_t *log)
         return 0;
     }
     int number = errno;
-    cake__log(log, CAKE_LOG_ERROR, "cannot make %s: %s", path, strerror(number));
+    cake__log(log, CAKE_LOG_ERROR, "cannot create %s: %s", path, strerror(number));
     return cake__err_of_errno(number);
 }
 
@@ -152,7 +152,7 @@ int cake__file_publish(const char *dir, const char *from, const char *to, const 
     if (err == 0)
         err = cake__dir_sync(dir);
     if (err != 0)
-        cake__log(log, CAKE_LOG_ERROR, "cannot make %s: %s", to, cake_strerror(err));
+        cake__log(log, CAKE_LOG_ERROR, "cannot create %s: %s", to, cake_strerror(err));
     return err;
 }
 
@@ -190,8 +190,8 @@ int cake__dir_refuse_unfinished(const char *dir, const cake_log_t *log)
     if (cake__path_exists(dir) || cake__draft_path(dir, draft) != 0 || !cake__path_exists(draft))
         return 0;
     cake__log(log, CAKE_LOG_ERROR,
-              "%s is not there, but %s is: a copy that is being made or was cut short. Make it again, "
-              "or remove that to begin empty",
+              "%s does not exist, but the incomplete copy %s does: copying is in progress or was interrupted. Repeat "
+              "the copy, or remove the incomplete copy to start empty",
               dir, draft);
     return CAKE_ECORRUPT;
 }
@@ -241,7 +241,7 @@ int cake__dir_lock(const char *dir, const cake_log_t *log, cake__dir_lock_t *loc
         err = lock_fd(lock->dir, dir, NULL);
         err = err == CAKE_EBUSY ? err : 0; /* not every file system locks directories */
         if (err != 0)
-            cake__log(log, CAKE_LOG_ERROR, "another process has %s open, though its lock was removed", dir);
+            cake__log(log, CAKE_LOG_ERROR, "another process has %s open, although its lock file was removed", dir);
     }
     if (err != 0) {
         cake__dir_unlock(lock);
@@ -251,8 +251,8 @@ int cake__dir_lock(const char *dir, const cake_log_t *log, cake__dir_lock_t *loc
     const char *network = dir_network(dir);
     if (network != NULL)
         cake__log(log, CAKE_LOG_WARN,
-                  "%s is on a network file system (%s), where documents may be damaged or lost: "
-                  "neither SQLite's log nor LMDB works there. Use a disk of this machine",
+                  "%s is on a network file system (%s), where documents may be damaged or lost: neither SQLite's "
+                  "write-ahead log nor LMDB works there. Use a local disk",
                   dir, network);
     return 0;
 }
@@ -263,15 +263,16 @@ int cake__dir_refuse_other(const char *dir, const char *lane_of_other, const cak
     int err = cake__path_join(path, dir, lane_of_other);
     if (err != 0 || !cake__path_exists(path))
         return err;
-    cake__log(log, CAKE_LOG_ERROR, "%s is there: the directory belongs to a storage of another kind", path);
+    cake__log(log, CAKE_LOG_ERROR,
+              "%s exists, so the directory belongs to a different storage backend: open it with that backend", path);
     return CAKE_ECONFLICT;
 }
 
 int cake__refuse_newer(const char *path, uint64_t format, uint64_t known, const cake_log_t *log)
 {
     cake__log(log, CAKE_LOG_ERROR,
-              "%s has format %" PRIu64 ", made by a newer version; version %s knows formats up to %" PRIu64
-              ". Run the newer version, or restore a backup that was made before the upgrade",
+              "%s has format %" PRIu64 ", written by a newer version; version %s supports formats up to %" PRIu64
+              ". Run the newer version, or restore a backup from before the upgrade",
               path, format, cake_version(), known);
     return CAKE_EVERSION;
 }

@@ -18,7 +18,8 @@ void cake__gossip_raise_generation(cake__gossip_t *gossip, uint64_t above)
         return;
     self->who.generation = above + 1;
     self->refutation = 0;
-    cake__log(gossip->log, CAKE_LOG_INFO, "gossip: generation raised to %llu: the cluster remembers a run of this node",
+    cake__log(gossip->log, CAKE_LOG_INFO,
+              "gossip: generation raised to %llu because the cluster remembers an earlier run of this node",
               (unsigned long long)self->who.generation);
     cake__gossip_peer_touch(gossip, self);
     cake__gossip_rumour(gossip, self);

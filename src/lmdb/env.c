@@ -69,7 +69,7 @@ int cake__lmdb_recognise(const char *path, const cake_log_t *log)
     uint32_t magic = 0;
     close(fd);
     memcpy(&magic, header + MAGIC_AT, is_whole ? 4 : 0); /* LMDB files have the byte order of their machine */
-    return magic == MAGIC ? 0 : refuse(path, CAKE_ECORRUPT, "not an LMDB file, or damaged", log);
+    return magic == MAGIC ? 0 : refuse(path, CAKE_ECORRUPT, "the file is damaged or is not an LMDB file", log);
 }
 
 /* LMDB writes to its lock file through a map, which on a disk without room for it would end the process. */
@@ -279,7 +279,8 @@ static int grow_map(cake__lmdb_lane_t *lane)
     if (code == 0)
         code = bytes > MAP_BYTES_MAX ? ENOMEM : mdb_env_set_mapsize(lane->env, bytes);
     if (code != 0)
-        cake__log(&lane->storage->log, CAKE_LOG_ERROR, "%s: the map cannot grow: %s", lane->path, mdb_strerror(code));
+        cake__log(&lane->storage->log, CAKE_LOG_ERROR, "%s: cannot grow the memory map: %s", lane->path,
+                  mdb_strerror(code));
     return code;
 }
 
@@ -317,7 +318,8 @@ static int open_or_migrate(cake__lmdb_lane_t *lane, MDB_txn *txn, uint32_t versi
     else if (txn != NULL)
         mdb_txn_abort(txn);
     if (code == 0 && version < CAKE__LMDB_VERSION)
-        cake__log(&lane->storage->log, CAKE_LOG_INFO, "%s: now of version %u", lane->path, CAKE__LMDB_VERSION);
+        cake__log(&lane->storage->log, CAKE_LOG_INFO, "%s: upgraded to format version %u", lane->path,
+                  CAKE__LMDB_VERSION);
     return code;
 }
 
@@ -344,13 +346,16 @@ static int read_about(cake__lmdb_lane_t *lane, unsigned *lanes)
     else
         mdb_txn_abort(txn);
     if (code == MDB_NOTFOUND)
-        return refuse(lane->path, CAKE_ECORRUPT, "a database of another program, or damaged", log);
+        return refuse(lane->path, CAKE_ECORRUPT, "the database is damaged or belongs to another program", log);
     if (code != 0)
         return refuse(lane->path, cake__lmdb_err(code), mdb_strerror(code), log);
     if (version > CAKE__LMDB_VERSION)
         return cake__refuse_newer(lane->path, version, CAKE__LMDB_VERSION, log);
     if (!is_lane)
-        return refuse(lane->path, CAKE_ECORRUPT, "is not the lane that its name says", log);
+        return refuse(lane->path, CAKE_ECORRUPT,
+                      "the lane number or lane count in the file is wrong; was the file renamed or copied from another "
+                      "directory?",
+                      log);
     *lanes = count;
     return 0;
 }
@@ -458,7 +463,7 @@ int cake__lmdb_env_open(cake__lmdb_lane_t *lane, unsigned *lanes)
     off_t size_before = -1;
     int err = cake__lmdb_recognise(lane->path, log);
     if (err == CAKE_ENOTFOUND)
-        return refuse(lane->path, CAKE_ECORRUPT, "is missing", log);
+        return refuse(lane->path, CAKE_ECORRUPT, "the file is missing", log);
     if (err != 0)
         return err;
     int code = open_lane_env(lane);
@@ -466,7 +471,7 @@ int cake__lmdb_env_open(cake__lmdb_lane_t *lane, unsigned *lanes)
         code = fill_up(lane, &size_before);
     if (code != 0)
         err = refuse(lane->path, cake__lmdb_err(code),
-                     code == MDB_CORRUPTED ? "cut short, or damaged" : mdb_strerror(code), log);
+                     code == MDB_CORRUPTED ? "the file is truncated or damaged" : mdb_strerror(code), log);
     else
         err = read_about(lane, lanes);
     if (err != 0) {
@@ -478,7 +483,8 @@ int cake__lmdb_env_open(cake__lmdb_lane_t *lane, unsigned *lanes)
     }
     lane->is_sure = false;
     if (err == 0 && (code = cake__lmdb_env_make_sure(lane)) != 0) /* it can be read all the same */
-        cake__log(log, CAKE_LOG_WARN, "%s: its last commit may not be on the disk: %s", lane->path, mdb_strerror(code));
+        cake__log(log, CAKE_LOG_WARN, "%s: the last commit may not have reached the disk: %s", lane->path,
+                  mdb_strerror(code));
     return err;
 }
 

@@ -38,7 +38,7 @@ static int check_row(void *arg, const cake_row_t *row)
     tally->by_id++;
     if (cake__lmdb_fetch_row(&tally->ref, &row->id, tally->key, &same) == 0 && cake__slice_equal(same.key, row->key))
         return 0;
-    tally->problem = "a document with a long key is not found by its id";
+    tally->problem = "a document with a long key cannot be found by its ID";
     return CAKE_ECORRUPT;
 }
 
@@ -86,7 +86,7 @@ static int check_keyspaces(cake__lmdb_lane_t *lane, tally_t *tally)
         return from_fn != 0 ? MDB_CORRUPTED : code;
     code = count_keyspaces(&tally->ref, &count);
     if (code == 0 && count != named)
-        tally->problem = "documents of a keyspace without a name of its own";
+        tally->problem = "some documents belong to a keyspace that has no name";
     return tally->problem != NULL ? MDB_CORRUPTED : code;
 }
 
@@ -122,7 +122,7 @@ static int check_lane(cake__lmdb_lane_t *lane, char *report, size_t size)
     if (code == 0)
         code = cake__late_count(&tally.ref, &late);
     if (code == 0 && ids.ms_entries + late + large.ms_entries != tally.by_id) {
-        tally.problem = "ids without a document";
+        tally.problem = "the ID index has entries without a document";
         code = MDB_CORRUPTED;
     }
     cake__lmdb_reader_give(reader);
@@ -343,8 +343,8 @@ static int settle_dir(const char *dir, const cake__lmdb_settings_t *settings, un
     err = open_lane(lmdb, 0, lanes);
     lmdb_close(&lmdb->base);
     if (err == 0 && settings->given.lanes != 0 && *lanes != settings->given.lanes) {
-        cake__log(settings->given.log, CAKE_LOG_ERROR, "%s was made with %u lanes, not %u", dir, *lanes,
-                  settings->given.lanes);
+        cake__log(settings->given.log, CAKE_LOG_ERROR, "%s was created with %u lanes and cannot be opened with %u", dir,
+                  *lanes, settings->given.lanes);
         err = CAKE_ECONFLICT;
     }
     return err;
@@ -400,7 +400,7 @@ static int refuse_second_use(int fd, const char *dir, const cake_log_t *log)
     closedir(mine);
     if (count <= 1)
         return 0;
-    cake__log(log, CAKE_LOG_ERROR, "this process has %s open already, or is copying it", dir);
+    cake__log(log, CAKE_LOG_ERROR, "this process already has %s open, or is copying it", dir);
     return CAKE_EBUSY;
 }
 

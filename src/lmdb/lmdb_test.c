@@ -116,13 +116,13 @@ static const char with_id_of_another[] = "\0\1stamp...actor...seq.....\0\0\0\0\0
 
 static const damage_t damages[] = {
     {"rows", with_id_of_another, sizeof with_id_of_another, -1, 0, "MDB_CORRUPTED"},
-    {"rows", NULL, 0, -1, 0, "ids without a document"}, /* at: found by its long key */
-    {"ids", NULL, 0, 0, 0, "not found by its id"},
-    {"ids", "short", 5, 0, 0, "not found by its id"},
+    {"rows", NULL, 0, -1, 0, "entries without a document"}, /* at: found by its long key */
+    {"ids", NULL, 0, 0, 0, "cannot be found by its ID"},
+    {"ids", "short", 5, 0, 0, "cannot be found by its ID"},
     {"rows", "\x07", 1, 0, 0, "lane-000.mdb"},
     {"rows", "", 0, 0, 0, "lane-000.mdb"},
-    {"names", NULL, 0, 0, 0, "without a name"},
-    {"names", "\x63\0\0\0", 4, 0, 0, "without a name"},
+    {"names", NULL, 0, 0, 0, "that has no name"},
+    {"names", "\x63\0\0\0", 4, 0, 0, "that has no name"},
     {"late-0", "short", 5, 0, CAKE_ECORRUPT, NULL},
     {"names", "five!", 5, 0, CAKE_ECORRUPT, NULL},
     {"about", "five!", 5, 0, CAKE_ECORRUPT, NULL},

@@ -147,7 +147,8 @@ static void clear_dead_readers(cake__lmdb_lane_t *lane)
 {
     int dead = 0;
     if (atomic_load(&lane->commits) % DEAD_READERS_EVERY == 0 && mdb_reader_check(lane->env, &dead) == 0 && dead > 0)
-        cake__log(&lane->storage->log, CAKE_LOG_INFO, "%s: %d readers of processes that have ended", lane->path, dead);
+        cake__log(&lane->storage->log, CAKE_LOG_INFO, "%s: cleared %d stale readers left by processes that have exited",
+                  lane->path, dead);
 }
 
 static int commit(cake__lmdb_lane_t *lane, MDB_txn *txn)

@@ -36,9 +36,9 @@
     X(TIMES, 3, "times")                                                                                               \
     X(CONTACTS, 4, "contacts")                                                                                         \
     X(SHORT_POSITIONS, 5, "short positions")                                                                           \
-    X(DEADLINES, 6, "documents that expire")                                                                           \
-    X(DROPS, 7, "dropped keyspaces and cleared collections")                                                           \
-    X(SUMS, 8, "additions to fields and scores")
+    X(DEADLINES, 6, "documents with a TTL")                                                                            \
+    X(DROPS, 7, "keyspace drops and collection tombstones")                                                            \
+    X(SUMS, 8, "increments of fields and scores")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

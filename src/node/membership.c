@@ -89,14 +89,14 @@ static void on_duplicate(cake_node_t *node, const cake__gossip_action_t *action)
     node->is_duplicate |= action->duplicate.is_self_refused;
     if (action->duplicate.was_self_away) {
         cake__log(node->log, CAKE_LOG_ERROR,
-                  "node id %u was given to another process while this one was away (paused, suspended or cut off): %s "
-                  "stays, and %s (this node) is refused",
+                  "node id %u was taken over by another process while this node was unreachable (paused, suspended or "
+                  "partitioned): %s keeps the id, and %s (this node) is rejected",
                   (unsigned)action->duplicate.node_id, kept, refused);
         return;
     }
-    cake__log(node->log, CAKE_LOG_ERROR, "node id %u is used twice: by %s, which stays, and by %s, which is refused%s",
+    cake__log(node->log, CAKE_LOG_ERROR, "node id %u is used twice: %s keeps the id, and %s is rejected%s",
               (unsigned)action->duplicate.node_id, kept, refused,
-              action->duplicate.is_self_refused ? " (this node: stop it and give it an id of its own)" : "");
+              action->duplicate.is_self_refused ? " (this node: stop it and give it a unique id)" : "");
 }
 
 static void run_actions(cake_node_t *node, const cake__gossip_action_t *actions, size_t count)
@@ -125,7 +125,8 @@ static void run_actions(cake_node_t *node, const cake__gossip_action_t *actions,
         case CAKE__GOSSIP_ISOLATED:
             node->is_isolated = action->is_isolated;
             cake__log(node->log, CAKE_LOG_WARN,
-                      action->is_isolated ? "isolated: most members do not answer this node" : "no longer isolated");
+                      action->is_isolated ? "isolated: most members do not respond to this node"
+                                          : "no longer isolated");
             break;
         case CAKE__GOSSIP_LEAVE_DONE:
             has_left = true;

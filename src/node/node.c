@@ -253,7 +253,8 @@ static int copy_config(cake_node_t *node, const cake_node_config_t *config)
     if (err == 0 && config->public_addr != NULL)
         err = checked(node, "public_addr", cake__node_parse_addr(config->public_addr, &node->public_addr));
     if (err == 0 && is_any_address(config->public_addr != NULL ? &node->public_addr : &node->listen_addr))
-        err = checked(node, "public_addr is to be one that others reach, not all of this machine", CAKE_EINVAL);
+        err = checked(node, "public_addr must be an address that other nodes can reach, not a wildcard address",
+                      CAKE_EINVAL);
     return err;
 }
 

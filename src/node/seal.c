@@ -83,7 +83,8 @@ void cake__node_keys_check(cake_node_t *node)
         return;
     keys->is_worn = true;
     cake__log(node->log, CAKE_LOG_WARN,
-              "the cluster key has encrypted about %llu million frames of gossip: change it, as it is made for 4,294",
+              "the cluster key has encrypted about %llu million gossip messages, and the safe limit is 4,294 million: "
+              "rotate the key",
               (unsigned long long)(keys->sealed * senders / 1000000));
 }
 

@@ -48,7 +48,7 @@ static void boxes_open_with_their_keys_alone(void **state)
 static void count_worn(void *ctx, cake_log_level_t level, const char *message)
 {
     (void)level;
-    *(int *)ctx += strstr(message, "the cluster key has encrypted about 2147 million frames") != NULL;
+    *(int *)ctx += strstr(message, "the cluster key has encrypted about 2147 million gossip messages") != NULL;
 }
 
 static void a_key_that_is_worn_is_named_once(void **state)

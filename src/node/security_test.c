@@ -109,7 +109,7 @@ static int call(member_t *member, uint16_t id)
     do {
         message[0] = '\0';
         err = cake_channel_call(channel, "/test/ping", NULL, 0, &options, NULL);
-    } while (err == CAKE_ECONNECTION && strstr(message, "took too long") != NULL);
+    } while (err == CAKE_ECONNECTION && strstr(message, "attempt timed out") != NULL);
     return err;
 }
 
@@ -141,7 +141,7 @@ static void one_key_lets_in_and_encrypts_calls(void **state)
     assert_int_equal(cake_node_wait_for(one.node, ids, 2, PATIENCE_MS), 0);
     assert_int_equal(call(&one, 2), 0);
     assert_int_equal(call_as(&two, NULL, message), CAKE_ECONNECTION);
-    assert_non_null(strstr(message, "encrypts by TLS"));
+    assert_non_null(strstr(message, "the peer uses TLS"));
     assert_int_equal(call_as(&two, &tls, message), 0);
     assert_int_equal(cake_node_reload_tls(one.node, &tls), CAKE_EINVAL); /* it goes by the keys */
     stop(&two);
@@ -157,10 +157,11 @@ static void strangers_are_not_let_in_and_are_told(void **state)
         const char *we_say, *they_say;
     } cases[] = {
         {config_of(&OLD, 1), config_of(&NEW, 1), "another cluster key", "another cluster key"},
-        {config_of(&OLD, 1), config_of(NULL, 0), "its gossip is plain", "the peer encrypts by TLS"},
-        {config_of(NULL, 0), config_of(&NEW, 1), "this node has none", "the peer does not encrypt"},
+        {config_of(&OLD, 1), config_of(NULL, 0), "its gossip is not encrypted", "the peer uses TLS"},
+        {config_of(NULL, 0), config_of(&NEW, 1), "this node has none", "the peer does not use TLS"},
         {config_of(NULL, 0), config_of(NULL, 0), "it belongs to another cluster", "belongs to another cluster"},
-        {config_of(&OLD, 1), config_of(&OLD, 1), "another cluster with the same key", "belongs to another cluster"},
+        {config_of(&OLD, 1), config_of(&OLD, 1), "another cluster that uses the same cluster key",
+         "belongs to another cluster"},
     };
     enum { CASES = CAKE_COUNT_OF(cases) };
     static member_t ones[CASES], twos[CASES];
@@ -288,7 +289,7 @@ static void certificates_let_in_and_are_changed_while_it_runs(void **state)
     assert_int_equal(cake_node_wait_for(one.node, ids, 3, PATIENCE_MS), 0);
     assert_int_equal(call(&one, 2), 0);
     assert_int_equal(call(&one, 3), CAKE_ECONNECTION);
-    wait_until_it_says(&three, "the peer encrypts by TLS");
+    wait_until_it_says(&three, "the peer uses TLS");
     stop(&three);
 
     missing.key_file = "/nonexistent/key.pem";

@@ -67,8 +67,8 @@ static void on_seed_resolved(void *arg, int err, const cake_addr_t *addrs, size_
     seed->resolve = NULL;
     if (err != 0 || count == 0) {
         if (!seed->is_missing)
-            cake__log(seed->node->log, CAKE_LOG_WARN, "seed %s has no address: %s; it is looked up again every %u s",
-                      seed->text, cake_strerror(err), CAKE__SEED_RESOLVE_MS / 1000);
+            cake__log(seed->node->log, CAKE_LOG_WARN, "cannot resolve seed %s: %s; retrying every %u s", seed->text,
+                      cake_strerror(err), CAKE__SEED_RESOLVE_MS / 1000);
         seed->is_missing = true;
         return;
     }
@@ -89,7 +89,7 @@ static void look_up(cake__seed_t *seed)
         return;
     int err = node->env->ops->resolve(node->env, seed->text, on_seed_resolved, seed, &seed->resolve);
     if (err == CAKE_EPARSE && !seed->is_missing)
-        cake__log(node->log, CAKE_LOG_ERROR, "seed %s is no address: host:port, or [ip]:port", seed->text);
+        cake__log(node->log, CAKE_LOG_ERROR, "seed %s is not a valid address: use host:port or [ip]:port", seed->text);
     seed->is_missing |= err == CAKE_EPARSE;
 }
 
@@ -187,7 +187,7 @@ static void say_why(cake_node_t *node, const char *text, const char *why)
         return;
     refusal->said_ns = now_ns;
     memcpy(refusal->said, said, sizeof said);
-    cake__log(node->log, CAKE_LOG_WARN, "no seed has answered yet; seed %s", said);
+    cake__log(node->log, CAKE_LOG_WARN, "no seed has responded yet; seed %s", said);
 }
 
 static bool is_self(cake_node_t *node, cake_slice_t body)
@@ -221,8 +221,8 @@ static void on_answer(cake_reply_t *reply, void *arg)
     bool is_over = node->state >= CAKE__NODE_LEAVING || has_joined(node);
     if (!is_over && err == 0 && !is_self(node, cake_reply_body(reply)))
         say_why(node, refusal->seed,
-                "it answers calls, but not the gossip: is UDP let through to that port, and has it the "
-                "same cluster key?");
+                "it responds over TCP but not to gossip: check that UDP is allowed to that port and that both nodes "
+                "have the same cluster key");
     else if (!is_over && err != 0)
         say_why(node, refusal->seed, cake_reply_message(reply));
     cake_reply_free(reply);
@@ -271,15 +271,15 @@ static const char *why_strange(cake_node_t *node, cake_slice_t frame)
     const char *head = frame.data;
     bool has_keys = node->keys.count > 0, is_sealed = frame.len > SEALED_HEAD_LEN && memcmp(head, "DS", 2) == 0;
     if (has_keys && !is_sealed)
-        return "its gossip is plain, and this node has a cluster key";
+        return "its gossip is not encrypted, but this node has a cluster key";
     if (!has_keys && is_sealed)
-        return "its gossip is sealed with a cluster key, and this node has none";
+        return "its gossip is encrypted with a cluster key, but this node has none";
     if (!has_keys)
         return "it belongs to another cluster";
     cake__gossip_sealer_t sealer = cake__node_sealer(&node->keys);
     cake_slice_t box = cake__slice(head + SEALED_HEAD_LEN, frame.len - SEALED_HEAD_LEN);
     bool is_open = frame.len <= sizeof plain && sealer.open(sealer.ctx, box, plain);
-    return is_open ? "it belongs to another cluster with the same key" : "it has another cluster key";
+    return is_open ? "it belongs to another cluster that uses the same cluster key" : "it has another cluster key";
 }
 
 void cake__stranger_heard(cake_node_t *node, const cake_addr_t *from, cake_slice_t frame)
@@ -292,11 +292,11 @@ void cake__stranger_heard(cake_node_t *node, const cake_addr_t *from, cake_slice
         return;
     }
     if (refusal->strangers > 0)
-        snprintf(more, sizeof more, " (and %llu other frames of strangers)", (unsigned long long)refusal->strangers);
+        snprintf(more, sizeof more, " (%llu similar messages were not logged)", (unsigned long long)refusal->strangers);
     refusal->stranger_ns = now_ns;
     refusal->strangers = 0;
     cake_addr_format(from, text);
-    cake__log(node->log, CAKE_LOG_WARN, "%s is not heard: %s%s", text, why_strange(node, frame), more);
+    cake__log(node->log, CAKE_LOG_WARN, "ignoring gossip from %s: %s%s", text, why_strange(node, frame), more);
 }
 
 /* ---- start and stop ---------------------------------------------------------------------------------------------- */

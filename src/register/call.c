@@ -28,15 +28,15 @@ static void explain(const cake__register_call_t *call, cake_register_result_t *r
 {
     const char *text = cake_strerror(result->err);
     if (result->err == CAKE_ECONFLICT)
-        text = "the register is not what the condition says; nothing was changed";
+        text = "the register does not match the condition; nothing was changed";
     else if (result->err == CAKE_ENOTFOUND)
-        text = "there is no such register";
+        text = "the register does not exist";
     else if (result->err == CAKE_EPARSE)
-        text = "the register holds no whole number; nothing was changed";
+        text = "the register's value is not an integer; nothing was changed";
     else if (result->err == CAKE_ETOOBIG)
-        text = "the sum would pass 64 bits; nothing was changed";
+        text = "the sum would overflow a 64-bit integer; nothing was changed";
     else if (result->err == CAKE_ENOTENOUGHNODES)
-        text = "no majority of the acceptors has answered in time; nothing was changed";
+        text = "no majority of the acceptors responded in time; nothing was changed";
     bool is_of_set = result->err == CAKE_ENOTENOUGHNODES || result->err == CAKE_EDUPLICATE;
     if (!is_of_set || cake__registers_trouble(call->registers, result->message) == 0)
         snprintf(result->message, sizeof result->message, "%s", text);

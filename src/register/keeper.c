@@ -159,9 +159,10 @@ static cake__wanted_t own_wish(cake_registers_t *registers)
 static void end_order(cake_registers_t *registers, int err)
 {
     cake__order_t *order = registers->keeper->order;
-    const char *text = err == CAKE_ETIMEDOUT ? "the acceptors do not answer; what was begun goes on once they do"
-                       : err == CAKE_ECLOSED ? "this node is stopping; what was begun goes on without it"
-                                             : cake_strerror(err);
+    const char *text =
+        err == CAKE_ETIMEDOUT ? "the acceptors are not responding; a change that has started resumes when they do"
+        : err == CAKE_ECLOSED ? "this node is stopping; a change that has started continues on the other nodes"
+                              : cake_strerror(err);
     if (err != 0 && (err == CAKE_ECLOSED || cake__registers_trouble(registers, order->message) == 0))
         snprintf(order->message, sizeof order->message, "%s", text);
     order->err = err;

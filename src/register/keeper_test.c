@@ -95,7 +95,7 @@ static void nothing_is_formed_while_a_replica_is_missing(void **state)
     voting_begin(&voting, 4, NULL);
     crash(&voting, 4);
     pass_ms(&voting, 20 * 60000); /* gossip has forgotten it */
-    assert_refused(&voting, 1, CAKE_ENOTENOUGHNODES, "node 4 may know some");
+    assert_refused(&voting, 1, CAKE_ENOTENOUGHNODES, "node 4 is unreachable and may already");
     assert_int_equal(cake_store_forget(voting.cluster.members[1].store, 4), 0);
     pass_ms(&voting, PATIENCE_MS);
     assert_acceptors(&voting, 2, "123");
@@ -169,7 +169,7 @@ static void of_two_sets_that_meet_the_later_stops(void **state)
     voting.options.is_manual = true;
     voting_begin(&voting, 3, NULL);
     pass_ms(&voting, PATIENCE_MS);
-    assert_refused(&voting, 1, CAKE_ENOTENOUGHNODES, "name them");
+    assert_refused(&voting, 1, CAKE_ENOTENOUGHNODES, "choose them with");
     cluster_cut_off(&voting.cluster, 3, true);
     pass_ms(&voting, 30000);
     assert_int_equal(change_to(&voting, 1, "13"), CAKE_ENOTENOUGHNODES);
@@ -181,7 +181,7 @@ static void of_two_sets_that_meet_the_later_stops(void **state)
     crash(&voting, 3);
     cluster_cut_off(&voting.cluster, 3, true);
     restart(&voting, 3);
-    assert_refused(&voting, 3, CAKE_EDUPLICATE, "an earlier set");
+    assert_refused(&voting, 3, CAKE_EDUPLICATE, "an older set");
     voting_close(&voting);
 }
 
@@ -331,7 +331,7 @@ static void copies_of_all_disks_go_on_only_by_a_rescue(void **state)
     for (int id = 1; id <= 3; id++)
         restart(&voting, id);
     pass_ms(&voting, 2 * PATIENCE_MS);
-    assert_refused(&voting, 2, CAKE_ENOTENOUGHNODES, "run on copies");
+    assert_refused(&voting, 2, CAKE_ENOTENOUGHNODES, "run on restored copies");
     assert_int_equal(cake_registers_rescue(voting.nodes[3].registers, message), 0);
     assert_non_null(strstr(message, "2 of 3"));
     assert_register(&voting, 3, "a", "kept");

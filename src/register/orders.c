@@ -78,9 +78,9 @@ static int find_wanted(cake_registers_t *registers, const uint16_t *ids, size_t 
         cake__stance_t stance;
         for (size_t j = 0; j < i; j++)
             if (ids[j] == ids[i])
-                return refuse(order, CAKE_EINVAL, "node %u is named twice", ids[i]);
+                return refuse(order, CAKE_EINVAL, "node %u is listed twice", ids[i]);
         if (!cake__stance_of(registers, ids[i], &stance) || stance.is_stopped)
-            return refuse(order, CAKE_ENOTENOUGHNODES, "node %u is not there, or has no registers", ids[i]);
+            return refuse(order, CAKE_ENOTENOUGHNODES, "node %u is not up, or does not have registers enabled", ids[i]);
         wanted->voters[wanted->count++] = (cake__seat_t){.node_id = ids[i], .storage = stance.storage};
     }
     return wanted->count == 0 ? CAKE_ENOMEM : 0;
@@ -92,7 +92,8 @@ int cake__order_give(cake_registers_t *registers, const uint16_t *ids, size_t co
         return CAKE_ECLOSED;
     cake__view_renew(registers);
     if (registers->keeper->order != NULL || (count == 0 && cake__configuration(registers)->new != 0))
-        return refuse(order, CAKE_EBUSY, "the acceptors are changing already; try again when that is done");
+        return refuse(order, CAKE_EBUSY,
+                      "a change of the acceptors is already in progress; try again when it has finished");
     int err = find_wanted(registers, ids, count, order);
     if (err != 0)
         return err;
@@ -183,7 +184,9 @@ int cake_registers_change(cake_registers_t *registers, const uint16_t *ids, size
     ordering_t ordering = {.registers = registers, .ids = ids, .count = count};
     cake__order_t *outcome = &ordering.outcome;
     if (registers == NULL || (ids == NULL && count > 0) || count > CAKE_ACCEPTORS_MAX)
-        return tell(outcome, refuse(outcome, CAKE_EINVAL, "there are 1 to %u acceptors", CAKE_ACCEPTORS_MAX), message);
+        return tell(outcome,
+                    refuse(outcome, CAKE_EINVAL, "the number of acceptors must be 1 to %u", CAKE_ACCEPTORS_MAX),
+                    message);
     int err = cake__callers_enter(&registers->callers);
     if (err != 0)
         return tell(outcome, err, message);
@@ -203,9 +206,9 @@ static int rescue(void *arg)
     cake__view_renew(registers);
     const cake__configuration_t *lost = cake__configuration(registers);
     if (lost->set == 0)
-        return refuse(&asking->order, CAKE_ECONFLICT, "there are no acceptors yet, so nothing is lost");
+        return refuse(&asking->order, CAKE_ECONFLICT, "there are no acceptors yet, so there is nothing to rescue");
     if (cake__is_quorum(lost, registers->keeper->alive) && !registers->stance.is_stopped)
-        return refuse(&asking->order, CAKE_ECONFLICT, "a majority of the acceptors is there: they need no rescue");
+        return refuse(&asking->order, CAKE_ECONFLICT, "a majority of the acceptors is up, so no rescue is needed");
     cake__configuration_t left = {.set = lost->set,
                                   .formed_ms = lost->formed_ms,
                                   .epoch = ((lost->epoch >> 32) + 1) << 32 | (uint64_t)registers->node->id << 16};
@@ -217,8 +220,9 @@ static int rescue(void *arg)
             left.voters[left.count++] = (cake__seat_t){voter->node_id, stance.storage, voter->since};
     }
     refuse(&asking->order, 0,
-           left.count == 0 ? "no acceptor's data was left: registers begin empty"
-                           : "registers go on with the data of %u of %u acceptors; the last changes may be missing",
+           left.count == 0
+               ? "no acceptor's data survived: the registers restart empty"
+               : "the registers continue with the data of %u of %u acceptors; the latest changes may be missing",
            left.count, (unsigned)__builtin_popcount(lost->old));
     if (left.count == 0)
         left.voters[left.count++] = (cake__seat_t){registers->node->id, registers->stance.storage, left.epoch};

@@ -82,15 +82,18 @@ static int get_stance(cake_registers_t *registers, cake_slice_t bytes, bool is_b
     if (err != 0 || !cake__reader_done(&reader))
         return err != 0 ? err : CAKE_ECORRUPT;
     if (node_id != node->id || !cake__slice_equal(cluster_id, cake__slice_str(node->cluster_id))) {
-        cake__log(node->log, CAKE_LOG_ERROR,
-                  "the storage has the registers of node %u of cluster \"%.*s\": give this node one of its own",
-                  node_id, (int)cluster_id.len, (const char *)cluster_id.data);
+        cake__log(
+            node->log, CAKE_LOG_ERROR,
+            "the register storage belongs to node %u of cluster \"%.*s\": give this node its own register storage",
+            node_id, (int)cluster_id.len, (const char *)cluster_id.data);
         return CAKE_ECONFLICT;
     }
     if (!is_backup && place == registers->options.place)
         stance->storage = storage;
     else if (stance->since != 0)
-        cake__log(node->log, CAKE_LOG_WARN, "the registers here are a copy, which does not vote for the original");
+        cake__log(node->log, CAKE_LOG_WARN,
+                  "this node's registers are a copy (restored or moved), so they do not vote in place of the original "
+                  "acceptor");
     return 0;
 }
 
@@ -127,7 +130,7 @@ static void take_written(cake_registers_t *registers, const cake__register_batch
     cake__serving_t *serving = registers->serving;
     const cake__acceptor_disk_t *disk = &serving->disk;
     if (batch->err != 0 && batch->err != serving->err)
-        cake__log(registers->node->log, CAKE_LOG_ERROR, "the storage of the registers refuses writes: %s",
+        cake__log(registers->node->log, CAKE_LOG_ERROR, "cannot write to the register storage: %s",
                   cake_strerror(batch->err));
     serving->err = batch->err;
     if ((disk->is_dirty || disk->has_old_rows) && !serving->again.is_armed && !registers->is_stopping)

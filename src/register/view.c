@@ -9,8 +9,8 @@
 
 #define PUBLISHED CAKE__NODE_KEY_PREFIX CAKE__REGISTERS
 #define STOPPED                                                                                                        \
-    "this cluster has an earlier set of acceptors than the one that this node knows: start it again with an empty "    \
-    "storage for registers"
+    "the cluster has an older set of acceptors than the set that this node knows: restart this node with empty "       \
+    "register storage"
 
 /* ---- what nodes publish ------------------------------------------------------------------------------------------ */
 
@@ -115,7 +115,7 @@ static void meet_other_set(cake_registers_t *registers, const cake__configuratio
     bool is_earlier = other->formed_ms != own->formed_ms ? other->formed_ms < own->formed_ms : other->set < own->set;
     if (!is_earlier || registers->stance.is_stopped)
         return;
-    cake__log(registers->node->log, CAKE_LOG_ERROR, "registers stop here: %s", STOPPED);
+    cake__log(registers->node->log, CAKE_LOG_ERROR, "registers are disabled on this node: %s", STOPPED);
     registers->stance.is_stopped = true;
     cake__links_reset(registers);
     cake__stance_changed(registers);
@@ -141,8 +141,8 @@ void cake__configuration_learn(cake_registers_t *registers, const cake__configur
     stance->since = since;
     list_nodes(told, told->old, old, sizeof old);
     list_nodes(told, told->new, new, sizeof new);
-    cake__log(registers->node->log, CAKE_LOG_INFO, "the acceptors of registers are %s%s%s (epoch %" PRIu64 ")", old,
-              told->new != 0 ? ", and change to " : "", new, told->epoch);
+    cake__log(registers->node->log, CAKE_LOG_INFO, "the register acceptors are %s%s%s (epoch %" PRIu64 ")", old,
+              told->new != 0 ? ", changing to " : "", new, told->epoch);
     cake__links_reset(registers);
     cake__stance_changed(registers);
     cake__keeper_renew(registers);
@@ -197,7 +197,8 @@ static int missing_node(cake_registers_t *registers)
 
 bool cake__somebody_is_missing(cake_registers_t *registers, char why[CAKE_REGISTER_MESSAGE_MAX])
 {
-    static const char what_to_do[] = "may know some: start it, or say that it does not (datacake acceptors --set)";
+    static const char what_to_do[] = "is unreachable and may already have chosen some: start it, or choose the "
+                                     "acceptors yourself (datacake acceptors --set)";
     const char *seed = cake__node_missing_seed(registers->node);
     const int node_id = seed == NULL ? missing_node(registers) : 0;
     if (why != NULL && seed != NULL)
@@ -228,13 +229,14 @@ static int trouble_of_forming(cake_registers_t *registers, char why[CAKE_REGISTE
                                  : (CAKE__QUIET_TICKS - ticks) * registers->options.patience_ms / CAKE__PATIENCE_TICKS;
     if (registers->options.is_manual) {
         snprintf(why, CAKE_REGISTER_MESSAGE_MAX,
-                 "registers have no acceptors yet: name them (datacake acceptors --set)");
+                 "registers have no acceptors yet: choose them with datacake acceptors --set");
         return CAKE_ENOTENOUGHNODES;
     }
-    snprintf(why, CAKE_REGISTER_MESSAGE_MAX,
-             "registers have no acceptors yet. These are chosen in %" PRIu64 " s, unless a node comes that knows some; "
-             "or now, by: datacake acceptors --set auto",
-             (left_ms + 999) / 1000);
+    snprintf(
+        why, CAKE_REGISTER_MESSAGE_MAX,
+        "registers have no acceptors yet. They will be chosen in %" PRIu64
+        " s, unless a node that already has acceptors joins. To choose them now, run: datacake acceptors --set auto",
+        (left_ms + 999) / 1000);
     return cake__somebody_is_missing(registers, why) || left_ms > 0 ? CAKE_ENOTENOUGHNODES : 0;
 }
 
@@ -254,10 +256,10 @@ int cake__registers_trouble(cake_registers_t *registers, char why[CAKE_REGISTER_
         bool is_for_good = !cake__is_quorum(configuration, ~keeper->lost);
         list_nodes(configuration, is_for_good ? keeper->lost : ~keeper->alive, away, sizeof away);
         snprintf(why, CAKE_REGISTER_MESSAGE_MAX,
-                 is_for_good ? "registers have no majority: acceptors %s have lost their disks, or run on copies. Go "
-                               "on with what is left by: datacake acceptors --rescue"
-                             : "registers have no majority: acceptors %s are not there. Start them; if they are lost "
-                               "for good: datacake acceptors --rescue",
+                 is_for_good ? "registers have no majority: acceptors %s have lost their disks or run on restored "
+                               "copies. To continue with the remaining data, run: datacake acceptors --rescue"
+                             : "registers have no majority: acceptors %s are down. Start them or, if they are "
+                               "permanently lost, run: datacake acceptors --rescue",
                  away);
         err = CAKE_ENOTENOUGHNODES;
     }

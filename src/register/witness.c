@@ -17,7 +17,8 @@ bool cake__witness_hear(cake_registers_t *registers, cake__register_peer_t *peer
     const cake__progress_t own = {registers->stance.storage, registers->run, registers->serving->serial};
     if (has_gone_back(&head->yours, &own, registers->serving->first_serial)) {
         cake__log(registers->node->log, CAKE_LOG_WARN,
-                  "node %u has seen later registers here: these are a copy, which does not vote for the original",
+                  "node %u has seen a newer state of this node's registers, so they are an old copy and do not vote in "
+                  "place of the original acceptor",
                   peer->node_id);
         registers->stance.storage = cake__draw_u64(registers->env) | 1;
         cake__links_reset(registers); /* its own votes so far do not count either */

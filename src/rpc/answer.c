@@ -392,7 +392,7 @@ static void on_headers(void *arg, cake__h2_stream_t *stream)
     bool is_stream = method != NULL && (method->method.flags & CAKE_RPC_STREAM) != 0;
     if (stream->header_bytes > limits->max_header_bytes) {
         call->head_err = CAKE_ETOOBIG;
-        call->head_why = "the headers are larger than the limit";
+        call->head_why = "the request headers exceed the size limit";
     } else if (call->head_err == CAKE_ECONFLICT) {
         call->head_why = "this server belongs to another cluster";
     } else if (call->head_err == 0 && method == NULL) {
@@ -401,7 +401,7 @@ static void on_headers(void *arg, cake__h2_stream_t *stream)
         dispatch(call, method);
     } else if (call->in.length != UINT64_MAX && call->in.length > limits->max_body_bytes) {
         call->head_err = CAKE_ETOOBIG;
-        call->head_why = "the body is larger than the limit";
+        call->head_why = "the request body exceeds the size limit";
     }
     if (call->head_err != 0)
         reject(call, call->head_err, call->head_why);
@@ -423,7 +423,8 @@ static bool may_hold(cake_rpc_call_t *call, size_t len)
     bool is_too_big = call->in.body.len + len > limits->max_body_bytes;
     if (is_too_big || call->from->input_bytes + len > limits->max_input_bytes) {
         reject(call, is_too_big ? CAKE_ETOOBIG : CAKE_EBUSY,
-               is_too_big ? "the body is larger than the limit" : "too many bytes are on their way to this server");
+               is_too_big ? "the request body exceeds the size limit"
+                          : "too much request data is in flight to this server");
         return false;
     }
     call->from->input_bytes += len;
@@ -494,7 +495,7 @@ static void end_incomplete(cake__conn_t *conn, uint64_t now_ns)
         return;
     while ((stream = cake__h2_next(conn->h2, stream)) != NULL) {
         if (has_come_for(call_of(stream), limit_ms, now_ns))
-            reject(call_of(stream), CAKE_ETIMEDOUT, "the request comes too slowly");
+            reject(call_of(stream), CAKE_ETIMEDOUT, "the request is arriving too slowly");
     }
 }
 

@@ -181,7 +181,7 @@ static void start(void *arg)
         return;
     }
     if (channel->waiting_count >= channel->max_waiting) {
-        cake__call_over(call, CAKE_EBUSY, "too many calls wait for a connection");
+        cake__call_over(call, CAKE_EBUSY, "too many calls are waiting for a connection");
         return;
     }
     uint64_t now_ns = start_ns(channel);
@@ -503,16 +503,16 @@ static void on_headers(void *arg, cake__h2_stream_t *stream)
     }
     bool is_too_long = call->in.length != UINT64_MAX && call->in.length > call->in.buf.max;
     if (stream->header_bytes > limits->max_header_bytes)
-        cake__call_over(call, CAKE_ETOOBIG, "the reply's headers are larger than the limit");
+        cake__call_over(call, CAKE_ETOOBIG, "the response headers exceed the size limit");
     else if (!call->is_streaming && is_too_long)
-        cake__call_over(call, CAKE_ETOOBIG, "the reply's body is larger than the limit");
+        cake__call_over(call, CAKE_ETOOBIG, "the response body exceeds the size limit");
 }
 
 static void gather(cake_call_t *call, const uint8_t *data, size_t len)
 {
     int err = cake__gather_add(&call->in, call->small, data, len);
     if (err != 0)
-        cake__call_over(call, err, err == CAKE_ETOOBIG ? "the reply's body is larger than the limit" : NULL);
+        cake__call_over(call, err, err == CAKE_ETOOBIG ? "the response body exceeds the size limit" : NULL);
 }
 
 uint8_t *cake__call_body_room(cake__h2_stream_t *stream, size_t least, size_t *size)
@@ -569,7 +569,7 @@ static void refused(cake_call_t *call)
         return;
     }
     if (cake__stall_refused(call, cake__now_ns(channel->env))) {
-        cake__call_over(call, CAKE_ETIMEDOUT, "the peer refuses the call");
+        cake__call_over(call, CAKE_ETIMEDOUT, "the peer kept refusing the call until it timed out");
         return;
     }
     call->stream = (cake__h2_stream_t){.id = 0};
@@ -594,7 +594,7 @@ static void on_closed(void *arg, cake__h2_stream_t *stream, cake__h2_reason_t re
             cake__call_over(call, conn->err == CAKE_ENOMEM ? CAKE_ENOMEM : CAKE_ECONNECTION,
                             conn->why != NULL ? conn->why : "the connection was lost");
         else
-            cake__call_over(call, CAKE_ECONNECTION, "the call was cut by the peer");
+            cake__call_over(call, CAKE_ECONNECTION, "the peer reset the call");
     }
     cake__channel_call_left(conn);
     unref(call);

@@ -134,8 +134,8 @@ static void on_resolved(void *arg, int err, const cake_addr_t *addrs, size_t cou
     if (err != 0 || count == 0) {
         if (is_awaited)
             connect_failed(channel, CAKE_ECONNECTION,
-                           err == 0 || err == CAKE_ENOTFOUND ? "the address has no such name"
-                                                             : "the address cannot be looked up");
+                           err == 0 || err == CAKE_ENOTFOUND ? "the host name was not found"
+                                                             : "the host name cannot be resolved");
         return;
     }
     channel->addr_count = cake__min_u64(count, CAKE__ADDRS_MAX);
@@ -153,7 +153,7 @@ static void look_up(cake_channel_t *channel, const char *address)
     int err = channel->resolve != NULL ? 0 : env->ops->resolve(env, address, on_resolved, channel, &channel->resolve);
     if (err != 0) {
         channel->resolve = NULL;
-        connect_failed(channel, err, "the address cannot be looked up");
+        connect_failed(channel, err, "the host name cannot be resolved");
     }
 }
 
@@ -196,7 +196,7 @@ static void connect_timer(void *arg)
     if (channel->state == CAKE__CHANNEL_CONNECTING && channel->addr_next < channel->addr_count)
         connect_next(channel);
     else
-        connect_failed(channel, CAKE_ECONNECTION, "connecting took too long");
+        connect_failed(channel, CAKE_ECONNECTION, "the connection attempt timed out");
 }
 
 void cake__channel_settings(cake__conn_t *conn)
@@ -248,7 +248,7 @@ static void on_dead(cake__conn_t *conn, int err)
     if (channel->has_settings)
         connect_again(channel);
     else
-        connect_failed(channel, err, conn->why != NULL ? conn->why : "the peer does not answer in HTTP/2");
+        connect_failed(channel, err, conn->why != NULL ? conn->why : "the peer did not respond with HTTP/2");
 }
 
 static void on_gone(cake__conn_t *conn)

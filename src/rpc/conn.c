@@ -96,7 +96,8 @@ int cake__conn_kind_reload_tls(cake__conn_kind_t *kind, const cake_tls_config_t 
     int err = cake__tls_make(kind->env, config, &reload.tls);
     if (err == 0)
         return cake__run_on_loop(kind->env, reload_on_loop, &reload);
-    cake__log(&kind->env->log, CAKE_LOG_ERROR, "TLS stays as it was: %s", cake_strerror(err));
+    cake__log(&kind->env->log, CAKE_LOG_ERROR, "cannot reload TLS, keeping the previous configuration: %s",
+              cake_strerror(err));
     return err;
 }
 
@@ -331,7 +332,7 @@ static void on_read(void *arg, void *data, intptr_t len)
         return;
     }
     if (is_tls(conn, data, len)) {
-        conn->why = "the peer encrypts by TLS, and this side does not";
+        conn->why = "the peer uses TLS, but this side does not";
         cake__conn_end(conn, CAKE_ECONNECTION);
         return;
     }

@@ -266,7 +266,7 @@ static void reply_headers_beyond_the_limit_end_the_call(void **state)
         int err = cake_channel_call(fixture.channel, "/long/head", "x", 1, &options, NULL);
         assert_int_equal(err, is_within ? 0 : CAKE_ETOOBIG);
         if (!is_within)
-            assert_string_equal(message, "the reply's headers are larger than the limit");
+            assert_string_equal(message, "the response headers exceed the size limit");
         assert_int_equal(cake_channel_call(fixture.channel, "/long/head", NULL, 0, NULL, NULL), 0);
         assert_int_equal(stats_of(&fixture).connections_accepted, 1); /* the connection is none the worse */
         fixture_stop(&fixture);
@@ -592,7 +592,7 @@ static void count_waiting(void *ctx, cake_log_level_t level, const char *message
 {
     (void)level;
     *(int *)ctx +=
-        strcmp(message, "closing waits for the handler of /test/park, which has not answered 2 of its calls") == 0;
+        strcmp(message, "shutdown is waiting for the handler of /test/park, which has not responded to 2 calls") == 0;
 }
 
 static void closing_names_the_handler_that_it_waits_for(void **state)

@@ -37,7 +37,7 @@ static void on_dead(cake__conn_t *conn, int err)
         return;
     server->warned_ns = now_ns;
     cake_addr_format(&conn->peer, peer);
-    cake__log(&server->env->log, CAKE_LOG_WARN, "a connection from %s is refused: %s", peer, conn->why);
+    cake__log(&server->env->log, CAKE_LOG_WARN, "rejected a connection from %s: %s", peer, conn->why);
 }
 
 static void on_accept(void *arg, cake_stream_t *stream)

@@ -160,8 +160,8 @@ void cake__services_say_running(const cake_rpc_server_t *server)
             const cake__method_t *method = &service->methods[i];
             if (method->running > 0)
                 cake__log(&server->env->log, CAKE_LOG_WARN,
-                          "closing waits for the handler of %s, which has not answered %llu of its calls", method->path,
-                          (unsigned long long)method->running);
+                          "shutdown is waiting for the handler of %s, which has not responded to %llu calls",
+                          method->path, (unsigned long long)method->running);
         }
     }
 }

@@ -171,9 +171,9 @@ static int check_header(const char *path, const uint8_t *header, uint64_t size, 
 {
     const cake_log_t *log = way->log;
     if (memcmp(header, "SQLite format 3", 16) != 0)
-        return refuse(path, CAKE_ECORRUPT, "not a database of SQLite, or damaged", log);
+        return refuse(path, CAKE_ECORRUPT, "the file is damaged or is not an SQLite database", log);
     if (cake__load_be(header + HEADER_ID_AT, 4) != CAKE__SQLITE_APPLICATION_ID)
-        return refuse(path, CAKE_ECORRUPT, "a database of another program", log);
+        return refuse(path, CAKE_ECORRUPT, "the database belongs to another program", log);
     uint64_t version = cake__load_be(header + HEADER_VERSION_AT, 4);
     if (version > (uint64_t)way->schema->version)
         return cake__refuse_newer(path, version, (uint64_t)way->schema->version, log);
@@ -181,7 +181,7 @@ static int check_header(const char *path, const uint8_t *header, uint64_t size, 
     page = page == 1 ? 65536 : page;
     bool is_short = cake__load_be(header + HEADER_PAGES_AT, 4) * page > size;
     if (page < 512 || (is_short && !has_log(path)))
-        return refuse(path, CAKE_ECORRUPT, "cut short, or damaged", log);
+        return refuse(path, CAKE_ECORRUPT, "the file is truncated or damaged", log);
     return 0;
 }
 
@@ -198,11 +198,11 @@ static int recognise(sqlite3 *db, const char *path, const cake__sqlite_way_t *wa
     if (code == SQLITE_OK)
         code = file->pMethods->xFileSize(file, &size);
     if (code == SQLITE_OK && size < HEADER_BYTES)
-        return refuse(path, CAKE_ECORRUPT, "not a database of SQLite, or damaged", way->log);
+        return refuse(path, CAKE_ECORRUPT, "the file is damaged or is not an SQLite database", way->log);
     if (code == SQLITE_OK)
         code = file->pMethods->xRead(file, header, sizeof header, 0);
     if (code != SQLITE_OK)
-        return refuse(path, CAKE_EIO, "cannot be read", way->log);
+        return refuse(path, CAKE_EIO, "the file cannot be read", way->log);
     return check_header(path, header, (uint64_t)size, way);
 }
 
@@ -259,7 +259,7 @@ int cake__sqlite_migrate(sqlite3 *db, const char *path, const cake__sqlite_way_t
     for (; err == 0 && version < way->schema->version; version++)
         err = take_step(db, way->schema->steps[version], version + 1, way->log);
     if (err == 0 && is_older)
-        cake__log(way->log, CAKE_LOG_INFO, "%s: now of version %d", path, way->schema->version);
+        cake__log(way->log, CAKE_LOG_INFO, "%s: upgraded to format version %d", path, way->schema->version);
     return err != 0 ? err : renew_view(db, way->log);
 }
 
@@ -289,7 +289,7 @@ int cake__sqlite_make(const char *dir, const char *path, unsigned lane, unsigned
     if (len < 0 || (size_t)len >= sizeof draft)
         return CAKE_ETOOBIG;
     if (has_log(path)) /* SQLite would merge that log into the new file */
-        return refuse(path, CAKE_ECORRUPT, "is missing, though its log (-wal) is there", log);
+        return refuse(path, CAKE_ECORRUPT, "the file is missing, but its write-ahead log (-wal) exists", log);
     (void)unlink(draft); /* of an attempt that was cut short */
     int err = cake__file_make(draft, log);
     if (err != 0)
@@ -346,7 +346,7 @@ static int check_lane(sqlite3 *db, const char *path, unsigned lane, unsigned *la
     if (err != 0)
         return err;
     if (version < 1)
-        return refuse(path, CAKE_ECORRUPT, "has no schema", way->log);
+        return refuse(path, CAKE_ECORRUPT, "the database has no schema", way->log);
     err = cake__sqlite_number(db, "SELECT number FROM lane", &number);
     if (err == 0)
         err = cake__sqlite_number(db, "SELECT lanes FROM lane", &count);
@@ -354,7 +354,10 @@ static int check_lane(sqlite3 *db, const char *path, unsigned lane, unsigned *la
         return refuse(path, err == CAKE_EINTERNAL || err == CAKE_ENOTFOUND ? CAKE_ECORRUPT : err, sqlite3_errmsg(db),
                       way->log);
     if (number != lane || count < 1 || count > CAKE_STORAGE_LANES_MAX || (*lanes != 0 && count != *lanes))
-        return refuse(path, CAKE_ECORRUPT, "is not the lane that its name says", way->log);
+        return refuse(path, CAKE_ECORRUPT,
+                      "the lane number or lane count in the file is wrong; was the file renamed or copied from another "
+                      "directory?",
+                      way->log);
     *lanes = (unsigned)count;
     return 0;
 }

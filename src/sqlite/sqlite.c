@@ -8,13 +8,13 @@
 
 /* Each query gives rows only where something is wrong. */
 static const char *const own_checks[] = {
-    ("SELECT 'a document of keyspace number ' || keyspace || ', which has no name' FROM documents"
+    ("SELECT 'a document belongs to keyspace number ' || keyspace || ', which has no name' FROM documents"
      " WHERE keyspace NOT IN (SELECT number FROM keyspaces) LIMIT 1"),
-    ("SELECT 'a document whose key has ' || length(key) || ' bytes' FROM documents"
+    ("SELECT 'a document has an invalid key of ' || length(key) || ' bytes' FROM documents"
      " WHERE length(key) NOT BETWEEN 1 AND 511 LIMIT 1"),
-    ("SELECT 'a document whose id does not fit its key: ' || hex(key) FROM documents"
+    ("SELECT 'the ID of a document does not match its key: ' || hex(key) FROM documents"
      " WHERE " CAKE__SQLITE_HOLDS_KEY "(key) <> (id IS NULL) OR length(id) <> 16 OR substr(id, 16) <> x'ff' LIMIT 1"),
-    ("SELECT 'a name of ' || length(name) || ' bytes among the metas' FROM metas"
+    ("SELECT 'a metadata entry has an invalid name of ' || length(name) || ' bytes' FROM metas"
      " WHERE length(name) NOT BETWEEN 1 AND 255 LIMIT 1"),
 };
 
@@ -225,7 +225,8 @@ static int settle_dir(const char *dir, unsigned wanted, const cake__sqlite_way_t
         err = open_existing(path, 0, lanes, way, &db);
     sqlite3_close(db);
     if (err == 0 && wanted != 0 && *lanes != wanted) {
-        cake__log(way->log, CAKE_LOG_ERROR, "%s was made with %u lanes, not %u", dir, *lanes, wanted);
+        cake__log(way->log, CAKE_LOG_ERROR, "%s was created with %u lanes and cannot be opened with %u", dir, *lanes,
+                  wanted);
         err = CAKE_ECONFLICT;
     }
     return err;
@@ -240,7 +241,7 @@ static int open_lane(cake__sqlite_t *sqlite, unsigned number)
     if (err == 0)
         err = open_existing(lane->path, number, &lanes, &way, &lane->db);
     if (err == 0 && sqlite3_db_readonly(lane->db, "main") == 1) { /* SQLite opens such a file, too */
-        cake__log(way.log, CAKE_LOG_ERROR, "%s may be read, but not written", lane->path);
+        cake__log(way.log, CAKE_LOG_ERROR, "%s is read-only: check its permissions and its file system", lane->path);
         err = CAKE_EIO;
     }
     return err;

@@ -150,7 +150,8 @@ static bool checkpoint(cake__sqlite_lane_t *lane, int mode)
         lane->wal_pages = 0;
     lane->checkpoint_at = is_finished ? lane->storage->checkpoint_pages : lane->wal_pages + CHECKPOINT_RETRY;
     if (code != SQLITE_OK && code != SQLITE_BUSY) {
-        cake__log(&lane->storage->log, CAKE_LOG_WARN, "%s: checkpoint: %s", lane->path, sqlite3_errmsg(lane->db));
+        cake__log(&lane->storage->log, CAKE_LOG_WARN, "%s: checkpoint failed: %s", lane->path,
+                  sqlite3_errmsg(lane->db));
         cake__sqlite_log_unmerge(lane);
     }
     return is_finished;

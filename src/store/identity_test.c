@@ -43,8 +43,8 @@ static void says_whose_data_it_is(void **state)
 {
     (void)state;
     assert_int_equal(open_elsewhere(NULL), CAKE_ECONFLICT);
-    assert_non_null(strstr(said, "data of node 1 "));
-    assert_non_null(strstr(said, "not of node 2 "));
+    assert_non_null(strstr(said, "belongs to node 1 "));
+    assert_non_null(strstr(said, "this is node 2 "));
 }
 
 static void names_both_formats(void **state)

@@ -405,7 +405,8 @@ static int on_identity(opening_t *opening, cake_slice_t value)
     const cake_log_t *log = opening->store->log;
     if (format != FORMAT) {
         cake__log(log, CAKE_LOG_ERROR,
-                  "the storage has data of format %u, this version (%s) knows format %u: run the version that wrote it",
+                  "the stored data has format %u, but this version (%s) supports format %u: run the version that wrote "
+                  "the data",
                   format, cake_version(), FORMAT);
         return CAKE_EVERSION;
     }
@@ -413,8 +414,8 @@ static int on_identity(opening_t *opening, cake_slice_t value)
     if (node_id == cake_node_id(node) && cake__slice_equal(cluster_id, cake__slice_str(cake_node_cluster_id(node))))
         return 0;
     cake__log(log, CAKE_LOG_ERROR,
-              "the storage has the data of node %u of cluster \"%.*s\", not of node %u of cluster \"%s\": start the "
-              "node that it belongs to, or give this one a storage of its own",
+              "the stored data belongs to node %u of cluster \"%.*s\", but this is node %u of cluster \"%s\": start "
+              "the node that owns the data, or give this node its own storage",
               node_id, (int)cluster_id.len, (const char *)cluster_id.data, cake_node_id(node),
               cake_node_cluster_id(node));
     return CAKE_ECONFLICT;
@@ -606,11 +607,10 @@ int cake_store_open(cake_node_t *node, cake_storage_t *storage, const cake_store
         (options != NULL && cake__options_copy(&chosen, sizeof chosen, options) != 0))
         return CAKE_EINVAL;
     if (storage->ops->version == 0 || storage->ops->version > CAKE_STORAGE_VERSION) {
-        cake__log(
-            node->log, CAKE_LOG_ERROR,
-            "the storage implements version %u of datacake/storage.h, and libdatacake %s knows 1 to %u: install the "
-            "version that the storage was made for",
-            (unsigned)storage->ops->version, cake_version(), CAKE_STORAGE_VERSION);
+        cake__log(node->log, CAKE_LOG_ERROR,
+                  "the storage backend implements version %u of datacake/storage.h, but libdatacake %s supports "
+                  "versions 1 to %u: install the library version that the backend was built for",
+                  (unsigned)storage->ops->version, cake_version(), CAKE_STORAGE_VERSION);
         return CAKE_EVERSION;
     }
     bool is_on_loop = node->env->ops->on_loop(node->env);

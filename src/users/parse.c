@@ -99,17 +99,22 @@ static int take_limit(line_t *line, const char *what, char *text, cake_slice_t *
 {
     size_t len = 0;
     if (text[strcspn(text, "\"'*,")] != '\0')
-        return refuse(line, "%s= takes no quotes, * or list: give it once for each, and such a byte as %%XX", what);
+        return refuse(
+            line,
+            "%s= does not accept quotes, * or commas: repeat it for each value, and write these characters as %%XX",
+            what);
     for (const char *from = text; *from != '\0';) {
         int byte = *from != '%' ? (unsigned char)*from : from[1] == '\0' ? -1 : cake__users_hex_byte(from + 1);
         if (byte < 0)
-            return refuse(line, "%s= has a %% without two hexadecimal digits; %%25 is the sign itself", what);
+            return refuse(line,
+                          "%s= has a %% that is not followed by two hexadecimal digits; write %%25 for a percent sign",
+                          what);
         from += *from == '%' ? 3 : 1;
         text[len++] = (char)byte;
     }
     text[len] = '\0';
     *out = cake__slice(text, len);
-    return len > 0 ? 0 : refuse(line, "nothing follows %s=; without it there is no such limit", what);
+    return len > 0 ? 0 : refuse(line, "%s= needs a value; omit it for no restriction", what);
 }
 
 static int take_keyspace(line_t *line, char *text)
@@ -117,7 +122,7 @@ static int take_keyspace(line_t *line, char *text)
     cake_slice_t *keyspace = &line->keyspaces[line->user.keyspace_count++];
     int err = take_limit(line, "keyspace", text, keyspace);
     if (err == 0 && !cake__is_name(*keyspace, CAKE_KEYSPACE_NAME_MAX))
-        return refuse(line, "a keyspace has up to %u bytes of UTF-8 without control characters",
+        return refuse(line, "a keyspace name must be at most %u bytes of UTF-8 without control characters",
                       CAKE_KEYSPACE_NAME_MAX);
     return err;
 }
@@ -125,10 +130,11 @@ static int take_keyspace(line_t *line, char *text)
 static int take_password(line_t *line, const char *word)
 {
     if (line->has_password)
-        return refuse(line, "a user has one password");
+        return refuse(line, "a user can have only one password hash");
     line->has_password = cake__password_parse(cake__slice_str(word), &line->user.password);
     if (!line->has_password)
-        return refuse(line, "the hash is cut or damaged: it is sha256:, 32 hexadecimal digits, a colon and 64 more");
+        return refuse(line, "the password hash is truncated or damaged: expected sha256:, 32 hexadecimal digits, a "
+                            "colon and 64 hexadecimal digits");
     return 0;
 }
 
@@ -143,12 +149,13 @@ static int take_word(line_t *line, char *word)
         user->rights |= rights;
         if (rights == 0)
             return refuse(line,
-                          "word %u is none of sha256:SALT:HASH, read, write, admin, keyspace=NAME and prefix=TEXT",
+                          "word %u is not recognized: expected sha256:SALT:HASH, read, write, admin, keyspace=NAME or "
+                          "prefix=TEXT",
                           line->word_count);
         return 0;
     }
     if (user->keyspace_count + user->prefix_count == CAKE_USER_LIMITS_MAX)
-        return refuse(line, "more than %u keyspaces and prefixes", CAKE_USER_LIMITS_MAX);
+        return refuse(line, "a user cannot have more than %u keyspaces and prefixes", CAKE_USER_LIMITS_MAX);
     if (keyspace != NULL)
         return take_keyspace(line, keyspace);
     return take_limit(line, "prefix", prefix, &line->prefixes[user->prefix_count++]);
@@ -161,13 +168,13 @@ static int add_user(cake_users_t *users, line_t *line)
     cake_user_t *user = &line->user;
     size_t limit_count = user->keyspace_count + user->prefix_count;
     if (!line->has_password)
-        return refuse(line, "the hash of a password is missing (sha256:SALT:HASH)");
+        return refuse(line, "the password hash is missing (sha256:SALT:HASH)");
     if (user->rights == 0)
-        return refuse(line, "the rights are missing: read, write, both, or admin");
+        return refuse(line, "the rights are missing: add read, write, both, or admin");
     if ((user->rights & CAKE_MAY_ADMIN) != 0 && limit_count > 0)
-        return refuse(line, "admin has all keyspaces and keys; with limits give read write");
+        return refuse(line, "admin cannot be restricted by keyspace= or prefix=; use read write instead");
     if (users->count == CAKE_USERS_MAX)
-        return refuse(line, "more than %u users", CAKE_USERS_MAX);
+        return refuse(line, "the file has more than %u users", CAKE_USERS_MAX);
     cake_user_t *grown = cake__grow(&users->alloc, users->users, users->count, &users->capacity, sizeof(*grown));
     if (grown == NULL)
         return CAKE_ENOMEM;
@@ -186,13 +193,14 @@ static int take_line(cake_users_t *users, line_t *line, size_t len)
 {
     for (size_t i = 0; i < len; i++)
         if (((unsigned char)line->at[i] < ' ' && space_len(line->at + i) == 0) || line->at[i] == 0x7f)
-            return refuse(line, "there is a control character; is this a text file?");
+            return refuse(line, "found a control character; is this a text file?");
     char *word = next_word(line);
     if (word == NULL)
         return 0;
     if (!is_user_name(word))
-        return refuse(line, "a line begins with a name, of up to %u letters, digits and _ - . @ +, and a space",
-                      CAKE_USER_NAME_MAX);
+        return refuse(
+            line, "a line must begin with a user name (up to %u letters, digits and _ - . @ +), followed by a space",
+            CAKE_USER_NAME_MAX);
     line->user.name = cake__slice_str(word);
     int err = 0;
     while (err == 0 && (word = next_word(line)) != NULL)
@@ -221,13 +229,13 @@ static int take_lines(cake_users_t *users, size_t len, char *message)
         at = line_end + 1;
     }
     if (users->count == 0) {
-        snprintf(message, CAKE_USERS_MESSAGE_MAX, "there is no user in it");
+        snprintf(message, CAKE_USERS_MESSAGE_MAX, "the file contains no users");
         return CAKE_ENOTFOUND;
     }
     cake__sort(users->users, users->count, sizeof(cake_user_t), compare_users);
     for (const cake_user_t *user = users->users + 1; user < users->users + users->count; user++)
         if (cake__slice_equal(user->name, user[-1].name))
-            return refuse(&(line_t){.message = message, .user = *user}, "%s is in line %zu already",
+            return refuse(&(line_t){.message = message, .user = *user}, "user %s is already defined on line %zu",
                           cake_user_name(user), user[-1].line);
     return 0;
 }

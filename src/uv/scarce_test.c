@@ -203,7 +203,7 @@ static void count_lines(void *arg, cake_log_level_t level, const char *message)
 {
     (void)level;
     server_t *server = arg;
-    atomic_fetch_add(&server->lines, strstr(message, "cannot be accepted") != NULL);
+    atomic_fetch_add(&server->lines, strstr(message, "cannot accept connections") != NULL);
 }
 
 static int hear_log(void *arg)

@@ -367,6 +367,6 @@ void cake__secure_got(cake_stream_t *stream, void *data, ssize_t count)
         return;
     }
     if (!secure->is_ready)
-        cake__tls_fail(secure->tls, "TLS: the peer closed the connection before it was secured");
+        cake__tls_fail(secure->tls, "TLS: the peer closed the connection during the handshake");
     fail(stream, count == UV_ENOBUFS ? CAKE_ENOMEM : CAKE_ECONNECTION); /* without a goodbye: it may have been cut */
 }

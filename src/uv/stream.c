@@ -371,7 +371,7 @@ static void say_why(cake_listener_t *listener, int err)
     if (listener->said_ns != 0 && now_ns - listener->said_ns < SAY_AGAIN_NS)
         return;
     listener->said_ns = now_ns;
-    cake__log(&env->log, CAKE_LOG_WARN, "connections cannot be accepted: %s", strerror(err));
+    cake__log(&env->log, CAKE_LOG_WARN, "cannot accept connections: %s", strerror(err));
 }
 
 static int refuse_one(cake_listener_t *listener)

@@ -198,9 +198,9 @@ static const char *file_failure(unsigned long code)
         return uv_strerror(uv_translate_sys_error(ERR_GET_REASON(code)));
     if ((ERR_GET_LIB(code) == ERR_LIB_PEM && ERR_GET_REASON(code) == PEM_R_NO_START_LINE) ||
         (ERR_GET_LIB(code) == ERR_LIB_OSSL_DECODER && ERR_GET_REASON(code) == ERR_R_UNSUPPORTED))
-        return "it holds none in PEM";
+        return "the file does not contain one in PEM format";
     if (ERR_GET_REASON(code) == ERR_R_INTERRUPTED_OR_CANCELLED) /* by no_password */
-        return "it is encrypted, and there is nobody to ask for its password";
+        return "the file is encrypted, and password-protected files are not supported";
     return text != NULL ? text : "unknown error";
 }
 
@@ -214,7 +214,7 @@ static int refuse_file(const cake_env_t *env, const char *what, const char *path
 
 static int refuse_pair(const cake_env_t *env, const cake_tls_config_t *config)
 {
-    cake__log(&env->log, CAKE_LOG_ERROR, "TLS: the key in %s is not that of the certificate in %s", config->key_file,
+    cake__log(&env->log, CAKE_LOG_ERROR, "TLS: the key in %s does not match the certificate in %s", config->key_file,
               config->cert_file);
     return CAKE_EPARSE;
 }
@@ -250,7 +250,7 @@ static int load_files(const cake_env_t *env, SSL_CTX *ctx, const cake_tls_config
         return err;
     if (SSL_CTX_load_verify_locations(ctx, config->ca_file, NULL) != 1 ||
         (is_server && (names = SSL_load_client_CA_file(config->ca_file)) == NULL))
-        return refuse_file(env, "authority's certificate", config->ca_file);
+        return refuse_file(env, "CA certificate", config->ca_file);
     SSL_CTX_set_verify(ctx, SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT, NULL);
     if (names != NULL)
         SSL_CTX_set_client_CA_list(ctx, names);
@@ -478,9 +478,9 @@ const char *cake__tls_reason(const cake__tls_session_t *tls)
     return tls->reason;
 }
 
-#define OTHER_KIND_THERE "TLS: the peer uses certificates, and this side a cluster key"
-#define OTHER_KIND_HERE  "TLS: the peer shows no certificate (a cluster key, perhaps), and this side wants one"
-#define REFUSES_OURS     "TLS: the peer refuses this side's certificate"
+#define OTHER_KIND_THERE "TLS: the peer uses certificates, but this side uses a cluster key"
+#define OTHER_KIND_HERE  "TLS: the peer sent no certificate (it may use a cluster key), but this side requires one"
+#define REFUSES_OURS     "TLS: the peer rejected this side's certificate"
 
 /* With certificates. An alert is what the peer says of ours. */
 static const char *meaning_for_certificates(int reason)
@@ -491,7 +491,7 @@ static const char *meaning_for_certificates(int reason)
     case SSL_R_SSLV3_ALERT_CERTIFICATE_EXPIRED:
         return REFUSES_OURS ": it has expired";
     case SSL_R_TLSV1_ALERT_UNKNOWN_CA:
-        return REFUSES_OURS ": it does not know the authority that has signed it";
+        return REFUSES_OURS ": the peer does not trust the CA that signed it";
     case SSL_R_SSLV3_ALERT_BAD_CERTIFICATE:
     case SSL_R_SSLV3_ALERT_CERTIFICATE_UNKNOWN:
     case SSL_R_SSLV3_ALERT_CERTIFICATE_REVOKED:
@@ -525,12 +525,12 @@ static const char *meaning_of(const cake__tls_session_t *tls, int reason)
 static int note_failure(cake__tls_session_t *tls)
 {
     unsigned long code = ERR_peek_error();
-    const char *what = code != 0 ? ERR_reason_error_string(code) : "the connection was cut";
+    const char *what = code != 0 ? ERR_reason_error_string(code) : "the connection was closed unexpectedly";
     long verified = SSL_get_verify_result(tls->ssl);
     char text[REASON_MAX];
     const char *meaning = meaning_of(tls, ERR_GET_REASON(code));
     if (tls->context->psk_count == 0 && verified != X509_V_OK)
-        snprintf(text, sizeof text, "TLS: the peer's certificate is refused: %s",
+        snprintf(text, sizeof text, "TLS: the peer's certificate was rejected: %s",
                  X509_verify_cert_error_string(verified));
     else if (meaning != NULL)
         snprintf(text, sizeof text, "%s", meaning);
@@ -550,7 +550,7 @@ static int check_first_byte(cake__tls_session_t *tls, uint8_t first)
     tls->has_begun = true;
     if (first == 0x16 || first == 0x15)
         return 0;
-    cake__tls_fail(tls, "the peer does not encrypt, and this side wants TLS");
+    cake__tls_fail(tls, "the peer does not use TLS, but this side requires it");
     (void)put_output(tls, alert, sizeof alert);
     return CAKE_EUNAUTHENTICATED;
 }

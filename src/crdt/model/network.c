@@ -320,7 +320,7 @@ void note_outcome(world_t *world, receiving_t *receiving)
     cake__session_mode_t mode = cake__receiver_mode(receiving->receiver);
     const char *reason = cake__receiver_reason(receiving->receiver);
     if (is_strict(world) &&
-        (mode == CAKE__MODE_REPAIR || mode == CAKE__MODE_JOIN || strstr(reason, "the sender dropped") != NULL))
+        (mode == CAKE__MODE_REPAIR || mode == CAKE__MODE_JOIN || strstr(reason, "the sender purged") != NULL))
         violate(world, "strict run: session mode %d, %s", (int)mode, reason);
     if (receiving->is_counted || phase < CAKE__PHASE_FINISHED)
         return;

@@ -278,6 +278,6 @@ int cake__reissues_extend(cake__session_answer_t *answer, const cake__held_t *ke
     for (size_t i = 0; i < count && err == 0 && cake__receiver_phase(receiver) == CAKE__PHASE_RUNNING; i++)
         err = extend(answer, i, keyspace->store->alloc, change);
     if (err != 0 && err != CAKE_ENOMEM)
-        cake__receiver_abort(receiver, "its timestamps are too far ahead of this machine's clock");
+        cake__receiver_abort(receiver, "the sender's timestamps are too far ahead of this machine's clock");
     return err == CAKE_ENOMEM ? err : 0;
 }

@@ -258,12 +258,12 @@ static void go_on(pull_t *pull)
     } else if (phase == CAKE__PHASE_FINISHED || pull->is_yielding) {
         end_pull(pull, NULL);
     } else if (pull->idle_rounds > 3 || cake__store_is_stopping(pull->store)) {
-        end_pull(pull, "nothing more comes");
+        end_pull(pull, "the session stopped making progress");
     } else if (ahead != NULL) {
         pull->ahead = NULL;
         take_answer(pull, ahead);
     } else if (!pull->is_asking && (phase == CAKE__PHASE_OPENING ? send_hello(pull) : ask_next(pull)) != 0) {
-        end_pull(pull, "the next part cannot be asked for");
+        end_pull(pull, "cannot request the next chunk");
     }
 }
 
@@ -386,8 +386,8 @@ static void tell_problem(cake__held_t *keyspace, uint16_t node_id, uint32_t fail
     if (is_stuck)
         store->wants->stuck_told_ns = now_ns;
     cake__log(store->log, is_stuck ? CAKE_LOG_WARN : CAKE_LOG_DEBUG,
-              "what node %u has of keyspace %s does not get here: %s; it is tried again", (unsigned)node_id,
-              keyspace->name, problem);
+              "anti-entropy with node %u failed for keyspace %s: %s; retrying", (unsigned)node_id, keyspace->name,
+              problem);
 }
 
 static void end_pull(pull_t *pull, const char *problem)

@@ -270,7 +270,7 @@ static void a_released_node_is_named(void **state)
     const cake_edit_t edit = {.key = cake_key_str("a"), .value = "value", .len = 5, .ttl_ms = 1000};
     assert_int_equal(cake_store_write_async(cluster.members[1].store, "ks", &edit, 1, NULL, on_refused, why), 0);
     cake__world_run_for(cluster.world, SECOND_NS);
-    assert_string_equal(why, "node 2 (0.1.0) does not understand documents that expire");
+    assert_string_equal(why, "node 2 (0.1.0) does not support documents with a TTL: upgrade that node");
     assert_int_equal(read_here(&cluster, 1, "a"), CAKE_ENOTFOUND);
     cluster_close(&cluster);
 }

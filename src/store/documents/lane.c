@@ -413,8 +413,8 @@ static void finish_batch(cake__commit_lane_t *lane, int err)
         note_deadlines(lane);
     cake__wipes_finish(lane, err);
     if (err != 0 && !lane->has_failed) /* a full disk refuses every batch: one message is enough */
-        cake__log(store->log, CAKE_LOG_ERROR, "the storage refused a batch of %zu rows: %s", lane->write_count,
-                  cake_strerror(err));
+        cake__log(store->log, CAKE_LOG_ERROR, "the storage backend failed to write a batch of %zu rows: %s",
+                  lane->write_count, cake_strerror(err));
     /* a batch without rows says nothing about the disk; nor does a small one of no use about the next large one */
     bool is_trial = lane->batch.next == &lane->room.task.link;
     if (err != 0 || (!is_trial && (lane->write_count > 0 || lane->meta_count > 0)))

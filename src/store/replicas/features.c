@@ -54,7 +54,7 @@ bool cake__replicas_lack(const cake_store_t *store, cake__feature_t feature, cha
         version = &peer->version;
         node_id = peer->node_id;
     }
-    snprintf(out, CAKE__LACKING_TEXT, "node %u (%s) does not understand %s", (unsigned)node_id,
+    snprintf(out, CAKE__LACKING_TEXT, "node %u (%s) does not support %s: upgrade that node", (unsigned)node_id,
              version->text[0] != '\0' ? version->text : "version unknown", cake__feature_text(feature));
     return true;
 }

@@ -157,7 +157,7 @@ static void who_speaks_another_protocol_is_named_with_both_versions(void **state
     env->log = log;
     assert_non_null(strstr(line, "node 2 (version "));
     assert_non_null(strstr(line, cake_version()));
-    assert_non_null(strstr(line, "upgrade the older one"));
+    assert_non_null(strstr(line, "upgrade the older node"));
     cluster_close(&cluster);
 }
 

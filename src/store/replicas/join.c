@@ -44,7 +44,9 @@
 #define JOIN_SETTLE_MS      2000u
 #define JOIN_PATIENCE_PARTS 4u /* of join_timeout: so long for one that is settled */
 #define MISSING_EVERY_NS    (60000u * CAKE_NS_PER_MS)
-#define ALONE_TEXT          "it takes writes at level none until it has met a majority, or all seeds, and they are new"
+#define ALONE_TEXT                                                                                                     \
+    "it accepts writes only at consistency level none until it reaches a majority of the replicas, or reaches all "    \
+    "seeds and finds that they are new"
 
 static void on_joined(cake__task_t *task, int err)
 {
@@ -62,7 +64,7 @@ static void on_joined(cake__task_t *task, int err)
     cake__registry_join(store);
     if (!store->is_alone && !store->settling->has_base)
         cake__settle_found(store);
-    cake__log(store->log, CAKE_LOG_INFO, "joined: %zu keyspaces", store->documents->keyspaces.count);
+    cake__log(store->log, CAKE_LOG_INFO, "joined the cluster with %zu keyspaces", store->documents->keyspaces.count);
     cake__writes_release_held(store);
     cake__pulse_all(store);
 }
@@ -97,7 +99,8 @@ static void on_met_stored(cake__task_t *task, int err)
 
 static void end_alone(cake_store_t *store)
 {
-    cake__log(store->log, CAKE_LOG_INFO, "%s", "part of the cluster: this node takes writes at every level");
+    cake__log(store->log, CAKE_LOG_INFO, "%s",
+              "this node is now a full part of the cluster and accepts writes at every consistency level");
     store->is_alone = false;
     store->joining->sees_new = false;
     if (!store->settling->has_base)
@@ -124,7 +127,8 @@ static void become_part(cake_store_t *store, const cake__peer_t *by)
     if (cake__settle_try(store)) {
         declare_joined(store, false);
     } else if ((by->is_alone && cake__registry_agrees(by)) || now_ns >= store->joining->part_deadline_ns) {
-        cake__log(store->log, CAKE_LOG_WARN, "%s", "joined, but not by a majority of the replicas: " ALONE_TEXT);
+        cake__log(store->log, CAKE_LOG_WARN, "%s",
+                  "this node joined without reaching a majority of the replicas: " ALONE_TEXT);
         declare_joined(store, true);
     }
 }
@@ -322,7 +326,7 @@ static void look_for_new(cake_store_t *store)
         store->joining->all_new_since_ns = now_ns;
     } else if (now_ns - store->joining->all_new_since_ns >= JOIN_SETTLE_MS * CAKE_NS_PER_MS) {
         cake__log(store->log, CAKE_LOG_INFO, "%s",
-                  "all seeds and members are new or restored: the cluster begins with this node");
+                  "all seeds and members are new or restored: this node is bootstrapping the cluster");
         if (store->is_joined)
             end_alone(store);
         else
@@ -335,18 +339,19 @@ bool cake__join_missing(const cake_store_t *store, char out[CAKE__MISSING_TEXT_M
     const char *seed = cake__node_missing_seed(store->node);
     const cake__peer_t *replica = find_missing_replica(store), *member = find_member_without_store(store);
     if (seed != NULL)
-        (void)snprintf(out, CAKE__MISSING_TEXT_MAX,
-                       "seed %s, which is no member: start it, or take it from the seeds of all nodes if it will never "
-                       "be one",
-                       seed);
+        (void)snprintf(
+            out, CAKE__MISSING_TEXT_MAX,
+            "seed %s, which is not a member: start it, or remove it from the seeds of all nodes if it will never join",
+            seed);
     else if (replica != NULL)
-        (void)snprintf(out, CAKE__MISSING_TEXT_MAX,
-                       "node %u, a replica that is not there: start it, or forget it if it will never come back",
-                       (unsigned)replica->node_id);
+        (void)snprintf(
+            out, CAKE__MISSING_TEXT_MAX,
+            "node %u, a replica that is down: start it, or remove it (datacake forget) if it will never come back",
+            (unsigned)replica->node_id);
     else if (member != NULL)
         (void)snprintf(out, CAKE__MISSING_TEXT_MAX,
-                       "node %u, a member without a store: open one there, or stop that node until the others take "
-                       "writes",
+                       "node %u, a member without a store: open a store on that node, or stop it until the other nodes "
+                       "accept writes",
                        (unsigned)member->node_id);
     return seed != NULL || replica != NULL || member != NULL;
 }
@@ -360,7 +365,7 @@ static void tell_missing(cake_store_t *store)
     bool is_told = store->joining->missing_told_ns != 0 && now_ns - store->joining->missing_told_ns < MISSING_EVERY_NS;
     if (!store->is_alone || now_ns < store->joining->deadline_ns || is_told || !cake__join_missing(store, missing))
         return;
-    cake__log(store->log, CAKE_LOG_WARN, "writes at levels wait for %s", missing);
+    cake__log(store->log, CAKE_LOG_WARN, "writes above consistency level none are waiting for %s", missing);
     store->joining->missing_told_ns = now_ns;
 }
 
@@ -383,7 +388,7 @@ static void on_join_timer(void *arg)
         declare_joined(store, false); /* the disk has refused that before */
     } else if (is_waiting && cake__now_ns(store->env) >= store->joining->deadline_ns) {
         cake__log(store->log, CAKE_LOG_WARN,
-                  "no joined replica answered within %llu ms: this node declares itself joined; " ALONE_TEXT,
+                  "no joined replica responded within %llu ms, so this node is starting on its own: " ALONE_TEXT,
                   (unsigned long long)store->options.join_timeout_ms);
         declare_joined(store, true);
     }

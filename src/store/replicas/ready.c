@@ -88,21 +88,22 @@ static void say_joining(const cake_store_t *store, cake_readiness_t *out)
 {
     char what[CAKE__MISSING_TEXT_MAX];
     if (store->joining->step != CAKE__JOIN_LOOKS)
-        say(out, CAKE_ENOTJOINED, "this node gets the documents of node %u, and then takes writes",
+        say(out, CAKE_ENOTJOINED, "this node is copying the documents of node %u and will accept writes afterward",
             (unsigned)store->joining->peer);
     else if (cake__join_missing(store, what))
-        say(out, CAKE_ENOTJOINED, "this node waits for %s", what);
+        say(out, CAKE_ENOTJOINED, "this node is waiting for %s", what);
     else
-        say(out, CAKE_ENOTJOINED, "this node looks for a replica to join by");
+        say(out, CAKE_ENOTJOINED, "this node is looking for a replica to copy documents from");
 }
 
 static void say_alone(const cake_store_t *store, cake_readiness_t *out)
 {
     char what[CAKE__MISSING_TEXT_MAX];
     if (cake__join_missing(store, what))
-        say(out, CAKE_ENOTENOUGHNODES, "writes at levels wait for %s", what);
+        say(out, CAKE_ENOTENOUGHNODES, "writes above consistency level none are waiting for %s", what);
     else
-        say(out, CAKE_ENOTENOUGHNODES, "writes at levels wait until this node has met a majority of the replicas");
+        say(out, CAKE_ENOTENOUGHNODES,
+            "writes above consistency level none are waiting until this node reaches a majority of the replicas");
 }
 
 /* A majority of those that have a vote has to be there, and to count by the same replicas as this node (settle.h). */
@@ -116,15 +117,16 @@ static void count_replicas(const cake_store_t *store, cake_readiness_t *out)
     out->replicas_away = away;
     if (replicas - away < required)
         say(out, CAKE_ENOTENOUGHNODES,
-            "%u of %u replicas are there, and writes take %u: start %s, or forget those that will never come back",
+            "only %u of %u replicas are up, but a quorum requires %u: start %s, or remove nodes that will never come "
+            "back (datacake forget)",
             (unsigned)(replicas - away), (unsigned)replicas, (unsigned)required, name_peers(store, is_away).text);
     else if (!store->settling->is_settled[CAKE__EVERYWHERE])
-        say(out, CAKE_ENOTJOINED, "this node catches up with %s", name_peers(store, is_source).text);
+        say(out, CAKE_ENOTJOINED, "this node is catching up with %s", name_peers(store, is_source).text);
     else if (counting < required && refusing > 0)
-        say(out, CAKE_EDRIFT, "the time of day of this machine is too far ahead of that of %s: set it right (NTP)",
+        say(out, CAKE_EDRIFT, "this machine's clock is too far ahead of the clock of %s: synchronize the clocks (NTP)",
             name_peers(store, is_refusing).text);
     else if (counting < required)
-        say(out, CAKE_ENOTENOUGHNODES, "%s: too few others take writes before they have caught up",
+        say(out, CAKE_ENOTENOUGHNODES, "waiting for %s to catch up: until then, too few replicas count toward a quorum",
             name_peers(store, is_behind).text);
 }
 
@@ -149,12 +151,12 @@ static void say_stuck(const cake__commit_lane_t *lane, cake_readiness_t *out)
 {
     int err = lane->room.err;
     if (err == CAKE_ENOSPC)
-        say(out, err, "the storage of this node is full: make room on its disk, or delete documents");
+        say(out, err, "this node's storage is full: free disk space, or delete documents");
     else if (err != 0)
-        say(out, err, "the storage of this node refuses documents (%s): look at its disk, and at the log",
+        say(out, err, "this node's storage backend rejects writes (%s): check the disk and the log",
             cake_strerror(err));
     else
-        say(out, CAKE_ETIMEDOUT, "the storage of this node has not answered for %llu s: look at its disk",
+        say(out, CAKE_ETIMEDOUT, "this node's storage backend has not responded for %llu s: check the disk",
             (unsigned long long)busy_s(lane));
 }
 
@@ -166,11 +168,12 @@ void cake__store_readiness(const cake_store_t *store, cake_readiness_t *out)
     if (cake__store_is_stopping(store))
         say(out, CAKE_ECLOSED, "this node is stopping");
     else if (cake_node_is_duplicate(store->node))
-        say(out, CAKE_EDUPLICATE, "another process has this node's id: stop one of them");
+        say(out, CAKE_EDUPLICATE, "another process has this node's id: stop one of the two processes");
     else if (stuck != NULL)
         say_stuck(stuck, out);
     else if (!cake__stamps_are_right(store)) /* nor does it get what the others have */
-        say(out, CAKE_EDRIFT, "the time of day of this machine is behind that of the others: set it right (NTP)");
+        say(out, CAKE_EDRIFT,
+            "this machine's clock is behind the clocks of the other nodes: synchronize the clocks (NTP)");
     else if (!store->is_joined)
         say_joining(store, out);
     else if (store->is_alone)

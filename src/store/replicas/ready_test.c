@@ -130,7 +130,7 @@ static void a_storage_that_refuses_documents_is_told(void **state)
     static const struct {
         int err;
         const char *says;
-    } cases[] = {{CAKE_ENOSPC, "is full"}, {CAKE_EIO, "refuses documents"}};
+    } cases[] = {{CAKE_ENOSPC, "is full"}, {CAKE_EIO, "rejects writes"}};
     for (size_t i = 0; i < CAKE_COUNT_OF(cases); i++) {
         cluster_t cluster = {0};
         refusing_t refusing;
@@ -207,7 +207,7 @@ static void a_storage_that_hangs_is_told(void **state)
     cake__world_run_for(cluster.world, SECOND_NS);
     cake__world_set_faults(cluster.world, NULL);
     cake__world_run_for(cluster.world, 11 * SECOND_NS);
-    assert_says(&cluster, 3, CAKE_ETIMEDOUT, "has not answered");
+    assert_says(&cluster, 3, CAKE_ETIMEDOUT, "has not responded");
     cake__world_run_for(cluster.world, 1000 * SECOND_NS);
     assert_ready(&cluster, 3);
     cluster_close(&cluster);
@@ -224,7 +224,7 @@ static void a_time_of_day_that_is_ahead_is_told(void **state)
     cake__world_run_for(cluster.world, 30 * SECOND_NS);
     cake__host_jump_clock(cluster.members[3].host, hours_ms);
     for (int minute = 0; minute < 20; minute++) {
-        assert_says(&cluster, 3, CAKE_EDRIFT, "ahead of that of nodes 1, 2");
+        assert_says(&cluster, 3, CAKE_EDRIFT, "ahead of the clock of nodes 1, 2");
         cake__world_run_for(cluster.world, 60 * SECOND_NS);
     }
     assert_not_ready(&cluster, 3);
@@ -253,11 +253,11 @@ static void a_time_of_day_that_is_behind_is_told(void **state)
     cake__world_run_for(cluster.world, 100 * SECOND_NS);
     assert_int_equal(put_text(&cluster, 1, "a", "2", CAKE_QUORUM), 0);
     cake__world_run_for(cluster.world, SECOND_NS);
-    assert_says(&cluster, 3, CAKE_EDRIFT, "time of day");
+    assert_says(&cluster, 3, CAKE_EDRIFT, "this machine's clock");
     for (int minute = 0; minute < 20; minute++) { /* though nobody writes */
         assert_int_equal(put_text(&cluster, 3, "a", "3", CAKE_QUORUM), CAKE_EDRIFT);
         cake__world_run_for(cluster.world, 60 * SECOND_NS);
-        assert_says(&cluster, 3, CAKE_EDRIFT, "time of day");
+        assert_says(&cluster, 3, CAKE_EDRIFT, "this machine's clock");
     }
     cake__host_jump_clock(cluster.members[3].host, hours_ms);
     assert_ready(&cluster, 3);
@@ -278,7 +278,7 @@ static void a_new_node_says_that_its_time_of_day_is_behind(void **state)
     cluster_start(&cluster, 3);
     for (int minute = 0; minute < 5; minute++) {
         cake__world_run_for(cluster.world, 60 * SECOND_NS);
-        assert_says(&cluster, 3, CAKE_EDRIFT, "time of day");
+        assert_says(&cluster, 3, CAKE_EDRIFT, "this machine's clock");
     }
     cake__host_jump_clock(cluster.members[3].host, hours_ms);
     assert_ready(&cluster, 3);

@@ -71,7 +71,9 @@ static registration_t *set_length(cake__peer_t *peer, uint32_t length)
     store->settling->registry += hash_of(peer->node_id, length) - hash_of(peer->node_id, peer->length);
     if (peer->is_replica && !is_replica(length))
         cake__log(store->log, CAKE_LOG_WARN,
-                  "node %u is forgotten: levels no longer count it; if it comes back, it joins anew", peer->node_id);
+                  "node %u was removed (forgotten): it no longer counts toward consistency levels, and must join again "
+                  "if it comes back",
+                  peer->node_id);
     peer->length = length;
     peer->is_replica = is_replica(length);
     store->peers->candidates_are_valid = false;

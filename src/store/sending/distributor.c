@@ -175,8 +175,10 @@ void cake__peer_enqueue(cake__peer_t *peer, cake__unit_t *unit, bool is_urgent)
     size_t taken = peer->queue_bytes + peer->queue_count * UNIT_ROOM;
     bool is_full = taken > 0 && taken + unit->len > store->options.queue_bytes;
     if (is_full)
-        cake__log(store->log, CAKE_LOG_WARN, "node %u falls behind: %zu writes leave its queue, a session will follow",
-                  (unsigned)peer->node_id, peer->queue_count + 1);
+        cake__log(
+            store->log, CAKE_LOG_WARN,
+            "node %u is lagging: dropped %zu writes from its full replication queue; a sync session will deliver them",
+            (unsigned)peer->node_id, peer->queue_count + 1);
     cake__queued_t *queued = is_full ? NULL : cake__malloc(store->alloc, sizeof *queued);
     if (queued == NULL) {
         cake__peer_drop_queue(peer);

@@ -32,8 +32,8 @@ void cake__verify_tell(cake__verifying_t *verifying, cake_damage_kind_t kind, ui
         key = cake_id_key(id, room);
     *counts[kind] += 1;
     report->healed += is_healed;
-    cake__log(verifying->store->log, CAKE_LOG_WARN, "verify: a document of %s is %s%s", verifying->keyspace->name,
-              cake_damage_name(kind), is_healed ? ", and mended" : "");
+    cake__log(verifying->store->log, CAKE_LOG_WARN, "verify: found a damaged document in keyspace %s (%s)%s",
+              verifying->keyspace->name, cake_damage_name(kind), is_healed ? " and repaired it" : "");
     const cake_damage_t damage = {kind, verifying->keyspace->name, key, *id, node_id, is_healed, NULL};
     if (verifying->options.found != NULL)
         verifying->options.found(verifying->options.arg, &damage);

@@ -125,8 +125,8 @@ static int refuse_version(cake_store_t *store, uint16_t node_id, uint8_t version
     if (!cake__node_version(store->node, node_id, &theirs))
         theirs = CAKE__VERSION_RELEASED;
     cake__log(store->log, CAKE_LOG_ERROR,
-              "node %u (version %s) speaks protocol %u of the store, this one (version %s) %u: neither gets what the "
-              "other has; upgrade the older one",
+              "node %u (version %s) uses store protocol %u, but this node (version %s) uses protocol %u, so they "
+              "cannot replicate to each other: upgrade the older node",
               (unsigned)node_id, theirs.text, (unsigned)version, store->node->version.text, WIRE_VERSION);
     store->foreign_told_ns = now_ns;
     return CAKE_EVERSION;

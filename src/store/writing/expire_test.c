@@ -453,7 +453,7 @@ static void a_released_node_is_named(void **state)
     assert_int_equal(
         cake_store_expire_async(cluster.members[1].store, "ks", cake_key_str("a"), 1000, NULL, on_refused, why), 0);
     cake__world_run_for(cluster.world, 3 * SECOND_NS);
-    assert_string_equal(why, "node 2 (0.1.0) does not understand documents that expire");
+    assert_string_equal(why, "node 2 (0.1.0) does not support documents with a TTL: upgrade that node");
     assert_true(all_show(&cluster, "value") == 0);
     cluster_close(&cluster);
 }
