@@ -236,7 +236,7 @@ static void scripts_are_commands(void **state)
          "$58\r\nERR Write commands are not allowed from read-only scripts.\r\n"},
         {"SELECT 2", "+OK\r\n"}, /* where two nodes could both say yes */
         {SCRIPT("return redis.pcall('set', 'k', 'v').err:sub(1, 30)", "0"),
-         "$30\r\nERR only one client may win th\r\n"},
+         "$30\r\nERR this operation must be ato\r\n"},
     };
     for (size_t i = 0; i < CAKE_COUNT_OF(lines_and_answers); i++)
         assert_answer(&client, lines_and_answers[i][0], lines_and_answers[i][1]);
@@ -267,11 +267,11 @@ static void scripts_end(void **state)
     client_open(&client, &cluster, 1);
     for (size_t i = 0; i < CAKE_COUNT_OF(endless); i++) {
         snprintf(line, sizeof line, "EVAL \"redis.call('set', 'k', 1) %s\" 0", endless[i]);
-        assert_answer(&client, line, "-ERR the script has taken longer than 50 ms, and has written nothing\r\n");
+        assert_answer(&client, line, "-ERR the script exceeded the time limit of 50 ms; nothing was written\r\n");
         assert_answer(&client, "EXISTS k", ":0\r\n");
     }
     assert_answer(&client, "EVAL \"redis.call('set', 'k', 1) return ('x'):rep(1e8)\" 0",
-                  "-ERR the script takes more than 64 MiB, and has written nothing\r\n");
+                  "-ERR the script exceeded the memory limit of 64 MiB; nothing was written\r\n");
     for (size_t i = 0; i < CAKE_COUNT_OF(changes); i++) {
         snprintf(line, sizeof line, "EVAL \"return select(2, pcall(function() %s end)):sub(-16, -1)\" 0", changes[i]);
         assert_answer(&client, line, "$16\r\na readonly table\r\n");

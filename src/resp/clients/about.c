@@ -54,7 +54,7 @@ static void run_count(cake__resp_call_t *call)
 /* There are none; redis-cli then takes its own. */
 static void run_docs(cake__resp_call_t *call)
 {
-    cake__reply_error(&call->reply, "ERR this server carries no documentation of its commands");
+    cake__reply_error(&call->reply, "ERR command documentation is not available on this server");
 }
 
 void cake__reply_names(cake__resp_call_t *call, bool (*fits)(const cake__listed_t *listed, cake_slice_t word),

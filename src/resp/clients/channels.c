@@ -139,7 +139,8 @@ static void run_subscribe(cake__resp_call_t *call)
 {
     cake__interest_kind_t kind = kind_of(call, "subscribe");
     if (call->client->interests.counts[kind] + call->count - 1 > CAKE__INTERESTS_MAX) {
-        cake__reply_error(&call->reply, "ERR a connection may have %u subscriptions", CAKE__INTERESTS_MAX);
+        cake__reply_error(&call->reply, "ERR too many subscriptions: the limit is %u per connection",
+                          CAKE__INTERESTS_MAX);
         return;
     }
     for (size_t i = 1; i < call->count; i++)

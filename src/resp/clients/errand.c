@@ -104,7 +104,7 @@ static void note_change(cake__plan_t *plan, rehearsal_t *out)
     cake__buf_clear(&out->value);
     out->has_change = plan->err == 0 && plan->count > 0 && (string.is_there || copy->version != 0);
     if (out->has_change && string.text.len > CAKE_REGISTER_VALUE_MAX)
-        cake__plan_refuse(plan, "the value of a strong key may have 1 MiB, and no more");
+        cake__plan_refuse(plan, "the value is too large: the limit for a strong key is 1 MiB");
     else if (out->has_change)
         cake__put_bytes(&out->value, string.text.data, string.text.len);
     cake__plan_fail(plan, out->value.err);
@@ -168,9 +168,8 @@ static bool answer(const turn_t *turn, const rehearsal_t *rehearsal)
 static bool fail(const turn_t *turn, int err, const char *problem)
 {
     if (err == CAKE_EUNCERTAIN)
-        cake__reply_error(&turn->call->reply,
-                          "UNCERTAIN no majority has answered in time. The key may have changed, or "
-                          "may still: read it before you send this again");
+        cake__reply_error(&turn->call->reply, "UNCERTAIN no majority of the acceptors responded in time. The key may "
+                                              "have changed or may still change: read it before you retry");
     else
         cake__reply_failure(&turn->call->reply, err, problem);
     return true;
@@ -233,7 +232,8 @@ static bool end_changing(const turn_t *turn, const cake_register_result_t *resul
     if (result->err != CAKE_ECONFLICT)
         return result->err == 0 ? answer(turn, &errand->sent) : fail(turn, result->err, result->message);
     if (cake__now_ns(errand->server->store->env) >= errand->until_ns)
-        return fail(turn, result->err, "others have changed the key first, again and again; this has changed nothing");
+        return fail(turn, result->err,
+                    "other clients kept changing the key until this command timed out; nothing was changed, try again");
     return begin_reading(turn);
 }
 

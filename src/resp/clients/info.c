@@ -233,7 +233,9 @@ static bool own_host(cake__resp_call_t *call, char host[CAKE_ADDR_TEXT_MAX])
     static const uint8_t any[16] = {0};
     cake_addr_t addr = call->client->server->addr;
     if (memcmp(addr.ip, any, addr.family == 4 ? 4 : 16) == 0) {
-        cake__reply_error(&call->reply, "ERR SENTINEL needs an address to tell: give --redis one of this machine");
+        cake__reply_error(
+            &call->reply,
+            "ERR SENTINEL cannot report a wildcard address: set --redis to a specific address of this machine");
         return false;
     }
     cake_addr_format(&addr, host);

@@ -15,7 +15,7 @@ static void a_write_with_a_level_is_on_most_nodes_and_holds_up_nobody(void **sta
     scene_pass(scene, 50);
     assert_answer(other, "SET free 1", OK);
     assert_int_equal(writer->in.len, 0);
-#define UNCERTAIN "-UNCERTAIN consistency level not reached in time; the write stays and goes on replicating\r\n"
+#define UNCERTAIN "-UNCERTAIN consistency level not reached in time; the write is kept and continues to replicate\r\n"
     assert_heard(writer, "$5\r\nfirst\r\n" UNCERTAIN "+PONG\r\n" OK QUEUED QUEUED UNCERTAIN);
     scene_pass(scene, 60000);
     assert_contains(writer, "SET k third", "-NOREPLICAS ");

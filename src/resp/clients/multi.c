@@ -49,7 +49,7 @@ static void run_discard(cake__resp_call_t *call)
 
 #define WITH_OTHERS                                                                                                    \
     "CROSSSLOT " CAKE__ONE_KEY                                                                                         \
-    ": a transaction that has or watches one has no other key, no SELECT, and nothing about the connection"
+    ": a transaction that uses or watches a strong key cannot include other keys, SELECT or connection commands"
 
 static cake_slice_t strong_key(const cake__resp_client_t *client)
 {
@@ -73,14 +73,14 @@ static const char *refusal_of(const cake__resp_client_t *client, const cake__lis
 {
     const cake__multi_t *multi = &client->multi;
     if (client->queued.len - multi->from > QUEUED_MAX)
-        return "a transaction may have 48 MiB of commands, and no more";
+        return "the transaction is too large: the limit is 48 MiB of commands";
     if (multi->words + words > WORDS_MAX)
-        return "a transaction may have 262144 words of commands, and no more";
+        return "the transaction is too large: the limit is 262144 arguments, including command names";
     if (cake__needs_data(listed) && multi->db != CAKE__NO_DB &&
         (multi->drops || (listed->flags & CAKE__COMMAND_DROPS) != 0))
-        return "FLUSHDB and FLUSHALL cannot be in one transaction with other commands on keys: send them before MULTI";
+        return "FLUSHDB and FLUSHALL cannot share a transaction with other commands on keys: send them before MULTI";
     if (cake__needs_data(listed) && multi->db != CAKE__NO_DB && multi->db != cake__db_of(listed, multi->selected))
-        return "the keys of a transaction have to be in one database";
+        return "all keys of a transaction must be in the same database";
     return NULL;
 }
 
@@ -169,7 +169,7 @@ static void run_queued(cake__resp_call_t *exec)
             cake__put_u64(&client->gaps, answer);
             cake__put_u64(&client->gaps, from);
         } else if (cake__needs_data(listed) && cake__db_of(listed, client->db) != client->multi.db) {
-            cake__reply_error(&call.reply, "NOPERM the SELECT before this was refused");
+            cake__reply_error(&call.reply, "NOPERM the preceding SELECT was denied");
         } else if (cake__command_admit(&call, command)) {
             command->run(&call);
             cake__plan_release(exec->plan);
@@ -259,7 +259,8 @@ static void run_watch(cake__resp_call_t *call)
         return;
     }
     if (client->interests.counts[CAKE__WATCHED] + call->count - 1 > CAKE__INTERESTS_MAX) {
-        cake__reply_error(&call->reply, "ERR a connection may watch %u keys", CAKE__INTERESTS_MAX);
+        cake__reply_error(&call->reply, "ERR too many watched keys: the limit is %u per connection",
+                          CAKE__INTERESTS_MAX);
         return;
     }
     for (size_t i = 1; i < call->count && call->plan->err == 0; i++) {

@@ -53,8 +53,8 @@ static void what_a_released_node_would_not_know_is_refused_by_its_name(void **st
         scene_start(scene, id);
     cluster_wait(&scene->cluster, cluster_has_joined, 60000);
     client_t *client = scene_client(scene, 1);
-    assert_contains(client, "HINCRBY h f 1", "node 2 (0.1.0) does not understand additions to fields");
-    assert_contains(client, "SET k v EX 10", "node 2 (0.1.0) does not understand documents that expire");
+    assert_contains(client, "HINCRBY h f 1", "node 2 (0.1.0) does not support increments of fields");
+    assert_contains(client, "SET k v EX 10", "node 2 (0.1.0) does not support documents with a TTL");
     assert_answer(client, "EXISTS h k\r\nSET k v", ":0\r\n+OK\r\n");
 }
 

@@ -291,8 +291,9 @@ static void who_am_i(cake__resp_call_t *call)
 
 static void refuse_change(cake__resp_call_t *call)
 {
-    cake__reply_error(&call->reply, "ERR users are those of the file --users: change it by `datacake user`, and send "
-                                    "the server SIGHUP");
+    cake__reply_error(
+        &call->reply,
+        "ERR users are defined in the --users file: edit it with `datacake user`, then send SIGHUP to the server");
 }
 
 static void run_acl(cake__resp_call_t *call)

@@ -94,7 +94,7 @@ static const char *set_one(const cake__resp_client_t *client, cake_slice_t name,
     int64_t number;
     for (size_t i = 0; i < CAKE_COUNT_OF(relied_on); i++)
         if (cake__word_is(name, relied_on[i]))
-            return "can't set immutable config: it is a flag of the program";
+            return "can't set immutable config: use the flags or the configuration file of datacake serve";
     if (cake__word_is(name, EVENTS)) {
         if (!cake__events_read(value, &events))
             return "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
@@ -105,7 +105,7 @@ static const char *set_one(const cake__resp_client_t *client, cake_slice_t name,
         if (setting->number == NULL || !cake__word_is(name, setting->name))
             continue;
         if (!cake__resp_integer(value, &number) || number < setting->least || number > setting->most)
-            return "argument must be an integer within its limits";
+            return "argument must be an integer within the allowed range";
         *setting->number = does ? number : *setting->number;
     }
     return NULL;

@@ -40,10 +40,10 @@ static void a_transaction_has_one_database(void **state)
     assert_answer(client, "MULTI\r\nSELECT 1\r\nSET k one\r\nSELECT 0\r\nEXEC\r\nGET k\r\nSELECT 1\r\nGET k",
                   OK QUEUED QUEUED QUEUED "*3\r\n" OK OK OK NIL OK "$3\r\none\r\n");
     assert_answer(client, "MULTI\r\nSET k two\r\nSELECT 0", OK QUEUED QUEUED);
-    assert_contains(client, "SET k three", "-ERR the keys of a transaction have to be in one database");
+    assert_contains(client, "SET k three", "-ERR all keys of a transaction must be in the same database");
     assert_contains(client, "EXEC", "-EXECABORT");
     assert_answer(client, "MULTI\r\nSET k four", OK QUEUED);
-    assert_contains(client, "FLUSHDB", "-ERR FLUSHDB and FLUSHALL cannot be in one transaction with other");
+    assert_contains(client, "FLUSHDB", "-ERR FLUSHDB and FLUSHALL cannot share a transaction with other");
     assert_answer(client, "DISCARD\r\nGET k", OK "$3\r\none\r\n");
     assert_answer(client, "SET j 1\r\nMULTI\r\nFLUSHDB\r\nEXEC\r\nSET i 1\r\nDBSIZE",
                   OK OK QUEUED "*1\r\n" OK OK ":1\r\n");
@@ -205,7 +205,7 @@ static void a_connection_has_a_limit_for_subscriptions(void **state)
     assert_contains(client, "SUBSCRIBE first", "subscribe");
     say(client, "*65537\r\n$9\r\nSUBSCRIBE\r\n");
     say_often(client, "$1\r\nc\r\n", 65536);
-    assert_heard(client, "-ERR a connection may have 65536 subscriptions\r\n");
+    assert_heard(client, "-ERR too many subscriptions: the limit is 65536 per connection\r\n");
 }
 
 static void say_exists(client_t *client, size_t keys)
@@ -220,7 +220,7 @@ static void what_runs_in_one_piece_has_a_limit_for_words(void **state)
 {
     client_t *client = scene_client(scene_open(state, 1), 1);
     say_exists(client, 65537);
-    assert_heard(client, "-ERR too many arguments for 'exists' command: it may have 65536\r\n");
+    assert_heard(client, "-ERR too many arguments for 'exists' command: the limit is 65536\r\n");
     assert_answer(client, "SET k v", OK);
     say_exists(client, 65536);
     assert_heard(client, ":65536\r\n");
@@ -229,7 +229,8 @@ static void what_runs_in_one_piece_has_a_limit_for_words(void **state)
         say_exists(client, 65535);
         assert_heard(client, QUEUED);
     }
-    assert_answer(client, "PING", "-ERR a transaction may have 262144 words of commands, and no more\r\n");
+    assert_answer(client, "PING",
+                  "-ERR the transaction is too large: the limit is 262144 arguments, including command names\r\n");
     assert_contains(client, "EXEC", "-EXECABORT ");
 }
 

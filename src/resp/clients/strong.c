@@ -38,8 +38,8 @@ cake_slice_t cake__first_key(const cake__resp_call_t *call, const cake__listed_t
 static bool refuse_kind(cake__resp_call_t *call, const cake__listed_t *listed)
 {
     cake__reply_error(&call->reply,
-                      "ERR '%s' is not for strong keys: they are strings, and " CAKE__ONE_KEY
-                      ". Use a database of kind data or cache",
+                      "ERR '%s' is not supported on strong keys: they hold only strings, and " CAKE__ONE_KEY
+                      ". Use a database in mode data or cache",
                       listed->command->name);
     return false;
 }
@@ -48,7 +48,7 @@ static bool check_key(cake__resp_call_t *call, const cake__resp_db_t *db, cake_s
 {
     size_t most = CAKE_REGISTER_NAME_MAX - db->keys.name.len;
     if (key.len == 0 || key.len > most)
-        cake__reply_error(&call->reply, "ERR a strong key of this database has 1 to %zu bytes", most);
+        cake__reply_error(&call->reply, "ERR a strong key in this database must be 1 to %zu bytes long", most);
     return key.len > 0 && key.len <= most;
 }
 
@@ -81,9 +81,10 @@ bool cake__strong_route(cake__resp_call_t *call, const cake__listed_t *listed, u
     if ((listed->flags & CAKE__COMMAND_STRONG) == 0)
         return refuse_kind(call, listed);
     if (!is_one)
-        return cake__answer_error(call, "CROSSSLOT " CAKE__ONE_KEY ": send a command for each");
+        return cake__answer_error(call, "CROSSSLOT " CAKE__ONE_KEY ": send one command per key");
     if (cake__will_cache(call->client) && cake__is_of_category(listed, cake__slice_str("read")))
-        return cake__answer_error(call, "ERR CLIENT TRACKING cannot tell of changes of strong keys: read them without");
+        return cake__answer_error(
+            call, "ERR CLIENT TRACKING cannot report changes to strong keys: read them with tracking off");
     return check_key(call, db, cake__first_key(call, listed));
 }
 
@@ -92,6 +93,6 @@ bool cake__strong_admits(cake__resp_call_t *call, const cake__listed_t *listed)
     const cake__copy_t *copy = call->plan->copy;
     bool fits = call->is_strong ? copy != NULL && cake__slice_equal(copy->key, cake__first_key(call, listed))
                                 : copy == NULL || !cake__needs_data(listed);
-    return fits || cake__answer_error(call, "CROSSSLOT " CAKE__ONE_KEY ": a script that uses one has it as KEYS[1], "
-                                            "and uses no other key");
+    return fits || cake__answer_error(call, "CROSSSLOT " CAKE__ONE_KEY
+                                            ": a script must pass its strong key as KEYS[1] and use no other key");
 }

@@ -10,7 +10,7 @@
 
 #include "resp/clients/client.h"
 
-#define CAKE__ONE_KEY "a majority decides on each strong key alone"
+#define CAKE__ONE_KEY "each strong key is a separate linearizable register"
 
 /* Of a server. */
 typedef struct cake__strong {

@@ -198,14 +198,14 @@ static void what_spans_keys_or_is_no_string_is_refused(void **state)
 {
     static const char *const lines[][2] = {
         {"MSET a 1 b 2", "-CROSSSLOT"},
-        {"HSET a f v", "not for strong keys"},
-        {"KEYS *", "not for strong keys"},
-        {"FLUSHALL", "not for strong keys"},
+        {"HSET a f v", "not supported on strong keys"},
+        {"KEYS *", "not supported on strong keys"},
+        {"FLUSHALL", "not supported on strong keys"},
         {"SET \"\" v", "1 to 508 bytes"},
         {"SETRANGE a 1048576 v", "1 MiB"},
         {"EVAL \"return redis.call('set','b',1)\" 1 a", "-CROSSSLOT"},
         {"EVAL \"return redis.call('set','a',1)\" 0", "-CROSSSLOT"},
-        {"EVAL \"redis.call('set','a',1) while true do end\" 1 a", "has written nothing"},
+        {"EVAL \"redis.call('set','a',1) while true do end\" 1 a", "nothing was written"},
         {"MULTI\r\nSET a 1\r\nSET b 1", "-CROSSSLOT"},
         {"EXEC", "-EXECABORT"},
         {"CLIENT TRACKING on\r\nGET a", "TRACKING cannot"}};
@@ -222,9 +222,9 @@ static void a_prefix_makes_keys_strong_among_others(void **state)
                   OK OK ":1\r\n:2\r\n*1\r\n$1\r\na\r\n");
     assert_answer(on(state, 2), "SETNX lock:a 2\r\nSELECT 2\r\nSETNX lock:a 2\r\n" RELEASE "lock:a 1",
                   ":1\r\n" OK ":0\r\n:1\r\n");
-    assert_contains(on(state, 1), "SETNX b 1", "kind strong");
+    assert_contains(on(state, 1), "SETNX b 1", "mode strong");
     assert_contains(on(state, 1), "DEL a lock:a", "-CROSSSLOT");
-    assert_contains(on(state, 1), "SORT list STORE lock:a", "not for strong keys");
+    assert_contains(on(state, 1), "SORT list STORE lock:a", "not supported on strong keys");
     assert_contains(on(state, 1), "EVAL \"return redis.call('get','lock:a')\" 1 a", "-CROSSSLOT");
     assert_contains(on(state, 1), "EVAL \"return redis.call('get','a')\" 1 lock:a", "-CROSSSLOT");
 }

@@ -206,13 +206,13 @@ static const char *conflict_of(const cake__resp_call_t *call, const cake__tracki
     if (!wanted->is_broadcast && next_prefix(call, 2) != 0)
         return "PREFIX option requires BCAST mode to be enabled";
     if (wanted->opts_in + wanted->opts_out + wanted->is_broadcast > 1)
-        return "only one of BCAST, OPTIN and OPTOUT is possible";
+        return "only one of BCAST, OPTIN and OPTOUT can be specified";
     if (has->is_on && (has->is_broadcast != wanted->is_broadcast || (has->opts_in && wanted->opts_out) ||
                        (has->opts_out && wanted->opts_in)))
-        return "to change between BCAST, OPTIN and OPTOUT, first turn tracking off";
+        return "turn tracking off before switching between BCAST, OPTIN and OPTOUT";
     if (client->interests.counts[CAKE__PREFIX] + call->count / 2 > PREFIXES_MAX)
         return "too many prefixes";
-    return to != NULL && to->user != client->user ? "the client to redirect to is another user's" : NULL;
+    return to != NULL && to->user != client->user ? "the client to redirect to belongs to another user" : NULL;
 }
 
 static bool overlap(cake__resp_call_t *call, cake_slice_t prefix, cake_slice_t other)

@@ -51,7 +51,7 @@ static bool may_run(cake__resp_call_t *call, const cake__listed_t *listed, unsig
         return false;
     }
     if (call->count - 1 > CAKE__ARGUMENTS_MAX) {
-        cake__reply_error(&call->reply, "ERR too many arguments for '%s' command: it may have %u", command->name,
+        cake__reply_error(&call->reply, "ERR too many arguments for '%s' command: the limit is %u", command->name,
                           CAKE__ARGUMENTS_MAX);
         return false;
     }

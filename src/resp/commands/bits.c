@@ -164,7 +164,7 @@ static void run_bitop(cake__resp_call_t *call)
         len = (size_t)cake__max_u64(len, string.text.len);
         cake__let_go(call->plan, held);
         if (len > COMBINED_MAX / (call->count - 3) &&
-            !cake__answer_error(call, "ERR BITOP combines 256 MiB, and no more"))
+            !cake__answer_error(call, "ERR the input of BITOP is too large: the limit is 256 MiB"))
             return;
     }
     uint8_t *text = cake__copy_text(call, cake__slice("", 0), len);

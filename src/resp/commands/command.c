@@ -43,9 +43,9 @@ bool cake__may_exclude(cake__resp_call_t *call)
 {
     return call->is_cache || call->is_strong ||
            cake__answer_error(call,
-                              "ERR only one client may win this, and two nodes could both say yes: use a database "
-                              "of kind strong, where a majority decides (--redis-db N=strong; strings only), or "
-                              "of kind cache, where each node decides alone (--redis-db N=cache)");
+                              "ERR this operation must be atomic, but in database mode data two nodes could run it "
+                              "concurrently and both succeed. Use mode strong (--redis-db N=strong; linearizable, "
+                              "strings only) or mode cache (--redis-db N=cache; atomic on one node only)");
 }
 
 bool cake__key_is(cake__resp_call_t *call, cake_slice_t key, cake__key_kind_t kind)

@@ -99,7 +99,7 @@ const char *cake__kind_name(cake__key_kind_t kind);
 cake__key_kind_t cake__kind_of_command(const cake__resp_call_t *call); /* on a collection: its name says which */
 
 #define CAKE__ANSWER_MAX      (512u << 20) /* bytes */
-#define CAKE__ANSWER_TOO_LONG "the answer would have more than 512 MiB: ask for it in parts"
+#define CAKE__ANSWER_TOO_LONG "the reply would exceed 512 MiB: request the data in smaller parts"
 
 /* NULL: there is none. The plan fails if the answer gets too long, as by naming one key again and again. */
 void cake__answer_value(cake__resp_call_t *call, const cake_slice_t *value);

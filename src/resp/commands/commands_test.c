@@ -127,8 +127,8 @@ static void what_would_not_merge_is_refused_for_data_and_done_in_a_cache(void **
     client_t *client = &scene.clients[1];
     scene_open(&scene, 1, 2);
     for (size_t i = 0; i < CAKE_COUNT_OF(lines); i++)
-        assert_begins(ask(client, "%s", lines[i]), "-ERR only one client may win");
-    assert_begins(ask(client, "HINCRBY h %0600d 1", 1), "-ERR only one client may win");
+        assert_begins(ask(client, "%s", lines[i]), "-ERR this operation must be atomic");
+    assert_begins(ask(client, "HINCRBY h %0600d 1", 1), "-ERR this operation must be atomic");
     assert_answer(client, "DBSIZE", ":0\r\n");
     assert_answer(client, "SELECT 0", "+OK\r\n");
     for (size_t i = 0; i < CAKE_COUNT_OF(lines); i++)

@@ -68,7 +68,7 @@ static bool copy_elements(cake__resp_call_t *call, cake__key_kind_t kind, bool m
         for (size_t i = count; i > 0 && moves; i--) /* from the end: each looks for the first one that is left */
             cake__element_delete(call->plan, kind, from, part.listing.all[i - 1].name);
     } else {
-        cake__reply_error(&call->reply, "ERR it has more than %u elements, which is too many to move at once",
+        cake__reply_error(&call->reply, "ERR the key has more than %u elements, which is too many to rename or copy",
                           MOVED_MAX);
     }
     cake__listing_free(&part.listing);
@@ -125,7 +125,7 @@ static bool read_copy(cake__resp_call_t *call, bool *replaces)
             return false;
     }
     if (db != (int64_t)call->client->db)
-        return cake__answer_error(call, "ERR keys are copied within one database only");
+        return cake__answer_error(call, "ERR copying a key to another database is not supported");
     return !cake__slice_equal(call->words[1], call->words[2]) ||
            cake__answer_error(call, "ERR source and destination objects are the same");
 }

@@ -9,27 +9,28 @@ static void refuse(cake__resp_call_t *call, const char *why)
 
 static void no_streams(cake__resp_call_t *call)
 {
-    refuse(call, "there are no streams, since an entry from another node may sort before what was read already");
+    refuse(call, "streams are not implemented, because an entry from another node could sort before entries that were "
+                 "already read");
 }
 
 static void no_estimates(cake__resp_call_t *call)
 {
-    refuse(call, "there is no HyperLogLog that nodes could merge: count the members of a set");
+    refuse(call, "HyperLogLog is not implemented; use a set with SADD and SCARD instead");
 }
 
 static void no_databases(cake__resp_call_t *call)
 {
-    refuse(call, "one write cannot change two databases");
+    refuse(call, "a single write cannot change two databases");
 }
 
 static void no_dumps(cake__resp_call_t *call)
 {
-    refuse(call, "values are not stored in the format of Redis: use datacake export and import");
+    refuse(call, "values are not stored in the Redis format; use datacake export and datacake import");
 }
 
 static void no_links(cake__resp_call_t *call)
 {
-    refuse(call, "every node takes writes, and they are linked by --seed");
+    refuse(call, "there is no primary, and every node accepts writes; connect nodes with --seed");
 }
 
 static void no_modules(cake__resp_call_t *call)
@@ -37,12 +38,13 @@ static void no_modules(cake__resp_call_t *call)
     if (call->count == 2 && cake__word_is(call->words[1], "list"))
         cake__reply_array(&call->reply, 0);
     else
-        refuse(call, "modules are written for the insides of Redis");
+        refuse(call, "Redis modules depend on the internals of Redis");
 }
 
 static void no_files(cake__resp_call_t *call)
 {
-    refuse(call, "a storage on disk has each write at once; for a copy use datacake backup");
+    refuse(call,
+           "the on-disk storage backends persist each write as it happens; use datacake backup to make a snapshot");
 }
 
 const cake__command_t cake__refused_rows[] = {

@@ -114,7 +114,7 @@ static void read_told(cake__resp_call_t *call, const terms_t *terms, const cake_
     size_t first = (size_t)cake__min_u64(terms->skipped < 0 ? 0 : (uint64_t)terms->skipped, sorted->count);
     size_t count = (size_t)cake__min_u64((uint64_t)terms->limit, sorted->count - first);
     if (count * (terms->gets == 0 ? 0 : call->count / 2) > LOOKUPS_MAX)
-        cake__plan_refuse(call->plan, "SORT gets four million values, and no more");
+        cake__plan_refuse(call->plan, "SORT with GET would look up too many values: the limit is about 4 million");
     for (size_t at = first; at < first + count && call->plan->err == 0; at++) {
         const cake_slice_t name = sorted->all[terms->is_descending ? sorted->count - 1 - at : at].name;
         if (terms->gets == 0)

@@ -100,7 +100,7 @@ static void help(cake__resp_call_t *call, const char *name, const cake__subcomma
     size_t count = 0;
     while (rows[count].name != NULL)
         count++;
-    snprintf(line, sizeof line, "%s <subcommand> [<arg> ...], with one of these:", in_capitals(name, room));
+    snprintf(line, sizeof line, "%s <subcommand> [<arg> ...]. Subcommands are:", in_capitals(name, room));
     cake__reply_array(&call->reply, count + 1);
     cake__reply_status(&call->reply, line);
     for (size_t i = 0; i < count; i++)

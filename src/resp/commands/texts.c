@@ -189,8 +189,8 @@ static void run_lcs(cake__resp_call_t *call)
     common.rows = one.text.len + 1;
     common.columns = two.text.len + 1;
     if (common.rows > COMPARED_MAX / common.columns) {
-        (void)cake__answer_error(call,
-                                 "ERR the strings are too long for LCS: their lengths may multiply to 16 million");
+        (void)cake__answer_error(
+            call, "ERR the strings are too long for LCS: the product of their lengths is limited to about 16 million");
         return;
     }
     common.lens = cake__calloc(call->plan->alloc, common.rows * common.columns, sizeof *common.lens);

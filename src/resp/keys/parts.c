@@ -57,7 +57,7 @@ bool cake__parts_are_left(cake__plan_t *plan, cake__key_kind_t kind, cake_slice_
 
 void cake__refuse_key(cake__plan_t *plan)
 {
-    cake__plan_refuse(plan, "a key has 1 to 450 bytes");
+    cake__plan_refuse(plan, "a key must be 1 to 450 bytes long");
 }
 
 bool cake__parts_open(cake__plan_t *plan, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out)

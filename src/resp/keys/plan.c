@@ -217,7 +217,9 @@ static void add(cake__plan_t *plan, cake_slice_t key, const cake__planned_t *fro
     plan->may_pause = false;
     plan->err = cake__catalog_touch(&plan->db->catalog, key, from->is_delete);
     if (plan->count > CAKE__MANY_MAX || plan->bytes > CAKE__UNIT_BYTES_MAX)
-        cake__plan_refuse(plan, "a command, transaction or script may write 65536 elements and 48 MiB, and no more");
+        cake__plan_refuse(
+            plan,
+            "the write is too large: a command, transaction or script can write at most 65536 elements and 48 MiB");
 }
 
 void cake__plan_put(cake__plan_t *plan, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)

@@ -70,7 +70,7 @@ static const char *refusal_of(const cake__scripts_t *scripts, const cake__resp_c
     if (is_select(command))
         return NULL;
     if (scripts->is_elsewhere)
-        return "ERR A script has one database, that of its connection";
+        return "ERR A script can use only the database that its connection has selected";
     if ((command->flags & (CAKE__COMMAND_STATE | CAKE__COMMAND_DROPS | CAKE__COMMAND_NO_SCRIPT)) != 0)
         return "ERR This command is not allowed from script";
     if (scripts->only_reads && (command->flags & CAKE__COMMAND_WRITES) != 0)
@@ -95,9 +95,9 @@ static void run(lua_State *lua, cake__resp_call_t *call, const cake__command_t *
         cake__reply_null(&call->reply);
     }
     if (call->plan->count > WRITES_MAX || call->plan->bytes > WRITE_MAX)
-        cake__script_end(lua, "the script writes too much, and has written nothing");
+        cake__script_end(lua, "the script exceeded the write limit of 65536 elements or 48 MiB; nothing was written");
     if (call->plan->err != 0)
-        cake__script_end(lua, "a command has failed");
+        cake__script_end(lua, "a command in the script failed");
 }
 
 static int call_command(lua_State *lua, bool raises)
@@ -217,7 +217,9 @@ static int log_nothing(lua_State *lua)
 
 static int set_copies(lua_State *lua)
 {
-    return luaL_checknumber(lua, 1) == 3 ? 0 : luaL_error(lua, "Invalid replication flags: all nodes get all writes");
+    return luaL_checknumber(lua, 1) == 3
+               ? 0
+               : luaL_error(lua, "Invalid replication flags: every write is replicated to all nodes");
 }
 
 static int say_yes(lua_State *lua)

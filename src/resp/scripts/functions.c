@@ -17,7 +17,7 @@
 #define LIBRARY      "library/"
 #define FUNCTION     "function/"
 #define NAME_LEN_MAX 200u
-#define NAME_RULE    "names have 1 to 200 letters, numbers, or underscores(_)"
+#define NAME_RULE    "names must consist of 1 to 200 letters, numbers, or underscores(_)"
 
 enum { NAME = 1, CALLBACK, FLAGS, DESCRIPTION }; /* of a function that is registered */
 
@@ -490,5 +490,7 @@ void cake__command_function(cake__resp_call_t *call)
     if (strcmp(call->plan->db->keyspace, CAKE__FUNCTIONS) == 0)
         cake__script_enter(call, manage, NULL);
     else
-        cake__reply_error(&call->reply, "ERR FUNCTION is not allowed inside MULTI, which writes to one database");
+        cake__reply_error(
+            &call->reply,
+            "ERR FUNCTION is not allowed inside MULTI, because a transaction can write to only one database");
 }

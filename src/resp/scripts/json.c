@@ -194,7 +194,7 @@ static int set_sparse(lua_State *lua)
 {
     int ratio = luaL_optint(lua, 2, 1), safe = luaL_optint(lua, 3, 0);
     if (ratio < 1 || ratio > SPARSE_MAX || safe > SPARSE_MAX)
-        return luaL_error(lua, "ratio and safe may be up to %d", SPARSE_MAX);
+        return luaL_error(lua, "ratio must be at least 1, and ratio and safe must be at most %d", SPARSE_MAX);
     return pass_on(lua, "encode_sparse_array");
 }
 

@@ -29,7 +29,7 @@ typedef int (*cake__lua_fn)(lua_State *lua);
 #define CAKE__SHA_TEXT     41u
 #define CAKE__FUNCTIONS    "redis-functions" /* the keyspace of libraries, which FUNCTION needs as that of its step */
 
-#define CAKE__SCRIPT_NO_MEMORY "there is no memory for the script, which has written nothing"
+#define CAKE__SCRIPT_NO_MEMORY "not enough memory to run the script; nothing was written"
 
 typedef struct cake__scripts {
     const cake_alloc_t *alloc;

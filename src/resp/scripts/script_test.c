@@ -84,8 +84,7 @@ static void nothing_keeps_a_script_from_its_end(void **state)
         {"local t = {} for i = 1, 9 do t[i] = t end return cmsgpack.pack(t)", TOO_LONG},
         {"return cjson.decode('[' .. ('{},'):rep(1e6) .. '1]')", TOO_LARGE},
         {"pcall(string.rep, 'x', 1e8) return 1", TOO_LARGE},
-        {"local s, t = ('x'):rep(1e6), {} for i = 1, 99 do t[i] = s end return t",
-         "-ERR the script answers with more"}};
+        {"local s, t = ('x'):rep(1e6), {} for i = 1, 99 do t[i] = s end return t", "-ERR the script's reply exceeds"}};
     char script[256];
     for (size_t i = 0; i < CAKE_COUNT_OF(scripts); i++) {
         snprintf(script, sizeof script, "redis.call('set', 'k', 1) %s", scripts[i][0]);
@@ -153,7 +152,8 @@ static void headings_and_errors_are_told(void **state)
     assert_begins(client, "EVAL_RO", "#!lua\nreturn 1", "0", "-ERR Can not execute a script with write flag");
     assert_script(client, "#!lua\n\nerror('no')", "-ERR user_script:3: no script: ");
     assert_script(client, "redis.call('select', 0) return redis.call('exists', 'k')", ":0\r\n");
-    assert_script(client, "redis.call('select', 1) redis.call('set', 'k', 1)", "-ERR A script has one database");
+    assert_script(client, "redis.call('select', 1) redis.call('set', 'k', 1)",
+                  "-ERR A script can use only the database");
     assert_script(client, "return {big_number = '1\\r2'}", "$3\r\n1 2\r\n");
     assert_script(client, "redis.setresp(3) return {false, {double = 1.5}}", "*2\r\n:0\r\n$3\r\n1.5\r\n");
 }

@@ -6,8 +6,8 @@
 
 #include "resp/clients_test.h"
 
-#define TOO_LONG  "-ERR the script has taken longer than 50 ms, and has written nothing\r\n"
-#define TOO_LARGE "-ERR the script takes more than 64 MiB, and has written nothing\r\n"
+#define TOO_LONG  "-ERR the script exceeded the time limit of 50 ms; nothing was written\r\n"
+#define TOO_LARGE "-ERR the script exceeded the memory limit of 64 MiB; nothing was written\r\n"
 
 typedef struct {
     cluster_t cluster;

@@ -16,8 +16,8 @@
 #define KNOWN_MAX   1000u       /* scripts; beyond, all are forgotten, and clients send them again */
 #define KEPT_MAX    (64u << 20) /* the same */
 
-#define TOO_LONG  "the script has taken longer than 50 ms, and has written nothing"
-#define TOO_LARGE "the script takes more than 64 MiB, and has written nothing"
+#define TOO_LONG  "the script exceeded the time limit of 50 ms; nothing was written"
+#define TOO_LARGE "the script exceeded the memory limit of 64 MiB; nothing was written"
 
 /* ---- limits -------------------------------------------------------------------------------------------------------*/
 
@@ -135,7 +135,7 @@ bool cake__script_compile(lua_State *lua, cake_slice_t text, const char *source)
 {
     if (text.len > 0 &&
         *(const char *)text.data == LUA_SIGNATURE[0]) { /* nothing checks these: they could do anything */
-        lua_pushliteral(lua, "compiled programs are not loaded");
+        lua_pushliteral(lua, "loading precompiled Lua bytecode is not allowed");
         return false;
     }
     int err = lua_load(lua, read_piece, &text, source);
@@ -173,7 +173,7 @@ bool cake__script_run(lua_State *lua, int arguments)
     cake__script_spend(lua, 0);
     if (err != 0 && err != LUA_ERRRUN) { /* the handler did not get to run */
         lua_pop(lua, 1);
-        cake__script_push_error(lua, "ERR the script has failed");
+        cake__script_push_error(lua, "ERR the script failed");
     }
     return err == 0;
 }
@@ -301,15 +301,14 @@ void cake__script_enter(cake__resp_call_t *call, cake__lua_fn fn, const void *ar
         server->scripts = make_scripts(server->alloc);
     cake__scripts_t *scripts = server->scripts;
     if (scripts == NULL) {
-        cake__reply_error(&call->reply, "OOM there is no memory for scripts");
+        cake__reply_error(&call->reply, "OOM not enough memory to run scripts");
         return;
     }
     set_limits(scripts, call);
     scripts->arg = arg;
     if (lua_cpcall(scripts->lua, begin, &fn) != 0) {
         call->reply.out->len = answered;
-        cake__reply_error(&call->reply, "ERR %s",
-                          scripts->problem != NULL ? scripts->problem : "the script has failed");
+        cake__reply_error(&call->reply, "ERR %s", scripts->problem != NULL ? scripts->problem : "the script failed");
         if (scripts->problem != NULL && call->plan->err == 0)
             cake__plan_refuse(call->plan, scripts->problem);
     }

@@ -56,7 +56,7 @@ void cake__script_push(lua_State *lua, const uint8_t **at)
     size_t len;
     char kind = (char)**at;
     const char *line = line_of(at, &len);
-    luaL_checkstack(lua, 5, "too many answers in answers");
+    luaL_checkstack(lua, 5, "the reply is nested too deeply");
     cake__script_spend(lua, 8);
     if (kind == ':') {
         lua_pushnumber(lua, (double)strtoll(line, NULL, 10));
@@ -269,7 +269,7 @@ static void answer(const answering_t *to, int depth)
     luaL_checkstack(lua, 5, "reached lua stack limit");
     cake__script_spend(lua, 24); /* a table that is in another twice is answered twice */
     if (reply->out->len - to->before > CAKE__SCRIPT_BYTES)
-        cake__script_end(lua, "the script answers with more than 64 MiB, and has written nothing");
+        cake__script_end(lua, "the script's reply exceeds the limit of 64 MiB; nothing was written");
     switch (depth > DEPTH_MAX ? LUA_TNONE : lua_type(lua, -1)) {
     case LUA_TSTRING:
         text = lua_tolstring(lua, -1, &len);
