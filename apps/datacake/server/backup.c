@@ -487,9 +487,9 @@ const command_t backup_command = {
     .operands = "TO",
     .least = 1,
     .most = 1,
-    .summary = "Back up a node's data directory",
-    .details = "Copies the data into the new directory TO and checks the copy. The node may be running. The backup is "
-               "a compacted snapshot of each worker lane, and has the layout of a data directory. It includes the "
+    .summary = "back up a node's data directory",
+    .details = "Copies the data into the new directory TO and checks the copy. The node may be running. The backup\n"
+               "is a compacted snapshot of each worker lane, and has the layout of a data directory. It includes the\n"
                "registers if the node is an acceptor.",
     .flags = backup_flags,
     .run = run_backup,
@@ -500,11 +500,11 @@ const command_t restore_command = {
     .operands = "FROM",
     .least = 1,
     .most = 1,
-    .summary = "Restore a data directory from a backup",
-    .details = "Creates a data directory from the backup in the directory FROM. When the restored node starts, it "
-               "fetches the writes that it missed from the other nodes, and then counts for quorums again. The other "
+    .summary = "restore a data directory from a backup",
+    .details = "Creates a data directory from the backup in the directory FROM. When the restored node starts, it\n"
+               "fetches the writes that it missed from the other nodes, and then counts for quorums again. The other\n"
                "nodes receive any data that only the backup has.\n\n"
-               "A restored acceptor does not vote on registers, and the other acceptors replace it. If a majority of "
+               "A restored acceptor does not vote on registers, and the other acceptors replace it. If a majority of\n"
                "the acceptors were restored or are empty, start all nodes and then run datacake acceptors --rescue.",
     .flags = restore_flags,
     .run = run_restore,

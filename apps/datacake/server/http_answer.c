@@ -165,10 +165,12 @@ static void describe_level(const request_t *request, char message[HTTPD_MESSAGE_
 {
     const answer_t *answer = &request->answer;
     bool is_read = request->method == METHOD_GET;
+    bool counts_others = request->level >= CAKE_ONE && request->level <= CAKE_THREE;
     if (answer->err == CAKE_ENOTENOUGHNODES)
-        snprintf(message, HTTPD_MESSAGE_MAX, "consistency level %s requires %u replicas, but only %u %s up%s",
-                 cake_consistency_name(request->level), answer->required, answer->live,
-                 answer->live == 1 ? "is" : "are", is_read ? "" : "; nothing was written");
+        snprintf(message, HTTPD_MESSAGE_MAX, "consistency level %s requires %u %sreplica%s, but only %u %s up%s",
+                 cake_consistency_name(request->level), answer->required, counts_others ? "other " : "",
+                 answer->required == 1 ? "" : "s", answer->live, answer->live == 1 ? "is" : "are",
+                 is_read ? "" : "; nothing was written");
     if (answer->err == CAKE_ECONSISTENCY)
         snprintf(message, HTTPD_MESSAGE_MAX, "only %u of %u required replicas %s within %llu ms%s", answer->responses,
                  answer->required, is_read ? "responded" : "acknowledged the write",

@@ -297,8 +297,8 @@ static int run_keygen(const args_t *args)
 const command_t keygen_command = {
     .name = "keygen",
     .operands = "",
-    .summary = "Generate a cluster key",
-    .details = "Prints a new random key for datacake serve --cluster-key on standard output. All nodes of a cluster "
+    .summary = "generate a cluster key",
+    .details = "Prints a new random key for datacake serve --cluster-key on standard output. All nodes of a cluster\n"
                "need the same key. Keep the key secret, for example in a file that only you can read:\n\n"
                "  (umask 077; datacake keygen >cluster.key)",
     .flags = no_flags,

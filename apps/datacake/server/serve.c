@@ -712,10 +712,10 @@ static int run(const args_t *given)
 const command_t serve_command = {
     .name = "serve",
     .operands = "",
-    .summary = "Run a node",
-    .details = "When the node is ready, it prints one line with its addresses on standard output. It logs to standard "
-               "error. SIGINT or SIGTERM shuts the node down gracefully. SIGHUP reloads cluster keys, certificates, "
-               "HTTP tokens and users.",
+    .summary = "run a Datacake node (the server)",
+    .details = "When the node is ready, it prints one line with its addresses on standard output. It logs to\n"
+               "standard error. SIGINT or SIGTERM shuts the node down gracefully. SIGHUP reloads cluster keys,\n"
+               "certificates, HTTP tokens and users.",
     .flags = serve_flags,
     .run = run,
 };

@@ -240,13 +240,13 @@ const command_t user_command = {
     .operands = "FILE NAME [read] [write] [admin] [keyspace=NAME]... [prefix=TEXT]...",
     .least = 2,
     .most = 2 + 3 + CAKE_USER_LIMITS_MAX,
-    .summary = "Create, change or remove a user",
-    .details = "Edits FILE, the users file for datacake serve --users, and creates it if necessary. The rights are "
-               "read, write and admin. The limits keyspace=NAME and prefix=TEXT restrict the user to those keyspaces "
+    .summary = "create, change or remove a user",
+    .details = "Edits FILE, the users file for datacake serve --users, and creates it if necessary. The rights are\n"
+               "read, write and admin. The limits keyspace=NAME and prefix=TEXT restrict the user to those keyspaces\n"
                "and key prefixes.\n\n"
-               "The password of a new user is printed once on standard output and cannot be shown again. An existing "
-               "user keeps the password, and the given rights and limits replace the old ones. To apply a change, copy "
-               "the file to every node and send each node SIGHUP.",
+               "The password of a new user is printed once on standard output and cannot be shown again. An existing\n"
+               "user keeps the password, and the given rights and limits replace the old ones. To apply a change,\n"
+               "copy the file to every node and send each node SIGHUP.",
     .flags = flags,
     .run = run_user,
 };
