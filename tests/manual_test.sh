@@ -35,10 +35,13 @@ for command in $commands; do
     page=$(shown "datacake-$command")
     bash=$(offered "$command" -)
     zsh=$(awk -v first="$command)" '$1 == first, /;;$/' "a share/zsh/site-functions/_datacake")
-    while read -r first rest; do
+    while IFS= read -r line; do
+        read -r first rest < <(tr -s ' ' <<<"$line")
         [[ $page = *"$first${rest:+ }$rest"* ]] || fail "the page of $command lacks: $first $rest"
-        [[ $first != --* || ($bash = *" $first "* && $zsh = *"'*$first"[=[]*) ]] || fail "$command $first is not completed"
-    done < <("$datacake" help "$command" | sed '/^Flags:$/d; s/^usage://' | tr -s ' ')
+        [[ $line != '  '* || ${#line} -le 100 ]] || fail "the help of $command is not wrapped: $line"
+        [[ $line != '   '* || $line =~ ^\ {31}[^\ ] ]] || fail "the help of $command is not aligned: $line"
+        [[ $line != '  --'* || ($bash = *" $first "* && $zsh = *"'*$first"[=[]*) ]] || fail "$command $first is not completed"
+    done < <("$datacake" help "$command" | sed '/^Flags:$/d; s/^usage://')
 done
 
 # Types LINE with its tabs into a shell, in which datacake prints its arguments.
@@ -51,6 +54,7 @@ typed() { # LINE COMPLETED
 touch 'a file'
 typed 'ser\t--node\t1 --storage l\t--log-level=w\t' 'serve --node-id 1 --storage lmdb --log-level=warn'
 typed 'serve --data-dir a\t --config=a\\ f\t--node-id a\\ f\t' 'serve --data-dir a share/ --config=a file --node-id a f'
+typed 'get a b --consistency e\t' 'get a b --consistency each_quorum'
 typed 'help reg\t' 'help register'
 typed 'demo par\t--storage m\t' 'demo partition --storage memory'
 typed 'register w\tg\t' 'register watch g'

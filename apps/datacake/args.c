@@ -16,6 +16,8 @@
 #include <unistd.h>
 
 #define CONFIG_FILE_MAX_BYTES (64u << 10)
+#define HELP_COLUMNS          100u
+#define HELP_FLAG_COLUMNS     30u /* A flag's description starts one space after this column. */
 
 int fail(const args_t *args, int status, const char *format, ...)
 {
@@ -43,7 +45,7 @@ void end_without_reader(void)
 static int add_given(args_t *args, const flag_t *flag, const char *value, bool is_from_file)
 {
     if (args->given_count == ARGS_VALUES_MAX)
-        return fail(args, EXIT_USAGE, "more than %u flags", ARGS_VALUES_MAX);
+        return fail(args, EXIT_USAGE, "too many flags; the limit is %u", ARGS_VALUES_MAX);
     args->given[args->given_count].flag = flag;
     args->given[args->given_count].value = value;
     args->given[args->given_count].is_from_file = is_from_file;
@@ -57,7 +59,7 @@ static int check_operands(const args_t *args)
     if (args->operand_count >= command->least && args->operand_count <= command->most)
         return 0;
     return fail(args, EXIT_USAGE, "%s; usage: datacake %s%s%s [flags]",
-                args->operand_count < command->least ? "something is missing" : "too many operands", command->name,
+                args->operand_count < command->least ? "too few arguments" : "too many arguments", command->name,
                 *command->operands != 0 ? " " : "", command->operands);
 }
 
@@ -86,10 +88,11 @@ int args_parse(args_t *args, const command_t *command, int argc, char **argv)
             exit(EXIT_DONE);
         }
         if (found == ':')
-            return fail(args, EXIT_USAGE, "%s needs a value; see: datacake help %s", argv[optind - 1], command->name);
+            return fail(args, EXIT_USAGE, "%s requires a value; see: datacake help %s", argv[optind - 1],
+                        command->name);
         if (found == '?' && optopt != 0)
             return fail(args, EXIT_USAGE,
-                        "unknown flag -%c; see: datacake help %s; what begins with - and is no flag goes behind --",
+                        "unknown flag -%c; put an argument that starts with a dash after --, or see: datacake help %s",
                         optopt, command->name);
         if (found == '?' || index < 0)
             return fail(args, EXIT_USAGE, "unknown flag %s; see: datacake help %s", argv[optind - 1], command->name);
@@ -148,11 +151,14 @@ static int read_file_line(args_t *args, const char *path, unsigned number, char 
     char *name = plain_trim(line);
     const flag_t *flag = find_flag(args->command, name);
     if (flag == NULL || strcmp(name, "config") == 0)
-        return fail(args, EXIT_USAGE, "%s:%u: unknown name %s", path, number, name);
+        return fail(args, EXIT_USAGE, "%s:%u: unknown setting %s", path, number, name);
     if (value == NULL)
-        return fail(args, EXIT_USAGE, "%s:%u: the quotes of %s do not end where its value does", path, number, name);
+        return fail(args, EXIT_USAGE, "%s:%u: the value of %s has unbalanced quotes, or text after the closing quote",
+                    path, number, name);
     if ((flag->value != NULL) != (*value != 0))
-        return fail(args, EXIT_USAGE, flag->value != NULL ? "%s:%u: %s needs a value" : "%s:%u: %s takes no value",
+        return fail(args, EXIT_USAGE,
+                    flag->value != NULL ? "%s:%u: %s requires a value"
+                                        : "%s:%u: %s does not accept a value; write the name alone",
                     path, number, name);
     return add_given(args, flag, flag->value == NULL ? NULL : value, true);
 }
@@ -166,7 +172,7 @@ int args_read_file(args_t *args, const char *path)
     if (err != 0)
         return fail(args, EXIT_USAGE, "cannot read %s: %s", path, message);
     if (text.len > 0 && strlen(text.data) != text.len)
-        return fail(args, EXIT_USAGE, "%s is no configuration file: it is no text", path);
+        return fail(args, EXIT_USAGE, "%s is not a configuration file: it contains binary data", path);
     unsigned number = 0;
     for (char *line = args->file, *next; line != NULL; line = next) {
         next = strchr(line, '\n');
@@ -265,8 +271,8 @@ int args_number(const args_t *args, const char *name, uint64_t least, uint64_t m
     const char *text = args_value(args, name, NULL);
     if (text == NULL || args_read_number(name, text, least, most, out) == 0)
         return 0;
-    return fail(args, EXIT_USAGE, "--%s is a number from %llu to %llu, not \"%s\"", name, (unsigned long long)least,
-                (unsigned long long)most, text);
+    return fail(args, EXIT_USAGE, "--%s must be a number from %llu to %llu, not \"%s\"", name,
+                (unsigned long long)least, (unsigned long long)most, text);
 }
 
 int args_time(const args_t *args, const char *name, uint64_t least_ms, uint64_t most_ms, uint64_t *ms)
@@ -281,11 +287,29 @@ int args_time(const args_t *args, const char *name, uint64_t least_ms, uint64_t 
     }
     if (strcasestr(text, "ms") != NULL && args_read_number("-ms", text, least_ms, most_ms, ms) == 0)
         return 0;
-    return fail(args, EXIT_USAGE, "--%s is a number of seconds, or 500ms, 30m, 12h, from %llums to %llus; not \"%s\"",
+    return fail(args, EXIT_USAGE,
+                "--%s must be a duration from %llums to %llus (seconds, or with a unit: 500ms, 30m, 12h), not \"%s\"",
                 name, (unsigned long long)least_ms, (unsigned long long)most_ms / 1000, text);
 }
 
 const flag_t no_flags[] = {{NULL, NULL, NULL}};
+
+/* Prints a flag's description and wraps it at spaces. `column` is the width already used on the current line. */
+static void print_wrapped(const char *text, size_t column)
+{
+    while (*text != 0) {
+        size_t label = strncmp(text, "Default: ", 9) == 0 ? 9 : 0; /* The label stays with the word after it. */
+        size_t len = label + strcspn(text + label, " ");
+        if (column > HELP_FLAG_COLUMNS && column + 1 + len > HELP_COLUMNS) {
+            printf("\n%*s", (int)HELP_FLAG_COLUMNS, "");
+            column = HELP_FLAG_COLUMNS;
+        }
+        printf(" %.*s", (int)len, text);
+        column += 1 + len;
+        text += len + strspn(text + len, " ");
+    }
+    putchar('\n');
+}
 
 void command_help(const command_t *command)
 {
@@ -298,8 +322,9 @@ void command_help(const command_t *command)
         printf("\nFlags:\n");
     for (const flag_t *flag = command->flags; flag->name != NULL; flag++) {
         char left[64];
-        snprintf(left, sizeof(left), "--%s%s%s", flag->name, flag->value != NULL ? " " : "",
+        snprintf(left, sizeof(left), "  --%s%s%s", flag->name, flag->value != NULL ? " " : "",
                  flag->value != NULL ? flag->value : "");
-        printf("  %-28s %s\n", left, flag->help);
+        printf("%-*s", (int)HELP_FLAG_COLUMNS, left);
+        print_wrapped(flag->help, strlen(left) > HELP_FLAG_COLUMNS ? strlen(left) : HELP_FLAG_COLUMNS);
     }
 }

@@ -19,7 +19,8 @@ enum exit_status {
 };
 
 /* A flag: `--name value`, or `--name` alone if value is NULL. Tables of flags end with a NULL name.
- * Shells complete a value FILE or DIR, and the words of a help that begins like "text or json". */
+ * Shells complete a value FILE or DIR. They also complete a list of choices such as "text or json", if the list is at
+ * the start of the help text or follows its first colon. */
 typedef struct flag {
     const char *name;
     const char *value;

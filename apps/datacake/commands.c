@@ -12,5 +12,7 @@ const command_t *const commands[] = {
 };
 
 const char exit_status_help[] =
-    "0 done, 1 not found, 2 usage, 3 cannot reach the node, 4 consistency not reached, 5 other failure;\n"
-    "of registers and locks also 6 another has won, 7 nobody can tell, 8 the lock was lost.";
+    "0 success, 1 not found, 2 usage error, 3 the node is unreachable,\n"
+    "4 the consistency level was not reached, 5 any other failure.\n"
+    "The register and lock commands can also exit with 6 (the condition failed or the lock is held),\n"
+    "7 (the outcome is unknown) or 8 (the lock was lost).";

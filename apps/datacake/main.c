@@ -24,8 +24,9 @@ static void print_overview(FILE *out)
     fprintf(out, "usage: datacake COMMAND ...\n\n");
     for (size_t i = 0; commands[i] != NULL; i++)
         fprintf(out, "  %-10s %s\n", commands[i]->name, commands[i]->summary);
-    fprintf(out, "  %-10s %s\n  %-10s %s\n\n", "help", "this list, or the flags of a command: datacake help serve",
-            "--version", "the version");
+    fprintf(out, "  %-10s %s\n  %-10s %s\n\n", "help",
+            "show this list, or the help for one command (for example: datacake help serve)", "--version",
+            "print the version");
     fprintf(out, "Exit status: %s\n", exit_status_help);
 }
 
@@ -37,7 +38,7 @@ static int help(int argc, char **argv)
     }
     const command_t *command = find_command(argv[2]);
     if (command == NULL)
-        return fail(NULL, EXIT_USAGE, "there is no command %s; see: datacake help", argv[2]);
+        return fail(NULL, EXIT_USAGE, "unknown command %s; run \"datacake help\" for a list of commands", argv[2]);
     command_help(command);
     return EXIT_DONE;
 }
@@ -65,7 +66,7 @@ static int run(int argc, char **argv)
     }
     const command_t *command = find_command(argv[1]);
     if (command == NULL)
-        return fail(NULL, EXIT_USAGE, "there is no command %s; see: datacake help", argv[1]);
+        return fail(NULL, EXIT_USAGE, "unknown command %s; run \"datacake help\" for a list of commands", argv[1]);
 
     args_t args;
     int status = args_parse(&args, command, argc - 1, argv + 1);

@@ -18,28 +18,45 @@
 #include "server/log.h"
 
 static const flag_t flags[] = {
-    {"seed", "S", "replay this seed, and show what it did"},
-    {"seeds", "N", "run so many seeds (100)"},
-    {"from", "S", "beginning with this one (1)"},
-    {"faults", "LIST", "kinds of faults that a seed may draw, as loss,crash; all or none (all)"},
-    {"nodes", "N", "nodes at the beginning (drawn)"},
-    {"seconds", "N", "virtual time of a run (60)"},
-    {"writes", "N", "documents put and deleted in a run (500)"},
-    {"storage", "KIND", "memory or sqlite, whose files are on a disk that fails (drawn: sqlite in one run of 16)"},
-    {"no-registers", NULL, "nodes have a store only"},
-    {"failures", "N", "end after so many failed seeds (1)"},
-    {"limit-s", "N", "seconds of processor for each of many clusters (300; none with --nodes, --seconds, --writes)"},
-    {"jobs", "N", "seeds at once (one per core)"},
-    {"trace", NULL, "with --seed: every event"},
-    {"log-level", "LEVEL", "with --trace: the nodes' own log, from debug, info, warn or error up"},
-    {"svg", "FILE", "with --seed: a picture of the run, or of the smaller one"},
-    {"ledger", "FILE", "with --seeds: adds a line about them to this file, and prints its sums"},
-    {"commit", "TEXT", "with --ledger: which code it was (the version)"},
-    {"shrink", NULL, "with --seed: look for a smaller run that fails, too"},
-    {"explore", "BOUNDS", "every interleaving of small cases of the set instead: writes=3,sessions=2 or default"},
-    {"members", "N", "the membership core alone, of so many members, instead; with --seed, --seeds, --seconds"},
-    {"states", "N", "with --explore: ends after so many states (20000)"},
-    {"progress", "KIND", "bar, lines or none (a bar on a terminal)"},
+    {"seed", "S", "Runs this one seed and prints a report of the run."},
+    {"seeds", "N", "Runs N consecutive seeds. Default: 100."},
+    {"from", "S", "Sets the first seed for --seeds. Default: 1."},
+    {"faults", "LIST",
+     "Limits the faults that a seed may inject to a comma-separated list such as loss,crash. The words all and none "
+     "are also accepted. Default: all."},
+    {"nodes", "N", "Sets the initial number of nodes. Default: chosen by the seed."},
+    {"seconds", "N", "Sets the length of each run in seconds of virtual time. Default: 60."},
+    {"writes", "N", "Sets the number of puts and deletes in each run. Default: 500."},
+    {"storage", "KIND",
+     "Selects the storage backend: memory or sqlite. SQLite runs on a simulated disk that can fail. Default: chosen by "
+     "the seed (sqlite in one run of 16)."},
+    {"no-registers", NULL, "Runs the nodes with the store only, without registers."},
+    {"failures", "N", "Stops after N seeds have failed. Default: 1."},
+    {"limit-s", "N",
+     "Limits the CPU time of each seed of --seeds to N seconds; 0 means no limit. Default: 300, or no limit with "
+     "--nodes, --seconds or --writes."},
+    {"jobs", "N", "Runs N seeds in parallel. Default: the number of CPU cores."},
+    {"trace", NULL, "Prints every event of the run. Applies only with --seed."},
+    {"log-level", "LEVEL",
+     "Adds the log of the nodes to the output of --trace, from this level up: debug, info, warn or error. Default: no "
+     "log."},
+    {"svg", "FILE",
+     "Writes a diagram of the run, or of the smaller run that --shrink found, to this SVG file. Applies only with "
+     "--seed."},
+    {"ledger", "FILE",
+     "Appends a one-line summary of the seeds to this file, and prints the totals of the file. Applies only when "
+     "running several seeds."},
+    {"commit", "TEXT", "Sets the code revision that is recorded in the --ledger file. Default: the Datacake version."},
+    {"shrink", NULL, "Searches for a smaller run that also fails. Applies only with --seed."},
+    {"explore", "BOUNDS",
+     "Checks every interleaving of a small number of operations on the replicated set, instead of simulating clusters. "
+     "BOUNDS is a list such as writes=3,sessions=2, or the word default."},
+    {"members", "N",
+     "Simulates only the membership protocol, with N members, instead of whole nodes. Can be combined with --seed, "
+     "--seeds and --seconds."},
+    {"states", "N", "Stops --explore after N states. Default: 20000."},
+    {"progress", "KIND",
+     "Selects the progress display: bar, lines or none. Default: bar on a terminal, otherwise lines."},
     {NULL, NULL, NULL},
 };
 
@@ -79,14 +96,15 @@ static void say_seed(const char *text, uint64_t seed)
 
 static void on_assertion(int signal)
 {
-    say_seed("datacake sim: an assertion ended the run of seed ", running_seed);
+    say_seed("datacake sim: an assertion failed in the run of seed ", running_seed);
 }
 
 /* Any thread may get the signal, so it names the seed. */
 static void on_limit(int signal, siginfo_t *info, void *context)
 {
     if (info->si_code == SI_TIMER)
-        say_seed("datacake sim: no end within --limit-s of seed ", *(const uint64_t *)info->si_value.sival_ptr);
+        say_seed("datacake sim: the CPU time limit (--limit-s) was exceeded by seed ",
+                 *(const uint64_t *)info->si_value.sival_ptr);
     _exit(EXIT_OTHER);
 }
 
@@ -190,7 +208,7 @@ static int write_ledger(const campaign_t *campaign)
     if (path == NULL)
         return 0;
     if (strpbrk(commit, " \t\n") != NULL || commit[0] == '\0' || strlen(commit) > 63)
-        return fail(campaign->args, EXIT_USAGE, "--commit is one word");
+        return fail(campaign->args, EXIT_USAGE, "--commit must be one word of 1 to 63 bytes");
     FILE *file = fopen(path, "a+");
     if (file == NULL)
         return fail(campaign->args, EXIT_OTHER, "cannot open %s", path);
@@ -203,7 +221,9 @@ static int write_ledger(const campaign_t *campaign)
     rewind(file);
     int bad = sum_ledger(file);
     bool is_lost = fclose(file) != 0;
-    return bad != 0 || is_lost ? fail(campaign->args, EXIT_OTHER, "%s is no ledger", path) : 0;
+    return bad != 0 || is_lost
+               ? fail(campaign->args, EXIT_OTHER, "%s is not a valid ledger file, or could not be written", path)
+               : 0;
 }
 
 static int run_campaign(campaign_t *campaign)
@@ -211,7 +231,7 @@ static int run_campaign(campaign_t *campaign)
     pthread_t threads[JOBS_MAX];
     uint64_t started = 0;
     if (progress_start(&campaign->progress, args_value(campaign->args, "progress", NULL), "sim", campaign->count) != 0)
-        return fail(campaign->args, EXIT_USAGE, "--progress is bar, lines or none");
+        return fail(campaign->args, EXIT_USAGE, "--progress must be bar, lines or none");
     campaign->progress.unit = "seeds";
     pthread_mutex_init(&campaign->lock, NULL);
     while (started < campaign->jobs && pthread_create(&threads[started], NULL, run_seeds, campaign) == 0)
@@ -220,10 +240,11 @@ static int run_campaign(campaign_t *campaign)
         pthread_join(threads[i], NULL);
     pthread_mutex_destroy(&campaign->lock);
     if (started == 0)
-        return fail(campaign->args, EXIT_OTHER, "no thread can be started");
+        return fail(campaign->args, EXIT_OTHER, "cannot start a thread");
     progress_clear(&campaign->progress);
     if (campaign->done == 0)
-        return fail(campaign->args, EXIT_OTHER, "cannot run that: give fewer --seconds or --writes");
+        return fail(campaign->args, EXIT_OTHER,
+                    "cannot run a simulation with these options; reduce --seconds or --writes");
     double spent_s = (double)(monotonic_ms() - campaign->progress.started_ms) / 1000;
     printf(
         "%llu seeds from %llu, %llu failed, in %.1f s (%.0f seeds per minute): %llu events, %.1f virtual hours, %llu "
@@ -307,7 +328,7 @@ static int run_one(campaign_t *campaign, uint64_t seed)
     int err = cake_sim_run(seed, &campaign->options, result);
     int status = err != 0 || !result->ok ? EXIT_OTHER : EXIT_DONE;
     if (err != 0)
-        fail(campaign->args, EXIT_OTHER, "cannot run that: %s", cake_strerror(err));
+        fail(campaign->args, EXIT_OTHER, "cannot run the simulation: %s", cake_strerror(err));
     else
         print_result(result);
     if (err == 0 && !result->ok && args_has(campaign->args, "shrink")) {
@@ -361,17 +382,17 @@ static int explore(const args_t *args)
     cake_sim_explore_options_t options = CAKE_SIM_EXPLORE_OPTIONS_INIT;
     cake_sim_explore_result_t result;
     if (read_bounds(args_value(args, "explore", ""), &options) != 0)
-        return fail(
-            args, EXIT_USAGE,
-            "--explore takes default, or some of replicas=, keys=, writes=, sessions=, purges=, forgets=, crashes=");
+        return fail(args, EXIT_USAGE,
+                    "--explore must be \"default\" or a comma-separated list of NAME=N, where NAME is replicas, keys, "
+                    "writes, sessions, purges, forgets or crashes");
     if (args_number(args, "states", 2, CAKE_SIM_EXPLORE_STATES_MAX, &options.max_states) != 0)
         return EXIT_USAGE;
     int err = cake_sim_explore(&options, &result);
     if (err != 0)
-        return fail(args, EXIT_OTHER, "cannot explore that: %s", cake_strerror(err));
+        return fail(args, EXIT_OTHER, "cannot run the exploration: %s", cake_strerror(err));
     printf("%llu states, %llu transitions, %u steps at most, %s\n", (unsigned long long)result.states,
            (unsigned long long)result.transitions, (unsigned)result.longest,
-           result.is_complete ? "all there are" : "not all there are");
+           result.is_complete ? "the exploration is complete" : "the exploration is incomplete");
     if (!result.ok)
         printf("FAILED: %s\n  after: %s\n", result.violation, result.way);
     return result.ok ? EXIT_DONE : EXIT_OTHER;
@@ -389,15 +410,15 @@ static int run_members(const args_t *args, uint64_t from, uint64_t count)
         cake_sim_members_result_t result;
         note_seed(NULL, seed);
         if (cake_sim_members(seed, (uint32_t)members, (uint32_t)seconds, &result) != 0)
-            return fail(args, EXIT_OTHER, "cannot run that");
-        printf(
-            "seed %llu: all see all after %.1f s; %llu crashes, known to all after %.1f s at most; %llu pauses, %llu "
-            "partitions, %.0f %% loss; all see all %.1f s after healing; %.0f bytes per member and second; %s%s\n",
-            (unsigned long long)seed, (double)result.formed_ms / 1000, (unsigned long long)result.crashes,
-            (double)result.crash_known_ms_most / 1000, (unsigned long long)result.pauses,
-            (unsigned long long)result.partitions, result.loss * 100, (double)result.healed_ms / 1000,
-            (double)result.bytes * 1000 / (double)result.virtual_ms / (double)members,
-            result.ok ? "passed" : "FAILED: ", result.violation);
+            return fail(args, EXIT_OTHER, "cannot run the membership simulation");
+        printf("seed %llu: membership converged after %.1f s; %llu crashes, detected by all members within %.1f s; "
+               "%llu pauses, %llu partitions, %.0f %% loss; converged %.1f s after healing; %.0f bytes per member per "
+               "second; %s%s\n",
+               (unsigned long long)seed, (double)result.formed_ms / 1000, (unsigned long long)result.crashes,
+               (double)result.crash_known_ms_most / 1000, (unsigned long long)result.pauses,
+               (unsigned long long)result.partitions, result.loss * 100, (double)result.healed_ms / 1000,
+               (double)result.bytes * 1000 / (double)result.virtual_ms / (double)members,
+               result.ok ? "passed" : "FAILED: ", result.violation);
         failures += !result.ok;
     }
     return failures == 0 ? EXIT_DONE : EXIT_OTHER;
@@ -419,14 +440,14 @@ static int read_options(campaign_t *campaign)
     options->seconds = (uint32_t)seconds;
     options->writes = (uint32_t)writes;
     if (faults != NULL && cake_sim_faults_parse(faults, &options->faults) != 0)
-        return fail(args, EXIT_USAGE, "there is no such kind of faults in \"%s\"", faults);
+        return fail(args, EXIT_USAGE, "--faults contains an unknown fault type: \"%s\"", faults);
     if (storage != NULL && strcasecmp(storage, "memory") != 0 && strcasecmp(storage, "sqlite") != 0)
-        return fail(args, EXIT_USAGE, "--storage is memory or sqlite, not \"%s\"", storage);
+        return fail(args, EXIT_USAGE, "--storage must be memory or sqlite, not \"%s\"", storage);
     if (storage != NULL)
         options->storage = strcasecmp(storage, "memory") == 0 ? CAKE_SIM_STORAGE_MEMORY : CAKE_SIM_STORAGE_SQLITE;
     options->has_log = level != NULL;
     if (level != NULL && log_level_parse(level, &options->least_log) != 0)
-        return fail(args, EXIT_USAGE, "--log-level is debug, info, warn or error, not \"%s\"", level);
+        return fail(args, EXIT_USAGE, "--log-level must be debug, info, warn or error, not \"%s\"", level);
     options->no_registers = args_has(args, "no-registers");
     if (options->no_registers)
         snprintf(campaign->flags_text, sizeof(campaign->flags_text), " --no-registers");
@@ -455,7 +476,8 @@ static int run(const args_t *args)
         args_number(args, "jobs", 1, JOBS_MAX, &campaign.jobs) != 0 || read_options(&campaign) != 0)
         return EXIT_USAGE;
     if (args_has(args, "seed") && args_has(args, "seeds"))
-        return fail(args, EXIT_USAGE, "give --seed to replay one, or --seeds to run many");
+        return fail(args, EXIT_USAGE,
+                    "--seed and --seeds cannot be used together; use --seed to replay one run, or --seeds to run many");
     if (args_has(args, "explore"))
         return explore(args);
     signal(SIGABRT, on_assertion);
@@ -469,10 +491,10 @@ static int run(const args_t *args)
 const command_t sim_command = {
     .name = "sim",
     .operands = "",
-    .summary = "run simulated clusters from seeds, with faults and checkers",
-    .details =
-        "Each seed is a whole run: a cluster under virtual time, the faults that the seed draws, then healing and the\n"
-        "demand that all replicas are equal and nothing acknowledged is lost. The same seed gives the same run.",
+    .summary = "test simulated clusters with injected faults, reproducibly from a seed",
+    .details = "Each seed defines one complete run. The simulator runs a cluster in virtual time and injects the\n"
+               "faults that the seed selects. It then stops the faults and checks that all replicas converge and\n"
+               "that no acknowledged write was lost. The same seed and flags always produce the same run.",
     .flags = flags,
     .run = run,
 };

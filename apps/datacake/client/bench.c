@@ -21,14 +21,16 @@
 #define BUCKETS     (40u * SUB_BUCKETS)
 
 static const flag_t flags[] = {
-    {"keyspace", "NAME", "where to write (bench)"},
-    {"writers", "N", "clients at once (16)"},
-    {"value-bytes", "N", "size of each value (100)"},
-    {"keys", "N", "different keys (100000)"},
-    {"reads", "PERCENT", "how many of the requests are reads (0)"},
-    {"consistency", "LEVEL", "of the writes (quorum)"},
-    {"duration-s", "N", "how long (10)"},
-    {"json", NULL, "print the result as JSON"},
+    {"keyspace", "NAME", "Sets the keyspace to write to. Default: bench."},
+    {"writers", "N", "Sets the number of concurrent clients. Default: 16."},
+    {"value-bytes", "N", "Sets the size of each value in bytes. Default: 100."},
+    {"keys", "N", "Sets the number of distinct keys. Default: 100000."},
+    {"reads", "PERCENT", "Sets the percentage of requests that are reads. Default: 0."},
+    {"consistency", "LEVEL",
+     "Sets the consistency level of the writes: none, one, two, three, quorum, local_quorum, each_quorum or all. "
+     "Default: quorum."},
+    {"duration-s", "N", "Sets the duration of the benchmark in seconds. Default: 10."},
+    {"json", NULL, "Prints the result as JSON."},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
 };
@@ -54,7 +56,7 @@ typedef struct worker {
     histogram_t writes, reads;
     uint64_t errors;
     int status;
-    char message[256];
+    char message[512];
 } worker_t;
 
 static unsigned bucket_of(uint64_t us)
@@ -197,10 +199,15 @@ static int read_bench_flags(bench_t *bench)
     bench->level = args_value(args, "consistency", "quorum");
     bench->keyspace = args_value(args, "keyspace", "bench");
     if (cake_consistency_parse(bench->level, &level) != 0)
-        return fail(args, EXIT_USAGE, "there is no consistency level \"%s\"", bench->level);
+        return fail(
+            args, EXIT_USAGE,
+            "unknown consistency level \"%s\"; use none, one, two, three, quorum, local_quorum, each_quorum or all",
+            bench->level);
     if (strlen(bench->keyspace) > CAKE_KEYSPACE_NAME_MAX || strpbrk(bench->keyspace, "/?&% ") != NULL ||
         *bench->keyspace == 0)
-        return fail(args, EXIT_USAGE, "--keyspace takes a plain name here");
+        return fail(args, EXIT_USAGE,
+                    "--keyspace must be 1 to %u bytes long, without spaces or the characters / ? & %%",
+                    CAKE_KEYSPACE_NAME_MAX);
     if (args_number(args, "writers", 1, WORKERS_MAX, &bench->writers) != 0 ||
         args_number(args, "value-bytes", 0, VALUE_MAX, &bench->value_bytes) != 0 ||
         args_number(args, "keys", 1, UINT64_MAX, &bench->keys) != 0 ||
@@ -251,7 +258,7 @@ static int run_bench(const args_t *args)
 const command_t bench_command = {
     .name = "bench",
     .operands = "",
-    .summary = "put load on a running cluster and measure what clients see",
+    .summary = "measure the throughput and latency of a running cluster over HTTP",
     .flags = flags,
     .run = run_bench,
 };

@@ -179,7 +179,7 @@ static int lose_by_errno(client_t *client)
 {
     bool is_timeout = errno == EAGAIN || errno == EWOULDBLOCK || errno == ETIMEDOUT;
     return lose(client, is_timeout ? CAKE_ETIMEDOUT : CAKE_ECONNECTION,
-                is_timeout ? "no answer in time" : strerror(errno));
+                is_timeout ? "the request timed out" : strerror(errno));
 }
 
 static int try_connect(client_t *client, const struct addrinfo *where)
@@ -411,9 +411,9 @@ static int read_answer(client_t *client, bool is_head, client_body_fn take, void
     if (err == CAKE_ECLOSED && is_empty)
         return CAKE_ECLOSED;
     if (err == CAKE_ECLOSED)
-        return lose(client, CAKE_ECONNECTION, "the connection was closed in the middle of an answer");
+        return lose(client, CAKE_ECONNECTION, "the connection was closed in the middle of the response");
     if (err == CAKE_EPARSE)
-        return lose(client, err, "what answers there does not speak HTTP as a node does");
+        return lose(client, err, "the response is not valid HTTP");
     if (err != 0 || head.is_closing)
         disconnect(client);
     return err;
@@ -466,7 +466,7 @@ int client_request(client_t *client, const char *method, const char *path, const
     if (err == CAKE_ECLOSED)
         err = lose(client, CAKE_ECONNECTION, "the node closed the connection");
     if (err == CAKE_ECONNECTION && client->tls == NULL && !client->has_answered)
-        return lose(client, err, "what answers there ends the connection, as one does that wants https://");
+        return lose(client, err, "the server closed the connection without a response; if it uses TLS, try https://");
     return err;
 }
 
@@ -493,18 +493,20 @@ static int read_token(const args_t *args, text_t *authorization)
     }
     if (args_has(args, "http-token"))
         return fail(args, EXIT_USAGE, "--http-token %s: %s", path, message);
-    return fail(args, EXIT_USAGE, "DATACAKE_HTTP_TOKEN has to name a file that holds the token: %s", message);
+    return fail(args, EXIT_USAGE, "DATACAKE_HTTP_TOKEN must be the path of a file that contains the token: %s",
+                message);
 }
 
 /* Commands that open several clients read it for each, which standard input does not allow. */
 static int read_password(const args_t *args, const char *user, text_t *authorization)
 {
     const char *path = setting(args, "http-password", "DATACAKE_HTTP_PASSWORD");
-    char message[PLAIN_MESSAGE_MAX] = "give one", password[CAKE_PASSWORD_MAX + 1];
+    char message[PLAIN_MESSAGE_MAX] = "no file was given", password[CAKE_PASSWORD_MAX + 1];
     text_t both = TEXT_INIT(0);
     if (path == NULL || strcmp(path, "-") == 0 || password_read(path, password, message) != 0)
         return fail(args, EXIT_USAGE,
-                    "--http-password or DATACAKE_HTTP_PASSWORD has to name a file with the user's password: %s",
+                    "--http-password or DATACAKE_HTTP_PASSWORD must be the path of a file that contains the user's "
+                    "password: %s",
                     message);
     text_printf(&both, "%s:%s", user, password);
     text_add(authorization, "Basic ");
@@ -519,7 +521,7 @@ static int read_authorization(const args_t *args, text_t *authorization)
 {
     const char *user = setting(args, "http-user", "DATACAKE_HTTP_USER");
     if (user == NULL && args_has(args, "http-password"))
-        return fail(args, EXIT_USAGE, "--http-password needs --http-user NAME");
+        return fail(args, EXIT_USAGE, "--http-password requires --http-user NAME");
     if (user == NULL || (args_has(args, "http-token") && !args_has(args, "http-user")))
         return read_token(args, authorization);
     return read_password(args, user, authorization);
@@ -536,11 +538,12 @@ int client_to(const args_t *args, const char *url, client_t **out)
     int err = authorization.failed ? CAKE_ENOMEM : client_open(url, authorization.data, ca_file, out);
     text_free(&authorization);
     if (err == CAKE_EPARSE)
-        return fail(
-            args, EXIT_USAGE,
-            "\"%s\" names no node; --http and " CLIENT_ENVIRONMENT " take http://HOST:PORT or https://HOST:PORT", url);
+        return fail(args, EXIT_USAGE,
+                    "\"%s\" is not a valid node address; --http and " CLIENT_ENVIRONMENT
+                    " accept http://HOST:PORT or https://HOST:PORT",
+                    url);
     if (err == CAKE_EINVAL)
-        return fail(args, EXIT_USAGE, "there is no certificate of an authority to be read in %s", ca_file);
+        return fail(args, EXIT_USAGE, "cannot read a CA certificate from %s", ca_file);
     if (err != 0)
         return fail(args, EXIT_OTHER, "%s", cake_strerror(err));
     return 0;
@@ -583,12 +586,13 @@ int client_explain(const response_t *response, char *message, size_t size)
     if (response->status == 401)
         snprintf(message, size, "%s",
                  text != NULL && strstr(text, "Basic") != NULL
-                     ? "the node wants a user and its password: give --http-user NAME and --http-password FILE"
-                     : "the node wants its token: give --http-token FILE");
+                     ? "authentication failed: the node requires a valid user name and password; use --http-user NAME "
+                       "and --http-password FILE"
+                     : "authentication failed: the node requires a valid token; use --http-token FILE");
     else if (text != NULL)
         snprintf(message, size, "%s", text);
     else
-        snprintf(message, size, "the node answered with status %d", response->status);
+        snprintf(message, size, "the node responded with HTTP status %d", response->status);
     if (response->status == 404)
         status = EXIT_NOT_FOUND;
     else if (response->status == 400)
@@ -603,8 +607,9 @@ int client_fail(const args_t *args, const client_t *client, int err, const respo
 {
     char message[512];
     if (err == CAKE_ECONNECTION || err == CAKE_ETIMEDOUT || err == CAKE_EPARSE)
-        return fail(args, EXIT_UNREACHABLE, "cannot reach %s: %s; is a node running there? (datacake serve, --http)",
-                    client->url, client->message);
+        return fail(args, EXIT_UNREACHABLE,
+                    "cannot reach %s: %s; check that the node is running and that --http is its address", client->url,
+                    client->message);
     if (err == CAKE_EIO)
         return fail(args, EXIT_OTHER, "cannot write to standard output");
     if (err != 0)

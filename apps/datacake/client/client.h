@@ -45,17 +45,23 @@ unsigned client_unanswered(const client_t *client); /* how often the last reques
 
 /* ---- for commands ------------------------------------------------------------------------------------------------ */
 #define CLIENT_FLAGS                                                                                                   \
-    {"http", "URL", "the node to talk to, http:// or https:// (DATACAKE_HTTP, or http://127.0.0.1:8001)"},             \
-        {"http-ca", "FILE", "trust its authorities for https, not the system's (DATACAKE_HTTP_CA names one, too)"},    \
-        {"http-user", "NAME", "log in as this user (DATACAKE_HTTP_USER)"},                                             \
-        {"http-password", "FILE", "with the password in this file (DATACAKE_HTTP_PASSWORD names one, too)"},           \
+    {"http", "URL",                                                                                                    \
+     "Sets the address of the node's HTTP API, as http://HOST:PORT or https://HOST:PORT. Default: $DATACAKE_HTTP if "  \
+     "it is set, otherwise http://127.0.0.1:8001."},                                                                   \
+        {"http-ca", "FILE",                                                                                            \
+         "Verifies the node's HTTPS certificate with the CA certificates in this file. Default: $DATACAKE_HTTP_CA if " \
+         "it is set, otherwise the system's CA certificates."},                                                        \
+        {"http-user", "NAME", "Logs in as this user. Default: $DATACAKE_HTTP_USER."},                                  \
+        {"http-password", "FILE",                                                                                      \
+         "Reads the user's password from this file. Default: the file named by $DATACAKE_HTTP_PASSWORD."},             \
     {                                                                                                                  \
-        "http-token", "FILE", "send the token in this file (DATACAKE_HTTP_TOKEN names one, too)"                       \
+        "http-token", "FILE",                                                                                          \
+            "Authenticates with the token in this file. Default: the file named by $DATACAKE_HTTP_TOKEN."              \
     }
 
 #define TTL_FLAG                                                                                                       \
     {                                                                                                                  \
-        "ttl", "TIME", "gone after so many seconds, or 30m, 12h, 7d (it stays)"                                        \
+        "ttl", "TIME", "Sets a TTL, in seconds or with a unit (30m, 12h, 7d). Default: no expiry."                     \
     }
 
 /* Adds standard input to value. what: "a document", for which it may be too large. As args_number */

@@ -151,7 +151,7 @@ static void a_server_without_tls_is_named_as_that(void **state)
         assert_int_equal(client_tls_new(NULL, &tls), 0);
         const char *message = client_tls_begin(tls, ends[0], "127.0.0.1");
         assert_non_null(message);
-        assert_non_null(strstr(message, "speaks no TLS; try http://"));
+        assert_non_null(strstr(message, "does not use TLS; try http://"));
         client_tls_end(tls);
         client_tls_free(tls);
         close(ends[0]);

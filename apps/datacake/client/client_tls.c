@@ -56,18 +56,18 @@ static const char *explain(client_tls_t *tls, int result, int system_error)
     long verified = SSL_get_verify_result(tls->session);
     if (verified != X509_V_OK) {
         bool is_of_other = verified == X509_V_ERR_HOSTNAME_MISMATCH || verified == X509_V_ERR_IP_ADDRESS_MISMATCH;
-        snprintf(tls->message, sizeof(tls->message), "its certificate is refused: %s%s",
-                 X509_verify_cert_error_string(verified), is_of_other ? "" : " (--http-ca names whom to trust)");
+        snprintf(tls->message, sizeof(tls->message), "the server's certificate was rejected: %s%s",
+                 X509_verify_cert_error_string(verified), is_of_other ? "" : " (use --http-ca FILE to trust its CA)");
         return tls->message;
     }
     if (kind == SSL_ERROR_WANT_READ)
-        return "no answer in time";
+        return "the TLS handshake timed out";
     bool has_ended = reason == SSL_R_UNEXPECTED_EOF_WHILE_READING || (reason == 0 && system_error == ECONNRESET);
     if (reason == SSL_R_WRONG_VERSION_NUMBER || reason == SSL_R_HTTP_REQUEST)
-        return "what answers there speaks no TLS; try http://";
+        return "the server does not use TLS; try http://";
     if (has_ended) /* it was faster with closing than with its answer, or is no HTTP server */
-        return "it ends the connection, as a server does that speaks no TLS; try http://";
-    snprintf(tls->message, sizeof(tls->message), "no TLS with it: %s",
+        return "the server closed the connection, probably because it does not use TLS; try http://";
+    snprintf(tls->message, sizeof(tls->message), "the TLS handshake failed: %s",
              reason != 0 ? ERR_reason_error_string(ERR_peek_error()) : strerror(system_error));
     return tls->message;
 }

@@ -7,15 +7,18 @@
 #include <string.h>
 
 static const flag_t cluster_flags[] = {
-    {"json", NULL, "print the node's answer"},
+    {"json", NULL, "Prints the node's JSON response."},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
 };
 
 static const flag_t acceptors_flags[] = {
-    {"set", "IDS", "make these nodes the acceptors, as 1,2,3; auto: those that the cluster would choose"},
-    {"rescue", NULL, "a majority is lost for good: go on with what is left. Acknowledged changes may be missing then"},
-    {"json", NULL, "print the node's answer"},
+    {"set", "IDS",
+     "Makes these nodes the acceptors. IDS is a list of node IDs such as 1,2,3, or auto to let the cluster choose."},
+    {"rescue", NULL,
+     "Recovers from the permanent loss of a majority of the acceptors by continuing with the remaining ones. "
+     "Acknowledged changes to registers may be lost."},
+    {"json", NULL, "Prints the node's JSON response."},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
 };
@@ -44,7 +47,7 @@ static int ask_with(const args_t *args, const char *method, const char *path, co
     if (status == 0) {
         *root = json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
         if (*root == NULL)
-            status = fail(args, EXIT_OTHER, "the node's answer is no JSON");
+            status = fail(args, EXIT_OTHER, "the node's response is not valid JSON");
     }
     response_free(&response);
     text_free(&path_text);
@@ -119,9 +122,9 @@ static void print_status(const json_t *root)
     printf("version          %s\n", text_of(node, "version"));
     print_peers(json_object_get(root, "peers"));
     if (json_is_true(json_object_get(cluster, "isolated")))
-        printf("warning          isolated: half of this node's probes go unanswered\n");
+        printf("warning          isolated: half of this node's probes get no response\n");
     if (json_is_true(json_object_get(cluster, "duplicate")))
-        printf("warning          another node has this node's id; stop one of them\n");
+        printf("warning          another node has the same node ID; stop one of the two nodes\n");
 }
 
 static int run_status(const args_t *args)
@@ -166,7 +169,7 @@ static void name_damage(const json_t *verified)
         text_free(&key);
         if (node != 0)
             printf(" on this node and node %lld", node);
-        printf("%s\n", json_is_true(json_object_get(damage, "healed")) ? ", mended" : "");
+        printf("%s\n", json_is_true(json_object_get(damage, "healed")) ? ", repaired" : "");
     }
 }
 
@@ -175,15 +178,16 @@ static int judge_damage(const args_t *args, const json_t *verified)
 {
     if (number_of(verified, "damaged") > 0)
         return fail(args, EXIT_OTHER,
-                    "the node's storage is damaged: stop it, move its data directory away, start it "
-                    "empty with the same id: it gets its data from the others");
+                    "the node's storage is damaged; stop the node, move its data directory aside, and restart it with "
+                    "the same node ID so that it copies the data from the other nodes");
     long long found = number_of(verified, "missing") + number_of(verified, "strange") + number_of(verified, "wrong") +
                       number_of(verified, "different");
     if (found > number_of(verified, "healed"))
-        return fail(args, EXIT_OTHER, "%lld documents are damaged and could not be mended",
+        return fail(args, EXIT_OTHER, "%lld documents are damaged and could not be repaired",
                     found - number_of(verified, "healed"));
     if (number_of(verified, "not_compared") > 0)
-        return fail(args, EXIT_OTHER, "%lld comparisons of a keyspace with a node could not be made; try again",
+        return fail(args, EXIT_OTHER,
+                    "%lld keyspace comparisons with other nodes could not be completed; run the command again",
                     number_of(verified, "not_compared"));
     return 0;
 }
@@ -256,10 +260,12 @@ static int run_verify(const args_t *args)
     const json_t *peers = json_object_get(known, "peers");
     json_array_foreach(json_object_get(known, "members"), i, member) compare_member(member, peers, &tally);
     if (status == 0 && tally.different > 0)
-        status = fail(args, EXIT_OTHER, "%u nodes differ; writes may be under way: try again, then look at their logs",
+        status = fail(args, EXIT_OTHER,
+                      "data differs on %u of the nodes, possibly because writes are in progress; run the command "
+                      "again, and check the logs of those nodes if they still differ",
                       tally.different);
     if (status == 0 && tally.silent > 0)
-        status = fail(args, EXIT_OTHER, "%u nodes could not be asked", tally.silent);
+        status = fail(args, EXIT_OTHER, "%u of the nodes could not be queried", tally.silent);
     status = status != 0 ? status : damage;
     json_decref(known);
     json_decref(verified);
@@ -272,11 +278,11 @@ static int run_forget(const args_t *args)
     uint64_t id;
     json_t *root;
     if (parse_number(args->operands[0], 1, UINT16_MAX, &id) != 0)
-        return fail(args, EXIT_USAGE, "a node id is a number from 1 to 65535, not \"%s\"", args->operands[0]);
+        return fail(args, EXIT_USAGE, "the node ID must be a number from 1 to 65535, not \"%s\"", args->operands[0]);
     snprintf(path, sizeof(path), "/members/%llu", (unsigned long long)id);
     int status = ask(args, "DELETE", path, &root);
     if (root != NULL && !args_has(args, "json"))
-        printf("node %llu is forgotten\n", (unsigned long long)id);
+        printf("node %llu was removed from the cluster\n", (unsigned long long)id);
     json_decref(root);
     return status;
 }
@@ -291,7 +297,7 @@ static int read_acceptors(const args_t *args, const char *given, text_t *body)
         size_t len = strcspn(at, ",");
         snprintf(digits, sizeof(digits), "%.*s", (int)len, at);
         if (len >= sizeof(digits) || parse_number(digits, 1, UINT16_MAX, &id) != 0)
-            return fail(args, EXIT_USAGE, "--set takes ids of nodes, as 1,2,3, or auto; not \"%s\"", given);
+            return fail(args, EXIT_USAGE, "--set must be a list of node IDs such as 1,2,3, or auto, not \"%s\"", given);
         text_printf(body, "%s%u", at == given ? "" : ",", (unsigned)id);
         at = at[len] == 0 ? NULL : at + len + 1;
     }
@@ -329,7 +335,7 @@ static int run_acceptors(const args_t *args)
     text_t body = TEXT_INIT(0);
     json_t *root = NULL;
     if (ids != NULL && is_rescue)
-        return fail(args, EXIT_USAGE, "--set and --rescue don't go together");
+        return fail(args, EXIT_USAGE, "--set and --rescue cannot be used together");
     int status = ids == NULL ? 0 : read_acceptors(args, ids, &body);
     if (status == 0 && ids != NULL)
         status = ask_with(args, "PUT", "/acceptors", &body, &root);
@@ -345,7 +351,7 @@ static int run_acceptors(const args_t *args)
 const command_t acceptors_command = {
     .name = "acceptors",
     .operands = "",
-    .summary = "show or choose the nodes that keep registers and locks",
+    .summary = "show or change the acceptors, the nodes that store registers and locks",
     .flags = acceptors_flags,
     .is_patient = true,
     .run = run_acceptors,
@@ -353,21 +359,21 @@ const command_t acceptors_command = {
 const command_t members_command = {
     .name = "members",
     .operands = "",
-    .summary = "list the nodes that a node knows",
+    .summary = "list the members of the cluster, as one node sees them",
     .flags = cluster_flags,
     .run = run_members,
 };
 const command_t status_command = {
     .name = "status",
     .operands = "",
-    .summary = "what a node holds and does",
+    .summary = "show the state and statistics of a node",
     .flags = cluster_flags,
     .run = run_status,
 };
 const command_t verify_command = {
     .name = "verify",
     .operands = "",
-    .summary = "look for damage, compare all nodes now, and mend what differs",
+    .summary = "check a node for damaged data, compare it with the other replicas, and repair it",
     .flags = cluster_flags,
     .is_patient = true,
     .run = run_verify,
@@ -377,7 +383,9 @@ const command_t forget_command = {
     .operands = "NODE_ID",
     .least = 1,
     .most = 1,
-    .summary = "a node that will not come back no longer counts",
+    .summary = "remove (decommission) a node that is permanently down",
+    .details = "The removed node no longer counts as a replica for quorums and other consistency levels. Stop the\n"
+               "node before you remove it.",
     .flags = cluster_flags,
     .run = run_forget,
 };

@@ -34,9 +34,9 @@
 extern char **environ;
 
 static const flag_t flags[] = {
-    {"dir", "DIR", "where the nodes keep everything (./datacake-demo)"},
-    {"storage", "KIND", "of new nodes: sqlite, lmdb or memory (sqlite)"},
-    {"data-centers", "N", "spread new nodes over so many data centres (1)"},
+    {"dir", "DIR", "Sets the directory for the data and logs of the nodes. Default: ./datacake-demo."},
+    {"storage", "KIND", "Selects the storage backend of new nodes: sqlite, lmdb or memory. Default: sqlite."},
+    {"data-centers", "N", "Spreads new nodes over N data centers. Default: 1."},
     {NULL, NULL, NULL},
 };
 
@@ -162,10 +162,10 @@ static int make_node(const demo_t *demo, demo_node_t *node)
 {
     char path[DIR_MAX + 64], text[64];
     if (mkdir(demo->dir, 0777) != 0 && errno != EEXIST)
-        return fail(demo->args, EXIT_OTHER, "cannot make %s: %s", demo->dir, strerror(errno));
+        return fail(demo->args, EXIT_OTHER, "cannot create %s: %s", demo->dir, strerror(errno));
     node_path(demo, node->id, "", path);
     if (mkdir(path, 0777) != 0 && errno != EEXIST)
-        return fail(demo->args, EXIT_OTHER, "cannot make %s: %s", path, strerror(errno));
+        return fail(demo->args, EXIT_OTHER, "cannot create %s: %s", path, strerror(errno));
     node->listen_port = find_port();
     do
         node->http_port = find_port();
@@ -175,7 +175,7 @@ static int make_node(const demo_t *demo, demo_node_t *node)
     snprintf(node->storage, sizeof(node->storage), "%s", args_value(demo->args, "storage", "sqlite"));
     snprintf(text, sizeof(text), "%u %u %u %s\n", node->listen_port, node->http_port, node->data_center, node->storage);
     if (node->listen_port == 0 || node->http_port == 0 || write_file(path, text) != 0)
-        return fail(demo->args, EXIT_OTHER, "no free port, or %s cannot be written", path);
+        return fail(demo->args, EXIT_OTHER, "cannot find a free port, or cannot write %s", path);
     return 0;
 }
 
@@ -273,7 +273,7 @@ static int start_node(const demo_t *demo, demo_node_t *node)
     node_state_t state;
     uint64_t began_ms = monotonic_ms();
     if (node->pid != 0) {
-        printf("node %u runs already: http://127.0.0.1:%u\n", node->id, node->http_port);
+        printf("node %u is already running: http://127.0.0.1:%u\n", node->id, node->http_port);
         return 0;
     }
     int status = node->listen_port == 0 ? make_node(demo, node) : 0;
@@ -286,14 +286,14 @@ static int start_node(const demo_t *demo, demo_node_t *node)
         bool is_gone = waitpid(node->pid, NULL, WNOHANG) != 0;
         node_path(demo, node->id, "log", path);
         if (is_gone || monotonic_ms() - began_ms > READY_TIMEOUT_MS)
-            return fail(demo->args, EXIT_OTHER, "node %u %s; its log is %s", node->id,
-                        is_gone ? "has ended" : "is not ready in time", path);
+            return fail(demo->args, EXIT_OTHER, "node %u %s; see its log in %s", node->id,
+                        is_gone ? "exited during startup" : "did not become ready in time", path);
         if (state == NODE_MISSES_OTHERS && !is_majority_there(demo))
             break;
         pause_briefly();
     }
     printf("node %u %s: listen 127.0.0.1:%u  http://127.0.0.1:%u  process %ld\n", node->id,
-           state == NODE_IS_READY ? "is ready" : "waits for others", node->listen_port, node->http_port,
+           state == NODE_IS_READY ? "is ready" : "is waiting for a quorum", node->listen_port, node->http_port,
            (long)node->pid);
     return 0;
 }
@@ -308,17 +308,17 @@ static int stop_node(const demo_t *demo, const demo_node_t *node, int signal)
     bool is_forced = signal == SIGKILL;
     while (is_running(demo, node)) {
         if (!is_forced && monotonic_ms() - began_ms > STOP_TIMEOUT_MS) {
-            fail(demo->args, EXIT_OTHER, "node %u does not stop and is killed", node->id);
+            fail(demo->args, EXIT_OTHER, "node %u did not stop in time; sending SIGKILL", node->id);
             kill(node->pid, SIGKILL);
             is_forced = true;
         }
         if (monotonic_ms() - began_ms > 2 * STOP_TIMEOUT_MS)
-            return fail(demo->args, EXIT_OTHER, "process %ld cannot be killed", (long)node->pid);
+            return fail(demo->args, EXIT_OTHER, "cannot kill process %ld", (long)node->pid);
         pause_briefly();
     }
     node_path(demo, node->id, "pid", path);
     unlink(path);
-    printf("node %u is %s\n", node->id, signal == SIGKILL ? "killed" : "stopped");
+    printf("node %u was %s\n", node->id, signal == SIGKILL ? "killed" : "stopped");
     return is_forced && signal != SIGKILL ? EXIT_OTHER : 0;
 }
 
@@ -328,7 +328,7 @@ static int run_up(const demo_t *demo)
 {
     uint64_t wanted = 3;
     if (demo->args->operand_count > 1 && parse_number(demo->args->operands[1], 1, NODES_MAX, &wanted) != 0)
-        return fail(demo->args, EXIT_USAGE, "demo up takes a number of nodes from 1 to %u", NODES_MAX);
+        return fail(demo->args, EXIT_USAGE, "the number of nodes must be from 1 to %u", NODES_MAX);
     int status = 0;
     for (unsigned id = 1; status == 0 && id <= wanted; id++) {
         demo_node_t node;
@@ -336,7 +336,7 @@ static int run_up(const demo_t *demo)
         status = start_node(demo, &node);
     }
     if (status == 0)
-        printf("everything is in %s; end it with: datacake demo down%s%s\n", demo->dir,
+        printf("the data and logs are in %s; stop the cluster with: datacake demo down%s%s\n", demo->dir,
                args_has(demo->args, "dir") ? " --dir " : "", args_value(demo->args, "dir", ""));
     return status;
 }
@@ -357,10 +357,11 @@ static int find_node(const demo_t *demo, demo_node_t *node)
 {
     uint64_t id;
     if (demo->args->operand_count != 2 || parse_number(demo->args->operands[1], 1, NODES_MAX, &id) != 0)
-        return fail(demo->args, EXIT_USAGE, "name a node: datacake demo %s 2", demo->args->operands[0]);
+        return fail(demo->args, EXIT_USAGE, "a node number is required, for example: datacake demo %s 2",
+                    demo->args->operands[0]);
     if (load_node(demo, (unsigned)id, node))
         return 0;
-    return fail(demo->args, EXIT_NOT_FOUND, "there is no node %llu in %s", (unsigned long long)id, demo->dir);
+    return fail(demo->args, EXIT_NOT_FOUND, "node %llu does not exist in %s", (unsigned long long)id, demo->dir);
 }
 
 static int run_kill(const demo_t *demo)
@@ -405,13 +406,14 @@ static int run_partition(const demo_t *demo)
     uint64_t first_side = 1;
     if (demo->args->operand_count > 1 && parse_number(demo->args->operands[1], 1, NODES_MAX, &first_side) != 0)
         return fail(demo->args, EXIT_USAGE,
-                    "demo partition takes how many nodes to cut off: datacake demo partition 1");
+                    "partition requires the number of nodes to isolate, for example: datacake demo partition 1");
     if (first_side >= count)
-        return fail(demo->args, EXIT_USAGE, "there are %u nodes; cut off fewer than that", count);
+        return fail(demo->args, EXIT_USAGE, "the cluster has %u nodes; the number of nodes to isolate must be smaller",
+                    count);
     int status = block(demo, nodes, count, (unsigned)first_side);
     if (status == 0)
-        printf("the first %u and the other %u of the nodes no longer hear each other\n", (unsigned)first_side,
-               count - (unsigned)first_side);
+        printf("the network is partitioned: the first %u of the nodes cannot reach the other %u\n",
+               (unsigned)first_side, count - (unsigned)first_side);
     return status;
 }
 
@@ -421,7 +423,7 @@ static int run_heal(const demo_t *demo)
     unsigned count = load_all(demo, nodes);
     int status = block(demo, nodes, count, 0);
     if (status == 0)
-        printf("all %u nodes hear each other again\n", count);
+        printf("the partition is healed: all %u nodes can reach each other again\n", count);
     return status;
 }
 
@@ -455,7 +457,8 @@ static int run_status(const demo_t *demo)
     demo_node_t nodes[NODES_MAX];
     unsigned count = load_all(demo, nodes);
     if (count == 0)
-        return fail(demo->args, EXIT_NOT_FOUND, "there is no demo in %s; make one: datacake demo up 3", demo->dir);
+        return fail(demo->args, EXIT_NOT_FOUND, "no demo cluster exists in %s; start one with: datacake demo up 3",
+                    demo->dir);
     printf("%4s  %-24s %-9s %5s %10s %10s  %s\n", "node", "http", "process", "alive", "documents", "tombstones",
            "fingerprint");
     for (unsigned i = 0; i < count; i++)
@@ -476,16 +479,16 @@ static int run(const args_t *args)
         return EXIT_USAGE;
     const char *storage = args_value(args, "storage", "sqlite");
     if (strcasecmp(storage, "sqlite") != 0 && strcasecmp(storage, "lmdb") != 0 && strcasecmp(storage, "memory") != 0)
-        return fail(args, EXIT_USAGE, "--storage is sqlite, lmdb or memory, not \"%s\"", storage);
+        return fail(args, EXIT_USAGE, "--storage must be sqlite, lmdb or memory, not \"%s\"", storage);
     char here[DIR_MAX / 2] = "";
     if (*dir != '/' && getcwd(here, sizeof(here)) == NULL)
-        return fail(args, EXIT_OTHER, "where is this? %s", strerror(errno));
+        return fail(args, EXIT_OTHER, "cannot determine the current directory: %s", strerror(errno));
     if (snprintf(demo.dir, sizeof(demo.dir), "%s%s%s", here, *here ? "/" : "", dir) >= (int)sizeof(demo.dir))
         return fail(args, EXIT_USAGE, "the path of --dir is too long");
     for (size_t i = 0; i < sizeof(actions) / sizeof(actions[0]); i++)
         if (strcmp(actions[i].name, args->operands[0]) == 0)
             return actions[i].run(&demo);
-    return fail(args, EXIT_USAGE, "demo takes up, down, status, kill, start, partition or heal, not \"%s\"",
+    return fail(args, EXIT_USAGE, "the action must be up, down, status, kill, start, partition or heal, not \"%s\"",
                 args->operands[0]);
 }
 
@@ -494,10 +497,12 @@ const command_t demo_command = {
     .operands = "up [N] | down | status | kill NODE | start NODE | partition [N] | heal",
     .least = 1,
     .most = 2,
-    .summary = "a cluster of processes on this machine, to play with",
-    .details =
-        "up starts N nodes (3) and prints their ports; down stops them and keeps their data. kill ends a node with\n"
-        "SIGKILL, start brings it back. partition cuts the first N nodes (1) off from the others, heal ends it.",
+    .summary = "run a local cluster for trying out Datacake",
+    .details = "\"up\" starts N nodes (3 by default) as background processes on 127.0.0.1 and prints their\n"
+               "addresses. \"down\" stops the nodes and keeps their data. \"status\" prints one line for each node.\n\n"
+               "\"kill\" simulates a crash by sending SIGKILL to one node, and \"start\" restarts that node.\n"
+               "\"partition\" isolates the first N nodes (1 by default) from the other nodes, and \"heal\" ends the\n"
+               "partition.",
     .flags = flags,
     .run = run,
 };

@@ -17,35 +17,39 @@
 
 #define ESCAPED_FLAG                                                                                                   \
     {                                                                                                                  \
-        "escaped", NULL, "KEY has escapes, as ls shows them: \\t \\n \\r \\\\ \\xHH"                                   \
+        "escaped", NULL, "Interprets the escapes \\t, \\n, \\r, \\\\ and \\xHH in keys, as ls prints them."            \
     }
 
 #define LEVEL_FLAG                                                                                                     \
     {                                                                                                                  \
-        "consistency", "LEVEL", "none, one, two, three, quorum, local_quorum, each_quorum or all (quorum)"             \
+        "consistency", "LEVEL",                                                                                        \
+            "Sets the consistency level of the write: none, one, two, three, quorum, local_quorum, each_quorum or "    \
+            "all. Default: quorum."                                                                                    \
     }
 
 #define COLLECTION_FLAGS                                                                                               \
-    {"map", "KEY", "of the map with this key: what is named here are its fields"},                                     \
-        {"set", "KEY", "of the set with this key: what is named here are its members"},                                \
+    {"map", "KEY", "Operates on the fields of the map with this key, instead of on documents."},                       \
+        {"set", "KEY", "Operates on the members of the set with this key, instead of on documents."},                  \
     {                                                                                                                  \
-        "sorted", "KEY", "the same of a sorted set, whose members have a number as VALUE"                              \
+        "sorted", "KEY",                                                                                               \
+            "Operates on the members of the sorted set with this key, instead of on documents. The value of a member " \
+            "is its score."                                                                                            \
     }
 
 static const flag_t write_flags[] = {
-    COLLECTION_FLAGS, TTL_FLAG,     LEVEL_FLAG,         {"json", NULL, "print the node's answer"},
+    COLLECTION_FLAGS, TTL_FLAG,     LEVEL_FLAG,         {"json", NULL, "Prints the node's JSON response."},
     ESCAPED_FLAG,     CLIENT_FLAGS, {NULL, NULL, NULL},
 };
 static const flag_t expire_flags[] = {
-    COLLECTION_FLAGS, LEVEL_FLAG,   {"json", NULL, "print the node's answer"},
+    COLLECTION_FLAGS, LEVEL_FLAG,   {"json", NULL, "Prints the node's JSON response."},
     ESCAPED_FLAG,     CLIENT_FLAGS, {NULL, NULL, NULL},
 };
 static const flag_t drop_flags[] = {
-    COLLECTION_FLAGS, ESCAPED_FLAG,       LEVEL_FLAG, {"json", NULL, "print the node's answer"},
+    COLLECTION_FLAGS, ESCAPED_FLAG,       LEVEL_FLAG, {"json", NULL, "Prints the node's JSON response."},
     CLIENT_FLAGS,     {NULL, NULL, NULL},
 };
 static const flag_t delete_flags[] = {
-    {"from", "FILE", "delete the keys in this file, one a line (- is standard input)"},
+    {"from", "FILE", "Deletes the keys listed in this file, one per line. Use - for standard input."},
     COLLECTION_FLAGS,
     ESCAPED_FLAG,
     IMPORT_FLAGS,
@@ -53,7 +57,9 @@ static const flag_t delete_flags[] = {
     {NULL, NULL, NULL},
 };
 static const flag_t read_flags[] = {
-    {"consistency", "LEVEL", "ask as many replicas as the level takes (this node only)"},
+    {"consistency", "LEVEL",
+     "Reads from as many replicas as this consistency level requires: none, one, two, three, quorum, local_quorum, "
+     "each_quorum or all. Default: only this node's copy is read."},
     COLLECTION_FLAGS,
     ESCAPED_FLAG,
     CLIENT_FLAGS,
@@ -62,32 +68,34 @@ static const flag_t read_flags[] = {
 static const flag_t list_flags[] = {
     COLLECTION_FLAGS,
     ESCAPED_FLAG,
-    {"prefix", "P", "only keys that begin so"},
-    {"after", "KEY", "only keys after this one, in the form in which they are listed"},
-    {"limit", "N", "at most so many"},
-    {"values", NULL, "with their values (implies --json)"},
-    {"kind", "KIND", "counters, maps, sets or sorted (sets): which of these there are, in place of documents"},
-    {"json", NULL, "one JSON object per line"},
+    {"prefix", "P", "Lists only the keys that start with this prefix."},
+    {"after", "KEY", "Lists only the keys that sort after KEY. Write KEY exactly as the listing printed it."},
+    {"limit", "N", "Lists at most N keys. Default: no limit."},
+    {"values", NULL, "Includes the values. Implies --json."},
+    {"kind", "KIND", "Lists the keys of another data type instead of documents: counters, maps, sets or sorted."},
+    {"json", NULL, "Prints one JSON object per line."},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
 };
 static const flag_t keyspace_flags[] = {
-    {"json", NULL, "print the node's answer"},
+    {"json", NULL, "Prints the node's JSON response."},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
 };
 static const flag_t watch_flags[] = {
-    {"values", NULL, "with their values"},
-    {"after", "ID", "go on where an earlier watch ended, which names it; an empty one begins with all that is there"},
+    {"values", NULL, "Includes the new value in each event."},
+    {"after", "ID",
+     "Resumes from the watch position that an earlier watch printed when its stream ended. An empty position ('') "
+     "first prints all existing documents. Default: only new changes are printed."},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
 };
 
 static const flag_t count_flags[] = {
-    {"add", "N", "add a whole number, which may be negative"},
-    {"set", "N", "set it; what others add meanwhile counts on top of it"},
-    {"delete", NULL, "delete it"},
-    {"ttl", "TIME", "let it end after so many seconds, or 30m, 12h, 7d"},
+    {"add", "N", "Adds the integer N, which may be negative."},
+    {"set", "N", "Sets the counter to N. Concurrent increments on other nodes are added on top of N."},
+    {"delete", NULL, "Deletes the counter."},
+    {"ttl", "TIME", "Sets the TTL of the counter, in seconds or with a unit (30m, 12h, 7d)."},
     LEVEL_FLAG,
     ESCAPED_FLAG,
     CLIENT_FLAGS,
@@ -158,8 +166,7 @@ static int add_level(const args_t *args, text_t *path)
         return 0;
     if (cake_consistency_parse(level, &parsed) != 0)
         return fail(args, EXIT_USAGE,
-                    "--consistency is none, one, two, three, quorum, local_quorum, each_quorum or all, "
-                    "not \"%s\"",
+                    "--consistency must be none, one, two, three, quorum, local_quorum, each_quorum or all, not \"%s\"",
                     level);
     text_printf(path, "?consistency=%s", level);
     return 0;
@@ -172,10 +179,10 @@ static int check_names(const args_t *args)
     size_t key_len = args->operand_count > 1 ? key.len : 1;
     text_free(&key);
     if (keyspace_len == 0 || keyspace_len > CAKE_KEYSPACE_NAME_MAX || !is_utf8_name(args->operands[0], keyspace_len))
-        return fail(args, EXIT_USAGE, "a keyspace name has 1 to %u bytes of UTF-8 without control characters",
+        return fail(args, EXIT_USAGE, "a keyspace name must be 1 to %u bytes of UTF-8 without control characters",
                     CAKE_KEYSPACE_NAME_MAX);
     if (key_len == 0 || key_len > CAKE_KEY_MAX)
-        return fail(args, EXIT_USAGE, "a key has 1 to %u bytes", CAKE_KEY_MAX);
+        return fail(args, EXIT_USAGE, "a key must be 1 to %u bytes long", CAKE_KEY_MAX);
     return 0;
 }
 
@@ -184,9 +191,9 @@ static int check_place(const args_t *args)
 {
     const char *root, *key;
     if (args_has(args, "map") + args_has(args, "set") + args_has(args, "sorted") > 1)
-        return fail(args, EXIT_USAGE, "--map, --set and --sorted don't go together");
+        return fail(args, EXIT_USAGE, "--map, --set and --sorted cannot be used together");
     if (find_collection(args, &root, &key) && *key == '\0')
-        return fail(args, EXIT_USAGE, "the key of a map or set has at least one byte");
+        return fail(args, EXIT_USAGE, "the key of a map or set must have at least one byte");
     return check_names(args);
 }
 
@@ -222,7 +229,9 @@ static int run_put(const args_t *args)
     if (status != 0)
         return status;
     if (args_has(args, "set"))
-        status = args->operand_count < 3 ? 0 : fail(args, EXIT_USAGE, "members of a set have no value");
+        status = args->operand_count < 3
+                     ? 0
+                     : fail(args, EXIT_USAGE, "members of a set have no value; omit the VALUE argument");
     else if (args->operand_count < 3 || strcmp(args->operands[2], "-") == 0)
         status = client_read_stdin(args, "a document", &value);
     else
@@ -243,9 +252,12 @@ static int run_expire(const args_t *args)
     place.operand_count--;
     int status = check_place(&place);
     if (status == 0 && place.operand_count == 1 && !find_collection(args, &root, &key))
-        status = fail(args, EXIT_USAGE, "name a document; or a map or set that is to end as a whole, with --map KEY");
+        status = fail(args, EXIT_USAGE,
+                      "a KEY is required; to set the TTL of a whole collection, use --map, --set or --sorted");
     if (status == 0 && !is_never && args_read_number("ttl", time, 1, CAKE_TTL_MAX_MS / 1000, &ttl_s) != 0)
-        status = fail(args, EXIT_USAGE, "TIME is a number of seconds, or 30m, 12h, 7d, or never; not \"%s\"", time);
+        status =
+            fail(args, EXIT_USAGE,
+                 "TIME must be a number of seconds, a duration such as 30m, 12h or 7d, or never, not \"%s\"", time);
     snprintf(ttl, sizeof(ttl), "%llu", (unsigned long long)ttl_s);
     return status != 0 ? status : write_request(&place, "PATCH", NULL, is_never ? "none" : ttl);
 }
@@ -261,10 +273,12 @@ static int run_del(const args_t *args)
     const char *file = args_value(args, "from", NULL);
     int status = check_place(args);
     if (status == 0 && (file != NULL) == (args->operand_count == 2))
-        status = fail(args, EXIT_USAGE, "give a key, or --from a file of keys");
+        status = fail(args, EXIT_USAGE, "specify either a KEY or --from FILE, but not both");
     const char *root, *key;
     if (status == 0 && file != NULL && find_collection(args, &root, &key))
-        status = fail(args, EXIT_USAGE, "--from is for documents; give one field or member, or drop all");
+        status = fail(args, EXIT_USAGE,
+                      "--from deletes only documents; specify one field or member, or use \"datacake drop\" to delete "
+                      "the whole collection");
     if (status != 0)
         return status;
     return file != NULL ? import_run(args, args->operands[0], file, FORMAT_KEYS)
@@ -388,7 +402,9 @@ static int run_ls(const args_t *args)
     if (status == 0)
         status = args_number(args, "limit", 1, UINT64_MAX / 2, &limit);
     if (status == 0 && !make_listed(args, &path))
-        status = fail(args, EXIT_USAGE, "--kind is counters, maps, sets or sorted, and goes without the key of one");
+        status =
+            fail(args, EXIT_USAGE,
+                 "--kind must be counters, maps, sets or sorted, and cannot be used with --map, --set or --sorted");
     if (status == 0) {
         add_query(&path, &separator, "prefix", args_value(args, "prefix", NULL));
         add_after(&path, &separator, args_value(args, "after", NULL), is_json);
@@ -489,9 +505,9 @@ static int run_watch(const args_t *args)
         int err = client_request(client, "GET", path.data, NULL, 0, print_events, &printer, &response);
         bool has_ended = response.status == 200 && (err == 0 || err == CAKE_ECONNECTION || err == CAKE_ETIMEDOUT);
         const char *last = printer.id.len > 0 ? printer.id.data : args_value(args, "after", "");
-        status = has_ended
-                     ? fail(args, EXIT_UNREACHABLE, "the stream has ended; go on, with any node, by --after '%s'", last)
-                     : client_fail(args, client, err, &response);
+        status = has_ended ? fail(args, EXIT_UNREACHABLE,
+                                  "the watch stream ended; resume it on any node with --after '%s'", last)
+                           : client_fail(args, client, err, &response);
     }
     client_close(client);
     text_free(&printer.line);
@@ -513,7 +529,7 @@ static int print_value(const args_t *args, const response_t *response)
     if (value != NULL)
         printf("%lld\n", (long long)json_integer_value(value));
     else if (!args_has(args, "delete") && !args_has(args, "ttl"))
-        status = fail(args, EXIT_OTHER, "the node's answer has no value");
+        status = fail(args, EXIT_OTHER, "the node's response contains no value");
     json_decref(answer);
     return status;
 }
@@ -533,13 +549,14 @@ static int run_count(const args_t *args)
     response_t response = {0};
     char separator = '?';
     if ((add != NULL) + (set != NULL) + args_has(args, "delete") + args_has(args, "ttl") > 1)
-        return fail(args, EXIT_USAGE, "--add, --set, --delete and --ttl don't go together");
+        return fail(args, EXIT_USAGE, "--add, --set, --delete and --ttl cannot be used together");
     int status = client_ttl(args, &ttl_s);
     if (status != 0)
         return status;
     snprintf(ttl, sizeof(ttl), "%llu", (unsigned long long)ttl_s);
     if (level != NULL && strcmp(method, "GET") == 0)
-        return fail(args, EXIT_USAGE, "--consistency is for writes: counters are read on this node");
+        return fail(args, EXIT_USAGE,
+                    "--consistency applies only to writes; a counter is always read from this node's copy");
     make_path(&path, "/counters/", args->operands[0]);
     add_key(args, &path, args->operands[1]);
     add_query(&path, &separator, "add", add);
@@ -561,7 +578,9 @@ const command_t put_command = {
     .operands = "KEYSPACE KEY [VALUE|-]",
     .least = 2,
     .most = 3,
-    .summary = "store a document; its value is read from standard input when it is - or missing",
+    .summary = "write a document, a map field or a set member",
+    .details = "Reads the value from standard input if VALUE is omitted or is -. Prints the timestamp of the write.\n"
+               "With --map, --set or --sorted, the KEY argument is the name of a field or member.",
     .flags = write_flags,
     .run = run_put,
 };
@@ -570,7 +589,10 @@ const command_t expire_command = {
     .operands = "KEYSPACE [KEY] TIME|never",
     .least = 2,
     .most = 3,
-    .summary = "change when a document ends, or a whole map or set: after so many seconds, or 30m, 12h, 7d",
+    .summary = "set or remove the TTL of a document or a collection",
+    .details = "TIME is a number of seconds or a duration with a unit (30m, 12h, 7d), counted from now. The word\n"
+               "never removes the TTL. With --map, --set or --sorted, the KEY argument is the name of a field or\n"
+               "member; omit it to set the TTL of the whole collection.",
     .flags = expire_flags,
     .run = run_expire,
 };
@@ -579,7 +601,7 @@ const command_t get_command = {
     .operands = "KEYSPACE KEY",
     .least = 2,
     .most = 2,
-    .summary = "print a document's value",
+    .summary = "print the value of a document",
     .flags = read_flags,
     .run = run_get,
 };
@@ -588,7 +610,9 @@ const command_t del_command = {
     .operands = "KEYSPACE KEY | KEYSPACE --from FILE",
     .least = 1,
     .most = 2,
-    .summary = "delete a document, also one that this node does not know",
+    .summary = "delete a document, or all documents whose keys are listed in a file",
+    .details = "The delete is replicated even if this node does not have the document, because other nodes may have\n"
+               "it. The flags --skip, --encoding, --workers and --progress apply only with --from.",
     .flags = delete_flags,
     .run = run_del,
 };
@@ -597,7 +621,9 @@ const command_t drop_command = {
     .operands = "KEYSPACE",
     .least = 1,
     .most = 1,
-    .summary = "delete all documents of a keyspace that are older than this, on all nodes",
+    .summary = "delete the contents of a keyspace, or one collection, on all nodes",
+    .details = "Deletes all documents, counters and collections that were written to the keyspace before the drop.\n"
+               "With --map, --set or --sorted, deletes only that collection.",
     .flags = drop_flags,
     .run = run_drop,
 };
@@ -606,14 +632,14 @@ const command_t ls_command = {
     .operands = "KEYSPACE",
     .least = 1,
     .most = 1,
-    .summary = "list the keys of a keyspace's documents, in order",
+    .summary = "list the keys of the documents in a keyspace, in sorted order",
     .flags = list_flags,
     .run = run_ls,
 };
 const command_t keyspaces_command = {
     .name = "keyspaces",
     .operands = "",
-    .summary = "list the keyspaces with what they hold",
+    .summary = "list the keyspaces with their numbers of documents and tombstones",
     .flags = keyspace_flags,
     .run = run_keyspaces,
 };
@@ -622,7 +648,7 @@ const command_t watch_command = {
     .operands = "KEYSPACE",
     .least = 1,
     .most = 1,
-    .summary = "print the changes of a keyspace as they reach the node",
+    .summary = "print the changes to a keyspace as the node receives them",
     .flags = watch_flags,
     .run = run_watch,
 };
@@ -631,7 +657,8 @@ const command_t count_command = {
     .operands = "KEYSPACE KEY",
     .least = 2,
     .most = 2,
-    .summary = "print a counter, to which all nodes may add at the same time; or add to it",
+    .summary = "read or change a counter, which all nodes can increment concurrently",
+    .details = "Without --add, --set, --delete or --ttl, prints the value of the counter as this node knows it.",
     .flags = count_flags,
     .run = run_count,
 };

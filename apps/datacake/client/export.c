@@ -5,7 +5,7 @@
 #include <string.h>
 
 static const flag_t export_flags[] = {
-    {"prefix", "P", "only keys that begin so"},
+    {"prefix", "P", "Exports only the keys that start with this prefix."},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
 };
@@ -34,9 +34,9 @@ static int check_name(const args_t *args)
     json_decref(root);
     response_free(&response);
     text_free(&path);
-    return is_known
-               ? status
-               : fail(args, EXIT_NOT_FOUND, "there is no keyspace \"%s\"; see: datacake keyspaces", args->operands[0]);
+    return is_known ? status
+                    : fail(args, EXIT_NOT_FOUND,
+                           "keyspace \"%s\" does not exist; run \"datacake keyspaces\" for a list", args->operands[0]);
 }
 
 static void add_path(text_t *path, const args_t *args, const char *root, const char *query)
@@ -79,12 +79,13 @@ static int check_whole(const args_t *args, client_t *client)
     json_t *root = is_told ? json_loadb(response.body.data, response.body.len, 0, NULL) : NULL;
     const json_t *count = json_object_get(root, "count");
     if (is_told && !json_is_integer(count))
-        status = fail(args, EXIT_OTHER, "the node's answer does not say whether the export is whole");
+        status = fail(args, EXIT_OTHER, "the node's response does not say whether the export is complete");
     else if (json_integer_value(count) > 0)
-        status = fail(args, EXIT_OTHER,
-                      "the export lacks what only Redis shows, of %lld keys: lists, empty names, and keys that are "
-                      "empty or begin with byte FF. A backup has all",
-                      (long long)json_integer_value(count));
+        status =
+            fail(args, EXIT_OTHER,
+                 "the export is incomplete: it omits the Redis-only data of %lld keys (lists, empty field or member "
+                 "names, and keys that are empty or start with byte FF); use \"datacake backup\" for a complete copy",
+                 (long long)json_integer_value(count));
     json_decref(root);
     response_free(&response);
     text_free(&path);
@@ -110,7 +111,7 @@ const command_t export_command = {
     .operands = "KEYSPACE",
     .least = 1,
     .most = 1,
-    .summary = "print all that a keyspace holds, as import takes it",
+    .summary = "print the contents of a keyspace as JSON lines that import can read",
     .flags = export_flags,
     .run = run_export,
 };

@@ -191,7 +191,7 @@ static _Noreturn void become_guard(watch_t *watch, char *const *program, const s
     }
     end_descendants();
     if (watch->socket < 0)
-        fail(watch->args, 0, "nobody renews the lock any more, so %s was ended", program[0]);
+        fail(watch->args, 0, "the process that renews the lock has exited, so %s was terminated", program[0]);
     else
         send(watch->socket, &outcome, sizeof(outcome), MSG_NOSIGNAL);
     _exit(0);

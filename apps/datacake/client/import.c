@@ -60,9 +60,14 @@ typedef struct import {
 } import_t;
 
 static const flag_t import_flags[] = {
-    {"format", "FORMAT", "ndjson, json, tsv, csv, etcd, consul or redis (found out)"},
-    {"key-field", "NAME", "the field or column that is the key (key)"},
-    {"value-field", "NAME", "the one that is the value (value, or all fields as an object)"},
+    {"format", "FORMAT",
+     "Sets the file format: ndjson, json, tsv, csv, etcd, consul or redis. Default: detected from the name and "
+     "contents of the file."},
+    {"key-field", "NAME", "Names the JSON field or table column that contains the key. Default: key."},
+    {"value-field", "NAME",
+     "Names the JSON field or table column that contains the value. For a table, '*' stores the whole row as a JSON "
+     "object. Default: value, or the whole row if a table has no such column, or the whole object for JSON with "
+     "--key-field."},
     TTL_FLAG,
     IMPORT_FLAGS,
     CLIENT_FLAGS,
@@ -95,7 +100,7 @@ static void show_bad_line(import_t *import, uint64_t line, const char *message)
     progress_clear(&import->progress);
     fprintf(stderr, "%s:%llu: %s\n", import->path, (unsigned long long)line, message);
     if (import->shown == SHOWN_MAX)
-        fprintf(stderr, "%s: more lines are refused; they are only counted\n", import->path);
+        fprintf(stderr, "%s: further refused lines are counted but not shown\n", import->path);
 }
 
 /* With the lock: documents from this one on may not be stored. */
@@ -375,7 +380,7 @@ static void print_counts(const import_t *import, double spent_s)
     printf("%s %llu documents in %.1f s (%.0f/s), %llu lines refused", is_delete ? "deleted" : "imported", done,
            spent_s, spent_s > 0 ? (double)(import->put + import->deleted) / spent_s : 0.0, failed);
     if (is_delete && unknown > 0)
-        printf("; %llu were not there", unknown);
+        printf("; %llu did not exist", unknown);
     printf("\n");
 }
 
@@ -388,10 +393,10 @@ static int report(import_t *import)
         progress_clear(&import->progress);
     print_counts(import, spent_s);
     if (import->status != 0)
-        return fail(
-            import->args, import->status,
-            "stopped: %s; the first %llu are done: go on with --skip %llu, or run it again, what is there stays",
-            import->message, (unsigned long long)import->missing - 1, (unsigned long long)import->missing - 1);
+        return fail(import->args, import->status,
+                    "stopped: %s; the first %llu entries were processed; resume with --skip %llu, or run the same "
+                    "command again",
+                    import->message, (unsigned long long)import->missing - 1, (unsigned long long)import->missing - 1);
     return import->failed > 0 ? EXIT_OTHER : 0;
 }
 
@@ -413,7 +418,7 @@ static int run_workers(import_t *import, uint64_t count)
     }
     pthread_sigmask(SIG_SETMASK, &before, NULL);
     if (status == 0 && started == 0)
-        status = fail(import->args, EXIT_OTHER, "no thread can be started");
+        status = fail(import->args, EXIT_OTHER, "cannot start a thread");
     if (status == 0)
         read_file(import);
     pthread_mutex_lock(&import->lock);
@@ -464,10 +469,13 @@ int import_run(const args_t *args, const char *keyspace, const char *path, forma
     const char *level_name = args_value(args, "consistency", "quorum");
     size_t len = strlen(keyspace);
     if (len == 0 || len > CAKE_KEYSPACE_NAME_MAX || !is_utf8_name(keyspace, len))
-        return fail(args, EXIT_USAGE, "a keyspace name has 1 to %u bytes of UTF-8 without control characters",
+        return fail(args, EXIT_USAGE, "a keyspace name must be 1 to %u bytes of UTF-8 without control characters",
                     CAKE_KEYSPACE_NAME_MAX);
     if (cake_consistency_parse(level_name, &level) != 0)
-        return fail(args, EXIT_USAGE, "there is no consistency level \"%s\"", level_name);
+        return fail(
+            args, EXIT_USAGE,
+            "unknown consistency level \"%s\"; use none, one, two, three, quorum, local_quorum, each_quorum or all",
+            level_name);
     if (args_number(args, "workers", 1, WORKERS_MAX, &workers) != 0 ||
         args_number(args, "skip", 0, UINT64_MAX / 2, &import.skip) != 0 ||
         (kind != FORMAT_KEYS && client_ttl(args, &ttl_s) != 0))
@@ -476,7 +484,7 @@ int import_run(const args_t *args, const char *keyspace, const char *path, forma
     int status = open_file(&import, kind);
     if (status == 0 && progress_start(&import.progress, args_value(args, "progress", NULL),
                                       kind == FORMAT_KEYS ? "delete" : "import", import.input.size) != 0)
-        status = fail(args, EXIT_USAGE, "--progress is bar, lines or none");
+        status = fail(args, EXIT_USAGE, "--progress must be bar, lines or none");
     if (status == 0) {
         import.last = &import.first;
         pthread_mutex_init(&import.lock, NULL);
@@ -504,7 +512,8 @@ static int run_import(const args_t *args)
     const char *name = args_value(args, "format", "auto");
     format_kind_t kind = format_parse(name);
     if (kind == FORMAT_UNKNOWN && strcmp(name, "auto") != 0)
-        return fail(args, EXIT_USAGE, "--format is ndjson, json, tsv, csv, etcd, consul or redis, not \"%s\"", name);
+        return fail(args, EXIT_USAGE, "--format must be ndjson, json, tsv, csv, etcd, consul or redis, not \"%s\"",
+                    name);
     return import_run(args, args->operands[0], args->operands[1], kind);
 }
 
@@ -513,18 +522,15 @@ const command_t import_command = {
     .operands = "KEYSPACE FILE|-",
     .least = 2,
     .most = 2,
-    .summary = "store the documents of a file",
-    .details =
-        "JSON has {\"key\": ..., \"value\": ...}, one per line, over several lines or in an array; bytes that are "
-        "no UTF-8 are\n"
-        "{\"base64\": \"...\"}, and a value that is neither a string nor that stands for its JSON text. TSV has key, "
-        "tab, value;\n"
-        "\\t \\n \\r \\\\ and \\x with two hex digits are escapes. CSV is a table with a header. What etcdctl get -w "
-        "json, "
-        "consul kv\n"
-        "export and redis-dump print is taken, too, and all of it packed by gzip or zstd. Documents that are refused "
-        "are\n"
-        "named, and the rest goes on.",
+    .summary = "load documents from a JSON, CSV or TSV file, or from an etcd, Consul or Redis export",
+    .details = "Reads FILE, or standard input if FILE is -. The file may be compressed with gzip or zstd. An invalid\n"
+               "document is reported with its line number, and the import continues.\n\n"
+               "A JSON file contains objects of the form {\"key\": ..., \"value\": ...}, one per line, spread over\n"
+               "several lines, or in an array. Write bytes that are not valid UTF-8 as {\"base64\": \"...\"}. Any\n"
+               "other value that is not a string is stored as its JSON text.\n\n"
+               "Each line of a TSV file contains a key, a tab and a value. The sequences \\t, \\n, \\r, \\\\ and\n"
+               "\\xHH are interpreted as escapes. A CSV file must have a header row.\n\n"
+               "The output of \"etcdctl get -w json\", \"consul kv export\" and redis-dump is also accepted.",
     .flags = import_flags,
     .run = run_import,
 };

@@ -7,13 +7,20 @@
 
 /* The flags that import_run reads. */
 #define IMPORT_FLAGS                                                                                                   \
-    {"consistency", "LEVEL", "none, one, two, three, quorum, local_quorum, each_quorum or all (quorum)"},              \
-        {"skip", "N", "begin behind the first N documents or keys of the file"},                                       \
-        {"encoding", "NAME", "of the text, as iconv calls it, such as windows-1252 (found out)"},                      \
-        {"workers", "N", "requests at once (1); with more, of two lines for one key either may win"},                  \
-        {"progress", "KIND", "bar, lines or none (a bar on a terminal)"},                                              \
+    {"consistency", "LEVEL",                                                                                           \
+     "Sets the consistency level of the writes: none, one, two, three, quorum, local_quorum, each_quorum or all. "     \
+     "Default: quorum."},                                                                                              \
+        {"skip", "N", "Skips the first N documents or keys of the file, to resume an interrupted run. Default: 0."},   \
+        {"encoding", "NAME",                                                                                           \
+         "Sets the character encoding of the file, as an iconv name such as windows-1252. Default: UTF-8, UTF-16 or "  \
+         "UTF-32, detected automatically."},                                                                           \
+        {"workers", "N",                                                                                               \
+         "Sends N requests in parallel. If N is above 1 and a key occurs twice in the file, either line may win. "     \
+         "Default: 1."},                                                                                               \
+        {"progress", "KIND",                                                                                           \
+         "Selects the progress display: bar, lines or none. Default: bar on a terminal, otherwise lines."},            \
     {                                                                                                                  \
-        "json", NULL, "print the result as JSON"                                                                       \
+        "json", NULL, "Prints the result as JSON."                                                                     \
     }
 
 /* kind: UNKNOWN to find out; KEYS deletes. */

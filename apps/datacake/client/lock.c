@@ -24,8 +24,12 @@
 #define AGAIN        (-1) /* in place of an exit status */
 
 static const flag_t lock_flags[] = {
-    {"lease", "TIME", "for so long others have to wait if this machine dies: seconds, or 500ms, 5m (10)"},
-    {"wait", "TIME", "give up if another has the lock for so long; 0: at once (never)"},
+    {"lease", "TIME",
+     "Sets the lease, in seconds or with a unit (500ms, 5m). If this machine fails, other clients must wait for the "
+     "lease to expire. Default: 10."},
+    {"wait", "TIME",
+     "Gives up if the lock is still held by another client after this time; 0 gives up immediately. Default: no "
+     "limit."},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
 };
@@ -96,7 +100,8 @@ static int wait_for_holder(lock_t *lock, uint64_t until_ms)
             break;
         } else if (now >= until_ms) {
             bool is_shown = holder != NULL && *holder != 0 && is_utf8_name(holder, strlen(holder));
-            status = fail(nodes->args, EXIT_CONFLICT, "%s is held by %s", lock->name, is_shown ? holder : "another");
+            status = fail(nodes->args, EXIT_CONFLICT, "lock %s is held by %s", lock->name,
+                          is_shown ? holder : "another client");
         } else {
             answer = nodes_wait(nodes, &lock->path, lock->token, least(until_ms - now, NODES_WAIT_MS));
         }
@@ -153,7 +158,8 @@ static bool release(lock_t *lock, bool is_lost)
     int answer = ask(lock, "DELETE", least(lock->lease_ms, NODES_TRY_MS), 0);
     if (answer != 200 && answer != 409 && !is_lost) {
         nodes_explain(&lock->nodes, why, sizeof(why));
-        fail(lock->nodes.args, 0, "%s may stay taken until its lease ends: %s", lock->name, why);
+        fail(lock->nodes.args, 0, "cannot release lock %s, which may stay held until its lease expires: %s", lock->name,
+             why);
     }
     return answer != 409 || lock->nodes.was_unclear || boot_ms() >= ends_ms;
 }
@@ -184,16 +190,17 @@ static int hold(lock_t *lock, char *const *program)
     renew(lock, &guard, why, sizeof(why));
     guard_outcome_t outcome = guard_finish(&guard);
     if (outcome.end == GUARD_KILLED) /* no release: what the program has started may still run */
-        return fail(args, EXIT_LOCK_LOST, "the process that guards %s was killed, and %s with it", lock->name,
-                    *program);
+        return fail(args, EXIT_LOCK_LOST, "the supervisor process of lock %s was killed, so %s was also killed",
+                    lock->name, *program);
     if (outcome.end == GUARD_LEASE_ENDED) {
-        fail(args, 0, "%s is lost, so %s was ended: %s", lock->name, *program,
+        fail(args, 0, "lock %s was lost, so %s was terminated: %s", lock->name, *program,
              *why != 0 ? why : "the lease was not renewed in time");
         release(lock, true);
         return EXIT_LOCK_LOST;
     }
     if (!release(lock, false))
-        return fail(args, EXIT_LOCK_LOST, "%s is lost: somebody has released it while %s ran", lock->name, *program);
+        return fail(args, EXIT_LOCK_LOST, "lock %s was lost: another client released it while %s was running",
+                    lock->name, *program);
     return status_of(outcome.status);
 }
 
@@ -210,7 +217,7 @@ static int run_lock(const args_t *args)
     if (status == 0 && (lock.path.failed || lock.holder.failed))
         status = fail(args, EXIT_OTHER, "out of memory");
     if (status == 0 && (*lock.name == 0 || strlen(lock.name) > NAME_MAX_LEN))
-        status = fail(args, EXIT_USAGE, "the name of a lock has 1 to %zu bytes", NAME_MAX_LEN);
+        status = fail(args, EXIT_USAGE, "a lock name must be 1 to %zu bytes long", NAME_MAX_LEN);
     if (status == 0)
         status = args_time(args, "lease", LEASE_MIN_MS, TIME_MAX_MS, &lock.lease_ms);
     if (status == 0)
@@ -230,13 +237,17 @@ const command_t lock_command = {
     .operands = "NAME -- PROGRAM...",
     .least = 2,
     .most = UINT32_MAX,
-    .summary = "run a program while nobody else in the cluster has this lock",
-    .details =
-        "Waits for the lock, renews it while the program runs, and releases it. What the program leaves running is\n"
-        "killed first. DATACAKE_LOCK_TOKEN is greater than that of any holder before: a machine can stand still\n"
-        "for longer than a lease, so what the program writes to should refuse a token below the last one.\n"
-        "Without a renewal the program gets SIGTERM after 5/6 of the lease, and SIGKILL at its end.\n" NODES_DETAILS
-        "\nThe exit status is the program's; or 6: another has the lock, 8: it was lost.",
+    .summary = "run a program while holding a cluster-wide lock",
+    .details = "Waits for the lock, runs PROGRAM, renews the lease while the program runs, and then releases the\n"
+               "lock. Any processes that the program leaves running are killed before the lock is released. If the\n"
+               "lease cannot be renewed, the program receives SIGTERM after 5/6 of the lease and SIGKILL when the\n"
+               "lease expires.\n\n"
+               "The program receives a fencing token in the environment variable DATACAKE_LOCK_TOKEN. The token is\n"
+               "greater than that of every previous holder. A machine can pause for longer than a lease, so the\n"
+               "resource that the lock protects should reject any token lower than the highest one it has "
+               "seen.\n\n" NODES_DETAILS "\n\n"
+               "The exit status is that of the program, 6 if another client holds the lock, or 8 if the lock was\n"
+               "lost.",
     .flags = lock_flags,
     .run = run_lock,
 };

@@ -12,7 +12,7 @@ int nodes_open(const args_t *args, nodes_t *nodes)
     size_t count = args_values(args, "http", urls, NODES_MAX);
     *nodes = (nodes_t){.args = args};
     if (count > NODES_MAX)
-        return fail(args, EXIT_USAGE, "--http names at most %u nodes", NODES_MAX);
+        return fail(args, EXIT_USAGE, "--http can be given at most %u times", NODES_MAX);
     int status = count == 0 ? client_from_args(args, &nodes->clients[nodes->count++]) : 0;
     for (size_t i = 0; i < count && status == 0; i++)
         status = client_to(args, urls[i], &nodes->clients[nodes->count++]);

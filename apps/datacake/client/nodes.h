@@ -11,7 +11,7 @@
 #define NODES_PATIENCE_MS 10000u /* for so long a register remembers the id of a change */
 #define NODES_WAIT_MS     10000u /* of one request that waits for a change: a node that hangs is noticed after it */
 
-#define NODES_DETAILS "Give --http several times, and the next node is asked where one cannot answer."
+#define NODES_DETAILS "If you repeat --http, the command tries the next node when one node is unavailable."
 
 /* Goes on while the machine sleeps, as the clocks of the other machines do. */
 static inline uint64_t boot_ms(void)

@@ -11,12 +11,19 @@
 #define ID_TEXT_LEN 36u
 
 static const flag_t register_flags[] = {
-    {"if-version", "VERSION", "change it only if it has this version; 0: only if there is none"},
-    {"if-absent", NULL, "only if there is none"},
-    {"if-exists", NULL, "only if there is one"},
-    {"ttl", "TIME", "gone after so many seconds, or 30m, 12h, 7d; add: only if there was none (it stays)"},
-    {"id", "UUID", "of version 7: changes with the same id happen once (a new one)"},
-    {"json", NULL, "get: with its version, as watch prints it; others: print the node's answer"},
+    {"if-version", "VERSION",
+     "Changes the register only if it has this version. Version 0 means that the register must not exist."},
+    {"if-absent", NULL, "Changes the register only if it does not exist."},
+    {"if-exists", NULL, "Changes the register only if it exists."},
+    {"ttl", "TIME",
+     "Sets a TTL, in seconds or with a unit (30m, 12h, 7d). With add, the TTL applies only if the register does not "
+     "exist yet. Default: no expiry."},
+    {"id", "UUID",
+     "Sets the idempotency key, a version 7 UUID. A change that is sent again with the same key is applied only once. "
+     "Default: a new UUID."},
+    {"json", NULL,
+     "Prints JSON. With get, the output contains the value and its version, as with watch. With put, del and add, the "
+     "output is the node's response."},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
 };
@@ -82,14 +89,14 @@ static int make_id(const args_t *args, char id[ID_TEXT_LEN + 1])
     unsigned long long now = wall_ms();
     uint16_t random[5];
     if (given != NULL && (strlen(given) != ID_TEXT_LEN || strspn(given, "0123456789abcdefABCDEF-") != ID_TEXT_LEN))
-        return fail(args, EXIT_USAGE, "--id is a UUID of version 7, not \"%s\"", given);
+        return fail(args, EXIT_USAGE, "--id must be a version 7 UUID, not \"%s\"", given);
     if (given != NULL)
         memcpy(id, given, ID_TEXT_LEN + 1);
     else if (RAND_bytes((unsigned char *)random, sizeof(random)) == 1)
         snprintf(id, ID_TEXT_LEN + 1, "%08x-%04x-7%03x-%04x-%04x%04x%04x", (unsigned)(now >> 16), (uint16_t)now,
                  random[0] & 0xfffu, 0x8000u | (random[1] & 0x3fffu), random[2], random[3], random[4]);
     else
-        return fail(args, EXIT_OTHER, "the system gives no random numbers");
+        return fail(args, EXIT_OTHER, "cannot get random numbers from the system");
     return 0;
 }
 
@@ -98,7 +105,7 @@ static int add_condition(const args_t *args, text_t *headers)
     uint64_t version = 0;
     int conditions = args_has(args, "if-version") + args_has(args, "if-absent") + args_has(args, "if-exists");
     if (conditions > 1)
-        return fail(args, EXIT_USAGE, "--if-version, --if-absent and --if-exists don't go together");
+        return fail(args, EXIT_USAGE, "--if-version, --if-absent and --if-exists cannot be used together");
     int status = args_number(args, "if-version", 0, UINT64_MAX, &version);
     if (version != 0)
         text_printf(headers, "If-Match: \"%llu\"\r\n", (unsigned long long)version);
@@ -114,8 +121,10 @@ static int fail_change(const nodes_t *nodes, int answer, const char *id)
     if (!nodes->was_unclear || answer == 412 || answer == 404)
         return nodes_fail(nodes);
     nodes_explain(nodes, message, sizeof(message));
-    return fail(nodes->args, EXIT_UNCERTAIN,
-                "it may have changed, or may still (%s); read it, or try again with --id %s", message, id);
+    return fail(
+        nodes->args, EXIT_UNCERTAIN,
+        "the outcome is unknown, and the change may still be applied (%s); read the register, or retry with --id %s",
+        message, id);
 }
 
 /* Prints the member `shown` of the answer. */
@@ -132,7 +141,7 @@ static int print_answer(const nodes_t *nodes, const char *shown)
     else if (json_is_integer(member))
         printf("%lld\n", (long long)json_integer_value(member));
     else
-        status = fail(nodes->args, EXIT_OTHER, "the node's answer has no %s", shown);
+        status = fail(nodes->args, EXIT_OTHER, "the node's response contains no %s", shown);
     json_decref(root);
     return status;
 }
@@ -186,7 +195,8 @@ static int run_add(nodes_t *nodes, text_t *path)
     const char *given = nodes->args->operand_count < 4 ? "1" : nodes->args->operands[3];
     int64_t number;
     if (!read_integer(given, strlen(given), &number))
-        return fail(nodes->args, EXIT_USAGE, "what is added is a whole number of 64 bits, not \"%s\"", given);
+        return fail(nodes->args, EXIT_USAGE,
+                    "the amount to add must be a whole number that fits in 64 bits, not \"%s\"", given);
     text_printf(path, "?add=%lld", (long long)number);
     return change(nodes, "POST", path, NULL, "value");
 }
@@ -208,15 +218,16 @@ static int check_use(const args_t *args, const verb_t *verb)
 {
     static const char *const of_changes[] = {"if-version", "if-absent", "if-exists", "id"};
     if (args->operand_count > 3 && !verb->takes_value)
-        return fail(args, EXIT_USAGE, "%s takes no value", verb->name);
+        return fail(args, EXIT_USAGE, "%s accepts no value; omit the VALUE argument", verb->name);
     if (args_has(args, "ttl") && !verb->takes_value)
-        return fail(args, EXIT_USAGE, "--ttl is for put and add");
+        return fail(args, EXIT_USAGE, "--ttl applies only to put and add");
     for (size_t i = 0; i < sizeof(of_changes) / sizeof(of_changes[0]); i++)
         if (args_has(args, of_changes[i]) && !verb->is_change)
-            return fail(args, EXIT_USAGE, "--%s is for put, del and add", of_changes[i]);
+            return fail(args, EXIT_USAGE, "--%s applies only to put, del and add", of_changes[i]);
     size_t keyspace_len = strlen(args->operands[1]), key_len = strlen(args->operands[2]);
     if (keyspace_len == 0 || key_len == 0 || keyspace_len + key_len > CAKE_REGISTER_NAME_MAX)
-        return fail(args, EXIT_USAGE, "keyspace and key have at least one byte each, and at most %u together",
+        return fail(args, EXIT_USAGE,
+                    "the keyspace name and the key must not be empty, and together must be at most %u bytes long",
                     CAKE_REGISTER_NAME_MAX);
     return 0;
 }
@@ -244,7 +255,7 @@ static int run_register(const args_t *args)
     for (size_t i = 0; i < sizeof(verbs) / sizeof(verbs[0]); i++)
         if (strcmp(args->operands[0], verbs[i].name) == 0)
             return run_verb(args, &verbs[i]);
-    return fail(args, EXIT_USAGE, "say get, put, del, add or watch, not \"%s\"", args->operands[0]);
+    return fail(args, EXIT_USAGE, "the action must be get, put, del, add or watch, not \"%s\"", args->operands[0]);
 }
 
 const command_t register_command = {
@@ -252,12 +263,14 @@ const command_t register_command = {
     .operands = "get|put|del|add|watch KEYSPACE KEY [VALUE]",
     .least = 3,
     .most = 4,
-    .summary = "a key on which all nodes agree: of two changes with a condition only one wins",
-    .details = "put and del print the new version; put reads standard input if VALUE is missing or -.\n"
-               "add adds VALUE, or 1, and prints the sum: no two calls get the same one by adding 1.\n"
-               "watch prints a line of JSON now and after changes; version 0: there is none.\n"
-               "A change that may have happened is sent again for 10 s, and happens once.\n" NODES_DETAILS "\n"
-               "Exit status 6: the condition does not hold. 7: nobody can tell whether it has changed.",
+    .summary = "read, change or watch a register, a linearizable key with compare-and-set",
+    .details = "\"get\" prints the value. \"put\" and \"del\" print the new version. \"put\" reads the value from\n"
+               "standard input if VALUE is omitted or is -. \"add\" adds VALUE (1 by default) and prints the sum, so\n"
+               "clients that each add 1 get unique numbers. \"watch\" prints the current state as a line of JSON,\n"
+               "and another line after each change that it sees. Version 0 means that the register does not exist.\n\n"
+               "If the outcome of a change is unknown, the command retries for 10 seconds, and the change is applied\n"
+               "at most once.\n" NODES_DETAILS
+               "\n\nThe exit status is 6 if the condition is not met, and 7 if the outcome is unknown.",
     .flags = register_flags,
     .run = run_register,
 };

@@ -42,14 +42,14 @@ static int take_name(line_t *line, const char *member, text_t *decoded, cake_sli
     int err = key == NULL ? CAKE_EPARSE : json_bytes(key, decoded, out);
     bool is_key = out == &line->key, is_fit = out->len > 0 && (!is_key || out->len <= CAKE_KEY_MAX);
     if (key == NULL)
-        snprintf(line->message, sizeof(line->message), "there is no \"%s\"", member);
+        snprintf(line->message, sizeof(line->message), "\"%s\" is missing", member);
     else if (err == CAKE_ENOTFOUND)
         snprintf(line->message, sizeof(line->message), "\"%s\" must be a string or {\"base64\": \"...\"}", member);
     else if (err != 0)
-        snprintf(line->message, sizeof(line->message), "\"%s\" is no valid base64", member);
+        snprintf(line->message, sizeof(line->message), "\"%s\" is not valid base64", member);
     else if (!is_fit)
-        snprintf(line->message, sizeof(line->message), "a %s %s", member,
-                 is_key ? "has 1 to 511 bytes" : "is not empty");
+        snprintf(line->message, sizeof(line->message), "\"%s\" %s", member,
+                 is_key ? "must be 1 to 511 bytes long" : "must not be empty");
     if (err == 0 && !is_fit)
         return CAKE_EINVAL;
     return err == CAKE_ENOTFOUND ? CAKE_EPARSE : err;
@@ -126,14 +126,14 @@ static int take_value(line_t *line, const char *text, size_t len, size_t max_val
         return 0;
     const json_t *value = json_object_get(line->root, "value");
     if (value == NULL)
-        return refuse(line, CAKE_EPARSE, "there is no \"value\"");
+        return refuse(line, CAKE_EPARSE, "\"value\" is missing");
     int err = json_bytes(value, &line->decoded_value, &line->value);
     if (err == CAKE_ENOTFOUND) {
         line->value = line_member(text, len, line->root, value);
         err = 0;
     }
     if (err != 0)
-        return refuse(line, err, err == CAKE_EPARSE ? "\"value\" is no valid base64" : cake_strerror(err));
+        return refuse(line, err, err == CAKE_EPARSE ? "\"value\" is not valid base64" : cake_strerror(err));
     take_expires(line);
     if (line->value.len > max_value_bytes) {
         snprintf(line->message, sizeof(line->message), "the value has %zu bytes; the limit is %zu", line->value.len,
@@ -155,7 +155,7 @@ void line_explain(const char *text, size_t len, const char *said, char *out, siz
     if (from == len || text[from] == '{' || text[from] == '[')
         snprintf(out, size, "invalid JSON: %.120s", said);
     else
-        snprintf(out, size, "this is no JSON: \"%.*s\"", (int)shown, text + from);
+        snprintf(out, size, "the text is not JSON: \"%.*s\"", (int)shown, text + from);
 }
 
 static int take_root(line_t *line, const char *text, size_t len)
@@ -207,8 +207,8 @@ static int take_number(line_t *line, const char *text, size_t len)
         number.data != NULL && (line->kind == LINE_COUNTER ? read_integer(number.data, number.len, &line->number)
                                                            : read_score(number.data, number.len, &line->score));
     if (!is_read)
-        snprintf(line->message, sizeof(line->message), "\"%s\" is no %s", name,
-                 line->kind == LINE_COUNTER ? "whole number of 64 bits" : "number");
+        snprintf(line->message, sizeof(line->message), "\"%s\" must be a %s", name,
+                 line->kind == LINE_COUNTER ? "whole number that fits in 64 bits" : "number");
     return is_read ? 0 : CAKE_EPARSE;
 }
 
@@ -226,24 +226,26 @@ static bool is_name_short(const line_t *line)
 static int take_element(line_t *line, const char *text, size_t len, size_t max_value_bytes)
 {
     if (json_object_get(line->root, "delete") != NULL)
-        return refuse(line, CAKE_EPARSE, "only documents can be deleted by such a line");
+        return refuse(line, CAKE_EPARSE,
+                      "\"delete\" applies only to documents; collections and counters cannot be deleted this way");
     int err = take_name(line, line_names[line->kind].key, &line->decoded_key, &line->key);
     const char *content = line->kind == LINE_COUNTER ? "value" : line_names[line->kind].name;
     const json_t *expires = json_object_get(line->root, "expires");
     take_expires(line);
     if (err == 0 && expires != NULL && !json_is_null(expires) && line->expires_ms == 0)
-        return refuse(line, CAKE_EINVAL, "\"expires\" is a time like 2026-12-24T10:20:30.123Z");
+        return refuse(line, CAKE_EINVAL, "\"expires\" must be a time like 2026-12-24T10:20:30.123Z");
     line->is_end = line->expires_ms != 0 && json_object_get(line->root, content) == NULL;
     if (err == 0 && line->kind == LINE_COUNTER && line->expires_ms != 0 && !line->is_end)
-        return refuse(line, CAKE_EINVAL, "when a counter ends stands in a line of its own, without \"value\"");
+        return refuse(line, CAKE_EINVAL, "the expiry time of a counter must be on a separate line, without \"value\"");
     if (err == 0 && line->is_end)
         return is_name_short(line)
                    ? 0
-                   : refuse(line, CAKE_EINVAL, "a key of a map, set or counter has some 490 bytes at most");
+                   : refuse(line, CAKE_EINVAL,
+                            "the key is too long; the limit for a map, set or counter is about 490 bytes");
     if (err == 0 && line_names[line->kind].name != NULL)
         err = take_name(line, line_names[line->kind].name, &line->decoded_name, &line->name);
     if (err == 0 && !is_name_short(line))
-        return refuse(line, CAKE_EINVAL, "a key of a map, set or counter has some 450 bytes at most");
+        return refuse(line, CAKE_EINVAL, "the key is too long; the limit for a map, set or counter is about 450 bytes");
     if (err == 0 && line->kind == LINE_FIELD)
         return take_value(line, text, len, max_value_bytes);
     if (err == 0 && line_names[line->kind].number != NULL)

@@ -86,7 +86,7 @@ static void bad_lines_are_refused_with_a_reason(void **state)
     } rows[] = {
         {"", CAKE_EPARSE, "JSON"},
         {"{", CAKE_EPARSE, "JSON"},
-        {" // of today", CAKE_EPARSE, "this is no JSON: \"// of today\""},
+        {" // of today", CAKE_EPARSE, "the text is not JSON: \"// of today\""},
         {"[1]", CAKE_EPARSE, "object"},
         {"\"a\"", CAKE_EPARSE, "JSON"},
         {"{\"key\":\"a\",\"value\":\"b\"} x", CAKE_EPARSE, "JSON"},
@@ -103,7 +103,7 @@ static void bad_lines_are_refused_with_a_reason(void **state)
         {"{\"map\":\"a\",\"value\":\"b\"}", CAKE_EPARSE, "\"field\""},
         {"{\"map\":\"\",\"field\":\"b\",\"value\":\"b\"}", CAKE_EINVAL, "511"},
         {"{\"set\":\"a\",\"member\":\"b\",\"delete\":true}", CAKE_EPARSE, "deleted"},
-        {"{\"sorted\":\"a\",\"member\":\"b\",\"score\":\"nan\"}", CAKE_EPARSE, "\"score\" is no number"},
+        {"{\"sorted\":\"a\",\"member\":\"b\",\"score\":\"nan\"}", CAKE_EPARSE, "\"score\" must be a number"},
         {"{\"counter\":\"a\",\"value\":1.5}", CAKE_EPARSE, "whole"},
         {"{\"counter\":\"a\",\"value\":9223372036854775808}", CAKE_EPARSE, "64 bits"},
     };

@@ -343,8 +343,8 @@ bool cutter_step(cutter_t *cutter, const char **text, size_t *len, bool is_end)
 const char *cutter_complaint(const cutter_t *cutter)
 {
     if (cutter->kind == CUT_ROWS && cutter->has_piece)
-        return "a quote is never closed";
+        return "a quoted cell has no closing quote";
     if (cutter->has_piece || cutter->json.in_list || cutter->json.is_skipping)
-        return "the file ends within a JSON value: it was not copied whole";
+        return "the input ends in the middle of a JSON value; it is probably truncated";
     return NULL;
 }

@@ -18,10 +18,10 @@
 static const struct {
     const char *name, *text;
 } names[] = {
-    [FORMAT_UNKNOWN] = {"auto", "a file of no known format"}, [FORMAT_JSON] = {"ndjson", "JSON documents"},
-    [FORMAT_TSV] = {"tsv", "lines of key, tab and value"},    [FORMAT_CSV] = {"csv", "a table with a header"},
-    [FORMAT_ETCD] = {"etcd", "what etcdctl prints as JSON"},  [FORMAT_CONSUL] = {"consul", "an export of Consul"},
-    [FORMAT_REDIS] = {"redis", "lines of redis-dump"},        [FORMAT_KEYS] = {"keys", "a list of keys"},
+    [FORMAT_UNKNOWN] = {"auto", "an unknown format"},        [FORMAT_JSON] = {"ndjson", "JSON documents"},
+    [FORMAT_TSV] = {"tsv", "tab-separated keys and values"}, [FORMAT_CSV] = {"csv", "a table with a header row"},
+    [FORMAT_ETCD] = {"etcd", "etcdctl JSON output"},         [FORMAT_CONSUL] = {"consul", "a Consul export"},
+    [FORMAT_REDIS] = {"redis", "redis-dump output"},         [FORMAT_KEYS] = {"keys", "a list of keys"},
 };
 
 format_kind_t format_parse(const char *name)
@@ -233,7 +233,8 @@ static int take_fields(format_t *format, json_t *object, const text_t *piece, te
     const json_t *key = json_object_get(object, format->key_field);
     const json_t *value = format->value_field == NULL ? object : json_object_get(object, format->value_field);
     if (key == NULL || (!json_is_string(key) && !json_is_number(key)) || value == NULL) {
-        snprintf(format->message, sizeof(format->message), "there is no text or number in \"%.100s\"",
+        snprintf(format->message, sizeof(format->message),
+                 "field \"%.100s\" is missing, or is not a string or a number",
                  key == NULL || value != NULL ? format->key_field : format->value_field);
         return CAKE_EPARSE;
     }
@@ -255,7 +256,7 @@ static int take_strings(format_t *format, cake_slice_t key, cake_slice_t value, 
     if (err == 0 && format->kind != FORMAT_REDIS)
         err = base64_decode(made, value.data, value.len);
     if (err != 0)
-        return err == CAKE_EPARSE ? refuse(format, err, "\"key\" or \"value\" is no valid base64") : CAKE_ENOMEM;
+        return err == CAKE_EPARSE ? refuse(format, err, "\"key\" or \"value\" is not valid base64") : CAKE_ENOMEM;
     if (format->kind == FORMAT_ETCD)
         key = (cake_slice_t){made->data, key_len};
     if (format->kind != FORMAT_REDIS)
@@ -270,13 +271,15 @@ static int take_entry(format_t *format, const json_t *object, text_t *out)
     if (is_empty_answer(object))
         return CAKE_ENOTFOUND;
     if (number_of(json_object_get(object, "lease"), 0) != 0)
-        return refuse(format, CAKE_EPARSE, "the key ends with a lease, and the file does not say when");
+        return refuse(format, CAKE_EPARSE, "the key has an etcd lease, and the file does not contain its expiry time");
     if (isnan(number_of(json_object_get(object, "flags"), 0)))
-        return refuse(format, CAKE_EPARSE, "\"flags\" is no number, as Consul's are (or is the format ndjson?)");
+        return refuse(
+            format, CAKE_EPARSE,
+            "\"flags\" must be a number in a Consul export; if this file is not from Consul, use --format ndjson");
     if (key == NULL)
-        return refuse(format, CAKE_EPARSE, "there is no \"key\"");
+        return refuse(format, CAKE_EPARSE, "\"key\" is missing");
     if (!json_is_string(key) || (value != NULL && !json_is_string(value) && !json_is_null(value)))
-        return refuse(format, CAKE_EPARSE, "\"key\" or \"value\" is no string");
+        return refuse(format, CAKE_EPARSE, "\"key\" and \"value\" must be strings");
     return take_strings(format, slice_of(key), json_is_string(value) ? slice_of(value) : (cake_slice_t){"", 0}, 0, out);
 }
 
@@ -326,7 +329,8 @@ static int take_rest(format_t *format, text_t *out)
     if (format->rest.is_over && format->rest.ends_ms == 0)
         end_rest(format);
     if (!is_good)
-        return refuse(format, CAKE_EPARSE, "this is no line of redis-dump: it has other values than text");
+        return refuse(format, CAKE_EPARSE,
+                      "invalid redis-dump line: a field value or member is not a string, or a score is not a number");
     return out->failed ? CAKE_ENOMEM : 0;
 }
 
@@ -351,17 +355,18 @@ static int take_redis(format_t *format, json_t *object, text_t *out)
         return CAKE_ENOTFOUND;
     if (json_is_string(key) && type != NULL && kind == LINE_KINDS) {
         snprintf(format->message, sizeof(format->message),
-                 "\"%.100s\" is a %.20s: strings, hashes, sets and sorted sets are taken", json_string_value(key),
-                 type);
+                 "\"%.100s\" is a %.20s; only strings, hashes, sets and sorted sets can be imported",
+                 json_string_value(key), type);
         return CAKE_EPARSE;
     }
     bool is_whole = kind == LINE_DOCUMENT ? json_is_string(value)
                     : kind == LINE_FIELD  ? json_is_object(value)
                                           : json_is_array(value);
     if (!json_is_string(key) || type == NULL || !is_whole)
-        return refuse(format, CAKE_EPARSE, "this is no line of redis-dump: it needs key, type and value");
+        return refuse(format, CAKE_EPARSE,
+                      "invalid redis-dump line: it must have a \"key\", a \"type\" and a \"value\" of that type");
     if (isnan(ttl))
-        return refuse(format, CAKE_EPARSE, "\"ttl\" is no number of seconds");
+        return refuse(format, CAKE_EPARSE, "\"ttl\" must be a number of seconds");
     /* It counts from now on: the file does not say when it was made. */
     format->now_ms = format->now_ms == 0 ? wall_ms() : format->now_ms;
     uint64_t expires_ms = ttl < 0 ? 0 : format->now_ms + (uint64_t)((ttl < TTL_MAX_S ? ttl : TTL_MAX_S) * 1000);
@@ -403,7 +408,7 @@ static int take_object(format_t *format, const text_t *piece, text_t *out)
         json_loadb(piece->data, piece->len, JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL, &error);
     int err;
     if (!json_is_object(object)) {
-        line_explain(piece->data, piece->len, object == NULL ? error.text : "it must be an object", format->message,
+        line_explain(piece->data, piece->len, object == NULL ? error.text : "expected an object", format->message,
                      sizeof(format->message));
         err = CAKE_EPARSE;
     } else if (format->kind == FORMAT_JSON) {
@@ -456,14 +461,15 @@ static int take_tsv(format_t *format, const text_t *piece, text_t *out)
     if (strspn(piece->data, " \t") == piece->len) /* an empty row */
         return CAKE_ENOTFOUND;
     if (tab == NULL)
-        return refuse(format, CAKE_EPARSE, "there is no tab between key and value");
+        return refuse(format, CAKE_EPARSE, "the line has no tab between the key and the value");
     size_t key_len = (size_t)(tab - piece->data), value_len = piece->len - key_len - 1;
     cake_slice_t value = {tab + 1, value_len};
     bool has_cell = is_cell(piece->data, key_len);
     /* a value in quotes can also be a JSON string, which is kept as it stands */
     if (format->is_quoted || (is_cell(tab + 1, value_len) && (has_cell || !is_json(tab + 1, value_len)))) {
         if (!table_split(&format->row, piece->data, piece->len, '\t') || format->row.count != 2)
-            return refuse(format, CAKE_EPARSE, "there are more than two columns: with a header, it is --format csv");
+            return refuse(format, CAKE_EPARSE,
+                          "the line has more than two columns; for a table with a header row, use --format csv");
         return write_line(out, table_cell(&format->row, 0), table_cell(&format->row, 1));
     }
     bool has_escapes = !is_json_by_escapes(tab + 1, value_len);
@@ -497,7 +503,8 @@ static int take_key(format_t *format, const text_t *piece, text_t *out)
     if (piece->data[from] != '{' || line_parse_key(&line, piece->data, piece->len) != 0) {
         bool is_element = line_kind_of(line.root) < LINE_KINDS; /* as export prints it, too */
         line_free(&line);
-        return is_element ? refuse(format, CAKE_EPARSE, "only documents can be deleted by a list")
+        return is_element ? refuse(format, CAKE_EPARSE,
+                                   "only documents can be deleted with --from, not collections or counters")
                           : line_from_key(out, piece->data + from, to - from);
     }
     text_t escaped = TEXT_INIT(0);
@@ -530,20 +537,22 @@ static int take_header(format_t *format)
     size_t filled = table_filled(row);
     format->key_column = table_find(row, format->key_field == NULL ? "key" : format->key_field);
     if (format->key_column == SIZE_MAX)
-        return filled < 2 ? CAKE_ENOTFOUND : refuse_header(format, "which one is the key? Say --key-field NAME");
+        return filled < 2 ? CAKE_ENOTFOUND
+                          : refuse_header(format, "the key column was not found; name it with --key-field NAME");
     bool is_whole = format->value_field != NULL && strcmp(format->value_field, "*") == 0;
     format->value_column =
         is_whole ? SIZE_MAX : table_find(row, format->value_field == NULL ? "value" : format->value_field);
     if (format->value_column == SIZE_MAX && format->value_field != NULL && !is_whole)
-        return refuse_header(format, "there is no column for --value-field");
+        return refuse_header(format, "the column named by --value-field was not found");
     if (format->value_field == NULL && filled == 1)
-        return refuse_header(format, "there is none for the value");
+        return refuse_header(format, "the table has no column for the value");
     if (format->value_column != SIZE_MAX && format->value_field == NULL && filled != 2)
-        return refuse_header(format, "is the value one column, or the whole row? Say --value-field value, or '*'");
+        return refuse_header(
+            format, "use --value-field value to store one column, or --value-field '*' to store the whole row");
     format->row.skips_space = table_has_space(row);
     for (size_t i = 0; i < row->count; i++)
         if (table_cell(row, i).len > 0 && table_find(row, table_cell(row, i).data) < i)
-            return refuse_header(format, "two columns have one name");
+            return refuse_header(format, "two columns have the same name");
     table_row_t header = format->row;
     format->row = format->header;
     format->row.skips_space = header.skips_space;
@@ -574,13 +583,13 @@ static int take_row(format_t *format, const text_t *piece, text_t *out)
     if (format->header.count == 0 && piece->len == 5 && strncasecmp(piece->data, "sep=", 4) == 0)
         return CAKE_ENOTFOUND;
     if (!table_split(&format->row, piece->data, piece->len, format->delimiter))
-        return format->row.cells.failed ? CAKE_ENOMEM : refuse(format, CAKE_EPARSE, "there are too many columns");
+        return format->row.cells.failed ? CAKE_ENOMEM : refuse(format, CAKE_EPARSE, "the row has too many columns");
     if (table_filled(&format->row) == 0)
         return CAKE_ENOTFOUND;
     if (!format->has_header)
         return take_header(format);
     if (format->row.count != format->header.count && !table_is_padded(&format->row, format->header.count)) {
-        snprintf(format->message, sizeof(format->message), "the row has %zu columns, and the header %zu",
+        snprintf(format->message, sizeof(format->message), "the row has %zu columns, but the header has %zu",
                  format->row.count, format->header.count);
         return CAKE_EPARSE;
     }

@@ -83,7 +83,8 @@ static int begin(input_t *input)
     if (input->plain == NULL && errno != EINVAL)
         return CAKE_ENOMEM;
     if (input->plain == NULL) {
-        snprintf(input->message, sizeof(input->message), "there is no encoding \"%.60s\"", input->encoding);
+        snprintf(input->message, sizeof(input->message), "unknown encoding \"%.60s\"; run \"iconv -l\" for a list",
+                 input->encoding);
         return CAKE_EINVAL;
     }
     int err = read_text(input, NULL);
@@ -96,12 +97,12 @@ static int begin(input_t *input)
         format->kind = FORMAT_CSV; /* with names of columns it is a table */
     if (format->kind == FORMAT_UNKNOWN)
         return refuse(input, CAKE_EINVAL,
-                      "this is neither JSON nor a table: say what it is with --format, or see datacake help import");
+                      "cannot detect the file format; specify it with --format (see: datacake help import)");
     bool is_json = format->kind != FORMAT_TSV && format->kind != FORMAT_CSV && format->kind != FORMAT_KEYS;
     if (is_json && !format_may_be_json(input->text_at, input->text_left)) {
         const char *newline = memchr(input->text_at, '\n', input->text_left);
         size_t len = newline == NULL ? input->text_left : (size_t)(newline - input->text_at);
-        snprintf(input->message, sizeof(input->message), "this is no JSON: it begins with \"%.*s\"",
+        snprintf(input->message, sizeof(input->message), "the file is not JSON: it begins with \"%.*s\"",
                  (int)(len < 40 ? len : 40), input->text_at);
         return CAKE_EINVAL;
     }
@@ -169,7 +170,7 @@ static int at_end(input_t *input)
 {
     const char *complaint = cutter_complaint(&input->cutter);
     if (complaint == NULL && input->format.kind == FORMAT_CSV && !input->format.has_header && input->cutter.count > 0)
-        complaint = "the table has no header with the key's column: see --key-field";
+        complaint = "the table has no header row with a key column; name the column with --key-field NAME";
     return complaint == NULL ? CAKE_ENOTFOUND : refuse(input, CAKE_EINVAL, complaint);
 }
 
@@ -193,7 +194,8 @@ int input_next(input_t *input, text_t *line, const volatile sig_atomic_t *is_sto
             continue;
         }
         if (is_table && !is_utf8(input->cutter.piece.data, input->cutter.piece.len))
-            return refuse(input, CAKE_EINVAL, "this is not in UTF-8: say --encoding, such as windows-1252");
+            return refuse(input, CAKE_EINVAL,
+                          "the text is not valid UTF-8; specify its encoding, for example --encoding windows-1252");
         if (line != NULL || is_table_head) {
             err = format_line(&input->format, &input->cutter.piece, line);
             if (err == CAKE_EPARSE || err == CAKE_EINVAL)
@@ -217,6 +219,8 @@ void input_describe(const input_t *input, char *out, size_t size)
     const char *kind = plain_kind(input->plain);
     bool is_list = input->format.kind == FORMAT_JSON && input->cutter.kind == CUT_VALUES;
     snprintf(out, size, "%s%s%s%s", kind, *kind == 0 ? "" : ", ",
-             is_list ? "JSON documents over several lines or in an array" : format_name(input->format.kind),
-             input->has_columns ? ", with tabs in values; for a table with a header say --key-field NAME" : "");
+             is_list ? "JSON documents that span several lines or are in an array" : format_name(input->format.kind),
+             input->has_columns
+                 ? "; extra tabs become part of the values (for a table with a header row, use --key-field NAME)"
+                 : "");
 }

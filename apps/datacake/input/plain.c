@@ -124,7 +124,9 @@ static int find_encoding(plain_t *plain)
     plain->encoding_name = found;
     plain->encoding = iconv_open("UTF-8", found);
     if (plain->encoding == NO_ENCODING)
-        return errno == ENOMEM ? CAKE_ENOMEM : refuse(plain, "this is UTF-16, which this machine can't convert");
+        return errno == ENOMEM
+                   ? CAKE_ENOMEM
+                   : refuse(plain, "the input is UTF-16 or UTF-32, which iconv on this system cannot convert");
     return 0;
 }
 
@@ -179,7 +181,8 @@ static int convert(plain_t *plain)
     plain->has_text = plain->has_text || plain->converted_len > 0;
     if (!is_bad || plain->converted_len > 0) /* what precedes it is text */
         return 0;
-    snprintf(plain->message, sizeof(plain->message), "a character is cut or not in %s", plain->encoding_name);
+    snprintf(plain->message, sizeof(plain->message),
+             "the input contains a character that is incomplete or not valid in %s", plain->encoding_name);
     return CAKE_EPARSE;
 }
 

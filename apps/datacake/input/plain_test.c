@@ -141,7 +141,7 @@ static void what_is_no_text_is_refused(void **state)
         {BYTES("REDIS0009 and so on"), "RDB"},
         {BYTES("\xff\xfe"
                "a\0\n"),
-         "cut"},
+         "incomplete"},
         {BYTES("\x1f\x8b\x08 no archive"), "damaged"},
         {BYTES("\x28\xb5\x2f\xfd no archive"), "damaged"},
     };

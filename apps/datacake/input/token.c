@@ -20,13 +20,14 @@ static int take_line(tokens_t *tokens, char *line, char message[PLAIN_MESSAGE_MA
     if (len == 0 || is_comment)
         return 0;
     if (len > TOKEN_MAX || tokens->count == TOKENS_MAX)
-        return refuse(message, len > TOKEN_MAX ? "a token has up to 512 characters" : "there are more than 8 tokens");
+        return refuse(message, len > TOKEN_MAX ? "a token must not be longer than 512 characters"
+                                               : "the file contains more than 8 tokens");
     char *token = tokens->tokens[tokens->count++];
     memcpy(token, line, len);
     token[len] = 0;
     for (const char *c = token; *c != 0; c++)
         if ((unsigned char)*c <= ' ' || *c == 0x7f)
-            return refuse(message, "a token has spaces or control characters, which HTTP can't send");
+            return refuse(message, "a token must not contain spaces or control characters");
     return 0;
 }
 
@@ -36,7 +37,7 @@ int tokens_read(const char *path, tokens_t *tokens, char message[PLAIN_MESSAGE_M
     *tokens = (tokens_t){.count = 0};
     int err = plain_read_file(path, FILE_MAX, &text, message);
     if (err == 0 && text.len > 0 && strlen(text.data) != text.len)
-        err = refuse(message, "it is no text");
+        err = refuse(message, "the file contains binary data");
     for (char *line = text.data, *next; line != NULL && err == 0; line = next) {
         next = strchr(line, '\n');
         if (next != NULL)
@@ -44,7 +45,7 @@ int tokens_read(const char *path, tokens_t *tokens, char message[PLAIN_MESSAGE_M
         err = take_line(tokens, line, message);
     }
     if (err == 0 && tokens->count == 0)
-        err = refuse(message, "there is no token in it");
+        err = refuse(message, "the file contains no token");
     if (text.data != NULL)
         explicit_bzero(text.data, text.size);
     text_free(&text);

@@ -13,18 +13,18 @@ static const struct {
     size_t len;
     const char *advice;
 } others[] = {
-    {"PK\3\4", 4, "this is a ZIP archive, or a spreadsheet: unpack it, or save the table as CSV"},
+    {"PK\3\4", 4, "the input is a ZIP archive or a spreadsheet; extract it, or save the table as CSV"},
     {"\xfd"
      "7zXZ",
-     5, "this is an XZ archive: unpack it first (xz -dc FILE | ...)"},
-    {"BZh", 3, "this is a bzip2 archive: unpack it first (bzip2 -dc FILE | ...)"},
-    {"7z\xbc\xaf", 4, "this is a 7-Zip archive: unpack it first"},
-    {"\x04\x22\x4d\x18", 4, "this is an LZ4 archive: unpack it first (lz4 -dc FILE | ...)"},
-    {"\xd0\xcf\x11\xe0", 4, "this is an old spreadsheet or document: save the table as CSV"},
-    {"%PDF-", 5, "this is a PDF, not text"},
-    {"SQLite f", 8, "this is a database of SQLite, not text"},
+     5, "the input is compressed with xz; decompress it first (xz -dc FILE | ...)"},
+    {"BZh", 3, "the input is compressed with bzip2; decompress it first (bzip2 -dc FILE | ...)"},
+    {"7z\xbc\xaf", 4, "the input is a 7-Zip archive; extract it first"},
+    {"\x04\x22\x4d\x18", 4, "the input is compressed with LZ4; decompress it first (lz4 -dc FILE | ...)"},
+    {"\xd0\xcf\x11\xe0", 4, "the input is a legacy Microsoft Office file; save the table as CSV"},
+    {"%PDF-", 5, "the input is a PDF file, not text"},
+    {"SQLite f", 8, "the input is an SQLite database, not text"},
     {"REDIS0", 6,
-     "this is an RDB file of Redis: start a Redis server with it, and take the JSON lines that redis-dump prints"},
+     "the input is a Redis RDB file, which cannot be imported directly; the manual explains how to migrate from Redis"},
 };
 
 static bool has_mark(const unpack_t *unpack, const char *mark, size_t len)
@@ -116,9 +116,11 @@ static int unpack_zstd(unpack_t *unpack, cake_slice_t *in, char *out, size_t siz
         return 0;
     if (ZSTD_getErrorCode(left) == ZSTD_error_memory_allocation)
         return CAKE_ENOMEM;
-    return refuse(unpack, ZSTD_getErrorCode(left) == ZSTD_error_frameParameter_windowTooLarge
-                              ? "the Zstandard archive needs more than 8 MiB to unpack: unpack it first"
-                              : "the Zstandard archive is damaged");
+    return refuse(
+        unpack,
+        ZSTD_getErrorCode(left) == ZSTD_error_frameParameter_windowTooLarge
+            ? "the Zstandard archive needs a window of more than 8 MiB; decompress it first (zstd -dc FILE | ...)"
+            : "the Zstandard archive is damaged");
 }
 
 /* False: more bytes are needed to tell. */
@@ -157,6 +159,6 @@ int unpack_step(unpack_t *unpack, const char **data, size_t *len, bool is_end, c
             *data = in.data, *len = in.len;
     }
     if (err == 0 && *out_len < size && is_end && unpack->kind > UNPACK_NOTHING && !unpack->is_whole)
-        return refuse(unpack, "the archive ends too early: it was not copied whole");
+        return refuse(unpack, "the compressed data ends too early; it is probably truncated");
     return err;
 }

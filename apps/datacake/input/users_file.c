@@ -27,8 +27,8 @@ int password_read(const char *path, char password[CAKE_PASSWORD_MAX + 1], char m
     const char *line = is_text ? plain_trim(text.data) : "";
     size_t len = strlen(line);
     if (err == 0 && (len == 0 || len > CAKE_PASSWORD_MAX || !is_utf8_name(line, len))) {
-        snprintf(message, PLAIN_MESSAGE_MAX, "it has to be one line of text, the password, of up to %u bytes",
-                 CAKE_PASSWORD_MAX);
+        snprintf(message, PLAIN_MESSAGE_MAX,
+                 "the file must contain the password as one line of text, at most %u bytes long", CAKE_PASSWORD_MAX);
         err = CAKE_EPARSE;
     }
     snprintf(password, CAKE_PASSWORD_MAX + 1, "%s", err == 0 ? line : "");

@@ -137,7 +137,7 @@ static void zsh_offer(FILE *out, const char *name, offer_t offer)
 
 static void zsh_command(FILE *out, const command_t *command)
 {
-    fprintf(out, "%s) _arguments -S '--help[the flags of this command]'", command->name);
+    fprintf(out, "%s) _arguments -S '--help[show the help for this command]'", command->name);
     for (const flag_t *flag = command->flags; flag->name != NULL; flag++) {
         fprintf(out, " \\\n    '*--%s%s[", flag->name, flag->value != NULL ? "=" : "");
         zsh_text(out, flag->help);
@@ -166,7 +166,7 @@ void completion_zsh(FILE *out)
         zsh_text(out, (*command)->summary);
         fputs("'\n", out);
     }
-    fputs("    'help:the commands, or the flags of one'\n"
+    fputs("    'help:list the commands, or show the help for one'\n"
           ")\n"
           "if ((CURRENT == 2)) || [[ $CURRENT = 3 && $words[2] = help ]]; then\n"
           "    _describe command all\n"

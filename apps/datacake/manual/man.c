@@ -29,7 +29,7 @@ static void print_lines(FILE *out, const char *text)
     int column = 0;
     for (; *text != 0; text++) {
         if (*text == '\n' || (*text == ' ' && column > LINE_BYTES)) {
-            fputc('\n', out);
+            fputs(*text == '\n' && column == 0 ? ".PP\n" : "\n", out); /* An empty line starts a paragraph. */
             column = 0;
             continue;
         }
@@ -59,7 +59,7 @@ static void print_head(FILE *out, const char *name, const char *summary)
 
 void man_overview(FILE *out)
 {
-    print_head(out, "", "a server for replicated data, and its commands");
+    print_head(out, "", "server and command-line client for a replicated key-value store");
     fputs(".SH SYNOPSIS\n.B datacake\nCOMMAND ...\n.br\n.B datacake help\n[COMMAND]\n.br\n.B datacake \\-\\-version\n"
           ".SH COMMANDS\n",
           out);

@@ -22,7 +22,7 @@ static int write_file(const args_t *args, const char *name, void (*print)(FILE *
 {
     char path[PATH_MAX];
     if (snprintf(path, sizeof(path), "%s/%s", args->operands[0], name) >= (int)sizeof(path))
-        return fail(args, EXIT_USAGE, "the name of the directory is too long");
+        return fail(args, EXIT_USAGE, "the directory name is too long");
     FILE *out = create(path);
     if (out == NULL)
         return fail(args, EXIT_OTHER, "cannot write %s: %s", path, strerror(errno));
@@ -39,7 +39,7 @@ static int write_file(const args_t *args, const char *name, void (*print)(FILE *
 static int run_manual(const args_t *args)
 {
     if (*args->operands[0] == 0)
-        return fail(args, EXIT_USAGE, "the name of the directory is empty");
+        return fail(args, EXIT_USAGE, "the directory name must not be empty");
     int status = write_file(args, "man/man1/datacake.1", man_overview, NULL);
     for (const command_t *const *command = commands; status == 0 && *command != NULL; command++) {
         char name[64];
@@ -58,9 +58,9 @@ const command_t manual_command = {
     .operands = "DIR",
     .least = 1,
     .most = 1,
-    .summary = "write man pages, and completion for bash and zsh, below a directory such as ~/.local/share",
-    .details =
-        "An installation has them already. They go to man/man1, bash-completion/completions and zsh/site-functions.",
+    .summary = "write the man pages and the completion scripts for bash and zsh",
+    .details = "Writes the files to man/man1, bash-completion/completions and zsh/site-functions under DIR, which is\n"
+               "usually a directory such as ~/.local/share. A regular installation already includes them.",
     .flags = no_flags,
     .run = run_manual,
 };
