@@ -1,11 +1,22 @@
-"""Replicated data in your program: documents, counters, maps, sets, registers and locks.
+"""Run a Datacake node inside a Python program.
+
+A :class:`Node` joins a cluster and provides replicated documents, counters, collections (maps, sets and sorted sets),
+registers and locks::
+
+    import json
+    import datacake
 
     with datacake.Node(1, data="hello-data") as node:
         node.wait_ready()
         users = node.keyspace("users", json)
         users["ada"] = {"born": 1815}
 
-Any thread may use any object. `datacake.aio` has the same for asyncio.
+Keys and names are ``str``. Durations are numbers of seconds or ``datetime.timedelta`` objects. Values are converted by
+a :class:`Codec`: ``datacake.BYTES`` (the default) accepts ``bytes``, and ``datacake.TEXT`` accepts ``str``.
+``datacake.Change`` is the union of the events that a :class:`Watch` returns.
+
+The calls in this module block, and any thread may use any object. :mod:`datacake.aio` provides the same classes for
+asyncio.
 """
 from . import _c, aio
 from ._blocking import Counter, Keyspace, Lock, Map, Node, Register, Set, SortedSet, Watch

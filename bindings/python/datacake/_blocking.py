@@ -1,4 +1,4 @@
-"""The classes of `datacake.aio` for threads, with the protocols that only blocking calls can have."""
+"""Blocking versions of the classes in ``datacake.aio``, which also implement Python's container protocols."""
 import contextlib
 from collections.abc import Callable, ItemsView, Iterable, Iterator, MutableMapping, MutableSet, ValuesView
 from typing import Any, Generic, Literal, Self, TypeVar, overload
@@ -30,6 +30,10 @@ class Watch(Generic[V]):
 
     @property
     def position(self) -> bytes:
+        """The watch position after the last event that was read, or the starting position if none was read.
+
+        Pass it as ``since`` to :meth:`Keyspace.watch` on any node to resume from there.
+        """
         return self._aio.position
 
     def get(self, timeout: Duration | None = None) -> Change[V]:
@@ -104,13 +108,21 @@ class _Mapping(MutableMapping[str, V]):
         return any(True for _ in self)
 
     def items(self) -> ItemsView[str, V]:
+        """Return a view of the ``(key, value)`` pairs in this node's copy, which iterates like :meth:`scan`."""
         return _Items(self)
 
     def values(self) -> ValuesView[V]:
+        """Return a view of the values in this node's copy, which iterates like :meth:`scan`."""
         return _Values(self)
 
     # The usual one looks twice, and would fail at a key that has gone meanwhile, even with a default.
     def pop(self, key: str, default: Any = _NO_DEFAULT) -> Any:
+        """Delete ``key`` and return its value, or return ``default`` if this node does not have the key.
+
+        This method is a read followed by a separate write, so two clients can pop the same value.
+
+        :raises KeyError: The key does not exist and no default was given.
+        """
         if entry := self.entry(key):
             self.delete(key)
             return entry.value
@@ -132,6 +144,10 @@ class _Mapping(MutableMapping[str, V]):
         block(self._aio.delete(key, if_version=if_version, level=level))
 
     def update(self, values: Any = (), /, **more: V) -> None:  # type: ignore[override]
+        """Write several values in one batch: either all of them are written, or none.
+
+        The arguments are the same as for ``dict.update``.
+        """
         block(self._aio.update(dict(values, **more)))
 
     @contextlib.contextmanager
@@ -313,7 +329,8 @@ class Lock:
 
 @_documented_by(aio.Node)
 class Node:
-    __doc__ = (aio.Node.__doc__ or "").replace("`async with` starts and", "It starts at once, and `with`")
+    __doc__ = (aio.Node.__doc__ or "").replace("Use ``async with`` to start and close the node.",
+                                               "The constructor starts the node. Use ``with`` to close it.")
 
     def __init__(self, id: int, listen: str = "127.0.0.1:0", *, seeds: Iterable[str] = (), data: Path | None = None,
                  storage: Literal["sqlite", "lmdb"] = "sqlite", advertise: str | None = None, cluster: str = "datacake",

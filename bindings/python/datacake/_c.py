@@ -13,7 +13,8 @@ try:
     from ._native import ffi, lib
 except ImportError as cause:
     raise ImportError(f"datacake cannot load its library on this {platform.machine()} machine ({cause}): "
-                      "run `make wheel` in Datacake's source here, and install that wheel with pip") from None
+                      "run `make wheel` in the Datacake source tree on this machine, "
+                      "and install the resulting wheel with pip") from None
 
 _ERRORS: dict[str, type[errors.Error]] = {
     "CAKE_EINVAL": errors.InvalidError,
@@ -44,7 +45,7 @@ def check(result: int, message: str = "", about: str = "") -> int:
         return result
     code, message = text(lib.cake_err_name(result)), message or text(lib.cake_strerror(result))
     if result == lib.CAKE_ECLOSED:
-        message = "the node is closed, not started, or belongs to the process that this one was forked from"
+        message = "the node is closed, has not been started, or belongs to the parent of this forked process"
     error = _ERRORS.get(code, errors.Error)(f"{about}: {message}" if about else message)
     error.code = code
     raise error
@@ -66,13 +67,13 @@ def decode(data: bytes) -> str:
 
 def encode(key: str) -> bytes:
     if not isinstance(key, str):
-        raise TypeError(f"keys and names are str, not {type(key).__name__}")
+        raise TypeError(f"a key or name must be str, not {type(key).__name__}")
     return key.encode(errors="surrogateescape")
 
 
 def name(of: str) -> bytes:
     if not (data := encode(of)) or b"\0" in data:
-        raise errors.InvalidError(f"a name is not empty, and has no zero byte: {of!r}")
+        raise errors.InvalidError(f"a name must not be empty or contain a zero byte: {of!r}")
     return data
 
 
@@ -89,19 +90,19 @@ def key(of: str) -> Key:
 def dump(codec: Codec[V], value: V) -> bytes:
     data = codec.dumps(value)
     if not isinstance(data, (str, bytes, bytearray, memoryview)):
-        raise TypeError(f"dumps of a codec gives bytes or str, not {type(data).__name__}")
+        raise TypeError(f"the codec's dumps() must return bytes or str, not {type(data).__name__}")
     return data.encode() if isinstance(data, str) else bytes(data)  # a codec may use its buffer again
 
 
 def codec(given: Codec[V]) -> Codec[V]:
     if not (hasattr(given, "dumps") and hasattr(given, "loads")):
-        raise TypeError(f"a codec has dumps and loads, like json or datacake.TEXT: {given!r} is none")
+        raise TypeError(f"a codec must have dumps() and loads(), like json or datacake.TEXT; got {given!r}")
     return given
 
 
 def int64(number: int) -> int:
     if not -2**63 <= operator.index(number) < 2**63:
-        raise errors.TooBigError(f"{number} has more than 64 bits")
+        raise errors.TooBigError(f"{number} does not fit in a signed 64-bit integer")
     return operator.index(number)
 
 
@@ -109,16 +110,16 @@ def seconds(duration: Duration) -> float:
     if isinstance(duration, datetime.timedelta):
         return duration.total_seconds()
     if not isinstance(duration, numbers.Real):
-        raise TypeError(f"a duration is a number of seconds or a timedelta, not {type(duration).__name__}")
+        raise TypeError(f"a duration must be a number of seconds or a timedelta, not {type(duration).__name__}")
     return float(duration)
 
 
 def milliseconds(duration: Duration | None) -> int:
-    """To C, 0 is "for ever" or "the default". So only None gives it."""
+    """Convert a duration for C. Only None becomes 0, because C reads 0 as "no limit" or "the default"."""
     if duration is None:
         return 0
     if not 0 < seconds(duration) <= 100 * 365.25 * 86400:
-        raise errors.InvalidError(f"a duration is above 0 and at most 100 years, not {duration}")
+        raise errors.InvalidError(f"a duration must be greater than 0 and at most 100 years, not {duration}")
     return math.ceil(seconds(duration) * 1000)
 
 

@@ -43,7 +43,7 @@ class Runtime:
 
     def open(self) -> None:
         if self.gate.process:
-            raise errors.InvalidError("a node starts only once")
+            raise errors.InvalidError("a node can be started only once; create a new Node")
         self.gate.process = os.getpid()
         _running.add(self)
         self._courier.start()

@@ -1,4 +1,4 @@
-"""Plain values that calls take and give."""
+"""The plain values that calls accept and return."""
 import dataclasses
 import datetime
 import enum
@@ -11,7 +11,17 @@ Path = str | os.PathLike[str]
 
 
 class Level(enum.Enum):
-    """How many replicas have a write on disk before it returns. ONE, TWO and THREE count other nodes only."""
+    """A consistency level: how many replicas must have stored a write before the call returns.
+
+    - ``NONE`` requires only this node.
+    - ``ONE``, ``TWO`` and ``THREE`` require this node and one, two or three other replicas.
+    - ``QUORUM`` requires a majority of all replicas.
+    - ``LOCAL_QUORUM`` requires a majority of the replicas in this node's data center.
+    - ``EACH_QUORUM`` requires a majority of the replicas in every data center.
+    - ``ALL`` requires every replica.
+
+    For a read, the level selects how many replicas are consulted.
+    """
 
     NONE = 0
     ONE = 1
@@ -24,17 +34,26 @@ class Level(enum.Enum):
 
 
 class Codec(Protocol[V]):
-    """Turns values into bytes or text, and back. The module `json` is one."""
+    """The protocol for objects that convert values to and from bytes.
 
-    def dumps(self, value: V, /) -> bytes | str: ...
+    Any object with ``dumps`` and ``loads`` is a codec, including the module ``json``. The package provides
+    ``datacake.BYTES`` and ``datacake.TEXT``.
+    """
 
-    def loads(self, data: bytes, /) -> V: ...
+    def dumps(self, value: V, /) -> bytes | str:
+        """Encode a value. A ``str`` result is stored as UTF-8."""
+
+    def loads(self, data: bytes, /) -> V:
+        """Decode a stored value."""
 
 
 class _Bytes:
+    """The codec that stores ``bytes`` values unchanged."""
+
     def dumps(self, value: bytes, /) -> bytes:
         if not isinstance(value, (bytes, bytearray, memoryview)):
-            raise TypeError(f"values are bytes, not {type(value).__name__}: name a codec, like json or datacake.TEXT")
+            raise TypeError(f"the value must be bytes, not {type(value).__name__}; "
+                            "to store other types, pass a codec such as json or datacake.TEXT")
         return bytes(value)
 
     def loads(self, data: bytes, /) -> bytes:
@@ -42,9 +61,11 @@ class _Bytes:
 
 
 class _Text:
+    """The codec that stores ``str`` values as UTF-8."""
+
     def dumps(self, value: str, /) -> bytes:
         if not isinstance(value, str):
-            raise TypeError(f"values are str, not {type(value).__name__}")
+            raise TypeError(f"the value must be str, not {type(value).__name__}")
         return value.encode()
 
     def loads(self, data: bytes, /) -> str:
@@ -57,7 +78,13 @@ TEXT: Codec[str] = _Text()
 
 @dataclasses.dataclass(frozen=True)
 class Entry(Generic[V]):
-    """A value, with the `version` that `if_version` takes, and the time from which on it is gone."""
+    """A value together with its key and metadata.
+
+    :param key: The key of the value.
+    :param value: The value, decoded by the codec.
+    :param version: The version of the value. Pass it as ``if_version`` to make a write conditional.
+    :param expires: The expiry time in UTC, or ``None`` if the value has no TTL.
+    """
 
     key: str
     value: V
@@ -67,18 +94,32 @@ class Entry(Generic[V]):
 
 @dataclasses.dataclass(frozen=True)
 class Member:
-    """A node of the cluster."""
+    """A node in the cluster's membership list.
+
+    :param id: The node ID.
+    :param address: The address at which other nodes reach the node.
+    :param data_center: The name of the node's data center.
+    :param status: One of ``"alive"``, ``"suspect"``, ``"dead"`` and ``"left"``.
+    :param version: The Datacake version that the node runs.
+    """
 
     id: int
     address: str
     data_center: str
-    status: str  # alive, suspect, dead or left
+    status: str
     version: str
 
 
 @dataclasses.dataclass(frozen=True)
 class TLS:
-    """PEM files for calls between nodes, and the name that the certificates of the others must have."""
+    """The settings for mutual TLS (mTLS) between nodes.
+
+    :param cert_file: The PEM file with this node's certificate.
+    :param key_file: The PEM file with this node's private key.
+    :param ca_file: The PEM file with the CA certificates that this node trusts.
+    :param peer_name: A name that the certificates of the other nodes must contain. Default: any certificate that a
+        trusted CA has signed is accepted.
+    """
 
     cert_file: Path
     key_file: Path
@@ -88,12 +129,16 @@ class TLS:
 
 @dataclasses.dataclass(frozen=True)
 class Put(Entry[V]):
-    """A watch tells that a document has this value now."""
+    """A watch event which reports that a document was written. It has the same attributes as :class:`Entry`."""
 
 
 @dataclasses.dataclass(frozen=True)
 class Delete:
-    """A watch tells that a document is gone."""
+    """A watch event which reports that a document was deleted or has expired.
+
+    :param key: The key of the document.
+    :param expired: ``True`` if the document's TTL expired, and ``False`` if the document was deleted.
+    """
 
     key: str
     expired: bool
@@ -101,7 +146,13 @@ class Delete:
 
 @dataclasses.dataclass(frozen=True)
 class Changed:
-    """A watch tells that a counter, map or set has changed: read it. `member` is None if it may be any."""
+    """A watch event which reports that a counter or collection has changed. Read it to get the new contents.
+
+    :param kind: The data type that changed.
+    :param key: The key of the counter or collection.
+    :param member: The field or member that changed. It is ``None`` for a counter, and if any field or member may have
+        changed.
+    """
 
     kind: Literal["counter", "map", "set", "sorted_set"]
     key: str
@@ -110,7 +161,10 @@ class Changed:
 
 @dataclasses.dataclass(frozen=True)
 class Reset:
-    """A watch has missed deletes. Forget all that it has told: what is there comes next."""
+    """A watch event which reports that the watch has missed deletes.
+
+    Discard all state that you built from earlier events. The watch next reports everything that the keyspace contains.
+    """
 
 
 Change = Put[V] | Delete | Changed | Reset

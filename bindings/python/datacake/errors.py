@@ -1,67 +1,92 @@
-"""What calls raise. Each kind says what has happened to a write, and so whether to try it again."""
+"""The exceptions that Datacake raises.
+
+The class of an exception tells you whether a failed write may have been applied, and so whether it is safe to retry.
+"""
 
 
 class Error(Exception):
-    """The base of all. `code` is the C library's name for the cause, such as "CAKE_EBUSY"; empty if it has none."""
+    """The base class of all Datacake exceptions.
+
+    The attribute ``code`` is the C library's name for the cause, such as ``"CAKE_EBUSY"``. It is an empty string if the
+    error did not come from the C library.
+    """
 
     code = ""
 
 
 class InvalidError(Error, ValueError):
-    """An argument is wrong. Nothing has changed."""
+    """An argument is invalid, or the object is in the wrong state for the call. Nothing was changed."""
 
 
 class TooBigError(InvalidError):
-    """A value, a batch or a sum is beyond its limit."""
+    """A value, a batch or the sum of a counter exceeds its limit. Nothing was changed."""
 
 
 class NotFoundError(Error, LookupError):
-    """What the call needs is not there."""
+    """The key, member or node that the call requires does not exist. Nothing was changed."""
 
 
 class ConflictError(Error):
-    """The condition does not hold, or an address, id or directory is somebody else's. Nothing has changed."""
+    """A condition such as ``if_version`` is not met, or an address, node ID or directory belongs to another node.
+
+    Nothing was changed.
+    """
 
 
 class LockLostError(ConflictError):
-    """The lease of a lock ended while it was held: another holder may have been at work."""
+    """A lock was lost while it was held, usually because its lease expired. Another client may have held it since."""
 
 
 class UnavailableError(Error):
-    """Nothing has changed, and it may work later."""
+    """The operation is not possible at the moment. Nothing was changed, and a later attempt may succeed."""
 
 
 class NotEnoughNodesError(UnavailableError):
-    """Too few replicas or acceptors are there."""
+    """Too few replicas are up for the consistency level, or too few acceptors are up for a register or lock."""
 
 
 class NotJoinedError(UnavailableError):
-    """The node is still catching up with its cluster: see `Node.wait_ready`."""
+    """The node is still catching up with its cluster. :meth:`datacake.Node.wait_ready` waits until it has caught up."""
 
 
 class BusyError(UnavailableError):
-    """Too much is under way, or another process has the directory."""
+    """Too many operations are in progress, or another node is using the data directory."""
 
 
 class UncertainError(Error):
-    """The change may have happened, or still may. Read before you repeat what must not happen twice."""
+    """The outcome is unknown: the change may have been applied, or may still be applied later.
+
+    Read the value before you retry a change that must not be applied twice.
+    """
 
 
 class LevelNotReachedError(UncertainError):
-    """Too few replicas answered in time. A write stays on this node, and goes on replicating."""
+    """Too few replicas responded in time for the consistency level.
+
+    A write that raises this exception is not rolled back. It stays on this node and continues to replicate.
+    """
 
 
 class TimedOutError(Error, TimeoutError):
-    """What was waited for has not come."""
+    """The timeout expired before the awaited event occurred."""
 
 
 class StorageError(Error, OSError):
-    """The disk is full, fails, or has damaged data. A write may still come back from other nodes."""
+    """The disk is full, has failed, or contains damaged data.
+
+    A write that raises this exception may already have reached other nodes, and may be replicated back from them.
+    """
 
 
 class VersionError(Error):
-    """Files or a position are of a later version, or a replica is too old for the call. Nothing has changed."""
+    """Data files or a watch position come from a later version of Datacake, or a replica is too old for the call.
+
+    Nothing was changed.
+    """
 
 
 class ClosedError(Error):
-    """The node is not running in this process. A write that was under way when it closed may have happened."""
+    """The node or watch is closed, or the node is not running in this process.
+
+    A write that was in progress when the node closed may have been applied.
+    """

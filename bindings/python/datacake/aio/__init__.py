@@ -1,8 +1,13 @@
-"""Datacake for asyncio: the classes of `datacake`, with coroutines where those wait. Values and errors are shared.
+"""The asyncio interface of Datacake.
+
+This module has the same classes as :mod:`datacake`, but every method that waits is a coroutine::
 
     async with datacake.aio.Node(1) as node:
         await node.wait_ready()
         await node.keyspace("greetings").put("hello", b"world")
+
+Operators cannot be awaited, so use the methods ``get``, ``put``, ``delete``, ``contains`` and ``count`` instead. A
+write may still be applied after its task is canceled. Import value classes, codecs and exceptions from :mod:`datacake`.
 """
 from ._node import Node
 from ._registers import Lock, Register

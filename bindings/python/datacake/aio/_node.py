@@ -1,4 +1,4 @@
-"""A node, with its store and its registers."""
+"""A node, together with its store and its registers."""
 import operator
 import os
 import pathlib
@@ -15,15 +15,27 @@ from ._store import Keyspace
 
 
 class Node:
-    """A member of a cluster, in this process. `async with` starts and closes it.
+    """A member of a cluster that runs in this process.
 
-    id           1 to 65535, unique in the cluster
-    listen       a numeric address; port 0 is any free one, which `address` then tells
-    seeds        "host:port" of other nodes; they need not be up
-    data         a directory, with files of `storage`; None: all is in memory
-    advertise    where others reach it, if not at `listen`
-    keys, tls    secrets of 32 bytes that all nodes know (the first encrypts), and certificates
-    timeout      for a write to reach its level, and for calls of registers
+    Use ``async with`` to start and close the node.
+
+    :param id: The node ID, from 1 to 65535. It must be unique in the cluster.
+    :param listen: The numeric ``IP:PORT`` on which the node listens for other nodes. Port 0 selects a free port.
+    :param seeds: The ``HOST:PORT`` addresses of other nodes to contact. The seeds do not have to be up yet.
+    :param data: The data directory, which is created if necessary. Default: all data is kept in memory.
+    :param storage: The storage backend for ``data``, ``"sqlite"`` or ``"lmdb"``.
+    :param advertise: The address at which other nodes reach this node. Default: the ``listen`` address.
+    :param cluster: The name of the cluster. It must be the same on all nodes.
+    :param data_center: The name of this node's data center.
+    :param keys: The cluster keys, which are secrets of 32 bytes that all nodes share. The first key is used to encrypt.
+    :param tls: The certificates for mutual TLS between nodes. Default: no TLS.
+    :param timeout: The time limit for a write to reach its consistency level, and for a register operation.
+    :raises InvalidError: A setting is invalid.
+    :raises ConflictError: The address is in use, or the data directory belongs to another node.
+    :raises BusyError: Another running node is using the data directory.
+
+    The attribute ``id`` is the node ID. Once the node has started, the attribute ``address`` is the address that other
+    nodes can use as a seed.
     """
 
     def __init__(self, id: int, listen: str = "127.0.0.1:0", *, seeds: Iterable[str] = (), data: Path | None = None,
@@ -31,11 +43,11 @@ class Node:
                  data_center: str = "default", keys: Iterable[bytes] = (), tls: TLS | None = None,
                  timeout: Duration = 2) -> None:
         if not 1 <= operator.index(id) <= 65535:
-            raise errors.InvalidError(f"the id of a node is 1 to 65535, not {id}")
+            raise errors.InvalidError(f"the node ID must be from 1 to 65535, not {id}")
         if storage not in ("sqlite", "lmdb"):
-            raise errors.InvalidError(f"storage is 'sqlite' or 'lmdb', not {storage!r}")
+            raise errors.InvalidError(f"storage must be 'sqlite' or 'lmdb', not {storage!r}")
         if isinstance(seeds, str) or isinstance(keys, bytes):
-            raise TypeError("seeds and keys are lists")
+            raise TypeError("seeds and keys must be lists, even if they have only one item")
         self.id, self.address = id, advertise or listen
         self._listen, self._storage, self._timeout_ms = listen, storage, _c.milliseconds(timeout)
         self._data = None if data is None else pathlib.Path(data).absolute()
@@ -50,7 +62,10 @@ class Node:
         return f"<Node {self.id} at {self.address}{', closed' if self.closed else ''}>"
 
     async def start(self) -> None:
-        """Loads the data, and begins to look for the cluster."""
+        """Load the data and start looking for the cluster. A node can be started only once.
+
+        This method does not wait for other nodes. Call :meth:`wait_ready` before the first write.
+        """
         self._runtime.open()
         try:
             await briefly(self._start)
@@ -59,15 +74,26 @@ class Node:
             raise
 
     async def close(self) -> None:
-        """Leaves the cluster. Calls under way end with ClosedError, and loops over watches end."""
+        """Leave the cluster and stop the node.
+
+        Calls that are in progress raise :exc:`~datacake.ClosedError`, and loops over watches finish. Locks that the
+        node still holds become free when their leases expire.
+        """
         await briefly(self._runtime.close)
 
     @property
     def closed(self) -> bool:
+        """This property is ``True`` if the node is not running in this process."""
         return not self._runtime.is_open
 
     async def wait_ready(self, *ids: int, timeout: Duration | None = 60) -> None:
-        """Until it has caught up, takes writes at quorum, and counts the nodes `ids` for its levels."""
+        """Wait until the node has caught up with the cluster and accepts writes at consistency level ``QUORUM``.
+
+        :param ids: The IDs of nodes that this node must also count as replicas before the call returns. Pass the IDs of
+            all nodes when you start a new cluster.
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :raises TimedOutError: The node is not ready in time. The message gives the reason.
+        """
         runtime, deadline = self._runtime, Deadline(timeout)
 
         def step() -> int:
@@ -78,7 +104,7 @@ class Node:
         if err == lib.CAKE_ETIMEDOUT:
             readiness = _c.sized("cake_readiness_t")
             await briefly(lambda: runtime.call("store_readiness", runtime.store, readiness))
-            _c.check(err, _c.text(readiness.why) or "it has not met all replicas", f"node {self.id} is not ready")
+            _c.check(err, _c.text(readiness.why) or "some replicas are missing", f"node {self.id} is not ready")
         _c.check(err)
 
     @overload
@@ -86,7 +112,11 @@ class Node:
     @overload
     def keyspace(self, name: str, codec: Codec[V], *, level: Level = ...) -> Keyspace[V]: ...
     def keyspace(self, name: str, codec: Codec[Any] = BYTES, *, level: Level = Level.QUORUM) -> Keyspace[Any]:
-        """The documents of this name, written at `level`. It need not exist."""
+        """Return the keyspace with this name. A keyspace is created by the first write to it.
+
+        :param codec: The codec that converts values to and from bytes. Default: values are ``bytes``.
+        :param level: The default consistency level for writes to the keyspace, including its counters and collections.
+        """
         return Keyspace(self._runtime, name, _c.codec(codec), level)
 
     @overload
@@ -94,27 +124,50 @@ class Node:
     @overload
     def register(self, keyspace: str, key: str, codec: Codec[V]) -> Register[V]: ...
     def register(self, keyspace: str, key: str, codec: Codec[Any] = BYTES) -> Register[Any]:
-        """A register. Their keyspaces have nothing to do with those of documents."""
+        """Return the register with this keyspace name and key. The register does not have to exist.
+
+        Registers are separate from documents, even if their keyspaces have the same name.
+
+        :param codec: The codec that converts values to and from bytes. Default: values are ``bytes``.
+        """
         return Register(self._runtime, keyspace, key, _c.codec(codec))
 
     def lock(self, name: str, *, timeout: Duration | None = None, lease: Duration = 10, holder: str = "") -> Lock:
-        """A lock, not yet acquired. `with` waits for up to `timeout`. `holder` is what others are told of this one."""
+        """Return an object for the cluster-wide lock with this name, without acquiring the lock.
+
+        :param timeout: How long ``with`` and :meth:`Lock.acquire` wait for the lock. Default: no limit.
+        :param lease: How long the lock stays held if this node stops renewing it. The minimum is 0.1 seconds.
+        :param holder: The description of this client that :meth:`Lock.holder` returns to other clients. Default: the
+            node's address.
+        """
         return Lock(self._runtime, name, lease, holder or self.address, timeout)
 
     async def keyspaces(self) -> list[str]:
+        """Return the names of the keyspaces in this node's copy of the store."""
         rows = await briefly(lambda: self._runtime.rows("store_keyspaces", self._runtime.store, lib.on_name))
         return [_c.decode(row.key) for row in rows]
 
     async def members(self) -> list[Member]:
-        """All nodes that it knows, itself included."""
+        """Return all nodes in this node's membership list, including this node."""
         return await briefly(self._members)
 
     async def forget(self, id: int) -> None:
-        """Says that a node is gone for good: levels no longer count it."""
+        """Remove (decommission) a node that is permanently down, so that consistency levels no longer count it.
+
+        :raises NotFoundError: No replica has this ID.
+        :raises BusyError: The node is still up.
+        """
         await briefly(lambda: self._runtime.call("store_forget", self._runtime.store, id, about=f"node {id}"))
 
     async def choose_acceptors(self, *ids: int) -> None:
-        """Names the nodes that keep registers and locks. Else they are chosen once all nodes have been up for 30 s."""
+        """Make the nodes with these IDs the acceptors, which store registers and locks.
+
+        Without this call, a new cluster chooses its acceptors after all nodes have been up for 30 seconds, and
+        registers and locks are unavailable until then. Acceptors should have a data directory.
+
+        :raises NotEnoughNodesError: A required node is not up.
+        :raises BusyError: Another change of the acceptors is in progress.
+        """
         await self._runtime.ask("registers_change", self._runtime.registers, ids, len(ids), callback=lib.on_agreed)
 
     async def __aenter__(self) -> Self:
@@ -163,7 +216,7 @@ class Node:
 
 def _tls_settings(tls: TLS) -> list[tuple[str, Any]]:
     if not isinstance(tls, TLS):
-        raise TypeError(f"tls is a datacake.TLS, not {type(tls).__name__}")
+        raise TypeError(f"tls must be a datacake.TLS, not {type(tls).__name__}")
     return [(name, value) for name, value in vars(tls).items() if (name, value) != ("peer_name", None)]
 
 
@@ -173,7 +226,7 @@ def _config(id: int, log: Any, settings: list[tuple[str, Any]]) -> Any:
     _c.check(lib.cake_node_config_set_log(config, log))
     for name, value in settings:
         if not isinstance(value, (str, bytes, os.PathLike)):  # to pass over None would leave the node unprotected
-            raise TypeError(f"{name} is str or bytes, not {type(value).__name__}")
+            raise TypeError(f"{name} must be str or bytes, not {type(value).__name__}")
         data = os.fsencode(value)
         _c.check(lib.cake_node_config_set_bytes(config, name.encode(), data, len(data)), about=name)
     return config

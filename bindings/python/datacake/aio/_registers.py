@@ -1,4 +1,4 @@
-"""What only one may win: registers and locks."""
+"""Registers and locks, which are linearizable."""
 import queue
 import threading
 from collections.abc import Callable
@@ -15,14 +15,22 @@ _UPDATE_TRIES = 1000
 
 
 class Register(Generic[V]):
-    """A value whose changes a majority of the acceptors has agreed on: all calls on all nodes happen in one order."""
+    """A linearizable key: all operations on it, from all nodes, take effect in a single order.
+
+    Get a register from :meth:`Node.register`. Every operation requires a majority of the acceptors, and raises
+    :exc:`~datacake.NotEnoughNodesError` without one. A change that raises :exc:`~datacake.UncertainError` may have been
+    applied, or may still be applied later.
+    """
 
     def __init__(self, runtime: Runtime, keyspace: str, key: str, codec: Codec[V]) -> None:
         self.keyspace, self.key = keyspace, key
         self._runtime, self._codec = runtime, codec
 
     async def entry(self) -> Entry[V] | None:
-        """The value with its version and its end; never an old one."""
+        """Return the current value with its version and expiry time, or ``None`` if the register does not exist.
+
+        The result is never stale.
+        """
         try:
             return self._entry(await self._ask(lib.CAKE_REGISTER_GET))
         except errors.NotFoundError:
@@ -33,15 +41,26 @@ class Register(Generic[V]):
     @overload
     async def get(self, default: T) -> V | T: ...
     async def get(self, default: Any = None) -> Any:
+        """Return the current value, or ``default`` if the register does not exist."""
         return entry.value if (entry := await self.entry()) else default
 
     async def put(self, value: V, *, ttl: Duration | None = None, if_version: int | None = None) -> int:
-        """Returns the new version. ConflictError unless it has `if_version`; 0 stands for none."""
+        """Set the value and return the new version.
+
+        :param ttl: The time after which the register expires. Default: no expiry.
+        :param if_version: The version that the register must have (compare-and-set). Version 0 means that the register
+            must not exist. Default: no condition.
+        :raises ConflictError: The register does not have the version ``if_version``.
+        """
         data, ttl_ms = _c.dump(self._codec, value), _c.milliseconds(ttl)
         return (await self._ask(lib.CAKE_REGISTER_PUT, if_version, value=_c.borrowed(data), ttl_ms=ttl_ms)).version
 
     async def delete(self, *, if_version: int | None = None) -> bool:
-        """Returns whether there was a value."""
+        """Delete the register, and return whether it existed.
+
+        :param if_version: The version that the register must have. Default: no condition.
+        :raises ConflictError: The register does not have the version ``if_version``.
+        """
         try:
             await self._ask(lib.CAKE_REGISTER_DEL, if_version)
         except errors.NotFoundError:
@@ -49,11 +68,22 @@ class Register(Generic[V]):
         return True
 
     async def add(self, amount: int = 1) -> int:
-        """Adds to a decimal number, or to 0, and returns the sum: a sequence that gives no number twice."""
+        """Atomically add ``amount`` to the value and return the sum.
+
+        The value is stored as a decimal integer, and a register that does not exist counts as 0. The register keeps its
+        TTL. Clients that each add 1 get unique numbers.
+        """
         return (await self._ask(lib.CAKE_REGISTER_ADD, number=_c.int64(amount), keeps_ttl=True)).number
 
     async def update(self, change: Callable[[V | None], V]) -> V:
-        """Puts what `change` makes of the value, with no ttl, and returns it. Begins anew if another came between."""
+        """Atomically replace the value with the result of ``change``, and return the new value.
+
+        If another client changes the register first, ``change`` is called again with the newer value. The new value has
+        no TTL.
+
+        :param change: A function that receives the current value, or ``None`` if the register does not exist.
+        :raises BusyError: Other clients changed the register first in each of 1000 attempts.
+        """
         for _ in range(_UPDATE_TRIES):
             entry = await self.entry()
             value = change(entry.value if entry else None)
@@ -64,10 +94,16 @@ class Register(Generic[V]):
                     raise
             else:
                 return value
-        raise errors.BusyError(f"others kept changing the register {self.key!r}")
+        raise errors.BusyError(f"cannot update register {self.key!r}: other clients kept changing it")
 
     async def wait(self, version: int, timeout: Duration | None = None) -> Entry[V] | None:
-        """Until it has another version than this one (0: until it has a value), or TimedOutError."""
+        """Wait until the register's version differs from ``version``.
+
+        :param version: The last version that the caller has seen. Use 0 to wait until the register exists.
+        :param timeout: The maximum time to wait. Default: no limit.
+        :returns: The new entry, or ``None`` if the register no longer exists.
+        :raises TimedOutError: The version did not change in time.
+        """
         deadline = Deadline(timeout)
         while True:
             try:
@@ -147,20 +183,33 @@ class _Hold(threading.Thread):
 
 
 class Lock:
-    """A lock for the whole cluster, with a lease that the node renews. It is not reentrant."""
+    """A cluster-wide lock with a lease, which the node renews automatically.
+
+    Get a lock from :meth:`Node.lock`. As a context manager, it is acquired on entry and released on exit. Entry raises
+    :exc:`~datacake.TimedOutError` if another client still holds the lock after the timeout.
+
+    The lock is not reentrant. Threads or tasks that share one ``Lock`` object take turns: the next one acquires the
+    lock only after :meth:`release`, even if the lease has expired.
+    """
 
     def __init__(self, runtime: Runtime, name: str, lease: Duration, holder: str, timeout: Duration | None) -> None:
         self.name = name
         self._runtime, self._name, self._holder = runtime, _c.name(name), _c.encode(holder)
         self._lease_ms, self._timeout = _c.milliseconds(lease), timeout
         if 0 < self._lease_ms < 100:
-            raise errors.InvalidError(f"a lease is at least 0.1 s, not {lease}")
+            raise errors.InvalidError(f"the lease must be at least 0.1 seconds, not {lease}")
         self._hold: _Hold | None = None
         # One hold at a time, even after its lease: else a thread would get the token of the next, and release its lock.
         self._turn = threading.Lock()
 
     async def acquire(self, timeout: Duration | None = None) -> bool:
-        """False if another still has it after `timeout`. 0 tries once; None waits as long as `Node.lock` was told."""
+        """Acquire the lock.
+
+        :param timeout: The maximum time to wait. With 0, the method tries once. Default: the ``timeout`` that was
+            passed to :meth:`Node.lock`.
+        :returns: ``True`` if the lock was acquired, or ``False`` if another client still holds it.
+        :raises NotEnoughNodesError: A majority of the acceptors is still unavailable after the timeout.
+        """
         self._runtime.check_may_wait()
         deadline, holds = Deadline(self._timeout if timeout is None else timeout), []
 
@@ -180,7 +229,11 @@ class Lock:
                 abandoned.ends.put(lambda err: None)
 
     async def release(self) -> None:
-        """LockLostError if it was not held all the time. After any error others get it when its lease ends."""
+        """Release the lock. If this call fails, the lock becomes free when its lease expires.
+
+        :raises LockLostError: The lock was lost at some time after it was acquired.
+        :raises InvalidError: This object has not acquired the lock.
+        """
         hold, self._hold = self._hold, None
         if hold is None:
             raise errors.InvalidError(f"lock {self.name!r} was not acquired")
@@ -194,24 +247,35 @@ class Lock:
 
     @property
     def held(self) -> bool:
-        """Whether this object has the lock at this moment."""
+        """This property is ``True`` if this object has acquired the lock and has not released or lost it."""
         hold = self._hold
         return hold is not None and hold.is_held()
 
     @property
     def token(self) -> int:
-        """Greater than that of every holder before. Let what the lock guards refuse smaller ones."""
+        """The fencing token, which is greater than the token of every previous holder of the lock.
+
+        Send the token with each write to the protected resource, and make the resource reject any token lower than the
+        highest one it has seen.
+
+        :raises InvalidError: This object has not acquired the lock.
+        """
         if (hold := self._hold) is None:
             raise errors.InvalidError(f"lock {self.name!r} was not acquired")
         return hold.token
 
     async def holder(self) -> Entry[str] | None:
-        """Who has it: the value is their `holder`, the version their token."""
+        """Return the current holder of the lock, or ``None`` if the lock is free.
+
+        The ``value`` of the entry is the ``holder`` string that the client passed to :meth:`Node.lock`. The ``version``
+        is that client's fencing token.
+        """
         return await Register(self._runtime, "datacake.locks", self.name, TEXT).entry()
 
     async def __aenter__(self) -> Self:
         if not await self.acquire():
-            raise errors.TimedOutError(f"lock {self.name!r} is another's, or too few acceptors answer")
+            raise errors.TimedOutError(f"timed out waiting for lock {self.name!r}: "
+                                       "another client holds it, or too few acceptors respond")
         return self
 
     async def __aexit__(self, *exception: object) -> None:

@@ -1,4 +1,4 @@
-"""Keyspaces, and the counters, maps and sets in them."""
+"""Keyspaces, and the counters and collections that they contain."""
 import abc
 import contextlib
 import functools
@@ -33,7 +33,11 @@ class _Edit(NamedTuple):
 
 
 class Batch(Generic[V]):
-    """Puts and deletes that are written together when its `with` block ends: all, or none."""
+    """A group of puts and deletes that are written atomically when the ``with`` block exits.
+
+    Get a batch from the ``batch`` method of a keyspace, map or sorted set. ``batch[key] = value`` and ``del
+    batch[key]`` are short forms of :meth:`put` and :meth:`delete`.
+    """
 
     def __init__(self, codec: Codec[V], key: Callable[[str], bytes]) -> None:
         self._codec, self._key = codec, key
@@ -41,9 +45,20 @@ class Batch(Generic[V]):
         self._is_over = False
 
     def put(self, key: str, value: V, *, ttl: Duration | None = None, if_version: int | None = None) -> None:
+        """Add a put to the batch.
+
+        :param ttl: The time after which the value expires. Default: no expiry.
+        :param if_version: The version that the key must have on this node, or 0 if the key must not exist. If the
+            condition is not met, the whole batch fails with :exc:`~datacake.ConflictError`.
+        """
         self._add(_Edit(self._key(key), _c.dump(self._codec, value), _c.milliseconds(ttl), if_version))
 
     def delete(self, key: str, *, if_version: int | None = None) -> None:
+        """Add a delete to the batch.
+
+        :param if_version: The version that the key must have on this node. If the condition is not met, the whole batch
+            fails with :exc:`~datacake.ConflictError`.
+        """
         self._add(_Edit(self._key(key), None, 0, if_version))
 
     __setitem__ = put
@@ -51,12 +66,12 @@ class Batch(Generic[V]):
 
     def _add(self, edit: _Edit) -> None:
         if self._is_over:
-            raise errors.InvalidError("the batch has ended")
+            raise errors.InvalidError("cannot add to a batch after its with block has exited")
         self._edits.append(edit)
 
 
 class Collection(abc.ABC, Generic[V]):
-    """What keyspaces, maps and sorted sets share: values by key. Reads are of this node's copy."""
+    """The methods that keyspaces, maps and sorted sets share. Reads use this node's copy."""
 
     _family: str  # cake_FAMILY_write_async and so on differ only in their first two arguments
 
@@ -78,14 +93,19 @@ class Collection(abc.ABC, Generic[V]):
 
     @abc.abstractmethod
     async def count(self) -> int:
-        """How many there are. It may have to count them one by one."""
+        """Return the number of keys in this node's copy. The method may have to scan all keys."""
 
     @abc.abstractmethod
     async def clear(self, *, level: Level | None = None) -> None:
-        """Deletes all by one write, also what only other nodes have."""
+        """Delete all contents with a single write, including keys that so far exist only on other nodes.
+
+        For a keyspace, the contents include its counters and collections.
+
+        :param level: The consistency level. Default: the level of the keyspace.
+        """
 
     async def entry(self, key: str) -> Entry[V] | None:
-        """The value with its version and its end."""
+        """Return the value of ``key`` with its version and expiry time, or ``None`` if this node does not have it."""
         try:
             letter = await self._read(self._key(key))
         except errors.NotFoundError:
@@ -97,9 +117,11 @@ class Collection(abc.ABC, Generic[V]):
     @overload
     async def get(self, key: str, default: T) -> V | T: ...
     async def get(self, key: str, default: Any = None) -> Any:
+        """Return the value of ``key``, or ``default`` if this node does not have the key."""
         return entry.value if (entry := await self.entry(key)) else default
 
     async def contains(self, key: str) -> bool:
+        """Return whether this node has ``key``."""
         try:
             await self._read(self._key(key))
         except errors.NotFoundError:
@@ -108,19 +130,33 @@ class Collection(abc.ABC, Generic[V]):
 
     async def put(self, key: str, value: V, *, ttl: Duration | None = None, if_version: int | None = None,
                   level: Level | None = None) -> int:
-        """Returns the new version. ConflictError unless this node's copy has `if_version`; 0 stands for none."""
+        """Write a value and return its new version.
+
+        :param ttl: The time after which the value expires. Default: no expiry.
+        :param if_version: The version that the key must have, or 0 if the key must not exist. Only this node's copy is
+            checked, so conditional writes on two nodes can both succeed. Default: no condition.
+        :param level: The consistency level. Default: the level of the keyspace.
+        :raises ConflictError: The key does not have the version ``if_version``.
+        :raises NotEnoughNodesError: Too few replicas are up. Nothing was written.
+        :raises LevelNotReachedError: Too few replicas responded in time. The write continues to replicate.
+        """
         batch = self._batch()
         batch.put(key, value, ttl=ttl, if_version=if_version)
         return await self._write(batch, level)
 
     async def delete(self, key: str, *, if_version: int | None = None, level: Level | None = None) -> None:
-        """Also takes a key that is unknown here: other nodes may have it."""
+        """Delete ``key``. The delete is replicated even if this node does not have the key, because other nodes may.
+
+        :param if_version: The version that the key must have on this node. Default: no condition.
+        :param level: The consistency level. Default: the level of the keyspace.
+        :raises ConflictError: The key does not have the version ``if_version``.
+        """
         batch = self._batch()
         batch.delete(key, if_version=if_version)
         await self._write(batch, level)
 
     async def update(self, values: Mapping[str, V] | Iterable[tuple[str, V]]) -> None:
-        """Puts all of them, or none."""
+        """Write a mapping or ``(key, value)`` pairs in one batch: either all values are written, or none."""
         batch = self._batch()
         for key, value in dict(values).items():
             batch.put(key, value)
@@ -128,21 +164,36 @@ class Collection(abc.ABC, Generic[V]):
 
     @contextlib.asynccontextmanager
     async def batch(self, *, level: Level | None = None) -> AsyncIterator[Batch[V]]:
-        """Collects changes, and writes them as one unless the block raises."""
+        """Return a context manager that collects changes in a :class:`~datacake.Batch`.
+
+        The changes are written atomically when the block exits. If the block raises an exception, nothing is written.
+
+        :param level: The consistency level. Default: the level of the keyspace.
+        """
         yield (batch := self._batch())
         await self._write(batch, level)
 
     async def expire(self, key: str, ttl: Duration | None, *, level: Level | None = None) -> None:
-        """Lets a value end `ttl` from now; None: never. NotFoundError if there is none."""
+        """Set or remove the TTL of ``key``, without changing its value or version.
+
+        :param ttl: The time from now after which the value expires, or ``None`` to remove the TTL.
+        :param level: The consistency level. Default: the level of the keyspace.
+        :raises NotFoundError: This node does not have the key.
+        """
         await self._runtime.ask(f"{self._family}_expire", *await self._target(), self._key(key), _c.milliseconds(ttl),
                                 self._options(level))
 
     async def scan(self, prefix: str = "") -> AsyncIterator[Entry[V]]:
-        """The entries whose keys begin with `prefix`, in the order of their keys."""
+        """Iterate over the entries whose keys start with ``prefix``, in key order.
+
+        A keyspace is read page by page, so the iteration may include writes that are made while it runs. A collection
+        is read completely before the first entry is returned.
+        """
         async for row in self._rows(_c.encode(prefix), keys_only=False):
             yield row.entry(_c.decode(row.key), self._codec)
 
     async def keys(self, prefix: str = "") -> AsyncIterator[str]:
+        """Iterate over the keys that start with ``prefix``, in the same order as :meth:`scan`."""
         async for row in self._rows(_c.encode(prefix), keys_only=True):
             yield _c.decode(row.key)
 
@@ -174,12 +225,23 @@ class Collection(abc.ABC, Generic[V]):
 
 
 class Keyspace(Collection[V]):
-    """Documents, of which every node has a copy. Of two writes to one key the later one wins, on all nodes."""
+    """A named set of documents, of which every node has a copy.
+
+    Get a keyspace from :meth:`Node.keyspace`. If two nodes write the same key, the write with the later timestamp wins
+    on all nodes. Reads use this node's copy, unless you pass a consistency level to :meth:`entry`.
+
+    A key is 1 to 511 bytes long in UTF-8. The counters and collections of a keyspace do not appear among its keys.
+    ``datacake.Keyspace`` is a mutable mapping; ``datacake.aio.Keyspace`` has only the methods.
+    """
 
     _family = "store"
 
     async def entry(self, key: str, *, level: Level | None = None) -> Entry[V] | None:
-        """The value with its version and its end. With a `level`, the newest that so many replicas have."""
+        """Return the value of ``key`` with its version and expiry time, or ``None`` if the key does not exist.
+
+        :param level: The consistency level of the read. The newest value among that many replicas is returned. Default:
+            only this node's copy is read.
+        """
         if level is None:
             return await super().entry(key)
         try:
@@ -189,36 +251,50 @@ class Keyspace(Collection[V]):
         return letter.entry(key, self._codec)
 
     async def count(self) -> int:
+        """Return the number of documents in this node's copy, by scanning all keys."""
         count = 0
         async for _ in self._rows(b"", keys_only=True):
             count += 1
         return count
 
     async def clear(self, *, level: Level | None = None) -> None:
-        """Deletes all documents, counters, maps and sets by one write, also those that only other nodes have."""
+        """Delete all documents, counters and collections with a single write (a keyspace drop).
+
+        The drop also deletes data that so far exists only on other nodes.
+
+        :param level: The consistency level. Default: the level of the keyspace.
+        """
         await self._runtime.ask("store_drop", *await self._target(), self._options(level))
 
     def watch(self, *, existing: bool = False, since: bytes | None = None) -> Watch[V]:
-        """Changes from now on; after all that is there, if `existing`; or `since` a position of a watch on any node."""
+        """Start a :class:`Watch` that reports changes to this keyspace. By default, it reports only new changes.
+
+        :param existing: If true, the watch first reports everything that the keyspace already contains.
+        :param since: The ``position`` of an earlier watch, on any node, from which to resume.
+        """
         return Watch(self._runtime, _c.name(self.name), self._codec, since, existing)
 
     def counter(self, key: str) -> "Counter":
+        """Return the :class:`Counter` with this key. The counter does not have to exist."""
         return Counter(self, key)
 
     def map(self, key: str) -> "Map[V]":
+        """Return the :class:`Map` with this key, which uses the keyspace's codec. The map does not have to exist."""
         return Map(self, key, self._codec)
 
     def set(self, key: str) -> "Set":
+        """Return the :class:`Set` with this key. The set does not have to exist."""
         return Set(self, key)
 
     def sorted_set(self, key: str) -> "SortedSet":
+        """Return the :class:`SortedSet` with this key. The sorted set does not have to exist."""
         return SortedSet(self, key, _Score())
 
     def _key(self, key: str) -> _c.Key:
         if (encoded := _c.key(key)).startswith(_OF_TYPES):
-            raise errors.InvalidError("keys that begin with byte FF belong to counters, maps and sets")
+            raise errors.InvalidError("keys that start with byte FF are reserved for counters and collections")
         if len(encoded) > _KEY_MAX:
-            raise errors.InvalidError(f"a key has at most {_KEY_MAX} bytes, not {len(encoded)}")
+            raise errors.InvalidError(f"a key must be at most {_KEY_MAX} bytes long, not {len(encoded)}")
         return encoded
 
     async def _target(self) -> tuple[Any, bytes]:
@@ -243,30 +319,46 @@ class Keyspace(Collection[V]):
 
 
 class Counter:
-    """A number of 64 bits that begins at 0. What nodes add adds up, also while they are cut off from each other."""
+    """A signed 64-bit integer that starts at 0 and that all nodes can increment concurrently.
+
+    Get a counter from :meth:`Keyspace.counter`. Increments from different nodes add up, even if they are made during a
+    network partition. Writes use the consistency level of the keyspace.
+    """
 
     def __init__(self, keyspace: Keyspace[Any], key: str) -> None:
         self.name, self._keyspace = key, keyspace
 
     async def add(self, amount: int = 1) -> int:
-        """Returns the sum, as far as this node knows."""
+        """Add ``amount``, which may be negative, and return the new value as this node knows it.
+
+        Two nodes can return the same value. For unique numbers, use :meth:`Register.add`.
+
+        :raises TooBigError: The sum does not fit in 64 bits.
+        :raises UncertainError: The increment may have been applied, so a retry may count it twice.
+        """
         return await self._ask("add", _c.int64(amount), self._keyspace.level.value)
 
     async def get(self) -> int:
+        """Return the value as this node knows it, or 0 if the counter does not exist."""
         try:
             return await self._ask("get")
         except errors.NotFoundError:
             return 0
 
     async def set(self, value: int) -> None:
-        """What other nodes add meanwhile counts on top of it."""
+        """Set the value and remove the TTL. Concurrent increments on other nodes are added on top of ``value``."""
         await self._ask("set", _c.int64(value), self._keyspace.level.value)
 
     async def clear(self) -> None:
+        """Delete the counter, so that it reads as 0."""
         await self._ask("del", self._keyspace.level.value)
 
     async def expire_all(self, ttl: Duration | None) -> None:
-        """Lets it end `ttl` from now; None: never."""
+        """Set or remove the TTL of the counter. Later increments do not change the TTL.
+
+        :param ttl: The time from now after which the counter expires, or ``None`` to remove the TTL.
+        :raises NotFoundError: This node does not have the counter.
+        """
         await _expire_all(self._keyspace, lib.CAKE_COUNTER, self.name, ttl)
 
     async def _ask(self, verb: str, *arguments: int) -> int:
@@ -282,7 +374,13 @@ async def _expire_all(keyspace: Keyspace[Any], kind: int, key: str, ttl: Duratio
 
 
 class Map(Collection[V]):
-    """Fields that nodes may change at the same time: the map has what each has put there."""
+    """A collection of fields and values that several nodes can change concurrently.
+
+    Get a map from :meth:`Keyspace.map`. Changes to different fields are all kept. Of two changes to the same field, the
+    later one wins. In the methods of a map, ``key`` is the name of a field.
+
+    ``datacake.Map`` is a mutable mapping; ``datacake.aio.Map`` has only the methods.
+    """
 
     _family, _kind = "map", lib.CAKE_MAP
 
@@ -291,15 +389,24 @@ class Map(Collection[V]):
         self._keyspace = keyspace
 
     async def count(self) -> int:
+        """Return the number of fields or members in this node's copy."""
         count = ffi.new("uint64_t *")
         await briefly(functools.partial(self._runtime.call, f"{self._family}_size", *await self._target(), count))
         return int(count[0])
 
     async def clear(self, *, level: Level | None = None) -> None:
+        """Delete the whole collection with a single write, including what so far exists only on other nodes.
+
+        :param level: The consistency level. Default: the level of the keyspace.
+        """
         await self._runtime.ask(f"{self._family}_clear", *await self._target(), self._options(level).level)
 
     async def expire_all(self, ttl: Duration | None) -> None:
-        """Lets the whole end `ttl` from now; None: never."""
+        """Set or remove the TTL of the whole collection.
+
+        :param ttl: The time from now after which the collection expires, or ``None`` to remove the TTL.
+        :raises NotFoundError: This node does not have the collection.
+        """
         await _expire_all(self._keyspace, self._kind, self.name, ttl)
 
     async def _target(self) -> tuple[Any, bytes]:
@@ -319,32 +426,50 @@ class _Members(Map[bytes]):
 
 
 class Set:
-    """Members that nodes may add and discard at the same time."""
+    """A collection of strings that several nodes can change concurrently.
+
+    Get a set from :meth:`Keyspace.set`. Of two changes to the same member, the later one wins. Writes use the
+    consistency level of the keyspace. Iteration reads the whole set first.
+
+    ``datacake.Set`` is a mutable set; ``datacake.aio.Set`` has only the methods.
+    """
 
     def __init__(self, keyspace: Keyspace[Any], key: str) -> None:
         self.name, self._members = key, _Members(keyspace, key, BYTES)
 
     async def add(self, member: str, *, ttl: Duration | None = None) -> None:
+        """Add a member.
+
+        :param ttl: The time after which the member expires. Default: no expiry.
+        """
         await self._members.put(member, b"", ttl=ttl)
 
     async def update(self, members: Iterable[str]) -> None:
-        """Adds all of them, or none."""
+        """Add several members in one batch: either all of them are added, or none."""
         await self._members.update(dict.fromkeys(members, b""))
 
     async def discard(self, member: str) -> None:
+        """Remove a member. It is not an error if the member does not exist."""
         await self._members.delete(member)
 
     async def contains(self, member: str) -> bool:
+        """Return whether this node's copy of the set contains ``member``."""
         return await self._members.contains(member)
 
     async def count(self) -> int:
+        """Return the number of members in this node's copy."""
         return await self._members.count()
 
     async def clear(self) -> None:
+        """Delete the whole set with a single write, including members that so far exist only on other nodes."""
         await self._members.clear()
 
     async def expire_all(self, ttl: Duration | None) -> None:
-        """Lets the whole end `ttl` from now; None: never."""
+        """Set or remove the TTL of the whole set.
+
+        :param ttl: The time from now after which the set expires, or ``None`` to remove the TTL.
+        :raises NotFoundError: This node does not have the set.
+        """
         await self._members.expire_all(ttl)
 
     def __aiter__(self) -> AsyncIterator[str]:
@@ -354,7 +479,7 @@ class Set:
 class _Score:
     def dumps(self, value: float, /) -> bytes:
         if not isinstance(value, (int, float)):
-            raise TypeError(f"scores are numbers, not {type(value).__name__}")
+            raise TypeError(f"a score must be a number, not {type(value).__name__}")
         return struct.pack("d", value)
 
     def loads(self, data: bytes, /) -> float:
@@ -362,20 +487,34 @@ class _Score:
 
 
 class SortedSet(Map[float]):
-    """A map of members to scores, which also knows their order."""
+    """A map from members to ``float`` scores that can also be queried in score order.
+
+    Get a sorted set from :meth:`Keyspace.sorted_set`. Iteration is in the order of the members' names; use
+    :meth:`range` for score order.
+    """
 
     _family, _kind = "sorted", lib.CAKE_SORTED
 
     async def range(self, min: float | None = None, max: float | None = None, *, reverse: bool = False, skip: int = 0,
                     limit: int = 1000) -> list[tuple[str, float]]:
-        """Members with their scores from `min` to `max`, both included; the lowest first, unless `reverse`."""
+        """Return ``(member, score)`` pairs in score order, lowest score first.
+
+        :param min: The lowest score to include. Default: no lower bound.
+        :param max: The highest score to include. Default: no upper bound.
+        :param reverse: If true, the highest score comes first.
+        :param skip: The number of matching members to skip.
+        :param limit: The maximum number of pairs to return.
+        """
         wanted = _c.sized("cake_score_range_t", has_least=min is not None, least=min or 0, has_most=max is not None,
                           most=max or 0, is_descending=reverse, skip=skip, limit=limit)
         read = functools.partial(self._runtime.rows, "sorted_range", *await self._target(), wanted, lib.on_scored)
         return [(_c.decode(row.key), self._codec.loads(row.value)) for row in await briefly(read)] if limit else []
 
     async def rank(self, member: str, *, reverse: bool = False) -> int:
-        """Its place in that order, from 0. NotFoundError if it has none."""
+        """Return the rank of ``member``. Rank 0 is the lowest score, or the highest score if ``reverse`` is true.
+
+        :raises NotFoundError: The member does not exist.
+        """
         place, target = ffi.new("uint64_t *"), await self._target()
         await briefly(lambda: self._runtime.call("sorted_place", *target, _c.key(member), reverse, place, about=member))
         return int(place[0])

@@ -1,4 +1,4 @@
-"""The changes of a keyspace, never faster than their reader."""
+"""Watches, which deliver the changes to a keyspace no faster than the reader consumes them."""
 import collections
 import weakref
 from typing import Generic, Literal, Self
@@ -62,12 +62,21 @@ class _Feed:
 
 
 class Watch(Generic[V]):
-    """Tells `Put`, `Delete`, `Changed` and `Reset`, until it is closed. Of a key that changes faster than it is read,
-    only the last change may be told. `position` is the place after the last one that was read, or where it began."""
+    """An iterator over the changes to a keyspace, in the order in which this node applies them.
+
+    Get a watch from :meth:`Keyspace.watch`. Each event is a :class:`~datacake.Put`, :class:`~datacake.Delete`,
+    :class:`~datacake.Changed` or :class:`~datacake.Reset`. Iteration finishes when the watch or its node is closed. As
+    a context manager, the watch is closed on exit.
+
+    At most 128 events are queued. A reader that lags further behind may receive only the latest change of each key.
+
+    The attribute ``position`` is the watch position after the last event that was read, or the starting position if
+    none was read. Pass it as ``since`` to :meth:`Keyspace.watch` on any node to resume from there.
+    """
 
     def __init__(self, runtime: Runtime, keyspace: bytes, codec: Codec[V], since: bytes | None, existing: bool) -> None:
         if not isinstance(since, bytes | None):
-            raise TypeError(f"a position is bytes, not {type(since).__name__}")
+            raise TypeError(f"a watch position must be bytes, not {type(since).__name__}")
         only_new = since is None and not existing
         self.position = position = since or b""  # empty: before all that is there
         self._codec, self._read = codec, 0
@@ -81,19 +90,24 @@ class Watch(Generic[V]):
             self.position = feed.position()
 
     async def get(self, timeout: Duration | None = None) -> Change[V]:
-        """The next change, or TimedOutError."""
+        """Wait for the next event and return it.
+
+        :param timeout: The maximum time to wait. Default: no limit.
+        :raises TimedOutError: No event arrived in time.
+        :raises ClosedError: The watch or its node is closed.
+        """
         feed, deadline = self._feed, Deadline(timeout)
         while not feed.gate.is_shut:
             feed.runtime.check_may_wait()
             if change := self._take():
                 return change
             if not deadline.left:
-                raise errors.TimedOutError("nothing has changed")
+                raise errors.TimedOutError("no change arrived before the timeout")
             await feed.wait(deadline.left)
         raise errors.ClosedError("the watch is closed")
 
     def close(self) -> None:
-        """Ends loops over the watch, also those of other threads and tasks."""
+        """Stop the watch. All loops over the watch finish, including those in other threads and tasks."""
         self._feed.stop()
 
     def _take(self) -> Change[V] | None:
