@@ -6,7 +6,7 @@
  *
  * A change sees the set plus what it has staged itself, so a batch of a hundred operations on one key ends as one row.
  * Until commit the set answers as before; abort leaves it as it was. The caller writes rows, C, g and H in one
- * transaction, so memory equals storage after every batch (docs/set.md, rule 6).
+ * transaction, so memory equals storage after every batch (docs/internals/crdt.md, rule 6).
  *
  * If it is unknown whether a batch became durable (the storage's commit failed half-way), neither commit nor abort is
  * right. Abort, free the set, and load it again from storage under a new actor. A new actor alone is not enough: memory

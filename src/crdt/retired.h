@@ -13,10 +13,10 @@
  * rule 4) has acknowledged all of them. Then a:1..b stays in C, by way of the table, and counts as dropped: g[a] = b.
  *
  * Why it is safe. C is the same set of dots as before, so checks that only look at C give the same results. g only
- * grows, and G may contain more than was dropped (docs/set.md, "Why they hold"). That makes the checks "G in C"
- * stricter, and erases nothing. So even if an actor is folded too early, or still lives, it costs repair sessions and
- * not a write. If a dot above b turns up after all, the actor is listed again, beside its entry in the table, which
- * then stands for g[a].
+ * grows, and G may contain more than was dropped (docs/internals/crdt.md, "Why the rules preserve the invariants").
+ * That makes the checks "G in C" stricter, and erases nothing. So even if an actor is folded too early, or still lives,
+ * it costs repair sessions and not a write. If a dot above b turns up after all, the actor is listed again, beside its
+ * entry in the table, which then stands for g[a].
  *
  * Why it costs no repair. A peer passes the check "G_r in C_z" if it has a:1..b, and every registered replica has that
  * durably. A replica that was away too long is no longer registered, and may lack some of a:1..b. Then the check fails,

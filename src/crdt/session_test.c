@@ -502,7 +502,7 @@ static void what_cannot_be_received_aborts_the_session(void **state)
     /* a horizon from the far future, at WELCOME and at FIN */
     cake__orswot_set_joined(pair.z, false);
     receiver = record(&pair, 9, &script);
-    assert_string_equal(cake__receiver_reason(receiver), "the sender has not joined");
+    assert_string_equal(cake__receiver_reason(receiver), "the sender has not joined the cluster");
     cake__receiver_free(receiver);
     script_free(&script);
     cake__orswot_set_joined(pair.z, true);

@@ -1,5 +1,5 @@
-/* set.h: the replicated set, struct cake_orswot, and an open change of it. Only for files of this layer. docs/set.md
- * has the model: the rules that comments cite by number, and what C, g, G and H are.
+/* set.h: the replicated set, struct cake_orswot, and an open change of it. Only for files of this layer.
+ * docs/internals/crdt.md has the model: the rules that comments cite by number, and what C, g, G and H are.
  *
  *    public calls      orswot.c; orswot_batch.c (many writes at once), save.c (a set as bytes), verify.c (fingerprints
  *                      by range), merge.c (sessions within a process), pull.c (sessions between processes)

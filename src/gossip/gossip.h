@@ -8,7 +8,7 @@
  *
  * State spreads by scuttlebutt reconciliation (van Renesse et al. 2008), liveness is judged by phi-accrual (Hayashibara
  * et al. 2004) on six seeded rings of observers, and a death is confirmed as in SWIM (Das et al. 2002) and Lifeguard
- * (Dadgar et al. 2018) before anyone acts on it. docs/membership.md has the protocol.
+ * (Dadgar et al. 2018) before anyone acts on it. docs/internals/membership.md has the protocol.
  *
  * Rules for the owner
  *   - Call everything from one thread. Begin no step before the actions of the last one are carried out.

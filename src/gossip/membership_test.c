@@ -1,4 +1,5 @@
-/* The promises of docs/membership.md, in virtual time, over random schedules. A seed that fails is printed. */
+/* The promises of docs/internals/membership.md, in virtual time, over random schedules. A seed that fails is
+ * printed. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>

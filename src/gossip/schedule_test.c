@@ -1,6 +1,6 @@
 /* Random schedules. A seed gives a list of operations on a cluster. The list is run, and after each operation the
- * promises of docs/membership.md are checked. A list that breaks one is shortened as long as it still does, and printed
- * with the command that runs it again.
+ * promises of docs/internals/membership.md are checked. A list that breaks one is shortened as long as it still does,
+ * and printed with the command that runs it again.
  *
  *      storm   writes, deletes, loss, partitions, one-way cuts, pauses, crashes, restarts, goodbyes; then all heals
  *      calm    loss up to 25%, short pauses, writes, restarts, goodbyes, a second process of an id: no other may die;

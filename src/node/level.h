@@ -36,7 +36,7 @@ static inline bool cake__candidate_is_there(const cake_candidate_t *candidate)
 
 /* ---- who counts ---------------------------------------------------------------------------------------------------*/
 
-/* How a replica stands to the registry that this node knows: the list of replicas (docs/replicas.md). */
+/* How a replica stands to the registry that this node knows: the list of replicas (docs/internals/quorums.md). */
 typedef enum cake__standing {
     CAKE__KNOWS_OTHERS, /* other replicas than this node does */
     CAKE__IS_BEHIND,    /* it knows the same ones, but does not count by them */

@@ -1,5 +1,5 @@
 /* paxos: one register (CASPaxos: Rystsov, 2018) as pure steps. They are given what came, and say what to keep and what
- * to send: no clock, no network, no disk. docs/acceptors.md has the rules that comments cite by their numbers.
+ * to send: no clock, no network, no disk. docs/internals/paxos.md has the rules that comments cite by their numbers.
  *
  *   paxos.h      ballots; the configuration, which says whose answers count
  *   row.h        what a register holds, and how changes make the next row of the last

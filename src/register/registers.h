@@ -1,5 +1,5 @@
 /* register: the registers of a node, an extension beside the store. It drives the steps of src/paxos, for all keys at
- * once. docs/acceptors.md has the rules.
+ * once. docs/internals/paxos.md has the rules.
  *
  *   a call        api.c ──> call.c ──┬─> read.c      asks all acceptors; waits for a change
  *                                    ├─> forward.c   to the key's proposer, if that is another node

@@ -1,5 +1,6 @@
-/* The rules of docs/acceptors.md that rest on disks, epochs and answers, each in the one order of events that needs it.
- * Where that takes a proposer that dies half way, the test speaks to acceptors itself. All is about the key "a".
+/* The rules of docs/internals/paxos.md that rest on disks, epochs and answers, each in the one order of events that
+ * needs it. Where that takes a proposer that dies half way, the test speaks to acceptors itself. All is about the key
+ * "a".
  * ctest: no-tsan: one thread */
 #include "register/calls.h"
 #include "register/cluster_test.h"

@@ -1,4 +1,5 @@
-/* Making, recognising and migrating the file of a lane. docs/storage.md has the same schema with words around it. */
+/* Making, recognising and migrating the file of a lane. docs/reference/storage-formats.md has the same schema with
+ * words around it. */
 #include "sqlite/sqlite.h"
 
 #include <errno.h>

@@ -169,11 +169,11 @@ static const struct {
     const char *sql, *says;
 } damages[] = {
     {"INSERT INTO documents VALUES (99, x'01', 1, 1, 1, NULL, x'')", "keyspace number 99"},
-    {"INSERT INTO documents VALUES (1, x'', 1, 1, 1, NULL, x'')", "has 0 bytes"},
-    {"INSERT INTO documents VALUES (1, zeroblob(20), 1, 1, 1, x'01', x'')", "does not fit its key"},
+    {"INSERT INTO documents VALUES (1, x'', 1, 1, 1, NULL, x'')", "invalid key of 0 bytes"},
+    {"INSERT INTO documents VALUES (1, zeroblob(20), 1, 1, 1, x'01', x'')", "does not match its key"},
     {"INSERT INTO documents VALUES (1, zeroblob(20), 1, 1, 1, x'00000000000000000000000000000008', x'')",
-     "does not fit its key"},
-    {"INSERT INTO metas VALUES (x'', x'')", "among the metas"},
+     "does not match its key"},
+    {"INSERT INTO metas VALUES (x'', x'')", "a metadata entry has an invalid name"},
     {"INSERT INTO keyspaces (name) VALUES ('')", NULL},
     {"PRAGMA user_version = 0", NULL},
     {"PRAGMA user_version = -5", NULL},

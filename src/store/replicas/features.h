@@ -10,7 +10,7 @@
 bool cake__peer_understands(const cake__peer_t *peer, cake__feature_t feature);
 /* Whether this node and all replicas do. */
 bool cake__replicas_understand(const cake_store_t *store, cake__feature_t feature);
-/* Which one does not, for a message: "node 3 (0.1.0) does not understand versions". False: there is none. */
+/* Which one does not, for a message: "node 3 (0.1.0) does not support versions: ...". False: there is none. */
 #define CAKE__LACKING_TEXT 128u
 bool cake__replicas_lack(const cake_store_t *store, cake__feature_t feature, char out[CAKE__LACKING_TEXT]);
 

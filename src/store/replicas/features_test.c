@@ -37,18 +37,18 @@ static void the_last_released_replica_decides(void **state)
     for (int i = 1; i <= 3; i++)
         cluster.members[i].is_released = true;
     cluster_open(&cluster, 3, 301, NULL);
-    assert_lacking(&cluster, 1, "node 1 (0.1.0) does not understand versions"); /* it pretends well */
+    assert_lacking(&cluster, 1, "node 1 (0.1.0) does not support versions: upgrade that node"); /* it pretends well */
     restart_as(&cluster, 1, false);
-    assert_lacking(&cluster, 1, "node 2 (0.1.0) does not understand versions");
+    assert_lacking(&cluster, 1, "node 2 (0.1.0) does not support versions: upgrade that node");
     restart_as(&cluster, 2, false);
     for (int i = 1; i <= 2; i++)
-        assert_lacking(&cluster, i, "node 3 (0.1.0) does not understand versions");
+        assert_lacking(&cluster, i, "node 3 (0.1.0) does not support versions: upgrade that node");
     restart_as(&cluster, 3, false);
     for (int i = 1; i <= 3; i++)
         assert_true(understand(&cluster, i));
     restart_as(&cluster, 2, true);
-    assert_lacking(&cluster, 1, "node 2 (0.1.0) does not understand versions");
-    assert_lacking(&cluster, 3, "node 2 (0.1.0) does not understand versions");
+    assert_lacking(&cluster, 1, "node 2 (0.1.0) does not support versions: upgrade that node");
+    assert_lacking(&cluster, 3, "node 2 (0.1.0) does not support versions: upgrade that node");
     assert_int_equal(put_text(&cluster, 2, "a", "1", CAKE_ALL), 0);
     cluster_close(&cluster);
 }
@@ -81,7 +81,7 @@ static void a_replica_that_is_away_counts_as_what_it_was(void **state)
     cake__world_run_for(cluster.world, 3 * SECOND_NS);
     cluster_crash(&cluster, 3);
     restart_as(&cluster, 1, false);
-    assert_lacking(&cluster, 1, "node 3 (0.1.0) does not understand versions");
+    assert_lacking(&cluster, 1, "node 3 (0.1.0) does not support versions: upgrade that node");
     restart_as(&cluster, 3, false);
     assert_true(understand(&cluster, 1));
     for (int i = 1; i <= 3; i++)
@@ -105,7 +105,7 @@ static void so_it_does_for_a_node_that_has_never_met_it(void **state)
         cluster_start(&cluster, 4);
         cake__world_run_for(cluster.world, 5 * SECOND_NS);
         if (is_released)
-            assert_lacking(&cluster, 4, "node 3 (0.1.0) does not understand versions");
+            assert_lacking(&cluster, 4, "node 3 (0.1.0) does not support versions: upgrade that node");
         else
             assert_true(understand(&cluster, 4));
         cluster_close(&cluster);
@@ -129,7 +129,7 @@ static void a_version_that_an_older_node_left_behind_does_not_count(void **state
     cake_storage_t *storage = cluster.members[1].storage;
     assert_int_equal(storage->ops->write(storage, &batch), 0);
     cluster_start(&cluster, 1);
-    assert_lacking(&cluster, 1, "node 2 (version unknown) does not understand versions");
+    assert_lacking(&cluster, 1, "node 2 (version unknown) does not support versions: upgrade that node");
     cluster_close(&cluster);
 }
 

@@ -1,6 +1,6 @@
-/* The question on which the replicas' rule stands (docs/replicas.md): has a node caught up with enough of them to count
- * by the registry that it knows now, and no longer by its base? Pure, so that the model in tests/replicas_test.c
- * explores the same function that the store calls. */
+/* The question on which the replicas' rule stands (docs/internals/quorums.md): has a node caught up with enough of them
+ * to count by the registry that it knows now, and no longer by its base? Pure, so that the model in
+ * tests/replicas_test.c explores the same function that the store calls. */
 #ifndef CAKE_STORE_MAJORITY_H
 #define CAKE_STORE_MAJORITY_H
 

@@ -9,9 +9,10 @@
  *   every hail has a hash over the replicas ──differs──> registry call, both ways ──> equal
  *                                                                             ──> both settle (settle.h)
  *
- * Levels depend on it (docs/replicas.md): at the quorum levels and at all, an answer counts only if the node that
- * gives it counts by the same replicas. The hash has nothing of those that were forgotten, so an old registry may have
- * that of a new one. Hence it counts only from nodes with which registries were exchanged since they were last away.
+ * Levels depend on it (docs/internals/quorums.md): at the quorum levels and at all, an answer counts only if the node
+ * that gives it counts by the same replicas. The hash has nothing of those that were forgotten, so an old registry may
+ * have that of a new one. Hence it counts only from nodes with which registries were exchanged since they were last
+ * away.
  *
  *   registry  hail, entries    answer  the same
  *             entries: count varint, by node id: id u16, length varint, heard u64 (Unix ms), data centre string

@@ -1,4 +1,4 @@
-/* registry.h: which nodes are replicas; all of them agree on that in the end (docs/replicas.md). */
+/* registry.h: which nodes are replicas; all of them agree on that in the end (docs/internals/quorums.md). */
 #ifndef CAKE_STORE_REGISTRY_H
 #define CAKE_STORE_REGISTRY_H
 

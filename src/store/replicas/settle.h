@@ -1,6 +1,6 @@
-/* settle: by which replicas this node counts (docs/replicas.md). What it knows of them changes at any time; what it
- * counts by, its base, follows once it has caught up with enough of them. In between it is behind: it acknowledges
- * nothing at the quorum levels, and its answers count for no other node's.
+/* settle: by which replicas this node counts (docs/internals/quorums.md). What it knows of them changes at any time;
+ * what it counts by, its base, follows once it has caught up with enough of them. In between it is behind: it
+ * acknowledges nothing at the quorum levels, and its answers count for no other node's.
  *
  *   registry   the length of each id, as known now (registry.c)
  *   base       the lengths by which this node counted last. Invariant: this node has all that was acknowledged at a

@@ -1,6 +1,6 @@
-/* Promises of the replicas' rule (docs/replicas.md): a replica that was away, forgotten or robbed of its disk stands
- * for nothing until it has caught up, and no answer of a disk that is gone counts. tests/replicas_test.c has the rule
- * as a model; here the store follows it.
+/* Promises of the replicas' rule (docs/internals/quorums.md): a replica that was away, forgotten or robbed of its disk
+ * stands for nothing until it has caught up, and no answer of a disk that is gone counts. tests/replicas_test.c has the
+ * rule as a model; here the store follows it.
  * ctest: no-tsan: one thread */
 #include "store/cluster_test.h"
 #include "store/replicas/peers.h"
