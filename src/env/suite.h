@@ -178,7 +178,7 @@ typedef struct suite_case {
 } suite_case_t;
 
 static const suite_case_t suite_cases[] = {
-    {"clocks go on and random numbers differ", suite_clocks},
+    {"clocks advance and random numbers differ", suite_clocks},
     {"timers fire in the order of deadline and arming", suite_timer_order},
     {"deferred calls run once at the end of the step", suite_defer},
     {"posts run on the loop in their order", suite_post_order},
@@ -206,7 +206,7 @@ static const suite_case_t suite_cases[] = {
 static void suite_too_late(void *arg)
 {
     const suite_case_t *one = arg;
-    fprintf(stderr, "not ended in time: %s\n", one->name);
+    fprintf(stderr, "test case timed out: %s\n", one->name);
     CAKE_ASSERT(!"a case that ends");
 }
 

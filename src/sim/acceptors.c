@@ -50,7 +50,7 @@ void cake__acceptors_see(const cake__trial_node_t *node)
         if (seen->set != known->set || seen->epoch != known->epoch)
             continue;
         if (!are_equal(seen, known))
-            cake__violation(trial, "acceptors", "node %u knows other acceptors of epoch %" PRIu64, node->id,
+            cake__violation(trial, "acceptors", "node %u disagrees about the acceptors of epoch %" PRIu64, node->id,
                             known->epoch);
         return;
     }
@@ -60,7 +60,7 @@ void cake__acceptors_see(const cake__trial_node_t *node)
     acceptors->seen[acceptors->count++] = *known;
     acceptors->has_two_sets |= known->set != acceptors->seen[0].set;
     if (known->set != acceptors->seen[0].set && !may_form_twice(trial))
-        cake__violation(trial, "acceptors", "node %u knows a second set", node->id);
+        cake__violation(trial, "acceptors", "node %u knows a second, independent set of acceptors", node->id);
     trial->result->acceptor_changes += known->new != 0;
     char ids[8 * CAKE__VOTERS_MAX] = "";
     for (unsigned i = 0; i < known->count; i++) {
@@ -89,7 +89,7 @@ static void give_order(void *arg)
             ids[count++] = trial->nodes[i]->id;
     }
     int err = cake__order_give(node->registers, ids, count, &votes->order);
-    cake__note_of(node, CAKE__MARK_EVENT, "is to change the acceptors: %s", err == 0 ? "ok" : cake_err_name(err));
+    cake__note_of(node, CAKE__MARK_EVENT, "is asked to change the acceptors: %s", err == 0 ? "ok" : cake_err_name(err));
 }
 
 static void order_at(cake__trial_node_t *node)
@@ -129,11 +129,11 @@ static bool sees_all(void *arg)
 
 void cake__acceptors_start(cake__trial_t *trial)
 {
-    char message[CAKE_REGISTER_MESSAGE_MAX] = "the nodes do not hear of each other's registers";
+    char message[CAKE_REGISTER_MESSAGE_MAX] = "the nodes did not discover each other's registers";
     if (!trial->registers->is_first_use_forming) {
         if (!cake__world_run_until(trial->world, sees_all, trial, cake__world_now_ns(trial->world) + GOSSIP_NS) ||
             cake_registers_change(trial->nodes[0]->registers, NULL, 0, message) != 0)
-            cake__violation(trial, "acceptors", "none are chosen: %s", message);
+            cake__violation(trial, "acceptors", "no acceptors were chosen: %s", message);
     }
     if (trial->registers->order_ms > 0)
         cake__world_at(trial->world, cake__world_now_ns(trial->world) + CAKE__SECOND_NS, on_operator, trial);
@@ -154,13 +154,13 @@ static void have_them_chosen(cake__trial_t *trial)
 /* As its message says. */
 static void begin_empty(cake__trial_node_t *node)
 {
-    cake__note_of(node, CAKE__MARK_EVENT, "knows the later of two sets, and gets an empty storage for registers");
+    cake__note_of(node, CAKE__MARK_EVENT, "has the newer of two acceptor sets, and gets empty register storage");
     cake_registers_t *registers = node->registers;
     node->registers = NULL;
     int err = cake_registers_close(registers);
     cake__votes_lose(node->disk.votes);
     if (err != 0 || (err = cake__registers_open(node)) != 0)
-        cake__violation(node->trial, "acceptors", "node %u cannot open its registers again: %s", node->id,
+        cake__violation(node->trial, "acceptors", "node %u cannot reopen its registers: %s", node->id,
                         cake_err_name(err));
 }
 
@@ -171,10 +171,11 @@ static void rescue(cake__trial_t *trial)
         cake__has_lost_disks(trial) || trial->was_taken_over || trial->registers->acceptors.has_two_sets;
     cake__histories_end(trial);
     int err = cake_registers_rescue(trial->nodes[0]->registers, message);
-    cake__note(trial, "a rescue: %s", message);
+    cake__note(trial, "rescue: %s", message);
     trial->result->rescues++;
     if (err != 0 || !is_explained)
-        cake__violation(trial, "acceptors", "they need a rescue, %s", err != 0 ? "which fails" : "and no disk is lost");
+        cake__violation(trial, "acceptors", "the acceptors needed a rescue, %s",
+                        err != 0 ? "which failed" : "although no disk was lost");
 }
 
 static cake__voters_t voters_left(const cake__trial_t *trial, const cake__configuration_t *configuration)
@@ -208,12 +209,12 @@ bool cake__are_acceptors_whole(cake__trial_t *trial, char *why, size_t size)
 {
     if (!cake__have_registers_answered(trial, why, size))
         return false;
-    snprintf(why, size, "the nodes do not agree on the acceptors, or on which of them are there");
+    snprintf(why, size, "the nodes disagree about the acceptors, or about which of them are up");
     if (trial->nodes[0]->state != CAKE__IS_UP || !sees_all(trial) || !do_all_agree(trial))
         return false;
     const cake__configuration_t *configuration = cake__configuration(trial->nodes[0]->registers);
     const cake__voters_t left = voters_left(trial, configuration);
-    snprintf(why, size, "the acceptors of epoch %" PRIu64 " are not whole", configuration->epoch);
+    snprintf(why, size, "the set of acceptors of epoch %" PRIu64 " is incomplete", configuration->epoch);
     if (configuration->set == 0) {
         have_them_chosen(trial);
         return false;
@@ -242,7 +243,7 @@ static int look_at_row(void *arg, const cake_row_t *found)
     cake__paxos_row_t row;
     char key[16];
     if (looking->is_old || !cake__paxos_row_read(found->value, &row) || row.is_deleted) {
-        looking->left = looking->is_old ? "registers of an acceptor that it is no more" : "a deleted register";
+        looking->left = looking->is_old ? "registers although it is no longer an acceptor" : "a deleted register";
         return 0;
     }
     const char *name = found->key.data;
@@ -250,7 +251,7 @@ static int look_at_row(void *arg, const cake_row_t *found)
     snprintf(key, sizeof key, "%.*s", (int)(found->key.len - at), name + at);
     if (row.lease.id != 0 &&
         2 * ++looking->leases[strtoul(key, NULL, 10)] > cake__configuration(looking->node->registers)->count)
-        looking->left = "a register whose time is over, as a majority has";
+        looking->left = "an expired register, as does a majority of the acceptors";
     return 0;
 }
 
@@ -271,7 +272,7 @@ bool cake__are_registers_gone(cake__trial_t *trial, char *why, size_t size)
         int err = kept->ops->keyspaces(kept, look_at_keyspace, &looking);
         CAKE_ASSERT(err == 0);
         if (looking.left != NULL)
-            snprintf(why, size, "node %u keeps %s", looking.node->id, looking.left);
+            snprintf(why, size, "node %u still stores %s", looking.node->id, looking.left);
     }
     cake__free(&cake__libc_alloc, looking.leases);
     return looking.left == NULL;

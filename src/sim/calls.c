@@ -39,7 +39,7 @@ static cake__asked_t *find(cake__trial_t *trial, cake_slice_t body)
     uint64_t number = body.len >= PAYLOAD_HEAD ? cake__load_le(body.data, 8) : UINT64_MAX;
     if (number < trial->asked_count && body.len == trial->asked[number]->size)
         return trial->asked[number];
-    cake__violation(trial, "calls", "a handler is given a call that nobody made (%zu bytes)", body.len);
+    cake__violation(trial, "calls", "a handler received a call that was never made (%zu bytes)", body.len);
     return NULL;
 }
 
@@ -60,11 +60,11 @@ static void answer(const cake__trial_node_t *node, cake_rpc_call_t *call)
     for (size_t i = PAYLOAD_HEAD; i < body.len; i++) {
         if (((const uint8_t *)body.data)[i] == byte_of(asked->number, i))
             continue;
-        cake__violation(trial, "calls", "call %llu arrives with other bytes", (unsigned long long)asked->number);
+        cake__violation(trial, "calls", "call %llu arrived with a corrupted body", (unsigned long long)asked->number);
         break;
     }
     if (++asked->runs > 1)
-        cake__violation(trial, "calls", "the handler of call %llu runs twice", (unsigned long long)asked->number);
+        cake__violation(trial, "calls", "the handler of call %llu ran twice", (unsigned long long)asked->number);
     asked->served = cake_clock_last(cake_node_clock(node->node));
     if (asked->kind == FAILURE)
         cake_rpc_fail(call, -(int)asked->what, "as asked for");
@@ -118,10 +118,11 @@ static void check_body(cake__trial_t *trial, const cake__asked_t *asked, cake_sl
     for (size_t i = PAYLOAD_HEAD; i < body.len && is_same; i++)
         is_same = at[i] == byte_of(asked->number, i);
     if (!is_same)
-        cake__violation(trial, "calls", "call %llu of %u bytes gets an answer that is not its own (%zu bytes)",
+        cake__violation(trial, "calls", "call %llu of %u bytes received the wrong response (%zu bytes)",
                         (unsigned long long)asked->number, (unsigned)asked->size, body.len);
     else if (asked->runs == 0)
-        cake__violation(trial, "calls", "call %llu is answered, and no handler ran", (unsigned long long)asked->number);
+        cake__violation(trial, "calls", "call %llu received a response although no handler ran",
+                        (unsigned long long)asked->number);
 }
 
 static bool is_expected(const cake__trial_t *trial, const cake__asked_t *asked, int err)
@@ -148,25 +149,27 @@ static void on_reply(cake_reply_t *reply, void *arg)
     uint64_t took_ns = cake__world_now_ns(trial->world) - asked->asked_ns;
     int err = cake_reply_err(reply);
     if (asked->is_done)
-        cake__violation(trial, "calls", "call %llu ends twice", (unsigned long long)asked->number);
+        cake__violation(trial, "calls", "call %llu completed twice", (unsigned long long)asked->number);
     asked->is_done = true;
     trial->result->calls++;
     trial->result->calls_failed += err != 0;
     bool is_slowed = asked->was_disturbed || node->is_slow || node->is_paused || node->pauses != 0;
     if (!is_slowed && took_ns > asked->timeout_ms * CAKE_NS_PER_MS + LATENESS_NS)
-        cake__violation(trial, "calls", "call %llu takes %llu ms, its time-out is %u ms",
+        cake__violation(trial, "calls", "call %llu took %llu ms, but its timeout is %u ms",
                         (unsigned long long)asked->number, (unsigned long long)(took_ns / CAKE_NS_PER_MS),
                         (unsigned)asked->timeout_ms);
     uint64_t most_ms = cake__wall_ms(cake__host_env(node->host)) + CAKE_CLOCK_MAX_DRIFT_MS; /* beyond: not followed */
     bool is_followed = !trial->was_tomorrow; /* else the clock may have jumped before the answer left */
     if (err == 0 && is_followed && cake_hlc_unix_ms(asked->served) < most_ms &&
         cake_clock_last(cake_node_clock(node->node)) < asked->served)
-        cake__violation(trial, "clock", "call %llu is answered, and the clock of node %u is behind that answer",
-                        (unsigned long long)asked->number, node->id);
+        cake__violation(
+            trial, "clock",
+            "call %llu received a response, but the clock of node %u is behind the timestamp of that response",
+            (unsigned long long)asked->number, node->id);
     if (err == 0)
         check_body(trial, asked, cake_reply_body(reply));
     else if (!is_expected(trial, asked, err))
-        cake__violation(trial, "calls", "call %llu ends with %s", (unsigned long long)asked->number,
+        cake__violation(trial, "calls", "call %llu failed unexpectedly with %s", (unsigned long long)asked->number,
                         cake_err_name(err));
     cake_reply_free(reply);
 }
@@ -258,7 +261,7 @@ bool cake__are_calls_over(cake__trial_t *trial, char *why, size_t size)
         const cake__trial_node_t *node = asked->from;
         if (asked->is_done || node->starts != asked->starts || node->state != CAKE__IS_UP)
             continue;
-        snprintf(why, size, "call %llu never ends", (unsigned long long)asked->number);
+        snprintf(why, size, "call %llu never completed", (unsigned long long)asked->number);
         return false;
     }
     return cake__are_streams_over(trial, why, size);

@@ -81,7 +81,7 @@ static void on_mended(void *arg)
     happening_t happening = take(arg);
     if (!happening.trial->is_chaotic)
         return;
-    cake__note(happening.trial, "the net is whole again");
+    cake__note(happening.trial, "the network is healed");
     cake__picture_look(happening.trial, 0, CAKE__LOOKS_UP);
     cake__world_heal(happening.trial->world);
 }
@@ -108,7 +108,7 @@ static void cut(cake__trial_t *trial, cake__shape_t shape, uint64_t side, uint64
 /* There is no shape for a flapping net: chains of short partitions do that. */
 static void partition(cake__trial_t *trial)
 {
-    static const char *const names[] = {"splits", "splits one way", "has holes", "loses a node"};
+    static const char *const names[] = {"splits", "splits one way", "loses some links", "isolates a node"};
     cake__shape_t shape = (cake__shape_t)below(trial, 4);
     while ((trial->plan.partition_shapes >> shape & 1) == 0)
         shape = (cake__shape_t)below(trial, 4);
@@ -116,7 +116,7 @@ static void partition(cake__trial_t *trial)
     uint64_t pairs = cake__random_u64(&trial->draws[CAKE__TRIAL_DRAW_CHAOS]);
     if (shape == SHAPE_ALONE)
         side = UINT64_C(1) << (1 + below(trial, trial->node_count));
-    cake__note(trial, "the net %s (%llx)", names[shape],
+    cake__note(trial, "the network %s (%llx)", names[shape],
                (unsigned long long)(side & ((UINT64_C(2) << trial->node_count) - 2)));
     cut(trial, shape, side, pairs);
     later(trial, 100 + below(trial, trial->plan.partition_len_ms), on_mended, (happening_t){.trial = trial});
@@ -130,7 +130,7 @@ static void on_resumed(void *arg)
     cake__trial_node_t *node = happening.node;
     if (node->starts != happening.starts || !node->is_paused)
         return;
-    cake__note_of(node, CAKE__MARK_EVENT, "goes on");
+    cake__note_of(node, CAKE__MARK_EVENT, "resumes");
     node->is_paused = false;
     cake__picture_look(node->trial, node->id, CAKE__LOOKS_UP);
     cake__host_resume(node->host);
@@ -267,7 +267,7 @@ static void split_around(const cake__trial_node_t *node, uint32_t turn)
         if (trial->nodes[i] != node)
             side |= (uint64_t)(turn++ & 1) << trial->nodes[i]->id;
     }
-    cake__note(trial, "the net splits around node %u (%llx)", node->id, (unsigned long long)side);
+    cake__note(trial, "the network splits around node %u (%llx)", node->id, (unsigned long long)side);
     cake__world_heal(trial->world);
     cut(trial, SHAPE_SPLIT, side, 0);
 }
@@ -288,7 +288,7 @@ static void on_restored(void *arg)
     }
     if (node->state == CAKE__IS_UP)
         cake__node_crash(node, CAKE__CRASH_DRAWN);
-    cake__note_of(node, CAKE__MARK_DEATH, "its disk is lost, and the backup takes its place");
+    cake__note_of(node, CAKE__MARK_DEATH, "its disk is lost and restored from the backup");
     cake__backup_restore(&node->disk);
     node->has_lost_disk = true;
     node->write_floor = 0;
@@ -334,7 +334,7 @@ static void back_up(cake__trial_t *trial)
     if (node == NULL || trial->result->disk_losses > 0)
         return;
     trial->result->disk_losses++;
-    cake__note_of(node, CAKE__MARK_EVENT, "is copied");
+    cake__note_of(node, CAKE__MARK_EVENT, "is backed up");
     later(trial, 0, on_copied, (happening_t){.trial = trial, .node = node});
 }
 
@@ -411,9 +411,9 @@ static void forget(void *arg)
     int err = node->state == CAKE__IS_UP ? cake_store_forget(node->store, node->forget_id) : CAKE_ECLOSED;
     node->is_forgetting = false;
     trial->result->forgotten -= err != 0;
-    cake__note_of(node, CAKE__MARK_EVENT, "forgets node %u: %s", node->forget_id, err == 0 ? "ok" : cake_err_name(err));
+    cake__note_of(node, CAKE__MARK_EVENT, "removes node %u: %s", node->forget_id, err == 0 ? "ok" : cake_err_name(err));
     if (err != 0 && err != CAKE_ENOTFOUND && err != CAKE_EBUSY && err != CAKE_ECLOSED)
-        cake__violation(trial, "answers", "forgetting a node fails with %s", cake_err_name(err));
+        cake__violation(trial, "answers", "removing a node failed with %s", cake_err_name(err));
 }
 
 static void on_given_up(void *arg)
@@ -470,7 +470,7 @@ static void on_room(void *arg)
     if (happening.trial->is_failing)
         return; /* by now it may be full for another reason */
     happening.node->disk.is_full = false;
-    cake__note_of(happening.node, CAKE__MARK_EVENT, "its disk has room");
+    cake__note_of(happening.node, CAKE__MARK_EVENT, "its disk has free space again");
 }
 
 static void fill_disk(cake__trial_t *trial)
@@ -500,7 +500,7 @@ static void on_joining(void *arg)
     if (node->state != CAKE__IS_UP || !node->store->is_joined) {
         later(trial, 1 + below(trial, 20), on_joining, happening);
     } else if (other != NULL && other != node) {
-        cake__note_of(node, CAKE__MARK_EVENT, "has joined, as node %u dies", other->id);
+        cake__note_of(node, CAKE__MARK_EVENT, "has joined, and node %u crashes", other->id);
         trial->result->crashes++;
         cake__node_crash(other, CAKE__CRASH_DRAWN);
         come_back(other);
@@ -527,7 +527,7 @@ static void join(cake__trial_t *trial)
     for (; more > 0 && has_room(trial); more--)
         join_one(trial, &side);
     if (is_split && trial->node_count > first) {
-        cake__note(trial, "the net splits, new ones on one side (%llx)", (unsigned long long)side);
+        cake__note(trial, "the network splits, with the new nodes on one side (%llx)", (unsigned long long)side);
         cut(trial, SHAPE_SPLIT, side, 0);
         later(trial, 2000 + below(trial, trial->plan.partition_len_ms), on_mended, (happening_t){.trial = trial});
     }
@@ -582,7 +582,7 @@ static void mend(cake__trial_node_t *node)
 
 void cake__chaos_end(cake__trial_t *trial)
 {
-    cake__note(trial, "everything is mended");
+    cake__note(trial, "all faults are healed");
     trial->is_chaotic = false;
     trial->calm_since_ns = cake__world_now_ns(trial->world);
     cake__world_set_faults(trial->world, NULL);

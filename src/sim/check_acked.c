@@ -78,7 +78,7 @@ static void check_each(cake__trial_t *trial, const cake__op_t *op)
     for (uint32_t center = 0; center < trial->plan.data_centers; center++) {
         uint32_t of, holders = count_holders(trial, op, center, &of);
         if (of > 0 && holders < of / 2 + 1)
-            cake__violation(trial, "acknowledged", "operation %u at each_quorum is on %u of %u disks in dc-%u",
+            cake__violation(trial, "acknowledged", "operation %u at each_quorum is on only %u of %u disks in dc-%u",
                             op->number, holders, of, (unsigned)center + 1);
     }
 }
@@ -111,19 +111,23 @@ void cake__check_acked(cake__trial_t *trial, const cake__op_t *op)
     const cake__trial_node_t *node = op->node;
     if (op->state == CAKE__OP_UNKNOWN) {
         if (op->err == CAKE_ECONSISTENCY && !cake__disk_has(node, op))
-            cake__violation(trial, "acknowledged", "operation %u is to stay, and is not on the disk of its node",
-                            op->number);
+            cake__violation(
+                trial, "acknowledged",
+                "operation %u returned CAKE_ECONSISTENCY and must be kept, but is not on the disk of its node",
+                op->number);
         return;
     }
     uint32_t of, holders = count_holders(trial, op, op->level == CAKE_LOCAL_QUORUM ? op->center : EVERYWHERE, &of);
     if (op->is_of_refused)
-        cake__violation(trial, "acknowledged", "operation %u is acknowledged by node %u, which was refused before",
-                        op->number, node->id);
+        cake__violation(trial, "acknowledged",
+                        "operation %u was acknowledged by node %u, which had been rejected as a duplicate", op->number,
+                        node->id);
     else if (!cake__disk_has(node, op))
-        cake__violation(trial, "acknowledged", "operation %u is not on the disk of node %u that acknowledged it",
+        cake__violation(trial, "acknowledged", "operation %u is not on the disk of node %u, which acknowledged it",
                         op->number, node->id);
     else if (can_be_counted(trial, op) && holders < required(op, of))
-        cake__violation(trial, "acknowledged", "operation %u at %s is on %u disks, which takes %u", op->number,
+        cake__violation(trial, "acknowledged",
+                        "operation %u at %s is on %u disks, but that consistency level requires %u", op->number,
                         cake_consistency_name((cake_consistency_t)op->level), holders, required(op, of));
     else if (can_be_counted(trial, op) && op->level == CAKE_EACH_QUORUM)
         check_each(trial, op);
@@ -151,7 +155,7 @@ void cake__check_kept(cake__trial_t *trial)
         bool was_on_two = op->kind <= CAKE__OP_DEL && op->state == CAKE__OP_ACKED && op->level != CAKE_NONE &&
                           op->level != CAKE_LOCAL_QUORUM;
         if (was_on_two && count_holders(trial, op, EVERYWHERE, &of) == 0 && !is_deleted(trial, op))
-            cake__violation(trial, "acknowledged", "operation %u at %s of node %u is lost", op->number,
+            cake__violation(trial, "acknowledged", "acknowledged operation %u at %s on node %u was lost", op->number,
                             cake_consistency_name((cake_consistency_t)op->level), op->node_id);
     }
 }
@@ -159,6 +163,6 @@ void cake__check_kept(cake__trial_t *trial)
 void cake__check_refused(cake__trial_t *trial, const cake__op_t *op)
 {
     if (op->was_seen && !op->may_turn_up)
-        cake__violation(trial, "acknowledged", "operation %u was refused with %s, and a disk has it", op->number,
+        cake__violation(trial, "acknowledged", "operation %u was rejected with %s, but is on a disk", op->number,
                         cake_err_name(op->err));
 }

@@ -10,7 +10,7 @@ void cake__check_clock(cake__trial_t *trial, const cake__op_t *op)
     if (op->timestamp == 0)
         return;
     if (is_write && op->timestamp <= op->node_floor && !node->has_lost_disk)
-        cake__violation(trial, "clock", "operation %u gets stamp %llx, and node %u had given out %llx before",
+        cake__violation(trial, "clock", "operation %u got timestamp %llx, but node %u had already issued %llx",
                         op->number, (unsigned long long)op->timestamp, node->id, (unsigned long long)op->node_floor);
     /* A clock that is a day behind refuses the stamps of today, and nothing is promised about reads of such writes. */
     cake_env_t *env = cake__host_env(node->host);
@@ -26,7 +26,7 @@ void cake__check_now(cake__trial_node_t *node)
 {
     cake_hlc_t stamp = cake_node_now(node->node);
     if (stamp != 0 && stamp <= node->now_floor && !node->has_lost_disk)
-        cake__violation(node->trial, "clock", "node %u gives the stamp %llx, and had given %llx before", node->id,
+        cake__violation(node->trial, "clock", "node %u issued timestamp %llx, but had already issued %llx", node->id,
                         (unsigned long long)stamp, (unsigned long long)node->now_floor);
     if (stamp < node->store->lanes->clock_bound)
         node->now_floor = cake__max_u64(node->now_floor, stamp);
@@ -39,6 +39,6 @@ void cake__check_followed(cake__trial_node_t *node, cake_hlc_t stamp)
         return; /* the node is starting, and loads this later */
     cake_hlc_t last = cake_clock_last(cake_node_clock(node->node));
     if (stamp > last)
-        cake__violation(node->trial, "clock", "node %u writes %llx, and its clock is at %llx", node->id,
+        cake__violation(node->trial, "clock", "node %u wrote timestamp %llx, but its clock is only at %llx", node->id,
                         (unsigned long long)stamp, (unsigned long long)last);
 }

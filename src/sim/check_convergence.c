@@ -26,7 +26,8 @@ bool cake__is_converged(cake__trial_t *trial, char *why, size_t size)
     for (uint32_t i = 0; i < trial->op_count; i++) {
         if (trial->ops[i]->state != CAKE__OP_PENDING)
             continue;
-        snprintf(why, size, "operation %u has not ended", (unsigned)i); /* on a slow host it may not even have begun */
+        snprintf(why, size, "operation %u has not completed",
+                 (unsigned)i); /* on a slow host it may not even have begun */
         return false;
     }
     for (uint32_t i = 0; i < trial->node_count; i++) {
@@ -41,15 +42,15 @@ bool cake__is_converged(cake__trial_t *trial, char *why, size_t size)
             return false;
         }
         if (node->store->is_alone) {
-            snprintf(why, size, "node %u has not met a majority", (unsigned)node->id);
+            snprintf(why, size, "node %u has not reached a majority of the replicas", (unsigned)node->id);
             return false;
         }
         if (node->store->documents->digest != first->documents->digest) {
-            snprintf(why, size, "the contexts of nodes 1 and %u differ", (unsigned)node->id);
+            snprintf(why, size, "the causal contexts of nodes 1 and %u differ", (unsigned)node->id);
             return false;
         }
         if (!is_quiet(node->store)) {
-            snprintf(why, size, "node %u has writes, ends or sessions under way", (unsigned)node->id);
+            snprintf(why, size, "node %u still has writes, expirations or sessions in progress", (unsigned)node->id);
             return false;
         }
     }
@@ -104,11 +105,12 @@ static void check_key(cake__trial_t *trial, cake__trial_node_t *node, uint32_t k
     if (has_row ? is_same(&row, &most) : is_dead)
         return;
     if (has_row && !row.is_tombstone && most.is_tombstone)
-        cake__violation(trial, "resurrection", "%u/%s on node %u is back: %llx (operation %u), deleted at %llx",
-                        (unsigned)keyspace, text, node->id, (unsigned long long)row.hlc, row.op,
-                        (unsigned long long)most.hlc);
+        cake__violation(
+            trial, "resurrection",
+            "deleted key %u/%s reappeared on node %u with timestamp %llx (operation %u); it was deleted at %llx",
+            (unsigned)keyspace, text, node->id, (unsigned long long)row.hlc, row.op, (unsigned long long)most.hlc);
     else
-        cake__violation(trial, "convergence", "%u/%s on node %u is %s %llx, and the greatest write is %s %llx",
+        cake__violation(trial, "convergence", "key %u/%s on node %u is %s at %llx, but the latest write is %s at %llx",
                         (unsigned)keyspace, text, node->id,
                         !has_row           ? "absent"
                         : row.is_tombstone ? "deleted"
@@ -129,14 +131,14 @@ static void check_stats(cake__trial_t *trial, cake__trial_node_t *node, uint64_t
     int err = cake_store_stats(node->store, &stats);
     live += cake__kinds_live(node) + cake__redis_live(node);
     if (err != 0 || (trial->options.workload == NULL && stats.live != live))
-        cake__violation(trial, "convergence", "node %u counts %llu documents, its disk has %llu", node->id,
+        cake__violation(trial, "convergence", "node %u counts %llu documents, but its disk has %llu", node->id,
                         (unsigned long long)stats.live, (unsigned long long)live);
     *fingerprint = stats.fingerprint;
     if (stats.replicas != trial->node_count)
-        cake__violation(trial, "convergence", "node %u counts %llu replicas of %u", node->id,
+        cake__violation(trial, "convergence", "node %u counts %llu replicas instead of %u", node->id,
                         (unsigned long long)stats.replicas, (unsigned)trial->node_count);
     if (stats.sessions_running != 0)
-        cake__violation(trial, "convergence", "node %u has sessions under way that do not end", node->id);
+        cake__violation(trial, "convergence", "node %u has sessions that never finish", node->id);
 }
 
 /* Asks for the node's keyspaces first, then counts rows: tombstones may go meanwhile. */
@@ -166,9 +168,9 @@ static void name_difference(const cake__trial_node_t *node, const cake__trial_no
         while (has_keyspace && cake_orswot_next(ours->set, &cursor, &record, 1) == 1) {
             bool is_live = cake_orswot_get(theirs->set, &record.id, &same) && !same.is_tombstone;
             if (!record.is_tombstone && !(is_live && cake__dot_equal(same.dot, record.dot)))
-                cake__violation(node->trial, "convergence", "row %08x of %s is live on node %u as %llx, and not on %u",
-                                cake__trace_id(&record.id), ours->name, node->id, (unsigned long long)record.hlc,
-                                other->id);
+                cake__violation(
+                    node->trial, "convergence", "row %08x of %s is live on node %u at %llx, but not on node %u",
+                    cake__trace_id(&record.id), ours->name, node->id, (unsigned long long)record.hlc, other->id);
         }
     }
 }
@@ -199,7 +201,8 @@ void cake__check_purged(cake__trial_t *trial)
             cake__stamp_t row;
             if (cake__disk_row(&trial->nodes[i]->disk, at / trial->plan.keys, at % trial->plan.keys, &row) &&
                 row.is_tombstone)
-                cake__violation(trial, "tombstones", "node %u has dropped that of key %u, and its disk has it",
+                cake__violation(trial, "tombstones",
+                                "node %u purged the tombstone of key %u, but its disk still has it",
                                 trial->nodes[i]->id, (unsigned)(at % trial->plan.keys));
         }
     }
@@ -221,7 +224,7 @@ void cake__check_strict(cake__trial_t *trial)
     for (uint32_t i = 0; is_strict && i < trial->node_count; i++) {
         uint64_t repairs = trial->nodes[i]->store->stats.repairs_finished;
         if (repairs > 0)
-            cake__violation(trial, "strict", "node %u had to repair %llu times, and nothing was lost",
+            cake__violation(trial, "strict", "node %u needed %llu repair sessions although no data was lost",
                             trial->nodes[i]->id, (unsigned long long)repairs);
     }
 }

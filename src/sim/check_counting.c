@@ -1,5 +1,6 @@
 /* Checker "counting": a node that starts again counts at once only by the registry by which it has counted before. If
- * it knows a newer one, it has to catch up first (docs/replicas.md): else a quorum misses what was acknowledged. */
+ * it knows a newer one, it has to catch up first (docs/internals/quorums.md): else a quorum misses what was
+ * acknowledged. */
 #include "sim/sim.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/settle.h"
@@ -28,6 +29,8 @@ void cake__check_counted(cake__trial_node_t *node)
         newer = peer->length > node->counted[peer->node_id - 1] ? peer->node_id : newer;
     }
     if (counts_at_once && has_others && newer != 0)
-        cake__violation(node->trial, "counting", "node %u starts, and counts at once by what it has heard of node %u",
+        cake__violation(node->trial, "counting",
+                        "node %u counted toward quorums immediately after a restart, although it has not caught up "
+                        "since the replica status of node %u changed",
                         node->id, newer);
 }

@@ -25,7 +25,7 @@ void cake__check_refusal(const cake__trial_node_t *node)
     cake__trial_t *trial = node->trial;
     uint32_t excuses = CAKE_SIM_PARTITION | CAKE_SIM_CRASH | CAKE_SIM_STOP | CAKE_SIM_FORGET;
     if (trial->was_replaced_in_time && node->pauses == 0 && (trial->plan.kinds & excuses) == 0)
-        cake__violation(trial, "membership", "node %u gives way to the process that it has replaced", node->id);
+        cake__violation(trial, "membership", "node %u gave up its id to the process that it had replaced", node->id);
 }
 
 void cake__check_membership_change(cake__trial_node_t *node, cake_membership_kind_t kind, const cake_member_t *member)
@@ -40,7 +40,7 @@ void cake__check_membership_change(cake__trial_node_t *node, cake_membership_kin
         trial->was_replaced_in_time |= strcmp(member->address, subject->address) == 0;
     if (!trial->was_taken_over && trial->impostor_address[0] != '\0' && node != trial->replaced &&
         strcmp(member->address, trial->impostor_address) == 0) {
-        cake__note_of(node, CAKE__MARK_EVENT, "takes the second node %u for the first", subject->id);
+        cake__note_of(node, CAKE__MARK_EVENT, "mistakes the duplicate of node %u for the original", subject->id);
         trial->was_taken_over = true;
     }
     if (kind != CAKE_MEMBER_UPDATED && !member->is_self)
@@ -48,7 +48,8 @@ void cake__check_membership_change(cake__trial_node_t *node, cake_membership_kin
                       cake_status_name(member->status));
     bool runs = subject->state == CAKE__IS_UP && member->generation == subject->generation;
     if (member->status == CAKE_DEAD && runs && is_calm(trial) && node->state == CAKE__IS_UP)
-        cake__violation(trial, "membership", "node %u takes node %u for dead, which runs undisturbed", node->id,
+        cake__violation(trial, "membership",
+                        "node %u declared node %u dead, although that node is running without faults", node->id,
                         subject->id);
 }
 
@@ -63,8 +64,8 @@ bool cake__is_membership_exact(cake__trial_t *trial, char *why, size_t size)
             alive += peer->status == CAKE_ALIVE;
         }
         if (alive != trial->node_count - 1) {
-            snprintf(why, size, "node %u sees %u of %u others alive", (unsigned)trial->nodes[i]->id, (unsigned)alive,
-                     (unsigned)trial->node_count - 1);
+            snprintf(why, size, "node %u sees only %u of %u other nodes as alive", (unsigned)trial->nodes[i]->id,
+                     (unsigned)alive, (unsigned)trial->node_count - 1);
             return false;
         }
     }

@@ -61,11 +61,12 @@ static void check_document(cake__trial_t *trial, const cake__op_t *op, const cak
     char text[64];
     size_t len = cake__key_text(op->keys[0], text);
     if (!cake__slice_equal(cake_doc_key(doc), cake__slice(text, len)))
-        cake__violation(trial, "reads", "operation %u reads another key", op->number);
+        cake__violation(trial, "reads", "operation %u read the wrong key", op->number);
     else if (!cake__value_parse(cake_doc_value(doc), &number, &item) || number >= trial->op_count)
-        cake__violation(trial, "reads", "operation %u reads a value that nobody wrote", op->number);
+        cake__violation(trial, "reads", "operation %u read a value that was never written", op->number);
     else if (trial->ops[number]->state == CAKE__OP_REFUSED)
-        cake__violation(trial, "reads", "operation %u reads %u, which was refused", op->number, number);
+        cake__violation(trial, "reads", "operation %u read the value of operation %u, which was rejected", op->number,
+                        number);
 }
 
 /* A read has found what was on the disk when it was asked, or a later write that came meanwhile. It may also find
@@ -79,7 +80,7 @@ static void check_local(cake__trial_t *trial, const cake__op_t *op, const cake__
     bool is_lawful = found != 0 ? found >= before->hlc && (has_changed || found == before->hlc)
                                 : !was_live || has_changed || was_killed;
     if (!is_lawful)
-        cake__violation(trial, "reads", "operation %u reads %llx, its node had %llx (%s)", op->number,
+        cake__violation(trial, "reads", "operation %u read timestamp %llx, but its node had %llx (%s)", op->number,
                         (unsigned long long)found, (unsigned long long)before->hlc, was_live ? "live" : "dead");
 }
 
@@ -95,7 +96,8 @@ static void check_majority(cake__trial_t *trial, const cake__op_t *op, bool is_f
 {
     bool is_purged = !is_found && trial->deleted[cake__place(op, 0)] >= op->key_floor;
     if (found < op->key_floor && !is_purged)
-        cake__violation(trial, "reads", "operation %u at %s reads %llx, and %llx was acknowledged before", op->number,
+        cake__violation(trial, "reads",
+                        "operation %u at %s read timestamp %llx, but %llx had already been acknowledged", op->number,
                         cake_consistency_name((cake_consistency_t)op->level), (unsigned long long)found,
                         (unsigned long long)op->key_floor);
 }
@@ -143,7 +145,8 @@ static void check_once(cake__trial_t *trial, const cake__op_t *op)
         const cake__op_t *other = trial->ops[i];
         if (other != op && other->has_condition && other->expected == op->expected && other->timestamp != 0 &&
             other->node == op->node && other->keyspace == op->keyspace && other->keys[0] == op->keys[0])
-            cake__violation(trial, "conditions", "operations %u and %u on node %u both replace %llx", other->number,
+            cake__violation(trial, "conditions",
+                            "conditional operations %u and %u on node %u both replaced timestamp %llx", other->number,
                             op->number, op->node_id, (unsigned long long)op->expected);
     }
 }
@@ -158,14 +161,16 @@ void cake__check_condition(cake__trial_t *trial, const cake__op_t *op, cake_hlc_
     bool was_live = before->hlc != 0 && !before->is_tombstone && !before->was_killed && !now->was_killed;
     bool was_deleted = trial->deleted[cake__place(op, 0)] >= before->hlc; /* >=: stamps of two nodes may be equal */
     if (!is_done && found == op->expected)
-        cake__violation(trial, "conditions", "operation %u is refused, and finds what it expects", op->number);
+        cake__violation(trial, "conditions", "operation %u was rejected although its condition was met", op->number);
     else if (!is_done)
         check_local(trial, op, before, now, found);
     else if (op->expected == 0 && was_live && !was_deleted && !has_delete_beside(trial, op))
-        cake__violation(trial, "conditions", "operation %u expects nothing, and its node had %llx", op->number,
+        cake__violation(trial, "conditions",
+                        "operation %u expected no document and succeeded, but its node had timestamp %llx", op->number,
                         (unsigned long long)before->hlc);
     else if (op->expected != 0 && op->expected < before->hlc)
-        cake__violation(trial, "conditions", "operation %u expects %llx, and its node had %llx", op->number,
+        cake__violation(trial, "conditions",
+                        "operation %u expected timestamp %llx and succeeded, but its node had %llx", op->number,
                         (unsigned long long)op->expected, (unsigned long long)before->hlc);
     else if (op->expected != 0 && !node->has_lost_disk)
         check_once(trial, op);

@@ -59,7 +59,7 @@ static bool is_about_version(cake_slice_t text)
 
 static void object(const cake__redis_act_t *act, const char *why, cake_slice_t text)
 {
-    cake__violation(act->talk->node->trial, "redis", "node %u at act %u %s%.*s", act->talk->node->id,
+    cake__violation(act->talk->node->trial, "redis", "node %u at command %u %s%.*s", act->talk->node->id,
                     (unsigned)act->number, why, (int)text.len, text.len > 0 ? (const char *)text.data : "");
 }
 
@@ -138,7 +138,7 @@ void cake__check_unanswered(const cake__talk_t *talk)
         trial->redis->scan.is_asking &= acts[i]->verb != CAKE__VERB_PAGE;
     }
     if (talk->is_final || !(rates > 0 || may_wait || has_gone(talk)))
-        object(acts[0], "does not answer", cake__slice(NULL, 0));
+        object(acts[0], "did not reply", cake__slice(NULL, 0));
 }
 
 /* ---- looks --------------------------------------------------------------------------------------------------------*/
@@ -174,15 +174,15 @@ static const char *read_sight(const whole_t *parts, cake__sight_t *out)
     const bool is_there = out->type != CAKE__REDIS_NONE;
     out->ends_ms = ends_ms < 0 ? 0 : (uint64_t)ends_ms;
     if (is_there != (ends_ms != -2))
-        return "differs in TYPE and PEXPIRETIME";
+        return "gave inconsistent replies to TYPE and PEXPIRETIME";
     for (uint32_t type = 0; type < CAKE__REDIS_NONE; type++) {
         if ((parts[CAKE__LOOK_GET + type].head.kind == '-') != (is_there && type != out->type))
-            return "differs in TYPE and WRONGTYPE";
+            return "returned WRONGTYPE errors that contradict TYPE";
     }
     const whole_t *all = &parts[CAKE__LOOK_GET + out->type % CAKE__REDIS_NONE];
     const bool is_sorted = out->type == CAKE__REDIS_SORTED, is_list = out->type == CAKE__REDIS_LIST;
     if (!read_elements(all, is_list ? all->count : is_sorted, out->type != CAKE__REDIS_SET, out->values))
-        return "shows an element twice, or one that nobody wrote";
+        return "returned an element twice, or an element that was never written";
     if (all->head.kind == '$')
         out->values[0] = all->head.number;
     for (out->item_count = 0; is_list && out->item_count < all->count; out->item_count++)
@@ -195,13 +195,13 @@ static const char *compare_sizes(const whole_t *parts, const cake__sight_t *sigh
     static const uint8_t words_each[] = {0, 2, 1, 2, 1};
     if ((parts[CAKE__LOOK_GET].head.kind == '$' && parts[CAKE__LOOK_GET].head.number >= 0) !=
         (sight->type == CAKE__REDIS_STRING))
-        return "differs in TYPE and GET";
+        return "gave inconsistent replies to TYPE and GET";
     for (uint32_t type = CAKE__REDIS_HASH; type < CAKE__REDIS_NONE; type++) {
         int64_t found = parts[CAKE__LOOK_GET + type].count / words_each[type]; /* without the cursor of ZSCAN */
         if (found != parts[CAKE__LOOK_HLEN + type - CAKE__REDIS_HASH].head.number)
-            return "counts other elements than it shows";
+            return "returned a count that does not match the elements";
         if ((found > 0) != (type == sight->type))
-            return "differs in TYPE and the elements that it shows";
+            return "returned elements that contradict TYPE";
     }
     return NULL;
 }
@@ -212,10 +212,10 @@ static const char *compare_order(const whole_t *range, const cake__sight_t *sigh
     if (sight->type != CAKE__REDIS_SORTED)
         return NULL;
     if (!read_elements(range, 0, true, scores) || memcmp(scores, sight->values, sizeof scores) != 0)
-        return "differs in ZRANGE and ZSCAN";
+        return "gave inconsistent replies to ZRANGE and ZSCAN";
     for (uint32_t i = 3; i < range->count; i += 2) {
         if (range->words[i].number < range->words[i - 2].number)
-            return "has scores out of order";
+            return "returned scores out of order";
     }
     return NULL;
 }
@@ -224,10 +224,10 @@ static const char *compare_keys(const whole_t *parts, const cake__redis_act_t *l
 {
     uint32_t keys = read_keys(&parts[CAKE__LOOK_KEYS], 0), count = parts[CAKE__LOOK_KEYS].count;
     if (keys >> CAKE__REDIS_KEYS != 0 || (uint32_t)__builtin_popcount(keys) != count)
-        return "shows a key twice, or one that nobody wrote";
+        return "returned a key twice, or a key that was never written";
     if ((keys >> look->key & 1) != (sight->type != CAKE__REDIS_NONE))
-        return "differs in TYPE and KEYS";
-    return parts[CAKE__LOOK_DBSIZE].head.number != count ? "differs in KEYS and DBSIZE" : NULL;
+        return "gave inconsistent replies to TYPE and KEYS";
+    return parts[CAKE__LOOK_DBSIZE].head.number != count ? "gave inconsistent replies to KEYS and DBSIZE" : NULL;
 }
 
 /* What a disk has just taken is read before the watch tells of it: then memory may be behind for a moment. */
@@ -281,7 +281,7 @@ static void read_page(const cake__redis_act_t *page, const whole_t *whole)
             (redis->scan.told >> key & 1) != 0 ? NULL : cake__model_stayed(&redis->keys[key], redis->scan.began, page);
         if (stayed == NULL)
             continue;
-        snprintf(why, sizeof why, "ends the scan of act %u without the key of act %u",
+        snprintf(why, sizeof why, "finished the scan begun by command %u without the key of command %u",
                  (unsigned)redis->scan.began->number, (unsigned)stayed->number);
         object(page, why, cake__slice(NULL, 0));
     }
@@ -300,11 +300,11 @@ static void read_act(cake__redis_act_t *act, cake_slice_t *bytes)
     if (whole.head.kind == '-')
         fail(act, &whole.head);
     else if ((act->verb == CAKE__VERB_PAGE) != (whole.count > 0))
-        object(act, "has the answer of another command: ", whole.head.text);
+        object(act, "returned the reply of another command: ", whole.head.text);
     else if (act->verb == CAKE__VERB_PAGE)
         read_page(act, &whole);
     else
-        cake__note_of(act->talk->node, CAKE__MARK_NONE, "redis %u is answered %.*s", (unsigned)act->number,
+        cake__note_of(act->talk->node, CAKE__MARK_NONE, "redis %u gets the reply %.*s", (unsigned)act->number,
                       (int)whole.head.text.len, (const char *)whole.head.text.data);
 }
 
@@ -319,12 +319,12 @@ static bool read_transaction(cake__redis_act_t *const *acts, cake_slice_t *bytes
         error = error.kind == 0 && answer.kind == '-' ? answer : error;
         if (i <= commands && answer.kind != '-' &&
             !cake__slice_equal(answer.text, cake__slice_str(i == 0 ? "OK" : "QUEUED")))
-            object(acts[0], "answers within MULTI ", answer.text);
+            object(acts[0], "gave an unexpected reply inside MULTI: ", answer.text);
     }
     if (answer.kind == '*' && answer.number == commands && error.kind == 0)
         return true;
     if (answer.kind != '-')
-        object(acts[0], "answers EXEC by ", answer.text);
+        object(acts[0], "gave an unexpected reply to EXEC: ", answer.text);
     for (uint32_t i = 0; i < acts[0]->together && error.kind != 0; i++)
         fail(acts[i], &error);
     return false;
@@ -343,5 +343,5 @@ void cake__check_answers(cake__talk_t *talk)
             read_act(acts[i++], &bytes);
     }
     if (bytes.len > 0)
-        object(acts[0], "answers more than it was asked", cake__slice(NULL, 0));
+        object(acts[0], "sent more replies than there were commands", cake__slice(NULL, 0));
 }

@@ -121,7 +121,8 @@ static void check_order(const cake__history_t *history)
     }
     cake__map_init(&search.been, &cake__libc_alloc);
     if (!has_order(&search, (moment_t){0}))
-        cake__violation(history->trial, "registers", "no order of the calls for register %u explains call %u",
+        cake__violation(history->trial, "registers",
+                        "the history of register %u is not linearizable: no order of the calls explains call %u",
                         (unsigned)history->key, (unsigned)most_urgent(&search, search.furthest)->number);
     cake__map_free(&search.been);
 }
@@ -132,11 +133,11 @@ static const char *fault_of_versions(const cake__wish_t *a, const cake__wish_t *
     if (b->ended_ns == 0 || a->ended_ns == 0 || (b->shown.version == 0 && !makes_one))
         return NULL;
     if (a->ended_ns < b->began_ns && b->shown.version < a->shown.version + makes_one)
-        return "a version that has not grown since";
+        return "a version that has not increased since";
     bool have_values = a->shown.value != 0 && b->shown.value != 0;
     bool is_same = a->shown.value == b->shown.value;
     if (have_values && is_same != (a->shown.version == b->shown.version) && !(is_same && a->history->has_touches))
-        return "a version that does not go with the value of";
+        return "a version and value that are inconsistent with those of";
     return NULL;
 }
 
@@ -149,7 +150,7 @@ void cake__check_history(const cake__history_t *history)
         for (const cake__wish_t *b = history->wishes; b < history->wishes + history->count; b++) {
             const char *fault = fault_of_versions(a, b);
             if (fault != NULL)
-                cake__violation(history->trial, "registers", "call %u for register %u has %s call %u",
+                cake__violation(history->trial, "registers", "call %u on register %u returned %s call %u",
                                 (unsigned)b->number, (unsigned)history->key, fault, (unsigned)a->number);
         }
     }

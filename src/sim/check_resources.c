@@ -19,9 +19,10 @@ void cake__check_heap(cake__trial_node_t *node, bool is_stopped)
     cake__host_heap_stats(node->host, &heap);
     trial->result->peak_heap_bytes = cake__max_u64(trial->result->peak_heap_bytes, heap.peak_bytes);
     if (heap.peak_bytes > HEAP_CAP_BYTES)
-        cake__violation(trial, "resources", "node %u took %zu bytes", node->id, heap.peak_bytes);
+        cake__violation(trial, "resources", "node %u exceeded the heap limit with %zu bytes", node->id,
+                        heap.peak_bytes);
     if (is_stopped && heap.live_blocks != 0)
-        cake__violation(trial, "resources", "node %u has stopped and left %zu blocks, %zu bytes", node->id,
+        cake__violation(trial, "resources", "node %u stopped and leaked %zu blocks, %zu bytes", node->id,
                         heap.live_blocks, heap.live_bytes);
 }
 
@@ -29,12 +30,13 @@ static bool is_empty(const cake__trial_node_t *node, char *why, size_t size)
 {
     const cake_store_t *store = node->store;
     if (store->lanes->pending_bytes != 0 || store->writing->bytes != 0 || store->reading->bytes != 0) {
-        snprintf(why, size, "node %u counts %zu bytes for its lanes, %zu of writes, %zu of reads, and nothing happens",
+        snprintf(why, size,
+                 "node %u is idle, but still accounts for %zu bytes in lanes, %zu in writes and %zu in reads",
                  (unsigned)node->id, store->lanes->pending_bytes, store->writing->bytes, store->reading->bytes);
         return false;
     }
     if (!cake__list_is_empty(&store->wipes->waiting) || !cake__list_is_empty(&store->wipes->running)) {
-        snprintf(why, size, "node %u has collections to empty, and does not get on", (unsigned)node->id);
+        snprintf(why, size, "node %u is making no progress applying collection tombstones", (unsigned)node->id);
         return false;
     }
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
@@ -43,9 +45,10 @@ static bool is_empty(const cake__trial_node_t *node, char *why, size_t size)
         bool has_all = cake__peer_oldest_ns(peer) == CAKE_NEVER;
         if (peer->queue_bytes == 0 && peer->queue_count == 0 && peer->flight_count == 0 && has_all)
             continue;
-        snprintf(why, size, "node %u has %zu writes queued for node %u, %u batches under way%s, long after the last",
+        snprintf(why, size,
+                 "node %u has %zu writes queued for node %u and %u batches in flight%s, long after the last write",
                  (unsigned)node->id, peer->queue_count, (unsigned)peer->node_id, (unsigned)peer->flight_count,
-                 has_all ? "" : ", and says that it is behind");
+                 has_all ? "" : ", and reports that node as lagging");
         return false;
     }
     return true;

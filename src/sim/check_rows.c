@@ -12,17 +12,17 @@ static void check_value(cake__disk_t *disk, const cake_write_t *write, uint32_t 
     cake__trial_t *trial = disk->trial;
     uint32_t item;
     if (!cake__value_parse(write->value, number, &item) || *number >= trial->op_count) {
-        cake__violation(trial, "rows", "node %u stores a value that nobody wrote (%zu bytes)", disk->node->id,
+        cake__violation(trial, "rows", "node %u stored a value that was never written (%zu bytes)", disk->node->id,
                         write->value.len);
         return;
     }
     cake__op_t *op = trial->ops[*number];
     if (op->kind != CAKE__OP_PUT || item >= op->count || cake__op_deletes(op, item) || op->keyspace != keyspace ||
         op->keys[item] != key)
-        cake__violation(trial, "rows", "node %u stores the value of operation %u under another key", disk->node->id,
+        cake__violation(trial, "rows", "node %u stored the value of operation %u under the wrong key", disk->node->id,
                         *number);
     else if (op->state == CAKE__OP_REFUSED)
-        cake__violation(trial, "rows", "node %u stores operation %u, which was refused with %s", disk->node->id,
+        cake__violation(trial, "rows", "node %u stored operation %u, which was rejected with %s", disk->node->id,
                         *number, cake_err_name(op->err));
     op->was_seen = true;
     if (op->first_stamp == 0)
@@ -36,7 +36,7 @@ void cake__check_row(cake__disk_t *disk, const cake_write_t *write)
     uint32_t keyspace, key;
     if (!cake__keyspace_parse(trial, write->keyspace, &keyspace) || !cake__key_parse(write->key, &key) ||
         key >= trial->plan.keys) {
-        cake__violation(trial, "rows", "node %u stores a key that nobody wrote", disk->node->id);
+        cake__violation(trial, "rows", "node %u stored a key that was never written", disk->node->id);
         return;
     }
     if (!stamp.is_tombstone)
@@ -98,7 +98,7 @@ void cake__check_together(cake__disk_t *disk, const cake_write_t *write)
         bool is_gone = deleted > stamp || (deleted == stamp && cake__op_deletes(op, i)); /* perhaps purged already */
         if (is_there || is_gone || was_read(trial, op, item))
             continue;
-        cake__violation(disk->trial, "together", "node %u has written item %u of operation %u without item %u",
+        cake__violation(disk->trial, "together", "node %u wrote item %u of operation %u without item %u",
                         disk->node->id, (unsigned)item, (unsigned)number, (unsigned)i);
     }
 }

@@ -21,8 +21,8 @@ static void on_keyspace(void *arg, const cake_keyspace_info_t *info)
     telling_t *telling = arg;
     uint32_t at;
     if (strcmp(telling->last, info->name) >= 0)
-        cake__violation(telling->node->trial, "state", "node %u names %s after %s", telling->node->id, info->name,
-                        telling->last);
+        cake__violation(telling->node->trial, "state", "node %u listed keyspace %s after %s", telling->node->id,
+                        info->name, telling->last);
     snprintf(telling->last, sizeof telling->last, "%s", info->name);
     if (cake__keyspace_parse(telling->node->trial, cake__slice_str(info->name), &at))
         telling->infos[at] = *info;
@@ -33,7 +33,7 @@ void cake__ask_keyspaces(cake__trial_node_t *node, cake_keyspace_info_t *infos)
     telling_t telling = {.node = node, .infos = infos};
     int err = cake_store_keyspace_info(node->store, on_keyspace, &telling);
     if (err != 0)
-        cake__violation(node->trial, "state", "node %u does not name its keyspaces: %s", node->id, cake_err_name(err));
+        cake__violation(node->trial, "state", "node %u cannot list its keyspaces: %s", node->id, cake_err_name(err));
 }
 
 void cake__check_keyspace(cake__trial_node_t *node, uint32_t keyspace, const cake_keyspace_info_t *info,
@@ -41,7 +41,7 @@ void cake__check_keyspace(cake__trial_node_t *node, uint32_t keyspace, const cak
 {
     if (info->live != counted->live || info->tombstones < counted->tombstones)
         cake__violation(node->trial, "state",
-                        "node %u counts %llu documents and %llu tombstones in space-%u, its disk has %llu and %llu",
+                        "node %u counts %llu documents and %llu tombstones in space-%u, but its disk has %llu and %llu",
                         node->id, (unsigned long long)info->live, (unsigned long long)info->tombstones,
                         (unsigned)keyspace, (unsigned long long)counted->live, (unsigned long long)counted->tombstones);
 }
@@ -56,15 +56,16 @@ void cake__check_peers(cake__trial_node_t *node)
     uint64_t calm_ms = (cake__world_now_ns(trial->world) - trial->calm_since_ns) / CAKE_NS_PER_MS;
     int err = cake_store_peers(node->store, &peers, &count);
     if (err != 0 || count != trial->node_count - 1)
-        cake__violation(trial, "state", "node %u names %zu of the %u others: %s", node->id, count,
+        cake__violation(trial, "state", "node %u listed %zu of its %u peers: %s", node->id, count,
                         (unsigned)trial->node_count - 1, cake_err_name(err));
     for (size_t i = 0; i < count; i++) {
         const cake_peer_info_t *peer = &peers[i];
         if (!peer->is_replica || peer->queued_writes != 0 || peer->queued_bytes != 0 || peer->lag_ms != 0 ||
             (cake__min_u64(peer->last_heard_ms_ago, calm_ms) > HEARD_MS && peer->last_heard_ms_ago != UINT64_MAX))
             cake__violation(trial, "state",
-                            "node %u says of node %u: %s, %llu writes queued, %llu ms behind, heard of %llu ms ago",
-                            node->id, peer->node_id, peer->is_replica ? "a replica" : "no replica",
+                            "node %u reports an unexpected state for node %u: %s, %llu writes queued, lag %llu ms, "
+                            "last contact %llu ms ago",
+                            node->id, peer->node_id, peer->is_replica ? "a replica" : "not a replica",
                             (unsigned long long)peer->queued_writes, (unsigned long long)peer->lag_ms,
                             (unsigned long long)peer->last_heard_ms_ago);
     }
@@ -106,7 +107,8 @@ void cake__check_lag(cake__trial_node_t *node)
         uint64_t age_ms = op == NULL ? 0 : (cake__world_now_ns(trial->world) - op->done_ns) / CAKE_NS_PER_MS;
         if (peers[i].lag_ms + SLACK_MS < age_ms)
             cake__violation(
-                trial, "state", "node %u says that node %u is %llu ms behind, which lacks operation %u of %llu ms ago",
+                trial, "state",
+                "node %u reports that node %u lags by %llu ms, but that node lacks operation %u from %llu ms ago",
                 node->id, other->id, (unsigned long long)peers[i].lag_ms, op->number, (unsigned long long)age_ms);
     }
     cake_peers_free(peers);

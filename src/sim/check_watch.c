@@ -11,15 +11,15 @@ void cake__check_change(cake__trial_node_t *node, const cake_change_t *change)
         return;
     if (!cake__keyspace_parse(trial, cake__slice_str(change->keyspace), &keyspace) ||
         !cake__key_parse(change->key, &key) || key >= trial->plan.keys) {
-        cake__violation(trial, "watch", "node %u tells of a key that nobody wrote", node->id);
+        cake__violation(trial, "watch", "the watch on node %u reported a key that was never written", node->id);
         return;
     }
     cake_hlc_t *told = &node->told[(size_t)keyspace * trial->plan.keys + key];
     if (change->timestamp < *told)
-        cake__violation(trial, "watch", "node %u tells of %llx after %llx", node->id,
+        cake__violation(trial, "watch", "the watch on node %u reported timestamp %llx after %llx", node->id,
                         (unsigned long long)change->timestamp, (unsigned long long)*told);
     if (!change->is_delete && !cake__value_parse(change->value, &number, &item))
-        cake__violation(trial, "watch", "node %u tells of a value that nobody wrote", node->id);
+        cake__violation(trial, "watch", "the watch on node %u reported a value that was never written", node->id);
     *told = change->timestamp;
 }
 
@@ -29,7 +29,8 @@ void cake__check_told(cake__trial_t *trial)
         const cake__trial_node_t *node = trial->nodes[i];
         for (size_t at = 0; at < (size_t)trial->plan.keyspaces * trial->plan.keys; at++) {
             if (node->told[at] < node->written[at])
-                cake__violation(trial, "watch", "node %u has written %llx for key %zu, and told of %llx", node->id,
+                cake__violation(trial, "watch",
+                                "node %u wrote timestamp %llx for key %zu, but its watch last reported %llx", node->id,
                                 (unsigned long long)node->written[at], at, (unsigned long long)node->told[at]);
         }
     }

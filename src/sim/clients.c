@@ -166,7 +166,7 @@ static void on_done(const cake_result_t *result, void *arg)
     cake__trial_t *trial = op->trial;
     cake__trial_node_t *node = op->node;
     if (op->state != CAKE__OP_PENDING) {
-        cake__violation(trial, "answers", "operation %u is answered twice", op->number);
+        cake__violation(trial, "answers", "operation %u completed twice", op->number);
         return;
     }
     op->err = result->err;
@@ -174,14 +174,14 @@ static void on_done(const cake_result_t *result, void *arg)
     trial->told = op->timestamp;
     op->done_ns = cake__world_now_ns(trial->world);
     op->state = (uint8_t)state_after(op, result->err);
-    cake__note_of(node, CAKE__MARK_NONE, "%s #%u at %s ends: %s %llx", kind_names[op->kind], op->number,
+    cake__note_of(node, CAKE__MARK_NONE, "%s #%u at %s completes: %s %llx", kind_names[op->kind], op->number,
                   cake_consistency_name((cake_consistency_t)op->level),
                   result->err == 0 ? "ok" : cake_err_name(op->err), (unsigned long long)op->timestamp);
     if (result->err == CAKE_EDUPLICATE && trial->impostor_address[0] != '\0' && node != trial->replaced)
         trial->was_taken_over = true; /* a node that stops is not told of it */
     if (!is_expected(op, result->err))
-        cake__violation(trial, "answers", "operation %u (%s) fails with %s", op->number, kind_names[op->kind],
-                        cake_err_name(result->err));
+        cake__violation(trial, "answers", "operation %u (%s) failed unexpectedly with %s", op->number,
+                        kind_names[op->kind], cake_err_name(result->err));
     if (!is_write(op)) {
         cake__check_read(trial, op, result);
     } else {
@@ -376,11 +376,11 @@ static int on_scanned(void *arg, const cake_doc_t *doc)
     bool has_value = !scanning->range.keys_only || value.len > 0;
     if (!cake__key_parse(key, &at) || at >= trial->plan.keys ||
         (has_value && !cake__value_parse(value, &number, &item)))
-        cake__violation(trial, "reads", "scan %u finds what nobody wrote", scanning->op->number);
+        cake__violation(trial, "reads", "scan %u returned a document that was never written", scanning->op->number);
     else if (cake__slice_compare(scanning->last, key) >= 0)
-        cake__violation(trial, "reads", "scan %u is out of order", scanning->op->number);
+        cake__violation(trial, "reads", "scan %u returned keys out of order", scanning->op->number);
     else if (!is_asked_for(scanning, key) || (scanning->range.limit > 0 && scanning->count == scanning->range.limit))
-        cake__violation(trial, "reads", "scan %u finds more than it asks for", scanning->op->number);
+        cake__violation(trial, "reads", "scan %u returned documents outside its range or limit", scanning->op->number);
     if (cake__has_failed(trial))
         return CAKE_ECORRUPT;
     scanning->found[at] = cake_doc_timestamp(doc);
@@ -417,11 +417,12 @@ static void scan(cake__trial_t *trial, cake__trial_node_t *node, cake__op_t *op)
     op->err = cake_store_scan(node->store, keyspace, &scanning.range, on_scanned, &scanning);
     node->waiting--;
     op->state = op->err == 0 ? CAKE__OP_ACKED : CAKE__OP_REFUSED;
-    cake__note_of(node, CAKE__MARK_NONE, "scan #%u ends: %s", op->number, op->err == 0 ? "ok" : cake_err_name(op->err));
+    cake__note_of(node, CAKE__MARK_NONE, "scan #%u completes: %s", op->number,
+                  op->err == 0 ? "ok" : cake_err_name(op->err));
     if (op->err == 0)
         check_scanned(&scanning, before);
     else if (!is_expected(op, op->err))
-        cake__violation(trial, "answers", "scan %u fails with %s", op->number, cake_err_name(op->err));
+        cake__violation(trial, "answers", "scan %u failed unexpectedly with %s", op->number, cake_err_name(op->err));
     cake__free(&cake__libc_alloc, before);
     cake__free(&cake__libc_alloc, scanning.found);
 }
@@ -486,8 +487,8 @@ void cake__op_ask(cake__op_t *op)
     if (writes)
         count(trial, op);
     if (!is_expected(op, err))
-        cake__violation(trial, "answers", "operation %u (%s) fails with %s", op->number, kind_names[op->kind],
-                        cake_err_name(err));
+        cake__violation(trial, "answers", "operation %u (%s) failed unexpectedly with %s", op->number,
+                        kind_names[op->kind], cake_err_name(err));
 }
 
 /* Mostly expects the document that this node has; sometimes that of another node, or that there is none. */

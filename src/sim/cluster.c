@@ -210,7 +210,7 @@ void cake__node_crash(cake__trial_node_t *node, cake__crash_t how)
 {
     CAKE_ASSERT(node->state == CAKE__IS_UP || node->state == CAKE__IS_LEAVING);
     cake__note_of(node, CAKE__MARK_DEATH, "crashes%s",
-                  how == CAKE__CRASH_SILENT  ? ", and its machine"
+                  how == CAKE__CRASH_SILENT  ? " together with its machine"
                   : how == CAKE__CRASH_RESET ? ", its connections are reset"
                                              : "");
     cake__check_heap(node, false);
@@ -232,7 +232,7 @@ static void close_env(void *arg)
     env->ops->close(env);
     cake__check_heap(node, true);
     if (node->disk.is_open)
-        cake__violation(node->trial, "resources", "node %u has stopped and left its storage open", node->id);
+        cake__violation(node->trial, "resources", "node %u stopped without closing its storage backend", node->id);
     cake__note_of(node, CAKE__MARK_EVENT, "has stopped");
     forget_process(node);
 }
@@ -292,7 +292,7 @@ void cake__node_impersonate(cake__trial_node_t *node)
     config.data_center = node->data_center;
     config.generation = trial->scenes != NULL ? cake__wall_ms(config.env) : node->generation;
     options.tombstone_min_age_ms = trial->plan.tombstone_min_age_ms;
-    cake__note(trial, "a second node %u starts at %s", node->id, address);
+    cake__note(trial, "a duplicate of node %u starts at %s", node->id, address);
     trial->blocking++;
     bool has_store = (trial->plan.kinds & CAKE_SIM_DUPLICATE_STORE) != 0;
     if (cake_node_start(&config, &trial->impostor_node) == 0 && has_store && cake_memory_open(&storage) == 0 &&
@@ -313,7 +313,7 @@ void cake__node_unrefuse(cake__trial_node_t *node)
         return;
     cake__check_refusal(node);
     cake__replaced_end(node->trial); /* the old process has come back while this one was out of sight */
-    cake__note_of(node, CAKE__MARK_EVENT, "is refused, and started again");
+    cake__note_of(node, CAKE__MARK_EVENT, "is rejected as a duplicate, and restarts");
     cake__node_crash(node, CAKE__CRASH_RESET);
 }
 
@@ -324,7 +324,7 @@ void cake__impostor_end(cake__trial_t *trial)
         return;
     cake_storage_t *storage = trial->impostor_store != NULL ? trial->impostor_store->storage : NULL;
     trial->result->ids_doubled += trial->impostor_node != NULL && trial->impostor_node->is_duplicate;
-    cake__note(trial, "the second node is gone");
+    cake__note(trial, "the duplicate node is gone");
     cake__host_crash(trial->impostor, CAKE__CRASH_DRAWN);
     cake_storage_close(storage);
     cake_storage_close(trial->impostor_votes);
@@ -418,7 +418,7 @@ bool cake__has_given_way(cake__trial_t *trial, char *why, size_t size)
     const cake__trial_node_t *old = trial->replaced;
     if (old == NULL || old->state != CAKE__IS_UP || cake_node_is_duplicate(old->node))
         return true;
-    snprintf(why, size, "node %u goes on, which was replaced while it stood still", (unsigned)old->id);
+    snprintf(why, size, "node %u is still running, although it was replaced while paused", (unsigned)old->id);
     return false;
 }
 

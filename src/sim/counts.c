@@ -22,18 +22,19 @@ static void check_counted(const cake__ledger_t *ledger, const cake__act_t *addit
                           char why[160])
 {
     if (addition->fate == CAKE__IS_REFUSED)
-        snprintf(why, 160, "counts addition %u, which was refused", (unsigned)addition->number);
+        snprintf(why, 160, "includes increment %u, which was rejected", (unsigned)addition->number);
     if (cake__has_ended(ledger, addition->place, addition->most, viewer))
-        snprintf(why, 160, "counts addition %u, and has ended since", (unsigned)addition->number);
+        snprintf(why, 160, "includes increment %u, although the counter has expired since", (unsigned)addition->number);
     for (uint32_t i = 0; i < ledger->count; i++) {
         const cake__act_t *act = &ledger->acts[i];
         if (!cake__has_to_know(viewer, act))
             continue;
         if (is_setting(act, addition->place) && (act->saw >> addition->number & 1) != 0)
-            snprintf(why, 160, "counts addition %u, which setting %u had seen", (unsigned)addition->number,
-                     (unsigned)act->number);
+            snprintf(why, 160, "includes increment %u, which set operation %u had overwritten",
+                     (unsigned)addition->number, (unsigned)act->number);
         if (is_drop(act, addition->place) && act->least > addition->most)
-            snprintf(why, 160, "counts addition %u, which drop %u has taken", (unsigned)addition->number, (unsigned)i);
+            snprintf(why, 160, "includes increment %u, which keyspace drop %u had deleted", (unsigned)addition->number,
+                     (unsigned)i);
     }
 }
 
@@ -75,14 +76,15 @@ static void check_setting(const cake__ledger_t *ledger, uint32_t place, uint32_t
         if (act->number == number)
             set = act;
         if (number == 0 && cake__has_to_know(viewer, act) && !may_be_undone(ledger, act, viewer))
-            snprintf(why, 160, "lacks setting %u", (unsigned)act->number);
+            snprintf(why, 160, "lacks set operation %u", (unsigned)act->number);
     }
     if (number != 0 && set == NULL)
-        snprintf(why, 160, "was set to %u by nobody", (unsigned)number);
+        snprintf(why, 160, "has the value of set operation %u, which never happened", (unsigned)number);
     for (uint32_t i = 0; i < ledger->count && set != NULL; i++) {
         const cake__act_t *act = &ledger->acts[i];
         if ((is_setting(act, place) || is_drop(act, place)) && cake__has_to_know(viewer, act) && act->least > set->most)
-            snprintf(why, 160, "has setting %u, and act %u came later", (unsigned)number, (unsigned)i);
+            snprintf(why, 160, "has the value of set operation %u, although operation %u came later", (unsigned)number,
+                     (unsigned)i);
     }
 }
 
@@ -133,8 +135,8 @@ void cake__counts_check(const cake__ledger_t *ledger, uint32_t place, int64_t va
         if ((value & by) != 0)
             check_counted(ledger, act, viewer, why);
         else if (cake__has_to_know(viewer, act) && !may_be_gone(ledger, act, viewer))
-            snprintf(why, 160, "lacks addition %u", (unsigned)act->number);
+            snprintf(why, 160, "lacks increment %u", (unsigned)act->number);
     }
     if (why[0] == '\0' && ((uint64_t)value & ~added & ~(uint64_t)SETTING) != 0)
-        snprintf(why, 160, "is %llx, more than was added", (unsigned long long)value);
+        snprintf(why, 160, "is %llx, which is more than was added", (unsigned long long)value);
 }

@@ -4,7 +4,7 @@
 void cake_sim_cut_off(cake_sim_t *sim, uint16_t id, bool is_cut)
 {
     if (id == 0 || id > cake_sim_node_count(sim)) {
-        cake_sim_fail(sim, "workload", "there is no node %u to cut off", id);
+        cake_sim_fail(sim, "workload", "there is no node %u to partition from the cluster", id);
         return;
     }
     uint32_t host = cake__host_number(sim->nodes[id - 1]->host);

@@ -208,7 +208,7 @@ static int write_or_refuse(cake__disk_t *disk, const cake_batch_t *batch)
     bool is_ambiguous = cake__chance(trial, CAKE__TRIAL_DRAW_DISK, trial->plan.ambiguous_share);
     int err = is_ambiguous || cake__below(trial, CAKE__TRIAL_DRAW_DISK, 2) == 0 ? CAKE_EIO : CAKE_ENOSPC;
     cake__note_of(disk->node, CAKE__MARK_EVENT, "a write of %zu rows fails: %s%s", batch->write_count,
-                  cake_err_name(err), is_ambiguous ? ", it may turn up" : "");
+                  cake_err_name(err), is_ambiguous ? ", but may still be applied" : "");
     if (is_ambiguous)
         cake__pending_keep(&disk->pending[batch->lane], batch);
     for (size_t i = 0; is_ambiguous && i < batch->write_count; i++)
@@ -522,7 +522,8 @@ static void compare_rows(cake__disk_t *disk)
         (void)cake__disk_row(disk, i / trial->plan.keys, i % trial->plan.keys, &found);
         if (!disk->is_unsure[lane_of(disk, cake__slice_str(name))] &&
             (found.hlc != row->hlc || found.is_tombstone != row->is_tombstone || found.op != row->op))
-            cake__violation(trial, "storage", "node %u starts with key %u of %s at %llx, and had written %llx",
+            cake__violation(trial, "storage",
+                            "node %u restarted with key %u of %s at timestamp %llx, but had written %llx",
                             disk->node->id, (unsigned)(i % trial->plan.keys), name, (unsigned long long)found.hlc,
                             (unsigned long long)row->hlc);
         note_turned_up(disk, i, &found);
@@ -544,7 +545,7 @@ int cake__disk_open(cake__disk_t *disk)
     for (unsigned i = 0; i < disk->lane_count; i++) {
         cake__pending_t *pending = &disk->pending[i];
         if (pending->block != NULL && cake__below(disk->trial, CAKE__TRIAL_DRAW_DISK, 2) == 0) {
-            cake__note_of(disk->node, CAKE__MARK_EVENT, "%zu rows of a failed write turn up",
+            cake__note_of(disk->node, CAKE__MARK_EVENT, "%zu rows of a failed write are applied after all",
                           pending->batch.write_count);
             err = apply(disk, i, &pending->batch);
             CAKE_ASSERT(err == 0 || disk->rows != NULL);

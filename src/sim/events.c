@@ -46,7 +46,8 @@ static void split(cake__trial_t *trial, uint64_t bits)
 {
     bits &= (UINT64_C(1) << trial->node_count) - 1;
     trial->result->partitions += bits != 0;
-    cake__note(trial, bits != 0 ? "the net splits (%llx)" : "the net is whole (%llx)", (unsigned long long)bits);
+    cake__note(trial, bits != 0 ? "the network splits (%llx)" : "the network is healed (%llx)",
+               (unsigned long long)bits);
     for (uint32_t i = 0; i < trial->node_count; i++)
         trial->scenes->nodes[i].side = bits >> i & 1;
     cut_sides(trial);
@@ -76,10 +77,10 @@ static void wait_long(cake__trial_t *trial)
     for (uint32_t i = 0; i < trial->scenes->seeds && i < (trial->node_count - 1) / 2; i++)
         crash(trial->nodes[i], CAKE__CRASH_DRAWN);
     split_somehow(trial);
-    cake__note(trial, "and stays so for a long time");
+    cake__note(trial, "the partition lasts for a long time");
     cake__world_run_for(trial->world, (LONG_MS + below(trial, 100000)) * CAKE_NS_PER_MS);
     heal(trial);
-    cake__scene_await(trial, "a long cut");
+    cake__scene_await(trial, "a long partition");
 }
 
 static bool bring_all(cake__trial_t *trial)
@@ -87,7 +88,7 @@ static bool bring_all(cake__trial_t *trial)
     heal(trial);
     for (uint32_t i = 0; i < trial->node_count; i++)
         cake__scene_start(trial->nodes[i]);
-    cake__scene_await(trial, "all have started");
+    cake__scene_await(trial, "all nodes started");
     return !cake__has_failed(trial);
 }
 
@@ -118,7 +119,7 @@ static void fail_power(cake__trial_t *trial)
     cake__world_run_for(trial->world, (1 + below(trial, 30)) * CAKE__SECOND_NS);
     uint32_t count = majority + (uint32_t)below(trial, trial->node_count - majority + 1);
     start_some(trial, count, below(trial, 2) == 0 ? 0 : trial->scenes->seeds);
-    cake__scene_await(trial, "the power has failed");
+    cake__scene_await(trial, "a power failure");
 }
 
 static void crash_or_start(cake__trial_t *trial)
@@ -168,7 +169,7 @@ static void release(cake__trial_node_t *node)
 {
     node->waiting--;
     node->is_paused = false;
-    cake__note_of(node, CAKE__MARK_EVENT, "goes on");
+    cake__note_of(node, CAKE__MARK_EVENT, "resumes");
     cake__host_resume(node->host);
 }
 
@@ -191,7 +192,7 @@ static void double_often(cake__trial_t *trial)
     release(node);
     cake__world_run_for(trial->world, 15 * CAKE__SECOND_NS);
     cake__impostor_end(trial);
-    cake__scene_await(trial, "a duplicate was refused");
+    cake__scene_await(trial, "a duplicate node was rejected");
 }
 
 /* Until no client waits for an answer. */
@@ -324,7 +325,7 @@ static void lose_row(cake__trial_t *trial)
     while (!cake__scene_does_count(node) && cake__world_now_ns(trial->world) < until_ns)
         cake__world_run_for(trial->world, 100 * CAKE_NS_PER_MS);
     if (!cake__scene_does_count(node))
-        cake__violation(trial, "returns", "node %u does not catch up, and another one lacks a row", node->id);
+        cake__violation(trial, "returns", "node %u does not catch up while another node lacks a row", node->id);
     else
         cake__verify_lost(other, keyspace, key);
 }
@@ -337,7 +338,7 @@ static void fill_or_empty_disk(cake__trial_t *trial)
     if (!node->disk.is_full && !may_be_full)
         return;
     node->disk.is_full = !node->disk.is_full;
-    cake__note_of(node, CAKE__MARK_EVENT, node->disk.is_full ? "its disk is full" : "its disk has room");
+    cake__note_of(node, CAKE__MARK_EVENT, node->disk.is_full ? "its disk is full" : "its disk has free space again");
 }
 
 /* ---- moving -------------------------------------------------------------------------------------------------------*/
@@ -389,7 +390,8 @@ static void move(cake__trial_t *trial)
     cake__scene_start(node);
     for (int second = 0; has_few && changes_address && !cake__has_failed(trial) && !is_found(node); second++) {
         if (second == 60)
-            cake__violation(trial, "returns", "node %u has moved, and not all know it a minute later", node->id);
+            cake__violation(trial, "returns", "node %u moved, but some nodes still do not know a minute later",
+                            node->id);
         cake__scene_pass(trial, 1000);
     }
 }
@@ -418,8 +420,8 @@ static bool await_out(const cake__trial_node_t *node, bool is_dead)
             return true;
         cake__scene_pass(trial, 1000);
     }
-    cake__violation(trial, "forgetting", "node %u is %s, and not all know it a minute later", node->id,
-                    is_dead ? "dead" : "forgotten");
+    cake__violation(trial, "forgetting", "node %u is %s, but some nodes still do not know a minute later", node->id,
+                    is_dead ? "dead" : "removed");
     return false;
 }
 
@@ -441,7 +443,7 @@ static int ask_to_forget(cake__trial_node_t *by, const cake__trial_node_t *node)
     by->waiting++;
     int err = cake_store_forget(by->store, node->id);
     by->waiting--;
-    cake__note_of(by, CAKE__MARK_EVENT, "forgets node %u: %s", node->id, err == 0 ? "ok" : cake_err_name(err));
+    cake__note_of(by, CAKE__MARK_EVENT, "removes node %u: %s", node->id, err == 0 ? "ok" : cake_err_name(err));
     return err;
 }
 
@@ -463,12 +465,12 @@ static void forget(cake__trial_node_t *node)
         trial->nodes[i]->disk.is_full = true;
     int err = ask_to_forget(by, node);
     if (is_full) {
-        cake__note(trial, "all disks were full, and all start again");
+        cake__note(trial, "all disks were full, and all nodes restart");
         restart_all(trial);
         err = err != 0 ? ask_to_forget(by, node) : 0;
     }
     if (err != 0 && err != CAKE_ENOTFOUND)
-        cake__violation(trial, "forgetting", "node %u is dead, and forgetting it fails with %s", node->id,
+        cake__violation(trial, "forgetting", "node %u is dead, but removing it failed with %s", node->id,
                         cake_err_name(err));
     (void)await_out(node, false);
 }
@@ -487,7 +489,7 @@ static void forget_some(cake__trial_t *trial)
         else if (cake__scene_is_strong(node))
             crash(node, CAKE__CRASH_DRAWN);
     }
-    cake__scene_await(trial, "all but a few have started");
+    cake__scene_await(trial, "most nodes started");
     for (uint32_t i = 0; i < count && !cake__has_failed(trial); i++) {
         cake__trial_node_t *node = node_at(trial, first + i);
         if (node->state == CAKE__IS_DOWN && !cake__scene_of(node)->is_weak)
@@ -531,7 +533,7 @@ static void bring_back(cake__trial_t *trial, uint64_t first, uint64_t count)
         cake__trial_node_t *node = trial->nodes[i];
         if (node->state != CAKE__IS_UP || node->disk.is_full)
             continue;
-        if (!cake__scene_await_write(node, until_ns, "all are back"))
+        if (!cake__scene_await_write(node, until_ns, "all nodes came back"))
             return;
         cake__scene_of(node)->is_weak = cake__scene_of(node)->is_forgotten = false;
     }
@@ -540,7 +542,7 @@ static void bring_back(cake__trial_t *trial, uint64_t first, uint64_t count)
 /* The machine has no battery: its time of day goes on from when it went off, until somebody tells it the right one. */
 static void start_with_old_time(cake__trial_node_t *node, int64_t off_ms)
 {
-    cake__note_of(node, CAKE__MARK_EVENT, "its time of day stood still");
+    cake__note_of(node, CAKE__MARK_EVENT, "its wall clock stopped while it was down");
     cake__host_jump_clock(node->host, -off_ms);
     cake__scene_start(node);
     cake__host_jump_clock(node->host, off_ms);
@@ -634,7 +636,7 @@ static void be_ahead(cake__trial_t *trial)
         cake__world_run_for(trial->world, 5 * CAKE__SECOND_NS);
     trial->scenes->is_time_wrong = false;
     jump_clocks(trial, first, count, -AHEAD_MS);
-    cake__note(trial, "all clocks are right");
+    cake__note(trial, "all clocks are correct");
     cake__scene_await(trial, has_writes ? "clocks were ahead and clients wrote" : "clocks were ahead");
 }
 
@@ -654,14 +656,14 @@ static void be_behind(cake__trial_t *trial)
     if (below(trial, 2) == 0)
         crash(node_at(trial, which + 1), CAKE__CRASH_DRAWN);
     int64_t off_ms = (int64_t)((cake__world_now_ns(trial->world) - began_ns) / CAKE_NS_PER_MS);
-    cake__note_of(node, CAKE__MARK_EVENT, "its time of day stood still, and stays so");
+    cake__note_of(node, CAKE__MARK_EVENT, "its wall clock stopped while it was down, and stays behind");
     cake__host_jump_clock(node->host, -off_ms);
     cake__scene_of(node)->is_behind = true;
     cake__scene_start(node);
     cake__scene_pass(trial, 5000);
     cake__scene_of(node)->is_behind = false;
     cake__host_jump_clock(node->host, off_ms);
-    cake__note_of(node, CAKE__MARK_EVENT, "its time of day is right");
+    cake__note_of(node, CAKE__MARK_EVENT, "its wall clock is correct");
 }
 
 static int add_bytes(void *arg, const cake_doc_t *doc)
@@ -698,7 +700,7 @@ static void join_slowly(cake__trial_t *trial)
     uint64_t takes_ms = count_bytes(node_at(trial, turn)) * 1000 / per_s;
     cake__trial_node_t *node = cake__cluster_add(trial);
     trial->result->joins++;
-    cake__note(trial, "node %u is new, behind a line that takes %llu ms for all documents", node->id,
+    cake__note(trial, "node %u is new, behind a slow link that needs %llu ms for all documents", node->id,
                (unsigned long long)takes_ms);
     cake__scene_weaken(node);
     cake__host_limit_line(node->host, per_s);
@@ -706,7 +708,7 @@ static void join_slowly(cake__trial_t *trial)
     cake__scene_start(node);
     trial->plan.max_value_bytes = 300; /* what it writes itself has to get through the line in the time of one call */
     uint64_t until_ns = cake__world_now_ns(trial->world) + (takes_ms * 13 / 10 + 10000) * CAKE_NS_PER_MS;
-    if (!cake__scene_await_write(node, until_ns, "it has started behind a slow line"))
+    if (!cake__scene_await_write(node, until_ns, "it started behind a slow link"))
         return;
     cake__scene_of(node)->is_weak = trial->scenes->is_line_slow = false;
     cake__host_limit_line(node->host, 0);

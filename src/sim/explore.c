@@ -174,10 +174,10 @@ static void format_choice(const choice_t *choice, char *out, size_t size)
         snprintf(out, size, "%u opens a session with %u", choice->b, choice->a);
         break;
     case ASK:
-        snprintf(out, size, "session %u: request and answer", choice->a);
+        snprintf(out, size, "session %u: request and response", choice->a);
         break;
     case TAKE:
-        snprintf(out, size, "session %u: the answer arrives", choice->a);
+        snprintf(out, size, "session %u: the response arrives", choice->a);
         break;
     case PURGE:
         snprintf(out, size, "%u purges", choice->a);
@@ -205,7 +205,7 @@ static bool is_known(const world_t *world, cake_dot_t dot)
 static void remember(world_t *world, const cake_record_t *record, uint32_t untold)
 {
     if (is_known(world, record->dot))
-        violate(world, "a dot is used twice");
+        violate(world, "a dot was used twice");
     CAKE_ASSERT(world->history_count < HISTORY_MAX);
     world->history[world->history_count++] = (written_t){*record, (uint8_t)untold};
 }
@@ -222,7 +222,7 @@ static void remember_reissues(world_t *world, uint32_t replica)
             if (is_known(world, records[i].dot))
                 continue;
             if ((records[i].dot.actor - config_of(world, replica).actor) % CAKE__STAMP_CLASSES != 0)
-                violate(world, "replica %u holds what nobody wrote", (unsigned)replica);
+                violate(world, "replica %u holds a record that was never written", (unsigned)replica);
             remember(world, &records[i], 0);
         }
     }
@@ -387,7 +387,8 @@ static void check_replica(world_t *world, uint32_t replica)
         }
         bool has_record = cake_orswot_get(set, &id, &record);
         if (top == NULL ? has_record : has_record && beats(top, &record))
-            violate(world, "I1: replica %u shows less of k%u than it has seen", (unsigned)replica, (unsigned)key);
+            violate(world, "I1: replica %u holds a version of k%u that is not the latest it has seen",
+                    (unsigned)replica, (unsigned)key);
         else if (top != NULL && !has_record && !top->is_tombstone)
             violate(world, "I1: replica %u has lost k%u", (unsigned)replica, (unsigned)key);
     }
@@ -400,7 +401,8 @@ static void check_state(world_t *world)
         for (uint32_t b = 0; b < a; b++) {
             if (cake_orswot_is_in_sync(world->sets[a], world->sets[b]) &&
                 cake_orswot_fingerprint(world->sets[a]) != cake_orswot_fingerprint(world->sets[b]))
-                violate(world, "replicas %u and %u have equal contexts and other documents", (unsigned)b, (unsigned)a);
+                violate(world, "replicas %u and %u have equal causal contexts but different documents", (unsigned)b,
+                        (unsigned)a);
         }
     }
 }
@@ -441,7 +443,7 @@ static void check_end(world_t *world, bool arrives)
         }
     }
     if (!are_equal(world))
-        violate(world, "the replicas do not become equal");
+        violate(world, "the replicas do not converge");
     check_state(world);
     for (uint32_t i = 0; i < world->history_count && arrives; i++) {
         for (uint32_t to = 0; to < world->options->replicas; to++) {
@@ -451,7 +453,7 @@ static void check_end(world_t *world, bool arrives)
     }
     check_state(world);
     if (arrives && !are_equal(world))
-        violate(world, "what arrives late makes equal replicas differ");
+        violate(world, "a delayed message made converged replicas diverge");
 }
 
 /* ---- the search ---------------------------------------------------------------------------------------------------*/

@@ -1,7 +1,7 @@
-/* One failure alone, of those that docs/consistency.md lists. Once all is mended and equal, one thing goes wrong, and
- * clients on all nodes write and read at every level, at once and some time later. Checker "failures": a level that can
- * do without what has failed is reached in the time of one call; any other call says that it was not. Then the failure
- * is mended, and a last round follows. */
+/* One failure alone, of those that docs/concepts/failures.md lists. Once all is mended and equal, one thing goes wrong,
+ * and clients on all nodes write and read at every level, at once and some time later. Checker "failures": a level that
+ * can do without what has failed is reached in the time of one call; any other call says that it was not. Then the
+ * failure is mended, and a last round follows. */
 #include "sim/sim.h"
 
 #include <stdio.h>
@@ -21,7 +21,7 @@ typedef enum {
     KIND_COUNT
 } kind_t;
 
-static const char *const kind_names[KIND_COUNT] = {"dies",       "hangs",        "is cut off",
+static const char *const kind_names[KIND_COUNT] = {"dies",       "hangs",        "is partitioned",
                                                    "disk hangs", "disk is full", "clock is behind"};
 
 typedef struct {
@@ -125,7 +125,7 @@ static void begin(failure_t *failure, cake__trial_node_t *node)
 {
     cake__trial_t *trial = failure->trial;
     failure->has_failed[node->id - 1] = true;
-    cake__note_of(node, CAKE__MARK_EVENT, "alone of all: %s", kind_names[failure->kind]);
+    cake__note_of(node, CAKE__MARK_EVENT, "single fault: %s", kind_names[failure->kind]);
     switch (failure->kind) {
     case IS_DEAD:
         cake__node_crash(node, CAKE__CRASH_DRAWN);
@@ -212,14 +212,14 @@ static void check_all(const failure_t *failure, uint32_t first)
         bool waits_for_disk = failure->kind == DISK_HANGS && failure->has_failed[op->node_id - 1];
         uint64_t took_ns = op->done_ns - op->issued_ns;
         if (op->state == CAKE__OP_PENDING)
-            cake__violation(trial, "failures", "operation %u at %s of node %u does not end", i, level, op->node_id);
+            cake__violation(trial, "failures", "operation %u at %s on node %u never completed", i, level, op->node_id);
         else if (!is_as_said(failure, op))
-            cake__violation(trial, "failures", "operation %u at %s of node %u ends with %s, and only one thing: %s", i,
-                            level, op->node_id, op->err == 0 ? "ok" : cake_err_name(op->err),
-                            kind_names[failure->kind]);
+            cake__violation(
+                trial, "failures", "operation %u at %s on node %u unexpectedly returned %s under a single fault (%s)",
+                i, level, op->node_id, op->err == 0 ? "ok" : cake_err_name(op->err), kind_names[failure->kind]);
         else if (took_ns > call_ns(trial) && !waits_for_disk)
-            cake__violation(trial, "failures", "operation %u at %s of node %u takes %llu ms", i, level, op->node_id,
-                            (unsigned long long)(took_ns / CAKE_NS_PER_MS));
+            cake__violation(trial, "failures", "operation %u at %s on node %u took too long: %llu ms", i, level,
+                            op->node_id, (unsigned long long)(took_ns / CAKE_NS_PER_MS));
     }
 }
 
@@ -264,7 +264,7 @@ bool cake__fail_once(cake__trial_t *trial)
     }
     if (cake__has_failed(trial))
         return false;
-    cake__note(trial, "that is mended");
+    cake__note(trial, "the fault is healed");
     cake__world_heal(trial->world);
     for (uint32_t i = 0; i < trial->node_count; i++) {
         if (failure.has_failed[i])

@@ -23,14 +23,14 @@ static void on_read(cake_rpc_call_t *call, void *arg)
     cake_slice_t body = cake_rpc_body(call);
     uint32_t place = body.len == BODY_BYTES ? (uint32_t)cake__load_le(body.data, 4) : UINT32_MAX;
     if (place >= trial->plan.keyspaces * trial->plan.keys) {
-        cake__violation(trial, "fetches", "node %u is asked for something else", node->id);
+        cake__violation(trial, "fetches", "node %u received an invalid fetch request", node->id);
         cake_rpc_fail(call, CAKE_EINVAL, NULL);
         return;
     }
     cake_hlc_t hlc = cake__load_le((const uint8_t *)body.data + 4, 8);
     const cake__stamp_t *seen = &node->disk.seen[place];
     if (seen->hlc < hlc && !cake__has_lost_disks(trial))
-        cake__violation(trial, "fetches", "node %u is asked for %llx, and its disk has %llx", node->id,
+        cake__violation(trial, "fetches", "node %u was asked for timestamp %llx, but its disk has only %llx", node->id,
                         (unsigned long long)hlc, (unsigned long long)seen->hlc);
     uint8_t reply[8];
     cake__store_le(reply, answer_to(place, hlc), 8);
@@ -56,7 +56,7 @@ static int fetch(cake__disk_t *disk, uint32_t place, uint32_t op, const cake_wri
         return CAKE_EIO;
     cake_slice_t got = cake_reply_body(reply);
     if (got.len != 8 || cake__load_le(got.data, 8) != answer_to(place, hlc))
-        cake__violation(disk->trial, "fetches", "node %u is sent other bytes than it asked for", disk->node->id);
+        cake__violation(disk->trial, "fetches", "node %u received different bytes than it requested", disk->node->id);
     cake_reply_free(reply);
     write->context->progress(write->context->arg);
     return 0;

@@ -452,7 +452,7 @@ cake__files_t *cake__files_new(cake__disk_t *disk)
 {
     cake__trial_t *trial = disk->trial;
     if (!has_scratch(trial)) {
-        cake__violation(trial, "machine", "no directory can be made in /dev/shm and /tmp");
+        cake__violation(trial, "machine", "cannot create a directory in /dev/shm or /tmp");
         return NULL;
     }
     cake__files_t *files = cake__sim_alloc(sizeof *files);

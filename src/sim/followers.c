@@ -52,20 +52,23 @@ static void on_change(void *arg, const cake_change_t *change)
     cake__trial_t *trial = follower->node->trial;
     uint32_t key = 0, op = CAKE__OP_NONE, item;
     if (change->is_reset) {
-        cake__note_of(follower->node, CAKE__MARK_EVENT, "its follower begins anew");
+        cake__note_of(follower->node, CAKE__MARK_EVENT, "its watch is reset");
         forget_all(follower);
     } else if (!cake__key_parse(change->key, &key) || key >= trial->plan.keys ||
                (!change->is_delete && !cake__value_parse(change->value, &op, &item))) {
-        cake__violation(trial, "watch", "the follower of node %u is told what nobody wrote", follower->node->id);
+        cake__violation(trial, "watch", "the watch on node %u reported a change that was never written",
+                        follower->node->id);
         return;
     } else {
         if (change->timestamp < follower->known[key].stamp && !cake__has_lost_disks(trial))
-            cake__violation(trial, "watch", "the follower of node %u knows %llx of key %u, and is told of %llx",
-                            follower->node->id, (unsigned long long)follower->known[key].stamp, (unsigned)key,
-                            (unsigned long long)change->timestamp);
+            cake__violation(
+                trial, "watch",
+                "the watch on node %u had reported timestamp %llx for key %u, and then reported the older %llx",
+                follower->node->id, (unsigned long long)follower->known[key].stamp, (unsigned)key,
+                (unsigned long long)change->timestamp);
         if (op != CAKE__OP_NONE && follower->known[key].op == op && follower->known[key].stamp == change->timestamp &&
             (trial->plan.kinds & CAKE_SIM_ALLOC) == 0)
-            cake__violation(trial, "watch", "the follower of node %u is told twice of operation %u", follower->node->id,
+            cake__violation(trial, "watch", "the watch on node %u reported operation %u twice", follower->node->id,
                             (unsigned)op);
         follower->known[key] = (struct known){op, change->timestamp};
     }
@@ -87,7 +90,7 @@ static void move_in(cake__follower_t *follower)
         return;
     set_position(follower, from->position.data, from->position.len);
     memcpy(follower->known, from->known, trial->plan.keys * sizeof *from->known);
-    cake__note_of(follower->node, CAKE__MARK_EVENT, "its follower goes on with what that of node %u knows",
+    cake__note_of(follower->node, CAKE__MARK_EVENT, "its watch resumes from the position of the watch on node %u",
                   from->node->id);
 }
 
@@ -180,8 +183,9 @@ bool cake__are_followers_told(cake__trial_t *trial, char *why, size_t size)
             uint32_t known = node->follower->known[key].op;
             if (known == (is_live ? row.op : CAKE__OP_NONE))
                 continue;
-            snprintf(why, size, "the follower of node %u knows operation %d of key %u, and its disk has %d", node->id,
-                     (int)known, (unsigned)key, is_live ? (int)row.op : -1);
+            snprintf(why, size,
+                     "the watch on node %u last reported operation %d for key %u, but the disk has operation %d",
+                     node->id, (int)known, (unsigned)key, is_live ? (int)row.op : -1);
             return false;
         }
     }

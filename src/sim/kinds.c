@@ -18,8 +18,8 @@
 
 static const char *const spaces[CAKE__KIND_SPACES] = {"kinds-1", "kinds-2"};
 static const char *const kind_names[CAKE__KIND_COUNT] = {"document", "field", "member", "score", "counter"};
-static const char *const act_names[CAKE__ACT_COUNT] = {"puts", "deletes", "extends", "clears", "drops",
-                                                       "ends", "adds to", "sets",    "deletes"};
+static const char *const act_names[CAKE__ACT_COUNT] = {
+    "puts", "deletes", "changes the TTL of", "clears", "drops", "expires", "adds to", "sets", "deletes"};
 
 typedef struct ask {
     cake__list_t link;
@@ -151,8 +151,9 @@ static void check(const cake__trial_node_t *node, uint32_t place, const cake__sh
     char why[160];
     cake__ledger_check(&node->trial->kinds->ledger, place, shown, viewer, why);
     if (why[0] != '\0')
-        cake__violation(node->trial, "kinds", "node %u shows of %s %u%s %s", node->id, kind_names[cake__kind_of(place)],
-                        (unsigned)place, viewer->is_at_quorum ? " at quorum" : "", why);
+        cake__violation(node->trial, "kinds", "node %u, reading %s %u%s, returned %s", node->id,
+                        kind_names[cake__kind_of(place)], (unsigned)place, viewer->is_at_quorum ? " at quorum" : "",
+                        why);
 }
 
 static void check_value(const cake__trial_node_t *node, uint32_t place, int64_t value, const cake__viewer_t *viewer)
@@ -160,7 +161,7 @@ static void check_value(const cake__trial_node_t *node, uint32_t place, int64_t 
     char why[160];
     cake__counts_check(&node->trial->kinds->ledger, place, value, viewer, why);
     if (why[0] != '\0')
-        cake__violation(node->trial, "kinds", "counter %u of node %u %s", (unsigned)place, node->id, why);
+        cake__violation(node->trial, "kinds", "counter %u on node %u %s", (unsigned)place, node->id, why);
 }
 
 /* ---- asking -------------------------------------------------------------------------------------------------------*/
@@ -215,7 +216,7 @@ static void end_act(ask_t *ask, int err, cake_hlc_t timestamp)
         act->least = act->most = timestamp;
     if (act->kind == CAKE__ACT_ADD && act->fate == CAKE__IS_DONE)
         kinds->known[act->node_id - 1][act->place] |= UINT64_C(1) << act->number;
-    cake__note_of(ask->node, CAKE__MARK_NONE, "act %u ends: %s %llx", (unsigned)ask->act,
+    cake__note_of(ask->node, CAKE__MARK_NONE, "operation %u completes: %s %llx", (unsigned)ask->act,
                   err == 0 ? "ok" : cake_err_name(err), (unsigned long long)timestamp);
     end(ask);
 }
@@ -415,7 +416,7 @@ static void act_on(cake__trial_node_t *node, uint32_t place)
         act->number = kinds->additions[place]++;
     if (kind == CAKE__ACT_SET)
         act->number = ++kinds->settings[place];
-    cake__note_of(node, CAKE__MARK_NONE, "act %u %s %s %u, for %llu ms, at %s", (unsigned)number, act_names[kind],
+    cake__note_of(node, CAKE__MARK_NONE, "operation %u %s %s %u, for %llu ms, at %s", (unsigned)number, act_names[kind],
                   kind_names[cake__kind_of(place)], (unsigned)place, (unsigned long long)act->ttl_ms,
                   cake_consistency_name(level));
     int err = call(ask, act, level);
@@ -522,7 +523,7 @@ static void scan(cake__trial_node_t *node, uint32_t place)
     node->waiting--;
     look_now(node, &viewer);
     if (scanned.has_others)
-        cake__violation(node->trial, "kinds", "node %u shows %s %u twice, or others", node->id,
+        cake__violation(node->trial, "kinds", "node %u listed %s %u twice, or listed unknown entries", node->id,
                         kind_names[cake__kind_of(place)], (unsigned)first);
     for (uint32_t i = 0; i < CAKE__KIND_NAMES && err == 0; i++)
         check(node, first + i, &scanned.shown[i], &viewer);
@@ -642,7 +643,9 @@ bool cake__are_kinds_over(cake__trial_t *trial, char *why, size_t size)
             expiry->count == 0 || expiry->deadlines[0].at / 2 > cake__world_wall_ms(trial->world) + HORIZON_MS;
         if (is_over && cake__list_is_empty(&trial->kinds->asks))
             continue;
-        snprintf(why, size, is_over ? "calls of kinds.c do not end" : "node %u has documents whose deadline has come",
+        snprintf(why, size,
+                 is_over ? "calls on counters, collections or documents with a TTL never completed"
+                         : "node %u still has expired documents",
                  (unsigned)node->id);
         return false;
     }
@@ -663,7 +666,8 @@ static int on_scored(void *arg, const cake_scored_t *scored)
     const cake__shown_t *member = &ordered->shown[at % CAKE__KIND_NAMES];
     if (at == CAKE__KIND_NAMES || member->hlc == 0 || member->number != (uint32_t)scored->score ||
         scored->place != ordered->count || scored->score < ordered->last)
-        cake__violation(ordered->node->trial, "kinds", "node %u has a score of %g at place %llu, and no such member",
+        cake__violation(ordered->node->trial, "kinds",
+                        "node %u returned score %g at rank %llu, which matches no member in that position",
                         ordered->node->id, scored->score, (unsigned long long)scored->place);
     ordered->last = scored->score;
     ordered->count++;
@@ -678,7 +682,7 @@ static void check_order(const cake__trial_node_t *node, uint32_t place, const ca
         count += shown[i].hlc != 0;
     int err = cake_sorted_range(types_of(node, place), collection(), NULL, on_scored, &ordered);
     if (err != 0 || ordered.count != count)
-        cake__violation(node->trial, "kinds", "node %u orders %llu of %llu members: %s", node->id,
+        cake__violation(node->trial, "kinds", "node %u returned %llu of %llu members of a sorted set: %s", node->id,
                         (unsigned long long)ordered.count, (unsigned long long)count, cake_err_name(err));
 }
 
@@ -706,7 +710,7 @@ static void check_node(const cake__trial_node_t *node, cake__shown_t shown[CAKE_
             shown[place].ends_ms ^= cake__mix64(ends_ms); /* to compare nodes by */
         }
         if (err != 0)
-            cake__violation(node->trial, "kinds", "node %u does not answer: %s", node->id, cake_err_name(err));
+            cake__violation(node->trial, "kinds", "a read on node %u failed: %s", node->id, cake_err_name(err));
         if (cake__kind_of(place) == CAKE__OF_SCORES && place % CAKE__KIND_NAMES == CAKE__KIND_NAMES - 1)
             check_order(node, place, &shown[place + 1 - CAKE__KIND_NAMES]);
     }
@@ -719,7 +723,7 @@ void cake__check_kinds(cake__trial_t *trial)
         check_node(trial->nodes[i], i == 0 ? first : shown);
         for (uint32_t place = 0; i > 0 && place < CAKE__KIND_PLACES; place++) {
             if (shown[place].hlc != first[place].hlc || shown[place].ends_ms != first[place].ends_ms)
-                cake__violation(trial, "kinds", "nodes 1 and %u differ in %s %u", trial->nodes[i]->id,
+                cake__violation(trial, "kinds", "nodes 1 and %u disagree about %s %u", trial->nodes[i]->id,
                                 kind_names[cake__kind_of(place)], (unsigned)place);
         }
     }

@@ -65,14 +65,14 @@ bool cake__is_step_over(cake__trial_t *trial, char *why, size_t size)
         const cake__op_t *op = trial->ops[i];
         const char *level = cake_consistency_name((cake_consistency_t)op->level);
         if (op->state == CAKE__OP_PENDING) {
-            snprintf(why, size, "operation %u at %s has not ended", (unsigned)i, level);
+            snprintf(why, size, "operation %u at %s has not completed", (unsigned)i, level);
             return false;
         }
         if (is_as_it_should(op))
             continue;
         trial->is_step_late |= may_be_late && is_late(op);
         if (!may_be_late || !is_late(op))
-            cake__violation(trial, "levels", "operation %u at %s of node %u ends with %s, and nothing is wrong", i,
+            cake__violation(trial, "levels", "operation %u at %s on node %u returned %s although there was no fault", i,
                             level, op->node_id, op->err == 0 ? "ok" : cake_err_name(op->err));
     }
     return true;

@@ -141,7 +141,7 @@ bool cake__has_ended(const cake__ledger_t *ledger, uint32_t place, cake_hlc_t wr
 
 /* ---- what is there, and what is not -------------------------------------------------------------------------------*/
 
-static const char *const names[] = {"put", "delete", "extension", "clear", "drop"};
+static const char *const names[] = {"put", "delete", "TTL change", "clear", "drop"};
 
 static void check_shown(const cake__ledger_t *ledger, uint32_t place, const cake__shown_t *shown,
                         const cake__viewer_t *viewer, char why[160])
@@ -155,16 +155,16 @@ static void check_shown(const cake__ledger_t *ledger, uint32_t place, const cake
             is_as_long |= may_end(ledger, act, shown->ends_ms, shown->ends_ms, viewer);
         }
         if (takes(act, place) && cake__has_to_know(viewer, act) && act->least > shown->hlc)
-            snprintf(why, 160, "what is older than %s %u", names[act->kind], (unsigned)i);
+            snprintf(why, 160, "a value older than %s %u", names[act->kind], (unsigned)i);
     }
     if (!was_written)
-        snprintf(why, 160, "what nobody has written");
+        snprintf(why, 160, "a value that was never written");
     else if (!is_as_long)
-        snprintf(why, 160, "what was to end at another time than %llu", (unsigned long long)shown->ends_ms);
+        snprintf(why, 160, "a value with the wrong expiry time %llu", (unsigned long long)shown->ends_ms);
     else if (cake__has_ended(ledger, place, shown->hlc, viewer))
-        snprintf(why, 160, "what has ended with all of it");
+        snprintf(why, 160, "a value whose collection has expired");
     else if (shown->ends_ms < viewer->from_ms)
-        snprintf(why, 160, "what has ended %llu ms ago", (unsigned long long)(viewer->from_ms - shown->ends_ms));
+        snprintf(why, 160, "a value that expired %llu ms ago", (unsigned long long)(viewer->from_ms - shown->ends_ms));
 }
 
 /* What was put is gone if its time has come, or if something may have come after it that is gone itself. */
@@ -192,6 +192,6 @@ void cake__ledger_check(const cake__ledger_t *ledger, uint32_t place, const cake
     for (uint32_t i = 0; i < ledger->count; i++) {
         const cake__act_t *act = &ledger->acts[i];
         if (is_put(act, place) && cake__has_to_know(viewer, act) && !may_be_gone(ledger, act, viewer))
-            snprintf(why, 160, "nothing, and lacks put %u", (unsigned)i);
+            snprintf(why, 160, "nothing, so put %u is missing", (unsigned)i);
     }
 }

@@ -99,9 +99,9 @@ void cake__locks_start(cake__trial_t *trial)
 static const char *fault_of(const cake__wish_t *first, const cake__wish_t *next)
 {
     if (first->ended_ns < next->began_ns && next->shown.version <= first->shown.version)
-        return "with no greater token than";
+        return "with a fencing token no greater than that of";
     if (first->shown.version <= next->shown.version && next->ended_ns < held_until_ns(first))
-        return "within the lease of";
+        return "during the lease of";
     return NULL;
 }
 
@@ -111,7 +111,7 @@ void cake__check_lock(const cake__history_t *history)
         for (const cake__wish_t *b = history->wishes; b < history->wishes + history->count; b++) {
             const char *fault = a != b && has_taken(a) && has_taken(b) ? fault_of(a, b) : NULL;
             if (fault != NULL)
-                cake__violation(history->trial, "locks", "call %u takes lock %u %s call %u", (unsigned)b->number,
+                cake__violation(history->trial, "locks", "call %u acquired lock %u %s call %u", (unsigned)b->number,
                                 (unsigned)history->key, fault, (unsigned)a->number);
         }
     }

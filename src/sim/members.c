@@ -49,7 +49,7 @@ static void crash_one(town_t *town)
     cluster->arg = &town->crashed;
     virtual_crash(cluster, town->crashed);
     if (!virtual_until(cluster, is_crash_known, DOWN_NS))
-        violate(town, "a crash is not known to all");
+        violate(town, "some nodes did not detect a crash");
     uint64_t took_ms = (cluster->now_ns - began_ns) / CAKE_NS_PER_MS;
     town->result->crashes++;
     town->result->crash_known_ms_most = cake__max_u64(town->result->crash_known_ms_most, took_ms);
@@ -84,7 +84,7 @@ static void see_all(town_t *town, uint64_t *took_ms)
 {
     uint64_t began_ns = town->cluster.now_ns;
     if (!virtual_until(&town->cluster, virtual_all_see_all, SEE_ALL_NS))
-        violate(town, "not all see all");
+        violate(town, "some nodes do not see all members");
     *took_ms = (town->cluster.now_ns - began_ns) / CAKE_NS_PER_MS;
 }
 
@@ -114,7 +114,7 @@ static void run(town_t *town, uint64_t seconds)
     cluster->loss = cluster->duplication = 0;
     see_all(town, &town->result->healed_ms);
     if (cluster->false_deaths > 0)
-        violate(town, "somebody who runs was declared dead");
+        violate(town, "a running node was declared dead");
 }
 
 int cake_sim_members(uint64_t seed, uint32_t members, uint32_t seconds, cake_sim_members_result_t *result)

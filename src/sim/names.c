@@ -61,8 +61,8 @@ static void look(cake__trial_node_t *node)
     uint32_t name = (uint32_t)below(trial, CAKE__NAMES), found = read_name(node, of, name);
     uint32_t *shown = &node->shown[(of->id - 1u) * CAKE__NAMES + name];
     if (found != 0 && found < *shown && !trial->was_taken_over)
-        cake__violation(trial, "published", "node %u is shown %u of node %u, after %u", node->id, (unsigned)found,
-                        of->id, (unsigned)*shown);
+        cake__violation(trial, "published", "node %u saw value %u published by node %u after the newer value %u",
+                        node->id, (unsigned)found, of->id, (unsigned)*shown);
     *shown = found > *shown ? found : *shown;
 }
 
@@ -111,7 +111,7 @@ bool cake__are_names_known(cake__trial_t *trial, char *why, size_t size)
         uint32_t name = i % CAKE__NAMES, found = node->state == CAKE__IS_UP ? read_name(node, of, name) : 0;
         if (found == of->published[name])
             continue;
-        snprintf(why, size, "node %u is shown %u as name %u of node %u, and that has published %u", node->id,
+        snprintf(why, size, "node %u sees value %u for name %u of node %u, but that node published %u", node->id,
                  (unsigned)found, (unsigned)name, of->id, (unsigned)of->published[name]);
         return false;
     }

@@ -53,10 +53,11 @@ static void check_waited(cake__trial_node_t *node, const expected_t *expected)
     for (size_t i = 0; i < expected->count * places && !cake__has_lost_disks(trial); i++) {
         const cake__stamp_t *seen = &node->disk.seen[i % places];
         if (expected->had[i] > seen->hlc && expected->had[i] > trial->deleted[i % places] && !seen->was_killed)
-            cake__violation(trial, "waiting",
-                            "node %u has waited for node %u, which had %llx for key %zu, and has %llx", node->id,
-                            expected->ids[i / places], (unsigned long long)expected->had[i], i % trial->plan.keys,
-                            (unsigned long long)seen->hlc);
+            cake__violation(
+                trial, "waiting",
+                "node %u finished waiting for node %u, which had timestamp %llx for key %zu, but has only %llx",
+                node->id, expected->ids[i / places], (unsigned long long)expected->had[i], i % trial->plan.keys,
+                (unsigned long long)seen->hlc);
     }
 }
 
@@ -73,13 +74,13 @@ void cake__node_up_and_wait(cake__trial_node_t *node)
         node->waiting--;
         bool is_doubled = trial->plan.double_ms != 0 || trial->plan.replace_ms != 0;
         bool is_refused = err == CAKE_EDUPLICATE && is_doubled; /* another process was taken for it */
-        cake__note_of(node, CAKE__MARK_EVENT, "has waited for %zu others: %s", expected.count,
+        cake__note_of(node, CAKE__MARK_EVENT, "has waited for %zu other nodes: %s", expected.count,
                       err == 0 ? "ok" : cake_err_name(err));
         if (err == 0)
             check_waited(node, &expected);
         else if (err != CAKE_ETIMEDOUT && err != CAKE_ECLOSED && !is_refused &&
                  (trial->plan.kinds & CAKE_SIM_ALLOC) == 0)
-            cake__violation(trial, "answers", "waiting for others fails with %s", cake_err_name(err));
+            cake__violation(trial, "answers", "waiting for other nodes failed with %s", cake_err_name(err));
     }
     cake__free(&cake__libc_alloc, expected.had);
 }
@@ -106,7 +107,7 @@ static void on_damage(void *arg, const cake_damage_t *damage)
                  (damage->key.len == 0 || cake__slice_equal(damage->key, cake__slice(key, len)));
     verifying->count++;
     if (!is_it)
-        cake__violation(trial, "verify", "node %u finds that a document of %s is %s, and it is not",
+        cake__violation(trial, "verify", "verify on node %u wrongly reported a document of %s as %s",
                         verifying->node->id, damage->keyspace, cake_damage_name(damage->kind));
 }
 
@@ -126,8 +127,8 @@ static void verify(verifying_t *verifying)
     if (err != 0 && !is_refused)
         cake__violation(node->trial, "verify", "node %u cannot be verified: %s", node->id, cake_err_name(err));
     else if (verifying->has_damage && verifying->count != 1)
-        cake__violation(node->trial, "verify", "node %u does not find that key %u of space-%u is missing", node->id,
-                        (unsigned)verifying->key, (unsigned)verifying->keyspace);
+        cake__violation(node->trial, "verify", "verify on node %u did not detect that key %u of space-%u is missing",
+                        node->id, (unsigned)verifying->key, (unsigned)verifying->keyspace);
 }
 
 /* A node that is up and has joined, since verifying waits until then. NULL: nothing is verified in this run. */

@@ -155,9 +155,9 @@ static void draw_head(const cake__trial_t *trial, double width, double height)
     put_text(out, trial->result->ok ? "passed" : trial->result->violation);
     fputs("</text>\n<text x=\"10\" y=\"38\">", out);
     put_text(out, trial->result->faults);
-    fputs("</text>\n<text x=\"10\" y=\"54\">green: acknowledged, red: refused, orange: unknown, purple: read; blue "
+    fputs("</text>\n<text x=\"10\" y=\"54\">green: acknowledged, red: rejected, orange: unknown, purple: read; blue "
           "lines: "
-          "calls, grey: datagrams, red: lost; bands: grey down, blue paused, yellow slow, red cut</text>\n",
+          "calls, gray: datagrams, red: lost; bands: gray down, blue paused, yellow slow, red partitioned</text>\n",
           out);
 }
 

@@ -270,11 +270,11 @@ void cake__plan_print(const cake__trial_t *trial, char *out, size_t size)
            trial->options.storage == CAKE_SIM_STORAGE_SQLITE ? " of SQLite" : "",
            (unsigned long long)(plan->latency_max_ns / CAKE_NS_PER_MS));
     append(out, size, "%s%s%s%s%s%s", plan->has_versions ? " nodes of two versions," : "",
-           plan->has_kinds ? " all kinds of documents," : "", plan->has_fetches ? " fetches," : "",
+           plan->has_kinds ? " all data types," : "", plan->has_fetches ? " fetches," : "",
            plan->follower_credit > 0 ? " followers," : "", plan->unpacked != 0 ? " nodes that do not compress," : "",
            plan->condition_share > 0 ? " writes with conditions," : "");
     if (plan->has_redis)
-        append(out, size, " clients of Redis,");
+        append(out, size, " Redis clients,");
     if (trial->scenes != NULL) {
         char kinds[256];
         cake_sim_faults_format(plan->kinds, kinds, sizeof kinds);
@@ -309,9 +309,9 @@ void cake__plan_print(const cake__trial_t *trial, char *out, size_t size)
     append_mean(out, size, "replaced while paused", plan->replace_ms);
     append_mean(out, size, "join", plan->join_ms);
     append_mean(out, size, "absence", plan->absence_ms);
-    append_mean(out, size, "doubled id", plan->double_ms);
+    append_mean(out, size, "duplicate id", plan->double_ms);
     if (plan->forget_after_ms > 0)
-        append(out, size, " forgotten after %.1f s,", (double)plan->forget_after_ms / 1000);
+        append(out, size, " dead nodes removed after %.1f s,", (double)plan->forget_after_ms / 1000);
     if (plan->max_tombstones > 0)
         append(out, size, " %u tombstones at most,", (unsigned)plan->max_tombstones);
     size_t len = strlen(out);

@@ -25,7 +25,8 @@ static void run_twice(uint64_t seed, const cake_sim_options_t *options, cake_sim
     (void)cake_sim_run(seed, &silent, again);
     if (again->trace_hash != result->trace_hash) {
         result->ok = false;
-        snprintf(result->violation, sizeof result->violation, "determinism: a second run has the hash %llx, not %llx",
+        snprintf(result->violation, sizeof result->violation,
+                 "determinism: a second run of the seed gave hash %llx instead of %llx",
                  (unsigned long long)again->trace_hash, (unsigned long long)result->trace_hash);
     }
     cake__free(&cake__libc_alloc, again);

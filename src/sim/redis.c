@@ -287,7 +287,7 @@ static bool has_ended(void *arg)
 
 bool cake__are_talks_over(cake__trial_t *trial, char *why, size_t size)
 {
-    snprintf(why, size, "clients of Redis are not answered");
+    snprintf(why, size, "some Redis clients received no reply");
     return has_ended(trial);
 }
 
@@ -305,10 +305,10 @@ void cake__check_redis(cake__trial_t *trial)
         send(talks[i]);
     }
     if (!cake__world_run_until(trial->world, has_ended, trial, cake__world_now_ns(trial->world) + FINAL_NS))
-        cake__violation(trial, "redis", "the last clients are not answered");
+        cake__violation(trial, "redis", "the final Redis clients received no reply");
     for (uint32_t i = 1; i < count; i++) {
         if (talks[i]->hash != talks[0]->hash)
-            cake__violation(trial, "redis", "nodes 1 and %u answer differently", trial->nodes[i]->id);
+            cake__violation(trial, "redis", "nodes 1 and %u give different replies", trial->nodes[i]->id);
     }
 }
 

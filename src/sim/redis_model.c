@@ -293,13 +293,15 @@ static void check_shown(const view_t *view, act_t *written, char why[160])
     const act_t *taker = taker_of(view, written);
     size_t at = talk->node->id - 1u;
     if (times_shown(view->sight, written) > 1)
-        snprintf(why, 160, "shows act %u twice", (unsigned)written->number);
+        snprintf(why, 160, "returned the value of command %u twice", (unsigned)written->number);
     else if (taker != NULL)
-        snprintf(why, 160, "shows act %u, which act %u has taken", (unsigned)written->number, (unsigned)taker->number);
+        snprintf(why, 160, "returned the value of command %u, which command %u had removed", (unsigned)written->number,
+                 (unsigned)taker->number);
     else if (has_ended(view, written))
-        snprintf(why, 160, "shows act %u, and its key has ended since", (unsigned)written->number);
+        snprintf(why, 160, "returned the value of command %u, although its key has expired since",
+                 (unsigned)written->number);
     else if (is_set(written) && !may_end_within(view, written, view->sight->ends_ms, view->sight->ends_ms))
-        snprintf(why, 160, "shows act %u, which was to end at another time", (unsigned)written->number);
+        snprintf(why, 160, "returned the value of command %u with the wrong expiry time", (unsigned)written->number);
     if (at < CAKE_COUNT_OF(written->shown) && talk->node->starts == talk->starts &&
         (written->shown[at].since == 0 || written->shown[at].starts != talk->starts)) {
         written->shown[at].since = talk->ended;
@@ -315,15 +317,15 @@ static void check_rest(const view_t *view, const int64_t explained[CAKE__REDIS_N
     for (uint32_t i = 0; i < CAKE__REDIS_NAMES; i++) {
         bool is_explained = explained[i] > 0 && (sight->type == CAKE__REDIS_SET || explained[i] == sight->values[i]);
         if (sight->values[i] != CAKE__REDIS_ABSENT && !is_explained)
-            snprintf(why, 160, "shows in place %u what nobody has written, or what was taken", (unsigned)i);
+            snprintf(why, 160, "returned at position %u a value that was never written or was removed", (unsigned)i);
     }
     if (items < sight->item_count)
-        snprintf(why, 160, "shows items that nobody has written");
+        snprintf(why, 160, "returned items that were never written");
     if (sight->ends_ms != 0 && sight->ends_ms < view->look->talk->from_ms)
-        snprintf(why, 160, "shows what has ended %llu ms ago",
+        snprintf(why, 160, "returned a key that expired %llu ms ago",
                  (unsigned long long)(view->look->talk->from_ms - sight->ends_ms));
     if (sight->type != CAKE__REDIS_NONE && !has_version && !may_be_its_end(view))
-        snprintf(why, 160, "shows a key that was to end at another time");
+        snprintf(why, 160, "returned a key with the wrong expiry time");
 }
 
 void cake__model_check(const cake__history_t *history, const act_t *look, const cake__sight_t *sight, char why[160])
@@ -344,7 +346,7 @@ void cake__model_check(const cake__history_t *history, const act_t *look, const 
         else if (is_replaced(sight, act) && act->type == CAKE__REDIS_SET)
             explained[act->name] = explained[act->name] > 0 || (!taker_of(&view, act) && !has_ended(&view, act));
         else if (!is_replaced(sight, act) && knows(&view, look, act) && !may_be_gone(&view, act))
-            snprintf(why, 160, "lacks act %u", (unsigned)act->number);
+            snprintf(why, 160, "lacks the write of command %u", (unsigned)act->number);
     }
     if (why[0] == '\0')
         check_rest(&view, explained, items, why);

@@ -69,12 +69,12 @@ static void take_answer(cake__wish_t *wish, int err, cake__shown_t shown)
     cake__trial_t *trial = history->trial;
     bool is_other = err != wish->err || shown.value != wish->shown.value || shown.version != wish->shown.version;
     if (wish->ended_ns != 0 && is_other && !trial->registers->acceptors.has_two_sets)
-        cake__violation(trial, "registers", "call %u is tried again with its id, and has another result",
+        cake__violation(trial, "registers", "call %u was retried with the same ID, but had a different result",
                         (unsigned)wish->number);
     if (wish->ended_ns != 0)
         return;
     if (wish->request.verb == CAKE_REGISTER_WAIT && err == 0 && shown.version == wish->request.expected)
-        cake__violation(trial, "registers", "call %u has waited for another version, and gets the same",
+        cake__violation(trial, "registers", "call %u waited for a new version, but got the same version",
                         (unsigned)wish->number);
     wish->ended_ns = cake__world_now_ns(trial->world);
     wish->err = err;
@@ -99,8 +99,8 @@ static void on_result(const cake_register_result_t *result, void *arg)
     if (is_answer(wish, result->err))
         take_answer(wish, result->err, shown);
     else if (!is_explained(wish, result->err))
-        cake__violation(wish->history->trial, "answers", "call %u of a register fails with %s", (unsigned)wish->number,
-                        cake_err_name(result->err));
+        cake__violation(wish->history->trial, "answers", "register call %u failed unexpectedly with %s",
+                        (unsigned)wish->number, cake_err_name(result->err));
     else if (wish->ended_ns == 0)
         wish->err = result->err;
 }
@@ -110,7 +110,7 @@ static void on_result(const cake_register_result_t *result, void *arg)
 void cake__wish_try(cake__wish_t *wish, cake__trial_node_t *node)
 {
     static const char *const verbs[] = {"get", "put", "delete", "add", "expire", "wait", "touch"};
-    static const char *const conditions[] = {"", ", if as expected", ", if there"};
+    static const char *const conditions[] = {"", ", if as expected", ", if it exists"};
     cake_register_request_t request = wish->request;
     char key[16], value[24];
     snprintf(key, sizeof key, "%u", (unsigned)wish->history->key);
@@ -267,7 +267,7 @@ bool cake__have_registers_answered(cake__trial_t *trial, char *why, size_t size)
             const cake__wish_t *wish = &all->histories[i]->wishes[j];
             if (wish->under_way == 0)
                 continue;
-            snprintf(why, size, "call %u of a register has not ended", (unsigned)wish->number);
+            snprintf(why, size, "register call %u has not completed", (unsigned)wish->number);
             return false;
         }
     }
@@ -300,7 +300,7 @@ void cake__check_registers(cake__trial_t *trial)
             bool may_be_stale = trial->plan.kinds != 0 || trial->was_failing;
             may_be_stale &= wish->began_ns < trial->calm_since_ns + STALE_NS && wish->err == CAKE_EUNCERTAIN;
             if (wish->number >= all->round_from && wish->ended_ns == 0 && !may_be_stale)
-                cake__violation(trial, "registers", "call %u ends with %s, and nothing is wrong",
+                cake__violation(trial, "registers", "call %u failed with %s although there was no fault",
                                 (unsigned)wish->number, cake_err_name(wish->err));
         }
     }
@@ -379,7 +379,7 @@ void cake__registers_gone(cake__trial_node_t *node)
     if (all == NULL)
         return;
     if (node->is_stopped && node->disk.votes->is_open)
-        cake__violation(node->trial, "resources", "node %u has stopped and left its registers open", node->id);
+        cake__violation(node->trial, "resources", "node %u stopped without closing its register storage", node->id);
     node->registers = NULL;
     node->disk.votes->is_open = node->disk.votes->is_ordering = false;
     for (size_t i = 0; i < all->count; i++) {
@@ -388,7 +388,7 @@ void cake__registers_gone(cake__trial_node_t *node)
             if (try->node != node)
                 continue;
             if (node->is_stopped)
-                cake__violation(node->trial, "answers", "node %u has stopped, and call %u of a register has not ended",
+                cake__violation(node->trial, "answers", "node %u stopped, but register call %u never completed",
                                 node->id, (unsigned)try->wish->number);
             try->node = NULL;
             try->wish->under_way--;

@@ -116,7 +116,7 @@ void cake__scene_leave_center(const cake__trial_node_t *node)
         memset(trial->floors + (1 + node->center) * places, 0, places * sizeof *trial->floors);
 }
 
-/* If all seeds have lost their disks and see no replica, they begin a new cluster (docs/consistency.md). */
+/* If all seeds have lost their disks and see no replica, they begin a new cluster (docs/concepts/failures.md). */
 static bool is_lost(const cake__trial_node_t *node)
 {
     const cake__trial_t *trial = node->trial;
@@ -170,9 +170,11 @@ static void check_counting(cake__trial_node_t *node)
     for (size_t place = 0; place < (size_t)trial->plan.keyspaces * trial->plan.keys; place++) {
         cake_hlc_t known = scene->known[place];
         if (node->disk.seen[place].hlc < known && trial->deleted[place] < known)
-            cake__violation(trial, "counting", "node %u %s, and lacks %llx of key %zu, which a quorum had acknowledged",
-                            node->id, !is_new(node) || is_replica_for_any(node) ? "counts" : "begins a second cluster",
-                            (unsigned long long)known, place % trial->plan.keys);
+            cake__violation(
+                trial, "counting", "node %u %s, but lacks timestamp %llx of key %zu, which a quorum had acknowledged",
+                node->id,
+                !is_new(node) || is_replica_for_any(node) ? "counts toward quorums" : "bootstrapped a second cluster",
+                (unsigned long long)known, place % trial->plan.keys);
     }
     cake__free(&cake__libc_alloc, scene->known);
     scene->known = NULL;
@@ -187,7 +189,7 @@ static void check_remembered(const cake__trial_node_t *node)
         const cake__scene_t *scene = cake__scene_of(trial->nodes[i]);
         const cake__peer_t *peer = cake__peer_find(node->store, trial->nodes[i]->id);
         if (peer != NULL && peer->length > 0 && !peer->is_replica && !scene->was_weak && !scene->is_forgotten)
-            cake__violation(trial, "forgetting", "node %u has forgotten node %u, which was not away for long", node->id,
+            cake__violation(trial, "forgetting", "node %u removed node %u, which had not been down for long", node->id,
                             peer->node_id);
     }
 }
@@ -224,7 +226,7 @@ static void ask_whether_ready(cake__trial_node_t *node)
     cake__world_run_for(trial->world, AT_ONCE);
     bool has_just_filled = op->err == CAKE_ENOSPC && !op->was_refusing;
     if (op->state == CAKE__OP_REFUSED && !has_just_filled)
-        cake__violation(trial, "ready", "node %u says that it is ready, and refuses a write with %s", node->id,
+        cake__violation(trial, "ready", "node %u reported that it was ready, but rejected a write with %s", node->id,
                         cake_err_name(op->err));
 }
 
@@ -347,7 +349,7 @@ bool cake__scene_await_write(cake__trial_node_t *node, uint64_t until_ns, const 
         if (op->state == CAKE__OP_ACKED)
             return true;
         if (op->issued_ns >= until_ns)
-            cake__violation(trial, "returns", "node %u takes no write at quorum (%s), %llu s after %s", node->id,
+            cake__violation(trial, "returns", "node %u still rejects writes at quorum (%s), %llu s after %s", node->id,
                             cake_err_name(op->err), (unsigned long long)((op->issued_ns - began_ns) / CAKE__SECOND_NS),
                             after);
         cake__world_run_for(trial->world, 100 * CAKE_NS_PER_MS);
@@ -411,12 +413,13 @@ static void check_order(cake__trial_t *trial, const cake__op_t *op)
             other->done_ns + slack_ns >= op->issued_ns || other->timestamp < op->timestamp + was_read)
             continue;
         if (was_read)
-            cake__violation(trial, "clock", "operation %u overwrites what %u has read on node %u, and loses",
+            cake__violation(trial, "clock",
+                            "operation %u overwrote what operation %u had read on node %u, but lost the conflict",
                             op->number, other->number, op->node_id);
         else if (other->state == CAKE__OP_ACKED && are_clocks_right)
-            cake__violation(trial, "clock", "operation %u loses to %u, which had ended %llu ms before it began",
-                            op->number, other->number,
-                            (unsigned long long)((op->issued_ns - other->done_ns) / CAKE_NS_PER_MS));
+            cake__violation(
+                trial, "clock", "operation %u lost to operation %u, which had completed %llu ms before it began",
+                op->number, other->number, (unsigned long long)((op->issued_ns - other->done_ns) / CAKE_NS_PER_MS));
     }
 }
 
@@ -447,11 +450,11 @@ void cake__scenes_check_acked(cake__trial_t *trial, const cake__op_t *op)
     if (op->level == CAKE_QUORUM)
         check_counting(op->node);
     if (op->level == CAKE_QUORUM && holders <= replicas / 2)
-        cake__violation(trial, "acknowledged", "operation %u at quorum is on %u of %u disks", op->number, holders,
+        cake__violation(trial, "acknowledged", "operation %u at quorum is on only %u of %u disks", op->number, holders,
                         replicas);
     if (op->has_condition && op->seen.hlc == op->expected && op->seen.op != op->expected_op)
-        cake__violation(trial, "conditions", "operation %u replaces %u, and its client has seen %u", op->number,
-                        (unsigned)op->seen.op, op->expected_op);
+        cake__violation(trial, "conditions", "operation %u replaced operation %u, but its client had seen operation %u",
+                        op->number, (unsigned)op->seen.op, op->expected_op);
     check_order(trial, op);
 }
 
@@ -477,8 +480,7 @@ void cake__scenes_check_missing(cake__trial_t *trial, const cake__op_t *op)
         if (cake__scene_is_strong(trial->nodes[i]) && seen->hlc != 0 && !seen->is_tombstone &&
             trial->ops[seen->op]->done_ns != 0 && trial->ops[seen->op]->done_ns < op->issued_ns)
             cake__violation(trial, "reads",
-                            "node %u has not caught up, and says that the document of operation %u "
-                            "does not exist",
+                            "node %u has not caught up, but reported that the document of operation %u does not exist",
                             op->node_id, (unsigned)seen->op);
     }
 }

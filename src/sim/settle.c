@@ -39,7 +39,7 @@ static bool await(cake__trial_t *trial, const char *checker,
             return true;
         if (cake__world_now_ns(trial->world) >= until_ns) {
             cake__violation(
-                trial, checker, "%s, %llu s after everything was mended", why,
+                trial, checker, "%s, %llu s after all faults were healed", why,
                 (unsigned long long)((cake__world_now_ns(trial->world) - trial->calm_since_ns) / CAKE__SECOND_NS));
             return false;
         }
@@ -75,7 +75,7 @@ static bool is_no_end_due(cake__trial_t *trial, char *why, size_t size)
         bool is_soon = timer->is_armed && timer->deadline_ns < cake__now_ns(store->env) + POLL_NS;
         if (store->leases->running == 0 && !is_soon)
             continue;
-        snprintf(why, size, "node %u has collections to end, and does not get on", (unsigned)trial->nodes[i]->id);
+        snprintf(why, size, "node %u is making no progress expiring collections", (unsigned)trial->nodes[i]->id);
         return false;
     }
     return true;
@@ -199,7 +199,7 @@ void cake__settle(cake__trial_t *trial)
         return;
     trial->result->converged_ms = (cake__world_now_ns(trial->world) - began_ns) / CAKE_NS_PER_MS;
     cake__replaced_end(trial);
-    cake__note(trial, "the replicas are equal");
+    cake__note(trial, "the replicas have converged");
     bool has_lost = cake__has_lost_disks(trial); /* then positions may be ahead for good, which takes a minute */
     if (!await(trial, "watch", cake__are_followers_told, has_lost ? 90 * CAKE__SECOND_NS : FOLLOWER_NS) ||
         !await(trial, "convergence", is_still, convergence_ns(trial)))
@@ -221,7 +221,7 @@ void cake__settle(cake__trial_t *trial)
         !await(trial, "published", cake__are_names_known, QUEUE_NS) ||
         !await(trial, "convergence", is_all_over, convergence_ns(trial)))
         return;
-    cake__note(trial, "the tombstones are gone");
+    cake__note(trial, "the tombstones are purged");
     cake__check_final(trial);
     cake__check_purged(trial);
     cake__check_redis(trial);
@@ -243,7 +243,7 @@ void cake__settle(cake__trial_t *trial)
         return;
     if (cake__below(trial, CAKE__TRIAL_DRAW_PLAN, RESTART_ONE_IN) != 0)
         return;
-    cake__note(trial, "all start again");
+    cake__note(trial, "all nodes restart");
     trial->is_over = false;
     keep_up(trial);
     if (!await(trial, "restart", is_still, CONVERGENCE_NS))

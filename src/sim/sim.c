@@ -63,7 +63,7 @@ static bool is_failed(void *arg)
         trial->second_events = events;
     }
     if (events - trial->second_events > EVENTS_PER_SECOND_MAX * trial->node_count)
-        cake__violation(trial, "resources", "a storm: %llu events in one second",
+        cake__violation(trial, "resources", "event storm: %llu events in one second",
                         (unsigned long long)(events - trial->second_events));
     return cake__has_failed(trial);
 }
@@ -89,7 +89,7 @@ static void run_phases(cake__trial_t *trial)
     cake__registers_new(trial);
     cake__cluster_new(trial);
     if (!cake__world_run_until(world, has_formed, trial, cake__world_now_ns(world) + FORMING_NS))
-        cake__violation(trial, "forming", "the cluster has not formed within a minute");
+        cake__violation(trial, "forming", "the cluster did not form within a minute");
     if (cake__has_failed(trial))
         return;
     cake__note(trial, "the cluster has formed");
@@ -181,7 +181,7 @@ int cake__sim_check_core(void)
     if (strcmp(cake_version(), CAKE__VERSION) == 0)
         return 0;
     cake__log(&cake__log_default, CAKE_LOG_ERROR,
-              "libdatacake-sim %s works with libdatacake %s only, and %s runs: install both in one version",
+              "libdatacake-sim %s requires libdatacake %s, but %s is loaded: install the same version of both",
               CAKE__VERSION, CAKE__VERSION, cake_version());
     return CAKE_EVERSION;
 }

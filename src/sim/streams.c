@@ -91,9 +91,9 @@ static void note_run(cake__trial_t *trial, const char *text)
 {
     uint64_t number = text == NULL ? UINT64_MAX : strtoull(text, NULL, 10);
     if (number >= trial->streaming_count)
-        cake__violation(trial, "streams", "a handler is given a stream that nobody began");
+        cake__violation(trial, "streams", "a handler received a stream that was never started");
     else if (++trial->streaming[number]->runs > 1)
-        cake__violation(trial, "streams", "the handler of stream %llu runs twice", (unsigned long long)number);
+        cake__violation(trial, "streams", "the handler of stream %llu ran twice", (unsigned long long)number);
 }
 
 static void on_stream(cake_rpc_call_t *call, void *arg)
@@ -146,7 +146,7 @@ static void on_data(void *arg, cake_slice_t data)
         is_same = at[i] == byte_of(streaming->number, streaming->received + i);
     streaming->received += data.len;
     if (!is_same)
-        cake__violation(streaming->trial, "streams", "stream %llu brings what was not sent (%zu of %zu bytes)",
+        cake__violation(streaming->trial, "streams", "stream %llu delivered data that was not sent (%zu of %zu bytes)",
                         (unsigned long long)streaming->number, streaming->received, streaming->sent);
     cake_call_consume(streaming->call, data.len);
 }
@@ -179,12 +179,12 @@ static void on_done(cake_reply_t *reply, void *arg)
     bool is_slowed = streaming->was_disturbed || node->is_slow || node->is_paused || node->pauses != 0;
     int err = cake_reply_err(reply);
     if (streaming->is_done)
-        cake__violation(trial, "streams", "stream %llu ends twice", number);
+        cake__violation(trial, "streams", "stream %llu completed twice", number);
     if (!is_expected(streaming, err))
-        cake__violation(trial, "streams", "stream %llu ends with %s after %zu of %zu bytes", number,
+        cake__violation(trial, "streams", "stream %llu completed unexpectedly with %s after %zu of %zu bytes", number,
                         err == 0 ? "ok" : cake_err_name(err), streaming->received, streaming->size);
     if (!is_slowed && took_ns > streaming->timeout_ms * CAKE_NS_PER_MS + LATENESS_NS)
-        cake__violation(trial, "streams", "stream %llu takes %llu ms, its time-out is %llu ms", number,
+        cake__violation(trial, "streams", "stream %llu took %llu ms, but its timeout is %llu ms", number,
                         (unsigned long long)(took_ns / CAKE_NS_PER_MS), (unsigned long long)streaming->timeout_ms);
     streaming->is_done = true;
     trial->result->calls++;
@@ -283,7 +283,7 @@ bool cake__are_streams_over(const cake__trial_t *trial, char *why, size_t size)
         const cake__trial_node_t *node = streaming->from;
         if (streaming->is_done || node->starts != streaming->starts || node->state != CAKE__IS_UP)
             continue;
-        snprintf(why, size, "stream %llu never ends", (unsigned long long)i);
+        snprintf(why, size, "stream %llu never completed", (unsigned long long)i);
         return false;
     }
     return true;

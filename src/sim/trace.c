@@ -109,7 +109,7 @@ void cake__trace_row(const cake__trial_node_t *node, const cake_write_t *row)
         return;
     print_key(row->key, key, sizeof key);
     if (row->kind == CAKE_WRITE_PUT && (row->dot.seq & CAKE__SEQ_EXPIRES) != 0 && cake__deadline_len(row->value) > 0)
-        snprintf(head, sizeof head, ", version %llx, original %llx, ends %llu",
+        snprintf(head, sizeof head, ", version %llx, original %llx, expires %llu",
                  (unsigned long long)(row->hlc - cake__deadline_since(row->value.data)),
                  (unsigned long long)cake__deadline_original(row->value).version,
                  (unsigned long long)cake__deadline_ms(row->value.data));
@@ -153,7 +153,7 @@ static void dump_node(cake__trial_t *trial, cake__trial_node_t *node)
                     keyspace->purging.is_running ? ", purging" : "", keyspace->pull != NULL ? ", pulling" : "",
                     keyspace->serving_count > 0 ? ", serving" : "");
         for (const cake__want_t *want = keyspace->wants; want != NULL; want = want->next)
-            note_detail(trial, "    wanted of node %u", (unsigned)want->source->node_id);
+            note_detail(trial, "    needs a session with node %u", (unsigned)want->source->node_id);
         dump_context(trial, &summary->context, "C");
         for (uint32_t i = 0; i < keyspace->acked_count; i++) {
             char whose[32];
@@ -165,7 +165,7 @@ static void dump_node(cake__trial_t *trial, cake__trial_node_t *node)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
         note_detail(trial,
-                    "    peer %u: %s%s%s, actor %04llx, %zu queued, %u under way, equal %llu told %llu of %llu%s%s",
+                    "    peer %u: %s%s%s, actor %04llx, %zu queued, %u in flight, equal %llu told %llu of %llu%s%s",
                     peer->node_id, cake_status_name(peer->status), peer->has_store ? ", store" : "",
                     peer->is_replica ? ", replica" : "", (unsigned long long)peer->actor >> 48, peer->queue_count,
                     (unsigned)peer->flight_count, (unsigned long long)peer->equal_version,

@@ -31,7 +31,9 @@ static void check_lease(cake__trial_t *trial, cake_slice_t bytes)
         CAKE_ASSERT(err == 0);
     }
     if (*ends_ms != row.lease.ends_ms)
-        cake__violation(trial, "locks", "a lease is made again under its name, by which acceptors count it already");
+        cake__violation(
+            trial, "locks",
+            "a lease was renewed with a new expiry time but the same ID, which the acceptors are already timing");
 }
 
 static int votes_write(cake_storage_t *storage, const cake_batch_t *batch)
@@ -50,7 +52,7 @@ static int votes_write(cake_storage_t *storage, const cake_batch_t *batch)
     }
     bool is_ambiguous = cake__chance(trial, CAKE__TRIAL_DRAW_REGISTERS, trial->plan.ambiguous_share);
     cake__note_of(votes->disk->node, CAKE__MARK_EVENT, "a write of %zu registers fails%s", batch->write_count,
-                  is_ambiguous ? ", it may turn up" : "");
+                  is_ambiguous ? ", but may still be applied" : "");
     if (is_ambiguous)
         cake__pending_keep(&votes->pending, batch);
     return CAKE_EIO;
@@ -136,7 +138,7 @@ void cake__votes_open(cake__votes_t *votes)
     CAKE_ASSERT(!votes->is_open);
     votes->is_open = true;
     if (votes->pending.block != NULL && cake__register_below(votes->disk->trial, 2) == 0) {
-        cake__note_of(votes->disk->node, CAKE__MARK_EVENT, "%zu registers of a failed write turn up",
+        cake__note_of(votes->disk->node, CAKE__MARK_EVENT, "%zu registers of a failed write are applied after all",
                       votes->pending.batch.write_count);
         int err = votes->kept->ops->write(votes->kept, &votes->pending.batch);
         CAKE_ASSERT(err == 0);

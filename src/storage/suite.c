@@ -294,9 +294,9 @@ static void run_case(cake__suite_t *suite, const cake__suite_case_t *test)
     suite->failed = suite->skipped = false;
     suite->why[0] = '\0';
     if (test->needs_reopening && !suite->keeps) {
-        cake__suite_skip(suite, "keeps nothing beyond close");
+        cake__suite_skip(suite, "the backend does not keep data after it is closed");
     } else if (suite->factory(suite->arg, true, &suite->storage) != 0) {
-        cake__suite_fail(suite, __FILE__, __LINE__, "the factory opens a fresh storage");
+        cake__suite_fail(suite, __FILE__, __LINE__, "the factory failed to open a fresh storage backend");
     } else {
         test->run(suite);
         if (suite->storage != NULL)

@@ -115,7 +115,7 @@ static void killed_while_writing(cake__suite_t *suite)
     cake__random_t random;
     uint64_t acked = 0;
     if (suite->options.kills == SIZE_MAX) {
-        cake__suite_skip(suite, "not to be opened in a child process");
+        cake__suite_skip(suite, "the backend cannot be opened in a child process");
         return;
     }
     cake__random_init(&random, suite->options.seed + 1);
@@ -188,7 +188,7 @@ static void break_and_mend(cake__suite_t *suite, int err)
 static void full_disk(cake__suite_t *suite)
 {
     if (suite->options.break_disk == NULL)
-        cake__suite_skip(suite, "options.break_disk is not given");
+        cake__suite_skip(suite, "options.break_disk is not set");
     else
         break_and_mend(suite, CAKE_ENOSPC);
 }
@@ -196,7 +196,7 @@ static void full_disk(cake__suite_t *suite)
 static void io_errors(cake__suite_t *suite)
 {
     if (suite->options.break_disk == NULL)
-        cake__suite_skip(suite, "options.break_disk is not given");
+        cake__suite_skip(suite, "options.break_disk is not set");
     else
         break_and_mend(suite, CAKE_EIO);
 }

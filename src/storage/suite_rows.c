@@ -319,7 +319,7 @@ static void metas_belong_to_their_lane(cake__suite_t *suite)
     char other[32];
     CAKE__CHECK(suite, lanes >= 1 && lanes <= CAKE_STORAGE_LANES_MAX);
     if (!cake__suite_name(suite, "k", false, 0, other)) {
-        cake__suite_skip(suite, "has one lane");
+        cake__suite_skip(suite, "the backend has only one lane");
         return;
     }
     unsigned one = storage->ops->lane_of(storage, STR("k")), two = storage->ops->lane_of(storage, STR(other));
@@ -425,7 +425,7 @@ static void copies_say_that_they_are(cake__suite_t *suite)
     cake_meta_write_t metas[] = {{STR("kept"), STR("value")}, {STR(CAKE_JOINED_META), STR("\1")}};
     cake_meta_write_t removal = {STR(CAKE_JOINED_META), cake__slice(NULL, 0)};
     if (suite->options.open_copy == NULL) {
-        cake__suite_skip(suite, "options.open_copy is not given");
+        cake__suite_skip(suite, "options.open_copy is not set");
         return;
     }
     CAKE__CHECK(suite, cake__suite_commit(suite, writes, 2, NULL, 0) == 0);

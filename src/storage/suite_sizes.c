@@ -93,7 +93,7 @@ static void largest_values(cake__suite_t *suite)
         cake_meta_write_t meta = {cake__slice_str("large"), cake__slice(value, 1 << 20)};
         cake_batch_t batch = {0, NULL, 0, &meta, 1};
         if (suite->storage->ops->write(suite->storage, &batch) != 0)
-            cake__suite_fail(suite, __FILE__, __LINE__, "a meta of 1 MiB is written");
+            cake__suite_fail(suite, __FILE__, __LINE__, "a metadata entry of 1 MiB must be accepted");
         cake__suite_expect_meta(suite, 0, "large", meta.value);
     }
     free(value);

@@ -257,7 +257,7 @@ static void says_when_it_cannot_be_opened(void **state)
     assert_int_equal(cake_storage_suite_run(opens_once, &count, report), CAKE_EINTERNAL);
     fclose(report);
     assert_non_null(strstr(text, "the factory returned CAKE_EIO"));
-    assert_non_null(strstr(text, "the factory opens a fresh storage"));
+    assert_non_null(strstr(text, "the factory failed to open a fresh storage"));
     assert_non_null(strstr(text, "\n0 passed"));
 }
 

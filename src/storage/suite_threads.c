@@ -78,7 +78,7 @@ static int write_pairs(cake__suite_t *suite, uint64_t hlc)
 static void readers_beside_the_writer(cake__suite_t *suite)
 {
     if ((suite->storage->ops->flags & CAKE_STORAGE_CONCURRENT_READS) == 0) {
-        cake__suite_skip(suite, "reads come from the lane's thread only");
+        cake__suite_skip(suite, "the backend allows reads only from the lane's thread");
         return;
     }
     shared_t shared = {.suite = suite};
@@ -133,7 +133,7 @@ static void *keyspace_reader(void *arg)
 static void readers_see_new_keyspaces(cake__suite_t *suite)
 {
     if ((suite->storage->ops->flags & CAKE_STORAGE_CONCURRENT_READS) == 0) {
-        cake__suite_skip(suite, "reads come from the lane's thread only");
+        cake__suite_skip(suite, "the backend allows reads only from the lane's thread");
         return;
     }
     shared_t shared = {.suite = suite};
@@ -174,7 +174,7 @@ static void lanes_write_at_once(cake__suite_t *suite)
 {
     lane_writer_t writers[2] = {{.storage = suite->storage, .name = "k"}, {.storage = suite->storage}};
     if (!cake__suite_name(suite, "k", false, 0, writers[1].name)) {
-        cake__suite_skip(suite, "has one lane");
+        cake__suite_skip(suite, "the backend has only one lane");
         return;
     }
     pthread_t thread;
@@ -190,7 +190,7 @@ static void lanes_write_at_once(cake__suite_t *suite)
 static void writes_come_from_any_thread(cake__suite_t *suite)
 {
     if ((suite->storage->ops->flags & CAKE_STORAGE_WRITES_ANYWHERE) == 0) {
-        cake__suite_skip(suite, "writes come from the lane's thread only");
+        cake__suite_skip(suite, "the backend allows writes only from the lane's thread");
         return;
     }
     lane_writer_t writer = {.storage = suite->storage, .name = "k"};
