@@ -1,4 +1,4 @@
-# Datacake: one target per layer of docs/architecture.md, then the libraries made of them, then the programs.
+# Datacake: one target per layer of docs/internals/architecture.md, then the libraries made of them, then the programs.
 cmake_minimum_required(VERSION 3.22)
 project(datacake LANGUAGES C) # a VERSION here would become that of a project above, if it has none
 if(CMAKE_SIZEOF_VOID_P LESS 8)
@@ -17,6 +17,7 @@ if(CAKE_PROGRAMS)
   option(CAKE_WERROR "treat warnings as errors" OFF)
   option(CAKE_FUZZ "build the fuzz targets (clang only)" OFF)
   set(CAKE_SANITIZE "" CACHE STRING "sanitizers, as in -fsanitize=")
+  option(CAKE_SHORT_TESTS "long tests run a tenth of their cases" OFF)
   option(CAKE_COVERAGE "instrument for coverage" OFF)
   set(CMAKE_EXPORT_COMPILE_COMMANDS ON)
 else()

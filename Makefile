@@ -6,7 +6,7 @@ RELEASE := build/release
 CMAKE = cmake --preset
 
 .DEFAULT_GOAL := all
-.PHONY: all demo check bench install uninstall dist deb wheel format tidy coverage clean help
+.PHONY: all demo check check-all docs bench install uninstall dist deb wheel format tidy coverage clean help
 
 all: ## build the libraries, the server and the examples (build/release)
 	@scripts/setup build
@@ -14,18 +14,26 @@ all: ## build the libraries, the server and the examples (build/release)
 	@$(CMAKE) release >build/release.log 2>&1 || { cat build/release.log; exit 1; }
 	@cmake --build $(RELEASE)
 
-demo: all ## three nodes on this machine: import, kill one, bring it back, compare
+demo: all ## run three nodes: import data, kill a node, restart it, and compare the data
 	@scripts/demo $(RELEASE)
 
-check: ## everything that CI runs
+check: ## build and run the short test suite, in a few minutes
 	@scripts/setup check
+	@scripts/check quick
+
+check-all: ## run all tests, sanitizers, fuzzers, linters and package checks, in over half an hour
+	@scripts/setup all
 	@scripts/check
 
-bench: all ## the benchmarks
+docs: ## build the manual as a searchable site (build/site)
+	@scripts/setup docs
+	@scripts/docs/build_site.py build/site-work build/site
+
+bench: all ## run the benchmarks
 	@cmake --build $(RELEASE) --target benchmarks
 	@for bench in $(RELEASE)/bin/bench-*; do [ -x "$$bench" ] || continue; echo "== $${bench##*/}"; "$$bench" || exit 1; done
 
-install: all ## install into PREFIX (/usr/local), DESTDIR is honoured
+install: all ## install into PREFIX (default: /usr/local), below DESTDIR if that is set
 	@cmake --install $(RELEASE) --prefix "$(PREFIX)" >$(RELEASE)/install.log || { cat $(RELEASE)/install.log; exit 1; }
 	@if [ -z "$(DESTDIR)" ] && [ "$$(id -u)" = 0 ]; then ldconfig; fi
 	@echo "installed into $(DESTDIR)$(PREFIX)"
@@ -42,32 +50,32 @@ uninstall: all ## remove what `make install` puts into PREFIX
 	@if [ -z "$(DESTDIR)" ] && [ "$$(id -u)" = 0 ]; then ldconfig; fi
 	@echo "removed from $(DESTDIR)$(PREFIX)"
 
-dist: ## a tarball of the source (build/datacake-VERSION.tar.gz)
+dist: ## build a tarball of the source (build/datacake-VERSION.tar.gz)
 	@scripts/package dist
 
-deb: ## Debian packages of the server, the libraries and the development files (build/deb)
+deb: ## build Debian packages of the server, the libraries and the development files (build/deb)
 	@scripts/setup deb
 	@scripts/package deb
 
-wheel: all ## the Python package, with its libraries (build/dist)
+wheel: all ## build the Python package, with its libraries (build/dist)
 	@scripts/setup wheel
 	@scripts/wheel $(RELEASE) build/dist
 
 format: ## run clang-format on every C file
-	@scripts/setup check
+	@scripts/setup all
 	@scripts/tidy --format
 
-tidy: ## the style, layering and symbol checks
-	@scripts/setup check
+tidy: ## check the style, the layering and the symbols
+	@scripts/setup all
 	@$(CMAKE) gcc >/dev/null && cmake --build build/gcc --target layers >/dev/null
 	@scripts/tidy --symbols build/gcc
 
-coverage: ## lines and branches that the tests take, per layer
-	@scripts/setup check
+coverage: ## report the test coverage of each layer
+	@scripts/setup all
 	@scripts/coverage
 
 clean: ## remove everything that was built
 	@rm -rf build
 
-help: ## this list
-	@sed -n 's/^\([a-z]*\):.*## /\1: /p' Makefile | while IFS=: read -r name text; do printf '  make %-10s%s\n' "$$name" "$$text"; done
+help: ## print this list
+	@sed -n 's/^\([a-z-]*\):.*## /\1: /p' Makefile | while IFS=: read -r name text; do printf '  make %-11s%s\n' "$$name" "$$text"; done

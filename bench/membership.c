@@ -1,5 +1,5 @@
-/* membership.c: measures the membership core in virtual time, for docs/figures.md. Each row has its goal, and the
- * same figure of other implementations. Exits with 1 when a goal is missed.
+/* membership.c: measures the membership core in virtual time, for docs/reference/benchmarks.md. Each row has its goal,
+ * and the same figure of other implementations. Exits with 1 when a goal is missed.
  *
  *      bench-membership [--full] [N...]        default: 10 100 1000
  *
@@ -43,7 +43,7 @@ static double percentile(samples_t *samples, double part)
     return samples->values[at < samples->count ? at : samples->count - 1];
 }
 
-/* The same figure of other implementations; "": unknown. docs/figures.md says how they were measured. */
+/* The same figure of other implementations; "": unknown. docs/reference/benchmarks.md says how they were measured. */
 typedef struct peers {
     const char *memberlist, *chitchat;
 } peers_t;
@@ -250,7 +250,7 @@ static void measure_idle(uint32_t count, double loss, uint32_t seconds)
         cpu_peers = (peers_t){PEER_CPU_100};
     print_row(loss > 0 ? "sent per node, 25% loss" : "sent per node, idle", count, rate, rate, NAN, goal, "KB/s",
               peers);
-    if (loss == 0) /* of the core and the simulated net; a socket's share is in docs/figures.md */
+    if (loss == 0) /* of the core and the simulated net; a socket's share is in docs/reference/benchmarks.md */
         print_row("processor per node, idle", count, cpu, cpu, NAN, count >= 1000 ? 0.2 : 0.05, "%", cpu_peers);
     missed += cluster.died > 0;
     if (cluster.died > 0)

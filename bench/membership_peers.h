@@ -1,6 +1,6 @@
 /* membership_peers.h: the figures of memberlist (the core of serf) and chitchat that bench-membership prints beside
- * ours. docs/figures.md says how they were measured. Times are those of the worst run, where ours are p99; sent
- * bytes and CPU time are means. "-": it has no such feature. */
+ * ours. docs/reference/benchmarks.md says how they were measured. Times are those of the worst run, where ours are p99;
+ * sent bytes and CPU time are means. "-": it has no such feature. */
 #ifndef CAKE_BENCH_MEMBERSHIP_PEERS_H
 #define CAKE_BENCH_MEMBERSHIP_PEERS_H
 

@@ -27,7 +27,9 @@ endif()
 if(CAKE_SANITIZE)
   add_compile_options(-fsanitize=${CAKE_SANITIZE} -fno-omit-frame-pointer -fno-sanitize-recover=all)
   add_link_options(-fsanitize=${CAKE_SANITIZE})
-  add_compile_definitions(CAKE_TEST_PART=10) # sanitizers take their time: long tests do one case in so many
+endif()
+if(CAKE_SANITIZE OR CAKE_SHORT_TESTS)
+  add_compile_definitions(CAKE_TEST_PART=10) # Long tests run one case in this many.
 else()
   add_compile_definitions(CAKE_TEST_PART=1)
 endif()

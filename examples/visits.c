@@ -1,5 +1,5 @@
 /* Code of a program in simulated clusters: clients on all nodes count the visits of a page. The rule, that no visit is
- * missing once the faults are over, is broken by the second seed (docs/simulation.md says why).
+ * missing once the faults are over, is broken by the second seed (docs/library/simulation.md says why).
  *
  *     cc visits.c $(pkg-config --cflags --libs datacake datacake-sim) */
 #include <datacake/sim.h>

@@ -50,8 +50,8 @@ def test_a_shell_counts(cluster):
         5, 3, 3, -9, -9]
     assert int(node.run("count", "site", "a\\tb", "--escaped", "--add", "7").out) == 7
     assert node.ask("GET", "/counters/site/a%09b").json()["value"] == 7
-    refused(count("--set", "many"), 2, "whole")
-    refused(count("--set", "1", "--add", "1"), 2, "don't go together")
+    refused(count("--set", "many"), 2, "a 64-bit integer")
+    refused(count("--set", "1", "--add", "1"), 2, "cannot be used together")
     assert count("--delete").out == b""
     refused(count(), 1, "there is no such counter")
 
@@ -91,7 +91,7 @@ def test_a_shell_keeps_maps_and_sets(cluster):
     refused(node.run("get", "site", "city", *user), 1, "there is no such field")
     refused(node.run("get", "site", "bob", *admins), 1, "there is no such member")
     refused(node.run("put", "site", "bob", "a value", *admins), 2, "no value")
-    refused(node.run("put", "site", "bob", "x", *admins, *user), 2, "don't go together")
+    refused(node.run("put", "site", "bob", "x", *admins, *user), 2, "cannot be used together")
     refused(node.run("ls", "site", "--map", ""), 2, "at least one byte")
     for player, score in (("ada", "12.5"), ("bob", "100"), ("cy", "3")):
         assert node.run("put", "site", player, score, "--sorted", "players").out
@@ -161,15 +161,15 @@ def test_a_reload_changes_all_or_nothing(cluster):
     whole = cert.read_bytes()
     cert.write_bytes(whole.replace(b"\n", b"\r\n").decode().encode("utf-16"))  # as some shells save it
     node.process.send_signal(signal.SIGHUP)
-    wait_for("both", lambda: (node.dir / "log").read_text().count("read again") == 2)
+    wait_for("both", lambda: (node.dir / "log").read_text().count("reloaded ") == 2)
     key.write_bytes(run("keygen").out)
     cert.write_bytes(whole[:100])
     node.process.send_signal(signal.SIGHUP)
-    wait_for("a word about it", lambda: "stay as they were" in (node.dir / "log").read_text())
-    assert (node.dir / "log").read_text().count("read again") == 2
+    wait_for("a word about it", lambda: "keeping the old one and the old cluster keys" in (node.dir / "log").read_text())
+    assert (node.dir / "log").read_text().count("reloaded ") == 2
     cert.write_bytes(b"\xef\xbb\xbf" + whole)
     node.process.send_signal(signal.SIGHUP)
-    wait_for("both", lambda: (node.dir / "log").read_text().count("read again") == 4)
+    wait_for("both", lambda: (node.dir / "log").read_text().count("reloaded ") == 4)
 
 
 def test_a_directory_stays_that_of_its_node(cluster):
@@ -178,7 +178,7 @@ def test_a_directory_stays_that_of_its_node(cluster):
     node.stop()
     (node.dir / "data/node").unlink()
     other = run("serve", "--node-id", "7", "--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--data-dir", str(node.dir / "data"))
-    assert other.status == 5 and "of node 1" in other.err, other.err
+    assert other.status == 5 and "belongs to node 1" in other.err, other.err
     for _ in range(2):
         node.start()
         assert node.get("books", "dune").body == b"1"
@@ -224,7 +224,7 @@ def test_lines_before_an_error_of_the_disk_are_kept(cluster):
     out, err = process.communicate(timeout=PATIENCE_S)
     os.close(master)
     assert process.returncode == 5, (out, err)
-    done = int(re.search(rb"go on with --skip (\d+)", err)[1])
+    done = int(re.search(rb"resume with --skip (\d+)", err)[1])
     assert done > 0 and node.status()["store"]["live"] == done, (done, out, err)
 
 

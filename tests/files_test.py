@@ -55,19 +55,19 @@ def test_files_of_all_kinds_are_imported(cluster):
 def test_files_that_can_not_be_meant_are_refused_whole(cluster):
     node = cluster.add("--storage", "memory")
     lines = "".join(json.dumps({"key": str(i), "value": "x" * 50}) + "\n" for i in range(5000)).encode()
-    for name, content, cause in (("cut.json", b"[" + lines.replace(b"\n", b",\n"), "not copied whole"),
-                                 ("cut.ndjson.gz", gzip.compress(lines)[:-100], "not copied whole"),
+    for name, content, cause in (("cut.json", b"[" + lines.replace(b"\n", b",\n"), "probably truncated"),
+                                 ("cut.ndjson.gz", gzip.compress(lines)[:-100], "probably truncated"),
                                  ("book.xlsx", b"PK\3\4" + lines, "save the table as CSV"),
                                  ("dump.rdb", b"REDIS0011" + lines, "RDB file"),
-                                 ("shop.csv", b"sku,name\n1,Mug\n", ":1: which one is the key? Say --key-field"),
-                                 ("german.csv", "key,value\nmug,Blau\nbowl,Grün\n".encode("windows-1252"), ":3: this is not in UTF-8"),
+                                 ("shop.csv", b"sku,name\n1,Mug\n", ":1: the key column was not found; name it with --key-field"),
+                                 ("german.csv", "key,value\nmug,Blau\nbowl,Grün\n".encode("windows-1252"), ":3: the text is not valid UTF-8"),
                                  ("words.txt", b"just some words\n", "--format")):
         path = cluster.dir / name
         path.write_bytes(content)
         refused(node.run("import", "shop", str(path)), 5, name, cause, "nothing was stored")
     assert node.run("keyspaces").out == b""
     answer = node.ask("POST", "/kv/shop", gzip.compress(lines)[:-100])
-    assert answer.status == 400 and "not copied whole" in answer.json()["error"]["message"], answer.body
+    assert answer.status == 400 and "probably truncated" in answer.json()["error"]["message"], answer.body
     result = node.run("import", "piped", "-", stdin=gzip.compress(lines)[:-100])  # read once: what precedes the fault stays
     stored = len(documents(node, "piped"))
     assert result.status == 5 and stored > 4000 and f"--skip {stored}," in result.err, (stored, result.err)
@@ -163,7 +163,7 @@ def test_what_stands_around_json_is_named(cluster):
         assert result.status == 5 and documents(node, name) == BOTH, (name, result.err)
         answer = node.ask("POST", f"/kv/http-{name}", stray + FILES[name]).json()
         said = [error["message"] for error in answer["errors"]]
-        assert answer["put"] == 2 and said == ['this is no JSON: "```"', 'this is no JSON: "that is all"'], (name, answer)
+        assert answer["put"] == 2 and said == ['the text is not JSON: "```"', 'the text is not JSON: "that is all"'], (name, answer)
         assert all(message in result.err for message in said), (name, result.err)
 
 
@@ -199,7 +199,7 @@ def test_an_import_goes_on_where_it_was_stopped(cluster):
     wait_for("the first documents", lambda: node.status()["store"]["live"] >= 1000)
     process.send_signal(signal.SIGINT)
     said = process.stderr.read().decode()
-    assert process.wait() == -signal.SIGINT and "go on with --skip " in said, said
+    assert process.wait() == -signal.SIGINT and "resume with --skip " in said, said
     skip = int(said.split("--skip ")[1].split(",")[0])
     assert 1000 <= skip <= node.status()["store"]["live"], said
     result = node.run("import", "many", "-", "--skip", str(skip), "--json", stdin=b"".join(lines))

@@ -6,6 +6,7 @@ import contextlib
 import http.client
 import json
 import os
+import re
 import signal
 import socket
 import sqlite3
@@ -324,6 +325,8 @@ def test_answers_are_as_described(cluster):
     description = answer.json()
     assert answer.headers["Content-Type"] == "application/json"
     assert description["info"]["version"] == node.status()["node"]["version"]
+    operation_ids = re.findall(rb'"operationId": "(\w+)"', answer.body)
+    assert len(operation_ids) == len(set(operation_ids)) > 0
     for method, path, body, status, called in (
             ("put", "/kv/{keyspace}/{key}", b"1", 200, "/kv/books/x"),
             ("put", "/kv/{keyspace}/{key}", b"1", 200, "/kv/books/%ff"),
@@ -479,14 +482,14 @@ def test_what_is_no_number_changes_no_counter(cluster):
     node = cluster.add("--storage", "memory")
     assert node.ask("PUT", "/counters/site/x", b"9223372036854775807").status == 200
     for method, path, body, status, message in (
-            ("POST", "x?add=1", None, 413, "the sum would pass 64 bits"),
-            ("POST", "x?add=1.5", None, 400, "add is a whole number"),
-            ("POST", "x?add=", None, 400, "add is a whole number"),
-            ("POST", "x?ttl=5", None, 400, "unknown name"),
-            ("PUT", "x", b"", 400, "the number to set"),
-            ("PUT", "x", b"five", 400, "the number to set"),
-            ("PUT", "x", b"5\x005", 400, "the number to set"),
-            ("PUT", "x", b"9223372036854775808", 400, "the number to set"),
+            ("POST", "x?add=1", None, 413, "the sum would overflow a 64-bit integer"),
+            ("POST", "x?add=1.5", None, 400, "add must be a whole number"),
+            ("POST", "x?add=", None, 400, "add must be a whole number"),
+            ("POST", "x?ttl=5", None, 400, "unknown query parameter"),
+            ("PUT", "x", b"", 400, "the new counter value"),
+            ("PUT", "x", b"five", 400, "the new counter value"),
+            ("PUT", "x", b"5\x005", 400, "the new counter value"),
+            ("PUT", "x", b"9223372036854775808", 400, "the new counter value"),
             ("POST", "a" * 511, None, 400, "invalid argument")):
         answer = node.ask(method, f"/counters/site/{path}", body)
         assert (answer.status, message in answer.json()["error"]["message"]) == (status, True), (path, answer.body)
@@ -500,16 +503,16 @@ def test_what_does_not_fit_a_collection_is_named(cluster):
     assert node.ask("PUT", "/maps/site/m/f", b"1").status == 200
     for method, path, body, status, message in (
             ("PUT", "/sets/site/s/a", b"1", 400, "members of a set have no value"),
-            ("PUT", "/sorted/site/s/a", b"nan", 400, "its score: a number"),
-            ("PUT", "/sorted/site/s/a", b"", 400, "its score: a number"),
+            ("PUT", "/sorted/site/s/a", b"nan", 400, "must be a number, the score"),
+            ("PUT", "/sorted/site/s/a", b"", 400, "must be a number, the score"),
             ("PATCH", "/sets/site/m?ttl=5", None, 404, "there is no such set"),
             ("PATCH", "/maps/site/m?ttl=0", None, 400, "from 1 to"),
             ("PATCH", "/maps/site/m?ttl=9999999999", None, 400, "100 years")):
         answer = node.ask(method, path, body)
         assert (answer.status, message in answer.json()["error"]["message"]) == (status, True), (path, answer.body)
-    for line, message in (({"set": "s", "member": "a", "expires": "tomorrow"}, "is a time like"),
-                          ({"map": "m", "expires": 17}, "is a time like"),
-                          ({"counter": "c", "value": 1, "expires": "2099-01-01T00:00:00.000Z"}, "a line of its own")):
+    for line, message in (({"set": "s", "member": "a", "expires": "tomorrow"}, "must be a time like"),
+                          ({"map": "m", "expires": 17}, "must be a time like"),
+                          ({"counter": "c", "value": 1, "expires": "2099-01-01T00:00:00.000Z"}, "on a separate line")):
         assert message in node.ask("POST", "/kv/site", json.dumps(line).encode()).json()["errors"][0]["message"]
     assert [node.ask("GET", f"/{kind}/site").body for kind in ("sets", "sorted", "counters")] == [b""] * 3
 

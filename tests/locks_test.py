@@ -108,8 +108,8 @@ def test_a_shell_has_registers(cluster):
     assert register("add").status not in (0, 7) and register("del").status == 0
     assert [int(register("add", *words).out) for words in (["--ttl", "1h"], ["5"])] == [1, 6]
     assert 0 < json.loads(register("get", "--json").out)["ttl"] <= 3600
-    for words, text in ((["take"], "say get"), (["get", "1"], "no value"), (["get", "--if-absent"], "is for put"),
-                        (["del", "--ttl", "1"], "is for put"), (["add", "1.5"], "whole number"),
+    for words, text in ((["take"], "must be get"), (["get", "1"], "no value"), (["get", "--if-absent"], "applies only to put"),
+                        (["del", "--ttl", "1"], "applies only to put"), (["add", "1.5"], "whole number"),
                         (["del", "--if-absent", "--if-exists"], "together"), (["del", "--id", "1\r\nA: b"], "UUID")):
         result = register(*words)
         assert result.status == 2 and text in result.err, (words, result.err)
@@ -170,13 +170,13 @@ def test_a_program_does_not_outlive_the_command(cluster):
     with started("lock", "killed", "--lease", "1h", *at(node.http), "--", *FAMILY) as holder:
         _, *pids = numbers(holder)
         holder.kill()
-        assert "was ended" in holder.stderr.read() and have_ended(pids)
+        assert "was terminated" in holder.stderr.read() and have_ended(pids)
     with started("lock", "stopped", "--lease", "1", *at(node.http), "--", *FAMILY) as holder:
         _, *pids = numbers(holder)
         holder.send_signal(signal.SIGSTOP)
         wait_for("the end of the program", lambda: have_ended(pids))
         holder.send_signal(signal.SIGCONT)
-        assert holder.wait() == 8 and "stopped is lost" in holder.stderr.read()
+        assert holder.wait() == 8 and "lock stopped was lost" in holder.stderr.read()
 
 
 def test_a_lock_is_renewed_until_that_fails(cluster):
@@ -193,7 +193,7 @@ def test_a_lock_is_renewed_until_that_fails(cluster):
     with started("lock", "other", "--lease", "1h", *at(node.http), "--", "sh", "-c",
                  "echo $DATACAKE_LOCK_TOKEN; cat") as holder:
         assert node.ask("DELETE", f"/locks/other?token={numbers(holder)[0]}").status == 200
-        assert "other is lost" in holder.communicate()[1] and holder.returncode == 8
+        assert "lock other was lost" in holder.communicate()[1] and holder.returncode == 8
 
 
 def test_a_holder_that_was_paused_writes_nothing_after_the_next(cluster):
@@ -215,7 +215,7 @@ def test_a_holder_that_was_paused_writes_nothing_after_the_next(cluster):
             os.kill(pid, signal.SIGCONT)
             assert write(first) == "refused"
             os.killpg(first.pid, signal.SIGCONT)
-            assert first.wait() == 8 and "file is lost" in first.stderr.read() and have_ended([pid])
+            assert first.wait() == 8 and "lock file was lost" in first.stderr.read() and have_ended([pid])
             assert write(second) == "written" and second.communicate() == ("", "") and second.returncode == 0
     assert file.read_text().split() == [str(token), str(greater), str(greater)]
 

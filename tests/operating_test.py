@@ -103,7 +103,7 @@ def test_tokens_change_while_clients_work(cluster):
         wait_for("the new tokens", lambda old=old, new=new: (status("old-token"), status("new-token")) == (old, new))
     token.write_text("")
     node.process.send_signal(signal.SIGHUP)
-    wait_for("a word about it", lambda: "tokens stay as they were" in (node.dir / "log").read_text())
+    wait_for("a word about it", lambda: "cannot reload the HTTP tokens, keeping the old ones" in (node.dir / "log").read_text())
     assert (status("old-token"), status("new-token")) == (401, 200)
 
 
@@ -127,8 +127,8 @@ def test_the_log_at_warn_says_what_an_operator_is_woken_for(cluster):
     assert wait_for("its death", lambda: lines(one, "is dead"))
     wait_for("that it is forgotten", lambda: status("s3cret", "/members/2", "DELETE") == 200)
     for node in (one, nodes[2]):
-        wait_for("a word about it", lambda node=node: lines(node, "node 2 is forgotten"))
-        assert len(lines(node, "is dead")) == len(lines(node, "is forgotten")) == 1
+        wait_for("a word about it", lambda node=node: lines(node, "node 2 was removed (forgotten)"))
+        assert len(lines(node, "is dead")) == len(lines(node, "was removed (forgotten)")) == 1
     assert len(lines(one, "wrong token")) == 1
 
 
@@ -176,7 +176,7 @@ def has_failed(node, context):
 def test_a_certificate_that_ends_is_told(cluster):
     cluster.tls = Tls(cluster.dir)  # for two days
     node = cluster.add("--storage", "memory")
-    wait_for("a word about its end", lambda: re.search("http.pem ends in [12] days", (node.dir / "log").read_text()))
+    wait_for("a word about its end", lambda: re.search("http.pem expires in [12] days", (node.dir / "log").read_text()))
 
 
 sys.exit(main(globals()))

@@ -121,7 +121,7 @@ def test_a_phone_shows_all_of_it(cluster):
         assert browser.run("[innerWidth, document.documentElement.scrollWidth]") == [360, 360]
         two.kill()
         dead = browser.wait("document.querySelector('.node.dead')?.textContent")
-        assert "last heard" in dead and "in step" not in dead, dead
+        assert "last heard" in dead and "in sync" not in dead, dead
 
 
 def test_names_keys_and_values_are_shown_as_they_are(cluster):
@@ -168,9 +168,9 @@ def test_the_keys_of_a_node_that_is_gone(cluster):
         browser.wait("$('value').textContent === 'of a'")
         node.kill()
         browser.run("$('keys').children[1].firstChild.click()")
-        browser.wait("$('chosen').textContent.startsWith('b') && $('value').textContent.includes('does not answer')")
+        browser.wait("$('chosen').textContent.startsWith('b') && $('value').textContent.includes('does not respond')")
         browser.run("$('browse').requestSubmit()")
-        browser.wait("!$('keys').children.length && $('value').textContent.includes('does not answer')")
+        browser.wait("!$('keys').children.length && $('value').textContent.includes('does not respond')")
 
 
 def test_a_node_that_hangs_or_takes_no_writes_is_not_live(cluster):
@@ -179,7 +179,7 @@ def test_a_node_that_hangs_or_takes_no_writes_is_not_live(cluster):
         browser.wait("$('state').textContent === 'live' && $('state').className === 'good'")
         one.pause()
         try:
-            browser.wait("$('state').textContent === 'the node does not answer' && $('state').className === 'bad'")
+            browser.wait("$('state').textContent === 'the node does not respond' && $('state').className === 'bad'")
         finally:
             one.process.send_signal(signal.SIGCONT)
         browser.wait("$('state').textContent === 'live' && $('state').className === 'good'")

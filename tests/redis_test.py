@@ -2,49 +2,11 @@
 import importlib.util
 import re
 import signal
-import socket
 import ssl
 import sys
 
-from processes import PATIENCE_S, Tls, main, refused, run, wait_for
-
-
-class Client:
-    """As much of the protocol as these tests need."""
-
-    def __init__(self, node, tls=None):
-        plain = wait_for("an answer for clients of Redis", lambda: self.connect(node))
-        self.port = plain.getpeername()[1]
-        self.file = (tls.wrap_socket(plain, server_hostname="127.0.0.1") if tls else plain).makefile("rwb")
-        wait_for("the end of loading", lambda: "loading:1" not in str(self("INFO", "persistence")))
-
-    @staticmethod
-    def connect(node):
-        """None: what the log names last is from before a restart."""
-        ports = re.findall(rb"clients of Redis are served at 127\.0\.0\.1:(\d+)", (node.dir / "log").read_bytes())
-        try:
-            return socket.create_connection(("127.0.0.1", int(ports[-1])), timeout=PATIENCE_S) if ports else None
-        except ConnectionRefusedError:
-            return None
-
-    def send(self, *words):
-        words = [word if isinstance(word, bytes) else str(word).encode() for word in words]
-        self.file.write(b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words))
-
-    def read(self):
-        line = self.file.readline()
-        kind, text = line[:1], line[1:-2]
-        if kind in b"*%~>":
-            count = int(text) * (2 if kind == b"%" else 1)
-            return None if count < 0 else [self.read() for _ in range(count)]
-        if kind == b"$":
-            return None if text == b"-1" else self.file.read(int(text) + 2)[:-2]
-        return int(text) if kind == b":" else RuntimeError(text.decode()) if kind == b"-" else text
-
-    def __call__(self, *words):
-        self.send(*words)
-        self.file.flush()
-        return self.read()
+from processes import Tls, main, refused, run, wait_for
+from redis_client import Client
 
 
 def start(cluster, count, *flags):
@@ -107,7 +69,7 @@ def test_what_only_one_may_win_is_refused_or_of_one_node(cluster):
 
 def test_strong_keys_are_registers(cluster):
     refused(run("serve", "--node-id", "1", "--storage", "memory", "--redis", "127.0.0.1:0", "--redis-db", "0=strong,level=all"),
-            2, "no level")
+            2, "does not accept a consistency level")
     nodes, clients = start(cluster, 3, "--redis-db", "1=strong", "--redis-strong", "lock:")
     wait_for("acceptors", lambda: nodes[0].ask("PUT", "/acceptors", b'{"ids":[1,2,3]}').status == 200)
     wait_for("their word", lambda: all(client("EXISTS", "lock:a") == 0 for client in clients))
@@ -229,7 +191,7 @@ def test_users_and_certificates_are_read_again(cluster):
     tls.renew()
     assert run("user", users, "shop", "read", "prefix=b").status == 0
     node.process.send_signal(signal.SIGHUP)
-    wait_for("the new certificate", lambda: b"read again: the certificate of --redis" in (node.dir / "log").read_bytes())
+    wait_for("the new certificate", lambda: b"reloaded the certificate of the Redis port" in (node.dir / "log").read_bytes())
     assert client("GET", "b") is None and "NOPERM" in str(client("GET", "a"))
     assert Client(node, tls.context)("AUTH", "shop", password) == b"OK"
     try:

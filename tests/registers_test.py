@@ -101,12 +101,12 @@ def test_bad_requests_say_what_to_do_and_change_nothing(cluster: Cluster) -> Non
         ("PUT", path + "?ttl=0", {}, "ttl"),
         ("PUT", "/registers/k/" + "a" * 510, {}, "509 bytes"),
         ("PATCH", path, {}, "ttl=none"),
-        ("POST", path, {}, "no whole number"),
+        ("POST", path, {}, "not an integer"),
         ("POST", path + "?add=1.5", {}, "whole number"),
         ("GET", path + "?wait=1", {}, "If-None-Match"),
         ("GET", path + "?wait=3601", {"If-None-Match": '"0"'}, "3600"),
         ("POST", "/locks/l", {}, "lease=SECONDS"),
-        ("POST", "/locks/l?lease=1&wait=1", change_id(), "leave one"),
+        ("POST", "/locks/l?lease=1&wait=1", change_id(), "omit one"),
         ("PATCH", "/locks/l?lease=1", {}, "token="),
         ("DELETE", "/locks/l?token=0", {}, "token=")]
     for method, target, headers, text in rows:
@@ -191,7 +191,7 @@ def threads_one_wins_and_waits_end_with_their_node(cluster: Cluster) -> None:
         bad(left.result(), 503, "closing")
     assert nodes[0].ask("GET", "/registers/k/once").body == b"-8"
     nodes[1].stop()
-    wait_for("no majority", lambda: "are not there" in acceptors(nodes[0])["why"])
+    wait_for("no majority", lambda: "are down" in acceptors(nodes[0])["why"])
     bad(nodes[0].ask("POST", "/locks/other?lease=1"), 503, "not_enough_nodes", "Start them")
     metrics = nodes[0].ask("GET", "/metrics").body.decode().splitlines()
     assert {"datacake_acceptors 3", "datacake_acceptors_away 2", "datacake_registers_ready 0",
@@ -230,7 +230,7 @@ def test_a_comparison_that_waits_ends_with_its_node(cluster: Cluster) -> None:
 
 def test_acceptors_are_chosen_by_the_first_use_unless_they_are_manual(cluster: Cluster) -> None:
     node = cluster.add(*MEMORY, "--acceptors", "manual", "--acceptors-patience-s", "1")
-    bad(node.ask("PUT", "/registers/k/a"), 503, "not_enough_nodes", "name them")
+    bad(node.ask("PUT", "/registers/k/a"), 503, "not_enough_nodes", "choose them with")
     assert node.is_ready() and not node.status()["registers"]["ready"]
     node.stop()
     node.flags = (*MEMORY, "--acceptors-patience-s", "1")
@@ -321,7 +321,7 @@ def test_a_full_disk_without_registers_starts(cluster: Cluster) -> None:
         assert run("backup", "--data-dir", str(node.dir / "data"), str(cluster.dir / "backup")).status == 0
         disk.fill()
         assert answers(node).get("docs", "a").body == b"x" and "registers" not in node.status()
-        bad(node.ask("GET", "/registers/k/a"), 507, "storage_full", "make room")
+        bad(node.ask("GET", "/registers/k/a"), 507, "storage_full", "free some disk space")
         node.stop()
         disk.make_room()
         good(node.start().ask("PUT", "/acceptors", '{"ids":[]}'))

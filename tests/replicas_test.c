@@ -1,4 +1,4 @@
-/* docs/replicas.md as a model, explored in full: a few replicas, a few events, every order of them.
+/* docs/internals/quorums.md as a model, explored in full: a few replicas, a few events, every order of them.
  * ctest: no-tsan: one thread
  *
  * A node that is cut off or down is one to which nothing happens for a while; so no event is needed for that. Whatever

@@ -88,7 +88,7 @@ def test_keys_are_made_and_read(cluster):
     refused(serve("--cluster-key", str(file)), 2, str(file), "No such file")
     for text, words in (("", "no key"), ("# nothing\n\n", "no key"), ("abc\n", "keys:1: "), ("\n" + "g" * 64, "keys:2: "),
                         ("a" * 63, "hexadecimal"), ("a" * 65, "hexadecimal"), ("a" * 64 + " b", "hexadecimal"),
-                        (("a" * 64 + "\n") * 9, "more than 8"), ("x" * 20000, "no file of keys"), ("a" * 64 + "\0", "no file of keys")):
+                        (("a" * 64 + "\n") * 9, "more than 8"), ("x" * 20000, "not a cluster key file"), ("a" * 64 + "\0", "not a cluster key file")):
         file.write_text(text)
         refused(serve("--cluster-key", str(file)), 2, words)
     refused(serve("--cluster-key", str(cluster.dir)), 2, str(cluster.dir))
@@ -108,7 +108,7 @@ def test_keys_are_made_and_read(cluster):
         node.stop()
         node.flags = ("--cluster-key", str(shared))
         node.start()
-        assert f"others can read {shared}" not in (node.dir / "log").read_text()
+        assert f"other users can access the secret file {shared}" not in (node.dir / "log").read_text()
     known = Stranger(cluster, 2, node, DATACAKE_CLUSTER_KEY=f"{key.upper()}, {'0' * 64}")
     other = Stranger(cluster, 3, node, DATACAKE_CLUSTER_KEY=f"{'0' * 64}, {key}")  # the first one counts
     try:
@@ -128,13 +128,13 @@ def test_a_key_keeps_strangers_out_and_both_sides_say_why(cluster):
     assert nodes[0].put("books", "x", b"1", "all").status == 200
     before = [node.status()["store"]["fingerprint"] for node in nodes]
     strangers = [(Stranger(cluster, 11, nodes[0], "--cluster-key", str(wrong)), "another cluster key", "another cluster key"),
-                 (Stranger(cluster, 12, nodes[1]), "its gossip is plain", "encrypts by TLS, and this side does not"),
+                 (Stranger(cluster, 12, nodes[1]), "its gossip is not encrypted", "uses TLS, but this side does not"),
                  (Stranger(cluster, 13, nodes[2], "--cluster-key", str(right), "--cluster-id", "other"),
-                  "another cluster with the same key", "belongs to another cluster")]
+                  "another cluster that uses the same cluster key", "belongs to another cluster")]
     try:
         for (stranger, ours, theirs), node in zip(strangers, nodes):
             says(node, ours)
-            assert f"127.0.0.1:{stranger.listen} is not heard" in log_of(node)
+            assert f"ignoring gossip from 127.0.0.1:{stranger.listen}:" in log_of(node)
             says(stranger, theirs)
             assert f"127.0.0.1:{node.listen}" in log_of(stranger)
         for node in nodes:
@@ -175,10 +175,10 @@ def test_keys_are_rotated_without_an_outage(cluster):
     try:
         for text in (f"{old}\n{new}\n", f"{new}\n{old}\n", f"{new}\n"):
             for node, file in zip(nodes, files):
-                had = log_of(node).count("read again: ")
+                had = log_of(node).count("reloaded ")
                 file.write_text(text)
                 node.process.send_signal(signal.SIGHUP)
-                wait_for("the keys read again", lambda: log_of(node).count("read again: ") > had)
+                wait_for("the keys read again", lambda: log_of(node).count("reloaded ") > had)
                 count = written[0] + 20
                 wait_for("writes", lambda: written[0] >= count)
                 all_alive(node, 1, 2, 3)
@@ -194,7 +194,7 @@ def test_keys_are_rotated_without_an_outage(cluster):
     # A bad file is said, and changes nothing.
     files[0].write_text("nonsense\n")
     nodes[0].process.send_signal(signal.SIGHUP)
-    says(nodes[0], "stay as they were")
+    says(nodes[0], "cannot reload the cluster keys and certificates, keeping the old ones")
     files[0].write_text(new + "\n")
     # Who still has the old key is out, who has the new one is in, also after a restart.
     files[1].write_text(new + "\n")
@@ -226,8 +226,8 @@ def test_certificates_both_ways_and_read_again(cluster):
     plain = Stranger(cluster, 11, nodes[0], "--cluster-id", "other")
     foreign = Stranger(cluster, 12, nodes[1], "--cluster-id", "other", *make_certificate(other, "foreign"))
     try:
-        says(plain, "the peer encrypts by TLS, and this side does not")
-        says(nodes[0], "the peer does not encrypt, and this side wants TLS")
+        says(plain, "the peer uses TLS, but this side does not")
+        says(nodes[0], "the peer does not use TLS, but this side requires it")
         says(foreign, "certificate")
         says(nodes[1], "TLS: ")
     finally:
@@ -245,14 +245,14 @@ def test_certificates_both_ways_and_read_again(cluster):
                     (authority / f"node-{i}.{kind}").write_text((other / f"node-{i}.{kind}").read_text())
             if step == "trust the new":
                 (authority / "ca.pem").write_text((other / "ca.pem").read_text())
-            had = log_of(node).count("read again: ")
+            had = log_of(node).count("reloaded ")
             node.process.send_signal(signal.SIGHUP)
-            wait_for("the certificate read again", lambda: log_of(node).count("read again: ") > had)
+            wait_for("the certificate read again", lambda: log_of(node).count("reloaded ") > had)
             assert node.put("books", step, b"1", "all").status == 200
             all_alive(node, 1, 2, 3)
     (authority / "node-1.key").write_text("nonsense")
     nodes[0].process.send_signal(signal.SIGHUP)
-    says(nodes[0], "the certificate stays as it was")
+    says(nodes[0], "cannot reload the node certificate, keeping the old one")
     assert nodes[0].put("books", "more", b"1", "all").status == 200
     nodes[1].kill()
     nodes[1].start()  # by a certificate of the new authority alone
@@ -268,8 +268,8 @@ def test_a_certificate_that_has_expired_is_named_on_both_sides(cluster):
     time.sleep(1)  # it is good up to the second that it was made in
     late = Stranger(cluster, 2, node, *expired)
     try:
-        says(node, "the peer's certificate is refused: certificate has expired")
-        says(late, "the peer refuses this side's certificate: it has expired")
+        says(node, "the peer's certificate was rejected: certificate has expired")
+        says(late, "the peer rejected this side's certificate: it has expired")
         make_certificate(authority, "node-2")
         late.process.send_signal(signal.SIGHUP)
         wait_for("a write on both", lambda: node.put("books", "x", b"1", "all").status == 200)
@@ -283,8 +283,8 @@ def test_a_plain_node_in_a_cluster_with_certificates(cluster):
     node = cluster.add(*make_certificate(authority, "node-1"))
     plain = Stranger(cluster, 2, node)
     try:
-        says(node, "the peer does not encrypt, and this side wants TLS")
-        says(plain, "the peer encrypts by TLS, and this side does not")
+        says(node, "the peer does not use TLS, but this side requires it")
+        says(plain, "the peer uses TLS, but this side does not")
     finally:
         plain.end()
 
@@ -298,8 +298,8 @@ def test_key_and_certificates_together(cluster):
     assert cluster.nodes[0].put("books", "x", b"1", "all").status == 200
     no_key = Stranger(cluster, 9, cluster.nodes[0], *make_certificate(authority, "node-9"))
     try:
-        says(cluster.nodes[0], "its gossip is plain")
-        says(no_key, "answers calls, but not the gossip")
+        says(cluster.nodes[0], "its gossip is not encrypted")
+        says(no_key, "responds over TCP but not to gossip")
     finally:
         no_key.end()
     assert set(members(cluster.nodes[0])) == {1, 2, 3}
@@ -341,15 +341,15 @@ def test_clients_know_a_node_by_its_certificate(cluster):
     cluster.tls = Tls(cluster.dir)
     node = cluster.add("--storage", "memory")
     url, ca = f"https://127.0.0.1:{node.http}", str(cluster.tls.cert)
-    refused(run("status", "--http", url), 3, url, "certificate is refused", "--http-ca")
-    refused(run("status", "--http", f"https://localhost:{node.http}", "--http-ca", ca), 3, "certificate is refused", "ostname")
+    refused(run("status", "--http", url), 3, url, "certificate was rejected", "--http-ca")
+    refused(run("status", "--http", f"https://localhost:{node.http}", "--http-ca", ca), 3, "certificate was rejected", "ostname")
     refused(run("status", "--http", url, "--http-ca", "/nonexistent"), 2, "/nonexistent")
     refused(run("status", "--http", url, "--http-ca", "/dev/null"), 2, "/dev/null")
     refused(run("status", "--http", f"http://127.0.0.1:{node.http}"), 3, "https://")
     refused(run("put", "a", "b", "-", "--http", f"http://127.0.0.1:{node.http}", stdin=b"x" * 1000000), 3, "https://")
     cluster.tls.renew("IP:127.0.0.1,DNS:localhost")
     node.process.send_signal(signal.SIGHUP)  # as for the certificates between nodes
-    says(node, "read again: the certificate of the HTTP side")
+    says(node, "reloaded the HTTPS certificate")
     assert run("status", "--http", f"https://localhost:{node.http}", "--http-ca", ca).status == 0
 
 
@@ -371,7 +371,7 @@ def test_who_does_not_shake_hands_is_cut(cluster):
 
 def test_https_to_a_plain_node_says_so(cluster):
     node = cluster.add("--storage", "memory")
-    refused(run("status", "--http", f"https://127.0.0.1:{node.http}"), 3, "speaks no TLS", "http://")
+    refused(run("status", "--http", f"https://127.0.0.1:{node.http}"), 3, "does not use TLS", "http://")
 
 
 def test_certificates_for_https_are_checked_before_anything_starts(cluster):
@@ -388,14 +388,14 @@ def test_certificates_for_https_are_checked_before_anything_starts(cluster):
     for cert, key, words in ((tls.cert, None, "--http-key together"), (None, tls.key, "--http-key together"),
                              ("/nonexistent", tls.key, "--http-cert /nonexistent: No such file"),
                              (tls.cert, "/nonexistent", "--http-key /nonexistent: No such file"),
-                             (tls.cert, other.key, "the key is that of another certificate"),
+                             (tls.cert, other.key, "the key does not match the certificate"),
                              (tls.key, tls.cert, "PEM"), (nonsense, tls.key, "PEM"), (tls.cert, nonsense, "PEM"),
                              (tls.cert, "/dev/null", "PEM"), (one, tls.key, str(one))):
         refused(serve(cert, key), 2, words)
     assert not (cluster.dir / "none").exists()
     tls.key.chmod(0o644)
     cluster.tls = tls
-    says(cluster.add("--storage", "memory"), f"others can read {tls.key}")
+    says(cluster.add("--storage", "memory"), f"other users can access the secret file {tls.key}")
 
 
 def make_user(path, name, *words):
@@ -470,10 +470,10 @@ def test_users_change_while_clients_watch(cluster):
         return event.get("key") or event["map"]
 
     def change(*words):
-        count = log_of(node).count("read again: ")
+        count = log_of(node).count("reloaded ")
         assert run("user", str(users), "shop", *words).status == 0
         node.process.send_signal(signal.SIGHUP)
-        wait_for("the new users", lambda: log_of(node).count("read again: ") > count)
+        wait_for("the new users", lambda: log_of(node).count("reloaded ") > count)
     put("/kv/web/a0")
     streams = []
     for query in ("", "?after="):
@@ -512,7 +512,7 @@ def test_the_command_changes_one_line_of_a_file_of_users(cluster):
     after = before.replace("\tread #", " write prefix=a #")
     for words, status, text in ((("shop", "raed"), 2, "line 3: word 3"), (("shop",), 2, "--new-password"),
                                 (("eve", "--remove"), 1, "no user eve"), (("eve", "read\nx"), 2, "one word"),
-                                (("e:ve", "read"), 2, "a name"), (("eve", "read", "--password", "-"), 2, "16 characters")):
+                                (("e:ve", "read"), 2, "a user name"), (("eve", "read", "--password", "-"), 2, "16 characters")):
         refused(user(*words, stdin=b"hunter2"), status, text)
     assert users.read_text() == after and users.stat().st_mode & 0o777 == 0o640
     assert user("anna", "--remove").status == 0
@@ -522,7 +522,7 @@ def test_the_command_changes_one_line_of_a_file_of_users(cluster):
     shop = {"Authorization": "Basic " + base64.b64encode(b"shop:sixteen or more bytes").decode()}
     assert [node.ask("PUT", f"/kv/web/a{n}", b"x" * 600_000, shop).status for n in (1, 2)] == [200, 507]
     refused(run("serve", "--node-id", "1", "--data-dir", str(cluster.dir / "none"), "--max-memory-mib", "1"), 2, "--storage memory")
-    refused(run("serve", "--node-id", "1", "--storage", "memory", "--users", "/dev/null"), 2, "no user in it")
+    refused(run("serve", "--node-id", "1", "--storage", "memory", "--users", "/dev/null"), 2, "contains no users")
 
 
 sys.exit(main(globals()))

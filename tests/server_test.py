@@ -62,11 +62,11 @@ def test_a_node_that_takes_no_writes_at_quorum_says_why_everywhere(cluster):
     assert "start nodes 2, 3" in why, why
     assert (one.status()["ready"], one.status()["not_ready"], figures()) == (False, why, ["0", "2"])
     assert f"\nready            no: {why}\n".encode() in one.run("status").out
-    wait_for("a word of it in the log", lambda: f"this node takes no writes at quorum: {why}" in (one.dir / "log").read_text())
+    wait_for("a word of it in the log", lambda: f"this node cannot accept quorum writes: {why}" in (one.dir / "log").read_text())
     two.start()
     wait_for("both ready", lambda: one.is_ready() and two.is_ready())
     assert one.put("books", "x", b"1").status == two.put("books", "x", b"2").status == 200
-    wait_for("a word of that", lambda: "takes writes at quorum again" in (one.dir / "log").read_text())
+    wait_for("a word of that", lambda: "accepts quorum writes again" in (one.dir / "log").read_text())
 
 
 def test_all_with_a_node_just_killed_fails_in_time_and_the_node_gets_it_later(cluster):
@@ -213,7 +213,7 @@ def test_a_partition_heals(cluster):
         wait_for("a quorum on the larger side", lambda: run("put", "books", "most", "2", "--http", urls[1]).status == 0)
         assert run("get", "books", "most", "--http", urls[0]).status == 1
         demo("heal")
-        wait_for("a word of it in the log", lambda: "not heard: 0" in (cluster.dir / "demo/node-1/log").read_text())
+        wait_for("a word of it in the log", lambda: "blocked addresses: 0" in (cluster.dir / "demo/node-1/log").read_text())
         wait_for("one cluster again", lambda: {(row[3], row[4]) for row in rows()} == {("3", "2")})
         wait_for("equal documents", lambda: len({row[6] for row in rows()}) == 1)
         demo("down")
@@ -503,7 +503,7 @@ def test_a_token_is_asked_for(cluster):
     assert node.ask("GET", "/kv", headers={"Authorization": "Bearer s3cret"}).status == 200
     assert node.ask("GET", "/healthz").status == node.ask("GET", "/").status == 200
     refused(node.run("keyspaces"), 5, "--http-token")
-    assert f"others can read {token}" in (node.dir / "log").read_text()
+    assert f"other users can access the secret file {token}" in (node.dir / "log").read_text()
     refused(node.run("import", "a", "-", "--http-token", "/nonexistent"), 2, "/nonexistent")
     assert node.run("put", "a", "b", "1", "--http-token", str(token)).status == 0
     cluster.add("--http-token", str(token))
@@ -512,7 +512,7 @@ def test_a_token_is_asked_for(cluster):
 
     def verifies():  # who is slow may be suspected for a moment, and is not asked
         result = node.run("verify", "--http-token", str(token))
-        assert result.status == 0 or "could not be asked" in result.err, (result.out, result.err)
+        assert result.status == 0 or "could not be queried" in result.err, (result.out, result.err)
         return result.status == 0 and result.out.count(b"  equal") == 2
     wait_for("two equal nodes", verifies)
 
@@ -663,7 +663,7 @@ def test_clients_leave_the_files_that_a_node_needs(cluster):
     for client in clients:
         client.close()
     assert node.get("books", "x").status == 200
-    assert f"{few // 2} HTTP connections at once, not 1024" in (node.dir / "log").read_text()
+    assert f"{few // 2} HTTP connections instead of 1024" in (node.dir / "log").read_text()
 
 
 def test_hostile_bytes_do_no_harm(cluster):
@@ -700,7 +700,7 @@ def test_usage_errors_are_one_line_with_status_2(cluster):
     refused(run("nonsense"), 2, "nonsense")
     refused(run("put", "books"), 2, "usage")
     refused(run("get", "books", "x", "--nope"), 2, "--nope")
-    refused(run("put", "books", "x", "-5"), 2, "-5", "behind --")
+    refused(run("put", "books", "x", "-5"), 2, "-5", "after --")
     refused(run("put", "", "x", "y"), 2, "keyspace")
     refused(run("put", "k" * 128, "x", "y"), 2, "keyspace")
     refused(run("put", "books", "k" * 512, "y"), 2, "511")
@@ -788,8 +788,8 @@ def test_a_node_that_was_replaced_while_it_was_stopped_ends(cluster):
     new.dir = cluster.dir / "node-2-new"
     cluster.nodes.append(new.start())
     old.process.send_signal(signal.SIGCONT)
-    assert old.process.wait(PATIENCE_S) == 2  # after which systemd does not start it again: see docs/operators.md
-    assert "while this one was away" in (old.dir / "log").read_text()
+    assert old.process.wait(PATIENCE_S) == 2  # after which systemd does not start it again: see docs/operations/nodes.md
+    assert "while this node was unreachable" in (old.dir / "log").read_text()
     cluster.nodes.remove(old)
     assert new.put("books", "after", b"1", "all").status == 200
     assert new.get("books", "before").body == b"1"
@@ -805,7 +805,7 @@ def test_a_node_that_is_gone_for_good_is_forgotten(cluster):
     wait_for("a death that is known", lambda: all(node.status()["cluster"]["dead"] == 1 for node in (one, two)))
     assert one.put("books", "x", b"1", "all").code == "not_enough_nodes"
     result = one.run("verify")
-    assert result.status == 5 and "1 nodes could not be asked" in result.err, result.err
+    assert result.status == 5 and "1 of the nodes could not be queried" in result.err, result.err
     result = one.run("forget", "3")
     assert result.status == 0, result.err
     for node in (one, two):

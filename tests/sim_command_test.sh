@@ -26,13 +26,13 @@ if sim --seeds 1 --from 7 --faults none --nodes 32 --seconds 86400 --limit-s 1 >
     echo "a seed goes on beyond its limit"
     exit 1
 fi
-grep -q 'no end within --limit-s of seed 7$' "$work/endless"
+grep -q '(--limit-s) was exceeded by seed 7$' "$work/endless"
 if sim --seeds 2 --seconds 1000000 >/dev/null 2>&1; then
     echo "seeds that cannot be run pass"
     exit 1
 fi
 
-sim --explore purges=0,forgets=0,crashes=0 --states 100000 | grep -q '^[0-9]* states, [0-9]* transitions, .*all there are$'
+sim --explore purges=0,forgets=0,crashes=0 --states 100000 | grep -q '^[0-9]* states, [0-9]* transitions, .*the exploration is .*complete$'
 
 hash() { sed -n 's/.*hash \([0-9a-f]*\)$/\1/p' "$1"; }
 LC_ALL=C TZ=Asia/Tokyo MALLOC_PERTURB_=165 MALLOC_ARENA_MAX=1 MALLOC_TOP_PAD_=1048576 FILLER=$(head -c 3000 /dev/zero | tr '\0' x) \

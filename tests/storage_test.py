@@ -352,7 +352,7 @@ def backups(cluster, storage):
     suffix = {"sqlite": "sqlite", "lmdb": "mdb"}[storage]
     assert sorted(at.name for at in (copy / "store").iterdir()) == [f"lane-00{i}.{suffix}" for i in range(2)]
     refused(run("backup", "--data-dir", data, str(copy)), 2, "exists")
-    refused(run("backup", "--data-dir", str(cluster.dir), str(copy) + "2"), 5, "no data directory")
+    refused(run("backup", "--data-dir", str(cluster.dir), str(copy) + "2"), 5, "not a Datacake data directory")
     refused(run("restore", "--data-dir", data, str(copy)), 2, "is running")
     node.kill()
     writer.join()
@@ -538,7 +538,7 @@ def test_verify_names_any_key_as_ls_does(cluster):
     with sqlite3.connect(nodes[0].dir / "data" / "store" / "lane-000.sqlite") as database:
         database.execute("DELETE FROM documents")
     database.close()
-    names = [line.split(b": ")[0] for line in nodes[0].run("verify").out.splitlines() if b": missing, mended" in line]
+    names = [line.split(b": ")[0] for line in nodes[0].run("verify").out.splitlines() if b": missing, repaired" in line]
     assert sorted(names) == sorted(b"docs/" + name for name in nodes[0].run("ls", "docs").out.splitlines()), names
     assert len(names) == len(keys) and b"docs/\\xff\\x00" in names, names
 
@@ -546,7 +546,8 @@ def test_verify_names_any_key_as_ls_does(cluster):
 # ---- sqlite3 while the node runs --------------------------------------------------------------------------------------
 
 def documented_queries():
-    page = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "docs", "storage.md")
+    page = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "docs", "reference",
+                        "storage-formats.md")
     with open(page, encoding="utf-8") as file:
         queries = re.findall(r"^SELECT.*?;$", file.read(), re.DOTALL | re.MULTILINE)
     assert len(queries) >= 4, queries

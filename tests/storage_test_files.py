@@ -1,4 +1,4 @@
-"""What the files of a node hold, read without Datacake, in the words of docs/storage.md: to compare a set with what it was made from."""
+"""What the files of a node hold, read without Datacake, in the words of docs/reference/storage-formats.md: to compare a set with what it was made from."""
 import ctypes
 import ctypes.util
 import sqlite3

@@ -28,8 +28,8 @@
  *   - What is passed in is read during the call and stays the caller's; results are written to memory of the caller.
  *   - A call that returns an error code may return CAKE_ENOMEM, and then the set is as it was. Others are listed.
  *
- * In what calls cost, n is the number of records. Costs are amortised; docs/set.md has the longest steps,
- * docs/figures.md the ns. */
+ * In what calls cost, n is the number of records. Costs are amortised; docs/internals/crdt.md has the longest steps,
+ * docs/reference/benchmarks.md the ns. */
 #ifndef DATACAKE_ORSWOT_H
 #define DATACAKE_ORSWOT_H
 

@@ -1,6 +1,6 @@
 /* datacake/sim.h: whole clusters in one thread, under virtual time, from one seed. The same seed gives the same run,
  * event by event, on every machine; another seed draws other faults, another schedule and other operations.
- * docs/simulation.md has a program and all faults, docs/simulator.md all checkers.
+ * docs/library/simulation.md has a program and all faults, docs/internals/simulator.md all checkers.
  *
  *   cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;
  *   cake_sim_result_t result;

@@ -1,4 +1,5 @@
-/* datacake/sqlite.h: a storage on SQLite files, one per lane. docs/storage.md has the schema, for the sqlite3 shell.
+/* datacake/sqlite.h: a storage on SQLite files, one per lane. docs/reference/storage-formats.md has the schema, for the
+ * sqlite3 shell.
  *
  * Caveats, and what to do about them
  *   - The directory must be on a local disk: the index of the log is mapped, and the files are locked by the kernel.

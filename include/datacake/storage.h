@@ -63,7 +63,7 @@ typedef enum cake_write_kind {
 } cake_write_kind_t;
 
 /* The node that a write came from. It has the write on its disk, though it need not have made it. Its copy may have an
- * older timestamp, because a repair can give a document a new one (docs/consistency.md).
+ * older timestamp, because a repair can give a document a new one (docs/concepts/replication.md).
  *
  * A storage with CAKE_STORAGE_FETCHES can use this to get from that node what is too large for a message, before write
  * returns: see examples/blobs.c. Meanwhile it has to call progress every few seconds, so that neither side gives up.

@@ -13,7 +13,7 @@
  *
  * What to know first
  *   - A write names a consistency level (cake_consistency_t): how many replicas must have it on disk before the call
- *     returns. docs/consistency.md says what each level promises.
+ *     returns. docs/concepts/consistency.md says what each level promises.
  *   - Any thread may call. On the node's loop thread a call that would have to wait returns CAKE_EDEADLK: use its
  *     _async version there.
  *   - An _async call that returns 0 runs its callback exactly once, on the loop thread, and never from inside the call.
@@ -120,8 +120,8 @@ typedef struct cake_item {
 
 CAKE_API int cake_store_put(cake_store_t *store, const char *keyspace, cake_key_t key, const void *value, size_t len,
                             cake_consistency_t level);
-/* Atomic on each replica: it shows all of the items or none, except while it catches up (docs/consistency.md). At most
- * 65,536 items, and 48 MiB of keys and values: CAKE_ETOOBIG. count 0 does nothing. */
+/* Atomic on each replica: it shows all of the items or none, except while it catches up (docs/concepts/consistency.md).
+ * At most 65,536 items, and 48 MiB of keys and values: CAKE_ETOOBIG. count 0 does nothing. */
 CAKE_API int cake_store_put_many(cake_store_t *store, const char *keyspace, const cake_item_t *items, size_t count,
                                  cake_consistency_t level);
 /* A key that is unknown here may be deleted, too: it may exist elsewhere. */
@@ -196,7 +196,7 @@ CAKE_API int cake_store_expire(cake_store_t *store, const char *keyspace, cake_k
  * have not arrived yet. What is written later stays. It takes as long as the delete of one document, however many there
  * are; their space is free some time later. A keyspace that is unknown here may be dropped, too: it may exist
  * elsewhere. options and result as above.
- *   CAKE_EVERSION   a replica is of a version that does not know this: nothing was done (docs/versions.md) */
+ *   CAKE_EVERSION   a replica is of a version that does not know this: nothing was done (docs/operations/upgrade.md) */
 CAKE_API int cake_store_drop(cake_store_t *store, const char *keyspace, const cake_write_options_t *options,
                              cake_result_t *result);
 

@@ -54,10 +54,10 @@ refuses() { # TEXT: in one line, and with a status after which it is not started
 }
 
 echo "-- what is wrong is said, and changes nothing"
-refuses 'give --node-id'
+refuses 'serve: --node-id is required'
 for n in 1 2 3; do configure $n; done
 sed 's/^seed/sead/' "$work/1.conf" >/etc/datacake.conf
-refuses '/etc/datacake.conf:[0-9]*: unknown name sead'
+refuses '/etc/datacake.conf:[0-9]*: unknown setting sead'
 cp "$work/1.conf" /etc/datacake.conf
 library=$(ldd /usr/bin/datacake | awk '/liblmdb/ { print $3 }')
 mv "$library" "$work/library"

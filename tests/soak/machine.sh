@@ -45,7 +45,7 @@ datacake members
 echo "-- a reload keeps the process, an upgrade starts another one with the same data"
 pid=$(state MainPID)
 systemctl reload datacake
-eventually logged 'read again'
+eventually logged 'reloaded '
 [ "$(state MainPID)" = "$pid" ]
 dpkg-deb --raw-extract /datacake.deb /newer
 sed -i 's/^Version: .*/&+1/' /newer/DEBIAN/control

@@ -1,6 +1,6 @@
 #!/bin/bash
 # Two virtual machines with systemd, Debian 12 and Debian 13, and nothing but a link between them. Each does what
-# docs/install.md says (machine.sh). It takes root, mmdebstrap, qemu-system-x86 and some minutes.
+# docs/start/install.md says (machine.sh). It takes root, mmdebstrap, qemu-system-x86 and some minutes.
 # Usage: tests/soak/machines.sh WORK PACKAGE_FOR_12 PACKAGE_FOR_13
 # shellcheck disable=SC2016 # what is in single quotes is for mmdebstrap, or for apt
 set -euo pipefail

@@ -1,8 +1,9 @@
 #!/usr/bin/env python3
-"""What the released tests expect, and what was changed on purpose since. Usage: changed.py TESTS
+"""Updates the tests of a released version for the changes that were made on purpose since. Usage: changed.py RELEASE TREE
 
-Edits the released tests in the directory TESTS. Each change names the lines as they stood, those that hold today, and
-the reason. What a program or a script may rely on is never changed: a text for people may be."""
+TREE is a copy of the released source, which this script edits. Behavior that programs may rely on never changes. A test
+may change only where it expects a wrong result, or a text that is meant for people. The reworded texts are listed in
+reworded.tsv, as a file name, the text in the released test, and the text that replaces it."""
 import pathlib
 import sys
 from typing import NamedTuple
@@ -15,7 +16,7 @@ class Change(NamedTuple):
     why: str
 
 
-CHANGED: list[Change] = [
+CHANGED_SINCE_0_1_0: list[Change] = [
     Change(
         "storage_test.py",
         """        disk.fill()
@@ -84,15 +85,28 @@ CHANGED: list[Change] = [
 ]
 
 
-def main() -> None:
-    for change in CHANGED:
-        path = pathlib.Path(sys.argv[1]) / change.file
+def apply_changes(tests: pathlib.Path, changes: list[Change]) -> None:
+    for change in changes:
+        path = tests / change.file
         text = path.read_text()
         if text.count(change.was) != 1:
-            sys.exit(f"{change.file} has not exactly one '{change.was}'")
+            sys.exit(f"{change.file} must contain this text exactly once: {change.was}")
         path.write_text(text.replace(change.was, change.now))
         print(f"changed on purpose in {change.file}: {change.why}")
 
 
+def apply_rewordings(tree: pathlib.Path) -> None:
+    for line in pathlib.Path(__file__).with_name("reworded.tsv").read_text().splitlines():
+        name, was, now = line.split("\t")
+        if (path := tree / name).exists():
+            path.write_text(path.read_text().replace(was, now))
+
+
+def main(release: str, tree: pathlib.Path) -> None:
+    if release == "0.1.0":
+        apply_changes(tree / "tests", CHANGED_SINCE_0_1_0)
+    apply_rewordings(tree)
+
+
 if __name__ == "__main__":
-    main()
+    main(sys.argv[1], pathlib.Path(sys.argv[2]))

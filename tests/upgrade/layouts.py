@@ -3,7 +3,7 @@
 
 A program that was compiled with the released headers has the old layouts in it. So a struct may not change, with two
 exceptions: one that begins with `size` or `version` may get members behind its old end, and so may one in `GROWN`,
-because the functions that old programs call still know the old one (docs/versions.md). Needs clang."""
+because the functions that old programs call still know the old one (docs/reference/compatibility.md). Needs clang."""
 import pathlib
 import re
 import subprocess

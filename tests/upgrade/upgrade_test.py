@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
-"""The released version and today's: each goes on with the files of the other, and both run in one cluster.
+"""A released version and today's version open each other's documents, and run together in one cluster.
 
-    upgrade_test.py BIN_DIR [test...]        with DATACAKE_RELEASED=BIN_DIR of the released version"""
+    DATACAKE_RELEASED=RELEASED_BIN_DIR upgrade_test.py BIN_DIR [test...]"""
 import contextlib
 import http.client
 import json
 import os
 import pathlib
+import re
 import subprocess
 import sys
 import threading
@@ -153,7 +154,9 @@ def check_pairs(nodes: list[Node]) -> None:
 
 
 def check_deadline_refused(nodes: list[Node]) -> None:
-    """A released node would keep such a document for ever."""
+    """A node of 0.1.0 would keep a document with a TTL forever, so the write is rejected while one is a replica."""
+    if all(node.status()["node"]["version"] != "0.1.0" for node in nodes):
+        return
     today = next(node for node in nodes if node.program == DATACAKE)
     answer = today.ask("PUT", "/kv/marks/ending?ttl=3600&consistency=none", b"v")
     assert answer.status == 501, answer.body
@@ -263,6 +266,33 @@ def test_a_watch_goes_on_by_the_id_of_the_released_version(cluster: Cluster) -> 
     for reader in cluster.nodes:
         told, _ = watch(reader, "not c", first)
         assert sorted(told) == [*(("delete", key) for key in "abc"), *(("put", f"not {key}") for key in "abc")], told
+
+
+# ---- interfaces -----------------------------------------------------------------------------------------------------
+
+def list_flags(program: str) -> set[tuple[str, str]]:
+    """Returns a (command, flag) pair for every flag that the help lists, and (command, "") for every command."""
+    def help_text(*words: str) -> str:
+        return subprocess.check_output([program, "help", *words], text=True, env=ENVIRONMENT)
+
+    commands = set(re.findall(r"^  ([a-z]+)  ", help_text(), re.MULTILINE)) - {"help"}
+    return {(name, flag) for name in commands for flag in ["", *re.findall(r"^  (--[a-z-]+)", help_text(name), re.MULTILINE)]}
+
+
+def test_every_released_flag_exists(cluster: Cluster) -> None:
+    old, new = list_flags(RELEASED), list_flags(DATACAKE)
+    assert ("serve", "--node-id") in old and old <= new, old - new
+
+
+def test_every_released_metric_exists(cluster: Cluster) -> None:
+    for node_id, program in enumerate((RELEASED, DATACAKE), 1):
+        node = Node(cluster, node_id)
+        node.program = program
+        cluster.nodes.append(node)
+        node.start()
+    cluster.wait_whole()
+    old, new = (set(re.findall(rb"^# TYPE (.*)$", node.ask("GET", "/metrics").body, re.MULTILINE)) for node in cluster.nodes)
+    assert old and old <= new, old - new
 
 
 if __name__ == "__main__":

@@ -21,7 +21,7 @@ import threading
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-ROOT = pathlib.Path(__file__).resolve().parent.parent
+ROOT = pathlib.Path(__file__).resolve().parent.parent.parent
 BEGIN, END = "<!-- generated: begin -->\n", "<!-- generated: end -->\n"
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("DATACAKE_")}
 
@@ -248,7 +248,7 @@ def main() -> int:
         new = old[:old.index(BEGIN)] + "\n".join([BEGIN, *(block + "\n" for block in blocks), old[old.index(END):]])
         if new != old and args.check:
             sys.stdout.writelines(difflib.unified_diff(old.splitlines(True), new.splitlines(True), name, "generated"))
-            print(f"docs/reference/{name} is out of date. Run: scripts/reference.py {args.bin_dir}")
+            print(f"docs/reference/{name} is out of date. Run: scripts/docs/reference.py {args.bin_dir}")
             status = 1
         elif new != old:
             path.write_text(new, encoding="utf-8")
