@@ -33,7 +33,7 @@ class Step:
 
 
 def parse(page: pathlib.Path) -> tuple[list[Step], dict[str, str]]:
-    """Returns the steps of a page, and the content of its files by name."""
+    """Returns the steps of a page, and the final content of its files by name."""
     steps: list[Step] = []
     files: dict[str, str] = {}
     previous: Step | None = None  # The step whose output the next block may show.
@@ -44,6 +44,7 @@ def parse(page: pathlib.Path) -> tuple[list[Step], dict[str, str]]:
         if marker.startswith("file: "):
             name = marker.removeprefix("file: ")
             files[name] = f"{files[name]}\n{text}" if name in files else text
+            steps.append(Step(f"cat >{name} <<'END OF FILE'\n{files[name]}END OF FILE\n"))
         elif language == "sh" and marker != "not run":
             previous = Step(text)
             steps.append(previous)
@@ -63,11 +64,8 @@ def follow(page: pathlib.Path, directory: pathlib.Path) -> list[str]:
     steps, files = parse(page)
     if not steps:
         return ["the page has no commands"]
-    problems = []
-    for name, text in files.items():
-        (directory / name).write_text(text)
-        problems += [f"{name} differs from {folder / name}" for folder in EXAMPLES
-                     if (folder / name).exists() and (folder / name).read_text() != text]
+    problems = [f"{name} differs from {folder / name}" for name, text in files.items() for folder in EXAMPLES
+                if (folder / name).exists() and (folder / name).read_text() != text]
     script = "ip link set lo up\n" + "".join(f"{step.commands}echo '{SEPARATOR}'\n" for step in steps)
     done = subprocess.run(["timeout", "--signal=KILL", str(TIMEOUT_S), *UNSHARE, "bash", "-ec", script], cwd=directory,
                           stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", check=False)
