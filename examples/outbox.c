@@ -185,7 +185,7 @@ static int open_data(outbox_t *outbox)
 
     cake_registers_options_t options = CAKE_REGISTERS_OPTIONS_INIT;
     options.store = outbox->store;
-    options.patience_ms = 4000; /* Locks then work 2 seconds after all nodes are up. The default is 30 seconds. */
+    options.patience_ms = 4000; /* A new cluster can use locks after half of this time. Default: 60000. */
     snprintf(dir, sizeof dir, "node%u-registers", cake_node_id(outbox->node));
     err = cake_sqlite_open(dir, NULL, &storage);
     if (err == 0 && (err = cake_registers_open(outbox->node, storage, &options, &outbox->registers)) != 0)

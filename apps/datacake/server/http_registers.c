@@ -234,7 +234,7 @@ static httpd_next_t answer_conflict(request_t *request)
     snprintf(version, sizeof(version), "%" PRIu64, request->call.version);
     const char *message = request->call.version == 0
                               ? "there is no such register, so nothing was changed; to create it, use If-None-Match: *"
-                              : "the register has a different version, so nothing was changed; read it again";
+                              : "the register exists and does not match the condition, so nothing was changed";
     return request_json(
         request, 412,
         json_pack("{s:{s:s,s:s,s:s}}", "error", "code", "conflict", "message", message, "version", version), 0);
