@@ -59,7 +59,7 @@ static const flag_t delete_flags[] = {
 static const flag_t read_flags[] = {
     {"consistency", "LEVEL",
      "Reads from as many replicas as this consistency level requires: none, one, two, three, quorum, local_quorum, "
-     "each_quorum or all. Default: only this node's copy is read."},
+     "each_quorum or all. Applies only to documents, not to collections. Default: only this node's copy is read."},
     COLLECTION_FLAGS,
     ESCAPED_FLAG,
     CLIENT_FLAGS,
