@@ -156,8 +156,7 @@ static int take_entry(cake_store_t *store, cake__peer_t *peer, cake__reader_t *r
         cake__writes_check_context(keyspace, peer->node_id, &context);
         uint64_t delay_ms = kind == CAKE__WANT_TOLD ? CAKE__WANT_DELAY_MS : 0;
         bool has_all = cake__context_covers(cake__keyspace_context(keyspace), &context);
-        if (has_all)
-            cake__settled_told(keyspace, acked, &context);
+        cake__settled_told(keyspace, acked, &context);
         if (kind == CAKE__WANT_FORCED || !has_all)
             err = cake__want(keyspace, peer->node_id, &context, delay_ms, kind);
     }

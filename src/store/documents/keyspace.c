@@ -154,13 +154,25 @@ int cake__keyspace_find(cake_store_t *store, cake_slice_t name, bool may_create,
     return err;
 }
 
+static void init_acked(cake__acked_t *acked, const cake_alloc_t *alloc)
+{
+    cake__context_init(&acked->context, alloc);
+    cake__context_init(&acked->awaited, alloc);
+}
+
+static void free_acked(cake__acked_t *acked)
+{
+    cake__context_free(&acked->context);
+    cake__context_free(&acked->awaited);
+}
+
 void cake__keyspace_free(cake__held_t *keyspace)
 {
     cake_store_t *store = keyspace->store;
     CAKE_ASSERT(keyspace->change == NULL && keyspace->pull == NULL);
     cake__keyspace_watches_free(keyspace);
     for (uint32_t i = 0; i < keyspace->acked_count; i++)
-        cake__context_free(&keyspace->acked[i].context);
+        free_acked(&keyspace->acked[i]);
     cake__settled_free(keyspace);
     cake__wants_free(keyspace);
     cake__retired_release(keyspace->loaded_table);
@@ -225,7 +237,7 @@ cake__acked_t *cake__keyspace_acked(cake__held_t *keyspace, uint16_t node_id, bo
     keyspace->acked = acked;
     acked = &keyspace->acked[keyspace->acked_count++];
     *acked = (cake__acked_t){.node_id = node_id};
-    cake__context_init(&acked->context, keyspace->store->alloc);
+    init_acked(acked, keyspace->store->alloc);
     return acked;
 }
 
@@ -247,9 +259,9 @@ void cake__keyspace_forget_acked(cake__held_t *keyspace, uint16_t node_id)
         return;
     cake__acked_t kept = {.node_id = node_id, .missed_ns = cake__acked_lacks_missed(acked) ? acked->missed_ns : 0};
     memcpy(kept.missed, acked->missed, sizeof kept.missed);
-    cake__context_free(&acked->context);
+    free_acked(acked);
     *acked = kept;
-    cake__context_init(&acked->context, keyspace->store->alloc);
+    init_acked(acked, keyspace->store->alloc);
 }
 
 /* ---- persistence ----------------------------------------------------------------------------------------------------

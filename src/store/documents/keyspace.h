@@ -18,6 +18,10 @@ typedef struct cake__acked {
     cake_dot_t missed[2];
     uint64_t missed_ns;     /* when the first such write was made; 0: it lacks none */
     uint64_t settled_round; /* in which it has told enough (settled.h) */
+    /* This is the first context that the peer reported in the round `awaited_round` and that covers the round. The
+     * round waits until this node has all writes in it. */
+    cake__context_t awaited;
+    uint64_t awaited_round;
 } cake__acked_t;
 
 /* Invariants: digest_part is what this keyspace adds to store->documents->digest; changed_version <=
@@ -46,6 +50,7 @@ struct cake__held {
     cake__list_t clearing_link;          /* in store->clearings->burying */
     bool has_wipes;                      /* or had some (wipe.h) */
     bool has_sums, writes_sums;          /* shares of elements (wipe.h): ever, which is stored; in this batch */
+    bool is_cache;                       /* Any key may be evicted, so an expiry waits only for a majority. */
     uint64_t sweeps_begun, sweeps_ended; /* of them; in this order */
     uint64_t sweeps_first;               /* no pull begins until so many have ended: a repair was in their way */
     struct cake__settled *settled;       /* NULL: nothing waits for that */

@@ -36,26 +36,36 @@ void cake__settled_free(cake__held_t *keyspace)
     cake__free(keyspace->store->alloc, keyspace->settled);
 }
 
-/* What a peer tells may be a part of what it has, and then has as many ranges as a message takes. */
+/* A peer that writes steadily is always slightly ahead of this node, so the round cannot wait for the peer's latest
+ * context. It waits for the first one instead. A context with the maximum number of ranges may have been cut short. */
 void cake__settled_told(const cake__held_t *keyspace, cake__acked_t *peer, const cake__context_t *context)
 {
     const cake__settled_t *settled = keyspace->settled;
-    if (cake__context_runs(context) >= CAKE__CONTEXT_TOLD_RUNS)
+    const cake__context_t *own = cake__keyspace_context(keyspace);
+    if (settled == NULL || cake__context_runs(context) >= CAKE__CONTEXT_TOLD_RUNS ||
+        !cake__context_covers(context, &settled->next))
         return;
-    if (settled != NULL && cake__context_covers(context, &settled->next))
+    bool is_awaiting = peer->awaited_round != 0 && peer->awaited_round == settled->round;
+    if (cake__context_covers(own, context) || (is_awaiting && cake__context_covers(own, &peer->awaited)))
         peer->settled_round = settled->round;
+    else if (!is_awaiting && cake__context_copy(&peer->awaited, context) == 0)
+        peer->awaited_round = settled->round;
 }
 
 bool cake__settled_since(cake__held_t *keyspace, uint64_t ns)
 {
-    bool is_settled = true;
+    uint32_t replicas = 1, settled = 1, unreachable = 0;
     CAKE_LIST_FOR_EACH(link, &keyspace->store->peers->all)
     {
         cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (cake__peer_has_vote(peer) || cake__purges_wait_for(peer))
-            is_settled &= cake__peer_catch_up(peer, ns);
+        if (cake__peer_has_vote(peer) || cake__purges_wait_for(peer)) {
+            bool is_settled = cake__peer_catch_up(peer, ns);
+            replicas++;
+            settled += is_settled;
+            unreachable += !is_settled && !cake__peer_is_there(peer);
+        }
     }
-    return is_settled;
+    return settled + (keyspace->is_cache && 2 * settled > replicas ? unreachable : 0) == replicas;
 }
 
 static bool has_told(cake__held_t *keyspace, const cake__peer_t *peer)

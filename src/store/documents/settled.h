@@ -6,7 +6,7 @@
  * document that they take may still be on its way:
  *
  *      begin    remember C as it is now
- *      a peer   has told a context that has all of that C, while C here had all of the peer's
+ *      a peer   has reported a context that covers that C, and C here has since come to cover the peer's context
  *      end      all replicas that purges wait for have done so: what any of them had before it had that C is here, and
  *               the sweeps have ended that this has begun */
 #ifndef CAKE_STORE_SETTLED_H
@@ -22,10 +22,11 @@ typedef struct cake__settled {
     uint64_t sweeps;           /* how many had begun when all had told (wipe.c); UINT64_MAX until then */
 } cake__settled_t;
 
-/* The peer has told this context, and C has all of it. */
+/* Notes that the peer has reported this context. */
 void cake__settled_told(const cake__held_t *keyspace, cake__acked_t *peer, const cake__context_t *context);
 /* Whether all is here that the replicas had then; if not, they are asked. Silent ones count until they are forgotten:
- * they may be the majority, and this node the one that is away. */
+ * they may be the majority, and this node the one that is away. A cache does not wait for an unreachable minority. If
+ * such a replica has extended a TTL, the collection expires all the same, which is equivalent to an eviction. */
 bool cake__settled_since(cake__held_t *keyspace, uint64_t ns);
 /* Ends the round if it can, and begins the next one, or the first. True: that one will settle more. */
 bool cake__settled_look(cake__held_t *keyspace);
