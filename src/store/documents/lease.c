@@ -10,7 +10,8 @@
 
 #define MARK        "datacake lease 1"
 #define TICK_MS     1000u
-#define LOOKS       4096u  /* leases in one tick */
+#define AGAIN_MS    1u
+#define LOOKS       4096u  /* leases in one turn of the event loop */
 #define RUNNING_MAX 64u    /* wipes under way */
 #define OTHERS_MS   20000u /* after which other nodes than the writer do it: */
 #define APART_MS    1000u  /* each so much later */
@@ -141,6 +142,15 @@ static ending_t *ending_of(cake__held_t *keyspace, const cake_record_t *lease, u
     return ending;
 }
 
+/* Other nodes may extend the TTL until their own clocks reach the expiry time. This node's clock may be ahead, so the
+ * wait for such extensions starts only when a majority of the clocks have reached that time. */
+static void check_clocks(ending_t *ending)
+{
+    const cake_store_t *store = ending->keyspace->store;
+    if (ending->over_ns == CAKE_NEVER && cake__majority_has_reached(store, ending->ends_ms))
+        ending->over_ns = cake__now_ns(store->env);
+}
+
 bool cake__lease_over(cake__held_t *keyspace, const cake_id_t *id, cake_hlc_t hlc, uint64_t ends_ms)
 {
     cake_record_t record;
@@ -148,7 +158,7 @@ bool cake__lease_over(cake__held_t *keyspace, const cake_id_t *id, cake_hlc_t hl
         return true;
     ending_t *ending = ending_of(keyspace, &record, ends_ms);
     if (ending != NULL)
-        ending->over_ns = cake__now_ns(keyspace->store->env);
+        check_clocks(ending);
     return ending != NULL;
 }
 
@@ -378,12 +388,13 @@ static void on_timer(void *arg)
 {
     cake_store_t *store = arg;
     uint64_t now_ms = cake__wall_ms(store->env);
-    uint32_t looks = 0;
+    uint32_t looks = 0, waiting = 0;
     cake__list_t later;
     cake__list_init(&later);
     while (!cake__list_is_empty(&store->leases->over) && looks++ < LOOKS && store->leases->running < RUNNING_MAX) {
         ending_t *ending = CAKE_CONTAINER_OF(store->leases->over.next, ending_t, link);
         bool is_removed = is_removed_with_copies(ending);
+        check_clocks(ending);
         if (!is_current(ending) && !is_removed) {
             forget(ending);
         } else if (is_removed ? is_repaired(ending) : now_ms >= due_ms(ending) && is_settled(ending)) {
@@ -391,11 +402,15 @@ static void on_timer(void *arg)
         } else {
             cake__list_remove(&ending->link);
             cake__list_push_back(&later, &ending->link);
+            waiting++;
         }
     }
     store->leases->is_full = store->leases->running == RUNNING_MAX; /* the next one that ends has others begin */
     cake__list_splice(&store->leases->over, &later);
-    if (!store->leases->is_full)
+    /* The checks continue immediately while they clear enough entries, so the list keeps up with any rate of expiry. */
+    if (looks > LOOKS && waiting < LOOKS / 4 * 3 && store->state == CAKE__STORE_RUNNING)
+        cake__timer_arm_ms(store->env, &store->leases->timer, AGAIN_MS);
+    else if (!store->leases->is_full)
         look_after(store);
 }
 

@@ -132,6 +132,22 @@ bool cake__time_has_come(const cake_store_t *store)
     return 2 * agreeing > replicas;
 }
 
+/* A replica of version 0.1.0 never reports its clock, so it counts as agreeing with this node. */
+bool cake__majority_has_reached(const cake_store_t *store, uint64_t unix_ms)
+{
+    uint32_t voters = 1, reached = 1;
+    if (cake__wall_ms(store->env) < unix_ms)
+        return false;
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        bool has_reached = peer->told_day_ms != 0 ? now_of(peer, peer->told_day_ms) >= unix_ms : is_told(peer);
+        voters += peer->is_replica;
+        reached += peer->is_replica && has_reached;
+    }
+    return 2 * reached > voters;
+}
+
 /* What is known of the others' time of day, this node included. */
 typedef struct {
     uint32_t replicas, agreeing, ahead;

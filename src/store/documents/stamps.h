@@ -53,5 +53,8 @@ bool cake__stamps_are_known(const cake_store_t *store, cake_consistency_t level)
 bool cake__stamps_wait_for(const cake__peer_t *peer);
 /* Whether most replicas, this node included, have a time of day that this node's is not ahead of, whoever leads. */
 bool cake__time_has_come(const cake_store_t *store);
+/* Returns whether this node's wall clock, and those of more than half of the replicas, have reached this Unix time.
+ * Unlike cake__time_has_come, this function allows no clock skew. Use it before an expiry affects other nodes. */
+bool cake__majority_has_reached(const cake_store_t *store, uint64_t unix_ms);
 
 #endif
