@@ -194,7 +194,8 @@ CAKE_API void cake_storage_free(cake_storage_t *storage); /* the same, not inlin
  * Callbacks of scan and metadata may take their time, and may call the storage, but not close it. Writes go on
  * meanwhile. A read begins at once, however long it is, and copies nothing. What is replaced or erased during a read is
  * freed when the read has ended, and does not count for max_bytes. Until then erasing needs memory, too.
- * A batch that only deletes may pass max_bytes by a sixteenth. */
+ * A batch that only deletes may pass max_bytes by a sixteenth. Tombstones have a separate budget, which is max_bytes or
+ * 16 MiB, whichever is larger. Only the tombstones beyond that budget count toward max_bytes. */
 typedef struct cake_memory_options {
     size_t size;
     const cake_alloc_t *alloc; /* NULL: the C library's */

@@ -29,6 +29,8 @@
 #define SWAPPED_MAX 1024 /* bytes of a value: to copy more takes longer than to find its place */
 #define AHEAD       6    /* writes of a batch: so far ahead their rows are fetched, and their shortcuts twice as far */
 
+#define TOMBSTONE_BUDGET_MIN (UINT64_C(16) << 20)
+
 typedef struct keyspace {
     cake__tree_t rows;
     cake__shortcuts_t shortcuts;
@@ -66,6 +68,7 @@ typedef struct memory {
     cake_storage_t base;
     cake_alloc_t alloc;
     uint64_t max_bytes, bytes; /* keys and values, of rows and metas */
+    uint64_t tombstone_bytes;  /* This is the part of `bytes` that belongs to tombstones. */
     cake__rwlock_t lock;
     cake__map_t names;
     cake__tree_t metas;
@@ -88,6 +91,26 @@ static memory_t *memory_of(cake_storage_t *storage)
 static uint64_t row_bytes(const cake__memory_row_t *row)
 {
     return row == NULL ? 0 : (uint64_t)row->key_len + row->value_len;
+}
+
+/* The store writes some tombstones as puts whose expiry time is CAKE__GONE_MS. */
+static bool is_gone(uint64_t seq, const void *value, size_t value_len)
+{
+    return (seq & CAKE__SEQ_EXPIRES) != 0 && value_len >= CAKE__DEADLINE_BYTES &&
+           cake__deadline_ms(value) == CAKE__GONE_MS;
+}
+
+static uint64_t tombstone_bytes(const cake__memory_row_t *row)
+{
+    return row->is_tombstone || is_gone(row->dot.seq, cake__row_value(row).data, row->value_len) ? row_bytes(row) : 0;
+}
+
+/* Updates the byte counts when the row `added` takes the place of the row `removed`. Either may be NULL. */
+static void count_replacement(memory_t *memory, const cake__memory_row_t *removed, const cake__memory_row_t *added)
+{
+    memory->bytes += row_bytes(added) - row_bytes(removed);
+    memory->tombstone_bytes += added == NULL ? 0 : tombstone_bytes(added);
+    memory->tombstone_bytes -= removed == NULL ? 0 : tombstone_bytes(removed);
 }
 
 static cake__memory_row_t *new_row(memory_t *memory, const cake_id_t *id, cake_slice_t key, cake_slice_t value)
@@ -352,13 +375,12 @@ static int put_row(memory_t *memory, cake__tree_t *tree, cake__map_t *long_ids, 
     }
     note_replaced(staged->keyspace, staged->old, row);
     bool had_old = staged->old != NULL && !staged->old->is_erased; /* an erased one was subtracted before */
-    memory->bytes += row_bytes(row);
-    memory->bytes -= had_old ? row_bytes(staged->old) : 0;
+    count_replacement(memory, had_old ? staged->old : NULL, row);
     return 0;
 }
 
 /* That spares the way down the tree. */
-static bool put_in_place(const memory_t *memory, staged_t *staged)
+static bool put_in_place(memory_t *memory, staged_t *staged)
 {
     cake__memory_row_t *row = staged->row;
     if (memory->spares.frozen != 0 || row->value_len > SWAPPED_MAX)
@@ -367,6 +389,7 @@ static bool put_in_place(const memory_t *memory, staged_t *staged)
     if (there == NULL || there->is_erased || there->value_len != row->value_len ||
         !cake__slice_equal(id_slice(there), id_slice(row)))
         return false;
+    count_replacement(memory, there, row);
     cake__rows_swap(there, row);
     staged->row = there;
     staged->old = row;
@@ -386,7 +409,7 @@ static int erase_row(memory_t *memory, cake__tree_t *tree, cake__memory_row_t *r
     }
     row->is_erased = true;
     staged->old = row;
-    memory->bytes -= row_bytes(row);
+    count_replacement(memory, row, NULL);
     return 0;
 }
 
@@ -462,9 +485,20 @@ static void prefetch(const keyspace_t *last, const cake_batch_t *batch, size_t d
 
 static bool is_delete(const cake_write_t *write)
 {
-    return write->kind != CAKE_WRITE_PUT ||
-           ((write->dot.seq & CAKE__SEQ_EXPIRES) != 0 && write->value.len >= CAKE__DEADLINE_BYTES &&
-            cake__deadline_ms(write->value.data) == CAKE__GONE_MS);
+    return write->kind != CAKE_WRITE_PUT || is_gone(write->dot.seq, write->value.data, write->value.len);
+}
+
+/* Tombstones wait for every replica, so they pile up while one is down. They have a budget of their own, or they would
+ * crowd out the live data. */
+static uint64_t tombstone_budget(const memory_t *memory)
+{
+    return cake__max_u64(memory->max_bytes, TOMBSTONE_BUDGET_MIN);
+}
+
+/* Returns the bytes that count toward max_bytes: all live data, and the tombstones that exceed their budget. */
+static uint64_t charged_bytes(const memory_t *memory)
+{
+    return memory->bytes - cake__min_u64(memory->tombstone_bytes, tombstone_budget(memory));
 }
 
 /* A delete may take more room before it gives any: that of a collection is one tombstone more, and its elements go
@@ -480,7 +514,8 @@ static uint64_t limit_for(const memory_t *memory, const cake_batch_t *batch)
 static int apply(memory_t *memory, const cake_batch_t *batch, leftover_t **leftover)
 {
     size_t count = batch->write_count + batch->meta_count, done = 0;
-    uint64_t bytes_before = memory->bytes, most = memory->bytes;
+    const uint64_t total_before = memory->bytes, tombstones_before = memory->tombstone_bytes;
+    uint64_t bytes_before = charged_bytes(memory), most = bytes_before;
     keyspace_t *last = NULL;
     int err = freeze_snapshots(memory, count, leftover);
     for (; done < count && err == 0; done++) {
@@ -488,11 +523,12 @@ static int apply(memory_t *memory, const cake_batch_t *batch, leftover_t **lefto
         prefetch(last, batch, done);
         err = done < batch->write_count ? apply_write(memory, &batch->writes[done], &last, staged)
                                         : apply_meta(memory, &batch->metas[done - batch->write_count], staged);
-        most = cake__max_u64(most, memory->bytes);
+        most = cake__max_u64(most, charged_bytes(memory));
     }
     bool last_failed = err != 0;
     /* What is put and erased again asks whether there is room for it. */
-    uint64_t bytes = memory->bytes == bytes_before ? most : memory->bytes;
+    uint64_t bytes =
+        memory->bytes == total_before && charged_bytes(memory) == bytes_before ? most : charged_bytes(memory);
     if (err == 0 && memory->max_bytes != 0 && bytes > memory->max_bytes && bytes > bytes_before &&
         bytes > limit_for(memory, batch))
         err = CAKE_ENOSPC;
@@ -502,7 +538,8 @@ static int apply(memory_t *memory, const cake_batch_t *batch, leftover_t **lefto
         cake__pile_give(&memory->pile, &memory->alloc, memory->staged[i - 1].row);
     for (size_t i = done; i > 0; i--)
         take_back(memory, &memory->staged[i - 1], !(last_failed && i == done));
-    memory->bytes = bytes_before;
+    memory->bytes = total_before;
+    memory->tombstone_bytes = tombstones_before;
     return err;
 }
 
@@ -588,9 +625,20 @@ uint64_t cake__memory_bytes(cake_storage_t *storage)
         return 0;
     memory_t *memory = memory_of(storage);
     cake__rwlock_read(&memory->lock);
-    uint64_t bytes = memory->bytes;
+    uint64_t bytes = memory->bytes - memory->tombstone_bytes;
     cake__rwlock_give(&memory->lock);
     return bytes;
+}
+
+bool cake__memory_has_many_tombstones(cake_storage_t *storage)
+{
+    if (cake__memory_limit(storage) == 0)
+        return false;
+    memory_t *memory = memory_of(storage);
+    cake__rwlock_read(&memory->lock);
+    bool has_many = memory->tombstone_bytes > tombstone_budget(memory) / 2;
+    cake__rwlock_give(&memory->lock);
+    return has_many;
 }
 
 void cake__memory_prefetch(cake_storage_t *storage, cake_slice_t name, const cake_slice_t *keys, size_t count)

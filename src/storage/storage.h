@@ -33,9 +33,12 @@ static inline bool cake__slice_has_prefix(cake_slice_t text, cake_slice_t prefix
     return text.len >= prefix.len && (prefix.len == 0 || memcmp(text.data, prefix.data, prefix.len) == 0);
 }
 
-/* Of keys and values: how much the storage in memory may have, and has. 0: it is another one, or has no limit. */
+/* These return the in-memory backend's limit (0 if it has none) and its bytes of live keys and values, without
+ * tombstones. Both return 0 for any other backend. */
 uint64_t cake__memory_limit(cake_storage_t *storage);
 uint64_t cake__memory_bytes(cake_storage_t *storage);
+/* Returns whether this is an in-memory backend with a limit, whose tombstones use more than half of their budget. */
+bool cake__memory_has_many_tombstones(cake_storage_t *storage);
 /* These keys will be asked for soon: the processor fetches their rows side by side, not one after another. Does
  * nothing unless this is the storage in memory. */
 void cake__memory_prefetch(cake_storage_t *storage, cake_slice_t keyspace, const cake_slice_t *keys, size_t count);

@@ -10,6 +10,7 @@
 #include "store/catching_up/want.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
+#include "store/documents/release.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/lease.h"
@@ -56,6 +57,7 @@ typedef struct {
     cake__purges_t purges;
     cake__expiry_t expiry;
     cake__clearings_t clearings;
+    cake__releases_t releases;
     cake__wipes_t wipes;
     cake__leases_t leases;
     cake__writing_t writing;
@@ -186,6 +188,7 @@ static void free_store(cake_store_t *store)
     cake__peers_free(store);
     cake__lanes_free(store);
     cake__expiry_free(store);
+    cake__releases_free(store);
     cake__wipes_free(store);
     cake__buf_free(&store->sending->packed);
     cake__lock_destroy(&store->writing->failure_lock);
@@ -483,6 +486,7 @@ static void furnish(house_t *house)
     store->purges = &house->purges;
     store->expiry = &house->expiry;
     store->clearings = &house->clearings;
+    store->releases = &house->releases;
     store->wipes = &house->wipes;
     store->leases = &house->leases;
     store->writing = &house->writing;

@@ -107,6 +107,7 @@ struct cake_store {
     struct cake__purges *purges;
     struct cake__expiry *expiry;
     struct cake__clearings *clearings;
+    struct cake__releases *releases;
     struct cake__wipes *wipes;
     struct cake__leases *leases;
     struct cake__writing *writing;

@@ -24,7 +24,8 @@ static cake_slice_t record_of_share(const cake__counter_t *counter, uint64_t run
 }
 
 /* One record is found much sooner than a range. But a disk has a batch before the catalog hears of it: a SET of
- * another node would show without its share, which takes what it had seen. */
+ * another node would show without its share, which takes what it had seen. The single share belongs to the catalog's
+ * run, which is not the run of the evictor's plan. */
 static void read_shares(const cake__known_t *known, cake__counter_t *counter)
 {
     cake__plan_t *plan = counter->plan;
@@ -34,7 +35,7 @@ static void read_shares(const cake__known_t *known, cake__counter_t *counter)
     if ((known->has & CAKE__HAS_OTHERS) != 0 || !plan->store->is_inline) {
         cake__plan_scan(plan, &(cake__range_t){.prefix = cake__record_bytes(&counter->prefix)}, NULL, on_share,
                         counter);
-    } else if (cake__plan_get(plan, record_of_share(counter, plan->run, room), &found)) {
+    } else if (cake__plan_get(plan, record_of_share(counter, plan->db->catalog.run, room), &found)) {
         (void)on_share(counter, &found);
         cake__let_go(plan, held);
     }

@@ -146,7 +146,7 @@ static void free_string(urgent_t *urgent, cake_slice_t key)
     cake__string_get(urgent->plan, key, &string);
     if (!string.has_document || string.document.hlc == CAKE__PLANNED)
         return;
-    urgent->lacking -= cake__min_u64(urgent->lacking, string.document.value.len);
+    urgent->lacking -= cake__min_u64(urgent->lacking, key.len + string.document.value.len);
     evict(urgent->plan, key);
 }
 
@@ -160,7 +160,7 @@ static bool on_planned(void *arg, const cake__found_t *found)
 static bool on_freed(void *arg, const cake__found_t *found)
 {
     urgent_t *urgent = arg;
-    urgent->lacking -= cake__min_u64(urgent->lacking, found->value.len);
+    urgent->lacking -= cake__min_u64(urgent->lacking, found->key.len + found->value.len);
     cake__plan_delete(urgent->plan, found->key);
     return true;
 }
@@ -189,7 +189,6 @@ static void free_collection(urgent_t *urgent, cake_slice_t key, cake__key_kind_t
     plan->db->has_evicted = true;
 }
 
-/* Only values are free with the write that deletes them; members have none to speak of. */
 static bool on_urgent(void *arg, cake_slice_t key, cake__key_kind_t kind)
 {
     urgent_t *urgent = arg;
@@ -198,7 +197,7 @@ static bool on_urgent(void *arg, cake_slice_t key, cake__key_kind_t kind)
         return true;
     if (kind == CAKE__KEY_STRING)
         free_string(urgent, key);
-    else if (kind == CAKE__KEY_HASH || kind == CAKE__KEY_LIST)
+    else
         free_collection(urgent, key, kind);
     return urgent->lacking > 0 && plan->count < CAKE__MANY_MAX - ROUND_KEYS;
 }
@@ -219,6 +218,13 @@ void cake__evictor_make_room(cake__plan_t *plan)
 }
 
 /* ---- rounds -------------------------------------------------------------------------------------------------------*/
+
+/* Returns how many bytes the rounds have to free. */
+static uint64_t excess_bytes(const cake__evictor_t *evictor)
+{
+    uint64_t bytes = bytes_of(evictor);
+    return bytes - cake__min_u64(bytes, ROUNDS_ABOVE(evictor->limit));
+}
 
 static void end_round(cake__evictor_t *evictor, bool goes_on)
 {
@@ -243,19 +249,30 @@ static void on_written(const cake_result_t *result, void *arg)
     end_round(evictor, result->err == 0);
 }
 
-static void evict_unused(cake__evictor_t *evictor)
+/* Evicts unused candidates with an index from `first` up to `end`, until `lacking` bytes are freed. Returns the rest. */
+static uint64_t evict_candidates(cake__evictor_t *evictor, size_t first, size_t end, uint64_t lacking)
 {
     cake__reader_t reader = cake__reader(evictor->keys.data, evictor->keys.len);
-    cake__plan_t *plan = &evictor->plan;
-    bool may_go_on = begin_plan(evictor) && evictor->ended == NULL;
-    uint64_t lacking = bytes_of(evictor) - cake__min_u64(bytes_of(evictor), ROUNDS_ABOVE(evictor->limit));
-    for (size_t i = 0; may_go_on && lacking > 0 && i < evictor->key_count; i++) {
+    for (size_t i = 0; lacking > 0 && i < end; i++) {
         const cake_slice_t key = cake__get_string(&reader, CAKE_KEY_MAX);
-        if (has_bit(evictor->are_used, i) || was_used(evictor, hash_of(evictor->db, key)))
+        if (i < first || has_bit(evictor->are_used, i) || was_used(evictor, hash_of(evictor->db, key)))
             continue;
-        lacking -= cake__min_u64(lacking, cake__key_weight(plan, key));
-        evict(plan, key);
-        cake__plan_release(plan);
+        lacking -= cake__min_u64(lacking, cake__key_weight(&evictor->plan, key));
+        evict(&evictor->plan, key);
+        cake__plan_release(&evictor->plan);
+    }
+    return lacking;
+}
+
+/* A round usually needs only a few of its candidates. It starts at a random one, or the last keys in the hand's order
+ * would never be evicted. */
+static void evict_unused(cake__evictor_t *evictor)
+{
+    cake__plan_t *plan = &evictor->plan;
+    if (begin_plan(evictor) && evictor->ended == NULL) {
+        size_t first = (size_t)(cake__draw_u64(evictor->store->env) % evictor->key_count);
+        (void)evict_candidates(evictor, 0, first,
+                               evict_candidates(evictor, first, evictor->key_count, excess_bytes(evictor)));
     }
     if (plan->err != 0 || plan->count == 0 || cake__plan_write(plan, CAKE_NONE, on_written, evictor) != 0) {
         cake__plan_end(plan, false);
@@ -315,9 +332,19 @@ static cake__db_t *next_cache(cake__evictor_t *evictor)
     return NULL;
 }
 
+/* A keyspace comes into being with its first write, so the marks are renewed at every tick. */
+static void mark_caches(const cake__evictor_t *evictor, bool is_cache)
+{
+    cake__held_t *keyspace;
+    for (size_t i = 0; i < evictor->cache_count; i++) {
+        if (cake__keyspace_find(evictor->store, evictor->caches[i]->name, false, &keyspace) == 0)
+            keyspace->is_cache = is_cache;
+    }
+}
+
 static void begin_round(cake__evictor_t *evictor)
 {
-    evictor->db = bytes_of(evictor) > ROUNDS_ABOVE(evictor->limit) ? next_cache(evictor) : NULL;
+    evictor->db = excess_bytes(evictor) > 0 ? next_cache(evictor) : NULL;
     if (evictor->db == NULL) {
         look_after(evictor, TICK_MS);
         return;
@@ -350,6 +377,7 @@ static void on_timer(void *arg)
     void *ended_arg = evictor->ended_arg;
     if (evictor->db != NULL || (ended != NULL && evictor->is_serving))
         return; /* their ends come here again */
+    mark_caches(evictor, ended == NULL);
     if (ended == NULL) {
         begin_round(evictor);
         return;

@@ -1,7 +1,7 @@
 /* evictor.h: room in a storage in memory that has a limit. Keys of caches go that no node has used lately.
  *
  *      above 90%   a round: take up to 1,000 keys from where the hand is ─▶ ask the others ─▶ delete what none has used
- *      above 97%   a step that writes to a cache deletes strings, and small hashes and lists, that this node has not
+ *      above 97%   a step that writes to a cache deletes strings and small collections that this node has not
  *                  used, and asks nobody
  *
  * "Lately" is in this period or the last one, each a bit for the hash of a key. A period ends when an eighth of the

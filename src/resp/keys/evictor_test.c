@@ -88,6 +88,19 @@ static void hashes_make_room_at_once_too(void **state)
     scene_close(&scene);
 }
 
+static void a_single_node_evicts_its_own_counters(void **state)
+{
+    (void)state;
+    scene_t scene;
+    scene_open(&scene, 1);
+    for (int first = 0; first < 20000; first += AT_ONCE) {
+        write_keys(&scene.clients[1], "INCRBY", "1", first, ":1\r\n");
+        pass_ms(&scene, 50);
+    }
+    assert_in_range(cake__memory_bytes(scene.cluster.members[1].storage), LIMIT / 4 * 3, LIMIT);
+    scene_close(&scene);
+}
+
 static void a_value_that_is_larger_than_what_is_free_gets_room(void **state)
 {
     (void)state;
@@ -105,7 +118,8 @@ static void what_another_node_reads_stays(void **state)
     scene_t scene;
     scene_open(&scene, 2);
     assert_answer(&scene.clients[1], "HSET hot f 1\r\nHSET cold f 1\r\nINCR count", ":1\r\n:1\r\n:1\r\n");
-    for (int first = 0; first < 6000; first += AT_ONCE) {
+    /* Unused keys are evicted at random, so the cache is refilled often enough to reach all of them. */
+    for (int first = 0; first < 30000; first += AT_ONCE) {
         write_keys(&scene.clients[1], "HSET", "f " VALUE, first, ":1\r\n");
         pass_ms(&scene, 1000);
         assert_answer(&scene.clients[2], "HGET hot f", "$1\r\n1\r\n");
@@ -152,6 +166,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_full_cache_takes_every_write_and_keeps_what_is_read),
         cmocka_unit_test(hashes_make_room_at_once_too),
+        cmocka_unit_test(a_single_node_evicts_its_own_counters),
         cmocka_unit_test(a_value_that_is_larger_than_what_is_free_gets_room),
         cmocka_unit_test(what_another_node_reads_stays),
         cmocka_unit_test(a_database_of_kind_data_loses_nothing_and_refuses),

@@ -209,7 +209,7 @@ uint64_t cake__key_weight(cake__plan_t *plan, cake_slice_t key)
     cake__string_t string;
     cake__parts_t parts;
     read_document(plan, key, &string);
-    uint64_t bytes = string.text.len;
+    uint64_t bytes = string.has_document ? key.len + string.text.len : 0;
     for (cake__key_kind_t kind = CAKE__KEY_STRING; kind <= CAKE__KEY_LIST; kind++) {
         cake__cursor_t cursor = {0};
         if (!cake__parts_find(plan, kind, key, &parts))

@@ -2,6 +2,7 @@
 
 #include "store/documents/keyspace.h"
 #include "store/documents/lease.h"
+#include "store/documents/release.h"
 #include "store/documents/stamps.h"
 #include "store/documents/wipe.h"
 #include "store/reading/read.h"
@@ -262,6 +263,7 @@ static void note_loss(cake__held_t *keyspace)
 static void note_ended(const cake__deadline_t *deadline, cake_hlc_t version)
 {
     note_loss(deadline->keyspace);
+    cake__release_add(deadline);
     tell_ended(deadline, version);
 }
 
@@ -387,8 +389,15 @@ static void on_timer(void *arg)
     bool is_done = !cake__time_has_come(store) || run(store);
     if (is_done)
         give_back(store);
-    if (store->state == CAKE__STORE_RUNNING)
-        cake__timer_arm_ms(store->env, &store->expiry->timer, is_done ? TICK_MS : AGAIN_MS);
+    if (store->state != CAKE__STORE_RUNNING)
+        return;
+    cake__timer_arm_ms(store->env, &store->expiry->timer, is_done ? TICK_MS : AGAIN_MS);
+    cake__release_due(store);
+}
+
+void cake__expiry_run_soon(cake_store_t *store)
+{
+    cake__timer_arm_ms(store->env, &store->expiry->timer, AGAIN_MS);
 }
 
 void cake__expiry_start(cake_store_t *store)

@@ -7,6 +7,7 @@
  *                               not grow with every restart */
 #include "store/documents/purge.h"
 
+#include "storage/storage.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/settled.h"
@@ -151,7 +152,7 @@ bool cake__purges_are_full(const cake_store_t *store)
         if (cake_orswot_tombstones(keyspace->set) > store->options.max_tombstones)
             return true;
     }
-    return false;
+    return cake__memory_has_many_tombstones(store->storage);
 }
 
 /* ---- tombstones ---------------------------------------------------------------------------------------------------*/

@@ -1,0 +1,340 @@
+/* Memory is reclaimed under steady load, with a replica down, and with skewed clocks. The tests run simulated clusters
+ * whose in-memory backends have a size limit. Database 0 is a cache, and database 2 is in data mode. */
+#include "resp/clients_test.h"
+#include "storage/storage.h"
+#include "store/documents/lease.h"
+
+#include <stdlib.h>
+
+#define NODES    3
+#define LIMIT    400000u
+#define PIPELINE 50
+#define CACHE    0
+#define DATA     2
+#define VALUE    "0123456789012345678901234567890123456789012345678901234567890123456789012345678901234567890123456789"
+
+typedef struct {
+    cluster_t cluster;
+    client_t clients[NODES + 1]; /* The index is the node ID. */
+    unsigned next_key;
+} site_t;
+
+static void open_site(site_t *site, uint64_t limit, int database)
+{
+    cake_memory_options_t options = CAKE_MEMORY_OPTIONS_INIT;
+    char select[16];
+    options.max_bytes = limit;
+    site->next_key = 0;
+    snprintf(select, sizeof select, "SELECT %d", database);
+    cluster_make_new(&site->cluster, NODES, 5);
+    for (int id = 1; id <= NODES; id++) {
+        cake_storage_close(site->cluster.members[id].storage);
+        assert_int_equal(cake_memory_open_with(&options, &site->cluster.members[id].storage), 0);
+        cluster_start(&site->cluster, id);
+    }
+    cluster_wait(&site->cluster, cluster_has_joined, 20000);
+    cluster_wait(&site->cluster, cluster_takes_levels, 20000);
+    for (int id = 1; id <= NODES; id++) {
+        cluster_answer(&site->cluster, id);
+        client_open(&site->clients[id], &site->cluster, id);
+        assert_answer(&site->clients[id], select, "+OK\r\n");
+    }
+}
+
+static void close_site(site_t *site)
+{
+    for (int id = 1; id <= NODES; id++)
+        client_close(&site->clients[id]);
+    cluster_close(&site->cluster);
+}
+
+static void run_for_ms(const site_t *site, uint64_t ms)
+{
+    cake__world_run_for(site->cluster.world, ms * CAKE_NS_PER_MS);
+}
+
+/* Sends `script` through node 1 for each of PIPELINE new keys, and expects `reply` each time. Each @ in the script
+ * stands for the key, which has `key_len` bytes. */
+static void write_new_keys(site_t *site, int key_len, const char *script, const char *reply)
+{
+    cake__buf_t request, expected;
+    cake__buf_init(&request, site->clients[1].in.alloc);
+    cake__buf_init(&expected, site->clients[1].in.alloc);
+    for (int i = 0; i < PIPELINE; i++, site->next_key++) {
+        cake__put_text(&request, "%s", i == 0 ? "" : "\r\n");
+        for (const char *at = script; *at != '\0'; at++) {
+            if (*at == '@')
+                cake__put_text(&request, "k%0*u", key_len - 1, site->next_key);
+            else
+                cake__put_u8(&request, (uint8_t)*at);
+        }
+        cake__put_text(&expected, "%s", reply);
+    }
+    cake__put_u8(&request, 0);
+    cake__put_u8(&expected, 0);
+    assert_answer(&site->clients[1], (const char *)request.data, (const char *)expected.data);
+    cake__buf_free(&request);
+    cake__buf_free(&expected);
+}
+
+static cake_store_stats_t stats_of(const site_t *site, int id)
+{
+    cake_store_stats_t stats;
+    assert_int_equal(cake_store_stats(site->cluster.members[id].store, &stats), 0);
+    return stats;
+}
+
+static uint64_t live_bytes_of(const site_t *site, int id)
+{
+    return cake__memory_bytes(site->cluster.members[id].storage);
+}
+
+/* Heals the partition, and checks that all nodes end with this many live records and no tombstones. */
+static void heal_and_expect(site_t *site, uint64_t live)
+{
+    cluster_cut_off(&site->cluster, 3, false);
+    run_for_ms(site, 90000);
+    for (int id = 1; id <= NODES; id++) {
+        assert_int_equal(stats_of(site, id).live, live);
+        assert_int_equal(stats_of(site, id).tombstones, 0);
+    }
+}
+
+/* ---- caches ------------------------------------------------------------------------------------------------------ */
+
+/* Writes 1,000 new keys per second, ten times what the cache holds, and checks that the cache stays full. */
+static void keep_cache_full(site_t *site, int key_len, const char *script, const char *reply, unsigned entry_bytes)
+{
+    const unsigned capacity = LIMIT / entry_bytes;
+    while (site->next_key < 10 * capacity) {
+        write_new_keys(site, key_len, script, reply);
+        run_for_ms(site, PIPELINE);
+        for (int id = 1; id <= 2 && site->next_key > 2 * capacity; id++)
+            assert_in_range(stats_of(site, id).live, capacity * 3 / 4, capacity);
+    }
+}
+
+static void a_cache_of_tiny_values_stays_full(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, LIMIT, CACHE);
+    keep_cache_full(&site, 199, "SET @ 1", "+OK\r\n", 200);
+    close_site(&site);
+}
+
+static void a_cache_stays_full_while_a_replica_is_down(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, LIMIT, CACHE);
+    cluster_cut_off(&site.cluster, 3, true);
+    keep_cache_full(&site, 100, "SET @ " VALUE, "+OK\r\n", 200);
+    cluster_cut_off(&site.cluster, 3, false);
+    cluster_wait(&site.cluster, cluster_is_equal, 60000);
+    close_site(&site);
+}
+
+/* The keys of sets are evicted within the write that needs the room, because these writes leave no time for a round. */
+static void a_cache_of_sets_accepts_every_write(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, LIMIT, CACHE);
+    while (site.next_key < 4000)
+        write_new_keys(&site, 20, "SADD @ " VALUE VALUE VALUE VALUE, ":1\r\n");
+    assert_answer(&site.clients[1], "SETRANGE large 99999 x", ":100000\r\n");
+    close_site(&site);
+}
+
+static void a_cache_frees_expired_hashes_while_a_replica_is_down(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, LIMIT, CACHE);
+    cluster_cut_off(&site.cluster, 3, true);
+    run_for_ms(&site, 30000);
+    assert_answer(&site.clients[1], "SET lasting 1", "+OK\r\n");
+    while (site.next_key < 5000) {
+        write_new_keys(&site, 20, "HSET @ field " VALUE "\r\nEXPIRE @ 1", ":1\r\n:1\r\n");
+        run_for_ms(&site, 1000);
+    }
+    run_for_ms(&site, 10000);
+    assert_answer(&site.clients[2], "GET lasting", "$1\r\n1\r\n");
+    assert_in_range(live_bytes_of(&site, 2), 1, LIMIT / 100);
+    heal_and_expect(&site, 1);
+    close_site(&site);
+}
+
+/* ---- values that have expired or were dropped -------------------------------------------------------------------- */
+
+static void expired_strings_are_freed_while_a_replica_is_down(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, LIMIT, DATA);
+    cluster_cut_off(&site.cluster, 3, true);
+    while (site.next_key < 10000) {
+        write_new_keys(&site, 40, "SET @ " VALUE " EX 60\r\nEXPIRE @ 1", "+OK\r\n:1\r\n");
+        write_new_keys(&site, 10, "SET @ " VALUE " EX 1", "+OK\r\n");
+        run_for_ms(&site, 200);
+    }
+    run_for_ms(&site, 5000);
+    for (int id = 1; id <= 2; id++)
+        assert_in_range(live_bytes_of(&site, id), 1, LIMIT / 100);
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+static void flushdb_frees_memory_while_a_replica_is_down(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, LIMIT, DATA);
+    while (site.next_key < 2500)
+        write_new_keys(&site, 40, "SET @ " VALUE, "+OK\r\n");
+    cluster_wait(&site.cluster, cluster_is_equal, 10000);
+    cluster_cut_off(&site.cluster, 3, true);
+    assert_answer(&site.clients[1], "FLUSHDB\r\nSET after 1", "+OK\r\n+OK\r\n");
+    run_for_ms(&site, 5000);
+    for (int id = 1; id <= 2; id++)
+        assert_in_range(live_bytes_of(&site, id), 1, LIMIT / 100);
+    heal_and_expect(&site, 1);
+    assert_answer(&site.clients[3], "DBSIZE\r\nGET after", ":1\r\n$1\r\n1\r\n");
+    close_site(&site);
+}
+
+static void a_ttl_extension_on_an_unreachable_replica_survives(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, LIMIT, DATA);
+    assert_answer(&site.clients[1], "SET string v EX 5\r\nHSET hash f v\r\nEXPIRE hash 5", "+OK\r\n:1\r\n:1\r\n");
+    cluster_wait(&site.cluster, cluster_is_equal, 3000);
+    cluster_cut_off(&site.cluster, 3, true);
+    assert_answer(&site.clients[3], "EXPIRE string 3600\r\nEXPIRE hash 3600", ":1\r\n:1\r\n");
+    run_for_ms(&site, 60000);
+    heal_and_expect(&site, 3);
+    assert_answer(&site.clients[1], "GET string\r\nHGET hash f", "$1\r\nv\r\n$1\r\nv\r\n");
+    close_site(&site);
+}
+
+/* ---- clock skew -------------------------------------------------------------------------------------------------- */
+
+static void one_fast_clock_expires_no_collection_for_the_others(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, LIMIT, DATA);
+    cake__host_jump_clock(site.cluster.members[3].host, 45000);
+    run_for_ms(&site, 15000);
+    assert_answer(&site.clients[1], "HSET a f v\r\nEXPIRE a 20\r\nHSET b f v\r\nEXPIRE b 20",
+                  ":1\r\n:1\r\n:1\r\n:1\r\n");
+    run_for_ms(&site, 19000);
+    assert_answer(&site.clients[2], "HGET a f\r\nEXPIRE b 3600", "$1\r\nv\r\n:1\r\n");
+    heal_and_expect(&site, 2);
+    assert_answer(&site.clients[3], "EXISTS a\r\nHGET b f", ":0\r\n$1\r\nv\r\n");
+    close_site(&site);
+}
+
+/* Node 2 gets the string only from node 3, on which the string has already expired. */
+static void one_fast_clock_frees_no_value_that_others_still_need(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, LIMIT, DATA);
+    cake__host_jump_clock(site.cluster.members[3].host, 55000);
+    run_for_ms(&site, 15000);
+    cluster_cut_off(&site.cluster, 2, true);
+    assert_answer(&site.clients[1], "SET string v EX 50", "+OK\r\n");
+    run_for_ms(&site, 3000);
+    cake__world_cut_both(site.cluster.world, 2, 3, false);
+    run_for_ms(&site, 30000);
+    assert_answer(&site.clients[2], "GET string", "$1\r\nv\r\n");
+    close_site(&site);
+}
+
+/* ---- tombstones -------------------------------------------------------------------------------------------------- */
+
+static void tombstones_are_purged_under_steady_writes_after_a_hash_was_deleted(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, LIMIT, DATA);
+    assert_answer(&site.clients[1], "HSET once f v", ":1\r\n");
+    assert_answer(&site.clients[1], "DEL once", ":1\r\n");
+    for (int tick = 0; tick < 2000; tick++) {
+        if (tick == 100)
+            write_new_keys(&site, 10, "DEL @", ":0\r\n");
+        for (int id = 1; id <= NODES; id++)
+            assert_answer(&site.clients[id], "SET heartbeat 1", "+OK\r\n");
+        run_for_ms(&site, 5);
+    }
+    for (int id = 1; id <= NODES; id++)
+        assert_int_equal(stats_of(&site, id).tombstones, 0);
+    close_site(&site);
+}
+
+static bool has_no_live_records(void *cluster)
+{
+    cake__held_t *keyspace;
+    cake_store_t *store = ((cluster_t *)cluster)->members[2].store;
+    return cake__keyspace_find(store, cake__slice_str("data"), false, &keyspace) == 0 &&
+           cake_orswot_live(keyspace->set) == 0;
+}
+
+static void a_replica_keeps_up_with_a_burst_of_expired_collections(void **state)
+{
+    (void)state;
+    site_t site;
+    char script[64];
+    open_site(&site, 0, DATA);
+    unsigned long long expiry_ms = cake__world_wall_ms(site.cluster.world) + 10000;
+    snprintf(script, sizeof script, "SADD @ m\r\nPEXPIREAT @ %llu", expiry_ms);
+    while (site.next_key < 30000)
+        write_new_keys(&site, 8, script, ":1\r\n:1\r\n");
+    cluster_wait(&site.cluster, has_no_live_records, 30000);
+    run_for_ms(&site, 1100);
+    assert_int_equal(site.cluster.members[2].store->leases->by_id.count, 0);
+    close_site(&site);
+}
+
+/* The tombstones need 9 MB, which is more than half of their budget. */
+static void a_replica_that_holds_up_too_many_tombstones_is_removed_and_repaired(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, LIMIT, DATA);
+    assert_answer(&site.clients[1], "SET deleted 1\r\nSET kept 1", "+OK\r\n+OK\r\n");
+    cluster_wait(&site.cluster, cluster_is_equal, 3000);
+    cluster_cut_off(&site.cluster, 3, true);
+    assert_answer(&site.clients[1], "DEL deleted", ":1\r\n");
+    while (site.next_key < 20000)
+        write_new_keys(&site, 450, "DEL @", ":0\r\n");
+    run_for_ms(&site, 120000);
+    assert_int_equal(stats_of(&site, 1).tombstones, 0);
+    heal_and_expect(&site, 1);
+    assert_answer(&site.clients[3], "GET deleted\r\nGET kept", "$-1\r\n$1\r\n1\r\n");
+    close_site(&site);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_cache_of_tiny_values_stays_full),
+        cmocka_unit_test(a_cache_stays_full_while_a_replica_is_down),
+        cmocka_unit_test(a_cache_of_sets_accepts_every_write),
+        cmocka_unit_test(a_cache_frees_expired_hashes_while_a_replica_is_down),
+        cmocka_unit_test(expired_strings_are_freed_while_a_replica_is_down),
+        cmocka_unit_test(flushdb_frees_memory_while_a_replica_is_down),
+        cmocka_unit_test(a_ttl_extension_on_an_unreachable_replica_survives),
+        cmocka_unit_test(one_fast_clock_expires_no_collection_for_the_others),
+        cmocka_unit_test(one_fast_clock_frees_no_value_that_others_still_need),
+        cmocka_unit_test(tombstones_are_purged_under_steady_writes_after_a_hash_was_deleted),
+        cmocka_unit_test(a_replica_keeps_up_with_a_burst_of_expired_collections),
+        cmocka_unit_test(a_replica_that_holds_up_too_many_tombstones_is_removed_and_repaired),
+    };
+    if (getenv("CAKE_TEST_ONLY") != NULL)
+        cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
