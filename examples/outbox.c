@@ -131,7 +131,8 @@ static void schedule(void *arg)
         env->ops->timer_arm(env, &outbox->timer, env->ops->now_ns(env) + 100 * CAKE_NS_PER_MS);
 }
 
-/* Runs when the service has completed its last call. The lane finishes its queue and then calls stopped. */
+/* Runs when the service has completed its last call. The lane finishes its queued work, and then runs the callback
+ * outbox->stopped, which reports to the node that the extension has stopped. */
 static void on_service_removed(void *arg)
 {
     outbox_t *outbox = arg;
@@ -185,7 +186,7 @@ static int open_data(outbox_t *outbox)
 
     cake_registers_options_t options = CAKE_REGISTERS_OPTIONS_INIT;
     options.store = outbox->store;
-    options.patience_ms = 4000; /* A new cluster can use locks after half of this time. Default: 60000. */
+    options.patience_ms = 4000; /* This setting shortens the wait before locks work in a new cluster. */
     snprintf(dir, sizeof dir, "node%u-registers", cake_node_id(outbox->node));
     err = cake_sqlite_open(dir, NULL, &storage);
     if (err == 0 && (err = cake_registers_open(outbox->node, storage, &options, &outbox->registers)) != 0)
