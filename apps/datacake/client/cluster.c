@@ -63,7 +63,7 @@ static void print_members(const json_t *members)
 {
     json_t *member;
     size_t i;
-    printf("%6s  %-22s %-16s %-10s %6s  %-22s %s\n", "id", "address", "data centre", "status", "phi", "http",
+    printf("%6s  %-22s %-16s %-10s %6s  %-22s %s\n", "id", "address", "data center", "status", "phi", "http",
            "version");
     json_array_foreach(members, i, member)
     {
