@@ -9,7 +9,7 @@ import subprocess
 import sys
 import threading
 
-from upgrade_test import DATACAKE, RELEASED, Cluster, Node, command, main, replace, wait_for  # isort: skip
+from upgrade_test import DATACAKE, RELEASED, Node, command, main, replace, wait_for  # isort: skip
 from redis_client import Client
 
 REDIS = ("--redis", "127.0.0.1:0", "--redis-db", "0=data,level=quorum", "--redis-db", "1=cache", "--redis-db", "2=strong")
@@ -217,7 +217,7 @@ class RedisWriter(threading.Thread):
                         wait_for_registers(self.node)
                         data, strong = database(self.node, 0), database(self.node, 2)
                     self.write(data, strong)
-        except Exception as failure:
+        except (AssertionError, OSError, ValueError) as failure:
             self.failure = failure
 
     def write(self, data, strong):
