@@ -1,6 +1,5 @@
 #include "store/documents/release.h"
 
-#include "storage/storage.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/stamps.h"
@@ -13,7 +12,7 @@ void cake__release_add(const cake__deadline_t *document)
 {
     cake_store_t *store = document->keyspace->store;
     cake__releases_t *releases = store->releases;
-    if (cake__memory_limit(store->storage) == 0)
+    if (!store->is_inline)
         return;
     cake__deadline_t *queue =
         cake__grow(store->alloc, releases->queue, releases->count, &releases->capacity, sizeof *queue);

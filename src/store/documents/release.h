@@ -1,8 +1,8 @@
-/* release.h: frees the values of expired and dropped documents in an in-memory backend that has a size limit.
+/* release.h: frees the values of expired and dropped documents in an in-memory backend.
  *
  * A document that expires, or whose keyspace is dropped, becomes a tombstone in the CRDT without any write (expiry.h).
  * Its row keeps the value until the tombstone is purged, and a purge waits for every replica. While a replica is down,
- * such values would fill the limit. This module replaces each of these rows with a tombstone row that has the same dot.
+ * such values would fill the memory. This module replaces each of these rows with a tombstone row that has the same dot.
  *
  * A sync session sends a tombstone row as a delete, without an expiry time. A value is therefore released only after a
  * majority of the replicas have reached its expiry time, so that one fast clock cannot delete the document elsewhere.
