@@ -50,7 +50,7 @@ static void handle_sender(cake_rpc_call_t *call, void *arg)
 {
     outbox_t *outbox = arg;
     cake_doc_t *holder = NULL;
-    int err = cake_lock_holder(outbox->registers, LOCK_NAME, 0, 30000, &holder); /* Token 0 means a free lock. */
+    int err = cake_lock_holder(outbox->registers, LOCK_NAME, 0, 30000, &holder);
     cake_slice_t address = cake_doc_value(holder);
     report("respond", err == 0 ? cake_rpc_reply(call, address.data, address.len) : cake_rpc_fail(call, err, NULL));
     cake_doc_free(holder);
