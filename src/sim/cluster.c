@@ -9,6 +9,7 @@
 #include "node/node.h"
 #include "sim/registers.h"
 #include "store/replicas/peers.h"
+#include "store/documents/release.h"
 
 #include <stdio.h>
 
@@ -105,8 +106,11 @@ static int start_node(cake__trial_node_t *node, bool with_seeds)
     err = cake_store_open(node->node, &node->disk.base, &options, &node->store);
     if (err != 0)
         cake__disk_crash(&node->disk, false); /* the store has not taken it */
-    if (err == 0)
+    if (err == 0) {
+        /* Half of the seeds free expired values as the in-memory backend does. Simulated disks never really block. */
+        node->store->releases->is_enabled |= trial->seed % 2 == 0;
         cake__check_counted(node);
+    }
     if (err == 0)
         err = cake_store_watch(node->store, NULL, on_change, node, &node->changes);
     memset(node->written, 0, key_count(trial) * sizeof *node->written); /* watches tell only of later writes */

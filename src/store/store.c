@@ -519,6 +519,7 @@ static cake_store_t *make_store(cake_node_t *node, cake_storage_t *storage, cons
     store->options = *options;
     fill_options(&store->options);
     store->is_inline = (storage->ops->flags & CAKE_STORAGE_INLINE) != 0;
+    store->releases->is_enabled = store->is_inline;
     store->writes_anywhere = env->ops->version >= 4 && (storage->ops->flags & CAKE_STORAGE_WRITES_ANYWHERE) != 0;
     store->storage_fetches = (storage->ops->flags & CAKE_STORAGE_FETCHES) != 0;
     store->reads_anywhere = (storage->ops->flags & CAKE_STORAGE_CONCURRENT_READS) != 0;

@@ -254,6 +254,26 @@ static void one_fast_clock_frees_no_value_that_others_still_need(void **state)
     close_site(&site);
 }
 
+/* Node 2 still has the string when the nodes compare their records, and has released it when its row is fetched. The
+ * loop starts the verification at different times, so that it meets this window. */
+static void verify_does_not_take_a_released_value_for_damage(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, LIMIT, DATA);
+    cake__host_jump_clock(site.cluster.members[2].host, -2000);
+    cake__world_slow_link(site.cluster.world, 1, 2, 400 * CAKE_NS_PER_MS);
+    cake__world_slow_link(site.cluster.world, 1, 3, 400 * CAKE_NS_PER_MS);
+    for (uint64_t delay_ms = 2000; delay_ms < 7000; delay_ms += 250) {
+        cake_verify_report_t result;
+        assert_answer(&site.clients[1], "SET string v PX 4000", "+OK\r\n");
+        run_for_ms(&site, delay_ms);
+        assert_int_equal(cake_store_verify(site.cluster.members[1].store, NULL, &result), 0);
+        assert_int_equal(result.different, 0);
+    }
+    close_site(&site);
+}
+
 /* ---- tombstones -------------------------------------------------------------------------------------------------- */
 
 static void tombstones_are_purged_under_steady_writes_after_a_hash_was_deleted(void **state)
@@ -330,6 +350,7 @@ int main(void)
         cmocka_unit_test(a_ttl_extension_on_an_unreachable_replica_survives),
         cmocka_unit_test(one_fast_clock_expires_no_collection_for_the_others),
         cmocka_unit_test(one_fast_clock_frees_no_value_that_others_still_need),
+        cmocka_unit_test(verify_does_not_take_a_released_value_for_damage),
         cmocka_unit_test(tombstones_are_purged_under_steady_writes_after_a_hash_was_deleted),
         cmocka_unit_test(a_replica_keeps_up_with_a_burst_of_expired_collections),
         cmocka_unit_test(a_replica_that_holds_up_too_many_tombstones_is_removed_and_repaired),

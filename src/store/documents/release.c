@@ -12,7 +12,7 @@ void cake__release_add(const cake__deadline_t *document)
 {
     cake_store_t *store = document->keyspace->store;
     cake__releases_t *releases = store->releases;
-    if (!store->is_inline)
+    if (!releases->is_enabled)
         return;
     cake__deadline_t *queue =
         cake__grow(store->alloc, releases->queue, releases->count, &releases->capacity, sizeof *queue);
@@ -49,11 +49,14 @@ static int stage_batch(cake__task_t *task, cake__set_change_t *change)
         int err = storage->ops->fetch(storage, keyspace, &document->id, 1, append_key, &releases->keys);
         if (err != 0 || releases->keys.len == before)
             continue; /* An error here would fail the other writes of the lane's batch. */
-        releases->rows[count++] = (cake_write_t){.keyspace = keyspace,
-                                                 .key.len = releases->keys.len - before - CAKE__DEADLINE_BYTES,
-                                                 .id = record->id,
-                                                 .hlc = record->hlc,
-                                                 .dot = record->dot};
+        const cake_slice_t key =
+            cake__slice(releases->keys.data + before, releases->keys.len - before - CAKE__DEADLINE_BYTES);
+        if (document->at != 0 && cake__may_be_collected(key)) {
+            releases->keys.len = before; /* Verification could not tell this row from one that a sweep has written. */
+            continue;
+        }
+        releases->rows[count++] = (cake_write_t){
+            .keyspace = keyspace, .key.len = key.len, .id = record->id, .hlc = record->hlc, .dot = record->dot};
     }
     uint8_t *key = releases->keys.data;
     for (size_t i = 0; i < count; i++) {

@@ -2,10 +2,12 @@
  *
  * A document that expires, or whose keyspace is dropped, becomes a tombstone in the CRDT without any write (expiry.h).
  * Its row keeps the value until the tombstone is purged, and a purge waits for every replica. While a replica is down,
- * such values would fill the memory. This module replaces each of these rows with a tombstone row that has the same dot.
+ * such values would fill the memory. This module replaces each of these rows with a tombstone row of the same dot.
  *
  * A sync session sends a tombstone row as a delete, without an expiry time. A value is therefore released only after a
  * majority of the replicas have reached its expiry time, so that one fast clock cannot delete the document elsewhere.
+ *
+ * An element of a collection that expires by a TTL of its own is not released.
  *
  * All functions run on the event loop thread. */
 #ifndef CAKE_STORE_RELEASE_H
@@ -14,6 +16,8 @@
 #include "store/documents/expiry.h"
 
 typedef struct cake__releases {
+    /* Releasing reads keys on the event loop thread, so the store enables it only for a backend that never blocks. */
+    bool is_enabled;
     /* The documents that wait, in the order in which they became tombstones. Those before `first` are done. Each entry
      * stands for a tombstone, so the queue is smaller than the rows that it frees. */
     cake__deadline_t *queue;
