@@ -21,15 +21,13 @@
 
 #include "base/list.h"
 #include "base/lock.h"
-#include "base/deadline.h"
 #include "base/map.h"
 #include "base/pile.h"
+#include "storage/usage.h"
 
 #define STAGED_KEPT 4096 /* entries of the work space kept between batches */
 #define SWAPPED_MAX 1024 /* bytes of a value: to copy more takes longer than to find its place */
 #define AHEAD       6    /* writes of a batch: so far ahead their rows are fetched, and their shortcuts twice as far */
-
-#define TOMBSTONE_BUDGET_MIN (UINT64_C(16) << 20)
 
 typedef struct keyspace {
     cake__tree_t rows;
@@ -67,8 +65,7 @@ typedef struct leftover {
 typedef struct memory {
     cake_storage_t base;
     cake_alloc_t alloc;
-    uint64_t max_bytes, bytes; /* keys and values, of rows and metas */
-    uint64_t tombstone_bytes;  /* This is the part of `bytes` that belongs to tombstones. */
+    cake__usage_t usage;
     cake__rwlock_t lock;
     cake__map_t names;
     cake__tree_t metas;
@@ -87,31 +84,6 @@ static memory_t *memory_of(cake_storage_t *storage)
 }
 
 /* ---- rows -------------------------------------------------------------------------------------------------------- */
-
-static uint64_t row_bytes(const cake__memory_row_t *row)
-{
-    return row == NULL ? 0 : (uint64_t)row->key_len + row->value_len;
-}
-
-/* The store writes some tombstones as puts whose expiry time is CAKE__GONE_MS. */
-static bool is_gone(uint64_t seq, const void *value, size_t value_len)
-{
-    return (seq & CAKE__SEQ_EXPIRES) != 0 && value_len >= CAKE__DEADLINE_BYTES &&
-           cake__deadline_ms(value) == CAKE__GONE_MS;
-}
-
-static uint64_t tombstone_bytes(const cake__memory_row_t *row)
-{
-    return row->is_tombstone || is_gone(row->dot.seq, cake__row_value(row).data, row->value_len) ? row_bytes(row) : 0;
-}
-
-/* Updates the byte counts when the row `added` takes the place of the row `removed`. Either may be NULL. */
-static void count_replacement(memory_t *memory, const cake__memory_row_t *removed, const cake__memory_row_t *added)
-{
-    memory->bytes += row_bytes(added) - row_bytes(removed);
-    memory->tombstone_bytes += added == NULL ? 0 : tombstone_bytes(added);
-    memory->tombstone_bytes -= removed == NULL ? 0 : tombstone_bytes(removed);
-}
 
 static cake__memory_row_t *new_row(memory_t *memory, const cake_id_t *id, cake_slice_t key, cake_slice_t value)
 {
@@ -375,7 +347,7 @@ static int put_row(memory_t *memory, cake__tree_t *tree, cake__map_t *long_ids, 
     }
     note_replaced(staged->keyspace, staged->old, row);
     bool had_old = staged->old != NULL && !staged->old->is_erased; /* an erased one was subtracted before */
-    count_replacement(memory, had_old ? staged->old : NULL, row);
+    cake__usage_replace(&memory->usage, had_old ? staged->old : NULL, row);
     return 0;
 }
 
@@ -389,7 +361,7 @@ static bool put_in_place(memory_t *memory, staged_t *staged)
     if (there == NULL || there->is_erased || there->value_len != row->value_len ||
         !cake__slice_equal(id_slice(there), id_slice(row)))
         return false;
-    count_replacement(memory, there, row);
+    cake__usage_replace(&memory->usage, there, row);
     cake__rows_swap(there, row);
     staged->row = there;
     staged->old = row;
@@ -409,7 +381,7 @@ static int erase_row(memory_t *memory, cake__tree_t *tree, cake__memory_row_t *r
     }
     row->is_erased = true;
     staged->old = row;
-    count_replacement(memory, row, NULL);
+    cake__usage_replace(&memory->usage, row, NULL);
     return 0;
 }
 
@@ -483,39 +455,11 @@ static void prefetch(const keyspace_t *last, const cake_batch_t *batch, size_t d
         cake__shortcuts_prefetch(&last->shortcuts, batch->writes[done + AHEAD].key, true);
 }
 
-static bool is_delete(const cake_write_t *write)
-{
-    return write->kind != CAKE_WRITE_PUT || is_gone(write->dot.seq, write->value.data, write->value.len);
-}
-
-/* Tombstones wait for every replica, so they pile up while one is down. They have a budget of their own, or they would
- * crowd out the live data. */
-static uint64_t tombstone_budget(const memory_t *memory)
-{
-    return cake__max_u64(memory->max_bytes, TOMBSTONE_BUDGET_MIN);
-}
-
-/* Returns the bytes that count toward max_bytes: all live data, and the tombstones that exceed their budget. */
-static uint64_t charged_bytes(const memory_t *memory)
-{
-    return memory->bytes - cake__min_u64(memory->tombstone_bytes, tombstone_budget(memory));
-}
-
-/* A delete may take more room before it gives any: that of a collection is one tombstone more, and its elements go
- * later. Without some leeway for that, a storage that is full of collections would stay so. */
-static uint64_t limit_for(const memory_t *memory, const cake_batch_t *batch)
-{
-    bool only_deletes = batch->write_count > 0;
-    for (size_t i = 0; i < batch->write_count && only_deletes; i++)
-        only_deletes = is_delete(&batch->writes[i]);
-    return memory->max_bytes + (only_deletes ? memory->max_bytes / 16 : 0);
-}
-
 static int apply(memory_t *memory, const cake_batch_t *batch, leftover_t **leftover)
 {
     size_t count = batch->write_count + batch->meta_count, done = 0;
-    const uint64_t total_before = memory->bytes, tombstones_before = memory->tombstone_bytes;
-    uint64_t bytes_before = charged_bytes(memory), most = bytes_before;
+    const cake__usage_t before = memory->usage;
+    uint64_t peak = cake__usage_charged(&before);
     keyspace_t *last = NULL;
     int err = freeze_snapshots(memory, count, leftover);
     for (; done < count && err == 0; done++) {
@@ -523,14 +467,10 @@ static int apply(memory_t *memory, const cake_batch_t *batch, leftover_t **lefto
         prefetch(last, batch, done);
         err = done < batch->write_count ? apply_write(memory, &batch->writes[done], &last, staged)
                                         : apply_meta(memory, &batch->metas[done - batch->write_count], staged);
-        most = cake__max_u64(most, charged_bytes(memory));
+        peak = cake__max_u64(peak, cake__usage_charged(&memory->usage));
     }
     bool last_failed = err != 0;
-    /* What is put and erased again asks whether there is room for it. */
-    uint64_t bytes =
-        memory->bytes == total_before && charged_bytes(memory) == bytes_before ? most : charged_bytes(memory);
-    if (err == 0 && memory->max_bytes != 0 && bytes > memory->max_bytes && bytes > bytes_before &&
-        bytes > limit_for(memory, batch))
+    if (err == 0 && !cake__usage_allows(&before, &memory->usage, peak, batch))
         err = CAKE_ENOSPC;
     if (err == 0)
         return 0;
@@ -538,8 +478,7 @@ static int apply(memory_t *memory, const cake_batch_t *batch, leftover_t **lefto
         cake__pile_give(&memory->pile, &memory->alloc, memory->staged[i - 1].row);
     for (size_t i = done; i > 0; i--)
         take_back(memory, &memory->staged[i - 1], !(last_failed && i == done));
-    memory->bytes = total_before;
-    memory->tombstone_bytes = tombstones_before;
+    memory->usage = before;
     return err;
 }
 
@@ -614,31 +553,33 @@ static bool is_in_memory(const cake_storage_t *storage)
     return storage->ops->get == memory_get;
 }
 
+/* Returns all zeroes for any other backend. */
+static cake__usage_t usage_of(cake_storage_t *storage)
+{
+    if (!is_in_memory(storage))
+        return (cake__usage_t){0};
+    memory_t *memory = memory_of(storage);
+    cake__rwlock_read(&memory->lock);
+    const cake__usage_t usage = memory->usage;
+    cake__rwlock_give(&memory->lock);
+    return usage;
+}
+
 uint64_t cake__memory_limit(cake_storage_t *storage)
 {
-    return is_in_memory(storage) ? memory_of(storage)->max_bytes : 0;
+    return usage_of(storage).max_bytes;
 }
 
 uint64_t cake__memory_bytes(cake_storage_t *storage)
 {
-    if (!is_in_memory(storage))
-        return 0;
-    memory_t *memory = memory_of(storage);
-    cake__rwlock_read(&memory->lock);
-    uint64_t bytes = memory->bytes - memory->tombstone_bytes;
-    cake__rwlock_give(&memory->lock);
-    return bytes;
+    const cake__usage_t usage = usage_of(storage);
+    return usage.bytes - usage.tombstone_bytes;
 }
 
 bool cake__memory_has_many_tombstones(cake_storage_t *storage)
 {
-    if (cake__memory_limit(storage) == 0)
-        return false;
-    memory_t *memory = memory_of(storage);
-    cake__rwlock_read(&memory->lock);
-    bool has_many = memory->tombstone_bytes > tombstone_budget(memory) / 2;
-    cake__rwlock_give(&memory->lock);
-    return has_many;
+    const cake__usage_t usage = usage_of(storage);
+    return cake__usage_has_many_tombstones(&usage);
 }
 
 void cake__memory_prefetch(cake_storage_t *storage, cake_slice_t name, const cake_slice_t *keys, size_t count)
@@ -826,7 +767,7 @@ int cake_memory_open_with(const cake_memory_options_t *options, cake_storage_t *
     memory_t *memory = cake__malloc(&alloc, sizeof *memory);
     if (memory == NULL)
         return CAKE_ENOMEM;
-    *memory = (memory_t){.base.ops = &memory_ops, .alloc = alloc, .max_bytes = chosen.max_bytes};
+    *memory = (memory_t){.base.ops = &memory_ops, .alloc = alloc, .usage.max_bytes = chosen.max_bytes};
     cake__rwlock_init(&memory->lock);
     cake__map_init(&memory->names, &memory->alloc);
     memory->spares.alloc = &memory->alloc;

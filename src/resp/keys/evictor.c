@@ -249,7 +249,8 @@ static void on_written(const cake_result_t *result, void *arg)
     end_round(evictor, result->err == 0);
 }
 
-/* Evicts unused candidates with an index from `first` up to `end`, until `lacking` bytes are freed. Returns the rest. */
+/* Evicts unused candidates with an index from `first` up to `end`, until `lacking` bytes are freed. Returns how many
+ * bytes are still lacking. */
 static uint64_t evict_candidates(cake__evictor_t *evictor, size_t first, size_t end, uint64_t lacking)
 {
     cake__reader_t reader = cake__reader(evictor->keys.data, evictor->keys.len);

@@ -1,11 +1,11 @@
 /* Races every pair and triple of the commands below on three simulated nodes, and checks the results with spec_test.h.
  *
- * Each race has a key of its own, so one cluster runs all of them together. The nodes start with equal keys, are cut off
- * from each other, run one command each, and are then reconnected.
+ * Each race has a key of its own, so one cluster runs all of them together. The nodes start with equal keys, are cut
+ * off from each other, run one command each, and are then reconnected.
  *
  * The engine does not meet the specification yet. Each scenario therefore records how many violations it has today, and
- * the test fails if a number rises. Lower the numbers when a change fixes a kind of violation. With CAKE_TEST_LOG=1, the
- * test prints every violation that involves at most two commands.
+ * the test fails if a number rises. Lower the numbers when a change fixes a kind of violation. With CAKE_TEST_LOG=1,
+ * the test prints every violation that involves at most two commands.
  * ctest: no-tsan: it has one thread */
 #include "resp/clients_test.h"
 #include "resp/keys/spec_test.h"

@@ -30,7 +30,7 @@ typedef struct cake__releases {
     cake__buf_t keys; /* For each row, this buffer holds the key and then room for a TTL header. */
 } cake__releases_t;
 
-/* Queues a document that has just become a tombstone. If there is no memory for the entry, the purge frees the value. */
+/* Queues a document that has just become a tombstone. Without memory for the entry, the purge frees the value. */
 void cake__release_add(const cake__deadline_t *document);
 
 /* Releases a bounded number of the documents that are due, and asks for another call soon if more are waiting. */

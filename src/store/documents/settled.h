@@ -24,9 +24,11 @@ typedef struct cake__settled {
 
 /* Notes that the peer has reported this context. */
 void cake__settled_told(const cake__held_t *keyspace, cake__acked_t *peer, const cake__context_t *context);
-/* Whether all is here that the replicas had then; if not, they are asked. Silent ones count until they are forgotten:
- * they may be the majority, and this node the one that is away. A cache does not wait for an unreachable minority. If
- * such a replica has extended a TTL, the collection expires all the same, which is equivalent to an eviction. */
+/* Returns whether this node has every write that the replicas had at the time `ns`, and asks them if it does not. An
+ * unreachable replica counts until it is removed, because this node may be the one that is cut off from the majority.
+ *
+ * A cache does not wait for an unreachable minority. If such a replica has extended a TTL, the collection expires all
+ * the same, which is equivalent to an eviction. */
 bool cake__settled_since(cake__held_t *keyspace, uint64_t ns);
 /* Ends the round if it can, and begins the next one, or the first. True: that one will settle more. */
 bool cake__settled_look(cake__held_t *keyspace);

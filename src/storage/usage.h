@@ -1,0 +1,31 @@
+/* usage.h: counts the bytes in the in-memory backend, and decides whether a batch fits into its limit.
+ *
+ * Tombstones wait for every replica, so they pile up while a replica is down. They have a budget of their own, or they
+ * would crowd out the live data. The budget is as large as the limit, and at least 16 MiB. Only the tombstones beyond
+ * the budget count toward the limit. */
+#ifndef CAKE_STORAGE_USAGE_H
+#define CAKE_STORAGE_USAGE_H
+
+#include "storage/tree.h"
+
+typedef struct cake__usage {
+    uint64_t max_bytes;       /* This is the limit, or 0 if there is none. */
+    uint64_t bytes;           /* This is the size of all keys and values, in rows and in metadata. */
+    uint64_t tombstone_bytes; /* This is the part of `bytes` that belongs to tombstones. */
+} cake__usage_t;
+
+/* Updates the counts when the row `added` takes the place of the row `removed`. Either row may be NULL. */
+void cake__usage_replace(cake__usage_t *usage, const cake__memory_row_t *removed, const cake__memory_row_t *added);
+
+/* Returns the bytes that count toward the limit. */
+uint64_t cake__usage_charged(const cake__usage_t *usage);
+
+/* Returns whether a batch may change the usage from `before` to `after`. `peak` is the highest charge that was reached
+ * in the middle of the batch. */
+bool cake__usage_allows(const cake__usage_t *before, const cake__usage_t *after, uint64_t peak,
+                        const cake_batch_t *batch);
+
+/* Returns whether there is a limit, and the tombstones use more than half of their budget. */
+bool cake__usage_has_many_tombstones(const cake__usage_t *usage);
+
+#endif
