@@ -107,7 +107,7 @@ static int start_node(cake__trial_node_t *node, bool with_seeds)
     if (err != 0)
         cake__disk_crash(&node->disk, false); /* the store has not taken it */
     if (err == 0) {
-        /* Half of the seeds free expired values as the in-memory backend does. Simulated disks never really block. */
+        /* Half of the seeds free expired values as a backend with a size limit does. Simulated disks never block. */
         node->store->releases->is_enabled |= trial->seed % 2 == 0;
         cake__check_counted(node);
     }

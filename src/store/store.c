@@ -5,17 +5,18 @@
 #include "store/store.h"
 
 #include "hlc/classes.h"
+#include "storage/storage.h"
 #include "store/catching_up/pulse.h"
 #include "store/catching_up/serve.h"
 #include "store/catching_up/want.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
-#include "store/documents/release.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/lease.h"
 #include "store/documents/wipe.h"
 #include "store/documents/purge.h"
+#include "store/documents/release.h"
 #include "store/documents/room.h"
 #include "store/reading/read.h"
 #include "store/replicas/contacts.h"
@@ -519,7 +520,7 @@ static cake_store_t *make_store(cake_node_t *node, cake_storage_t *storage, cons
     store->options = *options;
     fill_options(&store->options);
     store->is_inline = (storage->ops->flags & CAKE_STORAGE_INLINE) != 0;
-    store->releases->is_enabled = store->is_inline;
+    store->releases->is_enabled = cake__memory_limit(storage) != 0;
     store->writes_anywhere = env->ops->version >= 4 && (storage->ops->flags & CAKE_STORAGE_WRITES_ANYWHERE) != 0;
     store->storage_fetches = (storage->ops->flags & CAKE_STORAGE_FETCHES) != 0;
     store->reads_anywhere = (storage->ops->flags & CAKE_STORAGE_CONCURRENT_READS) != 0;

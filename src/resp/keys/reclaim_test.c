@@ -254,6 +254,21 @@ static void one_fast_clock_frees_no_value_that_others_still_need(void **state)
     close_site(&site);
 }
 
+/* Node 3 hides the string but keeps its record, because a replica that starts empty may copy the data from node 3. */
+static void one_fast_clock_purges_no_string_that_a_new_replica_needs(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, LIMIT, DATA);
+    cake__host_jump_clock(site.cluster.members[3].host, 55000);
+    run_for_ms(&site, 15000);
+    assert_answer(&site.clients[1], "SET string v EX 50", "+OK\r\n");
+    run_for_ms(&site, 15000);
+    assert_int_equal(stats_of(&site, 3).live, 1);
+    assert_answer(&site.clients[3], "GET string", "$-1\r\n");
+    close_site(&site);
+}
+
 /* Node 2 still has the string when the nodes compare their records, and has released it when its row is fetched. The
  * loop starts the verification at different times, so that it meets this window. */
 static void verify_does_not_take_a_released_value_for_damage(void **state)
@@ -338,6 +353,23 @@ static void a_replica_that_holds_up_too_many_tombstones_is_removed_and_repaired(
     close_site(&site);
 }
 
+static void many_tombstones_do_not_cost_a_ttl_extension_in_a_data_database(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, LIMIT, DATA);
+    assert_answer(&site.clients[1], "HSET hash f v\r\nEXPIRE hash 10", ":1\r\n:1\r\n");
+    cluster_wait(&site.cluster, cluster_is_equal, 3000);
+    cluster_cut_off(&site.cluster, 3, true);
+    assert_answer(&site.clients[3], "PERSIST hash", ":1\r\n");
+    while (site.next_key < 20000)
+        write_new_keys(&site, 450, "DEL @", ":0\r\n");
+    run_for_ms(&site, 120000);
+    heal_and_expect(&site, 1);
+    assert_answer(&site.clients[1], "HGET hash f", "$1\r\nv\r\n");
+    close_site(&site);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -350,10 +382,12 @@ int main(void)
         cmocka_unit_test(a_ttl_extension_on_an_unreachable_replica_survives),
         cmocka_unit_test(one_fast_clock_expires_no_collection_for_the_others),
         cmocka_unit_test(one_fast_clock_frees_no_value_that_others_still_need),
+        cmocka_unit_test(one_fast_clock_purges_no_string_that_a_new_replica_needs),
         cmocka_unit_test(verify_does_not_take_a_released_value_for_damage),
         cmocka_unit_test(tombstones_are_purged_under_steady_writes_after_a_hash_was_deleted),
         cmocka_unit_test(a_replica_keeps_up_with_a_burst_of_expired_collections),
         cmocka_unit_test(a_replica_that_holds_up_too_many_tombstones_is_removed_and_repaired),
+        cmocka_unit_test(many_tombstones_do_not_cost_a_ttl_extension_in_a_data_database),
     };
     if (getenv("CAKE_TEST_ONLY") != NULL)
         cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

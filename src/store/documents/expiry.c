@@ -311,12 +311,18 @@ static bool is_first_over(const cake_store_t *store)
     return store->expiry->count > 0 && cake__is_over(store, store->expiry->deadlines[0].at / 2);
 }
 
-/* What ends is dropped here soon, and no session brings it back. So this is called only if most replicas have that time
- * of day. Until then documents are hidden. False: there are more. */
+/* A document that has become a tombstone is purged soon, and no session brings it back. An expiry is therefore final
+ * only when the clocks of a majority have reached it. Until then, this node only hides the document. */
+static bool is_first_final(const cake_store_t *store)
+{
+    return is_first_over(store) && cake__majority_has_reached(store, store->expiry->deadlines[0].at / 2);
+}
+
+/* Applies a bounded number of final expiries. Returns false if more are waiting. */
 static bool run(cake_store_t *store)
 {
     cake__expiry_t *expiry = store->expiry;
-    for (size_t i = 0; is_first_over(store); i++) {
+    for (size_t i = 0; is_first_final(store); i++) {
         if (i == STEP || !cake__expiry_has_room(store))
             return false;
         cake__deadline_t deadline = expiry->deadlines[0];
@@ -354,8 +360,7 @@ static uint64_t find_over(const cake__held_t *keyspace, const cake_record_t *rec
 
 void cake__expiry_settle(cake_store_t *store)
 {
-    if (is_first_over(store) && cake__time_has_come(store))
-        (void)run(store);
+    (void)run(store);
 }
 
 bool cake__expiry_hides(const cake__held_t *keyspace, const cake_record_t *record)
@@ -386,7 +391,7 @@ static void give_back(cake_store_t *store)
 static void on_timer(void *arg)
 {
     cake_store_t *store = arg;
-    bool is_done = !cake__time_has_come(store) || run(store);
+    bool is_done = run(store);
     if (is_done)
         give_back(store);
     if (store->state != CAKE__STORE_RUNNING)

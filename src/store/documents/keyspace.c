@@ -102,7 +102,8 @@ static bool has_expired(const void *keyspace, const void *tag)
 {
     const cake_store_t *store = ((const cake__held_t *)keyspace)->store;
     uint64_t expires_ms = cake__value_expires_ms(tag);
-    return expires_ms == CAKE__GONE_MS || (cake__is_over(store, expires_ms) && cake__time_has_come(store));
+    return expires_ms == CAKE__GONE_MS ||
+           (cake__is_over(store, expires_ms) && cake__majority_has_reached(store, expires_ms));
 }
 
 static int make_keyspace(cake_store_t *store, cake_slice_t name, cake__held_t **out)

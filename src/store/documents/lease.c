@@ -142,15 +142,6 @@ static ending_t *ending_of(cake__held_t *keyspace, const cake_record_t *lease, u
     return ending;
 }
 
-/* Other nodes may extend the TTL until their own clocks reach the expiry time. This node's clock may be ahead, so the
- * wait for such extensions starts only when a majority of the clocks have reached that time. */
-static void check_clocks(ending_t *ending)
-{
-    const cake_store_t *store = ending->keyspace->store;
-    if (ending->over_ns == CAKE_NEVER && cake__majority_has_reached(store, ending->ends_ms))
-        ending->over_ns = cake__now_ns(store->env);
-}
-
 bool cake__lease_over(cake__held_t *keyspace, const cake_id_t *id, cake_hlc_t hlc, uint64_t ends_ms)
 {
     cake_record_t record;
@@ -158,7 +149,7 @@ bool cake__lease_over(cake__held_t *keyspace, const cake_id_t *id, cake_hlc_t hl
         return true;
     ending_t *ending = ending_of(keyspace, &record, ends_ms);
     if (ending != NULL)
-        check_clocks(ending);
+        ending->over_ns = cake__now_ns(keyspace->store->env);
     return ending != NULL;
 }
 
@@ -314,7 +305,7 @@ static bool is_settled(const ending_t *ending)
 /* So that nothing is missing here which tells that the end was taken away. */
 static bool is_repaired(const ending_t *ending)
 {
-    return ending->keyspace->pull == NULL && cake__time_has_come(ending->keyspace->store);
+    return ending->keyspace->pull == NULL && cake__majority_has_reached(ending->keyspace->store, ending->ends_ms);
 }
 
 static void end(ending_t *ending, bool is_done)
@@ -394,7 +385,6 @@ static void on_timer(void *arg)
     while (!cake__list_is_empty(&store->leases->over) && looks++ < LOOKS && store->leases->running < RUNNING_MAX) {
         ending_t *ending = CAKE_CONTAINER_OF(store->leases->over.next, ending_t, link);
         bool is_removed = is_removed_with_copies(ending);
-        check_clocks(ending);
         if (!is_current(ending) && !is_removed) {
             forget(ending);
         } else if (is_removed ? is_repaired(ending) : now_ms >= due_ms(ending) && is_settled(ending)) {

@@ -2,8 +2,6 @@
 
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
-#include "store/documents/stamps.h"
-#include "store/documents/wipe.h"
 
 #define BATCH_MAX 250u  /* The event loop thread handles about this many entries before it does other work. */
 #define DELAY_MS  1000u /* While all replicas are up, most expired documents are purged within this time. */
@@ -24,48 +22,53 @@ void cake__release_add(const cake__deadline_t *document)
 
 static int append_key(void *keys, const cake_row_t *row)
 {
-    static const uint8_t header[CAKE__DEADLINE_BYTES];
     cake__put_bytes(keys, row->key.data, row->key.len);
-    cake__put_bytes(keys, header, sizeof header);
     return ((cake__buf_t *)keys)->err;
 }
 
-/* A document that has been purged or written again since it was queued needs nothing. The rows get their keys in a
- * second pass, because the buffer of keys moves while it grows. */
+/* Appends the key of the record and its new TTL header to releases->bytes, and describes them in `row`. The buffer may
+ * still move, so the row gets only their lengths. Returns false if the key cannot be read. */
+static bool make_row(cake__releases_t *releases, const cake_record_t *record, cake_write_t *row)
+{
+    cake_storage_t *storage = releases->task.keyspace->store->storage;
+    const cake_slice_t keyspace = cake__slice_str(releases->task.keyspace->name);
+    const size_t before = releases->bytes.len;
+    int err = storage->ops->fetch(storage, keyspace, &record->id, 1, append_key, &releases->bytes);
+    const size_t key_len = releases->bytes.len - before;
+    uint8_t *header = err == 0 && key_len > 0 ? cake__buf_extend(&releases->bytes, CAKE__DEADLINE_BYTES) : NULL;
+    if (header == NULL) {
+        releases->bytes.len = before;
+        return false;
+    }
+    cake__deadline_put(header, CAKE__GONE_MS, cake__since(record));
+    *row = (cake_write_t){.kind = CAKE_WRITE_PUT,
+                          .keyspace = keyspace,
+                          .key.len = key_len,
+                          .value.len = CAKE__DEADLINE_BYTES,
+                          .id = record->id,
+                          .hlc = record->hlc,
+                          .dot = {record->dot.actor, cake__row_seq(record->dot.seq, true)}};
+    return true;
+}
+
+/* A document that has been purged or written again since it was queued needs nothing. A document whose key cannot be
+ * read is left to the purge, because an error here would fail the other writes of the lane's batch. */
 static int stage_batch(cake__task_t *task, cake__set_change_t *change)
 {
     cake__releases_t *releases = CAKE_CONTAINER_OF(task, cake__releases_t, task);
-    cake_storage_t *storage = task->keyspace->store->storage;
-    const cake_slice_t keyspace = cake__slice_str(task->keyspace->name);
-    cake_record_t records[BATCH_MAX];
-    size_t count = 0;
     for (size_t i = 0; i < releases->batch_count; i++) {
         const cake__deadline_t *document = &releases->queue[releases->first + i];
-        cake_record_t *record = &records[count];
-        size_t before = releases->keys.len;
-        if (!cake__change_find(change, &document->id, record, NULL) || !record->is_tombstone ||
-            record->hlc != document->hlc)
-            continue;
-        int err = storage->ops->fetch(storage, keyspace, &document->id, 1, append_key, &releases->keys);
-        if (err != 0 || releases->keys.len == before)
-            continue; /* An error here would fail the other writes of the lane's batch. */
-        const cake_slice_t key =
-            cake__slice(releases->keys.data + before, releases->keys.len - before - CAKE__DEADLINE_BYTES);
-        if (document->at != 0 && cake__may_be_collected(key)) {
-            releases->keys.len = before; /* Verification could not tell this row from one that a sweep has written. */
-            continue;
-        }
-        releases->rows[count++] = (cake_write_t){
-            .keyspace = keyspace, .key.len = key.len, .id = record->id, .hlc = record->hlc, .dot = record->dot};
+        cake_record_t record;
+        if (cake__change_find(change, &document->id, &record, NULL) && record.is_tombstone &&
+            record.hlc == document->hlc)
+            task->row_count += make_row(releases, &record, &releases->rows[task->row_count]);
     }
-    uint8_t *key = releases->keys.data;
-    for (size_t i = 0; i < count; i++) {
-        cake_write_t *row = &releases->rows[i];
-        row->key.data = key;
-        cake__row_make_tombstone(row, &records[i], key + row->key.len);
-        key += row->key.len + CAKE__DEADLINE_BYTES;
+    const uint8_t *at = releases->bytes.data;
+    for (cake_write_t *row = releases->rows; row < releases->rows + task->row_count; row++) {
+        row->key.data = at;
+        row->value.data = at + row->key.len;
+        at += row->key.len + row->value.len;
     }
-    task->row_count = count;
     return 0;
 }
 
@@ -92,7 +95,7 @@ static void finish_batch(cake__task_t *task, int err)
     releases->first += err == 0 ? releases->batch_count : 0;
     releases->turn_count += releases->batch_count;
     releases->batch_count = 0;
-    cake__buf_free(&releases->keys);
+    cake__buf_free(&releases->bytes);
     drop_finished(store);
     if (err != 0 || store->state != CAKE__STORE_RUNNING)
         return;
@@ -102,10 +105,10 @@ static void finish_batch(cake__task_t *task, int err)
         cake__expiry_run_soon(store);
 }
 
+/* A dropped document has the expiry time 0, so it is always due. */
 static bool is_due(const cake__deadline_t *document)
 {
-    bool is_dropped = document->at == 0;
-    return is_dropped || cake__majority_has_reached(document->keyspace->store, document->at / 2 + DELAY_MS);
+    return document->at / 2 + DELAY_MS <= cake__wall_ms(document->keyspace->store->env);
 }
 
 static void submit_batch(cake_store_t *store)
@@ -125,7 +128,7 @@ static void submit_batch(cake_store_t *store)
     releases->batch_count = count;
     releases->task = (cake__task_t){
         .keyspace = waiting->keyspace, .stage = stage_batch, .finish = finish_batch, .rows = releases->rows};
-    cake__buf_init(&releases->keys, store->alloc);
+    cake__buf_init(&releases->bytes, store->alloc);
     cake__lane_submit(waiting->keyspace->lane, &releases->task);
 }
 

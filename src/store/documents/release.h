@@ -1,13 +1,15 @@
-/* release.h: frees the values of expired and dropped documents in an in-memory backend.
+/* release.h: frees the values of expired and dropped documents in an in-memory backend that has a size limit.
  *
  * A document that expires, or whose keyspace is dropped, becomes a tombstone in the CRDT without any write (expiry.h).
  * Its row keeps the value until the tombstone is purged, and a purge waits for every replica. While a replica is down,
- * such values would fill the memory. This module replaces each of these rows with a tombstone row of the same dot.
+ * such values would fill the memory. This module rewrites each of these rows without its value. The new row keeps the
+ * dot, and has an expiry time in the past (CAKE__GONE_MS).
  *
- * A sync session sends a tombstone row as a delete, without an expiry time. A value is therefore released only after a
- * majority of the replicas have reached its expiry time, so that one fast clock cannot delete the document elsewhere.
+ * A sync session sends such a row as a document that has expired. That is safe because a document becomes a tombstone
+ * only after the clocks of a majority have reached its expiry time.
  *
- * An element of a collection that expires by a TTL of its own is not released.
+ * Other backends keep the value. If verification repairs a damaged replica from a released row, the repair overrides a
+ * TTL extension on an unreachable replica, because the value is no longer there to be copied.
  *
  * All functions run on the event loop thread. */
 #ifndef CAKE_STORE_RELEASE_H
@@ -16,7 +18,7 @@
 #include "store/documents/expiry.h"
 
 typedef struct cake__releases {
-    /* Releasing reads keys on the event loop thread, so the store enables it only for a backend that never blocks. */
+    /* Releasing reads keys on the event loop thread, so it may be enabled only for a backend that never blocks. */
     bool is_enabled;
     /* The documents that wait, in the order in which they became tombstones. Those before `first` are done. Each entry
      * stands for a tombstone, so the queue is smaller than the rows that it frees. */
@@ -27,7 +29,7 @@ typedef struct cake__releases {
     size_t turn_count; /* This many entries have been handled since the last call of cake__release_due. */
     cake__task_t task;
     cake_write_t *rows;
-    cake__buf_t keys; /* For each row, this buffer holds the key and then room for a TTL header. */
+    cake__buf_t bytes; /* For each row, this buffer holds the key and then the TTL header. */
 } cake__releases_t;
 
 /* Queues a document that has just become a tombstone. Without memory for the entry, the purge frees the value. */

@@ -118,21 +118,9 @@ bool cake__stamps_wait_for(const cake__peer_t *peer)
     return peer->store->was_behind || (peer->is_replica && !is_told(peer));
 }
 
-/* Who has not told yet in this run does not count as one of them, unless it never tells. Silent ones count by what they
- * told last: they may be the majority, and this node the one that is away. */
-bool cake__time_has_come(const cake_store_t *store)
-{
-    uint32_t replicas = 1, agreeing = 1;
-    CAKE_LIST_FOR_EACH(link, &store->peers->all)
-    {
-        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        replicas += peer->is_replica;
-        agreeing += peer->is_replica && is_told(peer) && !is_ahead_of(store, now_of(peer, peer->told_day_ms));
-    }
-    return 2 * agreeing > replicas;
-}
-
-/* A replica of version 0.1.0 never reports its clock, so it counts as agreeing with this node. */
+/* A replica that has not reported its clock since this node started does not count as having reached the time. The
+ * exception is version 0.1.0, which never reports it. A silent replica counts by its last report, because this node may
+ * be the one that is cut off from the majority. */
 bool cake__majority_has_reached(const cake_store_t *store, uint64_t unix_ms)
 {
     uint32_t voters = 1, reached = 1;

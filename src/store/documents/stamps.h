@@ -51,10 +51,7 @@ bool cake__stamps_outrun(const cake_store_t *store, cake_hlc_t newest, cake_hlc_
 bool cake__stamps_are_known(const cake_store_t *store, cake_consistency_t level);
 /* Whether the peer is to be asked soon: it has not told yet, or this node's time of day seems to be behind. */
 bool cake__stamps_wait_for(const cake__peer_t *peer);
-/* Whether most replicas, this node included, have a time of day that this node's is not ahead of, whoever leads. */
-bool cake__time_has_come(const cake_store_t *store);
-/* Returns whether this node's wall clock, and those of more than half of the replicas, have reached this Unix time.
- * Unlike cake__time_has_come, this function allows no clock skew. Use it before an expiry affects other nodes. */
+/* Returns whether this node's wall clock, and those of more than half of the replicas, have reached this Unix time. */
 bool cake__majority_has_reached(const cake_store_t *store, uint64_t unix_ms);
 
 #endif

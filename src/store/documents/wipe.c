@@ -151,7 +151,9 @@ bool cake__is_written_anew(const cake__held_t *keyspace, cake_slice_t key)
 
 /* ---- what a batch writes ------------------------------------------------------------------------------------------*/
 
-void cake__row_make_tombstone(cake_write_t *row, const cake_record_t *record, void *head)
+/* The row of a document that is gone. If its deadline was changed, a tombstone would not say which version that was of,
+ * and win over later ones: so it stays, with a deadline that has passed. head: has room for one. */
+static void make_gone(cake_write_t *row, const cake_record_t *record, void *head)
 {
     uint64_t since = cake__since(record);
     row->kind = since == 0 ? CAKE_WRITE_TOMBSTONE : CAKE_WRITE_PUT;
@@ -188,7 +190,7 @@ int cake__wipe_row(cake__commit_lane_t *lane, cake__held_t *keyspace, const cake
         cake__lease_note_copy(keyspace, staged);
     cake_hlc_t below = wiped_below(keyspace, keyspace->change, row->key);
     if (cake__version_hlc(record) < below)
-        cake__row_make_tombstone(row, record, (void *)(uintptr_t)row->value.data);
+        make_gone(row, record, (void *)(uintptr_t)row->value.data);
     else if (!is_gone(row) && is_taken_by_age(staged->tag, record, below))
         return sweep_later(lane, new_sweeping(keyspace, row->key, 1, below));
     lane->has_wiped |= is_gone(row); /* also by a wipe that only others have had: no repair may find it live */
@@ -459,7 +461,7 @@ static int stage(cake__task_t *task, cake__set_change_t *change)
                                   .id = found.id,
                                   .hlc = record.hlc,
                                   .dot = record.dot};
-            cake__row_make_tombstone(row, &record, key + found.key.len);
+            make_gone(row, &record, key + found.key.len);
         }
         key += found.key.len + CAKE__DEADLINE_BYTES;
     }

@@ -75,11 +75,6 @@ bool cake__is_element_share(cake_slice_t document);
 /* The time by which wipes and ends take a document: that of its version, of its original, or when a share began. */
 cake_hlc_t cake__wipe_age(const cake__value_t *document, const cake_record_t *record);
 
-/* Turns `row` into the tombstone row of `record`, with the record's own dot. A plain tombstone could not say which
- * version a TTL change belongs to, and would win over later versions. For a TTL change, the row is therefore a put with
- * an expiry time in the past. `head` is room for the TTL header of that put. */
-void cake__row_make_tombstone(cake_write_t *row, const cake_record_t *record, void *head);
-
 /* ---- loop thread ---- */
 /* Whether a wipe that is known here takes this version of a document. change: the set together with that; or NULL. */
 bool cake__wipe_takes(const cake__held_t *keyspace, const cake__set_change_t *change, cake_slice_t key,

@@ -382,14 +382,6 @@ static int find_wipe(cake__verifying_t *verifying, cake_slice_t key, cake_record
     return err;
 }
 
-/* The value of an expired document may have been released on every node since the comparison (documents/release.h). Its
- * row is then a tombstone with the dot of the document, and no longer shows the expiry time. The released row of a TTL
- * change needs no special case, because it has an expiry time in the past. */
-static bool was_released(const cake__compared_row_t *row)
-{
-    return row->record.is_tombstone && row->value.value.len == 0 && !cake__may_be_collected(row->value.key);
-}
-
 /* Each node takes a document away by itself, at its deadline. That does not explain an older write on one side. */
 static bool is_ending(const cake__verifying_t *verifying, const difference_t *difference,
                       const cake__compared_row_t *row)
@@ -400,7 +392,7 @@ static bool is_ending(const cake__verifying_t *verifying, const difference_t *di
     }
     uint64_t expires_ms = cake__value_expires_ms(&row->value);
     uint64_t earliest_ms = cake__max_u64(expires_ms, CAKE_CLOCK_MAX_DRIFT_MS + 1) - CAKE_CLOCK_MAX_DRIFT_MS;
-    return was_released(row) || (expires_ms != 0 && cake__is_over(verifying->store, earliest_ms));
+    return expires_ms != 0 && cake__is_over(verifying->store, earliest_ms);
 }
 
 /* What was written since they were compared is no damage. False: nobody who has the document has answered, so that it

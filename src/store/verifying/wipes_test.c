@@ -93,7 +93,7 @@ static void on_written(const cake_result_t *result, void *arg)
     *(int *)arg = result->err;
 }
 
-/* Node 2, whose clock is ahead, only hides it so far. In a collection it would be a tombstone at once. */
+/* The clock of node 2 is far ahead, but all clocks have reached this expiry time, so all nodes agree. */
 static void what_is_written_as_gone_is_no_damage(void **state)
 {
     (void)state;
@@ -110,7 +110,7 @@ static void what_is_written_as_gone_is_no_damage(void **state)
     cake__world_run_for(cluster.world, SECOND_NS);
     assert_int_equal(err, 0);
     assert_int_equal(cake_store_verify(store, NULL, &report), 0);
-    assert_int_equal(report.ranges_different, 1);
+    assert_int_equal(report.ranges_different, 0);
     assert_int_equal(report.different, 0);
     cluster_close(&cluster);
 }
