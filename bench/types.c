@@ -23,7 +23,7 @@ typedef enum kind {
     SHARED_COUNTER,
     OLD_COUNTER,
     MANY_COUNTERS,
-    UNCACHED_COUNTERS,
+    MORE_COUNTERS,
     FIELDS,
     MEMBERS,
     SCORES,
@@ -39,7 +39,7 @@ static const struct {
                   {"additions, one counter, on three nodes", 1, NODES},
                   {"additions, one counter, after 1,000 runs", 1},
                   {"additions, 50,000 counters", 50000},
-                  {"additions, 200,000, more than are cached", 200000},
+                  {"additions, 200,000 counters", 200000},
                   {"fields, 50,000 of one map", 50000},
                   {"members, 50,000 of one set", 50000},
                   {"scores, 50,000 of one sorted set", 50000}};

@@ -75,6 +75,8 @@ static const struct {
     {14428, "all", false, "a node did not stop while a line took nothing of a call that had been cut", 7},
     {10, "pause,disk-loss", true, "who was replaced while it stood still goes on, and has to give way", 0},
     {37000200, "all", false, "verify reported an expired document whose value had been released meanwhile", 0},
+    {38100606, "all", false, "an overwritten increment counted again after SET and FLUSHDB had raced", 0},
+    {39000471, "all", false, "folding the shares of a counter made its expiry cover later increments", 0},
     {4001408, "all", false, "the checker looked just as a node wrote the end of a collection", 0},
 };
 

@@ -447,12 +447,25 @@ int cake__change_extend_copy(cake__set_change_t *change, const cake_record_t *co
     return write_local(change, &copy->id, false, cake__version_hlc(copy), tag, &made);
 }
 
-int cake__change_delete_as_of(cake__set_change_t *change, const cake_id_t *id, cake_hlc_t version, void *tag,
-                              cake_record_t *out)
+static int write_as_of(cake__set_change_t *change, const cake_id_t *id, bool is_tombstone, cake_hlc_t version,
+                       void *tag, cake_record_t *out)
 {
     if (!change->set->is_joined && !change->joins)
         return CAKE_ENOTJOINED;
-    return version <= cake__orswot_floor(change->set) ? CAKE_EBUSY : write_local(change, id, true, version, tag, out);
+    return version <= cake__orswot_floor(change->set) ? CAKE_EBUSY
+                                                      : write_local(change, id, is_tombstone, version, tag, out);
+}
+
+int cake__change_delete_as_of(cake__set_change_t *change, const cake_id_t *id, cake_hlc_t version, void *tag,
+                              cake_record_t *out)
+{
+    return write_as_of(change, id, true, version, tag, out);
+}
+
+int cake__change_put_as_of(cake__set_change_t *change, const cake_id_t *id, cake_hlc_t version, void *tag,
+                           cake_record_t *out)
+{
+    return write_as_of(change, id, false, version, tag, out);
 }
 
 bool cake__change_takes_all(const cake__set_change_t *change, const cake_record_t *records, size_t count)

@@ -120,6 +120,10 @@ int cake__change_extend_copy(cake__set_change_t *change, const cake_record_t *co
 int cake__change_delete_as_of(cake__set_change_t *change, const cake_id_t *id, cake_hlc_t version, void *tag,
                               cake_record_t *out);
 
+/* Works like cake__change_delete_as_of, but writes a live record. */
+int cake__change_put_as_of(cake__set_change_t *change, const cake_id_t *id, cake_hlc_t version, void *tag,
+                           cake_record_t *out);
+
 /* Gives up a record whose row is lost, here and everywhere. Its dot stays in C, so that others no longer wait for it.
  * The record must be there. */
 int cake__change_give_up(cake__set_change_t *change, const cake_id_t *id);

@@ -28,7 +28,9 @@
  *   DEADLINES         takes documents that have one (store/documents/expiry.h)
  *   DROPS             knows that a drop of a keyspace takes all that is older (store/documents/clearing.h), and a wipe
  *                     what is older of a collection (store/documents/wipe.h)
- *   SUMS              notes that a keyspace has shares of fields or scores (types/element.h) */
+ *   SUMS              notes that a keyspace has shares of fields or scores (types/encoding/element.h)
+ *   FORMAT_2          reads format 2 of collection tombstones and TTLs, and allows counter shares to be reclaimed
+ *                     (docs/internals/types.md) */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -38,7 +40,8 @@
     X(SHORT_POSITIONS, 5, "short positions")                                                                           \
     X(DEADLINES, 6, "documents with a TTL")                                                                            \
     X(DROPS, 7, "keyspace drops and collection tombstones")                                                            \
-    X(SUMS, 8, "increments of fields and scores")
+    X(SUMS, 8, "increments of fields and scores")                                                                      \
+    X(FORMAT_2, 9, "format 2 of collection tombstones and TTLs")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),

@@ -4,6 +4,7 @@
 #include "resp/clients/session.h"
 #include "resp/clients/tracking.h"
 #include "resp/scripts/script.h"
+#include "types/engine/reclaimer.h"
 
 #define NAME "datacake.redis"
 
@@ -23,7 +24,7 @@ static void free_server(cake__resp_server_t *server)
     cake__relay_free(server);
     cake__slow_keep(server, 0);
     cake__cursors_free(&server->cursors);
-    cake__plan_free(&server->plan);
+    cake__txn_free(&server->txn);
     cake__interests_free(&server->interests);
     cake__map_free(&server->by_id);
     cake__buf_free(&server->news.changes);
@@ -96,14 +97,19 @@ static int start(cake_node_t *node, void *arg)
         return err;
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX && err == 0; i++) {
         cake__resp_db_t *db = &server->dbs[i];
-        if (db->is_there)
+        if (db->is_there && !db->is_strong)
+            err = cake__db_attach(&db->keys, true);
+        if (db->is_there && err == 0)
             err = cake_store_watch(server->store, db->keys.keyspace, cake__news_note, db, &db->watch);
     }
     if (err == 0)
         err = cake__relay_start(server);
     if (err != 0) {
-        for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
+        for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
             cake_watch_stop(server->dbs[i].watch);
+            if (server->dbs[i].keys.reclaimer != NULL)
+                cake__reclaimer_detach(&server->dbs[i].keys);
+        }
         env->ops->listener_close(server->listener, do_nothing, NULL);
         return err;
     }
@@ -127,7 +133,7 @@ static int start_evictor(cake__resp_server_t *server)
 static void add_db(cake__resp_server_t *server, const cake_redis_db_t *from)
 {
     cake__resp_db_t *db = &server->dbs[from->number];
-    cake__db_init(&db->keys, server->store, from->keyspace, server->plan.run);
+    cake__db_init(&db->keys, server->store, from->keyspace, server->txn.run);
     db->server = server;
     db->is_there = true;
     db->is_cache = from->is_cache;
@@ -205,7 +211,7 @@ static cake__resp_server_t *make_server(cake_store_t *store)
     cake__interests_init(&server->interests, store->alloc);
     cake__news_init(&server->news, store->alloc);
     cake__statistics_init(&server->statistics);
-    cake__plan_init(&server->plan, store);
+    cake__txn_init(&server->txn, store);
     cake__relay_init(server);
     cake__step_init(server);
     return server;

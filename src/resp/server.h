@@ -29,7 +29,7 @@
 #include "resp/clients/step.h"
 #include "resp/clients/strong.h"
 #include "resp/commands/cursors.h"
-#include "resp/keys/evictor.h"
+#include "types/engine/evictor.h"
 
 typedef struct cake__resp_db {
     struct cake__resp_server *server;
@@ -77,7 +77,7 @@ typedef struct cake__resp_server {
     cake__cursors_t cursors;
     cake__statistics_t statistics;
     struct cake__scripts *scripts; /* NULL: there were none yet */
-    cake__plan_t plan;
+    cake__txn_t txn;
     cake__step_t step;
 } cake__resp_server_t;
 

@@ -89,7 +89,7 @@ static int count(void *arg, const cake_listed_t *listed)
 }
 
 /* Node 2 goes on with its share after the delete, of which it has not heard. */
-static void a_deleted_sum_stays_deleted(void **state)
+static void a_delete_removes_only_the_increments_that_it_has_seen(void **state)
 {
     (void)state;
     site_t site;
@@ -107,12 +107,9 @@ static void a_deleted_sum_stays_deleted(void **state)
     cake__world_run_for(site.cluster.world, 120 * SECOND_NS);
     client_open(second, &site.cluster, 2);
     for (int id = 1; id <= 2; id++) {
-        cake_store_stats_t stats;
-        assert_answer(&site.clients[id], "EXISTS our best", ":0\r\n");
-        assert_int_equal(cake_store_stats(site.cluster.members[id].store, &stats), 0);
-        assert_int_equal(stats.live + stats.tombstones, 0);
+        assert_answer(&site.clients[id], "HGET our n\r\nZSCORE best a", "$1\r\n1\r\n$1\r\n1\r\n");
     }
-    assert_answer(second, "HINCRBY our n 1", ":1\r\n");
+    assert_answer(second, "HINCRBY our n 1", ":2\r\n");
     close_site(&site);
 }
 
@@ -250,8 +247,10 @@ static void watches_tell_fields_and_no_records(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_deleted_sum_stays_deleted),        cmocka_unit_test(fields_show_with_their_sums_and_names),
-        cmocka_unit_test(to_write_a_field_takes_its_sum),     cmocka_unit_test(members_stand_where_their_sums_put_them),
+        cmocka_unit_test(a_delete_removes_only_the_increments_that_it_has_seen),
+        cmocka_unit_test(fields_show_with_their_sums_and_names),
+        cmocka_unit_test(to_write_a_field_takes_its_sum),
+        cmocka_unit_test(members_stand_where_their_sums_put_them),
         cmocka_unit_test(watches_tell_fields_and_no_records),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -23,7 +23,7 @@ static void check_counted(const cake__ledger_t *ledger, const cake__act_t *addit
 {
     if (addition->fate == CAKE__IS_REFUSED)
         snprintf(why, 160, "includes increment %u, which was rejected", (unsigned)addition->number);
-    if (cake__has_ended(ledger, addition->place, addition->most, viewer))
+    if (cake__has_ended(ledger, addition->place, addition->most, addition, viewer))
         snprintf(why, 160, "includes increment %u, although the counter has expired since", (unsigned)addition->number);
     for (uint32_t i = 0; i < ledger->count; i++) {
         const cake__act_t *act = &ledger->acts[i];
@@ -103,27 +103,13 @@ cake_hlc_t cake__counts_since(const cake__ledger_t *ledger, const cake__act_t *a
     return since - 1;
 }
 
-/* An end takes all that is older, or nothing. */
-static cake_hlc_t oldest_shown(const cake__ledger_t *ledger, uint32_t place, int64_t value)
-{
-    cake_hlc_t oldest = 0;
-    for (uint32_t i = 0; i < ledger->count; i++) {
-        const cake__act_t *act = &ledger->acts[i];
-        bool is_shown = act->kind == CAKE__ACT_ADD ? (value & cake__addition(act->number)) != 0
-                                                   : act->kind == CAKE__ACT_SET && (value & SETTING) == act->number;
-        if (act->place == place && is_shown && (oldest == 0 || act->most < oldest))
-            oldest = act->most;
-    }
-    return oldest;
-}
-
 void cake__counts_check(const cake__ledger_t *ledger, uint32_t place, int64_t value, const cake__viewer_t *who,
                         char why[160])
 {
     cake__viewer_t shown = *who;
     const cake__viewer_t *viewer = &shown;
     uint64_t added = 0;
-    shown.oldest = oldest_shown(ledger, place, value);
+    shown.shown = (uint64_t)value / (uint64_t)cake__addition(0);
     why[0] = '\0';
     check_setting(ledger, place, (uint32_t)(value & SETTING), viewer, why);
     for (uint32_t i = 0; i < ledger->count && why[0] == '\0'; i++) {

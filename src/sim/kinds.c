@@ -99,6 +99,7 @@ static void look_now(const cake__trial_node_t *node, cake__viewer_t *viewer)
     now_ms = cake__max_u64(now_ms, cake__world_wall_ms(trial->world)) + off_ms;
     viewer->now_ms = cake__max_u64(viewer->now_ms, now_ms);
     viewer->is_lenient = cake__may_lose_writes(trial);
+    viewer->has_format_2 = !trial->plan.has_versions && trial->result->joins + trial->result->disk_losses == 0;
 }
 
 static cake__viewer_t view_of(const cake__trial_node_t *node)
@@ -406,6 +407,7 @@ static void act_on(cake__trial_node_t *node, uint32_t place)
                          .asked = ask->viewer.asked,
                          .least = cake_clock_last(cake_node_clock(node->node)) + 1,
                          .most = UINT64_MAX,
+                         .wall_ms = ask->viewer.from_ms,
                          .saw = kinds->known[node->id - 1][place],
                          .knew = cake__cleared_below(node->store, cake__slice_str(space_of(place)))};
     if (kind == CAKE__ACT_PUT || kind == CAKE__ACT_EXTEND || kind == CAKE__ACT_END)

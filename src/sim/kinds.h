@@ -61,8 +61,9 @@ typedef struct cake__act {
     uint64_t ttl_ms;        /* PUT, EXTEND, END; 0: it stays */
     cake_hlc_t version;     /* EXTEND: of the document; 0: unknown */
     uint32_t number;        /* ADD, SET: which one of this counter */
-    uint64_t saw;           /* SET, UNSET: a bit for each addition that its node knew */
+    uint64_t saw;           /* SET, UNSET, END: a bit for each addition that its node knew */
     cake_hlc_t knew;        /* ADD: the last drop that its node knew, and what came after it */
+    uint64_t wall_ms;       /* This was the wall clock of its node when the act was requested. */
     cake_hlc_t since;       /* ADD: the sum that its node keeps it in has not begun before */
 } cake__act_t;
 
@@ -77,9 +78,10 @@ typedef struct cake__viewer {
     uint16_t node_id; /* 0: whoever looks knows all */
     bool is_at_quorum;
     bool is_lenient;          /* writes may be lost, or written anew, with a later timestamp: it has to know nothing */
+    bool has_format_2;        /* All nodes have always known that all replicas have CAKE__FEATURE_FORMAT_2. */
     uint64_t asked;           /* by ledger->events */
     uint64_t from_ms, now_ms; /* what ends before the first is gone, what ends after the last is there */
-    cake_hlc_t oldest;        /* of what it is shown of a counter: no end after that has come. 0: nothing */
+    uint64_t shown;           /* This has a bit for each increment that the counter's value includes. */
 } cake__viewer_t;
 
 /* What was there. */
@@ -115,7 +117,9 @@ static inline bool cake__has_to_know(const cake__viewer_t *viewer, const cake__a
 
 /* Whether what was written with such timestamps is gone because all of it has ended. */
 bool cake__may_have_ended(const cake__ledger_t *ledger, const cake__act_t *written, const cake__viewer_t *viewer);
-bool cake__has_ended(const cake__ledger_t *ledger, uint32_t place, cake_hlc_t written, const cake__viewer_t *viewer);
+/* An increment that the TTL change had not seen may survive. For anything else, `increment` is NULL. */
+bool cake__has_ended(const cake__ledger_t *ledger, uint32_t place, cake_hlc_t written, const cake__act_t *increment,
+                     const cake__viewer_t *viewer);
 
 /* Both say what is wrong in `why`, or leave it empty. */
 void cake__ledger_check(const cake__ledger_t *ledger, uint32_t place, const cake__shown_t *shown,

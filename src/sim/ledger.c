@@ -93,8 +93,20 @@ static bool is_put_off_late(const cake__ledger_t *ledger, uint32_t place, uint64
     return false;
 }
 
-/* A node keeps what it adds to a counter as one sum. So the end takes also what it adds later, until it knows, by its
- * own clock, that the counter has ended. */
+/* A node whose wall clock has not reached the expiry time makes the expiry cover its own writes, and with them all
+ * writes that have lower timestamps. */
+static uint64_t covered_until_ms(const cake__ledger_t *ledger, const cake__act_t *end)
+{
+    uint64_t until_ms = latest_end_ms(end);
+    for (const cake__act_t *act = ledger->acts; act < ledger->acts + ledger->count; act++) {
+        if ((act->kind == CAKE__ACT_PUT || act->kind == CAKE__ACT_ADD) && act->fate != CAKE__IS_REFUSED &&
+            cake__is_one_whole(act->place, end->place) && act->wall_ms <= latest_end_ms(end))
+            until_ms = cake__max_u64(until_ms, cake_hlc_unix_ms(act->most));
+    }
+    return until_ms;
+}
+
+/* In format 1, an expiry deletes a whole counter share, including increments after the expiry time. */
 bool cake__may_have_ended(const cake__ledger_t *ledger, const cake__act_t *written, const cake__viewer_t *viewer)
 {
     for (uint32_t i = 0; i < ledger->count; i++) {
@@ -104,9 +116,10 @@ bool cake__may_have_ended(const cake__ledger_t *ledger, const cake__act_t *writt
          * share before another. */
         bool sees_parts = viewer->node_id != 0 && is_end(act, written->place) &&
                           (viewer->from_ms < earliest_ms || is_put_off_late(ledger, act->place, earliest_ms));
-        bool is_put_off = !sees_parts && viewer->oldest != 0 && cake_hlc_unix_ms(viewer->oldest) < earliest_ms;
+        bool is_put_off = !sees_parts && (viewer->shown & act->saw) != 0;
+        bool is_whole_share = written->kind == CAKE__ACT_ADD && !viewer->has_format_2;
         if (is_end(act, written->place) && earliest_ms <= viewer->now_ms && !is_put_off &&
-            cake_hlc_unix_ms(written->kind == CAKE__ACT_ADD ? written->since : written->least) <= latest_end_ms(act))
+            cake_hlc_unix_ms(is_whole_share ? written->since : written->least) <= covered_until_ms(ledger, act))
             return true;
     }
     return false;
@@ -128,10 +141,24 @@ static bool may_be_put_off(const cake__ledger_t *ledger, const cake__act_t *end)
     return false;
 }
 
-bool cake__has_ended(const cake__ledger_t *ledger, uint32_t place, cake_hlc_t written, const cake__viewer_t *viewer)
+/* Returns whether the node may have incremented the same share again after the expiry time. */
+static bool is_continued(const cake__ledger_t *ledger, const cake__act_t *increment, const cake__act_t *end)
+{
+    for (const cake__act_t *act = ledger->acts; act < ledger->acts + ledger->count; act++) {
+        if (act->kind == CAKE__ACT_ADD && act->place == increment->place && act->node_id == increment->node_id &&
+            act->fate != CAKE__IS_REFUSED && cake_hlc_unix_ms(act->most) >= cake_hlc_unix_ms(end->least) + end->ttl_ms)
+            return true;
+    }
+    return false;
+}
+
+bool cake__has_ended(const cake__ledger_t *ledger, uint32_t place, cake_hlc_t written, const cake__act_t *increment,
+                     const cake__viewer_t *viewer)
 {
     for (uint32_t i = 0; i < ledger->count; i++) {
         const cake__act_t *act = &ledger->acts[i];
+        if (increment != NULL && (act->saw >> increment->number & 1) == 0 && is_continued(ledger, increment, act))
+            continue;
         if (is_end(act, place) && cake__has_to_know(viewer, act) && latest_end_ms(act) < viewer->from_ms &&
             cake_hlc_unix_ms(written) < cake_hlc_unix_ms(act->least) + act->ttl_ms && !may_be_put_off(ledger, act))
             return true;
@@ -161,7 +188,7 @@ static void check_shown(const cake__ledger_t *ledger, uint32_t place, const cake
         snprintf(why, 160, "a value that was never written");
     else if (!is_as_long)
         snprintf(why, 160, "a value with the wrong expiry time %llu", (unsigned long long)shown->ends_ms);
-    else if (cake__has_ended(ledger, place, shown->hlc, viewer))
+    else if (cake__has_ended(ledger, place, shown->hlc, NULL, viewer))
         snprintf(why, 160, "a value whose collection has expired");
     else if (shown->ends_ms < viewer->from_ms)
         snprintf(why, 160, "a value that expired %llu ms ago", (unsigned long long)(viewer->from_ms - shown->ends_ms));

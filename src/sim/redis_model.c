@@ -113,6 +113,26 @@ static uint64_t latest_end_ms(const act_t *act)
     return cake__max_u64(act->ends_ms, cake_hlc_unix_ms(act->talk->most) + 1);
 }
 
+/* Returns whether the node of a write may have found the key empty. Such a write removes a TTL that is left over. */
+static bool may_create_key(const view_t *view, const act_t *write)
+{
+    FOR_EACH_ACT(earlier, view)
+    {
+        bool is_there = earlier != write && earlier->verb <= CAKE__VERB_ADD && earlier->type == write->type &&
+                        knows(view, write, earlier);
+        FOR_EACH_ACT(act, view)
+        {
+            bool only_adds = act->verb <= CAKE__VERB_ADD && act->type == write->type && !is_set(act);
+            bool only_extends =
+                act->verb == CAKE__VERB_EXPIRE && (act->ends_ms == 0 || act->ends_ms > write->talk->to_ms);
+            is_there &= only_adds || only_extends || (act->verb != CAKE__VERB_EXPIRE && is_older(act, earlier));
+        }
+        if (is_there)
+            return false;
+    }
+    return true;
+}
+
 /* Whether the extension is known to the look, and nothing may have changed the deadline since. An increment of a string
  * gives its counter the deadline of the version that its node has. */
 static bool is_last_end(const view_t *view, const act_t *end, cake__redis_type_t type, bool but_increments)
@@ -124,7 +144,7 @@ static bool is_last_end(const view_t *view, const act_t *end, cake__redis_type_t
     {
         bool is_harmless = act->type == CAKE__REDIS_STRING ? act->verb == CAKE__VERB_ADD && but_increments
                                                            : act->verb <= CAKE__VERB_ADD;
-        if (act != end && !is_harmless && !is_older(act, end))
+        if (act != end && !is_older(act, end) && (!is_harmless || act->type != type || may_create_key(view, act)))
             return false;
     }
     return true;
@@ -162,6 +182,19 @@ static bool is_called_off(const view_t *view, const act_t *end)
     return false;
 }
 
+/* A node whose wall clock has not reached the expiry time makes the expiry cover its own writes, and with them all
+ * writes that have lower timestamps. */
+static bool may_be_covered(const view_t *view, const act_t *written, const act_t *end)
+{
+    FOR_EACH_ACT(act, view)
+    {
+        if (act->verb <= CAKE__VERB_ADD && act->type == written->type && act->talk->from_ms <= end->ends_ms &&
+            !is_older(act, written))
+            return true;
+    }
+    return false;
+}
+
 /* A node keeps what it adds as one sum. So an end takes also what it adds later, until it knows of that. */
 static bool may_have_ended(const view_t *view, const act_t *written, const act_t *end)
 {
@@ -172,6 +205,8 @@ static bool may_have_ended(const view_t *view, const act_t *written, const act_t
     if (last != NULL && last != end && written->type != CAKE__REDIS_STRING &&
         cake_hlc_unix_ms(last->talk->most) < end->ends_ms)
         return false; /* it was put off in time */
+    if (may_be_covered(view, written, end))
+        return true;
     if (written->verb == CAKE__VERB_ADD)
         return last != end || !knows(view, written, end) || latest_end_ms(end) >= written->talk->from_ms;
     return cake_hlc_unix_ms(written->talk->least) <= latest_end_ms(end);
@@ -228,9 +263,17 @@ static bool may_be_put(const view_t *view, const act_t *addition)
     return false;
 }
 
+/* Of two types that were written concurrently, the type with the later write replaces the other one. */
+static bool may_replace_type(const act_t *act, const act_t *written)
+{
+    return act->verb <= CAKE__VERB_ADD && act->type != written->type && !is_older(act, written);
+}
+
 static bool may_take_addition(const view_t *view, const act_t *act, const act_t *addition)
 {
     bool is_whole = is_set(act) || may_delete(view, act);
+    if (may_replace_type(act, addition))
+        return true;
     if (act->verb == CAKE__VERB_FLUSH || (is_whole && addition->type != CAKE__REDIS_STRING))
         return !is_older(act, addition) || !knows(view, addition, act);
     if (!is_whole && ((act->verb != CAKE__VERB_PUT && act->verb != CAKE__VERB_REMOVE) || !is_same_place(act, addition)))
@@ -242,7 +285,8 @@ static bool may_take_put(const view_t *view, const act_t *act, const act_t *put)
 {
     if (is_older(act, put))
         return false;
-    if (may_delete(view, act) || (act->verb == CAKE__VERB_REMOVE && is_same_place(act, put)))
+    if (may_replace_type(act, put) || may_delete(view, act) ||
+        (act->verb == CAKE__VERB_REMOVE && is_same_place(act, put)))
         return true;
     return is_set(act) && (!is_set(put) || may_end_within(view, act, 1, view->look->talk->to_ms));
 }

@@ -37,11 +37,19 @@ uint64_t cake__usage_charged(const cake__usage_t *usage)
     return usage->bytes - cake__min_u64(usage->tombstone_bytes, tombstone_budget(usage));
 }
 
+/* Deleting a counter writes a share that records the deletion. The layout is in types/encoding/share.c. */
+static bool is_counter_reset(const cake_write_t *write)
+{
+    cake__reader_t reader = cake__reader(write->value.data, write->value.len);
+    bool is_share = cake__get_u8(&reader) == 1 && cake__get_u64(&reader) == UINT64_MAX;
+    return is_share && write->key.len > 0 && *(const uint8_t *)write->key.data == 0xff;
+}
+
 static bool only_deletes(const cake_batch_t *batch)
 {
     for (size_t i = 0; i < batch->write_count; i++) {
         const cake_write_t *write = &batch->writes[i];
-        if (write->kind == CAKE_WRITE_PUT && !is_gone(write->dot.seq, write->value))
+        if (write->kind == CAKE_WRITE_PUT && !is_gone(write->dot.seq, write->value) && !is_counter_reset(write))
             return false;
     }
     return batch->write_count > 0;

@@ -9,6 +9,7 @@
 #include "store/catching_up/pulse.h"
 #include "store/catching_up/serve.h"
 #include "store/catching_up/want.h"
+#include "store/documents/agent.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
@@ -192,6 +193,10 @@ static void free_store(cake_store_t *store)
     cake__releases_free(store);
     cake__wipes_free(store);
     cake__buf_free(&store->sending->packed);
+    cake__agent_t *agent;
+    for (size_t cursor = 0; (agent = cake__map_next(&store->agents, &cursor)) != NULL;)
+        agent->free(agent);
+    cake__map_free(&store->agents);
     cake__lock_destroy(&store->writing->failure_lock);
     cake__free(store->alloc, store);
 }
@@ -283,6 +288,9 @@ static void stop(cake_store_t *store)
                               &store->clearings->timer,   &store->wipes->timer,    &store->leases->timer};
     for (size_t i = 0; i < CAKE_COUNT_OF(timers); i++)
         env->ops->timer_cancel(env, timers[i]);
+    cake__agent_t *agent;
+    for (size_t cursor = 0; (agent = cake__map_next(&store->agents, &cursor)) != NULL;)
+        agent->stop(agent);
     cake__room_stop(store);
     cake_watch_stop(store->peers->membership);
     CAKE_LIST_FOR_EACH(link, &store->outcalls)
@@ -534,6 +542,7 @@ static cake_store_t *make_store(cake_node_t *node, cake_storage_t *storage, cons
     cake__map_init(&store->documents->keyspaces, store->alloc);
     cake__map_init(&store->servings->by_token, store->alloc);
     cake__map_init(&store->leases->by_id, store->alloc);
+    cake__map_init(&store->agents, store->alloc);
     cake__list_t *lists[] = {&store->lanes->ready,    &store->documents->changed, &store->purges->with_tombstones,
                              &store->wants->sources,  &store->peers->all,         &store->outcalls,
                              &store->servings->all,   &store->writing->calls,     &store->watching->all,

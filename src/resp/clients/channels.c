@@ -124,7 +124,7 @@ static void confirm(cake__resp_call_t *call, const char *what, const cake_slice_
     const size_t *counts = call->client->interests.counts;
     size_t count = kind == CAKE__SHARD ? counts[CAKE__SHARD] : counts[CAKE__CHANNEL] + counts[CAKE__PATTERN];
     cake__buf_t text;
-    cake__buf_init(&text, call->plan->alloc);
+    cake__buf_init(&text, call->txn->alloc);
     cake__put_text(&text, "%s%s", letters[kind], what);
     cake__reply_push(&call->reply, 3);
     cake__reply_made(&call->reply, &text);

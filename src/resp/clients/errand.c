@@ -8,7 +8,7 @@
  * A change is sent again only when it is known not to have happened. */
 #include "resp/clients/strong.h"
 
-#include "resp/keys/db.h"
+#include "types/engine/db.h"
 #include "resp/server.h"
 
 #define PATIENCE_MS 5000u /* of one that is overtaken again and again */
@@ -94,20 +94,20 @@ static void run_command(const turn_t *turn)
 }
 
 /* A deadline that nobody has set stays the lease that it is: counted anew by this node's clock, it could end early. */
-static void note_change(cake__plan_t *plan, rehearsal_t *out)
+static void note_change(cake__txn_t *txn, rehearsal_t *out)
 {
-    const cake__copy_t *copy = plan->copy;
+    const cake__copy_t *copy = txn->copy;
     cake__string_t string;
-    cake__string_get(plan, copy->key, &string);
+    cake__string_get(txn, copy->key, &string);
     bool keeps = copy->version != 0 && !copy->is_renewed && string.expires_ms == copy->found.expires_ms;
-    uint64_t ttl_ms = keeps || string.expires_ms <= plan->now_ms ? 0 : string.expires_ms - plan->now_ms;
+    uint64_t ttl_ms = keeps || string.expires_ms <= txn->now_ms ? 0 : string.expires_ms - txn->now_ms;
     cake__buf_clear(&out->value);
-    out->has_change = plan->err == 0 && plan->count > 0 && (string.is_there || copy->version != 0);
+    out->has_change = txn->err == 0 && txn->count > 0 && (string.is_there || copy->version != 0);
     if (out->has_change && string.text.len > CAKE_REGISTER_VALUE_MAX)
-        cake__plan_refuse(plan, "the value is too large: the limit for a strong key is 1 MiB");
+        cake__txn_refuse(txn, "the value is too large: the limit for a strong key is 1 MiB");
     else if (out->has_change)
         cake__put_bytes(&out->value, string.text.data, string.text.len);
-    cake__plan_fail(plan, out->value.err);
+    cake__txn_fail(txn, out->value.err);
     out->change = (cake_register_request_t){.verb = string.is_there ? CAKE_REGISTER_PUT : CAKE_REGISTER_DEL,
                                             .condition = CAKE_REGISTER_IF_VERSION,
                                             .expected = copy->version,
@@ -129,27 +129,27 @@ static int move_end(cake__buf_t *from, size_t at, cake__buf_t *to)
 static bool rehearse(const turn_t *turn, cake__copy_t *copy, rehearsal_t *out)
 {
     cake__resp_server_t *server = turn->errand->server;
-    cake__plan_t *plan = &server->plan;
+    cake__txn_t *txn = &server->txn;
     cake__buf_t *answers = turn->call->reply.out;
     size_t answered = answers->len, published = server->messages.len;
     cake__record_key_t room;
     cake__db_t empty; /* the documents of the keyspace are not this key's */
-    cake__db_init(&empty, server->store, "", plan->run);
-    cake__plan_begin(plan);
-    plan->db = &empty;
-    plan->copy = copy;
+    cake__db_init(&empty, server->store, "", txn->run);
+    cake__txn_begin(txn);
+    txn->db = &empty;
+    txn->copy = copy;
     copy->key = turn->key;
-    copy->found.hlc = CAKE__PLANNED;
+    copy->found.hlc = CAKE__PENDING;
     if (!cake__document_of(turn->key, &room, &copy->found.key))
-        cake__plan_refuse(plan, "the key is too long");
+        cake__txn_refuse(txn, "the key is too long");
     run_command(turn);
-    note_change(plan, out);
-    cake__plan_fail(plan, move_end(answers, answered, &out->answer));
-    cake__plan_fail(plan, move_end(&server->messages, published, &out->messages));
-    bool has_run = plan->err == 0;
+    note_change(txn, out);
+    cake__txn_fail(txn, move_end(answers, answered, &out->answer));
+    cake__txn_fail(txn, move_end(&server->messages, published, &out->messages));
+    bool has_run = txn->err == 0;
     if (!has_run)
-        cake__reply_failure(&turn->call->reply, plan->err, plan->problem);
-    cake__plan_end(plan, true);
+        cake__reply_failure(&turn->call->reply, txn->err, txn->problem);
+    cake__txn_end(txn, true);
     cake__db_free(&empty);
     return has_run;
 }

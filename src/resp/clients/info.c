@@ -13,7 +13,7 @@ static void put(cake__buf_t *text, const char *name, uint64_t number)
 
 static void put_server(cake__buf_t *text, const cake__resp_server_t *server)
 {
-    uint64_t now_ms = server->plan.now_ms, up_s = (now_ms - cake__min_u64(now_ms, server->started_ms)) / 1000;
+    uint64_t now_ms = server->txn.now_ms, up_s = (now_ms - cake__min_u64(now_ms, server->started_ms)) / 1000;
     cake__put_text(text, "redis_version:" CAKE__REDIS_VERSION "\r\ndatacake_version:%s\r\n", cake_version());
     cake__put_text(text, "redis_git_sha1:00000000\r\nredis_mode:standalone\r\nrun_id:%040llx\r\n",
                    (unsigned long long)server->relay.run);
@@ -151,7 +151,7 @@ static void put_keyspace(cake__buf_t *text, const cake__resp_server_t *server)
             continue;
         bool is_used = cake__keyspace_find(server->store, db->keys.name, false, &keyspace) == 0;
         size_t records = is_used ? cake_orswot_live(keyspace->set) : 0;
-        if (records > 0 && db->keys.catalog.read.is_over && db->keys.catalog.keys.count == 0)
+        if (records > 0 && db->keys.directory.read.is_over && db->keys.directory.keys.count == 0)
             cake__put_text(text, "db%u:keys=%zu\r\n", i, records);
         cake__put_text(text, "datacake_db%u:kind=%s,keyspace=%s,level=%s,records=%zu\r\n", i,
                        db->is_strong  ? "strong"
@@ -178,7 +178,7 @@ static void run_info(cake__resp_call_t *call)
                     {"cluster", "Cluster", put_cluster},
                     {"keyspace", "Keyspace", put_keyspace}};
     cake__buf_t text;
-    cake__buf_init(&text, call->plan->alloc);
+    cake__buf_init(&text, call->txn->alloc);
     for (size_t i = 0; i < CAKE_COUNT_OF(sections); i++) {
         bool is_usual = sections[i].put != put_commands, is_asked = call->count == 1 && is_usual;
         for (const cake_slice_t *word = call->words + 1; word < call->words + call->count; word++)

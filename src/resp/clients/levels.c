@@ -189,7 +189,7 @@ void cake__level_owe(cake__resp_client_t *client, size_t answer)
 {
     cake__put_u64(&client->owed, answer);
     cake__put_u64(&client->owed, client->out.len);
-    cake__plan_fail(&client->server->plan, client->owed.err);
+    cake__txn_fail(&client->server->txn, client->owed.err);
     client->owed.err = 0;
 }
 
@@ -234,7 +234,7 @@ static void on_written(const cake_result_t *result, void *arg)
 {
     cake__resp_server_t *server = arg;
     if (result->err == CAKE_EVERSION)
-        server->plan.problem = result->message; /* it names the node; the step ends within this call */
+        server->txn.problem = result->message; /* it names the node; the step ends within this call */
     cake__step_written(server, result->err);
 }
 
@@ -329,7 +329,7 @@ void cake__level_write(cake__resp_server_t *server)
     cake__resp_db_t *db = server->step.db;
     look_at_peers(db);
     if (db->level == CAKE_NONE) {
-        int err = cake__plan_write(&server->plan, CAKE_NONE, on_written, server);
+        int err = cake__txn_write(&server->txn, CAKE_NONE, on_written, server);
         if (err != 0)
             cake__step_written(server, err);
         return;
@@ -337,7 +337,7 @@ void cake__level_write(cake__resp_server_t *server)
     hold_t *hold = begin_hold(server);
     if (hold == NULL)
         return;
-    add_to_hold(hold, cake__plan_write(&server->plan, db->level, on_reached, &hold->writes[0]));
+    add_to_hold(hold, cake__txn_write(&server->txn, db->level, on_reached, &hold->writes[0]));
     close_hold(hold);
 }
 

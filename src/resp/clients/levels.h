@@ -30,7 +30,7 @@ void cake__level_owe(cake__resp_client_t *client, size_t answer);
 void cake__level_owe_more(cake__resp_client_t *client, size_t was_len); /* its last answer has grown */
 
 /* cake__step_written follows these, perhaps within them. */
-void cake__level_write(struct cake__resp_server *server); /* the plan */
+void cake__level_write(struct cake__resp_server *server); /* the transaction */
 void cake__level_drop(struct cake__resp_server *server);  /* the step's database, or all */
 
 void cake__level_note(cake__resp_client_t *client);       /* it has written in this step */

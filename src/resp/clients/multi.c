@@ -140,13 +140,13 @@ bool cake__multi_key(cake__resp_call_t *exec, cake_slice_t *key)
 
 static bool has_watched_changed(cake__resp_call_t *call)
 {
-    const cake__copy_t *copy = call->plan->copy;
+    const cake__copy_t *copy = call->txn->copy;
     bool has_changed = copy == NULL && call->client->has_changed;
     CAKE_LIST_FOR_EACH(link, &call->client->interests.lists[CAKE__WATCHED])
     {
         const cake__interest_t *watched = cake__interest_of_client(link);
         has_changed |= copy != NULL ? watched->version != copy->version || watched->expires_ms != copy->found.expires_ms
-                                    : watched->expires_ms != 0 && watched->expires_ms <= call->plan->now_ms;
+                                    : watched->expires_ms != 0 && watched->expires_ms <= call->txn->now_ms;
     }
     return has_changed;
 }
@@ -154,11 +154,11 @@ static bool has_watched_changed(cake__resp_call_t *call)
 static void run_queued(cake__resp_call_t *exec)
 {
     cake__resp_client_t *client = exec->client;
-    cake__resp_request_t request = {.alloc = exec->plan->alloc};
+    cake__resp_request_t request = {.alloc = exec->txn->alloc};
     for (size_t i = 0, at = client->multi.from; i < client->multi.count; i++) {
         size_t from = at;
         if (!read_queued(client, &request, &at)) {
-            cake__plan_fail(exec->plan, CAKE_ENOMEM);
+            cake__txn_fail(exec->txn, CAKE_ENOMEM);
             break;
         }
         cake__resp_call_t call = cake__call_of(client, request.words, request.count);
@@ -172,11 +172,11 @@ static void run_queued(cake__resp_call_t *exec)
             cake__reply_error(&call.reply, "NOPERM the preceding SELECT was denied");
         } else if (cake__command_admit(&call, command)) {
             command->run(&call);
-            cake__plan_release(exec->plan);
+            cake__txn_release(exec->txn);
         }
         cake__count_error(client->server, &client->out, answer);
     }
-    cake__plan_fail(exec->plan, client->gaps.err);
+    cake__txn_fail(exec->txn, client->gaps.err);
     client->gaps.err = 0;
     cake__resp_free(&request);
 }
@@ -263,20 +263,20 @@ static void run_watch(cake__resp_call_t *call)
                           CAKE__INTERESTS_MAX);
         return;
     }
-    for (size_t i = 1; i < call->count && call->plan->err == 0; i++) {
+    for (size_t i = 1; i < call->count && call->txn->err == 0; i++) {
         if (cake__interest_find(client, CAKE__WATCHED, call->words[i], client->db) != NULL)
             continue;
         uint64_t expires_ms = 0;
-        bool is_there = cake__key_expires(call->plan, call->words[i], &expires_ms);
+        bool is_there = cake__key_expires(call->txn, call->words[i], &expires_ms);
         cake__interest_t *watched =
-            call->plan->err != 0 ? NULL : cake__interest_add(client, CAKE__WATCHED, call->words[i], client->db);
+            call->txn->err != 0 ? NULL : cake__interest_add(client, CAKE__WATCHED, call->words[i], client->db);
         if (watched == NULL) {
-            cake__plan_fail(call->plan, CAKE_ENOMEM);
+            cake__txn_fail(call->txn, CAKE_ENOMEM);
             break;
         }
         watched->was_there = is_there;
-        watched->is_strong = call->plan->copy != NULL;
-        watched->version = watched->is_strong ? call->plan->copy->version : 0;
+        watched->is_strong = call->txn->copy != NULL;
+        watched->version = watched->is_strong ? call->txn->copy->version : 0;
         watched->expires_ms = is_there ? expires_ms : 0;
     }
     cake__reply_ok(&call->reply);

@@ -100,7 +100,7 @@ static unsigned event_of(const cake__resp_db_t *db, const cake_change_t *change,
 {
     if (change->is_expired)
         return owner->role == CAKE__ROLE_DOCUMENT || owner->role == CAKE__ROLE_LEASE ? EXPIRED : NO_EVENT;
-    if (change->is_local || db->server->news.is_sweeping)
+    if (change->is_local || db->server->news.is_sweeping || change->expires_ms == CAKE__GONE_MS)
         return NO_EVENT;
     if (owner->role == CAKE__ROLE_DOCUMENT)
         return change->is_delete ? DELETED : SET;
@@ -124,12 +124,23 @@ static void note(cake__resp_db_t *db, const cake_change_t *change)
     if (!may_matter(server) || !cake__owner_of(change->key, &owner))
         return;
     bool is_authors = change->is_local && !step->is_reading && step->writers == 1 && step->db == db &&
-                      step->writer->tracking.skips_own && cake__map_get(&server->plan.by_key, change->key) != NULL;
+                      step->writer->tracking.skips_own && cake__map_get(&server->txn.by_key, change->key) != NULL;
     cake__put_u8(changes, (uint8_t)(db - server->dbs));
     cake__put_u8(changes, (uint8_t)(server->events == 0 ? NO_EVENT : event_of(db, change, &owner)));
-    cake__put_u8(changes, (uint8_t)((change->is_delete || owner.role == CAKE__ROLE_WIPE) | is_authors << 1));
+    cake__put_u8(changes,
+                 (uint8_t)((change->is_delete || change->expires_ms == CAKE__GONE_MS || owner.role == CAKE__ROLE_WIPE) |
+                           is_authors << 1));
     cake__put_string(changes, owner.key);
     cake__step_want(server);
+}
+
+/* The lookup is skipped if no key has parts, because then a document cannot conflict with anything. */
+static bool is_from_own_step(const cake__resp_db_t *db, const cake_change_t *change)
+{
+    const cake__txn_t *txn = &db->server->txn;
+    return change->is_local && txn->db == &db->keys &&
+           ((db->keys.directory.keys.count == 0 && !cake__may_be_collected(change->key)) ||
+            cake__map_get(&txn->by_key, change->key) != NULL);
 }
 
 /* A wipe was told itself, and so was a drop by this node. Of those by others there is no word but by documents. */
@@ -137,7 +148,10 @@ void cake__news_note(void *arg, const cake_change_t *change)
 {
     cake__resp_db_t *db = arg;
     cake__resp_server_t *server = db->server;
-    cake__db_changed(&db->keys, change, server->step.is_reading);
+    cake__db_changed(&db->keys, change,
+                     server->step.is_reading        ? CAKE__CHANGED_DURING_READ
+                     : is_from_own_step(db, change) ? CAKE__CHANGED_BY_OWNER
+                                                    : CAKE__CHANGED_ELSEWHERE);
     bool is_dropped = change->timestamp < cake__cleared_below(server->store, db->keys.name);
     if (is_dropped ? change->timestamp >= db->flushed_below : !server->news.is_sweeping)
         note(db, change);

@@ -120,8 +120,8 @@ static void describe(cake__buf_t *text, const cake__resp_client_t *client, uint6
 static void run_info(cake__resp_call_t *call)
 {
     cake__buf_t text;
-    cake__buf_init(&text, call->plan->alloc);
-    describe(&text, call->client, call->plan->now_ms);
+    cake__buf_init(&text, call->txn->alloc);
+    describe(&text, call->client, call->txn->now_ms);
     cake__reply_verbatim(&call->reply, &text);
 }
 
@@ -176,7 +176,7 @@ static bool fits_filter(const cake__resp_client_t *client, cake_slice_t what, ca
     if (cake__word_is(what, "id"))
         return client->id == (uint64_t)number;
     if (cake__word_is(what, "maxage"))
-        return seconds_since(client->since_ms, client->server->plan.now_ms) >= (uint64_t)number;
+        return seconds_since(client->since_ms, client->server->txn.now_ms) >= (uint64_t)number;
     if (cake__word_is(what, "type"))
         return cake__word_is(value, cake__subscriptions(client) > 0 ? "pubsub" : "normal");
     if (cake__word_is(what, "user"))
@@ -208,7 +208,7 @@ static void run_list(cake__resp_call_t *call)
     cake__buf_t text;
     if (!has_ids && !are_filters(call))
         return;
-    cake__buf_init(&text, call->plan->alloc);
+    cake__buf_init(&text, call->txn->alloc);
     for (size_t i = 3; has_ids && i < call->count; i++) {
         int64_t id;
         if (!cake__resp_integer(call->words[i], &id)) {
@@ -217,11 +217,11 @@ static void run_list(cake__resp_call_t *call)
             return;
         }
         if (find_client(call, id) != NULL)
-            describe(&text, find_client(call, id), call->plan->now_ms);
+            describe(&text, find_client(call, id), call->txn->now_ms);
     }
     for (cake__list_t *link = clients->next; !has_ids && link != clients; link = link->next)
         if (fits_filters(call, client_at(link), false))
-            describe(&text, client_at(link), call->plan->now_ms);
+            describe(&text, client_at(link), call->txn->now_ms);
     cake__reply_verbatim(&call->reply, &text);
 }
 

@@ -210,7 +210,7 @@ static void list_users(cake__resp_call_t *call)
     const cake_users_t *users = call->client->server->users;
     size_t count = users == NULL ? 1 : cake_users_count(users);
     cake__buf_t text;
-    cake__buf_init(&text, call->plan->alloc);
+    cake__buf_init(&text, call->txn->alloc);
     cake__reply_array(&call->reply, count);
     for (size_t i = 0; i < count; i++) {
         const cake_user_t *user = users == NULL ? NULL : cake_users_at(users, i);
@@ -238,7 +238,7 @@ static void get_user(cake__resp_call_t *call)
         cake__reply_null(reply);
         return;
     }
-    cake__buf_init(&text, call->plan->alloc);
+    cake__buf_init(&text, call->txn->alloc);
     cake__reply_map(reply, 6);
     cake__reply_text(reply, "flags");
     cake__reply_set(reply, user == NULL ? 2 : 1);

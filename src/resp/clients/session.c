@@ -31,8 +31,8 @@ static void run_echo(cake__resp_call_t *call)
 static void run_time(cake__resp_call_t *call)
 {
     cake__reply_array(&call->reply, 2);
-    cake__reply_digits(&call->reply, call->plan->now_ms / 1000);
-    cake__reply_digits(&call->reply, call->plan->now_ms % 1000 * 1000);
+    cake__reply_digits(&call->reply, call->txn->now_ms / 1000);
+    cake__reply_digits(&call->reply, call->txn->now_ms % 1000 * 1000);
 }
 
 static void run_quit(cake__resp_call_t *call)

@@ -51,7 +51,7 @@ static void put_words(const cake__reply_t *to, const cake__resp_call_t *call, co
 {
     size_t count = (size_t)cake__min_u64(call->count, WORDS_KEPT);
     cake__buf_t text;
-    cake__buf_init(&text, call->plan->alloc);
+    cake__buf_init(&text, call->txn->alloc);
     cake__reply_array(to, count);
     for (size_t i = 0; i < count; i++) {
         const cake_slice_t word = shown_word(call, listed, i);
@@ -77,7 +77,7 @@ static void keep_slow(const cake__resp_call_t *call, const cake__listed_t *liste
     cake_addr_format(&call->client->peer, addr);
     cake__reply_array(&to, 6);
     cake__reply_integer(&to, (int64_t)statistics->slow_id++);
-    cake__reply_integer(&to, (int64_t)(call->plan->now_ms / 1000));
+    cake__reply_integer(&to, (int64_t)(call->txn->now_ms / 1000));
     cake__reply_integer(&to, (int64_t)us);
     put_words(&to, call, listed);
     cake__reply_pair(&to, addr, call->client->name);
@@ -155,9 +155,9 @@ void cake__monitor(cake__resp_call_t *call, const cake__listed_t *listed)
         return;
     if (call->reply.out == &client->out)
         cake_addr_format(&client->peer, addr);
-    cake__buf_init(&text, call->plan->alloc);
-    cake__put_text(&text, "+%llu.%03u000 [%u %s]", (unsigned long long)(call->plan->now_ms / 1000),
-                   (unsigned)(call->plan->now_ms % 1000), client->db, addr);
+    cake__buf_init(&text, call->txn->alloc);
+    cake__put_text(&text, "+%llu.%03u000 [%u %s]", (unsigned long long)(call->txn->now_ms / 1000),
+                   (unsigned)(call->txn->now_ms % 1000), client->db, addr);
     for (size_t i = 0; i < call->count; i++)
         put_quoted(&text, shown_word(call, listed, i));
     cake__put_bytes(&text, "\r\n", 2);

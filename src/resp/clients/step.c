@@ -97,7 +97,7 @@ static void rest(cake__resp_server_t *server)
 static void end_step(cake__resp_server_t *server, bool stands, bool is_written)
 {
     cake__step_t *step = &server->step;
-    cake__plan_end(&server->plan, is_written);
+    cake__txn_end(&server->txn, is_written);
     CAKE_LIST_FOR_EACH(link, &step->clients)
     {
         cake__resp_client_t *client = client_at(link);
@@ -159,7 +159,7 @@ static void refuse(cake__resp_server_t *server, int err)
     client->out.len = server->step.last_answer;
     client->gaps.len = client->owed.len = 0;
     if (server->step.is_answered)
-        cake__reply_failure(&reply, is_full ? CAKE_ENOMEM : err, server->plan.problem);
+        cake__reply_failure(&reply, is_full ? CAKE_ENOMEM : err, server->txn.problem);
     cake__count_error(server, &client->out, server->step.last_answer);
     end_step(server, true, false);
 }
@@ -181,7 +181,7 @@ void cake__step_written(cake__resp_server_t *server, int err)
     cake__step_t *step = &server->step;
     bool may_change = err == CAKE_ECONFLICT || err == CAKE_ENOTFOUND; /* a document that was extended */
     bool is_alone = step->alone > 0 && step->ran > 0;
-    bool may_be_sent = (err == CAKE_EIO || err == CAKE_ENOSPC) && server->plan.err == 0 && !server->store->is_inline;
+    bool may_be_sent = (err == CAKE_EIO || err == CAKE_ENOSPC) && server->txn.err == 0 && !server->store->is_inline;
     if (may_be_sent && !is_alone) {
         lose_writes(server, err);
         return;
@@ -214,7 +214,7 @@ static void take_more(cake__resp_client_t *client)
 static void on_read(void *arg)
 {
     cake__resp_server_t *server = arg;
-    int err = server->plan.err;
+    int err = server->txn.err;
     server->step.is_reading = false;
     CAKE_LIST_FOR_EACH(link, &server->step.clients)
     take_more(client_at(link));
@@ -224,7 +224,7 @@ static void on_read(void *arg)
     if (err == 0 && server->step.drops != CAKE__DROPS_NONE) {
         server->step.alone = (size_t)cake__max_u64(server->step.alone, 1); /* it is not to run again */
         cake__level_drop(server);
-    } else if (err == 0 && server->plan.count > 0) {
+    } else if (err == 0 && server->txn.count > 0) {
         cake__level_write(server);
     } else {
         cake__step_written(server, err);
@@ -237,15 +237,15 @@ static void on_read(void *arg)
 static void look_ahead(cake__resp_server_t *server)
 {
     cake__list_t *clients = &server->step.clients;
-    cake__foreseen_t all[CAKE__DB_FORESEEN];
+    cake__prefetch_t all[CAKE__PREFETCH_MAX];
     size_t count = 0;
-    for (cake__list_t *link = clients->next; link != clients && count < CAKE__DB_FORESEEN; link = link->next) {
+    for (cake__list_t *link = clients->next; link != clients && count < CAKE__PREFETCH_MAX; link = link->next) {
         const cake__resp_request_t *request = &client_at(link)->request;
         if (request->count > 1)
-            all[count++] = (cake__foreseen_t){.key = request->words[1],
+            all[count++] = (cake__prefetch_t){.key = request->words[1],
                                               .name = request->count > 2 ? request->words[2] : cake__slice(NULL, 0)};
     }
-    cake__db_foresee(&server->dbs[client_at(clients->next)->db].keys, all, count);
+    cake__db_prefetch(&server->dbs[client_at(clients->next)->db].keys, all, count);
 }
 
 static void read_step(void *arg)
@@ -256,7 +256,7 @@ static void read_step(void *arg)
     look_ahead(server);
     CAKE_LIST_FOR_EACH(link, &server->step.clients)
     cake__turn_in_step(client_at(link));
-    cake__evictor_make_room(&server->plan);
+    cake__evictor_make_room(&server->txn);
 }
 
 static void catch_up(cake__resp_server_t *server)
@@ -276,7 +276,7 @@ static void take_clients(cake__resp_server_t *server)
     cake__step_t *step = &server->step;
     step->now_ns = cake__now_ns(server->store->env);
     step->until_ns = step->now_ns + STEP_NS;
-    server->plan.now_ms = cake__wall_ms(server->store->env);
+    server->txn.now_ms = cake__wall_ms(server->store->env);
     for (size_t i = 0; i < CLIENTS_MAX && !cake__list_is_empty(&server->ready) && step->now_ns < step->until_ns; i++) {
         cake__resp_client_t *client = client_at(cake__list_pop_front(&server->ready));
         cake__list_push_back(&step->clients, &client->place);
@@ -316,7 +316,7 @@ static void begin_step(void *arg)
         return;
     }
     step->is_reading = true;
-    cake__plan_begin(&server->plan);
+    cake__txn_begin(&server->txn);
     step->work = (cake_work_t){.run = read_step, .done = on_read, .arg = server};
     cake__store_read(server->store, cake__slice_str("redis"), &step->work);
 }

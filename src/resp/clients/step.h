@@ -1,6 +1,6 @@
 /* step.h: the commands of many clients, as one write.
  *
- *      between steps ─▶ reading: turns of clients, which plan ─▶ writing ─▶ answers ─▶ a turn of the loop
+ *      between steps ─▶ reading: turns of clients, which edit ─▶ writing ─▶ answers ─▶ a turn of the loop
  *
  * A step has one database. While it is under way, the next commands gather. If it fails, nothing was written, and its
  * clients are as before. Then each of its commands gets a step of its own, to find the one at fault. */

@@ -90,7 +90,7 @@ bool cake__strong_route(cake__resp_call_t *call, const cake__listed_t *listed, u
 
 bool cake__strong_admits(cake__resp_call_t *call, const cake__listed_t *listed)
 {
-    const cake__copy_t *copy = call->plan->copy;
+    const cake__copy_t *copy = call->txn->copy;
     bool fits = call->is_strong ? copy != NULL && cake__slice_equal(copy->key, cake__first_key(call, listed))
                                 : copy == NULL || !cake__needs_data(listed);
     return fits || cake__answer_error(call, "CROSSSLOT " CAKE__ONE_KEY

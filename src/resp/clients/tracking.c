@@ -20,7 +20,7 @@ void cake__track(cake__resp_call_t *call, const cake__listed_t *listed)
         return;
     for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;)
         if (cake__interest_add(client, CAKE__CACHED, call->words[at], 0) == NULL)
-            cake__plan_fail(call->plan, CAKE_ENOMEM);
+            cake__txn_fail(call->txn, CAKE_ENOMEM);
 }
 
 void cake__tracking_end(cake__resp_client_t *client)

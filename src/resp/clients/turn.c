@@ -22,7 +22,7 @@ cake__resp_call_t cake__call_of(cake__resp_client_t *client, const cake_slice_t 
 {
     cake__resp_server_t *server = client->server;
     return (cake__resp_call_t){.client = client,
-                               .plan = &server->plan,
+                               .txn = &server->txn,
                                .words = words,
                                .count = count,
                                .reply = cake__reply_to(client),
@@ -112,20 +112,20 @@ static bool writes(const cake__resp_client_t *client, const cake__listed_t *list
     return is_exec(listed) ? client->multi.writes : cake__may_write(listed);
 }
 
-static bool has_paused(cake__plan_t *plan)
+static bool has_paused(cake__txn_t *txn)
 {
-    bool has = plan->err == CAKE__PAUSED;
-    plan->err = has ? 0 : plan->err;
+    bool has = txn->err == CAKE__PAUSED;
+    txn->err = has ? 0 : txn->err;
     return has;
 }
 
-/* WATCH hears of changes once they are written. So it begins and ends in a step that has planned none so far. */
+/* WATCH hears of changes once they are written. So it begins and ends in a step that has made none so far. */
 static bool fits_step(const cake__resp_client_t *client, const cake__listed_t *listed, const cake__resp_db_t *db)
 {
     const cake__resp_server_t *server = client->server;
     bool is_about_watches = (listed->flags & CAKE__COMMAND_WATCHES) != 0 ||
                             (is_exec(listed) && client->interests.counts[CAKE__WATCHED] > 0);
-    if (is_about_watches && (server->plan.count > 0 || client->unwatches))
+    if (is_about_watches && (server->txn.count > 0 || client->unwatches))
         return false;
     if (((listed->flags & CAKE__COMMAND_DROPS) != 0 || client->multi.drops) && server->step.ran > 0)
         return false;
@@ -136,7 +136,7 @@ static void await_keys(cake__resp_call_t *call, const cake__command_t *command)
 {
     for (size_t at = 0; (at = cake__command_key(command, call->words, call->count, at)) != 0;)
         if (cake__interest_add(call->client, CAKE__AWAITED, call->words[at], call->client->db) == NULL)
-            cake__plan_fail(call->plan, CAKE_ENOMEM);
+            cake__txn_fail(call->txn, CAKE_ENOMEM);
 }
 
 static bool is_awaited(const cake__resp_call_t *call, const cake__listed_t *listed)
@@ -171,24 +171,24 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
     }
     if (db != NULL) {
         step->db = db;
-        cake__db_open(&db->keys, call->plan);
-        if (has_paused(call->plan))
+        cake__db_open(&db->keys, call->txn);
+        if (has_paused(call->txn))
             return AGAIN;
     }
     if (client->tracking.is_on)
         cake__track(call, listed);
     if (cake__runs_scripts(listed))
         cake__monitor(call, listed);
-    call->plan->may_pause = (listed->flags & CAKE__COMMAND_NO_SCRIPT) == 0;
+    call->txn->may_pause = (listed->flags & CAKE__COMMAND_NO_SCRIPT) == 0;
     listed->command->run(call);
-    call->plan->may_pause = false;
-    cake__plan_release(call->plan);
-    if (call->plan->err != CAKE__PAUSED)
+    call->txn->may_pause = false;
+    cake__txn_release(call->txn);
+    if (call->txn->err != CAKE__PAUSED)
         cake__listing_drop(&client->listing);
     if (client->wants_to_wait)
         await_keys(call, listed->command);
-    client->wants_to_wait &= call->plan->err == 0;
-    if (has_paused(call->plan) || client->wants_to_wait) {
+    client->wants_to_wait &= call->txn->err == 0;
+    if (has_paused(call->txn) || client->wants_to_wait) {
         server->messages.len = published;
         return AGAIN;
     }
@@ -196,7 +196,7 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
     step->last = client;
     step->last_answer = answer;
     step->is_answered = !client->is_silent && client->skips == 0;
-    if (does_write && db != NULL && (call->plan->count > 0 || step->drops != CAKE__DROPS_NONE)) {
+    if (does_write && db != NULL && (call->txn->count > 0 || step->drops != CAKE__DROPS_NONE)) {
         step->writers += !client->has_written;
         step->writer = client;
         step->wakes |= is_awaited(call, listed);
@@ -244,7 +244,7 @@ static void end_command(cake__resp_client_t *client, const cake__listed_t *liste
     cake__listing_drop(&client->listing); /* it may have been refused after a pause */
     client->asked = client->out.len;
     client->commands++;
-    client->active_ms = client->server->plan.now_ms;
+    client->active_ms = client->server->txn.now_ms;
     if (client->waits_until_ms != 0) {
         client->waits_until_ms = 0;
         client->is_unblocked = client->is_overdue = false;
@@ -344,22 +344,22 @@ void cake__turn_on_loop(cake__resp_client_t *client)
 static bool is_full(const cake__resp_server_t *server)
 {
     const cake__step_t *step = &server->step;
-    return server->plan.err != 0 || step->wakes || step->drops != CAKE__DROPS_NONE || server->plan.count >= EDITS_MAX ||
-           server->plan.bytes + server->messages.len >= BYTES_MAX || (step->alone > 0 && step->ran > 0);
+    return server->txn.err != 0 || step->wakes || step->drops != CAKE__DROPS_NONE || server->txn.count >= EDITS_MAX ||
+           server->txn.bytes + server->messages.len >= BYTES_MAX || (step->alone > 0 && step->ran > 0);
 }
 
 /* Returns up to where it has looked. */
 static size_t look_ahead(const cake__resp_client_t *client)
 {
-    cake__foreseen_t all[CAKE__DB_FORESEEN];
+    cake__prefetch_t all[CAKE__PREFETCH_MAX];
     cake_slice_t words[CAKE__RESP_PEEKED];
     size_t count = 0, at = client->at, len = 1;
-    for (size_t i = 0; i < CAKE__DB_FORESEEN && len > 0 && at < client->in.len; i++, at += len) {
+    for (size_t i = 0; i < CAKE__PREFETCH_MAX && len > 0 && at < client->in.len; i++, at += len) {
         len = cake__resp_peek(cake__slice(client->in.data + at, client->in.len - at), words);
-        all[count] = (cake__foreseen_t){.key = words[1], .name = words[2]};
+        all[count] = (cake__prefetch_t){.key = words[1], .name = words[2]};
         count += len > 0 && words[1].len > 0;
     }
-    cake__db_foresee(&client->server->dbs[client->db].keys, all, count);
+    cake__db_prefetch(&client->server->dbs[client->db].keys, all, count);
     return at;
 }
 
@@ -371,7 +371,7 @@ void cake__turn_in_step(cake__resp_client_t *client)
     outcome_t outcome = DONE;
     if (step->now_ns >= step->until_ns)
         return;
-    server->plan.now_ms = cake__wall_ms(server->store->env);
+    server->txn.now_ms = cake__wall_ms(server->store->env);
     for (size_t i = 0, seen = 0; outcome == DONE && i < TURN_COMMANDS && step->now_ns < until_ns; i++) {
         if (client->at >= seen)
             seen = look_ahead(client);

@@ -43,10 +43,10 @@ static void run_getbit(cake__resp_call_t *call)
 static void write_bits(cake__resp_call_t *call, const cake__string_t *old, uint8_t *text, size_t len)
 {
     if (cake__slice_equal(old->text, cake__slice(text, len)))
-        cake__string_set(call->plan, call->words[1], old->text, old->expires_ms);
+        cake__string_set(call->txn, call->words[1], old->text, old->expires_ms);
     else
         cake__write_string(call, call->words[1], cake__slice(text, len), old->expires_ms, "setbit");
-    cake__free(call->plan->alloc, text);
+    cake__free(call->txn->alloc, text);
 }
 
 static void run_setbit(cake__resp_call_t *call)
@@ -153,7 +153,7 @@ static void run_bitop(cake__resp_call_t *call)
     static const char *const names[] = {"and", "or", "xor", "not", NULL};
     int operation = cake__word_among(call->words[1], names);
     cake__string_t string;
-    size_t len = 0, held = call->plan->read_count;
+    size_t len = 0, held = call->txn->read_count;
     if ((operation < 0 && !cake__syntax_error(call)) ||
         (operation == NOT && call->count != 4 &&
          !cake__answer_error(call, "ERR BITOP NOT must be called with a single source key.")))
@@ -162,7 +162,7 @@ static void run_bitop(cake__resp_call_t *call)
         if (!cake__read_string(call, call->words[i], &string))
             return;
         len = (size_t)cake__max_u64(len, string.text.len);
-        cake__let_go(call->plan, held);
+        cake__txn_release_to(call->txn, held);
         if (len > COMBINED_MAX / (call->count - 3) &&
             !cake__answer_error(call, "ERR the input of BITOP is too large: the limit is 256 MiB"))
             return;
@@ -171,15 +171,15 @@ static void run_bitop(cake__resp_call_t *call)
     if (text == NULL)
         return;
     for (size_t i = 3; i < call->count; i++) {
-        cake__string_get(call->plan, call->words[i], &string);
+        cake__string_get(call->txn, call->words[i], &string);
         combine(i == 3 && operation != NOT ? OR : (operation_t)operation, text, len, string.text);
-        cake__let_go(call->plan, held);
+        cake__txn_release_to(call->txn, held);
     }
     if (len > 0)
         cake__write_string(call, call->words[2], cake__slice(text, len), 0, "set");
     else
         (void)cake__delete(call, call->words[2]);
-    cake__free(call->plan->alloc, text);
+    cake__free(call->txn->alloc, text);
     cake__reply_integer(&call->reply, (int64_t)len);
 }
 

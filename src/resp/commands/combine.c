@@ -56,13 +56,13 @@ static bool read_keys(cake__resp_call_t *call, const char *name, terms_t *terms)
 
 static bool read_sources(cake__resp_call_t *call, terms_t *terms)
 {
-    terms->sources = cake__calloc(call->plan->alloc, terms->count, sizeof *terms->sources);
+    terms->sources = cake__calloc(call->txn->alloc, terms->count, sizeof *terms->sources);
     if (terms->sources == NULL) {
-        cake__plan_fail(call->plan, CAKE_ENOMEM);
+        cake__txn_fail(call->txn, CAKE_ENOMEM);
         return false;
     }
     for (size_t i = 0; i < terms->count; i++) {
-        cake__key_kind_t kind = cake__key_kind(call->plan, terms->keys[i]);
+        cake__key_kind_t kind = cake__key_kind(call->txn, terms->keys[i]);
         if (kind != CAKE__KEY_NONE && kind != CAKE__KEY_SET && kind != terms->kind)
             return cake__wrong_type(call);
         terms->sources[i] = (source_t){.kind = kind == CAKE__KEY_NONE ? terms->kind : kind, .weight = 1};
@@ -126,14 +126,14 @@ static bool on_member(void *arg, const cake__element_t *member)
     terms_t *terms = arg;
     cake__listing_t *listing = &terms->listing;
     cake__entry_t entry = {.name = member->name, .score = score_in(&terms->sources[listing->source], member)};
-    for (size_t i = 0, held = listing->plan->read_count; i < terms->count && terms->how != UNION; i++) {
+    for (size_t i = 0, held = listing->txn->read_count; i < terms->count && terms->how != UNION; i++) {
         cake__element_t other;
         if (i == listing->source)
             continue;
-        bool is_there = cake__element_get(listing->plan, terms->sources[i].kind, terms->keys[i], entry.name, &other);
+        bool is_there = cake__element_get(listing->txn, terms->sources[i].kind, terms->keys[i], entry.name, &other);
         if (is_there)
             entry.score = together(terms->aggregate, entry.score, score_in(&terms->sources[i], &other));
-        cake__let_go(listing->plan, held);
+        cake__txn_release_to(listing->txn, held);
         if (is_there != (terms->how == INTER))
             return true;
     }
@@ -147,7 +147,7 @@ static size_t smallest_source(const terms_t *terms)
 {
     size_t smallest = 0, least = SIZE_MAX;
     for (size_t i = 0; i < terms->count && terms->count > 1 && least > 0; i++) {
-        size_t count = cake__elements_count(terms->call->plan, terms->sources[i].kind, terms->keys[i]);
+        size_t count = cake__elements_count(terms->call->txn, terms->sources[i].kind, terms->keys[i]);
         smallest = count < least ? i : smallest;
         least = count < least ? count : least;
     }
@@ -173,10 +173,10 @@ static void gather(cake__resp_call_t *call, terms_t *terms)
     (void)cake__listing_resume(listing, call);
     if (terms->how == INTER && listing->records == 0)
         listing->source = smallest_source(terms);
-    call->plan->may_pause &= !terms->is_stored;
+    call->txn->may_pause &= !terms->is_stored;
     for (size_t records; (records = cake__listing_next(listing, UINT64_MAX)) > 0;) {
         size_t i = listing->source;
-        cake__elements_walk(call->plan, terms->sources[i].kind, terms->keys[i], &listing->cursor, records, on_member,
+        cake__elements_walk(call->txn, terms->sources[i].kind, terms->keys[i], &listing->cursor, records, on_member,
                             terms);
         if (terms->how == UNION && listing->cursor.is_over && i + 1 < terms->count) {
             listing->source++;
@@ -185,7 +185,7 @@ static void gather(cake__resp_call_t *call, terms_t *terms)
             listing->total = listing->has_read ? listing->count : listing->total;
         }
     }
-    if (terms->how == UNION && terms->count > 1 && call->plan->err == 0)
+    if (terms->how == UNION && terms->count > 1 && call->txn->err == 0)
         merge_twins(listing, terms->aggregate);
 }
 
@@ -221,7 +221,7 @@ static void run_combine(cake__resp_call_t *call)
         answer(call, name.text, &terms);
         cake__listing_leave(&terms.listing, call);
     }
-    cake__free(call->plan->alloc, terms.sources);
+    cake__free(call->txn->alloc, terms.sources);
 }
 
 const cake__command_t cake__combine_rows[] = {

@@ -50,12 +50,12 @@ bool cake__may_exclude(cake__resp_call_t *call)
 
 bool cake__key_is(cake__resp_call_t *call, cake_slice_t key, cake__key_kind_t kind)
 {
-    return cake__key_fits(call->plan, key, kind) || cake__wrong_type(call);
+    return cake__key_fits(call->txn, key, kind) || cake__wrong_type(call);
 }
 
 bool cake__read_string(cake__resp_call_t *call, cake_slice_t key, cake__string_t *out)
 {
-    cake__string_get(call->plan, key, out);
+    cake__string_get(call->txn, key, out);
     return out->is_there || cake__key_is(call, key, CAKE__KEY_STRING);
 }
 
@@ -81,7 +81,7 @@ void cake__answer_value(cake__resp_call_t *call, const cake_slice_t *value)
     if (value == NULL)
         cake__reply_null(&call->reply);
     else if (call->reply.out->len > CAKE__ANSWER_MAX)
-        cake__plan_refuse(call->plan, CAKE__ANSWER_TOO_LONG);
+        cake__txn_refuse(call->txn, CAKE__ANSWER_TOO_LONG);
     else
         cake__reply_bulk(&call->reply, *value);
 }
@@ -90,7 +90,7 @@ void cake__answer_value(cake__resp_call_t *call, const cake_slice_t *value)
 
 void cake__notify_new(cake__resp_call_t *call, cake_slice_t key)
 {
-    if (cake__is_notified(call, 'n') && key.len <= CAKE_KEY_MAX && cake__key_kind(call->plan, key) == CAKE__KEY_NONE)
+    if (cake__is_notified(call, 'n') && key.len <= CAKE_KEY_MAX && cake__key_kind(call->txn, key) == CAKE__KEY_NONE)
         cake__notify(call, 'n', "new", key);
 }
 
@@ -98,20 +98,20 @@ void cake__notify_change(cake__resp_call_t *call, cake__key_kind_t kind, const c
 {
     static const char classes[] = {[CAKE__KEY_NONE] = 'g', [CAKE__KEY_STRING] = '$', [CAKE__KEY_HASH] = 'h',
                                    [CAKE__KEY_SET] = 's',  [CAKE__KEY_SORTED] = 'z', [CAKE__KEY_LIST] = 'l'};
-    if (call->plan->err == 0)
+    if (call->txn->err == 0)
         cake__notify(call, classes[kind], event, key);
 }
 
 void cake__notify_removed(cake__resp_call_t *call, cake__key_kind_t kind, const char *event, cake_slice_t key)
 {
     cake__notify_change(call, kind, event, key);
-    if (cake__is_notified(call, 'g') && cake__key_kind(call->plan, key) == CAKE__KEY_NONE)
+    if (cake__is_notified(call, 'g') && cake__key_kind(call->txn, key) == CAKE__KEY_NONE)
         cake__notify_change(call, CAKE__KEY_NONE, "del", key);
 }
 
 bool cake__delete(cake__resp_call_t *call, cake_slice_t key)
 {
-    bool was_there = cake__key_delete(call->plan, key);
+    bool was_there = cake__key_delete(call->txn, key);
     if (was_there)
         cake__notify_change(call, CAKE__KEY_NONE, "del", key);
     return was_there;
@@ -119,10 +119,10 @@ bool cake__delete(cake__resp_call_t *call, cake_slice_t key)
 
 void cake__expire(cake__resp_call_t *call, cake_slice_t key, int64_t unix_ms)
 {
-    if (unix_ms <= (int64_t)call->plan->now_ms) {
+    if (unix_ms <= (int64_t)call->txn->now_ms) {
         (void)cake__delete(call, key);
         return;
     }
-    cake__key_expire(call->plan, key, (uint64_t)unix_ms);
+    cake__key_expire(call->txn, key, (uint64_t)unix_ms);
     cake__notify_change(call, CAKE__KEY_NONE, "expire", key);
 }

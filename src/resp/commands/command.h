@@ -2,7 +2,7 @@
 #ifndef CAKE_RESP_COMMAND_H
 #define CAKE_RESP_COMMAND_H
 
-#include "resp/keys/key.h"
+#include "types/engine/key.h"
 #include "resp/protocol/reply.h"
 
 #define CAKE__REDIS_VERSION "7.2.4" /* that clients are told */
@@ -12,7 +12,7 @@ struct cake__resp_client;
 /* A step gives commands one of these. */
 typedef struct cake__resp_call {
     struct cake__resp_client *client;
-    cake__plan_t *plan;
+    cake__txn_t *txn;
     const cake_slice_t *words; /* the first is the name */
     size_t count;
     cake__reply_t reply;
@@ -101,7 +101,7 @@ cake__key_kind_t cake__kind_of_command(const cake__resp_call_t *call); /* on a c
 #define CAKE__ANSWER_MAX      (512u << 20) /* bytes */
 #define CAKE__ANSWER_TOO_LONG "the reply would exceed 512 MiB: request the data in smaller parts"
 
-/* NULL: there is none. The plan fails if the answer gets too long, as by naming one key again and again. */
+/* NULL: there is none. The transaction fails if the answer gets too long, as by naming one key again and again. */
 void cake__answer_value(cake__resp_call_t *call, const cake_slice_t *value);
 
 /* Keyspace events. _new: before the key is written; it may pause. _change: of kind none if keys of any kind have it.

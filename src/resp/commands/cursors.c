@@ -52,10 +52,10 @@ cake__scan_place_t cake__cursors_find(const cake__cursors_t *cursors, uint64_t n
     return (cake__scan_place_t){.number = number, .since_ms = kept->since_ms, .restarts = restarts};
 }
 
-uint64_t cake__cursors_keep(cake__cursors_t *cursors, cake__plan_t *plan, const cake__scan_place_t *from,
+uint64_t cake__cursors_keep(cake__cursors_t *cursors, cake__txn_t *txn, const cake__scan_place_t *from,
                             const cake__cursor_t *cursor)
 {
-    if (plan->err != 0)
+    if (txn->err != 0)
         return 0;
     const kept_t *last = cake__map_get_u64(&cursors->by_number, from->number);
     if (last != NULL)
@@ -64,11 +64,11 @@ uint64_t cake__cursors_keep(cake__cursors_t *cursors, cake__plan_t *plan, const 
         return 0;
     uint64_t number = 0;
     while (number <= RESTARTS_MASK || cake__map_get_u64(&cursors->by_number, number) != NULL)
-        number = (cake__draw_u64(plan->store->env) & NUMBER_MASK & ~RESTARTS_MASK) | from->restarts;
+        number = (cake__draw_u64(txn->store->env) & NUMBER_MASK & ~RESTARTS_MASK) | from->restarts;
     kept_t *kept = cake__malloc(cursors->by_number.alloc, sizeof *kept + cursor->len);
     if (kept == NULL || cake__map_put_u64(&cursors->by_number, number, kept) != 0) {
         cake__free(cursors->by_number.alloc, kept);
-        cake__plan_fail(plan, CAKE_ENOMEM);
+        cake__txn_fail(txn, CAKE_ENOMEM);
         return 0;
     }
     *kept = (kept_t){.number = number, .before = from->number, .since_ms = from->since_ms, .len = cursor->len};

@@ -20,15 +20,15 @@ static size_t below(draw_t *draw, size_t count)
 
 static void draw_few(draw_t *draw, size_t count)
 {
-    cake__plan_t *plan = draw->listing.plan;
+    cake__txn_t *txn = draw->listing.txn;
     cake__map_t drawn;
-    cake__map_init(&drawn, plan->alloc);
-    while (count > 0 && plan->err == 0) {
+    cake__map_init(&drawn, txn->alloc);
+    while (count > 0 && txn->err == 0) {
         size_t place = below(draw, draw->order->count);
         if (cake__map_get_u64(&drawn, place) != NULL)
             continue;
         if (--count > 0 && !draw->repeats)
-            cake__plan_fail(plan, cake__map_put_u64(&drawn, place, draw));
+            cake__txn_fail(txn, cake__map_put_u64(&drawn, place, draw));
         cake__order_walk_t walk = cake__order_from(draw->order, place, false);
         (void)cake__listing_add_member(&draw->listing, draw->kind, draw->key, cake__order_next(&walk));
     }
@@ -37,34 +37,34 @@ static void draw_few(draw_t *draw, size_t count)
 
 static void draw_many(draw_t *draw, size_t count)
 {
-    cake__plan_t *plan = draw->listing.plan;
+    cake__txn_t *txn = draw->listing.txn;
     size_t left = draw->order->count;
-    const cake__scored_t **members = cake__calloc(plan->alloc, left, sizeof(void *));
+    const cake__scored_t **members = cake__calloc(txn->alloc, left, sizeof(void *));
     if (members == NULL) {
-        cake__plan_fail(plan, CAKE_ENOMEM);
+        cake__txn_fail(txn, CAKE_ENOMEM);
         return;
     }
     cake__order_walk_t walk = cake__order_from(draw->order, 0, false);
     for (size_t i = 0; i < left; i++)
         members[i] = cake__order_next(&walk);
-    for (; count > 0 && left > 0 && plan->err == 0; count--) {
+    for (; count > 0 && left > 0 && txn->err == 0; count--) {
         size_t place = below(draw, left);
         (void)cake__listing_add_member(&draw->listing, draw->kind, draw->key, members[place]);
         if (!draw->repeats)
             members[place] = members[--left];
     }
-    cake__free(plan->alloc, (void *)members);
+    cake__free(txn->alloc, (void *)members);
 }
 
 /* Of word 1. A negative count may tell a member twice. */
 static void draw_members(cake__resp_call_t *call, int64_t count, draw_t *draw)
 {
     size_t wanted = (size_t)(count < 0 ? -count : count);
-    cake__listing_init(&draw->listing, call->plan);
+    cake__listing_init(&draw->listing, call->txn);
     draw->kind = cake__kind_of_command(call);
     draw->key = call->words[1];
-    draw->order = cake__elements_order(call->plan, draw->kind, draw->key);
-    draw->seed = cake__draw_u64(call->plan->store->env);
+    draw->order = cake__elements_order(call->txn, draw->kind, draw->key);
+    draw->seed = cake__draw_u64(call->txn->store->env);
     draw->repeats = count < 0;
     if (draw->order->count > 0)
         (wanted == 1 || wanted < draw->order->count / FEW ? draw_few : draw_many)(draw, wanted);

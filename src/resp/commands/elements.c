@@ -13,15 +13,15 @@ static bool fits(cake__resp_call_t *call)
 
 static bool find(cake__resp_call_t *call, cake_slice_t name, cake__element_t *out)
 {
-    return cake__element_get(call->plan, cake__kind_of_command(call), call->words[1], name, out);
+    return cake__element_get(call->txn, cake__kind_of_command(call), call->words[1], name, out);
 }
 
 static bool has(cake__resp_call_t *call, cake_slice_t name)
 {
     cake__element_t element;
-    size_t held = call->plan->read_count;
+    size_t held = call->txn->read_count;
     bool is_there = find(call, name, &element);
-    cake__let_go(call->plan, held);
+    cake__txn_release_to(call->txn, held);
     return is_there;
 }
 
@@ -31,7 +31,7 @@ static void run_size(cake__resp_call_t *call)
 {
     if (fits(call))
         cake__reply_integer(&call->reply,
-                            (int64_t)cake__elements_count(call->plan, cake__kind_of_command(call), call->words[1]));
+                            (int64_t)cake__elements_count(call->txn, cake__kind_of_command(call), call->words[1]));
 }
 
 /* A field's value, a member's score, or whether a set has it. */
@@ -59,9 +59,9 @@ static void run_get_many(cake__resp_call_t *call)
     if (!fits(call))
         return;
     cake__reply_array(&call->reply, call->count - 2);
-    for (size_t i = 2, held = call->plan->read_count; i < call->count; i++) {
+    for (size_t i = 2, held = call->txn->read_count; i < call->count; i++) {
         reply_element(call, call->words[i]);
-        cake__let_go(call->plan, held);
+        cake__txn_release_to(call->txn, held);
     }
 }
 
@@ -73,7 +73,7 @@ static void run_remove(cake__resp_call_t *call)
         return;
     for (size_t i = 2; i < call->count; i++) {
         removed += has(call, call->words[i]);
-        cake__element_delete(call->plan, kind, call->words[1], call->words[i]);
+        cake__element_delete(call->txn, kind, call->words[1], call->words[i]);
     }
     const cake__command_name_t name = cake__command_name(call);
     if (removed > 0)
@@ -89,8 +89,8 @@ static int64_t add_members(cake__resp_call_t *call, cake_slice_t key, size_t fir
     int64_t added = 0;
     cake__notify_new(call, key);
     for (size_t i = first; i < call->count; i++) {
-        added += !cake__element_get(call->plan, CAKE__KEY_SET, key, call->words[i], &element);
-        cake__element_put(call->plan, CAKE__KEY_SET, key, call->words[i], cake__slice(NULL, 0), 0);
+        added += !cake__element_get(call->txn, CAKE__KEY_SET, key, call->words[i], &element);
+        cake__element_put(call->txn, CAKE__KEY_SET, key, call->words[i], cake__slice(NULL, 0), 0);
     }
     if (added > 0)
         cake__notify_change(call, CAKE__KEY_SET, "sadd", key);
@@ -107,13 +107,13 @@ static void run_smove(cake__resp_call_t *call)
 {
     const cake_slice_t from = call->words[1], to = call->words[2];
     cake__element_t element;
-    if (cake__key_kind(call->plan, from) != CAKE__KEY_NONE && (!fits(call) || !cake__key_is(call, to, CAKE__KEY_SET)))
+    if (cake__key_kind(call->txn, from) != CAKE__KEY_NONE && (!fits(call) || !cake__key_is(call, to, CAKE__KEY_SET)))
         return;
     bool is_there = find(call, call->words[3], &element);
     if (is_there && !cake__slice_equal(from, to)) {
-        cake__element_delete(call->plan, CAKE__KEY_SET, from, call->words[3]);
+        cake__element_delete(call->txn, CAKE__KEY_SET, from, call->words[3]);
         cake__notify_removed(call, CAKE__KEY_SET, "srem", from);
-        if (!cake__element_get(call->plan, CAKE__KEY_SET, to, call->words[3], &element))
+        if (!cake__element_get(call->txn, CAKE__KEY_SET, to, call->words[3], &element))
             (void)add_members(call, to, 3);
     }
     cake__reply_integer(&call->reply, is_there);
@@ -127,7 +127,7 @@ static int64_t set_fields(cake__resp_call_t *call)
     cake__notify_new(call, call->words[1]);
     for (size_t i = 2; i < call->count; i += 2) {
         added += !has(call, call->words[i]);
-        cake__element_put(call->plan, CAKE__KEY_HASH, call->words[1], call->words[i], call->words[i + 1], 0);
+        cake__element_put(call->txn, CAKE__KEY_HASH, call->words[1], call->words[i], call->words[i + 1], 0);
     }
     cake__notify_change(call, CAKE__KEY_HASH, "hset", call->words[1]);
     return added;
@@ -174,7 +174,7 @@ static cake__added_t add_in_place(cake__resp_call_t *call, int64_t by, int64_t *
     if (__builtin_add_overflow(*sum, by, sum))
         return CAKE__ADDED_TOO_MUCH;
     (void)snprintf(text, sizeof text, "%lld", (long long)*sum);
-    cake__element_put(call->plan, CAKE__KEY_HASH, call->words[1], call->words[2], cake__slice_str(text), 0);
+    cake__element_put(call->txn, CAKE__KEY_HASH, call->words[1], call->words[2], cake__slice_str(text), 0);
     return CAKE__ADDED;
 }
 
@@ -187,7 +187,7 @@ static void run_hincrby(cake__resp_call_t *call)
         return;
     cake__notify_new(call, key);
     cake__added_t added =
-        adds_up ? cake__element_add(call->plan, CAKE__KEY_HASH, key, field, by, &sum) : add_in_place(call, by, &sum);
+        adds_up ? cake__element_add(call->txn, CAKE__KEY_HASH, key, field, by, &sum) : add_in_place(call, by, &sum);
     if (added != CAKE__ADDED) {
         (void)cake__answer_error(call, added == CAKE__ADDED_TOO_MUCH ? "ERR increment or decrement would overflow"
                                                                      : "ERR hash value is not an integer");
@@ -213,7 +213,7 @@ static void run_hincrbyfloat(cake__resp_call_t *call)
     if (!cake__word_add(call, call->words[3], "ERR hash value is not a float", room, &text))
         return;
     cake__notify_new(call, call->words[1]);
-    cake__element_put(call->plan, CAKE__KEY_HASH, call->words[1], call->words[2], text, 0);
+    cake__element_put(call->txn, CAKE__KEY_HASH, call->words[1], call->words[2], text, 0);
     cake__notify_change(call, CAKE__KEY_HASH, "hincrbyfloat", call->words[1]);
     cake__reply_bulk(&call->reply, text);
 }

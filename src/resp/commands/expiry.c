@@ -9,13 +9,13 @@ static void run_ttl(cake__resp_call_t *call)
     static const char *const names[] = {"ttl", "pttl", "expiretime", "pexpiretime", NULL};
     cake__time_unit_t unit = (cake__time_unit_t)cake__word_among(call->words[0], names);
     uint64_t ms;
-    bool is_there = cake__key_expires(call->plan, call->words[1], &ms);
+    bool is_there = cake__key_expires(call->txn, call->words[1], &ms);
     if (!is_there || ms == 0) {
         cake__reply_integer(&call->reply, is_there ? -1 : -2);
         return;
     }
     if (unit == CAKE__EX || unit == CAKE__PX)
-        ms -= cake__min_u64(ms, call->plan->now_ms);
+        ms -= cake__min_u64(ms, call->txn->now_ms);
     cake__reply_integer(&call->reply, (int64_t)(unit == CAKE__EX || unit == CAKE__EXAT ? (ms + 500) / 1000 : ms));
 }
 
@@ -56,7 +56,7 @@ static void run_expire(cake__resp_call_t *call)
     if (!read_conditions(call, &conditions) || !cake__word_deadline(call, call->words[2], unit, INT64_MIN, &new_ms))
         return;
     bool may =
-        cake__key_expires(call->plan, call->words[1], &old_ms) && (conditions & ~conditions_met(old_ms, new_ms)) == 0;
+        cake__key_expires(call->txn, call->words[1], &old_ms) && (conditions & ~conditions_met(old_ms, new_ms)) == 0;
     if (may)
         cake__expire(call, call->words[1], new_ms);
     cake__reply_integer(&call->reply, may);
@@ -65,9 +65,9 @@ static void run_expire(cake__resp_call_t *call)
 bool cake__persist(cake__resp_call_t *call, cake_slice_t key)
 {
     uint64_t expires_ms;
-    if (!cake__key_expires(call->plan, key, &expires_ms) || expires_ms == 0)
+    if (!cake__key_expires(call->txn, key, &expires_ms) || expires_ms == 0)
         return false;
-    cake__key_expire(call->plan, key, 0);
+    cake__key_expire(call->txn, key, 0);
     cake__notify_change(call, CAKE__KEY_NONE, "persist", key);
     return true;
 }

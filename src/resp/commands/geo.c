@@ -87,7 +87,7 @@ static bool read_unit(cake__resp_call_t *call, cake_slice_t word, double *meters
 static bool find(cake__resp_call_t *call, cake_slice_t key, cake_slice_t name, point_t *out)
 {
     cake__element_t member;
-    bool is_there = cake__element_get(call->plan, CAKE__KEY_SORTED, key, name, &member);
+    bool is_there = cake__element_get(call->txn, CAKE__KEY_SORTED, key, name, &member);
     *out = point_of(is_there ? cake__entry_of(CAKE__KEY_SORTED, &member).score : 0);
     return is_there;
 }
@@ -145,7 +145,7 @@ static void run_geoadd(cake__resp_call_t *call)
         bool is_there = find(call, key, call->words[i + 2], &old);
         if ((options & (is_there ? ONLY_NEW : ONLY_OLD)) != 0)
             continue;
-        cake__entry_put(call->plan, CAKE__KEY_SORTED, key,
+        cake__entry_put(call->txn, CAKE__KEY_SORTED, key,
                         &(cake__entry_t){.name = call->words[i + 2], .score = (double)cell});
         added += !is_there;
         changed += !is_there || cell != cell_of(old, LATITUDE_MAX);
@@ -235,7 +235,7 @@ static bool read_option(cake__resp_call_t *call, int option, const cake_slice_t 
         return cake__word_at_least(call, *words, 1, "ERR COUNT must be > 0", &search->most);
     case FROM_MEMBER:
         return find(call, search->key, *words, &search->center) ||
-               cake__key_kind(call->plan, search->key) == CAKE__KEY_NONE ||
+               cake__key_kind(call->txn, search->key) == CAKE__KEY_NONE ||
                cake__answer_error(call, "ERR could not decode requested zset member");
     case FROM_POINT:
         return read_point(call, words, &search->center);
@@ -295,7 +295,7 @@ static void read_square(const search_t *search, const cake__order_t *order, uint
     uint64_t first;
     (void)cake__score_sortable((double)cell, &first);
     cake__order_walk_t walk = cake__order_from(order, cake__order_place(order, first, cake__slice("", 0)), false);
-    while (walk.left > 0 && out->plan->err == 0 && !(search->has[ANY] && out->count == (uint64_t)search->most)) {
+    while (walk.left > 0 && out->txn->err == 0 && !(search->has[ANY] && out->count == (uint64_t)search->most)) {
         const cake__scored_t *member = cake__order_next(&walk);
         double score = cake__score_of(member->score);
         if (score >= (double)(cell + (UINT64_C(1) << 2 * bits)))
@@ -313,7 +313,7 @@ static void read_square(const search_t *search, const cake__order_t *order, uint
 /* A meter is the more degrees wide, the nearer to a pole the area comes. Columns go round the earth. */
 static void read_squares(const search_t *search, cake__listing_t *out)
 {
-    const cake__order_t *order = cake__elements_order(out->plan, CAKE__KEY_SORTED, search->key);
+    const cake__order_t *order = cake__elements_order(out->txn, CAKE__KEY_SORTED, search->key);
     const point_t center = search->center;
     double high = search->north_m / RADIUS_M / RADIANS, farthest = fmin(fabs(center.latitude) + high, LATITUDE_MAX);
     double wide = 2 * asin(fmin(1, sin(search->east_m / RADIUS_M / 2) / cos(farthest * RADIANS))) / RADIANS;
@@ -379,11 +379,11 @@ static void run_search(cake__resp_call_t *call)
     cake__listing_t found;
     if (!read_command(call, stores, &search))
         return;
-    cake__listing_init(&found, call->plan);
+    cake__listing_init(&found, call->txn);
     read_squares(&search, &found);
     if (search.has[ASCENDING] || search.has[DESCENDING] || (search.has[COUNT] && !search.has[ANY]))
         cake__listing_sort(&found, true);
-    found.count = call->plan->err != 0 ? 0 : (size_t)cake__min_u64(found.count, (uint64_t)search.most);
+    found.count = call->txn->err != 0 ? 0 : (size_t)cake__min_u64(found.count, (uint64_t)search.most);
     for (size_t i = 0; i < found.count && stores; i++)
         found.all[i].score = search.has[STORE_DISTANCE] ? fabs(found.all[i].score) : stored_score(&found.all[i]);
     if (stores)

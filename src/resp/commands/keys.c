@@ -20,13 +20,13 @@ static void run_exists(cake__resp_call_t *call)
 {
     int64_t count = 0;
     for (size_t i = 1; i < call->count; i++)
-        count += cake__key_kind(call->plan, call->words[i]) != CAKE__KEY_NONE;
+        count += cake__key_kind(call->txn, call->words[i]) != CAKE__KEY_NONE;
     cake__reply_integer(&call->reply, count);
 }
 
 static void run_type(cake__resp_call_t *call)
 {
-    cake__reply_status(&call->reply, cake__kind_name(cake__key_kind(call->plan, call->words[1])));
+    cake__reply_status(&call->reply, cake__kind_name(cake__key_kind(call->txn, call->words[1])));
 }
 
 /* ---- from word 1 to word 2 ----------------------------------------------------------------------------------------*/
@@ -46,8 +46,8 @@ static bool on_element(void *arg, const cake__element_t *element)
 
 static void read_part(cake__resp_call_t *call, cake_slice_t key, part_t *part)
 {
-    cake__listing_init(&part->listing, call->plan);
-    cake__elements_walk(call->plan, part->kind, key, NULL, 0, on_element, part);
+    cake__listing_init(&part->listing, call->txn);
+    cake__elements_walk(call->txn, part->kind, key, NULL, 0, on_element, part);
 }
 
 /* What was moved is deleted one by one: a DEL would also take elements that have not arrived here. */
@@ -56,17 +56,17 @@ static bool copy_elements(cake__resp_call_t *call, cake__key_kind_t kind, bool m
     const cake_slice_t from = call->words[1], to = call->words[2];
     part_t part = {.kind = kind, .most = MOVED_MAX + 1};
     uint64_t expires_ms;
-    (void)cake__key_expires(call->plan, from, &expires_ms);
+    (void)cake__key_expires(call->txn, from, &expires_ms);
     read_part(call, from, &part);
     size_t count = part.listing.count;
     if (count <= MOVED_MAX) {
-        (void)cake__key_delete(call->plan, to);
+        (void)cake__key_delete(call->txn, to);
         for (size_t i = 0; i < count; i++)
-            cake__entry_put(call->plan, kind, to, &part.listing.all[i]);
+            cake__entry_put(call->txn, kind, to, &part.listing.all[i]);
         if (expires_ms != 0)
-            cake__key_expire(call->plan, to, expires_ms);
+            cake__key_expire(call->txn, to, expires_ms);
         for (size_t i = count; i > 0 && moves; i--) /* from the end: each looks for the first one that is left */
-            cake__element_delete(call->plan, kind, from, part.listing.all[i - 1].name);
+            cake__element_delete(call->txn, kind, from, part.listing.all[i - 1].name);
     } else {
         cake__reply_error(&call->reply, "ERR the key has more than %u elements, which is too many to rename or copy",
                           MOVED_MAX);
@@ -80,14 +80,14 @@ static bool copy_key(cake__resp_call_t *call, cake__key_kind_t kind, bool moves)
     const cake_slice_t from = call->words[1], to = call->words[2];
     cake__string_t string;
     if (kind == CAKE__KEY_STRING) {
-        cake__string_get(call->plan, from, &string);
-        cake__string_set(call->plan, to, string.text, string.expires_ms);
+        cake__string_get(call->txn, from, &string);
+        cake__string_set(call->txn, to, string.text, string.expires_ms);
         if (moves)
-            (void)cake__key_delete(call->plan, from);
+            (void)cake__key_delete(call->txn, from);
     } else if (!copy_elements(call, kind, moves)) {
         return false;
     }
-    if (call->plan->err == 0)
+    if (call->txn->err == 0)
         cake__notify(call, 'n', "new", to);
     if (moves)
         cake__notify_change(call, CAKE__KEY_NONE, "rename_from", from);
@@ -98,12 +98,12 @@ static bool copy_key(cake__resp_call_t *call, cake__key_kind_t kind, bool moves)
 static void run_rename(cake__resp_call_t *call)
 {
     bool only_new = cake__is_named(call, "renamenx");
-    cake__key_kind_t kind = cake__key_kind(call->plan, call->words[1]);
+    cake__key_kind_t kind = cake__key_kind(call->txn, call->words[1]);
     if (kind == CAKE__KEY_NONE) {
         (void)cake__answer_error(call, "ERR no such key");
         return;
     }
-    bool moves = only_new ? cake__key_kind(call->plan, call->words[2]) == CAKE__KEY_NONE
+    bool moves = only_new ? cake__key_kind(call->txn, call->words[2]) == CAKE__KEY_NONE
                           : !cake__slice_equal(call->words[1], call->words[2]);
     if (moves && !copy_key(call, kind, true))
         return;
@@ -135,8 +135,8 @@ static void run_copy(cake__resp_call_t *call)
     bool replaces = false;
     if (!read_copy(call, &replaces))
         return;
-    cake__key_kind_t kind = cake__key_kind(call->plan, call->words[1]);
-    bool may = kind != CAKE__KEY_NONE && (replaces || cake__key_kind(call->plan, call->words[2]) == CAKE__KEY_NONE);
+    cake__key_kind_t kind = cake__key_kind(call->txn, call->words[1]);
+    bool may = kind != CAKE__KEY_NONE && (replaces || cake__key_kind(call->txn, call->words[2]) == CAKE__KEY_NONE);
     if (!may || copy_key(call, kind, false))
         cake__reply_integer(&call->reply, may);
 }
@@ -166,16 +166,16 @@ static void tell_usage(cake__resp_call_t *call)
         (has_samples && !cake__word_at_least(call, call->words[4], 0, "ERR syntax error", &samples)))
         return;
     const cake_slice_t key = call->words[2];
-    part_t part = {.kind = cake__key_kind(call->plan, key),
+    part_t part = {.kind = cake__key_kind(call->txn, key),
                    .most = samples == 0 ? CAKE__STEP_RECORDS
                                         : (size_t)cake__min_u64((uint64_t)samples, CAKE__STEP_RECORDS)};
     if (part.kind == CAKE__KEY_NONE) {
         cake__reply_null(&call->reply);
     } else if (part.kind == CAKE__KEY_STRING) {
-        cake__string_get(call->plan, key, &string);
+        cake__string_get(call->txn, key, &string);
         cake__reply_integer(&call->reply, (int64_t)(RECORD_BYTES + key.len + string.text.len));
     } else {
-        size_t count = cake__elements_count(call->plan, part.kind, key);
+        size_t count = cake__elements_count(call->txn, part.kind, key);
         read_part(call, key, &part);
         uint64_t each = RECORD_BYTES + key.len + part.listing.bytes.len / cake__max_u64(part.listing.count, 1);
         cake__reply_integer(&call->reply, (int64_t)(count * each));
@@ -202,8 +202,8 @@ static void run_object(cake__resp_call_t *call)
     int64_t number;
     if (!is_subcommand(call, question >= 0 && call->count == 3, "OBJECT ENCODING|REFCOUNT|IDLETIME|FREQ <key>"))
         return;
-    cake__key_kind_t kind = cake__key_kind(call->plan, call->words[2]);
-    cake__string_get(call->plan, call->words[2], &string);
+    cake__key_kind_t kind = cake__key_kind(call->txn, call->words[2]);
+    cake__string_get(call->txn, call->words[2], &string);
     if (kind == CAKE__KEY_NONE)
         cake__reply_null(&call->reply);
     else if (question > 0)

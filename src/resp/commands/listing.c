@@ -3,15 +3,15 @@
 #include "base/sort.h"
 #include "resp/clients/client.h"
 
-void cake__listing_init(cake__listing_t *listing, cake__plan_t *plan)
+void cake__listing_init(cake__listing_t *listing, cake__txn_t *txn)
 {
-    *listing = (cake__listing_t){.plan = plan};
-    cake__buf_init(&listing->bytes, plan->alloc);
+    *listing = (cake__listing_t){.txn = txn};
+    cake__buf_init(&listing->bytes, txn->alloc);
 }
 
 void cake__listing_free(cake__listing_t *listing)
 {
-    cake__free(listing->plan->alloc, listing->all);
+    cake__free(listing->txn->alloc, listing->all);
     cake__buf_free(&listing->bytes);
 }
 
@@ -27,17 +27,17 @@ static void point(const cake__listing_t *listing, size_t first, const uint8_t *a
 
 bool cake__listing_add(cake__listing_t *listing, const cake__entry_t *entry)
 {
-    cake__plan_t *plan = listing->plan;
+    cake__txn_t *txn = listing->txn;
     cake__buf_t *bytes = &listing->bytes;
     size_t at = bytes->len, capacity = bytes->capacity;
     if (at + listing->count * sizeof *entry > CAKE__ANSWER_MAX)
-        cake__plan_refuse(plan, CAKE__ANSWER_TOO_LONG);
-    if (plan->err != 0)
+        cake__txn_refuse(txn, CAKE__ANSWER_TOO_LONG);
+    if (txn->err != 0)
         return false;
-    cake__entry_t *all = cake__grow(plan->alloc, listing->all, listing->count, &listing->capacity, sizeof *all);
+    cake__entry_t *all = cake__grow(txn->alloc, listing->all, listing->count, &listing->capacity, sizeof *all);
     listing->all = all != NULL ? all : listing->all;
     if (all == NULL || !cake__buf_reserve(bytes, entry->name.len + entry->value.len + 1)) {
-        cake__plan_fail(plan, CAKE_ENOMEM);
+        cake__txn_fail(txn, CAKE_ENOMEM);
         return false;
     }
     cake__put_bytes(bytes, entry->name.data, entry->name.len);
@@ -66,7 +66,7 @@ static int by_score_and_name(const void *a, const void *b)
 
 void cake__listing_sort(cake__listing_t *listing, bool by_score)
 {
-    if (listing->count > 1 && listing->plan->err == 0)
+    if (listing->count > 1 && listing->txn->err == 0)
         cake__sort(listing->all, listing->count, sizeof *listing->all, by_score ? by_score_and_name : by_name);
 }
 
@@ -95,21 +95,21 @@ bool cake__listing_add_member(cake__listing_t *listing, cake__key_kind_t kind, c
 {
     cake__entry_t entry = {.name = member->name, .score = kind == CAKE__KEY_SORTED ? cake__score_of(member->score) : 0};
     cake__element_t element;
-    size_t held = listing->plan->read_count;
+    size_t held = listing->txn->read_count;
     if (kind == CAKE__KEY_HASH || kind == CAKE__KEY_LIST) {
-        if (!cake__element_get(listing->plan, kind, key, member->name, &element)) /* it has gone just now */
-            return listing->plan->err == 0;
+        if (!cake__element_get(listing->txn, kind, key, member->name, &element)) /* it has gone just now */
+            return listing->txn->err == 0;
         entry.value = element.value;
     }
     bool is_added = cake__listing_add(listing, &entry);
-    cake__let_go(listing->plan, held);
+    cake__txn_release_to(listing->txn, held);
     return is_added;
 }
 
 void cake__listing_add_span(cake__listing_t *listing, cake__key_kind_t kind, cake_slice_t key, cake__span_t span)
 {
     cake__order_walk_t walk =
-        cake__order_from(cake__elements_order(listing->plan, kind, key), span.first, span.is_descending);
+        cake__order_from(cake__elements_order(listing->txn, kind, key), span.first, span.is_descending);
     for (size_t left = (size_t)cake__min_u64(span.count, walk.left); left > 0; left--) {
         if (!cake__listing_add_member(listing, kind, key, cake__order_next(&walk)))
             return;
@@ -122,12 +122,12 @@ bool cake__listing_resume(cake__listing_t *listing, cake__resp_call_t *call)
 {
     cake__listing_t *waiting = call->client->listing;
     if (waiting == NULL) {
-        cake__listing_init(listing, call->plan);
+        cake__listing_init(listing, call->txn);
         return false;
     }
     *listing = *waiting;
     listing->has_read = false;
-    cake__free(call->plan->alloc, waiting);
+    cake__free(call->txn->alloc, waiting);
     call->client->listing = NULL;
     return true;
 }
@@ -135,8 +135,8 @@ bool cake__listing_resume(cake__listing_t *listing, cake__resp_call_t *call)
 size_t cake__listing_next(cake__listing_t *listing, uint64_t most)
 {
     size_t records = (size_t)cake__min_u64(most - listing->records, CAKE__STEP_RECORDS);
-    if (records == 0 || listing->cursor.is_over || listing->plan->err != 0 ||
-        (listing->has_read && cake__plan_pause(listing->plan)))
+    if (records == 0 || listing->cursor.is_over || listing->txn->err != 0 ||
+        (listing->has_read && cake__txn_pause(listing->txn)))
         return 0;
     listing->has_read = true;
     listing->records += records;
@@ -145,11 +145,11 @@ size_t cake__listing_next(cake__listing_t *listing, uint64_t most)
 
 void cake__listing_leave(cake__listing_t *listing, cake__resp_call_t *call)
 {
-    if (call->plan->err == CAKE__PAUSED) {
-        call->client->listing = cake__memdup(call->plan->alloc, listing, sizeof *listing);
+    if (call->txn->err == CAKE__PAUSED) {
+        call->client->listing = cake__memdup(call->txn->alloc, listing, sizeof *listing);
         if (call->client->listing != NULL)
             return;
-        call->plan->err = CAKE_ENOMEM;
+        call->txn->err = CAKE_ENOMEM;
     }
     cake__listing_free(listing);
 }
@@ -159,7 +159,7 @@ void cake__listing_drop(cake__listing_t **waiting)
     if (*waiting == NULL)
         return;
     cake__listing_free(*waiting);
-    cake__free((*waiting)->plan->alloc, *waiting);
+    cake__free((*waiting)->txn->alloc, *waiting);
     *waiting = NULL;
 }
 
@@ -169,7 +169,7 @@ void cake__listing_reply(const cake__listing_t *listing, const cake__reply_t *re
 {
     size_t each = (size_t)__builtin_popcount(shown & (CAKE__SHOW_NAMES | CAKE__SHOW_VALUES | CAKE__SHOW_SCORES));
     bool are_pairs = each == 2 && (shown & (CAKE__SHOW_PAIRS | (reply->version > 2 ? CAKE__SHOW_PAIRS_3 : 0))) != 0;
-    if (listing->plan->err != 0)
+    if (listing->txn->err != 0)
         return;
     if ((shown & CAKE__SHOW_MAP) != 0)
         cake__reply_map(reply, listing->count);
@@ -191,14 +191,14 @@ void cake__listing_reply(const cake__listing_t *listing, const cake__reply_t *re
     }
 }
 
-void cake__entry_put(cake__plan_t *plan, cake__key_kind_t kind, cake_slice_t key, const cake__entry_t *entry)
+void cake__entry_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, const cake__entry_t *entry)
 {
     uint64_t sortable;
     uint8_t score[sizeof sortable];
     (void)cake__score_sortable(entry->score, &sortable);
     cake__store_be(score, sortable, sizeof score);
     const cake_slice_t value = kind == CAKE__KEY_SORTED ? cake__slice(score, sizeof score) : entry->value;
-    cake__element_put(plan, kind, key, entry->name, value, entry->expires_ms);
+    cake__element_put(txn, kind, key, entry->name, value, entry->expires_ms);
 }
 
 void cake__listing_store(const cake__listing_t *listing, cake__resp_call_t *call, cake__key_kind_t kind,
@@ -211,9 +211,9 @@ void cake__listing_store(const cake__listing_t *listing, cake__resp_call_t *call
         return;
     }
     cake__notify_new(call, key);
-    (void)cake__key_delete(call->plan, key);
+    (void)cake__key_delete(call->txn, key);
     for (size_t i = 0; i < listing->count; i++)
-        cake__entry_put(call->plan, kind, key, &listing->all[i]);
+        cake__entry_put(call->txn, kind, key, &listing->all[i]);
     cake__notify_change(call, kind, event, key);
 }
 
@@ -221,7 +221,7 @@ void cake__listing_remove(const cake__listing_t *listing, cake__resp_call_t *cal
                           cake_slice_t key, const char *event)
 {
     for (size_t i = 0; i < listing->count; i++)
-        cake__element_delete(call->plan, kind, key, listing->all[i].name);
+        cake__element_delete(call->txn, kind, key, listing->all[i].name);
     if (listing->count > 0)
         cake__notify_removed(call, kind, event, key);
 }

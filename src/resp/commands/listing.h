@@ -1,7 +1,7 @@
 /* listing.h: keys or elements that a command has gathered, to answer with them, to store them or to remove them. They
  * are copies, so the command may change what they came from.
  *
- * A long listing is read in steps (plan.h): while its command pauses it waits in client->listing, and the next run of
+ * A long listing is read in steps (transaction.h): while its command pauses it waits in client->listing, and the next run of
  * that command goes on with it. So it has all that was there from its first step to its last. */
 #ifndef CAKE_RESP_COMMANDS_LISTING_H
 #define CAKE_RESP_COMMANDS_LISTING_H
@@ -17,7 +17,7 @@ typedef struct cake__entry {
 
 /* Invariant: the bytes of the entries stand in `bytes`, in the order in which they were added. */
 typedef struct cake__listing {
-    cake__plan_t *plan; /* its failures are the plan's */
+    cake__txn_t *txn; /* its failures are the transaction's */
     cake__entry_t *all;
     size_t count, capacity;
     cake__buf_t bytes;
@@ -30,9 +30,9 @@ typedef struct cake__listing {
     cake__scan_place_t place;
 } cake__listing_t;
 
-void cake__listing_init(cake__listing_t *listing, cake__plan_t *plan);
+void cake__listing_init(cake__listing_t *listing, cake__txn_t *txn);
 void cake__listing_free(cake__listing_t *listing);
-bool cake__listing_add(cake__listing_t *listing, const cake__entry_t *entry); /* false: the plan has failed */
+bool cake__listing_add(cake__listing_t *listing, const cake__entry_t *entry); /* false: the transaction has failed */
 void cake__listing_sort(cake__listing_t *listing, bool by_score);             /* then by name; nothing is added after */
 
 cake__entry_t cake__entry_of(cake__key_kind_t kind, const cake__element_t *element);
@@ -78,7 +78,7 @@ typedef enum cake__shown {
 } cake__shown_t;
 
 void cake__listing_reply(const cake__listing_t *listing, const cake__reply_t *reply, unsigned shown);
-void cake__entry_put(cake__plan_t *plan, cake__key_kind_t kind, cake_slice_t key, const cake__entry_t *entry);
+void cake__entry_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, const cake__entry_t *entry);
 /* These also tell of the event, if anything changes. _store: in place of word 1; it answers with the count. */
 void cake__listing_store(const cake__listing_t *listing, cake__resp_call_t *call, cake__key_kind_t kind,
                          const char *event);

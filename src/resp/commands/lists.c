@@ -8,6 +8,7 @@
 
 #define MIDDLE       (UINT64_C(1) << 63)
 #define TICKS_PER_MS 4096u
+#define BULK_PUSH    16u
 
 static bool is_list(cake__resp_call_t *call)
 {
@@ -16,7 +17,7 @@ static bool is_list(cake__resp_call_t *call)
 
 static const cake__order_t *order_of(cake__resp_call_t *call, cake_slice_t key)
 {
-    return cake__elements_order(call->plan, CAKE__KEY_LIST, key);
+    return cake__elements_order(call->txn, CAKE__KEY_LIST, key);
 }
 
 /* Empty if there is none. */
@@ -29,7 +30,7 @@ static cake_slice_t place_at(const cake__order_t *order, size_t index)
 /* It does not end with a zero, so that there is room before each place. */
 static uint64_t draw_tag(cake__resp_call_t *call)
 {
-    return cake__draw_u64(call->plan->store->env) | 1;
+    return cake__draw_u64(call->txn->store->env) | 1;
 }
 
 size_t cake__put_at_end(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count,
@@ -38,15 +39,17 @@ size_t cake__put_at_end(cake__resp_call_t *call, cake_slice_t key, const cake_sl
     uint8_t place[2 * sizeof(uint64_t)];
     const cake__order_t *order = order_of(call, key);
     const cake_slice_t end = place_at(order, in_front ? 0 : order->count - 1);
-    uint64_t ticks = call->plan->now_ms * TICKS_PER_MS;
+    uint64_t ticks = call->txn->now_ms * TICKS_PER_MS;
     uint64_t at = end.len >= sizeof at ? cake__load_be(end.data, sizeof at) : MIDDLE;
     size_t len = order->count + count;
     cake__store_be(place + sizeof at, draw_tag(call), sizeof at);
     for (size_t i = 0; i < count; i++) {
         at = in_front ? cake__min_u64(at - 1, MIDDLE - ticks) : cake__max_u64(at + 1, MIDDLE + ticks);
         cake__store_be(place, at, sizeof at);
-        cake__element_put(call->plan, CAKE__KEY_LIST, key, cake__slice(place, sizeof place), values[i], 0);
+        cake__element_put(call->txn, CAKE__KEY_LIST, key, cake__slice(place, sizeof place), values[i], 0);
     }
+    if (count > BULK_PUSH) /* Otherwise the next command on the list would pay for indexing these items. */
+        (void)order_of(call, key);
     return len;
 }
 
@@ -92,7 +95,7 @@ static void run_lrange(cake__resp_call_t *call)
     size_t len;
     if (!read_span(call, &len, &span))
         return;
-    cake__listing_init(&listing, call->plan);
+    cake__listing_init(&listing, call->txn);
     cake__listing_add_span(&listing, CAKE__KEY_LIST, call->words[1], span);
     cake__listing_reply(&listing, &call->reply, CAKE__SHOW_VALUES | (call->count == 3 ? CAKE__SHOW_BARE : 0));
     cake__listing_free(&listing);
@@ -106,7 +109,7 @@ static void run_ltrim(cake__resp_call_t *call)
     size_t len;
     if (!read_span(call, &len, &kept))
         return;
-    cake__listing_init(&listing, call->plan);
+    cake__listing_init(&listing, call->txn);
     cake__listing_add_span(&listing, CAKE__KEY_LIST, key, (cake__span_t){.count = kept.first});
     cake__listing_add_span(&listing, CAKE__KEY_LIST, key,
                            (cake__span_t){.first = kept.first + kept.count, .count = len});
@@ -131,7 +134,7 @@ static void run_lset(cake__resp_call_t *call)
         (void)cake__answer_error(call, "ERR index out of range");
         return;
     }
-    cake__element_put(call->plan, CAKE__KEY_LIST, call->words[1], place_at(order, span.first), call->words[3], 0);
+    cake__element_put(call->txn, CAKE__KEY_LIST, call->words[1], place_at(order, span.first), call->words[3], 0);
     cake__notify_change(call, CAKE__KEY_LIST, "lset", call->words[1]);
     cake__reply_status(&call->reply, "OK");
 }
@@ -151,11 +154,11 @@ static void search_items(cake__resp_call_t *call, search_t search, cake__listing
     const cake__order_t *order = order_of(call, call->words[1]);
     cake__order_walk_t walk = cake__order_from(order, 0, search.from_end);
     cake__element_t item;
-    size_t held = call->plan->read_count;
-    cake__listing_init(out, call->plan);
+    size_t held = call->txn->read_count;
+    cake__listing_init(out, call->txn);
     for (size_t i = 0; i < order->count && (search.looked == 0 || i < search.looked); i++) {
-        cake__let_go(call->plan, held);
-        if (!cake__element_get(call->plan, CAKE__KEY_LIST, call->words[1], cake__order_next(&walk)->name, &item) ||
+        cake__txn_release_to(call->txn, held);
+        if (!cake__element_get(call->txn, CAKE__KEY_LIST, call->words[1], cake__order_next(&walk)->name, &item) ||
             !cake__slice_equal(item.value, search.value))
             continue;
         const cake__entry_t entry = {.name = item.name, .score = (double)(search.from_end ? order->count - 1 - i : i)};
@@ -248,12 +251,12 @@ static void insert(cake__resp_call_t *call, const cake__order_t *order, size_t i
         (void)cake__put_at_end(call, call->words[1], &call->words[4], 1, index == 0);
         return;
     }
-    cake__buf_init(&place, call->plan->alloc);
+    cake__buf_init(&place, call->txn->alloc);
     put_between(place_at(order, index - 1), place_at(order, index), &place);
     cake__store_be(tag, draw_tag(call), sizeof tag);
     cake__put_bytes(&place, tag, sizeof tag);
-    cake__plan_fail(call->plan, place.err);
-    cake__element_put(call->plan, CAKE__KEY_LIST, call->words[1], cake__buf_slice(&place), call->words[4], 0);
+    cake__txn_fail(call->txn, place.err);
+    cake__element_put(call->txn, CAKE__KEY_LIST, call->words[1], cake__buf_slice(&place), call->words[4], 0);
     cake__buf_free(&place);
 }
 

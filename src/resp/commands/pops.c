@@ -51,7 +51,7 @@ static bool read_timeout(cake__resp_call_t *call, cake_slice_t word, pop_t *pop)
         return cake__answer_error(call, seconds < 0 ? "ERR timeout is negative" : "ERR timeout is out of range");
     uint64_t ms = (uint64_t)(seconds * 1000);
     ms += (double)ms < seconds * 1000; /* what is less than one waits, too */
-    pop->until_ms = ms == 0 ? UINT64_MAX : call->plan->now_ms + ms;
+    pop->until_ms = ms == 0 ? UINT64_MAX : call->txn->now_ms + ms;
     return true;
 }
 
@@ -59,11 +59,11 @@ static bool read_timeout(cake__resp_call_t *call, cake_slice_t word, pop_t *pop)
 static bool waits(cake__resp_call_t *call, uint64_t until_ms)
 {
     cake__resp_client_t *client = call->client;
-    if (until_ms == 0 || client->is_in_multi || call->plan->err != 0)
+    if (until_ms == 0 || client->is_in_multi || call->txn->err != 0)
         return false;
     if (client->waits_until_ms == 0)
         client->waits_until_ms = until_ms;
-    client->wants_to_wait = call->plan->now_ms < client->waits_until_ms;
+    client->wants_to_wait = call->txn->now_ms < client->waits_until_ms;
     return client->wants_to_wait;
 }
 
@@ -72,12 +72,12 @@ static bool find(cake__resp_call_t *call, pop_t *pop, void (*none)(const cake__r
 {
     for (size_t i = 0; i < pop->key_count; i++) {
         pop->key = pop->keys[i];
-        bool fits = cake__key_fits(call->plan, pop->key, pop->kind);
+        bool fits = cake__key_fits(call->txn, pop->key, pop->kind);
         if (!fits && call->client->waits_until_ms == 0) /* who waits already goes on with that */
             return cake__wrong_type(call);
-        if (!fits || cake__elements_count(call->plan, pop->kind, pop->key) == 0)
+        if (!fits || cake__elements_count(call->txn, pop->kind, pop->key) == 0)
             continue;
-        cake__listing_init(&pop->taken, call->plan);
+        cake__listing_init(&pop->taken, call->txn);
         cake__listing_add_span(&pop->taken, pop->kind, pop->key,
                                (cake__span_t){.count = (size_t)pop->most, .is_descending = pop->from_end});
         return true;

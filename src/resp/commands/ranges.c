@@ -122,7 +122,7 @@ static bool read_span(cake__resp_call_t *call, size_t at, range_t *range, cake__
         !read_bound(call, range->by, call->words[at + 2 - is_swapped], &range->high) ||
         !cake__key_is(call, call->words[at], CAKE__KEY_SORTED))
         return false;
-    *out = span_of(cake__elements_order(call->plan, CAKE__KEY_SORTED, call->words[at]), range);
+    *out = span_of(cake__elements_order(call->txn, CAKE__KEY_SORTED, call->words[at]), range);
     return true;
 }
 
@@ -131,7 +131,7 @@ static bool list_range(cake__resp_call_t *call, size_t at, range_t *range, cake_
     cake__span_t span;
     if (!read_span(call, at, range, &span))
         return false;
-    cake__listing_init(out, call->plan);
+    cake__listing_init(out, call->txn);
     cake__listing_add_span(out, CAKE__KEY_SORTED, call->words[at], span);
     return true;
 }
@@ -185,11 +185,11 @@ static void run_rank(cake__resp_call_t *call)
         (has_score && !cake__word_is(call->words[3], "withscore") && !cake__syntax_error(call)) ||
         !cake__key_is(call, call->words[1], CAKE__KEY_SORTED))
         return;
-    if (!cake__element_get(call->plan, CAKE__KEY_SORTED, call->words[1], call->words[2], &member)) {
+    if (!cake__element_get(call->txn, CAKE__KEY_SORTED, call->words[1], call->words[2], &member)) {
         (has_score ? cake__reply_null_array : cake__reply_null)(&call->reply);
         return;
     }
-    const cake__order_t *order = cake__elements_order(call->plan, CAKE__KEY_SORTED, call->words[1]);
+    const cake__order_t *order = cake__elements_order(call->txn, CAKE__KEY_SORTED, call->words[1]);
     uint64_t score = cake__load_be(member.value.data, sizeof score);
     int64_t place = (int64_t)cake__order_place(order, score, member.name);
     if (has_score)

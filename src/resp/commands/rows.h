@@ -1,7 +1,7 @@
 /* rows.h: the commands on data, by their files. Each ends with its rows, the last of which has no name.
  *
- * A command reads its words, then its keys, and only then plans and answers for good: up to its first edit it may
- * pause, and run again (plan.h). */
+ * A command reads its words, then its keys, and only then edits and answers for good: up to its first edit it may
+ * pause, and run again (transaction.h). */
 #ifndef CAKE_RESP_COMMANDS_ROWS_H
 #define CAKE_RESP_COMMANDS_ROWS_H
 

@@ -44,9 +44,9 @@ static void gather(cake__resp_call_t *call, walk_t *walk, uint64_t most)
     cake__listing_t *listing = &walk->listing;
     for (size_t records; (records = cake__listing_next(listing, most)) > 0;) {
         if (walk->kind == CAKE__KEY_NONE)
-            cake__keys_walk(call->plan, &listing->cursor, records, listing->place.since_ms, on_key, walk);
+            cake__keys_walk(call->txn, &listing->cursor, records, listing->place.since_ms, on_key, walk);
         else
-            cake__elements_walk(call->plan, walk->kind, call->words[1], &listing->cursor, records, on_element, walk);
+            cake__elements_walk(call->txn, walk->kind, call->words[1], &listing->cursor, records, on_element, walk);
     }
 }
 
@@ -106,14 +106,14 @@ static void run_randomkey(cake__resp_call_t *call)
         listing->cursor = *drawn;
         listing->source = drawn->len > 0; /* those before it are left */
     }
-    while (listing->count == 0 && call->plan->err == 0 && (!listing->cursor.is_over || listing->source > 0)) {
+    while (listing->count == 0 && call->txn->err == 0 && (!listing->cursor.is_over || listing->source > 0)) {
         if (listing->cursor.is_over)
-            cake__listing_init(listing, call->plan);
+            cake__listing_init(listing, call->txn);
         gather(call, &walk, listing->records + (listing->records == 0 ? DRAWN_AMONG : CAKE__STEP_RECORDS));
     }
-    if (call->plan->err == 0)
+    if (call->txn->err == 0)
         *drawn = listing->cursor.is_over ? (cake__cursor_t){0} : listing->cursor;
-    uint64_t at = cake__draw_u64(call->plan->store->env);
+    uint64_t at = cake__draw_u64(call->txn->store->env);
     cake__answer_value(call, listing->count == 0 ? NULL : &listing->all[at % listing->count].name);
     cake__listing_leave(listing, call);
 }
@@ -169,9 +169,9 @@ static void tell_page(cake__resp_call_t *call, cake__key_kind_t kind, unsigned s
         (kind != CAKE__KEY_NONE && !cake__key_is(call, call->words[1], kind)))
         return;
     if (!cake__listing_resume(listing, call))
-        listing->place = cake__cursors_find(cursors, number, call->plan->now_ms, &listing->cursor);
+        listing->place = cake__cursors_find(cursors, number, call->txn->now_ms, &listing->cursor);
     gather(call, &walk, __builtin_mul_overflow(page, UINT64_C(1) << 2 * listing->place.restarts, &most) ? ALL : most);
-    number = cake__cursors_keep(cursors, call->plan, &listing->place, &listing->cursor);
+    number = cake__cursors_keep(cursors, call->txn, &listing->place, &listing->cursor);
     (void)snprintf(text, sizeof text, "%llu", (unsigned long long)number);
     cake__reply_array(&call->reply, 2);
     cake__reply_text(&call->reply, text);

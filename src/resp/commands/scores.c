@@ -12,7 +12,7 @@ enum { ONLY_NEW = 1, ONLY_OLD = 2, ONLY_GREATER = 4, ONLY_LESS = 8, COUNTS_CHANG
 static bool find(cake__resp_call_t *call, cake_slice_t member, double *score)
 {
     cake__element_t element;
-    bool is_there = cake__element_get(call->plan, CAKE__KEY_SORTED, call->words[1], member, &element);
+    bool is_there = cake__element_get(call->txn, CAKE__KEY_SORTED, call->words[1], member, &element);
     *score = is_there ? cake__entry_of(CAKE__KEY_SORTED, &element).score : 0;
     return is_there;
 }
@@ -47,10 +47,10 @@ static void add_to_score(cake__resp_call_t *call, unsigned options, size_t at)
         return;
     }
     cake__notify_new(call, key);
-    if (adds_up && cake__element_add(call->plan, CAKE__KEY_SORTED, key, member, (int64_t)by, &unused) == CAKE__ADDED)
+    if (adds_up && cake__element_add(call->txn, CAKE__KEY_SORTED, key, member, (int64_t)by, &unused) == CAKE__ADDED)
         (void)find(call, member, &score);
     else if (cake__may_exclude(call))
-        cake__entry_put(call->plan, CAKE__KEY_SORTED, key, &(cake__entry_t){.name = member, .score = score});
+        cake__entry_put(call->txn, CAKE__KEY_SORTED, key, &(cake__entry_t){.name = member, .score = score});
     else
         return;
     if (!is_there || score != old)
@@ -75,7 +75,7 @@ static void set_scores(cake__resp_call_t *call, unsigned options, size_t first)
         bool is_there = find(call, call->words[i + 1], &old);
         if (!is_wanted(options, is_there, old, score))
             continue;
-        cake__entry_put(call->plan, CAKE__KEY_SORTED, call->words[1],
+        cake__entry_put(call->txn, CAKE__KEY_SORTED, call->words[1],
                         &(cake__entry_t){.name = call->words[i + 1], .score = score});
         added += !is_there;
         changed += !is_there || score != old;

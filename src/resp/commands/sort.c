@@ -54,18 +54,18 @@ static void look_up(cake__listing_t *to, cake_slice_t pattern, cake_slice_t name
     cake__string_t string;
     cake__element_t field;
     cake__buf_t key;
-    size_t held = to->plan->read_count;
-    cake__buf_init(&key, to->plan->alloc);
+    size_t held = to->txn->read_count;
+    cake__buf_init(&key, to->txn->alloc);
     if (star != NULL) {
         const char *end = text + pattern.len, *arrow = memmem(star, (size_t)(end - star) - 1, "->", 2);
         cake__put_bytes(&key, text, (size_t)(star - text));
         cake__put_bytes(&key, name.data, name.len);
         cake__put_bytes(&key, star + 1, (size_t)((arrow != NULL ? arrow : end) - star - 1));
-        cake__plan_fail(to->plan, key.err);
-        cake__string_get(to->plan, cake__buf_slice(&key), &string);
+        cake__txn_fail(to->txn, key.err);
+        cake__string_get(to->txn, cake__buf_slice(&key), &string);
         if (arrow == NULL)
             entry = (cake__entry_t){.name = name, .value = string.text, .score = string.is_there};
-        else if (!string.is_there && cake__element_get(to->plan, CAKE__KEY_HASH, cake__buf_slice(&key),
+        else if (!string.is_there && cake__element_get(to->txn, CAKE__KEY_HASH, cake__buf_slice(&key),
                                                        cake__slice(arrow + 2, (size_t)(end - arrow - 2)), &field))
             entry.value = field.value;
         else
@@ -74,7 +74,7 @@ static void look_up(cake__listing_t *to, cake_slice_t pattern, cake_slice_t name
         entry = (cake__entry_t){.name = name};
     }
     (void)cake__listing_add(to, &entry);
-    cake__let_go(to->plan, held);
+    cake__txn_release_to(to->txn, held);
     cake__buf_free(&key);
 }
 
@@ -90,14 +90,14 @@ static int by_text(const void *a, const void *b)
 static bool read_sorted(cake__resp_call_t *call, const terms_t *terms, cake__key_kind_t kind, cake__listing_t *out)
 {
     cake__listing_t all;
-    cake__listing_init(&all, call->plan);
+    cake__listing_init(&all, call->txn);
     cake__listing_add_span(&all, kind, call->words[1], (cake__span_t){.count = SIZE_MAX});
     for (size_t i = 0; i < all.count; i++)
         look_up(out, terms->by != NULL ? *terms->by : cake__slice_str("#"),
                 kind == CAKE__KEY_LIST ? all.all[i].value : all.all[i].name);
     cake__listing_free(&all);
-    if (call->plan->err != 0 || out->count == 0 || (terms->by != NULL && star_of(*terms->by) == NULL))
-        return call->plan->err == 0;
+    if (call->txn->err != 0 || out->count == 0 || (terms->by != NULL && star_of(*terms->by) == NULL))
+        return call->txn->err == 0;
     for (cake__entry_t *entry = out->all; entry < out->all + out->count && !terms->is_text; entry++) {
         entry->score = 0;
         if (entry->value.len > 0 && !cake__double_of(entry->value, &entry->score))
@@ -114,8 +114,8 @@ static void read_told(cake__resp_call_t *call, const terms_t *terms, const cake_
     size_t first = (size_t)cake__min_u64(terms->skipped < 0 ? 0 : (uint64_t)terms->skipped, sorted->count);
     size_t count = (size_t)cake__min_u64((uint64_t)terms->limit, sorted->count - first);
     if (count * (terms->gets == 0 ? 0 : call->count / 2) > LOOKUPS_MAX)
-        cake__plan_refuse(call->plan, "SORT with GET would look up too many values: the limit is about 4 million");
-    for (size_t at = first; at < first + count && call->plan->err == 0; at++) {
+        cake__txn_refuse(call->txn, "SORT with GET would look up too many values: the limit is about 4 million");
+    for (size_t at = first; at < first + count && call->txn->err == 0; at++) {
         const cake_slice_t name = sorted->all[terms->is_descending ? sorted->count - 1 - at : at].name;
         if (terms->gets == 0)
             look_up(out, cake__slice_str("#"), name);
@@ -140,7 +140,7 @@ static void answer(cake__resp_call_t *call, const terms_t *terms, const cake__li
         return;
     }
     cake__notify_new(call, *terms->target);
-    (void)cake__key_delete(call->plan, *terms->target);
+    (void)cake__key_delete(call->txn, *terms->target);
     for (size_t i = 0; i < told->count; i++)
         (void)cake__put_at_end(call, *terms->target, &told->all[i].value, 1, false);
     cake__notify_change(call, CAKE__KEY_LIST, "sortstore", *terms->target);
@@ -148,13 +148,13 @@ static void answer(cake__resp_call_t *call, const terms_t *terms, const cake__li
 
 static void run_sort(cake__resp_call_t *call)
 {
-    cake__key_kind_t kind = cake__key_kind(call->plan, call->words[1]);
+    cake__key_kind_t kind = cake__key_kind(call->txn, call->words[1]);
     cake__listing_t sorted, told;
     terms_t terms;
     if (!read_terms(call, &terms) || ((kind == CAKE__KEY_STRING || kind == CAKE__KEY_HASH) && !cake__wrong_type(call)))
         return;
-    cake__listing_init(&sorted, call->plan);
-    cake__listing_init(&told, call->plan);
+    cake__listing_init(&sorted, call->txn);
+    cake__listing_init(&told, call->txn);
     if (read_sorted(call, &terms, kind == CAKE__KEY_NONE ? CAKE__KEY_LIST : kind, &sorted)) {
         read_told(call, &terms, &sorted, &told);
         answer(call, &terms, &told);

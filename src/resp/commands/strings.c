@@ -18,10 +18,10 @@ static void run_mget(cake__resp_call_t *call)
     cake__reply_array(&call->reply, call->count - 1);
     for (size_t i = 1; i < call->count; i++) {
         cake__string_t string;
-        size_t held = call->plan->read_count;
-        cake__string_get(call->plan, call->words[i], &string);
+        size_t held = call->txn->read_count;
+        cake__string_get(call->txn, call->words[i], &string);
         reply_string(call, &string);
-        cake__let_go(call->plan, held);
+        cake__txn_release_to(call->txn, held);
     }
 }
 
@@ -47,7 +47,7 @@ void cake__write_string(cake__resp_call_t *call, cake_slice_t key, cake_slice_t 
                         const char *event)
 {
     cake__notify_new(call, key);
-    cake__string_set(call->plan, key, text, expires_ms);
+    cake__string_set(call->txn, key, text, expires_ms);
     cake__notify_change(call, CAKE__KEY_STRING, event, key);
 }
 
@@ -87,13 +87,13 @@ static bool read_terms(cake__resp_call_t *call, size_t i, unsigned allowed, term
 
 static void put(cake__resp_call_t *call, cake_slice_t text, int64_t ends_ms)
 {
-    if (ends_ms != 0 && ends_ms <= (int64_t)call->plan->now_ms) {
+    if (ends_ms != 0 && ends_ms <= (int64_t)call->txn->now_ms) {
         (void)cake__delete(call, call->words[1]);
         return;
     }
     cake__write_string(call, call->words[1], text, (uint64_t)ends_ms, "set");
-    if (call->plan->copy != NULL)
-        call->plan->copy->is_renewed = true;
+    if (call->txn->copy != NULL)
+        call->txn->copy->is_renewed = true;
     if (ends_ms != 0)
         cake__notify_change(call, CAKE__KEY_NONE, "expire", call->words[1]);
 }
@@ -110,8 +110,8 @@ static void set(cake__resp_call_t *call, const terms_t *terms)
     if ((terms->options & IF_EQUAL) != 0)
         may = old.is_there && cake__slice_equal(old.text, terms->equal);
     else if ((terms->options & CONDITIONS) != 0)
-        may = (cake__key_kind(call->plan, key) == CAKE__KEY_NONE) == ((terms->options & ONLY_NEW) != 0);
-    if (may && (terms->options & KEEPS) != 0 && cake__key_expires(call->plan, key, &kept_ms))
+        may = (cake__key_kind(call->txn, key) == CAKE__KEY_NONE) == ((terms->options & ONLY_NEW) != 0);
+    if (may && (terms->options & KEEPS) != 0 && cake__key_expires(call->txn, key, &kept_ms))
         cake__write_string(call, key, call->words[2], kept_ms, "set");
     else if (may)
         put(call, call->words[2], terms->ends_ms);
@@ -164,7 +164,7 @@ static void run_mset(cake__resp_call_t *call)
     if (call->count % 2 == 0 && !cake__wrong_count(call))
         return;
     for (size_t i = 1; i < call->count && only_new && may; i += 2)
-        may = cake__key_kind(call->plan, call->words[i]) == CAKE__KEY_NONE;
+        may = cake__key_kind(call->txn, call->words[i]) == CAKE__KEY_NONE;
     for (size_t i = 1; i < call->count && may; i += 2)
         cake__write_string(call, call->words[i], call->words[i + 1], 0, "set");
     if (only_new)
@@ -183,7 +183,7 @@ static void add(cake__resp_call_t *call, bool is_less)
         !cake__key_is(call, call->words[1], CAKE__KEY_STRING))
         return;
     cake__notify_new(call, call->words[1]);
-    cake__added_t added = cake__string_add(call->plan, call->words[1], is_less ? -by : by, &sum);
+    cake__added_t added = cake__string_add(call->txn, call->words[1], is_less ? -by : by, &sum);
     if (added != CAKE__ADDED) {
         (void)cake__answer_error(call, added == CAKE__ADDED_TOO_MUCH ? "ERR " CAKE__OVERFLOW : "ERR " CAKE__NO_INTEGER);
         return;

@@ -5,13 +5,13 @@
 
 uint8_t *cake__copy_text(cake__resp_call_t *call, cake_slice_t text, uint64_t len)
 {
-    if (len > call->plan->store->options.max_value_bytes) {
+    if (len > call->txn->store->options.max_value_bytes) {
         (void)cake__answer_error(call, "ERR string exceeds maximum allowed size (--max-value-mib)");
         return NULL;
     }
-    uint8_t *copy = cake__calloc(call->plan->alloc, 1, (size_t)len + 1);
+    uint8_t *copy = cake__calloc(call->txn->alloc, 1, (size_t)len + 1);
     if (copy == NULL)
-        cake__plan_fail(call->plan, CAKE_ENOMEM);
+        cake__txn_fail(call->txn, CAKE_ENOMEM);
     else if (text.len > 0)
         memcpy(copy, text.data, text.len);
     return copy;
@@ -32,7 +32,7 @@ static void write_at(cake__resp_call_t *call, const cake__string_t *string, uint
     if (with.len > 0)
         memcpy(text + at, with.data, with.len);
     cake__write_string(call, call->words[1], cake__slice(text, (size_t)len), string->expires_ms, event);
-    cake__free(call->plan->alloc, text);
+    cake__free(call->txn->alloc, text);
     cake__reply_integer(&call->reply, (int64_t)len);
 }
 
@@ -177,13 +177,13 @@ static void run_lcs(cake__resp_call_t *call)
 {
     cake__string_t one, two;
     common_t common = {0};
-    bool fit = cake__key_fits(call->plan, call->words[1], CAKE__KEY_STRING) &&
-               cake__key_fits(call->plan, call->words[2], CAKE__KEY_STRING);
+    bool fit = cake__key_fits(call->txn, call->words[1], CAKE__KEY_STRING) &&
+               cake__key_fits(call->txn, call->words[2], CAKE__KEY_STRING);
     if ((!fit && !cake__answer_error(call, "ERR The specified keys must contain string values")) ||
         !read_common(call, &common))
         return;
-    cake__string_get(call->plan, call->words[1], &one);
-    cake__string_get(call->plan, call->words[2], &two);
+    cake__string_get(call->txn, call->words[1], &one);
+    cake__string_get(call->txn, call->words[2], &two);
     common.a = one.text.data;
     common.b = two.text.data;
     common.rows = one.text.len + 1;
@@ -193,12 +193,12 @@ static void run_lcs(cake__resp_call_t *call)
             call, "ERR the strings are too long for LCS: the product of their lengths is limited to about 16 million");
         return;
     }
-    common.lens = cake__calloc(call->plan->alloc, common.rows * common.columns, sizeof *common.lens);
+    common.lens = cake__calloc(call->txn->alloc, common.rows * common.columns, sizeof *common.lens);
     if (common.lens != NULL)
         reply_common(&call->reply, &common, compare(&common));
     else
-        cake__plan_fail(call->plan, CAKE_ENOMEM);
-    cake__free(call->plan->alloc, common.lens);
+        cake__txn_fail(call->txn, CAKE_ENOMEM);
+    cake__free(call->txn->alloc, common.lens);
 }
 
 const cake__command_t cake__text_rows[] = {

@@ -83,7 +83,7 @@ bool cake__word_deadline(cake__resp_call_t *call, cake_slice_t word, cake__time_
                          int64_t *unix_ms)
 {
     int64_t scale = unit == CAKE__EX || unit == CAKE__EXAT ? 1000 : 1;
-    int64_t from = unit == CAKE__EX || unit == CAKE__PX ? (int64_t)call->plan->now_ms : 0;
+    int64_t from = unit == CAKE__EX || unit == CAKE__PX ? (int64_t)call->txn->now_ms : 0;
     if (!cake__word_integer(call, word, unix_ms))
         return false;
     if (*unix_ms >= least && !__builtin_mul_overflow(*unix_ms, scale, unix_ms) &&

@@ -88,15 +88,15 @@ static void run(lua_State *lua, cake__resp_call_t *call, const cake__command_t *
         note_database(cake__scripts_in(lua), call);
     else
         command->run(call);
-    cake__plan_release(call->plan);
+    cake__txn_release(call->txn);
     if (call->client->wants_to_wait) { /* a script waits for nothing */
         call->client->wants_to_wait = false;
         cake__buf_clear(call->reply.out);
         cake__reply_null(&call->reply);
     }
-    if (call->plan->count > WRITES_MAX || call->plan->bytes > WRITE_MAX)
+    if (call->txn->count > WRITES_MAX || call->txn->bytes > WRITE_MAX)
         cake__script_end(lua, "the script exceeded the write limit of 65536 elements or 48 MiB; nothing was written");
-    if (call->plan->err != 0)
+    if (call->txn->err != 0)
         cake__script_end(lua, "a command in the script failed");
 }
 

@@ -10,7 +10,7 @@
 
 #include <lauxlib.h>
 
-#include "resp/keys/db.h"
+#include "types/engine/db.h"
 #include "resp/scripts/script.h"
 #include "store/reading/read.h"
 
@@ -200,14 +200,14 @@ static int call_function(lua_State *lua)
     return 0;
 }
 
-/* Past the plan, which is that of the client's database. *doc NULL: there is none. */
+/* Past the transaction, which is that of the client's database. *doc NULL: there is none. */
 static int read_document(const cake__resp_call_t *call, const char *prefix, cake_slice_t name, place_t *place,
                          cake_doc_t **doc)
 {
     if (!find_place(prefix, name, place))
         return 0;
     const cake_key_t key = cake_key_bytes(place->key.data, place->key.len);
-    int err = cake__store_get_in_work(call->plan->store, CAKE__FUNCTIONS, &key, 1, doc);
+    int err = cake__store_get_in_work(call->txn->store, CAKE__FUNCTIONS, &key, 1, doc);
     return err == CAKE_ENOTFOUND ? 0 : err;
 }
 
@@ -253,7 +253,7 @@ static int push_keys(lua_State *lua, const char *prefix, const cake_slice_t *val
     int count = 0;
     cake__buf_clear(&scripts->out);
     const cake__range_t range = {.prefix = cake__slice_str(prefix), .keys_only = value == NULL};
-    cake__plan_scan(scripts->call->plan, &range, NULL, on_found, &(gathering_t){&scripts->out, value});
+    cake__txn_scan(scripts->call->txn, &range, NULL, on_found, &(gathering_t){&scripts->out, value});
     if (scripts->out.err != 0)
         cake__script_end(lua, CAKE__SCRIPT_NO_MEMORY);
     lua_newtable(lua);
@@ -268,7 +268,7 @@ static void delete_all(lua_State *lua, const char *prefix, const cake_slice_t *v
 {
     for (int i = push_keys(lua, prefix, value); i > 0; i--) {
         lua_rawgeti(lua, -1, i);
-        cake__plan_delete(cake__scripts_in(lua)->call->plan, text_at(lua, -1));
+        cake__txn_delete(cake__scripts_in(lua)->call->txn, text_at(lua, -1));
         lua_pop(lua, 1);
     }
     lua_pop(lua, 1);
@@ -304,8 +304,8 @@ static bool are_functions_free(lua_State *lua, cake__resp_call_t *call, const pl
         cake__found_t found;
         place_t other;
         has_some = true;
-        if (cake__plan_get(call->plan, text_at(lua, -2), &found) && !cake__slice_equal(found.value, library->name) &&
-            find_place(LIBRARY, found.value, &other) && cake__plan_get(call->plan, other.key, &found)) {
+        if (cake__txn_get(call->txn, text_at(lua, -2), &found) && !cake__slice_equal(found.value, library->name) &&
+            find_place(LIBRARY, found.value, &other) && cake__txn_get(call->txn, other.key, &found)) {
             lua_rawgeti(lua, -1, NAME);
             cake__reply_error(&call->reply, "ERR Function %s already exists", lua_tostring(lua, -1));
             return false;
@@ -327,7 +327,7 @@ static void load(lua_State *lua, cake__resp_call_t *call)
         cake__reply_error(&call->reply, "ERR %s", problem);
         return;
     }
-    if (!replaces && cake__plan_get(call->plan, library.key, &found)) {
+    if (!replaces && cake__txn_get(call->txn, library.key, &found)) {
         cake__reply_error(&call->reply, "ERR Library '%.*s' already exists", (int)name.len, (const char *)name.data);
         return;
     }
@@ -335,9 +335,9 @@ static void load(lua_State *lua, cake__resp_call_t *call)
     if (!run_library(lua, code) || !are_functions_free(lua, call, &library))
         return;
     delete_all(lua, FUNCTION, &library.name);
-    cake__plan_put(call->plan, library.key, code, 0);
+    cake__txn_put(call->txn, library.key, code, 0);
     for (lua_pushnil(lua); lua_next(lua, -2) != 0; lua_pop(lua, 1))
-        cake__plan_put(call->plan, text_at(lua, -2), library.name, 0);
+        cake__txn_put(call->txn, text_at(lua, -2), library.name, 0);
     cake__reply_bulk(&call->reply, name);
 }
 
@@ -345,12 +345,12 @@ static void delete_library(lua_State *lua, cake__resp_call_t *call)
 {
     cake__found_t found;
     place_t library;
-    if (!find_place(LIBRARY, call->words[2], &library) || !cake__plan_get(call->plan, library.key, &found)) {
+    if (!find_place(LIBRARY, call->words[2], &library) || !cake__txn_get(call->txn, library.key, &found)) {
         cake__reply_error(&call->reply, "ERR Library not found");
         return;
     }
     delete_all(lua, FUNCTION, &library.name);
-    cake__plan_delete(call->plan, library.key);
+    cake__txn_delete(call->txn, library.key);
     cake__reply_status(&call->reply, "OK");
 }
 
@@ -408,7 +408,7 @@ static int push_libraries(lua_State *lua, cake__resp_call_t *call, cake_slice_t 
         cake_slice_t name;
         place_t library;
         lua_rawgeti(lua, -1, i);
-        bool is_there = cake__plan_get(call->plan, text_at(lua, -1), &found);
+        bool is_there = cake__txn_get(call->txn, text_at(lua, -1), &found);
         lua_pop(lua, 1);
         if (is_there && read_name(found.value, &name, &library) == NULL && cake__glob(pattern, name)) {
             push_text(lua, found.value);
@@ -487,7 +487,7 @@ static int manage(lua_State *lua)
 
 void cake__command_function(cake__resp_call_t *call)
 {
-    if (strcmp(call->plan->db->keyspace, CAKE__FUNCTIONS) == 0)
+    if (strcmp(call->txn->db->keyspace, CAKE__FUNCTIONS) == 0)
         cake__script_enter(call, manage, NULL);
     else
         cake__reply_error(

@@ -204,7 +204,7 @@ static int seed(lua_State *lua)
 
 static int clock_s(lua_State *lua)
 {
-    lua_pushnumber(lua, (double)cake__now_ns(cake__scripts_in(lua)->call->plan->store->env) / 1e9);
+    lua_pushnumber(lua, (double)cake__now_ns(cake__scripts_in(lua)->call->txn->store->env) / 1e9);
     return 1;
 }
 

@@ -9,7 +9,7 @@
  *      commands.c    EVAL, EVALSHA, SCRIPT: scripts that are known by their digests
  *      functions.c   FCALL, FUNCTION: libraries of functions
  *
- * A script runs within a step, as any command: what it writes is planned, and one step runs at a time, on whichever
+ * A script runs within a step, as any command: what it writes is pending, and one step runs at a time, on whichever
  * thread. A script that takes too long or too much fails its step, and has written nothing. What it leaves in the state
  * no later script sees.
  *

@@ -53,7 +53,7 @@ static void note_steps(cake__scripts_t *scripts, uint64_t steps)
     if (scripts->steps < scripts->looks_at || scripts->steps < STEPS_SURE)
         return;
     scripts->looks_at = scripts->steps + LOOK_AFTER;
-    if (scripts->steps > STEPS_MAX || cake__now_ns(scripts->call->plan->store->env) > scripts->until_ns)
+    if (scripts->steps > STEPS_MAX || cake__now_ns(scripts->call->txn->store->env) > scripts->until_ns)
         note_problem(scripts, TOO_LONG);
 }
 
@@ -285,11 +285,11 @@ static void set_limits(cake__scripts_t *scripts, cake__resp_call_t *call)
     scripts->call = call;
     scripts->version = 2;
     scripts->steps = scripts->looks_at = 0;
-    scripts->until_ns = cake__deadline_ns(call->plan->store->env, CAKE__SCRIPT_MS);
+    scripts->until_ns = cake__deadline_ns(call->txn->store->env, CAKE__SCRIPT_MS);
     scripts->bytes_max = scripts->bytes + CAKE__SCRIPT_BYTES;
     scripts->only_reads = scripts->is_loading = scripts->is_elsewhere = scripts->is_in_cjson = false;
     scripts->problem = NULL;
-    cake__random_init(&scripts->random, call->plan->run + ++scripts->runs);
+    cake__random_init(&scripts->random, call->txn->run + ++scripts->runs);
     set_hook(scripts);
 }
 
@@ -309,8 +309,8 @@ void cake__script_enter(cake__resp_call_t *call, cake__lua_fn fn, const void *ar
     if (lua_cpcall(scripts->lua, begin, &fn) != 0) {
         call->reply.out->len = answered;
         cake__reply_error(&call->reply, "ERR %s", scripts->problem != NULL ? scripts->problem : "the script failed");
-        if (scripts->problem != NULL && call->plan->err == 0)
-            cake__plan_refuse(call->plan, scripts->problem);
+        if (scripts->problem != NULL && call->txn->err == 0)
+            cake__txn_refuse(call->txn, scripts->problem);
     }
     scripts->call = NULL;
     if (scripts->has_garbage || scripts->bytes > scripts->kept + GARBAGE_MAX)

@@ -8,7 +8,7 @@
 #include "store/replicas/features.h"
 
 #define SOME_VERSION 1u      /* of an original that is not named: below all others */
-#define KINDS        "fikmo" /* of types/record.h, but for shares and what has a head anyway */
+#define KINDS        "fikmo" /* of types/encoding/record.h, but for shares and what has a head anyway */
 
 /* A share says by itself how old it is. Programs have keys that begin with FF, too, such as negative numbers: they
  * get no head, which version 0.1.0 could not read. */

@@ -37,6 +37,12 @@ cake_doc_t *cake__value_doc(const cake_alloc_t *alloc, const cake_record_t *reco
 /* By the time of day. What was over stays so if the clock is put back by up to a second. If it was more wrong, what it
  * has ended may be read until its tombstone is dropped. */
 bool cake__is_over(const cake_store_t *store, uint64_t expires_ms);
+/* Returns the latest expiry time that has been found to be over, or 0. */
+static inline uint64_t cake__expiry_last_ms(const cake_store_t *store)
+{
+    return __atomic_load_n(&store->expiry->last_ms, __ATOMIC_RELAXED);
+}
+
 /* Before a write: its stamps are not before what is over here, or the end of its collection would take it. */
 void cake__expiry_advance_clock(const cake_store_t *store);
 

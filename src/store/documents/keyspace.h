@@ -50,7 +50,6 @@ struct cake__held {
     cake__list_t clearing_link;          /* in store->clearings->burying */
     bool has_wipes;                      /* or had some (wipe.h) */
     bool has_sums, writes_sums;          /* shares of elements (wipe.h): ever, which is stored; in this batch */
-    bool is_cache;                       /* Any key may be evicted, so an expiry waits only for a majority. */
     uint64_t sweeps_begun, sweeps_ended; /* of them; in this order */
     uint64_t sweeps_first;               /* no pull begins until so many have ended: a repair was in their way */
     struct cake__settled *settled;       /* NULL: nothing waits for that */

@@ -1,6 +1,7 @@
 #include "store/documents/lease.h"
 
 #include "hlc/classes.h"
+#include "store/documents/agent.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/settled.h"
@@ -8,7 +9,13 @@
 #include "store/reading/read.h"
 #include "store/writing/write.h"
 
-#define MARK        "datacake lease 1"
+#define MARK_1      "datacake lease 1"
+#define MARK_2      "datacake lease 2"
+#define ENDS_AT     16u /* These are the offsets of the members of a stored lease. */
+#define UNTIL_AT    24u
+#define FLOOR_AT    32u
+#define BASELINE_AT 40u
+
 #define TICK_MS     1000u
 #define AGAIN_MS    1u
 #define LOOKS       4096u  /* leases in one turn of the event loop */
@@ -25,23 +32,52 @@ void cake__lease_key(const cake__wipe_key_t *wipe, cake__wipe_key_t *out)
     out->data[1] = CAKE__LEASE_KIND;
 }
 
-void cake__lease_put(uint64_t ends_ms, uint8_t value[CAKE__LEASE_BYTES])
+static void put_number(cake__buf_t *out, uint64_t number)
 {
-    memcpy(value, MARK, sizeof MARK - 1);
-    cake__store_be(value + strlen(MARK), ends_ms, sizeof ends_ms);
+    uint8_t bytes[sizeof number];
+    cake__store_be(bytes, number, sizeof bytes);
+    cake__put_bytes(out, bytes, sizeof bytes);
+}
+
+void cake__lease_encode(const cake__lease_t *lease, cake__buf_t *out)
+{
+    cake__put_bytes(out, lease->is_format_2 ? MARK_2 : MARK_1, ENDS_AT);
+    put_number(out, lease->ends_ms);
+    if (!lease->is_format_2)
+        return;
+    put_number(out, lease->until);
+    put_number(out, lease->floor);
+    cake__put_bytes(out, lease->baseline.data, lease->baseline.len);
 }
 
 bool cake__is_lease(cake_slice_t key, cake_slice_t value)
 {
-    return cake__names_collection(key, CAKE__LEASE_KIND) && value.len == CAKE__LEASE_BYTES &&
-           memcmp(value.data, MARK, strlen(MARK)) == 0;
+    return cake__names_collection(key, CAKE__LEASE_KIND) &&
+           (value.len == UNTIL_AT ? memcmp(value.data, MARK_1, ENDS_AT) == 0
+                                  : value.len >= BASELINE_AT && memcmp(value.data, MARK_2, ENDS_AT) == 0);
+}
+
+bool cake__lease_decode(cake_slice_t key, cake_slice_t value, cake__lease_t *out)
+{
+    const uint8_t *bytes = value.data;
+    *out = (cake__lease_t){0};
+    if (!cake__is_lease(key, value))
+        return false;
+    out->ends_ms = cake__min_u64(cake__load_be(bytes + ENDS_AT, sizeof(uint64_t)), UINT64_MAX / 4);
+    out->until = cake_hlc_from_parts(out->ends_ms, 0);
+    out->is_format_2 = value.len >= BASELINE_AT;
+    if (out->is_format_2) {
+        out->until = cake__max_u64(out->until, cake__load_be(bytes + UNTIL_AT, sizeof(uint64_t)));
+        out->floor = cake__load_be(bytes + FLOOR_AT, sizeof(uint64_t));
+        out->baseline = cake__slice(bytes + BASELINE_AT, value.len - BASELINE_AT);
+    }
+    return true;
 }
 
 uint64_t cake__lease_at(cake_slice_t key, cake_slice_t value)
 {
-    uint64_t at_ms =
-        cake__is_lease(key, value) ? cake__load_be((const uint8_t *)value.data + strlen(MARK), sizeof at_ms) : 0;
-    return cake__min_u64(at_ms, UINT64_MAX / 4);
+    cake__lease_t lease;
+    return cake__lease_decode(key, value, &lease) ? lease.ends_ms : 0;
 }
 
 uint64_t cake__lease_of(const cake__value_t *document)
@@ -49,21 +85,18 @@ uint64_t cake__lease_of(const cake__value_t *document)
     return document->expires ? cake__lease_at(document->key, cake__value_plain(document)) : 0;
 }
 
-cake__life_t cake__life_of(const cake_store_t *store, const cake_doc_t *wipe, const cake_doc_t *lease)
+/* Format 1 has only one time, so a timestamp that is ahead postpones the expiry. */
+void cake__lease_cover(const cake__value_t *document, cake_hlc_t stamp)
 {
-    cake__life_t life = {.below = cake_doc_timestamp(wipe), .leased = cake_doc_timestamp(lease)};
-    uint64_t ends_ms =
-        lease == NULL || life.leased < life.below ? 0 : cake__lease_at(cake_doc_key(lease), cake_doc_value(lease));
-    life.wiped = life.below;
-    life.leased_ms = ends_ms;
-    if (ends_ms == 0)
-        return life;
-    life.is_over = cake__is_over(store, ends_ms);
-    if (life.is_over)
-        life.below = cake__max_u64(life.below, cake_hlc_from_parts(ends_ms, 0));
-    else
-        life.ends_ms = ends_ms;
-    return life;
+    const cake_slice_t value = cake__value_plain(document);
+    uint8_t *bytes = (uint8_t *)(uintptr_t)value.data;
+    cake__lease_t lease;
+    if (!cake__lease_decode(document->key, value, &lease) || lease.ends_ms == 0)
+        return;
+    if (!lease.is_format_2 && lease.until <= stamp)
+        cake__store_be(bytes + ENDS_AT, cake_hlc_unix_ms(stamp) + 1, sizeof(uint64_t));
+    else if (lease.is_format_2 && cake__load_be(bytes + UNTIL_AT, sizeof(uint64_t)) == 0)
+        cake__store_be(bytes + UNTIL_AT, stamp + 1, sizeof(uint64_t));
 }
 
 /* ---- its end ------------------------------------------------------------------------------------------------------*/
@@ -84,6 +117,10 @@ typedef struct {
     uint64_t over_ns; /* CAKE_NEVER: most replicas are not known to have that time of day yet */
     uint64_t copies;  /* a sum over the ids of what this node wrote, and a repair wrote anew after the end. 0: none */
     bool has_others;  /* than these, that are older than the end */
+    cake_hlc_t read_until; /* The reading thread sets this member and the next one from the lease's value. */
+    bool is_agents_task;   /* The lease belongs to a counter and has format 2. */
+    uint64_t delegated_ns; /* The lease was first left to an agent at this time. */
+    uint64_t resume_ns;    /* The lease is not looked at before this time. */
     cake_work_t work;
     cake__wipe_key_t wipe; /* empty: not read yet, or gone */
 } ending_t;
@@ -132,7 +169,7 @@ static ending_t *ending_of(cake__held_t *keyspace, const cake_record_t *lease, u
         cake__list_push_back(&store->leases->over, &ending->link);
     }
     if (ending->hlc != lease->hlc) {
-        ending->copies = 0;
+        ending->copies = ending->delegated_ns = ending->resume_ns = 0;
         ending->over_ns = CAKE_NEVER;
     }
     ending->hlc = lease->hlc;
@@ -298,7 +335,8 @@ static uint64_t due_ms(const ending_t *ending)
 /* A node that is alone does not know who else may put the end off (join.c). */
 static bool is_settled(const ending_t *ending)
 {
-    bool may_ask = !ending->keyspace->store->is_alone && ending->over_ns != CAKE_NEVER;
+    const cake_store_t *store = ending->keyspace->store;
+    bool may_ask = !store->is_alone && ending->over_ns != CAKE_NEVER && cake__now_ns(store->env) >= ending->resume_ns;
     return may_ask && cake__settled_since(ending->keyspace, ending->over_ns);
 }
 
@@ -330,8 +368,11 @@ static int on_row(void *arg, const cake_row_t *row)
     ending_t *ending = arg;
     const uint8_t *key = row->key.data;
     const cake__value_t value = cake__row_value(row);
-    if (cake__lease_of(&value) == 0)
+    cake__lease_t lease;
+    if (!value.expires || !cake__lease_decode(value.key, cake__value_plain(&value), &lease))
         return 0;
+    ending->read_until = lease.until;
+    ending->is_agents_task = lease.is_format_2 && key[2] == CAKE__SHARE_KIND;
     memcpy(ending->wipe.data, key, row->key.len);
     ending->wipe.data[1] = CAKE__WIPE_KIND;
     ending->wipe.len = row->key.len;
@@ -345,6 +386,26 @@ static void read_key(void *arg)
     (void)storage->ops->fetch(storage, cake__slice_str(ending->keyspace->name), &ending->place.id, 1, on_row, ending);
 }
 
+/* Only the data types know which increments survive the expiry of a counter. A node without an agent for the keyspace
+ * gives the other nodes time to do the work, and then deletes the whole counter. */
+static bool delegate(ending_t *ending)
+{
+    cake_store_t *store = ending->keyspace->store;
+    cake__agent_t *agent = cake__agent_find(store, ending->keyspace->name);
+    uint64_t now_ns = cake__now_ns(store->env);
+    if (ending->delegated_ns == 0)
+        ending->delegated_ns = now_ns;
+    if (agent == NULL && now_ns - ending->delegated_ns >= OTHERS_MS * CAKE_NS_PER_MS)
+        return false;
+    if (agent != NULL)
+        agent->on_expired(agent, cake__slice(ending->wipe.data, ending->wipe.len), ending->read_until);
+    ending->resume_ns = now_ns + TICK_MS * CAKE_NS_PER_MS;
+    store->leases->running--;
+    cake__list_push_back(&store->leases->over, &ending->link);
+    look_after(store);
+    return true;
+}
+
 static void on_key(void *arg)
 {
     ending_t *ending = arg;
@@ -352,10 +413,10 @@ static void on_key(void *arg)
     store->reading->running--;
     bool is_running = store->state == CAKE__STORE_RUNNING;
     bool is_same = ending->hlc == ending->wiped; /* a later lease that has run out meanwhile is not settled yet */
-    int err = is_running && is_same && ending->wipe.len > 0 && !ending->has_others
-                  ? cake__wipe_as_of_async(store, ending->keyspace->name, &ending->wipe,
-                                           cake_hlc_from_parts(ending->ends_ms, 0), on_wiped, ending)
-                  : CAKE_ENOTFOUND;
+    int err = is_running && is_same && ending->wipe.len > 0 && !ending->has_others ? 0 : CAKE_ENOTFOUND;
+    if (err == 0 && !(ending->is_agents_task && delegate(ending)))
+        err =
+            cake__wipe_as_of_async(store, ending->keyspace->name, &ending->wipe, ending->read_until, on_wiped, ending);
     if (err != 0)
         end(ending, ending->has_others);
     cake__store_check_stopped(store);
@@ -368,7 +429,8 @@ static void begin(ending_t *ending, void (*read)(void *ending))
     ending->wiped = ending->hlc;
     ending->wiped_ms = ending->ends_ms;
     ending->wiped_copies = ending->copies;
-    ending->has_others = false;
+    ending->has_others = ending->is_agents_task = false;
+    ending->read_until = cake_hlc_from_parts(ending->ends_ms, 0);
     store->leases->running++;
     store->reading->running++;
     ending->work = (cake_work_t){.run = read, .done = on_key, .arg = ending};

@@ -2,7 +2,7 @@
  *
  *   its lease   FF l KIND NAME 00 00     a document; the value says when. Of two the later one stays
  *
- * From that time on reads hide what is older than it (cake__life_of). Then one node writes a wipe (wipe.h) as of
+ * From that time on reads hide what is older than it (types/engine/parts.c). Then one node writes a wipe (wipe.h) as of
  * that time, which takes the lease, too. So the end of a collection costs what clearing it does, and a document that
  * was written afterwards stays, wherever it was.
  *
@@ -18,8 +18,7 @@
 #include "base/map.h"
 #include "store/documents/wipe.h"
 
-#define CAKE__LEASE_KIND  'l'
-#define CAKE__LEASE_BYTES 24u
+#define CAKE__LEASE_KIND 'l'
 
 /* Of a store: leases whose time has come, until a wipe has taken them. */
 typedef struct cake__leases {
@@ -30,24 +29,33 @@ typedef struct cake__leases {
     cake_timer_t timer;
 } cake__leases_t;
 
+/* This is the decoded value of a lease. All numbers are stored as 8 bytes, big-endian.
+ *
+ *     format 1   "datacake lease 1" | ends_ms
+ *     format 2   "datacake lease 2" | ends_ms | until | floor | baseline
+ *
+ * The wall clock decides when a key expires, but hybrid timestamps can be ahead of the wall clock. Format 2 therefore
+ * keeps the two apart: at the wall clock time `ends_ms`, all records older than `until` expire. */
+typedef struct cake__lease {
+    uint64_t ends_ms;      /* This is the expiry time in Unix milliseconds. */
+    cake_hlc_t until;      /* If a writer leaves this 0, the store sets it above every timestamp of the write. */
+    cake_hlc_t floor;      /* Older records were deleted before the lease was written. Format 1 has 0. */
+    cake_slice_t baseline; /* These are the parts of a counter's shares that the writer had seen. */
+    bool is_format_2;
+} cake__lease_t;
+
 /* ---- any thread ---- */
 /* The key of the lease of a wipe's collection. */
 void cake__lease_key(const cake__wipe_key_t *wipe, cake__wipe_key_t *out);
-void cake__lease_put(uint64_t ends_ms, uint8_t value[CAKE__LEASE_BYTES]); /* Unix */
+void cake__lease_encode(const cake__lease_t *lease, cake__buf_t *out);
+/* Returns false if the document is not a lease. The baseline points into the value. */
+bool cake__lease_decode(cake_slice_t key, cake_slice_t value, cake__lease_t *out);
 bool cake__is_lease(cake_slice_t key, cake_slice_t value);
 uint64_t cake__lease_at(cake_slice_t key, cake_slice_t value); /* Unix ms; 0: it is none */
 uint64_t cake__lease_of(const cake__value_t *document);
-/* What the wipe and the lease of a collection say of it. */
-typedef struct cake__life {
-    cake_hlc_t below; /* what is older is gone */
-    uint64_t ends_ms; /* Unix; 0: never */
-    bool is_over;     /* the lease is, and no wipe has taken it yet */
-    /* The records themselves, for who keeps them: a later lease may put off what is over by now. */
-    cake_hlc_t wiped, leased;
-    uint64_t leased_ms; /* 0: there is no lease, or the wipe is later */
-} cake__life_t;
-
-cake__life_t cake__life_of(const cake_store_t *store, const cake_doc_t *wipe, const cake_doc_t *lease); /* or NULL */
+/* Changes the value of a staged lease in place so that the lease covers this timestamp. Otherwise, records that are
+ * written together with the lease could outlive it. Other documents stay unchanged. */
+void cake__lease_cover(const cake__value_t *document, cake_hlc_t stamp);
 
 /* ---- loop thread ---- */
 /* The time of this version of a lease has come. False: there is no memory, so ask again. */

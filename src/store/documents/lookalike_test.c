@@ -3,6 +3,14 @@
 #include "store/cluster_test.h"
 #include "store/documents/lease.h"
 
+#define LEASE_BYTES 24u
+
+static void make_lease(uint64_t ends_ms, uint8_t value[LEASE_BYTES])
+{
+    cake__lease_encode(&(cake__lease_t){.ends_ms = ends_ms},
+                       &(cake__buf_t){.data = value, .capacity = LEASE_BYTES, .max = LEASE_BYTES});
+}
+
 #define KEY(text)                                                                                                      \
     {                                                                                                                  \
         text, sizeof text - 1                                                                                          \
@@ -27,8 +35,8 @@ static void a_wipe_or_lease_of_no_collection_is_a_document(void **state)
 {
     (void)state;
     static const cake_slice_t ends[] = {KEY("abc"), KEY("m\0\0"), KEY("m1\0\0a"), KEY("wm1\0\0"), KEY("lm1\0\0")};
-    uint8_t lease[CAKE__LEASE_BYTES];
-    cake__lease_put(1, lease);
+    uint8_t lease[LEASE_BYTES];
+    make_lease(1, lease);
     for (size_t i = 0; i < CAKE_COUNT_OF(ends); i++) {
         uint8_t key[16] = {0xff, CAKE__WIPE_KIND};
         memcpy(key + 2, ends[i].data, ends[i].len);
@@ -52,10 +60,10 @@ static void ends_that_the_disk_refuses_are_not_tried_without_a_pause(void **stat
     enum { REFUSALS = 10000 };
     cluster_t cluster = {0};
     refusing_t refusing;
-    uint8_t lease[CAKE__LEASE_BYTES];
+    uint8_t lease[LEASE_BYTES];
     cluster_open(&cluster, 1, 812, NULL);
     cake_store_t *store = cluster.members[1].store;
-    cake__lease_put(cake__world_wall_ms(cluster.world) + 5000, lease);
+    make_lease(cake__world_wall_ms(cluster.world) + 5000, lease);
     for (uint8_t i = 1; i <= 100; i++) {
         const uint8_t key[] = {0xff, CAKE__LEASE_KIND, 'm', i, 0, 0};
         assert_int_equal(cake_store_put(store, "ks", cake_key_bytes(key, sizeof key), lease, sizeof lease, CAKE_NONE),

@@ -144,18 +144,6 @@ static uint64_t idle_ms(const cake__held_t *keyspace)
     return cake__min_u64(delay_ms, cake__min_u64(IDLE_MAX_MS, keyspace->store->options.hole_age_ms));
 }
 
-/* If a removed replica has extended the TTL of a collection, the collection expires all the same. Only a cache may lose
- * a key in that way to save memory. */
-static bool are_all_ttls_in_caches(const cake_store_t *store)
-{
-    const cake__held_t *keyspace;
-    for (size_t cursor = 0; (keyspace = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL;) {
-        if (keyspace->has_deadlines && !keyspace->is_cache)
-            return false;
-    }
-    return true;
-}
-
 bool cake__purges_are_full(const cake_store_t *store)
 {
     CAKE_LIST_FOR_EACH(link, &store->purges->with_tombstones)
@@ -164,7 +152,7 @@ bool cake__purges_are_full(const cake_store_t *store)
         if (cake_orswot_tombstones(keyspace->set) > store->options.max_tombstones)
             return true;
     }
-    return cake__memory_has_many_tombstones(store->storage) && are_all_ttls_in_caches(store);
+    return cake__memory_has_many_tombstones(store->storage);
 }
 
 /* ---- tombstones ---------------------------------------------------------------------------------------------------*/

@@ -35,8 +35,7 @@ void cake__purge_again(struct cake__held *keyspace); /* perhaps something can be
 /* Tombstones wait until that replica has seen them. */
 bool cake__purges_wait_for(const struct cake__peer *peer);
 
-/* Returns whether a keyspace has more than max_tombstones, or the backend is running out of room for tombstones
- * and a replica can be removed without risk to a TTL outside of caches. */
+/* Returns whether a keyspace has more than max_tombstones, or the backend is running out of room for tombstones. */
 bool cake__purges_are_full(const cake_store_t *store);
 void cake__purge_start(cake_store_t *store);
 

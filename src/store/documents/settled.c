@@ -1,8 +1,13 @@
 #include "store/documents/settled.h"
 
+#include "storage/storage.h"
 #include "store/documents/purge.h"
 #include "store/replicas/peers.h"
 #include "store/store.h"
+
+/* A replica reads for a transaction before it writes. A transaction that has read before a write arrived is concurrent
+ * with that write, so a barrier gives such transactions this long to commit. */
+#define IN_FLIGHT_MS 2000u
 
 static void begin_round(cake__held_t *keyspace)
 {
@@ -52,20 +57,90 @@ void cake__settled_told(const cake__held_t *keyspace, cake__acked_t *peer, const
         peer->awaited_round = settled->round;
 }
 
-bool cake__settled_since(cake__held_t *keyspace, uint64_t ns)
+typedef struct {
+    uint32_t replicas;    /* This number and the next one include this node. */
+    uint32_t ready;       /* So many replicas meet the condition that the caller waits for. */
+    uint32_t unreachable; /* So many of the others are down. */
+} tally_t;
+
+static bool is_replica(const cake__peer_t *peer)
 {
-    uint32_t replicas = 1, settled = 1, unreachable = 0;
-    CAKE_LIST_FOR_EACH(link, &keyspace->store->peers->all)
+    return cake__peer_has_vote(peer) || cake__purges_wait_for(peer);
+}
+
+static void tally_add(tally_t *tally, const cake__peer_t *peer, bool is_ready)
+{
+    tally->replicas++;
+    tally->ready += is_ready;
+    tally->unreachable += !is_ready && !cake__peer_is_there(peer);
+}
+
+static bool tally_suffices(const tally_t *tally, const cake_store_t *store)
+{
+    bool may_skip = cake__memory_limit(store->storage) != 0 && 2 * tally->ready > tally->replicas;
+    return tally->ready + (may_skip ? tally->unreachable : 0) == tally->replicas;
+}
+
+static tally_t tally_caught_up(cake_store_t *store, uint64_t ns)
+{
+    tally_t tally = {.replicas = 1, .ready = 1};
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (cake__peer_has_vote(peer) || cake__purges_wait_for(peer)) {
-            bool is_settled = cake__peer_catch_up(peer, ns);
-            replicas++;
-            settled += is_settled;
-            unreachable += !is_settled && !cake__peer_is_there(peer);
-        }
+        if (is_replica(peer))
+            tally_add(&tally, peer, cake__peer_catch_up(peer, ns));
     }
-    return settled + (keyspace->is_cache && 2 * settled > replicas ? unreachable : 0) == replicas;
+    return tally;
+}
+
+bool cake__settled_since(cake__held_t *keyspace, uint64_t ns)
+{
+    const tally_t tally = tally_caught_up(keyspace->store, ns);
+    return tally_suffices(&tally, keyspace->store);
+}
+
+int cake__barrier_start(cake__barrier_t *barrier, const cake__held_t *keyspace)
+{
+    barrier->version = keyspace->store->documents->version;
+    barrier->acked_ns = CAKE_NEVER;
+    return cake__context_copy(&barrier->context, cake__keyspace_context(keyspace));
+}
+
+static tally_t tally_acked(const cake__barrier_t *barrier, cake__held_t *keyspace)
+{
+    tally_t tally = {.replicas = 1, .ready = 1};
+    CAKE_LIST_FOR_EACH(link, &keyspace->store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        const cake__acked_t *acked = cake__keyspace_acked(keyspace, peer->node_id, false);
+        bool was_equal = peer->equal_version != 0 && peer->equal_version >= barrier->version;
+        if (is_replica(peer))
+            tally_add(&tally, peer,
+                      was_equal || (acked != NULL && cake__context_covers(&acked->context, &barrier->context)));
+    }
+    return tally;
+}
+
+bool cake__barrier_poll(cake__barrier_t *barrier, cake__held_t *keyspace)
+{
+    cake_store_t *store = keyspace->store;
+    uint64_t now_ns = cake__now_ns(store->env);
+    if (!store->is_joined || store->is_alone)
+        return false;
+    if (barrier->acked_ns == CAKE_NEVER) {
+        const tally_t acked = tally_acked(barrier, keyspace);
+        if (!tally_suffices(&acked, store))
+            return false;
+        barrier->is_complete = acked.ready == acked.replicas;
+        barrier->acked_ns = now_ns + (acked.replicas > 1 ? IN_FLIGHT_MS * CAKE_NS_PER_MS : 0);
+    }
+    if (now_ns < barrier->acked_ns)
+        return false;
+    const tally_t caught_up = tally_caught_up(store, barrier->acked_ns);
+    if (!tally_suffices(&caught_up, store))
+        return false;
+    barrier->is_complete &= caught_up.ready == caught_up.replicas;
+    return true;
 }
 
 static bool has_told(cake__held_t *keyspace, const cake__peer_t *peer)

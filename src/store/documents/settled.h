@@ -27,11 +27,26 @@ void cake__settled_told(const cake__held_t *keyspace, cake__acked_t *peer, const
 /* Returns whether this node has every write that the replicas had at the time `ns`, and asks them if it does not. An
  * unreachable replica counts until it is removed, because this node may be the one that is cut off from the majority.
  *
- * A cache does not wait for an unreachable minority. If such a replica has extended a TTL, the collection expires all
- * the same, which is equivalent to an eviction. */
+ * A node with a memory limit does not wait for an unreachable minority, because garbage would fill its memory. If such a
+ * replica has extended a TTL, the collection expires all the same. */
 bool cake__settled_since(cake__held_t *keyspace, uint64_t ns);
 /* Ends the round if it can, and begins the next one, or the first. True: that one will settle more. */
 bool cake__settled_look(cake__held_t *keyspace);
 void cake__settled_free(cake__held_t *keyspace);
+
+/* A barrier finds out when writes have become causally stable. After the barrier has passed, every replica has the
+ * writes in `context`, and this node has every write that is concurrent with them. The barrier skips an unreachable
+ * minority under the same condition as cake__settled_since. */
+typedef struct cake__barrier {
+    cake__context_t context; /* This is the keyspace's causal context at the start of the barrier. */
+    uint64_t version;        /* This is store->documents->version at that time. */
+    uint64_t acked_ns;       /* The replicas were known to have `context` at this time, or CAKE_NEVER. */
+    bool is_complete;        /* No replica has been skipped. */
+} cake__barrier_t;
+
+/* Starts a barrier whose context is initialized. Returns 0 or CAKE_ENOMEM. */
+int cake__barrier_start(cake__barrier_t *barrier, const cake__held_t *keyspace);
+/* Advances the barrier, and returns whether it has passed. */
+bool cake__barrier_poll(cake__barrier_t *barrier, cake__held_t *keyspace);
 
 #endif

@@ -2,6 +2,7 @@
 #include "store/cluster_test.h"
 #include "store/documents/settled.h"
 #include "store/documents/wipe.h"
+#include "store/writing/write.h"
 
 static const char member[] = "\xffm1\0\0a", wipe[] = "\xffwm1\0"; /* the last zero is the end of the string */
 
@@ -131,29 +132,29 @@ static void a_wipe_stays_until_all_is_here_that_it_may_take(void **state)
     cluster_close(&cluster);
 }
 
-/* Node 2 lacks the wipe, as if it had dropped it. */
-static void a_share_that_its_own_node_takes_is_gone_everywhere(void **state)
+static void note_conflict(const cake_result_t *result, void *arg)
+{
+    *(size_t *)arg = result->err == CAKE_ECONFLICT ? result->conflict : 0;
+}
+
+static void a_transaction_that_continues_a_deleted_share_is_rejected_as_stale(void **state)
 {
     (void)state;
     static const char its_wipe[] = "\xffws1\0", share[] = "\xffs1\0\0/the/run", began_at_1[9] = {0, 1};
-    const cake_key_t key = cake_key_bytes(share, sizeof share - 1);
-    const cake_edit_t edit = {.key = cake_key_bytes(its_wipe, sizeof its_wipe),
-                              .value = CAKE__WIPE_VALUE,
-                              .len = strlen(CAKE__WIPE_VALUE),
-                              .ttl_ms = 1};
-    cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
+    const cake_edit_t tombstone = {.key = cake_key_bytes(its_wipe, sizeof its_wipe),
+                                   .value = CAKE__WIPE_VALUE,
+                                   .len = strlen(CAKE__WIPE_VALUE),
+                                   .ttl_ms = 1};
+    const cake_edit_t edit = {
+        .key = cake_key_bytes(share, sizeof share - 1), .value = began_at_1, .len = sizeof began_at_1};
+    const cake__transaction_t write = {.edits = &edit, .count = 1, .stamp_limit = UINT64_MAX};
     cluster_t cluster = {0};
-    refusing_t refusing;
-    cake_doc_t *doc = NULL;
-    options.level = CAKE_ALL;
-    cluster_open(&cluster, 2, 343, NULL);
-    assert_int_equal(put_text(&cluster, 1, "a", "a", CAKE_ALL), 0);
-    refuse_documents(cluster.members[2].storage, &refusing, CAKE_EIO);
-    assert_int_equal(cake_store_write(cluster.members[1].store, "ks", &edit, 1, &options, NULL), CAKE_ECONSISTENCY);
-    refusing.err = 0;
-    assert_int_equal(cake_store_put(cluster.members[1].store, "ks", key, began_at_1, sizeof began_at_1, CAKE_ALL), 0);
-    assert_int_equal(keyspace_of(cluster.members[2].store, "ks")->sweeps_begun, 0);
-    assert_int_equal(cake_store_get(cluster.members[2].store, "ks", key, &doc), CAKE_ENOTFOUND);
+    size_t conflict = 0;
+    cluster_open(&cluster, 1, 343, NULL);
+    assert_int_equal(cake_store_write(cluster.members[1].store, "ks", &tombstone, 1, NULL, NULL), 0);
+    assert_int_equal(cake__transaction_write(cluster.members[1].store, "ks", &write, note_conflict, &conflict), 0);
+    cake__world_run_for(cluster.world, SECOND_NS);
+    assert_true(conflict == CAKE__STALE_READS);
     cluster_close(&cluster);
 }
 
@@ -281,7 +282,7 @@ int main(void)
         cmocka_unit_test(a_sweep_that_fails_holds_up_no_other_keyspace),
         cmocka_unit_test(a_sweep_that_a_stop_cuts_short_has_not_ended),
         cmocka_unit_test(a_wipe_stays_until_all_is_here_that_it_may_take),
-        cmocka_unit_test(a_share_that_its_own_node_takes_is_gone_everywhere),
+        cmocka_unit_test(a_transaction_that_continues_a_deleted_share_is_rejected_as_stale),
         cmocka_unit_test(a_share_that_only_another_node_takes_is_the_same_everywhere),
         cmocka_unit_test(repairs_make_way_for_a_sweep_that_has_to_write),
         cmocka_unit_test(what_was_told_in_one_round_ends_no_later_one),

@@ -25,7 +25,8 @@ bool cake__names_collection(cake_slice_t key, uint8_t kind)
 bool cake__is_wipe(const cake__value_t *document)
 {
     return document->expires && cake__names_collection(document->key, CAKE__WIPE_KIND) &&
-           cake__slice_equal(cake__value_plain(document), cake__slice_str(CAKE__WIPE_VALUE));
+           (cake__slice_equal(cake__value_plain(document), cake__slice_str(CAKE__WIPE_VALUE)) ||
+            cake__slice_equal(cake__value_plain(document), cake__slice_str(CAKE__WIPE_VALUE_2)));
 }
 
 bool cake__wipe_key(cake_slice_t document, cake__wipe_key_t *out)
@@ -102,7 +103,7 @@ static cake_hlc_t original_version(const cake__value_t *document) /* 0: it is no
     return document->expires ? cake__deadline_original(document->value).version : 0;
 }
 
-/* A share has all that its run has added (types/share.h): what counts is when it began. */
+/* A share has all that its run has added (types/encoding/share.h): what counts is when it began. */
 static cake_record_t aged(const cake__value_t *document, const cake_record_t *record)
 {
     cake_record_t aged = *record;
@@ -270,7 +271,8 @@ static int on_row(void *arg, const cake_row_t *row)
     const cake_record_t record = cake__row_record(row);
     *found = (cake_write_t){.kind = CAKE_WRITE_TOMBSTONE, .key.len = row->key.len, .hlc = wipes->below};
     bool has_head = (row->dot.seq & CAKE__SEQ_EXPIRES) != 0;
-    if (row->hlc >= wipes->below && (has_head || is_taken_by_age(&value, &record, wipes->below)))
+    if (row->hlc >= wipes->below &&
+        (has_head || (!wipes->spares_shares && is_taken_by_age(&value, &record, wipes->below))))
         found->kind = CAKE_WRITE_PUT; /* read_heads decides: the value may not have been read */
     static const uint8_t head[CAKE__DEADLINE_BYTES];
     cake__put_bytes(&wipes->keys, row->key.data, row->key.len);
@@ -315,6 +317,25 @@ static int scan(const cake_store_t *store, const cake__sweeping_t *sweeping, con
                                      store->wipes);
 }
 
+static int on_wipe(void *arg, const cake_row_t *row)
+{
+    const cake__value_t value = cake__row_value(row);
+    *(bool *)arg = cake__slice_equal(cake__value_plain(&value), cake__slice_str(CAKE__WIPE_VALUE_2));
+    return 0;
+}
+
+static int read_wipe_format(const cake_store_t *store, const cake__sweeping_t *sweeping)
+{
+    cake__wipe_key_t wipe;
+    cake_id_t id;
+    (void)cake__wipe_key(cake__slice(sweeping->prefix, sweeping->prefix_len), &wipe);
+    store->wipes->spares_shares = false;
+    int err = cake__key_id(cake__slice(wipe.data, wipe.len), &id);
+    return err != 0 ? err
+                    : store->storage->ops->fetch(store->storage, cake__slice_str(sweeping->keyspace->name), &id, 1,
+                                                 on_wipe, &store->wipes->spares_shares);
+}
+
 /* Values may be large, and are read only where there are shares. */
 static int scan_collection(const cake_store_t *store, cake__sweeping_t *sweeping)
 {
@@ -326,14 +347,15 @@ static int scan_collection(const cake_store_t *store, cake__sweeping_t *sweeping
                          .keys_only = !sweeping->has_shares};
     wipes->below = sweeping->below;
     wipes->has_values = sweeping->has_shares;
-    int err = scan(store, sweeping, &range);
+    int err = sweeping->has_shares ? read_wipe_format(store, sweeping) : 0;
+    if (err == 0)
+        err = scan(store, sweeping, &range);
     if (wipes->has_values == sweeping->has_shares)
         return err;
     sweeping->has_shares = true;
     wipes->row_count = row_count;
     wipes->keys.len = keys_len;
-    range.keys_only = false;
-    return scan(store, sweeping, &range);
+    return scan_collection(store, sweeping);
 }
 
 static void make_lease_key(const cake__sweeping_t *sweeping, cake__wipe_key_t *out)

@@ -1,6 +1,6 @@
 /* wipe.h: emptying a collection: all documents of it that are older are gone, on every node.
  *
- *   a document of it   FF KIND NAME 00 00 REST     NAME has no two zero bytes in a row (types/record.h)
+ *   a document of it   FF KIND NAME 00 00 REST     NAME has no two zero bytes in a row (types/encoding/record.h)
  *   its wipe           FF w KIND NAME 00 00
  *
  * A wipe is a tombstone that travels with a value, by which it is known: programs may have such keys, too. A node that
@@ -13,7 +13,7 @@
  * takes what is older than that.
  *
  * What a repair has written anew is taken by the age of its original (catching_up/reissues.h), and a share by when it
- * began (types/share.h). Others may have dropped the wipe before they get such a version, and H does not hold it off,
+ * began (types/encoding/share.h). Others may have dropped the wipe before they get such a version, and H does not hold it off,
  * so its end is written and sent: an extension whose deadline has passed. */
 #ifndef CAKE_STORE_WIPE_H
 #define CAKE_STORE_WIPE_H
@@ -25,8 +25,11 @@
 
 #define CAKE__WIPE_KIND  'w'
 #define CAKE__SHARE_KIND 's'            /* of a counter */
-#define CAKE__SHARE_MARK "\0\xff/adds/" /* a share of an element ends with it, and a run (types/element.h) */
+#define CAKE__SHARE_MARK "\0\xff/adds/" /* a share of an element ends with it, and a run (types/encoding/element.h) */
 #define CAKE__WIPE_VALUE "datacake wipe 1"
+/* Format 2 spares a counter share that began before the tombstone and was incremented after it. The writer of such a
+ * tombstone has recorded how much of each share it had seen (types/engine/counter.c). */
+#define CAKE__WIPE_VALUE_2 "datacake wipe 2"
 
 /* The documents of a collection that are to become tombstones. */
 typedef struct cake__sweeping {
@@ -58,6 +61,7 @@ typedef struct cake__wipes {
     cake_hlc_t below;      /* of the collection that is looked at */
     cake__wipe_key_t last; /* the key up to which the first one was looked at before; empty: none */
     bool has_values;       /* it is read with them */
+    bool spares_shares;    /* The collection's tombstone has format 2. */
     int err;
 } cake__wipes_t;
 
@@ -80,7 +84,7 @@ cake_hlc_t cake__wipe_age(const cake__value_t *document, const cake_record_t *re
 bool cake__wipe_takes(const cake__held_t *keyspace, const cake__set_change_t *change, cake_slice_t key,
                       const cake_record_t *record);
 
-/* Whether this is a share that began before such a wipe, which takes it whenever it is written. */
+/* Returns whether the document is a counter share that began before such a collection tombstone. */
 bool cake__wipe_takes_share(const cake__held_t *keyspace, const cake__set_change_t *change,
                             const cake__value_t *document);
 

@@ -364,7 +364,7 @@ int cake__store_get_in_work(cake_store_t *store, const char *keyspace, const cak
     return read_many_here(store, keyspace, keys, count, true, docs);
 }
 
-static bool is_of_life(cake_slice_t key)
+bool cake__is_wipe_or_lease(cake_slice_t key)
 {
     uint8_t kind = cake__may_be_collected(key) ? ((const uint8_t *)key.data)[1] : 0;
     return kind == CAKE__WIPE_KIND || kind == CAKE__LEASE_KIND;
@@ -374,7 +374,7 @@ int cake__store_get_one(cake_store_t *store, cake_slice_t keyspace, cake_slice_t
 {
     *doc = NULL;
     count_reads(store, 1);
-    int err = read_docs(store, keyspace, &key, 1, is_of_life(key), doc);
+    int err = read_docs(store, keyspace, &key, 1, cake__is_wipe_or_lease(key), doc);
     return err == CAKE_ENOTFOUND ? 0 : err;
 }
 

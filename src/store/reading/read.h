@@ -25,6 +25,9 @@ int cake__store_get_in_work(cake_store_t *store, const char *keyspace, const cak
 int cake__store_get_one(cake_store_t *store, cake_slice_t keyspace, cake_slice_t key, cake_doc_t **doc); /* or NULL */
 int cake__store_scan(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg);
 
+/* Returns whether the key is one that only the functions above can read. */
+bool cake__is_wipe_or_lease(cake_slice_t key);
+
 void cake__handle_read(cake_rpc_call_t *call, void *store);
 
 #endif

@@ -106,7 +106,8 @@ static void what_is_written_as_gone_is_no_damage(void **state)
     cake_store_t *store = cluster.members[1].store;
     cake__host_jump_clock(cluster.members[2].host, 600000);
     cake__world_run_for(cluster.world, 20 * SECOND_NS);
-    assert_int_equal(cake__write_edits_async(store, "ks", &edit, &terms, 1, CAKE_ALL, on_written, &err), 0);
+    const cake__transaction_t write = {.edits = &edit, .terms = &terms, .count = 1, .options.level = CAKE_ALL};
+    assert_int_equal(cake__transaction_write(store, "ks", &write, on_written, &err), 0);
     cake__world_run_for(cluster.world, SECOND_NS);
     assert_int_equal(err, 0);
     assert_int_equal(cake_store_verify(store, NULL, &report), 0);

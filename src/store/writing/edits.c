@@ -121,6 +121,8 @@ static int copy_documents(cake__write_call_t *write, const char *keyspace, const
 typedef struct {
     cake_consistency_t level;
     uint64_t timeout_ms; /* 0: that of the store */
+    cake_hlc_t stamp_limit;
+    cake_event_fn committed;
 } terms_t;
 
 static int post_write(cake_store_t *store, const char *keyspace, const documents_t *documents, const terms_t *terms,
@@ -146,6 +148,8 @@ static int post_write(cake_store_t *store, const char *keyspace, const documents
     write->store = store;
     write->level = terms->level;
     write->timeout_ms = terms->timeout_ms != 0 ? terms->timeout_ms : store->options.timeout_ms;
+    write->stamp_limit = terms->stamp_limit;
+    write->committed = terms->committed;
     write->done = done;
     write->arg = arg;
     write->task.bytes = bytes;
@@ -194,12 +198,16 @@ int cake__extend_async(cake_store_t *store, const char *keyspace, const cake_doc
     return write_documents(store, keyspace, &documents, &terms, fn, arg);
 }
 
-int cake__write_edits_async(cake_store_t *store, const char *keyspace, const cake_edit_t *edits,
-                            const cake__edit_terms_t *terms, size_t count, cake_consistency_t level, cake_done_fn fn,
-                            void *arg)
+int cake__transaction_write(cake_store_t *store, const char *keyspace, const cake__transaction_t *transaction,
+                            cake_done_fn fn, void *arg)
 {
-    const documents_t documents = {.edits = edits, .count = count, .terms = terms};
-    return write_documents(store, keyspace, &documents, &(terms_t){.level = level}, fn, arg);
+    const documents_t documents = {
+        .edits = transaction->edits, .count = transaction->count, .terms = transaction->terms};
+    const terms_t terms = {.level = transaction->options.level,
+                           .timeout_ms = transaction->options.timeout_ms,
+                           .stamp_limit = transaction->stamp_limit,
+                           .committed = transaction->committed};
+    return write_documents(store, keyspace, &documents, &terms, fn, arg);
 }
 
 int cake__wipe_as_of_async(cake_store_t *store, const char *keyspace, const cake__wipe_key_t *wipe, cake_hlc_t as_of,
@@ -207,8 +215,8 @@ int cake__wipe_as_of_async(cake_store_t *store, const char *keyspace, const cake
 {
     const cake_edit_t edit = {
         .key = cake_key_bytes(wipe->data, wipe->len), .value = CAKE__WIPE_VALUE, .len = strlen(CAKE__WIPE_VALUE)};
-    return cake__write_edits_async(store, keyspace, &edit, &(cake__edit_terms_t){.as_of = as_of}, 1, CAKE_NONE, fn,
-                                   arg);
+    const documents_t documents = {.edits = &edit, .count = 1, .terms = &(cake__edit_terms_t){.as_of = as_of}};
+    return write_documents(store, keyspace, &documents, &(terms_t){.level = CAKE_NONE}, fn, arg);
 }
 
 int cake_store_drop_async(cake_store_t *store, const char *keyspace, const cake_write_options_t *options,

@@ -48,7 +48,8 @@ static void a_call_that_has_to_wait_for_it_fails_alone(void **state)
                                             is_wipe ? (cake__edit_terms_t){.as_of = cake_doc_timestamp(doc)}
                                                     : (cake__edit_terms_t){.extended = cake_doc_dot(doc)}};
         cake_doc_free(doc);
-        assert_int_equal(cake__write_edits_async(store, "ks", edits, terms, 2, CAKE_NONE, on_written, &refused), 0);
+        const cake__transaction_t write = {.edits = edits, .terms = terms, .count = 2};
+        assert_int_equal(cake__transaction_write(store, "ks", &write, on_written, &refused), 0);
         cake__world_run_for(cluster.world, SECOND_NS);
         assert_int_equal(refused, CAKE_EBUSY);
         assert_text(&cluster, 3, "b", NULL);

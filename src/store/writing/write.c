@@ -329,6 +329,22 @@ static int check_item(cake__write_call_t *write, size_t at, const cake__set_chan
     return version != 0 && version <= cake__orswot_floor(write->task.keyspace->set) ? CAKE_EBUSY : 0;
 }
 
+/* The reads behind a write are stale if its key has come close to expiring since, or if a collection tombstone has
+ * arrived that deletes a counter share which the write continues. */
+static bool has_stale_reads(const cake__write_call_t *write, const cake__set_change_t *change)
+{
+    const cake_store_t *store = write->store;
+    bool is_stale = false;
+    if (write->stamp_limit != UINT64_MAX) {
+        cake_hlc_t wall = cake_hlc_from_parts(cake__wall_ms(store->env), 0);
+        cake_hlc_t last = cake__max_u64(wall, cake_clock_last(cake_node_clock(store->node)));
+        is_stale = last + (write->count + 1) * CAKE__STAMP_CLASSES >= write->stamp_limit;
+    }
+    for (size_t i = 0; i < write->count && !is_stale; i++)
+        is_stale = cake__wipe_takes_share(write->task.keyspace, change, &write->items[i].value);
+    return is_stale;
+}
+
 /* Checks the set together with what was staged before in this batch. So of two writes to one document in one batch,
  * only the first finds the timestamp that both expect. Between its check and its staging no document ends. */
 static int check_items(cake__write_call_t *write, const cake__set_change_t *change)
@@ -337,6 +353,10 @@ static int check_items(cake__write_call_t *write, const cake__set_change_t *chan
     int err = 0;
     for (size_t i = 0; i < write->count; i++)
         reads |= write->items[i].has_condition || write->items[i].extended.seq != 0;
+    if (write->stamp_limit != 0 && has_stale_reads(write, change)) {
+        write->conflict = CAKE__STALE_READS;
+        return CAKE_ECONFLICT;
+    }
     if (reads)
         cake__expiry_settle(write->store);
     for (size_t i = 0; i < write->count && err == 0; i++)
@@ -361,24 +381,24 @@ static uint64_t expires_ms(const cake__write_item_t *item) /* 0: never */
     return item->ttl_ms != 0 ? stamp_ms + item->ttl_ms : cake__min_u64(item->ends_ms, stamp_ms + CAKE_TTL_MAX_MS);
 }
 
-/* A lease takes what is stamped before its end. If that had come by the time of its own stamp, what was written
- * together with it would stay for ever. The bytes belong to the write. */
-static void end_after_stamp(const cake__write_item_t *item)
-{
-    uint64_t ends_ms = cake__lease_of(&item->value), stamp_ms = cake_hlc_unix_ms(item->record.hlc);
-    if (ends_ms != 0 && ends_ms <= stamp_ms)
-        cake__lease_put(stamp_ms + 1, (uint8_t *)(uintptr_t)cake__value_plain(&item->value).data);
-}
-
-/* A share that is gone as soon as it is written travels as a delete: others may have dropped the wipe that takes it. */
-static int stage_item(const cake__held_t *keyspace, cake__write_item_t *item, cake__set_change_t *change)
+static int stage_item(cake__write_item_t *item, cake__set_change_t *change)
 {
     if (item->extended.seq != 0)
         return cake__change_extend(change, &item->id, &item->value, &item->record);
-    if (item->as_of != 0)
+    if (item->as_of != 0 && item->is_wipe)
         return cake__change_delete_as_of(change, &item->id, item->as_of, &item->value, &item->record);
-    item->is_delete = item->is_delete || cake__wipe_takes_share(keyspace, change, &item->value);
+    if (item->as_of != 0)
+        return cake__change_put_as_of(change, &item->id, item->as_of, &item->value, &item->record);
     return cake__change_write(change, &item->id, item->is_delete || item->is_wipe, &item->value, &item->record);
+}
+
+/* The bytes of the values belong to the write. */
+static void cover_by_leases(const cake__write_call_t *write)
+{
+    for (size_t i = 0; i < write->count; i++) {
+        if (write->items[i].value.expires)
+            cake__lease_cover(&write->items[i].value, write->items[write->count - 1].record.hlc);
+    }
 }
 
 /* To fetch their records from memory takes most of the time, and little more for several than for one. */
@@ -403,12 +423,10 @@ static int stage_write(cake__task_t *task, cake__set_change_t *change)
     for (size_t i = 0; i < write->count && write->stage_err == 0; i++) {
         cake__write_item_t *item = &write->items[i];
         look_ahead(write, i);
-        int err = stage_item(task->keyspace, item, change);
-        if (err == 0 && item->value.expires) {
+        int err = stage_item(item, change);
+        if (err == 0 && item->value.expires)
             cake__deadline_change((void *)(uintptr_t)item->value.value.data, expires_ms(item),
                                   cake__since(&item->record));
-            end_after_stamp(item);
-        }
         if (err == CAKE_EDRIFT || err == CAKE_ENOTJOINED)
             write->stage_err = err;
         else if (err != 0)
@@ -416,6 +434,8 @@ static int stage_write(cake__task_t *task, cake__set_change_t *change)
         if (write->stage_err != 0 && i > 0)
             return write->stage_err; /* the documents before it must not be written without it */
     }
+    if (write->stage_err == 0 && write->has_deadlines)
+        cover_by_leases(write);
     if (write->level != CAKE_NONE) {
         write->stamp = cake_clock_last(cake_node_clock(write->store->node));
         write->stamped_ns = cake__now_ns(write->store->env);
@@ -553,7 +573,9 @@ static void finish_write(cake__task_t *task, int err)
         return;
     }
     store->env->ops->timer_arm(store->env, &write->timer, write->deadline_ns);
-    if (store->witness != NULL)
+    if (write->committed != NULL)
+        write->committed(write->arg);
+    else if (store->witness != NULL)
         store->witness->on_committed(store->witness->arg, write->arg);
 }
 

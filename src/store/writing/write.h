@@ -20,7 +20,7 @@ typedef struct cake__write_item {
     cake_hlc_t expected;
     uint64_t ttl_ms, ends_ms; /* from its stamp on, or the Unix time; both 0: it has no deadline */
     cake_dot_t extended;      /* what it takes key and value from; seq 0: this is no extension */
-    cake_hlc_t as_of;         /* of a wipe: what it takes is older; 0: all that is older than itself */
+    cake_hlc_t as_of;         /* See cake__edit_terms_t. */
     bool is_delete, is_wipe, has_condition;
 } cake__write_item_t;
 
@@ -44,7 +44,9 @@ struct cake__write_call {
     cake__write_phase_t phase;
     cake_consistency_t level;
     cake_done_fn done;
+    cake_event_fn committed; /* See cake__transaction_t. */
     void *arg;
+    cake_hlc_t stamp_limit; /* See cake__transaction_t. Other writes have 0. */
     uint64_t timeout_ms, deadline_ns;
     int stage_err;
     cake_hlc_t found; /* the document whose condition does not hold, and its item */
@@ -82,15 +84,29 @@ int cake__extend_async(cake_store_t *store, const char *keyspace, const cake_doc
 typedef struct cake__edit_terms {
     cake_dot_t extended;     /* the document as it was read, which it extends, as above */
     cake__lineage_t lineage; /* of that extension: cake__doc_next_lineage */
-    cake_hlc_t as_of;        /* it is a wipe, as below */
-    uint64_t ends_ms;        /* Unix: its deadline, in place of a time to live */
+    /* The edit replaces the version with this timestamp, and loses against every newer version. A collection tombstone
+     * deletes the records that are older than this timestamp. */
+    cake_hlc_t as_of;
+    uint64_t ends_ms; /* Unix: its deadline, in place of a time to live */
 } cake__edit_terms_t;
 
-/* As cake_store_write_async, with terms for each edit; a document that is extended has no other one. CAKE_ECONFLICT: it
- * has changed. CAKE_EBUSY: a repair runs. */
-int cake__write_edits_async(cake_store_t *store, const char *keyspace, const cake_edit_t *edits,
-                            const cake__edit_terms_t *terms, size_t count, cake_consistency_t level, cake_done_fn fn,
-                            void *arg);
+/* These edits are written atomically. A document that is extended must not have another edit. */
+typedef struct cake__transaction {
+    const cake_edit_t *edits;
+    const cake__edit_terms_t *terms; /* There is one for each edit. */
+    size_t count;
+    cake_write_options_t options;
+    cake_hlc_t stamp_limit;  /* All timestamps of the write must be below this one. UINT64_MAX sets no limit. */
+    cake_event_fn committed; /* If set, this runs when the write is on this node and has to wait for its level. */
+} cake__transaction_t;
+
+/* result->conflict has this value if the write was prepared from reads that are out of date by now. */
+#define CAKE__STALE_READS SIZE_MAX
+
+/* Works like cake_store_write_async. The result is CAKE_ECONFLICT if an extended document has changed or the reads are
+ * stale, and CAKE_EBUSY if a repair session may remove a version that the write replaces. */
+int cake__transaction_write(cake_store_t *store, const char *keyspace, const cake__transaction_t *transaction,
+                            cake_done_fn fn, void *arg);
 
 /* Writes a wipe (documents/wipe.h) that takes what is older than as_of, at level none. */
 int cake__wipe_as_of_async(cake_store_t *store, const char *keyspace, const cake__wipe_key_t *wipe, cake_hlc_t as_of,

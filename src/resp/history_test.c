@@ -1,0 +1,332 @@
+/* The state and the cost of a key depend on its live data, and not on what has happened to it before. */
+#include "resp/site_test.h"
+#include "store/reading/read.h"
+
+#include <datacake/types.h>
+
+static void converge(site_t *site)
+{
+    cluster_wait(&site->cluster, cluster_is_equal, 60000);
+}
+
+static void assert_everywhere(site_t *site, const char *line, const char *reply)
+{
+    converge(site);
+    for (int id = 1; id <= NODES; id++)
+        assert_answer(&site->clients[id], line, reply);
+}
+
+static void restart(site_t *site, int id)
+{
+    converge(site);
+    client_close(&site->clients[id]);
+    cluster_crash(&site->cluster, id);
+    cluster_start(&site->cluster, id);
+    cluster_wait(&site->cluster, cluster_has_joined, 60000);
+    cluster_answer(&site->cluster, id);
+    client_open(&site->clients[id], &site->cluster, id);
+    assert_answer(&site->clients[id], "SELECT 2", "+OK\r\n");
+}
+
+static void increment_everywhere(site_t *site, const char *line, int from)
+{
+    char reply[16];
+    for (int id = 1; id <= NODES; id++) {
+        snprintf(reply, sizeof reply, ":%d\r\n", from + id);
+        assert_answer(&site->clients[id], line, reply);
+        converge(site);
+    }
+}
+
+static cake_types_t *open_types(const site_t *site, int id)
+{
+    cake_types_t *types;
+    assert_int_equal(cake_types_open(site->cluster.members[id].store, "data", NULL, &types), 0);
+    return types;
+}
+
+/* ---- deleted counters -------------------------------------------------------------------------------------------- */
+
+static void deleted_counters_leave_no_record(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    increment_everywhere(&site, "INCR visits", 0);
+    increment_everywhere(&site, "HINCRBY cart apples 1", 0);
+    increment_everywhere(&site, "HINCRBY stock pears 1", 0);
+    increment_everywhere(&site, "INCR window", 0);
+    assert_answer(&site.clients[2], "DEL visits cart\r\nHDEL stock pears\r\nEXPIRE window 1", ":2\r\n:1\r\n:1\r\n");
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+static void a_counter_with_one_writer_is_deleted_without_a_reset(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    cluster_cut_off(&site.cluster, 3, true);
+    write_new_keys(&site, 20, "INCR @", ":1\r\n");
+    site.next_key = 0;
+    write_new_keys(&site, 20, "DEL @", ":1\r\n");
+    assert_int_equal(stats_of(&site, 1).live, 0);
+    close_site(&site);
+}
+
+static void deleted_counters_are_freed_while_a_replica_is_down(void **state)
+{
+    site_t site;
+    open_site(&site, LIMIT, DATA);
+    increment_everywhere(&site, "INCR visits", 0);
+    cluster_cut_off(&site.cluster, 3, true);
+    assert_answer(&site.clients[1], "DEL visits", ":1\r\n");
+    run_for_ms(&site, 60000);
+    assert_int_equal(stats_of(&site, 2).live, 0);
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+static void a_full_node_deletes_the_counters_of_other_nodes(void **state)
+{
+    site_t site;
+    open_site(&site, LIMIT, DATA);
+    write_new_keys(&site, 20, "HINCRBY @ field 1", ":1\r\n");
+    converge(&site);
+    cluster_cut_off(&site.cluster, 2, true);
+    for (size_t len = 65536; len > 0; len /= 2) {
+        static const char zeros[65536];
+        while (cake_store_put(site.cluster.members[2].store, "filler", cake_key_u64(site.next_key++), zeros, len - 1,
+                              CAKE_NONE) == 0)
+            continue;
+    }
+    assert_answer(&site.clients[2], "DEL k0000000000000000001", ":1\r\n");
+    assert_int_equal(cake_map_clear(open_types(&site, 2), cake_key_str("k0000000000000000002"), CAKE_NONE), 0);
+    close_site(&site);
+}
+
+/* Version 0.2.0 deleted a counter by replacing its share with a reset, which it never removed. */
+static void resets_from_an_earlier_version_are_reclaimed(void **state)
+{
+    static const char key[] = "\xffsold\0\0\0\0\0\0\0\0\0\7";
+    static const uint8_t reset[] = {1, 5, 0, 0, 0, 0, 0, 0, 0, 2, 9, 0, 0, 0, 0, 0, 0, 0, 3, 0, 0, 0, 0,
+                                    0, 0, 0, 0, 1, 7, 0, 0, 0, 0, 0, 0, 0, 2, 9, 0, 0, 0, 0, 0, 0, 0};
+    site_t site;
+    open_site(&site, 0, DATA);
+    cake_store_t *store = site.cluster.members[1].store;
+    assert_int_equal(cake_store_put(store, "old", cake_key_bytes(key, sizeof key - 1), reset, sizeof reset, CAKE_ALL),
+                     0);
+    heal_and_expect(&site, 1);
+    cake_types_t *types;
+    assert_int_equal(cake_types_open(site.cluster.members[2].store, "old", NULL, &types), 0);
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+/* ---- restarts ---------------------------------------------------------------------------------------------------- */
+
+static void increment_in_several_runs(site_t *site, int runs)
+{
+    char reply[16];
+    for (int run = 1; run <= runs; run++) {
+        snprintf(reply, sizeof reply, ":%d\r\n", run);
+        assert_answer(&site->clients[3], "INCR hits", reply);
+        restart(site, 3);
+    }
+}
+
+static void restarts_do_not_add_shares(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    increment_in_several_runs(&site, 10);
+    heal_and_expect(&site, 1);
+    assert_everywhere(&site, "GET hits", "$2\r\n10\r\n");
+    close_site(&site);
+}
+
+static bool has_folded(void *cluster)
+{
+    return ((cluster_t *)cluster)->members[3].store->stats.writes > 0;
+}
+
+static void a_delete_that_races_with_folding_removes_all_increments(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    increment_in_several_runs(&site, 3);
+    cluster_wait(&site.cluster, has_folded, 60000);
+    cluster_cut_off(&site.cluster, 3, true);
+    assert_int_equal(stats_of(&site, 1).live, 3);
+    assert_answer(&site.clients[1], "DEL hits", ":1\r\n");
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+static void closed_handles_do_not_add_shares(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    for (int i = 0; i < 10; i++) {
+        cake_types_t *types = open_types(&site, 1);
+        assert_int_equal(cake_counter_add(types, cake_key_str("hits"), 1, CAKE_NONE, NULL), 0);
+        assert_int_equal(cake_types_close(types), 0);
+    }
+    heal_and_expect(&site, 1);
+    assert_everywhere(&site, "GET hits", "$2\r\n10\r\n");
+    close_site(&site);
+}
+
+/* ---- TTLs -------------------------------------------------------------------------------------------------------- */
+
+/* Node 3 pushes the timestamps of node 1 past the expiry time, while node 1 still treats the keys as alive. */
+static void a_write_before_the_expiry_time_expires_although_its_timestamp_is_later(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    assert_answer(&site.clients[2], "INCR limit\r\nEXPIRE limit 10\r\nSADD seen a\r\nEXPIRE seen 10",
+                  ":1\r\n:1\r\n:1\r\n:1\r\n");
+    run_for_ms(&site, 7000);
+    cake__host_jump_clock(site.cluster.members[3].host, 5000);
+    assert_answer(&site.clients[3], "SET other 1", "+OK\r\n");
+    run_for_ms(&site, 500);
+    assert_answer(&site.clients[1], "INCR limit\r\nSADD seen b", ":2\r\n:1\r\n");
+    run_for_ms(&site, 2600);
+    assert_everywhere(&site, "EXISTS limit seen", ":0\r\n");
+    heal_and_expect(&site, 1);
+    close_site(&site);
+}
+
+static void a_map_that_was_emptied_in_c_loses_its_ttl(void **state)
+{
+    const cake_key_t cart = cake_key_str("cart");
+    site_t site;
+    cake_types_t *types;
+    open_site(&site, 0, DATA);
+    assert_int_equal(cake_types_open(site.cluster.members[1].store, "shop", NULL, &types), 0);
+    assert_int_equal(cake_map_put(types, cart, cake_key_str("old"), "1", 1, CAKE_NONE), 0);
+    assert_int_equal(cake_types_expire(types, CAKE_MAP, cart, 3000, CAKE_NONE), 0);
+    assert_int_equal(cake_map_del(types, cart, cake_key_str("old"), CAKE_NONE), 0);
+    assert_int_equal(cake_map_put(types, cart, cake_key_str("new"), "2", 1, CAKE_NONE), 0);
+    heal_and_expect(&site, 1);
+    close_site(&site);
+}
+
+static int copy_lease(void *store, const cake_doc_t *doc)
+{
+    const cake_slice_t key = cake_doc_key(doc), value = cake_doc_value(doc);
+    return cake_store_put(store, "data", cake_key_bytes(key.data, key.len), value.data, value.len, CAKE_NONE);
+}
+
+/* Node 3 gets the new lease by itself, as it does in a session that sends the collection tombstone later. */
+static void expired_members_stay_hidden_under_a_new_ttl(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    assert_answer(&site.clients[1], "SADD set expired\r\nEXPIRE set 3", ":1\r\n:1\r\n");
+    converge(&site);
+    cluster_cut_off(&site.cluster, 3, true);
+    run_for_ms(&site, 4000);
+    assert_answer(&site.clients[1], "SADD set new\r\nEXPIRE set 100", ":1\r\n:1\r\n");
+    const cake_scan_t leases = {.prefix = cake__slice_str("\xffl")};
+    assert_int_equal(
+        cake__store_scan(site.cluster.members[1].store, "data", &leases, copy_lease, site.cluster.members[3].store), 0);
+    assert_answer(&site.clients[3], "SMEMBERS set", "*0\r\n");
+    close_site(&site);
+}
+
+/* ---- types ------------------------------------------------------------------------------------------------------- */
+
+static void a_document_that_is_put_in_c_replaces_a_hash(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    cake_store_t *store = site.cluster.members[1].store;
+    assert_answer(&site.clients[1], "HSET k field old\r\nHINCRBY k count 1", ":1\r\n:1\r\n");
+    assert_int_equal(cake_store_put(store, "data", cake_key_str("k"), "new", 3, CAKE_NONE), 0);
+    assert_int_equal(cake_store_del(store, "data", cake_key_str("k"), CAKE_NONE), 0);
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+static void a_write_of_another_type_is_rejected_in_c(void **state)
+{
+    const cake_key_t name = cake_key_str("name"), list = cake_key_str("list");
+    site_t site;
+    open_site(&site, 0, DATA);
+    cake_types_t *types = open_types(&site, 1);
+    assert_answer(&site.clients[1], "SET name Ada\r\nRPUSH list a", "+OK\r\n:1\r\n");
+    assert_int_equal(cake_map_put(types, name, name, "1", 1, CAKE_NONE), CAKE_EINVAL);
+    assert_int_equal(cake_counter_add(types, name, 1, CAKE_NONE, NULL), CAKE_EINVAL);
+    assert_int_equal(cake_set_add(types, list, name, CAKE_NONE), CAKE_EINVAL);
+    assert_int_equal(cake_counter_set(types, list, 1, CAKE_NONE), CAKE_EINVAL);
+    heal_and_expect(&site, 2);
+    close_site(&site);
+}
+
+static void serving_a_keyspace_keeps_values_that_share_a_key(void **state)
+{
+    const cake_key_t key = cake_key_str("user");
+    site_t site;
+    open_site(&site, 0, DATA);
+    converge(&site);
+    client_close(&site.clients[1]);
+    for (int id = 1; id <= NODES; id++) {
+        cluster_crash(&site.cluster, id);
+        cluster_start(&site.cluster, id);
+    }
+    cluster_wait(&site.cluster, cluster_has_joined, 60000);
+    assert_int_equal(cake_map_put(open_types(&site, 1), key, key, "1", 1, CAKE_NONE), 0);
+    assert_int_equal(cake_store_put(site.cluster.members[1].store, "data", key, "doc", 3, CAKE_NONE), 0);
+    cluster_answer(&site.cluster, 3);
+    run_for_ms(&site, 5000);
+    restart(&site, 1);
+    assert_answer(&site.clients[1], "GET user", "$3\r\ndoc\r\n");
+    heal_and_expect(&site, 2);
+    close_site(&site);
+}
+
+/* ---- lists ------------------------------------------------------------------------------------------------------- */
+
+/* Together, the indexes of these lists are larger than the budget for small indexes. */
+static void a_push_reads_few_records_however_many_lists_there_are(void **state)
+{
+    enum { LISTS = 500, ITEMS = 500 };
+    char script[16 + 2 * ITEMS] = "RPUSH @", reply[16];
+    site_t site;
+    open_site(&site, 0, DATA);
+    cluster_cut_off(&site.cluster, 1, true);
+    for (size_t len = strlen(script), end = len + 2 * ITEMS; len < end; len += 2)
+        memcpy(script + len, " x", 3);
+    snprintf(reply, sizeof reply, ":%d\r\n", ITEMS);
+    while (site.next_key < LISTS)
+        write_new_keys(&site, 8, script, reply);
+    const uint64_t reads = site.cluster.members[1].store->reading->count;
+    snprintf(reply, sizeof reply, ":%d\r\n", ITEMS + 1);
+    site.next_key = 0;
+    write_new_keys(&site, 8, "LPUSH @ x", reply);
+    assert_in_range(site.cluster.members[1].store->reading->count - reads, 1, 10 * PIPELINE);
+    close_site(&site);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(deleted_counters_leave_no_record),
+        cmocka_unit_test(a_counter_with_one_writer_is_deleted_without_a_reset),
+        cmocka_unit_test(deleted_counters_are_freed_while_a_replica_is_down),
+        cmocka_unit_test(a_full_node_deletes_the_counters_of_other_nodes),
+        cmocka_unit_test(resets_from_an_earlier_version_are_reclaimed),
+        cmocka_unit_test(restarts_do_not_add_shares),
+        cmocka_unit_test(a_delete_that_races_with_folding_removes_all_increments),
+        cmocka_unit_test(closed_handles_do_not_add_shares),
+        cmocka_unit_test(a_write_before_the_expiry_time_expires_although_its_timestamp_is_later),
+        cmocka_unit_test(a_map_that_was_emptied_in_c_loses_its_ttl),
+        cmocka_unit_test(expired_members_stay_hidden_under_a_new_ttl),
+        cmocka_unit_test(a_document_that_is_put_in_c_replaces_a_hash),
+        cmocka_unit_test(a_write_of_another_type_is_rejected_in_c),
+        cmocka_unit_test(serving_a_keyspace_keeps_values_that_share_a_key),
+        cmocka_unit_test(a_push_reads_few_records_however_many_lists_there_are),
+    };
+    if (getenv("CAKE_TEST_ONLY") != NULL)
+        cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,133 @@
+/* How keys merge that two nodes have changed while they were apart. */
+#include "resp/clients/scene_test.h"
+
+typedef struct {
+    scene_t *scene;
+    client_t *one, *two;
+} pair_t;
+
+static pair_t open_pair(void **state)
+{
+    scene_t *scene = scene_open(state, 2);
+    client_t *one = scene_client(scene, 1);
+    return (pair_t){scene, one, scene_client(scene, 2)};
+}
+
+static void meet(const pair_t *pair)
+{
+    cluster_cut_off(&pair->scene->cluster, 2, false);
+    for (int i = 0; i < 2; i++) { /* what arrives may be wiped */
+        scene_pass(pair->scene, 1000);
+        cluster_wait(&pair->scene->cluster, cluster_is_equal, 60000);
+    }
+}
+
+static void part(const pair_t *pair)
+{
+    meet(pair);
+    cluster_cut_off(&pair->scene->cluster, 2, true);
+}
+
+static void assert_both(const pair_t *pair, const char *line, const char *answer)
+{
+    assert_answer(pair->one, line, answer);
+    assert_answer(pair->two, line, answer);
+}
+
+static void a_member_is_removed_though_its_set_has_not_arrived(void **state)
+{
+    const pair_t pair = open_pair(state);
+    part(&pair);
+    assert_answer(pair.two, "SADD s a b", ":2\r\n");
+    scene_pass(pair.scene, 10);
+    assert_answer(pair.one, "SREM s a", ":0\r\n");
+    meet(&pair);
+    assert_both(&pair, "SMEMBERS s", "*1\r\n$1\r\nb\r\n");
+}
+
+static void del_takes_what_has_ended_here_and_was_extended_elsewhere(void **state)
+{
+    const pair_t pair = open_pair(state);
+    assert_answer(pair.one, "HSET h f v\r\nEXPIRE h 10", ":1\r\n:1\r\n");
+    part(&pair);
+    assert_answer(pair.two, "PERSIST h", ":1\r\n");
+    scene_pass(pair.scene, 10000);
+    assert_answer(pair.one, "DEL h", ":0\r\n");
+    meet(&pair);
+    assert_both(&pair, "EXISTS h", ":0\r\n");
+}
+
+static void del_takes_the_deadline_of_what_two_nodes_have_emptied(void **state)
+{
+    const pair_t pair = open_pair(state);
+    assert_answer(pair.one, "SADD s a b\r\nEXPIRE s 1000", ":2\r\n:1\r\n");
+    part(&pair);
+    assert_answer(pair.one, "SREM s a", ":1\r\n");
+    assert_answer(pair.two, "SREM s b", ":1\r\n");
+    meet(&pair);
+    assert_answer(pair.one, "DEL s\r\nSADD s c\r\nTTL s", ":0\r\n:1\r\n:-1\r\n");
+}
+
+static void what_a_node_adds_after_its_own_del_stays(void **state)
+{
+    const pair_t pair = open_pair(state);
+    part(&pair);
+    assert_answer(pair.two, "HSET h old v\r\nHSET i old v", ":1\r\n:1\r\n");
+    scene_pass(pair.scene, 10);
+    assert_answer(pair.one, "DEL h\r\nHINCRBY h n 1\r\nDEL i", ":0\r\n:1\r\n:0\r\n");
+    cake__host_jump_clock(pair.scene->cluster.members[1].host, -500);
+    assert_answer(pair.one, "HINCRBY i n 1", ":1\r\n");
+    meet(&pair);
+    assert_both(&pair, "HGETALL h", "*2\r\n$1\r\nn\r\n$1\r\n1\r\n");
+    assert_both(&pair, "HGETALL i", "*2\r\n$1\r\nn\r\n$1\r\n1\r\n");
+}
+
+/* The SET is after the drop, as the increment is that it has seen; by the clock of its node it is before. */
+static void what_a_set_has_seen_stays_away_whatever_its_clock_says(void **state)
+{
+    scene_t *scene = scene_open(state, 3);
+    const pair_t pair = {scene, scene_client(scene, 1), scene_client(scene, 3)};
+    client_t *apart = scene_client(scene, 2);
+    part(&pair);
+    assert_answer(apart, "FLUSHDB", OK);
+    scene_pass(scene, 100);
+    assert_answer(pair.two, "INCRBY n 5", ":5\r\n");
+    scene_pass(scene, 1000);
+    cake__host_jump_clock(scene->cluster.members[1].host, -5000);
+    assert_answer(pair.one, "GET n\r\nSET n 100", "$1\r\n5\r\n" OK);
+    meet(&pair);
+    assert_both(&pair, "GET n", "$3\r\n100\r\n");
+}
+
+static void a_scan_tells_a_key_whose_kind_an_older_write_changes_meanwhile(void **state)
+{
+    const pair_t pair = open_pair(state);
+    char line[64];
+    part(&pair);
+    assert_answer(pair.one, "ZADD k 1 a\r\nSADD z a", ":1\r\n:1\r\n");
+    scene_pass(pair.scene, 5000);
+    assert_answer(pair.two, "SADD k a", ":1\r\n");
+    scene_pass(pair.scene, 5000);
+    client_send(pair.one, cake__slice_str("SCAN 0 COUNT 1\r\n"));
+    scene_pass(pair.scene, 100);
+    cake__put_u8(&pair.one->in, 0);
+    const char *page = (const char *)pair.one->in.data, *cursor = strchr(strchr(page, '$'), '\n') + 1;
+    assert_non_null(strstr(page, "*1\r\n$1\r\nz\r\n"));
+    (void)snprintf(line, sizeof line, "SCAN %.*s", (int)strcspn(cursor, "\r"), cursor);
+    meet(&pair);
+    assert_answer(pair.one, "TYPE k", "+set\r\n");
+    assert_answer(pair.one, line, "*2\r\n$1\r\n0\r\n*1\r\n$1\r\nk\r\n");
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        ON_BOTH(a_member_is_removed_though_its_set_has_not_arrived),
+        ON_BOTH(del_takes_what_has_ended_here_and_was_extended_elsewhere),
+        ON_BOTH(del_takes_the_deadline_of_what_two_nodes_have_emptied),
+        ON_BOTH(what_a_node_adds_after_its_own_del_stays),
+        ON_BOTH(what_a_set_has_seen_stays_away_whatever_its_clock_says),
+        ON_BOTH(a_scan_tells_a_key_whose_kind_an_older_write_changes_meanwhile),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,231 @@
+/* The public functions for counters. */
+#include "types/engine/counter.h"
+
+#include "types/api/handle.h"
+#include "types/engine/reclaimer.h"
+
+/* In a Redis database, the counter is part of a string, and the string's document determines the TTL. */
+static bool open_shares(cake__txn_t *txn, cake_slice_t key, cake__string_t *string, cake__parts_t *shares)
+{
+    string->has_document = false;
+    if (cake__reclaimer_has_one_type_per_key(txn->db->reclaimer))
+        cake__string_get_document(txn, key, string);
+    return cake__string_find_shares(txn, key, string, shares);
+}
+
+static int read_counter(cake__txn_t *txn, cake_slice_t key, int64_t *value)
+{
+    cake__string_t string;
+    cake__parts_t shares;
+    cake__counter_t counter;
+    *value = 0;
+    if (!open_shares(txn, key, &string, &shares))
+        return CAKE_ENOTFOUND;
+    cake__counter_open(&counter, &shares, NULL);
+    *value = txn->err == 0 ? counter.value : 0;
+    cake__counter_free(&counter);
+    return counter.has_value ? 0 : CAKE_ENOTFOUND;
+}
+
+static void run_get(cake__call_t *call, cake__txn_t *txn)
+{
+    call->result.err = read_counter(txn, call->key, &call->value);
+}
+
+static void add_one(cake__call_t *call, cake__counter_t *counter)
+{
+    call->result = (cake_result_t){.err = cake__counter_add(counter, call->number) ? 0 : CAKE_ETOOBIG};
+    call->value = counter->value;
+}
+
+static bool is_number_or_absent(cake__call_t *call, const cake__string_t *string)
+{
+    int64_t number;
+    if (!string->has_document || cake__number_add(&string->document.value, 0, &number) == CAKE__ADDED)
+        return true;
+    call->result = (cake_result_t){.err = CAKE_EINVAL, .message = "the key holds a string that is not an integer"};
+    return false;
+}
+
+static void run_add(cake__call_t *call, cake__txn_t *txn)
+{
+    cake__string_t string;
+    cake__parts_t shares;
+    cake__counter_t counter;
+    if (!open_shares(txn, call->key, &string, &shares))
+        return;
+    cake__counter_open(&counter, &shares, NULL);
+    const bool existed = counter.has_value;
+    const bool may_add = (existed || cake__call_fits_key(call, txn)) && is_number_or_absent(call, &string);
+    if (may_add)
+        add_one(call, &counter);
+    CAKE_LIST_FOR_EACH(link, &call->merged)
+    {
+        cake__call_t *later = CAKE_CONTAINER_OF(link, cake__call_t, link);
+        if (may_add)
+            add_one(later, &counter);
+        else
+            later->result = call->result;
+    }
+    if (counter.changed != NULL && string.has_document)
+        cake__parts_set_expiry(&shares, string.expires_ms);
+    else if (counter.changed != NULL && !existed)
+        cake__parts_forget_expiry(&shares);
+    cake__counter_flush(&counter);
+    cake__counter_free(&counter);
+}
+
+static void replace_counter(cake__call_t *call, cake__txn_t *txn, const int64_t *value)
+{
+    cake__string_t string;
+    cake__parts_t shares;
+    cake__counter_t counter;
+    if (!open_shares(txn, call->key, &string, &shares))
+        return;
+    cake__counter_open(&counter, &shares, NULL);
+    if (value == NULL ? counter.shares.count > 0 : counter.has_value || cake__call_fits_key(call, txn)) {
+        cake__counter_set(&counter, value);
+        cake__parts_set_expiry(&shares, value != NULL && string.has_document ? string.expires_ms : 0);
+    }
+    cake__counter_free(&counter);
+}
+
+static void run_set(cake__call_t *call, cake__txn_t *txn)
+{
+    call->value = call->number;
+    replace_counter(call, txn, &call->number);
+}
+
+static void run_del(cake__call_t *call, cake__txn_t *txn)
+{
+    replace_counter(call, txn, NULL);
+}
+
+/* ---- making calls -------------------------------------------------------------------------------------------------*/
+
+typedef struct {
+    void (*run)(cake__call_t *call, cake__txn_t *txn);
+    cake_key_t key;
+    int64_t number;
+    cake_consistency_t level;
+} request_t;
+
+static int create_call(cake_types_t *types, const request_t *request, cake__call_t **out)
+{
+    int err = cake__call_create(types, CAKE__KEY_STRING, &request->key, request->level, 0, out);
+    if (err != 0)
+        return err;
+    (*out)->run = request->run;
+    (*out)->number = request->number;
+    (*out)->access = request->run == run_add   ? (cake__access_t)request->level
+                     : request->run == run_get ? CAKE__ACCESS_READ
+                                               : CAKE__ACCESS_EXCLUSIVE;
+    return 0;
+}
+
+static int post_request(cake_types_t *types, const request_t *request, cake_counter_fn fn, void *arg)
+{
+    cake__call_t *call;
+    int err = fn == NULL ? CAKE_EINVAL : create_call(types, request, &call);
+    if (err != 0)
+        return err;
+    call->on_value = fn;
+    call->arg = arg;
+    cake__call_post(call);
+    return 0;
+}
+
+static int wait_for_request(cake_types_t *types, const request_t *request, int64_t *value)
+{
+    cake__call_t *call;
+    if (value != NULL)
+        *value = 0;
+    int err = create_call(types, request, &call);
+    return err != 0 ? err : cake__call_wait(call, NULL, value);
+}
+
+int cake_counter_add_async(cake_types_t *types, cake_key_t key, int64_t by, cake_consistency_t level,
+                           cake_counter_fn fn, void *arg)
+{
+    return post_request(types, &(request_t){run_add, key, by, level}, fn, arg);
+}
+
+int cake_counter_get_async(cake_types_t *types, cake_key_t key, cake_counter_fn fn, void *arg)
+{
+    return post_request(types, &(request_t){run_get, key, 0, CAKE_NONE}, fn, arg);
+}
+
+int cake_counter_set_async(cake_types_t *types, cake_key_t key, int64_t value, cake_consistency_t level,
+                           cake_counter_fn fn, void *arg)
+{
+    return post_request(types, &(request_t){run_set, key, value, level}, fn, arg);
+}
+
+int cake_counter_del_async(cake_types_t *types, cake_key_t key, cake_consistency_t level, cake_counter_fn fn, void *arg)
+{
+    return post_request(types, &(request_t){run_del, key, 0, level}, fn, arg);
+}
+
+int cake_counter_add(cake_types_t *types, cake_key_t key, int64_t by, cake_consistency_t level, int64_t *now)
+{
+    return wait_for_request(types, &(request_t){run_add, key, by, level}, now);
+}
+
+int cake_counter_set(cake_types_t *types, cake_key_t key, int64_t value, cake_consistency_t level)
+{
+    return wait_for_request(types, &(request_t){run_set, key, value, level}, NULL);
+}
+
+int cake_counter_del(cake_types_t *types, cake_key_t key, cake_consistency_t level)
+{
+    return wait_for_request(types, &(request_t){run_del, key, 0, level}, NULL);
+}
+
+/* ---- reading on the caller's thread -------------------------------------------------------------------------------*/
+
+int cake_counter_get(cake_types_t *types, cake_key_t key, int64_t *value)
+{
+    cake__record_key_t prefix;
+    cake__txn_t txn;
+    if (types == NULL || value == NULL)
+        return CAKE_EINVAL;
+    *value = 0;
+    if (types->store->env->ops->on_loop(types->store->env))
+        return CAKE_EDEADLK;
+    int err = cake__prefix_of(CAKE__KEY_STRING, cake_key_slice(&key), &prefix) ? cake__types_begin_read(types, &txn)
+                                                                               : CAKE_EINVAL;
+    if (err != 0)
+        return err;
+    cake__txn_fail(&txn, cake__types_check(types));
+    return cake__types_end_read(types, &txn, read_counter(&txn, cake_key_slice(&key), value));
+}
+
+int cake_counter_sum(cake_types_t *types, cake_key_t key, cake_doc_t **doc)
+{
+    const cake_slice_t name = cake_key_slice(&key);
+    cake__record_key_t prefix;
+    cake__txn_t txn;
+    if (types == NULL || doc == NULL)
+        return CAKE_EINVAL;
+    if (!cake__prefix_of(CAKE__KEY_STRING, name, &prefix))
+        return 0; /* No counter has such a key. */
+    int err = cake__types_begin_read(types, &txn);
+    if (err != 0)
+        return err;
+    cake__string_t string = {.has_document = *doc != NULL};
+    if (*doc != NULL)
+        string.document = cake__found_stored(*doc);
+    cake__txn_fail(&txn, cake__types_check(types));
+    cake__string_add_counter(&txn, name, &string);
+    if (string.counted != 0 && txn.err == 0) {
+        cake_doc_t *sum =
+            cake__doc_make(types->alloc, name, string.text, cake__max_u64(string.counted, cake_doc_timestamp(*doc)),
+                           cake_doc_dot(*doc), cake_doc_expires(*doc));
+        err = sum == NULL ? CAKE_ENOMEM : 0;
+        if (sum != NULL) {
+            cake_doc_free(*doc);
+            *doc = sum;
+        }
+    }
+    return cake__types_end_read(types, &txn, err);
+}

@@ -1,0 +1,234 @@
+/* Opens and closes a handle, and checks that its keyspace can hold the data types. */
+#include "types/api/handle.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+
+#include "store/documents/keyspace.h"
+#include "store/reading/read.h"
+#include "types/engine/elements.h"
+#include "types/engine/reclaimer.h"
+
+#define CALLERS_MS 1u
+
+cake__key_kind_t cake__key_kind_of(cake_kind_t kind)
+{
+    static const cake__key_kind_t kinds[] = {[CAKE_COUNTER] = CAKE__KEY_STRING,
+                                             [CAKE_MAP] = CAKE__KEY_HASH,
+                                             [CAKE_SET] = CAKE__KEY_SET,
+                                             [CAKE_SORTED] = CAKE__KEY_SORTED};
+    return (size_t)kind < CAKE_COUNT_OF(kinds) ? kinds[kind] : CAKE__KEY_NONE;
+}
+
+int cake__types_begin_read(cake_types_t *types, cake__txn_t *txn)
+{
+    int err = cake__callers_enter(&types->callers);
+    if (err == 0)
+        cake__txn_open_foreign(txn, &types->db);
+    return err;
+}
+
+int cake__types_end_read(cake_types_t *types, cake__txn_t *txn, int err)
+{
+    int txn_err = cake__txn_close(txn);
+    cake__callers_leave(&types->callers);
+    return txn_err != 0 ? txn_err : err;
+}
+
+/* A key that has had several types since before it was served to Redis clients stays writable. */
+bool cake__call_fits_key(cake__call_t *call, cake__txn_t *txn)
+{
+    cake__parts_t parts;
+    if (!cake__reclaimer_has_one_type_per_key(txn->db->reclaimer) ||
+        (cake__parts_find(txn, call->kind, call->key, &parts) && call->kind != CAKE__KEY_STRING &&
+         cake__elements_exist(&parts)) ||
+        cake__key_fits(txn, call->key, call->kind))
+        return true;
+    call->result = (cake_result_t){.err = CAKE_EINVAL,
+                                   .message = "the key holds a value of another type, and a key of a Redis database "
+                                              "has only one type: delete the key first"};
+    return false;
+}
+
+/* ---- foreign keys that begin with 0xFF ----------------------------------------------------------------------------*/
+
+static int stop_at_foreign_key(void *arg, const cake_doc_t *doc)
+{
+    const cake_slice_t record = cake_doc_key(doc);
+    const char kind = record.len < 2 ? 0 : ((const char *)record.data)[1];
+    uint8_t key[CAKE_KEY_MAX];
+    size_t len;
+    cake_slice_t rest;
+    bool is_ours = kind != 0 && strchr(CAKE__RECORD_KINDS, kind) != NULL &&
+                   cake__record_parse((uint8_t)kind, record, key, &len, &rest) &&
+                   (kind != CAKE__RECORD_SHARE || rest.len == sizeof(uint64_t));
+    return is_ours ? 0 : CAKE_ECONFLICT;
+}
+
+typedef int (*scan_fn)(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg);
+
+/* The function examines the first key that begins with 0xFF, and the first key after each kind of our records. */
+static int find_foreign_keys(cake_store_t *store, const char *keyspace, scan_fn scan)
+{
+    uint8_t behind[CAKE_KEY_MAX];
+    memset(behind, CAKE__RECORD_MARK, sizeof behind);
+    cake_scan_t range = {.prefix = cake__slice(behind, 1), .limit = 1, .keys_only = true};
+    int err = scan(store, keyspace, &range, stop_at_foreign_key, NULL);
+    for (const char *kind = CAKE__RECORD_KINDS; *kind != '\0' && err == 0; kind++) {
+        behind[1] = (uint8_t)*kind;
+        range.after = cake__slice(behind, sizeof behind);
+        err = scan(store, keyspace, &range, stop_at_foreign_key, NULL);
+    }
+    return err;
+}
+
+int cake_types_allowed(cake_store_t *store, const char *keyspace)
+{
+    return find_foreign_keys(store, keyspace, cake_store_scan);
+}
+
+static int check_once(cake_types_t *types, scan_fn scan)
+{
+    if (__atomic_load_n(&types->is_checked, __ATOMIC_RELAXED))
+        return 0;
+    int err = find_foreign_keys(types->store, types->db.keyspace, scan);
+    if (err == 0)
+        __atomic_store_n(&types->is_checked, true, __ATOMIC_RELAXED);
+    return err;
+}
+
+int cake__types_check_in_work(cake_types_t *types)
+{
+    return check_once(types, cake__store_scan);
+}
+
+static void ignore_result(const cake_result_t *result, int64_t value, void *arg)
+{
+}
+
+/* The event loop thread may not read from a disk, so it lets a queued call do the check for the next attempt. */
+int cake__types_check(cake_types_t *types)
+{
+    int err = check_once(types, cake_store_scan);
+    if (err != CAKE_EDEADLK)
+        return err;
+    (void)cake_counter_get_async(types, cake_key_str("?"), ignore_result, NULL);
+    return CAKE_ENOTJOINED;
+}
+
+/* ---- opening and closing ------------------------------------------------------------------------------------------*/
+
+static void assume(cake_types_t *types, unsigned has)
+{
+    if ((__atomic_load_n(&types->db.assumed, __ATOMIC_RELAXED) & has) != has)
+        __atomic_fetch_or(&types->db.assumed, has, __ATOMIC_RELAXED);
+}
+
+static void on_change(void *arg, const cake_change_t *change)
+{
+    cake_types_t *types = arg;
+    if (!cake__may_be_collected(change->key))
+        return;
+    if (cake__is_wipe_or_lease(change->key))
+        assume(types, CAKE__HAS_ANY_LIFE);
+    else if (cake__is_element_share(change->key))
+        assume(types, CAKE__HAS_SUMS);
+    if (((const uint8_t *)change->key.data)[1] == CAKE__LEASE_KIND)
+        __atomic_store_n(&types->has_leases, true, __ATOMIC_RELAXED);
+    cake__db_changed(&types->db, change, types->queue.is_reading ? CAKE__CHANGED_DURING_READ : CAKE__CHANGED_ELSEWHERE);
+}
+
+static void free_types(cake_types_t *types)
+{
+    cake__queue_free(&types->queue);
+    cake__db_free(&types->db);
+    cake__free(types->alloc, types);
+}
+
+static int start_types(cake_node_t *node, void *arg)
+{
+    cake_types_t *types = arg;
+    cake__held_t *keyspace;
+    if (cake__keyspace_find(types->store, types->db.name, false, &keyspace) == 0) {
+        types->has_leases = keyspace->has_deadlines;
+        assume(types, (keyspace->has_sums ? CAKE__HAS_SUMS : 0) | (keyspace->has_deadlines ? CAKE__HAS_ANY_LIFE : 0));
+    }
+    int err = cake__db_attach(&types->db, false);
+    if (err == 0)
+        err = cake_store_watch(types->store, types->db.keyspace, on_change, types, &types->watch);
+    if (err == 0)
+        cake__store_lend(types->store);
+    else if (types->db.reclaimer != NULL)
+        cake__reclaimer_detach(&types->db);
+    return err;
+}
+
+/* No event reports that the last caller has left, so the function polls. */
+static void finish_closing(void *arg)
+{
+    cake_types_t *types = arg;
+    cake_event_fn closed = types->closed;
+    void *closed_arg = types->closed_arg;
+    if (!cake__callers_shut(&types->callers) || !cake__queue_is_idle(&types->queue)) {
+        cake__timer_arm_ms(types->store->env, &types->timer, CALLERS_MS);
+        return;
+    }
+    cake_watch_stop(types->watch);
+    cake__store_take_back(types->store);
+    free_types(types);
+    closed(closed_arg);
+}
+
+static void stop_types(cake_node_t *node, void *arg, cake_event_fn closed, void *closed_arg)
+{
+    cake_types_t *types = arg;
+    types->closed = closed;
+    types->closed_arg = closed_arg;
+    types->timer = CAKE_TIMER_INIT(finish_closing, types);
+    finish_closing(types);
+}
+
+static int open_types(cake_store_t *store, const char *keyspace, cake_types_t **out)
+{
+    cake_types_t *types = cake__calloc(store->alloc, 1, sizeof *types);
+    if (types == NULL)
+        return CAKE_ENOMEM;
+    types->store = store;
+    types->alloc = store->alloc;
+    types->callers.is_here = store->callers.is_here;
+    cake__queue_init(&types->queue, types);
+    cake__db_init(&types->db, store, keyspace, types->queue.run);
+    types->db.directory.is_partial = true;
+    types->db.assumed = CAKE__HAS_ANY_PARTS;
+    snprintf(types->name, sizeof types->name, "datacake.types.%016" PRIx64, cake__draw_u64(store->env));
+    const cake_extension_t extension = {types->name, start_types, stop_types};
+    int err = cake_node_add_extension(store->node, &extension, types);
+    if (err == 0)
+        *out = types;
+    else
+        free_types(types);
+    return err;
+}
+
+int cake_types_open(cake_store_t *store, const char *keyspace, const cake_types_options_t *given, cake_types_t **types)
+{
+    cake_types_options_t options = {0};
+    if (types == NULL)
+        return CAKE_EINVAL;
+    *types = NULL;
+    int err = given == NULL ? 0 : cake__options_copy(&options, sizeof options, given);
+    if (err == 0 && (keyspace == NULL || !cake__is_name(cake__slice_str(keyspace), CAKE_KEYSPACE_NAME_MAX)))
+        err = CAKE_EINVAL;
+    if (err == 0)
+        err = cake__store_enter(store);
+    if (err != 0)
+        return err;
+    err = open_types(store, keyspace, types);
+    cake__store_leave(store);
+    return err;
+}
+
+int cake_types_close(cake_types_t *types)
+{
+    return types == NULL ? 0 : cake_node_remove_extension(types->store->node, types->name);
+}

@@ -1,0 +1,88 @@
+/* queue.h: the calls of a handle that need a transaction.
+ *
+ *      any thread     a call is created and posted
+ *      event loop     it waits until the earlier calls for its key that conflict with it are on the local disk
+ *      reader thread  it runs in a transaction, which starts a write
+ *      event loop     its callback receives the result
+ *
+ * Each call gets a write of its own, with its own level, timeout and conditions, and the store's group commit combines
+ * the writes. Only increments are merged here: all increments of one batch with the same level share one write. */
+#ifndef CAKE_TYPES_QUEUE_H
+#define CAKE_TYPES_QUEUE_H
+
+#include "types/engine/db.h"
+
+#include <datacake/types.h>
+
+/* These values say what a call does to its key. A lower value is the consistency level of an increment. Each level has
+ * its own run, so an increment that waits for other nodes does not delay increments at another level. */
+typedef enum cake__access {
+    CAKE__ACCESS_PUT = CAKE_ALL + 1, /* The call only adds or changes elements. */
+    CAKE__ACCESS_DELETE,             /* The call only deletes elements. */
+    CAKE__ACCESS_EXCLUSIVE,          /* The call depends on everything before it, and later calls depend on it. */
+    CAKE__ACCESS_READ,               /* The call sees the results of all earlier calls. */
+    CAKE__ACCESS_UNORDERED,          /* The call only reads, and does not wait for other calls. */
+    CAKE__ACCESS_COUNT
+} cake__access_t;
+
+typedef struct cake__call {
+    /* The creator sets these members. */
+    void (*run)(struct cake__call *call,
+                cake__txn_t *txn); /* If the call fails, this sets result.err and edits nothing. */
+    cake__access_t access;
+    bool uses_directory;
+    cake_write_options_t options;
+    cake_done_fn on_done; /* One of the two callbacks is set. */
+    cake_counter_fn on_value;
+    void *arg;
+    int64_t number; /* This is the call's numeric argument. */
+    void *context;  /* This points to further arguments. */
+
+    /* `run` sets these members. */
+    cake_result_t result;
+    int64_t value;
+    const cake_edit_t *edits; /* These edits are appended to the transaction. */
+    size_t edit_count;
+
+    cake_types_t *types;
+    cake__key_kind_t kind;
+    cake_slice_t key;    /* The bytes are in the same block as the struct. */
+    cake__list_t merged; /* These later increments of the same counter run together with this one. */
+    cake__list_t link;
+    cake_post_t post;
+    struct cake__key_queue *queue;
+    int txn_err; /* The transaction has failed with this error. */
+    unsigned tries;
+    size_t size;
+} cake__call_t;
+
+typedef struct cake__queue {
+    cake_types_t *types;
+    cake__map_t keys;   /* This maps a type and a key to the calls for them. */
+    cake__list_t ready; /* These keys may have a call that can start. */
+    size_t bytes;       /* The calls occupy this much memory. Access is atomic. */
+    uint64_t run;       /* This is the run of level CAKE_NONE, and the runs of the other levels follow it. */
+    cake_post_t post;
+    bool is_wanted;  /* The post is pending. */
+    bool is_reading; /* The reader thread owns the following members and the handle's database. */
+    cake_work_t work;
+    cake__txn_t txn;
+    uint64_t batch_run;
+    cake__list_t increments[CAKE_ALL + 1];
+    cake__list_t others;
+    cake__list_t unwritten; /* These calls have run without starting a write. */
+} cake__queue_t;
+
+void cake__queue_init(cake__queue_t *queue, cake_types_t *types);
+bool cake__queue_is_idle(const cake__queue_t *queue);
+void cake__queue_free(cake__queue_t *queue);
+
+/* Creates a call, with `extra` bytes at call->context. Returns 0, CAKE_EINVAL for an invalid key or level, CAKE_EBUSY,
+ * CAKE_ENOMEM or CAKE_ECLOSED. Any thread may call this function and the following ones. */
+int cake__call_create(cake_types_t *types, cake__key_kind_t kind, const cake_key_t *key, cake_consistency_t level,
+                      size_t extra, cake__call_t **out);
+void cake__call_post(cake__call_t *call);
+/* Posts the call and waits for its result. Returns CAKE_EDEADLK on the event loop thread. The pointers may be NULL. */
+int cake__call_wait(cake__call_t *call, cake_result_t *result, int64_t *value);
+
+#endif

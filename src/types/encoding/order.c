@@ -1,0 +1,182 @@
+#include "types/encoding/order.h"
+
+#include <math.h>
+
+/* With its score, so that a search has to fetch only members of the same one. */
+typedef struct entry {
+    uint64_t score;
+    const cake__scored_t *member;
+} entry_t;
+
+struct cake__order_block {
+    size_t count;
+    entry_t entries[CAKE__ORDER_BLOCK];
+};
+
+#define SIGN (UINT64_C(1) << 63)
+
+bool cake__score_sortable(double score, uint64_t *out)
+{
+    uint64_t bits;
+    score = score == 0 ? 0 : score; /* of both signs */
+    memcpy(&bits, &score, sizeof bits);
+    *out = (bits & SIGN) != 0 ? ~bits : bits | SIGN;
+    return !isnan(score);
+}
+
+double cake__score_of(uint64_t sortable)
+{
+    double score;
+    uint64_t bits = (sortable & SIGN) != 0 ? sortable & ~SIGN : ~sortable;
+    memcpy(&score, &bits, sizeof score);
+    return score;
+}
+
+static bool is_before(entry_t entry, uint64_t score, cake_slice_t name)
+{
+    if (entry.score != score)
+        return entry.score < score;
+    const cake_slice_t own = entry.member->name;
+    size_t common = own.len < name.len ? own.len : name.len;
+    int order = common == 0 ? 0 : memcmp(own.data, name.data, common);
+    return order != 0 ? order < 0 : own.len < name.len;
+}
+
+/* The last block that begins before, or the first one. */
+static size_t find_block(const cake__order_t *order, uint64_t score, cake_slice_t name)
+{
+    size_t from = 0, to = order->block_count;
+    while (to - from > 1) {
+        size_t middle = from + (to - from) / 2;
+        if (is_before(order->blocks[middle]->entries[0], score, name))
+            from = middle;
+        else
+            to = middle;
+    }
+    return from;
+}
+
+/* Where it is in the block, or would be. */
+static size_t find_in(const cake__order_block_t *block, uint64_t score, cake_slice_t name)
+{
+    size_t from = 0, to = block->count;
+    while (from < to) {
+        size_t middle = from + (to - from) / 2;
+        if (is_before(block->entries[middle], score, name))
+            from = middle + 1;
+        else
+            to = middle;
+    }
+    return from;
+}
+
+/* A new block at this index. */
+static cake__order_block_t *insert_block(cake__order_t *order, size_t index)
+{
+    cake__order_block_t **blocks =
+        cake__grow(order->alloc, order->blocks, order->block_count, &order->capacity, sizeof(void *));
+    if (blocks == NULL)
+        return NULL;
+    order->blocks = blocks;
+    cake__order_block_t *block = cake__malloc(order->alloc, sizeof *block);
+    if (block == NULL)
+        return NULL;
+    block->count = 0;
+    memmove(blocks + index + 1, blocks + index, (order->block_count - index) * sizeof(void *));
+    blocks[index] = block;
+    order->block_count++;
+    return block;
+}
+
+int cake__order_add(cake__order_t *order, cake__scored_t *member)
+{
+    if (order->block_count == 0 && insert_block(order, 0) == NULL)
+        return CAKE_ENOMEM;
+    size_t index = find_block(order, member->score, member->name);
+    cake__order_block_t *block = order->blocks[index];
+    if (block->count == CAKE__ORDER_BLOCK) {
+        cake__order_block_t *next = insert_block(order, index + 1);
+        if (next == NULL)
+            return CAKE_ENOMEM;
+        size_t half = block->count / 2;
+        next->count = block->count - half;
+        memcpy(next->entries, block->entries + half, next->count * sizeof(entry_t));
+        block->count = half;
+        if (is_before(next->entries[0], member->score, member->name))
+            block = next;
+    }
+    size_t at = find_in(block, member->score, member->name);
+    memmove(block->entries + at + 1, block->entries + at, (block->count - at) * sizeof(entry_t));
+    block->entries[at] = (entry_t){member->score, member};
+    block->count++;
+    order->count++;
+    return 0;
+}
+
+void cake__order_remove(cake__order_t *order, const cake__scored_t *member)
+{
+    size_t index = find_block(order, member->score, member->name);
+    /* a block that begins with it is not before it */
+    if (index + 1 < order->block_count && order->blocks[index + 1]->entries[0].member == member)
+        index++;
+    cake__order_block_t *block = order->blocks[index];
+    size_t at = find_in(block, member->score, member->name);
+    CAKE_ASSERT(at < block->count && block->entries[at].member == member);
+    block->count--;
+    order->count--;
+    memmove(block->entries + at, block->entries + at + 1, (block->count - at) * sizeof(entry_t));
+    if (block->count > 0)
+        return;
+    cake__free(order->alloc, block);
+    order->block_count--;
+    memmove(order->blocks + index, order->blocks + index + 1, (order->block_count - index) * sizeof(void *));
+}
+
+void cake__order_free(cake__order_t *order)
+{
+    for (size_t i = 0; i < order->block_count; i++)
+        cake__free(order->alloc, order->blocks[i]);
+    cake__free(order->alloc, order->blocks);
+    *order = (cake__order_t){.alloc = order->alloc};
+}
+
+size_t cake__order_place(const cake__order_t *order, uint64_t score, cake_slice_t name)
+{
+    if (order->block_count == 0)
+        return 0;
+    size_t index = find_block(order, score, name), before = find_in(order->blocks[index], score, name);
+    for (size_t i = 0; i < index; i++)
+        before += order->blocks[i]->count;
+    return before;
+}
+
+cake__order_walk_t cake__order_from(const cake__order_t *order, size_t place, bool is_descending)
+{
+    cake__order_walk_t walk = {.order = order, .is_descending = is_descending};
+    if (place >= order->count)
+        return walk;
+    walk.left = order->count - place;
+    walk.at = is_descending ? walk.left - 1 : place;
+    while (walk.at >= order->blocks[walk.block]->count)
+        walk.at -= order->blocks[walk.block++]->count;
+    return walk;
+}
+
+const cake__scored_t *cake__order_next(cake__order_walk_t *walk)
+{
+    if (walk->left == 0)
+        return NULL;
+    const cake__order_block_t *block = walk->order->blocks[walk->block];
+    const cake__scored_t *member = block->entries[walk->at].member;
+    if (--walk->left == 0)
+        return member;
+    if (walk->is_descending && walk->at == 0)
+        walk->at = walk->order->blocks[--walk->block]->count - 1;
+    else if (walk->is_descending)
+        walk->at--;
+    else if (++walk->at == block->count) {
+        walk->block++;
+        walk->at = 0;
+    }
+    return member;
+}

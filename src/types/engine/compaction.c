@@ -1,0 +1,235 @@
+/* Removes the shares that a counter no longer needs, so that its cost depends on its writers and not on its history.
+ *
+ * Both steps use only shares that are causally stable: every replica has them, and every concurrent write has arrived.
+ *
+ * Deleting. A reset is needed only while a writer may still send a share that ignores it. Every later version of a share
+ * absorbs the reset (cake__share_rebase), so a stable share can be deleted if the counter reads the same without it.
+ *
+ * Folding. Each restart, and each handle that is closed, leaves a share behind. The node that wrote such shares adds them all to one of them, and keeps
+ * that share's change number. A concurrent reset on another node has seen this number, because the share was stable.
+ * The reset therefore deletes the folded share completely, just as it would have deleted the separate ones. */
+#include "hlc/classes.h"
+#include "types/engine/counter.h"
+#include "types/engine/reclaimer.h"
+
+static bool is_stable(const cake__share_t *share, const cake__compaction_t *compaction)
+{
+    return share->written != CAKE__PENDING && cake__context_contains(compaction->stable, share->dot);
+}
+
+static cake__share_t *take_out(cake__shares_t *shares, size_t at)
+{
+    cake__share_t *share = shares->items[at];
+    memmove(&shares->items[at], &shares->items[at + 1], (--shares->count - at) * sizeof(void *));
+    return share;
+}
+
+/* ---- deleting -----------------------------------------------------------------------------------------------------*/
+
+/* Shares that a keyspace drop has deleted stay in the store if they were written after the drop. */
+static void delete_dropped(cake__counter_t *counter)
+{
+    const cake__parts_t *parts = counter->parts;
+    for (size_t i = counter->shares.count; i-- > 0;) {
+        const cake__share_t *share = counter->shares.items[i];
+        if (!cake__share_is_dropped(share, &parts->final))
+            continue;
+        if (share->since < parts->txn->cleared_below && share->written >= parts->final.written)
+            cake__counter_delete_share(counter, share);
+        cake__free(parts->txn->alloc, take_out(&counter->shares, i));
+    }
+}
+
+static bool has_older_setting(const cake__shares_t *shares, const cake__share_t *than)
+{
+    for (size_t i = 0; i < shares->count; i++) {
+        if (shares->items[i] != than && cake__share_has_setting(shares->items[i]) &&
+            shares->items[i]->since <= than->since)
+            return true;
+    }
+    return false;
+}
+
+/* An idle share adds nothing to the value. */
+static bool is_idle(const cake__shares_t *shares, const cake__share_t *share)
+{
+    bool is_overwritten = !cake__share_has_setting(share);
+    for (size_t i = 0; i < shares->count && !is_overwritten; i++)
+        is_overwritten = shares->items[i]->is_set && shares->items[i]->since > share->since;
+    return is_overwritten && !cake__share_has_remainder(share);
+}
+
+static bool has_seen(const cake__share_t *share, const cake__part_t *part)
+{
+    for (uint32_t i = 0; i < share->seen_count; i++) {
+        if (share->seen[i].run == part->run)
+            return share->seen[i].writes >= part->writes;
+    }
+    return false;
+}
+
+/* Returns whether another share has the same seen entry and is sure to stay. Two nodes compact concurrently, and each
+ * could delete one of two equal resets in reliance on the other. An idle share therefore counts only if its run is lower. */
+static bool is_entry_covered(const cake__shares_t *shares, const cake__share_t *holder, const cake__part_t *entry,
+                             const cake__compaction_t *compaction)
+{
+    cake__share_t **subject = cake__shares_find(shares, entry->run);
+    if (subject == NULL || *subject == holder || (is_stable(*subject, compaction) && has_seen(*subject, entry)))
+        return true;
+    for (size_t i = 0; i < shares->count; i++) {
+        const cake__share_t *other = shares->items[i];
+        if (other != holder && has_seen(other, entry) && is_stable(other, compaction) &&
+            (other->part.run < holder->part.run || !is_idle(shares, other)))
+            return true;
+    }
+    return false;
+}
+
+static bool is_redundant(const cake__shares_t *shares, const cake__share_t *share, const cake__compaction_t *compaction)
+{
+    bool is_needed =
+        !is_stable(share, compaction) || !is_idle(shares, share) || (share->is_set && has_older_setting(shares, share));
+    for (uint32_t i = 0; i < share->seen_count && !is_needed; i++)
+        is_needed = !is_entry_covered(shares, share, &share->seen[i], compaction);
+    return !is_needed;
+}
+
+/* A deleted share may have been the only reason for keeping a reset, so the passes repeat. The deletes are written in
+ * this order, so a replica that has received only some of them never shows a deleted increment. The collection tombstone
+ * and the lease are left out of the decision, because they will be purged. */
+static void delete_redundant(cake__counter_t *counter, const cake__compaction_t *compaction)
+{
+    cake__shares_t *shares = &counter->shares;
+    int64_t value;
+    for (size_t before = SIZE_MAX; shares->count < before;) {
+        before = shares->count;
+        (void)cake__shares_value(shares, &(cake__cutoff_t){0}, &value);
+        for (size_t i = shares->count; i-- > 0;) {
+            if (!is_redundant(shares, shares->items[i], compaction))
+                continue;
+            cake__counter_delete_share(counter, shares->items[i]);
+            cake__free(counter->parts->txn->alloc, take_out(shares, i));
+        }
+    }
+}
+
+/* ---- folding ------------------------------------------------------------------------------------------------------*/
+
+static bool is_writer_alive(uint64_t run, const cake__compaction_t *compaction)
+{
+    cake__reader_t writers = cake__reader(compaction->writers.data, compaction->writers.len);
+    while (cake__reader_left(&writers) >= sizeof(uint32_t)) {
+        if (cake__get_u32(&writers) == cake__writer_of_run(run))
+            return true;
+    }
+    return false;
+}
+
+/* Returns whether this node has written the share for a run that has ended. A repair copies records under other actors. */
+static bool is_left_behind(const cake__counter_t *counter, const cake__share_t *share,
+                           const cake__compaction_t *compaction)
+{
+    return (share->dot.actor - counter->parts->txn->store->actor) % CAKE__STAMP_CLASSES == 0 &&
+           !cake__is_reissuer(share->dot.actor) && share->written == share->version &&
+           share->written != CAKE__PENDING && !is_writer_alive(share->part.run, compaction);
+}
+
+static bool is_foldable(const cake__counter_t *counter, const cake__share_t *share,
+                        const cake__compaction_t *compaction)
+{
+    return is_left_behind(counter, share, compaction) && is_stable(share, compaction) &&
+           cake__share_has_remainder(share);
+}
+
+/* The share with the latest setting receives the others, whose settings it has overwritten. */
+static cake__share_t *choose_target(const cake__counter_t *counter, const cake__compaction_t *compaction)
+{
+    cake__share_t *target = NULL;
+    for (size_t i = 0; i < counter->shares.count; i++) {
+        cake__share_t *share = counter->shares.items[i];
+        if (is_foldable(counter, share, compaction) &&
+            (target == NULL || (share->is_set && (!target->is_set || share->since >= target->since))))
+            target = share;
+    }
+    return target;
+}
+
+/* An entry for a run without a share is dropped. An earlier compaction has deleted that share, before the barrier. */
+static void keep_seen(const cake__shares_t *shares, const cake__share_t *share, cake__buf_t *seen)
+{
+    for (uint32_t i = 0; i < share->seen_count; i++) {
+        if (cake__shares_find(shares, share->seen[i].run) != NULL)
+            cake__put_bytes(seen, &share->seen[i], sizeof share->seen[i]);
+    }
+}
+
+/* Returns whether the target was rewritten. The new version has seen the folded shares, so nothing is counted twice on a
+ * replica that still has them. The next compaction deletes them, and the one after that drops the entries. */
+static bool fold(cake__counter_t *counter, cake__share_t *target, const cake__compaction_t *compaction)
+{
+    cake__txn_t *txn = counter->parts->txn;
+    int64_t remainder = (int64_t)(target->part.sum - target->taken.sum), sum;
+    cake__share_t *folded = NULL;
+    cake__buf_t seen;
+    bool has_folded = false;
+    cake__buf_init(&seen, txn->alloc);
+    cake__share_rebase(target, &counter->shares, &counter->parts->final);
+    keep_seen(&counter->shares, target, &seen);
+    for (size_t i = 0; i < counter->shares.count; i++) {
+        const cake__share_t *share = counter->shares.items[i];
+        if (share == target || !is_foldable(counter, share, compaction) ||
+            __builtin_add_overflow(remainder, (int64_t)(share->part.sum - share->taken.sum), &sum))
+            continue;
+        remainder = sum;
+        has_folded = true;
+        keep_seen(&counter->shares, share, &seen);
+        cake__put_bytes(&seen, &share->part, sizeof share->part);
+    }
+    const size_t count = seen.len / sizeof(cake__part_t);
+    target->part.sum = target->taken.sum + (uint64_t)remainder;
+    cake__txn_fail(txn, seen.err);
+    if (txn->err == 0 && count > 0 && (has_folded || count < target->seen_count))
+        cake__txn_fail(txn, cake__share_make(txn->alloc, target, (void *)seen.data, count, &folded));
+    if (folded != NULL) {
+        cake__counter_put_share(counter, folded);
+        cake__parts_cover_write(counter->parts);
+    }
+    cake__free(txn->alloc, folded);
+    cake__buf_free(&seen);
+    return folded != NULL;
+}
+
+/* ---- the job ------------------------------------------------------------------------------------------------------*/
+
+static bool has_unstable_garbage(const cake__counter_t *counter, const cake__compaction_t *compaction)
+{
+    for (size_t i = 0; i < counter->shares.count; i++) {
+        const cake__share_t *share = counter->shares.items[i];
+        if (!is_stable(share, compaction) &&
+            (is_idle(&counter->shares, share) || is_left_behind(counter, share, compaction)))
+            return true;
+    }
+    return false;
+}
+
+bool cake__counter_compact(cake__txn_t *txn, cake_slice_t prefix, const cake__compaction_t *compaction)
+{
+    cake__record_key_t record = {.len = prefix.len};
+    cake__owner_t owner;
+    cake__parts_t parts;
+    cake__counter_t counter;
+    memcpy(record.data, prefix.data, prefix.len);
+    if (!cake__owner_of(prefix, &owner) || !cake__parts_find(txn, owner.kind, owner.key, &parts) || parts.is_expired)
+        return false;
+    cake__counter_open(&counter, &parts, &record);
+    delete_dropped(&counter);
+    const size_t count = counter.shares.count;
+    delete_redundant(&counter, compaction);
+    bool has_more = has_unstable_garbage(&counter, compaction);
+    cake__share_t *target =
+        compaction->may_fold && !cake__parts_need_renewal(&parts) ? choose_target(&counter, compaction) : NULL;
+    if (target != NULL)
+        has_more |= counter.shares.count < count || fold(&counter, target, compaction);
+    cake__counter_free(&counter);
+    return has_more;
+}

@@ -1,0 +1,133 @@
+/* Resolves concurrent writes that have left a Redis key with two types or two TTLs.
+ *
+ * The type that was written last wins, and the other types are deleted, so they can never reappear. For example, node 1
+ * runs SET k v at time 10, and node 2 runs HSET k f 1 at time 20. Both nodes end up with the hash. With the times
+ * swapped, both end up with the string. A SET or DEL also deletes all older elements of the winning type.
+ *
+ * Only a process that has written one of the conflicting records acts. Programs may keep a document and a collection
+ * under the same key in a keyspace that is not a Redis database, and serving that keyspace must not delete either. */
+#include "store/documents/expiry.h"
+#include "types/engine/counter.h"
+#include "types/engine/elements.h"
+#include "types/engine/reclaimer.h"
+
+#define EXAMINED_MAX 8192u /* The newest record of a larger collection is estimated from this many records. */
+
+/* This struct describes the live records of one type of the key. */
+typedef struct {
+    cake__parts_t parts;
+    const cake__conflict_t *conflict;
+    cake_hlc_t oldest, newest; /* Both are 0 if the key has no value of this type. */
+    bool is_ours;
+} contender_t;
+
+static void count_record(contender_t *contender, cake_hlc_t written, cake_dot_t dot)
+{
+    contender->oldest = contender->newest == 0 ? written : cake__min_u64(contender->oldest, written);
+    contender->newest = cake__max_u64(contender->newest, written);
+    contender->is_ours |= dot.actor == contender->conflict->actor;
+}
+
+static bool on_element_record(void *arg, const cake__found_t *found)
+{
+    contender_t *contender = arg;
+    if (found->hlc >= contender->parts.current.written && found->hlc != CAKE__PENDING)
+        count_record(contender, found->hlc, found->dot);
+    return true;
+}
+
+static void examine_collection(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, contender_t *contender)
+{
+    cake__parts_t *parts = &contender->parts;
+    if (!cake__parts_find(txn, kind, key, parts) || !cake__elements_exist(parts))
+        return;
+    const cake__range_t range = {.prefix = cake__record_bytes(&parts->prefix), .most = EXAMINED_MAX, .keys_only = true};
+    cake__txn_scan(txn, &range, NULL, on_element_record, contender);
+}
+
+/* The lease of a string's shares must repeat the TTL of its document, which may have expired before it arrived here. */
+static void align_lease(const cake__string_t *string, contender_t *shares)
+{
+    cake__parts_t *parts = &shares->parts;
+    const uint64_t expired_ms = shares->conflict->document_expires_ms;
+    if (string->has_document && string->document.expires_ms == 0) {
+        cake__parts_forget_expiry(parts);
+    } else if (string->has_document) {
+        if (shares->newest != 0 || parts->expires_ms != 0)
+            cake__parts_set_expiry(parts, string->document.expires_ms);
+    } else if (expired_ms > CAKE__GONE_MS && cake__is_over(parts->txn->store, expired_ms) && !parts->is_expired) {
+        const cake_hlc_t expired = cake_hlc_from_parts(expired_ms, 0);
+        bool is_lease_older = parts->expires_ms == 0 || parts->lease_record.hlc < expired;
+        if (shares->newest != 0 && shares->oldest < expired && is_lease_older && parts->txn->writes_format_2)
+            cake__parts_set_past_expiry(parts, expired_ms);
+    }
+}
+
+static void examine_counter(const cake__counter_t *counter, contender_t *contender)
+{
+    for (size_t i = 0; counter->has_value && i < counter->shares.count; i++) {
+        const cake__share_t *share = counter->shares.items[i];
+        bool counts = cake__share_has_remainder(share) || cake__share_has_setting(share);
+        if (counts && !cake__share_is_dropped(share, &counter->parts->current) && share->written != CAKE__PENDING)
+            count_record(contender, share->written, share->dot);
+    }
+}
+
+static void delete_string(const cake__string_t *string, cake__counter_t *counter)
+{
+    if (string->has_document)
+        cake__txn_delete_version(counter->parts->txn, string->document.key, string->document.version);
+    cake__counter_reset(counter);
+    cake__parts_forget_expiry(counter->parts);
+}
+
+/* Deletes the collections that lose, and returns the type that wins. */
+static cake__key_kind_t resolve_types(cake__txn_t *txn, const cake__conflict_t *conflict, bool has_document,
+                                      contender_t *all)
+{
+    cake__key_kind_t winner = CAKE__KEY_STRING;
+    bool is_ours = conflict->is_document_ours;
+    for (cake__key_kind_t kind = CAKE__KEY_STRING; kind <= CAKE__KEY_LIST; kind++) {
+        winner = all[kind].newest > all[winner].newest ? kind : winner;
+        is_ours |= all[kind].is_ours;
+    }
+    for (cake__key_kind_t kind = CAKE__KEY_HASH; is_ours && kind <= CAKE__KEY_LIST; kind++) {
+        const cake_hlc_t as_of = cake__max_u64(conflict->document_version, kind == winner ? 0 : all[winner].newest);
+        if (all[kind].newest == 0 || all[kind].oldest >= as_of)
+            continue;
+        if (kind == winner && !has_document && !conflict->has_seen_all &&
+            cake__elements_are_deleted_singly(&all[kind].parts))
+            cake__elements_delete_older(&all[kind].parts, as_of);
+        else
+            cake__txn_wipe(txn, cake__record_bytes(&all[kind].parts.prefix), as_of,
+                           txn->writes_format_2 ? CAKE__WIPE_SEEN_SHARES : CAKE__WIPE_WHOLE_SHARES);
+    }
+    return is_ours ? winner : CAKE__KEY_STRING;
+}
+
+void cake__conflict_resolve(cake__txn_t *txn, cake_slice_t key, const cake__conflict_t *conflict)
+{
+    contender_t all[CAKE__KEY_LIST + 1], *shares = &all[CAKE__KEY_STRING];
+    cake__string_t string;
+    cake__counter_t counter;
+    for (cake__key_kind_t kind = CAKE__KEY_STRING; kind <= CAKE__KEY_LIST; kind++) {
+        all[kind].conflict = conflict;
+        all[kind].oldest = all[kind].newest = 0;
+        all[kind].is_ours = false;
+        if (kind != CAKE__KEY_STRING)
+            examine_collection(txn, kind, key, &all[kind]);
+    }
+    cake__string_get_document(txn, key, &string);
+    if (!cake__string_find_shares(txn, key, &string, &shares->parts))
+        return;
+    cake__counter_open(&counter, &shares->parts, NULL);
+    examine_counter(&counter, shares);
+    contender_t increments = *shares;
+    if (string.has_document)
+        count_record(shares, string.document.hlc, string.document.dot);
+    if (resolve_types(txn, conflict, string.has_document, all) == CAKE__KEY_STRING)
+        align_lease(&string, &increments);
+    else if (shares->newest != 0 && txn->writes_format_2)
+        delete_string(&string, &counter);
+    cake__counter_free(&counter);
+}

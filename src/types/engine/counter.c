@@ -1,0 +1,359 @@
+#include "types/engine/counter.h"
+
+#include "base/number.h"
+#include "types/encoding/element.h"
+
+/* Clearing a collection that has increments examines at most this many records. */
+#define CLEARED_RECORDS_MAX 4096u
+
+/* ---- reading ------------------------------------------------------------------------------------------------------*/
+
+static bool add_stored_share(void *arg, const cake__found_t *found)
+{
+    cake__counter_t *counter = arg;
+    cake__txn_t *txn = counter->parts->txn;
+    cake__share_t *share;
+    if (found->key.len != counter->prefix.len + sizeof(uint64_t))
+        return true;
+    uint64_t run = cake__load_be((const uint8_t *)found->key.data + counter->prefix.len, sizeof run);
+    int err = cake__share_parse(txn->alloc, run, found->value, found->hlc, &share);
+    if (err == 0) {
+        share->version = found->version;
+        share->dot = found->dot;
+        err = cake__shares_put(txn->alloc, &counter->shares, share);
+    }
+    if (err != 0)
+        cake__free(txn->alloc, share);
+    cake__txn_fail(txn, err);
+    return true;
+}
+
+static cake_slice_t share_key(const cake__counter_t *counter, uint64_t run, uint8_t room[CAKE_KEY_MAX])
+{
+    memcpy(room, counter->prefix.data, counter->prefix.len);
+    cake__store_be(room + counter->prefix.len, run, sizeof run);
+    return cake__slice(room, counter->prefix.len + sizeof run);
+}
+
+/* A lookup is much faster than a scan, and suffices if the directory knows only the share of its own run. A disk has a
+ * batch before the directory learns of it, so the shortcut is limited to the in-memory backend. */
+static void read_shares(cake__counter_t *counter)
+{
+    const cake__parts_t *parts = counter->parts;
+    cake__txn_t *txn = parts->txn;
+    uint8_t room[CAKE_KEY_MAX];
+    cake__found_t found;
+    size_t held = txn->read_count;
+    if ((parts->has & CAKE__HAS_OTHERS) != 0 || !txn->store->is_inline) {
+        const cake__range_t range = {.prefix = cake__record_bytes(&counter->prefix),
+                                     .is_streamed = txn->count == 0,
+                                     .snapshot_id = parts->snapshot_id};
+        cake__txn_scan(txn, &range, NULL, add_stored_share, counter);
+    } else if (cake__txn_get(txn, share_key(counter, txn->db->directory.run, room), &found)) {
+        (void)add_stored_share(counter, &found);
+        cake__txn_release_to(txn, held);
+    }
+}
+
+static void init_counter(cake__counter_t *counter, cake__parts_t *parts, cake_slice_t prefix)
+{
+    counter->parts = parts;
+    counter->shares = (cake__shares_t){0};
+    counter->changed = NULL;
+    memcpy(counter->prefix.data, prefix.data, prefix.len);
+    counter->prefix.len = prefix.len;
+}
+
+void cake__counter_open(cake__counter_t *counter, cake__parts_t *parts, const cake__record_key_t *prefix)
+{
+    init_counter(counter, parts, cake__record_bytes(prefix != NULL ? prefix : &parts->prefix));
+    if (cake__parts_have_shares(parts))
+        read_shares(counter);
+    counter->has_value = cake__shares_value(&counter->shares, &parts->current, &counter->value) == 0;
+}
+
+void cake__counter_free(cake__counter_t *counter)
+{
+    cake__shares_free(counter->parts->txn->alloc, &counter->shares);
+}
+
+cake_hlc_t cake__counter_written(const cake__counter_t *counter)
+{
+    cake_hlc_t written = 0;
+    for (size_t i = 0; counter->has_value && i < counter->shares.count; i++) {
+        const cake__share_t *share = counter->shares.items[i];
+        if (!cake__share_is_dropped(share, &counter->parts->current) &&
+            (cake__share_has_remainder(share) || cake__share_has_setting(share)))
+            written = cake__max_u64(written, share->written);
+    }
+    return written;
+}
+
+/* ---- incrementing -------------------------------------------------------------------------------------------------*/
+
+void cake__counter_put_share(const cake__counter_t *counter, const cake__share_t *share)
+{
+    cake__txn_t *txn = counter->parts->txn;
+    uint8_t room[CAKE_KEY_MAX];
+    cake__buf_t value;
+    cake__buf_init(&value, txn->alloc);
+    cake__share_write(share, &value);
+    cake__txn_fail(txn, value.err);
+    txn->has_shares = true;
+    cake__txn_put(txn, share_key(counter, share->part.run, room), cake__buf_slice(&value), 0);
+    cake__buf_free(&value);
+}
+
+void cake__counter_delete_share(const cake__counter_t *counter, const cake__share_t *share)
+{
+    uint8_t room[CAKE_KEY_MAX];
+    cake__txn_delete_version(counter->parts->txn, share_key(counter, share->part.run, room), share->version);
+}
+
+static uint64_t writer_of(const cake__counter_t *counter)
+{
+    const cake__parts_t *parts = counter->parts;
+    return cake__shares_writer(&counter->shares, parts->txn->run, &parts->final,
+                               parts->is_expired ? parts->lease.until : 0);
+}
+
+static cake_hlc_t next_stamp(const cake__parts_t *parts)
+{
+    return cake__max_u64(cake__txn_now(parts->txn), parts->current.written);
+}
+
+/* Returns NULL if the transaction has failed. */
+static cake__share_t *open_own_share(cake__counter_t *counter)
+{
+    const cake__parts_t *parts = counter->parts;
+    cake__txn_t *txn = parts->txn;
+    const uint64_t run = writer_of(counter);
+    cake__share_t *share, **last = cake__shares_find(&counter->shares, run);
+    if (last != NULL && !cake__share_is_dropped(*last, &parts->current)) {
+        cake__share_rebase(*last, &counter->shares, &parts->current);
+        return *last;
+    }
+    int err = cake__share_begin(txn->alloc, run, next_stamp(parts), ++txn->changes, &share);
+    if (err == 0 && (err = cake__shares_put(txn->alloc, &counter->shares, share)) != 0)
+        cake__free(txn->alloc, share);
+    cake__txn_fail(txn, err);
+    return err == 0 ? share : NULL;
+}
+
+bool cake__counter_add(cake__counter_t *counter, int64_t by)
+{
+    cake__share_t *share = counter->changed != NULL ? counter->changed : open_own_share(counter);
+    if (share == NULL)
+        return true;
+    if (cake__share_add(share, by, ++counter->parts->txn->changes, &counter->value) != 0)
+        return false;
+    counter->changed = share;
+    counter->has_value = true;
+    return true;
+}
+
+void cake__counter_flush(cake__counter_t *counter)
+{
+    if (counter->changed == NULL)
+        return;
+    cake__parts_cover_write(counter->parts);
+    cake__counter_put_share(counter, counter->changed);
+    counter->changed = NULL;
+}
+
+cake__added_t cake__number_add(const cake_slice_t *number, int64_t by, int64_t *sum)
+{
+    *sum = 0;
+    if (number != NULL && !cake__number_of(*number, sum))
+        return CAKE__ADDED_TO_NO_NUMBER;
+    return __builtin_add_overflow(*sum, by, sum) ? CAKE__ADDED_TOO_MUCH : CAKE__ADDED;
+}
+
+/* ---- resetting ----------------------------------------------------------------------------------------------------*/
+
+/* A seen entry is needed only for a writer that may be incrementing concurrently. This writer is not, and a share that
+ * is itself a reset has already seen its own part. Returns whether an entry for another writer is left. */
+static bool prune_seen(const cake__counter_t *counter, cake__share_t *reset)
+{
+    uint32_t kept = 0;
+    for (uint32_t i = 0; i < reset->seen_count; i++) {
+        const uint64_t run = reset->seen[i].run;
+        cake__share_t **share = cake__shares_find(&counter->shares, run);
+        bool is_redundant =
+            cake__run_is_successor(run, counter->parts->txn->run) || (share != NULL && cake__share_is_reset(*share));
+        if (run == reset->part.run || !is_redundant)
+            reset->seen[kept++] = reset->seen[i];
+    }
+    reset->seen_count = kept;
+    return kept > 1;
+}
+
+/* Creates a share that has seen all shares, including those that have only expired: another node may have extended
+ * their TTL. Returns NULL if the transaction has failed. */
+static cake__share_t *make_setting(const cake__counter_t *counter, uint64_t run, const int64_t *value)
+{
+    const cake__parts_t *parts = counter->parts;
+    cake__txn_t *txn = parts->txn;
+    cake__share_t *share;
+    const cake__setting_t setting = {.at = txn->writes_format_2 && value == NULL ? CAKE__AS_WRITTEN : next_stamp(parts),
+                                     .to = value == NULL ? 0 : *value,
+                                     .is_deleted = value == NULL,
+                                     .number = ++txn->changes};
+    cake__txn_fail(txn, cake__share_set(txn->alloc, run, &counter->shares, &parts->final, &setting, &share));
+    return share;
+}
+
+/* The old shares are deleted immediately, so a delete frees memory. If no other writer had a share, nothing remains. */
+static void replace_shares(cake__counter_t *counter, const int64_t *value, bool overrides_settings)
+{
+    cake__txn_t *txn = counter->parts->txn;
+    cake__share_t *setting = make_setting(counter, writer_of(counter), value);
+    uint8_t room[CAKE_KEY_MAX];
+    if (setting == NULL)
+        return;
+    bool is_needed = !txn->writes_format_2 || prune_seen(counter, setting) || overrides_settings;
+    for (size_t i = 0; i < counter->shares.count && txn->writes_format_2; i++) {
+        const cake__share_t *share = counter->shares.items[i];
+        if (cake__run_is_successor(share->part.run, txn->run))
+            cake__txn_delete(txn, share_key(counter, share->part.run, room));
+        else
+            cake__counter_delete_share(counter, share);
+    }
+    if (is_needed)
+        cake__counter_put_share(counter, setting);
+    cake__free(txn->alloc, setting);
+}
+
+void cake__counter_reset(cake__counter_t *counter)
+{
+    int64_t value;
+    if (cake__shares_value(&counter->shares, &counter->parts->final, &value) == 0)
+        replace_shares(counter, NULL, false);
+}
+
+void cake__counter_set(cake__counter_t *counter, const int64_t *value)
+{
+    replace_shares(counter, value, true);
+}
+
+/* ---- expiry -------------------------------------------------------------------------------------------------------*/
+
+/* Suppose that node 1 has added 5, and that node 2 sets a TTL while it is cut off. After the expiry time, node 1 adds 10
+ * to the same share. The baseline of 5 lets those 10 survive. A writer that knows the lease needs no baseline. */
+void cake__counter_append_baseline(cake__parts_t *parts, cake__buf_t *out)
+{
+    cake__counter_t counter;
+    if ((parts->has & CAKE__HAS_OTHERS) == 0)
+        return;
+    cake__counter_open(&counter, parts, NULL);
+    for (size_t i = 0; i < counter.shares.count; i++) {
+        const cake__share_t *share = counter.shares.items[i];
+        if (!cake__run_is_successor(share->part.run, parts->txn->run) && !cake__share_is_reset(share))
+            cake__baseline_encode(&share->part, out);
+    }
+    cake__counter_free(&counter);
+}
+
+/* The collection tombstone will delete the expired shares and the lease, and with them the knowledge of how much of a
+ * continued share has expired. The reset preserves that knowledge. It uses a new run, because this writer's own share
+ * may already count for the next life of the key. */
+void cake__counter_reset_expired(cake__parts_t *parts, bool is_settled)
+{
+    cake__txn_t *txn = parts->txn;
+    cake__counter_t counter;
+    cake__buf_t seen;
+    const cake__part_t own = {.run = cake__mix64(txn->run + ++txn->changes), .writes = 1};
+    cake__counter_open(&counter, parts, NULL);
+    cake__buf_init(&seen, txn->alloc);
+    cake__put_bytes(&seen, &own, sizeof own);
+    for (size_t i = 0; i < counter.shares.count; i++) {
+        const cake__share_t *share = counter.shares.items[i];
+        if (share->since >= parts->lease.until || cake__share_is_dropped(share, &parts->final))
+            continue;
+        if (!cake__share_is_dropped(share, &parts->current)) {
+            cake__put_bytes(&seen, &share->taken, sizeof share->taken);
+            continue;
+        }
+        for (uint32_t k = 0; k < share->seen_count && !is_settled; k++) {
+            if (share->seen[k].run != share->part.run && !cake__run_is_successor(share->seen[k].run, txn->run))
+                cake__put_bytes(&seen, &share->seen[k], sizeof share->seen[k]);
+        }
+        if (!is_settled && !cake__run_is_successor(share->part.run, txn->run) && !cake__share_is_reset(share))
+            cake__put_bytes(&seen, &share->part, sizeof share->part);
+    }
+    const cake__share_t head = {.part = own, .since = parts->lease.until, .is_set = true, .is_deleted = true};
+    cake__share_t *reset = NULL;
+    cake__txn_fail(txn, seen.err);
+    if (txn->err == 0 && seen.len > sizeof own)
+        cake__txn_fail(txn, cake__share_make(txn->alloc, &head, (void *)seen.data, seen.len / sizeof own, &reset));
+    if (reset != NULL)
+        cake__counter_put_share(&counter, reset);
+    cake__free(txn->alloc, reset);
+    cake__buf_free(&seen);
+    cake__counter_free(&counter);
+}
+
+/* ---- clearing a collection ----------------------------------------------------------------------------------------*/
+
+typedef struct {
+    cake__counter_t counter; /* The scan is collecting the shares of this counter. */
+    cake__buf_t *resets;     /* Each reset is its key, the length of its value as 32 bits, and the value. */
+} clearing_t;
+
+static void finish_counter(clearing_t *clearing)
+{
+    cake__counter_t *counter = &clearing->counter;
+    cake__txn_t *txn = counter->parts->txn;
+    cake__buf_t *out = clearing->resets;
+    uint8_t room[CAKE_KEY_MAX];
+    cake__share_t *reset = counter->shares.count == 0 ? NULL : make_setting(counter, txn->run, NULL);
+    if (reset != NULL && prune_seen(counter, reset)) {
+        cake__put_string(out, share_key(counter, txn->run, room));
+        const size_t length_at = out->len;
+        cake__put_u32(out, 0);
+        cake__share_write(reset, out);
+        if (out->err == 0)
+            cake__store_le(out->data + length_at, out->len - length_at - sizeof(uint32_t), sizeof(uint32_t));
+    }
+    cake__free(txn->alloc, reset);
+    cake__counter_free(counter);
+}
+
+static bool on_cleared_record(void *arg, const cake__found_t *found)
+{
+    clearing_t *clearing = arg;
+    cake__counter_t *counter = &clearing->counter;
+    if (!cake__is_element_share(found->key))
+        return true;
+    const cake_slice_t prefix = cake__slice(found->key.data, found->key.len - sizeof(uint64_t));
+    if (!cake__slice_equal(prefix, cake__record_bytes(&counter->prefix))) {
+        finish_counter(clearing);
+        init_counter(counter, counter->parts, prefix);
+    }
+    return add_stored_share(counter, found);
+}
+
+bool cake__counters_prepare_resets(cake__parts_t *parts, cake__buf_t *resets)
+{
+    const cake__range_t range = {.prefix = cake__record_bytes(&parts->prefix), .most = CLEARED_RECORDS_MAX};
+    clearing_t clearing = {.resets = resets};
+    cake__cursor_t cursor = {0};
+    if (!cake__parts_have_shares(parts))
+        return true;
+    init_counter(&clearing.counter, parts, range.prefix);
+    cake__txn_scan(parts->txn, &range, &cursor, on_cleared_record, &clearing);
+    finish_counter(&clearing);
+    cake__txn_fail(parts->txn, resets->err);
+    return cursor.is_over && parts->txn->err == 0;
+}
+
+void cake__counters_put_resets(cake__txn_t *txn, cake_slice_t resets)
+{
+    cake__reader_t reader = cake__reader(resets.data, resets.len);
+    while (cake__reader_left(&reader) > 0) {
+        const cake_slice_t key = cake__get_string(&reader, CAKE_KEY_MAX);
+        const size_t len = cake__get_u32(&reader);
+        cake__txn_put(txn, key, cake__slice(cake__get_bytes(&reader, len), len), 0);
+        txn->has_shares = true;
+    }
+}

@@ -1,0 +1,51 @@
+/* counter.h: the counter of a string, a field or a score, in a transaction. encoding/share.h has the merge rule. */
+#ifndef CAKE_TYPES_COUNTER_H
+#define CAKE_TYPES_COUNTER_H
+
+#include "types/engine/key.h"
+#include "types/engine/parts.h"
+
+typedef struct cake__counter {
+    cake__parts_t *parts; /* These are the parts of the key that the counter belongs to. */
+    cake__shares_t shares;
+    bool has_value;
+    int64_t value;
+    cake__share_t *changed;    /* This share has increments that cake__counter_flush has not yet stored. */
+    cake__record_key_t prefix; /* The key of each share is this prefix and the run. */
+} cake__counter_t;
+
+/* Reads the shares that have the prefix, or those of the string if the prefix is NULL. Free the counter afterward. */
+void cake__counter_open(cake__counter_t *counter, cake__parts_t *parts, const cake__record_key_t *prefix);
+void cake__counter_free(cake__counter_t *counter);
+
+/* Returns the timestamp of the last change that contributes to the value, or 0. */
+cake_hlc_t cake__counter_written(const cake__counter_t *counter);
+
+/* Adds to the counter in memory. Returns false, and changes nothing, if a sum would overflow. */
+bool cake__counter_add(cake__counter_t *counter, int64_t by);
+/* Stores the increments in the transaction. */
+void cake__counter_flush(cake__counter_t *counter);
+/* Deletes the increments that this node has seen. Concurrent increments count from 0. */
+void cake__counter_reset(cake__counter_t *counter);
+/* Works like cake__counter_reset, but also replaces older settings that this node has not seen. A NULL value deletes. */
+void cake__counter_set(cake__counter_t *counter, const int64_t *value);
+
+void cake__counter_put_share(const cake__counter_t *counter, const cake__share_t *share);
+/* Deletes the version of the share that was read. */
+void cake__counter_delete_share(const cake__counter_t *counter, const cake__share_t *share);
+
+/* Adds an amount to the text of a number, which may be NULL. */
+cake__added_t cake__number_add(const cake_slice_t *number, int64_t by, int64_t *sum);
+
+/* ---- for parts.c --------------------------------------------------------------------------------------------------*/
+
+/* Appends the parts of other writers' shares, for the lease of a string. */
+void cake__counter_append_baseline(cake__parts_t *parts, cake__buf_t *out);
+/* Writes the reset that has to accompany the collection tombstone of an expired string. */
+void cake__counter_reset_expired(cake__parts_t *parts, bool is_settled);
+/* Computes the resets that have to accompany the collection tombstone of a hash or a sorted set. Returns false if the
+ * collection has too many records for that. */
+bool cake__counters_prepare_resets(cake__parts_t *parts, cake__buf_t *resets);
+void cake__counters_put_resets(cake__txn_t *txn, cake_slice_t resets);
+
+#endif

@@ -1,0 +1,145 @@
+#include "types/engine/db.h"
+
+#include "storage/storage.h"
+#include "store/documents/clearing.h"
+#include "types/engine/evictor.h"
+#include "types/engine/reclaimer.h"
+
+#define LATE_BYTES     (64u << 20) /* If more changes arrive during one read, the directory is rebuilt. */
+#define PREFETCH_LEAST 3u
+
+void cake__db_init(cake__db_t *db, cake_store_t *store, const char *keyspace, uint64_t run)
+{
+    *db = (cake__db_t){.store = store, .name = cake__slice(db->keyspace, strlen(keyspace))};
+    memcpy(db->keyspace, keyspace, db->name.len);
+    cake__directory_init(&db->directory, store->alloc, run);
+    cake__buf_init(&db->late, store->alloc);
+    db->late.max = LATE_BYTES;
+}
+
+int cake__db_attach(cake__db_t *db, bool has_one_type_per_key)
+{
+    db->has_one_type_per_key = has_one_type_per_key;
+    return cake__reclaimer_attach(db);
+}
+
+void cake__db_free(cake__db_t *db)
+{
+    if (db->reclaimer != NULL)
+        cake__reclaimer_detach(db);
+    cake__directory_free(&db->directory);
+    cake__buf_free(&db->late);
+}
+
+void cake__db_open_unindexed(cake__db_t *db, cake__txn_t *txn)
+{
+    txn->db = db;
+    txn->cleared_below = cake__cleared_below(db->store, db->name);
+}
+
+void cake__db_open(cake__db_t *db, cake__txn_t *txn)
+{
+    if (txn->db != NULL) {
+        CAKE_ASSERT(txn->db == db);
+        cake__txn_fail(txn, db->directory.read.is_over ? 0 : CAKE__PAUSED);
+        return;
+    }
+    cake__db_open_unindexed(db, txn);
+    txn->has_directory = true;
+    if (!db->directory.is_partial)
+        cake__directory_open(&db->directory, txn);
+}
+
+/* Guesses which record a command will read. The result is the command's key or points into `room`. */
+static cake_slice_t likely_record(const cake__db_t *db, const cake__prefetch_t *command, cake__record_key_t *room)
+{
+    const cake__directory_entry_t *entry = cake__directory_find(&db->directory, command->key);
+    uint8_t run[sizeof(uint64_t)];
+    cake__key_kind_t kind = CAKE__KEY_STRING;
+    while (entry != NULL && kind < CAKE__KEY_LIST && (entry->has & CAKE__HAS_PARTS(kind)) == 0)
+        kind++;
+    const cake_slice_t rest = kind == CAKE__KEY_STRING ? cake__slice(run, sizeof run) : command->name;
+    if (entry == NULL || rest.len == 0 || !cake__prefix_of(kind, command->key, room) ||
+        rest.len > sizeof room->data - room->len)
+        return command->key;
+    cake__store_be(run, db->directory.run, sizeof run);
+    memcpy(room->data + room->len, rest.data, rest.len);
+    room->len += rest.len;
+    return cake__record_bytes(room);
+}
+
+void cake__db_prefetch(const cake__db_t *db, const cake__prefetch_t *all, size_t count)
+{
+    cake__record_key_t rooms[CAKE__PREFETCH_MAX];
+    cake_slice_t records[CAKE__PREFETCH_MAX];
+    CAKE_ASSERT(count <= CAKE__PREFETCH_MAX);
+    if (!db->store->is_inline || count < PREFETCH_LEAST)
+        return;
+    for (size_t i = 0; i < count; i++)
+        cake__map_prefetch(&db->directory.keys, all[i].key);
+    for (size_t i = 0; i < count; i++)
+        records[i] = likely_record(db, &all[i], &rooms[i]);
+    cake__memory_prefetch(db->store->storage, db->name, records, count);
+}
+
+/* ---- changes ------------------------------------------------------------------------------------------------------*/
+
+static void touch(cake__db_t *db, cake_slice_t record, bool is_delete, bool is_own)
+{
+    if (cake__directory_touch(&db->directory, record,
+                              is_delete ? CAKE__TOUCH_DELETE
+                              : is_own  ? CAKE__TOUCH_COMMIT
+                                        : CAKE__TOUCH_PUT) != 0)
+        db->late.err = CAKE_ENOMEM;
+}
+
+static void check_conflicts(cake__db_t *db, const cake__owner_t *owner, const cake__key_change_t *change)
+{
+    const cake__directory_entry_t *entry = cake__directory_find(&db->directory, owner->key);
+    cake__reclaimer_check_conflicts(db->reclaimer, owner, change, entry != NULL ? entry->has : 0);
+}
+
+void cake__db_changed(cake__db_t *db, const cake_change_t *change, cake__change_source_t source)
+{
+    cake__owner_t owner;
+    if (!cake__owner_of(change->key, &owner))
+        return;
+    const cake__key_change_t summary = {.timestamp = change->timestamp,
+                                        .expires_ms = change->expires_ms,
+                                        .is_delete = change->is_delete || change->expires_ms == CAKE__GONE_MS,
+                                        .is_local = change->is_local,
+                                        .may_conflict = db->has_one_type_per_key && source != CAKE__CHANGED_BY_OWNER};
+    if (db->evictor != NULL && !summary.is_delete)
+        cake__evictor_written(db, owner.key, change->key.len + change->value.len);
+    if (owner.role == CAKE__ROLE_DOCUMENT && !summary.may_conflict)
+        return;
+    if (owner.role == CAKE__ROLE_PART && !summary.is_delete && db->reclaimer != NULL)
+        cake__reclaimer_check_share(db->reclaimer, &owner, change);
+    if (source == CAKE__CHANGED_DURING_READ) {
+        cake__put_bytes(&db->late, &summary, sizeof summary);
+        cake__put_string(&db->late, change->key);
+        return;
+    }
+    if (summary.may_conflict)
+        check_conflicts(db, &owner, &summary);
+    if (owner.role != CAKE__ROLE_DOCUMENT)
+        touch(db, change->key, summary.is_delete, source == CAKE__CHANGED_BY_OWNER);
+    cake__db_catch_up(db);
+}
+
+void cake__db_catch_up(cake__db_t *db)
+{
+    cake__reader_t reader = cake__reader(db->late.data, db->late.len);
+    while (db->late.err == 0 && cake__reader_left(&reader) > 0) {
+        cake__key_change_t change;
+        cake__owner_t owner;
+        memcpy(&change, cake__get_bytes(&reader, sizeof change), sizeof change);
+        const cake_slice_t record = cake__get_string(&reader, CAKE_KEY_MAX);
+        if (change.may_conflict && cake__owner_of(record, &owner))
+            check_conflicts(db, &owner, &change);
+        touch(db, record, change.is_delete, false);
+    }
+    if (db->late.err != 0)
+        cake__directory_free(&db->directory);
+    cake__buf_clear(&db->late);
+}

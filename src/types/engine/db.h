@@ -1,0 +1,70 @@
+/* db.h: a keyspace as one user of the engine sees it. Each Redis database, each cake_types_t handle and each reclaimer has
+ * its own struct. While a transaction reads, which may be on another thread, the transaction owns the struct. Otherwise
+ * the event loop thread owns it. */
+#ifndef CAKE_TYPES_DB_H
+#define CAKE_TYPES_DB_H
+
+#include "types/engine/directory.h"
+
+#define CAKE__PREFETCH_MAX 32u
+
+typedef struct cake__db {
+    cake_store_t *store;
+    char keyspace[CAKE_KEYSPACE_NAME_MAX + 1];
+    cake_slice_t name; /* This is the keyspace as a slice. */
+    cake__directory_t directory;
+    unsigned assumed; /* A transaction without the directory assumes these bits for every key. Access is atomic. */
+    cake__buf_t late; /* These changes arrived during a read. Each is a cake__key_change_t and a record key. */
+    struct cake__reclaimer *reclaimer; /* This is NULL until cake__db_attach. */
+    cake__list_t attached_link;        /* This links the struct into the list of the reclaimer. */
+    bool has_one_type_per_key;         /* The keyspace is a Redis database. */
+
+    /* These members are used only by a cache with a memory limit (evictor.h). */
+    struct cake__evictor *evictor;
+    cake__cursor_t hand;
+    bool has_evicted; /* A key has been evicted since the hand was at the start. */
+} cake__db_t;
+
+/* ---- on the event loop thread -------------------------------------------------------------------------------------*/
+
+void cake__db_init(cake__db_t *db, cake_store_t *store, const char *keyspace, uint64_t run);
+/* Connects the database to the keyspace's reclaimer, which starts if necessary. Returns 0 or CAKE_ENOMEM. */
+int cake__db_attach(cake__db_t *db, bool has_one_type_per_key);
+void cake__db_free(cake__db_t *db);
+
+typedef enum cake__change_source {
+    CAKE__CHANGED_ELSEWHERE,  /* Another node or another interface has made the change. */
+    CAKE__CHANGED_BY_OWNER,   /* A transaction on this struct has made the change. */
+    CAKE__CHANGED_DURING_READ /* A transaction owns the struct. Call cake__db_catch_up when it has finished reading. */
+} cake__change_source_t;
+
+/* Call this function for every change that a watch of the keyspace reports. */
+void cake__db_changed(cake__db_t *db, const cake_change_t *change, cake__change_source_t source);
+void cake__db_catch_up(cake__db_t *db);
+
+/* ---- in a transaction ---------------------------------------------------------------------------------------------*/
+
+/* Call this before each command. All commands of a transaction use the same database. The transaction may pause. */
+void cake__db_open(cake__db_t *db, cake__txn_t *txn);
+/* Works like cake__db_open, for a transaction that does not use the directory. */
+void cake__db_open_unindexed(cake__db_t *db, cake__txn_t *txn);
+
+/* Returns the bits that say which records the key may have. *entry may be NULL. */
+static inline unsigned cake__db_lookup(const cake__txn_t *txn, cake_slice_t key, cake__directory_entry_t **entry)
+{
+    *entry = txn->has_directory ? cake__directory_find(&txn->db->directory, key) : NULL;
+    return *entry != NULL       ? (*entry)->has
+           : txn->has_directory ? 0
+                                : __atomic_load_n(&txn->db->assumed, __ATOMIC_RELAXED);
+}
+
+/* These are the first two arguments of a command. For a collection, the second one usually names an element. */
+typedef struct cake__prefetch {
+    cake_slice_t key, name;
+} cake__prefetch_t;
+
+/* Prefetches the records of up to CAKE__PREFETCH_MAX commands that are about to run. Cache misses take most of a
+ * command's time, and several misses at once cost little more than one. */
+void cake__db_prefetch(const cake__db_t *db, const cake__prefetch_t *all, size_t count);
+
+#endif

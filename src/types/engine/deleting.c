@@ -1,0 +1,73 @@
+/* Deletes a small collection with ordinary deletes of its records (elements.h). */
+#include "types/encoding/element.h"
+#include "types/engine/elements.h"
+
+#define SMALL_RECORDS 256u
+
+static bool on_counted(void *arg, const cake__found_t *found)
+{
+    return true;
+}
+
+bool cake__elements_are_deleted_singly(cake__parts_t *parts)
+{
+    const cake__range_t range = {
+        .prefix = cake__record_bytes(&parts->prefix), .most = SMALL_RECORDS, .keys_only = true};
+    cake__txn_t *txn = parts->txn;
+    cake__cursor_t cursor = {0};
+    bool may_be_incremented = (parts->kind == CAKE__KEY_HASH || parts->kind == CAKE__KEY_SORTED) &&
+                              (!txn->has_directory || txn->db->directory.has_sums);
+    if (!may_be_incremented || !txn->writes_format_2 || parts->is_expired || txn->count > CAKE__MANY_MAX / 8)
+        return false;
+    cake__txn_scan(txn, &range, &cursor, on_counted, NULL);
+    return cursor.is_over;
+}
+
+typedef struct {
+    cake__parts_t *parts;
+    cake__cursor_t cursor;
+    cake_hlc_t as_of;
+} deletion_t;
+
+static bool delete_seen(void *arg, const cake__found_t *found)
+{
+    deletion_t *deletion = arg;
+    cake__parts_t *parts = deletion->parts;
+    cake__record_key_t record;
+    cake_slice_t suffix =
+        cake__slice((const uint8_t *)found->key.data + parts->prefix.len, found->key.len - parts->prefix.len);
+    if (!cake__element_is_share(suffix, &suffix)) {
+        cake__txn_delete(parts->txn, found->key);
+        return true;
+    }
+    cake__element_record_key(parts, suffix, &record);
+    cake__element_reset_counter(parts, &record);
+    memset(deletion->cursor.after + deletion->cursor.len - sizeof(uint64_t), 0xff, sizeof(uint64_t));
+    return true;
+}
+
+static bool delete_older(void *arg, const cake__found_t *found)
+{
+    const deletion_t *deletion = arg;
+    if (found->hlc < deletion->as_of && !cake__is_element_share(found->key))
+        cake__txn_delete_version(deletion->parts->txn, found->key, found->version);
+    return true;
+}
+
+static void delete_records(cake__parts_t *parts, cake_hlc_t as_of, cake__found_fn fn)
+{
+    deletion_t deletion = {.parts = parts, .as_of = as_of};
+    cake__txn_scan(parts->txn, &(cake__range_t){.prefix = cake__record_bytes(&parts->prefix), .keys_only = true},
+                   &deletion.cursor, fn, &deletion);
+}
+
+void cake__elements_delete_seen(cake__parts_t *parts)
+{
+    delete_records(parts, CAKE__PENDING, delete_seen);
+    cake__parts_set_expiry(parts, 0);
+}
+
+void cake__elements_delete_older(cake__parts_t *parts, cake_hlc_t as_of)
+{
+    delete_records(parts, as_of, delete_older);
+}

@@ -1,0 +1,198 @@
+#include "types/engine/directory.h"
+
+#include "store/documents/lease.h"
+#include "types/encoding/element.h"
+
+#define LOOKS_EACH 3u   /* So many entries are checked for each key that is new or may be gone. */
+#define LOOKS_MAX  512u /* One transaction checks about this many entries. */
+
+void cake__directory_init(cake__directory_t *directory, const cake_alloc_t *alloc, uint64_t run)
+{
+    *directory = (cake__directory_t){.alloc = alloc, .run = run};
+    cake__map_init(&directory->keys, alloc);
+    cake__rank_indexes_init(&directory->indexes, alloc);
+}
+
+void cake__directory_free(cake__directory_t *directory)
+{
+    cake__directory_entry_t *entry;
+    cake__rank_indexes_free(&directory->indexes);
+    for (size_t cursor = 0; (entry = cake__map_next(&directory->keys, &cursor)) != NULL;)
+        cake__free(directory->alloc, entry);
+    cake__map_free(&directory->keys);
+    bool is_partial = directory->is_partial;
+    cake__directory_init(directory, directory->alloc, directory->run);
+    directory->is_partial = is_partial;
+}
+
+static cake_slice_t key_of(const cake__directory_entry_t *entry)
+{
+    return cake__slice(entry->key, entry->len);
+}
+
+static cake__directory_entry_t *add(cake__directory_t *directory, cake_slice_t key)
+{
+    cake__directory_entry_t *entry = cake__malloc(directory->alloc, sizeof *entry + key.len);
+    if (entry == NULL)
+        return NULL;
+    *entry = (cake__directory_entry_t){.len = (uint16_t)key.len, .era = directory->era};
+    memcpy(entry->key, key.data, key.len);
+    directory->owed += LOOKS_EACH;
+    if (cake__map_put(&directory->keys, key_of(entry), entry) == 0)
+        return entry;
+    cake__free(directory->alloc, entry);
+    return NULL;
+}
+
+static void doubt(cake__directory_t *directory, cake__directory_entry_t *entry)
+{
+    directory->owed += entry->era == directory->era ? LOOKS_EACH : 0;
+    entry->era = (uint8_t)(directory->era - 1);
+}
+
+static bool ends_with_run(cake_slice_t rest, uint64_t run)
+{
+    return rest.len >= sizeof run &&
+           cake__load_be((const uint8_t *)rest.data + rest.len - sizeof run, sizeof run) == run;
+}
+
+int cake__directory_touch(cake__directory_t *directory, cake_slice_t record, cake__touch_t touch)
+{
+    cake__owner_t owner;
+    if (!cake__owner_of(record, &owner) || owner.role == CAKE__ROLE_DOCUMENT)
+        return 0;
+    cake__directory_entry_t *entry = cake__directory_find(directory, owner.key);
+    if (entry == NULL && directory->is_partial)
+        return 0;
+    if (entry == NULL && (entry = add(directory, owner.key)) == NULL)
+        return CAKE_ENOMEM;
+    cake_slice_t element = owner.rest;
+    bool is_part = owner.role == CAKE__ROLE_PART;
+    entry->has |= is_part ? CAKE__HAS_PARTS(owner.kind) : CAKE__HAS_LIFE(owner.kind);
+    bool is_share = is_part && (owner.kind == CAKE__KEY_STRING || cake__element_is_share(owner.rest, &element));
+    if (is_share && owner.kind != CAKE__KEY_STRING) {
+        entry->has |= CAKE__HAS_SUMS;
+        directory->has_sums = true;
+    }
+    if (is_share && !ends_with_run(owner.rest, directory->run))
+        entry->has |= CAKE__HAS_OTHERS;
+    if (touch == CAKE__TOUCH_DELETE || owner.role == CAKE__ROLE_WIPE)
+        doubt(directory, entry);
+    if (entry->index == NULL || entry->index->kind != owner.kind)
+        return 0;
+    if (is_part && touch != CAKE__TOUCH_COMMIT)
+        cake__rank_index_mark_stale(&directory->indexes, entry->index, element);
+    else if (owner.role == CAKE__ROLE_WIPE)
+        cake__rank_index_drop(&directory->indexes, entry->index);
+    return 0;
+}
+
+/* ---- checking entries ---------------------------------------------------------------------------------------------*/
+
+static bool on_any(void *arg, const cake__found_t *found)
+{
+    (void)found;
+    *(bool *)arg = true;
+    return false;
+}
+
+static unsigned look_at_kind(cake__txn_t *txn, const cake__directory_entry_t *entry, cake__key_kind_t kind)
+{
+    cake__record_key_t prefix;
+    cake__wipe_key_t wipe, lease;
+    cake__found_t found;
+    bool has_parts = false;
+    if ((entry->has & (CAKE__HAS_PARTS(kind) | CAKE__HAS_LIFE(kind))) == 0 ||
+        !cake__prefix_of(kind, key_of(entry), &prefix) || !cake__wipe_key(cake__record_bytes(&prefix), &wipe))
+        return 0;
+    cake__lease_key(&wipe, &lease);
+    const cake__range_t parts = {.prefix = cake__record_bytes(&prefix), .keys_only = true};
+    cake__txn_scan(txn, &parts, NULL, on_any, &has_parts);
+    bool has_life =
+        (entry->has & CAKE__HAS_LIFE(kind)) != 0 && (cake__txn_get(txn, cake__slice(wipe.data, wipe.len), &found) ||
+                                                     cake__txn_get(txn, cake__slice(lease.data, lease.len), &found));
+    return (has_parts ? CAKE__HAS_PARTS(kind) : 0) | (has_life ? CAKE__HAS_LIFE(kind) : 0);
+}
+
+static void remove_entry(cake__directory_t *directory, cake__directory_entry_t *entry)
+{
+    cake__rank_index_drop(&directory->indexes, entry->index);
+    (void)cake__map_remove(&directory->keys, key_of(entry));
+    cake__free(directory->alloc, entry);
+    directory->turn--; /* Another entry may have moved into this position. */
+}
+
+/* No event reports that a collection tombstone has been purged, so a key that has one is checked again and again. */
+static void look_at(cake__directory_t *directory, cake__txn_t *txn, cake__directory_entry_t *entry)
+{
+    unsigned has = 0;
+    for (cake__key_kind_t kind = CAKE__KEY_STRING; kind <= CAKE__KEY_LIST; kind++)
+        has |= look_at_kind(txn, entry, kind);
+    if (txn->err != 0)
+        return;
+    entry->has = (uint16_t)(has | (entry->has & (CAKE__HAS_SUMS | CAKE__HAS_OTHERS)));
+    entry->era = has < CAKE__HAS_LIFE(CAKE__KEY_NONE) ? directory->era : entry->era;
+    if (has == 0)
+        remove_entry(directory, entry);
+}
+
+static void look_around(cake__directory_t *directory, cake__txn_t *txn)
+{
+    size_t looks = (size_t)cake__min_u64(directory->owed, LOOKS_MAX + directory->owed / 1024);
+    directory->owed = (size_t)cake__min_u64(directory->owed - looks, directory->keys.count);
+    for (; looks > 0 && directory->keys.count > 0 && txn->err == 0; looks--) {
+        cake__directory_entry_t *entry = cake__map_next(&directory->keys, &directory->turn);
+        if (entry == NULL)
+            directory->turn = 0;
+        else if (entry->era != directory->era)
+            look_at(directory, txn, entry);
+    }
+}
+
+typedef struct {
+    cake__directory_t *directory;
+    cake__txn_t *txn;
+} reading_t;
+
+static bool on_record(void *arg, const cake__found_t *found)
+{
+    reading_t *reading = arg;
+    cake__txn_fail(reading->txn, cake__directory_touch(reading->directory, found->key, CAKE__TOUCH_PUT));
+    if (reading->txn->err != 0)
+        reading->directory->read.len = 0;
+    return true;
+}
+
+void cake__directory_open(cake__directory_t *directory, cake__txn_t *txn)
+{
+    const uint8_t mark = CAKE__RECORD_MARK;
+    const cake__range_t records = {.prefix = cake__slice(&mark, 1), .most = 4 * CAKE__STEP_RECORDS, .keys_only = true};
+    if (directory->cleared_below != txn->cleared_below) {
+        directory->cleared_below = txn->cleared_below;
+        directory->era += 2;
+        directory->owed = directory->keys.count;
+    }
+    if (directory->read.is_over) {
+        look_around(directory, txn);
+        return;
+    }
+    cake__txn_scan(txn, &records, &directory->read, on_record, &(reading_t){directory, txn});
+    if (!directory->read.is_over)
+        cake__txn_fail(txn, CAKE__PAUSED);
+}
+
+int cake__directory_pin(cake__directory_t *directory, cake_slice_t key, unsigned has)
+{
+    cake__directory_entry_t *entry = cake__directory_find(directory, key);
+    for (unsigned i = 0; entry == NULL && i < LOOKS_EACH; i++) {
+        cake__directory_entry_t *other = cake__map_next(&directory->keys, &directory->turn);
+        if (other == NULL)
+            directory->turn = 0;
+        else if (other->index == NULL)
+            remove_entry(directory, other);
+    }
+    if (entry == NULL && (entry = add(directory, key)) == NULL)
+        return CAKE_ENOMEM;
+    entry->has = (uint16_t)has;
+    return 0;
+}

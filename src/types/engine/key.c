@@ -1,0 +1,201 @@
+/* Operations on whole keys of any type, and iteration over all keys. */
+#include "types/engine/counter.h"
+#include "types/engine/elements.h"
+
+#define WEIGHED_MAX 256u /* A collection with more records counts as large. */
+
+static cake__key_kind_t collection_kind(cake__txn_t *txn, cake_slice_t key)
+{
+    cake__directory_entry_t *entry;
+    cake__parts_t parts;
+    const unsigned has = cake__db_lookup(txn, key, &entry);
+    for (cake__key_kind_t kind = CAKE__KEY_HASH; has != 0 && kind <= CAKE__KEY_LIST; kind++) {
+        if ((has & CAKE__HAS_PARTS(kind)) != 0 && cake__parts_find(txn, kind, key, &parts) &&
+            cake__elements_exist(&parts))
+            return kind;
+    }
+    return CAKE__KEY_NONE;
+}
+
+static bool is_string(cake__txn_t *txn, cake_slice_t key)
+{
+    cake__string_t string;
+    size_t held = txn->read_count;
+    cake__string_get(txn, key, &string);
+    cake__txn_release_to(txn, held);
+    return string.is_there;
+}
+
+cake__key_kind_t cake__key_kind(cake__txn_t *txn, cake_slice_t key)
+{
+    return is_string(txn, key) ? CAKE__KEY_STRING : collection_kind(txn, key);
+}
+
+bool cake__key_fits(cake__txn_t *txn, cake_slice_t key, cake__key_kind_t kind)
+{
+    cake__directory_entry_t *entry;
+    if ((cake__db_lookup(txn, key, &entry) & CAKE__HAS_COLLECTION & ~CAKE__HAS_PARTS(kind)) == 0)
+        return kind == CAKE__KEY_STRING || !is_string(txn, key);
+    cake__key_kind_t found = cake__key_kind(txn, key);
+    return found == CAKE__KEY_NONE || found == kind;
+}
+
+/* Parts that have expired are deleted too, because another node may have extended their TTL. */
+static void delete_parts(cake__txn_t *txn, cake_slice_t key, bool is_replaced, uint64_t expires_ms)
+{
+    cake__directory_entry_t *entry;
+    cake__parts_t parts;
+    cake__counter_t counter;
+    if (cake__db_lookup(txn, key, &entry) == 0)
+        return;
+    for (cake__key_kind_t kind = CAKE__KEY_HASH; kind <= CAKE__KEY_LIST; kind++) {
+        if (!cake__parts_are_left(txn, kind, key, &parts))
+            continue;
+        if (!is_replaced && cake__elements_are_deleted_singly(&parts))
+            cake__elements_delete_seen(&parts);
+        else
+            cake__parts_clear(&parts);
+    }
+    if (!cake__parts_are_left(txn, CAKE__KEY_STRING, key, &parts))
+        return;
+    cake__counter_open(&counter, &parts, NULL);
+    cake__counter_reset(&counter);
+    if (counter.has_value || parts.expires_ms != 0)
+        cake__parts_set_expiry(&parts, expires_ms);
+    cake__counter_free(&counter);
+}
+
+void cake__key_replace_parts(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms)
+{
+    delete_parts(txn, key, true, expires_ms);
+}
+
+/* The tombstone is written even if the key does not exist here, because an older value may still be on its way. */
+bool cake__key_delete(cake__txn_t *txn, cake_slice_t key)
+{
+    cake__record_key_t room;
+    cake_slice_t document;
+    bool was_there = cake__key_kind(txn, key) != CAKE__KEY_NONE;
+    if (cake__document_of(key, &room, &document))
+        cake__txn_delete(txn, document);
+    delete_parts(txn, key, false, 0);
+    return was_there;
+}
+
+bool cake__key_expires(cake__txn_t *txn, cake_slice_t key, uint64_t *expires_ms)
+{
+    cake__string_t string;
+    cake__parts_t parts;
+    size_t held = txn->read_count;
+    cake__string_get(txn, key, &string);
+    cake__txn_release_to(txn, held);
+    *expires_ms = string.expires_ms;
+    if (string.is_there)
+        return true;
+    cake__key_kind_t kind = collection_kind(txn, key);
+    if (kind == CAKE__KEY_NONE || !cake__parts_find(txn, kind, key, &parts))
+        return false;
+    *expires_ms = parts.expires_ms;
+    return true;
+}
+
+void cake__key_expire(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms)
+{
+    cake__string_t string;
+    cake__parts_t parts;
+    cake__string_get(txn, key, &string);
+    cake__key_kind_t kind = string.is_there ? CAKE__KEY_STRING : collection_kind(txn, key);
+    if (string.has_document)
+        cake__txn_extend(txn, &string.document, expires_ms);
+    if (string.is_there ? cake__string_find_shares(txn, key, &string, &parts)
+                        : kind != CAKE__KEY_NONE && cake__parts_find(txn, kind, key, &parts))
+        cake__parts_set_expiry(&parts, expires_ms);
+}
+
+static bool on_weighed(void *arg, const cake__found_t *found)
+{
+    *(uint64_t *)arg += found->key.len + found->value.len;
+    return true;
+}
+
+uint64_t cake__key_weight(cake__txn_t *txn, cake_slice_t key)
+{
+    cake__string_t string;
+    cake__parts_t parts;
+    cake__string_get_document(txn, key, &string);
+    uint64_t bytes = string.has_document ? key.len + string.text.len : 0;
+    for (cake__key_kind_t kind = CAKE__KEY_STRING; kind <= CAKE__KEY_LIST; kind++) {
+        cake__cursor_t cursor = {0};
+        if (!cake__parts_find(txn, kind, key, &parts))
+            continue;
+        const cake__range_t range = {.prefix = cake__record_bytes(&parts.prefix), .most = WEIGHED_MAX};
+        cake__txn_scan(txn, &range, &cursor, on_weighed, &bytes);
+        if (!cursor.is_over)
+            return UINT64_MAX;
+    }
+    return bytes;
+}
+
+/* ---- all keys -----------------------------------------------------------------------------------------------------*/
+
+typedef struct {
+    cake__txn_t *txn;
+    cake__cursor_t *cursor;
+    cake_hlc_t since;
+    cake__key_fn fn;
+    void *arg;
+} walk_t;
+
+static bool is_of_others(const cake__txn_t *txn, const cake__string_t *string)
+{
+    return string->has_document && string->document.hlc != CAKE__PENDING &&
+           string->document.dot.actor != txn->store->actor;
+}
+
+/* A key is reported at the first record of its type. For a number, that is its document if it has one. */
+static bool on_record(void *arg, const cake__found_t *found)
+{
+    walk_t *walk = arg;
+    cake__owner_t owner;
+    cake__string_t string;
+    if (!cake__owner_of(found->key, &owner) || owner.role == CAKE__ROLE_LEASE)
+        return true;
+    if (owner.role == CAKE__ROLE_DOCUMENT)
+        return walk->fn(walk->arg, owner.key, CAKE__KEY_STRING);
+    /* The tombstone that resolves a conflict of types has the timestamp of the winning write, which may be old. */
+    const bool is_backdated_wipe = owner.role == CAKE__ROLE_WIPE && found->is_backdated;
+    bool may_have_moved = walk->since != 0 && (found->hlc >= walk->since || is_backdated_wipe);
+    if (owner.role == CAKE__ROLE_WIPE && !may_have_moved)
+        return true;
+    size_t held = walk->txn->read_count;
+    cake__string_get(walk->txn, owner.key, &string);
+    cake__key_kind_t kind = string.is_there ? CAKE__KEY_STRING : collection_kind(walk->txn, owner.key);
+    cake__txn_release_to(walk->txn, held);
+    may_have_moved &= found->hlc >= walk->since || kind != owner.kind;
+    bool is_here = owner.role == CAKE__ROLE_PART && kind == owner.kind && !string.has_document;
+    /* A write that hides these records may have arrived after the iteration began, however old its timestamp is. */
+    bool is_hidden =
+        walk->since != 0 && owner.role == CAKE__ROLE_PART && (kind != owner.kind || is_of_others(walk->txn, &string));
+    bool is_told = is_here || ((may_have_moved || is_hidden) && kind != CAKE__KEY_NONE);
+    if (is_told || walk->since == 0 || owner.kind != CAKE__KEY_STRING) { /* A later share may reveal a SET. */
+        size_t prefix_len = found->key.len - owner.rest.len;
+        memset(walk->cursor->after + prefix_len, 0xff, CAKE_KEY_MAX - prefix_len);
+        walk->cursor->len = CAKE_KEY_MAX;
+    }
+    return !is_told || walk->fn(walk->arg, owner.key, kind);
+}
+
+void cake__keys_walk(cake__txn_t *txn, cake__cursor_t *cursor, size_t most, uint64_t since_ms, cake__key_fn fn,
+                     void *arg)
+{
+    cake__cursor_t whole = {0};
+    walk_t walk = {txn, cursor != NULL ? cursor : &whole, cake_hlc_from_parts(since_ms, 0), fn, arg};
+    bool may_pause = txn->may_pause;
+    bool is_only_looking = txn->is_only_looking;
+    size_t pending = txn->count;
+    txn->is_only_looking = true;
+    txn->may_pause = false; /* A pause would leave the cursor after a key that was not reported. */
+    cake__txn_scan(txn, &(cake__range_t){.most = most, .keys_only = true}, walk.cursor, on_record, &walk);
+    txn->may_pause = may_pause && txn->count == pending;
+    txn->is_only_looking = is_only_looking;
+}

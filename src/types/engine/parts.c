@@ -1,0 +1,222 @@
+#include "types/engine/parts.h"
+
+#include "store/documents/expiry.h"
+#include "types/engine/counter.h"
+
+/* A write this close to the end of a lease would probably be rejected as stale, so it renews the lease immediately. */
+#define RENEWAL_MARGIN_MS 20u
+
+/* ---- opening ------------------------------------------------------------------------------------------------------*/
+
+static cake_slice_t bytes_of(const cake__wipe_key_t *key)
+{
+    return cake__slice(key->data, key->len);
+}
+
+/* Returns false if the key is too long to have a collection tombstone and a lease. */
+static bool make_keys(const cake__parts_t *parts, cake__wipe_key_t *wipe, cake__wipe_key_t *lease)
+{
+    if (!cake__wipe_key(cake__record_bytes(&parts->prefix), wipe))
+        return false;
+    cake__lease_key(wipe, lease);
+    return true;
+}
+
+static void raise_cutoff(cake__cutoff_t *cutoff, cake_hlc_t stamp, bool spares_shares)
+{
+    cutoff->written = cake__max_u64(cutoff->written, stamp);
+    cutoff->begun = cake__max_u64(cutoff->begun, spares_shares ? 0 : stamp);
+}
+
+/* Only the lease of a counter has a baseline. A lease that is still pending does not run out before it is written. */
+static void apply_lease(cake__parts_t *parts)
+{
+    const cake__lease_t *lease = &parts->lease;
+    raise_cutoff(&parts->final, lease->floor, true);
+    parts->current = parts->final;
+    parts->is_expired = parts->lease_record.hlc != CAKE__PENDING && cake__is_over(parts->txn->store, lease->ends_ms);
+    parts->expires_ms = parts->is_expired ? 0 : lease->ends_ms;
+    if (!parts->is_expired)
+        return;
+    raise_cutoff(&parts->current, lease->until, lease->is_format_2 && parts->kind == CAKE__KEY_STRING);
+    parts->current.baseline = lease->baseline;
+}
+
+static void read_cutoffs(cake__parts_t *parts)
+{
+    cake__wipe_key_t wipe_key, lease_key;
+    cake__found_t wipe, *lease = &parts->lease_record;
+    if (!make_keys(parts, &wipe_key, &lease_key))
+        return;
+    bool has_lease = cake__txn_get(parts->txn, bytes_of(&lease_key), lease);
+    if (cake__txn_get(parts->txn, bytes_of(&wipe_key), &wipe))
+        raise_cutoff(&parts->final, wipe.hlc, cake__slice_equal(wipe.value, cake__slice_str(CAKE__WIPE_VALUE_2)));
+    parts->current = parts->final;
+    if (has_lease && lease->hlc >= parts->final.written && cake__lease_decode(lease->key, lease->value, &parts->lease))
+        apply_lease(parts);
+}
+
+/* Returns false if the key has none of the `wanted` bits, unless `wanted` is 0. */
+static bool open_parts(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, unsigned wanted, cake__parts_t *out)
+{
+    out->has = cake__db_lookup(txn, key, &out->entry);
+    if ((wanted != 0 && (out->has & wanted) == 0) || txn->err != 0 || !cake__prefix_of(kind, key, &out->prefix))
+        return false;
+    out->entry = txn->ignores_ranks ? NULL : out->entry;
+    out->snapshot_id = 0;
+    out->txn = txn;
+    out->kind = kind;
+    out->final = out->current = (cake__cutoff_t){.written = txn->cleared_below, .begun = txn->cleared_below};
+    out->expires_ms = 0;
+    out->is_expired = false;
+    if ((out->has & CAKE__HAS_LIFE(kind)) != 0)
+        read_cutoffs(out);
+    return true;
+}
+
+bool cake__parts_find(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out)
+{
+    return open_parts(txn, kind, key, CAKE__HAS_PARTS(kind), out);
+}
+
+bool cake__parts_are_left(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out)
+{
+    return open_parts(txn, kind, key, CAKE__HAS_PARTS(kind) | CAKE__HAS_LIFE(kind), out) &&
+           ((out->has & CAKE__HAS_PARTS(kind)) != 0 || cake__parts_have_lease(out));
+}
+
+void cake__refuse_key(cake__txn_t *txn)
+{
+    cake__txn_refuse(txn, "a key must be 1 to 450 bytes long");
+}
+
+bool cake__parts_open(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out)
+{
+    if (open_parts(txn, kind, key, 0, out))
+        return true;
+    cake__refuse_key(txn);
+    return false;
+}
+
+/* ---- the TTL ------------------------------------------------------------------------------------------------------*/
+
+/* The new lease repeats the final cutoff as its floor. A node that is catching up can receive the lease before the
+ * collection tombstone, and would otherwise show the parts that had expired under the previous lease. */
+static void put_lease(cake__parts_t *parts, uint64_t expires_ms, cake_hlc_t until)
+{
+    cake__txn_t *txn = parts->txn;
+    cake__wipe_key_t wipe_key, lease_key;
+    cake__buf_t value;
+    const cake__lease_t lease = {.ends_ms = expires_ms,
+                                 .until = until,
+                                 .floor = parts->final.written == CAKE__PENDING ? 0 : parts->final.written,
+                                 .is_format_2 = txn->writes_format_2};
+    if (!make_keys(parts, &wipe_key, &lease_key)) {
+        cake__refuse_key(txn);
+        return;
+    }
+    cake__buf_init(&value, txn->alloc);
+    cake__lease_encode(&lease, &value);
+    if (lease.is_format_2 && parts->kind == CAKE__KEY_STRING && until == 0)
+        cake__counter_append_baseline(parts, &value);
+    cake__txn_fail(txn, value.err);
+    cake__txn_put(txn, bytes_of(&lease_key), cake__buf_slice(&value), 0);
+    cake__buf_free(&value);
+    parts->lease_record.hlc = parts->lease_record.version = CAKE__PENDING;
+}
+
+static void delete_lease(const cake__parts_t *parts, cake_hlc_t version)
+{
+    cake__wipe_key_t wipe_key, lease_key;
+    if (make_keys(parts, &wipe_key, &lease_key))
+        cake__txn_delete_version(parts->txn, bytes_of(&lease_key), version);
+}
+
+void cake__parts_write_expiry(cake__parts_t *parts, uint64_t expires_ms)
+{
+    if (parts->is_expired)
+        cake__parts_finish_expiry(parts, false);
+    if (expires_ms != 0)
+        put_lease(parts, expires_ms, 0);
+    else
+        delete_lease(parts, CAKE__PENDING);
+    parts->expires_ms = expires_ms;
+}
+
+void cake__parts_set_expiry(cake__parts_t *parts, uint64_t expires_ms)
+{
+    if (expires_ms != parts->expires_ms)
+        cake__parts_write_expiry(parts, expires_ms);
+}
+
+void cake__parts_set_past_expiry(cake__parts_t *parts, uint64_t expires_ms)
+{
+    put_lease(parts, expires_ms, cake_hlc_from_parts(expires_ms, 0));
+}
+
+void cake__parts_forget_expiry(cake__parts_t *parts)
+{
+    if (parts->expires_ms != 0)
+        delete_lease(parts, parts->lease_record.version);
+    parts->expires_ms = 0;
+}
+
+bool cake__parts_need_renewal(const cake__parts_t *parts)
+{
+    return parts->expires_ms != 0 &&
+           cake__txn_now(parts->txn) + cake_hlc_from_parts(RENEWAL_MARGIN_MS, 0) >= parts->lease.until;
+}
+
+/* Suppose that a key expires at 10.0 s, and that another node's clock has pushed this node's timestamps to 10.3 s while
+ * the wall clock shows 9.9 s. The reply treats the key as alive, so the write has to expire with the key. The lease is
+ * therefore renewed with a later `until` and the same expiry time. The renewal loses against any real TTL change. */
+void cake__parts_cover_write(cake__parts_t *parts)
+{
+    cake__txn_t *txn = parts->txn;
+    if (parts->expires_ms == 0 || parts->lease_record.hlc == CAKE__PENDING || !parts->lease.is_format_2)
+        return;
+    if (!cake__parts_need_renewal(parts)) {
+        txn->stamp_limit = cake__min_u64(txn->stamp_limit, parts->lease.until);
+        return;
+    }
+    cake__buf_t value;
+    cake__lease_t lease = parts->lease;
+    cake__found_t renewed = parts->lease_record;
+    lease.until = 0;
+    cake__buf_init(&value, txn->alloc);
+    cake__lease_encode(&lease, &value);
+    cake__txn_fail(txn, value.err);
+    renewed.value = cake__buf_slice(&value);
+    cake__txn_extend(txn, &renewed, 0);
+    cake__buf_free(&value);
+    parts->lease_record.hlc = CAKE__PENDING;
+}
+
+void cake__parts_finish_expiry(cake__parts_t *parts, bool is_settled)
+{
+    const cake_hlc_t until = parts->lease.until;
+    bool spares_shares = parts->kind == CAKE__KEY_STRING && parts->lease.is_format_2 && parts->txn->writes_format_2;
+    if (spares_shares)
+        cake__counter_reset_expired(parts, is_settled);
+    cake__txn_wipe(parts->txn, cake__record_bytes(&parts->prefix), until,
+                   spares_shares ? CAKE__WIPE_SEEN_SHARES : CAKE__WIPE_WHOLE_SHARES);
+    if (parts->lease_record.version >= until)
+        delete_lease(parts, parts->lease_record.version);
+    raise_cutoff(&parts->final, until, spares_shares);
+    parts->current = parts->final;
+    parts->is_expired = false;
+}
+
+/* ---- clearing -----------------------------------------------------------------------------------------------------*/
+
+void cake__parts_clear(cake__parts_t *parts)
+{
+    cake__buf_t resets;
+    cake__buf_init(&resets, parts->txn->alloc);
+    bool spares_shares = parts->txn->writes_format_2 && cake__counters_prepare_resets(parts, &resets);
+    cake__txn_wipe(parts->txn, cake__record_bytes(&parts->prefix), CAKE__PENDING,
+                   spares_shares ? CAKE__WIPE_SEEN_SHARES : CAKE__WIPE_WHOLE_SHARES);
+    if (spares_shares)
+        cake__counters_put_resets(parts->txn, cake__buf_slice(&resets));
+    cake__buf_free(&resets);
+}

@@ -1,0 +1,66 @@
+/* parts.h: the parts of a key (the elements of a collection, or the shares of a string), and their common TTL.
+ *
+ * Two more records describe the parts as a whole. The collection tombstone (store/documents/wipe.h) deletes all older
+ * parts, and the lease (store/documents/lease.h) holds the TTL. Opening the parts reads both records and reduces them
+ * to cutoffs. Every interface decides by these cutoffs which parts exist. */
+#ifndef CAKE_TYPES_PARTS_H
+#define CAKE_TYPES_PARTS_H
+
+#include "store/documents/lease.h"
+#include "types/encoding/share.h"
+#include "types/engine/db.h"
+
+typedef struct cake__parts {
+    cake__txn_t *txn;
+    cake__key_kind_t kind;
+    unsigned has;                   /* These bits of directory.h say which records the key may have. */
+    cake__directory_entry_t *entry; /* This is NULL if the key has no entry or the transaction has no directory. */
+    cake__cutoff_t final;           /* This cutoff covers keyspace drops and collection tombstones. */
+    cake__cutoff_t current;         /* This one adds an expiry, which a concurrent TTL extension can still undo. */
+    uint64_t expires_ms;            /* This is in Unix milliseconds, or 0 if there is no TTL or it has run out. */
+    bool is_expired;                /* The TTL has run out, and the lease still exists. */
+    cake__lease_t lease;            /* This member and the next one are valid if cake__parts_have_lease. */
+    cake__found_t lease_record;
+    uint64_t snapshot_id; /* If this is not 0, scans of the shares use it (cake__range_t). */
+    cake__record_key_t prefix;
+} cake__parts_t;
+
+static inline bool cake__parts_have_lease(const cake__parts_t *parts)
+{
+    return parts->expires_ms != 0 || parts->is_expired;
+}
+
+/* Returns whether the key may have counter shares, either as a string or for its elements. */
+static inline bool cake__parts_have_shares(const cake__parts_t *parts)
+{
+    bool may_be_incremented = parts->kind == CAKE__KEY_HASH || parts->kind == CAKE__KEY_SORTED;
+    return parts->kind == CAKE__KEY_STRING ? (parts->has & CAKE__HAS_PARTS(CAKE__KEY_STRING)) != 0
+                                           : may_be_incremented && (parts->has & CAKE__HAS_SUMS) != 0;
+}
+
+/* Opens the parts for reading. Returns false if the key certainly has none. */
+bool cake__parts_find(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out);
+/* Works like cake__parts_find, but also returns true if only a lease is left. */
+bool cake__parts_are_left(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out);
+/* Opens the parts for writing. Fails the transaction and returns false if the key is empty or too long. */
+bool cake__parts_open(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__parts_t *out);
+void cake__refuse_key(cake__txn_t *txn);
+
+/* Sets the TTL, or removes it if expires_ms is 0. Parts that have already expired stay deleted. */
+void cake__parts_write_expiry(cake__parts_t *parts, uint64_t expires_ms);
+/* Works like cake__parts_write_expiry, but writes nothing if the parts already have this expiry time. */
+void cake__parts_set_expiry(cake__parts_t *parts, uint64_t expires_ms);
+/* Sets an expiry time that has passed. Parts that were written after that time stay. */
+void cake__parts_set_past_expiry(cake__parts_t *parts, uint64_t expires_ms);
+/* Removes the TTL of a key that has no parts left. A concurrent TTL change on another node is kept. */
+void cake__parts_forget_expiry(cake__parts_t *parts);
+/* Ensures that the TTL covers the parts which this transaction writes. Call it for every write to an existing key. */
+void cake__parts_cover_write(cake__parts_t *parts);
+/* Returns whether the next timestamps may be too late for the lease to cover them. */
+bool cake__parts_need_renewal(const cake__parts_t *parts);
+/* Makes an expiry final. If is_settled is true, this node has every write that was made before the expiry time. */
+void cake__parts_finish_expiry(cake__parts_t *parts, bool is_settled);
+/* Deletes all parts and the TTL with a collection tombstone. */
+void cake__parts_clear(cake__parts_t *parts);
+
+#endif

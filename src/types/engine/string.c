@@ -1,0 +1,114 @@
+/* Strings. A string that has been incremented consists of a document and a counter, and its value is their sum. */
+#include "types/encoding/element.h"
+#include "types/engine/counter.h"
+#include "types/engine/evictor.h"
+
+/* Every Redis command calls this function first, whatever the type of its key is. */
+void cake__string_get_document(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
+{
+    cake__record_key_t room;
+    cake_slice_t document;
+    if (txn->db->evictor != NULL && !txn->is_only_looking)
+        cake__evictor_used(txn->db, key);
+    out->has_document = cake__document_of(key, &room, &document) && cake__txn_get(txn, document, &out->document);
+    out->is_there = out->has_document;
+    out->text = out->is_there ? out->document.value : cake__slice("", 0);
+    out->expires_ms = out->is_there ? out->document.expires_ms : 0;
+    out->counted = 0;
+}
+
+/* A string with a document has the document's TTL, and the lease of its shares only repeats that TTL. After a race the
+ * two can differ until conflicts.c has corrected the lease. A lease that the document has outlived is ignored. */
+static void prefer_document_ttl(cake__parts_t *shares, const cake__string_t *string)
+{
+    if (!shares->is_expired || !string->has_document || string->document.hlc >= shares->lease.until)
+        return;
+    shares->current = shares->final;
+    shares->expires_ms = shares->lease.ends_ms;
+    shares->is_expired = false;
+}
+
+bool cake__string_find_shares(cake__txn_t *txn, cake_slice_t key, const cake__string_t *string, cake__parts_t *out)
+{
+    if (!cake__parts_are_left(txn, CAKE__KEY_STRING, key, out))
+        return false;
+    prefer_document_ttl(out, string);
+    return true;
+}
+
+/* Increments are invisible if the document is not a number. */
+static void include_counter(cake__string_t *string, const cake__counter_t *counter)
+{
+    const cake_slice_t *base = string->has_document ? &string->document.value : NULL;
+    if (!counter->has_value || !cake__number_plus(base, counter->value, string->number, &string->text))
+        return;
+    string->expires_ms = string->has_document ? string->expires_ms : counter->parts->expires_ms;
+    string->counted = cake__counter_written(counter);
+    string->is_there = true;
+}
+
+void cake__string_add_counter(cake__txn_t *txn, cake_slice_t key, cake__string_t *string)
+{
+    cake__parts_t shares;
+    cake__counter_t counter;
+    if (!cake__string_find_shares(txn, key, string, &shares))
+        return;
+    cake__counter_open(&counter, &shares, NULL);
+    include_counter(string, &counter);
+    cake__counter_free(&counter);
+}
+
+void cake__string_get(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
+{
+    cake__string_get_document(txn, key, out);
+    cake__string_add_counter(txn, key, out);
+}
+
+void cake__string_set(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)
+{
+    cake__record_key_t room;
+    cake_slice_t document;
+    if (!cake__document_of(key, &room, &document))
+        cake__refuse_key(txn);
+    cake__txn_put(txn, document, value, expires_ms);
+    cake__key_replace_parts(txn, key, expires_ms);
+}
+
+/* A register has no shares. */
+static cake__added_t add_to_register(cake__txn_t *txn, cake_slice_t key, cake__string_t *string, int64_t by,
+                                     int64_t *sum)
+{
+    cake__added_t added = cake__number_add(string->is_there ? &string->text : NULL, by, sum);
+    if (added == CAKE__ADDED && cake__number_plus(NULL, *sum, string->number, &string->text))
+        cake__string_set(txn, key, string->text, string->expires_ms);
+    return added;
+}
+
+cake__added_t cake__string_add(cake__txn_t *txn, cake_slice_t key, int64_t by, int64_t *sum)
+{
+    cake__string_t string;
+    cake__parts_t shares;
+    cake__counter_t counter;
+    *sum = 0;
+    cake__string_get_document(txn, key, &string);
+    if (txn->copy != NULL)
+        return add_to_register(txn, key, &string, by, sum);
+    if (!cake__parts_open(txn, CAKE__KEY_STRING, key, &shares))
+        return CAKE__ADDED;
+    prefer_document_ttl(&shares, &string);
+    if (txn->count > 0) /* A pipeline of increments scans the stored shares once, unless a SET arrives meanwhile. */
+        shares.snapshot_id =
+            (cake__hash_bytes(key.data, key.len) ^ cake__mix64(string.has_document ? string.document.version : 0)) | 1;
+    cake__counter_open(&counter, &shares, NULL);
+    include_counter(&string, &counter);
+    cake__added_t added = cake__number_add(string.is_there ? &string.text : NULL, by, sum);
+    if (added == CAKE__ADDED && !cake__counter_add(&counter, by))
+        added = CAKE__ADDED_TOO_MUCH;
+    if (added == CAKE__ADDED && string.expires_ms == 0)
+        cake__parts_forget_expiry(&shares);
+    else if (added == CAKE__ADDED)
+        cake__parts_set_expiry(&shares, string.expires_ms);
+    cake__counter_flush(&counter);
+    cake__counter_free(&counter);
+    return added;
+}
