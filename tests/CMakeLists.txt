@@ -16,6 +16,10 @@ endforeach()
 add_executable(mutants-hunt mutants/hunt.c)
 target_link_libraries(mutants-hunt PRIVATE cake_all)
 
+# interfaces_test.py calls the C API through this program.
+add_executable(interfaces-driver interfaces/driver.c)
+target_link_libraries(interfaces-driver PRIVATE cake_all)
+
 # Tests that are scripts. Each gets the directory with the programs of this build as its argument.
 file(GLOB scripts CONFIGURE_DEPENDS *_test.sh)
 foreach(script ${scripts})
