@@ -19,7 +19,6 @@ import subprocess
 import sys
 import time
 from typing import ClassVar
-from unittest.mock import ANY
 
 from processes import DATACAKE, ENVIRONMENT, PATIENCE_S, Answer, Node, run_test, wait_for
 from redis_client import Client
@@ -151,6 +150,8 @@ def apply_to_counter(key, op, via):
             return MISSING if key.is_empty else key.number
         return MISSING if key.counter is None else key.counter
     if op.action == "put":
+        if not fits((key.document or 0) + op.value):
+            return OVERFLOW
         key.counter, key.increments = op.value, {}
         if key.document is None:  # Otherwise the TTL belongs to the document, which stays.
             key.days = None
@@ -205,8 +206,7 @@ def expected_by_kind(key):
     """Returns what HTTP and C read when they ask for the key's document and for each kind."""
     view = {}
     if key.kind == "counter":
-        # Known problem: GET /kv and cake_counter_sum report no TTL for a counter that has no document.
-        view["sum"] = key.number, ANY if key.document is None and key.days else key.days
+        view["sum"] = key.number, key.days
     if key.counter is not None:
         view["counter"] = key.counter, key.days
     if key.elements:
@@ -445,18 +445,13 @@ def draw(rng, model, via):
     return Operation(action, kind, key, element, value)
 
 
-def is_left_out(key, op, via):
+def is_left_out(key, op):
     """Returns whether the operation would reach a known problem. Remove a case here when the problem is fixed."""
     if key.kind != op.kind:
         return False
     if op.action == "expire_element":
         # HTTP and C can read an element that only increments have created, but a TTL change does not find it.
         return op.element in key.elements and op.element not in key.written
-    if op.kind == "counter" and op.action in ("put", "add") and via != "redis":
-        # HTTP and C accept a counter whose sum with the document overflows.
-        counter = op.value + ((key.counter or 0) if op.action == "add" else 0)
-        if fits(counter) and not fits((key.document or 0) + counter):
-            return True
     if op.action != "add" or op.kind == "sorted":
         return False
     # An increment fails although the result fits, if the counter alone or the share of one writer would overflow.
@@ -500,7 +495,7 @@ def compare(cluster, seed, steps):
     for step in range(1, steps + 1):
         interface = rng.choices(interfaces, (1, 1, 2, 2))[0]
         op = draw(rng, model, interface.via)
-        while is_left_out(model[op.key], op, interface.via):
+        while is_left_out(model[op.key], op):
             op = draw(rng, model, interface.via)
         history[op.key].append(f"{step:6} {interface.name:16} {' '.join(map(str, interface.words(op)))}")
         try:

@@ -1,5 +1,6 @@
 """Clients of Redis on real clusters: what they write on one node is on the others, also what two write at the same time."""
 import importlib.util
+import json
 import re
 import signal
 import ssl
@@ -142,11 +143,43 @@ def test_an_export_says_what_it_leaves_out(cluster):
     assert client("RPUSH", "l", "a", "b") == 2 and client("HSET", "h", "", "v") == 1
     assert client("SET", "", "v") == b"OK" and client("SET", b"\xff", "v") == b"OK"
     done = node.run("export", "redis-0")
-    assert done.status == 5 and "of 4 keys" in done.err and len(done.out.splitlines()) == 1
+    assert done.status == 5 and "of 3 keys" in done.err and len(done.out.splitlines()) == 3
     assert client("DEL", "l", "h") == 2 and node.ask("GET", "/unlisted/redis-0").json() == {"count": 2}
     assert all(client("RPUSH", f"l{i}", "a") == 1 for i in range(1100))  # more than are looked at in one go
     assert node.ask("GET", "/unlisted/redis-0").json() == {"count": 1102}
-    assert "of 1102 keys" in node.run("export", "redis-0").err
+    assert "of 2 keys" in node.run("export", "redis-0").err
+
+
+def test_lists_are_exported_and_imported(cluster):
+    (node,), (client,) = start(cluster, 1, "--redis-db", "0=data", "--redis-db", "1=data")
+    items = [b"first", b"inserted", b"\xff\0", b"", *(b"%d" % i for i in range(1500))]
+    assert client("RPUSH", "l", *items[2:]) == 1502 and client("LPUSH", "l", items[0]) == 1503
+    assert client("LINSERT", "l", "AFTER", *items[:2]) == 1504 and client("EXPIRE", "l", 86400) == 1
+    assert node.run("ls", "redis-0", "--kind", "lists").out == "l\n"
+    page = [json.loads(line) for line in node.ask("GET", "/lists/redis-0/l?limit=2").body.splitlines()]
+    assert [line["value"] for line in page] == ["first", "inserted"]
+
+    export = node.run("export", "redis-0")
+    (cluster.dir / "export").write_text(export.out)
+    for _ in range(2):  # A repeated import does not duplicate the items.
+        assert export.status == 0 and node.run("import", "redis-1", str(cluster.dir / "export")).status == 0
+    assert client("SELECT", 1) == b"OK" and client("LRANGE", "l", 0, -1) == items and client("TTL", "l") > 80000
+    assert client("RPUSH", "l", "last") == 1505 and client("LINDEX", "l", -1) == b"last"
+
+    assert node.ask("PATCH", "/lists/redis-1/l?ttl=none").status == 200 and client("TTL", "l") == -1
+    assert node.ask("DELETE", "/lists/redis-1/l").status == 200 and client("EXISTS", "l") == 0
+    refused = node.ask("POST", "/kv/redis-1", b'{"list":"l","position":"1","value":"a"}\n')
+    assert b"must be the position" in refused.body and client("EXISTS", "l") == 0
+
+
+def test_the_process_memory_limit_counts_the_overhead_of_small_keys(cluster):
+    _, (client,) = start(cluster, 1, "--storage", "memory", "--max-process-memory-mib", "64", "--redis-db", "0=data")
+    for batch in range(200):  # These keys and values have only 2 MiB together.
+        reply = client("MSET", *(word for i in range(1000) for word in (f"{batch}:{i}", "v")))
+        if reply != b"OK":
+            break
+    assert "OOM" in str(reply) and 100_000 < client("DBSIZE") < 130_000
+    assert client("DEL", "0:0") == 1
 
 
 def test_http_reads_and_writes_numbers_as_clients_do(cluster):

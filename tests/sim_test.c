@@ -77,6 +77,11 @@ static const struct {
     {37000200, "all", false, "verify reported an expired document whose value had been released meanwhile", 0},
     {38100606, "all", false, "an overwritten increment counted again after SET and FLUSHDB had raced", 0},
     {39000471, "all", false, "folding the shares of a counter made its expiry cover later increments", 0},
+    {39100007, "all", false, "the checker expected recent contact with a node that had only just started", 0},
+    {39100140, "all", false, "the checker expected a node to know all versions at the start of the cluster", 0},
+    {39101663, "all", false, "SCAN missed a counter that SET had replaced with a document", 0},
+    {39102091, "all", false, "a node with a slow clock continued a counter share after its expiry was final", 0},
+    {39102266, "all", false, "the same, after the clocks of the majority had jumped ahead", 0},
     {4001408, "all", false, "the checker looked just as a node wrote the end of a collection", 0},
 };
 

@@ -195,11 +195,15 @@ CAKE_API void cake_storage_free(cake_storage_t *storage); /* the same, not inlin
  * meanwhile. A read begins at once, however long it is, and copies nothing. What is replaced or erased during a read is
  * freed when the read has ended, and does not count for max_bytes. Until then erasing needs memory, too.
  * A batch that only deletes may pass max_bytes by a sixteenth. Tombstones have a separate budget, which is max_bytes or
- * 16 MiB, whichever is larger. Only the tombstones beyond that budget count toward max_bytes. */
+ * 16 MiB, whichever is larger. Only the tombstones beyond that budget count toward max_bytes.
+ *
+ * max_footprint_bytes is an alternative to max_bytes. It also counts the memory that the process uses to index each
+ * record, and it includes the tombstones, whose budget is a quarter of it. Setting both limits causes CAKE_EINVAL. */
 typedef struct cake_memory_options {
     size_t size;
-    const cake_alloc_t *alloc; /* NULL: the C library's */
-    uint64_t max_bytes;        /* of keys and values; writes above it fail with CAKE_ENOSPC; 0: no limit */
+    const cake_alloc_t *alloc;    /* NULL: the C library's */
+    uint64_t max_bytes;           /* of keys and values; writes above it fail with CAKE_ENOSPC; 0: no limit */
+    uint64_t max_footprint_bytes; /* This limits the memory that the data occupies. Default: no limit. */
 } cake_memory_options_t;
 
 #define CAKE_MEMORY_OPTIONS_INIT CAKE_SIZED(cake_memory_options_t)

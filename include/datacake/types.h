@@ -1,9 +1,9 @@
-/* datacake/types.h: counters and collections (maps, sets and sorted sets), the data types that merge (CRDTs).
+/* datacake/types.h: counters and collections (maps, sets, sorted sets and lists), the data types that merge (CRDTs).
  *
  * Counters and collections live in any keyspace of a store, next to its documents. Several nodes may change the same
  * counter or collection concurrently, even during a network partition. The increments of all nodes add up, and a
  * collection contains the elements that any node has added. docs/concepts/collections.md has the merge rules, with
- * examples, and lists the known problems.
+ * examples.
  *
  *   cake_types_t *types;
  *   int64_t visitors;
@@ -15,7 +15,9 @@
  *
  * - A read returns the local node's copy. Changes from other nodes arrive shortly after they are made, or when the
  *   nodes can reach each other again. A level argument is the consistency level of a write.
- * - One key can name a counter, a map, a set and a sorted set at the same time. These four values are independent.
+ * - One key can name a counter and a collection of each type at the same time, and these values are independent. The
+ *   exception is a keyspace that this node serves as a Redis database. There a key has one type, and a write of another
+ *   type fails with CAKE_EINVAL.
  * - An element is a field of a map, or a member of a set or sorted set. Each element is stored as a separate document,
  *   so the cost of a change does not depend on the size of the collection. Of two changes to the same element, the
  *   later change wins. A collection exists as long as it has at least one element.
@@ -34,9 +36,6 @@
  * - A function whose name ends in _async copies its arguments and does not block. If it returns 0, its callback runs
  *   exactly once on the event loop thread, and never from inside the call. If it returns an error, the callback never
  *   runs.
- * - Once a Redis client has incremented a field or a score in the keyspace (HINCRBY, ZINCRBY), every write to a map or
- *   a sorted set performs a read first. On the event loop thread, such a write returns CAKE_EDEADLK unless the storage
- *   backend is in memory. This also applies to the _async functions.
  *
  * In the comments below, "a store error" means any error that <datacake/store.h> lists for a read or a write, or one of
  * these two errors:
@@ -62,8 +61,7 @@ typedef struct cake_types cake_types_t;
 typedef struct cake_types_options {
     /* CAKE_TYPES_OPTIONS_INIT sets this member to the size of the struct. */
     size_t size;
-    /* The handle keeps up to this many counters in memory, and reads other counters from the storage backend on demand.
-     * Default: 65,536. */
+    /* This member is ignored. */
     size_t cached;
 } cake_types_options_t;
 
@@ -71,8 +69,8 @@ typedef struct cake_types_options {
 #define CAKE_TYPES_OPTIONS_INIT CAKE_SIZED(cake_types_options_t)
 
 /* Opens the counters and collections of a keyspace and stores a new handle in *types. options may be NULL. Open each
- * keyspace once and share the handle between threads, because every handle stores its own share of each counter that
- * it changes.
+ * keyspace once and share the handle between threads, because every open handle stores its own share of each counter
+ * that it changes.
  *
  * If the keyspace already has application documents whose keys begin with the byte 0xFF, those documents stay
  * unchanged, and later calls on the handle return CAKE_ECONFLICT.
@@ -89,12 +87,13 @@ CAKE_API int cake_types_close(cake_types_t *types);
 
 /* ---- TTL of a whole counter or collection ------------------------------------------------------------------------ */
 
-/* This enumeration names the four data types. */
+/* This enumeration names the data types. */
 typedef enum cake_kind {
     CAKE_COUNTER, /* A counter holds a signed 64-bit integer. */
     CAKE_MAP,     /* A map holds named fields with values. */
     CAKE_SET,     /* A set holds members without values. */
-    CAKE_SORTED   /* A sorted set holds members that are ordered by their scores. */
+    CAKE_SORTED,  /* A sorted set holds members that are ordered by their scores. */
+    CAKE_LIST     /* A list holds a sequence of items. */
 } cake_kind_t;
 
 /* Sets the TTL of a whole counter or collection to ttl_ms milliseconds from now. A ttl_ms of 0 removes the TTL. Of two
@@ -412,6 +411,42 @@ CAKE_API int cake_sorted_expire_async(cake_types_t *types, cake_key_t set, cake_
 CAKE_API int cake_sorted_clear_async(cake_types_t *types, cake_key_t set, cake_consistency_t level, cake_done_fn fn,
                                      void *arg);
 
+/* ---- Lists ------------------------------------------------------------------------------------------------------- */
+
+/* Calls fn for each item of a list, from the first item to the last. Redis clients create lists, with commands such as
+ * RPUSH. The value of each document is the item. Its key is the item's position, an opaque byte string that never
+ * changes. To continue a scan, set range->after to a position. The other arguments and the results are those of
+ * cake_map_scan. */
+CAKE_API int cake_list_scan(cake_types_t *types, cake_key_t list, const cake_scan_t *range, cake_doc_fn fn, void *arg);
+
+/* Stores the number of items in *size, or 0 if the list does not exist. The function scans the whole list. Returns 0 or
+ * a store error. */
+CAKE_API int cake_list_size(cake_types_t *types, cake_key_t list, uint64_t *size);
+
+/* Puts and deletes count items of a list in one atomic write, as cake_map_write does for fields. The key of each edit
+ * is a position that cake_list_scan has reported, for this list or for another one. Use this function to copy a list,
+ * or to replace or remove its items. An item cannot have a TTL of its own.
+ *
+ * The call blocks. Returns 0, CAKE_EINVAL if a key is not a position or an edit has a TTL, or an error of
+ * cake_map_write. */
+CAKE_API int cake_list_write(cake_types_t *types, cake_key_t list, const cake_edit_t *items, size_t count,
+                             const cake_write_options_t *options, cake_result_t *result);
+
+/* Deletes all items of a list that are older than this call. The rules and errors are those of cake_map_clear. The call
+ * blocks. */
+CAKE_API int cake_list_clear(cake_types_t *types, cake_key_t list, cake_consistency_t level);
+
+/* Returns whether these bytes have the form of a position in a list. */
+CAKE_API bool cake_list_is_position(cake_slice_t bytes);
+
+/* Starts cake_list_write without blocking. fn receives the result. */
+CAKE_API int cake_list_write_async(cake_types_t *types, cake_key_t list, const cake_edit_t *items, size_t count,
+                                   const cake_write_options_t *options, cake_done_fn fn, void *arg);
+
+/* Starts cake_list_clear without blocking. fn receives the result. */
+CAKE_API int cake_list_clear_async(cake_types_t *types, cake_key_t list, cake_consistency_t level, cake_done_fn fn,
+                                   void *arg);
+
 /* ---- Listing counters and collections ---------------------------------------------------------------------------- */
 
 /* This struct describes one counter or collection in a listing. */
@@ -426,7 +461,7 @@ typedef struct cake_listed {
  * continue. Any other value stops the listing, which returns that value. */
 typedef int (*cake_listed_fn)(void *arg, const cake_listed_t *listed);
 
-/* Calls fn for each counter, map, set or sorted set in the keyspace, depending on kind, in bytewise order of their
+/* Calls fn for each counter or collection of the given kind in the keyspace, in bytewise order of their
  * keys. range restricts the keys, and NULL selects all keys. On the event loop thread, this function works only with
  * the in-memory storage backend.
  *
@@ -435,13 +470,18 @@ CAKE_API int cake_types_list(cake_types_t *types, cake_kind_t kind, const cake_s
                              void *arg);
 
 /* Calls fn for each key that begins with prefix and holds data that only Redis clients can read. Other listings omit
- * this data, which consists of lists, strings whose key is empty or begins with the byte 0xFF, and elements with an
- * empty name.
+ * this data, which consists of strings whose key is empty or begins with the byte 0xFF, and elements with an empty
+ * name.
  *
  * One call examines a few hundred keys, and place is a cursor for the next call. Set *place_len to 0 before the first
  * call. Then call the function again with the same place and *place_len, until it sets *place_len to 0.
  *
  * Returns 0, the first nonzero result of fn, CAKE_EINVAL if the cursor is invalid, or a store error. */
+CAKE_API int cake_types_redis_only(cake_types_t *types, cake_slice_t prefix, uint8_t place[CAKE_KEY_MAX],
+                                   size_t *place_len, cake_listed_fn fn, void *arg);
+
+/* Works like cake_types_redis_only, but also reports every list. Use this function if your program does not read
+ * lists. */
 CAKE_API int cake_types_unlisted(cake_types_t *types, cake_slice_t prefix, uint8_t place[CAKE_KEY_MAX],
                                  size_t *place_len, cake_listed_fn fn, void *arg);
 
@@ -468,8 +508,8 @@ typedef struct cake_typed_change {
     uint64_t ends_ms;
     /* This member is true if a Redis client incremented the field or score. Read the element to get its new value. */
     bool is_added;
-    /* This member is true if the change affects nothing that the functions in this header can read. Ignore such a
-     * change. */
+    /* This member is true if the change affects a list, or nothing that the functions in this header can read. Ignore
+     * such a change. */
     bool is_silent;
     /* If a field was put, this is its new value. */
     cake_slice_t value;

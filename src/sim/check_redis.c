@@ -103,9 +103,11 @@ static bool is_explained(const cake__redis_act_t *act, const cake__answer_t *err
         return has_level || has_gone(act->talk);
     if (ends_with(error->text, cake_strerror(CAKE_ENOTFOUND)) || ends_with(error->text, cake_strerror(CAKE_ECONFLICT)))
         return trial->result->jumps > 0; /* a clock that was put back shows what has ended: that cannot be extended */
-    if (is_error(error, "ERR"))          /* a new node and the others do not know all versions at once */
-        return (plan->has_versions || trial->result->joins + trial->result->disk_losses > 0) &&
-               is_about_version(error->text);
+    /* A new node needs some seconds to learn the versions of the others. At the start of a run, all nodes are new. */
+    bool has_new_nodes =
+        trial->result->joins + trial->result->disk_losses > 0 || cake__world_now_ns(trial->world) < 3 * CAKE__SECOND_NS;
+    if (is_error(error, "ERR"))
+        return (plan->has_versions || has_new_nodes) && is_about_version(error->text);
     return is_error(error, "LOADING") || (has_level && is_error(error, "NOREPLICAS"));
 }
 

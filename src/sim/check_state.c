@@ -53,7 +53,10 @@ void cake__check_peers(cake__trial_node_t *node)
     cake__trial_t *trial = node->trial;
     cake_peer_info_t *peers;
     size_t count;
-    uint64_t calm_ms = (cake__world_now_ns(trial->world) - trial->calm_since_ns) / CAKE_NS_PER_MS;
+    uint64_t calm_since_ns = trial->calm_since_ns; /* A node can stay down for a while after the faults have ended. */
+    for (uint32_t i = 0; i < trial->node_count; i++)
+        calm_since_ns = cake__max_u64(calm_since_ns, trial->nodes[i]->started_ns);
+    uint64_t calm_ms = (cake__world_now_ns(trial->world) - calm_since_ns) / CAKE_NS_PER_MS;
     int err = cake_store_peers(node->store, &peers, &count);
     if (err != 0 || count != trial->node_count - 1)
         cake__violation(trial, "state", "node %u listed %zu of its %u peers: %s", node->id, count,

@@ -195,6 +195,7 @@ void cake__node_up(cake__trial_node_t *node, bool with_seeds)
     CAKE_ASSERT(node->state == CAKE__IS_DOWN);
     node->state = CAKE__IS_STARTING;
     node->starts++;
+    node->started_ns = cake__world_now_ns(trial->world);
     if (cake__host_env(node->host) == NULL)
         (void)cake__host_start(node->host);
     cake__note_of(node, CAKE__MARK_EVENT, "starts");

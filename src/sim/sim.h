@@ -188,6 +188,7 @@ struct cake__trial_node {
     cake__process_state_t state;
     bool is_paused, is_slow, has_lost_disk;
     uint32_t starts;
+    uint64_t started_ns; /* This is the time of the last start. */
     uint64_t generation;
     uint32_t center; /* the number of its data centre, from 0 */
     char address[CAKE_ADDR_TEXT_MAX], data_center[16];

@@ -576,6 +576,11 @@ uint64_t cake__memory_bytes(cake_storage_t *storage)
     return usage.bytes - usage.tombstone_bytes;
 }
 
+bool cake__memory_counts_overhead(cake_storage_t *storage)
+{
+    return usage_of(storage).counts_overhead;
+}
+
 bool cake__memory_has_many_tombstones(cake_storage_t *storage)
 {
     const cake__usage_t usage = usage_of(storage);
@@ -763,11 +768,13 @@ int cake_memory_open_with(const cake_memory_options_t *options, cake_storage_t *
     *storage = NULL;
     if (options != NULL && cake__options_copy(&chosen, sizeof chosen, options) != 0)
         return CAKE_EINVAL;
+    if (chosen.max_bytes != 0 && chosen.max_footprint_bytes != 0)
+        return CAKE_EINVAL;
     cake_alloc_t alloc = *cake__alloc_or_default(chosen.alloc);
     memory_t *memory = cake__malloc(&alloc, sizeof *memory);
     if (memory == NULL)
         return CAKE_ENOMEM;
-    *memory = (memory_t){.base.ops = &memory_ops, .alloc = alloc, .usage.max_bytes = chosen.max_bytes};
+    *memory = (memory_t){.base.ops = &memory_ops, .alloc = alloc, .usage = cake__usage_of_options(&chosen)};
     cake__rwlock_init(&memory->lock);
     cake__map_init(&memory->names, &memory->alloc);
     memory->spares.alloc = &memory->alloc;

@@ -39,6 +39,20 @@ static inline bool cake__slice_has_prefix(cake_slice_t text, cake_slice_t prefix
  * tombstones. Both return 0 for any other backend. */
 uint64_t cake__memory_limit(cake_storage_t *storage);
 uint64_t cake__memory_bytes(cake_storage_t *storage);
+/* Returns whether the limit and the bytes include the overhead of each row (max_footprint_bytes). */
+bool cake__memory_counts_overhead(cake_storage_t *storage);
+
+/* A row costs the process this much memory in addition to its key and value: in the backend, in the CRDT and in the
+ * index of expiry times. A record of a counter or collection may also need an entry in the key directory. Both numbers
+ * were measured just after the hash tables had doubled. */
+#define CAKE__DOCUMENT_OVERHEAD 192u
+#define CAKE__PART_OVERHEAD     352u
+
+static inline uint64_t cake__row_overhead(cake_slice_t key)
+{
+    return key.len > 0 && *(const uint8_t *)key.data == 0xff ? CAKE__PART_OVERHEAD : CAKE__DOCUMENT_OVERHEAD;
+}
+
 /* Returns whether this is an in-memory backend with a limit, whose tombstones use more than half of their budget. */
 bool cake__memory_has_many_tombstones(cake_storage_t *storage);
 /* These keys will be asked for soon: the processor fetches their rows side by side, not one after another. Does

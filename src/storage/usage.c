@@ -1,6 +1,7 @@
 #include "storage/usage.h"
 
 #include "base/deadline.h"
+#include "storage/storage.h"
 
 #define TOMBSTONE_BUDGET_MIN (UINT64_C(16) << 20)
 
@@ -11,30 +12,40 @@ static bool is_gone(uint64_t seq, cake_slice_t value)
            cake__deadline_ms(value.data) == CAKE__GONE_MS;
 }
 
-static uint64_t row_bytes(const cake__memory_row_t *row)
+cake__usage_t cake__usage_of_options(const cake_memory_options_t *options)
 {
-    return row == NULL ? 0 : (uint64_t)row->key_len + row->value_len;
+    const uint64_t footprint = options->max_footprint_bytes, budget = footprint / 4;
+    if (footprint == 0)
+        return (cake__usage_t){.max_bytes = options->max_bytes,
+                               .tombstone_budget = cake__max_u64(options->max_bytes, TOMBSTONE_BUDGET_MIN)};
+    /* Deletes may exceed max_bytes by a sixteenth, which is a seventeenth of the total. */
+    const uint64_t rest = footprint - budget;
+    return (cake__usage_t){.max_bytes = rest - rest / 17, .tombstone_budget = budget, .counts_overhead = true};
 }
 
-static uint64_t tombstone_bytes(const cake__memory_row_t *row)
+static uint64_t row_bytes(const cake__usage_t *usage, const cake__memory_row_t *row)
 {
-    return row != NULL && (row->is_tombstone || is_gone(row->dot.seq, cake__row_value(row))) ? row_bytes(row) : 0;
+    if (row == NULL)
+        return 0;
+    return (uint64_t)row->key_len + row->value_len +
+           (usage->counts_overhead ? cake__row_overhead(cake__row_key(row)) : 0);
+}
+
+static bool is_tombstone(const cake__memory_row_t *row)
+{
+    return row != NULL && (row->is_tombstone || is_gone(row->dot.seq, cake__row_value(row)));
 }
 
 void cake__usage_replace(cake__usage_t *usage, const cake__memory_row_t *removed, const cake__memory_row_t *added)
 {
-    usage->bytes += row_bytes(added) - row_bytes(removed);
-    usage->tombstone_bytes += tombstone_bytes(added) - tombstone_bytes(removed);
-}
-
-static uint64_t tombstone_budget(const cake__usage_t *usage)
-{
-    return cake__max_u64(usage->max_bytes, TOMBSTONE_BUDGET_MIN);
+    const uint64_t removed_bytes = row_bytes(usage, removed), added_bytes = row_bytes(usage, added);
+    usage->bytes += added_bytes - removed_bytes;
+    usage->tombstone_bytes += (is_tombstone(added) ? added_bytes : 0) - (is_tombstone(removed) ? removed_bytes : 0);
 }
 
 uint64_t cake__usage_charged(const cake__usage_t *usage)
 {
-    return usage->bytes - cake__min_u64(usage->tombstone_bytes, tombstone_budget(usage));
+    return usage->bytes - cake__min_u64(usage->tombstone_bytes, usage->tombstone_budget);
 }
 
 /* Deleting a counter writes a share that records the deletion. The layout is in types/encoding/share.c. */
@@ -45,11 +56,18 @@ static bool is_counter_reset(const cake_write_t *write)
     return is_share && write->key.len > 0 && *(const uint8_t *)write->key.data == 0xff;
 }
 
+/* A TTL is another way to free memory. The layout of its key is in store/documents/lease.h. */
+static bool is_collection_ttl(const cake_write_t *write)
+{
+    return cake__slice_has_prefix(write->key, cake__slice_str("\xffl"));
+}
+
 static bool only_deletes(const cake_batch_t *batch)
 {
     for (size_t i = 0; i < batch->write_count; i++) {
         const cake_write_t *write = &batch->writes[i];
-        if (write->kind == CAKE_WRITE_PUT && !is_gone(write->dot.seq, write->value) && !is_counter_reset(write))
+        if (write->kind == CAKE_WRITE_PUT && !is_gone(write->dot.seq, write->value) && !is_counter_reset(write) &&
+            !is_collection_ttl(write))
             return false;
     }
     return batch->write_count > 0;
@@ -71,5 +89,5 @@ bool cake__usage_allows(const cake__usage_t *before, const cake__usage_t *after,
 
 bool cake__usage_has_many_tombstones(const cake__usage_t *usage)
 {
-    return usage->max_bytes != 0 && usage->tombstone_bytes > tombstone_budget(usage) / 2;
+    return usage->max_bytes != 0 && usage->tombstone_bytes > usage->tombstone_budget / 2;
 }

@@ -33,9 +33,6 @@
 #include "store/wire/pack.h"
 #include "store/writing/write.h"
 
-#define IDENTITY_META "identity"
-#define FORMAT        1u
-
 #define CALLERS_TICK_MS   1u
 #define HAND_OVER_TICK_MS 1u
 #define HAND_OVER_MS      1000u
@@ -415,14 +412,15 @@ static int on_identity(opening_t *opening, cake_slice_t value)
         return CAKE_ECORRUPT;
     cake_node_t *node = opening->store->node;
     const cake_log_t *log = opening->store->log;
-    if (format != FORMAT) {
+    if (format == 0 || format > CAKE__STORE_FORMAT) {
         cake__log(log, CAKE_LOG_ERROR,
                   "the stored data has format %u, but this version (%s) supports format %u: run the version that wrote "
                   "the data",
-                  format, cake_version(), FORMAT);
+                  format, cake_version(), CAKE__STORE_FORMAT);
         return CAKE_EVERSION;
     }
     opening->has_identity = true;
+    opening->store->lanes->has_format_2 |= format == 2;
     if (node_id == cake_node_id(node) && cake__slice_equal(cluster_id, cake__slice_str(cake_node_cluster_id(node))))
         return 0;
     cake__log(log, CAKE_LOG_ERROR,
@@ -446,7 +444,7 @@ static int on_own_meta(void *arg, cake_slice_t name, cake_slice_t value)
 {
     opening_t *opening = arg;
     cake_store_t *store = opening->store;
-    if (cake__slice_equal(name, cake__slice_str(IDENTITY_META)))
+    if (cake__slice_equal(name, cake__slice_str(CAKE__IDENTITY_META)))
         opening->err = on_identity(opening, value);
     else if (cake__slice_equal(name, cake__slice_str(CAKE_JOINED_META)))
         opening->err = cake__join_load(store, value);
@@ -455,14 +453,19 @@ static int on_own_meta(void *arg, cake_slice_t name, cake_slice_t value)
     return opening->err;
 }
 
+void cake__put_identity(const cake_store_t *store, uint8_t format, cake__buf_t *out)
+{
+    cake__put_u8(out, format);
+    cake__put_u16(out, cake_node_id(store->node));
+    cake__put_string(out, cake__slice_str(cake_node_cluster_id(store->node)));
+}
+
 static int write_identity(cake_store_t *store)
 {
     cake__buf_t value;
     cake__buf_init(&value, store->alloc);
-    cake__put_u8(&value, FORMAT);
-    cake__put_u16(&value, cake_node_id(store->node));
-    cake__put_string(&value, cake__slice_str(cake_node_cluster_id(store->node)));
-    const cake_meta_write_t meta = {cake__slice_str(IDENTITY_META), cake__buf_slice(&value)};
+    cake__put_identity(store, 1, &value);
+    const cake_meta_write_t meta = {cake__slice_str(CAKE__IDENTITY_META), cake__buf_slice(&value)};
     const cake_batch_t batch = {.lane = 0, .metas = &meta, .meta_count = 1};
     int err = value.err != 0 ? value.err : store->storage->ops->write(store->storage, &batch);
     cake__buf_free(&value);

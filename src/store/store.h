@@ -19,8 +19,8 @@
  *   watching      changes from now on, or since a position
  *   verifying     looking for damage
  *
- * Here: opening and closing, statistics, handles of one keyspace. Everything runs on the loop thread unless it says
- * otherwise. */
+ * Here: opening and closing, statistics, handles of one keyspace, and the interface for the Redis port (frontend.h).
+ * Everything runs on the loop thread unless it says otherwise. */
 #ifndef CAKE_STORE_STORE_H
 #define CAKE_STORE_STORE_H
 
@@ -145,6 +145,13 @@ static inline int cake__store_enter(cake_store_t *store)
 {
     return store == NULL ? CAKE_EINVAL : cake__callers_enter(&store->callers);
 }
+
+/* This metadata entry holds the format of the stored data, the node ID and the cluster ID. A store starts in format 1,
+ * and changes to format 2 with its first lease or collection tombstone of that format (documents/lease.h). Older
+ * versions would misread those records, and refuse to open format 2. */
+#define CAKE__IDENTITY_META "identity"
+#define CAKE__STORE_FORMAT  2u
+void cake__put_identity(const cake_store_t *store, uint8_t format, cake__buf_t *out);
 
 /* Runs fn on the loop, between enter and leave. */
 int cake__store_run(cake_store_t *store, cake__loop_fn fn, void *arg);

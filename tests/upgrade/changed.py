@@ -85,6 +85,17 @@ CHANGED_SINCE_0_1_0: list[Change] = [
 ]
 
 
+CHANGED_SINCE_0_2_0: list[Change] = [
+    Change(
+        "redis_test.py",
+        """"of 4 keys" in done.err and len(done.out.splitlines()) == 1""",
+        """"of 3 keys" in done.err and len(done.out.splitlines()) == 3""",
+        "an export no longer omits lists",
+    ),
+    Change("redis_test.py", "of 1102 keys", "of 2 keys", "an export no longer omits lists"),
+]
+
+
 def apply_changes(tests: pathlib.Path, changes: list[Change]) -> None:
     for change in changes:
         path = tests / change.file
@@ -103,8 +114,7 @@ def apply_rewordings(tree: pathlib.Path) -> None:
 
 
 def main(release: str, tree: pathlib.Path) -> None:
-    if release == "0.1.0":
-        apply_changes(tree / "tests", CHANGED_SINCE_0_1_0)
+    apply_changes(tree / "tests", CHANGED_SINCE_0_1_0 if release == "0.1.0" else CHANGED_SINCE_0_2_0)
     apply_rewordings(tree)
 
 

@@ -147,7 +147,7 @@ def assert_same(found, expected, what):
 
 
 def open_stored_data(cluster, storage):
-    """The versions take turns on one data directory, after a clean stop and after a kill."""
+    """The versions take turns on one data directory, until today's version writes a TTL in its own format."""
     node = start(cluster, RELEASED, "--storage", storage)
     choose_acceptors(cluster)
     marks = ["first"]
@@ -155,7 +155,10 @@ def open_stored_data(cluster, storage):
     expected = backed_up = read_everything(node, marks)
     assert expected[b"counter:shared"][0] == b"5" and expected[b"list:first"][0] == [b"first", b"first", b"inserted", b"last"]
     command(RELEASED, "backup", "--data-dir", str(node.dir / "data"), str(cluster.dir / "backup"))
-    for turn, (end, program) in enumerate([(node.stop, DATACAKE), (node.stop, RELEASED), (node.kill, DATACAKE)]):
+    node.stop()
+    node.program = DATACAKE
+    assert_same(read_everything(node.start(), marks), expected, "after the upgrade")
+    for turn, (end, program) in enumerate([(node.stop, RELEASED), (node.kill, DATACAKE), (node.stop, DATACAKE)]):
         end()
         node.program = program
         assert_same(read_everything(node.start(), marks), expected, f"{program} after {end.__name__}")
@@ -165,6 +168,10 @@ def open_stored_data(cluster, storage):
     assert expected[b"counter:shared"][0] == b"20" and expected[b"hash:shared"][0][b"sum"] == b"12"
     assert expected["/registers/site/sequence"][0] == b"4"
     node.stop()
+    node.program = RELEASED
+    node.start(wait=False)
+    assert node.process.wait(timeout=60) != 0 and "data of format 2" in (node.dir / "log").read_text()
+    node.program = DATACAKE
 
     node.dir = cluster.dir / "restored"
     node.dir.mkdir()

@@ -72,7 +72,8 @@ static const flag_t list_flags[] = {
     {"after", "KEY", "Lists only the keys that sort after KEY. Write KEY exactly as the listing printed it."},
     {"limit", "N", "Lists at most N keys. Default: no limit."},
     {"values", NULL, "Includes the values. Implies --json."},
-    {"kind", "KIND", "Lists the keys of another data type instead of documents: counters, maps, sets or sorted."},
+    {"kind", "KIND",
+     "Lists the keys of another data type instead of documents: counters, maps, sets, sorted or lists."},
     {"json", NULL, "Prints one JSON object per line."},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
@@ -377,7 +378,7 @@ static void add_after(text_t *path, char *separator, const char *key, bool is_js
 /* False: there is no such kind, or a collection is named, too. */
 static bool make_listed(const args_t *args, text_t *path)
 {
-    static const char *const roots[] = {"/counters/", "/maps/", "/sets/", "/sorted/"};
+    static const char *const roots[] = {"/counters/", "/maps/", "/sets/", "/sorted/", "/lists/"};
     const char *kind = args_value(args, "kind", NULL), *root, *key;
     bool is_good = kind == NULL;
     if (kind == NULL)
@@ -402,9 +403,9 @@ static int run_ls(const args_t *args)
     if (status == 0)
         status = args_number(args, "limit", 1, UINT64_MAX / 2, &limit);
     if (status == 0 && !make_listed(args, &path))
-        status =
-            fail(args, EXIT_USAGE,
-                 "--kind must be counters, maps, sets or sorted, and cannot be used with --map, --set or --sorted");
+        status = fail(
+            args, EXIT_USAGE,
+            "--kind must be counters, maps, sets, sorted or lists, and cannot be used with --map, --set or --sorted");
     if (status == 0) {
         add_query(&path, &separator, "prefix", args_value(args, "prefix", NULL));
         add_after(&path, &separator, args_value(args, "after", NULL), is_json);

@@ -1,4 +1,4 @@
-/* export.c: a keyspace as lines of JSON, which import takes: documents, then maps, sets and counters. */
+/* export.c: a keyspace as lines of JSON, which import takes: documents, then collections and counters. */
 #include "client/client.h"
 #include "common/text.h"
 
@@ -51,8 +51,8 @@ static void add_path(text_t *path, const args_t *args, const char *root, const c
     }
 }
 
-/* A node of a version without types has no such path. */
-static int print_all(const args_t *args, client_t *client, const char *root, uint64_t *bytes)
+/* A node of an older version may lack the path. *has_path then becomes false. */
+static int print_all(const args_t *args, client_t *client, const char *root, uint64_t *bytes, bool *has_path)
 {
     text_t path = TEXT_INIT(0);
     response_t response;
@@ -60,6 +60,7 @@ static int print_all(const args_t *args, client_t *client, const char *root, uin
     int err = path.failed ? CAKE_ENOMEM
                           : client_request(client, "GET", path.data, NULL, 0, count_and_print, bytes, &response);
     bool is_done = err == 0 && (response.status == 200 || (response.status == 404 && strcmp(root, "/kv/") != 0));
+    *has_path = is_done && response.status == 200;
     int status = is_done ? 0 : client_fail(args, client, err, &response);
     if (!path.failed)
         response_free(&response);
@@ -68,11 +69,11 @@ static int print_all(const args_t *args, client_t *client, const char *root, uin
 }
 
 /* Who takes the export for a copy has to hear that it is none. */
-static int check_whole(const args_t *args, client_t *client)
+static int check_whole(const args_t *args, client_t *client, bool has_lists)
 {
     text_t path = TEXT_INIT(0);
     response_t response = {0};
-    add_path(&path, args, "/unlisted/", "");
+    add_path(&path, args, "/unlisted/", has_lists ? "?without_lists=1" : "");
     int err = path.failed ? CAKE_ENOMEM : client_request(client, "GET", path.data, NULL, 0, NULL, NULL, &response);
     bool is_told = err == 0 && response.status == 200;
     int status = is_told || (err == 0 && response.status == 404) ? 0 : client_fail(args, client, err, &response);
@@ -83,9 +84,9 @@ static int check_whole(const args_t *args, client_t *client)
     else if (json_integer_value(count) > 0)
         status =
             fail(args, EXIT_OTHER,
-                 "the export is incomplete: it omits the Redis-only data of %lld keys (lists, empty field or member "
+                 "the export is incomplete: it omits the Redis-only data of %lld keys (%sempty field or member "
                  "names, and keys that are empty or start with byte FF); use \"datacake backup\" for a complete copy",
-                 (long long)json_integer_value(count));
+                 (long long)json_integer_value(count), has_lists ? "" : "lists, ");
     json_decref(root);
     response_free(&response);
     text_free(&path);
@@ -95,13 +96,16 @@ static int check_whole(const args_t *args, client_t *client)
 static int run_export(const args_t *args)
 {
     static const char *const roots[] = {"/kv/", "/maps/", "/sets/", "/sorted/", "/counters/"};
+    bool has_path;
     client_t *client = NULL;
     uint64_t bytes = 0;
     int status = client_from_args(args, &client);
     for (size_t i = 0; i < sizeof(roots) / sizeof(roots[0]) && status == 0; i++)
-        status = print_all(args, client, roots[i], &bytes);
+        status = print_all(args, client, roots[i], &bytes, &has_path);
     if (status == 0)
-        status = check_whole(args, client);
+        status = print_all(args, client, "/lists/", &bytes, &has_path);
+    if (status == 0)
+        status = check_whole(args, client, has_path);
     client_close(client);
     return status == 0 && bytes == 0 ? check_name(args) : status;
 }

@@ -10,6 +10,7 @@
 
 #include <datacake/hlc.h>
 #include <datacake/key.h>
+#include <datacake/types.h>
 
 #define JSON_SPACE " \t\r\n"
 
@@ -184,7 +185,7 @@ int line_parse_key(line_t *line, const char *text, size_t len)
 const line_names_t line_names[LINE_KINDS] = {
     [LINE_DOCUMENT] = {"key", NULL, NULL},       [LINE_FIELD] = {"map", "field", NULL},
     [LINE_MEMBER] = {"set", "member", NULL},     [LINE_SCORED] = {"sorted", "member", "score"},
-    [LINE_COUNTER] = {"counter", NULL, "value"},
+    [LINE_COUNTER] = {"counter", NULL, "value"}, [LINE_ITEM] = {"list", "position", NULL},
 };
 
 line_kind_t line_kind_of(const json_t *object)
@@ -246,7 +247,11 @@ static int take_element(line_t *line, const char *text, size_t len, size_t max_v
         err = take_name(line, line_names[line->kind].name, &line->decoded_name, &line->name);
     if (err == 0 && !is_name_short(line))
         return refuse(line, CAKE_EINVAL, "the key is too long; the limit for a map, set or counter is about 450 bytes");
-    if (err == 0 && line->kind == LINE_FIELD)
+    if (err == 0 && line->kind == LINE_ITEM && !cake_list_is_position(line->name))
+        return refuse(line, CAKE_EINVAL, "\"position\" must be the position of a list item, as export prints it");
+    if (err == 0 && line->kind == LINE_ITEM && line->expires_ms != 0)
+        return refuse(line, CAKE_EINVAL, "the expiry time of a list must be on a separate line, without \"position\"");
+    if (err == 0 && (line->kind == LINE_FIELD || line->kind == LINE_ITEM))
         return take_value(line, text, len, max_value_bytes);
     if (err == 0 && line_names[line->kind].number != NULL)
         err = take_number(line, text, len);
@@ -436,7 +441,7 @@ void line_write_element(text_t *out, const line_t *line, uint64_t timestamp)
         text_printf(out, ",\"%s\":", line_names[line->kind].name);
         text_json_bytes(out, line->name);
     }
-    if (line->kind == LINE_FIELD) {
+    if (line->kind == LINE_FIELD || line->kind == LINE_ITEM) {
         text_add(out, ",\"value\":");
         text_json_bytes(out, line->value);
     } else if (line->kind == LINE_COUNTER) {

@@ -16,8 +16,17 @@
  *   {"set": K, "member": NAME}
  *   {"sorted": K, "member": NAME, "score": NUMBER}   "inf" and "-inf" are numbers, too
  *   {"counter": K, "value": NUMBER}                  a whole one
+ *   {"list": K, "position": NAME, "value": V}        an item of a list
  *   {"map": K, "expires": TIME}                      the same of a set and so on: it ends as a whole */
-typedef enum line_kind { LINE_DOCUMENT, LINE_FIELD, LINE_MEMBER, LINE_SCORED, LINE_COUNTER, LINE_KINDS } line_kind_t;
+typedef enum line_kind {
+    LINE_DOCUMENT,
+    LINE_FIELD,
+    LINE_MEMBER,
+    LINE_SCORED,
+    LINE_COUNTER,
+    LINE_ITEM,
+    LINE_KINDS
+} line_kind_t;
 
 /* How the members of a line are called. number may be NULL, and for documents and counters name is. */
 typedef struct line_names {

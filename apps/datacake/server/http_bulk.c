@@ -240,7 +240,8 @@ static int write_elements(request_t *request, bulk_t *bulk)
         element->edit.key = cake_key_bytes(name, bulk->items[i].name_len);
         element->edit.value = name + bulk->items[i].name_len;
         element->edit.len = bulk->items[i].value_len;
-        element->edit.ttl_ms = ttl_ms_of(request, bulk->items[i].expires_ms);
+        if (element->kind != LINE_ITEM || element->is_end) /* An item cannot have a TTL of its own. */
+            element->edit.ttl_ms = ttl_ms_of(request, bulk->items[i].expires_ms);
         if (element->kind == LINE_SCORED) {
             element->edit.value = &bulk->items[i].score;
             element->edit.len = sizeof(double);

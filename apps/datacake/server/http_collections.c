@@ -21,6 +21,7 @@ static const struct {
     [COLLECTION_MAP] = {cake_map_write_async, cake_map_expire_async, cake_map_clear_async},
     [COLLECTION_SET] = {cake_set_write_async, cake_set_expire_async, cake_set_clear_async},
     [COLLECTION_SORTED] = {cake_sorted_write_async, cake_sorted_expire_async, cake_sorted_clear_async},
+    [COLLECTION_LIST] = {.clear = cake_list_clear_async},
 };
 
 static cake_key_t collection_of(const request_t *request)
@@ -82,8 +83,10 @@ int collection_get(request_t *request)
 
 int collection_expire(request_t *request, const cake_write_options_t *options)
 {
-    static const cake_kind_t kinds[] = {
-        [COLLECTION_MAP] = CAKE_MAP, [COLLECTION_SET] = CAKE_SET, [COLLECTION_SORTED] = CAKE_SORTED};
+    static const cake_kind_t kinds[] = {[COLLECTION_MAP] = CAKE_MAP,
+                                        [COLLECTION_SET] = CAKE_SET,
+                                        [COLLECTION_SORTED] = CAKE_SORTED,
+                                        [COLLECTION_LIST] = CAKE_LIST};
     cake_types_t *types;
     int err = counters_hold(request, &types);
     if (err == 0 && request->key_len == 0)
@@ -100,6 +103,8 @@ int collection_scan(request_t *request, const cake_scan_t *range, cake_doc_fn fn
     int err = counters_hold(request, &types);
     if (err != 0)
         return err;
+    if (request->route->collection == COLLECTION_LIST)
+        return cake_list_scan(types, collection_of(request), range, fn, arg);
     return request->route->collection == COLLECTION_MAP ? cake_map_scan(types, collection_of(request), range, fn, arg)
                                                         : cake_set_scan(types, collection_of(request), range, fn, arg);
 }

@@ -5,8 +5,11 @@
 #include <stdlib.h>
 #include <string.h>
 
-static const cake_kind_t kinds[LINE_KINDS] = {
-    [LINE_COUNTER] = CAKE_COUNTER, [LINE_FIELD] = CAKE_MAP, [LINE_MEMBER] = CAKE_SET, [LINE_SCORED] = CAKE_SORTED};
+static const cake_kind_t kinds[LINE_KINDS] = {[LINE_COUNTER] = CAKE_COUNTER,
+                                              [LINE_FIELD] = CAKE_MAP,
+                                              [LINE_MEMBER] = CAKE_SET,
+                                              [LINE_SCORED] = CAKE_SORTED,
+                                              [LINE_ITEM] = CAKE_LIST};
 
 /* One write has ended. The last one wakes the request, which may be gone then. */
 static void end_one(elements_writing_t *writing)
@@ -65,6 +68,8 @@ static int write_some(elements_writing_t *writing, cake_types_t *types, const el
         return cake_set_write_async(types, key, edits, count, &options, on_written, writing);
     case LINE_SCORED:
         return cake_sorted_write_async(types, key, edits, count, &options, on_written, writing);
+    case LINE_ITEM:
+        return cake_list_write_async(types, key, edits, count, &options, on_written, writing);
     default:
         return cake_counter_set_async(types, key, elements->number, options.level, on_counted, writing);
     }

@@ -19,8 +19,8 @@ static cake_key_t key_of(const request_t *request)
 
 static void say_missing(request_t *request)
 {
-    static const char *const names[] = {"document", "field", "member", "member"};
-    static const char *const wholes[] = {"keyspace", "map", "set", "sorted set"};
+    static const char *const names[] = {"document", "field", "member", "member", "item"};
+    static const char *const wholes[] = {"keyspace", "map", "set", "sorted set", "list"};
     snprintf(request->answer.message, sizeof(request->answer.message), "there is no such %s",
              (request->key_len > 0 ? names : wholes)[request->route->collection]);
 }

@@ -1,8 +1,9 @@
 /* http_listing.c: what a keyspace or a collection holds, a line each, in pages that are made as the client reads.
  *
  *   /kv/{}                                documents, without the records of types, which stand behind them
- *   /maps/{}/{}, /sets/{}/{}              fields and members, as documents
- *   /maps/{}, /sets/{}, /sorted/{}, /counters/{}
+ *   /maps/{}/{}, /sets/{}/{}, /lists/{}/{}
+ *                                         fields, members and items, as documents
+ *   /maps/{}, /sets/{}, /sorted/{}, /lists/{}, /counters/{}
  *                                         which of them there are; with values=1 all that they hold
  *   /unlisted/{}                          of how many keys these leave something out */
 #include "server/http_request.h"
@@ -44,6 +45,7 @@ typedef struct listing {
     uint64_t unlisted;                /* keys, so far */
     place_t at;
     bool has_values, has_paused;
+    bool omits_lists;     /* The client does not read lists, so they count as unlisted. */
     bool has_met_records; /* of types */
     bool shows_records;   /* they are the program's own */
 } listing_t;
@@ -52,10 +54,9 @@ static const struct {
     cake_kind_t kind;
     int (*scan)(cake_types_t *, cake_key_t, const cake_scan_t *, cake_doc_fn, void *);
 } types_of[LINE_KINDS] = {
-    [LINE_FIELD] = {CAKE_MAP, cake_map_scan},
-    [LINE_MEMBER] = {CAKE_SET, cake_set_scan},
-    [LINE_SCORED] = {CAKE_SORTED, cake_sorted_scan},
-    [LINE_COUNTER] = {CAKE_COUNTER, NULL},
+    [LINE_FIELD] = {CAKE_MAP, cake_map_scan},        [LINE_MEMBER] = {CAKE_SET, cake_set_scan},
+    [LINE_SCORED] = {CAKE_SORTED, cake_sorted_scan}, [LINE_COUNTER] = {CAKE_COUNTER, NULL},
+    [LINE_ITEM] = {CAKE_LIST, cake_list_scan},
 };
 
 static void listing_free(void *arg)
@@ -290,7 +291,8 @@ static void take_range(request_t *request, listing_t *listing)
     text_free(&after);
     if (limit != NULL && parse_number(limit, 1, UINT64_MAX / 2, &listing->at.left) != 0)
         request_refuse(request, 400, "invalid_argument", "limit must be a positive integer");
-    listing->has_values = request_query_flag(request, "values");
+    listing->has_values = request_query_flag(request, "values") ||
+                          (listing->kind == LINE_DOCUMENT && request->route->collection == COLLECTION_LIST);
 }
 
 static httpd_next_t list(request_t *request, line_kind_t kind)
@@ -318,7 +320,7 @@ httpd_next_t list_documents(request_t *request)
 
 httpd_next_t list_elements(request_t *request)
 {
-    static const line_kind_t kinds[] = {LINE_COUNTER, LINE_FIELD, LINE_MEMBER, LINE_SCORED};
+    static const line_kind_t kinds[] = {LINE_COUNTER, LINE_FIELD, LINE_MEMBER, LINE_SCORED, LINE_ITEM};
     return list(request, kinds[request->route->collection]);
 }
 
@@ -339,7 +341,8 @@ static int count_more(listing_t *listing)
     cake_types_t *types;
     int err = look_for_records(listing);
     if (err == 0 && listing->has_met_records && (err = counters_hold(listing->request, &types)) == 0)
-        err = cake_types_unlisted(types, prefix, place->bytes, &place->len, count_key, listing);
+        err = (listing->omits_lists ? cake_types_unlisted : cake_types_redis_only)(types, prefix, place->bytes,
+                                                                                   &place->len, count_key, listing);
     if (err != 0 && err != CAKE_ECONFLICT) /* a keyspace that takes no types lists all */
         return err;
     listing->at.is_last = err != 0 || place->len == 0;
@@ -370,7 +373,8 @@ httpd_next_t list_unlisted(request_t *request)
         return request_error(request, CAKE_ENOMEM, NULL);
     listing->request = request;
     listing->make_page = make_count_page;
-    int err = request_query_bytes(request, "prefix", &listing->prefix);
+    listing->omits_lists = !request_query_flag(request, "without_lists");
+    int err = request->refusal != 0 ? CAKE_EINVAL : request_query_bytes(request, "prefix", &listing->prefix);
     if (err == 0)
         err = count_more(listing);
     if (err != 0) {

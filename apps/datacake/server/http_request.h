@@ -41,7 +41,13 @@ struct request;
 struct watcher;
 
 /* What the second {} of a route stands for, if it is no document. */
-typedef enum collection { COLLECTION_NONE, COLLECTION_MAP, COLLECTION_SET, COLLECTION_SORTED } collection_t;
+typedef enum collection {
+    COLLECTION_NONE,
+    COLLECTION_MAP,
+    COLLECTION_SET,
+    COLLECTION_SORTED,
+    COLLECTION_LIST
+} collection_t;
 
 typedef struct route {
     const char *path;     /* "/kv/{}/{}": a {} stands for one part; the last one takes the rest */

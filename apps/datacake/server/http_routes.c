@@ -6,7 +6,8 @@ static const char *const delete_queries[] = {"consistency", NULL};
 static const char *const add_queries[] = {"consistency", "add", NULL};
 static const char *const read_queries[] = {"consistency", NULL};
 static const char *const list_queries[] = {"prefix", "after", "limit", "values", NULL};
-static const char *const prefix_queries[] = {"prefix", NULL};
+static const char *const unlisted_queries[] = {"prefix", "without_lists", NULL};
+static const char *const item_queries[] = {"after", "limit", NULL};
 static const char *const member_queries[] = {"prefix", "after", "limit", NULL};
 static const char *const score_queries[] = {"least", "most", "skip", "limit", "descending", NULL};
 static const char *const watch_queries[] = {"after", "values", NULL};
@@ -42,13 +43,17 @@ static const char *const release_queries[] = {"token", NULL};
          .begin = kv_begin_expire,                                                                                     \
          .finish = kv_expire,                                                                                          \
          .end = counters_end},                                                                                         \
-        {.path = root "/{}/{}",                                                                                        \
-         .collection = kind,                                                                                           \
-         .method = METHOD_PATCH,                                                                                       \
-         .queries = put_queries,                                                                                       \
-         .begin = kv_begin_expire,                                                                                     \
-         .finish = kv_expire,                                                                                          \
-         .end = counters_end},                                                                                         \
+        WHOLE_COLLECTION_ROUTES(root, kind, names, list)
+
+/* These routes apply to a collection as a whole. */
+#define WHOLE_COLLECTION_ROUTES(root, kind, names, list)                                                               \
+    {.path = root "/{}/{}",                                                                                            \
+     .collection = kind,                                                                                               \
+     .method = METHOD_PATCH,                                                                                           \
+     .queries = put_queries,                                                                                           \
+     .begin = kv_begin_expire,                                                                                         \
+     .finish = kv_expire,                                                                                              \
+     .end = counters_end},                                                                                             \
         {.path = root "/{}/{}",                                                                                        \
          .collection = kind,                                                                                           \
          .method = METHOD_GET,                                                                                         \
@@ -204,9 +209,10 @@ const route_t http_routes[] = {
     COLLECTION_ROUTES("/maps", COLLECTION_MAP, list_queries, list_documents),
     COLLECTION_ROUTES("/sets", COLLECTION_SET, member_queries, list_documents),
     COLLECTION_ROUTES("/sorted", COLLECTION_SORTED, score_queries, sorted_list),
+    WHOLE_COLLECTION_ROUTES("/lists", COLLECTION_LIST, item_queries, list_documents),
     {.path = "/unlisted/{}",
      .method = METHOD_GET,
-     .queries = prefix_queries,
+     .queries = unlisted_queries,
      .finish = list_unlisted,
      .end = counters_end},
     {.path = "/watch/{}", .method = METHOD_GET, .queries = watch_queries, .is_sifted = true, .finish = watch_keyspace},

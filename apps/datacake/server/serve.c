@@ -30,7 +30,9 @@
 
 #define SEEDS_MAX        64u
 #define NAME_MAX_BYTES   63u
-#define VALUE_MAX_MIB    46u  /* of the 48 that the store takes at once, as with a bulk's other lines */
+#define VALUE_MAX_MIB    46u /* of the 48 that the store takes at once, as with a bulk's other lines */
+#define PROCESS_BASE_MIB 24u
+#define PROCESS_MIN_MIB  64u
 #define OTHER_FILES      256u /* that a node has open beside HTTP connections: other nodes' and those of its storage */
 #define LEAST_FILES      40u  /* with the registers and one HTTP worker; without clients, other nodes and lanes */
 #define LANE_FILES       5u
@@ -65,7 +67,8 @@ typedef struct server {
     redis_flags_t redis;
     char redis_address[CAKE_ADDR_TEXT_MAX];
     const char *scheme; /* http, or https by that certificate */
-    uint64_t node_id, lanes, timeout_ms, max_memory_mib, max_value_mib, max_body_mib, max_connections, idle_s, drain_s;
+    uint64_t node_id, lanes, timeout_ms, max_memory_mib, max_process_mib, max_value_mib, max_body_mib, max_connections,
+        idle_s, drain_s;
 } server_t;
 
 /* ---- flags ------------------------------------------------------------------------------------------------------- */
@@ -106,6 +109,7 @@ static int read_numbers(server_t *server)
         args_number(args, "lanes", 1, CAKE_STORAGE_LANES_MAX, &server->lanes) != 0 ||
         args_number(args, "timeout-ms", 1, 3600000, &server->timeout_ms) != 0 ||
         args_number(args, "max-memory-mib", 1, 1u << 30, &server->max_memory_mib) != 0 ||
+        args_number(args, "max-process-memory-mib", PROCESS_MIN_MIB, 1u << 30, &server->max_process_mib) != 0 ||
         args_number(args, "max-value-mib", 1, VALUE_MAX_MIB, &server->max_value_mib) != 0 ||
         args_number(args, "max-body-mib", 4, 1u << 20, &server->max_body_mib) != 0 ||
         args_number(args, "max-connections", 1, 1u << 20, &server->max_connections) != 0 ||
@@ -195,9 +199,12 @@ static int read_storage(server_t *server)
         return fail(args, EXIT_USAGE, "--storage must be sqlite, lmdb or memory, not \"%s\"", name);
     if (!is_in_memory(server) && !args_has(args, "data-dir"))
         return fail(args, EXIT_USAGE, "--data-dir is required; to run without persistence, use --storage memory");
-    if (!is_in_memory(server) && args_has(args, "max-memory-mib"))
-        return fail(args, EXIT_USAGE, "--max-memory-mib requires --storage memory; %s is limited only by disk space",
+    const char *limit = args_has(args, "max-memory-mib") ? "max-memory-mib" : "max-process-memory-mib";
+    if (!is_in_memory(server) && args_has(args, limit))
+        return fail(args, EXIT_USAGE, "--%s requires --storage memory; %s is limited only by disk space", limit,
                     server->storage_name);
+    if (args_has(args, "max-memory-mib") && args_has(args, "max-process-memory-mib"))
+        return fail(args, EXIT_USAGE, "--max-memory-mib and --max-process-memory-mib cannot be used together");
     return 0;
 }
 
@@ -246,11 +253,24 @@ static int read_flags(server_t *server)
 
 /* ---- start ------------------------------------------------------------------------------------------------------- */
 
-static int open_storage(server_t *server, const char *path, unsigned lanes)
+/* --max-process-memory-mib is divided as follows. The program and its buffers get PROCESS_BASE_MIB. The registers and
+ * the replication queues each get a sixteenth of the limit, and the store gets the rest. All parts are 0 without it. */
+static uint64_t process_sixteenth(const server_t *server)
+{
+    return (server->max_process_mib << 20) / 16;
+}
+
+static uint64_t store_footprint(const server_t *server)
+{
+    return server->max_process_mib == 0 ? 0 : 14 * process_sixteenth(server) - ((uint64_t)PROCESS_BASE_MIB << 20);
+}
+
+static int open_storage(server_t *server, const char *path, unsigned lanes, uint64_t footprint)
 {
     if (is_in_memory(server)) {
         cake_memory_options_t memory = CAKE_MEMORY_OPTIONS_INIT;
         memory.max_bytes = server->max_memory_mib << 20;
+        memory.max_footprint_bytes = footprint;
         return cake_memory_open_with(&memory, &server->storage);
     }
     if (strcmp(server->storage_name, "lmdb") == 0) {
@@ -288,7 +308,7 @@ static int open_data(server_t *server)
     if (path != NULL && datadir_open(&server->datadir, path, (uint16_t)server->node_id,
                                      args_value(args, "cluster-id", "datacake"), server->storage_name) != 0)
         return fail(args, EXIT_OTHER, "%s", server->datadir.message);
-    int err = open_storage(server, server->datadir.store_path, (unsigned)server->lanes);
+    int err = open_storage(server, server->datadir.store_path, (unsigned)server->lanes, store_footprint(server));
     return err == 0 ? 0 : fail_storage(server, server->datadir.store_path, err);
 }
 
@@ -375,6 +395,9 @@ static int open_store(server_t *server)
     options.timeout_ms = server->timeout_ms;
     options.max_value_bytes = server->max_value_mib << 20;
     options.max_tombstones = server->max_tombstones;
+    options.tombstone_min_age_ms = server->max_process_mib != 0 ? 1000 : 0; /* Tombstones use a part of the limit. */
+    options.queue_bytes =
+        process_sixteenth(server) / 2; /* Each peer has a queue, and most clusters have three nodes. */
     int err = cake_store_open(server->node, server->storage, &options, &server->store);
     if (err != 0)
         return fail_to_open(server, "store", server->datadir.store_path, err);
@@ -391,7 +414,7 @@ static int open_registers(server_t *server)
         log_line(&server->log, CAKE_LOG_WARN, "%s", HTTP_NO_REGISTERS);
         return 0;
     }
-    int err = open_storage(server, path, 1);
+    int err = open_storage(server, path, 1, process_sixteenth(server));
     if (err != 0)
         return fail_storage(server, path, err);
     if (!is_in_memory(server) && place_find(path, &place) != 0)

@@ -53,6 +53,10 @@ const flag_t serve_flags[] = {
      "is replaced after 30 times as long. Default: 60."},
     {"max-memory-mib", "N",
      "The maximum total size of keys and values, in MiB. Requires --storage memory. Default: no limit."},
+    {"max-process-memory-mib", "N",
+     "The maximum memory of the whole process, in MiB, including indexes and tombstones. Requires --storage memory, "
+     "and "
+     "replaces --max-memory-mib. At least 64. Default: no limit."},
     {"max-tombstones", "N",
      "While a keyspace has more tombstones than this, a replica that is down is removed from the cluster after one "
      "minute instead of 24 hours, so that they can be purged. Default: 4000000."},

@@ -19,7 +19,7 @@ The calls in this module block, and any thread may use any object. :mod:`datacak
 asyncio.
 """
 from . import _c, aio
-from ._blocking import Counter, Keyspace, Lock, Map, Node, Register, Set, SortedSet, Watch
+from ._blocking import Counter, Keyspace, Lock, Map, Node, RedisList, Register, Set, SortedSet, Watch
 from ._values import BYTES, TEXT, TLS, Change, Changed, Codec, Delete, Entry, Level, Member, Put, Reset
 from .aio._store import Batch
 from .errors import (
@@ -70,6 +70,7 @@ __all__ = [
     "NotFoundError",
     "NotJoinedError",
     "Put",
+    "RedisList",
     "Register",
     "Reset",
     "Set",

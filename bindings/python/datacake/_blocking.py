@@ -217,6 +217,25 @@ class Set(MutableSet[str]):
         block(self._aio.expire_all(ttl))
 
 
+@_documented_by(aio.RedisList)
+class RedisList:
+    def __init__(self, items: aio.RedisList) -> None:
+        self._aio = items
+        self.name = items.name
+
+    def items(self) -> list[bytes]:
+        return block(self._aio.items())
+
+    def count(self) -> int:
+        return block(self._aio.count())
+
+    def clear(self) -> None:
+        block(self._aio.clear())
+
+    def expire_all(self, ttl: Duration | None) -> None:
+        block(self._aio.expire_all(ttl))
+
+
 @_documented_by(aio.Counter)
 class Counter:
     def __init__(self, counter: aio.Counter) -> None:
@@ -262,6 +281,9 @@ class Keyspace(_Mapping[V]):
 
     def sorted_set(self, key: str) -> SortedSet:
         return SortedSet(self._aio.sorted_set(key))
+
+    def redis_list(self, key: str) -> RedisList:
+        return RedisList(self._aio.redis_list(key))
 
 
 @_documented_by(aio.Register)

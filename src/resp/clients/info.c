@@ -3,8 +3,7 @@
 #include "resp/scripts/script.h"
 #include "resp/server.h"
 #include "storage/storage.h"
-#include "store/documents/keyspace.h"
-#include "store/replicas/peers.h"
+#include "store/frontend.h"
 
 static void put(cake__buf_t *text, const char *name, uint64_t number)
 {
@@ -95,11 +94,9 @@ static void put_stats(cake__buf_t *text, const cake__resp_server_t *server)
 static void put_replication(cake__buf_t *text, const cake__resp_server_t *server)
 {
     uint64_t replicas = 0, there = 0;
-    CAKE_LIST_FOR_EACH(link, &server->store->peers->all)
-    {
-        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        replicas += peer->is_replica;
-        there += peer->is_replica && cake__peer_is_there(peer);
+    for (cake__peer_view_t view = {0}; cake__store_next_peer(server->store, &view);) {
+        replicas += view.is_replica;
+        there += view.is_replica && view.is_up;
     }
     cake__put_text(text, "role:master\r\nconnected_slaves:0\r\nmaster_repl_offset:0\r\n");
     put(text, "datacake_other_replicas", replicas);
@@ -146,11 +143,9 @@ static void put_keyspace(cake__buf_t *text, const cake__resp_server_t *server)
 {
     for (unsigned i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
         const cake__resp_db_t *db = &server->dbs[i];
-        cake__held_t *keyspace;
         if (!db->is_there)
             continue;
-        bool is_used = cake__keyspace_find(server->store, db->keys.name, false, &keyspace) == 0;
-        size_t records = is_used ? cake_orswot_live(keyspace->set) : 0;
+        size_t records = cake__store_live_records(server->store, db->keys.name);
         if (records > 0 && db->keys.directory.read.is_over && db->keys.directory.keys.count == 0)
             cake__put_text(text, "db%u:keys=%zu\r\n", i, records);
         cake__put_text(text, "datacake_db%u:kind=%s,keyspace=%s,level=%s,records=%zu\r\n", i,

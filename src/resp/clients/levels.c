@@ -1,9 +1,6 @@
 #include "resp/clients/levels.h"
 
 #include "resp/server.h"
-#include "store/documents/keyspace.h"
-#include "store/replicas/peers.h"
-#include "store/sending/distributor.h"
 
 #define SPAN_BYTES 16u /* in client->owed: where an answer begins and ends */
 
@@ -23,76 +20,15 @@ typedef struct cake__hold {
     held_write_t writes[CAKE_REDIS_DBS_MAX];
 } hold_t;
 
-typedef struct cake__receipt {
-    uint16_t node_id;
-    uint64_t run; /* of that node: after a restart it may have nothing */
-    cake__context_t dots;
-} receipt_t;
-
 /* ---- receipts -----------------------------------------------------------------------------------------------------*/
 
-static cake__held_t *keyspace_of(const cake__resp_db_t *db) /* NULL */
-{
-    cake__held_t *keyspace;
-    return cake__keyspace_find(db->server->store, db->keys.name, false, &keyspace) == 0 ? keyspace : NULL;
-}
-
-static cake__context_t *dots_of(cake__resp_db_t *db, const cake__peer_t *peer) /* NULL: no memory */
-{
-    cake__receipts_t *receipts = &db->receipts;
-    size_t at = 0;
-    while (at < receipts->count && receipts->all[at].node_id != peer->node_id)
-        at++;
-    if (at == receipts->count) {
-        receipt_t *all = cake__grow(db->server->alloc, receipts->all, at, &receipts->capacity, sizeof *all);
-        if (all == NULL)
-            return NULL;
-        receipts->all = all;
-        all[receipts->count++] = (receipt_t){.node_id = peer->node_id};
-        cake__context_init(&all[at].dots, db->server->alloc);
-    }
-    if (receipts->all[at].run != peer->actor)
-        cake__context_free(&receipts->all[at].dots);
-    receipts->all[at].run = peer->actor;
-    return &receipts->all[at].dots;
-}
-
-/* Up to which of its dots a peer has all of an actor: by batches, or as it has said when the two compared. Without
- * memory that is too little. */
-static uint64_t base_of(cake__resp_db_t *db, cake__held_t *keyspace, const cake__peer_t *peer, uint64_t actor)
-{
-    cake__context_t *dots = dots_of(db, peer);
-    const cake__acked_t *acked = cake__keyspace_acked(keyspace, peer->node_id, false);
-    uint64_t base = acked == NULL ? 0 : cake__context_base(&acked->context, actor);
-    if (keyspace->changed_version <= peer->equal_version)
-        base = cake__context_base(cake__keyspace_context(keyspace), actor);
-    if (dots == NULL)
-        return base;
-    if (base > cake__context_base(dots, actor))
-        (void)cake__context_add_run(dots, actor, 1, base);
-    return cake__max_u64(base, cake__context_base(dots, actor));
-}
-
-/* That a peer is equal shows only until the next write. */
-static void look_at_peers(cake__resp_db_t *db)
-{
-    cake__list_t *peers = &db->server->store->peers->all;
-    cake__held_t *keyspace = cake__list_is_empty(peers) ? NULL : keyspace_of(db);
-    for (cake__list_t *link = peers->next; keyspace != NULL && link != peers; link = link->next)
-        (void)base_of(db, keyspace, CAKE_CONTAINER_OF(link, cake__peer_t, link), keyspace->actor);
-}
-
-static void on_delivered(void *arg, const cake__peer_t *peer, const cake__unit_t *unit)
+static void on_delivered(void *arg, const cake__peer_t *peer, const struct cake__unit *unit)
 {
     cake__resp_server_t *server = arg;
-    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB && unit->keyspace != NULL; i++) {
+    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++) {
         cake__resp_db_t *db = &server->dbs[i];
-        if (!db->is_there || strcmp(db->keys.keyspace, unit->keyspace->name) != 0)
+        if (!db->is_there || !cake__receipts_delivered(&db->receipts, peer, unit))
             continue;
-        cake__context_t *dots = dots_of(db, peer);
-        if (dots != NULL)
-            (void)cake__context_add_run(dots, unit->last.actor, unit->last.seq - unit->count + 1, unit->last.seq);
-        (void)base_of(db, unit->keyspace, peer, unit->last.actor); /* closes the gaps of lost batches */
         server->news.has_receipts = true;
         if (server->step.is_reading || server->interests.counts[CAKE__REPLICAS] > 0)
             cake__step_want(server);
@@ -105,13 +41,8 @@ void cake__level_note(cake__resp_client_t *client)
     for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++) {
         cake__resp_db_t *db = &server->dbs[i];
         bool is_written = db == server->step.db || (db->is_there && server->step.drops == CAKE__DROPS_ALL);
-        const cake__held_t *keyspace = is_written ? keyspace_of(db) : NULL;
-        if (keyspace == NULL)
+        if (!is_written || !cake__receipts_after_write(&db->receipts))
             continue;
-        if (db->receipts.last.actor != keyspace->actor)
-            db->receipts.former = db->receipts.last;
-        db->receipts.last.actor = keyspace->actor;
-        db->receipts.last.seq = cake__context_highest(cake__keyspace_context(keyspace), keyspace->actor);
         client->written[i] = db->receipts.last;
         client->written_dbs |= 1u << i;
     }
@@ -122,11 +53,7 @@ void cake__level_note(cake__resp_client_t *client)
 static bool has_all(const cake__peer_t *peer, const cake__resp_client_t *client)
 {
     for (size_t i = 0; client->written_dbs >> i != 0; i++) {
-        cake__resp_db_t *db = &client->server->dbs[i];
-        const cake_dot_t last = client->written[i], former = db->receipts.former;
-        cake__held_t *keyspace = last.seq == 0 ? NULL : keyspace_of(db);
-        if (keyspace != NULL && (base_of(db, keyspace, peer, last.actor) < last.seq ||
-                                 (former.seq != 0 && base_of(db, keyspace, peer, former.actor) < former.seq)))
+        if (!cake__receipts_cover(&client->server->dbs[i].receipts, peer, client->written[i]))
             return false;
     }
     return true;
@@ -135,15 +62,13 @@ static bool has_all(const cake__peer_t *peer, const cake__resp_client_t *client)
 static int64_t count_replicas(const cake__resp_client_t *client, bool hurries)
 {
     int64_t count = 0;
-    CAKE_LIST_FOR_EACH(link, &client->server->store->peers->all)
-    {
-        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        if (!peer->is_replica || !cake__peer_is_there(peer))
+    for (cake__peer_view_t view = {0}; cake__store_next_peer(client->server->store, &view);) {
+        if (!view.is_replica || !view.is_up)
             continue;
-        if (has_all(peer, client))
+        if (has_all(view.peer, client))
             count++;
         else if (hurries)
-            cake__peer_flush_urgent(peer);
+            cake__store_flush_to(&view);
     }
     return count;
 }
@@ -327,7 +252,7 @@ static void close_hold(hold_t *hold)
 void cake__level_write(cake__resp_server_t *server)
 {
     cake__resp_db_t *db = server->step.db;
-    look_at_peers(db);
+    cake__receipts_before_write(&db->receipts);
     if (db->level == CAKE_NONE) {
         int err = cake__txn_write(&server->txn, CAKE_NONE, on_written, server);
         if (err != 0)
@@ -361,6 +286,8 @@ void cake__level_drop(cake__resp_server_t *server)
 
 void cake__levels_start(cake__resp_server_t *server)
 {
+    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++)
+        server->dbs[i].receipts = (cake__receipts_t){.store = server->store, .keyspace = server->dbs[i].keys.name};
     server->levels.witness = (cake__witness_t){on_committed, on_delivered, cake__news_note_ended, server};
     server->store->witness = &server->levels.witness;
 }
@@ -369,12 +296,8 @@ void cake__levels_free(cake__resp_server_t *server)
 {
     if (server->levels.witness.arg != NULL)
         server->store->witness = NULL;
-    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++) {
-        cake__receipts_t *receipts = &server->dbs[i].receipts;
-        for (size_t k = 0; k < receipts->count; k++)
-            cake__context_free(&receipts->all[k].dots);
-        cake__free(server->alloc, receipts->all);
-    }
+    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++)
+        cake__receipts_free(&server->dbs[i].receipts);
 }
 
 const cake__command_t cake__level_commands[] = {

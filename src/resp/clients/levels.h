@@ -6,14 +6,7 @@
 #define CAKE_RESP_LEVELS_H
 
 #include "resp/clients/client.h"
-
-/* Of a database: what each peer is known to have of this node's writes. */
-typedef struct cake__receipts {
-    struct cake__receipt *all;
-    size_t count, capacity;
-    cake_dot_t last;   /* of the last step */
-    cake_dot_t former; /* the same, before the node began to write as another actor; seq 0: it has not */
-} cake__receipts_t;
+#include "store/frontend.h"
 
 /* Of a server. */
 typedef struct cake__levels {

@@ -4,7 +4,7 @@
 
 #include "resp/clients/tracking.h"
 #include "resp/server.h"
-#include "store/documents/clearing.h"
+#include "store/frontend.h"
 
 #define CHANGES_MAX  (64u << 20) /* bytes */
 #define CHANGES_KEPT (1u << 20)

@@ -1,8 +1,7 @@
 #include "resp/clients/relay.h"
 
 #include "resp/server.h"
-#include "store/replicas/features.h"
-#include "store/replicas/peers.h"
+#include "store/frontend.h"
 
 #define SERVICE    "datacake.redis"
 #define VERSION    1u
@@ -111,11 +110,8 @@ static void enqueue(line_t *line, const cake__message_t *message)
 /* message NULL: a call, whether they have subscribers or not. Nodes of version 0.1.0 have no clients of Redis. */
 static void send_to_all(cake__resp_server_t *server, const cake__message_t *message)
 {
-    CAKE_LIST_FOR_EACH(link, &server->store->peers->all)
-    {
-        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        bool may_have_some = cake__peer_is_there(peer) && cake__peer_understands(peer, CAKE__FEATURE_TELLS);
-        line_t *line = may_have_some ? line_to(server, peer->node_id) : NULL;
+    for (cake__peer_view_t view = {0}; cake__store_next_peer(server->store, &view);) {
+        line_t *line = view.is_up && view.may_serve_redis ? line_to(server, view.node_id) : NULL;
         if (line == NULL || (message != NULL && server->step.now_ns < line->quiet_until_ns))
             continue;
         if (message != NULL)

@@ -3,11 +3,12 @@
 #include "resp/clients/rights.h"
 #include "resp/commands/listing.h"
 #include "resp/server.h"
-#include "store/reading/read.h"
+#include "store/frontend.h"
 
 #define CLIENTS_MAX 256u                 /* of a step */
 #define STEP_NS     (2 * CAKE_NS_PER_MS) /* after which no turn begins in it */
 #define TRIES       10u                  /* of a command whose document keeps changing */
+#define THROTTLE_MS 5u
 
 static cake__resp_client_t *client_at(cake__list_t *link)
 {
@@ -21,7 +22,10 @@ void cake__step_want(cake__resp_server_t *server)
     if (step->is_wanted || step->is_running)
         return;
     step->is_wanted = true;
-    server->store->env->ops->post(server->store->env, &step->post);
+    if (step->is_throttled)
+        cake__timer_arm_ms(server->store->env, &step->throttle, THROTTLE_MS);
+    else
+        server->store->env->ops->post(server->store->env, &step->post);
 }
 
 /* ---- taking back --------------------------------------------------------------------------------------------------*/
@@ -193,6 +197,7 @@ void cake__step_written(cake__resp_server_t *server, int err)
     }
     step->tries = 0;
     step->alone -= is_alone;
+    step->is_throttled = step->writers > 0 && cake__store_needs_slower_writes(server->store);
     if (err == 0)
         end_step(server, true, true);
     else
@@ -303,7 +308,7 @@ static void begin_step(void *arg)
 {
     cake__resp_server_t *server = arg;
     cake__step_t *step = &server->step;
-    step->is_wanted = false;
+    step->is_wanted = step->is_throttled = false;
     step->is_running = true;
     step->is_joined = server->store->is_joined;
     step->ran = 0;
@@ -323,6 +328,7 @@ static void begin_step(void *arg)
 
 void cake__step_init(cake__resp_server_t *server)
 {
+    server->step.throttle = CAKE_TIMER_INIT(begin_step, server);
     cake__list_init(&server->step.clients);
     server->step.post = (cake_post_t){.fn = begin_step, .arg = server};
 }

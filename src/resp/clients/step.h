@@ -15,6 +15,8 @@ typedef enum cake__pause { CAKE__PAUSE_NONE, CAKE__PAUSE_WRITES, CAKE__PAUSE_ALL
 typedef struct cake__step {
     /* The loop's. */
     bool is_wanted, is_running, is_reading;
+    bool is_throttled; /* The next step starts by the timer, to give the store time to purge tombstones. */
+    cake_timer_t throttle;
     cake_post_t post;
     cake_work_t work;
     unsigned tries;

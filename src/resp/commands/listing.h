@@ -1,8 +1,8 @@
 /* listing.h: keys or elements that a command has gathered, to answer with them, to store them or to remove them. They
  * are copies, so the command may change what they came from.
  *
- * A long listing is read in steps (transaction.h): while its command pauses it waits in client->listing, and the next run of
- * that command goes on with it. So it has all that was there from its first step to its last. */
+ * A long listing is read in steps (transaction.h): while its command pauses it waits in client->listing, and the next
+ * run of that command goes on with it. So it has all that was there from its first step to its last. */
 #ifndef CAKE_RESP_COMMANDS_LISTING_H
 #define CAKE_RESP_COMMANDS_LISTING_H
 

@@ -12,7 +12,7 @@
 
 #include "types/engine/db.h"
 #include "resp/scripts/script.h"
-#include "store/reading/read.h"
+#include "store/frontend.h"
 
 #define LIBRARY      "library/"
 #define FUNCTION     "function/"

@@ -7,6 +7,7 @@
 #define CAKE_STORE_CLEARING_H
 
 #include "store/store.h"
+#include "store/frontend.h"
 
 /* Not of a length that an id can hold: its digest is CAKE__CLEARING_LOW and _HIGH. */
 #define CAKE__CLEARING_KEY                                                                                             \
@@ -27,9 +28,6 @@ static inline cake_slice_t cake__clearing_key(void)
 {
     return cake__slice(CAKE__CLEARING_KEY, sizeof CAKE__CLEARING_KEY - 1);
 }
-
-/* Versions with lower stamps are gone; 0: the keyspace was never dropped. Any thread. */
-cake_hlc_t cake__cleared_below(const cake_store_t *store, cake_slice_t keyspace);
 
 /* As the fetch of storages for one id, but if the keyspace was dropped after that, or there is no such row, fn gets the
  * row of the drop. Any thread that may read. */

@@ -14,6 +14,7 @@
 #include "hlc/classes.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
+#include "store/documents/lease.h"
 #include "store/documents/room.h"
 #include "store/documents/stamps.h"
 #include "store/documents/task.h"
@@ -123,8 +124,10 @@ static int add_rows(cake__commit_lane_t *lane, cake__held_t *keyspace)
             keyspace->has_deadlines |= value->expires || cake__id_clears(&write.id);
             if (value->expires && cake__deadline_since(value->value.data) != cake__since(&puts[i].record))
                 set_since(value->value.data, &puts[i].record); /* what a repair writes anew extends nothing */
-            if (cake__may_be_collected(write.key) && write.kind == CAKE_WRITE_PUT)
+            if (cake__may_be_collected(write.key) && write.kind == CAKE_WRITE_PUT) {
+                lane->raises_format |= !lane->store->lanes->has_format_2 && cake__needs_format_2(value);
                 err = cake__wipe_row(lane, keyspace, &puts[i], &write);
+            }
         }
         lane->has_reissued |= value == NULL;
         if (err == 0)
@@ -183,6 +186,16 @@ static int add_clock_bound(cake__commit_lane_t *lane)
     return lane->scratch.err != 0 ? lane->scratch.err : add_piece(lane, piece);
 }
 
+static int add_identity(cake__commit_lane_t *lane)
+{
+    cake__meta_piece_t piece = {.name_at = lane->scratch.len, .name_len = strlen(CAKE__IDENTITY_META)};
+    cake__put_bytes(&lane->scratch, CAKE__IDENTITY_META, piece.name_len);
+    piece.value_at = lane->scratch.len;
+    cake__put_identity(lane->store, CAKE__STORE_FORMAT, &lane->scratch);
+    piece.value_len = lane->scratch.len - piece.value_at;
+    return lane->scratch.err != 0 ? lane->scratch.err : add_piece(lane, piece);
+}
+
 static int add_meta(cake__commit_lane_t *lane, cake_slice_t name, cake_slice_t value)
 {
     cake_meta_write_t *metas =
@@ -215,7 +228,7 @@ static int make_batch(cake__commit_lane_t *lane)
 {
     bool is_dirty = false;
     lane->write_count = lane->piece_count = lane->meta_count = lane->deadlines = 0;
-    lane->has_reissued = false;
+    lane->has_reissued = lane->raises_format = false;
     cake__buf_clear(&lane->scratch);
     cake__buf_clear(&lane->reissued);
     int err = stage_tasks(lane);
@@ -241,6 +254,8 @@ static int make_batch(cake__commit_lane_t *lane)
     lane->clock_bound = 0;
     if (err == 0 && is_dirty)
         err = add_clock_bound(lane);
+    if (err == 0 && lane->raises_format)
+        err = add_identity(lane);
     if (err == 0)
         err = gather_metas(lane);
     if (err == 0)
@@ -421,6 +436,7 @@ static void finish_batch(cake__commit_lane_t *lane, int err)
         lane->has_failed = err != 0;
     if (err == 0 && lane->clock_bound > store->lanes->clock_bound)
         store->lanes->clock_bound = lane->clock_bound;
+    store->lanes->has_format_2 |= err == 0 && lane->raises_format;
     store->stats.commits += err == 0;
     store->stats.commits_failed += err != 0;
     cake__list_init(&done);

@@ -40,6 +40,7 @@ struct cake__commit_lane {
     cake__buf_t scratch;    /* encoded metas */
     cake__buf_t reissued;   /* keys and values of our own records that get new dots (rule 5) */
     cake_hlc_t clock_bound; /* written with this batch; 0: none */
+    bool raises_format;     /* This batch changes the stored data to format 2. */
     bool has_reissued;      /* this batch has such records */
     bool is_ahead;          /* it was given to peers before it was durable: they may have it, whatever becomes of it */
     bool has_failed;        /* the batch before this one did */
@@ -60,6 +61,7 @@ typedef struct cake__lanes {
     cake_deferred_t drain;
     size_t pending_bytes;   /* of tasks */
     cake_hlc_t clock_bound; /* above all stamps that were given; on disk */
+    bool has_format_2;      /* The stored data has format 2. */
     unsigned refused_ahead; /* batches that peers may have all the same */
 } cake__lanes_t;
 

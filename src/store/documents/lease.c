@@ -85,6 +85,15 @@ uint64_t cake__lease_of(const cake__value_t *document)
     return document->expires ? cake__lease_at(document->key, cake__value_plain(document)) : 0;
 }
 
+bool cake__needs_format_2(const cake__value_t *document)
+{
+    cake__lease_t lease;
+    if (cake__is_wipe(document))
+        return cake__slice_equal(cake__value_plain(document), cake__slice_str(CAKE__WIPE_VALUE_2));
+    return document->expires && cake__lease_decode(document->key, cake__value_plain(document), &lease) &&
+           lease.is_format_2;
+}
+
 /* Format 1 has only one time, so a timestamp that is ahead postpones the expiry. */
 void cake__lease_cover(const cake__value_t *document, cake_hlc_t stamp)
 {
@@ -332,12 +341,16 @@ static uint64_t due_ms(const ending_t *ending)
     return ending->ends_ms + (turn == 0 ? 0 : OTHERS_MS + turn * APART_MS);
 }
 
-/* A node that is alone does not know who else may put the end off (join.c). */
+/* A replica whose clock is slow keeps writing to the key until its own clock reaches the expiry time, and those writes
+ * have to expire too. A node that is alone does not know which other nodes may extend the TTL (join.c). */
 static bool is_settled(const ending_t *ending)
 {
     const cake_store_t *store = ending->keyspace->store;
-    bool may_ask = !store->is_alone && ending->over_ns != CAKE_NEVER && cake__now_ns(store->env) >= ending->resume_ns;
-    return may_ask && cake__settled_since(ending->keyspace, ending->over_ns);
+    if (store->is_alone || ending->over_ns == CAKE_NEVER)
+        return false;
+    const uint64_t over_everywhere_ns = ending->over_ns + cake__slowest_clock_lag_ms(store) * CAKE_NS_PER_MS;
+    return cake__now_ns(store->env) >= cake__max_u64(ending->resume_ns, over_everywhere_ns) &&
+           cake__settled_since(ending->keyspace, over_everywhere_ns);
 }
 
 /* So that nothing is missing here which tells that the end was taken away. */

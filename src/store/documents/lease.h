@@ -53,6 +53,8 @@ bool cake__lease_decode(cake_slice_t key, cake_slice_t value, cake__lease_t *out
 bool cake__is_lease(cake_slice_t key, cake_slice_t value);
 uint64_t cake__lease_at(cake_slice_t key, cake_slice_t value); /* Unix ms; 0: it is none */
 uint64_t cake__lease_of(const cake__value_t *document);
+/* Returns whether the document is a lease or a collection tombstone of format 2. */
+bool cake__needs_format_2(const cake__value_t *document);
 /* Changes the value of a staged lease in place so that the lease covers this timestamp. Otherwise, records that are
  * written together with the lease could outlive it. Other documents stay unchanged. */
 void cake__lease_cover(const cake__value_t *document, cake_hlc_t stamp);

@@ -27,8 +27,8 @@ void cake__settled_told(const cake__held_t *keyspace, cake__acked_t *peer, const
 /* Returns whether this node has every write that the replicas had at the time `ns`, and asks them if it does not. An
  * unreachable replica counts until it is removed, because this node may be the one that is cut off from the majority.
  *
- * A node with a memory limit does not wait for an unreachable minority, because garbage would fill its memory. If such a
- * replica has extended a TTL, the collection expires all the same. */
+ * A node with a memory limit does not wait for an unreachable minority, because garbage would fill its memory. If such
+ * a replica has extended a TTL, the collection expires all the same. */
 bool cake__settled_since(cake__held_t *keyspace, uint64_t ns);
 /* Ends the round if it can, and begins the next one, or the first. True: that one will settle more. */
 bool cake__settled_look(cake__held_t *keyspace);

@@ -136,6 +136,19 @@ bool cake__majority_has_reached(const cake_store_t *store, uint64_t unix_ms)
     return 2 * reached > voters;
 }
 
+uint64_t cake__slowest_clock_lag_ms(const cake_store_t *store)
+{
+    const uint64_t own_ms = cake__wall_ms(store->env);
+    uint64_t slowest_ms = own_ms;
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        if (peer->is_replica && peer->told_day_ms != 0)
+            slowest_ms = cake__min_u64(slowest_ms, now_of(peer, peer->told_day_ms));
+    }
+    return cake__min_u64(own_ms - slowest_ms, cake_node_clock(store->node)->max_drift_ms);
+}
+
 /* What is known of the others' time of day, this node included. */
 typedef struct {
     uint32_t replicas, agreeing, ahead;

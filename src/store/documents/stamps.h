@@ -53,5 +53,7 @@ bool cake__stamps_are_known(const cake_store_t *store, cake_consistency_t level)
 bool cake__stamps_wait_for(const cake__peer_t *peer);
 /* Returns whether this node's wall clock, and those of more than half of the replicas, have reached this Unix time. */
 bool cake__majority_has_reached(const cake_store_t *store, uint64_t unix_ms);
+/* Returns how far the slowest wall clock of a replica is behind this node's, but at most the maximum clock drift. */
+uint64_t cake__slowest_clock_lag_ms(const cake_store_t *store);
 
 #endif

@@ -13,8 +13,8 @@
  * takes what is older than that.
  *
  * What a repair has written anew is taken by the age of its original (catching_up/reissues.h), and a share by when it
- * began (types/encoding/share.h). Others may have dropped the wipe before they get such a version, and H does not hold it off,
- * so its end is written and sent: an extension whose deadline has passed. */
+ * began (types/encoding/share.h). Others may have dropped the wipe before they get such a version, and H does not hold
+ * it off, so its end is written and sent: an extension whose deadline has passed. */
 #ifndef CAKE_STORE_WIPE_H
 #define CAKE_STORE_WIPE_H
 

@@ -2,7 +2,7 @@
 #ifndef CAKE_STORE_READ_H
 #define CAKE_STORE_READ_H
 
-#include "store/store.h"
+#include "store/frontend.h"
 
 /* Of a store. */
 typedef struct cake__reading {
@@ -12,16 +12,12 @@ typedef struct cake__reading {
     uint32_t running;
 } cake__reading_t;
 
-/* Runs work->run on a thread that may read this keyspace, perhaps on this one, and then work->done on the loop. */
-void cake__store_read(cake_store_t *store, cake_slice_t keyspace, cake_work_t *work);
 /* As cake_store_get_many, and finds wipes, too, which are hidden otherwise (documents/wipe.h). */
 int cake__store_get_with_wipes(cake_store_t *store, const char *keyspace, const cake_key_t *keys, size_t count,
                                cake_doc_t **docs);
 int cake__store_get_with_wipes_async(cake_store_t *store, const char *keyspace, const cake_key_t *keys, size_t count,
                                      cake_done_fn fn, void *arg);
-/* The same, and as cake_store_scan, inside such work, which must not wait for other work. They tell wipes. */
-int cake__store_get_in_work(cake_store_t *store, const char *keyspace, const cake_key_t *keys, size_t count,
-                            cake_doc_t **docs);
+/* These two functions run inside the work of cake__store_read. They also find collection tombstones and leases. */
 int cake__store_get_one(cake_store_t *store, cake_slice_t keyspace, cake_slice_t key, cake_doc_t **doc); /* or NULL */
 int cake__store_scan(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg);
 

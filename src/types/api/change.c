@@ -57,8 +57,8 @@ static bool take_element(const cake_change_t *change, uint8_t record, cake_typed
 
 bool cake_types_change(const cake_change_t *change, cake_typed_change_t *out)
 {
-    uint8_t record;
-    for (cake_kind_t kind = CAKE_COUNTER; (record = cake__record_of(kind)) != 0; kind++) {
+    for (cake_kind_t kind = CAKE_COUNTER; kind <= CAKE_SORTED; kind++) {
+        const uint8_t record = cake__record_of(kind);
         *out = (cake_typed_change_t){.kind = kind};
         if (take_element(change, record, out) || take_whole(change, record, out))
             return true;

@@ -1,4 +1,4 @@
-/* The public functions for maps, sets and sorted sets. The three types differ only in the values of their elements. */
+/* The public functions for collections. The four types differ only in the values of their elements. */
 #include "types/api/collection.h"
 
 typedef cake__element_edits_t elements_t;
@@ -328,4 +328,50 @@ int cake_sorted_clear(cake_types_t *types, cake_key_t set, cake_consistency_t le
 int cake_sorted_clear_async(cake_types_t *types, cake_key_t set, cake_consistency_t level, cake_done_fn fn, void *arg)
 {
     return clear_async(types, CAKE__KEY_SORTED, set, level, fn, arg);
+}
+
+/* ---- lists --------------------------------------------------------------------------------------------------------*/
+
+/* A position begins near the middle of the range of bytes, which leaves room to push at both ends. It ends with a tag
+ * of eight bytes. The last byte is not zero, which leaves room to insert before the position
+ * (resp/commands/lists.c). */
+bool cake_list_is_position(cake_slice_t bytes)
+{
+    const uint8_t *data = bytes.data;
+    return bytes.len > sizeof(uint64_t) && data != NULL && data[0] >= 0x40 && data[0] < 0xc0 &&
+           data[bytes.len - 1] != 0;
+}
+
+int cake_list_write(cake_types_t *types, cake_key_t list, const cake_edit_t *items, size_t count,
+                    const cake_write_options_t *options, cake_result_t *result)
+{
+    const elements_t elements = {CAKE__KEY_LIST, list, items, count};
+    return write(types, &elements, options, result);
+}
+
+int cake_list_write_async(cake_types_t *types, cake_key_t list, const cake_edit_t *items, size_t count,
+                          const cake_write_options_t *options, cake_done_fn fn, void *arg)
+{
+    const elements_t elements = {CAKE__KEY_LIST, list, items, count};
+    return write_async(types, &elements, options, fn, arg);
+}
+
+int cake_list_scan(cake_types_t *types, cake_key_t list, const cake_scan_t *range, cake_doc_fn fn, void *arg)
+{
+    return cake__collection_scan(types, CAKE__KEY_LIST, list, range, fn, arg);
+}
+
+int cake_list_size(cake_types_t *types, cake_key_t list, uint64_t *size)
+{
+    return measure(types, CAKE__KEY_LIST, list, size);
+}
+
+int cake_list_clear(cake_types_t *types, cake_key_t list, cake_consistency_t level)
+{
+    return clear(types, CAKE__KEY_LIST, list, level);
+}
+
+int cake_list_clear_async(cake_types_t *types, cake_key_t list, cake_consistency_t level, cake_done_fn fn, void *arg)
+{
+    return clear_async(types, CAKE__KEY_LIST, list, level, fn, arg);
 }

@@ -32,16 +32,19 @@ static void run_get(cake__call_t *call, cake__txn_t *txn)
     call->result.err = read_counter(txn, call->key, &call->value);
 }
 
-static void add_one(cake__call_t *call, cake__counter_t *counter)
+/* `base` is the number in the document of a Redis string, or 0. Redis clients read its sum with the counter. */
+static void add_one(cake__call_t *call, cake__counter_t *counter, int64_t base)
 {
-    call->result = (cake_result_t){.err = cake__counter_add(counter, call->number) ? 0 : CAKE_ETOOBIG};
+    __extension__ const __int128 sum = (__int128)base + counter->value + call->number;
+    const bool fits = sum >= INT64_MIN && sum <= INT64_MAX && cake__counter_add(counter, call->number);
+    call->result = (cake_result_t){.err = fits ? 0 : CAKE_ETOOBIG};
     call->value = counter->value;
 }
 
-static bool is_number_or_absent(cake__call_t *call, const cake__string_t *string)
+/* Returns false, and fails the call, if the string has a document that is not a number. */
+static bool read_base(cake__call_t *call, const cake__string_t *string, int64_t *base)
 {
-    int64_t number;
-    if (!string->has_document || cake__number_add(&string->document.value, 0, &number) == CAKE__ADDED)
+    if (cake__number_add(string->has_document ? &string->document.value : NULL, 0, base) == CAKE__ADDED)
         return true;
     call->result = (cake_result_t){.err = CAKE_EINVAL, .message = "the key holds a string that is not an integer"};
     return false;
@@ -55,15 +58,16 @@ static void run_add(cake__call_t *call, cake__txn_t *txn)
     if (!open_shares(txn, call->key, &string, &shares))
         return;
     cake__counter_open(&counter, &shares, NULL);
+    int64_t base = 0;
     const bool existed = counter.has_value;
-    const bool may_add = (existed || cake__call_fits_key(call, txn)) && is_number_or_absent(call, &string);
+    const bool may_add = (existed || cake__call_fits_key(call, txn)) && read_base(call, &string, &base);
     if (may_add)
-        add_one(call, &counter);
+        add_one(call, &counter, base);
     CAKE_LIST_FOR_EACH(link, &call->merged)
     {
         cake__call_t *later = CAKE_CONTAINER_OF(link, cake__call_t, link);
         if (may_add)
-            add_one(later, &counter);
+            add_one(later, &counter, base);
         else
             later->result = call->result;
     }
@@ -75,6 +79,15 @@ static void run_add(cake__call_t *call, cake__txn_t *txn)
     cake__counter_free(&counter);
 }
 
+static bool may_set(cake__call_t *call, const cake__string_t *string, int64_t value)
+{
+    int64_t base, sum;
+    if (!read_base(call, string, &base))
+        return false;
+    call->result.err = __builtin_add_overflow(base, value, &sum) ? CAKE_ETOOBIG : 0;
+    return call->result.err == 0;
+}
+
 static void replace_counter(cake__call_t *call, cake__txn_t *txn, const int64_t *value)
 {
     cake__string_t string;
@@ -83,7 +96,8 @@ static void replace_counter(cake__call_t *call, cake__txn_t *txn, const int64_t 
     if (!open_shares(txn, call->key, &string, &shares))
         return;
     cake__counter_open(&counter, &shares, NULL);
-    if (value == NULL ? counter.shares.count > 0 : counter.has_value || cake__call_fits_key(call, txn)) {
+    if (value == NULL ? counter.shares.count > 0
+                      : (counter.has_value || cake__call_fits_key(call, txn)) && may_set(call, &string, *value)) {
         cake__counter_set(&counter, value);
         cake__parts_set_expiry(&shares, value != NULL && string.has_document ? string.expires_ms : 0);
     }
@@ -220,7 +234,7 @@ int cake_counter_sum(cake_types_t *types, cake_key_t key, cake_doc_t **doc)
     if (string.counted != 0 && txn.err == 0) {
         cake_doc_t *sum =
             cake__doc_make(types->alloc, name, string.text, cake__max_u64(string.counted, cake_doc_timestamp(*doc)),
-                           cake_doc_dot(*doc), cake_doc_expires(*doc));
+                           cake_doc_dot(*doc), *doc != NULL ? cake_doc_expires(*doc) : string.expires_ms);
         err = sum == NULL ? CAKE_ENOMEM : 0;
         if (sum != NULL) {
             cake_doc_free(*doc);

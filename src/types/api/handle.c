@@ -16,7 +16,8 @@ cake__key_kind_t cake__key_kind_of(cake_kind_t kind)
     static const cake__key_kind_t kinds[] = {[CAKE_COUNTER] = CAKE__KEY_STRING,
                                              [CAKE_MAP] = CAKE__KEY_HASH,
                                              [CAKE_SET] = CAKE__KEY_SET,
-                                             [CAKE_SORTED] = CAKE__KEY_SORTED};
+                                             [CAKE_SORTED] = CAKE__KEY_SORTED,
+                                             [CAKE_LIST] = CAKE__KEY_LIST};
     return (size_t)kind < CAKE_COUNT_OF(kinds) ? kinds[kind] : CAKE__KEY_NONE;
 }
 

@@ -37,8 +37,8 @@ struct cake_types {
 /* Returns CAKE__KEY_NONE for an invalid type. */
 cake__key_kind_t cake__key_kind_of(cake_kind_t kind);
 
-/* Checks that the keyspace can hold the data types. Returns 0, CAKE_ECONFLICT or an error of a read. Any thread may call
- * this function while it is counted in types->callers. */
+/* Checks that the keyspace can hold the data types. Returns 0, CAKE_ECONFLICT or an error of a read. Any thread may
+ * call this function while it is counted in types->callers. */
 int cake__types_check(cake_types_t *types);
 /* Does the same check inside a transaction of the queue. */
 int cake__types_check_in_work(cake_types_t *types);
@@ -53,7 +53,8 @@ bool cake__call_fits_key(cake__call_t *call, cake__txn_t *txn);
 
 /* ---- elements.c ---------------------------------------------------------------------------------------------------*/
 
-/* Appends a name that the application has passed to the prefix of a collection. Returns 0, CAKE_EINVAL or CAKE_ENOMEM. */
+/* Appends a name that the application has passed to the prefix of a collection. Returns 0, CAKE_EINVAL or
+ * CAKE_ENOMEM. */
 int cake__record_of_name(cake__record_key_t *prefix, cake_slice_t name);
 /* These functions work like cake_map_get and cake_map_scan for any collection. `out` may be NULL. */
 int cake__collection_get(cake_types_t *types, cake__key_kind_t kind, cake_key_t key, cake_key_t name, cake_doc_t **out);

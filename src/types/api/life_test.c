@@ -506,7 +506,7 @@ static void bad_input_changes_nothing(void **state)
     }
     add_to_all(&site, 1, "a");
     assert_int_equal(cake_types_expire(types, CAKE_SET, OUR, CAKE_TTL_MAX_MS + 1, CAKE_NONE), CAKE_EINVAL);
-    assert_int_equal(cake_types_expire(types, (cake_kind_t)4, OUR, 1000, CAKE_NONE), CAKE_EINVAL);
+    assert_int_equal(cake_types_expire(types, (cake_kind_t)(CAKE_LIST + 1), OUR, 1000, CAKE_NONE), CAKE_EINVAL);
     assert_int_equal(cake_types_expire(types, CAKE_SET, cake_key_bytes("", 0), 1000, CAKE_NONE), CAKE_EINVAL);
     assert_int_equal(cake_types_expire(types, CAKE_SET, OUR, 1000, (cake_consistency_t)99), CAKE_EINVAL);
     assert_int_equal(cake_types_expire(NULL, CAKE_SET, OUR, 1000, CAKE_NONE), CAKE_EINVAL);

@@ -1,21 +1,21 @@
-/* Lists the counters and collections of a keyspace. The records of one key are adjacent (encoding/record.h), so a listing
- * reads the first record of each key and skips the rest. */
+/* Lists the counters and collections of a keyspace. The records of one key are adjacent (encoding/record.h), so a
+ * listing reads the first record of each key and skips the rest. */
 #include "storage/storage.h"
 #include "types/api/handle.h"
 #include "types/encoding/element.h"
 #include "types/engine/counter.h"
 
-#define UNLISTED_LOOKS 512u /* keys, in one call */
+#define UNLISTED_LOOKS 512u /* One call examines this many keys. */
 
 typedef struct listing {
     cake_types_t *types;
-    uint8_t kind; /* of records */
+    uint8_t kind; /* The listing reads records of this kind. */
     cake__record_key_t prefix, after;
-    uint8_t key[CAKE_KEY_MAX]; /* the one that was found; len 0: none */
+    uint8_t key[CAKE_KEY_MAX]; /* This key was found, unless len is 0. */
     size_t len;
-    cake__record_key_t stranger; /* what was found instead, and is no record; len 0: none */
-    uint64_t looks_left;         /* at keys, told or not. Not 0 afterwards: there are no more, or enough are told */
-    int (*look_at)(const struct listing *listing, cake_listed_t *listed); /* CAKE_ENOTFOUND: it is not told */
+    cake__record_key_t stranger; /* This malformed record key was found instead, unless its length is 0. */
+    uint64_t looks_left;         /* So many more keys may be examined, whether they are reported or not. */
+    int (*look_at)(const struct listing *listing, cake_listed_t *listed); /* CAKE_ENOTFOUND skips the key. */
 } listing_t;
 
 static int take_key(void *arg, const cake_doc_t *doc)
@@ -29,12 +29,13 @@ static int take_key(void *arg, const cake_doc_t *doc)
     return 0;
 }
 
-/* The next record that is looked at belongs to a later key. */
-static int go_behind(listing_t *listing, cake_slice_t key)
+/* Moves the listing past all records of the key. */
+static int skip_key(listing_t *listing, cake_slice_t key)
 {
     int err = cake__record_prefix(listing->kind, key, 0, &listing->after);
     if (err == 0)
-        listing->after.data[listing->after.len - 1] = 1; /* others have a zero there, or FF */
+        listing->after.data[listing->after.len - 1] =
+            1; /* This byte is 0 in the key's records, and 0xFF for longer keys. */
     return err;
 }
 
@@ -44,11 +45,11 @@ static int begin(listing_t *listing, const cake_scan_t *range)
     if ((range->prefix.len > 0 && range->prefix.data == NULL) || (range->after.len > 0 && range->after.data == NULL))
         return CAKE_EINVAL;
     int err = range->prefix.len == 0 ? 0 : cake__record_prefix(listing->kind, range->prefix, 0, &listing->prefix);
-    listing->prefix.len -= range->prefix.len == 0 ? 0 : 2; /* its end */
-    return err != 0 || range->after.len == 0 ? err : go_behind(listing, range->after);
+    listing->prefix.len -= range->prefix.len == 0 ? 0 : 2; /* This removes the two bytes that end the key. */
+    return err != 0 || range->after.len == 0 ? err : skip_key(listing, range->after);
 }
 
-/* ---- each one -----------------------------------------------------------------------------------------------------*/
+/* ---- one key ------------------------------------------------------------------------------------------------------*/
 
 static int note_one(void *arg, const cake_doc_t *doc)
 {
@@ -62,7 +63,7 @@ static cake__key_kind_t key_kind_of_record(uint8_t record)
     cake_kind_t kind = CAKE_COUNTER;
     while (cake__record_of(kind) != 0 && cake__record_of(kind) != record)
         kind++;
-    return record == CAKE__RECORD_ITEM ? CAKE__KEY_LIST : cake__key_kind_of(kind);
+    return cake__key_kind_of(kind);
 }
 
 static int examine_parts(cake_types_t *types, cake__parts_t *parts, cake_listed_t *listed)
@@ -100,7 +101,7 @@ static int look_at(const listing_t *listing, cake_listed_t *listed)
 static int list(listing_t *listing, uint64_t limit, cake_listed_fn fn, void *arg)
 {
     const cake_types_t *types = listing->types;
-    for (uint64_t told = 0; (limit == 0 || told < limit) && listing->looks_left > 0; listing->looks_left--) {
+    for (uint64_t reported = 0; (limit == 0 || reported < limit) && listing->looks_left > 0; listing->looks_left--) {
         const cake_scan_t range = {.prefix = cake__slice(listing->prefix.data, listing->prefix.len),
                                    .after = cake__slice(listing->after.data, listing->after.len),
                                    .limit = 1,
@@ -121,8 +122,8 @@ static int list(listing_t *listing, uint64_t limit, cake_listed_fn fn, void *arg
         err = is_there ? fn(arg, &listed) : 0;
         if (err != 0)
             return err;
-        told += is_there;
-        (void)go_behind(listing, cake__slice(listing->key, listing->len));
+        reported += is_there;
+        (void)skip_key(listing, cake__slice(listing->key, listing->len));
     }
     return 0;
 }
@@ -174,7 +175,7 @@ static int has_current(const listing_t *listing, const cake_scan_t *range)
     return cake__txn_close(&txn) != 0 ? txn.err : found;
 }
 
-/* The record of an empty name comes first; so do its shares among those that begin with their mark. */
+/* The record of an empty name is the first record of its collection, and its shares are the first shares. */
 static int has_empty_name(const listing_t *listing, const cake__record_key_t *prefix)
 {
     const cake_types_t *types = listing->types;
@@ -196,13 +197,13 @@ static int look_at_unlisted(const listing_t *listing, cake_listed_t *listed)
     *listed = (cake_listed_t){.key = cake__slice(listing->key + skipped, listing->len - skipped)};
     if (listing->kind == CAKE__RECORD_STRING)
         return 0;
-    (void)cake__record_prefix(listing->kind, listed->key, 0, &prefix); /* it was in a record */
+    (void)cake__record_prefix(listing->kind, listed->key, 0, &prefix); /* This cannot fail for the key of a record. */
     const cake_scan_t all = {.prefix = cake__slice(prefix.data, prefix.len), .keys_only = true};
     int found = listing->kind == CAKE__RECORD_ITEM ? has_current(listing, &all) : has_empty_name(listing, &prefix);
     return found == 1 ? 0 : found == 0 ? CAKE_ENOTFOUND : found;
 }
 
-/* From behind the place, if that is one of this kind. Afterwards it is empty unless there may be more of them. */
+/* Continues after the cursor, unless the cursor belongs to another kind. Empties the cursor at the end of the kind. */
 static int list_unlisted(listing_t *listing, cake_slice_t prefix, cake__record_key_t *place, cake_listed_fn fn,
                          void *arg)
 {
@@ -220,15 +221,19 @@ static int list_unlisted(listing_t *listing, cake_slice_t prefix, cake__record_k
     return err;
 }
 
-int cake_types_unlisted(cake_types_t *types, cake_slice_t prefix, uint8_t place[CAKE_KEY_MAX], size_t *place_len,
-                        cake_listed_fn fn, void *arg)
+/* A listing goes through the records of these kinds in this order. Lists come first, so that they can be skipped. */
+static const uint8_t unlisted_kinds[] = {CAKE__RECORD_ITEM, CAKE__RECORD_STRING, CAKE__RECORD_FIELD,
+                                         CAKE__RECORD_MEMBER, CAKE__RECORD_SCORED};
+
+static int list_hidden(cake_types_t *types, bool has_lists, cake_slice_t prefix, uint8_t place[CAKE_KEY_MAX],
+                       size_t *place_len, cake_listed_fn fn, void *arg)
 {
-    static const uint8_t kinds[] = {CAKE__RECORD_ITEM, CAKE__RECORD_STRING, CAKE__RECORD_FIELD, CAKE__RECORD_MEMBER,
-                                    CAKE__RECORD_SCORED};
+    const uint8_t *kinds = unlisted_kinds + !has_lists;
+    const size_t kind_count = sizeof unlisted_kinds - !has_lists;
     if (types == NULL || fn == NULL || prefix.len > CAKE_KEY_MAX || (prefix.len > 0 && prefix.data == NULL) ||
         place == NULL || place_len == NULL || *place_len > CAKE_KEY_MAX)
         return CAKE_EINVAL;
-    if (*place_len > 0 && (*place_len < 2 || memchr(kinds, place[1], sizeof kinds) == NULL))
+    if (*place_len > 0 && (*place_len < 2 || memchr(kinds, place[1], kind_count) == NULL))
         return CAKE_EINVAL;
     int err = cake__callers_enter(&types->callers);
     if (err != 0)
@@ -237,7 +242,7 @@ int cake_types_unlisted(cake_types_t *types, cake_slice_t prefix, uint8_t place[
     listing_t listing = {.types = types, .looks_left = UNLISTED_LOOKS, .look_at = look_at_unlisted};
     memcpy(at.data, place, at.len);
     err = cake__types_check(types);
-    for (size_t i = 0; i < sizeof kinds && err == 0 && listing.looks_left > 0; i++) {
+    for (size_t i = 0; i < kind_count && err == 0 && listing.looks_left > 0; i++) {
         listing.kind = kinds[i];
         err = list_unlisted(&listing, prefix, &at, fn, arg);
     }
@@ -245,4 +250,16 @@ int cake_types_unlisted(cake_types_t *types, cake_slice_t prefix, uint8_t place[
     *place_len = at.len;
     cake__callers_leave(&types->callers);
     return err;
+}
+
+int cake_types_redis_only(cake_types_t *types, cake_slice_t prefix, uint8_t place[CAKE_KEY_MAX], size_t *place_len,
+                          cake_listed_fn fn, void *arg)
+{
+    return list_hidden(types, false, prefix, place, place_len, fn, arg);
+}
+
+int cake_types_unlisted(cake_types_t *types, cake_slice_t prefix, uint8_t place[CAKE_KEY_MAX], size_t *place_len,
+                        cake_listed_fn fn, void *arg)
+{
+    return list_hidden(types, true, prefix, place, place_len, fn, arg);
 }

@@ -125,7 +125,7 @@ static void documents_of_a_program_are_told_from_records(void **state)
     assert_int_equal(cake_types_allowed(STORE(&cluster), "own"), CAKE_ECONFLICT);
     assert_int_equal(cake_types_open(STORE(&cluster), "own", NULL, &types), 0);
     assert_int_equal(cake_types_list(types, CAKE_MAP, NULL, tell, text), CAKE_ECONFLICT);
-    assert_int_equal(cake_types_list(types, (cake_kind_t)4, NULL, tell, text), CAKE_EINVAL);
+    assert_int_equal(cake_types_list(types, (cake_kind_t)(CAKE_LIST + 1), NULL, tell, text), CAKE_EINVAL);
     cluster_close(&cluster);
 }
 

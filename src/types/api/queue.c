@@ -8,7 +8,8 @@
 
 #define BIT(access) (1u << (access))
 
-/* These are the calls for one key. A call is *active* from when it joins a batch until its write is on the local disk. */
+/* These are the calls for one key. A call is *active* from when it joins a batch until its write is on the local
+ * disk. */
 typedef struct cake__key_queue {
     cake__list_t ready_link;
     cake__list_t waiting;
@@ -228,8 +229,8 @@ static int start_write(cake__queue_t *queue, cake__list_t *calls)
     return err;
 }
 
-/* Runs the calls in one transaction, and empties the list. Returns false, and leaves the calls in the list, if there are
- * several and one of them has made the transaction fail. */
+/* Runs the calls in one transaction, and empties the list. Returns false, and leaves the calls in the list, if there
+ * are several and one of them has made the transaction fail. */
 static bool run_transaction(cake__queue_t *queue, cake__list_t *calls)
 {
     cake__txn_t *txn = &queue->txn;

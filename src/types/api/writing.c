@@ -1,4 +1,4 @@
-/* Writes to maps, sets and sorted sets. */
+/* Writes to collections. */
 #include "types/api/collection.h"
 
 #include "types/encoding/element.h"
@@ -12,6 +12,8 @@ static int encode_value(cake__key_kind_t kind, cake_edit_t *edit, uint8_t *at)
 {
     double score;
     uint64_t sortable;
+    if (kind == CAKE__KEY_LIST)
+        return cake_list_is_position(cake_key_slice(&edit->key)) && edit->ttl_ms == 0 ? 0 : CAKE_EINVAL;
     if (kind == CAKE__KEY_HASH || edit->is_delete)
         return 0;
     if (kind == CAKE__KEY_SET)
@@ -89,7 +91,8 @@ static int make_edits(const cake_types_t *types, const cake__element_edits_t *el
 static bool needs_transaction(const cake_types_t *types, cake__key_kind_t kind)
 {
     return __atomic_load_n(&types->has_leases, __ATOMIC_RELAXED) ||
-           (kind != CAKE__KEY_SET && (__atomic_load_n(&types->db.assumed, __ATOMIC_RELAXED) & CAKE__HAS_SUMS) != 0) ||
+           ((kind == CAKE__KEY_HASH || kind == CAKE__KEY_SORTED) &&
+            (__atomic_load_n(&types->db.assumed, __ATOMIC_RELAXED) & CAKE__HAS_SUMS) != 0) ||
            cake__reclaimer_has_one_type_per_key(types->db.reclaimer);
 }
 

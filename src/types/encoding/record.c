@@ -5,7 +5,8 @@ uint8_t cake__record_of(cake_kind_t kind)
     static const uint8_t records[] = {[CAKE_COUNTER] = CAKE__RECORD_SHARE,
                                       [CAKE_MAP] = CAKE__RECORD_FIELD,
                                       [CAKE_SET] = CAKE__RECORD_MEMBER,
-                                      [CAKE_SORTED] = CAKE__RECORD_SCORED};
+                                      [CAKE_SORTED] = CAKE__RECORD_SCORED,
+                                      [CAKE_LIST] = CAKE__RECORD_ITEM};
     return (size_t)kind < CAKE_COUNT_OF(records) ? records[kind] : 0;
 }
 

@@ -2,12 +2,14 @@
  *
  * Both steps use only shares that are causally stable: every replica has them, and every concurrent write has arrived.
  *
- * Deleting. A reset is needed only while a writer may still send a share that ignores it. Every later version of a share
- * absorbs the reset (cake__share_rebase), so a stable share can be deleted if the counter reads the same without it.
+ * Deleting. A reset is needed only while a writer may still send a share that ignores it. Every later version of a
+ * share absorbs the reset (cake__share_rebase), so a stable share can be deleted if the counter reads the same without
+ * it.
  *
- * Folding. Each restart, and each handle that is closed, leaves a share behind. The node that wrote such shares adds them all to one of them, and keeps
- * that share's change number. A concurrent reset on another node has seen this number, because the share was stable.
- * The reset therefore deletes the folded share completely, just as it would have deleted the separate ones. */
+ * Folding. Each restart, and each handle that is closed, leaves a share behind. The node that wrote such shares adds
+ * them all to one of them, and keeps that share's change number. A concurrent reset on another node has seen this
+ * number, because the share was stable. The reset therefore deletes the folded share completely, just as it would have
+ * deleted the separate ones. */
 #include "hlc/classes.h"
 #include "types/engine/counter.h"
 #include "types/engine/reclaimer.h"
@@ -69,7 +71,8 @@ static bool has_seen(const cake__share_t *share, const cake__part_t *part)
 }
 
 /* Returns whether another share has the same seen entry and is sure to stay. Two nodes compact concurrently, and each
- * could delete one of two equal resets in reliance on the other. An idle share therefore counts only if its run is lower. */
+ * could delete one of two equal resets in reliance on the other. An idle share therefore counts only if its run is
+ * lower. */
 static bool is_entry_covered(const cake__shares_t *shares, const cake__share_t *holder, const cake__part_t *entry,
                              const cake__compaction_t *compaction)
 {
@@ -95,8 +98,8 @@ static bool is_redundant(const cake__shares_t *shares, const cake__share_t *shar
 }
 
 /* A deleted share may have been the only reason for keeping a reset, so the passes repeat. The deletes are written in
- * this order, so a replica that has received only some of them never shows a deleted increment. The collection tombstone
- * and the lease are left out of the decision, because they will be purged. */
+ * this order, so a replica that has received only some of them never shows a deleted increment. The collection
+ * tombstone and the lease are left out of the decision, because they will be purged. */
 static void delete_redundant(cake__counter_t *counter, const cake__compaction_t *compaction)
 {
     cake__shares_t *shares = &counter->shares;
@@ -125,7 +128,8 @@ static bool is_writer_alive(uint64_t run, const cake__compaction_t *compaction)
     return false;
 }
 
-/* Returns whether this node has written the share for a run that has ended. A repair copies records under other actors. */
+/* Returns whether this node has written the share for a run that has ended. A repair copies records under other
+ * actors. */
 static bool is_left_behind(const cake__counter_t *counter, const cake__share_t *share,
                            const cake__compaction_t *compaction)
 {
@@ -163,8 +167,8 @@ static void keep_seen(const cake__shares_t *shares, const cake__share_t *share, 
     }
 }
 
-/* Returns whether the target was rewritten. The new version has seen the folded shares, so nothing is counted twice on a
- * replica that still has them. The next compaction deletes them, and the one after that drops the entries. */
+/* Returns whether the target was rewritten. The new version has seen the folded shares, so nothing is counted twice on
+ * a replica that still has them. The next compaction deletes them, and the one after that drops the entries. */
 static bool fold(cake__counter_t *counter, cake__share_t *target, const cake__compaction_t *compaction)
 {
     cake__txn_t *txn = counter->parts->txn;

@@ -238,8 +238,8 @@ void cake__counter_set(cake__counter_t *counter, const int64_t *value)
 
 /* ---- expiry -------------------------------------------------------------------------------------------------------*/
 
-/* Suppose that node 1 has added 5, and that node 2 sets a TTL while it is cut off. After the expiry time, node 1 adds 10
- * to the same share. The baseline of 5 lets those 10 survive. A writer that knows the lease needs no baseline. */
+/* Suppose that node 1 has added 5, and that node 2 sets a TTL while it is cut off. After the expiry time, node 1 adds
+ * 10 to the same share. The baseline of 5 lets those 10 survive. A writer that knows the lease needs no baseline. */
 void cake__counter_append_baseline(cake__parts_t *parts, cake__buf_t *out)
 {
     cake__counter_t counter;

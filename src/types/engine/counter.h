@@ -27,7 +27,8 @@ bool cake__counter_add(cake__counter_t *counter, int64_t by);
 void cake__counter_flush(cake__counter_t *counter);
 /* Deletes the increments that this node has seen. Concurrent increments count from 0. */
 void cake__counter_reset(cake__counter_t *counter);
-/* Works like cake__counter_reset, but also replaces older settings that this node has not seen. A NULL value deletes. */
+/* Works like cake__counter_reset, but also replaces older settings that this node has not seen. A NULL value
+ * deletes. */
 void cake__counter_set(cake__counter_t *counter, const int64_t *value);
 
 void cake__counter_put_share(const cake__counter_t *counter, const cake__share_t *share);

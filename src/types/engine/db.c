@@ -122,8 +122,7 @@ void cake__db_changed(cake__db_t *db, const cake_change_t *change, cake__change_
     }
     if (summary.may_conflict)
         check_conflicts(db, &owner, &summary);
-    if (owner.role != CAKE__ROLE_DOCUMENT)
-        touch(db, change->key, summary.is_delete, source == CAKE__CHANGED_BY_OWNER);
+    touch(db, change->key, summary.is_delete, source == CAKE__CHANGED_BY_OWNER);
     cake__db_catch_up(db);
 }
 

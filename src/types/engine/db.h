@@ -1,6 +1,6 @@
-/* db.h: a keyspace as one user of the engine sees it. Each Redis database, each cake_types_t handle and each reclaimer has
- * its own struct. While a transaction reads, which may be on another thread, the transaction owns the struct. Otherwise
- * the event loop thread owns it. */
+/* db.h: a keyspace as one user of the engine sees it. Each Redis database, each cake_types_t handle and each reclaimer
+ * has its own struct. While a transaction reads, which may be on another thread, the transaction owns the struct.
+ * Otherwise the event loop thread owns it. */
 #ifndef CAKE_TYPES_DB_H
 #define CAKE_TYPES_DB_H
 

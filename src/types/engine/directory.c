@@ -11,6 +11,7 @@ void cake__directory_init(cake__directory_t *directory, const cake_alloc_t *allo
     *directory = (cake__directory_t){.alloc = alloc, .run = run};
     cake__map_init(&directory->keys, alloc);
     cake__rank_indexes_init(&directory->indexes, alloc);
+    cake__buf_init(&directory->moved.log, alloc);
 }
 
 void cake__directory_free(cake__directory_t *directory)
@@ -20,6 +21,7 @@ void cake__directory_free(cake__directory_t *directory)
     for (size_t cursor = 0; (entry = cake__map_next(&directory->keys, &cursor)) != NULL;)
         cake__free(directory->alloc, entry);
     cake__map_free(&directory->keys);
+    cake__buf_free(&directory->moved.log);
     bool is_partial = directory->is_partial;
     cake__directory_init(directory, directory->alloc, directory->run);
     directory->is_partial = is_partial;
@@ -56,13 +58,24 @@ static bool ends_with_run(cake_slice_t rest, uint64_t run)
            cake__load_be((const uint8_t *)rest.data + rest.len - sizeof run, sizeof run) == run;
 }
 
+/* Returns whether the record may replace parts of the key that are stored elsewhere in the keyspace. */
+static bool may_move_key(const cake__directory_entry_t *entry, const cake__owner_t *owner)
+{
+    const unsigned parts = entry->has & (CAKE__HAS_COLLECTION | CAKE__HAS_PARTS(CAKE__KEY_STRING));
+    if (owner->role == CAKE__ROLE_DOCUMENT)
+        return parts != 0;
+    return owner->role == CAKE__ROLE_PART && parts != 0 && (parts & CAKE__HAS_PARTS(owner->kind)) == 0;
+}
+
 int cake__directory_touch(cake__directory_t *directory, cake_slice_t record, cake__touch_t touch)
 {
     cake__owner_t owner;
-    if (!cake__owner_of(record, &owner) || owner.role == CAKE__ROLE_DOCUMENT)
+    if (!cake__owner_of(record, &owner) || (owner.role == CAKE__ROLE_DOCUMENT && directory->moved.scanned_ms == 0))
         return 0;
     cake__directory_entry_t *entry = cake__directory_find(directory, owner.key);
-    if (entry == NULL && directory->is_partial)
+    if (entry != NULL && touch == CAKE__TOUCH_PUT && may_move_key(entry, &owner))
+        cake__moved_keys_add(&directory->moved, owner.key);
+    if (owner.role == CAKE__ROLE_DOCUMENT || (entry == NULL && directory->is_partial))
         return 0;
     if (entry == NULL && (entry = add(directory, owner.key)) == NULL)
         return CAKE_ENOMEM;
@@ -172,6 +185,7 @@ void cake__directory_open(cake__directory_t *directory, cake__txn_t *txn)
         directory->era += 2;
         directory->owed = directory->keys.count;
     }
+    cake__moved_keys_trim(&directory->moved, txn->now_ms);
     if (directory->read.is_over) {
         look_around(directory, txn);
         return;

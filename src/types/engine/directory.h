@@ -1,5 +1,5 @@
-/* directory.h: the keys of a database that have more records than a plain document. Most keys have none, and commands on
- * those keys then need a single lookup in the store.
+/* directory.h: the keys of a database that have more records than a plain document. Most keys have none, and commands
+ * on those keys then need a single lookup in the store.
  *
  * A scan builds the directory. Afterward, every pending or committed record is noted in it. Entries are removed by
  * checking the store: each new or shrinking key causes a few other entries to be checked. The number of outdated
@@ -11,6 +11,7 @@
 #ifndef CAKE_TYPES_DIRECTORY_H
 #define CAKE_TYPES_DIRECTORY_H
 
+#include "types/engine/moved_keys.h"
 #include "types/engine/rank_index.h"
 
 #define CAKE__HAS_PARTS(kind) (1u << (kind))       /* The key has elements, or for a string, shares. */
@@ -42,6 +43,7 @@ typedef struct cake__directory {
     uint8_t era; /* This changes with every drop of the keyspace. */
     size_t turn; /* The entry at this position of `keys` is checked next. */
     size_t owed; /* So many checks are due. */
+    cake__moved_keys_t moved;
 } cake__directory_t;
 
 void cake__directory_init(cake__directory_t *directory, const cake_alloc_t *alloc, uint64_t run);

@@ -4,43 +4,46 @@
 #include "types/engine/parts.h"
 #include "storage/storage.h"
 #include "store/documents/keyspace.h"
-#include "store/replicas/peers.h"
+#include "store/frontend.h"
 
 #define SERVICE     "datacake.redis.cache"
 #define ROUND_KEYS  1000u
+#define WEIGHED_MAX 256u /* A collection with more records counts as large. */
 #define TICK_MS     100u
 #define ASK_MS      200u
 #define BITS_LEAST  (UINT64_C(1) << 12)
 #define BITS_MAX    (UINT64_C(1) << 27)
-#define URGENT_KEYS 16384u /* records that a step looks at */
+#define URGENT_KEYS 16384u /* A transaction examines this many records to make room. */
 
-/* Of the limit. */
+/* These macros compute the two thresholds from the limit. */
 #define ROUNDS_ABOVE(bytes) ((bytes) / 100 * 90)
 #define STEPS_ABOVE(bytes)  ((bytes) / 100 * 97)
 
 struct cake__evictor {
     cake_store_t *store;
     uint64_t limit, count;
-    uint8_t *periods[2]; /* this one, the last one; one block */
+    bool counts_overhead;
+    uint8_t *periods[2]; /* The current and the previous period share one allocation. */
     uint64_t bits, written;
     cake_timer_t timer;
     bool is_serving;
     cake_event_fn ended;
     void *ended_arg;
-    /* the round under way */
-    cake__db_t *db; /* NULL: there is none */
+
+    /* These members describe the current round. */
+    cake__db_t *db; /* This is NULL between rounds. */
     cake__txn_t txn;
-    cake__buf_t keys;                 /* strings */
-    uint8_t hashes[8 * ROUND_KEYS];   /* the question */
-    uint8_t are_used[ROUND_KEYS / 8]; /* its answers */
+    cake__buf_t keys;                 /* These are the candidates, as strings. */
+    uint8_t hashes[8 * ROUND_KEYS];   /* The other nodes are asked about these hashes. */
+    uint8_t are_used[ROUND_KEYS / 8]; /* Their replies are combined in this bitmap. */
     size_t key_count, calls;
     size_t turn, cache_count;
     cake__db_t *caches[];
 };
 
-/* ---- what was used lately -----------------------------------------------------------------------------------------*/
+/* ---- recent use ---------------------------------------------------------------------------------------------------*/
 
-/* The same on all nodes. */
+/* The hash of a key is the same on all nodes. */
 static uint64_t hash_of(const cake__db_t *db, cake_slice_t key)
 {
     return cake__mix64(cake__hash_bytes(key.data, key.len) ^ cake__hash_bytes(db->name.data, db->name.len));
@@ -79,6 +82,48 @@ static uint64_t bytes_of(const cake__evictor_t *evictor)
     return cake__memory_bytes(evictor->store->storage);
 }
 
+/* Returns what a record counts toward the limit in addition to its key and value. */
+static uint64_t overhead_of(const cake__evictor_t *evictor, cake_slice_t record)
+{
+    return evictor->counts_overhead ? cake__row_overhead(record) : 0;
+}
+
+static uint64_t weigh_record(const cake__txn_t *txn, const cake__found_t *found)
+{
+    return found->key.len + found->value.len + overhead_of(txn->db->evictor, found->key);
+}
+
+typedef struct {
+    cake__txn_t *txn;
+    uint64_t bytes;
+} scale_t;
+
+static bool on_weighed(void *arg, const cake__found_t *found)
+{
+    scale_t *scale = arg;
+    scale->bytes += weigh_record(scale->txn, found);
+    return true;
+}
+
+/* Returns about how many bytes deleting the key frees, or UINT64_MAX for a large collection. */
+static uint64_t weigh_key(cake__txn_t *txn, cake_slice_t key)
+{
+    cake__string_t string;
+    cake__parts_t parts;
+    cake__string_get_document(txn, key, &string);
+    scale_t scale = {txn, string.has_document ? weigh_record(txn, &string.document) : 0};
+    for (cake__key_kind_t kind = CAKE__KEY_STRING; kind <= CAKE__KEY_LIST; kind++) {
+        cake__cursor_t cursor = {0};
+        if (!cake__parts_find(txn, kind, key, &parts))
+            continue;
+        const cake__range_t range = {.prefix = cake__record_bytes(&parts.prefix), .most = WEIGHED_MAX};
+        cake__txn_scan(txn, &range, &cursor, on_weighed, &scale);
+        if (!cursor.is_over)
+            return UINT64_MAX;
+    }
+    return scale.bytes;
+}
+
 static void look_after(cake__evictor_t *evictor, uint64_t ms)
 {
     cake__timer_arm_ms(evictor->store->env, &evictor->timer, ms);
@@ -88,6 +133,7 @@ void cake__evictor_written(const cake__db_t *db, cake_slice_t key, size_t bytes)
 {
     cake__evictor_t *evictor = db->evictor;
     uint64_t part = evictor->limit / 128 + 1;
+    bytes += overhead_of(evictor, key);
     if (evictor->written / part != (evictor->written + bytes) / part && evictor->db == NULL)
         look_after(evictor, 0);
     evictor->written += bytes;
@@ -126,7 +172,8 @@ static void move_hand(cake__txn_t *txn, size_t most, cake__key_fn fn, void *arg)
     db->has_evicted = false;
 }
 
-/* Unlike DEL, an eviction keeps no resets for concurrent increments, because the resets would occupy the freed memory. */
+/* Unlike DEL, an eviction keeps no resets for concurrent increments, because the resets would occupy the freed
+ * memory. */
 static void evict(cake__txn_t *txn, cake_slice_t key)
 {
     cake__record_key_t room;
@@ -144,18 +191,8 @@ static void evict(cake__txn_t *txn, cake_slice_t key)
 
 typedef struct {
     cake__txn_t *txn;
-    uint64_t lacking; /* bytes */
+    uint64_t lacking; /* So many bytes still have to be freed. */
 } urgent_t;
-
-static void free_string(urgent_t *urgent, cake_slice_t key)
-{
-    cake__string_t string;
-    cake__string_get(urgent->txn, key, &string);
-    if (!string.has_document || string.document.hlc == CAKE__PENDING)
-        return;
-    urgent->lacking -= cake__min_u64(urgent->lacking, key.len + string.document.value.len);
-    evict(urgent->txn, key);
-}
 
 static bool on_pending(void *arg, const cake__found_t *found)
 {
@@ -164,31 +201,52 @@ static bool on_pending(void *arg, const cake__found_t *found)
     return false;
 }
 
+static bool has_pending_parts(const cake__parts_t *parts)
+{
+    bool is_pending = false;
+    const cake__range_t range = {.prefix = cake__record_bytes(&parts->prefix), .only_pending = true};
+    cake__txn_scan(parts->txn, &range, NULL, on_pending, &is_pending);
+    return is_pending;
+}
+
+/* A counter without a document is deleted as by DEL, because a collection tombstone frees no memory immediately. */
+static void free_string(urgent_t *urgent, cake_slice_t key)
+{
+    cake__txn_t *txn = urgent->txn;
+    cake__string_t string;
+    cake__parts_t shares;
+    cake__string_get_document(txn, key, &string);
+    if (string.has_document && string.document.hlc != CAKE__PENDING) {
+        urgent->lacking -= cake__min_u64(urgent->lacking, weigh_record(txn, &string.document));
+        evict(txn, key);
+    } else if (!string.has_document && cake__parts_find(txn, CAKE__KEY_STRING, key, &shares) &&
+               !has_pending_parts(&shares)) {
+        urgent->lacking -= cake__min_u64(urgent->lacking, weigh_key(txn, key));
+        txn->db->evictor->count += cake__key_delete(txn, key);
+        txn->db->has_evicted = true;
+    }
+}
+
 static bool on_freed(void *arg, const cake__found_t *found)
 {
     urgent_t *urgent = arg;
-    urgent->lacking -= cake__min_u64(urgent->lacking, found->key.len + found->value.len);
+    urgent->lacking -= cake__min_u64(urgent->lacking, weigh_record(urgent->txn, found));
     cake__txn_delete(urgent->txn, found->key);
     return true;
 }
 
-/* Record by record, since a wipe frees nothing at once. So it has to be small. */
+/* Deletes a small collection record by record, because a collection tombstone frees no memory immediately. */
 static void free_collection(urgent_t *urgent, cake_slice_t key, cake__key_kind_t kind)
 {
     cake__txn_t *txn = urgent->txn;
     cake__parts_t parts;
     cake__record_key_t room;
     cake_slice_t document;
-    bool is_pending = false;
-    if (!cake__parts_find(txn, kind, key, &parts))
+    if (!cake__parts_find(txn, kind, key, &parts) || has_pending_parts(&parts) || weigh_key(txn, key) == UINT64_MAX)
         return;
-    const cake_slice_t prefix = cake__record_bytes(&parts.prefix);
-    cake__txn_scan(txn, &(cake__range_t){.prefix = prefix, .only_pending = true}, NULL, on_pending, &is_pending);
-    if (is_pending || cake__key_weight(txn, key) == UINT64_MAX)
-        return;
-    cake__txn_scan(txn, &(cake__range_t){.prefix = prefix}, NULL, on_freed, urgent);
+    cake__txn_scan(txn, &(cake__range_t){.prefix = cake__record_bytes(&parts.prefix)}, NULL, on_freed, urgent);
     cake__parts_set_expiry(&parts, 0);
-    if (cake__key_kind(txn, key) != CAKE__KEY_NONE) /* one of another kind that was hidden behind it */
+    if (cake__key_kind(txn, key) != CAKE__KEY_NONE) /* The collection was hiding a value of another type. */
         (void)cake__key_delete(txn, key);
     else if (cake__document_of(key, &room, &document)) /* This deletes elements that arrive later (conflicts.c). */
         cake__txn_delete(txn, document);
@@ -212,12 +270,13 @@ static bool on_urgent(void *arg, cake_slice_t key, cake__key_kind_t kind)
 void cake__evictor_make_room(cake__txn_t *txn)
 {
     cake__evictor_t *evictor = txn->count == 0 || txn->err != 0 ? NULL : txn->db->evictor;
-    if (evictor == NULL || txn->bytes > evictor->limit / 2) /* no cache is emptied for one value */
+    if (evictor == NULL || txn->bytes > evictor->limit / 2) /* The cache is not emptied for one large value. */
         return;
-    uint64_t needed = bytes_of(evictor) + txn->bytes, most = STEPS_ABOVE(evictor->limit);
-    urgent_t urgent = {txn, cake__min_u64(needed - cake__min_u64(needed, most), 2 * txn->bytes)};
+    const uint64_t added = txn->bytes + (evictor->counts_overhead ? txn->count * CAKE__PART_OVERHEAD : 0);
+    uint64_t needed = bytes_of(evictor) + added, most = STEPS_ABOVE(evictor->limit);
+    urgent_t urgent = {txn, cake__min_u64(needed - cake__min_u64(needed, most), 2 * added)};
     txn->is_only_looking = true;
-    /* to the end; then round, which may end this period, and round again, which may end the last one; and once more */
+    /* The hand may need four moves: to the end, two rounds that each end a period, and a round that finds keys. */
     for (int i = 0; i < 4 && urgent.lacking > 0 && txn->count < CAKE__MANY_MAX - ROUND_KEYS; i++)
         move_hand(txn, URGENT_KEYS / 4, on_urgent, &urgent);
     txn->is_only_looking = false;
@@ -240,8 +299,8 @@ static void end_round(cake__evictor_t *evictor, bool goes_on)
     look_after(evictor, goes_on || evictor->ended != NULL ? 0 : TICK_MS);
 }
 
-/* False: its catalog is not whole yet. */
-static bool begin_plan(cake__evictor_t *evictor)
+/* Returns false if the directory of the database is not complete yet. */
+static bool begin_transaction(cake__evictor_t *evictor)
 {
     cake__txn_begin(&evictor->txn);
     cake__db_open(evictor->db, &evictor->txn);
@@ -265,7 +324,7 @@ static uint64_t evict_candidates(cake__evictor_t *evictor, size_t first, size_t 
         const cake_slice_t key = cake__get_string(&reader, CAKE_KEY_MAX);
         if (i < first || has_bit(evictor->are_used, i) || was_used(evictor, hash_of(evictor->db, key)))
             continue;
-        lacking -= cake__min_u64(lacking, cake__key_weight(&evictor->txn, key));
+        lacking -= cake__min_u64(lacking, weigh_key(&evictor->txn, key));
         evict(&evictor->txn, key);
         cake__txn_release(&evictor->txn);
     }
@@ -277,7 +336,7 @@ static uint64_t evict_candidates(cake__evictor_t *evictor, size_t first, size_t 
 static void evict_unused(cake__evictor_t *evictor)
 {
     cake__txn_t *txn = &evictor->txn;
-    if (begin_plan(evictor) && evictor->ended == NULL) {
+    if (begin_transaction(evictor) && evictor->ended == NULL) {
         size_t first = (size_t)(cake__draw_u64(evictor->store->env) % evictor->key_count);
         (void)evict_candidates(evictor, 0, first,
                                evict_candidates(evictor, first, evictor->key_count, excess_bytes(evictor)));
@@ -288,7 +347,7 @@ static void evict_unused(cake__evictor_t *evictor)
     }
 }
 
-/* A node that does not answer has used nothing. */
+/* A node that does not respond is assumed to have used none of the keys. */
 static void on_answer(cake_reply_t *reply, void *arg)
 {
     cake__evictor_t *evictor = arg;
@@ -304,12 +363,9 @@ static void ask_others(cake__evictor_t *evictor)
 {
     const cake_slice_t question = cake__slice(evictor->hashes, 8 * evictor->key_count);
     memset(evictor->are_used, 0, sizeof evictor->are_used);
-    CAKE_LIST_FOR_EACH(link, &evictor->store->peers->all)
-    {
-        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        evictor->calls +=
-            cake__peer_is_there(peer) && cake__store_call_path(evictor->store, peer->node_id, "/" SERVICE "/used",
-                                                               &question, 1, ASK_MS, on_answer, evictor, NULL) == 0;
+    for (cake__peer_view_t view = {0}; cake__store_next_peer(evictor->store, &view);) {
+        evictor->calls += view.is_up && cake__store_call_path(evictor->store, view.node_id, "/" SERVICE "/used",
+                                                              &question, 1, ASK_MS, on_answer, evictor, NULL) == 0;
     }
     if (evictor->calls == 0)
         evict_unused(evictor);
@@ -327,7 +383,7 @@ static bool on_candidate(void *arg, cake_slice_t key, cake__key_kind_t kind)
     return ++evictor->key_count < ROUND_KEYS;
 }
 
-/* The next cache in turn that has something. What is being wiped there is not free yet, but will be soon. */
+/* Returns the next cache that has keys. A cache that is being swept is skipped, because it will soon free memory. */
 static cake__db_t *next_cache(cake__evictor_t *evictor)
 {
     for (size_t i = 0; i < evictor->cache_count; i++) {
@@ -348,7 +404,7 @@ static void begin_round(cake__evictor_t *evictor)
         return;
     }
     evictor->key_count = 0;
-    if (begin_plan(evictor))
+    if (begin_transaction(evictor))
         move_hand(&evictor->txn, CAKE__STEP_RECORDS, on_candidate, evictor);
     int err = evictor->txn.err != 0 ? evictor->txn.err : evictor->keys.err;
     cake__txn_end(&evictor->txn, false);
@@ -374,7 +430,7 @@ static void on_timer(void *arg)
     cake_event_fn ended = evictor->ended;
     void *ended_arg = evictor->ended_arg;
     if (evictor->db != NULL || (ended != NULL && evictor->is_serving))
-        return; /* their ends come here again */
+        return; /* The timer fires again when the round or the service has ended. */
     if (ended == NULL) {
         begin_round(evictor);
         return;
@@ -404,6 +460,7 @@ int cake__evictor_start(cake_store_t *store, cake__db_t *const *caches, size_t c
         return CAKE_ENOMEM;
     evictor->store = store;
     evictor->limit = limit;
+    evictor->counts_overhead = cake__memory_counts_overhead(store->storage);
     evictor->timer = CAKE_TIMER_INIT(on_timer, evictor);
     evictor->cache_count = count;
     cake__txn_init(&evictor->txn, store);

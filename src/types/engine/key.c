@@ -2,8 +2,6 @@
 #include "types/engine/counter.h"
 #include "types/engine/elements.h"
 
-#define WEIGHED_MAX 256u /* A collection with more records counts as large. */
-
 static cake__key_kind_t collection_kind(cake__txn_t *txn, cake_slice_t key)
 {
     cake__directory_entry_t *entry;
@@ -112,30 +110,6 @@ void cake__key_expire(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms)
         cake__parts_set_expiry(&parts, expires_ms);
 }
 
-static bool on_weighed(void *arg, const cake__found_t *found)
-{
-    *(uint64_t *)arg += found->key.len + found->value.len;
-    return true;
-}
-
-uint64_t cake__key_weight(cake__txn_t *txn, cake_slice_t key)
-{
-    cake__string_t string;
-    cake__parts_t parts;
-    cake__string_get_document(txn, key, &string);
-    uint64_t bytes = string.has_document ? key.len + string.text.len : 0;
-    for (cake__key_kind_t kind = CAKE__KEY_STRING; kind <= CAKE__KEY_LIST; kind++) {
-        cake__cursor_t cursor = {0};
-        if (!cake__parts_find(txn, kind, key, &parts))
-            continue;
-        const cake__range_t range = {.prefix = cake__record_bytes(&parts.prefix), .most = WEIGHED_MAX};
-        cake__txn_scan(txn, &range, &cursor, on_weighed, &bytes);
-        if (!cursor.is_over)
-            return UINT64_MAX;
-    }
-    return bytes;
-}
-
 /* ---- all keys -----------------------------------------------------------------------------------------------------*/
 
 typedef struct {
@@ -185,6 +159,16 @@ static bool on_record(void *arg, const cake__found_t *found)
     return !is_told || walk->fn(walk->arg, owner.key, kind);
 }
 
+static void on_moved(void *arg, cake_slice_t key)
+{
+    walk_t *walk = arg;
+    const size_t held = walk->txn->read_count;
+    const cake__key_kind_t kind = cake__key_kind(walk->txn, key);
+    cake__txn_release_to(walk->txn, held);
+    if (kind != CAKE__KEY_NONE)
+        (void)walk->fn(walk->arg, key, kind);
+}
+
 void cake__keys_walk(cake__txn_t *txn, cake__cursor_t *cursor, size_t most, uint64_t since_ms, cake__key_fn fn,
                      void *arg)
 {
@@ -196,6 +180,9 @@ void cake__keys_walk(cake__txn_t *txn, cake__cursor_t *cursor, size_t most, uint
     txn->is_only_looking = true;
     txn->may_pause = false; /* A pause would leave the cursor after a key that was not reported. */
     cake__txn_scan(txn, &(cake__range_t){.most = most, .keys_only = true}, walk.cursor, on_record, &walk);
+    if (since_ms != 0 && txn->has_directory)
+        cake__moved_keys_after_page(&txn->db->directory.moved, txn->now_ms, walk.cursor->is_over ? since_ms : 0,
+                                    on_moved, &walk);
     txn->may_pause = may_pause && txn->count == pending;
     txn->is_only_looking = is_only_looking;
 }

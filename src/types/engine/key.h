@@ -26,8 +26,6 @@ void cake__key_replace_parts(cake__txn_t *txn, cake_slice_t key, uint64_t expire
 bool cake__key_expires(cake__txn_t *txn, cake_slice_t key, uint64_t *expires_ms);
 /* Sets the expiry time of an existing key. The value 0 removes the TTL. */
 void cake__key_expire(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms);
-/* Returns about how many bytes deleting the key frees, or UINT64_MAX for a large collection. */
-uint64_t cake__key_weight(cake__txn_t *txn, cake_slice_t key);
 
 /* ---- strings (string.c) -------------------------------------------------------------------------------------------*/
 
@@ -81,16 +79,17 @@ bool cake__element_may_add(cake_slice_t key, cake_slice_t name);
 cake__added_t cake__element_add(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name,
                                 int64_t by, int64_t *sum);
 
-/* Returns the rank index of a collection, and never NULL. A sorted set is ordered by score, and the other types by name.
- * The first call reads the whole collection, and later calls read only the changes. The result does not follow later
- * edits, and is valid until the next call that writes the key or examines its type or size. */
+/* Returns the rank index of a collection, and never NULL. A sorted set is ordered by score, and the other types by
+ * name. The first call reads the whole collection, and later calls read only the changes. The result does not follow
+ * later edits, and is valid until the next call that writes the key or examines its type or size. */
 const cake__order_t *cake__elements_order(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key);
 size_t cake__elements_count(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key);
 
 /* ---- iteration ------------------------------------------------------------------------------------------------------
- * Each function examines up to `most` records after the cursor, and may report nothing although the cursor is not at the
- * end. If `most` is 0, it examines all records, and the cursor may be NULL. Everything that exists from the first call
- * to the last is reported. fn returns false to stop, and may read and edit. Its arguments are valid until it returns. */
+ * Each function examines up to `most` records after the cursor, and may report nothing although the cursor is not at
+ * the end. If `most` is 0, it examines all records, and the cursor may be NULL. Everything that exists from the first
+ * call to the last is reported. fn returns false to stop, and may read and edit. Its arguments are valid until it
+ * returns. */
 
 typedef bool (*cake__element_fn)(void *arg, const cake__element_t *element);
 void cake__elements_walk(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__cursor_t *cursor, size_t most,

@@ -1,5 +1,5 @@
-/* Scans of a transaction. The stored records are read one page at a time and merged with the pending edits. The callback
- * does not run while the backend is being read, so it may read as well. */
+/* Scans of a transaction. The stored records are read one page at a time and merged with the pending edits. The
+ * callback does not run while the backend is being read, so it may read as well. */
 #include "types/engine/db.h"
 #include "types/engine/pending.h"
 #include "store/reading/read.h"

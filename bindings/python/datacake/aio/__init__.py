@@ -11,7 +11,7 @@ write may still be applied after its task is canceled. Import value classes, cod
 """
 from ._node import Node
 from ._registers import Lock, Register
-from ._store import Counter, Keyspace, Map, Set, SortedSet
+from ._store import Counter, Keyspace, Map, RedisList, Set, SortedSet
 from ._watch import Watch
 
-__all__ = ["Counter", "Keyspace", "Lock", "Map", "Node", "Register", "Set", "SortedSet", "Watch"]
+__all__ = ["Counter", "Keyspace", "Lock", "Map", "Node", "RedisList", "Register", "Set", "SortedSet", "Watch"]

@@ -290,6 +290,10 @@ class Keyspace(Collection[V]):
         """Return the :class:`SortedSet` with this key. The sorted set does not have to exist."""
         return SortedSet(self, key, _Score())
 
+    def redis_list(self, key: str) -> "RedisList":
+        """Return the :class:`RedisList` with this key. The list does not have to exist."""
+        return RedisList(self, key)
+
     def _key(self, key: str) -> _c.Key:
         if (encoded := _c.key(key)).startswith(_OF_TYPES):
             raise errors.InvalidError("keys that start with byte FF are reserved for counters and collections")
@@ -523,3 +527,37 @@ class SortedSet(Map[float]):
         score, target = ffi.new("double *"), await self._target()
         letter = await briefly(lambda: self._runtime.document("sorted_get_doc", *target, key, score))
         return letter._replace(value=_c.dump(self._codec, score[0]))
+
+
+class _Items(Map[bytes]):
+    _family, _kind = "list", lib.CAKE_LIST
+
+
+class RedisList:
+    """A list that Redis clients have created, with commands such as ``RPUSH``.
+
+    Get a list from :meth:`Keyspace.redis_list`. You can read it, delete it and change its TTL.
+    """
+
+    def __init__(self, keyspace: Keyspace[Any], key: str) -> None:
+        self.name, self._items = key, _Items(keyspace, key, BYTES)
+
+    async def items(self) -> list[bytes]:
+        """Return the items in this node's copy, from first to last."""
+        return [row.value async for row in self._items._rows(b"", False)]
+
+    async def count(self) -> int:
+        """Return the number of items in this node's copy."""
+        return await self._items.count()
+
+    async def clear(self) -> None:
+        """Delete the whole list with a single write, including items that so far exist only on other nodes."""
+        await self._items.clear()
+
+    async def expire_all(self, ttl: Duration | None) -> None:
+        """Set or remove the TTL of the list.
+
+        :param ttl: The time from now after which the list expires, or ``None`` to remove the TTL.
+        :raises NotFoundError: This node does not have the list.
+        """
+        await self._items.expire_all(ttl)

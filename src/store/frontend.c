@@ -1,0 +1,141 @@
+#include "store/frontend.h"
+
+#include "storage/storage.h"
+#include "store/documents/keyspace.h"
+#include "store/replicas/features.h"
+#include "store/replicas/peers.h"
+#include "store/sending/distributor.h"
+
+/* Returns NULL if this node does not have the keyspace. */
+static cake__held_t *find_keyspace(cake_store_t *store, cake_slice_t name)
+{
+    cake__held_t *keyspace;
+    return cake__keyspace_find(store, name, false, &keyspace) == 0 ? keyspace : NULL;
+}
+
+size_t cake__store_live_records(cake_store_t *store, cake_slice_t keyspace)
+{
+    const cake__held_t *held = find_keyspace(store, keyspace);
+    return held == NULL ? 0 : cake_orswot_live(held->set);
+}
+
+bool cake__store_needs_slower_writes(cake_store_t *store)
+{
+    bool needs = cake__memory_has_many_tombstones(store->storage);
+    for (cake__peer_view_t view = {0}; needs && cake__store_next_peer(store, &view);)
+        needs = view.is_up || !view.is_replica;
+    return needs;
+}
+
+/* ---- peers --------------------------------------------------------------------------------------------------------*/
+
+bool cake__store_next_peer(const cake_store_t *store, cake__peer_view_t *view)
+{
+    cake__list_t *next = view->peer == NULL ? store->peers->all.next : view->peer->link.next;
+    if (next == &store->peers->all)
+        return false;
+    cake__peer_t *peer = CAKE_CONTAINER_OF(next, cake__peer_t, link);
+    *view = (cake__peer_view_t){.peer = peer,
+                                .node_id = peer->node_id,
+                                .is_replica = peer->is_replica,
+                                .is_up = cake__peer_is_there(peer),
+                                .may_serve_redis = cake__peer_understands(peer, CAKE__FEATURE_TELLS)};
+    return true;
+}
+
+void cake__store_flush_to(const cake__peer_view_t *view)
+{
+    cake__peer_flush_urgent(view->peer);
+}
+
+/* ---- receipts -----------------------------------------------------------------------------------------------------*/
+
+typedef struct cake__receipt {
+    uint16_t node_id;
+    uint64_t run; /* A peer that has restarted may have lost everything, so the dots belong to this run of it. */
+    cake__context_t dots;
+} receipt_t;
+
+void cake__receipts_free(cake__receipts_t *receipts)
+{
+    for (size_t i = 0; i < receipts->count; i++)
+        cake__context_free(&receipts->all[i].dots);
+    if (receipts->all != NULL)
+        cake__free(receipts->store->alloc, receipts->all);
+}
+
+/* Returns NULL if memory has run out. */
+static cake__context_t *dots_of(cake__receipts_t *receipts, const cake__peer_t *peer)
+{
+    const cake_alloc_t *alloc = receipts->store->alloc;
+    size_t at = 0;
+    while (at < receipts->count && receipts->all[at].node_id != peer->node_id)
+        at++;
+    if (at == receipts->count) {
+        receipt_t *all = cake__grow(alloc, receipts->all, at, &receipts->capacity, sizeof *all);
+        if (all == NULL)
+            return NULL;
+        receipts->all = all;
+        all[receipts->count++] = (receipt_t){.node_id = peer->node_id};
+        cake__context_init(&all[at].dots, alloc);
+    }
+    if (receipts->all[at].run != peer->actor)
+        cake__context_free(&receipts->all[at].dots);
+    receipts->all[at].run = peer->actor;
+    return &receipts->all[at].dots;
+}
+
+/* Returns the sequence number up to which the peer has all writes of the actor. The evidence comes from acknowledged
+ * batches and from the last comparison of causal contexts. */
+static uint64_t base_of(cake__receipts_t *receipts, cake__held_t *keyspace, const cake__peer_t *peer, uint64_t actor)
+{
+    cake__context_t *dots = dots_of(receipts, peer);
+    const cake__acked_t *acked = cake__keyspace_acked(keyspace, peer->node_id, false);
+    uint64_t base = acked == NULL ? 0 : cake__context_base(&acked->context, actor);
+    if (keyspace->changed_version <= peer->equal_version)
+        base = cake__context_base(cake__keyspace_context(keyspace), actor);
+    if (dots == NULL)
+        return base;
+    if (base > cake__context_base(dots, actor))
+        (void)cake__context_add_run(dots, actor, 1, base);
+    return cake__max_u64(base, cake__context_base(dots, actor));
+}
+
+void cake__receipts_before_write(cake__receipts_t *receipts)
+{
+    cake__list_t *peers = &receipts->store->peers->all;
+    cake__held_t *keyspace = cake__list_is_empty(peers) ? NULL : find_keyspace(receipts->store, receipts->keyspace);
+    for (cake__list_t *link = peers->next; keyspace != NULL && link != peers; link = link->next)
+        (void)base_of(receipts, keyspace, CAKE_CONTAINER_OF(link, cake__peer_t, link), keyspace->actor);
+}
+
+bool cake__receipts_after_write(cake__receipts_t *receipts)
+{
+    const cake__held_t *keyspace = find_keyspace(receipts->store, receipts->keyspace);
+    if (keyspace == NULL)
+        return false;
+    if (receipts->last.actor != keyspace->actor)
+        receipts->former = receipts->last;
+    receipts->last.actor = keyspace->actor;
+    receipts->last.seq = cake__context_highest(cake__keyspace_context(keyspace), keyspace->actor);
+    return true;
+}
+
+bool cake__receipts_delivered(cake__receipts_t *receipts, const cake__peer_t *peer, const cake__unit_t *unit)
+{
+    if (unit->keyspace == NULL || !cake__slice_equal(receipts->keyspace, cake__slice_str(unit->keyspace->name)))
+        return false;
+    cake__context_t *dots = dots_of(receipts, peer);
+    if (dots != NULL)
+        (void)cake__context_add_run(dots, unit->last.actor, unit->last.seq - unit->count + 1, unit->last.seq);
+    (void)base_of(receipts, unit->keyspace, peer, unit->last.actor); /* This closes the gaps that lost batches left. */
+    return true;
+}
+
+bool cake__receipts_cover(cake__receipts_t *receipts, const cake__peer_t *peer, cake_dot_t last)
+{
+    const cake_dot_t former = receipts->former;
+    cake__held_t *keyspace = last.seq == 0 ? NULL : find_keyspace(receipts->store, receipts->keyspace);
+    return keyspace == NULL || (base_of(receipts, keyspace, peer, last.actor) >= last.seq &&
+                                (former.seq == 0 || base_of(receipts, keyspace, peer, former.actor) >= former.seq));
+}

@@ -1,0 +1,62 @@
+/* frontend.h: what a server for another protocol needs from the store, in addition to <datacake/store.h>. The Redis
+ * port includes no header of the store's modules, and scripts/tidy checks that. */
+#ifndef CAKE_STORE_FRONTEND_H
+#define CAKE_STORE_FRONTEND_H
+
+#include "store/store.h"
+
+/* ---- reading ------------------------------------------------------------------------------------------------------*/
+
+/* Runs work->run on a thread that may read this keyspace, perhaps on this one, and then work->done on the loop. */
+void cake__store_read(cake_store_t *store, cake_slice_t keyspace, cake_work_t *work);
+/* Works like cake_store_get_many, inside work->run. It also finds collection tombstones and leases. */
+int cake__store_get_in_work(cake_store_t *store, const char *keyspace, const cake_key_t *keys, size_t count,
+                            cake_doc_t **docs);
+/* Returns the timestamp of the last drop of the keyspace, or 0. Any thread may call this function. */
+cake_hlc_t cake__cleared_below(const cake_store_t *store, cake_slice_t keyspace);
+/* Returns the number of live records of the keyspace on this node. */
+size_t cake__store_live_records(cake_store_t *store, cake_slice_t keyspace);
+
+/* Returns whether deletes are outrunning the purging of tombstones, so that the memory limit would soon reject writes.
+ * The result is false while a replica is down, because slower writes would not help then. */
+bool cake__store_needs_slower_writes(cake_store_t *store);
+
+/* ---- peers --------------------------------------------------------------------------------------------------------*/
+
+typedef struct cake__peer_view {
+    cake__peer_t *peer;
+    uint16_t node_id;
+    bool is_replica;
+    bool is_up;
+    bool may_serve_redis; /* The peer runs version 0.2.0 or later. */
+} cake__peer_view_t;
+
+/* Advances to the next peer, starting from a zeroed view. Returns false after the last peer. */
+bool cake__store_next_peer(const cake_store_t *store, cake__peer_view_t *view);
+/* Sends the writes that are queued for the peer without waiting for a full batch. */
+void cake__store_flush_to(const cake__peer_view_t *view);
+
+/* ---- receipts -----------------------------------------------------------------------------------------------------*/
+
+/* This struct records which of this node's writes to one keyspace each peer is known to have. Its owner zeroes it and
+ * sets the first two members. If memory runs out, peers appear to have fewer writes than they do. */
+typedef struct cake__receipts {
+    cake_store_t *store;
+    cake_slice_t keyspace;
+    struct cake__receipt *all;
+    size_t count, capacity;
+    cake_dot_t last;   /* This is the last write. */
+    cake_dot_t former; /* This is the last write under the previous actor. Its seq is 0 if there was none. */
+} cake__receipts_t;
+
+void cake__receipts_free(cake__receipts_t *receipts);
+/* Call this before each write, because the write erases the knowledge that a peer had an equal copy. */
+void cake__receipts_before_write(cake__receipts_t *receipts);
+/* Updates receipts->last. Returns false if the keyspace does not exist. */
+bool cake__receipts_after_write(cake__receipts_t *receipts);
+/* Call this from cake__witness_t.on_delivered. Returns false if the writes belong to another keyspace. */
+bool cake__receipts_delivered(cake__receipts_t *receipts, const cake__peer_t *peer, const struct cake__unit *unit);
+/* Returns whether the peer has all writes of this node up to `last`. */
+bool cake__receipts_cover(cake__receipts_t *receipts, const cake__peer_t *peer, cake_dot_t last);
+
+#endif
