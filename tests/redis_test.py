@@ -155,12 +155,12 @@ def test_lists_are_exported_and_imported(cluster):
     items = [b"first", b"inserted", b"\xff\0", b"", *(b"%d" % i for i in range(1500))]
     assert client("RPUSH", "l", *items[2:]) == 1502 and client("LPUSH", "l", items[0]) == 1503
     assert client("LINSERT", "l", "AFTER", *items[:2]) == 1504 and client("EXPIRE", "l", 86400) == 1
-    assert node.run("ls", "redis-0", "--kind", "lists").out == "l\n"
+    assert node.run("ls", "redis-0", "--kind", "lists").out == b"l\n"
     page = [json.loads(line) for line in node.ask("GET", "/lists/redis-0/l?limit=2").body.splitlines()]
     assert [line["value"] for line in page] == ["first", "inserted"]
 
     export = node.run("export", "redis-0")
-    (cluster.dir / "export").write_text(export.out)
+    (cluster.dir / "export").write_bytes(export.out)
     for _ in range(2):  # A repeated import does not duplicate the items.
         assert export.status == 0 and node.run("import", "redis-1", str(cluster.dir / "export")).status == 0
     assert client("SELECT", 1) == b"OK" and client("LRANGE", "l", 0, -1) == items and client("TTL", "l") > 80000

@@ -10,7 +10,6 @@ struct cake_doc {
     cake_dot_t dot;
     uint64_t expires_ms;
     cake__lineage_t lineage;
-    bool is_backdated; /* See cake__doc_is_backdated. */
     size_t key_len, value_len;
     uint8_t bytes[];
 };
@@ -18,7 +17,6 @@ struct cake_doc {
 cake_doc_t *cake_doc_new(const cake_alloc_t *alloc, cake_slice_t key, cake_slice_t value, cake_hlc_t hlc,
                          cake_dot_t dot)
 {
-    const cake_hlc_t stamp = hlc;
     size_t size;
     uint64_t expires_ms = 0, original = 0;
     cake__lineage_t lineage = {.earliest_ms = 0};
@@ -43,7 +41,6 @@ cake_doc_t *cake_doc_new(const cake_alloc_t *alloc, cake_slice_t key, cake_slice
                         .dot = dot,
                         .expires_ms = expires_ms,
                         .lineage = lineage,
-                        .is_backdated = hlc != stamp,
                         .key_len = key.len,
                         .value_len = value.len};
     uint8_t *to = doc->bytes;
@@ -64,7 +61,6 @@ cake_doc_t *cake__doc_copy(const cake_alloc_t *alloc, const cake_doc_t *doc)
         copy->expires_ms = doc->expires_ms;
         copy->original = doc->original;
         copy->lineage = doc->lineage;
-        copy->is_backdated = doc->is_backdated;
     }
     return copy;
 }
@@ -77,11 +73,6 @@ cake__lineage_t cake__doc_next_lineage(const cake_doc_t *doc, uint64_t now_ms)
 cake_hlc_t cake__doc_written(const cake_doc_t *doc)
 {
     return doc->original != 0 ? doc->original : doc->hlc;
-}
-
-bool cake__doc_is_backdated(const cake_doc_t *doc)
-{
-    return doc->is_backdated;
 }
 
 void cake__doc_cut_key(cake_doc_t *doc, size_t len)

@@ -26,8 +26,6 @@ cake_doc_t *cake__doc_copy(const cake_alloc_t *alloc, const cake_doc_t *doc); /*
 void cake__doc_cut_key(cake_doc_t *doc, size_t len);                          /* takes away its first bytes */
 /* Its timestamp, or that of the original if a repair has written it anew: what a wipe or a lease is held against. */
 cake_hlc_t cake__doc_written(const cake_doc_t *doc);
-/* Returns whether the record was written later than its timestamp says, in the place of an earlier version. */
-bool cake__doc_is_backdated(const cake_doc_t *doc);
 cake__lineage_t cake__doc_next_lineage(const cake_doc_t *doc, uint64_t now_ms); /* of an extension of it */
 
 static inline bool cake__slice_has_prefix(cake_slice_t text, cake_slice_t prefix)

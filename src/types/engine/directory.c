@@ -62,9 +62,8 @@ static bool ends_with_run(cake_slice_t rest, uint64_t run)
 static bool may_move_key(const cake__directory_entry_t *entry, const cake__owner_t *owner)
 {
     const unsigned parts = entry->has & (CAKE__HAS_COLLECTION | CAKE__HAS_PARTS(CAKE__KEY_STRING));
-    if (owner->role == CAKE__ROLE_DOCUMENT)
-        return parts != 0;
-    return owner->role == CAKE__ROLE_PART && parts != 0 && (parts & CAKE__HAS_PARTS(owner->kind)) == 0;
+    return owner->role == CAKE__ROLE_PART ? (parts & ~CAKE__HAS_PARTS(owner->kind)) != 0
+                                          : owner->role == CAKE__ROLE_DOCUMENT && parts != 0;
 }
 
 int cake__directory_touch(cake__directory_t *directory, cake_slice_t record, cake__touch_t touch)

@@ -115,48 +115,40 @@ void cake__key_expire(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms)
 typedef struct {
     cake__txn_t *txn;
     cake__cursor_t *cursor;
-    cake_hlc_t since;
+    bool is_paged;
     cake__key_fn fn;
     void *arg;
 } walk_t;
 
-static bool is_of_others(const cake__txn_t *txn, const cake__string_t *string)
+/* A disk has the write of a peer a moment before the directory learns of it. */
+static bool is_from_peer(const cake__txn_t *txn, const cake__string_t *string)
 {
-    return string->has_document && string->document.hlc != CAKE__PENDING &&
+    return !txn->store->is_inline && string->has_document && string->document.hlc != CAKE__PENDING &&
            string->document.dot.actor != txn->store->actor;
 }
 
-/* A key is reported at the first record of its type. For a number, that is its document if it has one. */
+/* A key is reported at the first record of its type. For a number, that is its document if it has one. A paged scan
+ * also reports a key at the records of a type that is losing a conflict, because the winner may still change. */
 static bool on_record(void *arg, const cake__found_t *found)
 {
     walk_t *walk = arg;
     cake__owner_t owner;
     cake__string_t string;
-    if (!cake__owner_of(found->key, &owner) || owner.role == CAKE__ROLE_LEASE)
+    if (!cake__owner_of(found->key, &owner) || owner.role == CAKE__ROLE_LEASE || owner.role == CAKE__ROLE_WIPE)
         return true;
     if (owner.role == CAKE__ROLE_DOCUMENT)
         return walk->fn(walk->arg, owner.key, CAKE__KEY_STRING);
-    /* The tombstone that resolves a conflict of types has the timestamp of the winning write, which may be old. */
-    const bool is_backdated_wipe = owner.role == CAKE__ROLE_WIPE && found->is_backdated;
-    bool may_have_moved = walk->since != 0 && (found->hlc >= walk->since || is_backdated_wipe);
-    if (owner.role == CAKE__ROLE_WIPE && !may_have_moved)
-        return true;
     size_t held = walk->txn->read_count;
     cake__string_get(walk->txn, owner.key, &string);
     cake__key_kind_t kind = string.is_there ? CAKE__KEY_STRING : collection_kind(walk->txn, owner.key);
     cake__txn_release_to(walk->txn, held);
-    may_have_moved &= found->hlc >= walk->since || kind != owner.kind;
-    bool is_here = owner.role == CAKE__ROLE_PART && kind == owner.kind && !string.has_document;
-    /* A write that hides these records may have arrived after the iteration began, however old its timestamp is. */
-    bool is_hidden =
-        walk->since != 0 && owner.role == CAKE__ROLE_PART && (kind != owner.kind || is_of_others(walk->txn, &string));
-    bool is_told = is_here || ((may_have_moved || is_hidden) && kind != CAKE__KEY_NONE);
-    if (is_told || walk->since == 0 || owner.kind != CAKE__KEY_STRING) { /* A later share may reveal a SET. */
-        size_t prefix_len = found->key.len - owner.rest.len;
-        memset(walk->cursor->after + prefix_len, 0xff, CAKE_KEY_MAX - prefix_len);
-        walk->cursor->len = CAKE_KEY_MAX;
-    }
-    return !is_told || walk->fn(walk->arg, owner.key, kind);
+    const size_t prefix_len = found->key.len - owner.rest.len;
+    memset(walk->cursor->after + prefix_len, 0xff, CAKE_KEY_MAX - prefix_len);
+    walk->cursor->len = CAKE_KEY_MAX;
+    bool is_first = !string.has_document && kind == owner.kind;
+    bool may_have_moved = walk->is_paged && (kind != owner.kind || is_from_peer(walk->txn, &string));
+    bool is_reported = kind != CAKE__KEY_NONE && (is_first || may_have_moved);
+    return !is_reported || walk->fn(walk->arg, owner.key, kind);
 }
 
 static void on_moved(void *arg, cake_slice_t key)
@@ -173,7 +165,7 @@ void cake__keys_walk(cake__txn_t *txn, cake__cursor_t *cursor, size_t most, uint
                      void *arg)
 {
     cake__cursor_t whole = {0};
-    walk_t walk = {txn, cursor != NULL ? cursor : &whole, cake_hlc_from_parts(since_ms, 0), fn, arg};
+    walk_t walk = {txn, cursor != NULL ? cursor : &whole, since_ms != 0, fn, arg};
     bool may_pause = txn->may_pause;
     bool is_only_looking = txn->is_only_looking;
     size_t pending = txn->count;

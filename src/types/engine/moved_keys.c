@@ -17,13 +17,24 @@ static void drop_older_half(cake__buf_t *log)
     log->len = kept;
 }
 
+/* A command that writes many elements of a key needs only one entry. */
+static bool is_last_entry(const cake__moved_keys_t *moved, cake_slice_t key)
+{
+    if (moved->last_at >= moved->log.len)
+        return false;
+    cake__reader_t reader = cake__reader(moved->log.data + moved->last_at, moved->log.len - moved->last_at);
+    return cake__get_u64(&reader) == moved->scanned_ms &&
+           cake__slice_equal(cake__get_string(&reader, CAKE_KEY_MAX), key);
+}
+
 void cake__moved_keys_add(cake__moved_keys_t *moved, cake_slice_t key)
 {
-    if (moved->scanned_ms == 0)
+    if (moved->scanned_ms == 0 || is_last_entry(moved, key))
         return;
     if (moved->log.len >= LOG_BYTES)
         drop_older_half(&moved->log);
     const size_t len = moved->log.len;
+    moved->last_at = len;
     cake__put_u64(&moved->log, moved->scanned_ms);
     cake__put_string(&moved->log, key);
     moved->log.len = moved->log.err == 0 ? moved->log.len : len;

@@ -13,6 +13,7 @@
 
 typedef struct cake__moved_keys {
     cake__buf_t log;     /* Each entry is the value of scanned_ms at the time of the change, and the key. */
+    size_t last_at;      /* The last entry begins at this offset. */
     uint64_t scanned_ms; /* This is the Unix time of the last page, or 0 if no scan can be in progress. */
 } cake__moved_keys_t;
 

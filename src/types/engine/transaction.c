@@ -170,7 +170,6 @@ cake__found_t cake__found_stored(const cake_doc_t *doc)
                            .expires_ms = cake_doc_expires(doc),
                            .hlc = cake__doc_written(doc),
                            .version = cake_doc_timestamp(doc),
-                           .is_backdated = cake__doc_is_backdated(doc),
                            .dot = cake_doc_dot(doc),
                            .lineage = cake__doc_next_lineage(doc, 0)};
 }

@@ -31,7 +31,6 @@ typedef struct cake__found {
     uint64_t expires_ms; /* This is in Unix milliseconds, or 0 if the record has no TTL. */
     cake_hlc_t hlc;      /* This is when the value was written. If a repair has copied it, the original counts. */
     cake_hlc_t version;  /* The record competes with other writes of its key by this timestamp. */
-    bool is_backdated;   /* The record was written later than `version`. */
     cake_dot_t dot;
     cake__lineage_t lineage; /* A TTL change of the record gets this lineage. */
 } cake__found_t;
