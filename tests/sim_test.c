@@ -82,6 +82,10 @@ static const struct {
     {39101663, "all", false, "SCAN missed a counter that SET had replaced with a document", 0},
     {39102091, "all", false, "a node with a slow clock continued a counter share after its expiry was final", 0},
     {39102266, "all", false, "the same, after the clocks of the majority had jumped ahead", 0},
+    {39200614, "all", false, "the checker did not know that a collection loses its TTL with its last element", 0},
+    {39200929, "all", false, "the same, with a set", 0},
+    {39202021, "all", false, "the same, with a sorted set", 0},
+    {39202091, "all", false, "a second expiry of a counter brought back increments from before the first", 0},
     {4001408, "all", false, "the checker looked just as a node wrote the end of a collection", 0},
 };
 

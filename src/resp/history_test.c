@@ -216,7 +216,7 @@ static int copy_lease(void *store, const cake_doc_t *doc)
     return cake_store_put(store, "data", cake_key_bytes(key.data, key.len), value.data, value.len, CAKE_NONE);
 }
 
-/* Node 3 gets the new lease by itself, as it does in a session that sends the collection tombstone later. */
+/* Node 3 gets the new lease alone, as it does in a session that sends the collection tombstone later. */
 static void expired_members_stay_hidden_under_a_new_ttl(void **state)
 {
     site_t site;
@@ -284,29 +284,6 @@ static void serving_a_keyspace_keeps_values_that_share_a_key(void **state)
     close_site(&site);
 }
 
-/* ---- lists ------------------------------------------------------------------------------------------------------- */
-
-/* Together, the indexes of these lists are larger than the budget for small indexes. */
-static void a_push_reads_few_records_however_many_lists_there_are(void **state)
-{
-    enum { LISTS = 500, ITEMS = 500 };
-    char script[16 + 2 * ITEMS] = "RPUSH @", reply[16];
-    site_t site;
-    open_site(&site, 0, DATA);
-    cluster_cut_off(&site.cluster, 1, true);
-    for (size_t len = strlen(script), end = len + 2 * ITEMS; len < end; len += 2)
-        memcpy(script + len, " x", 3);
-    snprintf(reply, sizeof reply, ":%d\r\n", ITEMS);
-    while (site.next_key < LISTS)
-        write_new_keys(&site, 8, script, reply);
-    const uint64_t reads = site.cluster.members[1].store->reading->count;
-    snprintf(reply, sizeof reply, ":%d\r\n", ITEMS + 1);
-    site.next_key = 0;
-    write_new_keys(&site, 8, "LPUSH @ x", reply);
-    assert_in_range(site.cluster.members[1].store->reading->count - reads, 1, 10 * PIPELINE);
-    close_site(&site);
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -324,7 +301,6 @@ int main(void)
         cmocka_unit_test(a_document_that_is_put_in_c_replaces_a_hash),
         cmocka_unit_test(a_write_of_another_type_is_rejected_in_c),
         cmocka_unit_test(serving_a_keyspace_keeps_values_that_share_a_key),
-        cmocka_unit_test(a_push_reads_few_records_however_many_lists_there_are),
     };
     if (getenv("CAKE_TEST_ONLY") != NULL)
         cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

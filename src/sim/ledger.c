@@ -125,7 +125,20 @@ bool cake__may_have_ended(const cake__ledger_t *ledger, const cake__act_t *writt
     return false;
 }
 
-/* Ending, setting and clearing it again, and dropping its keyspace, put the end off. */
+/* A collection loses its TTL together with its last element. Returns whether the act may have removed an element
+ * between the TTL change and the expiry time. */
+static bool may_empty_collection(const cake__act_t *act, const cake__act_t *end)
+{
+    if (!cake__is_one_whole(act->place, end->place) || act->fate == CAKE__IS_REFUSED)
+        return false;
+    if (act->kind == CAKE__ACT_DEL)
+        return act->most > end->least && act->wall_ms <= latest_end_ms(end);
+    return (act->kind == CAKE__ACT_PUT || act->kind == CAKE__ACT_EXTEND) && act->ttl_ms != 0 &&
+           latest_end_ms(act) >= cake_hlc_unix_ms(end->least) &&
+           cake_hlc_unix_ms(act->least) + act->ttl_ms <= latest_end_ms(end);
+}
+
+/* Ending, setting, clearing and emptying it, and dropping its keyspace, put the end off. */
 static bool may_be_put_off(const cake__ledger_t *ledger, const cake__act_t *end)
 {
     for (uint32_t i = 0; i < ledger->count; i++) {
@@ -135,7 +148,8 @@ static bool may_be_put_off(const cake__ledger_t *ledger, const cake__act_t *end)
                              : cake__is_one_whole(act->place, end->place) &&
                                    (act->kind == CAKE__ACT_END || act->kind == CAKE__ACT_CLEAR ||
                                     act->kind == CAKE__ACT_SET || act->kind == CAKE__ACT_UNSET);
-        if (act != end && is_for_it && act->fate != CAKE__IS_REFUSED && act->most > end->least)
+        if ((act != end && is_for_it && act->fate != CAKE__IS_REFUSED && act->most > end->least) ||
+            may_empty_collection(act, end))
             return true;
     }
     return false;

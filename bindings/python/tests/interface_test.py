@@ -131,6 +131,10 @@ class OnThreeNodes(unittest.TestCase):
         self.assertEqual(scores.range(reverse=True, limit=2), [("ada", 3), ("eve", 2)])
         self.assertEqual((scores["bob"], scores.rank("eve"), scores.range(0, 1.5)), (1.5, 1, [("bob", 1.5)]))
         self.assertEqual(list(scores.values()), [3, 1.5, 2])
+        # Only a Redis client can push to a list, so this one is empty.
+        items = here.redis_list("z")
+        items.clear()
+        assert (items.items(), items.count()) == ([], 0)
         for whole in here.map("m"), here.set("s"), here.sorted_set("z"), here.counter("n"):
             whole.clear()
         self.assertFalse(there.map("m") or there.set("s") or scores or there.counter("n").get())

@@ -5,7 +5,7 @@
  *
  * The commands are the same as everywhere. They run on the loop, between steps, on a copy of the one register
  * (transaction.h), and what they have made of it is sent as a change. Meanwhile their client is in no step, and others
- * go on. */
+ * continue. */
 #ifndef CAKE_RESP_STRONG_H
 #define CAKE_RESP_STRONG_H
 

@@ -28,7 +28,7 @@ void cake__cursors_free(cake__cursors_t *cursors);
 
 cake__scan_place_t cake__cursors_find(const cake__cursors_t *cursors, uint64_t number, uint64_t now_ms,
                                       cake__cursor_t *out);
-/* The number with which the scan that was at `from` goes on; 0: it is over, or the transaction has failed. */
+/* The number with which the scan that was at `from` continues; 0: it is over, or the transaction has failed. */
 uint64_t cake__cursors_keep(cake__cursors_t *cursors, cake__txn_t *txn, const cake__scan_place_t *from,
                             const cake__cursor_t *cursor);
 

@@ -2,7 +2,7 @@
  * are copies, so the command may change what they came from.
  *
  * A long listing is read in steps (transaction.h): while its command pauses it waits in client->listing, and the next
- * run of that command goes on with it. So it has all that was there from its first step to its last. */
+ * run of that command continues with it. So it has all that was there from its first step to its last. */
 #ifndef CAKE_RESP_COMMANDS_LISTING_H
 #define CAKE_RESP_COMMANDS_LISTING_H
 
@@ -55,7 +55,7 @@ void cake__listing_add_span(cake__listing_t *listing, cake__key_kind_t kind, cak
 
 /* ---- in steps -----------------------------------------------------------------------------------------------------*/
 
-/* In place of _init. True: it goes on. */
+/* In place of _init. True: it continues. */
 bool cake__listing_resume(cake__listing_t *listing, cake__resp_call_t *call);
 /* How many records to read next, of `most` in all; 0: none, as it is complete, has failed or pauses. */
 size_t cake__listing_next(cake__listing_t *listing, uint64_t most);

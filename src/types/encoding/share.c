@@ -80,11 +80,13 @@ static void take_part(const cake__shares_t *shares, const cake__part_t *seen)
 
 static void compute_taken(const cake__shares_t *shares, const cake__cutoff_t *cutoff)
 {
+    const cake__cutoff_t for_seen = {.written = cutoff->is_provisional ? cutoff->final : cutoff->written,
+                                     .begun = cutoff->begun};
     for (size_t i = 0; i < shares->count; i++)
         shares->items[i]->taken = (cake__part_t){.run = shares->items[i]->part.run};
     for (size_t i = 0; i < shares->count; i++) {
         const cake__share_t *share = shares->items[i];
-        for (uint32_t k = 0; k < share->seen_count && !cake__share_is_dropped(share, cutoff); k++)
+        for (uint32_t k = 0; k < share->seen_count && !cake__share_is_dropped(share, &for_seen); k++)
             take_part(shares, &share->seen[k]);
     }
     cake__reader_t baseline = cake__reader(cutoff->baseline.data, cutoff->baseline.len);

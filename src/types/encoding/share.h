@@ -59,6 +59,10 @@ typedef struct cake__cutoff {
     cake_hlc_t written;    /* Records that were written before this timestamp are deleted. */
     cake_hlc_t begun;      /* Shares that began before this timestamp are deleted, whenever they were written. */
     cake_slice_t baseline; /* These parts count as seen. cake__baseline_encode produces the bytes. */
+    /* If the cutoff includes an expiry that is not final, this is `written` without that expiry. A share that has only
+     * expired may be the reset of an earlier expiry, so its seen entries still count. */
+    bool is_provisional;
+    cake_hlc_t final;
 } cake__cutoff_t;
 
 /* This struct describes a setting or a deletion of a counter. */

@@ -40,6 +40,8 @@ static void apply_lease(cake__parts_t *parts)
         return;
     raise_cutoff(&parts->current, lease->until, lease->is_format_2 && parts->kind == CAKE__KEY_STRING);
     parts->current.baseline = lease->baseline;
+    parts->current.is_provisional = true;
+    parts->current.final = parts->final.written;
 }
 
 static void read_cutoffs(cake__parts_t *parts)
