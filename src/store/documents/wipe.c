@@ -328,7 +328,8 @@ static int read_wipe_format(const cake_store_t *store, const cake__sweeping_t *s
 {
     cake__wipe_key_t wipe;
     cake_id_t id;
-    (void)cake__wipe_key(cake__slice(sweeping->prefix, sweeping->prefix_len), &wipe);
+    if (!cake__wipe_key(cake__slice(sweeping->prefix, sweeping->prefix_len), &wipe))
+        return CAKE_EINVAL;
     store->wipes->spares_shares = false;
     int err = cake__key_id(cake__slice(wipe.data, wipe.len), &id);
     return err != 0 ? err

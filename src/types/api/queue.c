@@ -432,7 +432,7 @@ static void wake_caller(const cake_result_t *result, int64_t value, void *arg)
     waiting->env->ops->gate_open(waiting->env, &waiting->gate);
 }
 
-/* The call is freed before this thread wakes up, so the thread keeps the handle open separately. */
+/* The call is freed before this thread wakes up, so the thread keeps the handle open itself. */
 int cake__call_wait(cake__call_t *call, cake_result_t *result, int64_t *value)
 {
     cake_types_t *types = call->types;

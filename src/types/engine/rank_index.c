@@ -79,7 +79,7 @@ void cake__rank_index_drop(cake__rank_indexes_t *indexes, cake__rank_index_t *in
 {
     if (index == NULL)
         return;
-    CAKE_ASSERT(*index->home == index);
+    CAKE_ASSERT(index->home != NULL && *index->home == index);
     *index->home = NULL;
     index->home = NULL;
     move_index(indexes, index, &indexes->dropped);
