@@ -255,9 +255,10 @@ void cake__counter_append_baseline(cake__parts_t *parts, cake__buf_t *out)
 }
 
 /* The collection tombstone will delete the expired shares and the lease, and with them the knowledge of how much of a
- * continued share has expired. The reset preserves that knowledge. It uses a new run, because this writer's own share
+ * continued share has expired. The reset preserves that knowledge, also for a share whose writer has read it before the
+ * expiry time but writes it much later. It uses a new run, because this writer's own share
  * may already count for the next life of the key. */
-void cake__counter_reset_expired(cake__parts_t *parts, bool is_settled)
+void cake__counter_reset_expired(cake__parts_t *parts)
 {
     cake__txn_t *txn = parts->txn;
     cake__counter_t counter;
@@ -274,11 +275,11 @@ void cake__counter_reset_expired(cake__parts_t *parts, bool is_settled)
             cake__put_bytes(&seen, &share->taken, sizeof share->taken);
             continue;
         }
-        for (uint32_t k = 0; k < share->seen_count && !is_settled; k++) {
+        for (uint32_t k = 0; k < share->seen_count; k++) {
             if (share->seen[k].run != share->part.run && !cake__run_is_successor(share->seen[k].run, txn->run))
                 cake__put_bytes(&seen, &share->seen[k], sizeof share->seen[k]);
         }
-        if (!is_settled && !cake__run_is_successor(share->part.run, txn->run) && !cake__share_is_reset(share))
+        if (!cake__run_is_successor(share->part.run, txn->run) && !cake__share_is_reset(share))
             cake__put_bytes(&seen, &share->part, sizeof share->part);
     }
     const cake__share_t head = {.part = own, .since = parts->lease.until, .is_set = true, .is_deleted = true};

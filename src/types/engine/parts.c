@@ -137,7 +137,7 @@ static void delete_lease(const cake__parts_t *parts, cake_hlc_t version)
 void cake__parts_write_expiry(cake__parts_t *parts, uint64_t expires_ms)
 {
     if (parts->is_expired)
-        cake__parts_finish_expiry(parts, false);
+        cake__parts_finish_expiry(parts);
     if (expires_ms != 0)
         put_lease(parts, expires_ms, 0);
     else
@@ -194,12 +194,12 @@ void cake__parts_cover_write(cake__parts_t *parts)
     parts->lease_record.hlc = CAKE__PENDING;
 }
 
-void cake__parts_finish_expiry(cake__parts_t *parts, bool is_settled)
+void cake__parts_finish_expiry(cake__parts_t *parts)
 {
     const cake_hlc_t until = parts->lease.until;
     bool spares_shares = parts->kind == CAKE__KEY_STRING && parts->lease.is_format_2 && parts->txn->writes_format_2;
     if (spares_shares)
-        cake__counter_reset_expired(parts, is_settled);
+        cake__counter_reset_expired(parts);
     cake__txn_wipe(parts->txn, cake__record_bytes(&parts->prefix), until,
                    spares_shares ? CAKE__WIPE_SEEN_SHARES : CAKE__WIPE_WHOLE_SHARES);
     if (parts->lease_record.version >= until)

@@ -58,8 +58,8 @@ void cake__parts_forget_expiry(cake__parts_t *parts);
 void cake__parts_cover_write(cake__parts_t *parts);
 /* Returns whether the next timestamps may be too late for the lease to cover them. */
 bool cake__parts_need_renewal(const cake__parts_t *parts);
-/* Makes an expiry final. If is_settled is true, this node has every write that was made before the expiry time. */
-void cake__parts_finish_expiry(cake__parts_t *parts, bool is_settled);
+/* Makes an expiry final. */
+void cake__parts_finish_expiry(cake__parts_t *parts);
 /* Deletes all parts and the TTL with a collection tombstone. */
 void cake__parts_clear(cake__parts_t *parts);
 

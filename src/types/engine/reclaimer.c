@@ -236,7 +236,7 @@ static void finish_expiry(cake__reclaimer_t *reclaimer, cake_slice_t key, cake_h
         parts.lease.until != until)
         return;
     if (parts.is_expired)
-        cake__parts_finish_expiry(&parts, true);
+        cake__parts_finish_expiry(&parts);
     else if (string.has_document)
         cake__parts_set_expiry(&parts, string.expires_ms);
 }
