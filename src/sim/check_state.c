@@ -6,8 +6,7 @@
 #include <stdio.h>
 
 #define HEARD_MS 20000u /* two comparisons */
-#define FRESH_MS 200u
-#define SLACK_MS 10u /* for slow hosts */
+#define SLACK_MS 10u    /* for slow hosts */
 
 /* ---- keyspaces ----------------------------------------------------------------------------------------------------*/
 
@@ -64,10 +63,7 @@ void cake__check_peers(cake__trial_node_t *node)
                         (unsigned)trial->node_count - 1, cake_err_name(err));
     for (size_t i = 0; i < count; i++) {
         const cake_peer_info_t *peer = &peers[i];
-        /* A reclaimer of counters can write at any time, so a write that it has only just queued is expected. */
-        bool is_idle = (peer->queued_writes == 0 && peer->queued_bytes == 0 && peer->lag_ms == 0) ||
-                       (node->store->agents.count > 0 && peer->queued_writes > 0 && peer->lag_ms <= FRESH_MS);
-        if (!peer->is_replica || !is_idle ||
+        if (!peer->is_replica || peer->queued_writes != 0 || peer->queued_bytes != 0 || peer->lag_ms != 0 ||
             (cake__min_u64(peer->last_heard_ms_ago, calm_ms) > HEARD_MS && peer->last_heard_ms_ago != UINT64_MAX))
             cake__violation(trial, "state",
                             "node %u reports an unexpected state for node %u: %s, %llu writes queued, lag %llu ms, "

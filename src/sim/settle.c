@@ -1,11 +1,13 @@
 /* After the chaos everything is mended. Then, each within a bound of virtual time, the replicas must become equal,
  * tombstones must go, and the nodes must stop and leave nothing. */
 #include "sim/sim.h"
+#include "store/documents/agent.h"
 #include "store/documents/lease.h"
 
 #include <stdio.h>
 
 #define POLL_NS        (100 * CAKE_NS_PER_MS)
+#define CHECK_NS       (20 * CAKE_NS_PER_MS)  /* The final checks take less virtual time than this. */
 #define PURGE_GRACE_NS (45 * CAKE__SECOND_NS) /* a receiver that is gone delays purges by 30 s and more */
 #define CONVERGENCE_NS (60 * CAKE__SECOND_NS)
 #define DEADLINES_NS   (100 * CAKE__SECOND_NS) /* a clock that was ahead has given stamps */
@@ -81,10 +83,27 @@ static bool is_no_end_due(cake__trial_t *trial, char *why, size_t size)
     return true;
 }
 
+/* The reclaimers of counters also write without a client. */
+static bool is_no_agent_due(cake__trial_t *trial, char *why, size_t size)
+{
+    for (uint32_t i = 0; i < trial->node_count; i++) {
+        const cake_store_t *store = trial->nodes[i]->store;
+        const cake__agent_t *agent;
+        for (size_t cursor = 0; (agent = cake__map_next(&store->agents, &cursor)) != NULL;) {
+            if (!agent->is_due(agent, cake__now_ns(store->env) + CHECK_NS))
+                continue;
+            snprintf(why, size, "node %u does not finish reclaiming counters", (unsigned)trial->nodes[i]->id);
+            return false;
+        }
+    }
+    return true;
+}
+
 /* All replicas are equal, and nothing is on its way to a disk, so that they can be checked at this instant. */
 static bool is_still(cake__trial_t *trial, char *why, size_t size)
 {
-    return is_whole(trial, why, size) && cake__are_queues_empty(trial, why, size) && is_no_end_due(trial, why, size);
+    return is_whole(trial, why, size) && cake__are_queues_empty(trial, why, size) && is_no_end_due(trial, why, size) &&
+           is_no_agent_due(trial, why, size);
 }
 
 /* All of these hold at the same time. One after the other is not enough: a delete that a disk refused at the end may

@@ -11,6 +11,8 @@ typedef struct cake__agent {
     /* The TTL of a counter has run out, and no change of that TTL can still arrive. `wipe` is the key of the counter's
      * collection tombstone, and `until` is from its lease. The store repeats the call until the lease is gone. */
     void (*on_expired)(struct cake__agent *agent, cake_slice_t wipe, cake_hlc_t until);
+    /* Returns whether the agent is writing, or may start to write before this time. */
+    bool (*is_due)(const struct cake__agent *agent, uint64_t before_ns);
     /* The store is stopping, and the agent must cancel its timers. */
     void (*stop)(struct cake__agent *agent);
     /* The store calls this function after all reads and writes have finished. */

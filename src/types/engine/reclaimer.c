@@ -91,6 +91,13 @@ static void wake_after(cake__reclaimer_t *reclaimer, uint64_t delay_ms)
     store->env->ops->timer_arm(store->env, &reclaimer->timer, due_ns);
 }
 
+static bool is_due(const cake__agent_t *agent, uint64_t before_ns)
+{
+    const cake__reclaimer_t *reclaimer = (const cake__reclaimer_t *)agent;
+    return reclaimer->is_busy ||
+           (reclaimer->jobs.count > 0 && reclaimer->timer.is_armed && reclaimer->due_ns < before_ns);
+}
+
 /* ---- queuing jobs -------------------------------------------------------------------------------------------------*/
 
 static job_t *new_job(cake__reclaimer_t *reclaimer, cake_slice_t name)
@@ -500,7 +507,7 @@ static void init_reclaimer(cake__reclaimer_t *reclaimer, cake_store_t *store, co
 {
     cake__list_t *lists[] = {&reclaimer->urgent, &reclaimer->unstable, &reclaimer->settling,
                              &reclaimer->stable, &reclaimer->batch,    &reclaimer->attached};
-    reclaimer->agent = (cake__agent_t){on_expired, stop_reclaimer, free_reclaimer};
+    reclaimer->agent = (cake__agent_t){on_expired, is_due, stop_reclaimer, free_reclaimer};
     cake__txn_init(&reclaimer->txn, store);
     cake__db_init(&reclaimer->db, store, keyspace, reclaimer->txn.run);
     reclaimer->db.assumed = CAKE__HAS_ANY_PARTS | CAKE__HAS_ANY_LIFE | CAKE__HAS_SUMS;
