@@ -86,6 +86,7 @@ static const struct {
     {39200929, "all", false, "the same, with a set", 0},
     {39202021, "all", false, "the same, with a sorted set", 0},
     {39202091, "all", false, "a second expiry of a counter brought back increments from before the first", 0},
+    {2945787628, "all", false, "a node that still had an old document removed the newer TTL of a counter", 0},
     {4001408, "all", false, "the checker looked just as a node wrote the end of a collection", 0},
 };
 

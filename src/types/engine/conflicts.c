@@ -51,7 +51,9 @@ static void align_lease(const cake__string_t *string, contender_t *shares)
     cake__parts_t *parts = &shares->parts;
     const uint64_t expired_ms = shares->conflict->document_expires_ms;
     if (string->has_document && string->document.expires_ms == 0) {
-        cake__parts_forget_expiry(parts);
+        /* A newer lease stays, because it may follow a delete of the document that has not arrived here yet. */
+        if (parts->expires_ms != 0 && parts->lease_record.hlc < string->document.version)
+            cake__parts_forget_expiry(parts);
     } else if (string->has_document) {
         if (shares->newest != 0 || parts->expires_ms != 0)
             cake__parts_set_expiry(parts, string->document.expires_ms);
