@@ -87,6 +87,8 @@ static const struct {
     {39202021, "all", false, "the same, with a sorted set", 0},
     {39202091, "all", false, "a second expiry of a counter brought back increments from before the first", 0},
     {2945787628, "all", false, "a node that still had an old document removed the newer TTL of a counter", 0},
+    {3795262858, "all", false, "the checker expected a counter that was set to survive a concurrent drop", 0},
+    {3795262941, "all", false, "a node that was catching up gave the shares of a string an outdated TTL", 0},
     {4001408, "all", false, "the checker looked just as a node wrote the end of a collection", 0},
 };
 

@@ -59,7 +59,7 @@ static bool may_be_undone(const cake__ledger_t *ledger, const cake__act_t *setti
     for (uint32_t i = 0; i < ledger->count; i++) {
         const cake__act_t *act = &ledger->acts[i];
         bool is_deletion = act->kind == CAKE__ACT_UNSET && is_setting(act, setting->place);
-        if ((is_deletion || is_drop(act, setting->place)) && act->most > setting->least)
+        if ((is_deletion && act->most > setting->least) || (is_drop(act, setting->place) && act->most > setting->knew))
             return true;
     }
     return false;

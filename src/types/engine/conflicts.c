@@ -55,7 +55,10 @@ static void align_lease(const cake__string_t *string, contender_t *shares)
         if (parts->expires_ms != 0 && parts->lease_record.hlc < string->document.version)
             cake__parts_forget_expiry(parts);
     } else if (string->has_document) {
-        if (shares->newest != 0 || parts->expires_ms != 0)
+        /* A node that is catching up can have a lease without the TTL change of the document that came with it. */
+        bool may_be_ahead = cake__parts_have_lease(parts) && parts->lease_record.hlc > string->document.version &&
+                            parts->lease_record.dot.actor != shares->conflict->actor;
+        if ((shares->newest != 0 || parts->expires_ms != 0) && !may_be_ahead)
             cake__parts_set_expiry(parts, string->document.expires_ms);
     } else if (expired_ms > CAKE__GONE_MS && cake__is_over(parts->txn->store, expired_ms) && !parts->is_expired) {
         const cake_hlc_t expired = cake_hlc_from_parts(expired_ms, 0);
