@@ -98,7 +98,7 @@ static int start(cake_node_t *node, void *arg)
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX && err == 0; i++) {
         cake__resp_db_t *db = &server->dbs[i];
         if (db->is_there && !db->is_strong)
-            err = cake__db_attach(&db->keys, true);
+            err = cake__reclaimer_attach(&db->keys, true);
         if (db->is_there && err == 0)
             err = cake_store_watch(server->store, db->keys.keyspace, cake__news_note, db, &db->watch);
     }

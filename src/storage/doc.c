@@ -75,13 +75,6 @@ cake_hlc_t cake__doc_written(const cake_doc_t *doc)
     return doc->original != 0 ? doc->original : doc->hlc;
 }
 
-void cake__doc_cut_key(cake_doc_t *doc, size_t len)
-{
-    uint8_t *key = doc->bytes + doc->value_len + 1;
-    doc->key_len -= len;
-    memmove(key, key + len, doc->key_len + 1);
-}
-
 void cake_doc_free(cake_doc_t *doc)
 {
     if (doc == NULL)

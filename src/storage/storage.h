@@ -23,7 +23,6 @@ int cake__batch_check(const cake_batch_t *batch, unsigned lanes);
 unsigned cake__lane_of(cake_slice_t keyspace, unsigned lanes);
 
 cake_doc_t *cake__doc_copy(const cake_alloc_t *alloc, const cake_doc_t *doc); /* NULL: out of memory */
-void cake__doc_cut_key(cake_doc_t *doc, size_t len);                          /* takes away its first bytes */
 /* Its timestamp, or that of the original if a repair has written it anew: what a wipe or a lease is held against. */
 cake_hlc_t cake__doc_written(const cake_doc_t *doc);
 cake__lineage_t cake__doc_next_lineage(const cake_doc_t *doc, uint64_t now_ms); /* of an extension of it */

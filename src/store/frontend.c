@@ -6,16 +6,9 @@
 #include "store/replicas/peers.h"
 #include "store/sending/distributor.h"
 
-/* Returns NULL if this node does not have the keyspace. */
-static cake__held_t *find_keyspace(cake_store_t *store, cake_slice_t name)
-{
-    cake__held_t *keyspace;
-    return cake__keyspace_find(store, name, false, &keyspace) == 0 ? keyspace : NULL;
-}
-
 size_t cake__store_live_records(cake_store_t *store, cake_slice_t keyspace)
 {
-    const cake__held_t *held = find_keyspace(store, keyspace);
+    const cake__held_t *held = cake__keyspace_get(store, keyspace);
     return held == NULL ? 0 : cake_orswot_live(held->set);
 }
 
@@ -104,14 +97,15 @@ static uint64_t base_of(cake__receipts_t *receipts, cake__held_t *keyspace, cons
 void cake__receipts_before_write(cake__receipts_t *receipts)
 {
     cake__list_t *peers = &receipts->store->peers->all;
-    cake__held_t *keyspace = cake__list_is_empty(peers) ? NULL : find_keyspace(receipts->store, receipts->keyspace);
+    cake__held_t *keyspace =
+        cake__list_is_empty(peers) ? NULL : cake__keyspace_get(receipts->store, receipts->keyspace);
     for (cake__list_t *link = peers->next; keyspace != NULL && link != peers; link = link->next)
         (void)base_of(receipts, keyspace, CAKE_CONTAINER_OF(link, cake__peer_t, link), keyspace->actor);
 }
 
 bool cake__receipts_after_write(cake__receipts_t *receipts)
 {
-    const cake__held_t *keyspace = find_keyspace(receipts->store, receipts->keyspace);
+    const cake__held_t *keyspace = cake__keyspace_get(receipts->store, receipts->keyspace);
     if (keyspace == NULL)
         return false;
     if (receipts->last.actor != keyspace->actor)
@@ -135,7 +129,7 @@ bool cake__receipts_delivered(cake__receipts_t *receipts, const cake__peer_t *pe
 bool cake__receipts_cover(cake__receipts_t *receipts, const cake__peer_t *peer, cake_dot_t last)
 {
     const cake_dot_t former = receipts->former;
-    cake__held_t *keyspace = last.seq == 0 ? NULL : find_keyspace(receipts->store, receipts->keyspace);
+    cake__held_t *keyspace = last.seq == 0 ? NULL : cake__keyspace_get(receipts->store, receipts->keyspace);
     return keyspace == NULL || (base_of(receipts, keyspace, peer, last.actor) >= last.seq &&
                                 (former.seq == 0 || base_of(receipts, keyspace, peer, former.actor) >= former.seq));
 }

@@ -74,6 +74,13 @@ typedef struct cake__documents {
 
 /* CAKE_EINVAL (name), CAKE_ENOTFOUND (may_create false), CAKE_ETOOBIG, CAKE_ENOMEM */
 int cake__keyspace_find(cake_store_t *store, cake_slice_t name, bool may_create, cake__held_t **out);
+
+/* Returns NULL if this node does not have the keyspace. */
+static inline cake__held_t *cake__keyspace_get(cake_store_t *store, cake_slice_t name)
+{
+    cake__held_t *keyspace;
+    return cake__keyspace_find(store, name, false, &keyspace) == 0 ? keyspace : NULL;
+}
 void cake__keyspace_free(cake__held_t *keyspace);
 int cake__keyspaces_load(cake_store_t *store); /* before the loop knows the store; on any thread, but only one */
 void cake__keyspace_committed(cake__held_t *keyspace); /* after a commit, which may have changed C */

@@ -89,7 +89,7 @@ bool cake__needs_format_2(const cake__value_t *document)
 {
     cake__lease_t lease;
     if (cake__is_wipe(document))
-        return cake__slice_equal(cake__value_plain(document), cake__slice_str(CAKE__WIPE_VALUE_2));
+        return cake__wipe_is_format_2(cake__value_plain(document));
     return document->expires && cake__lease_decode(document->key, cake__value_plain(document), &lease) &&
            lease.is_format_2;
 }

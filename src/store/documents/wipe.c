@@ -26,7 +26,7 @@ bool cake__is_wipe(const cake__value_t *document)
 {
     return document->expires && cake__names_collection(document->key, CAKE__WIPE_KIND) &&
            (cake__slice_equal(cake__value_plain(document), cake__slice_str(CAKE__WIPE_VALUE)) ||
-            cake__slice_equal(cake__value_plain(document), cake__slice_str(CAKE__WIPE_VALUE_2)));
+            cake__wipe_is_format_2(cake__value_plain(document)));
 }
 
 bool cake__wipe_key(cake_slice_t document, cake__wipe_key_t *out)
@@ -139,15 +139,6 @@ static bool is_taken_by_age(const cake__value_t *document, const cake_record_t *
     cake_hlc_t original = original_version(document);
     return cake__version_hlc(record) >= below &&
            (cake__version_hlc(&age) < below || (original != 0 && original < below));
-}
-
-bool cake__is_written_anew(const cake__held_t *keyspace, cake_slice_t key)
-{
-    cake_record_t record;
-    cake_id_t id;
-    void *tag;
-    return keyspace->change != NULL && cake__key_id(key, &id) == 0 &&
-           cake__change_find(keyspace->change, &id, &record, &tag) && tag != NULL && original_version(tag) != 0;
 }
 
 /* ---- what a batch writes ------------------------------------------------------------------------------------------*/
@@ -320,7 +311,7 @@ static int scan(const cake_store_t *store, const cake__sweeping_t *sweeping, con
 static int on_wipe(void *arg, const cake_row_t *row)
 {
     const cake__value_t value = cake__row_value(row);
-    *(bool *)arg = cake__slice_equal(cake__value_plain(&value), cake__slice_str(CAKE__WIPE_VALUE_2));
+    *(bool *)arg = cake__wipe_is_format_2(cake__value_plain(&value));
     return 0;
 }
 

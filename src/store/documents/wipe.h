@@ -31,6 +31,11 @@
  * tombstone has recorded how much of each share it had seen (types/engine/counter.c). */
 #define CAKE__WIPE_VALUE_2 "datacake wipe 2"
 
+static inline bool cake__wipe_is_format_2(cake_slice_t value)
+{
+    return cake__slice_equal(value, cake__slice_str(CAKE__WIPE_VALUE_2));
+}
+
 /* The documents of a collection that are to become tombstones. */
 typedef struct cake__sweeping {
     cake__list_t link; /* in wipes->waiting or ->running, or in lane->sweepings until its wipe is committed */
@@ -87,9 +92,6 @@ bool cake__wipe_takes(const cake__held_t *keyspace, const cake__set_change_t *ch
 /* Returns whether the document is a counter share that began before such a collection tombstone. */
 bool cake__wipe_takes_share(const cake__held_t *keyspace, const cake__set_change_t *change,
                             const cake__value_t *document);
-
-/* Whether the change under way has this document as a repair has written it anew. */
-bool cake__is_written_anew(const cake__held_t *keyspace, cake_slice_t key);
 
 /* Whether documents that wipes up to this stamp take may still be there. */
 bool cake__wipes_are_taking(const void *keyspace, cake_hlc_t stamp);

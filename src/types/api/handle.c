@@ -149,12 +149,12 @@ static void free_types(cake_types_t *types)
 static int start_types(cake_node_t *node, void *arg)
 {
     cake_types_t *types = arg;
-    cake__held_t *keyspace;
-    if (cake__keyspace_find(types->store, types->db.name, false, &keyspace) == 0) {
+    const cake__held_t *keyspace = cake__keyspace_get(types->store, types->db.name);
+    if (keyspace != NULL) {
         types->has_leases = keyspace->has_deadlines;
         assume(types, (keyspace->has_sums ? CAKE__HAS_SUMS : 0) | (keyspace->has_deadlines ? CAKE__HAS_ANY_LIFE : 0));
     }
-    int err = cake__db_attach(&types->db, false);
+    int err = cake__reclaimer_attach(&types->db, false);
     if (err == 0)
         err = cake_store_watch(types->store, types->db.keyspace, on_change, types, &types->watch);
     if (err == 0)

@@ -44,8 +44,8 @@ static int copy_range(query_t *query, const cake__order_t *order)
 static int find_rank(const query_t *query, const cake__parts_t *parts, int64_t *rank)
 {
     const cake__rank_index_t *index = parts->entry->index;
-    const cake__scored_t *member = cake__rank_index_find(
-        index, cake__slice(query->member->data + parts->prefix.len, query->member->len - parts->prefix.len));
+    const cake__scored_t *member =
+        cake__rank_index_find(index, cake__element_suffix(parts, cake__record_bytes(query->member)));
     if (member == NULL)
         return CAKE_ENOTFOUND;
     size_t place = cake__order_place(&index->order, member->score, member->name);

@@ -17,12 +17,6 @@ void cake__db_init(cake__db_t *db, cake_store_t *store, const char *keyspace, ui
     db->late.max = LATE_BYTES;
 }
 
-int cake__db_attach(cake__db_t *db, bool has_one_type_per_key)
-{
-    db->has_one_type_per_key = has_one_type_per_key;
-    return cake__reclaimer_attach(db);
-}
-
 void cake__db_free(cake__db_t *db)
 {
     if (db->reclaimer != NULL)

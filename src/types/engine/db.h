@@ -15,7 +15,7 @@ typedef struct cake__db {
     cake__directory_t directory;
     unsigned assumed; /* A transaction without the directory assumes these bits for every key. Access is atomic. */
     cake__buf_t late; /* These changes arrived during a read. Each is a cake__key_change_t and a record key. */
-    struct cake__reclaimer *reclaimer; /* This is NULL until cake__db_attach. */
+    struct cake__reclaimer *reclaimer; /* This is NULL until cake__reclaimer_attach. */
     cake__list_t attached_link;        /* This links the struct into the list of the reclaimer. */
     bool has_one_type_per_key;         /* The keyspace is a Redis database. */
 
@@ -28,8 +28,6 @@ typedef struct cake__db {
 /* ---- on the event loop thread -------------------------------------------------------------------------------------*/
 
 void cake__db_init(cake__db_t *db, cake_store_t *store, const char *keyspace, uint64_t run);
-/* Connects the database to the keyspace's reclaimer, which starts if necessary. Returns 0 or CAKE_ENOMEM. */
-int cake__db_attach(cake__db_t *db, bool has_one_type_per_key);
 void cake__db_free(cake__db_t *db);
 
 typedef enum cake__change_source {

@@ -34,8 +34,7 @@ static bool delete_seen(void *arg, const cake__found_t *found)
     deletion_t *deletion = arg;
     cake__parts_t *parts = deletion->parts;
     cake__record_key_t record;
-    cake_slice_t suffix =
-        cake__slice((const uint8_t *)found->key.data + parts->prefix.len, found->key.len - parts->prefix.len);
+    cake_slice_t suffix = cake__element_suffix(parts, found->key);
     if (!cake__element_is_share(suffix, &suffix)) {
         cake__txn_delete(parts->txn, found->key);
         return true;

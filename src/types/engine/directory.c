@@ -101,25 +101,17 @@ int cake__directory_touch(cake__directory_t *directory, cake_slice_t record, cak
 
 /* ---- checking entries ---------------------------------------------------------------------------------------------*/
 
-static bool on_any(void *arg, const cake__found_t *found)
-{
-    (void)found;
-    *(bool *)arg = true;
-    return false;
-}
-
 static unsigned look_at_kind(cake__txn_t *txn, const cake__directory_entry_t *entry, cake__key_kind_t kind)
 {
     cake__record_key_t prefix;
     cake__wipe_key_t wipe, lease;
     cake__found_t found;
-    bool has_parts = false;
     if ((entry->has & (CAKE__HAS_PARTS(kind) | CAKE__HAS_LIFE(kind))) == 0 ||
         !cake__prefix_of(kind, key_of(entry), &prefix) || !cake__wipe_key(cake__record_bytes(&prefix), &wipe))
         return 0;
     cake__lease_key(&wipe, &lease);
     const cake__range_t parts = {.prefix = cake__record_bytes(&prefix), .keys_only = true};
-    cake__txn_scan(txn, &parts, NULL, on_any, &has_parts);
+    const bool has_parts = cake__txn_has_any(txn, &parts);
     bool has_life =
         (entry->has & CAKE__HAS_LIFE(kind)) != 0 && (cake__txn_get(txn, cake__slice(wipe.data, wipe.len), &found) ||
                                                      cake__txn_get(txn, cake__slice(lease.data, lease.len), &found));

@@ -8,11 +8,6 @@
 /* After this many deleted records in a row, the rank index tells faster than a scan whether an element is left. */
 #define DELETED_MAX 64u
 
-static cake_slice_t suffix_of(const cake__parts_t *parts, cake_slice_t record)
-{
-    return cake__slice((const uint8_t *)record.data + parts->prefix.len, record.len - parts->prefix.len);
-}
-
 void cake__element_record_key(const cake__parts_t *parts, cake_slice_t suffix, cake__record_key_t *out)
 {
     memcpy(out->data, parts->prefix.data, parts->prefix.len);
@@ -45,7 +40,7 @@ static bool open_counter(cake__parts_t *parts, const cake__record_key_t *record,
 /* Decodes the element without its increments. Returns false if the record is deleted or malformed. */
 static bool decode_record(const cake__parts_t *parts, const cake__found_t *found, cake__element_t *out)
 {
-    out->name = suffix_of(parts, found->key);
+    out->name = cake__element_suffix(parts, found->key);
     out->value = found->value;
     out->expires_ms = found->expires_ms;
     out->version = found->version;
@@ -63,7 +58,7 @@ static bool read_record(const cake__parts_t *parts, const cake__record_key_t *re
     cake__found_t found;
     if (cake__txn_get(parts->txn, cake__record_bytes(record), &found) && decode_record(parts, &found, out))
         return true;
-    *out = (cake__element_t){.name = suffix_of(parts, cake__record_bytes(record))};
+    *out = (cake__element_t){.name = cake__element_suffix(parts, cake__record_bytes(record))};
     return false;
 }
 
@@ -139,7 +134,7 @@ static bool on_record(void *arg, const cake__found_t *found)
     cake__parts_t *parts = scan->parts;
     cake__record_key_t record;
     cake__element_t element;
-    cake_slice_t suffix = suffix_of(parts, found->key);
+    cake_slice_t suffix = cake__element_suffix(parts, found->key);
     const bool is_share = cake__element_is_share(suffix, &suffix);
     bool exists = !is_share && decode_record(parts, found, &element);
     if (!cake__parts_have_shares(parts) || !(is_share || exists))
@@ -265,7 +260,7 @@ void cake__element_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key
     if (!open_element(txn, kind, key, name, &parts, &record))
         return;
     cake__buf_init(&joined, txn->alloc);
-    if (cake__element_is_long(suffix_of(&parts, cake__record_bytes(&record)))) {
+    if (cake__element_is_long(cake__element_suffix(&parts, cake__record_bytes(&record)))) {
         cake__element_join(value, name, &joined);
         cake__txn_fail(txn, joined.err);
         value = cake__buf_slice(&joined);

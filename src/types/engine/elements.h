@@ -5,6 +5,12 @@
 #include "types/engine/key.h"
 #include "types/engine/parts.h"
 
+/* Returns what follows the collection's prefix in the key of a record. */
+static inline cake_slice_t cake__element_suffix(const cake__parts_t *parts, cake_slice_t record)
+{
+    return cake__slice((const uint8_t *)record.data + parts->prefix.len, record.len - parts->prefix.len);
+}
+
 /* Reads the element that has this record key, including its increments. Returns false if it does not exist. */
 bool cake__element_read(cake__parts_t *parts, const cake__record_key_t *record, cake__element_t *out);
 /* Deletes the increments of an element that is being overwritten or deleted. */

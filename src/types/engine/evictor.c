@@ -194,19 +194,10 @@ typedef struct {
     uint64_t lacking; /* So many bytes still have to be freed. */
 } urgent_t;
 
-static bool on_pending(void *arg, const cake__found_t *found)
-{
-    (void)found;
-    *(bool *)arg = true;
-    return false;
-}
-
 static bool has_pending_parts(const cake__parts_t *parts)
 {
-    bool is_pending = false;
     const cake__range_t range = {.prefix = cake__record_bytes(&parts->prefix), .only_pending = true};
-    cake__txn_scan(parts->txn, &range, NULL, on_pending, &is_pending);
-    return is_pending;
+    return cake__txn_has_any(parts->txn, &range);
 }
 
 /* A counter without a document is deleted as by DEL, because a collection tombstone frees no memory immediately. */
@@ -388,9 +379,8 @@ static cake__db_t *next_cache(cake__evictor_t *evictor)
 {
     for (size_t i = 0; i < evictor->cache_count; i++) {
         cake__db_t *db = evictor->caches[evictor->turn++ % evictor->cache_count];
-        cake__held_t *keyspace;
-        if (cake__keyspace_find(evictor->store, db->name, false, &keyspace) == 0 &&
-            cake_orswot_live(keyspace->set) > 0 && !cake__wipes_are_taking(keyspace, UINT64_MAX))
+        cake__held_t *keyspace = cake__keyspace_get(evictor->store, db->name);
+        if (keyspace != NULL && cake_orswot_live(keyspace->set) > 0 && !cake__wipes_are_taking(keyspace, UINT64_MAX))
             return db;
     }
     return NULL;

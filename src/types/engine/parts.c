@@ -52,7 +52,7 @@ static void read_cutoffs(cake__parts_t *parts)
         return;
     bool has_lease = cake__txn_get(parts->txn, bytes_of(&lease_key), lease);
     if (cake__txn_get(parts->txn, bytes_of(&wipe_key), &wipe))
-        raise_cutoff(&parts->final, wipe.hlc, cake__slice_equal(wipe.value, cake__slice_str(CAKE__WIPE_VALUE_2)));
+        raise_cutoff(&parts->final, wipe.hlc, cake__wipe_is_format_2(wipe.value));
     parts->current = parts->final;
     if (has_lease && lease->hlc >= parts->final.written && cake__lease_decode(lease->key, lease->value, &parts->lease))
         apply_lease(parts);

@@ -27,7 +27,7 @@ static void reread_element(cake__parts_t *parts, cake_slice_t suffix)
     cake__element_t element;
     size_t read_count = parts->txn->read_count;
     cake__element_record_key(parts, suffix, &record);
-    suffix = cake__slice(record.data + parts->prefix.len, suffix.len);
+    suffix = cake__element_suffix(parts, cake__record_bytes(&record));
     if (cake__element_read(parts, &record, &element))
         (void)add_to_index(parts, suffix, &element);
     else

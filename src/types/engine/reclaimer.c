@@ -46,7 +46,6 @@ struct cake__reclaimer {
     cake__list_t attached;     /* These databases write to the keyspace. */
     bool has_ended_writers;    /* A database has been detached. */
     cake_timer_t timer;
-    uint64_t due_ns; /* The timer fires at this time, if it is armed. */
 
     cake__map_t jobs; /* This maps names to jobs. Each job is also in one of the following lists. */
     size_t compactions;
@@ -83,11 +82,10 @@ static cake_slice_t subject_of(const job_t *job)
 static void wake_after(cake__reclaimer_t *reclaimer, uint64_t delay_ms)
 {
     cake_store_t *store = reclaimer->db.store;
-    uint64_t due_ns = cake__now_ns(store->env) + delay_ms * CAKE_NS_PER_MS;
+    uint64_t due_ns = cake__deadline_ns(store->env, delay_ms);
     if (reclaimer->is_busy || store->state != CAKE__STORE_RUNNING ||
-        (reclaimer->timer.is_armed && reclaimer->due_ns <= due_ns))
+        (reclaimer->timer.is_armed && reclaimer->timer.deadline_ns <= due_ns))
         return;
-    reclaimer->due_ns = due_ns;
     store->env->ops->timer_arm(store->env, &reclaimer->timer, due_ns);
 }
 
@@ -95,7 +93,7 @@ static bool is_due(const cake__agent_t *agent, uint64_t before_ns)
 {
     const cake__reclaimer_t *reclaimer = (const cake__reclaimer_t *)agent;
     return reclaimer->is_busy ||
-           (reclaimer->jobs.count > 0 && reclaimer->timer.is_armed && reclaimer->due_ns < before_ns);
+           (reclaimer->jobs.count > 0 && reclaimer->timer.is_armed && reclaimer->timer.deadline_ns < before_ns);
 }
 
 /* ---- queuing jobs -------------------------------------------------------------------------------------------------*/
@@ -148,12 +146,6 @@ static job_t *queue_job(cake__reclaimer_t *reclaimer, job_type_t type, cake_slic
     return job;
 }
 
-static cake__held_t *keyspace_of(const cake__reclaimer_t *reclaimer)
-{
-    cake__held_t *keyspace;
-    return cake__keyspace_find(reclaimer->db.store, reclaimer->db.name, false, &keyspace) == 0 ? keyspace : NULL;
-}
-
 /* Finds the record of a key's document, which may be a tombstone. The batch that is being committed counts. */
 static bool find_document(const cake__held_t *keyspace, cake_slice_t key, cake_record_t *out)
 {
@@ -179,7 +171,7 @@ static bool may_conflict(const cake__reclaimer_t *reclaimer, const cake__owner_t
         return true;
     if (owner->role == CAKE__ROLE_LEASE ? !is_string : is_string && (has & CAKE__HAS_OTHERS) != 0)
         return false;
-    return find_document(keyspace_of(reclaimer), owner->key, &document) &&
+    return find_document(cake__keyspace_get(reclaimer->db.store, reclaimer->db.name), owner->key, &document) &&
            (!document.is_tombstone || (!is_string && cake__version_hlc(&document) > change->timestamp));
 }
 
@@ -403,7 +395,6 @@ static void on_scan_step_read(void *arg)
     while (err == 0 && cake__reader_left(&prefixes) > 0)
         (void)queue_job(reclaimer, JOB_COMPACTION, cake__get_string(&prefixes, CAKE_KEY_MAX), &reclaimer->stable);
     cake__buf_free(&reclaimer->scanned);
-    cake__buf_init(&reclaimer->scanned, store->alloc);
     cake__txn_end(&reclaimer->txn, false);
     if (err != 0 || reclaimer->scan_cursor.is_over) {
         reclaimer->scan_cursor = (cake__cursor_t){0};
@@ -460,7 +451,7 @@ static void run_next(void *arg)
 {
     cake__reclaimer_t *reclaimer = arg;
     cake_store_t *store = reclaimer->db.store;
-    cake__held_t *keyspace = keyspace_of(reclaimer);
+    cake__held_t *keyspace = cake__keyspace_get(store, reclaimer->db.name);
     const uint64_t now_ns = cake__now_ns(store->env);
     if (keyspace == NULL && store->is_joined && !store->is_alone)
         reclaimer->scan_ns = cake__deadline_ns(store->env, SCAN_EVERY_MS);
@@ -540,8 +531,9 @@ static int find_reclaimer(cake_store_t *store, const char *keyspace, cake__recla
     return 0;
 }
 
-int cake__reclaimer_attach(cake__db_t *db)
+int cake__reclaimer_attach(cake__db_t *db, bool has_one_type_per_key)
 {
+    db->has_one_type_per_key = has_one_type_per_key;
     int err = find_reclaimer(db->store, db->keyspace, &db->reclaimer);
     if (err != 0)
         return err;

@@ -30,7 +30,7 @@ typedef struct cake__key_change {
 
 /* Sets db->reclaimer to the keyspace's reclaimer, which starts if necessary and lives as long as the store. Returns 0,
  * CAKE_ENOMEM or CAKE_ECLOSED. */
-int cake__reclaimer_attach(struct cake__db *db);
+int cake__reclaimer_attach(struct cake__db *db, bool has_one_type_per_key);
 /* The writer of the database has finished its last write, so its shares may be folded. */
 void cake__reclaimer_detach(struct cake__db *db);
 /* Returns whether the keyspace is being served as a Redis database. Any thread may call this function. */

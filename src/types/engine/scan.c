@@ -146,3 +146,16 @@ void cake__txn_scan(cake__txn_t *txn, const cake__range_t *range, cake__cursor_t
     }
     cake__buf_free(&page.rows);
 }
+
+static bool stop_at_first(void *is_found, const cake__found_t *found)
+{
+    *(bool *)is_found = true;
+    return false;
+}
+
+bool cake__txn_has_any(cake__txn_t *txn, const cake__range_t *range)
+{
+    bool is_found = false;
+    cake__txn_scan(txn, range, NULL, stop_at_first, &is_found);
+    return is_found;
+}

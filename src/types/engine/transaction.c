@@ -94,7 +94,6 @@ void cake__txn_clear(cake__txn_t *txn)
     cake__map_clear(&txn->by_key);
     cake__pile_clear(&txn->pile, txn->alloc);
     cake__buf_free(&txn->snapshot);
-    cake__buf_init(&txn->snapshot, txn->alloc);
     txn->snapshot_id = 0;
     txn->db = NULL;
     txn->copy = NULL;

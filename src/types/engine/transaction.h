@@ -161,6 +161,8 @@ typedef struct cake__range {
  * and advance the cursor. The cursor may be NULL. */
 typedef bool (*cake__found_fn)(void *arg, const cake__found_t *found);
 void cake__txn_scan(cake__txn_t *txn, const cake__range_t *range, cake__cursor_t *cursor, cake__found_fn fn, void *arg);
+/* Returns whether the range has at least one record. */
+bool cake__txn_has_any(cake__txn_t *txn, const cake__range_t *range);
 
 void cake__txn_put(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms);
 void cake__txn_delete(cake__txn_t *txn, cake_slice_t key);
