@@ -381,7 +381,8 @@ typedef int (*cake_scored_fn)(void *arg, const cake_scored_t *scored);
  *   cake_sorted_range(types, cake_key_str("players"), &best, print, NULL);
  *
  * The first call to cake_sorted_range, cake_sorted_place or cake_sorted_size loads the whole sorted set into memory,
- * which takes about 150 bytes per member. The set stays in memory until more recently used sorted sets displace it.
+ * which takes about 150 bytes per member. The memory is freed after five minutes without such a call, or earlier
+ * for a small set.
  *
  * The call blocks, and always returns CAKE_EDEADLK on the event loop thread. Otherwise it returns 0, the first nonzero
  * result of fn, CAKE_EINVAL if a bound is NaN, or a store error. */

@@ -18,7 +18,7 @@ cake__usage_t cake__usage_of_options(const cake_memory_options_t *options)
     if (footprint == 0)
         return (cake__usage_t){.max_bytes = options->max_bytes,
                                .tombstone_budget = cake__max_u64(options->max_bytes, TOMBSTONE_BUDGET_MIN)};
-    /* Deletes may exceed max_bytes by a sixteenth, which is a seventeenth of the total. */
+    /* Deletes may use 17/16 of max_bytes (cake__usage_allows), so max_bytes is 16/17 of the remaining space. */
     const uint64_t rest = footprint - budget;
     return (cake__usage_t){.max_bytes = rest - rest / 17, .tombstone_budget = budget, .counts_overhead = true};
 }

@@ -51,9 +51,9 @@ bool cake__call_fits_key(cake__call_t *call, cake__txn_t *txn)
     return false;
 }
 
-/* ---- foreign keys that begin with 0xFF ----------------------------------------------------------------------------*/
+/* ---- application keys that begin with 0xFF ------------------------------------------------------------------------*/
 
-static int stop_at_foreign_key(void *arg, const cake_doc_t *doc)
+static int stop_at_application_key(void *arg, const cake_doc_t *doc)
 {
     const cake_slice_t record = cake_doc_key(doc);
     const char kind = record.len < 2 ? 0 : ((const char *)record.data)[1];
@@ -69,30 +69,30 @@ static int stop_at_foreign_key(void *arg, const cake_doc_t *doc)
 typedef int (*scan_fn)(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg);
 
 /* The function examines the first key that begins with 0xFF, and the first key after each kind of our records. */
-static int find_foreign_keys(cake_store_t *store, const char *keyspace, scan_fn scan)
+static int find_application_keys(cake_store_t *store, const char *keyspace, scan_fn scan)
 {
     uint8_t behind[CAKE_KEY_MAX];
     memset(behind, CAKE__RECORD_MARK, sizeof behind);
     cake_scan_t range = {.prefix = cake__slice(behind, 1), .limit = 1, .keys_only = true};
-    int err = scan(store, keyspace, &range, stop_at_foreign_key, NULL);
+    int err = scan(store, keyspace, &range, stop_at_application_key, NULL);
     for (const char *kind = CAKE__RECORD_KINDS; *kind != '\0' && err == 0; kind++) {
         behind[1] = (uint8_t)*kind;
         range.after = cake__slice(behind, sizeof behind);
-        err = scan(store, keyspace, &range, stop_at_foreign_key, NULL);
+        err = scan(store, keyspace, &range, stop_at_application_key, NULL);
     }
     return err;
 }
 
 int cake_types_allowed(cake_store_t *store, const char *keyspace)
 {
-    return find_foreign_keys(store, keyspace, cake_store_scan);
+    return find_application_keys(store, keyspace, cake_store_scan);
 }
 
 static int check_once(cake_types_t *types, scan_fn scan)
 {
     if (__atomic_load_n(&types->is_checked, __ATOMIC_RELAXED))
         return 0;
-    int err = find_foreign_keys(types->store, types->db.keyspace, scan);
+    int err = find_application_keys(types->store, types->db.keyspace, scan);
     if (err == 0)
         __atomic_store_n(&types->is_checked, true, __ATOMIC_RELAXED);
     return err;

@@ -26,7 +26,7 @@ struct cake_types {
     cake__queue_t queue;
     cake_watch_t *watch;
     cake__callers_t callers; /* This counts the calls in progress. */
-    bool is_checked;         /* The keyspace has no foreign keys that begin with 0xFF. Access is atomic. */
+    bool is_checked;         /* No application key begins with the reserved byte 0xFF. Access is atomic. */
     bool has_leases;         /* A counter or collection of the keyspace may have a TTL. Access is atomic. */
     cake_timer_t timer;      /* While the handle closes, this timer checks for remaining calls. */
     cake_event_fn closed;    /* This is NULL while the handle is open. */

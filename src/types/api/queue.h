@@ -26,19 +26,20 @@ typedef enum cake__access {
 } cake__access_t;
 
 typedef struct cake__call {
-    /* The creator sets these members. */
-    void (*run)(struct cake__call *call,
-                cake__txn_t *txn); /* If the call fails, this sets result.err and edits nothing. */
+    /* The public function that creates the call sets the members of this first group. */
+
+    /* This function performs the operation. If it rejects the call, it sets result.err and adds no edit. */
+    void (*run)(struct cake__call *call, cake__txn_t *txn);
     cake__access_t access;
     bool uses_directory;
     cake_write_options_t options;
     cake_done_fn on_done; /* One of the two callbacks is set. */
     cake_counter_fn on_value;
     void *arg;
-    int64_t number; /* This is the call's numeric argument. */
-    void *context;  /* This points to further arguments. */
+    int64_t number; /* This is an amount, a value, a TTL or a number of edits, depending on `run`. */
+    void *context;  /* This points to the edits of a write, or to the query of a sorted set. */
 
-    /* `run` sets these members. */
+    /* The function `run` stores its results in these members. */
     cake_result_t result;
     int64_t value;
     const cake_edit_t *edits; /* These edits are appended to the transaction. */

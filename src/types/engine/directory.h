@@ -27,7 +27,9 @@ typedef struct cake__directory_entry {
     cake__rank_index_t *index; /* This may be NULL. */
     uint16_t has;
     uint16_t len;
-    uint8_t era; /* If this differs from the directory's era, `has` may have too many bits. */
+    /* If this differs from the directory's era, records of the key may have been deleted, and `has` is checked
+     * again. */
+    uint8_t era;
     uint8_t key[];
 } cake__directory_entry_t;
 

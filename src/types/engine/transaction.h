@@ -43,7 +43,7 @@ typedef struct cake__cursor {
 } cake__cursor_t;
 
 /* A transaction on a strong Redis database reads this copy of one register instead of the store, and is never written
- * (resp/clients/errand.c). */
+ * to the store. The Redis port sends the result to the registers. */
 typedef struct cake__copy {
     cake_slice_t key;
     uint64_t version; /* This is 0 if the register does not exist. */
