@@ -468,15 +468,27 @@ int cake__change_put_as_of(cake__set_change_t *change, const cake_id_t *id, cake
     return write_as_of(change, id, false, version, tag, out);
 }
 
-bool cake__change_takes_all(const cake__set_change_t *change, const cake_record_t *records, size_t count)
+/* A tombstone that may lie below a purged collection tombstone counts as not held, unless another delete replaces
+ * it. */
+static cake_verdict_t judge(const cake__set_change_t *change, const cake_record_t *record, cake_source_t source,
+                            const void *tag, const found_t *found)
 {
-    for (size_t i = 0; i < count; i++) {
-        cake_verdict_t verdict = cake__orswot_verdict(change->set, change->wall_ms, cake__change_summary(change),
-                                                      &records[i], NULL, CAKE_SOURCE_EAGER);
-        if (verdict != CAKE_VERDICT_NEWER && verdict != CAKE_VERDICT_SEEN)
-            return false;
-    }
-    return true;
+    const cake_orswot_t *set = change->set;
+    bool is_held =
+        found->is_there && !(found->record.is_tombstone && cake__beats(record, &found->record) &&
+                             cake__orswot_may_be_taken(set, tag) && !set->owner->has_expired(set->owner_arg, tag));
+    return cake__orswot_verdict(change->set, change->wall_ms, cake__change_summary(change), record,
+                                is_held ? &found->record : NULL, source);
+}
+
+/* Only the verdict on a TTL change or a delete of an old version depends on the record that is held. */
+bool cake__change_accepts(const cake__set_change_t *change, const cake_record_t *record, const void *tag)
+{
+    found_t found = {0};
+    if (cake__since(record) != 0)
+        look_up(change, &record->id, &found);
+    const cake_verdict_t verdict = judge(change, record, CAKE_SOURCE_EAGER, tag, &found);
+    return verdict == CAKE_VERDICT_NEWER || verdict == CAKE_VERDICT_OLDER || verdict == CAKE_VERDICT_SEEN;
 }
 
 int cake__change_receive(cake__set_change_t *change, const cake_record_t *record, cake_source_t source, void *tag,
@@ -486,10 +498,7 @@ int cake__change_receive(cake__set_change_t *change, const cake_record_t *record
     if (!cake__dot_is_valid(record->dot))
         return CAKE_EINVAL;
     look_up(change, &record->id, &found);
-    bool is_held = found.is_there && !(found.record.is_tombstone && cake__beats(record, &found.record) &&
-                                       cake__orswot_may_be_taken(change->set, tag));
-    *verdict = cake__orswot_verdict(change->set, change->wall_ms, cake__change_summary(change), record,
-                                    is_held ? &found.record : NULL, source);
+    *verdict = judge(change, record, source, tag, &found);
     /* The commit of this change may be what makes the set joined. */
     if (*verdict == CAKE_VERDICT_HELD && change->joins)
         *verdict = CAKE_VERDICT_BELOW_HORIZON;

@@ -131,8 +131,8 @@ int cake__change_give_up(cake__set_change_t *change, const cake_id_t *id);
 /* Whether operation is greater than current in the total order of writes. current may be NULL: there is none. */
 bool cake__beats(const cake_record_t *operation, const cake_record_t *current);
 
-/* Whether rule 2 ignores none of these for its stamp. */
-bool cake__change_takes_all(const cake__set_change_t *change, const cake_record_t *records, size_t count);
+/* Returns whether rule 2 would accept the record as a single write, or has seen it before. */
+bool cake__change_accepts(const cake__set_change_t *change, const cake_record_t *record, const void *tag);
 
 /* Rule 2: a single operation from elsewhere. *verdict says what became of it. Acknowledge the operation if,
  * and only if, its dot is in cake__change_context() afterwards. The only error is CAKE_ENOMEM. */

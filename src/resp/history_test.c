@@ -103,6 +103,53 @@ static void a_full_node_deletes_the_counters_of_other_nodes(void **state)
     close_site(&site);
 }
 
+static void an_increment_that_survives_a_delete_keeps_the_ttl(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    assert_answer(&site.clients[1], "INCR limiter\r\nEXPIRE limiter 30", ":1\r\n:1\r\n");
+    converge(&site);
+    cluster_cut_off(&site.cluster, 3, true);
+    assert_answer(&site.clients[3], "INCR limiter", ":2\r\n");
+    assert_answer(&site.clients[1], "DEL limiter", ":1\r\n");
+    cluster_cut_off(&site.cluster, 3, false);
+    assert_everywhere(&site, "GET limiter", "$1\r\n1\r\n");
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+static void the_ttl_of_a_deleted_counter_is_reclaimed(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    assert_answer(&site.clients[1], "INCR before\r\nEXPIRE before 3600\r\nINCR racing", ":1\r\n:1\r\n:1\r\n");
+    converge(&site);
+    cluster_cut_off(&site.cluster, 3, true);
+    assert_answer(&site.clients[1], "DEL before racing\r\nTTL before", ":2\r\n:-2\r\n");
+    assert_answer(&site.clients[3], "EXPIRE racing 3600", ":1\r\n");
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+/* These deletes name versions that are older than the last purged tombstone. Both nodes delete the same score. */
+static void deletes_of_old_counters_need_no_sync_session(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    increment_everywhere(&site, "INCR old", 0);
+    assert_answer(&site.clients[1], "HINCRBY cart apples 1\r\nSET purged 1\r\nDEL purged", ":1\r\n+OK\r\n:1\r\n");
+    heal_and_expect(&site, 4);
+    assert_answer(&site.clients[2], "DEL old", ":1\r\n");
+    run_for_ms(&site, 200);
+    assert_answer(&site.clients[3], "EXISTS old", ":0\r\n");
+    assert_answer(&site.clients[2], "HDEL cart apples", ":1\r\n");
+    assert_answer(&site.clients[3], "MULTI\r\nHDEL cart apples\r\nSET marker 1\r\nEXEC",
+                  "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:1\r\n+OK\r\n");
+    run_for_ms(&site, 200);
+    assert_answer(&site.clients[2], "EXISTS marker", ":1\r\n");
+    close_site(&site);
+}
+
 /* Version 0.2.0 deleted a counter by replacing its share with a reset, which it never removed. */
 static void resets_from_an_earlier_version_are_reclaimed(void **state)
 {
@@ -291,6 +338,9 @@ int main(void)
         cmocka_unit_test(a_counter_with_one_writer_is_deleted_without_a_reset),
         cmocka_unit_test(deleted_counters_are_freed_while_a_replica_is_down),
         cmocka_unit_test(a_full_node_deletes_the_counters_of_other_nodes),
+        cmocka_unit_test(an_increment_that_survives_a_delete_keeps_the_ttl),
+        cmocka_unit_test(the_ttl_of_a_deleted_counter_is_reclaimed),
+        cmocka_unit_test(deletes_of_old_counters_need_no_sync_session),
         cmocka_unit_test(resets_from_an_earlier_version_are_reclaimed),
         cmocka_unit_test(restarts_do_not_add_shares),
         cmocka_unit_test(a_delete_that_races_with_folding_removes_all_increments),

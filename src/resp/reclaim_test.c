@@ -68,6 +68,26 @@ static void expired_hashes_are_freed_while_a_replica_is_down(void **state)
     close_site(&site);
 }
 
+/* 150 expired hashes exceed a hundredth of the tombstone budget, but their tombstones fit in that budget. */
+static void many_expired_hashes_are_freed_without_a_memory_limit(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, 0, DATA);
+    for (int id = 1; id <= NODES; id++)
+        site.cluster.members[id].store->options.max_tombstones = 10000;
+    cluster_cut_off(&site.cluster, 3, true);
+    while (site.next_key < 150)
+        write_new_keys(&site, 20, "HSET @ field " VALUE "\r\nEXPIRE @ 1", ":1\r\n:1\r\n");
+    run_for_ms(&site, 45000);
+    assert_int_equal(stats_of(&site, 2).live, 300);
+    run_for_ms(&site, 45000);
+    assert_int_equal(stats_of(&site, 2).live, 0);
+    assert_int_equal(stats_of(&site, 2).tombstones, 450);
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
 /* ---- values that have expired or were dropped -------------------------------------------------------------------- */
 
 static void expired_strings_are_freed_while_a_replica_is_down(void **state)
@@ -262,6 +282,7 @@ int main(void)
         cmocka_unit_test(a_cache_stays_full_while_a_replica_is_down),
         cmocka_unit_test(a_cache_of_sets_accepts_every_write),
         cmocka_unit_test(expired_hashes_are_freed_while_a_replica_is_down),
+        cmocka_unit_test(many_expired_hashes_are_freed_without_a_memory_limit),
         cmocka_unit_test(expired_strings_are_freed_while_a_replica_is_down),
         cmocka_unit_test(flushdb_frees_memory_while_a_replica_is_down),
         cmocka_unit_test(a_ttl_extension_on_an_unreachable_replica_survives_without_a_memory_limit),

@@ -6,7 +6,6 @@
 
 #include <stdio.h>
 
-#define KEYSPACE   "redis"
 #define MEAN_MS    260u
 #define BUSY_FOR   40u /* acts */
 #define TALK_MAX   32u /* acts */
@@ -26,7 +25,7 @@ static uint64_t below(cake__trial_t *trial, uint64_t bound)
 
 bool cake__is_of_redis(cake_slice_t keyspace)
 {
-    return cake__slice_equal(keyspace, cake__slice_str(KEYSPACE));
+    return cake__slice_equal(keyspace, cake__slice_str(CAKE__REDIS_KEYSPACE));
 }
 
 /* ---- acts as commands ---------------------------------------------------------------------------------------------*/
@@ -253,7 +252,7 @@ int cake__redis_open(cake__trial_node_t *node)
     cake_addr_format(&addr, address);
     options.listen_addr = address;
     options.trusts_network = true;
-    options.dbs = &(cake_redis_db_t){.keyspace = KEYSPACE, .level = node->trial->redis->level};
+    options.dbs = &(cake_redis_db_t){.keyspace = CAKE__REDIS_KEYSPACE, .level = node->trial->redis->level};
     options.db_count = 1;
     return cake_redis_open(node->store, &options, &server);
 }
@@ -275,7 +274,7 @@ void cake__redis_changed(const cake__trial_node_t *node, const cake_change_t *ch
 uint64_t cake__redis_live(const cake__trial_node_t *node)
 {
     cake__held_t *keyspace;
-    int err = cake__keyspace_find(node->store, cake__slice_str(KEYSPACE), false, &keyspace);
+    int err = cake__keyspace_find(node->store, cake__slice_str(CAKE__REDIS_KEYSPACE), false, &keyspace);
     return err == 0 && node->trial->redis != NULL ? cake_orswot_live(keyspace->set) : 0;
 }
 

@@ -11,6 +11,7 @@
 
 #include "sim/kinds.h"
 
+#define CAKE__REDIS_KEYSPACE  "redis"
 #define CAKE__REDIS_PORT      6379u
 #define CAKE__REDIS_KEYS      6u
 #define CAKE__REDIS_NAMES     3u    /* fields or members of a key */
@@ -72,6 +73,8 @@ typedef struct cake__talk {
     uint64_t changes, jumps; /* when it began: those that came to its node from others; of clocks */
     bool is_calm;            /* meanwhile nothing was on its way from the disk to the watches */
     uint64_t hash;           /* of the answers */
+    void (*check)(struct cake__talk *talk); /* This function checks the replies. Default: cake__check_answers. */
+    void *arg;
     cake_post_t post;
     cake_stream_t *stream;
     bool is_sent, is_answered;

@@ -113,6 +113,7 @@ cake__talk_t *cake__talk_new(cake__trial_node_t *node)
     struct cake__redis *redis = node->trial->redis;
     cake__talk_t *talk = cake__sim_alloc(sizeof *talk);
     *talk = (cake__talk_t){.node = node,
+                           .check = cake__check_answers,
                            .starts = node->starts,
                            .first = redis->count,
                            .asked = ++redis->events,
@@ -188,7 +189,7 @@ static void on_read(void *arg, void *data, intptr_t len)
     talk->is_answered = true;
     talk->is_calm = is_idle(talk);
     end(talk);
-    cake__check_answers(talk);
+    talk->check(talk);
 }
 
 static void on_written(void *arg, int err)

@@ -11,6 +11,7 @@
 #define PURGE_GRACE_NS (45 * CAKE__SECOND_NS) /* a receiver that is gone delays purges by 30 s and more */
 #define CONVERGENCE_NS (60 * CAKE__SECOND_NS)
 #define DEADLINES_NS   (100 * CAKE__SECOND_NS) /* a clock that was ahead has given stamps */
+#define RECLAIM_NS     (60 * CAKE__SECOND_NS)
 #define QUEUE_NS       (15 * CAKE__SECOND_NS)
 #define CALL_NS        (10 * CAKE__SECOND_NS)
 #define STOP_NS        (30 * CAKE__SECOND_NS)
@@ -192,16 +193,20 @@ static bool stop_all(cake__trial_t *trial)
     return !cake__has_failed(trial);
 }
 
-/* Runs a user's rule. It may make calls, and none of them may fail. So all connections are used first, which finds
- * those that have died silently, and calls of earlier steps get the time to end. */
+void cake__use_connections(cake__trial_t *trial)
+{
+    for (uint32_t i = 0; i < trial->node_count; i++)
+        (void)cake_store_sync(trial->nodes[i]->store);
+    cake__world_run_for(trial->world, CALM_NS);
+}
+
+/* Runs a user's rule. It may make calls, and none of them may fail. */
 static bool has_checked_workload(cake__trial_t *trial)
 {
     const cake_sim_workload_t *workload = trial->options.workload;
     if (workload == NULL || workload->check == NULL)
         return true;
-    for (uint32_t i = 0; i < trial->node_count; i++)
-        (void)cake_store_sync(trial->nodes[i]->store);
-    cake__world_run_for(trial->world, CALM_NS);
+    cake__use_connections(trial);
     if (!await(trial, "convergence", is_still, convergence_ns(trial)))
         return false;
     workload->check(trial->run, trial);
@@ -258,6 +263,10 @@ void cake__settle(cake__trial_t *trial)
             return;
         cake__check_final(trial);
     }
+    if (!cake__has_failed(trial) && cake__sustain_load(trial) &&
+        !(await(trial, "memory", cake__is_load_reclaimed, RECLAIM_NS) &&
+          await(trial, "convergence", is_still, convergence_ns(trial))))
+        return;
     if (cake__has_failed(trial) || trial->options.no_shutdown_check || !stop_all(trial))
         return;
     if (cake__below(trial, CAKE__TRIAL_DRAW_PLAN, RESTART_ONE_IN) != 0)

@@ -161,6 +161,7 @@ static void free_trial(cake__trial_t *trial)
     cake__streams_free(trial);
     cake__clients_free(trial);
     cake__kinds_free(trial);
+    cake__load_free(trial);
     cake__redis_free(trial);
     cake__registers_free(trial);
     cake__scenes_free(trial);

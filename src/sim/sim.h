@@ -13,6 +13,7 @@
  *   settle.c     healing, and what must hold then        last.c       all levels, asked for once more
  *   failures.c   one failure alone                       members.c    the membership core alone, a thousand of it
  *   trace.c      what happened, as lines                 picture.c    what happened, drawn
+ *   load.c       sustained load, memory and TTLs
  *   range.c      many seeds, determinism, shrinking      explore.c    every interleaving of small cases
  *
  *      trial --- world of sim/env --- host n --- environment while it is up
@@ -396,6 +397,8 @@ void cake__chaos_start(cake__trial_t *trial);
 void cake__chaos_free(cake__trial_t *trial);
 void cake__chaos_end(cake__trial_t *trial); /* mends everything, starts whoever is down */
 void cake__settle(cake__trial_t *trial);    /* waits until all is well again, and checks it */
+/* Uses all connections, which finds those that have died silently, and gives earlier calls the time to end. */
+void cake__use_connections(cake__trial_t *trial);
 
 /* ---- operators.c --------------------------------------------------------------------------------------------------*/
 
@@ -416,6 +419,13 @@ bool cake__is_step_over(cake__trial_t *trial, char *why, size_t size);
 /* ---- failures.c ---------------------------------------------------------------------------------------------------*/
 
 bool cake__fail_once(cake__trial_t *trial); /* false: there was none in this run, or a checker objects */
+
+/* ---- load.c -------------------------------------------------------------------------------------------------------*/
+
+/* Runs the sustained load phase. Returns false if this run has no such phase. */
+bool cake__sustain_load(cake__trial_t *trial);
+bool cake__is_load_reclaimed(cake__trial_t *trial, char *why, size_t size);
+void cake__load_free(cake__trial_t *trial);
 
 /* ---- checkers -----------------------------------------------------------------------------------------------------*/
 
@@ -488,6 +498,7 @@ typedef enum cake__trial_draw {
     CAKE__TRIAL_DRAW_REGISTERS,
     CAKE__TRIAL_DRAW_LOCKS,
     CAKE__TRIAL_DRAW_WIPES,
+    CAKE__TRIAL_DRAW_LOAD,
     CAKE__TRIAL_DRAW_COUNT
 } cake__trial_draw_t;
 
@@ -533,6 +544,7 @@ struct cake_sim {
     uint32_t last_published;
     struct cake__kinds *kinds;               /* NULL: none */
     struct cake__redis *redis;               /* NULL: none */
+    struct cake__load *load;                 /* NULL: none */
     struct cake__trial_registers *registers; /* NULL: none */
     cake_hlc_t told;                         /* the stamp in the last answer to any client */
     uint32_t writes_left;

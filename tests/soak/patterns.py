@@ -53,6 +53,12 @@ def capped_lists(n: int) -> list[Command]:
     return [("LPUSH", key, f"{n:0100}"), ("LTRIM", key, 0, MAX_ITEMS - 1), ("LRANGE", key, 0, 9)]
 
 
+def mixed(n: int) -> list[Command]:
+    """Takes turns with all of the patterns above."""
+    patterns = sessions, strings, rate_limiters, leaderboards, capped_lists
+    return patterns[n % len(patterns)](n // len(patterns))
+
+
 def cache(n: int) -> list[Command]:
     """Sets a string without a TTL and reads a recent one. Only eviction removes keys."""
     return [("SET", f"page:{n}", "v" * CACHE_VALUE_BYTES), ("GET", f"page:{recent(n)}")]
@@ -64,4 +70,5 @@ def cache_size_mib(rate: int) -> int:
 
 
 PATTERNS: dict[str, Pattern] = {"sessions": sessions, "strings": strings, "rate-limiters": rate_limiters,
-                                "leaderboards": leaderboards, "capped-lists": capped_lists, "cache": cache}
+                                "leaderboards": leaderboards, "capped-lists": capped_lists, "mixed": mixed,
+                                "cache": cache}

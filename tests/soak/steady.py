@@ -97,6 +97,7 @@ class Soak:
         if self.pattern == "cache":
             flags = ["--storage", "memory", "--redis-db", "0=cache",
                      "--max-memory-mib", str(cache_size_mib(self.options.rate))]
+        flags += ["--max-tombstones", str(self.options.max_tombstones)]
         print(f"\n{self.pattern}: {self.options.rate} commands a second, {' '.join(flags)}")
         for node_id in 1, 2, 3:
             node = Node(self.cluster, node_id, "--redis", f"127.0.0.1:{free_port()}", *flags)
@@ -277,13 +278,17 @@ def parse_options() -> argparse.Namespace:
     add("--restarts", type=int, nargs="?", default=0, const=4, metavar="N",
         help="Restarts node 3 at N evenly spaced times, except during the outage. Without N, the number is 4.")
     add("--node-down", action="store_true", help="Stops node 3 for the middle half of the run.")
+    add("--max-tombstones", type=int, default=100_000, metavar="N",
+        help="The nodes' tombstone budget. Memory grows during an outage until the budget is used up, so the default "
+             "is small enough to be reached during the warm-up. Default: 100000.")
     add("--warm-up-s", type=int, metavar="N",
-        help="How long samples are ignored after a node starts or stops. Default: a tenth of the run, at least 20.")
+        help="How long samples are ignored after a node starts or stops. Default: a tenth of the run, at least "
+             "20, or at least 90 with --node-down.")
     add("--reclaim-s", type=int, default=60, metavar="N",
         help="How long records may remain after all keys were deleted. Default: 60.")
     options = parser.parse_args()
     if options.warm_up_s is None:
-        options.warm_up_s = max(20, options.duration_s // 10)
+        options.warm_up_s = max(90 if options.node_down else 20, options.duration_s // 10)
     if min(options.rate, options.duration_s) < 1 or min(options.restarts, options.warm_up_s, options.reclaim_s) < 0:
         parser.error("--rate and --duration-s must be positive, and the other numbers must not be negative.")
     if not os.access(options.bin_dir / "datacake", os.X_OK):

@@ -13,6 +13,8 @@ typedef struct cake__agent {
     void (*on_expired)(struct cake__agent *agent, cake_slice_t wipe, cake_hlc_t until);
     /* Returns whether the agent is writing, or may start to write before this time. */
     bool (*is_due)(const struct cake__agent *agent, uint64_t before_ns);
+    /* Returns how many counters are waiting to be reclaimed. */
+    size_t (*backlog)(const struct cake__agent *agent);
     /* The store is stopping, and the agent must cancel its timers. */
     void (*stop)(struct cake__agent *agent);
     /* The store calls this function after all reads and writes have finished. */

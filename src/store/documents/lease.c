@@ -246,7 +246,8 @@ bool cake__lease_overtakes_wipe(const cake__held_t *keyspace, const cake__set_ch
     for (size_t i = 0; keyspace->has_deadlines && i < count; i++) {
         const cake_slice_t key = values[i].key;
         cake_record_t held;
-        uint64_t ends_ms = cake__names_collection(key, CAKE__LEASE_KIND) ? ended_ms(keyspace, key, &held) : 0;
+        bool lacks_floor = cake__names_collection(key, CAKE__LEASE_KIND) && !cake__needs_format_2(&values[i]);
+        uint64_t ends_ms = lacks_floor ? ended_ms(keyspace, key, &held) : 0;
         if (ends_ms != 0 && may_follow_wipe(change, &records[0], ends_ms) && cake__beats(&records[i], &held) &&
             !cake__wipe_takes(keyspace, change, key, &held) && !has_wipe_of(key, values, count))
             return true;

@@ -65,7 +65,8 @@ bool cake__lease_over(cake__held_t *keyspace, const cake_id_t *id, cake_hlc_t hl
 /* Whether the collection of this document is over, and took this version with it. */
 bool cake__lease_hides(const cake__held_t *keyspace, cake_slice_t key, const cake_record_t *record);
 /* Whether this write of another node replaces a lease that was over, and the wipe is not here. Without it, all that has
- * ended would show again: so the write waits for a session, which brings both. */
+ * ended would show again: so the write waits for a session, which brings both. A lease of format 2 need not wait,
+ * because its floor hides the expired records. */
 bool cake__lease_overtakes_wipe(const cake__held_t *keyspace, const cake__set_change_t *change,
                                 const cake_record_t *records, const cake__value_t *values, size_t count);
 /* A session brings this document of a collection, or writes it anew. */

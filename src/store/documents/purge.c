@@ -355,6 +355,7 @@ static void on_purge_timer(void *arg)
 {
     cake_store_t *store = arg;
     if (!store->is_alone) {
+        cake__settled_review_peers(store);
         look_at_crowded(store);
         note_changes(store);
         look_at_due(store);

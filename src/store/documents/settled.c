@@ -1,6 +1,8 @@
 #include "store/documents/settled.h"
 
 #include "storage/storage.h"
+#include "store/documents/agent.h"
+#include "store/documents/lease.h"
 #include "store/documents/purge.h"
 #include "store/replicas/peers.h"
 #include "store/store.h"
@@ -8,6 +10,9 @@
 /* A replica reads for a transaction before it writes. A transaction that has read before a write arrived is concurrent
  * with that write, so a barrier gives such transactions this long to commit. */
 #define IN_FLIGHT_MS 2000u
+
+/* An expired collection or a deleted counter counts as this many tombstones, because it still has its content. */
+#define GARBAGE_WEIGHT 100u
 
 static void begin_round(cake__held_t *keyspace)
 {
@@ -58,9 +63,9 @@ void cake__settled_told(const cake__held_t *keyspace, cake__acked_t *peer, const
 }
 
 typedef struct {
-    uint32_t replicas;    /* This number and the next one include this node. */
-    uint32_t ready;       /* So many replicas meet the condition that the caller waits for. */
-    uint32_t unreachable; /* So many of the others are down. */
+    uint32_t replicas;  /* This number and the next one include this node. */
+    uint32_t ready;     /* So many replicas meet the condition that the caller waits for. */
+    uint32_t skippable; /* So many of the others are down and need not be waited for. */
 } tally_t;
 
 static bool is_replica(const cake__peer_t *peer)
@@ -72,13 +77,33 @@ static void tally_add(tally_t *tally, const cake__peer_t *peer, bool is_ready)
 {
     tally->replicas++;
     tally->ready += is_ready;
-    tally->unreachable += !is_ready && !cake__peer_is_there(peer);
+    tally->skippable += !is_ready && !cake__peer_is_there(peer) &&
+                        (peer->holds_up_garbage || cake__memory_limit(peer->store->storage) != 0);
 }
 
-static bool tally_suffices(const tally_t *tally, const cake_store_t *store)
+static bool tally_suffices(const tally_t *tally)
 {
-    bool may_skip = cake__memory_limit(store->storage) != 0 && 2 * tally->ready > tally->replicas;
-    return tally->ready + (may_skip ? tally->unreachable : 0) == tally->replicas;
+    return 2 * tally->ready > tally->replicas && tally->ready + tally->skippable == tally->replicas;
+}
+
+static bool has_too_much_garbage(const cake_store_t *store)
+{
+    uint64_t waiting = store->leases->by_id.count;
+    const cake__agent_t *agent;
+    for (size_t cursor = 0; (agent = cake__map_next(&store->agents, &cursor)) != NULL;)
+        waiting += agent->backlog(agent);
+    return waiting * GARBAGE_WEIGHT > store->options.max_tombstones;
+}
+
+/* A replica stays skipped until it returns, so that the garbage does not build up again and again. */
+void cake__settled_review_peers(cake_store_t *store)
+{
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        peer->holds_up_garbage =
+            is_replica(peer) && cake__peer_is_overdue(peer) && (peer->holds_up_garbage || has_too_much_garbage(store));
+    }
 }
 
 static tally_t tally_caught_up(cake_store_t *store, uint64_t ns)
@@ -96,7 +121,7 @@ static tally_t tally_caught_up(cake_store_t *store, uint64_t ns)
 bool cake__settled_since(cake__held_t *keyspace, uint64_t ns)
 {
     const tally_t tally = tally_caught_up(keyspace->store, ns);
-    return tally_suffices(&tally, keyspace->store);
+    return tally_suffices(&tally);
 }
 
 int cake__barrier_start(cake__barrier_t *barrier, const cake__held_t *keyspace)
@@ -129,7 +154,7 @@ bool cake__barrier_poll(cake__barrier_t *barrier, cake__held_t *keyspace)
         return false;
     if (barrier->acked_ns == CAKE_NEVER) {
         const tally_t acked = tally_acked(barrier, keyspace);
-        if (!tally_suffices(&acked, store))
+        if (!tally_suffices(&acked))
             return false;
         barrier->is_complete = acked.ready == acked.replicas;
         barrier->acked_ns = now_ns + (acked.replicas > 1 ? IN_FLIGHT_MS * CAKE_NS_PER_MS : 0);
@@ -137,7 +162,7 @@ bool cake__barrier_poll(cake__barrier_t *barrier, cake__held_t *keyspace)
     if (now_ns < barrier->acked_ns)
         return false;
     const tally_t caught_up = tally_caught_up(store, barrier->acked_ns);
-    if (!tally_suffices(&caught_up, store))
+    if (!tally_suffices(&caught_up))
         return false;
     barrier->is_complete &= caught_up.ready == caught_up.replicas;
     return true;

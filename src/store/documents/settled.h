@@ -27,9 +27,11 @@ void cake__settled_told(const cake__held_t *keyspace, cake__acked_t *peer, const
 /* Returns whether this node has every write that the replicas had at the time `ns`, and asks them if it does not. An
  * unreachable replica counts until it is removed, because this node may be the one that is cut off from the majority.
  *
- * A node with a memory limit does not wait for an unreachable minority, because garbage would fill its memory. If such
- * a replica has extended a TTL, the collection expires all the same. */
+ * An unreachable minority is skipped if this node has a memory limit, or if too much garbage is waiting. If a skipped
+ * replica has extended a TTL, the collection expires all the same. */
 bool cake__settled_since(cake__held_t *keyspace, uint64_t ns);
+/* Decides which unreachable replicas hold up too much garbage. Call this function periodically. */
+void cake__settled_review_peers(cake_store_t *store);
 /* Ends the round if it can, and begins the next one, or the first. True: that one will settle more. */
 bool cake__settled_look(cake__held_t *keyspace);
 void cake__settled_free(cake__held_t *keyspace);

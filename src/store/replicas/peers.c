@@ -131,6 +131,12 @@ bool cake__peer_is_silent(const cake__peer_t *peer)
     return cake__peer_missing_ms(peer) > peer->store->options.forget_after_ms;
 }
 
+/* With the default of forget_after_ms, that is one minute. */
+bool cake__peer_is_overdue(const cake__peer_t *peer)
+{
+    return cake__peer_missing_ms(peer) > peer->store->options.forget_after_ms / 1440;
+}
+
 /* What a registry says about the time before this run goes by wall clocks, and one of them may be wrong. So that counts
  * for half of forget_after_ms at most; the other half has to pass in this run. If the sign of life is still to come, by
  * more than clocks differ, nobody knows how long ago it was: a machine may have lost the time of day while off. */

@@ -23,6 +23,7 @@ struct cake__peer {
     bool is_member;       /* membership has named it since this store was opened */
     uint64_t joined_ns;   /* when membership last said that it joined */
     bool is_degraded;
+    bool holds_up_garbage;    /* The peer is down, and too much garbage has been waiting for it (settled.h). */
     cake__version_t version;  /* that it last told; zeroes: unknown (features.h) */
     bool has_store;           /* it has said so in its present run */
     bool is_replica;          /* is joining or has joined; counts until it is forgotten */
@@ -102,6 +103,8 @@ bool cake__peer_is_silent(const cake__peer_t *peer);        /* missing for longe
 uint64_t cake__peer_silent_ms(const cake__peer_t *peer);    /* since this node heard it */
 uint64_t cake__peer_missing_ms(const cake__peer_t *peer);   /* since any node did, as far as this one knows */
 void cake__peer_vouch(cake__peer_t *peer, uint64_t ago_ms); /* another node has heard it then */
+/* Returns whether the peer has been missing for so long that a limit on garbage may stop the wait for it. */
+bool cake__peer_is_overdue(const cake__peer_t *peer);
 /* Candidates for a selector, by node id; the store's, valid until the next change of a peer. */
 int cake__candidates(cake_store_t *store, const cake_candidate_t **out, size_t *count);
 /* The same for this level. CAKE_ENOTENOUGHNODES: too little is known of the other nodes to promise it; *result then has

@@ -43,8 +43,7 @@
 #define REPLICA_META        "replica/"
 #define META_VERSION        2u
 #define EXCHANGE_TIMEOUT_MS 5000u
-#define EARLIER             1440u /* options.max_tombstones */
-#define EXCHANGE_PAUSE_MS   10u   /* between two with one peer; its next hail tells what still differs */
+#define EXCHANGE_PAUSE_MS   10u /* between two with one peer; its next hail tells what still differs */
 #define LENGTH_MAX          (1u << 30)
 #define DISKS_SKIPPED_MAX   (1u << 13)
 
@@ -587,8 +586,7 @@ static int forget(void *arg)
 /* Tombstones wait for a replica that is away. Where there are too many, a repair costs less. */
 static bool is_held_up(const cake__peer_t *peer)
 {
-    const cake_store_options_t *options = &peer->store->options;
-    return cake__peer_missing_ms(peer) > options->forget_after_ms / EARLIER && cake__purges_are_full(peer->store);
+    return cake__peer_is_overdue(peer) && cake__purges_are_full(peer->store);
 }
 
 /* Not before more than half of the replicas are there and agree: else two halves that are apart for long enough would

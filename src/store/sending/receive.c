@@ -93,11 +93,10 @@ int cake__stage_received(cake__set_change_t *change, const cake_record_t *record
 {
     *are_known = false;
     for (size_t i = 0; i < count; i++) {
-        if (cake__reissue_undoes(change, &records[i], &values[i]))
+        if (cake__reissue_undoes(change, &records[i], &values[i]) ||
+            (count > 1 && !cake__change_accepts(change, &records[i], &values[i])))
             return 0;
     }
-    if (count > 1 && !cake__change_takes_all(change, records, count))
-        return 0;
     int err = receive_all(change, records, values, count);
     *are_known = err == 0;
     for (size_t i = 0; i < count && *are_known; i++)

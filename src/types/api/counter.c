@@ -59,8 +59,7 @@ static void run_add(cake__call_t *call, cake__txn_t *txn)
         return;
     cake__counter_open(&counter, &shares, NULL);
     int64_t base = 0;
-    const bool existed = counter.has_value;
-    const bool may_add = (existed || cake__call_fits_key(call, txn)) && read_base(call, &string, &base);
+    const bool may_add = (counter.has_value || cake__call_fits_key(call, txn)) && read_base(call, &string, &base);
     if (may_add)
         add_one(call, &counter, base);
     CAKE_LIST_FOR_EACH(link, &call->merged)
@@ -71,11 +70,7 @@ static void run_add(cake__call_t *call, cake__txn_t *txn)
         else
             later->result = call->result;
     }
-    if (counter.changed != NULL && string.has_document)
-        cake__parts_set_expiry(&shares, string.expires_ms);
-    else if (counter.changed != NULL && !existed)
-        cake__parts_forget_expiry(&shares);
-    cake__counter_flush(&counter);
+    cake__string_flush_counter(&string, &counter);
     cake__counter_free(&counter);
 }
 
@@ -96,7 +91,7 @@ static void replace_counter(cake__call_t *call, cake__txn_t *txn, const int64_t 
     if (!open_shares(txn, call->key, &string, &shares))
         return;
     cake__counter_open(&counter, &shares, NULL);
-    if (value == NULL ? counter.shares.count > 0
+    if (value == NULL ? (string.has_document || !cake__counter_delete_with_ttl(&counter)) && counter.shares.count > 0
                       : (counter.has_value || cake__call_fits_key(call, txn)) && may_set(call, &string, *value)) {
         cake__counter_set(&counter, value);
         cake__parts_set_expiry(&shares, value != NULL && string.has_document ? string.expires_ms : 0);

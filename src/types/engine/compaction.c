@@ -216,6 +216,40 @@ static bool has_unstable_garbage(const cake__counter_t *counter, const cake__com
     return false;
 }
 
+/* Returns whether the counter is a deleted string whose TTL is left (cake__counter_delete_with_ttl). */
+static bool has_orphaned_ttl(const cake__counter_t *counter, cake_slice_t key)
+{
+    const cake__parts_t *parts = counter->parts;
+    cake__string_t string = {0};
+    if (parts->kind != CAKE__KEY_STRING || parts->expires_ms == 0 || counter->has_value)
+        return false;
+    if (cake__reclaimer_has_one_type_per_key(parts->txn->db->reclaimer))
+        cake__string_get_document(parts->txn, key, &string);
+    return !string.has_document;
+}
+
+static bool is_delete_stable(const cake__counter_t *counter, const cake__compaction_t *compaction)
+{
+    const cake__found_t *lease = &counter->parts->lease_record;
+    bool is_all_stable = lease->hlc != CAKE__PENDING && cake__context_contains(compaction->stable, lease->dot);
+    for (size_t i = 0; i < counter->shares.count; i++)
+        is_all_stable &= is_stable(counter->shares.items[i], compaction);
+    return is_all_stable;
+}
+
+static bool compact_shares(cake__counter_t *counter, const cake__compaction_t *compaction)
+{
+    delete_dropped(counter);
+    const size_t count = counter->shares.count;
+    delete_redundant(counter, compaction);
+    bool has_more = has_unstable_garbage(counter, compaction);
+    cake__share_t *target =
+        compaction->may_fold && !cake__parts_need_renewal(counter->parts) ? choose_target(counter, compaction) : NULL;
+    if (target != NULL)
+        has_more |= counter->shares.count < count || fold(counter, target, compaction);
+    return has_more;
+}
+
 bool cake__counter_compact(cake__txn_t *txn, cake_slice_t prefix, const cake__compaction_t *compaction)
 {
     cake__record_key_t record = {.len = prefix.len};
@@ -223,17 +257,15 @@ bool cake__counter_compact(cake__txn_t *txn, cake_slice_t prefix, const cake__co
     cake__parts_t parts;
     cake__counter_t counter;
     memcpy(record.data, prefix.data, prefix.len);
-    if (!cake__owner_of(prefix, &owner) || !cake__parts_find(txn, owner.kind, owner.key, &parts) || parts.is_expired)
+    if (!cake__owner_of(prefix, &owner) || !cake__parts_are_left(txn, owner.kind, owner.key, &parts) ||
+        parts.is_expired)
         return false;
     cake__counter_open(&counter, &parts, &record);
-    delete_dropped(&counter);
-    const size_t count = counter.shares.count;
-    delete_redundant(&counter, compaction);
-    bool has_more = has_unstable_garbage(&counter, compaction);
-    cake__share_t *target =
-        compaction->may_fold && !cake__parts_need_renewal(&parts) ? choose_target(&counter, compaction) : NULL;
-    if (target != NULL)
-        has_more |= counter.shares.count < count || fold(&counter, target, compaction);
+    const bool is_orphaned = has_orphaned_ttl(&counter, owner.key);
+    const bool must_wait = is_orphaned && !is_delete_stable(&counter, compaction);
+    if (is_orphaned && !must_wait)
+        cake__parts_forget_expiry(&parts);
+    const bool has_more = must_wait || compact_shares(&counter, compaction);
     cake__counter_free(&counter);
     return has_more;
 }

@@ -2,6 +2,7 @@
 
 #include "base/number.h"
 #include "types/encoding/element.h"
+#include "types/engine/reclaimer.h"
 
 /* Clearing a collection that has increments examines at most this many records. */
 #define CLEARED_RECORDS_MAX 4096u
@@ -64,12 +65,21 @@ static void init_counter(cake__counter_t *counter, cake__parts_t *parts, cake_sl
     counter->prefix.len = prefix.len;
 }
 
+/* A node that has missed some writes can have the TTL of a counter before it has any of the shares. */
+static bool may_lack_shares(const cake__counter_t *counter)
+{
+    const cake__reclaimer_t *reclaimer = counter->parts->txn->db->reclaimer;
+    return counter->shares.count == 0 && counter->parts->expires_ms != 0 && reclaimer != NULL &&
+           cake__reclaimer_sees_gaps(reclaimer);
+}
+
 void cake__counter_open(cake__counter_t *counter, cake__parts_t *parts, const cake__record_key_t *prefix)
 {
     init_counter(counter, parts, cake__record_bytes(prefix != NULL ? prefix : &parts->prefix));
     if (cake__parts_have_shares(parts))
         read_shares(counter);
     counter->has_value = cake__shares_value(&counter->shares, &parts->current, &counter->value) == 0;
+    counter->is_new = !counter->has_value && !may_lack_shares(counter);
 }
 
 void cake__counter_free(cake__counter_t *counter)
@@ -234,6 +244,19 @@ void cake__counter_reset(cake__counter_t *counter)
 void cake__counter_set(cake__counter_t *counter, const int64_t *value)
 {
     replace_shares(counter, value, true);
+}
+
+/* Suppose that a rate limiter is at 5. Node 1 deletes it while node 2 increments it. The client of node 2 gets the
+ * reply 6 and therefore sets no TTL. If the delete removed the TTL, the surviving increment would never expire. So the
+ * delete leaves the TTL next to a reset, and a compaction removes both if no increment has survived. */
+bool cake__counter_delete_with_ttl(cake__counter_t *counter)
+{
+    const cake__txn_t *txn = counter->parts->txn;
+    if (counter->parts->expires_ms == 0 || !txn->writes_format_2 || !txn->has_peers)
+        return false;
+    if (counter->has_value || counter->shares.count == 0)
+        cake__counter_set(counter, NULL);
+    return true;
 }
 
 /* ---- expiry -------------------------------------------------------------------------------------------------------*/

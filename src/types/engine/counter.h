@@ -9,6 +9,7 @@ typedef struct cake__counter {
     cake__parts_t *parts; /* These are the parts of the key that the counter belongs to. */
     cake__shares_t shares;
     bool has_value;
+    bool is_new; /* The counter did not exist when it was opened, so a TTL that is left is that of a deleted key. */
     int64_t value;
     cake__share_t *changed;    /* This share has increments that cake__counter_flush has not yet stored. */
     cake__record_key_t prefix; /* The key of each share is this prefix and the run. */
@@ -30,6 +31,11 @@ void cake__counter_reset(cake__counter_t *counter);
 /* Works like cake__counter_reset, but also replaces older settings that this node has not seen. A NULL value
  * deletes. */
 void cake__counter_set(cake__counter_t *counter, const int64_t *value);
+/* Deletes the counter of a string that has a TTL. Returns false, and changes nothing, if the caller can simply reset
+ * the counter and remove the TTL. */
+bool cake__counter_delete_with_ttl(cake__counter_t *counter);
+/* Works like cake__counter_flush for the counter of a string, and gives the increments the TTL of that string. */
+void cake__string_flush_counter(const cake__string_t *string, cake__counter_t *counter);
 
 void cake__counter_put_share(const cake__counter_t *counter, const cake__share_t *share);
 /* Deletes the version of the share that was read. */

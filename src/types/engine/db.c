@@ -109,6 +109,8 @@ void cake__db_changed(cake__db_t *db, const cake_change_t *change, cake__change_
         return;
     if (owner.role == CAKE__ROLE_PART && !summary.is_delete && db->reclaimer != NULL)
         cake__reclaimer_check_share(db->reclaimer, &owner, change);
+    if (owner.role == CAKE__ROLE_LEASE && db->reclaimer != NULL)
+        cake__reclaimer_check_lease(db->reclaimer, &owner, &summary);
     if (source == CAKE__CHANGED_DURING_READ) {
         cake__put_bytes(&db->late, &summary, sizeof summary);
         cake__put_string(&db->late, change->key);

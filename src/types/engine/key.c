@@ -57,9 +57,11 @@ static void delete_parts(cake__txn_t *txn, cake_slice_t key, bool is_replaced, u
     if (!cake__parts_are_left(txn, CAKE__KEY_STRING, key, &parts))
         return;
     cake__counter_open(&counter, &parts, NULL);
-    cake__counter_reset(&counter);
-    if (counter.has_value || parts.expires_ms != 0)
-        cake__parts_set_expiry(&parts, expires_ms);
+    if (is_replaced || !cake__counter_delete_with_ttl(&counter)) {
+        cake__counter_reset(&counter);
+        if (counter.has_value || parts.expires_ms != 0)
+            cake__parts_set_expiry(&parts, expires_ms);
+    }
     cake__counter_free(&counter);
 }
 

@@ -42,7 +42,8 @@ struct cake__reclaimer {
     cake__agent_t agent; /* This must be the first member. */
     cake__db_t db;
     cake__txn_t txn;
-    bool has_one_type_per_key; /* Access is atomic. */
+    bool has_one_type_per_key; /* Access to this member and the next one is atomic. */
+    bool sees_gaps;            /* The causal context had gaps when a lease arrived, and may still have them. */
     cake__list_t attached;     /* These databases write to the keyspace. */
     bool has_ended_writers;    /* A database has been detached. */
     cake_timer_t timer;
@@ -94,6 +95,11 @@ static bool is_due(const cake__agent_t *agent, uint64_t before_ns)
     const cake__reclaimer_t *reclaimer = (const cake__reclaimer_t *)agent;
     return reclaimer->is_busy ||
            (reclaimer->jobs.count > 0 && reclaimer->timer.is_armed && reclaimer->timer.deadline_ns < before_ns);
+}
+
+static size_t backlog_of(const cake__agent_t *agent)
+{
+    return ((const cake__reclaimer_t *)agent)->compactions;
 }
 
 /* ---- queuing jobs -------------------------------------------------------------------------------------------------*/
@@ -175,9 +181,36 @@ static bool may_conflict(const cake__reclaimer_t *reclaimer, const cake__owner_t
            (!document.is_tombstone || (!is_string && cake__version_hlc(&document) > change->timestamp));
 }
 
+static bool is_new_lease_of_peer(const cake__owner_t *owner, const cake__key_change_t *change)
+{
+    return owner->role == CAKE__ROLE_LEASE && owner->kind == CAKE__KEY_STRING && !change->is_local &&
+           !change->is_delete;
+}
+
+static bool look_for_gaps(cake__reclaimer_t *reclaimer, const cake__held_t *keyspace)
+{
+    const bool has_gaps =
+        keyspace != NULL && cake__context_runs(keyspace->change != NULL ? cake__change_context(keyspace->change)
+                                                                        : cake__keyspace_context(keyspace)) > 0;
+    __atomic_store_n(&reclaimer->sees_gaps, has_gaps, __ATOMIC_RELAXED);
+    return has_gaps;
+}
+
+void cake__reclaimer_check_lease(cake__reclaimer_t *reclaimer, const cake__owner_t *owner,
+                                 const cake__key_change_t *change)
+{
+    if (is_new_lease_of_peer(owner, change) &&
+        look_for_gaps(reclaimer, cake__keyspace_get(reclaimer->db.store, reclaimer->db.name)))
+        wake_after(reclaimer, POLL_MS);
+}
+
 void cake__reclaimer_check_conflicts(cake__reclaimer_t *reclaimer, const cake__owner_t *owner,
                                      const cake__key_change_t *change, unsigned has)
 {
+    cake__record_key_t prefix;
+    if (is_new_lease_of_peer(owner, change) && (has & CAKE__HAS_PARTS(CAKE__KEY_STRING)) == 0 &&
+        cake__prefix_of(CAKE__KEY_STRING, owner->key, &prefix)) /* The TTL change may have raced with a delete. */
+        (void)queue_job(reclaimer, JOB_COMPACTION, cake__record_bytes(&prefix), &reclaimer->unstable);
     job_t *job = may_conflict(reclaimer, owner, change, has)
                      ? queue_job(reclaimer, JOB_CONFLICT, owner->key, &reclaimer->urgent)
                      : NULL;
@@ -455,6 +488,7 @@ static void run_next(void *arg)
     const uint64_t now_ns = cake__now_ns(store->env);
     if (keyspace == NULL && store->is_joined && !store->is_alone)
         reclaimer->scan_ns = cake__deadline_ns(store->env, SCAN_EVERY_MS);
+    const bool has_gaps = reclaimer->sees_gaps && look_for_gaps(reclaimer, keyspace);
     const bool is_scan_due = reclaimer->scan_kinds == NULL && now_ns >= reclaimer->scan_ns;
     const bool needs_barrier = is_scan_due || reclaimer->is_settling || !cake__list_is_empty(&reclaimer->unstable);
     if (keyspace != NULL && needs_barrier && now_ns >= reclaimer->barrier_ns)
@@ -463,7 +497,7 @@ static void run_next(void *arg)
         start_batch(reclaimer, keyspace);
     else if (reclaimer->scan_kinds != NULL)
         start_reading(reclaimer, read_scan_step, on_scan_step_read);
-    else if (needs_barrier)
+    else if (needs_barrier || has_gaps)
         wake_after(reclaimer, now_ns < reclaimer->barrier_ns ? BARRIER_GAP_MS : POLL_MS);
     else
         wake_after(reclaimer, (reclaimer->scan_ns - now_ns) / CAKE_NS_PER_MS + 1);
@@ -490,6 +524,7 @@ static void free_reclaimer(cake__agent_t *agent)
     cake__context_free(&reclaimer->stable_writes);
     cake__buf_free(&reclaimer->compaction.writers);
     cake__txn_free(&reclaimer->txn);
+    reclaimer->db.reclaimer = NULL; /* This database was never attached. */
     cake__db_free(&reclaimer->db);
     cake__free(alloc, reclaimer);
 }
@@ -498,9 +533,10 @@ static void init_reclaimer(cake__reclaimer_t *reclaimer, cake_store_t *store, co
 {
     cake__list_t *lists[] = {&reclaimer->urgent, &reclaimer->unstable, &reclaimer->settling,
                              &reclaimer->stable, &reclaimer->batch,    &reclaimer->attached};
-    reclaimer->agent = (cake__agent_t){on_expired, is_due, stop_reclaimer, free_reclaimer};
+    reclaimer->agent = (cake__agent_t){on_expired, is_due, backlog_of, stop_reclaimer, free_reclaimer};
     cake__txn_init(&reclaimer->txn, store);
     cake__db_init(&reclaimer->db, store, keyspace, reclaimer->txn.run);
+    reclaimer->db.reclaimer = reclaimer;
     reclaimer->db.assumed = CAKE__HAS_ANY_PARTS | CAKE__HAS_ANY_LIFE | CAKE__HAS_SUMS;
     reclaimer->timer = CAKE_TIMER_INIT(run_next, reclaimer);
     reclaimer->compaction.stable = &reclaimer->stable_writes;
@@ -526,6 +562,7 @@ static int find_reclaimer(cake_store_t *store, const char *keyspace, cake__recla
         free_reclaimer(&reclaimer->agent);
         return CAKE_ENOMEM;
     }
+    (void)look_for_gaps(reclaimer, cake__keyspace_get(store, reclaimer->db.name));
     wake_after(reclaimer, 0);
     *out = reclaimer;
     return 0;
@@ -556,4 +593,9 @@ void cake__reclaimer_detach(cake__db_t *db)
 bool cake__reclaimer_has_one_type_per_key(const cake__reclaimer_t *reclaimer)
 {
     return __atomic_load_n(&reclaimer->has_one_type_per_key, __ATOMIC_RELAXED);
+}
+
+bool cake__reclaimer_sees_gaps(const cake__reclaimer_t *reclaimer)
+{
+    return __atomic_load_n(&reclaimer->sees_gaps, __ATOMIC_RELAXED);
 }

@@ -74,6 +74,17 @@ void cake__string_set(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, ui
     cake__key_replace_parts(txn, key, expires_ms);
 }
 
+void cake__string_flush_counter(const cake__string_t *string, cake__counter_t *counter)
+{
+    if (counter->changed == NULL)
+        return;
+    if (string->has_document && string->document.expires_ms != 0)
+        cake__parts_set_expiry(counter->parts, string->document.expires_ms);
+    else if (string->has_document || counter->is_new)
+        cake__parts_forget_expiry(counter->parts);
+    cake__counter_flush(counter);
+}
+
 /* A register has no shares. */
 static cake__added_t add_to_register(cake__txn_t *txn, cake_slice_t key, cake__string_t *string, int64_t by,
                                      int64_t *sum)
@@ -104,11 +115,7 @@ cake__added_t cake__string_add(cake__txn_t *txn, cake_slice_t key, int64_t by, i
     cake__added_t added = cake__number_add(string.is_there ? &string.text : NULL, by, sum);
     if (added == CAKE__ADDED && !cake__counter_add(&counter, by))
         added = CAKE__ADDED_TOO_MUCH;
-    if (added == CAKE__ADDED && string.expires_ms == 0)
-        cake__parts_forget_expiry(&shares);
-    else if (added == CAKE__ADDED)
-        cake__parts_set_expiry(&shares, string.expires_ms);
-    cake__counter_flush(&counter);
+    cake__string_flush_counter(&string, &counter);
     cake__counter_free(&counter);
     return added;
 }

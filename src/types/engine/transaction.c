@@ -7,6 +7,7 @@
 #include "store/documents/lease.h"
 #include "store/reading/read.h"
 #include "store/replicas/features.h"
+#include "store/replicas/peers.h"
 #include "store/writing/write.h"
 
 #define READ_KEPT   256u /* txn->read keeps this many slots between commands. */
@@ -42,6 +43,7 @@ void cake__txn_begin(cake__txn_t *txn)
     txn->refused_ahead = txn->store->lanes->refused_ahead;
     txn->repairs = txn->store->documents->untold;
     txn->now_ms = cake__wall_ms(txn->store->env);
+    txn->has_peers = txn->store->peers->count > 0;
     txn->writes_format_2 = cake__replicas_understand(txn->store, CAKE__FEATURE_FORMAT_2);
 }
 

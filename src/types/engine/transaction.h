@@ -63,6 +63,7 @@ typedef struct cake__txn {
     cake__copy_t *copy;
     bool has_directory;   /* The transaction uses and maintains db->directory. */
     bool is_foreign;      /* The transaction only reads, on a thread of the application. */
+    bool has_peers;       /* Other nodes may be writing concurrently. */
     bool writes_format_2; /* All replicas have CAKE__FEATURE_FORMAT_2. */
     bool ignores_ranks;   /* Another transaction of the database may be uncommitted, so rank indexes are left alone. */
     bool has_shares;      /* A share of `run` is among the edits. */
