@@ -69,20 +69,31 @@ static cake__map_slot_t *find(const cake__map_t *map, cake_slice_t key, uint64_t
     }
 }
 
-static int grow(cake__map_t *map)
+static int resize(cake__map_t *map, size_t capacity)
 {
-    size_t capacity = map->capacity == 0 ? 8 : map->capacity * 2;
     cake__map_slot_t *slots = cake__calloc(map->alloc, capacity, sizeof *slots);
     if (slots == NULL)
         return CAKE_ENOMEM;
-    cake__map_t bigger = {slots, map->count, capacity, map->alloc};
+    cake__map_t resized = {slots, map->count, capacity, map->alloc};
     for (size_t i = 0; i < map->capacity; i++) {
         if (map->slots[i].hash != 0)
-            *find(&bigger, map->slots[i].key, map->slots[i].hash) = map->slots[i];
+            *find(&resized, map->slots[i].key, map->slots[i].hash) = map->slots[i];
     }
     cake__free(map->alloc, map->slots);
-    *map = bigger;
+    *map = resized;
     return 0;
+}
+
+/* Removals never resize, so that a loop may remove entries. The next new key shrinks a large map that is mostly
+ * empty. */
+static size_t capacity_for_new_key(const cake__map_t *map)
+{
+    size_t capacity = map->capacity;
+    if ((map->count + 1) * 4 > capacity * 3)
+        return capacity == 0 ? 8 : capacity * 2;
+    while (capacity > CLEARED_SLOTS_MAX && map->count * 4 < capacity)
+        capacity /= 2;
+    return capacity;
 }
 
 /* Only a new key may need room: replacing never fails. */
@@ -92,9 +103,10 @@ static int put(cake__map_t *map, cake_slice_t key, void *value)
     uint64_t hash = hash_of(key);
     cake__map_slot_t *slot = map->capacity == 0 ? NULL : find(map, key, hash);
     bool is_new = slot == NULL || slot->hash == 0;
-    if (is_new && (map->count + 1) * 4 > map->capacity * 3) {
-        int err = grow(map);
-        if (err != 0)
+    const size_t capacity = is_new ? capacity_for_new_key(map) : map->capacity;
+    if (capacity != map->capacity) {
+        int err = resize(map, capacity);
+        if (err != 0 && capacity > map->capacity)
             return err;
         slot = find(map, key, hash);
     }

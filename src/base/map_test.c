@@ -93,6 +93,21 @@ static void a_cleared_map_is_empty_and_keeps_only_the_room_that_it_has_used(void
     assert_null(map.slots);
 }
 
+static void a_map_that_was_mostly_emptied_shrinks_with_the_next_key(void **state)
+{
+    cake__map_t map;
+    cake__map_init(&map, &cake__libc_alloc);
+    for (uint64_t key = 0; key < 100000; key++)
+        assert_int_equal(cake__map_put_u64(&map, key, &map), 0);
+    for (uint64_t key = 3000; key < 100000; key++)
+        assert_non_null(cake__map_remove_u64(&map, key));
+    assert_int_equal(cake__map_put_u64(&map, 3000, &map), 0);
+    assert_int_equal(map.capacity, 8192);
+    for (uint64_t key = 0; key <= 3000; key++)
+        assert_ptr_equal(cake__map_get_u64(&map, key), &map);
+    cake__map_free(&map);
+}
+
 static void *refuse(void *ctx, void *block, size_t size)
 {
     return NULL;
@@ -123,6 +138,7 @@ int main(void)
         cmocka_unit_test(bytes_and_numbers_and_the_empty_key_are_apart),
         cmocka_unit_test(every_length_of_key_hashes_all_its_bytes),
         cmocka_unit_test(a_cleared_map_is_empty_and_keeps_only_the_room_that_it_has_used),
+        cmocka_unit_test(a_map_that_was_mostly_emptied_shrinks_with_the_next_key),
         cmocka_unit_test(out_of_memory_changes_nothing),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

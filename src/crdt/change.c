@@ -468,6 +468,14 @@ int cake__change_put_as_of(cake__set_change_t *change, const cake_id_t *id, cake
     return write_as_of(change, id, false, version, tag, out);
 }
 
+/* The collection tombstone of an expiry has an old version, often below H. A purged record of the same key was a later
+ * collection tombstone, which has deleted at least as much, so accepting the old one brings nothing back. */
+static bool is_safe_below_horizon(const cake_orswot_t *set, const cake_record_t *record, const void *tag)
+{
+    return cake__since(record) != 0 && tag != NULL && set->owner != NULL && set->is_joined &&
+           set->owner->takes_others(tag) && cake__version_hlc(record) > cake__orswot_floor(set);
+}
+
 /* A tombstone that may lie below a purged collection tombstone counts as not held, unless another delete replaces
  * it. */
 static cake_verdict_t judge(const cake__set_change_t *change, const cake_record_t *record, cake_source_t source,
@@ -477,7 +485,9 @@ static cake_verdict_t judge(const cake__set_change_t *change, const cake_record_
     bool is_held =
         found->is_there && !(found->record.is_tombstone && cake__beats(record, &found->record) &&
                              cake__orswot_may_be_taken(set, tag) && !set->owner->has_expired(set->owner_arg, tag));
-    return cake__orswot_verdict(change->set, change->wall_ms, cake__change_summary(change), record,
+    if (is_safe_below_horizon(set, record, tag))
+        source = CAKE_SOURCE_SYNC;
+    return cake__orswot_verdict(set, change->wall_ms, cake__change_summary(change), record,
                                 is_held ? &found->record : NULL, source);
 }
 

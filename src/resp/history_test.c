@@ -150,6 +150,25 @@ static void deletes_of_old_counters_need_no_sync_session(void **state)
     close_site(&site);
 }
 
+/* Node 3 has a slow clock, so the expiry is not final yet, and EXPIRE has to write the collection tombstone itself. */
+static void a_new_ttl_after_an_old_expiry_needs_no_sync_session(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    for (int id = 1; id <= NODES; id++)
+        site.cluster.members[id].store->options.tombstone_min_age_ms = 1;
+    cake__host_jump_clock(site.cluster.members[3].host, -20000);
+    run_for_ms(&site, 15000);
+    assert_answer(&site.clients[1], "INCR limiter\r\nEXPIRE limiter 1", ":1\r\n:1\r\n");
+    run_for_ms(&site, 2000);
+    assert_answer(&site.clients[1], "SET purged 1\r\nDEL purged", "+OK\r\n:1\r\n");
+    run_for_ms(&site, 8000);
+    assert_answer(&site.clients[1], "INCR limiter\r\nEXPIRE limiter 100", ":1\r\n:1\r\n");
+    run_for_ms(&site, 200);
+    assert_answer(&site.clients[2], "GET limiter\r\nPERSIST limiter", "$1\r\n1\r\n:1\r\n");
+    close_site(&site);
+}
+
 /* Version 0.2.0 deleted a counter by replacing its share with a reset, which it never removed. */
 static void resets_from_an_earlier_version_are_reclaimed(void **state)
 {
@@ -341,6 +360,7 @@ int main(void)
         cmocka_unit_test(an_increment_that_survives_a_delete_keeps_the_ttl),
         cmocka_unit_test(the_ttl_of_a_deleted_counter_is_reclaimed),
         cmocka_unit_test(deletes_of_old_counters_need_no_sync_session),
+        cmocka_unit_test(a_new_ttl_after_an_old_expiry_needs_no_sync_session),
         cmocka_unit_test(resets_from_an_earlier_version_are_reclaimed),
         cmocka_unit_test(restarts_do_not_add_shares),
         cmocka_unit_test(a_delete_that_races_with_folding_removes_all_increments),

@@ -275,6 +275,19 @@ static void a_replica_that_holds_up_too_many_tombstones_is_removed_and_repaired(
     close_site(&site);
 }
 
+static void a_replica_is_removed_sooner_when_writes_are_about_to_fail(void **state)
+{
+    (void)state;
+    site_t site;
+    open_site(&site, LIMIT, DATA);
+    cluster_cut_off(&site.cluster, 3, true);
+    while (site.next_key < 30000)
+        write_new_keys(&site, 450, "DEL @", ":0\r\n");
+    run_for_ms(&site, 35000);
+    assert_int_equal(stats_of(&site, 1).tombstones, 0);
+    close_site(&site);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -293,6 +306,7 @@ int main(void)
         cmocka_unit_test(tombstones_are_purged_under_steady_writes_after_a_hash_was_deleted),
         cmocka_unit_test(a_replica_keeps_up_with_a_burst_of_expired_collections),
         cmocka_unit_test(a_replica_that_holds_up_too_many_tombstones_is_removed_and_repaired),
+        cmocka_unit_test(a_replica_is_removed_sooner_when_writes_are_about_to_fail),
     };
     if (getenv("CAKE_TEST_ONLY") != NULL)
         cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

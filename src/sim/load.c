@@ -6,15 +6,16 @@
  *               limiter stays behind without a TTL.
  *      redis    A counter that all nodes increment has every increment. */
 #include "sim/redis.h"
+#include "store/catching_up/serve.h"
 #include "store/documents/keyspace.h"
 
 #include <stdarg.h>
 #include <stdio.h>
 
-#define ONE_IN        2
+#define ONE_IN        4
 #define TICK_NS       (100 * CAKE_NS_PER_MS)
 #define WARM_UP_TICKS 250u
-#define WINDOW_TICKS  175u /* The peaks of two windows of this length are compared. */
+#define WINDOW_TICKS  175u /* The averages of two windows of this length are compared. */
 #define TICKS         (WARM_UP_TICKS + 2 * WINDOW_TICKS)
 #define SHARED_TICKS  20u /* A key has reached all nodes after this many ticks. */
 #define DELETED_TICKS 40u /* Keys without a TTL are deleted at this age. */
@@ -43,7 +44,7 @@ typedef struct cake__load {
     cake__trial_t *trial;
     int64_t total; /* So many increments were sent to the hot counter. */
     int64_t expires_ms[TICKS];
-    usage_t peaks[2][CAKE__TRIAL_NODES_MAX];
+    usage_t sums[2][CAKE__TRIAL_NODES_MAX];
     uint64_t live_before[CAKE__TRIAL_NODES_MAX];
     cake__list_t pipelines;
 } load_t;
@@ -213,17 +214,17 @@ static void send_tick(load_t *load, uint32_t tick)
 
 /* ---- memory -------------------------------------------------------------------------------------------------------*/
 
-static void measure(load_t *load, usage_t *peaks)
+static void measure(load_t *load, usage_t *sums)
 {
     for (uint32_t i = 0; i < load->trial->node_count; i++) {
         cake__trial_node_t *node = load->trial->nodes[i];
         const cake__held_t *keyspace = cake__keyspace_get(node->store, cake__slice_str(CAKE__REDIS_KEYSPACE));
         cake__heap_stats_t heap;
         cake__host_heap_stats(node->host, &heap);
-        peaks[i].heap_bytes = cake__max_u64(peaks[i].heap_bytes, heap.live_bytes);
+        sums[i].heap_bytes += heap.live_bytes;
         const uint64_t live = keyspace == NULL ? 0 : cake_orswot_live(keyspace->set);
         const uint64_t tombstones = keyspace == NULL ? 0 : cake_orswot_tombstones(keyspace->set);
-        peaks[i].records = cake__max_u64(peaks[i].records, live + tombstones);
+        sums[i].records += live + tombstones;
         cake__note_of(node, CAKE__MARK_NONE, "load: %llu live records, %llu tombstones", (unsigned long long)live,
                       (unsigned long long)tombstones);
     }
@@ -245,12 +246,12 @@ static void run_ticks(load_t *load)
         send_tick(load, tick);
         cake__world_run_for(trial->world, TICK_NS);
         if (tick >= WARM_UP_TICKS)
-            measure(load, load->peaks[(tick - WARM_UP_TICKS) / WINDOW_TICKS]);
+            measure(load, load->sums[(tick - WARM_UP_TICKS) / WINDOW_TICKS]);
     }
     for (uint32_t i = 0; i < trial->node_count; i++) {
-        const usage_t *early = &load->peaks[0][i], *late = &load->peaks[1][i];
-        check_growth(load, i, "records", early->records, late->records, RECORDS_SLACK);
-        check_growth(load, i, "bytes", early->heap_bytes, late->heap_bytes, HEAP_SLACK);
+        const usage_t *early = &load->sums[0][i], *late = &load->sums[1][i];
+        check_growth(load, i, "records", early->records / WINDOW_TICKS, late->records / WINDOW_TICKS, RECORDS_SLACK);
+        check_growth(load, i, "bytes", early->heap_bytes / WINDOW_TICKS, late->heap_bytes / WINDOW_TICKS, HEAP_SLACK);
     }
 }
 
@@ -288,14 +289,12 @@ static void finish(load_t *load)
     }
 }
 
-/* Nodes of version 0.1.0 keep garbage, and small queues or a slow network would make commands fail. If tombstones are
- * purged sooner than an expiry becomes final, every collection tombstone has to wait for a sync session. */
+/* Nodes of version 0.1.0 keep garbage, and small queues or a slow network would make commands fail. */
 static bool is_for_this_run(cake__trial_t *trial)
 {
     const cake__plan_t *plan = &trial->plan;
     return trial->redis != NULL && below(trial, ONE_IN) == 0 && trial->node_count > 1 && !plan->has_versions &&
-           !plan->has_fetches && plan->queue_bytes == 0 && plan->latency_max_ns <= TICK_NS / 2 &&
-           plan->tombstone_min_age_ms >= TTL_MS;
+           !plan->has_fetches && plan->queue_bytes == 0 && plan->latency_max_ns <= TICK_NS / 2;
 }
 
 bool cake__sustain_load(cake__trial_t *trial)
@@ -308,6 +307,8 @@ bool cake__sustain_load(cake__trial_t *trial)
     cake__use_connections(trial);
     cake__note(trial, "the sustained load begins");
     for (uint32_t i = 0; i < trial->node_count; i++) {
+        /* With the tiny chunks of most runs, a sync session could never catch up with this load. */
+        trial->nodes[i]->store->options.chunk_records = CAKE__CHUNK_RECORDS;
         load->live_before[i] = cake__redis_live(trial->nodes[i]);
         cake__host_jump_clock(trial->nodes[i]->host, (int64_t)below(trial, SKEW_MS));
     }

@@ -581,10 +581,10 @@ bool cake__memory_counts_overhead(cake_storage_t *storage)
     return usage_of(storage).counts_overhead;
 }
 
-bool cake__memory_has_many_tombstones(cake_storage_t *storage)
+bool cake__memory_has_tombstones(cake_storage_t *storage, unsigned percent)
 {
     const cake__usage_t usage = usage_of(storage);
-    return cake__usage_has_many_tombstones(&usage);
+    return cake__usage_has_tombstones(&usage, percent);
 }
 
 void cake__memory_prefetch(cake_storage_t *storage, cake_slice_t name, const cake_slice_t *keys, size_t count)

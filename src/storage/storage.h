@@ -50,8 +50,9 @@ static inline uint64_t cake__row_overhead(cake_slice_t key)
     return key.len > 0 && *(const uint8_t *)key.data == 0xff ? CAKE__PART_OVERHEAD : CAKE__DOCUMENT_OVERHEAD;
 }
 
-/* Returns whether this is an in-memory backend with a limit, whose tombstones use more than half of their budget. */
-bool cake__memory_has_many_tombstones(cake_storage_t *storage);
+/* Returns whether this is an in-memory backend with a limit, whose tombstones use more than this percentage of their
+ * budget. */
+bool cake__memory_has_tombstones(cake_storage_t *storage, unsigned percent);
 /* These keys will be asked for soon: the processor fetches their rows side by side, not one after another. Does
  * nothing unless this is the storage in memory. */
 void cake__memory_prefetch(cake_storage_t *storage, cake_slice_t keyspace, const cake_slice_t *keys, size_t count);

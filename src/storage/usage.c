@@ -87,7 +87,7 @@ bool cake__usage_allows(const cake__usage_t *before, const cake__usage_t *after,
     return charge <= limit + limit / 16 && only_deletes(batch);
 }
 
-bool cake__usage_has_many_tombstones(const cake__usage_t *usage)
+bool cake__usage_has_tombstones(const cake__usage_t *usage, unsigned percent)
 {
-    return usage->max_bytes != 0 && usage->tombstone_bytes > usage->tombstone_budget / 2;
+    return usage->max_bytes != 0 && usage->tombstone_bytes > usage->tombstone_budget / 100 * percent;
 }

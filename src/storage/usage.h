@@ -33,7 +33,7 @@ uint64_t cake__usage_charged(const cake__usage_t *usage);
 bool cake__usage_allows(const cake__usage_t *before, const cake__usage_t *after, uint64_t peak,
                         const cake_batch_t *batch);
 
-/* Returns whether there is a limit, and the tombstones use more than half of their budget. */
-bool cake__usage_has_many_tombstones(const cake__usage_t *usage);
+/* Returns whether there is a limit, and the tombstones use more than this percentage of their budget. */
+bool cake__usage_has_tombstones(const cake__usage_t *usage, unsigned percent);
 
 #endif

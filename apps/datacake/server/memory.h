@@ -11,6 +11,7 @@ void memory_release_start(void);
 /* This struct follows the number of records in the store. Start with a zeroed one. */
 typedef struct memory_watch {
     uint64_t peak, previous;
+    unsigned calls_left; /* The heap is trimmed from time to time during so many more calls. */
 } memory_watch_t;
 
 /* Returns free heap to the system after the number of records has fallen, for example after an outage in which

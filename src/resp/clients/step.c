@@ -190,12 +190,16 @@ void cake__step_written(cake__resp_server_t *server, int err)
         lose_writes(server, err);
         return;
     }
-    if (err != 0 && (!is_alone || (may_change && step->tries++ < TRIES))) {
-        step->alone = (size_t)cake__max_u64(step->alone, step->ran);
+    if (may_change && step->tries++ < TRIES) { /* Running the commands one by one would cost a commit for each. */
         end_step(server, false, false);
         return;
     }
     step->tries = 0;
+    if (err != 0 && !is_alone) {
+        step->alone = (size_t)cake__max_u64(step->alone, step->ran);
+        end_step(server, false, false);
+        return;
+    }
     step->alone -= is_alone;
     step->is_throttled = step->writers > 0 && cake__store_needs_slower_writes(server->store);
     if (err == 0)

@@ -24,6 +24,7 @@
 
 #include <stdio.h>
 
+#include "storage/storage.h"
 #include "store/catching_up/pulse.h"
 #include "store/catching_up/want.h"
 #include "store/documents/lane.h"
@@ -40,6 +41,8 @@
 #include "store/wire/wire.h"
 #include "store/writing/write.h"
 
+#define URGENT_PERCENT      75u
+#define URGENT_MS           10000u
 #define REPLICA_META        "replica/"
 #define META_VERSION        2u
 #define EXCHANGE_TIMEOUT_MS 5000u
@@ -583,10 +586,14 @@ static int forget(void *arg)
     return 0;
 }
 
-/* Tombstones wait for a replica that is away. Where there are too many, a repair costs less. */
+/* Tombstones wait for a replica that is away. Where there are too many, a repair costs less. A node whose tombstones
+ * are about to make writes fail waits only briefly. */
 static bool is_held_up(const cake__peer_t *peer)
 {
-    return cake__peer_is_overdue(peer) && cake__purges_are_full(peer->store);
+    const cake_store_t *store = peer->store;
+    if (cake__peer_missing_ms(peer) > URGENT_MS && cake__memory_has_tombstones(store->storage, URGENT_PERCENT))
+        return true;
+    return cake__peer_is_overdue(peer) && cake__purges_are_full(store);
 }
 
 /* Not before more than half of the replicas are there and agree: else two halves that are apart for long enough would
