@@ -74,21 +74,6 @@ static const struct {
      "an answer counted by what its node had said before, in a message that came later", 5},
     {14428, "all", false, "a node did not stop while a line took nothing of a call that had been cut", 7},
     {10, "pause,disk-loss", true, "who was replaced while it stood still goes on, and has to give way", 0},
-    {37000200, "all", false, "verify reported an expired document whose value had been released meanwhile", 0},
-    {38100606, "all", false, "an overwritten increment counted again after SET and FLUSHDB had raced", 0},
-    {39000471, "all", false, "folding the shares of a counter made its expiry cover later increments", 0},
-    {39100007, "all", false, "the checker expected recent contact with a node that had only just started", 0},
-    {39100140, "all", false, "the checker expected a node to know all versions at the start of the cluster", 0},
-    {39101663, "all", false, "SCAN missed a counter that SET had replaced with a document", 0},
-    {39102091, "all", false, "a node with a slow clock continued a counter share after its expiry was final", 0},
-    {39102266, "all", false, "the same, after the clocks of the majority had jumped ahead", 0},
-    {39200614, "all", false, "the checker did not know that a collection loses its TTL with its last element", 0},
-    {39200929, "all", false, "the same, with a set", 0},
-    {39202021, "all", false, "the same, with a sorted set", 0},
-    {39202091, "all", false, "a second expiry of a counter brought back increments from before the first", 0},
-    {2945787628, "all", false, "a node that still had an old document removed the newer TTL of a counter", 0},
-    {3795262858, "all", false, "the checker expected a counter that was set to survive a concurrent drop", 0},
-    {3795262941, "all", false, "a node that was catching up gave the shares of a string an outdated TTL", 0},
     {4001408, "all", false, "the checker looked just as a node wrote the end of a collection", 0},
 };
 
@@ -276,6 +261,16 @@ static void old_bugs_stay_away(void **state)
     }
 }
 
+/* These seeds have the sustained load phase. In the first two, deletes of old counters were replicated late. In the
+ * third, one conflict made a node with a slow disk commit every command separately. */
+static void sustained_load_passes(void **state)
+{
+    static const uint64_t seeds[] = {283, 1340, 2958};
+    uint64_t repairs = 0;
+    for (size_t i = 0; i < sizeof seeds / sizeof seeds[0]; i++)
+        assert_int_equal(run(seeds[i], 1, NULL, &repairs), 0);
+}
+
 /* As `datacake sim --seed N` runs them. */
 static void seeds_of_whole_runs_that_once_failed_pass(void **state)
 {
@@ -299,6 +294,21 @@ static void seeds_of_whole_runs_that_once_failed_pass(void **state)
         {20010726, "a node without its disk did not know the version of a replica that was away"},
         {20011597, "a clock that was put back stamped an addition before an end that had come"},
         {9011894, "SCAN missed a number whose document came from another node meanwhile"},
+        {37000200, "verify reported an expired document whose value had been released meanwhile"},
+        {38100606, "an overwritten increment counted again after SET and FLUSHDB had raced"},
+        {39000471, "folding the shares of a counter made its expiry cover later increments"},
+        {39100007, "the checker expected recent contact with a node that had only just started"},
+        {39100140, "the checker expected a node to know all versions at the start of the cluster"},
+        {39101663, "SCAN missed a counter that SET had replaced with a document"},
+        {39102091, "a node with a slow clock continued a counter share after its expiry was final"},
+        {39102266, "the same, after the clocks of the majority had jumped ahead"},
+        {39200614, "the checker did not know that a collection loses its TTL with its last element"},
+        {39200929, "the same, with a set"},
+        {39202021, "the same, with a sorted set"},
+        {39202091, "a second expiry of a counter brought back increments from before the first"},
+        {2945787628, "a node that still had an old document removed the newer TTL of a counter"},
+        {3795262858, "the checker expected a counter that was set to survive a concurrent drop"},
+        {3795262941, "a node that was catching up gave the shares of a string an outdated TTL"},
     };
     for (size_t i = 0; i < sizeof found / sizeof found[0]; i++) {
         cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;
@@ -436,6 +446,7 @@ int main(void)
         cmocka_unit_test(cases_of_older_and_newer_programs_are_understood),
         cmocka_unit_test(faults_have_names),
         cmocka_unit_test(old_bugs_stay_away),
+        cmocka_unit_test(sustained_load_passes),
         cmocka_unit_test(a_seed_gives_one_run),
         cmocka_unit_test(registers_are_used),
         cmocka_unit_test(repairs_pass),
@@ -447,6 +458,8 @@ int main(void)
         cmocka_unit_test(everything_at_once_passes),
         cmocka_unit_test(seeds_pass),
     };
+    if (getenv("CAKE_TEST_ONLY") != NULL)
+        cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     signal(SIGABRT, say_seed);
     signal(SIGSEGV, say_seed);
     return cmocka_run_group_tests(tests, NULL, NULL);

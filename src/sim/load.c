@@ -1,5 +1,5 @@
 /* The sustained load phase. Redis clients run common usage patterns for a minute on a healthy cluster with skewed
- * clocks. Each tick sends about twenty commands to two nodes, and some of these commands race for the same keys.
+ * clocks. Each tick sends about thirty commands to two nodes, and some of these commands race for the same keys.
  *
  *      memory   The records and the heap of a node do not grow after the warm-up, and no record is left at the end.
  *      ttl      Every node reports the same expiry time for a key, and the key is gone after that time. No rate
