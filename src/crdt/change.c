@@ -468,8 +468,9 @@ int cake__change_put_as_of(cake__set_change_t *change, const cake_id_t *id, cake
     return write_as_of(change, id, false, version, tag, out);
 }
 
-/* The collection tombstone of an expiry has an old version, often below H. A purged record of the same key was a later
- * collection tombstone, which has deleted at least as much, so accepting the old one brings nothing back. */
+/* The collection tombstone of an expiry has an old version, often below the purge horizon. A purged record of the same
+ * key was a later collection tombstone, which has deleted at least as much, so accepting the old one brings nothing
+ * back. */
 static bool is_safe_below_horizon(const cake_orswot_t *set, const cake_record_t *record, const void *tag)
 {
     return cake__since(record) != 0 && tag != NULL && set->owner != NULL && set->is_joined &&
@@ -482,9 +483,8 @@ static cake_verdict_t judge(const cake__set_change_t *change, const cake_record_
                             const void *tag, const found_t *found)
 {
     const cake_orswot_t *set = change->set;
-    bool is_held =
-        found->is_there && !(found->record.is_tombstone && cake__beats(record, &found->record) &&
-                             cake__orswot_may_be_taken(set, tag) && !set->owner->has_expired(set->owner_arg, tag));
+    bool is_held = found->is_there && !(found->record.is_tombstone && cake__beats(record, &found->record) &&
+                                        cake__orswot_may_be_taken(set, tag) && !cake__orswot_has_expired(set, tag));
     if (is_safe_below_horizon(set, record, tag))
         source = CAKE_SOURCE_SYNC;
     return cake__orswot_verdict(set, change->wall_ms, cake__change_summary(change), record,

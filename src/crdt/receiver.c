@@ -350,11 +350,6 @@ static bool takes_others(const cake_orswot_t *set, const cake_record_t *operatio
            (operation->is_tombstone && tag != NULL && set->owner != NULL && set->owner->takes_others(tag));
 }
 
-static bool has_expired(const cake_orswot_t *set, const void *tag)
-{
-    return tag != NULL && set->owner != NULL && set->owner->has_expired(set->owner_arg, tag);
-}
-
 /* Its copy could only take a newer version with it. */
 static bool is_taken(const cake_orswot_t *set, const cake_record_t *record, const void *tag)
 {
@@ -402,7 +397,8 @@ static int resolve_ambiguous_here(cake__set_change_t *change, const cake__chunk_
     int err = cake__change_drop(change, &operation->id, 1); /* an older tombstone must not stand for it (I1) */
     if (err != 0)
         return err;
-    if (!operation->is_tombstone && !cake__change_clears(change, operation) && !has_expired(change->set, tag))
+    if (!operation->is_tombstone && !cake__change_clears(change, operation) &&
+        !cake__orswot_has_expired(change->set, tag))
         return was_deleted(change, cake__change_context(change), lineage) || is_taken(change->set, operation, tag)
                    ? cake__change_delete_again(change, operation, true)
                    : cake__change_reissue(change, operation, tag, true);
@@ -417,7 +413,7 @@ static bool is_untold(const cake__receiver_t *receiver, const cake__set_change_t
     cake_record_t held;
     bool is_unused = verdict == CAKE_VERDICT_OLDER || (verdict == CAKE_VERDICT_SEEN && !receiver->is_cut);
     return receiver->must_compare && is_unused && cake__orswot_may_be_taken(receiver->set, tag) &&
-           (operation->is_tombstone || has_expired(receiver->set, tag)) &&
+           (operation->is_tombstone || cake__orswot_has_expired(receiver->set, tag)) &&
            cake__change_find(change, &operation->id, &held, NULL) && needs_comparison(receiver, &held);
 }
 
@@ -552,7 +548,7 @@ static int resolve_absent(cake__receiver_t *receiver, cake__set_change_t *change
         return add_candidate(receiver, &record, has_ended);
     if (has_ended && !cake__orswot_may_be_taken(receiver->set, tag))
         return 0;
-    if (!was_deleted(change, theirs, lineage) && !has_expired(receiver->set, tag) &&
+    if (!was_deleted(change, theirs, lineage) && !cake__orswot_has_expired(receiver->set, tag) &&
         !is_taken(receiver->set, &record, tag))
         return cake__change_reissue(change, &record, tag, false);
     return add_candidate(receiver, &record, false);

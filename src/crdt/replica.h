@@ -80,6 +80,8 @@ void cake__orswot_set_owner(cake_orswot_t *set, const cake__set_owner_t *owner, 
 /* A wipe that was dropped may be above the tombstone of such a document, and above what replaces that. So the tombstone
  * tells no more than if nothing were held (rules 2 and 5). */
 bool cake__orswot_may_be_taken(const cake_orswot_t *set, const void *tag);
+/* Returns whether the owner of the set reports that the document with this tag has expired for good. */
+bool cake__orswot_has_expired(const cake_orswot_t *set, const void *tag);
 
 /* ---- changes ----------------------------------------------------------------------------------------------------- */
 typedef struct cake__set_change cake__set_change_t;
@@ -131,7 +133,7 @@ int cake__change_give_up(cake__set_change_t *change, const cake_id_t *id);
 /* Whether operation is greater than current in the total order of writes. current may be NULL: there is none. */
 bool cake__beats(const cake_record_t *operation, const cake_record_t *current);
 
-/* Returns whether rule 2 would accept the record as a single write, or has seen it before. */
+/* Returns whether cake__change_receive would acknowledge this write from another replica, outside a sync session. */
 bool cake__change_accepts(const cake__set_change_t *change, const cake_record_t *record, const void *tag);
 
 /* Rule 2: a single operation from elsewhere. *verdict says what became of it. Acknowledge the operation if,

@@ -81,6 +81,11 @@ bool cake__orswot_may_be_taken(const cake_orswot_t *set, const void *tag)
     return tag != NULL && set->owner != NULL && set->owner->may_be_taken(tag);
 }
 
+bool cake__orswot_has_expired(const cake_orswot_t *set, const void *tag)
+{
+    return tag != NULL && set->owner != NULL && set->owner->has_expired(set->owner_arg, tag);
+}
+
 void cake__orswot_take_actor(cake_orswot_t *set, uint64_t actor)
 {
     CAKE_ASSERT(actor != 0 && set->change == NULL);

@@ -42,7 +42,7 @@ typedef struct {
 
 typedef struct cake__load {
     cake__trial_t *trial;
-    int64_t total; /* So many increments were sent to the hot counter. */
+    int64_t total; /* This is the number of increments that were sent to the hot counter. */
     int64_t expires_ms[TICKS];
     usage_t sums[2][CAKE__TRIAL_NODES_MAX];
     uint64_t live_before[CAKE__TRIAL_NODES_MAX];
@@ -191,10 +191,10 @@ static void add_deleted_keys(pipeline_t *one, pipeline_t *other, uint32_t tick)
     add(other, ANY_REPLY, 0, "INCR load:logins:%u", tick);
     add(one, ANY_REPLY, 0, "HINCRBY load:cart:%u apples 1", tick);
     add(other, ANY_REPLY, 0, "SADD load:tags:%u red", tick);
-    if (tick >= DELETED_TICKS)
-        add(other, ANY_REPLY, 0, "DEL load:logins:%u load:cart:%u", tick - DELETED_TICKS, tick - DELETED_TICKS);
-    if (tick >= DELETED_TICKS)
-        add(one, ANY_REPLY, 0, "DEL load:tags:%u", tick - DELETED_TICKS);
+    if (tick < DELETED_TICKS)
+        return;
+    add(other, ANY_REPLY, 0, "DEL load:logins:%u load:cart:%u", tick - DELETED_TICKS, tick - DELETED_TICKS);
+    add(one, ANY_REPLY, 0, "DEL load:tags:%u", tick - DELETED_TICKS);
 }
 
 static void send_tick(load_t *load, uint32_t tick)

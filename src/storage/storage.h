@@ -50,6 +50,9 @@ static inline uint64_t cake__row_overhead(cake_slice_t key)
     return key.len > 0 && *(const uint8_t *)key.data == 0xff ? CAKE__PART_OVERHEAD : CAKE__DOCUMENT_OVERHEAD;
 }
 
+/* Above this percentage of the tombstone budget, writes slow down and a replica that is down may be removed. */
+#define CAKE__MANY_TOMBSTONES_PERCENT 50u
+
 /* Returns whether this is an in-memory backend with a limit, whose tombstones use more than this percentage of their
  * budget. */
 bool cake__memory_has_tombstones(cake_storage_t *storage, unsigned percent);

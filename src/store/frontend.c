@@ -14,7 +14,7 @@ size_t cake__store_live_records(cake_store_t *store, cake_slice_t keyspace)
 
 bool cake__store_needs_slower_writes(cake_store_t *store)
 {
-    bool needs = cake__memory_has_tombstones(store->storage, 50);
+    bool needs = cake__memory_has_tombstones(store->storage, CAKE__MANY_TOMBSTONES_PERCENT);
     for (cake__peer_view_t view = {0}; needs && cake__store_next_peer(store, &view);)
         needs = view.is_up || !view.is_replica;
     return needs;

@@ -152,7 +152,7 @@ bool cake__purges_are_full(const cake_store_t *store)
         if (cake_orswot_tombstones(keyspace->set) > store->options.max_tombstones)
             return true;
     }
-    return cake__memory_has_tombstones(store->storage, 50);
+    return cake__memory_has_tombstones(store->storage, CAKE__MANY_TOMBSTONES_PERCENT);
 }
 
 /* ---- tombstones ---------------------------------------------------------------------------------------------------*/

@@ -63,9 +63,9 @@ void cake__settled_told(const cake__held_t *keyspace, cake__acked_t *peer, const
 }
 
 typedef struct {
-    uint32_t replicas;  /* This number and the next one include this node. */
-    uint32_t ready;     /* So many replicas meet the condition that the caller waits for. */
-    uint32_t skippable; /* So many of the others are down and need not be waited for. */
+    uint32_t replicas;  /* This is the number of replicas, including this node. */
+    uint32_t ready;     /* This is the number of replicas that have confirmed the writes, including this node. */
+    uint32_t skippable; /* This is the number of replicas that are down and need not be waited for. */
 } tally_t;
 
 static bool is_replica(const cake__peer_t *peer)

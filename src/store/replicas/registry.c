@@ -586,8 +586,8 @@ static int forget(void *arg)
     return 0;
 }
 
-/* Tombstones wait for a replica that is away. Where there are too many, a repair costs less. A node whose tombstones
- * are about to make writes fail waits only briefly. */
+/* Tombstones cannot be purged while a replica is down. With too many of them, a later repair costs less. A node whose
+ * tombstones are about to make writes fail waits only briefly. */
 static bool is_held_up(const cake__peer_t *peer)
 {
     const cake_store_t *store = peer->store;

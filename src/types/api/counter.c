@@ -2,14 +2,11 @@
 #include "types/engine/counter.h"
 
 #include "types/api/handle.h"
-#include "types/engine/reclaimer.h"
 
 /* In a Redis database, the counter is part of a string, and the string's document determines the TTL. */
 static bool open_shares(cake__txn_t *txn, cake_slice_t key, cake__string_t *string, cake__parts_t *shares)
 {
-    string->has_document = false;
-    if (cake__reclaimer_has_one_type_per_key(txn->db->reclaimer))
-        cake__string_get_document(txn, key, string);
+    cake__string_get_for_counter(txn, key, string);
     return cake__string_find_shares(txn, key, string, shares);
 }
 
@@ -83,7 +80,23 @@ static bool may_set(cake__call_t *call, const cake__string_t *string, int64_t va
     return call->result.err == 0;
 }
 
-static void replace_counter(cake__call_t *call, cake__txn_t *txn, const int64_t *value)
+static void run_set(cake__call_t *call, cake__txn_t *txn)
+{
+    cake__string_t string;
+    cake__parts_t shares;
+    cake__counter_t counter;
+    call->value = call->number;
+    if (!open_shares(txn, call->key, &string, &shares))
+        return;
+    cake__counter_open(&counter, &shares, NULL);
+    if ((counter.has_value || cake__call_fits_key(call, txn)) && may_set(call, &string, call->number)) {
+        cake__counter_set(&counter, &call->number);
+        cake__parts_set_expiry(&shares, string.has_document ? string.expires_ms : 0);
+    }
+    cake__counter_free(&counter);
+}
+
+static void run_del(cake__call_t *call, cake__txn_t *txn)
 {
     cake__string_t string;
     cake__parts_t shares;
@@ -91,23 +104,12 @@ static void replace_counter(cake__call_t *call, cake__txn_t *txn, const int64_t 
     if (!open_shares(txn, call->key, &string, &shares))
         return;
     cake__counter_open(&counter, &shares, NULL);
-    if (value == NULL ? (string.has_document || !cake__counter_delete_with_ttl(&counter)) && counter.shares.count > 0
-                      : (counter.has_value || cake__call_fits_key(call, txn)) && may_set(call, &string, *value)) {
-        cake__counter_set(&counter, value);
-        cake__parts_set_expiry(&shares, value != NULL && string.has_document ? string.expires_ms : 0);
+    const bool is_deleted = !string.has_document && cake__counter_delete_with_ttl(&counter);
+    if (!is_deleted && counter.shares.count > 0) {
+        cake__counter_set(&counter, NULL);
+        cake__parts_set_expiry(&shares, 0);
     }
     cake__counter_free(&counter);
-}
-
-static void run_set(cake__call_t *call, cake__txn_t *txn)
-{
-    call->value = call->number;
-    replace_counter(call, txn, &call->number);
-}
-
-static void run_del(cake__call_t *call, cake__txn_t *txn)
-{
-    replace_counter(call, txn, NULL);
 }
 
 /* ---- making calls -------------------------------------------------------------------------------------------------*/

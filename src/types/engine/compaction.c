@@ -223,8 +223,7 @@ static bool has_orphaned_ttl(const cake__counter_t *counter, cake_slice_t key)
     cake__string_t string = {0};
     if (parts->kind != CAKE__KEY_STRING || parts->expires_ms == 0 || counter->has_value)
         return false;
-    if (cake__reclaimer_has_one_type_per_key(parts->txn->db->reclaimer))
-        cake__string_get_document(parts->txn, key, &string);
+    cake__string_get_for_counter(parts->txn, key, &string);
     return !string.has_document;
 }
 

@@ -34,7 +34,9 @@ void cake__counter_set(cake__counter_t *counter, const int64_t *value);
 /* Deletes the counter of a string that has a TTL. Returns false, and changes nothing, if the caller can simply reset
  * the counter and remove the TTL. */
 bool cake__counter_delete_with_ttl(cake__counter_t *counter);
-/* Works like cake__counter_flush for the counter of a string, and gives the increments the TTL of that string. */
+/* Reads the document that has the counter's key. Outside a Redis database the two are unrelated, so none is found. */
+void cake__string_get_for_counter(cake__txn_t *txn, cake_slice_t key, cake__string_t *out);
+/* Stores the increments of a string in the transaction, and makes them expire together with that string. */
 void cake__string_flush_counter(const cake__string_t *string, cake__counter_t *counter);
 
 void cake__counter_put_share(const cake__counter_t *counter, const cake__share_t *share);

@@ -262,8 +262,7 @@ static void finish_expiry(cake__reclaimer_t *reclaimer, cake_slice_t key, cake_h
 {
     cake__string_t string = {0};
     cake__parts_t parts;
-    if (cake__reclaimer_has_one_type_per_key(reclaimer))
-        cake__string_get_document(&reclaimer->txn, key, &string);
+    cake__string_get_for_counter(&reclaimer->txn, key, &string);
     if (!cake__string_find_shares(&reclaimer->txn, key, &string, &parts) || !cake__parts_have_lease(&parts) ||
         parts.lease.until != until)
         return;

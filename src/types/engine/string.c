@@ -2,6 +2,7 @@
 #include "types/encoding/element.h"
 #include "types/engine/counter.h"
 #include "types/engine/evictor.h"
+#include "types/engine/reclaimer.h"
 
 /* Every Redis command calls this function first, whatever the type of its key is. */
 void cake__string_get_document(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
@@ -15,6 +16,13 @@ void cake__string_get_document(cake__txn_t *txn, cake_slice_t key, cake__string_
     out->text = out->is_there ? out->document.value : cake__slice("", 0);
     out->expires_ms = out->is_there ? out->document.expires_ms : 0;
     out->counted = 0;
+}
+
+void cake__string_get_for_counter(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
+{
+    out->has_document = false;
+    if (cake__reclaimer_has_one_type_per_key(txn->db->reclaimer))
+        cake__string_get_document(txn, key, out);
 }
 
 /* A string with a document has the document's TTL, and the lease of its shares only repeats that TTL. After a race the
