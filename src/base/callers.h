@@ -32,6 +32,12 @@ static inline int cake__callers_enter(cake__callers_t *callers)
     return CAKE_ECLOSED;
 }
 
+/* Adds a reference for a caller that has already entered. Unlike entering again, this also works after a shutdown. */
+static inline void cake__callers_retain(cake__callers_t *callers)
+{
+    atomic_fetch_add_explicit(&callers->count, 1, memory_order_relaxed);
+}
+
 /* True: nobody is inside. */
 static inline bool cake__callers_shut(cake__callers_t *callers)
 {

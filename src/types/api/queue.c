@@ -437,10 +437,11 @@ int cake__call_wait(cake__call_t *call, cake_result_t *result, int64_t *value)
 {
     cake_types_t *types = call->types;
     waiting_t waiting = {.env = types->store->env};
-    waiting.result.err = waiting.env->ops->on_loop(waiting.env) ? CAKE_EDEADLK : cake__callers_enter(&types->callers);
-    if (waiting.result.err != 0) {
+    if (waiting.env->ops->on_loop(waiting.env)) {
+        waiting.result.err = CAKE_EDEADLK;
         free_call(call);
     } else {
+        cake__callers_retain(&types->callers);
         call->on_value = wake_caller;
         call->arg = &waiting;
         waiting.env->ops->gate_init(waiting.env, &waiting.gate);
