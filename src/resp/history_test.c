@@ -261,6 +261,68 @@ static void a_write_before_the_expiry_time_expires_although_its_timestamp_is_lat
     close_site(&site);
 }
 
+/* Sends a command, and gives the nodes that can be reached directly the time to receive its write. */
+static void send_and_replicate(site_t *site, int id, const char *line, const char *reply)
+{
+    assert_answer(&site->clients[id], line, reply);
+    run_for_ms(site, 150);
+}
+
+static void a_ttl_that_arrives_before_its_key_is_kept(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    cake__world_cut_both(site.cluster.world, 1, 3, true);
+    send_and_replicate(&site, 1, "INCR counter\r\nHSET hash a 1\r\nSADD set a", ":1\r\n:1\r\n:1\r\n");
+    send_and_replicate(&site, 2, "EXPIRE counter 30\r\nEXPIRE hash 30\r\nEXPIRE set 30", ":1\r\n:1\r\n:1\r\n");
+    send_and_replicate(&site, 3, "INCR counter\r\nHSET hash a 2\r\nSREM set b", ":1\r\n:1\r\n:0\r\n");
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+static void the_ttl_of_a_deleted_collection_is_reclaimed(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    send_and_replicate(&site, 1, "HSET session user ada\r\nRPUSH feed a", ":1\r\n:1\r\n");
+    cluster_cut_off(&site.cluster, 3, true);
+    send_and_replicate(&site, 1, "DEL session feed", ":2\r\n");
+    send_and_replicate(&site, 3, "EXPIRE session 3600\r\nEXPIRE feed 3600", ":1\r\n:1\r\n");
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+static void a_limiter_expires_although_its_first_increment_was_deleted(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    send_and_replicate(&site, 1, "INCR limiter", ":1\r\n");
+    cluster_cut_off(&site.cluster, 3, true);
+    send_and_replicate(&site, 3, "INCR limiter", ":2\r\n");
+    send_and_replicate(&site, 2, "DEL limiter", ":1\r\n");
+    send_and_replicate(&site, 1, "EXPIRE limiter 30", ":0\r\n");
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+/* Node 2 has a slow clock. It makes the old TTL cover its own increment, and with it the first one of the new key. */
+static void a_limiter_expires_although_its_first_increment_has_expired(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    cake__host_jump_clock(site.cluster.members[2].host, -10000);
+    run_for_ms(&site, 15000);
+    send_and_replicate(&site, 1, "INCR limiter\r\nEXPIRE limiter 1", ":1\r\n:1\r\n");
+    run_for_ms(&site, 1000);
+    send_and_replicate(&site, 1, "INCR limiter", ":1\r\n");
+    cluster_cut_off(&site.cluster, 3, true);
+    send_and_replicate(&site, 2, "INCR limiter", ":3\r\n");
+    send_and_replicate(&site, 1, "EXPIRE limiter 30", ":0\r\n");
+    send_and_replicate(&site, 3, "INCR limiter", ":2\r\n");
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
 static void a_map_that_was_emptied_in_c_loses_its_ttl(void **state)
 {
     const cake_key_t cart = cake_key_str("cart");
@@ -366,6 +428,10 @@ int main(void)
         cmocka_unit_test(a_delete_that_races_with_folding_removes_all_increments),
         cmocka_unit_test(closed_handles_do_not_add_shares),
         cmocka_unit_test(a_write_before_the_expiry_time_expires_although_its_timestamp_is_later),
+        cmocka_unit_test(a_ttl_that_arrives_before_its_key_is_kept),
+        cmocka_unit_test(the_ttl_of_a_deleted_collection_is_reclaimed),
+        cmocka_unit_test(a_limiter_expires_although_its_first_increment_was_deleted),
+        cmocka_unit_test(a_limiter_expires_although_its_first_increment_has_expired),
         cmocka_unit_test(a_map_that_was_emptied_in_c_loses_its_ttl),
         cmocka_unit_test(expired_members_stay_hidden_under_a_new_ttl),
         cmocka_unit_test(a_document_that_is_put_in_c_replaces_a_hash),

@@ -256,6 +256,31 @@ static void a_replica_keeps_up_with_a_burst_of_expired_collections(void **state)
     close_site(&site);
 }
 
+static uint64_t heap_bytes_of(const site_t *site, int id)
+{
+    cake__heap_stats_t heap;
+    cake__host_heap_stats(site->cluster.members[id].host, &heap);
+    return heap.live_bytes;
+}
+
+/* The keys of each round have 1.2 MB. Node 2 receives no command, and node 1 receives none after the load. */
+static void nodes_without_commands_forget_expired_keys(void **state)
+{
+    site_t site;
+    uint64_t before[NODES + 1];
+    open_site(&site, 0, DATA);
+    for (unsigned round = 1; round <= 2; round++) {
+        for (int id = 1; id <= NODES; id++)
+            before[id] = heap_bytes_of(&site, id);
+        while (site.next_key < round * 3000)
+            write_new_keys(&site, 400, "SADD @ m\r\nEXPIRE @ 1", ":1\r\n:1\r\n");
+        heal_and_expect(&site, 0);
+    }
+    for (int id = 1; id <= NODES; id++)
+        assert_in_range(heap_bytes_of(&site, id), 1, before[id] + 300000);
+    close_site(&site);
+}
+
 /* The tombstones need 9 MB, which is more than half of their budget. */
 static void a_replica_that_holds_up_too_many_tombstones_is_removed_and_repaired(void **state)
 {
@@ -305,6 +330,7 @@ int main(void)
         cmocka_unit_test(verify_does_not_take_a_released_value_for_damage),
         cmocka_unit_test(tombstones_are_purged_under_steady_writes_after_a_hash_was_deleted),
         cmocka_unit_test(a_replica_keeps_up_with_a_burst_of_expired_collections),
+        cmocka_unit_test(nodes_without_commands_forget_expired_keys),
         cmocka_unit_test(a_replica_that_holds_up_too_many_tombstones_is_removed_and_repaired),
         cmocka_unit_test(a_replica_is_removed_sooner_when_writes_are_about_to_fail),
     };

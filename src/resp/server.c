@@ -45,6 +45,7 @@ void cake__server_check_ended(cake__resp_server_t *server)
         return;
     env->ops->defer_cancel(env, &server->relay.flush);
     env->ops->timer_cancel(env, &server->pause_timer);
+    env->ops->timer_cancel(env, &server->step.cleanup_timer);
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
         cake_watch_stop(server->dbs[i].watch);
     cake__store_take_back(server->store);
@@ -115,6 +116,7 @@ static int start(cake_node_t *node, void *arg)
     }
     env->ops->listener_addr(server->listener, &server->addr);
     cake__levels_start(server);
+    cake__step_start_cleanup(server);
     cake__store_lend(server->store);
     return 0;
 }

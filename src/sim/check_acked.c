@@ -1,6 +1,7 @@
 /* Checker "acknowledged": at the moment when a write is acknowledged, as many disks as its level promises have it, or a
  * greater one. A refused write is on no disk. What was on two disks outlives the loss of one. */
 #include "sim/scenes.h"
+#include "store/replicas/peers.h"
 #include "store/documents/keyspace.h"
 
 #define EVERYWHERE UINT32_MAX
@@ -106,9 +107,19 @@ static bool can_be_counted(const cake__trial_t *trial, const cake__op_t *op)
     return cake__do_levels_hold(trial) && (!is_by_center || trial->scenes == NULL || trial->is_last_round);
 }
 
+/* A node can send a write to a duplicate before its membership watch has reported the new address. */
+static bool talks_to_duplicate(const cake__trial_t *trial, const cake__trial_node_t *node)
+{
+    const cake_store_t *duplicate = trial->impostor_store;
+    const cake__peer_t *peer =
+        duplicate == NULL || node->store == NULL ? NULL : cake__peer_find(node->store, cake_node_id(duplicate->node));
+    return peer != NULL && peer->actor == duplicate->actor;
+}
+
 void cake__check_acked(cake__trial_t *trial, const cake__op_t *op)
 {
     const cake__trial_node_t *node = op->node;
+    trial->was_taken_over |= talks_to_duplicate(trial, node);
     if (op->state == CAKE__OP_UNKNOWN) {
         if (op->err == CAKE_ECONSISTENCY && !cake__disk_has(node, op))
             cake__violation(

@@ -5,10 +5,12 @@
 #include "resp/server.h"
 #include "store/frontend.h"
 
-#define CLIENTS_MAX 256u                 /* of a step */
-#define STEP_NS     (2 * CAKE_NS_PER_MS) /* after which no turn begins in it */
-#define TRIES       10u                  /* of a command whose document keeps changing */
-#define THROTTLE_MS 5u
+#define CLIENTS_MAX       256u                 /* of a step */
+#define STEP_NS           (2 * CAKE_NS_PER_MS) /* after which no turn begins in it */
+#define TRIES             10u                  /* of a command whose document keeps changing */
+#define THROTTLE_MS       5u
+#define CLEANUP_MS        500u
+#define CLEANUP_URGENT_MS 2u
 
 static cake__resp_client_t *client_at(cake__list_t *link)
 {
@@ -308,6 +310,50 @@ static void take_clients(cake__resp_server_t *server)
     }
 }
 
+static void begin_reading(cake__resp_server_t *server, cake_event_fn read)
+{
+    server->step.is_reading = true;
+    cake__txn_begin(&server->txn);
+    server->step.work = (cake_work_t){.run = read, .done = on_read, .arg = server};
+    cake__store_read(server->store, cake__slice_str("redis"), &server->step.work);
+}
+
+static void read_cleanup(void *arg)
+{
+    cake__resp_server_t *server = arg;
+    cake__db_open(&server->dbs[server->step.cleanup_db].keys, &server->txn);
+}
+
+/* Commands clean up the key directory of their database. A replica that receives no commands needs steps of its own for
+ * that, or its directory would keep every key that other nodes have ever written. Returns whether such a step began. */
+static bool begin_cleanup(cake__resp_server_t *server)
+{
+    cake__step_t *step = &server->step;
+    cake_env_t *env = server->store->env;
+    bool is_needed = false, is_urgent = false;
+    for (unsigned i = 1, last = step->cleanup_db; i <= CAKE_REDIS_DBS_MAX; i++) {
+        const unsigned number = (last + i) % CAKE_REDIS_DBS_MAX;
+        cake__directory_t *directory = &server->dbs[number].keys.directory;
+        const cake__cleanup_t need =
+            server->dbs[number].is_there ? cake__directory_trim(directory, cake__wall_ms(env)) : CAKE__CLEANUP_NONE;
+        step->cleanup_db = need != CAKE__CLEANUP_NONE && !is_needed ? number : step->cleanup_db;
+        is_needed |= need != CAKE__CLEANUP_NONE;
+        is_urgent |= need == CAKE__CLEANUP_URGENT;
+    }
+    step->is_cleanup_due = false;
+    cake__timer_arm_ms(env, &step->cleanup_timer, is_urgent ? CLEANUP_URGENT_MS : CLEANUP_MS);
+    if (is_needed)
+        begin_reading(server, read_cleanup);
+    return is_needed;
+}
+
+static void on_cleanup_timer(void *arg)
+{
+    cake__resp_server_t *server = arg;
+    server->step.is_cleanup_due = true;
+    cake__step_want(server);
+}
+
 static void begin_step(void *arg)
 {
     cake__resp_server_t *server = arg;
@@ -319,15 +365,23 @@ static void begin_step(void *arg)
     step->wakes = false;
     step->drops = CAKE__DROPS_NONE;
     catch_up(server);
+    if (step->is_cleanup_due && server->ended == NULL && begin_cleanup(server))
+        return;
     take_clients(server);
     if (cake__list_is_empty(&step->clients)) {
         rest(server);
         return;
     }
-    step->is_reading = true;
-    cake__txn_begin(&server->txn);
-    step->work = (cake_work_t){.run = read_step, .done = on_read, .arg = server};
-    cake__store_read(server->store, cake__slice_str("redis"), &step->work);
+    for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
+        if (server->dbs[i].is_there)
+            cake__db_copy_context(&server->dbs[i].keys);
+    begin_reading(server, read_step);
+}
+
+void cake__step_start_cleanup(cake__resp_server_t *server)
+{
+    server->step.cleanup_timer = CAKE_TIMER_INIT(on_cleanup_timer, server);
+    cake__timer_arm_ms(server->store->env, &server->step.cleanup_timer, CLEANUP_MS);
 }
 
 void cake__step_init(cake__resp_server_t *server)

@@ -20,6 +20,9 @@ typedef struct cake__step {
     cake_post_t post;
     cake_work_t work;
     unsigned tries;
+    cake_timer_t cleanup_timer;
+    bool is_cleanup_due; /* The next step has no clients, and removes outdated entries from a key directory. */
+    unsigned cleanup_db; /* The cleanup continues with this database. */
 
     cake__list_t clients;
     bool is_joined;      /* the node, when it began */
@@ -40,6 +43,7 @@ typedef struct cake__step {
 /* ---- step.c -------------------------------------------------------------------------------------------------------*/
 
 void cake__step_init(struct cake__resp_server *server);
+void cake__step_start_cleanup(struct cake__resp_server *server);
 void cake__step_want(struct cake__resp_server *server); /* there is something to do between steps, or in one */
 void cake__step_written(struct cake__resp_server *server, int err);
 void cake__reply_failure(const cake__reply_t *reply, int err, const char *problem); /* problem may be NULL */

@@ -55,11 +55,13 @@ static void run_expire(cake__resp_call_t *call)
     uint64_t old_ms;
     if (!read_conditions(call, &conditions) || !cake__word_deadline(call, call->words[2], unit, INT64_MIN, &new_ms))
         return;
-    bool may =
-        cake__key_expires(call->txn, call->words[1], &old_ms) && (conditions & ~conditions_met(old_ms, new_ms)) == 0;
-    if (may)
+    const bool exists = cake__key_expires(call->txn, call->words[1], &old_ms);
+    const bool is_allowed = (conditions & ~conditions_met(old_ms, new_ms)) == 0;
+    if (exists && is_allowed)
         cake__expire(call, call->words[1], new_ms);
-    cake__reply_integer(&call->reply, may);
+    else if (is_allowed && new_ms > (int64_t)call->txn->now_ms)
+        cake__string_expire_survivors(call->txn, call->words[1], (uint64_t)new_ms);
+    cake__reply_integer(&call->reply, exists && is_allowed);
 }
 
 bool cake__persist(cake__resp_call_t *call, cake_slice_t key)

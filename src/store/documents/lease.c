@@ -14,7 +14,8 @@
 #define ENDS_AT     16u /* These are the offsets of the members of a stored lease. */
 #define UNTIL_AT    24u
 #define FLOOR_AT    32u
-#define BASELINE_AT 40u
+#define ANCHOR_AT   40u
+#define BASELINE_AT 56u
 
 #define TICK_MS     1000u
 #define AGAIN_MS    1u
@@ -47,6 +48,8 @@ void cake__lease_encode(const cake__lease_t *lease, cake__buf_t *out)
         return;
     put_number(out, lease->until);
     put_number(out, lease->floor);
+    put_number(out, lease->anchor.actor);
+    put_number(out, lease->anchor.seq);
     cake__put_bytes(out, lease->baseline.data, lease->baseline.len);
 }
 
@@ -69,6 +72,8 @@ bool cake__lease_decode(cake_slice_t key, cake_slice_t value, cake__lease_t *out
     if (out->is_format_2) {
         out->until = cake__max_u64(out->until, cake__load_be(bytes + UNTIL_AT, sizeof(uint64_t)));
         out->floor = cake__load_be(bytes + FLOOR_AT, sizeof(uint64_t));
+        out->anchor.actor = cake__load_be(bytes + ANCHOR_AT, sizeof(uint64_t));
+        out->anchor.seq = cake__load_be(bytes + ANCHOR_AT + sizeof(uint64_t), sizeof(uint64_t));
         out->baseline = cake__slice(bytes + BASELINE_AT, value.len - BASELINE_AT);
     }
     return true;
@@ -131,7 +136,7 @@ typedef struct {
     uint64_t delegated_ns; /* The lease was first left to an agent at this time. */
     uint64_t resume_ns;    /* The lease is not looked at before this time. */
     cake_work_t work;
-    cake__wipe_key_t wipe; /* empty: not read yet, or gone */
+    cake__wipe_key_t *wipe; /* This is NULL while the lease only waits, and empty if its row has not been found. */
 } ending_t;
 
 static void look_after(cake_store_t *store)
@@ -155,7 +160,16 @@ static void forget(ending_t *ending)
     cake_store_t *store = ending->keyspace->store;
     cake__list_remove(&ending->link);
     cake__map_remove(&store->leases->by_id, place_of(ending));
+    cake__free(store->alloc, ending->wipe);
     cake__free(store->alloc, ending);
+}
+
+/* Many leases can be waiting, so each gets the space for its key only when it needs it. Returns false without memory. */
+static bool reserve_key(ending_t *ending)
+{
+    if (ending->wipe == NULL)
+        ending->wipe = cake__calloc(ending->keyspace->store->alloc, 1, sizeof *ending->wipe);
+    return ending->wipe != NULL;
 }
 
 /* Of this version of the lease. NULL: no memory. */
@@ -283,10 +297,10 @@ void cake__lease_note_copy(cake__held_t *keyspace, const cake__staged_t *staged)
     if (cake_hlc_unix_ms(cake__version_hlc(&held)) >= ends_ms || !has_outlived(copy, &staged->record, ends_ms))
         return;
     ending_t *ending = ending_of(keyspace, &lease, ends_ms);
-    if (ending == NULL || !cake__list_is_linked(&ending->link))
+    if (ending == NULL || !cake__list_is_linked(&ending->link) || !reserve_key(ending))
         return;
     ending->copies += summand(&held.id);
-    (void)cake__wipe_key(copy->key, &ending->wipe);
+    (void)cake__wipe_key(copy->key, ending->wipe);
 }
 
 static bool is_removed_with_copies(const ending_t *ending)
@@ -317,7 +331,7 @@ static void look_for_others(void *arg)
 {
     ending_t *ending = arg;
     cake_storage_t *storage = ending->keyspace->store->storage;
-    cake__wipe_key_t prefix = ending->wipe;
+    cake__wipe_key_t prefix = *ending->wipe;
     summing_t summing = {ending};
     prefix.data[1] = prefix.data[0];
     const cake_scan_t range = {.prefix = cake__slice(prefix.data + 1, prefix.len - 1)};
@@ -387,9 +401,9 @@ static int on_row(void *arg, const cake_row_t *row)
         return 0;
     ending->read_until = lease.until;
     ending->is_agents_task = lease.is_format_2 && key[2] == CAKE__SHARE_KIND;
-    memcpy(ending->wipe.data, key, row->key.len);
-    ending->wipe.data[1] = CAKE__WIPE_KIND;
-    ending->wipe.len = row->key.len;
+    memcpy(ending->wipe->data, key, row->key.len);
+    ending->wipe->data[1] = CAKE__WIPE_KIND;
+    ending->wipe->len = row->key.len;
     return 0;
 }
 
@@ -412,7 +426,7 @@ static bool delegate(ending_t *ending)
     if (agent == NULL && now_ns - ending->delegated_ns >= OTHERS_MS * CAKE_NS_PER_MS)
         return false;
     if (agent != NULL)
-        agent->on_expired(agent, cake__slice(ending->wipe.data, ending->wipe.len), ending->read_until);
+        agent->on_expired(agent, cake__slice(ending->wipe->data, ending->wipe->len), ending->read_until);
     ending->resume_ns = now_ns + TICK_MS * CAKE_NS_PER_MS;
     store->leases->running--;
     cake__list_push_back(&store->leases->over, &ending->link);
@@ -427,10 +441,9 @@ static void on_key(void *arg)
     store->reading->running--;
     bool is_running = store->state == CAKE__STORE_RUNNING;
     bool is_same = ending->hlc == ending->wiped; /* a later lease that has run out meanwhile is not settled yet */
-    int err = is_running && is_same && ending->wipe.len > 0 && !ending->has_others ? 0 : CAKE_ENOTFOUND;
+    int err = is_running && is_same && ending->wipe->len > 0 && !ending->has_others ? 0 : CAKE_ENOTFOUND;
     if (err == 0 && !(ending->is_agents_task && delegate(ending)))
-        err =
-            cake__wipe_as_of_async(store, ending->keyspace->name, &ending->wipe, ending->read_until, on_wiped, ending);
+        err = cake__wipe_as_of_async(store, ending->keyspace->name, ending->wipe, ending->read_until, on_wiped, ending);
     if (err != 0)
         end(ending, ending->has_others);
     cake__store_check_stopped(store);
@@ -463,7 +476,8 @@ static void on_timer(void *arg)
         bool is_removed = is_removed_with_copies(ending);
         if (!is_current(ending) && !is_removed) {
             forget(ending);
-        } else if (is_removed ? is_repaired(ending) : now_ms >= due_ms(ending) && is_settled(ending)) {
+        } else if ((is_removed ? is_repaired(ending) : now_ms >= due_ms(ending) && is_settled(ending)) &&
+                   reserve_key(ending)) {
             begin(ending, is_removed ? look_for_others : read_key);
         } else {
             cake__list_remove(&ending->link);

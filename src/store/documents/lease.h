@@ -32,7 +32,7 @@ typedef struct cake__leases {
 /* This is the decoded value of a lease. All numbers are stored as 8 bytes, big-endian.
  *
  *     format 1   "datacake lease 1" | ends_ms
- *     format 2   "datacake lease 2" | ends_ms | until | floor | baseline
+ *     format 2   "datacake lease 2" | ends_ms | until | floor | anchor (actor, seq) | baseline
  *
  * The wall clock decides when a key expires, but hybrid timestamps can be ahead of the wall clock. Format 2 therefore
  * keeps the two apart: at the wall clock time `ends_ms`, all records older than `until` expire. */
@@ -40,6 +40,7 @@ typedef struct cake__lease {
     uint64_t ends_ms;      /* This is the expiry time in Unix milliseconds. */
     cake_hlc_t until;      /* If a writer leaves this 0, the store sets it above every timestamp of the write. */
     cake_hlc_t floor;      /* Older records were deleted before the lease was written. Format 1 has 0. */
+    cake_dot_t anchor;     /* The writer had seen this write of an element or a share. It is zero if none is known. */
     cake_slice_t baseline; /* These are the parts of a counter's shares that the writer had seen. */
     bool is_format_2;
 } cake__lease_t;

@@ -17,12 +17,11 @@
 static void begin_round(cake__held_t *keyspace)
 {
     cake__settled_t *settled = keyspace->settled;
-    const cake_store_t *store = keyspace->store;
     settled->is_begun = cake__context_copy(&settled->next, cake__keyspace_context(keyspace)) == 0;
     if (!settled->is_begun)
         return;
     settled->round++;
-    settled->version = store->documents->version;
+    settled->version = keyspace->changed_version;
     settled->sweeps = UINT64_MAX;
 }
 

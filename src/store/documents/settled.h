@@ -18,7 +18,7 @@ typedef struct cake__settled {
     cake__context_t all, next; /* C as the last round began that has ended, and this one */
     bool is_begun;             /* false: there was no memory for it */
     uint64_t round;            /* its number, which no other round has had */
-    uint64_t version;          /* of the store's documents, as it began */
+    uint64_t version;          /* This is the keyspace's changed_version at the start of the round. */
     uint64_t sweeps;           /* how many had begun when all had told (wipe.c); UINT64_MAX until then */
 } cake__settled_t;
 

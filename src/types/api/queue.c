@@ -336,6 +336,7 @@ static void start_batch(void *arg)
     queue->is_reading = true;
     queue->batch_run = queue->run;
     queue->work = (cake_work_t){.run = read_batch, .done = on_batch_read, .arg = queue};
+    cake__db_copy_context(&queue->types->db);
     cake__txn_begin(&queue->txn);
     cake__store_read(queue->types->store, queue->types->db.name, &queue->work);
 }

@@ -12,6 +12,7 @@
  * deleted the separate ones. */
 #include "hlc/classes.h"
 #include "types/engine/counter.h"
+#include "types/engine/elements.h"
 #include "types/engine/reclaimer.h"
 
 static bool is_stable(const cake__share_t *share, const cake__compaction_t *compaction)
@@ -227,10 +228,26 @@ static bool has_orphaned_ttl(const cake__counter_t *counter, cake_slice_t key)
     return !string.has_document;
 }
 
+static bool is_lease_stable(const cake__parts_t *parts, const cake__compaction_t *compaction)
+{
+    return parts->lease_record.hlc != CAKE__PENDING &&
+           cake__context_contains(compaction->stable, parts->lease_record.dot);
+}
+
+/* Removes the TTL that a race between EXPIRE and DEL has left behind. Returns whether it has to wait for a barrier. */
+static bool compact_collection(cake__parts_t *parts, const cake__compaction_t *compaction)
+{
+    if (parts->expires_ms == 0 || cake__elements_exist(parts))
+        return false;
+    if (!is_lease_stable(parts, compaction))
+        return true;
+    cake__parts_forget_expiry(parts);
+    return false;
+}
+
 static bool is_delete_stable(const cake__counter_t *counter, const cake__compaction_t *compaction)
 {
-    const cake__found_t *lease = &counter->parts->lease_record;
-    bool is_all_stable = lease->hlc != CAKE__PENDING && cake__context_contains(compaction->stable, lease->dot);
+    bool is_all_stable = is_lease_stable(counter->parts, compaction);
     for (size_t i = 0; i < counter->shares.count; i++)
         is_all_stable &= is_stable(counter->shares.items[i], compaction);
     return is_all_stable;
@@ -249,7 +266,7 @@ static bool compact_shares(cake__counter_t *counter, const cake__compaction_t *c
     return has_more;
 }
 
-bool cake__counter_compact(cake__txn_t *txn, cake_slice_t prefix, const cake__compaction_t *compaction)
+bool cake__compact(cake__txn_t *txn, cake_slice_t prefix, const cake__compaction_t *compaction)
 {
     cake__record_key_t record = {.len = prefix.len};
     cake__owner_t owner;
@@ -259,6 +276,8 @@ bool cake__counter_compact(cake__txn_t *txn, cake_slice_t prefix, const cake__co
     if (!cake__owner_of(prefix, &owner) || !cake__parts_are_left(txn, owner.kind, owner.key, &parts) ||
         parts.is_expired)
         return false;
+    if (owner.kind != CAKE__KEY_STRING && owner.rest.len == 0)
+        return compact_collection(&parts, compaction);
     cake__counter_open(&counter, &parts, &record);
     const bool is_orphaned = has_orphaned_ttl(&counter, owner.key);
     const bool must_wait = is_orphaned && !is_delete_stable(&counter, compaction);

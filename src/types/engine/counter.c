@@ -2,7 +2,6 @@
 
 #include "base/number.h"
 #include "types/encoding/element.h"
-#include "types/engine/reclaimer.h"
 
 /* Clearing a collection that has increments examines at most this many records. */
 #define CLEARED_RECORDS_MAX 4096u
@@ -65,21 +64,13 @@ static void init_counter(cake__counter_t *counter, cake__parts_t *parts, cake_sl
     counter->prefix.len = prefix.len;
 }
 
-/* A node that has missed some writes can have the TTL of a counter before it has any of the shares. */
-static bool may_lack_shares(const cake__counter_t *counter)
-{
-    const cake__reclaimer_t *reclaimer = counter->parts->txn->db->reclaimer;
-    return counter->shares.count == 0 && counter->parts->expires_ms != 0 && reclaimer != NULL &&
-           cake__reclaimer_sees_gaps(reclaimer);
-}
-
 void cake__counter_open(cake__counter_t *counter, cake__parts_t *parts, const cake__record_key_t *prefix)
 {
     init_counter(counter, parts, cake__record_bytes(prefix != NULL ? prefix : &parts->prefix));
     if (cake__parts_have_shares(parts))
         read_shares(counter);
     counter->has_value = cake__shares_value(&counter->shares, &parts->current, &counter->value) == 0;
-    counter->is_new = !counter->has_value && !may_lack_shares(counter);
+    counter->is_new = !counter->has_value;
 }
 
 void cake__counter_free(cake__counter_t *counter)

@@ -9,7 +9,7 @@ typedef struct cake__counter {
     cake__parts_t *parts; /* These are the parts of the key that the counter belongs to. */
     cake__shares_t shares;
     bool has_value;
-    bool is_new; /* The counter did not exist when it was opened, so a TTL that is left is that of a deleted key. */
+    bool is_new; /* The counter did not exist when it was opened. */
     int64_t value;
     cake__share_t *changed;    /* This share has increments that cake__counter_flush has not yet stored. */
     cake__record_key_t prefix; /* The key of each share is this prefix and the run. */

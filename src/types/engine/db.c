@@ -2,11 +2,13 @@
 
 #include "storage/storage.h"
 #include "store/documents/clearing.h"
+#include "store/documents/keyspace.h"
 #include "types/engine/evictor.h"
 #include "types/engine/reclaimer.h"
 
 #define LATE_BYTES     (64u << 20) /* If more changes arrive during one read, the directory is rebuilt. */
 #define PREFETCH_LEAST 3u
+#define SEEN_RUNS_MAX  1024u /* A causal context with more gaps is too expensive to copy for each transaction. */
 
 void cake__db_init(cake__db_t *db, cake_store_t *store, const char *keyspace, uint64_t run)
 {
@@ -14,6 +16,7 @@ void cake__db_init(cake__db_t *db, cake_store_t *store, const char *keyspace, ui
     memcpy(db->keyspace, keyspace, db->name.len);
     cake__directory_init(&db->directory, store->alloc, run);
     cake__buf_init(&db->late, store->alloc);
+    cake__context_init(&db->seen, store->alloc);
     db->late.max = LATE_BYTES;
 }
 
@@ -23,6 +26,18 @@ void cake__db_free(cake__db_t *db)
         cake__reclaimer_detach(db);
     cake__directory_free(&db->directory);
     cake__buf_free(&db->late);
+    cake__context_free(&db->seen);
+}
+
+/* If the copy fails, the older context stays, and a TTL that should have been removed may be kept. */
+void cake__db_copy_context(cake__db_t *db)
+{
+    if (db->is_seen_current)
+        return;
+    const cake__held_t *keyspace = cake__keyspace_get(db->store, db->name);
+    db->is_seen_current = keyspace == NULL || !keyspace->has_deadlines ||
+                          (cake__context_runs(cake__keyspace_context(keyspace)) <= SEEN_RUNS_MAX &&
+                           cake__context_copy(&db->seen, cake__keyspace_context(keyspace)) == 0);
 }
 
 void cake__db_open_unindexed(cake__db_t *db, cake__txn_t *txn)
@@ -90,6 +105,10 @@ static void touch(cake__db_t *db, cake_slice_t record, bool is_delete, bool is_o
 static void check_conflicts(cake__db_t *db, const cake__owner_t *owner, const cake__key_change_t *change)
 {
     const cake__directory_entry_t *entry = cake__directory_find(&db->directory, owner->key);
+    const bool may_be_empty =
+        entry == NULL || (entry->has & CAKE__HAS_PARTS(owner->kind)) == 0 || entry->era != db->directory.era;
+    if (owner->role == CAKE__ROLE_LEASE && !change->is_local && !change->is_delete && may_be_empty)
+        cake__reclaimer_check_lease(db->reclaimer, owner);
     cake__reclaimer_check_conflicts(db->reclaimer, owner, change, entry != NULL ? entry->has : 0);
 }
 
@@ -109,8 +128,7 @@ void cake__db_changed(cake__db_t *db, const cake_change_t *change, cake__change_
         return;
     if (owner.role == CAKE__ROLE_PART && !summary.is_delete && db->reclaimer != NULL)
         cake__reclaimer_check_share(db->reclaimer, &owner, change);
-    if (owner.role == CAKE__ROLE_LEASE && db->reclaimer != NULL)
-        cake__reclaimer_check_lease(db->reclaimer, &owner, &summary);
+    db->is_seen_current &= owner.role == CAKE__ROLE_DOCUMENT;
     if (source == CAKE__CHANGED_DURING_READ) {
         cake__put_bytes(&db->late, &summary, sizeof summary);
         cake__put_string(&db->late, change->key);

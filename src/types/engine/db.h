@@ -4,6 +4,7 @@
 #ifndef CAKE_TYPES_DB_H
 #define CAKE_TYPES_DB_H
 
+#include "crdt/context.h"
 #include "types/engine/directory.h"
 
 #define CAKE__PREFETCH_MAX 32u
@@ -18,6 +19,8 @@ typedef struct cake__db {
     struct cake__reclaimer *reclaimer; /* This is NULL until cake__reclaimer_attach. */
     cake__list_t attached_link;        /* This links the struct into the list of the reclaimer. */
     bool has_one_type_per_key;         /* The keyspace is a Redis database. */
+    cake__context_t seen;              /* The storage backend had these writes before the transaction began. */
+    bool is_seen_current; /* No part or lease has changed since `seen` was copied. Only the event loop uses this. */
 
     /* These members are used only by a cache with a memory limit (evictor.h). */
     struct cake__evictor *evictor;
@@ -39,6 +42,8 @@ typedef enum cake__change_source {
 /* Call this function for every change that a watch of the keyspace reports. */
 void cake__db_changed(cake__db_t *db, const cake_change_t *change, cake__change_source_t source);
 void cake__db_catch_up(cake__db_t *db);
+/* Updates db->seen. Call this function before a transaction that runs the commands of clients. */
+void cake__db_copy_context(cake__db_t *db);
 
 /* ---- in a transaction ---------------------------------------------------------------------------------------------*/
 

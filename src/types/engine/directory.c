@@ -49,6 +49,7 @@ static cake__directory_entry_t *add(cake__directory_t *directory, cake_slice_t k
 static void doubt(cake__directory_t *directory, cake__directory_entry_t *entry)
 {
     directory->owed += entry->era == directory->era ? LOOKS_EACH : 0;
+    directory->doubted += entry->era == directory->era;
     entry->era = (uint8_t)(directory->era - 1);
 }
 
@@ -101,7 +102,9 @@ int cake__directory_touch(cake__directory_t *directory, cake_slice_t record, cak
 
 /* ---- checking entries ---------------------------------------------------------------------------------------------*/
 
-static unsigned look_at_kind(cake__txn_t *txn, const cake__directory_entry_t *entry, cake__key_kind_t kind)
+/* Returns the bits of this type that the key really has. Sets *has_wipe if the key has a collection tombstone. */
+static unsigned look_at_kind(cake__txn_t *txn, const cake__directory_entry_t *entry, cake__key_kind_t kind,
+                             bool *has_wipe)
 {
     cake__record_key_t prefix;
     cake__wipe_key_t wipe, lease;
@@ -112,9 +115,10 @@ static unsigned look_at_kind(cake__txn_t *txn, const cake__directory_entry_t *en
     cake__lease_key(&wipe, &lease);
     const cake__range_t parts = {.prefix = cake__record_bytes(&prefix), .keys_only = true};
     const bool has_parts = cake__txn_has_any(txn, &parts);
-    bool has_life =
-        (entry->has & CAKE__HAS_LIFE(kind)) != 0 && (cake__txn_get(txn, cake__slice(wipe.data, wipe.len), &found) ||
-                                                     cake__txn_get(txn, cake__slice(lease.data, lease.len), &found));
+    const bool may_have_life = (entry->has & CAKE__HAS_LIFE(kind)) != 0;
+    const bool is_wiped = may_have_life && cake__txn_get(txn, cake__slice(wipe.data, wipe.len), &found);
+    const bool has_life = is_wiped || (may_have_life && cake__txn_get(txn, cake__slice(lease.data, lease.len), &found));
+    *has_wipe |= is_wiped;
     return (has_parts ? CAKE__HAS_PARTS(kind) : 0) | (has_life ? CAKE__HAS_LIFE(kind) : 0);
 }
 
@@ -130,12 +134,16 @@ static void remove_entry(cake__directory_t *directory, cake__directory_entry_t *
 static void look_at(cake__directory_t *directory, cake__txn_t *txn, cake__directory_entry_t *entry)
 {
     unsigned has = 0;
+    bool has_wipe = false;
     for (cake__key_kind_t kind = CAKE__KEY_STRING; kind <= CAKE__KEY_LIST; kind++)
-        has |= look_at_kind(txn, entry, kind);
+        has |= look_at_kind(txn, entry, kind, &has_wipe);
     if (txn->err != 0)
         return;
     entry->has = (uint16_t)(has | (entry->has & (CAKE__HAS_SUMS | CAKE__HAS_OTHERS)));
-    entry->era = has < CAKE__HAS_LIFE(CAKE__KEY_NONE) ? directory->era : entry->era;
+    if (has_wipe)
+        return;
+    entry->era = directory->era;
+    directory->doubted--;
     if (has == 0)
         remove_entry(directory, entry);
 }
@@ -174,9 +182,8 @@ void cake__directory_open(cake__directory_t *directory, cake__txn_t *txn)
     if (directory->cleared_below != txn->cleared_below) {
         directory->cleared_below = txn->cleared_below;
         directory->era += 2;
-        directory->owed = directory->keys.count;
+        directory->owed = directory->doubted = directory->keys.count;
     }
-    cake__moved_keys_trim(&directory->moved, txn->now_ms);
     if (directory->read.is_over) {
         look_around(directory, txn);
         return;
@@ -184,6 +191,17 @@ void cake__directory_open(cake__directory_t *directory, cake__txn_t *txn)
     cake__txn_scan(txn, &records, &directory->read, on_record, &(reading_t){directory, txn});
     if (!directory->read.is_over)
         cake__txn_fail(txn, CAKE__PAUSED);
+}
+
+cake__cleanup_t cake__directory_trim(cake__directory_t *directory, uint64_t now_ms)
+{
+    cake__moved_keys_trim(&directory->moved, now_ms);
+    cake__rank_indexes_trim(&directory->indexes, now_ms);
+    if (directory->doubted > directory->keys.count / 8)
+        directory->owed = (size_t)cake__max_u64(directory->owed, cake__min_u64(directory->keys.count + 1, LOOKS_MAX));
+    if (directory->owed > LOOKS_MAX || !cake__list_is_empty(&directory->indexes.dropped))
+        return CAKE__CLEANUP_URGENT;
+    return directory->owed > 0 ? CAKE__CLEANUP_DUE : CAKE__CLEANUP_NONE;
 }
 
 int cake__directory_pin(cake__directory_t *directory, cake_slice_t key, unsigned has)

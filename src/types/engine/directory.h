@@ -42,9 +42,10 @@ typedef struct cake__directory {
     cake__rank_indexes_t indexes;
     cake__cursor_t read;
     cake_hlc_t cleared_below;
-    uint8_t era; /* This changes with every drop of the keyspace. */
-    size_t turn; /* The entry at this position of `keys` is checked next. */
-    size_t owed; /* So many checks are due. */
+    uint8_t era;    /* This changes with every drop of the keyspace. */
+    size_t turn;    /* The entry at this position of `keys` is checked next. */
+    size_t owed;    /* So many checks are due. */
+    size_t doubted; /* So many entries have another era than the directory. A partial directory ignores this. */
     cake__moved_keys_t moved;
 } cake__directory_t;
 
@@ -61,6 +62,15 @@ typedef enum cake__touch {
 int cake__directory_touch(cake__directory_t *directory, cake_slice_t record, cake__touch_t touch);
 /* Call this before the first command of a transaction. It pauses the transaction until the directory is complete. */
 void cake__directory_open(cake__directory_t *directory, cake__txn_t *txn);
+
+typedef enum cake__cleanup {
+    CAKE__CLEANUP_NONE,
+    CAKE__CLEANUP_DUE,   /* One transaction should open the directory, even if there is no command. */
+    CAKE__CLEANUP_URGENT /* More work is due than one transaction does. */
+} cake__cleanup_t;
+
+/* Frees memory that has not been used for long, and returns how much work is left. Call it between transactions. */
+cake__cleanup_t cake__directory_trim(cake__directory_t *directory, uint64_t now_ms);
 /* Gives a key of a partial directory an entry with these bits. Returns 0 or CAKE_ENOMEM. */
 int cake__directory_pin(cake__directory_t *directory, cake_slice_t key, unsigned has);
 

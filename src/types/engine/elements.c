@@ -219,7 +219,8 @@ void cake__elements_before_put(cake__parts_t *parts)
     cake__txn_t *txn = parts->txn;
     if (parts->expires_ms == 0)
         return;
-    if ((parts->entry != NULL && txn->nonempty == parts->entry) || cake__elements_exist(parts)) {
+    if ((parts->entry != NULL && txn->nonempty == parts->entry) || cake__elements_exist(parts) ||
+        cake__parts_are_in_transit(parts)) {
         txn->nonempty = parts->entry;
         cake__parts_cover_write(parts);
     } else {
@@ -229,7 +230,7 @@ void cake__elements_before_put(cake__parts_t *parts)
 
 void cake__elements_after_delete(cake__parts_t *parts)
 {
-    if (parts->expires_ms != 0 && !cake__elements_exist(parts))
+    if (parts->expires_ms != 0 && !cake__elements_exist(parts) && !cake__parts_are_in_transit(parts))
         cake__parts_forget_expiry(parts);
 }
 

@@ -5,6 +5,7 @@
 
 /* A write this close to the end of a lease would probably be rejected as stale, so it renews the lease immediately. */
 #define RENEWAL_MARGIN_MS 20u
+#define ANCHOR_RECORDS    4u /* The anchor of a lease is the newest of this many parts. */
 
 /* ---- opening ------------------------------------------------------------------------------------------------------*/
 
@@ -102,6 +103,30 @@ bool cake__parts_open(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key,
 
 /* ---- the TTL ------------------------------------------------------------------------------------------------------*/
 
+typedef struct {
+    cake_hlc_t written;
+    cake_dot_t dot;
+} anchor_t;
+
+static bool keep_newest(void *arg, const cake__found_t *found)
+{
+    anchor_t *anchor = arg;
+    if (found->hlc >= anchor->written)
+        *anchor = (anchor_t){found->hlc, found->hlc == CAKE__PENDING ? (cake_dot_t){0} : found->dot};
+    return found->hlc != CAKE__PENDING;
+}
+
+/* A pending part is replicated together with the lease, so the lease then needs no anchor. */
+static cake_dot_t find_anchor(const cake__parts_t *parts)
+{
+    const cake__range_t range = {
+        .prefix = cake__record_bytes(&parts->prefix), .most = ANCHOR_RECORDS, .keys_only = true};
+    anchor_t anchor = {0};
+    if (parts->txn->has_peers && parts->txn->writes_format_2)
+        cake__txn_scan(parts->txn, &range, NULL, keep_newest, &anchor);
+    return anchor.dot;
+}
+
 /* The new lease repeats the final cutoff as its floor. A node that is catching up can receive the lease before the
  * collection tombstone, and would otherwise show the parts that had expired under the previous lease. */
 static void put_lease(cake__parts_t *parts, uint64_t expires_ms, cake_hlc_t until)
@@ -112,6 +137,7 @@ static void put_lease(cake__parts_t *parts, uint64_t expires_ms, cake_hlc_t unti
     const cake__lease_t lease = {.ends_ms = expires_ms,
                                  .until = until,
                                  .floor = parts->final.written == CAKE__PENDING ? 0 : parts->final.written,
+                                 .anchor = find_anchor(parts),
                                  .is_format_2 = txn->writes_format_2};
     if (!make_keys(parts, &wipe_key, &lease_key)) {
         cake__refuse_key(txn);
@@ -161,6 +187,14 @@ void cake__parts_forget_expiry(cake__parts_t *parts)
     if (parts->expires_ms != 0)
         delete_lease(parts, parts->lease_record.version);
     parts->expires_ms = 0;
+}
+
+/* Suppose that node 1 creates a hash and node 2 sets its TTL. Node 3 may receive the TTL first. The hash then looks as
+ * if it had been deleted, except that node 3 has never seen the anchor. */
+bool cake__parts_are_in_transit(const cake__parts_t *parts)
+{
+    return parts->expires_ms != 0 && parts->lease_record.hlc != CAKE__PENDING && parts->lease.anchor.seq != 0 &&
+           !cake__context_contains(&parts->txn->db->seen, parts->lease.anchor);
 }
 
 bool cake__parts_need_renewal(const cake__parts_t *parts)

@@ -54,6 +54,8 @@ void cake__parts_set_expiry(cake__parts_t *parts, uint64_t expires_ms);
 void cake__parts_set_past_expiry(cake__parts_t *parts, uint64_t expires_ms);
 /* Removes the TTL of a key that has no parts left. A concurrent TTL change on another node is kept. */
 void cake__parts_forget_expiry(cake__parts_t *parts);
+/* Returns whether the key has a TTL that was set for parts which this node has not received yet. */
+bool cake__parts_are_in_transit(const cake__parts_t *parts);
 /* Ensures that the TTL covers the parts which this transaction writes. Call it for every write to an existing key. */
 void cake__parts_cover_write(cake__parts_t *parts);
 /* Returns whether the next timestamps may be too late for the lease to cover them. */

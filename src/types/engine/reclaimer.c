@@ -42,8 +42,7 @@ struct cake__reclaimer {
     cake__agent_t agent; /* This must be the first member. */
     cake__db_t db;
     cake__txn_t txn;
-    bool has_one_type_per_key; /* Access to this member and the next one is atomic. */
-    bool sees_gaps;            /* The causal context had gaps when a lease arrived, and may still have them. */
+    bool has_one_type_per_key; /* Access to this member is atomic. */
     cake__list_t attached;     /* These databases write to the keyspace. */
     bool has_ended_writers;    /* A database has been detached. */
     cake_timer_t timer;
@@ -93,8 +92,10 @@ static void wake_after(cake__reclaimer_t *reclaimer, uint64_t delay_ms)
 static bool is_due(const cake__agent_t *agent, uint64_t before_ns)
 {
     const cake__reclaimer_t *reclaimer = (const cake__reclaimer_t *)agent;
-    return reclaimer->is_busy ||
-           (reclaimer->jobs.count > 0 && reclaimer->timer.is_armed && reclaimer->timer.deadline_ns < before_ns);
+    const bool may_compact = cake__replicas_understand(reclaimer->db.store, CAKE__FEATURE_FORMAT_2);
+    const bool has_work =
+        reclaimer->jobs.count > (may_compact ? 0 : reclaimer->compactions) || !cake__list_is_empty(&reclaimer->stable);
+    return reclaimer->is_busy || (has_work && reclaimer->timer.is_armed && reclaimer->timer.deadline_ns < before_ns);
 }
 
 static size_t backlog_of(const cake__agent_t *agent)
@@ -181,36 +182,16 @@ static bool may_conflict(const cake__reclaimer_t *reclaimer, const cake__owner_t
            (!document.is_tombstone || (!is_string && cake__version_hlc(&document) > change->timestamp));
 }
 
-static bool is_new_lease_of_peer(const cake__owner_t *owner, const cake__key_change_t *change)
+void cake__reclaimer_check_lease(cake__reclaimer_t *reclaimer, const cake__owner_t *owner)
 {
-    return owner->role == CAKE__ROLE_LEASE && owner->kind == CAKE__KEY_STRING && !change->is_local &&
-           !change->is_delete;
-}
-
-static bool look_for_gaps(cake__reclaimer_t *reclaimer, const cake__held_t *keyspace)
-{
-    const bool has_gaps =
-        keyspace != NULL && cake__context_runs(keyspace->change != NULL ? cake__change_context(keyspace->change)
-                                                                        : cake__keyspace_context(keyspace)) > 0;
-    __atomic_store_n(&reclaimer->sees_gaps, has_gaps, __ATOMIC_RELAXED);
-    return has_gaps;
-}
-
-void cake__reclaimer_check_lease(cake__reclaimer_t *reclaimer, const cake__owner_t *owner,
-                                 const cake__key_change_t *change)
-{
-    if (is_new_lease_of_peer(owner, change) &&
-        look_for_gaps(reclaimer, cake__keyspace_get(reclaimer->db.store, reclaimer->db.name)))
-        wake_after(reclaimer, POLL_MS);
+    cake__record_key_t prefix;
+    if (cake__prefix_of(owner->kind, owner->key, &prefix))
+        (void)queue_job(reclaimer, JOB_COMPACTION, cake__record_bytes(&prefix), &reclaimer->unstable);
 }
 
 void cake__reclaimer_check_conflicts(cake__reclaimer_t *reclaimer, const cake__owner_t *owner,
                                      const cake__key_change_t *change, unsigned has)
 {
-    cake__record_key_t prefix;
-    if (is_new_lease_of_peer(owner, change) && (has & CAKE__HAS_PARTS(CAKE__KEY_STRING)) == 0 &&
-        cake__prefix_of(CAKE__KEY_STRING, owner->key, &prefix)) /* The TTL change may have raced with a delete. */
-        (void)queue_job(reclaimer, JOB_COMPACTION, cake__record_bytes(&prefix), &reclaimer->unstable);
     job_t *job = may_conflict(reclaimer, owner, change, has)
                      ? queue_job(reclaimer, JOB_CONFLICT, owner->key, &reclaimer->urgent)
                      : NULL;
@@ -279,7 +260,7 @@ static void run_job(cake__reclaimer_t *reclaimer, job_t *job)
     else if (job->name[0] == JOB_EXPIRY)
         finish_expiry(reclaimer, subject_of(job), job->running_stamp);
     else
-        job->has_more = cake__counter_compact(&reclaimer->txn, subject_of(job), &reclaimer->compaction);
+        job->has_more = cake__compact(&reclaimer->txn, subject_of(job), &reclaimer->compaction);
 }
 
 static bool is_permanent(int err)
@@ -487,7 +468,6 @@ static void run_next(void *arg)
     const uint64_t now_ns = cake__now_ns(store->env);
     if (keyspace == NULL && store->is_joined && !store->is_alone)
         reclaimer->scan_ns = cake__deadline_ns(store->env, SCAN_EVERY_MS);
-    const bool has_gaps = reclaimer->sees_gaps && look_for_gaps(reclaimer, keyspace);
     const bool is_scan_due = reclaimer->scan_kinds == NULL && now_ns >= reclaimer->scan_ns;
     const bool needs_barrier = is_scan_due || reclaimer->is_settling || !cake__list_is_empty(&reclaimer->unstable);
     if (keyspace != NULL && needs_barrier && now_ns >= reclaimer->barrier_ns)
@@ -496,7 +476,7 @@ static void run_next(void *arg)
         start_batch(reclaimer, keyspace);
     else if (reclaimer->scan_kinds != NULL)
         start_reading(reclaimer, read_scan_step, on_scan_step_read);
-    else if (needs_barrier || has_gaps)
+    else if (needs_barrier)
         wake_after(reclaimer, now_ns < reclaimer->barrier_ns ? BARRIER_GAP_MS : POLL_MS);
     else
         wake_after(reclaimer, (reclaimer->scan_ns - now_ns) / CAKE_NS_PER_MS + 1);
@@ -561,7 +541,6 @@ static int find_reclaimer(cake_store_t *store, const char *keyspace, cake__recla
         free_reclaimer(&reclaimer->agent);
         return CAKE_ENOMEM;
     }
-    (void)look_for_gaps(reclaimer, cake__keyspace_get(store, reclaimer->db.name));
     wake_after(reclaimer, 0);
     *out = reclaimer;
     return 0;
@@ -592,9 +571,4 @@ void cake__reclaimer_detach(cake__db_t *db)
 bool cake__reclaimer_has_one_type_per_key(const cake__reclaimer_t *reclaimer)
 {
     return __atomic_load_n(&reclaimer->has_one_type_per_key, __ATOMIC_RELAXED);
-}
-
-bool cake__reclaimer_sees_gaps(const cake__reclaimer_t *reclaimer)
-{
-    return __atomic_load_n(&reclaimer->sees_gaps, __ATOMIC_RELAXED);
 }

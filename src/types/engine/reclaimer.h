@@ -4,7 +4,7 @@
  *
  *      conflict     Concurrent writes have given a Redis key two types or two TTLs (conflicts.c).
  *      expiry       The TTL of a counter has run out for good (parts.c).
- *      compaction   A counter has resets, a TTL or shares of ended runs that may no longer be needed (compaction.c).
+ *      compaction   A key has resets, a TTL or shares of ended runs that may no longer be needed (compaction.c).
  *
  * Changes queue the jobs. A compaction waits behind a barrier until the records are causally stable. A scan of all
  * counters, at the start and then every few hours, finds garbage whose writer is gone or ran an older version. */
@@ -36,12 +36,8 @@ void cake__reclaimer_detach(struct cake__db *db);
 /* Returns whether the keyspace is being served as a Redis database. Any thread may call this function. */
 bool cake__reclaimer_has_one_type_per_key(const cake__reclaimer_t *reclaimer);
 
-/* Returns whether this node may have a lease but lack earlier writes of its writer. Any thread may call this. */
-bool cake__reclaimer_sees_gaps(const cake__reclaimer_t *reclaimer);
-
-/* Notes whether the change is a lease that has overtaken earlier writes. */
-void cake__reclaimer_check_lease(cake__reclaimer_t *reclaimer, const cake__owner_t *owner,
-                                 const cake__key_change_t *change);
+/* Queues a job for a lease that may have raced with the delete of its key. */
+void cake__reclaimer_check_lease(cake__reclaimer_t *reclaimer, const cake__owner_t *owner);
 /* Queues a job if the change may have caused a conflict. `has` are the key's directory bits before the change. */
 void cake__reclaimer_check_conflicts(cake__reclaimer_t *reclaimer, const cake__owner_t *owner,
                                      const cake__key_change_t *change, unsigned has);
@@ -67,7 +63,8 @@ typedef struct cake__compaction {
     bool may_fold;                 /* All replicas took part in the barrier, and no other node has our actor class. */
 } cake__compaction_t;
 
-/* Compacts the counter whose shares have this prefix. Returns whether more can be done after another barrier. */
-bool cake__counter_compact(cake__txn_t *txn, cake_slice_t prefix, const cake__compaction_t *compaction);
+/* Compacts the counter or collection whose parts have this prefix. Returns whether more can be done after another
+ * barrier. */
+bool cake__compact(cake__txn_t *txn, cake_slice_t prefix, const cake__compaction_t *compaction);
 
 #endif
