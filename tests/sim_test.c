@@ -271,6 +271,15 @@ static void sustained_load_passes(void **state)
         assert_int_equal(run(seeds[i], 1, NULL, &repairs), 0);
 }
 
+/* In these seeds, purging always met the reads of expired keys, and fell behind the sustained load. */
+static void purging_keeps_up(void **state)
+{
+    static const uint64_t seeds[] = {42001859, 42007967, 42012971};
+    uint64_t repairs = 0;
+    for (size_t i = 0; i < sizeof seeds / sizeof seeds[0]; i += CAKE_TEST_PART)
+        assert_int_equal(run(seeds[i], 1, NULL, &repairs), 0);
+}
+
 /* As `datacake sim --seed N` runs them. */
 static void seeds_of_whole_runs_that_once_failed_pass(void **state)
 {
@@ -309,6 +318,12 @@ static void seeds_of_whole_runs_that_once_failed_pass(void **state)
         {2945787628, "a node that still had an old document removed the newer TTL of a counter"},
         {3795262858, "the checker expected a counter that was set to survive a concurrent drop"},
         {3795262941, "a node that was catching up gave the shares of a string an outdated TTL"},
+        {39302444, "the checker did not notice that a duplicate node had acknowledged a write"},
+        {42003573, "a change in another keyspace delayed the purge of a collection tombstone"},
+        {42005222, "the checker waited for compactions that cannot run in a cluster of two versions"},
+        {42007575, "a node that had the TTL of a counter before its shares removed that TTL"},
+        {42012992, "a slow clock expired the first increment of a rate limiter before its EXPIRE"},
+        {42015644, "the same, on a fast network"},
     };
     for (size_t i = 0; i < sizeof found / sizeof found[0]; i++) {
         cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;
@@ -447,6 +462,7 @@ int main(void)
         cmocka_unit_test(faults_have_names),
         cmocka_unit_test(old_bugs_stay_away),
         cmocka_unit_test(sustained_load_passes),
+        cmocka_unit_test(purging_keeps_up),
         cmocka_unit_test(a_seed_gives_one_run),
         cmocka_unit_test(registers_are_used),
         cmocka_unit_test(repairs_pass),

@@ -1,5 +1,6 @@
 /* The state and the cost of a key depend on its live data, and not on what has happened to it before. */
 #include "resp/site_test.h"
+#include "store/documents/wipe.h"
 #include "store/reading/read.h"
 
 #include <datacake/types.h>
@@ -14,6 +15,13 @@ static void assert_everywhere(site_t *site, const char *line, const char *reply)
     converge(site);
     for (int id = 1; id <= NODES; id++)
         assert_answer(&site->clients[id], line, reply);
+}
+
+/* Sends a command, and gives the nodes that can be reached directly the time to receive its write. */
+static void send_and_replicate(site_t *site, int id, const char *line, const char *reply)
+{
+    assert_answer(&site->clients[id], line, reply);
+    run_for_ms(site, 150);
 }
 
 static void restart(site_t *site, int id)
@@ -187,6 +195,41 @@ static void resets_from_an_earlier_version_are_reclaimed(void **state)
     close_site(&site);
 }
 
+/* Version 0.2.0 writes no resets with a collection tombstone, so a continued share would bring old increments back. */
+static void a_clear_from_an_earlier_version_deletes_whole_shares(void **state)
+{
+    static const char key[] = "\xffwfcart\0\0";
+    const cake_edit_t clear = {.key = cake_key_bytes(key, sizeof key - 1),
+                               .value = CAKE__WIPE_VALUE,
+                               .len = strlen(CAKE__WIPE_VALUE),
+                               .ttl_ms = 1};
+    site_t site;
+    open_site(&site, 0, DATA);
+    send_and_replicate(&site, 3, "HINCRBY cart apples 10", ":10\r\n");
+    cluster_cut_off(&site.cluster, 3, true);
+    assert_int_equal(cake_store_write(site.cluster.members[1].store, "data", &clear, 1, NULL, NULL), 0);
+    run_for_ms(&site, 1000);
+    send_and_replicate(&site, 3, "HINCRBY cart apples 1", ":11\r\n");
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+/* The slow link lets both nodes compact before either hears of the other's compaction. */
+static void one_of_two_equal_resets_stays_while_it_is_needed(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    send_and_replicate(&site, 3, "INCRBY hits 10", ":10\r\n");
+    cake__world_slow_link(site.cluster.world, 1, 2, 400 * CAKE_NS_PER_MS);
+    cake__world_slow_link(site.cluster.world, 2, 1, 400 * CAKE_NS_PER_MS);
+    assert_answer(&site.clients[3], "INCR hits", ":11\r\n");
+    assert_answer(&site.clients[1], "DEL hits", ":1\r\n");
+    assert_answer(&site.clients[2], "DEL hits", ":1\r\n");
+    heal_and_expect(&site, 2);
+    assert_everywhere(&site, "GET hits", "$1\r\n1\r\n");
+    close_site(&site);
+}
+
 /* ---- restarts ---------------------------------------------------------------------------------------------------- */
 
 static void increment_in_several_runs(site_t *site, int runs)
@@ -241,6 +284,22 @@ static void closed_handles_do_not_add_shares(void **state)
     close_site(&site);
 }
 
+static void the_size_of_a_set_follows_a_repair(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    send_and_replicate(&site, 3, "SADD set a b", ":2\r\n");
+    send_and_replicate(&site, 3, "SCARD set", ":2\r\n");
+    cluster_cut_off(&site.cluster, 3, true);
+    send_and_replicate(&site, 1, "SREM set a", ":1\r\n");
+    run_for_ms(&site, 30000);
+    assert_int_equal(cake_store_forget(site.cluster.members[1].store, 3), 0);
+    run_for_ms(&site, 30000);
+    heal_and_expect(&site, 1);
+    assert_everywhere(&site, "SCARD set", ":1\r\n");
+    close_site(&site);
+}
+
 /* ---- TTLs -------------------------------------------------------------------------------------------------------- */
 
 /* Node 3 pushes the timestamps of node 1 past the expiry time, while node 1 still treats the keys as alive. */
@@ -259,13 +318,6 @@ static void a_write_before_the_expiry_time_expires_although_its_timestamp_is_lat
     assert_everywhere(&site, "EXISTS limit seen", ":0\r\n");
     heal_and_expect(&site, 1);
     close_site(&site);
-}
-
-/* Sends a command, and gives the nodes that can be reached directly the time to receive its write. */
-static void send_and_replicate(site_t *site, int id, const char *line, const char *reply)
-{
-    assert_answer(&site->clients[id], line, reply);
-    run_for_ms(site, 150);
 }
 
 static void a_ttl_that_arrives_before_its_key_is_kept(void **state)
@@ -320,6 +372,34 @@ static void a_limiter_expires_although_its_first_increment_has_expired(void **st
     send_and_replicate(&site, 1, "EXPIRE limiter 30", ":0\r\n");
     send_and_replicate(&site, 3, "INCR limiter", ":2\r\n");
     heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+static void an_expiry_waits_for_the_slowest_clock(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    cake__host_jump_clock(site.cluster.members[3].host, -20000);
+    run_for_ms(&site, 15000);
+    send_and_replicate(&site, 1, "INCR limiter\r\nEXPIRE limiter 1", ":1\r\n:1\r\n");
+    run_for_ms(&site, 10000);
+    send_and_replicate(&site, 3, "INCR limiter", ":2\r\n");
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+static void set_replaces_expired_increments_whose_ttl_was_extended_elsewhere(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    send_and_replicate(&site, 3, "INCRBY number 10\r\nEXPIRE number 2", ":10\r\n:1\r\n");
+    cluster_cut_off(&site.cluster, 3, true);
+    send_and_replicate(&site, 3, "EXPIRE number 3600", ":1\r\n");
+    run_for_ms(&site, 3000);
+    send_and_replicate(&site, 1, "SET number 100", "+OK\r\n");
+    send_and_replicate(&site, 3, "INCR number", ":11\r\n");
+    cluster_cut_off(&site.cluster, 3, false);
+    assert_everywhere(&site, "GET number", "$3\r\n101\r\n");
     close_site(&site);
 }
 
@@ -424,14 +504,19 @@ int main(void)
         cmocka_unit_test(deletes_of_old_counters_need_no_sync_session),
         cmocka_unit_test(a_new_ttl_after_an_old_expiry_needs_no_sync_session),
         cmocka_unit_test(resets_from_an_earlier_version_are_reclaimed),
+        cmocka_unit_test(a_clear_from_an_earlier_version_deletes_whole_shares),
+        cmocka_unit_test(one_of_two_equal_resets_stays_while_it_is_needed),
         cmocka_unit_test(restarts_do_not_add_shares),
         cmocka_unit_test(a_delete_that_races_with_folding_removes_all_increments),
         cmocka_unit_test(closed_handles_do_not_add_shares),
+        cmocka_unit_test(the_size_of_a_set_follows_a_repair),
         cmocka_unit_test(a_write_before_the_expiry_time_expires_although_its_timestamp_is_later),
         cmocka_unit_test(a_ttl_that_arrives_before_its_key_is_kept),
         cmocka_unit_test(the_ttl_of_a_deleted_collection_is_reclaimed),
         cmocka_unit_test(a_limiter_expires_although_its_first_increment_was_deleted),
         cmocka_unit_test(a_limiter_expires_although_its_first_increment_has_expired),
+        cmocka_unit_test(an_expiry_waits_for_the_slowest_clock),
+        cmocka_unit_test(set_replaces_expired_increments_whose_ttl_was_extended_elsewhere),
         cmocka_unit_test(a_map_that_was_emptied_in_c_loses_its_ttl),
         cmocka_unit_test(expired_members_stay_hidden_under_a_new_ttl),
         cmocka_unit_test(a_document_that_is_put_in_c_replaces_a_hash),

@@ -3,6 +3,7 @@
  * Each race has a key of its own, so one cluster runs all of them together. The nodes start with equal keys, are cut
  * off from each other, run one command each, and are then reconnected.
  *
+ * With CAKE_TEST_ALL_ORDERS=1, each scenario runs three times, so that each pair of nodes is reconnected first.
  * With CAKE_TEST_LOG=1, the test prints every violation.
  * ctest: no-tsan: it has one thread */
 #include "resp/clients_test.h"
@@ -269,9 +270,8 @@ static uint64_t count_leaked_records(trial_t *trial)
     return stats.live + stats.tombstones;
 }
 
-static void run_scenario(void **state)
+static void run_races(const scenario_t *scenario)
 {
-    const scenario_t *scenario = *state;
     trial_t *trial = calloc(1, sizeof *trial);
     unsigned violations = 0;
     assert_non_null(trial);
@@ -297,6 +297,17 @@ static void run_scenario(void **state)
     free(trial);
     assert_int_equal(violations, 0);
     assert_int_equal(leaked, 0);
+}
+
+static void run_scenario(void **state)
+{
+    scenario_t scenario = *(const scenario_t *)*state;
+    const int orders = getenv("CAKE_TEST_ALL_ORDERS") != NULL ? NODES : 1;
+    for (int order = 0; order < orders; order++) {
+        run_races(&scenario);
+        for (size_t i = 0; i < CAKE_COUNT_OF(scenario.first_link); i++)
+            scenario.first_link[i] = scenario.first_link[i] % NODES + 1;
+    }
 }
 
 int main(void)

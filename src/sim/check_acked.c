@@ -1,8 +1,8 @@
 /* Checker "acknowledged": at the moment when a write is acknowledged, as many disks as its level promises have it, or a
  * greater one. A refused write is on no disk. What was on two disks outlives the loss of one. */
 #include "sim/scenes.h"
-#include "store/replicas/peers.h"
 #include "store/documents/keyspace.h"
+#include "store/replicas/peers.h"
 
 #define EVERYWHERE UINT32_MAX
 

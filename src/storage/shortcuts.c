@@ -106,7 +106,7 @@ void cake__shortcuts_free(cake__shortcuts_t *shortcuts, const cake_alloc_t *allo
 void cake__shortcuts_fit(cake__shortcuts_t *shortcuts, size_t rows, const cake_alloc_t *alloc)
 {
     size_t had = shortcuts->lines == NULL ? 0 : shortcuts->mask + 1, lines = rows < ROWS_LEAST ? 0 : ROWS_LEAST / 4;
-    if (rows >= had / 4 && (rows <= had * 4 || had == LINES_MAX || lines == 0))
+    if (rows >= had + had / 2 && (rows <= had * 4 || had == LINES_MAX || lines == 0))
         return;
     while (lines != 0 && lines * 4 < rows && lines < LINES_MAX)
         lines *= 2;
