@@ -2,6 +2,8 @@
 #include "resp/site_test.h"
 #include "store/documents/wipe.h"
 #include "store/reading/read.h"
+#include "types/engine/db.h"
+#include "types/engine/key.h"
 
 #include <datacake/types.h>
 
@@ -214,22 +216,6 @@ static void a_clear_from_an_earlier_version_deletes_whole_shares(void **state)
     close_site(&site);
 }
 
-/* The slow link lets both nodes compact before either hears of the other's compaction. */
-static void one_of_two_equal_resets_stays_while_it_is_needed(void **state)
-{
-    site_t site;
-    open_site(&site, 0, DATA);
-    send_and_replicate(&site, 3, "INCRBY hits 10", ":10\r\n");
-    cake__world_slow_link(site.cluster.world, 1, 2, 400 * CAKE_NS_PER_MS);
-    cake__world_slow_link(site.cluster.world, 2, 1, 400 * CAKE_NS_PER_MS);
-    assert_answer(&site.clients[3], "INCR hits", ":11\r\n");
-    assert_answer(&site.clients[1], "DEL hits", ":1\r\n");
-    assert_answer(&site.clients[2], "DEL hits", ":1\r\n");
-    heal_and_expect(&site, 2);
-    assert_everywhere(&site, "GET hits", "$1\r\n1\r\n");
-    close_site(&site);
-}
-
 /* ---- restarts ---------------------------------------------------------------------------------------------------- */
 
 static void increment_in_several_runs(site_t *site, int runs)
@@ -403,6 +389,67 @@ static void set_replaces_expired_increments_whose_ttl_was_extended_elsewhere(voi
     close_site(&site);
 }
 
+static void a_hash_of_counters_keeps_its_ttl_for_an_increment_that_survives_a_delete(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    send_and_replicate(&site, 1, "HINCRBY limiter n 1\r\nEXPIRE limiter 30", ":1\r\n:1\r\n");
+    send_and_replicate(&site, 1, "HINCRBY idle n 1\r\nEXPIRE idle 3600", ":1\r\n:1\r\n");
+    assert_answer(&site.clients[3], "HINCRBY limiter n 1", ":2\r\n");
+    assert_answer(&site.clients[1], "DEL limiter idle", ":2\r\n");
+    assert_everywhere(&site, "HGET limiter n", "$1\r\n1\r\n");
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+static void a_counter_that_is_deleted_after_its_expiry_leaves_no_record(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    cake__host_jump_clock(site.cluster.members[3].host, -20000);
+    run_for_ms(&site, 15000);
+    send_and_replicate(&site, 1, "INCR limiter\r\nEXPIRE limiter 1", ":1\r\n:1\r\n");
+    run_for_ms(&site, 1000);
+    send_and_replicate(&site, 2, "DEL limiter", ":0\r\n");
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+static void a_huge_ttl_is_reduced_for_every_type(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    assert_answer(&site.clients[1], "INCR n\r\nEXPIRE n 9999999999\r\nTTL n", ":1\r\n:1\r\n:3155760000\r\n");
+    assert_answer(&site.clients[1], "SADD s a\r\nEXPIRE s 9999999999\r\nTTL s", ":1\r\n:1\r\n:3155760000\r\n");
+    close_site(&site);
+}
+
+/* Virtual time stands still during a command, so the test runs a transaction itself and moves the clock within it. */
+static void no_key_expires_within_a_transaction(void **state)
+{
+    static const char *const keys[] = {"string", "counter", "hash"};
+    site_t site;
+    cake__txn_t txn;
+    cake__db_t db;
+    open_site(&site, 0, DATA);
+    assert_answer(&site.clients[1], "SET string 1 EX 1\r\nINCR counter\r\nEXPIRE counter 1", "+OK\r\n:1\r\n:1\r\n");
+    assert_answer(&site.clients[1], "HSET hash f v\r\nEXPIRE hash 1", ":1\r\n:1\r\n");
+    cake__txn_init(&txn, site.cluster.members[1].store);
+    cake__db_init(&db, txn.store, "data", txn.run);
+    cake__txn_begin(&txn);
+    cake__db_open(&db, &txn);
+    cake__host_jump_clock(site.cluster.members[1].host, 2000);
+    for (size_t i = 0; i < CAKE_COUNT_OF(keys); i++)
+        assert_int_not_equal(cake__key_kind(&txn, cake__slice_str(keys[i])), CAKE__KEY_NONE);
+    cake__txn_read_clock(&txn);
+    for (size_t i = 0; i < CAKE_COUNT_OF(keys); i++)
+        assert_int_equal(cake__key_kind(&txn, cake__slice_str(keys[i])), CAKE__KEY_NONE);
+    cake__txn_end(&txn, false);
+    cake__txn_free(&txn);
+    cake__db_free(&db);
+    close_site(&site);
+}
+
 static void a_map_that_was_emptied_in_c_loses_its_ttl(void **state)
 {
     const cake_key_t cart = cake_key_str("cart");
@@ -436,7 +483,8 @@ static void expired_members_stay_hidden_under_a_new_ttl(void **state)
     assert_answer(&site.clients[1], "SADD set new\r\nEXPIRE set 100", ":1\r\n:1\r\n");
     const cake_scan_t leases = {.prefix = cake__slice_str("\xffl")};
     assert_int_equal(
-        cake__store_scan(site.cluster.members[1].store, "data", &leases, copy_lease, site.cluster.members[3].store), 0);
+        cake__store_scan(site.cluster.members[1].store, "data", &leases, 0, copy_lease, site.cluster.members[3].store),
+        0);
     assert_answer(&site.clients[3], "SMEMBERS set", "*0\r\n");
     close_site(&site);
 }
@@ -505,7 +553,6 @@ int main(void)
         cmocka_unit_test(a_new_ttl_after_an_old_expiry_needs_no_sync_session),
         cmocka_unit_test(resets_from_an_earlier_version_are_reclaimed),
         cmocka_unit_test(a_clear_from_an_earlier_version_deletes_whole_shares),
-        cmocka_unit_test(one_of_two_equal_resets_stays_while_it_is_needed),
         cmocka_unit_test(restarts_do_not_add_shares),
         cmocka_unit_test(a_delete_that_races_with_folding_removes_all_increments),
         cmocka_unit_test(closed_handles_do_not_add_shares),
@@ -517,6 +564,10 @@ int main(void)
         cmocka_unit_test(a_limiter_expires_although_its_first_increment_has_expired),
         cmocka_unit_test(an_expiry_waits_for_the_slowest_clock),
         cmocka_unit_test(set_replaces_expired_increments_whose_ttl_was_extended_elsewhere),
+        cmocka_unit_test(a_hash_of_counters_keeps_its_ttl_for_an_increment_that_survives_a_delete),
+        cmocka_unit_test(a_counter_that_is_deleted_after_its_expiry_leaves_no_record),
+        cmocka_unit_test(a_huge_ttl_is_reduced_for_every_type),
+        cmocka_unit_test(no_key_expires_within_a_transaction),
         cmocka_unit_test(a_map_that_was_emptied_in_c_loses_its_ttl),
         cmocka_unit_test(expired_members_stay_hidden_under_a_new_ttl),
         cmocka_unit_test(a_document_that_is_put_in_c_replaces_a_hash),

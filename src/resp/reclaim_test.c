@@ -37,6 +37,44 @@ static void a_cache_stays_full_while_a_replica_is_down(void **state)
     close_site(&site);
 }
 
+/* Node 3 has to receive the new keys before the repair tells it that its old keys are deleted. */
+static void a_full_replica_that_was_removed_catches_up(void **state)
+{
+    site_t site;
+    open_site(&site, LIMIT, DATA);
+    while (site.next_key < 1800)
+        write_new_keys(&site, 100, "SET @ " VALUE, "+OK\r\n");
+    cluster_wait(&site.cluster, cluster_is_equal, 10000);
+    cluster_cut_off(&site.cluster, 3, true);
+    for (site.next_key = 0; site.next_key < 1800;)
+        write_new_keys(&site, 100, "DEL @\r\nSET new@ " VALUE, ":1\r\n+OK\r\n");
+    run_for_ms(&site, 30000);
+    assert_int_equal(cake_store_forget(site.cluster.members[1].store, 3), 0);
+    run_for_ms(&site, 30000);
+    heal_and_expect(&site, 1800);
+    assert_int_equal(stats_of(&site, 3).fingerprint, stats_of(&site, 1).fingerprint);
+    close_site(&site);
+}
+
+static void caches_that_were_filled_apart_shrink_to_the_limit(void **state)
+{
+    site_t site;
+    char line[64];
+    open_site(&site, LIMIT, CACHE);
+    cluster_cut_off(&site.cluster, 3, true);
+    for (int i = 0; i < 1000; i++) {
+        snprintf(line, sizeof line, "SETRANGE key%d 999 x", i);
+        assert_answer(&site.clients[i % 2 == 0 ? 1 : 3], line, ":1000\r\n");
+    }
+    run_for_ms(&site, 30000);
+    cluster_cut_off(&site.cluster, 3, false);
+    run_for_ms(&site, 60000);
+    assert_true(cluster_is_equal(&site.cluster));
+    for (int id = 1; id <= NODES; id++)
+        assert_in_range(live_bytes_of(&site, id), LIMIT / 2, LIMIT);
+    close_site(&site);
+}
+
 /* The keys of sets are evicted within the write that needs the room, because these writes leave no time for a round. */
 static void a_cache_of_sets_accepts_every_write(void **state)
 {
@@ -318,6 +356,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_cache_of_tiny_values_stays_full),
         cmocka_unit_test(a_cache_stays_full_while_a_replica_is_down),
+        cmocka_unit_test(a_full_replica_that_was_removed_catches_up),
+        cmocka_unit_test(caches_that_were_filled_apart_shrink_to_the_limit),
         cmocka_unit_test(a_cache_of_sets_accepts_every_write),
         cmocka_unit_test(expired_hashes_are_freed_while_a_replica_is_down),
         cmocka_unit_test(many_expired_hashes_are_freed_without_a_memory_limit),

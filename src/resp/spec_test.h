@@ -7,7 +7,8 @@
  *   2. An increment comes after every concurrent command that overwrites or deletes its number. An increment therefore
  *      counts unless the overwrite had seen it.
  *   3. A write of another type replaces the key, where Redis would report WRONGTYPE, because its node has accepted it.
- *   4. An increment that outlives a concurrent DEL of a string may keep the TTL of that string.
+ *   4. A write that outlives a concurrent DEL of a string, or of a hash that has only been incremented, may keep the
+ *      TTL of that key.
  *   5. An expiry time that passes before the nodes have exchanged the commands may take effect between the commands.
  *
  * For example, a counter is 5. Node 1 runs DEL while node 2 runs INCR. Rule 2 leaves only the order DEL, INCR, so the
@@ -110,12 +111,19 @@ static inline bool spec_keeps_increments(const spec_command_t *const *order, siz
     return true;
 }
 
+/* In these tests, a hash field is 1 only if a single increment has created it. */
+static inline bool spec_is_hash_of_counters(spec_key_t key)
+{
+    return key.type == SPEC_HASH && key.slots[0] <= 1 && key.slots[1] <= 1;
+}
+
 /* Runs the commands in this order, and returns whether that can give the result. The short expiry time passes after
  * `before_expiry` commands. It never passes if that number is above `count`. */
 static inline bool spec_order_gives(spec_key_t key, const spec_command_t *const *order, size_t count,
                                     size_t before_expiry, spec_key_t result)
 {
     spec_ttl_t deleted_ttl = key.type == SPEC_STRING ? key.ttl : SPEC_NO_TTL;
+    const spec_ttl_t hash_ttl = spec_is_hash_of_counters(key) ? key.ttl : SPEC_NO_TTL;
     bool is_deleted = false;
     for (size_t i = 0; i < count; i++) {
         key = spec_apply(i >= before_expiry ? spec_expire(key) : key, order[i]);
@@ -124,6 +132,8 @@ static inline bool spec_order_gives(spec_key_t key, const spec_command_t *const 
     }
     spec_key_t with_old_ttl = key;
     with_old_ttl.ttl = is_deleted && key.type == SPEC_STRING ? deleted_ttl : key.ttl;
+    if (is_deleted && key.type == SPEC_HASH && hash_ttl != SPEC_NO_TTL)
+        with_old_ttl.ttl = hash_ttl;
     if (before_expiry <= count)
         return spec_equal(spec_expire(key), result) || spec_equal(spec_expire(with_old_ttl), result);
     return spec_equal(key, result) || spec_equal(with_old_ttl, result);

@@ -66,6 +66,7 @@ typedef struct memory {
     cake_storage_t base;
     cake_alloc_t alloc;
     cake__usage_t usage;
+    bool may_overdraw; /* Only the writer uses this. */
     cake__rwlock_t lock;
     cake__map_t names;
     cake__tree_t metas;
@@ -470,7 +471,7 @@ static int apply(memory_t *memory, const cake_batch_t *batch, leftover_t **lefto
         peak = cake__max_u64(peak, cake__usage_charged(&memory->usage));
     }
     bool last_failed = err != 0;
-    if (err == 0 && !cake__usage_allows(&before, &memory->usage, peak, batch))
+    if (err == 0 && !cake__usage_allows(&before, &memory->usage, peak, batch, memory->may_overdraw))
         err = CAKE_ENOSPC;
     if (err == 0)
         return 0;
@@ -585,6 +586,12 @@ bool cake__memory_has_tombstones(cake_storage_t *storage, unsigned percent)
 {
     const cake__usage_t usage = usage_of(storage);
     return cake__usage_has_tombstones(&usage, percent);
+}
+
+void cake__memory_allow_overdraft(cake_storage_t *storage, bool is_allowed)
+{
+    if (is_in_memory(storage))
+        memory_of(storage)->may_overdraw = is_allowed;
 }
 
 void cake__memory_prefetch(cake_storage_t *storage, cake_slice_t name, const cake_slice_t *keys, size_t count)

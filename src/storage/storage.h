@@ -56,6 +56,8 @@ static inline uint64_t cake__row_overhead(cake_slice_t key)
 /* Returns whether this is an in-memory backend with a limit, whose tombstones use more than this percentage of their
  * budget. */
 bool cake__memory_has_tombstones(cake_storage_t *storage, unsigned percent);
+/* Lets the following batches of an in-memory backend exceed its limit (usage.c). Only the writer may call this. */
+void cake__memory_allow_overdraft(cake_storage_t *storage, bool is_allowed);
 /* These keys will be asked for soon: the processor fetches their rows side by side, not one after another. Does
  * nothing unless this is the storage in memory. */
 void cake__memory_prefetch(cake_storage_t *storage, cake_slice_t keyspace, const cake_slice_t *keys, size_t count);

@@ -76,15 +76,23 @@ static bool only_deletes(const cake_batch_t *batch)
 /* A batch that puts a row and erases it again is the store's test for free space, so its peak counts.
  *
  * A delete can use space before it frees any: deleting a collection adds a tombstone, and the elements follow later.
- * A batch of deletes may therefore exceed the limit by a sixteenth, or a full backend would stay full. */
+ * A batch of deletes may therefore exceed the limit by a sixteenth, or a full backend would stay full.
+ *
+ * A replica that is catching up can receive all new data before it learns which of its old data is deleted. It may
+ * therefore hold the data and the tombstones of two replicas, or a full replica could never catch up. */
 bool cake__usage_allows(const cake__usage_t *before, const cake__usage_t *after, uint64_t peak,
-                        const cake_batch_t *batch)
+                        const cake_batch_t *batch, bool may_overdraw)
 {
     bool is_unchanged = after->bytes == before->bytes && after->tombstone_bytes == before->tombstone_bytes;
     uint64_t charge = is_unchanged ? peak : cake__usage_charged(after), limit = after->max_bytes;
     if (limit == 0 || charge <= limit || charge <= cake__usage_charged(before))
         return true;
-    return charge <= limit + limit / 16 && only_deletes(batch);
+    const uint64_t overdraft = 2 * limit + after->tombstone_budget;
+    if (may_overdraw)
+        return charge <= overdraft;
+    const bool is_overdrawn = cake__usage_charged(before) > limit + limit / 16;
+    return charge <= (is_overdrawn ? overdraft : limit) + limit / 16 &&
+           (only_deletes(batch) || (is_overdrawn && batch->write_count == 0));
 }
 
 bool cake__usage_has_tombstones(const cake__usage_t *usage, unsigned percent)

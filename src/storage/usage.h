@@ -31,7 +31,7 @@ uint64_t cake__usage_charged(const cake__usage_t *usage);
 /* Returns whether a batch may change the usage from `before` to `after`. `peak` is the highest charge that was reached
  * in the middle of the batch. */
 bool cake__usage_allows(const cake__usage_t *before, const cake__usage_t *after, uint64_t peak,
-                        const cake_batch_t *batch);
+                        const cake_batch_t *batch, bool may_overdraw);
 
 /* Returns whether there is a limit, and the tombstones use more than this percentage of their budget. */
 bool cake__usage_has_tombstones(const cake__usage_t *usage, unsigned percent);

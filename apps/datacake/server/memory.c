@@ -12,10 +12,6 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
-#define SHRUNK_RECORDS_LEAST 20000u
-#define TRIMS                6u
-#define TRIM_EVERY_CALLS     15u
-
 /* A debugger's breakpoints are private changes to code, which would be given back, too. */
 static bool is_traced(void)
 {
@@ -52,23 +48,4 @@ void memory_release_start(void)
     malloc_trim(0);
     if (!is_traced())
         (void)dl_iterate_phdr(release_segments, NULL);
-}
-
-/* malloc_trim locks the heap while it runs, so it is called only after a large decrease has ended. The call is repeated
- * a few times, because more pages become free as the remaining records are replaced. */
-void memory_release_after_shrinking(memory_watch_t *watch, cake_store_t *store)
-{
-    cake_store_stats_t stats;
-    if (cake_store_stats(store, &stats) != 0)
-        return;
-    const uint64_t records = stats.live + stats.tombstones;
-    const bool has_shrunk = records + SHRUNK_RECORDS_LEAST <= watch->peak && records <= watch->peak / 4 * 3;
-    const bool is_finished = has_shrunk && records >= watch->previous;
-    if (is_finished)
-        watch->calls_left = TRIMS * TRIM_EVERY_CALLS;
-    if (watch->calls_left > 0 && watch->calls_left-- % TRIM_EVERY_CALLS == 0)
-        malloc_trim(0);
-    if (is_finished || records > watch->peak)
-        watch->peak = records;
-    watch->previous = records;
 }

@@ -636,7 +636,6 @@ static int wait_for_end(server_t *server, const sigset_t *signals)
     const struct timespec second = {.tv_sec = 1};
     struct timespec look = {.tv_nsec = LOOK_FIRST_NS}; /* a start of ten seconds may be told of a little late */
     watch_t watch = {.ready_ms = monotonic_ms()};
-    memory_watch_t memory = {0};
     uint64_t certificates_ms = 0; /* when to look next */
     for (;;) {
         int received = sigtimedwait(signals, NULL, watch.was_ready ? &second : &look);
@@ -659,8 +658,6 @@ static int wait_for_end(server_t *server, const sigset_t *signals)
         if (cake_node_is_duplicate(server->node))
             return fail_duplicate(server);
         look_whether_ready(server, &watch);
-        if (watch.was_ready)
-            memory_release_after_shrinking(&memory, server->store);
     }
 }
 

@@ -371,7 +371,7 @@ void cake__turn_in_step(cake__resp_client_t *client)
     outcome_t outcome = DONE;
     if (step->now_ns >= step->until_ns)
         return;
-    server->txn.now_ms = cake__wall_ms(server->store->env);
+    cake__txn_read_clock(&server->txn);
     for (size_t i = 0, seen = 0; outcome == DONE && i < TURN_COMMANDS && step->now_ns < until_ns; i++) {
         if (client->at >= seen)
             seen = look_ahead(client);

@@ -87,8 +87,11 @@ bool cake__word_deadline(cake__resp_call_t *call, cake_slice_t word, cake__time_
     if (!cake__word_integer(call, word, unix_ms))
         return false;
     if (*unix_ms >= least && !__builtin_mul_overflow(*unix_ms, scale, unix_ms) &&
-        !__builtin_add_overflow(*unix_ms, from, unix_ms))
+        !__builtin_add_overflow(*unix_ms, from, unix_ms)) {
+        const int64_t latest_ms = (int64_t)(call->txn->now_ms + CAKE_TTL_MAX_MS);
+        *unix_ms = *unix_ms < latest_ms ? *unix_ms : latest_ms;
         return true;
+    }
     const cake__command_name_t name = cake__command_name(call);
     cake__reply_error(&call->reply, "ERR invalid expire time in '%s' command", name.text);
     return false;

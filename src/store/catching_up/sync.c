@@ -6,6 +6,7 @@
  *   open  hail, keyspace string, HELLO          next  hail, session u64, token u64, has_compare u8, COMPARE
  *   answer to both  hail, parts u8, WELCOME?, CHUNK?, COMPARED?, FIN? (serve.c) */
 #include "rpc/stall.h"
+#include "storage/storage.h"
 #include "store/catching_up/reissues.h"
 #include "store/catching_up/session_wire.h"
 #include "store/catching_up/want.h"
@@ -206,7 +207,8 @@ static void on_step(void *arg)
         return;
     }
     pull->task.bytes = cake_reply_body(pull->reply).len;
-    pull->task.is_apart = pull->answer.has_compared || cake__reissues_come(&pull->answer);
+    pull->task.may_overdraw = cake__memory_limit(pull->task.keyspace->store->storage) != 0;
+    pull->task.is_apart = pull->task.may_overdraw || pull->answer.has_compared || cake__reissues_come(&pull->answer);
     cake__lane_submit(pull->keyspace->lane, &pull->task);
 }
 

@@ -36,8 +36,7 @@ cake_doc_t *cake__value_doc(const cake_alloc_t *alloc, const cake_record_t *reco
     return cake_doc_new(alloc, value->key, value->value, record->hlc, dot);
 }
 
-/* Deadlines up to here are over. */
-static uint64_t over_ms(const cake_store_t *store)
+uint64_t cake__expiry_now_ms(const cake_store_t *store)
 {
     uint64_t *last = &store->expiry->last_ms, known = __atomic_load_n(last, __ATOMIC_RELAXED);
     uint64_t wall_ms = cake__wall_ms(store->env);
@@ -50,7 +49,7 @@ static uint64_t over_ms(const cake_store_t *store)
 bool cake__is_over(const cake_store_t *store, uint64_t expires_ms)
 {
     uint64_t *last = &store->expiry->last_ms;
-    if (expires_ms == 0 || expires_ms > over_ms(store))
+    if (expires_ms == 0 || expires_ms > cake__expiry_now_ms(store))
         return false;
     uint64_t known = __atomic_load_n(last, __ATOMIC_RELAXED);
     while (known < expires_ms &&
@@ -63,7 +62,7 @@ void cake__expiry_advance_clock(const cake_store_t *store)
 {
     cake_clock_t *clock = cake_node_clock(store->node);
     uint64_t known = __atomic_load_n(&store->expiry->last_ms, __ATOMIC_RELAXED);
-    if (known > cake_hlc_unix_ms(cake_clock_last(clock)) && known <= over_ms(store))
+    if (known > cake_hlc_unix_ms(cake_clock_last(clock)) && known <= cake__expiry_now_ms(store))
         cake_clock_advance(clock, cake_hlc_from_parts(known, 0));
 }
 
@@ -342,7 +341,7 @@ static uint64_t find_over(const cake__held_t *keyspace, const cake_record_t *rec
 {
     const cake_store_t *store = keyspace->store;
     const cake__expiry_t *expiry = store->expiry;
-    uint64_t until_ms = over_ms(store);
+    uint64_t until_ms = cake__expiry_now_ms(store);
     for (size_t at = 0;;) {
         bool has_come = at < expiry->count && expiry->deadlines[at].at / 2 <= until_ms;
         const cake__deadline_t *deadline = &expiry->deadlines[has_come ? at : 0];

@@ -37,6 +37,13 @@ cake_doc_t *cake__value_doc(const cake_alloc_t *alloc, const cake_record_t *reco
 /* By the time of day. What was over stays so if the clock is put back by up to a second. If it was more wrong, what it
  * has ended may be read until its tombstone is dropped. */
 bool cake__is_over(const cake_store_t *store, uint64_t expires_ms);
+/* Returns the time up to which expiry times are over. */
+uint64_t cake__expiry_now_ms(const cake_store_t *store);
+/* Works like cake__is_over, as of an earlier result of cake__expiry_now_ms. The value 0 stands for the current time. */
+static inline bool cake__was_over(const cake_store_t *store, uint64_t expires_ms, uint64_t as_of_ms)
+{
+    return (as_of_ms == 0 || expires_ms <= as_of_ms) && cake__is_over(store, expires_ms);
+}
 /* Returns the latest expiry time that has been found to be over, or 0. */
 static inline uint64_t cake__expiry_last_ms(const cake_store_t *store)
 {

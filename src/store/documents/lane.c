@@ -8,6 +8,7 @@
  * same time. That is safe: the stamps are below a bound that is durable already, and the dots are never used again,
  * whether the process dies (each run has its own actor) or the batch fails (abort_keyspace). */
 
+#include "storage/storage.h"
 #include "store/documents/lane.h"
 
 #include "crdt/clearing.h"
@@ -71,6 +72,7 @@ static int stage_tasks(cake__commit_lane_t *lane)
             break;
         }
         cake__list_push_back(&lane->batch, link);
+        lane->may_overdraw = task->may_overdraw;
         count++;
         bytes += task->bytes;
         if (err == 0 && task->keyspace != NULL)
@@ -320,6 +322,7 @@ static void run_batch(void *arg)
     cake_storage_t *storage = lane->store->storage;
     cake_batch_t batch = {lane->index, lane->writes, lane->write_count, lane->metas, lane->meta_count};
     lane->result = fill_reissued(lane);
+    cake__memory_allow_overdraft(storage, lane->may_overdraw);
     if (lane->result == 0 && (batch.write_count > 0 || batch.meta_count > 0))
         lane->result = storage->ops->write(storage, &batch);
     if (lane->caller_err != NULL)

@@ -41,6 +41,7 @@ struct cake__commit_lane {
     cake__buf_t reissued;   /* keys and values of our own records that get new dots (rule 5) */
     cake_hlc_t clock_bound; /* written with this batch; 0: none */
     bool raises_format;     /* This batch changes the stored data to format 2. */
+    bool may_overdraw;      /* This batch may exceed a memory limit. */
     bool has_reissued;      /* this batch has such records */
     bool is_ahead;          /* it was given to peers before it was durable: they may have it, whatever becomes of it */
     bool has_failed;        /* the batch before this one did */

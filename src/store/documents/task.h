@@ -22,6 +22,7 @@ typedef struct cake__task {
     size_t row_count;
     const cake__origin_t *origin; /* of its writes; NULL: this node */
     bool is_apart;                /* gets a batch of its own */
+    bool may_overdraw;            /* The batch may exceed a memory limit. This requires is_apart. */
 } cake__task_t;
 
 /* Key and value of a staged record, whose tag points here (cake__staged_t). Valid until the task's finish. */

@@ -71,7 +71,8 @@ typedef struct {
     size_t count, at;
 } fetch_t;
 
-static bool is_hidden(const cake_store_t *store, cake_hlc_t cleared_below, bool tells_wipes, const cake_row_t *row)
+static bool is_hidden(const cake_store_t *store, cake_hlc_t cleared_below, bool tells_wipes, uint64_t as_of_ms,
+                      const cake_row_t *row)
 {
     const cake__value_t value = cake__row_value(row);
     const cake_record_t record = cake__row_record(row);
@@ -79,7 +80,7 @@ static bool is_hidden(const cake_store_t *store, cake_hlc_t cleared_below, bool 
         return true;
     return cake__is_wipe(&value) || cake__lease_of(&value) != 0
                ? !tells_wipes
-               : value.expires && cake__is_over(store, cake__value_expires_ms(&value));
+               : value.expires && cake__was_over(store, cake__value_expires_ms(&value), as_of_ms);
 }
 
 static int on_row(void *arg, const cake_row_t *row)
@@ -90,10 +91,25 @@ static int on_row(void *arg, const cake_row_t *row)
     if (fetch->at == fetch->count)
         return CAKE_ECORRUPT;
     cake_doc_t **doc = &fetch->docs[fetch->at++];
-    if (row->is_tombstone || is_hidden(fetch->store, fetch->cleared_below, fetch->tells_wipes, row))
+    if (row->is_tombstone || is_hidden(fetch->store, fetch->cleared_below, fetch->tells_wipes, 0, row))
         return 0;
     *doc = cake_doc_new(NULL, row->key, row->value, row->hlc, row->dot);
     return *doc != NULL ? 0 : CAKE_ENOMEM;
+}
+
+static int read_doc(const cake_store_t *store, cake_slice_t keyspace, cake_slice_t key, uint64_t as_of_ms,
+                    cake_doc_t **doc)
+{
+    bool lacked_data = lacks_data(store);
+    cake_hlc_t cleared_below = cake__cleared_below(store, keyspace);
+    int err = store->storage->ops->get(store->storage, keyspace, key, doc);
+    if (err == 0 &&
+        (cake_doc_timestamp(*doc) < cleared_below || cake__was_over(store, cake_doc_expires(*doc), as_of_ms))) {
+        cake_doc_free(*doc);
+        *doc = NULL;
+        err = CAKE_ENOTFOUND;
+    }
+    return err_of(lacked_data, err, *doc == NULL);
 }
 
 /* Several documents are read by one call of the storage: so they are of one instant, and of a batch all or nothing is
@@ -101,19 +117,11 @@ static int on_row(void *arg, const cake_row_t *row)
 static int read_docs(const cake_store_t *store, cake_slice_t keyspace, const cake_slice_t *keys, size_t count,
                      bool tells_wipes, cake_doc_t **docs)
 {
+    if (count == 1 && !tells_wipes)
+        return read_doc(store, keyspace, keys[0], 0, docs);
     cake_storage_t *storage = store->storage;
     bool lacked_data = lacks_data(store);
     cake_hlc_t cleared_below = cake__cleared_below(store, keyspace);
-    if (count == 1 && !tells_wipes) {
-        int err = storage->ops->get(storage, keyspace, keys[0], &docs[0]);
-        if (err == 0 &&
-            (cake_doc_timestamp(docs[0]) < cleared_below || cake__is_over(store, cake_doc_expires(docs[0])))) {
-            cake_doc_free(docs[0]);
-            docs[0] = NULL;
-            err = CAKE_ENOTFOUND;
-        }
-        return err_of(lacked_data, err, docs[0] == NULL);
-    }
     cake_id_t *ids = cake__malloc(store->alloc, count * sizeof *ids);
     int err = ids == NULL ? CAKE_ENOMEM : 0;
     for (size_t i = 0; i < count && err == 0; i++)
@@ -370,11 +378,13 @@ bool cake__is_wipe_or_lease(cake_slice_t key)
     return kind == CAKE__WIPE_KIND || kind == CAKE__LEASE_KIND;
 }
 
-int cake__store_get_one(cake_store_t *store, cake_slice_t keyspace, cake_slice_t key, cake_doc_t **doc)
+int cake__store_get_one(cake_store_t *store, cake_slice_t keyspace, cake_slice_t key, uint64_t as_of_ms,
+                        cake_doc_t **doc)
 {
     *doc = NULL;
     count_reads(store, 1);
-    int err = read_docs(store, keyspace, &key, 1, cake__is_wipe_or_lease(key), doc);
+    int err = cake__is_wipe_or_lease(key) ? read_docs(store, keyspace, &key, 1, true, doc)
+                                          : read_doc(store, keyspace, key, as_of_ms, doc);
     return err == CAKE_ENOTFOUND ? 0 : err;
 }
 
@@ -386,6 +396,7 @@ typedef struct {
     cake_store_t *store;
     cake_slice_t keyspace;
     cake_hlc_t cleared_below;
+    uint64_t as_of_ms;
     cake_scan_t range; /* what is left of it */
     bool tells_wipes;
     cake_doc_fn fn;
@@ -412,7 +423,7 @@ static int on_scanned(void *arg, const cake_row_t *row)
         memcpy(scan->last, row->key.data, row->key.len);
         scan->last_len = row->key.len;
     }
-    if (is_hidden(scan->store, scan->cleared_below, scan->tells_wipes, row)) {
+    if (is_hidden(scan->store, scan->cleared_below, scan->tells_wipes, scan->as_of_ms, row)) {
         scan->hidden++;
         return 0;
     }
@@ -493,11 +504,13 @@ static int scan_elsewhere(scan_t *scan)
     return scan->err;
 }
 
-int cake__store_scan(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg)
+int cake__store_scan(cake_store_t *store, const char *keyspace, const cake_scan_t *range, uint64_t as_of_ms,
+                     cake_doc_fn fn, void *arg)
 {
     scan_t scan = {.store = store,
                    .keyspace = cake__slice_str(keyspace),
                    .range = *range,
+                   .as_of_ms = as_of_ms,
                    .tells_wipes = true,
                    .fn = fn,
                    .arg = arg};

@@ -98,9 +98,14 @@ static int check_once(cake_types_t *types, scan_fn scan)
     return err;
 }
 
+static int scan_in_work(cake_store_t *store, const char *keyspace, const cake_scan_t *range, cake_doc_fn fn, void *arg)
+{
+    return cake__store_scan(store, keyspace, range, 0, fn, arg);
+}
+
 int cake__types_check_in_work(cake_types_t *types)
 {
-    return check_once(types, cake__store_scan);
+    return check_once(types, scan_in_work);
 }
 
 static void ignore_result(const cake_result_t *result, int64_t value, void *arg)

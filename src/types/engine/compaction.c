@@ -273,9 +273,10 @@ bool cake__compact(cake__txn_t *txn, cake_slice_t prefix, const cake__compaction
     cake__parts_t parts;
     cake__counter_t counter;
     memcpy(record.data, prefix.data, prefix.len);
-    if (!cake__owner_of(prefix, &owner) || !cake__parts_are_left(txn, owner.kind, owner.key, &parts) ||
-        parts.is_expired)
+    if (!cake__owner_of(prefix, &owner) || !cake__parts_are_left(txn, owner.kind, owner.key, &parts))
         return false;
+    if (parts.is_expired) /* The expiry will not delete a reset that was written after the expiry time. */
+        return true;
     if (owner.kind != CAKE__KEY_STRING && owner.rest.len == 0)
         return compact_collection(&parts, compaction);
     cake__counter_open(&counter, &parts, &record);

@@ -6,7 +6,6 @@
  *
  * Only a process that has written one of the conflicting records acts. Programs may keep a document and a collection
  * under the same key in a keyspace that is not a Redis database, and serving that keyspace must not delete either. */
-#include "store/documents/expiry.h"
 #include "types/engine/counter.h"
 #include "types/engine/elements.h"
 #include "types/engine/reclaimer.h"
@@ -60,7 +59,7 @@ static void align_lease(const cake__string_t *string, contender_t *shares)
                             parts->lease_record.dot.actor != shares->conflict->actor;
         if ((shares->newest != 0 || parts->expires_ms != 0) && !may_be_ahead)
             cake__parts_set_expiry(parts, string->document.expires_ms);
-    } else if (expired_ms > CAKE__GONE_MS && cake__is_over(parts->txn->store, expired_ms) && !parts->is_expired) {
+    } else if (expired_ms > CAKE__GONE_MS && cake__txn_is_over(parts->txn, expired_ms) && !parts->is_expired) {
         const cake_hlc_t expired = cake_hlc_from_parts(expired_ms, 0);
         bool is_lease_older = parts->expires_ms == 0 || parts->lease_record.hlc < expired;
         if (shares->newest != 0 && shares->oldest < expired && is_lease_older && parts->txn->writes_format_2)

@@ -17,6 +17,7 @@ void cake__db_init(cake__db_t *db, cake_store_t *store, const char *keyspace, ui
     cake__directory_init(&db->directory, store->alloc, run);
     cake__buf_init(&db->late, store->alloc);
     cake__context_init(&db->seen, store->alloc);
+    cake__buf_init(&db->candidates, store->alloc);
     db->late.max = LATE_BYTES;
 }
 
@@ -26,6 +27,7 @@ void cake__db_free(cake__db_t *db)
         cake__reclaimer_detach(db);
     cake__directory_free(&db->directory);
     cake__buf_free(&db->late);
+    cake__buf_free(&db->candidates);
     cake__context_free(&db->seen);
 }
 
@@ -102,13 +104,24 @@ static void touch(cake__db_t *db, cake_slice_t record, bool is_delete, bool is_o
         db->late.err = CAKE_ENOMEM;
 }
 
+/* Returns whether a peer's change may have left the lease of this type without any parts. */
+static bool may_orphan_lease(const cake__db_t *db, const cake__directory_entry_t *entry, const cake__owner_t *owner,
+                             bool is_delete, cake__key_kind_t kind)
+{
+    const unsigned has = entry != NULL ? entry->has : 0;
+    if (owner->role == CAKE__ROLE_DOCUMENT)
+        return is_delete && (has & CAKE__HAS_SUMS) != 0 && (has & CAKE__HAS_LIFE(kind)) != 0;
+    return owner->role == CAKE__ROLE_LEASE && owner->kind == kind && !is_delete &&
+           (entry == NULL || (has & CAKE__HAS_PARTS(kind)) == 0 || entry->era != db->directory.era);
+}
+
 static void check_conflicts(cake__db_t *db, const cake__owner_t *owner, const cake__key_change_t *change)
 {
     const cake__directory_entry_t *entry = cake__directory_find(&db->directory, owner->key);
-    const bool may_be_empty =
-        entry == NULL || (entry->has & CAKE__HAS_PARTS(owner->kind)) == 0 || entry->era != db->directory.era;
-    if (owner->role == CAKE__ROLE_LEASE && !change->is_local && !change->is_delete && may_be_empty)
-        cake__reclaimer_check_lease(db->reclaimer, owner);
+    for (cake__key_kind_t kind = CAKE__KEY_STRING; kind <= CAKE__KEY_LIST && !change->is_local; kind++) {
+        if (may_orphan_lease(db, entry, owner, change->is_delete, kind))
+            cake__reclaimer_check_lease(db->reclaimer, kind, owner->key);
+    }
     cake__reclaimer_check_conflicts(db->reclaimer, owner, change, entry != NULL ? entry->has : 0);
 }
 

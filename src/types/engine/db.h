@@ -25,7 +25,8 @@ typedef struct cake__db {
     /* These members are used only by a cache with a memory limit (evictor.h). */
     struct cake__evictor *evictor;
     cake__cursor_t hand;
-    bool has_evicted; /* A key has been evicted since the hand was at the start. */
+    cake__buf_t candidates; /* The hand has passed these unused keys, which the next rounds evict. */
+    bool has_evicted;       /* A key has been evicted since the hand was at the start. */
 } cake__db_t;
 
 /* ---- on the event loop thread -------------------------------------------------------------------------------------*/

@@ -27,6 +27,7 @@ typedef struct {
     cake__parts_t *parts;
     cake__cursor_t cursor;
     cake_hlc_t as_of;
+    bool has_values; /* A deleted record was not a counter share. */
 } deletion_t;
 
 static bool delete_seen(void *arg, const cake__found_t *found)
@@ -37,6 +38,7 @@ static bool delete_seen(void *arg, const cake__found_t *found)
     cake_slice_t suffix = cake__element_suffix(parts, found->key);
     if (!cake__element_is_share(suffix, &suffix)) {
         cake__txn_delete(parts->txn, found->key);
+        deletion->has_values = true;
         return true;
     }
     cake__element_record_key(parts, suffix, &record);
@@ -53,20 +55,23 @@ static bool delete_older(void *arg, const cake__found_t *found)
     return true;
 }
 
-static void delete_records(cake__parts_t *parts, cake_hlc_t as_of, cake__found_fn fn)
+static void delete_records(deletion_t *deletion, cake__found_fn fn)
 {
-    deletion_t deletion = {.parts = parts, .as_of = as_of};
-    cake__txn_scan(parts->txn, &(cake__range_t){.prefix = cake__record_bytes(&parts->prefix), .keys_only = true},
-                   &deletion.cursor, fn, &deletion);
+    const cake__range_t range = {.prefix = cake__record_bytes(&deletion->parts->prefix), .keys_only = true};
+    cake__txn_scan(deletion->parts->txn, &range, &deletion->cursor, fn, deletion);
 }
 
+/* A collection that consists of counters keeps its TTL for concurrent increments, as a single counter does
+ * (cake__counter_delete_with_ttl). The other nodes remove the TTL if no increment has survived. */
 void cake__elements_delete_seen(cake__parts_t *parts)
 {
-    delete_records(parts, CAKE__PENDING, delete_seen);
-    cake__parts_set_expiry(parts, 0);
+    deletion_t deletion = {.parts = parts};
+    delete_records(&deletion, delete_seen);
+    if (deletion.has_values || !cake__parts_have_shares(parts) || !parts->txn->has_peers)
+        cake__parts_set_expiry(parts, 0);
 }
 
 void cake__elements_delete_older(cake__parts_t *parts, cake_hlc_t as_of)
 {
-    delete_records(parts, as_of, delete_older);
+    delete_records(&(deletion_t){.parts = parts, .as_of = as_of}, delete_older);
 }

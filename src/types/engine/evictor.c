@@ -33,7 +33,6 @@ struct cake__evictor {
     /* These members describe the current round. */
     cake__db_t *db; /* This is NULL between rounds. */
     cake__txn_t txn;
-    cake__buf_t keys;                 /* These are the candidates, as strings. */
     uint8_t hashes[8 * ROUND_KEYS];   /* The other nodes are asked about these hashes. */
     uint8_t are_used[ROUND_KEYS / 8]; /* Their replies are combined in this bitmap. */
     size_t key_count, calls;
@@ -286,7 +285,6 @@ static uint64_t excess_bytes(const cake__evictor_t *evictor)
 static void end_round(cake__evictor_t *evictor, bool goes_on)
 {
     evictor->db = NULL;
-    cake__buf_free(&evictor->keys);
     look_after(evictor, goes_on || evictor->ended != NULL ? 0 : TICK_MS);
 }
 
@@ -306,32 +304,33 @@ static void on_written(const cake_result_t *result, void *arg)
     end_round(evictor, result->err == 0);
 }
 
-/* Evicts unused candidates with an index from `first` up to `end`, until `lacking` bytes are freed. Returns how many
- * bytes are still lacking. */
-static uint64_t evict_candidates(cake__evictor_t *evictor, size_t first, size_t end, uint64_t lacking)
+/* A round usually needs only a few candidates, and leaves the rest for the next round. Every unused key is therefore
+ * evicted within one revolution of the hand, whatever its size and its position are. */
+static void evict_candidates(cake__evictor_t *evictor)
 {
-    cake__reader_t reader = cake__reader(evictor->keys.data, evictor->keys.len);
-    for (size_t i = 0; lacking > 0 && i < end; i++) {
+    cake__buf_t *candidates = &evictor->db->candidates;
+    cake__reader_t reader = cake__reader(candidates->data, candidates->len);
+    uint64_t lacking = excess_bytes(evictor);
+    for (size_t i = 0; lacking > 0 && i < evictor->key_count; i++) {
         const cake_slice_t key = cake__get_string(&reader, CAKE_KEY_MAX);
-        if (i < first || has_bit(evictor->are_used, i) || was_used(evictor, hash_of(evictor->db, key)))
-            continue;
-        lacking -= cake__min_u64(lacking, weigh_key(&evictor->txn, key));
-        evict(&evictor->txn, key);
+        const bool is_used = has_bit(evictor->are_used, i) || was_used(evictor, hash_of(evictor->db, key));
+        const uint64_t bytes = is_used ? 0 : weigh_key(&evictor->txn, key);
+        lacking -= cake__min_u64(lacking, bytes);
+        evictor->db->has_evicted |= !is_used; /* Another node may have evicted the key first. */
+        if (bytes > 0)
+            evict(&evictor->txn, key);
         cake__txn_release(&evictor->txn);
     }
-    return lacking;
+    const size_t left = cake__reader_left(&reader);
+    memmove(candidates->data, candidates->data + candidates->len - left, left);
+    candidates->len = left;
 }
 
-/* A round usually needs only a few of its candidates. It starts at a random one, or the last keys in the hand's order
- * would never be evicted. */
 static void evict_unused(cake__evictor_t *evictor)
 {
     cake__txn_t *txn = &evictor->txn;
-    if (begin_transaction(evictor) && evictor->ended == NULL) {
-        size_t first = (size_t)(cake__draw_u64(evictor->store->env) % evictor->key_count);
-        (void)evict_candidates(evictor, 0, first,
-                               evict_candidates(evictor, first, evictor->key_count, excess_bytes(evictor)));
-    }
+    if (begin_transaction(evictor) && evictor->ended == NULL)
+        evict_candidates(evictor);
     if (txn->err != 0 || txn->count == 0 || cake__txn_write(txn, CAKE_NONE, on_written, evictor) != 0) {
         cake__txn_end(txn, false);
         end_round(evictor, false);
@@ -352,6 +351,10 @@ static void on_answer(cake_reply_t *reply, void *arg)
 
 static void ask_others(cake__evictor_t *evictor)
 {
+    cake__reader_t keys = cake__reader(evictor->db->candidates.data, evictor->db->candidates.len);
+    for (evictor->key_count = 0; cake__reader_left(&keys) > 0; evictor->key_count++)
+        cake__store_le(evictor->hashes + 8 * evictor->key_count,
+                       hash_of(evictor->db, cake__get_string(&keys, CAKE_KEY_MAX)), 8);
     const cake_slice_t question = cake__slice(evictor->hashes, 8 * evictor->key_count);
     memset(evictor->are_used, 0, sizeof evictor->are_used);
     for (cake__peer_view_t view = {0}; cake__store_next_peer(evictor->store, &view);) {
@@ -365,22 +368,20 @@ static void ask_others(cake__evictor_t *evictor)
 static bool on_candidate(void *arg, cake_slice_t key, cake__key_kind_t kind)
 {
     cake__evictor_t *evictor = arg;
-    uint64_t hash = hash_of(evictor->db, key);
-    (void)kind;
-    if (was_used(evictor, hash))
+    if (was_used(evictor, hash_of(evictor->db, key)))
         return true;
-    cake__put_string(&evictor->keys, key);
-    cake__store_le(evictor->hashes + 8 * evictor->key_count, hash, 8);
+    cake__put_string(&evictor->db->candidates, key);
     return ++evictor->key_count < ROUND_KEYS;
 }
 
-/* Returns the next cache that has keys. A cache that is being swept is skipped, because it will soon free memory. */
+/* Returns the next cache that has keys. A cache that is being swept or synchronized is skipped, because it may soon free memory. */
 static cake__db_t *next_cache(cake__evictor_t *evictor)
 {
     for (size_t i = 0; i < evictor->cache_count; i++) {
         cake__db_t *db = evictor->caches[evictor->turn++ % evictor->cache_count];
         cake__held_t *keyspace = cake__keyspace_get(evictor->store, db->name);
-        if (keyspace != NULL && cake_orswot_live(keyspace->set) > 0 && !cake__wipes_are_taking(keyspace, UINT64_MAX))
+        if (keyspace != NULL && cake_orswot_live(keyspace->set) > 0 && keyspace->pull == NULL &&
+            !cake__wipes_are_taking(keyspace, UINT64_MAX))
             return db;
     }
     return NULL;
@@ -393,12 +394,15 @@ static void begin_round(cake__evictor_t *evictor)
         look_after(evictor, TICK_MS);
         return;
     }
+    cake__buf_t *candidates = &evictor->db->candidates;
     evictor->key_count = 0;
-    if (begin_transaction(evictor))
+    if (begin_transaction(evictor) && candidates->len == 0)
         move_hand(&evictor->txn, CAKE__STEP_RECORDS, on_candidate, evictor);
-    int err = evictor->txn.err != 0 ? evictor->txn.err : evictor->keys.err;
+    int err = evictor->txn.err != 0 ? evictor->txn.err : candidates->err;
     cake__txn_end(&evictor->txn, false);
-    if (err == 0 && evictor->key_count > 0)
+    if (err != 0)
+        cake__buf_clear(candidates);
+    if (candidates->len > 0)
         ask_others(evictor);
     else
         end_round(evictor, err == CAKE__PAUSED || (err == 0 && evictor->db->hand.len > 0));
@@ -455,7 +459,6 @@ int cake__evictor_start(cake_store_t *store, cake__db_t *const *caches, size_t c
     evictor->cache_count = count;
     cake__txn_init(&evictor->txn, store);
     evictor->txn.ignores_ranks = true;
-    cake__buf_init(&evictor->keys, store->alloc);
     evictor->bits = cake__min_u64(cake__max_u64(limit / 128 * 8, BITS_LEAST), BITS_MAX);
     evictor->periods[0] = evictor->periods[1] = cake__calloc(store->alloc, 2, evictor->bits / 8);
     const cake_rpc_service_t service = {SERVICE, methods, CAKE_COUNT_OF(methods), evictor, on_removed};

@@ -1,6 +1,5 @@
 #include "types/engine/parts.h"
 
-#include "store/documents/expiry.h"
 #include "types/engine/counter.h"
 
 /* A write this close to the end of a lease would probably be rejected as stale, so it renews the lease immediately. */
@@ -35,7 +34,7 @@ static void apply_lease(cake__parts_t *parts)
     const cake__lease_t *lease = &parts->lease;
     raise_cutoff(&parts->final, lease->floor, true);
     parts->current = parts->final;
-    parts->is_expired = parts->lease_record.hlc != CAKE__PENDING && cake__is_over(parts->txn->store, lease->ends_ms);
+    parts->is_expired = parts->lease_record.hlc != CAKE__PENDING && cake__txn_is_over(parts->txn, lease->ends_ms);
     parts->expires_ms = parts->is_expired ? 0 : lease->ends_ms;
     if (!parts->is_expired)
         return;

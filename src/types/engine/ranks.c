@@ -43,7 +43,7 @@ static bool refresh_index(cake__parts_t *parts, cake__rank_index_t *index)
         if (index->stale_count > 0) {
             reread_element(parts, cake__rank_index_last_stale(index));
             cake__rank_index_pop_stale(index);
-        } else if (cake__is_over(parts->txn->store, cake__rank_index_next_expiry(index, &suffix))) {
+        } else if (cake__txn_is_over(parts->txn, cake__rank_index_next_expiry(index, &suffix))) {
             reread_element(parts, suffix);
         } else {
             return true;
@@ -58,7 +58,7 @@ static bool is_index_valid(const cake__parts_t *parts)
     const cake__rank_index_t *index = parts->entry->index;
     return index != NULL && index->kind == parts->kind && index->cutoff == parts->current.written &&
            index->repairs == parts->txn->repairs &&
-           (index->expired_ms == 0 || cake__is_over(parts->txn->store, index->expired_ms));
+           (index->expired_ms == 0 || cake__txn_is_over(parts->txn, index->expired_ms));
 }
 
 bool cake__ranks_are_loaded(const cake__parts_t *parts)

@@ -182,10 +182,10 @@ static bool may_conflict(const cake__reclaimer_t *reclaimer, const cake__owner_t
            (!document.is_tombstone || (!is_string && cake__version_hlc(&document) > change->timestamp));
 }
 
-void cake__reclaimer_check_lease(cake__reclaimer_t *reclaimer, const cake__owner_t *owner)
+void cake__reclaimer_check_lease(cake__reclaimer_t *reclaimer, cake__key_kind_t kind, cake_slice_t key)
 {
     cake__record_key_t prefix;
-    if (cake__prefix_of(owner->kind, owner->key, &prefix))
+    if (cake__prefix_of(kind, key, &prefix))
         (void)queue_job(reclaimer, JOB_COMPACTION, cake__record_bytes(&prefix), &reclaimer->unstable);
 }
 

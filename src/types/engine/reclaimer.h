@@ -37,7 +37,7 @@ void cake__reclaimer_detach(struct cake__db *db);
 bool cake__reclaimer_has_one_type_per_key(const cake__reclaimer_t *reclaimer);
 
 /* Queues a job for a lease that may have raced with the delete of its key. */
-void cake__reclaimer_check_lease(cake__reclaimer_t *reclaimer, const cake__owner_t *owner);
+void cake__reclaimer_check_lease(cake__reclaimer_t *reclaimer, cake__key_kind_t kind, cake_slice_t key);
 /* Queues a job if the change may have caused a conflict. `has` are the key's directory bits before the change. */
 void cake__reclaimer_check_conflicts(cake__reclaimer_t *reclaimer, const cake__owner_t *owner,
                                      const cake__key_change_t *change, unsigned has);

@@ -28,7 +28,8 @@ static int on_doc(void *arg, const cake_doc_t *doc)
 
 static int scan_stored(const cake__txn_t *txn, const cake_scan_t *scan, cake_doc_fn fn, void *arg)
 {
-    return (txn->is_foreign ? cake_store_scan : cake__store_scan)(txn->store, txn->db->keyspace, scan, fn, arg);
+    return txn->is_foreign ? cake_store_scan(txn->store, txn->db->keyspace, scan, fn, arg)
+                           : cake__store_scan(txn->store, txn->db->keyspace, scan, txn->now_ms, fn, arg);
 }
 
 static void read_page(cake__txn_t *txn, const cake__range_t *range, cake_slice_t after, page_t *page)

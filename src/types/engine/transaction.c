@@ -2,6 +2,7 @@
 
 #include "types/engine/db.h"
 #include "storage/storage.h"
+#include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/lease.h"
@@ -37,12 +38,22 @@ void cake__txn_init(cake__txn_t *txn, cake_store_t *store)
     txn->run = cake__run_renew(store, cake__draw_u64(store->env));
 }
 
+void cake__txn_read_clock(cake__txn_t *txn)
+{
+    txn->now_ms = cake__expiry_now_ms(txn->store);
+}
+
+bool cake__txn_is_over(const cake__txn_t *txn, uint64_t expires_ms)
+{
+    return cake__was_over(txn->store, expires_ms, txn->now_ms);
+}
+
 void cake__txn_begin(cake__txn_t *txn)
 {
     CAKE_ASSERT(txn->db == NULL && txn->count == 0);
     txn->refused_ahead = txn->store->lanes->refused_ahead;
     txn->repairs = txn->store->documents->untold;
-    txn->now_ms = cake__wall_ms(txn->store->env);
+    cake__txn_read_clock(txn);
     txn->has_peers = txn->store->peers->count > 0;
     txn->writes_format_2 = cake__replicas_understand(txn->store, CAKE__FEATURE_FORMAT_2);
 }
@@ -179,7 +190,7 @@ static int read_stored(const cake__txn_t *txn, cake_slice_t key, cake_doc_t **do
 {
     const cake_key_t foreign_key = cake_key_bytes(key.data, key.len);
     if (!txn->is_foreign)
-        return cake__store_get_one(txn->store, txn->db->name, key, doc);
+        return cake__store_get_one(txn->store, txn->db->name, key, txn->now_ms, doc);
     if (cake__is_wipe_or_lease(key))
         return cake__store_get_with_wipes(txn->store, txn->db->keyspace, &foreign_key, 1, doc);
     int err = cake_store_get(txn->store, txn->db->keyspace, foreign_key, doc);

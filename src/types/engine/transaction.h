@@ -83,7 +83,7 @@ typedef struct cake__txn {
     const char *problem; /* If set, this message replaces the text of the error. */
 
     /* These members belong to the current command. */
-    uint64_t now_ms;
+    uint64_t now_ms;       /* Keys expire as of this time. It is 0 in a foreign transaction, which uses the clock. */
     bool may_pause;        /* The command has made no edit and is not nested in another command. */
     bool is_only_looking;  /* Reads do not count as use of a key (evictor.h). */
     const void *nonempty;  /* The command knows that the collection of this directory entry has elements. */
@@ -139,6 +139,9 @@ void cake__txn_fail(cake__txn_t *txn, int err);
 void cake__txn_refuse(cake__txn_t *txn, const char *problem);
 /* Returns false if the command cannot pause and has to continue. */
 bool cake__txn_pause(cake__txn_t *txn);
+/* Updates txn->now_ms. The time stands still between two calls, so no key expires within a MULTI or a script. */
+void cake__txn_read_clock(cake__txn_t *txn);
+bool cake__txn_is_over(const cake__txn_t *txn, uint64_t expires_ms);
 /* Returns a timestamp that is later than every write which this node has made or seen. */
 cake_hlc_t cake__txn_now(const cake__txn_t *txn);
 
