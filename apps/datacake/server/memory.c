@@ -12,6 +12,26 @@
 #include <sys/mman.h>
 #include <unistd.h>
 
+#ifdef HAVE_JEMALLOC
+#include <jemalloc/jemalloc.h>
+
+/* Tombstones pile up while a replica is down. The allocator of glibc then keeps spreading new records over the enlarged
+ * heap, whereas jemalloc fills the lowest pages first and returns the others to the system. */
+__attribute__((visibility("default"))) const char *malloc_conf = "dirty_decay_ms:2000,max_background_threads:1";
+
+/* Without its background thread, jemalloc would return no memory while the node is idle. */
+static void release_heap(void)
+{
+    bool is_enabled = true;
+    (void)mallctl("background_thread", NULL, NULL, &is_enabled, sizeof is_enabled);
+}
+#else
+static void release_heap(void)
+{
+    malloc_trim(0);
+}
+#endif
+
 /* A debugger's breakpoints are private changes to code, which would be given back, too. */
 static bool is_traced(void)
 {
@@ -45,7 +65,7 @@ static int release_segments(struct dl_phdr_info *info, size_t size, void *arg)
 
 void memory_release_start(void)
 {
-    malloc_trim(0);
+    release_heap();
     if (!is_traced())
         (void)dl_iterate_phdr(release_segments, NULL);
 }
