@@ -1,5 +1,5 @@
 /* Simulated clusters: a fixed number of seeds with all faults, beginning with CAKE_SIM_FROM (in CI a number made of the
- * commit's hash), and seeds that have found bugs before.
+ * commit's hash), and seeds that have found bugs before. Short and sanitized builds run every tenth seed.
  * ctest: no-tsan slow sim: one thread; some hundred whole clusters */
 #include <setjmp.h>
 #include <stdarg.h>
@@ -248,7 +248,7 @@ static void a_seed_gives_one_run(void **state)
 
 static void old_bugs_stay_away(void **state)
 {
-    for (size_t i = 0; i < sizeof regressions / sizeof regressions[0]; i++) {
+    for (size_t i = 0; i < sizeof regressions / sizeof regressions[0]; i += CAKE_TEST_PART) {
         cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;
         uint64_t repairs = 0;
         assert_int_equal(cake_sim_faults_parse(regressions[i].faults, &options.faults), 0);
@@ -267,7 +267,7 @@ static void sustained_load_passes(void **state)
 {
     static const uint64_t seeds[] = {283, 1340, 2958};
     uint64_t repairs = 0;
-    for (size_t i = 0; i < sizeof seeds / sizeof seeds[0]; i++)
+    for (size_t i = 0; i < sizeof seeds / sizeof seeds[0]; i += CAKE_TEST_PART)
         assert_int_equal(run(seeds[i], 1, NULL, &repairs), 0);
 }
 
@@ -325,7 +325,7 @@ static void seeds_of_whole_runs_that_once_failed_pass(void **state)
         {42012992, "a slow clock expired the first increment of a rate limiter before its EXPIRE"},
         {42015644, "the same, on a fast network"},
     };
-    for (size_t i = 0; i < sizeof found / sizeof found[0]; i++) {
+    for (size_t i = 0; i < sizeof found / sizeof found[0]; i += CAKE_TEST_PART) {
         cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;
         uint64_t repairs = 0;
         if (run(found[i].seed, 1, &options, &repairs) != 0)
