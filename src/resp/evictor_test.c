@@ -97,7 +97,8 @@ static void a_single_node_evicts_its_own_counters(void **state)
         write_keys(&scene.clients[1], "INCRBY", "1", first, ":1\r\n");
         pass_ms(&scene, 50);
     }
-    assert_in_range(cake__memory_bytes(scene.cluster.members[1].storage), LIMIT / 4 * 3, LIMIT);
+    pass_ms(&scene, 1000); /* Only the background rounds bring the cache back to 90%. */
+    assert_in_range(cake__memory_bytes(scene.cluster.members[1].storage), LIMIT / 4 * 3, LIMIT / 10 * 9);
     scene_close(&scene);
 }
 
@@ -118,7 +119,7 @@ static void what_another_node_reads_stays(void **state)
     scene_t scene;
     scene_open(&scene, 2);
     assert_answer(&scene.clients[1], "HSET hot f 1\r\nHSET cold f 1\r\nINCR count", ":1\r\n:1\r\n:1\r\n");
-    /* Unused keys are evicted at random, so the cache is refilled often enough to reach all of them. */
+    /* The cache is refilled often enough for the clock hand to reach every unused key. */
     for (int first = 0; first < 30000; first += AT_ONCE) {
         write_keys(&scene.clients[1], "HSET", "f " VALUE, first, ":1\r\n");
         pass_ms(&scene, 1000);

@@ -330,6 +330,19 @@ static void the_ttl_of_a_deleted_collection_is_reclaimed(void **state)
     close_site(&site);
 }
 
+static void a_delete_that_has_not_seen_its_collection_leaves_no_ttl(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    assert_answer(&site.clients[1], "HSET session user ada\r\nRPUSH feed a", ":1\r\n:1\r\n");
+    run_for_ms(&site, 10);
+    assert_answer(&site.clients[3], "DEL session feed", ":0\r\n");
+    run_for_ms(&site, 10);
+    send_and_replicate(&site, 1, "EXPIRE session 3600\r\nEXPIRE feed 3600", ":1\r\n:1\r\n");
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
 static void a_limiter_expires_although_its_first_increment_was_deleted(void **state)
 {
     site_t site;
@@ -560,6 +573,7 @@ int main(void)
         cmocka_unit_test(a_write_before_the_expiry_time_expires_although_its_timestamp_is_later),
         cmocka_unit_test(a_ttl_that_arrives_before_its_key_is_kept),
         cmocka_unit_test(the_ttl_of_a_deleted_collection_is_reclaimed),
+        cmocka_unit_test(a_delete_that_has_not_seen_its_collection_leaves_no_ttl),
         cmocka_unit_test(a_limiter_expires_although_its_first_increment_was_deleted),
         cmocka_unit_test(a_limiter_expires_although_its_first_increment_has_expired),
         cmocka_unit_test(an_expiry_waits_for_the_slowest_clock),

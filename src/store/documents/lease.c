@@ -164,7 +164,7 @@ static void forget(ending_t *ending)
     cake__free(store->alloc, ending);
 }
 
-/* Many leases can be waiting, so each gets the space for its key only when it needs it. Returns false without memory. */
+/* Many leases can be waiting, so each gets space for its key only when necessary. Returns false without memory. */
 static bool reserve_key(ending_t *ending)
 {
     if (ending->wipe == NULL)

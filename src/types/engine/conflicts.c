@@ -86,8 +86,7 @@ static void delete_string(const cake__string_t *string, cake__counter_t *counter
 }
 
 /* Deletes the collections that lose, and returns the type that wins. */
-static cake__key_kind_t resolve_types(cake__txn_t *txn, const cake__conflict_t *conflict, bool has_document,
-                                      contender_t *all)
+static cake__key_kind_t resolve_types(cake__txn_t *txn, cake__conflict_t *conflict, bool has_document, contender_t *all)
 {
     cake__key_kind_t winner = CAKE__KEY_STRING;
     bool is_ours = conflict->is_document_ours;
@@ -99,6 +98,7 @@ static cake__key_kind_t resolve_types(cake__txn_t *txn, const cake__conflict_t *
         const cake_hlc_t as_of = cake__max_u64(conflict->document_version, kind == winner ? 0 : all[winner].newest);
         if (all[kind].newest == 0 || all[kind].oldest >= as_of)
             continue;
+        conflict->deleted |= CAKE__HAS_PARTS(kind);
         if (kind == winner && !has_document && !conflict->has_seen_all &&
             cake__elements_are_deleted_singly(&all[kind].parts))
             cake__elements_delete_older(&all[kind].parts, as_of);
@@ -109,7 +109,7 @@ static cake__key_kind_t resolve_types(cake__txn_t *txn, const cake__conflict_t *
     return is_ours ? winner : CAKE__KEY_STRING;
 }
 
-void cake__conflict_resolve(cake__txn_t *txn, cake_slice_t key, const cake__conflict_t *conflict)
+void cake__conflict_resolve(cake__txn_t *txn, cake_slice_t key, cake__conflict_t *conflict)
 {
     contender_t all[CAKE__KEY_LIST + 1], *shares = &all[CAKE__KEY_STRING];
     cake__string_t string;

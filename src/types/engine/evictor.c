@@ -161,12 +161,13 @@ static void on_question(cake_rpc_call_t *call, void *arg)
 static void move_hand(cake__txn_t *txn, size_t most, cake__key_fn fn, void *arg)
 {
     cake__db_t *db = txn->db;
+    const size_t candidate_bytes = db->candidates.len;
     cake__keys_walk(txn, &db->hand, most, 0, fn, arg);
     if (!db->hand.is_over)
         return;
     bool has_keys = db->hand.len > 0;
     db->hand = (cake__cursor_t){0};
-    if (has_keys && !db->has_evicted)
+    if (has_keys && !db->has_evicted && db->candidates.len == candidate_bytes)
         end_period(db->evictor);
     db->has_evicted = false;
 }
@@ -374,7 +375,8 @@ static bool on_candidate(void *arg, cake_slice_t key, cake__key_kind_t kind)
     return ++evictor->key_count < ROUND_KEYS;
 }
 
-/* Returns the next cache that has keys. A cache that is being swept or synchronized is skipped, because it may soon free memory. */
+/* Returns the next cache that has keys. A cache that is being swept or synchronized is skipped, because it may
+ * soon free memory. */
 static cake__db_t *next_cache(cake__evictor_t *evictor)
 {
     for (size_t i = 0; i < evictor->cache_count; i++) {

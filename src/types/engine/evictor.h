@@ -6,8 +6,8 @@
  *                  not used recently, without asking other nodes.
  *
  * "Recently" means in the current or the previous period. Each period has a bitmap that is indexed by the hash of a
- * key. A period ends when an eighth of the limit has been written, or when the hand has gone round without evicting a
- * key.
+ * key. A period ends when an eighth of the limit has been written, or when the hand has gone round without finding a
+ * key to evict.
  *
  * An evicted key is deleted. A concurrent write on another node may be deleted with it, as any key of a cache may be.
  *

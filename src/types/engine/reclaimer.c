@@ -301,6 +301,10 @@ static void end_batch(cake__reclaimer_t *reclaimer, int err)
         job_t *job = job_of(link);
         bool is_needed = job->is_due_again || job->has_more || (err != 0 && !is_permanent(err));
         job->is_running = job->is_due_again = job->has_more = false;
+        for (cake__key_kind_t kind = CAKE__KEY_HASH; kind <= CAKE__KEY_LIST; kind++) {
+            if ((job->conflict.deleted & CAKE__HAS_PARTS(kind)) != 0)
+                cake__reclaimer_check_lease(reclaimer, kind, subject_of(job));
+        }
         cake__list_remove(link);
         if (is_needed)
             cake__list_push_back(job->name[0] == JOB_COMPACTION ? &reclaimer->unstable : &reclaimer->urgent, link);

@@ -53,9 +53,10 @@ typedef struct cake__conflict {
     bool is_document_ours;        /* This process has written that version. */
     bool has_seen_all;            /* It was written on this node by another interface, which left the parts alone. */
     uint64_t actor;               /* This process writes the keyspace under this actor. */
+    unsigned deleted;             /* The job sets CAKE__HAS_PARTS here for each type of which it deletes elements. */
 } cake__conflict_t;
 
-void cake__conflict_resolve(cake__txn_t *txn, cake_slice_t key, const cake__conflict_t *conflict);
+void cake__conflict_resolve(cake__txn_t *txn, cake_slice_t key, cake__conflict_t *conflict);
 
 typedef struct cake__compaction {
     const cake__context_t *stable; /* These writes are causally stable. */
