@@ -195,7 +195,8 @@ CAKE_API void cake_storage_free(cake_storage_t *storage); /* the same, not inlin
  * meanwhile. A read begins at once, however long it is, and copies nothing. What is replaced or erased during a read is
  * freed when the read has ended, and does not count for max_bytes. Until then erasing needs memory, too.
  * A batch that only deletes may pass max_bytes by a sixteenth. Tombstones have a separate budget, which is max_bytes or
- * 16 MiB, whichever is larger. Only the tombstones beyond that budget count toward max_bytes.
+ * 16 MiB, whichever is larger. Only the tombstones beyond that budget count toward max_bytes. A store that is
+ * catching up with another replica may use twice the limit and twice the budget.
  *
  * max_footprint_bytes is an alternative to max_bytes. It also counts the memory that the process uses to index each
  * record, and it includes the tombstones, whose budget is a quarter of it. Setting both limits causes CAKE_EINVAL. */
