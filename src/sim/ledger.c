@@ -134,7 +134,7 @@ static bool may_empty_collection(const cake__act_t *act, const cake__act_t *end)
     if (act->kind == CAKE__ACT_DEL)
         return act->most > end->least && act->wall_ms <= latest_end_ms(end);
     return (act->kind == CAKE__ACT_PUT || act->kind == CAKE__ACT_EXTEND) && act->ttl_ms != 0 &&
-           latest_end_ms(act) >= cake_hlc_unix_ms(end->least) &&
+           latest_end_ms(act) >= cake__min_u64(end->wall_ms, cake_hlc_unix_ms(end->least)) &&
            cake_hlc_unix_ms(act->least) + act->ttl_ms <= latest_end_ms(end);
 }
 
