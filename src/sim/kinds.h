@@ -62,7 +62,7 @@ typedef struct cake__act {
     cake_hlc_t version;     /* EXTEND: of the document; 0: unknown */
     uint32_t number;        /* ADD, SET: which one of this counter */
     uint64_t saw;           /* SET, UNSET, END: a bit for each addition that its node knew */
-    cake_hlc_t knew;        /* ADD, SET: the last drop that its node knew, and what came after it */
+    cake_hlc_t knew;        /* ADD, SET, END: the last drop that its node knew, and what came after it */
     uint64_t wall_ms;       /* This was the wall clock of its node when the act was requested. */
     cake_hlc_t since;       /* ADD: the sum that its node keeps it in has not begun before */
 } cake__act_t;

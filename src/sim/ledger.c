@@ -138,6 +138,13 @@ static bool may_empty_collection(const cake__act_t *act, const cake__act_t *end)
            cake_hlc_unix_ms(act->least) + act->ttl_ms <= latest_end_ms(end);
 }
 
+/* Returns whether the act is a keyspace drop that the TTL change had not seen. Even with a lower timestamp,
+ * the drop deletes the key that the TTL was meant for, and a new key must not inherit that TTL. */
+static bool is_unseen_drop(const cake__act_t *act, const cake__act_t *end)
+{
+    return act->kind == CAKE__ACT_DROP && act->most > end->knew;
+}
+
 /* Ending, setting, clearing and emptying it, and dropping its keyspace, put the end off. */
 static bool may_be_put_off(const cake__ledger_t *ledger, const cake__act_t *end)
 {
@@ -148,7 +155,8 @@ static bool may_be_put_off(const cake__ledger_t *ledger, const cake__act_t *end)
                              : cake__is_one_whole(act->place, end->place) &&
                                    (act->kind == CAKE__ACT_END || act->kind == CAKE__ACT_CLEAR ||
                                     act->kind == CAKE__ACT_SET || act->kind == CAKE__ACT_UNSET);
-        if ((act != end && is_for_it && act->fate != CAKE__IS_REFUSED && act->most > end->least) ||
+        if ((act != end && is_for_it && act->fate != CAKE__IS_REFUSED &&
+             (act->most > end->least || is_unseen_drop(act, end))) ||
             may_empty_collection(act, end))
             return true;
     }
