@@ -55,7 +55,7 @@ function(cake_add_test test source label)
   if(simulated AND NOT threads)
     list(APPEND marks no-tsan)
   endif()
-  if(CAKE_SANITIZE OR CAKE_SHORT_TESTS) # Optimizing the code of a short test takes longer than running it.
+  if(CAKE_SHORT_TESTS) # Optimizing the code of a short test takes longer than running it.
     set_property(SOURCE ${source} APPEND PROPERTY COMPILE_OPTIONS -O0)
   endif()
   set(limit 600)
