@@ -2,8 +2,8 @@
 #ifndef CAKE_RESP_COMMAND_H
 #define CAKE_RESP_COMMAND_H
 
-#include "types/engine/key.h"
 #include "resp/protocol/reply.h"
+#include "types/engine/elements.h"
 
 #define CAKE__REDIS_VERSION "7.2.4" /* that clients are told */
 

@@ -193,12 +193,11 @@ void cake__listing_reply(const cake__listing_t *listing, const cake__reply_t *re
 
 void cake__entry_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, const cake__entry_t *entry)
 {
-    uint64_t sortable;
-    uint8_t score[sizeof sortable];
-    (void)cake__score_sortable(entry->score, &sortable);
-    cake__store_be(score, sortable, sizeof score);
-    const cake_slice_t value = kind == CAKE__KEY_SORTED ? cake__slice(score, sizeof score) : entry->value;
-    cake__element_put(txn, kind, key, entry->name, value, entry->expires_ms);
+    cake__parts_t parts;
+    if (kind != CAKE__KEY_SORTED)
+        cake__element_put(txn, kind, key, entry->name, entry->value, entry->expires_ms);
+    else if (cake__parts_open(txn, kind, key, &parts))
+        cake__elements_put_score(&parts, entry->name, entry->score, entry->expires_ms);
 }
 
 void cake__listing_store(const cake__listing_t *listing, cake__resp_call_t *call, cake__key_kind_t kind,

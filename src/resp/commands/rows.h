@@ -15,9 +15,9 @@
 #define COUNTED CAKE__COMMAND_COUNTED
 
 extern const cake__command_t cake__bit_rows[], cake__combine_rows[], cake__draw_rows[], cake__element_rows[],
-    cake__expiry_rows[], cake__geo_rows[], cake__key_rows[], cake__list_rows[], cake__pop_rows[], cake__range_rows[],
-    cake__refused_rows[], cake__scan_rows[], cake__score_rows[], cake__sort_rows[], cake__string_rows[],
-    cake__text_rows[];
+    cake__expiry_rows[], cake__geo_rows[], cake__hash_rows[], cake__set_rows[], cake__key_rows[], cake__list_rows[],
+    cake__pop_rows[], cake__range_rows[], cake__refused_rows[], cake__scan_rows[], cake__score_rows[],
+    cake__sort_rows[], cake__string_rows[], cake__text_rows[];
 
 /* Before the first item or behind the last one; returns how many there are then. _push: with its events (lists.c). */
 size_t cake__put_at_end(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count,

@@ -61,7 +61,9 @@ static void add_to_score(cake__resp_call_t *call, unsigned options, size_t at)
 static void set_scores(cake__resp_call_t *call, unsigned options, size_t first)
 {
     int64_t added = 0, changed = 0;
-    double score, old;
+    double score;
+    cake__parts_t set;
+    cake__element_t member;
     for (size_t i = first; i < call->count; i += 2) {
         if (!cake__word_double(call, call->words[i], &score))
             return;
@@ -70,13 +72,15 @@ static void set_scores(cake__resp_call_t *call, unsigned options, size_t first)
         return;
     if ((options & ONLY_OLD) == 0)
         cake__notify_new(call, call->words[1]);
-    for (size_t i = first; i < call->count; i += 2) {
+    const bool is_open = ((options & ONLY_OLD) != 0 ? cake__parts_find : cake__parts_open)(call->txn, CAKE__KEY_SORTED,
+                                                                                           call->words[1], &set);
+    for (size_t i = first; is_open && i < call->count; i += 2) {
         (void)cake__double_of(call->words[i], &score);
-        bool is_there = find(call, call->words[i + 1], &old);
+        const bool is_there = cake__elements_get(&set, call->words[i + 1], &member);
+        const double old = is_there ? cake__entry_of(CAKE__KEY_SORTED, &member).score : 0;
         if (!is_wanted(options, is_there, old, score))
             continue;
-        cake__entry_put(call->txn, CAKE__KEY_SORTED, call->words[1],
-                        &(cake__entry_t){.name = call->words[i + 1], .score = score});
+        cake__elements_put_score(&set, call->words[i + 1], score, 0);
         added += !is_there;
         changed += !is_there || score != old;
     }

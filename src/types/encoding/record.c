@@ -13,16 +13,20 @@ uint8_t cake__record_of(cake_kind_t kind)
 int cake__record_prefix(uint8_t kind, cake_slice_t key, size_t rest, cake__record_key_t *out)
 {
     const uint8_t *from = key.data;
-    size_t room = sizeof out->data - rest - 2;
-    *out = (cake__record_key_t){.data = {CAKE__RECORD_MARK, kind}, .len = 2};
+    const size_t room = sizeof out->data - rest - 2;
+    size_t len = 2;
+    out->data[0] = CAKE__RECORD_MARK;
+    out->data[1] = kind;
+    out->len = 0;
     for (size_t i = 0; i < key.len; i++) {
-        if (out->len + (from[i] == 0) >= room)
+        if (len + (from[i] == 0) >= room)
             return CAKE_EINVAL;
-        out->data[out->len++] = from[i];
+        out->data[len++] = from[i];
         if (from[i] == 0)
-            out->data[out->len++] = 0xff;
+            out->data[len++] = 0xff;
     }
-    out->len += 2; /* zero bytes */
+    out->data[len] = out->data[len + 1] = 0;
+    out->len = len + 2;
     return key.len == 0 ? CAKE_EINVAL : 0;
 }
 
@@ -33,15 +37,18 @@ bool cake__record_parse(uint8_t kind, cake_slice_t record, uint8_t *value_key, s
     size_t len = 0;
     if (record.len < 5 || record.len > CAKE_KEY_MAX || at[0] != CAKE__RECORD_MARK || at[1] != kind)
         return false;
-    for (at += 2; end - at >= 2 && (at[0] != 0 || at[1] != 0); at++) {
-        if (at[0] == 0 && at[1] != 0xff)
+    at += 2;
+    do { /* Each pass copies up to and including a zero byte, which is escaped or ends the key. */
+        const uint8_t *zero = memchr(at, 0, (size_t)(end - at));
+        if (zero == NULL || zero + 1 == end)
             return false;
-        value_key[len++] = at[0];
-        at += at[0] == 0;
-    }
-    if (end - at < 2 || len == 0)
+        memcpy(value_key + len, at, (size_t)(zero + 1 - at));
+        len += (size_t)(zero + 1 - at);
+        at = zero + 2;
+    } while (at[-1] == 0xff);
+    if (at[-1] != 0 || len == 1)
         return false;
-    *value_key_len = len;
-    *rest = cake__slice(at + 2, (size_t)(end - at) - 2);
+    *value_key_len = len - 1;
+    *rest = cake__slice(at, (size_t)(end - at));
     return true;
 }

@@ -28,6 +28,8 @@ void cake__baseline_encode(const cake__part_t *part, cake__buf_t *out)
 static size_t place_of(const cake__shares_t *shares, uint64_t run)
 {
     size_t low = 0, high = shares->count;
+    if (high > 0 && shares->items[high - 1]->part.run < run) /* A scan adds the shares in the order of their runs. */
+        return high;
     while (low < high) {
         size_t middle = (low + high) / 2;
         if (shares->items[middle]->part.run < run)

@@ -106,16 +106,28 @@ bool cake__element_read(cake__parts_t *parts, const cake__record_key_t *record, 
     }
 }
 
+bool cake__elements_get(cake__parts_t *parts, cake_slice_t name, cake__element_t *out)
+{
+    cake__record_key_t record;
+    const bool exists = record_of_name(parts, name, &record) && cake__element_read(parts, &record, out);
+    out->name = name;
+    return exists;
+}
+
+bool cake__elements_have(cake__parts_t *parts, cake_slice_t name)
+{
+    cake__element_t element;
+    const size_t held = parts->txn->read_count;
+    const bool exists = cake__elements_get(parts, name, &element);
+    cake__txn_release_to(parts->txn, held);
+    return exists;
+}
+
 bool cake__element_get(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name,
                        cake__element_t *out)
 {
     cake__parts_t parts;
-    cake__record_key_t record;
-    if (!cake__parts_find(txn, kind, key, &parts) || !record_of_name(&parts, name, &record))
-        return false;
-    bool exists = cake__element_read(&parts, &record, out);
-    out->name = name;
-    return exists;
+    return cake__parts_find(txn, kind, key, &parts) && cake__elements_get(&parts, name, out);
 }
 
 /* ---- scanning -----------------------------------------------------------------------------------------------------*/
@@ -243,34 +255,43 @@ void cake__element_reset_counter(cake__parts_t *parts, const cake__record_key_t 
     cake__counter_free(&counter);
 }
 
-static bool open_element(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name,
-                         cake__parts_t *parts, cake__record_key_t *record)
+void cake__elements_put(cake__parts_t *parts, cake_slice_t name, cake_slice_t value, uint64_t expires_ms)
 {
-    if (cake__parts_open(txn, kind, key, parts) && record_of_name(parts, name, record))
-        return true;
-    cake__refuse_key(txn);
-    return false;
+    cake__txn_t *txn = parts->txn;
+    cake__record_key_t record;
+    cake__buf_t joined;
+    if (!record_of_name(parts, name, &record)) {
+        cake__refuse_key(txn);
+        return;
+    }
+    cake__buf_init(&joined, txn->alloc);
+    if (cake__element_is_long(cake__element_suffix(parts, cake__record_bytes(&record)))) {
+        cake__element_join(value, name, &joined);
+        cake__txn_fail(txn, joined.err);
+        value = cake__buf_slice(&joined);
+    }
+    txn->may_pause = false;
+    cake__elements_before_put(parts);
+    cake__txn_put(txn, cake__record_bytes(&record), value, expires_ms);
+    cake__buf_free(&joined);
+    cake__element_reset_counter(parts, &record);
+}
+
+void cake__elements_put_score(cake__parts_t *parts, cake_slice_t member, double score, uint64_t expires_ms)
+{
+    uint64_t sortable;
+    uint8_t value[sizeof sortable];
+    (void)cake__score_sortable(score, &sortable);
+    cake__store_be(value, sortable, sizeof value);
+    cake__elements_put(parts, member, cake__slice(value, sizeof value), expires_ms);
 }
 
 void cake__element_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name, cake_slice_t value,
                        uint64_t expires_ms)
 {
     cake__parts_t parts;
-    cake__record_key_t record;
-    cake__buf_t joined;
-    if (!open_element(txn, kind, key, name, &parts, &record))
-        return;
-    cake__buf_init(&joined, txn->alloc);
-    if (cake__element_is_long(cake__element_suffix(&parts, cake__record_bytes(&record)))) {
-        cake__element_join(value, name, &joined);
-        cake__txn_fail(txn, joined.err);
-        value = cake__buf_slice(&joined);
-    }
-    txn->may_pause = false;
-    cake__elements_before_put(&parts);
-    cake__txn_put(txn, cake__record_bytes(&record), value, expires_ms);
-    cake__buf_free(&joined);
-    cake__element_reset_counter(&parts, &record);
+    if (cake__parts_open(txn, kind, key, &parts))
+        cake__elements_put(&parts, name, value, expires_ms);
 }
 
 /* The tombstone is written even if the collection does not exist here, because it may still be on its way. */
@@ -313,7 +334,8 @@ cake__added_t cake__element_add(cake__txn_t *txn, cake__key_kind_t kind, cake_sl
     cake__counter_t counter;
     cake__element_t element;
     *sum = 0;
-    if (!open_element(txn, kind, key, name, &parts, &record) || !open_counter(&parts, &record, &counter)) {
+    if (!cake__parts_open(txn, kind, key, &parts) || !record_of_name(&parts, name, &record) ||
+        !open_counter(&parts, &record, &counter)) {
         cake__refuse_key(txn);
         return CAKE__ADDED;
     }

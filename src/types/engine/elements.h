@@ -11,6 +11,11 @@ static inline cake_slice_t cake__element_suffix(const cake__parts_t *parts, cake
     return cake__slice((const uint8_t *)record.data + parts->prefix.len, record.len - parts->prefix.len);
 }
 
+bool cake__elements_get(cake__parts_t *parts, cake_slice_t name, cake__element_t *out);
+bool cake__elements_have(cake__parts_t *parts, cake_slice_t name);
+void cake__elements_put(cake__parts_t *parts, cake_slice_t name, cake_slice_t value, uint64_t expires_ms);
+void cake__elements_put_score(cake__parts_t *parts, cake_slice_t member, double score, uint64_t expires_ms);
+
 /* Reads the element that has this record key, including its increments. Returns false if it does not exist. */
 bool cake__element_read(cake__parts_t *parts, const cake__record_key_t *record, cake__element_t *out);
 /* Deletes the increments of an element that is being overwritten or deleted. */

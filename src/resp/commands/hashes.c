@@ -1,0 +1,126 @@
+/* Commands on single fields of a hash. */
+#include <stdio.h>
+
+#include "resp/commands/rows.h"
+#include "resp/protocol/request.h"
+
+static bool may_be_hash(cake__resp_call_t *call)
+{
+    return cake__key_is(call, call->words[1], CAKE__KEY_HASH);
+}
+
+static bool get_field(cake__resp_call_t *call, cake__element_t *out)
+{
+    return cake__element_get(call->txn, CAKE__KEY_HASH, call->words[1], call->words[2], out);
+}
+
+static int64_t set_fields(cake__resp_call_t *call)
+{
+    cake__parts_t hash;
+    int64_t added = 0;
+    cake__notify_new(call, call->words[1]);
+    if (!cake__parts_open(call->txn, CAKE__KEY_HASH, call->words[1], &hash))
+        return 0;
+    for (size_t i = 2; i < call->count; i += 2) {
+        added += !cake__elements_have(&hash, call->words[i]);
+        cake__elements_put(&hash, call->words[i], call->words[i + 1], 0);
+    }
+    cake__notify_change(call, CAKE__KEY_HASH, "hset", call->words[1]);
+    return added;
+}
+
+static void run_hset(cake__resp_call_t *call)
+{
+    if ((call->count % 2 != 0 && !cake__wrong_count(call)) || !may_be_hash(call))
+        return;
+    int64_t added = set_fields(call);
+    if (cake__is_named(call, "hmset"))
+        cake__reply_status(&call->reply, "OK");
+    else
+        cake__reply_integer(&call->reply, added);
+}
+
+static void run_hsetnx(cake__resp_call_t *call)
+{
+    if (may_be_hash(call))
+        cake__reply_integer(&call->reply, get_field(call, &(cake__element_t){0}) ? 0 : set_fields(call));
+}
+
+static void run_hexists(cake__resp_call_t *call)
+{
+    if (may_be_hash(call))
+        cake__reply_integer(&call->reply, get_field(call, &(cake__element_t){0}));
+}
+
+static void run_hstrlen(cake__resp_call_t *call)
+{
+    cake__element_t element;
+    if (may_be_hash(call))
+        cake__reply_integer(&call->reply, get_field(call, &element) ? (int64_t)element.value.len : 0);
+}
+
+/* Increments a field whose name is too long for counter shares. One of two concurrent increments would be lost. */
+static cake__added_t add_in_place(cake__resp_call_t *call, int64_t by, int64_t *sum)
+{
+    cake__element_t element;
+    char text[CAKE__NUMBER_TEXT];
+    *sum = 0;
+    if (get_field(call, &element) && !cake__resp_integer(element.value, sum))
+        return CAKE__ADDED_TO_NO_NUMBER;
+    if (__builtin_add_overflow(*sum, by, sum))
+        return CAKE__ADDED_TOO_MUCH;
+    (void)snprintf(text, sizeof text, "%lld", (long long)*sum);
+    cake__element_put(call->txn, CAKE__KEY_HASH, call->words[1], call->words[2], cake__slice_str(text), 0);
+    return CAKE__ADDED;
+}
+
+static void run_hincrby(cake__resp_call_t *call)
+{
+    const cake_slice_t key = call->words[1], field = call->words[2];
+    bool adds_up = cake__element_may_add(key, field);
+    int64_t by, sum;
+    if (!cake__word_integer(call, call->words[3], &by) || (!adds_up && !cake__may_exclude(call)) || !may_be_hash(call))
+        return;
+    cake__notify_new(call, key);
+    cake__added_t added =
+        adds_up ? cake__element_add(call->txn, CAKE__KEY_HASH, key, field, by, &sum) : add_in_place(call, by, &sum);
+    if (added != CAKE__ADDED) {
+        (void)cake__answer_error(call, added == CAKE__ADDED_TOO_MUCH ? "ERR increment or decrement would overflow"
+                                                                     : "ERR hash value is not an integer");
+        return;
+    }
+    cake__notify_change(call, CAKE__KEY_HASH, "hincrby", key);
+    cake__reply_integer(&call->reply, sum);
+}
+
+/* Counter shares hold only integers, so one of two concurrent increments would be lost. */
+static void run_hincrbyfloat(cake__resp_call_t *call)
+{
+    cake__element_t element;
+    char room[CAKE__FRACTION_TEXT];
+    double by;
+    if (cake__double_of(call->words[3], &by) && by - by != 0) {
+        (void)cake__answer_error(call, "ERR value is NaN or Infinity");
+        return;
+    }
+    if (!may_be_hash(call))
+        return;
+    cake_slice_t text = get_field(call, &element) ? element.value : cake__slice_str("0");
+    if (!cake__word_add(call, call->words[3], "ERR hash value is not a float", room, &text))
+        return;
+    cake__notify_new(call, call->words[1]);
+    cake__element_put(call->txn, CAKE__KEY_HASH, call->words[1], call->words[2], text, 0);
+    cake__notify_change(call, CAKE__KEY_HASH, "hincrbyfloat", call->words[1]);
+    cake__reply_bulk(&call->reply, text);
+}
+
+const cake__command_t cake__hash_rows[] = {
+    {"hexists", run_hexists, 3, READS, 1, 1, 1},
+    {"hincrby", run_hincrby, 4, WRITES, 1, 1, 1},
+    {"hincrbyfloat", run_hincrbyfloat, 4, WINS, 1, 1, 1},
+    {"hmset", run_hset, -4, WRITES, 1, 1, 1},
+    {"hset", run_hset, -4, WRITES, 1, 1, 1},
+    {"hsetnx", run_hsetnx, 4, WINS, 1, 1, 1},
+    {"hstrlen", run_hstrlen, 3, READS, 1, 1, 1},
+    {NULL},
+};
