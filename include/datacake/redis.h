@@ -48,6 +48,9 @@ typedef struct cake_redis_db {
 /* This is the maximum number of Redis databases. Database numbers start at 0. */
 #define CAKE_REDIS_DBS_MAX 16u
 
+/* This is the maximum of script_timeout_ms, which is ten minutes. */
+#define CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS 600000u
+
 /* This struct holds the resource usage of the process, which the INFO command reports. */
 typedef struct cake_redis_usage {
     /* This is the resident memory of the process in bytes, or 0 if it is unknown. */
@@ -89,6 +92,8 @@ typedef struct cake_redis_options {
     const char *const *strong_prefixes;
     /* This is the number of entries in strong_prefixes. */
     size_t strong_prefix_count;
+    /* A Lua script is aborted after this many milliseconds, and then writes nothing. Default: 5,000. */
+    uint64_t script_timeout_ms;
 } cake_redis_options_t;
 
 /* This macro initializes a cake_redis_options_t with the defaults. */

@@ -170,6 +170,7 @@ static inline cake_redis_t *cluster_answer_with(cluster_t *cluster, int id, cake
     options.listen_addr = addr;
     options.trusts_network = true;
     options.dbs = dbs;
+    options.script_timeout_ms = options.script_timeout_ms != 0 ? options.script_timeout_ms : 50;
     options.db_count = CAKE_COUNT_OF(dbs) - (options.registers == NULL);
     assert_int_equal(cake_redis_open(cluster->members[id].store, &options, &redis), 0);
     return redis;

@@ -25,6 +25,10 @@ static void free_server(cake__resp_server_t *server)
     cake__slow_keep(server, 0);
     cake__cursors_free(&server->cursors);
     cake__txn_free(&server->txn);
+    cake__txn_free(&server->overtaking_txn);
+    cake__map_free(&server->step.written_keys);
+    if (server->c_locale != (locale_t)0)
+        freelocale(server->c_locale);
     cake__interests_free(&server->interests);
     cake__map_free(&server->by_id);
     cake__buf_free(&server->news.changes);
@@ -32,6 +36,14 @@ static void free_server(cake__resp_server_t *server)
     cake__buf_free(&server->strong.prefixes);
     cake__scripts_free(server->scripts);
     cake__free(server->alloc, server);
+}
+
+static void on_script_thread_closed(void *arg)
+{
+    cake__resp_server_t *server = arg;
+    server->step.script_thread = NULL;
+    server->step.is_running = false;
+    cake__server_check_ended(server);
 }
 
 void cake__server_check_ended(cake__resp_server_t *server)
@@ -43,9 +55,14 @@ void cake__server_check_ended(cake__resp_server_t *server)
         !cake__list_is_empty(&server->clients) || server->levels.holds > 0 || server->relay.calls > 0 ||
         server->relay.is_serving || server->evictor != NULL || server->strong.calls > 0)
         return;
+    if (server->step.script_thread != NULL) {
+        server->step.is_running = true;
+        env->ops->lane_close(server->step.script_thread, on_script_thread_closed, server);
+        return;
+    }
     env->ops->defer_cancel(env, &server->relay.flush);
     env->ops->timer_cancel(env, &server->pause_timer);
-    env->ops->timer_cancel(env, &server->step.cleanup_timer);
+    env->ops->timer_cancel(env, &server->housekeeping.timer);
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
         cake_watch_stop(server->dbs[i].watch);
     cake__store_take_back(server->store);
@@ -116,7 +133,7 @@ static int start(cake_node_t *node, void *arg)
     }
     env->ops->listener_addr(server->listener, &server->addr);
     cake__levels_start(server);
-    cake__step_start_cleanup(server);
+    cake__housekeeping_start(server);
     cake__store_lend(server->store);
     return 0;
 }
@@ -182,7 +199,11 @@ static int take_options(cake__resp_server_t *server, const cake_redis_options_t 
     server->max_clients = options->max_clients != 0 ? options->max_clients : 10000;
     server->users = cake_users_retain(options->users);
     server->usage = options->usage;
-    if (cake_addr_parse(addr, &server->addr) != 0 ||
+    server->script_timeout_ms = options->script_timeout_ms != 0 ? (int64_t)options->script_timeout_ms : 5000;
+    server->c_locale = newlocale(LC_ALL_MASK, "C", (locale_t)0);
+    if (server->c_locale == (locale_t)0)
+        return CAKE_ENOMEM;
+    if (cake_addr_parse(addr, &server->addr) != 0 || options->script_timeout_ms > CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS ||
         (options->users == NULL && !options->trusts_network && !is_of_this_machine(&server->addr)) ||
         (options->events != NULL && !cake__events_read(cake__slice_str(options->events), &server->events)))
         return CAKE_EINVAL;
@@ -214,6 +235,7 @@ static cake__resp_server_t *make_server(cake_store_t *store)
     cake__news_init(&server->news, store->alloc);
     cake__statistics_init(&server->statistics);
     cake__txn_init(&server->txn, store);
+    cake__txn_init_reader(&server->overtaking_txn, store);
     cake__relay_init(server);
     cake__step_init(server);
     return server;

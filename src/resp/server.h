@@ -10,6 +10,7 @@
  *      channels.c      PUBLISH and SUBSCRIBE               relay.c       the same between nodes
  *      tracking.c      keys that clients cache             statistics.c  counts, SLOWLOG, MONITOR
  *      strong.c        keys that are registers             errand.c      a command on one
+ *      overtaking.c    reads during a write                housekeeping.c  steps without clients
  *      session.c, others.c, about.c, settings.c, info.c    commands about this connection, others, and the server
  *
  * A step may read on another thread. Meanwhile all of the server is its own, but for the part that says otherwise: the
@@ -18,10 +19,13 @@
 #ifndef CAKE_RESP_SERVER_H
 #define CAKE_RESP_SERVER_H
 
+#include <locale.h>
+
 #include <datacake/redis.h>
 
 #include "resp/clients/channels.h"
 #include "resp/clients/client.h"
+#include "resp/clients/housekeeping.h"
 #include "resp/clients/levels.h"
 #include "resp/clients/news.h"
 #include "resp/clients/relay.h"
@@ -38,6 +42,8 @@ typedef struct cake__resp_db {
     cake__db_t keys;
     cake_watch_t *watch;
     cake__receipts_t receipts;
+    bool has_missed_level; /* A write has been applied here without reaching the level in time. */
+    cake__key_counter_t counter;
     cake_hlc_t flushed_below; /* by this node: its clients were told that all older keys are gone */
 } cake__resp_db_t;
 
@@ -47,6 +53,7 @@ typedef struct cake__resp_server {
     cake_addr_t addr;
     uint32_t max_clients;
     uint64_t started_ms;
+    locale_t c_locale;                      /* Commands run in this locale, whichever locale the application has set. */
     void (*usage)(cake_redis_usage_t *out); /* NULL */
 
     /* The loop's, at all times. */
@@ -77,9 +84,17 @@ typedef struct cake__resp_server {
     cake__cursors_t cursors;
     cake__statistics_t statistics;
     struct cake__scripts *scripts; /* NULL: there were none yet */
+    int64_t script_timeout_ms;
     cake__txn_t txn;
+    cake__txn_t overtaking_txn; /* Reads use this transaction while `txn` is being written. */
     cake__step_t step;
+    cake__housekeeping_t housekeeping;
 } cake__resp_server_t;
+
+static inline cake__txn_t *cake__current_txn(cake__resp_server_t *server)
+{
+    return server->step.is_writing ? &server->overtaking_txn : &server->txn;
+}
 
 /* Something has ended that closing waits for. The server may be freed by it. */
 void cake__server_check_ended(cake__resp_server_t *server);

@@ -1,5 +1,6 @@
 #include "store/frontend.h"
 
+#include "node/level.h"
 #include "storage/storage.h"
 #include "store/documents/keyspace.h"
 #include "store/replicas/features.h"
@@ -132,4 +133,25 @@ bool cake__receipts_cover(cake__receipts_t *receipts, const cake__peer_t *peer, 
     cake__held_t *keyspace = last.seq == 0 ? NULL : cake__keyspace_get(receipts->store, receipts->keyspace);
     return keyspace == NULL || (base_of(receipts, keyspace, peer, last.actor) >= last.seq &&
                                 (former.seq == 0 || base_of(receipts, keyspace, peer, former.actor) >= former.seq));
+}
+
+bool cake__receipts_reach(cake__receipts_t *receipts, cake_consistency_t level, cake_dot_t last)
+{
+    cake_store_t *store = receipts->store;
+    cake_selection_t selection = {
+        .level = level, .local_id = cake_node_id(store->node), .local_data_center = store->node->data_center};
+    cake__tally_t tally = {0};
+    if (cake__level_candidates(store, level, &selection.candidates, &selection.count, &(cake_result_t){0}) != 0 ||
+        cake__tally_begin(&tally, store->alloc, &selection) != 0)
+        return false;
+    for (size_t i = 0; i < selection.count; i++) {
+        cake__peer_t *peer = cake__peer_find(store, selection.candidates[i].node_id);
+        if (peer != NULL && cake__receipts_cover(receipts, peer, last))
+            cake__tally_add(&tally, cake__tally_place(&tally, selection.candidates[i].data_center));
+        else if (peer != NULL && cake__peer_is_there(peer))
+            cake__peer_flush_urgent(peer);
+    }
+    const bool is_reached = cake__tally_is_full(&tally);
+    cake__tally_free(&tally, store->alloc);
+    return is_reached;
 }

@@ -58,5 +58,7 @@ bool cake__receipts_after_write(cake__receipts_t *receipts);
 bool cake__receipts_delivered(cake__receipts_t *receipts, const cake__peer_t *peer, const struct cake__unit *unit);
 /* Returns whether the peer has all writes of this node up to `last`. */
 bool cake__receipts_cover(cake__receipts_t *receipts, const cake__peer_t *peer, cake_dot_t last);
+/* Returns whether enough replicas for the level have those writes, and sends the writes to the others immediately. */
+bool cake__receipts_reach(cake__receipts_t *receipts, cake_consistency_t level, cake_dot_t last);
 
 #endif

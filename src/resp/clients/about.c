@@ -11,7 +11,7 @@ static void describe(const cake__reply_t *reply, const cake__listed_t *listed)
     const cake__command_t *command = listed->command;
     bool is_counted = (listed->flags & CAKE__COMMAND_COUNTED) != 0,
          stores = (listed->flags & CAKE__COMMAND_STORES) != 0;
-    bool reads = cake__is_of_category(listed, cake__slice_str("read"));
+    bool reads = cake__only_reads(listed);
     bool writes = (listed->flags & CAKE__COMMAND_WRITES) != 0, is_admins = (listed->flags & CAKE__COMMAND_ADMIN) != 0;
     const char *const flags[] = {
         writes ? "write" : NULL,

@@ -68,11 +68,16 @@ typedef struct cake__resp_client {
     struct cake__listing *listing; /* of its command that has paused */
     struct cake__errand *errand;   /* of its command on a strong key (strong.h) */
     cake__client_mark_t before;
-    bool is_half;      /* the next command, until more arrives */
-    bool ends;         /* once all answers are out */
-    bool has_had_turn; /* in this step */
-    bool has_written;  /* the same */
-    bool is_paused;    /* by CLIENT PAUSE */
+    bool is_half;            /* the next command, until more arrives */
+    bool ends;               /* once all answers are out */
+    bool has_had_turn;       /* in this step */
+    bool has_written;        /* the same */
+    bool is_paused;          /* by CLIENT PAUSE */
+    bool is_deferred;        /* The next command could not overtake a write (overtaking.c). */
+    bool was_deferred;       /* That has happened in this turn or an earlier one. */
+    bool is_independent;     /* The replies of this step do not depend on the step's write. */
+    uint64_t isolated_until; /* While `commands` is below this number, each command gets a step of its own. */
+    uint64_t slow_command;   /* The command with this number, counting from 1, has to run on the script thread. */
     /* A command that waits runs again when one of its keys has changed, and when its time is over. */
     bool wants_to_wait, is_waiting, is_unblocked;
     bool is_overdue;         /* its timer has woken it once */

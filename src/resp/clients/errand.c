@@ -129,7 +129,7 @@ static int move_end(cake__buf_t *from, size_t at, cake__buf_t *to)
 static bool rehearse(const turn_t *turn, cake__copy_t *copy, rehearsal_t *out)
 {
     cake__resp_server_t *server = turn->errand->server;
-    cake__txn_t *txn = &server->txn;
+    cake__txn_t *txn = turn->call->txn;
     cake__buf_t *answers = turn->call->reply.out;
     size_t answered = answers->len, published = server->messages.len;
     cake__record_key_t room;

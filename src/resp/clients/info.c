@@ -61,7 +61,8 @@ static void put_memory(cake__buf_t *text, const cake__resp_server_t *server)
         put(text, "used_memory_rss", usage.resident_bytes);
     }
     put(text, "used_memory_lua", server->scripts == NULL ? 0 : server->scripts->bytes);
-    put(text, "number_of_cached_scripts", server->scripts == NULL ? 0 : server->scripts->count);
+    put(text, "number_of_cached_scripts",
+        server->scripts == NULL ? 0 : server->scripts->count + server->scripts->pinned);
 }
 
 static void put_persistence(cake__buf_t *text, const cake__resp_server_t *server)

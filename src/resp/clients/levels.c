@@ -1,7 +1,10 @@
 #include "resp/clients/levels.h"
 
+#include <stdio.h>
+
 #include "resp/server.h"
 
+#define POLL_MS    2u
 #define SPAN_BYTES 16u /* in client->owed: where an answer begins and ends */
 
 typedef struct {
@@ -9,13 +12,17 @@ typedef struct {
     bool is_committed;
 } held_write_t;
 
-/* The clients that wait for the writes of one step: it has one, but FLUSHALL one for each database. Both counts have
- * one more until all have begun. */
+/* The clients that wait for the writes of one step: it has one, but FLUSHALL one for each database. `uncommitted` has
+ * one more until all writes have begun, and `unreached` until the step has ended. */
 typedef struct cake__hold {
     cake__resp_server_t *server;
     cake__list_t clients;
     size_t uncommitted, unreached;
     int err, level_err; /* the first of a write that is not on this node; of one that is */
+    cake__resp_db_t *db;
+    cake_timer_t timer; /* While this timer runs, the clients also wait for the writes up to `earlier`. */
+    cake_dot_t earlier;
+    uint64_t until_ns;
     size_t count;
     held_write_t writes[CAKE_REDIS_DBS_MAX];
 } hold_t;
@@ -158,8 +165,10 @@ bool cake__level_holds(cake__resp_client_t *client)
 static void on_written(const cake_result_t *result, void *arg)
 {
     cake__resp_server_t *server = arg;
-    if (result->err == CAKE_EVERSION)
-        server->txn.problem = result->message; /* it names the node; the step ends within this call */
+    if (result->err == CAKE_EVERSION && result->message != NULL) { /* This message names the node. */
+        snprintf(server->step.problem, sizeof server->step.problem, "%s", result->message);
+        server->txn.problem = server->step.problem;
+    }
     cake__step_written(server, result->err);
 }
 
@@ -170,7 +179,6 @@ static void count_committed(hold_t *hold, const cake_result_t *result)
     if (--hold->uncommitted > 0)
         return;
     on_written(hold->err == result->err ? result : &(cake_result_t){.err = hold->err}, hold->server);
-    hold->server->levels.of_step = NULL;
 }
 
 static void on_committed(void *arg, void *write_arg)
@@ -190,6 +198,7 @@ static void count_reached(hold_t *hold)
     cake__resp_server_t *server = hold->server;
     if (--hold->unreached > 0)
         return;
+    hold->db->has_missed_level |= hold->level_err != 0;
     while (!cake__list_is_empty(&hold->clients)) {
         cake__resp_client_t *client =
             CAKE_CONTAINER_OF(cake__list_pop_front(&hold->clients), cake__resp_client_t, place);
@@ -225,6 +234,7 @@ static hold_t *begin_hold(cake__resp_server_t *server)
         return NULL;
     }
     hold->server = server;
+    hold->db = server->step.db;
     hold->uncommitted = hold->unreached = 1;
     cake__list_init(&hold->clients);
     for (size_t i = 0; i < CAKE_COUNT_OF(hold->writes); i++)
@@ -246,7 +256,41 @@ static void add_to_hold(hold_t *hold, int err)
 static void close_hold(hold_t *hold)
 {
     count_committed(hold, &(cake_result_t){.err = 0});
+}
+
+void cake__level_end_step(cake__resp_server_t *server)
+{
+    hold_t *hold = server->levels.of_step;
+    server->levels.of_step = NULL;
+    if (hold != NULL)
+        count_reached(hold);
+}
+
+static void poll_earlier_writes(void *arg)
+{
+    hold_t *hold = arg;
+    cake_env_t *env = hold->server->store->env;
+    if (cake__receipts_reach(&hold->db->receipts, hold->db->level, hold->earlier)) {
+        hold->db->has_missed_level &= !cake__dot_equal(hold->earlier, hold->db->receipts.last);
+    } else if (hold->server->ended == NULL && cake__now_ns(env) < hold->until_ns) {
+        cake__timer_arm_ms(env, &hold->timer, POLL_MS);
+        return;
+    } else {
+        hold->level_err = CAKE_ECONSISTENCY;
+    }
     count_reached(hold);
+}
+
+/* A command that finds nothing to change may be the retry of a write that has not reached its level. For example, the
+ * second of two PERSIST commands finds no TTL. Its reply therefore waits until the earlier writes have replicated. */
+static void await_earlier_writes(hold_t *hold)
+{
+    const cake_store_t *store = hold->server->store;
+    hold->timer = CAKE_TIMER_INIT(poll_earlier_writes, hold);
+    hold->earlier = hold->db->receipts.last;
+    hold->until_ns = cake__deadline_ns(store->env, store->options.timeout_ms);
+    hold->unreached++;
+    cake__timer_arm_ms(store->env, &hold->timer, 0);
 }
 
 void cake__level_write(cake__resp_server_t *server)
@@ -262,7 +306,10 @@ void cake__level_write(cake__resp_server_t *server)
     hold_t *hold = begin_hold(server);
     if (hold == NULL)
         return;
-    add_to_hold(hold, cake__txn_write(&server->txn, db->level, on_reached, &hold->writes[0]));
+    if (server->step.has_empty_write && (db->has_missed_level || server->levels.holds > 1))
+        await_earlier_writes(hold);
+    if (server->txn.count > 0)
+        add_to_hold(hold, cake__txn_write(&server->txn, db->level, on_reached, &hold->writes[0]));
     close_hold(hold);
 }
 

@@ -26,8 +26,9 @@ void cake__level_owe_more(cake__resp_client_t *client, size_t was_len); /* its l
 void cake__level_write(struct cake__resp_server *server); /* the transaction */
 void cake__level_drop(struct cake__resp_server *server);  /* the step's database, or all */
 
-void cake__level_note(cake__resp_client_t *client);       /* it has written in this step */
-bool cake__level_holds(cake__resp_client_t *client);      /* as it leaves the step */
-void cake__waits_check(struct cake__resp_server *server); /* between steps: replicas have got more */
+void cake__level_end_step(struct cake__resp_server *server); /* The clients have left the step. */
+void cake__level_note(cake__resp_client_t *client);          /* it has written in this step */
+bool cake__level_holds(cake__resp_client_t *client);         /* as it leaves the step */
+void cake__waits_check(struct cake__resp_server *server);    /* between steps: replicas have got more */
 
 #endif

@@ -114,9 +114,23 @@ static void a_disk_that_refuses_again_and_again_adds_few_shares(void **state)
     assert_int_equal(count, scene->is_on_disk ? CAKE__REFUSED_AHEAD_MAX + 1 : 1);
 }
 
+static void a_retry_that_changes_nothing_waits_for_the_level(void **state)
+{
+    scene_t *scene = scene_open(state, 3);
+    client_t *client = scene_client(scene, 1);
+    assert_answer(client, "SELECT 3\r\nSET k v EX 1000\r\nPERSIST none", OK OK ":0\r\n");
+    cluster_cut_off(&scene->cluster, 1, true);
+    assert_answer(client, "PERSIST k", UNCERTAIN);
+    assert_answer(scene_client(scene, 1), "SELECT 3\r\nPERSIST k\r\nWAIT 1 10", OK UNCERTAIN ":0\r\n");
+    cluster_cut_off(&scene->cluster, 1, false);
+    scene_pass(scene, 30000);
+    assert_answer(client, "PERSIST k", ":0\r\n");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        ON_BOTH(a_retry_that_changes_nothing_waits_for_the_level),
         ON_BOTH(a_write_with_a_level_is_on_most_nodes_and_holds_up_nobody),
         ON_BOTH(a_flush_with_a_level_holds_up_nobody),
         ON_BOTH(a_client_or_its_node_may_end_while_a_level_is_waited_for),

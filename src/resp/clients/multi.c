@@ -235,8 +235,11 @@ static void fill_gaps(cake__resp_client_t *client)
 void cake__multi_finish(cake__resp_client_t *client)
 {
     cake__buf_t *queued = &client->queued;
-    if (client->gaps.len > 0)
+    if (client->gaps.len > 0) {
+        const locale_t locale = uselocale(client->server->c_locale);
         fill_gaps(client);
+        (void)uselocale(locale);
+    }
     if (client->unwatches)
         cake__unwatch(client);
     if (!client->is_in_multi) {

@@ -123,7 +123,7 @@ static void note(cake__resp_db_t *db, const cake_change_t *change)
     cake__owner_t owner;
     if (!may_matter(server) || !cake__owner_of(change->key, &owner))
         return;
-    bool is_authors = change->is_local && !step->is_reading && step->writers == 1 && step->db == db &&
+    bool is_authors = change->is_local && step->is_writing && step->writers == 1 && step->db == db &&
                       step->writer->tracking.skips_own && cake__map_get(&server->txn.by_key, change->key) != NULL;
     cake__put_u8(changes, (uint8_t)(db - server->dbs));
     cake__put_u8(changes, (uint8_t)(server->events == 0 ? NO_EVENT : event_of(db, change, &owner)));
@@ -138,8 +138,9 @@ static void note(cake__resp_db_t *db, const cake_change_t *change)
 static bool is_from_own_step(const cake__resp_db_t *db, const cake_change_t *change)
 {
     const cake__txn_t *txn = &db->server->txn;
-    return change->is_local && txn->db == &db->keys &&
-           ((db->keys.directory.keys.count == 0 && !cake__may_be_collected(change->key)) ||
+    return change->is_local && db->server->step.is_writing && txn->db == &db->keys &&
+           ((!db->server->step.is_reading && db->keys.directory.keys.count == 0 &&
+             !cake__may_be_collected(change->key)) ||
             cake__map_get(&txn->by_key, change->key) != NULL);
 }
 
@@ -149,9 +150,8 @@ void cake__news_note(void *arg, const cake_change_t *change)
     cake__resp_db_t *db = arg;
     cake__resp_server_t *server = db->server;
     cake__db_changed(&db->keys, change,
-                     server->step.is_reading        ? CAKE__CHANGED_DURING_READ
-                     : is_from_own_step(db, change) ? CAKE__CHANGED_BY_OWNER
-                                                    : CAKE__CHANGED_ELSEWHERE);
+                     (server->step.is_reading ? CAKE__CHANGED_DURING_READ : 0u) |
+                         (is_from_own_step(db, change) ? CAKE__CHANGED_BY_OWNER : 0u));
     bool is_dropped = change->timestamp < cake__cleared_below(server->store, db->keys.name);
     if (is_dropped ? change->timestamp >= db->flushed_below : !server->news.is_sweeping)
         note(db, change);

@@ -263,8 +263,7 @@ bool cake__is_of_category(const cake__listed_t *listed, cake_slice_t category)
         return (listed->flags & CAKE__COMMAND_ADMIN) != 0;
     if (cake__word_is(category, "write"))
         return (listed->flags & CAKE__COMMAND_WRITES) != 0;
-    return cake__word_is(category, "read") && cake__needs_data(listed) &&
-           (listed->flags & (CAKE__COMMAND_WRITES | CAKE__COMMAND_NO_KEYS | CAKE__COMMAND_WATCHES)) == 0;
+    return cake__word_is(category, "read") && cake__only_reads(listed);
 }
 
 static void list_categories(cake__resp_call_t *call)

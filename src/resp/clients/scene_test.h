@@ -93,6 +93,16 @@ static inline void say(client_t *client, const char *lines)
     client_send(client, cake__slice_str(lines));
 }
 
+static inline void say_often(client_t *client, const char *lines, size_t count)
+{
+    cake__buf_t text;
+    cake__buf_init(&text, &cake__libc_alloc);
+    for (size_t i = 0; i < count; i++)
+        cake__put_bytes(&text, lines, strlen(lines));
+    client_send(client, cake__buf_slice(&text));
+    cake__buf_free(&text);
+}
+
 /* What comes next, and what has come since the last answer, is this. */
 static inline void assert_heard(client_t *client, const char *text)
 {
@@ -122,10 +132,7 @@ static inline void assert_contains(client_t *client, const char *line, const cha
 }
 
 #define IN_MEMORY(test) cmocka_unit_test_setup_teardown(test, make_scene, end_scene)
-#define ON_BOTH(test)                                                                                                  \
-    IN_MEMORY(test),                                                                                                   \
-    {                                                                                                                  \
-#test " on disk", test, make_scene, end_scene, (void *)1                                                       \
-    }
+#define ON_DISK(test)   ((struct CMUnitTest){#test " on disk", test, make_scene, end_scene, (void *)1})
+#define ON_BOTH(test)   IN_MEMORY(test), ON_DISK(test)
 
 #endif

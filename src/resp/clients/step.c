@@ -5,12 +5,10 @@
 #include "resp/server.h"
 #include "store/frontend.h"
 
-#define CLIENTS_MAX       256u                 /* of a step */
-#define STEP_NS           (2 * CAKE_NS_PER_MS) /* after which no turn begins in it */
-#define TRIES             10u                  /* of a command whose document keeps changing */
-#define THROTTLE_MS       5u
-#define CLEANUP_MS        500u
-#define CLEANUP_URGENT_MS 2u
+#define CLIENTS_MAX 256u                 /* of a step */
+#define STEP_NS     (2 * CAKE_NS_PER_MS) /* after which no turn begins in it */
+#define TRIES       10u                  /* of a command whose document keeps changing */
+#define THROTTLE_MS 5u
 
 static cake__resp_client_t *client_at(cake__list_t *link)
 {
@@ -21,7 +19,9 @@ static cake__resp_client_t *client_at(cake__list_t *link)
 void cake__step_want(cake__resp_server_t *server)
 {
     cake__step_t *step = &server->step;
-    if (step->is_wanted || step->is_running)
+    const bool has_overtakers = step->is_writing && !step->is_reading && cake__overtaking_is_possible(server) &&
+                                !cake__list_is_empty(&server->ready);
+    if (step->is_wanted || (step->is_running && !has_overtakers))
         return;
     step->is_wanted = true;
     if (step->is_throttled)
@@ -45,9 +45,19 @@ static void mark(cake__resp_client_t *client)
                                            .multi = client->multi};
 }
 
+static void isolate(cake__resp_client_t *client, uint64_t until)
+{
+    client->isolated_until = cake__max_u64(client->isolated_until, until);
+}
+
+/* A paused command loses what it has read. It is isolated, so that other clients cannot cause that again. */
 static void take_back(cake__resp_client_t *client)
 {
     const cake__client_mark_t *before = &client->before;
+    if (client->has_had_turn && client->listing != NULL) {
+        isolate(client, client->commands + 1);
+        cake__listing_drop(&client->listing);
+    }
     client->at = before->at;
     client->out.len = before->out_len;
     client->queued.len = before->queued_len;
@@ -57,7 +67,6 @@ static void take_back(cake__resp_client_t *client)
     client->is_in_multi = before->is_in_multi;
     client->has_opted = before->has_opted;
     client->multi = before->multi;
-    cake__listing_drop(&client->listing);
     client->request.at = client->gaps.len = client->owed.len = 0;
     client->is_half = client->is_waiting = client->unwatches = client->has_had_turn = false;
 }
@@ -76,9 +85,17 @@ static void release(cake__resp_server_t *server, cake__resp_client_t *client, ca
         return;
     if (client->is_paused && server->pause != CAKE__PAUSE_NONE)
         cake__list_push_back(&server->paused, &client->place);
+    else if (client->is_deferred && server->step.is_writing)
+        cake__list_push_back(&server->step.deferred, &client->place);
     else if (!client->has_had_turn)
         cake__list_push_back(first, &client->place);
     cake__client_go_on(client);
+}
+
+static void serve_first(cake__resp_server_t *server, cake__list_t *clients)
+{
+    cake__list_splice(clients, &server->ready);
+    cake__list_splice(&server->ready, clients);
 }
 
 static void release_all(cake__resp_server_t *server)
@@ -87,15 +104,15 @@ static void release_all(cake__resp_server_t *server)
     cake__list_init(&first);
     while ((link = cake__list_pop_front(&server->step.clients)) != NULL)
         release(server, client_at(link), &first);
-    cake__list_splice(&first, &server->ready);
-    cake__list_splice(&server->ready, &first);
+    serve_first(server, &first);
 }
 
 static void rest(cake__resp_server_t *server)
 {
     server->step.is_running = false;
     if (!cake__list_is_empty(&server->ready) || !cake__list_is_empty(&server->woken) ||
-        !cake__list_is_empty(&server->gone) || server->next_users != NULL)
+        !cake__list_is_empty(&server->gone) || server->next_users != NULL ||
+        (server->housekeeping.is_due && server->ended == NULL))
         cake__step_want(server);
     cake__server_check_ended(server);
 }
@@ -120,7 +137,9 @@ static void end_step(cake__resp_server_t *server, bool stands, bool is_written)
     cake__relay_tell(server);
     step->db = NULL;
     step->writers = 0;
+    serve_first(server, &step->deferred);
     release_all(server);
+    cake__level_end_step(server);
     rest(server);
 }
 
@@ -182,11 +201,24 @@ static void lose_writes(cake__resp_server_t *server, int err)
     end_step(server, false, false);
 }
 
-void cake__step_written(cake__resp_server_t *server, int err)
+/* Returns whether the last command of the step was a script that has to be repeated on the script thread. */
+static bool moves_to_script_thread(cake__resp_server_t *server)
+{
+    cake__step_t *step = &server->step;
+    cake_env_t *env = server->store->env;
+    if (server->txn.err == 0 || step->ran == 0 || step->is_on_script_thread ||
+        step->last->slow_command != step->last->commands)
+        return false;
+    if (step->script_thread == NULL && env->ops->lane_open(env, "cake-script", &step->script_thread) != 0)
+        step->last->slow_command = 0;
+    return step->script_thread != NULL;
+}
+
+static void conclude_step(cake__resp_server_t *server, int err)
 {
     cake__step_t *step = &server->step;
     bool may_change = err == CAKE_ECONFLICT || err == CAKE_ENOTFOUND; /* a document that was extended */
-    bool is_alone = step->alone > 0 && step->ran > 0;
+    bool is_alone = !moves_to_script_thread(server) && step->is_isolated && step->ran > 0;
     bool may_be_sent = (err == CAKE_EIO || err == CAKE_ENOSPC) && server->txn.err == 0 && !server->store->is_inline;
     if (may_be_sent && !is_alone) {
         lose_writes(server, err);
@@ -198,16 +230,29 @@ void cake__step_written(cake__resp_server_t *server, int err)
     }
     step->tries = 0;
     if (err != 0 && !is_alone) {
-        step->alone = (size_t)cake__max_u64(step->alone, step->ran);
+        CAKE_LIST_FOR_EACH(link, &step->clients)
+        isolate(client_at(link), client_at(link)->commands);
         end_step(server, false, false);
         return;
     }
-    step->alone -= is_alone;
     step->is_throttled = step->writers > 0 && cake__store_needs_slower_writes(server->store);
     if (err == 0)
         end_step(server, true, true);
     else
         refuse(server, err);
+}
+
+void cake__step_written(cake__resp_server_t *server, int err)
+{
+    cake__step_t *step = &server->step;
+    step->has_result = step->is_reading;
+    step->result = err;
+    if (step->is_reading)
+        return;
+    step->is_writing = false;
+    cake__map_clear(&step->written_keys);
+    cake__list_splice(&step->clients, &step->writing);
+    conclude_step(server, err);
 }
 
 /* ---- writing ------------------------------------------------------------------------------------------------------*/
@@ -222,24 +267,67 @@ static void take_more(cake__resp_client_t *client)
     cake__buf_free(&client->more);
 }
 
-static void on_read(void *arg)
+static void end_reading(cake__resp_server_t *server)
 {
-    cake__resp_server_t *server = arg;
-    int err = server->txn.err;
     server->step.is_reading = false;
     CAKE_LIST_FOR_EACH(link, &server->step.clients)
     take_more(client_at(link));
-    for (size_t i = 0; i < CAKE_REDIS_DBS_MAX && !server->store->is_inline; i++)
-        if (server->dbs[i].keys.late.len > 0 || server->dbs[i].keys.late.err != 0)
-            cake__db_catch_up(&server->dbs[i].keys);
-    if (err == 0 && server->step.drops != CAKE__DROPS_NONE) {
-        server->step.alone = (size_t)cake__max_u64(server->step.alone, 1); /* it is not to run again */
-        cake__level_drop(server);
-    } else if (err == 0 && server->txn.count > 0) {
-        cake__level_write(server);
-    } else {
-        cake__step_written(server, err);
+    CAKE_LIST_FOR_EACH(link, &server->step.writing)
+    take_more(client_at(link));
+    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB && (!server->store->is_inline || server->step.is_on_script_thread);
+         i++) {
+        cake__db_t *db = &server->dbs[i].keys;
+        db->is_off_loop = false;
+        if (db->late.len > 0 || db->late.err != 0)
+            cake__db_catch_up(db);
     }
+}
+
+/* Clients whose replies do not depend on the write leave the step before the write starts. */
+static void begin_writing(cake__resp_server_t *server)
+{
+    cake__step_t *step = &server->step;
+    step->is_writing = true;
+    CAKE_LIST_FOR_EACH_SAFE(link, &step->clients)
+    {
+        cake__resp_client_t *client = client_at(link);
+        if (cake__overtaking_is_possible(server) && (!client->has_had_turn || client->is_independent)) {
+            cake__multi_finish(client);
+        } else {
+            cake__list_remove(link);
+            cake__list_push_back(&step->writing, link);
+        }
+    }
+    release_all(server);
+    cake__step_want(server);
+    (step->drops != CAKE__DROPS_NONE ? cake__level_drop : cake__level_write)(server);
+}
+
+/* A drop must not be repeated, and the only command of a step is to blame if the transaction has failed. */
+static void on_read(void *arg)
+{
+    cake__resp_server_t *server = arg;
+    cake__step_t *step = &server->step;
+    end_reading(server);
+    step->is_isolated |= step->drops != CAKE__DROPS_NONE || (step->ran == 1 && server->txn.err != 0);
+    cake__evictor_make_room(&server->txn);
+    if (server->txn.err == 0 && (server->txn.count > 0 || step->drops != CAKE__DROPS_NONE || step->has_empty_write))
+        begin_writing(server);
+    else
+        conclude_step(server, server->txn.err);
+}
+
+static void on_overtaken(void *arg)
+{
+    cake__resp_server_t *server = arg;
+    end_reading(server);
+    CAKE_LIST_FOR_EACH(link, &server->step.clients)
+    cake__multi_finish(client_at(link));
+    release_all(server);
+    if (server->step.has_result)
+        cake__step_written(server, server->step.result);
+    else
+        cake__step_want(server);
 }
 
 /* ---- its beginning ------------------------------------------------------------------------------------------------*/
@@ -264,10 +352,11 @@ static void read_step(void *arg)
     cake__resp_server_t *server = arg;
     server->step.now_ns = cake__now_ns(server->store->env);
     server->step.until_ns = server->step.now_ns + STEP_NS;
+    const locale_t locale = uselocale(server->c_locale);
     look_ahead(server);
     CAKE_LIST_FOR_EACH(link, &server->step.clients)
     cake__turn_in_step(client_at(link));
-    cake__evictor_make_room(&server->txn);
+    (void)uselocale(locale);
 }
 
 static void catch_up(cake__resp_server_t *server)
@@ -277,8 +366,7 @@ static void catch_up(cake__resp_server_t *server)
     cake__users_renew(server);
     cake__news_tell(server);
     cake__relay_tell(server);
-    cake__list_splice(&server->woken, &server->ready);
-    cake__list_splice(&server->ready, &server->woken);
+    serve_first(server, &server->woken);
 }
 
 /* The clients that need data stay in the step. */
@@ -287,15 +375,17 @@ static void take_clients(cake__resp_server_t *server)
     cake__step_t *step = &server->step;
     step->now_ns = cake__now_ns(server->store->env);
     step->until_ns = step->now_ns + STEP_NS;
-    server->txn.now_ms = cake__wall_ms(server->store->env);
+    cake__current_txn(server)->now_ms = cake__wall_ms(server->store->env);
+    const locale_t locale = uselocale(server->c_locale);
     for (size_t i = 0; i < CLIENTS_MAX && !cake__list_is_empty(&server->ready) && step->now_ns < step->until_ns; i++) {
         cake__resp_client_t *client = client_at(cake__list_pop_front(&server->ready));
         cake__list_push_back(&step->clients, &client->place);
         client->is_in_step = true;
-        client->has_had_turn = client->has_written = client->is_paused = false;
+        client->has_had_turn = client->has_written = client->is_paused = client->is_deferred = false;
         step->pause = server->pause;
         cake__turn_on_loop(client);
     }
+    (void)uselocale(locale);
     step->pause = server->pause;
     CAKE_LIST_FOR_EACH_SAFE(link, &step->clients)
     {
@@ -310,63 +400,43 @@ static void take_clients(cake__resp_server_t *server)
     }
 }
 
-static void begin_reading(cake__resp_server_t *server, cake_event_fn read)
-{
-    server->step.is_reading = true;
-    cake__txn_begin(&server->txn);
-    server->step.work = (cake_work_t){.run = read, .done = on_read, .arg = server};
-    cake__store_read(server->store, cake__slice_str("redis"), &server->step.work);
-}
-
-static void read_cleanup(void *arg)
-{
-    cake__resp_server_t *server = arg;
-    cake__db_open(&server->dbs[server->step.cleanup_db].keys, &server->txn);
-}
-
-/* Commands clean up the key directory of their database. A replica that receives no commands needs steps of its own for
- * that, or its directory would keep every key that other nodes have ever written. Returns whether such a step began. */
-static bool begin_cleanup(cake__resp_server_t *server)
+static void begin_reading(cake__resp_server_t *server, cake_event_fn read, cake_event_fn done)
 {
     cake__step_t *step = &server->step;
-    cake_env_t *env = server->store->env;
-    bool is_needed = false, is_urgent = false;
-    for (unsigned i = 1, last = step->cleanup_db; i <= CAKE_REDIS_DBS_MAX; i++) {
-        const unsigned number = (last + i) % CAKE_REDIS_DBS_MAX;
-        cake__directory_t *directory = &server->dbs[number].keys.directory;
-        const cake__cleanup_t need =
-            server->dbs[number].is_there ? cake__directory_trim(directory, cake__wall_ms(env)) : CAKE__CLEANUP_NONE;
-        step->cleanup_db = need != CAKE__CLEANUP_NONE && !is_needed ? number : step->cleanup_db;
-        is_needed |= need != CAKE__CLEANUP_NONE;
-        is_urgent |= need == CAKE__CLEANUP_URGENT;
+    step->is_reading = true;
+    cake__txn_begin(cake__current_txn(server));
+    step->work = (cake_work_t){.run = read, .done = done, .arg = server};
+    if (!step->is_on_script_thread) {
+        cake__store_read(server->store, cake__slice_str("redis"), &step->work);
+        return;
     }
-    step->is_cleanup_due = false;
-    cake__timer_arm_ms(env, &step->cleanup_timer, is_urgent ? CLEANUP_URGENT_MS : CLEANUP_MS);
-    if (is_needed)
-        begin_reading(server, read_cleanup);
-    return is_needed;
+    for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++)
+        server->dbs[i].keys.is_off_loop = true;
+    server->store->env->ops->lane_submit(step->script_thread, &step->work);
 }
 
-static void on_cleanup_timer(void *arg)
+static void begin_overtaking(cake__resp_server_t *server)
 {
-    cake__resp_server_t *server = arg;
-    server->step.is_cleanup_due = true;
-    cake__step_want(server);
+    take_clients(server);
+    if (cake__list_is_empty(&server->step.clients))
+        cake__step_want(server);
+    else
+        begin_reading(server, read_step, on_overtaken);
 }
 
-static void begin_step(void *arg)
+static void begin_step(cake__resp_server_t *server)
 {
-    cake__resp_server_t *server = arg;
     cake__step_t *step = &server->step;
-    step->is_wanted = step->is_throttled = false;
     step->is_running = true;
     step->is_joined = server->store->is_joined;
     step->ran = 0;
-    step->wakes = false;
+    step->is_throttled = step->wakes = step->is_isolated = step->is_on_script_thread = step->has_empty_write = false;
     step->drops = CAKE__DROPS_NONE;
     catch_up(server);
-    if (step->is_cleanup_due && server->ended == NULL && begin_cleanup(server))
+    if (cake__housekeeping_prepare(server)) {
+        begin_reading(server, cake__housekeeping_read, on_read);
         return;
+    }
     take_clients(server);
     if (cake__list_is_empty(&step->clients)) {
         rest(server);
@@ -375,18 +445,26 @@ static void begin_step(void *arg)
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
         if (server->dbs[i].is_there)
             cake__db_copy_context(&server->dbs[i].keys);
-    begin_reading(server, read_step);
+    step->is_on_script_thread = cake__needs_script_thread(client_at(step->clients.next));
+    begin_reading(server, read_step, on_read);
 }
 
-void cake__step_start_cleanup(cake__resp_server_t *server)
+static void on_wanted(void *arg)
 {
-    server->step.cleanup_timer = CAKE_TIMER_INIT(on_cleanup_timer, server);
-    cake__timer_arm_ms(server->store->env, &server->step.cleanup_timer, CLEANUP_MS);
+    cake__resp_server_t *server = arg;
+    server->step.is_wanted = false;
+    if (!server->step.is_writing)
+        begin_step(server);
+    else if (!server->step.is_reading)
+        begin_overtaking(server);
 }
 
 void cake__step_init(cake__resp_server_t *server)
 {
-    server->step.throttle = CAKE_TIMER_INIT(begin_step, server);
+    server->step.throttle = CAKE_TIMER_INIT(on_wanted, server);
     cake__list_init(&server->step.clients);
-    server->step.post = (cake_post_t){.fn = begin_step, .arg = server};
+    cake__list_init(&server->step.writing);
+    cake__list_init(&server->step.deferred);
+    cake__map_init(&server->step.written_keys, server->alloc);
+    server->step.post = (cake_post_t){.fn = on_wanted, .arg = server};
 }

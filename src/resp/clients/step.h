@@ -2,8 +2,11 @@
  *
  *      between steps ─▶ reading: turns of clients, which edit ─▶ writing ─▶ answers ─▶ a turn of the loop
  *
- * A step has one database. While it is under way, the next commands gather. If it fails, nothing was written, and its
- * clients are as before. Then each of its commands gets a step of its own, to find the one at fault. */
+ * A step has one database. While it runs, the next commands accumulate. If it fails, nothing has been written, and its
+ * clients are rolled back. Each of their commands then gets a step of its own, so that only the faulty one fails.
+ *
+ * While the write of a step waits for the disk, reads of other keys overtake it, in rounds that write nothing
+ * (overtaking.c). A script that runs for long is rolled back and repeated on the script thread. */
 #ifndef CAKE_RESP_STEP_H
 #define CAKE_RESP_STEP_H
 
@@ -20,17 +23,24 @@ typedef struct cake__step {
     cake_post_t post;
     cake_work_t work;
     unsigned tries;
-    cake_timer_t cleanup_timer;
-    bool is_cleanup_due; /* The next step has no clients, and removes outdated entries from a key directory. */
-    unsigned cleanup_db; /* The cleanup continues with this database. */
+    cake_lane_t *script_thread; /* This is NULL until a script needs it. */
+    bool is_writing;            /* The write of the step has started and the step has not ended. */
+    bool has_result;            /* The write has finished with `result` while overtaking reads were running. */
+    int result;
+    char problem[256];        /* This is a copy of the write's error message. */
+    cake__list_t writing;     /* These clients wait for the write. */
+    cake__list_t deferred;    /* These clients wait for the next step, because they could not overtake the write. */
+    cake__map_t written_keys; /* This map has the hashes of the keys of the write, once a read has needed them. */
 
     cake__list_t clients;
     bool is_joined;      /* the node, when it began */
     cake__pause_t pause; /* the same */
     uint64_t now_ns, until_ns;
-    struct cake__resp_db *db;    /* NULL: no command has needed one yet */
-    size_t ran;                  /* commands that have used it */
-    size_t alone;                /* so many of the next such commands have steps of their own */
+    struct cake__resp_db *db; /* NULL: no command has needed one yet */
+    size_t ran;               /* commands that have used it */
+    bool is_isolated;         /* No further command may join the step. */
+    bool is_on_script_thread;
+    bool has_empty_write;        /* A write command has found nothing to change. */
     cake__resp_client_t *last;   /* whose was the last of them, */
     size_t last_answer;          /* where its answer begins, */
     bool is_answered;            /* and whether CLIENT REPLY lets it have one */
@@ -43,14 +53,27 @@ typedef struct cake__step {
 /* ---- step.c -------------------------------------------------------------------------------------------------------*/
 
 void cake__step_init(struct cake__resp_server *server);
-void cake__step_start_cleanup(struct cake__resp_server *server);
 void cake__step_want(struct cake__resp_server *server); /* there is something to do between steps, or in one */
 void cake__step_written(struct cake__resp_server *server, int err);
 void cake__reply_failure(const cake__reply_t *reply, int err, const char *problem); /* problem may be NULL */
 
+/* ---- overtaking.c -------------------------------------------------------------------------------------------------*/
+
+/* Returns whether the storage backend can be read while a write waits for the disk. */
+bool cake__overtaking_is_possible(const struct cake__resp_server *server);
+/* Returns whether the command may run before the write that is in progress has finished. */
+bool cake__may_overtake(const cake__resp_call_t *call, const cake__listed_t *listed);
+/* Returns whether the command should stay out of the current step, in order to overtake its write. */
+bool cake__should_overtake(const cake__resp_client_t *client, const cake__listed_t *listed);
+
 /* ---- turn.c -------------------------------------------------------------------------------------------------------*/
 
 void cake__turn_on_loop(cake__resp_client_t *client); /* its next commands, as far as they need no data */
+static inline bool cake__needs_script_thread(const cake__resp_client_t *client)
+{
+    return client->slow_command == client->commands + 1;
+}
+
 void cake__turn_in_step(cake__resp_client_t *client);
 unsigned cake__db_of(const cake__listed_t *listed, unsigned selected); /* that a command on data uses */
 cake__resp_call_t cake__call_of(cake__resp_client_t *client, const cake_slice_t *words, size_t count);

@@ -1,16 +1,6 @@
 /* Promises of steps, transactions and connections. */
 #include "resp/clients/scene_test.h"
 
-static void say_often(client_t *client, const char *lines, size_t count)
-{
-    cake__buf_t text;
-    cake__buf_init(&text, &cake__libc_alloc);
-    for (size_t i = 0; i < count; i++)
-        cake__put_bytes(&text, lines, strlen(lines));
-    client_send(client, cake__buf_slice(&text));
-    cake__buf_free(&text);
-}
-
 static void transactions_in_a_pipeline_are_written_together(void **state)
 {
     scene_t *scene = scene_open(state, 1);

@@ -82,7 +82,7 @@ bool cake__strong_route(cake__resp_call_t *call, const cake__listed_t *listed, u
         return refuse_kind(call, listed);
     if (!is_one)
         return cake__answer_error(call, "CROSSSLOT " CAKE__ONE_KEY ": send one command per key");
-    if (cake__will_cache(call->client) && cake__is_of_category(listed, cake__slice_str("read")))
+    if (cake__will_cache(call->client) && cake__only_reads(listed))
         return cake__answer_error(
             call, "ERR CLIENT TRACKING cannot report changes to strong keys: read them with tracking off");
     return check_key(call, db, cake__first_key(call, listed));

@@ -15,8 +15,7 @@ bool cake__will_cache(const cake__resp_client_t *client)
 void cake__track(cake__resp_call_t *call, const cake__listed_t *listed)
 {
     cake__resp_client_t *client = call->client;
-    if (client->tracking.is_broadcast || !cake__will_cache(client) ||
-        !cake__is_of_category(listed, cake__slice_str("read")))
+    if (client->tracking.is_broadcast || !cake__will_cache(client) || !cake__only_reads(listed))
         return;
     for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;)
         if (cake__interest_add(client, CAKE__CACHED, call->words[at], 0) == NULL)

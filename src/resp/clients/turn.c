@@ -22,7 +22,7 @@ cake__resp_call_t cake__call_of(cake__resp_client_t *client, const cake_slice_t 
 {
     cake__resp_server_t *server = client->server;
     return (cake__resp_call_t){.client = client,
-                               .txn = &server->txn,
+                               .txn = cake__current_txn(server),
                                .words = words,
                                .count = count,
                                .reply = cake__reply_to(client),
@@ -119,6 +119,11 @@ static bool has_paused(cake__txn_t *txn)
     return has;
 }
 
+static bool is_isolated(const cake__resp_client_t *client)
+{
+    return client->commands < client->isolated_until;
+}
+
 /* WATCH hears of changes once they are written. So it begins and ends in a step that has made none so far. */
 static bool fits_step(const cake__resp_client_t *client, const cake__listed_t *listed, const cake__resp_db_t *db)
 {
@@ -127,7 +132,11 @@ static bool fits_step(const cake__resp_client_t *client, const cake__listed_t *l
                             (is_exec(listed) && client->interests.counts[CAKE__WATCHED] > 0);
     if (is_about_watches && (server->txn.count > 0 || client->unwatches))
         return false;
-    if (((listed->flags & CAKE__COMMAND_DROPS) != 0 || client->multi.drops) && server->step.ran > 0)
+    if (((listed->flags & CAKE__COMMAND_DROPS) != 0 || client->multi.drops || is_isolated(client)) &&
+        server->step.ran > 0)
+        return false;
+    if ((cake__needs_script_thread(client) && !server->step.is_on_script_thread) ||
+        cake__should_overtake(client, listed))
         return false;
     return db == NULL || server->step.db == NULL || server->step.db == db;
 }
@@ -162,6 +171,7 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
     cake__resp_server_t *server = client->server;
     cake__step_t *step = &server->step;
     size_t answer = client->out.len, published = server->messages.len;
+    const uint64_t edits_before = call->txn->edits_made;
     bool does_write = writes(client, listed);
     if (does_write && client->commands < client->lost.until) {
         if (is_exec(listed))
@@ -169,6 +179,7 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
         cake__reply_failure(&call->reply, client->lost.err, NULL);
         return DONE;
     }
+    step->is_isolated = is_isolated(client);
     if (db != NULL) {
         step->db = db;
         cake__db_open(&db->keys, call->txn);
@@ -196,10 +207,12 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
     step->last = client;
     step->last_answer = answer;
     step->is_answered = !client->is_silent && client->skips == 0;
-    if (does_write && db != NULL && (call->txn->count > 0 || step->drops != CAKE__DROPS_NONE)) {
+    const bool is_empty = call->txn->edits_made == edits_before && step->drops == CAKE__DROPS_NONE;
+    if (does_write && db != NULL && !(is_empty && cake__runs_scripts(listed))) {
+        step->has_empty_write |= is_empty && db->level != CAKE_NONE;
         step->writers += !client->has_written;
         step->writer = client;
-        step->wakes |= is_awaited(call, listed);
+        step->wakes |= !is_empty && is_awaited(call, listed);
         client->has_written = true;
         if ((db->level != CAKE_NONE || step->drops != CAKE__DROPS_NONE) && step->is_answered)
             cake__level_owe(client, answer);
@@ -207,11 +220,37 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
     return DONE;
 }
 
+/* The command makes no edits, so its failure affects no other command. */
+static outcome_t run_overtaking(cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    cake__resp_client_t *client = call->client;
+    cake__txn_t *txn = call->txn;
+    const size_t answer = client->out.len;
+    cake__db_open(&client->server->dbs[client->db].keys, txn);
+    if (client->tracking.is_on)
+        cake__track(call, listed);
+    txn->may_pause = true;
+    if (txn->err == 0)
+        listed->command->run(call);
+    txn->may_pause = false;
+    const outcome_t outcome = has_paused(txn) ? AGAIN : DONE;
+    if (txn->err != 0) {
+        client->out.len = answer;
+        cake__reply_failure(&call->reply, txn->err, txn->problem);
+    }
+    cake__txn_clear(txn);
+    return outcome;
+}
+
 static outcome_t run_somewhere(cake__resp_call_t *call, const cake__listed_t *listed)
 {
     cake__resp_client_t *client = call->client;
     cake__resp_server_t *server = client->server;
     const cake__step_t *step = &server->step;
+    if (step->is_writing && !cake__may_overtake(call, listed)) {
+        client->is_deferred = client->was_deferred = true;
+        return AGAIN;
+    }
     if (client->is_unblocked) {
         cake__reply_error(&call->reply, "UNBLOCKED client unblocked via CLIENT UNBLOCK");
         return DONE;
@@ -225,6 +264,8 @@ static outcome_t run_somewhere(cake__resp_call_t *call, const cake__listed_t *li
         return run_plainly(call, listed);
     if (call->is_strong || (is_exec(listed) && cake__multi_is_strong(client)))
         return step->is_reading ? ELSEWHERE : cake__errand_run(call, listed) ? DONE : AGAIN;
+    if (step->is_writing)
+        return step->is_reading ? run_overtaking(call, listed) : ELSEWHERE;
     unsigned number = !is_exec(listed)      ? cake__db_of(listed, client->db)
                       : client->is_in_multi ? client->multi.db
                                             : CAKE__NO_DB;
@@ -244,7 +285,8 @@ static void end_command(cake__resp_client_t *client, const cake__listed_t *liste
     cake__listing_drop(&client->listing); /* it may have been refused after a pause */
     client->asked = client->out.len;
     client->commands++;
-    client->active_ms = client->server->txn.now_ms;
+    client->active_ms = cake__current_txn(client->server)->now_ms;
+    client->was_deferred = false;
     if (client->waits_until_ms != 0) {
         client->waits_until_ms = 0;
         client->is_unblocked = client->is_overdue = false;
@@ -335,7 +377,7 @@ void cake__turn_on_loop(cake__resp_client_t *client)
         outcome = has_more(client) && !client->is_closing ? run_next(client) : AGAIN;
         if (client->unwatches)
             cake__unwatch(client);
-        if (server->messages.len > 0)
+        if (server->messages.len > 0 && !server->step.is_writing)
             cake__messages_send(server);
     }
     client->has_had_turn = outcome != ELSEWHERE;
@@ -345,7 +387,7 @@ static bool is_full(const cake__resp_server_t *server)
 {
     const cake__step_t *step = &server->step;
     return server->txn.err != 0 || step->wakes || step->drops != CAKE__DROPS_NONE || server->txn.count >= EDITS_MAX ||
-           server->txn.bytes + server->messages.len >= BYTES_MAX || (step->alone > 0 && step->ran > 0);
+           server->txn.bytes + server->messages.len >= BYTES_MAX || step->is_isolated;
 }
 
 /* Returns up to where it has looked. */
@@ -371,13 +413,14 @@ void cake__turn_in_step(cake__resp_client_t *client)
     outcome_t outcome = DONE;
     if (step->now_ns >= step->until_ns)
         return;
-    cake__txn_read_clock(&server->txn);
+    cake__txn_read_clock(cake__current_txn(server));
     for (size_t i = 0, seen = 0; outcome == DONE && i < TURN_COMMANDS && step->now_ns < until_ns; i++) {
         if (client->at >= seen)
             seen = look_ahead(client);
-        outcome = has_more(client) && !is_full(server) ? run_next(client) : ELSEWHERE;
+        outcome = has_more(client) && (step->is_writing || !is_full(server)) ? run_next(client) : ELSEWHERE;
         client->has_had_turn |= outcome != ELSEWHERE;
     }
+    client->is_independent = !client->has_written && server->txn.count + server->messages.len + client->gaps.len == 0;
     if (outcome == AGAIN && !client->is_half)
         step->now_ns = cake__now_ns(server->store->env);
 }

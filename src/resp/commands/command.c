@@ -78,13 +78,18 @@ cake__key_kind_t cake__kind_of_command(const cake__resp_call_t *call)
                            : CAKE__KEY_LIST;
 }
 
+bool cake__result_fits(cake__txn_t *txn, size_t bytes)
+{
+    if (bytes > (txn->result_max != 0 ? txn->result_max : CAKE__ANSWER_MAX))
+        cake__txn_refuse(txn, txn->result_max != 0 ? CAKE__SCRIPT_TOO_LARGE : CAKE__ANSWER_TOO_LONG);
+    return txn->err == 0;
+}
+
 void cake__answer_value(cake__resp_call_t *call, const cake_slice_t *value)
 {
     if (value == NULL)
         cake__reply_null(&call->reply);
-    else if (call->reply.out->len > CAKE__ANSWER_MAX)
-        cake__txn_refuse(call->txn, CAKE__ANSWER_TOO_LONG);
-    else
+    else if (cake__result_fits(call->txn, call->reply.out->len))
         cake__reply_bulk(&call->reply, *value);
 }
 

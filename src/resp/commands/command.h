@@ -98,8 +98,12 @@ bool cake__read_string(cake__resp_call_t *call, cake_slice_t key, cake__string_t
 const char *cake__kind_name(cake__key_kind_t kind);
 cake__key_kind_t cake__kind_of_command(const cake__resp_call_t *call); /* on a collection: its name says which */
 
-#define CAKE__ANSWER_MAX      (512u << 20) /* bytes */
-#define CAKE__ANSWER_TOO_LONG "the reply would exceed 512 MiB: request the data in smaller parts"
+#define CAKE__ANSWER_MAX       (512u << 20) /* bytes */
+#define CAKE__ANSWER_TOO_LONG  "the reply would exceed 512 MiB: request the data in smaller parts"
+#define CAKE__SCRIPT_TOO_LARGE "the script exceeded the memory limit of 64 MiB; nothing was written"
+
+/* Fails the transaction if a result of this size is too large. Returns false if the transaction has failed. */
+bool cake__result_fits(cake__txn_t *txn, size_t bytes);
 
 /* NULL: there is none. The transaction fails if the answer gets too long, as by naming one key again and again. */
 void cake__answer_value(cake__resp_call_t *call, const cake_slice_t *value);

@@ -30,9 +30,7 @@ bool cake__listing_add(cake__listing_t *listing, const cake__entry_t *entry)
     cake__txn_t *txn = listing->txn;
     cake__buf_t *bytes = &listing->bytes;
     size_t at = bytes->len, capacity = bytes->capacity;
-    if (at + listing->count * sizeof *entry > CAKE__ANSWER_MAX)
-        cake__txn_refuse(txn, CAKE__ANSWER_TOO_LONG);
-    if (txn->err != 0)
+    if (!cake__result_fits(txn, at + listing->count * sizeof *entry))
         return false;
     cake__entry_t *all = cake__grow(txn->alloc, listing->all, listing->count, &listing->capacity, sizeof *all);
     listing->all = all != NULL ? all : listing->all;
@@ -126,6 +124,7 @@ bool cake__listing_resume(cake__listing_t *listing, cake__resp_call_t *call)
         return false;
     }
     *listing = *waiting;
+    listing->txn = call->txn;
     listing->has_read = false;
     cake__free(call->txn->alloc, waiting);
     call->client->listing = NULL;
@@ -219,6 +218,8 @@ void cake__listing_store(const cake__listing_t *listing, cake__resp_call_t *call
 void cake__listing_remove(const cake__listing_t *listing, cake__resp_call_t *call, cake__key_kind_t kind,
                           cake_slice_t key, const char *event)
 {
+    if (!cake__txn_has_room(call->txn, listing->count))
+        return;
     for (size_t i = 0; i < listing->count; i++)
         cake__element_delete(call->txn, kind, key, listing->all[i].name);
     if (listing->count > 0)

@@ -107,7 +107,7 @@ static void run_ltrim(cake__resp_call_t *call)
     cake__listing_t listing;
     cake__span_t kept;
     size_t len;
-    if (!read_span(call, &len, &kept))
+    if (!read_span(call, &len, &kept) || !cake__txn_has_room(call->txn, len - kept.count))
         return;
     cake__listing_init(&listing, call->txn);
     cake__listing_add_span(&listing, CAKE__KEY_LIST, key, (cake__span_t){.count = kept.first});

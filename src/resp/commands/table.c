@@ -16,6 +16,7 @@ static const struct {
                           "sadd srem zrem lpush rpush pfadd flushdb flushall"},
     {CAKE__COMMAND_NO_KEYS, "eval evalsha eval_ro evalsha_ro fcall fcall_ro function script"},
     {CAKE__COMMAND_MAY_WRITE, "eval evalsha fcall function"},
+    {CAKE__COMMAND_PRIVATE, "auth hello ping echo time select quit multi discard readonly readwrite role sentinel"},
     {CAKE__COMMAND_ANY_KEY, "sort sort_ro"},
     {CAKE__COMMAND_STRONG | CAKE__COMMAND_PLAIN,
      "set setnx setex psetex mset msetnx del unlink expire pexpire expireat pexpireat"},

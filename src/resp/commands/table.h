@@ -8,6 +8,7 @@
 
 /* More flags of rows, beside those of cake__command_flag_t. */
 enum cake__server_flag {
+    CAKE__COMMAND_PRIVATE = 1 << 16, /* The command uses nothing but its own connection. */
     CAKE__COMMAND_STRONG = 1 << 17,  /* also for a key that is a register */
     CAKE__COMMAND_PLAIN = 1 << 18,   /* but for some options, it needs to know only whether its key is there */
     CAKE__COMMAND_ADDS = 1 << 19,    /* a whole number, and answers with the sum */
@@ -52,6 +53,12 @@ static inline bool cake__needs_data(const cake__listed_t *listed)
 static inline bool cake__may_write(const cake__listed_t *listed)
 {
     return (listed->flags & (CAKE__COMMAND_WRITES | CAKE__COMMAND_MAY_WRITE)) != 0;
+}
+
+static inline bool cake__only_reads(const cake__listed_t *listed)
+{
+    return cake__needs_data(listed) &&
+           (listed->flags & (CAKE__COMMAND_WRITES | CAKE__COMMAND_NO_KEYS | CAKE__COMMAND_WATCHES)) == 0;
 }
 
 static inline bool cake__runs_scripts(const cake__listed_t *listed)

@@ -14,6 +14,7 @@ static const char *take_call(lua_State *lua, cake__resp_call_t *call)
 {
     cake__scripts_t *scripts = cake__scripts_in(lua);
     int count = lua_gettop(lua);
+    uint64_t bytes = 0;
     cake_slice_t *words = lua_newuserdata(lua, (size_t)count * sizeof *words);
     *call = *scripts->call;
     call->words = words;
@@ -31,7 +32,10 @@ static const char *take_call(lua_State *lua, cake__resp_call_t *call)
             return "ERR Command arguments must be strings or integers";
         }
         words[i].data = lua_tolstring(lua, i + 1, &words[i].len);
+        bytes += words[i].len;
     }
+    if (bytes > CAKE__COMMAND_MAX) /* The arguments may all be the same string, which the heap holds only once. */
+        cake__script_end(lua, CAKE__SCRIPT_TOO_LARGE);
     return count == 0 ? "ERR Please specify at least one argument for this call" : NULL;
 }
 
@@ -113,7 +117,7 @@ static int call_command(lua_State *lua, bool raises)
         run(lua, &call, command);
     cake__put_u8(&scripts->out, 0); /* lines are looked through as text */
     if (scripts->out.err != 0)
-        cake__script_end(lua, CAKE__SCRIPT_NO_MEMORY);
+        cake__script_end(lua, scripts->out.err == CAKE_ENOMEM ? CAKE__SCRIPT_NO_MEMORY : CAKE__SCRIPT_TOO_LARGE);
     scripts->steps += CALL_STEPS;
     cake__script_look(lua);
     lua_settop(lua, 0); /* as many as there is room for */

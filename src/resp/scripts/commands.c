@@ -214,8 +214,13 @@ static int manage(lua_State *lua)
     cake__resp_call_t *call = scripts->call;
     const cake_slice_t what = call->words[1];
     if (cake__word_is(what, "load") && call->count == 3) {
-        if (learn(lua, call->words[2]))
+        if (!learn(lua, call->words[2]))
+            return 0;
+        if (cake__script_pin(lua))
             cake__reply_text(&call->reply, scripts->name);
+        else
+            cake__reply_error(&call->reply,
+                              "OOM the loaded scripts use more than 64 MiB: remove them with SCRIPT FLUSH");
     } else if (cake__word_is(what, "exists") && call->count > 2) {
         tell_known(lua, call);
     } else if (cake__word_is(what, "show") && call->count == 3) {

@@ -24,7 +24,7 @@
 typedef struct lua_State lua_State; /* as <lua.h> has it */
 typedef int (*cake__lua_fn)(lua_State *lua);
 
-#define CAKE__SCRIPT_MS    50u
+#define CAKE__SCRIPT_MS    50u /* A script runs this long before it is moved to the script thread (clients/step.h). */
 #define CAKE__SCRIPT_BYTES (64u << 20) /* that one may add to Lua's heap; and of its answer */
 #define CAKE__SHA_TEXT     41u
 #define CAKE__FUNCTIONS    "redis-functions" /* the keyspace of libraries, which FUNCTION needs as that of its step */
@@ -36,7 +36,8 @@ typedef struct cake__scripts {
     lua_State *lua;
     size_t bytes, kept; /* of the heap: now, and after the last collection */
     size_t large;       /* blocks in it, with which one instruction can take long */
-    size_t count;       /* of known scripts */
+    size_t count;       /* This is the number of cached scripts, which may be evicted. */
+    size_t pinned;      /* This is the number of scripts from SCRIPT LOAD. */
     uint64_t runs;
     bool has_garbage; /* of which `bytes` does not tell */
     cake__buf_t out;  /* what a command has answered the script, or what is being packed */
@@ -47,7 +48,8 @@ typedef struct cake__scripts {
     cake__random_t random;
     unsigned version;         /* of the protocol, in which commands answer it */
     uint64_t steps, looks_at; /* a step is about an instruction; then the clock is read again */
-    uint64_t until_ns;
+    uint64_t limit_ms, until_ns;
+    char too_long[96]; /* This is the message for exceeding limit_ms. */
     size_t bytes_max;
     bool only_reads, is_loading; /* is_loading: a library, which only registers functions */
     bool is_elsewhere;           /* it has selected another database */
@@ -76,6 +78,8 @@ bool cake__script_run(lua_State *lua, int arguments);
 /* What is known under the key on the stack is pushed; false: nothing is. */
 bool cake__script_recall(lua_State *lua);
 void cake__script_remember(lua_State *lua); /* the value on the stack, under the key below it; both stay */
+/* Keeps that value until cake__script_forget_all. Returns false if the loaded scripts use too much memory. */
+bool cake__script_pin(lua_State *lua);
 void cake__script_forget_all(lua_State *lua);
 
 void cake__script_make_globals(lua_State *lua);
@@ -115,6 +119,7 @@ void cake__command_function(cake__resp_call_t *call);
 /* In the registry, by name: */
 #define CAKE__SCRIPT_GLOBALS "datacake.globals" /* behind the view that scripts have of them */
 #define CAKE__SCRIPT_KNOWN   "datacake.scripts" /* what was compiled: by digest, or by the code of a library */
+#define CAKE__SCRIPT_PINNED  "datacake.pinned"  /* This table has the scripts from SCRIPT LOAD. */
 #define CAKE__SCRIPT_OWN     "datacake.own"     /* what libraries keep for the script that runs */
 
 #endif

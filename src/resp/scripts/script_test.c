@@ -83,6 +83,8 @@ static void nothing_keeps_a_script_from_its_end(void **state)
         {"local s, t = ('x'):rep(1e6), {} for i = 1, 99 do t[i] = s end return cjson.encode(t)", TOO_LARGE},
         {"local t = {} for i = 1, 9 do t[i] = t end return cmsgpack.pack(t)", TOO_LONG},
         {"return cjson.decode('[' .. ('{},'):rep(1e6) .. '1]')", TOO_LARGE},
+        {"local s, t = ('x'):rep(1e6), {} for i = 1, 99 do t[i] = s end redis.call('sadd', 's', unpack(t))", TOO_LARGE},
+        {"redis.call('sadd', 's', ('x'):rep(1e6)) redis.pcall('srandmember', 's', -400)", TOO_LARGE},
         {"pcall(string.rep, 'x', 1e8) return 1", TOO_LARGE},
         {"local s, t = ('x'):rep(1e6), {} for i = 1, 99 do t[i] = s end return t", "-ERR the script's reply exceeds"}};
     char script[256];
@@ -191,12 +193,29 @@ static void any_allocation_may_fail(void **state)
     assert_holds(client_of(state), "tonumber(redis.call('get', 'b')) > 0");
 }
 
+static void a_loaded_script_stays_until_it_is_flushed(void **state)
+{
+#define SHA "e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
+    char script[32];
+    assert_answer(client_of(state), "SCRIPT LOAD \"return 1\"", "$40\r\n" SHA "\r\n");
+    for (int i = 0; i < 1001; i++) {
+        snprintf(script, sizeof script, "return %d < 0", i);
+        assert_script(client_of(state), script, "$-1");
+    }
+    assert_answer(client_of(state), "EVALSHA " SHA " 0\r\nSCRIPT FLUSH\r\nSCRIPT EXISTS " SHA,
+                  ":1\r\n+OK\r\n*1\r\n:0\r\n");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        ON_A_NODE(libraries_do_what_scripts_expect),    ON_A_NODE(patterns_match_as_those_of_lua),
-        ON_A_NODE(nothing_keeps_a_script_from_its_end), ON_A_NODE(a_script_leaves_nothing_to_the_next),
-        ON_A_NODE(headings_and_errors_are_told),        ON_A_NODE(any_allocation_may_fail),
+        ON_A_NODE(a_loaded_script_stays_until_it_is_flushed),
+        ON_A_NODE(libraries_do_what_scripts_expect),
+        ON_A_NODE(patterns_match_as_those_of_lua),
+        ON_A_NODE(nothing_keeps_a_script_from_its_end),
+        ON_A_NODE(a_script_leaves_nothing_to_the_next),
+        ON_A_NODE(headings_and_errors_are_told),
+        ON_A_NODE(any_allocation_may_fail),
         ON_A_NODE(long_json_is_decoded_as_short),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,23 +1,22 @@
 /* A script is ended by its allocator: once there is a problem it gets no more memory, and Lua unwinds without calling
  * any handler of the script's. Who catches that fails again at the next instruction. */
+#include <stdio.h>
+
 #include <lauxlib.h>
 
 #include "resp/scripts/script.h"
 #include "resp/server.h"
 
-#define STEPS_MAX   20000000u /* more than there are in 50 ms: where time stands still, these end a script */
-#define STEPS_SURE  5000u     /* these it gets, also where the machine or its disk stalls */
-#define LOOK_AFTER  2000u     /* steps */
-#define HOOK_AFTER  200       /* instructions */
-#define HOOK_LARGE  8         /* the same, while there are large blocks */
-#define LARGE       (256u << 10)
-#define PIECE       4096u       /* of a text that is compiled */
-#define GARBAGE_MAX (8u << 20)  /* that stays from one script to the next */
-#define KNOWN_MAX   1000u       /* scripts; beyond, all are forgotten, and clients send them again */
-#define KEPT_MAX    (64u << 20) /* the same */
-
-#define TOO_LONG  "the script exceeded the time limit of 50 ms; nothing was written"
-#define TOO_LARGE "the script exceeded the memory limit of 64 MiB; nothing was written"
+#define STEPS_PER_MS 400000u /* Simulated time stands still, so there the number of steps limits a script. */
+#define STEPS_SURE   5000u   /* these it gets, also where the machine or its disk stalls */
+#define LOOK_AFTER   2000u   /* steps */
+#define HOOK_AFTER   200     /* instructions */
+#define HOOK_LARGE   8       /* the same, while there are large blocks */
+#define LARGE        (256u << 10)
+#define PIECE        4096u       /* of a text that is compiled */
+#define GARBAGE_MAX  (8u << 20)  /* that stays from one script to the next */
+#define KNOWN_MAX    1000u       /* scripts; beyond, all are forgotten, and clients send them again */
+#define KEPT_MAX     (64u << 20) /* the same */
 
 /* ---- limits -------------------------------------------------------------------------------------------------------*/
 
@@ -53,8 +52,12 @@ static void note_steps(cake__scripts_t *scripts, uint64_t steps)
     if (scripts->steps < scripts->looks_at || scripts->steps < STEPS_SURE)
         return;
     scripts->looks_at = scripts->steps + LOOK_AFTER;
-    if (scripts->steps > STEPS_MAX || cake__now_ns(scripts->call->txn->store->env) > scripts->until_ns)
-        note_problem(scripts, TOO_LONG);
+    if (scripts->steps > scripts->limit_ms * STEPS_PER_MS ||
+        cake__now_ns(scripts->call->txn->store->env) > scripts->until_ns) {
+        snprintf(scripts->too_long, sizeof scripts->too_long,
+                 "the script exceeded the time limit of %u ms; nothing was written", (unsigned)scripts->limit_ms);
+        note_problem(scripts, scripts->too_long);
+    }
 }
 
 void cake__script_end(lua_State *lua, const char *problem)
@@ -81,7 +84,7 @@ void cake__script_need(lua_State *lua, uint64_t bytes)
 {
     const cake__scripts_t *scripts = cake__scripts_in(lua);
     if (scripts->bytes + bytes > scripts->bytes_max)
-        cake__script_end(lua, TOO_LARGE);
+        cake__script_end(lua, CAKE__SCRIPT_TOO_LARGE);
 }
 
 static bool may_grow(cake__scripts_t *scripts, size_t by)
@@ -89,7 +92,7 @@ static bool may_grow(cake__scripts_t *scripts, size_t by)
     if (scripts->call == NULL || scripts->is_in_cjson)
         return true;
     if (by > CAKE__SCRIPT_BYTES || scripts->bytes + by > scripts->bytes_max)
-        note_problem(scripts, TOO_LARGE);
+        note_problem(scripts, CAKE__SCRIPT_TOO_LARGE);
     else
         note_steps(scripts, 8 + by / 64);
     return scripts->problem == NULL;
@@ -186,16 +189,24 @@ static void renew(lua_State *lua, const char *name)
     lua_setfield(lua, LUA_REGISTRYINDEX, name);
 }
 
-void cake__script_forget_all(lua_State *lua)
+static void evict_cached(lua_State *lua)
 {
     renew(lua, CAKE__SCRIPT_KNOWN);
     cake__scripts_in(lua)->count = 0;
 }
 
-bool cake__script_recall(lua_State *lua)
+void cake__script_forget_all(lua_State *lua)
 {
-    lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_KNOWN);
-    lua_pushvalue(lua, -2);
+    evict_cached(lua);
+    renew(lua, CAKE__SCRIPT_PINNED);
+    cake__scripts_in(lua)->pinned = 0;
+}
+
+/* Pushes the value that the table has for the key at this negative stack index, if there is one. */
+static bool find_in(lua_State *lua, const char *table, int key)
+{
+    lua_getfield(lua, LUA_REGISTRYINDEX, table);
+    lua_pushvalue(lua, key - 1);
     lua_rawget(lua, -2);
     lua_remove(lua, -2);
     if (!lua_isnil(lua, -1))
@@ -204,16 +215,45 @@ bool cake__script_recall(lua_State *lua)
     return false;
 }
 
-void cake__script_remember(lua_State *lua)
+static void store_in(lua_State *lua, const char *table)
 {
-    if (cake__scripts_in(lua)->count == KNOWN_MAX)
-        cake__script_forget_all(lua);
-    lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_KNOWN);
+    lua_getfield(lua, LUA_REGISTRYINDEX, table);
     lua_pushvalue(lua, -3);
     lua_pushvalue(lua, -3);
     lua_rawset(lua, -3);
     lua_pop(lua, 1);
+}
+
+bool cake__script_recall(lua_State *lua)
+{
+    return find_in(lua, CAKE__SCRIPT_PINNED, -1) || find_in(lua, CAKE__SCRIPT_KNOWN, -1);
+}
+
+void cake__script_remember(lua_State *lua)
+{
+    if (cake__scripts_in(lua)->count == KNOWN_MAX)
+        evict_cached(lua);
+    store_in(lua, CAKE__SCRIPT_KNOWN);
     cake__scripts_in(lua)->count++;
+}
+
+bool cake__script_pin(lua_State *lua)
+{
+    cake__scripts_t *scripts = cake__scripts_in(lua);
+    if (find_in(lua, CAKE__SCRIPT_PINNED, -2)) {
+        lua_pop(lua, 1);
+        return true;
+    }
+    if (scripts->kept > KEPT_MAX)
+        return false;
+    store_in(lua, CAKE__SCRIPT_PINNED);
+    scripts->pinned++;
+    lua_pushvalue(lua, -2);
+    lua_pushnil(lua);
+    store_in(lua, CAKE__SCRIPT_KNOWN);
+    lua_pop(lua, 2);
+    scripts->count--;
+    return true;
 }
 
 static int make_state(lua_State *lua)
@@ -272,7 +312,7 @@ static int collect(lua_State *lua)
     forget_last(lua);
     (void)lua_gc(lua, LUA_GCCOLLECT, 0);
     if (scripts->bytes > KEPT_MAX) {
-        cake__script_forget_all(lua);
+        evict_cached(lua);
         (void)lua_gc(lua, LUA_GCCOLLECT, 0);
     }
     scripts->kept = scripts->bytes;
@@ -280,12 +320,26 @@ static int collect(lua_State *lua)
     return 0;
 }
 
+/* A script on a strong key runs between steps, so it cannot be moved. */
+static bool may_move_to_script_thread(const cake__resp_call_t *call)
+{
+    const cake__resp_server_t *server = call->client->server;
+    return server->script_timeout_ms > CAKE__SCRIPT_MS && !server->step.is_on_script_thread &&
+           server->store->reads_anywhere && call->txn->copy == NULL;
+}
+
+/* The scripts of one transaction share the time before they are moved. */
 static void set_limits(cake__scripts_t *scripts, cake__resp_call_t *call)
 {
+    const cake__resp_server_t *server = call->client->server;
+    const uint64_t since_ns = may_move_to_script_thread(call) ? server->step.now_ns : cake__now_ns(server->store->env);
+    scripts->limit_ms = cake__min_u64((uint64_t)server->script_timeout_ms,
+                                      server->step.is_on_script_thread ? UINT64_MAX : CAKE__SCRIPT_MS);
     scripts->call = call;
     scripts->version = 2;
     scripts->steps = scripts->looks_at = 0;
-    scripts->until_ns = cake__deadline_ns(call->txn->store->env, CAKE__SCRIPT_MS);
+    scripts->until_ns = since_ns + scripts->limit_ms * CAKE_NS_PER_MS;
+    scripts->out.max = call->txn->result_max = CAKE__SCRIPT_BYTES;
     scripts->bytes_max = scripts->bytes + CAKE__SCRIPT_BYTES;
     scripts->only_reads = scripts->is_loading = scripts->is_elsewhere = scripts->is_in_cjson = false;
     scripts->problem = NULL;
@@ -297,6 +351,8 @@ void cake__script_enter(cake__resp_call_t *call, cake__lua_fn fn, const void *ar
 {
     cake__resp_server_t *server = call->client->server;
     size_t answered = call->reply.out->len;
+    if (call->txn->err != 0) /* An earlier command of the transaction has failed. */
+        return;
     if (server->scripts == NULL)
         server->scripts = make_scripts(server->alloc);
     cake__scripts_t *scripts = server->scripts;
@@ -309,10 +365,13 @@ void cake__script_enter(cake__resp_call_t *call, cake__lua_fn fn, const void *ar
     if (lua_cpcall(scripts->lua, begin, &fn) != 0) {
         call->reply.out->len = answered;
         cake__reply_error(&call->reply, "ERR %s", scripts->problem != NULL ? scripts->problem : "the script failed");
+        if (scripts->problem == scripts->too_long && call->txn->err == 0 && may_move_to_script_thread(call))
+            call->client->slow_command = call->client->commands + 1;
         if (scripts->problem != NULL && call->txn->err == 0)
             cake__txn_refuse(call->txn, scripts->problem);
     }
     scripts->call = NULL;
+    call->txn->result_max = 0;
     if (scripts->has_garbage || scripts->bytes > scripts->kept + GARBAGE_MAX)
         (void)lua_cpcall(scripts->lua, collect, NULL);
     lua_settop(scripts->lua, 0);

@@ -141,7 +141,7 @@ static void on_change(void *arg, const cake_change_t *change)
         assume(types, CAKE__HAS_SUMS);
     if (((const uint8_t *)change->key.data)[1] == CAKE__LEASE_KIND)
         __atomic_store_n(&types->has_leases, true, __ATOMIC_RELAXED);
-    cake__db_changed(&types->db, change, types->queue.is_reading ? CAKE__CHANGED_DURING_READ : CAKE__CHANGED_ELSEWHERE);
+    cake__db_changed(&types->db, change, types->queue.is_reading ? CAKE__CHANGED_DURING_READ : 0);
 }
 
 static void free_types(cake_types_t *types)

@@ -44,7 +44,7 @@ static void read_shares(cake__counter_t *counter)
     uint8_t room[CAKE_KEY_MAX];
     cake__found_t found;
     size_t held = txn->read_count;
-    if ((parts->has & CAKE__HAS_OTHERS) != 0 || !txn->store->is_inline) {
+    if ((parts->has & CAKE__HAS_OTHERS) != 0 || !cake__db_reads_on_loop(txn->db)) {
         const cake__range_t range = {.prefix = cake__record_bytes(&counter->prefix),
                                      .is_streamed = txn->count == 0,
                                      .snapshot_id = parts->snapshot_id};

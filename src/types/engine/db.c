@@ -84,7 +84,7 @@ void cake__db_prefetch(const cake__db_t *db, const cake__prefetch_t *all, size_t
     cake__record_key_t rooms[CAKE__PREFETCH_MAX];
     cake_slice_t records[CAKE__PREFETCH_MAX];
     CAKE_ASSERT(count <= CAKE__PREFETCH_MAX);
-    if (!db->store->is_inline || count < PREFETCH_LEAST)
+    if (!cake__db_reads_on_loop(db) || count < PREFETCH_LEAST)
         return;
     for (size_t i = 0; i < count; i++)
         cake__map_prefetch(&db->directory.keys, all[i].key);
@@ -125,8 +125,9 @@ static void check_conflicts(cake__db_t *db, const cake__owner_t *owner, const ca
     cake__reclaimer_check_conflicts(db->reclaimer, owner, change, entry != NULL ? entry->has : 0);
 }
 
-void cake__db_changed(cake__db_t *db, const cake_change_t *change, cake__change_source_t source)
+void cake__db_changed(cake__db_t *db, const cake_change_t *change, unsigned flags)
 {
+    const bool is_own = (flags & CAKE__CHANGED_BY_OWNER) != 0;
     cake__owner_t owner;
     if (!cake__owner_of(change->key, &owner))
         return;
@@ -134,7 +135,7 @@ void cake__db_changed(cake__db_t *db, const cake_change_t *change, cake__change_
                                         .expires_ms = change->expires_ms,
                                         .is_delete = change->is_delete || change->expires_ms == CAKE__GONE_MS,
                                         .is_local = change->is_local,
-                                        .may_conflict = db->has_one_type_per_key && source != CAKE__CHANGED_BY_OWNER};
+                                        .may_conflict = db->has_one_type_per_key && !is_own};
     if (db->evictor != NULL && !summary.is_delete)
         cake__evictor_written(db, owner.key, change->key.len + change->value.len);
     if (owner.role == CAKE__ROLE_DOCUMENT && !summary.may_conflict)
@@ -142,14 +143,14 @@ void cake__db_changed(cake__db_t *db, const cake_change_t *change, cake__change_
     if (owner.role == CAKE__ROLE_PART && !summary.is_delete && db->reclaimer != NULL)
         cake__reclaimer_check_share(db->reclaimer, &owner, change);
     db->is_seen_current &= owner.role == CAKE__ROLE_DOCUMENT;
-    if (source == CAKE__CHANGED_DURING_READ) {
+    if ((flags & CAKE__CHANGED_DURING_READ) != 0) {
         cake__put_bytes(&db->late, &summary, sizeof summary);
         cake__put_string(&db->late, change->key);
         return;
     }
     if (summary.may_conflict)
         check_conflicts(db, &owner, &summary);
-    touch(db, change->key, summary.is_delete, source == CAKE__CHANGED_BY_OWNER);
+    touch(db, change->key, summary.is_delete, is_own);
     cake__db_catch_up(db);
 }
 

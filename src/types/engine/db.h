@@ -21,6 +21,7 @@ typedef struct cake__db {
     bool has_one_type_per_key;         /* The keyspace is a Redis database. */
     cake__context_t seen;              /* The storage backend had these writes before the transaction began. */
     bool is_seen_current; /* No part or lease has changed since `seen` was copied. Only the event loop uses this. */
+    bool is_off_loop;     /* A transaction reads on another thread, although the backend could be read on the loop. */
 
     /* These members are used only by a cache with a memory limit (evictor.h). */
     struct cake__evictor *evictor;
@@ -34,14 +35,14 @@ typedef struct cake__db {
 void cake__db_init(cake__db_t *db, cake_store_t *store, const char *keyspace, uint64_t run);
 void cake__db_free(cake__db_t *db);
 
-typedef enum cake__change_source {
-    CAKE__CHANGED_ELSEWHERE,  /* Another node or another interface has made the change. */
-    CAKE__CHANGED_BY_OWNER,   /* A transaction on this struct has made the change. */
-    CAKE__CHANGED_DURING_READ /* A transaction owns the struct. Call cake__db_catch_up when it has finished reading. */
-} cake__change_source_t;
+/* These flags describe a change. */
+enum {
+    CAKE__CHANGED_BY_OWNER = 1,   /* A transaction on this struct has made the change. */
+    CAKE__CHANGED_DURING_READ = 2 /* A transaction owns the struct. Call cake__db_catch_up when it has finished. */
+};
 
 /* Call this function for every change that a watch of the keyspace reports. */
-void cake__db_changed(cake__db_t *db, const cake_change_t *change, cake__change_source_t source);
+void cake__db_changed(cake__db_t *db, const cake_change_t *change, unsigned flags);
 void cake__db_catch_up(cake__db_t *db);
 /* Updates db->seen. Call this function before a transaction that runs the commands of clients. */
 void cake__db_copy_context(cake__db_t *db);
@@ -52,6 +53,12 @@ void cake__db_copy_context(cake__db_t *db);
 void cake__db_open(cake__db_t *db, cake__txn_t *txn);
 /* Works like cake__db_open, for a transaction that does not use the directory. */
 void cake__db_open_unindexed(cake__db_t *db, cake__txn_t *txn);
+
+/* Returns whether transactions read on the event loop thread, where no write can commit in the meantime. */
+static inline bool cake__db_reads_on_loop(const cake__db_t *db)
+{
+    return db->store->is_inline && !db->is_off_loop;
+}
 
 /* Returns the bits that say which records the key may have. *entry may be NULL. */
 static inline unsigned cake__db_lookup(const cake__txn_t *txn, cake_slice_t key, cake__directory_entry_t **entry)

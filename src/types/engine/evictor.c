@@ -289,11 +289,14 @@ static void end_round(cake__evictor_t *evictor, bool goes_on)
     look_after(evictor, goes_on || evictor->ended != NULL ? 0 : TICK_MS);
 }
 
-/* Returns false if the directory of the database is not complete yet. */
+/* Returns false if the directory of the database is not complete yet, or is in use on another thread. */
 static bool begin_transaction(cake__evictor_t *evictor)
 {
     cake__txn_begin(&evictor->txn);
-    cake__db_open(evictor->db, &evictor->txn);
+    if (evictor->db->is_off_loop)
+        cake__txn_fail(&evictor->txn, CAKE_EBUSY);
+    else
+        cake__db_open(evictor->db, &evictor->txn);
     evictor->txn.is_only_looking = true;
     return evictor->txn.err == 0;
 }
@@ -301,6 +304,7 @@ static bool begin_transaction(cake__evictor_t *evictor)
 static void on_written(const cake_result_t *result, void *arg)
 {
     cake__evictor_t *evictor = arg;
+    evictor->txn.has_directory &= !evictor->db->is_off_loop;
     cake__txn_end(&evictor->txn, result->err == 0);
     end_round(evictor, result->err == 0);
 }

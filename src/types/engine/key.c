@@ -125,7 +125,7 @@ typedef struct {
 /* A disk has the write of a peer a moment before the directory learns of it. */
 static bool is_from_peer(const cake__txn_t *txn, const cake__string_t *string)
 {
-    return !txn->store->is_inline && string->has_document && string->document.hlc != CAKE__PENDING &&
+    return !cake__db_reads_on_loop(txn->db) && string->has_document && string->document.hlc != CAKE__PENDING &&
            string->document.dot.actor != txn->store->actor;
 }
 

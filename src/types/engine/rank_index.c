@@ -1,12 +1,13 @@
 #include "types/engine/rank_index.h"
 
-#define EMPTY_BYTES  5120u       /* This is the size of the struct and of the first block of its order. */
-#define MEMBER_BYTES 140u        /* A member needs this much in addition to its name. */
-#define SMALL_BYTES  (16u << 10) /* An index up to this size is small. */
-#define SMALL_BUDGET (32u << 20)
-#define IDLE_MS      300000u
-#define STALE_LEAST  1024u /* An index may have this many stale marks, plus one for every two elements. */
-#define FREED_MAX    256u  /* So many members are freed after each command. */
+#define EMPTY_BYTES   5120u       /* This is the size of the struct and of the first block of its order. */
+#define MEMBER_BYTES  140u        /* A member needs this much in addition to its name. */
+#define SMALL_BYTES   (16u << 10) /* An index up to this size is small. */
+#define SMALL_BUDGET  (32u << 20)
+#define IDLE_MS       300000u
+#define STALE_LEAST   1024u /* An index may have this many stale marks, plus one for every two elements. */
+#define STALE_AWAITED (4u * CAKE__MANY_MAX) /* This replaces STALE_LEAST while a command waits for the index. */
+#define FREED_MAX     256u                  /* So many members are freed after each command. */
 
 /* One block holds the struct, an expiry_t if scored.may_end is set, the name, and the suffix if that differs. */
 typedef struct {
@@ -134,7 +135,8 @@ void cake__rank_index_mark_stale(cake__rank_indexes_t *indexes, cake__rank_index
 {
     cake__put_bytes(&index->stale, suffix.data, suffix.len);
     cake__put_u16(&index->stale, (uint16_t)suffix.len);
-    if (index->stale.err != 0 || ++index->stale_count > STALE_LEAST + index->order.count / 2)
+    if (index->stale.err != 0 ||
+        ++index->stale_count > (index->is_awaited ? STALE_AWAITED : STALE_LEAST) + index->order.count / 2)
         cake__rank_index_drop(indexes, index);
 }
 

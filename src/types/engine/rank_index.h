@@ -28,6 +28,8 @@ typedef struct cake__rank_index {
     size_t freed;          /* After a drop, this is the position in by_suffix up to which members are freed. */
     cake__buf_t stale;     /* Each stale element is stored as its suffix, followed by the length as 16 bits. */
     size_t stale_count;
+    bool is_awaited;       /* A command has paused until the index is up to date. */
+    size_t stale_at_pause; /* This was stale_count when that command paused. */
     cake__cursor_t loaded;
 } cake__rank_index_t;
 

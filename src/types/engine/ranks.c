@@ -35,10 +35,12 @@ static void reread_element(cake__parts_t *parts, cake_slice_t suffix)
     cake__txn_release_to(parts->txn, read_count);
 }
 
-/* Rereads elements that have changed or expired. Returns false if more are left. */
+/* Rereads elements that have changed or expired. Returns false if more are left. The changes since the last pause do
+ * not count toward the limit, so that no writer can keep the command from finishing. */
 static bool refresh_index(cake__parts_t *parts, cake__rank_index_t *index)
 {
-    for (size_t i = 0; i < CAKE__STEP_RECORDS && parts->txn->err == 0; i++) {
+    const size_t most = CAKE__STEP_RECORDS + (index->is_awaited ? index->stale_count - index->stale_at_pause : 0);
+    for (size_t i = 0; i < most && parts->txn->err == 0; i++) {
         cake_slice_t suffix;
         if (index->stale_count > 0) {
             reread_element(parts, cake__rank_index_last_stale(index));
@@ -99,7 +101,9 @@ const cake__order_t *cake__ranks_of(cake__parts_t *parts)
             cake__rank_index_drop(indexes_of(parts), index);
             return &empty_order;
         }
-        if (index->loaded.is_over && is_fresh)
+        index->is_awaited = !index->loaded.is_over || !is_fresh;
+        index->stale_at_pause = index->stale_count;
+        if (!index->is_awaited)
             return &index->order;
     } while (!cake__txn_pause(txn));
     return &empty_order;

@@ -9,7 +9,7 @@ void cake__string_get_document(cake__txn_t *txn, cake_slice_t key, cake__string_
 {
     cake__record_key_t room;
     cake_slice_t document;
-    if (txn->db->evictor != NULL && !txn->is_only_looking)
+    if (!txn->db->is_off_loop && txn->db->evictor != NULL && !txn->is_only_looking)
         cake__evictor_used(txn->db, key);
     out->has_document = cake__document_of(key, &room, &document) && cake__txn_get(txn, document, &out->document);
     out->is_there = out->has_document;

@@ -21,7 +21,7 @@ uint64_t cake__run_renew(const cake_store_t *store, uint64_t run)
     return (random - random % RUN_SPACING) | (run & WRITER_BITS);
 }
 
-static void init_empty(cake__txn_t *txn, cake_store_t *store)
+void cake__txn_init_reader(cake__txn_t *txn, cake_store_t *store)
 {
     *txn = (cake__txn_t){.store = store, .alloc = store->alloc, .stamp_limit = UINT64_MAX};
     txn->order.alloc = txn->alloc;
@@ -34,7 +34,7 @@ static void init_empty(cake__txn_t *txn, cake_store_t *store)
 
 void cake__txn_init(cake__txn_t *txn, cake_store_t *store)
 {
-    init_empty(txn, store);
+    cake__txn_init_reader(txn, store);
     txn->run = cake__run_renew(store, cake__draw_u64(store->env));
 }
 
@@ -60,7 +60,7 @@ void cake__txn_begin(cake__txn_t *txn)
 
 void cake__txn_open_foreign(cake__txn_t *txn, cake__db_t *db)
 {
-    init_empty(txn, db->store);
+    cake__txn_init_reader(txn, db->store);
     txn->is_foreign = true;
     cake__db_open_unindexed(db, txn);
 }
@@ -227,6 +227,25 @@ bool cake__txn_deletes(const cake__txn_t *txn, cake_slice_t key)
     return pending != NULL && pending->is_delete;
 }
 
+bool cake__txn_writes(const cake__txn_t *txn, const cake_change_t *change)
+{
+    const cake__pending_t *pending = cake__map_get(&txn->by_key, change->key);
+    return pending != NULL && (change->is_delete || change->expires_ms == CAKE__GONE_MS
+                                   ? pending->is_delete
+                                   : !pending->is_delete && cake__slice_equal(pending->value, change->value));
+}
+
+int cake__txn_list_keys(const cake__txn_t *txn, cake__map_t *hashes)
+{
+    cake__owner_t owner;
+    int err = 0;
+    for (cake__list_t *link = txn->edits.next; link != &txn->edits && err == 0; link = link->next) {
+        if (cake__owner_of(pending_of(link)->place.name, &owner))
+            err = cake__map_put_u64(hashes, cake__hash_bytes(owner.key.data, owner.key.len), link);
+    }
+    return err;
+}
+
 /* Most transactions scan nothing, so the edits are sorted only on demand. */
 cake__pending_t *cake__pending_after(cake__txn_t *txn, cake_slice_t prefix, cake_slice_t after)
 {
@@ -263,6 +282,15 @@ static void take_out(cake__txn_t *txn, cake__pending_t *pending)
     txn->bytes -= pending->place.name.len + pending->value.len;
 }
 
+bool cake__txn_has_room(cake__txn_t *txn, size_t edits)
+{
+    if (cake__max_u64(txn->count, edits) > CAKE__MANY_MAX || txn->bytes > CAKE__UNIT_BYTES_MAX)
+        cake__txn_refuse(
+            txn,
+            "the write is too large: a command, transaction or script can write at most 65536 elements and 48 MiB");
+    return txn->err == 0;
+}
+
 static void add(cake__txn_t *txn, cake_slice_t key, const cake__pending_t *from)
 {
     if (txn->err != 0)
@@ -292,6 +320,7 @@ static void add(cake__txn_t *txn, cake_slice_t key, const cake__pending_t *from)
     cake__list_push_back(&txn->edits, &pending->link);
     cake__list_push_back(&txn->unordered, &pending->unordered_link);
     txn->count++;
+    txn->edits_made++;
     txn->bytes += key.len + from->value.len;
     txn->may_pause = false;
     if (from->is_delete || from->expires_ms == CAKE__GONE_MS)
@@ -299,10 +328,7 @@ static void add(cake__txn_t *txn, cake_slice_t key, const cake__pending_t *from)
     if (txn->has_directory)
         txn->err =
             cake__directory_touch(&txn->db->directory, key, from->is_delete ? CAKE__TOUCH_DELETE : CAKE__TOUCH_PUT);
-    if (txn->count > CAKE__MANY_MAX || txn->bytes > CAKE__UNIT_BYTES_MAX)
-        cake__txn_refuse(
-            txn,
-            "the write is too large: a command, transaction or script can write at most 65536 elements and 48 MiB");
+    (void)cake__txn_has_room(txn, 0);
 }
 
 void cake__txn_put(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)

@@ -77,6 +77,7 @@ typedef struct cake__txn {
     cake__order_t order;    /* The other edits are sorted by key here. */
     cake__pile_t pile;      /* The edits are allocated from this pile. */
     size_t count, bytes;
+    uint64_t edits_made;  /* This number grows with every edit, including one that replaces a pending edit. */
     uint64_t snapshot_id; /* `snapshot` holds the stored records of the last range that had this snapshot_id. */
     cake__buf_t snapshot;
     int err;             /* This is the first error. */
@@ -84,6 +85,7 @@ typedef struct cake__txn {
 
     /* These members belong to the current command. */
     uint64_t now_ms;       /* Keys expire as of this time. It is 0 in a foreign transaction, which uses the clock. */
+    size_t result_max;     /* If this is not 0, the command may collect at most so many bytes for its result. */
     bool may_pause;        /* The command has made no edit and is not nested in another command. */
     bool is_only_looking;  /* Reads do not count as use of a key (evictor.h). */
     const void *nonempty;  /* The command knows that the collection of this directory entry has elements. */
@@ -95,6 +97,8 @@ typedef struct cake__txn {
 /* ---- on the event loop thread -------------------------------------------------------------------------------------*/
 
 void cake__txn_init(cake__txn_t *txn, cake_store_t *store);
+/* Initializes a transaction that never writes, and therefore needs no run. */
+void cake__txn_init_reader(cake__txn_t *txn, cake_store_t *store);
 void cake__txn_free(cake__txn_t *txn);
 void cake__txn_begin(cake__txn_t *txn);
 /* Ends the transaction after its write has been committed locally or has failed. */
@@ -148,6 +152,12 @@ cake_hlc_t cake__txn_now(const cake__txn_t *txn);
 bool cake__txn_get(cake__txn_t *txn, cake_slice_t key, cake__found_t *out);
 /* Returns whether a delete of the record is pending. */
 bool cake__txn_deletes(const cake__txn_t *txn, cake_slice_t key);
+/* Returns whether the change is what a pending edit writes. */
+bool cake__txn_writes(const cake__txn_t *txn, const cake_change_t *change);
+/* Adds the hash (cake__hash_bytes) of every key that has a pending edit to the map. Returns 0 or CAKE_ENOMEM. */
+int cake__txn_list_keys(const cake__txn_t *txn, cake__map_t *hashes);
+/* Fails the transaction, and returns false, if it is too large or could never hold so many edits. */
+bool cake__txn_has_room(cake__txn_t *txn, size_t edits);
 cake__found_t cake__found_stored(const cake_doc_t *doc);
 
 typedef struct cake__range {

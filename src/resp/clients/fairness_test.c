@@ -1,0 +1,145 @@
+/* Every command finishes whatever other clients do, and delays them as little as possible. */
+#include "resp/clients/scene_test.h"
+#include "store/documents/lane.h"
+
+#define LONG_LOOP "for i = 1, 3e7 do end "
+
+static bool is_writing(void *server)
+{
+    return ((cake__resp_server_t *)server)->step.is_writing;
+}
+
+static bool is_on_script_thread(void *server)
+{
+    return ((cake__resp_server_t *)server)->step.is_on_script_thread;
+}
+
+static void run_until(scene_t *scene, bool (*done)(void *server))
+{
+    cake__world_t *world = scene->cluster.world;
+    assert_true(cake__world_run_until(world, done, scene->redis[1], cake__world_now_ns(world) + 10 * SECOND_NS));
+}
+
+static int release_lane(void *arg)
+{
+    cake_store_t *store = arg;
+    store->lanes->all[0].is_busy = false;
+    cake__list_push_back(&store->lanes->ready, &store->lanes->all[0].ready_link);
+    store->env->ops->defer(store->env, &store->lanes->drain);
+    return 0;
+}
+
+static void resume_write(scene_t *scene)
+{
+    cake_store_t *store = scene->cluster.members[1].store;
+    assert_int_equal(cake__run_on_loop(store->env, release_lane, store), 0);
+}
+
+/* The store starts no batch while its lane is busy, which is how a slow fsync looks to the Redis port. */
+static void stall_write(scene_t *scene, client_t *writer, const char *commands)
+{
+    scene_pass(scene, 100);
+    scene->cluster.members[1].store->lanes->all[0].is_busy = true;
+    say(writer, commands);
+    run_until(scene, is_writing);
+}
+
+static void reads_of_other_keys_do_not_wait_for_a_write(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    client_t *writer = scene_client(scene, 1), *reader = scene_client(scene, 1);
+    assert_answer(writer, "SET k v\r\nRPUSH l a\r\nRPUSH m a", OK ":1\r\n:1\r\n");
+    stall_write(scene, writer, "RPUSH l b\r\nLLEN l\r\n");
+    assert_answer(reader, "PING\r\nGET k\r\nLLEN m\r\nSELECT 1\r\nLLEN l\r\nSELECT 0",
+                  "+PONG\r\n$1\r\nv\r\n:1\r\n" OK ":0\r\n" OK);
+    assert_int_equal(writer->in.len, 0);
+    resume_write(scene);
+    assert_heard(writer, ":2\r\n:2\r\n");
+}
+
+static void no_read_sees_a_write_that_fails_afterward(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    client_t *writer = scene_client(scene, 1), *reader = scene_client(scene, 1);
+    assert_answer(writer, "RPUSH l a", ":1\r\n");
+    stall_write(scene, writer, "RPUSH l b\r\nLLEN l\r\n");
+    say(reader, "LLEN l\r\n");
+    scene_pass(scene, 100);
+    scene->storages[1].err = CAKE_EIO;
+    resume_write(scene);
+    assert_heard(reader, ":1\r\n");
+    assert_heard(writer, "-MISCONF input/output error\r\n:1\r\n");
+    scene->storages[1].err = 0;
+}
+
+static const cake__resp_client_t *connection_of(const cake__resp_server_t *server, uint64_t id)
+{
+    return cake__map_get_u64(&server->by_id, id);
+}
+
+static bool has_second_client_finished(void *server)
+{
+    return connection_of(server, 2)->commands > 0 && !connection_of(server, 2)->is_in_step;
+}
+
+/* The disturber's pipeline needs at least one step for each repetition, so it outlasts a command that makes progress. */
+static void assert_finishes_first(scene_t *scene, const char *command, const char *reply, const char *disturbance)
+{
+    client_t *client = scene_client(scene, 1), *disturber = scene_client(scene, 1);
+    assert_answer(disturber, "CLIENT PAUSE 500", OK);
+    say(client, command);
+    say_often(disturber, disturbance, 40);
+    run_until(scene, has_second_client_finished);
+    assert_in_range(connection_of(scene_server(scene, 1), 3)->commands, 1, 39);
+    assert_heard(client, reply);
+}
+
+static void a_paused_command_survives_the_failures_of_others(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    assert_answer(scene_client(scene, 1), "EVAL \"for i = 1, 9000 do redis.call('set', i, i) end\" 0", NIL);
+    assert_finishes_first(scene, "DBSIZE\r\n", ":9000\r\n", "EVAL \"string.rep('x', 1e9)\" 0\r\n");
+}
+
+static void a_writer_cannot_keep_a_rank_index_from_loading(void **state)
+{
+    static const char fill[] = "EVAL \"for i = 1, 4100 do redis.call('sadd', 's', i) end\" 0\r\n";
+    scene_t *scene = scene_open(state, 1);
+    assert_answer(scene_client(scene, 1), fill, NIL);
+    assert_finishes_first(scene, "SCARD s\r\n", ":4100\r\n", fill);
+}
+
+/* The failed write drops the rank index, so the command pauses before it fails again. */
+static void a_command_that_pauses_and_then_fails_gets_its_error(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    assert_answer(scene_client(scene, 1), "EVAL \"for i = 1, 5000 do redis.call('sadd', 's', i) end\" 0", NIL);
+    scene->storages[1].err = CAKE_EIO;
+    assert_finishes_first(scene, "SPOP s 4900\r\n", "-MISCONF input/output error\r\n", "GET k\r\nCLIENT ID\r\n");
+    scene->storages[1].err = 0;
+}
+
+static void a_long_script_runs_once_on_its_own_thread(void **state)
+{
+    ((scene_t *)*state)->options.script_timeout_ms = 100;
+    scene_t *scene = scene_open(state, 1);
+    client_t *client = scene_client(scene, 1);
+    say(client, "INCR n\r\nEVAL \"redis.call('incr', 'n') " LONG_LOOP "return 7\" 0\r\nGET n\r\n");
+    run_until(scene, is_on_script_thread);
+    assert_heard(client, ":1\r\n:7\r\n$1\r\n2\r\n");
+    assert_answer(client, "EVAL \"redis.call('incr', 'n') while true do end\" 0\r\nGET n",
+                  "-ERR the script exceeded the time limit of 100 ms; nothing was written\r\n$1\r\n2\r\n");
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        ON_DISK(reads_of_other_keys_do_not_wait_for_a_write),
+        ON_DISK(no_read_sees_a_write_that_fails_afterward),
+        ON_DISK(a_paused_command_survives_the_failures_of_others),
+        ON_DISK(a_writer_cannot_keep_a_rank_index_from_loading),
+        IN_MEMORY(a_command_that_pauses_and_then_fails_gets_its_error),
+        ON_BOTH(a_long_script_runs_once_on_its_own_thread),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

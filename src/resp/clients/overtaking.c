@@ -1,0 +1,52 @@
+/* Decides which commands may run while the write of a step waits for the disk.
+ *
+ * The write can become visible at any moment, or fail, and the rank indexes already contain its edits. A read therefore
+ * overtakes the write only if they have no key in common. A command that affects other clients has to wait, because the
+ * clients of the write may still be rolled back. */
+#include "resp/server.h"
+
+bool cake__overtaking_is_possible(const cake__resp_server_t *server)
+{
+    return !server->store->is_inline && server->store->reads_anywhere;
+}
+
+static bool is_private(const cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    static const char *const handshake[] = {"setinfo", "setname", "id", NULL};
+    return (listed->flags & CAKE__COMMAND_PRIVATE) != 0 ||
+           (cake__is_named(call, "client") && cake__word_among(call->words[1], handshake) >= 0);
+}
+
+static bool may_read_written_key(const cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    cake__resp_server_t *server = call->client->server;
+    cake__map_t *written = &server->step.written_keys;
+    if (listed->command->first == 0 || (listed->flags & CAKE__COMMAND_ANY_KEY) != 0)
+        return true;
+    if (written->count == 0 && cake__txn_list_keys(&server->txn, written) != 0) {
+        cake__map_clear(written);
+        return true;
+    }
+    for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;) {
+        if (cake__map_get_u64(written, cake__hash_bytes(call->words[at].data, call->words[at].len)) != NULL)
+            return true;
+    }
+    return false;
+}
+
+bool cake__may_overtake(const cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    const cake__resp_server_t *server = call->client->server;
+    const cake__step_t *step = &server->step;
+    if (!cake__only_reads(listed) || step->drops == CAKE__DROPS_ALL)
+        return is_private(call, listed);
+    return step->db != &server->dbs[call->client->db] ||
+           (step->drops == CAKE__DROPS_NONE && !may_read_written_key(call, listed));
+}
+
+/* A read that has been deferred once joins the step. Otherwise a stream of writes to its key could starve it. */
+bool cake__should_overtake(const cake__resp_client_t *client, const cake__listed_t *listed)
+{
+    return cake__overtaking_is_possible(client->server) && client->server->txn.count > 0 && cake__only_reads(listed) &&
+           !client->has_had_turn && !client->was_deferred;
+}
