@@ -94,6 +94,10 @@ typedef struct cake_redis_options {
     size_t strong_prefix_count;
     /* A Lua script is aborted after this many milliseconds, and then writes nothing. Default: 5,000. */
     uint64_t script_timeout_ms;
+    /* This limits the buffers of all clients together, not counting the client with the largest buffers. Above the
+     * limit, the largest clients are disconnected. Default: 1 GiB. If the in-memory backend has a lower limit, the
+     * default is that limit, but at least 32 MiB. */
+    uint64_t client_memory_bytes;
 } cake_redis_options_t;
 
 /* This macro initializes a cake_redis_options_t with the defaults. */
@@ -113,6 +117,38 @@ CAKE_API int cake_redis_open(cake_store_t *store, const cake_redis_options_t *op
 
 /* Stores the address on which the Redis port listens in *out. Any thread may call this function. */
 CAKE_API void cake_redis_addr(const cake_redis_t *redis, cake_addr_t *out);
+
+/* These are the metrics of a Redis port. Initialize the struct with CAKE_REDIS_STATS_INIT. */
+typedef struct cake_redis_stats {
+    /* CAKE_REDIS_STATS_INIT sets this member to the size of the struct. */
+    size_t size;
+    /* This is the number of open connections. */
+    uint64_t clients;
+    /* This is the size of the buffered commands and replies. */
+    uint64_t client_memory_bytes;
+    /* This is the number of connections since the port was opened. */
+    uint64_t connections;
+    /* This many connections were rejected because of max_clients. */
+    uint64_t rejected_connections;
+    /* This many clients were disconnected because of the size of their buffers. */
+    uint64_t disconnected_clients;
+    /* This many logins had a wrong user name or password. */
+    uint64_t failed_logins;
+    /* This is the number of commands that have run. */
+    uint64_t commands;
+    /* This is the number of error replies. */
+    uint64_t errors;
+    /* This node has evicted this many keys. */
+    uint64_t evicted_keys;
+    /* This many pub/sub messages could not be delivered to another node. */
+    uint64_t lost_messages;
+} cake_redis_stats_t;
+
+/* This macro initializes a cake_redis_stats_t. */
+#define CAKE_REDIS_STATS_INIT CAKE_SIZED(cake_redis_stats_t)
+
+/* Stores the current metrics in *out. Any thread may call this function. Returns 0, CAKE_EINVAL or CAKE_ECLOSED. */
+CAKE_API int cake_redis_stats(cake_redis_t *redis, cake_redis_stats_t *out);
 
 /* Closes the Redis port, disconnects its clients and frees the handle. redis may be NULL. cake_node_stop also closes
  * the Redis port, so you do not need to call this function before you stop the node.

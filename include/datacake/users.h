@@ -109,6 +109,13 @@ CAKE_API unsigned cake_user_rights(const cake_user_t *user);
 /* Returns the number of the line that defines the user. The first line of the text is line 1. */
 CAKE_API size_t cake_user_line(const cake_user_t *user);
 
+/* This keyspace holds the Lua functions of the Redis port. Writing to it requires the admin right. */
+#define CAKE_FUNCTIONS_KEYSPACE "redis-functions"
+
+/* Returns the rights that the user lacks for an operation that needs the given rights in a keyspace, or 0 if the user
+ * has them all. keyspace may be NULL. The function does not check restrictions to keyspaces and prefixes. */
+CAKE_API unsigned cake_user_missing_rights(const cake_user_t *user, unsigned rights, const char *keyspace);
+
 /* Returns true if the user has all of the given rights on a key, and therefore on every key that begins with that key.
  * If rights is 0, the function checks only the user's restrictions. An empty key stands for the whole keyspace, and a
  * NULL keyspace stands for all keyspaces. */

@@ -179,8 +179,9 @@ def command_row(name: str, command: Command, needs_admin: bool) -> list[str]:
 
 def redis_page(served: set[str]) -> list[str]:
     commands = read_commands()
-    if served != set(commands):
-        sys.exit(f"The command table in src/resp and COMMAND LIST differ in: {sorted(served ^ set(commands))}")
+    supported = {name for name, command in commands.items() if not command.is_refused}
+    if served != supported:
+        sys.exit(f"The command table in src/resp and COMMAND LIST differ in: {sorted(served ^ supported)}")
     groups: dict[str, list[list[str]]] = {title: [] for title in GROUPS}
     unsupported = []
     for name, command in sorted(commands.items()):

@@ -32,6 +32,7 @@ static void free_server(cake__resp_server_t *server)
     cake__interests_free(&server->interests);
     cake__map_free(&server->by_id);
     cake__buf_free(&server->news.changes);
+    cake__buf_free(&server->news.modified);
     cake__buf_free(&server->messages);
     cake__buf_free(&server->strong.prefixes);
     cake__scripts_free(server->scripts);
@@ -62,6 +63,7 @@ void cake__server_check_ended(cake__resp_server_t *server)
     }
     env->ops->defer_cancel(env, &server->relay.flush);
     env->ops->timer_cancel(env, &server->pause_timer);
+    env->ops->timer_cancel(env, &server->protection.login_timer);
     env->ops->timer_cancel(env, &server->housekeeping.timer);
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
         cake_watch_stop(server->dbs[i].watch);
@@ -174,7 +176,7 @@ static int take_dbs(cake__resp_server_t *server, const cake_redis_options_t *opt
             return CAKE_EINVAL;
         add_db(server, from);
     }
-    add_db(server, &(cake_redis_db_t){.number = CAKE__FUNCTIONS_DB, .keyspace = CAKE__FUNCTIONS});
+    add_db(server, &(cake_redis_db_t){.number = CAKE__FUNCTIONS_DB, .keyspace = CAKE_FUNCTIONS_KEYSPACE});
     return server->dbs[0].is_there ? 0 : CAKE_EINVAL;
 }
 
@@ -200,6 +202,7 @@ static int take_options(cake__resp_server_t *server, const cake_redis_options_t 
     server->users = cake_users_retain(options->users);
     server->usage = options->usage;
     server->script_timeout_ms = options->script_timeout_ms != 0 ? (int64_t)options->script_timeout_ms : 5000;
+    cake__protection_init(server, options->client_memory_bytes);
     server->c_locale = newlocale(LC_ALL_MASK, "C", (locale_t)0);
     if (server->c_locale == (locale_t)0)
         return CAKE_ENOMEM;
@@ -328,6 +331,39 @@ int cake_redis_reload_tls(cake_redis_t *redis, const char *cert_file, const char
         return err;
     err = cake__store_run(store, renew, &renewal);
     store->env->ops->tls_close(renewal.tls);
+    return err;
+}
+
+typedef struct {
+    const cake__resp_server_t *server;
+    cake_redis_stats_t stats;
+} stats_request_t;
+
+static int copy_stats(void *arg)
+{
+    stats_request_t *request = arg;
+    const cake__resp_server_t *server = request->server;
+    request->stats = (cake_redis_stats_t){.size = request->stats.size,
+                                          .clients = server->by_id.count,
+                                          .client_memory_bytes = server->protection.buffered,
+                                          .connections = server->last_id,
+                                          .rejected_connections = server->rejected,
+                                          .disconnected_clients = server->protection.disconnected,
+                                          .failed_logins = server->protection.failed_logins,
+                                          .commands = server->commands,
+                                          .errors = server->errors,
+                                          .evicted_keys = cake__evictor_count(server->evictor),
+                                          .lost_messages = server->relay.lost};
+    return 0;
+}
+
+int cake_redis_stats(cake_redis_t *redis, cake_redis_stats_t *out)
+{
+    if (redis == NULL || out == NULL || out->size < sizeof out->size)
+        return CAKE_EINVAL;
+    stats_request_t request = {(cake__resp_server_t *)redis, {.size = out->size}};
+    int err = cake__store_run(request.server->store, copy_stats, &request);
+    memcpy(out, &request.stats, (size_t)cake__min_u64(out->size, sizeof *out));
     return err;
 }
 

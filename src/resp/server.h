@@ -11,6 +11,7 @@
  *      tracking.c      keys that clients cache             statistics.c  counts, SLOWLOG, MONITOR
  *      strong.c        keys that are registers             errand.c      a command on one
  *      overtaking.c    reads during a write                housekeeping.c  steps without clients
+ *      protection.c    limits on buffers                   census.c      PUBSUB, for the whole cluster
  *      session.c, others.c, about.c, settings.c, info.c    commands about this connection, others, and the server
  *
  * A step may read on another thread. Meanwhile all of the server is its own, but for the part that says otherwise: the
@@ -23,11 +24,13 @@
 
 #include <datacake/redis.h>
 
+#include "resp/clients/census.h"
 #include "resp/clients/channels.h"
 #include "resp/clients/client.h"
 #include "resp/clients/housekeeping.h"
 #include "resp/clients/levels.h"
 #include "resp/clients/news.h"
+#include "resp/clients/protection.h"
 #include "resp/clients/relay.h"
 #include "resp/clients/statistics.h"
 #include "resp/clients/step.h"
@@ -66,6 +69,8 @@ typedef struct cake__resp_server {
     cake_users_t *next_users; /* from the next step on; NULL: the same */
     cake__pause_t pause;
     cake_timer_t pause_timer;
+    cake__protection_t protection;
+    uint64_t commands, errors; /* These are copies from `statistics`, as of the last step. */
     cake__news_t news;
     cake__levels_t levels;
     cake__relay_t relay;

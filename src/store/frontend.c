@@ -33,7 +33,8 @@ bool cake__store_next_peer(const cake_store_t *store, cake__peer_view_t *view)
                                 .node_id = peer->node_id,
                                 .is_replica = peer->is_replica,
                                 .is_up = cake__peer_is_there(peer),
-                                .may_serve_redis = cake__peer_understands(peer, CAKE__FEATURE_TELLS)};
+                                .may_serve_redis = cake__peer_understands(peer, CAKE__FEATURE_TELLS),
+                                .has_format_2 = cake__peer_understands(peer, CAKE__FEATURE_FORMAT_2)};
     return true;
 }
 

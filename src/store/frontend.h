@@ -29,6 +29,7 @@ typedef struct cake__peer_view {
     bool is_replica;
     bool is_up;
     bool may_serve_redis; /* The peer runs version 0.2.0 or later. */
+    bool has_format_2;    /* The peer runs version 0.3.0 or later. */
 } cake__peer_view_t;
 
 /* Advances to the next peer, starting from a zeroed view. Returns false after the last peer. */

@@ -106,7 +106,16 @@ static bool has_key(const cake_user_t *user, cake_slice_t key)
     return user->prefix_count == 0;
 }
 
+/* A function runs with the rights of its caller, so a user who could replace it would gain those rights. */
+unsigned cake_user_missing_rights(const cake_user_t *user, unsigned rights, const char *keyspace)
+{
+    if ((rights & CAKE_MAY_WRITE) != 0 && keyspace != NULL && strcmp(keyspace, CAKE_FUNCTIONS_KEYSPACE) == 0)
+        rights |= CAKE_MAY_ADMIN;
+    return rights & ~user->rights;
+}
+
 bool cake_user_may(const cake_user_t *user, unsigned rights, const char *keyspace, cake_slice_t key)
 {
-    return (user->rights & rights) == rights && cake_user_has_keyspace(user, keyspace) && has_key(user, key);
+    return cake_user_missing_rights(user, rights, keyspace) == 0 && cake_user_has_keyspace(user, keyspace) &&
+           has_key(user, key);
 }

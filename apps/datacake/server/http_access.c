@@ -165,7 +165,7 @@ void access_check(request_t *request)
         return;
     const char *name = cake_user_name(user);
     unsigned needed = route->rights | (request->method == METHOD_GET ? CAKE_MAY_READ : CAKE_MAY_WRITE);
-    unsigned missing = needed & ~cake_user_rights(user);
+    unsigned missing = cake_user_missing_rights(user, needed, request->keyspace);
     if (missing != 0)
         request_refuse(request, 403, "not_permitted", "this request requires the %s right, which user %s does not have",
                        missing >= CAKE_MAY_ADMIN   ? "admin"

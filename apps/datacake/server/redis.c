@@ -73,6 +73,9 @@ static int read_listening(const args_t *args, redis_flags_t *out)
                     out->address, addr.port);
     if (args_has(args, "redis-cert") != args_has(args, "redis-key"))
         return fail(args, EXIT_USAGE, "--redis-cert and --redis-key must be used together");
+    if (args_number(args, "redis-client-memory-mib", 1, 1u << 20, &out->client_memory_mib) != 0 ||
+        args_number(args, "redis-script-timeout-ms", 1, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS, &out->script_timeout_ms) != 0)
+        return EXIT_USAGE;
     return args_number(args, "redis-max-clients", 1, 1000000, &out->max_clients);
 }
 
@@ -91,8 +94,14 @@ static int read_prefixes(const args_t *args, redis_flags_t *out)
 
 int redis_read(const args_t *args, redis_flags_t *out)
 {
-    static const char *const others[] = {"redis-db",  "redis-strong",      "redis-cert",
-                                         "redis-key", "redis-max-clients", "redis-events"};
+    static const char *const others[] = {"redis-db",
+                                         "redis-strong",
+                                         "redis-cert",
+                                         "redis-key",
+                                         "redis-max-clients",
+                                         "redis-events",
+                                         "redis-client-memory-mib",
+                                         "redis-script-timeout-ms"};
     const char *given[CAKE_REDIS_DBS_MAX + 1];
     size_t count = args_values(args, "redis-db", given, CAKE_REDIS_DBS_MAX + 1);
     bool has_first = false;
@@ -162,6 +171,8 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, ch
     options.dbs = flags->dbs;
     options.db_count = flags->db_count;
     options.max_clients = (uint32_t)flags->max_clients;
+    options.client_memory_bytes = flags->client_memory_mib << 20;
+    options.script_timeout_ms = flags->script_timeout_ms;
     options.users = flags->users;
     options.cert_file = args_value(args, "redis-cert", NULL);
     options.key_file = args_value(args, "redis-key", NULL);

@@ -15,7 +15,8 @@ typedef struct redis_flags {
     const char *address; /* NULL: none */
     cake_redis_db_t dbs[CAKE_REDIS_DBS_MAX];
     size_t db_count;
-    uint64_t max_clients; /* 0: the default */
+    uint64_t client_memory_mib, script_timeout_ms; /* The value 0 selects the default. */
+    uint64_t max_clients;                          /* 0: the default */
     char keyspaces[CAKE_REDIS_DBS_MAX][CAKE_KEYSPACE_NAME_MAX + 1];
     const char *prefixes[REDIS_PREFIXES_MAX + 1]; /* of strong keys */
     size_t prefix_count;

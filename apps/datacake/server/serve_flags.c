@@ -31,6 +31,11 @@ const flag_t serve_flags[] = {
     {"redis-cert", "FILE", "Enables TLS on the Redis port with this certificate, in PEM format. Requires --redis-key."},
     {"redis-key", "FILE", "The private key for --redis-cert, in PEM format."},
     {"redis-max-clients", "N", "The maximum number of concurrent Redis connections. Default: 10000."},
+    {"redis-client-memory-mib", "N",
+     "Limits the buffers of all Redis clients together. Above the limit, the clients with the largest buffers are "
+     "disconnected. Default: 1024, or the node's memory limit if that is lower, but at least 32."},
+    {"redis-script-timeout-ms", "N",
+     "Aborts a Lua script after this time. An aborted script writes nothing. Default: 5000."},
     {"users", "FILE",
      "Requires HTTP and Redis clients to log in as one of the users in this file. To create the file, see datacake "
      "help user."},

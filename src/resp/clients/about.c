@@ -2,9 +2,22 @@
 #include "resp/clients/rights.h"
 #include "resp/clients/session.h"
 
+static bool is_supported(const cake__listed_t *listed)
+{
+    return listed != NULL && listed->command != NULL && (listed->flags & CAKE__COMMAND_UNSUPPORTED) == 0;
+}
+
+static size_t count_supported(const cake__commands_t *table)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < CAKE__COMMAND_PLACES; i++)
+        count += is_supported(&table->places[i]);
+    return count;
+}
+
 static void describe(const cake__reply_t *reply, const cake__listed_t *listed)
 {
-    if (listed == NULL) {
+    if (!is_supported(listed)) {
         cake__reply_null_array(reply);
         return;
     }
@@ -38,17 +51,17 @@ static void describe(const cake__reply_t *reply, const cake__listed_t *listed)
 static void run_info(cake__resp_call_t *call)
 {
     cake__commands_t *table = &call->client->server->table;
-    cake__reply_array(&call->reply, call->count > 2 ? call->count - 2 : table->count);
+    cake__reply_array(&call->reply, call->count > 2 ? call->count - 2 : count_supported(table));
     for (size_t i = 2; i < call->count; i++)
         describe(&call->reply, cake__listed_find(table, call->words[i]));
     for (size_t i = 0; i < CAKE__COMMAND_PLACES && call->count <= 2; i++)
-        if (table->places[i].command != NULL)
+        if (is_supported(&table->places[i]))
             describe(&call->reply, &table->places[i]);
 }
 
 static void run_count(cake__resp_call_t *call)
 {
-    cake__reply_integer(&call->reply, (int64_t)call->client->server->table.count);
+    cake__reply_integer(&call->reply, (int64_t)count_supported(&call->client->server->table));
 }
 
 /* There are none; redis-cli then takes its own. */
@@ -63,10 +76,10 @@ void cake__reply_names(cake__resp_call_t *call, bool (*fits)(const cake__listed_
     const cake__listed_t *places = call->client->server->table.places;
     size_t count = 0;
     for (size_t i = 0; i < CAKE__COMMAND_PLACES; i++)
-        count += places[i].command != NULL && fits(&places[i], word);
+        count += is_supported(&places[i]) && fits(&places[i], word);
     cake__reply_array(&call->reply, count);
     for (size_t i = 0; i < CAKE__COMMAND_PLACES; i++)
-        if (places[i].command != NULL && fits(&places[i], word))
+        if (is_supported(&places[i]) && fits(&places[i], word))
             cake__reply_text(&call->reply, places[i].command->name);
 }
 

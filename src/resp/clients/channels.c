@@ -16,11 +16,17 @@ bool cake__has_subscribers(const cake__resp_server_t *server)
 
 /* ---- messages -----------------------------------------------------------------------------------------------------*/
 
+static bool may_receive(const cake__resp_client_t *client, const cake__message_t *message)
+{
+    return message->is_event ? cake__may_read(client, message->db, message->key)
+                             : message->db == CAKE__NO_DB || cake__may_see_db(client, message->db);
+}
+
 static void tell_one(cake__resp_client_t *client, const cake__topic_t *topic, const cake__message_t *message)
 {
     const cake__reply_t push = cake__reply_to(client);
     bool is_pattern = topic->kind == CAKE__PATTERN;
-    if (client->is_closing || (message->is_event && !cake__may_read(client, message->db, message->key)))
+    if (client->is_closing)
         return;
     if (topic->kind == CAKE__MONITOR) {
         cake__put_bytes(&client->out, message->text.data, message->text.len);
@@ -39,9 +45,17 @@ static size_t reach_topic(cake__topic_t *topic, const cake__message_t *message, 
 {
     if (topic == NULL)
         return 0;
-    for (cake__list_t *link = topic->interests.next; tells && link != &topic->interests; link = link->next)
-        tell_one(cake__interest_of_topic(link)->client, topic, message);
-    return topic->count;
+    size_t count = 0;
+    CAKE_LIST_FOR_EACH(link, &topic->interests)
+    {
+        cake__resp_client_t *client = cake__interest_of_topic(link)->client;
+        if (!may_receive(client, message))
+            continue;
+        count++;
+        if (tells)
+            tell_one(client, topic, message);
+    }
+    return count;
 }
 
 /* How many subscriptions it is for. */
@@ -67,7 +81,8 @@ bool cake__message_add(cake__resp_server_t *server, const cake__message_t *messa
     if (len > CAKE__COMMAND_MAX)
         return false;
     cake__put_u8(messages, (uint8_t)message->kind);
-    cake__put_u8(messages, (uint8_t)(message->is_event ? message->db : CAKE__NO_DB));
+    cake__put_u8(messages, (uint8_t)message->db);
+    cake__put_u8(messages, message->is_event);
     cake__put_string(messages, message->key);
     cake__put_string(messages, message->channel);
     cake__put_string(messages, message->text);
@@ -82,7 +97,7 @@ void cake__messages_send(cake__resp_server_t *server)
     while (cake__reader_left(&reader) > 0) {
         cake__message_t message = {.kind = (cake__interest_kind_t)cake__get_u8(&reader)};
         message.db = cake__get_u8(&reader);
-        message.is_event = message.db != CAKE__NO_DB;
+        message.is_event = cake__get_u8(&reader) != 0;
         message.key = cake__get_string(&reader, SIZE_MAX);
         message.channel = cake__get_string(&reader, SIZE_MAX);
         message.text = cake__get_string(&reader, SIZE_MAX);
@@ -108,7 +123,7 @@ static cake__interest_kind_t kind_of(const cake__resp_call_t *call, const char *
 static void run_publish(cake__resp_call_t *call)
 {
     const cake__message_t message = {
-        .kind = kind_of(call, "publish"), .channel = call->words[1], .text = call->words[2]};
+        .kind = kind_of(call, "publish"), .channel = call->words[1], .text = call->words[2], .db = call->client->db};
     if (!cake__may_use_channel(call, CAKE_MAY_WRITE, message.channel, false))
         return;
     if (cake__message_add(call->client->server, &message))
@@ -150,10 +165,12 @@ static void run_subscribe(cake__resp_call_t *call)
     if (!cake__has_subscribers(call->client->server))
         cake__relay_listen(call->client->server);
     for (size_t i = 1; i < call->count; i++) {
-        if (cake__interest_add(call->client, kind, call->words[i], 0) == NULL) {
+        cake__interest_t *subscription = cake__interest_add(call->client, kind, call->words[i], 0);
+        if (subscription == NULL) {
             cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
             return;
         }
+        subscription->selected_db = call->client->db;
         confirm(call, "subscribe", &call->words[i], 0);
     }
 }
@@ -176,71 +193,13 @@ static void run_unsubscribe(cake__resp_call_t *call)
     }
 }
 
-static cake__interest_kind_t kind_asked(const cake__resp_call_t *call)
-{
-    return (*(const char *)call->words[1].data | 32) == 's' ? CAKE__SHARD : CAKE__CHANNEL;
-}
-
-static size_t put_channels(cake__resp_call_t *call, bool tells)
-{
-    size_t count = 0;
-    CAKE_LIST_FOR_EACH(link, &call->client->server->interests.topics[kind_asked(call)])
-    {
-        const cake_slice_t name = cake__topic_at(link)->name;
-        if ((call->count > 2 && !cake__glob(call->words[2], name)) ||
-            !cake__may_read(call->client, call->client->db, name))
-            continue;
-        count++;
-        if (tells)
-            cake__reply_bulk(&call->reply, name);
-    }
-    return count;
-}
-
-static void list_channels(cake__resp_call_t *call)
-{
-    if (call->count > 3) {
-        cake__syntax_error(call);
-        return;
-    }
-    cake__reply_array(&call->reply, put_channels(call, false));
-    (void)put_channels(call, true);
-}
-
-static void count_subscribers(cake__resp_call_t *call)
-{
-    cake__reply_array(&call->reply, 2 * (call->count - 2));
-    for (size_t i = 2; i < call->count; i++) {
-        const cake_slice_t name = call->words[i];
-        const cake__topic_t *topic = cake__topic_find(&call->client->server->interests, kind_asked(call), name);
-        bool is_shown = topic != NULL && cake__may_read(call->client, call->client->db, name);
-        cake__reply_bulk(&call->reply, name);
-        cake__reply_integer(&call->reply, is_shown ? (int64_t)topic->count : 0);
-    }
-}
-
-static void count_patterns(cake__resp_call_t *call)
-{
-    cake__reply_integer(&call->reply, (int64_t)call->client->server->interests.by_name[CAKE__PATTERN].count);
-}
-
-static void run_pubsub(cake__resp_call_t *call)
-{
-    static const cake__subcommand_t rows[] = {
-        {"channels", list_channels, -2, false},        {"numpat", count_patterns, 2, false},
-        {"numsub", count_subscribers, -2, false},      {"shardchannels", list_channels, -2, false},
-        {"shardnumsub", count_subscribers, -2, false}, {NULL},
-    };
-    cake__run_subcommand(call, "pubsub", rows);
-}
-
 #define SUBSCRIBES (CAKE__COMMAND_STATE | CAKE__COMMAND_SUBSCRIBED | CAKE__COMMAND_PUSHES)
 #define PUBLISHES  (CAKE__COMMAND_NO_DATA | CAKE__COMMAND_MAY_WRITE)
 
 const cake__command_t cake__channel_commands[] = {
     {"psubscribe", run_subscribe, -2, SUBSCRIBES, 0, 0, 0},
     {"publish", run_publish, 3, PUBLISHES, 0, 0, 0},
-    {"pubsub", run_pubsub, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
+    {"pubsub", cake__run_pubsub, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
     {"punsubscribe", run_unsubscribe, -1, SUBSCRIBES, 0, 0, 0},
     {"spublish", run_publish, 3, PUBLISHES, 0, 0, 0},
     {"ssubscribe", run_subscribe, -2, SUBSCRIBES, 0, 0, 0},

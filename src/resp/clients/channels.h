@@ -7,8 +7,8 @@
 typedef struct cake__message {
     cake__interest_kind_t kind; /* CAKE__CHANNEL, _SHARD, or _MONITOR */
     cake_slice_t channel, text;
-    bool is_event; /* it stays on this node, and is for who may read that key: */
-    unsigned db;
+    bool is_event; /* A keyspace notification stays on this node, and goes to the users who may read `key`. */
+    unsigned db;   /* Only users with access to this database receive the message. It is CAKE__NO_DB if unknown. */
     cake_slice_t key;
 } cake__message_t;
 

@@ -29,6 +29,7 @@ typedef struct cake__multi {
     unsigned selected;  /* the database, once these have run */
     unsigned db;        /* that their keys are in; CAKE__NO_DB */
     bool is_refused, writes, drops;
+    bool changes_tracking;  /* CLIENT TRACKING or CLIENT CACHING is queued, and will run after the reads. */
     size_t key_at, key_len; /* of its strong key, behind `from`; 0: it has none */
     bool has_others;        /* commands that cannot go with one */
 } cake__multi_t;
@@ -56,8 +57,11 @@ typedef struct cake__resp_client {
     cake__list_t link;  /* in server->clients */
     cake__list_t place; /* among those that are ready, in the step, paused, held for a level, or gone */
     cake_stream_t *stream;
-    cake_timer_t timer;     /* while it waits, and until it has said who it is */
-    cake__buf_t more, sent; /* what arrives while a step reads `in`; what the stream is writing */
+    cake_timer_t timer;       /* while it waits, and until it has said who it is */
+    cake_timer_t stall_timer; /* This runs while both the commands and the replies of the client are backed up. */
+    uint64_t taken;           /* The client had received so many bytes when that timer was started. */
+    size_t buffered;          /* This was the size of the buffers when they were last measured (protection.h). */
+    cake__buf_t more, sent;   /* what arrives while a step reads `in`; what the stream is writing */
     bool is_in_step, is_held, is_writing, is_stopped; /* is_stopped: its stream is not read */
     bool has_ended, is_closing, is_closed;            /* has_ended: no more will arrive */
 
@@ -67,6 +71,8 @@ typedef struct cake__resp_client {
     size_t asked;                  /* in `out`, where the last answer ends */
     struct cake__listing *listing; /* of its command that has paused */
     struct cake__errand *errand;   /* of its command on a strong key (strong.h) */
+    struct cake__census *census;   /* A PUBSUB command collects the subscriptions of all nodes here (census.h). */
+    bool has_counted_keys;         /* The current INFO command has already waited for a count of the keys. */
     cake__client_mark_t before;
     bool is_half;            /* the next command, until more arrives */
     bool ends;               /* once all answers are out */

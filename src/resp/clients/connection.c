@@ -11,9 +11,10 @@
 #define PUSHED_MAX    (8u << 20)  /* messages that a subscriber has not read: it is cut */
 #define ANSWER_MAX    (1u << 30)  /* of one command: its client is cut */
 #define STRANGER_MS   60000u      /* for AUTH */
-#define AWAY_MAX      64u         /* that are told at a time that there are too many; others are just closed */
-#define WAIT_SLICE_MS 60000u      /* the time of day may jump */
-#define REPLICAS_MS   20u         /* between looks at what replicas have got by catching up */
+#define STALL_MS      10000u
+#define AWAY_MAX      64u    /* that are told at a time that there are too many; others are just closed */
+#define WAIT_SLICE_MS 60000u /* the time of day may jump */
+#define REPLICAS_MS   20u    /* between looks at what replicas have got by catching up */
 
 static const cake_env_ops_t *ops_of(const cake__resp_client_t *client)
 {
@@ -32,6 +33,8 @@ void cake__client_close(cake__resp_client_t *client)
     if (!client->is_closing)
         ops_of(client)->stream_close(client->stream);
     client->is_closing = true;
+    client->server->protection.buffered -= client->buffered;
+    client->buffered = 0;
 }
 
 /* ---- out ----------------------------------------------------------------------------------------------------------*/
@@ -54,7 +57,7 @@ static void send_answers(cake__resp_client_t *client)
 void cake__client_pushed(cake__resp_client_t *client)
 {
     if (client->is_writing && client->out.len > client->asked + PUSHED_MAX)
-        cake__client_close(client);
+        cake__protection_disconnect(client, "it has more than 8 MiB of unread messages");
     cake__client_go_on(client);
 }
 
@@ -83,7 +86,39 @@ static bool wants_bytes(const cake__resp_client_t *client)
     size_t ahead = client->in.len - client->at;
     if (client->is_half || ahead < STRANGER_MAX)
         return true;
-    return !cake__is_stranger(client) && ahead < (client->out.len < CAKE__UNREAD_MAX ? AHEAD_MAX : CAKE__COMMAND_MAX);
+    const uint64_t pipeline_max = cake__max_u64(CAKE__COMMAND_MAX, client->server->protection.buffer_limit / 4);
+    return !cake__is_stranger(client) && ahead < (client->out.len < CAKE__UNREAD_MAX ? AHEAD_MAX : pipeline_max);
+}
+
+static uint64_t bytes_taken(const cake__resp_client_t *client)
+{
+    uint64_t taken = client->commands;
+    if (ops_of(client)->version >= 3 && ops_of(client)->stream_taken != NULL)
+        (void)ops_of(client)->stream_taken(client->stream, &taken);
+    return taken;
+}
+
+static bool is_backed_up(const cake__resp_client_t *client)
+{
+    return !client->is_closing && !client->is_in_step && client->is_stopped && client->is_writing &&
+           client->out.len >= CAKE__UNREAD_MAX;
+}
+
+/* A client that is blocked in sending never reads its replies, so both sides would wait forever. */
+static void watch_for_stall(cake__resp_client_t *client)
+{
+    if (client->stall_timer.is_armed || !is_backed_up(client))
+        return;
+    client->taken = bytes_taken(client);
+    cake__timer_arm_ms(client->server->store->env, &client->stall_timer, STALL_MS);
+}
+
+static void on_stall_timer(void *arg)
+{
+    cake__resp_client_t *client = arg;
+    if (is_backed_up(client) && bytes_taken(client) == client->taken)
+        cake__protection_disconnect(client, "it keeps sending commands without reading the replies");
+    watch_for_stall(client);
 }
 
 /* Room grows with what has arrived, whatever length is announced. */
@@ -93,6 +128,7 @@ static void on_buffer(void *arg, void **data, size_t *size)
     cake__buf_t *in = is_read_by_step(client) ? &client->more : &client->in;
     client->is_stopped = !wants_bytes(client);
     *size = 0;
+    watch_for_stall(client);
     if (client->is_stopped)
         return;
     if (!cake__buf_reserve(in, in->len < PIECE / 2 ? PIECE - in->len : PIECE)) {
@@ -188,12 +224,13 @@ void cake__client_go_on(cake__resp_client_t *client)
     if (client->is_in_step || client->is_held || client->is_closing)
         return;
     if (client->in.err != 0 || client->out.err != 0) {
-        cake__client_close(client);
+        cake__protection_disconnect(client, "there is not enough memory for its commands or replies");
         return;
     }
-    if (!lingers(client))
-        send_answers(client);
     drop_done(client);
+    cake__protection_measure(client);
+    if (!client->is_closing && !lingers(client))
+        send_answers(client);
     bool has_command = !client->ends && !client->is_half && !client->is_waiting && client->at < client->in.len;
     bool is_over = client->ends || (client->has_ended && !has_command);
     if (is_over && !client->is_writing)
@@ -206,8 +243,9 @@ void cake__client_go_on(cake__resp_client_t *client)
         client->is_stopped = false;
         ops_of(client)->stream_resume(client->stream);
     }
+    watch_for_stall(client);
     if (has_command && client->out.len < CAKE__UNREAD_MAX && !cake__list_is_linked(&client->place) &&
-        !cake__errand_is_out(client)) {
+        !cake__errand_is_out(client) && !cake__census_is_waiting(client)) {
         cake__list_push_back(client->waits_until_ms != 0 ? &client->server->woken : &client->server->ready,
                              &client->place);
         cake__step_want(client->server);
@@ -246,6 +284,7 @@ void cake__client_free(cake__resp_client_t *client)
     cake__client_reset(client);
     cake__listing_drop(&client->listing);
     cake__errand_drop(client);
+    cake__census_drop(client);
     cake__list_remove(&client->link);
     cake__list_remove(&client->place);
     (void)cake__map_remove_u64(&server->by_id, client->id);
@@ -259,6 +298,8 @@ static void on_closed(void *arg)
     cake__resp_client_t *client = arg;
     cake__resp_server_t *server = client->server;
     client->is_closed = client->is_closing = true;
+    cake__client_close(client);
+    ops_of(client)->timer_cancel(server->store->env, &client->stall_timer);
     ops_of(client)->timer_cancel(server->store->env, &client->timer);
     if (client->is_in_step)
         return;
@@ -279,6 +320,7 @@ static cake__resp_client_t *make_client(cake__resp_server_t *server, cake_stream
     client->id = ++server->last_id;
     client->since_ms = client->active_ms = cake__wall_ms(server->store->env);
     client->timer = CAKE_TIMER_INIT(on_timer, client);
+    client->stall_timer = CAKE_TIMER_INIT(on_stall_timer, client);
     client->request.alloc = server->alloc;
     client->version = 2;
     ops_of(client)->stream_peer(stream, &client->peer);

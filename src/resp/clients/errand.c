@@ -306,6 +306,17 @@ static bool begin(turn_t *turn)
     return is_plain(turn) ? begin_plainly(turn) : begin_reading(turn);
 }
 
+/* A missing register has no version, so EXEC cannot detect that the key has existed since WATCH. That matters only if
+ * the client has seen the key in between. */
+static void note_watched_key(const turn_t *turn, const cake_register_result_t *result)
+{
+    cake__resp_client_t *client = turn->call->client;
+    cake__interest_t *watched = cake__interest_find(client, CAKE__WATCHED, turn->key, client->db);
+    if (watched != NULL && watched->version == 0 &&
+        (result->err == 0 || (result->err == CAKE_ECONFLICT && result->version != 0)))
+        watched->version = UINT64_MAX;
+}
+
 bool cake__errand_run(cake__resp_call_t *call, const cake__listed_t *listed)
 {
     static bool (*const ends[])(const turn_t *, const cake_register_result_t *) = {
@@ -314,6 +325,8 @@ bool cake__errand_run(cake__resp_call_t *call, const cake__listed_t *listed)
     CAKE_ASSERT(!cake__errand_is_out(call->client));
     if (!is_exec(&turn))
         turn.key = cake__first_key(call, listed);
+    if (!is_exec(&turn) && turn.errand != NULL)
+        note_watched_key(&turn, &turn.errand->result);
     bool is_answered = (is_exec(&turn) && !cake__multi_key(call, &turn.key)) ||
                        (turn.errand == NULL ? begin(&turn) : ends[turn.errand->stage](&turn, &turn.errand->result));
     if (is_answered && is_exec(&turn))

@@ -1,4 +1,5 @@
 /* What tools ask about the server: INFO, ROLE, SENTINEL. A figure that this node does not have is left out. */
+#include "resp/clients/rights.h"
 #include "resp/clients/session.h"
 #include "resp/scripts/script.h"
 #include "resp/server.h"
@@ -10,8 +11,9 @@ static void put(cake__buf_t *text, const char *name, uint64_t number)
     cake__put_text(text, "%s:%llu\r\n", name, (unsigned long long)number);
 }
 
-static void put_server(cake__buf_t *text, const cake__resp_server_t *server)
+static void put_server(cake__buf_t *text, const cake__resp_client_t *caller)
 {
+    const cake__resp_server_t *server = caller->server;
     uint64_t now_ms = server->txn.now_ms, up_s = (now_ms - cake__min_u64(now_ms, server->started_ms)) / 1000;
     cake__put_text(text, "redis_version:" CAKE__REDIS_VERSION "\r\ndatacake_version:%s\r\n", cake_version());
     cake__put_text(text, "redis_git_sha1:00000000\r\nredis_mode:standalone\r\nrun_id:%040llx\r\n",
@@ -24,8 +26,9 @@ static void put_server(cake__buf_t *text, const cake__resp_server_t *server)
     put(text, "uptime_in_days", up_s / 86400);
 }
 
-static void put_clients(cake__buf_t *text, const cake__resp_server_t *server)
+static void put_clients(cake__buf_t *text, const cake__resp_client_t *caller)
 {
+    const cake__resp_server_t *server = caller->server;
     uint64_t count = 0, blocked = 0, subscribed = 0, watching = 0;
     CAKE_LIST_FOR_EACH(link, &server->clients)
     {
@@ -47,12 +50,14 @@ static void put_clients(cake__buf_t *text, const cake__resp_server_t *server)
     put(text, "total_blocking_keys", server->interests.by_name[CAKE__AWAITED].count);
 }
 
-static void put_memory(cake__buf_t *text, const cake__resp_server_t *server)
+static void put_memory(cake__buf_t *text, const cake__resp_client_t *caller)
 {
+    const cake__resp_server_t *server = caller->server;
     cake_redis_usage_t usage = {0};
     if (server->usage != NULL)
         server->usage(&usage);
     put(text, "maxmemory", cake__memory_limit(server->store->storage));
+    cake__put_text(text, "maxmemory_policy:%s\r\n", cake__eviction_policy(caller));
     if (cake__memory_bytes(server->store->storage) != 0)
         put(text, "used_memory_dataset", cake__memory_bytes(server->store->storage));
     if (usage.resident_bytes != 0) {
@@ -65,18 +70,22 @@ static void put_memory(cake__buf_t *text, const cake__resp_server_t *server)
         server->scripts == NULL ? 0 : server->scripts->count + server->scripts->pinned);
 }
 
-static void put_persistence(cake__buf_t *text, const cake__resp_server_t *server)
+static void put_persistence(cake__buf_t *text, const cake__resp_client_t *caller)
 {
+    const cake__resp_server_t *server = caller->server;
     put(text, "loading", !server->store->is_joined);
     cake__put_text(text, "rdb_bgsave_in_progress:0\r\naof_enabled:0\r\naof_rewrite_in_progress:0\r\n");
 }
 
-static void put_stats(cake__buf_t *text, const cake__resp_server_t *server)
+static void put_stats(cake__buf_t *text, const cake__resp_client_t *caller)
 {
+    const cake__resp_server_t *server = caller->server;
     const cake__interests_t *interests = &server->interests;
     put(text, "total_connections_received", server->last_id);
     put(text, "total_commands_processed", server->statistics.commands);
     put(text, "evicted_keys", cake__evictor_count(server->evictor));
+    put(text, "evicted_clients", server->protection.disconnected);
+    put(text, "acl_access_denied_auth", server->protection.failed_logins);
     put(text, "total_net_input_bytes", server->bytes_in);
     put(text, "total_net_output_bytes", server->bytes_out);
     put(text, "rejected_connections", server->rejected);
@@ -92,8 +101,9 @@ static void put_stats(cake__buf_t *text, const cake__resp_server_t *server)
 }
 
 /* Other nodes are no replicas as Redis has them: clients would take them for read-only, and look for their ports. */
-static void put_replication(cake__buf_t *text, const cake__resp_server_t *server)
+static void put_replication(cake__buf_t *text, const cake__resp_client_t *caller)
 {
+    const cake__resp_server_t *server = caller->server;
     uint64_t replicas = 0, there = 0;
     for (cake__peer_view_t view = {0}; cake__store_next_peer(server->store, &view);) {
         replicas += view.is_replica;
@@ -104,8 +114,9 @@ static void put_replication(cake__buf_t *text, const cake__resp_server_t *server
     put(text, "datacake_other_replicas_there", there);
 }
 
-static void put_cpu(cake__buf_t *text, const cake__resp_server_t *server)
+static void put_cpu(cake__buf_t *text, const cake__resp_client_t *caller)
 {
+    const cake__resp_server_t *server = caller->server;
     cake_redis_usage_t usage = {0};
     if (server->usage == NULL)
         return;
@@ -114,8 +125,9 @@ static void put_cpu(cake__buf_t *text, const cake__resp_server_t *server)
                    (double)usage.user_us / 1e6);
 }
 
-static void put_commands(cake__buf_t *text, const cake__resp_server_t *server)
+static void put_commands(cake__buf_t *text, const cake__resp_client_t *caller)
 {
+    const cake__resp_server_t *server = caller->server;
     for (const cake__listed_t *listed = server->table.places; listed < server->table.places + CAKE__COMMAND_PLACES;
          listed++)
         if (listed->calls + listed->rejected > 0)
@@ -126,29 +138,35 @@ static void put_commands(cake__buf_t *text, const cake__resp_server_t *server)
                 (unsigned long long)listed->rejected, (unsigned long long)listed->failed);
 }
 
-static void put_errors(cake__buf_t *text, const cake__resp_server_t *server)
+static void put_errors(cake__buf_t *text, const cake__resp_client_t *caller)
 {
+    const cake__resp_server_t *server = caller->server;
     const struct cake__error_count *codes = server->statistics.codes;
     for (size_t i = 0; i < CAKE__ERROR_CODES && codes[i].count > 0; i++)
         cake__put_text(text, "errorstat_%s:count=%llu\r\n", codes[i].code, (unsigned long long)codes[i].count);
 }
 
-static void put_cluster(cake__buf_t *text, const cake__resp_server_t *server)
+static void put_cluster(cake__buf_t *text, const cake__resp_client_t *caller)
 {
-    (void)server;
     put(text, "cluster_enabled", 0);
 }
 
-/* Records are counted, keys are not (DBSIZE walks): the two are the same while there are only strings. */
-static void put_keyspace(cake__buf_t *text, const cake__resp_server_t *server)
+/* The count of a large database may be outdated. If there are only strings, the number of records is exact. */
+static void put_keyspace(cake__buf_t *text, const cake__resp_client_t *caller)
 {
+    const cake__resp_server_t *server = caller->server;
     for (unsigned i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
         const cake__resp_db_t *db = &server->dbs[i];
-        if (!db->is_there)
+        if (!db->is_there || !cake__may_see_db(caller, i))
             continue;
         size_t records = cake__store_live_records(server->store, db->keys.name);
-        if (records > 0 && db->keys.directory.read.is_over && db->keys.directory.keys.count == 0)
-            cake__put_text(text, "db%u:keys=%zu\r\n", i, records);
+        const cake__key_count_t *count = &db->counter.last;
+        const bool has_only_strings = db->keys.directory.read.is_over && db->keys.directory.keys.count == 0;
+        const size_t keys = has_only_strings ? records : (size_t)cake__min_u64(count->keys, records);
+        if (keys > 0)
+            cake__put_text(text, "db%u:keys=%zu,expires=%zu,avg_ttl=%.0f\r\n", i, keys,
+                           (size_t)cake__min_u64(count->expiring, keys),
+                           count->ttl_sum_ms / (double)cake__max_u64(count->expiring, 1));
         cake__put_text(text, "datacake_db%u:kind=%s,keyspace=%s,level=%s,records=%zu\r\n", i,
                        db->is_strong  ? "strong"
                        : db->is_cache ? "cache"
@@ -157,33 +175,49 @@ static void put_keyspace(cake__buf_t *text, const cake__resp_server_t *server)
     }
 }
 
-static void run_info(cake__resp_call_t *call)
+static bool is_requested(const cake__resp_call_t *call, const char *section)
+{
+    const bool is_default = strcmp(section, "commandstats") != 0;
+    bool is_named = call->count == 1 && is_default;
+    for (const cake_slice_t *word = call->words + 1; word < call->words + call->count; word++)
+        is_named |= cake__word_is(*word, section) || cake__word_is(*word, "all") ||
+                    cake__word_is(*word, "everything") || (is_default && cake__word_is(*word, "default"));
+    return is_named;
+}
+
+bool cake__info_prepare(const cake__resp_call_t *call)
+{
+    if (call->client->has_counted_keys || !is_requested(call, "keyspace"))
+        return true;
+    call->client->has_counted_keys = true;
+    return !cake__housekeeping_count_keys(call->client->server);
+}
+
+void cake__run_info(cake__resp_call_t *call)
 {
     static const struct {
         const char *name, *title;
-        void (*put)(cake__buf_t *text, const cake__resp_server_t *server);
-    } sections[] = {{"server", "Server", put_server},
+        void (*put)(cake__buf_t *text, const cake__resp_client_t *caller);
+        bool is_for_scripts; /* The section reads nothing that the event loop owns during a step. */
+    } sections[] = {{"server", "Server", put_server, true},
                     {"clients", "Clients", put_clients},
-                    {"memory", "Memory", put_memory},
+                    {"memory", "Memory", put_memory, true},
                     {"persistence", "Persistence", put_persistence},
                     {"stats", "Stats", put_stats},
                     {"replication", "Replication", put_replication},
-                    {"cpu", "CPU", put_cpu},
+                    {"cpu", "CPU", put_cpu, true},
                     {"commandstats", "Commandstats", put_commands},
                     {"errorstats", "Errorstats", put_errors},
-                    {"cluster", "Cluster", put_cluster},
+                    {"cluster", "Cluster", put_cluster, true},
                     {"keyspace", "Keyspace", put_keyspace}};
     cake__buf_t text;
     cake__buf_init(&text, call->txn->alloc);
     for (size_t i = 0; i < CAKE_COUNT_OF(sections); i++) {
-        bool is_usual = sections[i].put != put_commands, is_asked = call->count == 1 && is_usual;
-        for (const cake_slice_t *word = call->words + 1; word < call->words + call->count; word++)
-            is_asked |= cake__word_is(*word, sections[i].name) || cake__word_is(*word, "all") ||
-                        cake__word_is(*word, "everything") || (is_usual && cake__word_is(*word, "default"));
-        if (!is_asked)
+        if (!is_requested(call, sections[i].name) ||
+            (call->client->server->step.is_reading && !sections[i].is_for_scripts))
             continue;
         cake__put_text(&text, "%s# %s\r\n", text.len == 0 ? "" : "\r\n", sections[i].title);
-        sections[i].put(&text, call->client->server);
+        sections[i].put(&text, call->client);
     }
     cake__reply_verbatim(&call->reply, &text);
 }
@@ -248,6 +282,10 @@ static void tell_address(cake__resp_call_t *call)
     char host[CAKE_ADDR_TEXT_MAX];
     if (!own_host(call, host))
         return;
+    if (!call->client->server->step.is_joined) { /* The client then asks the next node. */
+        cake__reply_null_array(&call->reply);
+        return;
+    }
     cake__reply_array(&call->reply, 2);
     cake__reply_text(&call->reply, host);
     cake__reply_digits(&call->reply, call->client->server->addr.port);
@@ -267,7 +305,7 @@ static void tell_master(cake__resp_call_t *call)
     cake__reply_pair(reply, "ip", host);
     cake__reply_text(reply, "port");
     cake__reply_digits(reply, call->client->server->addr.port);
-    cake__reply_pair(reply, "flags", "master");
+    cake__reply_pair(reply, "flags", call->client->server->step.is_joined ? "master" : "s_down,o_down,master");
     cake__reply_pair(reply, "num-slaves", "0");
     cake__reply_pair(reply, "num-other-sentinels", "0");
 }
@@ -307,7 +345,7 @@ static void run_latency(cake__resp_call_t *call)
 
 const cake__command_t cake__info_commands[] = {
     {"cluster", run_cluster, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
-    {"info", run_info, -1, CAKE__COMMAND_STATE, 0, 0, 0},
+    {"info", cake__run_info, -1, CAKE__COMMAND_STATE, 0, 0, 0},
     {"latency", run_latency, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
     {"role", run_role, 1, CAKE__COMMAND_NO_DATA, 0, 0, 0},
     {"sentinel", run_sentinel, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},

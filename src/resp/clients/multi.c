@@ -93,7 +93,7 @@ void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command)
     const char *refusal = refusal_of(client, listed, call->count);
     if (refusal != NULL)
         cake__reply_error(&call->reply, "ERR %s", refusal);
-    if (refusal != NULL || !fits_strong_key(call, listed) ||
+    if (refusal != NULL || !cake__subcommand_check(call, listed) || !fits_strong_key(call, listed) ||
         (command->run == cake__run_select && !cake__word_db(call, call->words[1], &multi->selected))) {
         multi->is_refused = true;
         return;
@@ -101,6 +101,8 @@ void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command)
     multi->db = cake__needs_data(listed) ? cake__db_of(listed, multi->selected) : multi->db;
     multi->writes |= cake__may_write(listed);
     multi->drops |= (listed->flags & CAKE__COMMAND_DROPS) != 0;
+    multi->changes_tracking |= cake__is_named(call, "client") &&
+                               (cake__word_is(call->words[1], "tracking") || cake__word_is(call->words[1], "caching"));
     multi->count++;
     multi->words += call->count;
     cake__reply_array(&to, call->count);
@@ -226,7 +228,7 @@ static void fill_gaps(cake__resp_client_t *client)
     cake__put_bytes(&client->out, answers.data + copied, answers.len - copied);
     client->out.len = is_answered ? client->out.len : cake__min_u64(client->out.len, answers.len);
     cake__level_owe_more(client, answers.len);
-    client->is_in_multi = false;
+    client->is_in_multi = client->has_opted = false;
     cake__buf_free(&answers);
     cake__buf_free(&client->gaps);
     cake__resp_free(&request);

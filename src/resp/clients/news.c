@@ -76,8 +76,15 @@ bool cake__is_notified(const cake__resp_call_t *call, char class)
 
 void cake__notify(cake__resp_call_t *call, char class, const char *event, cake_slice_t key)
 {
+    cake__resp_server_t *server = call->client->server;
+    if (class != 'n' && class != 'm' && call->txn->copy == NULL &&
+        cake__topic_find(&server->interests, CAKE__WATCHED, key) != NULL) {
+        cake__put_u8(&server->news.modified, (uint8_t)call->client->db);
+        cake__put_string(&server->news.modified, key);
+        cake__txn_fail(call->txn, server->news.modified.err);
+    }
     if (cake__is_notified(call, class))
-        notify(call->client->server, call->client->db, event, key);
+        notify(server, call->client->db, event, key);
 }
 
 /* ---- noting -------------------------------------------------------------------------------------------------------*/
@@ -112,7 +119,7 @@ static bool may_matter(const cake__resp_server_t *server)
 {
     const size_t *counts = server->interests.counts;
     return server->step.is_reading || (server->events != 0 && cake__has_subscribers(server)) ||
-           counts[CAKE__WATCHED] + counts[CAKE__AWAITED] + counts[CAKE__TRACKER] > 0;
+           counts[CAKE__WATCHED] + counts[CAKE__AWAITED] + counts[CAKE__TRACKER] + counts[CAKE__CACHED] > 0;
 }
 
 static void note(cake__resp_db_t *db, const cake_change_t *change)
@@ -125,11 +132,13 @@ static void note(cake__resp_db_t *db, const cake_change_t *change)
         return;
     bool is_authors = change->is_local && step->is_writing && step->writers == 1 && step->db == db &&
                       step->writer->tracking.skips_own && cake__map_get(&server->txn.by_key, change->key) != NULL;
+    const bool is_rewrite = owner.role == CAKE__ROLE_PART && change->is_local && step->is_writing && step->db == db &&
+                            cake__txn_writes(&server->txn, change);
     cake__put_u8(changes, (uint8_t)(db - server->dbs));
     cake__put_u8(changes, (uint8_t)(server->events == 0 ? NO_EVENT : event_of(db, change, &owner)));
     cake__put_u8(changes,
                  (uint8_t)((change->is_delete || change->expires_ms == CAKE__GONE_MS || owner.role == CAKE__ROLE_WIPE) |
-                           is_authors << 1));
+                           is_authors << 1 | is_rewrite << 2));
     cake__put_string(changes, owner.key);
     cake__step_want(server);
 }
@@ -178,6 +187,7 @@ bool cake__changed_next(cake__reader_t *changes, cake__changed_t *out)
     unsigned bits = cake__get_u8(changes);
     out->is_delete = (bits & 1) != 0;
     out->is_authors = (bits & 2) != 0;
+    out->is_rewrite = (bits & 4) != 0;
     out->key = cake__get_string(changes, CAKE_KEY_MAX);
     return changes->err == 0;
 }
@@ -185,6 +195,7 @@ bool cake__changed_next(cake__reader_t *changes, cake__changed_t *out)
 void cake__news_init(cake__news_t *news, const cake_alloc_t *alloc)
 {
     cake__buf_init(&news->changes, alloc);
+    cake__buf_init(&news->modified, alloc);
     news->changes.max = CHANGES_MAX;
 }
 
@@ -207,6 +218,19 @@ static void touch(cake__topic_t *topic, uint32_t dbs, bool is_delete)
     }
 }
 
+/* The records of a step do not show what its commands have changed. SADD rewrites a member that exists, and SET
+ * followed by DEL leaves only a tombstone. WATCH therefore follows the events of the commands, as in Redis. */
+void cake__news_end_step(cake__resp_server_t *server, bool is_written)
+{
+    cake__reader_t modified = cake__reader(server->news.modified.data, server->news.modified.len);
+    while (is_written && cake__reader_left(&modified) > 0) {
+        const unsigned db = cake__get_u8(&modified);
+        touch(cake__topic_find(&server->interests, CAKE__WATCHED, cake__get_string(&modified, SIZE_MAX)), 1u << db,
+              false);
+    }
+    cake__buf_free(&server->news.modified);
+}
+
 static void touch_all(cake__resp_server_t *server, uint32_t dbs, bool is_delete)
 {
     for (cake__interest_kind_t kind = CAKE__WATCHED; kind <= CAKE__AWAITED; kind++) {
@@ -222,7 +246,8 @@ static void tell_changes(cake__resp_server_t *server, cake_slice_t changes)
     cake__changed_t changed, last = {.event = NO_EVENT};
     while (cake__changed_next(&reader, &changed)) {
         const char *event = events[changed.event];
-        for (cake__interest_kind_t kind = CAKE__WATCHED; kind <= CAKE__AWAITED; kind++)
+        for (cake__interest_kind_t kind = changed.is_rewrite ? CAKE__AWAITED : CAKE__WATCHED; kind <= CAKE__AWAITED;
+             kind++)
             touch(cake__topic_find(&server->interests, kind, changed.key), 1u << changed.db, changed.is_delete);
         cake__invalidate(server, changed.key, changed.is_authors ? server->step.writer : NULL);
         bool is_same = changed.event == last.event && changed.db == last.db && cake__slice_equal(changed.key, last.key);

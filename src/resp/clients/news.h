@@ -12,16 +12,18 @@
 #define CAKE__EVENTS_TEXT 20u
 
 typedef struct cake__news {
-    cake__buf_t changes; /* with an error: some are lost, so all keys count as changed */
-    uint32_t dropped;    /* a bit for each database */
-    bool is_sweeping;    /* the next change only tidies up after a wipe or a drop */
-    bool has_receipts;   /* replicas have got more */
+    cake__buf_t changes;  /* with an error: some are lost, so all keys count as changed */
+    cake__buf_t modified; /* The commands of the step have changed these watched keys. The step owns this buffer. */
+    uint32_t dropped;     /* a bit for each database */
+    bool is_sweeping;     /* the next change only tidies up after a wipe or a drop */
+    bool has_receipts;    /* replicas have got more */
 } cake__news_t;
 
 typedef struct cake__changed {
     cake_slice_t key;
     unsigned db, event;
     bool is_delete, is_authors; /* is_authors: the step's only writer has made it */
+    bool is_rewrite; /* A command of the step has written an element, which may have had the same value before. */
 } cake__changed_t;
 
 bool cake__changed_next(cake__reader_t *changes, cake__changed_t *out);
@@ -29,6 +31,8 @@ bool cake__changed_next(cake__reader_t *changes, cake__changed_t *out);
 void cake__news_init(cake__news_t *news, const cake_alloc_t *alloc);
 void cake__news_note(void *db, const cake_change_t *change);
 void cake__news_note_ended(void *server, const cake_change_t *change); /* as the store's witness */
+/* Aborts the transactions that watch a key which the step has modified, if the step has been written. */
+void cake__news_end_step(struct cake__resp_server *server, bool is_written);
 void cake__news_tell(struct cake__resp_server *server);
 
 /* Tells of a change of a key, if somebody has asked for that (CONFIG SET notify-keyspace-events). class: as there. */

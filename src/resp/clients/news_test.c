@@ -141,9 +141,42 @@ static void a_prefix_is_told_to_another_connection(void **state)
     assert_heard(listener, "*3\r\n$7\r\nmessage\r\n$20\r\n__redis__:invalidate\r\n*2\r\n$2\r\na1\r\n$2\r\na2\r\n");
 }
 
+static void pubsub_reports_the_subscribers_of_all_nodes(void **state)
+{
+    scene_t *scene = scene_open(state, 3);
+    client_t *client = scene_client(scene, 1);
+    for (int id = 1; id <= 3; id++)
+        assert_contains(scene_client(scene, id), id == 3 ? "SUBSCRIBE c d\r\nPSUBSCRIBE *" : "SUBSCRIBE c",
+                        "subscribe");
+    assert_answer(client, "PUBSUB NUMSUB c c\r\nPUBSUB CHANNELS d*\r\nPUBSUB NUMPAT",
+                  "*4\r\n$1\r\nc\r\n:3\r\n$1\r\nc\r\n:3\r\n*1\r\n$1\r\nd\r\n:1\r\n");
+    cluster_cut_off(&scene->cluster, 3, true);
+    assert_answer(client, "PUBSUB NUMSUB c", "*2\r\n$1\r\nc\r\n:2\r\n");
+    say(client, "PUBSUB NUMSUB c\r\n"); /* The node stops while this command waits. */
+    scene_pass(scene, 10);
+}
+
+static void every_tracked_read_is_invalidated(void **state)
+{
+    static const char *const reads[] = {
+        "CLIENT TRACKING ON\r\nSORT_RO k", "MULTI\r\nCLIENT TRACKING ON\r\nLRANGE k 0 -1\r\nEXEC",
+        "CLIENT TRACKING ON OPTIN\r\nMULTI\r\nCLIENT CACHING YES\r\nLRANGE k 0 -1\r\nEXEC"};
+    scene_t *scene = scene_open(state, 1);
+    client_t *writer = scene_client(scene, 1);
+    for (size_t i = 0; i < CAKE_COUNT_OF(reads); i++) {
+        client_t *reader = scene_client(scene, 1);
+        assert_contains(reader, "HELLO 3", "proto");
+        assert_contains(reader, reads[i], "*");
+        assert_contains(writer, "RPUSH k 1", ":");
+        assert_heard(reader, INVALIDATE("k"));
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        ON_BOTH(every_tracked_read_is_invalidated),
+        ON_BOTH(pubsub_reports_the_subscribers_of_all_nodes),
         ON_BOTH(messages_reach_other_nodes_once_and_in_order),
         IN_MEMORY(a_released_node_gets_no_messages_and_one_that_is_away_a_limited_queue),
         IN_MEMORY(what_a_released_node_would_not_know_is_refused_by_its_name),

@@ -3,7 +3,6 @@
 #include "resp/server.h"
 #include "store/frontend.h"
 
-#define SERVICE    "datacake.redis"
 #define VERSION    1u
 #define HEAD_BYTES 19u
 #define QUEUED_MAX (8u << 20) /* bytes for one node, or from all: further messages are lost */
@@ -72,7 +71,7 @@ static void call(line_t *line)
     cake__store_le(head + 3, server->relay.run, 8);
     cake__store_le(head + 11, ++server->relay.number, 8);
     const cake_slice_t parts[] = {cake__slice(head, sizeof head), cake__buf_slice(&line->queued)};
-    int err = cake__store_call_path(server->store, line->node_id, "/" SERVICE "/publish", parts,
+    int err = cake__store_call_path(server->store, line->node_id, "/" CAKE__RELAY_SERVICE "/publish", parts,
                                     line->queued.len > 0 ? 2 : 1, CALL_MS, on_answer, line, &line->call);
     server->relay.calls += err == 0;
     *(err == 0 ? &server->relay.sent : &server->relay.lost) += line->queued_count;
@@ -93,12 +92,12 @@ static void flush(void *arg)
     }
 }
 
-static void enqueue(line_t *line, const cake__message_t *message)
+static void enqueue(line_t *line, const cake__message_t *message, bool sends_db)
 {
     cake__buf_t *queued = &line->queued;
     size_t len = queued->len;
     if (len < QUEUED_MAX) {
-        cake__put_u8(queued, message->kind == CAKE__SHARD);
+        cake__put_u8(queued, (uint8_t)((message->kind == CAKE__SHARD) | (sends_db ? (message->db + 1) << 1 : 0)));
         cake__put_string(queued, message->channel);
         cake__put_string(queued, message->text);
     }
@@ -115,7 +114,7 @@ static void send_to_all(cake__resp_server_t *server, const cake__message_t *mess
         if (line == NULL || (message != NULL && server->step.now_ns < line->quiet_until_ns))
             continue;
         if (message != NULL)
-            enqueue(line, message);
+            enqueue(line, message, view.has_format_2);
         line->is_due = true;
         flush_later(server);
     }
@@ -135,7 +134,9 @@ void cake__relay_listen(cake__resp_server_t *server)
 
 static bool read_message(cake__reader_t *reader, cake__message_t *out)
 {
-    *out = (cake__message_t){.kind = cake__get_u8(reader) != 0 ? CAKE__SHARD : CAKE__CHANNEL};
+    const unsigned flags = cake__get_u8(reader), db = (flags >> 1) - 1;
+    *out = (cake__message_t){.kind = (flags & 1) != 0 ? CAKE__SHARD : CAKE__CHANNEL,
+                             .db = db < CAKE_REDIS_DBS_MAX ? db : CAKE__NO_DB};
     out->channel = cake__get_string(reader, SIZE_MAX);
     out->text = cake__get_string(reader, SIZE_MAX);
     return reader->err == 0;
@@ -207,8 +208,8 @@ static void on_removed(void *arg)
 
 int cake__relay_start(cake__resp_server_t *server)
 {
-    static const cake_rpc_method_t methods[] = {{"publish", on_call, 0}};
-    const cake_rpc_service_t service = {SERVICE, methods, CAKE_COUNT_OF(methods), server, on_removed};
+    static const cake_rpc_method_t methods[] = {{"publish", on_call, 0}, {"census", cake__census_serve, 0}};
+    const cake_rpc_service_t service = {CAKE__RELAY_SERVICE, methods, CAKE_COUNT_OF(methods), server, on_removed};
     int err = cake_node_add_service(server->store->node, &service);
     server->relay.is_serving = err == 0;
     return err;
@@ -219,7 +220,7 @@ void cake__relay_stop(cake__resp_server_t *server)
     CAKE_LIST_FOR_EACH(link, &server->relay.lines)
     if (CAKE_CONTAINER_OF(link, line_t, link)->call != NULL)
         cake_call_cancel(CAKE_CONTAINER_OF(link, line_t, link)->call->call);
-    if (cake_node_remove_service(server->store->node, SERVICE) != 0)
+    if (cake_node_remove_service(server->store->node, CAKE__RELAY_SERVICE) != 0)
         on_removed(server);
 }
 

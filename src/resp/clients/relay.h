@@ -1,7 +1,10 @@
 /* relay.h: what is published, on its way to the other nodes: at most once, and in order.
  *
- *      a call       version 1, the sender's id u16, its run u64, a number u64; each message: is_shard u8, channel, text
+ *      a call       version 1, the sender's id u16, its run u64, a number u64; each message: flags u8, channel, text
  *      its answer   whether there are subscribers, u8
+ *
+ * Bit 0 of the flags marks a shard channel. The other bits are the publisher's database plus 1. They are 0 if either
+ * node runs version 0.2.0.
  *
  * One call to a node is under way at a time; meanwhile messages gather. A node without subscribers is left out for a
  * second, or until it calls: it does so, without messages, when it gets its first one. */
@@ -9,6 +12,8 @@
 #define CAKE_RESP_RELAY_H
 
 #include "resp/clients/channels.h"
+
+#define CAKE__RELAY_SERVICE "datacake.redis"
 
 typedef struct cake__relay {
     cake__list_t lines; /* to other nodes */

@@ -3,6 +3,7 @@
 #include "resp/clients/session.h"
 #include "resp/clients/tracking.h"
 #include "resp/scripts/script.h"
+#include "storage/storage.h"
 
 #define NO_KEY cake__slice("", 0)
 
@@ -17,6 +18,11 @@ static bool may(const cake__resp_client_t *client, unsigned rights, unsigned db,
 bool cake__may_read(const cake__resp_client_t *client, unsigned db, cake_slice_t key)
 {
     return may(client, CAKE_MAY_READ, db, key);
+}
+
+bool cake__may_see_db(const cake__resp_client_t *client, unsigned db)
+{
+    return client->user == NULL || cake_user_has_keyspace(client->user, client->server->dbs[db].keys.keyspace);
 }
 
 static bool refuse_command(cake__resp_call_t *call)
@@ -43,9 +49,18 @@ static cake_slice_t beginning_of(cake_slice_t pattern)
     return cake__slice(pattern.data, len);
 }
 
+/* The server publishes on these channels about the keys of all databases. */
+static bool is_server_channel(cake_slice_t name)
+{
+    return cake__slice_has_prefix(name, cake__slice_str("__keyspace@")) ||
+           cake__slice_has_prefix(name, cake__slice_str("__keyevent@")) ||
+           cake__slice_equal(name, cake__slice_str(CAKE__INVALIDATIONS));
+}
+
 bool cake__may_use_channel(cake__resp_call_t *call, unsigned rights, cake_slice_t name, bool is_pattern)
 {
-    if (may(call->client, rights, call->client->db, is_pattern ? beginning_of(name) : name))
+    const unsigned db = rights == CAKE_MAY_WRITE && is_server_channel(name) ? CAKE__NO_DB : call->client->db;
+    if (may(call->client, rights, db, is_pattern ? beginning_of(name) : name))
         return true;
     cake__reply_error(&call->reply, "NOPERM User %s has no permissions to access the '%.*s' channel",
                       cake__user_name(call->client), CAKE__QUOTED(name));
@@ -79,7 +94,7 @@ static bool may_use_keys(cake__resp_call_t *call, const cake__listed_t *listed, 
     const cake__command_t *command = listed->command;
     unsigned rights = rights_of(call, listed);
     bool stores = (listed->flags & CAKE__COMMAND_STORES) != 0;
-    if ((cake_user_rights(client->user) & rights) != rights)
+    if (cake_user_missing_rights(client->user, rights, client->server->dbs[db].keys.keyspace) != 0)
         return refuse_command(call);
     if (command->first == 0 || (listed->flags & CAKE__COMMAND_ANY_KEY) != 0) {
         bool is_all = cake__word_is(call->words[0], "flushall");
@@ -127,6 +142,8 @@ bool cake__login(cake__resp_call_t *call, cake_slice_t name, cake_slice_t passwo
     int err = users != NULL                                         ? cake_users_login(users, name, password, &user)
               : cake__slice_equal(name, cake__slice_str("default")) ? 0
                                                                     : CAKE_EUNAUTHENTICATED;
+    if (err == CAKE_EUNAUTHENTICATED)
+        cake__protection_note_failed_login(call->client);
     if (err == CAKE_EUNAUTHENTICATED)
         cake__reply_error(&call->reply, "WRONGPASS invalid username-password pair or user is disabled.");
     else if (err != 0)

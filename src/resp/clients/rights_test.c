@@ -183,9 +183,30 @@ static void without_users_it_listens_on_its_own_machine_only(void **state)
     assert_int_equal(cake_redis_open(scene->cluster.members[1].store, &options, &scene->redis[1]), CAKE_EINVAL);
 }
 
+static void a_restricted_user_learns_nothing_of_other_databases(void **state)
+{
+    scene_t *scene = *state;
+    scene->options.users = make_users("read write keyspace=cache");
+    scene_open(state, 2);
+    cake_users_release(scene->options.users);
+    client_t *listener = log_in(scene, "shop"), *shop = log_in(scene, "shop");
+    assert_contains(listener, "SUBSCRIBE c", "subscribe");
+    for (int id = 1; id <= 2; id++) {
+        client_t *admin = scene_client(scene, id);
+        assert_contains(
+            admin, "AUTH secret\r\nSELECT 1\r\nPUBLISH c hidden\r\nSELECT 0\r\nPUBLISH c m\r\nSELECT 1\r\nSUBSCRIBE d",
+            "subscribe");
+        assert_heard(listener, "*3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$1\r\nm\r\n");
+    }
+    assert_answer(shop, "PUBSUB CHANNELS", "*1\r\n$1\r\nc\r\n");
+    assert_contains(shop, "PUBLISH __keyevent@1__:expired k", "-NOPERM ");
+    assert_contains(shop, "INFO keyspace", "keyspace=cache,level=none,records=0\r\n\r\n");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        IN_MEMORY(a_restricted_user_learns_nothing_of_other_databases),
         IN_MEMORY(a_stranger_may_only_say_who_it_is),
         IN_MEMORY(a_user_has_only_its_keys),
         IN_MEMORY(to_read_and_to_write_are_two_rights),

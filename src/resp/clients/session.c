@@ -57,7 +57,7 @@ bool cake__word_db(cake__resp_call_t *call, cake_slice_t word, unsigned *db)
         cake__reply_error(&call->reply, "ERR DB index is out of range");
         return false;
     }
-    if (client->user != NULL && !cake_user_has_keyspace(client->user, client->server->dbs[number].keys.keyspace)) {
+    if (!cake__may_see_db(client, (unsigned)number)) {
         cake__reply_error(&call->reply, "NOPERM User %s has no permissions to access database %u",
                           cake__user_name(client), (unsigned)number);
         return false;

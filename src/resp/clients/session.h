@@ -6,12 +6,18 @@
 
 /* ---- session.c ----------------------------------------------------------------------------------------------------*/
 
-void cake__run_memory_stats(cake__resp_call_t *call); /* info.c */
 void cake__run_ok(cake__resp_call_t *call);
 void cake__run_select(cake__resp_call_t *call);
 /* These answer with an error, and return false. */
 bool cake__word_db(cake__resp_call_t *call, cake_slice_t word, unsigned *db);
 bool cake__word_name(cake__resp_call_t *call, cake_slice_t word, const char *what, char out[CAKE__CLIENT_NAME_MAX]);
+
+/* ---- info.c -------------------------------------------------------------------------------------------------------*/
+
+/* Returns false if INFO has to wait for one step, in which the first page of keys is counted. */
+bool cake__info_prepare(const cake__resp_call_t *call);
+void cake__run_info(cake__resp_call_t *call);
+void cake__run_memory_stats(cake__resp_call_t *call);
 
 /* ---- others.c -----------------------------------------------------------------------------------------------------*/
 
@@ -19,6 +25,7 @@ void cake__pause_end(void *server);
 
 /* ---- settings.c ---------------------------------------------------------------------------------------------------*/
 
+const char *cake__eviction_policy(const cake__resp_client_t *client);
 bool cake__name_fits(cake_slice_t pattern, const char *name); /* pattern: in letters of any size */
 
 /* ---- about.c ------------------------------------------------------------------------------------------------------*/

@@ -1,5 +1,4 @@
-/* CONFIG. Most settings are flags of the program, and the few here last until it ends. Others that Redis is tuned by
- * are taken and ignored, since frameworks set them; but none on whose effect somebody would rely for safety. */
+/* The CONFIG command. Most settings are flags of the server. A change with CONFIG SET lasts until the node stops. */
 #include <stdio.h>
 
 #include "resp/clients/session.h"
@@ -17,11 +16,13 @@ typedef struct setting {
     int64_t least, most;
 } setting_t;
 
-enum { SETTINGS = 15 };
+enum { SETTINGS = 17 };
 
-static const char *policy_of(const cake__resp_client_t *client)
+const char *cake__eviction_policy(const cake__resp_client_t *client)
 {
-    return client->server->evictor != NULL && client->server->dbs[client->db].is_cache ? "allkeys-lru" : "noeviction";
+    return cake__memory_limit(client->server->store->storage) != 0 && client->server->dbs[client->db].is_cache
+               ? "allkeys-lru"
+               : "noeviction";
 }
 
 static void list_settings(const cake__resp_client_t *client, setting_t out[SETTINGS])
@@ -38,6 +39,8 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
         {"slowlog-log-slower-than", "", &server->statistics.slow_us, -1, INT64_MAX},
         {"slowlog-max-len", "", &server->statistics.slow_max, 0, 100000},
         {"tracking-table-max-keys", "", &server->cached_max, 1, CAKE__CACHED_MAX},
+        {"lua-time-limit", "", &server->script_timeout_ms, 1, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS},
+        {"busy-reply-threshold", "", &server->script_timeout_ms, 1, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS},
         {.name = "appendonly", .value = "no"},
         {.name = "save"},
         {.name = "timeout", .value = "0"},
@@ -50,7 +53,7 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
     cake__events_text(server->events, out[0].value);
     for (size_t i = 0; i < CAKE_COUNT_OF(numbers); i++)
         snprintf(out[1 + i].value, VALUE_TEXT, "%llu", (unsigned long long)numbers[i]);
-    snprintf(out[1 + CAKE_COUNT_OF(numbers)].value, VALUE_TEXT, "%s", policy_of(client));
+    snprintf(out[1 + CAKE_COUNT_OF(numbers)].value, VALUE_TEXT, "%s", cake__eviction_policy(client));
     for (size_t i = 0; i < SETTINGS; i++)
         if (out[i].number != NULL)
             snprintf(out[i].value, VALUE_TEXT, "%lld", (long long)*out[i].number);
@@ -83,32 +86,49 @@ static void run_get(cake__resp_call_t *call)
             cake__reply_pair(&call->reply, settings[i].name, settings[i].value);
 }
 
-/* Why not; NULL: it is possible, and done if `does`. */
-static const char *set_one(const cake__resp_client_t *client, cake_slice_t name, cake_slice_t value, bool does)
+/* These settings tune the internals of Redis. No client can observe them, so every value is already in effect. */
+static bool is_tuning(cake_slice_t name)
+{
+    static const char *const patterns[] = {"*-max-listpack-*",
+                                           "*-max-ziplist-*",
+                                           "set-max-intset-entries",
+                                           "list-compress-depth",
+                                           "lazyfree-*",
+                                           "active*",
+                                           "hz",
+                                           "dynamic-hz"};
+    for (size_t i = 0; i < CAKE_COUNT_OF(patterns); i++)
+        if (cake__glob(cake__slice_str(patterns[i]), name))
+            return true;
+    return false;
+}
+
+/* Returns why the setting cannot have this value, or NULL. The change is made only if `applies` is true. */
+static const char *set_one(const cake__resp_client_t *client, cake_slice_t name, cake_slice_t value, bool applies)
 {
     cake__resp_server_t *server = client->server;
-    static const char *const relied_on[] = {"requirepass", "bind",     "port",     "protected-mode",
-                                            "maxclients",  "tls-port", "daemonize"};
     setting_t settings[SETTINGS];
     unsigned events;
     int64_t number;
-    for (size_t i = 0; i < CAKE_COUNT_OF(relied_on); i++)
-        if (cake__word_is(name, relied_on[i]))
-            return "can't set immutable config: use the flags or the configuration file of datacake serve";
     if (cake__word_is(name, EVENTS)) {
         if (!cake__events_read(value, &events))
             return "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
-        server->events = does ? events : server->events;
+        server->events = applies ? events : server->events;
+        return NULL;
     }
     list_settings(client, settings);
     for (const setting_t *setting = settings; setting < settings + SETTINGS; setting++) {
+        if (cake__word_is(name, setting->name) && cake__word_is(value, setting->value) && setting->number == NULL)
+            return NULL;
         if (setting->number == NULL || !cake__word_is(name, setting->name))
             continue;
         if (!cake__resp_integer(value, &number) || number < setting->least || number > setting->most)
             return "argument must be an integer within the allowed range";
-        *setting->number = does ? number : *setting->number;
+        *setting->number = applies ? number : *setting->number;
+        return NULL;
     }
-    return NULL;
+    return is_tuning(name) ? NULL
+                           : "can't set immutable config: use the flags or the configuration file of datacake serve";
 }
 
 static void run_set(cake__resp_call_t *call)

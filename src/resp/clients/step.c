@@ -110,6 +110,8 @@ static void release_all(cake__resp_server_t *server)
 static void rest(cake__resp_server_t *server)
 {
     server->step.is_running = false;
+    server->commands = server->statistics.commands;
+    server->errors = server->statistics.errors;
     if (!cake__list_is_empty(&server->ready) || !cake__list_is_empty(&server->woken) ||
         !cake__list_is_empty(&server->gone) || server->next_users != NULL ||
         (server->housekeeping.is_due && server->ended == NULL))
@@ -121,6 +123,7 @@ static void end_step(cake__resp_server_t *server, bool stands, bool is_written)
 {
     cake__step_t *step = &server->step;
     cake__txn_end(&server->txn, is_written);
+    cake__news_end_step(server, is_written);
     CAKE_LIST_FOR_EACH(link, &step->clients)
     {
         cake__resp_client_t *client = client_at(link);

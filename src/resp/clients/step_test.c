@@ -269,6 +269,8 @@ static void a_node_that_has_not_joined_is_loading(void **state)
     client_t *client = scene_client(scene, 2);
     assert_contains(client, "GET k", "-LOADING ");
     assert_contains(client, "INFO", "loading:1");
+    assert_answer(client, "SENTINEL get-master-addr-by-name mymaster", "*-1\r\n");
+    assert_contains(client, "SENTINEL masters", "s_down");
     assert_contains(client, "MULTI\r\nGET k\r\nEXEC\r\nPING", "+PONG");
     scene_start(scene, 1);
     cluster_wait(&scene->cluster, cluster_has_joined, 60000);
@@ -286,7 +288,14 @@ static void tools_are_told_what_has_happened(void **state)
     assert_contains(client, "INFO", "errorstat_WRONGTYPE:count=1\r\n");
     assert_contains(client, "SLOWLOG GET", "*3\r\n$5\r\nLPUSH\r\n$1\r\nk\r\n$1\r\nx\r\n");
     assert_contains(monitor, "PING", "] \"SET\" \"k\" \"a\\nb\"\r\n");
-    assert_contains(client, "INFO keyspace", "db0:keys=1\r\n");
+    assert_contains(client, "INFO keyspace", "db0:keys=1,expires=0,avg_ttl=0\r\n");
+    assert_answer(client, "HSET h a 1 b 2\r\nEXPIRE h 100", ":2\r\n:1\r\n");
+    assert_contains(client, "INFO keyspace", "db0:keys=2,expires=1,avg_ttl=");
+    assert_contains(client, "INFO", "maxmemory_policy:noeviction\r\n");
+    assert_contains(client, "CONFIG SET maxmemory 1000000", "-ERR CONFIG SET failed");
+    assert_answer(client, "CONFIG SET maxmemory 0 hash-max-listpack-entries 9 lua-time-limit 100", OK);
+    assert_answer(client, "COMMAND LIST FILTERBY PATTERN xadd", "*0\r\n");
+    assert_answer(client, "COMMAND GETKEYS SORT a BY store STORE b", "*2\r\n$1\r\na\r\n$1\r\nb\r\n");
     assert_contains(client, "MEMORY STATS", "dataset.bytes\r\n:");
     assert_answer(client, "LATENCY LATEST\r\nMODULE LIST", "*0\r\n*0\r\n");
     assert_contains(client, "CLIENT LIST", "flags=O db=0");
@@ -310,8 +319,9 @@ static void each_allocation_may_fail(void **state)
         failed = heap.failed;
         client_open(&client, &scene->cluster, 1);
         cake__host_fail_alloc(host, nth, false);
-        say(&client, "HELLO 3\r\nCLIENT TRACKING ON\r\nSUBSCRIBE c\r\nWATCH w\r\nGET k\r\nMULTI\r\nSET k v\r\nINFO\r\n"
-                     "PUBLISH c m\r\nEXEC\r\nBLPOP l 0.01\r\nSELECT 3\r\nSET k v\r\nCLIENT LIST\r\nQUIT\r\n");
+        say(&client,
+            "HELLO 3\r\nCLIENT TRACKING ON\r\nSUBSCRIBE c\r\nWATCH w\r\nGET k\r\nMULTI\r\nSET k v\r\nINFO\r\n"
+            "PUBLISH c m\r\nEXEC\r\nBLPOP l 0.01\r\nSELECT 3\r\nSET k v\r\nCLIENT LIST\r\nPUBSUB NUMSUB c\r\nQUIT\r\n");
         assert_true(client_wait(&client, client_is_closed));
         cake__host_fail_alloc(host, 0, false);
         client_close(&client);
@@ -320,9 +330,77 @@ static void each_allocation_may_fail(void **state)
     assert_answer(scene_client(scene, 1), "GET k", "$1\r\nv\r\n");
 }
 
+static void watch_aborts_exactly_when_a_command_has_changed_the_key(void **state)
+{
+    static const struct {
+        const char *command;
+        bool aborts;
+    } cases[] = {{"MULTI\r\nSET n 1\r\nDEL n\r\nEXEC", true},
+                 {"SADD s a", false},
+                 {"SREM s b", false},
+                 {"SADD s b", true},
+                 {"SREM s b", true},
+                 {"ZADD z 1 a", false},
+                 {"ZADD z 2 a", true},
+                 {"HDEL n a", false},
+                 {"INCR n", true}};
+    scene_t *scene = scene_open(state, 1);
+    client_t *watcher = scene_client(scene, 1), *other = scene_client(scene, 1);
+    assert_answer(other, "SADD s a\r\nZADD z 1 a", ":1\r\n:1\r\n");
+    for (size_t i = 0; i < CAKE_COUNT_OF(cases); i++) {
+        assert_answer(watcher, "WATCH n s z\r\nMULTI", OK OK);
+        assert_contains(other, cases[i].command, ":");
+        assert_answer(watcher, "EXEC", cases[i].aborts ? "*-1\r\n" : "*0\r\n");
+    }
+    assert_contains(other, "MULTI\r\nSET c 1\r\nCLIENT NOSUCH\r\nEXEC", "-EXECABORT");
+}
+
+static cake_redis_stats_t stats_of(const scene_t *scene)
+{
+    cake_redis_stats_t stats = CAKE_REDIS_STATS_INIT;
+    assert_int_equal(cake_redis_stats(scene->redis[1], &stats), 0);
+    return stats;
+}
+
+static void all_buffers_together_have_a_limit(void **state)
+{
+    ((scene_t *)*state)->options.client_memory_bytes = 4 << 20;
+    scene_t *scene = scene_open(state, 1);
+    client_t *publisher = scene_client(scene, 1);
+    for (int i = 0; i < 6; i++) {
+        client_t *subscriber = scene_client(scene, 1);
+        assert_contains(subscriber, "SUBSCRIBE c", "subscribe");
+        assert_int_equal(cake__run_on_loop(subscriber->env, stop_reading, subscriber), 0);
+    }
+    assert_answer(publisher, "EVAL \"for i = 1, 30 do redis.call('publish', 'c', ('x'):rep(1e5)) end\" 0", NIL);
+    scene_pass(scene, 100);
+    assert_int_equal(stats_of(scene).disconnected_clients, 4);
+    assert_int_equal(stats_of(scene).clients, 3);
+    assert_answer(publisher, "CLIENT KILL TYPE pubsub", ":2\r\n");
+    scene_pass(scene, 100);
+    assert_int_equal(stats_of(scene).client_memory_bytes, 0);
+}
+
+static void a_pipeline_whose_replies_are_never_read_is_disconnected(void **state)
+{
+    ((scene_t *)*state)->options.client_memory_bytes = 4 << 20;
+    scene_t *scene = scene_open(state, 1);
+    client_t *client = scene_client(scene, 1);
+    char filler[4096] = "";
+    memset(filler, '\n', sizeof filler - 1);
+    assert_answer(client, "SETRANGE big 999999 x", ":1000000\r\n");
+    assert_int_equal(cake__run_on_loop(client->env, stop_reading, client), 0);
+    say_often(client, "GET big\r\n", 10);
+    say_often(client, filler, 18000);
+    assert_int_equal(stats_of(scene).disconnected_clients, 1);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        IN_MEMORY(a_pipeline_whose_replies_are_never_read_is_disconnected),
+        IN_MEMORY(all_buffers_together_have_a_limit),
+        ON_BOTH(watch_aborts_exactly_when_a_command_has_changed_the_key),
         ON_BOTH(transactions_in_a_pipeline_are_written_together),
         ON_BOTH(commands_about_connections_have_their_places_in_a_transaction),
         ON_BOTH(a_transaction_has_one_database),

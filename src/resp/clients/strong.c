@@ -52,15 +52,6 @@ static bool check_key(cake__resp_call_t *call, const cake__resp_db_t *db, cake_s
     return key.len > 0 && key.len <= most;
 }
 
-/* The table does not know the keys of SORT. */
-static bool stores_in_strong(const cake__resp_call_t *call, const cake__listed_t *listed, const cake__resp_db_t *db)
-{
-    for (size_t i = 3; i < call->count && (listed->flags & CAKE__COMMAND_ANY_KEY) != 0; i++)
-        if (cake__word_is(call->words[i - 1], "store") && is_strong(db, call->words[i]))
-            return true;
-    return false;
-}
-
 bool cake__strong_route(cake__resp_call_t *call, const cake__listed_t *listed, unsigned number)
 {
     const cake__resp_db_t *db = &call->client->server->dbs[number];
@@ -68,8 +59,6 @@ bool cake__strong_route(cake__resp_call_t *call, const cake__listed_t *listed, u
     call->is_strong = false;
     if (call->client->server->strong.registers == NULL || !cake__needs_data(listed))
         return true;
-    if (stores_in_strong(call, listed, db))
-        return refuse_kind(call, listed);
     if (listed->command->first == 0)
         return !db->is_strong || (listed->flags & CAKE__COMMAND_NO_KEYS) != 0 || refuse_kind(call, listed);
     for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;) {

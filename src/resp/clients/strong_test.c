@@ -287,9 +287,20 @@ static void while_one_waits_others_go_on(void **state)
 
 #define ON_THREE(test) cmocka_unit_test_setup_teardown(test, open_trio, close_trio)
 
+static void exec_fails_if_the_client_has_seen_a_key_that_is_gone_again(void **state)
+{
+    assert_answer(on(state, 1), "WATCH k\r\nGET k\r\nDEL k\r\nSET k v XX\r\nMULTI\r\nEXEC\r\nWATCH k",
+                  OK NIL ":0\r\n" NIL OK "*0\r\n" OK);
+    assert_answer(on(state, 2), "SET k v", OK);
+    assert_answer(on(state, 1), "GET k", "$1\r\nv\r\n");
+    assert_answer(on(state, 2), "DEL k", ":1\r\n");
+    assert_answer(on(state, 1), "MULTI\r\nDEL k\r\nEXEC", OK QUEUED "*-1\r\n");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        ON_THREE(exec_fails_if_the_client_has_seen_a_key_that_is_gone_again),
         ON_THREE(commands_answer_as_redis_does_on_whichever_node),
         ON_THREE(plain_commands_are_one_call_each),
         ON_THREE(of_two_nodes_one_gets_the_lock),

@@ -15,7 +15,9 @@ bool cake__will_cache(const cake__resp_client_t *client)
 void cake__track(cake__resp_call_t *call, const cake__listed_t *listed)
 {
     cake__resp_client_t *client = call->client;
-    if (client->tracking.is_broadcast || !cake__will_cache(client) || !cake__only_reads(listed))
+    const bool may_cache = (client->is_in_multi && client->multi.changes_tracking) ||
+                           (!client->tracking.is_broadcast && cake__will_cache(client));
+    if (!may_cache || !cake__only_reads(listed))
         return;
     for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;)
         if (cake__interest_add(client, CAKE__CACHED, call->words[at], 0) == NULL)
@@ -47,7 +49,7 @@ static cake__resp_client_t *begin_message(cake__resp_client_t *client)
         cake__reply_integer(&push, (int64_t)id);
         cake__client_pushed(client);
     }
-    if (is_gone || (push.version < 3 && (id == 0 || cake__subscriptions(to) == 0)))
+    if (is_gone || !client->tracking.is_on || (push.version < 3 && (id == 0 || cake__subscriptions(to) == 0)))
         return NULL;
     cake__reply_push(&push, push.version < 3 ? 3 : 2);
     if (push.version < 3)

@@ -11,7 +11,7 @@
 #define CAKE__CACHED_MAX    1000000u               /* keys; beyond, clients are told to forget the oldest */
 
 bool cake__will_cache(const cake__resp_client_t *client);                /* what its next command reads */
-void cake__track(cake__resp_call_t *call, const cake__listed_t *listed); /* before a command of one that has it on */
+void cake__track(cake__resp_call_t *call, const cake__listed_t *listed); /* Call this before the command runs. */
 void cake__tracking_end(cake__resp_client_t *client);
 
 /* ---- between steps. author: who has changed it, or NULL ----------------------------------------------------------*/

@@ -2,6 +2,7 @@
 #include <stdio.h>
 
 #include "resp/clients/rights.h"
+#include "resp/clients/session.h"
 #include "resp/clients/tracking.h"
 #include "resp/commands/listing.h"
 #include "resp/scripts/script.h"
@@ -93,8 +94,7 @@ bool cake__command_admit(cake__resp_call_t *call, const cake__command_t *command
     cake__listed_t *listed = cake__listed_find(&client->server->table, cake__slice_str(command->name));
     if (!may_run(call, listed, client->db) || !cake__strong_admits(call, listed))
         return false;
-    if (client->tracking.is_on)
-        cake__track(call, listed);
+    cake__track(call, listed);
     cake__monitor(call, listed);
     listed->calls++;
     return true;
@@ -130,7 +130,7 @@ static bool fits_step(const cake__resp_client_t *client, const cake__listed_t *l
     const cake__resp_server_t *server = client->server;
     bool is_about_watches = (listed->flags & CAKE__COMMAND_WATCHES) != 0 ||
                             (is_exec(listed) && client->interests.counts[CAKE__WATCHED] > 0);
-    if (is_about_watches && (server->txn.count > 0 || client->unwatches))
+    if (is_about_watches && (server->txn.count + server->news.modified.len > 0 || client->unwatches))
         return false;
     if (((listed->flags & CAKE__COMMAND_DROPS) != 0 || client->multi.drops || is_isolated(client)) &&
         server->step.ran > 0)
@@ -157,6 +157,14 @@ static bool is_awaited(const cake__resp_call_t *call, const cake__listed_t *list
         if (cake__topic_find(interests, CAKE__AWAITED, call->words[at]) != NULL)
             return true;
     return is_exec(listed);
+}
+
+/* Two commands report data that has to be collected first. */
+static bool is_prepared(const cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    return listed->command->run == cake__run_pubsub
+               ? cake__census_collect(call)
+               : listed->command->run != cake__run_info || cake__info_prepare(call);
 }
 
 static outcome_t run_plainly(cake__resp_call_t *call, const cake__listed_t *listed)
@@ -255,8 +263,8 @@ static outcome_t run_somewhere(cake__resp_call_t *call, const cake__listed_t *li
         cake__reply_error(&call->reply, "UNBLOCKED client unblocked via CLIENT UNBLOCK");
         return DONE;
     }
-    if ((listed->flags & CAKE__COMMAND_STATE) != 0)
-        return step->is_reading ? ELSEWHERE : run_plainly(call, listed);
+    if ((listed->flags & CAKE__COMMAND_STATE) != 0 || listed->command->run == cake__run_pubsub)
+        return step->is_reading ? ELSEWHERE : is_prepared(call, listed) ? run_plainly(call, listed) : AGAIN;
     client->is_paused = step->pause == CAKE__PAUSE_ALL || (step->pause == CAKE__PAUSE_WRITES && writes(client, listed));
     if (client->is_paused)
         return AGAIN;
@@ -286,7 +294,8 @@ static void end_command(cake__resp_client_t *client, const cake__listed_t *liste
     client->asked = client->out.len;
     client->commands++;
     client->active_ms = cake__current_txn(client->server)->now_ms;
-    client->was_deferred = false;
+    client->was_deferred = client->has_counted_keys = false;
+    cake__census_drop(client);
     if (client->waits_until_ms != 0) {
         client->waits_until_ms = 0;
         client->is_unblocked = client->is_overdue = false;

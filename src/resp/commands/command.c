@@ -29,6 +29,8 @@ size_t cake__command_key(const cake__command_t *command, const cake_slice_t *wor
     size_t end = command->last < 0 ? count + 1 - (size_t)-command->last : (size_t)command->last + 1;
     if (first == 0 || first >= count)
         return 0;
+    if (command == &cake__sort_rows[0] && after == first)
+        return cake__sort_target(words, count);
     if ((command->flags & CAKE__COMMAND_COUNTED) != 0) {
         int64_t keys;
         if (after == 0 && (command->flags & CAKE__COMMAND_STORES) != 0)

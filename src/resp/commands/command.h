@@ -16,8 +16,9 @@ typedef struct cake__resp_call {
     const cake_slice_t *words; /* the first is the name */
     size_t count;
     cake__reply_t reply;
-    bool is_cache;  /* the database is one: this node decides alone what only one client may win */
-    bool is_strong; /* its key is a register: a majority decides */
+    bool is_cache;    /* the database is one: this node decides alone what only one client may win */
+    bool is_strong;   /* its key is a register: a majority decides */
+    bool only_checks; /* A subcommand is validated but does not run. */
 } cake__resp_call_t;
 
 typedef enum cake__command_flag {

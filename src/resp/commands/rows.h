@@ -24,6 +24,9 @@ size_t cake__put_at_end(cake__resp_call_t *call, cake_slice_t key, const cake_sl
                         bool in_front);
 size_t cake__push(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count, bool in_front);
 
+/* Returns the position of the key after the STORE option of SORT, or 0 (sort.c). */
+size_t cake__sort_target(const cake_slice_t *words, size_t count);
+
 /* The count of a pop, which is word 2; 1 if there is none (pops.c). */
 bool cake__read_taken(cake__resp_call_t *call, int64_t *count);
 

@@ -1,5 +1,5 @@
 /* SORT: the items or members of a key by their own values, or by those of the keys that a pattern makes of them. So it
- * may read any key, and its rows name none. */
+ * may read any key, although its rows name only the first. */
 #include "base/sort.h"
 #include "resp/commands/rows.h"
 
@@ -38,6 +38,15 @@ static bool read_terms(cake__resp_call_t *call, terms_t *out)
         out->gets += cake__word_is(*words, "get");
     }
     return true;
+}
+
+size_t cake__sort_target(const cake_slice_t *words, size_t count)
+{
+    const cake__resp_call_t call = {.words = words, .count = count};
+    size_t target = 0;
+    for (size_t i = 2; i < count && words_of(&call, i) > 0; i += words_of(&call, i))
+        target = cake__word_is(words[i], "store") ? i + 1 : target;
+    return target;
 }
 
 static const char *star_of(cake_slice_t pattern)
@@ -164,7 +173,7 @@ static void run_sort(cake__resp_call_t *call)
 }
 
 const cake__command_t cake__sort_rows[] = {
-    {"sort", run_sort, -2, WRITES, 0, 0, 0},
-    {"sort_ro", run_sort, -2, READS, 0, 0, 0},
+    {"sort", run_sort, -2, WRITES, 1, 1, 1},
+    {"sort_ro", run_sort, -2, READS, 1, 1, 1},
     {NULL},
 };

@@ -3,6 +3,7 @@
 #include <stdio.h>
 
 #include "resp/clients/rights.h"
+#include "resp/commands/rows.h"
 #include "resp/server.h"
 
 #define NAME_MAX_BYTES 32u
@@ -17,6 +18,7 @@ static const struct {
     {CAKE__COMMAND_NO_KEYS, "eval evalsha eval_ro evalsha_ro fcall fcall_ro function script"},
     {CAKE__COMMAND_MAY_WRITE, "eval evalsha fcall function"},
     {CAKE__COMMAND_PRIVATE, "auth hello ping echo time select quit multi discard readonly readwrite role sentinel"},
+    {CAKE__COMMAND_CONTAINER, "acl client command config latency memory pubsub sentinel slowlog"},
     {CAKE__COMMAND_ANY_KEY, "sort sort_ro"},
     {CAKE__COMMAND_STRONG | CAKE__COMMAND_PLAIN,
      "set setnx setex psetex mset msetnx del unlink expire pexpire expireat pexpireat"},
@@ -42,6 +44,7 @@ static void add_rows(cake__commands_t *commands, const cake__command_t *rows)
         while (commands->places[at].command != NULL)
             at = (at + 1) % CAKE__COMMAND_PLACES;
         commands->places[at] = (cake__listed_t){.command = command, .flags = command->flags};
+        commands->places[at].flags |= rows == cake__refused_rows ? CAKE__COMMAND_UNSUPPORTED : 0u;
         commands->count++;
         CAKE_ASSERT(commands->count < CAKE__COMMAND_PLACES / 2);
     }
@@ -115,13 +118,26 @@ void cake__run_subcommand(cake__resp_call_t *call, const char *name, const cake_
     while (row->name != NULL && !cake__word_is(call->words[1], row->name))
         row++;
     call->client->last_subcommand = row->name;
-    if (row->name == NULL && cake__word_is(call->words[1], "help"))
+    const bool is_help = row->name == NULL && cake__word_is(call->words[1], "help");
+    if (is_help && call->only_checks)
+        return;
+    if (is_help)
         help(call, name, rows);
     else if (row->name == NULL)
         cake__reply_error(&call->reply, "ERR unknown subcommand '%.*s'. Try %s HELP.", CAKE__QUOTED(call->words[1]),
                           in_capitals(name, room));
     else if (!cake__words_fit(row->words, call->count))
         cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s|%s' command", name, row->name);
-    else if (!row->is_admins || cake__is_admin(call))
+    else if ((!row->is_admins || cake__is_admin(call)) && !call->only_checks)
         row->run(call);
+}
+
+bool cake__subcommand_check(const cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    const size_t answered = call->reply.out->len;
+    cake__resp_call_t check = *call;
+    check.only_checks = true;
+    if ((listed->flags & CAKE__COMMAND_CONTAINER) != 0 && call->count > 1)
+        listed->command->run(&check);
+    return call->reply.out->len == answered;
 }

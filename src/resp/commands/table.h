@@ -8,15 +8,17 @@
 
 /* More flags of rows, beside those of cake__command_flag_t. */
 enum cake__server_flag {
-    CAKE__COMMAND_PRIVATE = 1 << 16, /* The command uses nothing but its own connection. */
-    CAKE__COMMAND_STRONG = 1 << 17,  /* also for a key that is a register */
-    CAKE__COMMAND_PLAIN = 1 << 18,   /* but for some options, it needs to know only whether its key is there */
-    CAKE__COMMAND_ADDS = 1 << 19,    /* a whole number, and answers with the sum */
-    CAKE__COMMAND_NO_DATA = 1 << 20, /* it runs on the loop or in a step, and changes only what is taken back */
-    CAKE__COMMAND_NO_KEYS = 1 << 21, /* of its own, nor does it see all: it runs other commands, or is about them */
-    CAKE__COMMAND_AT_ONCE = 1 << 22, /* also after MULTI */
-    CAKE__COMMAND_PUSHES = 1 << 23,  /* its answers: also after CLIENT REPLY OFF */
-    CAKE__COMMAND_WATCHES = 1 << 24, /* WATCH */
+    CAKE__COMMAND_UNSUPPORTED = 1 << 14, /* The command only explains why it is missing. */
+    CAKE__COMMAND_CONTAINER = 1 << 15,   /* The command runs cake__run_subcommand. */
+    CAKE__COMMAND_PRIVATE = 1 << 16,     /* The command uses nothing but its own connection. */
+    CAKE__COMMAND_STRONG = 1 << 17,      /* also for a key that is a register */
+    CAKE__COMMAND_PLAIN = 1 << 18,       /* but for some options, it needs to know only whether its key is there */
+    CAKE__COMMAND_ADDS = 1 << 19,        /* a whole number, and answers with the sum */
+    CAKE__COMMAND_NO_DATA = 1 << 20,     /* it runs on the loop or in a step, and changes only what is taken back */
+    CAKE__COMMAND_NO_KEYS = 1 << 21,     /* of its own, nor does it see all: it runs other commands, or is about them */
+    CAKE__COMMAND_AT_ONCE = 1 << 22,     /* also after MULTI */
+    CAKE__COMMAND_PUSHES = 1 << 23,      /* its answers: also after CLIENT REPLY OFF */
+    CAKE__COMMAND_WATCHES = 1 << 24,     /* WATCH */
     CAKE__COMMAND_KEEPS_OPTION = 1 << 25, /* of CLIENT CACHING, for the next command */
     CAKE__COMMAND_ADMIN = 1 << 26,        /* the right that it takes */
     CAKE__COMMAND_SECRET = 1 << 27,       /* its words may be a password */
@@ -81,5 +83,7 @@ typedef struct cake__subcommand {
 } cake__subcommand_t;
 
 void cake__run_subcommand(cake__resp_call_t *call, const char *name, const cake__subcommand_t *rows); /* also HELP */
+/* Returns false, and replies with the error, if the subcommand would be rejected. The subcommand does not run. */
+bool cake__subcommand_check(const cake__resp_call_t *call, const cake__listed_t *listed);
 
 #endif

@@ -1,12 +1,23 @@
+#include <stdio.h>
+
 #include <lauxlib.h>
 #include <openssl/evp.h>
 
+#include "resp/clients/session.h"
 #include "resp/scripts/script.h"
 #include "resp/server.h"
 
 #define WRITES_MAX 65536u /* documents of a script */
 #define WRITE_MAX  (48u << 20)
 #define CALL_STEPS 100u /* that a command takes, at least */
+
+/* Commands that expect an integer do not accept an exponent. */
+static size_t number_text(double number, char text[40])
+{
+    const int64_t integer = cake__script_integer(number);
+    return (double)integer == number ? (size_t)snprintf(text, 40, "%lld", (long long)integer)
+                                     : cake__double_text(number, text);
+}
 
 /* Makes a call of the arguments, which answers into scripts->out. Its words are in memory that Lua frees. Returns why
  * there is none. */
@@ -26,7 +37,7 @@ static const char *take_call(lua_State *lua, cake__resp_call_t *call)
     for (int i = 0; i < count; i++) {
         char text[40];
         if (lua_type(lua, i + 1) == LUA_TNUMBER) {
-            lua_pushlstring(lua, text, cake__double_text(lua_tonumber(lua, i + 1), text));
+            lua_pushlstring(lua, text, number_text(lua_tonumber(lua, i + 1), text));
             lua_replace(lua, i + 1);
         } else if (lua_type(lua, i + 1) != LUA_TSTRING) {
             return "ERR Command arguments must be strings or integers";
@@ -71,7 +82,7 @@ static const char *refusal_of(const cake__scripts_t *scripts, const cake__resp_c
         return "ERR Unknown command called from script";
     if (command->words > 0 ? call->count != (size_t)command->words : call->count < (size_t)-command->words)
         return "ERR Wrong number of args calling command from script";
-    if (is_select(command))
+    if (is_select(command) || command->run == cake__run_info)
         return NULL;
     if (scripts->is_elsewhere)
         return "ERR A script can use only the database that its connection has selected";

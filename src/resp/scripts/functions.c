@@ -8,6 +8,7 @@
  * function's document may name one that does not have it: it is not found then. */
 #include <stdio.h>
 
+#include <datacake/users.h>
 #include <lauxlib.h>
 
 #include "types/engine/db.h"
@@ -207,7 +208,7 @@ static int read_document(const cake__resp_call_t *call, const char *prefix, cake
     if (!find_place(prefix, name, place))
         return 0;
     const cake_key_t key = cake_key_bytes(place->key.data, place->key.len);
-    int err = cake__store_get_in_work(call->txn->store, CAKE__FUNCTIONS, &key, 1, doc);
+    int err = cake__store_get_in_work(call->txn->store, CAKE_FUNCTIONS_KEYSPACE, &key, 1, doc);
     return err == CAKE_ENOTFOUND ? 0 : err;
 }
 
@@ -487,7 +488,7 @@ static int manage(lua_State *lua)
 
 void cake__command_function(cake__resp_call_t *call)
 {
-    if (strcmp(call->txn->db->keyspace, CAKE__FUNCTIONS) == 0)
+    if (strcmp(call->txn->db->keyspace, CAKE_FUNCTIONS_KEYSPACE) == 0)
         cake__script_enter(call, manage, NULL);
     else
         cake__reply_error(

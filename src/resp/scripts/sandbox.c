@@ -181,6 +181,20 @@ static int load_text(lua_State *lua)
     return 2;
 }
 
+/* Stopping or tuning the collector would affect later scripts, so those options do nothing. */
+static int collect_garbage(lua_State *lua)
+{
+    static const char *const options[] = {"count",   "collect",  "step",       "stop",
+                                          "restart", "setpause", "setstepmul", NULL};
+    const int option = luaL_checkoption(lua, 1, "collect", options);
+    if (option > 2) {
+        lua_pushinteger(lua, 0);
+        return 1;
+    }
+    cake__script_spend(lua, option == 0 ? 0 : cake__scripts_in(lua)->bytes / 16);
+    return go_on(lua);
+}
+
 static int draw(lua_State *lua)
 {
     cake__random_t *random = &cake__scripts_in(lua)->random;
@@ -276,12 +290,24 @@ static void open_libraries(lua_State *lua)
 
 void cake__script_make_globals(lua_State *lua)
 {
-    static const luaL_Reg base[] = {{"dofile", NULL},         {"loadfile", NULL},        {"load", NULL},
-                                    {"print", NULL},          {"newproxy", NULL},        {"getfenv", NULL},
-                                    {"setfenv", NULL},        {"collectgarbage", NULL},  {"gcinfo", NULL},
-                                    {"coroutine", NULL},      {"rawset", guard_change},  {"setmetatable", guard_change},
-                                    {"unpack", guard_unpack}, {"pcall", guard_pcall},    {"next", next_pair},
-                                    {"pairs", all_pairs},     {"loadstring", load_text}, {NULL, NULL}};
+    static const luaL_Reg base[] = {{"dofile", NULL},
+                                    {"loadfile", NULL},
+                                    {"load", NULL},
+                                    {"print", NULL},
+                                    {"newproxy", NULL},
+                                    {"getfenv", NULL},
+                                    {"setfenv", NULL},
+                                    {"collectgarbage", collect_garbage},
+                                    {"gcinfo", NULL},
+                                    {"coroutine", NULL},
+                                    {"rawset", guard_change},
+                                    {"setmetatable", guard_change},
+                                    {"unpack", guard_unpack},
+                                    {"pcall", guard_pcall},
+                                    {"next", next_pair},
+                                    {"pairs", all_pairs},
+                                    {"loadstring", load_text},
+                                    {NULL, NULL}};
     open_library(lua, luaopen_base, base);
     open_libraries(lua);
     lua_createtable(lua, 0, 1); /* globals that are not there */

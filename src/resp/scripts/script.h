@@ -27,7 +27,6 @@ typedef int (*cake__lua_fn)(lua_State *lua);
 #define CAKE__SCRIPT_MS    50u /* A script runs this long before it is moved to the script thread (clients/step.h). */
 #define CAKE__SCRIPT_BYTES (64u << 20) /* that one may add to Lua's heap; and of its answer */
 #define CAKE__SHA_TEXT     41u
-#define CAKE__FUNCTIONS    "redis-functions" /* the keyspace of libraries, which FUNCTION needs as that of its step */
 
 #define CAKE__SCRIPT_NO_MEMORY "not enough memory to run the script; nothing was written"
 

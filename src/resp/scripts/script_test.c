@@ -38,6 +38,10 @@ static void libraries_do_what_scripts_expect(void **state)
         "select(2, pcall(redis.call, 'nothing')) == 'ERR Unknown command called from script'",
         "redis.error_reply('MY own').err == 'MY own' and redis.error_reply('word').err == 'ERR word'",
         "redis.acl_check_cmd('get', 'k') and not pcall(redis.acl_check_cmd, 'nothing')",
+        "redis.call('incrby', 'n', 1e18) == 1e18 and collectgarbage('count') > 0 and collectgarbage() == 0",
+        "redis.call('info'):find('redis_version:') ~= nil",
+        "redis.call('set', 'm', -5) and redis.call('incrby', 'm', '9223372036854775807') and redis.call('incr', 'm') > "
+        "0",
         "redis.call('echo', 0.1) == '0.1' and redis.call('echo', 2^53) == '9007199254740992'"};
     for (size_t i = 0; i < CAKE_COUNT_OF(conditions); i++)
         assert_holds(client_of(state), conditions[i]);

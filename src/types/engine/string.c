@@ -126,9 +126,8 @@ void cake__string_expire_survivors(cake__txn_t *txn, cake_slice_t key, uint64_t 
         cake__parts_write_expiry(&shares, expires_ms);
 }
 
-/* A register has no shares. */
-static cake__added_t add_to_register(cake__txn_t *txn, cake_slice_t key, cake__string_t *string, int64_t by,
-                                     int64_t *sum)
+/* Writes the sum as a plain value. A register needs that, and so does a sum whose increments alone exceed 64 bits. */
+static cake__added_t add_in_place(cake__txn_t *txn, cake_slice_t key, cake__string_t *string, int64_t by, int64_t *sum)
 {
     cake__added_t added = cake__number_add(string->is_there ? &string->text : NULL, by, sum);
     if (added == CAKE__ADDED && cake__number_plus(NULL, *sum, string->number, &string->text))
@@ -144,7 +143,7 @@ cake__added_t cake__string_add(cake__txn_t *txn, cake_slice_t key, int64_t by, i
     *sum = 0;
     cake__string_get_document(txn, key, &string);
     if (txn->copy != NULL)
-        return add_to_register(txn, key, &string, by, sum);
+        return add_in_place(txn, key, &string, by, sum);
     if (!cake__parts_open(txn, CAKE__KEY_STRING, key, &shares))
         return CAKE__ADDED;
     prefer_document_ttl(&shares, &string);
@@ -155,7 +154,7 @@ cake__added_t cake__string_add(cake__txn_t *txn, cake_slice_t key, int64_t by, i
     include_counter(&string, &counter);
     cake__added_t added = cake__number_add(string.is_there ? &string.text : NULL, by, sum);
     if (added == CAKE__ADDED && !cake__counter_add(&counter, by))
-        added = CAKE__ADDED_TOO_MUCH;
+        added = add_in_place(txn, key, &string, by, sum);
     cake__string_flush_counter(&string, &counter);
     cake__counter_free(&counter);
     return added;

@@ -1,0 +1,231 @@
+#include "resp/clients/census.h"
+
+#include "resp/clients/rights.h"
+
+#define CALL_MS 1000u
+
+/* While calls are in flight, they own this struct. Otherwise the client owns it. */
+typedef struct cake__census {
+    cake__resp_server_t *server;
+    cake__resp_client_t *client; /* This is NULL once the client has disconnected. */
+    size_t calls;
+    cake__buf_t responses;
+} census_t;
+
+/* ---- one node -----------------------------------------------------------------------------------------------------*/
+
+static void encode_request(const cake__resp_call_t *call, cake__buf_t *out)
+{
+    static const char *const names[] = {"numsub", "shardnumsub", "channels", "shardchannels", NULL};
+    const int subcommand = cake__word_among(call->words[1], names);
+    const bool is_pattern = subcommand < 0 || subcommand >= 2;
+    uint32_t dbs = 0;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        dbs |= cake__may_see_db(call->client, db) ? 1u << db : 0;
+    cake__buf_init(out, call->txn->alloc);
+    cake__put_u8(out, subcommand < 0 ? CAKE__PATTERN : subcommand % 2 == 0 ? CAKE__CHANNEL : CAKE__SHARD);
+    cake__put_u32(out, dbs);
+    cake__put_u8(out, is_pattern);
+    if (is_pattern && call->count == 2)
+        cake__put_string(out, cake__slice_str("*"));
+    for (size_t i = 2; i < call->count; i++)
+        cake__put_string(out, call->words[i]);
+}
+
+static void report_topic(const cake__topic_t *topic, uint32_t dbs, cake__buf_t *out)
+{
+    uint64_t count = 0;
+    CAKE_LIST_FOR_EACH(link, &topic->interests)
+    count += dbs >> cake__interest_of_topic(link)->selected_db & 1;
+    if (count == 0)
+        return;
+    cake__put_string(out, topic->name);
+    cake__put_varint(out, count);
+}
+
+/* A channel that the request names twice is reported once. */
+static int report_named(const cake__map_t *topics, cake__reader_t *names, uint32_t dbs, cake__buf_t *out)
+{
+    cake__map_t reported;
+    int err = 0;
+    cake__map_init(&reported, out->alloc);
+    while (cake__reader_left(names) > 0 && err == 0) {
+        cake__topic_t *topic = cake__map_get(topics, cake__get_string(names, SIZE_MAX));
+        if (topic == NULL || cake__map_get(&reported, topic->name) != NULL)
+            continue;
+        report_topic(topic, dbs, out);
+        err = cake__map_put(&reported, topic->name, topic);
+    }
+    cake__map_free(&reported);
+    return err;
+}
+
+/* Subscriptions change only between steps, so this function may run on the loop or in a step. */
+static int answer_request(const cake__resp_server_t *server, cake_slice_t request, cake__buf_t *out)
+{
+    cake__reader_t reader = cake__reader(request.data, request.len);
+    const unsigned kind = cake__get_u8(&reader);
+    const uint32_t dbs = cake__get_u32(&reader);
+    int err = 0;
+    if (kind > CAKE__SHARD)
+        return CAKE_EPARSE;
+    if (cake__get_u8(&reader) == 0) {
+        err = report_named(&server->interests.by_name[kind], &reader, dbs, out);
+    } else {
+        const cake_slice_t pattern = cake__get_string(&reader, SIZE_MAX);
+        CAKE_LIST_FOR_EACH(link, &server->interests.topics[kind])
+        if (cake__glob(pattern, cake__topic_at(link)->name))
+            report_topic(cake__topic_at(link), dbs, out);
+    }
+    return err != 0 ? err : reader.err != 0 ? reader.err : out->err;
+}
+
+void cake__census_serve(cake_rpc_call_t *call, void *arg)
+{
+    const cake__resp_server_t *server = arg;
+    cake__buf_t response;
+    cake__buf_init(&response, server->alloc);
+    int err = answer_request(server, cake_rpc_body(call), &response);
+    (void)(err != 0 ? cake_rpc_fail(call, err, NULL) : cake_rpc_reply(call, response.data, response.len));
+    cake__buf_free(&response);
+}
+
+/* ---- the other nodes ----------------------------------------------------------------------------------------------*/
+
+static void free_census(census_t *census)
+{
+    cake__buf_free(&census->responses);
+    cake__free(census->server->alloc, census);
+}
+
+static void on_response(cake_reply_t *reply, void *arg)
+{
+    census_t *census = arg;
+    cake__resp_server_t *server = census->server;
+    if (cake_reply_err(reply) == 0)
+        cake__put_bytes(&census->responses, cake_reply_body(reply).data, cake_reply_body(reply).len);
+    cake_reply_free(reply);
+    server->relay.calls--;
+    census->calls--;
+    if (census->client != NULL)
+        cake__client_go_on(census->client);
+    else if (census->calls == 0)
+        free_census(census);
+    cake__server_check_ended(server);
+}
+
+bool cake__census_collect(const cake__resp_call_t *call)
+{
+    cake__resp_server_t *server = call->client->server;
+    census_t *census = call->client->census != NULL ? NULL : cake__calloc(server->alloc, 1, sizeof *census);
+    cake__buf_t request;
+    if (census == NULL)
+        return !cake__census_is_waiting(call->client);
+    census->server = server;
+    census->client = call->client;
+    call->client->census = census;
+    cake__buf_init(&census->responses, server->alloc);
+    encode_request(call, &request);
+    const cake_slice_t body = cake__buf_slice(&request);
+    for (cake__peer_view_t view = {0}; request.err == 0 && cake__store_next_peer(server->store, &view);) {
+        census->calls += view.is_up && view.has_format_2 &&
+                         cake__store_call_path(server->store, view.node_id, "/" CAKE__RELAY_SERVICE "/census", &body, 1,
+                                               CALL_MS, on_response, census, NULL) == 0;
+    }
+    cake__buf_free(&request);
+    server->relay.calls += census->calls;
+    return census->calls == 0;
+}
+
+bool cake__census_is_waiting(const cake__resp_client_t *client)
+{
+    return client->census != NULL && client->census->calls > 0;
+}
+
+void cake__census_drop(cake__resp_client_t *client)
+{
+    if (cake__census_is_waiting(client))
+        client->census->client = NULL;
+    else if (client->census != NULL)
+        free_census(client->census);
+    client->census = NULL;
+}
+
+/* ---- the command --------------------------------------------------------------------------------------------------*/
+
+typedef struct {
+    cake_slice_t name;
+    uint64_t subscribers;
+} total_t;
+
+static int add_up(const cake__resp_client_t *client, const cake__buf_t *responses, cake__map_t *totals)
+{
+    cake__reader_t reader = cake__reader(responses->data, responses->len);
+    while (cake__reader_left(&reader) > 0) {
+        const cake_slice_t name = cake__get_string(&reader, SIZE_MAX);
+        const total_t one = {name, cake__get_varint(&reader)};
+        total_t *total = cake__map_get(totals, name);
+        if (total != NULL)
+            total->subscribers += one.subscribers;
+        if (total != NULL || !cake__may_read(client, client->db, name))
+            continue;
+        total = cake__memdup(totals->alloc, &one, sizeof one);
+        if (total == NULL || cake__map_put(totals, name, total) != 0) {
+            cake__free(totals->alloc, total);
+            return CAKE_ENOMEM;
+        }
+    }
+    return responses->err != 0 ? responses->err : reader.err;
+}
+
+static void reply_totals(cake__resp_call_t *call, const cake__map_t *totals)
+{
+    const total_t *total;
+    if (cake__word_is(call->words[1], "numpat")) {
+        cake__reply_integer(&call->reply, (int64_t)totals->count);
+    } else if (cake__word_is(call->words[1], "numsub") || cake__word_is(call->words[1], "shardnumsub")) {
+        cake__reply_array(&call->reply, 2 * (call->count - 2));
+        for (size_t i = 2; i < call->count; i++) {
+            total = cake__map_get(totals, call->words[i]);
+            cake__reply_bulk(&call->reply, call->words[i]);
+            cake__reply_integer(&call->reply, total != NULL ? (int64_t)total->subscribers : 0);
+        }
+    } else if (call->count <= 3 || cake__syntax_error(call)) {
+        cake__reply_array(&call->reply, totals->count);
+        for (size_t cursor = 0; (total = cake__map_next(totals, &cursor)) != NULL;)
+            cake__reply_bulk(&call->reply, total->name);
+    }
+}
+
+static void run_census(cake__resp_call_t *call)
+{
+    const cake__resp_client_t *client = call->client;
+    cake__buf_t request, own;
+    cake__map_t totals;
+    total_t *total;
+    encode_request(call, &request);
+    cake__buf_init(&own, request.alloc);
+    cake__map_init(&totals, request.alloc);
+    cake__buf_t *responses = client->census != NULL ? &client->census->responses : &own;
+    int err = request.err != 0 ? request.err : answer_request(client->server, cake__buf_slice(&request), responses);
+    err = err != 0 ? err : add_up(client, responses, &totals);
+    if (err == 0)
+        reply_totals(call, &totals);
+    else
+        cake__reply_failure(&call->reply, err, NULL);
+    for (size_t cursor = 0; (total = cake__map_next(&totals, &cursor)) != NULL;)
+        cake__free(totals.alloc, total);
+    cake__map_free(&totals);
+    cake__buf_free(&own);
+    cake__buf_free(&request);
+}
+
+void cake__run_pubsub(cake__resp_call_t *call)
+{
+    static const cake__subcommand_t rows[] = {
+        {"channels", run_census, -2, false},    {"numpat", run_census, 2, false},
+        {"numsub", run_census, -2, false},      {"shardchannels", run_census, -2, false},
+        {"shardnumsub", run_census, -2, false}, {NULL},
+    };
+    cake__run_subcommand(call, "pubsub", rows);
+}
