@@ -3,7 +3,7 @@ import contextlib
 from collections.abc import Callable, ItemsView, Iterable, Iterator, MutableMapping, MutableSet, ValuesView
 from typing import Any, Generic, Literal, Self, TypeVar, overload
 
-from . import aio
+from . import _c, aio
 from ._values import BYTES, TLS, Change, Codec, Duration, Entry, Level, Member, Path, V
 from ._waiting import block, block_each
 from .aio._store import Batch, Collection
@@ -105,7 +105,7 @@ class _Mapping(MutableMapping[str, V]):
         return block(self._aio.count())
 
     def __bool__(self) -> bool:
-        return any(True for _ in self)
+        return block(self._aio._first(keys_only=True)) is not None
 
     def items(self) -> ItemsView[str, V]:
         """Return a view of the ``(key, value)`` pairs in this node's copy, which iterates like :meth:`scan`."""
@@ -129,6 +129,19 @@ class _Mapping(MutableMapping[str, V]):
         if default is _NO_DEFAULT:
             raise KeyError(key)
         return default
+
+    def popitem(self) -> tuple[str, V]:
+        """Delete the first key in iteration order, and return the key with its value.
+
+        This method is a read followed by a separate write, so two clients can pop the same item.
+
+        :raises KeyError: This node's copy is empty.
+        """
+        if (row := block(self._aio._first(keys_only=False))) is None:
+            raise KeyError(f"{self.name!r} is empty")
+        entry = row.entry(_c.decode(row.key), self._aio._codec)
+        self.delete(entry.key)
+        return entry.key, entry.value
 
     def entry(self, key: str) -> Entry[V] | None:
         return block(self._aio.entry(key))
@@ -200,6 +213,18 @@ class Set(MutableSet[str]):
 
     def __len__(self) -> int:
         return block(self._aio.count())
+
+    def __bool__(self) -> bool:
+        return block(self._aio._members._first(keys_only=True)) is not None
+
+    def pop(self) -> str:
+        """Remove the first member in iteration order, and return it.
+
+        This method is a read followed by a separate write, so two clients can pop the same member.
+
+        :raises KeyError: This node's copy is empty.
+        """
+        return Map(self._aio._members).popitem()[0]
 
     def add(self, value: str, *, ttl: Duration | None = None) -> None:
         block(self._aio.add(value, ttl=ttl))

@@ -3,6 +3,7 @@
 Under asyncio they suspend it. Under `block` they hold up the thread instead, so it ends without ever being suspended.
 """
 import asyncio
+import concurrent.futures
 import contextlib
 import contextvars
 import math
@@ -70,6 +71,17 @@ async def delivery(order: Callable[[Deliver], object], timeout: float = math.inf
 async def briefly(work: Callable[[], T]) -> T:
     """For what C has only as a blocking call, and ends soon. `work` outlives a cancellation, so it owns its memory."""
     return work() if is_blocking.get() else await asyncio.to_thread(work)
+
+
+async def to_completion(work: Callable[[], None]) -> None:
+    """Run `work` even if the caller is canceled. `briefly` would drop work that is still in the executor's queue."""
+    if is_blocking.get():
+        return work()
+    executor = concurrent.futures.ThreadPoolExecutor(1)
+    future = executor.submit(work)
+    executor.shutdown(wait=False)
+    await delivery(future.add_done_callback)
+    future.result()
 
 
 class Deadline:

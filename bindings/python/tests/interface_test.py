@@ -7,8 +7,10 @@ import json
 import pathlib
 import subprocess
 import tempfile
+import threading
 import types
 import unittest
+from unittest import mock
 
 import datacake
 from datacake import TEXT, Changed, Delete, Level, Node, Put, aio
@@ -114,6 +116,19 @@ class OnThreeNodes(unittest.TestCase):
         self.assertEqual(nodes[0].keyspace(self.id(), codec).pop("a", None), b"1")
         self.assertIsNone(self.here.pop("a", None))
         self.assertRaises(KeyError, self.here.pop, "a")
+
+    def test_pops_and_truth_tests_read_one_row(self):
+        members, fields, scores = self.here.set("s"), self.here.map("m"), self.here.sorted_set("z")
+        for pop, whole, first in [(members.pop, members, "a"), (fields.popitem, fields, ("a", 1)),
+                                  (scores.popitem, scores, ("a", 1)), (self.here.popitem, self.here, ("a", 1))]:
+            self.assertFalse(whole)
+            self.assertRaises(KeyError, pop)
+            whole.update({"a": 1} | {f"b{i}": 2 for i in range(200)})
+            with mock.patch("datacake._c.read_letter", wraps=datacake._c.read_letter) as read:
+                self.assertTrue(whole)
+                self.assertEqual(pop(), first)
+            self.assertLess(read.call_count, 100)  # Replies and log lines are counted too.
+            self.assertEqual(len(whole), 200)
 
     def test_types(self):
         here, there = self.here, self.there
@@ -263,6 +278,19 @@ class WithAsyncio(unittest.IsolatedAsyncioTestCase):
         self.assertEqual((await words.get("0"), await words.get("1"), await words.count()), (None, "x", 99))
         await words.set("s").add("a")
         self.assertEqual([member async for member in words.set("s")], ["a"])
+
+    async def test_a_canceled_close_stops_the_node(self):
+        loop, finished = asyncio.get_running_loop(), threading.Event()
+        watch = self.node.keyspace("words").watch()
+        loop.set_default_executor(concurrent.futures.ThreadPoolExecutor(1))
+        loop.run_in_executor(None, finished.wait)  # Other work now has to wait in the executor's queue.
+        self.addCleanup(finished.set)
+        closing = asyncio.create_task(self.node.close())
+        loop.call_soon(closing.cancel)
+        with self.assertRaises(asyncio.CancelledError):
+            await closing
+        with self.assertRaises(datacake.ClosedError):
+            await watch.get(PATIENCE)
 
     async def test_a_canceled_wait_leaves_the_lock_to_others(self):
         await self.node.choose_acceptors(1)

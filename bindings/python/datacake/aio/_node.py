@@ -9,7 +9,7 @@ from .. import _c, errors
 from .._c import ffi, lib
 from .._runtime import Runtime, through
 from .._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
-from .._waiting import Deadline, briefly
+from .._waiting import Deadline, briefly, to_completion
 from ._registers import Lock, Register
 from ._store import Keyspace
 
@@ -78,8 +78,10 @@ class Node:
 
         Calls that are in progress raise :exc:`~datacake.ClosedError`, and loops over watches finish. Locks that the
         node still holds become free when their leases expire.
+
+        If the call is canceled while it waits, the node still stops. Call this method again to wait until it has.
         """
-        await briefly(self._runtime.close)
+        await to_completion(self._runtime.close)
 
     @property
     def closed(self) -> bool:

@@ -217,6 +217,11 @@ class Collection(abc.ABC, Generic[V]):
         target, options = await self._target(), self._options(level)
         return (await self._runtime.ask(f"{self._family}_write", *target, edits, len(edits), options)).version
 
+    async def _first(self, keys_only: bool) -> Letter | None:
+        """Read only the first row, or return ``None`` if there are no rows."""
+        rows = await briefly(functools.partial(self._page, await self._target(), b"", b"", keys_only, 1))
+        return rows[0] if rows else None
+
     def _page(self, target: tuple[Any, bytes], prefix: bytes, after: bytes, keys_only: bool,
               limit: int) -> list[Letter]:
         scan = ffi.new("cake_scan_t *", {"prefix": _c.borrowed(prefix), "after": _c.borrowed(after), "limit": limit,
@@ -311,6 +316,10 @@ class Keyspace(Collection[V]):
         if is_blocking.get():  # saves the way through two other threads
             return self._runtime.document("store_get", *await self._target(), key)
         return await self._runtime.ask("store_get", *await self._target(), key)
+
+    async def _first(self, keys_only: bool) -> Letter | None:
+        row = await super()._first(keys_only)
+        return None if row is None or row.key.startswith(_OF_TYPES) else row
 
     async def _rows(self, prefix: bytes, keys_only: bool) -> AsyncIterator[Letter]:
         target, after = await self._target(), b""
