@@ -5,6 +5,7 @@
 #include "input/plain.h"
 
 #include <assert.h>
+#include <ctype.h>
 #include <errno.h>
 #include <getopt.h>
 #include <signal.h>
@@ -16,6 +17,7 @@
 #include <unistd.h>
 
 #define CONFIG_FILE_MAX_BYTES (64u << 10)
+#define NAME_MAX_BYTES        40u /* No flag has a longer name. */
 #define HELP_COLUMNS          100u
 #define HELP_FLAG_COLUMNS     30u /* A flag's description starts one space after this column. */
 
@@ -42,13 +44,13 @@ void end_without_reader(void)
     raise(SIGPIPE);
 }
 
-static int add_given(args_t *args, const flag_t *flag, const char *value, bool is_from_file)
+static int add_given(args_t *args, const flag_t *flag, const char *value, unsigned line)
 {
     if (args->given_count == ARGS_VALUES_MAX)
         return fail(args, EXIT_USAGE, "too many flags; the limit is %u", ARGS_VALUES_MAX);
     args->given[args->given_count].flag = flag;
     args->given[args->given_count].value = value;
-    args->given[args->given_count].is_from_file = is_from_file;
+    args->given[args->given_count].line = line;
     args->given_count++;
     return 0;
 }
@@ -61,6 +63,46 @@ static int check_operands(const args_t *args)
     return fail(args, EXIT_USAGE, "%s; usage: datacake %s%s%s [flags]",
                 args->operand_count < command->least ? "too few arguments" : "too many arguments", command->name,
                 *command->operands != 0 ? " " : "", command->operands);
+}
+
+/* Returns true if the flag names the file of a secret, and the value may be the secret instead of a path. */
+static bool may_be_secret(const char *name, const char *value)
+{
+    const char *dash = strrchr(name, '-'), *noun = dash == NULL ? name : dash + 1;
+    bool is_secret = strcmp(noun, "key") == 0 || strcmp(noun, "token") == 0;
+    bool is_path = (*value == '/' || *value == '.') && strpbrk(value, "+=") == NULL;
+    return is_secret && !is_path && strcmp(value, "-") != 0;
+}
+
+/* A leading ~ is rejected, not expanded: an earlier version may have stored data in a directory that is named "~". */
+static int check_paths(const args_t *args)
+{
+    for (const flag_t *flag = args->command->flags; flag->name != NULL; flag++) {
+        bool is_path = flag->value != NULL && (strcmp(flag->value, "FILE") == 0 || strcmp(flag->value, "DIR") == 0);
+        const char *value = is_path ? args_value(args, flag->name, NULL) : NULL;
+        if (value == NULL)
+            continue;
+        if (*value == '~' || *value == '$')
+            return fail(args, EXIT_USAGE,
+                        "the path of --%s begins with %c, which is not expanded; write the full path, or put ./ before "
+                        "a name that really begins with %c",
+                        flag->name, *value, *value);
+        if (may_be_secret(flag->name, value) && access(value, F_OK) != 0)
+            return fail(args, EXIT_USAGE,
+                        "cannot read the file of --%s: %s; the value must be the path of a file, not the secret itself",
+                        flag->name, strerror(errno));
+    }
+    return 0;
+}
+
+/* Returns how much of an unknown --name=value an error may show. The value of a mistyped flag may be a secret. */
+static int shown_len(const command_t *command, const char *word)
+{
+    size_t len = strcspn(word, "=");
+    for (const flag_t *flag = command->flags; flag->name != NULL; flag++)
+        if (len == strlen(flag->name) + 2 && strncmp(word + 2, flag->name, len - 2) == 0)
+            return (int)strlen(word); /* The flag exists, but accepts no value. */
+    return (int)len;
 }
 
 int args_parse(args_t *args, const command_t *command, int argc, char **argv)
@@ -95,14 +137,15 @@ int args_parse(args_t *args, const command_t *command, int argc, char **argv)
                         "unknown flag -%c; put an argument that starts with a dash after --, or see: datacake help %s",
                         optopt, command->name);
         if (found == '?' || index < 0)
-            return fail(args, EXIT_USAGE, "unknown flag %s; see: datacake help %s", argv[optind - 1], command->name);
-        int err = add_given(args, &command->flags[index], optarg, false);
+            return fail(args, EXIT_USAGE, "unknown flag %.*s; see: datacake help %s",
+                        shown_len(command, argv[optind - 1]), argv[optind - 1], command->name);
+        int err = add_given(args, &command->flags[index], optarg, 0);
         if (err != 0)
             return err;
     }
     args->operands = argv + optind;
     args->operand_count = (size_t)(argc - optind);
-    return check_operands(args);
+    return check_operands(args) != 0 ? EXIT_USAGE : check_paths(args);
 }
 
 static const flag_t *find_flag(const command_t *command, const char *name)
@@ -139,6 +182,53 @@ static char *value_of(char *text)
     return text + 1;
 }
 
+/* Returns the Levenshtein distance, ignoring case and treating _ as -. len is at most NAME_MAX_BYTES. */
+static size_t name_distance(const char *typed, size_t len, const char *name)
+{
+    size_t row[NAME_MAX_BYTES + 1];
+    for (size_t i = 0; i <= NAME_MAX_BYTES; i++)
+        row[i] = i;
+    for (; *name != 0; name++) {
+        size_t diagonal = row[0]++;
+        for (size_t i = 0; i < len; i++) {
+            size_t replaced = diagonal + ((typed[i] == '_' ? '-' : tolower((unsigned char)typed[i])) != *name);
+            size_t shifted = (row[i] < row[i + 1] ? row[i] : row[i + 1]) + 1;
+            diagonal = row[i + 1];
+            row[i + 1] = replaced < shifted ? replaced : shifted;
+        }
+    }
+    return row[len];
+}
+
+static const flag_t *find_similar_flag(const command_t *command, const char *typed, size_t len)
+{
+    const flag_t *best = NULL;
+    size_t limit = len > 4 ? 3 : 2;
+    for (const flag_t *flag = command->flags; flag->name != NULL && len <= NAME_MAX_BYTES; flag++) {
+        size_t distance = name_distance(typed, len, flag->name);
+        if (distance < limit && strcmp(flag->name, "config") != 0) {
+            limit = distance;
+            best = flag;
+        }
+    }
+    return best;
+}
+
+/* A malformed line may contain a secret, as in "requirepass hunter2", so the error shows only a plausible name. */
+static int refuse_setting(const args_t *args, const char *path, unsigned number, const char *name, bool has_value)
+{
+    size_t len = strcspn(name, " \t:");
+    const flag_t *similar = find_similar_flag(args->command, name, len);
+    if (similar != NULL && name[len] == 0)
+        return fail(args, EXIT_USAGE, "%s:%u: unknown setting %s; did you mean %s?", path, number, name, similar->name);
+    if (has_value && len > 0 && len <= NAME_MAX_BYTES && name[strspn(name, "abcdefghijklmnopqrstuvwxyz-_.")] == 0)
+        return fail(args, EXIT_USAGE, "%s:%u: unknown setting %s; see: datacake help %s", path, number, name,
+                    args->command->name);
+    return fail(args, EXIT_USAGE,
+                "%s:%u: the line is not a known setting; write \"%s = value\", or begin a comment with #", path, number,
+                similar != NULL ? similar->name : "name");
+}
+
 static int read_file_line(args_t *args, const char *path, unsigned number, char *line)
 {
     line = plain_trim(line);
@@ -151,7 +241,11 @@ static int read_file_line(args_t *args, const char *path, unsigned number, char 
     char *name = plain_trim(line);
     const flag_t *flag = find_flag(args->command, name);
     if (flag == NULL || strcmp(name, "config") == 0)
-        return fail(args, EXIT_USAGE, "%s:%u: unknown setting %s", path, number, name);
+        return refuse_setting(args, path, number, name, value == NULL || (*value != 0 && *value != '='));
+    for (size_t i = 0; i < args->given_count && strstr(flag->help, "Repeatable.") == NULL; i++)
+        if (args->given[i].flag == flag && args->given[i].line != 0)
+            return fail(args, EXIT_USAGE, "%s:%u: %s is already set on line %u; remove one of the two lines", path,
+                        number, name, args->given[i].line);
     if (value == NULL)
         return fail(args, EXIT_USAGE, "%s:%u: the value of %s has unbalanced quotes, or text after the closing quote",
                     path, number, name);
@@ -160,7 +254,7 @@ static int read_file_line(args_t *args, const char *path, unsigned number, char 
                     flag->value != NULL ? "%s:%u: %s requires a value"
                                         : "%s:%u: %s does not accept a value; write the name alone",
                     path, number, name);
-    return add_given(args, flag, flag->value == NULL ? NULL : value, true);
+    return add_given(args, flag, flag->value == NULL ? NULL : value, number);
 }
 
 int args_read_file(args_t *args, const char *path)
@@ -182,7 +276,7 @@ int args_read_file(args_t *args, const char *path)
         if (err != 0)
             return err;
     }
-    return 0;
+    return check_paths(args);
 }
 
 void args_free(args_t *args)
@@ -197,11 +291,11 @@ size_t args_values(const args_t *args, const char *name, const char **out, size_
     assert(flag != NULL);
     bool in_file = true;
     for (size_t i = 0; i < args->given_count; i++)
-        if (args->given[i].flag == flag && !args->given[i].is_from_file)
+        if (args->given[i].flag == flag && args->given[i].line == 0)
             in_file = false;
     size_t count = 0;
     for (size_t i = 0; i < args->given_count; i++) {
-        if (args->given[i].flag != flag || args->given[i].is_from_file != in_file)
+        if (args->given[i].flag != flag || (args->given[i].line != 0) != in_file)
             continue;
         if (count < max)
             out[count] = args->given[i].value;

@@ -12,8 +12,9 @@
 #include <cmocka.h>
 
 static const flag_t flags[] = {
-    {"name", "TEXT", ""},   {"count", "N", ""},  {"seed", "ADDR", ""}, {"quiet", NULL, ""},
-    {"config", "FILE", ""}, {"ttl", "TIME", ""}, {NULL, NULL, NULL},
+    {"name", "TEXT", ""}, {"count", "N", ""},     {"seed", "ADDR", "Repeatable."},
+    {"quiet", NULL, ""},  {"config", "FILE", ""}, {"ttl", "TIME", ""},
+    {NULL, NULL, NULL},
 };
 static const command_t command = {.name = "test", .operands = "A [B]", .least = 1, .most = 2, .flags = flags};
 

@@ -20,7 +20,8 @@ enum exit_status {
 
 /* A flag: `--name value`, or `--name` alone if value is NULL. Tables of flags end with a NULL name.
  * Shells complete a value FILE or DIR. They also complete a list of choices such as "text or json", if the list is at
- * the start of the help text or follows its first colon. */
+ * the start of the help text or follows its first colon. A configuration file may repeat a flag only if the help
+ * text contains "Repeatable." */
 typedef struct flag {
     const char *name;
     const char *value;
@@ -48,7 +49,7 @@ typedef struct args {
     struct {
         const flag_t *flag;
         const char *value;
-        bool is_from_file;
+        unsigned line; /* This is the line in the configuration file, or 0 for the command line. */
     } given[ARGS_VALUES_MAX];
     size_t given_count;
     char *const *operands; /* the end of argv */

@@ -532,6 +532,9 @@ int client_to(const args_t *args, const char *url, client_t **out)
     text_t authorization = TEXT_INIT(0);
     const char *ca_file = setting(args, "http-ca", "DATACAKE_HTTP_CA");
     *out = NULL;
+    if (strchr(url, '@') != NULL) /* The other errors would show the password. */
+        return fail(args, EXIT_USAGE,
+                    "a node address must not contain a user name or password; use --http-user and --http-password");
     int status = read_authorization(args, &authorization);
     if (status != 0)
         return status;
