@@ -8,6 +8,7 @@ import subprocess
 import sys
 
 from processes import DATACAKE, ENVIRONMENT, main, refused, run, wait_for
+from redis_client import Client
 
 MUG = '{"key":"mug-001","value":"Blue mug"}\n'
 PLATE = '{"key":"plate-002","value":"Dinner plate"}\n'
@@ -109,6 +110,133 @@ def test_what_redis_had_is_taken(cluster):
                         {"map": "h"}, {"set": "s", "member": "a"}, {"set": "s", "member": "b"}, {"sorted": "z", "member": "a", "score": 1.5},
                         {"sorted": "z", "member": "b", "score": -2}], (keyspace, kept)
         assert 600 < int(node.get(keyspace, "old").headers["X-Datacake-TTL"]) <= 790
+
+
+def start_redis(cluster, *flags):
+    node = cluster.add("--storage", "memory", "--redis", "127.0.0.1:0", *flags)
+    return node, Client(node)
+
+
+def dumped(key, value, kind=b"string", db=0, ttl=-1):
+    """Returns a line of redis-dump. The value is JSON text."""
+    return b'{"db":%d,"key":"%s","ttl":%d,"type":"%s","value":%s,"size":1}\n' % (db, key, ttl, kind, value)
+
+
+def test_redis_databases_are_not_merged(cluster):
+    node = cluster.add("--storage", "memory")
+    first, second, path = dumped(b"a", b'"0"'), dumped(b"a", b'"1"', db=1), cluster.dir / "dump.json"
+    path.write_bytes(first * 2000 + second)  # The second database begins after the first block.
+    refused(node.run("import", "a", str(path)), 5, ":2001: ", "databases 0 and 1", "--db N", "nothing was stored")
+    refused(node.run("import", "a", "-", stdin=first + b" " + second), 5, "databases 0 and 1", "nothing was stored")
+    refused(node.run("import", "a", str(path), "--db", "2"), 5, "no keys")
+    assert node.run("keyspaces").out == b""
+    assert node.run("import", "a", "-", stdin=path.read_bytes()).status == 5 and documents(node, "a") == {"a": "0"}
+    for db in "10":
+        assert node.run("import", "a", str(path), "--db", db).status == 0 and documents(node, "a") == {"a": db}
+    answer = node.ask("POST", "/kv/b", first + second + dumped(b"expired", b'"x"', ttl=-2)).json()
+    assert answer["failed"] == 1 and documents(node, "b") == {"a": "0"}, answer
+
+
+def test_binary_redis_data_is_imported_byte_for_byte(cluster):
+    node, client = start_redis(cluster)
+    data = bytes(range(256)) + rb"%41\u0000"
+    text = b"".join(b"\\u%04X" % byte if byte < 32 else b"\\%c" % byte if byte in b'"\\' else b"%c" % byte
+                    for byte in data)
+    dump = (dumped(text, b'"%s"' % text, ttl=6000) + dumped(b"\xffh", b'{"%s":"%s"}' % (text, text), b"hash") +
+            dumped(b"s", b'["%s"]' % text, b"set") + dumped(b"z", b'[["%s",2]]' % text, b"zset") +
+            dumped(b"escapes", rb'"\u00fc\u002541\ud83d\ude00"'))
+    assert node.run("import", "redis-0", "-", stdin=dump).status == 0
+    assert client("GET", data) == client("HGET", b"\xffh", data) == data and client("TTL", data) > 0
+    assert client("SMEMBERS", "s") == client("ZRANGE", "z", 0, -1) == [data]
+    assert client("GET", "escapes").decode() == "ü%41\U0001f600"
+
+
+def test_keys_that_clients_could_not_read_are_rejected(cluster):
+    node, client = start_redis(cluster, "--redis-db", "1=strong,keyspace=locks")
+    for keyspace, dump, cause in (("locks", dumped(b"a", b'"1"'), "strong"),
+                                  ("locks", dumped(b"a", b'["1"]', b"set"), "strong"),
+                                  ("redis-0", dumped(b"", b'"1"'), "1 to 511 bytes"),
+                                  ("redis-0", dumped(b"h", b'{"":"1"}', b"hash"), "must not be empty"),
+                                  ("redis-0", dumped(b"\xffa", b'"1"'), "byte FF"),
+                                  ("sets", dumped(b"s", b'["1"]', b"set") + dumped(b"\xffa", b'"1"'), "byte FF")):
+        result = node.run("import", keyspace, "-", stdin=dump)
+        assert result.status == 5 and cause in result.err, (dump, result.err)
+    assert client("DBSIZE") == 0 and contents(node, "sets") == [{"set": "s", "member": "1"}]
+
+
+def test_an_imported_string_replaces_a_redis_value(cluster):
+    node, client = start_redis(cluster)
+    assert client("INCR", "n") == client("INCR", "gone") == client("INCR", "kept") == client("HSET", "h", "f", "v") == 1
+    dump = b"".join(dumped(key, b'"10"', ttl=6000)
+                    for key in (b"n", b"h", b"k" * 511, *(b"%d" % i for i in range(1100))))
+    assert node.run("import", "redis-0", "-", stdin=dump + dumped(b"s", b'["1"]', b"set")).status == 0
+    assert node.run("del", "redis-0", "--from", "-", stdin=b"gone\n").status == 0
+    assert client("MGET", "n", "h", "gone", "kept") == [b"10", b"10", None, b"1"]
+    assert client("TTL", "n") > 0 and client("SCARD", "s") == 1
+
+
+def test_a_type_conflict_names_the_key(cluster):
+    node, client = start_redis(cluster)
+    assert client("SET", "taken", "1") == b"OK"
+    dump = b"".join(dumped(key, b'["1","2"]', b"set") for key in (b"a", b"taken", b"z")) + dumped(b"last", b'"1"')
+    result = node.run("import", "redis-0", "-", stdin=dump)
+    assert result.status == 2 and '"taken": the key holds' in result.err and "--skip 2," in result.err, result.err
+    assert client("DEL", "taken") == 1 and node.run("import", "redis-0", "-", "--skip", "2", stdin=dump).status == 0
+    assert [client("SCARD", key) for key in ("a", "taken", "z")] == [2, 2, 2]
+
+
+def test_a_line_can_have_a_ttl(cluster):
+    node = cluster.add("--storage", "memory")
+    body = b'{"key":"a","value":1,"ttl":6000}\n{"key":"b","value":1,"ttl":-1}\n{"set":"s","member":7,"ttl":"6000"}\n'
+    assert node.ask("POST", "/kv/a", body).json()["put"] == 3
+    assert ["expires" in line for line in contents(node, "a")] == [True, False, True]
+    assert 5000 < int(node.get("a", "a").headers["X-Datacake-TTL"]) <= 6000
+
+
+def test_ambiguous_input_is_read_as_meant_or_causes_a_warning(cluster):
+    node, path = cluster.add("--storage", "memory"), cluster.dir / "input"
+    windows, consul = "a\tC:\\temp\n", '{"key":"a","flags":0,"value":"ODA4MA=="}\n'
+    for number, (text, flags, stored, warning) in enumerate((
+            (windows * 2, (), {"a": "C:\temp"}, "escapes"),
+            (windows, ("--tsv-cells", "escaped"), {"a": "C:\temp"}, None),
+            (windows, ("--tsv-cells", "literal"), {"a": "C:\\temp"}, None),
+            ("id\tname\n1\tAda\n", (), {"id": "name", "1": "Ada"}, "header"),
+            ("id\tname\n1\tAda\n", ("--skip", "1"), {"1": "Ada"}, None),
+            ('a\t"x, y"\n', (), {"a": '"x, y"'}, "quotes"),
+            ('a\t"x\ny"\n', ("--tsv-cells", "quoted"), {"a": "x\ny"}, None),
+            ('a\t"x, y"\n' + "\n" * 70000 + 'b\t"27"" z"\n', (), {"a": "x, y", "b": '27" z'}, None),
+            ("Report\t\na\tb\n", (), {"Report": "", "a": "b"}, "header"),
+            ('"a\tb"\tc\n', (), {'"a': 'b"\tc'}, "quotes"),
+            (consul, (), {"a": "ODA4MA=="}, "Consul"),
+            (consul, ("--format", "consul"), {"a": "8080"}, None),
+            ('{"key":17,"value":1.10}', (), {"17": "1.10"}, None),
+            ('{"key":"a","value":"1","expires":1798107630}', (), {"a": "1"}, '"expires" is ignored'),
+            ('{"key":"a","value":"1","name":"Mug"}', (), {"a": "1"}, '"name" is ignored'),
+            ('{"key":"a","value":"1","name":"Mug"}', ("--value-field", "name"), {"a": "Mug"}, None))):
+        path.write_text(text)
+        result = node.run("import", str(number), str(path), *flags)
+        assert result.status == 0 and documents(node, str(number)) == stored, (number, result.err)
+        assert result.err.count(": warning: ") == bool(warning) and (warning or "") in result.err, (number, result.err)
+
+
+def test_mistakes_in_settings_are_explained_without_secrets(cluster):
+    config = cluster.dir / "node.conf"
+    for text, cause in (("data-dir = ~/data", "begins with ~"), ("data-dir = $HOME/data", "begins with $"),
+                        ("lanes = 1\nseed = a:1\nseed = b:1\nlanes = 2", ":4: lanes is already set on line 1"),
+                        ("node_id = 1", "did you mean node-id?"), ("--node-id = 1", "did you mean node-id?"),
+                        ("sead = a:1", "unknown setting sead; did you mean seed?"),
+                        ("password = hunter", "unknown setting password"), ("http-token: hunter", "http-token = value"),
+                        ("requirepass hunter", "name = value"), ("hunter==", "name = value"),
+                        ("http-token = hunter", "not the secret itself"),
+                        ("cluster-key = hunter", "not the secret itself")):
+        config.write_text(text)
+        result = run("serve", "--config", str(config))
+        assert result.status == 2 and cause in result.err and "hunter" not in result.err, (text, result.err)
+    for words, cause in ((("serve", "--data-dir=~/data"), "begins with ~"), (("serve", "--token=hunter"), "--token"),
+                         (("status", "--http", "127.0.0.1:0", "--http-token", "hunter"), "not the secret itself"),
+                         (("status", "--http", "http://ada:hunter@127.0.0.1:0"), "--http-user")):
+        result = run(*words)
+        assert result.status == 2 and cause in result.err and "hunter" not in result.err, (words, result.err)
 
 
 def test_an_export_is_taken_back_whole(cluster):

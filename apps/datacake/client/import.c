@@ -68,6 +68,11 @@ static const flag_t import_flags[] = {
      "Names the JSON field or table column that contains the value. For a table, '*' stores the whole row as a JSON "
      "object. Default: value, or the whole row if a table has no such column, or the whole object for JSON with "
      "--key-field."},
+    {"tsv-cells", "STYLE",
+     "Sets how the cells of a TSV file without a header row are read: auto, escaped, quoted or literal. Style escaped "
+     "decodes backslash escapes, quoted removes the quotes of a spreadsheet, and literal changes nothing. Default: "
+     "auto."},
+    {"db", "N", "Imports only database N of a Redis dump. Required if the dump contains several databases."},
     TTL_FLAG,
     IMPORT_FLAGS,
     CLIENT_FLAGS,
@@ -101,6 +106,17 @@ static void show_bad_line(import_t *import, uint64_t line, const char *message)
     fprintf(stderr, "%s:%llu: %s\n", import->path, (unsigned long long)line, message);
     if (import->shown == SHOWN_MAX)
         fprintf(stderr, "%s: further refused lines are counted but not shown\n", import->path);
+}
+
+static void show_warnings(import_t *import)
+{
+    warnings_t *warnings = &import->input.format.warnings;
+    for (const char *text; warnings->found != 0 && (text = warnings_next(warnings)) != NULL;) {
+        pthread_mutex_lock(&import->lock);
+        progress_clear(&import->progress);
+        fprintf(stderr, "%s:%llu: warning: %s\n", import->path, (unsigned long long)import->input.line, text);
+        pthread_mutex_unlock(&import->lock);
+    }
 }
 
 /* With the lock: documents from this one on may not be stored. */
@@ -298,6 +314,7 @@ static int fill_part(import_t *import, part_t *part, uint64_t *documents)
             err = 0;
             continue;
         }
+        show_warnings(import);
         if (err == CAKE_EPARSE) { /* a line keeps its place: the node counts them */
             pthread_mutex_lock(&import->lock);
             show_bad_line(import, input->cutter.line, input->message);
@@ -437,6 +454,26 @@ static int run_workers(import_t *import, uint64_t count)
     return status;
 }
 
+static int read_format_flags(const args_t *args, format_t *format)
+{
+    static const char *const styles[] = {
+        [TSV_AUTO] = "auto", [TSV_ESCAPED] = "escaped", [TSV_QUOTED] = "quoted", [TSV_LITERAL] = "literal"};
+    const char *style = args_value(args, "tsv-cells", "auto");
+    format->key_field = args_value(args, "key-field", NULL);
+    format->value_field = args_value(args, "value-field", NULL);
+    while (strcmp(style, styles[format->cells]) != 0) {
+        if (format->cells == TSV_LITERAL)
+            return fail(args, EXIT_USAGE, "--tsv-cells must be auto, escaped, quoted or literal, not \"%s\"", style);
+        format->cells++;
+    }
+    format->db.is_selected = args_has(args, "db");
+    if (format->db.is_selected && format->kind != FORMAT_UNKNOWN && format->kind != FORMAT_REDIS)
+        return fail(args, EXIT_USAGE, "--db applies only to --format redis");
+    if (format->db.is_selected)
+        format->kind = FORMAT_REDIS;
+    return args_number(args, "db", 0, UINT32_MAX, &format->db.number);
+}
+
 static int open_file(import_t *import, format_kind_t kind)
 {
     char text[512];
@@ -444,10 +481,8 @@ static int open_file(import_t *import, format_kind_t kind)
     import->input.format.kind = kind;
     import->input.encoding = args_value(args, "encoding", NULL);
     import->input.max_piece = DOCUMENT_MAX;
-    if (kind != FORMAT_KEYS) {
-        import->input.format.key_field = args_value(args, "key-field", NULL);
-        import->input.format.value_field = args_value(args, "value-field", NULL);
-    }
+    if (kind != FORMAT_KEYS && read_format_flags(args, &import->input.format) != 0)
+        return EXIT_USAGE;
     int err = input_open(&import->input, import->path);
     if (err == 0)
         err = check_file(import);

@@ -1,18 +1,22 @@
 /* lines.c: see lines.h. */
 #include "common/lines.h"
 
+#include "common/clock.h"
 #include "common/shape.h"
 
 #include <assert.h>
 #include <math.h>
 #include <stdio.h>
 #include <string.h>
+#include <time.h>
 
 #include <datacake/hlc.h>
 #include <datacake/key.h>
 #include <datacake/types.h>
 
 #define JSON_SPACE " \t\r\n"
+#define DIGITS     "0123456789"
+#define TTL_MAX_S  1e9 /* A larger "ttl" is probably a Unix time. */
 
 static int refuse(line_t *line, int err, const char *message)
 {
@@ -41,11 +45,16 @@ static int take_name(line_t *line, const char *member, text_t *decoded, cake_sli
 {
     const json_t *key = json_object_get(line->root, member);
     int err = key == NULL ? CAKE_EPARSE : json_bytes(key, decoded, out);
+    if (json_is_number(key)) {
+        *out = line_member(line->text.data, line->text.len, line->root, key);
+        err = 0;
+    }
     bool is_key = out == &line->key, is_fit = out->len > 0 && (!is_key || out->len <= CAKE_KEY_MAX);
     if (key == NULL)
         snprintf(line->message, sizeof(line->message), "\"%s\" is missing", member);
     else if (err == CAKE_ENOTFOUND)
-        snprintf(line->message, sizeof(line->message), "\"%s\" must be a string or {\"base64\": \"...\"}", member);
+        snprintf(line->message, sizeof(line->message), "\"%s\" must be a string, a number or {\"base64\": \"...\"}",
+                 member);
     else if (err != 0)
         snprintf(line->message, sizeof(line->message), "\"%s\" is not valid base64", member);
     else if (!is_fit)
@@ -104,17 +113,62 @@ cake_slice_t line_member(const char *text, size_t len, json_t *object, const jso
     return text_of_member(text, len, place_of_member(object, member));
 }
 
-/* Members of this name that are something else were ignored by the first release, and still are. */
-static void take_expires(line_t *line)
+static bool begins_with_date(const char *text)
 {
-    char stamp[CAKE_HLC_TEXT_MAX];
-    const char *text = json_string_value(json_object_get(line->root, "expires"));
-    cake_hlc_t time = 0;
-    if (text == NULL || strlen(text) + 6 > sizeof(stamp))
-        return;
-    snprintf(stamp, sizeof(stamp), "%s+0000", text);
-    if (cake_hlc_parse(stamp, &time) == 0)
-        line->expires_ms = cake_hlc_unix_ms(time);
+    return text != NULL && strspn(text, DIGITS) >= 4 && text[strspn(text, DIGITS)] == '-';
+}
+
+/* Returns the Unix time in ms of a text such as "2026-12-24T11:20:30.5+01:00", or 0 if it is not a time after 1970. */
+static uint64_t parse_time(const char *text)
+{
+    char stamp[CAKE_HLC_TEXT_MAX + 16], millis[] = "000";
+    const size_t date_len = strcspn(text, "Tt "), len = date_len + strlen("T10:20:30");
+    struct tm zone = {0};
+    cake_hlc_t local;
+    if (date_len > strlen("10000-12-24") || strlen(text) < len)
+        return 0;
+    const char *rest = text + len;
+    if (*rest == '.') {
+        size_t digits = strspn(++rest, DIGITS);
+        memcpy(millis, rest, digits < 3 ? digits : 3);
+        rest += digits;
+    }
+    rest = strptime(rest, "%z", &zone);
+    snprintf(stamp, sizeof(stamp), "%.*sT%.8s.%sZ+0000", (int)date_len, text, text + date_len + 1, millis);
+    if (rest == NULL || *rest != 0 || cake_hlc_parse(stamp, &local) != 0)
+        return 0;
+    int64_t unix_ms = (int64_t)cake_hlc_unix_ms(local) - zone.tm_gmtoff * 1000;
+    return unix_ms > 0 ? (uint64_t)unix_ms : 0;
+}
+
+/* As in Redis, -1 means that there is no TTL. */
+static int take_ttl(line_t *line)
+{
+    const json_t *ttl = json_object_get(line->root, "ttl");
+    double seconds = json_number_value(ttl);
+    if (json_is_string(ttl) && !read_score(json_string_value(ttl), json_string_length(ttl), &seconds))
+        seconds = 0;
+    if (ttl == NULL || json_is_null(ttl) || seconds == -1)
+        return 0;
+    if (!(seconds > 0 && seconds <= TTL_MAX_S))
+        return refuse(line, CAKE_EINVAL,
+                      "\"ttl\" must be a number of seconds above 0 and up to 1000000000, or -1 for no TTL; for a point "
+                      "in time, use \"expires\"");
+    line->expires_ms = wall_ms() + (uint64_t)(seconds * 1000);
+    return 0;
+}
+
+/* The first release ignored "expires", so a document may have a member of that name that is not a date. */
+static int take_expires(line_t *line)
+{
+    const json_t *expires = json_object_get(line->root, "expires");
+    const char *text = json_string_value(expires);
+    if (expires == NULL || json_is_null(expires) || (line->kind == LINE_DOCUMENT && !begins_with_date(text)))
+        return take_ttl(line);
+    line->expires_ms = text == NULL ? 0 : parse_time(text);
+    if (line->expires_ms == 0)
+        return refuse(line, CAKE_EINVAL, "\"expires\" must be a time like 2026-12-24T10:20:30.123Z, with a time zone");
+    return 0;
 }
 
 static int take_value(line_t *line, const char *text, size_t len, size_t max_value_bytes)
@@ -135,13 +189,12 @@ static int take_value(line_t *line, const char *text, size_t len, size_t max_val
     }
     if (err != 0)
         return refuse(line, err, err == CAKE_EPARSE ? "\"value\" is not valid base64" : cake_strerror(err));
-    take_expires(line);
     if (line->value.len > max_value_bytes) {
         snprintf(line->message, sizeof(line->message), "the value has %zu bytes; the limit is %zu", line->value.len,
                  max_value_bytes);
         return CAKE_ETOOBIG;
     }
-    return 0;
+    return line->kind == LINE_DOCUMENT ? take_expires(line) : 0;
 }
 
 void line_explain(const char *text, size_t len, const char *said, char *out, size_t size)
@@ -162,6 +215,7 @@ void line_explain(const char *text, size_t len, const char *said, char *out, siz
 static int take_root(line_t *line, const char *text, size_t len)
 {
     memset(line, 0, sizeof(*line));
+    line->text = (cake_slice_t){text, len};
     json_error_t error;
     /* No number is looked at, so that one of any length may be there. */
     line->root = json_loadb(text, len, JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL, &error);
@@ -194,6 +248,34 @@ line_kind_t line_kind_of(const json_t *object)
     while (kind < LINE_KINDS && json_object_get(object, line_names[kind].key) == NULL)
         kind++;
     return kind;
+}
+
+const char *line_ignored_member(json_t *object)
+{
+    const line_kind_t kind = line_kind_of(object);
+    const char *name;
+    json_t *member;
+    if (kind == LINE_KINDS)
+        return NULL;
+    const line_names_t *names = &line_names[kind];
+    const char *const known[] = {names->key,
+                                 names->name,
+                                 names->number,
+                                 "ttl",
+                                 "delete",
+                                 "timestamp",
+                                 kind == LINE_MEMBER || kind == LINE_SCORED ? NULL : "value"};
+    json_object_foreach(object, name, member)
+    {
+        bool is_known =
+            json_is_null(member) ||
+            (strcmp(name, "expires") == 0 && (kind != LINE_DOCUMENT || begins_with_date(json_string_value(member))));
+        for (size_t i = 0; i < sizeof(known) / sizeof(known[0]); i++)
+            is_known = is_known || (known[i] != NULL && strcmp(name, known[i]) == 0);
+        if (!is_known)
+            return name;
+    }
+    return NULL;
 }
 
 /* The number as it was written, or in quotes: doubles don't hold all whole ones. */
@@ -231,10 +313,8 @@ static int take_element(line_t *line, const char *text, size_t len, size_t max_v
                       "\"delete\" applies only to documents; collections and counters cannot be deleted this way");
     int err = take_name(line, line_names[line->kind].key, &line->decoded_key, &line->key);
     const char *content = line->kind == LINE_COUNTER ? "value" : line_names[line->kind].name;
-    const json_t *expires = json_object_get(line->root, "expires");
-    take_expires(line);
-    if (err == 0 && expires != NULL && !json_is_null(expires) && line->expires_ms == 0)
-        return refuse(line, CAKE_EINVAL, "\"expires\" must be a time like 2026-12-24T10:20:30.123Z");
+    if (err == 0)
+        err = take_expires(line);
     line->is_end = line->expires_ms != 0 && json_object_get(line->root, content) == NULL;
     if (err == 0 && line->kind == LINE_COUNTER && line->expires_ms != 0 && !line->is_end)
         return refuse(line, CAKE_EINVAL, "the expiry time of a counter must be on a separate line, without \"value\"");

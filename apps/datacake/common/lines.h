@@ -44,19 +44,23 @@ typedef struct line {
     int64_t number;      /* a counter's value */
     uint64_t expires_ms; /* Unix; 0: it stays */
     bool is_delete;
-    bool is_end; /* of a whole map, set or counter */
+    bool is_end;       /* of a whole map, set or counter */
+    cake_slice_t text; /* root was parsed from this text. */
     json_t *root;
     text_t decoded_key, decoded_name, decoded_value;
     char message[LINE_MESSAGE_MAX]; /* why it was refused */
 } line_t;
 
-/* K, NAME and V are a string or {"base64": "..."}. V may also be any other JSON value; then the value is its text, to
- * the letter. "expires" is a time as exports have it. Further members are ignored. CAKE_EPARSE; CAKE_EINVAL (key out of
- * bounds); CAKE_ETOOBIG; CAKE_ENOMEM. Call line_free in any case. */
+/* K, NAME and V are a string or {"base64": "..."}. K and NAME may also be a number, and V may be any JSON value; these
+ * stand for their exact text. "expires" is an RFC 3339 time, and "ttl" is a number of seconds from now. Further members
+ * are ignored. CAKE_EPARSE; CAKE_EINVAL (key or expiry out of bounds); CAKE_ETOOBIG; CAKE_ENOMEM. Call line_free in any
+ * case. */
 int line_parse(line_t *line, const char *text, size_t len, size_t max_value_bytes);
 /* The same, but looks only at the key, which is that of a document. */
 int line_parse_key(line_t *line, const char *text, size_t len);
 void line_free(line_t *line);
+/* Returns the name of a member that line_parse would ignore, or NULL. "timestamp" does not count. */
+const char *line_ignored_member(json_t *object);
 /* Why text is no JSON: said is what the library says of it. */
 void line_explain(const char *text, size_t len, const char *said, char *out, size_t size);
 /* The text of a member of the object that was parsed from text, as it was written: numbers that are read and written

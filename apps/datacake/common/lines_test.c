@@ -25,6 +25,7 @@ static void lines_stand_for_bytes(void **state)
         {" {\"value\":\"b\", \"key\":\"a\", \"timestamp\":\"x\"}\r", "a", "b", 1, 1},
         {"{\"key\":\"a\\u0000b\",\"value\":\"\\u0000\"}", "a\0b", "\0", 3, 1},
         {"{\"key\":{\"base64\":\"/wA=\"},\"value\":{\"base64\":\"AP8=\"}}", "\xff\0", "\0\xff", 2, 2},
+        {"{\"value\":1.10,\"key\": 12345678901234567890123}", "12345678901234567890123", "1.10", 23, 4},
         {"{\"key\":\"a\",\"value\":12.5}", "a", "12.5", 1, 4},
         {"{\"key\":\"a\",\"value\":null}", "a", "null", 1, 4},
         {"{\"key\":\"a\",\"value\": {\"x\":[1, true]} }", "a", "{\"x\":[1, true]}", 1, 15},
@@ -94,12 +95,18 @@ static void bad_lines_are_refused_with_a_reason(void **state)
         {"{\"key\":\"\xff\",\"value\":\"b\"}", CAKE_EPARSE, "JSON"},
         {"{\"value\":\"b\"}", CAKE_EPARSE, "\"key\""},
         {"{\"key\":\"a\"}", CAKE_EPARSE, "\"value\""},
-        {"{\"key\":5,\"value\":\"b\"}", CAKE_EPARSE, "\"key\""},
+        {"{\"key\":true,\"value\":\"b\"}", CAKE_EPARSE, "\"key\""},
         {"{\"key\":\"\",\"value\":\"b\"}", CAKE_EINVAL, "511"},
         {"{\"key\":{\"base64\":\"A\"},\"value\":\"b\"}", CAKE_EPARSE, "base64"},
         {"{\"key\":\"a\",\"value\":{\"base64\":\"A\"}}", CAKE_EPARSE, "base64"},
         {"{\"key\":\"a\",\"value\":\"12345678901\"}", CAKE_ETOOBIG, "11 bytes"},
         {"{\"key\":\"a\",\"delete\":false}", CAKE_EPARSE, "delete"},
+        {"{\"key\":\"a\",\"value\":1,\"ttl\":0}", CAKE_EINVAL, "seconds"},
+        {"{\"key\":\"a\",\"value\":1,\"ttl\":\"10m\"}", CAKE_EINVAL, "seconds"},
+        {"{\"key\":\"a\",\"value\":1,\"ttl\":1798107630}", CAKE_EINVAL, "point in time"},
+        {"{\"key\":\"a\",\"value\":1,\"expires\":\"2026-12-24\"}", CAKE_EINVAL, "time zone"},
+        {"{\"key\":\"a\",\"value\":1,\"expires\":\"2026-12-24T10:20:30\"}", CAKE_EINVAL, "time zone"},
+        {"{\"key\":\"a\",\"value\":1,\"expires\":\"0001-01-01T00:00:00Z\"}", CAKE_EINVAL, "a time like"},
         {"{\"map\":\"a\",\"value\":\"b\"}", CAKE_EPARSE, "\"field\""},
         {"{\"map\":\"\",\"field\":\"b\",\"value\":\"b\"}", CAKE_EINVAL, "511"},
         {"{\"set\":\"a\",\"member\":\"b\",\"delete\":true}", CAKE_EPARSE, "deleted"},
@@ -145,6 +152,25 @@ static void what_is_written_is_read_back(void **state)
         assert_slice(line.key, rows[i].bytes, rows[i].len);
         assert_slice(line.value, rows[i].bytes, rows[i].len);
         assert_int_equal(line.expires_ms, i == 0 ? 0 : 1766566800000 + i);
+        line_free(&line);
+        text_free(&text);
+    }
+}
+
+static void expiry_times_follow_rfc_3339(void **state)
+{
+    static const struct {
+        const char *time;
+        uint64_t unix_ms;
+    } rows[] = {{"2026-12-24T10:20:30Z", 1798107630000},
+                {"2026-12-24 11:20:30.5+01:00", 1798107630500},
+                {"2026-12-24T06:50:30.123456-03:30", 1798107630123}};
+    for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
+        text_t text = TEXT_INIT(0);
+        line_t line;
+        text_printf(&text, "{\"key\":\"a\",\"value\":1,\"ttl\":5,\"expires\":\"%s\"}", rows[i].time);
+        assert_int_equal(line_parse(&line, text.data, text.len, 100), 0);
+        assert_int_equal(line.expires_ms, rows[i].unix_ms);
         line_free(&line);
         text_free(&text);
     }
@@ -246,6 +272,7 @@ int main(void)
         cmocka_unit_test(bad_lines_are_refused_with_a_reason),
         cmocka_unit_test(deep_nesting_is_refused_not_followed),
         cmocka_unit_test(what_is_written_is_read_back),
+        cmocka_unit_test(expiry_times_follow_rfc_3339),
         cmocka_unit_test(elements_are_read_back),
         cmocka_unit_test(tsv_has_escapes),
         cmocka_unit_test(a_key_becomes_its_delete),

@@ -3,6 +3,7 @@
 
 #include "common/clock.h"
 #include "common/shape.h"
+#include "input/binary_json.h"
 
 #include <math.h>
 #include <stdio.h>
@@ -77,7 +78,7 @@ static bool is_empty_answer(const json_t *object)
 /* Files of others are told by members that ours don't have. UNKNOWN: this is no document. */
 static format_kind_t guess_object(const text_t *piece)
 {
-    json_t *object = json_loadb(piece->data, piece->len, JSON_DECODE_INT_AS_REAL, NULL);
+    json_t *object = binary_json_load(piece, JSON_DECODE_INT_AS_REAL, NULL);
     format_kind_t kind = line_kind_of(object) < LINE_KINDS ? FORMAT_JSON : FORMAT_UNKNOWN;
     if (is_empty_answer(object) || (has(object, "create_revision") && has(object, "mod_revision")))
         kind = FORMAT_ETCD;
@@ -245,7 +246,7 @@ static int take_fields(format_t *format, json_t *object, const text_t *piece, te
 }
 
 /* The strings of a document of another program. */
-static int take_strings(format_t *format, cake_slice_t key, cake_slice_t value, uint64_t expires_ms, text_t *out)
+static int take_strings(format_t *format, cake_slice_t key, cake_slice_t value, text_t *out)
 {
     text_t *made = &format->made;
     int err = 0;
@@ -261,8 +262,7 @@ static int take_strings(format_t *format, cake_slice_t key, cake_slice_t value, 
         key = (cake_slice_t){made->data, key_len};
     if (format->kind != FORMAT_REDIS)
         value = (cake_slice_t){made->data + key_len, made->len - key_len};
-    line_write(out, key, &value, 0, expires_ms);
-    return out->failed ? CAKE_ENOMEM : 0;
+    return write_line(out, key, value);
 }
 
 static int take_entry(format_t *format, const json_t *object, text_t *out)
@@ -280,7 +280,7 @@ static int take_entry(format_t *format, const json_t *object, text_t *out)
         return refuse(format, CAKE_EPARSE, "\"key\" is missing");
     if (!json_is_string(key) || (value != NULL && !json_is_string(value) && !json_is_null(value)))
         return refuse(format, CAKE_EPARSE, "\"key\" and \"value\" must be strings");
-    return take_strings(format, slice_of(key), json_is_string(value) ? slice_of(value) : (cake_slice_t){"", 0}, 0, out);
+    return take_strings(format, slice_of(key), json_is_string(value) ? slice_of(value) : (cake_slice_t){"", 0}, out);
 }
 
 /* ---- what redis-dump prints -------------------------------------------------------------------------------------- */
@@ -288,6 +288,48 @@ static int take_entry(format_t *format, const json_t *object, text_t *out)
 bool format_has_more(const format_t *format)
 {
     return format->rest.root != NULL;
+}
+
+/* Returns CAKE_ENOTFOUND if the key is to be skipped, and CAKE_EINVAL if the user has to choose a database. */
+static int check_database(format_t *format, const text_t *piece)
+{
+    static const char start[] = "{\"db\":";
+    cake_slice_t rest = {piece->data, piece->len};
+    format_db_t *db = &format->db;
+    double number;
+    if (shape_skip(&rest, "{\"db\":#,", NULL)) {
+        number = (double)strtoull(piece->data + strlen(start), NULL, 10);
+    } else {
+        json_t *object = binary_json_load(piece, JSON_DECODE_INT_AS_REAL, NULL);
+        bool has_number = has(object, "db");
+        number = number_of(json_object_get(object, "db"), NAN);
+        json_decref(object);
+        if (!has_number)
+            return 0;
+    }
+    if (!(number >= 0 && number <= UINT32_MAX))
+        return refuse(format, CAKE_EPARSE, "\"db\" must be the number of a Redis database");
+    if (!db->is_selected && !db->is_seen)
+        db->number = (uint64_t)number;
+    if (db->number == (uint64_t)number) {
+        db->is_seen = true;
+        return 0;
+    }
+    if (db->is_selected)
+        return CAKE_ENOTFOUND;
+    snprintf(format->message, sizeof(format->message),
+             "the dump contains Redis databases %u and %u, which cannot share a keyspace; import one at a time with "
+             "\"datacake import --db N\"",
+             (unsigned)db->number, (unsigned)number);
+    return CAKE_EINVAL;
+}
+
+/* Decodes a string of a Redis dump into `room`. If there is no memory, `out` fails. */
+static cake_slice_t decode_string(const char *string, text_t *room, text_t *out)
+{
+    cake_slice_t bytes = binary_json_decode(string == NULL ? "" : string, room);
+    out->failed |= room->failed;
+    return bytes;
 }
 
 static void end_rest(format_t *format)
@@ -312,13 +354,13 @@ static int take_rest(format_t *format, text_t *out)
     if (line.kind == LINE_FIELD) {
         const char *name = json_object_iter_key(field);
         value = json_object_iter_value(field);
-        line.name = (cake_slice_t){name, strlen(name)};
-        line.value = slice_of(value);
+        line.name = decode_string(name, &format->name, out);
+        line.value = decode_string(json_string_value(value), &format->made, out);
         format->rest.next_field = json_object_iter_next((json_t *)(uintptr_t)all, field);
     } else {
         const json_t *entry = json_array_get(all, format->rest.next++);
         value = line.kind == LINE_SCORED ? json_array_get(entry, 0) : entry;
-        line.name = slice_of(value);
+        line.name = decode_string(json_string_value(value), &format->name, out);
         line.score = line.kind == LINE_SCORED ? number_of(json_array_get(entry, 1), NAN) : 0;
     }
     bool is_good = json_is_string(value) && !isnan(line.score);
@@ -351,12 +393,14 @@ static int take_redis(format_t *format, json_t *object, text_t *out)
     const char *type = json_string_value(json_object_get(object, "type"));
     double ttl = number_of(json_object_get(object, "ttl"), -1);
     line_kind_t kind = type == NULL ? LINE_KINDS : kind_of_redis(type);
-    if (type != NULL && strcmp(type, "none") == 0) /* it was gone when its value was asked for */
+    if (ttl == -2 || (type != NULL && strcmp(type, "none") == 0)) /* it was gone when its value was asked for */
         return CAKE_ENOTFOUND;
+    cake_slice_t key_bytes = decode_string(json_string_value(key), &format->key, out);
     if (json_is_string(key) && type != NULL && kind == LINE_KINDS) {
         snprintf(format->message, sizeof(format->message),
                  "\"%.100s\" is a %.20s; only strings, hashes, sets and sorted sets can be imported",
-                 json_string_value(key), type);
+                 is_utf8_name(key_bytes.data, key_bytes.len) ? (const char *)key_bytes.data : json_string_value(key),
+                 type);
         return CAKE_EPARSE;
     }
     bool is_whole = kind == LINE_DOCUMENT ? json_is_string(value)
@@ -370,13 +414,16 @@ static int take_redis(format_t *format, json_t *object, text_t *out)
     /* It counts from now on: the file does not say when it was made. */
     format->now_ms = format->now_ms == 0 ? wall_ms() : format->now_ms;
     uint64_t expires_ms = ttl < 0 ? 0 : format->now_ms + (uint64_t)((ttl < TTL_MAX_S ? ttl : TTL_MAX_S) * 1000);
-    if (kind == LINE_DOCUMENT)
-        return take_strings(format, slice_of(key), slice_of(value), expires_ms, out);
+    if (kind == LINE_DOCUMENT) {
+        cake_slice_t bytes = decode_string(json_string_value(value), &format->made, out);
+        line_write(out, key_bytes, &bytes, 0, expires_ms);
+        return out->failed ? CAKE_ENOMEM : 0;
+    }
     if (json_object_size(value) + json_array_size(value) == 0)
         return CAKE_ENOTFOUND;
     format->rest.root = json_incref(object);
     format->rest.value = value;
-    format->rest.line = (line_t){.kind = kind, .key = slice_of(key)};
+    format->rest.line = (line_t){.kind = kind, .key = key_bytes};
     format->rest.ends_ms = expires_ms;
     format->rest.is_over = false;
     format->rest.next = 0;
@@ -396,17 +443,23 @@ static const char *const usual[] = {
 static int take_object(format_t *format, const text_t *piece, text_t *out)
 {
     cake_slice_t rest = {piece->data, piece->len}, parts[2];
+    int err = format->kind == FORMAT_REDIS ? check_database(format, piece) : 0;
+    if (err != 0)
+        return err;
+    if (format->key_field == NULL && format->value_field != NULL && strcmp(format->value_field, "value") != 0)
+        format->key_field = "key";
     if (format->kind == FORMAT_JSON && format->key_field == NULL) {
+        warnings_examine_json(&format->warnings, piece);
         text_append(out, piece->data, piece->len);
         text_append(out, "\n", 1);
         return out->failed ? CAKE_ENOMEM : 0;
     }
     if (usual[format->kind] != NULL && shape_skip(&rest, usual[format->kind], parts) && rest.len == 0)
-        return take_strings(format, parts[0], parts[1], 0, out);
+        return take_strings(format, parts[0], parts[1], out);
     json_error_t error; /* numbers may be of any length */
-    json_t *object =
-        json_loadb(piece->data, piece->len, JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL, &error);
-    int err;
+    const size_t flags = JSON_REJECT_DUPLICATES | JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL;
+    json_t *object = format->kind == FORMAT_REDIS ? binary_json_load(piece, flags, &error)
+                                                  : json_loadb(piece->data, piece->len, flags, &error);
     if (!json_is_object(object)) {
         line_explain(piece->data, piece->len, object == NULL ? error.text : "expected an object", format->message,
                      sizeof(format->message));
@@ -455,6 +508,36 @@ static bool is_cell(const char *text, size_t len)
     return true;
 }
 
+/* The value "blue" may be a JSON string or a quoted cell. Only a spreadsheet writes "27"" screen", or quotes a key. */
+static void survey_tsv(format_t *format, const text_t *piece)
+{
+    const char *tab = format->has_quoted_cells ? NULL : memchr(piece->data, '\t', piece->len);
+    if (tab == NULL)
+        return;
+    size_t key_len = (size_t)(tab - piece->data), value_len = piece->len - key_len - 1;
+    format->has_quoted_cells =
+        is_cell(piece->data, key_len) || (is_cell(tab + 1, value_len) && !is_json(tab + 1, value_len));
+}
+
+/* Returns the bytes that a cell stands for, which are either the cell itself or the new contents of `room`. */
+static cake_slice_t decode_cell(format_t *format, const char *text, size_t len, bool is_value, text_t *room)
+{
+    text_clear(room);
+    if (format->has_quoted_cells && is_cell(text, len)) {
+        for (size_t i = 1; i < len - 1; i += text[i] == '"' ? 2 : 1)
+            text_append(room, text + i, 1);
+        return (cake_slice_t){room->len == 0 ? "" : room->data, room->len};
+    }
+    if (len > 0 && *text == '"')
+        format->warnings.found |= WARNING_QUOTES;
+    if (memchr(text, '\\', len) == NULL || (is_value && is_json_by_escapes(text, len)))
+        return (cake_slice_t){text, len};
+    line_unescape(room, text, len);
+    if (room->len != len)
+        format->warnings.found |= WARNING_ESCAPES;
+    return (cake_slice_t){room->data, room->len};
+}
+
 static int take_tsv(format_t *format, const text_t *piece, text_t *out)
 {
     const char *tab = memchr(piece->data, '\t', piece->len);
@@ -463,32 +546,22 @@ static int take_tsv(format_t *format, const text_t *piece, text_t *out)
     if (tab == NULL)
         return refuse(format, CAKE_EPARSE, "the line has no tab between the key and the value");
     size_t key_len = (size_t)(tab - piece->data), value_len = piece->len - key_len - 1;
-    cake_slice_t value = {tab + 1, value_len};
-    bool has_cell = is_cell(piece->data, key_len);
-    /* a value in quotes can also be a JSON string, which is kept as it stands */
-    if (format->is_quoted || (is_cell(tab + 1, value_len) && (has_cell || !is_json(tab + 1, value_len)))) {
+    cake_slice_t key = {piece->data, key_len}, value = {tab + 1, value_len};
+    if (format->is_quoted) {
         if (!table_split(&format->row, piece->data, piece->len, '\t') || format->row.count != 2)
             return refuse(format, CAKE_EPARSE,
                           "the line has more than two columns; for a table with a header row, use --format csv");
-        return write_line(out, table_cell(&format->row, 0), table_cell(&format->row, 1));
+        key = table_cell(&format->row, 0);
+        value = table_cell(&format->row, 1);
+    } else if (format->cells == TSV_AUTO) {
+        survey_tsv(format, piece);
+        key = decode_cell(format, piece->data, key_len, false, &format->key);
+        value = decode_cell(format, tab + 1, value_len, true, &format->made);
+        if (format->key.failed || format->made.failed)
+            return CAKE_ENOMEM;
     }
-    bool has_escapes = !is_json_by_escapes(tab + 1, value_len);
-    if (!has_cell && has_escapes)
-        return line_from_tsv(out, piece->data, piece->len);
-    text_t *made = &format->made;
-    text_clear(made);
-    if (has_cell && table_split(&format->row, piece->data, key_len, '\t'))
-        text_append(made, table_cell(&format->row, 0).data, table_cell(&format->row, 0).len);
-    else
-        line_unescape(made, piece->data, key_len);
-    key_len = made->len;
-    if (has_escapes)
-        line_unescape(made, tab + 1, value_len);
-    if (made->failed)
-        return CAKE_ENOMEM;
-    if (has_escapes)
-        value = (cake_slice_t){made->data + key_len, made->len - key_len};
-    return write_line(out, (cake_slice_t){made->data, key_len}, value);
+    warnings_examine_row(&format->warnings, key, value);
+    return format->cells == TSV_ESCAPED ? line_from_tsv(out, piece->data, piece->len) : write_line(out, key, value);
 }
 
 /* A key as `ls` prints it, or the "key" of a document, as `export` does. */
@@ -612,8 +685,16 @@ static void guess_again(format_t *format, const text_t *piece)
         format->kind = kind;
 }
 
+int format_survey(format_t *format, const text_t *piece)
+{
+    if (format->kind == FORMAT_TSV)
+        survey_tsv(format, piece);
+    return format->kind == FORMAT_REDIS && check_database(format, piece) == CAKE_EINVAL ? CAKE_EINVAL : 0;
+}
+
 int format_line(format_t *format, const text_t *piece, text_t *out)
 {
+    format->warnings.found = 0;
     if (format_has_more(format))
         return take_rest(format, out);
     if (format->is_guess && format->kind == FORMAT_JSON)
@@ -639,6 +720,8 @@ void format_free(format_t *format)
 {
     end_rest(format);
     text_free(&format->made);
+    text_free(&format->key);
+    text_free(&format->name);
     table_free(&format->header);
     table_free(&format->row);
 }

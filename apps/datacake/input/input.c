@@ -74,6 +74,28 @@ static bool has_columns(const char *text, size_t len)
     return false;
 }
 
+static bool needs_survey(const format_t *format)
+{
+    return format->kind == FORMAT_TSV || format->kind == FORMAT_REDIS;
+}
+
+/* A pipe cannot be read twice, so at least its first block is surveyed before a document is sent. */
+static int survey_first_block(input_t *input)
+{
+    const char *text = input->text_at;
+    size_t left = input->text_left;
+    cutter_t cutter;
+    int err = 0;
+    cutter_begin(&cutter, input->cutter.kind, sizeof(input->text));
+    cutter.delimiter = input->cutter.delimiter;
+    while (err == 0 && cutter_step(&cutter, &text, &left, input->is_over))
+        err = cutter.piece.failed ? CAKE_ENOMEM : format_survey(&input->format, &cutter.piece);
+    if (err != 0)
+        input->line = cutter.line;
+    cutter_free(&cutter);
+    return err == 0 ? 0 : refuse(input, err, input->format.message);
+}
+
 static int begin(input_t *input)
 {
     format_t *format = &input->format;
@@ -110,11 +132,13 @@ static int begin(input_t *input)
     format->is_list = input->cutter.kind == CUT_VALUES;
     format->delimiter = format->kind == FORMAT_TSV ? '\t' : table_delimiter(input->text_at, input->text_left);
     input->cutter.delimiter = format->delimiter;
-    format->is_quoted = format->kind == FORMAT_TSV && plain_is_from_spreadsheet(input->plain);
+    format->is_quoted =
+        format->kind == FORMAT_TSV &&
+        (format->cells == TSV_AUTO ? plain_is_from_spreadsheet(input->plain) : format->cells == TSV_QUOTED);
     if (format->is_quoted)
         input->cutter.kind = CUT_ROWS;
     input->has_columns = format->kind == FORMAT_TSV && has_columns(input->text_at, input->text_left);
-    return 0;
+    return needs_survey(format) ? survey_first_block(input) : 0;
 }
 
 int input_open(input_t *input, const char *path)
@@ -156,6 +180,9 @@ int input_rewind(input_t *input)
 {
     format_t format = {.kind = input->format.kind,
                        .is_guess = input->format.is_guess,
+                       .cells = input->format.cells,
+                       .has_quoted_cells = input->format.has_quoted_cells,
+                       .db = input->format.db,
                        .key_field = input->format.key_field,
                        .value_field = input->format.value_field};
     end(input);
@@ -171,6 +198,8 @@ static int at_end(input_t *input)
     const char *complaint = cutter_complaint(&input->cutter);
     if (complaint == NULL && input->format.kind == FORMAT_CSV && !input->format.has_header && input->cutter.count > 0)
         complaint = "the table has no header row with a key column; name the column with --key-field NAME";
+    if (complaint == NULL && input->format.db.is_selected && !input->format.db.is_seen)
+        complaint = "the file has no keys in the Redis database that --db selects";
     return complaint == NULL ? CAKE_ENOTFOUND : refuse(input, CAKE_EINVAL, complaint);
 }
 
@@ -180,7 +209,7 @@ int input_next(input_t *input, text_t *line, const volatile sig_atomic_t *is_sto
         bool is_end = input->is_over;
         bool is_table = input->format.kind == FORMAT_CSV, is_table_head = is_table && !input->format.has_header;
         int err = 0;
-        input->cutter.is_counting = line == NULL && !is_table;
+        input->cutter.is_counting = line == NULL && !is_table && !needs_survey(&input->format);
         bool has_piece = (line != NULL && format_has_more(&input->format)) ||
                          cutter_step(&input->cutter, &input->text_at, &input->text_left, is_end);
         input->line = has_piece || input->cutter.has_piece ? input->cutter.line : input->cutter.lines + 1;
@@ -193,14 +222,15 @@ int input_next(input_t *input, text_t *line, const volatile sig_atomic_t *is_sto
                 return err;
             continue;
         }
+        if (input->cutter.piece.failed)
+            return CAKE_ENOMEM;
         if (is_table && !is_utf8(input->cutter.piece.data, input->cutter.piece.len))
             return refuse(input, CAKE_EINVAL,
                           "the text is not valid UTF-8; specify its encoding, for example --encoding windows-1252");
-        if (line != NULL || is_table_head) {
-            err = format_line(&input->format, &input->cutter.piece, line);
-            if (err == CAKE_EPARSE || err == CAKE_EINVAL)
-                refuse(input, err, input->format.message);
-        }
+        err = line != NULL || is_table_head ? format_line(&input->format, &input->cutter.piece, line)
+                                            : format_survey(&input->format, &input->cutter.piece);
+        if (err == CAKE_EPARSE || err == CAKE_EINVAL)
+            refuse(input, err, input->format.message);
         if (err != CAKE_ENOTFOUND)
             return err;
     }

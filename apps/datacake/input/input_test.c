@@ -58,8 +58,7 @@ static const sample_t samples[] = {
           .len = 26),
     GIVES("cells.txt", "m\0u\0g\0\t\0\"\0B\0\n\0b\0\"\0\r\0\n\0", "{\"key\":\"mug\",\"value\":\"B\\nb\"}\n", .len = 22),
     GIVES("cells.tsv", "\"mug\"\t\"Blue\"\n\"5\"\"\"\ta\\tb\n\"a\" or \"b\"\t\"c\"\n",
-          MUG
-          "{\"key\":\"5\\\"\",\"value\":\"a\\tb\"}\n{\"key\":\"\\\"a\\\" or \\\"b\\\"\",\"value\":\"\\\"c\\\"\"}\n"),
+          MUG "{\"key\":\"5\\\"\",\"value\":\"a\\tb\"}\n{\"key\":\"\\\"a\\\" or \\\"b\\\"\",\"value\":\"c\"}\n"),
     GIVES("named.tsv", "Products\t\n\t\nValue\tKey \nBlue\tmug\n", MUG),
     GIVES("columns.tsv", "sku\tname\tprice\nmug\tBlue\t3\n", MUG, .key_field = "sku", .value_field = "name"),
     GIVES("tabs.tsv", "mug\tBlue\t3\n", "{\"key\":\"mug\",\"value\":\"Blue\\t3\"}\n"),

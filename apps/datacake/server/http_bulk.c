@@ -7,7 +7,10 @@
  *
  * So a body of any length needs the memory of one line and one batch. Lines that are no document are counted and
  * named in the answer, and the rest goes on. When the store refuses a batch, nothing after it is put: the answer is
- * the store's error with the number of the batch's first line, from which a client goes on. */
+ * the store's error with the number of the batch's first line, from which a client resumes.
+ *
+ * The error of a batch does not say which key has a type conflict. Such a batch is therefore written again, one key at
+ * a time, which is safe because writing a line twice has the same effect as writing it once. */
 #include "server/http_elements.h"
 
 #include "input/format.h"
@@ -24,9 +27,17 @@
 #define LINE_ESCAPE_MAX  6u                /* characters of a line for a byte of its value: \u0000 */
 #define LINE_SLACK_BYTES (64u << 10)       /* for the rest of it */
 #define ERRORS_MAX       1000u             /* lines named in one answer */
+#define KEY_SHOWN_MAX    130u              /* An error message cuts a key off at this offset. */
 
 /* What a batch holds. Ends come behind what they are of. */
 typedef enum batch_kind { BATCH_PUTS, BATCH_DELETES, BATCH_ELEMENTS, BATCH_ENDS } batch_kind_t;
+
+/* A batch begins in STAGE_WHOLE, and may continue in one of the other stages. */
+typedef enum batch_stage {
+    STAGE_WHOLE,    /* All items are written together. */
+    STAGE_BY_KEY,   /* The batch was rejected, and the items from `from` to `to` are written to find the cause. */
+    STAGE_COUNTERS, /* The documents are written, and the Redis increments of their keys are deleted. */
+} batch_stage_t;
 
 typedef struct bulk {
     plain_t *plain;
@@ -39,8 +50,12 @@ typedef struct bulk {
         double score;
         int64_t number;
         uint64_t expires_ms;
+        uint64_t line;
     } items[BATCH_ITEMS];
     size_t count;
+    batch_stage_t stage;
+    size_t from, to;            /* The current write has these items. */
+    const cake_redis_db_t *db;  /* This is NULL unless the node serves the keyspace to Redis clients. */
     elements_writing_t writing; /* the batch */
     uint64_t batch_line;        /* of the first one in the batch */
     uint64_t put, deleted, failed;
@@ -60,6 +75,15 @@ typedef struct bulk {
     char text[16u << 10];
 } bulk_t;
 
+static const cake_redis_db_t *find_redis_db(const request_t *request)
+{
+    const http_options_t *options = &request->http->options;
+    for (size_t i = 0; i < options->redis_db_count; i++)
+        if (strcmp(request->keyspace, options->redis_dbs[i].keyspace) == 0)
+            return &options->redis_dbs[i];
+    return NULL;
+}
+
 void bulk_begin(request_t *request)
 {
     if (httpd_header(request->connection, "If-Match") != NULL ||
@@ -70,6 +94,7 @@ void bulk_begin(request_t *request)
     request->own = bulk;
     if (bulk != NULL) {
         bulk->writing.request = request;
+        bulk->db = find_redis_db(request);
         bulk->errors = json_array();
         bulk->plain = plain_new(NULL);
     }
@@ -133,6 +158,7 @@ static void add_item(bulk_t *bulk, const line_t *line)
     bulk->items[bulk->count].score = line->score;
     bulk->items[bulk->count].number = line->number;
     bulk->items[bulk->count].expires_ms = line->expires_ms;
+    bulk->items[bulk->count].line = bulk->cutter.line;
     bulk->count++;
     bulk->holds = batch_of(line);
 }
@@ -145,6 +171,41 @@ static int convert(bulk_t *bulk, const text_t **line, const char **message)
     int err = format_line(&bulk->format, &bulk->cutter.piece, &bulk->converted);
     *message = bulk->format.message;
     return err;
+}
+
+static int note_key(void *arg, const cake_doc_t *doc)
+{
+    *(size_t *)arg = cake_doc_key(doc).len;
+    return 1;
+}
+
+/* Returns true if the keyspace has records of counters or collections. */
+static bool has_typed_records(const request_t *request)
+{
+    static const cake_scan_t first = {.prefix = {"\xff", 1}, .limit = 1, .keys_only = true};
+    cake_store_t *store = request->http->options.store;
+    size_t len = 0;
+    if (!http_enter(request->http))
+        return false;
+    bool has_records = cake_store_scan(store, request->keyspace, &first, note_key, &len) > 0 &&
+                       cake_types_allowed(store, request->keyspace) == 0;
+    http_leave(request->http);
+    return has_records;
+}
+
+/* Rejects a line that the store would accept, but that clients could not read or that would hide other data. */
+static int check_readable(const request_t *request, const bulk_t *bulk, const line_t *line, const char **message)
+{
+    bool is_reserved = line->kind == LINE_DOCUMENT && *(const unsigned char *)line->key.data == 0xff;
+    if (bulk->db != NULL && bulk->db->is_strong)
+        *message = "the key is a strong Redis key, which cannot be imported; write it through the Redis port";
+    else if (is_reserved && bulk->db != NULL)
+        *message = "a Redis string whose key begins with byte FF cannot be imported; write it through the Redis port";
+    else if (is_reserved && has_typed_records(request))
+        *message = "the key begins with byte FF, which is reserved in a keyspace that has counters or collections";
+    else
+        return 0;
+    return CAKE_EINVAL;
 }
 
 /* Sets is_held, and leaves the line as it is, when the batch has to go first. */
@@ -167,6 +228,8 @@ static void end_line(request_t *request, bulk_t *bulk)
     else if (is_converted)
         err = convert(bulk, &text, &message);
     bulk->is_converted = text == &bulk->converted;
+    if (err == CAKE_ENOTFOUND) /* The piece holds no document. */
+        return;
     if (err == 0) {
         message = line.message;
         err = line_parse(&line, text->data, text->len, request->http->options.max_value_bytes);
@@ -180,6 +243,8 @@ static void end_line(request_t *request, bulk_t *bulk)
         err = CAKE_EUNAUTHENTICATED;
         message = "this user may use only keys that start with one of its prefixes";
     }
+    if (err == 0 && !line.is_delete)
+        err = check_readable(request, bulk, &line, &message);
     bulk->is_held = err == 0 && bulk->count > 0 && batch_of(&line) != bulk->holds;
     if (err != 0)
         note_bad_line(bulk,
@@ -199,12 +264,6 @@ static void give_up(request_t *request, bulk_t *bulk, int err)
         bulk->batch_line = bulk->has_begun ? bulk->cutter.line : 1;
     request->answer.err = err;
     snprintf(request->answer.message, sizeof(request->answer.message), "%s", cake_strerror(err));
-}
-
-static int note_key(void *arg, const cake_doc_t *doc)
-{
-    *(size_t *)arg = cake_doc_key(doc).len;
-    return 1;
 }
 
 /* The first key that begins with this one is itself, if it is there. */
@@ -228,10 +287,10 @@ static uint64_t ttl_ms_of(const request_t *request, uint64_t expires_ms)
 
 static int write_elements(request_t *request, bulk_t *bulk)
 {
-    element_t *elements = calloc(bulk->count, sizeof(*elements));
+    element_t *elements = calloc(bulk->to - bulk->from, sizeof(*elements));
     int err = elements == NULL || bulk->arena.failed ? CAKE_ENOMEM : 0;
-    for (size_t i = 0; err == 0 && i < bulk->count; i++) {
-        element_t *element = &elements[i];
+    for (size_t i = bulk->from; err == 0 && i < bulk->to; i++) {
+        element_t *element = &elements[i - bulk->from];
         const char *key = bulk->arena.data + bulk->items[i].key_at, *name = key + bulk->items[i].key_len;
         element->kind = bulk->items[i].kind;
         element->key = (cake_slice_t){key, bulk->items[i].key_len};
@@ -248,13 +307,77 @@ static int write_elements(request_t *request, bulk_t *bulk)
         }
     }
     if (err == 0)
-        err = elements_write(&bulk->writing, elements, bulk->count);
+        err = elements_write(&bulk->writing, elements, bulk->to - bulk->from);
     free(elements);
     return err;
 }
 
+static cake_slice_t key_of_item(const bulk_t *bulk, size_t i)
+{
+    return (cake_slice_t){bulk->arena.data + bulk->items[i].key_at, bulk->items[i].key_len};
+}
+
+/* Returns the first item after `from` that belongs to another counter or collection. */
+static size_t end_of_key(const bulk_t *bulk, size_t from)
+{
+    const cake_slice_t key = key_of_item(bulk, from);
+    size_t to = from + 1;
+    while (to < bulk->count && bulk->items[to].kind == bulk->items[from].kind && bulk->items[to].key_len == key.len &&
+           memcmp(key_of_item(bulk, to).data, key.data, key.len) == 0)
+        to++;
+    return to;
+}
+
+/* The last call resumes the request, which may then be freed. */
+static void finish_counter(elements_writing_t *writing)
+{
+    request_t *request = writing->request;
+    if (atomic_fetch_sub(&writing->pending, 1) > 1)
+        return;
+    if (request->answer.err == 0)
+        request->answer.err = writing->err;
+    request_resume(request);
+}
+
+static void on_counter_deleted(const cake_result_t *result, int64_t value, void *arg)
+{
+    elements_writing_t *writing = arg;
+    (void)value;
+    if (result->err != 0)
+        request_note(writing->request, result);
+    finish_counter(writing);
+}
+
+/* A Redis number is the sum of a document and a counter. Without this step, importing "10" over a key that INCR has
+ * raised by 1 would make the key read as 11. */
+static int delete_counters(request_t *request, bulk_t *bulk)
+{
+    elements_writing_t *writing = &bulk->writing;
+    cake_types_t *types;
+    request->changes_counters = true;
+    int err = counters_hold(request, &types);
+    if (err != 0)
+        return err;
+    atomic_store(&writing->pending, 1); /* This function counts as one call. */
+    writing->err = 0;
+    for (size_t i = 0; i < bulk->count && writing->err == 0; i++) {
+        const cake_slice_t key = key_of_item(bulk, i);
+        atomic_fetch_add(&writing->pending, 1);
+        err = cake_counter_del_async(types, cake_key_bytes(key.data, key.len), request->level, on_counter_deleted,
+                                     writing);
+        if (err != 0)
+            atomic_fetch_sub(&writing->pending, 1);
+        writing->err = err == CAKE_EINVAL ? 0 : err; /* CAKE_EINVAL means that the key is too long for a counter. */
+    }
+    finish_counter(writing);
+    return 0;
+}
+
 static int write_batch(request_t *request, bulk_t *bulk)
 {
+    bulk->to = bulk->stage == STAGE_BY_KEY ? end_of_key(bulk, bulk->from) : bulk->count;
+    if (bulk->stage == STAGE_COUNTERS)
+        return delete_counters(request, bulk);
     if (bulk->holds == BATCH_ELEMENTS || bulk->holds == BATCH_ENDS)
         return write_elements(request, bulk);
     const bool is_delete = bulk->holds == BATCH_DELETES;
@@ -291,18 +414,62 @@ static void flush(request_t *request, bulk_t *bulk)
     http_leave(request->http);
 }
 
+/* Puts the key of the rejected write in front of the error message. */
+static void name_rejected_key(request_t *request, const bulk_t *bulk)
+{
+    const cake_slice_t key = key_of_item(bulk, bulk->from);
+    text_t text = TEXT_INIT(0);
+    text_add(&text, "cannot write \"");
+    line_escape(&text, key);
+    if (text.len > KEY_SHOWN_MAX) {
+        text.len = KEY_SHOWN_MAX;
+        while (!is_utf8(text.data, text.len))
+            text.len--;
+        text_add(&text, "...");
+    }
+    text_printf(&text, "\": %s", request->answer.message);
+    if (!text.failed)
+        snprintf(request->answer.message, sizeof(request->answer.message), "%s", text.data);
+    text_free(&text);
+}
+
+/* Returns true if the batch needs another write. */
+static bool advance_stage(request_t *request, bulk_t *bulk)
+{
+    const int err = request->answer.err;
+    const bool has_documents = bulk->holds == BATCH_PUTS || bulk->holds == BATCH_DELETES;
+    if (bulk->stage == STAGE_WHOLE && err == CAKE_EINVAL && !has_documents) {
+        bulk->stage = STAGE_BY_KEY;
+    } else if (bulk->stage == STAGE_WHOLE && err == 0 && has_documents && bulk->db != NULL &&
+               has_typed_records(request)) {
+        bulk->stage = STAGE_COUNTERS;
+    } else if (bulk->stage == STAGE_BY_KEY && err == 0 && bulk->to < bulk->count) {
+        bulk->put += bulk->to - bulk->from;
+        bulk->from = bulk->to;
+        bulk->batch_line = bulk->items[bulk->from].line;
+    } else {
+        return false;
+    }
+    return true;
+}
+
 static void take_result(request_t *request, bulk_t *bulk)
 {
     bulk->is_flushing = false;
+    if (advance_stage(request, bulk))
+        return;
+    if (request->answer.err == CAKE_EINVAL && bulk->stage == STAGE_BY_KEY)
+        name_rejected_key(request, bulk);
     if (request->answer.err != 0)
         bulk->is_over = true;
     else if (bulk->holds == BATCH_DELETES)
         bulk->deleted += bulk->count;
     else
-        bulk->put += bulk->count;
+        bulk->put += bulk->count - bulk->from;
     bulk->unknown += request->answer.err == 0 ? bulk->unknown_count : 0;
     bulk->unknown_count = 0;
-    bulk->count = 0;
+    bulk->count = bulk->from = 0;
+    bulk->stage = STAGE_WHOLE;
     text_clear(&bulk->arena);
 }
 
@@ -311,7 +478,7 @@ static void go_on(request_t *request, bulk_t *bulk)
 {
     if (bulk->is_flushing)
         take_result(request, bulk);
-    if (bulk->is_held && !bulk->is_over)
+    if (bulk->is_held && !bulk->is_over && bulk->stage == STAGE_WHOLE)
         end_line(request, bulk);
 }
 
@@ -326,7 +493,8 @@ static bool may_take_more(request_t *request, bulk_t *bulk)
         request->refusal = 0; /* the answer is of the lines, too */
         return false;
     }
-    bool is_full = bulk->is_held || bulk->count == BATCH_ITEMS || bulk->arena.len >= BATCH_BYTES;
+    bool is_full =
+        bulk->stage != STAGE_WHOLE || bulk->is_held || bulk->count == BATCH_ITEMS || bulk->arena.len >= BATCH_BYTES;
     if (is_full)
         flush(request, bulk);
     return !is_full;

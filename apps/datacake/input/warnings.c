@@ -1,0 +1,82 @@
+/* warnings.c: see warnings.h. */
+#include "input/warnings.h"
+
+#include "common/lines.h"
+
+#include <stdio.h>
+#include <strings.h>
+
+#define EXAMINED_MAX       100u
+#define EXAMINED_BYTES_MAX (1u << 20)
+
+void warnings_examine_row(warnings_t *warnings, cake_slice_t key, cake_slice_t value)
+{
+    static const char *const columns[] = {"id",   "key",   "name",     "sku",  "code",
+                                          "uuid", "email", "username", "path", "url"};
+    const char *text = key.data;
+    if (warnings->examined > 0)
+        return;
+    warnings->examined++;
+    if (value.len == 0)
+        warnings->found |= WARNING_HEADER;
+    while (key.len > 0 && text[key.len - 1] == ' ')
+        key.len--;
+    size_t word = key.len; /* The last word decides, as in "user_id" or "Product code". */
+    while (word > 0 && text[word - 1] != '_' && text[word - 1] != ' ')
+        word--;
+    for (size_t i = 0; i < sizeof(columns) / sizeof(columns[0]); i++)
+        if (key.len - word == strlen(columns[i]) && strncasecmp(text + word, columns[i], key.len - word) == 0)
+            warnings->found |= WARNING_HEADER;
+}
+
+static bool is_base64(const json_t *value)
+{
+    text_t decoded = TEXT_INIT(0);
+    bool is_valid =
+        json_is_string(value) && base64_decode(&decoded, json_string_value(value), json_string_length(value)) == 0;
+    text_free(&decoded);
+    return is_valid;
+}
+
+void warnings_examine_json(warnings_t *warnings, const text_t *document)
+{
+    if (warnings->examined == EXAMINED_MAX || document->len > EXAMINED_BYTES_MAX)
+        return;
+    warnings->examined++;
+    json_t *object = json_loadb(document->data, document->len, JSON_ALLOW_NUL | JSON_DECODE_INT_AS_REAL, NULL);
+    const char *ignored = line_ignored_member(object);
+    if (json_object_get(object, "flags") != NULL && is_base64(json_object_get(object, "value"))) {
+        warnings->found |= WARNING_CONSUL;
+    } else if (ignored != NULL) {
+        warnings->found |= WARNING_FIELD;
+        snprintf(warnings->field, sizeof(warnings->field), "the field \"%.60s\" is ignored; %s",
+                 is_utf8_name(ignored, strlen(ignored)) ? ignored : "?",
+                 strcmp(ignored, "expires") == 0 ? "an expiry time must look like 2026-12-24T10:20:30Z"
+                                                 : "to store whole objects, use --key-field NAME");
+    }
+    json_decref(object);
+}
+
+const char *warnings_next(warnings_t *warnings)
+{
+    const struct {
+        warning_t warning;
+        const char *text;
+    } texts[] = {
+        {WARNING_HEADER, "the first row looks like a header, but is stored as a document; to omit it, use --skip 1"},
+        {WARNING_ESCAPES,
+         "backslash escapes such as \\t and \\n were decoded; to keep backslashes, use --tsv-cells literal"},
+        {WARNING_QUOTES,
+         "the quotes are stored as part of the data; for a file from a spreadsheet, use --tsv-cells quoted"},
+        {WARNING_CONSUL,
+         "the values look like Consul's base64, but are stored as written; to decode them, use --format consul"},
+        {WARNING_FIELD, warnings->field},
+    };
+    for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++) {
+        if ((warnings->found & ~warnings->reported & texts[i].warning) != 0) {
+            warnings->reported |= texts[i].warning;
+            return texts[i].text;
+        }
+    }
+    return NULL;
+}
