@@ -4,6 +4,7 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <netinet/in.h>
+#include <netinet/tcp.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
 #include <unistd.h>
@@ -310,12 +311,27 @@ static int connect_err(int status)
     return status == UV_ETIMEDOUT ? CAKE_ETIMEDOUT : CAKE_ECONNECTION;
 }
 
+/* A peer whose machine has vanished sends no FIN. TCP keepalive closes its idle connection after two minutes. */
+static void enable_keepalive(cake_stream_t *stream)
+{
+    const int on = 1, idle_s = 60, interval_s = 20, probes = 3;
+    uv_os_fd_t socket;
+    if (uv_fileno((const uv_handle_t *)&stream->tcp, &socket) != 0)
+        return;
+    setsockopt(socket, IPPROTO_TCP, TCP_KEEPIDLE, &idle_s, sizeof idle_s);
+    setsockopt(socket, IPPROTO_TCP, TCP_KEEPINTVL, &interval_s, sizeof interval_s);
+    setsockopt(socket, IPPROTO_TCP, TCP_KEEPCNT, &probes, sizeof probes);
+    setsockopt(socket, SOL_SOCKET, SO_KEEPALIVE, &on, sizeof on);
+}
+
 static void on_connected(uv_connect_t *request, int status)
 {
     cake_stream_t *stream = request->data;
     if (stream->is_closing)
         return;
     stream->is_connected = status == 0;
+    if (status == 0)
+        enable_keepalive(stream);
     if (status == 0 && stream->secure != NULL) {
         cake__uv_start_reading(stream);
         cake__secure_start(stream);
@@ -404,6 +420,7 @@ static int take_one(cake_listener_t *listener)
     }
     cake__uv_to_addr((const struct sockaddr *)&peer, &stream->peer);
     stream->is_connected = true;
+    enable_keepalive(stream);
     listener->accept(listener->arg, stream);
     return 0;
 }
