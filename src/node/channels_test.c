@@ -109,6 +109,41 @@ static void calls_to_a_member_that_dies_lose_their_connection(void **state)
     }
 }
 
+/* Simulated TCP has no retransmission backoff, so a direction that stays cut stands for a stuck connection. */
+static void only_a_stuck_connection_is_replaced_when_gossip_returns(void **state)
+{
+    static char body[1 << 20]; /* This body fills the send buffer. */
+    static const cake_rpc_method_t methods[] = {{"park", never_answer, 0}};
+    const cake_rpc_service_t service = {"test", methods, 1, NULL, NULL};
+    const cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
+    const char *seed = "10.0.0.1:7000";
+    (void)state;
+    for (int is_stuck = 0; is_stuck < 2; is_stuck++) {
+        net_t net;
+        open_net(&net, 1, 2);
+        assert_int_equal(start_with_seeds(&net, 1, 1, NULL, 0, config), 0);
+        assert_int_equal(start_with_seeds(&net, 2, 2, &seed, 1, config), 0);
+        assert_int_equal(cake_node_add_service(net.nodes[2], &service), 0);
+        assert_int_equal(cake_node_wait_for(net.nodes[1], ids, 2, 20000), 0);
+        caller_t caller = {.node = net.nodes[1], .err = 1};
+        assert_int_equal(cake__run_on_loop(cake_node_env(net.nodes[1]), call_it, &caller), 0);
+        cake__world_run_for(net.world, 3000 * CAKE_NS_PER_MS);
+        cake__world_cut_both(net.world, 1, 2, true);
+        assert_int_equal(cake_channel_call_async(caller.channel, "/test/park", &(cake_slice_t){body, sizeof body}, 1,
+                                                 NULL, keep_err, &caller.err, NULL),
+                         0);
+        cake__world_run_for(net.world, 2500 * CAKE_NS_PER_MS);
+        assert_int_equal(caller.err, 1);
+        cake__world_cut(net.world, 2, 1, false);
+        cake__world_cut(net.world, 1, 2, is_stuck);
+        cake__world_run_for(net.world, 1500 * CAKE_NS_PER_MS);
+        assert_int_equal(caller.err, is_stuck ? CAKE_ECONNECTION : 1);
+        cake__host_crash(net.hosts[2], CAKE__CRASH_SILENT);
+        net.nodes[2] = NULL;
+        close_net(&net);
+    }
+}
+
 static int count_channels(void *arg)
 {
     cake_node_t *node = arg;
@@ -152,6 +187,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_member_that_moves_leaves_nothing_behind),
         cmocka_unit_test(calls_to_a_member_that_dies_lose_their_connection),
+        cmocka_unit_test(only_a_stuck_connection_is_replaced_when_gossip_returns),
         cmocka_unit_test(a_member_that_is_forgotten_leaves_no_channel),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

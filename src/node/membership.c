@@ -2,6 +2,7 @@
  * here, and members.c tells the watchers. */
 #include "base/link.h"
 #include "node/node.h"
+#include "rpc/resume.h"
 
 static void run_actions(cake_node_t *node, const cake__gossip_action_t *actions, size_t count);
 
@@ -139,12 +140,25 @@ static void run_actions(cake_node_t *node, const cake__gossip_action_t *actions,
 
 /* ---- input ------------------------------------------------------------------------------------------------------- */
 
+/* A member that this node probes responds every second. A member that is not alive has been silent, too. */
+static void notify_channel(cake_node_t *node, const cake_addr_t *from)
+{
+    cake__node_channel_t *entry;
+    cake__gossip_member_t member;
+    for (size_t cursor = 0; (entry = cake__map_next(&node->channels, &cursor)) != NULL;) {
+        if (cake_addr_equal(&entry->addr, from) && cake__gossip_find_member(node->gossip, entry->node_id, &member))
+            cake__channel_peer_heard(entry->channel, member.is_observed || member.status != CAKE__GOSSIP_ALIVE);
+    }
+}
+
 /* Frames of another cluster change nothing, but are logged. */
 static void receive(cake_node_t *node, const cake__gossip_event_t *event)
 {
     cake__gossip_counters_t before, after;
     if (node->gossip == NULL || node->state >= CAKE__NODE_CLOSING)
         return;
+    if (!event->received.is_stream)
+        notify_channel(node, &event->received.from);
     cake__gossip_counters(node->gossip, &before);
     step(node, event);
     if (node->state >= CAKE__NODE_CLOSING)

@@ -1,6 +1,8 @@
 /* channel.c: connecting, reconnecting, and closing. The calls themselves are in call.c. */
 #include "rpc/channel.h"
 
+#include "rpc/resume.h"
+
 #include <stdio.h>
 
 static void connect_next(cake_channel_t *channel);
@@ -62,6 +64,16 @@ static void drop_current(cake_channel_t *channel)
 {
     channel->current = NULL;
     atomic_store(&channel->is_connected, false);
+}
+
+void cake__channel_reconnect(cake_channel_t *channel)
+{
+    cake__conn_t *conn = channel->current;
+    drop_current(channel);
+    if (conn != NULL)
+        cake__conn_end(conn, CAKE_ECONNECTION);
+    channel->attempts = 0;
+    connect_again(channel);
 }
 
 static void on_connect(cake__conn_t *conn, int err)
@@ -430,6 +442,7 @@ static void free_channel(cake_channel_t *channel)
     env->ops->timer_cancel(env, &channel->connect_timer);
     env->ops->timer_cancel(env, &channel->deadline_timer);
     env->ops->timer_cancel(env, &channel->refused);
+    env->ops->timer_cancel(env, &channel->resume_timer);
     env->ops->defer_cancel(env, &channel->tell);
     env->ops->defer_cancel(env, &channel->pump);
     cake__conn_kind_free(&channel->kind);
@@ -474,6 +487,7 @@ static cake_channel_t *make(cake_env_t *env, const char *address, const cake_cha
     channel->tell = CAKE_DEFERRED_INIT(tell_ended, channel);
     channel->pump = CAKE_DEFERRED_INIT(pump, channel);
     channel->refused = CAKE_TIMER_INIT(pump, channel);
+    cake__channel_resume_init(channel);
     atomic_init(&channel->is_connected, false);
     if (make_texts(channel, address, config->cluster_id) && channel->kind.spare != NULL)
         return channel;

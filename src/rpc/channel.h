@@ -69,6 +69,10 @@ struct cake_channel {
     uint64_t connect_until_ns;  /* time-out of connecting, over all addresses */
     cake_timer_t connect_timer; /* time-out of one attempt, or end of the back-off */
 
+    uint64_t peer_heard_ns;    /* This is when the last datagram of the peer arrived (resume.h). */
+    uint64_t peer_returned_ns; /* This is when the last outage of those datagrams ended. */
+    cake_timer_t resume_timer; /* This timer checks whether the channel has moved since then. */
+
     cake__list_t calls;   /* all that are not OVER */
     cake__list_t waiting; /* those of them that no connection has taken */
     cake__list_t ended;   /* OVER, but done has not run yet */
@@ -160,6 +164,8 @@ void cake__channel_pump(cake_channel_t *channel); /* calls wait, or a connection
 void cake__channel_deadline(cake_channel_t *channel, cake_call_t *call);
 void cake__channel_begin(cake_channel_t *channel, cake_call_t *call, uint64_t now_ns); /* for a new call */
 void cake__channel_wait(cake_channel_t *channel, cake_call_t *call, bool is_first);
+/* Abandons the current connection, attempt or backoff. Calls that are still waiting use the next connection. */
+void cake__channel_reconnect(cake_channel_t *channel);
 void cake__channel_settings(cake__conn_t *conn);
 void cake__channel_goaway(cake__conn_t *conn);
 void cake__channel_replied(cake__conn_t *conn);
