@@ -169,6 +169,11 @@ def test_a_program_does_not_outlive_the_command(cluster):
     node, = with_acceptors(cluster, 1)
     with started("lock", "killed", "--lease", "1h", *at(node.http), "--", *FAMILY) as holder:
         _, *pids = numbers(holder)
+        with open(f"/proc/{pids[0]}/stat") as stat:
+            guard = stat.read().rsplit(")", 1)[1].split()[1]
+        for name in ("comm", "cmdline"):  # Killing the command by its name must spare the guard.
+            with open(f"/proc/{guard}/{name}") as file:
+                assert file.read().strip("\0\n") == "lease-guard"
         holder.kill()
         assert "was terminated" in holder.stderr.read() and have_ended(pids)
     with started("lock", "stopped", "--lease", "1", *at(node.http), "--", *FAMILY) as holder:

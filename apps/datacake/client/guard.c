@@ -10,6 +10,7 @@
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/prctl.h>
 #include <sys/signalfd.h>
 #include <sys/socket.h>
@@ -19,6 +20,7 @@
 
 #define EXIT_CANNOT_RUN 126 /* as a shell has them */
 #define EXIT_NO_PROGRAM 127
+#define GUARD_NAME      "lease-guard"
 
 /* One message from the caller. */
 typedef struct order {
@@ -167,12 +169,38 @@ static guard_outcome_t keep_watch(watch_t *watch)
     }
 }
 
+/* Gives the guard its own process name and command line, so that killing the caller by name does not kill the guard.
+ * The command line is the memory of the strings of argv, which include the words of the program. Returns a copy of
+ * those words, or NULL if there is no memory. */
+static char **rename_guard(char *const *program)
+{
+    char *const line = program_invocation_name;
+    size_t count = 0, size = strlen(line) + 1;
+    for (; program[count] != NULL; count++) {
+        const size_t end = (size_t)(program[count] - line) + strlen(program[count]) + 1;
+        size = end > size ? end : size;
+    }
+    char **words = calloc(1, (count + 1) * sizeof(*words) + size);
+    if (words == NULL)
+        return NULL;
+    char *copy = memcpy(&words[count + 1], line, size);
+    for (size_t i = 0; i < count; i++)
+        words[i] = copy + (program[i] - line);
+    memset(line, 0, size);
+    if (size >= sizeof(GUARD_NAME))
+        memcpy(line, GUARD_NAME, sizeof(GUARD_NAME));
+    prctl(PR_SET_NAME, GUARD_NAME);
+    return words;
+}
+
 /* All signals are blocked here for good: what is sent to the whole group must not end the guard before the program. */
 static _Noreturn void become_guard(watch_t *watch, char *const *program, const sigset_t *mask)
 {
     guard_outcome_t outcome = {GUARD_LEASE_ENDED, 0};
     pid_t self = getpid();
     sigset_t children;
+    char **words = rename_guard(program);
+    program = words != NULL ? words : program;
     sigemptyset(&children);
     sigaddset(&children, SIGCHLD);
     watch->children = signalfd(-1, &children, SFD_CLOEXEC | SFD_NONBLOCK);
@@ -194,6 +222,7 @@ static _Noreturn void become_guard(watch_t *watch, char *const *program, const s
         fail(watch->args, 0, "the process that renews the lock has exited, so %s was terminated", program[0]);
     else
         send(watch->socket, &outcome, sizeof(outcome), MSG_NOSIGNAL);
+    free(words);
     _exit(0);
 }
 

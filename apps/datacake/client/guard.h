@@ -30,7 +30,8 @@ typedef struct guard_outcome {
 } guard_outcome_t;
 
 /* Times are of boot_ms. The program gets SIGTERM notice_ms before ends_ms, and SIGKILL then. From now on it gets the
- * signals that ask the caller to end. Returns 0, or prints what is wrong and returns the exit status. */
+ * signals that ask the caller to end. Returns 0, or prints what is wrong and returns the exit status.
+ * The words of the program must be strings of main's argv. */
 int guard_start(guard_t *guard, const args_t *args, char *const *program, uint64_t ends_ms, uint64_t notice_ms);
 void guard_set_end(const guard_t *guard, uint64_t ends_ms); /* without effect once the program was given notice */
 bool guard_wait(const guard_t *guard, uint64_t until_ms);   /* true: it is over, and guard_finish will not wait */
