@@ -36,6 +36,10 @@ def acceptors(node: Node) -> Any:
     return good(node.ask("GET", "/acceptors"))
 
 
+def metric(node: Node, name: str) -> float:
+    return float(node.ask("GET", "/metrics").body.decode().split(f"\n{name} ")[1].split()[0])
+
+
 def ids_of(node: Node, kind: str) -> list[int]:
     return sorted(one["id"] for one in acceptors(node)["acceptors"] if one[kind])
 
@@ -187,7 +191,9 @@ def threads_one_wins_and_waits_end_with_their_node(cluster: Cluster) -> None:
         assert sorted(answer.status for answer in all_ask("POST", "/locks/l?lease=600", {})) == [200] + [409] * 11
         assert sorted(good(answer)["value"] for answer in all_ask("POST", "/registers/k/n", {})) == [*range(1, 13)]
         assert {good(answer)["value"] for answer in all_ask("POST", "/registers/k/once?add=-8", once)} == {-8}
+        wait_for("redundancy", lambda: metric(nodes[0], "datacake_acceptors_failure_tolerance") == 1)
         nodes[2].stop()
+        wait_for("no redundancy", lambda: metric(nodes[0], "datacake_acceptors_failure_tolerance") == 0)
         bad(left.result(), 503, "closing")
     assert nodes[0].ask("GET", "/registers/k/once").body == b"-8"
     nodes[1].stop()
@@ -224,6 +230,21 @@ def test_a_comparison_that_waits_ends_with_its_node(cluster: Cluster) -> None:
         first.process.send_signal(signal.SIGINT)
         bad(next(answered).result(), 503, "closing")
     assert first.process.wait(PATIENCE_S) == 0
+
+
+def test_the_start_time_metric_is_constant(cluster: Cluster) -> None:
+    node = cluster.add(*MEMORY)
+    assert len({metric(node, "process_start_time_seconds") for _ in range(100)}) == 1
+
+
+def test_both_ends_of_a_connection_use_tcp_keepalive(cluster: Cluster) -> None:
+    port = f":{formed(cluster, 2, *MEMORY)[0].listen:04X}"
+
+    def has_keepalive_timer(column: int) -> bool:
+        with open("/proc/net/tcp") as table:
+            return any(row[column].endswith(port) and row[5].startswith("02:") for row in map(str.split, table))
+    wait_for("keepalive on the accepted end", lambda: has_keepalive_timer(1))
+    wait_for("keepalive on the connecting end", lambda: has_keepalive_timer(2))
 
 
 # ---- disks ------------------------------------------------------------------------------------------------------------

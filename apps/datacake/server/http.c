@@ -141,6 +141,7 @@ int http_start(const http_options_t *options, int socket, http_t **out)
     httpd_address(socket, address);
     snprintf(http->address, sizeof(http->address), "%s%s", options->certificate == NULL ? "" : "https://", address);
     http->started_ms = monotonic_ms();
+    http->started_wall_ms = wall_ms();
     http->node_id = cake_node_id(options->node);
     pthread_condattr_t monotonic;
     pthread_condattr_init(&monotonic);

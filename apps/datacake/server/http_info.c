@@ -319,6 +319,20 @@ static void add_store_metrics(http_t *http, text_t *text)
                readiness.replicas_away);
 }
 
+/* During a change of the acceptors, registers need a majority of both the old and the new acceptors. */
+static uint64_t failure_tolerance(const cake_registers_state_t *state)
+{
+    int old_margin = 0, new_margin = 0;
+    for (size_t i = 0; i < state->count; i++) {
+        const cake_acceptor_t *acceptor = &state->acceptors[i];
+        const int vote = acceptor->is_alive ? 1 : -1;
+        old_margin += acceptor->is_joining ? 0 : vote;
+        new_margin += acceptor->is_leaving ? 0 : vote;
+    }
+    const int margin = old_margin < new_margin ? old_margin : new_margin;
+    return margin > 0 ? (uint64_t)(margin - 1) / 2 : 0;
+}
+
 static void add_register_metrics(http_t *http, text_t *text)
 {
     cake_registers_state_t state = CAKE_REGISTERS_STATE_INIT;
@@ -334,6 +348,9 @@ static void add_register_metrics(http_t *http, text_t *text)
                "Number of acceptors, the nodes that store registers. 0 until registers are first used.", state.count);
     add_metric(text, "acceptors_away", "gauge",
                "Number of acceptors that are down, are unreachable or have lost their data.", away);
+    add_metric(text, "acceptors_failure_tolerance", "gauge",
+               "Number of additional acceptors that can fail without making registers unavailable.",
+               failure_tolerance(&state));
 }
 
 static void add_node_metrics(http_t *http, text_t *text)
@@ -457,7 +474,7 @@ static void add_process_metrics(http_t *http, text_t *text)
     getrlimit(RLIMIT_NOFILE, &files);
     double cpu_s = (double)(usage.ru_utime.tv_sec + usage.ru_stime.tv_sec) +
                    (double)(usage.ru_utime.tv_usec + usage.ru_stime.tv_usec) / 1e6;
-    double started_s = (double)(wall_ms() - (monotonic_ms() - http->started_ms)) / 1e3;
+    double started_s = (double)http->started_wall_ms / 1e3;
     const struct {
         const char *name, *type, *help;
         double value;

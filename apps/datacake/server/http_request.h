@@ -160,6 +160,7 @@ struct http {
     char address[HTTPD_ADDRESS_MAX + 8]; /* begins with https:// if the server speaks it */
     httpd_t *httpd;
     uint64_t started_ms;
+    uint64_t started_wall_ms;
     uint16_t node_id;
 
     atomic_bool is_stopping, is_draining;
