@@ -326,6 +326,7 @@ static void seeds_of_whole_runs_that_once_failed_pass(void **state)
         {42015644, "the same, on a fast network"},
         {44000592, "the checker missed that a slow clock had set a TTL just before the last element expired"},
         {44004153, "the checker expected a new key to inherit a TTL that had raced with a keyspace drop"},
+        {39102888, "a joining node that lacked the gossip keys of the members formed a second set of acceptors"},
     };
     for (size_t i = 0; i < sizeof found / sizeof found[0]; i += CAKE_TEST_PART) {
         cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;

@@ -6,6 +6,7 @@
 #include <stdio.h>
 
 #define OWN_MS        4000u /* at least: the set has to change, and leases to end, however short callers wait */
+#define SKEW_MS       5000u /* A clock that is further ahead of the majority does not determine marks. */
 #define LOOK_AGAIN_MS 20u   /* whether there are acceptors now */
 
 /* ---- the end ----------------------------------------------------------------------------------------------------- */
@@ -144,7 +145,9 @@ void cake__register_propose(cake__register_call_t *call)
 static bool is_hopeless(const cake__register_call_t *call, int *err)
 {
     cake_registers_t *registers = call->registers;
-    *err = registers->is_stopping ? CAKE_ECLOSED : cake__registers_refusal(registers);
+    *err = registers->is_stopping ? CAKE_ECLOSED
+           : call->has_future_id  ? CAKE_EDRIFT
+                                  : cake__registers_refusal(registers);
     return *err != 0 && (*err != CAKE_ENOTENOUGHNODES || call->kind != CAKE__CALL_WAIT);
 }
 
@@ -153,7 +156,8 @@ static void route(cake__register_call_t *call)
     if (cake__configuration(call->registers)->set == 0) {
         cake__acceptors_wanted(call->registers);
         cake__register_pause(call, LOOK_AGAIN_MS);
-    } else if (call->change.verb == CAKE__PAXOS_READ && call->kind != CAKE__CALL_HERE) {
+    } else if (call->change.verb == CAKE__PAXOS_READ && call->kind != CAKE__CALL_HERE &&
+               call->kind != CAKE__CALL_REWRITE) {
         cake__read_ask(call);
     } else {
         cake__register_propose(call);
@@ -212,7 +216,11 @@ void cake__register_begin(cake__register_call_t *call)
     if (change->twins == CAKE__TWINS_NONE) {
         cake__store_le(change->id, registers->run, 8);
         cake__store_le(change->id + 8, ++registers->calls->last_id, 8);
-        change->since = cake__registers_time(registers);
+        if (change->verb != CAKE__PAXOS_END) /* An expiry continues from the last mark of its row. */
+            change->since = cake__plausible_time(registers, cake__registers_time(registers), SKEW_MS);
+    } else if (call->sender == NULL) {
+        call->has_future_id =
+            cake__plausible_time(registers, change->since, registers->node->clock.max_drift_ms) != change->since;
     }
     if (is_hopeless(call, &err))
         cake__register_wake_at(call, 0);

@@ -22,6 +22,7 @@ typedef enum cake__call_state {
 
 typedef enum cake__call_kind {
     CAKE__CALL_PLAIN,
+    CAKE__CALL_REWRITE, /* This read always runs a round, which writes the row to all acceptors. */
     CAKE__CALL_WAIT,    /* reads until the version is not change.expected */
     CAKE__CALL_HERE,    /* by a round of this node, also if it is a read */
     CAKE__CALL_COLLECT, /* removes a deleted row, if it may */
@@ -37,7 +38,8 @@ typedef struct cake__register_call {
     uint64_t deadline_ns;
     cake__call_kind_t kind;
     cake__call_state_t state;
-    bool is_counted; /* a caller's */
+    bool is_counted;    /* a caller's */
+    bool has_future_id; /* The time in the caller's ID is far ahead of most clocks of the cluster. */
     unsigned forwards;
     uint64_t pause_ms; /* the next one */
     bool has_read;     /* a wait, once at least */

@@ -17,6 +17,7 @@ typedef struct chore {
     uint64_t due_ns; /* for the first of the acceptors */
     cake_timer_t timer;
     cake__ballot_t ballot;
+    uint64_t top;
     uint64_t lease;  /* 0: it is deleted */
     bool is_running; /* its call has it, and frees it if it has left the map */
     bool is_gone;
@@ -82,15 +83,24 @@ static void on_done(const cake_register_result_t *result, void *arg)
     run_due(registers);
 }
 
+/* A client whose clock is ahead leaves marks in the near future. Collecting such a row would raise `gone` above the IDs
+ * of all other clients, so the row stays until its mark is in the past. That takes at most the maximum clock drift. */
+static bool has_recent_mark(const chore_t *chore)
+{
+    const uint64_t wall_ms = cake__wall_ms(chore->registers->env);
+    return cake_hlc_unix_ms(chore->top) + COLLECT_MS / 2 > wall_ms &&
+           !cake_clock_is_too_far_ahead(&chore->registers->node->clock, wall_ms, chore->top);
+}
+
 static int run(chore_t *chore)
 {
     cake_registers_t *registers = chore->registers;
     const cake__configuration_t *configuration = cake__configuration(registers);
-    const cake__paxos_change_t end = {.verb = CAKE__PAXOS_END, .expected = chore->lease};
+    const cake__paxos_change_t end = {.verb = CAKE__PAXOS_END, .expected = chore->lease, .since = chore->top};
     const cake__paxos_change_t collect = {.expected = chore->ballot.number, .number = (int64_t)chore->ballot.run};
     if (chore->lease != 0)
         return cake__register_own(registers, CAKE__CALL_PLAIN, chore->name, &end, on_done, chore);
-    if (configuration->new != 0 || cake__voters_alive(registers) != configuration->old)
+    if (configuration->new != 0 || cake__voters_alive(registers) != configuration->old || has_recent_mark(chore))
         return CAKE_EBUSY;
     return cake__register_own(registers, CAKE__CALL_COLLECT, chore->name, &collect, on_done, chore);
 }
@@ -152,6 +162,7 @@ static void add_chore(cake_registers_t *registers, cake_slice_t name, const cake
                            .due_ns = due_ns,
                            .timer = CAKE_TIMER_INIT(on_due, chore),
                            .ballot = row->ballot,
+                           .top = row->top,
                            .lease = row->lease.id,
                            .name = {chore->bytes, name.len}};
         memcpy(chore->bytes, name.data, name.len);
@@ -167,8 +178,9 @@ static void add_chore(cake_registers_t *registers, cake_slice_t name, const cake
     /* Those that are overdue keep their order among the acceptors, too. */
     const uint64_t rank = cake__proposer_rank(cake__configuration(registers), name, (unsigned)own);
     const uint64_t later_ms = rank * (row->is_deleted ? COLLECT_MS / 2 : LEASE_RANK_MS);
+    const uint64_t left_ns = due_ns - cake__min_u64(due_ns, cake__uptime_ns(registers));
     registers->env->ops->timer_arm(registers->env, &chore->timer,
-                                   cake__max_u64(due_ns, cake__now_ns(registers->env)) + later_ms * CAKE_NS_PER_MS);
+                                   cake__now_ns(registers->env) + left_ns + later_ms * CAKE_NS_PER_MS);
 }
 
 void cake__chores_note(cake_registers_t *registers, cake_slice_t name, cake_slice_t bytes, uint64_t since_ms)
@@ -230,7 +242,7 @@ void cake__chores_take_page(cake_registers_t *registers, const cake__waiting_row
 /* Whether one that is left out is due soon, and would get a place. */
 static bool needs_scan(const cake_registers_t *registers, const cake__agenda_t *agenda)
 {
-    return agenda->left_ns <= cake__now_ns(registers->env) + SCAN_AHEAD_NS &&
+    return agenda->left_ns <= cake__uptime_ns(registers) + SCAN_AHEAD_NS &&
            (agenda->count <= registers->chores->most / 2 || last_of(agenda)->due_ns > agenda->left_ns);
 }
 
@@ -240,6 +252,8 @@ void cake__chores_tick(cake_registers_t *registers)
     cake__agenda_t *agendas[] = {&chores->leases, &chores->deleted};
     if (cake__own_voter(registers) < 0)
         return;
+    if (chores->leases.count > 0)
+        cake__uptime_checkpoint(registers);
     if (chores->scan == CAKE__SCAN_FAILED)
         want_page(registers);
     if (chores->scan != CAKE__SCAN_NONE || !(needs_scan(registers, agendas[0]) || needs_scan(registers, agendas[1])))

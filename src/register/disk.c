@@ -2,6 +2,7 @@
 #include "register/disk.h"
 
 #include "base/sort.h"
+#include "storage/storage.h"
 
 #include <stdio.h>
 
@@ -15,6 +16,8 @@ typedef struct entry {
     cake__pledge_t pledge;
     size_t write;             /* 1 + the place of its row in this batch; 0: it is in the storage */
     uint64_t lease, since_ms; /* of its row */
+    size_t row_len;           /* This is the size of its row, or 0 if there is none. */
+    bool has_value;           /* The row exists and is not a tombstone. */
     size_t name_len;
     char name[];
 } entry_t;
@@ -79,6 +82,8 @@ static entry_t *add_entry(cake__acceptor_disk_t *disk, cake_slice_t name, const 
     entry->pledge.accepted = row->ballot;
     entry->lease = row->lease.id;
     entry->since_ms = since_ms_of(disk, cake_doc_timestamp(doc), cake_doc_dot(doc));
+    entry->row_len = cake_doc_value(doc).len;
+    entry->has_value = !row->is_deleted;
     entry->name_len = name.len;
     memcpy(entry->name, name.data, name.len);
     if (cake__map_put(&disk->pledges, cake__slice(entry->name, name.len), entry) == 0)
@@ -103,8 +108,31 @@ static cake_write_t *next_write(cake__acceptor_disk_t *disk, const char *rows, c
     return cake__key_hasher_id(&disk->hasher, name, &write->id) == 0 ? write : NULL;
 }
 
+static uint64_t row_growth(const entry_t *entry, cake_slice_t bytes)
+{
+    return bytes.len <= entry->row_len ? 0 : bytes.len - entry->row_len + (entry->row_len == 0 ? entry->name_len : 0);
+}
+
+/* The acceptor enforces a memory limit for each row. The backend could only reject a whole batch, including the
+ * deletes that would free memory, because a tombstone has a longer history than the row that it replaces.
+ *
+ * Deletes always fit. New registers must stay within the limit. All other rows may exceed the limit by an eighth, so
+ * that renewals, garbage collection and changes of the acceptors continue. */
+static bool row_fits(const cake__acceptor_disk_t *disk, const entry_t *entry, cake_slice_t bytes)
+{
+    const uint64_t limit = disk->memory_limit, growth = row_growth(entry, bytes);
+    cake__paxos_row_t row;
+    if (limit == 0 || growth == 0 || disk->memory_bytes + growth <= limit)
+        return true;
+    (void)cake__paxos_row_read(bytes, &row);
+    if (row.is_deleted && entry->has_value)
+        return true;
+    const bool is_configuration = entry->name[0] == '\1'; /* See cake__successor_name. */
+    return (entry->has_value || row.is_deleted || is_configuration) && disk->memory_bytes + growth <= limit + limit / 8;
+}
+
 /* A change that keeps the lease does not count it anew. */
-static void set_row(const cake__acceptor_disk_t *disk, const cake__register_batch_t *batch, entry_t *entry,
+static void set_row(cake__acceptor_disk_t *disk, const cake__register_batch_t *batch, entry_t *entry,
                     cake_slice_t bytes, cake_write_t *write)
 {
     cake__paxos_row_t row;
@@ -112,6 +140,9 @@ static void set_row(const cake__acceptor_disk_t *disk, const cake__register_batc
     if (row.lease.id == 0 || row.lease.id != entry->lease)
         entry->since_ms = batch->now_ms;
     entry->lease = row.lease.id;
+    disk->memory_bytes += row_growth(entry, bytes);
+    entry->row_len = bytes.len;
+    entry->has_value = !row.is_deleted;
     write->kind = bytes.len > 0 ? CAKE_WRITE_PUT : CAKE_WRITE_ERASE;
     write->value = bytes;
     if (cake__row_waits(&row)) {
@@ -137,8 +168,8 @@ static cake__vote_t vote(cake__acceptor_disk_t *disk, const cake__register_batch
 }
 
 /* An accept for a key that is known reads nothing. */
-static void take_item(cake__acceptor_disk_t *disk, const cake__register_batch_t *batch,
-                      const cake__register_item_t *item, cake__buf_t *answers)
+static void take_item(cake__acceptor_disk_t *disk, cake__register_batch_t *batch, const cake__register_item_t *item,
+                      cake__buf_t *answers)
 {
     entry_t *entry = cake__map_get(&disk->pledges, item->name);
     cake_doc_t *doc = NULL;
@@ -154,6 +185,10 @@ static void take_item(cake__acceptor_disk_t *disk, const cake__register_batch_t 
     }
     if (err == 0 && entry == NULL)
         entry = add_entry(disk, item->name, &row, doc);
+    if (entry != NULL && !row_fits(disk, entry, item->row)) {
+        err = CAKE_ENOSPC;
+        batch->has_rejected = true;
+    }
     bool may_write = item->kind != CAKE__ITEM_PREPARE;
     cake_write_t *write = may_write ? next_write(disk, disk->rows, item->name) : NULL;
     cake__register_answer_t answer = {.verdict = CAKE__SAYS_NOT_NOW};
@@ -201,8 +236,7 @@ static void list(cake__acceptor_disk_t *disk, cake_slice_t after, cake__buf_t *a
     cake__buf_free(&page.rows);
 }
 
-static void take_request(cake__acceptor_disk_t *disk, const cake__register_batch_t *batch,
-                         cake__register_request_t *request)
+static void take_request(cake__acceptor_disk_t *disk, cake__register_batch_t *batch, cake__register_request_t *request)
 {
     cake__reader_t reader = cake__reader(request->items.data, request->items.len);
     for (cake__register_item_t item;
@@ -339,6 +373,10 @@ static void write_batch(cake__acceptor_disk_t *disk, cake__register_batch_t *bat
     if (disk->pledges.count >= CAKE__PLEDGES_MAX)
         make_room(disk);
     disk->write_count = 0;
+    disk->memory_limit = cake__memory_limit(disk->storage);
+    disk->memory_bytes = cake__memory_bytes(disk->storage);
+    cake__memory_allow_overdraft(disk->storage, true); /* row_fits enforces the limit. */
+    batch->has_rejected = false;
     disk->is_dirty |= batch->has_news;
     CAKE_LIST_FOR_EACH(link, &batch->requests)
     take_request(disk, batch, CAKE_CONTAINER_OF(link, cake__register_request_t, link));

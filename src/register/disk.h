@@ -3,7 +3,8 @@
  *   rows    keyspace "SET-SINCE", by the voter that this node is; key: the register's name. So who joins again begins
  *           with nothing at once, and the rows of before are erased at leisure.
  *           A row that waits, for the end of its lease or to be collected, has as its timestamp since when it does, by
- *           the monotonic clock, and as its actor the run of that clock. One of another run waits since this one began.
+ *           the uptime clock (serve.h), and as its actor the ID of that clock. A row with another ID waits since the
+ *           start of this process.
  *   metas   "acceptor": format u8, serial, bound, gone (u64 each), then what serve.c has made of the stance
  *           CAKE_JOINED_META: 1, or 2 in a backup */
 #ifndef CAKE_REGISTER_DISK_H
@@ -45,7 +46,9 @@ typedef struct cake__acceptor_disk {
     cake__acceptor_t acceptor, saved;
     uint64_t serial; /* batches that the storage has taken, ever */
     uint64_t highest;
-    uint64_t run, began_ms;
+    uint64_t run, began_ms; /* These are the ID of the uptime clock, and its reading at the start of the process. */
+    uint64_t memory_limit;  /* This is the limit of an in-memory backend, or 0. */
+    uint64_t memory_bytes;  /* This estimates the size of that backend after the current batch. */
     bool is_dirty;
     bool has_old_rows; /* may have */
     char rows[CAKE__ROWS_NAME_BYTES];
@@ -65,7 +68,8 @@ typedef struct cake__register_batch {
     bool has_news;             /* the stance has to be written, whatever else is */
     int err;                   /* then no answer may leave */
     bool has_written;
-    uint64_t now_ms; /* its requests have come by then */
+    bool has_rejected; /* A row did not fit into the memory limit. */
+    uint64_t now_ms;   /* its requests have come by then */
     cake__waiting_rows_t waiting;
 } cake__register_batch_t;
 

@@ -13,6 +13,7 @@ typedef struct exchange {
     cake__list_t link;
     cake__register_peer_t *peer;
     cake__way_t way;
+    bool is_inquiry; /* The caller does not know whether the node has registers. */
     uint64_t generation;
     cake_call_t *call;
     cake__buf_t items; /* while this node serves them itself */
@@ -76,6 +77,7 @@ static void on_reply(cake_reply_t *reply, void *arg)
     cake__get_register_head(&reader, &head);
     bool has_come = cake_reply_err(reply) == 0 && reader.err == 0 && head.node_id == peer->node_id &&
                     !peer->registers->is_stopping && hear(peer, &head) && !head.is_refusal;
+    has_come |= exchange->is_inquiry && cake_reply_err(reply) == CAKE_EUNAVAILABLE;
     if (has_come)
         peer->heard_ns = cake__now_ns(peer->registers->env);
     end_exchange(exchange, has_come, &reader);
@@ -112,6 +114,7 @@ int cake__exchange(cake_registers_t *registers, uint16_t node_id, uint64_t stora
     }
     *exchange = (exchange_t){.peer = peer,
                              .way = way,
+                             .is_inquiry = way == CAKE__WAY_WRITE && storage == 0,
                              .generation = registers->links->generation,
                              .items = *items,
                              .done = done,

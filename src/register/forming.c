@@ -1,6 +1,9 @@
 /* forming.c: the first configuration is prepared and accepted at *all* nodes that have registers. So two nodes that
  * form at once get one set if they have any node in common, and the next one finishes what a crash has left. A node
- * that knows a set answers with that instead. */
+ * that knows a set answers with that instead.
+ *
+ * Gossip may not have delivered a member's stance yet, so a missing stance does not prove that the member has no
+ * registers. Every such member must confirm that directly during the prepare phase. */
 #include "register/keeper.h"
 #include "register/view.h"
 
@@ -34,6 +37,34 @@ static void accept(cake_registers_t *registers)
     cake__buf_free(&row);
 }
 
+static void exchange_ended(cake_registers_t *registers)
+{
+    cake__forming_t *forming = &registers->keeper->forming;
+    if (--forming->under_way > 0)
+        return;
+    if (forming->has_failed || forming->is_accepting)
+        end(registers);
+    else
+        accept(registers);
+}
+
+static void on_inquiry_reply(void *arg, bool has_no_registers, cake__reader_t *answers)
+{
+    cake_registers_t *registers = arg;
+    registers->keeper->forming.has_failed |= !has_no_registers;
+    exchange_ended(registers);
+}
+
+static void inquiry_send(cake_registers_t *registers, uint16_t node_id)
+{
+    cake__forming_t *forming = &registers->keeper->forming;
+    cake__buf_t items;
+    cake__buf_init(&items, registers->alloc);
+    const int err = cake__exchange(registers, node_id, 0, CAKE__WAY_WRITE, &items, on_inquiry_reply, registers);
+    forming->has_failed |= err != 0;
+    forming->under_way += err == 0;
+}
+
 static void on_answer(void *arg, bool has_come, cake__reader_t *answers)
 {
     cake_registers_t *registers = arg;
@@ -50,12 +81,7 @@ static void on_answer(void *arg, bool has_come, cake__reader_t *answers)
         forming->newest = row.ballot;
         forming->has_failed |= forming->configuration.set == 0;
     }
-    if (--forming->under_way > 0)
-        return;
-    if (forming->has_failed || forming->is_accepting)
-        end(registers);
-    else
-        accept(registers);
+    exchange_ended(registers);
 }
 
 static void ask_all(cake_registers_t *registers, cake__register_item_t item)
@@ -101,6 +127,8 @@ void cake__forming_begin(cake_registers_t *registers, const cake__wanted_t *want
         cake__stance_t stance;
         if ((id != node->id || i == node->told_count) && cake__stance_of(registers, id, &stance))
             forming->nodes[forming->count++] = (cake__seat_t){.node_id = id, .storage = stance.storage};
+        else if (id != node->id && node->told[i].member.status == CAKE_ALIVE)
+            inquiry_send(registers, id);
     }
     for (unsigned i = 0; i < wanted->count; i++) /* one that has gone since the order may form a set elsewhere */
         forming->has_failed |= !asks(forming, &wanted->voters[i]);

@@ -78,11 +78,17 @@ static bool is_due(const cake__keeper_t *keeper, unsigned voter, bool is_at_once
     return keeper->lost_ticks[voter] >= CAKE__PATIENCE_TICKS || keeper->away_ticks[voter] >= CAKE__AWAY_TICKS;
 }
 
+/* A rescue can leave the only copy of the registers on one node, so any node that is up is better than none. */
+static unsigned fit_ticks(const cake__configuration_t *configuration)
+{
+    return cake__is_rescue_epoch(configuration->epoch) ? CAKE__RESCUE_TICKS : CAKE__FIT_TICKS;
+}
+
 static bool is_fit(cake_registers_t *registers, uint16_t node_id, bool is_at_once, cake__stance_t *stance)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
     const cake__register_peer_t *peer = cake__map_get_u64(&registers->links->peers, node_id);
-    unsigned ticks = is_at_once ? 0 : CAKE__FIT_TICKS;
+    unsigned ticks = is_at_once ? 0 : fit_ticks(configuration);
     if (!cake__stance_of(registers, node_id, stance) || stance->is_stopped ||
         (stance->configuration.set != 0 && stance->configuration.set != configuration->set) ||
         cake__voter_find(configuration, node_id, stance->storage) >= 0)
@@ -144,9 +150,8 @@ static cake__wanted_t own_wish(cake_registers_t *registers)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
     const cake__keeper_t *keeper = registers->keeper;
-    bool is_time = configuration->set == 0 ? keeper->is_wanted && keeper->quiet_ticks >= CAKE__QUIET_TICKS &&
-                                                 !cake__somebody_is_missing(registers, NULL)
-                                           : keeper->calm_ticks >= CAKE__FIT_TICKS;
+    bool is_time = configuration->set == 0 ? keeper->is_wanted && cake__bootstrap_wait_ms(registers) == 0
+                                           : keeper->calm_ticks >= fit_ticks(configuration);
     for (unsigned i = 0; i < configuration->count; i++)
         is_time |= keeper->lost_ticks[i] >= CAKE__PATIENCE_TICKS;
     if (!is_time || registers->options.is_manual || (configuration->set != 0 && !decides(registers)))
@@ -206,6 +211,8 @@ static void step(void *arg)
         cake__forming_begin(registers, &wanted);
     else if (keeper->is_busy)
         propose(registers, cake__configuration_joint(configuration, wanted.voters, wanted.count));
+    else
+        cake__repair_step(registers);
 }
 
 void cake__acceptors_wanted(cake_registers_t *registers)
@@ -219,6 +226,7 @@ void cake__keeper_renew(cake_registers_t *registers)
 {
     cake__keeper_t *keeper = registers->keeper;
     keeper->calm_ticks = keeper->rivals_met = 0;
+    cake__repair_reset(registers);
     memset(keeper->away_ticks, 0, sizeof keeper->away_ticks);
     memset(keeper->lost_ticks, 0, sizeof keeper->lost_ticks);
     cake__timer_arm_ms(registers->env, &keeper->step, 0);
@@ -235,7 +243,6 @@ static void count_ticks(cake_registers_t *registers)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
     cake__keeper_t *keeper = registers->keeper;
-    uint64_t company = 0;
     for (size_t i = 0; i < registers->node->told_count; i++) {
         const cake_member_t *member = &registers->node->told[i].member;
         cake__stance_t stance;
@@ -245,13 +252,7 @@ static void count_ticks(cake_registers_t *registers)
             count_while(&peer->up_ticks, is_there && peer->generation == member->generation);
             peer->generation = member->generation;
         }
-        company += member->status != CAKE_ALIVE
-                       ? 0
-                       : cake__mix64(member->generation ^ cake__mix64(2u * member->node_id + is_there));
     }
-    count_while(&keeper->quiet_ticks,
-                configuration->set == 0 && company == keeper->company && !cake__somebody_is_missing(registers, NULL));
-    keeper->company = company;
     count_while(&keeper->calm_ticks, true);
     for (unsigned i = 0; i < configuration->count; i++) {
         bool is_away = (keeper->alive >> i & 1) == 0;
@@ -265,10 +266,10 @@ static void count_ticks(cake_registers_t *registers)
 static void tick(void *arg)
 {
     cake_registers_t *registers = arg;
-    cake__timer_arm_ms(registers->env, &registers->keeper->tick,
-                       cake__max_u64(1, registers->options.patience_ms / CAKE__PATIENCE_TICKS));
+    cake__timer_arm_ms(registers->env, &registers->keeper->tick, cake__keeper_tick_ms(registers));
     cake__view_renew(registers);
     count_ticks(registers);
+    cake__bootstrap_tick(registers);
     cake__keys_tick(registers);
     cake__chores_tick(registers);
     if (!registers->keeper->step.is_armed)
@@ -279,6 +280,7 @@ static void on_member(void *arg, cake_membership_kind_t kind, const cake_member_
 {
     cake_registers_t *registers = arg;
     registers->env->ops->defer(registers->env, &registers->keeper->renew);
+    cake__bootstrap_wake(registers);
 }
 
 int cake__keeper_start(cake_registers_t *registers)
@@ -287,6 +289,8 @@ int cake__keeper_start(cake_registers_t *registers)
     keeper->renew = CAKE_DEFERRED_INIT(cake__view_renew, registers);
     keeper->tick = CAKE_TIMER_INIT(tick, registers);
     keeper->step = CAKE_TIMER_INIT(step, registers);
+    cake__bootstrap_init(registers);
+    cake__repair_reset(registers);
     cake__timer_arm_ms(registers->env, &keeper->tick, 0);
     return cake_node_watch(registers->node, on_member, registers, &keeper->membership);
 }
@@ -299,6 +303,7 @@ void cake__keeper_stop(cake_registers_t *registers)
     ops->defer_cancel(registers->env, &keeper->renew);
     ops->timer_cancel(registers->env, &keeper->tick);
     ops->timer_cancel(registers->env, &keeper->step);
+    ops->timer_cancel(registers->env, &keeper->bootstrap.timer);
     if (keeper->order != NULL)
         end_order(registers, CAKE_ECLOSED);
 }

@@ -9,11 +9,13 @@
 #ifndef CAKE_REGISTER_KEEPER_H
 #define CAKE_REGISTER_KEEPER_H
 
+#include "register/bootstrap.h"
 #include "register/link.h"
+#include "register/repair.h"
 
 /* Waits are counted in ticks, not by a clock: a node that was paused has not watched anybody meanwhile. */
 #define CAKE__PATIENCE_TICKS 60u
-#define CAKE__QUIET_TICKS    (CAKE__PATIENCE_TICKS / 2)
+#define CAKE__RESCUE_TICKS   3u /* This replaces CAKE__FIT_TICKS after a rescue. */
 #define CAKE__FIT_TICKS      (10 * CAKE__PATIENCE_TICKS)
 #define CAKE__AWAY_TICKS     (30 * CAKE__PATIENCE_TICKS)
 
@@ -55,6 +57,7 @@ typedef struct cake__moving {
     bool is_done, is_copying, has_failed;
     size_t under_way;
     cake__voters_t answered;
+    cake__voters_t listed; /* These voters have listed the current page. */
     uint64_t floor, gone;
     cake__load_t loads[CAKE__VOTERS_MAX];
 } cake__moving_t;
@@ -67,15 +70,32 @@ typedef struct cake__keeper {
 
     cake_timer_t tick, step;
     bool is_wanted, is_busy;
-    uint64_t company;                 /* a hash of who is there */
-    unsigned quiet_ticks, calm_ticks; /* since that has changed, or somebody was missing; since the configuration has */
+    unsigned calm_ticks; /* This counts the ticks since the configuration changed. */
     unsigned away_ticks[CAKE__VOTERS_MAX], lost_ticks[CAKE__VOTERS_MAX];
     cake__order_t *order;
     uint64_t proposed_epoch;
     unsigned rivals_met; /* tries to form a set that were refused */
+    cake__bootstrap_t bootstrap;
+    cake__repair_t repair;
     cake__forming_t forming;
     cake__moving_t moving;
 } cake__keeper_t;
+
+static inline uint64_t cake__keeper_tick_ms(const cake_registers_t *registers)
+{
+    return cake__max_u64(1, registers->options.patience_ms / CAKE__PATIENCE_TICKS);
+}
+
+/* A rescue starts a new range of epochs, which is above every epoch that the lost acceptors can have reached. */
+static inline uint64_t cake__rescue_epoch(uint64_t lost_epoch, uint16_t node_id)
+{
+    return ((lost_epoch >> 32) + 1) << 32 | (uint64_t)node_id << 16;
+}
+
+static inline bool cake__is_rescue_epoch(uint64_t epoch)
+{
+    return epoch >> 32 != 0 && (uint16_t)epoch == 0;
+}
 
 int cake__keeper_start(cake_registers_t *registers);
 void cake__keeper_stop(cake_registers_t *registers);

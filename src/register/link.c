@@ -2,6 +2,7 @@
 #include "register/link.h"
 
 #include "register/calls.h"
+#include "register/repair.h"
 
 /* An outbox that has left. */
 typedef struct parcel {
@@ -37,6 +38,8 @@ static void deliver(cake_registers_t *registers, const parcel_t *parcel, cake__r
         cake__paxos_row_t row;
         if (answer.verdict == CAKE__SAYS_NO)
             registers->highest = cake__max_u64(registers->highest, answer.floor);
+        if (answer.verdict == CAKE__SAYS_NOT_NOW && parcel->way == CAKE__WAY_WRITE)
+            cake__repair_suspect(registers, 1u << parcel->voter);
         if (question == NULL)
             continue;
         if (!cake__paxos_row_read(answer.row, &row))
@@ -128,6 +131,8 @@ cake__voters_t cake__question_ask(cake_registers_t *registers, cake__question_t 
     for (unsigned voter = 0; voter < cake__configuration(registers)->count; voter++)
         if (add(&links->outboxes[voter][way], ticket, item))
             missed &= ~(1u << voter);
+    if (way == CAKE__WAY_WRITE)
+        cake__repair_suspect(registers, missed);
     registers->env->ops->defer(registers->env, &links->flush);
     return missed;
 }

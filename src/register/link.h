@@ -64,7 +64,10 @@ void cake__question_close(cake_registers_t *registers, cake__question_t *questio
 
 /* exchange.c: one call to a node, in the present configuration. Takes the bytes of `items`, also after an error. done
  * runs once, later, unless this fails; after the end of the registers or a change of the configuration with no
- * answers. */
+ * answers.
+ *
+ * A write with storage 0 is an inquiry, which succeeds only if the node has no registers. A node with registers rejects
+ * the inquiry, and its reply carries the configuration that it knows. */
 typedef void (*cake__exchanged_fn)(void *arg, bool has_come, cake__reader_t *answers);
 int cake__exchange(cake_registers_t *registers, uint16_t node_id, uint64_t storage, cake__way_t way, cake__buf_t *items,
                    cake__exchanged_fn done, void *arg);
@@ -73,7 +76,9 @@ void cake__exchanges_stop(cake_registers_t *registers);
 
 /* witness.c. False: the sender's disk has gone back, so nothing of it counts. */
 bool cake__witness_hear(cake_registers_t *registers, cake__register_peer_t *peer, const cake__register_head_t *head);
-void cake__witness_save(const cake_registers_t *registers, cake__buf_t *out);
-int cake__witness_load(cake_registers_t *registers, cake__reader_t *reader);
+/* The saved form has one entry per voter. A node is not its own witness, so its own entry holds the ID and the reading
+ * of its uptime clock (serve.h) as run and serial. Version 0.2.0 preserves that entry without using it. */
+void cake__witness_save(const cake_registers_t *registers, const cake__progress_t *own, cake__buf_t *out);
+int cake__witness_load(cake_registers_t *registers, cake__reader_t *reader, cake__progress_t *own);
 
 #endif

@@ -5,7 +5,9 @@
  *   3. Any other is read, which writes it anew if acceptors differ. Copying the newest would not do: two new acceptors
  *      would make it look chosen, beside a later one that an old acceptor has which was not asked.
  *   4. The new get a floor above all that the old had promised: a row that was not listed must not beat later ones.
- *      And `gone`, for the rows that the old have removed: a listed row may have been, by one that was not asked. */
+ *      And `gone`, for the rows that the old have removed: a listed row may have been, by one that was not asked.
+ *
+ * Outside a joint epoch, the same paging serves a repair pass (repair.h), which only rewrites the rows that differ. */
 #include "paxos/proposer.h"
 #include "register/calls.h"
 #include "register/keeper.h"
@@ -17,6 +19,7 @@ typedef struct listed {
     cake_slice_t name, row;
     cake__ballot_t ballot;
     uint64_t top;
+    bool is_deleted;
 } listed_t;
 
 static void end_step(cake_registers_t *registers);
@@ -34,6 +37,7 @@ static bool take_next(listed_t *listed)
                     cake__slice_compare(before, listed->name) < 0;
     listed->ballot = row.ballot;
     listed->top = row.top;
+    listed->is_deleted = row.is_deleted;
     return is_sound;
 }
 
@@ -63,6 +67,15 @@ static void on_read(const cake_register_result_t *result, void *arg)
     end_step(registers);
 }
 
+static void read_row(cake_registers_t *registers, cake__call_kind_t kind, cake_slice_t name)
+{
+    cake__moving_t *moving = &registers->keeper->moving;
+    const int err = cake__register_own(registers, kind, name, &(cake__paxos_change_t){.verb = CAKE__PAXOS_READ},
+                                       on_read, registers);
+    moving->under_way += err == 0;
+    moving->has_failed |= err != 0;
+}
+
 static void on_copied(void *arg, bool has_come, cake__reader_t *answers)
 {
     cake__load_t *load = arg;
@@ -80,6 +93,7 @@ static void move_row(cake_registers_t *registers, listed_t *lists, cake_slice_t 
     cake__register_item_t copy = {.kind = CAKE__ITEM_COPY, .name = name};
     cake__ballot_t newest = CAKE__BALLOT_NONE;
     uint64_t top = 0;
+    bool has_value = false;
     cake__poll_t poll;
     cake__poll_begin(&poll);
     for (unsigned i = 0; i < configuration->count; i++) {
@@ -87,6 +101,7 @@ static void move_row(cake_registers_t *registers, listed_t *lists, cake_slice_t 
             continue;
         cake__poll_add(&poll, i, lists[i].ballot);
         top = cake__max_u64(top, lists[i].top);
+        has_value |= !lists[i].is_deleted;
         if (cake__ballot_compare(lists[i].ballot, newest) > 0) {
             newest = lists[i].ballot;
             copy.row = lists[i].row;
@@ -94,12 +109,14 @@ static void move_row(cake_registers_t *registers, listed_t *lists, cake_slice_t 
         (void)take_next(&lists[i]);
     }
     const cake__voters_t holders = cake__poll_holders(&poll, newest);
+    if (configuration->new == 0) {
+        if (has_value && holders != moving->listed) /* The garbage collector deals with tombstones (rule 10). */
+            read_row(registers, CAKE__CALL_REWRITE, name);
+        return;
+    }
     if (!cake__is_majority(holders, configuration->old)) {
-        int err = cake__register_own(registers, CAKE__CALL_PLAIN, name,
-                                     &(cake__paxos_change_t){.verb = CAKE__PAXOS_READ}, on_read, registers);
+        read_row(registers, CAKE__CALL_PLAIN, name);
         moving->gone = cake__max_u64(moving->gone, top);
-        moving->under_way += err == 0;
-        moving->has_failed |= err != 0;
         return;
     }
     for (unsigned i = 0; i < configuration->count; i++) {
@@ -129,6 +146,7 @@ static void copy_page(cake_registers_t *registers)
     listed_t lists[CAKE__VOTERS_MAX];
     cake__buf_t copies[CAKE__VOTERS_MAX];
     moving->is_copying = true;
+    moving->listed = moving->answered;
     moving->answered = 0;
     moving->under_way = 1;
     for (unsigned i = 0; i < CAKE__VOTERS_MAX; i++) {
@@ -183,8 +201,9 @@ static void end_step(cake_registers_t *registers)
     cake__moving_t *moving = &registers->keeper->moving;
     if (--moving->under_way > 0)
         return;
+    const cake__voters_t asked = moving->is_copying ? configuration->new : configuration->old;
     bool has_moved = !moving->has_failed && moving->epoch == configuration->epoch && !registers->is_stopping &&
-                     cake__is_majority(moving->answered, moving->is_copying ? configuration->new : configuration->old);
+                     (asked == 0 || cake__is_majority(moving->answered, asked));
     if (has_moved && !moving->is_copying) {
         copy_page(registers);
         return;
@@ -195,6 +214,7 @@ static void end_step(cake_registers_t *registers)
         memcpy(moving->after, moving->until, moving->after_len = moving->until_len);
         moving->is_done = moving->until_len == 0;
     }
+    cake__repair_page_ended(registers, has_moved);
     cake__keeper_go_on(registers, has_moved);
 }
 
@@ -202,7 +222,7 @@ void cake__moving_page(cake_registers_t *registers)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
     cake__moving_t *moving = &registers->keeper->moving;
-    CAKE_ASSERT(configuration->new != 0 && moving->under_way == 0);
+    CAKE_ASSERT(moving->under_way == 0);
     if (moving->epoch != configuration->epoch)
         *moving = (cake__moving_t){.epoch = configuration->epoch};
     moving->is_copying = moving->has_failed = false;

@@ -209,9 +209,8 @@ static int rescue(void *arg)
         return refuse(&asking->order, CAKE_ECONFLICT, "there are no acceptors yet, so there is nothing to rescue");
     if (cake__is_quorum(lost, registers->keeper->alive) && !registers->stance.is_stopped)
         return refuse(&asking->order, CAKE_ECONFLICT, "a majority of the acceptors is up, so no rescue is needed");
-    cake__configuration_t left = {.set = lost->set,
-                                  .formed_ms = lost->formed_ms,
-                                  .epoch = ((lost->epoch >> 32) + 1) << 32 | (uint64_t)registers->node->id << 16};
+    cake__configuration_t left = {
+        .set = lost->set, .formed_ms = lost->formed_ms, .epoch = cake__rescue_epoch(lost->epoch, registers->node->id)};
     for (unsigned i = 0; i < lost->count; i++) {
         cake__stance_t stance;
         const cake__seat_t *voter = &lost->voters[i];

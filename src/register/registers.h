@@ -7,7 +7,7 @@
  *   between nodes link.c (outboxes, questions), exchange.c (one call and its answer), wire.c, witness.c
  *   an acceptor   serve.c (takes requests) ──lane──> disk.c (rules, rows, one sync for all); chores.c (leases, deletes)
  *   the set       view.c (who is there, which configuration holds), forming.c, moving.c, keeper.c, choice.c,
- *                 orders.c (of operators)
+ *                 orders.c (of operators), bootstrap.c (when to form it), repair.c (catching up)
  *   on top        lock.c
  *
  * All of it runs on the loop, but for disk.c. */
@@ -67,7 +67,10 @@ static inline int cake__own_voter(const cake_registers_t *registers)
 static inline uint64_t cake__registers_time(const cake_registers_t *registers)
 {
     uint64_t wall = cake_hlc_from_parts(cake__wall_ms(registers->env), 0);
-    return cake__min_u64(cake__max_u64(wall, cake_clock_last(&registers->node->clock)), CAKE__PAXOS_CLOCK);
+    uint64_t last = cake_clock_last(&registers->node->clock);
+    if (cake_clock_is_too_far_ahead(&registers->node->clock, cake_hlc_unix_ms(wall), last))
+        last = 0; /* A document was once written with a wrong clock. */
+    return cake__min_u64(cake__max_u64(wall, last), CAKE__PAXOS_CLOCK);
 }
 
 static inline cake__ballot_t cake__next_ballot(cake_registers_t *registers)

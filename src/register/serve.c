@@ -11,10 +11,13 @@
 #include <inttypes.h>
 #include <stdio.h>
 
-#define WAITING_BYTES (128u << 20)
-#define FAILED_MS     1000u
-#define ERASE_MS      20u
-#define BATCH_BYTES   (16u << 20)
+#define WAITING_BYTES     (128u << 20)
+#define FAILED_MS         1000u
+#define FULL_LOG_MS       60000u
+#define ERASE_MS          20u
+#define CHECKPOINT_MIN_MS 900u
+#define CHECKPOINT_MAX_MS 60000u
+#define BATCH_BYTES       (16u << 20)
 
 typedef struct served {
     cake__register_request_t request;
@@ -64,7 +67,18 @@ static void put_stance(const cake_registers_t *registers, cake__buf_t *out)
     cake__put_u64(out, stance->since);
     cake__put_u8(out, stance->is_stopped);
     cake__put_configuration(out, &stance->configuration);
-    cake__witness_save(registers, out);
+    const cake__progress_t uptime = {.run = registers->serving->disk.run,
+                                     .serial = registers->serving->writer.batch.now_ms};
+    cake__witness_save(registers, &uptime, out);
+}
+
+/* The saved reading was rounded up, so the clock continues one millisecond before it. */
+static void uptime_resume(cake_registers_t *registers, uint64_t clock_id, uint64_t saved_ms)
+{
+    cake__serving_t *serving = registers->serving;
+    serving->disk.run = clock_id;
+    serving->disk.began_ms = serving->uptime_saved_ms = saved_ms;
+    serving->uptime_offset_ns = (saved_ms - 1) * CAKE_NS_PER_MS - cake__now_ns(registers->env);
 }
 
 static int get_stance(cake_registers_t *registers, cake_slice_t bytes, bool is_backup)
@@ -78,7 +92,8 @@ static int get_stance(cake_registers_t *registers, cake_slice_t bytes, bool is_b
     stance->since = cake__get_u64(&reader);
     stance->is_stopped = cake__get_u8(&reader) != 0;
     cake__get_configuration(&reader, &stance->configuration);
-    int err = cake__witness_load(registers, &reader);
+    cake__progress_t uptime = {0};
+    int err = cake__witness_load(registers, &reader, &uptime);
     if (err != 0 || !cake__reader_done(&reader))
         return err != 0 ? err : CAKE_ECORRUPT;
     if (node_id != node->id || !cake__slice_equal(cluster_id, cake__slice_str(node->cluster_id))) {
@@ -88,6 +103,8 @@ static int get_stance(cake_registers_t *registers, cake_slice_t bytes, bool is_b
             node_id, (int)cluster_id.len, (const char *)cluster_id.data);
         return CAKE_ECONFLICT;
     }
+    if (uptime.run != 0)
+        uptime_resume(registers, uptime.run, uptime.serial);
     if (!is_backup && place == registers->options.place)
         stance->storage = storage;
     else if (stance->since != 0)
@@ -107,7 +124,7 @@ static void name_rows(const cake__stance_t *stance, char out[CAKE__ROWS_NAME_BYT
 /* Rounded up, so that no lease ends early. */
 static uint64_t next_ms(const cake_registers_t *registers)
 {
-    return cake__now_ns(registers->env) / CAKE_NS_PER_MS + 1;
+    return cake__uptime_ns(registers) / CAKE_NS_PER_MS + 1;
 }
 
 static bool is_writer(const cake__register_lane_t *lane)
@@ -133,14 +150,21 @@ static void take_written(cake_registers_t *registers, const cake__register_batch
         cake__log(registers->node->log, CAKE_LOG_ERROR, "cannot write to the register storage: %s",
                   cake_strerror(batch->err));
     serving->err = batch->err;
+    if (batch->has_rejected && cake__now_ns(registers->env) >= serving->next_full_log_ns) {
+        cake__log(registers->node->log, CAKE_LOG_ERROR,
+                  "the registers have reached their memory limit: delete registers or raise the limit");
+        serving->next_full_log_ns = cake__deadline_ns(registers->env, FULL_LOG_MS);
+    }
     if ((disk->is_dirty || disk->has_old_rows) && !serving->again.is_armed && !registers->is_stopping)
         cake__timer_arm_ms(registers->env, &serving->again, disk->is_dirty ? FAILED_MS : ERASE_MS);
     registers->counts.commits += batch->has_written && batch->err == 0;
-    registers->counts.commits_failed += batch->err != 0;
+    registers->counts.commits_failed += batch->err != 0 || batch->has_rejected;
     if (batch->err != 0 || registers->is_stopping)
         return;
     serving->acceptor = disk->acceptor;
     serving->serial = disk->serial;
+    if (batch->has_written)
+        serving->uptime_saved_ms = batch->now_ms;
     registers->highest = cake__max_u64(registers->highest, disk->highest);
     for (size_t i = 0; i < disk->write_count; i++) {
         registers->counts.collected += disk->writes[i].kind == CAKE_WRITE_ERASE;
@@ -186,10 +210,10 @@ static void start_batch(void *arg)
     batch->is_joint = cake__configuration(registers)->new != 0;
     batch->acceptor = serving->acceptor;
     if (is_writer(lane)) {
+        batch->now_ms = next_ms(registers);
         put_stance(registers, &batch->stance);
         batch->has_news = serving->has_news;
         serving->has_news = false;
-        batch->now_ms = next_ms(registers);
         cake__chores_ask_page(registers, &batch->waiting);
     }
     lane->is_running = true;
@@ -230,6 +254,17 @@ void cake__serving_save(cake_registers_t *registers)
 {
     registers->serving->has_news = true;
     registers->env->ops->defer(registers->env, &registers->serving->writer.start);
+}
+
+/* The interval is an eighth of the age of the process. A node that restarts often then loses only a small part of each
+ * run, and a node that stays up rarely writes for this purpose. */
+void cake__uptime_checkpoint(cake_registers_t *registers)
+{
+    const cake__serving_t *serving = registers->serving;
+    const uint64_t now_ms = next_ms(registers);
+    const uint64_t interval_ms = cake__min_u64((now_ms - serving->disk.began_ms) / 8, CHECKPOINT_MAX_MS);
+    if (now_ms - serving->uptime_saved_ms >= cake__max_u64(interval_ms, CHECKPOINT_MIN_MS))
+        cake__serving_save(registers);
 }
 
 /* ---- start and end ----------------------------------------------------------------------------------------------- */

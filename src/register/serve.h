@@ -25,10 +25,24 @@ typedef struct cake__serving {
     cake__acceptor_t acceptor;
     uint64_t serial, first_serial;
     int err;
+    uint64_t next_full_log_ns;
+
+    uint64_t uptime_offset_ns; /* This is the uptime clock minus the monotonic clock, modulo 2^64. */
+    uint64_t uptime_saved_ms;  /* This is the last reading of the uptime clock that is on disk. */
 
     bool has_news;      /* for the next one */
     cake_timer_t again; /* a storage that has failed is tried again, and old rows go, a batch at a time */
 } cake__serving_t;
+
+/* The uptime clock measures TTLs. It is saved with every batch, and continues from the saved reading after a restart.
+ * The clock therefore never runs faster than real time, whatever the wall clock does. */
+static inline uint64_t cake__uptime_ns(const cake_registers_t *registers)
+{
+    return cake__now_ns(registers->env) + registers->serving->uptime_offset_ns;
+}
+
+/* Saves the uptime clock if a crash would otherwise lose too much of it. */
+void cake__uptime_checkpoint(cake_registers_t *registers);
 
 int cake__serving_load(cake_registers_t *registers, cake_storage_t *storage); /* blocks */
 int cake__serving_start(cake_registers_t *registers);

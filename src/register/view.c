@@ -3,6 +3,8 @@
 
 #include "register/chores.h"
 #include "register/keeper.h"
+#include "store/replicas/peers.h"
+#include "store/store.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -148,6 +150,30 @@ void cake__configuration_learn(cake_registers_t *registers, const cake__configur
     cake__keeper_renew(registers);
 }
 
+/* ---- clocks ------------------------------------------------------------------------------------------------------ */
+
+cake_hlc_t cake__plausible_time(const cake_registers_t *registers, cake_hlc_t timestamp, uint64_t tolerance_ms)
+{
+    if (registers->options.store == NULL || registers->is_stopping)
+        return timestamp;
+    const uint64_t now_ns = cake__now_ns(registers->env), unix_ms = cake_hlc_unix_ms(timestamp);
+    uint64_t latest_ms = 0;
+    unsigned clocks = 1, slower = 0;
+    CAKE_LIST_FOR_EACH(link, &registers->options.store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        if (!peer->is_replica || peer->told_day_ms == 0)
+            continue;
+        const uint64_t peer_ms = peer->told_day_ms + (now_ns - peer->told_wall_ns) / CAKE_NS_PER_MS;
+        clocks++;
+        if (cake__peer_is_there(peer) && peer_ms < unix_ms && unix_ms - peer_ms > tolerance_ms) {
+            slower++;
+            latest_ms = cake__max_u64(latest_ms, peer_ms);
+        }
+    }
+    return 2 * slower > clocks ? cake_hlc_from_parts(latest_ms, 0) : timestamp;
+}
+
 /* ---- who is missing ---------------------------------------------------------------------------------------------- */
 
 cake__voters_t cake__voters_alive(const cake_registers_t *registers)
@@ -182,9 +208,7 @@ static int missing_node(cake_registers_t *registers)
     int missing = 0;
     for (size_t i = 0; missing == 0 && i < node->told_count; i++) {
         const uint16_t id = node->told[i].member.node_id;
-        cake__stance_t stance;
-        bool is_heard = !node->is_isolated || cake__stance_of(registers, id, &stance); /* else it may have registers */
-        missing = (is_alive(registers, id) && is_heard) || cake__is_forgotten(registers, id) ? 0 : id;
+        missing = is_alive(registers, id) || cake__is_forgotten(registers, id) ? 0 : id;
     }
     if (missing == 0 && registers->options.store != NULL &&
         cake_store_peers(registers->options.store, &peers, &count) != 0)
@@ -223,10 +247,7 @@ int cake__registers_refusal(const cake_registers_t *registers)
 
 static int trouble_of_forming(cake_registers_t *registers, char why[CAKE_REGISTER_MESSAGE_MAX])
 {
-    const unsigned ticks = registers->keeper->quiet_ticks;
-    const uint64_t left_ms = ticks >= CAKE__QUIET_TICKS
-                                 ? 0
-                                 : (CAKE__QUIET_TICKS - ticks) * registers->options.patience_ms / CAKE__PATIENCE_TICKS;
+    const uint64_t left_ms = cake__bootstrap_wait_ms(registers);
     if (registers->options.is_manual) {
         snprintf(why, CAKE_REGISTER_MESSAGE_MAX,
                  "registers have no acceptors yet: choose them with datacake acceptors --set");

@@ -20,6 +20,11 @@ int cake__registers_trouble(cake_registers_t *registers, char why[CAKE_REGISTER_
 bool cake__somebody_is_missing(cake_registers_t *registers, char why[CAKE_REGISTER_MESSAGE_MAX]);
 bool cake__is_forgotten(cake_registers_t *registers, uint16_t node_id);
 
+/* Returns the timestamp, unless most replicas have reported clocks that are more than tolerance_ms behind it. In that
+ * case, the result is the latest of those clocks. A mark from the future would end up in `gone`, and would put the IDs
+ * of all clients in doubt until that time (rule 9). */
+cake_hlc_t cake__plausible_time(const cake_registers_t *registers, cake_hlc_t timestamp, uint64_t tolerance_ms);
+
 void cake__acceptors_wanted(cake_registers_t *registers); /* keeper.c: a call has found none */
 
 #endif

@@ -1,5 +1,5 @@
 /* wire.h: what nodes send each other about registers. A call and its reply have a head, and then items or answers, for
- * any number of keys. Nodes of 0.1.0 have no such service, and are never called.
+ * any number of keys. Nodes of 0.1.0 have no such service.
  *
  * A register's *name* is its keyspace, a zero byte, and its key. */
 #ifndef CAKE_REGISTER_WIRE_H

@@ -32,24 +32,27 @@ bool cake__witness_hear(cake_registers_t *registers, cake__register_peer_t *peer
 }
 
 /* For each voter of the configuration. */
-void cake__witness_save(const cake_registers_t *registers, cake__buf_t *out)
+void cake__witness_save(const cake_registers_t *registers, const cake__progress_t *own, cake__buf_t *out)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
     for (unsigned i = 0; i < configuration->count; i++) {
         const cake__register_peer_t *peer =
             cake__map_get_u64(&registers->links->peers, configuration->voters[i].node_id);
-        cake__put_progress(out, peer != NULL ? &peer->heard : &(cake__progress_t){0});
+        if (configuration->voters[i].node_id == registers->node->id)
+            cake__put_progress(out, own);
+        else
+            cake__put_progress(out, peer != NULL ? &peer->heard : &(cake__progress_t){0});
     }
 }
 
-int cake__witness_load(cake_registers_t *registers, cake__reader_t *reader)
+int cake__witness_load(cake_registers_t *registers, cake__reader_t *reader, cake__progress_t *own)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
     for (unsigned i = 0; i < configuration->count; i++) {
         cake__register_peer_t *peer = cake__register_peer(registers, configuration->voters[i].node_id);
         if (peer == NULL)
             return CAKE_ENOMEM;
-        peer->heard = cake__get_progress(reader);
+        *(peer->node_id == registers->node->id ? own : &peer->heard) = cake__get_progress(reader);
     }
     return 0;
 }
