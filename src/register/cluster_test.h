@@ -2,7 +2,7 @@
 #ifndef CAKE_REGISTER_CLUSTER_TEST_H
 #define CAKE_REGISTER_CLUSTER_TEST_H
 
-#include "register/keeper.h"
+#include "register/registers.h"
 #include "store/cluster_test.h"
 
 #define PATIENCE_MS 6000u
@@ -49,7 +49,7 @@ static inline void open_registers(voting_t *voting, int id)
         make_disk(voting, id);
     assert_int_equal(cake_registers_open(voting->cluster.members[id].node, node->storage, &options, &node->registers),
                      0);
-    node->registers->keeper->repair.is_disabled = !voting->has_repair;
+    node->registers->is_repair_disabled = !voting->has_repair;
 }
 
 static inline void pass_ms(voting_t *voting, uint64_t ms)

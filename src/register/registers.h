@@ -48,6 +48,7 @@ struct cake_registers {
     cake__list_t locks;
     cake_registers_state_t counts;
 
+    bool is_repair_disabled; /* Tests set this member to keep the acceptors different (repair.h). */
     bool is_stopping;
     size_t pending; /* callbacks that are still to come: calls to other nodes, work on lanes, the service */
 };

@@ -36,7 +36,7 @@ static void pass_begin_if_due(cake_registers_t *registers)
     const uint64_t idle_ms = (cake__now_ns(registers->env) - repair->ended_ns) / CAKE_NS_PER_MS;
     if (idle_ms >= PERIOD_MS)
         repair->lagging |= own_voter_bit(registers);
-    if (repair->is_disabled || configuration->count < 2 || idle_ms < repair->pause_ms ||
+    if (registers->is_repair_disabled || configuration->count < 2 || idle_ms < repair->pause_ms ||
         (repair->lagging & keeper->alive) == 0 || !cake__is_quorum(configuration, keeper->alive))
         return;
     repair->pause_ms =

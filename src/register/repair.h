@@ -16,7 +16,6 @@ typedef struct cake__repair {
     uint64_t ended_ns;      /* This is when the last pass ended, or when the configuration changed. */
     uint64_t pause_ms;      /* The next pass begins at least this long after ended_ns. */
     bool is_running;        /* A pass has pages left. */
-    bool is_disabled;       /* Tests set this member to keep the acceptors different. */
 } cake__repair_t;
 
 /* The node has started, or has learned a new configuration. */
