@@ -111,7 +111,7 @@ static int open_env(const char *path, uint64_t map_bytes, unsigned flags, MDB_en
 {
     struct stat file;
     int code = open_with_map(path, map_bytes, flags, env);
-    if (code != ENOMEM || stat(path, &file) != 0)
+    if ((code != ENOMEM && code != EINVAL) || stat(path, &file) != 0) /* Valgrind refuses a large map with EINVAL. */
         return code;
     uint64_t small = ((uint64_t)file.st_size / CAKE__LMDB_MAP_BYTES + 1) * CAKE__LMDB_MAP_BYTES;
     return map_bytes == 0 || map_bytes > small ? open_with_map(path, small, flags, env) : code;

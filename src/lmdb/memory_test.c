@@ -7,7 +7,9 @@
 #include <stddef.h>
 
 #include <cmocka.h>
+#include <sys/mman.h>
 #include <sys/resource.h>
+#include <sys/syscall.h>
 
 #include "lmdb/lmdb.h"
 #include "disk/crash_test.h"
@@ -35,6 +37,16 @@ void *realloc(void *block, size_t size)
 {
     errno = ENOMEM;
     return crash_library_fails() ? NULL : __libc_realloc(block, size);
+}
+
+static size_t largest_map = SIZE_MAX;
+
+void *mmap(void *address, size_t len, int protection, int flags, int fd, off_t offset)
+{
+    if (len <= largest_map)
+        return (void *)syscall(SYS_mmap, address, len, protection, flags, fd, offset);
+    errno = EINVAL;
+    return MAP_FAILED;
 }
 
 #pragma GCC visibility pop
@@ -128,10 +140,25 @@ static void opens_where_a_large_map_is_refused(void **state)
     cake__test_dir_remove(&dir);
 }
 
+/* Valgrind reports EINVAL where the kernel reports ENOMEM. */
+static void opens_where_a_large_map_is_invalid(void **state)
+{
+    (void)state;
+    cake__test_dir_t dir;
+    cake_storage_t *storage = NULL;
+    cake__test_dir_make(&dir);
+    largest_map = CAKE__LMDB_MAP_BYTES;
+    int err = cake_lmdb_open(dir.path, NULL, &storage);
+    largest_map = SIZE_MAX;
+    assert_int_equal(err, 0);
+    cake_storage_close(storage);
+    cake__test_dir_remove(&dir);
+}
+
 int main(void)
 {
-    const struct CMUnitTest tests[] = {cmocka_unit_test(survives_failed_allocations_of_lmdb),
-                                       cmocka_unit_test(goes_on_without_address_space),
-                                       cmocka_unit_test(opens_where_a_large_map_is_refused)};
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(survives_failed_allocations_of_lmdb), cmocka_unit_test(goes_on_without_address_space),
+        cmocka_unit_test(opens_where_a_large_map_is_refused), cmocka_unit_test(opens_where_a_large_map_is_invalid)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
