@@ -278,6 +278,8 @@ static int fill_new(sqlite3 *db, const char *path, unsigned lane, unsigned lanes
         err = cake__sqlite_migrate(db, path, way);
     if (err == 0)
         err = cake__sqlite_exec(db, about, log);
+    if (err == 0)
+        err = cake__sqlite_count_add_column(db, way);
     return err != 0 ? err : cake__sqlite_exec(db, "PRAGMA journal_mode = WAL", log);
 }
 
@@ -291,6 +293,7 @@ int cake__sqlite_make(const char *dir, const char *path, unsigned lane, unsigned
         return CAKE_ETOOBIG;
     if (has_log(path)) /* SQLite would merge that log into the new file */
         return refuse(path, CAKE_ECORRUPT, "the file is missing, but its write-ahead log (-wal) exists", log);
+    cake__sqlite_count_remove(path);
     (void)unlink(draft); /* of an attempt that was cut short */
     int err = cake__file_make(draft, log);
     if (err != 0)
@@ -373,5 +376,12 @@ int cake__sqlite_open_file(const char *path, unsigned lane, unsigned *lanes, con
     int err = cake__sqlite_connect(path, way, db);
     if (err == 0)
         err = recognise(*db, path, way);
-    return err != 0 ? err : check_lane(*db, path, lane, lanes, way);
+    if (err == 0)
+        err = check_lane(*db, path, lane, lanes, way);
+    if (err == 0)
+        err = cake__sqlite_check_complete(*db, path, way);
+    /* A checkpoint would delete the damaged log, and fill a truncated file with zeros that the next start accepts. */
+    if (err == CAKE_ECORRUPT && *db != NULL && has_log(path))
+        (void)sqlite3_db_config(*db, SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, 1, NULL);
+    return err;
 }

@@ -6,6 +6,7 @@
  *   schema.c   making, recognising and migrating a file     write.c   a lane's writer: one transaction per batch
  *   log.c      commits in one write, room for the files     read.c    pooled connections for readers
  *   sqlite.c   opening and closing the storage, check, backup
+ *   damage.c   detecting lost commits and missing pages
  *
  * Threads: a writer belongs to its lane's thread. A reader connection is taken from the lane's pool by one thread at a
  * time. `names` is shared. */
@@ -92,6 +93,13 @@ typedef struct cake__sqlite_log {
     uint8_t bytes[CAKE__SQLITE_GATHERED_BYTES];
 } cake__sqlite_log_t;
 
+/* The writer counts its durable commits, so that a loss can be detected (damage.c). */
+typedef struct cake__sqlite_count {
+    sqlite3_stmt *increment; /* If this is NULL, the lane does not count, and the other members are unused. */
+    int64_t value;
+    int fd; /* This is the count file, or -1. */
+} cake__sqlite_count_t;
+
 typedef struct cake__sqlite_lane {
     struct cake__sqlite *storage;
     unsigned number;
@@ -105,6 +113,7 @@ typedef struct cake__sqlite_lane {
     sqlite3_file *file; /* the database's, as the writer has it open */
     int64_t room_pages; /* that the database's file has room for; 0: not known since the last merge */
     cake__sqlite_log_t log;
+    cake__sqlite_count_t count;
     cake__reserve_t reserve;
     atomic_uint_fast64_t commits; /* counts when one begins and when it ends: odd while one is under way */
     cake__lock_t pool_lock;
@@ -208,6 +217,17 @@ void cake__sqlite_log_expect(cake__sqlite_lane_t *lane, bool makes_room);
 void cake__sqlite_log_done(cake__sqlite_lane_t *lane, int err); /* err: of COMMIT */
 int64_t cake__sqlite_log_bytes(cake__sqlite_lane_t *lane);      /* the size of its file */
 void cake__sqlite_log_unmerge(cake__sqlite_lane_t *lane);       /* the next merge begins with the first page */
+
+/* ---- damage.c ---------------------------------------------------------------------------------------------------- */
+
+/* Returns CAKE_ECORRUPT if the database has lost commits or pages. After any error, the caller must close db. */
+int cake__sqlite_check_complete(sqlite3 *db, const char *path, const cake__sqlite_way_t *way);
+int cake__sqlite_count_add_column(sqlite3 *db, const cake__sqlite_way_t *way);
+int cake__sqlite_count_open(cake__sqlite_lane_t *lane);
+int cake__sqlite_count_increment(cake__sqlite_lane_t *lane); /* Call this inside each transaction. */
+void cake__sqlite_count_save(cake__sqlite_lane_t *lane);     /* Call this after the transaction has committed. */
+void cake__sqlite_count_close(cake__sqlite_lane_t *lane);
+void cake__sqlite_count_remove(const char *database); /* Call this before creating a database at that path. */
 
 /* ---- read.c ------------------------------------------------------------------------------------------------------ */
 void cake__sqlite_readers_init(cake__sqlite_lane_t *lane);

@@ -492,7 +492,7 @@ static void the_log_starts_over_after_many_commits_of_one_page(void **state)
         const cake_meta_write_t meta = {cake__slice_str("count"), cake__slice(&i, sizeof i)};
         assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.metas = &meta, .meta_count = 1}), 0);
     }
-    assert_int_equal(lane->wal_pages, 10);
+    assert_int_equal(lane->wal_pages, 2 * 10); /* The second page holds the commit count. */
     cake_storage_close(storage);
     cake__test_dir_remove(&dir);
 }

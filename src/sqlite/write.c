@@ -221,6 +221,8 @@ static int commit_batch(cake__sqlite_lane_t *lane, const cake_batch_t *batch, bo
         err = write_rows(lane, batch, &has_new_names);
     if (err == 0)
         err = write_metas(lane, batch);
+    if (err == 0)
+        err = cake__sqlite_count_increment(lane);
     if (err == 0) {
         cake__sqlite_log_expect(lane, !only_removes);
         atomic_fetch_add(&lane->commits, 1);
@@ -263,6 +265,7 @@ int cake__sqlite_write(cake_storage_t *storage, const cake_batch_t *batch)
     err = write_batch(lane, batch);
     if (err != 0)
         return err;
+    cake__sqlite_count_save(lane);
     lane->synced_commits += !sqlite->is_relaxed;
     if (lane->wal_pages >= lane->checkpoint_at || lane->synced_commits >= CAKE__SQLITE_CHECKPOINT_COMMITS)
         (void)checkpoint(lane, usual_mode(lane));
@@ -309,6 +312,8 @@ int cake__sqlite_writer_open(cake__sqlite_lane_t *lane)
     if (err == 0)
         err = cake__sqlite_number(lane->db, "PRAGMA page_size", &lane->page_bytes);
     if (err == 0)
+        err = cake__sqlite_count_open(lane);
+    if (err == 0)
         err = cake__sqlite_prepare(lane->db, texts, CAKE__WRITE_STATEMENTS, lane->statements, log);
     lane->checkpoint_at = lane->storage->checkpoint_pages;
     sqlite3_wal_hook(lane->db, note_wal_pages, lane);
@@ -323,6 +328,7 @@ void cake__sqlite_writer_close(cake__sqlite_lane_t *lane)
 {
     for (size_t i = 0; i < CAKE__WRITE_STATEMENTS; i++)
         sqlite3_finalize(lane->statements[i]);
+    cake__sqlite_count_close(lane);
     sqlite3_close(lane->db);
     lane->db = NULL;
 }
