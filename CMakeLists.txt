@@ -54,7 +54,16 @@ cake_needs(LUA core "liblua5.1-0-dev;lua-cjson-dev;lua-bitop-dev" lua5.1-cjson l
 cake_needs(SQLITE sqlite libsqlite3-dev sqlite3)
 cake_needs(LMDB lmdb liblmdb-dev lmdb)
 if(CAKE_PROGRAMS)
-  cake_needs(HTTP_PARSER programs libhttp-parser-dev)
+  # http-parser is unmaintained, but Debian 12 does not have its successor llhttp.
+  if(PKG_CONFIG_FOUND)
+    pkg_check_modules(CAKE_LLHTTP QUIET libllhttp>=9.2)
+  endif()
+  if(CAKE_LLHTTP_FOUND)
+    cake_needs(HTTP_PARSER programs libllhttp-dev libllhttp)
+    target_compile_definitions(cake_needs_HTTP_PARSER INTERFACE HAVE_LLHTTP)
+  else()
+    cake_needs(HTTP_PARSER programs libhttp-parser-dev)
+  endif()
   cake_needs(JANSSON programs libjansson-dev jansson)
   cake_needs(ZLIB programs zlib1g-dev zlib)
   if(CAKE_JEMALLOC AND NOT CAKE_SANITIZE) # Sanitizers have allocators of their own.

@@ -29,13 +29,45 @@ static const char *date_of(worker_t *worker)
     return worker->date;
 }
 
+/* The reason phrase is optional (RFC 9112, 4), so a status that is not listed has none. */
+static const char *reason_of(unsigned status)
+{
+    static const struct {
+        unsigned status;
+        const char *reason;
+    } reasons[] = {
+        {200, "OK"},
+        {304, "Not Modified"},
+        {400, "Bad Request"},
+        {401, "Unauthorized"},
+        {403, "Forbidden"},
+        {404, "Not Found"},
+        {405, "Method Not Allowed"},
+        {409, "Conflict"},
+        {412, "Precondition Failed"},
+        {413, "Payload Too Large"},
+        {414, "URI Too Long"},
+        {431, "Request Header Fields Too Large"},
+        {500, "Internal Server Error"},
+        {501, "Not Implemented"},
+        {503, "Service Unavailable"},
+        {504, "Gateway Timeout"},
+        {505, "HTTP Version Not Supported"},
+        {507, "Insufficient Storage"},
+    };
+    for (size_t i = 0; i < sizeof(reasons) / sizeof(reasons[0]); i++)
+        if (reasons[i].status == status)
+            return reasons[i].reason;
+    return "";
+}
+
 static void write_head(httpd_connection_t *connection, const httpd_answer_t *answer)
 {
     text_t *text = &connection->out.text;
     text_add(text, "HTTP/1.1 ");
     add_number(text, answer->status);
     text_add(text, " ");
-    text_add(text, http_status_str((enum http_status)answer->status));
+    text_add(text, reason_of(answer->status));
     text_add(text, "\r\n");
     text_add(text, date_of(connection->worker));
     for (size_t i = 0; i < answer->header_count; i++) {
@@ -53,7 +85,9 @@ static void write_head(httpd_connection_t *connection, const httpd_answer_t *ans
         add_number(text, answer->body.len);
         text_add(text, "\r\n\r\n");
     } else {
-        text_add(text, connection->parser.is_old ? "\r\n" : "Transfer-Encoding: chunked\r\n\r\n");
+        /* Python's client would wait for the chunks of a 304 response. */
+        text_add(text,
+                 connection->parser.is_old || answer->status == 304 ? "\r\n" : "Transfer-Encoding: chunked\r\n\r\n");
     }
 }
 
@@ -62,7 +96,7 @@ httpd_next_t httpd_answer(httpd_connection_t *connection, const httpd_answer_t *
     const parser_t *parser = &connection->parser;
     outgoing_t *out = &connection->out;
     assert(connection->stage != STAGE_ANSWER && !connection->is_suspended && out->text.len == 0);
-    bool is_head = parser->stage != PARSER_REFUSED && strcmp(httpd_method(connection), "HEAD") == 0;
+    bool is_head = parser->target_at != 0 && !parser->head.failed && strcmp(httpd_method(connection), "HEAD") == 0;
     bool has_body = !is_head && answer->status != 304;
     out->is_last = answer->is_last || !parser->keeps_alive || connection->stage != STAGE_FINISH ||
                    (answer->stream != NULL && parser->is_old);

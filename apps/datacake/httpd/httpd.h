@@ -1,4 +1,4 @@
-/* httpd.h: HTTP/1.1 connections, below the routes of the server: libuv waits, http-parser reads, OpenSSL encrypts.
+/* httpd.h: HTTP/1.1 connections, below the routes of the server: libuv waits, parser.c reads, OpenSSL encrypts.
  *
  *   listener.c    takes connections, up to a limit, and gives each to the worker that has the fewest
  *   worker.c      a thread with a loop; all that happens to a connection happens there

@@ -1,6 +1,7 @@
 /* parser.c: see parser.h. */
 #include "httpd/parser.h"
 
+#include <ctype.h>
 #include <string.h>
 #include <strings.h>
 
@@ -11,7 +12,7 @@
 #define ONE_LENGTH  "ambiguous body length; send either one Content-Length header or Transfer-Encoding: chunked"
 #define BAD_CHUNKS  "malformed chunked encoding in the request body"
 
-/* Returns what makes http-parser stop. */
+/* Returns what makes the library stop. */
 static int refuse(parser_t *parser, unsigned status, const char *why)
 {
     if (parser->stage != PARSER_REFUSED) {
@@ -29,6 +30,28 @@ static int keep(parser_t *parser, const char *data, size_t len)
                                             : refuse(parser, 431, "the headers are too long");
     text_append(&parser->head, data, len);
     return parser->head.failed ? refuse(parser, 503, "out of memory; try again") : 0;
+}
+
+static size_t frame(parser_t *parser, const char *data, size_t len);
+
+static bool is_space(char c)
+{
+    return c == ' ' || c == '\t';
+}
+
+static bool is_control(char c)
+{
+    return ((unsigned char)c < ' ' && c != '\t') || c == 0x7f;
+}
+
+static bool is_alphanumeric_or(char c, const char *others)
+{
+    return ((c | ' ') >= 'a' && (c | ' ') <= 'z') || (c >= '0' && c <= '9') || (c != 0 && strchr(others, c) != NULL);
+}
+
+static bool is_token(char c)
+{
+    return is_alphanumeric_or(c, "-!#$%&'*+.^_`|~");
 }
 
 /* ---- headers ----------------------------------------------------------------------------------------------------- */
@@ -56,54 +79,70 @@ const char *parser_header(const parser_t *parser, const char *name)
     return NULL;
 }
 
-static int end_value(parser_t *parser)
+/* Passes a header, "name:value", to the library if the header determines the length of the body. http-parser would
+ * mistake other names, such as Transfer-Encoding2, for these names. */
+static void frame_field(parser_t *parser, const char *field, size_t len)
 {
-    text_t *head = &parser->head;
-    while (head->data[head->len - 1] == ' ' || head->data[head->len - 1] == '\t') /* a zero is before the value */
-        head->len--;
-    parser->is_in_value = false;
-    return keep(parser, "", 1);
-}
-
-static int on_name(http_parser *framing, const char *data, size_t len)
-{
-    parser_t *parser = framing->data;
-    if (parser->stage != PARSER_HEADERS)
-        return 0; /* trailers mean nothing here */
-    if (parser->header_count == 0 || parser->is_in_value) {
-        if (parser->header_count == PARSER_HEADERS_MAX)
-            return refuse(parser, 431, "there are too many headers");
-        if (parser->is_in_value && end_value(parser) != 0)
-            return -1;
-        parser->headers[parser->header_count].at = (uint16_t)parser->head.len;
-        parser->headers[parser->header_count++].name_len = 0;
+    static const char length[] = "Content-Length:", coding[] = "Transfer-Encoding:";
+    if (strncasecmp(field, length, sizeof(length) - 1) == 0 || strncasecmp(field, coding, sizeof(coding) - 1) == 0) {
+        frame(parser, field, len);
+        frame(parser, "\r\n", 2);
     }
-    if (memchr(data, ' ', len) != NULL) /* "Content-Length : 5", which some take for a length (RFC 9112, 5.1) */
-        return refuse(parser, 400, "a header name contains a space");
-    parser->headers[parser->header_count - 1].name_len += (uint16_t)len;
-    return keep(parser, data, len);
 }
 
-static int on_value(http_parser *framing, const char *data, size_t len)
+/* Completes the header at the end of the head, and removes the whitespace around its value (RFC 9112, 5.1). */
+static int end_field(parser_t *parser)
 {
-    parser_t *parser = framing->data;
-    if (parser->stage != PARSER_HEADERS)
-        return 0;
-    if (!parser->is_in_value && keep(parser, "", 1) != 0)
-        return -1;
-    parser->is_in_value = true;
-    return memchr(data, 0, len) != NULL ? refuse(parser, 400, NO_HTTP) : keep(parser, data, len);
+    char *name = parser->head.data + parser->field_at, *end = parser->head.data + parser->head.len, *colon = name;
+    while (is_token(*colon)) /* A text ends with a zero. */
+        colon++;
+    if (colon == name || *colon != ':') /* Some proxies take "Content-Length : 5" for a length. */
+        return refuse(parser, 400, *colon == ' ' ? "a header name contains a space" : NO_HTTP);
+    const char *value = colon + 1;
+    while (is_space(*value))
+        value++;
+    while (end > value && is_space(end[-1]))
+        end--;
+    char *to = colon + 1;
+    for (; value < end; *to++ = *value++)
+        if (is_control(*value))
+            return refuse(parser, 400, NO_HTTP);
+    frame_field(parser, name, (size_t)(to - name));
+    *colon = 0;
+    parser->headers[parser->header_count].at = (uint16_t)parser->field_at;
+    parser->headers[parser->header_count++].name_len = (uint16_t)(colon - name);
+    parser->head.len = (size_t)(to - parser->head.data);
+    parser->field_at = parser->head.len + 1;
+    return parser->stage == PARSER_REFUSED ? -1 : keep(parser, "", 1);
+}
+
+static bool has_connection_option(const parser_t *parser, const char *option)
+{
+    for (size_t i = 0; i < parser->header_count; i++) {
+        if (!is_named(parser, i, cake_slice_str("Connection")))
+            continue;
+        for (const char *at = value_at(parser, i); *at != 0; at += strspn(at, ", \t")) {
+            size_t len = strcspn(at, ", \t");
+            if (len == strlen(option) && strncasecmp(at, option, len) == 0)
+                return true;
+            at += len;
+        }
+    }
+    return false;
+}
+
+static bool is_host(const char *value)
+{
+    while (is_alphanumeric_or(*value, ".:-[]_~%!$&'()*+,;="))
+        value++;
+    return *value == 0;
 }
 
 /* A proxy in front of this server may go by the other of two lengths or hosts, and see other requests than it does. */
-static int on_head(http_parser *framing)
+static int on_head(framing_t *framing)
 {
     parser_t *parser = framing->data;
     unsigned hosts = 0, lengths = 0;
-    if (parser->header_count > 0 && !parser->is_in_value)
-        return refuse(parser, 400, NO_HTTP);
-    if (parser->header_count > 0 && end_value(parser) != 0)
-        return -1;
     for (size_t i = 0; i < parser->header_count; i++) {
         bool is_coding = is_named(parser, i, cake_slice_str("Transfer-Encoding"));
         hosts += is_named(parser, i, cake_slice_str("Host"));
@@ -114,16 +153,19 @@ static int on_head(http_parser *framing)
     }
     if (hosts > 1 || (hosts == 0 && !parser->is_old))
         return refuse(parser, 400, ONE_HOST);
-    /* http-parser goes by Proxy-Connection, too; who sends only that waits for the end of the connection. */
+    if (hosts == 1 && !is_host(parser_header(parser, "Host")))
+        return refuse(parser, 400, "the Host header contains an invalid character");
     parser->keeps_alive =
-        http_should_keep_alive(framing) != 0 && (!parser->is_old || parser_header(parser, "Connection") != NULL);
+        !has_connection_option(parser, "close") && (!parser->is_old || has_connection_option(parser, "keep-alive"));
+    if (parser->is_old && parser->chunks.are_there) /* An HTTP/1.0 proxy does not know chunks (RFC 9112, 6.1). */
+        parser->keeps_alive = false;
     parser->stage = PARSER_BODY;
     return 0;
 }
 
 /* ---- the body ---------------------------------------------------------------------------------------------------- */
 
-static int on_body(http_parser *framing, const char *data, size_t len)
+static int on_body(framing_t *framing, const char *data, size_t len)
 {
     parser_t *parser = framing->data;
     if (parser->body_len == 0)
@@ -134,57 +176,99 @@ static int on_body(http_parser *framing, const char *data, size_t len)
     return 0;
 }
 
-static int on_chunk(http_parser *framing)
+static int on_chunk(framing_t *framing)
 {
     parser_t *parser = framing->data;
     parser->chunks.left = framing->content_length;
+    parser->chunks.state = parser->chunks.left > 0 ? CHUNK_DATA_END : CHUNK_TRAILER_START;
     return 0;
 }
 
-static int on_whole(http_parser *framing)
+static int on_whole(framing_t *framing)
 {
     parser_t *parser = framing->data;
     parser->stage = PARSER_WHOLE;
-    http_parser_pause(framing, 1);
-    return 0;
+    return framing_pause(framing);
 }
+
+static const framing_callbacks_t callbacks = {
+    .on_headers_complete = on_head, .on_body = on_body, .on_chunk_header = on_chunk, .on_message_complete = on_whole};
 
 static size_t frame(parser_t *parser, const char *data, size_t len)
 {
-    static const http_parser_settings settings = {.on_header_field = on_name,
-                                                  .on_header_value = on_value,
-                                                  .on_headers_complete = on_head,
-                                                  .on_body = on_body,
-                                                  .on_chunk_header = on_chunk,
-                                                  .on_message_complete = on_whole};
-    size_t taken = http_parser_execute(&parser->framing, &settings, data, len);
-    enum http_errno err = HTTP_PARSER_ERRNO(&parser->framing);
-    if (err == HPE_UNEXPECTED_CONTENT_LENGTH || err == HPE_INVALID_CONTENT_LENGTH)
-        refuse(parser, 400, ONE_LENGTH);
-    else if (err != HPE_OK && err != HPE_PAUSED)
-        refuse(parser, err == HPE_HEADER_OVERFLOW ? 431 : 400, parser->stage == PARSER_BODY ? BAD_CHUNKS : NO_HTTP);
-    return taken;
+    int err = framing_execute(&parser->framing, &callbacks, data, &len);
+    if (err != HPE_OK && err != HPE_PAUSED) /* The syntax of the headers has been checked, but not their meaning. */
+        refuse(parser, 400, parser->stage == PARSER_BODY ? BAD_CHUNKS : ONE_LENGTH);
+    return len;
 }
 
-/* A line may end with a bare newline, but not behind an extension: a proxy may take that for a part of it. */
+static chunk_state_t next_chunk_state(chunk_state_t state, char c)
+{
+    if (is_control(c))
+        return CHUNK_INVALID;
+    if (state == CHUNK_SIZE && isxdigit((unsigned char)c)) /* http-parser would read any byte above 127 as 0. */
+        return CHUNK_SIZE;
+    switch (state) {
+    case CHUNK_SIZE:
+    case CHUNK_SPACE:
+        return c == ';' ? CHUNK_EXTENSION : is_space(c) ? CHUNK_SPACE : CHUNK_INVALID;
+    case CHUNK_EXTENSION:
+        return c == '"' ? CHUNK_QUOTED : CHUNK_EXTENSION;
+    case CHUNK_QUOTED:
+        return c == '"' ? CHUNK_EXTENSION : c == '\\' ? CHUNK_ESCAPED : CHUNK_QUOTED;
+    case CHUNK_ESCAPED:
+        return CHUNK_QUOTED;
+    case CHUNK_TRAILER_START:
+        return is_token(c) ? CHUNK_TRAILER_NAME : CHUNK_INVALID;
+    case CHUNK_TRAILER_NAME:
+        return c == ':' ? CHUNK_TRAILER_VALUE : is_token(c) ? CHUNK_TRAILER_NAME : CHUNK_INVALID;
+    case CHUNK_TRAILER_VALUE:
+        return CHUNK_TRAILER_VALUE;
+    default:
+        return CHUNK_INVALID;
+    }
+}
+
+static void end_chunk_line(parser_t *parser)
+{
+    switch (parser->chunks.state) {
+    case CHUNK_SIZE:
+    case CHUNK_EXTENSION:
+    case CHUNK_DATA_END:
+    case CHUNK_TRAILER_START:
+        parser->chunks.state = CHUNK_SIZE; /* After a size, on_chunk sets another state. */
+        frame(parser, "\r\n", 2);
+        break;
+    case CHUNK_TRAILER_VALUE:
+        parser->chunks.state = CHUNK_TRAILER_START;
+        break;
+    default:
+        parser->chunks.state = CHUNK_INVALID;
+    }
+}
+
+/* Extensions and trailers are discarded. Every line must end with CRLF: a proxy that reads a bare newline differently
+ * would disagree with this server about where the next request starts. */
 static size_t take_chunks(parser_t *parser, const char *data, size_t len)
 {
     chunks_t *chunks = &parser->chunks;
     if (chunks->left > 0) {
         len = len < chunks->left ? len : (size_t)chunks->left;
         chunks->left -= len;
-        chunks->is_behind = true;
+        chunks->overhead = 0;
         return frame(parser, data, len);
     }
-    if (*data == '\n' && (parser->has_return || !chunks->has_extension)) {
-        *chunks = (chunks_t){.are_there = true};
-        frame(parser, "\r\n", 2);
-    } else if (*data == '\n' || (chunks->is_behind && *data != '\r')) {
-        refuse(parser, 400, BAD_CHUNKS);
+    if (++chunks->overhead > PARSER_HEAD_MAX) {
+        refuse(parser, 431, "the chunk extensions or trailers are too long");
+    } else if (parser->has_return) {
+        end_chunk_line(parser);
     } else if (*data != '\r') {
-        chunks->has_extension |= *data == ';';
-        frame(parser, data, 1);
+        chunks->state = next_chunk_state(chunks->state, *data);
+        if (chunks->state == CHUNK_SIZE)
+            frame(parser, data, 1);
     }
+    if (chunks->state == CHUNK_INVALID)
+        refuse(parser, 400, BAD_CHUNKS);
     parser->has_return = *data == '\r';
     return 1;
 }
@@ -209,7 +293,8 @@ static void cut_line(parser_t *parser, char *line, size_t len)
     parser->target_at = (uint16_t)(before_target + 1 + strspn(before_target + 1, " ") - line);
     parser->is_old = line[len - 1] == '0';
     parser->stage = PARSER_HEADERS;
-    const char *like_it = parser->is_old ? "PUT / HTTP/1.0\n" : "PUT / HTTP/1.1\n";
+    parser->field_at = parser->head.len;
+    const char *like_it = parser->is_old ? "PUT / HTTP/1.0\r\n" : "PUT / HTTP/1.1\r\n";
     frame(parser, like_it, strlen(like_it));
 }
 
@@ -240,21 +325,38 @@ void parser_begin(parser_t *parser)
     text_clear(&parser->head);
     parser->stage = PARSER_LINE;
     parser->header_count = 0;
-    parser->is_in_value = parser->has_return = parser->is_old = parser->keeps_alive = false;
+    parser->target_at = 0;
+    parser->is_mid_line = parser->has_return = parser->is_old = parser->keeps_alive = false;
     parser->chunks = (chunks_t){0};
-    http_parser_init(&parser->framing, HTTP_REQUEST);
+    framing_init(&parser->framing, &callbacks);
     parser->framing.data = parser;
 }
 
-/* A line at most, so that http-parser stops before the body. It would take any byte behind a return for a newline. */
+/* Consumes the text of a line, or one byte of its ending. A header is complete only when the next line starts, because
+ * a line that starts with whitespace continues the value (RFC 9112, 5.2). */
 static size_t take_header(parser_t *parser, const char *data, size_t len)
 {
-    len = line_len(data, len);
-    const char *stray = memchr(data, '\r', len - 1);
-    if (stray != NULL && stray[1] != '\n')
-        len = (size_t)(stray + 1 - data);
-    parser->has_return = data[len - 1] == '\r';
-    return frame(parser, data, len);
+    bool follows_field = !parser->is_mid_line && parser->head.len > parser->field_at;
+    if (follows_field && !is_space(*data) && end_field(parser) != 0)
+        return 1;
+    parser->has_return = *data == '\r';
+    if (*data == '\r')
+        return 1;
+    if (*data == '\n') {
+        if (!parser->is_mid_line)
+            frame(parser, "\r\n", 2);
+        parser->is_mid_line = false;
+        return 1;
+    }
+    size_t text_len = 1;
+    while (text_len < len && data[text_len] != '\r' && data[text_len] != '\n')
+        text_len++;
+    parser->is_mid_line = true;
+    if (parser->header_count == PARSER_HEADERS_MAX)
+        refuse(parser, 431, "there are too many headers");
+    else
+        keep(parser, data, text_len);
+    return text_len;
 }
 
 static size_t take(parser_t *parser, const char *data, size_t len)

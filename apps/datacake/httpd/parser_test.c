@@ -15,8 +15,8 @@ static const struct {
 } rows[] = {
     {PUT "Content-Length: 2\r\n\r\nab\r\nGET /b HTTP/1.0\n\n", "PUT /a Host=h Content-Length=2 [ab];GET /b []."},
     {CHUNKED "2;x=y\r\nab\r\n1\r\nc\r\n0\r\nHost: other\r\n\r\n", "PUT /a Host=h Transfer-Encoding=chunked [abc];"},
-    {CHUNKED "2\nab\n1\r\n\r\r\n0\n\n", "PUT /a Host=h Transfer-Encoding=chunked [ab\r];"},
-    {CHUNKED "1\r\na\n10\r\n\n123456789abcdef\r\n0\r\n\r\n",
+    {CHUNKED "2\r\nab\r\n1\r\n\r\r\n0\r\n\r\n", "PUT /a Host=h Transfer-Encoding=chunked [ab\r];"},
+    {CHUNKED "1\r\na\r\n10\r\n\n123456789abcdef\r\n0\r\n\r\n",
      "PUT /a Host=h Transfer-Encoding=chunked [a\n123456789abcdef];"},
     {"GET  /a\tb c HTTP/1.0\r\nProxy-Connection: keep-alive\r\n\r\n", "GET /a\tb c Proxy-Connection=keep-alive []."},
     {PUT "A:\r\nB: \t b c \t\r\nC:\r\n\r\n", "PUT /a Host=h A= B=b c C= [];"},
@@ -40,6 +40,34 @@ static const struct {
     {CHUNKED "2\r\nabcd0\r\n\r\n", "400"},
     {CHUNKED "2\rxab\r\n0\r\n\r\n", "400"},
     {CHUNKED "2;x\nab\r\ncd\r\n0\r\n\r\n", "400"},
+    {CHUNKED "2\nab\r\n0\r\n\r\n", "400"},
+    {CHUNKED "2\r\nab\n0\r\n\r\n", "400"},
+    {CHUNKED "0\r\n\n", "400"},
+    {CHUNKED "2 junk\r\nab\r\n0\r\n\r\n", "400"},
+    {CHUNKED "2 \r\nab\r\n0\r\n\r\n", "400"},
+    {CHUNKED ";x\r\n\r\n", "400"},
+    {CHUNKED "2;x=\"\r\nab\r\n0\r\n\r\n", "400"},
+    {CHUNKED "2;x=\x01\r\nab\r\n0\r\n\r\n", "400"},
+    {CHUNKED "10000000000000002\r\nab\r\n0\r\n\r\n", "400"},
+    {CHUNKED "0\r\nGET / HTTP/1.1\r\n\r\n", "400"},
+    {CHUNKED "2\t; x = \"\\\";\"\r\nab\r\n0\r\nContent-Length: x\r\n\r\n",
+     "PUT /a Host=h Transfer-Encoding=chunked [ab];"},
+    {"PUT /a HTTP/1.0\r\nTransfer-Encoding: chunked\r\nConnection: keep-alive\r\n\r\n0\r\n\r\n" PUT "\r\n",
+     "PUT /a Transfer-Encoding=chunked Connection=keep-alive []."},
+    {PUT "Content-Length:\t2\t\r\n\r\nab", "PUT /a Host=h Content-Length=2 [ab];"},
+    {PUT "Transfer-Encoding: Chunked\t\r\n\r\n1\r\na\r\n0\r\n\r\n", "PUT /a Host=h Transfer-Encoding=Chunked [a];"},
+    {PUT "Connection: ,\tclose\t,b\r\n\r\n", "PUT /a Host=h Connection=,\tclose\t,b []."},
+    {PUT "Transfer-Encoding2: chunked\r\n\r\n", "PUT /a Host=h Transfer-Encoding2=chunked [];"},
+    {CHUNKED "\xff\r\n\r\n", "400"},
+    {PUT "Connection: Upgrade\r\nUpgrade: h2c\r\n\r\n" PUT "\r\n",
+     "PUT /a Host=h Connection=Upgrade Upgrade=h2c [];PUT /a Host=h [];"},
+    {PUT "Content-Length:\r\n\r\n", "400"},
+    {PUT "Content-Length: 1\r\n 1\r\n\r\n", "400"},
+    {PUT "A: a\x01\r\n\r\n", "400"},
+    {PUT ": a\r\n\r\n", "400"},
+    {"GET / HTTP/1.1\r\n Host: h\r\n\r\n", "400"},
+    {"GET / HTTP/1.1\r\nHost: a@b/c\r\n\r\n", "400"},
+    {"GET / HTTP/1.1\r\nHost: [::1]:80\r\n\r\n", "GET / Host=[::1]:80 [];"},
     {"GET / HTTP/1.1\r\n\r\n", "400"},
     {"GET /\r\n", "400"},
     {"\x16\x03\x01", "400"},
@@ -79,6 +107,7 @@ static void a_head_has_limits(void **state)
     expect_many(PUT "A: ", "a", PARSER_HEAD_MAX, "431");
     expect_many(PUT, "A: a\r\n", PARSER_HEADERS_MAX - 1, "");
     expect_many(PUT, "A: a\r\n", PARSER_HEADERS_MAX, "431");
+    expect_many(CHUNKED "1;", "a", PARSER_HEAD_MAX, "431");
     expect_many(CHUNKED "0\r\n", "A: a\r\n", PARSER_HEAD_MAX, "431");
 }
 
