@@ -697,6 +697,58 @@ def test_sql_shows_plain_values_of_what_is_there(cluster):
     wait_for("the end of a document", lambda: listed("books") == [("long", b"1"), ("stays", b"3")])
 
 
+def test_no_write_ignores_a_condition_or_a_range(cluster):
+    node = cluster.add("--storage", "memory")
+    wait_for("acceptors", lambda: node.ask("PUT", "/acceptors", '{"ids":[1]}').status == 200)
+    paths = ("/kv/a/k", "/counters/a/c", "/maps/a/m/f", "/sorted/a/z/f", "/registers/a/r")
+    for path in paths:
+        assert node.ask("PATCH", path + "?ttl=100", None, {"If-Match": "*"}).status in (404, 412), path
+        assert node.ask("PUT", path, b"12").status == 200
+        assert node.ask("PUT", path, b"3", {"Content-Range": "bytes 1-1/2"}).status == 400, path
+    for condition in ({"If-Match": '"2020-11-22T10:20:30.123Z+0042"'}, {"If-None-Match": "*"}):
+        for path in (*paths, "/kv/a", "/maps/a/m", "/sets/a/s", "/sorted/a/z", "/lists/a/l", "/verify"):
+            for method, query, body in (("PUT", "", b"7"), ("POST", "", None), ("PATCH", "?ttl=100", None), ("DELETE", "", None)):
+                assert node.ask(method, path + query, body, condition).status in (400, 405, 409, 412), (method, path)
+    for path in paths:
+        assert b"12" in node.ask("GET", path).body
+        assert node.ask("PATCH", path + "?ttl=100", None, {"If-Match": "*"}).status == 200, path
+    assert node.ask("POST", "/locks/l?lease=100", None, {"If-Match": "*"}).status == 400
+    assert node.ask("POST", "/locks/l?lease=100", None, {"If-None-Match": "*"}).status == 200
+
+
+def test_reads_evaluate_conditions(cluster):
+    node = cluster.add("--storage", "memory")
+    wait_for("acceptors", lambda: node.ask("PUT", "/acceptors", '{"ids":[1]}').status == 200)
+    for path in ("/kv/a/k", "/maps/a/m/f", "/registers/a/r"):
+        assert node.ask("GET", path, None, {"If-Match": '"1"'}).status == 404
+        assert node.ask("PUT", path, b"1").status == 200
+        tags = '"1", ' + node.ask("GET", path).headers["ETag"]
+        assert node.ask("GET", path, None, {"If-Match": tags}).status == 200, path
+        assert node.ask("GET", path, None, {"If-None-Match": tags}).status == 304, path
+    for path in ("/kv/a/k", "/registers/a/r", "/kv/a", "/watch/a", "/status"):
+        answer = node.ask("GET", path, None, {"If-Match": '"1"', "If-None-Match": "*"})
+        assert (answer.status, answer.code) == (412, "conflict"), path
+        assert node.ask("GET", path, None, {"If-None-Match": "*"}).status == 304, path
+    assert node.ask("GET", "/kv/a/k", None, {"If-Match": f'"{node.get("a", "k").stamp}"'}).status == 200
+
+
+def test_refusals_follow_the_standard(cluster):
+    node = cluster.add("--storage", "memory")
+    for method in ("POST", "PATCH"):
+        assert node.ask(method, "/maps/a/m/f").headers["Allow"] == "GET, HEAD, PUT, DELETE, PATCH"
+        assert node.ask(method, "/maps/a/m").headers["Allow"] == "GET, HEAD, DELETE, PATCH"
+    with node.connect() as connection, connection.makefile("rb") as answers:
+        connection.sendall(b"HEAD / HTTP/1.1\r\n\r\n")
+        text = answers.read()
+    assert text.startswith(b"HTTP/1.1 400 Bad Request\r\n") and text.endswith(b"\r\n\r\n"), text
+
+
+def test_a_list_continues_only_after_a_position(cluster):
+    node = cluster.add("--storage", "memory")
+    for after, status in (("2", 400), ("first", 400), ("%", 400), ("", 200), ("%80" + "%01" * 8, 200)):
+        assert node.ask("GET", "/lists/a/l?after=" + after).status == status, after
+
+
 def test_bulk_writes_take_no_conditions(cluster):
     node = cluster.add("--storage", "memory")
     assert node.put("books", "x", b"1").status == 200

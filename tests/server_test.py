@@ -445,7 +445,7 @@ def test_bad_requests_get_the_right_status(cluster):
     answer = node.ask("PUT", "/kv/books/x", pieces, {"Transfer-Encoding": "chunked"})
     assert (answer.status, answer.code) == (413, "too_large")
     assert node.ask("GET", "/kv/books").body == b""
-    assert node.ask("PATCH", "/kv/books/x").headers["Allow"] == "GET, HEAD, PUT, POST, DELETE"
+    assert node.ask("PATCH", "/kv/books/x").headers["Allow"] == "GET, HEAD, PUT, POST, DELETE, PATCH"
     assert node.put("books", "x", b"1" * (1 << 20)).status == 200
     assert node.put("b\u00fccher/sub", "x", b"").status == 200
     assert (node.get("b\u00fccher/sub", "x").status, node.get("b\u00fccher/sub", "x").body) == (200, b"")

@@ -70,16 +70,6 @@ static void add_stamp(request_t *request, httpd_answer_t *response, cake_hlc_t s
         httpd_add_header(response, "X-Datacake-Timestamp", text);
 }
 
-void http_list_methods(unsigned methods, char out[HTTP_METHODS_MAX])
-{
-    static const char *const names[] = {"GET, HEAD", "PUT", "POST", "DELETE"}; /* in the order of their bits */
-    size_t len = 0;
-    out[0] = 0;
-    for (unsigned i = 0; i < sizeof(names) / sizeof(names[0]); i++)
-        if ((methods & 1u << i) != 0)
-            len += (size_t)snprintf(out + len, HTTP_METHODS_MAX - len, "%s%s", len > 0 ? ", " : "", names[i]);
-}
-
 const uint32_t http_latency_bounds_us[HTTP_LATENCY_BOUNDS] = {
     500, 1000, 2500, 5000, 10000, 25000, 50000, 100000, 250000, 500000, 1000000, 2500000, 5000000, 10000000};
 
@@ -101,11 +91,12 @@ static void count_answer(request_t *request, unsigned status)
 httpd_next_t request_respond(request_t *request, httpd_answer_t *response, cake_hlc_t stamp)
 {
     char stamp_text[CAKE_HLC_TEXT_MAX], allowed[HTTP_METHODS_MAX];
+    conditions_apply_to_read(request, response, stamp);
     add_stamp(request, response, stamp, stamp_text);
     httpd_add_header(response, "X-Content-Type-Options", "nosniff"); /* a document is no page, whatever it holds */
     httpd_add_header(response, "Cache-Control", "no-cache");         /* a proxy asks again, by the ETag */
     if (response->status == 405) {
-        http_list_methods(request->allowed, allowed);
+        request_list_methods(request, allowed);
         httpd_add_header(response, "Allow", allowed);
     }
     if (response->status == 401)

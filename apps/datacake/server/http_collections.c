@@ -118,6 +118,18 @@ int collection_clear(request_t *request)
                                                               request_done, request);
 }
 
+/* An index or a value in `after` would be compared with the positions, and select arbitrary items. */
+httpd_next_t list_items(request_t *request)
+{
+    text_t after = TEXT_INIT(0);
+    int err = request_query_bytes(request, "after", &after);
+    if (err == 0 && after.len > 0 && !cake_list_is_position((cake_slice_t){after.data, after.len}))
+        request_refuse(request, 400, "invalid_argument",
+                       "after must be a position in the list; use the key of the last item of the previous page");
+    text_free(&after);
+    return err != 0 || request->refusal != 0 ? request_error(request, err, NULL) : list_documents(request);
+}
+
 /* ---- members by score -------------------------------------------------------------------------------------------- */
 
 /* JSON has no infinity: it is the text by which one puts it. */

@@ -203,8 +203,6 @@ httpd_next_t kv_change(request_t *request)
 /* Only the time to live can be changed so far. Without one the answer is that of version 0.1.0. */
 void kv_begin_expire(request_t *request)
 {
-    bool is_whole = request->collection_len > 0 && request->key_len == 0;
-    request->allowed = is_whole ? METHOD_GET | METHOD_DELETE : METHOD_GET | METHOD_PUT | METHOD_POST | METHOD_DELETE;
     if (request_query(request, "ttl") == NULL)
         request_refuse(request, 405, "method_not_allowed",
                        "PATCH changes the TTL and requires ttl=SECONDS or ttl=none");
@@ -226,14 +224,6 @@ httpd_next_t kv_expire(request_t *request)
     if (err != 0)
         request_not_started(request, err);
     return HTTPD_GO_ON;
-}
-
-void kv_begin_drop(request_t *request)
-{
-    take_condition(request);
-    if (request->has_expected)
-        request_refuse(request, 400, "invalid_argument",
-                       "If-Match and If-None-Match are not supported when deleting a whole keyspace or collection");
 }
 
 httpd_next_t kv_drop(request_t *request)

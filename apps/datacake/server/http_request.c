@@ -126,6 +126,22 @@ static bool path_fits(const route_t *route, const char *path, cake_slice_t parts
     return *path == 0;
 }
 
+void request_list_methods(const request_t *request, char out[HTTP_METHODS_MAX])
+{
+    /* The names are in the order of their bits. */
+    static const char *const names[HTTP_METHOD_COUNT] = {"GET, HEAD", "PUT", "POST", "DELETE", "PATCH"};
+    cake_slice_t parts[PARTS];
+    unsigned methods = 0;
+    size_t len = 0;
+    for (size_t i = 0; i < http_route_count; i++)
+        if (path_fits(&http_routes[i], request->path, parts))
+            methods |= http_routes[i].method;
+    out[0] = 0;
+    for (unsigned i = 0; i < HTTP_METHOD_COUNT; i++)
+        if ((methods & 1u << i) != 0)
+            len += (size_t)snprintf(out + len, HTTP_METHODS_MAX - len, "%s%s", len > 0 ? ", " : "", names[i]);
+}
+
 static void find_route(request_t *request, cake_slice_t parts[PARTS])
 {
     for (size_t i = 0; i < http_route_count; i++) {
@@ -138,11 +154,10 @@ static void find_route(request_t *request, cake_slice_t parts[PARTS])
             memcpy(parts, found, sizeof(found));
             return;
         }
-        request->allowed |= route->method;
     }
     char methods[HTTP_METHODS_MAX];
-    http_list_methods(request->allowed, methods);
-    if (request->allowed == 0)
+    request_list_methods(request, methods);
+    if (methods[0] == 0)
         request_refuse(request, 404, "not_found", "no such path: %.100s", request->path);
     else
         request_refuse(request, 405, "method_not_allowed", "method not allowed; %.100s accepts %s", request->path,
@@ -337,6 +352,8 @@ static httpd_next_t request_begin(void *http, httpd_connection_t *connection, vo
         check_query(request);
     if (request->refusal == 0)
         access_check(request);
+    if (request->refusal == 0)
+        conditions_check_write(request);
     if (request->refusal == 0 && !http_enter(request->http)) {
         request_refuse(request, 503, "closing", "this node is stopping");
     } else if (request->refusal == 0) {

@@ -22,7 +22,7 @@
 #define HTTP_SESSIONS_MS     60000u /* between two events about sync sessions */
 #define HTTP_WRONG_TOKENS_MS 60000u /* between two lines of the log about wrong tokens */
 #define HTTP_STATUS_MAX      600u
-#define HTTP_METHODS_MAX     40u /* "GET, HEAD, PUT, POST, DELETE" */
+#define HTTP_METHODS_MAX     40u /* "GET, HEAD, PUT, POST, DELETE, PATCH" */
 #define HTTP_BODY_LEAST_RATE 4u  /* bytes per ms, after the idle time; a slower sender is cut */
 
 #define HTTP_LATENCY_BOUNDS 14u
@@ -49,10 +49,19 @@ typedef enum collection {
     COLLECTION_LIST
 } collection_t;
 
+/* These values say how a route that writes treats If-Match and If-None-Match. */
+typedef enum conditions {
+    CONDITIONS_REJECTED,
+    CONDITIONS_MUST_EXIST,  /* The write always requires an existing key, so If-Match: * is accepted. */
+    CONDITIONS_MUST_BE_NEW, /* The write always requires a missing key, so If-None-Match: * is accepted. */
+    CONDITIONS_EVALUATED
+} conditions_t;
+
 typedef struct route {
     const char *path;     /* "/kv/{}/{}": a {} stands for one part; the last one takes the rest */
     const char *keyspace; /* that it is about, if the path names only a key */
     collection_t collection;
+    conditions_t conditions;
     uint32_t max_body_bytes;    /* 0: those of a document */
     unsigned method;            /* of http_method_t */
     const char *const *queries; /* names it takes, NULL at the end */
@@ -103,7 +112,6 @@ typedef struct request {
     } query[HTTP_QUERY_MAX];
     size_t query_count;
     http_method_t method; /* GET also for HEAD */
-    unsigned allowed;     /* with 405: the methods that the path takes */
     char keyspace[CAKE_KEYSPACE_NAME_MAX + 1];
     unsigned char collection[CAKE_KEY_MAX];
     size_t collection_len;
@@ -215,7 +223,12 @@ void access_check(request_t *request);
 void access_challenge(const request_t *request, httpd_answer_t *response); /* for a 401 */
 void http_tell_tokens(http_t *http); /* once a second: the log has a line a minute about wrong tokens */
 
-void http_list_methods(unsigned methods, char out[HTTP_METHODS_MAX]);
+/* Lists the methods that the path of the request supports. The list is empty for an unknown path. */
+void request_list_methods(const request_t *request, char out[HTTP_METHODS_MAX]);
+/* Refuses a write with a condition or a range that its route would ignore. */
+void conditions_check_write(request_t *request);
+/* Turns the response to a read into 304 or 412 if a condition is false. stamp is that of the document, or 0. */
+void conditions_apply_to_read(const request_t *request, httpd_answer_t *response, cake_hlc_t stamp);
 
 /* ---- answers: each request gets one of these, once; finish returns it -------------------------------------------- */
 httpd_next_t request_respond(request_t *request, httpd_answer_t *response, cake_hlc_t stamp);
@@ -273,7 +286,6 @@ httpd_next_t kv_change(request_t *request); /* PUT, POST and DELETE */
 httpd_next_t kv_get(request_t *request);
 void kv_begin_expire(request_t *request);
 httpd_next_t kv_expire(request_t *request);
-void kv_begin_drop(request_t *request);
 httpd_next_t kv_drop(request_t *request);
 httpd_next_t list_documents(request_t *request); /* or fields, or members */
 httpd_next_t list_unlisted(request_t *request);  /* how many keys listings leave something out of */
@@ -285,6 +297,7 @@ int collection_expire(request_t *request, const cake_write_options_t *options);
 int collection_scan(request_t *request, const cake_scan_t *range, cake_doc_fn fn, void *arg);
 int collection_clear(request_t *request);
 httpd_next_t sorted_list(request_t *request);
+httpd_next_t list_items(request_t *request);
 /* The types of the request's keyspace, until counters_end. CAKE_EBUSY: too many others are in use. */
 int counters_hold(request_t *request, cake_types_t **out);
 void counters_begin(request_t *request);

@@ -24,6 +24,7 @@ static const char *const release_queries[] = {"token", NULL};
      .collection = kind,                                                                                               \
      .method = METHOD_PUT,                                                                                             \
      .queries = put_queries,                                                                                           \
+     .conditions = CONDITIONS_EVALUATED,                                                                               \
      .begin = kv_begin_write,                                                                                          \
      .body = kv_take_body,                                                                                             \
      .finish = kv_change,                                                                                              \
@@ -33,6 +34,7 @@ static const char *const release_queries[] = {"token", NULL};
          .collection = kind,                                                                                           \
          .method = METHOD_DELETE,                                                                                      \
          .queries = delete_queries,                                                                                    \
+         .conditions = CONDITIONS_EVALUATED,                                                                           \
          .begin = kv_begin_delete,                                                                                     \
          .finish = kv_change,                                                                                          \
          .end = counters_end},                                                                                         \
@@ -40,6 +42,7 @@ static const char *const release_queries[] = {"token", NULL};
          .collection = kind,                                                                                           \
          .method = METHOD_PATCH,                                                                                       \
          .queries = put_queries,                                                                                       \
+         .conditions = CONDITIONS_MUST_EXIST,                                                                          \
          .begin = kv_begin_expire,                                                                                     \
          .finish = kv_expire,                                                                                          \
          .end = counters_end},                                                                                         \
@@ -51,6 +54,7 @@ static const char *const release_queries[] = {"token", NULL};
      .collection = kind,                                                                                               \
      .method = METHOD_PATCH,                                                                                           \
      .queries = put_queries,                                                                                           \
+     .conditions = CONDITIONS_MUST_EXIST,                                                                              \
      .begin = kv_begin_expire,                                                                                         \
      .finish = kv_expire,                                                                                              \
      .end = counters_end},                                                                                             \
@@ -68,7 +72,7 @@ static const char *const release_queries[] = {"token", NULL};
          .end = counters_end},                                                                                         \
     {                                                                                                                  \
         .path = root "/{}/{}", .collection = kind, .method = METHOD_DELETE, .queries = delete_queries,                 \
-        .begin = kv_begin_drop, .finish = kv_drop, .end = counters_end                                                 \
+        .finish = kv_drop, .end = counters_end                                                                         \
     }
 
 const route_t http_routes[] = {
@@ -92,10 +96,11 @@ const route_t http_routes[] = {
      .body = bulk_body,
      .finish = bulk_finish,
      .end = bulk_end},
-    {.path = "/kv/{}", .method = METHOD_DELETE, .queries = delete_queries, .begin = kv_begin_drop, .finish = kv_drop},
+    {.path = "/kv/{}", .method = METHOD_DELETE, .queries = delete_queries, .finish = kv_drop},
     {.path = "/kv/{}/{}",
      .method = METHOD_PUT | METHOD_POST,
      .queries = put_queries,
+     .conditions = CONDITIONS_EVALUATED,
      .begin = kv_begin_write,
      .body = kv_take_body,
      .finish = kv_change,
@@ -104,12 +109,14 @@ const route_t http_routes[] = {
     {.path = "/kv/{}/{}",
      .method = METHOD_DELETE,
      .queries = delete_queries,
+     .conditions = CONDITIONS_EVALUATED,
      .begin = kv_begin_delete,
      .finish = kv_change,
      .end = counters_end},
     {.path = "/kv/{}/{}",
      .method = METHOD_PATCH,
      .queries = put_queries,
+     .conditions = CONDITIONS_MUST_EXIST,
      .begin = kv_begin_expire,
      .finish = kv_expire},
     {.path = "/registers/{}/{}",
@@ -120,6 +127,7 @@ const route_t http_routes[] = {
     {.path = "/registers/{}/{}",
      .method = METHOD_PUT,
      .queries = ttl_queries,
+     .conditions = CONDITIONS_EVALUATED,
      .begin = register_begin_change,
      .max_body_bytes = CAKE_REGISTER_VALUE_MAX,
      .body = kv_take_body,
@@ -127,13 +135,19 @@ const route_t http_routes[] = {
     {.path = "/registers/{}/{}",
      .method = METHOD_POST,
      .queries = sequence_queries,
+     .conditions = CONDITIONS_EVALUATED,
      .begin = register_begin_change,
      .rights = CAKE_MAY_READ, /* the answer is the sum */
      .finish = register_finish},
-    {.path = "/registers/{}/{}", .method = METHOD_DELETE, .begin = register_begin_change, .finish = register_finish},
+    {.path = "/registers/{}/{}",
+     .method = METHOD_DELETE,
+     .conditions = CONDITIONS_EVALUATED,
+     .begin = register_begin_change,
+     .finish = register_finish},
     {.path = "/registers/{}/{}",
      .method = METHOD_PATCH,
      .queries = ttl_queries,
+     .conditions = CONDITIONS_EVALUATED,
      .begin = register_begin_change,
      .finish = register_finish},
     {.path = "/locks/{}",
@@ -146,6 +160,7 @@ const route_t http_routes[] = {
      .keyspace = CAKE_LOCKS,
      .method = METHOD_POST,
      .queries = take_queries,
+     .conditions = CONDITIONS_MUST_BE_NEW,
      .begin = lock_begin_change,
      .max_body_bytes = CAKE_REGISTER_VALUE_MAX,
      .body = kv_take_body,
@@ -154,12 +169,14 @@ const route_t http_routes[] = {
      .keyspace = CAKE_LOCKS,
      .method = METHOD_PATCH,
      .queries = renew_queries,
+     .conditions = CONDITIONS_MUST_EXIST,
      .begin = lock_begin_change,
      .finish = register_finish},
     {.path = "/locks/{}",
      .keyspace = CAKE_LOCKS,
      .method = METHOD_DELETE,
      .queries = release_queries,
+     .conditions = CONDITIONS_MUST_EXIST,
      .begin = lock_begin_change,
      .finish = register_finish},
     {.path = "/acceptors", .method = METHOD_GET, .begin = acceptors_begin, .finish = acceptors_get},
@@ -198,6 +215,7 @@ const route_t http_routes[] = {
     {.path = "/counters/{}/{}",
      .method = METHOD_PATCH,
      .queries = put_queries,
+     .conditions = CONDITIONS_MUST_EXIST,
      .begin = kv_begin_expire,
      .finish = counters_finish,
      .end = counters_end},
@@ -209,7 +227,7 @@ const route_t http_routes[] = {
     COLLECTION_ROUTES("/maps", COLLECTION_MAP, list_queries, list_documents),
     COLLECTION_ROUTES("/sets", COLLECTION_SET, member_queries, list_documents),
     COLLECTION_ROUTES("/sorted", COLLECTION_SORTED, score_queries, sorted_list),
-    WHOLE_COLLECTION_ROUTES("/lists", COLLECTION_LIST, item_queries, list_documents),
+    WHOLE_COLLECTION_ROUTES("/lists", COLLECTION_LIST, item_queries, list_items),
     {.path = "/unlisted/{}",
      .method = METHOD_GET,
      .queries = unlisted_queries,
