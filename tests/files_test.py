@@ -152,9 +152,10 @@ def test_binary_redis_data_is_imported_byte_for_byte(cluster):
 
 
 def test_keys_that_clients_could_not_read_are_rejected(cluster):
-    node, client = start_redis(cluster, "--redis-db", "1=strong,keyspace=locks")
+    node, client = start_redis(cluster, "--redis-db", "1=strong,keyspace=locks", "--redis-strong", "lock:")
     for keyspace, dump, cause in (("locks", dumped(b"a", b'"1"'), "strong"),
                                   ("locks", dumped(b"a", b'["1"]', b"set"), "strong"),
+                                  ("redis-0", dumped(b"lock:a", b'"1"'), "strong"),
                                   ("redis-0", dumped(b"", b'"1"'), "1 to 511 bytes"),
                                   ("redis-0", dumped(b"h", b'{"":"1"}', b"hash"), "must not be empty"),
                                   ("redis-0", dumped(b"\xffa", b'"1"'), "byte FF"),

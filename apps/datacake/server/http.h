@@ -39,6 +39,8 @@ typedef struct http_options {
     const char *const *names; /* NULL at the end: HOST or HOST:PORT by which browsers reach it; kept by the caller */
     const cake_redis_db_t *redis_dbs; /* of --redis; the same */
     size_t redis_db_count;
+    const char *const *strong_prefixes; /* These are the values of --redis-strong. The caller keeps them. */
+    size_t strong_prefix_count;
 } http_options_t;
 
 #define HTTP_NAMES_MAX   16u

@@ -193,11 +193,21 @@ static bool has_typed_records(const request_t *request)
     return has_records;
 }
 
+static bool has_strong_prefix(const http_options_t *options, cake_slice_t key)
+{
+    for (size_t i = 0; i < options->strong_prefix_count; i++) {
+        size_t len = strlen(options->strong_prefixes[i]);
+        if (key.len >= len && memcmp(key.data, options->strong_prefixes[i], len) == 0)
+            return true;
+    }
+    return false;
+}
+
 /* Rejects a line that the store would accept, but that clients could not read or that would hide other data. */
 static int check_readable(const request_t *request, const bulk_t *bulk, const line_t *line, const char **message)
 {
     bool is_reserved = line->kind == LINE_DOCUMENT && *(const unsigned char *)line->key.data == 0xff;
-    if (bulk->db != NULL && bulk->db->is_strong)
+    if (bulk->db != NULL && (bulk->db->is_strong || has_strong_prefix(&request->http->options, line->key)))
         *message = "the key is a strong Redis key, which cannot be imported; write it through the Redis port";
     else if (is_reserved && bulk->db != NULL)
         *message = "a Redis string whose key begins with byte FF cannot be imported; write it through the Redis port";

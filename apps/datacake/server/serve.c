@@ -478,6 +478,8 @@ static int start_http(server_t *server)
         .names = server->http_names,
         .redis_dbs = server->redis.dbs,
         .redis_db_count = server->redis.db_count,
+        .strong_prefixes = server->redis.prefixes,
+        .strong_prefix_count = server->redis.prefix_count,
         .certificate = server->certificate,
     };
     char address[HTTPD_ADDRESS_MAX], published[sizeof(address) + 8];
