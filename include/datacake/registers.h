@@ -18,7 +18,7 @@
  * - Registers have their own keyspaces. A register and a document with the same keyspace name and key are unrelated.
  * - Every put, addition or delete gives the key a version that is greater than all of its earlier versions, including
  *   the versions from before a delete. Version 0 means that the register does not exist.
- * - The first call in a cluster chooses the acceptors, once all nodes have been up for 2 seconds (see patience_ms).
+ * - The first call in a cluster chooses the acceptors, once all nodes have been up for 30 seconds (see patience_ms).
  *   The cluster replaces lost acceptors automatically.
  * - Any thread may call these functions. On the node's event loop thread, the blocking functions return CAKE_EDEADLK.
  *   Use cake_register_async there.
@@ -85,8 +85,8 @@ typedef struct cake_registers_options {
     bool is_manual;
     /* This period, in milliseconds, controls the automatic choice of acceptors. An acceptor that has lost its disk, or
      * whose node was removed, is replaced after one period. An acceptor that is down is replaced after 30 periods. The
-     * nodes must be up for half a period before the first acceptors are chosen. If store is set and all members have
-     * registers, a thirtieth of a period is enough, but that wait is at least 2 seconds (1.5 on a single node). A node
+     * nodes must be up for half a period before the first acceptors are chosen. If store is set and the node listens
+     * on a loopback address, a thirtieth of a period is enough, but that wait is at least 2 seconds (1.5 on a single node). A node
      * must be up for 10 periods before it replaces an acceptor, except after a rescue. Default: 60,000. */
     uint64_t patience_ms;
     /* This number detects copies of the storage backend's files. Set it to a value that a copy would not share with the

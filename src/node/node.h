@@ -49,6 +49,12 @@ typedef struct cake__node_keys {
     bool is_worn;    /* and the log says that this is too much */
 } cake__node_keys_t;
 
+static inline bool cake__addr_is_loopback(const cake_addr_t *addr)
+{
+    static const uint8_t loopback[16] = {[15] = 1};
+    return addr->family == 4 ? addr->ip[0] == 127 : memcmp(addr->ip, loopback, sizeof loopback) == 0;
+}
+
 /* A seed as it was given, and its addresses. */
 typedef struct cake__seed {
     cake_node_t *node;

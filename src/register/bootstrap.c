@@ -15,7 +15,7 @@ typedef enum bootstrap_wait { WAIT_FOR_MISSING_NODE, WAIT_LONG, WAIT_SHORT } boo
 static bootstrap_wait_t members_check(cake_registers_t *registers)
 {
     cake__bootstrap_t *bootstrap = &registers->keeper->bootstrap;
-    bootstrap_wait_t wait = registers->options.store != NULL ? WAIT_SHORT : WAIT_LONG;
+    bootstrap_wait_t wait = bootstrap->is_on_one_machine && registers->options.store != NULL ? WAIT_SHORT : WAIT_LONG;
     uint64_t hash = 0;
     for (size_t i = 0; i < registers->node->told_count; i++) {
         const cake_member_t *member = &registers->node->told[i].member;
@@ -73,6 +73,7 @@ static void on_short_tick(void *arg)
 void cake__bootstrap_init(cake_registers_t *registers)
 {
     registers->keeper->bootstrap.timer = CAKE_TIMER_INIT(on_short_tick, registers);
+    registers->keeper->bootstrap.is_on_one_machine = cake__addr_is_loopback(&registers->node->listen_addr);
 }
 
 void cake__bootstrap_wake(cake_registers_t *registers)

@@ -3,8 +3,9 @@
  * Seeds that have lost their disks look exactly like a new cluster until a node of the existing cluster contacts them.
  * A node therefore waits until the membership has been complete and unchanged for some time:
  *
- * - The short wait applies if this node has a store, and every member has published that it has registers. Replicas
- *   contact each missing replica about once per second, so an existing cluster that is reachable shows up in time.
+ * - The short wait applies if this node listens on a loopback address and has a store, and every member has published
+ *   that it has registers. No partition can hide an existing cluster, whose replicas contact each missing replica about
+ *   once per second.
  * - The long wait, which is half of the patience, applies otherwise. Nodes without a store retry a seed only every
  *   10 seconds, and a member that has published nothing may still be opening its registers.
  *
@@ -15,7 +16,8 @@
 #include "register/registers.h"
 
 typedef struct cake__bootstrap {
-    cake_timer_t timer;    /* This timer drives the short wait. */
+    cake_timer_t timer; /* This timer drives the short wait. */
+    bool is_on_one_machine;
     uint64_t members_hash; /* Both waits start again when this hash of the live members changes. */
     unsigned long_ticks;   /* This is the number of keeper ticks that have seen these members. */
     unsigned short_ticks;  /* This is the number of events of the timer that have seen these members. */

@@ -119,7 +119,7 @@ static void nor_by_an_isolated_node_that_knows_nothing_of_the_others(void **stat
 static void seeds_that_have_lost_their_disks_form_no_second_set(void **state)
 {
     voting_t voting = {0};
-    voting.options.patience_ms = 300000; /* The seeds wait for 10 seconds, which is longer than the partition. */
+    voting.options.patience_ms = 60000;
     voting_begin(&voting, 5, NULL);
     assert_int_equal(change_to(&voting, 1, "345"), 0);
     assert_int_equal(put_if(&voting, 1, "a", "first", 0, NULL), 0);

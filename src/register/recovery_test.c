@@ -1,6 +1,7 @@
 /* These tests check that registers become available promptly and recover from outages, wrong clocks and full memory.
  * ctest: no-tsan: one thread */
 #include "register/cluster_test.h"
+#include "register/keeper.h"
 
 #define DEFAULT_PATIENCE_MS 60000u
 #define YEAR_MS             (INT64_C(365) * 86400 * 1000)
@@ -41,6 +42,13 @@ static void start(voting_t *voting, int id)
     open_registers(voting, id);
 }
 
+/* Simulated hosts cannot reach each other on loopback addresses. */
+static void start_as_local(voting_t *voting, int id)
+{
+    start(voting, id);
+    voting->nodes[id].registers->keeper->bootstrap.is_on_one_machine = true;
+}
+
 static void a_new_cluster_serves_its_first_request(void **state)
 {
     for (int count = 1; count <= 5; count += 2) {
@@ -48,7 +56,7 @@ static void a_new_cluster_serves_its_first_request(void **state)
         cluster_make_new(&voting.cluster, count, 1);
         voting.cluster.members[1].has_no_seeds = count == 1;
         for (int id = 1; id <= count; id++)
-            start(&voting, id);
+            start_as_local(&voting, id);
         const cake_register_request_t request = {.verb = CAKE_REGISTER_PUT, .timeout_ms = count == 1 ? 1600 : 3000};
         assert_int_equal(call(&voting, count, 1, request), 0);
         assert_int_equal(state_of(&voting, count).count, count == 1 ? 1 : 3);
@@ -69,7 +77,7 @@ static void a_node_without_seeds_that_lost_its_disk_finds_its_cluster_first(void
         first->storage = NULL;
         first->has_no_seeds = true;
         pass_ms(&voting, down_ms);
-        start(&voting, 1);
+        start_as_local(&voting, 1);
         (void)get(&voting, 1, 1);
         pass_ms(&voting, 3000);
         assert_int_equal(state_of(&voting, 1).set, state_of(&voting, 2).set);

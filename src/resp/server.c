@@ -180,12 +180,6 @@ static int take_dbs(cake__resp_server_t *server, const cake_redis_options_t *opt
     return server->dbs[0].is_there ? 0 : CAKE_EINVAL;
 }
 
-static bool is_of_this_machine(const cake_addr_t *addr)
-{
-    static const uint8_t loopback[16] = {[15] = 1};
-    return addr->family == 4 ? addr->ip[0] == 127 : memcmp(addr->ip, loopback, sizeof loopback) == 0;
-}
-
 static int open_tls(cake_env_t *env, const char *cert_file, const char *key_file, cake_tls_t **out)
 {
     if (cert_file == NULL && key_file == NULL)
@@ -207,7 +201,7 @@ static int take_options(cake__resp_server_t *server, const cake_redis_options_t 
     if (server->c_locale == (locale_t)0)
         return CAKE_ENOMEM;
     if (cake_addr_parse(addr, &server->addr) != 0 || options->script_timeout_ms > CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS ||
-        (options->users == NULL && !options->trusts_network && !is_of_this_machine(&server->addr)) ||
+        (options->users == NULL && !options->trusts_network && !cake__addr_is_loopback(&server->addr)) ||
         (options->events != NULL && !cake__events_read(cake__slice_str(options->events), &server->events)))
         return CAKE_EINVAL;
     int err = take_dbs(server, options);

@@ -164,7 +164,7 @@ class Node:
     async def choose_acceptors(self, *ids: int) -> None:
         """Make the nodes with these IDs the acceptors, which store registers and locks.
 
-        Without this call, a new cluster chooses its acceptors after all nodes have been up for 2 seconds, and
+        Without this call, a new cluster chooses its acceptors after all nodes have been up for 30 seconds, and
         registers and locks are unavailable until then. Acceptors should have a data directory.
 
         :raises NotEnoughNodesError: A required node is not up.
