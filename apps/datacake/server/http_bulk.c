@@ -86,9 +86,6 @@ static const cake_redis_db_t *find_redis_db(const request_t *request)
 
 void bulk_begin(request_t *request)
 {
-    if (httpd_header(request->connection, "If-Match") != NULL ||
-        httpd_header(request->connection, "If-None-Match") != NULL)
-        request_refuse(request, 400, "invalid_argument", "bulk writes do not support If-Match or If-None-Match");
     request->wanted = request->announced < BATCH_ROOM / 2 ? 2 * request->announced : BATCH_ROOM;
     bulk_t *bulk = calloc(1, sizeof(*bulk));
     request->own = bulk;
