@@ -2,6 +2,7 @@
 import importlib.util
 import json
 import re
+import resource
 import signal
 import ssl
 import sys
@@ -199,6 +200,17 @@ def test_http_shows_the_numbers_of_a_database_under_any_name(cluster):
     assert client("SET", "k", 5) == b"OK" and client("INCR", "k") == 6
     assert node.ask("GET", "/kv/sessions/k").body == b"6"
     assert node.ask("DELETE", "/kv/sessions/k?consistency=none").status == 200 and client("GET", "k") is None
+
+
+def test_the_port_has_metrics_and_shares_the_open_file_limit(cluster):
+    (node,), _ = start(cluster, 1)
+    node.stop()
+    node.start(limit=lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (4096, 4096)))
+    client = Client(node)
+    assert client("CONFIG", "GET", "maxclients") == [b"maxclients", b"2816"]
+    assert "WRONGPASS" in str(client("AUTH", "nobody", "guess"))
+    metrics = node.ask("GET", "/metrics").body.splitlines()
+    assert b"datacake_redis_clients 1" in metrics and b"datacake_redis_failed_logins_total 1" in metrics
 
 
 def test_a_request_of_a_browser_ends_the_connection(cluster):

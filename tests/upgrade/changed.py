@@ -16,7 +16,11 @@ class Change(NamedTuple):
     why: str
 
 
+ALLOW = Change("server_test.py", '"GET, HEAD, PUT, POST, DELETE"', '"GET, HEAD, PUT, POST, DELETE, PATCH"',
+               "the Allow header omitted PATCH")
+
 CHANGED_SINCE_0_1_0: list[Change] = [
+    ALLOW,
     Change(
         "storage_test.py",
         """        disk.fill()
@@ -86,6 +90,7 @@ CHANGED_SINCE_0_1_0: list[Change] = [
 
 
 CHANGED_SINCE_0_2_0: list[Change] = [
+    ALLOW,
     Change(
         "redis_test.py",
         """"of 4 keys" in done.err and len(done.out.splitlines()) == 1""",

@@ -37,6 +37,7 @@ typedef struct http_options {
     uint32_t idle_s;      /* so long without a request, or in the middle of one: the connection is cut */
     const char *storage_name;
     const char *const *names; /* NULL at the end: HOST or HOST:PORT by which browsers reach it; kept by the caller */
+    cake_redis_t *redis;      /* This is NULL if the node has no Redis port. */
     const cake_redis_db_t *redis_dbs; /* of --redis; the same */
     size_t redis_db_count;
     const char *const *strong_prefixes; /* These are the values of --redis-strong. The caller keeps them. */

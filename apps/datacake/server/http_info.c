@@ -1,5 +1,6 @@
 /* http_info.c: what a node says about itself and its cluster: members, keyspaces, status, metrics, health, the page. */
 #include "server/http_request.h"
+#include "server/redis.h"
 
 #include <dirent.h>
 #include <stdio.h>
@@ -503,6 +504,7 @@ httpd_next_t info_metrics(request_t *request)
     add_peer_metrics(request->http, &text);
     add_http_metrics(request->http, &text);
     add_latency_metrics(request->http, &text);
+    redis_add_metrics(request->http->options.redis, &text);
     add_process_metrics(request->http, &text);
     return request_text(request, 200, "text/plain; version=0.0.4", &text);
 }

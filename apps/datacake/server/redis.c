@@ -76,6 +76,7 @@ static int read_listening(const args_t *args, redis_flags_t *out)
     if (args_number(args, "redis-client-memory-mib", 1, 1u << 20, &out->client_memory_mib) != 0 ||
         args_number(args, "redis-script-timeout-ms", 1, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS, &out->script_timeout_ms) != 0)
         return EXIT_USAGE;
+    out->max_clients = 10000;
     return args_number(args, "redis-max-clients", 1, 1000000, &out->max_clients);
 }
 
@@ -205,4 +206,42 @@ void redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log)
                  reason_of(err));
     else
         log_line(log, CAKE_LOG_INFO, "reloaded the certificate of the Redis port");
+}
+
+uint64_t redis_limit_clients(redis_flags_t *flags, uint64_t files, const log_t *log)
+{
+    if (flags->max_clients > files) {
+        log_line(log, CAKE_LOG_WARN,
+                 "allowing only %llu Redis connections instead of %llu, because of the open file limit; raise it "
+                 "(ulimit -n, LimitNOFILE=)",
+                 (unsigned long long)files, (unsigned long long)flags->max_clients);
+        flags->max_clients = files;
+    }
+    return flags->max_clients;
+}
+
+void redis_add_metrics(cake_redis_t *redis, text_t *text)
+{
+    cake_redis_stats_t stats = CAKE_REDIS_STATS_INIT;
+    if (cake_redis_stats(redis, &stats) != 0)
+        return;
+    const struct {
+        const char *name, *help;
+        uint64_t value;
+    } rows[] = {
+        {"clients", "Number of open Redis connections.", stats.clients},
+        {"client_memory_bytes", "Buffered commands and replies of Redis clients, in bytes.", stats.client_memory_bytes},
+        {"connections_total", "Redis connections that were opened.", stats.connections},
+        {"rejected_connections_total", "Redis connections above --redis-max-clients.", stats.rejected_connections},
+        {"disconnected_clients_total", "Redis clients that exceeded a buffer limit.", stats.disconnected_clients},
+        {"failed_logins_total", "Redis logins with a wrong user name or password.", stats.failed_logins},
+        {"commands_total", "Redis commands that have run.", stats.commands},
+        {"errors_total", "Error replies to Redis commands.", stats.errors},
+        {"evicted_keys_total", "Keys that this node has evicted from cache databases.", stats.evicted_keys},
+        {"lost_messages_total", "Pub/sub messages that did not reach another node.", stats.lost_messages}};
+    for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++)
+        text_printf(text, "# HELP datacake_redis_%s %s\n# TYPE datacake_redis_%s %s\ndatacake_redis_%s %llu\n",
+                    rows[i].name, rows[i].help, rows[i].name,
+                    strstr(rows[i].name, "_total") != NULL ? "counter" : "gauge", rows[i].name,
+                    (unsigned long long)rows[i].value);
 }

@@ -7,6 +7,7 @@
 #include <datacake/users.h>
 
 #include "command.h"
+#include "common/text.h"
 #include "server/log.h"
 
 #define REDIS_PREFIXES_MAX 16u
@@ -16,7 +17,7 @@ typedef struct redis_flags {
     cake_redis_db_t dbs[CAKE_REDIS_DBS_MAX];
     size_t db_count;
     uint64_t client_memory_mib, script_timeout_ms; /* The value 0 selects the default. */
-    uint64_t max_clients;                          /* 0: the default */
+    uint64_t max_clients;
     char keyspaces[CAKE_REDIS_DBS_MAX][CAKE_KEYSPACE_NAME_MAX + 1];
     const char *prefixes[REDIS_PREFIXES_MAX + 1]; /* of strong keys */
     size_t prefix_count;
@@ -31,5 +32,9 @@ int redis_read(const args_t *args, redis_flags_t *out);
 int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, char address[CAKE_ADDR_TEXT_MAX]);
 /* On SIGHUP, when flags->users may be others. */
 void redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log);
+/* Lowers max_clients to this number of file descriptors if necessary. Returns how many the Redis port may use. */
+uint64_t redis_limit_clients(redis_flags_t *flags, uint64_t files, const log_t *log);
+/* Appends the metrics of the Redis port, which may be NULL. */
+void redis_add_metrics(cake_redis_t *redis, text_t *text);
 
 #endif

@@ -476,6 +476,7 @@ static int start_http(server_t *server)
         .idle_s = (uint32_t)server->idle_s,
         .storage_name = server->storage_name,
         .names = server->http_names,
+        .redis = server->redis.redis,
         .redis_dbs = server->redis.dbs,
         .redis_db_count = server->redis.db_count,
         .strong_prefixes = server->redis.prefixes,
@@ -517,6 +518,8 @@ static int share_files(server_t *server)
                     (unsigned long long)files, (unsigned long long)least);
     if (files / FILES_PER_WORKER < HTTPD_WORKERS_MAX)
         server->max_workers = files < FILES_PER_WORKER ? 1 : (unsigned)(files / FILES_PER_WORKER);
+    most -= redis_limit_clients(
+        &server->redis, most - (server->max_connections < most / 2 ? server->max_connections : most / 2), &server->log);
     if (files == RLIM_INFINITY || server->max_connections <= most)
         return 0;
     log_line(&server->log, CAKE_LOG_WARN,
@@ -668,8 +671,8 @@ static int wait_for_end(server_t *server, const sigset_t *signals)
 /* In the order that lets each finish what it does with the next. */
 static void stop(server_t *server)
 {
+    http_quiesce(server->http); /* /metrics reads from the Redis port. */
     cake_redis_close(server->redis.redis);
-    http_quiesce(server->http);
     cake_registers_close(server->registers);
     cake_store_close(server->store);
     http_stop(server->http);

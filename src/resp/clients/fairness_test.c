@@ -98,7 +98,7 @@ static void a_paused_command_survives_the_failures_of_others(void **state)
 {
     scene_t *scene = scene_open(state, 1);
     assert_answer(scene_client(scene, 1), "EVAL \"for i = 1, 9000 do redis.call('set', i, i) end\" 0", NIL);
-    assert_finishes_first(scene, "DBSIZE\r\n", ":9000\r\n", "EVAL \"string.rep('x', 1e9)\" 0\r\n");
+    assert_finishes_first(scene, "DBSIZE\r\n", ":9000\r\n", "GET k\r\nEVAL \"string.rep('x', 1e9)\" 0\r\n");
 }
 
 static void a_writer_cannot_keep_a_rank_index_from_loading(void **state)
