@@ -125,7 +125,7 @@ PARTLY_IN_DATA = {"set": "without `NX`, `GET`, `IFEQ`", "bitfield": "without `IN
 OWN_RIGHTS = {"set": "write (read for some options)", "function": "admin (`LIST`, `STATS`: any user)",
               "publish": "write", "spublish": "write", "subscribe": "read", "psubscribe": "read", "ssubscribe": "read"}
 WITHOUT_KEY = {"memory purge", "memory stats"}
-ALWAYS_FAIL = {"cluster", "acl deluser", "acl setuser", "command docs", "config rewrite"}
+ALWAYS_FAIL = {"acl deluser", "acl setuser", "command docs", "config rewrite"}
 
 
 @dataclass
@@ -148,7 +148,8 @@ def read_commands() -> dict[str, Command]:
     commands = {}
     for array, rows in re.findall(r"(?ms)^const cake__command_t (\w+)\[\] = \{(.*?)\};", source):
         for name, flags, first_key in re.findall(r'\{"(\w+)",\s*\w+,\s*-?\d+,([^,]+),\s*(\d+),', rows):
-            commands[name] = Command(flags_in(flags), first_key != "0", array == "cake__refused_rows")
+            is_refused = array == "cake__refused_rows" or "UNSUPPORTED" in flags
+            commands[name] = Command(flags_in(flags), first_key != "0", is_refused)
     for flags, names in re.findall(r'\{(CAKE__COMMAND_[\w |]+),((?:\s*"[^"]*")+)\}', source):
         for name in re.findall(r"\w+", names):
             commands[name].flags |= flags_in(flags)

@@ -79,6 +79,7 @@ typedef struct cake__resp_client {
     bool has_had_turn;       /* in this step */
     bool has_written;        /* the same */
     bool is_paused;          /* by CLIENT PAUSE */
+    bool has_run_write;      /* The current command is a write command, or has called one. */
     bool is_deferred;        /* The next command could not overtake a write (overtaking.c). */
     bool was_deferred;       /* That has happened in this turn or an earlier one. */
     bool is_independent;     /* The replies of this step do not depend on the step's write. */

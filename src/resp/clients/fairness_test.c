@@ -131,9 +131,27 @@ static void a_long_script_runs_once_on_its_own_thread(void **state)
                   "-ERR the script exceeded the time limit of 100 ms; nothing was written\r\n$1\r\n2\r\n");
 }
 
+static bool is_script_running(void *server)
+{
+    return is_on_script_thread(server) && ((cake__resp_server_t *)server)->step.is_reading;
+}
+
+static void a_write_during_a_long_transaction_aborts_it(void **state)
+{
+    ((scene_t *)*state)->options.script_timeout_ms = 100;
+    scene_t *scene = scene_open(state, 1);
+    client_t *client = scene_client(scene, 1);
+    assert_answer(client, "WATCH k\r\nMULTI\r\nEVAL \"" LONG_LOOP "\" 0\r\nSET k mine", OK OK QUEUED QUEUED);
+    say(client, "EXEC\r\nGET k\r\n");
+    run_until(scene, is_script_running);
+    assert_int_equal(cake_store_put(scene->cluster.members[1].store, "cache", cake_key_str("k"), "v", 1, CAKE_NONE), 0);
+    assert_heard(client, "*-1\r\n$1\r\nv\r\n");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        IN_MEMORY(a_write_during_a_long_transaction_aborts_it),
         ON_DISK(reads_of_other_keys_do_not_wait_for_a_write),
         ON_DISK(no_read_sees_a_write_that_fails_afterward),
         ON_DISK(a_paused_command_survives_the_failures_of_others),

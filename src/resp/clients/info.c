@@ -344,7 +344,7 @@ static void run_latency(cake__resp_call_t *call)
 }
 
 const cake__command_t cake__info_commands[] = {
-    {"cluster", run_cluster, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
+    {"cluster", run_cluster, -2, CAKE__COMMAND_NO_DATA | CAKE__COMMAND_UNSUPPORTED, 0, 0, 0},
     {"info", cake__run_info, -1, CAKE__COMMAND_STATE, 0, 0, 0},
     {"latency", run_latency, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
     {"role", run_role, 1, CAKE__COMMAND_NO_DATA, 0, 0, 0},

@@ -132,8 +132,9 @@ static void note(cake__resp_db_t *db, const cake_change_t *change)
         return;
     bool is_authors = change->is_local && step->is_writing && step->writers == 1 && step->db == db &&
                       step->writer->tracking.skips_own && cake__map_get(&server->txn.by_key, change->key) != NULL;
-    const bool is_rewrite = owner.role == CAKE__ROLE_PART && change->is_local && step->is_writing && step->db == db &&
-                            cake__txn_writes(&server->txn, change);
+    const bool is_rewrite =
+        (owner.role == CAKE__ROLE_PART || (owner.role == CAKE__ROLE_DOCUMENT && !change->is_delete)) &&
+        change->is_local && step->is_writing && step->db == db && cake__txn_writes(&server->txn, change);
     cake__put_u8(changes, (uint8_t)(db - server->dbs));
     cake__put_u8(changes, (uint8_t)(server->events == 0 ? NO_EVENT : event_of(db, change, &owner)));
     cake__put_u8(changes,
@@ -229,6 +230,30 @@ void cake__news_end_step(cake__resp_server_t *server, bool is_written)
               false);
     }
     cake__buf_free(&server->news.modified);
+}
+
+static bool has_exec_missed(const cake__topic_t *watched, const cake__changed_t *changed)
+{
+    CAKE_LIST_FOR_EACH(link, &watched->interests)
+    {
+        const cake__interest_t *interest = cake__interest_of_topic(link);
+        if (interest->client->unwatches && !interest->client->has_changed && interest->db == changed->db &&
+            (interest->was_there || !changed->is_delete))
+            return true;
+    }
+    return false;
+}
+
+bool cake__news_has_watch_conflict(const cake__resp_server_t *server)
+{
+    cake__reader_t changes = cake__reader(server->news.changes.data, server->news.changes.len);
+    cake__changed_t changed;
+    while (server->interests.counts[CAKE__WATCHED] > 0 && cake__changed_next(&changes, &changed)) {
+        const cake__topic_t *watched = cake__topic_find(&server->interests, CAKE__WATCHED, changed.key);
+        if (watched != NULL && has_exec_missed(watched, &changed))
+            return true;
+    }
+    return false;
 }
 
 static void touch_all(cake__resp_server_t *server, uint32_t dbs, bool is_delete)

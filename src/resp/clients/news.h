@@ -23,7 +23,7 @@ typedef struct cake__changed {
     cake_slice_t key;
     unsigned db, event;
     bool is_delete, is_authors; /* is_authors: the step's only writer has made it */
-    bool is_rewrite; /* A command of the step has written an element, which may have had the same value before. */
+    bool is_rewrite; /* A command of the step has written a record, which may have had the same value before. */
 } cake__changed_t;
 
 bool cake__changed_next(cake__reader_t *changes, cake__changed_t *out);
@@ -31,6 +31,8 @@ bool cake__changed_next(cake__reader_t *changes, cake__changed_t *out);
 void cake__news_init(cake__news_t *news, const cake_alloc_t *alloc);
 void cake__news_note(void *db, const cake_change_t *change);
 void cake__news_note_ended(void *server, const cake_change_t *change); /* as the store's witness */
+/* Returns whether a watched key of a transaction has changed while the step was running that transaction. */
+bool cake__news_has_watch_conflict(const struct cake__resp_server *server);
 /* Aborts the transactions that watch a key which the step has modified, if the step has been written. */
 void cake__news_end_step(struct cake__resp_server *server, bool is_written);
 void cake__news_tell(struct cake__resp_server *server);

@@ -98,6 +98,9 @@ static bool may_use_keys(cake__resp_call_t *call, const cake__listed_t *listed, 
         return refuse_command(call);
     if (command->first == 0 || (listed->flags & CAKE__COMMAND_ANY_KEY) != 0) {
         bool is_all = cake__word_is(call->words[0], "flushall");
+        for (unsigned other = 0; is_all && other < CAKE_REDIS_DBS_MAX; other++)
+            if (!may(client, rights, other, NO_KEY))
+                return refuse_command(call);
         return may(client, rights, is_all ? CAKE__NO_DB : db, reach_of(call)) || refuse_command(call);
     }
     for (size_t at = 0; (at = cake__command_key(command, call->words, call->count, at)) != 0;) {

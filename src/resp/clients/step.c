@@ -312,6 +312,10 @@ static void on_read(void *arg)
     cake__resp_server_t *server = arg;
     cake__step_t *step = &server->step;
     end_reading(server);
+    if (server->txn.err == 0 && cake__news_has_watch_conflict(server)) {
+        end_step(server, false, false);
+        return;
+    }
     step->is_isolated |= step->drops != CAKE__DROPS_NONE || (step->ran == 1 && server->txn.err != 0);
     cake__evictor_make_room(&server->txn);
     if (server->txn.err == 0 && (server->txn.count > 0 || step->drops != CAKE__DROPS_NONE || step->has_empty_write))

@@ -96,6 +96,7 @@ bool cake__command_admit(cake__resp_call_t *call, const cake__command_t *command
         return false;
     cake__track(call, listed);
     cake__monitor(call, listed);
+    client->has_run_write |= (listed->flags & CAKE__COMMAND_WRITES) != 0;
     listed->calls++;
     return true;
 }
@@ -187,6 +188,7 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
         cake__reply_failure(&call->reply, client->lost.err, NULL);
         return DONE;
     }
+    client->has_run_write = (listed->flags & CAKE__COMMAND_WRITES) != 0;
     step->is_isolated = is_isolated(client);
     if (db != NULL) {
         step->db = db;
@@ -216,7 +218,7 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
     step->last_answer = answer;
     step->is_answered = !client->is_silent && client->skips == 0;
     const bool is_empty = call->txn->edits_made == edits_before && step->drops == CAKE__DROPS_NONE;
-    if (does_write && db != NULL && !(is_empty && cake__runs_scripts(listed))) {
+    if (does_write && db != NULL && (!is_empty || client->has_run_write)) {
         step->has_empty_write |= is_empty && db->level != CAKE_NONE;
         step->writers += !client->has_written;
         step->writer = client;
