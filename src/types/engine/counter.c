@@ -2,6 +2,7 @@
 
 #include "base/number.h"
 #include "types/encoding/element.h"
+#include "types/engine/reclaimer.h"
 
 /* Clearing a collection that has increments examines at most this many records. */
 #define CLEARED_RECORDS_MAX 4096u
@@ -101,6 +102,8 @@ void cake__counter_put_share(const cake__counter_t *counter, const cake__share_t
     cake__share_write(share, &value);
     cake__txn_fail(txn, value.err);
     txn->has_shares = true;
+    if (counter->shares.count > 1 && txn->db->reclaimer != NULL)
+        cake__reclaimer_note_added_share(txn->db->reclaimer, share->since);
     cake__txn_put(txn, share_key(counter, share->part.run, room), cake__buf_slice(&value), 0);
     cake__buf_free(&value);
 }

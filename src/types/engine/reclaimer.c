@@ -45,6 +45,7 @@ struct cake__reclaimer {
     bool has_one_type_per_key; /* Access to this member is atomic. */
     cake__list_t attached;     /* These databases write to the keyspace. */
     bool has_ended_writers;    /* A database has been detached. */
+    cake_hlc_t added_since;    /* A local share that began later is the first of its counter. Access is atomic. */
     cake_timer_t timer;
 
     cake__map_t jobs; /* This maps names to jobs. Each job is also in one of the following lists. */
@@ -217,12 +218,21 @@ static cake_slice_t prefix_of_share(cake_slice_t record)
 
 /* The writer of a reset removes it again. A new share may be next to one that a closed handle has left behind.
  * Any node may be the first to notice a share that a drop has deleted. */
+void cake__reclaimer_note_added_share(cake__reclaimer_t *reclaimer, cake_hlc_t since)
+{
+    cake_hlc_t known = __atomic_load_n(&reclaimer->added_since, __ATOMIC_RELAXED);
+    while (known < since && !__atomic_compare_exchange_n(&reclaimer->added_since, &known, since, true, __ATOMIC_RELAXED,
+                                                         __ATOMIC_RELAXED))
+        continue;
+}
+
 void cake__reclaimer_check_share(cake__reclaimer_t *reclaimer, const cake__owner_t *owner, const cake_change_t *change)
 {
     cake__share_head_t head;
     if (!is_share(owner) || !cake__share_peek(change->value, &head))
         return;
-    const bool is_new = head.since + cake_hlc_from_parts(POLL_MS, 0) > change->timestamp;
+    const bool is_new = head.since + cake_hlc_from_parts(POLL_MS, 0) > change->timestamp &&
+                        head.since <= __atomic_load_n(&reclaimer->added_since, __ATOMIC_RELAXED);
     if ((change->is_local && (head.is_deleted || (is_new && reclaimer->has_ended_writers))) ||
         head.since < cake__cleared_below(reclaimer->db.store, reclaimer->db.name))
         (void)queue_job(reclaimer, JOB_COMPACTION, prefix_of_share(change->key), &reclaimer->unstable);

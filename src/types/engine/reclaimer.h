@@ -68,4 +68,8 @@ typedef struct cake__compaction {
  * barrier. */
 bool cake__compact(cake__txn_t *txn, cake_slice_t prefix, const cake__compaction_t *compaction);
 
+/* Notes that a share is written for a counter that has several, so that there may be shares to fold. Any thread may
+ * call this function. */
+void cake__reclaimer_note_added_share(struct cake__reclaimer *reclaimer, cake_hlc_t since);
+
 #endif
