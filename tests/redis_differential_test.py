@@ -17,7 +17,8 @@ from processes import PATIENCE_S, Cluster, main, wait_for
 from redis_client import Client
 from redis_grammar import COMMANDS, KEYS, documented_commands, generate
 
-SERVER = shutil.which("valkey-server") or shutil.which("redis-server") or ""
+# Debian's redis-server is a link to redis-check-rdb, which redis-tools installs without starting a service.
+SERVER = shutil.which("valkey-server") or shutil.which("redis-server") or shutil.which("redis-check-rdb") or ""
 SEED = int(os.environ.get("DATACAKE_SEED", "1"))
 ROUNDS = int(os.environ.get("DATACAKE_ROUNDS", "150"))
 
@@ -183,8 +184,8 @@ def run_round(servers: Servers, rng: random.Random) -> None:
 @contextlib.contextmanager
 def reference_server(cluster: Cluster) -> Iterator[str]:
     path = str(cluster.dir / "socket")
-    with subprocess.Popen([SERVER, "--port", "0", "--unixsocket", path, "--save", "", "--logfile", "log"],
-                          cwd=cluster.dir, env={**os.environ, "LC_ALL": "C"}) as process:
+    with subprocess.Popen(["redis-server", "--port", "0", "--unixsocket", path, "--save", "", "--logfile", "log"],
+                          executable=SERVER, cwd=cluster.dir, env={**os.environ, "LC_ALL": "C"}) as process:
         try:
             yield path
         finally:
