@@ -86,8 +86,9 @@ typedef struct cake_registers_options {
     /* This period, in milliseconds, controls the automatic choice of acceptors. An acceptor that has lost its disk, or
      * whose node was removed, is replaced after one period. An acceptor that is down is replaced after 30 periods. The
      * nodes must be up for half a period before the first acceptors are chosen. If store is set and the node listens
-     * on a loopback address, a thirtieth of a period is enough, but that wait is at least 2 seconds (1.5 on a single node). A node
-     * must be up for 10 periods before it replaces an acceptor, except after a rescue. Default: 60,000. */
+     * on a loopback address, a thirtieth of a period is enough, but that wait is at least 2 seconds (1.5 on a single
+     * node). A node must be up for 10 periods before it replaces an acceptor, except after a rescue.
+     * Default: 60,000. */
     uint64_t patience_ms;
     /* This number detects copies of the storage backend's files. Set it to a value that a copy would not share with the
      * original, such as the creation time of one of the files. If the value differs from the value at the previous

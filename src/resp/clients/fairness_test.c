@@ -82,7 +82,7 @@ static bool has_second_client_finished(void *server)
     return connection_of(server, 2)->commands > 0 && !connection_of(server, 2)->is_in_step;
 }
 
-/* The disturber's pipeline needs at least one step for each repetition, so it outlasts a command that makes progress. */
+/* The disturber's pipeline needs one step for each repetition, so it outlasts a command that makes progress. */
 static void assert_finishes_first(scene_t *scene, const char *command, const char *reply, const char *disturbance)
 {
     client_t *client = scene_client(scene, 1), *disturber = scene_client(scene, 1);

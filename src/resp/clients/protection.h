@@ -1,5 +1,5 @@
-/* protection.h: disconnects clients whose buffers grow too large, and logs such clients and failed logins. All functions
- * run on the event loop thread. */
+/* protection.h: disconnects clients whose buffers grow too large, and logs such clients and failed logins. All
+ * functions run on the event loop thread. */
 #ifndef CAKE_RESP_PROTECTION_H
 #define CAKE_RESP_PROTECTION_H
 
