@@ -52,6 +52,7 @@ static void reads_of_other_keys_do_not_wait_for_a_write(void **state)
     stall_write(scene, writer, "RPUSH l b\r\nLLEN l\r\n");
     assert_answer(reader, "PING\r\nGET k\r\nLLEN m\r\nSELECT 1\r\nLLEN l\r\nSELECT 0",
                   "+PONG\r\n$1\r\nv\r\n:1\r\n" OK ":0\r\n" OK);
+    assert_answer(reader, "MULTI\r\nLLEN m\r\nEXEC", OK QUEUED "*1\r\n:1\r\n");
     assert_int_equal(writer->in.len, 0);
     resume_write(scene);
     assert_heard(writer, ":2\r\n:2\r\n");
@@ -64,10 +65,12 @@ static void no_read_sees_a_write_that_fails_afterward(void **state)
     assert_answer(writer, "RPUSH l a", ":1\r\n");
     stall_write(scene, writer, "RPUSH l b\r\nLLEN l\r\n");
     say(reader, "LLEN l\r\n");
+    say(scene_client(scene, 1), "MULTI\r\nGET k\r\nLLEN l\r\nEXEC\r\n");
     scene_pass(scene, 100);
     scene->storages[1].err = CAKE_EIO;
     resume_write(scene);
     assert_heard(reader, ":1\r\n");
+    assert_heard(&scene->clients[2], OK QUEUED QUEUED "*2\r\n" NIL ":1\r\n");
     assert_heard(writer, "-MISCONF input/output error\r\n:1\r\n");
     scene->storages[1].err = 0;
 }
@@ -148,9 +151,28 @@ static void a_write_during_a_long_transaction_aborts_it(void **state)
     assert_heard(client, "*-1\r\n$1\r\nv\r\n");
 }
 
+static int refuse_to_copy(cake_storage_t *storage, cake_slice_t keyspace, cake_slice_t key, cake_doc_t **doc)
+{
+    return CAKE_EIO;
+}
+
+static void small_replies_do_not_copy_a_large_string(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    client_t *client = scene_client(scene, 1);
+    assert_answer(client, "SETRANGE k 99999 x\r\nEXPIRE k 100\r\nSTRLEN k", ":100000\r\n:1\r\n:100000\r\n");
+    scene->storages[1].ops.get = refuse_to_copy;
+    assert_answer(client, "STRLEN k\r\nGETRANGE k -1 -1\r\nGETBIT k 799993\r\nTTL k\r\nTYPE k\r\nEXISTS k none",
+                  ":100000\r\n$1\r\nx\r\n:1\r\n:100\r\n+string\r\n:1\r\n");
+    assert_answer(client, "MULTI\r\nSET j v\r\nSTRLEN j\r\nEXEC", OK QUEUED QUEUED "*2\r\n" OK ":1\r\n");
+    scene_pass(scene, 101000);
+    assert_answer(client, "STRLEN k", ":0\r\n");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        ON_BOTH(small_replies_do_not_copy_a_large_string),
         IN_MEMORY(a_write_during_a_long_transaction_aborts_it),
         ON_DISK(reads_of_other_keys_do_not_wait_for_a_write),
         ON_DISK(no_read_sees_a_write_that_fails_afterward),

@@ -117,6 +117,20 @@ void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command)
     cake__reply_status(&call->reply, "QUEUED");
 }
 
+bool cake__multi_all(cake__resp_client_t *client,
+                     bool (*fits)(const cake__resp_call_t *call, const cake__listed_t *listed))
+{
+    cake__resp_request_t request = {.alloc = client->server->alloc};
+    bool all_fit = client->is_in_multi && client->queued.err == 0;
+    for (size_t i = 0, at = client->multi.from; all_fit && i < client->multi.count; i++) {
+        all_fit = read_queued(client, &request, &at);
+        const cake__resp_call_t call = cake__call_of(client, request.words, request.count);
+        all_fit = all_fit && fits(&call, cake__listed_find(&client->server->table, request.words[0]));
+    }
+    cake__resp_free(&request);
+    return all_fit;
+}
+
 bool cake__multi_is_strong(const cake__resp_client_t *client)
 {
     const cake__list_t *watched = &client->interests.lists[CAKE__WATCHED];

@@ -34,19 +34,32 @@ static bool may_read_written_key(const cake__resp_call_t *call, const cake__list
     return false;
 }
 
-bool cake__may_overtake(const cake__resp_call_t *call, const cake__listed_t *listed)
+static bool is_unrelated_read(const cake__resp_call_t *call, const cake__listed_t *listed)
 {
     const cake__resp_server_t *server = call->client->server;
     const cake__step_t *step = &server->step;
     if (!cake__only_reads(listed) || step->drops == CAKE__DROPS_ALL)
-        return is_private(call, listed);
+        return false;
     return step->db != &server->dbs[call->client->db] ||
            (step->drops == CAKE__DROPS_NONE && !may_read_written_key(call, listed));
+}
+
+static bool is_plain_exec(const cake__resp_client_t *client, const cake__listed_t *listed)
+{
+    return listed->command->run == cake__multi_exec && !client->multi.writes &&
+           client->interests.counts[CAKE__WATCHED] == 0;
+}
+
+bool cake__may_overtake(const cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    return is_unrelated_read(call, listed) || is_private(call, listed) ||
+           (is_plain_exec(call->client, listed) && cake__multi_all(call->client, is_unrelated_read));
 }
 
 /* A read that has been deferred once joins the step. Otherwise a stream of writes to its key could starve it. */
 bool cake__should_overtake(const cake__resp_client_t *client, const cake__listed_t *listed)
 {
-    return cake__overtaking_is_possible(client->server) && client->server->txn.count > 0 && cake__only_reads(listed) &&
-           !client->has_had_turn && !client->was_deferred;
+    return cake__overtaking_is_possible(client->server) && client->server->txn.count > 0 &&
+           (cake__only_reads(listed) || is_plain_exec(client, listed)) && !client->has_had_turn &&
+           !client->was_deferred;
 }

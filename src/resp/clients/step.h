@@ -82,6 +82,9 @@ cake__resp_call_t cake__call_of(cake__resp_client_t *client, const cake_slice_t 
 
 void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command);
 void cake__multi_exec(cake__resp_call_t *call);
+/* Returns whether `fits` is true for every queued command. */
+bool cake__multi_all(cake__resp_client_t *client,
+                     bool (*fits)(const cake__resp_call_t *call, const cake__listed_t *listed));
 bool cake__multi_is_strong(const cake__resp_client_t *client);    /* by a key that it has, or watches */
 bool cake__multi_key(cake__resp_call_t *exec, cake_slice_t *key); /* of such a one. False: it has others; answered */
 void cake__multi_end(cake__resp_client_t *client);

@@ -239,8 +239,8 @@ static outcome_t run_overtaking(cake__resp_call_t *call, const cake__listed_t *l
     cake__db_open(&client->server->dbs[client->db].keys, txn);
     if (client->tracking.is_on)
         cake__track(call, listed);
-    txn->may_pause = true;
-    if (txn->err == 0)
+    txn->may_pause = !is_exec(listed);
+    if (txn->err != CAKE__PAUSED)
         listed->command->run(call);
     txn->may_pause = false;
     const outcome_t outcome = has_paused(txn) ? AGAIN : DONE;

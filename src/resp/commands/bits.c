@@ -31,12 +31,22 @@ static bool read_offset(cake__resp_call_t *call, cake_slice_t word, unsigned wid
            cake__answer_error(call, "ERR bit offset is not an integer or out of range");
 }
 
+typedef struct {
+    const cake__reply_t *reply;
+    int64_t at;
+} bit_query_t;
+
+static void reply_bit(void *arg, cake_slice_t text, uint64_t expires_ms)
+{
+    const bit_query_t *query = arg;
+    cake__reply_integer(query->reply, (int64_t)get_bits(text, (uint64_t)query->at, 1));
+}
+
 static void run_getbit(cake__resp_call_t *call)
 {
-    cake__string_t string;
-    int64_t at;
-    if (read_offset(call, call->words[2], 0, &at) && cake__read_string(call, call->words[1], &string))
-        cake__reply_integer(&call->reply, (int64_t)get_bits(string.text, (uint64_t)at, 1));
+    bit_query_t query = {.reply = &call->reply};
+    if (read_offset(call, call->words[2], 0, &query.at))
+        cake__visit_string(call, reply_bit, &query);
 }
 
 /* Frees the text. It is written though it is the same, to win over what another node has done a moment ago. */

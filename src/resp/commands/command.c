@@ -63,6 +63,12 @@ bool cake__read_string(cake__resp_call_t *call, cake_slice_t key, cake__string_t
     return out->is_there || cake__key_is(call, key, CAKE__KEY_STRING);
 }
 
+void cake__visit_string(cake__resp_call_t *call, cake__text_fn fn, void *arg)
+{
+    if (!cake__string_visit(call->txn, call->words[1], fn, arg) && cake__key_is(call, call->words[1], CAKE__KEY_STRING))
+        fn(arg, cake__slice("", 0), 0);
+}
+
 const char *cake__kind_name(cake__key_kind_t kind)
 {
     static const char *const names[] = {"none", "string", "hash", "set", "zset", "list"};

@@ -95,6 +95,8 @@ bool cake__word_add(cake__resp_call_t *call, cake_slice_t word, const char *erro
 bool cake__may_exclude(cake__resp_call_t *call);
 bool cake__key_is(cake__resp_call_t *call, cake_slice_t key, cake__key_kind_t kind); /* or nothing */
 bool cake__read_string(cake__resp_call_t *call, cake_slice_t key, cake__string_t *out);
+/* Calls fn with the string that word 1 names, which is empty if the key does not exist, or replies with WRONGTYPE. */
+void cake__visit_string(cake__resp_call_t *call, cake__text_fn fn, void *arg);
 
 const char *cake__kind_name(cake__key_kind_t kind);
 cake__key_kind_t cake__kind_of_command(const cake__resp_call_t *call); /* on a collection: its name says which */

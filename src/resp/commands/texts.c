@@ -57,23 +57,34 @@ static void run_setrange(cake__resp_call_t *call)
         write_at(call, &string, (uint64_t)at, "setrange");
 }
 
+typedef struct {
+    const cake__reply_t *reply;
+    int64_t from, to;
+} range_t;
+
+static void reply_range(void *arg, cake_slice_t text, uint64_t expires_ms)
+{
+    const range_t *range = arg;
+    const cake__span_t span = cake__text_span(text.len, range->from, range->to);
+    cake__reply_bulk(range->reply,
+                     cake__slice(span.count == 0 ? "" : (const char *)text.data + span.first, span.count));
+}
+
 static void run_getrange(cake__resp_call_t *call)
 {
-    cake__string_t string;
-    int64_t from, to;
-    if (!cake__word_integer(call, call->words[2], &from) || !cake__word_integer(call, call->words[3], &to) ||
-        !cake__read_string(call, call->words[1], &string))
-        return;
-    const cake__span_t span = cake__text_span(string.text.len, from, to);
-    cake__reply_bulk(&call->reply,
-                     cake__slice(span.count == 0 ? "" : (const char *)string.text.data + span.first, span.count));
+    range_t range = {.reply = &call->reply};
+    if (cake__word_integer(call, call->words[2], &range.from) && cake__word_integer(call, call->words[3], &range.to))
+        cake__visit_string(call, reply_range, &range);
+}
+
+static void reply_length(void *reply, cake_slice_t text, uint64_t expires_ms)
+{
+    cake__reply_integer(reply, (int64_t)text.len);
 }
 
 static void run_strlen(cake__resp_call_t *call)
 {
-    cake__string_t string;
-    if (cake__read_string(call, call->words[1], &string))
-        cake__reply_integer(&call->reply, (int64_t)string.text.len);
+    cake__visit_string(call, reply_length, &call->reply);
 }
 
 /* ---- what two have in common --------------------------------------------------------------------------------------*/

@@ -388,6 +388,38 @@ int cake__store_get_one(cake_store_t *store, cake_slice_t keyspace, cake_slice_t
     return err == CAKE_ENOTFOUND ? 0 : err;
 }
 
+typedef struct {
+    const cake_store_t *store;
+    cake_hlc_t cleared_below;
+    uint64_t as_of_ms;
+    cake__visit_fn fn;
+    void *arg;
+    bool is_found;
+} visit_t;
+
+static int visit_row(void *arg, const cake_row_t *row)
+{
+    visit_t *visit = arg;
+    const cake__value_t value = cake__row_value(row);
+    visit->is_found = !row->is_tombstone && !is_hidden(visit->store, visit->cleared_below, false, visit->as_of_ms, row);
+    if (visit->is_found)
+        visit->fn(visit->arg, cake__value_plain(&value), cake__value_expires_ms(&value));
+    return 0;
+}
+
+int cake__store_visit(cake_store_t *store, cake_slice_t keyspace, cake_slice_t key, uint64_t as_of_ms,
+                      cake__visit_fn fn, void *arg)
+{
+    const bool lacked_data = lacks_data(store);
+    visit_t visit = {store, cake__cleared_below(store, keyspace), as_of_ms, fn, arg, false};
+    cake_id_t id;
+    count_reads(store, 1);
+    int err = cake__key_id(key, &id);
+    if (err == 0)
+        err = store->storage->ops->fetch(store->storage, keyspace, &id, 1, visit_row, &visit);
+    return err_of(lacked_data, err == 0 && !visit.is_found ? CAKE_ENOTFOUND : err, !visit.is_found);
+}
+
 /* ---- scans --------------------------------------------------------------------------------------------------------*/
 
 typedef struct {

@@ -17,10 +17,15 @@ int cake__store_get_with_wipes(cake_store_t *store, const char *keyspace, const 
                                cake_doc_t **docs);
 int cake__store_get_with_wipes_async(cake_store_t *store, const char *keyspace, const cake_key_t *keys, size_t count,
                                      cake_done_fn fn, void *arg);
-/* These two functions run inside the work of cake__store_read. They also find collection tombstones and leases.
+/* These functions run inside the work of cake__store_read. Gets and scans also find collection tombstones and leases.
  * They hide the documents that had expired at as_of_ms (cake__was_over). */
 int cake__store_get_one(cake_store_t *store, cake_slice_t keyspace, cake_slice_t key, uint64_t as_of_ms,
                         cake_doc_t **doc); /* or NULL */
+/* Calls fn if the document exists, without copying the value, and otherwise returns CAKE_ENOTFOUND. fn runs inside
+ * the backend, and must not use the store. */
+typedef void (*cake__visit_fn)(void *arg, cake_slice_t value, uint64_t expires_ms);
+int cake__store_visit(cake_store_t *store, cake_slice_t keyspace, cake_slice_t key, uint64_t as_of_ms,
+                      cake__visit_fn fn, void *arg);
 int cake__store_scan(cake_store_t *store, const char *keyspace, const cake_scan_t *range, uint64_t as_of_ms,
                      cake_doc_fn fn, void *arg);
 

@@ -37,8 +37,9 @@ typedef struct cake__directory {
     const cake_alloc_t *alloc;
     uint64_t run; /* The owner of the directory writes the shares of this run. */
     bool is_partial;
-    bool has_sums;    /* Some key has had CAKE__HAS_SUMS. */
-    cake__map_t keys; /* This maps keys to entries. */
+    bool has_sums;          /* Some key has had CAKE__HAS_SUMS. */
+    bool has_large_strings; /* A transaction has read a string that is expensive to copy. */
+    cake__map_t keys;       /* This maps keys to entries. */
     cake__rank_indexes_t indexes;
     cake__cursor_t read;
     cake_hlc_t cleared_below;

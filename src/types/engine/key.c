@@ -15,13 +15,15 @@ static cake__key_kind_t collection_kind(cake__txn_t *txn, cake_slice_t key)
     return CAKE__KEY_NONE;
 }
 
+static void keep_expiry(void *out, cake_slice_t text, uint64_t expires_ms)
+{
+    *(uint64_t *)out = expires_ms;
+}
+
 static bool is_string(cake__txn_t *txn, cake_slice_t key)
 {
-    cake__string_t string;
-    size_t held = txn->read_count;
-    cake__string_get(txn, key, &string);
-    cake__txn_release_to(txn, held);
-    return string.is_there;
+    uint64_t expires_ms;
+    return cake__string_visit(txn, key, keep_expiry, &expires_ms);
 }
 
 cake__key_kind_t cake__key_kind(cake__txn_t *txn, cake_slice_t key)
@@ -84,13 +86,9 @@ bool cake__key_delete(cake__txn_t *txn, cake_slice_t key)
 
 bool cake__key_expires(cake__txn_t *txn, cake_slice_t key, uint64_t *expires_ms)
 {
-    cake__string_t string;
     cake__parts_t parts;
-    size_t held = txn->read_count;
-    cake__string_get(txn, key, &string);
-    cake__txn_release_to(txn, held);
-    *expires_ms = string.expires_ms;
-    if (string.is_there)
+    *expires_ms = 0;
+    if (cake__string_visit(txn, key, keep_expiry, expires_ms))
         return true;
     cake__key_kind_t kind = collection_kind(txn, key);
     if (kind == CAKE__KEY_NONE || !cake__parts_find(txn, kind, key, &parts))

@@ -40,7 +40,11 @@ typedef struct cake__string {
 } cake__string_t;
 
 void cake__string_get(cake__txn_t *txn, cake_slice_t key, cake__string_t *out);
-/* These two functions are the halves of cake__string_get. */
+/* Calls fn with the string, or returns false if there is none. Unlike cake__string_get, this function avoids copying a
+ * large value. fn must not use the transaction. */
+typedef void (*cake__text_fn)(void *arg, cake_slice_t text, uint64_t expires_ms);
+bool cake__string_visit(cake__txn_t *txn, cake_slice_t key, cake__text_fn fn, void *arg);
+/* The next two functions are the halves of cake__string_get. */
 void cake__string_get_document(cake__txn_t *txn, cake_slice_t key, cake__string_t *out);
 void cake__string_add_counter(cake__txn_t *txn, cake_slice_t key, cake__string_t *string);
 /* Replaces the key, whatever its type is. */

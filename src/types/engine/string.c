@@ -1,16 +1,24 @@
 /* Strings. A string that has been incremented consists of a document and a counter, and its value is their sum. */
+#include "store/reading/read.h"
 #include "types/encoding/element.h"
 #include "types/engine/counter.h"
 #include "types/engine/evictor.h"
 #include "types/engine/reclaimer.h"
 
-/* Every Redis command calls this function first, whatever the type of its key is. */
+#define LARGE_STRING (64u << 10)
+
+/* Every Redis command first reads its key as a string, whatever the type of the key is. */
+static void note_use(const cake__txn_t *txn, cake_slice_t key)
+{
+    if (!txn->db->is_off_loop && txn->db->evictor != NULL && !txn->is_only_looking)
+        cake__evictor_used(txn->db, key);
+}
+
 void cake__string_get_document(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
 {
     cake__record_key_t room;
     cake_slice_t document;
-    if (!txn->db->is_off_loop && txn->db->evictor != NULL && !txn->is_only_looking)
-        cake__evictor_used(txn->db, key);
+    note_use(txn, key);
     out->has_document = cake__document_of(key, &room, &document) && cake__txn_get(txn, document, &out->document);
     out->is_there = out->has_document;
     out->text = out->is_there ? out->document.value : cake__slice("", 0);
@@ -70,6 +78,36 @@ void cake__string_get(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
 {
     cake__string_get_document(txn, key, out);
     cake__string_add_counter(txn, key, out);
+}
+
+/* A visit has to hash a long key, which costs more than copying a small value. */
+static bool may_visit_stored(const cake__txn_t *txn, cake_slice_t key, cake__record_key_t *room, cake_slice_t *document)
+{
+    cake__directory_entry_t *entry;
+    return txn->has_directory && txn->db->directory.has_large_strings && txn->err == 0 &&
+           cake__db_lookup(txn, key, &entry) == 0 && cake__document_of(key, room, document) &&
+           cake__map_get(&txn->by_key, *document) == NULL;
+}
+
+bool cake__string_visit(cake__txn_t *txn, cake_slice_t key, cake__text_fn fn, void *arg)
+{
+    cake__record_key_t room;
+    cake_slice_t document;
+    if (may_visit_stored(txn, key, &room, &document)) {
+        note_use(txn, key);
+        const int err = cake__store_visit(txn->store, txn->db->name, document, txn->now_ms, fn, arg);
+        cake__txn_fail(txn, err == CAKE_ENOTFOUND ? 0 : err);
+        return err == 0;
+    }
+    const size_t held = txn->read_count;
+    cake__string_t string;
+    cake__string_get(txn, key, &string);
+    if (string.is_there)
+        fn(arg, string.text, string.expires_ms);
+    if (txn->has_directory && string.text.len >= LARGE_STRING)
+        txn->db->directory.has_large_strings = true;
+    cake__txn_release_to(txn, held);
+    return string.is_there;
 }
 
 void cake__string_set(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)
