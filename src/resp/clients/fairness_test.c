@@ -181,5 +181,6 @@ int main(void)
         IN_MEMORY(a_command_that_pauses_and_then_fails_gets_its_error),
         ON_BOTH(a_long_script_runs_once_on_its_own_thread),
     };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

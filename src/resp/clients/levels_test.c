@@ -138,5 +138,6 @@ int main(void)
         IN_MEMORY(wait_does_not_count_a_node_that_has_lost_it),
         ON_BOTH(a_disk_that_refuses_again_and_again_adds_few_shares),
     };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

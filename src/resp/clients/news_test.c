@@ -185,5 +185,6 @@ int main(void)
         IN_MEMORY(a_prefix_is_told_to_another_connection),
         IN_MEMORY(what_was_flushed_is_not_told_again_key_by_key),
     };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

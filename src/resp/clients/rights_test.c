@@ -214,5 +214,6 @@ int main(void)
         ON_BOTH(what_a_refused_command_has_read_is_not_told_by_the_next),
         IN_MEMORY(without_users_it_listens_on_its_own_machine_only),
     };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -420,5 +420,6 @@ int main(void)
         IN_MEMORY(tools_are_told_what_has_happened),
         ON_BOTH(each_allocation_may_fail),
     };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -315,5 +315,6 @@ int main(void)
         ON_THREE(an_error_says_whether_it_may_have_happened),
         ON_THREE(while_one_waits_others_go_on),
     };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

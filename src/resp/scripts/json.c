@@ -14,10 +14,16 @@
 #define BUFFER_MAX   (256u << 10) /* that waits for the next collection */
 #define PIECE_MAX    (16u << 10)  /* of text to decode at once: strings of one hash take its square in time */
 
+/* The functions from cjson.new keep their instance in this table. For the global cjson, the upvalue is nil. */
+#define HOLDER lua_upvalueindex(2)
+
 /* Puts the library's function of this name below the arguments. */
 static void find_function(lua_State *lua, const char *name)
 {
-    lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_OWN);
+    if (lua_istable(lua, HOLDER))
+        lua_pushvalue(lua, HOLDER);
+    else
+        lua_getfield(lua, LUA_REGISTRYINDEX, CAKE__SCRIPT_OWN);
     lua_getfield(lua, -1, "cjson");
     if (lua_isnil(lua, -1)) {
         lua_pop(lua, 1);
@@ -57,12 +63,25 @@ static void measure(lua_State *lua, int depth, uint64_t *bytes)
     }
 }
 
+/* An instance keeps its largest buffer. A block of that size on Lua's heap makes the buffer count toward the limit. */
+static void charge_buffer(lua_State *lua, size_t bytes)
+{
+    lua_getfield(lua, HOLDER, "charged");
+    if (lua_objlen(lua, -1) < bytes) {
+        (void)lua_newuserdata(lua, bytes);
+        lua_setfield(lua, HOLDER, "charged");
+    }
+    lua_pop(lua, 1);
+}
+
 static int encode(lua_State *lua)
 {
     uint64_t bytes = 0;
     luaL_argcheck(lua, lua_gettop(lua) == 1, 1, "expected 1 argument");
     measure(lua, 1, &bytes);
     cake__scripts_in(lua)->has_garbage |= bytes > BUFFER_MAX;
+    if (lua_istable(lua, HOLDER))
+        charge_buffer(lua, (size_t)bytes);
     return pass_on(lua, "encode");
 }
 
@@ -205,23 +224,41 @@ static int keep_buffer(lua_State *lua)
     return 1;
 }
 
-int cake__script_open_json(lua_State *lua)
+static int new_instance(lua_State *lua);
+
+/* Pushes the library for the holder that is on top of the stack. */
+static int push_library(lua_State *lua)
 {
     static const luaL_Reg functions[] = {{"encode", encode},
                                          {"decode", decode},
+                                         {"new", new_instance},
                                          {"encode_sparse_array", set_sparse},
                                          {"encode_keep_buffer", keep_buffer},
-                                         {NULL, NULL}};
-    static const char *const settings[] = {"encode_max_depth", "decode_max_depth", "encode_number_precision",
-                                           "encode_invalid_numbers", "decode_invalid_numbers"};
+                                         {"encode_max_depth", set_by_name},
+                                         {"decode_max_depth", set_by_name},
+                                         {"encode_number_precision", set_by_name},
+                                         {"encode_invalid_numbers", set_by_name},
+                                         {"decode_invalid_numbers", set_by_name}};
     lua_newtable(lua);
-    luaL_register(lua, NULL, functions);
-    for (size_t i = 0; i < CAKE_COUNT_OF(settings); i++) {
-        lua_pushstring(lua, settings[i]);
-        lua_pushcclosure(lua, set_by_name, 1);
-        lua_setfield(lua, -2, settings[i]);
+    for (size_t i = 0; i < CAKE_COUNT_OF(functions); i++) {
+        lua_pushstring(lua, functions[i].name);
+        lua_pushvalue(lua, -3);
+        lua_pushcclosure(lua, functions[i].func, 2);
+        lua_setfield(lua, -2, functions[i].name);
     }
     lua_pushlightuserdata(lua, NULL);
     lua_setfield(lua, -2, "null");
     return 1;
+}
+
+static int new_instance(lua_State *lua)
+{
+    lua_newtable(lua);
+    return push_library(lua);
+}
+
+int cake__script_open_json(lua_State *lua)
+{
+    lua_pushnil(lua);
+    return push_library(lua);
 }

@@ -279,6 +279,9 @@ static void open_libraries(lua_State *lua)
         protect(lua);
         lua_setglobal(lua, libraries[i].name);
     }
+    lua_getglobal(lua, "coroutine");
+    protect(lua);
+    lua_setglobal(lua, "coroutine");
     lua_getglobal(lua, "redis");
     lua_setglobal(lua, "server");
     lua_pushliteral(lua, ""); /* the methods of strings */
@@ -299,7 +302,7 @@ void cake__script_make_globals(lua_State *lua)
                                     {"setfenv", NULL},
                                     {"collectgarbage", collect_garbage},
                                     {"gcinfo", NULL},
-                                    {"coroutine", NULL},
+
                                     {"rawset", guard_change},
                                     {"setmetatable", guard_change},
                                     {"unpack", guard_unpack},

@@ -42,6 +42,8 @@ static void libraries_do_what_scripts_expect(void **state)
         "redis.call('info'):find('redis_version:') ~= nil",
         "redis.call('set', 'm', -5) and redis.call('incrby', 'm', '9223372036854775807') and redis.call('incr', 'm') > "
         "0",
+        "coroutine.wrap(function(a) coroutine.yield(redis.call('echo', a)) end)('x') == 'x'",
+        "cjson.new().encode_max_depth(1) == 1 and cjson.new().encode({{1}}) == cjson.encode({{1}})",
         "redis.call('echo', 0.1) == '0.1' and redis.call('echo', 2^53) == '9007199254740992'"};
     for (size_t i = 0; i < CAKE_COUNT_OF(conditions); i++)
         assert_holds(client_of(state), conditions[i]);
@@ -89,6 +91,9 @@ static void nothing_keeps_a_script_from_its_end(void **state)
         {"return cjson.decode('[' .. ('{},'):rep(1e6) .. '1]')", TOO_LARGE},
         {"local s, t = ('x'):rep(1e6), {} for i = 1, 99 do t[i] = s end redis.call('sadd', 's', unpack(t))", TOO_LARGE},
         {"redis.call('sadd', 's', ('x'):rep(1e6)) redis.pcall('srandmember', 's', -400)", TOO_LARGE},
+        {"local function f() while true do end end coroutine.wrap(function() while true do pcall(f) end end)()",
+         TOO_LONG},
+        {"local s, t = ('x'):rep(1e6), {} for i = 1, 99 do t[i] = cjson.new() t[i].encode(s) end", TOO_LARGE},
         {"pcall(string.rep, 'x', 1e8) return 1", TOO_LARGE},
         {"local s, t = ('x'):rep(1e6), {} for i = 1, 99 do t[i] = s end return t", "-ERR the script's reply exceeds"}};
     char script[256];
@@ -134,6 +139,7 @@ static void a_script_leaves_nothing_to_the_next(void **state)
 {
     static const char *const scripts_and_conditions[][2] = {
         {"table.insert(string, 1)", "string[1] == nil"},
+        {"coroutine.wrap = 1", "coroutine.wrap ~= 1"},
         {"os.clock = 1", "os.clock ~= 1"},
         {"select(2, pairs(math)).pi = 1", "math.pi > 3"},
         {"getmetatable('').__index.len = 1", "('a'):len() == 1"},
@@ -184,6 +190,7 @@ static void any_allocation_may_fail(void **state)
 {
     static const char script[] = "redis.call('incr', 'a') pcall(function() "
                                  " return cmsgpack.unpack(cmsgpack.pack({cjson.encode({1}):gsub('.', '%0%0')})) end) "
+                                 "coroutine.wrap(function() coroutine.wrap(function() end)(unpack({}, 1, 99)) end)() "
                                  "return {redis.call('incr', 'b'), struct.pack('s', 'text')}";
     uint64_t nth = 1;
     for (; run_failing(*state, nth, "return 1"); nth += 7) {
@@ -192,8 +199,10 @@ static void any_allocation_may_fail(void **state)
         (void)open_node(state);
     }
     assert_true(nth > 100);
-    for (nth = 1; run_failing(*state, nth, script); nth++)
-        assert_holds(client_of(state), "redis.call('get', 'a') == redis.call('get', 'b')");
+    for (int pass = 0; pass < 2; pass++) { /* The second pass finds the script compiled. */
+        for (nth = 1; run_failing(*state, nth, script); nth++)
+            assert_holds(client_of(state), "redis.call('get', 'a') == redis.call('get', 'b')");
+    }
     assert_holds(client_of(state), "tonumber(redis.call('get', 'b')) > 0");
 }
 
@@ -210,17 +219,24 @@ static void a_loaded_script_stays_until_it_is_flushed(void **state)
                   ":1\r\n+OK\r\n*1\r\n:0\r\n");
 }
 
+/* tests/locale_test.sh runs this test in a locale with a decimal comma. */
+static void numbers_do_not_follow_the_locale(void **state)
+{
+    (void)setlocale(LC_ALL, "");
+    assert_answer(client_of(state), "ZINCRBY z 1.5 a\r\nINCRBYFLOAT n 0.5", "$3\r\n1.5\r\n$3\r\n0.5\r\n");
+    assert_holds(client_of(state), "tostring(tonumber('2.5')) == '2.5'");
+    (void)setlocale(LC_ALL, "C");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        ON_A_NODE(a_loaded_script_stays_until_it_is_flushed),
-        ON_A_NODE(libraries_do_what_scripts_expect),
-        ON_A_NODE(patterns_match_as_those_of_lua),
-        ON_A_NODE(nothing_keeps_a_script_from_its_end),
-        ON_A_NODE(a_script_leaves_nothing_to_the_next),
-        ON_A_NODE(headings_and_errors_are_told),
-        ON_A_NODE(any_allocation_may_fail),
+        ON_A_NODE(numbers_do_not_follow_the_locale),    ON_A_NODE(a_loaded_script_stays_until_it_is_flushed),
+        ON_A_NODE(libraries_do_what_scripts_expect),    ON_A_NODE(patterns_match_as_those_of_lua),
+        ON_A_NODE(nothing_keeps_a_script_from_its_end), ON_A_NODE(a_script_leaves_nothing_to_the_next),
+        ON_A_NODE(headings_and_errors_are_told),        ON_A_NODE(any_allocation_may_fail),
         ON_A_NODE(long_json_is_decoded_as_short),
     };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

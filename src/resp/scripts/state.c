@@ -27,23 +27,28 @@ cake__scripts_t *cake__scripts_in(lua_State *lua)
     return scripts;
 }
 
+static void on_instructions(lua_State *lua, lua_Debug *debug);
+
+/* Each coroutine has a hook of its own. */
+static void set_hook(lua_State *lua)
+{
+    const cake__scripts_t *scripts = cake__scripts_in(lua);
+    int after = scripts->large > 0 ? HOOK_LARGE : HOOK_AFTER;
+    lua_sethook(lua, on_instructions, LUA_MASKCOUNT, scripts->problem != NULL ? 1 : after);
+}
+
 static void on_instructions(lua_State *lua, lua_Debug *debug)
 {
     (void)debug;
     cake__scripts_in(lua)->steps += (uint64_t)lua_gethookcount(lua);
+    set_hook(lua);
     cake__script_look(lua);
-}
-
-static void set_hook(const cake__scripts_t *scripts)
-{
-    int after = scripts->large > 0 ? HOOK_LARGE : HOOK_AFTER;
-    lua_sethook(scripts->lua, on_instructions, LUA_MASKCOUNT, scripts->problem != NULL ? 1 : after);
 }
 
 static void note_problem(cake__scripts_t *scripts, const char *problem)
 {
     scripts->problem = scripts->problem != NULL ? scripts->problem : problem;
-    set_hook(scripts);
+    set_hook(scripts->lua);
 }
 
 static void note_steps(cake__scripts_t *scripts, uint64_t steps)
@@ -116,7 +121,7 @@ static void *resize(void *arg, void *data, size_t old_size, size_t size)
     scripts->bytes = scripts->bytes - old_size + size;
     scripts->large = scripts->large - (old_size >= LARGE) + (size >= LARGE);
     if (size >= LARGE && scripts->call != NULL)
-        set_hook(scripts);
+        set_hook(scripts->lua);
     return moved;
 }
 
@@ -256,8 +261,19 @@ bool cake__script_pin(lua_State *lua)
     return true;
 }
 
+/* Lua grows the stack of a coroutine before it resumes the coroutine, and would exit the process if that failed. The
+ * main thread is in a protected call at that time, so the error is raised there instead. */
+static int on_unprotected_error(lua_State *coroutine)
+{
+    lua_State *main_thread = cake__scripts_in(coroutine)->lua;
+    CAKE_ASSERT(main_thread != coroutine);
+    cake__script_end(main_thread, CAKE__SCRIPT_NO_MEMORY);
+    return 0;
+}
+
 static int make_state(lua_State *lua)
 {
+    (void)lua_atpanic(lua, on_unprotected_error);
     cake__script_forget_all(lua);
     cake__script_make_globals(lua);
     return 0;
@@ -344,7 +360,7 @@ static void set_limits(cake__scripts_t *scripts, cake__resp_call_t *call)
     scripts->only_reads = scripts->is_loading = scripts->is_elsewhere = scripts->is_in_cjson = false;
     scripts->problem = NULL;
     cake__random_init(&scripts->random, call->txn->run + ++scripts->runs);
-    set_hook(scripts);
+    set_hook(scripts->lua);
 }
 
 void cake__script_enter(cake__resp_call_t *call, cake__lua_fn fn, const void *arg)
