@@ -10,6 +10,7 @@ typedef struct entry {
 
 struct cake__order_block {
     size_t count;
+    size_t sum; /* Block n, counting from 1, has the sum of the counts of the last lowest_bit(n) blocks up to n. */
     entry_t entries[CAKE__ORDER_BLOCK];
 };
 
@@ -70,6 +71,30 @@ static size_t find_in(const cake__order_block_t *block, uint64_t score, cake_sli
     return from;
 }
 
+static size_t lowest_bit(size_t number)
+{
+    return number & (0 - number);
+}
+
+/* Call this function after a block has been inserted or removed at the index. */
+static void rebuild_sums(const cake__order_t *order, size_t index)
+{
+    for (size_t n = index + 1; n <= order->block_count; n++) {
+        size_t sum = order->blocks[n - 1]->count;
+        for (size_t step = 1; step < lowest_bit(n); step *= 2)
+            sum += order->blocks[n - step - 1]->sum;
+        order->blocks[n - 1]->sum = sum;
+    }
+}
+
+static void change_count(cake__order_t *order, size_t index, int by)
+{
+    order->count += (size_t)by;
+    order->blocks[index]->count += (size_t)by;
+    for (size_t n = index + 1; n <= order->block_count; n += lowest_bit(n))
+        order->blocks[n - 1]->sum += (size_t)by;
+}
+
 /* A new block at this index. */
 static cake__order_block_t *insert_block(cake__order_t *order, size_t index)
 {
@@ -81,7 +106,7 @@ static cake__order_block_t *insert_block(cake__order_t *order, size_t index)
     cake__order_block_t *block = cake__malloc(order->alloc, sizeof *block);
     if (block == NULL)
         return NULL;
-    block->count = 0;
+    block->count = block->sum = 0;
     memmove(blocks + index + 1, blocks + index, (order->block_count - index) * sizeof(void *));
     blocks[index] = block;
     order->block_count++;
@@ -102,14 +127,14 @@ int cake__order_add(cake__order_t *order, cake__scored_t *member)
         next->count = block->count - half;
         memcpy(next->entries, block->entries + half, next->count * sizeof(entry_t));
         block->count = half;
+        rebuild_sums(order, index);
         if (is_before(next->entries[0], member->score, member->name))
-            block = next;
+            block = order->blocks[++index];
     }
     size_t at = find_in(block, member->score, member->name);
     memmove(block->entries + at + 1, block->entries + at, (block->count - at) * sizeof(entry_t));
     block->entries[at] = (entry_t){member->score, member};
-    block->count++;
-    order->count++;
+    change_count(order, index, 1);
     return 0;
 }
 
@@ -122,14 +147,14 @@ void cake__order_remove(cake__order_t *order, const cake__scored_t *member)
     cake__order_block_t *block = order->blocks[index];
     size_t at = find_in(block, member->score, member->name);
     CAKE_ASSERT(at < block->count && block->entries[at].member == member);
-    block->count--;
-    order->count--;
+    change_count(order, index, -1);
     memmove(block->entries + at, block->entries + at + 1, (block->count - at) * sizeof(entry_t));
     if (block->count > 0)
         return;
     cake__free(order->alloc, block);
     order->block_count--;
     memmove(order->blocks + index, order->blocks + index + 1, (order->block_count - index) * sizeof(void *));
+    rebuild_sums(order, index);
 }
 
 void cake__order_free(cake__order_t *order)
@@ -145,8 +170,8 @@ size_t cake__order_place(const cake__order_t *order, uint64_t score, cake_slice_
     if (order->block_count == 0)
         return 0;
     size_t index = find_block(order, score, name), before = find_in(order->blocks[index], score, name);
-    for (size_t i = 0; i < index; i++)
-        before += order->blocks[i]->count;
+    for (size_t n = index; n > 0; n -= lowest_bit(n))
+        before += order->blocks[n - 1]->sum;
     return before;
 }
 
@@ -157,8 +182,13 @@ cake__order_walk_t cake__order_from(const cake__order_t *order, size_t place, bo
         return walk;
     walk.left = order->count - place;
     walk.at = is_descending ? walk.left - 1 : place;
-    while (walk.at >= order->blocks[walk.block]->count)
-        walk.at -= order->blocks[walk.block++]->count;
+    for (size_t step = (size_t)1 << (63 - __builtin_clzll(order->block_count)); step > 0; step /= 2) {
+        const size_t n = walk.block + step;
+        if (n <= order->block_count && order->blocks[n - 1]->sum <= walk.at) {
+            walk.at -= order->blocks[n - 1]->sum;
+            walk.block = n;
+        }
+    }
     return walk;
 }
 

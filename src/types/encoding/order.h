@@ -2,8 +2,8 @@
  *
  *   blocks   [ a b c | d e f g | h i ]     by score, members of one score by name; each block has 1 to 512
  *
- * A full block is split in halves, an empty one goes. A place is found by adding up the blocks before it: of a million
- * members there are some 3,000. */
+ * A full block is split in half, and an empty block is removed. The sizes of the blocks form a Fenwick tree, so a rank
+ * is found in logarithmic time. */
 #ifndef CAKE_TYPES_ORDER_H
 #define CAKE_TYPES_ORDER_H
 

@@ -58,6 +58,13 @@ static void the_order_is_that_of_the_scores(void **state)
         for (size_t k = 0; k < count; k += 97)
             assert_int_equal(cake__order_place(&order, sorted[k]->score, sorted[k]->name), k);
     }
+    while (order.count > 0) { /* Removing from the middle empties whole blocks. */
+        cake__order_walk_t middle = cake__order_from(&order, order.count / 2, false);
+        const cake__scored_t *member = cake__order_next(&middle);
+        assert_ptr_equal(member, sorted[order.count / 2]);
+        memmove(sorted + order.count / 2, sorted + order.count / 2 + 1, (order.count - 1) / 2 * sizeof(void *));
+        cake__order_remove(&order, member);
+    }
     cake__order_free(&order);
 }
 
