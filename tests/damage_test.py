@@ -22,7 +22,7 @@ def flip_bit(data: bytes, offset: int) -> bytes:
 
 def write_paths(node: Node, value: bytes) -> None:
     for path in PATHS:
-        wait_for(path, lambda: node.ask("PUT", path, value).status == 200)
+        wait_for(path, lambda path=path: node.ask("PUT", path, value).status == 200)
 
 
 def expect_no_stale_read(*nodes: Node) -> None:
@@ -82,7 +82,7 @@ def survive(cluster: Cluster, storage: str, damages: list[tuple[str, Damage]]) -
     one.start()
     for node in cluster.nodes:
         for path in PATHS:
-            wait_for(f"{path} on node {node.id}", lambda: node.ask("GET", path).body == NEW)
+            wait_for(f"{path} on node {node.id}", lambda node=node, path=path: node.ask("GET", path).body == NEW)
     for node in cluster.nodes:
         node.kill()
 

@@ -40,8 +40,8 @@ static void libraries_do_what_scripts_expect(void **state)
         "redis.acl_check_cmd('get', 'k') and not pcall(redis.acl_check_cmd, 'nothing')",
         "redis.call('incrby', 'n', 1e18) == 1e18 and collectgarbage('count') > 0 and collectgarbage() == 0",
         "redis.call('info'):find('redis_version:') ~= nil",
-        "redis.call('set', 'm', -5) and redis.call('incrby', 'm', '9223372036854775807') and redis.call('incr', 'm') > "
-        "0",
+        "redis.call('set', 'm', -5) and redis.call('incrby', 'm', '9223372036854775807') > 0",
+        "redis.call('incr', 'm') > 0",
         "coroutine.wrap(function(a) coroutine.yield(redis.call('echo', a)) end)('x') == 'x'",
         "cjson.new().encode_max_depth(1) == 1 and cjson.new().encode({{1}}) == cjson.encode({{1}})",
         "redis.call('echo', 0.1) == '0.1' and redis.call('echo', 2^53) == '9007199254740992'"};
