@@ -298,9 +298,13 @@ def test_rolling_upgrade_under_redis_load(cluster):
 
 
 def test_every_released_redis_command_exists(cluster):
-    old, new = (set(checked(Client(start(cluster, program, "--storage", "memory"))("COMMAND", "LIST")))
-                for program in (RELEASED, DATACAKE))
-    assert b"hincrby" in old and old <= new, old - new
+    """COMMAND LIST omits the commands that only explain why they are unsupported."""
+    clients = [Client(start(cluster, program, "--storage", "memory")) for program in (RELEASED, DATACAKE)]
+    old, new = (set(checked(client("COMMAND", "LIST"))) for client in clients)
+    assert b"hincrby" in old
+    for name in old - new:
+        replies = [client(name, "key") for client in clients]
+        assert all(isinstance(reply, RuntimeError) and "support" in str(reply) for reply in replies), replies
 
 
 if __name__ == "__main__":
