@@ -119,7 +119,7 @@ CAKE_API int cake_redis_open(cake_store_t *store, const cake_redis_options_t *op
 CAKE_API void cake_redis_addr(const cake_redis_t *redis, cake_addr_t *out);
 
 /* These are the metrics of a Redis port. Initialize the struct with CAKE_REDIS_STATS_INIT. */
-typedef struct cake_redis_stats {
+typedef struct {
     /* CAKE_REDIS_STATS_INIT sets this member to the size of the struct. */
     size_t size;
     /* This is the number of open connections. */
