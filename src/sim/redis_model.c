@@ -161,12 +161,20 @@ static const act_t *last_end(const view_t *view, cake__redis_type_t type, bool b
     return last != NULL && is_last_end(view, last, type, but_increments) ? last : NULL;
 }
 
+/* A TTL change applies to one version of a string. Suppose that node 1 runs INCR and EXPIRE while node 2 runs SET. The
+ * increment survives on top of the new version, and it has the TTL of that version. */
+static bool shows_another_version(const view_t *view, const act_t *end)
+{
+    const int64_t version = view->sight->values[0] % CAKE__REDIS_ACTS;
+    return version != 0 && version != end->value % CAKE__REDIS_ACTS;
+}
+
 static bool has_ended(const view_t *view, const act_t *written)
 {
     const act_t *end = is_set(written) ? NULL : last_end(view, written->type, false);
     return end != NULL && end->ends_ms != 0 && latest_end_ms(end) < view->look->talk->from_ms &&
            cake_hlc_unix_ms(written->talk->most) < end->ends_ms &&
-           (written->type != CAKE__REDIS_STRING || knows(view, end, written));
+           (written->type != CAKE__REDIS_STRING || (knows(view, end, written) && !shows_another_version(view, end)));
 }
 
 /* Whether the end of a collection was taken before it came, by a node that had it. */
