@@ -556,6 +556,8 @@ static int purge_shard(cake__set_change_t *change, cake__shard_t *shard, const c
         for (size_t k = 0; k < sweeps[i].count && err == 0; k++) {
             if (overlay_find(change, &ids[k]) != NULL) /* replaced, or dropped by the first sweep */
                 continue;
+            if (policy->is_pinned != NULL && policy->is_pinned(policy->arg, &ids[k]))
+                continue;
             err = cake__change_drop(change, &ids[k], 1);
             (*dropped)++;
         }

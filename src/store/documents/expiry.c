@@ -185,6 +185,7 @@ static void tell(const cake__deadline_t *deadline, cake_slice_t key, cake_hlc_t 
 /* The id of a long key does not hold it: it has to be read. */
 typedef struct {
     cake_work_t work;
+    cake__list_t link; /* The read is in keyspace->key_reads. */
     cake__deadline_t deadline;
     cake_hlc_t version;
     uint8_t key[CAKE_KEY_MAX];
@@ -219,11 +220,21 @@ static void on_key(void *arg)
         tell(&look->deadline, cake__slice(look->key, look->key_len), look->version);
     else if (is_to_tell && look->deadline.at % 2 == 0)
         cake__watches_lose(keyspace);
-    keyspace->keys_read--;
+    cake__list_remove(&look->link);
     store->expiry->keys_read--;
     cake__free(store->alloc, look);
     store->reading->running--;
     cake__store_check_stopped(store);
+}
+
+bool cake__expiry_is_reading_key(cake__held_t *keyspace, const cake_id_t *id)
+{
+    CAKE_LIST_FOR_EACH(link, &keyspace->key_reads)
+    {
+        if (memcmp(&CAKE_CONTAINER_OF(link, look_t, link)->deadline.id, id, sizeof *id) == 0)
+            return true;
+    }
+    return false;
 }
 
 static void tell_ended(const cake__deadline_t *deadline, cake_hlc_t version)
@@ -246,7 +257,8 @@ static void tell_ended(const cake__deadline_t *deadline, cake_hlc_t version)
     look->deadline = *deadline;
     look->version = version;
     look->work = (cake_work_t){.run = read_key, .done = on_key, .arg = look};
-    keyspace->keys_read++;
+    cake__list_init(&look->link);
+    cake__list_push_back(&keyspace->key_reads, &look->link);
     store->expiry->keys_read++;
     store->reading->running++;
     cake__store_read(store, cake__slice_str(keyspace->name), &look->work);

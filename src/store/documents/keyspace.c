@@ -124,6 +124,7 @@ static int make_keyspace(cake_store_t *store, cake_slice_t name, cake__held_t **
     cake__list_init(&keyspace->crowded_link);
     cake__list_init(&keyspace->clearing_link);
     keyspace->actor = store->actor;
+    cake__list_init(&keyspace->key_reads);
     cake__list_init(&keyspace->writes);
     cake__list_init(&keyspace->watches);
     int err = make_set(keyspace);

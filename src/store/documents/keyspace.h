@@ -53,7 +53,7 @@ struct cake__held {
     uint64_t sweeps_begun, sweeps_ended; /* of them; in this order */
     uint64_t sweeps_first;               /* no pull begins until so many have ended: a repair was in their way */
     struct cake__settled *settled;       /* NULL: nothing waits for that */
-    uint32_t keys_read;                  /* for watches, of documents that have expired: purges wait for that */
+    cake__list_t key_reads;              /* These reads fetch the keys of expired documents for watches. */
     cake__acked_t *acked;
     uint32_t acked_count;
     cake__want_t *wants;           /* one for each peer that has what this node lacks */

@@ -8,6 +8,7 @@
 #include "store/documents/purge.h"
 
 #include "storage/storage.h"
+#include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/settled.h"
@@ -23,7 +24,6 @@
 #define MORE_MS          0u      /* until the next part of a purge */
 #define ON_LOOP_COUNT    100u    /* tombstones in such a part, if it is the loop that erases their rows, too */
 #define BUSY_MS          1000u   /* until a keyspace is looked at again that a session or a watch holds up */
-#define KEY_READS_MS     5u      /* A purge that waits for the keys of expired documents is retried this soon. */
 #define YOUNG_MAX_MS     10000u  /* the same if its tombstones are too young: the clock may be put right meanwhile */
 #define IDLE_MIN_MS      10000u  /* the same if nothing could be dropped; eight times as long each time, up to */
 #define IDLE_MAX_MS      600000u /* this */
@@ -31,7 +31,7 @@
 typedef struct {
     cake__task_t task; /* first */
     cake__held_t *keyspace;
-    size_t dropped;
+    size_t dropped, pinned;
     bool was_held;
 } purge_t;
 
@@ -70,14 +70,18 @@ static int gather_acked(cake__held_t *keyspace, const cake__context_t ***out, si
 }
 
 /* A drop would end a session, or a watch would miss it. */
-static bool is_in_use(const cake__held_t *keyspace)
+static bool is_held(const cake__held_t *keyspace)
 {
     return keyspace->pull != NULL || keyspace->serving_count > 0 || cake__watches_hold(keyspace);
 }
 
-static bool is_held(const cake__held_t *keyspace)
+/* Under a steady load some key is always being read, so a purge skips those tombstones instead of waiting. */
+static bool is_pinned(void *arg, const cake_id_t *id)
 {
-    return keyspace->keys_read > 0 || is_in_use(keyspace);
+    purge_t *purge = arg;
+    const bool is_read = cake__expiry_is_reading_key(purge->keyspace, id);
+    purge->pinned += is_read;
+    return is_read;
 }
 
 static size_t part_count(const cake_store_t *store)
@@ -104,7 +108,9 @@ static int stage_purge(cake__task_t *task, cake__set_change_t *change)
                                   .peer_count = count,
                                   .min_age_ms = options->tombstone_min_age_ms,
                                   .hole_age_ms = options->hole_age_ms,
-                                  .max_count = part_count(keyspace->store)};
+                                  .max_count = part_count(keyspace->store),
+                                  .is_pinned = is_pinned,
+                                  .arg = purge};
     err = cake__change_purge(change, &policy, &purge->dropped);
     cake__free(keyspace->store->alloc, acked);
     return err;
@@ -162,35 +168,23 @@ bool cake__purges_are_full(const cake_store_t *store)
 
 /* ---- tombstones ---------------------------------------------------------------------------------------------------*/
 
-/* Under a steady load, every tick of the expiry timer reads keys for a few milliseconds. A retry at a later purge tick
- * could meet such reads every time, so the purge resumes between two expiry ticks. */
-static void retry_held(cake__held_t *keyspace)
-{
-    const bool is_brief = !is_in_use(keyspace);
-    look_after(keyspace, is_brief ? KEY_READS_MS : BUSY_MS);
-    if (is_brief)
-        cake__timer_arm_ms(keyspace->store->env, &keyspace->store->purges->timer, KEY_READS_MS);
-}
-
 static void finish_purge(cake__task_t *task, int err)
 {
     purge_t *purge = CAKE_CONTAINER_OF(task, purge_t, task);
     cake__held_t *keyspace = purge->keyspace;
     cake__purging_t *purging = &keyspace->purging;
     size_t dropped = err == 0 ? purge->dropped : 0;
-    const bool was_held = purge->was_held, is_busy = err != 0 || was_held;
+    const bool is_busy = err != 0 || purge->was_held || (dropped == 0 && purge->pinned > 0);
+    const bool has_more = dropped > 0 && dropped + purge->pinned >= part_count(keyspace->store);
     purging->is_running = false;
     purging->idle_looks = dropped > 0 || purging->is_due_again || is_busy ? 0 : purging->idle_looks + 1;
     keyspace->store->stats.tombstones_purged += dropped;
     cake__free(keyspace->store->alloc, purge);
     if (keyspace->store->state != CAKE__STORE_RUNNING || !cake__list_is_linked(&keyspace->tombstone_link))
         return;
-    if (was_held)
-        retry_held(keyspace);
-    else
-        look_after(keyspace, is_busy ? BUSY_MS : purging->idle_looks == 0 ? 0 : idle_ms(keyspace));
+    look_after(keyspace, is_busy ? BUSY_MS : purging->idle_looks == 0 ? 0 : idle_ms(keyspace));
     /* in another turn: with a storage in memory all would be done in this one */
-    if (dropped == part_count(keyspace->store))
+    if (has_more)
         cake__timer_arm_ms(keyspace->store->env, &keyspace->store->purges->timer, MORE_MS);
 }
 
@@ -220,7 +214,7 @@ static void look_at(cake__held_t *keyspace, uint64_t wall_ms)
     if (old_ms > wall_ms)
         look_after(keyspace, cake__min_u64(old_ms - wall_ms, YOUNG_MAX_MS));
     else if (is_held(keyspace))
-        retry_held(keyspace);
+        look_after(keyspace, BUSY_MS);
     else
         start_purge(keyspace);
 }
