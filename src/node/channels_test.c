@@ -109,7 +109,8 @@ static void calls_to_a_member_that_dies_lose_their_connection(void **state)
     }
 }
 
-/* Simulated TCP has no retransmission backoff, so a direction that stays cut stands for a stuck connection. */
+/* Simulated TCP has no retransmission backoff, so a direction that stays cut stands for a stuck connection. A small
+ * request counts as acknowledged, so that only the missing response to a ping reveals the problem. */
 static void only_a_stuck_connection_is_replaced_when_gossip_returns(void **state)
 {
     static char body[1 << 20]; /* This body fills the send buffer. */
@@ -118,7 +119,9 @@ static void only_a_stuck_connection_is_replaced_when_gossip_returns(void **state
     const cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
     const char *seed = "10.0.0.1:7000";
     (void)state;
-    for (int is_stuck = 0; is_stuck < 2; is_stuck++) {
+    for (int i = 0; i < 4; i++) {
+        const bool is_stuck = i % 2 == 1;
+        const size_t size = i < 2 ? sizeof body : 1;
         net_t net;
         open_net(&net, 1, 2);
         assert_int_equal(start_with_seeds(&net, 1, 1, NULL, 0, config), 0);
@@ -129,8 +132,8 @@ static void only_a_stuck_connection_is_replaced_when_gossip_returns(void **state
         assert_int_equal(cake__run_on_loop(cake_node_env(net.nodes[1]), call_it, &caller), 0);
         cake__world_run_for(net.world, 3000 * CAKE_NS_PER_MS);
         cake__world_cut_both(net.world, 1, 2, true);
-        assert_int_equal(cake_channel_call_async(caller.channel, "/test/park", &(cake_slice_t){body, sizeof body}, 1,
-                                                 NULL, keep_err, &caller.err, NULL),
+        assert_int_equal(cake_channel_call_async(caller.channel, "/test/park", &(cake_slice_t){body, size}, 1, NULL,
+                                                 keep_err, &caller.err, NULL),
                          0);
         cake__world_run_for(net.world, 2500 * CAKE_NS_PER_MS);
         assert_int_equal(caller.err, 1);

@@ -72,6 +72,7 @@ struct cake_channel {
     uint64_t peer_heard_ns;    /* This is when the last datagram of the peer arrived (resume.h). */
     uint64_t peer_returned_ns; /* This is when the last outage of those datagrams ended. */
     cake_timer_t resume_timer; /* This timer checks whether the channel has moved since then. */
+    uint64_t resume_ping;      /* This is the number of the ping that the check waits for, or 0. */
 
     cake__list_t calls;   /* all that are not OVER */
     cake__list_t waiting; /* those of them that no connection has taken */
