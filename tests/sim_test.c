@@ -274,7 +274,7 @@ static void sustained_load_passes(void **state)
 /* In these seeds, purging always met the reads of expired keys, and fell behind the sustained load. */
 static void purging_keeps_up(void **state)
 {
-    static const uint64_t seeds[] = {42001859, 42007967, 42012971};
+    static const uint64_t seeds[] = {42001859, 42007967, 42012971, 46006654};
     uint64_t repairs = 0;
     for (size_t i = 0; i < sizeof seeds / sizeof seeds[0]; i += CAKE_TEST_PART)
         assert_int_equal(run(seeds[i], 1, NULL, &repairs), 0);
@@ -327,6 +327,8 @@ static void seeds_of_whole_runs_that_once_failed_pass(void **state)
         {44000592, "the checker missed that a slow clock had set a TTL just before the last element expired"},
         {44004153, "the checker expected a new key to inherit a TTL that had raced with a keyspace drop"},
         {39102888, "a joining node that lacked the gossip keys of the members formed a second set of acceptors"},
+        {2050301597, "a sync session copied a swept element without its collection tombstone"},
+        {46016027, "the checker applied an EXPIRE to the value of a concurrent SET"},
     };
     for (size_t i = 0; i < sizeof found / sizeof found[0]; i += CAKE_TEST_PART) {
         cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;
