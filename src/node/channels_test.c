@@ -1,6 +1,7 @@
 /* The channels of a node to the members, which its threads share.
  * ctest: no-tsan: one thread */
 #include "node/net_test.h"
+#include "rpc/channel.h"
 
 static void answer(cake_rpc_call_t *call, void *arg)
 {
@@ -109,8 +110,16 @@ static void calls_to_a_member_that_dies_lose_their_connection(void **state)
     }
 }
 
-/* Simulated TCP has no retransmission backoff, so a direction that stays cut stands for a stuck connection. A small
- * request counts as acknowledged, so that only the missing response to a ping reveals the problem. */
+/* Pretends that a single segment arrives just after the peer's gossip has returned. */
+static void deliver_one_segment(const net_t *net, cake_channel_t *channel)
+{
+    for (int i = 0; i < 150 && channel->peer_returned_ns == 0; i++)
+        cake__world_run_for(net->world, 10 * CAKE_NS_PER_MS);
+    assert_int_not_equal(channel->peer_returned_ns, 0);
+    channel->current->last_read_ns = channel->peer_returned_ns + 1;
+}
+
+/* Simulated TCP has no retransmission backoff, so a direction that stays cut stands for a stuck connection. */
 static void only_a_stuck_connection_is_replaced_when_gossip_returns(void **state)
 {
     static char body[1 << 20]; /* This body fills the send buffer. */
@@ -120,8 +129,7 @@ static void only_a_stuck_connection_is_replaced_when_gossip_returns(void **state
     const char *seed = "10.0.0.1:7000";
     (void)state;
     for (int i = 0; i < 4; i++) {
-        const bool is_stuck = i % 2 == 1;
-        const size_t size = i < 2 ? sizeof body : 1;
+        const bool is_stuck = i % 2 == 1, moves_once = i >= 2;
         net_t net;
         open_net(&net, 1, 2);
         assert_int_equal(start_with_seeds(&net, 1, 1, NULL, 0, config), 0);
@@ -132,13 +140,15 @@ static void only_a_stuck_connection_is_replaced_when_gossip_returns(void **state
         assert_int_equal(cake__run_on_loop(cake_node_env(net.nodes[1]), call_it, &caller), 0);
         cake__world_run_for(net.world, 3000 * CAKE_NS_PER_MS);
         cake__world_cut_both(net.world, 1, 2, true);
-        assert_int_equal(cake_channel_call_async(caller.channel, "/test/park", &(cake_slice_t){body, size}, 1, NULL,
-                                                 keep_err, &caller.err, NULL),
+        assert_int_equal(cake_channel_call_async(caller.channel, "/test/park", &(cake_slice_t){body, sizeof body}, 1,
+                                                 NULL, keep_err, &caller.err, NULL),
                          0);
         cake__world_run_for(net.world, 2500 * CAKE_NS_PER_MS);
         assert_int_equal(caller.err, 1);
         cake__world_cut(net.world, 2, 1, false);
         cake__world_cut(net.world, 1, 2, is_stuck);
+        if (moves_once)
+            deliver_one_segment(&net, caller.channel);
         cake__world_run_for(net.world, 1500 * CAKE_NS_PER_MS);
         assert_int_equal(caller.err, is_stuck ? CAKE_ECONNECTION : 1);
         cake__host_crash(net.hosts[2], CAKE__CRASH_SILENT);

@@ -92,6 +92,4 @@ void cake__channel_peer_heard(cake_channel_t *channel, bool is_regular)
     channel->resume_ping = 0;
     if (is_stuck(channel))
         channel->env->ops->timer_arm(channel->env, &channel->resume_timer, check_ns);
-    else
-        check_round_trip(channel);
 }
