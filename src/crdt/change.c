@@ -116,8 +116,9 @@ void cake__change_commit(cake__set_change_t *change)
         CAKE_ASSERT(slot != CAKE__SLOT_NONE);
         cake__table_erase(&set->table, slot);
     }
+    /* Shrinking the index costs little next to these erasures, and returns the memory of a peak promptly. */
     if (change->erase_count > 0)
-        cake__table_tidy(&set->table, change->erase_count, false);
+        cake__table_tidy(&set->table, change->erase_count, true);
     for (size_t i = 0; i < change->put_count; i++) {
         if (i + AHEAD < change->put_count)
             cake__table_prefetch(&set->table, &change->puts[i + AHEAD].record.id);

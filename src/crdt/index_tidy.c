@@ -10,7 +10,7 @@ static bool is_loose(const cake__index_t *index, uint64_t held, bool has_time)
 {
     uint64_t room = index->bytes / sizeof(cake__group_t) * CAKE__GROUP;
     uint64_t most = has_time ? held + held / 2 : held * 8;
-    return index->used > most || room > 8 * held + 4 * CAKE__GROUP;
+    return index->used > most || room > 2 * most + 5 * held + 4 * CAKE__GROUP;
 }
 
 /* The least number of groups that leaves half of the entries empty. */
