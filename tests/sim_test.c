@@ -329,6 +329,7 @@ static void seeds_of_whole_runs_that_once_failed_pass(void **state)
         {39102888, "a joining node that lacked the gossip keys of the members formed a second set of acceptors"},
         {2050301597, "a sync session copied a swept element without its collection tombstone"},
         {46016027, "the checker applied an EXPIRE to the value of a concurrent SET"},
+        {47002747, "the checker expected DEL to remove the TTL of a hash despite a concurrent increment"},
     };
     for (size_t i = 0; i < sizeof found / sizeof found[0]; i += CAKE_TEST_PART) {
         cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;

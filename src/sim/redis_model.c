@@ -177,12 +177,25 @@ static bool has_ended(const view_t *view, const act_t *written)
            (written->type != CAKE__REDIS_STRING || (knows(view, end, written) && !shows_another_version(view, end)));
 }
 
+/* Returns whether an increment may have raced with a delete. Such an increment survives and keeps the key's TTL. */
+static bool may_race_with_increment(const view_t *view, const act_t *deletion, cake__redis_type_t type)
+{
+    FOR_EACH_ACT(act, view)
+    {
+        if (act->verb == CAKE__VERB_ADD && act->type == type && !knows(view, deletion, act) &&
+            !knows(view, act, deletion))
+            return true;
+    }
+    return false;
+}
+
 /* Whether the end of a collection was taken before it came, by a node that had it. */
 static bool is_called_off(const view_t *view, const act_t *end)
 {
     FOR_EACH_ACT(act, view)
     {
-        bool takes_it = act->verb == CAKE__VERB_FLUSH || (act->verb == CAKE__VERB_DEL && knows(view, act, end));
+        bool takes_it = act->verb == CAKE__VERB_FLUSH || (act->verb == CAKE__VERB_DEL && knows(view, act, end) &&
+                                                          !may_race_with_increment(view, act, end->type));
         if (takes_it && end->type != CAKE__REDIS_STRING && is_older(end, act) && knows(view, view->look, act) &&
             cake_hlc_unix_ms(act->talk->most) < end->ends_ms)
             return true;
