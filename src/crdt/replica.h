@@ -149,7 +149,9 @@ typedef struct cake__purge {
     size_t peer_count;
     uint64_t min_age_ms, hole_age_ms;
     size_t max_count;
-    bool (*is_pinned)(void *arg, const cake_id_t *id); /* cake__change_purge skips such tombstones. May be NULL. */
+    /* This optional callback returns true if the caller still needs the stored row of a tombstone. cake__change_purge
+     * then leaves that tombstone for a later purge. */
+    bool (*is_pinned)(void *arg, const cake_id_t *id);
     void *arg;
 } cake__purge_t;
 int cake__change_purge(cake__set_change_t *change, const cake__purge_t *policy, size_t *dropped);

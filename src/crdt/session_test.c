@@ -169,6 +169,30 @@ static void a_purge_is_bounded_and_knows_its_oldest(void **state)
     cake_orswot_free(set);
 }
 
+static bool is_same_id(void *arg, const cake_id_t *id)
+{
+    return memcmp(arg, id, sizeof *id) == 0;
+}
+
+static void a_pinned_tombstone_waits_for_a_later_purge(void **state)
+{
+    cake_orswot_t *set = set_new(1, true);
+    cake_id_t pinned = cake_id_of_u64(3);
+    cake__purge_t policy = {.min_age_ms = 1000, .max_count = 100, .is_pinned = is_same_id, .arg = &pinned};
+    cake__set_change_t *change;
+    size_t dropped;
+    for (uint64_t key = 0; key < 10; key++)
+        write_key(set, key, true);
+    assert_int_equal(cake__change_begin(set, WALL_MS + 5000, &change), 0);
+    assert_int_equal(cake__change_end(change, cake__change_purge(change, &policy, &dropped)), 0);
+    assert_int_equal(dropped, 9);
+    policy.is_pinned = NULL;
+    assert_int_equal(cake__change_begin(set, WALL_MS + 5000, &change), 0);
+    assert_int_equal(cake__change_end(change, cake__change_purge(change, &policy, &dropped)), 0);
+    assert_int_equal(dropped, 1);
+    cake_orswot_free(set);
+}
+
 static void loading_gives_back_what_was_stored(void **state)
 {
     cake_orswot_t *set = set_new(1, true), *back = set_new(2, true);
@@ -581,6 +605,7 @@ int main(void)
         cmocka_unit_test(an_aborted_change_leaves_nothing),
         cmocka_unit_test(an_id_is_put_or_erased_never_both),
         cmocka_unit_test(a_purge_is_bounded_and_knows_its_oldest),
+        cmocka_unit_test(a_pinned_tombstone_waits_for_a_later_purge),
         cmocka_unit_test(loading_gives_back_what_was_stored),
         cmocka_unit_test(each_prefix_of_a_session_is_safe),
         cmocka_unit_test(repeated_and_reordered_messages_change_nothing),

@@ -185,7 +185,7 @@ static void tell(const cake__deadline_t *deadline, cake_slice_t key, cake_hlc_t 
 /* The id of a long key does not hold it: it has to be read. */
 typedef struct {
     cake_work_t work;
-    cake__list_t link; /* The read is in keyspace->key_reads. */
+    cake__list_t link; /* The read stays in keyspace->key_reads while it runs, so that no purge erases its row. */
     cake__deadline_t deadline;
     cake_hlc_t version;
     uint8_t key[CAKE_KEY_MAX];

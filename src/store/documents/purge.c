@@ -75,7 +75,9 @@ static bool is_held(const cake__held_t *keyspace)
     return keyspace->pull != NULL || keyspace->serving_count > 0 || cake__watches_hold(keyspace);
 }
 
-/* Under a steady load some key is always being read, so a purge skips those tombstones instead of waiting. */
+/* When a document with a long key expires, the store reads the key from the row in order to notify watches. The row
+ * must stay until that read finishes. Under steady load some read is always running, so a purge skips only the rows
+ * that are being read. */
 static bool is_pinned(void *arg, const cake_id_t *id)
 {
     purge_t *purge = arg;
