@@ -9,10 +9,9 @@
 #define STALE_AWAITED (4u * CAKE__MANY_MAX) /* This replaces STALE_LEAST while a command waits for the index. */
 #define FREED_MAX     256u                  /* So many members are freed after each command. */
 
-/* One block holds the struct, an expiry_t if scored.may_end is set, the name, and the suffix if that differs. */
+/* One block holds the struct, an expiry_t if scored.may_end is set, the suffix unless it is the name, and the name. */
 typedef struct {
     cake__scored_t scored;
-    cake_slice_t suffix;
 } member_t;
 
 typedef struct {
@@ -23,6 +22,13 @@ typedef struct {
 static uint64_t expires_ms_of(const member_t *member)
 {
     return member->scored.may_end ? ((const expiry_t *)(member + 1))->expires_ms : 0;
+}
+
+static cake_slice_t suffix_of(const member_t *member)
+{
+    const uint8_t *bytes = (const uint8_t *)(member + 1) + (member->scored.may_end ? sizeof(expiry_t) : 0);
+    const uint8_t *name = member->scored.name.data;
+    return name == bytes ? member->scored.name : cake__slice(bytes, (size_t)(name - bytes));
 }
 
 static bool expires_before(const cake__heap_node_t *a, const cake__heap_node_t *b)
@@ -159,7 +165,7 @@ uint64_t cake__rank_index_next_expiry(const cake__rank_index_t *index, cake_slic
     if (node == NULL)
         return 0;
     const member_t *member = (const member_t *)node - 1;
-    *suffix = member->suffix;
+    *suffix = suffix_of(member);
     return expires_ms_of(member);
 }
 
@@ -183,16 +189,16 @@ void cake__rank_index_remove(cake__rank_indexes_t *indexes, cake__rank_index_t *
 static member_t *new_member(const cake_alloc_t *alloc, const cake__ranked_t *element)
 {
     const size_t expiry_size = element->expires_ms != 0 ? sizeof(expiry_t) : 0;
-    const size_t name_size = cake__slice_equal(element->suffix, element->name) ? 0 : element->name.len;
-    member_t *member = cake__malloc(alloc, sizeof *member + expiry_size + name_size + element->suffix.len);
+    const size_t suffix_size = cake__slice_equal(element->suffix, element->name) ? 0 : element->suffix.len;
+    member_t *member = cake__malloc(alloc, sizeof *member + expiry_size + suffix_size + element->name.len);
     if (member == NULL)
         return NULL;
     uint8_t *bytes = (uint8_t *)(member + 1) + expiry_size;
-    memcpy(bytes, element->name.data, name_size);
-    memcpy(bytes + name_size, element->suffix.data, element->suffix.len);
-    *member = (member_t){
-        .scored = {.score = element->score, .may_end = expiry_size != 0, .name = cake__slice(bytes, element->name.len)},
-        .suffix = cake__slice(bytes + name_size, element->suffix.len)};
+    memcpy(bytes, element->suffix.data, suffix_size);
+    memcpy(bytes + suffix_size, element->name.data, element->name.len);
+    member->scored = (cake__scored_t){.score = element->score,
+                                      .may_end = expiry_size != 0,
+                                      .name = cake__slice(bytes + suffix_size, element->name.len)};
     if (expiry_size != 0)
         *(expiry_t *)(member + 1) = (expiry_t){.expires_ms = element->expires_ms};
     return member;
@@ -208,9 +214,9 @@ int cake__rank_index_put(cake__rank_indexes_t *indexes, cake__rank_index_t *inde
     member = new_member(indexes->alloc, element);
     if (member == NULL)
         return CAKE_ENOMEM;
-    int err = cake__map_put(&index->by_suffix, member->suffix, member);
+    int err = cake__map_put(&index->by_suffix, suffix_of(member), member);
     if (err == 0 && (err = cake__order_add(&index->order, &member->scored)) != 0)
-        (void)cake__map_remove(&index->by_suffix, member->suffix);
+        (void)cake__map_remove(&index->by_suffix, suffix_of(member));
     if (err != 0) {
         cake__free(indexes->alloc, member);
         return err;
