@@ -121,6 +121,14 @@ static double together(aggregate_t aggregate, double one, double two)
     return (one < two) == (aggregate == MIN) ? one : two;
 }
 
+/* Until the duplicates are merged, a union may list each member once for every source. */
+static bool result_can_be_stored(const terms_t *terms)
+{
+    const cake__listing_t *listing = &terms->listing;
+    const size_t copies = terms->how == UNION ? listing->source + 1 : 1;
+    return cake__txn_has_room(listing->txn, listing->count / copies, listing->bytes.len / copies);
+}
+
 static bool on_member(void *arg, const cake__element_t *member)
 {
     terms_t *terms = arg;
@@ -138,7 +146,7 @@ static bool on_member(void *arg, const cake__element_t *member)
             return true;
     }
     if (!terms->is_counted)
-        return cake__listing_add(listing, &entry);
+        return cake__listing_add(listing, &entry) && (!terms->is_stored || result_can_be_stored(terms));
     listing->cursor.is_over = ++listing->total == (uint64_t)terms->limit;
     return true;
 }

@@ -3,6 +3,8 @@
 #include "resp/commands/rows.h"
 #include "resp/protocol/request.h"
 
+#define LARGE_RESULT (16u << 20)
+
 const cake__command_t *const cake__data_commands[] = {cake__bit_rows,
                                                       cake__combine_rows,
                                                       cake__draw_rows,
@@ -86,18 +88,46 @@ cake__key_kind_t cake__kind_of_command(const cake__resp_call_t *call)
                            : CAKE__KEY_LIST;
 }
 
+static size_t result_limit(const cake__txn_t *txn)
+{
+    return txn->result_max != 0 ? txn->result_max : CAKE__ANSWER_MAX;
+}
+
 bool cake__result_fits(cake__txn_t *txn, size_t bytes)
 {
-    if (bytes > (txn->result_max != 0 ? txn->result_max : CAKE__ANSWER_MAX))
+    if (bytes > result_limit(txn))
         cake__txn_refuse(txn, txn->result_max != 0 ? CAKE__SCRIPT_TOO_LARGE : CAKE__ANSWER_TOO_LONG);
     return txn->err == 0;
+}
+
+/* jemalloc copies a block to enlarge it, so gradual growth would need twice the size of the result. The unused part of
+ * the block needs only address space. The margin is for replies that are checked after they have been written. */
+void *cake__result_reserve(const cake__txn_t *txn, void *items, size_t count, size_t *capacity, size_t size)
+{
+    const size_t bytes = result_limit(txn) + result_limit(txn) / 4;
+    if (count * size < LARGE_RESULT || *capacity >= bytes / size)
+        return items;
+    void *larger = cake__realloc(txn->alloc, items, bytes);
+    if (larger == NULL)
+        return items;
+    *capacity = bytes / size;
+    return larger;
+}
+
+bool cake__reply_fits(cake__resp_call_t *call, size_t more)
+{
+    cake__buf_t *out = call->reply.out;
+    if (!cake__result_fits(call->txn, out->len + more))
+        return false;
+    out->data = cake__result_reserve(call->txn, out->data, out->len, &out->capacity, 1);
+    return true;
 }
 
 void cake__answer_value(cake__resp_call_t *call, const cake_slice_t *value)
 {
     if (value == NULL)
         cake__reply_null(&call->reply);
-    else if (cake__result_fits(call->txn, call->reply.out->len))
+    else if (cake__reply_fits(call, value->len))
         cake__reply_bulk(&call->reply, *value);
 }
 

@@ -107,6 +107,11 @@ cake__key_kind_t cake__kind_of_command(const cake__resp_call_t *call); /* on a c
 
 /* Fails the transaction if a result of this size is too large. Returns false if the transaction has failed. */
 bool cake__result_fits(cake__txn_t *txn, size_t bytes);
+/* Works like cake__result_fits, for the reply so far and `more` bytes. */
+bool cake__reply_fits(cake__resp_call_t *call, size_t more);
+/* Once the `count` items of a result are large, tries to make room for the largest allowed result. Returns the array,
+ * which may have moved. The caller still has to grow the array if it is full. */
+void *cake__result_reserve(const cake__txn_t *txn, void *items, size_t count, size_t *capacity, size_t size);
 
 /* NULL: there is none. The transaction fails if the answer gets too long, as by naming one key again and again. */
 void cake__answer_value(cake__resp_call_t *call, const cake_slice_t *value);

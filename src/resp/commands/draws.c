@@ -57,10 +57,11 @@ static void draw_many(draw_t *draw, size_t count)
 }
 
 /* Of word 1. A negative count may tell a member twice. */
-static void draw_members(cake__resp_call_t *call, int64_t count, draw_t *draw)
+static void draw_members(cake__resp_call_t *call, int64_t count, bool with_values, draw_t *draw)
 {
     size_t wanted = (size_t)(count < 0 ? -count : count);
-    cake__listing_init(&draw->listing, call->txn);
+    cake__listing_init(&draw->listing, call);
+    draw->listing.omits_values = !with_values;
     draw->kind = cake__kind_of_command(call);
     draw->key = call->words[1];
     draw->order = cake__elements_order(call->txn, draw->kind, draw->key);
@@ -85,7 +86,7 @@ static void tell_drawn(cake__resp_call_t *call, const char *option, unsigned mor
     }
     if (!cake__key_is(call, call->words[1], cake__kind_of_command(call)))
         return;
-    draw_members(call, count, &draw);
+    draw_members(call, count, has_more, &draw);
     unsigned shown = call->count == 2 ? CAKE__SHOW_BARE : has_more ? more | CAKE__SHOW_PAIRS_3 : 0;
     cake__listing_reply(&draw.listing, &call->reply, CAKE__SHOW_NAMES | shown);
     cake__listing_free(&draw.listing);
@@ -112,7 +113,10 @@ static void run_spop(cake__resp_call_t *call)
     draw_t draw;
     if (!cake__read_taken(call, &count) || !cake__key_is(call, call->words[1], CAKE__KEY_SET))
         return;
-    draw_members(call, count, &draw);
+    const size_t members = cake__elements_count(call->txn, CAKE__KEY_SET, call->words[1]);
+    if (!cake__txn_has_room(call->txn, (size_t)cake__min_u64(members, (uint64_t)count), 0))
+        return;
+    draw_members(call, count, false, &draw);
     cake__listing_remove(&draw.listing, call, CAKE__KEY_SET, call->words[1], "spop");
     cake__listing_reply(&draw.listing, &call->reply,
                         CAKE__SHOW_NAMES | (call->count == 2 ? CAKE__SHOW_BARE : CAKE__SHOW_SET));

@@ -379,7 +379,7 @@ static void run_search(cake__resp_call_t *call)
     cake__listing_t found;
     if (!read_command(call, stores, &search))
         return;
-    cake__listing_init(&found, call->txn);
+    cake__listing_init(&found, call);
     read_squares(&search, &found);
     if (search.has[ASCENDING] || search.has[DESCENDING] || (search.has[COUNT] && !search.has[ANY]))
         cake__listing_sort(&found, true);

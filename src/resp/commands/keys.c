@@ -7,6 +7,7 @@
 #define MOVED_MAX    32000u /* elements: each is written and deleted, in one batch */
 #define RECORD_BYTES 200u   /* in memory, beside key and value */
 #define SAMPLES      5
+#define SAMPLE_BYTES (128u << 20)
 
 static void run_del(cake__resp_call_t *call)
 {
@@ -34,30 +35,25 @@ static void run_type(cake__resp_call_t *call)
 typedef struct {
     cake__listing_t listing;
     cake__key_kind_t kind;
-    size_t most;
 } part_t;
 
 static bool on_element(void *arg, const cake__element_t *element)
 {
     part_t *part = arg;
     const cake__entry_t entry = cake__entry_of(part->kind, element);
-    return cake__listing_add(&part->listing, &entry) && part->listing.count < part->most;
-}
-
-static void read_part(cake__resp_call_t *call, cake_slice_t key, part_t *part)
-{
-    cake__listing_init(&part->listing, call->txn);
-    cake__elements_walk(call->txn, part->kind, key, NULL, 0, on_element, part);
+    return cake__listing_add(&part->listing, &entry) && part->listing.count <= MOVED_MAX &&
+           cake__txn_has_room(part->listing.txn, 0, part->listing.bytes.len);
 }
 
 /* What was moved is deleted one by one: a DEL would also take elements that have not arrived here. */
 static bool copy_elements(cake__resp_call_t *call, cake__key_kind_t kind, bool moves)
 {
     const cake_slice_t from = call->words[1], to = call->words[2];
-    part_t part = {.kind = kind, .most = MOVED_MAX + 1};
+    part_t part = {.kind = kind};
     uint64_t expires_ms;
     (void)cake__key_expires(call->txn, from, &expires_ms);
-    read_part(call, from, &part);
+    cake__listing_init(&part.listing, call);
+    cake__elements_walk(call->txn, kind, from, NULL, 0, on_element, &part);
     size_t count = part.listing.count;
     if (count <= MOVED_MAX) {
         (void)cake__key_delete(call->txn, to);
@@ -156,6 +152,20 @@ static bool is_subcommand(cake__resp_call_t *call, bool is_known, const char *he
     return is_known;
 }
 
+typedef struct {
+    cake__key_kind_t kind;
+    size_t most;
+    size_t count;
+    uint64_t bytes;
+} sample_t;
+
+static bool add_to_sample(void *arg, const cake__element_t *element)
+{
+    sample_t *sample = arg;
+    sample->bytes += element->name.len + cake__entry_of(sample->kind, element).value.len;
+    return ++sample->count < sample->most && sample->bytes < SAMPLE_BYTES;
+}
+
 /* An estimate, of a collection from its first elements. */
 static void tell_usage(cake__resp_call_t *call)
 {
@@ -166,20 +176,19 @@ static void tell_usage(cake__resp_call_t *call)
         (has_samples && !cake__word_at_least(call, call->words[4], 0, "ERR syntax error", &samples)))
         return;
     const cake_slice_t key = call->words[2];
-    part_t part = {.kind = cake__key_kind(call->txn, key),
-                   .most = samples == 0 ? CAKE__STEP_RECORDS
-                                        : (size_t)cake__min_u64((uint64_t)samples, CAKE__STEP_RECORDS)};
-    if (part.kind == CAKE__KEY_NONE) {
+    sample_t sample = {.kind = cake__key_kind(call->txn, key),
+                       .most = samples == 0 ? CAKE__STEP_RECORDS
+                                            : (size_t)cake__min_u64((uint64_t)samples, CAKE__STEP_RECORDS)};
+    if (sample.kind == CAKE__KEY_NONE) {
         cake__reply_null(&call->reply);
-    } else if (part.kind == CAKE__KEY_STRING) {
+    } else if (sample.kind == CAKE__KEY_STRING) {
         cake__string_get(call->txn, key, &string);
         cake__reply_integer(&call->reply, (int64_t)(RECORD_BYTES + key.len + string.text.len));
     } else {
-        size_t count = cake__elements_count(call->txn, part.kind, key);
-        read_part(call, key, &part);
-        uint64_t each = RECORD_BYTES + key.len + part.listing.bytes.len / cake__max_u64(part.listing.count, 1);
+        size_t count = cake__elements_count(call->txn, sample.kind, key);
+        cake__elements_walk(call->txn, sample.kind, key, NULL, 0, add_to_sample, &sample);
+        uint64_t each = RECORD_BYTES + key.len + sample.bytes / cake__max_u64(sample.count, 1);
         cake__reply_integer(&call->reply, (int64_t)(count * each));
-        cake__listing_free(&part.listing);
     }
 }
 

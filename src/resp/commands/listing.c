@@ -3,10 +3,10 @@
 #include "base/sort.h"
 #include "resp/clients/client.h"
 
-void cake__listing_init(cake__listing_t *listing, cake__txn_t *txn)
+void cake__listing_init(cake__listing_t *listing, const cake__resp_call_t *call)
 {
-    *listing = (cake__listing_t){.txn = txn};
-    cake__buf_init(&listing->bytes, txn->alloc);
+    *listing = (cake__listing_t){.txn = call->txn, .replied = call->reply.out->len};
+    cake__buf_init(&listing->bytes, call->txn->alloc);
 }
 
 void cake__listing_free(cake__listing_t *listing)
@@ -30,11 +30,16 @@ bool cake__listing_add(cake__listing_t *listing, const cake__entry_t *entry)
     cake__txn_t *txn = listing->txn;
     cake__buf_t *bytes = &listing->bytes;
     size_t at = bytes->len, capacity = bytes->capacity;
-    if (!cake__result_fits(txn, at + listing->count * sizeof *entry))
+    const size_t len = entry->name.len + entry->value.len;
+    if (!cake__result_fits(txn, listing->replied + at + len + listing->count * sizeof *entry))
         return false;
+    if (listing->count == listing->capacity)
+        listing->all = cake__result_reserve(txn, listing->all, listing->count, &listing->capacity, sizeof *entry);
     cake__entry_t *all = cake__grow(txn->alloc, listing->all, listing->count, &listing->capacity, sizeof *all);
     listing->all = all != NULL ? all : listing->all;
-    if (all == NULL || !cake__buf_reserve(bytes, entry->name.len + entry->value.len + 1)) {
+    if (all != NULL && at + len >= capacity)
+        bytes->data = cake__result_reserve(txn, bytes->data, at, &bytes->capacity, 1);
+    if (all == NULL || !cake__buf_reserve(bytes, len + 1)) {
         cake__txn_fail(txn, CAKE_ENOMEM);
         return false;
     }
@@ -94,7 +99,7 @@ bool cake__listing_add_member(cake__listing_t *listing, cake__key_kind_t kind, c
     cake__entry_t entry = {.name = member->name, .score = kind == CAKE__KEY_SORTED ? cake__score_of(member->score) : 0};
     cake__element_t element;
     size_t held = listing->txn->read_count;
-    if (kind == CAKE__KEY_HASH || kind == CAKE__KEY_LIST) {
+    if (!listing->omits_values && (kind == CAKE__KEY_HASH || kind == CAKE__KEY_LIST)) {
         if (!cake__element_get(listing->txn, kind, key, member->name, &element)) /* it has gone just now */
             return listing->txn->err == 0;
         entry.value = element.value;
@@ -120,7 +125,7 @@ bool cake__listing_resume(cake__listing_t *listing, cake__resp_call_t *call)
 {
     cake__listing_t *waiting = call->client->listing;
     if (waiting == NULL) {
-        cake__listing_init(listing, call->txn);
+        cake__listing_init(listing, call);
         return false;
     }
     *listing = *waiting;
@@ -179,6 +184,8 @@ void cake__listing_reply(const cake__listing_t *listing, const cake__reply_t *re
     else if (listing->count == 0)
         cake__reply_null(reply);
     for (size_t i = 0; i < listing->count; i++) {
+        cake__buf_t *out = reply->out;
+        out->data = cake__result_reserve(listing->txn, out->data, out->len, &out->capacity, 1);
         if (are_pairs)
             cake__reply_array(reply, 2);
         if ((shown & CAKE__SHOW_NAMES) != 0)
@@ -218,7 +225,7 @@ void cake__listing_store(const cake__listing_t *listing, cake__resp_call_t *call
 void cake__listing_remove(const cake__listing_t *listing, cake__resp_call_t *call, cake__key_kind_t kind,
                           cake_slice_t key, const char *event)
 {
-    if (!cake__txn_has_room(call->txn, listing->count))
+    if (!cake__txn_has_room(call->txn, listing->count, 0))
         return;
     for (size_t i = 0; i < listing->count; i++)
         cake__element_delete(call->txn, kind, key, listing->all[i].name);

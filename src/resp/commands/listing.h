@@ -21,6 +21,8 @@ typedef struct cake__listing {
     cake__entry_t *all;
     size_t count, capacity;
     cake__buf_t bytes;
+    size_t replied;    /* The earlier replies of a MULTI have this size, and count toward the limit of the result. */
+    bool omits_values; /* Fields and items are added from the order without their values. */
     /* how far it has come */
     cake__cursor_t cursor;
     uint64_t records; /* that were looked at, at most */
@@ -30,7 +32,7 @@ typedef struct cake__listing {
     cake__scan_place_t place;
 } cake__listing_t;
 
-void cake__listing_init(cake__listing_t *listing, cake__txn_t *txn);
+void cake__listing_init(cake__listing_t *listing, const cake__resp_call_t *call);
 void cake__listing_free(cake__listing_t *listing);
 bool cake__listing_add(cake__listing_t *listing, const cake__entry_t *entry); /* false: the transaction has failed */
 void cake__listing_sort(cake__listing_t *listing, bool by_score);             /* then by name; nothing is added after */
@@ -48,7 +50,7 @@ typedef struct cake__span {
 /* The places from..to that a command names, of `count`: from the end if they are negative. */
 cake__span_t cake__span_of(size_t count, int64_t from, int64_t to);
 
-/* Fields and items are read with their values. */
+/* Fields and items are read with their values, unless omits_values is set. */
 bool cake__listing_add_member(cake__listing_t *listing, cake__key_kind_t kind, cake_slice_t key,
                               const cake__scored_t *member);
 void cake__listing_add_span(cake__listing_t *listing, cake__key_kind_t kind, cake_slice_t key, cake__span_t span);

@@ -95,7 +95,7 @@ static void run_lrange(cake__resp_call_t *call)
     size_t len;
     if (!read_span(call, &len, &span))
         return;
-    cake__listing_init(&listing, call->txn);
+    cake__listing_init(&listing, call);
     cake__listing_add_span(&listing, CAKE__KEY_LIST, call->words[1], span);
     cake__listing_reply(&listing, &call->reply, CAKE__SHOW_VALUES | (call->count == 3 ? CAKE__SHOW_BARE : 0));
     cake__listing_free(&listing);
@@ -107,9 +107,10 @@ static void run_ltrim(cake__resp_call_t *call)
     cake__listing_t listing;
     cake__span_t kept;
     size_t len;
-    if (!read_span(call, &len, &kept) || !cake__txn_has_room(call->txn, len - kept.count))
+    if (!read_span(call, &len, &kept) || !cake__txn_has_room(call->txn, len - kept.count, 0))
         return;
-    cake__listing_init(&listing, call->txn);
+    cake__listing_init(&listing, call);
+    listing.omits_values = true;
     cake__listing_add_span(&listing, CAKE__KEY_LIST, key, (cake__span_t){.count = kept.first});
     cake__listing_add_span(&listing, CAKE__KEY_LIST, key,
                            (cake__span_t){.first = kept.first + kept.count, .count = len});
@@ -155,7 +156,7 @@ static void search_items(cake__resp_call_t *call, search_t search, cake__listing
     cake__order_walk_t walk = cake__order_from(order, 0, search.from_end);
     cake__element_t item;
     size_t held = call->txn->read_count;
-    cake__listing_init(out, call->txn);
+    cake__listing_init(out, call);
     for (size_t i = 0; i < order->count && (search.looked == 0 || i < search.looked); i++) {
         cake__txn_release_to(call->txn, held);
         if (!cake__element_get(call->txn, CAKE__KEY_LIST, call->words[1], cake__order_next(&walk)->name, &item) ||

@@ -75,9 +75,12 @@ static bool find(cake__resp_call_t *call, pop_t *pop, void (*none)(const cake__r
         bool fits = cake__key_fits(call->txn, pop->key, pop->kind);
         if (!fits && call->client->waits_until_ms == 0) /* who waits already goes on with that */
             return cake__wrong_type(call);
-        if (!fits || cake__elements_count(call->txn, pop->kind, pop->key) == 0)
+        const size_t count = fits ? cake__elements_count(call->txn, pop->kind, pop->key) : 0;
+        if (count == 0)
             continue;
-        cake__listing_init(&pop->taken, call->txn);
+        if (!cake__txn_has_room(call->txn, (size_t)cake__min_u64(count, (uint64_t)pop->most), 0))
+            return false;
+        cake__listing_init(&pop->taken, call);
         cake__listing_add_span(&pop->taken, pop->kind, pop->key,
                                (cake__span_t){.count = (size_t)pop->most, .is_descending = pop->from_end});
         return true;

@@ -108,7 +108,7 @@ static void run_randomkey(cake__resp_call_t *call)
     }
     while (listing->count == 0 && call->txn->err == 0 && (!listing->cursor.is_over || listing->source > 0)) {
         if (listing->cursor.is_over)
-            cake__listing_init(listing, call->txn);
+            cake__listing_init(listing, call);
         gather(call, &walk, listing->records + (listing->records == 0 ? DRAWN_AMONG : CAKE__STEP_RECORDS));
     }
     if (call->txn->err == 0)

@@ -95,17 +95,52 @@ static int by_text(const void *a, const void *b)
     return order != 0 ? order : cake__slice_compare(one->name, two->name);
 }
 
-/* Their names are the items or members. By a pattern without a star they stay as they are. */
+/* A BY pattern without a star leaves the elements in their order. */
+static bool keeps_order(const terms_t *terms)
+{
+    return terms->by != NULL && star_of(*terms->by) == NULL;
+}
+
+/* Returns the positions that LIMIT and DESC select among `count` elements. */
+static cake__span_t selected_span(const terms_t *terms, size_t count)
+{
+    const size_t first = (size_t)cake__min_u64(terms->skipped < 0 ? 0 : (uint64_t)terms->skipped, count);
+    return (cake__span_t){first, (size_t)cake__min_u64((uint64_t)terms->limit, count - first), terms->is_descending};
+}
+
+/* Fails the transaction if the result for so many elements needs too many lookups or writes. */
+static void check_result_size(cake__resp_call_t *call, const terms_t *terms, size_t count)
+{
+    if (count * (terms->gets == 0 ? 0 : call->count / 2) > LOOKUPS_MAX)
+        cake__txn_refuse(call->txn, "SORT with GET would look up too many values: the limit is about 4 million");
+    if (terms->target != NULL)
+        (void)cake__txn_has_room(call->txn, count * (terms->gets == 0 ? 1 : terms->gets), 0);
+}
+
+/* The names of the entries are the items or members. If the order is kept, only the selected elements are read. */
+static void read_elements(cake__resp_call_t *call, const terms_t *terms, cake__key_kind_t kind, cake__listing_t *out)
+{
+    const cake__order_t *order = cake__elements_order(call->txn, kind, call->words[1]);
+    const cake__span_t selected = selected_span(terms, order->count);
+    const cake__span_t span = keeps_order(terms) ? selected : (cake__span_t){.count = order->count};
+    const cake_slice_t pattern = terms->by != NULL ? *terms->by : cake__slice_str("#");
+    cake__order_walk_t walk = cake__order_from(order, span.first, span.is_descending);
+    check_result_size(call, terms, selected.count);
+    for (size_t i = 0, held = call->txn->read_count; i < span.count && call->txn->err == 0; i++) {
+        const cake_slice_t name = cake__order_next(&walk)->name;
+        cake__element_t item;
+        if (kind != CAKE__KEY_LIST)
+            look_up(out, pattern, name);
+        else if (cake__element_get(call->txn, kind, call->words[1], name, &item))
+            look_up(out, pattern, item.value);
+        cake__txn_release_to(call->txn, held);
+    }
+}
+
 static bool read_sorted(cake__resp_call_t *call, const terms_t *terms, cake__key_kind_t kind, cake__listing_t *out)
 {
-    cake__listing_t all;
-    cake__listing_init(&all, call->txn);
-    cake__listing_add_span(&all, kind, call->words[1], (cake__span_t){.count = SIZE_MAX});
-    for (size_t i = 0; i < all.count; i++)
-        look_up(out, terms->by != NULL ? *terms->by : cake__slice_str("#"),
-                kind == CAKE__KEY_LIST ? all.all[i].value : all.all[i].name);
-    cake__listing_free(&all);
-    if (call->txn->err != 0 || out->count == 0 || (terms->by != NULL && star_of(*terms->by) == NULL))
+    read_elements(call, terms, kind, out);
+    if (call->txn->err != 0 || out->count == 0 || keeps_order(terms))
         return call->txn->err == 0;
     for (cake__entry_t *entry = out->all; entry < out->all + out->count && !terms->is_text; entry++) {
         entry->score = 0;
@@ -120,12 +155,10 @@ static bool read_sorted(cake__resp_call_t *call, const terms_t *terms, cake__key
 static void read_told(cake__resp_call_t *call, const terms_t *terms, const cake__listing_t *sorted,
                       cake__listing_t *out)
 {
-    size_t first = (size_t)cake__min_u64(terms->skipped < 0 ? 0 : (uint64_t)terms->skipped, sorted->count);
-    size_t count = (size_t)cake__min_u64((uint64_t)terms->limit, sorted->count - first);
-    if (count * (terms->gets == 0 ? 0 : call->count / 2) > LOOKUPS_MAX)
-        cake__txn_refuse(call->txn, "SORT with GET would look up too many values: the limit is about 4 million");
-    for (size_t at = first; at < first + count && call->txn->err == 0; at++) {
-        const cake_slice_t name = sorted->all[terms->is_descending ? sorted->count - 1 - at : at].name;
+    const cake__span_t span =
+        keeps_order(terms) ? (cake__span_t){.count = sorted->count} : selected_span(terms, sorted->count);
+    for (size_t at = span.first; at < span.first + span.count && call->txn->err == 0; at++) {
+        const cake_slice_t name = sorted->all[span.is_descending ? sorted->count - 1 - at : at].name;
         if (terms->gets == 0)
             look_up(out, cake__slice_str("#"), name);
         for (size_t i = 2; i < call->count && terms->gets > 0; i += words_of(call, i)) {
@@ -162,8 +195,8 @@ static void run_sort(cake__resp_call_t *call)
     terms_t terms;
     if (!read_terms(call, &terms) || ((kind == CAKE__KEY_STRING || kind == CAKE__KEY_HASH) && !cake__wrong_type(call)))
         return;
-    cake__listing_init(&sorted, call->txn);
-    cake__listing_init(&told, call->txn);
+    cake__listing_init(&sorted, call);
+    cake__listing_init(&told, call);
     if (read_sorted(call, &terms, kind == CAKE__KEY_NONE ? CAKE__KEY_LIST : kind, &sorted)) {
         read_told(call, &terms, &sorted, &told);
         answer(call, &terms, &told);

@@ -58,7 +58,7 @@ static void run_setrange(cake__resp_call_t *call)
 }
 
 typedef struct {
-    const cake__reply_t *reply;
+    cake__resp_call_t *call;
     int64_t from, to;
 } range_t;
 
@@ -66,13 +66,13 @@ static void reply_range(void *arg, cake_slice_t text, uint64_t expires_ms)
 {
     const range_t *range = arg;
     const cake__span_t span = cake__text_span(text.len, range->from, range->to);
-    cake__reply_bulk(range->reply,
-                     cake__slice(span.count == 0 ? "" : (const char *)text.data + span.first, span.count));
+    const cake_slice_t part = cake__slice(span.count == 0 ? "" : (const char *)text.data + span.first, span.count);
+    cake__answer_value(range->call, &part);
 }
 
 static void run_getrange(cake__resp_call_t *call)
 {
-    range_t range = {.reply = &call->reply};
+    range_t range = {.call = call};
     if (cake__word_integer(call, call->words[2], &range.from) && cake__word_integer(call, call->words[3], &range.to))
         cake__visit_string(call, reply_range, &range);
 }

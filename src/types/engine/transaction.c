@@ -282,9 +282,9 @@ static void take_out(cake__txn_t *txn, cake__pending_t *pending)
     txn->bytes -= pending->place.name.len + pending->value.len;
 }
 
-bool cake__txn_has_room(cake__txn_t *txn, size_t edits)
+bool cake__txn_has_room(cake__txn_t *txn, size_t edits, size_t bytes)
 {
-    if (cake__max_u64(txn->count, edits) > CAKE__MANY_MAX || txn->bytes > CAKE__UNIT_BYTES_MAX)
+    if (cake__max_u64(txn->count, edits) > CAKE__MANY_MAX || cake__max_u64(txn->bytes, bytes) > CAKE__UNIT_BYTES_MAX)
         cake__txn_refuse(
             txn,
             "the write is too large: a command, transaction or script can write at most 65536 elements and 48 MiB");
@@ -328,7 +328,7 @@ static void add(cake__txn_t *txn, cake_slice_t key, const cake__pending_t *from)
     if (txn->has_directory)
         txn->err =
             cake__directory_touch(&txn->db->directory, key, from->is_delete ? CAKE__TOUCH_DELETE : CAKE__TOUCH_PUT);
-    (void)cake__txn_has_room(txn, 0);
+    (void)cake__txn_has_room(txn, 0, 0);
 }
 
 void cake__txn_put(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)

@@ -156,8 +156,8 @@ bool cake__txn_deletes(const cake__txn_t *txn, cake_slice_t key);
 bool cake__txn_writes(const cake__txn_t *txn, const cake_change_t *change);
 /* Adds the hash (cake__hash_bytes) of every key that has a pending edit to the map. Returns 0 or CAKE_ENOMEM. */
 int cake__txn_list_keys(const cake__txn_t *txn, cake__map_t *hashes);
-/* Fails the transaction, and returns false, if it is too large or could never hold so many edits. */
-bool cake__txn_has_room(cake__txn_t *txn, size_t edits);
+/* Fails the transaction, and returns false, if it is too large or could never hold so many edits or bytes. */
+bool cake__txn_has_room(cake__txn_t *txn, size_t edits, size_t bytes);
 cake__found_t cake__found_stored(const cake_doc_t *doc);
 
 typedef struct cake__range {
