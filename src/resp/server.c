@@ -27,6 +27,7 @@ static void free_server(cake__resp_server_t *server)
     cake__txn_free(&server->txn);
     cake__txn_free(&server->overtaking_txn);
     cake__map_free(&server->step.written_keys);
+    cake__isolation_free(&server->isolation, server->alloc);
     if (server->c_locale != (locale_t)0)
         freelocale(server->c_locale);
     cake__interests_free(&server->interests);
@@ -54,7 +55,8 @@ void cake__server_check_ended(cake__resp_server_t *server)
     cake_env_t *env = server->store->env;
     if (ended == NULL || server->listener != NULL || server->step.is_wanted || server->step.is_running ||
         !cake__list_is_empty(&server->clients) || server->levels.holds > 0 || server->relay.calls > 0 ||
-        server->relay.is_serving || server->evictor != NULL || server->strong.calls > 0)
+        server->relay.is_serving || server->evictor != NULL || server->strong.calls > 0 ||
+        server->isolation.wanted_dbs != 0)
         return;
     if (server->step.script_thread != NULL) {
         server->step.is_running = true;
@@ -235,6 +237,7 @@ static cake__resp_server_t *make_server(cake_store_t *store)
     cake__txn_init_reader(&server->overtaking_txn, store);
     cake__relay_init(server);
     cake__step_init(server);
+    cake__isolation_init(&server->isolation, store->alloc);
     return server;
 }
 

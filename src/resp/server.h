@@ -12,6 +12,7 @@
  *      strong.c        keys that are registers             errand.c      a command on one
  *      overtaking.c    reads during a write                housekeeping.c  steps without clients
  *      protection.c    limits on buffers                   census.c      PUBSUB, for the whole cluster
+ *      isolation.c     conflicts with writes that do not come from this port
  *      session.c, others.c, about.c, settings.c, info.c    commands about this connection, others, and the server
  *
  * A step may read on another thread. Meanwhile all of the server is its own, but for the part that says otherwise: the
@@ -28,6 +29,7 @@
 #include "resp/clients/channels.h"
 #include "resp/clients/client.h"
 #include "resp/clients/housekeeping.h"
+#include "resp/clients/isolation.h"
 #include "resp/clients/levels.h"
 #include "resp/clients/news.h"
 #include "resp/clients/protection.h"
@@ -93,6 +95,7 @@ typedef struct cake__resp_server {
     cake__txn_t txn;
     cake__txn_t overtaking_txn; /* Reads use this transaction while `txn` is being written. */
     cake__step_t step;
+    cake__isolation_t isolation;
     cake__housekeeping_t housekeeping;
 } cake__resp_server_t;
 

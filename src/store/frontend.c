@@ -1,8 +1,10 @@
 #include "store/frontend.h"
 
+#include "crdt/clearing.h"
 #include "node/level.h"
 #include "storage/storage.h"
 #include "store/documents/keyspace.h"
+#include "store/documents/lane.h"
 #include "store/replicas/features.h"
 #include "store/replicas/peers.h"
 #include "store/sending/distributor.h"
@@ -19,6 +21,64 @@ bool cake__store_needs_slower_writes(cake_store_t *store)
     for (cake__peer_view_t view = {0}; needs && cake__store_next_peer(store, &view);)
         needs = view.is_up || !view.is_replica;
     return needs;
+}
+
+/* ---- isolation ----------------------------------------------------------------------------------------------------*/
+
+void cake__store_list_staged(cake_store_t *store, cake_slice_t keyspace, void (*fn)(void *arg, cake_slice_t key),
+                             void *arg)
+{
+    const cake__held_t *held = cake__keyspace_get(store, keyspace);
+    if (held == NULL || held->change == NULL)
+        return;
+    size_t count;
+    const cake__staged_t *puts = cake__change_puts(held->change, &count);
+    for (size_t i = 0; i < count; i++) {
+        const cake__value_t *value = puts[i].tag;
+        if (value != NULL)
+            fn(arg, cake__id_clears(&puts[i].record.id) ? cake__slice(NULL, 0) : value->key);
+    }
+}
+
+struct cake__keyspace_lock {
+    cake__held_t *keyspace;
+    cake__task_t barrier; /* This empty task finishes after the tasks that were submitted before the lock. */
+    cake__list_t blocked;
+    cake_event_fn granted;
+    void *arg;
+};
+
+static void finish_barrier(cake__task_t *task, int err)
+{
+    const cake__keyspace_lock_t *lock = CAKE_CONTAINER_OF(task, cake__keyspace_lock_t, barrier);
+    (void)err;
+    lock->granted(lock->arg);
+}
+
+cake__keyspace_lock_t *cake__keyspace_lock(cake_store_t *store, cake_slice_t keyspace, cake_event_fn granted, void *arg)
+{
+    cake__held_t *held = cake__keyspace_get(store, keyspace);
+    CAKE_ASSERT(held != NULL && held->blocked == NULL);
+    cake__keyspace_lock_t *lock = cake__malloc(store->alloc, sizeof *lock);
+    if (lock == NULL)
+        return NULL;
+    *lock = (cake__keyspace_lock_t){.keyspace = held, .barrier.finish = finish_barrier, .granted = granted, .arg = arg};
+    cake__list_init(&lock->blocked);
+    held->blocked = &lock->blocked;
+    cake__lane_submit(held->lane, &lock->barrier);
+    return lock;
+}
+
+void cake__keyspace_unlock(cake__keyspace_lock_t *lock)
+{
+    cake__held_t *held = lock->keyspace;
+    held->blocked = NULL;
+    while (!cake__list_is_empty(&lock->blocked)) {
+        cake__task_t *task = CAKE_CONTAINER_OF(cake__list_pop_front(&lock->blocked), cake__task_t, link);
+        held->store->lanes->pending_bytes -= task->bytes; /* Submitting the task counts its bytes again. */
+        cake__lane_submit(held->lane, task);
+    }
+    cake__free(held->store->alloc, lock);
 }
 
 /* ---- peers --------------------------------------------------------------------------------------------------------*/

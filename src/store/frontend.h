@@ -21,6 +21,22 @@ size_t cake__store_live_records(cake_store_t *store, cake_slice_t keyspace);
  * The result is false while a replica is down, because slower writes would not help then. */
 bool cake__store_needs_slower_writes(cake_store_t *store);
 
+/* ---- isolation ----------------------------------------------------------------------------------------------------*/
+
+/* Calls fn with the key of each record of the keyspace that is staged but not committed. Other threads may already read
+ * these records, although no watch has reported them. An empty key stands for a drop of the keyspace. */
+void cake__store_list_staged(cake_store_t *store, cake_slice_t keyspace, void (*fn)(void *arg, cake_slice_t key),
+                             void *arg);
+
+typedef struct cake__keyspace_lock cake__keyspace_lock_t;
+
+/* Delays all further writes to an existing keyspace, except those of the store's witness. Calls `granted` later, when
+ * the earlier writes have finished. A keyspace has at most one lock. Returns NULL if memory has run out. */
+cake__keyspace_lock_t *cake__keyspace_lock(cake_store_t *store, cake_slice_t keyspace, cake_event_fn granted,
+                                           void *arg);
+/* Frees a lock that has been granted, and resumes the delayed writes in their order. */
+void cake__keyspace_unlock(cake__keyspace_lock_t *lock);
+
 /* ---- peers --------------------------------------------------------------------------------------------------------*/
 
 typedef struct cake__peer_view {

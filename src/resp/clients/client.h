@@ -85,6 +85,10 @@ typedef struct cake__resp_client {
     bool is_independent;     /* The replies of this step do not depend on the step's write. */
     uint64_t isolated_until; /* While `commands` is below this number, each command gets a step of its own. */
     uint64_t slow_command;   /* The command with this number, counting from 1, has to run on the script thread. */
+    bool has_conflict;       /* A key that the client has used in this step has changed meanwhile (isolation.h). */
+    bool awaits_lock;        /* The next command could not run, because the step lacks one of needed_locks. */
+    uint32_t needed_locks;   /* This has a bit for each database in which the client has had a conflict. */
+    uint64_t locked_until;   /* While `commands` is below this number, commands need those locks. */
     /* A command that waits runs again when one of its keys has changed, and when its time is over. */
     bool wants_to_wait, is_waiting, is_unblocked;
     bool is_overdue;         /* its timer has woken it once */

@@ -19,7 +19,12 @@ typedef struct rehearsal {
     cake_register_request_t change;
 } rehearsal_t;
 
-typedef enum stage { READING, CHANGING, CHANGING_PLAINLY } stage_t;
+typedef enum stage {
+    READING,
+    REHEARSED, /* The script thread has produced a change, which the event loop thread has to send. */
+    CHANGING,
+    CHANGING_PLAINLY
+} stage_t;
 
 /* Invariant: it belongs to its call while that is out, and else to its client. */
 typedef struct cake__errand {
@@ -69,6 +74,16 @@ void cake__errand_drop(cake__resp_client_t *client)
 bool cake__errand_is_out(const cake__resp_client_t *client)
 {
     return client->errand != NULL && client->errand->is_out;
+}
+
+bool cake__errand_needs_script_thread(const cake__resp_client_t *client)
+{
+    return client->errand != NULL && client->errand->stage == READING && cake__needs_script_thread(client);
+}
+
+bool cake__errand_has_change(const cake__resp_client_t *client)
+{
+    return client->errand != NULL && client->errand->stage != READING;
 }
 
 /* ---- rehearsing ---------------------------------------------------------------------------------------------------*/
@@ -135,7 +150,8 @@ static bool rehearse(const turn_t *turn, cake__copy_t *copy, rehearsal_t *out)
     cake__record_key_t room;
     cake__db_t empty; /* the documents of the keyspace are not this key's */
     cake__db_init(&empty, server->store, "", txn->run);
-    cake__txn_begin(txn);
+    if (!server->step.is_reading)
+        cake__txn_begin(txn);
     txn->db = &empty;
     txn->copy = copy;
     copy->key = turn->key;
@@ -212,6 +228,20 @@ static bool begin_reading(const turn_t *turn)
     return send(turn, READING, (cake_register_request_t){.verb = CAKE_REGISTER_GET});
 }
 
+/* Returns whether a script was only interrupted, to start again after a write or on the script thread. */
+static bool restarts_script(cake__resp_client_t *client)
+{
+    return client->is_deferred || (cake__needs_script_thread(client) && !client->server->step.is_on_script_thread &&
+                                   cake__step_open_script_thread(client));
+}
+
+static bool begin_changing(const turn_t *turn, const cake_register_result_t *result)
+{
+    (void)result;
+    turn->errand->stage = REHEARSED;
+    return !turn->errand->server->step.is_reading && send(turn, CHANGING, turn->errand->sent.change);
+}
+
 static bool end_reading(const turn_t *turn, const cake_register_result_t *result)
 {
     rehearsal_t *sent = &turn->errand->sent;
@@ -222,8 +252,8 @@ static bool end_reading(const turn_t *turn, const cake_register_result_t *result
         copy = (cake__copy_t){.version = result->version,
                               .found = {.value = cake_doc_value(result->doc), .expires_ms = result->ends_ms}};
     if (!rehearse(turn, &copy, sent))
-        return true;
-    return sent->has_change ? send(turn, CHANGING, sent->change) : answer(turn, sent);
+        return !restarts_script(turn->call->client);
+    return sent->has_change ? begin_changing(turn, result) : answer(turn, sent);
 }
 
 static bool end_changing(const turn_t *turn, const cake_register_result_t *result)
@@ -319,8 +349,10 @@ static void note_watched_key(const turn_t *turn, const cake_register_result_t *r
 
 bool cake__errand_run(cake__resp_call_t *call, const cake__listed_t *listed)
 {
-    static bool (*const ends[])(const turn_t *, const cake_register_result_t *) = {
-        [READING] = end_reading, [CHANGING] = end_changing, [CHANGING_PLAINLY] = end_plainly};
+    static bool (*const ends[])(const turn_t *, const cake_register_result_t *) = {[READING] = end_reading,
+                                                                                   [REHEARSED] = begin_changing,
+                                                                                   [CHANGING] = end_changing,
+                                                                                   [CHANGING_PLAINLY] = end_plainly};
     turn_t turn = {.errand = call->client->errand, .call = call, .listed = listed};
     CAKE_ASSERT(!cake__errand_is_out(call->client));
     if (!is_exec(&turn))

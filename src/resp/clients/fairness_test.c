@@ -1,48 +1,5 @@
 /* Every command finishes whatever other clients do, and delays them as little as possible. */
-#include "resp/clients/scene_test.h"
-#include "store/documents/lane.h"
-
-#define LONG_LOOP "for i = 1, 3e7 do end "
-
-static bool is_writing(void *server)
-{
-    return ((cake__resp_server_t *)server)->step.is_writing;
-}
-
-static bool is_on_script_thread(void *server)
-{
-    return ((cake__resp_server_t *)server)->step.is_on_script_thread;
-}
-
-static void run_until(scene_t *scene, bool (*done)(void *server))
-{
-    cake__world_t *world = scene->cluster.world;
-    assert_true(cake__world_run_until(world, done, scene->redis[1], cake__world_now_ns(world) + 10 * SECOND_NS));
-}
-
-static int release_lane(void *arg)
-{
-    cake_store_t *store = arg;
-    store->lanes->all[0].is_busy = false;
-    cake__list_push_back(&store->lanes->ready, &store->lanes->all[0].ready_link);
-    store->env->ops->defer(store->env, &store->lanes->drain);
-    return 0;
-}
-
-static void resume_write(scene_t *scene)
-{
-    cake_store_t *store = scene->cluster.members[1].store;
-    assert_int_equal(cake__run_on_loop(store->env, release_lane, store), 0);
-}
-
-/* The store starts no batch while its lane is busy, which is how a slow fsync looks to the Redis port. */
-static void stall_write(scene_t *scene, client_t *writer, const char *commands)
-{
-    scene_pass(scene, 100);
-    scene->cluster.members[1].store->lanes->all[0].is_busy = true;
-    say(writer, commands);
-    run_until(scene, is_writing);
-}
+#include "resp/clients/stall_test.h"
 
 static void reads_of_other_keys_do_not_wait_for_a_write(void **state)
 {
@@ -56,6 +13,56 @@ static void reads_of_other_keys_do_not_wait_for_a_write(void **state)
     assert_int_equal(writer->in.len, 0);
     resume_write(scene);
     assert_heard(writer, ":2\r\n:2\r\n");
+}
+
+static void scripts_watch_and_info_do_not_wait_for_a_write(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    client_t *writer = scene_client(scene, 1), *reader = scene_client(scene, 1);
+    assert_answer(writer, "SET k v", OK);
+    stall_write(scene, writer, "SET j w\r\n");
+    assert_answer(reader, "EVAL \"return redis.call('get', 'k')\" 0", "$1\r\nv\r\n");
+    assert_answer(reader, "EVAL_RO \"return redis.call('get', KEYS[1])\" 1 k", "$1\r\nv\r\n");
+    assert_contains(reader, "INFO", "db0:keys=1,");
+    assert_answer(reader, "WATCH k\r\nUNWATCH\r\nWATCH k", OK OK OK);
+    resume_write(scene);
+    assert_heard(writer, OK);
+    assert_answer(writer, "SET k w", OK);
+    assert_answer(reader, "MULTI\r\nEXEC", OK "*-1\r\n");
+}
+
+static void scripts_that_cannot_overtake_run_once_after_the_write(void **state)
+{
+    static const char *const scripts[][2] = {
+        {"EVAL \"return select(2, pcall(redis.call, 'get', 'j'))\" 0\r\n", "$1\r\nw\r\n"},
+        {"EVAL \"return redis.pcall('incr', 'n')\" 0\r\nGET n\r\n", ":1\r\n$1\r\n1\r\n"},
+        {"EVAL \"return redis.call('publish', 'c', 'm')\" 0\r\n", ":0\r\n"},
+        {"EVAL \"" LONG_LOOP "return 7\" 0\r\n", ":7\r\n"}};
+    ((scene_t *)*state)->options.script_timeout_ms = 100;
+    scene_t *scene = scene_open(state, 1);
+    stall_write(scene, scene_client(scene, 1), "SET j w\r\n");
+    for (size_t i = 0; i < CAKE_COUNT_OF(scripts); i++) {
+        say(scene_client(scene, 1), scripts[i][0]);
+        scene_pass(scene, 100);
+        assert_int_equal(scene->clients[i + 1].in.len, 0);
+    }
+    resume_write(scene);
+    for (size_t i = 0; i < CAKE_COUNT_OF(scripts); i++)
+        assert_heard(&scene->clients[i + 1], scripts[i][1]);
+}
+
+/* The first watcher makes the server note the change, which is not delivered until the write has finished. */
+static void an_overtaking_watch_ignores_earlier_changes(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    client_t *early = scene_client(scene, 1), *late = scene_client(scene, 1);
+    assert_answer(early, "WATCH k", OK);
+    stall_write(scene, scene_client(scene, 1), "SET j w\r\n");
+    cake__news_note(&scene_server(scene, 1)->dbs[0], &(cake_change_t){.key = cake__slice_str("k")});
+    assert_answer(late, "WATCH k", OK);
+    resume_write(scene);
+    assert_answer(early, "MULTI\r\nEXEC", OK "*-1\r\n");
+    assert_answer(late, "MULTI\r\nEXEC", OK "*0\r\n");
 }
 
 static void no_read_sees_a_write_that_fails_afterward(void **state)
@@ -134,11 +141,6 @@ static void a_long_script_runs_once_on_its_own_thread(void **state)
                   "-ERR the script exceeded the time limit of 100 ms; nothing was written\r\n$1\r\n2\r\n");
 }
 
-static bool is_script_running(void *server)
-{
-    return is_on_script_thread(server) && ((cake__resp_server_t *)server)->step.is_reading;
-}
-
 static void a_write_during_a_long_transaction_aborts_it(void **state)
 {
     ((scene_t *)*state)->options.script_timeout_ms = 100;
@@ -175,6 +177,9 @@ int main(void)
         ON_BOTH(small_replies_do_not_copy_a_large_string),
         IN_MEMORY(a_write_during_a_long_transaction_aborts_it),
         ON_DISK(reads_of_other_keys_do_not_wait_for_a_write),
+        ON_DISK(scripts_watch_and_info_do_not_wait_for_a_write),
+        ON_DISK(scripts_that_cannot_overtake_run_once_after_the_write),
+        ON_DISK(an_overtaking_watch_ignores_earlier_changes),
         ON_DISK(no_read_sees_a_write_that_fails_afterward),
         ON_DISK(a_paused_command_survives_the_failures_of_others),
         ON_DISK(a_writer_cannot_keep_a_rank_index_from_loading),

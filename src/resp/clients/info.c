@@ -14,7 +14,8 @@ static void put(cake__buf_t *text, const char *name, uint64_t number)
 static void put_server(cake__buf_t *text, const cake__resp_client_t *caller)
 {
     const cake__resp_server_t *server = caller->server;
-    uint64_t now_ms = server->txn.now_ms, up_s = (now_ms - cake__min_u64(now_ms, server->started_ms)) / 1000;
+    uint64_t now_ms = cake__current_txn(caller->server)->now_ms,
+             up_s = (now_ms - cake__min_u64(now_ms, server->started_ms)) / 1000;
     cake__put_text(text, "redis_version:" CAKE__REDIS_VERSION "\r\ndatacake_version:%s\r\n", cake_version());
     cake__put_text(text, "redis_git_sha1:00000000\r\nredis_mode:standalone\r\nrun_id:%040llx\r\n",
                    (unsigned long long)server->relay.run);
@@ -83,6 +84,7 @@ static void put_stats(cake__buf_t *text, const cake__resp_client_t *caller)
     const cake__interests_t *interests = &server->interests;
     put(text, "total_connections_received", server->last_id);
     put(text, "total_commands_processed", server->statistics.commands);
+    put(text, "expired_keys", server->news.expired_keys);
     put(text, "evicted_keys", cake__evictor_count(server->evictor));
     put(text, "evicted_clients", server->protection.disconnected);
     put(text, "acl_access_denied_auth", server->protection.failed_logins);
@@ -185,12 +187,13 @@ static bool is_requested(const cake__resp_call_t *call, const char *section)
     return is_named;
 }
 
+/* Keys cannot be counted during a write, so an INFO that overtakes one reports the previous count. */
 bool cake__info_prepare(const cake__resp_call_t *call)
 {
     if (call->client->has_counted_keys || !is_requested(call, "keyspace"))
         return true;
     call->client->has_counted_keys = true;
-    return !cake__housekeeping_count_keys(call->client->server);
+    return !cake__housekeeping_count_keys(call->client->server) || call->client->server->step.is_writing;
 }
 
 void cake__run_info(cake__resp_call_t *call)

@@ -39,9 +39,10 @@ typedef struct cake__interest {
     cake__topic_t *topic;
     uint64_t db;
     cake__list_t of_topic, of_client;
-    unsigned selected_db; /* The client had selected this database when it subscribed. */
-    bool was_there;       /* of a watched key, when that began; */
-    uint64_t expires_ms;  /* and its deadline then, or 0 */
+    unsigned selected_db;  /* The client had selected this database when it subscribed. */
+    bool was_there;        /* of a watched key, when that began; */
+    uint64_t expires_ms;   /* and its deadline then, or 0 */
+    uint64_t first_change; /* The changes that were noted before this one (news.h) happened before the WATCH. */
     bool is_strong;
     uint64_t version; /* of the register, if it is */
 } cake__interest_t;

@@ -331,11 +331,21 @@ void cake__level_drop(cake__resp_server_t *server)
     close_hold(hold);
 }
 
+static bool owns_write(void *arg, void *write_arg)
+{
+    const hold_t *hold = ((cake__resp_server_t *)arg)->levels.of_step;
+    bool owns = write_arg == arg;
+    for (size_t i = 0; hold != NULL && i < hold->count; i++)
+        owns |= write_arg == &hold->writes[i];
+    return owns;
+}
+
 void cake__levels_start(cake__resp_server_t *server)
 {
     for (size_t i = 0; i <= CAKE__FUNCTIONS_DB; i++)
         server->dbs[i].receipts = (cake__receipts_t){.store = server->store, .keyspace = server->dbs[i].keys.name};
-    server->levels.witness = (cake__witness_t){on_committed, on_delivered, cake__news_note_ended, server};
+    server->levels.witness = (cake__witness_t){
+        on_committed, on_delivered, cake__news_note_ended, owns_write, cake__isolation_may_stage, server};
     server->store->witness = &server->levels.witness;
 }
 

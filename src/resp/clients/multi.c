@@ -167,6 +167,15 @@ static bool has_watched_changed(cake__resp_call_t *call)
     return has_changed;
 }
 
+static void add_watched_to_read_set(const cake__resp_call_t *call)
+{
+    CAKE_LIST_FOR_EACH(link, &call->client->interests.lists[CAKE__WATCHED])
+    {
+        const cake__interest_t *watched = cake__interest_of_client(link);
+        cake__read_set_add_key(call, (unsigned)watched->db, watched->topic->name);
+    }
+}
+
 static void run_queued(cake__resp_call_t *exec)
 {
     cake__resp_client_t *client = exec->client;
@@ -210,6 +219,7 @@ void cake__multi_exec(cake__resp_call_t *call)
         cake__reply_null_array(&call->reply);
     } else {
         cake__reply_array(&call->reply, client->multi.count);
+        add_watched_to_read_set(call);
         run_queued(call);
     }
     cake__multi_end(client);
@@ -294,6 +304,7 @@ static void run_watch(cake__resp_call_t *call)
             break;
         }
         watched->was_there = is_there;
+        watched->first_change = client->server->news.noted_before_reading;
         watched->is_strong = call->txn->copy != NULL;
         watched->version = watched->is_strong ? call->txn->copy->version : 0;
         watched->expires_ms = is_there ? expires_ms : 0;
@@ -319,7 +330,7 @@ const cake__command_t cake__multi_commands[] = {
     {"discard", run_discard, 1, OWN | CAKE__COMMAND_NO_DATA, 0, 0, 0},
     {"exec", cake__multi_exec, 1, OWN | CAKE__COMMAND_NO_KEYS, 0, 0, 0},
     {"multi", run_multi, 1, OWN | CAKE__COMMAND_NO_DATA, 0, 0, 0},
-    {"unwatch", run_unwatch, 1, CAKE__COMMAND_NO_SCRIPT | CAKE__COMMAND_NO_DATA, 0, 0, 0},
+    {"unwatch", run_unwatch, 1, CAKE__COMMAND_NO_SCRIPT | CAKE__COMMAND_NO_DATA | CAKE__COMMAND_PRIVATE, 0, 0, 0},
     {"watch", run_watch, -2, OWN | CAKE__COMMAND_WATCHES | CAKE__COMMAND_EXCLUSIVE, 1, -1, 1},
     {NULL},
 };

@@ -128,6 +128,8 @@ static void note(cake__resp_db_t *db, const cake_change_t *change)
     const cake__step_t *step = &server->step;
     cake__buf_t *changes = &server->news.changes;
     cake__owner_t owner;
+    if (!change->is_expired) /* The time stands still for a command, so an expiry is not a conflict. */
+        cake__isolation_note_change(server, (unsigned)(db - server->dbs), change->key);
     if (!may_matter(server) || !cake__owner_of(change->key, &owner))
         return;
     bool is_authors = change->is_local && step->is_writing && step->writers == 1 && step->db == db &&
@@ -141,6 +143,7 @@ static void note(cake__resp_db_t *db, const cake_change_t *change)
                  (uint8_t)((change->is_delete || change->expires_ms == CAKE__GONE_MS || owner.role == CAKE__ROLE_WIPE) |
                            is_authors << 1 | is_rewrite << 2));
     cake__put_string(changes, owner.key);
+    server->news.noted++;
     cake__step_want(server);
 }
 
@@ -176,7 +179,10 @@ void cake__news_note_ended(void *arg, const cake_change_t *change)
         if (!db->is_there || strcmp(db->keys.keyspace, change->keyspace) != 0)
             continue;
         server->news.is_sweeping = !change->is_expired;
-        if (change->is_expired && cake__owner_of(change->key, &owner) && owner.role == CAKE__ROLE_LEASE)
+        if (!change->is_expired || !cake__owner_of(change->key, &owner))
+            continue;
+        server->news.expired_keys += event_of(db, change, &owner) == EXPIRED;
+        if (owner.role == CAKE__ROLE_LEASE)
             note(db, change);
     }
 }
@@ -202,8 +208,9 @@ void cake__news_init(cake__news_t *news, const cake_alloc_t *alloc)
 
 /* ---- telling ------------------------------------------------------------------------------------------------------*/
 
-/* Of a key that is watched or waited for. dbs: a bit for each. To delete what was not there changes nothing. */
-static void touch(cake__topic_t *topic, uint32_t dbs, bool is_delete)
+/* Of a key that is watched or waited for. dbs: a bit for each. To delete what was not there changes nothing.
+ * `number` is the position of the change among the noted ones, or UINT64_MAX. */
+static void touch(cake__topic_t *topic, uint32_t dbs, bool is_delete, uint64_t number)
 {
     if (topic == NULL)
         return;
@@ -213,7 +220,7 @@ static void touch(cake__topic_t *topic, uint32_t dbs, bool is_delete)
         if ((dbs >> interest->db & 1) == 0)
             continue;
         if (topic->kind == CAKE__WATCHED)
-            interest->client->has_changed |= interest->was_there || !is_delete;
+            interest->client->has_changed |= number >= interest->first_change && (interest->was_there || !is_delete);
         else if (!is_delete)
             cake__client_wake(interest->client);
     }
@@ -227,40 +234,16 @@ void cake__news_end_step(cake__resp_server_t *server, bool is_written)
     while (is_written && cake__reader_left(&modified) > 0) {
         const unsigned db = cake__get_u8(&modified);
         touch(cake__topic_find(&server->interests, CAKE__WATCHED, cake__get_string(&modified, SIZE_MAX)), 1u << db,
-              false);
+              false, UINT64_MAX);
     }
     cake__buf_free(&server->news.modified);
-}
-
-static bool has_exec_missed(const cake__topic_t *watched, const cake__changed_t *changed)
-{
-    CAKE_LIST_FOR_EACH(link, &watched->interests)
-    {
-        const cake__interest_t *interest = cake__interest_of_topic(link);
-        if (interest->client->unwatches && !interest->client->has_changed && interest->db == changed->db &&
-            (interest->was_there || !changed->is_delete))
-            return true;
-    }
-    return false;
-}
-
-bool cake__news_has_watch_conflict(const cake__resp_server_t *server)
-{
-    cake__reader_t changes = cake__reader(server->news.changes.data, server->news.changes.len);
-    cake__changed_t changed;
-    while (server->interests.counts[CAKE__WATCHED] > 0 && cake__changed_next(&changes, &changed)) {
-        const cake__topic_t *watched = cake__topic_find(&server->interests, CAKE__WATCHED, changed.key);
-        if (watched != NULL && has_exec_missed(watched, &changed))
-            return true;
-    }
-    return false;
 }
 
 static void touch_all(cake__resp_server_t *server, uint32_t dbs, bool is_delete)
 {
     for (cake__interest_kind_t kind = CAKE__WATCHED; kind <= CAKE__AWAITED; kind++) {
         CAKE_LIST_FOR_EACH(link, &server->interests.topics[kind])
-        touch(cake__topic_at(link), dbs, is_delete);
+        touch(cake__topic_at(link), dbs, is_delete, UINT64_MAX);
     }
     cake__invalidate_all(server);
 }
@@ -269,11 +252,11 @@ static void tell_changes(cake__resp_server_t *server, cake_slice_t changes)
 {
     cake__reader_t reader = cake__reader(changes.data, changes.len);
     cake__changed_t changed, last = {.event = NO_EVENT};
-    while (cake__changed_next(&reader, &changed)) {
+    for (uint64_t number = server->news.told; cake__changed_next(&reader, &changed); number++) {
         const char *event = events[changed.event];
         for (cake__interest_kind_t kind = changed.is_rewrite ? CAKE__AWAITED : CAKE__WATCHED; kind <= CAKE__AWAITED;
              kind++)
-            touch(cake__topic_find(&server->interests, kind, changed.key), 1u << changed.db, changed.is_delete);
+            touch(cake__topic_find(&server->interests, kind, changed.key), 1u << changed.db, changed.is_delete, number);
         cake__invalidate(server, changed.key, changed.is_authors ? server->step.writer : NULL);
         bool is_same = changed.event == last.event && changed.db == last.db && cake__slice_equal(changed.key, last.key);
         if (event != NULL && !is_same && is_told(server, event[0]))
@@ -305,6 +288,7 @@ void cake__news_tell(cake__resp_server_t *server)
         cake__news_init(news, server->alloc);
     }
     cake__buf_clear(&news->changes);
+    news->told = news->noted;
     news->dropped = 0;
     news->has_receipts = false;
 }

@@ -17,6 +17,10 @@ typedef struct cake__news {
     uint32_t dropped;     /* a bit for each database */
     bool is_sweeping;     /* the next change only tidies up after a wipe or a drop */
     bool has_receipts;    /* replicas have got more */
+    uint64_t noted;       /* So many changes have ever been added to `changes`. */
+    uint64_t told;        /* So many of them have been removed again. */
+    uint64_t noted_before_reading; /* This is a copy of `noted` for the thread that reads. */
+    uint64_t expired_keys;
 } cake__news_t;
 
 typedef struct cake__changed {
@@ -31,8 +35,6 @@ bool cake__changed_next(cake__reader_t *changes, cake__changed_t *out);
 void cake__news_init(cake__news_t *news, const cake_alloc_t *alloc);
 void cake__news_note(void *db, const cake_change_t *change);
 void cake__news_note_ended(void *server, const cake_change_t *change); /* as the store's witness */
-/* Returns whether a watched key of a transaction has changed while the step was running that transaction. */
-bool cake__news_has_watch_conflict(const struct cake__resp_server *server);
 /* Aborts the transactions that watch a key which the step has modified, if the step has been written. */
 void cake__news_end_step(struct cake__resp_server *server, bool is_written);
 void cake__news_tell(struct cake__resp_server *server);

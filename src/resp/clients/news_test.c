@@ -172,9 +172,23 @@ static void every_tracked_read_is_invalidated(void **state)
     }
 }
 
+static void info_counts_expired_keys(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    client_t *client = scene_client(scene, 1);
+    assert_answer(client, "SET a v EX 5\r\nSET b v EX 5\r\nSADD s x y\r\nEXPIRE s 5\r\nINCR n\r\nEXPIRE n 5",
+                  OK OK ":2\r\n:1\r\n:1\r\n:1\r\n");
+    assert_answer(client, "SADD t x\r\nEXPIRE t 5\r\nINCR m\r\nEXPIRE m 5", ":1\r\n:1\r\n:1\r\n:1\r\n");
+    assert_answer(client, "DEL b t m", ":3\r\n");
+    scene_pass(scene, 60000);
+    assert_contains(client, "INFO stats", "expired_keys:3\r\n");
+    assert_contains(client, "CONFIG RESETSTAT\r\nINFO stats", "expired_keys:0\r\n");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
+        IN_MEMORY(info_counts_expired_keys),
         ON_BOTH(every_tracked_read_is_invalidated),
         ON_BOTH(pubsub_reports_the_subscribers_of_all_nodes),
         ON_BOTH(messages_reach_other_nodes_once_and_in_order),

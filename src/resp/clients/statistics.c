@@ -20,7 +20,7 @@ void cake__statistics_init(cake__statistics_t *statistics)
 void cake__statistics_reset(cake__resp_server_t *server)
 {
     server->statistics.commands = server->statistics.errors = 0;
-    server->rejected = server->bytes_in = server->bytes_out = 0;
+    server->rejected = server->bytes_in = server->bytes_out = server->news.expired_keys = 0;
     memset(server->statistics.codes, 0, sizeof server->statistics.codes);
     for (size_t i = 0; i < CAKE__COMMAND_PLACES; i++) {
         cake__listed_t *listed = &server->table.places[i];

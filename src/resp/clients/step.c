@@ -85,6 +85,8 @@ static void release(cake__resp_server_t *server, cake__resp_client_t *client, ca
         return;
     if (client->is_paused && server->pause != CAKE__PAUSE_NONE)
         cake__list_push_back(&server->paused, &client->place);
+    else if (client->awaits_lock)
+        cake__isolation_await_lock(client);
     else if (client->is_deferred && server->step.is_writing)
         cake__list_push_back(&server->step.deferred, &client->place);
     else if (!client->has_had_turn)
@@ -109,12 +111,13 @@ static void release_all(cake__resp_server_t *server)
 
 static void rest(cake__resp_server_t *server)
 {
+    cake__isolation_end_step(server);
     server->step.is_running = false;
     server->commands = server->statistics.commands;
     server->errors = server->statistics.errors;
     if (!cake__list_is_empty(&server->ready) || !cake__list_is_empty(&server->woken) ||
         !cake__list_is_empty(&server->gone) || server->next_users != NULL ||
-        (server->housekeeping.is_due && server->ended == NULL))
+        cake__isolation_has_granted_locks(&server->isolation) || (server->housekeeping.is_due && server->ended == NULL))
         cake__step_want(server);
     cake__server_check_ended(server);
 }
@@ -204,17 +207,21 @@ static void lose_writes(cake__resp_server_t *server, int err)
     end_step(server, false, false);
 }
 
+bool cake__step_open_script_thread(cake__resp_client_t *client)
+{
+    cake__step_t *step = &client->server->step;
+    cake_env_t *env = client->server->store->env;
+    if (step->script_thread == NULL && env->ops->lane_open(env, "cake-script", &step->script_thread) != 0)
+        client->slow_command = 0;
+    return step->script_thread != NULL;
+}
+
 /* Returns whether the last command of the step was a script that has to be repeated on the script thread. */
 static bool moves_to_script_thread(cake__resp_server_t *server)
 {
     cake__step_t *step = &server->step;
-    cake_env_t *env = server->store->env;
-    if (server->txn.err == 0 || step->ran == 0 || step->is_on_script_thread ||
-        step->last->slow_command != step->last->commands)
-        return false;
-    if (step->script_thread == NULL && env->ops->lane_open(env, "cake-script", &step->script_thread) != 0)
-        step->last->slow_command = 0;
-    return step->script_thread != NULL;
+    return server->txn.err != 0 && step->ran > 0 && !step->is_on_script_thread &&
+           step->last->slow_command == step->last->commands && cake__step_open_script_thread(step->last);
 }
 
 static void conclude_step(cake__resp_server_t *server, int err)
@@ -255,7 +262,10 @@ void cake__step_written(cake__resp_server_t *server, int err)
     step->is_writing = false;
     cake__map_clear(&step->written_keys);
     cake__list_splice(&step->clients, &step->writing);
-    conclude_step(server, err);
+    if (server->isolation.is_write_stale)
+        end_step(server, false, false);
+    else
+        conclude_step(server, err);
 }
 
 /* ---- writing ------------------------------------------------------------------------------------------------------*/
@@ -291,6 +301,7 @@ static void begin_writing(cake__resp_server_t *server)
 {
     cake__step_t *step = &server->step;
     step->is_writing = true;
+    step->is_on_script_thread = false;
     CAKE_LIST_FOR_EACH_SAFE(link, &step->clients)
     {
         cake__resp_client_t *client = client_at(link);
@@ -302,6 +313,7 @@ static void begin_writing(cake__resp_server_t *server)
         }
     }
     release_all(server);
+    cake__isolation_begin_writing(server);
     cake__step_want(server);
     (step->drops != CAKE__DROPS_NONE ? cake__level_drop : cake__level_write)(server);
 }
@@ -312,7 +324,7 @@ static void on_read(void *arg)
     cake__resp_server_t *server = arg;
     cake__step_t *step = &server->step;
     end_reading(server);
-    if (server->txn.err == 0 && cake__news_has_watch_conflict(server)) {
+    if (server->txn.err == 0 && !cake__isolation_end_reading(server)) {
         end_step(server, false, false);
         return;
     }
@@ -328,8 +340,13 @@ static void on_overtaken(void *arg)
 {
     cake__resp_server_t *server = arg;
     end_reading(server);
+    (void)cake__isolation_end_reading(server);
     CAKE_LIST_FOR_EACH(link, &server->step.clients)
-    cake__multi_finish(client_at(link));
+    {
+        if (client_at(link)->has_conflict)
+            take_back(client_at(link));
+        cake__multi_finish(client_at(link));
+    }
     release_all(server);
     if (server->step.has_result)
         cake__step_written(server, server->step.result);
@@ -389,6 +406,7 @@ static void take_clients(cake__resp_server_t *server)
         cake__list_push_back(&step->clients, &client->place);
         client->is_in_step = true;
         client->has_had_turn = client->has_written = client->is_paused = client->is_deferred = false;
+        client->has_conflict = client->awaits_lock = false;
         step->pause = server->pause;
         cake__turn_on_loop(client);
     }
@@ -412,6 +430,8 @@ static void begin_reading(cake__resp_server_t *server, cake_event_fn read, cake_
     cake__step_t *step = &server->step;
     step->is_reading = true;
     cake__txn_begin(cake__current_txn(server));
+    cake__isolation_begin_reading(server);
+    server->news.noted_before_reading = server->news.noted;
     step->work = (cake_work_t){.run = read, .done = done, .arg = server};
     if (!step->is_on_script_thread) {
         cake__store_read(server->store, cake__slice_str("redis"), &step->work);
@@ -443,6 +463,10 @@ static void begin_step(cake__resp_server_t *server)
     if (cake__housekeeping_prepare(server)) {
         begin_reading(server, cake__housekeeping_read, on_read);
         return;
+    }
+    if (cake__isolation_has_granted_locks(&server->isolation)) {
+        cake__isolation_claim_locks(&server->isolation);
+        serve_first(server, &server->isolation.waiting);
     }
     take_clients(server);
     if (cake__list_is_empty(&step->clients)) {

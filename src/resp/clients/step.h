@@ -6,7 +6,8 @@
  * clients are rolled back. Each of their commands then gets a step of its own, so that only the faulty one fails.
  *
  * While the write of a step waits for the disk, reads of other keys overtake it, in rounds that write nothing
- * (overtaking.c). A script that runs for long is rolled back and repeated on the script thread. */
+ * (overtaking.c). A script that runs for long is rolled back and repeated on the script thread. A step is also
+ * rolled back if another writer changes a key that it depends on (isolation.h). */
 #ifndef CAKE_RESP_STEP_H
 #define CAKE_RESP_STEP_H
 
@@ -55,14 +56,24 @@ typedef struct cake__step {
 void cake__step_init(struct cake__resp_server *server);
 void cake__step_want(struct cake__resp_server *server); /* there is something to do between steps, or in one */
 void cake__step_written(struct cake__resp_server *server, int err);
+/* Opens the script thread for the client's slow command. If that fails, the command keeps its timeout error. */
+bool cake__step_open_script_thread(cake__resp_client_t *client);
 void cake__reply_failure(const cake__reply_t *reply, int err, const char *problem); /* problem may be NULL */
 
 /* ---- overtaking.c -------------------------------------------------------------------------------------------------*/
+
+static inline bool cake__may_use_any_key(const cake__listed_t *listed)
+{
+    return listed->command->first == 0 || (listed->flags & CAKE__COMMAND_ANY_KEY) != 0;
+}
 
 /* Returns whether the storage backend can be read while a write waits for the disk. */
 bool cake__overtaking_is_possible(const struct cake__resp_server *server);
 /* Returns whether the command may run before the write that is in progress has finished. */
 bool cake__may_overtake(const cake__resp_call_t *call, const cake__listed_t *listed);
+/* Call this before each command of a script. If the script overtakes a write but the command may not, the function
+ * pauses the transaction and returns false. The script then starts again after the write. */
+bool cake__overtaking_admits(const cake__resp_call_t *call);
 /* Returns whether the command should stay out of the current step, in order to overtake its write. */
 bool cake__should_overtake(const cake__resp_client_t *client, const cake__listed_t *listed);
 

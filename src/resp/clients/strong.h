@@ -5,7 +5,7 @@
  *
  * The commands are the same as everywhere. They run on the loop, between steps, on a copy of the one register
  * (transaction.h), and what they have made of it is sent as a change. Meanwhile their client is in no step, and others
- * continue. */
+ * continue. Only a long script runs in a step, on the script thread. */
 #ifndef CAKE_RESP_STRONG_H
 #define CAKE_RESP_STRONG_H
 
@@ -34,6 +34,10 @@ bool cake__strong_admits(cake__resp_call_t *call, const cake__listed_t *listed);
 
 /* False: it waits, and is to run again once its client has a turn. */
 bool cake__errand_run(cake__resp_call_t *call, const cake__listed_t *listed);
+/* Returns whether the next cake__errand_run has to be called on the script thread instead. */
+bool cake__errand_needs_script_thread(const cake__resp_client_t *client);
+/* Returns whether the client's command has produced a change of its register. */
+bool cake__errand_has_change(const cake__resp_client_t *client);
 bool cake__errand_is_out(const cake__resp_client_t *client); /* so it takes no turn */
 void cake__errand_drop(cake__resp_client_t *client);         /* if it has one. A change that is out goes on */
 

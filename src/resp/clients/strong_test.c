@@ -1,6 +1,6 @@
 /* Keys that are registers, on three acceptors. */
 #include "register/cluster_test.h"
-#include "resp/clients/scene_test.h"
+#include "resp/clients/stall_test.h"
 
 #define RELEASE "EVAL \"if redis.call('get',KEYS[1])==ARGV[1] then return redis.call('del',KEYS[1]) end return 0\" 1 "
 #define COUNT   "EVAL \"local n=(redis.call('get',KEYS[1]) or 0)+1 redis.call('set',KEYS[1],n) return n\" 1 n\r\n"
@@ -297,11 +297,23 @@ static void exec_fails_if_the_client_has_seen_a_key_that_is_gone_again(void **st
     assert_answer(on(state, 1), "MULTI\r\nDEL k\r\nEXEC", OK QUEUED "*-1\r\n");
 }
 
+static void a_long_script_gets_the_configured_time(void **state)
+{
+    client_t *client = on(state, 1);
+    assert_answer(client, "CONFIG SET lua-time-limit 100", OK);
+    assert_answer(client, "EVAL \"redis.call('incr', KEYS[1]) " LONG_LOOP "return 7\" 1 n", ":7\r\n");
+    assert_answer(client, "MULTI\r\nINCR n\r\nEVAL \"" LONG_LOOP "return 7\" 1 n\r\nEXEC",
+                  OK QUEUED QUEUED "*2\r\n:2\r\n:7\r\n");
+    assert_answer(client, "EVAL \"redis.call('incr', KEYS[1]) while true do end\" 1 n\r\nGET n",
+                  "-ERR the script exceeded the time limit of 100 ms; nothing was written\r\n$1\r\n2\r\n");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         ON_THREE(exec_fails_if_the_client_has_seen_a_key_that_is_gone_again),
         ON_THREE(commands_answer_as_redis_does_on_whichever_node),
+        ON_THREE(a_long_script_gets_the_configured_time),
         ON_THREE(plain_commands_are_one_call_each),
         ON_THREE(of_two_nodes_one_gets_the_lock),
         ON_THREE(incr_gives_each_number_once),

@@ -96,6 +96,7 @@ bool cake__command_admit(cake__resp_call_t *call, const cake__command_t *command
         return false;
     cake__track(call, listed);
     cake__monitor(call, listed);
+    cake__read_set_add_command(call, listed);
     client->has_run_write |= (listed->flags & CAKE__COMMAND_WRITES) != 0;
     listed->calls++;
     return true;
@@ -174,6 +175,21 @@ static outcome_t run_plainly(cake__resp_call_t *call, const cake__listed_t *list
     return call->client->wants_to_wait ? AGAIN : DONE;
 }
 
+/* A command that pauses is not atomic anyway, so its keys are not validated. */
+static void run_on_data(cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    const bool is_resumed = call->client->listing != NULL;
+    if (call->client->tracking.is_on)
+        cake__track(call, listed);
+    if (cake__runs_scripts(listed))
+        cake__monitor(call, listed);
+    call->txn->may_pause = (listed->flags & CAKE__COMMAND_NO_SCRIPT) == 0;
+    listed->command->run(call);
+    call->txn->may_pause = false;
+    if (call->txn->err == 0 && !is_resumed && cake__needs_validation(call, listed))
+        cake__read_set_add_command(call, listed);
+}
+
 static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *listed, cake__resp_db_t *db)
 {
     cake__resp_client_t *client = call->client;
@@ -196,13 +212,7 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
         if (has_paused(call->txn))
             return AGAIN;
     }
-    if (client->tracking.is_on)
-        cake__track(call, listed);
-    if (cake__runs_scripts(listed))
-        cake__monitor(call, listed);
-    call->txn->may_pause = (listed->flags & CAKE__COMMAND_NO_SCRIPT) == 0;
-    listed->command->run(call);
-    call->txn->may_pause = false;
+    run_on_data(call, listed);
     cake__txn_release(call->txn);
     if (call->txn->err != CAKE__PAUSED)
         cake__listing_drop(&client->listing);
@@ -235,21 +245,41 @@ static outcome_t run_overtaking(cake__resp_call_t *call, const cake__listed_t *l
 {
     cake__resp_client_t *client = call->client;
     cake__txn_t *txn = call->txn;
-    const size_t answer = client->out.len;
+    const size_t answer = client->out.len, published = client->server->messages.len;
+    if ((listed->flags & CAKE__COMMAND_WATCHES) != 0 && client->unwatches)
+        return ELSEWHERE;
+    client->has_run_write = false;
     cake__db_open(&client->server->dbs[client->db].keys, txn);
-    if (client->tracking.is_on)
-        cake__track(call, listed);
-    txn->may_pause = !is_exec(listed);
     if (txn->err != CAKE__PAUSED)
-        listed->command->run(call);
-    txn->may_pause = false;
+        run_on_data(call, listed);
+    if (cake__runs_scripts(listed) && cake__needs_script_thread(client)) { /* A long script would delay the writers. */
+        client->slow_command = 0;
+        client->is_deferred = client->was_deferred = true;
+        txn->err = CAKE__PAUSED;
+    }
     const outcome_t outcome = has_paused(txn) ? AGAIN : DONE;
+    if (outcome == AGAIN)
+        client->server->messages.len = published;
     if (txn->err != 0) {
         client->out.len = answer;
         cake__reply_failure(&call->reply, txn->err, txn->problem);
     }
     cake__txn_clear(txn);
     return outcome;
+}
+
+/* Commands on strong keys run between steps, but a long script gets a step of its own on the script thread. */
+static outcome_t run_on_strong_key(cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    cake__step_t *step = &call->client->server->step;
+    if (cake__errand_needs_script_thread(call->client)) {
+        if (!step->is_on_script_thread || step->db != NULL || step->ran > 0)
+            return ELSEWHERE;
+        step->is_isolated = true;
+    } else if (step->is_reading) {
+        return ELSEWHERE;
+    }
+    return cake__errand_run(call, listed) ? DONE : AGAIN;
 }
 
 static outcome_t run_somewhere(cake__resp_call_t *call, const cake__listed_t *listed)
@@ -273,7 +303,11 @@ static outcome_t run_somewhere(cake__resp_call_t *call, const cake__listed_t *li
     if ((listed->flags & CAKE__COMMAND_NO_DATA) != 0)
         return run_plainly(call, listed);
     if (call->is_strong || (is_exec(listed) && cake__multi_is_strong(client)))
-        return step->is_reading ? ELSEWHERE : cake__errand_run(call, listed) ? DONE : AGAIN;
+        return run_on_strong_key(call, listed);
+    if (cake__isolation_lacks_lock(client)) {
+        client->awaits_lock = client->was_deferred = true;
+        return AGAIN;
+    }
     if (step->is_writing)
         return step->is_reading ? run_overtaking(call, listed) : ELSEWHERE;
     unsigned number = !is_exec(listed)      ? cake__db_of(listed, client->db)

@@ -20,6 +20,11 @@ static const struct {
     {CAKE__COMMAND_PRIVATE, "auth hello ping echo time select quit multi discard readonly readwrite role sentinel"},
     {CAKE__COMMAND_CONTAINER, "acl client command config latency memory pubsub sentinel slowlog"},
     {CAKE__COMMAND_ANY_KEY, "sort sort_ro"},
+    {CAKE__COMMAND_VALIDATED,
+     "mget exists hmget smismember zmscore lcs sort sort_ro sunion sinter sintercard sdiff zunion zinter zintercard "
+     "zdiff sunionstore sinterstore sdiffstore zunionstore zinterstore zdiffstore zrangestore geosearchstore rename "
+     "renamenx copy smove set setnx msetnx getset getdel delifeq incrbyfloat append setrange setbit bitfield bitop "
+     "hsetnx hincrbyfloat"},
     {CAKE__COMMAND_STRONG | CAKE__COMMAND_PLAIN,
      "set setnx setex psetex mset msetnx del unlink expire pexpire expireat pexpireat"},
     {CAKE__COMMAND_STRONG | CAKE__COMMAND_ADDS, "incr incrby decr decrby"},

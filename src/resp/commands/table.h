@@ -8,6 +8,7 @@
 
 /* More flags of rows, beside those of cake__command_flag_t. */
 enum cake__server_flag {
+    CAKE__COMMAND_VALIDATED = 1 << 13,   /* The command is repeated if its keys change meanwhile (isolation.h). */
     CAKE__COMMAND_UNSUPPORTED = 1 << 14, /* The command only explains why it is missing. */
     CAKE__COMMAND_CONTAINER = 1 << 15,   /* The command runs cake__run_subcommand. */
     CAKE__COMMAND_PRIVATE = 1 << 16,     /* The command uses nothing but its own connection. */

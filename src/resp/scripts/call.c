@@ -95,6 +95,8 @@ static const char *refusal_of(const cake__scripts_t *scripts, const cake__resp_c
 
 static void run(lua_State *lua, cake__resp_call_t *call, const cake__command_t *command)
 {
+    if (!cake__overtaking_admits(call))
+        cake__script_end(lua, "the script has to wait for a write");
     if (!cake__command_admit(call, command))
         return;
     if ((command->flags & CAKE__COMMAND_WRITES) != 0 && !cake__may_exclude(call))

@@ -336,12 +336,11 @@ static int collect(lua_State *lua)
     return 0;
 }
 
-/* A script on a strong key runs between steps, so it cannot be moved. */
 static bool may_move_to_script_thread(const cake__resp_call_t *call)
 {
     const cake__resp_server_t *server = call->client->server;
     return server->script_timeout_ms > CAKE__SCRIPT_MS && !server->step.is_on_script_thread &&
-           server->store->reads_anywhere && call->txn->copy == NULL;
+           server->store->reads_anywhere;
 }
 
 /* The scripts of one transaction share the time before they are moved. */
@@ -359,7 +358,7 @@ static void set_limits(cake__scripts_t *scripts, cake__resp_call_t *call)
     scripts->bytes_max = scripts->bytes + CAKE__SCRIPT_BYTES;
     scripts->only_reads = scripts->is_loading = scripts->is_elsewhere = scripts->is_in_cjson = false;
     scripts->problem = NULL;
-    cake__random_init(&scripts->random, call->txn->run + ++scripts->runs);
+    cake__random_init(&scripts->random, server->txn.run + ++scripts->runs);
     set_hook(scripts->lua);
 }
 

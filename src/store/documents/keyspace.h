@@ -33,6 +33,7 @@ struct cake__held {
     cake_orswot_t *set;
     cake__commit_lane_t *lane;
     cake__set_change_t *change;
+    cake__list_t *blocked; /* While the keyspace is locked (frontend.h), new tasks wait in this list. */
     uint64_t digest_part, changed_version;
     cake__list_t changed_link;           /* in store->documents->changed, the least recently changed first */
     cake__list_t tombstone_link;         /* in store->purges->with_tombstones while it has any */

@@ -509,7 +509,8 @@ void cake__lane_submit(cake__commit_lane_t *lane, cake__task_t *task)
 {
     cake_store_t *store = lane->store;
     cake__list_init(&task->link);
-    cake__list_push_back(&lane->tasks, &task->link);
+    const bool is_blocked = task->keyspace != NULL && task->keyspace->blocked != NULL && !task->is_from_witness;
+    cake__list_push_back(is_blocked ? task->keyspace->blocked : &lane->tasks, &task->link);
     store->lanes->pending_bytes += task->bytes;
     if (lane->is_busy)
         return; /* on_batch_done drains again */

@@ -23,6 +23,7 @@ typedef struct cake__task {
     const cake__origin_t *origin; /* of its writes; NULL: this node */
     bool is_apart;                /* gets a batch of its own */
     bool may_overdraw;            /* The batch may exceed a memory limit. This requires is_apart. */
+    bool is_from_witness;         /* See cake__witness_t.owns_write. */
 } cake__task_t;
 
 /* Key and value of a staged record, whose tag points here (cake__staged_t). Valid until the task's finish. */

@@ -353,6 +353,8 @@ static int check_items(cake__write_call_t *write, const cake__set_change_t *chan
     int err = 0;
     for (size_t i = 0; i < write->count; i++)
         reads |= write->items[i].has_condition || write->items[i].extended.seq != 0;
+    if (write->task.is_from_witness && !write->store->witness->may_stage(write->store->witness->arg))
+        return CAKE_ECONFLICT;
     if (write->stamp_limit != 0 && has_stale_reads(write, change)) {
         write->conflict = CAKE__STALE_READS;
         return CAKE_ECONFLICT;
@@ -616,6 +618,7 @@ static void begin(cake__write_call_t *write)
         return;
     }
     write->phase = CAKE__WRITE_STAGED;
+    write->task.is_from_witness = store->witness != NULL && store->witness->owns_write(store->witness->arg, write->arg);
     cake__lane_submit(write->task.keyspace->lane, &write->task);
 }
 
