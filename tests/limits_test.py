@@ -81,10 +81,12 @@ def test_oversized_replies(cluster):
     assert [client("SET", "s1", VALUE), client("HSET", "h", "f", VALUE), client("RPUSH", "l", 1)] == [b"OK", 1, 1]
     check_rows(node, client.port, [
         ("MGET", 600, REPLY, command("MGET" + " s1" * 512)),
+        ("MGET in a pipeline", 600, REPLY, command("LLEN l") + command("MGET" + " s1" * 513)),
         ("HRANDFIELD", 600, REPLY, command("HRANDFIELD h -512 WITHVALUES")),
         ("SORT", 600, REPLY, command("SORT l" + " GET s*" * 512)),
         ("GETRANGE in MULTI", 600, REPLY, multi(command("DEL l") + command("GETRANGE s1 0 -1") * 512)),
         ("HRANDFIELD in MULTI", 600, REPLY, multi(command("GET s1") * 256 + command("HRANDFIELD h -256 WITHVALUES"))),
+        ("scripts in MULTI", 600, REPLY, multi(command("GET s1") * 511 + script("return redis.call('GET', 's1')"))),
         ("HRANDFIELD without values", 16, b"*600\r\n", command("HRANDFIELD h -600")),
     ])
     assert client("LLEN", "l") == 1
@@ -132,6 +134,7 @@ def test_oversized_commands(cluster):
         ("announced arguments", 16, b"invalid multibulk length", b"*1048577\r\n"),
         ("announced bytes", 16, b"command is too long", b"*1\r\n$%d\r\n" % (64 * MIB)),
         ("arguments of MULTI", 16, b"262144 arguments", multi(command("MGET" + " k" * 65535) * 4 + command("PING"))),
+        ("bytes of MULTI", 160, b"48 MiB of commands", multi(command("SET k", VALUE) * 48)),
         ("memory of a script", 160, SCRIPT, script(get + "local t = {} for i = 1, 64 do t[i] = i .. s end")),
         ("reply of redis.call", 160, SCRIPT, script("redis.call('MGET'" + ", 's'" * 64 + ")")),
         ("arguments of redis.call", 160, SCRIPT, script(get + "redis.call('DEL'" + ", s" * 65 + ")")),
@@ -142,6 +145,7 @@ def test_oversized_commands(cluster):
     wait_for("the registers", lambda: client("GET", "k") is None)
     check_rows(node, client.port, [
         ("strong value", 16, b"1 MiB", command("SELECT 1") + command("SET k", VALUE + b"v")),
+        ("strong reply", 600, REPLY, command("SELECT 1") + command("SET k", VALUE) + multi(command("GET k") * 512)),
     ])
 
 

@@ -39,6 +39,19 @@ void cake__client_close(cake__resp_client_t *client)
 
 /* ---- out ----------------------------------------------------------------------------------------------------------*/
 
+/* A reply that was discarded leaves a large buffer behind, which the client's other replies must not keep in memory. */
+static void shrink_replies(cake__buf_t *out)
+{
+    if (out->capacity < 16 * (size_t)CAKE__UNREAD_MAX || out->len > 2 * (size_t)CAKE__UNREAD_MAX)
+        return;
+    cake__buf_t small = {.alloc = out->alloc, .max = out->max};
+    cake__put_bytes(&small, out->data, out->len);
+    if (small.err != 0)
+        return;
+    cake__buf_free(out);
+    *out = small;
+}
+
 static void send_answers(cake__resp_client_t *client)
 {
     if (client->is_writing || client->out.len == 0)
@@ -228,6 +241,7 @@ void cake__client_go_on(cake__resp_client_t *client)
         return;
     }
     drop_done(client);
+    shrink_replies(&client->out);
     cake__protection_measure(client);
     if (!client->is_closing && !lingers(client))
         send_answers(client);

@@ -160,6 +160,8 @@ static bool rehearse(const turn_t *turn, cake__copy_t *copy, rehearsal_t *out)
         cake__txn_refuse(txn, "the key is too long");
     run_command(turn);
     note_change(txn, out);
+    if (txn->err != 0) /* The reply is discarded, and may be too large to copy. */
+        answers->len = answered;
     cake__txn_fail(txn, move_end(answers, answered, &out->answer));
     cake__txn_fail(txn, move_end(&server->messages, published, &out->messages));
     bool has_run = txn->err == 0;

@@ -69,12 +69,15 @@ static bool fits_strong_key(cake__resp_call_t *call, const cake__listed_t *liste
     return !multi->has_others || !(has_key || call->is_strong) || cake__answer_error(call, WITH_OTHERS);
 }
 
-static const char *refusal_of(const cake__resp_client_t *client, const cake__listed_t *listed, size_t words)
+static const char *refusal_of(const cake__resp_call_t *call, const cake__listed_t *listed)
 {
-    const cake__multi_t *multi = &client->multi;
-    if (client->queued.len - multi->from > QUEUED_MAX)
+    const cake__multi_t *multi = &call->client->multi;
+    size_t bytes = call->client->queued.len - multi->from;
+    for (size_t i = 0; i < call->count; i++)
+        bytes += call->words[i].len;
+    if (bytes > QUEUED_MAX)
         return "the transaction is too large: the limit is 48 MiB of commands";
-    if (multi->words + words > WORDS_MAX)
+    if (multi->words + call->count > WORDS_MAX)
         return "the transaction is too large: the limit is 262144 arguments, including command names";
     if (cake__needs_data(listed) && multi->db != CAKE__NO_DB &&
         (multi->drops || (listed->flags & CAKE__COMMAND_DROPS) != 0))
@@ -90,7 +93,7 @@ void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command)
     cake__multi_t *multi = &client->multi;
     const cake__listed_t *listed = cake__listed_find(&client->server->table, call->words[0]);
     const cake__reply_t to = {.out = &client->queued, .version = 2};
-    const char *refusal = refusal_of(client, listed, call->count);
+    const char *refusal = refusal_of(call, listed);
     if (refusal != NULL)
         cake__reply_error(&call->reply, "ERR %s", refusal);
     if (refusal != NULL || !cake__subcommand_check(call, listed) || !fits_strong_key(call, listed) ||
@@ -200,6 +203,8 @@ static void run_queued(cake__resp_call_t *exec)
             cake__txn_release(exec->txn);
         }
         cake__count_error(client->server, &client->out, answer);
+        if (!cake__reply_fits(exec, 0)) /* One error replaces all replies of a failed transaction. */
+            client->out.len = answer;
     }
     cake__txn_fail(exec->txn, client->gaps.err);
     client->gaps.err = 0;
