@@ -110,51 +110,114 @@ static void calls_to_a_member_that_dies_lose_their_connection(void **state)
     }
 }
 
-/* Pretends that a single segment arrives just after the peer's gossip has returned. */
-static void deliver_one_segment(const net_t *net, cake_channel_t *channel)
+/* Starts a call from node 1 to node 2 that gets no reply, and then cuts the network for long enough for an outage. */
+static void outage_begin(net_t *net, caller_t *caller)
 {
-    for (int i = 0; i < 150 && channel->peer_returned_ns == 0; i++)
-        cake__world_run_for(net->world, 10 * CAKE_NS_PER_MS);
-    assert_int_not_equal(channel->peer_returned_ns, 0);
-    channel->current->last_read_ns = channel->peer_returned_ns + 1;
-}
-
-/* Simulated TCP has no retransmission backoff, so a direction that stays cut stands for a stuck connection. */
-static void only_a_stuck_connection_is_replaced_when_gossip_returns(void **state)
-{
-    static char body[1 << 20]; /* This body fills the send buffer. */
     static const cake_rpc_method_t methods[] = {{"park", never_answer, 0}};
     const cake_rpc_service_t service = {"test", methods, 1, NULL, NULL};
     const cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
     const char *seed = "10.0.0.1:7000";
+    open_net(net, 1, 2);
+    assert_int_equal(start_with_seeds(net, 1, 1, NULL, 0, config), 0);
+    assert_int_equal(start_with_seeds(net, 2, 2, &seed, 1, config), 0);
+    assert_int_equal(cake_node_add_service(net->nodes[2], &service), 0);
+    assert_int_equal(cake_node_wait_for(net->nodes[1], ids, 2, 20000), 0);
+    *caller = (caller_t){.node = net->nodes[1], .err = 1};
+    assert_int_equal(cake__run_on_loop(cake_node_env(caller->node), call_it, caller), 0);
+    cake__world_run_for(net->world, 3000 * CAKE_NS_PER_MS);
+    cake__world_cut_both(net->world, 1, 2, true);
+    cake__world_run_for(net->world, 2000 * CAKE_NS_PER_MS);
+}
+
+static bool is_checking(void *channel)
+{
+    return ((cake_channel_t *)channel)->resume.ping != 0;
+}
+
+static bool has_trial(void *channel)
+{
+    return ((cake_channel_t *)channel)->resume.trial != NULL;
+}
+
+static void outage_heal_until(const net_t *net, bool (*condition)(void *), cake_channel_t *channel)
+{
+    const uint64_t until_ns = cake__world_now_ns(net->world) + 3000 * CAKE_NS_PER_MS;
+    cake__world_cut_both(net->world, 1, 2, false);
+    assert_true(cake__world_run_until(net->world, condition, channel, until_ns));
+}
+
+static void outage_close(net_t *net)
+{
+    cake__host_crash(net->hosts[2], CAKE__CRASH_SILENT);
+    net->nodes[2] = NULL;
+    close_net(net);
+}
+
+/* Simulated TCP has no retransmission backoff, so a stream that delivers nothing stands for a stuck connection. */
+static int hold_replies(void *arg)
+{
+    cake_channel_t *channel = arg;
+    channel->env->ops->stream_pause(channel->current->stream);
+    return 0;
+}
+
+static void a_stuck_connection_is_replaced_when_gossip_returns(void **state)
+{
+    enum { SILENT, DELIVERS_ONE_SEGMENT, ACCEPTS_REQUESTS };
     (void)state;
-    for (int i = 0; i < 4; i++) {
-        const bool is_stuck = i % 2 == 1, moves_once = i >= 2;
+    for (int kind = SILENT; kind <= ACCEPTS_REQUESTS; kind++) {
         net_t net;
-        open_net(&net, 1, 2);
-        assert_int_equal(start_with_seeds(&net, 1, 1, NULL, 0, config), 0);
-        assert_int_equal(start_with_seeds(&net, 2, 2, &seed, 1, config), 0);
-        assert_int_equal(cake_node_add_service(net.nodes[2], &service), 0);
-        assert_int_equal(cake_node_wait_for(net.nodes[1], ids, 2, 20000), 0);
-        caller_t caller = {.node = net.nodes[1], .err = 1};
-        assert_int_equal(cake__run_on_loop(cake_node_env(net.nodes[1]), call_it, &caller), 0);
-        cake__world_run_for(net.world, 3000 * CAKE_NS_PER_MS);
-        cake__world_cut_both(net.world, 1, 2, true);
-        assert_int_equal(cake_channel_call_async(caller.channel, "/test/park", &(cake_slice_t){body, sizeof body}, 1,
-                                                 NULL, keep_err, &caller.err, NULL),
-                         0);
-        cake__world_run_for(net.world, 2500 * CAKE_NS_PER_MS);
-        assert_int_equal(caller.err, 1);
-        cake__world_cut(net.world, 2, 1, false);
-        cake__world_cut(net.world, 1, 2, is_stuck);
-        if (moves_once)
-            deliver_one_segment(&net, caller.channel);
-        cake__world_run_for(net.world, 1500 * CAKE_NS_PER_MS);
-        assert_int_equal(caller.err, is_stuck ? CAKE_ECONNECTION : 1);
-        cake__host_crash(net.hosts[2], CAKE__CRASH_SILENT);
-        net.nodes[2] = NULL;
-        close_net(&net);
+        caller_t caller;
+        outage_begin(&net, &caller);
+        cake_env_t *env = cake_node_env(caller.node);
+        assert_int_equal(cake__run_on_loop(env, hold_replies, caller.channel), 0);
+        outage_heal_until(&net, is_checking, caller.channel);
+        if (kind == DELIVERS_ONE_SEGMENT)
+            caller.channel->current->last_read_ns = caller.channel->peer_returned_ns + 1;
+        for (int i = 0; i < 10; i++) {
+            if (kind == ACCEPTS_REQUESTS)
+                assert_int_equal(cake__run_on_loop(env, call_it, &caller), 0);
+            cake__world_run_for(net.world, 50 * CAKE_NS_PER_MS);
+        }
+        assert_int_equal(caller.err, CAKE_ECONNECTION);
+        outage_close(&net);
     }
+}
+
+static void a_slow_connection_is_kept_when_gossip_returns(void **state)
+{
+    (void)state;
+    for (uint64_t latency_ms = 0; latency_ms <= 1200; latency_ms += 400) {
+        net_t net;
+        caller_t caller;
+        outage_begin(&net, &caller);
+        cake__world_slow_link(net.world, 2, 1, latency_ms * CAKE_NS_PER_MS);
+        outage_heal_until(&net, latency_ms == 0 ? is_checking : has_trial, caller.channel);
+        cake__world_run_for(net.world, 3000 * CAKE_NS_PER_MS);
+        assert_int_equal(caller.err, 1);
+        assert_ptr_equal(caller.channel->conns.next, caller.channel->conns.prev); /* The trial connection is closed. */
+        outage_close(&net);
+    }
+}
+
+static int reset_channel(void *channel)
+{
+    cake__channel_reset(channel);
+    return 0;
+}
+
+static void a_channel_can_be_reset_while_it_has_a_trial_connection(void **state)
+{
+    net_t net;
+    caller_t caller;
+    (void)state;
+    outage_begin(&net, &caller);
+    assert_int_equal(cake__run_on_loop(cake_node_env(caller.node), hold_replies, caller.channel), 0);
+    outage_heal_until(&net, has_trial, caller.channel);
+    assert_int_equal(cake__run_on_loop(cake_node_env(caller.node), reset_channel, caller.channel), 0);
+    cake__world_run_for(net.world, CAKE_NS_PER_MS);
+    assert_false(has_trial(caller.channel));
+    outage_close(&net);
 }
 
 static int count_channels(void *arg)
@@ -200,7 +263,9 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_member_that_moves_leaves_nothing_behind),
         cmocka_unit_test(calls_to_a_member_that_dies_lose_their_connection),
-        cmocka_unit_test(only_a_stuck_connection_is_replaced_when_gossip_returns),
+        cmocka_unit_test(a_stuck_connection_is_replaced_when_gossip_returns),
+        cmocka_unit_test(a_slow_connection_is_kept_when_gossip_returns),
+        cmocka_unit_test(a_channel_can_be_reset_while_it_has_a_trial_connection),
         cmocka_unit_test(a_member_that_is_forgotten_leaves_no_channel),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -1,8 +1,6 @@
 /* channel.c: connecting, reconnecting, and closing. The calls themselves are in call.c. */
 #include "rpc/channel.h"
 
-#include "rpc/resume.h"
-
 #include <stdio.h>
 
 static void connect_next(cake_channel_t *channel);
@@ -79,6 +77,8 @@ void cake__channel_reconnect(cake_channel_t *channel)
 static void on_connect(cake__conn_t *conn, int err)
 {
     cake_channel_t *channel = cake__channel_of(conn);
+    if (conn == channel->resume.trial && err != 0)
+        cake__channel_resume_stop(channel);
     if (conn != channel->current || channel->state != CAKE__CHANNEL_CONNECTING || channel->is_closing)
         return;
     if (err != 0) {
@@ -116,24 +116,32 @@ static void connect_first(cake_channel_t *channel)
     connect_next(channel);
 }
 
+int cake__channel_connect(cake_channel_t *channel, const cake_addr_t *addr, cake__conn_t **out)
+{
+    cake__conn_t *conn;
+    int err = cake__conn_new(&channel->kind, channel, &conn);
+    if (err != 0)
+        return err;
+    err = cake__conn_connect(conn, addr);
+    if (err != 0) {
+        cake__conn_free(conn);
+        return err;
+    }
+    cake__list_push_back(&channel->conns, &conn->link);
+    *out = conn;
+    return 0;
+}
+
 static void connect_next(cake_channel_t *channel)
 {
     channel->state = CAKE__CHANNEL_CONNECTING;
     channel->has_settings = false;
     int err = CAKE_ECONNECTION;
-    while (channel->addr_next < channel->addr_count) {
-        cake__conn_t *conn;
-        err = cake__conn_new(&channel->kind, channel, &conn);
-        if (err != 0)
-            break;
+    while (err != CAKE_ENOMEM && channel->addr_next < channel->addr_count) {
         arm_attempt(channel);
-        err = cake__conn_connect(conn, &channel->addrs[channel->addr_next++]);
-        if (err == 0) {
-            cake__list_push_back(&channel->conns, &conn->link);
-            channel->current = conn;
+        err = cake__channel_connect(channel, &channel->addrs[channel->addr_next++], &channel->current);
+        if (err == 0)
             return;
-        }
-        cake__conn_free(conn);
     }
     connect_failed(channel, err, channel->why[0] != '\0' ? channel->why : "cannot connect");
 }
@@ -214,6 +222,8 @@ static void connect_timer(void *arg)
 void cake__channel_settings(cake__conn_t *conn)
 {
     cake_channel_t *channel = cake__channel_of(conn);
+    if (conn == channel->resume.trial)
+        channel->resume.is_trial_ready = true;
     if (conn != channel->current)
         return;
     channel->has_settings = true;
@@ -252,6 +262,8 @@ void cake__channel_call_left(cake__conn_t *conn)
 static void on_dead(cake__conn_t *conn, int err)
 {
     cake_channel_t *channel = cake__channel_of(conn);
+    if (conn == channel->resume.trial)
+        cake__channel_resume_stop(channel);
     if (conn != channel->current)
         return;
     drop_current(channel);

@@ -20,6 +20,7 @@
 #include "rpc/conn.h"
 #include "rpc/gather.h"
 #include "rpc/headers.h"
+#include "rpc/resume.h"
 #include "rpc/rpc.h"
 #include "rpc/stall.h"
 
@@ -71,8 +72,8 @@ struct cake_channel {
 
     uint64_t peer_heard_ns;    /* This is when the last datagram of the peer arrived (resume.h). */
     uint64_t peer_returned_ns; /* This is when the last outage of those datagrams ended. */
-    cake_timer_t resume_timer; /* This timer checks whether the channel has moved since then. */
-    uint64_t resume_ping;      /* This is the number of the ping that the check waits for, or 0. */
+    cake_timer_t resume_timer; /* This timer drives the check for a stuck connection that follows an outage. */
+    cake__resume_check_t resume;
 
     cake__list_t calls;   /* all that are not OVER */
     cake__list_t waiting; /* those of them that no connection has taken */
@@ -165,6 +166,8 @@ void cake__channel_pump(cake_channel_t *channel); /* calls wait, or a connection
 void cake__channel_deadline(cake_channel_t *channel, cake_call_t *call);
 void cake__channel_begin(cake_channel_t *channel, cake_call_t *call, uint64_t now_ns); /* for a new call */
 void cake__channel_wait(cake_channel_t *channel, cake_call_t *call, bool is_first);
+/* Starts a connection, and adds it to the channel's list of connections. After an error, *out is unchanged. */
+int cake__channel_connect(cake_channel_t *channel, const cake_addr_t *addr, cake__conn_t **out);
 /* Abandons the current connection, attempt or backoff. Calls that are still waiting use the next connection. */
 void cake__channel_reconnect(cake_channel_t *channel);
 void cake__channel_settings(cake__conn_t *conn);

@@ -3,23 +3,15 @@
 
 #include "rpc/channel.h"
 
-#define OUTAGE_NS (1400 * CAKE_NS_PER_MS) /* After a shorter gap, TCP retransmits within a second anyway. */
-#define GRACE_NS  (200 * CAKE_NS_PER_MS)  /* The channel gets this long to recover without help. */
-#define STUCK_NS  (1000 * CAKE_NS_PER_MS) /* A connection that has moved bytes more recently is kept. */
-#define PING_NS   (700 * CAKE_NS_PER_MS)  /* A ping may be pending this long without any progress. */
+/* A gap of this length between datagrams counts as an outage. After a shorter gap, TCP retransmits within a second. */
+#define OUTAGE_NS (1400 * CAKE_NS_PER_MS)
+/* A connection or a connection attempt is suspected of being stuck after this time without progress. The time exceeds
+ * the minimum retransmission timeout of Linux (200 ms), so that one lost segment does not cost a connection. */
+#define STALL_NS (250 * CAKE_NS_PER_MS)
+/* A check polls at this interval, because the kernel has no event for acknowledged bytes. */
+#define POLL_MS 20u
 
-static bool is_open(const cake_channel_t *channel)
-{
-    return channel->state == CAKE__CHANNEL_READY && channel->current->state == CAKE__CONN_OPEN &&
-           channel->env->ops->version >= 3;
-}
-
-/* A slow handler does not look like this, because the peer's kernel still acknowledges the requests. */
-static bool has_unacknowledged_bytes(const cake_channel_t *channel)
-{
-    uint64_t taken;
-    return is_open(channel) && channel->env->ops->stream_taken(channel->current->stream, &taken);
-}
+typedef enum verdict { VERDICT_PENDING, VERDICT_KEEP, VERDICT_RECONNECT } verdict_t;
 
 /* Returns whether the connection or attempt is older than the end of the outage. */
 static bool predates_return(const cake_channel_t *channel)
@@ -28,68 +20,98 @@ static bool predates_return(const cake_channel_t *channel)
     return !channel->is_closing && attempt_ns <= channel->peer_returned_ns;
 }
 
-static bool is_stuck(cake_channel_t *channel)
+/* Sends a ping if *ping is 0, and returns whether the reply to *ping has arrived. cake__conn_echo would send nothing
+ * while an older ping is pending, and the reply to an older ping does not prove that requests arrive now. */
+static bool ping_poll(cake__conn_t *conn, uint64_t *ping)
 {
-    if (!predates_return(channel))
-        return false;
-    if (channel->state == CAKE__CHANNEL_BACKOFF || channel->state == CAKE__CHANNEL_CONNECTING)
-        return true;
-    return has_unacknowledged_bytes(channel) &&
-           cake__conn_moved_ns(channel->current, cake__now_ns(channel->env)) <= channel->peer_returned_ns;
-}
-
-/* Some progress does not prove a recovery: TCP can deliver one segment and then wait for its long timeout again, and
- * the two directions back off independently. The channel is therefore watched until a ping has made the round trip. */
-static void check_round_trip(cake_channel_t *channel)
-{
-    cake__conn_t *conn = channel->current;
-    const uint64_t now_ns = cake__now_ns(channel->env);
-    if (!predates_return(channel) || !is_open(channel) || conn->was_paused)
-        return;
-    if (channel->resume_ping == 0) {
+    if (*ping == 0) {
+        *ping = cake__h2_pings_sent(conn->h2) + 1;
         cake__h2_ping(conn->h2);
-        channel->resume_ping = cake__h2_pings_sent(conn->h2);
-        channel->env->ops->timer_arm(channel->env, &channel->resume_timer, now_ns + PING_NS);
         cake__conn_kick(conn);
-        return;
     }
-    if (cake__h2_pings_back(conn->h2) >= channel->resume_ping)
-        return;
-    /* On a slow link, the ping may still be waiting behind other bytes. */
-    const uint64_t moved_ns =
-        has_unacknowledged_bytes(channel) ? cake__conn_moved_ns(conn, now_ns) : conn->last_read_ns;
-    if (moved_ns + PING_NS <= now_ns)
-        cake__channel_reconnect(channel);
-    else
-        channel->env->ops->timer_arm(channel->env, &channel->resume_timer, moved_ns + PING_NS);
+    return cake__h2_pings_back(conn->h2) >= *ping;
 }
 
-static void on_grace_ended(void *arg)
+static bool has_unacknowledged_bytes(cake__conn_t *conn)
+{
+    uint64_t taken;
+    return cake__h2_has_output(conn->h2) || conn->kind->env->ops->stream_taken(conn->stream, &taken);
+}
+
+/* On a slow link, the ping and its reply wait for earlier bytes, so those bytes count as progress. Outgoing bytes no
+ * longer count once the ping is delivered, because the peer acknowledges requests even while its replies are stuck. */
+static void progress_update(cake__resume_check_t *check, cake__conn_t *conn, uint64_t now_ns)
+{
+    const uint64_t moved_ns = check->is_ping_delivered ? conn->last_read_ns : cake__conn_moved_ns(conn, now_ns);
+    check->is_ping_delivered = check->is_ping_delivered || !has_unacknowledged_bytes(conn);
+    if (moved_ns > check->progress_ns) {
+        check->progress_ns = moved_ns;
+        check->trial_ping = 0;
+    }
+}
+
+static verdict_t trial_poll(cake_channel_t *channel, uint64_t now_ns)
+{
+    cake__resume_check_t *check = &channel->resume;
+    if (check->trial == NULL) {
+        check->trial_until_ns = now_ns + channel->connect_timeout_ms * CAKE_NS_PER_MS;
+        const int err = cake__channel_connect(channel, &channel->addrs[channel->addr_next - 1], &check->trial);
+        return err == 0 ? VERDICT_PENDING : VERDICT_KEEP;
+    }
+    if (!check->is_trial_ready || check->trial->state != CAKE__CONN_OPEN)
+        return now_ns < check->trial_until_ns ? VERDICT_PENDING : VERDICT_KEEP;
+    return ping_poll(check->trial, &check->trial_ping) ? VERDICT_RECONNECT : VERDICT_PENDING;
+}
+
+static verdict_t check_poll(cake_channel_t *channel, uint64_t now_ns)
+{
+    cake__resume_check_t *check = &channel->resume;
+    cake__conn_t *conn = channel->current;
+    if (!predates_return(channel))
+        return VERDICT_KEEP;
+    if (channel->state == CAKE__CHANNEL_BACKOFF || channel->state == CAKE__CHANNEL_CONNECTING)
+        return now_ns < check->progress_ns + STALL_NS ? VERDICT_PENDING : VERDICT_RECONNECT;
+    if (channel->state != CAKE__CHANNEL_READY || conn->state != CAKE__CONN_OPEN || channel->env->ops->version < 3)
+        return VERDICT_KEEP;
+    if (conn->was_paused || ping_poll(conn, &check->ping)) /* A paused connection would not read the reply. */
+        return VERDICT_KEEP;
+    progress_update(check, conn, now_ns);
+    return now_ns < check->progress_ns + STALL_NS ? VERDICT_PENDING : trial_poll(channel, now_ns);
+}
+
+static void on_poll(void *arg)
 {
     cake_channel_t *channel = arg;
-    if (channel->resume_ping == 0 && is_stuck(channel))
-        cake__channel_reconnect(channel);
+    const verdict_t verdict = check_poll(channel, cake__now_ns(channel->env));
+    if (verdict == VERDICT_PENDING)
+        cake__timer_arm_ms(channel->env, &channel->resume_timer, POLL_MS);
     else
-        check_round_trip(channel);
+        cake__channel_resume_stop(channel);
+    if (verdict == VERDICT_RECONNECT)
+        cake__channel_reconnect(channel);
 }
 
 void cake__channel_resume_init(cake_channel_t *channel)
 {
-    channel->resume_timer = CAKE_TIMER_INIT(on_grace_ended, channel);
+    channel->resume_timer = CAKE_TIMER_INIT(on_poll, channel);
     channel->peer_heard_ns = cake__now_ns(channel->env);
+}
+
+void cake__channel_resume_stop(cake_channel_t *channel)
+{
+    channel->env->ops->timer_cancel(channel->env, &channel->resume_timer);
+    if (channel->resume.trial != NULL)
+        cake__conn_end(channel->resume.trial, CAKE_ECLOSED);
+    channel->resume = (cake__resume_check_t){0};
 }
 
 void cake__channel_peer_heard(cake_channel_t *channel, bool is_regular)
 {
     const uint64_t now_ns = cake__now_ns(channel->env), gap_ns = now_ns - channel->peer_heard_ns;
-    uint64_t check_ns = now_ns + GRACE_NS;
     channel->peer_heard_ns = now_ns;
-    if (!is_regular || gap_ns < OUTAGE_NS || channel->is_closing)
+    if (!is_regular || gap_ns < OUTAGE_NS)
         return;
-    if (has_unacknowledged_bytes(channel))
-        check_ns = cake__max_u64(check_ns, cake__conn_moved_ns(channel->current, now_ns) + STUCK_NS);
-    channel->peer_returned_ns = now_ns;
-    channel->resume_ping = 0;
-    if (is_stuck(channel))
-        channel->env->ops->timer_arm(channel->env, &channel->resume_timer, check_ns);
+    cake__channel_resume_stop(channel);
+    channel->peer_returned_ns = channel->resume.progress_ns = now_ns;
+    on_poll(channel);
 }
