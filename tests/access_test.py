@@ -25,7 +25,9 @@ USERS = {
     "admin": "admin",
 }
 ANONYMOUS = "anonymous"
+TOKEN_HOLDER = "token"  # Only the HTTP API accepts tokens.
 PASSWORD = "a-password-for-tests"
+TOKEN = "a-token-for-tests-that-is-long-enough"
 
 # These arguments are for the commands that redis_grammar.py does not generate, or whose rights depend on options.
 ARGUMENTS = {name: arguments for names, arguments in {
@@ -72,7 +74,9 @@ def is_allowed(user: str, rights: set[str], scope: str) -> bool:
                 "key": ["other-keyspace", "other-prefix"],
                 "keyspace": ["other-keyspace", "other-prefix", "own-prefix"],
                 "node": ["other-keyspace", "other-prefix", "own-prefix", "own-keyspace"]}[scope]
-    return user == "admin" or (user in USERS and rights <= set(USERS[user].split()) and user not in excluded)
+    if user in ("admin", TOKEN_HOLDER):
+        return True
+    return user in USERS and rights <= set(USERS[user].split()) and user not in excluded
 
 
 def log_in(node: Node, user: str) -> Client:
@@ -191,6 +195,8 @@ def http_paths(method: str, route: str) -> list[str]:
 
 
 def http_login(user: str) -> dict[str, str]:
+    if user == TOKEN_HOLDER:
+        return {"Authorization": f"Bearer {TOKEN}"}
     credentials = base64.b64encode(f"{user}:{PASSWORD}".encode()).decode()
     return {} if user == ANONYMOUS else {"Authorization": f"Basic {credentials}"}
 
@@ -203,12 +209,15 @@ def http_status(node: Node, user: str, method: str, path: str) -> int:
 
 
 def test_every_http_route(cluster: Cluster) -> None:
-    node, failures = start(cluster), []
+    token = cluster.dir / "token"
+    token.touch(0o600)
+    token.write_text(TOKEN)
+    node, failures = start(cluster, "--http-token", str(token)), []
     routes = [(method.upper(), route) for route, methods in node.ask("GET", "/openapi.json").json()["paths"].items()
               for method in methods if method != "parameters"]
     assert routes
     wait_for("the acceptor", lambda: node.ask("PUT", "/acceptors", b'{"ids":[1]}', http_login("admin")).status == 200)
-    for (method, route), user in itertools.product(routes, (ANONYMOUS, *USERS)):
+    for (method, route), user in itertools.product(routes, (ANONYMOUS, TOKEN_HOLDER, *USERS)):
         for path in http_paths(method, route):
             status = http_status(node, user, method, path)
             if route in PUBLIC_ROUTES or is_allowed(user, *http_requirements(method, route, path)):

@@ -112,9 +112,51 @@ CAKE_API size_t cake_user_line(const cake_user_t *user);
 /* This keyspace holds the Lua functions of the Redis port. Writing to it requires the admin right. */
 #define CAKE_FUNCTIONS_KEYSPACE "redis-functions"
 
-/* Returns the rights that the user lacks for an operation that needs the given rights in a keyspace, or 0 if the user
- * has them all. keyspace may be NULL. The function does not check restrictions to keyspaces and prefixes. */
-CAKE_API unsigned cake_user_missing_rights(const cake_user_t *user, unsigned rights, const char *keyspace);
+/* These are the kinds of access to which the HTTP API maps its routes, and the Redis port its commands. */
+typedef enum cake_access {
+    /* The request reads a key, or all keys with a prefix. */
+    CAKE_ACCESS_READ = 1,
+    /* The request writes or deletes a key, or all keys with a prefix. */
+    CAKE_ACCESS_WRITE = 2,
+    /* The request both reads and writes, as an increment does. */
+    CAKE_ACCESS_UPDATE = 3,
+    /* The request selects a keyspace, or reveals that the keyspace exists. */
+    CAKE_ACCESS_SELECT = 4,
+    /* The request starts to watch a keyspace. Check each reported key with CAKE_ACCESS_READ. */
+    CAKE_ACCESS_WATCH = 5,
+    /* The request starts a bulk write to a keyspace. Check each key with CAKE_ACCESS_WRITE. */
+    CAKE_ACCESS_BULK_WRITE = 6,
+    /* The request lists the keyspaces. Check each keyspace with CAKE_ACCESS_SELECT. */
+    CAKE_ACCESS_LIST_KEYSPACES = 7,
+    /* The request reads the state of the whole node, such as its metrics. */
+    CAKE_ACCESS_STATUS = 8,
+    /* The request administers the node or the cluster. */
+    CAKE_ACCESS_ADMIN = 9
+} cake_access_t;
+
+/* This is the result of cake_user_check. If there are several reasons for a denial, the first in this list applies. */
+typedef enum cake_permission {
+    /* The user may make the request. */
+    CAKE_PERMITTED = 0,
+    /* The user lacks the admin right. */
+    CAKE_DENIED_ADMIN = 1,
+    /* The user lacks the write right. */
+    CAKE_DENIED_WRITE = 2,
+    /* The user lacks the read right. */
+    CAKE_DENIED_READ = 3,
+    /* The request covers the whole node, but the user has restrictions. */
+    CAKE_DENIED_NODE = 4,
+    /* The user's keyspace= restrictions exclude the keyspace. */
+    CAKE_DENIED_KEYSPACE = 5,
+    /* The user's prefix= restrictions exclude the key. */
+    CAKE_DENIED_KEY = 6
+} cake_permission_t;
+
+/* Checks a kind of access against the user's rights and restrictions, and returns CAKE_PERMITTED or the reason for the
+ * denial. An empty key stands for the whole keyspace, and a NULL keyspace stands for all keyspaces. An unknown kind
+ * requires the admin right. */
+CAKE_API cake_permission_t cake_user_check(const cake_user_t *user, cake_access_t kind, const char *keyspace,
+                                           cake_slice_t key);
 
 /* Returns true if the user has all of the given rights on a key, and therefore on every key that begins with that key.
  * If rights is 0, the function checks only the user's restrictions. An empty key stands for the whole keyspace, and a

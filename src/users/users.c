@@ -1,4 +1,4 @@
-/* users.c: looking for a user in a set, and what it may do. */
+/* users.c: looks up the users of a set, and their attributes. */
 #include "users/users.h"
 
 #include <openssl/evp.h>
@@ -86,36 +86,4 @@ const char *cake_user_keyspace(const cake_user_t *user, size_t index)
 cake_slice_t cake_user_prefix(const cake_user_t *user, size_t index)
 {
     return index < user->prefix_count ? user->limits[user->keyspace_count + index] : cake__slice(NULL, 0);
-}
-
-bool cake_user_has_keyspace(const cake_user_t *user, const char *keyspace)
-{
-    for (size_t i = 0; i < user->keyspace_count && keyspace != NULL; i++)
-        if (strcmp(user->limits[i].data, keyspace) == 0)
-            return true;
-    return user->keyspace_count == 0;
-}
-
-static bool has_key(const cake_user_t *user, cake_slice_t key)
-{
-    for (size_t i = 0; i < user->prefix_count; i++) {
-        cake_slice_t prefix = cake_user_prefix(user, i);
-        if (key.len >= prefix.len && cake__slice_equal(cake__slice(key.data, prefix.len), prefix))
-            return true;
-    }
-    return user->prefix_count == 0;
-}
-
-/* A function runs with the rights of its caller, so a user who could replace it would gain those rights. */
-unsigned cake_user_missing_rights(const cake_user_t *user, unsigned rights, const char *keyspace)
-{
-    if ((rights & CAKE_MAY_WRITE) != 0 && keyspace != NULL && strcmp(keyspace, CAKE_FUNCTIONS_KEYSPACE) == 0)
-        rights |= CAKE_MAY_ADMIN;
-    return rights & ~user->rights;
-}
-
-bool cake_user_may(const cake_user_t *user, unsigned rights, const char *keyspace, cake_slice_t key)
-{
-    return cake_user_missing_rights(user, rights, keyspace) == 0 && cake_user_has_keyspace(user, keyspace) &&
-           has_key(user, key);
 }

@@ -1,7 +1,7 @@
 /* users: the users of a server, their passwords and what they may do. Does no I/O, and has no clock or random numbers.
  *
  *   parse.c      a set of them from text        password.c   hashes, and their text
- *   users.c      looking up, and deciding */
+ *   users.c      looking up                     access.c     the access check and its table */
 #ifndef CAKE_USERS_USERS_H
 #define CAKE_USERS_USERS_H
 

@@ -141,6 +141,8 @@ static model_t write_user(FILE *text, cake__random_t *random, size_t number)
 static void check_user(const cake_user_t *user, model_t model)
 {
     assert_int_equal(cake_user_may(user, 0, NULL, S("")), model.keyspaces == 0 && model.prefixes == 0);
+    assert_int_equal(cake_user_check(user, (cake_access_t)0, NULL, S("")), CAKE_DENIED_ADMIN);
+    assert_int_equal(cake_user_check(user, (cake_access_t)(CAKE_ACCESS_ADMIN + 1), NULL, S("")), CAKE_DENIED_ADMIN);
     for (size_t space = 0; space < CAKE_COUNT_OF(keyspaces); space++) {
         bool has_keyspace = model.keyspaces == 0 || (model.keyspaces >> space & 1);
         assert_int_equal(cake_user_has_keyspace(user, keyspaces[space]), has_keyspace);

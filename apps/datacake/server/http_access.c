@@ -139,45 +139,50 @@ static cake_slice_t keys_of(request_t *request, text_t *prefix)
     return (cake_slice_t){prefix->data, prefix->len};
 }
 
-static void check_keys(request_t *request)
+static void refuse_key(request_t *request)
 {
     const cake_user_t *user = request->user;
-    text_t prefix = TEXT_INIT(0), own = TEXT_INIT(0);
-    if (!cake_user_may(user, 0, request->keyspace, keys_of(request, &prefix))) {
-        for (size_t i = 0; cake_user_prefix(user, i).len > 0; i++) {
-            text_add(&own, i == 0 ? "" : " or ");
-            percent_encode(&own, cake_user_prefix(user, i).data, cake_user_prefix(user, i).len);
-        }
-        bool is_listing = request->method == METHOD_GET && request->key_len + request->collection_len == 0;
-        request_refuse(request, 403, "not_permitted", "user %s may use only keys that start with %.120s%s",
-                       cake_user_name(user), own.len > 0 ? own.data : "its prefixes",
-                       is_listing ? "; list with an allowed prefix" : "");
+    text_t own = TEXT_INIT(0);
+    for (size_t i = 0; cake_user_prefix(user, i).len > 0; i++) {
+        text_add(&own, i == 0 ? "" : " or ");
+        percent_encode(&own, cake_user_prefix(user, i).data, cake_user_prefix(user, i).len);
     }
-    text_free(&prefix);
+    bool is_listing = request->method == METHOD_GET && request->key_len + request->collection_len == 0;
+    request_refuse(request, 403, "not_permitted", "user %s may use only keys that start with %.120s%s",
+                   cake_user_name(user), own.len > 0 ? own.data : "its prefixes",
+                   is_listing ? "; list with an allowed prefix" : "");
     text_free(&own);
+}
+
+static void refuse_access(request_t *request, cake_permission_t denial)
+{
+    const char *name = cake_user_name(request->user);
+    if (denial == CAKE_DENIED_KEY)
+        refuse_key(request);
+    else if (denial == CAKE_DENIED_KEYSPACE)
+        request_refuse(request, 403, "not_permitted", "user %s may not use this keyspace", name);
+    else if (denial == CAKE_DENIED_NODE)
+        request_refuse(request, 403, "not_permitted",
+                       "this request covers the whole node, but user %s is restricted to certain keyspaces or prefixes",
+                       name);
+    else
+        request_refuse(request, 403, "not_permitted", "this request requires the %s right, which user %s does not have",
+                       denial == CAKE_DENIED_ADMIN   ? "admin"
+                       : denial == CAKE_DENIED_WRITE ? "write"
+                                                     : "read",
+                       name);
 }
 
 void access_check(request_t *request)
 {
-    const cake_user_t *user = request->user;
-    const route_t *route = request->route;
-    if (user == NULL)
+    if (request->user == NULL)
         return;
-    const char *name = cake_user_name(user);
-    unsigned needed = route->rights | (request->method == METHOD_GET ? CAKE_MAY_READ : CAKE_MAY_WRITE);
-    unsigned missing = cake_user_missing_rights(user, needed, request->keyspace);
-    if (missing != 0)
-        request_refuse(request, 403, "not_permitted", "this request requires the %s right, which user %s does not have",
-                       missing >= CAKE_MAY_ADMIN   ? "admin"
-                       : missing >= CAKE_MAY_WRITE ? "write"
-                                                   : "read",
-                       name);
-    else if (request->keyspace[0] == 0 && !route->is_sifted && !cake_user_may(user, 0, NULL, (cake_slice_t){NULL, 0}))
-        request_refuse(request, 403, "not_permitted",
-                       "this request covers the whole node, but user %s is restricted to certain keyspaces or prefixes",
-                       name);
-    else if (request->keyspace[0] != 0 && !cake_user_has_keyspace(user, request->keyspace))
-        request_refuse(request, 403, "not_permitted", "user %s may not use this keyspace", name);
-    else if (!route->is_sifted)
-        check_keys(request);
+    text_t prefix = TEXT_INIT(0);
+    cake_access_t kind = request->route->access;
+    if (kind == 0)
+        kind = request->method == METHOD_GET ? CAKE_ACCESS_READ : CAKE_ACCESS_WRITE;
+    cake_permission_t permission = cake_user_check(request->user, kind, request->keyspace, keys_of(request, &prefix));
+    if (permission != CAKE_PERMITTED)
+        refuse_access(request, permission);
+    text_free(&prefix);
 }

@@ -246,7 +246,8 @@ static void end_line(request_t *request, bulk_t *bulk)
         message = "the ttl parameter does not apply to counters; set the counter's TTL with a separate {\"counter\", "
                   "\"expires\"} line";
     }
-    if (err == 0 && request->user != NULL && !cake_user_may(request->user, 0, request->keyspace, line.key)) {
+    if (err == 0 && request->user != NULL &&
+        cake_user_check(request->user, CAKE_ACCESS_WRITE, request->keyspace, line.key) != CAKE_PERMITTED) {
         err = CAKE_EUNAUTHENTICATED;
         message = "this user may use only keys that start with one of its prefixes";
     }

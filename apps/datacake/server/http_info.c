@@ -37,7 +37,9 @@ typedef struct keyspace_list {
 static void add_keyspace(void *arg, const cake_keyspace_info_t *info)
 {
     keyspace_list_t *list = arg;
-    if ((list->user != NULL && !cake_user_has_keyspace(list->user, info->name)) || list->total++ >= list->max)
+    bool is_hidden = list->user != NULL &&
+                     cake_user_check(list->user, CAKE_ACCESS_SELECT, info->name, cake_slice_str("")) != CAKE_PERMITTED;
+    if (is_hidden || list->total++ >= list->max)
         return;
     json_array_append_new(list->array,
                           json_pack("{s:s,s:o,s:o,s:o}", "name", info->name, "live", number(info->live), "tombstones",

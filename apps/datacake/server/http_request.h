@@ -66,8 +66,7 @@ typedef struct route {
     unsigned method;            /* of http_method_t */
     const char *const *queries; /* names it takes, NULL at the end */
     bool is_open;               /* needs no token */
-    unsigned rights;            /* that a user needs beside read for GET, and write for the others */
-    bool is_sifted;             /* the route itself keeps a user to its keys, as it comes to them */
+    cake_access_t access;       /* Default: CAKE_ACCESS_READ for GET, and CAKE_ACCESS_WRITE for other methods. */
     /* All of these but finish may be NULL.
      *   begin    the headers are there
      *   body     takes up to *len bytes, and sets *len to how many are left

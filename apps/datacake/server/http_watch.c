@@ -161,9 +161,9 @@ static void renew_user(watcher_t *watcher)
     pthread_mutex_lock(&watcher->lock);
     if (watcher->user != NULL) {
         const cake_user_t *user = cake_users_renew(watcher->http->users, watcher->user);
-        bool may_go_on = user != NULL && (cake_user_rights(user) & CAKE_MAY_READ) != 0 &&
-                         (watcher->is_of_cluster ? cake_user_may(user, 0, NULL, (cake_slice_t){NULL, 0})
-                                                 : cake_user_has_keyspace(user, watcher->keyspace));
+        cake_access_t kind = watcher->is_of_cluster ? CAKE_ACCESS_STATUS : CAKE_ACCESS_WATCH;
+        bool may_go_on =
+            user != NULL && cake_user_check(user, kind, watcher->keyspace, cake_slice_str("")) == CAKE_PERMITTED;
         watcher->user = may_go_on ? user : NULL;
         watcher->is_ending |= !may_go_on;
     }
@@ -268,7 +268,8 @@ static bool is_ending(watcher_t *watcher)
 static bool may_see(watcher_t *watcher, cake_slice_t key)
 {
     pthread_mutex_lock(&watcher->lock);
-    bool may = watcher->user == NULL || cake_user_may(watcher->user, CAKE_MAY_READ, watcher->keyspace, key);
+    bool may = watcher->user == NULL ||
+               cake_user_check(watcher->user, CAKE_ACCESS_READ, watcher->keyspace, key) == CAKE_PERMITTED;
     pthread_mutex_unlock(&watcher->lock);
     return may;
 }

@@ -7,22 +7,22 @@
 
 #define NO_KEY cake__slice("", 0)
 
-static bool may(const cake__resp_client_t *client, unsigned rights, unsigned db, cake_slice_t key)
+static bool may(const cake__resp_client_t *client, cake_access_t kind, unsigned db, cake_slice_t key)
 {
     if (client->server->users == NULL)
         return true;
     const char *keyspace = db == CAKE__NO_DB ? NULL : client->server->dbs[db].keys.keyspace;
-    return client->user != NULL && cake_user_may(client->user, rights, keyspace, key);
+    return client->user != NULL && cake_user_check(client->user, kind, keyspace, key) == CAKE_PERMITTED;
 }
 
 bool cake__may_read(const cake__resp_client_t *client, unsigned db, cake_slice_t key)
 {
-    return may(client, CAKE_MAY_READ, db, key);
+    return may(client, CAKE_ACCESS_READ, db, key);
 }
 
 bool cake__may_see_db(const cake__resp_client_t *client, unsigned db)
 {
-    return client->user == NULL || cake_user_has_keyspace(client->user, client->server->dbs[db].keys.keyspace);
+    return client->user == NULL || may(client, CAKE_ACCESS_SELECT, db, NO_KEY);
 }
 
 static bool refuse_command(cake__resp_call_t *call)
@@ -37,7 +37,7 @@ static bool refuse_command(cake__resp_call_t *call)
 
 bool cake__is_admin(cake__resp_call_t *call)
 {
-    return may(call->client, CAKE_MAY_ADMIN, CAKE__NO_DB, NO_KEY) || refuse_command(call);
+    return may(call->client, CAKE_ACCESS_ADMIN, CAKE__NO_DB, NO_KEY) || refuse_command(call);
 }
 
 /* What all that fits a pattern begins with. */
@@ -59,8 +59,9 @@ static bool is_server_channel(cake_slice_t name)
 
 bool cake__may_use_channel(cake__resp_call_t *call, unsigned rights, cake_slice_t name, bool is_pattern)
 {
-    const unsigned db = rights == CAKE_MAY_WRITE && is_server_channel(name) ? CAKE__NO_DB : call->client->db;
-    if (may(call->client, rights, db, is_pattern ? beginning_of(name) : name))
+    const cake_access_t kind = rights == CAKE_MAY_WRITE ? CAKE_ACCESS_WRITE : CAKE_ACCESS_READ;
+    const unsigned db = kind == CAKE_ACCESS_WRITE && is_server_channel(name) ? CAKE__NO_DB : call->client->db;
+    if (may(call->client, kind, db, is_pattern ? beginning_of(name) : name))
         return true;
     cake__reply_error(&call->reply, "NOPERM User %s has no permissions to access the '%.*s' channel",
                       cake__user_name(call->client), CAKE__QUOTED(name));
@@ -78,38 +79,40 @@ static cake_slice_t reach_of(const cake__resp_call_t *call)
     return beginning_of(pattern);
 }
 
-static unsigned rights_of(const cake__resp_call_t *call, const cake__listed_t *listed)
+static cake_access_t access_of(const cake__resp_call_t *call, const cake__listed_t *listed)
 {
     bool is_blind = (listed->flags & CAKE__COMMAND_BLIND) != 0;
     for (size_t i = 3; i < call->count && cake__word_is(call->words[0], "set"); i += 2)
         is_blind &= cake__word_is(call->words[i], "ex") || cake__word_is(call->words[i], "px");
     if ((listed->flags & CAKE__COMMAND_WRITES) == 0)
-        return CAKE_MAY_READ;
-    return is_blind ? CAKE_MAY_WRITE : CAKE_MAY_WRITE | CAKE_MAY_READ;
+        return CAKE_ACCESS_READ;
+    return is_blind ? CAKE_ACCESS_WRITE : CAKE_ACCESS_UPDATE;
 }
 
 static bool may_use_keys(cake__resp_call_t *call, const cake__listed_t *listed, unsigned db)
 {
     const cake__resp_client_t *client = call->client;
     const cake__command_t *command = listed->command;
-    unsigned rights = rights_of(call, listed);
+    cake_access_t kind = access_of(call, listed);
     bool stores = (listed->flags & CAKE__COMMAND_STORES) != 0;
-    if (cake_user_missing_rights(client->user, rights, client->server->dbs[db].keys.keyspace) != 0)
+    const cake_permission_t permission =
+        cake_user_check(client->user, kind, client->server->dbs[db].keys.keyspace, NO_KEY);
+    if (permission == CAKE_DENIED_ADMIN || permission == CAKE_DENIED_WRITE || permission == CAKE_DENIED_READ)
         return refuse_command(call);
     if (command->first == 0 || (listed->flags & CAKE__COMMAND_ANY_KEY) != 0) {
         bool is_all = cake__word_is(call->words[0], "flushall");
         for (unsigned other = 0; is_all && other < CAKE_REDIS_DBS_MAX; other++)
-            if (!may(client, rights, other, NO_KEY))
+            if (!may(client, kind, other, NO_KEY))
                 return refuse_command(call);
-        return may(client, rights, is_all ? CAKE__NO_DB : db, reach_of(call)) || refuse_command(call);
+        return may(client, kind, is_all ? CAKE__NO_DB : db, reach_of(call)) || refuse_command(call);
     }
     for (size_t at = 0; (at = cake__command_key(command, call->words, call->count, at)) != 0;) {
-        if (!may(client, rights, db, call->words[at])) {
+        if (!may(client, kind, db, call->words[at])) {
             cake__reply_error(&call->reply, "NOPERM User %s has no permissions to access the '%.*s' key",
                               cake__user_name(client), CAKE__QUOTED(call->words[at]));
             return false;
         }
-        rights = stores ? CAKE_MAY_READ : rights;
+        kind = stores ? CAKE_ACCESS_READ : kind;
     }
     return true;
 }
@@ -160,13 +163,13 @@ bool cake__login(cake__resp_call_t *call, cake_slice_t name, cake_slice_t passwo
 
 static bool may_stay(cake__resp_client_t *client)
 {
-    bool stays = client->interests.counts[CAKE__MONITOR] == 0 || may(client, CAKE_MAY_ADMIN, CAKE__NO_DB, NO_KEY);
+    bool stays = client->interests.counts[CAKE__MONITOR] == 0 || may(client, CAKE_ACCESS_ADMIN, CAKE__NO_DB, NO_KEY);
     for (cake__interest_kind_t kind = CAKE__CHANNEL; kind <= CAKE__SHARD; kind++) {
         CAKE_LIST_FOR_EACH(link, &client->interests.lists[kind])
         {
             cake_slice_t name = cake__interest_of_client(link)->topic->name;
             stays &= cake__slice_equal(name, cake__slice_str(CAKE__INVALIDATIONS)) ||
-                     may(client, CAKE_MAY_READ, client->db, kind == CAKE__PATTERN ? beginning_of(name) : name);
+                     may(client, CAKE_ACCESS_READ, client->db, kind == CAKE__PATTERN ? beginning_of(name) : name);
         }
     }
     return stays;
