@@ -64,6 +64,28 @@ static void a_new_cluster_serves_its_first_request(void **state)
     }
 }
 
+/* On a network, only the operator can know that no older cluster exists behind a partition. */
+static void an_operator_can_declare_that_a_cluster_is_new(void **state)
+{
+    for (int count = 1; count <= 3; count += 2) {
+        voting_t voting = {.options = CAKE_REGISTERS_OPTIONS_INIT};
+        cluster_make_new(&voting.cluster, count, 1);
+        voting.cluster.members[1].has_no_seeds = count == 1;
+        for (int id = 1; id <= count; id++)
+            start(&voting, id);
+        cluster_wait(&voting.cluster, cluster_has_joined, 60000);
+        assert_int_equal(put(&voting, 1, 1, 0), CAKE_ENOTENOUGHNODES);
+        const cake_registers_state_t waiting = state_of(&voting, 1);
+        assert_non_null(strstr(waiting.why, "If this cluster is new"));
+        assert_non_null(strstr(waiting.why, "datacake acceptors --set auto"));
+        assert_int_equal(cake_registers_change(voting.nodes[1].registers, NULL, 0, NULL), 0);
+        const cake_register_request_t request = {.verb = CAKE_REGISTER_PUT, .timeout_ms = 1000};
+        assert_int_equal(call(&voting, count, 1, request), 0);
+        assert_int_equal(state_of(&voting, count).count, count);
+        voting_close(&voting);
+    }
+}
+
 /* The first node of a cluster often has no seeds. With an empty disk, that node looks like a new single node. */
 static void a_node_without_seeds_that_lost_its_disk_finds_its_cluster_first(void **state)
 {
@@ -223,6 +245,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_new_cluster_serves_its_first_request),
+        cmocka_unit_test(an_operator_can_declare_that_a_cluster_is_new),
         cmocka_unit_test(a_node_without_seeds_that_lost_its_disk_finds_its_cluster_first),
         cmocka_unit_test(a_joining_node_asks_members_whose_stance_it_lacks),
         cmocka_unit_test(an_acceptor_catches_up_after_a_restart_or_a_partition),

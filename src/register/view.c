@@ -253,11 +253,11 @@ static int trouble_of_forming(cake_registers_t *registers, char why[CAKE_REGISTE
                  "registers have no acceptors yet: choose them with datacake acceptors --set");
         return CAKE_ENOTENOUGHNODES;
     }
-    snprintf(
-        why, CAKE_REGISTER_MESSAGE_MAX,
-        "registers have no acceptors yet. They will be chosen in %" PRIu64
-        " s, unless a node that already has acceptors joins. To choose them now, run: datacake acceptors --set auto",
-        (left_ms + 999) / 1000);
+    snprintf(why, CAKE_REGISTER_MESSAGE_MAX,
+             "registers have no acceptors yet. They will be chosen in %" PRIu64
+             " s, unless a node that already has acceptors joins. If this cluster is new and all of its nodes are up, "
+             "skip the wait with: datacake acceptors --set auto",
+             (left_ms + 999) / 1000);
     return cake__somebody_is_missing(registers, why) || left_ms > 0 ? CAKE_ENOTENOUGHNODES : 0;
 }
 
