@@ -8,6 +8,7 @@
 #include "register/calls.h"
 
 #include "register/view.h"
+#include "rpc/resume.h"
 
 #define PROBE_MS     50u
 #define SILENCE_MS   150u /* and two round trips */
@@ -116,7 +117,9 @@ void cake__forward_init(cake__register_peer_t *peer)
 
 /* ---- the caller -------------------------------------------------------------------------------------------------- */
 
-/* Only over a connection that is there: a change that has left is uncertain if nothing comes of it. */
+/* Forwarding requires an open connection, because a change that was sent without a result has an unknown outcome.
+ * The result returns on the peer's own connection. Just after a partition, that connection may be stuck although the
+ * peer replies to probes, and the caller would wait for most of its timeout. */
 static cake__register_peer_t *if_in_reach(const cake__register_call_t *call, uint16_t node_id)
 {
     cake_registers_t *registers = call->registers;
@@ -125,6 +128,7 @@ static cake__register_peer_t *if_in_reach(const cake__register_call_t *call, uin
     const cake__node_channel_t *channel = cake__map_get_u64(&registers->node->channels, node_id);
     bool is_in_reach = peer != NULL && peer != call->peer && member != NULL && member->status == CAKE_ALIVE &&
                        channel != NULL && cake_channel_is_connected(channel->channel) &&
+                       !cake__channel_is_recovering(channel->channel) &&
                        (peer->shunned_until_ns == 0 || peer->shunned_until_ns <= cake__now_ns(registers->env));
     return is_in_reach ? peer : NULL;
 }

@@ -2,6 +2,7 @@
  * ctest: no-tsan: one thread */
 #include "register/cluster_test.h"
 #include "register/keeper.h"
+#include "rpc/resume.h"
 
 #define DEFAULT_PATIENCE_MS 60000u
 #define YEAR_MS             (INT64_C(365) * 86400 * 1000)
@@ -154,6 +155,32 @@ static void an_acceptor_catches_up_after_a_restart_or_a_partition(void **state)
     }
 }
 
+static bool is_recovering(void *channel)
+{
+    return cake__channel_is_recovering(channel);
+}
+
+/* A full outbox on node 2 stands for a stuck connection, which would lose the results of forwarded changes. */
+static void changes_are_not_forwarded_just_after_a_partition(void **state)
+{
+    voting_t voting = {0};
+    cake_channel_t *channel;
+    voting_open(&voting, 3);
+    cake__world_t *world = voting.cluster.world;
+    assert_int_equal(cake_node_channel(voting.cluster.members[1].node, 2, &channel), 0);
+    cake__world_cut_both(world, 1, 2, true);
+    pass_ms(&voting, 2000);
+    cake__world_cut_both(world, 1, 2, false);
+    assert_true(cake__world_run_until(world, is_recovering, channel, cake__world_now_ns(world) + 2 * SECOND_NS));
+    cake__register_peer(voting.nodes[2].registers, 1)->mail.under_way = CAKE__OUTBOX_CALLS;
+    for (uint64_t key = 0; key < 12; key++)
+        assert_int_equal(put(&voting, 1, key, 0), 0);
+    assert_int_equal(state_of(&voting, 1).taken_over, 0);
+    pass_ms(&voting, 1000);
+    assert_false(is_recovering(channel));
+    voting_close(&voting);
+}
+
 static void redundancy_returns_within_seconds_of_a_rescue(void **state)
 {
     voting_t voting = {.options.patience_ms = DEFAULT_PATIENCE_MS};
@@ -249,6 +276,7 @@ int main(void)
         cmocka_unit_test(a_node_without_seeds_that_lost_its_disk_finds_its_cluster_first),
         cmocka_unit_test(a_joining_node_asks_members_whose_stance_it_lacks),
         cmocka_unit_test(an_acceptor_catches_up_after_a_restart_or_a_partition),
+        cmocka_unit_test(changes_are_not_forwarded_just_after_a_partition),
         cmocka_unit_test(redundancy_returns_within_seconds_of_a_rescue),
         cmocka_unit_test(a_ttl_continues_over_restarts_and_ignores_the_wall_clock),
         cmocka_unit_test(a_node_with_a_wrong_clock_puts_no_ids_in_doubt),

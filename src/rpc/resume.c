@@ -10,8 +10,10 @@
 #define STALL_NS (250 * CAKE_NS_PER_MS)
 /* A check polls at this interval, because the kernel has no event for acknowledged bytes. */
 #define POLL_MS 20u
+/* Both nodes have normally replaced their stuck connections this long after an outage. */
+#define RECOVERY_NS (1000 * CAKE_NS_PER_MS)
 
-typedef enum verdict { VERDICT_PENDING, VERDICT_KEEP, VERDICT_RECONNECT } verdict_t;
+typedef enum resume_verdict { VERDICT_PENDING, VERDICT_KEEP, VERDICT_RECONNECT } resume_verdict_t;
 
 /* Returns whether the connection or attempt is older than the end of the outage. */
 static bool predates_return(const cake_channel_t *channel)
@@ -50,7 +52,7 @@ static void progress_update(cake__resume_check_t *check, cake__conn_t *conn, uin
     }
 }
 
-static verdict_t trial_poll(cake_channel_t *channel, uint64_t now_ns)
+static resume_verdict_t trial_poll(cake_channel_t *channel, uint64_t now_ns)
 {
     cake__resume_check_t *check = &channel->resume;
     if (check->trial == NULL) {
@@ -63,7 +65,7 @@ static verdict_t trial_poll(cake_channel_t *channel, uint64_t now_ns)
     return ping_poll(check->trial, &check->trial_ping) ? VERDICT_RECONNECT : VERDICT_PENDING;
 }
 
-static verdict_t check_poll(cake_channel_t *channel, uint64_t now_ns)
+static resume_verdict_t check_poll(cake_channel_t *channel, uint64_t now_ns)
 {
     cake__resume_check_t *check = &channel->resume;
     cake__conn_t *conn = channel->current;
@@ -82,7 +84,7 @@ static verdict_t check_poll(cake_channel_t *channel, uint64_t now_ns)
 static void on_poll(void *arg)
 {
     cake_channel_t *channel = arg;
-    const verdict_t verdict = check_poll(channel, cake__now_ns(channel->env));
+    const resume_verdict_t verdict = check_poll(channel, cake__now_ns(channel->env));
     if (verdict == VERDICT_PENDING)
         cake__timer_arm_ms(channel->env, &channel->resume_timer, POLL_MS);
     else
@@ -114,4 +116,9 @@ void cake__channel_peer_heard(cake_channel_t *channel, bool is_regular)
     cake__channel_resume_stop(channel);
     channel->peer_returned_ns = channel->resume.progress_ns = now_ns;
     on_poll(channel);
+}
+
+bool cake__channel_is_recovering(const cake_channel_t *channel)
+{
+    return channel->peer_returned_ns != 0 && cake__now_ns(channel->env) < channel->peer_returned_ns + RECOVERY_NS;
 }

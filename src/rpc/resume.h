@@ -11,19 +11,19 @@
 #ifndef CAKE_RPC_RESUME_H
 #define CAKE_RPC_RESUME_H
 
-#include "rpc/conn.h"
+#include <datacake/rpc.h>
 
 /* This is the state of one check. All members are zero between checks.
  *
  * A connection numbers its pings from 1, so ping n has its reply once cake__h2_pings_back returns at least n. */
 typedef struct cake__resume_check {
-    uint64_t ping;           /* This is the number of the ping on the channel's connection, or 0 before it is sent. */
-    bool is_ping_delivered;  /* The peer's kernel has acknowledged that ping, so only the reply is missing. */
-    uint64_t progress_ns;    /* This is when that ping or its reply last made progress. */
-    cake__conn_t *trial;     /* This is the trial connection, or NULL. The channel's list of connections owns it. */
-    uint64_t trial_until_ns; /* The check is abandoned if the trial connection is not ready by this time. */
-    bool is_trial_ready;     /* The peer has sent its HTTP/2 settings on the trial connection. */
-    uint64_t trial_ping;     /* This is the number of the ping on the trial connection, or 0 before it is sent. */
+    uint64_t ping;            /* This is the number of the ping on the channel's connection, or 0 before it is sent. */
+    bool is_ping_delivered;   /* The peer's kernel has acknowledged that ping, so only the reply is missing. */
+    uint64_t progress_ns;     /* This is when that ping or its reply last made progress. */
+    struct cake__conn *trial; /* This is the trial connection, or NULL. The channel's list of connections owns it. */
+    uint64_t trial_until_ns;  /* The check is abandoned if the trial connection is not ready by this time. */
+    bool is_trial_ready;      /* The peer has sent its HTTP/2 settings on the trial connection. */
+    uint64_t trial_ping;      /* This is the number of the ping on the trial connection, or 0 before it is sent. */
 } cake__resume_check_t;
 
 void cake__channel_resume_init(cake_channel_t *channel);
@@ -35,5 +35,8 @@ void cake__channel_resume_stop(cake_channel_t *channel);
  * second, so that a gap indicates an outage. If a stuck connection is replaced, its calls fail with CAKE_ECONNECTION.
  * Only the event loop thread may call this function. */
 void cake__channel_peer_heard(cake_channel_t *channel, bool is_regular);
+
+/* Returns whether an outage has ended so recently that the connections to and from the peer may still be stuck. */
+bool cake__channel_is_recovering(const cake_channel_t *channel);
 
 #endif
