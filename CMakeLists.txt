@@ -114,6 +114,8 @@ cake_room(types/api SEES encoding engine)
 cake_layer(paxos USES base)
 cake_layer(register HEADERS registers lock USES base env hlc gossip rpc node crdt storage store paxos TESTS_USE simenv uv)
 
+cake_layer(raft USES base)
+
 cake_layer(users USES base LINKS cake::OPENSSL)
 
 cake_layer(resp ROOMS protocol commands clients scripts HEADERS redis

@@ -1,0 +1,92 @@
+/* snapshot.c compacts the log, and transfers snapshots in chunks (section 7 and figure 13). Each reply names the chunk
+ * that the follower expects, so a transfer resumes after a lost message and starts over after a restart. */
+#include "raft/internal.h"
+
+static void request_chunk(cake__raft_t *raft)
+{
+    const cake__raft_message_t reply = {
+        .kind = CAKE__RAFT_SNAPSHOT_REPLY, .index = raft->following.snapshot_index, .chunk = raft->following.chunk};
+    cake__raft_send(raft, raft->leader, reply);
+}
+
+void cake__raft_on_install_snapshot(cake__raft_t *raft, const cake__raft_message_t *request)
+{
+    const cake__raft_snapshot_t *snapshot = request->snapshot;
+    cake__raft_following_t *following = &raft->following;
+
+    /* A follower that has the last entry of the snapshot has all of its entries, and needs no chunks. */
+    if (snapshot->index <= raft->commit || cake__raft_log_contains(&raft->log, snapshot->index, snapshot->term)) {
+        raft->commit = cake__max_u64(raft->commit, snapshot->index);
+        following->is_reply_due = true;
+        return;
+    }
+    if (raft->is_storing_chunk || snapshot->index < following->snapshot_index)
+        return;
+    if (snapshot->index > following->snapshot_index) {
+        following->snapshot_index = snapshot->index;
+        following->chunk = 0;
+    }
+    if (request->chunk != following->chunk)
+        request_chunk(raft);
+    else if (request->chunk < snapshot->chunk_count)
+        raft->is_storing_chunk = raft->host->store_chunk(raft, request);
+}
+
+/* Two leaders may encode the same state differently, so their chunks must never be mixed. A new term has therefore
+ * cleared following.snapshot_index. */
+void cake__raft_finish_chunk(cake__raft_t *raft, bool is_stored)
+{
+    raft->is_storing_chunk = false;
+    if (!is_stored || raft->following.snapshot_index <= raft->commit)
+        return;
+    raft->following.chunk++;
+    if (raft->leader != 0)
+        request_chunk(raft);
+}
+
+void cake__raft_on_snapshot_reply(cake__raft_t *raft, const cake__raft_message_t *reply)
+{
+    cake__raft_progress_t *progress = cake__raft_progress_of(raft, reply->from);
+    if (progress == NULL || progress->flow != CAKE__RAFT_SNAPSHOTTING || reply->index != raft->snapshot.index ||
+        reply->chunk == progress->chunk || reply->chunk >= raft->snapshot.chunk_count)
+        return;
+    progress->chunk = (uint32_t)reply->chunk;
+    progress->idle_ticks = 0;
+    progress->is_due = true;
+}
+
+static void restart_transfers(cake__raft_t *raft)
+{
+    for (unsigned i = 0; raft->leading != NULL && i < raft->config.count; i++) {
+        cake__raft_progress_t *progress = &raft->leading->progress[i];
+        progress->chunk = 0;
+        progress->is_due |= progress->flow == CAKE__RAFT_SNAPSHOTTING;
+    }
+}
+
+void cake__raft_adopt_snapshot(cake__raft_t *raft, const cake__raft_snapshot_t *snapshot)
+{
+    cake__raft_log_t *log = &raft->log;
+    const uint64_t previous = raft->snapshot.index;
+    if (snapshot->index <= previous)
+        return;
+    raft->snapshot = *snapshot;
+    raft->commit = cake__max_u64(raft->commit, snapshot->index);
+
+    /* Figure 13, step 6: a log that contains the last entry of the snapshot stays. The entries since the previous
+     * snapshot stay too, so that a follower that lags slightly does not need the whole snapshot. */
+    if (cake__raft_log_contains(log, snapshot->index, snapshot->term)) {
+        log->stable = cake__max_u64(log->stable, snapshot->index);
+        log->written = cake__max_u64(log->written, snapshot->index);
+        cake__raft_log_compact(log, previous);
+        restart_transfers(raft);
+        return;
+    }
+
+    /* Figure 13, step 7: any other log is discarded. A campaign that was based on that log ends. */
+    if (raft->role != CAKE__RAFT_FOLLOWER)
+        cake__raft_become_follower(raft, raft->hard.term, 0);
+    raft->following.match = 0;
+    cake__raft_log_reset(log, snapshot->index, snapshot->term);
+    cake__raft_reload_config(raft);
+}
