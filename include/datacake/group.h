@@ -1,0 +1,328 @@
+/* datacake/group.h: replicated state machines (Multi-Raft).
+ *
+ * A group keeps a state machine of your program, such as a queue or a ledger, on several nodes. Every replica applies
+ * the same commands in the same order. A cluster can run thousands of groups. docs/concepts/groups.md explains when to
+ * use a group, and examples/bank.c is a complete program.
+ *
+ *   const cake_machine_t *machines[] = {&ledger_machine};
+ *   cake_groups_options_t options = CAKE_GROUPS_OPTIONS_INIT;
+ *   options.registers = registers;
+ *   options.machines = machines;
+ *   options.machine_count = 1;
+ *   cake_sqlite_open("wal", NULL, &options.wal);
+ *   cake_sqlite_open("snapshots", NULL, &options.snapshots);
+ *   cake_groups_open(node, &options, &groups);
+ *   cake_group_open(groups, "accounts", "ledger", NULL, &group);
+ *   cake_group_submit(group, "deposit 5", 9, NULL);
+ *
+ * Any thread may call these functions. On the node's event loop thread, the blocking functions return CAKE_EDEADLK.
+ * The functions that send a request to a group have these common errors, after which the request has had no effect:
+ *
+ * - CAKE_EINVAL: An argument is invalid.
+ * - CAKE_ETOOBIG: The request is larger than CAKE_GROUP_DATA_MAX.
+ * - CAKE_ENOMEM: The node is out of memory.
+ * - CAKE_EBUSY: The requests that are in progress on this node occupy 256 MiB.
+ * - CAKE_ECLOSED: The groups are closing.
+ * - CAKE_ENOTFOUND: The group does not exist, and was opened without a kind.
+ * - CAKE_ECONFLICT: The group exists with a different kind.
+ * - CAKE_ENOTENOUGHNODES: The group could not be created, or no leader responded, within the timeout.
+ *
+ * A command can also fail with CAKE_EUNCERTAIN: it was sent, but no result arrived within the timeout. The command may
+ * have been applied, or may still be applied later, but at most once. */
+#ifndef DATACAKE_GROUP_H
+#define DATACAKE_GROUP_H
+
+#include <datacake/registers.h>
+
+#ifdef __cplusplus
+extern "C" {
+#endif
+
+/* This handle holds all groups of one node. cake_groups_close or cake_node_stop frees it. */
+typedef struct cake_groups cake_groups_t;
+
+/* This handle gives a node access to one group. It stays valid until the groups close. */
+typedef struct cake_group cake_group_t;
+
+/* This is the maximum length of the name of a group or of a kind, in bytes. */
+#define CAKE_GROUP_NAME_MAX 127u
+
+/* This is the maximum size of a command, a query or a result, in bytes (4 MiB). */
+#define CAKE_GROUP_DATA_MAX (4u << 20)
+
+/* This is the maximum number of replicas of a group. */
+#define CAKE_GROUP_REPLICAS_MAX 7u
+
+/* ---- State machines ---------------------------------------------------------------------------------------------- */
+
+/* A state machine writes a result or a snapshot to this stream. */
+typedef struct cake_output cake_output_t;
+
+/* A state machine reads a snapshot from this stream. */
+typedef struct cake_input cake_input_t;
+
+/* Appends len bytes to a result or snapshot. Returns 0, CAKE_ENOMEM, CAKE_ETOOBIG if a result exceeds
+ * CAKE_GROUP_DATA_MAX, CAKE_ECLOSED, or an error of the storage backend. The stream remembers the error, so the
+ * callback may either return it or ignore it. */
+CAKE_API int cake_output_write(cake_output_t *output, const void *data, size_t len);
+
+/* Reads exactly len bytes of a snapshot. Returns 0, CAKE_EPARSE if fewer bytes are left, CAKE_ECORRUPT if the snapshot
+ * is damaged, CAKE_ECLOSED, or an error of the storage backend. After an error, the buffer contains zeros. */
+CAKE_API int cake_input_read(cake_input_t *input, void *data, size_t len);
+
+/* Returns the number of bytes of the snapshot that have not been read, or 0 after an error. */
+CAKE_API uint64_t cake_input_left(const cake_input_t *input);
+
+/* This struct describes a committed command. All members are the same on every replica. */
+typedef struct cake_entry {
+    /* This is the position of the command in the group's history. Commands are numbered 1, 2, 3 and so on. */
+    uint64_t index;
+    /* This is the leader's wall clock time in Unix milliseconds. It never decreases from one command to the next. */
+    uint64_t time_ms;
+    /* These are the submitted bytes. They are not aligned, and are valid only during the callback. */
+    cake_slice_t command;
+} cake_entry_t;
+
+/* This struct defines a kind of state machine. Initialize it with CAKE_MACHINE_INIT.
+ *
+ * The callbacks of one replica run one at a time, but not always on the same thread. The only exception is a view from
+ * freeze. The callbacks of different groups run concurrently. A callback must not make blocking calls to a group. */
+typedef struct cake_machine {
+    /* CAKE_MACHINE_INIT sets this member to the size of the struct. */
+    size_t size;
+    /* This name identifies the kind on all nodes. Only nodes that have the kind hold replicas of its groups. */
+    const char *kind;
+    /* This pointer is passed to create. */
+    void *arg;
+    /* Creates an empty state for a replica of the named group. After a restart, the library rebuilds the state from the
+     * latest snapshot and the log, so the state itself does not have to be durable. */
+    int (*create)(void *arg, const char *group, void **state);
+    /* Frees a state. */
+    void (*destroy)(void *state);
+    /* Applies a command and writes its result. The new state and the result must depend only on the state and the
+     * entry. Report an invalid command in the result, and return 0.
+     *
+     * An error from create, apply or load stops this replica until the node restarts. After CAKE_ENOMEM, CAKE_EIO,
+     * CAKE_ENOSPC or CAKE_EBUSY, the library instead rebuilds the state a second later. */
+    int (*apply)(void *state, const cake_entry_t *entry, cake_output_t *result);
+    /* Writes the result of a query without changing the state. An error is returned to the caller of the query. */
+    int (*query)(void *state, cake_slice_t query, cake_output_t *result);
+    /* Writes a snapshot. view is the view from freeze, or the state if freeze is NULL. After an error, the library
+     * keeps the log and tries again later. */
+    int (*save)(void *view, cake_output_t *snapshot);
+    /* Reads a snapshot into a state that create has just returned. */
+    int (*load)(void *state, cake_input_t *snapshot);
+    /* Creates an immutable view of the state, on the event loop thread and without blocking. save and release then run
+     * concurrently with apply and query. Default: NULL, which pauses the replica's state machine during save. */
+    int (*freeze)(void *state, void **view);
+    /* Frees a view after save. This callback is required if freeze is set. */
+    void (*release)(void *view);
+    /* If this member is true, apply and query run on the event loop thread, which is faster. They must then never
+     * block. Default: false, which runs them on worker threads. */
+    bool is_nonblocking;
+} cake_machine_t;
+
+/* This macro initializes a cake_machine_t. */
+#define CAKE_MACHINE_INIT CAKE_SIZED(cake_machine_t)
+
+/* ---- Opening and closing ----------------------------------------------------------------------------------------- */
+
+/* These are the options of cake_groups_open. Initialize the struct with CAKE_GROUPS_OPTIONS_INIT. A member that is zero
+ * selects its default. */
+typedef struct cake_groups_options {
+    /* CAKE_GROUPS_OPTIONS_INIT sets this member to the size of the struct. */
+    size_t size;
+    /* These are the node's registers, which ensure that each group is created once. Close the groups before the
+     * registers. This member is required. */
+    cake_registers_t *registers;
+    /* This storage backend holds the write-ahead log of all groups. It is required and must have one lane. */
+    cake_storage_t *wal;
+    /* This second storage backend holds the snapshots. It is required and must have one lane. */
+    cake_storage_t *snapshots;
+    /* These are the kinds of state machines that the node can run. The structs and their names are copied. A node
+     * without any kinds can still send requests. */
+    const cake_machine_t *const *machines;
+    /* This is the number of kinds, which is at most 64. */
+    size_t machine_count;
+    /* This is the timeout of each request, in milliseconds. Default: 10,000. */
+    uint64_t timeout_ms;
+    /* A replica whose node has been unreachable for this many milliseconds is replaced, if another node can take it.
+     * Default: 300,000. */
+    uint64_t replace_after_ms;
+    /* A replica takes a snapshot when its log has grown by this many bytes, and by at least the size of its previous
+     * snapshot. Default: 64 MiB divided by the number of the node's replicas, but between 16 KiB and 16 MiB. */
+    uint64_t snapshot_after_bytes;
+    /* This number detects copies of the files, as in cake_registers_options_t. Default: 0. */
+    uint64_t place;
+} cake_groups_options_t;
+
+/* This macro initializes a cake_groups_options_t with the defaults. */
+#define CAKE_GROUPS_OPTIONS_INIT CAKE_SIZED(cake_groups_options_t)
+
+/* Starts the groups on a node, including all replicas that the storage backends contain. On success, the groups own
+ * both storage backends and close them later. After an error, the caller still owns them.
+ *
+ * The call blocks. Returns 0 or one of these errors:
+ *
+ * - CAKE_EINVAL: An option is invalid, or a kind lacks a required callback.
+ * - CAKE_ECONFLICT: The stored data belongs to another node ID, to another cluster, or to another component.
+ * - CAKE_EDUPLICATE: Groups are already open on this node.
+ * - CAKE_EVERSION: A newer version of Datacake wrote the data.
+ * - CAKE_EDEADLK, CAKE_ECLOSED, CAKE_ENOMEM, or an error of a storage backend. */
+CAKE_API int cake_groups_open(cake_node_t *node, const cake_groups_options_t *options, cake_groups_t **groups);
+
+/* Transfers the leadership of this node's groups to other nodes, waits for running callbacks, and frees everything.
+ * Requests in progress fail with CAKE_ECLOSED or CAKE_EUNCERTAIN. groups may be NULL. cake_node_stop does the same.
+ *
+ * The call blocks. Returns 0 or CAKE_EDEADLK. */
+CAKE_API int cake_groups_close(cake_groups_t *groups);
+
+/* These options apply when a group is created. Initialize the struct with CAKE_GROUP_OPTIONS_INIT. */
+typedef struct cake_group_options {
+    /* CAKE_GROUP_OPTIONS_INIT sets this member to the size of the struct. */
+    size_t size;
+    /* The group keeps this many replicas, if the cluster has enough nodes. Default: 3. */
+    uint32_t replicas;
+    /* The group is created once this many suitable nodes are up, and grows later. Default: a majority of replicas. */
+    uint32_t min_replicas;
+} cake_group_options_t;
+
+/* This macro initializes a cake_group_options_t with the defaults. */
+#define CAKE_GROUP_OPTIONS_INIT CAKE_SIZED(cake_group_options_t)
+
+/* Stores the handle of the named group in *group, without contacting other nodes. If the group does not exist, its
+ * first request creates it with the given kind. Pass NULL as kind to use only an existing group. options may be NULL.
+ *
+ * Returns 0, CAKE_EINVAL, CAKE_ENOMEM, CAKE_ECLOSED, or CAKE_ECONFLICT if this node knows the group with another kind. */
+CAKE_API int cake_group_open(cake_groups_t *groups, const char *name, const char *kind,
+                             const cake_group_options_t *options, cake_group_t **group);
+
+/* ---- Commands and queries ---------------------------------------------------------------------------------------- */
+
+/* Submits a command, and waits until a majority has stored it and the state machine has applied it. The library resends
+ * the command after a failover, and the state machine applies it exactly once.
+ *
+ * If result is not NULL, *result receives a document whose value (cake_doc_value) is the result, or NULL after an
+ * error. The caller frees the document with cake_doc_free.
+ *
+ * The call blocks. Returns 0, a common error or CAKE_EUNCERTAIN. The last error also occurs if the command was applied
+ * but its result was too large or could not be allocated. */
+CAKE_API int cake_group_submit(cake_group_t *group, const void *command, size_t len, cake_doc_t **result);
+
+/* Runs a linearizable query, which sees every command that had completed on any node when the call began. A query
+ * writes nothing to disk. result works as in cake_group_submit.
+ *
+ * The call blocks. Returns 0, a common error, or the error of the state machine's query callback. */
+CAKE_API int cake_group_query(cake_group_t *group, const void *query, size_t len, cake_doc_t **result);
+
+/* A function of this type receives the outcome of an asynchronous request. It runs on the event loop thread and must
+ * not block. The bytes of result are not aligned, and are valid only until the function returns. */
+typedef void (*cake_group_fn)(int err, cake_slice_t result, void *arg);
+
+/* Starts cake_group_submit without blocking. The command is copied. The commands that one thread submits to a group are
+ * applied in that order. If the function returns 0, fn is called exactly once, and never from inside this call. */
+CAKE_API int cake_group_submit_async(cake_group_t *group, const void *command, size_t len, cake_group_fn fn, void *arg);
+
+/* Starts cake_group_query without blocking, in the same way. A query may overtake commands that have not completed. */
+CAKE_API int cake_group_query_async(cake_group_t *group, const void *query, size_t len, cake_group_fn fn, void *arg);
+
+/* ---- Operating groups -------------------------------------------------------------------------------------------- */
+
+/* This struct describes one member of a group. */
+typedef struct cake_group_member {
+    /* This is the ID of the member's node. A node that has lost its disk appears twice while it rejoins. */
+    uint16_t node_id;
+    /* This member is false for a learner, which is still catching up. */
+    bool is_voter;
+    /* This member is true if the local node can exchange messages with the member. */
+    bool is_reachable;
+    /* This is the number of log entries that the member lacks. Only the leader knows it; other nodes report 0. */
+    uint64_t lag;
+} cake_group_member_t;
+
+/* This struct describes a replica on the local node. One log entry can contain many commands. */
+typedef struct cake_group_state {
+    /* This is the name of the group. */
+    const char *name;
+    /* This is the kind of the group's state machine. */
+    const char *kind;
+    /* This is the node ID of the leader, or 0 if the replica knows no leader. */
+    uint16_t leader;
+    /* This is the Raft term, which increases with every election. */
+    uint64_t term;
+    /* These are the indexes of the last log entry that is stored, committed, applied, and covered by a snapshot. */
+    uint64_t last_index, commit_index, applied_index, snapshot_index;
+    /* This is the number of valid entries in members. */
+    size_t member_count;
+    /* This array lists the members. */
+    cake_group_member_t members[CAKE_GROUP_REPLICAS_MAX + 1];
+    /* This is 0 if the replica is healthy, or an error code. */
+    int err;
+    /* If err is not 0, this string explains the cause. Otherwise it is empty. */
+    const char *why;
+} cake_group_state_t;
+
+/* A function of this type receives the state of a replica. It runs on the event loop thread and must not block. *state
+ * is valid only until the function returns. */
+typedef void (*cake_group_state_fn)(const cake_group_state_t *state, void *arg);
+
+/* Calls fn for each replica on this node, and then returns 0, CAKE_EINVAL or CAKE_ECLOSED. */
+CAKE_API int cake_groups_list(cake_groups_t *groups, cake_group_state_fn fn, void *arg);
+
+/* This struct holds the metrics of one node. Initialize it with CAKE_GROUPS_STATS_INIT. */
+typedef struct {
+    /* CAKE_GROUPS_STATS_INIT sets this member to the size of the struct. */
+    size_t size;
+    /* These members count the node's replicas, and those of them that lead, know no leader, or report an error. */
+    uint64_t replicas, leaders, leaderless, unhealthy;
+    /* This is the current size of the write-ahead log in bytes. */
+    uint64_t wal_bytes;
+    /* These members count the successful and the failed writes to the write-ahead log. */
+    uint64_t wal_writes, wal_failures;
+    /* This member counts the messages that groups have sent, without the heartbeats between nodes. */
+    uint64_t messages_sent;
+    /* This member counts the elections that the node has won. */
+    uint64_t elections_won;
+    /* These members count the snapshots that the node has taken, and those that it has received from a leader. */
+    uint64_t snapshots_taken, snapshots_received;
+} cake_groups_stats_t;
+
+/* This macro initializes a cake_groups_stats_t. */
+#define CAKE_GROUPS_STATS_INIT CAKE_SIZED(cake_groups_stats_t)
+
+/* Fills in *out. Returns 0, CAKE_EINVAL or CAKE_ECLOSED. */
+CAKE_API int cake_groups_stats(cake_groups_t *groups, cake_groups_stats_t *out);
+
+/* Makes a node the preferred leader of a group, and waits until it leads. Leadership returns to that node after an
+ * outage. The node ID 0 restores automatic balancing. After a timeout, the preference may still take effect.
+ *
+ * The call blocks. Returns 0, a common error, or CAKE_EUNAVAILABLE if the node is not a healthy voter of the group. */
+CAKE_API int cake_group_transfer(cake_group_t *group, uint16_t node_id);
+
+/* Starts or stops draining this node. A draining node gives up its leaderships, and its replicas move to other nodes
+ * where possible. A restart ends the draining. Returns 0, CAKE_EINVAL or CAKE_ECLOSED. */
+CAKE_API int cake_groups_drain(cake_groups_t *groups, bool is_draining);
+
+/* Copies this node's replicas into two new directories while the groups keep running. To restore them, pass the copies
+ * to cake_groups_open. A restored replica does not vote: its group replaces it, or you call cake_group_rescue.
+ *
+ * The call blocks. Returns 0, CAKE_EINVAL, CAKE_ECLOSED, CAKE_EDEADLK, CAKE_EUNAVAILABLE if a storage backend does not
+ * support backups, or an error of a storage backend. */
+CAKE_API int cake_groups_backup(cake_groups_t *groups, const char *wal_dir, const char *snapshots_dir);
+
+/* Continues a group from this node's replica, after a majority of the replicas is permanently lost or was restored from
+ * backups. Acknowledged commands that this replica lacks are lost, and all other replicas are overwritten. Call the
+ * function on one node only, the one with the greatest last_index. The rescue is durable once a command has succeeded.
+ *
+ * Returns 0, CAKE_EINVAL, CAKE_ECLOSED, CAKE_ENOMEM, or one of these errors:
+ *
+ * - CAKE_ENOTFOUND: This node has no replica of the group.
+ * - CAKE_ECONFLICT: The group has a leader, or a majority of its voters is reachable.
+ * - CAKE_ECORRUPT: The snapshot of this replica is damaged.
+ * - CAKE_EBUSY: The node has just started, or is still writing to the replica. Try again in a few seconds. */
+CAKE_API int cake_group_rescue(cake_group_t *group);
+
+#ifdef __cplusplus
+}
+#endif
+#endif
