@@ -115,6 +115,8 @@ cake_layer(paxos USES base)
 cake_layer(register HEADERS registers lock USES base env hlc gossip rpc node crdt storage store paxos TESTS_USE simenv uv)
 
 cake_layer(raft USES base)
+cake_layer(group USES base env hlc gossip rpc node crdt storage store paxos register raft LINKS cake::XXHASH
+           TESTS_USE simenv)
 
 cake_layer(users USES base LINKS cake::OPENSSL)
 

@@ -5,6 +5,7 @@
 #include <datacake/env.h>
 #include <datacake/hlc.h>
 #include <datacake/key.h>
+#include <datacake/group.h>
 #include <datacake/lock.h>
 #include <datacake/node.h>
 #include <datacake/orswot.h>

@@ -1,0 +1,268 @@
+/* apply.c loads a replica's state machine, and passes it the committed entries and the confirmed reads.
+ *
+ * A blocking state machine runs on whichever worker is free, so a machine that hangs occupies only one worker. */
+#include "group/replica.h"
+
+#define JOB_BYTES   (1u << 20)
+#define JOB_ENTRIES 256u
+#define RELOAD_MS   1000u
+
+typedef struct {
+    cake__group_job_t job;
+    cake__group_worker_t *worker; /* This is NULL if the job runs elsewhere. */
+    uint64_t index;               /* After the job, the machine has applied the log up to this index. */
+    cake_input_t snapshot;
+    cake__buf_t requests; /* Each element is a time and a request. */
+    cake__buf_t replies;  /* Each element is a node ID and a reply. */
+} machine_job_t;
+
+/* ---- Workers ----------------------------------------------------------------------------------------------------- */
+
+static cake__group_worker_t *find_free_worker(cake_groups_t *groups)
+{
+    for (size_t i = 0; i < CAKE__GROUP_WORKERS; i++) {
+        cake__group_worker_t *worker = &groups->workers[i];
+        if (worker->lane == NULL && groups->env->ops->lane_open(groups->env, "group-apply", &worker->lane) != 0)
+            return NULL;
+        if (!worker->is_busy)
+            return worker;
+    }
+    return NULL;
+}
+
+void cake__group_workers_dispatch(cake_groups_t *groups)
+{
+    while (!cake__list_is_empty(&groups->worker_queue) && find_free_worker(groups) != NULL)
+        cake__replica_apply(
+            CAKE_CONTAINER_OF(cake__list_pop_front(&groups->worker_queue), cake__group_replica_t, worker_link));
+}
+
+void cake__replica_occupy_machine(cake__group_replica_t *replica)
+{
+    replica->phase = CAKE__MACHINE_BUSY;
+    replica->phase_ns = cake__group_wake_after(replica->group, CAKE__GROUP_STALL_MS);
+}
+
+/* ---- Jobs -------------------------------------------------------------------------------------------------------- */
+
+static void stop_machine(cake__group_replica_t *replica, int err)
+{
+    const bool is_transient = err == CAKE_ENOMEM || err == CAKE_EIO || err == CAKE_ENOSPC || err == CAKE_EBUSY;
+    if (replica->failure != err)
+        cake__log(replica->group->groups->node->log, CAKE_LOG_ERROR,
+                  "the state machine of group \"%s\" has failed: %s; %s", replica->group->name, cake_strerror(err),
+                  is_transient ? "the replica will rebuild its state"
+                               : "the replica is stopped until the node restarts");
+    replica->failure = err;
+    replica->phase = CAKE__MACHINE_UNLOADED;
+    replica->phase_ns = is_transient ? cake__group_wake_after(replica->group, RELOAD_MS) : CAKE_NEVER;
+}
+
+static void finish_run(cake__group_replica_t *replica, uint64_t index, int err)
+{
+    if (replica->machine.has_diverged && !replica->has_diverged)
+        cake__log(
+            replica->group->groups->node->log, CAKE_LOG_ERROR,
+            "the replicas of group \"%s\" have computed different results; its state machine is not deterministic",
+            replica->group->name);
+    replica->has_diverged |= replica->machine.has_diverged;
+    if (err != 0) {
+        stop_machine(replica, err);
+        return;
+    }
+    replica->phase = CAKE__MACHINE_IDLE;
+    replica->applied = index;
+    replica->failure = 0;
+}
+
+/* A follower answers its own node too, in case the leader fails between committing and replying. */
+static void deliver_reply(const cake__group_replica_t *replica, uint16_t node_id, const cake__group_reply_t *reply)
+{
+    const cake_group_t *group = replica->group;
+    const bool is_awaited_here =
+        node_id == group->groups->node->id && reply->sequence == group->client.queues[CAKE__GROUP_SUBMIT].sequence;
+    if (reply->sequence != 0 && (cake__replica_leads(replica) || is_awaited_here))
+        cake__group_send_reply(replica->group, node_id, reply);
+}
+
+static void finish_job(void *arg)
+{
+    machine_job_t *job = arg;
+    cake__group_replica_t *replica = job->job.replica;
+    cake__reader_t replies = cake__reader(job->replies.data, job->replies.err == 0 ? job->replies.len : 0);
+    if (job->worker != NULL)
+        job->worker->is_busy = false;
+    if (replica->group->replica == replica && job->snapshot.err == CAKE_ECORRUPT)
+        cake__replica_mark_damaged(replica);
+    else if (replica->group->replica == replica)
+        finish_run(replica, job->index, job->job.err);
+    while (cake__reader_left(&replies) > 0) {
+        cake__group_reply_t reply;
+        const uint16_t node_id = cake__get_u16(&replies);
+        reply.run = cake__get_u64(&replies);
+        reply.sequence = cake__get_u64(&replies);
+        reply.generation = cake__get_u64(&replies);
+        reply.results = cake__get_string(&replies, SIZE_MAX);
+        deliver_reply(replica, node_id, &reply);
+    }
+    cake__buf_free(&job->requests);
+    cake__buf_free(&job->replies);
+}
+
+/* Returns NULL if the replica has to wait for a worker or for memory. */
+static machine_job_t *new_job(cake__group_replica_t *replica, uint64_t index, bool needs_worker)
+{
+    cake_groups_t *groups = replica->group->groups;
+    cake__group_worker_t *worker = needs_worker ? find_free_worker(groups) : NULL;
+    if (needs_worker && worker == NULL) {
+        cake__list_push_back(&groups->worker_queue, &replica->worker_link);
+        return NULL;
+    }
+    machine_job_t *job = cake__malloc(groups->alloc, sizeof *job);
+    if (job == NULL) {
+        (void)cake__group_wake_after(replica->group, CAKE__GROUP_RETRY_MS);
+        return NULL;
+    }
+    *job = (machine_job_t){.job = {.replica = replica, .finish = finish_job},
+                           .worker = worker,
+                           .index = index,
+                           .requests.alloc = groups->alloc,
+                           .replies.alloc = groups->alloc};
+    return job;
+}
+
+static void submit_job(machine_job_t *job, cake_event_fn run)
+{
+    cake__group_replica_t *replica = job->job.replica;
+    if (job->worker != NULL)
+        job->worker->is_busy = true;
+    cake__replica_occupy_machine(replica);
+    cake__replica_submit(&job->job, job->worker != NULL ? job->worker->lane : replica->group->groups->snapshot_lane,
+                         run);
+}
+
+/* ---- Loading ----------------------------------------------------------------------------------------------------- */
+
+/* This function runs on a lane. */
+static void run_load(void *arg)
+{
+    machine_job_t *job = arg;
+    cake__group_replica_t *replica = job->job.replica;
+    job->job.err =
+        cake__group_machine_load(&replica->machine, replica->group->name, job->index == 0 ? NULL : &job->snapshot);
+    cake_doc_free(job->snapshot.doc);
+}
+
+static void start_load(cake__group_replica_t *replica)
+{
+    const uint64_t index = replica->raft.snapshot.index;
+    machine_job_t *job = replica->is_saving ? NULL : new_job(replica, index, index == 0);
+    if (job == NULL)
+        return;
+    job->snapshot =
+        (cake_input_t){.disk = &replica->group->groups->disk, .file_id = replica->file.id, .left = replica->file.bytes};
+    submit_job(job, run_load);
+}
+
+/* ---- Applying ---------------------------------------------------------------------------------------------------- */
+
+/* Runs the request now if job is NULL, or else adds a copy to the job, because the log may change while the job runs. */
+static int pass_request(cake__group_replica_t *replica, machine_job_t *job, const cake__group_request_t *request,
+                        uint64_t time_ms)
+{
+    cake__buf_t *scratch = &replica->group->groups->scratch;
+    cake__group_reply_t reply;
+    if (job != NULL) {
+        cake__put_u64(&job->requests, time_ms);
+        cake__put_bytes(&job->requests, request, sizeof *request);
+        cake__put_bytes(&job->requests, request->items.data, request->items.len);
+        return job->requests.err;
+    }
+    const int err = cake__group_machine_run(&replica->machine, request, time_ms, scratch, &reply);
+    if (err == 0)
+        deliver_reply(replica, request->node_id, &reply);
+    return err;
+}
+
+static int pass_requests(cake__group_replica_t *replica, machine_job_t *job, uint64_t until)
+{
+    cake__group_request_t request;
+    uint64_t time_ms;
+    int err = 0;
+    for (uint64_t index = replica->applied + 1; index <= until && err == 0; index++) {
+        if (cake__group_entry_decode(cake__raft_log_at(&replica->raft.log, index), &request, &time_ms))
+            err = pass_request(replica, job, &request, time_ms);
+    }
+    for (cake__group_read_t **read; err == 0 && (read = cake__replica_find_read(replica, until)) != NULL;) {
+        if (cake__group_request_decode(cake__slice((*read)->request, (*read)->len), &request))
+            err = pass_request(replica, job, &request, 0);
+        cake__replica_drop_read(replica, read);
+    }
+    return err;
+}
+
+/* This function runs on a worker. Replies beyond the limit are dropped, and their clients resend the requests. */
+static void run_requests(void *arg)
+{
+    machine_job_t *job = arg;
+    cake__reader_t requests = cake__reader(job->requests.data, job->requests.len);
+    cake__buf_t scratch = {.alloc = job->requests.alloc};
+    while (cake__reader_left(&requests) > 0 && job->job.err == 0) {
+        cake__group_request_t request;
+        cake__group_reply_t reply;
+        const uint64_t time_ms = cake__get_u64(&requests);
+        memcpy(&request, requests.at, sizeof request);
+        requests.at += sizeof request;
+        request.items.data = cake__get_bytes(&requests, request.items.len);
+        job->job.err = cake__group_machine_run(&job->job.replica->machine, &request, time_ms, &scratch, &reply);
+        if (job->job.err != 0 || job->replies.len >= CAKE__GROUP_BACKLOG_BYTES)
+            continue;
+        cake__put_u16(&job->replies, request.node_id);
+        cake__put_u64(&job->replies, reply.run);
+        cake__put_u64(&job->replies, reply.sequence);
+        cake__put_u64(&job->replies, reply.generation);
+        cake__put_string(&job->replies, reply.results);
+    }
+    cake__buf_free(&scratch);
+}
+
+static void start_run(cake__group_replica_t *replica)
+{
+    const cake__raft_t *raft = &replica->raft;
+    const size_t most = (size_t)cake__min_u64(raft->commit - replica->applied, JOB_ENTRIES);
+    const uint64_t until = replica->applied + cake__raft_log_fit(&raft->log, replica->applied, most, JOB_BYTES);
+    if (until == replica->applied && cake__replica_find_read(replica, until) == NULL)
+        return;
+    if (replica->machine.kind->is_nonblocking) {
+        finish_run(replica, until, pass_requests(replica, NULL, until));
+        if (until < raft->commit)
+            cake__group_touch(replica->group);
+        return;
+    }
+    machine_job_t *job = new_job(replica, until, true);
+    if (job == NULL)
+        return;
+    job->job.err = pass_requests(replica, job, until);
+    submit_job(job, run_requests);
+}
+
+void cake__replica_apply(cake__group_replica_t *replica)
+{
+    if (!cake__replica_is_active(replica) || cake__list_is_linked(&replica->worker_link))
+        return;
+    switch (replica->phase) {
+    case CAKE__MACHINE_UNLOADED:
+        if (cake__group_is_due(replica->group, replica->phase_ns))
+            start_load(replica);
+        break;
+    case CAKE__MACHINE_IDLE:
+        if (replica->applied < replica->raft.log.base)
+            start_load(replica);
+        else
+            start_run(replica);
+        break;
+    case CAKE__MACHINE_BUSY: /* A leader must wake up to hand over if the machine stalls. */
+        (void)cake__group_is_due(replica->group, replica->phase_ns);
+        break;
+    }
+}

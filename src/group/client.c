@@ -1,0 +1,222 @@
+/* client.c sends the calls of this node to the leader of their group.
+ *
+ * Each queue has one request in flight. The calls that arrive in the meantime form the next request, so batches grow
+ * with the load. A request is resent unchanged until it gets a reply or all of its calls have timed out. */
+#include "group/replica.h"
+
+#define REQUEST_CALLS  4096u
+#define RESEND_MS      250u
+#define RESEND_DOUBLES 3u
+#define SEARCH_MIN_MS  10u
+#define SEARCH_MAX_MS  500u
+
+static cake__group_call_t *call_of(cake__list_t *link)
+{
+    return CAKE_CONTAINER_OF(link, cake__group_call_t, link);
+}
+
+void cake__group_client_add(cake__group_call_t *call)
+{
+    const cake_groups_t *groups = call->group->groups;
+    call->deadline_ns = cake__deadline_ns(groups->env, groups->options.timeout_ms);
+    cake__list_init(&call->link);
+    cake__list_push_back(&call->group->client.queues[call->kind].calls, &call->link);
+    cake__group_touch(call->group);
+}
+
+static void answer_call(cake__group_call_t *call, int err, cake_slice_t result)
+{
+    const cake_group_fn fn = call->fn;
+    call->fn = NULL;
+    if (fn != NULL)
+        fn(err, result, call->arg);
+}
+
+static void free_call(cake__group_call_t *call)
+{
+    cake_groups_t *groups = call->group->groups;
+    cake__list_remove(&call->link);
+    atomic_fetch_sub_explicit(&groups->call_bytes, sizeof *call + call->len, memory_order_relaxed);
+    cake__free(groups->alloc, call);
+}
+
+/* Frees the calls that have been answered. The other calls of the request will be part of the next one. */
+static void end_request(cake__group_queue_t *queue)
+{
+    CAKE_LIST_FOR_EACH_SAFE(link, &queue->calls)
+    {
+        if (call_of(link)->fn != NULL)
+            break;
+        free_call(call_of(link));
+    }
+    queue->sequence = queue->sent_term = 0;
+    queue->sent_count = queue->attempts = 0;
+}
+
+/* Fails the calls whose deadline is at most until_ns, except those that a callback adds now. Returns the next deadline.
+ * A call that was sent keeps its place until its request ends, because a resent request must not change. */
+static uint64_t fail_calls(cake__group_queue_t *queue, uint64_t until_ns, int err)
+{
+    const cake__list_t *last = queue->calls.prev;
+    cake__list_t *link = queue->calls.next;
+    uint32_t count = 0;
+    for (bool has_more = link != &queue->calls; has_more && call_of(link)->deadline_ns <= until_ns; link = link->next) {
+        const bool may_have_run = count++ < queue->sent_count && call_of(link)->kind == CAKE__GROUP_SUBMIT;
+        answer_call(call_of(link), may_have_run ? CAKE_EUNCERTAIN : err, cake__slice(NULL, 0));
+        has_more = link != last;
+    }
+    const uint64_t next_ns = link == &queue->calls ? CAKE_NEVER : call_of(link)->deadline_ns;
+    if (count > 0 && count >= queue->sent_count)
+        end_request(queue);
+    return next_ns;
+}
+
+void cake__group_client_fail(cake_group_t *group, int err)
+{
+    for (size_t kind = 0; kind < CAKE__GROUP_REQUEST_KINDS; kind++)
+        (void)fail_calls(&group->client.queues[kind], CAKE_NEVER, err);
+}
+
+/* ---- Sending ----------------------------------------------------------------------------------------------------- */
+
+static void form_request(cake_group_t *group, cake__group_request_kind_t kind)
+{
+    cake__group_queue_t *queue = &group->client.queues[kind];
+    const uint32_t most = kind == CAKE__GROUP_TRANSFER ? 1 : REQUEST_CALLS;
+    size_t bytes = 0;
+    queue->sequence = ++group->groups->last_sequence;
+    if (kind == CAKE__GROUP_SUBMIT && group->client.generation == 0)
+        return;
+    CAKE_LIST_FOR_EACH(link, &queue->calls)
+    {
+        bytes += call_of(link)->len;
+        if (++queue->sent_count == most || bytes >= CAKE__GROUP_BATCH_BYTES)
+            break;
+    }
+}
+
+static void encode_request(const cake_group_t *group, cake__group_request_kind_t kind, cake__buf_t *out)
+{
+    const cake__group_queue_t *queue = &group->client.queues[kind];
+    cake__group_request_t request = {.kind = kind,
+                                     .node_id = group->groups->node->id,
+                                     .run = group->groups->wal->position.run,
+                                     .sequence = queue->sequence};
+    if (kind == CAKE__GROUP_SUBMIT) {
+        request.generation = group->client.generation;
+        request.previous_sequence = group->client.previous_sequence;
+        request.previous_hash = group->client.previous_hash;
+    }
+    cake__group_request_encode(&request, out);
+    cake__list_t *link = queue->calls.next;
+    for (uint32_t i = 0; i < queue->sent_count; i++, link = link->next)
+        cake__put_string(out, cake__slice(call_of(link)->data, call_of(link)->len));
+}
+
+static void send_request(cake_group_t *group, cake__group_request_kind_t kind, cake__group_peer_t *leader,
+                         uint64_t term)
+{
+    cake__group_queue_t *queue = &group->client.queues[kind];
+    if (queue->sent_term == term && !cake__group_is_due(group, queue->resend_ns))
+        return;
+    cake__buf_t *body = cake__group_record_begin(leader, CAKE__GROUP_REQUEST, group->id);
+    if (body == NULL) {
+        (void)cake__group_wake_after(group, SEARCH_MIN_MS);
+        return;
+    }
+    if (queue->sequence == 0)
+        form_request(group, kind);
+    encode_request(group, kind, body);
+    cake__group_record_end(leader);
+    queue->attempts = queue->sent_term == term ? queue->attempts + 1 : 0;
+    queue->sent_term = term;
+    queue->resend_ns =
+        cake__group_wake_after(group, (uint64_t)RESEND_MS << cake__min_u64(queue->attempts, RESEND_DOUBLES));
+}
+
+/* The pause between searches is a quarter of the time that the oldest call has waited. */
+static void search_leader(cake_group_t *group, uint64_t deadline_ns)
+{
+    const cake_groups_t *groups = group->groups;
+    const uint64_t latest_ns = cake__groups_after_ms(groups, groups->options.timeout_ms);
+    const uint64_t waited_ms = (latest_ns - cake__min_u64(deadline_ns, latest_ns)) / CAKE_NS_PER_MS;
+    if (group->is_resolving || !cake__group_is_due(group, group->client.search_ns))
+        return;
+    group->client.search_ns =
+        cake__group_wake_after(group, cake__min_u64(SEARCH_MIN_MS + waited_ms / 4, SEARCH_MAX_MS));
+    if (group->id == 0)
+        cake__group_resolve(group);
+    else
+        cake__group_locate(group, NULL);
+}
+
+static void advance_queue(cake_group_t *group, cake__group_request_kind_t kind)
+{
+    const uint64_t deadline_ns = fail_calls(&group->client.queues[kind], group->groups->now_ns, CAKE_ENOTENOUGHNODES);
+    const cake__group_replica_t *replica = cake__group_active(group);
+    if (deadline_ns == CAKE_NEVER || cake__group_is_due(group, deadline_ns))
+        return;
+    if (replica != NULL && replica->raft.leader != 0)
+        send_request(group, kind, cake__replica_peer(replica, replica->raft.leader), replica->raft.hard.term);
+    else if (group->client.leader != NULL)
+        send_request(group, kind, group->client.leader, group->client.leader_term);
+    else if (replica == NULL) /* A replica searches for its leader by itself. */
+        search_leader(group, deadline_ns);
+}
+
+void cake__group_client_advance(cake_group_t *group)
+{
+    if (group->has_kind_conflict) {
+        cake__group_client_fail(group, CAKE_ECONFLICT);
+        return;
+    }
+    for (cake__group_request_kind_t kind = 0; kind < CAKE__GROUP_REQUEST_KINDS; kind++) {
+        if (!cake__list_is_empty(&group->client.queues[kind].calls))
+            advance_queue(group, kind);
+    }
+}
+
+/* ---- Replies ----------------------------------------------------------------------------------------------------- */
+
+/* A reply without results means that this run does not own the session. If another run holds the generation that this
+ * run has claimed, the commands have never run. Any other generation leaves their outcome unknown. */
+static void claim_session(cake__group_client_t *client, const cake__group_reply_t *reply)
+{
+    cake__group_queue_t *queue = &client->queues[CAKE__GROUP_SUBMIT];
+    cake__list_t *link = queue->calls.next;
+    for (uint32_t i = 0; reply->generation != client->generation && i < queue->sent_count; i++, link = link->next)
+        answer_call(call_of(link), CAKE_EUNCERTAIN, cake__slice(NULL, 0));
+    client->generation = reply->generation + 1;
+}
+
+static void deliver_results(cake__group_queue_t *queue, cake_slice_t bytes)
+{
+    cake__reader_t results = cake__reader(bytes.data, bytes.len);
+    cake__list_t *link = queue->calls.next;
+    for (uint32_t i = 0; i < queue->sent_count && cake__reader_left(&results) > 0; i++, link = link->next) {
+        const int err = (int32_t)cake__get_u32(&results);
+        const size_t len = cake__get_u32(&results);
+        answer_call(call_of(link), err, cake__slice(cake__get_bytes(&results, len), len));
+    }
+}
+
+void cake__group_on_reply(cake_group_t *group, cake_slice_t body)
+{
+    cake__group_client_t *client = &group->client;
+    cake__group_reply_t reply;
+    if (!cake__group_reply_decode(body, &reply) || reply.run != group->groups->wal->position.run || reply.sequence == 0)
+        return;
+    for (size_t kind = 0; kind < CAKE__GROUP_REQUEST_KINDS; kind++) {
+        if (client->queues[kind].sequence != reply.sequence)
+            continue;
+        if (kind == CAKE__GROUP_SUBMIT && reply.results.len == 0) {
+            claim_session(client, &reply);
+        } else if (kind == CAKE__GROUP_SUBMIT) {
+            client->previous_sequence = reply.sequence;
+            client->previous_hash = cake__group_checksum(reply.results, 0);
+        }
+        deliver_results(&client->queues[kind], reply.results);
+        end_request(&client->queues[kind]);
+        cake__group_touch(group);
+    }
+}

@@ -1,0 +1,188 @@
+/* group: Multi-Raft, a node extension that hosts the Raft core for many groups. docs/internals/raft.md has the design.
+ *
+ *   groups.c     startup, shutdown and the turn         replica.h    a replica on this node, and its files
+ *   api.c        commands and queries from any thread   peers.h      heartbeats and streams between nodes
+ *   operator.c   listing, draining, backup and rescue   wal.h        the shared write-ahead log
+ *   directory.c  names, and the creation of groups      machine.h    the replicated state and its sessions
+ *   client.c     batching, resending and timeouts       chunks.h     stored snapshots
+ *   locate.c     finding leaders and inviting members   wire.h       the formats of records
+ *
+ * An event, such as a message, a timer or a finished write, only changes state and *touches* the affected group. At the
+ * end of the loop's step, the *turn* advances every touched group, which does whatever its state requires. The turn
+ * then starts one write to the log and one write to each peer. A group that has nothing to do has no timer.
+ *
+ * All functions run on the event loop thread unless their comment says otherwise. */
+#ifndef CAKE_GROUP_GROUP_H
+#define CAKE_GROUP_GROUP_H
+
+#include "group/chunks.h"
+#include "node/node.h"
+
+#define CAKE__GROUPS          "datacake.groups" /* This names the extension, its service, gossip key and registers. */
+#define CAKE__GROUP_KINDS_MAX 64u
+#define CAKE__GROUP_WORKERS   16u
+#define CAKE__GROUP_STALL_MS  2000u /* A disk or a state machine that is busy for this long counts as stalled. */
+#define CAKE__GROUP_RETRY_MS  100u
+
+typedef struct cake__group_peer cake__group_peer_t;
+typedef struct cake__group_replica cake__group_replica_t;
+
+/* A call is one command, query or transfer of the program. */
+typedef struct cake__group_call {
+    union {
+        cake_post_t post;  /* The call travels to the event loop thread. */
+        cake__list_t link; /* The call is in a queue. */
+    };
+    cake_group_t *group;
+    cake_group_fn fn; /* This is NULL after the call has timed out. */
+    void *arg;
+    uint64_t deadline_ns;
+    cake__group_request_kind_t kind;
+    uint32_t len;
+    uint8_t data[];
+} cake__group_call_t;
+
+/* The first sent_count calls of a queue form the request that is in flight. */
+typedef struct cake__group_queue {
+    cake__list_t calls;
+    uint64_t sequence;  /* This is the number of that request, or 0 if there is none. */
+    uint64_t sent_term; /* The request was last sent to the leader of this term. */
+    uint64_t resend_ns;
+    uint32_t sent_count;
+    uint32_t attempts;
+} cake__group_queue_t;
+
+typedef struct cake__group_client {
+    cake__group_queue_t queues[CAKE__GROUP_REQUEST_KINDS];
+    uint64_t generation; /* This is the generation of this run's session, or 0 if it is not known yet. */
+    uint64_t previous_sequence;
+    uint64_t previous_hash;
+    uint64_t search_ns;         /* The next search for the group or for its leader starts at this time. */
+    cake__group_peer_t *leader; /* This peer has reported that it leads in leader_term. It may be NULL. */
+    uint64_t leader_term;
+} cake__group_client_t;
+
+/* A node has this struct for every group that it has opened or hosted. */
+struct cake_group {
+    cake_groups_t *groups;
+    cake__list_t link;
+    cake__list_t touched_link;
+    cake_timer_t timer;
+    uint64_t id; /* This is 0 until the descriptor is known. */
+    uint8_t *descriptor;
+    char *kind;
+    uint32_t descriptor_len;
+    uint8_t replicas;
+    uint8_t min_replicas;
+    bool is_resolving;      /* A call to the registers is running. */
+    bool has_kind_conflict; /* The program has opened the group with a kind that differs from the descriptor's. */
+    cake__group_client_t client;
+
+    cake__group_replica_t *replica; /* This is NULL if the node has no replica. */
+    /* This is the node's latest member ID. It outlives the replica, so that a delayed invitation cannot revive a member
+     * that has forgotten its votes. */
+    cake__raft_id_t member;
+    cake__list_t wal_link;
+    uint64_t member_row;  /* This row of the write-ahead log has the latest member record, unless it is 0. */
+    bool is_member_dirty; /* The next write includes a new member record. */
+    bool is_copy_due;     /* The next write includes all live entries again, so that their old rows can be erased. */
+    char name[];
+};
+
+typedef enum cake__groups_phase {
+    CAKE__GROUPS_LOADING, /* The thread that opens the groups still owns all state. */
+    CAKE__GROUPS_RUNNING,
+    CAKE__GROUPS_LEAVING, /* The node hands over its leaderships and finishes its calls. */
+    CAKE__GROUPS_CLOSING, /* The node waits for its jobs and streams. */
+    CAKE__GROUPS_CLOSED,  /* The node waits for its lanes. */
+} cake__groups_phase_t;
+
+typedef struct cake__group_worker {
+    cake_lane_t *lane; /* The lane is opened when it is first needed. */
+    bool is_busy;
+} cake__group_worker_t;
+
+struct cake_groups {
+    cake_node_t *node;
+    cake_env_t *env;
+    const cake_alloc_t *alloc;
+    cake_groups_options_t options;
+    cake_machine_t *kinds;
+    cake__groups_phase_t phase;
+    bool is_draining;
+    cake__callers_t callers;
+    atomic_size_t call_bytes; /* This is the memory of all calls in progress. */
+    size_t pending;           /* This many callbacks must still arrive before the groups can be freed. */
+    uint64_t now_ns;          /* This is the time at which the current event began. */
+    uint64_t start_ns;
+    uint64_t last_sequence;
+    cake_groups_stats_t stats;
+
+    cake__list_t all;
+    cake__map_t by_id;
+    cake__map_t by_name;
+    cake__list_t touched;
+    cake_deferred_t turn;
+    cake_timer_t next_turn;
+    bool is_in_turn;
+    cake__buf_t scratch;
+
+    struct cake__group_peers *peers;
+    struct cake__wal *wal;
+    cake__group_worker_t workers[CAKE__GROUP_WORKERS];
+    cake__list_t worker_queue; /* These replicas wait for a free worker. */
+    cake__snapshot_disk_t disk;
+    cake_lane_t *snapshot_lane;
+    cake__list_t snapshot_queue; /* These replicas wait until the running snapshot is saved. */
+    bool is_saving;
+    cake__list_t garbage; /* These snapshot files wait to be erased. */
+};
+
+#define CAKE__GROUPS_FOR_EACH(group, groups)                                                                           \
+    for (cake_group_t *group = cake__groups_next(groups, &(groups)->all); (group) != NULL;                             \
+         (group) = cake__groups_next(groups, &(group)->link))
+
+static inline cake_group_t *cake__groups_next(const cake_groups_t *groups, const cake__list_t *link)
+{
+    return link->next == &groups->all ? NULL : CAKE_CONTAINER_OF(link->next, cake_group_t, link);
+}
+
+static inline uint64_t cake__groups_after_ms(const cake_groups_t *groups, uint64_t delay_ms)
+{
+    return groups->now_ns + delay_ms * CAKE_NS_PER_MS;
+}
+
+/* groups.c */
+void cake__groups_schedule_turn(cake_groups_t *groups);
+void cake__group_touch(cake_group_t *group);
+/* Returns whether the time has come. If it has not, the group will be touched at that time. */
+bool cake__group_is_due(cake_group_t *group, uint64_t time_ns);
+/* Touches the group after the delay, and returns that time. */
+uint64_t cake__group_wake_after(cake_group_t *group, uint64_t delay_ms);
+/* Runs fn on the event loop thread, unless the groups are closing. Any thread may call this function. */
+int cake__groups_run(cake_groups_t *groups, cake__loop_fn fn, void *arg);
+
+/* directory.c */
+/* Finds or adds the group that has this descriptor. Returns 0, CAKE_ECORRUPT or CAKE_ENOMEM. */
+int cake__group_learn(cake_groups_t *groups, cake_slice_t descriptor, cake_group_t **out);
+cake__raft_config_t cake__group_first_config(const cake_group_t *group);
+/* Starts to read the descriptor from the registers, and creates the group if necessary. */
+void cake__group_resolve(cake_group_t *group);
+void cake__group_free(cake_group_t *group);
+
+/* client.c */
+void cake__group_client_add(cake__group_call_t *call);
+void cake__group_client_advance(cake_group_t *group);
+void cake__group_client_fail(cake_group_t *group, int err);
+void cake__group_on_reply(cake_group_t *group, cake_slice_t body);
+
+/* locate.c */
+/* Asks one peer for its status, or all peers if peer is NULL. */
+void cake__group_locate(cake_group_t *group, cake__group_peer_t *peer);
+/* asker is the peer's member ID, or 0. This node does not have to know the group. */
+void cake__group_send_status(cake__group_peer_t *peer, uint64_t group_id, cake__raft_id_t asker);
+void cake__group_on_locate(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body);
+void cake__group_on_status(cake_group_t *group, cake__group_peer_t *peer, cake_slice_t body);
+void cake__group_on_invite(cake_groups_t *groups, cake_slice_t body);
+
+#endif

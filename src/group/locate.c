@@ -1,0 +1,132 @@
+/* locate.c exchanges the status of replicas. A node sends its status when it is asked, and when it receives a record
+ * that it cannot handle. From a status, the receiver learns who leads, which member needs an invitation, and whether
+ * its own replica has been removed. */
+#include "group/replica.h"
+
+static void send_locate(const cake_group_t *group, cake__group_peer_t *peer)
+{
+    cake__buf_t *body = cake__group_record_begin(peer, CAKE__GROUP_LOCATE, group->id);
+    if (body == NULL)
+        return;
+    cake__put_varint(body, group->replica == NULL ? 0 : group->member);
+    cake__group_record_end(peer);
+}
+
+void cake__group_locate(cake_group_t *group, cake__group_peer_t *peer)
+{
+    CAKE__GROUP_PEERS_FOR_EACH(other, group->groups)
+    {
+        if (peer == NULL || peer == other)
+            send_locate(group, other);
+    }
+}
+
+static cake__group_standing_t standing_of(const cake__group_replica_t *replica)
+{
+    if (cake__replica_leads(replica))
+        return replica->raft.leading->transferee == 0 ? CAKE__GROUP_IS_LEADER : CAKE__GROUP_IS_TRANSFERRING;
+    return cake__replica_is_fit(replica) ? CAKE__GROUP_IS_FOLLOWER : CAKE__GROUP_IS_UNFIT;
+}
+
+void cake__group_send_status(cake__group_peer_t *peer, uint64_t group_id, cake__raft_id_t asker)
+{
+    cake__buf_t *body = cake__group_record_begin(peer, CAKE__GROUP_STATUS, group_id);
+    if (body == NULL)
+        return;
+    const cake_group_t *group = cake__map_get_u64(&peer->groups->by_id, group_id);
+    cake__group_replica_t *replica = cake__group_active(group);
+    cake__group_status_t status = {.standing = CAKE__GROUP_IS_GONE, .member = group == NULL ? 0 : group->member};
+    if (replica != NULL) {
+        const cake__raft_t *raft = &replica->raft;
+        status.standing = standing_of(replica);
+        status.term = raft->hard.term;
+        if (raft->config_index <= raft->commit && cake__raft_config_find(&raft->config, asker) < 0) {
+            status.stranger = asker;
+            status.is_removed = cake__raft_config_has_removed(&raft->config, asker);
+        }
+        if (status.standing == CAKE__GROUP_IS_UNFIT || peer->node_id == cake__raft_node_of(raft->leader))
+            replica->has_reported_unfit = status.standing == CAKE__GROUP_IS_UNFIT;
+    }
+    cake__group_status_encode(&status, body);
+    cake__group_record_end(peer);
+}
+
+void cake__group_on_locate(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body)
+{
+    cake__reader_t reader = cake__reader(body.data, body.len);
+    cake__group_send_status(peer, group_id, cake__get_varint(&reader));
+}
+
+static void send_invitation(const cake_group_t *group, cake__group_peer_t *peer, const cake__raft_member_t *member)
+{
+    cake__buf_t *body = cake__group_record_begin(peer, CAKE__GROUP_INVITE, group->id);
+    if (body == NULL)
+        return;
+    cake__put_varint(body, member->id);
+    cake__put_u64(body, member->storage);
+    cake__put_bytes(body, group->descriptor, group->descriptor_len);
+    cake__group_record_end(peer);
+}
+
+/* The check of the storage ID keeps an empty disk from voting as a member that existed before. */
+void cake__group_on_invite(cake_groups_t *groups, cake_slice_t body)
+{
+    cake__reader_t reader = cake__reader(body.data, body.len);
+    cake__raft_member_t member = {.id = cake__get_varint(&reader)};
+    cake_group_t *group;
+    member.storage = cake__get_u64(&reader);
+    if (member.storage != groups->wal->position.storage || cake__raft_node_of(member.id) != groups->node->id)
+        return;
+    if (cake__group_learn(groups, cake__group_get_rest(&reader), &group) == 0 && member.id > group->member)
+        (void)cake__replica_create(group, member); /* After a failure, the next status causes another invitation. */
+}
+
+/* Any node invites the first members, because the creator of the group may have failed before it could. */
+static void check_members(cake_group_t *group, cake__group_peer_t *peer, const cake__group_status_t *status)
+{
+    cake__group_replica_t *replica = cake__group_active(group);
+    const cake__raft_config_t config = replica != NULL ? replica->raft.config : cake__group_first_config(group);
+    for (unsigned i = 0; i < config.count; i++) {
+        const cake__raft_member_t *member = &config.members[i];
+        const cake__group_status_t superseded = {.standing = CAKE__GROUP_IS_GONE, .member = member->id};
+        if (cake__raft_node_of(member->id) != peer->node_id || member->storage != peer->position.storage)
+            continue;
+        if (member->id > status->member)
+            send_invitation(group, peer, member);
+        else if (replica != NULL && cake__replica_leads(replica))
+            cake__replica_note_standing(replica, member->id == status->member ? status : &superseded);
+    }
+}
+
+/* A learner that the current leader does not know was added by an entry that has been overwritten. */
+static bool is_obsolete(const cake__group_replica_t *replica, const cake__group_status_t *status)
+{
+    const cake__raft_t *raft = &replica->raft;
+    const bool is_abandoned = status->standing == CAKE__GROUP_IS_LEADER && status->term > raft->hard.term &&
+                              !cake__raft_config_is_voter(&raft->config, raft->self);
+    return status->stranger == raft->self && (status->is_removed || is_abandoned);
+}
+
+void cake__group_on_status(cake_group_t *group, cake__group_peer_t *peer, cake_slice_t body)
+{
+    cake__group_client_t *client = &group->client;
+    cake__group_replica_t *replica = group->replica;
+    cake__group_status_t status;
+    if (!cake__group_status_decode(body, &status))
+        return;
+    if (status.standing == CAKE__GROUP_IS_LEADER && (client->leader == NULL || status.term >= client->leader_term)) {
+        client->leader = peer;
+        client->leader_term = status.term;
+    } else if (client->leader == peer) {
+        client->leader = NULL;
+    }
+    check_members(group, peer, &status);
+    cake__group_touch(group);
+    if (replica == NULL)
+        return;
+    if (is_obsolete(replica, &status))
+        cake__replica_retire(replica);
+    else if (!cake__replica_leads(replica) && cake__raft_node_of(replica->raft.leader) == peer->node_id &&
+             (status.standing < CAKE__GROUP_IS_TRANSFERRING || status.term != replica->raft.hard.term))
+        (void)cake__replica_step(replica, (cake__raft_event_t){.kind = CAKE__RAFT_LEADER_LOST});
+}

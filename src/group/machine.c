@@ -1,0 +1,199 @@
+#include "group/machine.h"
+
+#define RESULT_HEADER_BYTES 8u
+
+struct cake__group_session {
+    cake__group_session_t *next;
+    uint64_t run;
+    uint64_t generation;
+    uint64_t sequence;
+    uint32_t results_len;
+    uint16_t node_id;
+    uint8_t results[];
+};
+
+/* Returns the link that points to the node's session, or the link at the end of the list. */
+static cake__group_session_t **find_session(cake__group_machine_t *machine, uint16_t node_id)
+{
+    cake__group_session_t **link = &machine->sessions;
+    while (*link != NULL && (*link)->node_id != node_id)
+        link = &(*link)->next;
+    return link;
+}
+
+/* Records the request in its session, and makes room for the results. Returns NULL if there is no memory. */
+static cake__group_session_t *update_session(cake__group_machine_t *machine, const cake__group_request_t *request,
+                                             size_t results_len)
+{
+    cake__group_session_t **link = find_session(machine, request->node_id), *session = *link;
+    cake__group_session_t *next = session == NULL ? NULL : session->next;
+    if (session == NULL || session->results_len != results_len)
+        session = cake__realloc(machine->alloc, session, sizeof *session + results_len);
+    if (session == NULL)
+        return NULL;
+    *session = (cake__group_session_t){.next = next,
+                                       .run = request->run,
+                                       .generation = request->generation,
+                                       .sequence = request->sequence,
+                                       .results_len = (uint32_t)results_len,
+                                       .node_id = request->node_id};
+    *link = session;
+    return session;
+}
+
+/* ---- Requests ---------------------------------------------------------------------------------------------------- */
+
+/* Appends the result of one command or query. Returns an error only if no result can be given. */
+static int run_item(cake__group_machine_t *machine, bool is_query, cake_slice_t item, cake__buf_t *results)
+{
+    if (cake__buf_extend(results, RESULT_HEADER_BYTES) == NULL)
+        return CAKE_ENOMEM;
+    const size_t start = results->len;
+    cake_output_t output = {.buffer = results, .limit = start + CAKE_GROUP_DATA_MAX};
+    int err;
+    if (is_query) {
+        err = machine->kind->query(machine->state, item, &output);
+        err = output.err != 0 ? output.err : err;
+    } else {
+        const cake_entry_t entry = {++machine->command_count, machine->time_ms, item};
+        err = machine->kind->apply(machine->state, &entry, &output);
+        if (output.err == CAKE_ENOMEM || (err != 0 && err != output.err))
+            return output.err == CAKE_ENOMEM ? CAKE_ENOMEM : err;
+        err = output.err == CAKE_ETOOBIG ? CAKE_EUNCERTAIN : 0;
+    }
+    if (err != 0)
+        results->len = start;
+    cake__store_le(results->data + start - RESULT_HEADER_BYTES, (uint32_t)err, 4);
+    cake__store_le(results->data + start - 4, results->len - start, 4);
+    return 0;
+}
+
+/* Large results end the batch early, which limits the size of a session. The client sends the other items again. */
+static int run_items(cake__group_machine_t *machine, const cake__group_request_t *request, cake__buf_t *results)
+{
+    cake__reader_t items = cake__reader(request->items.data, request->items.len);
+    int err = 0;
+    cake__buf_clear(results);
+    while (err == 0 && results->len < CAKE__GROUP_BATCH_BYTES) {
+        const cake_slice_t item = cake__get_string(&items, CAKE_GROUP_DATA_MAX);
+        if (items.err != 0)
+            break;
+        err = run_item(machine, request->kind == CAKE__GROUP_QUERY, item, results);
+    }
+    return err;
+}
+
+static int run_commands(cake__group_machine_t *machine, const cake__group_request_t *request, cake__buf_t *scratch,
+                        cake__group_reply_t *reply)
+{
+    cake__group_session_t *session = *find_session(machine, request->node_id);
+    reply->generation = session == NULL ? 0 : session->generation;
+    if (session != NULL && session->run == request->run && session->generation == request->generation) {
+        const cake_slice_t results = cake__slice(session->results, session->results_len);
+        if (request->sequence <= session->sequence) {
+            reply->sequence = session->sequence;
+            reply->results = results;
+            return 0;
+        }
+        if (request->previous_sequence == session->sequence)
+            machine->has_diverged |= request->previous_hash != cake__group_checksum(results, 0);
+    } else if (request->generation != reply->generation + 1) {
+        return 0;
+    }
+    const int err = run_items(machine, request, scratch);
+    if (err != 0)
+        return err;
+    session = update_session(machine, request, scratch->len);
+    if (session == NULL)
+        return CAKE_ENOMEM;
+    if (scratch->len > 0)
+        memcpy(session->results, scratch->data, scratch->len);
+    reply->generation = session->generation;
+    reply->results = cake__buf_slice(scratch);
+    return 0;
+}
+
+int cake__group_machine_run(cake__group_machine_t *machine, const cake__group_request_t *request, uint64_t time_ms,
+                            cake__buf_t *scratch, cake__group_reply_t *reply)
+{
+    *reply = (cake__group_reply_t){.run = request->run, .sequence = request->sequence};
+    if (request->kind == CAKE__GROUP_SUBMIT) {
+        machine->time_ms = cake__max_u64(machine->time_ms, time_ms);
+        return run_commands(machine, request, scratch, reply);
+    }
+    if (run_items(machine, request, scratch) != 0)
+        reply->sequence = 0;
+    reply->results = cake__buf_slice(scratch);
+    return 0;
+}
+
+/* ---- Snapshots --------------------------------------------------------------------------------------------------- */
+
+/* All numbers have 64 bits. The generation 0 ends the list of sessions. */
+void cake__group_machine_encode_sessions(const cake__group_machine_t *machine, cake__buf_t *out)
+{
+    cake__put_u64(out, machine->command_count);
+    cake__put_u64(out, machine->time_ms);
+    for (const cake__group_session_t *session = machine->sessions; session != NULL; session = session->next) {
+        cake__put_u64(out, session->generation);
+        cake__put_u64(out, session->node_id);
+        cake__put_u64(out, session->run);
+        cake__put_u64(out, session->sequence);
+        cake__put_u64(out, session->results_len);
+        cake__put_bytes(out, session->results, session->results_len);
+    }
+    cake__put_u64(out, 0);
+}
+
+static uint64_t read_number(cake_input_t *snapshot)
+{
+    uint8_t bytes[8];
+    (void)cake_input_read(snapshot, bytes, sizeof bytes);
+    return cake__load_le(bytes, sizeof bytes);
+}
+
+static int load_sessions(cake__group_machine_t *machine, cake_input_t *snapshot)
+{
+    cake__group_request_t latest = {.kind = CAKE__GROUP_SUBMIT};
+    machine->command_count = read_number(snapshot);
+    machine->time_ms = read_number(snapshot);
+    while ((latest.generation = read_number(snapshot)) != 0) {
+        latest.node_id = (uint16_t)read_number(snapshot);
+        latest.run = read_number(snapshot);
+        latest.sequence = read_number(snapshot);
+        const uint64_t len = read_number(snapshot);
+        if (len > CAKE__GROUP_RECORD_MAX)
+            return CAKE_EPARSE;
+        cake__group_session_t *session = update_session(machine, &latest, (size_t)len);
+        if (session == NULL)
+            return CAKE_ENOMEM;
+        (void)cake_input_read(snapshot, session->results, (size_t)len);
+    }
+    return snapshot->err;
+}
+
+int cake__group_machine_load(cake__group_machine_t *machine, const char *group, cake_input_t *snapshot)
+{
+    cake__group_machine_destroy(machine);
+    int err = machine->kind->create(machine->kind->arg, group, &machine->state);
+    machine->is_created = err == 0;
+    if (err != 0 || snapshot == NULL)
+        return err;
+    err = load_sessions(machine, snapshot);
+    if (err == 0)
+        err = machine->kind->load(machine->state, snapshot);
+    return snapshot->err != 0 ? snapshot->err : err;
+}
+
+void cake__group_machine_destroy(cake__group_machine_t *machine)
+{
+    if (machine->is_created)
+        machine->kind->destroy(machine->state);
+    while (machine->sessions != NULL) {
+        cake__group_session_t *session = machine->sessions;
+        machine->sessions = session->next;
+        cake__free(machine->alloc, session);
+    }
+    machine->is_created = machine->has_diverged = false;
+    machine->command_count = machine->time_ms = 0;
+}

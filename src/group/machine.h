@@ -1,0 +1,46 @@
+/* machine.h: the replicated state of a group, which consists of the program's state and the client sessions.
+ *
+ * Sessions make each command run exactly once (Raft thesis, section 6.3). A group has one session for each node that
+ * has submitted to it. A node has one request in flight per group, so a session needs only the sequence number and the
+ * results of the latest request. A resent request gets those results again.
+ *
+ * A restarted node takes over its session by claiming the next generation. For example:
+ *
+ *      session              request                            effect
+ *      generation 4, run A  generation 0, run B, no commands   Nothing runs. The reply reveals generation 4.
+ *      generation 4, run A  generation 5, run B                Run B takes over, and its commands run.
+ *      generation 5, run B  generation 4, run A, delayed       Nothing runs.
+ *
+ * Sessions therefore never expire, and their number is limited by the number of node IDs.
+ *
+ * The functions here are deterministic. Any thread may call them, but only one thread at a time for each machine. */
+#ifndef CAKE_GROUP_MACHINE_H
+#define CAKE_GROUP_MACHINE_H
+
+#include "group/chunks.h"
+
+typedef struct cake__group_session cake__group_session_t;
+
+typedef struct cake__group_machine {
+    const cake_machine_t *kind; /* This is NULL if the node does not have the group's kind. */
+    const cake_alloc_t *alloc;
+    void *state;
+    cake__group_session_t *sessions;
+    uint64_t command_count;
+    uint64_t time_ms;
+    bool is_created;
+    bool has_diverged; /* A client has received results that differ from the results of this machine. */
+} cake__group_machine_t;
+
+/* Replaces the state with that of a snapshot, or with an empty state if snapshot is NULL. */
+int cake__group_machine_load(cake__group_machine_t *machine, const char *group, cake_input_t *snapshot);
+void cake__group_machine_destroy(cake__group_machine_t *machine);
+/* Encodes the part of a snapshot that precedes the program's state. */
+void cake__group_machine_encode_sessions(const cake__group_machine_t *machine, cake__buf_t *out);
+
+/* Runs a request. The results point into the machine or into the scratch buffer, and are valid until the next call.
+ * reply->sequence is 0 if there is nothing to reply. After an error, the machine must be loaded again. */
+int cake__group_machine_run(cake__group_machine_t *machine, const cake__group_request_t *request, uint64_t time_ms,
+                            cake__buf_t *scratch, cake__group_reply_t *reply);
+
+#endif

@@ -1,0 +1,185 @@
+/* operator.c reports the state of replicas, and drains, backs up and rescues them. */
+#include "group/replica.h"
+
+#define RESCUE_UPTIME_NS (5000 * CAKE_NS_PER_MS) /* A node needs this long to find a leader that still exists. */
+#define RESCUE_SERIALS   (UINT64_C(1) << 24)
+
+typedef struct {
+    int err;
+    const char *why;
+} diagnosis_t;
+
+static diagnosis_t diagnose(const cake__group_replica_t *replica)
+{
+    const cake_groups_t *groups = replica->group->groups;
+    if (replica->storage == CAKE__STORAGE_DAMAGED)
+        return (diagnosis_t){CAKE_ECORRUPT, "The snapshot is missing or damaged. The replica waits to be replaced."};
+    if (!cake__replica_is_active(replica))
+        return (diagnosis_t){CAKE_ECORRUPT,
+                             "The disk was restored or damaged. The replica waits to be replaced or rescued."};
+    if (replica->machine.kind == NULL)
+        return (diagnosis_t){CAKE_EUNAVAILABLE, "This node does not have the group's kind of state machine."};
+    if (replica->failure != 0)
+        return (diagnosis_t){replica->failure, "The state machine has returned an error."};
+    if (replica->has_diverged)
+        return (diagnosis_t){CAKE_ECONFLICT, "The replicas have diverged. The state machine is not deterministic."};
+    if (groups->wal->failure != 0)
+        return (diagnosis_t){groups->wal->failure, "The write-ahead log cannot be written."};
+    if (cake__wal_is_stalled(groups))
+        return (diagnosis_t){CAKE_ETIMEDOUT, "A write to the write-ahead log has been running for over 2 seconds."};
+    if (replica->phase == CAKE__MACHINE_BUSY && replica->phase_ns <= groups->now_ns)
+        return (diagnosis_t){CAKE_ETIMEDOUT, "The state machine has been busy for over 2 seconds."};
+    if (replica->snapshot_ns != 0)
+        return (diagnosis_t){CAKE_EIO, "The latest attempt to take a snapshot has failed."};
+    return (diagnosis_t){0, ""};
+}
+
+static cake_group_state_t describe_replica(const cake__group_replica_t *replica)
+{
+    const cake__raft_t *raft = &replica->raft;
+    const cake__raft_set_t reachable = cake__replica_reachable(replica);
+    const diagnosis_t diagnosis = diagnose(replica);
+    cake_group_state_t state = {.name = replica->group->name,
+                                .kind = replica->group->kind,
+                                .leader = cake__raft_node_of(raft->leader),
+                                .term = raft->hard.term,
+                                .last_index = raft->log.last,
+                                .commit_index = raft->commit,
+                                .applied_index = replica->applied,
+                                .snapshot_index = raft->snapshot.index,
+                                .member_count = raft->config.count,
+                                .err = diagnosis.err,
+                                .why = diagnosis.why};
+    for (unsigned i = 0; i < raft->config.count; i++) {
+        const cake__raft_id_t id = raft->config.members[i].id;
+        state.members[i] = (cake_group_member_t){.node_id = cake__raft_node_of(id),
+                                                 .is_voter = cake__raft_config_is_voter(&raft->config, id),
+                                                 .is_reachable = (reachable & cake__raft_bit(i)) != 0};
+        if (cake__replica_leads(replica))
+            state.members[i].lag =
+                raft->log.last - (id == raft->self ? raft->log.stable : raft->leading->progress[i].match);
+    }
+    return state;
+}
+
+typedef struct {
+    cake_groups_t *groups;
+    cake_group_state_fn fn;
+    void *arg;
+} group_inquiry_t;
+
+static int list_replicas(void *arg)
+{
+    const group_inquiry_t *inquiry = arg;
+    CAKE__GROUPS_FOR_EACH(group, inquiry->groups)
+    {
+        if (group->replica != NULL) {
+            const cake_group_state_t state = describe_replica(group->replica);
+            inquiry->fn(&state, inquiry->arg);
+        }
+    }
+    return 0;
+}
+
+int cake_groups_list(cake_groups_t *groups, cake_group_state_fn fn, void *arg)
+{
+    return fn == NULL ? CAKE_EINVAL : cake__groups_run(groups, list_replicas, &(group_inquiry_t){groups, fn, arg});
+}
+
+static int collect_stats(void *arg)
+{
+    const group_inquiry_t *inquiry = arg;
+    cake_groups_stats_t stats = inquiry->groups->stats, *out = inquiry->arg;
+    CAKE__GROUPS_FOR_EACH(group, inquiry->groups)
+    {
+        if (group->replica == NULL)
+            continue;
+        stats.leaders += cake__replica_leads(group->replica);
+        stats.leaderless += group->replica->raft.leader == 0;
+        stats.unhealthy += diagnose(group->replica).err != 0;
+    }
+    stats.size = out->size;
+    memcpy(out, &stats, (size_t)cake__min_u64(out->size, sizeof stats));
+    return 0;
+}
+
+int cake_groups_stats(cake_groups_t *groups, cake_groups_stats_t *out)
+{
+    if (out == NULL || out->size < sizeof out->size || out->size > CAKE__OPTIONS_MAX)
+        return CAKE_EINVAL;
+    return cake__groups_run(groups, collect_stats, &(group_inquiry_t){.groups = groups, .arg = out});
+}
+
+static int set_draining(void *arg)
+{
+    const group_inquiry_t *inquiry = arg;
+    inquiry->groups->is_draining = *(const bool *)inquiry->arg;
+    cake__group_peer_update(inquiry->groups->peers->self);
+    return 0;
+}
+
+int cake_groups_drain(cake_groups_t *groups, bool is_draining)
+{
+    return cake__groups_run(groups, set_draining, &(group_inquiry_t){.groups = groups, .arg = &is_draining});
+}
+
+/* The log is copied first. A newer snapshot fits an older log, but a newer log may lack what an older snapshot needs. */
+int cake_groups_backup(cake_groups_t *groups, const char *wal_dir, const char *snapshots_dir)
+{
+    int err = groups == NULL || wal_dir == NULL || snapshots_dir == NULL ? CAKE_EINVAL
+                                                                         : cake__callers_enter(&groups->callers);
+    if (err != 0)
+        return err;
+    cake_storage_t *wal = groups->options.wal, *snapshots = groups->options.snapshots;
+    if (groups->env->ops->on_loop(groups->env))
+        err = CAKE_EDEADLK;
+    else if (wal->ops->backup == NULL || snapshots->ops->backup == NULL)
+        err = CAKE_EUNAVAILABLE;
+    else if ((err = wal->ops->backup(wal, wal_dir)) == 0)
+        err = snapshots->ops->backup(snapshots, snapshots_dir);
+    cake__callers_leave(&groups->callers);
+    return err;
+}
+
+static int check_rescue(const cake_group_t *group)
+{
+    const cake__group_replica_t *replica = group->replica;
+    if (replica == NULL)
+        return CAKE_ENOTFOUND;
+    if (replica->storage == CAKE__STORAGE_DAMAGED)
+        return CAKE_ECORRUPT;
+    if (replica->raft.leader != 0 || group->client.leader != NULL ||
+        cake__raft_config_is_quorum(&replica->raft.config, cake__replica_reachable(replica)))
+        return CAKE_ECONFLICT;
+    const bool is_early = group->groups->now_ns < group->groups->start_ns + RESCUE_UPTIME_NS;
+    return is_early || cake__raft_needs_write(&replica->raft) || !group->groups->peers->self->is_up ? CAKE_EBUSY : 0;
+}
+
+/* The jump in serial numbers marks all earlier members as removed, including those that this replica never heard of. */
+static int rescue_group(void *arg)
+{
+    cake_group_t *group = arg;
+    cake_groups_t *groups = group->groups;
+    cake__group_replica_t *replica = group->replica;
+    int err = check_rescue(group);
+    if (err != 0)
+        return err;
+    cake__raft_config_t config = {.old_voters = 1, .new_voters = 1};
+    config.last_serial =
+        replica->raft.config.last_serial + RESCUE_SERIALS + cake__draw_u64(groups->env) % RESCUE_SERIALS;
+    const cake__raft_id_t member = cake__raft_config_add(&config, groups->node->id, groups->wal->position.storage);
+    if ((err = cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_RESCUE, .config = &config})) != 0)
+        return err;
+    replica->storage = groups->wal->position.storage;
+    group->member = member;
+    group->is_member_dirty = true;
+    cake__log(groups->node->log, CAKE_LOG_WARN,
+              "group \"%s\" continues from this node's replica; commands after log entry %llu are lost", group->name,
+              (unsigned long long)replica->raft.log.last - 1);
+    return 0;
+}
+
+int cake_group_rescue(cake_group_t *group)
+{
+    return group == NULL ? CAKE_EINVAL : cake__groups_run(group->groups, rescue_group, group);
+}

@@ -1,0 +1,288 @@
+/* placement.c decides which nodes hold a group and which node leads it.
+ *
+ * Every node has a pseudorandom score for every group (rendezvous hashing). A group prefers the nodes with the highest
+ * scores, so replicas and leaders spread evenly without any coordination between groups. */
+#include "group/replica.h"
+
+#include <limits.h>
+
+#define STEADY_MS       5000u  /* A node that has returned gets leaderships back after this time. */
+#define TRANSFER_MS     1000u  /* A transfer is canceled after this time. */
+#define BACKOFF_MS      5000u  /* The next transfer starts this long after a canceled one. */
+#define LEARNER_MS      10000u /* A learner that is down for this long is removed. */
+#define CAUGHT_UP_BYTES (8u << 20)
+
+static uint64_t score_of(uint64_t group_id, uint16_t node_id)
+{
+    return cake__mix64(group_id + node_id);
+}
+
+static void review_after(cake__group_replica_t *replica, uint64_t since_ns, uint64_t delay_ms)
+{
+    replica->review_ns = cake__min_u64(replica->review_ns, since_ns + delay_ms * CAKE_NS_PER_MS);
+}
+
+static void review_soon(cake__group_replica_t *replica)
+{
+    review_after(replica, replica->group->groups->now_ns, CAKE__GROUP_RETRY_MS);
+}
+
+/* Returns whether the peer has been up, or down, for the whole delay. If not, a review is scheduled. */
+static bool has_stayed(cake__group_replica_t *replica, const cake__group_peer_t *peer, uint64_t delay_ms)
+{
+    const cake_groups_t *groups = replica->group->groups;
+    const uint64_t since_ns = peer == NULL ? groups->start_ns : peer->changed_ns;
+    if (since_ns + delay_ms * CAKE_NS_PER_MS <= groups->now_ns)
+        return true;
+    review_after(replica, since_ns, delay_ms);
+    return false;
+}
+
+/* ---- The health of members --------------------------------------------------------------------------------------- */
+
+static bool has_reported(const cake__group_replica_t *replica, cake__raft_id_t member, cake__group_standing_t standing)
+{
+    return replica->reports.count > 0 && (uintptr_t)cake__map_get_u64(&replica->reports, member) == standing + 1u;
+}
+
+void cake__replica_note_standing(cake__group_replica_t *replica, const cake__group_status_t *status)
+{
+    if (status->standing > CAKE__GROUP_IS_UNFIT)
+        (void)cake__map_remove_u64(&replica->reports, status->member);
+    else
+        (void)cake__map_put_u64(&replica->reports, status->member, (void *)(uintptr_t)(status->standing + 1u));
+    replica->review_ns = 0;
+    replica->group->groups->peers->are_hashes_stale = true;
+}
+
+cake__raft_set_t cake__replica_reachable(const cake__group_replica_t *replica)
+{
+    cake__raft_set_t reachable = 0;
+    for (unsigned i = 0; i < replica->raft.config.count; i++) {
+        const cake__raft_member_t *member = &replica->raft.config.members[i];
+        const cake__group_peer_t *peer = cake__replica_peer(replica, member->id);
+        if (peer != NULL && peer->is_up && peer->position.storage == member->storage &&
+            !has_reported(replica, member->id, CAKE__GROUP_IS_GONE))
+            reachable |= cake__raft_bit(i);
+    }
+    return reachable;
+}
+
+cake__raft_set_t cake__replica_eligible(const cake__group_replica_t *replica)
+{
+    const cake__raft_set_t voters = cake__replica_reachable(replica) & replica->raft.config.new_voters;
+    cake__raft_set_t eligible = 0;
+    for (unsigned i = 0; i < replica->raft.config.count; i++) {
+        const cake__raft_id_t member = replica->raft.config.members[i].id;
+        if (!(voters & cake__raft_bit(i)) || (cake__replica_peer(replica, member)->flags & CAKE__GROUP_UNFIT))
+            continue;
+        if (member == replica->raft.self ? cake__replica_is_fit(replica)
+                                         : !has_reported(replica, member, CAKE__GROUP_IS_UNFIT))
+            eligible |= cake__raft_bit(i);
+    }
+    return eligible;
+}
+
+/* If the member has not caught up, a review is scheduled. */
+static bool has_caught_up(cake__group_replica_t *replica, unsigned position)
+{
+    const cake__raft_t *raft = &replica->raft;
+    const cake__raft_progress_t *progress = &raft->leading->progress[position];
+    if (progress->flow == CAKE__RAFT_PIPELINING &&
+        progress->match >= cake__max_u64(raft->config_index, raft->log.base) &&
+        cake__raft_log_bytes(&raft->log, progress->match, raft->commit) <= CAUGHT_UP_BYTES)
+        return true;
+    review_soon(replica);
+    return false;
+}
+
+/* ---- Choosing members -------------------------------------------------------------------------------------------- */
+
+static bool share_data_center(const cake_node_t *node, uint16_t a, uint16_t b)
+{
+    const cake_member_t *first = cake__node_told(node, a), *second = cake__node_told(node, b);
+    return first != NULL && second != NULL && strcmp(first->data_center, second->data_center) == 0;
+}
+
+/* Returns the cost of adding the node, or UINT_MAX if it is one of the staying members. As with the acceptors of
+ * registers, a node that has lost its replica is cheapest, and then a node in the least used data center. */
+static unsigned cost_of(const cake__group_peer_t *peer, const cake__raft_config_t *config, cake__raft_set_t leaving)
+{
+    unsigned cost = 1;
+    bool has_lost_replica = false;
+    for (unsigned i = 0; i < config->count; i++) {
+        const uint16_t node_id = cake__raft_node_of(config->members[i].id);
+        if (leaving & cake__raft_bit(i))
+            has_lost_replica |= node_id == peer->node_id;
+        else if (node_id == peer->node_id)
+            return UINT_MAX;
+        else
+            cost += share_data_center(peer->groups->node, node_id, peer->node_id);
+    }
+    return has_lost_replica ? 0 : cost;
+}
+
+/* Adds the best node as a learner. Returns false if no node is suitable. */
+static bool add_best_node(const cake_group_t *group, uint64_t group_id, cake__raft_config_t *config,
+                          cake__raft_set_t leaving)
+{
+    const cake__group_peer_t *best = NULL;
+    unsigned least = UINT_MAX;
+    CAKE__GROUP_PEERS_FOR_EACH(peer, group->groups)
+    {
+        if (!peer->is_up || (peer->flags & CAKE__GROUP_UNFIT) || !cake__group_peer_has_kind(peer, group->kind))
+            continue;
+        const unsigned cost = cost_of(peer, config, leaving);
+        if (cost < least ||
+            (cost == least && best != NULL && score_of(group_id, peer->node_id) > score_of(group_id, best->node_id))) {
+            best = peer;
+            least = cost;
+        }
+    }
+    if (best == NULL || config->count == CAKE__RAFT_MEMBERS_MAX)
+        return false;
+    (void)cake__raft_config_add(config, best->node_id, best->position.storage);
+    return true;
+}
+
+bool cake__group_place(const cake_group_t *group, uint64_t group_id, cake__raft_config_t *config)
+{
+    *config = (cake__raft_config_t){.count = 0};
+    while (config->count < group->replicas && add_best_node(group, group_id, config, 0))
+        config->new_voters |= cake__raft_bit(config->count - 1u);
+    config->old_voters = config->new_voters;
+    return config->count >= group->min_replicas;
+}
+
+/* Returns the members that have lost their data, are draining, or have been down for too long. */
+static cake__raft_set_t find_leaving(cake__group_replica_t *replica, cake__raft_set_t reachable)
+{
+    const cake__raft_config_t *config = &replica->raft.config;
+    cake__raft_set_t leaving = 0;
+    for (unsigned i = 0; i < config->count; i++) {
+        const cake__raft_set_t bit = cake__raft_bit(i);
+        const cake__group_peer_t *peer = cake__replica_peer(replica, config->members[i].id);
+        const uint64_t patience_ms =
+            config->new_voters & bit ? replica->group->groups->options.replace_after_ms : LEARNER_MS;
+        if (peer != NULL && peer->is_up ? !(reachable & bit) || (peer->flags & CAKE__GROUP_DRAINING)
+                                        : has_stayed(replica, peer, patience_ms))
+            leaving |= bit;
+    }
+    return leaving;
+}
+
+/* Returns the voter that the learner replaces: its predecessor on the same node, or else an unreachable voter, or else
+ * a draining one. The result is empty if no voter is leaving. */
+static cake__raft_set_t choose_replaced(const cake__raft_config_t *config, unsigned learner, cake__raft_set_t leaving,
+                                        cake__raft_set_t reachable)
+{
+    for (unsigned i = 0; i < learner; i++) {
+        if (cake__raft_node_of(config->members[i].id) == cake__raft_node_of(config->members[learner].id))
+            return cake__raft_bit(i);
+    }
+    const unsigned choices = leaving & ~reachable ? leaving & ~reachable : leaving;
+    return choices == 0 ? 0 : cake__raft_bit((unsigned)__builtin_ctz(choices));
+}
+
+/* Computes the next configuration, and returns whether it differs. A group has at most one learner, its last member. */
+static bool plan_members(cake__group_replica_t *replica, cake__raft_config_t *next)
+{
+    const cake_group_t *group = replica->group;
+    const cake__raft_set_t reachable = cake__replica_reachable(replica), leaving = find_leaving(replica, reachable);
+    const unsigned learner = next->count - 1u;
+    const cake__raft_set_t last = cake__raft_bit(learner);
+    const bool is_short = __builtin_popcount(next->new_voters) < group->replicas;
+    if (!cake__raft_config_is_quorum(next, reachable))
+        return false;
+    if (next->new_voters & last)
+        return (is_short || leaving != 0) && add_best_node(group, group->id, next, leaving);
+    const cake__raft_set_t replaced = choose_replaced(next, learner, leaving, reachable);
+    if ((leaving & last) || (replaced == 0 && !is_short)) {
+        cake__raft_config_remove(next, last);
+        return true;
+    }
+    next->new_voters = (cake__raft_set_t)((next->new_voters | last) & ~replaced);
+    return (reachable & last) && has_caught_up(replica, learner);
+}
+
+static void review_members(cake__group_replica_t *replica)
+{
+    cake__raft_config_t next = replica->raft.config;
+    if (!cake__raft_may_reconfigure(&replica->raft) ||
+        (plan_members(replica, &next) &&
+         cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_RECONFIGURE, .config = &next}) != 0))
+        review_soon(replica);
+}
+
+/* ---- Choosing the leader ----------------------------------------------------------------------------------------- */
+
+static uint64_t priority_of(const cake__group_replica_t *replica, cake__raft_id_t member)
+{
+    const uint16_t node_id = cake__raft_node_of(member);
+    return node_id == replica->raft.config.preferred_node ? UINT64_MAX : score_of(replica->group->id, node_id);
+}
+
+unsigned cake__replica_rank(const cake__group_replica_t *replica)
+{
+    const cake__raft_t *raft = &replica->raft;
+    const cake__raft_set_t eligible = cake__replica_eligible(replica);
+    unsigned rank = 0;
+    for (unsigned i = 0; i < raft->config.count; i++)
+        rank += (eligible & cake__raft_bit(i)) &&
+                priority_of(replica, raft->config.members[i].id) > priority_of(replica, raft->self);
+    return rank;
+}
+
+/* Returns the member that should take over now, or 0. */
+static cake__raft_id_t choose_successor(cake__group_replica_t *replica, cake__raft_set_t eligible)
+{
+    const cake__raft_t *raft = &replica->raft;
+    const bool is_fit = cake__replica_is_fit(replica);
+    uint64_t highest = is_fit ? priority_of(replica, raft->self) : 0;
+    cake__raft_id_t successor = 0;
+    for (unsigned i = 0; i < raft->config.count; i++) {
+        const cake__raft_id_t member = raft->config.members[i].id;
+        const uint64_t priority = priority_of(replica, member);
+        if (!(eligible & cake__raft_bit(i)) || priority <= highest)
+            continue;
+        const uint64_t steady_ms = is_fit && priority != UINT64_MAX ? STEADY_MS : 0;
+        if (has_stayed(replica, cake__replica_peer(replica, member), steady_ms) && has_caught_up(replica, i)) {
+            highest = priority;
+            successor = member;
+        }
+    }
+    return successor;
+}
+
+static void set_transferee(cake__group_replica_t *replica, cake__raft_id_t member, uint64_t delay_ms)
+{
+    (void)cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_TRANSFER, .member = member});
+    replica->transfer_ns = cake__groups_after_ms(replica->group->groups, delay_ms);
+}
+
+static void review_leader(cake__group_replica_t *replica)
+{
+    const cake__raft_t *raft = &replica->raft;
+    const cake__raft_set_t eligible = cake__replica_eligible(replica);
+    const uint64_t now_ns = replica->group->groups->now_ns;
+    if (raft->leading->transferee != 0 &&
+        !(eligible & cake__raft_config_select(&raft->config, raft->leading->transferee)))
+        set_transferee(replica, 0, 0);
+    else if (raft->leading->transferee != 0 && replica->transfer_ns <= now_ns)
+        set_transferee(replica, 0, BACKOFF_MS);
+    const cake__raft_id_t successor = replica->transfer_ns <= now_ns ? choose_successor(replica, eligible) : 0;
+    if (successor != 0)
+        set_transferee(replica, successor, TRANSFER_MS);
+    if (replica->transfer_ns > now_ns)
+        review_after(replica, replica->transfer_ns, 0);
+}
+
+void cake__replica_review(cake__group_replica_t *replica)
+{
+    if (!cake__group_is_due(replica->group, replica->review_ns) && cake__replica_is_fit(replica))
+        return;
+    replica->review_ns = CAKE_NEVER;
+    review_leader(replica);
+    review_members(replica);
+    (void)cake__group_is_due(replica->group, replica->review_ns);
+}

@@ -1,0 +1,197 @@
+/* These tests cover restarts, compaction, damaged disks and rescues.
+ * ctest: no-tsan: the simulated cluster has no threads */
+#include "group/cluster_test.h"
+
+typedef enum { FLIP_BIT, TRUNCATE_VALUE, ERASE_ROW } damage_t;
+
+typedef struct {
+    size_t count;
+    cake_doc_t *last[2]; /* These are the last row and the row before it. */
+} row_scan_t;
+
+static int note_row(void *arg, const cake_row_t *row)
+{
+    row_scan_t *scan = arg;
+    scan->count++;
+    cake_doc_free(scan->last[1]);
+    scan->last[1] = scan->last[0];
+    scan->last[0] = cake_doc_new(NULL, row->key, row->value, row->hlc, row->dot);
+    return 0;
+}
+
+static row_scan_t scan_rows(cake_storage_t *storage, const char *keyspace)
+{
+    row_scan_t scan = {0};
+    assert_int_equal(
+        storage->ops->scan(storage, cake__slice_str(keyspace), &(cake_scan_t){.limit = 0}, note_row, &scan), 0);
+    return scan;
+}
+
+static size_t finish_scan(row_scan_t scan)
+{
+    cake_doc_free(scan.last[0]);
+    cake_doc_free(scan.last[1]);
+    return scan.count;
+}
+
+static void damage_row(cake_storage_t *storage, const char *keyspace, size_t from_end, damage_t damage)
+{
+    const row_scan_t scan = scan_rows(storage, keyspace);
+    cake_slice_t value = cake_doc_value(scan.last[from_end]);
+    assert_true(value.len > 0);
+    ((uint8_t *)(uintptr_t)value.data)[value.len / 2] ^= 4;
+    value.len = damage == FLIP_BIT ? value.len : damage == TRUNCATE_VALUE ? value.len / 2 : 0;
+    const cake_write_t write = cake__group_row_write(keyspace, cake_doc_key(scan.last[from_end]), value);
+    assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.writes = &write, .write_count = 1}), 0);
+    (void)finish_scan(scan);
+}
+
+static void compaction_keeps_the_vote_and_entries_of_an_idle_group(void **state)
+{
+    test_cluster_t test = {.options.snapshot_after_bytes = 1000};
+    test_open(&test, 3);
+    assert_int_equal(add_to(&test, 1, "idle"), 1);
+    wait_ms(&test, 6000);
+    const cake__raft_hard_state_t hard = group_on(&test, 2, "idle")->replica->raft.hard;
+    add_until(&test, 1, 1000);
+    wait_ms(&test, 1000);
+    for (int id = 1; id <= 3; id++) {
+        assert_in_range(finish_scan(scan_rows(test.nodes[id].wal.storage, CAKE__WAL)), 1, 300);
+        assert_int_equal(finish_scan(scan_rows(test.nodes[id].snapshots.storage, "chunks")), 1);
+    }
+    for (int id = 1; id <= 3; id++)
+        crash_node(&test, id);
+    restart_node(&test, 2);
+    assert_int_not_equal(hard.voted_for, 0);
+    assert_memory_equal(&group_on(&test, 2, "idle")->replica->raft.hard, &hard, sizeof hard);
+    restart_node(&test, 3);
+    assert_int_equal(add(&test, 2), 1001);
+    assert_int_equal(add_to(&test, 2, "idle"), 2);
+    test_close(&test);
+}
+
+static void a_follower_gets_a_snapshot_even_if_the_stored_one_is_damaged(void **state)
+{
+    test_cluster_t test = {.options.snapshot_after_bytes = 1000};
+    test_open(&test, 3);
+    crash_node(&test, 3);
+    add_until(&test, 1, 100);
+    wait_ms(&test, 1000);
+    damage_row(test.nodes[1].snapshots.storage, "chunks", 0, FLIP_BIT);
+    test.nodes[1].padding_bytes = 3u << 20;
+    restart_node(&test, 3);
+    wait_ms(&test, 5000);
+    assert_int_equal(stats_on(&test, 3).snapshots_received, 1);
+    assert_int_equal(finish_scan(scan_rows(test.nodes[3].snapshots.storage, "chunks")), 4);
+    assert_int_equal(cake_group_transfer(group_on(&test, 3, "g"), 3), 0);
+    assert_int_equal(count_on(&test, 3), 100);
+    test_close(&test);
+}
+
+static void damage_node(test_node_t *node, int how)
+{
+    if (how == 0 || how == 1)
+        disk_lose(&node->wal);
+    if (how == 0 || how == 2)
+        disk_lose(&node->snapshots);
+    if (how == 3)
+        damage_row(node->wal.storage, CAKE__WAL, 0, FLIP_BIT);
+    if (how == 4)
+        damage_row(node->wal.storage, CAKE__WAL, 1, ERASE_ROW);
+    if (how == 5)
+        damage_row(node->snapshots.storage, "chunks", 0, TRUNCATE_VALUE);
+    if (how == 6)
+        damage_row(node->snapshots.storage, "manifests", 0, FLIP_BIT);
+}
+
+/* Only nodes 1 and 2 have the commands. If node 2 voted after losing them, it would elect node 3. */
+static void a_damaged_member_does_not_vote_and_is_replaced(void **state)
+{
+    for (int how = 0; how <= 6; how++) {
+        test_cluster_t test = {.options.snapshot_after_bytes = 1000};
+        test_open(&test, 3);
+        crash_node(&test, 3);
+        add_until(&test, 1, 20);
+        wait_ms(&test, 1000);
+        crash_node(&test, 1);
+        crash_node(&test, 2);
+        damage_node(&test.nodes[2], how);
+        restart_node(&test, 2);
+        restart_node(&test, 3);
+        assert_int_equal(count_on(&test, 3), CAKE_ENOTENOUGHNODES);
+        restart_node(&test, 1);
+        assert_int_equal(count_on(&test, 3), 20);
+        wait_ms(&test, 5000);
+        assert_three_healthy_voters(&test, 2);
+        test_close(&test);
+    }
+}
+
+static void a_peer_notices_that_the_last_row_is_lost(void **state)
+{
+    test_cluster_t test = {0};
+    test_open(&test, 3);
+    add_until(&test, 1, 5);
+    wait_ms(&test, 1000);
+    const cake__raft_id_t member = group_on(&test, 2, "g")->member;
+    crash_node(&test, 2);
+    damage_row(test.nodes[2].wal.storage, CAKE__WAL, 0, ERASE_ROW);
+    restart_node(&test, 2);
+    wait_ms(&test, 10000);
+    assert_true(group_on(&test, 2, "g")->member > member);
+    assert_three_healthy_voters(&test, 2);
+    test_close(&test);
+}
+
+static void a_rescue_continues_from_a_copy(void **state)
+{
+    test_cluster_t test = {0};
+    test_open(&test, 3);
+    add_until(&test, 1, 5);
+    wait_ms(&test, 1000);
+    crash_node(&test, 2);
+    add_until(&test, 1, 9);
+    crash_node(&test, 1);
+    crash_node(&test, 3);
+    restart_node(&test, 1);
+    test.options.place = 1;
+    restart_node(&test, 2);
+    restart_node(&test, 3);
+    assert_int_equal(count_on(&test, 2), CAKE_ENOTENOUGHNODES);
+    assert_int_equal(replica_on(&test, 2).err, CAKE_ECORRUPT);
+    assert_int_equal(cake_group_rescue(group_on(&test, 2, "g")), 0);
+    assert_int_equal(add(&test, 2), 6);
+    crash_node(&test, 2);
+    restart_node(&test, 2);
+    wait_ms(&test, 10000);
+    assert_three_healthy_voters(&test, 1);
+    assert_int_equal(cake_group_transfer(group_on(&test, 1, "g"), 1), 0);
+    assert_int_equal(add(&test, 1), 7);
+    test_close(&test);
+}
+
+static void the_data_of_another_owner_is_rejected(void **state)
+{
+    test_cluster_t test = {0};
+    test_open(&test, 4);
+    crash_node(&test, 3);
+    cake_storage_t *empty = disk_open(&test.nodes[4].wal);
+    assert_int_equal(try_open_groups(&test, 4, test.nodes[3].wal.storage, empty), CAKE_ECONFLICT);
+    assert_int_equal(try_open_groups(&test, 4, empty, test.nodes[3].wal.storage), CAKE_ECONFLICT);
+    assert_int_equal(try_open_groups(&test, 4, test.voting.nodes[3].storage, empty), CAKE_ECONFLICT);
+    assert_int_equal(try_open_groups(&test, 4, empty, empty), CAKE_EINVAL);
+    test_close(&test);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(compaction_keeps_the_vote_and_entries_of_an_idle_group),
+        cmocka_unit_test(a_follower_gets_a_snapshot_even_if_the_stored_one_is_damaged),
+        cmocka_unit_test(a_damaged_member_does_not_vote_and_is_replaced),
+        cmocka_unit_test(a_peer_notices_that_the_last_row_is_lost),
+        cmocka_unit_test(a_rescue_continues_from_a_copy),
+        cmocka_unit_test(the_data_of_another_owner_is_rejected),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

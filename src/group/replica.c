@@ -1,0 +1,338 @@
+/* replica.c hosts the Raft core of one replica: it carries the core's messages and supplies its timeouts. */
+#include "group/replica.h"
+
+#define QUORUM_MS        1000u /* A leader steps down after this long without a quorum. */
+#define FIRST_RANK_MS    10u   /* The preferred successor waits until the other voters have noticed a failure too. */
+#define RANK_MS          100u
+#define ELECTION_MS      250u
+#define ELECTION_DOUBLES 3u /* The election timeout doubles this many times. */
+
+static void send_from_core(cake__raft_t *raft, const cake__raft_message_t *message)
+{
+    cake__group_replica_t *replica = CAKE_CONTAINER_OF(raft, cake__group_replica_t, raft);
+    if (message->kind == CAKE__RAFT_INSTALL_SNAPSHOT)
+        cake__replica_send_chunk(replica, message);
+    else
+        cake__replica_send(replica, message);
+}
+
+static const cake__raft_host_t host = {.send = send_from_core,
+                                       .store_chunk = cake__replica_store_chunk,
+                                       .message_bytes = 1u << 20,
+                                       .window_bytes = 4u << 20};
+
+/* ---- Lifetime ---------------------------------------------------------------------------------------------------- */
+
+static const cake_machine_t *find_kind(const cake_groups_t *groups, const char *name)
+{
+    for (size_t i = 0; i < groups->options.machine_count; i++) {
+        if (strcmp(groups->kinds[i].kind, name) == 0)
+            return &groups->kinds[i];
+    }
+    return NULL;
+}
+
+int cake__replica_create(cake_group_t *group, cake__raft_member_t member)
+{
+    cake_groups_t *groups = group->groups;
+    const cake__raft_snapshot_t initial = {.config = cake__group_first_config(group)};
+    cake__group_replica_t *replica = cake__malloc(groups->alloc, sizeof *replica);
+    if (replica == NULL)
+        return CAKE_ENOMEM;
+    if (group->replica != NULL)
+        cake__replica_retire(group->replica);
+    *replica = (cake__group_replica_t){.group = group,
+                                       .origin = member.id,
+                                       .storage = member.storage,
+                                       .machine = {.kind = find_kind(groups, group->kind), .alloc = groups->alloc}};
+    if (replica->machine.kind == NULL) {
+        replica->failure = CAKE_EUNAVAILABLE;
+        replica->phase_ns = CAKE_NEVER;
+    }
+    cake__raft_init(&replica->raft, &host, groups->alloc, member.id, &initial);
+    cake__map_init(&replica->reports, groups->alloc);
+    cake__list_init(&replica->worker_link);
+    cake__list_init(&replica->snapshot_link);
+    group->replica = replica;
+    group->member = member.id;
+    group->is_member_dirty = true;
+    groups->stats.replicas++;
+    cake__group_touch(group);
+    return 0;
+}
+
+static void drop_leader_state(cake__group_replica_t *replica)
+{
+    while (replica->reads != NULL)
+        cake__replica_drop_read(replica, &replica->reads);
+    cake__map_free(&replica->reports);
+    cake__map_init(&replica->reports, replica->group->groups->alloc);
+    replica->retry_ns = replica->review_ns = replica->quorum_ns = replica->transfer_ns = 0;
+}
+
+static void destroy_machine(void *replica)
+{
+    cake__group_machine_destroy(&((cake__group_replica_t *)replica)->machine);
+}
+
+static void free_replica(void *arg)
+{
+    cake__group_replica_t *replica = arg;
+    cake_groups_t *groups = replica->group->groups;
+    if (groups->phase == CAKE__GROUPS_RUNNING) {
+        cake__group_discard_file(groups, &replica->file);
+        cake__group_discard_file(groups, &replica->incoming);
+    }
+    drop_leader_state(replica);
+    cake__raft_free(&replica->raft);
+    cake__free(groups->alloc, replica);
+    groups->pending--;
+}
+
+/* Freeing a large state takes time, so it happens on a lane. */
+static void dispose_if_unused(cake__group_replica_t *replica)
+{
+    cake_groups_t *groups = replica->group->groups;
+    if (replica->group->replica == replica || replica->job_count > 0)
+        return;
+    replica->disposal = (cake_work_t){.run = destroy_machine, .done = free_replica, .arg = replica};
+    if (replica->machine.is_created)
+        groups->env->ops->lane_submit(groups->snapshot_lane, &replica->disposal);
+    else
+        free_replica(replica);
+}
+
+void cake__replica_retire(cake__group_replica_t *replica)
+{
+    cake_group_t *group = replica->group;
+    cake__list_remove(&replica->worker_link);
+    cake__list_remove(&replica->snapshot_link);
+    group->replica = NULL;
+    group->is_member_dirty = true;
+    group->groups->stats.replicas--;
+    group->groups->pending++;
+    group->groups->peers->are_hashes_stale = true;
+    cake__group_touch(group);
+    dispose_if_unused(replica);
+}
+
+void cake__replica_mark_damaged(cake__group_replica_t *replica)
+{
+    if (replica->storage == CAKE__STORAGE_DAMAGED)
+        return;
+    cake__log(replica->group->groups->node->log, CAKE_LOG_ERROR,
+              "the snapshot of group \"%s\" is missing or damaged, so this replica does not vote and will be replaced",
+              replica->group->name);
+    replica->storage = CAKE__STORAGE_DAMAGED;
+    replica->group->is_member_dirty = true;
+}
+
+static void on_job_done(void *arg)
+{
+    cake__group_job_t *job = arg;
+    cake__group_replica_t *replica = job->replica;
+    cake_groups_t *groups = replica->group->groups;
+    groups->now_ns = cake__now_ns(groups->env);
+    job->finish(job);
+    cake__free(groups->alloc, job);
+    cake__group_touch(replica->group);
+    replica->job_count--;
+    dispose_if_unused(replica);
+}
+
+void cake__replica_submit(cake__group_job_t *job, cake_lane_t *lane, cake_event_fn run)
+{
+    job->work = (cake_work_t){.run = run, .done = on_job_done, .arg = job};
+    job->replica->job_count++;
+    job->replica->group->groups->env->ops->lane_submit(lane, &job->work);
+}
+
+/* ---- Messages ---------------------------------------------------------------------------------------------------- */
+
+int cake__replica_step(cake__group_replica_t *replica, cake__raft_event_t event)
+{
+    cake__group_touch(replica->group);
+    return cake__raft_step(&replica->raft, event);
+}
+
+void cake__replica_send(cake__group_replica_t *replica, const cake__raft_message_t *message)
+{
+    cake__group_peer_t *peer = cake__replica_peer(replica, message->to);
+    cake__buf_t *body = cake__group_record_begin(peer, CAKE__GROUP_RAFT, replica->group->id);
+    if (body == NULL)
+        return;
+    cake__raft_message_encode(message, body);
+    cake__group_record_end(peer);
+}
+
+static uint64_t backlog_bytes(const cake__group_replica_t *replica)
+{
+    const cake__raft_t *raft = &replica->raft;
+    return cake__raft_log_bytes(&raft->log, cake__max_u64(replica->applied, raft->snapshot.index), raft->commit);
+}
+
+bool cake__replica_is_fit(const cake__group_replica_t *replica)
+{
+    const cake_groups_t *groups = replica->group->groups;
+    const bool is_stalled = replica->phase == CAKE__MACHINE_BUSY && replica->phase_ns <= groups->now_ns;
+    return replica->failure == 0 && !is_stalled && (groups->peers->self->flags & CAKE__GROUP_UNFIT) == 0;
+}
+
+void cake__replica_on_message(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body)
+{
+    cake__group_replica_t *replica = cake__group_active(cake__map_get_u64(&peer->groups->by_id, group_id));
+    cake__reader_t reader = cake__reader(body.data, body.len);
+    cake__raft_decoded_t decoded;
+    cake__raft_message_t *message = &decoded.message;
+    cake__raft_message_decode(&reader, &decoded);
+    if (reader.err != 0 || cake__raft_node_of(message->from) != peer->node_id)
+        return;
+    if (replica == NULL || message->to != replica->raft.self ||
+        (message->kind == CAKE__RAFT_TIMEOUT_NOW && !cake__replica_is_fit(replica))) {
+        cake__group_send_status(peer, group_id, 0);
+        return;
+    }
+    peer->shares_groups = true;
+    if (message->entry_count > 0 && backlog_bytes(replica) >= CAKE__GROUP_BACKLOG_BYTES)
+        message->entry_count = 0;
+    if (cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_RECEIVE, .message = message}) == CAKE_ECORRUPT)
+        cake__log(peer->groups->node->log, CAKE_LOG_ERROR,
+                  "node %u contradicts the committed log of group \"%s\"; a disk may have lost acknowledged writes",
+                  peer->node_id, replica->group->name);
+}
+
+void cake__replica_reconnect(cake__group_replica_t *replica, const cake__group_peer_t *peer)
+{
+    replica->review_ns = 0;
+    for (unsigned i = 0; i < replica->raft.config.count; i++) {
+        const cake__raft_id_t member = replica->raft.config.members[i].id;
+        if (cake__raft_node_of(member) != peer->node_id)
+            continue;
+        if (replica->election_count > 1)
+            replica->election_ns = replica->election_count = 0;
+        if (cake__map_remove_u64(&replica->reports, member) != NULL)
+            peer->groups->peers->are_hashes_stale = true;
+        (void)cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_RECONNECT, .member = member});
+    }
+}
+
+/* ---- Timeouts ---------------------------------------------------------------------------------------------------- */
+
+/* All followers notice a failure at the same moment, so the first timeouts are staggered by rank. Later timeouts are
+ * random (Raft paper, section 5.2). An unfit replica campaigns last, in case no other member has the latest entries. */
+static uint64_t election_timeout_ms(const cake__group_replica_t *replica)
+{
+    const bool is_fit = cake__replica_is_fit(replica);
+    if (replica->election_count == 0 && is_fit)
+        return FIRST_RANK_MS + (uint64_t)RANK_MS * cake__replica_rank(replica);
+    const uint64_t doubles = is_fit ? cake__min_u64(replica->election_count - 1, ELECTION_DOUBLES) : ELECTION_DOUBLES;
+    const uint64_t timeout_ms = (uint64_t)ELECTION_MS << doubles;
+    return timeout_ms + cake__draw_u64(replica->group->groups->env) % timeout_ms;
+}
+
+static void seek_leader(cake__group_replica_t *replica)
+{
+    cake__raft_t *raft = &replica->raft;
+    /* The timeout starts when the vote is on disk, however slow the disk is. */
+    if (raft->is_vote_unsent && cake__replica_is_active(replica)) {
+        replica->election_ns = 0;
+        replica->election_count += replica->election_count == 0;
+        return;
+    }
+    if (replica->election_ns != 0) {
+        if (!cake__group_is_due(replica->group, replica->election_ns))
+            return;
+        if (replica->election_count++ > 0) /* The group may have removed this member. */
+            cake__group_locate(replica->group, NULL);
+        if (cake__replica_is_active(replica))
+            (void)cake__raft_step(raft, (cake__raft_event_t){.kind = CAKE__RAFT_ELECTION_TIMEOUT});
+    }
+    replica->election_ns = cake__group_wake_after(replica->group, election_timeout_ms(replica));
+}
+
+/* Returns true once the condition has held for the whole delay. *time_ns is 0 while no delay is running. */
+static bool has_lasted(cake_group_t *group, bool condition, uint64_t *time_ns, uint64_t delay_ms)
+{
+    if (condition && *time_ns == 0)
+        *time_ns = cake__groups_after_ms(group->groups, delay_ms);
+    if (condition && !cake__group_is_due(group, *time_ns))
+        return false;
+    *time_ns = 0;
+    return condition;
+}
+
+static void lead(cake__group_replica_t *replica, cake__raft_set_t reachable)
+{
+    cake__raft_t *raft = &replica->raft;
+    const bool has_work = (cake__raft_lagging(raft) & reachable) != 0;
+    if (has_lasted(replica->group, has_work, &replica->retry_ns, CAKE__GROUP_RETRY_MS))
+        (void)cake__replica_step(replica, (cake__raft_event_t){.kind = CAKE__RAFT_RETRY});
+    cake__replica_review(replica);
+    if (has_lasted(replica->group, !cake__raft_config_is_quorum(&raft->config, reachable), &replica->quorum_ns,
+                   QUORUM_MS))
+        (void)cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_CHECK_QUORUM, .reachable = reachable});
+}
+
+/* ---- Advancing --------------------------------------------------------------------------------------------------- */
+
+static void notify_members(const cake__group_replica_t *replica)
+{
+    for (unsigned i = 0; i < replica->raft.config.count; i++)
+        cake__group_send_status(cake__replica_peer(replica, replica->raft.config.members[i].id), replica->group->id, 0);
+}
+
+static void react_to_core(cake__group_replica_t *replica)
+{
+    const cake__raft_t *raft = &replica->raft;
+    cake_groups_t *groups = replica->group->groups;
+    if (raft->config_index != replica->seen_config_index) {
+        replica->seen_config_index = raft->config_index;
+        replica->review_ns = 0;
+        groups->peers->are_hashes_stale = true;
+        cake__group_touch(replica->group);
+    }
+    if (raft->leader == replica->seen_leader && raft->hard.term == replica->seen_term)
+        return;
+    if (replica->seen_leader == raft->self && raft->leader == 0 && raft->hard.term == replica->seen_term)
+        notify_members(replica);
+    if (raft->leader != 0)
+        replica->election_ns = replica->election_count = 0;
+    drop_leader_state(replica);
+    replica->seen_leader = raft->leader;
+    replica->seen_term = raft->hard.term;
+    replica->group->client.leader = NULL;
+    groups->stats.elections_won += cake__replica_leads(replica);
+    groups->peers->are_hashes_stale = true;
+    cake__group_touch(replica->group);
+}
+
+static cake__raft_set_t without_congested(const cake__group_replica_t *replica, cake__raft_set_t members)
+{
+    for (unsigned i = 0; members != 0 && i < replica->raft.config.count; i++) {
+        if (!cake__group_peer_can_send(cake__replica_peer(replica, replica->raft.config.members[i].id)))
+            members &= (cake__raft_set_t)~cake__raft_bit(i);
+    }
+    return members;
+}
+
+void cake__replica_advance(cake__group_replica_t *replica)
+{
+    cake__raft_t *raft = &replica->raft;
+    cake__group_peer_t *leader = cake__replica_peer(replica, raft->leader);
+    const bool is_active = cake__replica_is_active(replica);
+    if (!is_active || (raft->leader != 0 && (leader == NULL || !leader->is_up)))
+        (void)cake__raft_step(raft, (cake__raft_event_t){.kind = CAKE__RAFT_LEADER_LOST});
+    const cake__raft_set_t reachable = cake__replica_leads(replica) ? cake__replica_reachable(replica) : 0;
+    if (is_active)
+        (void)cake__raft_step(
+            raft, (cake__raft_event_t){CAKE__RAFT_FLUSH, .reachable = without_congested(replica, reachable)});
+    react_to_core(replica);
+    cake__replica_save_if_due(replica);
+    cake__replica_apply(replica);
+    if (cake__replica_leads(replica))
+        lead(replica, reachable);
+    else if (raft->leader == 0)
+        seek_leader(replica);
+    else if (replica->has_reported_unfit && cake__replica_is_fit(replica))
+        cake__group_send_status(leader, replica->group->id, 0);
+}

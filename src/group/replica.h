@@ -1,0 +1,162 @@
+/* replica.h: the replica of one group on this node.
+ *
+ *   replica.c    its lifetime, its messages and its timers    apply.c      loading and running the state machine
+ *   serve.c      the requests that a leader receives          snapshots.c  taking, sending and receiving snapshots
+ *   placement.c  which nodes are members, and which one leads */
+#ifndef CAKE_GROUP_REPLICA_H
+#define CAKE_GROUP_REPLICA_H
+
+#include "group/machine.h"
+#include "group/peers.h"
+#include "group/wal.h"
+#include "raft/raft.h"
+
+/* Real storage IDs are odd, so a replica with one of these IDs never votes. */
+#define CAKE__STORAGE_DAMAGED 0u /* The snapshot of the replica is missing or unreadable. */
+#define CAKE__STORAGE_UNKNOWN 2u /* Only the snapshot of the replica is left. */
+
+/* A replica accepts no further entries while its committed but unapplied entries have this size. */
+#define CAKE__GROUP_BACKLOG_BYTES (32u << 20)
+
+typedef enum cake__group_machine_phase {
+    CAKE__MACHINE_UNLOADED,
+    CAKE__MACHINE_IDLE,
+    CAKE__MACHINE_BUSY, /* A job owns the machine. */
+} cake__group_machine_phase_t;
+
+/* A read is a request of queries that waits for its barrier. A leader keeps at most one read per node. */
+typedef struct cake__group_read {
+    struct cake__group_read *next;
+    cake__raft_barrier_t barrier;
+    uint16_t node_id;
+    size_t len;
+    uint8_t request[];
+} cake__group_read_t;
+
+struct cake__group_replica {
+    cake__raft_t raft;
+    cake_group_t *group;    /* The replica is retired if group->replica does not point back to it. */
+    cake__raft_id_t origin; /* This was the replica's first member ID. Only a rescue gives it another member ID. */
+    uint64_t storage;
+    uint32_t job_count; /* A retired replica is freed after its last job. */
+    cake_work_t disposal;
+
+    /* These members hold the state of the core that the replica has last reacted to. */
+    cake__raft_id_t seen_leader;
+    uint64_t seen_term;
+    uint64_t seen_config_index;
+
+    uint64_t election_ns; /* This is the election timeout, or 0 if none is set. */
+    uint32_t election_count;
+    bool has_reported_unfit;
+
+    /* Only a leader uses these members. */
+    uint64_t retry_ns;
+    uint64_t review_ns;   /* The leader reviews the placement at this time. */
+    uint64_t quorum_ns;   /* The leader steps down at this time, unless it is 0. */
+    uint64_t transfer_ns; /* A running transfer is canceled at this time. Otherwise, no transfer starts before it. */
+    cake__map_t reports;  /* This map holds the standing of the members that have reported a problem. */
+    cake__group_read_t *reads;
+
+    cake__group_machine_t machine;
+    cake__group_machine_phase_t phase;
+    int failure;       /* This error has stopped the machine. */
+    uint64_t phase_ns; /* A busy machine counts as stalled at this time. An unloaded machine is loaded at this time. */
+    uint64_t applied;
+    bool has_diverged;
+    cake__list_t worker_link;
+
+    cake__snapshot_file_t file;     /* This file holds raft.snapshot. */
+    cake__snapshot_file_t incoming; /* This file holds the chunks that have arrived from the leader. */
+    cake__list_t snapshot_link;
+    uint64_t snapshot_ns; /* No snapshot is taken before this time. */
+    bool is_snapshot_due; /* A snapshot is needed even though the log is short. */
+    bool is_saving;
+};
+
+/* A job is work of a replica on a lane. This struct is the first member of a larger allocation. */
+typedef struct cake__group_job {
+    cake_work_t work;
+    cake__group_replica_t *replica;
+    cake_event_fn finish; /* This callback runs on the event loop thread, even if the replica is retired. */
+    int err;
+} cake__group_job_t;
+
+/* Returns the group's replica if it takes part in Raft, or NULL. group may be NULL. */
+static inline cake__group_replica_t *cake__group_active(const cake_group_t *group)
+{
+    cake__group_replica_t *replica = group == NULL ? NULL : group->replica;
+    return replica != NULL && replica->storage == group->groups->wal->position.storage ? replica : NULL;
+}
+
+static inline bool cake__replica_is_active(const cake__group_replica_t *replica)
+{
+    return cake__group_active(replica->group) == replica;
+}
+
+static inline bool cake__replica_leads(const cake__group_replica_t *replica)
+{
+    return replica->raft.role == CAKE__RAFT_LEADER;
+}
+
+static inline cake__group_peer_t *cake__replica_peer(const cake__group_replica_t *replica, cake__raft_id_t member)
+{
+    return cake__group_peer_find(replica->group->groups, cake__raft_node_of(member));
+}
+
+/* replica.c */
+/* Gives the group an empty replica, and retires the previous one. Returns 0 or CAKE_ENOMEM. */
+int cake__replica_create(cake_group_t *group, cake__raft_member_t member);
+/* Removes the replica from its group. Unless the node is closing, the data of the replica is erased. */
+void cake__replica_retire(cake__group_replica_t *replica);
+void cake__replica_mark_damaged(cake__group_replica_t *replica);
+/* Passes an event to the core and touches the group. */
+int cake__replica_step(cake__group_replica_t *replica, cake__raft_event_t event);
+void cake__replica_send(cake__group_replica_t *replica, const cake__raft_message_t *message);
+void cake__replica_advance(cake__group_replica_t *replica);
+/* Reacts to a peer that has failed, returned or changed. */
+void cake__replica_reconnect(cake__group_replica_t *replica, const cake__group_peer_t *peer);
+void cake__replica_on_message(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body);
+/* Returns whether the replica could serve requests promptly as a leader. */
+bool cake__replica_is_fit(const cake__group_replica_t *replica);
+/* Runs run(job) on the lane and then job->finish(job), and frees the job. */
+void cake__replica_submit(cake__group_job_t *job, cake_lane_t *lane, cake_event_fn run);
+
+/* placement.c */
+/* Chooses the first members of a group. Returns false if too few nodes are available. */
+bool cake__group_place(const cake_group_t *group, uint64_t group_id, cake__raft_config_t *config);
+/* Returns the members that can exchange messages with this replica, including the replica itself. */
+cake__raft_set_t cake__replica_reachable(const cake__group_replica_t *replica);
+/* Returns the voters that could lead. */
+cake__raft_set_t cake__replica_eligible(const cake__group_replica_t *replica);
+/* Returns the number of eligible voters that are preferred to this replica as the leader. */
+unsigned cake__replica_rank(const cake__group_replica_t *replica);
+void cake__replica_note_standing(cake__group_replica_t *replica, const cake__group_status_t *status);
+void cake__replica_review(cake__group_replica_t *replica);
+
+/* serve.c */
+void cake__replica_on_request(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body);
+/* Returns the link to a read that may run once the index is applied, or NULL. */
+cake__group_read_t **cake__replica_find_read(cake__group_replica_t *replica, uint64_t index);
+void cake__replica_drop_read(cake__group_replica_t *replica, cake__group_read_t **link);
+/* Decodes the request and the leader's time from a log entry. Returns false if the entry has no request. */
+bool cake__group_entry_decode(const cake__raft_entry_t *entry, cake__group_request_t *request, uint64_t *time_ms);
+void cake__group_send_reply(cake_group_t *group, uint16_t node_id, const cake__group_reply_t *reply);
+
+/* apply.c */
+void cake__replica_apply(cake__group_replica_t *replica);
+void cake__replica_occupy_machine(cake__group_replica_t *replica);
+/* Gives free workers to the replicas that wait for one. */
+void cake__group_workers_dispatch(cake_groups_t *groups);
+
+/* snapshots.c */
+uint64_t cake__group_snapshot_threshold(const cake_groups_t *groups);
+void cake__replica_save_if_due(cake__group_replica_t *replica);
+void cake__replica_send_chunk(cake__group_replica_t *replica, const cake__raft_message_t *message);
+bool cake__replica_store_chunk(cake__raft_t *raft, const cake__raft_message_t *message);
+void cake__group_snapshots_dispatch(cake_groups_t *groups);
+/* Queues a file for erasing, and clears *file. */
+void cake__group_discard_file(cake_groups_t *groups, cake__snapshot_file_t *file);
+void cake__group_erase_garbage(cake_groups_t *groups);
+
+#endif

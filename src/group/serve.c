@@ -1,0 +1,144 @@
+/* serve.c handles the requests that reach a leader. A leader may drop any request, because the client resends it. */
+#include "group/replica.h"
+
+#define TIME_BYTES     8u  /* An entry consists of the leader's wall clock time and a request. */
+#define RECENT_ENTRIES 64u /* The search for a resent request examines this many entries. */
+
+void cake__group_send_reply(cake_group_t *group, uint16_t node_id, const cake__group_reply_t *reply)
+{
+    cake__group_peer_t *peer = cake__group_peer_find(group->groups, node_id);
+    cake__buf_t *body = cake__group_record_begin(peer, CAKE__GROUP_REPLY, group->id);
+    if (body == NULL)
+        return;
+    cake__group_reply_encode(reply, body);
+    cake__group_record_end(peer);
+}
+
+/* ---- Commands ---------------------------------------------------------------------------------------------------- */
+
+bool cake__group_entry_decode(const cake__raft_entry_t *entry, cake__group_request_t *request, uint64_t *time_ms)
+{
+    cake__reader_t reader = cake__reader(entry->data.data, entry->data.len);
+    *time_ms = cake__get_le(&reader, TIME_BYTES);
+    return entry->kind == CAKE__RAFT_COMMAND && cake__group_request_decode(cake__group_get_rest(&reader), request);
+}
+
+/* A second copy in the log would be harmless, but it would add load exactly when the group is slow. */
+static bool is_pending(const cake__group_replica_t *replica, const cake__group_request_t *request)
+{
+    const cake__raft_log_t *log = &replica->raft.log;
+    const uint64_t done = cake__max_u64(replica->applied, log->base);
+    for (uint64_t index = log->last; index > done && log->last - index < RECENT_ENTRIES; index--) {
+        cake__group_request_t logged;
+        uint64_t time_ms;
+        if (cake__group_entry_decode(cake__raft_log_at(log, index), &logged, &time_ms) && logged.run == request->run)
+            return logged.sequence >= request->sequence;
+    }
+    return false;
+}
+
+static void propose_request(cake__group_replica_t *replica, const cake__group_request_t *request)
+{
+    cake_groups_t *groups = replica->group->groups;
+    const cake__raft_log_t *log = &replica->raft.log;
+    cake__buf_t *entry = &groups->scratch;
+    if (replica->failure != 0 || is_pending(replica, request) ||
+        cake__raft_log_bytes(log, replica->applied, log->last) >= CAKE__GROUP_BACKLOG_BYTES)
+        return;
+    cake__buf_clear(entry);
+    cake__put_le(entry, cake__wall_ms(groups->env), TIME_BYTES);
+    cake__group_request_encode(request, entry);
+    if (entry->err == 0)
+        (void)cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_PROPOSE, .command = cake__buf_slice(entry)});
+}
+
+/* ---- Queries ----------------------------------------------------------------------------------------------------- */
+
+void cake__replica_drop_read(cake__group_replica_t *replica, cake__group_read_t **link)
+{
+    cake__group_read_t *read = *link;
+    *link = read->next;
+    cake__free(replica->group->groups->alloc, read);
+}
+
+static void start_read(cake__group_replica_t *replica, uint16_t node_id, cake_slice_t request)
+{
+    cake__group_read_t **link = &replica->reads;
+    while (*link != NULL && (*link)->node_id != node_id)
+        link = &(*link)->next;
+    if (*link != NULL && cake__slice_equal(request, cake__slice((*link)->request, (*link)->len)))
+        return;
+    if (*link != NULL)
+        cake__replica_drop_read(replica, link);
+    cake__group_read_t *read = cake__malloc(replica->group->groups->alloc, sizeof *read + request.len);
+    if (read == NULL)
+        return;
+    (void)cake__replica_step(replica, (cake__raft_event_t){.kind = CAKE__RAFT_READ});
+    *read = (cake__group_read_t){*link, cake__raft_read_barrier(&replica->raft), node_id, request.len};
+    memcpy(read->request, request.data, request.len);
+    *link = read;
+}
+
+cake__group_read_t **cake__replica_find_read(cake__group_replica_t *replica, uint64_t index)
+{
+    if (replica->reads == NULL || !cake__replica_leads(replica))
+        return NULL;
+    const uint64_t confirmed = cake__raft_confirmed_round(&replica->raft);
+    for (cake__group_read_t **link = &replica->reads; *link != NULL; link = &(*link)->next) {
+        const cake__raft_barrier_t *barrier = &(*link)->barrier;
+        if (barrier->term == replica->raft.hard.term && barrier->round <= confirmed && barrier->index <= index)
+            return link;
+    }
+    return NULL;
+}
+
+/* ---- Transfers --------------------------------------------------------------------------------------------------- */
+
+static bool can_lead(const cake__group_replica_t *replica, uint16_t node_id)
+{
+    const cake__raft_set_t eligible = cake__replica_eligible(replica);
+    for (unsigned i = 0; i < replica->raft.config.count; i++) {
+        if ((eligible & cake__raft_bit(i)) && cake__raft_node_of(replica->raft.config.members[i].id) == node_id)
+            return true;
+    }
+    return false;
+}
+
+/* The leader only records the preference, and placement.c acts on it. The new leader replies to a resent request. */
+static void request_transfer(cake__group_replica_t *replica, const cake__group_request_t *request)
+{
+    const cake__raft_t *raft = &replica->raft;
+    cake__reader_t items = cake__reader(request->items.data, request->items.len);
+    if (cake__get_varint(&items) != sizeof(uint16_t))
+        return;
+    const uint16_t target = cake__get_u16(&items);
+    const int err = target == 0 || can_lead(replica, target) ? 0 : CAKE_EUNAVAILABLE;
+    const bool is_done =
+        raft->config_index <= raft->commit && (target == 0 || target == cake__raft_node_of(raft->self));
+    if (err == 0 && raft->config.preferred_node != target) {
+        cake__raft_config_t next = raft->config;
+        next.preferred_node = target;
+        (void)cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_RECONFIGURE, .config = &next});
+    } else if (err != 0 || is_done) {
+        uint8_t result[8] = {0};
+        cake__store_le(result, (uint32_t)err, 4);
+        const cake__group_reply_t reply = {request->run, request->sequence, 0, cake__slice(result, sizeof result)};
+        cake__group_send_reply(replica->group, request->node_id, &reply);
+    }
+}
+
+void cake__replica_on_request(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body)
+{
+    cake__group_replica_t *replica = cake__group_active(cake__map_get_u64(&peer->groups->by_id, group_id));
+    cake__group_request_t request;
+    if (!cake__group_request_decode(body, &request) || request.node_id != peer->node_id)
+        return;
+    if (replica == NULL || !cake__replica_leads(replica) || replica->raft.leading->transferee != 0)
+        cake__group_send_status(peer, group_id, 0);
+    else if (request.kind == CAKE__GROUP_SUBMIT)
+        propose_request(replica, &request);
+    else if (request.kind == CAKE__GROUP_QUERY)
+        start_read(replica, peer->node_id, body);
+    else
+        request_transfer(replica, &request);
+}

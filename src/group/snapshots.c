@@ -1,0 +1,334 @@
+/* snapshots.c takes, sends, receives and erases snapshots. All of this work runs on one lane and uses a storage backend
+ * of its own, so it never delays the write-ahead log. The order of the lane ensures that a file is erased only after
+ * the jobs that read it. */
+#include "group/replica.h"
+
+#define LOGS_BYTES      (64u << 20) /* By default, all replicas together collect this much log between snapshots. */
+#define THRESHOLD_MIN   (16u << 10)
+#define THRESHOLD_MAX   (16u << 20)
+#define TRANSFER_FACTOR 4u /* The log may grow this many times longer while a follower receives the snapshot. */
+#define SAVE_RETRY_MS   1000u
+
+typedef struct {
+    cake__group_job_t job;
+    cake__manifest_t manifest;
+    cake__buf_t chunk;
+    void *view;
+    bool is_last_chunk;
+    cake__raft_message_t message; /* This message is sent when its chunk has been read into `doc`. */
+    cake_doc_t *doc;
+} snapshot_job_t;
+
+static snapshot_job_t *new_job(cake__group_replica_t *replica, cake_event_fn finish)
+{
+    const cake_group_t *group = replica->group;
+    snapshot_job_t *job = cake__malloc(group->groups->alloc, sizeof *job);
+    if (job != NULL)
+        *job = (snapshot_job_t){.job = {.replica = replica, .finish = finish},
+                                .manifest = {.descriptor = cake__slice(group->descriptor, group->descriptor_len),
+                                             .origin = replica->origin},
+                                .chunk.alloc = group->groups->alloc};
+    return job;
+}
+
+static void abandon_job(snapshot_job_t *job)
+{
+    cake__buf_free(&job->chunk);
+    cake__free(job->chunk.alloc, job);
+}
+
+/* Recovery takes a snapshot without a member record for a sign of damage, so the record has to be written first. */
+static bool is_recorded(const cake__group_replica_t *replica)
+{
+    return replica->raft.stable.term > 0;
+}
+
+static void adopt_file(cake__group_replica_t *replica, cake__manifest_t *manifest)
+{
+    cake_group_t *group = replica->group;
+    if (group->replica != replica || manifest->snapshot.index <= replica->raft.snapshot.index) {
+        cake__group_discard_file(group->groups, &manifest->file);
+        return;
+    }
+    cake__group_discard_file(group->groups, &replica->file);
+    replica->file = manifest->file;
+    replica->is_snapshot_due = false;
+    group->is_member_dirty = true;
+    (void)cake__replica_step(replica,
+                             (cake__raft_event_t){CAKE__RAFT_SNAPSHOT_STORED, .snapshot = &manifest->snapshot});
+}
+
+/* ---- Taking snapshots -------------------------------------------------------------------------------------------- */
+
+uint64_t cake__group_snapshot_threshold(const cake_groups_t *groups)
+{
+    if (groups->options.snapshot_after_bytes != 0)
+        return groups->options.snapshot_after_bytes;
+    return cake__min_u64(cake__max_u64(LOGS_BYTES / (groups->stats.replicas + 1), THRESHOLD_MIN), THRESHOLD_MAX);
+}
+
+static bool is_being_sent(const cake__raft_t *raft)
+{
+    for (unsigned i = 0; raft->leading != NULL && i < raft->config.count; i++) {
+        if (raft->leading->progress[i].flow == CAKE__RAFT_SNAPSHOTTING)
+            return true;
+    }
+    return false;
+}
+
+/* Raft thesis 5.1.2: waiting until the log has outgrown the snapshot keeps the cost of snapshots proportional. */
+static bool needs_snapshot(const cake__group_replica_t *replica)
+{
+    const cake__raft_t *raft = &replica->raft;
+    const uint64_t bytes = cake__raft_log_bytes(&raft->log, raft->snapshot.index, replica->applied);
+    const uint64_t threshold =
+        cake__max_u64(cake__group_snapshot_threshold(replica->group->groups), replica->file.bytes);
+    if (replica->is_snapshot_due)
+        return bytes > 0;
+    return bytes >= threshold && (bytes / TRANSFER_FACTOR >= threshold || !is_being_sent(raft));
+}
+
+/* This function runs on the lane. job->chunk holds the encoded sessions. */
+static void run_save(void *arg)
+{
+    snapshot_job_t *job = arg;
+    const cake_machine_t *kind = job->job.replica->machine.kind;
+    cake__snapshot_disk_t *disk = &job->job.replica->group->groups->disk;
+    cake__buf_t chunk = {.alloc = disk->alloc};
+    cake_output_t output = {
+        .buffer = &chunk, .limit = CAKE__SNAPSHOT_CHUNK_BYTES, .disk = disk, .manifest = &job->manifest};
+    int err = cake_output_write(&output, job->chunk.data, job->chunk.len);
+    if (err == 0)
+        err = kind->save(job->view, &output);
+    if (kind->freeze != NULL)
+        kind->release(job->view);
+    if (err == 0)
+        err = output.err;
+    job->job.err = err != 0 ? err : cake__chunks_append(disk, &job->manifest, &chunk, true);
+    cake__buf_free(&chunk);
+    cake__buf_free(&job->chunk);
+}
+
+static void note_save_failure(cake__group_replica_t *replica, int err)
+{
+    if (replica->snapshot_ns == 0 && err != CAKE_ECLOSED)
+        cake__log(replica->group->groups->node->log, CAKE_LOG_ERROR,
+                  "cannot take a snapshot of group \"%s\": %s; its log grows until a snapshot succeeds",
+                  replica->group->name, cake_strerror(err));
+    replica->snapshot_ns = cake__group_wake_after(replica->group, SAVE_RETRY_MS);
+}
+
+static void finish_save(void *arg)
+{
+    snapshot_job_t *job = arg;
+    cake__group_replica_t *replica = job->job.replica;
+    cake_groups_t *groups = replica->group->groups;
+    replica->is_saving = groups->is_saving = false;
+    if (replica->machine.kind->freeze == NULL)
+        replica->phase = CAKE__MACHINE_IDLE;
+    if (job->job.err != 0) {
+        note_save_failure(replica, job->job.err);
+        cake__group_discard_file(groups, &job->manifest.file);
+        return;
+    }
+    replica->snapshot_ns = 0;
+    groups->stats.snapshots_taken++;
+    adopt_file(replica, &job->manifest);
+}
+
+static int start_save(cake__group_replica_t *replica)
+{
+    cake_groups_t *groups = replica->group->groups;
+    const cake_machine_t *kind = replica->machine.kind;
+    snapshot_job_t *job = new_job(replica, finish_save);
+    if (job == NULL)
+        return CAKE_ENOMEM;
+    cake__group_machine_encode_sessions(&replica->machine, &job->chunk);
+    job->view = replica->machine.state;
+    const int err = job->chunk.err == 0 && kind->freeze != NULL ? kind->freeze(job->view, &job->view) : job->chunk.err;
+    if (err != 0) {
+        abandon_job(job);
+        return err;
+    }
+    job->manifest.file.id = cake__draw_u64(groups->env) | 1;
+    job->manifest.snapshot.index = replica->applied;
+    job->manifest.snapshot.term = cake__raft_log_term(&replica->raft.log, replica->applied);
+    (void)cake__raft_config_at(&replica->raft, replica->applied, &job->manifest.snapshot.config);
+    if (kind->freeze == NULL)
+        cake__replica_occupy_machine(replica);
+    replica->is_saving = groups->is_saving = true;
+    cake__replica_submit(&job->job, groups->snapshot_lane, run_save);
+    return 0;
+}
+
+/* A replica keeps applying while it waits for the lane. */
+void cake__replica_save_if_due(cake__group_replica_t *replica)
+{
+    cake_groups_t *groups = replica->group->groups;
+    if (replica->phase != CAKE__MACHINE_IDLE || replica->is_saving || cake__list_is_linked(&replica->snapshot_link) ||
+        !needs_snapshot(replica) || !is_recorded(replica) || !cake__group_is_due(replica->group, replica->snapshot_ns))
+        return;
+    if (groups->is_saving) {
+        cake__list_push_back(&groups->snapshot_queue, &replica->snapshot_link);
+        return;
+    }
+    const int err = start_save(replica);
+    if (err != 0)
+        note_save_failure(replica, err);
+}
+
+void cake__group_snapshots_dispatch(cake_groups_t *groups)
+{
+    for (cake__list_t *link; !groups->is_saving && (link = cake__list_pop_front(&groups->snapshot_queue)) != NULL;)
+        cake__replica_save_if_due(CAKE_CONTAINER_OF(link, cake__group_replica_t, snapshot_link));
+}
+
+/* ---- Sending ----------------------------------------------------------------------------------------------------- */
+
+/* This function runs on the lane. */
+static void run_read(void *arg)
+{
+    snapshot_job_t *job = arg;
+    job->job.err = cake__chunks_read(&job->job.replica->group->groups->disk, job->manifest.file.id,
+                                     (uint32_t)job->message.chunk, &job->doc, &job->message.chunk_data);
+}
+
+/* The state in memory is intact, so a new snapshot replaces a damaged one. An empty entry gives it a new index. */
+static void replace_damaged_file(cake__group_replica_t *replica)
+{
+    if (!replica->is_snapshot_due)
+        cake__log(replica->group->groups->node->log, CAKE_LOG_WARN,
+                  "the snapshot of group \"%s\" is damaged, so the replica takes a new one", replica->group->name);
+    replica->is_snapshot_due = true;
+    if (replica->raft.log.last == replica->raft.snapshot.index)
+        (void)cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_PROPOSE, .command = {NULL, 0}});
+}
+
+static void finish_read(void *arg)
+{
+    snapshot_job_t *job = arg;
+    cake__group_replica_t *replica = job->job.replica;
+    const bool is_current = cake__replica_is_active(replica) && replica->file.id == job->manifest.file.id;
+    if (is_current && job->job.err == 0)
+        cake__replica_send(replica, &job->message);
+    else if (is_current && job->job.err == CAKE_ECORRUPT)
+        replace_damaged_file(replica);
+    cake_doc_free(job->doc);
+}
+
+void cake__replica_send_chunk(cake__group_replica_t *replica, const cake__raft_message_t *message)
+{
+    snapshot_job_t *job = replica->job_count > CAKE__RAFT_MEMBERS_MAX ? NULL : new_job(replica, finish_read);
+    if (job == NULL)
+        return;
+    job->manifest.file = replica->file;
+    job->manifest.snapshot = *message->snapshot;
+    job->message = *message;
+    job->message.snapshot = &job->manifest.snapshot;
+    cake__replica_submit(&job->job, replica->group->groups->snapshot_lane, run_read);
+}
+
+/* ---- Receiving --------------------------------------------------------------------------------------------------- */
+
+/* This function runs on the lane. */
+static void run_store(void *arg)
+{
+    snapshot_job_t *job = arg;
+    job->job.err =
+        cake__chunks_append(&job->job.replica->group->groups->disk, &job->manifest, &job->chunk, job->is_last_chunk);
+    cake__buf_free(&job->chunk);
+}
+
+static void finish_store(void *arg)
+{
+    snapshot_job_t *job = arg;
+    cake__group_replica_t *replica = job->job.replica;
+    if (job->job.err == 0 && job->is_last_chunk) {
+        replica->incoming = (cake__snapshot_file_t){0};
+        replica->group->groups->stats.snapshots_received++;
+        adopt_file(replica, &job->manifest);
+    } else if (job->job.err == 0) {
+        replica->incoming = job->manifest.file;
+    }
+    const cake__raft_event_t event = {.kind = job->job.err == 0 ? CAKE__RAFT_CHUNK_STORED : CAKE__RAFT_CHUNK_FAILED};
+    if (replica->group->replica == replica)
+        (void)cake__replica_step(replica, event);
+}
+
+bool cake__replica_store_chunk(cake__raft_t *raft, const cake__raft_message_t *message)
+{
+    cake__group_replica_t *replica = CAKE_CONTAINER_OF(raft, cake__group_replica_t, raft);
+    cake_groups_t *groups = replica->group->groups;
+    snapshot_job_t *job = is_recorded(replica) ? new_job(replica, finish_store) : NULL;
+    if (job == NULL)
+        return false;
+    if (message->chunk == 0) {
+        cake__group_discard_file(groups, &replica->incoming);
+        replica->incoming.id = cake__draw_u64(groups->env) | 1;
+    }
+    cake__put_bytes(&job->chunk, message->chunk_data.data, message->chunk_data.len);
+    job->manifest.file = replica->incoming;
+    job->manifest.snapshot = *message->snapshot;
+    job->is_last_chunk = message->chunk + 1 == message->snapshot->chunk_count;
+    cake__replica_submit(&job->job, groups->snapshot_lane, run_store);
+    return true;
+}
+
+/* ---- Erasing ----------------------------------------------------------------------------------------------------- */
+
+typedef struct {
+    cake__list_t link;
+    cake_work_t work;
+    cake_groups_t *groups;
+    cake__snapshot_file_t file;
+    int err;
+} garbage_t;
+
+/* This function runs on the lane. */
+static void run_erase(void *arg)
+{
+    garbage_t *garbage = arg;
+    garbage->err = cake__chunks_erase(&garbage->groups->disk, &garbage->file);
+}
+
+static void on_erased(void *arg)
+{
+    garbage_t *garbage = arg;
+    cake_groups_t *groups = garbage->groups;
+    if (garbage->err == 0 && garbage->file.chunk_count > 0 && groups->phase == CAKE__GROUPS_RUNNING) {
+        groups->env->ops->lane_submit(groups->snapshot_lane, &garbage->work);
+        return;
+    }
+    groups->pending--;
+    if (garbage->err != 0)
+        cake__list_push_back(&groups->garbage, &garbage->link);
+    else
+        cake__free(groups->alloc, garbage);
+}
+
+/* A failed write may have stored one more chunk. If there is no memory, the file stays until the next start. */
+void cake__group_discard_file(cake_groups_t *groups, cake__snapshot_file_t *file)
+{
+    garbage_t *garbage = file->id == 0 ? NULL : cake__malloc(groups->alloc, sizeof *garbage);
+    if (garbage != NULL) {
+        *garbage =
+            (garbage_t){.work = {.run = run_erase, .done = on_erased, .arg = garbage}, .groups = groups, .file = *file};
+        garbage->file.chunk_count++;
+        cake__list_init(&garbage->link);
+        cake__list_push_back(&groups->garbage, &garbage->link);
+    }
+    *file = (cake__snapshot_file_t){0};
+}
+
+void cake__group_erase_garbage(cake_groups_t *groups)
+{
+    for (cake__list_t *link; (link = cake__list_pop_front(&groups->garbage)) != NULL;) {
+        garbage_t *garbage = CAKE_CONTAINER_OF(link, garbage_t, link);
+        if (groups->phase != CAKE__GROUPS_RUNNING) {
+            cake__free(groups->alloc, garbage);
+            continue;
+        }
+        groups->pending++;
+        groups->env->ops->lane_submit(groups->snapshot_lane, &garbage->work);
+    }
+}

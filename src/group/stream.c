@@ -1,0 +1,260 @@
+/* stream.c carries records between nodes. Every write to a stream starts with a heartbeat, so a receiver always knows
+ * the identity of the sender and the position of its disk. */
+#include "group/replica.h"
+
+#define LENGTH_BYTES 4u
+#define OUTBOX_BYTES (16u << 20)  /* An outbox of this size accepts no further record. */
+#define KEEP_BYTES   (128u << 10) /* An empty buffer keeps at most this much memory. */
+
+typedef struct {
+    cake__list_t link;
+    cake_groups_t *groups;
+    cake_rpc_call_t *call;
+    uint64_t number;
+    cake__group_peer_t *peer; /* This is the sender according to the latest heartbeat, or NULL. */
+    cake__buf_t bytes;        /* These bytes have arrived but are not a complete record yet. */
+} inbound_t;
+
+static void empty_buffer(cake__buf_t *buffer)
+{
+    if (buffer->capacity > KEEP_BYTES)
+        cake__buf_free(buffer);
+    cake__buf_clear(buffer);
+}
+
+/* ---- Sending ----------------------------------------------------------------------------------------------------- */
+
+static void start_record(cake__group_peer_t *peer, cake__group_record_kind_t kind, uint64_t group_id)
+{
+    peer->record_start = peer->outbox.len;
+    cake__put_u32(&peer->outbox, 0);
+    cake__put_u8(&peer->outbox, (uint8_t)kind);
+    cake__put_u64(&peer->outbox, group_id);
+}
+
+void cake__group_record_end(cake__group_peer_t *peer)
+{
+    cake__buf_t *outbox = &peer->outbox;
+    if (outbox->err != 0)
+        outbox->len = peer->record_start;
+    else
+        cake__store_le(outbox->data + peer->record_start, outbox->len - peer->record_start - LENGTH_BYTES,
+                       LENGTH_BYTES);
+    outbox->err = 0;
+    cake__groups_schedule_turn(peer->groups);
+}
+
+static void lead_with_heartbeat(cake__group_peer_t *peer)
+{
+    if (peer->outbox.len > 0 || peer->stream == NULL)
+        return;
+    start_record(peer, CAKE__GROUP_HEARTBEAT, 0);
+    cake__group_peer_encode_heartbeat(peer, &peer->outbox);
+    cake__group_record_end(peer);
+}
+
+bool cake__group_peer_can_send(const cake__group_peer_t *peer)
+{
+    return peer != NULL && peer->is_up && peer->outbox.len < OUTBOX_BYTES;
+}
+
+cake__buf_t *cake__group_record_begin(cake__group_peer_t *peer, cake__group_record_kind_t kind, uint64_t group_id)
+{
+    if (!cake__group_peer_can_send(peer))
+        return NULL;
+    lead_with_heartbeat(peer);
+    start_record(peer, kind, group_id);
+    peer->groups->stats.messages_sent += peer->stream != NULL;
+    return &peer->outbox;
+}
+
+static void on_writable(void *peer)
+{
+    cake__groups_schedule_turn(((cake__group_peer_t *)peer)->groups);
+}
+
+static void on_outbound_ended(cake_reply_t *reply, void *arg)
+{
+    cake__group_peer_t *peer = arg;
+    cake_reply_free(reply);
+    cake_call_free(peer->stream);
+    peer->stream = NULL;
+    peer->flags &= (uint8_t)~CAKE__GROUP_HEARS_YOU;
+    cake__buf_free(&peer->outbox);
+    cake__group_peer_update(peer);
+    peer->groups->pending--;
+}
+
+void cake__group_stream_beat(cake__group_peer_t *peer)
+{
+    static const cake_stream_events_t events = {.on_writable = on_writable};
+    const cake_call_options_t options = {.size = sizeof options, .timeout_ms = CAKE_NO_TIMEOUT};
+    cake_groups_t *groups = peer->groups;
+    cake_channel_t *channel;
+    if (peer == groups->peers->self || !cake__wal_has_identity(groups->wal) || groups->phase >= CAKE__GROUPS_CLOSING)
+        return;
+    if (peer->stream == NULL && (peer->is_announced || peer->heard_ns != 0) &&
+        cake_node_channel(groups->node, peer->node_id, &channel) == 0 &&
+        cake_channel_stream(channel, "/" CAKE__GROUPS "/records", &options, &events, on_outbound_ended, peer,
+                            &peer->stream) == 0)
+        groups->pending++;
+    lead_with_heartbeat(peer);
+}
+
+void cake__group_streams_flush(cake_groups_t *groups)
+{
+    CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
+    {
+        if (peer->stream != NULL && peer->outbox.len > 0 &&
+            cake_call_write(peer->stream, peer->outbox.data, peer->outbox.len) != CAKE_EBUSY)
+            empty_buffer(&peer->outbox);
+    }
+}
+
+/* ---- Receiving --------------------------------------------------------------------------------------------------- */
+
+static void dispatch_record(cake__group_peer_t *peer, unsigned kind, uint64_t group_id, cake_slice_t body)
+{
+    cake_group_t *group;
+    switch (kind) {
+    case CAKE__GROUP_RAFT:
+        cake__replica_on_message(peer, group_id, body);
+        break;
+    case CAKE__GROUP_REQUEST:
+        cake__replica_on_request(peer, group_id, body);
+        break;
+    case CAKE__GROUP_LOCATE:
+        cake__group_on_locate(peer, group_id, body);
+        break;
+    case CAKE__GROUP_INVITE:
+        cake__group_on_invite(peer->groups, body);
+        break;
+    case CAKE__GROUP_REPLY:
+        if ((group = cake__map_get_u64(&peer->groups->by_id, group_id)) != NULL)
+            cake__group_on_reply(group, body);
+        break;
+    case CAKE__GROUP_STATUS:
+        if ((group = cake__map_get_u64(&peer->groups->by_id, group_id)) != NULL)
+            cake__group_on_status(group, peer, body);
+        break;
+    default:
+        break;
+    }
+}
+
+/* Handles and removes all complete records. Returns 0 or CAKE_EPARSE. */
+static int consume_records(inbound_t *inbound)
+{
+    cake__buf_t *bytes = &inbound->bytes;
+    size_t at = 0;
+    while (bytes->len - at >= LENGTH_BYTES) {
+        const size_t len = (size_t)cake__load_le(bytes->data + at, LENGTH_BYTES);
+        if (len > CAKE__GROUP_RECORD_MAX)
+            return CAKE_EPARSE;
+        if (len > bytes->len - at - LENGTH_BYTES)
+            break;
+        cake__reader_t record = cake__reader(bytes->data + at + LENGTH_BYTES, len);
+        const unsigned kind = cake__get_u8(&record);
+        const uint64_t group_id = cake__get_u64(&record);
+        if (record.err != 0)
+            return CAKE_EPARSE;
+        if (kind == CAKE__GROUP_HEARTBEAT)
+            inbound->peer = cake__group_on_heartbeat(inbound->groups, inbound->number, cake__group_get_rest(&record));
+        else if (inbound->peer != NULL && inbound->peer->is_up && inbound->peer->inbound == inbound->number)
+            dispatch_record(inbound->peer, kind, group_id, cake__group_get_rest(&record));
+        at += LENGTH_BYTES + len;
+    }
+    bytes->len -= at;
+    if (bytes->len == 0)
+        empty_buffer(bytes);
+    else if (at > 0)
+        memmove(bytes->data, bytes->data + at, bytes->len);
+    return 0;
+}
+
+void cake__group_streams_deliver_local(cake_groups_t *groups)
+{
+    cake__group_peer_t *self = groups->peers->self;
+    inbound_t inbound = {.groups = groups, .peer = self, .bytes = self->outbox};
+    cake__buf_init(&self->outbox, groups->alloc);
+    const int err = consume_records(&inbound);
+    CAKE_ASSERT(err == 0);
+    if (self->outbox.data == NULL)
+        self->outbox = inbound.bytes;
+    else
+        cake__buf_free(&inbound.bytes);
+}
+
+/* The kernel closes the connections of a process that dies, so most failures are noticed here and immediately. */
+static void end_inbound(void *arg, int err)
+{
+    inbound_t *inbound = arg;
+    if (inbound->peer != NULL && inbound->peer->inbound == inbound->number) {
+        inbound->peer->heard_ns = 0;
+        cake__group_peer_update(inbound->peer);
+    }
+    (void)cake_rpc_fail(inbound->call, err != 0 ? err : CAKE_ECLOSED, NULL);
+    cake__list_remove(&inbound->link);
+    cake__buf_free(&inbound->bytes);
+    cake__free(inbound->groups->alloc, inbound);
+}
+
+static void on_data(void *arg, cake_slice_t data)
+{
+    inbound_t *inbound = arg;
+    cake__group_peer_t *peer = inbound->peer;
+    inbound->groups->now_ns = cake__now_ns(inbound->groups->env);
+    if (peer != NULL && peer->heard_ns != 0 && peer->inbound == inbound->number)
+        peer->heard_ns = inbound->groups->now_ns; /* On a slow link, one record can delay many heartbeats. */
+    cake__put_bytes(&inbound->bytes, data.data, data.len);
+    cake_rpc_consume(inbound->call, data.len);
+    const int err = inbound->bytes.err != 0 ? inbound->bytes.err : consume_records(inbound);
+    if (err != 0)
+        end_inbound(inbound, err);
+}
+
+static void accept_stream(cake_rpc_call_t *call, void *arg)
+{
+    static const cake_stream_events_t events = {.on_data = on_data, .on_end = end_inbound};
+    cake_groups_t *groups = arg;
+    inbound_t *inbound = cake__malloc(groups->alloc, sizeof *inbound);
+    if (inbound == NULL) {
+        (void)cake_rpc_fail(call, CAKE_ENOMEM, NULL);
+        return;
+    }
+    *inbound = (inbound_t){
+        .groups = groups, .call = call, .number = ++groups->peers->inbound_count, .bytes.alloc = groups->alloc};
+    cake__list_init(&inbound->link);
+    cake__list_push_back(&groups->peers->inbounds, &inbound->link);
+    cake_rpc_stream(call, &events, inbound);
+}
+
+static void on_service_removed(void *groups)
+{
+    ((cake_groups_t *)groups)->pending--;
+}
+
+int cake__group_streams_start(cake_groups_t *groups)
+{
+    static const cake_rpc_method_t method = {"records", accept_stream, CAKE_RPC_STREAM};
+    const cake_rpc_service_t service = {CAKE__GROUPS, &method, 1, groups, on_service_removed};
+    const int err = cake_node_add_service(groups->node, &service);
+    groups->peers->has_service = err == 0;
+    groups->pending += err == 0;
+    return err;
+}
+
+void cake__group_streams_stop(cake_groups_t *groups)
+{
+    if (groups->peers->has_service)
+        (void)cake_node_remove_service(groups->node, CAKE__GROUPS);
+    CAKE_LIST_FOR_EACH_SAFE(link, &groups->peers->inbounds)
+    {
+        end_inbound(CAKE_CONTAINER_OF(link, inbound_t, link), CAKE_ECLOSED);
+    }
+    CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
+    {
+        if (peer->stream != NULL)
+            cake_call_cancel(peer->stream);
+    }
+}

@@ -1,0 +1,316 @@
+/* wal.c appends rows to the write-ahead log, and erases the rows that no group needs. */
+#include "group/replica.h"
+
+#define ROW_BYTES      (8u << 20) /* A row takes no further group once it has this size. */
+#define ERASE_ROWS     32u        /* One write erases at most this many rows, which limits its latency. */
+#define GROUP_BYTES    256u       /* This is an estimate for the size of a member record. */
+#define CHECK_BYTES    (1u << 20)
+#define COPY_BYTES     (1u << 20)  /* A longer log is shortened by a snapshot, if possible, instead of being copied. */
+#define COPY_BYTES_MAX (96u << 20) /* A longer log is never copied. */
+
+void cake__wal_renew_identity(cake_groups_t *groups, const char *cause)
+{
+    cake__wal_t *wal = groups->wal;
+    if (cause != NULL)
+        cake__log(groups->node->log, CAKE_LOG_WARN,
+                  "the write-ahead log of this node's groups %s, so its replicas do not vote; each group replaces its "
+                  "replica, or needs a rescue if it has lost its majority",
+                  cause);
+    wal->position.storage = cake__draw_u64(groups->env) | 1;
+    wal->identity_row = wal->position.row + (wal->state == CAKE__WAL_IDLE ? 1 : 2);
+}
+
+bool cake__wal_is_stalled(const cake_groups_t *groups)
+{
+    const cake__wal_t *wal = groups->wal;
+    return wal->state != CAKE__WAL_IDLE && wal->started_ns + CAKE__GROUP_STALL_MS * CAKE_NS_PER_MS <= groups->now_ns;
+}
+
+bool cake__wal_reserve_row(cake_groups_t *groups)
+{
+    cake__wal_t *wal = groups->wal;
+    if (wal->first_row > wal->row_count / 2) {
+        wal->row_count -= wal->first_row;
+        memmove(wal->rows, wal->rows + wal->first_row, wal->row_count * sizeof *wal->rows);
+        wal->first_row = 0;
+    }
+    cake__wal_row_t *rows = cake__grow(groups->alloc, wal->rows, wal->row_count, &wal->row_capacity, sizeof *rows);
+    if (rows != NULL)
+        wal->rows = rows;
+    return rows != NULL;
+}
+
+void cake__wal_offer(cake_group_t *group)
+{
+    const bool has_changes = group->replica != NULL && cake__raft_needs_write(&group->replica->raft);
+    if ((has_changes || group->is_member_dirty) && !cake__list_is_linked(&group->wal_link))
+        cake__list_push_back(&group->groups->wal->waiting, &group->wal_link);
+}
+
+/* ---- Compaction -------------------------------------------------------------------------------------------------- */
+
+static uint64_t live_bytes(const cake_group_t *group)
+{
+    const cake__raft_t *raft = group->replica == NULL ? NULL : &group->replica->raft;
+    return GROUP_BYTES + (raft == NULL ? 0 : cake__raft_log_bytes(&raft->log, raft->snapshot.index, raft->log.last));
+}
+
+static uint64_t oldest_pinned_row(const cake_group_t *group)
+{
+    const cake__raft_t *raft = group->replica == NULL ? NULL : &group->replica->raft;
+    const uint64_t row = group->member_row != 0 ? group->member_row : UINT64_MAX;
+    if (raft == NULL || raft->log.written == raft->snapshot.index)
+        return row;
+    return cake__min_u64(row, cake__raft_log_at(&raft->log, raft->snapshot.index + 1)->row);
+}
+
+static void unpin_group(cake_group_t *group)
+{
+    cake__group_replica_t *replica = cake__group_active(group);
+    if (live_bytes(group) > COPY_BYTES && replica != NULL && replica->applied > replica->raft.snapshot.index &&
+        !replica->is_snapshot_due)
+        replica->is_snapshot_due = true;
+    else if (live_bytes(group) <= COPY_BYTES_MAX && (replica == NULL || !replica->is_saving))
+        group->is_copy_due = group->is_member_dirty = true;
+    cake__group_touch(group);
+}
+
+/* Returns the first row of the newest `bytes` of the log. */
+static uint64_t first_row_within(const cake__wal_t *wal, uint64_t bytes)
+{
+    size_t at = wal->row_count - 1;
+    for (; at > wal->first_row && wal->rows[at].bytes < bytes; at--)
+        bytes -= wal->rows[at].bytes;
+    return wal->rows[at].number;
+}
+
+/* A busy group releases its rows by taking snapshots. An idle group would pin them forever, so it copies its records
+ * forward when the log has reached about three times the size of all live records. */
+static void update_pinned_row(cake_groups_t *groups)
+{
+    cake__wal_t *wal = groups->wal;
+    const uint64_t interval =
+        cake__min_u64(4 * cake__group_snapshot_threshold(groups), CHECK_BYTES) + groups->by_id.count * GROUP_BYTES;
+    uint64_t live = interval;
+    if (wal->unchecked_bytes < interval)
+        return;
+    CAKE__GROUPS_FOR_EACH(group, groups)
+    {
+        live += live_bytes(group);
+    }
+    const uint64_t horizon = first_row_within(wal, 3 * live);
+    wal->unchecked_bytes = 0;
+    wal->pinned_row = wal->position.row;
+    CAKE__GROUPS_FOR_EACH(group, groups)
+    {
+        const uint64_t row = oldest_pinned_row(group);
+        wal->pinned_row = cake__min_u64(wal->pinned_row, row);
+        if (row < horizon)
+            unpin_group(group);
+    }
+}
+
+static size_t count_erasable_rows(const cake__wal_t *wal)
+{
+    size_t count = 0;
+    while (count < ERASE_ROWS && wal->first_row + count < wal->row_count &&
+           wal->rows[wal->first_row + count].number < wal->pinned_row)
+        count++;
+    return count;
+}
+
+/* ---- Encoding ---------------------------------------------------------------------------------------------------- */
+
+static void encode_header(cake_groups_t *groups, cake__buf_t *out)
+{
+    const cake__wal_t *wal = groups->wal;
+    cake__put_u8(out, CAKE__GROUP_FORMAT);
+    cake__put_u16(out, groups->node->id);
+    cake__put_u64(out, cake__wal_cluster_hash(groups));
+    cake__put_u64(out, wal->position.storage);
+    cake__put_varint(out, groups->options.place);
+    cake__put_varint(out, cake__max_u64(wal->identity_row, wal->pinned_row));
+    CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
+    {
+        if (peer->shares_groups) {
+            cake__put_u16(out, peer->node_id);
+            cake__wal_position_encode(&peer->position, out);
+        }
+    }
+    cake__put_u16(out, 0);
+}
+
+static void encode_record_start(const cake_group_t *group, cake__wal_record_kind_t kind, cake__buf_t *out)
+{
+    cake__put_u8(out, (uint8_t)kind);
+    cake__put_u64(out, group->id);
+    cake__put_varint(out, group->replica == NULL ? 0 : group->replica->origin);
+}
+
+static void encode_member(const cake_group_t *group, cake__buf_t *out)
+{
+    const cake__group_replica_t *replica = group->replica;
+    encode_record_start(group, CAKE__WAL_MEMBER, out);
+    cake__put_string(out, cake__slice(group->descriptor, group->descriptor_len));
+    cake__put_varint(out, group->member);
+    if (replica == NULL)
+        return;
+    cake__put_u64(out, replica->storage);
+    cake__put_varint(out, replica->raft.hard.term);
+    cake__put_varint(out, replica->raft.hard.voted_for);
+    cake__put_varint(out, replica->raft.snapshot.index);
+}
+
+/* Encodes the entries that need writing and, if that succeeds, tells the core that the write has started. */
+static void encode_entries(cake__group_replica_t *replica, uint64_t row, cake__buf_t *out)
+{
+    const cake__raft_log_t *log = &replica->raft.log;
+    const uint64_t after = replica->group->is_copy_due ? replica->raft.snapshot.index : log->written;
+    const uint64_t until = log->written + cake__raft_log_fit(log, log->written, SIZE_MAX, ROW_BYTES);
+    if (until > after) {
+        encode_record_start(replica->group, CAKE__WAL_ENTRIES, out);
+        cake__put_varint(out, after);
+        cake__put_varint(out, cake__raft_log_term(log, after));
+        cake__put_varint(out, until - after);
+    }
+    for (uint64_t index = after + 1; index <= until; index++)
+        cake__raft_entry_encode(cake__raft_log_at(log, index), out);
+    if (out->err != 0)
+        return;
+    for (uint64_t index = after + 1; index <= until; index++)
+        cake__raft_log_at(log, index)->row = row;
+    (void)cake__raft_step(&replica->raft, (cake__raft_event_t){CAKE__RAFT_WRITE_STARTED, .index = until});
+}
+
+/* Returns false, and leaves the row unchanged, if there is no memory. */
+static bool add_group(cake__wal_t *wal, cake_group_t *group)
+{
+    cake__group_replica_t *replica = group->replica;
+    const size_t start = wal->row.len;
+    if (replica != NULL && memcmp(&replica->raft.hard, &replica->raft.written, sizeof replica->raft.hard) != 0)
+        group->is_member_dirty = true;
+    if (group->is_member_dirty)
+        encode_member(group, &wal->row);
+    if (replica != NULL)
+        encode_entries(replica, wal->position.row + 1, &wal->row);
+    if (wal->row.err != 0) {
+        wal->row.len = start;
+        wal->row.err = 0;
+        return false;
+    }
+    if (group->is_member_dirty)
+        group->member_row = wal->position.row + 1;
+    group->is_member_dirty = group->is_copy_due = false;
+    cake__list_remove(&group->wal_link);
+    cake__list_push_back(&wal->writing, &group->wal_link);
+    return true;
+}
+
+/* ---- Writing ----------------------------------------------------------------------------------------------------- */
+
+/* This function runs on the lane. */
+static void write_row(void *arg)
+{
+    cake__wal_t *wal = ((cake_groups_t *)arg)->wal;
+    const size_t len = wal->row.len;
+    uint8_t keys[ERASE_ROWS + 1][8];
+    cake_write_t writes[ERASE_ROWS + 1];
+    for (size_t i = 0; i < wal->erase_count; i++) {
+        cake__store_be(keys[i], wal->rows[wal->first_row + i].number, 8);
+        writes[i] = cake__group_row_write(CAKE__WAL, cake__slice(keys[i], 8), cake__slice(NULL, 0));
+    }
+    cake__store_be(keys[ERASE_ROWS], wal->position.row + 1, 8);
+    const cake_slice_t key = cake__slice(keys[ERASE_ROWS], 8);
+    cake__group_row_seal(key, &wal->row);
+    writes[wal->erase_count] = cake__group_row_write(CAKE__WAL, key, cake__buf_slice(&wal->row));
+
+    /* A backup changes the second meta, which lets a restored node recognize its copy. */
+    const cake_meta_write_t metas[] = {{cake__slice_str(CAKE__WAL), cake__slice_str("1")},
+                                       {cake__slice_str(CAKE_JOINED_META), cake__slice_str("\1")}};
+    const cake_batch_t batch = {
+        .writes = writes, .write_count = wal->erase_count + 1, .metas = metas, .meta_count = wal->has_metas ? 2 : 0};
+    wal->result = wal->row.err != 0 ? wal->row.err : wal->storage->ops->write(wal->storage, &batch);
+    wal->row.len = len;
+    wal->row.err = 0;
+}
+
+static void finish_row(cake_groups_t *groups)
+{
+    cake__wal_t *wal = groups->wal;
+    wal->state = CAKE__WAL_IDLE;
+    wal->rows[wal->row_count++] = (cake__wal_row_t){++wal->position.row, wal->row.len};
+    wal->unchecked_bytes += wal->row.len;
+    groups->stats.wal_writes++;
+    groups->stats.wal_bytes += wal->row.len;
+    for (size_t i = 0; i < wal->erase_count; i++)
+        groups->stats.wal_bytes -= wal->rows[wal->first_row++].bytes;
+    for (cake__list_t *link; (link = cake__list_pop_front(&wal->writing)) != NULL;) {
+        cake_group_t *group = CAKE_CONTAINER_OF(link, cake_group_t, wal_link);
+        if (group->replica != NULL)
+            (void)cake__replica_step(group->replica, (cake__raft_event_t){.kind = CAKE__RAFT_WRITE_FINISHED});
+        cake__group_touch(group);
+    }
+    update_pinned_row(groups);
+    cake__group_peer_update(groups->peers->self);
+    cake__groups_schedule_turn(groups);
+}
+
+static void on_row_written(void *arg)
+{
+    cake_groups_t *groups = arg;
+    cake__wal_t *wal = groups->wal;
+    groups->pending--;
+    if (wal->result != 0 && wal->failure == 0)
+        cake__log(groups->node->log, CAKE_LOG_ERROR,
+                  "cannot write the write-ahead log of the groups: %s; this node acknowledges no entries until a write "
+                  "succeeds",
+                  cake_strerror(wal->result));
+    wal->failure = wal->result;
+    if (wal->failure == 0) {
+        finish_row(groups);
+        return;
+    }
+    wal->state = CAKE__WAL_FAILED;
+    groups->stats.wal_failures++;
+}
+
+static void submit_row(cake_groups_t *groups)
+{
+    cake__wal_t *wal = groups->wal;
+    wal->state = CAKE__WAL_WRITING;
+    wal->work = (cake_work_t){.run = write_row, .done = on_row_written, .arg = groups};
+    groups->pending++;
+    groups->env->ops->lane_submit(wal->lane, &wal->work);
+}
+
+void cake__wal_retry(cake_groups_t *groups)
+{
+    if (groups->wal->state == CAKE__WAL_FAILED)
+        submit_row(groups);
+    else if (groups->wal->state == CAKE__WAL_IDLE)
+        cake__buf_free(&groups->wal->row);
+}
+
+void cake__wal_flush(cake_groups_t *groups)
+{
+    cake__wal_t *wal = groups->wal;
+    if (wal->state != CAKE__WAL_IDLE)
+        return;
+    wal->erase_count = count_erasable_rows(wal);
+    wal->has_metas = !cake__wal_has_identity(wal);
+    const bool is_needed = wal->erase_count > 0 || wal->has_metas;
+    if ((!is_needed && cake__list_is_empty(&wal->waiting)) || !cake__wal_reserve_row(groups))
+        return;
+    cake__buf_clear(&wal->row);
+    encode_header(groups, &wal->row);
+    if (wal->row.err != 0)
+        return;
+    CAKE_LIST_FOR_EACH_SAFE(link, &wal->waiting)
+    {
+        if (wal->row.len >= ROW_BYTES || !add_group(wal, CAKE_CONTAINER_OF(link, cake_group_t, wal_link)))
+            break;
+    }
+    wal->started_ns = groups->now_ns;
+    if (is_needed || !cake__list_is_empty(&wal->writing))
+        submit_row(groups);
+}

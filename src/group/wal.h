@@ -1,0 +1,88 @@
+/* wal.h: the write-ahead log that all groups of a node share. wal.c writes it, and recovery.c reads it at startup.
+ *
+ * Each write is one numbered row of a storage backend, and therefore one fsync:
+ *
+ *      row       format, node ID, hash of the cluster ID, storage ID, place, first required row,
+ *                (node ID, position) of each peer, 0, records, checksum
+ *      record    kind, group ID, origin, and then
+ *        MEMBER    descriptor, member ID, the member's storage ID, term, vote, index of the snapshot
+ *        ENTRIES   previous index, previous term, count, entries
+ *
+ * The origin identifies a replica, and is 0 in the member record of a node that has none. A group *pins* the rows from
+ * its latest member record, or from the first entry after its snapshot if that entry is older. Earlier rows are erased.
+ *
+ * The storage ID is a random number that stands for the promise to remember all votes and entries. A node that cannot
+ * keep this promise takes a new storage ID, and its existing replicas stop voting. */
+#ifndef CAKE_GROUP_WAL_H
+#define CAKE_GROUP_WAL_H
+
+#include "group/group.h"
+
+#define CAKE__WAL "group-wal" /* This names the keyspace of the rows and the meta that marks the storage backend. */
+
+typedef enum cake__wal_record_kind { CAKE__WAL_MEMBER, CAKE__WAL_ENTRIES } cake__wal_record_kind_t;
+
+typedef struct cake__wal_row {
+    uint64_t number;
+    uint64_t bytes;
+} cake__wal_row_t;
+
+typedef enum cake__wal_state {
+    CAKE__WAL_IDLE,
+    CAKE__WAL_WRITING,
+    CAKE__WAL_FAILED, /* The next tick writes the same row again. */
+} cake__wal_state_t;
+
+typedef struct cake__wal {
+    cake_storage_t *storage;
+    cake_lane_t *lane;
+    cake__wal_position_t position; /* position.row is the last durable row. */
+    uint64_t start_row;            /* This was the last row when the node started. */
+    uint64_t identity_row;         /* The storage ID vouches for the rows from this one on. */
+    cake__wal_row_t *rows;         /* The rows on disk are those from first_row up to row_count. */
+    size_t first_row;
+    size_t row_count;
+    size_t row_capacity;
+    uint64_t pinned_row;      /* No group needs a row before this one. */
+    uint64_t unchecked_bytes; /* This much has been written since pinned_row was computed. */
+    cake__list_t waiting;     /* These groups have something to write. */
+
+    /* The remaining members describe the current write. */
+    cake__wal_state_t state;
+    cake__list_t writing;
+    cake_work_t work;
+    cake__buf_t row;
+    size_t erase_count;
+    bool has_metas;
+    uint64_t started_ns;
+    int result;  /* The lane owns this member while it writes. */
+    int failure; /* This is the error of the previous attempt, or 0. */
+} cake__wal_t;
+
+/* A node must not use a storage ID that a crash could still undo. */
+static inline bool cake__wal_has_identity(const cake__wal_t *wal)
+{
+    return wal->position.row >= wal->identity_row;
+}
+
+static inline uint64_t cake__wal_cluster_hash(const cake_groups_t *groups)
+{
+    return cake__group_checksum(cake__slice_str(groups->node->cluster_id), 0);
+}
+
+/* wal.c */
+/* Includes the group in the next write, if it has anything to write. */
+void cake__wal_offer(cake_group_t *group);
+void cake__wal_flush(cake_groups_t *groups);
+void cake__wal_retry(cake_groups_t *groups);
+bool cake__wal_is_stalled(const cake_groups_t *groups);
+/* Takes a new storage ID. cause is for the log, and is NULL for a new disk. */
+void cake__wal_renew_identity(cake_groups_t *groups, const char *cause);
+/* Makes room for one more element of wal->rows. */
+bool cake__wal_reserve_row(cake_groups_t *groups);
+
+/* recovery.c */
+/* Rebuilds all replicas from the two storage backends. This function blocks. */
+int cake__groups_recover(cake_groups_t *groups);
+
+#endif

@@ -1,0 +1,152 @@
+#include "group/wire.h"
+
+#define XXH_INLINE_ALL
+#define XXH_NO_STDLIB
+#include <xxhash.h>
+
+uint64_t cake__group_checksum(cake_slice_t bytes, uint64_t seed)
+{
+    return XXH64(bytes.len == 0 ? "" : bytes.data, bytes.len, seed);
+}
+
+cake_slice_t cake__group_get_rest(cake__reader_t *reader)
+{
+    const cake_slice_t rest = cake__slice(reader->at, cake__reader_left(reader));
+    reader->at = reader->end;
+    return rest;
+}
+
+void cake__wal_position_encode(const cake__wal_position_t *position, cake__buf_t *out)
+{
+    cake__put_u64(out, position->storage);
+    cake__put_u64(out, position->run);
+    cake__put_u64(out, position->row);
+}
+
+cake__wal_position_t cake__wal_position_decode(cake__reader_t *reader)
+{
+    cake__wal_position_t position;
+    position.storage = cake__get_u64(reader);
+    position.run = cake__get_u64(reader);
+    position.row = cake__get_u64(reader);
+    return position;
+}
+
+void cake__group_descriptor_encode(const cake__group_descriptor_t *descriptor, cake__buf_t *out)
+{
+    cake__put_u8(out, CAKE__GROUP_FORMAT);
+    cake__put_u64(out, descriptor->id);
+    cake__put_string(out, descriptor->name);
+    cake__put_string(out, descriptor->kind);
+    cake__put_u8(out, descriptor->replicas);
+    cake__raft_config_encode(&descriptor->config, out);
+}
+
+bool cake__group_descriptor_decode(cake_slice_t bytes, cake__group_descriptor_t *out)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    const uint8_t format = cake__get_u8(&reader);
+    out->id = cake__get_u64(&reader);
+    out->name = cake__get_string(&reader, CAKE_GROUP_NAME_MAX);
+    out->kind = cake__get_string(&reader, CAKE_GROUP_NAME_MAX);
+    out->replicas = cake__get_u8(&reader);
+    cake__raft_config_decode(&reader, &out->config);
+    return cake__reader_done(&reader) && format == CAKE__GROUP_FORMAT && out->id != 0 && out->replicas > 0 &&
+           out->replicas <= CAKE_GROUP_REPLICAS_MAX && cake__is_name(out->name, CAKE_GROUP_NAME_MAX) &&
+           cake__is_name(out->kind, CAKE_GROUP_NAME_MAX);
+}
+
+void cake__group_heartbeat_encode(const cake__group_heartbeat_t *heartbeat, cake__buf_t *out)
+{
+    cake__put_u16(out, heartbeat->node_id);
+    cake__put_u32(out, heartbeat->process);
+    cake__put_u8(out, heartbeat->flags);
+    cake__put_u64(out, heartbeat->start_row);
+    cake__wal_position_encode(&heartbeat->own, out);
+    cake__wal_position_encode(&heartbeat->yours, out);
+    cake__put_u64(out, heartbeat->led_hash);
+    cake__put_u64(out, heartbeat->followed_hash);
+}
+
+bool cake__group_heartbeat_decode(cake_slice_t bytes, cake__group_heartbeat_t *out)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    out->node_id = cake__get_u16(&reader);
+    out->process = cake__get_u32(&reader);
+    out->flags = cake__get_u8(&reader);
+    out->start_row = cake__get_u64(&reader);
+    out->own = cake__wal_position_decode(&reader);
+    out->yours = cake__wal_position_decode(&reader);
+    out->led_hash = cake__get_u64(&reader);
+    out->followed_hash = cake__get_u64(&reader);
+    return reader.err == 0;
+}
+
+void cake__group_request_encode(const cake__group_request_t *request, cake__buf_t *out)
+{
+    cake__put_u8(out, (uint8_t)request->kind);
+    cake__put_u16(out, request->node_id);
+    cake__put_u64(out, request->run);
+    cake__put_varint(out, request->generation);
+    cake__put_varint(out, request->sequence);
+    cake__put_varint(out, request->previous_sequence);
+    cake__put_u64(out, request->previous_hash);
+    cake__put_bytes(out, request->items.data, request->items.len);
+}
+
+bool cake__group_request_decode(cake_slice_t bytes, cake__group_request_t *out)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    out->kind = (cake__group_request_kind_t)cake__get_u8(&reader);
+    out->node_id = cake__get_u16(&reader);
+    out->run = cake__get_u64(&reader);
+    out->generation = cake__get_varint(&reader);
+    out->sequence = cake__get_varint(&reader);
+    out->previous_sequence = cake__get_varint(&reader);
+    out->previous_hash = cake__get_u64(&reader);
+    out->items = cake__group_get_rest(&reader);
+    return reader.err == 0 && out->kind < CAKE__GROUP_REQUEST_KINDS &&
+           out->items.len <= CAKE_GROUP_DATA_MAX + 2 * CAKE__GROUP_BATCH_BYTES;
+}
+
+void cake__group_reply_encode(const cake__group_reply_t *reply, cake__buf_t *out)
+{
+    cake__put_u64(out, reply->run);
+    cake__put_varint(out, reply->sequence);
+    cake__put_varint(out, reply->generation);
+    cake__put_bytes(out, reply->results.data, reply->results.len);
+}
+
+bool cake__group_reply_decode(cake_slice_t bytes, cake__group_reply_t *out)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    out->run = cake__get_u64(&reader);
+    out->sequence = cake__get_varint(&reader);
+    out->generation = cake__get_varint(&reader);
+    out->results = cake__slice(reader.at, cake__reader_left(&reader));
+    while (reader.err == 0 && cake__reader_left(&reader) > 0) {
+        (void)cake__get_u32(&reader);
+        (void)cake__get_bytes(&reader, cake__get_u32(&reader));
+    }
+    return reader.err == 0;
+}
+
+void cake__group_status_encode(const cake__group_status_t *status, cake__buf_t *out)
+{
+    cake__put_u8(out, (uint8_t)status->standing);
+    cake__put_varint(out, status->member);
+    cake__put_varint(out, status->term);
+    cake__put_varint(out, status->stranger);
+    cake__put_u8(out, status->is_removed);
+}
+
+bool cake__group_status_decode(cake_slice_t bytes, cake__group_status_t *out)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    out->standing = (cake__group_standing_t)cake__get_u8(&reader);
+    out->member = cake__get_varint(&reader);
+    out->term = cake__get_varint(&reader);
+    out->stranger = cake__get_varint(&reader);
+    out->is_removed = cake__get_u8(&reader) != 0;
+    return reader.err == 0 && out->standing <= CAKE__GROUP_IS_LEADER;
+}

@@ -1,0 +1,124 @@
+/* wire.h: the records that nodes exchange, and the descriptor of a group.
+ *
+ * A stream between two nodes is a sequence of records:
+ *
+ *      u32 length of the rest | u8 kind | u64 group ID | body
+ *
+ * A receiver skips records of unknown kinds. The decoding functions return false if the bytes are malformed, and their
+ * results point into those bytes. */
+#ifndef CAKE_GROUP_WIRE_H
+#define CAKE_GROUP_WIRE_H
+
+#include <datacake/group.h>
+
+#include "raft/config.h"
+
+#define CAKE__GROUP_FORMAT      1u
+#define CAKE__GROUP_BATCH_BYTES (1u << 20) /* A request or a reply takes no further item once it has this size. */
+#define CAKE__GROUP_RECORD_MAX  (2 * (size_t)CAKE_GROUP_DATA_MAX)
+
+typedef enum cake__group_record_kind {
+    CAKE__GROUP_HEARTBEAT, /* The body is a cake__group_heartbeat_t, and the group ID is 0. */
+    CAKE__GROUP_RAFT,      /* The body is a cake__raft_message_t. */
+    CAKE__GROUP_REQUEST,   /* The body is a cake__group_request_t. */
+    CAKE__GROUP_REPLY,     /* The body is a cake__group_reply_t. */
+    CAKE__GROUP_LOCATE,    /* The sender asks for a STATUS record. The body is the sender's member ID, or 0. */
+    CAKE__GROUP_STATUS,    /* The body is a cake__group_status_t. */
+    CAKE__GROUP_INVITE,    /* The receiver starts a replica. The body is a member ID, a storage ID and a descriptor. */
+} cake__group_record_kind_t;
+
+/* A descriptor is fixed when its group is created. */
+typedef struct cake__group_descriptor {
+    uint64_t id;
+    cake_slice_t name;
+    cake_slice_t kind;
+    uint8_t replicas;
+    cake__raft_config_t config; /* These are the first members. */
+} cake__group_descriptor_t;
+
+/* This struct says how far one run of a node has written its write-ahead log. */
+typedef struct cake__wal_position {
+    uint64_t storage;
+    uint64_t run;
+    uint64_t row;
+} cake__wal_position_t;
+
+enum {
+    CAKE__GROUP_HEARS_YOU = 1, /* The sender has recently received bytes from the receiver. */
+    CAKE__GROUP_DRAINING = 2,  /* The sender wants to give up its replicas. */
+    CAKE__GROUP_UNFIT = 4,     /* The sender must not lead, because it is draining or closing, or its disk stalls. */
+};
+
+typedef struct cake__group_heartbeat {
+    uint16_t node_id;
+    uint32_t process; /* This number distinguishes two processes that claim the same node ID. */
+    uint8_t flags;
+    uint64_t start_row; /* This was the sender's last row when its run started. */
+    cake__wal_position_t own;
+    cake__wal_position_t yours; /* This is the latest position that the sender has seen of the receiver. */
+    uint64_t led_hash;          /* This hash covers the receiver's replicas that the sender leads. */
+    uint64_t followed_hash;     /* This hash covers the sender's replicas that follow the receiver. */
+} cake__group_heartbeat_t;
+
+typedef enum cake__group_request_kind {
+    CAKE__GROUP_SUBMIT,
+    CAKE__GROUP_QUERY,
+    CAKE__GROUP_TRANSFER,
+    CAKE__GROUP_REQUEST_KINDS
+} cake__group_request_kind_t;
+
+/* A request is a batch of calls from one node. machine.h explains the members that identify its session. */
+typedef struct cake__group_request {
+    cake__group_request_kind_t kind;
+    uint16_t node_id;
+    uint64_t run;
+    uint64_t generation;
+    uint64_t sequence;
+    uint64_t previous_sequence; /* This earlier request has returned results with the following hash. */
+    uint64_t previous_hash;
+    cake_slice_t items; /* Each item is a string with a varint length. */
+} cake__group_request_t;
+
+typedef struct cake__group_reply {
+    uint64_t run;
+    uint64_t sequence;
+    uint64_t generation; /* This is the generation of the node's session in the group. */
+    /* Each result is a 32-bit error code, a 32-bit length and the bytes. The items without a result have not run. */
+    cake_slice_t results;
+} cake__group_reply_t;
+
+typedef enum cake__group_standing {
+    CAKE__GROUP_IS_GONE, /* The sender has no replica that may vote. */
+    CAKE__GROUP_IS_UNFIT,
+    CAKE__GROUP_IS_FOLLOWER,
+    CAKE__GROUP_IS_TRANSFERRING,
+    CAKE__GROUP_IS_LEADER,
+} cake__group_standing_t;
+
+typedef struct cake__group_status {
+    cake__group_standing_t standing;
+    cake__raft_id_t member; /* This is the sender's latest member ID, or 0. */
+    uint64_t term;
+    cake__raft_id_t stranger; /* This member of the receiver is not in the sender's committed configuration. */
+    bool is_removed;          /* The stranger can never become a member again. */
+} cake__group_status_t;
+
+uint64_t cake__group_checksum(cake_slice_t bytes, uint64_t seed);
+/* Consumes and returns all remaining bytes. */
+cake_slice_t cake__group_get_rest(cake__reader_t *reader);
+
+void cake__wal_position_encode(const cake__wal_position_t *position, cake__buf_t *out);
+cake__wal_position_t cake__wal_position_decode(cake__reader_t *reader);
+void cake__group_descriptor_encode(const cake__group_descriptor_t *descriptor, cake__buf_t *out);
+bool cake__group_descriptor_decode(cake_slice_t bytes, cake__group_descriptor_t *out);
+void cake__group_heartbeat_encode(const cake__group_heartbeat_t *heartbeat, cake__buf_t *out);
+bool cake__group_heartbeat_decode(cake_slice_t bytes, cake__group_heartbeat_t *out);
+/* The items and the results come last, so the caller may append them afterward. */
+void cake__group_request_encode(const cake__group_request_t *request, cake__buf_t *out);
+bool cake__group_request_decode(cake_slice_t bytes, cake__group_request_t *out);
+void cake__group_reply_encode(const cake__group_reply_t *reply, cake__buf_t *out);
+bool cake__group_reply_decode(cake_slice_t bytes, cake__group_reply_t *out);
+void cake__group_status_encode(const cake__group_status_t *status, cake__buf_t *out);
+bool cake__group_status_decode(cake_slice_t bytes, cake__group_status_t *out);
+
+#endif
