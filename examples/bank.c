@@ -77,23 +77,24 @@ static void check(int err, const char *action)
     }
 }
 
-static cake_group_t *start_node(uint16_t id, const char *seed, cake_node_t **node, cake_registers_t **registers)
+static cake_group_t *start_node(uint16_t id, const char *seed, cake_node_t **node)
 {
     const cake_machine_t *machine = &bank_machine;
     cake_node_config_t config = {.size = sizeof config, .node_id = id, .listen_addr = "127.0.0.1:0"};
     cake_groups_options_t options = {.size = sizeof options, .machines = &machine, .machine_count = 1};
     const cake_group_options_t on_all_nodes = {.size = sizeof on_all_nodes, .min_replicas = NODES};
+    const cake_registers_options_t quick_start = {.size = sizeof quick_start, .patience_ms = 2000};
     cake_storage_t *storage;
     cake_groups_t *groups;
     cake_group_t *group;
+    options.timeout_ms = 60000;
     config.seeds = &seed;
     config.seed_count = seed != NULL;
     check(cake_node_start(&config, node), "start a node");
     check(cake_memory_open(&storage), "open a storage backend"); /* Use cake_sqlite_open to keep data on disk. */
     check(cake_memory_open(&options.wal), "open the write-ahead log");
     check(cake_memory_open(&options.snapshots), "open the snapshots");
-    check(cake_registers_open(*node, storage, NULL, registers), "open the registers");
-    options.registers = *registers;
+    check(cake_registers_open(*node, storage, &quick_start, &options.registers), "open the registers");
     check(cake_groups_open(*node, &options, &groups), "open the groups");
     check(cake_group_open(groups, "accounts", "bank", &on_all_nodes, &group), "open the group");
     return group;
@@ -106,16 +107,12 @@ static void on_transferred(int err, cake_slice_t result, void *arg)
 
 int main(void)
 {
-    const uint16_t ids[NODES] = {1, 2, 3};
     cake_node_t *nodes[NODES];
-    cake_registers_t *registers;
     cake_group_t *group; /* The program uses the group through node 3. */
     cake_doc_t *doc;
     void *expected;
     for (int i = 0; i < NODES; i++)
-        group = start_node(ids[i], i == 0 ? NULL : cake_node_address(nodes[0]), &nodes[i], &registers);
-    check(cake_node_wait_for(nodes[2], ids, NODES, 30000), "form the cluster");
-    check(cake_registers_change(registers, ids, NODES, NULL), "choose the acceptors");
+        group = start_node((uint16_t)(i + 1), i == 0 ? NULL : cake_node_address(nodes[0]), &nodes[i]);
     check(cake_group_transfer(group, 1), "make node 1 the leader");
     check(bank_create(NULL, NULL, &expected), "allocate memory");
 

@@ -75,7 +75,7 @@ extern "C" {
     X(EUNAUTHENTICATED, -23, "not authenticated")                                                                      \
     X(EVERSION, -24, "unsupported format or protocol version")                                                         \
     X(ENOTJOINED, -25, "this node has not joined its cluster yet; try again")                                          \
-    X(EUNCERTAIN, -26, "outcome unknown: the change may have been applied or may still be; read the register")
+    X(EUNCERTAIN, -26, "outcome unknown: the change may have been applied or may still be applied later")
 
 enum cake_err {
 #define CAKE_ERROR_ENUM(name, number, text) CAKE_##name = (number),

@@ -193,7 +193,7 @@ typedef struct cake_group_options {
 /* Stores the handle of the named group in *group, without contacting other nodes. If the group does not exist, its
  * first request creates it with the given kind. Pass NULL as kind to use only an existing group. options may be NULL.
  *
- * Returns 0, CAKE_EINVAL, CAKE_ENOMEM, CAKE_ECLOSED, or CAKE_ECONFLICT if this node knows the group with another kind. */
+ * Returns 0, CAKE_EINVAL, CAKE_ENOMEM, CAKE_ECLOSED, or CAKE_ECONFLICT if the group is known with another kind. */
 CAKE_API int cake_group_open(cake_groups_t *groups, const char *name, const char *kind,
                              const cake_group_options_t *options, cake_group_t **group);
 

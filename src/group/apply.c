@@ -166,7 +166,7 @@ static void start_load(cake__group_replica_t *replica)
 
 /* ---- Applying ---------------------------------------------------------------------------------------------------- */
 
-/* Runs the request now if job is NULL, or else adds a copy to the job, because the log may change while the job runs. */
+/* Runs the request now if job is NULL, or else adds a copy to the job, because the log may change meanwhile. */
 static int pass_request(cake__group_replica_t *replica, machine_job_t *job, const cake__group_request_t *request,
                         uint64_t time_ms)
 {

@@ -123,7 +123,7 @@ int cake_groups_drain(cake_groups_t *groups, bool is_draining)
     return cake__groups_run(groups, set_draining, &(group_inquiry_t){.groups = groups, .arg = &is_draining});
 }
 
-/* The log is copied first. A newer snapshot fits an older log, but a newer log may lack what an older snapshot needs. */
+/* The log is copied first. A newer snapshot fits an older log, but a newer log may not fit an older snapshot. */
 int cake_groups_backup(cake_groups_t *groups, const char *wal_dir, const char *snapshots_dir)
 {
     int err = groups == NULL || wal_dir == NULL || snapshots_dir == NULL ? CAKE_EINVAL
