@@ -76,6 +76,20 @@ uint64_t cake__raft_config_quorum_value(const cake__raft_config_t *config, const
     return best;
 }
 
+bool cake__raft_config_is_valid(const cake__raft_config_t *config)
+{
+    if (config->count > CAKE__RAFT_MEMBERS_MAX || config->old_voters == 0 || config->new_voters == 0 ||
+        cake__raft_config_voters(config) >> config->count != 0 || config->last_serial > SERIAL_MAX)
+        return false;
+    cake__raft_id_t previous = 0;
+    for (unsigned i = 0; i < config->count; i++) {
+        if (config->members[i].id <= previous)
+            return false;
+        previous = config->members[i].id;
+    }
+    return previous >> NODE_BITS <= config->last_serial;
+}
+
 void cake__raft_config_encode(const cake__raft_config_t *config, cake__buf_t *out)
 {
     cake__put_varint(out, config->last_serial);
@@ -96,14 +110,10 @@ void cake__raft_config_decode(cake__reader_t *reader, cake__raft_config_t *out)
     out->old_voters = cake__get_u8(reader);
     out->new_voters = cake__get_u8(reader);
     const unsigned count = cake__get_u8(reader);
-    bool is_valid = count <= CAKE__RAFT_MEMBERS_MAX && out->old_voters != 0 && out->new_voters != 0 &&
-                    cake__raft_config_voters(out) >> count == 0 && out->last_serial <= SERIAL_MAX;
-    for (cake__raft_id_t previous = 0; is_valid && out->count < count; out->count++) {
-        const cake__raft_id_t id = cake__get_varint(reader);
-        out->members[out->count] = (cake__raft_member_t){id, cake__get_u64(reader)};
-        is_valid = id > previous && id >> NODE_BITS <= out->last_serial;
-        previous = id;
+    for (; out->count < count && out->count < CAKE__RAFT_MEMBERS_MAX; out->count++) {
+        out->members[out->count].id = cake__get_varint(reader);
+        out->members[out->count].storage = cake__get_u64(reader);
     }
-    if (!is_valid)
+    if (out->count != count || !cake__raft_config_is_valid(out))
         reader->err = CAKE_EPARSE;
 }

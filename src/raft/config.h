@@ -72,6 +72,8 @@ bool cake__raft_config_is_quorum(const cake__raft_config_t *config, cake__raft_s
 /* Returns the greatest value that a quorum has reached. values[i] belongs to members[i]. */
 uint64_t cake__raft_config_quorum_value(const cake__raft_config_t *config, const uint64_t *values);
 
+/* Returns whether the IDs ascend up to last_serial, and both sets of voters are nonempty sets of members. */
+bool cake__raft_config_is_valid(const cake__raft_config_t *config);
 void cake__raft_config_encode(const cake__raft_config_t *config, cake__buf_t *out);
 /* Sets reader->err if the bytes are not a valid configuration. */
 void cake__raft_config_decode(cake__reader_t *reader, cake__raft_config_t *out);

@@ -60,9 +60,11 @@ static void cast_vote(cake__raft_t *raft, cake__raft_id_t candidate)
 
 void cake__raft_start_pre_vote(cake__raft_t *raft)
 {
+    /* A learner forgets its leader too, because it may have missed its promotion and a candidate may need its vote. */
+    if (raft->role != CAKE__RAFT_LEADER)
+        cake__raft_become_follower(raft, raft->hard.term, 0);
     if (!may_campaign(raft))
         return;
-    cake__raft_become_follower(raft, raft->hard.term, 0);
     raft->role = CAKE__RAFT_PRE_CANDIDATE;
     request_votes(raft, CAKE__RAFT_PRE_VOTE, raft->hard.term + 1);
 }

@@ -47,9 +47,7 @@ int cake__raft_on_append_entries(cake__raft_t *raft, const cake__raft_message_t 
     }
     const uint64_t match = request->index + request->entry_count;
     following->match = cake__max_u64(following->match, match);
-
-    /* Figure 2, step 5: entries after the match may still be those of a deposed leader. */
-    raft->commit = cake__max_u64(raft->commit, cake__min_u64(request->commit, following->match));
+    following->commit = cake__max_u64(following->commit, request->commit);
 
     /* New entries are acknowledged when they reach the disk, but a read does not have to wait for that. */
     following->is_reply_due |= match <= raft->log.stable || request->round > following->round;
@@ -60,6 +58,12 @@ int cake__raft_on_append_entries(cake__raft_t *raft, const cake__raft_message_t 
 void cake__raft_flush_follower(cake__raft_t *raft)
 {
     cake__raft_following_t *following = &raft->following;
+
+    /* Figure 2, step 5: entries after the match may still be those of a deposed leader. The commit index advances only
+     * here, where the term is on disk. Otherwise a snapshot could survive a crash that loses the term, and this member
+     * would follow an older leader whose log contradicts the snapshot. */
+    raft->commit = cake__max_u64(raft->commit, cake__min_u64(following->commit, following->match));
+
     const uint64_t match = cake__max_u64(following->match, raft->commit);
     const cake__raft_message_t reply = {.kind = CAKE__RAFT_APPEND_REPLY,
                                         .index = cake__min_u64(match, raft->log.stable),

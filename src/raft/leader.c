@@ -173,7 +173,7 @@ cake__raft_set_t cake__raft_lagging(const cake__raft_t *raft)
     for (unsigned i = 0; i < raft->config.count; i++) {
         const cake__raft_progress_t *progress = &raft->leading->progress[i];
         if (progress->match < raft->log.last || progress->commit < raft->commit ||
-            progress->round < raft->leading->round)
+            progress->round < raft->leading->round || cake__raft_config_is_joint(&raft->config))
             lagging |= cake__raft_bit(i);
     }
     return lagging & (cake__raft_set_t)~cake__raft_config_select(&raft->config, raft->self);
@@ -233,7 +233,7 @@ uint64_t cake__raft_confirmed_round(const cake__raft_t *raft)
 
 static int start_transfer(cake__raft_t *raft, cake__raft_id_t to)
 {
-    if (to != 0 && (to == raft->self || !cake__raft_config_is_voter(&raft->config, to)))
+    if (to != 0 && (to == raft->self || !(cake__raft_config_select(&raft->config, to) & raft->config.new_voters)))
         return CAKE_EINVAL;
     raft->leading->transferee = to;
     raft->leading->is_timeout_now_due = to != 0;

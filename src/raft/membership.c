@@ -75,11 +75,22 @@ static bool keeps_voters(const cake__raft_config_t *current, const cake__raft_co
     return __builtin_popcount(next->old_voters) == __builtin_popcount(current->new_voters);
 }
 
+/* A removed member may have erased its votes, so its ID must never return. */
+static bool reuses_ids(const cake__raft_config_t *current, const cake__raft_config_t *next)
+{
+    for (unsigned i = 0; i < next->count; i++) {
+        if (cake__raft_config_has_removed(current, next->members[i].id))
+            return true;
+    }
+    return next->last_serial < current->last_serial;
+}
+
 int cake__raft_reconfigure(cake__raft_t *raft, const cake__raft_config_t *config)
 {
     if (!cake__raft_may_reconfigure(raft))
         return CAKE_EBUSY;
-    if (config->new_voters == 0 || !keeps_voters(&raft->config, config))
+    if (!cake__raft_config_is_valid(config) || !keeps_voters(&raft->config, config) ||
+        reuses_ids(&raft->config, config))
         return CAKE_EINVAL;
     return append_config(raft, config);
 }
@@ -117,7 +128,7 @@ void cake__raft_continue_reconfiguration(cake__raft_t *raft)
 
 int cake__raft_rescue(cake__raft_t *raft, const cake__raft_config_t *config)
 {
-    if (config->count != 1 || config->old_voters != 1 || config->new_voters != 1)
+    if (config->count != 1 || !cake__raft_config_is_valid(config))
         return CAKE_EINVAL;
     if (raft->is_storing_chunk) /* The arriving snapshot would replace the log, and with it the new configuration. */
         return CAKE_EBUSY;

@@ -63,6 +63,18 @@ void cake__raft_message_encode(const cake__raft_message_t *message, cake__buf_t 
     }
 }
 
+/* Terms never decrease along a log, and never exceed the sender's term. Elections rely on both properties. */
+static bool has_ordered_terms(const cake__raft_message_t *message)
+{
+    uint64_t term = message->snapshot != NULL ? message->snapshot->term : message->log_term;
+    for (size_t i = 0; i < message->entry_count; i++) {
+        if (message->entries[i].term < term)
+            return false;
+        term = message->entries[i].term;
+    }
+    return term <= message->term;
+}
+
 void cake__raft_message_decode(cake__reader_t *reader, cake__raft_decoded_t *out)
 {
     cake__raft_message_t *message = &out->message;
@@ -81,4 +93,6 @@ void cake__raft_message_decode(cake__reader_t *reader, cake__raft_decoded_t *out
         message->snapshot = &out->snapshot;
         message->chunk_data = cake__get_string(reader, UINT32_MAX);
     }
+    if (!has_ordered_terms(message))
+        reader->err = CAKE_EPARSE;
 }

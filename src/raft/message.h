@@ -23,7 +23,7 @@ typedef enum cake__raft_message_kind {
 typedef struct cake__raft_snapshot {
     uint64_t index; /* The snapshot covers the log up to this index. The index 0 stands for the initial state. */
     uint64_t term;
-    uint64_t chunk_count;
+    uint64_t chunk_count;       /* Every snapshot except the initial state has at least one chunk. */
     cake__raft_config_t config; /* This configuration was in effect at the index. */
 } cake__raft_snapshot_t;
 

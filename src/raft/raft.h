@@ -33,7 +33,7 @@ typedef struct cake__raft_host {
     void (*send)(cake__raft_t *raft, const cake__raft_message_t *message);
     /* Starts storing the chunk of an INSTALL_SNAPSHOT message, or returns false. Chunks arrive in order, and chunk 0
      * starts a new snapshot. The host finishes with CHUNK_STORED or CHUNK_FAILED. After the last chunk, the host
-     * reports SNAPSHOT_STORED first. */
+     * reports SNAPSHOT_STORED first. After CHUNK_FAILED, the transfer starts over with chunk 0. */
     bool (*store_chunk)(cake__raft_t *raft, const cake__raft_message_t *message);
     uint64_t message_bytes; /* This limits the size of a message that has several entries. */
     uint64_t window_bytes;  /* A leader pauses when a follower has this many unacknowledged bytes. */
@@ -81,6 +81,7 @@ typedef struct cake__raft_leading {
 /* This struct holds what a follower knows about the leader of the current term. */
 typedef struct cake__raft_following {
     uint64_t match;          /* The log in memory matches the leader's log up to this index. */
+    uint64_t commit;         /* This is the leader's commit index. */
     uint64_t acknowledged;   /* This is the index in the last reply. */
     uint64_t round;          /* This is the latest read round that has arrived. */
     uint64_t snapshot_index; /* This is the index of the snapshot that is arriving. */
@@ -120,9 +121,10 @@ typedef enum cake__raft_event_kind {
     CAKE__RAFT_WRITE_FINISHED,
     /* The leader seems to have failed, so this member may support other candidates. A leader steps down. */
     CAKE__RAFT_LEADER_LOST,
-    /* The election timeout has passed, so a voter starts a pre-vote. */
+    /* The election timeout has passed, so a follower forgets its leader, and a voter starts a pre-vote. */
     CAKE__RAFT_ELECTION_TIMEOUT,
-    /* `snapshot` is durable. The host has either received it or taken it at a committed index. */
+    /* `snapshot` is durable. The host has either received it or taken it at a committed index. A leader restarts its
+     * snapshot transfers, so the host should postpone a new snapshot while a transfer makes progress. */
     CAKE__RAFT_SNAPSHOT_STORED,
     CAKE__RAFT_CHUNK_STORED,
     CAKE__RAFT_CHUNK_FAILED,
@@ -194,7 +196,8 @@ uint64_t cake__raft_config_at(const cake__raft_t *raft, uint64_t index, cake__ra
 
 /* The following functions require a leader. */
 
-/* Returns the followers that have not acknowledged all entries, the commit index and the latest read round. */
+/* Returns the followers that have not acknowledged all entries, the commit index and the latest read round. During
+ * joint consensus it returns all followers, so that the host retries until the leader has appended the next entry. */
 cake__raft_set_t cake__raft_lagging(const cake__raft_t *raft);
 bool cake__raft_may_reconfigure(const cake__raft_t *raft);
 cake__raft_barrier_t cake__raft_read_barrier(const cake__raft_t *raft);

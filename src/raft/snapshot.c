@@ -16,7 +16,8 @@ void cake__raft_on_install_snapshot(cake__raft_t *raft, const cake__raft_message
 
     /* A follower that has the last entry of the snapshot has all of its entries, and needs no chunks. */
     if (snapshot->index <= raft->commit || cake__raft_log_contains(&raft->log, snapshot->index, snapshot->term)) {
-        raft->commit = cake__max_u64(raft->commit, snapshot->index);
+        following->match = cake__max_u64(following->match, snapshot->index);
+        following->commit = cake__max_u64(following->commit, snapshot->index);
         following->is_reply_due = true;
         return;
     }
@@ -26,6 +27,10 @@ void cake__raft_on_install_snapshot(cake__raft_t *raft, const cake__raft_message
         following->snapshot_index = snapshot->index;
         following->chunk = 0;
     }
+
+    /* The term must reach the disk before the snapshot is complete, as cake__raft_flush_follower explains. */
+    if (request->chunk + 1 == snapshot->chunk_count && raft->stable.term < raft->hard.term)
+        return;
     if (request->chunk != following->chunk)
         request_chunk(raft);
     else if (request->chunk < snapshot->chunk_count)
@@ -37,6 +42,8 @@ void cake__raft_on_install_snapshot(cake__raft_t *raft, const cake__raft_message
 void cake__raft_finish_chunk(cake__raft_t *raft, bool is_stored)
 {
     raft->is_storing_chunk = false;
+    if (!is_stored) /* The earlier chunks may be lost too. The next retransmission restarts the transfer. */
+        raft->following.chunk = 0;
     if (!is_stored || raft->following.snapshot_index <= raft->commit)
         return;
     raft->following.chunk++;
