@@ -56,7 +56,7 @@ static inline size_t check_raft_messages(cake_slice_t bytes)
         CAKE_ASSERT(again.len == bytes.len - cake__reader_left(&reader));
         feed_message(&raft, &decoded.message);
     }
-    CAKE_ASSERT(cake__slice_equal(cake__buf_slice(&again), cake__slice(bytes.data, again.len)));
+    CAKE_ASSERT(again.data == NULL || (bytes.data != NULL && memcmp(again.data, bytes.data, again.len) == 0));
     cake__buf_free(&again);
     cake__raft_free(&raft);
     return count;

@@ -135,7 +135,8 @@ typedef enum cake__raft_event_kind {
 
     /* The leader appends `command` to its log. */
     CAKE__RAFT_PROPOSE,
-    /* The leader appends `config`, whose old voters must be the current voters. It leaves joint consensus by itself. */
+    /* The leader appends `config`, whose old voters must be the current voters. The leader
+     * leaves joint consensus automatically. */
     CAKE__RAFT_RECONFIGURE,
     /* A read has arrived. cake__raft_read_barrier then returns what the read has to wait for. */
     CAKE__RAFT_READ,

@@ -120,6 +120,8 @@ void check_node(unsigned name, bool was_leader)
     for (uint64_t index = log->base; index <= cluster.counts.committed; index++) {
         if (cake__raft_log_contains(log, index, cluster.history[index].entry_term))
             continue;
+        REQUIRE(cake__raft_log_term(log, log->last) <= cluster.history[cluster.counts.committed].entry_term,
+                "a log that lacks a committed entry is less up to date than the committed log");
         REQUIRE(index > raft->commit, "a committed entry never changes");
         REQUIRE(!is_leader(name) || raft->hard.term < cluster.history[index].commit_term,
                 "a leader has all entries that were committed in earlier terms");
