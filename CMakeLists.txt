@@ -124,7 +124,7 @@ cake_layer(resp ROOMS protocol commands clients scripts HEADERS redis
            USES base env hlc crdt rpc node storage store types register users
            LINKS cake::LUA cake::OPENSSL m TESTS_USE simenv)
 
-cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types paxos register resp simenv
+cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types paxos register group resp simenv
            LINKS cake::SQLITE)
 
 cake_libraries()

@@ -21,12 +21,16 @@ static const flag_t flags[] = {
     {"seed", "S", "Runs this one seed and prints a report of the run."},
     {"seeds", "N", "Runs N consecutive seeds. Default: 100."},
     {"from", "S", "Sets the first seed for --seeds. Default: 1."},
+    {"workload", "NAME",
+     "Selects what the clients test: store (documents, data types and registers) or groups (Raft groups). With groups, "
+     "the defaults are 30 seconds, the memory backend and no writes to the store. Default: store."},
     {"faults", "LIST",
      "Limits the faults that a seed may inject to a comma-separated list such as loss,crash. The words all and none "
      "are also accepted. Default: all."},
     {"nodes", "N", "Sets the initial number of nodes. Default: chosen by the seed."},
     {"seconds", "N", "Sets the length of each run in seconds of virtual time. Default: 60."},
     {"writes", "N", "Sets the number of puts and deletes in each run. Default: 500."},
+    {"steps", "N", "Sets the number of bursts of requests in each run of --workload groups. Default: 200."},
     {"storage", "KIND",
      "Selects the storage backend: memory or sqlite. SQLite runs on a simulated disk that can fail. Default: chosen by "
      "the seed (sqlite in one run of 16)."},
@@ -299,9 +303,13 @@ static void print_options(const cake_sim_options_t *options, uint64_t seed)
     char faults[512];
     cake_sim_faults_format(options->faults, faults, sizeof(faults));
     static const char *const storages[] = {"", " --storage memory", " --storage sqlite"};
-    printf("smaller: datacake sim --seed %llu --nodes %u --seconds %u --writes %u --faults %s%s%s\n",
-           (unsigned long long)seed, options->nodes, options->seconds, options->writes, faults,
-           storages[options->storage], options->no_registers ? " --no-registers" : "");
+    printf("smaller: datacake sim --seed %llu --nodes %u --seconds %u", (unsigned long long)seed, options->nodes,
+           options->seconds);
+    if (options->workload != NULL)
+        printf(" --workload %s --steps %u", options->workload->name, options->steps);
+    if (options->writes != 0)
+        printf(" --writes %u", options->writes);
+    printf(" --faults %s%s%s\n", faults, storages[options->storage], options->no_registers ? " --no-registers" : "");
 }
 
 static int draw(campaign_t *campaign, uint64_t seed)
@@ -426,19 +434,37 @@ static int run_members(const args_t *args, uint64_t from, uint64_t count)
 
 /* ---- flags ------------------------------------------------------------------------------------------------------- */
 
+static int read_workload(const args_t *args, cake_sim_options_t *options)
+{
+    const char *name = args_value(args, "workload", "store");
+    if (strcasecmp(name, "store") == 0)
+        return 0;
+    if (strcasecmp(name, "groups") != 0)
+        return fail(args, EXIT_USAGE, "--workload must be store or groups, not \"%s\"", name);
+    if (options->no_registers)
+        return fail(args, EXIT_USAGE, "--workload groups requires registers; remove --no-registers");
+    options->workload = cake_sim_group_workload();
+    if (options->seconds == 0)
+        options->seconds = 30;
+    if (options->storage == CAKE_SIM_STORAGE_DRAWN)
+        options->storage = CAKE_SIM_STORAGE_MEMORY;
+    return 0;
+}
+
 static int read_options(campaign_t *campaign)
 {
     const args_t *args = campaign->args;
     cake_sim_options_t *options = &campaign->options;
     const char *faults = args_value(args, "faults", NULL), *level = args_value(args, "log-level", NULL);
     const char *storage = args_value(args, "storage", NULL);
-    uint64_t nodes = 0, seconds = 0, writes = 0;
+    uint64_t nodes = 0, seconds = 0, writes = 0, steps = 0;
     if (args_number(args, "nodes", 1, 32, &nodes) != 0 || args_number(args, "seconds", 1, 1000000, &seconds) != 0 ||
-        args_number(args, "writes", 1, 100000000, &writes) != 0)
+        args_number(args, "writes", 1, 100000000, &writes) != 0 || args_number(args, "steps", 1, 1000000, &steps) != 0)
         return EXIT_USAGE;
     options->nodes = (uint32_t)nodes;
     options->seconds = (uint32_t)seconds;
     options->writes = (uint32_t)writes;
+    options->steps = (uint32_t)steps;
     if (faults != NULL && cake_sim_faults_parse(faults, &options->faults) != 0)
         return fail(args, EXIT_USAGE, "--faults contains an unknown fault type: \"%s\"", faults);
     if (storage != NULL && strcasecmp(storage, "memory") != 0 && strcasecmp(storage, "sqlite") != 0)
@@ -451,14 +477,14 @@ static int read_options(campaign_t *campaign)
     options->no_registers = args_has(args, "no-registers");
     if (options->no_registers)
         snprintf(campaign->flags_text, sizeof(campaign->flags_text), " --no-registers");
-    static const char *const replayed[] = {"faults", "nodes", "seconds", "writes", "storage"};
+    static const char *const replayed[] = {"workload", "faults", "nodes", "seconds", "writes", "steps", "storage"};
     for (size_t i = 0; i < sizeof(replayed) / sizeof(replayed[0]); i++) {
         const char *value = args_value(args, replayed[i], NULL);
         size_t len = strlen(campaign->flags_text);
         if (value != NULL)
             snprintf(campaign->flags_text + len, sizeof(campaign->flags_text) - len, " --%s %s", replayed[i], value);
     }
-    return 0;
+    return read_workload(args, options);
 }
 
 static int run(const args_t *args)

@@ -16,6 +16,7 @@
 
 #include <stdio.h>
 
+#include <datacake/group.h>
 #include <datacake/store.h>
 
 #ifdef __cplusplus
@@ -93,7 +94,7 @@ typedef struct cake_sim_options {
     const struct cake_sim_workload *workload; /* (none) code of yours that runs in the cluster */
     uint32_t steps;                           /* (200) of the workload's clients */
     cake_sim_storage_t storage;               /* (drawn: SQLite in one run of 16) unless the workload brings its own */
-    bool no_registers;                        /* nodes have none; with a workload they never have */
+    bool no_registers;                        /* nodes have none; a workload has them only with machines */
 } cake_sim_options_t;
 
 #define CAKE_SIM_OPTIONS_INIT CAKE_SIZED(cake_sim_options_t)
@@ -195,7 +196,17 @@ typedef struct cake_sim_workload {
     /* Your rule. Everything is mended, all nodes are up, their stores are equal, and the calls of steps have ended or
      * timed out. Calls that are made here have to succeed. */
     void (*check)(void *run, cake_sim_t *sim);
+
+    /* If there are state machines, each node opens registers and groups with these kinds on its simulated disk, before
+     * `start` runs. After a crash, the simulator calls release and destroy for the node's views and states. `check` is
+     * skipped if a lost disk has destroyed the majority of a group. Default: no groups. */
+    const cake_machine_t *const *machines;
+    /* This is the number of kinds, which is at most 64. */
+    size_t machine_count;
 } cake_sim_workload_t;
+
+/* Returns the built-in workload that tests Raft groups. `datacake sim --workload groups` runs it. */
+CAKE_API const cake_sim_workload_t *cake_sim_group_workload(void);
 
 /* Says that your rule is broken. The run ends as failed, with the first violation. */
 CAKE_API void cake_sim_fail(cake_sim_t *sim, const char *rule, const char *format, ...) CAKE_SIM_PRINTF(3, 4);
@@ -206,6 +217,8 @@ CAKE_API bool cake_sim_is_mended(const cake_sim_t *sim);      /* the faults are 
 CAKE_API uint32_t cake_sim_node_count(const cake_sim_t *sim); /* their ids are 1 to this */
 CAKE_API cake_node_t *cake_sim_node(const cake_sim_t *sim, uint16_t id);   /* NULL while it is not up */
 CAKE_API cake_store_t *cake_sim_store(const cake_sim_t *sim, uint16_t id); /* likewise */
+/* Returns the groups of a node from its `start` hook on, or NULL if the node is down or there are no machines. */
+CAKE_API cake_groups_t *cake_sim_groups(const cake_sim_t *sim, uint16_t id);
 /* A fault of your own: cuts all ways between this node and the others, or mends them. */
 CAKE_API void cake_sim_cut_off(cake_sim_t *sim, uint16_t id, bool is_cut);
 

@@ -16,6 +16,8 @@ void cake__backup_lane(cake__disk_t *disk, unsigned lane)
         disk->backup = cake__sim_alloc(sizeof *disk->backup);
         disk->backup->seen = cake__sim_alloc(cake__seen_bytes(trial));
         cake__votes_back_up(disk->votes);
+        cake__votes_back_up(disk->wal);
+        cake__votes_back_up(disk->snapshots);
     }
     int err = cake__memory_copy(disk->lanes[lane], &disk->backup->lanes[lane]);
     CAKE_ASSERT(err == 0);
@@ -43,6 +45,8 @@ void cake__backup_restore(cake__disk_t *disk)
     cake__backup_t *backup = disk->backup;
     cake__disk_lose(disk);
     cake__votes_restore(disk->votes);
+    cake__votes_restore(disk->wal);
+    cake__votes_restore(disk->snapshots);
     for (unsigned i = 0; i < disk->lane_count; i++) {
         cake_storage_t *empty = disk->lanes[i];
         disk->lanes[i] = backup->lanes[i];

@@ -7,6 +7,7 @@
  * Starting a node waits at gates, in an event of the scenario. Other events run meanwhile, but none of them crashes,
  * stops or pauses a host that is starting. */
 #include "node/node.h"
+#include "sim/groups.h"
 #include "sim/registers.h"
 #include "store/replicas/peers.h"
 #include "store/documents/release.h"
@@ -128,6 +129,8 @@ static int start_node(cake__trial_node_t *node, bool with_seeds)
         err = cake__redis_open(node);
     if (err == 0)
         err = cake__registers_open(node);
+    if (err == 0)
+        err = cake__trial_groups_open(node);
     return err == 0 ? cake__workload_started(node) : err;
 }
 

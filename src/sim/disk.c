@@ -442,6 +442,8 @@ void cake__disk_free(cake__disk_t *disk)
     cake__files_free(disk->files);
     cake__backup_free(disk);
     cake__votes_free(disk->votes);
+    cake__votes_free(disk->wal);
+    cake__votes_free(disk->snapshots);
     drop_lanes(disk);
     cake__free(&cake__libc_alloc, disk->seen);
     cake__free(&cake__libc_alloc, disk->rows);
@@ -470,6 +472,8 @@ void cake__disk_lose(cake__disk_t *disk)
     disk->is_empty = true;
     disk->generation++;
     cake__votes_lose(disk->votes);
+    cake__votes_lose(disk->wal);
+    cake__votes_lose(disk->snapshots);
     if (disk->files != NULL)
         cake__files_lose(disk->files);
 }

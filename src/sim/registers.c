@@ -322,10 +322,10 @@ void cake__histories_end(cake__trial_t *trial)
 void cake__registers_new(cake__trial_t *trial)
 {
     static const uint8_t shares[] = {0, 10, 30, 60};
-    if (trial->options.workload != NULL || trial->options.no_registers)
+    if (trial->groups == NULL && (trial->options.workload != NULL || trial->options.no_registers))
         return;
     struct cake__trial_registers *all = trial->registers = cake__sim_alloc(sizeof *all);
-    all->is_first_use_forming = below(trial, 6) == 0;
+    all->is_first_use_forming = below(trial, 6) == 0 && trial->groups == NULL;
     bool does_it_matter =
         all->is_first_use_forming || (trial->plan.kinds & (CAKE_SIM_DISK_LOSS | CAKE_SIM_FORGET)) != 0;
     all->patience_ms = !does_it_matter ? 60000 : trial->scenes != NULL ? 30000 : 9000;
@@ -335,7 +335,7 @@ void cake__registers_new(cake__trial_t *trial)
     all->keys = 1 + (uint32_t)below(trial, CAKE__KEYS_IN_USE);
     all->mean_ms = below(trial, 24) == 0 ? 100 : 1600;
     all->wishes_left = trial->options.seconds * 1000 / all->mean_ms;
-    all->order_ms = below(trial, 2) == 0 ? 0 : 2000 + 6 * all->mean_ms;
+    all->order_ms = below(trial, 2) == 0 || trial->groups != NULL ? 0 : 2000 + 6 * all->mean_ms;
     all->id_share = shares[below(trial, CAKE_COUNT_OF(shares))];
     all->ttl_share = shares[below(trial, CAKE_COUNT_OF(shares))];
     all->delete_share = shares[1 + below(trial, CAKE_COUNT_OF(shares) - 1)];
@@ -354,6 +354,8 @@ void cake__registers_start(cake__trial_t *trial)
     if (trial->registers == NULL)
         return;
     cake__acceptors_start(trial);
+    if (trial->groups != NULL) /* The groups are the only clients. */
+        return;
     cake__locks_start(trial);
     cake__world_at(trial->world, cake__world_now_ns(trial->world) + 1, on_client, trial);
 }

@@ -75,10 +75,11 @@ struct cake__trial_registers {
     cake__acceptors_t acceptors;
 };
 
-/* The storage of a node's registers. It shares the fate of the node's disk. */
+/* The storage of a node's registers, WAL or snapshots. It shares the fate of the node's disk. */
 typedef struct cake__votes {
     cake_storage_t base;
     cake__disk_t *disk;
+    const char *rows; /* The trace uses this name for the rows. */
     cake_storage_t *kept, *backup;
     cake__pending_t pending;
     bool is_open;

@@ -1,6 +1,6 @@
 /* After the chaos everything is mended. Then, each within a bound of virtual time, the replicas must become equal,
  * tombstones must go, and the nodes must stop and leave nothing. */
-#include "sim/sim.h"
+#include "sim/groups.h"
 #include "store/documents/agent.h"
 #include "store/documents/lease.h"
 
@@ -139,7 +139,7 @@ static void sum_up(cake__trial_t *trial)
 /* A lost acceptor is replaced only after its time, which in scenes is long. */
 static bool have_registers_last_round(cake__trial_t *trial)
 {
-    if (trial->registers == NULL)
+    if (trial->registers == NULL || trial->groups != NULL)
         return true;
     if (!await(trial, "acceptors", cake__are_acceptors_whole, 2 * CONVERGENCE_NS))
         return false;
@@ -153,7 +153,8 @@ static bool have_registers_last_round(cake__trial_t *trial)
 /* Deleted registers take half a minute to go: so not every run waits for that. */
 static bool have_registers_gone(cake__trial_t *trial)
 {
-    return trial->registers == NULL || cake__below(trial, CAKE__TRIAL_DRAW_REGISTERS, COLLECT_ONE_IN) != 0 ||
+    return trial->registers == NULL || trial->groups != NULL ||
+           cake__below(trial, CAKE__TRIAL_DRAW_REGISTERS, COLLECT_ONE_IN) != 0 ||
            await(trial, "acceptors", cake__are_registers_gone, 2 * CONVERGENCE_NS);
 }
 
@@ -200,15 +201,34 @@ void cake__use_connections(cake__trial_t *trial)
     cake__world_run_for(trial->world, CALM_NS);
 }
 
+static bool have_groups_recovered(cake__trial_t *trial)
+{
+    return trial->groups == NULL || await(trial, "groups", cake__are_groups_recovered, CONVERGENCE_NS);
+}
+
+/* Only the built-in workload knows how to leave out a lost group, and is known to send no further requests. */
+static bool have_checked_groups(cake__trial_t *trial)
+{
+    const bool is_built_in = cake__has_group_workload(trial);
+    if (!have_groups_recovered(trial))
+        return false;
+    if (trial->workload.check != NULL && (is_built_in || !cake__is_any_group_lost(trial)))
+        trial->workload.check(trial->run, trial);
+    return have_groups_recovered(trial) &&
+           (!is_built_in || await(trial, "idle", cake__are_groups_idle, CONVERGENCE_NS));
+}
+
 /* Runs a user's rule. It may make calls, and none of them may fail. */
 static bool has_checked_workload(cake__trial_t *trial)
 {
     const cake_sim_workload_t *workload = trial->options.workload;
-    if (workload == NULL || workload->check == NULL)
+    if (workload == NULL || (workload->check == NULL && trial->groups == NULL))
         return true;
     cake__use_connections(trial);
     if (!await(trial, "convergence", is_still, convergence_ns(trial)))
         return false;
+    if (trial->groups != NULL)
+        return have_checked_groups(trial);
     workload->check(trial->run, trial);
     return true;
 }
@@ -274,7 +294,7 @@ void cake__settle(cake__trial_t *trial)
     cake__note(trial, "all nodes restart");
     trial->is_over = false;
     keep_up(trial);
-    if (!await(trial, "restart", is_still, CONVERGENCE_NS))
+    if (!have_groups_recovered(trial) || !await(trial, "restart", is_still, CONVERGENCE_NS))
         return;
     cake__check_final(trial);
     if (has_last_round(trial)) {

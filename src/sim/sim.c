@@ -1,4 +1,5 @@
 /* One seed from beginning to end: the cluster forms, faults and clients run, all is mended, and the checks follow. */
+#include "sim/groups.h"
 #include "sim/scenes.h"
 #include "store/documents/keyspace.h"
 
@@ -38,7 +39,7 @@ static int fill_options(cake__trial_t *trial, const cake_sim_options_t *options)
     if (to->nodes > 32 || to->keys > CAKE__TRIAL_KEYS_MAX || to->keyspaces > CAKE__TRIAL_KEYSPACES_MAX ||
         to->writes > CAKE__TRIAL_OPS_MAX / 4 || to->storage > CAKE_SIM_STORAGE_SQLITE || to->seconds > 86400)
         return CAKE_EINVAL;
-    return 0;
+    return cake__groups_check_machines(&trial->workload);
 }
 
 /* ---- phases -------------------------------------------------------------------------------------------------------*/
@@ -111,6 +112,7 @@ static void run_phases(cake__trial_t *trial)
     cake__names_start(trial);
     cake__kinds_start(trial);
     cake__redis_start(trial);
+    cake__trial_groups_start(trial);
     cake__world_run_until(world, is_failed, trial, trial->chaos_ends_ns);
     heal(trial);
 }
@@ -164,6 +166,7 @@ static void free_trial(cake__trial_t *trial)
     cake__load_free(trial);
     cake__redis_free(trial);
     cake__registers_free(trial);
+    cake__trial_groups_free(trial);
     cake__scenes_free(trial);
     cake__free(&cake__libc_alloc, trial->floors);
     cake__free(&cake__libc_alloc, trial->deleted);
@@ -206,6 +209,7 @@ int cake__sim_run(uint64_t seed, const cake_sim_options_t *options, cake_sim_res
         cake__random_init(&trial->draws[i], cake__mix64(seed + 1) ^ cake__mix64(i + 1000));
     cake__plan_draw(trial);
     cake__scenes_draw(trial);
+    cake__trial_groups_plan(trial);
     result->nodes = trial->options.nodes;
     result->storage = trial->options.storage;
     cake__plan_print(trial, result->faults, sizeof result->faults);

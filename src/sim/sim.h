@@ -13,7 +13,7 @@
  *   settle.c     healing, and what must hold then        last.c       all levels, asked for once more
  *   failures.c   one failure alone                       members.c    the membership core alone, a thousand of it
  *   trace.c      what happened, as lines                 picture.c    what happened, drawn
- *   load.c       sustained load, memory and TTLs
+ *   load.c       sustained load, memory and TTLs         groups.h     Raft groups and their workload
  *   range.c      many seeds, determinism, shrinking      explore.c    every interleaving of small cases
  *
  *      trial --- world of sim/env --- host n --- environment while it is up
@@ -129,6 +129,7 @@ typedef struct cake__disk {
     uint64_t batches[CAKE__TRIAL_LANES_MAX]; /* that were written */
     struct cake__backup *backup;             /* or NULL */
     struct cake__votes *votes;               /* the storage of registers; or NULL */
+    struct cake__votes *wal, *snapshots;     /* These are the storages of groups, or NULL. */
 } cake__disk_t;
 
 void cake__pending_keep(cake__pending_t *pending, const cake_batch_t *batch);
@@ -196,6 +197,7 @@ struct cake__trial_node {
     cake_node_t *node;
     cake_store_t *store;
     struct cake_registers *registers;
+    struct cake__group_host *group_host;
     cake_watch_t *watch;
     cake__disk_t disk;
     cake_hlc_t now_floor;               /* the greatest stamp that its application took, below the bound on disk */
@@ -499,6 +501,7 @@ typedef enum cake__trial_draw {
     CAKE__TRIAL_DRAW_LOCKS,
     CAKE__TRIAL_DRAW_WIPES,
     CAKE__TRIAL_DRAW_LOAD,
+    CAKE__TRIAL_DRAW_GROUPS,
     CAKE__TRIAL_DRAW_COUNT
 } cake__trial_draw_t;
 
@@ -546,6 +549,7 @@ struct cake_sim {
     struct cake__redis *redis;               /* NULL: none */
     struct cake__load *load;                 /* NULL: none */
     struct cake__trial_registers *registers; /* NULL: none */
+    struct cake__trial_groups *groups;       /* NULL: none */
     cake_hlc_t told;                         /* the stamp in the last answer to any client */
     uint32_t writes_left;
     void *run; /* of the workload */

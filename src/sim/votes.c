@@ -1,5 +1,7 @@
 /* The storages of registers: one in memory for each disk, which fails, fills, is lost and is restored with that disk.
- * As there (disk.c), a batch that was refused may turn up at the next start, unless a later one was written. */
+ * As there (disk.c), a batch that was refused may turn up at the next start, unless a later one was written.
+ * The WAL and the snapshots of groups use two more storages of this type. */
+#include "sim/groups.h"
 #include "sim/registers.h"
 #include "storage/copy.h"
 
@@ -42,7 +44,9 @@ static int votes_write(cake_storage_t *storage, const cake_batch_t *batch)
     cake__trial_t *trial = votes->disk->trial;
     CAKE_ASSERT(votes->is_open);
     cake__acceptors_see(votes->disk->node);
-    for (size_t i = 0; i < batch->write_count; i++)
+    if (votes == votes->disk->wal)
+        cake__trial_groups_visit(votes->disk->node);
+    for (size_t i = 0; votes == votes->disk->votes && i < batch->write_count; i++)
         check_lease(trial, batch->writes[i].value);
     if (votes->disk->is_full)
         return CAKE_ENOSPC;
@@ -51,7 +55,7 @@ static int votes_write(cake_storage_t *storage, const cake_batch_t *batch)
         return votes->kept->ops->write(votes->kept, batch);
     }
     bool is_ambiguous = cake__chance(trial, CAKE__TRIAL_DRAW_REGISTERS, trial->plan.ambiguous_share);
-    cake__note_of(votes->disk->node, CAKE__MARK_EVENT, "a write of %zu registers fails%s", batch->write_count,
+    cake__note_of(votes->disk->node, CAKE__MARK_EVENT, "a write of %zu %s fails%s", batch->write_count, votes->rows,
                   is_ambiguous ? ", but may still be applied" : "");
     if (is_ambiguous)
         cake__pending_keep(&votes->pending, batch);
@@ -109,7 +113,7 @@ static void votes_close(cake_storage_t *storage)
     votes_of(storage)->is_open = false;
 }
 
-/* Only what registers call. */
+/* Only what registers and groups call. */
 static const cake_storage_ops_t votes_ops = {
     .version = CAKE_STORAGE_VERSION,
     .flags = CAKE_STORAGE_CONCURRENT_READS,
@@ -124,13 +128,23 @@ static const cake_storage_ops_t votes_ops = {
 
 /* ---- life ---------------------------------------------------------------------------------------------------------*/
 
+static cake__votes_t *new_storage(cake__disk_t *disk, const char *rows)
+{
+    cake__votes_t *votes = cake__sim_alloc(sizeof *votes);
+    *votes = (cake__votes_t){.base.ops = &votes_ops, .disk = disk, .rows = rows};
+    cake__votes_lose(votes);
+    return votes;
+}
+
 void cake__votes_new(cake__disk_t *disk)
 {
     if (disk->trial->registers == NULL)
         return;
-    disk->votes = cake__sim_alloc(sizeof *disk->votes);
-    *disk->votes = (cake__votes_t){.base.ops = &votes_ops, .disk = disk};
-    cake__votes_lose(disk->votes);
+    disk->votes = new_storage(disk, "registers");
+    if (disk->trial->groups == NULL)
+        return;
+    disk->wal = new_storage(disk, "WAL rows");
+    disk->snapshots = new_storage(disk, "snapshot rows");
 }
 
 void cake__votes_open(cake__votes_t *votes)
@@ -138,8 +152,8 @@ void cake__votes_open(cake__votes_t *votes)
     CAKE_ASSERT(!votes->is_open);
     votes->is_open = true;
     if (votes->pending.block != NULL && cake__register_below(votes->disk->trial, 2) == 0) {
-        cake__note_of(votes->disk->node, CAKE__MARK_EVENT, "%zu registers of a failed write are applied after all",
-                      votes->pending.batch.write_count);
+        cake__note_of(votes->disk->node, CAKE__MARK_EVENT, "%zu %s of a failed write are applied after all",
+                      votes->pending.batch.write_count, votes->rows);
         int err = votes->kept->ops->write(votes->kept, &votes->pending.batch);
         CAKE_ASSERT(err == 0);
     }

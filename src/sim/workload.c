@@ -1,6 +1,6 @@
 /* Runs the hooks of a user's workload: as nodes start and end, for the steps of clients, and for the rule at the
  * end. */
-#include "sim/sim.h"
+#include "sim/groups.h"
 
 #include <stdio.h>
 
@@ -94,6 +94,7 @@ void cake__workload_gone(cake__trial_node_t *node)
 {
     cake__trial_t *trial = node->trial;
     const cake_sim_workload_t *workload = trial->options.workload;
+    cake__trial_groups_gone(node);
     if (node->has_workload && workload->gone != NULL)
         workload->gone(trial->run, trial, node->id);
     node->has_workload = node->is_stepping = false;
