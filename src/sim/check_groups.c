@@ -86,7 +86,8 @@ static void on_replica(const cake_group_state_t *state, void *arg)
     *previous = *state;
     previous->name = previous->kind = previous->why = NULL;
     group->holders |= node_bit(node->id);
-    group->commit_index = cake__max_u64(group->commit_index, state->commit_index);
+    if (state->term >= group->rescued_term)
+        group->commit_index = cake__max_u64(group->commit_index, state->commit_index);
     group->essential_nodes |= __builtin_popcountll(voters) <= 2 ? voters : 0;
     if (state->leader != 0)
         check_leader(node->trial, group, state);
@@ -123,7 +124,8 @@ bool cake__is_group_lost(const cake__trial_t *trial, const cake__observed_group_
     }
     if (has_reported)
         lost &= group->essential_nodes;
-    return cake__may_groups_form_twice(trial) || (lost != 0 && find_leader(trial, group) == NULL);
+    return cake__may_groups_form_twice(trial) ||
+           (lost != 0 && group->rescued_term == 0 && find_leader(trial, group) == NULL);
 }
 
 bool cake__is_any_group_lost(const cake__trial_t *trial)

@@ -32,6 +32,9 @@ typedef struct chain_group {
     const char *kind;
     cake_group_options_t options;
     uint64_t snapshot_blocks;
+    cake__observed_group_t *observed;
+    bool is_rescued; /* A rescue may lose commands, so the history is no longer checked. */
+    cake_group_t *handles[CAKE__TRIAL_NODES_MAX];
     uint64_t *hashes; /* hashes[i] is the hash after the command at position i + 1. */
     size_t count;
     size_t capacity;
@@ -85,7 +88,7 @@ static uint64_t draw_below(const chain_run_t *run, uint64_t bound)
 /* Reports a violation unless `holds` is true. The message consists of the subject, its number and the problem. */
 static bool require(const chain_group_t *group, bool holds, const char *subject, uint64_t number, const char *problem)
 {
-    if (!holds && !cake__may_groups_form_twice(group->run->trial))
+    if (!holds && !group->is_rescued && !cake__may_groups_form_twice(group->run->trial))
         cake__violation(group->run->trial, "history", "%s %" PRIu64 " of group %s %s", subject, number, group->name,
                         problem);
     return holds;
@@ -255,8 +258,8 @@ static bool is_error_explained(const chain_request_t *request, int err)
     const cake__trial_t *trial = request->node->trial;
     if (cake__may_groups_form_twice(trial))
         return true;
-    if (request->must_succeed)
-        return false;
+    if (request->must_succeed) /* A rescue may have lost the node's session. */
+        return request->group->is_rescued && err == CAKE_EUNCERTAIN;
     return err == CAKE_ENOTENOUGHNODES || (err == CAKE_EUNCERTAIN && !request->is_query) ||
            (err == CAKE_ECLOSED && request->node->state != CAKE__IS_UP) ||
            (err == CAKE_ENOMEM && (trial->plan.kinds & CAKE_SIM_ALLOC) != 0);
@@ -306,13 +309,26 @@ static void on_result(int err, cake_slice_t result, void *arg)
     cake__trial_node_t *next = trial->nodes[draw_below(group->run, trial->node_count)];
     if (next == request->node)
         send_any_request(group, next);
-    else if (trial->is_chaotic && next->state == CAKE__IS_UP)
+    else if (trial->is_chaotic && next->state == CAKE__IS_UP && group->handles[next->id - 1] != NULL)
         send_request(group, next, true);
+}
+
+/* Opening waits for the node's event loop, so the loop of another node can use only a handle that is already open. */
+static int open_handle(chain_group_t *group, const cake__trial_node_t *node, cake_group_t **out)
+{
+    cake_group_t **handle = &group->handles[node->id - 1];
+    const int err = *handle != NULL
+                        ? 0
+                        : cake_group_open(node->group_host->groups, group->name, group->kind, &group->options, handle);
+    *out = *handle;
+    return err;
 }
 
 static void send_request(chain_group_t *group, cake__trial_node_t *node, bool is_query)
 {
     chain_run_t *run = group->run;
+    cake_group_t *handle;
+    int err = open_handle(group, node, &handle);
     chain_request_t *request = cake__sim_alloc(sizeof *request);
     const uint64_t number = run->request_count;
     const size_t len = sizeof number + draw_below(run, run->padding_max);
@@ -331,8 +347,6 @@ static void send_request(chain_group_t *group, cake__trial_node_t *node, bool is
     run->pending++;
     cake__note_of(node, CAKE__MARK_NONE, "request %" PRIu64 " to group %s is a %s", number, group->name,
                   is_query ? "query" : "command");
-    cake_group_t *handle = NULL;
-    int err = cake_group_open(node->group_host->groups, group->name, group->kind, &group->options, &handle);
     if (err == 0)
         err = (is_query ? cake_group_query_async : cake_group_submit_async)(handle, run->command, len, on_result,
                                                                             request);
@@ -354,7 +368,8 @@ static void draw_group(chain_run_t *run, size_t index)
         1 + (uint32_t)draw_below(run, cake__min_u64(group->options.replicas, trial->options.nodes));
     if (index == 0 && draw_below(run, run->padding_max > BLOCK_WORDS ? 2 : 12) == 0)
         group->snapshot_blocks = 250 + draw_below(run, 300);
-    cake__observed_group(trial, group->name)->replicas = group->options.replicas;
+    group->observed = cake__observed_group(trial, group->name);
+    group->observed->replicas = group->options.replicas;
     cake__note(trial, "group %s has the kind %s, %u replicas and %" PRIu64 " blocks per snapshot", group->name,
                group->kind, (unsigned)group->options.replicas, group->snapshot_blocks);
 }
@@ -394,7 +409,9 @@ static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t
 
 static void abandon_requests(void *arg, cake_sim_t *sim, uint16_t node_id)
 {
-    const chain_run_t *run = arg;
+    chain_run_t *run = arg;
+    for (size_t i = 0; i < run->group_count; i++)
+        run->groups[i].handles[node_id - 1] = NULL;
     for (size_t i = 0; i < run->request_count; i++) {
         chain_request_t *request = run->requests[i];
         if (request->node->id != node_id || request->outcome != CHAIN_PENDING)
@@ -410,16 +427,56 @@ static bool is_round_over(void *arg)
     return run->pending == 0 || cake__has_failed(run->trial);
 }
 
+/* Rescues the replica with the longest log. Returns false if no replica is left. */
+static bool rescue_group(chain_group_t *group)
+{
+    cake__trial_t *trial = group->run->trial;
+    cake__observed_group_t *observed = group->observed;
+    cake__trial_node_t *best = NULL;
+    cake_group_t *handle;
+    for (uint32_t i = 0; i < trial->node_count; i++) {
+        if ((observed->holders >> i & 1) != 0 &&
+            (best == NULL || observed->states[i].last_index > observed->states[best->id - 1].last_index))
+            best = trial->nodes[i];
+    }
+    if (best == NULL || cake__may_groups_form_twice(trial) || open_handle(group, best, &handle) != 0)
+        return false;
+    const int err = cake_group_rescue(handle);
+    cake__note_of(best, CAKE__MARK_EVENT, "rescues group %s: %s", group->name, err == 0 ? "ok" : cake_err_name(err));
+    if (err != 0) /* After CAKE_ECONFLICT, the group still has its majority and must serve requests. */
+        return err == CAKE_ECONFLICT;
+    group->is_rescued = true;
+    trial->result->rescues++;
+    cake__observe_groups(best);
+    observed->rescued_term = observed->states[best->id - 1].term;
+    observed->commit_index = 0;
+    return true;
+}
+
+/* The transfer races with the requests of the final round. Its target may not be a voter. */
+static void transfer_leadership(chain_group_t *group)
+{
+    cake__trial_t *trial = group->run->trial;
+    cake_group_t *handle = group->handles[draw_below(group->run, trial->node_count)];
+    const uint16_t target = (uint16_t)draw_below(group->run, trial->node_count + 1);
+    const int err = cake_group_transfer(handle, target);
+    if (err != 0 && err != CAKE_EUNAVAILABLE)
+        cake__violation(trial, "answers", "the transfer of group %s to node %u failed with %s", group->name, target,
+                        cake_err_name(err));
+}
+
 static void run_final_round(void *arg, cake_sim_t *sim)
 {
     chain_run_t *run = arg;
     for (chain_group_t *group = run->groups; group < run->groups + run->group_count; group++) {
-        if (cake__is_group_lost(sim, cake__observed_group(sim, group->name)))
+        if (cake__is_group_lost(sim, group->observed) && !rescue_group(group))
             continue;
         for (uint32_t i = 0; i < sim->node_count; i++) {
             send_request(group, sim->nodes[i], true);
             send_request(group, sim->nodes[i], false);
         }
+        if (draw_below(run, 4) == 0)
+            transfer_leadership(group);
     }
     (void)cake__world_run_until(sim->world, is_round_over, run, cake__world_now_ns(sim->world) + FINAL_ROUND_NS);
     for (size_t i = 0; i < run->request_count; i++)

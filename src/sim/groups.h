@@ -18,6 +18,7 @@ typedef struct cake__observed_group {
     uint64_t commit_index;    /* This is the greatest commit index that any replica has reported. */
     uint64_t essential_nodes; /* Each of these nodes was at some time one of at most two voters. */
     uint32_t replicas;        /* The group must reach this many voters. The value is 0 if it is unknown. */
+    uint64_t rescued_term;    /* A rescue started this term, and discarded earlier commits. It is 0 if none ran. */
     uint64_t holders;         /* These nodes had a replica in their latest report, which is in `states`. */
     cake_group_state_t states[CAKE__TRIAL_NODES_MAX];
 } cake__observed_group_t;
