@@ -7,6 +7,7 @@
  * A command enters the history between its call and its result, so the history is a linearization of the commands. A
  * query must return a state of the history that is at least as new as every result that preceded its call. These rules
  * check linearizability in constant time per request. */
+#include "group/wire.h"
 #include "sim/groups.h"
 
 #include <inttypes.h>
@@ -16,6 +17,7 @@
 #define BLOCK_WORDS    512u /* Commands and snapshots are padded with blocks of this many 64-bit words. */
 #define COMMAND_BYTES  (96u << 10)
 #define WAL_BYTES_MAX  (8u << 20)
+#define RECOVERY_NS    (15 * CAKE__SECOND_NS) /* Requests may still fail for this long after the faults. */
 #define FINAL_ROUND_NS (15 * CAKE__SECOND_NS)
 
 typedef struct chain_run chain_run_t;
@@ -75,6 +77,7 @@ struct chain_run {
     size_t request_count;
     size_t request_capacity;
     size_t pending;
+    size_t failures;
     uint64_t query_percent;
     uint64_t padding_max;
     uint8_t command[COMMAND_BYTES];
@@ -140,7 +143,7 @@ static chain_request_t *find_request(const chain_group_t *group, cake_slice_t by
         memcpy(&number, bytes.data, sizeof number);
     chain_request_t *request = number < group->run->request_count ? group->run->requests[number] : NULL;
     const bool is_intact = request != NULL && request->group == group && request->is_query == is_query &&
-                           request->checksum == cake__hash_bytes(bytes.data, bytes.len);
+                           request->checksum == cake__group_checksum(bytes, 0);
     return require(group, is_intact, "request", number, "was not sent by any client") ? request : NULL;
 }
 
@@ -240,6 +243,12 @@ static const cake_machine_t kinds[] = {
 
 /* ---- Clients ----------------------------------------------------------------------------------------------------- */
 
+static bool must_succeed(const cake__trial_t *trial)
+{
+    return trial->plan.kinds == 0 ||
+           (!trial->is_chaotic && cake__world_now_ns(trial->world) >= trial->calm_since_ns + RECOVERY_NS);
+}
+
 static void check_result(const chain_request_t *request, cake_slice_t bytes)
 {
     chain_group_t *group = request->group;
@@ -272,6 +281,7 @@ static void finish_request(chain_request_t *request, chain_outcome_t outcome)
     require_of(request, outcome != CHAIN_REJECTED || request->position == 0, "was applied, but got a definite error");
     request->outcome = outcome;
     request->group->run->pending--;
+    request->group->run->failures += outcome != CHAIN_SUCCEEDED;
     if (request->is_query) {
         totals->reads += outcome == CHAIN_SUCCEEDED;
         return;
@@ -337,10 +347,10 @@ static void send_request(chain_group_t *group, cake__trial_node_t *node, bool is
                                  .node = node,
                                  .starts = node->starts,
                                  .number = number,
-                                 .checksum = cake__hash_bytes(run->command, len),
+                                 .checksum = cake__group_checksum(cake__slice(run->command, len), 0),
                                  .floor = group->returned,
                                  .is_query = is_query,
-                                 .must_succeed = !run->trial->is_chaotic || run->trial->plan.kinds == 0};
+                                 .must_succeed = must_succeed(run->trial)};
     run->requests = cake__grow(&cake__libc_alloc, run->requests, number, &run->request_capacity, sizeof(void *));
     CAKE_ASSERT(run->requests != NULL);
     run->requests[run->request_count++] = request;
@@ -459,15 +469,17 @@ static void transfer_leadership(chain_group_t *group)
     cake__trial_t *trial = group->run->trial;
     cake_group_t *handle = group->handles[draw_below(group->run, trial->node_count)];
     const uint16_t target = (uint16_t)draw_below(group->run, trial->node_count + 1);
+    const bool is_required = must_succeed(trial);
     const int err = cake_group_transfer(handle, target);
-    if (err != 0 && err != CAKE_EUNAVAILABLE)
+    if (is_required && err != 0 && err != CAKE_EUNAVAILABLE)
         cake__violation(trial, "answers", "the transfer of group %s to node %u failed with %s", group->name, target,
                         cake_err_name(err));
 }
 
-static void run_final_round(void *arg, cake_sim_t *sim)
+static void run_final_round(chain_run_t *run)
 {
-    chain_run_t *run = arg;
+    cake__trial_t *sim = run->trial;
+    run->failures = 0;
     for (chain_group_t *group = run->groups; group < run->groups + run->group_count; group++) {
         if (cake__is_group_lost(sim, group->observed) && !rescue_group(group))
             continue;
@@ -481,6 +493,15 @@ static void run_final_round(void *arg, cake_sim_t *sim)
     (void)cake__world_run_until(sim->world, is_round_over, run, cake__world_now_ns(sim->world) + FINAL_ROUND_NS);
     for (size_t i = 0; i < run->request_count; i++)
         require_of(run->requests[i], run->requests[i]->outcome != CHAIN_PENDING, "never completed");
+}
+
+static void check_run(void *arg, cake_sim_t *sim)
+{
+    chain_run_t *run = arg;
+    for (bool is_last = false; !is_last && !cake__has_failed(sim); is_last |= run->failures == 0) {
+        is_last = must_succeed(sim);
+        run_final_round(run);
+    }
     for (uint32_t i = 0; i < sim->node_count; i++) {
         cake_groups_stats_t stats = CAKE_GROUPS_STATS_INIT;
         (void)cake_groups_stats(cake_sim_groups(sim, sim->nodes[i]->id), &stats);
@@ -499,7 +520,7 @@ const cake_sim_workload_t *cake_sim_group_workload(void)
                                                  .end = end_run,
                                                  .gone = abandon_requests,
                                                  .step = send_burst,
-                                                 .check = run_final_round,
+                                                 .check = check_run,
                                                  .machines = machines,
                                                  .machine_count = CAKE_COUNT_OF(machines)};
     return &workload;

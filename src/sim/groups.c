@@ -157,8 +157,10 @@ static void on_drain_timer(void *arg)
 
 void cake__trial_groups_start(cake__trial_t *trial)
 {
-    if (trial->groups != NULL && trial->groups->drain_ms != 0)
-        on_drain_timer(trial);
+    if (trial->groups == NULL || trial->groups->drain_ms == 0)
+        return;
+    on_drain_timer(trial);
+    cake__world_at(trial->world, trial->chaos_ends_ns + 1, on_drain_timer, trial);
 }
 
 /* ---- Starting and stopping --------------------------------------------------------------------------------------- */

@@ -224,7 +224,9 @@ static bool has_checked_workload(cake__trial_t *trial)
     const cake_sim_workload_t *workload = trial->options.workload;
     if (workload == NULL || (workload->check == NULL && trial->groups == NULL))
         return true;
-    cake__use_connections(trial);
+    /* The built-in workload repeats its final round instead. It waits only to see whether a group is lost. */
+    if (!cake__has_group_workload(trial) || trial->result->disk_losses > 0)
+        cake__use_connections(trial);
     if (!await(trial, "convergence", is_still, convergence_ns(trial)))
         return false;
     if (trial->groups != NULL)
