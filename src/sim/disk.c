@@ -9,7 +9,7 @@
  *
  * SQLite (files.c) or a user's storage may take the place of those in memory. It is opened at each start, and must then
  * have every row that it had said was written. */
-#include "sim/sim.h"
+#include "sim/groups.h"
 #include "storage/storage.h"
 #include "store/documents/keyspace.h"
 
@@ -472,8 +472,7 @@ void cake__disk_lose(cake__disk_t *disk)
     disk->is_empty = true;
     disk->generation++;
     cake__votes_lose(disk->votes);
-    cake__votes_lose(disk->wal);
-    cake__votes_lose(disk->snapshots);
+    cake__trial_groups_lose(disk);
     if (disk->files != NULL)
         cake__files_lose(disk->files);
 }

@@ -169,7 +169,7 @@ void cake__trial_groups_start(cake__trial_t *trial)
 static void focus_plan(cake__trial_t *trial)
 {
     cake__plan_t *plan = &trial->plan;
-    const uint32_t divisor = 1 + (uint32_t)draw_below(trial, 4);
+    const uint32_t divisor = UINT32_C(1) << draw_below(trial, 5);
     plan->has_kinds = plan->has_names = false;
     plan->partition_ms /= divisor;
     plan->partition_len_ms /= divisor;
@@ -178,6 +178,10 @@ static void focus_plan(cake__trial_t *trial)
     plan->crash_ms /= divisor;
     plan->stop_ms /= divisor;
     plan->down_len_ms /= divisor;
+    plan->full_ms /= divisor;
+    plan->full_len_ms /= divisor;
+    trial->groups->drain_ms /= divisor;
+    trial->groups->options.replace_after_ms /= divisor;
     if (plan->kinds == 0 || (trial->options.faults & CAKE_SIM_DISK_LOSS) == 0 || draw_below(trial, 4) != 0)
         return;
     plan->kinds |= CAKE_SIM_DISK_LOSS;
@@ -251,6 +255,21 @@ void cake__trial_groups_gone(cake__trial_node_t *node)
     node->disk.wal->is_open = node->disk.snapshots->is_open = false;
     node->group_host = NULL;
     cake__free(&cake__libc_alloc, host);
+}
+
+void cake__trial_groups_lose(cake__disk_t *disk)
+{
+    if (disk->trial->groups == NULL)
+        return;
+    cake__votes_t *const choices[] = {NULL, disk->wal, disk->snapshots};
+    const cake__votes_t *survivor =
+        disk->backup != NULL ? NULL : choices[draw_below(disk->trial, CAKE_COUNT_OF(choices))];
+    if (survivor != NULL)
+        cake__note_of(disk->node, CAKE__MARK_EVENT, "the %s survive the loss of the disk", survivor->rows);
+    if (survivor != disk->wal)
+        cake__votes_lose(disk->wal);
+    if (survivor != disk->snapshots)
+        cake__votes_lose(disk->snapshots);
 }
 
 void cake__trial_groups_free(cake__trial_t *trial)

@@ -55,6 +55,7 @@ void cake__trial_groups_plan(cake__trial_t *trial);
 void cake__trial_groups_start(cake__trial_t *trial);
 int cake__trial_groups_open(cake__trial_node_t *node);
 void cake__trial_groups_gone(cake__trial_node_t *node);
+void cake__trial_groups_lose(cake__disk_t *disk); /* Loses the WAL, the snapshots, or both. */
 void cake__trial_groups_free(cake__trial_t *trial);
 /* Makes the node's event loop report its replicas to the checker, and start or stop draining. */
 void cake__trial_groups_visit(cake__trial_node_t *node);
