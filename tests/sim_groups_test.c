@@ -191,6 +191,15 @@ static void groups_are_linearizable_under_all_faults(void **state)
     run_seeds(1, 4, "all,alloc");
 }
 
+/* A change of the code can change what a seed does, so these seeds are not a guarantee against the same bugs. */
+static void seeds_that_found_bugs_pass(void **state)
+{
+    run_seeds(126, 1, "all");        /* A group with two of three voters replaced a voter instead of growing. */
+    run_seeds(422, 1, "all");        /* A failed save was still reported after a snapshot had arrived. */
+    run_seeds(803, 1, "all");        /* A rescue counted nodes that no longer had a replica. */
+    run_seeds(1340, 1, "all,alloc"); /* The rescue of a restored replica did the same. */
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -198,6 +207,7 @@ int main(void)
         cmocka_unit_test(a_machine_that_ignores_its_snapshot_is_detected),
         cmocka_unit_test(a_machine_without_a_required_callback_is_rejected),
         cmocka_unit_test(groups_are_linearizable_under_all_faults),
+        cmocka_unit_test(seeds_that_found_bugs_pass),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -83,12 +83,14 @@ static void on_replica(const cake_group_state_t *state, void *arg)
         state->member_count != previous->member_count || voters != voting_nodes(previous) ||
         state->snapshot_index != previous->snapshot_index)
         trace_replica(node, state);
+    /* If the group may have only two replicas, three voters can be a joint configuration of two pairs. */
+    const bool may_be_pairs = group->replicas == 0 && __builtin_popcountll(voting_nodes(previous)) == 2;
     *previous = *state;
     previous->name = previous->kind = previous->why = NULL;
     group->holders |= node_bit(node->id);
     if (state->term >= group->rescued_term)
         group->commit_index = cake__max_u64(group->commit_index, state->commit_index);
-    group->essential_nodes |= __builtin_popcountll(voters) <= 2 ? voters : 0;
+    group->essential_nodes |= __builtin_popcountll(voters) <= 2 || may_be_pairs ? voters : 0;
     if (state->leader != 0)
         check_leader(node->trial, group, state);
 }
