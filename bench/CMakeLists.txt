@@ -14,3 +14,7 @@ target_compile_definitions(peer-redis PRIVATE _GNU_SOURCE)
 add_executable(peer-storage EXCLUDE_FROM_ALL peers/storage.c)
 target_link_libraries(peer-storage PRIVATE cake_all)
 set_target_properties(peer-redis peer-storage PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${PROJECT_BINARY_DIR}/bin)
+
+# tests/soak/groups.py runs this program as its nodes.
+add_executable(soak-group-node EXCLUDE_FROM_ALL ${PROJECT_SOURCE_DIR}/tests/soak/group_node.c)
+target_link_libraries(soak-group-node PRIVATE cake_all)

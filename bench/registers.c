@@ -15,11 +15,10 @@
 #include <string.h>
 
 #include <datacake/datacake.h>
-#include <datacake/lmdb.h>
-#include <datacake/sqlite.h>
 
 #include "base/bytes.h"
 #include "bench.h"
+#include "register_nodes.h"
 
 #define CLIENTS_MAX 1024u
 #define VALUE_BYTES 100u
@@ -148,32 +147,9 @@ static void call(client_t *client)
         check(cake_register_async(run.registers, &request, on_register, client), "a call");
 }
 
-static cake_node_t *start_node(const char *kind, const char *dir, uint16_t id, const char *seed,
-                               cake_registers_t **registers)
-{
-    cake_node_config_t config = {
-        .size = sizeof config, .node_id = id, .listen_addr = "127.0.0.1:0", .seeds = &seed, .seed_count = seed != NULL};
-    const cake_registers_options_t options = {.size = sizeof options, .is_manual = true};
-    cake_node_t *node;
-    cake_storage_t *storage;
-    check(cake_node_start(&config, &node), "a node");
-    check(dir == NULL                 ? cake_memory_open(&storage)
-          : strcmp(kind, "lmdb") == 0 ? cake_lmdb_open(dir, NULL, &storage)
-                                      : cake_sqlite_open(dir, NULL, &storage),
-          "a storage");
-    check(cake_registers_open(node, storage, &options, registers), "registers");
-    return node;
-}
-
 static void form(cake_node_t *node)
 {
-    static const uint16_t ids[] = {1, 2, 3};
-    const double end_s = seconds() + 60;
-    int err;
-    check(cake_node_wait_for(node, ids, 3, 60000), "the other nodes");
-    while ((err = cake_registers_change(run.registers, ids, 3, NULL)) == CAKE_ENOTENOUGHNODES && seconds() < end_s)
-        nanosleep(&(struct timespec){.tv_nsec = 10000000}, NULL); /* until they have published their registers */
-    check(err, "the acceptors");
+    form_acceptors(node, run.registers);
     run.env = cake_node_env(node);
 }
 

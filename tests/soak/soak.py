@@ -170,6 +170,9 @@ class Soak:
         text = kind(node)
         return text or (name if kind == self.kill_all else f"{name} {node.id}")
 
+    def report_exit(self, node: Node, status: int) -> None:
+        self.fail(f"node {node.id} ended by itself with {status}\n{node.log_tail()}")
+
     def tend(self):
         now = time.monotonic()
         while self.undo and self.undo[0][0] <= now:
@@ -177,7 +180,7 @@ class Soak:
         for node in self.nodes:
             node.tend()
             if node.process and node.is_wanted and node.process.poll() is not None:
-                self.fail(f"node {node.id} ended by itself with {node.process.returncode}\n{node.log_tail()}")
+                self.report_exit(node, node.process.returncode)
                 node.kill()
                 self.start(node)
 
