@@ -42,7 +42,7 @@ func startDragonboat(dir string, id int, addresses []string) node {
 	for _, name := range []string{"raft", "rsm", "transport", "dragonboat", "logdb", "config"} {
 		logger.GetLogger(name).SetLevel(logger.ERROR)
 	}
-	// With one shard, all groups share each fsync. The default of 16 shards is slower on a machine with few cores.
+	// With one shard, all groups share each fsync. On two cores, the default of 16 shards slows down many groups.
 	expert := config.GetDefaultExpertConfig()
 	expert.LogDB.Shards, expert.Engine.ExecShards, expert.Engine.ApplyShards = 1, 1, 1
 	host := must(dragonboat.NewNodeHost(config.NodeHostConfig{
