@@ -66,6 +66,7 @@ class Groups(Registers):
         self.clients[:] = self.callers  # type: ignore[assignment]
         self.disk_faults: list[Callable[[Node], str | None]] = []
         self.corrupted: set[Node] = set()
+        self.applied_values: set[str] = set()
 
     def start(self, node: Node) -> None:
         node.flags = [f"--generation={time.time_ns() // 1_000_000}"]  # The node's own clock can jump backward.
@@ -121,8 +122,8 @@ class Groups(Registers):
         """Truncates a database file or its SQLite WAL, or flips bits after the file's header."""
         self.kill(node)
         self.corrupted.add(node)
-        path = self.random.choice([path for name in ("wal", "snapshots") for path in sorted(node.data.glob(f"{name}/*"))
-                                   if path.stat().st_size >= 4096 and not path.name.endswith("-shm")])
+        files = sorted(node.data.glob(f"{self.random.choice(['wal', 'snapshots'])}/*.sqlite*"))
+        path = self.random.choice([path for path in files if path.stat().st_size >= 4096 and "-shm" not in path.name])
         data = bytearray(path.read_bytes())
         flips = self.random.choice([0, 1, 30])
         for _ in range(flips):
@@ -187,7 +188,7 @@ class Groups(Registers):
             for group, index, *entry in map(str.split, path.read_text().splitlines()):
                 if (other := entries.setdefault((int(group), int(index)), entry)) != entry:
                     self.fail(f"command {index} of group {group} is both {other} and {entry} ({path.parent.name})")
-        values: set[str] = set()
+        values = self.applied_values
         for place, (time_ms, _, value) in entries.items():
             if value != "-" and value in values:
                 self.fail(f"the command with the value {value} was applied twice")
@@ -198,6 +199,12 @@ class Groups(Registers):
             if call.method == "PUT" and call.status != UNCLEAR and (call.value in values) == (call.status == REFUSED):
                 self.fail(f"{call} was {'applied' if call.value in values else 'never applied'}")
         self.say(f"compared {len(entries)} applied commands")
+
+    def may_have_run(self, call: Call) -> bool:
+        """Omitting the uncertain puts that no replica has applied shortens the search, and cannot hide a violation."""
+        if call.method == "PUT" and call.status == UNCLEAR:
+            return call.value in self.applied_values
+        return super().may_have_run(call)
 
     def report_figures(self) -> None:
         calls = [call for client in self.callers for call in client.calls]

@@ -169,6 +169,9 @@ class Registers(Soak):
         self.say("healed")
         return not self.problems
 
+    def may_have_run(self, call: Call) -> bool:
+        return call.status != REFUSED
+
     def report_figures(self) -> None:
         calls = [call for client in self.callers for call in client.calls]
         names = {200: "done", 404: "not found", 412: "conflicts", REFUSED: "failed", UNCLEAR: "uncertain"}
@@ -177,7 +180,7 @@ class Registers(Soak):
             self.say(f"{method}: " + ", ".join(f"{tally[status]} {name}" for status, name in names.items()))
         self.say(f"{len(calls)} calls; {sum(client.sent_again for client in self.callers)} times one was sent again")
         self.say("faults: " + ", ".join(f"{count} {name}" for name, count in sorted(self.faults.items())))
-        lines = "".join(json.dumps(dataclasses.asdict(call)) + "\n" for call in calls if call.status != REFUSED)
+        lines = "".join(json.dumps(dataclasses.asdict(call)) + "\n" for call in calls if self.may_have_run(call))
         (self.dir / "calls").write_text(lines)
         done = subprocess.run([self.checker, self.dir], input=lines, stdout=subprocess.PIPE, text=True, check=False)
         (self.say if done.returncode == 0 else self.fail)(done.stdout.strip())
