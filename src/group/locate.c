@@ -88,13 +88,22 @@ static void check_members(cake_group_t *group, cake__group_peer_t *peer, const c
     const cake__raft_config_t config = replica != NULL ? replica->raft.config : cake__group_first_config(group);
     for (unsigned i = 0; i < config.count; i++) {
         const cake__raft_member_t *member = &config.members[i];
-        const cake__group_status_t superseded = {.standing = CAKE__GROUP_IS_GONE, .member = member->id};
         if (cake__raft_node_of(member->id) != peer->node_id || member->storage != peer->position.storage)
             continue;
         if (member->id > status->member)
             send_invitation(group, peer, member);
-        else if (replica != NULL && cake__replica_leads(replica))
-            cake__replica_note_standing(replica, member->id == status->member ? status : &superseded);
+    }
+}
+
+/* A leader replaces the members that are gone, and a rescue does not count them toward a majority. A member that has
+ * not started yet is gone only for a replica that cannot invite it. */
+static void note_members(cake__group_replica_t *replica, uint16_t node_id, const cake__group_status_t *status)
+{
+    for (unsigned i = 0; i < replica->raft.config.count; i++) {
+        const cake__raft_id_t member = replica->raft.config.members[i].id;
+        const cake__group_status_t gone = {.standing = CAKE__GROUP_IS_GONE, .member = member};
+        if (cake__raft_node_of(member) == node_id && (member <= status->member || !cake__replica_is_active(replica)))
+            cake__replica_note_standing(replica, member == status->member ? status : &gone);
     }
 }
 
@@ -124,6 +133,8 @@ void cake__group_on_status(cake_group_t *group, cake__group_peer_t *peer, cake_s
     cake__group_touch(group);
     if (replica == NULL)
         return;
+    if (replica->raft.leader == 0 || cake__replica_leads(replica))
+        note_members(replica, peer->node_id, &status);
     if (is_obsolete(replica, &status))
         cake__replica_retire(replica);
     else if (!cake__replica_leads(replica) && cake__raft_node_of(replica->raft.leader) == peer->node_id &&

@@ -196,7 +196,9 @@ static bool plan_members(cake__group_replica_t *replica, cake__raft_config_t *ne
         return false;
     if (next->new_voters & last)
         return (is_short || leaving != 0) && add_best_node(group, group->id, next, leaving);
-    const cake__raft_set_t replaced = choose_replaced(next, learner, leaving, reachable);
+    /* With an even number of voters, one more voter tolerates at least as many failures as a replacement would. */
+    const bool should_grow = is_short && __builtin_popcount(next->new_voters) % 2 == 0;
+    const cake__raft_set_t replaced = choose_replaced(next, learner, should_grow ? 0 : leaving, reachable);
     if ((leaving & last) || (replaced == 0 && !is_short)) {
         cake__raft_config_remove(next, last);
         return true;

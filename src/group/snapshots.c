@@ -53,6 +53,7 @@ static void adopt_file(cake__group_replica_t *replica, cake__manifest_t *manifes
     cake__group_discard_file(group->groups, &replica->file);
     replica->file = manifest->file;
     replica->is_snapshot_due = false;
+    replica->snapshot_ns = 0;
     group->is_member_dirty = true;
     (void)cake__replica_step(replica,
                              (cake__raft_event_t){CAKE__RAFT_SNAPSHOT_STORED, .snapshot = &manifest->snapshot});
@@ -131,7 +132,6 @@ static void finish_save(void *arg)
         cake__group_discard_file(groups, &job->manifest.file);
         return;
     }
-    replica->snapshot_ns = 0;
     groups->stats.snapshots_taken++;
     adopt_file(replica, &job->manifest);
 }
