@@ -231,6 +231,8 @@ int cake__membership_start(cake_node_t *node)
                                     .seed = cake__draw_u64(node->env),
                                     .sealer = cake__node_sealer(&node->keys)};
     node->env->ops->random(node->env, config.nonce, sizeof config.nonce);
+    node->gossip_timer = CAKE_TIMER_INIT(on_tick, node);
+    node->retry_timer = CAKE_TIMER_INIT(cake__tell_again, node);
     int err = cake__gossip_new(&config, cake__now_ns(node->env), &node->gossip);
     if (err != 0)
         return err;
@@ -239,8 +241,6 @@ int cake__membership_start(cake_node_t *node)
     err = cake_rpc_add_service(node->server, &service);
     if (err != 0)
         return err;
-    node->gossip_timer = CAKE_TIMER_INIT(on_tick, node);
-    node->retry_timer = CAKE_TIMER_INIT(cake__tell_again, node);
     node->tell_again = true;
     return 0;
 }
