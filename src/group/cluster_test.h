@@ -2,6 +2,8 @@
 #ifndef CAKE_GROUP_CLUSTER_TEST_H
 #define CAKE_GROUP_CLUSTER_TEST_H
 
+#include <stdlib.h>
+
 #include "group/replica.h"
 #include "register/cluster_test.h"
 

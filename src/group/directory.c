@@ -3,6 +3,7 @@
 #include "group/replica.h"
 
 #define DEFAULT_REPLICAS 3u
+#define WARNING_MS       5000u
 
 static void on_timer(void *group)
 {
@@ -106,6 +107,16 @@ static void finish_register_call(cake_group_t *group)
     cake__group_touch(group);
 }
 
+/* A caller sees only CAKE_ENOTENOUGHNODES, so the log gives the cause. Delays just after the start are normal. */
+static void explain_delay(const cake_group_t *group, const char *cause)
+{
+    cake_groups_t *groups = group->groups;
+    if (groups->now_ns < cake__max_u64(groups->warning_ns, groups->start_ns + WARNING_MS * CAKE_NS_PER_MS))
+        return;
+    groups->warning_ns = cake__groups_after_ms(groups, WARNING_MS);
+    cake__log(groups->node->log, CAKE_LOG_WARN, "cannot find or create group \"%s\" yet: %s", group->name, cause);
+}
+
 static void on_created(const cake_register_result_t *result, void *group)
 {
     finish_register_call(group);
@@ -120,8 +131,10 @@ static void create_group(cake_group_t *group)
                                            .name = cake__slice_str(group->name),
                                            .kind = cake__slice_str(group->kind),
                                            .replicas = group->replicas};
-    if (!cake__group_place(group, descriptor.id, &descriptor.config))
+    if (!cake__group_place(group, descriptor.id, &descriptor.config)) {
+        explain_delay(group, "fewer than min_replicas nodes are up and have its kind of state machine");
         return;
+    }
     cake__group_descriptor_encode(&descriptor, &value);
     const cake_register_request_t request = {
         .verb = CAKE_REGISTER_PUT, .condition = CAKE_REGISTER_IF_VERSION, .value = cake__buf_slice(&value)};
@@ -140,6 +153,8 @@ static void on_resolved(const cake_register_result_t *result, void *arg)
         cake__group_client_fail(group, CAKE_ENOTFOUND);
     else if (result->err == CAKE_ENOTFOUND && group->id == 0)
         create_group(group);
+    else if (result->err != 0 && group->id == 0)
+        explain_delay(group, result->message);
     cake_doc_free(result->doc);
 }
 

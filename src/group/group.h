@@ -115,6 +115,7 @@ struct cake_groups {
     size_t pending;           /* This many callbacks must still arrive before the groups can be freed. */
     uint64_t now_ns;          /* This is the time at which the current event began. */
     uint64_t start_ns;
+    uint64_t warning_ns; /* No further warning about an unresolved group is logged before this time. */
     uint64_t last_sequence;
     cake_groups_stats_t stats;
 

@@ -1,6 +1,8 @@
 /* These tests cover requests, failover, placement and state machines that misbehave.
  * ctest: no-tsan: the simulated cluster has no threads */
+#include "base/random.h"
 #include "group/cluster_test.h"
+#include "group/wire_test.h"
 
 static void every_node_submits_and_queries(void **state)
 {
@@ -68,6 +70,71 @@ static void a_resent_command_returns_its_first_result(void **state)
     assert_int_equal(add(&test, 4), 21);
     assert_int_equal(count, 2);
     test_close(&test);
+}
+
+static size_t run_one_command(cake__group_machine_t *machine, uint64_t run, uint64_t generation)
+{
+    const cake__group_request_t request = {
+        .node_id = 1, .run = run, .generation = generation, .sequence = 1, .items = {"\0", 1}};
+    cake__buf_t scratch = {.alloc = machine->alloc};
+    cake__group_reply_t reply;
+    assert_int_equal(cake__group_machine_run(machine, &request, 0, &scratch, &reply), 0);
+    cake__buf_free(&scratch);
+    return machine->command_count;
+}
+
+static void a_restarted_node_fences_its_previous_run(void **state)
+{
+    test_node_t node = {.alloc = &cake__libc_alloc};
+    const cake_machine_t kind = {.arg = &node, .create = tally_create, .destroy = tally_destroy, .apply = tally_apply};
+    cake__group_machine_t machine = {.kind = &kind, .alloc = node.alloc};
+    assert_int_equal(cake__group_machine_load(&machine, "g", NULL), 0);
+    assert_int_equal(run_one_command(&machine, 'A', 1), 1);
+    assert_int_equal(run_one_command(&machine, 'B', 1), 1);
+    assert_int_equal(run_one_command(&machine, 'B', 2), 2);
+    assert_int_equal(run_one_command(&machine, 'A', 1), 2);
+    assert_int_equal(run_one_command(&machine, 'B', 2), 2);
+    cake__group_machine_destroy(&machine);
+}
+
+static int deliver_reply_of_another_run(void *arg)
+{
+    cake_group_t *group = arg;
+    const uint8_t result[16] = {[4] = 8, [8] = 99};
+    const cake__group_reply_t reply = {.run = group->groups->wal->position.run + 1,
+                                       .sequence = group->client.queues[CAKE__GROUP_SUBMIT].sequence,
+                                       .results = {result, sizeof result}};
+    cake__group_send_reply(group, group->groups->node->id, &reply);
+    return reply.sequence == 0;
+}
+
+/* Every run numbers its requests from 1, so a delayed reply can have the number of a current request. */
+static void a_reply_to_another_run_is_ignored(void **state)
+{
+    test_cluster_t test = {0};
+    uint64_t count = 1;
+    test_open(&test, 3);
+    assert_int_equal(add(&test, 2), 1);
+    cluster_cut_off(&test.voting.cluster, 1, true);
+    assert_int_equal(cake_group_submit_async(group_on(&test, 2, "g"), "add", 3, expect_next, &count), 0);
+    wait_ms(&test, 100);
+    assert_int_equal(cake__groups_run(test.nodes[2].groups, deliver_reply_of_another_run, group_on(&test, 2, "g")), 0);
+    assert_int_equal(add(&test, 2), 3);
+    test_close(&test);
+}
+
+static void random_records_are_rejected_or_decoded_faithfully(void **state)
+{
+    cake__random_t random;
+    unsigned accepted = 0;
+    cake__random_init(&random, 1);
+    for (int round = 0; round < 20000; round++) {
+        uint8_t bytes[96];
+        for (size_t i = 0; i < sizeof bytes; i++)
+            bytes[i] = (uint8_t)cake__random_below(&random, cake__random_below(&random, 4) == 0 ? 256 : 2);
+        accepted += check_group_records(cake__slice(bytes, cake__random_below(&random, sizeof bytes)));
+    }
+    assert_in_range(accepted, 5000, 50000);
 }
 
 static void large_results_split_a_batch_in_order(void **state)
@@ -220,6 +287,9 @@ int main(void)
         cmocka_unit_test(every_node_submits_and_queries),
         cmocka_unit_test(invalid_requests_change_nothing),
         cmocka_unit_test(a_resent_command_returns_its_first_result),
+        cmocka_unit_test(a_restarted_node_fences_its_previous_run),
+        cmocka_unit_test(a_reply_to_another_run_is_ignored),
+        cmocka_unit_test(random_records_are_rejected_or_decoded_faithfully),
         cmocka_unit_test(large_results_split_a_batch_in_order),
         cmocka_unit_test(an_isolated_leader_neither_answers_nor_removes_members),
         cmocka_unit_test(idle_groups_are_silent_and_spread_their_leaders),
@@ -229,5 +299,6 @@ int main(void)
         cmocka_unit_test(a_replica_reports_that_it_has_diverged),
         cmocka_unit_test(a_leader_with_a_full_disk_hands_over),
     };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

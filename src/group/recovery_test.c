@@ -170,6 +170,48 @@ static void a_rescue_continues_from_a_copy(void **state)
     test_close(&test);
 }
 
+static void write_sealed(cake_storage_t *storage, const char *keyspace, const cake_doc_t *row, size_t at,
+                         uint8_t change)
+{
+    cake__buf_t value = {.alloc = &cake__libc_alloc};
+    cake__put_bytes(&value, cake_doc_value(row).data, cake_doc_value(row).len - sizeof(uint64_t));
+    value.data[at] ^= change;
+    cake__group_row_seal(cake_doc_key(row), &value);
+    const cake_write_t write = cake__group_row_write(keyspace, cake_doc_key(row), cake__buf_slice(&value));
+    assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.writes = &write, .write_count = 1}), 0);
+    cake__buf_free(&value);
+}
+
+/* The node already has open groups, so an attempt that reads all data ends with CAKE_EDUPLICATE and writes nothing. */
+static void recover_each_variant(test_cluster_t *test, cake_storage_t *storage, const char *keyspace,
+                                 const cake_doc_t *row)
+{
+    static const uint8_t changes[] = {0x01, 0x80, 0xff, 0};
+    for (size_t at = 0; at + sizeof(uint64_t) < cake_doc_value(row).len; at++) {
+        for (size_t i = 0; i < sizeof changes; i++) {
+            write_sealed(storage, keyspace, row, at, changes[i]);
+            const int err = try_open_groups(test, 1, test->nodes[1].wal.storage, test->nodes[1].snapshots.storage);
+            const bool is_rejected = err == CAKE_ECORRUPT || err == CAKE_EVERSION || err == CAKE_ECONFLICT;
+            assert_true(err == CAKE_EDUPLICATE || (is_rejected && changes[i] != 0));
+        }
+    }
+}
+
+static void malformed_rows_with_valid_checksums_are_handled(void **state)
+{
+    test_cluster_t test = {.options.snapshot_after_bytes = 1};
+    test_open(&test, 3);
+    add_until(&test, 1, 3);
+    wait_ms(&test, 1000);
+    cake_storage_t *wal = test.nodes[1].wal.storage, *snapshots = test.nodes[1].snapshots.storage;
+    const row_scan_t rows = scan_rows(wal, CAKE__WAL), manifests = scan_rows(snapshots, "manifests");
+    recover_each_variant(&test, wal, CAKE__WAL, rows.last[0]);
+    recover_each_variant(&test, wal, CAKE__WAL, rows.last[1]);
+    recover_each_variant(&test, snapshots, "manifests", manifests.last[0]);
+    assert_true(finish_scan(rows) + finish_scan(manifests) >= 3);
+    test_close(&test);
+}
+
 static void the_data_of_another_owner_is_rejected(void **state)
 {
     test_cluster_t test = {0};
@@ -191,7 +233,9 @@ int main(void)
         cmocka_unit_test(a_damaged_member_does_not_vote_and_is_replaced),
         cmocka_unit_test(a_peer_notices_that_the_last_row_is_lost),
         cmocka_unit_test(a_rescue_continues_from_a_copy),
+        cmocka_unit_test(malformed_rows_with_valid_checksums_are_handled),
         cmocka_unit_test(the_data_of_another_owner_is_rejected),
     };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -50,7 +50,7 @@ struct cake__group_replica {
     uint32_t election_count;
     bool has_reported_unfit;
 
-    /* Only a leader uses these members. */
+    /* A leader uses these members. A replica without a leader also collects the reports. */
     uint64_t retry_ns;
     uint64_t review_ns;   /* The leader reviews the placement at this time. */
     uint64_t quorum_ns;   /* The leader steps down at this time, unless it is 0. */

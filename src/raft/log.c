@@ -37,7 +37,7 @@ static void free_entries(cake__raft_log_t *log, uint64_t after, uint64_t until)
 /* Most groups are idle and have a few entries, so the array starts small. */
 static bool resize_entries(cake__raft_log_t *log)
 {
-    const size_t capacity = 2 * (size_t)(log->last - log->base) + 2;
+    const size_t capacity = (size_t)(log->last - log->base) * 5 / 4 + 3;
     cake__raft_entry_t *entries = cake__realloc(log->alloc, log->entries, capacity * sizeof *entries);
     if (entries == NULL)
         return false;
