@@ -325,13 +325,19 @@ static void http_listen(const char *text)
     thread_start(connections_accept, NULL);
 }
 
+static void check_opened(int err, const char *what)
+{
+    if (err == CAKE_ECORRUPT) {
+        fprintf(stderr, "soak-group-node: %s: the files are damaged\n", what);
+        _exit(EXIT_DAMAGED);
+    }
+    check(err, what);
+}
+
 static cake_storage_t *storage_open(const char *dir)
 {
     cake_storage_t *storage;
-    const int err = cake_sqlite_open(dir, NULL, &storage);
-    if (err == CAKE_ECORRUPT)
-        _exit(EXIT_DAMAGED);
-    check(err, dir);
+    check_opened(cake_sqlite_open(dir, NULL, &storage), dir);
     return storage;
 }
 
@@ -362,10 +368,7 @@ static void groups_start(void)
                                            .timeout_ms = 2500,
                                            .replace_after_ms = 4000,
                                            .snapshot_after_bytes = 4096};
-    const int err = cake_groups_open(server.node, &options, &server.groups);
-    if (err == CAKE_ECORRUPT)
-        _exit(EXIT_DAMAGED);
-    check(err, "cake_groups_open");
+    check_opened(cake_groups_open(server.node, &options, &server.groups), "cake_groups_open");
     for (unsigned i = 0; i < GROUPS; i++) {
         const char name[] = {(char)('0' + i), 0};
         check(cake_group_open(server.groups, name, kinds[i % 4], NULL, &server.handles[i]), "cake_group_open");
