@@ -171,7 +171,7 @@ class Soak:
         return text or (name if kind == self.kill_all else f"{name} {node.id}")
 
     def report_exit(self, node: Node, status: int) -> None:
-        self.fail(f"node {node.id} ended by itself with {status}\n{node.log_tail()}")
+        self.fail(f"node {node.id} exited unexpectedly with status {status}\n{node.log_tail()}")
 
     def tend(self):
         now = time.monotonic()
