@@ -20,6 +20,10 @@ target_link_libraries(mutants-hunt PRIVATE cake_all)
 add_executable(interfaces-driver interfaces/driver.c)
 target_link_libraries(interfaces-driver PRIVATE cake_all)
 
+# groups_command_test.py adds nodes with groups to a cluster through this program.
+add_executable(groups-host groups/host.c)
+target_link_libraries(groups-host PRIVATE cake_all)
+
 # Tests that are scripts. Each gets the directory with the programs of this build as its argument.
 file(GLOB scripts CONFIGURE_DEPENDS *_test.sh)
 foreach(script ${scripts})

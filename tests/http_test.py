@@ -795,4 +795,5 @@ def test_a_write_waits_for_a_node_that_the_last_one_did_not_need(cluster):
         assert [write.result().status for write in writes] == [200] * 4
 
 
-sys.exit(main(globals()))
+if __name__ == "__main__":
+    sys.exit(main(globals()))

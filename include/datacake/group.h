@@ -234,13 +234,13 @@ typedef struct cake_group_member {
     uint16_t node_id;
     /* This member is false for a learner, which is still catching up. */
     bool is_voter;
-    /* This member is true if the local node can exchange messages with the member. */
+    /* This member is true if the replica's node can exchange messages with the member. */
     bool is_reachable;
     /* This is the number of log entries that the member lacks. Only the leader knows it; other nodes report 0. */
     uint64_t lag;
 } cake_group_member_t;
 
-/* This struct describes a replica on the local node. One log entry can contain many commands. */
+/* This struct describes a replica. One log entry can contain many commands. */
 typedef struct cake_group_state {
     /* This is the name of the group. */
     const char *name;
@@ -321,6 +321,36 @@ CAKE_API int cake_groups_backup(cake_groups_t *groups, const char *wal_dir, cons
  * - CAKE_ECORRUPT: The snapshot of this replica is damaged.
  * - CAKE_EBUSY: The node has just started, or is still writing to the replica. Try again in a few seconds. */
 CAKE_API int cake_group_rescue(cake_group_t *group);
+
+/* ---- Operating groups from any node ------------------------------------------------------------------------------ */
+
+/* This struct holds one finding about a node. Exactly one of replica, stats and err is set. */
+typedef struct cake_groups_report {
+    /* This is the ID of the inspected node. */
+    uint16_t node_id;
+    /* This is one of the node's replicas, or NULL. */
+    const cake_group_state_t *replica;
+    /* These are the node's metrics, or NULL. */
+    const cake_groups_stats_t *stats;
+    /* This is 0, or the reason why the node could not be inspected, such as CAKE_ETIMEDOUT after 2 seconds. */
+    int err;
+} cake_groups_report_t;
+
+/* A function of this type receives a report on the calling thread. *report is valid only until the function returns. */
+typedef void (*cake_groups_report_fn)(const cake_groups_report_t *report, void *arg);
+
+/* Inspects all live nodes that have opened their groups. The calling node does not need open groups. For each node, fn
+ * receives the replicas whose names start with prefix, and then the metrics or an error. prefix may be NULL.
+ *
+ * The call blocks. Returns 0 even if nodes are silent, or CAKE_EINVAL, CAKE_ENOMEM, CAKE_ECLOSED or CAKE_EDEADLK. */
+CAKE_API int cake_groups_inspect(cake_node_t *node, const char *prefix, cake_groups_report_fn fn, void *arg);
+
+/* Runs cake_group_transfer on a node that has a replica of the named group, where it occupies one RPC worker thread.
+ * The calling node does not need open groups.
+ *
+ * The call blocks for at most 14 seconds. Returns 0, CAKE_ENOTFOUND if no live node has a replica, or an error of
+ * cake_group_transfer or cake_channel_call. */
+CAKE_API int cake_groups_request_transfer(cake_node_t *node, const char *name, uint16_t node_id);
 
 #ifdef __cplusplus
 }

@@ -1,5 +1,6 @@
 /* stream.c carries records between nodes. Every write to a stream starts with a heartbeat, so a receiver always knows
  * the identity of the sender and the position of its disk. */
+#include "group/remote.h"
 #include "group/replica.h"
 
 #define LENGTH_BYTES 4u
@@ -236,8 +237,10 @@ static void on_service_removed(void *groups)
 
 int cake__group_streams_start(cake_groups_t *groups)
 {
-    static const cake_rpc_method_t method = {"records", accept_stream, CAKE_RPC_STREAM};
-    const cake_rpc_service_t service = {CAKE__GROUPS, &method, 1, groups, on_service_removed};
+    static const cake_rpc_method_t methods[] = {{"records", accept_stream, CAKE_RPC_STREAM},
+                                                {"inspect", cake__groups_serve_inspect, 0},
+                                                {"transfer", cake__groups_serve_transfer, CAKE_RPC_BLOCKING}};
+    const cake_rpc_service_t service = {CAKE__GROUPS, methods, CAKE_COUNT_OF(methods), groups, on_service_removed};
     const int err = cake_node_add_service(groups->node, &service);
     groups->peers->has_service = err == 0;
     groups->pending += err == 0;

@@ -174,6 +174,7 @@ struct http {
     bool asks_token, has_users;
     atomic_bool has_greeted; /* the other nodes (http_readiness) */
     atomic_int inside;       /* threads that use the store right now */
+    atomic_uint group_jobs;  /* This many requests for groups are waiting for other nodes. */
     atomic_uint_fast64_t body_bytes;
     atomic_uint_fast64_t answers[HTTP_STATUS_MAX];
     atomic_uint_fast64_t received_bytes, sent_bytes;
@@ -316,6 +317,10 @@ httpd_next_t acceptors_change(request_t *request);
 httpd_next_t acceptors_rescue(request_t *request);
 void acceptors_begin(request_t *request);                    /* refuses it if this node has no registers */
 json_t *acceptors_json(const cake_registers_state_t *state); /* NULL: out of memory */
+void groups_begin_list(request_t *request);
+httpd_next_t groups_list(request_t *request);
+void groups_end_list(request_t *request);
+httpd_next_t groups_transfer(request_t *request);
 void bulk_begin(request_t *request);
 void bulk_body(request_t *request, const char *data, size_t *len);
 httpd_next_t bulk_finish(request_t *request);

@@ -17,6 +17,7 @@ static const char *const sequence_queries[] = {"add", "ttl", NULL};
 static const char *const take_queries[] = {"lease", "wait", NULL};
 static const char *const renew_queries[] = {"token", "lease", NULL};
 static const char *const release_queries[] = {"token", NULL};
+static const char *const group_queries[] = {"prefix", "unhealthy", NULL};
 
 /* What maps and sets have in common. names: what the query of a listing takes. */
 #define COLLECTION_ROUTES(root, kind, names, list)                                                                     \
@@ -200,6 +201,19 @@ const route_t http_routes[] = {
      .access = CAKE_ACCESS_ADMIN,
      .begin = acceptors_begin,
      .finish = acceptors_rescue},
+    {.path = "/groups",
+     .method = METHOD_GET,
+     .queries = group_queries,
+     .access = CAKE_ACCESS_STATUS,
+     .begin = groups_begin_list,
+     .finish = groups_list,
+     .end = groups_end_list},
+    {.path = "/groups/transfer",
+     .method = METHOD_POST,
+     .access = CAKE_ACCESS_ADMIN,
+     .max_body_bytes = 1024,
+     .body = kv_take_body,
+     .finish = groups_transfer},
     {.path = "/counters/{}/{}", .method = METHOD_GET, .finish = counters_finish, .end = counters_end},
     {.path = "/counters/{}/{}",
      .method = METHOD_POST,
