@@ -14,8 +14,8 @@ NAMES = ["accounts", 'jobs/"é" +1']
 
 def start_host(server, node_id, names):
     cluster = server.cluster
-    return subprocess.Popen([HOST, str(node_id), cluster.id, f"127.0.0.1:{server.listen}", cluster.dir / "host", *names],
-                            stdin=subprocess.PIPE)
+    command = [HOST, str(node_id), cluster.id, f"127.0.0.1:{server.listen}", cluster.dir / "host", *names]
+    return subprocess.Popen(command, stdin=subprocess.PIPE)
 
 
 def list_rows(server, *words):

@@ -91,15 +91,15 @@ static int tear_down(void **state)
     return 0;
 }
 
-/* This case and the rescue follow docs/operations/groups.md. Each node's backup has one more command than the last. */
+/* This case and the rescue follow docs/operations/groups.md. */
 static void restored_replicas_wait_for_a_rescue(void **state)
 {
     submit_commands(1, "ledger", COMMANDS);
     for (int id = 1; id <= NODES; id++) {
         host_t *host = &hosts[id];
         cake_storage_t *storage = host->register_storage;
-        submit_commands(id, "ledger", 1);
-        make_leader(id, "ledger"); /* A leader has all acknowledged commands. */
+        if (id == 2) /* The backup of node 1 lacks this command, so a rescue must not start from node 1. */
+            submit_commands(id, "ledger", 1);
         WAIT_UNTIL(inspect_replica(id, "ledger").snapshot_index > 0);
         assert_int_equal(cake_groups_backup(host->groups, host_path(host, backup.path, "wal").text,
                                             host_path(host, backup.path, "snapshots").text),
@@ -160,16 +160,18 @@ static void a_rescue_continues_from_the_newest_backup(void **state)
 {
     int newest = 1, err;
     for (int id = 2; id <= NODES; id++) {
-        if (inspect_replica(id, "ledger").last_index > inspect_replica(newest, "ledger").last_index)
+        const cake_group_state_t next = inspect_replica(id, "ledger"), best = inspect_replica(newest, "ledger");
+        assert_in_range(next.last_term, 1, next.term);
+        if (next.last_term != best.last_term ? next.last_term > best.last_term : next.last_index > best.last_index)
             newest = id;
     }
     WAIT_UNTIL((err = cake_group_rescue(host_group(&hosts[newest], "ledger"))) != CAKE_EBUSY);
     assert_int_equal(err, 0);
     submit_commands(newest, "ledger", 1);
-    for (int id = 1; id <= NODES; id++) {
-        make_leader(id, "ledger");
-        assert_int_equal(query_count(id, "ledger"), COMMANDS + NODES + 1);
-    }
+    for (int id = 1; id <= NODES; id++)
+        WAIT_UNTIL(inspect_replica(id, "ledger").err == 0);
+    make_leader(1, "ledger");
+    assert_int_equal(query_count(1, "ledger"), COMMANDS + 2);
 }
 
 typedef struct {
@@ -207,22 +209,23 @@ static void *close_groups(void *groups)
 /* Closing frees the handles. A blocked callback delays that moment until all callers have seen an error. */
 static void threads_can_call_while_the_groups_close(void **state)
 {
-    caller_counts_t counts = {.groups = hosts[2].groups, .group = host_group(&hosts[2], "busy")};
+    static atomic_int outcome;
+    caller_counts_t counts = {.groups = hosts[1].groups, .group = host_group(&hosts[1], "other")};
     pthread_t callers[CALLERS], closer;
-    make_leader(2, "busy");
-    hosts[2].apply.is_closed = true;
-    while (!hosts[2].apply.has_waiter)
-        submit_commands(1, "slow apply", 1);
+    hosts[1].apply.is_closed = true;
+    hosts[1].apply.has_waiter = false;
+    assert_int_equal(cake_group_submit_async(host_group(&hosts[2], "slow apply"), "", 0, store_outcome, &outcome), 0);
+    WAIT_UNTIL(hosts[1].apply.has_waiter);
     for (int i = 0; i < CALLERS; i++)
         assert_int_equal(pthread_create(&callers[i], NULL, call_until_closed, &counts), 0);
     WAIT_UNTIL(counts.acknowledged >= CALLERS * COMMANDS);
     assert_int_equal(pthread_create(&closer, NULL, close_groups, counts.groups), 0);
     for (int i = 0; i < CALLERS; i++)
         assert_int_equal(pthread_join(callers[i], NULL), 0);
-    hosts[2].apply.is_closed = false;
+    hosts[1].apply.is_closed = false;
     assert_int_equal(pthread_join(closer, NULL), 0);
     assert_int_equal(counts.unexpected, 0);
-    assert_in_range(query_count(1, "busy"), counts.acknowledged, counts.acknowledged + counts.uncertain);
+    assert_in_range(query_count(2, "other") - COMMANDS, counts.acknowledged, counts.acknowledged + counts.uncertain);
 }
 
 int main(void)

@@ -252,6 +252,8 @@ typedef struct cake_group_state {
     uint64_t term;
     /* These are the indexes of the last log entry that is stored, committed, applied, and covered by a snapshot. */
     uint64_t last_index, commit_index, applied_index, snapshot_index;
+    /* This is the term of the last stored log entry. */
+    uint64_t last_term;
     /* This is the number of valid entries in members. */
     size_t member_count;
     /* This array lists the members. */
@@ -312,7 +314,8 @@ CAKE_API int cake_groups_backup(cake_groups_t *groups, const char *wal_dir, cons
 
 /* Continues a group from this node's replica, after a majority of the replicas is permanently lost or was restored from
  * backups. Acknowledged commands that this replica lacks are lost, and all other replicas are overwritten. Call the
- * function on one node only, the one with the greatest last_index. The rescue is durable once a command has succeeded.
+ * function on one node only, the one with the greatest last_term and, among those, the greatest last_index. The
+ * rescue is durable once a command has succeeded.
  *
  * Returns 0, CAKE_EINVAL, CAKE_ECLOSED, CAKE_ENOMEM, or one of these errors:
  *

@@ -47,6 +47,7 @@ static cake_group_state_t describe_replica(const cake__group_replica_t *replica)
                                 .commit_index = raft->commit,
                                 .applied_index = replica->applied,
                                 .snapshot_index = raft->snapshot.index,
+                                .last_term = cake__raft_log_term(&raft->log, raft->log.last),
                                 .member_count = raft->config.count,
                                 .err = diagnosis.err,
                                 .why = diagnosis.why};

@@ -384,8 +384,7 @@ static void print_group(const json_t *group)
     json_array_foreach(json_object_get(group, "replicas"), i, item)
     {
         if (json_object_get(item, "error") != NULL)
-            printf("        node %lld, last index %lld: %s\n", number_of(item, "id"), number_of(item, "last_index"),
-                   text_of(item, "why"));
+            printf("        node %lld: %s (%s)\n", number_of(item, "id"), text_of(item, "why"), text_of(item, "error"));
     }
 }
 

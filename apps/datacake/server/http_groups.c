@@ -93,6 +93,7 @@ static void write_replica(text_t *json, const replica_row_t *row)
     begin_element(json);
     text_printf(json, "\"id\":%u", row->node_id);
     add_number(json, "term", row->state.term);
+    add_number(json, "last_term", row->state.last_term);
     add_number(json, "last_index", row->state.last_index);
     add_number(json, "commit_index", row->state.commit_index);
     add_number(json, "applied_index", row->state.applied_index);
