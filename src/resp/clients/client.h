@@ -42,7 +42,7 @@ typedef struct cake__tracking {
 
 typedef struct cake__client_mark {
     size_t at, out_len, queued_len;
-    uint64_t commands;
+    uint64_t commands, waits_until_ms;
     unsigned db, skips;
     bool is_in_multi, has_opted;
     cake__multi_t multi;

@@ -86,6 +86,21 @@ static void a_write_of_another_key_is_no_conflict(void **state)
     assert_contains(client, "INFO commandstats", "cmdstat_append:calls=1,");
 }
 
+static void a_conflict_does_not_restart_the_timeout_of_a_blocked_command(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    client_t *client = scene_client(scene, 1), *other = scene_client(scene, 1);
+    assert_answer(client, "SET k a", OK);
+    say(client, "BLPOP none 1\r\nAPPEND k +\r\n");
+    scene_pass(scene, 900);
+    store_of(scene)->lanes->all[0].is_busy = true;
+    start_put(scene, "k", "b", expect_success);
+    scene_pass(scene, 300);
+    resume_write(scene);
+    scene_pass(scene, 300);
+    assert_answer(other, "GET k", "$2\r\nb+\r\n");
+}
+
 static void a_drop_is_a_conflict(void **state)
 {
     scene_t *scene = scene_open(state, 1);
@@ -144,6 +159,7 @@ int main(void)
         ON_BOTH(a_long_script_does_not_overwrite_a_concurrent_write),
         ON_BOTH(no_command_overwrites_a_queued_write_that_it_has_not_seen),
         ON_DISK(a_write_of_another_key_is_no_conflict),
+        ON_BOTH(a_conflict_does_not_restart_the_timeout_of_a_blocked_command),
         ON_BOTH(a_drop_is_a_conflict),
         ON_DISK(a_write_during_the_second_attempt_follows_it),
         ON_DISK(a_read_of_a_key_that_keeps_changing_is_repeated_once),

@@ -38,6 +38,7 @@ static void mark(cake__resp_client_t *client)
                                            .out_len = client->out.len,
                                            .queued_len = client->queued.len,
                                            .commands = client->commands,
+                                           .waits_until_ms = client->waits_until_ms,
                                            .db = client->db,
                                            .skips = client->skips,
                                            .is_in_multi = client->is_in_multi,
@@ -62,6 +63,8 @@ static void take_back(cake__resp_client_t *client)
     client->out.len = before->out_len;
     client->queued.len = before->queued_len;
     client->commands = before->commands;
+    if (before->waits_until_ms != 0) /* A blocked command keeps its timeout when it is repeated. */
+        client->waits_until_ms = before->waits_until_ms;
     client->db = before->db;
     client->skips = before->skips;
     client->is_in_multi = before->is_in_multi;
