@@ -1,4 +1,5 @@
-/* Caches whose memory is full, on simulated clusters. */
+/* Caches whose memory is full, on simulated clusters.
+ * ctest: no-tsan: the simulated cluster has no threads */
 #include "resp/clients_test.h"
 #include "storage/storage.h"
 

@@ -1,4 +1,5 @@
-/* Memory is reclaimed under steady load, with a replica down, and with skewed clocks. */
+/* Memory is reclaimed under steady load, with a replica down, and with skewed clocks.
+ * ctest: no-tsan: the simulated cluster has no threads */
 #include "resp/site_test.h"
 #include "store/documents/lease.h"
 
