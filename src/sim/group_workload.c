@@ -437,7 +437,12 @@ static bool is_round_over(void *arg)
     return run->pending == 0 || cake__has_failed(run->trial);
 }
 
-/* Rescues the replica with the longest log. Returns false if no replica is left. */
+static bool has_newer_log(const cake_group_state_t *a, const cake_group_state_t *b)
+{
+    return a->last_term != b->last_term ? a->last_term > b->last_term : a->last_index > b->last_index;
+}
+
+/* Rescues the replica with the newest log. Returns false if no replica is left. */
 static bool rescue_group(chain_group_t *group)
 {
     cake__trial_t *trial = group->run->trial;
@@ -446,7 +451,7 @@ static bool rescue_group(chain_group_t *group)
     cake_group_t *handle;
     for (uint32_t i = 0; i < trial->node_count; i++) {
         if ((observed->holders >> i & 1) != 0 &&
-            (best == NULL || observed->states[i].last_index > observed->states[best->id - 1].last_index))
+            (best == NULL || has_newer_log(&observed->states[i], &observed->states[best->id - 1])))
             best = trial->nodes[i];
     }
     if (best == NULL || cake__may_groups_form_twice(trial) || open_handle(group, best, &handle) != 0)
