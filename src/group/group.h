@@ -6,6 +6,7 @@
  *   directory.c  names, and the creation of groups      machine.h    the replicated state and its sessions
  *   client.c     batching, resending and timeouts       chunks.h     stored snapshots
  *   locate.c     finding leaders and inviting members   wire.h       the formats of records
+ *   remote.h     inspecting the groups of other nodes
  *
  * An event, such as a message, a timer or a finished write, only changes state and *touches* the affected group. At the
  * end of the loop's step, the *turn* advances every touched group, which does whatever its state requires. The turn

@@ -1,5 +1,5 @@
 /* snapshots.c takes, sends, receives and erases snapshots. All of this work runs on one lane and uses a storage backend
- * of its own, so it never delays the write-ahead log. The order of the lane ensures that a file is erased only after
+ * of its own, so the log never queues behind this work. The order of the lane ensures that a file is erased only after
  * the jobs that read it. */
 #include "group/replica.h"
 

@@ -92,6 +92,12 @@ CHANGED_SINCE_0_1_0: list[Change] = [
 CHANGED_SINCE_0_2_0: list[Change] = [
     ALLOW,
     Change(
+        "security_test.py",
+        '"/acceptors/rescue")',
+        '"/acceptors/rescue", "/groups/transfer")',
+        "a new route requires the admin right",
+    ),
+    Change(
         "redis_test.py",
         """"of 4 keys" in done.err and len(done.out.splitlines()) == 1""",
         """"of 3 keys" in done.err and len(done.out.splitlines()) == 3""",
