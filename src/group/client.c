@@ -160,7 +160,7 @@ static void advance_queue(cake_group_t *group, cake__group_request_kind_t kind)
         send_request(group, kind, cake__replica_peer(replica, replica->raft.leader), replica->raft.hard.term);
     else if (group->client.leader != NULL)
         send_request(group, kind, group->client.leader, group->client.leader_term);
-    else if (replica == NULL) /* A replica searches for its leader by itself. */
+    else if (replica == NULL) /* A replica has its own search for the leader. */
         search_leader(group, deadline_ns);
 }
 

@@ -189,6 +189,7 @@ static bool plan_members(cake__group_replica_t *replica, cake__raft_config_t *ne
 {
     const cake_group_t *group = replica->group;
     const cake__raft_set_t reachable = cake__replica_reachable(replica), leaving = find_leaving(replica, reachable);
+    CAKE_ASSERT(next->count > 0);
     const unsigned learner = next->count - 1u;
     const cake__raft_set_t last = cake__raft_bit(learner);
     const bool is_short = __builtin_popcount(next->new_voters) < group->replicas;

@@ -6,7 +6,7 @@
 
 uint64_t cake__group_checksum(cake_slice_t bytes, uint64_t seed)
 {
-    return XXH64(bytes.len == 0 ? "" : bytes.data, bytes.len, seed);
+    return XXH64(bytes.data == NULL ? "" : bytes.data, bytes.len, seed);
 }
 
 cake_slice_t cake__group_get_rest(cake__reader_t *reader)
