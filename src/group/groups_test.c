@@ -59,6 +59,7 @@ static void a_resent_command_returns_its_first_result(void **state)
     assert_int_equal(cake_group_submit_async(group_on(&test, 4, "g"), "add", 3, expect_next, &count), 0);
     wait_ms(&test, 100);
     cluster_cut_off(&test.voting.cluster, 4, true);
+    wait_ms(&test, 3000);
     test.nodes[2].wal.refusing.err = test.nodes[3].wal.refusing.err = 0;
     add_until(&test, 1, 20);
     for (int id = 1; id <= 3; id++)
