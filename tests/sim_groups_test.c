@@ -194,10 +194,11 @@ static void groups_are_linearizable_under_all_faults(void **state)
 /* A change of the code can change what a seed does, so these seeds are not a guarantee against the same bugs. */
 static void seeds_that_found_bugs_pass(void **state)
 {
-    run_seeds(126, 1, "all");        /* A group with two of three voters replaced a voter instead of growing. */
-    run_seeds(422, 1, "all");        /* A failed save was still reported after a snapshot had arrived. */
-    run_seeds(803, 1, "all");        /* A rescue counted nodes that no longer had a replica. */
-    run_seeds(1340, 1, "all,alloc"); /* The rescue of a restored replica did the same. */
+    run_seeds(126, 1, "all");            /* A group with two of three voters replaced a voter instead of growing. */
+    run_seeds(422, 1, "all");            /* A failed save was still reported after a snapshot had arrived. */
+    run_seeds(803, 1, "all");            /* A rescue counted nodes that no longer had a replica. */
+    run_seeds(1340, 1, "all,alloc");     /* The rescue of a restored replica did the same. */
+    run_seeds(49014920, 1, "all,alloc"); /* A failed save was reported forever but never repeated. */
 }
 
 int main(void)

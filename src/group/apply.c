@@ -235,6 +235,7 @@ static void start_run(cake__group_replica_t *replica)
         return;
     if (replica->machine.kind->is_nonblocking) {
         finish_run(replica, until, pass_requests(replica, NULL, until));
+        cake__replica_save_if_due(replica);
         if (until < raft->commit)
             cake__group_touch(replica->group);
         return;

@@ -116,6 +116,7 @@ static void note_save_failure(cake__group_replica_t *replica, int err)
         cake__log(replica->group->groups->node->log, CAKE_LOG_ERROR,
                   "cannot take a snapshot of group \"%s\": %s; its log grows until a snapshot succeeds",
                   replica->group->name, cake_strerror(err));
+    replica->is_snapshot_due = true; /* The retry must happen even if the threshold rises meanwhile. */
     replica->snapshot_ns = cake__group_wake_after(replica->group, SAVE_RETRY_MS);
 }
 
@@ -128,7 +129,8 @@ static void finish_save(void *arg)
     if (replica->machine.kind->freeze == NULL)
         replica->phase = CAKE__MACHINE_IDLE;
     if (job->job.err != 0) {
-        note_save_failure(replica, job->job.err);
+        if (job->manifest.snapshot.index > replica->raft.snapshot.index)
+            note_save_failure(replica, job->job.err);
         cake__group_discard_file(groups, &job->manifest.file);
         return;
     }
