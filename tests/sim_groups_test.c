@@ -199,6 +199,7 @@ static void seeds_that_found_bugs_pass(void **state)
     run_seeds(803, 1, "all");            /* A rescue counted nodes that no longer had a replica. */
     run_seeds(1340, 1, "all,alloc");     /* The rescue of a restored replica did the same. */
     run_seeds(49014920, 1, "all,alloc"); /* A failed save was reported forever but never repeated. */
+    run_seeds(49018584, 1, "all,alloc"); /* A rescue relied on an uncommitted configuration. */
 }
 
 int main(void)

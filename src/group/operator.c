@@ -142,6 +142,22 @@ int cake_groups_backup(cake_groups_t *groups, const char *wal_dir, const char *s
     return err;
 }
 
+/* The other members may lack an uncommitted configuration, and then still need a quorum of the previous one. */
+static bool can_elect_leader(const cake__group_replica_t *replica)
+{
+    const cake__raft_t *raft = &replica->raft;
+    const cake__raft_set_t reachable = cake__replica_reachable(replica);
+    cake__raft_config_t previous = raft->config;
+    cake__raft_set_t remaining = 0;
+    if (raft->config_index > raft->commit)
+        (void)cake__raft_config_at(raft, raft->config_index - 1, &previous);
+    for (unsigned i = 0; i < raft->config.count; i++) {
+        if (reachable & cake__raft_bit(i))
+            remaining |= cake__raft_config_select(&previous, raft->config.members[i].id);
+    }
+    return cake__raft_config_is_quorum(&raft->config, reachable) && cake__raft_config_is_quorum(&previous, remaining);
+}
+
 static int check_rescue(const cake_group_t *group)
 {
     const cake__group_replica_t *replica = group->replica;
@@ -149,8 +165,7 @@ static int check_rescue(const cake_group_t *group)
         return CAKE_ENOTFOUND;
     if (replica->storage == CAKE__STORAGE_DAMAGED)
         return CAKE_ECORRUPT;
-    if (replica->raft.leader != 0 || group->client.leader != NULL ||
-        cake__raft_config_is_quorum(&replica->raft.config, cake__replica_reachable(replica)))
+    if (replica->raft.leader != 0 || group->client.leader != NULL || can_elect_leader(replica))
         return CAKE_ECONFLICT;
     const bool is_early = group->groups->now_ns < group->groups->start_ns + RESCUE_UPTIME_NS;
     return is_early || cake__raft_needs_write(&replica->raft) || !group->groups->peers->self->is_up ? CAKE_EBUSY : 0;
