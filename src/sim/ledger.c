@@ -145,11 +145,27 @@ static bool is_unseen_drop(const cake__act_t *act, const cake__act_t *end)
     return act->kind == CAKE__ACT_DROP && act->most > end->knew;
 }
 
+/* Returns whether the act deletes the counter on another node, and the TTL change has seen only older increments. The
+ * TTL then belongs to the deleted counter, whichever of the two has the later timestamp. */
+static bool is_unseen_delete(const cake__ledger_t *ledger, const cake__act_t *act, const cake__act_t *end)
+{
+    if (act->kind != CAKE__ACT_UNSET || act->place != end->place || act->node_id == end->node_id ||
+        act->fate == CAKE__IS_REFUSED)
+        return false;
+    for (const cake__act_t *later = act + 1; later < ledger->acts + ledger->count; later++) {
+        if (later->kind == CAKE__ACT_ADD && later->place == end->place && (end->saw >> later->number & 1) != 0)
+            return false;
+    }
+    return true;
+}
+
 /* Ending, setting, clearing and emptying it, and dropping its keyspace, put the end off. */
 static bool may_be_put_off(const cake__ledger_t *ledger, const cake__act_t *end)
 {
     for (uint32_t i = 0; i < ledger->count; i++) {
         const cake__act_t *act = &ledger->acts[i];
+        if (is_unseen_delete(ledger, act, end))
+            return true;
         bool is_for_it = act->kind == CAKE__ACT_DROP
                              ? cake__kind_space(act->place) == cake__kind_space(end->place)
                              : cake__is_one_whole(act->place, end->place) &&
