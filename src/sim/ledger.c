@@ -145,7 +145,19 @@ static bool is_unseen_drop(const cake__act_t *act, const cake__act_t *end)
     return act->kind == CAKE__ACT_DROP && act->most > end->knew;
 }
 
-/* Returns whether the act deletes the counter on another node, and the TTL change has seen only older increments. The
+/* Returns whether the act creates the counter again after the delete, so that the TTL belongs to the new counter. The
+ * ledger does not record which set operations a node has seen, so only those of the two nodes count. */
+static bool is_recreated_before(const cake__act_t *act, const cake__act_t *deletion, const cake__act_t *end)
+{
+    if (act->place != end->place)
+        return false;
+    if (act->kind == CAKE__ACT_ADD)
+        return (end->saw >> act->number & 1) != 0;
+    return act->kind == CAKE__ACT_SET && act->fate == CAKE__IS_DONE && act->ended <= end->asked &&
+           act->least > deletion->most && (act->node_id == end->node_id || act->node_id == deletion->node_id);
+}
+
+/* Returns whether the act deletes the counter on another node, and the TTL change has seen only older writes. The
  * TTL then belongs to the deleted counter, whichever of the two has the later timestamp. */
 static bool is_unseen_delete(const cake__ledger_t *ledger, const cake__act_t *act, const cake__act_t *end)
 {
@@ -153,7 +165,7 @@ static bool is_unseen_delete(const cake__ledger_t *ledger, const cake__act_t *ac
         act->fate == CAKE__IS_REFUSED)
         return false;
     for (const cake__act_t *later = act + 1; later < ledger->acts + ledger->count; later++) {
-        if (later->kind == CAKE__ACT_ADD && later->place == end->place && (end->saw >> later->number & 1) != 0)
+        if (is_recreated_before(later, act, end))
             return false;
     }
     return true;
