@@ -24,6 +24,10 @@ target_link_libraries(interfaces-driver PRIVATE cake_all)
 add_executable(groups-host groups/host.c)
 target_link_libraries(groups-host PRIVATE cake_all)
 
+# group_nodes.py runs the node of the soak test, which a build without tests leaves out.
+add_custom_target(group-nodes ALL)
+add_dependencies(group-nodes soak-group-node)
+
 # Tests that are scripts. Each gets the directory with the programs of this build as its argument.
 file(GLOB scripts CONFIGURE_DEPENDS *_test.sh)
 foreach(script ${scripts})

@@ -1,4 +1,4 @@
-/* This program is the node that groups.py tests. It keeps versioned keys in groups, and uses only the public API.
+/* This is the node of groups.py and ../group_nodes.py. It keeps versioned keys in groups, through the public API.
  *
  * The program accepts the flags that nodes.py passes to `datacake serve`, and just enough HTTP for the test's clients:
  *
@@ -24,6 +24,8 @@
 
 #include <datacake/group.h>
 #include <datacake/sqlite.h>
+
+#include "unsynced.h"
 
 #define GROUPS         8u
 #define KEYS_PER_GROUP 15u
@@ -399,6 +401,8 @@ int main(int argc, char **argv)
                                           {"http", required_argument, NULL, 'h'},
                                           {"seed", required_argument, NULL, 's'},
                                           {"generation", required_argument, NULL, 'g'},
+                                          {"cluster-id", required_argument, NULL, 'c'},
+                                          {"timeout-ms", required_argument, NULL, 't'}, /* This flag is ignored. */
                                           {0}};
     static const cake_log_t log = {.write = log_write, .least = CAKE_LOG_INFO};
     const char *seeds[SEEDS_MAX], *http = "";
@@ -408,6 +412,8 @@ int main(int argc, char **argv)
             config.node_id = (uint16_t)strtoul(optarg, NULL, 10);
         else if (flag == 'g')
             config.generation = strtoull(optarg, NULL, 10);
+        else if (flag == 'c')
+            config.cluster_id = optarg;
         else if (flag == 'd')
             directory_enter(optarg);
         else if (flag == 'l')
@@ -416,7 +422,7 @@ int main(int argc, char **argv)
             http = optarg;
         else if (flag == 's' && config.seed_count < SEEDS_MAX)
             seeds[config.seed_count++] = optarg;
-        else
+        else if (flag != 't')
             check(CAKE_EINVAL, "the flags");
     }
     sigset_t signals;
