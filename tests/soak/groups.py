@@ -3,10 +3,12 @@
 
 Clients read, put and delete keys in eight groups through any node (group_node.c). The groups are created on three
 nodes, and the other nodes join under load. The faults are kills, restarts, pauses, partitions in one or both
-directions, clock jumps, drains and leadership transfers. Per round, one disk may be lost, rolled back or corrupted.
+directions, a cut link to a leader, power failures, clock jumps, drains and leadership transfers. Per round, one disk
+may be lost, rolled back or corrupted.
 
-After each round, every group must return to three healthy voters. At the end, porcupine checks that the history is
-linearizable, and the script checks that all replicas have applied the same commands, each at most once.
+After each round, every group must return to three healthy voters. The load then continues without faults, and the
+memory and disk use of each node must level off. At the end, porcupine checks that the history is linearizable, and the
+script checks that all replicas have applied the same commands, each at most once.
 
 The exit status is 1 if a check fails. The logs, the data and the history are then kept."""
 import argparse
@@ -16,6 +18,7 @@ import json
 import os
 import pathlib
 import shutil
+import signal
 import sys
 import threading
 import time
@@ -23,11 +26,16 @@ from collections.abc import Callable
 from typing import Any
 
 from nodes import Node
+from power import lose_commit_counts, lose_unsynced_writes
 from registers import KEYS, REFUSED, UNCLEAR, Call, Client, Registers
 from soak import HEAL_S, Soak
+from trend import DISK_TOLERANCE_MIB, compare
 
 # These constants match group_node.c.
 GROUPS, REPLICAS, EXIT_DAMAGED = 8, 3, 3
+STEADY_SAMPLES = 24
+# A node's files grow by several MiB when it first receives a replica of group 0, or keeps the log for a lagging member.
+ROUNDS_DISK_TOLERANCE_MIB = 16
 
 
 def put(node: Node, path: str) -> bool:
@@ -38,6 +46,16 @@ def put(node: Node, path: str) -> bool:
 
 def put_in_background(node: Node, path: str) -> None:
     threading.Thread(target=put, args=(node, path), daemon=True).start()
+
+
+def memory_mib(node: Node) -> float:
+    pages = int(pathlib.Path(f"/proc/{node.process.pid}/statm").read_text().split()[1])
+    return pages * os.sysconf("SC_PAGESIZE") / 2**20
+
+
+def disk_mib(node: Node) -> float:
+    """Returns the space of the database files. The size of SQLite's WAL depends on checkpoints, not on the data."""
+    return sum(path.stat().st_blocks for path in node.data.glob("*/*.sqlite")) * 512 / 2**20
 
 
 def is_healthy(replicas: dict[int, Any]) -> bool:
@@ -67,6 +85,7 @@ class Groups(Registers):
         self.disk_faults: list[Callable[[Node], str | None]] = []
         self.corrupted: set[Node] = set()
         self.applied_values: set[str] = set()
+        self.disk_after_rounds: dict[Node, list[float]] = {node: [] for node in self.nodes}
 
     def start(self, node: Node) -> None:
         node.flags = [f"--generation={time.time_ns() // 1_000_000}"]  # The node's own clock can jump backward.
@@ -100,6 +119,31 @@ class Groups(Registers):
             put_in_background(node, f"/transfer/{group}/{target}")
         return f"transfer to {targets}"
 
+    def cut_leader_link(self, node: Node) -> str:
+        """Cuts only the link between the node and the leader of a group. Both nodes still reach all other nodes."""
+        leaders = {state["leader"] for other in self.nodes if other.is_heard and not other.is_paused
+                   for state in other.status() or []} - {0, node.id}
+        if not leaders or any(other.blocked for other in self.nodes):
+            return f"no link of {node.id} to cut"
+        leader = self.nodes[self.random.choice(sorted(leaders)) - 1]
+        node.blocked, leader.blocked = {leader.id}, {node.id}
+        self.later(3, 10, self.join)
+        return f"cut the link between {node.id} and the leader {leader.id}"
+
+    def cut_power(self, _: Node) -> str:
+        """Kills all nodes at the same moment. Each node loses some or all of its unsynced writes."""
+        for node in self.nodes:
+            if node.process:
+                node.process.send_signal(signal.SIGSTOP)
+        lost = []
+        for node in self.nodes:
+            node.kill()
+            lost.append(lose_unsynced_writes(node.data, self.random.choice([0, self.random.random()])))
+            if node.id not in self.lost_lives:  # Without the counts, damage to the newest commits can go unnoticed.
+                lose_commit_counts(node.data)
+            self.later(0, 3, lambda node=node: self.start(node))
+        return f"cut the power, which loses {lost} unsynced writes"
+
     def roll_back_disk(self, node: Node) -> str:
         """Copies the node's files, runs the node for a few more seconds, and then restores the copy."""
         names = self.random.choice([["wal"], ["snapshots"], ["wal", "snapshots"]])
@@ -122,8 +166,9 @@ class Groups(Registers):
         """Truncates a database file or its SQLite WAL, or flips bits after the file's header."""
         self.kill(node)
         self.corrupted.add(node)
-        files = sorted(node.data.glob(f"{self.random.choice(['wal', 'snapshots'])}/*.sqlite*"))
-        path = self.random.choice([path for path in files if path.stat().st_size >= 4096 and "-shm" not in path.name])
+        files = sorted(node.data.glob(f"{self.random.choice(['wal', 'snapshots'])}/*"))
+        path = self.random.choice([path for path in files
+                                   if path.suffix in (".sqlite", ".sqlite-wal") and path.stat().st_size >= 4096])
         data = bytearray(path.read_bytes())
         flips = self.random.choice([0, 1, 30])
         for _ in range(flips):
@@ -133,10 +178,10 @@ class Groups(Registers):
 
     def choose_fault(self) -> str:
         up = [node for node in self.nodes if node.is_heard and not node.is_paused]
-        if not up or self.random.random() < 0.6:
+        if not up or self.random.random() < 0.5:
             return str(Soak.choose_fault(self) or "")
         node = self.random.choice(up)
-        kinds: list[Callable[[Node], str | None]] = [self.drain, self.transfer]
+        kinds: list[Callable[[Node], str | None]] = [self.drain, self.transfer, self.cut_leader_link, self.cut_power]
         if self.options.damage_disks and not self.lost_lives and self.random.random() < 0.6:
             self.lost_lives[node.id] = node.life
             self.disk_faults = kinds = self.disk_faults or [self.lose_disk, self.roll_back_disk, self.corrupt_disk]
@@ -175,7 +220,29 @@ class Groups(Registers):
             for node in self.nodes:
                 self.wait(f"readable through node {node.id}", lambda node=node: all(
                     node.ask("GET", f"/keys/k{group}")[0] in (200, 404) for group in range(GROUPS)), HEAL_S)
+                self.disk_after_rounds[node].append(disk_mib(node))
         return not self.problems
+
+    def check_growth(self, name: str, values: list[float], tolerance: float = 0) -> None:
+        for trend in compare(name, values, tolerance):
+            report = self.fail if trend.is_growing else self.say
+            report(f"{name} {'grows' if trend.is_growing else 'is level'}: {trend.early:.1f} to {trend.late:.1f} MiB")
+
+    def check_resources(self) -> None:
+        """Runs the load without faults, because a restart hides a memory leak. The first third is a warm-up."""
+        samples: list[dict[Node, tuple[float, float]]] = []
+        self.is_open = True
+        self.chaos_free(self.options.steady_s / 3)
+        while len(samples) < STEADY_SAMPLES and not self.problems:
+            samples.append({node: (memory_mib(node), disk_mib(node)) for node in self.nodes})
+            self.chaos_free(self.options.steady_s * 2 / 3 / STEADY_SAMPLES)
+        self.rest()
+        for node in self.nodes:
+            self.check_growth(f"the memory of node {node.id}", [sample[node][0] for sample in samples])
+            self.check_growth(f"the disk use of node {node.id}", [sample[node][1] for sample in samples],
+                              DISK_TOLERANCE_MIB)
+            self.check_growth(f"the disk use of node {node.id} over the rounds", self.disk_after_rounds[node],
+                              ROUNDS_DISK_TOLERANCE_MIB)
 
     def show_states(self) -> None:
         for node in self.nodes:
@@ -207,6 +274,8 @@ class Groups(Registers):
         return super().may_have_run(call)
 
     def report_figures(self) -> None:
+        if self.options.steady_s > 0 and not self.problems:
+            self.check_resources()
         calls = [call for client in self.callers for call in client.calls]
         if self.options.stale_read:
             make_read_stale(calls)
@@ -227,6 +296,8 @@ def main() -> int:
     parser.add_argument("bin_dir", type=pathlib.Path, help="The directory that contains soak-group-node.")
     parser.add_argument("--duration-s", type=float, default=120, help="Default: 120.")
     parser.add_argument("--round-s", type=float, default=20, help="The length of a round of faults. Default: 20.")
+    parser.add_argument("--steady-s", type=float, default=120,
+                        help="The length of the final load without faults, or 0 to skip it. Default: 120.")
     parser.add_argument("--seed", type=int, default=int.from_bytes(os.urandom(4), "big"), help="Default: random.")
     parser.add_argument("--nodes", type=int, default=4, choices=range(3, 8), help="Default: 4.")
     parser.add_argument("--clients", type=int, default=32, help="Default: 32.")
