@@ -41,7 +41,7 @@ extern "C" {
 /* This handle holds all groups of one node. cake_groups_close or cake_node_stop frees it. */
 typedef struct cake_groups cake_groups_t;
 
-/* This handle gives a node access to one group. It stays valid until the groups close. */
+/* This handle gives a node access to one group. It stays valid until cake_group_close, or until the groups close. */
 typedef struct cake_group cake_group_t;
 
 /* This is the maximum length of the name of a group or of a kind, in bytes. */
@@ -197,6 +197,19 @@ typedef struct cake_group_options {
 CAKE_API int cake_group_open(cake_groups_t *groups, const char *name, const char *kind,
                              const cake_group_options_t *options, cake_group_t **group);
 
+/* Releases a handle. Opening a name twice gives the same handle, which must then be closed twice. Requests in progress
+ * continue, and the group itself is not affected. group may be NULL. cake_groups_close releases all handles. */
+CAKE_API void cake_group_close(cake_group_t *group);
+
+/* Deletes a group and erases its replicas. A node that is down erases its replica when it returns. The deletion needs
+ * a majority of the replicas and the registers, but not a working state machine.
+ *
+ * Handles stay valid, and refer to the name: the next request creates an empty group if its handle has a kind.
+ * Commands that are in flight during the deletion can fail with CAKE_EUNCERTAIN.
+ *
+ * The call blocks. Returns 0, a common error or CAKE_EUNCERTAIN. CAKE_ENOTFOUND means that the group does not exist. */
+CAKE_API int cake_group_delete(cake_group_t *group);
+
 /* ---- Commands and queries ---------------------------------------------------------------------------------------- */
 
 /* Submits a command, and waits until a majority has stored it and the state machine has applied it. The library resends
@@ -225,6 +238,9 @@ CAKE_API int cake_group_submit_async(cake_group_t *group, const void *command, s
 
 /* Starts cake_group_query without blocking, in the same way. A query may overtake commands that have not completed. */
 CAKE_API int cake_group_query_async(cake_group_t *group, const void *query, size_t len, cake_group_fn fn, void *arg);
+
+/* Starts cake_group_delete without blocking, in the same way. A deletion may overtake commands too. */
+CAKE_API int cake_group_delete_async(cake_group_t *group, cake_group_fn fn, void *arg);
 
 /* ---- Operating groups -------------------------------------------------------------------------------------------- */
 
@@ -262,6 +278,8 @@ typedef struct cake_group_state {
     int err;
     /* If err is not 0, this string explains the cause. Otherwise it is empty. */
     const char *why;
+    /* This many groups with the same name have been deleted before this group was created. */
+    uint64_t incarnation;
 } cake_group_state_t;
 
 /* A function of this type receives the state of a replica. It runs on the event loop thread and must not block. *state

@@ -1,4 +1,4 @@
-/* api.c accepts commands, queries and transfers on any thread, and passes them to the event loop thread. */
+/* api.c accepts the calls of the program on any thread, and passes them to the event loop thread. */
 #include "group/group.h"
 
 #define CALL_BYTES_MAX (256u << 20)
@@ -52,6 +52,11 @@ int cake_group_submit_async(cake_group_t *group, const void *command, size_t len
 int cake_group_query_async(cake_group_t *group, const void *query, size_t len, cake_group_fn fn, void *arg)
 {
     return start_call(group, CAKE__GROUP_QUERY, cake__slice(query, len), fn, arg);
+}
+
+int cake_group_delete_async(cake_group_t *group, cake_group_fn fn, void *arg)
+{
+    return start_call(group, CAKE__GROUP_DELETE, cake__slice(NULL, 0), fn, arg);
 }
 
 /* ---- Blocking calls ---------------------------------------------------------------------------------------------- */
@@ -109,4 +114,9 @@ int cake_group_transfer(cake_group_t *group, uint16_t node_id)
     uint8_t target[2];
     cake__store_le(target, node_id, sizeof target);
     return call_and_wait(group, CAKE__GROUP_TRANSFER, cake__slice(target, sizeof target), NULL);
+}
+
+int cake_group_delete(cake_group_t *group)
+{
+    return call_and_wait(group, CAKE__GROUP_DELETE, cake__slice(NULL, 0), NULL);
 }

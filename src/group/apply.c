@@ -9,16 +9,15 @@
 
 typedef struct {
     cake__group_job_t job;
-    cake__group_worker_t *worker; /* This is NULL if the job runs elsewhere. */
-    uint64_t index;               /* After the job, the machine has applied the log up to this index. */
+    uint64_t index; /* After the job, the machine has applied the log up to this index. */
     cake_input_t snapshot;
     cake__buf_t requests; /* Each element is a time and a request. */
-    cake__buf_t replies;  /* Each element is a node ID and a reply. */
+    cake__buf_t replies;  /* Each element is a 32-bit length and a reply. */
 } machine_job_t;
 
 /* ---- Workers ----------------------------------------------------------------------------------------------------- */
 
-static cake__group_worker_t *find_free_worker(cake_groups_t *groups)
+cake__group_worker_t *cake__group_find_worker(cake_groups_t *groups)
 {
     for (size_t i = 0; i < CAKE__GROUP_WORKERS; i++) {
         cake__group_worker_t *worker = &groups->workers[i];
@@ -32,7 +31,7 @@ static cake__group_worker_t *find_free_worker(cake_groups_t *groups)
 
 void cake__group_workers_dispatch(cake_groups_t *groups)
 {
-    while (!cake__list_is_empty(&groups->worker_queue) && find_free_worker(groups) != NULL)
+    while (!cake__list_is_empty(&groups->worker_queue) && cake__group_find_worker(groups) != NULL)
         cake__replica_apply(
             CAKE_CONTAINER_OF(cake__list_pop_front(&groups->worker_queue), cake__group_replica_t, worker_link));
 }
@@ -76,35 +75,40 @@ static void finish_run(cake__group_replica_t *replica, uint64_t index, int err)
 }
 
 /* A follower answers its own node too, in case the leader fails between committing and replying. */
-static void deliver_reply(const cake__group_replica_t *replica, uint16_t node_id, const cake__group_reply_t *reply)
+static void deliver_reply(const cake__group_replica_t *replica, const cake__group_reply_t *reply)
 {
-    const cake_group_t *group = replica->group;
-    const bool is_awaited_here =
-        node_id == group->groups->node->id && reply->sequence == group->client.queues[CAKE__GROUP_SUBMIT].sequence;
+    cake_group_t *group = replica->group;
+    const bool is_awaited_here = reply->node_id == group->groups->node->id &&
+                                 reply->sequence == cake__group_client_sequence(group, CAKE__GROUP_SUBMIT);
     if (reply->sequence != 0 && (cake__replica_leads(replica) || is_awaited_here))
-        cake__group_send_reply(replica->group, node_id, reply);
+        cake__group_send_reply(group, reply);
+}
+
+static void use_job(machine_job_t *job)
+{
+    cake__group_replica_t *replica = job->job.replica;
+    cake__reader_t replies = cake__reader(job->replies.data, job->replies.len);
+    cake__group_reply_t reply;
+    if (job->snapshot.err == CAKE_ECORRUPT && job->snapshot.file_id == replica->file.id) {
+        cake__replica_mark_damaged(replica);
+    } else if (job->snapshot.err == CAKE_ECORRUPT) { /* A newer snapshot has replaced the file during the load. */
+        replica->phase = CAKE__MACHINE_UNLOADED;
+        replica->phase_ns = 0;
+    } else {
+        finish_run(replica, job->index, job->job.err);
+    }
+    while (cake__reader_left(&replies) > 0) {
+        const size_t len = cake__get_u32(&replies);
+        if (cake__group_reply_decode(cake__slice(cake__get_bytes(&replies, len), len), &reply))
+            deliver_reply(replica, &reply);
+    }
 }
 
 static void finish_job(void *arg)
 {
     machine_job_t *job = arg;
-    cake__group_replica_t *replica = job->job.replica;
-    cake__reader_t replies = cake__reader(job->replies.data, job->replies.err == 0 ? job->replies.len : 0);
-    if (job->worker != NULL)
-        job->worker->is_busy = false;
-    if (replica->group->replica == replica && job->snapshot.err == CAKE_ECORRUPT)
-        cake__replica_mark_damaged(replica);
-    else if (replica->group->replica == replica)
-        finish_run(replica, job->index, job->job.err);
-    while (cake__reader_left(&replies) > 0) {
-        cake__group_reply_t reply;
-        const uint16_t node_id = cake__get_u16(&replies);
-        reply.run = cake__get_u64(&replies);
-        reply.sequence = cake__get_u64(&replies);
-        reply.generation = cake__get_u64(&replies);
-        reply.results = cake__get_string(&replies, SIZE_MAX);
-        deliver_reply(replica, node_id, &reply);
-    }
+    if (job->job.replica->group->replica == job->job.replica)
+        use_job(job);
     cake__buf_free(&job->requests);
     cake__buf_free(&job->replies);
 }
@@ -113,7 +117,7 @@ static void finish_job(void *arg)
 static machine_job_t *new_job(cake__group_replica_t *replica, uint64_t index, bool needs_worker)
 {
     cake_groups_t *groups = replica->group->groups;
-    cake__group_worker_t *worker = needs_worker ? find_free_worker(groups) : NULL;
+    cake__group_worker_t *worker = needs_worker ? cake__group_find_worker(groups) : NULL;
     if (needs_worker && worker == NULL) {
         cake__list_push_back(&groups->worker_queue, &replica->worker_link);
         return NULL;
@@ -123,8 +127,7 @@ static machine_job_t *new_job(cake__group_replica_t *replica, uint64_t index, bo
         (void)cake__group_wake_after(replica->group, CAKE__GROUP_RETRY_MS);
         return NULL;
     }
-    *job = (machine_job_t){.job = {.replica = replica, .finish = finish_job},
-                           .worker = worker,
+    *job = (machine_job_t){.job = {.replica = replica, .worker = worker, .finish = finish_job},
                            .index = index,
                            .requests.alloc = groups->alloc,
                            .replies.alloc = groups->alloc};
@@ -133,12 +136,8 @@ static machine_job_t *new_job(cake__group_replica_t *replica, uint64_t index, bo
 
 static void submit_job(machine_job_t *job, cake_event_fn run)
 {
-    cake__group_replica_t *replica = job->job.replica;
-    if (job->worker != NULL)
-        job->worker->is_busy = true;
-    cake__replica_occupy_machine(replica);
-    cake__replica_submit(&job->job, job->worker != NULL ? job->worker->lane : replica->group->groups->snapshot_lane,
-                         run);
+    cake__replica_occupy_machine(job->job.replica);
+    cake__replica_submit(&job->job, run);
 }
 
 /* ---- Loading ----------------------------------------------------------------------------------------------------- */
@@ -156,7 +155,8 @@ static void run_load(void *arg)
 static void start_load(cake__group_replica_t *replica)
 {
     const uint64_t index = replica->raft.snapshot.index;
-    machine_job_t *job = replica->is_saving ? NULL : new_job(replica, index, index == 0);
+    const bool needs_worker = index == 0 || cake__snapshot_disk_is_shared(&replica->group->groups->disk);
+    machine_job_t *job = replica->is_saving ? NULL : new_job(replica, index, needs_worker);
     if (job == NULL)
         return;
     job->snapshot =
@@ -180,7 +180,7 @@ static int pass_request(cake__group_replica_t *replica, machine_job_t *job, cons
     }
     const int err = cake__group_machine_run(&replica->machine, request, time_ms, scratch, &reply);
     if (err == 0)
-        deliver_reply(replica, request->node_id, &reply);
+        deliver_reply(replica, &reply);
     return err;
 }
 
@@ -217,11 +217,11 @@ static void run_requests(void *arg)
         job->job.err = cake__group_machine_run(&job->job.replica->machine, &request, time_ms, &scratch, &reply);
         if (job->job.err != 0 || job->replies.len >= CAKE__GROUP_BACKLOG_BYTES)
             continue;
-        cake__put_u16(&job->replies, request.node_id);
-        cake__put_u64(&job->replies, reply.run);
-        cake__put_u64(&job->replies, reply.sequence);
-        cake__put_u64(&job->replies, reply.generation);
-        cake__put_string(&job->replies, reply.results);
+        const size_t start = job->replies.len;
+        cake__put_u32(&job->replies, 0);
+        cake__group_reply_encode(&reply, &job->replies);
+        if (cake__buf_keep(&job->replies, start))
+            cake__store_le(job->replies.data + start, job->replies.len - start - 4, 4);
     }
     cake__buf_free(&scratch);
 }

@@ -45,6 +45,14 @@ bool cake__group_row_unseal(cake_slice_t key, cake_slice_t *value)
 
 /* ---- Files ------------------------------------------------------------------------------------------------------- */
 
+static int write_batch(cake__snapshot_disk_t *disk, const cake_batch_t *batch)
+{
+    cake__lock_take(&disk->lock);
+    const int err = disk->storage->ops->write(disk->storage, batch);
+    cake__lock_give(&disk->lock);
+    return err;
+}
+
 static void encode_manifest(const cake__manifest_t *manifest, cake__buf_t *out)
 {
     cake__put_u8(out, CAKE__GROUP_FORMAT);
@@ -73,7 +81,7 @@ int cake__chunks_append(cake__snapshot_disk_t *disk, cake__manifest_t *manifest,
     const cake_batch_t batch = {.writes = writes, .write_count = is_last ? 2 : 1, .metas = &marker, .meta_count = 1};
     int err = chunk->err != 0 ? chunk->err : encoded.err;
     if (err == 0)
-        err = atomic_load(&disk->is_closing) ? CAKE_ECLOSED : disk->storage->ops->write(disk->storage, &batch);
+        err = atomic_load(&disk->is_closing) ? CAKE_ECLOSED : write_batch(disk, &batch);
     cake__buf_free(&encoded);
     cake__buf_clear(chunk);
     return err;
@@ -103,8 +111,7 @@ int cake__chunks_erase(cake__snapshot_disk_t *disk, cake__snapshot_file_t *file)
     writes[0] = cake__group_row_write(MANIFESTS, make_key(&keys[0], file->id, 0), nothing);
     for (uint32_t i = 1; i <= count; i++)
         writes[i] = cake__group_row_write(CHUNKS, make_key(&keys[i], file->id, file->chunk_count - i), nothing);
-    const int err =
-        disk->storage->ops->write(disk->storage, &(cake_batch_t){.writes = writes, .write_count = count + 1});
+    const int err = write_batch(disk, &(cake_batch_t){.writes = writes, .write_count = count + 1});
     if (err == 0)
         file->chunk_count -= count;
     return err;

@@ -5,12 +5,13 @@
  *      manifests    file ID, 0                a cake__manifest_t
  *
  * The manifest is written together with the last chunk, so a snapshot counts only when it is complete. The functions
- * here block, and run on the snapshot lane or during startup. */
+ * here block, and run on a worker, on the snapshot lane or during startup. */
 #ifndef CAKE_GROUP_CHUNKS_H
 #define CAKE_GROUP_CHUNKS_H
 
 #include <stdatomic.h>
 
+#include "base/lock.h"
 #include "group/wire.h"
 #include "raft/message.h"
 
@@ -20,8 +21,16 @@
 typedef struct cake__snapshot_disk {
     cake_storage_t *storage;
     const cake_alloc_t *alloc;
+    cake__lock_t lock;      /* A storage backend allows only one write at a time. */
     atomic_bool is_closing; /* Streams fail once this member is true, so that a large snapshot does not delay a stop. */
 } cake__snapshot_disk_t;
+
+/* Returns whether workers may use the storage backend. Otherwise, all snapshots queue on the snapshot lane. */
+static inline bool cake__snapshot_disk_is_shared(const cake__snapshot_disk_t *disk)
+{
+    const uint32_t flags = disk->storage->ops->flags;
+    return (flags & CAKE_STORAGE_CONCURRENT_READS) && (flags & (CAKE_STORAGE_WRITES_ANYWHERE | CAKE_STORAGE_INLINE));
+}
 
 typedef struct cake__snapshot_file {
     uint64_t id; /* This is a random number, or 0 if there is no file. */

@@ -9,6 +9,7 @@
 #define RESEND_DOUBLES 3u
 #define SEARCH_MIN_MS  10u
 #define SEARCH_MAX_MS  500u
+#define RECHECK_MS     1000u /* A search that has taken this long also checks whether the group has been deleted. */
 
 static cake__group_call_t *call_of(cake__list_t *link)
 {
@@ -20,7 +21,7 @@ void cake__group_client_add(cake__group_call_t *call)
     const cake_groups_t *groups = call->group->groups;
     call->deadline_ns = cake__deadline_ns(groups->env, groups->options.timeout_ms);
     cake__list_init(&call->link);
-    cake__list_push_back(&call->group->client.queues[call->kind].calls, &call->link);
+    cake__list_push_back(&call->group->client.arrivals, &call->link);
     cake__group_touch(call->group);
 }
 
@@ -53,17 +54,24 @@ static void end_request(cake__group_queue_t *queue)
     queue->sent_count = queue->attempts = 0;
 }
 
-/* Fails the calls whose deadline is at most until_ns, except those that a callback adds now. Returns the next deadline.
- * A call that was sent keeps its place until its request ends, because a resent request must not change. */
+static void answer_sent_calls(cake__group_queue_t *queue, int err)
+{
+    cake__list_t *link = queue->calls.next;
+    for (uint32_t i = 0; i < queue->sent_count; i++, link = link->next)
+        answer_call(call_of(link), err, cake__slice(NULL, 0));
+}
+
+/* Fails the calls whose deadline is at most until_ns, and returns the next deadline. A call that was sent keeps its
+ * place until its request ends, because a resent request must not change. */
 static uint64_t fail_calls(cake__group_queue_t *queue, uint64_t until_ns, int err)
 {
-    const cake__list_t *last = queue->calls.prev;
     cake__list_t *link = queue->calls.next;
     uint32_t count = 0;
-    for (bool has_more = link != &queue->calls; has_more && call_of(link)->deadline_ns <= until_ns; link = link->next) {
-        const bool may_have_run = count++ < queue->sent_count && call_of(link)->kind == CAKE__GROUP_SUBMIT;
+    for (; link != &queue->calls && call_of(link)->deadline_ns <= until_ns; link = link->next) {
+        const cake__group_request_kind_t kind = call_of(link)->kind;
+        const bool may_have_run =
+            count++ < queue->sent_count && (kind == CAKE__GROUP_SUBMIT || kind == CAKE__GROUP_DELETE);
         answer_call(call_of(link), may_have_run ? CAKE_EUNCERTAIN : err, cake__slice(NULL, 0));
-        has_more = link != last;
     }
     const uint64_t next_ns = link == &queue->calls ? CAKE_NEVER : call_of(link)->deadline_ns;
     if (count > 0 && count >= queue->sent_count)
@@ -71,18 +79,83 @@ static uint64_t fail_calls(cake__group_queue_t *queue, uint64_t until_ns, int er
     return next_ns;
 }
 
+/* Moves the new calls to their queues. Calls that a callback adds meanwhile wait for the next turn. */
+static void admit_calls(cake_group_t *group)
+{
+    cake__group_client_t *client = &group->client;
+    cake__group_queue_t arrived = {.sequence = 0};
+    if (cake__list_is_empty(&client->arrivals))
+        return;
+    cake__list_init(&arrived.calls);
+    cake__list_splice(&arrived.calls, &client->arrivals);
+    if (client->calls == NULL && (client->calls = cake__malloc(group->groups->alloc, sizeof *client->calls)) != NULL) {
+        *client->calls = (cake__group_calls_t){.search_ns = 0};
+        for (size_t kind = 0; kind < CAKE__GROUP_REQUEST_KINDS; kind++)
+            cake__list_init(&client->calls->queues[kind].calls);
+    }
+    if (client->calls == NULL)
+        (void)fail_calls(&arrived, CAKE_NEVER, CAKE_ENOMEM);
+    for (cake__list_t *link; client->calls != NULL && (link = cake__list_pop_front(&arrived.calls)) != NULL;)
+        cake__list_push_back(&client->calls->queues[call_of(link)->kind].calls, link);
+}
+
 void cake__group_client_fail(cake_group_t *group, int err)
 {
+    admit_calls(group);
+    for (size_t kind = 0; group->client.calls != NULL && kind < CAKE__GROUP_REQUEST_KINDS; kind++)
+        (void)fail_calls(&group->client.calls->queues[kind], CAKE_NEVER, err);
+}
+
+/* The group may have been created since the lookup began, so the result does not apply to newer calls. */
+bool cake__group_client_miss(cake_group_t *group)
+{
+    const uint64_t until_ns = group->lookup_ns + group->groups->options.timeout_ms * CAKE_NS_PER_MS;
+    bool should_create = false;
+    for (size_t kind = 0; group->client.calls != NULL && kind < CAKE__GROUP_REQUEST_KINDS; kind++) {
+        cake__group_queue_t *queue = &group->client.calls->queues[kind];
+        if (kind == CAKE__GROUP_DELETE || group->min_replicas == 0)
+            (void)fail_calls(queue, until_ns, CAKE_ENOTFOUND);
+        else
+            should_create |= !cake__list_is_empty(&queue->calls);
+    }
+    return should_create && group->min_replicas != 0;
+}
+
+/* The stored results are deleted with the group, so the outcome of the commands in flight stays unknown. */
+void cake__group_client_reset(cake_group_t *group)
+{
+    cake__group_client_t *client = &group->client;
+    client->generation = client->previous_sequence = client->leader_term = 0;
+    client->leader = client->relay = 0;
+    if (client->calls == NULL)
+        return;
+    client->calls->search_ns = 0;
+    answer_sent_calls(&client->calls->queues[CAKE__GROUP_SUBMIT], CAKE_EUNCERTAIN);
+    answer_sent_calls(&client->calls->queues[CAKE__GROUP_DELETE], 0);
     for (size_t kind = 0; kind < CAKE__GROUP_REQUEST_KINDS; kind++)
-        (void)fail_calls(&group->client.queues[kind], CAKE_NEVER, err);
+        end_request(&client->calls->queues[kind]);
+}
+
+void cake__group_client_reconnect(cake_group_t *group, uint16_t node_id)
+{
+    cake__group_client_t *client = &group->client;
+    if (client->leader == node_id || client->relay == node_id)
+        client->leader = client->relay = 0;
+    if (client->calls != NULL)
+        client->calls->search_ns = 0;
+}
+
+uint64_t cake__group_client_sequence(const cake_group_t *group, cake__group_request_kind_t kind)
+{
+    return group->client.calls == NULL ? 0 : group->client.calls->queues[kind].sequence;
 }
 
 /* ---- Sending ----------------------------------------------------------------------------------------------------- */
 
 static void form_request(cake_group_t *group, cake__group_request_kind_t kind)
 {
-    cake__group_queue_t *queue = &group->client.queues[kind];
-    const uint32_t most = kind == CAKE__GROUP_TRANSFER ? 1 : REQUEST_CALLS;
+    cake__group_queue_t *queue = &group->client.calls->queues[kind];
+    const uint32_t most = kind == CAKE__GROUP_SUBMIT || kind == CAKE__GROUP_QUERY ? REQUEST_CALLS : 1;
     size_t bytes = 0;
     queue->sequence = ++group->groups->last_sequence;
     if (kind == CAKE__GROUP_SUBMIT && group->client.generation == 0)
@@ -97,7 +170,7 @@ static void form_request(cake_group_t *group, cake__group_request_kind_t kind)
 
 static void encode_request(const cake_group_t *group, cake__group_request_kind_t kind, cake__buf_t *out)
 {
-    const cake__group_queue_t *queue = &group->client.queues[kind];
+    const cake__group_queue_t *queue = &group->client.calls->queues[kind];
     cake__group_request_t request = {.kind = kind,
                                      .node_id = group->groups->node->id,
                                      .run = group->groups->wal->position.run,
@@ -116,7 +189,7 @@ static void encode_request(const cake_group_t *group, cake__group_request_kind_t
 static void send_request(cake_group_t *group, cake__group_request_kind_t kind, cake__group_peer_t *leader,
                          uint64_t term)
 {
-    cake__group_queue_t *queue = &group->client.queues[kind];
+    cake__group_queue_t *queue = &group->client.calls->queues[kind];
     if (queue->sent_term == term && !cake__group_is_due(group, queue->resend_ns))
         return;
     cake__buf_t *body = cake__group_record_begin(leader, CAKE__GROUP_REQUEST, group->id);
@@ -135,44 +208,72 @@ static void send_request(cake_group_t *group, cake__group_request_kind_t kind, c
 }
 
 /* The pause between searches is a quarter of the time that the oldest call has waited. */
-static void search_leader(cake_group_t *group, uint64_t deadline_ns)
+static void search_leader(cake_group_t *group, uint64_t called_ns)
 {
-    const cake_groups_t *groups = group->groups;
-    const uint64_t latest_ns = cake__groups_after_ms(groups, groups->options.timeout_ms);
-    const uint64_t waited_ms = (latest_ns - cake__min_u64(deadline_ns, latest_ns)) / CAKE_NS_PER_MS;
-    if (group->is_resolving || !cake__group_is_due(group, group->client.search_ns))
+    const uint64_t now_ns = group->groups->now_ns;
+    const uint64_t waited_ms = (now_ns - cake__min_u64(called_ns, now_ns)) / CAKE_NS_PER_MS;
+    cake__group_calls_t *calls = group->client.calls;
+    if ((group->id == 0 && group->lookup != CAKE__LOOKUP_IDLE) || !cake__group_is_due(group, calls->search_ns))
         return;
-    group->client.search_ns =
-        cake__group_wake_after(group, cake__min_u64(SEARCH_MIN_MS + waited_ms / 4, SEARCH_MAX_MS));
-    if (group->id == 0)
-        cake__group_resolve(group);
-    else
+    calls->search_ns = cake__group_wake_after(group, cake__min_u64(SEARCH_MIN_MS + waited_ms / 4, SEARCH_MAX_MS));
+    if (group->id == 0 || waited_ms >= RECHECK_MS)
+        cake__group_look_up(group);
+    if (group->id != 0)
         cake__group_locate(group, NULL);
+}
+
+static void route_request(cake_group_t *group, cake__group_request_kind_t kind, uint64_t called_ns)
+{
+    const cake__group_replica_t *replica = cake__group_active(group);
+    const cake__group_client_t *client = &group->client;
+    if (replica != NULL && replica->raft.leader != 0) {
+        send_request(group, kind, cake__replica_peer(replica, replica->raft.leader), replica->raft.hard.term);
+        return;
+    }
+    cake__group_peer_t *leader = cake__group_peer_find(group->groups, client->leader);
+    const bool is_direct = leader != NULL && leader->is_up;
+    if (client->leader != 0)
+        send_request(group, kind, is_direct ? leader : cake__group_peer_find(group->groups, client->relay),
+                     client->leader_term);
+    /* A replica has its own search. A relay may not have noticed yet that its leader has failed. */
+    if (replica == NULL && !is_direct)
+        search_leader(group, called_ns);
 }
 
 static void advance_queue(cake_group_t *group, cake__group_request_kind_t kind)
 {
-    const uint64_t deadline_ns = fail_calls(&group->client.queues[kind], group->groups->now_ns, CAKE_ENOTENOUGHNODES);
-    const cake__group_replica_t *replica = cake__group_active(group);
+    const cake_groups_t *groups = group->groups;
+    cake__group_queue_t *queue = &group->client.calls->queues[kind];
+    const uint64_t deadline_ns = fail_calls(queue, groups->now_ns, CAKE_ENOTENOUGHNODES);
+    const uint64_t called_ns = deadline_ns - groups->options.timeout_ms * CAKE_NS_PER_MS;
     if (deadline_ns == CAKE_NEVER || cake__group_is_due(group, deadline_ns))
         return;
-    if (replica != NULL && replica->raft.leader != 0)
-        send_request(group, kind, cake__replica_peer(replica, replica->raft.leader), replica->raft.hard.term);
-    else if (group->client.leader != NULL)
-        send_request(group, kind, group->client.leader, group->client.leader_term);
-    else if (replica == NULL) /* A replica has its own search for the leader. */
-        search_leader(group, deadline_ns);
+    /* Without the check, a deletion could succeed on an earlier incarnation and leave the current one alone. */
+    if (kind == CAKE__GROUP_DELETE && group->id != 0 && group->confirmed_ns < called_ns)
+        cake__group_recheck(group);
+    else
+        route_request(group, kind, called_ns);
 }
 
 void cake__group_client_advance(cake_group_t *group)
 {
-    if (group->has_kind_conflict) {
+    cake__group_client_t *client = &group->client;
+    bool has_calls = false;
+    if (group->has_kind_conflict)
         cake__group_client_fail(group, CAKE_ECONFLICT);
+    else
+        admit_calls(group);
+    if (client->calls == NULL)
         return;
-    }
     for (cake__group_request_kind_t kind = 0; kind < CAKE__GROUP_REQUEST_KINDS; kind++) {
-        if (!cake__list_is_empty(&group->client.queues[kind].calls))
-            advance_queue(group, kind);
+        if (cake__list_is_empty(&client->calls->queues[kind].calls))
+            continue;
+        advance_queue(group, kind);
+        has_calls |= !cake__list_is_empty(&client->calls->queues[kind].calls);
+    }
+    if (!has_calls) {
+        cake__free(group->groups->alloc, client->calls);
+        client->calls = NULL;
     }
 }
 
@@ -182,10 +283,8 @@ void cake__group_client_advance(cake_group_t *group)
  * run has claimed, the commands have never run. Any other generation leaves their outcome unknown. */
 static void claim_session(cake__group_client_t *client, const cake__group_reply_t *reply)
 {
-    cake__group_queue_t *queue = &client->queues[CAKE__GROUP_SUBMIT];
-    cake__list_t *link = queue->calls.next;
-    for (uint32_t i = 0; reply->generation != client->generation && i < queue->sent_count; i++, link = link->next)
-        answer_call(call_of(link), CAKE_EUNCERTAIN, cake__slice(NULL, 0));
+    if (reply->generation != client->generation)
+        answer_sent_calls(&client->calls->queues[CAKE__GROUP_SUBMIT], CAKE_EUNCERTAIN);
     client->generation = reply->generation + 1;
 }
 
@@ -200,23 +299,23 @@ static void deliver_results(cake__group_queue_t *queue, cake_slice_t bytes)
     }
 }
 
-void cake__group_on_reply(cake_group_t *group, cake_slice_t body)
+void cake__group_client_receive(cake_group_t *group, const cake__group_reply_t *reply)
 {
     cake__group_client_t *client = &group->client;
-    cake__group_reply_t reply;
-    if (!cake__group_reply_decode(body, &reply) || reply.run != group->groups->wal->position.run || reply.sequence == 0)
+    if (client->calls == NULL || reply->run != group->groups->wal->position.run || reply->sequence == 0)
         return;
     for (size_t kind = 0; kind < CAKE__GROUP_REQUEST_KINDS; kind++) {
-        if (client->queues[kind].sequence != reply.sequence)
+        cake__group_queue_t *queue = &client->calls->queues[kind];
+        if (queue->sequence != reply->sequence)
             continue;
-        if (kind == CAKE__GROUP_SUBMIT && reply.results.len == 0) {
-            claim_session(client, &reply);
+        if (kind == CAKE__GROUP_SUBMIT && reply->results.len == 0) {
+            claim_session(client, reply);
         } else if (kind == CAKE__GROUP_SUBMIT) {
-            client->previous_sequence = reply.sequence;
-            client->previous_hash = cake__group_checksum(reply.results, 0);
+            client->previous_sequence = reply->sequence;
+            client->previous_hash = cake__group_checksum(reply->results, 0);
         }
-        deliver_results(&client->queues[kind], reply.results);
-        end_request(&client->queues[kind]);
+        deliver_results(queue, reply->results);
+        end_request(queue);
         cake__group_touch(group);
     }
 }

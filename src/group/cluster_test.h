@@ -17,6 +17,7 @@ typedef struct test_node {
     cake_groups_t *groups;
     const cake_alloc_t *alloc;
     int apply_err;        /* The state machine of the group "g" fails with this error. */
+    int save_err;         /* Its snapshots fail with this error. */
     uint64_t skew;        /* The state machine adds this number to its results. */
     size_t padding_bytes; /* Snapshots and results get this much padding. */
     bool pads_results;
@@ -75,6 +76,8 @@ static inline int tally_apply(void *state, const cake_entry_t *entry, cake_outpu
 static inline int tally_save(void *state, cake_output_t *snapshot)
 {
     const tally_t *tally = state;
+    if (tally->may_fail && tally->node->save_err != 0)
+        return tally->node->save_err;
     return write_padded(snapshot, tally->count, tally->node->padding_bytes);
 }
 
@@ -102,6 +105,20 @@ static inline void disk_lose(test_disk_t *disk)
     if (disk->storage != NULL)
         disk->refusing.inner->close(disk->storage);
     disk->storage = NULL;
+}
+
+static inline int count_row(void *count, const cake_row_t *row)
+{
+    ++*(size_t *)count;
+    return 0;
+}
+
+static inline size_t count_rows(const test_disk_t *disk, const char *keyspace)
+{
+    size_t count = 0;
+    const cake_scan_t all = {.keys_only = true};
+    assert_int_equal(disk->storage->ops->scan(disk->storage, cake__slice_str(keyspace), &all, count_row, &count), 0);
+    return count;
 }
 
 static inline void wait_ms(test_cluster_t *test, uint64_t ms)

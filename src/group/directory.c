@@ -1,93 +1,17 @@
-/* directory.c maps names to groups. A register under the group's name holds its descriptor. The register is written
- * once, with compare-and-set, so nodes that create a group concurrently agree on its ID and first members. */
+/* directory.c maps names to groups. A register under the group's name holds its descriptor. The register changes only
+ * by compare-and-set, so nodes that create a group concurrently agree on its ID and first members.
+ *
+ * A deletion has three steps, and survives a crash between any two of them:
+ *
+ *   1. The group commits a configuration that is marked as deleted. No leader serves a request after that entry.
+ *   2. The leader replaces the descriptor with a tombstone, which has the next incarnation. The name is now free.
+ *   3. A node that reads a later incarnation discards the group, and notifies its peers.
+ *
+ * A missing register never counts as a deletion, because the registers may have been restored from a backup. */
 #include "group/replica.h"
 
-#define DEFAULT_REPLICAS 3u
-#define WARNING_MS       5000u
-
-static void on_timer(void *group)
-{
-    cake__group_touch(group);
-}
-
-/* Two groups can have the same name if the registers have lost data. The name then belongs to the first one. */
-static cake_group_t *add_group(cake_groups_t *groups, cake_slice_t name)
-{
-    cake_group_t *group = cake__calloc(groups->alloc, 1, sizeof *group + name.len + 1);
-    if (group == NULL)
-        return NULL;
-    memcpy(group->name, name.data, name.len);
-    if (cake__map_get(&groups->by_name, name) == NULL &&
-        cake__map_put(&groups->by_name, cake__slice(group->name, name.len), group) != 0) {
-        cake__free(groups->alloc, group);
-        return NULL;
-    }
-    group->groups = groups;
-    group->timer = CAKE_TIMER_INIT(on_timer, group);
-    for (size_t kind = 0; kind < CAKE__GROUP_REQUEST_KINDS; kind++)
-        cake__list_init(&group->client.queues[kind].calls);
-    cake__list_init(&group->touched_link);
-    cake__list_init(&group->wal_link);
-    cake__list_init(&group->link);
-    cake__list_push_back(&groups->all, &group->link);
-    return group;
-}
-
-void cake__group_free(cake_group_t *group)
-{
-    const cake_alloc_t *alloc = group->groups->alloc;
-    cake__free(alloc, group->descriptor);
-    cake__free(alloc, group->kind);
-    cake__free(alloc, group);
-}
-
-static int set_kind(cake_group_t *group, cake_slice_t kind)
-{
-    char *copy = cake__calloc(group->groups->alloc, 1, kind.len + 1);
-    if (copy == NULL)
-        return CAKE_ENOMEM;
-    memcpy(copy, kind.data, kind.len);
-    group->has_kind_conflict |= group->kind != NULL && strcmp(group->kind, copy) != 0;
-    cake__free(group->groups->alloc, group->kind);
-    group->kind = copy;
-    return 0;
-}
-
-int cake__group_learn(cake_groups_t *groups, cake_slice_t descriptor, cake_group_t **out)
-{
-    cake__group_descriptor_t decoded;
-    if (!cake__group_descriptor_decode(descriptor, &decoded))
-        return CAKE_ECORRUPT;
-    if ((*out = cake__map_get_u64(&groups->by_id, decoded.id)) != NULL)
-        return 0;
-    cake_group_t *group = cake__map_get(&groups->by_name, decoded.name);
-    if (group == NULL || group->id != 0)
-        group = add_group(groups, decoded.name);
-    uint8_t *copy = group == NULL ? NULL : cake__memdup(groups->alloc, descriptor.data, descriptor.len);
-    if (copy == NULL || set_kind(group, decoded.kind) != 0 ||
-        cake__map_put_u64(&groups->by_id, decoded.id, group) != 0) {
-        cake__free(groups->alloc, copy);
-        return CAKE_ENOMEM;
-    }
-    group->id = decoded.id;
-    group->descriptor = copy;
-    group->descriptor_len = (uint32_t)descriptor.len;
-    group->replicas = decoded.replicas;
-    group->client.search_ns = 0;
-    *out = group;
-    return 0;
-}
-
-cake__raft_config_t cake__group_first_config(const cake_group_t *group)
-{
-    cake__group_descriptor_t decoded;
-    const bool is_valid =
-        cake__group_descriptor_decode(cake__slice(group->descriptor, group->descriptor_len), &decoded);
-    CAKE_ASSERT(is_valid);
-    return decoded.config;
-}
-
-/* ---- Resolving and creating -------------------------------------------------------------------------------------- */
+#define WARNING_MS   5000u
+#define RECHECKS_MAX 64u /* A recheck does not start while this many calls to the registers are running. */
 
 static void call_register(cake_group_t *group, cake_register_request_t request, cake_register_fn fn)
 {
@@ -95,16 +19,25 @@ static void call_register(cake_group_t *group, cake_register_request_t request, 
     request.size = sizeof request;
     request.keyspace = CAKE__GROUPS;
     request.key = cake_key_str(group->name);
-    group->is_resolving = groups->phase == CAKE__GROUPS_RUNNING &&
-                          cake_register_async(groups->options.registers, &request, fn, group) == 0;
-    groups->pending += group->is_resolving;
+    if (groups->phase != CAKE__GROUPS_RUNNING ||
+        cake_register_async(groups->options.registers, &request, fn, group) != 0)
+        return;
+    group->lookup = CAKE__LOOKUP_RUNNING;
+    groups->lookup_count++;
+    groups->pending++;
 }
 
-static void finish_register_call(cake_group_t *group)
+/* Returns whether the result of the call is still useful. */
+static bool finish_register_call(cake_group_t *group)
 {
-    group->is_resolving = false;
-    group->groups->pending--;
+    cake_groups_t *groups = group->groups;
+    const bool is_current = group->lookup == CAKE__LOOKUP_RUNNING && groups->phase < CAKE__GROUPS_CLOSING;
+    group->lookup = CAKE__LOOKUP_IDLE;
+    groups->now_ns = cake__now_ns(groups->env);
+    groups->lookup_count--;
+    groups->pending--;
     cake__group_touch(group);
+    return is_current;
 }
 
 /* A caller sees only CAKE_ENOTENOUGHNODES, so the log gives the cause. Delays just after the start are normal. */
@@ -117,102 +50,109 @@ static void explain_delay(const cake_group_t *group, const char *cause)
     cake__log(groups->node->log, CAKE_LOG_WARN, "cannot find or create group \"%s\" yet: %s", group->name, cause);
 }
 
-static void on_created(const cake_register_result_t *result, void *group)
+static void on_written(const cake_register_result_t *result, void *group)
 {
-    finish_register_call(group);
-    if (result->err == 0 || result->err == CAKE_ECONFLICT)
-        cake__group_resolve(group);
+    if (finish_register_call(group) && (result->err == 0 || result->err == CAKE_ECONFLICT))
+        cake__group_look_up(group);
 }
 
-static void create_group(cake_group_t *group)
+static void write_descriptor(cake_group_t *group, const cake__group_descriptor_t *descriptor, uint64_t version)
 {
     cake__buf_t value = {.alloc = group->groups->alloc};
-    cake__group_descriptor_t descriptor = {.id = cake__draw_u64(group->groups->env) | 1,
-                                           .name = cake__slice_str(group->name),
-                                           .kind = cake__slice_str(group->kind),
-                                           .replicas = group->replicas};
-    if (!cake__group_place(group, descriptor.id, &descriptor.config)) {
-        explain_delay(group, "fewer than min_replicas nodes are up and have its kind of state machine");
-        return;
-    }
-    cake__group_descriptor_encode(&descriptor, &value);
-    const cake_register_request_t request = {
-        .verb = CAKE_REGISTER_PUT, .condition = CAKE_REGISTER_IF_VERSION, .value = cake__buf_slice(&value)};
+    cake__group_descriptor_encode(descriptor, &value);
+    const cake_register_request_t request = {.verb = CAKE_REGISTER_PUT,
+                                             .condition = CAKE_REGISTER_IF_VERSION,
+                                             .expected = version,
+                                             .value = cake__buf_slice(&value)};
     if (value.err == 0)
-        call_register(group, request, on_created);
+        call_register(group, request, on_written);
     cake__buf_free(&value);
 }
 
-static void on_resolved(const cake_register_result_t *result, void *arg)
+static void create_group(cake_group_t *group, uint64_t incarnation, uint64_t version)
 {
-    cake_group_t *group = arg, *learned;
-    finish_register_call(group);
-    if (result->err == 0 && cake__group_learn(group->groups, cake_doc_value(result->doc), &learned) == CAKE_ECORRUPT)
-        cake__group_client_fail(group, CAKE_ECONFLICT);
-    else if (result->err == CAKE_ENOTFOUND && group->id == 0 && group->min_replicas == 0)
-        cake__group_client_fail(group, CAKE_ENOTFOUND);
-    else if (result->err == CAKE_ENOTFOUND && group->id == 0)
-        create_group(group);
-    else if (result->err != 0 && group->id == 0)
+    cake__group_descriptor_t descriptor = {.incarnation = incarnation,
+                                           .id = cake__draw_u64(group->groups->env) | 1,
+                                           .name = cake__slice_str(group->name),
+                                           .kind = cake__slice_str(group->kind),
+                                           .replicas = group->opened_replicas};
+    group->replicas = group->opened_replicas;
+    if (cake__group_place(group, descriptor.id, &descriptor.config))
+        write_descriptor(group, &descriptor, version);
+    else
+        explain_delay(group, "fewer than min_replicas nodes are up and have its kind of state machine");
+}
+
+static void finish_deletion(cake_group_t *group)
+{
+    const uint64_t id = group->id;
+    if (cake__group_discard(group) != 0)
+        return;
+    CAKE__GROUP_PEERS_FOR_EACH(peer, group->groups)
+    {
+        if (cake__group_record_begin(peer, CAKE__GROUP_DELETED, id) != NULL)
+            cake__group_record_end(peer);
+    }
+}
+
+/* Compares a known group with its register. If the registers have lost data, the name can belong to another group,
+ * whose descriptor must not be overwritten. */
+static void check_group(cake_group_t *group, const cake__group_descriptor_t *stored, uint64_t version)
+{
+    const uint64_t incarnation = cake__group_describe(group).incarnation;
+    const bool is_deleting = group->replica != NULL && cake__replica_is_deleted(group->replica);
+    if (stored->incarnation > incarnation || (is_deleting && stored->id != 0 && stored->id != group->id)) {
+        finish_deletion(group);
+    } else if (is_deleting) {
+        write_descriptor(group, &(cake__group_descriptor_t){.incarnation = incarnation + 1}, version);
+    } else {
+        group->confirmed_ns = group->lookup_ns;
+        if (cake__group_active(group) == NULL) /* The group may be waiting to invite this node again. */
+            cake__group_announce(group);
+    }
+}
+
+static void use_register(cake_group_t *group, cake_slice_t value, uint64_t version)
+{
+    cake__group_descriptor_t stored = {.id = 0};
+    cake_group_t *learned;
+    if (version != 0 && !cake__group_descriptor_decode(value, &stored)) {
+        if (group->id == 0)
+            cake__group_client_fail(group, CAKE_ECONFLICT);
+    } else if (group->id != 0) {
+        check_group(group, &stored, version);
+    } else if (stored.id == 0) {
+        if (cake__group_client_miss(group))
+            create_group(group, stored.incarnation, version);
+    } else if (cake__group_learn(group->groups, value, &learned) == 0) {
+        learned->confirmed_ns = group->lookup_ns;
+    }
+}
+
+static void on_read(const cake_register_result_t *result, void *arg)
+{
+    cake_group_t *group = arg;
+    const bool is_current = finish_register_call(group);
+    if (is_current && (result->err == 0 || result->err == CAKE_ENOTFOUND))
+        use_register(group, cake_doc_value(result->doc), result->err == 0 ? result->version : 0);
+    else if (is_current && group->id == 0)
         explain_delay(group, result->message);
     cake_doc_free(result->doc);
 }
 
-void cake__group_resolve(cake_group_t *group)
+void cake__group_look_up(cake_group_t *group)
 {
-    call_register(group, (cake_register_request_t){.verb = CAKE_REGISTER_GET}, on_resolved);
+    if (group->lookup != CAKE__LOOKUP_IDLE)
+        return;
+    group->lookup_ns = cake__now_ns(group->groups->env);
+    call_register(group, (cake_register_request_t){.verb = CAKE_REGISTER_GET}, on_read);
 }
 
-/* ---- Opening ----------------------------------------------------------------------------------------------------- */
-
-typedef struct {
-    cake_groups_t *groups;
-    const char *name;
-    const char *kind;
-    cake_group_options_t options;
-    cake_group_t *group;
-} group_opening_t;
-
-static int open_group(void *arg)
+void cake__group_recheck(cake_group_t *group)
 {
-    group_opening_t *opening = arg;
-    const cake_slice_t name = cake__slice_str(opening->name);
-    cake_group_t *group = cake__map_get(&opening->groups->by_name, name);
-    if (group == NULL && (group = add_group(opening->groups, name)) == NULL)
-        return CAKE_ENOMEM;
-    if (opening->kind != NULL) {
-        if (group->kind != NULL && strcmp(group->kind, opening->kind) != 0)
-            return CAKE_ECONFLICT;
-        if (group->kind == NULL && set_kind(group, cake__slice_str(opening->kind)) != 0)
-            return CAKE_ENOMEM;
-        if (group->id == 0)
-            group->replicas = (uint8_t)opening->options.replicas;
-        group->min_replicas = (uint8_t)opening->options.min_replicas;
-        group->has_kind_conflict = false;
-    }
-    opening->group = group;
-    return 0;
-}
-
-int cake_group_open(cake_groups_t *groups, const char *name, const char *kind, const cake_group_options_t *options,
-                    cake_group_t **group)
-{
-    group_opening_t opening = {.groups = groups, .name = name, .kind = kind};
-    cake_group_options_t *chosen = &opening.options;
-    if (group == NULL)
-        return CAKE_EINVAL;
-    *group = NULL;
-    if (options != NULL && cake__options_copy(chosen, sizeof *chosen, options) != 0)
-        return CAKE_EINVAL;
-    if (chosen->replicas == 0)
-        chosen->replicas = DEFAULT_REPLICAS;
-    if (chosen->min_replicas == 0)
-        chosen->min_replicas = chosen->replicas / 2 + 1;
-    if (chosen->replicas > CAKE_GROUP_REPLICAS_MAX || chosen->min_replicas > chosen->replicas ||
-        !cake__is_name(cake_slice_str(name), CAKE_GROUP_NAME_MAX) ||
-        (kind != NULL && !cake__is_name(cake__slice_str(kind), CAKE_GROUP_NAME_MAX)))
-        return CAKE_EINVAL;
-    const int err = cake__groups_run(groups, open_group, &opening);
-    *group = opening.group;
-    return err;
+    if (!cake__group_is_due(group, group->lookup_ns + CAKE__GROUP_RETRY_MS * CAKE_NS_PER_MS))
+        return;
+    if (group->groups->lookup_count < RECHECKS_MAX)
+        cake__group_look_up(group);
+    (void)cake__group_wake_after(group, CAKE__GROUP_RETRY_MS);
 }

@@ -3,10 +3,10 @@
  *   groups.c     startup, shutdown and the turn         replica.h    a replica on this node, and its files
  *   api.c        commands and queries from any thread   peers.h      heartbeats and streams between nodes
  *   operator.c   listing, draining, backup and rescue   wal.h        the shared write-ahead log
- *   directory.c  names, and the creation of groups      machine.h    the replicated state and its sessions
- *   client.c     batching, resending and timeouts       chunks.h     stored snapshots
- *   locate.c     finding leaders and inviting members   wire.h       the formats of records
- *   remote.h     inspecting the groups of other nodes
+ *   directory.c  names, creation and deletion           machine.h    the replicated state and its sessions
+ *   handles.c    the lifetime of a group's struct       chunks.h     stored snapshots
+ *   client.c     batching, resending and timeouts       wire.h       the formats of records
+ *   locate.c     finding leaders and inviting members   remote.h     operating the groups of other nodes
  *
  * An event, such as a message, a timer or a finished write, only changes state and *touches* the affected group. At the
  * end of the loop's step, the *turn* advances every touched group, which does whatever its state requires. The turn
@@ -28,7 +28,7 @@
 typedef struct cake__group_peer cake__group_peer_t;
 typedef struct cake__group_replica cake__group_replica_t;
 
-/* A call is one command, query or transfer of the program. */
+/* A call is one command, query, transfer or deletion of the program. */
 typedef struct cake__group_call {
     union {
         cake_post_t post;  /* The call travels to the event loop thread. */
@@ -53,40 +53,57 @@ typedef struct cake__group_queue {
     uint32_t attempts;
 } cake__group_queue_t;
 
-typedef struct cake__group_client {
+typedef enum __attribute__((packed)) cake__group_lookup {
+    CAKE__LOOKUP_IDLE,
+    CAKE__LOOKUP_RUNNING,  /* A call to the group's register is running. */
+    CAKE__LOOKUP_OUTDATED, /* The group has been deleted since that call began, so its result is ignored. */
+} cake__group_lookup_t;
+
+/* A client has this state only while calls are in progress, which keeps idle groups small. */
+typedef struct cake__group_calls {
     cake__group_queue_t queues[CAKE__GROUP_REQUEST_KINDS];
-    uint64_t generation; /* This is the generation of this run's session, or 0 if it is not known yet. */
+    uint64_t search_ns; /* The next search for the group or for its leader starts at this time. */
+} cake__group_calls_t;
+
+typedef struct cake__group_client {
+    cake__list_t arrivals;      /* The next turn moves these calls to their queues. */
+    cake__group_calls_t *calls; /* This is NULL while all queues are empty. */
+    uint64_t generation;        /* This is the generation of this run's session, or 0 if it is not known yet. */
     uint64_t previous_sequence;
     uint64_t previous_hash;
-    uint64_t search_ns;         /* The next search for the group or for its leader starts at this time. */
-    cake__group_peer_t *leader; /* This peer has reported that it leads in leader_term. It may be NULL. */
     uint64_t leader_term;
+    uint16_t leader; /* According to a status record, this node leads in leader_term. It may be 0. */
+    uint16_t relay;  /* This node has sent that record, and can forward requests to the leader. */
 } cake__group_client_t;
 
-/* A node has this struct for every group that it has opened or hosted. */
+/* A node has this struct for every group that it has opened or hosted. The struct stands for a name, so it represents
+ * the next group with that name after a deletion. */
 struct cake_group {
     cake_groups_t *groups;
-    cake__list_t link;
     cake__list_t touched_link;
-    cake_timer_t timer;
-    uint64_t id; /* This is 0 until the descriptor is known. */
+    cake__list_t wal_link;
+    uint64_t id;                    /* This is 0 while the descriptor is unknown. */
+    cake__group_replica_t *replica; /* This is NULL if the node has no replica. */
+    cake__group_client_t client;
+    bool is_member_dirty;   /* The next write includes a new member record. */
+    bool is_copy_due;       /* The next write includes all live entries again, so that their old rows can be erased. */
+    bool has_kind_conflict; /* The program has opened the group with a kind that differs from the descriptor's. */
+    uint8_t replicas;
+    uint8_t opened_replicas; /* This member and the next one are the options of cake_group_open, or 0 without a kind. */
+    uint8_t min_replicas;
+    cake__group_lookup_t lookup;
+    uint32_t references; /* This counts the program's handles and the retired replicas that still have jobs. */
+    uint32_t descriptor_len;
     uint8_t *descriptor;
     char *kind;
-    uint32_t descriptor_len;
-    uint8_t replicas;
-    uint8_t min_replicas;
-    bool is_resolving;      /* A call to the registers is running. */
-    bool has_kind_conflict; /* The program has opened the group with a kind that differs from the descriptor's. */
-    cake__group_client_t client;
-
-    cake__group_replica_t *replica; /* This is NULL if the node has no replica. */
+    cake_timer_t timer;
+    cake__list_t link;
+    uint64_t lookup_ns;    /* The latest read of the group's register began at this time. */
+    uint64_t confirmed_ns; /* A read that began at this time has shown that the group is not deleted. It may be 0. */
     /* This is the node's latest member ID. It outlives the replica, so that a delayed invitation cannot revive a member
      * that has forgotten its votes. */
     cake__raft_id_t member;
-    cake__list_t wal_link;
-    uint64_t member_row;  /* This row of the write-ahead log has the latest member record, unless it is 0. */
-    bool is_member_dirty; /* The next write includes a new member record. */
-    bool is_copy_due;     /* The next write includes all live entries again, so that their old rows can be erased. */
+    uint64_t member_row; /* This row of the write-ahead log has the latest member record, unless it is 0. */
     char name[];
 };
 
@@ -118,6 +135,7 @@ struct cake_groups {
     uint64_t start_ns;
     uint64_t warning_ns; /* No further warning about an unresolved group is logged before this time. */
     uint64_t last_sequence;
+    size_t lookup_count; /* This many calls to the registers are running. */
     cake_groups_stats_t stats;
 
     cake__list_t all;
@@ -135,8 +153,8 @@ struct cake_groups {
     cake__list_t worker_queue; /* These replicas wait for a free worker. */
     cake__snapshot_disk_t disk;
     cake_lane_t *snapshot_lane;
-    cake__list_t snapshot_queue; /* These replicas wait until the running snapshot is saved. */
-    bool is_saving;
+    cake__list_t snapshot_queue; /* These replicas wait until a running snapshot is saved. */
+    unsigned save_count;
     cake__list_t garbage; /* These snapshot files wait to be erased. */
 };
 
@@ -164,25 +182,45 @@ uint64_t cake__group_wake_after(cake_group_t *group, uint64_t delay_ms);
 /* Runs fn on the event loop thread, unless the groups are closing. Any thread may call this function. */
 int cake__groups_run(cake_groups_t *groups, cake__loop_fn fn, void *arg);
 
-/* directory.c */
-/* Finds or adds the group that has this descriptor. Returns 0, CAKE_ECORRUPT or CAKE_ENOMEM. */
+/* handles.c */
+/* Finds or adds the group that has this descriptor. Returns 0, CAKE_ECORRUPT or CAKE_ENOMEM. If another incarnation
+ * has the name, the function stores that group in *out and returns CAKE_ECONFLICT. */
 int cake__group_learn(cake_groups_t *groups, cake_slice_t descriptor, cake_group_t **out);
-cake__raft_config_t cake__group_first_config(const cake_group_t *group);
-/* Starts to read the descriptor from the registers, and creates the group if necessary. */
-void cake__group_resolve(cake_group_t *group);
+/* The group must have a descriptor. */
+cake__group_descriptor_t cake__group_describe(const cake_group_t *group);
+/* Discards the replica and the descriptor of a deleted group. Returns 0, or CAKE_ENOMEM without any change. */
+int cake__group_discard(cake_group_t *group);
+/* Frees the group if nothing refers to it. Only the turn may call this function. */
+void cake__group_collect(cake_group_t *group);
 void cake__group_free(cake_group_t *group);
+
+/* directory.c */
+/* Starts to read the group's register. The result creates a missing group, or completes a deletion. */
+void cake__group_look_up(cake_group_t *group);
+/* Works like cake__group_look_up, but limits the rate of calls to the registers. */
+void cake__group_recheck(cake_group_t *group);
 
 /* client.c */
 void cake__group_client_add(cake__group_call_t *call);
 void cake__group_client_advance(cake_group_t *group);
+/* Returns the number of the request of this kind that is in flight, or 0. */
+uint64_t cake__group_client_sequence(const cake_group_t *group, cake__group_request_kind_t kind);
+/* Forgets the leader if the peer is that leader or its relay, and lets the next search start immediately. */
+void cake__group_client_reconnect(cake_group_t *group, uint16_t node_id);
+/* Ends the session and the requests in flight, because the group has been deleted. */
+void cake__group_client_reset(cake_group_t *group);
+/* Fails the calls that cannot run without a group. Returns whether the remaining calls should create it. */
+bool cake__group_client_miss(cake_group_t *group);
 void cake__group_client_fail(cake_group_t *group, int err);
-void cake__group_on_reply(cake_group_t *group, cake_slice_t body);
+void cake__group_client_receive(cake_group_t *group, const cake__group_reply_t *reply);
 
 /* locate.c */
 /* Asks one peer for its status, or all peers if peer is NULL. */
 void cake__group_locate(cake_group_t *group, cake__group_peer_t *peer);
 /* asker is the peer's member ID, or 0. This node does not have to know the group. */
 void cake__group_send_status(cake__group_peer_t *peer, uint64_t group_id, cake__raft_id_t asker);
+/* Sends this node's status to all peers. */
+void cake__group_announce(cake_group_t *group);
 void cake__group_on_locate(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body);
 void cake__group_on_status(cake_group_t *group, cake__group_peer_t *peer, cake_slice_t body);
 void cake__group_on_invite(cake_groups_t *groups, cake_slice_t body);

@@ -66,6 +66,7 @@ static void advance_touched(cake_groups_t *groups)
             cake__replica_advance(group->replica);
         cake__group_client_advance(group);
         cake__wal_offer(group);
+        cake__group_collect(group);
     }
 }
 
@@ -142,6 +143,8 @@ static void free_extension(groups_extension_t *extension)
     cake__map_free(&groups->by_name);
     cake__buf_free(&groups->scratch);
     cake__buf_free(&extension->wal.row);
+    cake__buf_free(&extension->wal.deletions);
+    cake__lock_destroy(&groups->disk.lock);
     cake__free(groups->alloc, extension->wal.rows);
     cake__free(groups->alloc, extension);
 }
@@ -354,8 +357,11 @@ static groups_extension_t *new_extension(cake_node_t *node, const cake_groups_op
                               .peers = &extension->peers,
                               .wal = &extension->wal,
                               .disk = {.storage = options->snapshots, .alloc = &env->alloc}};
-    extension->wal =
-        (cake__wal_t){.storage = options->wal, .position.run = cake__draw_u64(env), .row.alloc = &env->alloc};
+    extension->wal = (cake__wal_t){.storage = options->wal,
+                                   .position.run = cake__draw_u64(env),
+                                   .row.alloc = &env->alloc,
+                                   .deletions.alloc = &env->alloc};
+    cake__lock_init(&groups->disk.lock);
     cake__list_t *const lists[] = {
         &groups->all,        &groups->touched,         &groups->worker_queue, &groups->snapshot_queue, &groups->garbage,
         &groups->peers->all, &groups->peers->inbounds, &groups->wal->waiting, &groups->wal->writing};

@@ -102,10 +102,11 @@ static int deliver_reply_of_another_run(void *arg)
 {
     cake_group_t *group = arg;
     const uint8_t result[16] = {[4] = 8, [8] = 99};
-    const cake__group_reply_t reply = {.run = group->groups->wal->position.run + 1,
-                                       .sequence = group->client.queues[CAKE__GROUP_SUBMIT].sequence,
+    const cake__group_reply_t reply = {.node_id = group->groups->node->id,
+                                       .run = group->groups->wal->position.run + 1,
+                                       .sequence = cake__group_client_sequence(group, CAKE__GROUP_SUBMIT),
                                        .results = {result, sizeof result}};
-    cake__group_send_reply(group, group->groups->node->id, &reply);
+    cake__group_send_reply(group, &reply);
     return reply.sequence == 0;
 }
 
@@ -255,7 +256,7 @@ static void a_failed_machine_stops_only_its_replica(void **state)
     test_close(&test);
 }
 
-static void a_replica_reports_that_it_has_diverged(void **state)
+static void a_diverged_replica_reports_it_and_does_not_lead(void **state)
 {
     test_cluster_t test = {.nodes[3].skew = 1};
     test_open(&test, 3);
@@ -263,6 +264,43 @@ static void a_replica_reports_that_it_has_diverged(void **state)
     wait_ms(&test, 1000);
     assert_int_equal(replica_on(&test, 2).err, 0);
     assert_int_equal(replica_on(&test, 3).err, CAKE_ECONFLICT);
+    (void)cake_group_transfer(group_on(&test, 2, "g"), 3);
+    assert_int_equal(count_on(&test, 3), 2);
+    crash_node(&test, 1);
+    assert_int_equal(add(&test, 3), 3);
+    test_close(&test);
+}
+
+static void a_follower_relays_requests_around_a_broken_link(void **state)
+{
+    test_cluster_t test = {.nodes[4].lacks_kind = true};
+    test_open(&test, 4);
+    open_groups(&test, 4);
+    assert_int_equal(add(&test, 4), 1);
+    cake__world_cut_both(test.voting.cluster.world, 1, 3, true);
+    cake__world_cut_both(test.voting.cluster.world, 1, 4, true);
+    for (int i = 2; i <= 5; i++) {
+        assert_int_equal(add(&test, 3 + i % 2), i);
+        assert_int_equal(count_on(&test, 4 - i % 2), i);
+    }
+    assert_int_equal(replica_on(&test, 2).leader, 1);
+    test_close(&test);
+}
+
+static void the_log_stops_growing_while_snapshots_fail(void **state)
+{
+    test_cluster_t test = {.options.snapshot_after_bytes = 100};
+    int64_t count = 0;
+    for (int id = 1; id <= 3; id++)
+        test.nodes[id].save_err = CAKE_ENOSPC;
+    test_open(&test, 3);
+    while (add(&test, 1) > 0)
+        assert_in_range(++count, 1, 100);
+    assert_int_equal(replica_on(&test, 1).err, CAKE_ENOSPC);
+    assert_int_equal(add_to(&test, 1, "other"), 1);
+    for (int id = 1; id <= 3; id++)
+        test.nodes[id].save_err = 0;
+    assert_in_range(add(&test, 1), count + 1, count + 2);
     test_close(&test);
 }
 
@@ -297,7 +335,9 @@ int main(void)
         cmocka_unit_test(an_idle_group_notices_a_leader_that_has_stepped_down),
         cmocka_unit_test(dead_and_draining_members_are_replaced),
         cmocka_unit_test(a_failed_machine_stops_only_its_replica),
-        cmocka_unit_test(a_replica_reports_that_it_has_diverged),
+        cmocka_unit_test(a_diverged_replica_reports_it_and_does_not_lead),
+        cmocka_unit_test(a_follower_relays_requests_around_a_broken_link),
+        cmocka_unit_test(the_log_stops_growing_while_snapshots_fail),
         cmocka_unit_test(a_leader_with_a_full_disk_hands_over),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -40,6 +40,7 @@ void cake__group_send_status(cake__group_peer_t *peer, uint64_t group_id, cake__
         const cake__raft_t *raft = &replica->raft;
         status.standing = standing_of(replica);
         status.term = raft->hard.term;
+        status.leader = status.standing == CAKE__GROUP_IS_TRANSFERRING ? 0 : cake__raft_node_of(raft->leader);
         if (raft->config_index <= raft->commit && cake__raft_config_find(&raft->config, asker) < 0) {
             status.stranger = asker;
             status.is_removed = cake__raft_config_has_removed(&raft->config, asker);
@@ -49,6 +50,14 @@ void cake__group_send_status(cake__group_peer_t *peer, uint64_t group_id, cake__
     }
     cake__group_status_encode(&status, body);
     cake__group_record_end(peer);
+}
+
+void cake__group_announce(cake_group_t *group)
+{
+    CAKE__GROUP_PEERS_FOR_EACH(peer, group->groups)
+    {
+        cake__group_send_status(peer, group->id, 0);
+    }
 }
 
 void cake__group_on_locate(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body)
@@ -68,7 +77,8 @@ static void send_invitation(const cake_group_t *group, cake__group_peer_t *peer,
     cake__group_record_end(peer);
 }
 
-/* The check of the storage ID keeps an empty disk from voting as a member that existed before. */
+/* The check of the storage ID keeps an empty disk from voting as a member that existed before. A node also has no
+ * record of its membership in a deleted group, so a node that has ever discarded one asks the registers first. */
 void cake__group_on_invite(cake_groups_t *groups, cake_slice_t body)
 {
     cake__reader_t reader = cake__reader(body.data, body.len);
@@ -77,7 +87,10 @@ void cake__group_on_invite(cake_groups_t *groups, cake_slice_t body)
     member.storage = cake__get_u64(&reader);
     if (member.storage != groups->wal->position.storage || cake__raft_node_of(member.id) != groups->node->id)
         return;
-    if (cake__group_learn(groups, cake__group_get_rest(&reader), &group) == 0 && member.id > group->member)
+    const int err = cake__group_learn(groups, cake__group_get_rest(&reader), &group);
+    if (err == CAKE_ECONFLICT || (err == 0 && groups->wal->has_deletions && group->confirmed_ns == 0))
+        cake__group_look_up(group);
+    else if (err == 0 && member.id > group->member)
         (void)cake__replica_create(group, member); /* After a failure, the next status causes another invitation. */
 }
 
@@ -85,7 +98,7 @@ void cake__group_on_invite(cake_groups_t *groups, cake_slice_t body)
 static void check_members(cake_group_t *group, cake__group_peer_t *peer, const cake__group_status_t *status)
 {
     cake__group_replica_t *replica = cake__group_active(group);
-    const cake__raft_config_t config = replica != NULL ? replica->raft.config : cake__group_first_config(group);
+    const cake__raft_config_t config = replica != NULL ? replica->raft.config : cake__group_describe(group).config;
     for (unsigned i = 0; i < config.count; i++) {
         const cake__raft_member_t *member = &config.members[i];
         if (cake__raft_node_of(member->id) != peer->node_id || member->storage != peer->position.storage)
@@ -116,19 +129,28 @@ static bool is_obsolete(const cake__group_replica_t *replica, const cake__group_
     return status->stranger == raft->self && (status->is_removed || is_abandoned);
 }
 
-void cake__group_on_status(cake_group_t *group, cake__group_peer_t *peer, cake_slice_t body)
+/* A follower's word counts only where the leader cannot speak for itself, because the follower may be out of date. */
+static void note_leader(cake_group_t *group, uint16_t sender, const cake__group_status_t *status)
 {
     cake__group_client_t *client = &group->client;
+    const cake__group_peer_t *leader = cake__group_peer_find(group->groups, status->leader);
+    const bool is_usable = status->leader == sender || (status->leader != 0 && (leader == NULL || !leader->is_up));
+    if (is_usable && (client->leader == 0 || status->term >= client->leader_term)) {
+        client->leader = status->leader;
+        client->relay = sender;
+        client->leader_term = status->term;
+    } else if (client->relay == sender) {
+        client->leader = client->relay = 0;
+    }
+}
+
+void cake__group_on_status(cake_group_t *group, cake__group_peer_t *peer, cake_slice_t body)
+{
     cake__group_replica_t *replica = group->replica;
     cake__group_status_t status;
     if (!cake__group_status_decode(body, &status))
         return;
-    if (status.standing == CAKE__GROUP_IS_LEADER && (client->leader == NULL || status.term >= client->leader_term)) {
-        client->leader = peer;
-        client->leader_term = status.term;
-    } else if (client->leader == peer) {
-        client->leader = NULL;
-    }
+    note_leader(group, peer->node_id, &status);
     check_members(group, peer, &status);
     cake__group_touch(group);
     if (replica == NULL)

@@ -116,7 +116,7 @@ static int run_commands(cake__group_machine_t *machine, const cake__group_reques
 int cake__group_machine_run(cake__group_machine_t *machine, const cake__group_request_t *request, uint64_t time_ms,
                             cake__buf_t *scratch, cake__group_reply_t *reply)
 {
-    *reply = (cake__group_reply_t){.run = request->run, .sequence = request->sequence};
+    *reply = (cake__group_reply_t){.node_id = request->node_id, .run = request->run, .sequence = request->sequence};
     if (request->kind == CAKE__GROUP_SUBMIT) {
         machine->time_ms = cake__max_u64(machine->time_ms, time_ms);
         return run_commands(machine, request, scratch, reply);

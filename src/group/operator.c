@@ -12,6 +12,8 @@ typedef struct {
 static diagnosis_t diagnose(const cake__group_replica_t *replica)
 {
     const cake_groups_t *groups = replica->group->groups;
+    if (replica->raft.config.is_deleted)
+        return (diagnosis_t){CAKE_ENOTFOUND, "The group is being deleted, which requires a leader and the registers."};
     if (replica->storage == CAKE__STORAGE_DAMAGED)
         return (diagnosis_t){CAKE_ECORRUPT, "The snapshot is missing or damaged. The replica waits to be replaced."};
     if (!cake__replica_is_active(replica))
@@ -29,6 +31,8 @@ static diagnosis_t diagnose(const cake__group_replica_t *replica)
         return (diagnosis_t){CAKE_ETIMEDOUT, "A write to the write-ahead log has been running for over 2 seconds."};
     if (replica->phase == CAKE__MACHINE_BUSY && replica->phase_ns <= groups->now_ns)
         return (diagnosis_t){CAKE_ETIMEDOUT, "The state machine has been busy for over 2 seconds."};
+    if (cake__replica_is_log_full(replica))
+        return (diagnosis_t){CAKE_ENOSPC, "The log is full. The replica accepts no entries until a snapshot succeeds."};
     if (replica->snapshot_ns != 0)
         return (diagnosis_t){CAKE_EIO, "The latest attempt to take a snapshot has failed."};
     return (diagnosis_t){0, ""};
@@ -50,7 +54,8 @@ static cake_group_state_t describe_replica(const cake__group_replica_t *replica)
                                 .last_term = cake__raft_log_term(&raft->log, raft->log.last),
                                 .member_count = raft->config.count,
                                 .err = diagnosis.err,
-                                .why = diagnosis.why};
+                                .why = diagnosis.why,
+                                .incarnation = cake__group_describe(replica->group).incarnation};
     for (unsigned i = 0; i < raft->config.count; i++) {
         const cake__raft_id_t id = raft->config.members[i].id;
         state.members[i] = (cake_group_member_t){.node_id = cake__raft_node_of(id),
@@ -165,7 +170,7 @@ static int check_rescue(const cake_group_t *group)
         return CAKE_ENOTFOUND;
     if (replica->storage == CAKE__STORAGE_DAMAGED)
         return CAKE_ECORRUPT;
-    if (replica->raft.leader != 0 || group->client.leader != NULL || can_elect_leader(replica))
+    if (replica->raft.leader != 0 || group->client.leader != 0 || can_elect_leader(replica))
         return CAKE_ECONFLICT;
     const bool is_early = group->groups->now_ns < group->groups->start_ns + RESCUE_UPTIME_NS;
     return is_early || cake__raft_needs_write(&replica->raft) || !group->groups->peers->self->is_up ? CAKE_EBUSY : 0;

@@ -46,9 +46,7 @@ static void inform_groups(cake__group_peer_t *peer)
     peer->groups->peers->are_hashes_stale = true;
     CAKE__GROUPS_FOR_EACH(group, peer->groups)
     {
-        if (group->client.leader == peer)
-            group->client.leader = NULL;
-        group->client.search_ns = 0;
+        cake__group_client_reconnect(group, peer->node_id);
         if (group->replica != NULL)
             cake__replica_reconnect(group->replica, peer);
         cake__group_touch(group);

@@ -29,6 +29,7 @@ struct cake__group_peer {
     cake__buf_t kinds; /* Each name ends with a zero byte. */
     cake__group_comparison_t led;
     cake__group_comparison_t followed;
+    cake__group_peer_t *relay; /* This node has last forwarded a request of the peer. It may be NULL. */
 
     cake_call_t *stream;
     cake__buf_t outbox;

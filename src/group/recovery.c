@@ -44,6 +44,7 @@ static int read_header(recovery_t *recovery, cake__reader_t *reader)
     groups->wal->position.storage = cake__get_u64(reader);
     recovery->place = cake__get_varint(reader);
     groups->wal->identity_row = cake__get_varint(reader);
+    groups->wal->has_deletions = cake__get_u8(reader) != 0;
     for (uint16_t node_id; (node_id = cake__get_u16(reader)) != 0;) {
         cake__group_peer_t *peer = cake__group_peer_add(groups, node_id);
         if (peer == NULL)
@@ -78,6 +79,8 @@ static int restore_member(cake_groups_t *groups, const member_record_t *record, 
 {
     cake_group_t *group;
     int err = cake__group_learn(groups, record->descriptor, &group);
+    if (err == CAKE_ECONFLICT && (err = cake__group_discard(group)) == 0) /* The deletion is in a damaged row. */
+        err = cake__group_learn(groups, record->descriptor, &group);
     if (err == 0 && origin != 0)
         err = cake__replica_create(group, record->member);
     if (err != 0)
@@ -120,13 +123,15 @@ static int replay_entries(cake__group_replica_t *replica, cake__reader_t *reader
 static int read_record(recovery_t *recovery, cake__reader_t *reader, uint64_t row)
 {
     const uint8_t kind = cake__get_u8(reader);
-    const cake_group_t *group = cake__map_get_u64(&recovery->groups->by_id, cake__get_u64(reader));
+    cake_group_t *group = cake__map_get_u64(&recovery->groups->by_id, cake__get_u64(reader));
     const cake__raft_id_t origin = cake__get_varint(reader);
     cake__group_replica_t *replica = group != NULL && recovery->pass == CAKE__WAL_ENTRIES ? group->replica : NULL;
     if (replica != NULL && replica->origin != origin)
         replica = NULL;
     if (kind == CAKE__WAL_ENTRIES)
         return replay_entries(replica, reader, row);
+    if (kind == CAKE__WAL_DELETION)
+        return group != NULL && recovery->pass == CAKE__WAL_MEMBER ? cake__group_discard(group) : 0;
     const member_record_t record = decode_member(reader, origin);
     if (kind != CAKE__WAL_MEMBER || reader->err != 0)
         return CAKE_ECORRUPT;
@@ -186,8 +191,8 @@ static int restore_snapshot(void *arg, const cake__manifest_t *manifest)
     int err = cake__group_learn(recovery->groups, manifest->descriptor, &group);
     if (err == 0 && group->member < manifest->origin) /* The member record is lost. */
         err = cake__replica_create(group, (cake__raft_member_t){manifest->origin, CAKE__STORAGE_UNKNOWN});
-    if (err != 0)
-        return err;
+    if (err != 0) /* The snapshot of another incarnation is garbage. */
+        return err == CAKE_ECONFLICT ? 0 : err;
     cake__group_replica_t *replica = group->replica;
     if (replica == NULL || replica->origin != manifest->origin ||
         manifest->snapshot.index <= replica->raft.snapshot.index)

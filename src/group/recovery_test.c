@@ -56,8 +56,8 @@ static void compaction_keeps_the_vote_and_entries_of_an_idle_group(void **state)
     add_until(&test, 1, 1000);
     wait_ms(&test, 1000);
     for (int id = 1; id <= 3; id++) {
-        assert_in_range(finish_scan(scan_rows(test.nodes[id].wal.storage, CAKE__WAL)), 1, 300);
-        assert_int_equal(finish_scan(scan_rows(test.nodes[id].snapshots.storage, "chunks")), 1);
+        assert_in_range(count_rows(&test.nodes[id].wal, CAKE__WAL), 1, 300);
+        assert_int_equal(count_rows(&test.nodes[id].snapshots, "chunks"), 1);
     }
     for (int id = 1; id <= 3; id++)
         crash_node(&test, id);
@@ -82,7 +82,7 @@ static void a_follower_gets_a_snapshot_even_if_the_stored_one_is_damaged(void **
     restart_node(&test, 3);
     wait_ms(&test, 5000);
     assert_int_equal(stats_on(&test, 3).snapshots_received, 1);
-    assert_int_equal(finish_scan(scan_rows(test.nodes[3].snapshots.storage, "chunks")), 4);
+    assert_int_equal(count_rows(&test.nodes[3].snapshots, "chunks"), 4);
     assert_int_equal(cake_group_transfer(group_on(&test, 3, "g"), 3), 0);
     assert_int_equal(count_on(&test, 3), 100);
     test_close(&test);

@@ -1,11 +1,12 @@
 /* replica.c hosts the Raft core of one replica: it carries the core's messages and supplies its timeouts. */
 #include "group/replica.h"
 
-#define QUORUM_MS        1000u /* A leader steps down after this long without a quorum. */
-#define FIRST_RANK_MS    10u   /* The preferred successor waits until the other voters have noticed a failure too. */
-#define RANK_MS          100u
-#define ELECTION_MS      250u
-#define ELECTION_DOUBLES 3u /* The election timeout doubles this many times. */
+#define QUORUM_MS         1000u /* A leader steps down after this long without a quorum. */
+#define FIRST_RANK_MS     10u   /* The preferred successor waits until the other voters have noticed a failure too. */
+#define RANK_MS           100u
+#define ELECTION_MS       250u
+#define ELECTION_DOUBLES  3u /* The election timeout doubles this many times. */
+#define RECHECK_ELECTIONS 4u /* After every so many failed elections, a replica checks whether its group is deleted. */
 
 static void send_from_core(cake__raft_t *raft, const cake__raft_message_t *message)
 {
@@ -35,7 +36,7 @@ static const cake_machine_t *find_kind(const cake_groups_t *groups, const char *
 int cake__replica_create(cake_group_t *group, cake__raft_member_t member)
 {
     cake_groups_t *groups = group->groups;
-    const cake__raft_snapshot_t initial = {.config = cake__group_first_config(group)};
+    const cake__raft_snapshot_t initial = {.config = cake__group_describe(group).config};
     cake__group_replica_t *replica = cake__malloc(groups->alloc, sizeof *replica);
     if (replica == NULL)
         return CAKE_ENOMEM;
@@ -79,6 +80,8 @@ static void free_replica(void *arg)
 {
     cake__group_replica_t *replica = arg;
     cake_groups_t *groups = replica->group->groups;
+    replica->group->references--;
+    cake__group_touch(replica->group);
     if (groups->phase == CAKE__GROUPS_RUNNING) {
         cake__group_discard_file(groups, &replica->file);
         cake__group_discard_file(groups, &replica->incoming);
@@ -111,6 +114,7 @@ void cake__replica_retire(cake__group_replica_t *replica)
     group->is_member_dirty = true;
     group->groups->stats.replicas--;
     group->groups->pending++;
+    group->references++;
     group->groups->peers->are_hashes_stale = true;
     cake__group_touch(group);
     dispose_if_unused(replica);
@@ -133,6 +137,8 @@ static void on_job_done(void *arg)
     cake__group_replica_t *replica = job->replica;
     cake_groups_t *groups = replica->group->groups;
     groups->now_ns = cake__now_ns(groups->env);
+    if (job->worker != NULL)
+        job->worker->is_busy = false;
     job->finish(job);
     cake__free(groups->alloc, job);
     cake__group_touch(replica->group);
@@ -140,11 +146,14 @@ static void on_job_done(void *arg)
     dispose_if_unused(replica);
 }
 
-void cake__replica_submit(cake__group_job_t *job, cake_lane_t *lane, cake_event_fn run)
+void cake__replica_submit(cake__group_job_t *job, cake_event_fn run)
 {
+    cake_groups_t *groups = job->replica->group->groups;
     job->work = (cake_work_t){.run = run, .done = on_job_done, .arg = job};
     job->replica->job_count++;
-    job->replica->group->groups->env->ops->lane_submit(lane, &job->work);
+    if (job->worker != NULL)
+        job->worker->is_busy = true;
+    groups->env->ops->lane_submit(job->worker != NULL ? job->worker->lane : groups->snapshot_lane, &job->work);
 }
 
 /* ---- Messages ---------------------------------------------------------------------------------------------------- */
@@ -165,17 +174,29 @@ void cake__replica_send(cake__group_replica_t *replica, const cake__raft_message
     cake__group_record_end(peer);
 }
 
-static uint64_t backlog_bytes(const cake__group_replica_t *replica)
+static bool is_congested(const cake__group_replica_t *replica)
 {
     const cake__raft_t *raft = &replica->raft;
-    return cake__raft_log_bytes(&raft->log, cake__max_u64(replica->applied, raft->snapshot.index), raft->commit);
+    const uint64_t done = cake__max_u64(replica->applied, raft->snapshot.index);
+    return cake__raft_log_bytes(&raft->log, done, raft->commit) >= CAKE__GROUP_BACKLOG_BYTES ||
+           cake__replica_is_log_full(replica);
+}
+
+/* A congested replica still accepts the entries before the first command, so that its group can be deleted. */
+static size_t count_control_entries(const cake__raft_message_t *message)
+{
+    size_t count = 0;
+    while (count < message->entry_count && message->entries[count].kind != CAKE__RAFT_COMMAND)
+        count++;
+    return count;
 }
 
 bool cake__replica_is_fit(const cake__group_replica_t *replica)
 {
     const cake_groups_t *groups = replica->group->groups;
     const bool is_stalled = replica->phase == CAKE__MACHINE_BUSY && replica->phase_ns <= groups->now_ns;
-    return replica->failure == 0 && !is_stalled && (groups->peers->self->flags & CAKE__GROUP_UNFIT) == 0;
+    return replica->failure == 0 && !is_stalled && !replica->has_diverged && !cake__replica_is_log_full(replica) &&
+           (groups->peers->self->flags & CAKE__GROUP_UNFIT) == 0;
 }
 
 void cake__replica_on_message(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body)
@@ -193,8 +214,8 @@ void cake__replica_on_message(cake__group_peer_t *peer, uint64_t group_id, cake_
         return;
     }
     peer->shares_groups = true;
-    if (message->entry_count > 0 && backlog_bytes(replica) >= CAKE__GROUP_BACKLOG_BYTES)
-        message->entry_count = 0;
+    if (message->entry_count > 0 && is_congested(replica))
+        message->entry_count = count_control_entries(message);
     if (cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_RECEIVE, .message = message}) == CAKE_ECORRUPT)
         cake__log(peer->groups->node->log, CAKE_LOG_ERROR,
                   "node %u contradicts the committed log of group \"%s\"; a disk may have lost acknowledged writes",
@@ -244,6 +265,8 @@ static void seek_leader(cake__group_replica_t *replica)
             return;
         if (replica->election_count++ > 0) /* The group may have removed this member. */
             cake__group_locate(replica->group, NULL);
+        if (replica->election_count % RECHECK_ELECTIONS == 0)
+            cake__group_recheck(replica->group);
         if (cake__replica_is_active(replica))
             (void)cake__raft_step(raft, (cake__raft_event_t){.kind = CAKE__RAFT_ELECTION_TIMEOUT});
     }
@@ -268,6 +291,8 @@ static void lead(cake__group_replica_t *replica, cake__raft_set_t reachable)
     if (has_lasted(replica->group, has_work, &replica->retry_ns, CAKE__GROUP_RETRY_MS))
         (void)cake__replica_step(replica, (cake__raft_event_t){.kind = CAKE__RAFT_RETRY});
     cake__replica_review(replica);
+    if (cake__replica_is_deleted(replica))
+        cake__group_recheck(replica->group);
     if (has_lasted(replica->group, !cake__raft_config_is_quorum(&raft->config, reachable), &replica->quorum_ns,
                    QUORUM_MS))
         (void)cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_CHECK_QUORUM, .reachable = reachable});
@@ -300,7 +325,7 @@ static void react_to_core(cake__group_replica_t *replica)
     drop_leader_state(replica);
     replica->seen_leader = raft->leader;
     replica->seen_term = raft->hard.term;
-    replica->group->client.leader = NULL;
+    replica->group->client.leader = replica->group->client.relay = 0;
     groups->stats.elections_won += cake__replica_leads(replica);
     groups->peers->are_hashes_stale = true;
     cake__group_touch(replica->group);

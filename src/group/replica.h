@@ -1,7 +1,7 @@
 /* replica.h: the replica of one group on this node.
  *
  *   replica.c    its lifetime, its messages and its timers    apply.c      loading and running the state machine
- *   serve.c      the requests that a leader receives          snapshots.c  taking, sending and receiving snapshots
+ *   serve.c      the requests that a replica receives         snapshots.c  taking, sending and receiving snapshots
  *   placement.c  which nodes are members, and which one leads */
 #ifndef CAKE_GROUP_REPLICA_H
 #define CAKE_GROUP_REPLICA_H
@@ -78,7 +78,8 @@ struct cake__group_replica {
 typedef struct cake__group_job {
     cake_work_t work;
     cake__group_replica_t *replica;
-    cake_event_fn finish; /* This callback runs on the event loop thread, even if the replica is retired. */
+    cake__group_worker_t *worker; /* This is NULL if the job runs on the snapshot lane. */
+    cake_event_fn finish;         /* This callback runs on the event loop thread, even if the replica is retired. */
     int err;
 } cake__group_job_t;
 
@@ -97,6 +98,12 @@ static inline bool cake__replica_is_active(const cake__group_replica_t *replica)
 static inline bool cake__replica_leads(const cake__group_replica_t *replica)
 {
     return replica->raft.role == CAKE__RAFT_LEADER;
+}
+
+/* Returns whether the group has committed its deletion. */
+static inline bool cake__replica_is_deleted(const cake__group_replica_t *replica)
+{
+    return replica->raft.config.is_deleted && replica->raft.config_index <= replica->raft.commit;
 }
 
 static inline cake__group_peer_t *cake__replica_peer(const cake__group_replica_t *replica, cake__raft_id_t member)
@@ -119,8 +126,8 @@ void cake__replica_reconnect(cake__group_replica_t *replica, const cake__group_p
 void cake__replica_on_message(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body);
 /* Returns whether the replica could serve requests promptly as a leader. */
 bool cake__replica_is_fit(const cake__group_replica_t *replica);
-/* Runs run(job) on the lane and then job->finish(job), and frees the job. */
-void cake__replica_submit(cake__group_job_t *job, cake_lane_t *lane, cake_event_fn run);
+/* Runs run(job) on job->worker or on the snapshot lane, then calls job->finish(job), and frees the job. */
+void cake__replica_submit(cake__group_job_t *job, cake_event_fn run);
 
 /* placement.c */
 /* Chooses the first members of a group. Returns false if too few nodes are available. */
@@ -141,16 +148,21 @@ cake__group_read_t **cake__replica_find_read(cake__group_replica_t *replica, uin
 void cake__replica_drop_read(cake__group_replica_t *replica, cake__group_read_t **link);
 /* Decodes the request and the leader's time from a log entry. Returns false if the entry has no request. */
 bool cake__group_entry_decode(const cake__raft_entry_t *entry, cake__group_request_t *request, uint64_t *time_ms);
-void cake__group_send_reply(cake_group_t *group, uint16_t node_id, const cake__group_reply_t *reply);
+void cake__group_send_reply(cake_group_t *group, const cake__group_reply_t *reply);
+void cake__group_on_reply(cake_groups_t *groups, uint64_t group_id, cake_slice_t body);
 
 /* apply.c */
 void cake__replica_apply(cake__group_replica_t *replica);
 void cake__replica_occupy_machine(cake__group_replica_t *replica);
+/* Returns NULL if all workers are busy. */
+cake__group_worker_t *cake__group_find_worker(cake_groups_t *groups);
 /* Gives free workers to the replicas that wait for one. */
 void cake__group_workers_dispatch(cake_groups_t *groups);
 
 /* snapshots.c */
 uint64_t cake__group_snapshot_threshold(const cake_groups_t *groups);
+/* Returns whether snapshots have been failing for so long that the log must stop growing. */
+bool cake__replica_is_log_full(const cake__group_replica_t *replica);
 void cake__replica_save_if_due(cake__group_replica_t *replica);
 void cake__replica_send_chunk(cake__group_replica_t *replica, const cake__raft_message_t *message);
 bool cake__replica_store_chunk(cake__raft_t *raft, const cake__raft_message_t *message);

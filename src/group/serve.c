@@ -1,17 +1,36 @@
-/* serve.c handles the requests that reach a leader. A leader may drop any request, because the client resends it. */
+/* serve.c handles the requests that reach a replica. Any request may be dropped, because the client resends it.
+ *
+ * If only the link between a client's node and the leader is broken, a follower relays the request and the reply. */
 #include "group/replica.h"
 
 #define TIME_BYTES     8u  /* An entry consists of the leader's wall clock time and a request. */
 #define RECENT_ENTRIES 64u /* The search for a resent request examines this many entries. */
 
-void cake__group_send_reply(cake_group_t *group, uint16_t node_id, const cake__group_reply_t *reply)
+static void send_reply_to(cake__group_peer_t *peer, uint64_t group_id, const cake__group_reply_t *reply)
 {
-    cake__group_peer_t *peer = cake__group_peer_find(group->groups, node_id);
-    cake__buf_t *body = cake__group_record_begin(peer, CAKE__GROUP_REPLY, group->id);
+    cake__buf_t *body = cake__group_record_begin(peer, CAKE__GROUP_REPLY, group_id);
     if (body == NULL)
         return;
     cake__group_reply_encode(reply, body);
     cake__group_record_end(peer);
+}
+
+void cake__group_send_reply(cake_group_t *group, const cake__group_reply_t *reply)
+{
+    cake__group_peer_t *peer = cake__group_peer_find(group->groups, reply->node_id);
+    send_reply_to(peer == NULL || peer->is_up ? peer : peer->relay, group->id, reply);
+}
+
+void cake__group_on_reply(cake_groups_t *groups, uint64_t group_id, cake_slice_t body)
+{
+    cake_group_t *group = cake__map_get_u64(&groups->by_id, group_id);
+    cake__group_reply_t reply;
+    if (group == NULL || !cake__group_reply_decode(body, &reply))
+        return;
+    if (reply.node_id == groups->node->id)
+        cake__group_client_receive(group, &reply);
+    else
+        send_reply_to(cake__group_peer_find(groups, reply.node_id), group_id, &reply);
 }
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
@@ -42,7 +61,7 @@ static void propose_request(cake__group_replica_t *replica, const cake__group_re
     cake_groups_t *groups = replica->group->groups;
     const cake__raft_log_t *log = &replica->raft.log;
     cake__buf_t *entry = &groups->scratch;
-    if (replica->failure != 0 || is_pending(replica, request) ||
+    if (replica->failure != 0 || cake__replica_is_log_full(replica) || is_pending(replica, request) ||
         cake__raft_log_bytes(log, replica->applied, log->last) >= CAKE__GROUP_BACKLOG_BYTES)
         return;
     cake__buf_clear(entry);
@@ -92,7 +111,7 @@ cake__group_read_t **cake__replica_find_read(cake__group_replica_t *replica, uin
     return NULL;
 }
 
-/* ---- Transfers --------------------------------------------------------------------------------------------------- */
+/* ---- Transfers and deletions ------------------------------------------------------------------------------------- */
 
 static bool can_lead(const cake__group_replica_t *replica, uint16_t node_id)
 {
@@ -122,23 +141,57 @@ static void request_transfer(cake__group_replica_t *replica, const cake__group_r
     } else if (err != 0 || is_done) {
         uint8_t result[8] = {0};
         cake__store_le(result, (uint32_t)err, 4);
-        const cake__group_reply_t reply = {request->run, request->sequence, 0, cake__slice(result, sizeof result)};
-        cake__group_send_reply(replica->group, request->node_id, &reply);
+        const cake__group_reply_t reply = {request->node_id, request->run, request->sequence, 0,
+                                           cake__slice(result, sizeof result)};
+        cake__group_send_reply(replica->group, &reply);
     }
+}
+
+/* The state machine takes no part, so a group can be deleted even if a command has stopped all of its replicas. The
+ * client gets no reply, and waits for the end of the deletion that directory.c describes. */
+static void request_deletion(cake__group_replica_t *replica)
+{
+    cake__raft_config_t next = replica->raft.config;
+    next.is_deleted = true;
+    (void)cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_RECONFIGURE, .config = &next});
+}
+
+/* ---- Dispatching ------------------------------------------------------------------------------------------------- */
+
+static void relay_request(const cake__group_replica_t *replica, cake_slice_t request)
+{
+    cake__group_peer_t *leader = cake__replica_peer(replica, replica->raft.leader);
+    cake__buf_t *body = cake__group_record_begin(leader, CAKE__GROUP_REQUEST, replica->group->id);
+    if (body == NULL)
+        return;
+    cake__put_bytes(body, request.data, request.len);
+    cake__group_record_end(leader);
 }
 
 void cake__replica_on_request(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body)
 {
     cake__group_replica_t *replica = cake__group_active(cake__map_get_u64(&peer->groups->by_id, group_id));
     cake__group_request_t request;
-    if (!cake__group_request_decode(body, &request) || request.node_id != peer->node_id)
+    if (!cake__group_request_decode(body, &request) || request.node_id == 0)
         return;
-    if (replica == NULL || !cake__replica_leads(replica) || replica->raft.leading->transferee != 0)
+    const bool is_relayed = request.node_id != peer->node_id;
+    if (replica == NULL || !cake__replica_leads(replica) || replica->raft.leading->transferee != 0) {
+        if (replica != NULL && !cake__replica_leads(replica) && !is_relayed)
+            relay_request(replica, body);
         cake__group_send_status(peer, group_id, 0);
-    else if (request.kind == CAKE__GROUP_SUBMIT)
+        return;
+    }
+    cake__group_peer_t *origin = is_relayed ? cake__group_peer_add(peer->groups, request.node_id) : NULL;
+    if (origin != NULL)
+        origin->relay = peer;
+    if (replica->raft.config.is_deleted)
+        return;
+    if (request.kind == CAKE__GROUP_SUBMIT)
         propose_request(replica, &request);
     else if (request.kind == CAKE__GROUP_QUERY)
-        start_read(replica, peer->node_id, body);
-    else
+        start_read(replica, request.node_id, body);
+    else if (request.kind == CAKE__GROUP_TRANSFER)
         request_transfer(replica, &request);
+    else
+        request_deletion(replica);
 }

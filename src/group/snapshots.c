@@ -1,6 +1,6 @@
-/* snapshots.c takes, sends, receives and erases snapshots. All of this work runs on one lane and uses a storage backend
- * of its own, so the log never queues behind this work. The order of the lane ensures that a file is erased only after
- * the jobs that read it. */
+/* snapshots.c takes, sends, receives and erases snapshots. Snapshots have a storage backend of their own, so the log
+ * never queues behind them. A save runs on a worker, where a callback that hangs delays no other group. The remaining
+ * work runs on the snapshot lane, whose order ensures that a file is erased only after the jobs that send it. */
 #include "group/replica.h"
 
 #define LOGS_BYTES      (64u << 20) /* By default, all replicas together collect this much log between snapshots. */
@@ -8,6 +8,9 @@
 #define THRESHOLD_MAX   (16u << 20)
 #define TRANSFER_FACTOR 4u /* The log may grow this many times longer while a follower receives the snapshot. */
 #define SAVE_RETRY_MS   1000u
+#define SAVES_MAX       (CAKE__GROUP_WORKERS / 4) /* Saves leave most workers to the state machines. */
+#define FULL_FACTOR     16u          /* While snapshots fail, the log may grow to this many times its normal length. */
+#define SAVING_BYTES    (256u << 20) /* The log may grow by this much more while a slow snapshot is being saved. */
 
 typedef struct {
     cake__group_job_t job;
@@ -17,17 +20,20 @@ typedef struct {
     bool is_last_chunk;
     cake__raft_message_t message; /* This message is sent when its chunk has been read into `doc`. */
     cake_doc_t *doc;
+    uint8_t descriptor[]; /* A deletion frees the group's descriptor, so the job has a copy. */
 } snapshot_job_t;
 
 static snapshot_job_t *new_job(cake__group_replica_t *replica, cake_event_fn finish)
 {
     const cake_group_t *group = replica->group;
-    snapshot_job_t *job = cake__malloc(group->groups->alloc, sizeof *job);
-    if (job != NULL)
-        *job = (snapshot_job_t){.job = {.replica = replica, .finish = finish},
-                                .manifest = {.descriptor = cake__slice(group->descriptor, group->descriptor_len),
-                                             .origin = replica->origin},
-                                .chunk.alloc = group->groups->alloc};
+    snapshot_job_t *job = cake__malloc(group->groups->alloc, sizeof *job + group->descriptor_len);
+    if (job == NULL)
+        return NULL;
+    *job = (snapshot_job_t){
+        .job = {.replica = replica, .finish = finish},
+        .manifest = {.descriptor = cake__slice(job->descriptor, group->descriptor_len), .origin = replica->origin},
+        .chunk.alloc = group->groups->alloc};
+    memcpy(job->descriptor, group->descriptor, group->descriptor_len);
     return job;
 }
 
@@ -78,18 +84,34 @@ static bool is_being_sent(const cake__raft_t *raft)
 }
 
 /* Raft thesis 5.1.2: waiting until the log has outgrown the snapshot keeps the cost of snapshots proportional. */
+static uint64_t normal_log_bytes(const cake__group_replica_t *replica)
+{
+    return cake__max_u64(cake__group_snapshot_threshold(replica->group->groups), replica->file.bytes);
+}
+
+/* Returns the size of the entries that a new snapshot would release. */
+static uint64_t releasable_bytes(const cake__group_replica_t *replica)
+{
+    return cake__raft_log_bytes(&replica->raft.log, replica->raft.snapshot.index, replica->applied);
+}
+
+bool cake__replica_is_log_full(const cake__group_replica_t *replica)
+{
+    const bool has_failed = replica->snapshot_ns != 0;
+    return (has_failed || replica->is_saving || cake__list_is_linked(&replica->snapshot_link)) &&
+           releasable_bytes(replica) >= FULL_FACTOR * normal_log_bytes(replica) + (has_failed ? 0 : SAVING_BYTES);
+}
+
 static bool needs_snapshot(const cake__group_replica_t *replica)
 {
     const cake__raft_t *raft = &replica->raft;
-    const uint64_t bytes = cake__raft_log_bytes(&raft->log, raft->snapshot.index, replica->applied);
-    const uint64_t threshold =
-        cake__max_u64(cake__group_snapshot_threshold(replica->group->groups), replica->file.bytes);
+    const uint64_t bytes = releasable_bytes(replica), threshold = normal_log_bytes(replica);
     if (replica->is_snapshot_due)
         return bytes > 0;
     return bytes >= threshold && (bytes / TRANSFER_FACTOR >= threshold || !is_being_sent(raft));
 }
 
-/* This function runs on the lane. job->chunk holds the encoded sessions. */
+/* This function runs on a worker. job->chunk holds the encoded sessions. */
 static void run_save(void *arg)
 {
     snapshot_job_t *job = arg;
@@ -114,7 +136,8 @@ static void note_save_failure(cake__group_replica_t *replica, int err)
 {
     if (replica->snapshot_ns == 0 && err != CAKE_ECLOSED)
         cake__log(replica->group->groups->node->log, CAKE_LOG_ERROR,
-                  "cannot take a snapshot of group \"%s\": %s; its log grows until a snapshot succeeds",
+                  "cannot take a snapshot of group \"%s\": %s; the replica will try again, and rejects commands once "
+                  "its log is full",
                   replica->group->name, cake_strerror(err));
     replica->is_snapshot_due = true; /* The retry must happen even if the threshold rises meanwhile. */
     replica->snapshot_ns = cake__group_wake_after(replica->group, SAVE_RETRY_MS);
@@ -125,7 +148,8 @@ static void finish_save(void *arg)
     snapshot_job_t *job = arg;
     cake__group_replica_t *replica = job->job.replica;
     cake_groups_t *groups = replica->group->groups;
-    replica->is_saving = groups->is_saving = false;
+    replica->is_saving = false;
+    groups->save_count--;
     if (replica->machine.kind->freeze == NULL)
         replica->phase = CAKE__MACHINE_IDLE;
     if (job->job.err != 0) {
@@ -158,19 +182,28 @@ static int start_save(cake__group_replica_t *replica)
     (void)cake__raft_config_at(&replica->raft, replica->applied, &job->manifest.snapshot.config);
     if (kind->freeze == NULL)
         cake__replica_occupy_machine(replica);
-    replica->is_saving = groups->is_saving = true;
-    cake__replica_submit(&job->job, groups->snapshot_lane, run_save);
+    job->job.worker = cake__snapshot_disk_is_shared(&groups->disk) ? cake__group_find_worker(groups) : NULL;
+    replica->is_saving = true;
+    groups->save_count++;
+    cake__replica_submit(&job->job, run_save);
     return 0;
 }
 
-/* A replica keeps applying while it waits for the lane. */
+static bool can_start_save(cake_groups_t *groups)
+{
+    if (!cake__snapshot_disk_is_shared(&groups->disk))
+        return groups->save_count == 0;
+    return groups->save_count < SAVES_MAX && cake__group_find_worker(groups) != NULL;
+}
+
+/* A replica keeps applying while it waits for its turn. */
 void cake__replica_save_if_due(cake__group_replica_t *replica)
 {
     cake_groups_t *groups = replica->group->groups;
     if (replica->phase != CAKE__MACHINE_IDLE || replica->is_saving || cake__list_is_linked(&replica->snapshot_link) ||
         !needs_snapshot(replica) || !is_recorded(replica) || !cake__group_is_due(replica->group, replica->snapshot_ns))
         return;
-    if (groups->is_saving) {
+    if (!can_start_save(groups)) {
         cake__list_push_back(&groups->snapshot_queue, &replica->snapshot_link);
         return;
     }
@@ -181,8 +214,9 @@ void cake__replica_save_if_due(cake__group_replica_t *replica)
 
 void cake__group_snapshots_dispatch(cake_groups_t *groups)
 {
-    for (cake__list_t *link; !groups->is_saving && (link = cake__list_pop_front(&groups->snapshot_queue)) != NULL;)
-        cake__replica_save_if_due(CAKE_CONTAINER_OF(link, cake__group_replica_t, snapshot_link));
+    while (!cake__list_is_empty(&groups->snapshot_queue) && can_start_save(groups))
+        cake__replica_save_if_due(
+            CAKE_CONTAINER_OF(cake__list_pop_front(&groups->snapshot_queue), cake__group_replica_t, snapshot_link));
 }
 
 /* ---- Sending ----------------------------------------------------------------------------------------------------- */
@@ -227,7 +261,7 @@ void cake__replica_send_chunk(cake__group_replica_t *replica, const cake__raft_m
     job->manifest.snapshot = *message->snapshot;
     job->message = *message;
     job->message.snapshot = &job->manifest.snapshot;
-    cake__replica_submit(&job->job, replica->group->groups->snapshot_lane, run_read);
+    cake__replica_submit(&job->job, run_read);
 }
 
 /* ---- Receiving --------------------------------------------------------------------------------------------------- */
@@ -272,7 +306,7 @@ bool cake__replica_store_chunk(cake__raft_t *raft, const cake__raft_message_t *m
     job->manifest.file = replica->incoming;
     job->manifest.snapshot = *message->snapshot;
     job->is_last_chunk = message->chunk + 1 == message->snapshot->chunk_count;
-    cake__replica_submit(&job->job, groups->snapshot_lane, run_store);
+    cake__replica_submit(&job->job, run_store);
     return true;
 }
 

@@ -36,12 +36,9 @@ static void start_record(cake__group_peer_t *peer, cake__group_record_kind_t kin
 void cake__group_record_end(cake__group_peer_t *peer)
 {
     cake__buf_t *outbox = &peer->outbox;
-    if (outbox->err != 0)
-        outbox->len = peer->record_start;
-    else
+    if (cake__buf_keep(outbox, peer->record_start))
         cake__store_le(outbox->data + peer->record_start, outbox->len - peer->record_start - LENGTH_BYTES,
                        LENGTH_BYTES);
-    outbox->err = 0;
     cake__groups_schedule_turn(peer->groups);
 }
 
@@ -131,8 +128,11 @@ static void dispatch_record(cake__group_peer_t *peer, unsigned kind, uint64_t gr
         cake__group_on_invite(peer->groups, body);
         break;
     case CAKE__GROUP_REPLY:
+        cake__group_on_reply(peer->groups, group_id, body);
+        break;
+    case CAKE__GROUP_DELETED: /* Without memory, the group stays until it reads its register. */
         if ((group = cake__map_get_u64(&peer->groups->by_id, group_id)) != NULL)
-            cake__group_on_reply(group, body);
+            (void)cake__group_discard(group);
         break;
     case CAKE__GROUP_STATUS:
         if ((group = cake__map_get_u64(&peer->groups->by_id, group_id)) != NULL)

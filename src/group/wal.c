@@ -130,6 +130,7 @@ static void encode_header(cake_groups_t *groups, cake__buf_t *out)
     cake__put_u64(out, wal->position.storage);
     cake__put_varint(out, groups->options.place);
     cake__put_varint(out, cake__max_u64(wal->identity_row, wal->pinned_row));
+    cake__put_u8(out, wal->has_deletions);
     CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
     {
         if (peer->shares_groups) {
@@ -140,17 +141,29 @@ static void encode_header(cake_groups_t *groups, cake__buf_t *out)
     cake__put_u16(out, 0);
 }
 
-static void encode_record_start(const cake_group_t *group, cake__wal_record_kind_t kind, cake__buf_t *out)
+static void encode_record_start(cake__wal_record_kind_t kind, uint64_t group_id, cake__raft_id_t origin,
+                                cake__buf_t *out)
 {
     cake__put_u8(out, (uint8_t)kind);
-    cake__put_u64(out, group->id);
-    cake__put_varint(out, group->replica == NULL ? 0 : group->replica->origin);
+    cake__put_u64(out, group_id);
+    cake__put_varint(out, origin);
+}
+
+bool cake__wal_note_deletion(cake_groups_t *groups, uint64_t group_id)
+{
+    cake__wal_t *wal = groups->wal;
+    const size_t start = wal->deletions.len;
+    encode_record_start(CAKE__WAL_DELETION, group_id, 0, &wal->deletions);
+    if (!cake__buf_keep(&wal->deletions, start))
+        return false;
+    wal->has_deletions = true;
+    return true;
 }
 
 static void encode_member(const cake_group_t *group, cake__buf_t *out)
 {
     const cake__group_replica_t *replica = group->replica;
-    encode_record_start(group, CAKE__WAL_MEMBER, out);
+    encode_record_start(CAKE__WAL_MEMBER, group->id, replica == NULL ? 0 : replica->origin, out);
     cake__put_string(out, cake__slice(group->descriptor, group->descriptor_len));
     cake__put_varint(out, group->member);
     if (replica == NULL)
@@ -168,7 +181,7 @@ static void encode_entries(cake__group_replica_t *replica, uint64_t row, cake__b
     const uint64_t after = replica->group->is_copy_due ? replica->raft.snapshot.index : log->written;
     const uint64_t until = log->written + cake__raft_log_fit(log, log->written, SIZE_MAX, ROW_BYTES);
     if (until > after) {
-        encode_record_start(replica->group, CAKE__WAL_ENTRIES, out);
+        encode_record_start(CAKE__WAL_ENTRIES, replica->group->id, replica->origin, out);
         cake__put_varint(out, after);
         cake__put_varint(out, cake__raft_log_term(log, after));
         cake__put_varint(out, until - after);
@@ -187,17 +200,14 @@ static bool add_group(cake__wal_t *wal, cake_group_t *group)
 {
     cake__group_replica_t *replica = group->replica;
     const size_t start = wal->row.len;
-    if (replica != NULL && memcmp(&replica->raft.hard, &replica->raft.written, sizeof replica->raft.hard) != 0)
+    if (replica != NULL && !cake__raft_hard_state_equal(replica->raft.hard, replica->raft.written))
         group->is_member_dirty = true;
     if (group->is_member_dirty)
         encode_member(group, &wal->row);
     if (replica != NULL)
         encode_entries(replica, wal->position.row + 1, &wal->row);
-    if (wal->row.err != 0) {
-        wal->row.len = start;
-        wal->row.err = 0;
+    if (!cake__buf_keep(&wal->row, start))
         return false;
-    }
     if (group->is_member_dirty)
         group->member_row = wal->position.row + 1;
     group->is_member_dirty = group->is_copy_due = false;
@@ -298,13 +308,15 @@ void cake__wal_flush(cake_groups_t *groups)
         return;
     wal->erase_count = count_erasable_rows(wal);
     wal->has_metas = !cake__wal_has_identity(wal);
-    const bool is_needed = wal->erase_count > 0 || wal->has_metas;
+    const bool is_needed = wal->erase_count > 0 || wal->has_metas || wal->deletions.len > 0;
     if ((!is_needed && cake__list_is_empty(&wal->waiting)) || !cake__wal_reserve_row(groups))
         return;
     cake__buf_clear(&wal->row);
     encode_header(groups, &wal->row);
+    cake__put_bytes(&wal->row, wal->deletions.data, wal->deletions.len);
     if (wal->row.err != 0)
         return;
+    cake__buf_free(&wal->deletions);
     CAKE_LIST_FOR_EACH_SAFE(link, &wal->waiting)
     {
         if (wal->row.len >= ROW_BYTES || !add_group(wal, CAKE_CONTAINER_OF(link, cake_group_t, wal_link)))

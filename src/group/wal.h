@@ -2,11 +2,12 @@
  *
  * Each write is one numbered row of a storage backend, and therefore one fsync:
  *
- *      row       format, node ID, hash of the cluster ID, storage ID, place, first required row,
+ *      row       format, node ID, hash of the cluster ID, storage ID, place, first required row, has_deletions,
  *                (node ID, position) of each peer, 0, records, checksum
  *      record    kind, group ID, origin, and then
  *        MEMBER    descriptor, member ID, the member's storage ID, term, vote, index of the snapshot
  *        ENTRIES   previous index, previous term, count, entries
+ *        DELETION  nothing
  *
  * The origin identifies a replica, and is 0 in the member record of a node that has none. A group *pins* the rows from
  * its latest member record, or from the first entry after its snapshot if that entry is older. Earlier rows are erased.
@@ -20,7 +21,7 @@
 
 #define CAKE__WAL "group-wal" /* This names the keyspace of the rows and the meta that marks the storage backend. */
 
-typedef enum cake__wal_record_kind { CAKE__WAL_MEMBER, CAKE__WAL_ENTRIES } cake__wal_record_kind_t;
+typedef enum cake__wal_record_kind { CAKE__WAL_MEMBER, CAKE__WAL_ENTRIES, CAKE__WAL_DELETION } cake__wal_record_kind_t;
 
 typedef struct cake__wal_row {
     uint64_t number;
@@ -46,6 +47,8 @@ typedef struct cake__wal {
     uint64_t pinned_row;      /* No group needs a row before this one. */
     uint64_t unchecked_bytes; /* This much has been written since pinned_row was computed. */
     cake__list_t waiting;     /* These groups have something to write. */
+    cake__buf_t deletions;    /* The next row starts with these records, before it can erase rows of their groups. */
+    bool has_deletions;       /* This node has discarded the member record of at least one deleted group. */
 
     /* The remaining members describe the current write. */
     cake__wal_state_t state;
@@ -73,6 +76,8 @@ static inline uint64_t cake__wal_cluster_hash(const cake_groups_t *groups)
 /* wal.c */
 /* Includes the group in the next write, if it has anything to write. */
 void cake__wal_offer(cake_group_t *group);
+/* Records the deletion of a group in the next write. Returns false if there is no memory. */
+bool cake__wal_note_deletion(cake_groups_t *groups, uint64_t group_id);
 void cake__wal_flush(cake_groups_t *groups);
 void cake__wal_retry(cake_groups_t *groups);
 bool cake__wal_is_stalled(const cake_groups_t *groups);

@@ -35,7 +35,10 @@ cake__wal_position_t cake__wal_position_decode(cake__reader_t *reader)
 void cake__group_descriptor_encode(const cake__group_descriptor_t *descriptor, cake__buf_t *out)
 {
     cake__put_u8(out, CAKE__GROUP_FORMAT);
+    cake__put_varint(out, descriptor->incarnation);
     cake__put_u64(out, descriptor->id);
+    if (descriptor->id == 0)
+        return;
     cake__put_string(out, descriptor->name);
     cake__put_string(out, descriptor->kind);
     cake__put_u8(out, descriptor->replicas);
@@ -46,14 +49,16 @@ bool cake__group_descriptor_decode(cake_slice_t bytes, cake__group_descriptor_t 
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     const uint8_t format = cake__get_u8(&reader);
+    *out = (cake__group_descriptor_t){.incarnation = cake__get_varint(&reader)};
     out->id = cake__get_u64(&reader);
+    if (format != CAKE__GROUP_FORMAT || out->id == 0)
+        return format == CAKE__GROUP_FORMAT && cake__reader_done(&reader);
     out->name = cake__get_string(&reader, CAKE_GROUP_NAME_MAX);
     out->kind = cake__get_string(&reader, CAKE_GROUP_NAME_MAX);
     out->replicas = cake__get_u8(&reader);
     cake__raft_config_decode(&reader, &out->config);
-    return cake__reader_done(&reader) && format == CAKE__GROUP_FORMAT && out->id != 0 && out->replicas > 0 &&
-           out->replicas <= CAKE_GROUP_REPLICAS_MAX && cake__is_name(out->name, CAKE_GROUP_NAME_MAX) &&
-           cake__is_name(out->kind, CAKE_GROUP_NAME_MAX);
+    return cake__reader_done(&reader) && out->replicas > 0 && out->replicas <= CAKE_GROUP_REPLICAS_MAX &&
+           cake__is_name(out->name, CAKE_GROUP_NAME_MAX) && cake__is_name(out->kind, CAKE_GROUP_NAME_MAX);
 }
 
 void cake__group_heartbeat_encode(const cake__group_heartbeat_t *heartbeat, cake__buf_t *out)
@@ -111,6 +116,7 @@ bool cake__group_request_decode(cake_slice_t bytes, cake__group_request_t *out)
 
 void cake__group_reply_encode(const cake__group_reply_t *reply, cake__buf_t *out)
 {
+    cake__put_u16(out, reply->node_id);
     cake__put_u64(out, reply->run);
     cake__put_varint(out, reply->sequence);
     cake__put_varint(out, reply->generation);
@@ -120,6 +126,7 @@ void cake__group_reply_encode(const cake__group_reply_t *reply, cake__buf_t *out
 bool cake__group_reply_decode(cake_slice_t bytes, cake__group_reply_t *out)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    out->node_id = cake__get_u16(&reader);
     out->run = cake__get_u64(&reader);
     out->sequence = cake__get_varint(&reader);
     out->generation = cake__get_varint(&reader);
@@ -136,6 +143,7 @@ void cake__group_status_encode(const cake__group_status_t *status, cake__buf_t *
     cake__put_u8(out, (uint8_t)status->standing);
     cake__put_varint(out, status->member);
     cake__put_varint(out, status->term);
+    cake__put_u16(out, status->leader);
     cake__put_varint(out, status->stranger);
     cake__put_u8(out, status->is_removed);
 }
@@ -146,6 +154,7 @@ bool cake__group_status_decode(cake_slice_t bytes, cake__group_status_t *out)
     out->standing = (cake__group_standing_t)cake__get_u8(&reader);
     out->member = cake__get_varint(&reader);
     out->term = cake__get_varint(&reader);
+    out->leader = cake__get_u16(&reader);
     out->stranger = cake__get_varint(&reader);
     out->is_removed = cake__get_u8(&reader) != 0;
     return reader.err == 0 && out->standing <= CAKE__GROUP_IS_LEADER;

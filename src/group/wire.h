@@ -25,10 +25,12 @@ typedef enum cake__group_record_kind {
     CAKE__GROUP_LOCATE,    /* The sender asks for a STATUS record. The body is the sender's member ID, or 0. */
     CAKE__GROUP_STATUS,    /* The body is a cake__group_status_t. */
     CAKE__GROUP_INVITE,    /* The receiver starts a replica. The body is a member ID, a storage ID and a descriptor. */
+    CAKE__GROUP_DELETED,   /* The sender has read the group's tombstone in the registers. The body is empty. */
 } cake__group_record_kind_t;
 
-/* A descriptor is fixed when its group is created. */
+/* A descriptor is fixed when its group is created. A *tombstone* has the ID 0 and no members after that one. */
 typedef struct cake__group_descriptor {
+    uint64_t incarnation; /* This many groups with the same name have been deleted. */
     uint64_t id;
     cake_slice_t name;
     cake_slice_t kind;
@@ -64,6 +66,7 @@ typedef enum cake__group_request_kind {
     CAKE__GROUP_SUBMIT,
     CAKE__GROUP_QUERY,
     CAKE__GROUP_TRANSFER,
+    CAKE__GROUP_DELETE,
     CAKE__GROUP_REQUEST_KINDS
 } cake__group_request_kind_t;
 
@@ -80,6 +83,7 @@ typedef struct cake__group_request {
 } cake__group_request_t;
 
 typedef struct cake__group_reply {
+    uint16_t node_id; /* This node has sent the request. */
     uint64_t run;
     uint64_t sequence;
     uint64_t generation; /* This is the generation of the node's session in the group. */
@@ -99,9 +103,20 @@ typedef struct cake__group_status {
     cake__group_standing_t standing;
     cake__raft_id_t member; /* This is the sender's latest member ID, or 0. */
     uint64_t term;
+    uint16_t leader;          /* This is the node ID of the leader that the sender follows, or 0. */
     cake__raft_id_t stranger; /* This member of the receiver is not in the sender's committed configuration. */
     bool is_removed;          /* The stranger can never become a member again. */
 } cake__group_status_t;
+
+/* Returns true if all appends have succeeded. Otherwise, the buffer is usable again with its earlier length. */
+static inline bool cake__buf_keep(cake__buf_t *buffer, size_t earlier_len)
+{
+    if (buffer->err == 0)
+        return true;
+    buffer->len = earlier_len;
+    buffer->err = 0;
+    return false;
+}
 
 uint64_t cake__group_checksum(cake_slice_t bytes, uint64_t seed);
 /* Consumes and returns all remaining bytes. */

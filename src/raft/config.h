@@ -31,6 +31,7 @@ typedef struct cake__raft_config {
     cake__raft_member_t members[CAKE__RAFT_MEMBERS_MAX]; /* The members are ordered by ID. */
     uint64_t last_serial;                                /* This is the serial number of the last member added. */
     uint16_t preferred_node; /* An operator wants this node to lead, unless it is 0. Only the host interprets it. */
+    bool is_deleted;         /* The group accepts no further requests. Only the host interprets this member. */
     uint8_t count;
     cake__raft_set_t old_voters;
     cake__raft_set_t new_voters;

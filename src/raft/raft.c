@@ -32,19 +32,14 @@ int cake__raft_replay_entry(cake__raft_t *raft, uint64_t index, uint64_t previou
     return err;
 }
 
-static bool hard_state_equal(cake__raft_hard_state_t a, cake__raft_hard_state_t b)
-{
-    return a.term == b.term && a.voted_for == b.voted_for;
-}
-
 bool cake__raft_is_hard_state_stable(const cake__raft_t *raft)
 {
-    return hard_state_equal(raft->hard, raft->stable);
+    return cake__raft_hard_state_equal(raft->hard, raft->stable);
 }
 
 bool cake__raft_needs_write(const cake__raft_t *raft)
 {
-    return raft->log.written < raft->log.last || !hard_state_equal(raft->hard, raft->written);
+    return raft->log.written < raft->log.last || !cake__raft_hard_state_equal(raft->hard, raft->written);
 }
 
 void cake__raft_send(cake__raft_t *raft, cake__raft_id_t to, cake__raft_message_t message)

@@ -52,6 +52,11 @@ typedef struct cake__raft_hard_state {
     cake__raft_id_t voted_for;
 } cake__raft_hard_state_t;
 
+static inline bool cake__raft_hard_state_equal(cake__raft_hard_state_t a, cake__raft_hard_state_t b)
+{
+    return a.term == b.term && a.voted_for == b.voted_for;
+}
+
 typedef enum cake__raft_flow {
     CAKE__RAFT_PROBING,      /* The leader searches for the last matching entry, with one message at a time. */
     CAKE__RAFT_PIPELINING,   /* The leader sends new entries without waiting for replies. */

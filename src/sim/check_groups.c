@@ -73,12 +73,29 @@ static void trace_replica(cake__trial_node_t *node, const cake_group_state_t *st
                   state->snapshot_index, members, state->err != 0 ? ": " : "", state->why);
 }
 
+static void start_incarnation(cake__observed_group_t *group, uint64_t incarnation)
+{
+    cake__map_free(&group->leaders);
+    memset(group->states, 0, sizeof group->states);
+    group->outdated_holders |= group->holders;
+    group->holders = group->commit_index = group->essential_nodes = group->rescued_term = 0;
+    group->may_be_deleted = false;
+    group->incarnation = incarnation;
+}
+
 static void on_replica(const cake_group_state_t *state, void *arg)
 {
     cake__trial_node_t *node = arg;
     cake__observed_group_t *group = cake__observed_group(node->trial, state->name);
     cake_group_state_t *previous = &group->states[node->id - 1];
     const uint64_t voters = voting_nodes(state);
+    if (state->incarnation > group->incarnation)
+        start_incarnation(group, state->incarnation);
+    if (state->incarnation < group->incarnation) {
+        group->outdated_holders |= node_bit(node->id);
+        return;
+    }
+    group->may_be_deleted |= state->err == CAKE_ENOTFOUND;
     if (state->term != previous->term || state->leader != previous->leader || state->err != previous->err ||
         state->member_count != previous->member_count || voters != voting_nodes(previous) ||
         state->snapshot_index != previous->snapshot_index)
@@ -100,6 +117,7 @@ void cake__observe_groups(cake__trial_node_t *node)
     CAKE_LIST_FOR_EACH(link, &node->trial->groups->observed)
     {
         group_of(link)->holders &= ~node_bit(node->id);
+        group_of(link)->outdated_holders &= ~node_bit(node->id);
     }
     (void)cake_groups_list(node->group_host->groups, on_replica, node);
 }
@@ -160,9 +178,14 @@ static const char *find_replica_problem(const cake__observed_group_t *group, con
 static bool is_group_recovered(const cake__trial_t *trial, const cake__observed_group_t *group, char *why, size_t size)
 {
     const cake_group_state_t *leader = find_leader(trial, group);
+    if (group->outdated_holders != 0) {
+        snprintf(why, size, "node %d still has a replica of the deleted group %s",
+                 __builtin_ctzll(group->outdated_holders) + 1, group->name);
+        return false;
+    }
     if (leader == NULL) {
         snprintf(why, size, "group %s has no leader", group->name);
-        return group->holders == 0 && group->commit_index == 0;
+        return group->holders == 0 && (group->commit_index == 0 || group->may_be_deleted);
     }
     for (uint32_t id = 1; id <= trial->node_count; id++) {
         const char *problem = find_replica_problem(group, leader, (uint16_t)id);

@@ -71,6 +71,7 @@ typedef struct chain_request {
 
 struct chain_run {
     cake__trial_t *trial;
+    cake__deletion_run_t *deletions; /* This is NULL in runs that delete no group. */
     chain_group_t groups[GROUPS_MAX];
     size_t group_count;
     chain_request_t **requests;
@@ -395,6 +396,8 @@ static void *begin_run(cake_sim_t *sim, void *arg)
         draw_group(run, i);
     for (size_t i = 0; i < CAKE_COUNT_OF(kinds); i++)
         sim->groups->machines[i].arg = run;
+    if (draw_below(run, 3) == 0)
+        run->deletions = cake__deletion_run_begin(sim);
     return run;
 }
 
@@ -405,6 +408,7 @@ static void end_run(void *arg)
         cake__free(&cake__libc_alloc, run->requests[i]);
     for (size_t i = 0; i < run->group_count; i++)
         cake__free(&cake__libc_alloc, run->groups[i].hashes);
+    cake__deletion_run_end(run->deletions);
     cake__free(&cake__libc_alloc, run->requests);
     cake__free(&cake__libc_alloc, run);
 }
@@ -415,6 +419,8 @@ static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t
     chain_run_t *run = arg;
     for (uint64_t left = 1 + draw_below(run, 3); left > 0; left--)
         send_any_request(&run->groups[draw_below(run, 1 + draw_below(run, run->group_count))], sim->nodes[node_id - 1]);
+    if (run->deletions != NULL && sim->is_chaotic && sim->nodes[node_id - 1]->state == CAKE__IS_UP)
+        cake__deletion_run_step(run->deletions, sim->nodes[node_id - 1]);
 }
 
 static void abandon_requests(void *arg, cake_sim_t *sim, uint16_t node_id)
@@ -518,7 +524,8 @@ static void check_run(void *arg, cake_sim_t *sim)
 
 const cake_sim_workload_t *cake_sim_group_workload(void)
 {
-    static const cake_machine_t *const machines[] = {&kinds[0], &kinds[1], &kinds[2], &kinds[3]};
+    static const cake_machine_t *const machines[] = {&kinds[0], &kinds[1], &kinds[2], &kinds[3],
+                                                     &cake__deletion_machine};
     static const cake_sim_workload_t workload = {.size = sizeof workload,
                                                  .name = "groups",
                                                  .begin = begin_run,

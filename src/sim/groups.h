@@ -2,7 +2,8 @@
  *
  *   groups.c          opens the groups on each node, drains nodes, and frees the states of crashed processes
  *   check_groups.c    checks what holds for any state machine: elections, recovery, idleness and the size of the WAL
- *   group_workload.c  is the built-in workload, whose state machine and clients check linearizability */
+ *   group_workload.c  is the built-in workload, whose state machine and clients check linearizability
+ *   group_deletion.c  adds a group that the built-in workload keeps deleting and creating */
 #ifndef CAKE_SIM_GROUPS_H
 #define CAKE_SIM_GROUPS_H
 
@@ -14,12 +15,15 @@
 typedef struct cake__observed_group {
     cake__list_t link;
     char name[CAKE_GROUP_NAME_MAX + 1];
-    cake__map_t leaders;      /* This map leads from a term to the cake__trial_node_t that led in that term. */
-    uint64_t commit_index;    /* This is the greatest commit index that any replica has reported. */
-    uint64_t essential_nodes; /* Each of these nodes was at some time one of at most two voters. */
-    uint32_t replicas;        /* The group must reach this many voters. The value is 0 if it is unknown. */
-    uint64_t rescued_term;    /* A rescue started this term, and discarded earlier commits. It is 0 if none ran. */
-    uint64_t holders;         /* These nodes had a replica in their latest report, which is in `states`. */
+    cake__map_t leaders;       /* This map leads from a term to the cake__trial_node_t that led in that term. */
+    uint64_t commit_index;     /* This is the greatest commit index that any replica has reported. */
+    uint64_t essential_nodes;  /* Each of these nodes was at some time one of at most two voters. */
+    uint32_t replicas;         /* The group must reach this many voters. The value is 0 if it is unknown. */
+    uint64_t rescued_term;     /* A rescue started this term, and discarded earlier commits. It is 0 if none ran. */
+    uint64_t holders;          /* These nodes had a replica in their latest report, which is in `states`. */
+    uint64_t incarnation;      /* The other members describe this incarnation, which is the latest one reported. */
+    uint64_t outdated_holders; /* These nodes had a replica of an earlier incarnation in their latest report. */
+    bool may_be_deleted;       /* A replica has reported a deletion. */
     cake_group_state_t states[CAKE__TRIAL_NODES_MAX];
 } cake__observed_group_t;
 
@@ -72,5 +76,15 @@ bool cake__are_groups_recovered(cake__trial_t *trial, char *why, size_t size);
 bool cake__are_groups_idle(cake__trial_t *trial, char *why, size_t size);
 
 bool cake__has_group_workload(const cake__trial_t *trial);
+
+typedef struct cake__deletion_run cake__deletion_run_t;
+
+/* The workload must register this kind of state machine. */
+extern const cake_machine_t cake__deletion_machine;
+
+cake__deletion_run_t *cake__deletion_run_begin(cake__trial_t *trial);
+void cake__deletion_run_end(cake__deletion_run_t *run);
+/* Sends a command, a query or a deletion. */
+void cake__deletion_run_step(cake__deletion_run_t *run, cake__trial_node_t *node);
 
 #endif

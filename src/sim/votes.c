@@ -116,7 +116,7 @@ static void votes_close(cake_storage_t *storage)
 /* Only what registers and groups call. */
 static const cake_storage_ops_t votes_ops = {
     .version = CAKE_STORAGE_VERSION,
-    .flags = CAKE_STORAGE_CONCURRENT_READS,
+    .flags = CAKE_STORAGE_CONCURRENT_READS | CAKE_STORAGE_WRITES_ANYWHERE,
     .lanes = votes_lanes,
     .write = votes_write,
     .get = votes_get,

@@ -1,0 +1,123 @@
+/* These tests cover the deletion of groups and the release of handles.
+ * ctest: no-tsan: the simulated cluster has no threads */
+#include "group/cluster_test.h"
+
+static cake_group_t *existing_group_on(test_cluster_t *test, int id)
+{
+    cake_group_t *group;
+    assert_int_equal(cake_group_open(test->nodes[id].groups, "g", NULL, NULL, &group), 0);
+    return group;
+}
+
+static void a_deleted_group_frees_its_name_and_its_data(void **state)
+{
+    test_cluster_t test = {.options.snapshot_after_bytes = 1, .nodes[4].lacks_kind = true};
+    test_open(&test, 4);
+    open_groups(&test, 4);
+    add_until(&test, 1, 5);
+    cake_group_t *group = existing_group_on(&test, 4);
+    assert_int_equal(cake_group_delete(group), 0);
+    assert_int_equal(cake_group_query(group, NULL, 0, NULL), CAKE_ENOTFOUND);
+    assert_int_equal(cake_group_delete(group_on(&test, 2, "g")), CAKE_ENOTFOUND);
+    wait_ms(&test, 1000);
+    for (int id = 1; id <= 3; id++) {
+        assert_int_equal(stats_on(&test, id).replicas, 0);
+        assert_int_equal(count_rows(&test.nodes[id].snapshots, "chunks"), 0);
+        crash_node(&test, id);
+        restart_node(&test, id);
+        assert_int_equal(stats_on(&test, id).replicas, 0);
+    }
+    assert_int_equal(add(&test, 3), 1);
+    assert_int_equal(cake_group_submit(group, "add", 3, NULL), 0);
+    assert_int_equal(count_on(&test, 1), 2);
+    test_close(&test);
+}
+
+/* Node 3 invites the other first members, which have discarded all records of the group. */
+static void a_returning_replica_does_not_revive_its_group(void **state)
+{
+    for (int is_recreated = 0; is_recreated <= 1; is_recreated++) {
+        test_cluster_t test = {0};
+        test_open(&test, 3);
+        add_until(&test, 1, 5);
+        crash_node(&test, 3);
+        assert_int_equal(cake_group_delete(group_on(&test, 2, "g")), 0);
+        if (is_recreated)
+            assert_int_equal(add(&test, 1), 1);
+        restart_node(&test, 3);
+        assert_int_equal(count_on(&test, 3), is_recreated);
+        wait_ms(&test, 10000);
+        assert_three_healthy_voters(&test, 3);
+        test_close(&test);
+    }
+}
+
+static void a_node_that_missed_a_deletion_deletes_the_current_group(void **state)
+{
+    test_cluster_t test = {0};
+    test_open(&test, 3);
+    cluster_cut_off(&test.voting.cluster, 3, true);
+    wait_ms(&test, 2000);
+    assert_int_equal(cake_group_delete(group_on(&test, 1, "g")), 0);
+    assert_int_equal(add(&test, 1), 1);
+    cluster_cut_off(&test.voting.cluster, 3, false);
+    assert_int_equal(cake_group_delete(group_on(&test, 3, "g")), 0);
+    assert_int_equal(count_on(&test, 1), 0);
+    test_close(&test);
+}
+
+static void a_group_whose_machines_have_failed_can_be_deleted(void **state)
+{
+    test_cluster_t test = {0};
+    test_open(&test, 3);
+    for (int id = 1; id <= 3; id++)
+        test.nodes[id].apply_err = CAKE_EINTERNAL;
+    assert_int_equal(add(&test, 1), CAKE_EUNCERTAIN);
+    assert_int_equal(cake_group_delete(group_on(&test, 2, "g")), 0);
+    for (int id = 1; id <= 3; id++)
+        test.nodes[id].apply_err = 0;
+    assert_int_equal(add(&test, 2), 1);
+    test_close(&test);
+}
+
+static void ignore_result(int err, cake_slice_t result, void *arg)
+{
+}
+
+static void closed_handles_and_deleted_groups_leave_nothing_behind(void **state)
+{
+    test_cluster_t test = {.nodes[4].lacks_kind = true};
+    char name[16];
+    test_open(&test, 4);
+    open_groups(&test, 4);
+    for (int i = 0; i < 20; i++) {
+        snprintf(name, sizeof name, "job-%d", i);
+        cake_group_t *group = group_on(&test, 1 + i % 4, name);
+        assert_int_equal(cake_group_submit(group, "add", 3, NULL), 0);
+        assert_int_equal(cake_group_delete(group), 0);
+        cake_group_close(group);
+    }
+    for (int64_t count = 1; count <= 2; count++) {
+        cake_group_t *group = existing_group_on(&test, 4);
+        assert_int_equal(cake_group_submit_async(group, "add", 3, ignore_result, NULL), 0);
+        cake_group_close(group);
+        wait_ms(&test, 10000);
+        assert_int_equal(count_on(&test, 1), count);
+    }
+    for (int id = 1; id <= 4; id++)
+        assert_int_equal(test.nodes[id].groups->by_name.count, id <= 3);
+    test_close(&test);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_deleted_group_frees_its_name_and_its_data),
+        cmocka_unit_test(a_returning_replica_does_not_revive_its_group),
+        cmocka_unit_test(a_node_that_missed_a_deletion_deletes_the_current_group),
+        cmocka_unit_test(a_group_whose_machines_have_failed_can_be_deleted),
+        cmocka_unit_test(closed_handles_and_deleted_groups_leave_nothing_behind),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
