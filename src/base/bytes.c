@@ -35,6 +35,10 @@ void cake__put_varint(cake__buf_t *buf, uint64_t value)
 {
     uint8_t bytes[10];
     size_t len = 0;
+    if (value < 0x80) {
+        cake__put_le(buf, value, 1);
+        return;
+    }
     do {
         bytes[len++] = (uint8_t)(value | 0x80);
         value >>= 7;
@@ -52,6 +56,8 @@ void cake__put_string(cake__buf_t *buf, cake_slice_t text)
 uint64_t cake__get_varint(cake__reader_t *reader)
 {
     uint64_t value = 0;
+    if (reader->err == 0 && reader->at < reader->end && *reader->at < 0x80)
+        return *reader->at++;
     for (unsigned shift = 0; shift < 64; shift += 7) {
         uint8_t byte = cake__get_u8(reader);
         uint64_t part = (uint64_t)(byte & 0x7f) << shift;

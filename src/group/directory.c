@@ -50,10 +50,14 @@ static void explain_delay(const cake_group_t *group, const char *cause)
     cake__log(groups->node->log, CAKE_LOG_WARN, "cannot find or create group \"%s\" yet: %s", group->name, cause);
 }
 
-static void on_written(const cake_register_result_t *result, void *group)
+static void on_written(const cake_register_result_t *result, void *arg)
 {
-    if (finish_register_call(group) && (result->err == 0 || result->err == CAKE_ECONFLICT))
-        cake__group_look_up(group);
+    cake_group_t *group = arg;
+    if (!finish_register_call(group) || (result->err != 0 && result->err != CAKE_ECONFLICT))
+        return;
+    if (result->err == 0 && group->id == 0) /* A new group has no session that this run would have to ask about. */
+        group->client.generation = 1;
+    cake__group_look_up(group);
 }
 
 static void write_descriptor(cake_group_t *group, const cake__group_descriptor_t *descriptor, uint64_t version)

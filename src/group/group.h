@@ -7,6 +7,7 @@
  *   handles.c    the lifetime of a group's struct       chunks.h     stored snapshots
  *   client.c     batching, resending and timeouts       wire.h       the formats of records
  *   locate.c     finding leaders and inviting members   remote.h     operating the groups of other nodes
+ *   prefetch.c   overlapping the cache misses of groups
  *
  * An event, such as a message, a timer or a finished write, only changes state and *touches* the affected group. At the
  * end of the loop's step, the *turn* advances every touched group, which does whatever its state requires. The turn
@@ -24,6 +25,7 @@
 #define CAKE__GROUP_WORKERS   16u
 #define CAKE__GROUP_STALL_MS  2000u /* A disk or a state machine that is busy for this long counts as stalled. */
 #define CAKE__GROUP_RETRY_MS  100u
+#define CAKE__GROUP_PREFETCH  16u /* This many groups are prefetched together. */
 
 typedef struct cake__group_peer cake__group_peer_t;
 typedef struct cake__group_replica cake__group_replica_t;
@@ -95,7 +97,7 @@ struct cake_group {
     uint32_t references; /* This counts the program's handles and the retired replicas that still have jobs. */
     uint32_t descriptor_len;
     uint8_t *descriptor;
-    char *kind;
+    const char *kind; /* This name belongs to groups->kind_names. */
     cake_timer_t timer;
     cake__list_t link;
     uint64_t lookup_ns;    /* The latest read of the group's register began at this time. */
@@ -141,6 +143,7 @@ struct cake_groups {
     cake__list_t all;
     cake__map_t by_id;
     cake__map_t by_name;
+    cake__map_t kind_names; /* This map holds one copy of the name of each kind that a group has had. */
     cake__list_t touched;
     cake_deferred_t turn;
     cake_timer_t next_turn;
@@ -155,7 +158,9 @@ struct cake_groups {
     cake_lane_t *snapshot_lane;
     cake__list_t snapshot_queue; /* These replicas wait until a running snapshot is saved. */
     unsigned save_count;
-    cake__list_t garbage; /* These snapshot files wait to be erased. */
+    cake__list_t disposals; /* These retired replicas wait until their state machines are destroyed. */
+    cake_work_t disposal;   /* This work destroys the first of them. */
+    cake__list_t garbage;   /* These snapshot files wait to be erased. */
 };
 
 #define CAKE__GROUPS_FOR_EACH(group, groups)                                                                           \
@@ -199,6 +204,11 @@ void cake__group_free(cake_group_t *group);
 void cake__group_look_up(cake_group_t *group);
 /* Works like cake__group_look_up, but limits the rate of calls to the registers. */
 void cake__group_recheck(cake_group_t *group);
+
+/* prefetch.c */
+void cake__groups_prefetch(cake_group_t *const *groups, size_t count);
+/* Prefetches the first groups of a list, and returns their number. */
+size_t cake__groups_prefetch_list(cake__list_t *list, size_t link_offset);
 
 /* client.c */
 void cake__group_client_add(cake__group_call_t *call);

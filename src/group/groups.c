@@ -60,8 +60,10 @@ static void advance_touched(cake_groups_t *groups)
     cake__list_t touched;
     cake__list_init(&touched);
     cake__list_splice(&touched, &groups->touched);
-    for (cake__list_t *link; (link = cake__list_pop_front(&touched)) != NULL;) {
-        cake_group_t *group = CAKE_CONTAINER_OF(link, cake_group_t, touched_link);
+    for (size_t prefetched = 0; !cake__list_is_empty(&touched); prefetched--) {
+        if (prefetched == 0)
+            prefetched = cake__groups_prefetch_list(&touched, offsetof(cake_group_t, touched_link));
+        cake_group_t *group = CAKE_CONTAINER_OF(cake__list_pop_front(&touched), cake_group_t, touched_link);
         if (group->replica != NULL)
             cake__replica_advance(group->replica);
         cake__group_client_advance(group);
@@ -141,6 +143,10 @@ static void free_extension(groups_extension_t *extension)
     cake__group_peers_free(groups);
     cake__map_free(&groups->by_id);
     cake__map_free(&groups->by_name);
+    size_t cursor = 0;
+    for (char *name; (name = cake__map_next(&groups->kind_names, &cursor)) != NULL;)
+        cake__free(groups->alloc, name);
+    cake__map_free(&groups->kind_names);
     cake__buf_free(&groups->scratch);
     cake__buf_free(&extension->wal.row);
     cake__buf_free(&extension->wal.deletions);
@@ -363,12 +369,14 @@ static groups_extension_t *new_extension(cake_node_t *node, const cake_groups_op
                                    .deletions.alloc = &env->alloc};
     cake__lock_init(&groups->disk.lock);
     cake__list_t *const lists[] = {
-        &groups->all,        &groups->touched,         &groups->worker_queue, &groups->snapshot_queue, &groups->garbage,
-        &groups->peers->all, &groups->peers->inbounds, &groups->wal->waiting, &groups->wal->writing};
+        &groups->all,          &groups->touched,     &groups->worker_queue, &groups->snapshot_queue,
+        &groups->garbage,      &groups->disposals,   &groups->peers->all,   &groups->peers->inbounds,
+        &groups->wal->waiting, &groups->wal->writing};
     for (size_t i = 0; i < CAKE_COUNT_OF(lists); i++)
         cake__list_init(lists[i]);
     cake__map_init(&groups->by_id, groups->alloc);
     cake__map_init(&groups->by_name, groups->alloc);
+    cake__map_init(&groups->kind_names, groups->alloc);
     cake__map_init(&groups->peers->by_id, groups->alloc);
     return extension;
 }

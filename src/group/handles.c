@@ -37,19 +37,23 @@ void cake__group_free(cake_group_t *group)
     const cake_alloc_t *alloc = group->groups->alloc;
     cake__free(alloc, group->client.calls);
     cake__free(alloc, group->descriptor);
-    cake__free(alloc, group->kind);
     cake__free(alloc, group);
 }
 
 static int set_kind(cake_group_t *group, cake_slice_t kind)
 {
-    char *copy = cake__calloc(group->groups->alloc, 1, kind.len + 1);
-    if (copy == NULL)
-        return CAKE_ENOMEM;
-    memcpy(copy, kind.data, kind.len);
-    group->has_kind_conflict |= group->min_replicas != 0 && strcmp(group->kind, copy) != 0;
-    cake__free(group->groups->alloc, group->kind);
-    group->kind = copy;
+    cake_groups_t *groups = group->groups;
+    char *name = cake__map_get(&groups->kind_names, kind);
+    if (name == NULL) {
+        name = cake__calloc(groups->alloc, 1, kind.len + 1);
+        if (name == NULL ||
+            cake__map_put(&groups->kind_names, cake__slice(memcpy(name, kind.data, kind.len), kind.len), name) != 0) {
+            cake__free(groups->alloc, name);
+            return CAKE_ENOMEM;
+        }
+    }
+    group->has_kind_conflict |= group->min_replicas != 0 && group->kind != name;
+    group->kind = name;
     return 0;
 }
 
@@ -93,10 +97,8 @@ cake__group_descriptor_t cake__group_describe(const cake_group_t *group)
 
 static void forget_unused_kind(cake_group_t *group)
 {
-    if (group->id != 0 || group->min_replicas != 0)
-        return;
-    cake__free(group->groups->alloc, group->kind);
-    group->kind = NULL;
+    if (group->id == 0 && group->min_replicas == 0)
+        group->kind = NULL;
 }
 
 int cake__group_discard(cake_group_t *group)

@@ -76,9 +76,8 @@ static void destroy_machine(void *replica)
     cake__group_machine_destroy(&((cake__group_replica_t *)replica)->machine);
 }
 
-static void free_replica(void *arg)
+static void free_replica(cake__group_replica_t *replica)
 {
-    cake__group_replica_t *replica = arg;
     cake_groups_t *groups = replica->group->groups;
     replica->group->references--;
     cake__group_touch(replica->group);
@@ -92,17 +91,39 @@ static void free_replica(void *arg)
     groups->pending--;
 }
 
+static void start_disposal(cake_groups_t *groups);
+
+static void finish_disposal(void *arg)
+{
+    cake__group_replica_t *replica = arg;
+    cake_groups_t *groups = replica->group->groups;
+    cake__list_remove(&replica->worker_link);
+    free_replica(replica);
+    if (!cake__list_is_empty(&groups->disposals))
+        start_disposal(groups);
+}
+
+static void start_disposal(cake_groups_t *groups)
+{
+    void *replica = CAKE_CONTAINER_OF(groups->disposals.next, cake__group_replica_t, worker_link);
+    groups->disposal = (cake_work_t){.run = destroy_machine, .done = finish_disposal, .arg = replica};
+    groups->env->ops->lane_submit(groups->snapshot_lane, &groups->disposal);
+}
+
 /* Freeing a large state takes time, so it happens on a lane. */
 static void dispose_if_unused(cake__group_replica_t *replica)
 {
     cake_groups_t *groups = replica->group->groups;
+    const bool is_first = cake__list_is_empty(&groups->disposals);
     if (replica->group->replica == replica || replica->job_count > 0)
         return;
-    replica->disposal = (cake_work_t){.run = destroy_machine, .done = free_replica, .arg = replica};
-    if (replica->machine.is_created)
-        groups->env->ops->lane_submit(groups->snapshot_lane, &replica->disposal);
-    else
+    if (!replica->machine.is_created) {
         free_replica(replica);
+        return;
+    }
+    cake__list_push_back(&groups->disposals, &replica->worker_link);
+    if (is_first)
+        start_disposal(groups);
 }
 
 void cake__replica_retire(cake__group_replica_t *replica)

@@ -38,8 +38,6 @@ struct cake__group_replica {
     cake_group_t *group;    /* The replica is retired if group->replica does not point back to it. */
     cake__raft_id_t origin; /* This was the replica's first member ID. Only a rescue gives it another member ID. */
     uint64_t storage;
-    uint32_t job_count; /* A retired replica is freed after its last job. */
-    cake_work_t disposal;
 
     /* These members hold the state of the core that the replica has last reacted to. */
     cake__raft_id_t seen_leader;
@@ -48,7 +46,7 @@ struct cake__group_replica {
 
     uint64_t election_ns; /* This is the election timeout, or 0 if none is set. */
     uint32_t election_count;
-    bool has_reported_unfit;
+    uint32_t job_count; /* A retired replica is freed after its last job. */
 
     /* A leader uses these members. A replica without a leader also collects the reports. */
     uint64_t retry_ns;
@@ -63,7 +61,6 @@ struct cake__group_replica {
     int failure;       /* This error has stopped the machine. */
     uint64_t phase_ns; /* A busy machine counts as stalled at this time. An unloaded machine is loaded at this time. */
     uint64_t applied;
-    bool has_diverged;
     cake__list_t worker_link;
 
     cake__snapshot_file_t file;     /* This file holds raft.snapshot. */
@@ -72,6 +69,9 @@ struct cake__group_replica {
     uint64_t snapshot_ns; /* No snapshot is taken before this time. */
     bool is_snapshot_due; /* A snapshot is needed even though the log is short. */
     bool is_saving;
+
+    bool has_diverged;
+    bool has_reported_unfit;
 };
 
 /* A job is work of a replica on a lane. This struct is the first member of a larger allocation. */

@@ -4,6 +4,7 @@
 #include "group/replica.h"
 
 #define LENGTH_BYTES 4u
+#define HEADER_BYTES (LENGTH_BYTES + 1u + 8u)
 #define OUTBOX_BYTES (16u << 20)  /* An outbox of this size accepts no further record. */
 #define KEEP_BYTES   (128u << 10) /* An empty buffer keeps at most this much memory. */
 
@@ -143,17 +144,36 @@ static void dispatch_record(cake__group_peer_t *peer, unsigned kind, uint64_t gr
     }
 }
 
+/* Prefetches the groups of the records from this offset on, and returns the offset after the last of those records. */
+static size_t prefetch_records(const inbound_t *inbound, size_t at)
+{
+    const cake__buf_t *bytes = &inbound->bytes;
+    cake_group_t *groups[CAKE__GROUP_PREFETCH];
+    size_t count = 0;
+    for (size_t i = 0; i < CAKE__GROUP_PREFETCH && at + HEADER_BYTES <= bytes->len; i++) {
+        groups[count] =
+            cake__map_get_u64(&inbound->groups->by_id, cake__load_le(bytes->data + at + HEADER_BYTES - 8, 8));
+        count += groups[count] != NULL && (count == 0 || groups[count] != groups[count - 1]);
+        at += LENGTH_BYTES + (size_t)cake__load_le(bytes->data + at, LENGTH_BYTES);
+    }
+    if (count > 1)
+        cake__groups_prefetch(groups, count);
+    return at;
+}
+
 /* Handles and removes all complete records. Returns 0 or CAKE_EPARSE. */
 static int consume_records(inbound_t *inbound)
 {
     cake__buf_t *bytes = &inbound->bytes;
-    size_t at = 0;
+    size_t at = 0, prefetched = 0;
     while (bytes->len - at >= LENGTH_BYTES) {
         const size_t len = (size_t)cake__load_le(bytes->data + at, LENGTH_BYTES);
         if (len > CAKE__GROUP_RECORD_MAX)
             return CAKE_EPARSE;
         if (len > bytes->len - at - LENGTH_BYTES)
             break;
+        if (at >= prefetched)
+            prefetched = prefetch_records(inbound, at);
         cake__reader_t record = cake__reader(bytes->data + at + LENGTH_BYTES, len);
         const unsigned kind = cake__get_u8(&record);
         const uint64_t group_id = cake__get_u64(&record);

@@ -254,8 +254,10 @@ static void finish_row(cake_groups_t *groups)
     groups->stats.wal_bytes += wal->row.len;
     for (size_t i = 0; i < wal->erase_count; i++)
         groups->stats.wal_bytes -= wal->rows[wal->first_row++].bytes;
-    for (cake__list_t *link; (link = cake__list_pop_front(&wal->writing)) != NULL;) {
-        cake_group_t *group = CAKE_CONTAINER_OF(link, cake_group_t, wal_link);
+    for (size_t prefetched = 0; !cake__list_is_empty(&wal->writing); prefetched--) {
+        if (prefetched == 0)
+            prefetched = cake__groups_prefetch_list(&wal->writing, offsetof(cake_group_t, wal_link));
+        cake_group_t *group = CAKE_CONTAINER_OF(cake__list_pop_front(&wal->writing), cake_group_t, wal_link);
         if (group->replica != NULL)
             (void)cake__replica_step(group->replica, (cake__raft_event_t){.kind = CAKE__RAFT_WRITE_FINISHED});
         cake__group_touch(group);

@@ -20,6 +20,11 @@ void cake__raft_on_request_vote(cake__raft_t *raft, const cake__raft_message_t *
 void cake__raft_on_vote_reply(cake__raft_t *raft, const cake__raft_message_t *reply);
 
 /* leader.c */
+static inline size_t cake__raft_leading_bytes(unsigned member_count)
+{
+    return sizeof(cake__raft_leading_t) + member_count * sizeof(cake__raft_progress_t);
+}
+
 void cake__raft_become_leader(cake__raft_t *raft);
 /* Returns NULL unless this member leads and the ID is in its configuration. */
 cake__raft_progress_t *cake__raft_progress_of(const cake__raft_t *raft, cake__raft_id_t id);

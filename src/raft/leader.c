@@ -22,7 +22,7 @@ static int append_entry(cake__raft_t *raft, cake__raft_entry_kind_t kind, cake_s
 /* Section 8: a new leader learns which entries are committed by committing a no-op entry. */
 void cake__raft_become_leader(cake__raft_t *raft)
 {
-    raft->leading = cake__calloc(raft->log.alloc, 1, sizeof *raft->leading);
+    raft->leading = cake__calloc(raft->log.alloc, 1, cake__raft_leading_bytes(raft->config.count));
     if (raft->leading == NULL || append_entry(raft, CAKE__RAFT_NOOP, cake__slice(NULL, 0)) != 0) {
         cake__raft_become_follower(raft, raft->hard.term, 0);
         return;

@@ -25,11 +25,12 @@ void cake__raft_reload_config(cake__raft_t *raft)
         return;
 
     /* The progress of each follower moves to the follower's new position. */
-    const cake__raft_leading_t before = *raft->leading;
+    cake__raft_progress_t before[CAKE__RAFT_MEMBERS_MAX];
+    memcpy(before, raft->leading->progress, previous.count * sizeof *before);
     const cake__raft_progress_t unknown = {.next = raft->log.last, .is_due = true};
     for (unsigned i = 0; i < raft->config.count; i++) {
         const int position = cake__raft_config_find(&previous, raft->config.members[i].id);
-        raft->leading->progress[i] = position < 0 ? unknown : before.progress[position];
+        raft->leading->progress[i] = position < 0 ? unknown : before[position];
     }
 }
 
@@ -92,6 +93,12 @@ int cake__raft_reconfigure(cake__raft_t *raft, const cake__raft_config_t *config
     if (!cake__raft_config_is_valid(config) || !keeps_voters(&raft->config, config) ||
         reuses_ids(&raft->config, config))
         return CAKE_EINVAL;
+    if (config->count > raft->config.count) {
+        void *leading = cake__realloc(raft->log.alloc, raft->leading, cake__raft_leading_bytes(config->count));
+        if (leading == NULL)
+            return CAKE_ENOMEM;
+        raft->leading = leading;
+    }
     return append_config(raft, config);
 }
 

@@ -80,7 +80,7 @@ typedef struct cake__raft_leading {
     uint64_t round;             /* This is the latest read round. Every READ event starts a new round. */
     cake__raft_id_t transferee; /* Leadership is being transferred to this member, unless it is 0. */
     bool is_timeout_now_due;
-    cake__raft_progress_t progress[CAKE__RAFT_MEMBERS_MAX]; /* progress[i] belongs to config.members[i]. */
+    cake__raft_progress_t progress[]; /* progress[i] belongs to config.members[i]. */
 } cake__raft_leading_t;
 
 /* This struct holds what a follower knows about the leader of the current term. */

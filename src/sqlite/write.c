@@ -12,6 +12,7 @@
 #define WAL_PAGES_MAX      64000 /* 256 MiB */
 #define CHECKPOINT_RETRY   1000  /* pages until the next attempt, if one did not finish */
 #define CHECKPOINT_WAIT_MS 200
+#define LARGE_VALUE_BYTES  (1u << 20)
 #define JOURNAL_BYTES_KEPT "67108864"
 #define WRITER_CACHE_KIB   "65536"
 
@@ -255,6 +256,17 @@ static int write_batch(cake__sqlite_lane_t *lane, const cake_batch_t *batch)
     return err;
 }
 
+/* Delaying a checkpoint saves work only for pages that are written again, which the pages of a large value are not.
+ * Merging them immediately avoids a long burst of writes, during which all other syncs of the disk would wait. */
+static bool has_large_value(const cake_batch_t *batch)
+{
+    for (size_t i = 0; i < batch->write_count; i++) {
+        if (batch->writes[i].value.len >= LARGE_VALUE_BYTES)
+            return true;
+    }
+    return false;
+}
+
 int cake__sqlite_write(cake_storage_t *storage, const cake_batch_t *batch)
 {
     cake__sqlite_t *sqlite = cake__sqlite_of(storage);
@@ -267,7 +279,8 @@ int cake__sqlite_write(cake_storage_t *storage, const cake_batch_t *batch)
         return err;
     cake__sqlite_count_save(lane);
     lane->synced_commits += !sqlite->is_relaxed;
-    if (lane->wal_pages >= lane->checkpoint_at || lane->synced_commits >= CAKE__SQLITE_CHECKPOINT_COMMITS)
+    if (lane->wal_pages >= lane->checkpoint_at || lane->synced_commits >= CAKE__SQLITE_CHECKPOINT_COMMITS ||
+        (!sqlite->is_relaxed && lane->wal_pages < sqlite->checkpoint_pages && has_large_value(batch)))
         (void)checkpoint(lane, usual_mode(lane));
     return 0;
 }

@@ -91,7 +91,7 @@ static void unshare_cluster(void)
         cake__raft_t *raft = raft_of(name);
         cake__buf_t *wal = &node_of(name)->disk.wal;
         wal->data = copy_block(wal->data, wal->capacity);
-        raft->leading = copy_block(raft->leading, sizeof *raft->leading);
+        raft->leading = copy_block(raft->leading, cake__raft_leading_bytes(raft->config.count));
         raft->log.entries = copy_block(raft->log.entries, raft->log.capacity * sizeof *raft->log.entries);
         for (uint64_t i = 0; raft->log.entries != NULL && i < raft->log.last - raft->log.base; i++) {
             cake_slice_t *data = &raft->log.entries[i].data;
