@@ -96,15 +96,10 @@ static void restored_replicas_wait_for_a_rescue(void **state)
 {
     submit_commands(1, "ledger", COMMANDS);
     for (int id = 1; id <= NODES; id++) {
-        host_t *host = &hosts[id];
-        cake_storage_t *storage = host->register_storage;
         if (id == 2) /* The backup of node 1 lacks this command, so a rescue must not start from node 1. */
             submit_commands(id, "ledger", 1);
         WAIT_UNTIL(inspect_replica(id, "ledger").snapshot_index > 0);
-        assert_int_equal(cake_groups_backup(host->groups, host_path(host, backup.path, "wal").text,
-                                            host_path(host, backup.path, "snapshots").text),
-                         0);
-        assert_int_equal(storage->ops->backup(storage, host_path(host, backup.path, "registers").text), 0);
+        assert_int_equal(cake_groups_backup(hosts[id].groups, backup.path), 0);
     }
     submit_commands(1, "ledger", 1); /* No backup has this command. */
     stop_nodes();

@@ -323,12 +323,14 @@ CAKE_API int cake_group_transfer(cake_group_t *group, uint16_t node_id);
  * where possible. A restart ends the draining. Returns 0, CAKE_EINVAL or CAKE_ECLOSED. */
 CAKE_API int cake_groups_drain(cake_groups_t *groups, bool is_draining);
 
-/* Copies this node's replicas into two new directories while the groups keep running. To restore them, pass the copies
- * to cake_groups_open. A restored replica does not vote: its group replaces it, or you call cake_group_rescue.
+/* Copies this node's data into the new directories dir/node-ID/wal, dir/node-ID/snapshots and dir/node-ID/registers,
+ * while the groups keep running. The registers are omitted if their storage backend does not support backups. To
+ * restore the node, open its storage backends on these copies. A restored replica does not vote: its group replaces it,
+ * or you call cake_group_rescue. After an error, the backup is incomplete and must not be restored.
  *
- * The call blocks. Returns 0, CAKE_EINVAL, CAKE_ECLOSED, CAKE_EDEADLK, CAKE_EUNAVAILABLE if a storage backend does not
- * support backups, or an error of a storage backend. */
-CAKE_API int cake_groups_backup(cake_groups_t *groups, const char *wal_dir, const char *snapshots_dir);
+ * The call blocks. Returns 0, CAKE_EINVAL, CAKE_ECLOSED, CAKE_EDEADLK, CAKE_ECONFLICT if one of the copies exists,
+ * CAKE_EUNAVAILABLE if the log or the snapshots do not support backups, or an error of a storage backend. */
+CAKE_API int cake_groups_backup(cake_groups_t *groups, const char *dir);
 
 /* Continues a group from this node's replica, after a majority of the replicas is permanently lost or was restored from
  * backups. Acknowledged commands that this replica lacks are lost, and all other replicas are overwritten. Call the
@@ -345,6 +347,9 @@ CAKE_API int cake_group_rescue(cake_group_t *group);
 
 /* ---- Operating groups from any node ------------------------------------------------------------------------------ */
 
+/* A node that hosts groups publishes this name, which cake_node_published finds without contacting that node. */
+#define CAKE_GROUPS_PUBLISHED "datacake.groups"
+
 /* This struct holds one finding about a node. Exactly one of replica, stats and err is set. */
 typedef struct cake_groups_report {
     /* This is the ID of the inspected node. */
@@ -355,6 +360,8 @@ typedef struct cake_groups_report {
     const cake_groups_stats_t *stats;
     /* This is 0, or the reason why the node could not be inspected, such as CAKE_ETIMEDOUT after 2 seconds. */
     int err;
+    /* This member is true if stats is set and the node is draining. */
+    bool is_draining;
 } cake_groups_report_t;
 
 /* A function of this type receives a report on the calling thread. *report is valid only until the function returns. */
@@ -366,12 +373,73 @@ typedef void (*cake_groups_report_fn)(const cake_groups_report_t *report, void *
  * The call blocks. Returns 0 even if nodes are silent, or CAKE_EINVAL, CAKE_ENOMEM, CAKE_ECLOSED or CAKE_EDEADLK. */
 CAKE_API int cake_groups_inspect(cake_node_t *node, const char *prefix, cake_groups_report_fn fn, void *arg);
 
-/* Runs cake_group_transfer on a node that has a replica of the named group, where it occupies one RPC worker thread.
- * The calling node does not need open groups.
+/* Works like cake_groups_inspect, but reports no replicas, so each node sends only a few bytes. */
+CAKE_API int cake_groups_inspect_stats(cake_node_t *node, cake_groups_report_fn fn, void *arg);
+
+/* These are the actions of cake_groups_operate. */
+typedef enum cake_groups_action {
+    /* This action makes node_id the preferred leader of group, as cake_group_transfer does. */
+    CAKE_GROUPS_TRANSFER = 1,
+    /* This action runs cake_groups_drain(true) on node_id. */
+    CAKE_GROUPS_DRAIN,
+    /* This action runs cake_groups_drain(false) on node_id. */
+    CAKE_GROUPS_UNDRAIN,
+    /* This action runs cake_groups_backup with dir on node_id. It has no timeout. */
+    CAKE_GROUPS_BACKUP,
+    /* This action runs cake_group_rescue on the newest undamaged replica of group, and waits until the rescue is
+     * durable. It retries for 15 seconds while that replica is busy, or while a live node is silent. */
+    CAKE_GROUPS_RESCUE
+} cake_groups_action_t;
+
+/* This struct describes an operation. Initialize it with CAKE_GROUPS_OPERATION_INIT. An action ignores the members that
+ * it does not mention. */
+typedef struct cake_groups_operation {
+    /* CAKE_GROUPS_OPERATION_INIT sets this member to the size of the struct. */
+    size_t size;
+    /* This member selects the action. It is required. */
+    cake_groups_action_t action;
+    /* This is the ID of a node. */
+    uint16_t node_id;
+    /* This is the name of a group. */
+    const char *group;
+    /* This is an absolute path on the machine of node_id, with at most 900 bytes. */
+    const char *dir;
+    /* If this callback is set, the event loop thread calls it regularly. The result true ends the wait for the outcome,
+     * but does not stop an action that has started. The callback must not block. */
+    bool (*is_canceled)(void *arg);
+    /* This pointer is passed to is_canceled. */
+    void *arg;
+} cake_groups_operation_t;
+
+/* This macro initializes a cake_groups_operation_t. */
+#define CAKE_GROUPS_OPERATION_INIT CAKE_SIZED(cake_groups_operation_t)
+
+/* This struct receives the outcome of an operation. Initialize it with CAKE_GROUPS_OUTCOME_INIT. */
+typedef struct cake_groups_outcome {
+    /* CAKE_GROUPS_OUTCOME_INIT sets this member to the size of the struct. */
+    size_t size;
+    /* This is the ID of the node that was asked to run the action, or 0. */
+    uint16_t node_id;
+    /* After a rescue, this is the index of the last log entry that the group has kept. */
+    uint64_t last_index;
+    /* After an error, this string says what failed and what to do. Otherwise it is empty. */
+    char message[256];
+} cake_groups_outcome_t;
+
+/* This macro initializes a cake_groups_outcome_t. */
+#define CAKE_GROUPS_OUTCOME_INIT CAKE_SIZED(cake_groups_outcome_t)
+
+/* Runs an action on a suitable node, where the action occupies one RPC worker thread. The calling node does not need
+ * open groups. outcome may be NULL.
  *
- * The call blocks for at most 14 seconds. Returns 0, CAKE_ENOTFOUND if no live node has a replica, or an error of
- * cake_group_transfer or cake_channel_call. */
-CAKE_API int cake_groups_request_transfer(cake_node_t *node, const char *name, uint16_t node_id);
+ * The call blocks. Returns 0, an error of the function that the action runs, or one of these errors:
+ *
+ * - CAKE_ENOTFOUND: No live node has a replica of the group, or node_id does not host groups.
+ * - CAKE_ENOTENOUGHNODES: The action was not started, because a live node did not report its replicas.
+ * - CAKE_EUNCERTAIN: The action was not confirmed, but may still take effect.
+ * - CAKE_EINVAL, CAKE_ENOMEM, CAKE_ECLOSED or CAKE_EDEADLK. */
+CAKE_API int cake_groups_operate(cake_node_t *node, const cake_groups_operation_t *operation,
+                                 cake_groups_outcome_t *outcome);
 
 #ifdef __cplusplus
 }

@@ -1,8 +1,12 @@
 /* operator.c reports the state of replicas, and drains, backs up and rescues them. */
 #include "group/replica.h"
+#include "register/serve.h"
 
-#define RESCUE_UPTIME_NS (5000 * CAKE_NS_PER_MS) /* A node needs this long to find a leader that still exists. */
-#define RESCUE_SERIALS   (UINT64_C(1) << 24)
+#include <stdio.h>
+
+#define BACKUP_PATH_BYTES 1024u
+#define RESCUE_UPTIME_NS  (5000 * CAKE_NS_PER_MS) /* A node needs this long to find a leader that still exists. */
+#define RESCUE_SERIALS    (UINT64_C(1) << 24)
 
 typedef struct {
     int err;
@@ -129,20 +133,50 @@ int cake_groups_drain(cake_groups_t *groups, bool is_draining)
     return cake__groups_run(groups, set_draining, &(group_inquiry_t){.groups = groups, .arg = &is_draining});
 }
 
-/* The log is copied first. A newer snapshot fits an older log, but a newer log may not fit an older snapshot. */
-int cake_groups_backup(cake_groups_t *groups, const char *wal_dir, const char *snapshots_dir)
+static int back_up_storage(const cake_groups_t *groups, cake_storage_t *storage, const char *dir, const char *name)
 {
-    int err = groups == NULL || wal_dir == NULL || snapshots_dir == NULL ? CAKE_EINVAL
-                                                                         : cake__callers_enter(&groups->callers);
+    char path[BACKUP_PATH_BYTES];
+    const int len = snprintf(path, sizeof path, "%s/node-%u/%s", dir, groups->node->id, name);
+    return len < 0 || (size_t)len >= sizeof path ? CAKE_EINVAL : storage->ops->backup(storage, path);
+}
+
+/* A node may keep its registers in a backend without backups if it is not an acceptor. */
+static int back_up_registers(const cake_groups_t *groups, const char *dir)
+{
+    cake_registers_t *registers = groups->options.registers;
+    int err = cake__callers_enter(&registers->callers);
     if (err != 0)
         return err;
+    cake_storage_t *storage = registers->serving->disk.storage;
+    if (storage->ops->backup != NULL)
+        err = back_up_storage(groups, storage, dir, "registers");
+    cake__callers_leave(&registers->callers);
+    return err;
+}
+
+/* The log is copied first. A newer snapshot fits an older log, but a newer log may not fit an older snapshot. The
+ * registers are copied last, so that they have the name of every group in the log. */
+static int back_up_node(const cake_groups_t *groups, const char *dir)
+{
     cake_storage_t *wal = groups->options.wal, *snapshots = groups->options.snapshots;
-    if (groups->env->ops->on_loop(groups->env))
-        err = CAKE_EDEADLK;
-    else if (wal->ops->backup == NULL || snapshots->ops->backup == NULL)
-        err = CAKE_EUNAVAILABLE;
-    else if ((err = wal->ops->backup(wal, wal_dir)) == 0)
-        err = snapshots->ops->backup(snapshots, snapshots_dir);
+    if (wal->ops->backup == NULL || snapshots->ops->backup == NULL)
+        return CAKE_EUNAVAILABLE;
+    int err = back_up_storage(groups, wal, dir, "wal");
+    if (err == 0)
+        err = back_up_storage(groups, snapshots, dir, "snapshots");
+    if (err == 0)
+        err = back_up_registers(groups, dir);
+    if (err == 0)
+        cake__log(groups->node->log, CAKE_LOG_INFO, "backed up the groups to %s/node-%u", dir, groups->node->id);
+    return err;
+}
+
+int cake_groups_backup(cake_groups_t *groups, const char *dir)
+{
+    int err = groups == NULL || dir == NULL || *dir == 0 ? CAKE_EINVAL : cake__callers_enter(&groups->callers);
+    if (err != 0)
+        return err;
+    err = groups->env->ops->on_loop(groups->env) ? CAKE_EDEADLK : back_up_node(groups, dir);
     cake__callers_leave(&groups->callers);
     return err;
 }

@@ -100,11 +100,11 @@ static inline void host_check(int err, const char *action)
 static inline host_path_t host_path(const host_t *host, const char *prefix, const char *name)
 {
     host_path_t path;
-    snprintf(path.text, sizeof path.text, "%.400s-%u-%.20s", prefix, cake_node_id(host->node), name);
+    snprintf(path.text, sizeof path.text, "%.400s/node-%u/%.20s", prefix, cake_node_id(host->node), name);
     return path;
 }
 
-/* The names of the node's directories start with prefix. seed may be NULL. */
+/* The node keeps its data below the directory prefix, in the layout of a backup. seed may be NULL. */
 static inline void host_start(host_t *host, uint16_t id, const char *cluster_id, const char *seed, const char *prefix)
 {
     const cake_machine_t machine = {.size = sizeof machine,

@@ -1,0 +1,328 @@
+/* remote_operate.c implements cake_groups_operate. It chooses the node that runs an action, and explains errors. */
+#include "group/remote.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#define ACTION_TIMEOUT_MS 12000u /* This exceeds the default timeout of a group, whose error says more. */
+#define RESCUE_WAIT_MS    15000u /* A node refuses a rescue for 5 seconds after its start. */
+#define RESCUE_PAUSE_MS   100u
+#define DAMAGED_MAX       32u /* A rescue skips at most this many damaged replicas. */
+
+/* This struct holds one call of cake_groups_operate. */
+typedef struct {
+    cake_node_t *node;
+    cake_groups_operation_t operation;
+    cake_groups_outcome_t outcome;
+    uint16_t damaged[DAMAGED_MAX]; /* These nodes have refused a rescue because their snapshot is damaged. */
+    size_t damaged_count;
+} operator_t;
+
+__attribute__((format(printf, 3, 4))) static int explain_failure(operator_t *self, int err, const char *format, ...)
+{
+    va_list arguments;
+    va_start(arguments, format);
+    vsnprintf(self->outcome.message, sizeof self->outcome.message, format, arguments);
+    va_end(arguments);
+    return err;
+}
+
+static int explain_uncertainty(operator_t *self, int cause)
+{
+    return explain_failure(self, CAKE_EUNCERTAIN,
+                           "node %u did not confirm the operation (%s), but it may still take effect; check with "
+                           "datacake groups",
+                           self->outcome.node_id, cake_strerror(cause));
+}
+
+/* Returns the target's result. If the target has not replied, the outcome also has a message. */
+static int run_on_node(operator_t *self, uint16_t target)
+{
+    const uint64_t timeout_ms = self->operation.action == CAKE_GROUPS_BACKUP ? CAKE_NO_TIMEOUT : ACTION_TIMEOUT_MS;
+    int result = 0;
+    self->outcome.node_id = target;
+    const int err = cake__groups_call_operate(self->node, target, &self->operation, timeout_ms, &result);
+    if (err == CAKE_EUNAVAILABLE || err == CAKE_ENOTFOUND)
+        return explain_failure(self, CAKE_ENOTFOUND,
+                               "node %u is not a live node that hosts groups; check the ID with datacake members",
+                               target);
+    return err != 0 ? explain_uncertainty(self, err) : result;
+}
+
+/* ---- Finding the replicas of a group ----------------------------------------------------------------------------- */
+
+typedef struct {
+    uint16_t node_id; /* This is 0 if there is no such replica. */
+    uint16_t leader;
+    bool is_healthy;
+    uint64_t last_term;
+    uint64_t last_index;
+    uint64_t commit_index;
+} found_replica_t;
+
+/* This struct sums up the reports of all nodes about one group. A node ID of 0 means that there is no such node. */
+typedef struct {
+    const operator_t *operator;
+    uint16_t silent;          /* This live node has not reported its replicas. */
+    found_replica_t informed; /* This replica knows a leader if any replica does. */
+    found_replica_t newest;   /* This replica has the most up-to-date log of those that are not known to be damaged. */
+    found_replica_t chosen;   /* This is the replica on the node that has last run the action. */
+} survey_t;
+
+/* Logs are compared as in an election (Raft paper, section 5.4.1). The node ID breaks ties, so that two operators who
+ * rescue a group concurrently choose the same replica. */
+static bool is_newer(const found_replica_t *a, const found_replica_t *b)
+{
+    if (a->last_term != b->last_term)
+        return a->last_term > b->last_term;
+    if (a->last_index != b->last_index)
+        return a->last_index > b->last_index;
+    return a->is_healthy != b->is_healthy ? a->is_healthy : a->node_id < b->node_id;
+}
+
+static bool is_damaged(const operator_t *self, uint16_t node_id)
+{
+    for (size_t i = 0; i < self->damaged_count; i++) {
+        if (self->damaged[i] == node_id)
+            return true;
+    }
+    return false;
+}
+
+static void add_to_survey(const cake_groups_report_t *report, void *arg)
+{
+    survey_t *survey = arg;
+    const cake_group_state_t *state = report->replica;
+    if (report->err != 0)
+        survey->silent = report->node_id;
+    if (state == NULL || strcmp(state->name, survey->operator->operation.group) != 0)
+        return;
+    const found_replica_t replica = {.node_id = report->node_id,
+                                     .leader = state->leader,
+                                     .is_healthy = state->err == 0,
+                                     .last_term = state->last_term,
+                                     .last_index = state->last_index,
+                                     .commit_index = state->commit_index};
+    if (survey->informed.node_id == 0 || replica.leader != 0)
+        survey->informed = replica;
+    if (!is_damaged(survey->operator, replica.node_id) &&
+        (survey->newest.node_id == 0 || is_newer(&replica, &survey->newest)))
+        survey->newest = replica;
+    if (replica.node_id == survey->operator->outcome.node_id)
+        survey->chosen = replica;
+}
+
+static int take_survey(const operator_t *self, survey_t *survey)
+{
+    *survey = (survey_t){.operator= self };
+    return cake__groups_inspect_members(self->node, self->operation.group, add_to_survey, survey);
+}
+
+static int explain_missing_group(operator_t *self, const survey_t *survey)
+{
+    if (survey->silent != 0)
+        return explain_failure(self, CAKE_ENOTENOUGHNODES,
+                               "no replica of the group was found, but node %u did not respond; try again later",
+                               survey->silent);
+    return explain_failure(self, CAKE_ENOTFOUND,
+                           "no live node has a replica of the group \"%s\"; check the name with datacake groups",
+                           self->operation.group);
+}
+
+/* ---- Rescuing ---------------------------------------------------------------------------------------------------- */
+
+typedef struct {
+    const cake_groups_operation_t *operation;
+    cake_env_t *env;
+    cake_timer_t timer;
+    cake_gate_t gate;
+} pause_t;
+
+static void end_pause(void *arg)
+{
+    pause_t *pause = arg;
+    pause->env->ops->gate_open(pause->env, &pause->gate);
+}
+
+static int start_pause(void *arg)
+{
+    pause_t *pause = arg;
+    if (pause->operation->is_canceled != NULL && pause->operation->is_canceled(pause->operation->arg))
+        return CAKE_ECANCELED;
+    cake__timer_arm_ms(pause->env, &pause->timer, RESCUE_PAUSE_MS);
+    return 0;
+}
+
+/* Waits briefly before the next attempt. Returns 0, CAKE_ETIMEDOUT after the deadline, CAKE_ECANCELED or
+ * CAKE_ECLOSED. */
+static int pause_before_retry(const operator_t *self, uint64_t deadline_ns)
+{
+    cake_env_t *env = self->node->env;
+    if (cake__now_ns(env) >= deadline_ns)
+        return CAKE_ETIMEDOUT;
+    pause_t pause = {.operation = &self->operation, .env = env, .timer = CAKE_TIMER_INIT(end_pause, &pause)};
+    env->ops->gate_init(env, &pause.gate);
+    const int err = cake__node_call(self->node, start_pause, &pause);
+    if (err == 0)
+        env->ops->gate_wait(env, &pause.gate);
+    env->ops->gate_destroy(env, &pause.gate);
+    return err;
+}
+
+/* A silent node may have the newest replica or even a leader, so a rescue could lose more commands than necessary. */
+static int check_survey_for_rescue(operator_t *self, const survey_t *survey)
+{
+    if (survey->informed.leader != 0)
+        return explain_failure(self, CAKE_ECONFLICT, "the group needs no rescue, because node %u leads it",
+                               survey->informed.leader);
+    if (survey->silent != 0)
+        return explain_failure(self, CAKE_ENOTENOUGHNODES,
+                               "cannot rescue the group, because node %u did not respond and may have the newest "
+                               "replica; wait until that node responds, or stop it and wait until it counts as dead",
+                               survey->silent);
+    if (survey->informed.node_id == 0)
+        return explain_missing_group(self, survey);
+    if (survey->newest.node_id == 0 || self->damaged_count == DAMAGED_MAX)
+        return explain_failure(self, CAKE_ECORRUPT,
+                               "cannot rescue the group, because the snapshots of all its replicas are damaged; start "
+                               "a node on a backup, and try again");
+    return 0;
+}
+
+/* Every attempt takes a new survey, because a node that is just starting may bring a newer replica. */
+static int rescue_newest_replica(operator_t *self)
+{
+    const uint64_t deadline_ns = cake__deadline_ns(self->node->env, RESCUE_WAIT_MS);
+    for (;;) {
+        survey_t survey;
+        int err = take_survey(self, &survey);
+        if (err == 0 && survey.silent != 0 && survey.informed.leader == 0 && pause_before_retry(self, deadline_ns) == 0)
+            continue;
+        if (err != 0 || (err = check_survey_for_rescue(self, &survey)) != 0)
+            return err;
+        const uint16_t target = survey.newest.node_id;
+        self->outcome.last_index = survey.newest.last_index;
+        err = run_on_node(self, target);
+        if (err == CAKE_ECONFLICT)
+            return explain_failure(self, err,
+                                   "the group needs no rescue, because node %u can reach a leader or a majority of "
+                                   "the voters; check with datacake groups",
+                                   target);
+        if (err == CAKE_ECORRUPT)
+            self->damaged[self->damaged_count++] = target;
+        else if (err != CAKE_EBUSY)
+            return err;
+        else if (pause_before_retry(self, deadline_ns) != 0)
+            return explain_failure(self, err,
+                                   "cannot rescue the group, because node %u is still starting or cannot write its "
+                                   "log; check that node's disk, and try again",
+                                   target);
+    }
+}
+
+/* A rescue appends a configuration to the log. A crash undoes the rescue until that entry is committed. */
+static int await_durable_rescue(operator_t *self)
+{
+    const uint64_t deadline_ns = cake__deadline_ns(self->node->env, RESCUE_WAIT_MS);
+    survey_t survey;
+    int err = 0;
+    while (err == 0 && (err = take_survey(self, &survey)) == 0) {
+        if (survey.chosen.leader != 0 && survey.chosen.commit_index > self->outcome.last_index)
+            return 0;
+        err = pause_before_retry(self, deadline_ns);
+    }
+    return explain_uncertainty(self, err);
+}
+
+static int rescue_from_any_node(operator_t *self)
+{
+    const int err = rescue_newest_replica(self);
+    return err != 0 ? err : await_durable_rescue(self);
+}
+
+/* ---- The other actions ------------------------------------------------------------------------------------------- */
+
+static int transfer_from_any_node(operator_t *self)
+{
+    survey_t survey;
+    int err = take_survey(self, &survey);
+    if (err != 0)
+        return err;
+    if (survey.informed.node_id == 0)
+        return explain_missing_group(self, &survey);
+    err = run_on_node(self, survey.informed.node_id);
+    if (err == CAKE_EUNAVAILABLE)
+        return explain_failure(self, err,
+                               "node %u is not a healthy voter of the group \"%s\"; check the members with datacake "
+                               "groups",
+                               self->operation.node_id, self->operation.group);
+    return err == CAKE_ENOTENOUGHNODES ? explain_uncertainty(self, err) : err;
+}
+
+static int back_up_from_any_node(operator_t *self)
+{
+    const uint16_t target = self->operation.node_id;
+    const int err = run_on_node(self, target);
+    if (err == 0 || err == CAKE_ENOTFOUND)
+        return err;
+    if (err == CAKE_ECONFLICT)
+        return explain_failure(
+            self, err, "cannot back up node %u, because the directory already contains node-%u; use a new directory",
+            target, target);
+    if (err == CAKE_EUNAVAILABLE)
+        return explain_failure(self, err,
+                               "cannot back up node %u, because its storage backend does not support backups", target);
+    return explain_failure(self, err,
+                           "the backup of node %u may be incomplete (%s); check that the node is up and can write to "
+                           "the directory, and back up into a new directory",
+                           target, err == CAKE_EUNCERTAIN ? "the node did not reply" : cake_strerror(err));
+}
+
+static int run_action(operator_t *self)
+{
+    switch (self->operation.action) {
+    case CAKE_GROUPS_TRANSFER:
+        return transfer_from_any_node(self);
+    case CAKE_GROUPS_RESCUE:
+        return rescue_from_any_node(self);
+    case CAKE_GROUPS_BACKUP:
+        return back_up_from_any_node(self);
+    case CAKE_GROUPS_DRAIN:
+    case CAKE_GROUPS_UNDRAIN:
+        break;
+    }
+    return run_on_node(self, self->operation.node_id);
+}
+
+static int check_and_run(operator_t *self, const cake_groups_operation_t *operation)
+{
+    if (operation == NULL || cake__options_copy(&self->operation, sizeof self->operation, operation) != 0)
+        return CAKE_EINVAL;
+    const char *problem = cake__groups_operation_check(&self->operation);
+    if (problem != NULL)
+        return explain_failure(self, CAKE_EINVAL, "%s", problem);
+    int err = cake__node_hold(self->node);
+    if (err != 0)
+        return err;
+    err = self->node->env->ops->on_loop(self->node->env) ? CAKE_EDEADLK : run_action(self);
+    cake__node_release(self->node);
+    return err;
+}
+
+int cake_groups_operate(cake_node_t *node, const cake_groups_operation_t *operation, cake_groups_outcome_t *outcome)
+{
+    if (outcome != NULL && (outcome->size < sizeof outcome->size || outcome->size > CAKE__OPTIONS_MAX))
+        return CAKE_EINVAL;
+    operator_t self = {.node = node};
+    const int err = check_and_run(&self, operation);
+    if (err != 0 && self.outcome.message[0] == 0 && self.outcome.node_id != 0)
+        explain_failure(&self, err, "the operation failed on node %u (%s); check that node's log", self.outcome.node_id,
+                        cake_strerror(err));
+    else if (err != 0 && self.outcome.message[0] == 0)
+        explain_failure(&self, err, "%s", cake_strerror(err));
+    if (outcome != NULL) {
+        self.outcome.size = outcome->size;
+        memcpy(outcome, &self.outcome, (size_t)cake__min_u64(outcome->size, sizeof self.outcome));
+    }
+    return err;
+}
