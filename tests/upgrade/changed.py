@@ -94,8 +94,8 @@ CHANGED_SINCE_0_2_0: list[Change] = [
     Change(
         "security_test.py",
         '"/acceptors/rescue")',
-        '"/acceptors/rescue", "/groups/transfer")',
-        "a new route requires the admin right",
+        '"/acceptors/rescue") or pattern.startswith("/groups/")',
+        "the new routes below /groups/ require the admin right",
     ),
     Change(
         "redis_test.py",

@@ -1,6 +1,6 @@
-/* cluster.c: members, status, verify, forget, acceptors, groups: what a node knows of its cluster, and what an
- * operator asks of it. */
-#include "client/client.h"
+/* cluster.c: members, status, verify, forget, acceptors: what a node knows of its cluster, and what an operator asks of
+ * it. */
+#include "client/ask.h"
 #include "common/lines.h"
 
 #include <stdio.h>
@@ -22,52 +22,6 @@ static const flag_t acceptors_flags[] = {
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
 };
-
-static const flag_t groups_flags[] = {
-    {"unhealthy", NULL, "Lists only the groups that lack a leader, have an unreachable member, or report an error."},
-    {"transfer", "NODE_ID",
-     "Makes this node the preferred leader of the group NAME, and waits until it leads. The value auto restores "
-     "automatic balancing."},
-    {"json", NULL, "Prints the node's JSON response."},
-    CLIENT_FLAGS,
-    {NULL, NULL, NULL},
-};
-
-static const char *text_of(const json_t *object, const char *name)
-{
-    const char *text = json_string_value(json_object_get(object, name));
-    return text == NULL ? "-" : text;
-}
-
-static long long number_of(const json_t *object, const char *name)
-{
-    return (long long)json_integer_value(json_object_get(object, name));
-}
-
-/* Makes a request; *root is its answer in JSON, which is printed where a machine reads it. */
-static int ask_with(const args_t *args, const char *method, const char *path, const text_t *body, json_t **root)
-{
-    text_t path_text = TEXT_INIT(0);
-    response_t response;
-    *root = NULL;
-    text_add(&path_text, path);
-    int status = client_ask(args, method, &path_text, body, NULL, NULL, &response);
-    if (status == 0 && args_has(args, "json"))
-        client_print(NULL, response.body.data, response.body.len);
-    if (status == 0) {
-        *root = json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
-        if (*root == NULL)
-            status = fail(args, EXIT_OTHER, "the node's response is not valid JSON");
-    }
-    response_free(&response);
-    text_free(&path_text);
-    return status;
-}
-
-static int ask(const args_t *args, const char *method, const char *path, json_t **root)
-{
-    return ask_with(args, method, path, NULL, root);
-}
 
 static void print_members(const json_t *members)
 {
@@ -315,11 +269,6 @@ static int read_acceptors(const args_t *args, const char *given, text_t *body)
     return body->failed ? fail(args, EXIT_OTHER, "out of memory") : 0;
 }
 
-static bool is_so(const json_t *object, const char *name)
-{
-    return json_is_true(json_object_get(object, name));
-}
-
 static void print_acceptors(const json_t *root)
 {
     json_t *acceptor;
@@ -358,107 +307,6 @@ static int run_acceptors(const args_t *args)
     return status;
 }
 
-/* The name comes last because it can be long and can contain spaces. */
-static void print_group(const json_t *group)
-{
-    const json_t *item;
-    size_t i;
-    long long lag = -1;
-    char leader_text[24] = "-", lag_text[24] = "-";
-    text_t members = TEXT_INIT(0);
-    json_array_foreach(json_object_get(group, "members"), i, item)
-    {
-        text_printf(&members, "%s%lld%s%s", i == 0 ? "" : ",", number_of(item, "id"),
-                    is_so(item, "voter") ? "" : "(learner)", is_so(item, "reachable") ? "" : "(down)");
-        if (json_object_get(item, "lag") != NULL && number_of(item, "lag") > lag)
-            lag = number_of(item, "lag");
-    }
-    if (lag >= 0)
-        snprintf(lag_text, sizeof(lag_text), "%lld", lag);
-    if (number_of(group, "leader") != 0)
-        snprintf(leader_text, sizeof(leader_text), "%lld", number_of(group, "leader"));
-    printf("%6s %6lld %6s  %-7s  %-20s %-12s %s\n", leader_text, number_of(group, "term"), lag_text,
-           is_so(group, "healthy") ? "yes" : "no", members.len == 0 ? "-" : members.data, text_of(group, "kind"),
-           text_of(group, "name"));
-    text_free(&members);
-    json_array_foreach(json_object_get(group, "replicas"), i, item)
-    {
-        if (json_object_get(item, "error") != NULL)
-            printf("        node %lld: %s (%s)\n", number_of(item, "id"), text_of(item, "why"), text_of(item, "error"));
-    }
-}
-
-static void print_groups(const args_t *args, const json_t *root)
-{
-    const json_t *item;
-    size_t i;
-    printf("%6s %6s %6s  %-7s  %-20s %-12s %s\n", "leader", "term", "lag", "healthy", "members", "kind", "name");
-    json_array_foreach(json_object_get(root, "groups"), i, item) print_group(item);
-    json_array_foreach(json_object_get(root, "nodes"), i, item)
-    {
-        if (json_object_get(item, "error") != NULL)
-            fail(args, EXIT_DONE, "node %lld did not report its replicas: %s", number_of(item, "id"),
-                 text_of(item, "error"));
-    }
-    if (json_array_size(json_object_get(root, "nodes")) == 0)
-        fail(args, EXIT_DONE, "no live node hosts groups; groups run in programs that embed the library");
-}
-
-static int transfer_leadership(const args_t *args, const char *name, const char *target)
-{
-    uint64_t id = 0;
-    text_t body = TEXT_INIT(0);
-    json_t *root = NULL;
-    if (*name == 0)
-        return fail(args, EXIT_USAGE, "--transfer requires the name of a group");
-    if (args_has(args, "unhealthy"))
-        return fail(args, EXIT_USAGE, "--transfer and --unhealthy cannot be used together");
-    if (strcmp(target, "auto") != 0 && parse_number(target, 1, UINT16_MAX, &id) != 0)
-        return fail(args, EXIT_USAGE, "--transfer must be a node ID from 1 to 65535, or auto, not \"%s\"", target);
-    text_printf(&body, "{\"leader\":%u,\"group\":", (unsigned)id);
-    text_json_bytes(&body, cake_slice_str(name));
-    text_add(&body, "}");
-    int status = body.failed ? fail(args, EXIT_OTHER, "out of memory")
-                             : ask_with(args, "POST", "/groups/transfer", &body, &root);
-    if (root != NULL && !args_has(args, "json")) {
-        if (id == 0)
-            printf("the leader of %s is chosen automatically\n", name);
-        else
-            printf("node %u leads %s\n", (unsigned)id, name);
-    }
-    json_decref(root);
-    text_free(&body);
-    return status;
-}
-
-static int run_groups(const args_t *args)
-{
-    const char *name = args->operand_count > 0 ? args->operands[0] : "", *target = args_value(args, "transfer", NULL);
-    text_t path = TEXT_INIT(0);
-    json_t *root = NULL;
-    if (target != NULL)
-        return transfer_leadership(args, name, target);
-    text_printf(&path, "/groups?unhealthy=%d&prefix=", args_has(args, "unhealthy"));
-    percent_encode(&path, name, strlen(name));
-    int status = path.failed ? fail(args, EXIT_OTHER, "out of memory") : ask(args, "GET", path.data, &root);
-    if (root != NULL && !args_has(args, "json"))
-        print_groups(args, root);
-    json_decref(root);
-    text_free(&path);
-    return status;
-}
-
-const command_t groups_command = {
-    .name = "groups",
-    .operands = "[NAME]",
-    .most = 1,
-    .summary = "list the Raft groups of the cluster, or transfer the leadership of a group",
-    .details = "Groups run in programs that embed the library. The list shows the leader, term, lag and members of\n"
-               "each group whose name starts with NAME.",
-    .flags = groups_flags,
-    .is_patient = true,
-    .run = run_groups,
-};
 const command_t acceptors_command = {
     .name = "acceptors",
     .operands = "",

@@ -1,4 +1,5 @@
 /* http.c: the REST side as a whole: its start, what it does once a second, and how it ends. */
+#include "server/group_metrics.h"
 #include "server/http_request.h"
 
 #include <assert.h>
@@ -93,6 +94,7 @@ static void *run_ticks(void *arg)
         tell_sessions(http);
         http_tell_tokens(http);
         watch_tick(http);
+        group_metrics_tick(http);
         pthread_mutex_lock(&http->lock);
     }
     pthread_mutex_unlock(&http->lock);
@@ -234,6 +236,7 @@ void http_stop(http_t *http)
     httpd_stop(http->httpd);
     assert(http->watchers == NULL);
     counters_free(http);
+    text_free(&http->group_hosts);
     pthread_cond_destroy(&http->tick_wake);
     pthread_cond_destroy(&http->has_ended);
     pthread_mutex_destroy(&http->lock);

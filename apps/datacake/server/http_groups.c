@@ -1,11 +1,9 @@
-/* http_groups.c lists the Raft groups of the cluster and transfers their leadership. The server hosts no replicas, so
- * each request waits for other nodes on a thread of its own. */
-#include "server/http_request.h"
+/* http_groups.c lists and operates the Raft groups of the cluster. The server hosts no replicas, so each request
+ * waits for other nodes on a thread of its own. */
+#include "server/group_metrics.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
-
-#include <datacake/group.h>
 
 #define GROUP_JOBS_MAX 8u /* This limit bounds the threads and the memory of concurrent requests. */
 
@@ -73,17 +71,9 @@ static void write_node(text_t *json, const cake_groups_report_t *report)
     if (stats == NULL) {
         add_string(json, "error", cake_strerror(report->err));
     } else {
-        add_number(json, "replicas", stats->replicas);
-        add_number(json, "leaders", stats->leaders);
-        add_number(json, "leaderless", stats->leaderless);
-        add_number(json, "unhealthy", stats->unhealthy);
-        add_number(json, "wal_bytes", stats->wal_bytes);
-        add_number(json, "wal_writes", stats->wal_writes);
-        add_number(json, "wal_failures", stats->wal_failures);
-        add_number(json, "messages_sent", stats->messages_sent);
-        add_number(json, "elections_won", stats->elections_won);
-        add_number(json, "snapshots_taken", stats->snapshots_taken);
-        add_number(json, "snapshots_received", stats->snapshots_received);
+        for (size_t i = 0; i < group_metric_count; i++)
+            add_number(json, group_metrics[i].field, group_metric_value(&group_metrics[i], stats));
+        add_number(json, "draining", report->is_draining);
     }
     text_add(json, "}");
 }
@@ -254,53 +244,115 @@ void groups_end_list(request_t *request)
     free(listing);
 }
 
-/* ---- Transferring leadership ------------------------------------------------------------------------------------- */
+/* ---- Operations -------------------------------------------------------------------------------------------------- */
 
-/* Stores the name of the group in request->key, and the node ID in request->number. */
-static bool read_transfer(request_t *request)
+/* This struct belongs to a request for one of the routes below /groups/. */
+typedef struct {
+    json_t *body; /* This object owns the strings of operation, and becomes the response. */
+    cake_groups_operation_t operation;
+    cake_groups_outcome_t outcome;
+} group_operation_t;
+
+/* Reads the fields that the action requires. Returns NULL, or an example of a valid body if the body is invalid. */
+static const char *read_operation(json_t *body, cake_groups_operation_t *operation)
 {
-    const text_t *body = &request->body;
-    json_t *root = json_loadb(body->len == 0 ? "" : body->data, body->len, JSON_REJECT_DUPLICATES, NULL);
-    const char *name = "";
-    json_int_t leader = 0;
-    const bool is_valid = json_unpack(root, "{s:s,s:I!}", "group", &name, "leader", &leader) == 0 && leader >= 0 &&
-                          leader <= UINT16_MAX && strlen(name) <= CAKE_GROUP_NAME_MAX;
-    if (is_valid)
-        memcpy(request->key, name, strlen(name) + 1);
-    request->number = leader;
-    json_decref(root);
-    return is_valid;
+    const char *example = "{\"group\":\"accounts\"}";
+    json_int_t node_id = 0;
+    int is_draining = 1, err;
+    if (operation->action == CAKE_GROUPS_TRANSFER) {
+        example = "{\"group\":\"accounts\",\"leader\":2}, with a node ID from 0 to 65535";
+        err = json_unpack(body, "{s:s,s:I!}", "group", &operation->group, "leader", &node_id);
+    } else if (operation->action == CAKE_GROUPS_DRAIN) {
+        example = "{\"node\":2,\"draining\":true}, with a node ID from 1 to 65535";
+        err = json_unpack(body, "{s:I,s:b!}", "node", &node_id, "draining", &is_draining);
+    } else if (operation->action == CAKE_GROUPS_BACKUP) {
+        example = "{\"node\":2,\"directory\":\"/backups/monday\"}, with a node ID from 1 to 65535";
+        err = json_unpack(body, "{s:I,s:s!}", "node", &node_id, "directory", &operation->dir);
+    } else {
+        err = json_unpack(body, "{s:s!}", "group", &operation->group);
+    }
+    if (!is_draining)
+        operation->action = CAKE_GROUPS_UNDRAIN;
+    operation->node_id = (uint16_t)node_id;
+    return err == 0 && node_id >= 0 && node_id <= UINT16_MAX ? NULL : example;
 }
 
-static void *run_transfer(void *arg)
+/* A backup can take hours, and must not delay a stop of the server. */
+static bool is_server_stopping(void *http)
+{
+    return atomic_load(&((http_t *)http)->is_stopping);
+}
+
+static void *run_operation(void *arg)
 {
     request_t *request = arg;
-    const char *name = (const char *)request->key;
-    finish_group_job(request,
-                     cake_groups_request_transfer(request->http->options.node, name, (uint16_t)request->number));
+    group_operation_t *job = request->own;
+    finish_group_job(request, cake_groups_operate(request->http->options.node, &job->operation, &job->outcome));
     return NULL;
+}
+
+static httpd_next_t start_operation(request_t *request, cake_groups_action_t action)
+{
+    group_operation_t *job = request->own = malloc(sizeof *job);
+    const text_t *text = &request->body;
+    if (job == NULL)
+        return request_error(request, CAKE_ENOMEM, NULL);
+    *job = (group_operation_t){
+        .body = json_loadb(text->len == 0 ? "" : text->data, text->len, JSON_REJECT_DUPLICATES, NULL),
+        .operation = {.size = sizeof job->operation,
+                      .action = action,
+                      .is_canceled = is_server_stopping,
+                      .arg = request->http},
+        .outcome = CAKE_GROUPS_OUTCOME_INIT};
+    const char *example = read_operation(job->body, &job->operation);
+    if (example == NULL)
+        return start_group_job(request, run_operation);
+    request_refuse(request, 400, "invalid_argument", "the body must look like %s", example);
+    return request_error(request, 0, NULL);
+}
+
+static httpd_next_t serve_operation(request_t *request, cake_groups_action_t action)
+{
+    if (!request->is_started)
+        return start_operation(request, action);
+    group_operation_t *job = request->own;
+    const cake_groups_outcome_t *outcome = &job->outcome;
+    /* CAKE_EUNAVAILABLE means that the chosen node is unsuitable, so a client should not retry as after a 503. */
+    const int err = request->answer.err == CAKE_EUNAVAILABLE ? CAKE_ECONFLICT : request->answer.err;
+    if (err != 0)
+        return request_error(request, err, outcome->message[0] != 0 ? outcome->message : NULL);
+    if (action == CAKE_GROUPS_RESCUE)
+        return request_json(request, 200,
+                            json_pack("{s:s,s:i,s:I}", "group", job->operation.group, "node", outcome->node_id,
+                                      "last_index", (json_int_t)outcome->last_index),
+                            0);
+    return request_json(request, 200, json_incref(job->body), 0);
 }
 
 httpd_next_t groups_transfer(request_t *request)
 {
-    if (!request->is_started && read_transfer(request))
-        return start_group_job(request, run_transfer);
-    const char *name = (const char *)request->key;
-    const int err = request->is_started ? request->answer.err : CAKE_EINVAL, leader = (int)request->number;
-    if (err == 0)
-        return request_json(request, 200, json_pack("{s:s,s:i}", "group", name, "leader", leader), 0);
-    if (err == CAKE_EINVAL)
-        request_refuse(request, 400, "invalid_argument",
-                       "the body must look like {\"group\":\"accounts\",\"leader\":2}, with a name of 1 to %u bytes "
-                       "and a node ID from 0 to 65535",
-                       CAKE_GROUP_NAME_MAX);
-    else if (err == CAKE_ENOTFOUND)
-        request_refuse(request, 404, "not_found", "no live node has a replica of the group \"%s\"", name);
-    else if (err == CAKE_EUNAVAILABLE)
-        request_refuse(request, 409, "conflict", "node %d is not a healthy voter of the group \"%s\"", leader, name);
-    else
-        request_refuse(request, 503, request_error_code(err),
-                       "the transfer was not confirmed (%s), but may still take effect; check with datacake groups",
-                       cake_strerror(err));
-    return request_error(request, 0, NULL);
+    return serve_operation(request, CAKE_GROUPS_TRANSFER);
+}
+
+httpd_next_t groups_drain(request_t *request)
+{
+    return serve_operation(request, CAKE_GROUPS_DRAIN);
+}
+
+httpd_next_t groups_backup(request_t *request)
+{
+    return serve_operation(request, CAKE_GROUPS_BACKUP);
+}
+
+httpd_next_t groups_rescue(request_t *request)
+{
+    return serve_operation(request, CAKE_GROUPS_RESCUE);
+}
+
+void groups_end_operation(request_t *request)
+{
+    group_operation_t *job = request->own;
+    if (job != NULL)
+        json_decref(job->body);
+    free(job);
 }

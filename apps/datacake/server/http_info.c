@@ -1,4 +1,5 @@
 /* http_info.c: what a node says about itself and its cluster: members, keyspaces, status, metrics, health, the page. */
+#include "server/group_metrics.h"
 #include "server/http_request.h"
 #include "server/redis.h"
 
@@ -502,6 +503,7 @@ httpd_next_t info_metrics(request_t *request)
                 cake_version());
     add_store_metrics(request->http, &text);
     add_register_metrics(request->http, &text);
+    group_metrics_write(request->http, &text);
     add_node_metrics(request->http, &text);
     add_peer_metrics(request->http, &text);
     add_http_metrics(request->http, &text);

@@ -181,6 +181,8 @@ struct http {
     latency_t latencies[HTTP_METHOD_COUNT]; /* in the order of their bits */
     cake_store_stats_t sessions_told;       /* sessions that events have told; only ticks use this and the next */
     uint64_t sessions_next_ms;
+    uint64_t groups_next_ms;          /* The tick thread next collects the metrics of groups at this time. */
+    atomic_bool is_collecting_groups; /* Such a collection is running. */
 
     pthread_mutex_t lock; /* of all below */
     pthread_cond_t tick_wake;
@@ -198,6 +200,7 @@ struct http {
     uint64_t event_count; /* ever */
     bool is_job_running;  /* a /verify */
     cake_watch_t *membership_watch;
+    text_t group_hosts; /* These are the latest metrics of groups (group_metrics.c). */
 
     pthread_mutex_t counted_lock; /* of the next two */
     struct counted *counted;
@@ -321,6 +324,10 @@ void groups_begin_list(request_t *request);
 httpd_next_t groups_list(request_t *request);
 void groups_end_list(request_t *request);
 httpd_next_t groups_transfer(request_t *request);
+httpd_next_t groups_drain(request_t *request);
+httpd_next_t groups_backup(request_t *request);
+httpd_next_t groups_rescue(request_t *request);
+void groups_end_operation(request_t *request);
 void bulk_begin(request_t *request);
 void bulk_body(request_t *request, const char *data, size_t *len);
 httpd_next_t bulk_finish(request_t *request);

@@ -76,6 +76,13 @@ static const char *const group_queries[] = {"prefix", "unhealthy", NULL};
         .finish = kv_drop, .end = counters_end                                                                         \
     }
 
+/* These routes pass a JSON body to cake_groups_operate. */
+#define GROUP_OPERATION_ROUTE(path_, finish_)                                                                          \
+    {                                                                                                                  \
+        .path = path_, .method = METHOD_POST, .access = CAKE_ACCESS_ADMIN, .max_body_bytes = 4096,                     \
+        .body = kv_take_body, .finish = finish_, .end = groups_end_operation                                           \
+    }
+
 const route_t http_routes[] = {
     {.path = "/", .method = METHOD_GET, .is_open = true, .finish = info_page},
     {.path = "/openapi.json", .method = METHOD_GET, .is_open = true, .finish = info_description},
@@ -208,12 +215,10 @@ const route_t http_routes[] = {
      .begin = groups_begin_list,
      .finish = groups_list,
      .end = groups_end_list},
-    {.path = "/groups/transfer",
-     .method = METHOD_POST,
-     .access = CAKE_ACCESS_ADMIN,
-     .max_body_bytes = 1024,
-     .body = kv_take_body,
-     .finish = groups_transfer},
+    GROUP_OPERATION_ROUTE("/groups/transfer", groups_transfer),
+    GROUP_OPERATION_ROUTE("/groups/drain", groups_drain),
+    GROUP_OPERATION_ROUTE("/groups/backup", groups_backup),
+    GROUP_OPERATION_ROUTE("/groups/rescue", groups_rescue),
     {.path = "/counters/{}/{}", .method = METHOD_GET, .finish = counters_finish, .end = counters_end},
     {.path = "/counters/{}/{}",
      .method = METHOD_POST,

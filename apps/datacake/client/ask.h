@@ -1,0 +1,48 @@
+/* ask.h has the helpers of commands that send a request and print fields of its JSON response. */
+#ifndef DATACAKE_APP_ASK_H
+#define DATACAKE_APP_ASK_H
+
+#include "client/client.h"
+
+static inline const char *text_of(const json_t *object, const char *name)
+{
+    const char *text = json_string_value(json_object_get(object, name));
+    return text == NULL ? "-" : text;
+}
+
+static inline long long number_of(const json_t *object, const char *name)
+{
+    return (long long)json_integer_value(json_object_get(object, name));
+}
+
+/* Sends a request, and returns an exit status. *root receives the response, which --json also prints. */
+static inline int ask_with(const args_t *args, const char *method, const char *path, const text_t *body, json_t **root)
+{
+    text_t path_text = TEXT_INIT(0);
+    response_t response;
+    *root = NULL;
+    text_add(&path_text, path);
+    int status = client_ask(args, method, &path_text, body, NULL, NULL, &response);
+    if (status == 0 && args_has(args, "json"))
+        client_print(NULL, response.body.data, response.body.len);
+    if (status == 0) {
+        *root = json_loadb(response.body.data, response.body.len, JSON_ALLOW_NUL, NULL);
+        if (*root == NULL)
+            status = fail(args, EXIT_OTHER, "the node's response is not valid JSON");
+    }
+    response_free(&response);
+    text_free(&path_text);
+    return status;
+}
+
+static inline int ask(const args_t *args, const char *method, const char *path, json_t **root)
+{
+    return ask_with(args, method, path, NULL, root);
+}
+
+static inline bool is_so(const json_t *object, const char *name)
+{
+    return json_is_true(json_object_get(object, name));
+}
+
+#endif
