@@ -80,6 +80,8 @@ def check_without_groups(server):
         ("--backup relative --node 2", 2, "absolute path"),
         ("--node 2", 2, "requires --backup"),
         ("accounts --rescue", 2, "add --confirm"),
+        ("accounts --delete", 2, "add --confirm"),
+        ("accounts --delete --confirm", 1, "no live node has a replica"),
         ("accounts --rescue --confirm", 1, "no live node has a replica"),
     ]:
         refused(server.run("groups", *words.split()), status, text)
@@ -167,6 +169,13 @@ def create_backups(server, hosts):
     assert count_commands(hosts[0], NAMES[0], submit=1) == 13
 
 
+def check_deletion(server, host):
+    refused(server.run("groups", "jobs/", "--delete", "--confirm"), 1, "no live node has a replica")
+    assert operate(server, NAMES[0], "--delete", "--confirm") == "deleted accounts\n"
+    wait_for("erased replicas", lambda: [row[6] for row in list_rows(server)] == NAMES[1:])
+    assert [count_commands(host, name) for name in NAMES] == [0, 10]
+
+
 def test_a_whole_cluster_is_restored_and_rescued(cluster):
     """The hosts are the only acceptors, so their backups must also restore the registers."""
     server = cluster.add("--storage", "memory")
@@ -184,6 +193,7 @@ def test_a_whole_cluster_is_restored_and_rescued(cluster):
         wait_for("the restored register", lambda: server.ask("GET", "/registers/app/owner").body == b"ada")
         wait_for_members(server, [2, 3, 4])
         assert [count_commands(hosts[0], name) for name in NAMES] == [12, 10]
+        check_deletion(server, hosts[0])
 
 
 if __name__ == "__main__":

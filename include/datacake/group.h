@@ -388,7 +388,9 @@ typedef enum cake_groups_action {
     CAKE_GROUPS_BACKUP,
     /* This action runs cake_group_rescue on the newest undamaged replica of group, and waits until the rescue is
      * durable. It retries for 15 seconds while that replica is busy, or while a live node is silent. */
-    CAKE_GROUPS_RESCUE
+    CAKE_GROUPS_RESCUE,
+    /* This action deletes group, as cake_group_delete does. */
+    CAKE_GROUPS_DELETE
 } cake_groups_action_t;
 
 /* This struct describes an operation. Initialize it with CAKE_GROUPS_OPERATION_INIT. An action ignores the members that

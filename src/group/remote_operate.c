@@ -27,6 +27,11 @@ __attribute__((format(printf, 3, 4))) static int explain_failure(operator_t *sel
     return err;
 }
 
+static bool is_explained(const operator_t *self)
+{
+    return self->outcome.message[0] != 0;
+}
+
 static int explain_uncertainty(operator_t *self, int cause)
 {
     return explain_failure(self, CAKE_EUNCERTAIN,
@@ -242,21 +247,40 @@ static int rescue_from_any_node(operator_t *self)
 
 /* ---- The other actions ------------------------------------------------------------------------------------------- */
 
-static int transfer_from_any_node(operator_t *self)
+static int run_on_informed_replica(operator_t *self)
 {
     survey_t survey;
-    int err = take_survey(self, &survey);
+    const int err = take_survey(self, &survey);
     if (err != 0)
         return err;
     if (survey.informed.node_id == 0)
         return explain_missing_group(self, &survey);
-    err = run_on_node(self, survey.informed.node_id);
+    return run_on_node(self, survey.informed.node_id);
+}
+
+static int transfer_from_any_node(operator_t *self)
+{
+    const int err = run_on_informed_replica(self);
     if (err == CAKE_EUNAVAILABLE)
         return explain_failure(self, err,
                                "node %u is not a healthy voter of the group \"%s\"; check the members with datacake "
                                "groups",
                                self->operation.node_id, self->operation.group);
-    return err == CAKE_ENOTENOUGHNODES ? explain_uncertainty(self, err) : err;
+    return err == CAKE_ENOTENOUGHNODES && !is_explained(self) ? explain_uncertainty(self, err) : err;
+}
+
+static int delete_from_any_node(operator_t *self)
+{
+    const int err = run_on_informed_replica(self);
+    if (is_explained(self))
+        return err;
+    if (err == CAKE_ENOTFOUND)
+        return explain_failure(self, err, "the group \"%s\" has already been deleted", self->operation.group);
+    if (err == CAKE_ENOTENOUGHNODES)
+        return explain_failure(self, err,
+                               "cannot delete the group, because it has no leader or the registers are unavailable; "
+                               "check with datacake groups and datacake acceptors");
+    return err == CAKE_EUNCERTAIN ? explain_uncertainty(self, CAKE_ETIMEDOUT) : err;
 }
 
 static int back_up_from_any_node(operator_t *self)
@@ -285,6 +309,8 @@ static int run_action(operator_t *self)
         return transfer_from_any_node(self);
     case CAKE_GROUPS_RESCUE:
         return rescue_from_any_node(self);
+    case CAKE_GROUPS_DELETE:
+        return delete_from_any_node(self);
     case CAKE_GROUPS_BACKUP:
         return back_up_from_any_node(self);
     case CAKE_GROUPS_DRAIN:
@@ -315,10 +341,10 @@ int cake_groups_operate(cake_node_t *node, const cake_groups_operation_t *operat
         return CAKE_EINVAL;
     operator_t self = {.node = node};
     const int err = check_and_run(&self, operation);
-    if (err != 0 && self.outcome.message[0] == 0 && self.outcome.node_id != 0)
+    if (err != 0 && !is_explained(&self) && self.outcome.node_id != 0)
         explain_failure(&self, err, "the operation failed on node %u (%s); check that node's log", self.outcome.node_id,
                         cake_strerror(err));
-    else if (err != 0 && self.outcome.message[0] == 0)
+    else if (err != 0 && !is_explained(&self))
         explain_failure(&self, err, "%s", cake_strerror(err));
     if (outcome != NULL) {
         self.outcome.size = outcome->size;

@@ -46,8 +46,11 @@ static int run_on_group(cake_groups_t *groups, const cake_groups_operation_t *op
         return err;
     if (operation->action == CAKE_GROUPS_TRANSFER)
         err = cake_group_transfer(group, operation->node_id);
-    else
+    else if (operation->action == CAKE_GROUPS_RESCUE)
         err = cake_group_rescue(group);
+    else
+        err = cake_group_delete(group);
+    cake_group_close(group);
     return err;
 }
 

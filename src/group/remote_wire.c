@@ -152,6 +152,7 @@ const char *cake__groups_operation_check(const cake_groups_operation_t *operatio
     switch (operation->action) {
     case CAKE_GROUPS_TRANSFER:
     case CAKE_GROUPS_RESCUE:
+    case CAKE_GROUPS_DELETE:
         if (!cake__is_name(cake_slice_str(operation->group), CAKE_GROUP_NAME_MAX))
             return "the name of a group must be 1 to 127 bytes of UTF-8 without control characters";
         return NULL;

@@ -20,7 +20,8 @@ static const flag_t groups_flags[] = {
     {"rescue", NULL,
      "Recovers the group NAME from the permanent loss of its majority by continuing with its newest replica. "
      "Acknowledged commands may be lost. Requires --confirm."},
-    {"confirm", NULL, "Accepts the loss of data that --rescue can cause."},
+    {"delete", NULL, "Deletes the group NAME and all its data. Requires --confirm."},
+    {"confirm", NULL, "Accepts the loss of data that --rescue and --delete cause."},
     {"json", NULL, "Prints the node's JSON response."},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
@@ -210,6 +211,16 @@ static int rescue_group(const args_t *args, const char *name)
     return status;
 }
 
+static int delete_group(const args_t *args, const char *name)
+{
+    json_t *response;
+    const int status = post_operation(args, "/groups/delete", json_pack("{s:s}", "group", name), &response);
+    if (response != NULL)
+        printf("deleted %s\n", name);
+    json_decref(response);
+    return status;
+}
+
 /* ---- Choosing the mode ------------------------------------------------------------------------------------------- */
 
 typedef enum { NAME_OPTIONAL, NAME_REQUIRED, NAME_FORBIDDEN } name_rule_t;
@@ -231,6 +242,8 @@ static const groups_mode_t modes[] = {
     {"rescue", NAME_REQUIRED, rescue_group,
      "a rescue loses the acknowledged commands that the newest reachable replica lacks; start all nodes that still "
      "have a replica, make sure that the missing nodes are stopped, and then add --confirm"},
+    {"delete", NAME_REQUIRED, delete_group,
+     "a deletion permanently erases all data of the group; add --confirm to delete it"},
 };
 
 static int run_groups(const args_t *args)

@@ -349,6 +349,11 @@ httpd_next_t groups_rescue(request_t *request)
     return serve_operation(request, CAKE_GROUPS_RESCUE);
 }
 
+httpd_next_t groups_delete(request_t *request)
+{
+    return serve_operation(request, CAKE_GROUPS_DELETE);
+}
+
 void groups_end_operation(request_t *request)
 {
     group_operation_t *job = request->own;
