@@ -67,8 +67,9 @@ typedef struct {
 
 /* This struct sums up the reports of all nodes about one group. A node ID of 0 means that there is no such node. */
 typedef struct {
-    const operator_t *operator;
+    const operator_t *owner;
     uint16_t silent;          /* This live node has not reported its replicas. */
+    uint64_t incarnation;     /* The replicas below have this incarnation, which is the greatest that was reported. */
     found_replica_t informed; /* This replica knows a leader if any replica does. */
     found_replica_t newest;   /* This replica has the most up-to-date log of those that are not known to be damaged. */
     found_replica_t chosen;   /* This is the replica on the node that has last run the action. */
@@ -100,8 +101,12 @@ static void add_to_survey(const cake_groups_report_t *report, void *arg)
     const cake_group_state_t *state = report->replica;
     if (report->err != 0)
         survey->silent = report->node_id;
-    if (state == NULL || strcmp(state->name, survey->operator->operation.group) != 0)
+    if (state == NULL || strcmp(state->name, survey->owner->operation.group) != 0)
         return;
+    if (state->incarnation < survey->incarnation) /* This replica is left over from a deleted group. */
+        return;
+    if (state->incarnation > survey->incarnation)
+        *survey = (survey_t){.owner = survey->owner, .silent = survey->silent, .incarnation = state->incarnation};
     const found_replica_t replica = {.node_id = report->node_id,
                                      .leader = state->leader,
                                      .is_healthy = state->err == 0,
@@ -110,16 +115,16 @@ static void add_to_survey(const cake_groups_report_t *report, void *arg)
                                      .commit_index = state->commit_index};
     if (survey->informed.node_id == 0 || replica.leader != 0)
         survey->informed = replica;
-    if (!is_damaged(survey->operator, replica.node_id) &&
+    if (!is_damaged(survey->owner, replica.node_id) &&
         (survey->newest.node_id == 0 || is_newer(&replica, &survey->newest)))
         survey->newest = replica;
-    if (replica.node_id == survey->operator->outcome.node_id)
+    if (replica.node_id == survey->owner->outcome.node_id)
         survey->chosen = replica;
 }
 
 static int take_survey(const operator_t *self, survey_t *survey)
 {
-    *survey = (survey_t){.operator= self };
+    *survey = (survey_t){.owner = self};
     return cake__groups_inspect_members(self->node, self->operation.group, add_to_survey, survey);
 }
 

@@ -168,6 +168,18 @@ static void a_rescue_skips_damaged_replicas(void **state)
     assert_int_equal(mock->outcome.node_id, 3);
 }
 
+static void a_rescue_ignores_the_replicas_of_a_deleted_group(void **state)
+{
+    mock_cluster_t *mock = *state;
+    for (int id = 1; id <= HOSTS; id++) {
+        for (int other = 1; other <= HOSTS; other++)
+            mock->hosts[other].replica.leader = other == id ? 0 : 2;
+        mock->hosts[id].replica.incarnation = (uint64_t)id;
+        assert_int_equal(rescue(mock), 0);
+        assert_int_equal(mock->outcome.node_id, id);
+    }
+}
+
 static void a_rescue_is_refused_unless_it_is_known_to_be_necessary(void **state)
 {
     mock_cluster_t *mock = *state;
@@ -217,6 +229,7 @@ int main(void)
         cmocka_unit_test(malformed_messages_are_rejected_or_harmless),
         cmocka_unit_test_setup_teardown(a_rescue_waits_for_the_newest_replica, set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_rescue_skips_damaged_replicas, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(a_rescue_ignores_the_replicas_of_a_deleted_group, set_up, tear_down),
         cmocka_unit_test_setup_teardown(a_rescue_is_refused_unless_it_is_known_to_be_necessary, set_up, tear_down),
         cmocka_unit_test_setup_teardown(an_unconfirmed_rescue_is_uncertain, set_up, tear_down),
         cmocka_unit_test_setup_teardown(the_wait_for_a_backup_can_be_canceled, set_up, tear_down),

@@ -64,6 +64,7 @@ static void encode_state(const cake_group_state_t *state, cake__buf_t *out)
     put_text(out, state->why);
     cake__put_u32(out, (uint32_t)state->err);
     cake__put_u16(out, state->leader);
+    cake__put_varint(out, state->incarnation);
     cake__put_varint(out, state->term);
     cake__put_varint(out, state->last_term);
     cake__put_varint(out, state->last_index);
@@ -86,6 +87,7 @@ static bool decode_state(cake__reader_t record, cake_group_state_t *state)
     state->why = get_text(&record, WHY_MAX);
     state->err = (int32_t)cake__get_u32(&record);
     state->leader = cake__get_u16(&record);
+    state->incarnation = cake__get_varint(&record);
     state->term = cake__get_varint(&record);
     state->last_term = cake__get_varint(&record);
     state->last_index = cake__get_varint(&record);

@@ -82,6 +82,7 @@ static void write_replica(text_t *json, const replica_row_t *row)
 {
     begin_element(json);
     text_printf(json, "\"id\":%u", row->node_id);
+    add_number(json, "incarnation", row->state.incarnation);
     add_number(json, "term", row->state.term);
     add_number(json, "last_term", row->state.last_term);
     add_number(json, "last_index", row->state.last_index);
@@ -104,6 +105,8 @@ static bool is_leader(const replica_row_t *row)
 
 static bool is_better_informed(const replica_row_t *row, const replica_row_t *other)
 {
+    if (row->state.incarnation != other->state.incarnation)
+        return row->state.incarnation > other->state.incarnation;
     if (row->state.term != other->state.term)
         return row->state.term > other->state.term;
     return is_leader(row) != is_leader(other) ? is_leader(row) : row->state.last_index > other->state.last_index;
