@@ -7,6 +7,7 @@
  *   CAKE_RAFT_CASE=N   Runs only this case.
  *
  * ctest: no-tsan: it has one thread */
+#include "raft/internal.h"
 #include "raft/model/cluster.h"
 
 #include <stdio.h>
