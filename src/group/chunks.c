@@ -4,6 +4,8 @@
 #define MANIFESTS      "manifests"
 #define CHECKSUM_BYTES 8u
 #define ERASE_CHUNKS   16u
+#define PAUSE_FACTOR   3u /* A paced snapshot pauses this many times as long as its last chunk has taken. */
+#define PAUSE_MAX_NS   (50 * CAKE_NS_PER_MS)
 
 typedef struct {
     uint8_t bytes[12];
@@ -170,6 +172,48 @@ int cake__chunks_visit(cake__snapshot_disk_t *disk, cake__chunks_visitor_t visit
 
 /* ---- Streams ----------------------------------------------------------------------------------------------------- */
 
+typedef struct {
+    cake_env_t *env;
+    cake_post_t post;
+    cake_timer_t timer;
+    cake_gate_t gate;
+    uint64_t until_ns;
+} chunk_pause_t;
+
+static void end_pause(void *arg)
+{
+    chunk_pause_t *pause = arg;
+    pause->env->ops->gate_open(pause->env, &pause->gate);
+}
+
+static void start_pause(void *arg)
+{
+    chunk_pause_t *pause = arg;
+    pause->env->ops->timer_arm(pause->env, &pause->timer, pause->until_ns);
+}
+
+static void pause_until(cake_env_t *env, uint64_t until_ns)
+{
+    chunk_pause_t pause = {
+        env, {.fn = start_pause, .arg = &pause}, CAKE_TIMER_INIT(end_pause, &pause), .until_ns = until_ns};
+    env->ops->gate_init(env, &pause.gate);
+    env->ops->post(env, &pause.post);
+    env->ops->gate_wait(env, &pause.gate);
+    env->ops->gate_destroy(env, &pause.gate);
+}
+
+/* A snapshot that saturates the disk would delay every fsync of the log. The pause adapts to the speed of the disk. */
+static int flush_chunk(cake_output_t *output)
+{
+    cake__snapshot_disk_t *disk = output->disk;
+    const uint64_t start_ns = cake__now_ns(disk->env);
+    const int err = cake__chunks_append(disk, output->manifest, output->buffer, false);
+    const uint64_t end_ns = cake__now_ns(disk->env);
+    if (err == 0 && output->is_paced && end_ns > start_ns && atomic_exchange(&disk->is_log_busy, false))
+        pause_until(disk->env, end_ns + cake__min_u64(PAUSE_FACTOR * (end_ns - start_ns), PAUSE_MAX_NS));
+    return err;
+}
+
 int cake_output_write(cake_output_t *output, const void *data, size_t len)
 {
     for (size_t done = 0; done < len && output->err == 0;) {
@@ -177,7 +221,7 @@ int cake_output_write(cake_output_t *output, const void *data, size_t len)
         if (output->disk == NULL && part < len) {
             output->err = CAKE_ETOOBIG;
         } else if (part == 0) {
-            output->err = cake__chunks_append(output->disk, output->manifest, output->buffer, false);
+            output->err = flush_chunk(output);
         } else {
             cake__put_bytes(output->buffer, (const uint8_t *)data + done, part);
             output->err = output->buffer->err;

@@ -12,6 +12,7 @@
 #include <stdatomic.h>
 
 #include "base/lock.h"
+#include "env/env.h"
 #include "group/wire.h"
 #include "raft/message.h"
 
@@ -20,8 +21,10 @@
 
 typedef struct cake__snapshot_disk {
     cake_storage_t *storage;
+    cake_env_t *env;
     const cake_alloc_t *alloc;
-    cake__lock_t lock;      /* A storage backend allows only one write at a time. */
+    atomic_bool is_log_busy; /* Every write to the write-ahead log sets this member, and every paced chunk clears it. */
+    cake__lock_t lock;       /* A storage backend allows only one write at a time. */
     atomic_bool is_closing; /* Streams fail once this member is true, so that a large snapshot does not delay a stop. */
 } cake__snapshot_disk_t;
 
@@ -49,6 +52,7 @@ struct cake_output {
     cake__buf_t *buffer;
     size_t limit; /* At this length of the buffer, a result is too large and a snapshot has a full chunk. */
     int err;
+    bool is_paced;               /* The snapshot pauses between chunks while the write-ahead log is busy. */
     cake__snapshot_disk_t *disk; /* This member and the next one are NULL for a result. */
     cake__manifest_t *manifest;
 };

@@ -9,9 +9,9 @@ static cake_group_t *existing_group_on(test_cluster_t *test, int id)
     return group;
 }
 
-static void a_deleted_group_frees_its_name_and_its_data(void **state)
+static void delete_and_create_again(uint64_t snapshot_after_bytes)
 {
-    test_cluster_t test = {.options.snapshot_after_bytes = 1, .nodes[4].lacks_kind = true};
+    test_cluster_t test = {.options.snapshot_after_bytes = snapshot_after_bytes, .nodes[4].lacks_kind = true};
     test_open(&test, 4);
     open_groups(&test, 4);
     add_until(&test, 1, 5);
@@ -31,6 +31,12 @@ static void a_deleted_group_frees_its_name_and_its_data(void **state)
     assert_int_equal(cake_group_submit(group, "add", 3, NULL), 0);
     assert_int_equal(count_on(&test, 1), 2);
     test_close(&test);
+}
+
+static void a_deleted_group_frees_its_name_and_its_data(void **state)
+{
+    delete_and_create_again(1);
+    delete_and_create_again(1u << 20);
 }
 
 /* Node 3 invites the other first members, which have discarded all records of the group. */
@@ -56,8 +62,8 @@ static void a_node_that_missed_a_deletion_deletes_the_current_group(void **state
 {
     test_cluster_t test = {0};
     test_open(&test, 3);
+    wait_ms(&test, 1000);
     cluster_cut_off(&test.voting.cluster, 3, true);
-    wait_ms(&test, 2000);
     assert_int_equal(cake_group_delete(group_on(&test, 1, "g")), 0);
     assert_int_equal(add(&test, 1), 1);
     cluster_cut_off(&test.voting.cluster, 3, false);

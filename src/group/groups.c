@@ -362,7 +362,7 @@ static groups_extension_t *new_extension(cake_node_t *node, const cake_groups_op
                               .scratch.alloc = &env->alloc,
                               .peers = &extension->peers,
                               .wal = &extension->wal,
-                              .disk = {.storage = options->snapshots, .alloc = &env->alloc}};
+                              .disk = {.storage = options->snapshots, .env = env, .alloc = &env->alloc}};
     extension->wal = (cake__wal_t){.storage = options->wal,
                                    .position.run = cake__draw_u64(env),
                                    .row.alloc = &env->alloc,

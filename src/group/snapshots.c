@@ -118,8 +118,11 @@ static void run_save(void *arg)
     const cake_machine_t *kind = job->job.replica->machine.kind;
     cake__snapshot_disk_t *disk = &job->job.replica->group->groups->disk;
     cake__buf_t chunk = {.alloc = disk->alloc};
-    cake_output_t output = {
-        .buffer = &chunk, .limit = CAKE__SNAPSHOT_CHUNK_BYTES, .disk = disk, .manifest = &job->manifest};
+    cake_output_t output = {.buffer = &chunk,
+                            .limit = CAKE__SNAPSHOT_CHUNK_BYTES,
+                            .is_paced = kind->freeze != NULL,
+                            .disk = disk,
+                            .manifest = &job->manifest};
     int err = cake_output_write(&output, job->chunk.data, job->chunk.len);
     if (err == 0)
         err = kind->save(job->view, &output);

@@ -251,6 +251,7 @@ static void finish_row(cake_groups_t *groups)
     wal->rows[wal->row_count++] = (cake__wal_row_t){++wal->position.row, wal->row.len};
     wal->unchecked_bytes += wal->row.len;
     groups->stats.wal_writes++;
+    atomic_store_explicit(&groups->disk.is_log_busy, true, memory_order_relaxed);
     groups->stats.wal_bytes += wal->row.len;
     for (size_t i = 0; i < wal->erase_count; i++)
         groups->stats.wal_bytes -= wal->rows[wal->first_row++].bytes;
