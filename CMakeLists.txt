@@ -106,10 +106,11 @@ cake_room(store/catching_up SEES documents wire writing sending reading replicas
 cake_room(store/watching SEES documents reading replicas)
 cake_room(store/verifying SEES documents wire sending reading replicas catching_up)
 
-cake_layer(types ROOMS encoding engine api USES base env hlc crdt rpc node storage store
+cake_layer(types ROOMS encoding dataset engine api USES base env hlc crdt rpc node storage store
            LINKS cake::OPENSSL TESTS_USE simenv)
-cake_room(types/engine SEES encoding)
-cake_room(types/api SEES encoding engine)
+cake_room(types/dataset SEES encoding)
+cake_room(types/engine SEES encoding dataset)
+cake_room(types/api SEES encoding dataset engine)
 
 cake_layer(paxos USES base)
 cake_layer(register HEADERS registers lock USES base env hlc gossip rpc node crdt storage store paxos TESTS_USE simenv uv)
@@ -120,8 +121,8 @@ cake_layer(group USES base env hlc gossip rpc node crdt storage store paxos regi
 
 cake_layer(users USES base LINKS cake::OPENSSL)
 
-cake_layer(resp ROOMS protocol commands clients scripts HEADERS redis
-           USES base env hlc crdt rpc node storage store types register users
+cake_layer(resp ROOMS protocol commands clients scripts consistent HEADERS redis
+           USES base env hlc gossip crdt rpc node storage store types paxos register raft group users
            LINKS cake::LUA cake::OPENSSL m TESTS_USE simenv)
 
 cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types paxos register group resp simenv

@@ -93,6 +93,7 @@ typedef struct cake__resp_client {
     bool wants_to_wait, is_waiting, is_unblocked;
     bool is_overdue;         /* its timer has woken it once */
     uint64_t waits_until_ms; /* Unix; 0: none */
+    cake__buf_t resume;      /* A blocked command keeps these bytes for its next attempt, such as the IDs of XREAD. */
     int64_t wanted_replicas; /* by WAIT */
 
     const cake_user_t *user; /* NULL: it has not said, or there are no users */

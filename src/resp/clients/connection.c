@@ -284,8 +284,8 @@ void cake__client_reset(cake__resp_client_t *client)
 
 static void reset_buffers(cake__resp_client_t *client, const cake_alloc_t *alloc)
 {
-    cake__buf_t *const bufs[] = {&client->in,     &client->more, &client->out, &client->sent,
-                                 &client->queued, &client->gaps, &client->owed};
+    cake__buf_t *const bufs[] = {&client->in,     &client->more, &client->out,  &client->sent,
+                                 &client->queued, &client->gaps, &client->owed, &client->resume};
     for (size_t i = 0; i < CAKE_COUNT_OF(bufs); i++) {
         cake__buf_free(bufs[i]);
         cake__buf_init(bufs[i], alloc);

@@ -47,11 +47,22 @@ size_t cake__command_key(const cake__command_t *command, const cake_slice_t *wor
 
 bool cake__may_exclude(cake__resp_call_t *call)
 {
-    return call->is_cache || call->is_strong ||
+    return call->is_cache || call->is_strong || call->is_consistent ||
            cake__answer_error(call,
                               "ERR this operation must be atomic, but in database mode data two nodes could run it "
-                              "concurrently and both succeed. Use mode strong (--redis-db N=strong; linearizable, "
-                              "strings only) or mode cache (--redis-db N=cache; atomic on one node only)");
+                              "concurrently and both succeed. Use mode consistent (--redis-db N=consistent), which "
+                              "behaves like one Redis server");
+}
+
+bool cake__command_waits(cake__resp_call_t *call, uint64_t until_ms)
+{
+    cake__resp_client_t *client = call->client;
+    if (until_ms == 0 || client->is_in_multi || call->txn->err != 0)
+        return false;
+    if (client->waits_until_ms == 0)
+        client->waits_until_ms = until_ms;
+    client->wants_to_wait = call->txn->now_ms < client->waits_until_ms;
+    return client->wants_to_wait;
 }
 
 bool cake__key_is(cake__resp_call_t *call, cake_slice_t key, cake__key_kind_t kind)
@@ -73,7 +84,7 @@ void cake__visit_string(cake__resp_call_t *call, cake__text_fn fn, void *arg)
 
 const char *cake__kind_name(cake__key_kind_t kind)
 {
-    static const char *const names[] = {"none", "string", "hash", "set", "zset", "list"};
+    static const char *const names[] = {"none", "string", "hash", "set", "zset", "list", "stream"};
     return names[kind];
 }
 
@@ -135,14 +146,16 @@ void cake__answer_value(cake__resp_call_t *call, const cake_slice_t *value)
 
 void cake__notify_new(cake__resp_call_t *call, cake_slice_t key)
 {
-    if (cake__is_notified(call, 'n') && key.len <= CAKE_KEY_MAX && cake__key_kind(call->txn, key) == CAKE__KEY_NONE)
+    if (cake__is_notified(call, 'n') && (key.len <= CAKE_KEY_MAX || call->is_consistent) &&
+        cake__key_kind(call->txn, key) == CAKE__KEY_NONE)
         cake__notify(call, 'n', "new", key);
 }
 
 void cake__notify_change(cake__resp_call_t *call, cake__key_kind_t kind, const char *event, cake_slice_t key)
 {
-    static const char classes[] = {[CAKE__KEY_NONE] = 'g', [CAKE__KEY_STRING] = '$', [CAKE__KEY_HASH] = 'h',
-                                   [CAKE__KEY_SET] = 's',  [CAKE__KEY_SORTED] = 'z', [CAKE__KEY_LIST] = 'l'};
+    static const char classes[] = {
+        [CAKE__KEY_NONE] = 'g',   [CAKE__KEY_STRING] = '$', [CAKE__KEY_HASH] = 'h',  [CAKE__KEY_SET] = 's',
+        [CAKE__KEY_SORTED] = 'z', [CAKE__KEY_LIST] = 'l',   [CAKE__KEY_STREAM] = 't'};
     if (call->txn->err == 0)
         cake__notify(call, classes[kind], event, key);
 }

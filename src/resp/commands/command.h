@@ -16,9 +16,10 @@ typedef struct cake__resp_call {
     const cake_slice_t *words; /* the first is the name */
     size_t count;
     cake__reply_t reply;
-    bool is_cache;    /* the database is one: this node decides alone what only one client may win */
-    bool is_strong;   /* its key is a register: a majority decides */
-    bool only_checks; /* A subcommand is validated but does not run. */
+    bool is_cache;      /* the database is one: this node decides alone what only one client may win */
+    bool is_strong;     /* its key is a register: a majority decides */
+    bool is_consistent; /* The database is a Raft group. The command runs on its leader, with txn->direct. */
+    bool only_checks;   /* A subcommand is validated but does not run. */
 } cake__resp_call_t;
 
 typedef enum cake__command_flag {
@@ -93,6 +94,9 @@ bool cake__word_add(cake__resp_call_t *call, cake_slice_t word, const char *erro
 
 /* False: the database is of kind data, where two nodes could both say yes. */
 bool cake__may_exclude(cake__resp_call_t *call);
+/* A blocking command calls this function when it has found nothing. If the result is true, the command must not reply,
+ * and runs again when one of its keys has changed or its time is over. until_ms is UINT64_MAX without a timeout. */
+bool cake__command_waits(cake__resp_call_t *call, uint64_t until_ms);
 bool cake__key_is(cake__resp_call_t *call, cake_slice_t key, cake__key_kind_t kind); /* or nothing */
 bool cake__read_string(cake__resp_call_t *call, cake_slice_t key, cake__string_t *out);
 /* Calls fn with the string that word 1 names, which is empty if the key does not exist, or replies with WRONGTYPE. */

@@ -77,7 +77,7 @@ static cake__added_t add_in_place(cake__resp_call_t *call, int64_t by, int64_t *
 static void run_hincrby(cake__resp_call_t *call)
 {
     const cake_slice_t key = call->words[1], field = call->words[2];
-    bool adds_up = cake__element_may_add(key, field);
+    bool adds_up = !call->is_consistent && cake__element_may_add(key, field);
     int64_t by, sum;
     if (!cake__word_integer(call, call->words[3], &by) || (!adds_up && !cake__may_exclude(call)) || !may_be_hash(call))
         return;

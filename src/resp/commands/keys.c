@@ -205,7 +205,7 @@ static void run_memory(cake__resp_call_t *call)
 static void run_object(cake__resp_call_t *call)
 {
     static const char *const questions[] = {"encoding", "refcount", "idletime", "freq", NULL};
-    static const char *const encodings[] = {"", "embstr", "hashtable", "hashtable", "skiplist", "quicklist"};
+    static const char *const encodings[] = {"", "embstr", "hashtable", "hashtable", "skiplist", "quicklist", "stream"};
     int question = cake__word_among(call->words[1], questions);
     cake__string_t string;
     int64_t number;

@@ -55,18 +55,6 @@ static bool read_timeout(cake__resp_call_t *call, cake_slice_t word, pop_t *pop)
     return true;
 }
 
-/* Whether the command runs again once something was written. False: its time is over, or it must not wait. */
-static bool waits(cake__resp_call_t *call, uint64_t until_ms)
-{
-    cake__resp_client_t *client = call->client;
-    if (until_ms == 0 || client->is_in_multi || call->txn->err != 0)
-        return false;
-    if (client->waits_until_ms == 0)
-        client->waits_until_ms = until_ms;
-    client->wants_to_wait = call->txn->now_ms < client->waits_until_ms;
-    return client->wants_to_wait;
-}
-
 /* False: it has answered, with `none` if there is nothing, or it waits. Else pop->taken is to be freed. */
 static bool find(cake__resp_call_t *call, pop_t *pop, void (*none)(const cake__reply_t *reply))
 {
@@ -85,7 +73,7 @@ static bool find(cake__resp_call_t *call, pop_t *pop, void (*none)(const cake__r
                                (cake__span_t){.count = (size_t)pop->most, .is_descending = pop->from_end});
         return true;
     }
-    if (!waits(call, pop->until_ms))
+    if (!cake__command_waits(call, pop->until_ms))
         none(&call->reply);
     return false;
 }

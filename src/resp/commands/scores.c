@@ -33,7 +33,8 @@ static void add_to_score(cake__resp_call_t *call, unsigned options, size_t at)
     int64_t unused;
     if (!cake__word_double(call, call->words[at], &by))
         return;
-    bool adds_up = fabs(by) <= WHOLE_MAX && by == (double)(int64_t)by && cake__element_may_add(key, member);
+    bool adds_up = !call->is_consistent && fabs(by) <= WHOLE_MAX && by == (double)(int64_t)by &&
+                   cake__element_may_add(key, member);
     if ((!adds_up && !cake__may_exclude(call)) || !cake__key_is(call, key, CAKE__KEY_SORTED))
         return;
     bool is_there = find(call, member, &old);

@@ -10,11 +10,13 @@ typedef struct entry {
 
 struct cake__order_block {
     size_t count;
-    size_t sum; /* Block n, counting from 1, has the sum of the counts of the last lowest_bit(n) blocks up to n. */
-    entry_t entries[CAKE__ORDER_BLOCK];
+    size_t capacity; /* The only block of a small order has room for fewer than CAKE__ORDER_BLOCK entries. */
+    size_t sum;      /* Block n, counting from 1, has the sum of the counts of the last lowest_bit(n) blocks up to n. */
+    entry_t entries[];
 };
 
-#define SIGN (UINT64_C(1) << 63)
+#define SIGN           (UINT64_C(1) << 63)
+#define FIRST_CAPACITY 4u
 
 bool cake__score_sortable(double score, uint64_t *out)
 {
@@ -95,18 +97,27 @@ static void change_count(cake__order_t *order, size_t index, int by)
         order->blocks[n - 1]->sum += (size_t)by;
 }
 
+static size_t block_bytes(size_t capacity)
+{
+    return sizeof(cake__order_block_t) + capacity * sizeof(entry_t);
+}
+
 /* A new block at this index. */
 static cake__order_block_t *insert_block(cake__order_t *order, size_t index)
 {
+    const size_t capacity = order->block_count == 0 ? FIRST_CAPACITY : CAKE__ORDER_BLOCK;
+    if (order->capacity == 0 && (order->blocks = cake__malloc(order->alloc, sizeof(void *))) != NULL)
+        order->capacity = 1;
     cake__order_block_t **blocks =
         cake__grow(order->alloc, order->blocks, order->block_count, &order->capacity, sizeof(void *));
     if (blocks == NULL)
         return NULL;
     order->blocks = blocks;
-    cake__order_block_t *block = cake__malloc(order->alloc, sizeof *block);
+    cake__order_block_t *block = cake__malloc(order->alloc, block_bytes(capacity));
     if (block == NULL)
         return NULL;
     block->count = block->sum = 0;
+    block->capacity = capacity;
     memmove(blocks + index + 1, blocks + index, (order->block_count - index) * sizeof(void *));
     blocks[index] = block;
     order->block_count++;
@@ -119,7 +130,12 @@ int cake__order_add(cake__order_t *order, cake__scored_t *member)
         return CAKE_ENOMEM;
     size_t index = find_block(order, member->score, member->name);
     cake__order_block_t *block = order->blocks[index];
-    if (block->count == CAKE__ORDER_BLOCK) {
+    if (block->count == block->capacity && block->capacity < CAKE__ORDER_BLOCK) {
+        if ((block = cake__realloc(order->alloc, block, block_bytes(2 * block->capacity))) == NULL)
+            return CAKE_ENOMEM;
+        block->capacity *= 2;
+        order->blocks[index] = block;
+    } else if (block->count == CAKE__ORDER_BLOCK) {
         cake__order_block_t *next = insert_block(order, index + 1);
         if (next == NULL)
             return CAKE_ENOMEM;
@@ -138,15 +154,49 @@ int cake__order_add(cake__order_t *order, cake__scored_t *member)
     return 0;
 }
 
-void cake__order_remove(cake__order_t *order, const cake__scored_t *member)
+/* Returns the index of the block that has the member, and stores the position within that block in *at. */
+static size_t find_member(const cake__order_t *order, const cake__scored_t *member, size_t *at)
 {
     size_t index = find_block(order, member->score, member->name);
     /* a block that begins with it is not before it */
     if (index + 1 < order->block_count && order->blocks[index + 1]->entries[0].member == member)
         index++;
+    const cake__order_block_t *block = order->blocks[index];
+    *at = find_in(block, member->score, member->name);
+    CAKE_ASSERT(*at < block->count && block->entries[*at].member == member);
+    return index;
+}
+
+void cake__order_replace(cake__order_t *order, const cake__scored_t *member, const cake__scored_t *next)
+{
+    size_t at;
+    const size_t index = find_member(order, member, &at);
+    order->blocks[index]->entries[at].member = next;
+}
+
+int cake__order_copy(const cake__order_t *order, cake__order_t *copy)
+{
+    *copy = (cake__order_t){.alloc = order->alloc, .count = order->count, .capacity = order->block_count};
+    if (order->block_count > 0 && (copy->blocks = cake__calloc(order->alloc, copy->capacity, sizeof(void *))) == NULL)
+        copy->capacity = 0;
+    for (; copy->block_count < copy->capacity; copy->block_count++) {
+        const cake__order_block_t *block = order->blocks[copy->block_count];
+        cake__order_block_t *twin = cake__malloc(order->alloc, block_bytes(block->capacity));
+        if (twin == NULL)
+            break;
+        copy->blocks[copy->block_count] = memcpy(twin, block, block_bytes(block->count));
+    }
+    if (copy->block_count == order->block_count)
+        return 0;
+    cake__order_free(copy);
+    return CAKE_ENOMEM;
+}
+
+void cake__order_remove(cake__order_t *order, const cake__scored_t *member)
+{
+    size_t at;
+    const size_t index = find_member(order, member, &at);
     cake__order_block_t *block = order->blocks[index];
-    size_t at = find_in(block, member->score, member->name);
-    CAKE_ASSERT(at < block->count && block->entries[at].member == member);
     change_count(order, index, -1);
     memmove(block->entries + at, block->entries + at + 1, (block->count - at) * sizeof(entry_t));
     if (block->count > 0)

@@ -36,6 +36,10 @@ void cake__order_free(cake__order_t *order); /* not the members */
 /* CAKE_ENOMEM: nothing has changed. Score and name of a member must not change while it is here. */
 int cake__order_add(cake__order_t *order, cake__scored_t *member);
 void cake__order_remove(cake__order_t *order, const cake__scored_t *member);
+/* Puts `next` in the place of `member`. Both must have the same score and name. */
+void cake__order_replace(cake__order_t *order, const cake__scored_t *member, const cake__scored_t *next);
+/* Makes a second order of the same members. Returns 0, or CAKE_ENOMEM with an empty copy. */
+int cake__order_copy(const cake__order_t *order, cake__order_t *copy);
 /* How many members come before this score and name. */
 size_t cake__order_place(const cake__order_t *order, uint64_t score, cake_slice_t name);
 

@@ -17,7 +17,8 @@ typedef enum cake__key_kind {
     CAKE__KEY_HASH,
     CAKE__KEY_SET,
     CAKE__KEY_SORTED,
-    CAKE__KEY_LIST
+    CAKE__KEY_LIST,
+    CAKE__KEY_STREAM /* Only a dataset (dataset/dataset.h) has streams. */
 } cake__key_kind_t;
 
 typedef enum cake__record_role {

@@ -4,6 +4,7 @@
 #include "storage/storage.h"
 #include "types/encoding/element.h"
 #include "types/engine/counter.h"
+#include "types/engine/direct.h"
 
 /* After this many deleted records in a row, the rank index tells faster than a scan whether an element is left. */
 #define DELETED_MAX 64u
@@ -108,6 +109,8 @@ bool cake__element_read(cake__parts_t *parts, const cake__record_key_t *record, 
 
 bool cake__elements_get(cake__parts_t *parts, cake_slice_t name, cake__element_t *out)
 {
+    if (parts->txn->direct != NULL)
+        return cake__direct_get(parts->txn, parts->kind, parts->key, name, out);
     cake__record_key_t record;
     const bool exists = record_of_name(parts, name, &record) && cake__element_read(parts, &record, out);
     out->name = name;
@@ -194,7 +197,9 @@ void cake__elements_walk(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t k
     cake__parts_t parts;
     cake__cursor_t whole = {0};
     cursor = cursor != NULL ? cursor : &whole;
-    if (cake__parts_find(txn, kind, key, &parts))
+    if (txn->direct != NULL)
+        cake__direct_walk(txn, kind, key, cursor, most, fn, arg);
+    else if (cake__parts_find(txn, kind, key, &parts))
         cake__elements_scan(&parts, &(cake__range_t){.prefix = cake__record_bytes(&parts.prefix), .most = most}, cursor,
                             report_to_caller, &(caller_t){fn, arg});
     else
@@ -260,6 +265,10 @@ void cake__elements_put(cake__parts_t *parts, cake_slice_t name, cake_slice_t va
     cake__txn_t *txn = parts->txn;
     cake__record_key_t record;
     cake__buf_t joined;
+    if (txn->direct != NULL) {
+        cake__direct_put(txn, parts->kind, parts->key, name, value, expires_ms);
+        return;
+    }
     if (!record_of_name(parts, name, &record)) {
         cake__refuse_key(txn);
         return;
@@ -297,6 +306,10 @@ void cake__element_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key
 /* The tombstone is written even if the collection does not exist here, because it may still be on its way. */
 void cake__element_delete(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name)
 {
+    if (txn->direct != NULL) {
+        cake__direct_remove(txn, kind, key, name);
+        return;
+    }
     cake__parts_t parts;
     cake__record_key_t record;
     if (!cake__prefix_of(kind, key, &record) || !cake__parts_open(txn, kind, key, &parts) ||

@@ -1,5 +1,6 @@
 /* Operations on whole keys of any type, and iteration over all keys. */
 #include "types/engine/counter.h"
+#include "types/engine/direct.h"
 #include "types/engine/elements.h"
 
 static cake__key_kind_t collection_kind(cake__txn_t *txn, cake_slice_t key)
@@ -28,13 +29,17 @@ static bool is_string(cake__txn_t *txn, cake_slice_t key)
 
 cake__key_kind_t cake__key_kind(cake__txn_t *txn, cake_slice_t key)
 {
+    if (txn->direct != NULL) {
+        const cake__object_t *object = cake__direct_peek(txn, key);
+        return object == NULL ? CAKE__KEY_NONE : object->kind;
+    }
     return is_string(txn, key) ? CAKE__KEY_STRING : collection_kind(txn, key);
 }
 
 bool cake__key_fits(cake__txn_t *txn, cake_slice_t key, cake__key_kind_t kind)
 {
     cake__directory_entry_t *entry;
-    if ((cake__db_lookup(txn, key, &entry) & CAKE__HAS_COLLECTION & ~CAKE__HAS_PARTS(kind)) == 0)
+    if (txn->direct == NULL && (cake__db_lookup(txn, key, &entry) & CAKE__HAS_COLLECTION & ~CAKE__HAS_PARTS(kind)) == 0)
         return kind == CAKE__KEY_STRING || !is_string(txn, key);
     cake__key_kind_t found = cake__key_kind(txn, key);
     return found == CAKE__KEY_NONE || found == kind;
@@ -75,6 +80,8 @@ void cake__key_replace_parts(cake__txn_t *txn, cake_slice_t key, uint64_t expire
 /* The tombstone is written even if the key does not exist here, because an older value may still be on its way. */
 bool cake__key_delete(cake__txn_t *txn, cake_slice_t key)
 {
+    if (txn->direct != NULL)
+        return cake__direct_delete(txn, key);
     cake__record_key_t room;
     cake_slice_t document;
     bool was_there = cake__key_kind(txn, key) != CAKE__KEY_NONE;
@@ -86,6 +93,11 @@ bool cake__key_delete(cake__txn_t *txn, cake_slice_t key)
 
 bool cake__key_expires(cake__txn_t *txn, cake_slice_t key, uint64_t *expires_ms)
 {
+    if (txn->direct != NULL) {
+        const cake__object_t *object = cake__direct_peek(txn, key);
+        *expires_ms = object == NULL ? 0 : object->expires_ms;
+        return object != NULL;
+    }
     cake__parts_t parts;
     *expires_ms = 0;
     if (cake__string_visit(txn, key, keep_expiry, expires_ms))
@@ -99,6 +111,10 @@ bool cake__key_expires(cake__txn_t *txn, cake_slice_t key, uint64_t *expires_ms)
 
 void cake__key_expire(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms)
 {
+    if (txn->direct != NULL) {
+        cake__direct_expire(txn, key, expires_ms);
+        return;
+    }
     cake__string_t string;
     cake__parts_t parts;
     cake__string_get(txn, key, &string);
@@ -165,6 +181,10 @@ void cake__keys_walk(cake__txn_t *txn, cake__cursor_t *cursor, size_t most, uint
                      void *arg)
 {
     cake__cursor_t whole = {0};
+    if (txn->direct != NULL) {
+        cake__direct_walk_keys(txn, cursor != NULL ? cursor : &whole, most, fn, arg);
+        return;
+    }
     walk_t walk = {txn, cursor != NULL ? cursor : &whole, since_ms != 0, fn, arg};
     bool may_pause = txn->may_pause;
     bool is_only_looking = txn->is_only_looking;

@@ -13,6 +13,7 @@
 typedef struct cake__parts {
     cake__txn_t *txn;
     cake__key_kind_t kind;
+    cake_slice_t key;               /* In a dataset, only this member and the two before it are set. */
     unsigned has;                   /* These bits of directory.h say which records the key may have. */
     cake__directory_entry_t *entry; /* This is NULL if the key has no entry or the transaction has no directory. */
     cake__cutoff_t final;           /* This cutoff covers keyspace drops and collection tombstones. */

@@ -1,5 +1,6 @@
 /* Loads the rank index of a collection (rank_index.h) and brings it up to date. */
 #include "store/documents/expiry.h"
+#include "types/engine/direct.h"
 #include "types/engine/elements.h"
 
 static const cake__order_t empty_order = {0};
@@ -111,6 +112,8 @@ const cake__order_t *cake__ranks_of(cake__parts_t *parts)
 
 const cake__order_t *cake__elements_order(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key)
 {
+    if (txn->direct != NULL)
+        return cake__direct_order(txn, kind, key);
     cake__parts_t parts;
     return cake__parts_find(txn, kind, key, &parts) ? cake__ranks_of(&parts) : &empty_order;
 }

@@ -1,6 +1,7 @@
 /* Scans of a transaction. The stored records are read one page at a time and merged with the pending edits. The
  * callback does not run while the backend is being read, so it may read as well. */
 #include "types/engine/db.h"
+#include "types/engine/direct.h"
 #include "types/engine/pending.h"
 #include "store/reading/read.h"
 
@@ -112,6 +113,10 @@ static void load_snapshot(cake__txn_t *txn, const cake__range_t *range, page_t *
 
 void cake__txn_scan(cake__txn_t *txn, const cake__range_t *range, cake__cursor_t *cursor, cake__found_fn fn, void *arg)
 {
+    if (txn->direct != NULL) {
+        cake__direct_scan_records(txn, range->prefix, fn, arg);
+        return;
+    }
     cake__cursor_t own;
     page_t page = {.is_last = range->only_pending};
     cake__buf_init(&page.rows, txn->alloc);

@@ -2,6 +2,7 @@
 #include "store/reading/read.h"
 #include "types/encoding/element.h"
 #include "types/engine/counter.h"
+#include "types/engine/direct.h"
 #include "types/engine/evictor.h"
 #include "types/engine/reclaimer.h"
 
@@ -76,6 +77,10 @@ void cake__string_add_counter(cake__txn_t *txn, cake_slice_t key, cake__string_t
 
 void cake__string_get(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
 {
+    if (txn->direct != NULL) {
+        cake__direct_get_string(txn, key, out);
+        return;
+    }
     cake__string_get_document(txn, key, out);
     cake__string_add_counter(txn, key, out);
 }
@@ -112,6 +117,10 @@ bool cake__string_visit(cake__txn_t *txn, cake_slice_t key, cake__text_fn fn, vo
 
 void cake__string_set(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)
 {
+    if (txn->direct != NULL) {
+        cake__direct_set_string(txn, key, value, expires_ms);
+        return;
+    }
     cake__record_key_t room;
     cake_slice_t document;
     if (!cake__document_of(key, &room, &document))
@@ -164,7 +173,8 @@ void cake__string_expire_survivors(cake__txn_t *txn, cake_slice_t key, uint64_t 
         cake__parts_write_expiry(&shares, expires_ms);
 }
 
-/* Writes the sum as a plain value. A register needs that, and so does a sum whose increments alone exceed 64 bits. */
+/* Writes the sum as a plain value. Registers and datasets need that, and so does a sum whose increments alone exceed
+ * 64 bits. */
 static cake__added_t add_in_place(cake__txn_t *txn, cake_slice_t key, cake__string_t *string, int64_t by, int64_t *sum)
 {
     cake__added_t added = cake__number_add(string->is_there ? &string->text : NULL, by, sum);
@@ -179,8 +189,8 @@ cake__added_t cake__string_add(cake__txn_t *txn, cake_slice_t key, int64_t by, i
     cake__parts_t shares;
     cake__counter_t counter;
     *sum = 0;
-    cake__string_get_document(txn, key, &string);
-    if (txn->copy != NULL)
+    (txn->direct != NULL ? cake__direct_get_string : cake__string_get_document)(txn, key, &string);
+    if (txn->copy != NULL || txn->direct != NULL)
         return add_in_place(txn, key, &string, by, sum);
     if (!cake__parts_open(txn, CAKE__KEY_STRING, key, &shares))
         return CAKE__ADDED;

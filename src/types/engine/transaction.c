@@ -1,6 +1,7 @@
 #include "types/engine/pending.h"
 
 #include "types/engine/db.h"
+#include "types/engine/direct.h"
 #include "storage/storage.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
@@ -199,6 +200,8 @@ static int read_stored(const cake__txn_t *txn, cake_slice_t key, cake_doc_t **do
 
 bool cake__txn_get(cake__txn_t *txn, cake_slice_t key, cake__found_t *out)
 {
+    if (txn->direct != NULL)
+        return cake__direct_get_record(txn, key, out);
     if (txn->err != 0)
         return false;
     const cake__pending_t *pending = txn->count == 0 ? NULL : cake__map_get(&txn->by_key, key);
@@ -284,6 +287,8 @@ static void take_out(cake__txn_t *txn, cake__pending_t *pending)
 
 bool cake__txn_has_room(cake__txn_t *txn, size_t edits, size_t bytes)
 {
+    if (txn->direct != NULL)
+        return txn->err == 0;
     if (cake__max_u64(txn->count, edits) > CAKE__MANY_MAX || cake__max_u64(txn->bytes, bytes) > CAKE__UNIT_BYTES_MAX)
         cake__txn_refuse(
             txn,
@@ -333,6 +338,10 @@ static void add(cake__txn_t *txn, cake_slice_t key, const cake__pending_t *from)
 
 void cake__txn_put(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms)
 {
+    if (txn->direct != NULL) {
+        cake__direct_put_record(txn, key, &value);
+        return;
+    }
     if (value.len > txn->store->options.max_value_bytes)
         cake__txn_refuse(txn, "string exceeds maximum allowed size (--max-value-mib)");
     if (txn->copy != NULL)
@@ -342,7 +351,10 @@ void cake__txn_put(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint6
 
 void cake__txn_delete(cake__txn_t *txn, cake_slice_t key)
 {
-    add(txn, key, &(cake__pending_t){.is_delete = true});
+    if (txn->direct != NULL)
+        cake__direct_put_record(txn, key, NULL);
+    else
+        add(txn, key, &(cake__pending_t){.is_delete = true});
 }
 
 /* A tombstone cannot say which version it replaces, so the delete is written as a version that has already expired. */

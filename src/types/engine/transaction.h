@@ -61,12 +61,13 @@ typedef struct cake__txn {
     /* These members belong to the current transaction. */
     struct cake__db *db; /* This is NULL until a command needs a database. */
     cake__copy_t *copy;
-    bool has_directory;   /* The transaction uses and maintains db->directory. */
-    bool is_foreign;      /* The transaction only reads, on a thread of the application. */
-    bool has_peers;       /* Other nodes may be writing concurrently. */
-    bool writes_format_2; /* All replicas have CAKE__FEATURE_FORMAT_2. */
-    bool ignores_ranks;   /* Another transaction of the database may be uncommitted, so rank indexes are left alone. */
-    bool has_shares;      /* A share of `run` is among the edits. */
+    struct cake__direct *direct; /* If this is set, the transaction works on a dataset instead of the store. */
+    bool has_directory;          /* The transaction uses and maintains db->directory. */
+    bool is_foreign;             /* The transaction only reads, on a thread of the application. */
+    bool has_peers;              /* Other nodes may be writing concurrently. */
+    bool writes_format_2;        /* All replicas have CAKE__FEATURE_FORMAT_2. */
+    bool ignores_ranks; /* Another transaction of the database may be uncommitted, so rank indexes are left alone. */
+    bool has_shares;    /* A share of `run` is among the edits. */
     cake_hlc_t cleared_below;
     cake_hlc_t stamp_limit; /* The write fails as stale unless its timestamps are below this one. */
     uint64_t repairs;       /* So many repairs had removed records, which watches do not report. */

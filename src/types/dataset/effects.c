@@ -1,0 +1,100 @@
+#include "types/dataset/effects.h"
+
+#include "types/dataset/dataset.h"
+
+#define SAME_KEY 128u
+
+enum { KEY = 1, NAME = 2, VALUE = 4, EXPIRY = 8, KIND = 16, ENDS = 32, OTHER_DB = 64, VERSION = 128 };
+
+static const uint8_t members_of[] = {
+    [CAKE__EFFECT_SET] = KEY | VALUE | EXPIRY,
+    [CAKE__EFFECT_PATCH] = KEY | VALUE | EXPIRY | ENDS,
+    [CAKE__EFFECT_DELETE] = KEY,
+    [CAKE__EFFECT_EXPIRE] = KEY | EXPIRY,
+    [CAKE__EFFECT_PUT] = KEY | VALUE | EXPIRY | NAME | KIND,
+    [CAKE__EFFECT_REMOVE] = KEY | NAME,
+    [CAKE__EFFECT_FLUSH] = 0,
+    [CAKE__EFFECT_SWAP] = OTHER_DB,
+    [CAKE__EFFECT_MESSAGE] = VALUE,
+    [CAKE__EFFECT_COMMIT] = VERSION,
+};
+
+static void write_target(cake__effect_writer_t *writer, const cake__effect_t *effect, bool has_key)
+{
+    cake__buf_t *out = &writer->bytes;
+    if (has_key && writer->key_at != 0 && writer->db == effect->db && out->err == 0 &&
+        cake__slice_equal(effect->key, cake__slice(out->data + writer->key_at, writer->key_len))) {
+        cake__put_u8(out, (uint8_t)(effect->type | SAME_KEY));
+        return;
+    }
+    cake__put_u8(out, (uint8_t)effect->type);
+    cake__put_u8(out, (uint8_t)effect->db);
+    if (has_key)
+        cake__put_string(out, effect->key);
+    writer->key_at = has_key && out->err == 0 ? out->len - effect->key.len : 0;
+    writer->key_len = effect->key.len;
+    writer->db = effect->db;
+}
+
+void cake__effect_write(cake__effect_writer_t *writer, const cake__effect_t *effect)
+{
+    const unsigned members = members_of[effect->type];
+    cake__buf_t *out = &writer->bytes;
+    write_target(writer, effect, members & KEY);
+    if (members & VALUE)
+        cake__put_string(out, effect->value);
+    if (members & EXPIRY)
+        cake__put_varint(out, effect->expires_ms);
+    if (members & NAME)
+        cake__put_string(out, effect->name);
+    if (members & KIND)
+        cake__put_varint(out, effect->kind);
+    if (members & ENDS) {
+        cake__put_varint(out, effect->head);
+        cake__put_varint(out, effect->tail);
+    }
+    if (members & OTHER_DB)
+        cake__put_varint(out, effect->other_db);
+    if (members & VERSION)
+        cake__put_varint(out, effect->version);
+}
+
+void cake__effect_writer_truncate(cake__effect_writer_t *writer, size_t len)
+{
+    writer->bytes.len = len;
+    writer->bytes.err = 0;
+    writer->key_at = 0;
+}
+
+static bool is_valid_put(uint64_t kind, const cake__effect_t *put)
+{
+    return kind > CAKE__KEY_STRING && kind <= CAKE__KEY_STREAM && (kind == CAKE__KEY_HASH || put->expires_ms == 0) &&
+           (kind != CAKE__KEY_SORTED || put->value.len == sizeof(uint64_t));
+}
+
+bool cake__effect_read(cake__reader_t *reader, cake__effect_t *effect)
+{
+    if (cake__reader_left(reader) == 0)
+        return false;
+    const unsigned first = cake__get_u8(reader), type = first & ~SAME_KEY;
+    const unsigned members = type < CAKE_COUNT_OF(members_of) ? members_of[type] : 0;
+    *effect = (cake__effect_t){.type = (cake__effect_type_t)type, .db = effect->db, .key = effect->key};
+    if (!(first & SAME_KEY)) {
+        effect->db = cake__get_u8(reader);
+        effect->key = members & KEY ? cake__get_string(reader, SIZE_MAX) : cake__slice("", 0);
+    }
+    effect->value = members & VALUE ? cake__get_string(reader, SIZE_MAX) : cake__slice("", 0);
+    effect->expires_ms = members & EXPIRY ? cake__get_varint(reader) : 0;
+    effect->name = members & NAME ? cake__get_string(reader, SIZE_MAX) : cake__slice("", 0);
+    const uint64_t kind = members & KIND ? cake__get_varint(reader) : CAKE__KEY_STRING;
+    effect->head = members & ENDS ? cake__get_varint(reader) : 0;
+    effect->tail = members & ENDS ? cake__get_varint(reader) : 0;
+    effect->other_db = members & OTHER_DB ? cake__get_varint(reader) : 0;
+    effect->version = members & VERSION ? cake__get_varint(reader) : 0;
+    if (type >= CAKE_COUNT_OF(members_of) || effect->db >= CAKE__DATASET_DBS || effect->other_db >= CAKE__DATASET_DBS ||
+        ((members & KIND) && !is_valid_put(kind, effect)))
+        reader->err = CAKE_EPARSE;
+    else
+        effect->kind = (cake__key_kind_t)kind;
+    return reader->err == 0;
+}

@@ -1,0 +1,123 @@
+#include "types/dataset/snapshot.h"
+
+#define LENGTH_BYTES 4u
+#define BLOCK_BYTES  (256u << 10) /* A block takes no further effect once it has this size. */
+
+struct cake__dataset_view {
+    cake__dataset_t *dataset;
+    uint64_t version;
+    cake__order_t objects[CAKE__DATASET_DBS];
+};
+
+typedef struct {
+    const cake__dataset_view_t *view;
+    int (*write)(void *arg, const void *data, size_t len);
+    void *arg;
+    cake__effect_writer_t block;
+    int err;
+} saver_t;
+
+cake__dataset_view_t *cake__dataset_freeze(cake__dataset_t *dataset)
+{
+    cake__dataset_view_t *view = cake__calloc(dataset->alloc, 1, sizeof *view);
+    if (view == NULL)
+        return NULL;
+    CAKE_ASSERT(dataset->undo_count == 0 && !atomic_load(&dataset->is_shared));
+    view->dataset = dataset;
+    view->version = dataset->version;
+    for (size_t i = 0; i < CAKE__DATASET_DBS; i++) {
+        if (cake__order_copy(&dataset->dbs[i]->by_name, &view->objects[i]) != 0) {
+            cake__dataset_release(view);
+            return NULL;
+        }
+    }
+    dataset->epoch++;
+    atomic_store(&dataset->is_shared, true);
+    return view;
+}
+
+void cake__dataset_release(cake__dataset_view_t *view)
+{
+    cake__dataset_t *dataset = view->dataset;
+    for (size_t i = 0; i < CAKE__DATASET_DBS; i++)
+        cake__order_free(&view->objects[i]);
+    cake__free(dataset->alloc, view);
+    atomic_store(&dataset->is_shared, false);
+}
+
+static void end_block(saver_t *saver)
+{
+    const cake__buf_t *bytes = &saver->block.bytes;
+    uint8_t length[LENGTH_BYTES];
+    cake__effect_write(&saver->block, &(cake__effect_t){CAKE__EFFECT_COMMIT, .version = saver->view->version});
+    cake__store_le(length, bytes->len, sizeof length);
+    if (saver->err == 0)
+        saver->err = bytes->err != 0 ? bytes->err : saver->write(saver->arg, length, sizeof length);
+    if (saver->err == 0)
+        saver->err = saver->write(saver->arg, bytes->data, bytes->len);
+    cake__effect_writer_truncate(&saver->block, 0);
+}
+
+static void save_effect(saver_t *saver, const cake__effect_t *effect)
+{
+    cake__effect_write(&saver->block, effect);
+    if (saver->block.bytes.len >= BLOCK_BYTES)
+        end_block(saver);
+}
+
+static void save_object(saver_t *saver, unsigned db, const cake__object_t *object)
+{
+    const cake_slice_t key = object->by_name.name;
+    if (object->kind == CAKE__KEY_STRING) {
+        save_effect(saver, &(cake__effect_t){CAKE__EFFECT_SET, db, key, .value = cake__object_string(object),
+                                             .expires_ms = object->expires_ms});
+        return;
+    }
+    cake__order_walk_t walk = cake__order_from(&object->collection->by_name, 0, false);
+    while (walk.left > 0 && saver->err == 0) {
+        const cake__member_t *member = cake__member_of(cake__order_next(&walk));
+        save_effect(saver,
+                    &(cake__effect_t){CAKE__EFFECT_PUT, db, key, member->by_name.name, cake__member_value(member),
+                                      cake__member_expires_ms(member, object->kind), object->kind});
+    }
+    if (object->expires_ms != 0)
+        save_effect(saver, &(cake__effect_t){CAKE__EFFECT_EXPIRE, db, key, .expires_ms = object->expires_ms});
+}
+
+int cake__dataset_save(const cake__dataset_view_t *view, int (*write)(void *arg, const void *data, size_t len),
+                       void *arg)
+{
+    saver_t saver = {view, write, arg, .block.bytes.alloc = view->dataset->alloc};
+    for (unsigned db = 0; db < CAKE__DATASET_DBS; db++) {
+        cake__order_walk_t walk = cake__order_from(&view->objects[db], 0, false);
+        while (walk.left > 0 && saver.err == 0)
+            save_object(&saver, db, cake__object_of(cake__order_next(&walk)));
+    }
+    end_block(&saver);
+    cake__buf_free(&saver.block.bytes);
+    return saver.err;
+}
+
+int cake__dataset_load(cake__dataset_t *dataset, uint64_t bytes, int (*read)(void *arg, void *data, size_t len),
+                       void *arg)
+{
+    cake__buf_t block = {.alloc = dataset->alloc};
+    int err = 0;
+    while (err == 0 && bytes > 0) {
+        uint8_t length[LENGTH_BYTES] = {0};
+        err = read(arg, length, sizeof length);
+        const size_t len = (size_t)cake__load_le(length, sizeof length);
+        if (err == 0 && LENGTH_BYTES + len > bytes)
+            err = CAKE_EPARSE;
+        cake__buf_clear(&block);
+        if (err == 0)
+            err = cake__buf_extend(&block, len) == NULL ? CAKE_ENOMEM : read(arg, block.data, len);
+        if (err == 0)
+            err = cake__dataset_apply(dataset, cake__buf_slice(&block));
+        bytes -= LENGTH_BYTES + len;
+    }
+    cake__buf_free(&block);
+    for (size_t i = 0; i < CAKE__DELETION_BUCKETS; i++)
+        dataset->deleted[i] = dataset->version;
+    return err;
+}

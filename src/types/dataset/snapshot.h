@@ -1,0 +1,22 @@
+/* snapshot.h: saving and loading a dataset. A snapshot is a sequence of blocks, each of which has a 32-bit length and
+ * the effects that create some keys. Every block ends with a commit of the saved version. */
+#ifndef CAKE_TYPES_SNAPSHOT_H
+#define CAKE_TYPES_SNAPSHOT_H
+
+#include "types/dataset/dataset.h"
+
+typedef struct cake__dataset_view cake__dataset_view_t;
+
+/* Returns an immutable view, or NULL if there is no memory. The call copies 16 bytes per key. A dataset has at most one
+ * view, and must outlive it. */
+cake__dataset_view_t *cake__dataset_freeze(cake__dataset_t *dataset);
+/* Any thread may call the next two functions. Saving returns 0, CAKE_ENOMEM or the error of `write`. */
+int cake__dataset_save(const cake__dataset_view_t *view, int (*write)(void *arg, const void *data, size_t len),
+                       void *arg);
+void cake__dataset_release(cake__dataset_view_t *view);
+
+/* Reads a snapshot of this many bytes into a new dataset. */
+int cake__dataset_load(cake__dataset_t *dataset, uint64_t bytes, int (*read)(void *arg, void *data, size_t len),
+                       void *arg);
+
+#endif
