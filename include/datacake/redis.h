@@ -10,11 +10,12 @@
  *   options.db_count = 2;
  *   int err = cake_redis_open(store, &options, &redis);
  *
- * The Redis port closes when its node stops. If you close the store or the registers without stopping the node, close
+ * The Redis port closes when its node stops. If you close the store, the registers or the groups without stopping the node, close
  * the Redis port first. */
 #ifndef DATACAKE_REDIS_H
 #define DATACAKE_REDIS_H
 
+#include <datacake/group.h>
 #include <datacake/registers.h>
 #include <datacake/store.h>
 #include <datacake/users.h>
@@ -29,7 +30,7 @@ typedef struct cake_redis cake_redis_t;
 
 /* This struct defines one Redis database. Its database mode determines how the node handles commands that must succeed
  * for only one client, such as SET NX and SPOP. In the default mode, data, the node rejects these commands, because two
- * nodes could both report success. is_cache and is_strong select the other two modes. */
+ * nodes could both report success. is_cache and is_strong select two other modes, and consistent_dbs in the options selects the mode consistent. */
 typedef struct cake_redis_db {
     /* Clients select the database by this number, which must be less than CAKE_REDIS_DBS_MAX. */
     unsigned number;
@@ -98,10 +99,29 @@ typedef struct cake_redis_options {
      * limit, the largest clients are disconnected. Default: 1 GiB. If the in-memory backend has a lower limit, the
      * default is that limit, but at least 32 MiB. */
     uint64_t client_memory_bytes;
+    /* These are the node's groups, whose machines must include cake_redis_machine. They are required if there is a
+     * consistent database. */
+    cake_groups_t *groups;
+    /* If bit N is set, the mode of database N is consistent: the database behaves like one Redis server, and needs a
+     * majority of its replicas. Its entry in dbs must have only a number and a keyspace. Default: 0. */
+    uint32_t consistent_dbs;
+    /* The consistent databases get this many replicas when they are created. Default: 3. */
+    uint32_t replicas;
+    /* This is the default of the Redis setting maxmemory for all consistent databases together. Default: no limit. */
+    uint64_t max_memory_bytes;
+    /* This is the default of maxmemory-policy: "noeviction", "allkeys-lru", "allkeys-random", "volatile-lru",
+     * "volatile-random" or "volatile-ttl". Default: "noeviction". */
+    const char *max_memory_policy;
 } cake_redis_options_t;
 
 /* This macro initializes a cake_redis_options_t with the defaults. */
 #define CAKE_REDIS_OPTIONS_INIT CAKE_SIZED(cake_redis_options_t)
+
+/* This is the name and the kind of the group that holds the consistent databases. */
+#define CAKE_REDIS_GROUP "datacake.redis"
+
+/* Returns the state machine of the consistent databases, for the machines of cake_groups_options_t. */
+CAKE_API const cake_machine_t *cake_redis_machine(void);
 
 /* Opens the Redis port for a store and stores its handle in *redis. options must not be NULL. The function copies the
  * strings and arrays in the options. Any thread may call this function.

@@ -11,12 +11,12 @@ static void enqueue_call(void *arg)
     cake__callers_leave(&groups->callers);
 }
 
-static int start_call(cake_group_t *group, cake__group_request_kind_t kind, cake_slice_t data, cake_group_fn fn,
-                      void *arg)
+int cake__group_start_call(cake_group_t *group, cake__group_request_kind_t kind, cake_slice_t data, cake_group_fn fn,
+                           void *arg)
 {
     if (group == NULL || fn == NULL || (data.data == NULL && data.len > 0))
         return CAKE_EINVAL;
-    if (data.len > CAKE_GROUP_DATA_MAX)
+    if (data.len > (kind == CAKE__GROUP_EXECUTE ? CAKE__EXECUTED_ITEM_MAX : CAKE_GROUP_DATA_MAX))
         return CAKE_ETOOBIG;
     cake_groups_t *groups = group->groups;
     if (cake__callers_enter(&groups->callers) != 0)
@@ -46,17 +46,17 @@ static int start_call(cake_group_t *group, cake__group_request_kind_t kind, cake
 
 int cake_group_submit_async(cake_group_t *group, const void *command, size_t len, cake_group_fn fn, void *arg)
 {
-    return start_call(group, CAKE__GROUP_SUBMIT, cake__slice(command, len), fn, arg);
+    return cake__group_start_call(group, CAKE__GROUP_SUBMIT, cake__slice(command, len), fn, arg);
 }
 
 int cake_group_query_async(cake_group_t *group, const void *query, size_t len, cake_group_fn fn, void *arg)
 {
-    return start_call(group, CAKE__GROUP_QUERY, cake__slice(query, len), fn, arg);
+    return cake__group_start_call(group, CAKE__GROUP_QUERY, cake__slice(query, len), fn, arg);
 }
 
 int cake_group_delete_async(cake_group_t *group, cake_group_fn fn, void *arg)
 {
-    return start_call(group, CAKE__GROUP_DELETE, cake__slice(NULL, 0), fn, arg);
+    return cake__group_start_call(group, CAKE__GROUP_DELETE, cake__slice(NULL, 0), fn, arg);
 }
 
 /* ---- Blocking calls ---------------------------------------------------------------------------------------------- */
@@ -91,7 +91,7 @@ static int call_and_wait(cake_group_t *group, cake__group_request_kind_t kind, c
     cake_env_t *env = group->groups->env;
     group_waiter_t waiter = {.env = env, .kind = kind, .result = result};
     env->ops->gate_init(env, &waiter.gate);
-    err = env->ops->on_loop(env) ? CAKE_EDEADLK : start_call(group, kind, data, wake_waiter, &waiter);
+    err = env->ops->on_loop(env) ? CAKE_EDEADLK : cake__group_start_call(group, kind, data, wake_waiter, &waiter);
     cake__callers_leave(&group->groups->callers);
     if (err == 0)
         env->ops->gate_wait(env, &waiter.gate);

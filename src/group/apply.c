@@ -57,6 +57,15 @@ static void stop_machine(cake__group_replica_t *replica, int err)
     replica->phase_ns = is_transient ? cake__group_wake_after(replica->group, RELOAD_MS) : CAKE_NEVER;
 }
 
+void cake__replica_rebuild_machine(cake__group_replica_t *replica, int cause)
+{
+    replica->phase = CAKE__MACHINE_UNLOADED;
+    replica->phase_ns = 0;
+    if (cause == CAKE_ENOMEM)
+        stop_machine(replica, cause);
+    cake__group_touch(replica->group);
+}
+
 static void finish_run(cake__group_replica_t *replica, uint64_t index, int err)
 {
     if (replica->machine.has_diverged && !replica->has_diverged)
@@ -161,6 +170,8 @@ static void start_load(cake__group_replica_t *replica)
         return;
     job->snapshot =
         (cake_input_t){.disk = &replica->group->groups->disk, .file_id = replica->file.id, .left = replica->file.bytes};
+    if (replica->speculation != NULL)
+        replica->speculation->index = replica->speculation->term = 0;
     submit_job(job, run_load);
 }
 
@@ -184,6 +195,25 @@ static int pass_request(cake__group_replica_t *replica, machine_job_t *job, cons
     return err;
 }
 
+/* The node that has executed a request has its effects already. Its leader's slot or its own log answers a client. */
+static int pass_outcome(cake__group_replica_t *replica, const cake__group_request_t *request, uint64_t index)
+{
+    cake_group_t *group = replica->group;
+    cake__group_outcome_t outcome;
+    if (replica->speculation == NULL || !cake__group_outcome_decode(request->items, &outcome))
+        return CAKE_EPARSE;
+    const int err =
+        index <= replica->speculation->index ? 0 : cake__group_machine_replay(&replica->machine, request, &outcome);
+    if (err != 0)
+        return err;
+    cake__replica_publish_effects(replica, &outcome);
+    if (!cake__replica_leads(replica) && request->node_id == group->groups->node->id &&
+        request->sequence == cake__group_client_sequence(group, CAKE__GROUP_EXECUTE))
+        cake__group_send_reply(group, &(cake__group_reply_t){request->node_id, request->run, request->sequence,
+                                                             request->generation, outcome.results, 0});
+    return 0;
+}
+
 static int pass_requests(cake__group_replica_t *replica, machine_job_t *job, uint64_t until)
 {
     cake__group_request_t request;
@@ -191,7 +221,8 @@ static int pass_requests(cake__group_replica_t *replica, machine_job_t *job, uin
     int err = 0;
     for (uint64_t index = replica->applied + 1; index <= until && err == 0; index++) {
         if (cake__group_entry_decode(cake__raft_log_at(&replica->raft.log, index), &request, &time_ms))
-            err = pass_request(replica, job, &request, time_ms);
+            err = request.kind == CAKE__GROUP_EXECUTE ? pass_outcome(replica, &request, index)
+                                                      : pass_request(replica, job, &request, time_ms);
     }
     for (cake__group_read_t **read; err == 0 && (read = cake__replica_find_read(replica, until)) != NULL;) {
         if (cake__group_request_decode(cake__slice((*read)->request, (*read)->len), &request))
@@ -247,6 +278,14 @@ static void start_run(cake__group_replica_t *replica)
     submit_job(job, run_requests);
 }
 
+static bool matches_log(const cake__group_replica_t *replica)
+{
+    const cake__raft_log_t *log = &replica->raft.log;
+    return replica->applied >= log->base &&
+           (!cake__replica_is_speculating(replica) ||
+            cake__raft_log_contains(log, replica->speculation->index, replica->speculation->term));
+}
+
 void cake__replica_apply(cake__group_replica_t *replica)
 {
     if (!cake__replica_is_active(replica) || cake__list_is_linked(&replica->worker_link))
@@ -257,10 +296,10 @@ void cake__replica_apply(cake__group_replica_t *replica)
             start_load(replica);
         break;
     case CAKE__MACHINE_IDLE:
-        if (replica->applied < replica->raft.log.base)
-            start_load(replica);
-        else
+        if (matches_log(replica))
             start_run(replica);
+        else
+            cake__replica_rebuild_machine(replica, 0);
         break;
     case CAKE__MACHINE_BUSY: /* A leader must wake up to hand over if the machine stalls. */
         (void)cake__group_is_due(replica->group, replica->phase_ns);

@@ -16,6 +16,11 @@ static cake__group_call_t *call_of(cake__list_t *link)
     return CAKE_CONTAINER_OF(link, cake__group_call_t, link);
 }
 
+static bool uses_session(cake__group_request_kind_t kind)
+{
+    return kind == CAKE__GROUP_SUBMIT || kind == CAKE__GROUP_EXECUTE;
+}
+
 void cake__group_client_add(cake__group_call_t *call)
 {
     const cake_groups_t *groups = call->group->groups;
@@ -69,8 +74,7 @@ static uint64_t fail_calls(cake__group_queue_t *queue, uint64_t until_ns, int er
     uint32_t count = 0;
     for (; link != &queue->calls && call_of(link)->deadline_ns <= until_ns; link = link->next) {
         const cake__group_request_kind_t kind = call_of(link)->kind;
-        const bool may_have_run =
-            count++ < queue->sent_count && (kind == CAKE__GROUP_SUBMIT || kind == CAKE__GROUP_DELETE);
+        const bool may_have_run = count++ < queue->sent_count && (uses_session(kind) || kind == CAKE__GROUP_DELETE);
         answer_call(call_of(link), may_have_run ? CAKE_EUNCERTAIN : err, cake__slice(NULL, 0));
     }
     const uint64_t next_ns = link == &queue->calls ? CAKE_NEVER : call_of(link)->deadline_ns;
@@ -131,6 +135,7 @@ void cake__group_client_reset(cake_group_t *group)
         return;
     client->calls->search_ns = 0;
     answer_sent_calls(&client->calls->queues[CAKE__GROUP_SUBMIT], CAKE_EUNCERTAIN);
+    answer_sent_calls(&client->calls->queues[CAKE__GROUP_EXECUTE], CAKE_EUNCERTAIN);
     answer_sent_calls(&client->calls->queues[CAKE__GROUP_DELETE], 0);
     for (size_t kind = 0; kind < CAKE__GROUP_REQUEST_KINDS; kind++)
         end_request(&client->calls->queues[kind]);
@@ -155,10 +160,10 @@ uint64_t cake__group_client_sequence(const cake_group_t *group, cake__group_requ
 static void form_request(cake_group_t *group, cake__group_request_kind_t kind)
 {
     cake__group_queue_t *queue = &group->client.calls->queues[kind];
-    const uint32_t most = kind == CAKE__GROUP_SUBMIT || kind == CAKE__GROUP_QUERY ? REQUEST_CALLS : 1;
+    const uint32_t most = uses_session(kind) || kind == CAKE__GROUP_QUERY ? REQUEST_CALLS : 1;
     size_t bytes = 0;
     queue->sequence = ++group->groups->last_sequence;
-    if (kind == CAKE__GROUP_SUBMIT && group->client.generation == 0)
+    if (uses_session(kind) && group->client.generation == 0)
         return;
     CAKE_LIST_FOR_EACH(link, &queue->calls)
     {
@@ -168,15 +173,16 @@ static void form_request(cake_group_t *group, cake__group_request_kind_t kind)
     }
 }
 
-static void encode_request(const cake_group_t *group, cake__group_request_kind_t kind, cake__buf_t *out)
+static void encode_request(const cake_group_t *group, cake__group_request_kind_t kind, uint64_t term, cake__buf_t *out)
 {
     const cake__group_queue_t *queue = &group->client.calls->queues[kind];
     cake__group_request_t request = {.kind = kind,
                                      .node_id = group->groups->node->id,
                                      .run = group->groups->wal->position.run,
-                                     .sequence = queue->sequence};
+                                     .generation = uses_session(kind) ? group->client.generation : 0,
+                                     .sequence = queue->sequence,
+                                     .term = term};
     if (kind == CAKE__GROUP_SUBMIT) {
-        request.generation = group->client.generation;
         request.previous_sequence = group->client.previous_sequence;
         request.previous_hash = group->client.previous_hash;
     }
@@ -190,7 +196,8 @@ static void send_request(cake_group_t *group, cake__group_request_kind_t kind, c
                          uint64_t term)
 {
     cake__group_queue_t *queue = &group->client.calls->queues[kind];
-    if (queue->sent_term == term && !cake__group_is_due(group, queue->resend_ns))
+    if ((queue->sent_term == term && !cake__group_is_due(group, queue->resend_ns)) ||
+        (kind == CAKE__GROUP_EXECUTE && term < queue->sent_term))
         return;
     cake__buf_t *body = cake__group_record_begin(leader, CAKE__GROUP_REQUEST, group->id);
     if (body == NULL) {
@@ -199,7 +206,7 @@ static void send_request(cake_group_t *group, cake__group_request_kind_t kind, c
     }
     if (queue->sequence == 0)
         form_request(group, kind);
-    encode_request(group, kind, body);
+    encode_request(group, kind, term, body);
     cake__group_record_end(leader);
     queue->attempts = queue->sent_term == term ? queue->attempts + 1 : 0;
     queue->sent_term = term;
@@ -281,10 +288,10 @@ void cake__group_client_advance(cake_group_t *group)
 
 /* A reply without results means that this run does not own the session. If another run holds the generation that this
  * run has claimed, the commands have never run. Any other generation leaves their outcome unknown. */
-static void claim_session(cake__group_client_t *client, const cake__group_reply_t *reply)
+static void claim_session(cake__group_client_t *client, cake__group_queue_t *queue, const cake__group_reply_t *reply)
 {
     if (reply->generation != client->generation)
-        answer_sent_calls(&client->calls->queues[CAKE__GROUP_SUBMIT], CAKE_EUNCERTAIN);
+        answer_sent_calls(queue, CAKE_EUNCERTAIN);
     client->generation = reply->generation + 1;
 }
 
@@ -306,10 +313,10 @@ void cake__group_client_receive(cake_group_t *group, const cake__group_reply_t *
         return;
     for (size_t kind = 0; kind < CAKE__GROUP_REQUEST_KINDS; kind++) {
         cake__group_queue_t *queue = &client->calls->queues[kind];
-        if (queue->sequence != reply->sequence)
+        if (queue->sequence != reply->sequence || (reply->term != 0 && reply->term != queue->sent_term))
             continue;
-        if (kind == CAKE__GROUP_SUBMIT && reply->results.len == 0) {
-            claim_session(client, reply);
+        if (uses_session((cake__group_request_kind_t)kind) && reply->results.len == 0) {
+            claim_session(client, queue, reply);
         } else if (kind == CAKE__GROUP_SUBMIT) {
             client->previous_sequence = reply->sequence;
             client->previous_hash = cake__group_checksum(reply->results, 0);

@@ -7,7 +7,7 @@
  *   handles.c    the lifetime of a group's struct       chunks.h     stored snapshots
  *   client.c     batching, resending and timeouts       wire.h       the formats of records
  *   locate.c     finding leaders and inviting members   remote.h     operating the groups of other nodes
- *   prefetch.c   overlapping the cache misses of groups
+ *   prefetch.c   overlapping cache misses               executor.h   commands that run only on the leader
  *
  * An event, such as a message, a timer or a finished write, only changes state and *touches* the affected group. At the
  * end of the loop's step, the *turn* advances every touched group, which does whatever its state requires. The turn
@@ -18,6 +18,7 @@
 #define CAKE_GROUP_GROUP_H
 
 #include "group/chunks.h"
+#include "group/executor.h"
 #include "node/node.h"
 
 #define CAKE__GROUPS          "datacake.groups" /* This names the extension, its service, gossip key and registers. */
@@ -128,6 +129,7 @@ struct cake_groups {
     const cake_alloc_t *alloc;
     cake_groups_options_t options;
     cake_machine_t *kinds;
+    cake__executor_t *executor; /* This may be NULL. */
     cake__groups_phase_t phase;
     bool is_draining;
     cake__callers_t callers;
@@ -176,6 +178,20 @@ static inline uint64_t cake__groups_after_ms(const cake_groups_t *groups, uint64
 {
     return groups->now_ns + delay_ms * CAKE_NS_PER_MS;
 }
+
+/* Returns the executor of the group, or NULL. */
+static inline cake__executor_t *cake__group_executor(const cake_group_t *group)
+{
+    cake__executor_t *executor = group->groups->executor;
+    return executor != NULL && executor->group == group ? executor : NULL;
+}
+
+/* api.c. Any thread may call this function. */
+int cake__group_start_call(cake_group_t *group, cake__group_request_kind_t kind, cake_slice_t data, cake_group_fn fn,
+                           void *arg);
+
+/* executor.c */
+void cake__group_on_effects(const cake_group_t *group, cake_slice_t body);
 
 /* groups.c */
 void cake__groups_schedule_turn(cake_groups_t *groups);

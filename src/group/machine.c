@@ -83,34 +83,56 @@ static int run_items(cake__group_machine_t *machine, const cake__group_request_t
     return err;
 }
 
+bool cake__group_machine_admits(cake__group_machine_t *machine, const cake__group_request_t *request,
+                                cake__group_reply_t *reply)
+{
+    const cake__group_session_t *session = *find_session(machine, request->node_id);
+    reply->generation = session == NULL ? 0 : session->generation;
+    if (session == NULL || session->run != request->run || session->generation != request->generation)
+        return request->generation == reply->generation + 1;
+    const cake_slice_t results = cake__slice(session->results, session->results_len);
+    if (request->sequence <= session->sequence) {
+        reply->sequence = session->sequence;
+        reply->results = results;
+        return false;
+    }
+    if (request->previous_sequence == session->sequence)
+        machine->has_diverged |= request->previous_hash != cake__group_checksum(results, 0);
+    return true;
+}
+
+static int store_results(cake__group_machine_t *machine, const cake__group_request_t *request, cake_slice_t results)
+{
+    cake__group_session_t *session = update_session(machine, request, results.len);
+    if (session != NULL && results.len > 0)
+        memcpy(session->results, results.data, results.len);
+    return session == NULL ? CAKE_ENOMEM : 0;
+}
+
 static int run_commands(cake__group_machine_t *machine, const cake__group_request_t *request, cake__buf_t *scratch,
                         cake__group_reply_t *reply)
 {
-    cake__group_session_t *session = *find_session(machine, request->node_id);
-    reply->generation = session == NULL ? 0 : session->generation;
-    if (session != NULL && session->run == request->run && session->generation == request->generation) {
-        const cake_slice_t results = cake__slice(session->results, session->results_len);
-        if (request->sequence <= session->sequence) {
-            reply->sequence = session->sequence;
-            reply->results = results;
-            return 0;
-        }
-        if (request->previous_sequence == session->sequence)
-            machine->has_diverged |= request->previous_hash != cake__group_checksum(results, 0);
-    } else if (request->generation != reply->generation + 1) {
+    if (!cake__group_machine_admits(machine, request, reply))
         return 0;
-    }
     const int err = run_items(machine, request, scratch);
-    if (err != 0)
-        return err;
-    session = update_session(machine, request, scratch->len);
-    if (session == NULL)
-        return CAKE_ENOMEM;
-    if (scratch->len > 0)
-        memcpy(session->results, scratch->data, scratch->len);
-    reply->generation = session->generation;
+    reply->generation = request->generation;
     reply->results = cake__buf_slice(scratch);
-    return 0;
+    return err != 0 ? err : store_results(machine, request, reply->results);
+}
+
+int cake__group_machine_record(cake__group_machine_t *machine, const cake__group_request_t *request,
+                               const cake__group_outcome_t *outcome)
+{
+    machine->command_count = outcome->number;
+    return store_results(machine, request, outcome->results);
+}
+
+int cake__group_machine_replay(cake__group_machine_t *machine, const cake__group_request_t *request,
+                               const cake__group_outcome_t *outcome)
+{
+    const int err = machine->kind->apply(machine->state,
+                                         &(cake_entry_t){.index = outcome->number, .command = outcome->effects}, NULL);
+    return err != 0 ? err : cake__group_machine_record(machine, request, outcome);
 }
 
 int cake__group_machine_run(cake__group_machine_t *machine, const cake__group_request_t *request, uint64_t time_ms,

@@ -38,6 +38,16 @@ void cake__group_machine_destroy(cake__group_machine_t *machine);
 /* Encodes the part of a snapshot that precedes the program's state. */
 void cake__group_machine_encode_sessions(const cake__group_machine_t *machine, cake__buf_t *out);
 
+/* Returns whether the commands of the request may run. If not, *reply is their reply. */
+bool cake__group_machine_admits(cake__group_machine_t *machine, const cake__group_request_t *request,
+                                cake__group_reply_t *reply);
+/* Updates the sessions for an executed request whose effects are in the state. Returns 0 or CAKE_ENOMEM. */
+int cake__group_machine_record(cake__group_machine_t *machine, const cake__group_request_t *request,
+                               const cake__group_outcome_t *outcome);
+/* Applies the effects of an executed request, and records it. After an error, the machine must be loaded again. */
+int cake__group_machine_replay(cake__group_machine_t *machine, const cake__group_request_t *request,
+                               const cake__group_outcome_t *outcome);
+
 /* Runs a request. The results point into the machine or into the scratch buffer, and are valid until the next call.
  * reply->sequence is 0 if there is nothing to reply. After an error, the machine must be loaded again. */
 int cake__group_machine_run(cake__group_machine_t *machine, const cake__group_request_t *request, uint64_t time_ms,

@@ -24,7 +24,7 @@ static const cake__raft_host_t host = {.send = send_from_core,
 
 /* ---- Lifetime ---------------------------------------------------------------------------------------------------- */
 
-static const cake_machine_t *find_kind(const cake_groups_t *groups, const char *name)
+const cake_machine_t *cake__groups_find_kind(const cake_groups_t *groups, const char *name)
 {
     for (size_t i = 0; i < groups->options.machine_count; i++) {
         if (strcmp(groups->kinds[i].kind, name) == 0)
@@ -37,15 +37,22 @@ int cake__replica_create(cake_group_t *group, cake__raft_member_t member)
 {
     cake_groups_t *groups = group->groups;
     const cake__raft_snapshot_t initial = {.config = cake__group_describe(group).config};
-    cake__group_replica_t *replica = cake__malloc(groups->alloc, sizeof *replica);
+    const bool is_executed = strncmp(group->kind, CAKE__EXECUTED_KINDS, strlen(CAKE__EXECUTED_KINDS)) == 0;
+    cake__group_replica_t *replica =
+        cake__malloc(groups->alloc, sizeof *replica + (is_executed ? sizeof *replica->speculation : 0));
     if (replica == NULL)
         return CAKE_ENOMEM;
     if (group->replica != NULL)
         cake__replica_retire(group->replica);
-    *replica = (cake__group_replica_t){.group = group,
-                                       .origin = member.id,
-                                       .storage = member.storage,
-                                       .machine = {.kind = find_kind(groups, group->kind), .alloc = groups->alloc}};
+    *replica = (cake__group_replica_t){
+        .group = group,
+        .origin = member.id,
+        .storage = member.storage,
+        .machine = {.kind = cake__groups_find_kind(groups, group->kind), .alloc = groups->alloc}};
+    if (is_executed) {
+        replica->speculation = (cake__group_speculation_t *)(replica + 1);
+        *replica->speculation = (cake__group_speculation_t){.index = 0};
+    }
     if (replica->machine.kind == NULL) {
         replica->failure = CAKE_EUNAVAILABLE;
         replica->phase_ns = CAKE_NEVER;
@@ -66,6 +73,7 @@ static void drop_leader_state(cake__group_replica_t *replica)
 {
     while (replica->reads != NULL)
         cake__replica_drop_read(replica, &replica->reads);
+    cake__replica_drop_slots(replica);
     cake__map_free(&replica->reports);
     cake__map_init(&replica->reports, replica->group->groups->alloc);
     replica->retry_ns = replica->review_ns = replica->quorum_ns = replica->transfer_ns = 0;
@@ -216,8 +224,9 @@ bool cake__replica_is_fit(const cake__group_replica_t *replica)
 {
     const cake_groups_t *groups = replica->group->groups;
     const bool is_stalled = replica->phase == CAKE__MACHINE_BUSY && replica->phase_ns <= groups->now_ns;
-    return replica->failure == 0 && !is_stalled && !replica->has_diverged && !cake__replica_is_log_full(replica) &&
-           (groups->peers->self->flags & CAKE__GROUP_UNFIT) == 0;
+    const bool lacks_executor = replica->speculation != NULL && cake__group_executor(replica->group) == NULL;
+    return replica->failure == 0 && !is_stalled && !lacks_executor && !replica->has_diverged &&
+           !cake__replica_is_log_full(replica) && (groups->peers->self->flags & CAKE__GROUP_UNFIT) == 0;
 }
 
 void cake__replica_on_message(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body)
@@ -375,6 +384,8 @@ void cake__replica_advance(cake__group_replica_t *replica)
     react_to_core(replica);
     cake__replica_save_if_due(replica);
     cake__replica_apply(replica);
+    if (replica->speculation != NULL && cake__replica_leads(replica))
+        cake__replica_execute(replica);
     if (cake__replica_leads(replica))
         lead(replica, reachable);
     else if (raft->leader == 0)

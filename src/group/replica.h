@@ -2,7 +2,7 @@
  *
  *   replica.c    its lifetime, its messages and its timers    apply.c      loading and running the state machine
  *   serve.c      the requests that a replica receives         snapshots.c  taking, sending and receiving snapshots
- *   placement.c  which nodes are members, and which one leads */
+ *   placement.c  which nodes are members, and who leads       speculation.c  running requests for an executor */
 #ifndef CAKE_GROUP_REPLICA_H
 #define CAKE_GROUP_REPLICA_H
 
@@ -33,6 +33,14 @@ typedef struct cake__group_read {
     uint8_t request[];
 } cake__group_read_t;
 
+/* Only the replica of a group with an executor has this state. */
+typedef struct cake__group_speculation {
+    struct cake__group_slot *slots;
+    uint64_t index; /* The machine includes the log up to the entry with this index and term, unless both are 0. */
+    uint64_t term;
+    bool is_draining; /* No request runs until that entry is applied. */
+} cake__group_speculation_t;
+
 struct cake__group_replica {
     cake__raft_t raft;
     cake_group_t *group;    /* The replica is retired if group->replica does not point back to it. */
@@ -61,6 +69,7 @@ struct cake__group_replica {
     int failure;       /* This error has stopped the machine. */
     uint64_t phase_ns; /* A busy machine counts as stalled at this time. An unloaded machine is loaded at this time. */
     uint64_t applied;
+    cake__group_speculation_t *speculation; /* This may be NULL. */
     cake__list_t worker_link;
 
     cake__snapshot_file_t file;     /* This file holds raft.snapshot. */
@@ -106,12 +115,20 @@ static inline bool cake__replica_is_deleted(const cake__group_replica_t *replica
     return replica->raft.config.is_deleted && replica->raft.config_index <= replica->raft.commit;
 }
 
+/* Returns whether the machine includes entries that are not known to be committed. */
+static inline bool cake__replica_is_speculating(const cake__group_replica_t *replica)
+{
+    return replica->speculation != NULL && replica->speculation->index > replica->applied;
+}
+
 static inline cake__group_peer_t *cake__replica_peer(const cake__group_replica_t *replica, cake__raft_id_t member)
 {
     return cake__group_peer_find(replica->group->groups, cake__raft_node_of(member));
 }
 
 /* replica.c */
+/* Returns NULL if the node does not have this kind of state machine. */
+const cake_machine_t *cake__groups_find_kind(const cake_groups_t *groups, const char *name);
 /* Gives the group an empty replica, and retires the previous one. Returns 0 or CAKE_ENOMEM. */
 int cake__replica_create(cake_group_t *group, cake__raft_member_t member);
 /* Removes the replica from its group. Unless the node is closing, the data of the replica is erased. */
@@ -146,12 +163,23 @@ void cake__replica_on_request(cake__group_peer_t *peer, uint64_t group_id, cake_
 /* Returns the link to a read that may run once the index is applied, or NULL. */
 cake__group_read_t **cake__replica_find_read(cake__group_replica_t *replica, uint64_t index);
 void cake__replica_drop_read(cake__group_replica_t *replica, cake__group_read_t **link);
+/* Returns whether the leader has to pause before it appends further commands. */
+bool cake__replica_is_backlogged(const cake__group_replica_t *replica);
+void cake__group_entry_encode(const cake_groups_t *groups, const cake__group_request_t *request, cake__buf_t *out);
 /* Decodes the request and the leader's time from a log entry. Returns false if the entry has no request. */
 bool cake__group_entry_decode(const cake__raft_entry_t *entry, cake__group_request_t *request, uint64_t *time_ms);
 void cake__group_send_reply(cake_group_t *group, const cake__group_reply_t *reply);
 void cake__group_on_reply(cake_groups_t *groups, uint64_t group_id, cake_slice_t body);
 
+/* speculation.c and executor.c. These functions require replica->speculation, except for the one that drops. */
+void cake__replica_queue_execution(cake__group_replica_t *replica, const cake__group_request_t *request);
+void cake__replica_execute(cake__group_replica_t *replica);
+void cake__replica_drop_slots(cake__group_replica_t *replica);
+void cake__replica_publish_effects(cake__group_replica_t *replica, const cake__group_outcome_t *outcome);
+
 /* apply.c */
+/* Discards a state that does not match the log. CAKE_ENOMEM counts as a failure of the machine. */
+void cake__replica_rebuild_machine(cake__group_replica_t *replica, int cause);
 void cake__replica_apply(cake__group_replica_t *replica);
 void cake__replica_occupy_machine(cake__group_replica_t *replica);
 /* Returns NULL if all workers are busy. */

@@ -35,6 +35,12 @@ void cake__group_on_reply(cake_groups_t *groups, uint64_t group_id, cake_slice_t
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
+void cake__group_entry_encode(const cake_groups_t *groups, const cake__group_request_t *request, cake__buf_t *out)
+{
+    cake__put_le(out, cake__wall_ms(groups->env), TIME_BYTES);
+    cake__group_request_encode(request, out);
+}
+
 bool cake__group_entry_decode(const cake__raft_entry_t *entry, cake__group_request_t *request, uint64_t *time_ms)
 {
     cake__reader_t reader = cake__reader(entry->data.data, entry->data.len);
@@ -56,17 +62,21 @@ static bool is_pending(const cake__group_replica_t *replica, const cake__group_r
     return false;
 }
 
+bool cake__replica_is_backlogged(const cake__group_replica_t *replica)
+{
+    const cake__raft_log_t *log = &replica->raft.log;
+    return cake__replica_is_log_full(replica) ||
+           cake__raft_log_bytes(log, replica->applied, log->last) >= CAKE__GROUP_BACKLOG_BYTES;
+}
+
 static void propose_request(cake__group_replica_t *replica, const cake__group_request_t *request)
 {
     cake_groups_t *groups = replica->group->groups;
-    const cake__raft_log_t *log = &replica->raft.log;
     cake__buf_t *entry = &groups->scratch;
-    if (replica->failure != 0 || cake__replica_is_log_full(replica) || is_pending(replica, request) ||
-        cake__raft_log_bytes(log, replica->applied, log->last) >= CAKE__GROUP_BACKLOG_BYTES)
+    if (replica->failure != 0 || cake__replica_is_backlogged(replica) || is_pending(replica, request))
         return;
     cake__buf_clear(entry);
-    cake__put_le(entry, cake__wall_ms(groups->env), TIME_BYTES);
-    cake__group_request_encode(request, entry);
+    cake__group_entry_encode(groups, request, entry);
     if (entry->err == 0)
         (void)cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_PROPOSE, .command = cake__buf_slice(entry)});
 }
@@ -141,8 +151,8 @@ static void request_transfer(cake__group_replica_t *replica, const cake__group_r
     } else if (err != 0 || is_done) {
         uint8_t result[8] = {0};
         cake__store_le(result, (uint32_t)err, 4);
-        const cake__group_reply_t reply = {request->node_id, request->run, request->sequence, 0,
-                                           cake__slice(result, sizeof result)};
+        const cake__group_reply_t reply = {
+            request->node_id, request->run, request->sequence, 0, cake__slice(result, sizeof result), 0};
         cake__group_send_reply(replica->group, &reply);
     }
 }
@@ -186,12 +196,15 @@ void cake__replica_on_request(cake__group_peer_t *peer, uint64_t group_id, cake_
         origin->relay = peer;
     if (replica->raft.config.is_deleted)
         return;
-    if (request.kind == CAKE__GROUP_SUBMIT)
+    const bool is_executed = replica->speculation != NULL;
+    if (request.kind == CAKE__GROUP_EXECUTE && is_executed)
+        cake__replica_queue_execution(replica, &request);
+    else if (request.kind == CAKE__GROUP_SUBMIT && !is_executed)
         propose_request(replica, &request);
-    else if (request.kind == CAKE__GROUP_QUERY)
+    else if (request.kind == CAKE__GROUP_QUERY && !is_executed)
         start_read(replica, request.node_id, body);
     else if (request.kind == CAKE__GROUP_TRANSFER)
         request_transfer(replica, &request);
-    else
+    else if (request.kind == CAKE__GROUP_DELETE)
         request_deletion(replica);
 }

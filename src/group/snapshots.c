@@ -206,6 +206,10 @@ void cake__replica_save_if_due(cake__group_replica_t *replica)
     if (replica->phase != CAKE__MACHINE_IDLE || replica->is_saving || cake__list_is_linked(&replica->snapshot_link) ||
         !needs_snapshot(replica) || !is_recorded(replica) || !cake__group_is_due(replica->group, replica->snapshot_ns))
         return;
+    if (cake__replica_is_speculating(replica)) {
+        replica->speculation->is_draining = true;
+        return;
+    }
     if (!can_start_save(groups)) {
         cake__list_push_back(&groups->snapshot_queue, &replica->snapshot_link);
         return;

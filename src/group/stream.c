@@ -135,6 +135,10 @@ static void dispatch_record(cake__group_peer_t *peer, unsigned kind, uint64_t gr
         if ((group = cake__map_get_u64(&peer->groups->by_id, group_id)) != NULL)
             (void)cake__group_discard(group);
         break;
+    case CAKE__GROUP_EFFECTS:
+        if ((group = cake__map_get_u64(&peer->groups->by_id, group_id)) != NULL)
+            cake__group_on_effects(group, body);
+        break;
     case CAKE__GROUP_STATUS:
         if ((group = cake__map_get_u64(&peer->groups->by_id, group_id)) != NULL)
             cake__group_on_status(group, peer, body);

@@ -96,6 +96,8 @@ void cake__group_request_encode(const cake__group_request_t *request, cake__buf_
     cake__put_varint(out, request->sequence);
     cake__put_varint(out, request->previous_sequence);
     cake__put_u64(out, request->previous_hash);
+    if (request->kind == CAKE__GROUP_EXECUTE)
+        cake__put_varint(out, request->term);
     cake__put_bytes(out, request->items.data, request->items.len);
 }
 
@@ -109,9 +111,26 @@ bool cake__group_request_decode(cake_slice_t bytes, cake__group_request_t *out)
     out->sequence = cake__get_varint(&reader);
     out->previous_sequence = cake__get_varint(&reader);
     out->previous_hash = cake__get_u64(&reader);
+    out->term = out->kind == CAKE__GROUP_EXECUTE ? cake__get_varint(&reader) : 0;
     out->items = cake__group_get_rest(&reader);
     return reader.err == 0 && out->kind < CAKE__GROUP_REQUEST_KINDS &&
-           out->items.len <= CAKE_GROUP_DATA_MAX + 2 * CAKE__GROUP_BATCH_BYTES;
+           (out->kind == CAKE__GROUP_EXECUTE || out->items.len <= CAKE_GROUP_DATA_MAX + 2 * CAKE__GROUP_BATCH_BYTES);
+}
+
+void cake__group_outcome_encode(const cake__group_outcome_t *outcome, cake__buf_t *out)
+{
+    cake__put_varint(out, outcome->number);
+    cake__put_string(out, outcome->results);
+    cake__put_bytes(out, outcome->effects.data, outcome->effects.len);
+}
+
+bool cake__group_outcome_decode(cake_slice_t bytes, cake__group_outcome_t *out)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    out->number = cake__get_varint(&reader);
+    out->results = cake__get_string(&reader, CAKE__GROUP_RECORD_MAX);
+    out->effects = cake__group_get_rest(&reader);
+    return reader.err == 0;
 }
 
 void cake__group_reply_encode(const cake__group_reply_t *reply, cake__buf_t *out)
@@ -120,6 +139,7 @@ void cake__group_reply_encode(const cake__group_reply_t *reply, cake__buf_t *out
     cake__put_u64(out, reply->run);
     cake__put_varint(out, reply->sequence);
     cake__put_varint(out, reply->generation);
+    cake__put_varint(out, reply->term);
     cake__put_bytes(out, reply->results.data, reply->results.len);
 }
 
@@ -130,6 +150,7 @@ bool cake__group_reply_decode(cake_slice_t bytes, cake__group_reply_t *out)
     out->run = cake__get_u64(&reader);
     out->sequence = cake__get_varint(&reader);
     out->generation = cake__get_varint(&reader);
+    out->term = cake__get_varint(&reader);
     out->results = cake__slice(reader.at, cake__reader_left(&reader));
     while (reader.err == 0 && cake__reader_left(&reader) > 0) {
         (void)cake__get_u32(&reader);

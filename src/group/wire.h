@@ -14,8 +14,8 @@
 #include "raft/config.h"
 
 #define CAKE__GROUP_FORMAT      1u
-#define CAKE__GROUP_BATCH_BYTES (1u << 20) /* A request or a reply takes no further item once it has this size. */
-#define CAKE__GROUP_RECORD_MAX  (2 * (size_t)CAKE_GROUP_DATA_MAX)
+#define CAKE__GROUP_BATCH_BYTES (1u << 20)   /* A request or a reply takes no further item once it has this size. */
+#define CAKE__GROUP_RECORD_MAX  (448u << 20) /* A log entry of an executor can be this large. */
 
 typedef enum cake__group_record_kind {
     CAKE__GROUP_HEARTBEAT, /* The body is a cake__group_heartbeat_t, and the group ID is 0. */
@@ -26,6 +26,7 @@ typedef enum cake__group_record_kind {
     CAKE__GROUP_STATUS,    /* The body is a cake__group_status_t. */
     CAKE__GROUP_INVITE,    /* The receiver starts a replica. The body is a member ID, a storage ID and a descriptor. */
     CAKE__GROUP_DELETED,   /* The sender has read the group's tombstone in the registers. The body is empty. */
+    CAKE__GROUP_EFFECTS,   /* The body is the varint number of committed effects, and the effects (executor.h). */
 } cake__group_record_kind_t;
 
 /* A descriptor is fixed when its group is created. A *tombstone* has the ID 0 and no members after that one. */
@@ -67,6 +68,7 @@ typedef enum cake__group_request_kind {
     CAKE__GROUP_QUERY,
     CAKE__GROUP_TRANSFER,
     CAKE__GROUP_DELETE,
+    CAKE__GROUP_EXECUTE, /* The items are for the executor of the leader (executor.h). */
     CAKE__GROUP_REQUEST_KINDS
 } cake__group_request_kind_t;
 
@@ -80,7 +82,15 @@ typedef struct cake__group_request {
     uint64_t previous_sequence; /* This earlier request has returned results with the following hash. */
     uint64_t previous_hash;
     cake_slice_t items; /* Each item is a string with a varint length. */
+    uint64_t term;      /* Only the leader of this term may execute the request. Other kinds have no term. */
 } cake__group_request_t;
+
+/* In the log, this struct replaces the items of an executed request. */
+typedef struct cake__group_outcome {
+    uint64_t number;
+    cake_slice_t results;
+    cake_slice_t effects;
+} cake__group_outcome_t;
 
 typedef struct cake__group_reply {
     uint16_t node_id; /* This node has sent the request. */
@@ -89,6 +99,7 @@ typedef struct cake__group_reply {
     uint64_t generation; /* This is the generation of the node's session in the group. */
     /* Each result is a 32-bit error code, a 32-bit length and the bytes. The items without a result have not run. */
     cake_slice_t results;
+    uint64_t term; /* The leader of this term has executed the request. It is 0 if the reply comes from the log. */
 } cake__group_reply_t;
 
 typedef enum cake__group_standing {
@@ -131,6 +142,8 @@ bool cake__group_heartbeat_decode(cake_slice_t bytes, cake__group_heartbeat_t *o
 /* The items and the results come last, so the caller may append them afterward. */
 void cake__group_request_encode(const cake__group_request_t *request, cake__buf_t *out);
 bool cake__group_request_decode(cake_slice_t bytes, cake__group_request_t *out);
+void cake__group_outcome_encode(const cake__group_outcome_t *outcome, cake__buf_t *out);
+bool cake__group_outcome_decode(cake_slice_t bytes, cake__group_outcome_t *out);
 void cake__group_reply_encode(const cake__group_reply_t *reply, cake__buf_t *out);
 bool cake__group_reply_decode(cake_slice_t bytes, cake__group_reply_t *out);
 void cake__group_status_encode(const cake__group_status_t *status, cake__buf_t *out);

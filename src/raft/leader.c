@@ -192,6 +192,14 @@ static void schedule_retries(cake__raft_t *raft)
     }
 }
 
+static void announce_commit(cake__raft_t *raft)
+{
+    for (unsigned i = 0; i < raft->config.count; i++) {
+        cake__raft_progress_t *progress = &raft->leading->progress[i];
+        progress->is_due |= progress->flow == CAKE__RAFT_PIPELINING && progress->commit < raft->commit;
+    }
+}
+
 /* A restart loses the follower's commit index, but not the entries that it has acknowledged. */
 void cake__raft_reconnect(cake__raft_t *raft, cake__raft_id_t id)
 {
@@ -264,6 +272,9 @@ int cake__raft_step_leader(cake__raft_t *raft, const cake__raft_event_t *event)
         return 0;
     case CAKE__RAFT_RETRY:
         schedule_retries(raft);
+        return 0;
+    case CAKE__RAFT_ANNOUNCE_COMMIT:
+        announce_commit(raft);
         return 0;
     case CAKE__RAFT_RECONNECT:
         cake__raft_reconnect(raft, event->member);

@@ -151,6 +151,8 @@ typedef enum cake__raft_event_kind {
     CAKE__RAFT_CHECK_QUORUM,
     /* Some time has passed. The host repeats this event while cake__raft_lagging contains a reachable member. */
     CAKE__RAFT_RETRY,
+    /* The followers learn the commit index now, instead of with the next entry. */
+    CAKE__RAFT_ANNOUNCE_COMMIT,
     /* `member` may have restarted or forgotten its leader, so the leader contacts it again. */
     CAKE__RAFT_RECONNECT,
 } cake__raft_event_kind_t;

@@ -10,8 +10,9 @@
 
 /* ---- closing ------------------------------------------------------------------------------------------------------*/
 
-static void free_server(cake__resp_server_t *server)
+void cake__server_free(cake__resp_server_t *server)
 {
+    cake__consistent_free(server);
     for (size_t i = 0; i < CAKE_COUNT_OF(server->dbs); i++) {
         if (server->dbs[i].is_there)
             cake__db_free(&server->dbs[i].keys);
@@ -56,7 +57,7 @@ void cake__server_check_ended(cake__resp_server_t *server)
     if (ended == NULL || server->listener != NULL || server->step.is_wanted || server->step.is_running ||
         !cake__list_is_empty(&server->clients) || server->levels.holds > 0 || server->relay.calls > 0 ||
         server->relay.is_serving || server->evictor != NULL || server->strong.calls > 0 ||
-        server->isolation.wanted_dbs != 0)
+        server->isolation.wanted_dbs != 0 || server->consistent.executor.is_busy)
         return;
     if (server->step.script_thread != NULL) {
         server->step.is_running = true;
@@ -70,7 +71,7 @@ void cake__server_check_ended(cake__resp_server_t *server)
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++)
         cake_watch_stop(server->dbs[i].watch);
     cake__store_take_back(server->store);
-    free_server(server);
+    cake__server_free(server);
     ended(arg);
 }
 
@@ -97,6 +98,7 @@ static void stop(cake_node_t *node, void *arg, cake_event_fn ended, void *ended_
     server->store->env->ops->listener_close(server->listener, on_listener_closed, server);
     CAKE_LIST_FOR_EACH(link, &server->clients)
     cake__client_close(CAKE_CONTAINER_OF(link, cake__resp_client_t, link));
+    cake__consistent_stop(server);
     if (server->evictor != NULL)
         cake__evictor_stop(server->evictor, on_evictor_ended, server);
     cake__relay_stop(server);
@@ -119,14 +121,19 @@ static int start(cake_node_t *node, void *arg)
         return err;
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX && err == 0; i++) {
         cake__resp_db_t *db = &server->dbs[i];
+        if (db->is_consistent)
+            continue;
         if (db->is_there && !db->is_strong)
             err = cake__reclaimer_attach(&db->keys, true);
         if (db->is_there && err == 0)
             err = cake_store_watch(server->store, db->keys.keyspace, cake__news_note, db, &db->watch);
     }
     if (err == 0)
+        err = cake__consistent_start(server);
+    if (err == 0)
         err = cake__relay_start(server);
     if (err != 0) {
+        cake__consistent_stop(server);
         for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
             cake_watch_stop(server->dbs[i].watch);
             if (server->dbs[i].keys.reclaimer != NULL)
@@ -153,7 +160,7 @@ static int start_evictor(cake__resp_server_t *server)
     return cake__evictor_start(server->store, caches, count, &server->evictor);
 }
 
-static void add_db(cake__resp_server_t *server, const cake_redis_db_t *from)
+void cake__server_add_db(cake__resp_server_t *server, const cake_redis_db_t *from)
 {
     cake__resp_db_t *db = &server->dbs[from->number];
     cake__db_init(&db->keys, server->store, from->keyspace, server->txn.run);
@@ -176,9 +183,9 @@ static int take_dbs(cake__resp_server_t *server, const cake_redis_options_t *opt
             is_known = strcmp(options->dbs[k].keyspace, from->keyspace) != 0;
         if (!is_known || server->dbs[from->number].is_there)
             return CAKE_EINVAL;
-        add_db(server, from);
+        cake__server_add_db(server, from);
     }
-    add_db(server, &(cake_redis_db_t){.number = CAKE__FUNCTIONS_DB, .keyspace = CAKE_FUNCTIONS_KEYSPACE});
+    cake__server_add_db(server, &(cake_redis_db_t){.number = CAKE__FUNCTIONS_DB, .keyspace = CAKE_FUNCTIONS_KEYSPACE});
     return server->dbs[0].is_there ? 0 : CAKE_EINVAL;
 }
 
@@ -199,9 +206,6 @@ static int take_options(cake__resp_server_t *server, const cake_redis_options_t 
     server->usage = options->usage;
     server->script_timeout_ms = options->script_timeout_ms != 0 ? (int64_t)options->script_timeout_ms : 5000;
     cake__protection_init(server, options->client_memory_bytes);
-    server->c_locale = newlocale(LC_ALL_MASK, "C", (locale_t)0);
-    if (server->c_locale == (locale_t)0)
-        return CAKE_ENOMEM;
     if (cake_addr_parse(addr, &server->addr) != 0 || options->script_timeout_ms > CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS ||
         (options->users == NULL && !options->trusts_network && !cake__addr_is_loopback(&server->addr)) ||
         (options->events != NULL && !cake__events_read(cake__slice_str(options->events), &server->events)))
@@ -209,10 +213,12 @@ static int take_options(cake__resp_server_t *server, const cake_redis_options_t 
     int err = take_dbs(server, options);
     if (err == 0)
         err = cake__strong_init(&server->strong, options);
+    if (err == 0)
+        err = cake__consistent_init(server, options);
     return err != 0 ? err : open_tls(server->store->env, options->cert_file, options->key_file, &server->tls);
 }
 
-static cake__resp_server_t *make_server(cake_store_t *store)
+cake__resp_server_t *cake__server_new(cake_store_t *store)
 {
     cake__resp_server_t *server = cake__calloc(store->alloc, 1, sizeof *server);
     if (server == NULL)
@@ -238,7 +244,11 @@ static cake__resp_server_t *make_server(cake_store_t *store)
     cake__relay_init(server);
     cake__step_init(server);
     cake__isolation_init(&server->isolation, store->alloc);
-    return server;
+    server->c_locale = newlocale(LC_ALL_MASK, "C", (locale_t)0);
+    if (server->c_locale != (locale_t)0)
+        return server;
+    cake__server_free(server);
+    return NULL;
 }
 
 typedef struct {
@@ -266,7 +276,7 @@ int cake_redis_open(cake_store_t *store, const cake_redis_options_t *given, cake
         err = cake__store_enter(store);
     if (err != 0)
         return err;
-    opening_t opening = {.server = make_server(store)};
+    opening_t opening = {.server = cake__server_new(store)};
     err = opening.server == NULL ? CAKE_ENOMEM : take_options(opening.server, &options);
     if (err == 0)
         err = cake__run_on_loop(store->env, open_on_loop, &opening);
@@ -275,7 +285,7 @@ int cake_redis_open(cake_store_t *store, const cake_redis_options_t *given, cake
     else if (opening.is_added)
         (void)cake_node_remove_extension(store->node, NAME);
     else if (opening.server != NULL)
-        free_server(opening.server);
+        cake__server_free(opening.server);
     cake__store_leave(store);
     return err;
 }

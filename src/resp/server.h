@@ -15,6 +15,8 @@
  *      isolation.c     conflicts with writes that do not come from this port
  *      session.c, others.c, about.c, settings.c, info.c    commands about this connection, others, and the server
  *
+ * The commands on consistent databases take another path, which consistent/consistent.h describes.
+ *
  * A step may read on another thread. Meanwhile all of the server is its own, but for the part that says otherwise: the
  * loop only moves bytes, and notes what happens. Commands that need more than data (CAKE__COMMAND_STATE) run on the
  * loop, between steps, and so does all that tells one client of another's doing. */
@@ -38,11 +40,12 @@
 #include "resp/clients/step.h"
 #include "resp/clients/strong.h"
 #include "resp/commands/cursors.h"
+#include "resp/consistent/consistent.h"
 #include "types/engine/evictor.h"
 
 typedef struct cake__resp_db {
     struct cake__resp_server *server;
-    bool is_there, is_cache, is_strong;
+    bool is_there, is_cache, is_strong, is_consistent;
     cake_consistency_t level;
     cake__db_t keys;
     cake_watch_t *watch;
@@ -76,6 +79,7 @@ typedef struct cake__resp_server {
     cake__news_t news;
     cake__levels_t levels;
     cake__relay_t relay;
+    cake__consistent_t consistent;
     cake__evictor_t *evictor; /* NULL: the storage has no limit, or there is no cache */
     cake_event_fn ended;      /* it closes */
     void *ended_arg;
@@ -104,6 +108,10 @@ static inline cake__txn_t *cake__current_txn(cake__resp_server_t *server)
     return server->step.is_writing ? &server->overtaking_txn : &server->txn;
 }
 
+/* Returns a server that has no databases and does not listen, or NULL if there is no memory. */
+cake__resp_server_t *cake__server_new(cake_store_t *store);
+void cake__server_add_db(cake__resp_server_t *server, const cake_redis_db_t *from);
+void cake__server_free(cake__resp_server_t *server);
 /* Something has ended that closing waits for. The server may be freed by it. */
 void cake__server_check_ended(cake__resp_server_t *server);
 

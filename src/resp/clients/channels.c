@@ -91,9 +91,9 @@ bool cake__message_add(cake__resp_server_t *server, const cake__message_t *messa
     return messages->len > len;
 }
 
-void cake__messages_send(cake__resp_server_t *server)
+void cake__messages_tell(cake__resp_server_t *server, cake_slice_t messages, bool relays)
 {
-    cake__reader_t reader = cake__reader(server->messages.data, server->messages.len);
+    cake__reader_t reader = cake__reader(messages.data, messages.len);
     while (cake__reader_left(&reader) > 0) {
         cake__message_t message = {.kind = (cake__interest_kind_t)cake__get_u8(&reader)};
         message.db = cake__get_u8(&reader);
@@ -101,10 +101,17 @@ void cake__messages_send(cake__resp_server_t *server)
         message.key = cake__get_string(&reader, SIZE_MAX);
         message.channel = cake__get_string(&reader, SIZE_MAX);
         message.text = cake__get_string(&reader, SIZE_MAX);
+        if (reader.err != 0 || message.kind >= CAKE__INTEREST_KINDS || message.db > CAKE__NO_DB)
+            return;
         cake__message_tell(server, &message);
-        if (!message.is_event && message.kind != CAKE__MONITOR)
+        if (relays && !message.is_event && message.kind != CAKE__MONITOR)
             cake__relay_add(server, &message);
     }
+}
+
+void cake__messages_send(cake__resp_server_t *server)
+{
+    cake__messages_tell(server, cake__buf_slice(&server->messages), true);
     if (server->messages.capacity > MESSAGES_KEPT)
         cake__buf_free(&server->messages);
     cake__buf_clear(&server->messages);
@@ -127,7 +134,9 @@ static void run_publish(cake__resp_call_t *call)
     if (!cake__may_use_channel(call, CAKE_MAY_WRITE, message.channel, false))
         return;
     if (cake__message_add(call->client->server, &message))
-        cake__reply_integer(&call->reply, (int64_t)reach(call->client->server, &message, false));
+        cake__reply_integer(&call->reply,
+                            (int64_t)(call->txn->direct != NULL ? cake__subscriptions_count(call->txn, &message)
+                                                                : reach(call->client->server, &message, false)));
     else
         cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
 }
@@ -150,18 +159,27 @@ static void confirm(cake__resp_call_t *call, const char *what, const cake_slice_
     cake__reply_integer(&call->reply, (int64_t)(count - ended));
 }
 
-static void run_subscribe(cake__resp_call_t *call)
+static bool may_subscribe(cake__resp_call_t *call, cake__interest_kind_t kind)
 {
-    cake__interest_kind_t kind = kind_of(call, "subscribe");
     if (call->client->interests.counts[kind] + call->count - 1 > CAKE__INTERESTS_MAX) {
         cake__reply_error(&call->reply, "ERR too many subscriptions: the limit is %u per connection",
                           CAKE__INTERESTS_MAX);
-        return;
+        return false;
     }
     for (size_t i = 1; i < call->count; i++)
         if (!cake__slice_equal(call->words[i], cake__slice_str(CAKE__INVALIDATIONS)) &&
             !cake__may_use_channel(call, CAKE_MAY_READ, call->words[i], kind == CAKE__PATTERN))
-            return;
+            return false;
+    return true;
+}
+
+static void run_subscribe(cake__resp_call_t *call)
+{
+    cake__interest_kind_t kind = kind_of(call, "subscribe");
+    if (!may_subscribe(call, kind)) {
+        call->client->server->consistent.epoch = 0; /* The leader has already counted these subscriptions. */
+        return;
+    }
     if (!cake__has_subscribers(call->client->server))
         cake__relay_listen(call->client->server);
     for (size_t i = 1; i < call->count; i++) {
@@ -173,6 +191,12 @@ static void run_subscribe(cake__resp_call_t *call)
         subscription->selected_db = call->client->db;
         confirm(call, "subscribe", &call->words[i], 0);
     }
+}
+
+bool cake__is_subscribing(const cake__resp_call_t *call, const cake__listed_t *listed, cake__interest_kind_t *kind)
+{
+    *kind = kind_of(call, "subscribe");
+    return listed->command->run == run_subscribe;
 }
 
 static void run_unsubscribe(cake__resp_call_t *call)

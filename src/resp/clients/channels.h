@@ -15,7 +15,11 @@ typedef struct cake__message {
 bool cake__has_subscribers(const struct cake__resp_server *server); /* subscriptions change on the loop only */
 
 bool cake__message_add(struct cake__resp_server *server, const cake__message_t *message); /* false: no room */
+/* Returns whether the command is SUBSCRIBE, PSUBSCRIBE or SSUBSCRIBE. */
+bool cake__is_subscribing(const cake__resp_call_t *call, const cake__listed_t *listed, cake__interest_kind_t *kind);
 /* ---- between steps ---- */
+/* Delivers messages in the encoding of server->messages, and may also relay them to the other nodes. */
+void cake__messages_tell(struct cake__resp_server *server, cake_slice_t messages, bool relays);
 void cake__messages_send(struct cake__resp_server *server);                                /* those that were added */
 void cake__message_tell(struct cake__resp_server *server, const cake__message_t *message); /* this node's clients */
 

@@ -71,6 +71,7 @@ typedef struct cake__resp_client {
     size_t asked;                  /* in `out`, where the last answer ends */
     struct cake__listing *listing; /* of its command that has paused */
     struct cake__errand *errand;   /* of its command on a strong key (strong.h) */
+    struct cake__forward *forward; /* This holds its commands on a consistent database (consistent/forward.c). */
     struct cake__census *census;   /* A PUBSUB command collects the subscriptions of all nodes here (census.h). */
     bool has_counted_keys;         /* The current INFO command has already waited for a count of the keys. */
     cake__client_mark_t before;
@@ -91,6 +92,7 @@ typedef struct cake__resp_client {
     uint64_t locked_until;   /* While `commands` is below this number, commands need those locks. */
     /* A command that waits runs again when one of its keys has changed, and when its time is over. */
     bool wants_to_wait, is_waiting, is_unblocked;
+    bool is_woken;           /* One of its keys has changed while its command was forwarded again. */
     bool is_overdue;         /* its timer has woken it once */
     uint64_t waits_until_ms; /* Unix; 0: none */
     cake__buf_t resume;      /* A blocked command keeps these bytes for its next attempt, such as the IDs of XREAD. */
@@ -136,6 +138,7 @@ static inline cake__reply_t cake__reply_to(cake__resp_client_t *client)
 
 /* ---- connection.c: on the loop ------------------------------------------------------------------------------------*/
 
+cake__resp_client_t *cake__client_new(struct cake__resp_server *server); /* It has no stream yet. */
 void cake__client_accept(void *server, cake_stream_t *stream);
 void cake__client_reset(cake__resp_client_t *client); /* as it is when it connects */
 void cake__client_close(cake__resp_client_t *client); /* it is freed later, between steps */

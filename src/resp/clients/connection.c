@@ -14,18 +14,12 @@
 #define STALL_MS      10000u
 #define AWAY_MAX      64u    /* that are told at a time that there are too many; others are just closed */
 #define WAIT_SLICE_MS 60000u /* the time of day may jump */
+#define FORWARDED_MS  1000u  /* A node without a replica may miss the change that a forwarded command waits for. */
 #define REPLICAS_MS   20u    /* between looks at what replicas have got by catching up */
 
 static const cake_env_ops_t *ops_of(const cake__resp_client_t *client)
 {
     return client->server->store->env->ops;
-}
-
-static void empty(cake__buf_t *buf)
-{
-    if (buf->capacity > KEPT_MAX)
-        cake__buf_free(buf);
-    cake__buf_clear(buf);
 }
 
 void cake__client_close(cake__resp_client_t *client)
@@ -78,7 +72,7 @@ static void on_sent(void *arg, int err)
 {
     cake__resp_client_t *client = arg;
     client->is_writing = false;
-    empty(&client->sent);
+    cake__buf_reuse(&client->sent);
     if (err != 0)
         cake__client_close(client);
     cake__client_go_on(client);
@@ -181,7 +175,7 @@ static void drop_done(cake__resp_client_t *client)
     client->in.len = left;
     client->at = 0;
     if (left == 0)
-        empty(&client->in);
+        cake__buf_reuse(&client->in);
     if (left == 0 && client->request.capacity * sizeof(cake_slice_t) > KEPT_MAX)
         cake__resp_free(&client->request);
 }
@@ -190,6 +184,7 @@ static void drop_done(cake__resp_client_t *client)
 
 void cake__client_wake(cake__resp_client_t *client)
 {
+    client->is_woken = true;
     if (!client->is_waiting)
         return;
     client->is_waiting = false;
@@ -215,7 +210,9 @@ static void wait_on(cake__resp_client_t *client)
         return;
     uint64_t now_ms = cake__wall_ms(env),
              left_ms = client->waits_until_ms - cake__min_u64(client->waits_until_ms, now_ms);
-    uint64_t most_ms = client->interests.counts[CAKE__REPLICAS] > 0 ? REPLICAS_MS : WAIT_SLICE_MS;
+    uint64_t most_ms = client->interests.counts[CAKE__REPLICAS] > 0    ? REPLICAS_MS
+                       : client->server->dbs[client->db].is_consistent ? FORWARDED_MS
+                                                                       : WAIT_SLICE_MS;
     cake__timer_arm_ms(env, &client->timer, cake__min_u64(left_ms, most_ms));
 }
 
@@ -259,7 +256,7 @@ void cake__client_go_on(cake__resp_client_t *client)
     }
     watch_for_stall(client);
     if (has_command && client->out.len < CAKE__UNREAD_MAX && !cake__list_is_linked(&client->place) &&
-        !cake__errand_is_out(client) && !cake__census_is_waiting(client)) {
+        !cake__errand_is_out(client) && !cake__forward_is_out(client) && !cake__census_is_waiting(client)) {
         cake__list_push_back(client->waits_until_ms != 0 ? &client->server->woken : &client->server->ready,
                              &client->place);
         cake__step_want(client->server);
@@ -298,6 +295,7 @@ void cake__client_free(cake__resp_client_t *client)
     cake__client_reset(client);
     cake__listing_drop(&client->listing);
     cake__errand_drop(client);
+    cake__forward_drop(client);
     cake__census_drop(client);
     cake__list_remove(&client->link);
     cake__list_remove(&client->place);
@@ -322,7 +320,7 @@ static void on_closed(void *arg)
     cake__step_want(server);
 }
 
-static cake__resp_client_t *make_client(cake__resp_server_t *server, cake_stream_t *stream)
+cake__resp_client_t *cake__client_new(cake__resp_server_t *server)
 {
     cake__resp_client_t *client = cake__calloc(server->alloc, 1, sizeof *client);
     if (client == NULL || cake__map_put_u64(&server->by_id, server->last_id + 1, client) != 0) {
@@ -330,14 +328,12 @@ static cake__resp_client_t *make_client(cake__resp_server_t *server, cake_stream
         return NULL;
     }
     client->server = server;
-    client->stream = stream;
     client->id = ++server->last_id;
     client->since_ms = client->active_ms = cake__wall_ms(server->store->env);
     client->timer = CAKE_TIMER_INIT(on_timer, client);
     client->stall_timer = CAKE_TIMER_INIT(on_stall_timer, client);
     client->request.alloc = server->alloc;
     client->version = 2;
-    ops_of(client)->stream_peer(stream, &client->peer);
     reset_buffers(client, server->alloc);
     client->out.max = client->sent.max = ANSWER_MAX;
     if (server->users != NULL)
@@ -360,12 +356,14 @@ void cake__client_accept(void *arg, cake_stream_t *stream)
     size_t told_max = server->tls == NULL ? AWAY_MAX : 0; /* a handshake could take any time */
     bool is_taken = server->ended == NULL && server->by_id.count < server->max_clients + told_max &&
                     (server->tls == NULL || ops->stream_secure(stream, server->tls) == 0);
-    cake__resp_client_t *client = is_taken ? make_client(server, stream) : NULL;
+    cake__resp_client_t *client = is_taken ? cake__client_new(server) : NULL;
     server->rejected += is_extra;
     if (client == NULL) {
         ops->stream_close(stream);
         return;
     }
+    client->stream = stream;
+    ops->stream_peer(stream, &client->peer);
     ops->stream_start(stream, &handlers, client);
     if (is_extra) {
         const cake__reply_t reply = cake__reply_to(client);

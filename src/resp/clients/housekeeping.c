@@ -44,8 +44,8 @@ bool cake__housekeeping_count_keys(cake__resp_server_t *server)
 {
     bool has_started = false;
     for (cake__resp_db_t *db = server->dbs; db < server->dbs + CAKE_REDIS_DBS_MAX; db++) {
-        if (!db->is_there || db->is_strong || db->counter.is_running || !server->store->is_joined ||
-            cake__now_ns(server->store->env) < db->counter.next_ns)
+        if (!db->is_there || db->is_strong || db->is_consistent || db->counter.is_running ||
+            !server->store->is_joined || cake__now_ns(server->store->env) < db->counter.next_ns)
             continue;
         db->counter = (cake__key_counter_t){.is_running = true, .last = db->counter.last};
         server->housekeeping.is_due = has_started = true;

@@ -96,6 +96,7 @@ cake__interest_t *cake__interest_add(cake__resp_client_t *client, cake__interest
     topic->count++;
     client->interests.counts[kind]++;
     server->interests.counts[kind]++;
+    cake__subscriptions_report(server, topic);
     return interest;
 }
 
@@ -110,6 +111,7 @@ void cake__interest_end(cake__interest_t *interest)
     interest->client->interests.counts[topic->kind]--;
     server->interests.counts[topic->kind]--;
     cake__free(server->alloc, interest);
+    cake__subscriptions_report(server, topic);
     free_if_unused(server, topic);
 }
 

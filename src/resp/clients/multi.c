@@ -77,6 +77,11 @@ static const char *refusal_of(const cake__resp_call_t *call, const cake__listed_
         bytes += call->words[i].len;
     if (bytes > QUEUED_MAX)
         return "the transaction is too large: the limit is 48 MiB of commands";
+    if (call->is_consistent)
+        return multi->db == CAKE__NO_DB || call->client->server->dbs[multi->db].is_consistent ||
+                       !cake__needs_data(listed)
+                   ? NULL
+                   : "a transaction cannot combine a consistent database with another mode";
     if (multi->words + call->count > WORDS_MAX)
         return "the transaction is too large: the limit is 262144 arguments, including command names";
     if (cake__needs_data(listed) && multi->db != CAKE__NO_DB &&
@@ -101,7 +106,8 @@ void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command)
         multi->is_refused = true;
         return;
     }
-    multi->db = cake__needs_data(listed) ? cake__db_of(listed, multi->selected) : multi->db;
+    if (cake__needs_data(listed))
+        multi->db = call->is_consistent ? multi->selected : cake__db_of(listed, multi->selected);
     multi->writes |= cake__may_write(listed);
     multi->drops |= (listed->flags & CAKE__COMMAND_DROPS) != 0;
     multi->changes_tracking |= cake__is_named(call, "client") &&
@@ -185,22 +191,31 @@ static void run_queued(cake__resp_call_t *exec)
     cake__resp_request_t request = {.alloc = exec->txn->alloc};
     for (size_t i = 0, at = client->multi.from; i < client->multi.count; i++) {
         size_t from = at;
-        if (!read_queued(client, &request, &at)) {
+        if (!read_queued(client, &request, &at) || request.count == 0) {
             cake__txn_fail(exec->txn, CAKE_ENOMEM);
             break;
         }
         cake__resp_call_t call = cake__call_of(client, request.words, request.count);
         const cake__listed_t *listed = cake__listed_find(&client->server->table, request.words[0]);
+        if (listed == NULL) {
+            cake__txn_refuse(exec->txn, "the leader does not know a command of the transaction; nothing was written");
+            break;
+        }
         const cake__command_t *command = listed->command;
         size_t answer = client->out.len;
         if ((command->flags & CAKE__COMMAND_STATE) != 0) {
             cake__put_u64(&client->gaps, answer);
             cake__put_u64(&client->gaps, from);
-        } else if (cake__needs_data(listed) && cake__db_of(listed, client->db) != client->multi.db) {
+        } else if (!exec->is_consistent && cake__needs_data(listed) &&
+                   cake__db_of(listed, client->db) != client->multi.db) {
             cake__reply_error(&call.reply, "NOPERM the preceding SELECT was denied");
         } else if (cake__command_admit(&call, command)) {
             command->run(&call);
             cake__txn_release(exec->txn);
+        }
+        if (exec->is_consistent && command->run == cake__run_select && client->out.err == 0 &&
+            client->out.data[answer] == '-') {
+            cake__txn_refuse(exec->txn, "a SELECT of the transaction has failed; nothing was written");
         }
         cake__count_error(client->server, &client->out, answer);
         if (!cake__reply_fits(exec, 0)) /* One error replaces all replies of a failed transaction. */

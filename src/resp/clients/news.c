@@ -47,20 +47,23 @@ void cake__events_text(unsigned events, char out[CAKE__EVENTS_TEXT])
 
 static bool is_told(const cake__resp_server_t *server, char class)
 {
-    return server->events != 0 && (server->events & bit_of(class)) != 0 && cake__has_subscribers(server);
+    return server->events != 0 && (server->events & bit_of(class)) != 0 &&
+           (server->txn.direct != NULL || cake__has_subscribers(server));
 }
 
 static void notify(cake__resp_server_t *server, unsigned db, const char *event, cake_slice_t key)
 {
-    char name[CAKE_KEY_MAX + 64];
+    char name[64];
     cake__message_t message = {.kind = CAKE__CHANNEL, .is_event = true, .db = db, .key = key};
-    if ((server->events & bit_of('K')) != 0 && key.len <= CAKE_KEY_MAX) {
-        size_t len = (size_t)snprintf(name, sizeof name, "__keyspace@%u__:", db);
-        if (key.len > 0)
-            memcpy(name + len, key.data, key.len);
-        message.channel = cake__slice(name, len + key.len);
+    if ((server->events & bit_of('K')) != 0) {
+        cake__buf_t channel = {.alloc = server->alloc};
+        cake__put_text(&channel, "__keyspace@%u__:", db);
+        cake__put_bytes(&channel, key.data, key.len);
+        message.channel = cake__buf_slice(&channel);
         message.text = cake__slice_str(event);
-        cake__message_add(server, &message);
+        if (channel.err == 0)
+            cake__message_add(server, &message);
+        cake__buf_free(&channel);
     }
     if ((server->events & bit_of('E')) != 0) {
         message.channel = cake__slice(name, (size_t)snprintf(name, sizeof name, "__keyevent@%u__:%s", db, event));
@@ -147,6 +150,16 @@ static void note(cake__resp_db_t *db, const cake_change_t *change)
     cake__step_want(server);
 }
 
+/* The change counts as a rewrite, because the leader checks the watched keys. */
+void cake__news_note_key(cake__resp_server_t *server, unsigned db, cake_slice_t key)
+{
+    cake__put_u8(&server->news.changes, (uint8_t)db);
+    cake__put_u8(&server->news.changes, NO_EVENT);
+    cake__put_u8(&server->news.changes, 1u << 2);
+    cake__put_string(&server->news.changes, key);
+    server->news.noted++;
+}
+
 /* The lookup is skipped if no key has parts, because then a document cannot conflict with anything. */
 static bool is_from_own_step(const cake__resp_db_t *db, const cake_change_t *change)
 {
@@ -195,7 +208,7 @@ bool cake__changed_next(cake__reader_t *changes, cake__changed_t *out)
     out->is_delete = (bits & 1) != 0;
     out->is_authors = (bits & 2) != 0;
     out->is_rewrite = (bits & 4) != 0;
-    out->key = cake__get_string(changes, CAKE_KEY_MAX);
+    out->key = cake__get_string(changes, SIZE_MAX);
     return changes->err == 0;
 }
 
@@ -239,7 +252,7 @@ void cake__news_end_step(cake__resp_server_t *server, bool is_written)
     cake__buf_free(&server->news.modified);
 }
 
-static void touch_all(cake__resp_server_t *server, uint32_t dbs, bool is_delete)
+void cake__news_touch_all(cake__resp_server_t *server, uint32_t dbs, bool is_delete)
 {
     for (cake__interest_kind_t kind = CAKE__WATCHED; kind <= CAKE__AWAITED; kind++) {
         CAKE_LIST_FOR_EACH(link, &server->interests.topics[kind])
@@ -275,9 +288,9 @@ void cake__news_tell(cake__resp_server_t *server)
             server->dbs[i].flushed_below = cake__cleared_below(server->store, server->dbs[i].keys.name);
     }
     if (news->dropped != 0)
-        touch_all(server, news->dropped, true);
+        cake__news_touch_all(server, news->dropped, true);
     if (news->changes.err != 0)
-        touch_all(server, UINT32_MAX, false);
+        cake__news_touch_all(server, UINT32_MAX, false);
     if (news->changes.len > 0)
         tell_changes(server, cake__buf_slice(&news->changes));
     if (news->has_receipts)

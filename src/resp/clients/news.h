@@ -37,6 +37,10 @@ void cake__news_note(void *db, const cake_change_t *change);
 void cake__news_note_ended(void *server, const cake_change_t *change); /* as the store's witness */
 /* Aborts the transactions that watch a key which the step has modified, if the step has been written. */
 void cake__news_end_step(struct cake__resp_server *server, bool is_written);
+/* Notes a change in a consistent database, for the clients that wait for the key or cache it. */
+void cake__news_note_key(struct cake__resp_server *server, unsigned db, cake_slice_t key);
+/* Treats all keys of the databases in the mask as changed. */
+void cake__news_touch_all(struct cake__resp_server *server, uint32_t dbs, bool is_delete);
 void cake__news_tell(struct cake__resp_server *server);
 
 /* Tells of a change of a key, if somebody has asked for that (CONFIG SET notify-keyspace-events). class: as there. */

@@ -2,6 +2,7 @@
 #include "resp/clients/session.h"
 
 #include "resp/clients/rights.h"
+#include "types/engine/direct.h"
 
 void cake__run_ok(cake__resp_call_t *call)
 {
@@ -148,6 +149,16 @@ static void run_hello(cake__resp_call_t *call)
     cake__reply_array(reply, 0);
 }
 
+static void flush_dataset(const cake__resp_call_t *call, bool is_all)
+{
+    cake__direct_t *direct = call->txn->direct;
+    for (direct->db = 0; direct->db < CAKE_REDIS_DBS_MAX; direct->db++) {
+        if (direct->db == call->client->db || (is_all && direct->dataset->dbs[direct->db]->by_name.count > 0))
+            cake__direct_change(call->txn, (cake__effect_t){.type = CAKE__EFFECT_FLUSH});
+    }
+    direct->db = call->client->db;
+}
+
 static void run_flush(cake__resp_call_t *call)
 {
     bool is_known =
@@ -157,7 +168,11 @@ static void run_flush(cake__resp_call_t *call)
         cake__syntax_error(call);
         return;
     }
-    call->client->server->step.drops = cake__word_is(call->words[0], "flushall") ? CAKE__DROPS_ALL : CAKE__DROPS_ONE;
+    const bool is_all = cake__word_is(call->words[0], "flushall");
+    if (call->is_consistent)
+        flush_dataset(call, is_all);
+    else
+        call->client->server->step.drops = is_all ? CAKE__DROPS_ALL : CAKE__DROPS_ONE;
     cake__reply_ok(&call->reply);
 }
 

@@ -7,6 +7,7 @@
 #include "storage/storage.h"
 
 #define EVENTS     "notify-keyspace-events"
+#define BAD_EVENTS "Invalid event class character. Use 'Ag$lshzxeKEtmdn'."
 #define VALUE_TEXT 32u
 
 typedef struct setting {
@@ -20,6 +21,12 @@ enum { SETTINGS = 17 };
 
 const char *cake__eviction_policy(const cake__resp_client_t *client)
 {
+    const cake__resp_server_t *server = client->server;
+    const uint64_t policy = server->consistent.status.settings[CAKE__SETTING_POLICY];
+    for (size_t i = 0; server->dbs[client->db].is_consistent && cake__eviction_policies[i] != NULL; i++) {
+        if (i == policy)
+            return cake__eviction_policies[i];
+    }
     return cake__memory_limit(client->server->store->storage) != 0 && client->server->dbs[client->db].is_cache
                ? "allkeys-lru"
                : "noeviction";
@@ -28,6 +35,7 @@ const char *cake__eviction_policy(const cake__resp_client_t *client)
 static void list_settings(const cake__resp_client_t *client, setting_t out[SETTINGS])
 {
     cake__resp_server_t *server = client->server;
+    const uint64_t *shared = server->dbs[client->db].is_consistent ? server->consistent.status.settings : NULL;
     const setting_t all[SETTINGS] = {
         {.name = EVENTS},
         {.name = "maxclients"},
@@ -47,10 +55,11 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
         {.name = "replica-read-only", .value = "no"},
         {.name = "cluster-enabled", .value = "no"},
     };
-    const uint64_t numbers[] = {server->max_clients, server->addr.port, server->store->options.max_value_bytes,
-                                CAKE_REDIS_DBS_MAX, cake__memory_limit(server->store->storage)};
+    const uint64_t numbers[] = {
+        server->max_clients, server->addr.port, server->store->options.max_value_bytes, CAKE_REDIS_DBS_MAX,
+        shared != NULL ? shared[CAKE__SETTING_MAX_MEMORY] : cake__memory_limit(server->store->storage)};
     memcpy(out, all, sizeof all);
-    cake__events_text(server->events, out[0].value);
+    cake__events_text(shared != NULL ? (unsigned)shared[CAKE__SETTING_EVENTS] : server->events, out[0].value);
     for (size_t i = 0; i < CAKE_COUNT_OF(numbers); i++)
         snprintf(out[1 + i].value, VALUE_TEXT, "%llu", (unsigned long long)numbers[i]);
     snprintf(out[1 + CAKE_COUNT_OF(numbers)].value, VALUE_TEXT, "%s", cake__eviction_policy(client));
@@ -103,6 +112,43 @@ static bool is_tuning(cake_slice_t name)
     return false;
 }
 
+/* Accepts the units of Redis: k, m and g are powers of 1000, and kb, mb and gb are powers of 1024. */
+static bool read_bytes(cake_slice_t text, uint64_t *bytes)
+{
+    static const char *const units[] = {"", "b", "k", "kb", "m", "mb", "g", "gb", NULL};
+    static const uint64_t factors[] = {1, 1, 1000, 1u << 10, 1000000, 1u << 20, 1000000000, 1u << 30};
+    const char *letters = text.data;
+    size_t digits = 0;
+    int64_t number;
+    while (digits < text.len && letters[digits] >= '0' && letters[digits] <= '9')
+        digits++;
+    if (!cake__resp_integer(cake__slice(letters, digits), &number))
+        return false;
+    const int unit = cake__word_among(cake__slice(letters + digits, text.len - digits), units);
+    return unit >= 0 && !__builtin_mul_overflow((uint64_t)number, factors[unit], bytes);
+}
+
+/* These settings apply to the consistent databases on all nodes. */
+static const char *set_shared(const cake__resp_client_t *client, cake__shared_setting_t setting, cake_slice_t text,
+                              bool applies)
+{
+    const int policy = cake__word_among(text, cake__eviction_policies);
+    uint64_t value = (uint64_t)policy;
+    unsigned events = 0;
+    if (setting == CAKE__SETTING_EVENTS && !cake__events_read(text, &events))
+        return BAD_EVENTS;
+    if (setting == CAKE__SETTING_MAX_MEMORY && !read_bytes(text, &value))
+        return "argument must be a memory value";
+    if (setting == CAKE__SETTING_POLICY && policy < 0)
+        return "argument(s) must be one of the following: noeviction, allkeys-lru, allkeys-random, volatile-lru, "
+               "volatile-random, volatile-ttl";
+    if (!client->is_in_multi && cake__forward_error(client) != 0)
+        return "a majority of the replicas is not reachable";
+    if (applies)
+        cake__consistent_set(client->server, setting, setting == CAKE__SETTING_EVENTS ? events : value);
+    return NULL;
+}
+
 /* Returns why the setting cannot have this value, or NULL. The change is made only if `applies` is true. */
 static const char *set_one(const cake__resp_client_t *client, cake_slice_t name, cake_slice_t value, bool applies)
 {
@@ -110,9 +156,13 @@ static const char *set_one(const cake__resp_client_t *client, cake_slice_t name,
     setting_t settings[SETTINGS];
     unsigned events;
     int64_t number;
+    static const char *const shared_names[CAKE__SETTINGS + 1] = {EVENTS, "maxmemory", "maxmemory-policy"};
+    const int shared = server->dbs[client->db].is_consistent ? cake__word_among(name, shared_names) : -1;
+    if (shared >= 0)
+        return set_shared(client, (cake__shared_setting_t)shared, value, applies);
     if (cake__word_is(name, EVENTS)) {
         if (!cake__events_read(value, &events))
-            return "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.";
+            return BAD_EVENTS;
         server->events = applies ? events : server->events;
         return NULL;
     }

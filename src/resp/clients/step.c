@@ -143,6 +143,7 @@ static void end_step(cake__resp_server_t *server, bool stands, bool is_written)
         cake__buf_clear(&server->messages);
     cake__messages_send(server);
     cake__news_tell(server);
+    cake__notices_tell(server);
     cake__relay_tell(server);
     step->db = NULL;
     step->writers = 0;
@@ -392,6 +393,7 @@ static void catch_up(cake__resp_server_t *server)
         cake__client_free(client_at(server->gone.next));
     cake__users_renew(server);
     cake__news_tell(server);
+    cake__notices_tell(server);
     cake__relay_tell(server);
     serve_first(server, &server->woken);
 }

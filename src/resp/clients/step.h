@@ -87,6 +87,8 @@ static inline bool cake__needs_script_thread(const cake__resp_client_t *client)
 
 void cake__turn_in_step(cake__resp_client_t *client);
 unsigned cake__db_of(const cake__listed_t *listed, unsigned selected); /* that a command on data uses */
+/* Lets the client wait for the keys of its command. Returns false if there is no memory. */
+bool cake__await_keys(const cake__resp_call_t *call, const cake__command_t *command);
 cake__resp_call_t cake__call_of(cake__resp_client_t *client, const cake_slice_t *words, size_t count);
 
 /* ---- multi.c ------------------------------------------------------------------------------------------------------*/

@@ -7,6 +7,7 @@
 #include "resp/commands/listing.h"
 #include "resp/scripts/script.h"
 #include "resp/server.h"
+#include "types/engine/direct.h"
 
 #define TURN_COMMANDS 1024u
 #define TURN_NS       (CAKE_NS_PER_MS / 2)
@@ -27,7 +28,8 @@ cake__resp_call_t cake__call_of(cake__resp_client_t *client, const cake_slice_t 
                                .words = words,
                                .count = count,
                                .reply = cake__reply_to(client),
-                               .is_cache = server->dbs[client->db].is_cache};
+                               .is_cache = server->dbs[client->db].is_cache,
+                               .is_consistent = server->dbs[client->db].is_consistent};
 }
 
 /* ---- refusals -----------------------------------------------------------------------------------------------------*/
@@ -51,7 +53,8 @@ static bool may_run(cake__resp_call_t *call, const cake__listed_t *listed, unsig
         cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s' command", command->name);
         return false;
     }
-    if (call->count - 1 > CAKE__ARGUMENTS_MAX) {
+    call->is_consistent = client->server->dbs[db].is_consistent;
+    if (call->count - 1 > CAKE__ARGUMENTS_MAX && !call->is_consistent) {
         cake__reply_error(&call->reply, "ERR too many arguments for '%s' command: the limit is %u", command->name,
                           CAKE__ARGUMENTS_MAX);
         return false;
@@ -66,6 +69,8 @@ static bool may_run(cake__resp_call_t *call, const cake__listed_t *listed, unsig
                           command->name);
         return false;
     }
+    if (call->is_consistent)
+        return true;
     if (!client->server->step.is_joined && cake__needs_data(listed)) {
         cake__reply_failure(&call->reply, CAKE_ENOTJOINED, NULL);
         return false;
@@ -96,7 +101,10 @@ bool cake__command_admit(cake__resp_call_t *call, const cake__command_t *command
         return false;
     cake__track(call, listed);
     cake__monitor(call, listed);
-    cake__read_set_add_command(call, listed);
+    if (call->txn->direct != NULL)
+        call->txn->direct->db = client->db;
+    else
+        cake__read_set_add_command(call, listed);
     client->has_run_write |= (listed->flags & CAKE__COMMAND_WRITES) != 0;
     listed->calls++;
     return true;
@@ -143,11 +151,12 @@ static bool fits_step(const cake__resp_client_t *client, const cake__listed_t *l
     return db == NULL || server->step.db == NULL || server->step.db == db;
 }
 
-static void await_keys(cake__resp_call_t *call, const cake__command_t *command)
+bool cake__await_keys(const cake__resp_call_t *call, const cake__command_t *command)
 {
     for (size_t at = 0; (at = cake__command_key(command, call->words, call->count, at)) != 0;)
         if (cake__interest_add(call->client, CAKE__AWAITED, call->words[at], call->client->db) == NULL)
-            cake__txn_fail(call->txn, CAKE_ENOMEM);
+            return false;
+    return true;
 }
 
 static bool is_awaited(const cake__resp_call_t *call, const cake__listed_t *listed)
@@ -161,9 +170,11 @@ static bool is_awaited(const cake__resp_call_t *call, const cake__listed_t *list
     return is_exec(listed);
 }
 
-/* Two commands report data that has to be collected first. */
+/* Some commands report data that has to be collected first. */
 static bool is_prepared(const cake__resp_call_t *call, const cake__listed_t *listed)
 {
+    if (!cake__forward_prepare(call, listed))
+        return false;
     return listed->command->run == cake__run_pubsub
                ? cake__census_collect(call)
                : listed->command->run != cake__run_info || cake__info_prepare(call);
@@ -216,8 +227,8 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
     cake__txn_release(call->txn);
     if (call->txn->err != CAKE__PAUSED)
         cake__listing_drop(&client->listing);
-    if (client->wants_to_wait)
-        await_keys(call, listed->command);
+    if (client->wants_to_wait && !cake__await_keys(call, listed->command))
+        cake__txn_fail(call->txn, CAKE_ENOMEM);
     client->wants_to_wait &= call->txn->err == 0;
     if (has_paused(call->txn) || client->wants_to_wait) {
         server->messages.len = published;
@@ -287,10 +298,17 @@ static outcome_t run_somewhere(cake__resp_call_t *call, const cake__listed_t *li
     cake__resp_client_t *client = call->client;
     cake__resp_server_t *server = client->server;
     const cake__step_t *step = &server->step;
-    if (step->is_writing && !cake__may_overtake(call, listed)) {
+    const bool is_forwarded = cake__forward_is_answered(client) || cake__is_forwarded(client, listed);
+    if (is_forwarded && step->is_reading)
+        return ELSEWHERE;
+    if (step->is_writing && (is_forwarded ? is_exec(listed) : !cake__may_overtake(call, listed))) {
         client->is_deferred = client->was_deferred = true;
         return AGAIN;
     }
+    if (cake__forward_is_answered(client) && cake__forward_take(call, listed))
+        return DONE;
+    if (client->wants_to_wait)
+        return AGAIN;
     if (client->is_unblocked) {
         cake__reply_error(&call->reply, "UNBLOCKED client unblocked via CLIENT UNBLOCK");
         return DONE;
@@ -300,6 +318,8 @@ static outcome_t run_somewhere(cake__resp_call_t *call, const cake__listed_t *li
     client->is_paused = step->pause == CAKE__PAUSE_ALL || (step->pause == CAKE__PAUSE_WRITES && writes(client, listed));
     if (client->is_paused)
         return AGAIN;
+    if (is_forwarded)
+        return cake__forward_send(call, listed) ? DONE : AGAIN;
     if ((listed->flags & CAKE__COMMAND_NO_DATA) != 0)
         return run_plainly(call, listed);
     if (call->is_strong || (is_exec(listed) && cake__multi_is_strong(client)))
@@ -350,8 +370,8 @@ static outcome_t run_command(cake__resp_client_t *client)
     if (listed == NULL)
         refuse_unknown(&call);
     call.is_strong = client->errand != NULL; /* it may have happened: to refuse it now would be a lie */
-    if (listed == NULL ||
-        (!call.is_strong && !may_run(&call, listed, client->is_in_multi ? client->multi.selected : client->db))) {
+    if (listed == NULL || (!call.is_strong && !cake__forward_is_answered(client) &&
+                           !may_run(&call, listed, client->is_in_multi ? client->multi.selected : client->db))) {
         client->multi.is_refused = true;
         if (listed != NULL && is_exec(listed) && client->is_in_multi)
             cake__multi_end(client); /* for its client the transaction is over */

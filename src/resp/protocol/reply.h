@@ -12,6 +12,9 @@ typedef struct cake__reply {
 /* A word of a client in an error: for "%.*s". */
 #define CAKE__QUOTED(word) (int)cake__min_u64((word).len, 128), (word).len == 0 ? "" : (const char *)(word).data
 
+/* Empties a buffer and clears its error. The buffer keeps its memory unless that is large. */
+void cake__buf_reuse(cake__buf_t *buf);
+
 void cake__reply_ok(const cake__reply_t *reply);
 void cake__reply_status(const cake__reply_t *reply, const char *text);
 void cake__reply_error(const cake__reply_t *reply, const char *format, ...) __attribute__((format(printf, 2, 3)));

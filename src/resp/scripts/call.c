@@ -70,6 +70,10 @@ static void note_database(cake__scripts_t *scripts, cake__resp_call_t *call)
         cake__reply_error(&call->reply, "ERR DB index is out of range");
         return;
     }
+    if (call->is_consistent) {
+        cake__run_select(call);
+        return;
+    }
     scripts->is_elsewhere = number != call->client->db;
     cake__reply_status(&call->reply, "OK");
 }
@@ -86,7 +90,8 @@ static const char *refusal_of(const cake__scripts_t *scripts, const cake__resp_c
         return NULL;
     if (scripts->is_elsewhere)
         return "ERR A script can use only the database that its connection has selected";
-    if ((command->flags & (CAKE__COMMAND_STATE | CAKE__COMMAND_DROPS | CAKE__COMMAND_NO_SCRIPT)) != 0)
+    if ((command->flags &
+         (CAKE__COMMAND_STATE | CAKE__COMMAND_NO_SCRIPT | (call->is_consistent ? 0 : CAKE__COMMAND_DROPS))) != 0)
         return "ERR This command is not allowed from script";
     if (scripts->only_reads && (command->flags & CAKE__COMMAND_WRITES) != 0)
         return "ERR Write commands are not allowed from read-only scripts.";
@@ -108,6 +113,8 @@ static void run(lua_State *lua, cake__resp_call_t *call, const cake__command_t *
     cake__txn_release(call->txn);
     if (call->client->wants_to_wait) { /* a script waits for nothing */
         call->client->wants_to_wait = false;
+        if (call->is_consistent)
+            call->client->waits_until_ms = 0;
         cake__buf_clear(call->reply.out);
         cake__reply_null(&call->reply);
     }

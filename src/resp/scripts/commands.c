@@ -5,6 +5,14 @@
 #include "resp/commands/table.h"
 #include "resp/scripts/script.h"
 
+/* A consistent database stores its scripts in records with this prefix, so they survive a change of the leader. The Lua
+ * state is then only a cache. */
+#define RECORD "script/"
+
+typedef struct script_record {
+    char key[sizeof RECORD + CAKE__SHA_TEXT];
+} script_record_t;
+
 enum { FUNCTION = 1, FLAGS, TEXT }; /* of a known script; FLAGS: nil without a heading */
 
 /* ---- headings -----------------------------------------------------------------------------------------------------*/
@@ -88,8 +96,19 @@ static bool read_flags(const cake__reply_t *reply, cake_slice_t heading, unsigne
 
 /* ---- known scripts: these note the digest, and push it and what is known of the script ----------------------------*/
 
+static bool learn(lua_State *lua, cake_slice_t text);
+
+static script_record_t record_of(const cake__scripts_t *scripts)
+{
+    script_record_t record;
+    snprintf(record.key, sizeof record.key, RECORD "%.40s", scripts->name);
+    return record;
+}
+
 static bool find_by_digest(lua_State *lua, cake_slice_t digest)
 {
+    const cake__resp_call_t *call = cake__scripts_in(lua)->call;
+    cake__found_t stored;
     char *sha = cake__scripts_in(lua)->name;
     size_t len = digest.len == CAKE__SHA_TEXT - 1 ? digest.len : 0;
     for (size_t i = 0; i < len; i++) {
@@ -98,7 +117,11 @@ static bool find_by_digest(lua_State *lua, cake_slice_t digest)
     }
     sha[len] = '\0';
     lua_pushlstring(lua, sha, len);
-    return cake__script_recall(lua) && lua_istable(lua, -1);
+    if (!call->is_consistent)
+        return cake__script_recall(lua) && lua_istable(lua, -1);
+    const script_record_t record = record_of(cake__scripts_in(lua));
+    return cake__txn_get(call->txn, cake__slice_str(record.key), &stored) &&
+           (cake__script_recall(lua) || learn(lua, stored.value));
 }
 
 /* False: answered. */
@@ -139,6 +162,24 @@ static bool learn(lua_State *lua, cake_slice_t text)
     return true;
 }
 
+/* False: answered. */
+static bool learn_and_store(lua_State *lua, cake_slice_t text)
+{
+    const cake__scripts_t *scripts = cake__scripts_in(lua);
+    if (!learn(lua, text))
+        return false;
+    const script_record_t record = record_of(scripts);
+    if (scripts->call->is_consistent)
+        cake__txn_put(scripts->call->txn, cake__slice_str(record.key), text, 0);
+    return true;
+}
+
+static bool delete_record(void *txn, const cake__found_t *found)
+{
+    cake__txn_delete(txn, found->key);
+    return true;
+}
+
 /* ---- EVAL ---------------------------------------------------------------------------------------------------------*/
 
 static int evaluate(lua_State *lua)
@@ -152,7 +193,7 @@ static int evaluate(lua_State *lua)
         return 0;
     lua_setfield(lua, 1, "ARGV");
     lua_setfield(lua, 1, "KEYS");
-    if (!(is_digest ? expect_digest(lua, script) : learn(lua, script)))
+    if (!(is_digest ? expect_digest(lua, script) : learn_and_store(lua, script)))
         return 0;
     lua_rawgeti(lua, -1, FLAGS);
     if (!lua_isnil(lua, -1) && !cake__script_take_flags(lua, (unsigned)lua_tointeger(lua, -1)))
@@ -214,9 +255,9 @@ static int manage(lua_State *lua)
     cake__resp_call_t *call = scripts->call;
     const cake_slice_t what = call->words[1];
     if (cake__word_is(what, "load") && call->count == 3) {
-        if (!learn(lua, call->words[2]))
+        if (!learn_and_store(lua, call->words[2]))
             return 0;
-        if (cake__script_pin(lua))
+        if (call->is_consistent || cake__script_pin(lua))
             cake__reply_text(&call->reply, scripts->name);
         else
             cake__reply_error(&call->reply,
@@ -231,6 +272,9 @@ static int manage(lua_State *lua)
     } else if (cake__word_is(what, "flush")) {
         if (!cake__script_is_flush(call, "SCRIPT"))
             return 0;
+        if (call->is_consistent)
+            cake__txn_scan(call->txn, &(cake__range_t){.prefix = cake__slice_str(RECORD)}, NULL, delete_record,
+                           call->txn);
         cake__script_forget_all(lua);
         scripts->has_garbage = true;
         cake__reply_status(&call->reply, "OK");

@@ -212,8 +212,27 @@ static int read_document(const cake__resp_call_t *call, const char *prefix, cake
     return err == CAKE_ENOTFOUND ? 0 : err;
 }
 
+static void call_from_dataset(cake__resp_call_t *call)
+{
+    wanted_t wanted;
+    place_t place;
+    cake__found_t function, library;
+    if (!find_place(FUNCTION, call->words[1], &wanted.function) ||
+        !cake__txn_get(call->txn, wanted.function.key, &function) || !find_place(LIBRARY, function.value, &place) ||
+        !cake__txn_get(call->txn, place.key, &library)) {
+        cake__reply_error(&call->reply, "ERR Function not found");
+        return;
+    }
+    wanted.code = library.value;
+    cake__script_enter(call, call_function, &wanted);
+}
+
 void cake__command_fcall(cake__resp_call_t *call)
 {
+    if (call->is_consistent) {
+        call_from_dataset(call);
+        return;
+    }
     wanted_t wanted;
     place_t place;
     cake_doc_t *function = NULL, *library = NULL;
@@ -488,7 +507,7 @@ static int manage(lua_State *lua)
 
 void cake__command_function(cake__resp_call_t *call)
 {
-    if (strcmp(call->txn->db->keyspace, CAKE_FUNCTIONS_KEYSPACE) == 0)
+    if (call->is_consistent || strcmp(call->txn->db->keyspace, CAKE_FUNCTIONS_KEYSPACE) == 0)
         cake__script_enter(call, manage, NULL);
     else
         cake__reply_error(

@@ -340,7 +340,7 @@ static bool may_move_to_script_thread(const cake__resp_call_t *call)
 {
     const cake__resp_server_t *server = call->client->server;
     return server->script_timeout_ms > CAKE__SCRIPT_MS && !server->step.is_on_script_thread &&
-           server->store->reads_anywhere;
+           (server->store->reads_anywhere || call->is_consistent);
 }
 
 /* The scripts of one transaction share the time before they are moved. */
@@ -366,6 +366,7 @@ void cake__script_enter(cake__resp_call_t *call, cake__lua_fn fn, const void *ar
 {
     cake__resp_server_t *server = call->client->server;
     size_t answered = call->reply.out->len;
+    const unsigned db = call->client->db;
     if (call->txn->err != 0) /* An earlier command of the transaction has failed. */
         return;
     if (server->scripts == NULL)
@@ -386,6 +387,7 @@ void cake__script_enter(cake__resp_call_t *call, cake__lua_fn fn, const void *ar
             cake__txn_refuse(call->txn, scripts->problem);
     }
     scripts->call = NULL;
+    call->client->db = db;
     call->txn->result_max = 0;
     if (scripts->has_garbage || scripts->bytes > scripts->kept + GARBAGE_MAX)
         (void)lua_cpcall(scripts->lua, collect, NULL);

@@ -1,0 +1,66 @@
+/* executor.h: groups whose commands run only on the leader, and whose log holds the *effects* of the commands.
+ *
+ * Such commands may use the clock and randomness, and need not be declared as reads or writes. The leader runs them
+ * *speculatively*: its state is ahead of the commit index, and it withholds each reply until that state is committed.
+ * A request without effects adds nothing to the log, and waits for a round of ReadIndex instead. The followers pass the
+ * effects to the `apply` callback of the state machine, which must be nonblocking. A deposed leader whose entries are
+ * overwritten rebuilds its state from its snapshot and its log.
+ *
+ * A request without effects leaves no trace in the sessions, so a delayed copy could run again and have effects. Two
+ * rules prevent that. A request names a term, and the leader of that term remembers the latest request of each client.
+ * A client accepts a reply only from the latest term that it has asked, or from the log.
+ *
+ * The kinds of such groups begin with CAKE__EXECUTED_KINDS. All functions run on the event loop thread. */
+#ifndef CAKE_GROUP_EXECUTOR_H
+#define CAKE_GROUP_EXECUTOR_H
+
+#include <datacake/group.h>
+
+#include "base/bytes.h"
+
+#define CAKE__EXECUTED_KINDS    "datacake."
+#define CAKE__EXECUTED_ITEM_MAX (96u << 20)
+
+/* This struct describes one item of a request. */
+typedef struct cake__execution {
+    void *state;
+    cake_slice_t item;
+    uint64_t number;     /* The state includes the effects with this number, and all earlier ones. */
+    bool is_first;       /* The item is the first one of its request. */
+    bool is_on_worker;   /* The item may take long, and must not be postponed. */
+    cake__buf_t *result; /* The executor appends to this buffer and to the next one. */
+    cake__buf_t *effects;
+} cake__execution_t;
+
+typedef enum cake__execution_outcome {
+    CAKE__EXECUTED,
+    CAKE__POSTPONED, /* Nothing has run. The item comes first in the next request, and after that runs on a worker. */
+    CAKE__STATE_BROKEN, /* The state does not match the effects, and must be rebuilt. */
+} cake__execution_outcome_t;
+
+typedef struct cake__executor cake__executor_t;
+struct cake__executor {
+    cake__execution_outcome_t (*execute)(cake__executor_t *executor, const cake__execution_t *execution);
+    /* This callback runs on every node for the committed effects, which are numbered from 1. A node repeats numbers
+     * when it rebuilds its state, and skips numbers when it loads a snapshot or loses a message. */
+    void (*on_committed)(cake__executor_t *executor, uint64_t number, cake_slice_t effects);
+    void (*on_idle)(cake__executor_t *executor); /* is_busy has become false. */
+    cake_group_t *group;
+    bool is_busy; /* A worker is using the executor, which must not be freed. */
+};
+
+/* Opens the group. A node has at most one executor, and avoids leading the group without it. The name of the group is
+ * also its kind. Returns 0, CAKE_EINVAL if the node lacks the kind, or an error of cake_group_open. */
+int cake__executor_attach(cake__executor_t *executor, cake_groups_t *groups, const char *name,
+                          const cake_group_options_t *options);
+/* Fails the calls in progress, and closes the group. */
+void cake__executor_detach(cake__executor_t *executor);
+/* Sends an item to the leader. The function works like cake_group_submit_async. */
+int cake__executor_submit(cake__executor_t *executor, cake_slice_t item, cake_group_fn fn, void *arg);
+
+/* Returns the state of the local replica, or NULL if there is none or if another thread is using it. */
+void *cake__executor_state(const cake__executor_t *executor);
+/* Returns the node ID of the leader, or 0 if this node knows of none. */
+uint16_t cake__executor_leader(const cake__executor_t *executor);
+
+#endif

@@ -1,0 +1,282 @@
+/* speculation.c runs the requests for an executor on the leader, and releases their replies. See executor.h. */
+#include "group/replica.h"
+
+typedef enum slot_stage {
+    SLOT_QUEUED,
+    SLOT_RUNNING, /* A worker runs the request. */
+    SLOT_WAITING, /* The reply waits for its barrier. */
+    SLOT_ANSWERED,
+} slot_stage_t;
+
+/* A slot holds the latest request that one run of a node has sent in this term. */
+typedef struct cake__group_slot {
+    struct cake__group_slot *next;
+    slot_stage_t stage;
+    cake__group_request_t request;
+    cake__buf_t bytes; /* These are the items of the request, and later its results. */
+    uint64_t generation;
+    cake__raft_barrier_t barrier;
+} slot_t;
+
+/* An attempt is one execution of a request. */
+typedef struct attempt {
+    cake__group_job_t job;
+    cake__executor_t *executor;
+    cake__group_request_t request;
+    cake__execution_outcome_t outcome;
+    uint64_t generation;
+    cake__buf_t items; /* A worker has its own copy of the items. */
+    cake__buf_t results;
+    cake__buf_t effects;
+} attempt_t;
+
+/* ---- Slots ------------------------------------------------------------------------------------------------------- */
+
+static slot_t *find_slot(const cake__group_replica_t *replica, const cake__group_request_t *request)
+{
+    slot_t *slot = replica->speculation->slots;
+    while (slot != NULL && (slot->request.node_id != request->node_id || slot->request.run != request->run))
+        slot = slot->next;
+    return slot;
+}
+
+static slot_t *add_slot(cake__group_replica_t *replica)
+{
+    const cake_alloc_t *alloc = replica->group->groups->alloc;
+    slot_t *slot = cake__malloc(alloc, sizeof *slot);
+    if (slot != NULL) {
+        *slot = (slot_t){.next = replica->speculation->slots, .stage = SLOT_ANSWERED, .bytes.alloc = alloc};
+        replica->speculation->slots = slot;
+    }
+    return slot;
+}
+
+void cake__replica_drop_slots(cake__group_replica_t *replica)
+{
+    for (slot_t *slot; replica->speculation != NULL && (slot = replica->speculation->slots) != NULL;) {
+        replica->speculation->slots = slot->next;
+        cake__buf_free(&slot->bytes);
+        cake__free(replica->group->groups->alloc, slot);
+    }
+}
+
+static void send_slot_reply(const cake__group_replica_t *replica, slot_t *slot)
+{
+    const cake__group_request_t *request = &slot->request;
+    slot->stage = SLOT_ANSWERED;
+    cake__group_send_reply(replica->group,
+                           &(cake__group_reply_t){request->node_id, request->run, request->sequence, slot->generation,
+                                                  cake__buf_slice(&slot->bytes), request->term});
+}
+
+void cake__replica_queue_execution(cake__group_replica_t *replica, const cake__group_request_t *request)
+{
+    slot_t *slot = find_slot(replica, request);
+    if (request->term != replica->raft.hard.term)
+        return;
+    if (slot != NULL && request->sequence <= slot->request.sequence) {
+        if (request->sequence == slot->request.sequence && slot->stage == SLOT_ANSWERED)
+            send_slot_reply(replica, slot);
+        return;
+    }
+    cake__buf_t items = {.alloc = replica->group->groups->alloc};
+    cake__put_bytes(&items, request->items.data, request->items.len);
+    if (items.err != 0 || (slot == NULL && (slot = add_slot(replica)) == NULL)) {
+        cake__buf_free(&items);
+        return;
+    }
+    cake__buf_free(&slot->bytes);
+    slot->bytes = items;
+    slot->request = *request;
+    slot->request.items = cake__buf_slice(&items);
+    slot->stage = SLOT_QUEUED;
+    cake__group_touch(replica->group);
+}
+
+/* ---- Attempts ---------------------------------------------------------------------------------------------------- */
+
+/* A worker runs only the first item, so that the other clients get their results in the next request. */
+static void run_items(attempt_t *attempt, bool is_on_worker)
+{
+    const cake__group_machine_t *machine = &attempt->job.replica->machine;
+    cake__reader_t items = cake__reader(attempt->request.items.data, attempt->request.items.len);
+    cake__buf_t *results = &attempt->results;
+    cake__execution_t execution = {machine->state,    .number = machine->command_count,
+                                   .is_first = true,  .is_on_worker = is_on_worker,
+                                   .result = results, .effects = &attempt->effects};
+    do {
+        const size_t start = results->len;
+        execution.item = cake__get_string(&items, CAKE__EXECUTED_ITEM_MAX);
+        if (items.err != 0)
+            return;
+        cake__put_u64(results, 0);
+        const cake__execution_outcome_t outcome =
+            results->err != 0 ? CAKE__EXECUTED : attempt->executor->execute(attempt->executor, &execution);
+        if (outcome != CAKE__EXECUTED) {
+            results->len = start;
+            attempt->outcome = outcome == CAKE__POSTPONED && !execution.is_first ? CAKE__EXECUTED : outcome;
+            return;
+        }
+        if (results->err == 0)
+            cake__store_le(results->data + start + 4, results->len - start - 8, 4);
+        execution.is_first = false;
+    } while (!is_on_worker && results->err == 0 && results->len + attempt->effects.len < CAKE__GROUP_BATCH_BYTES);
+}
+
+static int log_attempt(attempt_t *attempt)
+{
+    cake__group_replica_t *replica = attempt->job.replica;
+    cake_groups_t *groups = replica->group->groups;
+    const cake__group_outcome_t outcome = {replica->machine.command_count + 1, cake__buf_slice(&attempt->results),
+                                           cake__buf_slice(&attempt->effects)};
+    cake__group_request_t header = attempt->request;
+    cake__buf_t entry = {.alloc = groups->alloc};
+    header.items = cake__slice(NULL, 0);
+    cake__group_entry_encode(groups, &header, &entry);
+    cake__group_outcome_encode(&outcome, &entry);
+    int err = entry.err != 0 ? entry.err : cake__group_machine_record(&replica->machine, &header, &outcome);
+    if (err == 0)
+        err = cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_PROPOSE, .command = cake__buf_slice(&entry)});
+    cake__buf_free(&entry);
+    if (err == 0)
+        replica->speculation->index = replica->raft.log.last;
+    attempt->generation = header.generation;
+    return err;
+}
+
+/* Logs the effects, and lets the reply wait. If the log cannot take the effects, the state has to be rebuilt. */
+static void conclude_attempt(attempt_t *attempt)
+{
+    cake__group_replica_t *replica = attempt->job.replica;
+    const bool has_effects = attempt->effects.len > 0;
+    const bool is_current = cake__replica_leads(replica) && replica->raft.hard.term == attempt->request.term;
+    slot_t *slot = is_current ? find_slot(replica, &attempt->request) : NULL;
+    int err = attempt->outcome == CAKE__STATE_BROKEN ? CAKE_ENOMEM : attempt->results.err;
+    if (err == 0 && has_effects)
+        err = is_current ? log_attempt(attempt) : CAKE_EUNAVAILABLE;
+    if (err != 0 && (has_effects || attempt->outcome == CAKE__STATE_BROKEN))
+        cake__replica_rebuild_machine(replica, err);
+    if (slot == NULL || slot->request.sequence != attempt->request.sequence)
+        return;
+    slot->stage = err != 0 ? SLOT_QUEUED : SLOT_WAITING;
+    if (err != 0) {
+        (void)cake__group_wake_after(replica->group, CAKE__GROUP_RETRY_MS);
+        return;
+    }
+    if (!has_effects)
+        (void)cake__replica_step(replica, (cake__raft_event_t){.kind = CAKE__RAFT_READ});
+    slot->barrier = (cake__raft_barrier_t){.round = has_effects ? 0 : cake__raft_read_barrier(&replica->raft).round,
+                                           .index = replica->speculation->index};
+    slot->generation = attempt->generation;
+    cake__buf_free(&slot->bytes);
+    slot->bytes = attempt->results;
+    attempt->results = (cake__buf_t){.alloc = slot->bytes.alloc};
+}
+
+static void free_buffers(attempt_t *attempt)
+{
+    cake__buf_free(&attempt->items);
+    cake__buf_free(&attempt->results);
+    cake__buf_free(&attempt->effects);
+}
+
+static void run_on_worker(void *attempt)
+{
+    run_items(attempt, true);
+}
+
+static void finish_on_worker(void *arg)
+{
+    attempt_t *attempt = arg;
+    cake__group_replica_t *replica = attempt->job.replica;
+    replica->phase = CAKE__MACHINE_IDLE;
+    if (replica->group->replica == replica)
+        conclude_attempt(attempt);
+    free_buffers(attempt);
+    attempt->executor->is_busy = false;
+    attempt->executor->on_idle(attempt->executor);
+}
+
+/* The executor limits the time of an item, so the busy machine does not count as stalled. */
+static void move_to_worker(const attempt_t *postponed, slot_t *slot)
+{
+    cake__group_replica_t *replica = postponed->job.replica;
+    cake_groups_t *groups = replica->group->groups;
+    cake__group_worker_t *worker = cake__group_find_worker(groups);
+    attempt_t *attempt = worker == NULL ? NULL : cake__malloc(groups->alloc, sizeof *attempt);
+    cake__buf_t items = {.alloc = groups->alloc};
+    cake__put_bytes(&items, slot->bytes.data, slot->bytes.len);
+    if (attempt == NULL || items.err != 0) {
+        cake__free(groups->alloc, attempt);
+        cake__buf_free(&items);
+        (void)cake__group_wake_after(replica->group, CAKE__GROUP_RETRY_MS);
+        return;
+    }
+    *attempt = (attempt_t){.job = {.replica = replica, .worker = worker, .finish = finish_on_worker},
+                           .executor = postponed->executor,
+                           .request = postponed->request,
+                           .generation = postponed->generation,
+                           .items = items,
+                           .results.alloc = groups->alloc,
+                           .effects.alloc = groups->alloc};
+    attempt->request.items = cake__buf_slice(&items);
+    attempt->executor->is_busy = true;
+    slot->stage = SLOT_RUNNING;
+    replica->phase = CAKE__MACHINE_BUSY;
+    replica->phase_ns = CAKE_NEVER;
+    cake__replica_submit(&attempt->job, run_on_worker);
+}
+
+static void start_attempt(cake__group_replica_t *replica, slot_t *slot)
+{
+    const cake_alloc_t *alloc = replica->group->groups->alloc;
+    attempt_t attempt = {.job.replica = replica,
+                         .executor = cake__group_executor(replica->group),
+                         .request = slot->request,
+                         .results.alloc = alloc,
+                         .effects.alloc = alloc};
+    cake__group_reply_t known = {.sequence = slot->request.sequence};
+    const bool is_new = cake__group_machine_admits(&replica->machine, &slot->request, &known);
+    attempt.generation = known.generation;
+    if (is_new)
+        run_items(&attempt, false);
+    else if (known.sequence == slot->request.sequence)
+        cake__put_bytes(&attempt.results, known.results.data, known.results.len);
+    if (attempt.outcome == CAKE__POSTPONED)
+        move_to_worker(&attempt, slot);
+    else
+        conclude_attempt(&attempt);
+    free_buffers(&attempt);
+}
+
+/* ---- Advancing --------------------------------------------------------------------------------------------------- */
+
+/* Speculation starts in each term when the state includes the whole log. It pauses for a snapshot, which must contain
+ * only committed effects. */
+static bool may_execute(cake__group_replica_t *replica)
+{
+    const cake__raft_t *raft = &replica->raft;
+    const cake__executor_t *executor = cake__group_executor(replica->group);
+    cake__group_speculation_t *speculation = replica->speculation;
+    if (executor == NULL || executor->is_busy || replica->phase != CAKE__MACHINE_IDLE ||
+        raft->leading->transferee != 0 || raft->config.is_deleted)
+        return false;
+    if (replica->applied == raft->log.last) {
+        speculation->index = replica->applied;
+        speculation->term = raft->hard.term;
+    }
+    speculation->is_draining &= cake__replica_is_speculating(replica);
+    return speculation->term == raft->hard.term && !speculation->is_draining && !cake__replica_is_backlogged(replica);
+}
+
+void cake__replica_execute(cake__group_replica_t *replica)
+{
+    const uint64_t confirmed = cake__raft_confirmed_round(&replica->raft);
+    for (slot_t *slot = replica->speculation->slots; slot != NULL; slot = slot->next) {
+        if (slot->stage == SLOT_WAITING && slot->barrier.round <= confirmed &&
+            slot->barrier.index <= replica->raft.commit)
+            send_slot_reply(replica, slot);
+        else if (slot->stage == SLOT_QUEUED && may_execute(replica))
+            start_attempt(replica, slot);
+    }
+}

@@ -1,0 +1,86 @@
+/* consistent.h: the databases in mode consistent, which are one Raft group. docs/internals/consistent.md has the design.
+ *
+ *      client ──▶ forward.c ──▶ item ──▶ runner.c, on the leader ──▶ effects ──▶ log ──▶ notices.c, on every node
+ *
+ *   consistent.c     startup, shutdown and the timer        item.h           the formats of items and results
+ *   forward.c        a client's commands and their replies  runner.h         running commands against the dataset
+ *   notices.c        waking clients, and their messages     upkeep.c         expiry and eviction
+ *   subscriptions.c  the subscriptions of all nodes         machine.c        the state machine
+ *
+ * The functions here run on the event loop thread, and do nothing if no database is consistent. */
+#ifndef CAKE_RESP_CONSISTENT_H
+#define CAKE_RESP_CONSISTENT_H
+
+#include "group/executor.h"
+#include "resp/clients/channels.h"
+#include "resp/consistent/item.h"
+
+typedef struct cake__consistent {
+    uint32_t dbs; /* This mask has a bit for each consistent database. */
+    cake_groups_t *groups;
+    uint32_t replicas;
+    cake__executor_t executor;
+    struct cake__runner *runner;
+    cake__dataset_status_t status; /* This is the latest status that the leader has sent. */
+    cake_timer_t timer;
+    bool is_upkeep_running;
+    cake__buf_t scratch;
+
+    uint64_t noted;         /* The effects up to this number have arrived. */
+    uint64_t passed;        /* The effects up to this number cannot wake a client that blocks from now on. */
+    uint64_t subscribed_at; /* The messages up to this number are older than all subscriptions of this node. */
+    cake__buf_t messages;   /* These messages wait until no step is running. */
+    bool has_replaced_keys; /* All keys count as changed. */
+    bool has_lost_messages;
+
+    uint64_t epoch;      /* A new epoch replaces all subscriptions of this node. It is 0 if one is needed. */
+    uint64_t renewal_ns; /* The node renews the lease of its subscriptions at this time. */
+} cake__consistent_t;
+
+/* The names end with NULL. */
+extern const char *const cake__eviction_policies[];
+
+/* consistent.c */
+int cake__consistent_init(struct cake__resp_server *server, const cake_redis_options_t *options);
+int cake__consistent_start(struct cake__resp_server *server);
+/* The server must then wait until executor.is_busy is false. */
+void cake__consistent_stop(struct cake__resp_server *server);
+void cake__consistent_free(struct cake__resp_server *server);
+/* Returns whether this node knows a leader. */
+bool cake__consistent_is_ready(const struct cake__resp_server *server);
+/* Sends an item to the leader. If the function returns 0, fn receives an encoded cake__item_result_t or an error. */
+int cake__consistent_submit(struct cake__resp_server *server, const cake__item_t *item, cake_group_fn fn, void *arg);
+/* Starts to change a setting. Later commands of this node see the new value. */
+void cake__consistent_set(struct cake__resp_server *server, cake__shared_setting_t setting, uint64_t value);
+
+/* forward.c. A step may call the first three functions on any thread. */
+bool cake__is_forwarded(const cake__resp_client_t *client, const cake__listed_t *listed);
+bool cake__forward_is_out(const cake__resp_client_t *client);
+/* Returns whether the leader has answered the client's next command, which therefore must not be rejected. */
+bool cake__forward_is_answered(const cake__resp_client_t *client);
+/* Sends the command and its pipeline. Returns true if the command has instead been answered with an error. */
+bool cake__forward_send(cake__resp_call_t *call, const cake__listed_t *listed);
+/* Returns true if the command has its reply. Otherwise, the client either wants to wait or has to send again. */
+bool cake__forward_take(cake__resp_call_t *call, const cake__listed_t *listed);
+/* Some commands run on this node, but after a round trip to the leader. Returns false until that has ended. */
+bool cake__forward_prepare(const cake__resp_call_t *call, const cake__listed_t *listed);
+/* Returns the error of that round trip. */
+int cake__forward_error(const cake__resp_client_t *client);
+void cake__forward_drop(cake__resp_client_t *client);
+
+/* notices.c */
+void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_t effects);
+/* Call this function between steps, after cake__news_tell. */
+void cake__notices_tell(struct cake__resp_server *server);
+
+/* subscriptions.c */
+/* Writes the body of an item that counts the names of a subscribing command as if it had run. */
+void cake__subscriptions_anticipate(const cake__resp_call_t *call, cake__interest_kind_t kind, cake__buf_t *body);
+/* Reports the number of subscribers of a topic to the leader. */
+void cake__subscriptions_report(struct cake__resp_server *server, const cake__topic_t *topic);
+void cake__subscriptions_renew(struct cake__resp_server *server);
+/* The next two functions run on the leader, in any thread. */
+void cake__subscriptions_store(cake__txn_t *txn, cake_slice_t body);
+uint64_t cake__subscriptions_count(cake__txn_t *txn, const cake__message_t *message);
+
+#endif

@@ -1,0 +1,364 @@
+/* forward.c sends the commands of a client to the leader, and hands out the replies.
+ *
+ * A client has one item in flight, which includes the commands that it has pipelined. Its turn stops meanwhile, and
+ * later meets the same commands again, each of which then takes its reply.
+ *
+ * A blocked command waits on this node, so it survives a change of the leader. It is sent again when one of its keys
+ * has changed, and a last time when its timeout has passed. */
+#include "resp/clients/rights.h"
+#include "resp/clients/session.h"
+#include "resp/clients/tracking.h"
+
+#define PIPELINE_COMMANDS 1024u
+#define PIPELINE_BYTES    (256u << 10)
+
+typedef enum forward_stage {
+    FORWARD_IDLE,
+    FORWARD_OUT,
+    FORWARD_ANSWERED,
+    FORWARD_PREPARING, /* The item is out, and its command will run on this node. */
+    FORWARD_PREPARED,
+} forward_stage_t;
+
+typedef struct cake__forward {
+    cake__resp_server_t *server;
+    cake__resp_client_t *client; /* This is NULL if the client has gone while the item was out. */
+    forward_stage_t stage;
+    int err;
+    uint64_t count; /* The error applies to this many further commands. */
+    cake__buf_t bytes;
+    cake__item_result_t result;
+    cake__reader_t replies;
+} forward_t;
+
+static bool is_in_stage(const cake__resp_client_t *client, forward_stage_t stage)
+{
+    return client->forward != NULL && client->forward->stage == stage;
+}
+
+bool cake__forward_is_out(const cake__resp_client_t *client)
+{
+    return is_in_stage(client, FORWARD_OUT) || is_in_stage(client, FORWARD_PREPARING);
+}
+
+bool cake__forward_is_answered(const cake__resp_client_t *client)
+{
+    return is_in_stage(client, FORWARD_ANSWERED);
+}
+
+static void free_forward(forward_t *forward)
+{
+    cake__buf_free(&forward->bytes);
+    cake__free(forward->server->alloc, forward);
+}
+
+void cake__forward_drop(cake__resp_client_t *client)
+{
+    if (cake__forward_is_out(client))
+        client->forward->client = NULL;
+    else if (client->forward != NULL)
+        free_forward(client->forward);
+    client->forward = NULL;
+}
+
+/* ---- Sending ----------------------------------------------------------------------------------------------------- */
+
+static size_t count_consistent_watches(const cake__resp_client_t *client)
+{
+    const cake__list_t *watched = &client->interests.lists[CAKE__WATCHED];
+    size_t count = 0;
+    for (cake__list_t *link = watched->next; link != watched; link = link->next)
+        count += client->server->dbs[cake__interest_of_client(link)->db].is_consistent;
+    return count;
+}
+
+static bool is_transaction_consistent(const cake__resp_client_t *client)
+{
+    return client->server->dbs[client->multi.db == CAKE__NO_DB ? client->db : client->multi.db].is_consistent;
+}
+
+/* PUBLISH needs no data, but is ordered with the writes. */
+bool cake__is_forwarded(const cake__resp_client_t *client, const cake__listed_t *listed)
+{
+    if (client->server->consistent.dbs == 0)
+        return false;
+    if (listed->command->run == cake__multi_exec)
+        return client->is_in_multi && !client->multi.is_refused && client->queued.err == 0 &&
+               (is_transaction_consistent(client) || count_consistent_watches(client) > 0);
+    return client->server->dbs[client->db].is_consistent && (cake__needs_data(listed) || cake__may_write(listed)) &&
+           !client->is_in_multi;
+}
+
+static void on_result(int err, cake_slice_t bytes, void *arg)
+{
+    forward_t *forward = arg;
+    if (forward->client == NULL) {
+        if (forward->stage == FORWARD_PREPARING)
+            forward->server->consistent.epoch = 0;
+        free_forward(forward);
+        return;
+    }
+    cake__buf_reuse(&forward->bytes);
+    cake__put_bytes(&forward->bytes, bytes.data, bytes.len);
+    const bool is_valid =
+        forward->bytes.err == 0 && cake__item_result_decode(cake__buf_slice(&forward->bytes), &forward->result);
+    forward->err = err != 0 || is_valid ? err : CAKE_EUNCERTAIN;
+    if (forward->err == 0)
+        forward->replies = cake__reader(forward->result.replies.data, forward->result.replies.len);
+    forward->stage = forward->stage == FORWARD_OUT ? FORWARD_ANSWERED : FORWARD_PREPARED;
+    cake__client_go_on(forward->client);
+}
+
+static int send_item(cake__resp_client_t *client, const cake__item_t *item, forward_stage_t stage)
+{
+    cake__resp_server_t *server = client->server;
+    if (client->forward == NULL) {
+        if ((client->forward = cake__malloc(server->alloc, sizeof *client->forward)) == NULL)
+            return CAKE_ENOMEM;
+        *client->forward = (forward_t){.server = server, .client = client, .bytes.alloc = server->alloc};
+    }
+    const int err = cake__consistent_submit(server, item, on_result, client->forward);
+    client->forward->stage = err == 0 ? stage : FORWARD_IDLE;
+    client->forward->err = err;
+    client->forward->count = item->count;
+    client->is_woken = false;
+    return err;
+}
+
+static bool may_be_pipelined(const cake__resp_client_t *client, const cake__listed_t *listed)
+{
+    return listed != NULL && (listed->flags & CAKE__COMMAND_AT_ONCE) == 0 && cake__is_forwarded(client, listed);
+}
+
+/* The body is the client's own bytes if possible, and otherwise a new encoding in the buffer. */
+static void describe_pipeline(const cake__resp_call_t *call, const cake__listed_t *listed, cake__item_t *item,
+                              cake__buf_t *buffer)
+{
+    const cake__resp_client_t *client = call->client;
+    const uint8_t *start = client->in.data + client->at;
+    const size_t left = client->in.len - client->at;
+    const bool is_alone = client->tracking.is_on || client->waits_until_ms != 0 ||
+                          client->server->pause != CAKE__PAUSE_NONE || !may_be_pipelined(client, listed);
+    cake_slice_t words[CAKE__RESP_PEEKED];
+    size_t len = cake__resp_peek(cake__slice(start, left), words);
+    item->count = 1;
+    if (len == 0) {
+        const cake__reply_t to = {.out = buffer, .version = 2};
+        cake__reply_array(&to, call->count);
+        for (size_t i = 0; i < call->count; i++)
+            cake__reply_bulk(&to, call->words[i]);
+        item->body = cake__buf_slice(buffer);
+        return;
+    }
+    for (size_t next; !is_alone && item->count < PIPELINE_COMMANDS && len < cake__min_u64(left, PIPELINE_BYTES);
+         len += next) {
+        next = cake__resp_peek(cake__slice(start + len, left - len), words);
+        if (next == 0 || !may_be_pipelined(client, cake__listed_find(&client->server->table, words[0])))
+            break;
+        item->count++;
+    }
+    item->body = cake__slice(start, len);
+}
+
+static void describe_transaction(cake__resp_client_t *client, cake__item_t *item, cake__buf_t *watches)
+{
+    CAKE_LIST_FOR_EACH(link, &client->interests.lists[CAKE__WATCHED])
+    {
+        const cake__interest_t *watched = cake__interest_of_client(link);
+        cake__key_read_encode(&(cake__key_read_t){true, watched->was_there, (unsigned)watched->db, watched->version,
+                                                  watched->topic->name},
+                              watches);
+    }
+    item->type = CAKE__ITEM_TRANSACTION;
+    item->is_tracked |= client->multi.changes_tracking;
+    item->count = client->multi.count;
+    item->watches = cake__buf_slice(watches);
+    if (item->count > 0)
+        item->body = cake__slice(client->queued.data + client->multi.from, client->queued.len - client->multi.from);
+}
+
+static void reply_unavailable(cake__resp_call_t *call, const cake__listed_t *listed, int err)
+{
+    const bool is_exec = listed->command->run == cake__multi_exec;
+    const bool may_write = is_exec ? call->client->multi.writes : cake__may_write(listed);
+    if (err == CAKE_EUNCERTAIN && may_write)
+        cake__reply_error(&call->reply, "UNCERTAIN a majority of the replicas has not confirmed the command in time; "
+                                        "it may or may not have run");
+    else if (err == CAKE_EUNCERTAIN || err == CAKE_ENOTENOUGHNODES || err == CAKE_ECLOSED)
+        cake__reply_error(&call->reply,
+                          "NOREPLICAS a majority of the replicas is not reachable; the command has not run");
+    else
+        cake__reply_failure(&call->reply, err, NULL);
+    if (is_exec)
+        cake__multi_end(call->client);
+}
+
+bool cake__forward_send(cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    cake__resp_client_t *client = call->client;
+    cake__buf_t buffer = {.alloc = client->server->alloc};
+    cake__item_t item = {.attempt = client->waits_until_ms == 0                  ? CAKE__ATTEMPT_FIRST
+                                    : call->txn->now_ms < client->waits_until_ms ? CAKE__ATTEMPT_RESUMED
+                                                                                 : CAKE__ATTEMPT_FINAL,
+                         .db = client->db,
+                         .protocol = client->version,
+                         .is_tracked = cake__will_cache(client) && !client->tracking.is_broadcast,
+                         .script_timeout_ms = (uint64_t)client->server->script_timeout_ms,
+                         .user = cake__slice_str(client->user == NULL ? "" : cake__user_name(client))};
+    if (listed->command->run != cake__multi_exec) {
+        describe_pipeline(call, listed, &item, &buffer);
+    } else if (is_transaction_consistent(client) && client->server->dbs[client->db].is_consistent &&
+               count_consistent_watches(client) == client->interests.counts[CAKE__WATCHED]) {
+        describe_transaction(client, &item, &buffer);
+    } else {
+        cake__multi_end(client);
+        return !cake__answer_error(call,
+                                   "EXECABORT a transaction cannot combine a consistent database with another mode");
+    }
+    if (client->waits_until_ms != 0)
+        item.resume = cake__buf_slice(&client->resume);
+    const int err = buffer.err != 0 ? buffer.err : send_item(client, &item, FORWARD_OUT);
+    cake__buf_free(&buffer);
+    if (err != 0)
+        reply_unavailable(call, listed, err);
+    return err != 0;
+}
+
+/* ---- Replies ----------------------------------------------------------------------------------------------------- */
+
+/* Returns whether this node may already have reported changes that the result does not include. */
+static bool is_overtaken(const forward_t *forward)
+{
+    return forward->server->consistent.passed > forward->result.number;
+}
+
+/* A client whose keys cannot be recorded is disconnected, because it would miss their changes. */
+static void add_uses(const forward_t *forward)
+{
+    cake__resp_client_t *client = forward->client;
+    cake__reader_t uses = cake__reader(forward->result.uses.data, forward->result.uses.len);
+    for (cake__key_read_t use; cake__key_read_decode(&uses, &use);) {
+        const cake__interest_kind_t kind = use.is_watched ? CAKE__WATCHED : CAKE__CACHED;
+        const bool is_new = cake__interest_find(client, kind, use.key, use.db) == NULL;
+        cake__interest_t *interest = cake__interest_add(client, kind, use.key, use.db);
+        if (interest == NULL) {
+            client->out.err = CAKE_ENOMEM;
+        } else if (use.is_watched && is_new) {
+            interest->was_there = use.exists;
+            interest->version = use.version;
+        } else if (!use.is_watched && is_overtaken(forward)) {
+            cake__invalidate(client->server, use.key, NULL);
+        }
+    }
+}
+
+/* The positions of a gap are relative to the reply and to the first command of the transaction. */
+static void finish_transaction(const forward_t *forward, size_t reply_start)
+{
+    cake__resp_client_t *client = forward->client;
+    cake__reader_t gaps = cake__reader(forward->result.gaps.data, forward->result.gaps.len);
+    while (cake__reader_left(&gaps) >= 2 * sizeof(uint64_t)) {
+        cake__put_u64(&client->gaps, reply_start + cake__get_u64(&gaps));
+        cake__put_u64(&client->gaps, client->multi.from + cake__get_u64(&gaps));
+    }
+    if (client->gaps.err != 0) {
+        client->out.err = client->gaps.err;
+        cake__buf_clear(&client->gaps);
+    }
+    client->db = forward->result.db;
+    cake__multi_end(client);
+}
+
+/* Returns true if the command has failed instead. */
+static bool block_command(const forward_t *forward, cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    cake__resp_client_t *client = call->client;
+    const bool is_first = client->waits_until_ms == 0;
+    if (is_first && __builtin_add_overflow(call->txn->now_ms, forward->result.wait_ms, &client->waits_until_ms))
+        client->waits_until_ms = UINT64_MAX;
+    cake__buf_clear(&client->resume);
+    cake__put_bytes(&client->resume, forward->result.resume.data, forward->result.resume.len);
+    if (client->resume.err != 0 || !cake__await_keys(call, listed->command)) {
+        cake__reply_failure(&call->reply, CAKE_ENOMEM, NULL);
+        return true;
+    }
+    client->wants_to_wait =
+        call->txn->now_ms < client->waits_until_ms && !(is_first ? is_overtaken(forward) : client->is_woken);
+    return false;
+}
+
+bool cake__forward_take(cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    cake__resp_client_t *client = call->client;
+    forward_t *forward = client->forward;
+    const bool is_exec = listed->command->run == cake__multi_exec;
+    const size_t reply_start = client->out.len;
+    if (forward->err != 0) {
+        reply_unavailable(call, listed, forward->err);
+        forward->stage = !is_exec && --forward->count > 0 ? FORWARD_ANSWERED : FORWARD_IDLE;
+        return true;
+    }
+    if (cake__reader_left(&forward->replies) == 0) {
+        forward->stage = FORWARD_IDLE;
+        return block_command(forward, call, listed);
+    }
+    const cake_slice_t reply = cake__get_string(&forward->replies, SIZE_MAX);
+    cake__put_bytes(&client->out, reply.data, reply.len);
+    if (is_exec)
+        finish_transaction(forward, reply_start);
+    if (cake__reader_left(&forward->replies) == 0 && forward->result.wait_ms == 0) {
+        add_uses(forward);
+        forward->stage = FORWARD_IDLE;
+        cake__buf_reuse(&forward->bytes);
+    }
+    return true;
+}
+
+/* ---- Preparing --------------------------------------------------------------------------------------------------- */
+
+static void use_preparation(forward_t *forward, bool subscribes)
+{
+    cake__consistent_t *consistent = &forward->server->consistent;
+    forward->stage = FORWARD_IDLE;
+    if (forward->err == 0 &&
+        !cake__dataset_status_decode(cake__get_string(&forward->replies, SIZE_MAX), &consistent->status))
+        forward->err = CAKE_ENOMEM;
+    if (subscribes && forward->err != 0)
+        consistent->epoch = 0;
+    else if (subscribes && !cake__has_subscribers(forward->server))
+        consistent->subscribed_at = cake__max_u64(consistent->subscribed_at, forward->result.number);
+}
+
+/* INFO has to work without a majority, so it waits only for a leader that is known. */
+bool cake__forward_prepare(const cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    cake__resp_client_t *client = call->client;
+    cake__resp_server_t *server = client->server;
+    cake__interest_kind_t kind;
+    if (server->consistent.dbs == 0)
+        return true;
+    const bool is_consistent = server->dbs[client->db].is_consistent;
+    const bool subscribes = is_consistent && cake__is_subscribing(call, listed, &kind);
+    if (is_in_stage(client, FORWARD_PREPARED)) {
+        use_preparation(client->forward, subscribes);
+        return true;
+    }
+    if (!subscribes && !(is_consistent && cake__is_named(call, "config")) &&
+        !(listed->command->run == cake__run_info && cake__consistent_is_ready(server)))
+        return true;
+    cake__buf_t body = {.alloc = server->alloc};
+    if (subscribes)
+        cake__subscriptions_anticipate(call, kind, &body);
+    const cake__item_t item = {subscribes ? CAKE__ITEM_SUBSCRIPTIONS : CAKE__ITEM_SETTINGS,
+                               .body = cake__buf_slice(&body)};
+    const bool is_sent = body.err == 0 && send_item(client, &item, FORWARD_PREPARING) == 0;
+    if (subscribes && !is_sent)
+        server->consistent.epoch = 0;
+    cake__buf_free(&body);
+    return !is_sent;
+}
+
+int cake__forward_error(const cake__resp_client_t *client)
+{
+    return client->forward == NULL ? 0 : client->forward->err;
+}

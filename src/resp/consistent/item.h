@@ -1,0 +1,86 @@
+/* item.h: what a node sends to the leader of the consistent databases, and what it gets back.
+ *
+ * The members are encoded in the order of their declaration. Numbers are varints, and strings have a varint length. The
+ * decoding functions return false if the bytes are malformed, and their results point into those bytes. */
+#ifndef CAKE_RESP_CONSISTENT_ITEM_H
+#define CAKE_RESP_CONSISTENT_ITEM_H
+
+#include <datacake/redis.h>
+
+#include "base/bytes.h"
+
+typedef enum cake__item_type {
+    CAKE__ITEM_COMMANDS,    /* The body is a pipeline in RESP. The leader runs at least its first command. */
+    CAKE__ITEM_TRANSACTION, /* The body is the commands between MULTI and EXEC. */
+    CAKE__ITEM_SETTINGS, /* The body is pairs of a cake__shared_setting_t and its new value. The reply is a status. */
+    CAKE__ITEM_SUBSCRIPTIONS, /* subscriptions.c describes the body. */
+    CAKE__ITEM_UPKEEP,        /* The leader deletes expired keys, and evicts keys. */
+} cake__item_type_t;
+
+typedef enum cake__item_attempt {
+    CAKE__ATTEMPT_FIRST,
+    CAKE__ATTEMPT_RESUMED, /* The command has blocked before. */
+    CAKE__ATTEMPT_FINAL,   /* The timeout of the blocked command has passed. */
+} cake__item_attempt_t;
+
+typedef struct cake__item {
+    cake__item_type_t type;
+    cake__item_attempt_t attempt;
+    unsigned db;
+    unsigned protocol; /* This is the version of RESP for the replies. */
+    bool is_tracked;   /* The client caches the keys that it reads. */
+    uint64_t script_timeout_ms;
+    uint64_t count;       /* This is the number of commands in the body. */
+    cake_slice_t user;    /* This name is empty if the client has all rights. */
+    cake_slice_t watches; /* The transaction runs only if none of these keys (cake__key_read_t) has changed. */
+    cake_slice_t resume;
+    cake_slice_t body;
+} cake__item_t;
+
+typedef struct cake__item_result {
+    uint64_t number;   /* The item has seen the effects up to this number (group/executor.h). */
+    unsigned db;       /* This database is selected afterward. */
+    uint64_t wait_ms;  /* The command after the last reply blocks for this long, unless it is 0. */
+    cake_slice_t uses; /* The client now watches or caches these keys (cake__key_read_t). */
+    cake_slice_t resume;
+    cake_slice_t gaps;    /* The client's node has to run these commands of the transaction (clients/multi.c). */
+    cake_slice_t replies; /* Each reply is a string. The remaining commands have not run. */
+} cake__item_result_t;
+
+/* This struct describes a key that a client has read. */
+typedef struct cake__key_read {
+    bool is_watched;
+    bool exists;
+    unsigned db;
+    uint64_t version; /* This was the version of the dataset. */
+    cake_slice_t key;
+} cake__key_read_t;
+
+/* These settings apply to the whole group. Each has the default of the leader until CONFIG SET changes it. */
+typedef enum cake__shared_setting {
+    CAKE__SETTING_EVENTS,
+    CAKE__SETTING_MAX_MEMORY,
+    CAKE__SETTING_POLICY, /* The value is an index of cake__eviction_policies. */
+    CAKE__SETTINGS
+} cake__shared_setting_t;
+
+typedef struct cake__dataset_status {
+    uint64_t settings[CAKE__SETTINGS];
+    uint64_t keys[CAKE_REDIS_DBS_MAX];
+    uint64_t expiring[CAKE_REDIS_DBS_MAX];
+    uint64_t bytes;
+    uint64_t expired_keys; /* This member and the next one count what the current leader has done. */
+    uint64_t evicted_keys;
+} cake__dataset_status_t;
+
+void cake__item_encode(const cake__item_t *item, cake__buf_t *out);
+bool cake__item_decode(cake_slice_t bytes, cake__item_t *out);
+void cake__item_result_encode(const cake__item_result_t *result, cake__buf_t *out);
+bool cake__item_result_decode(cake_slice_t bytes, cake__item_result_t *out);
+void cake__key_read_encode(const cake__key_read_t *use, cake__buf_t *out);
+/* Also returns false at the end. */
+bool cake__key_read_decode(cake__reader_t *reader, cake__key_read_t *out);
+void cake__dataset_status_encode(const cake__dataset_status_t *status, cake__buf_t *out);
+bool cake__dataset_status_decode(cake_slice_t bytes, cake__dataset_status_t *out);
+
+#endif

@@ -1,0 +1,73 @@
+/* machine.c presents a dataset as the state machine of a group. */
+#include <datacake/redis.h>
+
+#include "types/dataset/snapshot.h"
+
+/* A copy of the machine may have an allocator as its argument. */
+static int create_dataset(void *alloc, const char *group, void **state)
+{
+    *state = cake__dataset_new(alloc != NULL ? alloc : &cake__libc_alloc);
+    return *state == NULL ? CAKE_ENOMEM : 0;
+}
+
+static void destroy_dataset(void *state)
+{
+    cake__dataset_free(state);
+}
+
+static int apply_effects(void *state, const cake_entry_t *entry, cake_output_t *result)
+{
+    return cake__dataset_apply(state, entry->command);
+}
+
+static int reject_query(void *state, cake_slice_t query, cake_output_t *result)
+{
+    return CAKE_EINVAL;
+}
+
+static int write_output(void *output, const void *data, size_t len)
+{
+    return cake_output_write(output, data, len);
+}
+
+static int save_view(void *view, cake_output_t *snapshot)
+{
+    return cake__dataset_save(view, write_output, snapshot);
+}
+
+static int read_input(void *input, void *data, size_t len)
+{
+    return cake_input_read(input, data, len);
+}
+
+static int load_dataset(void *state, cake_input_t *snapshot)
+{
+    return cake__dataset_load(state, cake_input_left(snapshot), read_input, snapshot);
+}
+
+static int freeze_dataset(void *state, void **view)
+{
+    *view = cake__dataset_freeze(state);
+    return *view == NULL ? CAKE_ENOMEM : 0;
+}
+
+static void release_view(void *view)
+{
+    cake__dataset_release(view);
+}
+
+const cake_machine_t *cake_redis_machine(void)
+{
+    static const cake_machine_t machine = {.size = sizeof machine,
+                                           .kind = CAKE_REDIS_GROUP,
+                                           .create = create_dataset,
+                                           .destroy = destroy_dataset,
+                                           .apply = apply_effects,
+                                           .query = reject_query,
+                                           .save = save_view,
+                                           .load = load_dataset,
+                                           .freeze = freeze_dataset,
+                                           .release = release_view,
+                                           .is_nonblocking = true};
+    return &machine;
+}

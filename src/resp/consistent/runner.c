@@ -1,0 +1,391 @@
+#include "resp/consistent/runner.h"
+
+#include "resp/clients/rights.h"
+#include "resp/commands/listing.h"
+
+#define LOOP_BUDGET    30000u     /* This many operations on the dataset take a few milliseconds. */
+#define LOOP_BYTES     (4u << 20) /* A longer item runs on a worker. */
+#define REPLY_MAX      (128u << 20)
+#define SETTING_RECORD "setting/0"
+
+#define OUT_OF_MEMORY "command not allowed when used memory > 'maxmemory'."
+
+/* ---- Units ------------------------------------------------------------------------------------------------------- */
+
+void cake__runner_begin_unit(cake__runner_t *runner)
+{
+    cake__txn_t *txn = &runner->server->txn;
+    runner->direct.command_start = runner->direct.effects.bytes.len;
+    runner->direct.budget = runner->given_budget = runner->is_on_worker ? SIZE_MAX : LOOP_BUDGET;
+    runner->direct.db = runner->client->db;
+    txn->err = 0;
+    txn->problem = NULL;
+}
+
+int cake__runner_end_unit(cake__runner_t *runner)
+{
+    cake__direct_t *direct = &runner->direct;
+    cake__txn_t *txn = &runner->server->txn;
+    cake__buf_t *messages = &runner->server->messages;
+    runner->work += runner->given_budget - direct->budget;
+    direct->budget = SIZE_MAX;
+    if (messages->len > 0)
+        cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_MESSAGE, .value = cake__buf_slice(messages)});
+    if (direct->effects.bytes.len > direct->command_start)
+        cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_COMMIT, .version = direct->dataset->version + 1});
+    cake__buf_reuse(messages);
+    if (txn->err != 0) {
+        cake__dataset_roll_back(direct->dataset);
+        cake__effect_writer_truncate(&direct->effects, direct->command_start);
+    }
+    return txn->err;
+}
+
+void cake__runner_notify(cake__runner_t *runner, char class, const char *event, cake_slice_t key)
+{
+    const unsigned selected = runner->client->db;
+    runner->client->db = runner->direct.db;
+    cake__resp_call_t call = cake__call_of(runner->client, NULL, 0);
+    cake__notify(&call, class, event, key);
+    runner->client->db = selected;
+}
+
+static void on_expired(cake__direct_t *direct, cake_slice_t key, bool are_fields)
+{
+    cake__runner_t *runner = CAKE_CONTAINER_OF(direct, cake__runner_t, direct);
+    runner->status.expired_keys += !are_fields;
+    cake__runner_notify(runner, are_fields ? 'h' : 'x', are_fields ? "hexpired" : "expired", key);
+    if (are_fields && cake__dataset_find(direct->dataset, direct->db, key) == NULL)
+        cake__runner_notify(runner, 'g', "del", key);
+}
+
+/* ---- Commands ---------------------------------------------------------------------------------------------------- */
+
+static void check_watches(cake__runner_t *runner, cake_slice_t watches)
+{
+    cake__reader_t reader = cake__reader(watches.data, watches.len);
+    for (cake__key_read_t watch; cake__key_read_decode(&reader, &watch);) {
+        runner->direct.db = watch.db;
+        const bool exists = cake__direct_peek(&runner->server->txn, watch.key) != NULL;
+        runner->client->has_changed |=
+            exists != watch.exists ||
+            cake__dataset_has_changed(runner->direct.dataset, watch.db, watch.key, watch.version, watch.exists);
+    }
+    runner->direct.db = runner->client->db;
+}
+
+static void run_transaction(cake__runner_t *runner, const cake__item_t *item, cake__resp_call_t *call)
+{
+    cake__resp_client_t *client = runner->client;
+    check_watches(runner, item->watches);
+    cake__put_bytes(&client->queued, item->body.data, item->body.len);
+    cake__txn_fail(call->txn, client->queued.err);
+    client->is_in_multi = true;
+    client->multi = (cake__multi_t){.count = (size_t)item->count};
+    cake__multi_exec(call);
+    client->has_changed = false;
+    cake__buf_reuse(&client->queued);
+}
+
+static void run_command(cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    if (listed == NULL || (listed->flags & CAKE__COMMAND_STATE) != 0 || listed->command->run == cake__multi_exec)
+        cake__reply_error(&call->reply, "ERR the leader of the consistent databases does not know this command");
+    else if (cake__command_admit(call, listed->command))
+        listed->command->run(call);
+}
+
+/* Runs a command, or the transaction of the item if there are no words. Returns false if that needs a worker. As in
+ * Redis, a write may cross the memory limit, but may not add to a dataset that is over it. */
+static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cake_slice_t *words, size_t count)
+{
+    cake__resp_client_t *client = runner->client;
+    cake__resp_call_t call = cake__call_of(client, words, count);
+    const bool has_room = cake__upkeep_evict(runner);
+    const uint64_t bytes = has_room ? UINT64_MAX : cake__dataset_bytes(runner->direct.dataset);
+    const unsigned db = client->db;
+    cake__runner_begin_unit(runner);
+    if (words == NULL)
+        run_transaction(runner, item, &call);
+    else
+        run_command(&call, cake__listed_find(&runner->server->table, words[0]));
+    cake__listing_drop(&client->listing);
+    if (client->out.err == CAKE_ETOOBIG)
+        cake__txn_refuse(call.txn, "the reply would exceed 128 MiB: request the data in smaller parts");
+    cake__txn_fail(call.txn, client->out.err != 0 ? client->out.err : client->resume.err);
+    if (!has_room && call.txn->err == 0 && cake__dataset_bytes(runner->direct.dataset) > bytes) {
+        call.txn->err = CAKE_ENOMEM;
+        call.txn->problem = OUT_OF_MEMORY;
+    }
+    const int err = cake__runner_end_unit(runner);
+    const bool needs_worker = err == CAKE__PAUSED || cake__needs_script_thread(client);
+    if (err == 0)
+        return true;
+    cake__buf_reuse(&client->out);
+    cake__buf_clear(&client->gaps);
+    cake__interests_end(client, CAKE__WATCHED);
+    client->db = db;
+    client->wants_to_wait = false;
+    client->slow_command = 0;
+    if (!needs_worker)
+        cake__reply_failure(&call.reply, err, call.txn->problem);
+    return !needs_worker;
+}
+
+static void keep_reply(cake__runner_t *runner)
+{
+    cake__put_string(&runner->replies, cake__buf_slice(&runner->client->out));
+    if (runner->client->out.err != 0)
+        runner->replies.err = runner->client->out.err;
+    cake__buf_reuse(&runner->client->out);
+}
+
+/* Returns false if the first command needs a worker. A worker runs only one command. */
+static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
+{
+    static const cake__resp_limits_t limits = {1u << 20, UINT32_MAX, UINT32_MAX, false};
+    cake__resp_client_t *client = runner->client;
+    cake__resp_request_t *request = &client->request;
+    const uint8_t *body = item->body.data;
+    for (size_t at = 0, used; at < item->body.len; at += used) {
+        const int err = cake__resp_read(request, &limits, cake__slice(body + at, item->body.len - at), &used);
+        if (err != 0 || request->count == 0) {
+            const cake__reply_t reply = cake__reply_to(client);
+            cake__resp_free(request);
+            *request = (cake__resp_request_t){.alloc = runner->server->alloc};
+            if (at > 0)
+                break;
+            cake__reply_failure(&reply, err == CAKE_ENOMEM ? err : CAKE_EPARSE, NULL);
+            keep_reply(runner);
+            break;
+        }
+        if (!run_unit(runner, item, request->words, request->count))
+            return at > 0;
+        if (client->wants_to_wait)
+            break;
+        keep_reply(runner);
+        client->waits_until_ms = 0;
+        cake__buf_clear(&client->resume);
+        if (runner->is_on_worker || runner->work >= LOOP_BUDGET || runner->replies.len >= CAKE__UNREAD_MAX ||
+            runner->replies.err != 0 || runner->direct.dataset->is_broken)
+            break;
+    }
+    return true;
+}
+
+static void list_uses(cake__runner_t *runner, cake__interest_kind_t kind)
+{
+    CAKE_LIST_FOR_EACH(link, &runner->client->interests.lists[kind])
+    {
+        const cake__interest_t *interest = cake__interest_of_client(link);
+        cake__key_read_encode(&(cake__key_read_t){kind == CAKE__WATCHED, interest->was_there, (unsigned)interest->db,
+                                                  runner->direct.dataset->version, interest->topic->name},
+                              &runner->uses);
+    }
+    cake__interests_end(runner->client, kind);
+}
+
+/* Returns false if the item needs a worker. */
+static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
+{
+    static const uint64_t waits_until_ms[] = {[CAKE__ATTEMPT_RESUMED] = UINT64_MAX, [CAKE__ATTEMPT_FINAL] = 1};
+    cake__resp_server_t *server = runner->server;
+    cake__resp_client_t *client = runner->client;
+    const cake__reply_t reply = {&client->out, client->version = item->protocol};
+    bool has_run = true;
+    server->script_timeout_ms = (int64_t)item->script_timeout_ms;
+    server->users = item->user.len == 0 ? NULL : runner->users;
+    client->user = server->users == NULL ? NULL : cake_users_find(server->users, item->user);
+    client->tracking.is_on = item->is_tracked;
+    client->waits_until_ms = waits_until_ms[item->attempt];
+    cake__put_bytes(&client->resume, item->resume.data, item->resume.len);
+    if (item->user.len > 0 && client->user == NULL)
+        cake__reply_error(&reply, "NOPERM the leader of the consistent databases does not have the user '%.*s'",
+                          CAKE__QUOTED(item->user));
+    else if (!server->dbs[item->db].is_there)
+        cake__reply_error(&reply, "MISCONF database %u is not consistent on the leader; the command has not run",
+                          item->db);
+    else
+        has_run = item->type == CAKE__ITEM_COMMANDS ? run_pipeline(runner, item) : run_unit(runner, item, NULL, 0);
+    if (!client->wants_to_wait && (client->out.len > 0 || client->out.err != 0))
+        keep_reply(runner);
+    list_uses(runner, CAKE__WATCHED);
+    list_uses(runner, CAKE__CACHED);
+    server->users = NULL;
+    return has_run;
+}
+
+/* ---- Other items ------------------------------------------------------------------------------------------------- */
+
+static cake_slice_t setting_record(uint64_t setting, char name[sizeof SETTING_RECORD])
+{
+    memcpy(name, SETTING_RECORD, sizeof SETTING_RECORD);
+    name[sizeof SETTING_RECORD - 2] = (char)('0' + setting);
+    return cake__slice(name, sizeof SETTING_RECORD - 1);
+}
+
+static void load_settings(cake__runner_t *runner)
+{
+    char name[sizeof SETTING_RECORD];
+    for (size_t i = 0; i < CAKE__SETTINGS; i++) {
+        const cake__object_t *record =
+            cake__dataset_find(runner->direct.dataset, CAKE__DATASET_META, setting_record(i, name));
+        const cake_slice_t value = record == NULL ? cake__slice(NULL, 0) : cake__object_string(record);
+        runner->status.settings[i] = value.len == 8 ? cake__load_le(value.data, 8) : runner->defaults[i];
+    }
+    runner->server->events = (unsigned)runner->status.settings[CAKE__SETTING_EVENTS];
+}
+
+static void store_settings(cake__txn_t *txn, cake_slice_t body)
+{
+    char name[sizeof SETTING_RECORD];
+    uint8_t value[8];
+    for (cake__reader_t reader = cake__reader(body.data, body.len); cake__reader_left(&reader) > 0;) {
+        const uint64_t setting = cake__get_varint(&reader);
+        cake__store_le(value, cake__get_varint(&reader), sizeof value);
+        if (reader.err != 0 || setting >= CAKE__SETTINGS)
+            return;
+        cake__txn_put(txn, setting_record(setting, name), cake__slice(value, sizeof value), 0);
+    }
+}
+
+/* The item has no reply if it has failed. */
+static void run_for_node(cake__runner_t *runner, const cake__item_t *item)
+{
+    const cake__dataset_t *dataset = runner->direct.dataset;
+    cake__dataset_status_t *status = &runner->status;
+    cake__runner_begin_unit(runner);
+    runner->direct.budget = runner->given_budget = SIZE_MAX;
+    if (item->type == CAKE__ITEM_SETTINGS)
+        store_settings(&runner->server->txn, item->body);
+    else if (item->type == CAKE__ITEM_SUBSCRIPTIONS)
+        cake__subscriptions_store(&runner->server->txn, item->body);
+    else
+        cake__upkeep_expire(runner);
+    if (cake__runner_end_unit(runner) != 0)
+        return;
+    load_settings(runner);
+    (void)cake__upkeep_evict(runner);
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        status->keys[db] = dataset->dbs[db]->by_name.count;
+        status->expiring[db] = dataset->dbs[db]->by_due.count;
+    }
+    status->bytes = cake__dataset_bytes(dataset);
+    cake__dataset_status_encode(status, &runner->client->out);
+    keep_reply(runner);
+}
+
+/* ---- Items ------------------------------------------------------------------------------------------------------- */
+
+static void begin_request(cake__runner_t *runner, const cake__execution_t *execution)
+{
+    cake__resp_server_t *server = runner->server;
+    runner->direct.dataset = execution->state;
+    runner->is_on_worker = server->step.is_on_script_thread = execution->is_on_worker;
+    runner->work = 0;
+    server->step.now_ns = cake__now_ns(server->store->env);
+    server->txn.now_ms = cake__wall_ms(server->store->env);
+    load_settings(runner);
+}
+
+static void write_result(const cake__runner_t *runner, const cake__execution_t *execution)
+{
+    const cake__resp_client_t *client = runner->client;
+    const uint64_t until_ms = client->wants_to_wait ? client->waits_until_ms : runner->server->txn.now_ms;
+    const cake__item_result_t result = {.number = execution->number,
+                                        .db = client->db,
+                                        .wait_ms = until_ms - runner->server->txn.now_ms,
+                                        .uses = cake__buf_slice(&runner->uses),
+                                        .resume = cake__buf_slice(&client->resume),
+                                        .gaps = cake__buf_slice(&client->gaps),
+                                        .replies = cake__buf_slice(&runner->replies)};
+    cake__item_result_encode(&result, execution->result);
+    if (runner->replies.err != 0 || runner->uses.err != 0)
+        execution->result->err = CAKE_ENOMEM;
+}
+
+static bool run_item(cake__runner_t *runner, const cake__execution_t *execution, const cake__item_t *item)
+{
+    cake__resp_client_t *client = runner->client;
+    cake__buf_t *const buffers[] = {&runner->replies, &runner->uses, &client->out, &client->resume, &client->gaps};
+    const locale_t locale = uselocale(runner->server->c_locale);
+    bool has_run = true;
+    client->db = item->db;
+    client->wants_to_wait = false;
+    runner->direct.effects = (cake__effect_writer_t){.bytes = *execution->effects};
+    if (item->type == CAKE__ITEM_COMMANDS || item->type == CAKE__ITEM_TRANSACTION)
+        has_run = run_for_client(runner, item);
+    else
+        run_for_node(runner, item);
+    *execution->effects = runner->direct.effects.bytes;
+    (void)uselocale(locale);
+    write_result(runner, execution);
+    for (size_t i = 0; i < CAKE_COUNT_OF(buffers); i++)
+        cake__buf_reuse(buffers[i]);
+    return has_run;
+}
+
+cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cake__execution_t *execution)
+{
+    cake__item_t item;
+    if (execution->is_first)
+        begin_request(runner, execution);
+    if (!cake__item_decode(execution->item, &item))
+        return CAKE__EXECUTED;
+    const bool has_run = (execution->is_on_worker || (runner->work < LOOP_BUDGET && item.body.len < LOOP_BYTES)) &&
+                         run_item(runner, execution, &item);
+    return runner->direct.dataset->is_broken ? CAKE__STATE_BROKEN : has_run ? CAKE__EXECUTED : CAKE__POSTPONED;
+}
+
+/* ---- Lifetime ---------------------------------------------------------------------------------------------------- */
+
+void cake__runner_use_users(cake__runner_t *runner, cake_users_t *users)
+{
+    if (runner->users == users)
+        return;
+    cake_users_release(runner->users);
+    runner->users = cake_users_retain(users);
+}
+
+cake__runner_t *cake__runner_new(const cake__resp_server_t *server)
+{
+    cake__runner_t *runner = cake__malloc(server->alloc, sizeof *runner);
+    if (runner == NULL)
+        return NULL;
+    *runner = (cake__runner_t){.direct.on_expired = on_expired,
+                               .server = cake__server_new(server->store),
+                               .replies.alloc = server->alloc,
+                               .uses.alloc = server->alloc};
+    runner->client = runner->server == NULL ? NULL : cake__client_new(runner->server);
+    if (runner->client == NULL) {
+        cake__runner_free(runner);
+        return NULL;
+    }
+    memcpy(runner->defaults, server->consistent.status.settings, sizeof runner->defaults);
+    for (unsigned i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
+        if (!server->dbs[i].is_consistent)
+            continue;
+        cake__server_add_db(runner->server, &(cake_redis_db_t){.number = i, .keyspace = server->dbs[i].keys.keyspace});
+        runner->server->dbs[i].is_consistent = true;
+        runner->server->txn.db = &runner->server->dbs[i].keys;
+    }
+    runner->server->txn.direct = &runner->direct;
+    runner->server->step.is_joined = true;
+    runner->client->out.max = REPLY_MAX;
+    return runner;
+}
+
+void cake__runner_free(cake__runner_t *runner)
+{
+    if (runner == NULL)
+        return;
+    const cake_alloc_t *alloc = runner->replies.alloc;
+    if (runner->client != NULL)
+        cake__client_free(runner->client);
+    if (runner->server != NULL)
+        cake__server_free(runner->server);
+    cake_users_release(runner->users);
+    cake__buf_free(&runner->replies);
+    cake__buf_free(&runner->uses);
+    cake__free(alloc, runner);
+}

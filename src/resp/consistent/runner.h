@@ -1,0 +1,46 @@
+/* runner.h: the leader's side of the consistent databases.
+ *
+ * The runner has a private server with one client and no sockets. For each item, that client takes on the state of the
+ * real client, and runs the ordinary command functions against the dataset. The runner shares nothing with the real
+ * server, so a worker can use it while the event loop thread serves the other databases. */
+#ifndef CAKE_RESP_CONSISTENT_RUNNER_H
+#define CAKE_RESP_CONSISTENT_RUNNER_H
+
+#include "resp/server.h"
+#include "types/engine/direct.h"
+
+typedef struct cake__runner {
+    cake__direct_t direct;
+    cake__resp_server_t *server;
+    cake__resp_client_t *client;
+    cake_users_t *users;
+    uint64_t defaults[CAKE__SETTINGS];
+    cake__dataset_status_t status;
+    bool is_on_worker;
+    size_t work;         /* The current request has used this much of the budget of the event loop thread. */
+    size_t given_budget; /* The current unit has started with this budget. */
+    cake__buf_t replies;
+    cake__buf_t uses;
+} cake__runner_t;
+
+/* runner.c */
+/* Returns NULL if there is no memory. */
+cake__runner_t *cake__runner_new(const cake__resp_server_t *server);
+void cake__runner_free(cake__runner_t *runner);
+void cake__runner_use_users(cake__runner_t *runner, cake_users_t *users);
+cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cake__execution_t *execution);
+/* A *unit* is a command, a transaction or a piece of upkeep. Its changes and messages are all kept or all undone. */
+void cake__runner_begin_unit(cake__runner_t *runner);
+/* Returns 0, or the error for which the unit has been undone. */
+int cake__runner_end_unit(cake__runner_t *runner);
+/* Publishes a keyspace event for a key in the database of runner->direct. */
+void cake__runner_notify(cake__runner_t *runner, char class, const char *event, cake_slice_t key);
+
+/* upkeep.c */
+bool cake__upkeep_is_due(const cake__runner_t *runner, const cake__dataset_t *dataset, uint64_t now_ms);
+/* Deletes some of the keys that have expired. */
+void cake__upkeep_expire(cake__runner_t *runner);
+/* Evicts some keys if the dataset is over its limit. Returns false if it stays so, and nothing can be evicted. */
+bool cake__upkeep_evict(cake__runner_t *runner);
+
+#endif

@@ -1,0 +1,197 @@
+/* subscriptions.c keeps the number of subscribers of every node in the dataset, so that PUBLISH can return their sum.
+ * The delivery of messages does not depend on these records.
+ *
+ *      item     u16 node | u64 epoch | for each topic: u8 kind, name, varint count
+ *      records  "lease/" node ──▶ u64 epoch, u64 expiry time
+ *               "subscribers/" kind, name, node ──▶ u64 count
+ *
+ * The subscribers of a node count only while it renews its lease. A new epoch deletes all of its earlier records. */
+#include "resp/server.h"
+
+#define LEASE       "lease/"
+#define SUBSCRIBERS "subscribers/"
+#define LEASE_MS    15000u
+#define RENEWAL_MS  5000u
+#define RETRY_MS    500u
+
+/* ---- On every node ----------------------------------------------------------------------------------------------- */
+
+static void put_topic(cake__buf_t *body, cake__interest_kind_t kind, cake_slice_t name, size_t count)
+{
+    cake__put_u8(body, (uint8_t)kind);
+    cake__put_string(body, name);
+    cake__put_varint(body, count);
+}
+
+static void begin_body(cake__resp_server_t *server, cake__buf_t *body)
+{
+    cake__consistent_t *consistent = &server->consistent;
+    const bool is_new = consistent->epoch == 0;
+    if (is_new)
+        consistent->epoch = cake__draw_u64(server->store->env) | 1;
+    cake__put_u16(body, server->store->node->id);
+    cake__put_u64(body, consistent->epoch);
+    for (cake__interest_kind_t kind = CAKE__CHANNEL; is_new && kind <= CAKE__SHARD; kind++) {
+        CAKE_LIST_FOR_EACH(link, &server->interests.topics[kind])
+        put_topic(body, kind, cake__topic_at(link)->name, cake__topic_at(link)->count);
+    }
+}
+
+static void on_reported(int err, cake_slice_t bytes, void *arg)
+{
+    cake__resp_server_t *server = arg;
+    cake__item_result_t result;
+    if (err == 0 && cake__item_result_decode(bytes, &result) && result.replies.len > 0)
+        return;
+    server->consistent.epoch = 0;
+    server->consistent.renewal_ns = cake__deadline_ns(server->store->env, RETRY_MS);
+}
+
+static void send_report(cake__resp_server_t *server, const cake__topic_t *topic)
+{
+    cake__buf_t body = {.alloc = server->alloc};
+    begin_body(server, &body);
+    if (topic != NULL)
+        put_topic(&body, topic->kind, topic->name, topic->count);
+    const cake__item_t item = {CAKE__ITEM_SUBSCRIPTIONS, .body = cake__buf_slice(&body)};
+    server->consistent.renewal_ns = cake__deadline_ns(server->store->env, RENEWAL_MS);
+    if (body.err != 0 || cake__consistent_submit(server, &item, on_reported, server) != 0)
+        on_reported(CAKE_ENOMEM, cake__slice(NULL, 0), server);
+    cake__buf_free(&body);
+}
+
+void cake__subscriptions_report(cake__resp_server_t *server, const cake__topic_t *topic)
+{
+    if (topic->kind <= CAKE__SHARD && server->consistent.executor.group != NULL)
+        send_report(server, topic);
+}
+
+/* The first report of a node also makes it find or create the group. */
+void cake__subscriptions_renew(cake__resp_server_t *server)
+{
+    if ((server->consistent.epoch == 0 || cake__has_subscribers(server) || !cake__consistent_is_ready(server)) &&
+        cake__now_ns(server->store->env) >= server->consistent.renewal_ns)
+        send_report(server, NULL);
+}
+
+void cake__subscriptions_anticipate(const cake__resp_call_t *call, cake__interest_kind_t kind, cake__buf_t *body)
+{
+    cake__resp_server_t *server = call->client->server;
+    begin_body(server, body);
+    for (size_t i = 1; i < call->count; i++) {
+        const cake__topic_t *topic = cake__topic_find(&server->interests, kind, call->words[i]);
+        if (cake__interest_find(call->client, kind, call->words[i], 0) == NULL)
+            put_topic(body, kind, call->words[i], topic == NULL ? 1 : topic->count + 1);
+    }
+}
+
+/* ---- On the leader ----------------------------------------------------------------------------------------------- */
+
+typedef struct record_visit {
+    cake__txn_t *txn;
+    uint16_t node_id;
+    const cake_slice_t *channel; /* If this is set, the names are patterns that must match it. */
+    uint64_t count;
+} record_visit_t;
+
+static uint16_t node_of(const cake__found_t *record)
+{
+    return (uint16_t)cake__load_le((const uint8_t *)record->key.data + record->key.len - 2, 2);
+}
+
+static cake_slice_t lease_key(uint16_t node_id, uint8_t key[sizeof LEASE + 1])
+{
+    memcpy(key, LEASE, sizeof LEASE);
+    cake__store_le(key + sizeof LEASE - 1, node_id, 2);
+    return cake__slice(key, sizeof LEASE + 1);
+}
+
+/* Returns the expiry time of the lease, or 0. */
+static uint64_t read_lease(cake__txn_t *txn, uint16_t node_id, uint64_t *epoch)
+{
+    uint8_t key[sizeof LEASE + 1];
+    cake__found_t found = {.value = {NULL, 0}};
+    (void)cake__txn_get(txn, lease_key(node_id, key), &found);
+    cake__reader_t reader = cake__reader(found.value.data, found.value.len);
+    *epoch = cake__get_u64(&reader);
+    return cake__get_u64(&reader);
+}
+
+static bool delete_if_of_node(void *arg, const cake__found_t *record)
+{
+    const record_visit_t *visit = arg;
+    if (node_of(record) == visit->node_id)
+        cake__txn_delete(visit->txn, record->key);
+    return true;
+}
+
+static void renew_lease(cake__txn_t *txn, uint16_t node_id, uint64_t epoch)
+{
+    uint8_t key[sizeof LEASE + 1], value[16];
+    uint64_t old_epoch;
+    const uint64_t expires_ms = read_lease(txn, node_id, &old_epoch);
+    if (old_epoch != epoch)
+        cake__txn_scan(txn, &(cake__range_t){.prefix = cake__slice_str(SUBSCRIBERS)}, NULL, delete_if_of_node,
+                       &(record_visit_t){.txn = txn, .node_id = node_id});
+    cake__store_le(value, epoch, 8);
+    cake__store_le(value + 8, txn->now_ms + LEASE_MS, 8);
+    if (old_epoch != epoch || expires_ms < txn->now_ms + LEASE_MS - RENEWAL_MS / 2)
+        cake__txn_put(txn, lease_key(node_id, key), cake__slice(value, sizeof value), 0);
+}
+
+static void begin_key(cake__buf_t *key, unsigned kind)
+{
+    cake__buf_clear(key);
+    cake__put_bytes(key, SUBSCRIBERS, strlen(SUBSCRIBERS));
+    cake__put_u8(key, (uint8_t)kind);
+}
+
+void cake__subscriptions_store(cake__txn_t *txn, cake_slice_t body)
+{
+    cake__reader_t reader = cake__reader(body.data, body.len);
+    cake__buf_t key = {.alloc = txn->alloc};
+    const uint16_t node_id = cake__get_u16(&reader);
+    renew_lease(txn, node_id, cake__get_u64(&reader));
+    while (cake__reader_left(&reader) > 0 && txn->err == 0) {
+        uint8_t value[8];
+        begin_key(&key, cake__get_u8(&reader));
+        cake__put_string(&key, cake__get_string(&reader, SIZE_MAX));
+        cake__put_u16(&key, node_id);
+        const uint64_t count = cake__get_varint(&reader);
+        cake__store_le(value, count, sizeof value);
+        cake__txn_fail(txn, reader.err != 0 ? reader.err : key.err);
+        if (count == 0)
+            cake__txn_delete(txn, cake__buf_slice(&key));
+        else
+            cake__txn_put(txn, cake__buf_slice(&key), cake__slice(value, sizeof value), 0);
+    }
+    cake__buf_free(&key);
+}
+
+static bool add_subscribers(void *arg, const cake__found_t *record)
+{
+    record_visit_t *visit = arg;
+    cake__reader_t key = cake__reader(record->key.data, record->key.len);
+    uint64_t epoch;
+    (void)cake__get_bytes(&key, strlen(SUBSCRIBERS) + 1);
+    if ((visit->channel == NULL || cake__glob(cake__get_string(&key, SIZE_MAX), *visit->channel)) &&
+        read_lease(visit->txn, node_of(record), &epoch) > visit->txn->now_ms)
+        visit->count += cake__load_le(record->value.data, 8);
+    return true;
+}
+
+uint64_t cake__subscriptions_count(cake__txn_t *txn, const cake__message_t *message)
+{
+    record_visit_t visit = {.txn = txn};
+    cake__buf_t prefix = {.alloc = txn->alloc};
+    begin_key(&prefix, message->kind);
+    cake__put_string(&prefix, message->channel);
+    cake__txn_fail(txn, prefix.err);
+    cake__txn_scan(txn, &(cake__range_t){.prefix = cake__buf_slice(&prefix)}, NULL, add_subscribers, &visit);
+    begin_key(&prefix, CAKE__PATTERN);
+    visit.channel = &message->channel;
+    if (message->kind == CAKE__CHANNEL)
+        cake__txn_scan(txn, &(cake__range_t){.prefix = cake__buf_slice(&prefix)}, NULL, add_subscribers, &visit);
+    cake__buf_free(&prefix);
+    return visit.count;
+}

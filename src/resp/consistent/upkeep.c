@@ -1,0 +1,122 @@
+/* upkeep.c deletes the keys that expire without being read, and evicts keys at the memory limit.
+ *
+ * As in Redis, LRU eviction is approximate: the least recently used key of a random sample is evicted. */
+#include "resp/consistent/runner.h"
+
+#define KEYS_PER_UNIT 1000u
+#define LRU_SAMPLES   10u
+
+typedef enum policy {
+    NO_EVICTION,
+    ALL_KEYS_LRU,
+    ALL_KEYS_RANDOM,
+    VOLATILE_LRU,
+    VOLATILE_RANDOM,
+    VOLATILE_TTL,
+} policy_t;
+
+const char *const cake__eviction_policies[] = {
+    "noeviction", "allkeys-lru", "allkeys-random", "volatile-lru", "volatile-random", "volatile-ttl", NULL};
+
+typedef struct victim {
+    const cake__object_t *object;
+    unsigned db;
+} victim_t;
+
+static const cake__scored_t *first_due(const cake__dataset_t *dataset, unsigned db, uint64_t now_ms)
+{
+    const cake__scored_t *first = cake__order_at(&dataset->dbs[db]->by_due, 0);
+    return first != NULL && first->score <= now_ms ? first : NULL;
+}
+
+void cake__upkeep_expire(cake__runner_t *runner)
+{
+    cake__txn_t *txn = &runner->server->txn;
+    size_t count = 0;
+    for (runner->direct.db = 0; runner->direct.db < CAKE_REDIS_DBS_MAX; runner->direct.db++) {
+        const cake__scored_t *entry;
+        for (; count < KEYS_PER_UNIT && txn->err == 0 &&
+               (entry = first_due(runner->direct.dataset, runner->direct.db, txn->now_ms)) != NULL;
+             count++)
+            (void)cake__direct_peek(txn, entry->name);
+    }
+    runner->direct.db = 0;
+}
+
+static const cake__order_t *candidates_in(const cake__dataset_t *dataset, unsigned db, uint64_t policy)
+{
+    return policy >= VOLATILE_LRU ? &dataset->dbs[db]->by_due : &dataset->dbs[db]->by_name;
+}
+
+static size_t count_candidates(const cake__dataset_t *dataset, uint64_t policy)
+{
+    size_t count = 0;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX && policy != NO_EVICTION; db++)
+        count += candidates_in(dataset, db, policy)->count;
+    return count;
+}
+
+static victim_t draw_candidate(const cake__runner_t *runner, uint64_t policy, size_t count)
+{
+    const cake__dataset_t *dataset = runner->direct.dataset;
+    size_t position = (size_t)(cake__draw_u64(runner->server->store->env) % count);
+    unsigned db = 0;
+    for (; position >= candidates_in(dataset, db, policy)->count; db++)
+        position -= candidates_in(dataset, db, policy)->count;
+    const cake__scored_t *entry =
+        cake__order_at(candidates_in(dataset, db, policy), policy == VOLATILE_TTL ? 0 : position);
+    return (victim_t){cake__dataset_find(dataset, db, entry->name), db};
+}
+
+/* A hash is among the keys that are due if only its fields have TTLs, but then it is not volatile. */
+static victim_t choose_victim(const cake__runner_t *runner, uint64_t policy)
+{
+    const size_t count = count_candidates(runner->direct.dataset, policy);
+    const bool is_lru = policy == ALL_KEYS_LRU || policy == VOLATILE_LRU;
+    victim_t best = {NULL, 0};
+    for (unsigned i = 0; count > 0 && i < LRU_SAMPLES && (is_lru || best.object == NULL); i++) {
+        const victim_t drawn = draw_candidate(runner, policy, count);
+        if ((policy < VOLATILE_LRU || drawn.object->expires_ms != 0) &&
+            (best.object == NULL || drawn.object->used_ms < best.object->used_ms))
+            best = drawn;
+    }
+    return best;
+}
+
+static bool is_over_limit(const cake__runner_t *runner, const cake__dataset_t *dataset)
+{
+    const uint64_t limit = runner->status.settings[CAKE__SETTING_MAX_MEMORY];
+    return limit != 0 && cake__dataset_bytes(dataset) > limit;
+}
+
+bool cake__upkeep_evict(cake__runner_t *runner)
+{
+    const uint64_t policy = runner->status.settings[CAKE__SETTING_POLICY];
+    cake__txn_t *txn = &runner->server->txn;
+    size_t count = 0;
+    if (!is_over_limit(runner, runner->direct.dataset))
+        return true;
+    cake__runner_begin_unit(runner);
+    for (; count < KEYS_PER_UNIT && txn->err == 0 && is_over_limit(runner, runner->direct.dataset); count++) {
+        const victim_t victim = choose_victim(runner, policy);
+        if (victim.object == NULL)
+            break;
+        runner->direct.db = victim.db;
+        cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_DELETE, .key = victim.object->by_name.name});
+        cake__runner_notify(runner, 'e', "evicted", victim.object->by_name.name);
+    }
+    if (cake__runner_end_unit(runner) != 0)
+        return false;
+    runner->status.evicted_keys += count;
+    return count == KEYS_PER_UNIT || !is_over_limit(runner, runner->direct.dataset);
+}
+
+/* A dataset in which nothing can be evicted must not keep the leader busy, so only the first policies count. */
+bool cake__upkeep_is_due(const cake__runner_t *runner, const cake__dataset_t *dataset, uint64_t now_ms)
+{
+    const uint64_t policy = runner->status.settings[CAKE__SETTING_POLICY];
+    bool is_due = policy < VOLATILE_LRU && is_over_limit(runner, dataset) && count_candidates(dataset, policy) > 0;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        is_due |= first_due(dataset, db, now_ms) != NULL;
+    return is_due;
+}
