@@ -200,6 +200,10 @@ static void seeds_that_found_bugs_pass(void **state)
     run_seeds(1340, 1, "all,alloc");     /* The rescue of a restored replica did the same. */
     run_seeds(49014920, 1, "all,alloc"); /* A failed save was reported forever but never repeated. */
     run_seeds(49018584, 1, "all,alloc"); /* A rescue relied on an uncommitted configuration. */
+    run_seeds(50002026, 1, "all,alloc"); /* A leader missed the deletion of its group, and led it forever. */
+    run_seeds(50005431, 1, "all,alloc"); /* A leader was paused while its group was deleted and created again. */
+    run_seeds(50008817, 1, "all,alloc"); /* A paused leader missed two elections and a deletion. */
+    run_seeds(50010014, 1, "all,alloc"); /* A leader could not commit a configuration that followed the deletion. */
 }
 
 int main(void)

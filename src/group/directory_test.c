@@ -58,6 +58,25 @@ static void a_returning_replica_does_not_revive_its_group(void **state)
     }
 }
 
+/* Node 1 returns before it steps down. The next group does not include node 1, so no invitation reaches that node. */
+static void a_leader_that_missed_a_deletion_erases_its_replica(void **state)
+{
+    test_cluster_t test = {0};
+    test_open(&test, 4);
+    open_groups(&test, 4);
+    wait_ms(&test, 3000);
+    cluster_cut_off(&test.voting.cluster, 1, true);
+    assert_int_equal(cake_group_delete(group_on(&test, 2, "g")), 0);
+    assert_int_equal(add(&test, 2), 1);
+    cluster_cut_off(&test.voting.cluster, 1, false);
+    assert_int_equal(replica_on(&test, 1).leader, 1);
+    wait_ms(&test, 10000);
+    assert_int_equal(stats_on(&test, 1).replicas, 0);
+    assert_three_healthy_voters(&test, 2);
+    assert_int_equal(count_on(&test, 1), 1);
+    test_close(&test);
+}
+
 static void a_node_that_missed_a_deletion_deletes_the_current_group(void **state)
 {
     test_cluster_t test = {0};
@@ -120,6 +139,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_deleted_group_frees_its_name_and_its_data),
         cmocka_unit_test(a_returning_replica_does_not_revive_its_group),
+        cmocka_unit_test(a_leader_that_missed_a_deletion_erases_its_replica),
         cmocka_unit_test(a_node_that_missed_a_deletion_deletes_the_current_group),
         cmocka_unit_test(a_group_whose_machines_have_failed_can_be_deleted),
         cmocka_unit_test(closed_handles_and_deleted_groups_leave_nothing_behind),

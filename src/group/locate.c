@@ -94,7 +94,11 @@ void cake__group_on_invite(cake_groups_t *groups, cake_slice_t body)
         (void)cake__replica_create(group, member); /* After a failure, the next status causes another invitation. */
 }
 
-/* Any node invites the first members, because the creator of the group may have failed before it could. */
+/* Any node invites the first members, because the creator of the group may have failed before it could.
+ *
+ * A node that has discarded a deleted group looks like a member that has not started yet, but it never accepts the
+ * invitation. A leader that has missed the deletion counts that node toward its quorum, and would never step down. A
+ * leader therefore checks the register whenever it invites a member. */
 static void check_members(cake_group_t *group, cake__group_peer_t *peer, const cake__group_status_t *status)
 {
     cake__group_replica_t *replica = cake__group_active(group);
@@ -103,8 +107,11 @@ static void check_members(cake_group_t *group, cake__group_peer_t *peer, const c
         const cake__raft_member_t *member = &config.members[i];
         if (cake__raft_node_of(member->id) != peer->node_id || member->storage != peer->position.storage)
             continue;
-        if (member->id > status->member)
-            send_invitation(group, peer, member);
+        if (member->id <= status->member)
+            continue;
+        send_invitation(group, peer, member);
+        if (replica != NULL && cake__replica_leads(replica))
+            cake__group_recheck(group);
     }
 }
 
