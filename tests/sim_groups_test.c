@@ -204,6 +204,9 @@ static void seeds_that_found_bugs_pass(void **state)
     run_seeds(50005431, 1, "all,alloc"); /* A leader was paused while its group was deleted and created again. */
     run_seeds(50008817, 1, "all,alloc"); /* A paused leader missed two elections and a deletion. */
     run_seeds(50010014, 1, "all,alloc"); /* A leader could not commit a configuration that followed the deletion. */
+    run_seeds(50015229, 1, "all,alloc"); /* One more replica outlived the deletion of its group. */
+    run_seeds(50017788, 1, "all,alloc"); /* A short timeout of the registers delayed the creation of a group. */
+    run_seeds(50013474, 1, "all,alloc"); /* The simulator gave the registers a timeout below one round trip. */
 }
 
 int main(void)

@@ -14,6 +14,9 @@
 #define LAST_CALL_MS 10000u
 #define STALE_NS     (30 * CAKE__SECOND_NS) /* for so long there may be old connections that lead nowhere */
 
+/* A forwarded change needs six one-way trips. Two more are a margin. */
+#define CALL_FLIGHTS 8u
+
 static uint64_t below(cake__trial_t *trial, uint64_t bound)
 {
     return cake__register_below(trial, bound);
@@ -332,6 +335,8 @@ void cake__registers_new(cake__trial_t *trial)
     if (trial->scenes == NULL && !all->is_first_use_forming && below(trial, 64) == 0)
         all->patience_ms = 1200; /* less than gossip may take: forming would miss nodes */
     all->timeout_ms = 300 + below(trial, 4000);
+    if (trial->groups != NULL) /* Groups must be created after the faults, and their calls use this timeout. */
+        all->timeout_ms = cake__max_u64(all->timeout_ms, CALL_FLIGHTS * trial->plan.latency_max_ns / CAKE_NS_PER_MS);
     all->keys = 1 + (uint32_t)below(trial, CAKE__KEYS_IN_USE);
     all->mean_ms = below(trial, 24) == 0 ? 100 : 1600;
     all->wishes_left = trial->options.seconds * 1000 / all->mean_ms;
