@@ -319,7 +319,7 @@ static outcome_t run_somewhere(cake__resp_call_t *call, const cake__listed_t *li
     if (client->is_paused)
         return AGAIN;
     if (is_forwarded)
-        return cake__forward_send(call, listed) ? DONE : AGAIN;
+        return cake__forward_command(call, listed) ? DONE : AGAIN;
     if ((listed->flags & CAKE__COMMAND_NO_DATA) != 0)
         return run_plainly(call, listed);
     if (call->is_strong || (is_exec(listed) && cake__multi_is_strong(client)))

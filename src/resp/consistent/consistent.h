@@ -59,7 +59,7 @@ bool cake__forward_is_out(const cake__resp_client_t *client);
 /* Returns whether the leader has answered the client's next command, which therefore must not be rejected. */
 bool cake__forward_is_answered(const cake__resp_client_t *client);
 /* Sends the command and its pipeline. Returns true if the command has instead been answered with an error. */
-bool cake__forward_send(cake__resp_call_t *call, const cake__listed_t *listed);
+bool cake__forward_command(cake__resp_call_t *call, const cake__listed_t *listed);
 /* Returns true if the command has its reply. Otherwise, the client either wants to wait or has to send again. */
 bool cake__forward_take(cake__resp_call_t *call, const cake__listed_t *listed);
 /* Some commands run on this node, but after a round trip to the leader. Returns false until that has ended. */

@@ -193,7 +193,7 @@ static void reply_unavailable(cake__resp_call_t *call, const cake__listed_t *lis
         cake__multi_end(call->client);
 }
 
-bool cake__forward_send(cake__resp_call_t *call, const cake__listed_t *listed)
+bool cake__forward_command(cake__resp_call_t *call, const cake__listed_t *listed)
 {
     cake__resp_client_t *client = call->client;
     cake__buf_t buffer = {.alloc = client->server->alloc};
