@@ -3,8 +3,11 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 #include <sys/resource.h>
 #include <unistd.h>
+
+#define MAX_MEMORY_MAX_MIB (1u << 22) /* A larger --redis-maxmemory is probably a number of bytes, as in Redis. */
 
 static bool is_of_this_machine(const cake_addr_t *addr)
 {
@@ -13,7 +16,7 @@ static bool is_of_this_machine(const cake_addr_t *addr)
 }
 
 /* N=KIND, and perhaps ,keyspace=NAME and ,level=LEVEL. name: room for that of its keyspace */
-static bool parse_db(const char *text, cake_redis_db_t *db, char name[CAKE_KEYSPACE_NAME_MAX + 1])
+static bool parse_db(const char *text, cake_redis_db_t *db, char name[CAKE_KEYSPACE_NAME_MAX + 1], bool *is_consistent)
 {
     char words[CAKE_KEYSPACE_NAME_MAX + 64], *end, *rest;
     unsigned long number = strtoul(text, &end, 10);
@@ -25,7 +28,8 @@ static bool parse_db(const char *text, cake_redis_db_t *db, char name[CAKE_KEYSP
     if (word == NULL)
         return false;
     *db = (cake_redis_db_t){(unsigned)number, name, strcmp(word, "cache") == 0, CAKE_NONE, strcmp(word, "strong") == 0};
-    if (!db->is_cache && !db->is_strong && strcmp(word, "data") != 0)
+    *is_consistent = strcmp(word, "consistent") == 0;
+    if (!db->is_cache && !db->is_strong && !*is_consistent && strcmp(word, "data") != 0)
         return false;
     while ((word = strtok_r(NULL, ",", &rest)) != NULL) {
         if (strncmp(word, "keyspace=", 9) == 0 && word[9] != '\0' && strlen(word + 9) <= CAKE_KEYSPACE_NAME_MAX)
@@ -41,11 +45,17 @@ static int read_db(const args_t *args, const char *text, redis_flags_t *out)
     if (out->db_count == CAKE_REDIS_DBS_MAX)
         return fail(args, EXIT_USAGE, "too many --redis-db flags; the maximum is %u", CAKE_REDIS_DBS_MAX);
     cake_redis_db_t *db = &out->dbs[out->db_count];
-    if (!parse_db(text, db, out->keyspaces[out->db_count]))
+    bool is_consistent;
+    if (!parse_db(text, db, out->keyspaces[out->db_count], &is_consistent))
         return fail(args, EXIT_USAGE,
-                    "--redis-db must be N=data, N=cache or N=strong with N below %u, optionally followed by "
-                    ",keyspace=NAME and ,level=LEVEL; got \"%s\"",
+                    "--redis-db must be N=data, N=cache, N=strong or N=consistent with N below %u, optionally followed "
+                    "by ,keyspace=NAME and ,level=LEVEL, or it must be *=consistent; got \"%s\"",
                     CAKE_REDIS_DBS_MAX, text);
+    if (is_consistent && db->level != CAKE_NONE)
+        return fail(args, EXIT_USAGE,
+                    "--redis-db %s: a consistent database does not accept a consistency level, because every write "
+                    "goes to a majority of the replicas",
+                    text);
     if (db->is_strong && db->level != CAKE_NONE)
         return fail(args, EXIT_USAGE,
                     "--redis-db %s: a strong database does not accept a consistency level, because every write goes to "
@@ -57,8 +67,59 @@ static int read_db(const args_t *args, const char *text, redis_flags_t *out)
         if (strcmp(out->dbs[i].keyspace, db->keyspace) == 0)
             return fail(args, EXIT_USAGE, "--redis-db assigns keyspace %s to two databases", db->keyspace);
     }
+    out->consistent_dbs |= (uint32_t)is_consistent << db->number;
     out->db_count++;
     return 0;
+}
+
+/* Reads the databases that have a number first, so that they override *=consistent in any order of the flags. */
+static int read_dbs(const args_t *args, redis_flags_t *out)
+{
+    const char *given[ARGS_VALUES_MAX];
+    const size_t count = args_values(args, "redis-db", given, ARGS_VALUES_MAX);
+    bool has_wildcard = false;
+    uint32_t defined = 0;
+    for (size_t i = 0; i < count; i++) {
+        if (strcmp(given[i], "*=consistent") == 0)
+            has_wildcard = true;
+        else if (read_db(args, given[i], out) == 0)
+            defined |= 1u << out->dbs[out->db_count - 1].number;
+        else
+            return EXIT_USAGE;
+    }
+    for (unsigned number = 0; number < (has_wildcard ? CAKE_REDIS_DBS_MAX : 1); number++) {
+        char text[32];
+        snprintf(text, sizeof(text), "%u=%s", number, has_wildcard ? "consistent" : "data");
+        if ((defined >> number & 1) == 0 && read_db(args, text, out) != 0)
+            return EXIT_USAGE;
+    }
+    return 0;
+}
+
+static int read_consistent_flags(const args_t *args, redis_flags_t *out)
+{
+    static const char *const flags[] = {"redis-replicas", "redis-maxmemory", "redis-maxmemory-policy"};
+    static const char *const policies[] = {"noeviction",     "allkeys-lru",     "volatile-lru",
+                                           "allkeys-random", "volatile-random", "volatile-ttl"};
+    for (size_t i = 0; i < sizeof(flags) / sizeof(flags[0]) && out->consistent_dbs == 0; i++)
+        if (args_has(args, flags[i]))
+            return fail(args, EXIT_USAGE, "--%s requires a consistent database, such as --redis-db 0=consistent",
+                        flags[i]);
+    const char *size = args_value(args, "redis-maxmemory", "0");
+    if (args_read_number("-mib", size, 0, MAX_MEMORY_MAX_MIB, &out->max_memory_mib) != 0)
+        return fail(args, EXIT_USAGE,
+                    "--redis-maxmemory must be a number of MiB up to %u, or a size such as 512mb or 4gb, not \"%s\"",
+                    MAX_MEMORY_MAX_MIB, size);
+    const char *policy = args_value(args, "redis-maxmemory-policy", NULL);
+    for (size_t i = 0; policy != NULL && i < sizeof(policies) / sizeof(policies[0]); i++)
+        if (strcasecmp(policy, policies[i]) == 0)
+            out->max_memory_policy = policies[i];
+    if (policy != NULL && out->max_memory_policy == NULL)
+        return fail(args, EXIT_USAGE,
+                    "--redis-maxmemory-policy must be noeviction, allkeys-lru, volatile-lru, allkeys-random, "
+                    "volatile-random or volatile-ttl, not \"%s\"",
+                    policy);
+    return args_number(args, "redis-replicas", 1, CAKE_GROUP_REPLICAS_MAX, &out->replicas);
 }
 
 static int read_listening(const args_t *args, redis_flags_t *out)
@@ -103,23 +164,14 @@ int redis_read(const args_t *args, redis_flags_t *out)
                                          "redis-events",
                                          "redis-client-memory-mib",
                                          "redis-script-timeout-ms"};
-    const char *given[CAKE_REDIS_DBS_MAX + 1];
-    size_t count = args_values(args, "redis-db", given, CAKE_REDIS_DBS_MAX + 1);
-    bool has_first = false;
     out->address = args_value(args, "redis", NULL);
     for (size_t i = 0; i < sizeof(others) / sizeof(others[0]) && out->address == NULL; i++)
         if (args_has(args, others[i]))
             return fail(args, EXIT_USAGE, "--%s requires --redis IP:PORT", others[i]);
-    if (out->address == NULL)
-        return 0;
-    if (read_listening(args, out) != 0 || read_prefixes(args, out) != 0)
+    if (out->address != NULL &&
+        (read_listening(args, out) != 0 || read_prefixes(args, out) != 0 || read_dbs(args, out) != 0))
         return EXIT_USAGE;
-    for (size_t i = 0; i < count; i++) {
-        if (read_db(args, given[i], out) != 0)
-            return EXIT_USAGE;
-        has_first |= out->dbs[i].number == 0;
-    }
-    return has_first ? 0 : read_db(args, "0=data", out);
+    return read_consistent_flags(args, out);
 }
 
 static uint64_t microseconds(struct timeval time)
@@ -182,6 +234,11 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, ch
     options.registers = flags->registers;
     options.strong_prefixes = flags->prefixes;
     options.strong_prefix_count = flags->prefix_count;
+    options.groups = flags->groups;
+    options.consistent_dbs = flags->consistent_dbs;
+    options.replicas = (uint32_t)flags->replicas;
+    options.max_memory_bytes = flags->max_memory_mib << 20;
+    options.max_memory_policy = flags->max_memory_policy;
     int err = cake_redis_open(store, &options, &flags->redis);
     if (err != 0)
         return fail(args, err == CAKE_EINVAL ? EXIT_USAGE : EXIT_OTHER, "--redis %s: %s", flags->address,

@@ -2,6 +2,7 @@
 #ifndef DATACAKE_APP_REDIS_H
 #define DATACAKE_APP_REDIS_H
 
+#include <datacake/group.h>
 #include <datacake/redis.h>
 #include <datacake/registers.h>
 #include <datacake/users.h>
@@ -21,9 +22,14 @@ typedef struct redis_flags {
     char keyspaces[CAKE_REDIS_DBS_MAX][CAKE_KEYSPACE_NAME_MAX + 1];
     const char *prefixes[REDIS_PREFIXES_MAX + 1]; /* of strong keys */
     size_t prefix_count;
-    cake_registers_t *registers; /* borrowed; NULL: none */
-    cake_users_t *users;         /* borrowed; NULL: none */
-    cake_redis_t *redis;         /* once it is open */
+    uint32_t consistent_dbs;       /* Bit N is set if database N is consistent. */
+    uint64_t replicas;             /* The value 0 selects the default. */
+    uint64_t max_memory_mib;       /* The value 0 means no limit. */
+    const char *max_memory_policy; /* NULL selects the default. */
+    cake_groups_t *groups;         /* The groups are open only if a database is consistent. */
+    cake_registers_t *registers;   /* borrowed; NULL: none */
+    cake_users_t *users;           /* borrowed; NULL: none */
+    cake_redis_t *redis;           /* once it is open */
 } redis_flags_t;
 
 /* 0, or EXIT_USAGE, and then it has said why. */

@@ -7,6 +7,7 @@
 #include "input/users_file.h"
 #include "server/datadir.h"
 #include "server/faults.h"
+#include "server/groups.h"
 #include "server/http.h"
 #include "server/memory.h"
 #include "server/place.h"
@@ -437,6 +438,17 @@ static int open_registers(server_t *server)
     return 0;
 }
 
+static int open_groups(server_t *server)
+{
+    const groups_setup_t setup = {.args = server->args,
+                                  .log = &server->log,
+                                  .hook = &server->hook,
+                                  .node = server->node,
+                                  .registers = server->registers,
+                                  .dir = is_in_memory(server) ? NULL : server->datadir.path};
+    return groups_open(&setup, &server->redis.groups);
+}
+
 static int open_http(server_t *server)
 {
     char message[HTTPD_MESSAGE_MAX] = "";
@@ -673,6 +685,7 @@ static void stop(server_t *server)
 {
     http_quiesce(server->http); /* /metrics reads from the Redis port. */
     cake_redis_close(server->redis.redis);
+    cake_groups_close(server->redis.groups);
     cake_registers_close(server->registers);
     cake_store_close(server->store);
     http_stop(server->http);
@@ -717,6 +730,8 @@ static int run(const args_t *given)
         status = open_store(&server);
     if (status == 0)
         status = open_registers(&server);
+    if (status == 0 && server.redis.consistent_dbs != 0)
+        status = open_groups(&server);
     if (status == 0 && server.redis.address != NULL)
         status = redis_open(&args, &server.redis, server.store, server.redis_address);
     if (status == 0)

@@ -20,9 +20,18 @@ const flag_t serve_flags[] = {
      "Default: no Redis port."},
     {"redis-db", "N=MODE",
      "Sets the mode of Redis database N, from 0 to 15. The full syntax is N=MODE[,keyspace=NAME][,level=LEVEL]. Mode "
-     "data rejects commands such as SET NX and pops, mode cache runs them on the local node, and mode strong is "
-     "linearizable. The keyspace is redis-N and the consistency level is none unless you set them. Repeatable. "
-     "Default: 0=data."},
+     "consistent behaves like one Redis server and is replicated with Raft. Mode data rejects commands such as SET NX "
+     "and pops, mode cache runs them on the local node, and mode strong makes each key a linearizable register. "
+     "'*=consistent' sets all databases that no other flag sets. The keyspace is redis-N and the consistency level is "
+     "none unless you set them. Repeatable. Default: 0=data."},
+    {"redis-replicas", "N",
+     "The number of nodes that store the consistent databases, from 1 to 7. It applies when the cluster first creates "
+     "them. Default: 3."},
+    {"redis-maxmemory", "SIZE",
+     "The maximum memory of all consistent databases together, in MiB or with a unit such as 4gb. Default: no limit."},
+    {"redis-maxmemory-policy", "POLICY",
+     "noeviction, allkeys-lru, volatile-lru, allkeys-random, volatile-random or volatile-ttl. Selects the keys that "
+     "are evicted from consistent databases at --redis-maxmemory. With noeviction, writes fail. Default: noeviction."},
     {"redis-strong", "PREFIX",
      "Makes the Redis keys that start with PREFIX strong (linearizable) in every database. Repeatable."},
     {"redis-events", "LETTERS",

@@ -1,0 +1,95 @@
+/* groups.c opens the groups as groups.h describes. */
+#include "server/groups.h"
+
+#include "server/datadir.h"
+#include "server/place.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
+
+#include <datacake/redis.h>
+#include <datacake/sqlite.h>
+
+#define GROUPS_PATH_MAX (DATADIR_PATH_MAX + 16)
+
+static int report_open_error(const groups_setup_t *setup, int err)
+{
+    char why[LOG_KEPT_MAX];
+    log_kept(setup->log, cake_strerror(err), why);
+    return fail(setup->args, EXIT_OTHER, "cannot open the consistent databases in %s: %s%s",
+                setup->dir == NULL ? "memory" : setup->dir, why,
+                err == CAKE_ECORRUPT ? "; if a majority of the nodes is healthy, move the directories " GROUPS_WAL
+                                       " and " GROUPS_SNAPSHOTS " away and restart the node, which then copies the data"
+                                     : "");
+}
+
+/* The backend is SQLite even with --storage lmdb. Every write waits for a commit to the log, and SQLite syncs once per
+ * commit where LMDB syncs twice. */
+static int open_backend(const groups_setup_t *setup, const char *name, cake_storage_t **storage)
+{
+    if (setup->dir == NULL) {
+        const cake_memory_options_t memory = CAKE_MEMORY_OPTIONS_INIT;
+        return cake_memory_open_with(&memory, storage);
+    }
+    char path[GROUPS_PATH_MAX];
+    snprintf(path, sizeof path, "%s/%s", setup->dir, name);
+    cake_sqlite_options_t sqlite = CAKE_SQLITE_OPTIONS_INIT;
+    sqlite.lanes = 1;
+    sqlite.log = setup->hook;
+    return cake_sqlite_open(path, &sqlite, storage);
+}
+
+/* A copy of the log must not vote, because the original may have voted or acknowledged entries after the copy. */
+static int find_wal_place(const groups_setup_t *setup, uint64_t *number)
+{
+    char path[GROUPS_PATH_MAX];
+    place_t place;
+    snprintf(path, sizeof path, "%s/" GROUPS_WAL, setup->dir);
+    if (place_find(path, &place) != 0)
+        return fail(setup->args, EXIT_OTHER, "cannot use %s/place: %s", path, strerror(errno));
+    *number = place.number;
+    return 0;
+}
+
+static void log_durability(const groups_setup_t *setup)
+{
+    if (setup->dir != NULL)
+        log_line(setup->log, CAKE_LOG_INFO,
+                 "consistent databases are durable: every write is synced to %s/" GROUPS_WAL
+                 " on a majority of the replicas before it is acknowledged",
+                 setup->dir);
+    else
+        log_line(setup->log, CAKE_LOG_WARN,
+                 "consistent databases are not durable with --storage memory: they survive the restart of a minority "
+                 "of the replicas, but acknowledged writes can be lost if a majority restarts; use --storage sqlite "
+                 "for persistence");
+}
+
+int groups_open(const groups_setup_t *setup, cake_groups_t **groups)
+{
+    if (setup->registers == NULL)
+        return fail(setup->args, EXIT_OTHER,
+                    "consistent databases require registers, which are disabled on this node; see the log for the "
+                    "reason");
+    const cake_machine_t *const machines[] = {cake_redis_machine()};
+    cake_groups_options_t options = CAKE_GROUPS_OPTIONS_INIT;
+    options.registers = setup->registers;
+    options.machines = machines;
+    options.machine_count = 1;
+    int status = 0;
+    int err = open_backend(setup, GROUPS_WAL, &options.wal);
+    if (err == 0)
+        err = open_backend(setup, GROUPS_SNAPSHOTS, &options.snapshots);
+    if (err == 0 && setup->dir != NULL)
+        status = find_wal_place(setup, &options.place);
+    if (err == 0 && status == 0)
+        err = cake_groups_open(setup->node, &options, groups);
+    if (err == 0 && status == 0) {
+        log_durability(setup);
+        return 0;
+    }
+    cake_storage_close(options.wal);
+    cake_storage_close(options.snapshots);
+    return status != 0 ? status : report_open_error(setup, err);
+}

@@ -1,0 +1,30 @@
+/* groups.h opens the Raft groups of a server that has consistent Redis databases. Other servers host no groups. */
+#ifndef DATACAKE_APP_GROUPS_H
+#define DATACAKE_APP_GROUPS_H
+
+#include <datacake/group.h>
+
+#include "command.h"
+#include "server/log.h"
+
+/* These are the names of the groups' storage backends in a data directory. */
+#define GROUPS_WAL       "wal"
+#define GROUPS_SNAPSHOTS "snapshots"
+
+/* This struct holds the parts of a server that the groups depend on. */
+typedef struct groups_setup {
+    const args_t *args;
+    log_t *log;
+    /* The storage backends log through this hook, which must outlive them. */
+    const cake_log_t *hook;
+    cake_node_t *node;
+    /* This is NULL if the node has no registers. */
+    cake_registers_t *registers;
+    /* This is the data directory, or NULL to keep the log and the snapshots in memory. */
+    const char *dir;
+} groups_setup_t;
+
+/* Opens the groups, and logs what is durable. Returns 0, or prints an error and returns the exit status. */
+int groups_open(const groups_setup_t *setup, cake_groups_t **groups);
+
+#endif
