@@ -382,8 +382,10 @@ void cake__runner_free(cake__runner_t *runner)
     const cake_alloc_t *alloc = runner->replies.alloc;
     if (runner->client != NULL)
         cake__client_free(runner->client);
-    if (runner->server != NULL)
+    if (runner->server != NULL) {
+        runner->server->txn.db = NULL;
         cake__server_free(runner->server);
+    }
     cake_users_release(runner->users);
     cake__buf_free(&runner->replies);
     cake__buf_free(&runner->uses);
