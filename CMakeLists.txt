@@ -107,7 +107,7 @@ cake_room(store/watching SEES documents reading replicas)
 cake_room(store/verifying SEES documents wire sending reading replicas catching_up)
 
 cake_layer(types ROOMS encoding dataset engine api USES base env hlc crdt rpc node storage store
-           LINKS cake::OPENSSL TESTS_USE simenv)
+           LINKS cake::OPENSSL cake::XXHASH TESTS_USE simenv)
 cake_room(types/dataset SEES encoding)
 cake_room(types/engine SEES encoding dataset)
 cake_room(types/api SEES encoding dataset engine)

@@ -27,8 +27,11 @@ static void note_effects(cake__resp_server_t *server, cake_slice_t effects, bool
     while (cake__effect_read(&reader, &effect)) {
         if (effect.type == CAKE__EFFECT_MESSAGE && wants_messages)
             note_messages(&server->consistent, effect.value);
-        if (!wants_keys || effect.type >= CAKE__EFFECT_MESSAGE || effect.db == CAKE__DATASET_META)
+        if (!wants_keys || effect.type == CAKE__EFFECT_MESSAGE || effect.type == CAKE__EFFECT_COMMIT ||
+            effect.db == CAKE__DATASET_META)
             continue;
+        if (effect.type == CAKE__EFFECT_RENAME)
+            cake__news_note_key(server, (unsigned)effect.other_db, effect.name);
         if (effect.type == CAKE__EFFECT_FLUSH || effect.type == CAKE__EFFECT_SWAP)
             server->consistent.has_replaced_keys = true;
         else if (effect.key.data != last_key)

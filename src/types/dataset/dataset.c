@@ -6,10 +6,10 @@
 #include "types/dataset/dataset.h"
 
 #define UNDO_KEPT      1024u
-#define EFFECT_STEPS   3u  /* One effect adds at most this many steps to the undo log, and this much garbage. */
+#define EFFECT_STEPS   4u  /* One effect adds at most this many steps to the undo log, and this much garbage. */
 #define COLLECT_MARGIN 64u /* A commit frees this much more garbage than it adds. */
 
-typedef enum { STEP_OBJECT, STEP_MEMBER, STEP_EXPIRY, STEP_FLUSH, STEP_SWAP } step_kind_t;
+typedef enum { STEP_OBJECT, STEP_MEMBER, STEP_EXPIRY, STEP_HANDOVER, STEP_FLUSH, STEP_SWAP } step_kind_t;
 
 typedef struct cake__undo {
     step_kind_t kind;
@@ -17,7 +17,10 @@ typedef struct cake__undo {
     cake__object_t *object; /* This object has the member or the expiry time. */
     void *old_item;
     void *new_item;
-    uint64_t number; /* This is the old expiry time, or the other database of a swap. */
+    union {
+        uint64_t number;      /* This is the old expiry time, or the other database of a swap. */
+        cake__object_t *heir; /* A handover exchanges the members of this object with those of `object`. */
+    };
 } undo_t;
 
 static const cake__garbage_kind_t garbage_kinds[] = {[STEP_OBJECT] = CAKE__GARBAGE_OBJECT,
@@ -126,6 +129,14 @@ static bool exchange_member(cake__dataset_t *dataset, unsigned db, cake__object_
     return true;
 }
 
+/* Neither object may be in a database, whose size and order by expiry time would become wrong. */
+static void exchange_collections(cake__object_t *first, cake__object_t *second)
+{
+    const cake__collection_t collection = *first->collection;
+    *first->collection = *second->collection;
+    *second->collection = collection;
+}
+
 /* Performs a step. Afterward, performing step->new_item and step->old_item in each other's roles undoes the step. */
 static bool perform_step(cake__dataset_t *dataset, undo_t *step)
 {
@@ -140,6 +151,9 @@ static bool perform_step(cake__dataset_t *dataset, undo_t *step)
         step->number = step->object->expires_ms;
         step->object->expires_ms = number;
         update_due(dataset, *database, step->object);
+        break;
+    case STEP_HANDOVER:
+        exchange_collections(step->object, step->heir);
         break;
     case STEP_FLUSH:
         *database = step->new_item;
@@ -260,6 +274,53 @@ static bool reserve_steps(cake__dataset_t *dataset)
     return cake__dataset_reserve_garbage(dataset, dataset->undo_count + EFFECT_STEPS);
 }
 
+/* The object contains its key, so a new object takes over the members. That takes constant time. */
+static int rename_collection(cake__dataset_t *dataset, const cake__effect_t *effect, cake__object_t *source)
+{
+    cake__object_t *heir = NULL;
+    if ((source = unshare_object(dataset, (unsigned)effect->other_db, source)) == NULL ||
+        (heir = cake__object_new(dataset, source->kind, effect->key, 0)) == NULL)
+        return CAKE_ENOMEM;
+    heir->expires_ms = source->expires_ms;
+    int err = replace_object(dataset, (unsigned)effect->other_db, source, NULL);
+    if (err == 0)
+        err = take_step(dataset, (undo_t){STEP_HANDOVER, .object = source, .heir = heir});
+    if (err == 0)
+        return replace_object(dataset, effect->db, NULL, heir);
+    cake__dataset_discard(dataset, CAKE__GARBAGE_OBJECT, heir);
+    return err;
+}
+
+static int copy_collection(cake__dataset_t *dataset, const cake__effect_t *effect, const cake__object_t *source)
+{
+    cake__object_t *copy = cake__object_new(dataset, source->kind, effect->key, 0);
+    if (copy == NULL)
+        return CAKE_ENOMEM;
+    copy->expires_ms = source->expires_ms;
+    int err = replace_object(dataset, effect->db, NULL, copy);
+    cake__order_walk_t walk = cake__order_from(&source->collection->by_name, 0, false);
+    while (err == 0 && walk.left > 0) {
+        cake__effect_t put = cake__member_effect(cake__member_of(cake__order_next(&walk)), source->kind);
+        put.db = effect->db;
+        err = reserve_steps(dataset) ? put_member(dataset, &put, copy) : CAKE_ENOMEM;
+    }
+    return err;
+}
+
+static int transfer_key(cake__dataset_t *dataset, const cake__effect_t *effect)
+{
+    const bool is_rename = effect->type == CAKE__EFFECT_RENAME;
+    cake__object_t *source = cake__dataset_find(dataset, (unsigned)effect->other_db, effect->name);
+    if (source == NULL || cake__dataset_find(dataset, effect->db, effect->key) != NULL)
+        return CAKE_ECORRUPT;
+    if (source->kind != CAKE__KEY_STRING)
+        return is_rename ? rename_collection(dataset, effect, source) : copy_collection(dataset, effect, source);
+    const cake__effect_t set = {CAKE__EFFECT_SET, effect->db, effect->key, .value = cake__object_string(source),
+                                .expires_ms = source->expires_ms};
+    const int err = set_string(dataset, &set, NULL);
+    return err == 0 && is_rename ? replace_object(dataset, (unsigned)effect->other_db, source, NULL) : err;
+}
+
 int cake__dataset_change(cake__dataset_t *dataset, const cake__effect_t *effect)
 {
     cake__database_t *empty;
@@ -280,6 +341,9 @@ int cake__dataset_change(cake__dataset_t *dataset, const cake__effect_t *effect)
             return CAKE_ENOMEM;
         return take_step(dataset,
                          (undo_t){STEP_FLUSH, effect->db, .old_item = dataset->dbs[effect->db], .new_item = empty});
+    case CAKE__EFFECT_COPY:
+    case CAKE__EFFECT_RENAME:
+        return transfer_key(dataset, effect);
     default:
         return change_key(dataset, effect);
     }
@@ -336,7 +400,9 @@ void cake__dataset_roll_back(cake__dataset_t *dataset)
     const size_t step_count = dataset->undo_count;
     for (; dataset->undo_count > 0 && !dataset->is_broken; dataset->undo_count--) {
         const undo_t *step = &dataset->undo[dataset->undo_count - 1];
-        undo_t reverse = {step->kind, step->db, step->object, step->new_item, step->old_item, step->number};
+        undo_t reverse = *step;
+        reverse.old_item = step->new_item;
+        reverse.new_item = step->old_item;
         if (!perform_step(dataset, &reverse)) {
             dataset->is_broken = true;
             return;

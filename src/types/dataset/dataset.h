@@ -2,6 +2,7 @@
  *
  *   dataset.c   changes, and their commit or rollback      effects.h    the encoding of changes
  *   objects.c   allocating and freeing keys and members    snapshot.h   saving and loading
+ *   dump.h      the value of one key, for DUMP and RESTORE
  *
  *      dataset ──▶ database ──▶ object ──▶ the bytes of a string, or
  *                                          collection ──▶ member, member, ...
@@ -136,6 +137,13 @@ static inline cake_slice_t cake__member_value(const cake__member_t *member)
 static inline uint64_t cake__member_expires_ms(const cake__member_t *member, cake__key_kind_t kind)
 {
     return kind != CAKE__KEY_SORTED && member->by_name.may_end ? member->by_rank.score : 0;
+}
+
+/* Returns the effect that writes this member. The caller fills in the database and the key. */
+static inline cake__effect_t cake__member_effect(const cake__member_t *member, cake__key_kind_t kind)
+{
+    return (cake__effect_t){CAKE__EFFECT_PUT, .name = member->by_name.name, .value = cake__member_value(member),
+                            .expires_ms = cake__member_expires_ms(member, kind), .kind = kind};
 }
 
 static inline cake_slice_t cake__object_string(const cake__object_t *object)

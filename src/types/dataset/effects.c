@@ -17,6 +17,8 @@ static const uint8_t members_of[] = {
     [CAKE__EFFECT_SWAP] = OTHER_DB,
     [CAKE__EFFECT_MESSAGE] = VALUE,
     [CAKE__EFFECT_COMMIT] = VERSION,
+    [CAKE__EFFECT_COPY] = KEY | NAME | OTHER_DB,
+    [CAKE__EFFECT_RENAME] = KEY | NAME | OTHER_DB,
 };
 
 static void write_target(cake__effect_writer_t *writer, const cake__effect_t *effect, bool has_key)

@@ -6,14 +6,18 @@
 
 static const cake__order_t empty_order = {0};
 
-/* Returns whether the transaction may continue. */
-static bool spend_budget(cake__txn_t *txn)
+bool cake__direct_spend(cake__txn_t *txn, size_t operations)
 {
-    if (txn->direct->budget == 0)
+    if (txn->direct->budget < operations)
         cake__txn_fail(txn, CAKE__PAUSED);
     else
-        txn->direct->budget--;
+        txn->direct->budget -= operations;
     return txn->err == 0;
+}
+
+static bool spend_budget(cake__txn_t *txn)
+{
+    return cake__direct_spend(txn, 1);
 }
 
 static void change_in(cake__txn_t *txn, const cake__effect_t *effect)

@@ -27,6 +27,8 @@ typedef struct cake__direct {
     void (*on_expired)(struct cake__direct *direct, cake_slice_t key, bool are_fields);
 } cake__direct_t;
 
+/* Charges this many operations to the budget. Returns whether the transaction may continue. */
+bool cake__direct_spend(cake__txn_t *txn, size_t operations);
 /* Applies and records an effect in the current database. */
 void cake__direct_change(cake__txn_t *txn, cake__effect_t effect);
 /* Returns the object of a key that has not expired, or NULL. */

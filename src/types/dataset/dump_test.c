@@ -1,0 +1,148 @@
+/* Tests of dumps, and of the effects that copy and rename a key. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include <cmocka.h>
+
+#include "types/dataset/dump.h"
+
+#include "types/dataset/snapshot.h"
+
+#define TEXT(literal)                                                                                                  \
+    {                                                                                                                  \
+        literal, sizeof literal - 1                                                                                    \
+    }
+
+static void change(cake__dataset_t *dataset, cake__effect_t effect)
+{
+    assert_int_equal(cake__dataset_change(dataset, &effect), 0);
+}
+
+/* Database 0 gets the hash "a", which has a TTL and a field with an earlier expiry time. */
+static cake__dataset_t *new_dataset(void)
+{
+    cake__dataset_t *dataset = cake__dataset_new(&cake__libc_alloc);
+    change(dataset, (cake__effect_t){CAKE__EFFECT_PUT, 0, TEXT("a"), TEXT("f"), TEXT("1"), 50, CAKE__KEY_HASH});
+    change(dataset, (cake__effect_t){CAKE__EFFECT_PUT, 0, TEXT("a"), TEXT("g"), TEXT("2"), 0, CAKE__KEY_HASH});
+    change(dataset, (cake__effect_t){CAKE__EFFECT_EXPIRE, 0, TEXT("a"), .expires_ms = 70});
+    cake__dataset_commit(dataset);
+    return dataset;
+}
+
+static void assert_only_key(const cake__dataset_t *dataset, unsigned db, const char *key)
+{
+    const cake__object_t *object = cake__dataset_find(dataset, db, cake__slice_str(key));
+    assert_non_null(object);
+    assert_int_equal(object->collection->by_name.count, 2);
+    assert_int_equal(object->expires_ms, 70);
+    assert_int_equal(cake__order_at(&dataset->dbs[db]->by_due, 0)->score, 50);
+    assert_int_equal(dataset->dbs[db]->bytes, cake__object_bytes(object));
+}
+
+static int append_bytes(void *buf, const void *data, size_t len)
+{
+    cake__put_bytes(buf, data, len);
+    return 0;
+}
+
+static int take_bytes(void *reader, void *data, size_t len)
+{
+    memcpy(data, cake__get_bytes(reader, len), len);
+    return 0;
+}
+
+static void a_transfer_can_be_rolled_back_and_leaves_a_running_snapshot_alone(void **state)
+{
+    for (cake__effect_type_t type = CAKE__EFFECT_COPY; type <= CAKE__EFFECT_RENAME; type++) {
+        const cake__effect_t transfer = {type, 1, TEXT("b"), TEXT("a")};
+        cake__dataset_t *dataset = new_dataset(), *loaded = cake__dataset_new(&cake__libc_alloc);
+        cake__dataset_view_t *view = cake__dataset_freeze(dataset);
+        cake__buf_t saved = {.alloc = &cake__libc_alloc};
+        change(dataset, transfer);
+        change(dataset, (cake__effect_t){CAKE__EFFECT_REMOVE, 1, TEXT("b"), TEXT("f")});
+        cake__dataset_roll_back(dataset);
+        assert_only_key(dataset, 0, "a");
+        assert_int_equal(dataset->dbs[1]->bytes, 0);
+        change(dataset, transfer);
+        cake__dataset_commit(dataset);
+        assert_only_key(dataset, 1, "b");
+        assert_int_equal(dataset->dbs[0]->by_due.count, type == CAKE__EFFECT_COPY);
+        assert_int_equal(cake__dataset_change(dataset, &transfer), CAKE_ECORRUPT);
+
+        assert_int_equal(cake__dataset_save(view, append_bytes, &saved), 0);
+        cake__dataset_release(view);
+        cake__reader_t reader = cake__reader(saved.data, saved.len);
+        assert_int_equal(cake__dataset_load(loaded, saved.len, take_bytes, &reader), 0);
+        assert_only_key(loaded, 0, "a");
+        cake__buf_free(&saved);
+        cake__dataset_free(loaded);
+        cake__dataset_free(dataset);
+    }
+}
+
+static void every_damaged_byte_of_a_dump_is_detected(void **state)
+{
+    cake__dataset_t *dataset = new_dataset();
+    cake__buf_t dump = {.alloc = &cake__libc_alloc};
+    cake__reader_t effects;
+    cake__dump_write(cake__dataset_find(dataset, 0, cake__slice_str("a")), &dump);
+    assert_int_equal(cake__dump_open(cake__buf_slice(&dump), &effects), 0);
+    for (size_t i = 0; i < dump.len; i++) {
+        assert_int_equal(cake__dump_open(cake__slice(dump.data, i), &effects), CAKE_ECORRUPT);
+        dump.data[i] ^= 1;
+        assert_int_equal(cake__dump_open(cake__buf_slice(&dump), &effects), CAKE_ECORRUPT);
+        dump.data[i] ^= 1;
+    }
+    cake__buf_free(&dump);
+    cake__dataset_free(dataset);
+}
+
+static int open_effects(const cake__effect_t *first, const cake__effect_t *second)
+{
+    cake__effect_writer_t writer = {.bytes.alloc = &cake__libc_alloc};
+    cake__reader_t effects;
+    cake__put_bytes(&writer.bytes, "CAKE\1", 5);
+    if (first != NULL)
+        cake__effect_write(&writer, first);
+    if (second != NULL)
+        cake__effect_write(&writer, second);
+    cake__dump_seal(&writer.bytes);
+    const int err = cake__dump_open(cake__buf_slice(&writer.bytes), &effects);
+    cake__buf_free(&writer.bytes);
+    return err;
+}
+
+static void a_forged_dump_with_a_valid_checksum_is_rejected(void **state)
+{
+    const cake__effect_t member = {CAKE__EFFECT_PUT, .name = TEXT("m"), .kind = CAKE__KEY_SET};
+    const cake__effect_t invalid[] = {
+        {CAKE__EFFECT_FLUSH},
+        {CAKE__EFFECT_COMMIT},
+        {CAKE__EFFECT_RENAME, .name = TEXT("secret")},
+        {CAKE__EFFECT_SET, CAKE__DATASET_META},
+        {CAKE__EFFECT_SET, .key = TEXT("other")},
+        {CAKE__EFFECT_PUT, .value = TEXT("v"), .kind = CAKE__KEY_SET},
+        {CAKE__EFFECT_PUT, .name = TEXT("short"), .kind = CAKE__KEY_LIST},
+        {CAKE__EFFECT_PUT, .value = TEXT("\xff\xff\xff\xff\xff\xff\xff\xff"), .kind = CAKE__KEY_SORTED},
+        {CAKE__EFFECT_PUT, .expires_ms = UINT64_MAX, .kind = CAKE__KEY_HASH},
+    };
+    const cake__effect_t field = {CAKE__EFFECT_PUT, .name = TEXT("n"), .kind = CAKE__KEY_HASH};
+    for (size_t i = 0; i < CAKE_COUNT_OF(invalid); i++)
+        assert_int_equal(open_effects(&invalid[i], NULL), CAKE_EPARSE);
+    assert_int_equal(open_effects(&member, NULL), 0);
+    assert_int_equal(open_effects(NULL, NULL), CAKE_EPARSE);
+    assert_int_equal(open_effects(&member, &member), CAKE_EPARSE);
+    assert_int_equal(open_effects(&member, &field), CAKE_EPARSE);
+    assert_int_equal(open_effects(&(cake__effect_t){CAKE__EFFECT_SET}, &member), CAKE_EPARSE);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_transfer_can_be_rolled_back_and_leaves_a_running_snapshot_alone),
+        cmocka_unit_test(every_damaged_byte_of_a_dump_is_detected),
+        cmocka_unit_test(a_forged_dump_with_a_valid_checksum_is_rejected),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
