@@ -33,6 +33,13 @@ TOKEN = "a-token-for-tests-that-is-long-enough"
 ARGUMENTS = {name: arguments for names, arguments in {
     "SET,PUBLISH,SPUBLISH": "own x",
     "KEYS,PSUBSCRIBE": "own*",
+    "DUMP,PFADD,PFCOUNT,PFMERGE": "own",
+    "MOVE": "own 0",
+    "RESTORE": "own 0 x",
+    "SWAPDB": "0 0",
+    "HEXPIRE,HEXPIREAT,HPEXPIRE,HPEXPIREAT": "own 1 FIELDS 1 x",
+    "HEXPIRETIME,HPEXPIRETIME,HTTL,HPTTL,HPERSIST,HGETDEL,HGETEX": "own FIELDS 1 x",
+    "HSETEX": "own FIELDS 1 x x",
     "SCAN": "0 MATCH own*",
     "OBJECT": "ENCODING own",
     "SUBSCRIBE,SSUBSCRIBE,WATCH,MEMORY USAGE": "own",
@@ -49,7 +56,7 @@ ARGUMENTS = {name: arguments for names, arguments in {
     "HELLO": f"2 AUTH reader {PASSWORD}",
     "WAIT": "0 1",
 }.items() for name in names.split(",")}
-SCOPES = {**dict.fromkeys(["DBSIZE", "RANDOMKEY", "SORT", "SORT_RO", "FLUSHDB"], "keyspace"),
+SCOPES = {**dict.fromkeys(["DBSIZE", "RANDOMKEY", "SORT", "SORT_RO", "FLUSHDB", "SWAPDB"], "keyspace"),
           "FLUSHALL": "node", "SELECT": "filtered", "MEMORY PURGE": "nothing", "MEMORY STATS": "nothing"}
 CHANGES_CONNECTION = {"HELLO", "QUIT", "RESET", "MONITOR", "MULTI", "SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "WATCH",
                       "CLIENT TRACKING"}

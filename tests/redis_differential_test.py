@@ -32,7 +32,10 @@ ACCEPTED_DIFFERENCES = {
     "A set has no order of its own.": r"^SORT_RO t\d BY NOSORT.* => \[.* != \[",
 }
 ONLY_IN_VALKEY = {"DELIFEQ", "IFEQ", "NOVALUES", "WITHSCORE"}
-NOT_COMPARABLE = {"OBJECT", "RANDOMKEY"}
+# consistent_keys_test.py tests the commands after RANDOMKEY, which work differently or not at all in a cache database.
+NOT_COMPARABLE = {"OBJECT", "RANDOMKEY", "DUMP", "RESTORE", "MOVE", "SWAPDB", "PFADD", "PFCOUNT", "PFMERGE", "HEXPIRE",
+                  "HEXPIREAT", "HEXPIRETIME", "HPEXPIRE", "HPEXPIREAT", "HPEXPIRETIME", "HTTL", "HPTTL", "HPERSIST",
+                  "HGETDEL", "HGETEX", "HSETEX"}
 UNORDERED = {"KEYS", "HGETALL", "HKEYS", "HVALS", "HRANDFIELD", "SMEMBERS", "SDIFF", "SINTER", "SUNION", "SPOP",
              "SRANDMEMBER", "ZRANDMEMBER"}
 TIME_UNITS = {"TTL": 1, "EXPIRETIME": 1, "PTTL": 1000, "PEXPIRETIME": 1000}

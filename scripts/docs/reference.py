@@ -109,8 +109,9 @@ GROUPS = {
     "Transactions": "discard|exec|multi|(un)?watch",
     "Scripts and functions": "eval.*|fcall.*|function|script",
     "Pub/sub": ".*subscribe|s?publish|pubsub",
-    "Keys and TTL": "copy|del|exists|p?expire.*|keys|object|persist|p?ttl|randomkey|rename.*|scan|sort.*|touch|type|"
-                    "unlink",
+    "Keys and TTL": "copy|del|dump|exists|p?expire.*|keys|move|object|persist|p?ttl|randomkey|rename.*|restore|scan|"
+                    "sort.*|swapdb|touch|type|unlink",
+    "HyperLogLog": "pf.*",
     "Bitmaps": "bit.*|[gs]etbit",
     "Strings": "append|(de|in)cr.*|delifeq|[mp]?[gs]et.*|lcs|strlen|substr",
     "Geospatial": "geo.*",
@@ -124,6 +125,7 @@ PARTLY_IN_DATA = {"set": "without `NX`, `GET`, `IFEQ`", "bitfield": "without `IN
                   "zadd": "`INCR` by integers only", "eval": "read-only", "evalsha": "read-only", "fcall": "read-only"}
 OWN_RIGHTS = {"set": "write (read for some options)", "function": "admin (`LIST`, `STATS`: any user)",
               "publish": "write", "spublish": "write", "subscribe": "read", "psubscribe": "read", "ssubscribe": "read"}
+ONLY_CONSISTENT = "dump|move|restore|swapdb|hp?(expire.*|ttl)|hpersist|h[gs]etex|hgetdel"
 WITHOUT_KEY = {"memory purge", "memory stats"}
 ALWAYS_FAIL = {"acl deluser", "acl setuser", "command docs", "config rewrite"}
 
@@ -173,6 +175,8 @@ def command_row(name: str, command: Command, needs_admin: bool) -> list[str]:
         right = "write" if "BLIND" in flags else "read, write"
     else:
         right = "read"
+    if re.fullmatch(ONLY_CONSISTENT, name):
+        return [f"`{name.upper()}`", "no", "no", "no", right]
     in_data = "no" if "EXCLUSIVE" in flags else PARTLY_IN_DATA.get(name, "yes")
     in_strong = not uses_data or name in WITHOUT_KEY or ("STRONG" if command.has_keys else "NO_KEYS") in flags
     return [f"`{name.upper()}`", in_data, "yes", "yes" if in_strong else "no", OWN_RIGHTS.get(name, right)]

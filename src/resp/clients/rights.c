@@ -20,6 +20,11 @@ bool cake__may_read(const cake__resp_client_t *client, unsigned db, cake_slice_t
     return may(client, CAKE_ACCESS_READ, db, key);
 }
 
+bool cake__may_update(const cake__resp_client_t *client, unsigned db, cake_slice_t key)
+{
+    return may(client, CAKE_ACCESS_UPDATE, db, key);
+}
+
 bool cake__may_see_db(const cake__resp_client_t *client, unsigned db)
 {
     return client->user == NULL || may(client, CAKE_ACCESS_SELECT, db, NO_KEY);

@@ -148,7 +148,7 @@ static bool on_member(void *arg, const cake__element_t *member)
     if (!terms->is_counted)
         return cake__listing_add(listing, &entry) && (!terms->is_stored || result_can_be_stored(terms));
     listing->cursor.is_over = ++listing->total == (uint64_t)terms->limit;
-    return true;
+    return !listing->cursor.is_over;
 }
 
 static size_t smallest_source(const terms_t *terms)

@@ -5,25 +5,17 @@
 
 #define LARGE_RESULT (16u << 20)
 
-const cake__command_t *const cake__data_commands[] = {cake__bit_rows,
-                                                      cake__combine_rows,
-                                                      cake__draw_rows,
-                                                      cake__element_rows,
-                                                      cake__expiry_rows,
-                                                      cake__geo_rows,
-                                                      cake__hash_rows,
-                                                      cake__key_rows,
-                                                      cake__list_rows,
-                                                      cake__pop_rows,
-                                                      cake__range_rows,
-                                                      cake__refused_rows,
-                                                      cake__scan_rows,
-                                                      cake__score_rows,
-                                                      cake__set_rows,
-                                                      cake__sort_rows,
-                                                      cake__string_rows,
-                                                      cake__text_rows,
-                                                      NULL};
+const cake__command_t *const cake__data_commands[] = {cake__bit_rows,         cake__combine_rows,
+                                                      cake__draw_rows,        cake__element_rows,
+                                                      cake__expiry_rows,      cake__field_ttl_rows,
+                                                      cake__geo_rows,         cake__hash_rows,
+                                                      cake__hyperloglog_rows, cake__key_rows,
+                                                      cake__list_rows,        cake__pop_rows,
+                                                      cake__range_rows,       cake__refused_rows,
+                                                      cake__scan_rows,        cake__score_rows,
+                                                      cake__set_rows,         cake__sort_rows,
+                                                      cake__string_rows,      cake__text_rows,
+                                                      cake__transfer_rows,    NULL};
 
 size_t cake__command_key(const cake__command_t *command, const cake_slice_t *words, size_t count, size_t after)
 {
@@ -52,6 +44,16 @@ bool cake__may_exclude(cake__resp_call_t *call)
                               "ERR this operation must be atomic, but in database mode data two nodes could run it "
                               "concurrently and both succeed. Use mode consistent (--redis-db N=consistent), which "
                               "behaves like one Redis server");
+}
+
+bool cake__require_consistent(cake__resp_call_t *call)
+{
+    if (call->is_consistent)
+        return true;
+    const cake__command_name_t name = cake__command_name(call);
+    cake__reply_error(&call->reply, "ERR '%s' requires a database in mode consistent (--redis-db N=consistent)",
+                      name.text);
+    return false;
 }
 
 bool cake__command_waits(cake__resp_call_t *call, uint64_t until_ms)

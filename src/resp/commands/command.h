@@ -94,6 +94,8 @@ bool cake__word_add(cake__resp_call_t *call, cake_slice_t word, const char *erro
 
 /* False: the database is of kind data, where two nodes could both say yes. */
 bool cake__may_exclude(cake__resp_call_t *call);
+/* Returns false, and replies with an error, unless the database is in mode consistent. */
+bool cake__require_consistent(cake__resp_call_t *call);
 /* A blocking command calls this function when it has found nothing. If the result is true, the command must not reply,
  * and runs again when one of its keys has changed or its time is over. until_ms is UINT64_MAX without a timeout. */
 bool cake__command_waits(cake__resp_call_t *call, uint64_t until_ms);

@@ -138,6 +138,63 @@ static void what_would_not_merge_is_refused_for_data_and_done_in_a_cache(void **
     scene_close(&scene);
 }
 
+/* Adds the numbers from `first` to before `end`. */
+static void add_to_hyperloglog(client_t *client, const char *key, int first, int end)
+{
+    for (int i = first; i < end; i += 4)
+        assert_begins(ask(client, "PFADD %s %d %d %d %d", key, i, i + 1, i + 2, i + 3), ":");
+}
+
+static long ask_number(client_t *client, const char *command)
+{
+    const char *reply = ask(client, "%s", command);
+    assert_begins(reply, ":");
+    return strtol(reply + 1, NULL, 10);
+}
+
+static void concurrent_additions_to_a_hyperloglog_are_all_counted(void **state)
+{
+    scene_t scene;
+    client_t *client = &scene.clients[1];
+    scene_open(&scene, 2, 2);
+    cluster_cut_off(&scene.cluster, 2, true);
+    add_to_hyperloglog(client, "both", 0, 1200);
+    add_to_hyperloglog(&scene.clients[2], "both", 800, 2000);
+    add_to_hyperloglog(client, "one", 0, 2000);
+    scene_meet(&scene);
+    const long count = ask_number(client, "PFCOUNT one"), members = ask_number(client, "SCARD one");
+    assert_in_range(count, 1950, 2050);
+    assert_int_equal(ask_number(client, "PFCOUNT both"), count);
+    assert_int_equal(ask_number(&scene.clients[2], "PFCOUNT both one"), count);
+    assert_true(ask_number(client, "SCARD both") > members);
+    assert_answer(client, "PFMERGE both one", "+OK\r\n");
+    assert_int_equal(ask_number(client, "SCARD both"), members);
+    assert_answer(client, "PFADD both 7 1999", ":0\r\n");
+    scene_close(&scene);
+}
+
+static void a_hyperloglog_string_becomes_a_set_and_other_values_are_rejected(void **state)
+{
+    scene_t scene;
+    client_t *client = &scene.clients[1];
+    scene_open(&scene, 1, 2);
+    assert_answer(client, "SETRANGE h 16 \"\\x7f\\xfe\\x80\"", ":19\r\n");
+    assert_begins(ask(client, "PFADD h a"), "-WRONGTYPE Key is not a valid HyperLogLog");
+    assert_answer(client, "SETRANGE h 0 \"HYLL\\x01\"", ":19\r\n");
+    assert_answer(client, "EXPIRE h 1000", ":1\r\n");
+    assert_answer(client, "PFADD h a", ":1\r\n");
+    assert_answer(client, "TYPE h", "+set\r\n");
+    assert_answer(client, "PFCOUNT h", ":2\r\n");
+    assert_in_range(ask_number(client, "TTL h"), 900, 1000);
+    assert_answer(client, "PFADD empty", ":1\r\n");
+    assert_answer(client, "PFADD empty", ":0\r\n");
+    assert_answer(client, "PFCOUNT empty", ":0\r\n");
+    assert_answer(client, "SADD s a", ":1\r\n");
+    assert_begins(ask(client, "PFADD s a"), "-WRONGTYPE");
+    assert_begins(ask(client, "HEXPIRE h 1 FIELDS 1 f"), "-ERR 'hexpire' requires a database in mode consistent");
+    scene_close(&scene);
+}
+
 static void a_rename_leaves_what_has_not_arrived(void **state)
 {
     scene_t scene;
@@ -333,6 +390,8 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(whole_numbers_that_two_nodes_add_to_fields_and_scores_add_up),
         cmocka_unit_test(what_would_not_merge_is_refused_for_data_and_done_in_a_cache),
+        cmocka_unit_test(concurrent_additions_to_a_hyperloglog_are_all_counted),
+        cmocka_unit_test(a_hyperloglog_string_becomes_a_set_and_other_values_are_rejected),
         cmocka_unit_test(a_rename_leaves_what_has_not_arrived),
         cmocka_unit_test(a_list_keeps_its_order_though_a_clock_is_behind),
         cmocka_unit_test(there_is_always_room_between_two_items),

@@ -4,6 +4,8 @@
 #define REPEATED_MAX 100000 /* draws that may tell a member again: a client chooses how many */
 #define FEW          64u    /* one of so many members: more are not looked up one by one */
 
+#define REPEATED_CONSISTENT_MAX 5000000 /* The reply to so many draws of short members stays below its limit. */
+
 typedef struct {
     cake__listing_t listing;
     cake__key_kind_t kind;
@@ -80,8 +82,9 @@ static void tell_drawn(cake__resp_call_t *call, const char *option, unsigned mor
     if ((call->count > 2 && !cake__word_integer(call, call->words[2], &count)) ||
         (call->count > 3 && !has_more && !cake__syntax_error(call)))
         return;
-    if (count < -REPEATED_MAX) {
-        cake__reply_error(&call->reply, "ERR value is out of range, must be at least %d", -REPEATED_MAX);
+    const int repeated_max = call->is_consistent ? REPEATED_CONSISTENT_MAX : REPEATED_MAX;
+    if (count < -repeated_max) {
+        cake__reply_error(&call->reply, "ERR value is out of range, must be at least %d", -repeated_max);
         return;
     }
     if (!cake__key_is(call, call->words[1], cake__kind_of_command(call)))

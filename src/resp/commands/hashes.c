@@ -59,6 +59,14 @@ static void run_hstrlen(cake__resp_call_t *call)
         cake__reply_integer(&call->reply, get_field(call, &element) ? (int64_t)element.value.len : 0);
 }
 
+/* In a consistent database, an increment keeps the TTL of the field. */
+static void put_sum(cake__resp_call_t *call, cake_slice_t text)
+{
+    cake__element_t field;
+    const uint64_t expires_ms = call->is_consistent && get_field(call, &field) ? field.expires_ms : 0;
+    cake__element_put(call->txn, CAKE__KEY_HASH, call->words[1], call->words[2], text, expires_ms);
+}
+
 /* Increments a field whose name is too long for counter shares. One of two concurrent increments would be lost. */
 static cake__added_t add_in_place(cake__resp_call_t *call, int64_t by, int64_t *sum)
 {
@@ -70,7 +78,7 @@ static cake__added_t add_in_place(cake__resp_call_t *call, int64_t by, int64_t *
     if (__builtin_add_overflow(*sum, by, sum))
         return CAKE__ADDED_TOO_MUCH;
     (void)snprintf(text, sizeof text, "%lld", (long long)*sum);
-    cake__element_put(call->txn, CAKE__KEY_HASH, call->words[1], call->words[2], cake__slice_str(text), 0);
+    put_sum(call, cake__slice_str(text));
     return CAKE__ADDED;
 }
 
@@ -109,7 +117,7 @@ static void run_hincrbyfloat(cake__resp_call_t *call)
     if (!cake__word_add(call, call->words[3], "ERR hash value is not a float", room, &text))
         return;
     cake__notify_new(call, call->words[1]);
-    cake__element_put(call->txn, CAKE__KEY_HASH, call->words[1], call->words[2], text, 0);
+    put_sum(call, text);
     cake__notify_change(call, CAKE__KEY_HASH, "hincrbyfloat", call->words[1]);
     cake__reply_bulk(&call->reply, text);
 }

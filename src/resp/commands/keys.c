@@ -2,7 +2,10 @@
 #include "resp/clients/news.h"
 #include "resp/clients/session.h"
 #include "resp/commands/rows.h"
+#include "resp/commands/transfers.h"
 #include "resp/protocol/request.h"
+#include "resp/server.h"
+#include "types/engine/direct.h"
 
 #define MOVED_MAX    32000u /* elements: each is written and deleted, in one batch */
 #define RECORD_BYTES 200u   /* in memory, beside key and value */
@@ -23,6 +26,13 @@ static void run_exists(cake__resp_call_t *call)
     for (size_t i = 1; i < call->count; i++)
         count += cake__key_kind(call->txn, call->words[i]) != CAKE__KEY_NONE;
     cake__reply_integer(&call->reply, count);
+}
+
+static void run_touch(cake__resp_call_t *call)
+{
+    for (size_t i = 1; i < call->count && call->is_consistent; i++)
+        (void)cake__direct_find(call->txn, call->words[i]);
+    run_exists(call);
 }
 
 static void run_type(cake__resp_call_t *call)
@@ -101,7 +111,10 @@ static void run_rename(cake__resp_call_t *call)
     }
     bool moves = only_new ? cake__key_kind(call->txn, call->words[2]) == CAKE__KEY_NONE
                           : !cake__slice_equal(call->words[1], call->words[2]);
-    if (moves && !copy_key(call, kind, true))
+    if (moves && call->is_consistent)
+        (void)cake__transfer_key(
+            call, &(cake__transfer_t){call->txn->direct->db, call->words[2], true, "rename_from", "rename_to"});
+    else if (moves && !copy_key(call, kind, true))
         return;
     if (only_new)
         cake__reply_integer(&call->reply, moves);
@@ -109,30 +122,38 @@ static void run_rename(cake__resp_call_t *call)
         cake__reply_status(&call->reply, "OK");
 }
 
-static bool read_copy(cake__resp_call_t *call, bool *replaces)
+static bool read_copy(cake__resp_call_t *call, cake__transfer_t *copy)
 {
     int64_t db = call->client->db;
+    size_t db_word = 0;
     for (size_t i = 3; i < call->count; i++) {
         if (cake__word_is(call->words[i], "replace"))
-            *replaces = true;
+            copy->replaces = true;
         else if (!cake__word_is(call->words[i], "db") || i + 1 == call->count)
             return cake__syntax_error(call);
-        else if (!cake__word_integer(call, call->words[++i], &db))
+        else if (!cake__word_integer(call, call->words[db_word = ++i], &db))
             return false;
     }
+    if (db != (int64_t)call->client->db && call->is_consistent)
+        return cake__word_target_db(call, call->words[db_word], copy->key, &copy->db);
     if (db != (int64_t)call->client->db)
-        return cake__answer_error(call, "ERR copying a key to another database is not supported");
+        return cake__answer_error(call, "ERR copying a key to another database requires that both databases are in "
+                                        "mode consistent (--redis-db N=consistent)");
     return !cake__slice_equal(call->words[1], call->words[2]) ||
            cake__answer_error(call, "ERR source and destination objects are the same");
 }
 
 static void run_copy(cake__resp_call_t *call)
 {
-    bool replaces = false;
-    if (!read_copy(call, &replaces))
+    cake__transfer_t copy = {call->client->db, call->words[2], .to_event = "copy_to"};
+    if (!read_copy(call, &copy))
         return;
+    if (call->is_consistent) {
+        cake__reply_integer(&call->reply, cake__transfer_key(call, &copy));
+        return;
+    }
     cake__key_kind_t kind = cake__key_kind(call->txn, call->words[1]);
-    bool may = kind != CAKE__KEY_NONE && (replaces || cake__key_kind(call->txn, call->words[2]) == CAKE__KEY_NONE);
+    bool may = kind != CAKE__KEY_NONE && (copy.replaces || cake__key_kind(call->txn, call->words[2]) == CAKE__KEY_NONE);
     if (!may || copy_key(call, kind, false))
         cake__reply_integer(&call->reply, may);
 }
@@ -181,6 +202,9 @@ static void tell_usage(cake__resp_call_t *call)
                                             : (size_t)cake__min_u64((uint64_t)samples, CAKE__STEP_RECORDS)};
     if (sample.kind == CAKE__KEY_NONE) {
         cake__reply_null(&call->reply);
+    } else if (call->is_consistent) {
+        const cake__object_t *object = cake__direct_peek(call->txn, key);
+        cake__reply_integer(&call->reply, object == NULL ? 0 : (int64_t)cake__object_bytes(object));
     } else if (sample.kind == CAKE__KEY_STRING) {
         cake__string_get(call->txn, key, &string);
         cake__reply_integer(&call->reply, (int64_t)(RECORD_BYTES + key.len + string.text.len));
@@ -201,20 +225,33 @@ static void run_memory(cake__resp_call_t *call)
     cake__run_subcommand(call, "memory", rows);
 }
 
-/* Tools expect the names of Redis: those of its forms that come nearest. When a key was used is not known. */
+/* Uses are not replicated, so a key that this node has never used counts as idle since the node started. */
+static int64_t idle_seconds(const cake__resp_call_t *call, const cake__object_t *object)
+{
+    const uint64_t used_ms = object->used_ms != 0 ? object->used_ms : call->client->server->started_ms;
+    return (int64_t)((call->txn->now_ms - cake__min_u64(used_ms, call->txn->now_ms)) / 1000);
+}
+
+/* Tools expect the names of Redis: those of its forms that come nearest. Only consistent databases have idle times. */
 static void run_object(cake__resp_call_t *call)
 {
     static const char *const questions[] = {"encoding", "refcount", "idletime", "freq", NULL};
     static const char *const encodings[] = {"", "embstr", "hashtable", "hashtable", "skiplist", "quicklist", "stream"};
     int question = cake__word_among(call->words[1], questions);
-    cake__string_t string;
+    cake__string_t string = {0};
     int64_t number;
     if (!is_subcommand(call, question >= 0 && call->count == 3, "OBJECT ENCODING|REFCOUNT|IDLETIME|FREQ <key>"))
         return;
     cake__key_kind_t kind = cake__key_kind(call->txn, call->words[2]);
-    cake__string_get(call->txn, call->words[2], &string);
+    const cake__object_t *object = call->is_consistent ? cake__direct_peek(call->txn, call->words[2]) : NULL;
+    if (!call->is_consistent)
+        cake__string_get(call->txn, call->words[2], &string);
+    else if (object != NULL && kind == CAKE__KEY_STRING)
+        string.text = cake__object_string(object);
     if (kind == CAKE__KEY_NONE)
         cake__reply_null(&call->reply);
+    else if (object != NULL && cake__word_is(call->words[1], "idletime"))
+        cake__reply_integer(&call->reply, idle_seconds(call, object));
     else if (question > 0)
         cake__reply_integer(&call->reply, question == 1);
     else
@@ -231,7 +268,7 @@ const cake__command_t cake__key_rows[] = {
     {"object", run_object, -2, READS, 2, 2, 1},
     {"rename", run_rename, 3, WRITES, 1, 2, 1},
     {"renamenx", run_rename, 3, WINS, 1, 2, 1},
-    {"touch", run_exists, -2, READS, 1, -1, 1},
+    {"touch", run_touch, -2, READS, 1, -1, 1},
     {"type", run_type, 2, READS, 1, 1, 1},
     {"unlink", run_del, -2, WRITES, 1, -1, 1},
     {NULL},

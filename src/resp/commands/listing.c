@@ -2,6 +2,7 @@
 
 #include "base/sort.h"
 #include "resp/clients/client.h"
+#include "types/engine/direct.h"
 
 void cake__listing_init(cake__listing_t *listing, const cake__resp_call_t *call)
 {
@@ -31,6 +32,8 @@ bool cake__listing_add(cake__listing_t *listing, const cake__entry_t *entry)
     cake__buf_t *bytes = &listing->bytes;
     size_t at = bytes->len, capacity = bytes->capacity;
     const size_t len = entry->name.len + entry->value.len;
+    if (txn->direct != NULL && !cake__direct_spend(txn, 1))
+        return false;
     if (!cake__result_fits(txn, listing->replied + at + len + listing->count * sizeof *entry))
         return false;
     if (listing->count == listing->capacity)
@@ -99,7 +102,10 @@ bool cake__listing_add_member(cake__listing_t *listing, cake__key_kind_t kind, c
     cake__entry_t entry = {.name = member->name, .score = kind == CAKE__KEY_SORTED ? cake__score_of(member->score) : 0};
     cake__element_t element;
     size_t held = listing->txn->read_count;
-    if (!listing->omits_values && (kind == CAKE__KEY_HASH || kind == CAKE__KEY_LIST)) {
+    const bool has_value = !listing->omits_values && (kind == CAKE__KEY_HASH || kind == CAKE__KEY_LIST);
+    if (has_value && listing->txn->direct != NULL) {
+        entry.value = cake__member_value(cake__member_of(member));
+    } else if (has_value) {
         if (!cake__element_get(listing->txn, kind, key, member->name, &element)) /* it has gone just now */
             return listing->txn->err == 0;
         entry.value = element.value;
@@ -140,7 +146,7 @@ size_t cake__listing_next(cake__listing_t *listing, uint64_t most)
 {
     size_t records = (size_t)cake__min_u64(most - listing->records, CAKE__STEP_RECORDS);
     if (records == 0 || listing->cursor.is_over || listing->txn->err != 0 ||
-        (listing->has_read && cake__txn_pause(listing->txn)))
+        (listing->has_read && listing->txn->direct == NULL && cake__txn_pause(listing->txn)))
         return 0;
     listing->has_read = true;
     listing->records += records;
@@ -149,7 +155,7 @@ size_t cake__listing_next(cake__listing_t *listing, uint64_t most)
 
 void cake__listing_leave(cake__listing_t *listing, cake__resp_call_t *call)
 {
-    if (call->txn->err == CAKE__PAUSED) {
+    if (call->txn->err == CAKE__PAUSED && !call->is_consistent) { /* A consistent command starts again. */
         call->client->listing = cake__memdup(call->txn->alloc, listing, sizeof *listing);
         if (call->client->listing != NULL)
             return;

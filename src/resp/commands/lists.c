@@ -3,12 +3,18 @@
  *      pushed       the middle, less or plus the time | tag         but always before the first or behind the last one
  *      inserted     bytes that sort between its neighbours | tag
  *
- * The tag is drawn. So what two nodes add at the same time stays, and a place that was deleted is not used again. */
+ * The tag is drawn. So what two nodes add at the same time stays, and a place that was deleted is not used again.
+ *
+ * A consistent database has one writer, and needs neither times nor tags. A place there is a sequence of 64-bit digits:
+ * one digit for a pushed item, and more for an inserted one. */
 #include "resp/commands/rows.h"
+#include "types/engine/direct.h"
 
 #define MIDDLE       (UINT64_C(1) << 63)
 #define TICKS_PER_MS 4096u
 #define BULK_PUSH    16u
+#define DIGIT_BYTES  sizeof(uint64_t)
+#define INSERT_STEP  (UINT64_C(1) << 32)
 
 static bool is_list(cake__resp_call_t *call)
 {
@@ -39,14 +45,16 @@ size_t cake__put_at_end(cake__resp_call_t *call, cake_slice_t key, const cake_sl
     uint8_t place[2 * sizeof(uint64_t)];
     const cake__order_t *order = order_of(call, key);
     const cake_slice_t end = place_at(order, in_front ? 0 : order->count - 1);
-    uint64_t ticks = call->txn->now_ms * TICKS_PER_MS;
+    const size_t place_len = call->is_consistent ? DIGIT_BYTES : sizeof place;
+    uint64_t ticks = call->is_consistent ? 0 : call->txn->now_ms * TICKS_PER_MS;
     uint64_t at = end.len >= sizeof at ? cake__load_be(end.data, sizeof at) : MIDDLE;
     size_t len = order->count + count;
-    cake__store_be(place + sizeof at, draw_tag(call), sizeof at);
+    if (!call->is_consistent)
+        cake__store_be(place + sizeof at, draw_tag(call), sizeof at);
     for (size_t i = 0; i < count; i++) {
         at = in_front ? cake__min_u64(at - 1, MIDDLE - ticks) : cake__max_u64(at + 1, MIDDLE + ticks);
         cake__store_be(place, at, sizeof at);
-        cake__element_put(call->txn, CAKE__KEY_LIST, key, cake__slice(place, sizeof place), values[i], 0);
+        cake__element_put(call->txn, CAKE__KEY_LIST, key, cake__slice(place, place_len), values[i], 0);
     }
     if (count > BULK_PUSH) /* Otherwise the next command on the list would pay for indexing these items. */
         (void)order_of(call, key);
@@ -149,6 +157,15 @@ typedef struct {
     uint64_t most, looked; /* to find, and to look at; 0: all */
 } search_t;
 
+static bool read_item(cake__resp_call_t *call, const cake__scored_t *entry, cake__element_t *out)
+{
+    if (!call->is_consistent)
+        return cake__element_get(call->txn, CAKE__KEY_LIST, call->words[1], entry->name, out);
+    out->name = entry->name;
+    out->value = cake__member_value(cake__member_of(entry));
+    return cake__direct_spend(call->txn, 1);
+}
+
 /* The score of each is its index. */
 static void search_items(cake__resp_call_t *call, search_t search, cake__listing_t *out)
 {
@@ -157,10 +174,9 @@ static void search_items(cake__resp_call_t *call, search_t search, cake__listing
     cake__element_t item;
     size_t held = call->txn->read_count;
     cake__listing_init(out, call);
-    for (size_t i = 0; i < order->count && (search.looked == 0 || i < search.looked); i++) {
+    for (size_t i = 0; i < order->count && call->txn->err == 0 && (search.looked == 0 || i < search.looked); i++) {
         cake__txn_release_to(call->txn, held);
-        if (!cake__element_get(call->txn, CAKE__KEY_LIST, call->words[1], cake__order_next(&walk)->name, &item) ||
-            !cake__slice_equal(item.value, search.value))
+        if (!read_item(call, cake__order_next(&walk), &item) || !cake__slice_equal(item.value, search.value))
             continue;
         const cake__entry_t entry = {.name = item.name, .score = (double)(search.from_end ? order->count - 1 - i : i)};
         if (search.skipped > 0)
@@ -243,6 +259,26 @@ static void put_between(cake_slice_t low, cake_slice_t high, cake__buf_t *out)
     }
 }
 
+/* Appends a place between two places of a consistent database. If only one neighbor has a digit at some position, the
+ * new digit stays close to it, so two billion insertions before or after the same item need no further digit. The last
+ * digit is never 0, which leaves room before every place. */
+static void put_digits_between(cake_slice_t low, cake_slice_t high, cake__buf_t *out)
+{
+    bool is_below_high = false;
+    for (size_t at = 0;; at += DIGIT_BYTES) {
+        const bool has_low = at < low.len, has_high = !is_below_high && at < high.len;
+        const uint64_t from = has_low ? cake__load_be((const uint8_t *)low.data + at, DIGIT_BYTES) : 0;
+        const uint64_t to = has_high ? cake__load_be((const uint8_t *)high.data + at, DIGIT_BYTES) : UINT64_MAX;
+        const uint64_t half = (to - from) / 2, step = has_low == has_high ? half : cake__min_u64(half, INSERT_STEP);
+        uint8_t digit[DIGIT_BYTES];
+        cake__store_be(digit, has_low || step == 0 ? from + step : to - step, sizeof digit);
+        cake__put_bytes(out, digit, sizeof digit);
+        if (step > 0)
+            return;
+        is_below_high |= from < to;
+    }
+}
+
 /* So that it gets this index. */
 static void insert(cake__resp_call_t *call, const cake__order_t *order, size_t index)
 {
@@ -253,9 +289,13 @@ static void insert(cake__resp_call_t *call, const cake__order_t *order, size_t i
         return;
     }
     cake__buf_init(&place, call->txn->alloc);
-    put_between(place_at(order, index - 1), place_at(order, index), &place);
-    cake__store_be(tag, draw_tag(call), sizeof tag);
-    cake__put_bytes(&place, tag, sizeof tag);
+    if (call->is_consistent) {
+        put_digits_between(place_at(order, index - 1), place_at(order, index), &place);
+    } else {
+        put_between(place_at(order, index - 1), place_at(order, index), &place);
+        cake__store_be(tag, draw_tag(call), sizeof tag);
+        cake__put_bytes(&place, tag, sizeof tag);
+    }
     cake__txn_fail(call->txn, place.err);
     cake__element_put(call->txn, CAKE__KEY_LIST, call->words[1], cake__buf_slice(&place), call->words[4], 0);
     cake__buf_free(&place);

@@ -13,19 +13,9 @@ static void no_streams(cake__resp_call_t *call)
                  "already read");
 }
 
-static void no_estimates(cake__resp_call_t *call)
-{
-    refuse(call, "HyperLogLog is not implemented; use a set with SADD and SCARD instead");
-}
-
-static void no_databases(cake__resp_call_t *call)
-{
-    refuse(call, "a single write cannot change two databases");
-}
-
 static void no_dumps(cake__resp_call_t *call)
 {
-    refuse(call, "values are not stored in the Redis format; use datacake export and datacake import");
+    refuse(call, "a node does not connect to other Redis servers; use datacake export and datacake import");
 }
 
 static void no_links(cake__resp_call_t *call)
@@ -48,39 +38,18 @@ static void no_files(cake__resp_call_t *call)
 }
 
 const cake__command_t cake__refused_rows[] = {
-    {"bgrewriteaof", no_files, -1, READS, 0, 0, 0},
-    {"bgsave", no_files, -1, READS, 0, 0, 0},
-    {"dump", no_dumps, -1, READS, 0, 0, 0},
-    {"failover", no_links, -1, READS, 0, 0, 0},
-    {"lastsave", no_files, -1, READS, 0, 0, 0},
-    {"migrate", no_dumps, -1, READS, 0, 0, 0},
-    {"module", no_modules, -1, READS, 0, 0, 0},
-    {"move", no_databases, -1, READS, 0, 0, 0},
-    {"pfadd", no_estimates, -1, READS, 0, 0, 0},
-    {"pfcount", no_estimates, -1, READS, 0, 0, 0},
-    {"pfmerge", no_estimates, -1, READS, 0, 0, 0},
-    {"psync", no_links, -1, READS, 0, 0, 0},
-    {"replconf", no_links, -1, READS, 0, 0, 0},
-    {"replicaof", no_links, -1, READS, 0, 0, 0},
-    {"restore", no_dumps, -1, READS, 0, 0, 0},
-    {"save", no_files, -1, READS, 0, 0, 0},
-    {"slaveof", no_links, -1, READS, 0, 0, 0},
-    {"swapdb", no_databases, -1, READS, 0, 0, 0},
-    {"sync", no_links, -1, READS, 0, 0, 0},
-    {"xack", no_streams, -1, READS, 0, 0, 0},
-    {"xadd", no_streams, -1, READS, 0, 0, 0},
-    {"xautoclaim", no_streams, -1, READS, 0, 0, 0},
-    {"xclaim", no_streams, -1, READS, 0, 0, 0},
-    {"xdel", no_streams, -1, READS, 0, 0, 0},
-    {"xgroup", no_streams, -1, READS, 0, 0, 0},
-    {"xinfo", no_streams, -1, READS, 0, 0, 0},
-    {"xlen", no_streams, -1, READS, 0, 0, 0},
-    {"xpending", no_streams, -1, READS, 0, 0, 0},
-    {"xrange", no_streams, -1, READS, 0, 0, 0},
-    {"xread", no_streams, -1, READS, 0, 0, 0},
-    {"xreadgroup", no_streams, -1, READS, 0, 0, 0},
-    {"xrevrange", no_streams, -1, READS, 0, 0, 0},
-    {"xsetid", no_streams, -1, READS, 0, 0, 0},
-    {"xtrim", no_streams, -1, READS, 0, 0, 0},
-    {NULL},
+    {"bgrewriteaof", no_files, -1, READS, 0, 0, 0}, {"bgsave", no_files, -1, READS, 0, 0, 0},
+    {"failover", no_links, -1, READS, 0, 0, 0},     {"lastsave", no_files, -1, READS, 0, 0, 0},
+    {"migrate", no_dumps, -1, READS, 0, 0, 0},      {"module", no_modules, -1, READS, 0, 0, 0},
+    {"psync", no_links, -1, READS, 0, 0, 0},        {"replconf", no_links, -1, READS, 0, 0, 0},
+    {"replicaof", no_links, -1, READS, 0, 0, 0},    {"save", no_files, -1, READS, 0, 0, 0},
+    {"slaveof", no_links, -1, READS, 0, 0, 0},      {"sync", no_links, -1, READS, 0, 0, 0},
+    {"xack", no_streams, -1, READS, 0, 0, 0},       {"xadd", no_streams, -1, READS, 0, 0, 0},
+    {"xautoclaim", no_streams, -1, READS, 0, 0, 0}, {"xclaim", no_streams, -1, READS, 0, 0, 0},
+    {"xdel", no_streams, -1, READS, 0, 0, 0},       {"xgroup", no_streams, -1, READS, 0, 0, 0},
+    {"xinfo", no_streams, -1, READS, 0, 0, 0},      {"xlen", no_streams, -1, READS, 0, 0, 0},
+    {"xpending", no_streams, -1, READS, 0, 0, 0},   {"xrange", no_streams, -1, READS, 0, 0, 0},
+    {"xread", no_streams, -1, READS, 0, 0, 0},      {"xreadgroup", no_streams, -1, READS, 0, 0, 0},
+    {"xrevrange", no_streams, -1, READS, 0, 0, 0},  {"xsetid", no_streams, -1, READS, 0, 0, 0},
+    {"xtrim", no_streams, -1, READS, 0, 0, 0},      {NULL},
 };

@@ -18,6 +18,7 @@ extern const cake__command_t cake__bit_rows[], cake__combine_rows[], cake__draw_
     cake__expiry_rows[], cake__geo_rows[], cake__hash_rows[], cake__set_rows[], cake__key_rows[], cake__list_rows[],
     cake__pop_rows[], cake__range_rows[], cake__refused_rows[], cake__scan_rows[], cake__score_rows[],
     cake__sort_rows[], cake__string_rows[], cake__text_rows[];
+extern const cake__command_t cake__field_ttl_rows[], cake__hyperloglog_rows[], cake__transfer_rows[];
 
 /* Before the first item or behind the last one; returns how many there are then. _push: with its events (lists.c). */
 size_t cake__put_at_end(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count,

@@ -3,6 +3,7 @@
 
 #include "resp/commands/rows.h"
 #include "resp/server.h"
+#include "types/engine/direct.h"
 
 #define KEYS_PAGE     10u  /* records, unless COUNT says otherwise */
 #define ELEMENTS_PAGE 256u /* programs count on getting a small collection whole */
@@ -71,9 +72,22 @@ static void run_keys(cake__resp_call_t *call)
     tell_all(call, CAKE__KEY_NONE, &call->words[1], CAKE__SHOW_NAMES);
 }
 
+/* Deletes the expired keys of a consistent database, and returns the order of the remaining keys. */
+static const cake__order_t *live_keys(cake__txn_t *txn)
+{
+    const cake__database_t *database = txn->direct->dataset->dbs[txn->direct->db];
+    const cake__scored_t *due;
+    while (txn->err == 0 && (due = cake__order_at(&database->by_due, 0)) != NULL && due->score <= txn->now_ms)
+        (void)cake__direct_peek(txn, due->name);
+    return &database->by_name;
+}
+
 static void run_dbsize(cake__resp_call_t *call)
 {
-    tell_all(call, CAKE__KEY_NONE, NULL, 0);
+    if (call->is_consistent)
+        cake__reply_integer(&call->reply, (int64_t)live_keys(call->txn)->count);
+    else
+        tell_all(call, CAKE__KEY_NONE, NULL, 0);
 }
 
 static void run_hgetall(cake__resp_call_t *call)
@@ -97,7 +111,7 @@ static void run_smembers(cake__resp_call_t *call)
 }
 
 /* A storage cannot find the n-th key. So each call draws one of the next few, round and round. */
-static void run_randomkey(cake__resp_call_t *call)
+static void draw_stored_key(cake__resp_call_t *call)
 {
     walk_t walk = {.shown = CAKE__SHOW_NAMES};
     cake__listing_t *listing = &walk.listing;
@@ -116,6 +130,17 @@ static void run_randomkey(cake__resp_call_t *call)
     uint64_t at = cake__draw_u64(call->txn->store->env);
     cake__answer_value(call, listing->count == 0 ? NULL : &listing->all[at % listing->count].name);
     cake__listing_leave(listing, call);
+}
+
+static void run_randomkey(cake__resp_call_t *call)
+{
+    if (!call->is_consistent) {
+        draw_stored_key(call);
+        return;
+    }
+    const cake__order_t *keys = live_keys(call->txn);
+    const uint64_t random = cake__draw_u64(call->txn->store->env);
+    cake__answer_value(call, keys->count == 0 ? NULL : &cake__order_at(keys, (size_t)(random % keys->count))->name);
 }
 
 /* ---- page by page -------------------------------------------------------------------------------------------------*/

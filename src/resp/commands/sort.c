@@ -111,7 +111,7 @@ static cake__span_t selected_span(const terms_t *terms, size_t count)
 /* Fails the transaction if the result for so many elements needs too many lookups or writes. */
 static void check_result_size(cake__resp_call_t *call, const terms_t *terms, size_t count)
 {
-    if (count * (terms->gets == 0 ? 0 : call->count / 2) > LOOKUPS_MAX)
+    if (!call->is_consistent && count * (terms->gets == 0 ? 0 : call->count / 2) > LOOKUPS_MAX)
         cake__txn_refuse(call->txn, "SORT with GET would look up too many values: the limit is about 4 million");
     if (terms->target != NULL)
         (void)cake__txn_has_room(call->txn, count * (terms->gets == 0 ? 1 : terms->gets), 0);
@@ -193,7 +193,8 @@ static void run_sort(cake__resp_call_t *call)
     cake__key_kind_t kind = cake__key_kind(call->txn, call->words[1]);
     cake__listing_t sorted, told;
     terms_t terms;
-    if (!read_terms(call, &terms) || ((kind == CAKE__KEY_STRING || kind == CAKE__KEY_HASH) && !cake__wrong_type(call)))
+    const bool is_sortable = kind != CAKE__KEY_STRING && kind != CAKE__KEY_HASH && kind != CAKE__KEY_STREAM;
+    if (!read_terms(call, &terms) || (!is_sortable && !cake__wrong_type(call)))
         return;
     cake__listing_init(&sorted, call);
     cake__listing_init(&told, call);

@@ -30,7 +30,7 @@ static const struct {
     {CAKE__COMMAND_STRONG | CAKE__COMMAND_ADDS, "incr incrby decr decrby"},
     {CAKE__COMMAND_STRONG, "get mget getset getdel getex delifeq incrbyfloat append setrange getrange substr strlen "
                            "getbit setbit bitcount bitpos bitfield bitfield_ro exists touch type persist ttl pttl "
-                           "expiretime pexpiretime watch eval evalsha eval_ro evalsha_ro"},
+                           "expiretime pexpiretime pfadd pfcount watch eval evalsha eval_ro evalsha_ro"},
 };
 
 static size_t place_of(cake_slice_t name)

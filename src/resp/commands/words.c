@@ -88,7 +88,7 @@ bool cake__word_deadline(cake__resp_call_t *call, cake_slice_t word, cake__time_
         return false;
     if (*unix_ms >= least && !__builtin_mul_overflow(*unix_ms, scale, unix_ms) &&
         !__builtin_add_overflow(*unix_ms, from, unix_ms)) {
-        const int64_t latest_ms = (int64_t)(call->txn->now_ms + CAKE_TTL_MAX_MS);
+        const int64_t latest_ms = call->is_consistent ? INT64_MAX : (int64_t)(call->txn->now_ms + CAKE_TTL_MAX_MS);
         *unix_ms = *unix_ms < latest_ms ? *unix_ms : latest_ms;
         return true;
     }

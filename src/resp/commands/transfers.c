@@ -1,0 +1,233 @@
+/* Commands that transfer whole values in consistent databases: between keys, between databases, and to and from a
+ * client. RENAME, COPY and MOVE log a single effect, so a value may have any size. */
+#include "resp/commands/transfers.h"
+
+#include "resp/clients/news.h"
+#include "resp/clients/rights.h"
+#include "resp/clients/session.h"
+#include "resp/commands/rows.h"
+#include "resp/protocol/request.h"
+#include "types/dataset/dump.h"
+#include "types/engine/direct.h"
+
+typedef struct {
+    bool replaces;
+    bool is_absolute;
+    int64_t idle_s;
+    int64_t expires_ms; /* This is 0 if the key gets no TTL. */
+} restore_options_t;
+
+/* Makes keys and events refer to another database, and returns the previous one. */
+static unsigned switch_db(cake__resp_call_t *call, unsigned db)
+{
+    const unsigned previous = call->txn->direct->db;
+    call->txn->direct->db = call->client->db = db;
+    return previous;
+}
+
+bool cake__word_target_db(cake__resp_call_t *call, cake_slice_t word, cake_slice_t key, unsigned *db)
+{
+    int64_t number;
+    if (!cake__word_integer(call, word, &number))
+        return false;
+    if (number >= 0 && number < CAKE_REDIS_DBS_MAX && !call->client->server->dbs[number].is_consistent) {
+        cake__reply_error(&call->reply,
+                          "ERR database %u is not in mode consistent. A command can change two databases only if both "
+                          "are (--redis-db N=consistent)",
+                          (unsigned)number);
+        return false;
+    }
+    if (!cake__word_db(call, word, db))
+        return false;
+    if (cake__may_update(call->client, *db, key))
+        return true;
+    cake__reply_error(&call->reply, "NOPERM User %s has no permissions to change these keys of database %u",
+                      cake__user_name(call->client), *db);
+    return false;
+}
+
+static void set_used(cake__txn_t *txn, cake_slice_t key, uint64_t used_ms)
+{
+    cake__object_t *object = cake__direct_peek(txn, key);
+    if (object != NULL)
+        object->used_ms = used_ms;
+}
+
+bool cake__transfer_key(cake__resp_call_t *call, const cake__transfer_t *transfer)
+{
+    cake__txn_t *txn = call->txn;
+    const cake__object_t *source = cake__direct_find(txn, call->words[1]);
+    if (source == NULL)
+        return false;
+    const unsigned source_db = switch_db(call, transfer->db);
+    const bool is_free = transfer->replaces || cake__direct_peek(txn, transfer->key) == NULL;
+    if (is_free) {
+        if (transfer->from_event == NULL && source->kind != CAKE__KEY_STRING)
+            (void)cake__direct_spend(txn, source->collection->by_name.count);
+        (void)cake__direct_delete(txn, transfer->key);
+        cake__notify_new(call, transfer->key);
+        cake__direct_change(txn,
+                            (cake__effect_t){transfer->from_event == NULL ? CAKE__EFFECT_COPY : CAKE__EFFECT_RENAME,
+                                             .key = transfer->key, .name = call->words[1], .other_db = source_db});
+        set_used(txn, transfer->key, txn->now_ms);
+        (void)switch_db(call, source_db);
+        if (transfer->from_event != NULL)
+            cake__notify_change(call, CAKE__KEY_NONE, transfer->from_event, call->words[1]);
+        (void)switch_db(call, transfer->db);
+        cake__notify_change(call, CAKE__KEY_NONE, transfer->to_event, transfer->key);
+    }
+    (void)switch_db(call, source_db);
+    return is_free;
+}
+
+static void run_move(cake__resp_call_t *call)
+{
+    cake__transfer_t move = {.key = call->words[1], .from_event = "move_from", .to_event = "move_to"};
+    if (!cake__require_consistent(call) || !cake__word_target_db(call, call->words[2], move.key, &move.db))
+        return;
+    if (move.db == call->txn->direct->db)
+        (void)cake__answer_error(call, "ERR source and destination objects are the same");
+    else
+        cake__reply_integer(&call->reply, cake__transfer_key(call, &move));
+}
+
+static bool read_swapped_db(cake__resp_call_t *call, size_t word, const char *error, unsigned *db)
+{
+    int64_t number;
+    if (!cake__resp_integer(call->words[word], &number) || number < INT32_MIN || number > INT32_MAX)
+        return cake__answer_error(call, error);
+    return cake__word_target_db(call, call->words[word], cake__slice("", 0), db);
+}
+
+static void run_swapdb(cake__resp_call_t *call)
+{
+    unsigned first = 0, second = 0;
+    if (!cake__require_consistent(call) || !read_swapped_db(call, 1, "ERR invalid first DB index", &first) ||
+        !read_swapped_db(call, 2, "ERR invalid second DB index", &second))
+        return;
+    const unsigned selected = switch_db(call, first);
+    if (first != second)
+        cake__direct_change(call->txn, (cake__effect_t){CAKE__EFFECT_SWAP, .other_db = second});
+    (void)switch_db(call, selected);
+    cake__reply_ok(&call->reply);
+}
+
+/* ---- DUMP and RESTORE -------------------------------------------------------------------------------------------- */
+
+static void run_dump(cake__resp_call_t *call)
+{
+    cake__txn_t *txn = call->txn;
+    cake__buf_t dump = {.alloc = txn->alloc};
+    if (!cake__require_consistent(call))
+        return;
+    const cake__object_t *object = cake__direct_find(txn, call->words[1]);
+    if (object == NULL) {
+        cake__reply_null(&call->reply);
+    } else if ((object->kind == CAKE__KEY_STRING || cake__direct_spend(txn, object->collection->by_name.count)) &&
+               cake__result_fits(txn, (size_t)cake__object_bytes(object) / 8)) {
+        cake__dump_write(object, &dump);
+        cake__txn_fail(txn, dump.err);
+        const cake_slice_t bytes = cake__buf_slice(&dump);
+        cake__answer_value(call, &bytes);
+    }
+    cake__buf_free(&dump);
+}
+
+/* FREQ is accepted and ignored, because eviction does not count how often a key is used. */
+static bool read_restore_options(cake__resp_call_t *call, restore_options_t *out)
+{
+    bool has_usage = false;
+    int64_t number;
+    for (size_t i = 4; i < call->count; i++) {
+        const bool is_idle = cake__word_is(call->words[i], "idletime");
+        if (cake__word_is(call->words[i], "replace")) {
+            out->replaces = true;
+        } else if (cake__word_is(call->words[i], "absttl")) {
+            out->is_absolute = true;
+        } else if (has_usage || i + 1 == call->count || !(is_idle || cake__word_is(call->words[i], "freq"))) {
+            return cake__syntax_error(call);
+        } else if (!cake__word_integer(call, call->words[++i], &number)) {
+            return false;
+        } else if (number < 0 || (!is_idle && number > UINT8_MAX)) {
+            return cake__answer_error(call, is_idle ? "ERR Invalid IDLETIME value, must be >= 0"
+                                                    : "ERR Invalid FREQ value, must be >= 0 and <= 255");
+        } else {
+            out->idle_s = is_idle ? number : 0;
+            has_usage = true;
+        }
+    }
+    return true;
+}
+
+static bool read_restore_ttl(cake__resp_call_t *call, restore_options_t *options)
+{
+    if (!cake__word_integer(call, call->words[2], &options->expires_ms))
+        return false;
+    if (options->expires_ms < 0)
+        return cake__answer_error(call, "ERR Invalid TTL value, must be >= 0");
+    return options->expires_ms == 0 ||
+           cake__word_deadline(call, call->words[2], options->is_absolute ? CAKE__PXAT : CAKE__PX, 1,
+                               &options->expires_ms);
+}
+
+static bool open_dump(cake__resp_call_t *call, cake__reader_t *effects)
+{
+    cake__effect_t first = {0};
+    int err = cake__dump_open(call->words[3], effects);
+    if (err == 0 && cake__effect_read(&(cake__reader_t){effects->at, effects->end, 0}, &first) &&
+        first.kind == CAKE__KEY_STREAM)
+        err = CAKE_EPARSE;
+    if (err == CAKE_ECORRUPT)
+        return cake__answer_error(call, "ERR DUMP payload version or checksum are wrong. RESTORE accepts only the "
+                                        "output of DUMP from Datacake, and not that of Redis");
+    return err == 0 || cake__answer_error(call, "ERR Bad data format");
+}
+
+/* Fields that have expired since the dump are left out. */
+static void restore_value(cake__txn_t *txn, cake_slice_t key, cake__reader_t effects)
+{
+    for (cake__effect_t effect = {0}; txn->err == 0 && cake__effect_read(&effects, &effect);) {
+        effect.key = key;
+        if (effect.type == CAKE__EFFECT_SET)
+            cake__direct_set_string(txn, key, effect.value, 0);
+        else if (effect.expires_ms == 0 || effect.expires_ms > txn->now_ms)
+            cake__direct_change(txn, effect);
+    }
+}
+
+static void run_restore(cake__resp_call_t *call)
+{
+    cake__txn_t *txn = call->txn;
+    const cake_slice_t key = call->words[1];
+    restore_options_t options = {0};
+    cake__reader_t effects;
+    if (!cake__require_consistent(call) || !read_restore_options(call, &options))
+        return;
+    if (!options.replaces && cake__direct_peek(txn, key) != NULL) {
+        (void)cake__answer_error(call, "BUSYKEY Target key name already exists.");
+        return;
+    }
+    if (!read_restore_ttl(call, &options) || !open_dump(call, &effects))
+        return;
+    const bool has_existed = cake__direct_delete(txn, key);
+    if (options.expires_ms == 0 || (uint64_t)options.expires_ms > txn->now_ms)
+        restore_value(txn, key, effects);
+    if (options.expires_ms != 0)
+        cake__direct_expire(txn, key, (uint64_t)options.expires_ms);
+    set_used(txn, key, txn->now_ms - 1000 * cake__min_u64((uint64_t)options.idle_s, (txn->now_ms - 1) / 1000));
+    if (cake__direct_peek(txn, key) != NULL) {
+        cake__notify(call, 'n', "new", key);
+        cake__notify_change(call, CAKE__KEY_NONE, "restore", key);
+    } else if (has_existed) {
+        cake__notify_change(call, CAKE__KEY_NONE, "del", key);
+    }
+    cake__reply_ok(&call->reply);
+}
+
+const cake__command_t cake__transfer_rows[] = {
+    {"dump", run_dump, 2, READS, 1, 1, 1},
+    {"move", run_move, 3, WRITES, 1, 1, 1},
+    {"restore", run_restore, -4, WRITES, 1, 1, 1},
+    {"swapdb", run_swapdb, 3, WRITES, 0, 0, 0},
+    {NULL},
+};
