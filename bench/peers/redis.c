@@ -5,7 +5,8 @@
  * Prints "ready", then answers the lines of bench/store.c: "put LEVEL WRITERS SECONDS COUNT", with
  *   row redis NODES STORAGE put LEVEL WRITERS OPS/S CPU_US DONE FAILED
  * A writer is a connection that sends SET and WAIT together and awaits both answers before its next. LEVEL none
- * sends no WAIT, one waits for one replica, all for NODES - 1. CPU_US is that of this client alone. */
+ * sends no WAIT, one waits for one replica, all for NODES - 1. LEVEL synced sends WAITAOF 1 1 instead. CPU_US is that
+ * of this client alone. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <netinet/tcp.h>
@@ -38,6 +39,7 @@ typedef struct {
 typedef struct {
     uint16_t port;
     int replicas; /* to wait for; 0: no WAIT */
+    bool is_synced; /* WAITAOF replaces WAIT. Its reply is an array of two numbers. */
     double end;
     uint64_t limit, begun, done, failed;
     int running;
@@ -86,7 +88,11 @@ static bool send_next(load_t *load, connection_t *connection)
     int len = snprintf(request, sizeof request, "*3\r\n$3\r\nSET\r\n$%d\r\n%s\r\n$%d\r\n%0*d\r\n", key_len, key,
                        VALUE_BYTES, VALUE_BYTES, 0);
     connection->lines_due = 1;
-    if (load->replicas > 0) {
+    if (load->is_synced) {
+        len += snprintf(request + len, sizeof request - (size_t)len,
+                        "*4\r\n$7\r\nWAITAOF\r\n$1\r\n1\r\n$1\r\n1\r\n$4\r\n%d\r\n", WAIT_TIMEOUT_MS);
+        connection->lines_due = 4;
+    } else if (load->replicas > 0) {
         int count_len = snprintf(count, sizeof count, "%d", load->replicas);
         len += snprintf(request + len, sizeof request - (size_t)len, "*3\r\n$4\r\nWAIT\r\n$%d\r\n%s\r\n$4\r\n%d\r\n",
                         count_len, count, WAIT_TIMEOUT_MS);
@@ -100,7 +106,7 @@ static bool send_next(load_t *load, connection_t *connection)
 static void take_line(const load_t *load, connection_t *connection)
 {
     const char *line = connection->line;
-    bool is_right = line[0] == '+' || (line[0] == ':' && atoi(line + 1) >= load->replicas);
+    bool is_right = line[0] == '+' || line[0] == '*' || (line[0] == ':' && atoi(line + 1) >= load->replicas);
     connection->is_failed |= !is_right;
     connection->lines_due--;
     connection->line_len = 0;
@@ -177,7 +183,8 @@ static void answer(uint16_t port, int nodes, const char *storage, const char *li
     errno = EINVAL;
     check(is_row && strcmp(op, "put") == 0 && writers >= 0 && writers <= WRITERS_MAX, line);
     load.limit = limit == 0 ? UINT64_MAX : limit;
-    load.replicas = strcmp(level, "none") == 0 ? 0 : strcmp(level, "one") == 0 ? 1 : nodes - 1;
+    load.is_synced = strcmp(level, "synced") == 0;
+    load.replicas = strcmp(level, "none") == 0 ? 0 : strcmp(level, "one") == 0 || load.is_synced ? 1 : nodes - 1;
     measure(&load, writers == 0 ? 1 : writers, duration, &elapsed, &cpu);
     printf("row redis %d %s %s %s %d %.0f %.2f %llu %llu\n", nodes, storage, op, level, writers,
            (double)load.done / elapsed, cpu * 1e6 / (load.done > 0 ? (double)load.done : 1),
