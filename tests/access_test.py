@@ -11,7 +11,7 @@ import sys
 
 from processes import Cluster, Node, main, run, wait_for
 from redis_client import Client
-from redis_grammar import COMMANDS, KEYS, documented_commands, generate
+from redis_grammar import COMMANDS, KEYS, STREAM_COMMANDS, STREAM_KEYS, documented_commands, generate
 
 # The requests use the keyspace redis-0, and keys and channels that start with "own".
 USERS = {
@@ -93,6 +93,8 @@ def log_in(node: Node, user: str) -> Client:
 
 
 def example(name: str) -> list[str]:
+    if name in STREAM_COMMANDS:
+        return ["own" + word if word in STREAM_KEYS else word for word in generate(random.Random(1), name, 0)]
     if name in ARGUMENTS or name not in COMMANDS:
         return f"{name} {ARGUMENTS.get(name, '')}".split()
     words = generate(random.Random(1), name, 0)
@@ -148,7 +150,7 @@ def test_every_redis_command(cluster: Cluster) -> None:
 def test_every_key_and_option_of_a_redis_command_is_checked(cluster: Cluster) -> None:
     node = start(cluster)
     client, writer = log_in(node, "own-prefix"), log_in(node, "writer")
-    for words in map(example, COMMANDS):
+    for words in map(example, [*COMMANDS, *STREAM_COMMANDS]):
         for i in (i for i, word in enumerate(words) if word.startswith("own")):
             assert try_command(client, [*words[:i], "other", *words[i + 1:]]) == {"NOPERM"}, (words, i)
     for option in ("NX", "XX", "GET", "IFEQ x"):

@@ -10,12 +10,12 @@ import shutil
 import socket
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from processes import PATIENCE_S, Cluster, main, wait_for
 from redis_client import Client
-from redis_grammar import COMMANDS, KEYS, documented_commands, generate
+from redis_grammar import COMMANDS, KEYS, STREAM_COMMANDS, STREAM_KEYS, documented_commands, generate
 
 # Debian's redis-server is a link to redis-check-rdb, which redis-tools installs without starting a service.
 SERVER = shutil.which("valkey-server") or shutil.which("redis-server") or shutil.which("redis-check-rdb") or ""
@@ -29,6 +29,7 @@ ACCEPTED_DIFFERENCES = {
     "Redis does not validate these arguments if the key is missing.":
         r"^([HSZ]SCAN|LINDEX|BITCOUNT|BITPOS|GETEX) .* => '-ERR' != (\['\*', '\$0', \['\*'\]\]|'([$:]-1|_|:0)')$",
     "Valkey truncates the index of LSET to 32 bits.": r"^LSET \S+ -?\d{10,} .* => '-ERR' != '\+OK'$",
+    "Redis 7.0 lets XSETID go below a deleted ID.": r"^XSETID .* => '-ERR' != '\+OK'$",
     "A set has no order of its own.": r"^SORT_RO t\d BY NOSORT.* => \[.* != \[",
 }
 ONLY_IN_VALKEY = {"DELIFEQ", "IFEQ", "NOVALUES", "WITHSCORE"}
@@ -44,6 +45,12 @@ INITIAL_DATA = ["FLUSHDB", "SET s1 10", "HSET h1 a 1 b x", "RPUSH l1 2 1 10 1", 
                 "ZADD z1 1 a 1 b 2.5 1", "ZADD LEX 0 a 0 b 0 c 0 2", "GEOADD GEO 13.5 38 a 15.2 37.1 b"]
 READ_BY_TYPE = {"+string": "GET {}", "+hash": "HGETALL {}", "+list": "LRANGE {} 0 -1", "+set": "SMEMBERS {}",
                 "+zset": "ZRANGE {} 0 -1 WITHSCORES", "+none": "EXISTS {}"}
+INITIAL_STREAMS = ["FLUSHDB", "SET s1 10", *(f"XADD x1 {entry_id} a b" for entry_id in ("1-1", "2", "3", "3-1")),
+                   "XGROUP CREATE x1 g 0", "XGROUP CREATE x2 g $ MKSTREAM",
+                   "XREADGROUP GROUP g alice COUNT 2 STREAMS x1 >"]
+# These fields of XINFO depend on the clock or on the implementation. Patch releases of Redis have corrected the lag.
+VARIABLE_FIELDS = {"$idle", "$inactive", "$seen-time", "$active-time", "$radix-tree-keys", "$radix-tree-nodes",
+                   "$entries-read", "$lag"}
 
 Command = list[str]
 
@@ -85,6 +92,16 @@ def round_coordinates(reply: Any) -> Any:
     return re.sub(r"\d+\.\d{7,}", lambda number: f"{float(number[0]):.6f}", reply)
 
 
+def without_times(reply: Any) -> Any:
+    """Removes the variable fields from a reply of XINFO or XPENDING, and the times of pending entries."""
+    if not isinstance(reply, list):
+        return reply
+    if len(reply) in (4, 5) and re.fullmatch(r"\$\d+-\d+", str(reply[1])) and str(reply[-1]).startswith(":"):
+        return [*reply[:-2], reply[-1]]
+    return [without_times(item) for before, item in zip(["", *reply], reply, strict=False)
+            if VARIABLE_FIELDS.isdisjoint((str(before), str(item)))]
+
+
 def normalize(command: Command, reply: Any) -> Any:
     """Removes the properties of a reply that Redis does not define."""
     name = command[0]
@@ -94,6 +111,8 @@ def normalize(command: Command, reply: Any) -> Any:
         return [*reply[:2], set(reply[2])]
     if name.endswith("SCAN"):
         return [*reply[:2], sort_items(reply[2], name != "SSCAN" and "NOVALUES" not in command)]
+    if name in ("XINFO", "XPENDING"):
+        return without_times(reply)
     if name == "LCS":
         return [reply[0], dict(zip(reply[1::2], reply[2::2], strict=True))]
     if name in UNORDERED:
@@ -184,6 +203,19 @@ def run_round(servers: Servers, rng: random.Random) -> None:
     servers.check(reads + [["TTL", key] for key in KEYS])
 
 
+def run_stream_round(servers: Servers, rng: random.Random) -> None:
+    servers.history.clear()
+    servers.exchange([["HELLO", rng.choice("23")]])
+    commands = [line.split() for line in INITIAL_STREAMS]
+    for name in rng.choices([*STREAM_COMMANDS, *["XADD", "XREADGROUP"] * 3], k=40):
+        command = generate(rng, name, 0.15)
+        if name in ("XREADGROUP", "XCLAIM", "XAUTOCLAIM"):  # Redis 7.0 creates a consumer only if it gets an entry.
+            commands += [["XGROUP", "CREATECONSUMER", key, *command[2:4]] for key in STREAM_KEYS if key in command]
+        in_script = rng.random() < 0.1 and command[0] not in ("XINFO", "XREAD", "XREADGROUP")  # Lua reorders maps.
+        commands.append(["EVAL", rng.choice(SCRIPTS), "0", *command] if in_script else command)
+    servers.check(commands + [["XINFO", "STREAM", key, "FULL"] for key in STREAM_KEYS])
+
+
 @contextlib.contextmanager
 def reference_server(cluster: Cluster) -> Iterator[str]:
     path = str(cluster.dir / "socket")
@@ -198,21 +230,30 @@ def reference_server(cluster: Cluster) -> Iterator[str]:
 def test_the_grammar_has_every_data_command(_: Cluster) -> None:
     without_data = {"Connection", "Pub/sub", "Scripts and functions", "Server", "Transactions"}
     names = {name for name, (section, _right) in documented_commands().items() if section not in without_data}
-    assert names - set(COMMANDS) == NOT_COMPARABLE, names - set(COMMANDS)
+    missing = names - {*COMMANDS, *STREAM_COMMANDS}
+    assert missing == NOT_COMPARABLE, missing
 
 
-def test_random_commands_have_the_same_results(cluster: Cluster) -> None:
-    node = cluster.add("--storage", "memory", "--redis", "127.0.0.1:0", "--redis-db", "0=cache")
+def compare_rounds(cluster: Cluster, mode: str, run: Callable[[Servers, random.Random], None]) -> None:
+    node = cluster.add("--storage", "memory", "--redis", "127.0.0.1:0", "--redis-db", f"0={mode}")
     failures = []
     with reference_server(cluster) as path:
         servers = Servers(Client(node).port, path)
         for seed in range(SEED, SEED + ROUNDS):
             try:
-                run_round(servers, random.Random(seed))
+                run(servers, random.Random(seed))
             except DifferenceError as difference:
                 if not any(re.search(pattern, str(difference)) for pattern in ACCEPTED_DIFFERENCES.values()):
                     failures.append(f"seed {seed}: {difference}\n    sent: {'; '.join(map(show, servers.history))}")
     assert not failures, f"Datacake (left) differs from {SERVER} (right):\n" + "\n".join(failures)
+
+
+def test_random_commands_have_the_same_results(cluster: Cluster) -> None:
+    compare_rounds(cluster, "cache", run_round)
+
+
+def test_random_stream_commands_have_the_same_results(cluster: Cluster) -> None:
+    compare_rounds(cluster, "consistent", run_stream_round)
 
 
 if not SERVER:

@@ -8,6 +8,7 @@ import re
 MANUAL = pathlib.Path(__file__).parent.parent / "docs/reference/redis-commands.md"
 KEYS = ["s1", "s2", "h1", "h2", "l1", "l2", "t1", "t2", "z1", "z2"]
 BAD_INTEGERS = ["", "x", "1.5", "+1", "01", " 1", "9223372036854775808"]
+BAD_IDS = ["", "x", "1-", "-1", "1-2-3", str(2**64)]
 EXTREMES = ["9223372036854775807", "-9223372036854775807", "4294967296"]
 
 # Each argument has usual values and edge cases. No key expires during a test, and all fractions are exact in binary.
@@ -39,6 +40,14 @@ ARGUMENTS = {
     "latitude": (["38.11", "37.5", "-33.4"], ["86", "x"]),
     "radius": (["100", "300", "5000"], ["-1", "x"]),
     "unit": (["km", "m", "MI", "ft"], ["x"]),
+    "stream": (["x1", "x1", "x2"], ["s1", "missing"]),
+    "group": (["g", "g", "gg"], ["", "missing"]),
+    "consumer": (["alice", "bob"], ["", "y" * 70]),
+    "id": (["0", "1-1", "2", "3-0", "3-1", "255", "256-256"], [*BAD_IDS, "-", "+", "1-*", f"{2**64 - 1}-{2**64 - 2}"]),
+    "newid": (["3-*", "255", "256-*", "256-256", "257-*", "257-*"], [*BAD_IDS, "0-0", "0-*", f"257-{2**64 - 1}"]),
+    "start": (["-", "-", "2", "(2", "3-1", "(3-0"], [*BAD_IDS, "+", "(-", "(", f"({2**64 - 1}-{2**64 - 1}"]),
+    "end": (["+", "+", "3", "(3", "256", "(256-0"], [*BAD_IDS, "-", "(+", "(0-0"]),
+    "idle": (["0", "0", "1000000"], ["-1", "x"]),
 }
 
 # Lexical ranges are defined only for equal scores, so they use the key LEX. Geospatial commands use the key GEO.
@@ -141,6 +150,31 @@ GEOSEARCH GEO (FROMMEMBER a|FROMLONLAT longitude latitude) (BYRADIUS radius|BYBO
 GEOSEARCHSTORE FOUND GEO FROMMEMBER (a|b) BYRADIUS radius unit [COUNT count [ANY]] [STOREDIST]
 """
 COMMANDS = {name: line.partition(" ")[2] for line in SYNTAX.strip().splitlines() for name in line.split()[0].split(",")}
+
+# Streams require a consistent database. An underscore joins a command and its subcommand.
+STREAM_SYNTAX = """
+XADD stream [NOMKSTREAM] [MAXLEN [=] offset|MINID id] newid value value [value value]
+XTRIM stream (MAXLEN [=] offset|MINID id) [LIMIT count]
+XDEL stream id [id]
+XSETID stream id [ENTRIESADDED offset] [MAXDELETEDID id]
+XLEN,XINFO_GROUPS stream
+XRANGE stream start end [COUNT count]
+XREVRANGE stream end start [COUNT count]
+XREAD [COUNT count] STREAMS (stream id|stream stream id $)
+XREADGROUP GROUP group consumer [COUNT count] [NOACK] STREAMS (stream >|stream id|stream stream > >)
+XACK stream group id [id]
+XPENDING stream group [[IDLE idle] start end count [consumer]]
+XCLAIM stream group consumer idle id [id] [RETRYCOUNT offset] [FORCE] [JUSTID] [LASTID id]
+XAUTOCLAIM stream group consumer idle start [COUNT count] [JUSTID]
+XGROUP_CREATE stream group (id|$) [MKSTREAM] [ENTRIESREAD offset]
+XGROUP_SETID stream group (id|$) [ENTRIESREAD offset]
+XGROUP_CREATECONSUMER,XGROUP_DELCONSUMER stream group consumer
+XGROUP_DESTROY,XINFO_CONSUMERS stream group
+XINFO_STREAM stream [FULL [COUNT count]]
+"""
+STREAM_KEYS = ["x1", "x2"]
+STREAM_COMMANDS = {name.replace("_", " "): line.partition(" ")[2] for line in STREAM_SYNTAX.strip().splitlines()
+                   for name in line.split()[0].split(",")}
 INNERMOST_GROUP = re.compile(r"([(\[])([^()\[\]]*)[)\]]")
 
 
@@ -149,10 +183,10 @@ def generate(rng: random.Random, name: str, edge_rate: float) -> list[str]:
     def choose(group: re.Match[str]) -> str:
         return "" if group[1] == "[" and rng.random() < 0.5 else rng.choice(group[2].split("|"))
 
-    syntax = COMMANDS[name]
+    syntax = (COMMANDS if name in COMMANDS else STREAM_COMMANDS)[name]
     while INNERMOST_GROUP.search(syntax):
         syntax = INNERMOST_GROUP.sub(choose, syntax)
-    words = [name, *syntax.split()]
+    words = [*name.split(), *syntax.split()]
     variables = [i for i, word in enumerate(words) if word in ARGUMENTS]
     edge = rng.choice(variables) if variables and rng.random() < edge_rate else None
     return [rng.choice(ARGUMENTS[word][i == edge]) if i in variables else word for i, word in enumerate(words)]

@@ -116,6 +116,7 @@ GROUPS = {
     "Strings": "append|(de|in)cr.*|delifeq|[mp]?[gs]et.*|lcs|strlen|substr",
     "Geospatial": "geo.*",
     "Hashes": "h.*",
+    "Streams": "x.*",
     "Sets": "s.*",
     "Sorted sets": "b?z.*",
     "Lists": "b?[lr].*",
@@ -125,7 +126,7 @@ PARTLY_IN_DATA = {"set": "without `NX`, `GET`, `IFEQ`", "bitfield": "without `IN
                   "zadd": "`INCR` by integers only", "eval": "read-only", "evalsha": "read-only", "fcall": "read-only"}
 OWN_RIGHTS = {"set": "write (read for some options)", "function": "admin (`LIST`, `STATS`: any user)",
               "publish": "write", "spublish": "write", "subscribe": "read", "psubscribe": "read", "ssubscribe": "read"}
-ONLY_CONSISTENT = "dump|move|restore|swapdb|hp?(expire.*|ttl)|hpersist|h[gs]etex|hgetdel"
+ONLY_CONSISTENT = "dump|move|restore|swapdb|hp?(expire.*|ttl)|hpersist|h[gs]etex|hgetdel|x.*"
 WITHOUT_KEY = {"memory purge", "memory stats"}
 ALWAYS_FAIL = {"acl deluser", "acl setuser", "command docs", "config rewrite"}
 

@@ -102,6 +102,7 @@ static bool is_tuning(cake_slice_t name)
                                            "*-max-ziplist-*",
                                            "set-max-intset-entries",
                                            "list-compress-depth",
+                                           "stream-node-max-*",
                                            "lazyfree-*",
                                            "active*",
                                            "hz",

@@ -5,17 +5,33 @@
 
 #define LARGE_RESULT (16u << 20)
 
-const cake__command_t *const cake__data_commands[] = {cake__bit_rows,         cake__combine_rows,
-                                                      cake__draw_rows,        cake__element_rows,
-                                                      cake__expiry_rows,      cake__field_ttl_rows,
-                                                      cake__geo_rows,         cake__hash_rows,
-                                                      cake__hyperloglog_rows, cake__key_rows,
-                                                      cake__list_rows,        cake__pop_rows,
-                                                      cake__range_rows,       cake__refused_rows,
-                                                      cake__scan_rows,        cake__score_rows,
-                                                      cake__set_rows,         cake__sort_rows,
-                                                      cake__string_rows,      cake__text_rows,
-                                                      cake__transfer_rows,    NULL};
+const cake__command_t *const cake__data_commands[] = {cake__bit_rows,
+                                                      cake__combine_rows,
+                                                      cake__draw_rows,
+                                                      cake__element_rows,
+                                                      cake__expiry_rows,
+                                                      cake__field_ttl_rows,
+                                                      cake__geo_rows,
+                                                      cake__hash_rows,
+                                                      cake__hyperloglog_rows,
+                                                      cake__key_rows,
+                                                      cake__list_rows,
+                                                      cake__pop_rows,
+                                                      cake__range_rows,
+                                                      cake__refused_rows,
+                                                      cake__scan_rows,
+                                                      cake__score_rows,
+                                                      cake__set_rows,
+                                                      cake__sort_rows,
+                                                      cake__stream_entry_rows,
+                                                      cake__stream_group_rows,
+                                                      cake__stream_info_rows,
+                                                      cake__stream_pending_rows,
+                                                      cake__stream_read_rows,
+                                                      cake__string_rows,
+                                                      cake__text_rows,
+                                                      cake__transfer_rows,
+                                                      NULL};
 
 size_t cake__command_key(const cake__command_t *command, const cake_slice_t *words, size_t count, size_t after)
 {
@@ -25,6 +41,8 @@ size_t cake__command_key(const cake__command_t *command, const cake_slice_t *wor
         return 0;
     if (command == &cake__sort_rows[0] && after == first)
         return cake__sort_target(words, count);
+    if ((command->flags & CAKE__COMMAND_STREAM_KEYS) != 0)
+        return cake__stream_read_key(words, count, after);
     if ((command->flags & CAKE__COMMAND_COUNTED) != 0) {
         int64_t keys;
         if (after == 0 && (command->flags & CAKE__COMMAND_STORES) != 0)

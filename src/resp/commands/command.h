@@ -31,7 +31,8 @@ typedef enum cake__command_flag {
     CAKE__COMMAND_NO_SCRIPT = 64,  /* not within one */
     CAKE__COMMAND_COUNTED = 128,   /* word `first` is no key, but says how many follow it */
     CAKE__COMMAND_STORES = 256,    /* it writes its first key only, and reads the others; if COUNTED, that is word 1 */
-    CAKE__COMMAND_DROPS = 16       /* whole databases: nothing else is written in its step */
+    CAKE__COMMAND_STREAM_KEYS = 4096, /* The keys are the first half of the words after STREAMS. */
+    CAKE__COMMAND_DROPS = 16          /* whole databases: nothing else is written in its step */
 } cake__command_flag_t;
 
 typedef struct cake__command {

@@ -134,7 +134,7 @@ static void what_would_not_merge_is_refused_for_data_and_done_in_a_cache(void **
     for (size_t i = 0; i < CAKE_COUNT_OF(lines); i++)
         assert_true(ask(client, "%s", lines[i])[0] != '-');
     assert_string_equal(ask(client, "HINCRBY h %0600d 1", 1), ":1\r\n");
-    assert_begins(ask(client, "XADD s * a b"), "-ERR 'xadd' is not supported: ");
+    assert_begins(ask(client, "XADD s * a b"), "-ERR 'xadd' requires a database in mode consistent");
     scene_close(&scene);
 }
 
@@ -366,6 +366,11 @@ static void each_command_tells_its_keys(void **state)
                                         "sintercard 9 a",
                                         "object encoding K",
                                         "object help",
+                                        "xread count 1 block 0 streams K K 0 $",
+                                        "xreadgroup group streams streams noack streams K >",
+                                        "xread streams a b 0",
+                                        "xgroup create K g $",
+                                        "xinfo help",
                                         "keys *"};
     static cake__commands_t table;
     cake__commands_init(&table);

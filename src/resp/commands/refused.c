@@ -7,12 +7,6 @@ static void refuse(cake__resp_call_t *call, const char *why)
     cake__reply_error(&call->reply, "ERR '%s' is not supported: %s", name.text, why);
 }
 
-static void no_streams(cake__resp_call_t *call)
-{
-    refuse(call, "streams are not implemented, because an entry from another node could sort before entries that were "
-                 "already read");
-}
-
 static void no_dumps(cake__resp_call_t *call)
 {
     refuse(call, "a node does not connect to other Redis servers; use datacake export and datacake import");
@@ -38,18 +32,17 @@ static void no_files(cake__resp_call_t *call)
 }
 
 const cake__command_t cake__refused_rows[] = {
-    {"bgrewriteaof", no_files, -1, READS, 0, 0, 0}, {"bgsave", no_files, -1, READS, 0, 0, 0},
-    {"failover", no_links, -1, READS, 0, 0, 0},     {"lastsave", no_files, -1, READS, 0, 0, 0},
-    {"migrate", no_dumps, -1, READS, 0, 0, 0},      {"module", no_modules, -1, READS, 0, 0, 0},
-    {"psync", no_links, -1, READS, 0, 0, 0},        {"replconf", no_links, -1, READS, 0, 0, 0},
-    {"replicaof", no_links, -1, READS, 0, 0, 0},    {"save", no_files, -1, READS, 0, 0, 0},
-    {"slaveof", no_links, -1, READS, 0, 0, 0},      {"sync", no_links, -1, READS, 0, 0, 0},
-    {"xack", no_streams, -1, READS, 0, 0, 0},       {"xadd", no_streams, -1, READS, 0, 0, 0},
-    {"xautoclaim", no_streams, -1, READS, 0, 0, 0}, {"xclaim", no_streams, -1, READS, 0, 0, 0},
-    {"xdel", no_streams, -1, READS, 0, 0, 0},       {"xgroup", no_streams, -1, READS, 0, 0, 0},
-    {"xinfo", no_streams, -1, READS, 0, 0, 0},      {"xlen", no_streams, -1, READS, 0, 0, 0},
-    {"xpending", no_streams, -1, READS, 0, 0, 0},   {"xrange", no_streams, -1, READS, 0, 0, 0},
-    {"xread", no_streams, -1, READS, 0, 0, 0},      {"xreadgroup", no_streams, -1, READS, 0, 0, 0},
-    {"xrevrange", no_streams, -1, READS, 0, 0, 0},  {"xsetid", no_streams, -1, READS, 0, 0, 0},
-    {"xtrim", no_streams, -1, READS, 0, 0, 0},      {NULL},
+    {"bgrewriteaof", no_files, -1, READS, 0, 0, 0},
+    {"bgsave", no_files, -1, READS, 0, 0, 0},
+    {"failover", no_links, -1, READS, 0, 0, 0},
+    {"lastsave", no_files, -1, READS, 0, 0, 0},
+    {"migrate", no_dumps, -1, READS, 0, 0, 0},
+    {"module", no_modules, -1, READS, 0, 0, 0},
+    {"psync", no_links, -1, READS, 0, 0, 0},
+    {"replconf", no_links, -1, READS, 0, 0, 0},
+    {"replicaof", no_links, -1, READS, 0, 0, 0},
+    {"save", no_files, -1, READS, 0, 0, 0},
+    {"slaveof", no_links, -1, READS, 0, 0, 0},
+    {"sync", no_links, -1, READS, 0, 0, 0},
+    {NULL},
 };

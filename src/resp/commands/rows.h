@@ -28,6 +28,12 @@ size_t cake__push(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t 
 /* Returns the position of the key after the STORE option of SORT, or 0 (sort.c). */
 size_t cake__sort_target(const cake_slice_t *words, size_t count);
 
+extern const cake__command_t cake__stream_entry_rows[], cake__stream_group_rows[], cake__stream_info_rows[],
+    cake__stream_pending_rows[], cake__stream_read_rows[];
+
+/* Works like cake__command_key for XREAD and XREADGROUP (stream_read.c). */
+size_t cake__stream_read_key(const cake_slice_t *words, size_t count, size_t after);
+
 /* The count of a pop, which is word 2; 1 if there is none (pops.c). */
 bool cake__read_taken(cake__resp_call_t *call, int64_t *count);
 

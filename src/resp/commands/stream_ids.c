@@ -1,0 +1,144 @@
+/* stream_ids.c parses stream IDs, and encodes them in the names of rows.
+ *
+ * A number in a name is one byte with a tag and the length, followed by the significant bytes, big-endian. Such numbers
+ * sort correctly, and none is a prefix of another. The ID 1700000000000-0 becomes
+ *
+ *      f6 01 8b cf e5 68 00 | f0
+ *
+ * An order compares the first 8 bytes of two names without reading the rows, and these bytes hold the whole time. The
+ * tag of IDs is the greatest one, so a new entry is the last row of its stream, which is the cheapest to insert. */
+#include "resp/commands/stream.h"
+
+#define LENGTH_BITS 0x0fu
+#define INVALID_ID  "ERR Invalid stream ID specified as stream command argument"
+
+/* ---- Names of rows ----------------------------------------------------------------------------------------------- */
+
+static void append_number(cake__stream_name_t *name, cake__stream_table_t tag, uint64_t number)
+{
+    const size_t len = number == 0 ? 0 : 8 - (size_t)__builtin_clzll(number) / 8;
+    name->bytes[name->len++] = (uint8_t)(tag | len);
+    for (size_t i = len; i > 0; i--)
+        name->bytes[name->len++] = (uint8_t)(number >> (8 * (i - 1)));
+}
+
+static uint64_t decode_number(cake__reader_t *reader)
+{
+    uint64_t number = 0;
+    for (unsigned len = cake__get_u8(reader) & LENGTH_BITS; len > 0; len--)
+        number = number << 8 | cake__get_u8(reader);
+    return number;
+}
+
+cake__stream_name_t cake__stream_prefix(cake__stream_table_t table, uint64_t number)
+{
+    cake__stream_name_t name = {0};
+    if (table != CAKE__STREAM_ENTRIES)
+        append_number(&name, table, number);
+    return name;
+}
+
+cake__stream_name_t cake__stream_id_name(cake__stream_table_t table, uint64_t number, cake__stream_id_t id)
+{
+    cake__stream_name_t name = cake__stream_prefix(table, number);
+    append_number(&name, CAKE__STREAM_ENTRIES, id.ms);
+    append_number(&name, CAKE__STREAM_ENTRIES, id.seq);
+    return name;
+}
+
+cake__stream_id_t cake__stream_id_decode(cake_slice_t suffix)
+{
+    cake__reader_t reader = cake__reader(suffix.data, suffix.len);
+    const uint64_t ms = decode_number(&reader);
+    return (cake__stream_id_t){ms, decode_number(&reader)};
+}
+
+/* ---- Arithmetic -------------------------------------------------------------------------------------------------- */
+
+bool cake__stream_id_increment(cake__stream_id_t *id)
+{
+    if (cake__stream_id_equal(*id, CAKE__STREAM_ID_MAX))
+        return false;
+    *id = id->seq == UINT64_MAX ? (cake__stream_id_t){id->ms + 1, 0} : (cake__stream_id_t){id->ms, id->seq + 1};
+    return true;
+}
+
+static bool decrement_id(cake__stream_id_t *id)
+{
+    if (cake__stream_id_equal(*id, CAKE__STREAM_ID_MIN))
+        return false;
+    *id = id->seq == 0 ? (cake__stream_id_t){id->ms - 1, UINT64_MAX} : (cake__stream_id_t){id->ms, id->seq - 1};
+    return true;
+}
+
+cake__stream_range_t cake__stream_range_after(cake__stream_id_t id)
+{
+    const bool has_next = cake__stream_id_increment(&id);
+    return (cake__stream_range_t){id, has_next ? CAKE__STREAM_ID_MAX : CAKE__STREAM_ID_MIN};
+}
+
+/* ---- Words of commands ------------------------------------------------------------------------------------------- */
+
+static bool parse_digits(const char *text, size_t len, uint64_t *out)
+{
+    *out = 0;
+    for (size_t i = 0; i < len; i++) {
+        if (text[i] < '0' || text[i] > '9' || __builtin_mul_overflow(*out, 10u, out) ||
+            __builtin_add_overflow(*out, (unsigned)(text[i] - '0'), out))
+            return false;
+    }
+    return len > 0;
+}
+
+bool cake__stream_id_parse(cake_slice_t word, uint64_t default_seq, cake__stream_id_t *out)
+{
+    const char *text = word.data, *dash = word.len == 0 ? NULL : memchr(text, '-', word.len);
+    const size_t ms_len = dash == NULL ? word.len : (size_t)(dash - text);
+    out->seq = default_seq;
+    return parse_digits(text, ms_len, &out->ms) &&
+           (dash == NULL || parse_digits(dash + 1, word.len - ms_len - 1, &out->seq));
+}
+
+bool cake__word_stream_id(cake__resp_call_t *call, cake_slice_t word, cake__stream_id_t *out)
+{
+    return cake__stream_id_parse(word, 0, out) || cake__answer_error(call, INVALID_ID);
+}
+
+bool cake__words_are_stream_ids(cake__resp_call_t *call, size_t first)
+{
+    cake__stream_id_t id;
+    for (size_t i = first; i < call->count; i++) {
+        if (!cake__word_stream_id(call, call->words[i], &id))
+            return false;
+    }
+    return true;
+}
+
+static bool read_bound(cake__resp_call_t *call, cake_slice_t word, uint64_t default_seq, cake__stream_id_t *out,
+                       bool *is_excluded)
+{
+    *is_excluded = word.len > 0 && *(const char *)word.data == '(';
+    *out = cake__word_is(word, "+") ? CAKE__STREAM_ID_MAX : CAKE__STREAM_ID_MIN;
+    if (cake__word_is(word, "+") || cake__word_is(word, "-"))
+        return true;
+    if (*is_excluded)
+        word = cake__slice((const char *)word.data + 1, word.len - 1);
+    return cake__stream_id_parse(word, default_seq, out) || cake__answer_error(call, INVALID_ID);
+}
+
+bool cake__word_stream_start(cake__resp_call_t *call, cake_slice_t word, cake__stream_id_t *out)
+{
+    bool is_excluded;
+    if (!read_bound(call, word, 0, out, &is_excluded))
+        return false;
+    return !is_excluded || cake__stream_id_increment(out) ||
+           cake__answer_error(call, "ERR invalid start ID for the interval");
+}
+
+bool cake__word_stream_end(cake__resp_call_t *call, cake_slice_t word, cake__stream_id_t *out)
+{
+    bool is_excluded;
+    if (!read_bound(call, word, UINT64_MAX, out, &is_excluded))
+        return false;
+    return !is_excluded || decrement_id(out) || cake__answer_error(call, "ERR invalid end ID for the interval");
+}

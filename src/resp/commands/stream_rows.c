@@ -1,0 +1,396 @@
+/* stream_rows.c reads and writes the rows of a stream, which stream.h lists. The value of an entry is a varint count
+ * followed by that many strings. The values of the header, groups, consumers and pending entries are varints.
+ *
+ * The header is not rewritten when an entry is added, so XADD logs only one row. The last ID is therefore the greater
+ * of the ID in the header and that of the newest entry, and the header counts removed entries instead of added ones. */
+#include "resp/commands/stream.h"
+
+#define VARINT_MAX  10u
+#define NUMBERS_MAX 6u /* No row has more numbers in its value than the header. */
+#define NOTHING     cake__slice("", 0)
+
+/* ---- Any row ----------------------------------------------------------------------------------------------------- */
+
+static cake_slice_t name_slice(const cake__stream_name_t *name)
+{
+    return cake__slice(name->bytes, name->len);
+}
+
+static const cake__order_t *rows_of(const cake__stream_t *stream)
+{
+    return cake__direct_order(stream->call->txn, CAKE__KEY_STREAM, stream->key);
+}
+
+/* Leaves *value empty if there is no such row. */
+static bool find_row(const cake__stream_t *stream, cake_slice_t name, cake_slice_t *value)
+{
+    cake__element_t row;
+    const bool exists = cake__direct_get(stream->call->txn, CAKE__KEY_STREAM, stream->key, name, &row);
+    *value = exists ? row.value : NOTHING;
+    return exists;
+}
+
+static void put_row(const cake__stream_t *stream, cake_slice_t name, cake_slice_t value)
+{
+    cake__direct_put(stream->call->txn, CAKE__KEY_STREAM, stream->key, name, value, 0);
+}
+
+/* The row must exist. */
+static void remove_row(const cake__stream_t *stream, cake_slice_t name)
+{
+    cake__direct_change(stream->call->txn, (cake__effect_t){CAKE__EFFECT_REMOVE, .key = stream->key, .name = name});
+}
+
+static void put_numbers(const cake__stream_t *stream, cake_slice_t name, const uint64_t *numbers, size_t count)
+{
+    uint8_t bytes[NUMBERS_MAX * VARINT_MAX];
+    cake__buf_t value = {.data = bytes, .capacity = sizeof bytes}; /* This buffer never has to grow. */
+    CAKE_ASSERT(count <= NUMBERS_MAX);
+    for (size_t i = 0; i < count; i++)
+        cake__put_varint(&value, numbers[i]);
+    put_row(stream, name, cake__buf_slice(&value));
+}
+
+static cake__stream_id_t read_id(cake__reader_t *reader)
+{
+    const uint64_t ms = cake__get_varint(reader);
+    return (cake__stream_id_t){ms, cake__get_varint(reader)};
+}
+
+/* Returns the name of the row of a group or a consumer. The caller frees the buffer. */
+static cake__buf_t make_long_name(const cake__stream_t *stream, cake__stream_table_t table, uint64_t number,
+                                  cake_slice_t suffix)
+{
+    const cake__stream_name_t prefix = cake__stream_prefix(table, number);
+    cake__buf_t name = {.alloc = stream->call->txn->alloc};
+    cake__put_bytes(&name, prefix.bytes, prefix.len);
+    cake__put_bytes(&name, suffix.data, suffix.len);
+    cake__txn_fail(stream->call->txn, name.err);
+    return name;
+}
+
+/* ---- The header -------------------------------------------------------------------------------------------------- */
+
+static void load_stream(cake__stream_t *stream, const cake__order_t *rows)
+{
+    const cake_slice_t header = cake__member_value(cake__member_of(cake__order_at(rows, 0)));
+    cake__reader_t reader = cake__reader(header.data, header.len);
+    stream->exists = true;
+    stream->last_id = read_id(&reader);
+    stream->max_deleted_id = read_id(&reader);
+    stream->removed = cake__get_varint(&reader);
+    stream->last_number = cake__get_varint(&reader);
+
+    const size_t first = cake__name_rank(rows, cake__slice(&(uint8_t){CAKE__STREAM_ENTRIES}, 1));
+    stream->length = rows->count - first;
+    if (stream->length == 0)
+        return;
+    stream->first_id = cake__stream_id_decode(cake__order_at(rows, first)->name);
+    stream->top_id = cake__stream_id_decode(cake__order_at(rows, rows->count - 1)->name);
+    if (cake__stream_id_less(stream->last_id, stream->top_id))
+        stream->last_id = stream->top_id;
+}
+
+bool cake__stream_open(cake__resp_call_t *call, cake_slice_t key, cake__stream_t *out)
+{
+    *out = (cake__stream_t){.call = call, .key = key};
+    if (!cake__require_consistent(call))
+        return false;
+    const cake__object_t *object = cake__direct_find(call->txn, key);
+    if (object != NULL && object->kind != CAKE__KEY_STREAM)
+        return cake__wrong_type(call);
+    if (object != NULL)
+        load_stream(out, &object->collection->by_name);
+    return true;
+}
+
+void cake__stream_save(cake__stream_t *stream)
+{
+    const cake__stream_name_t name = cake__stream_prefix(CAKE__STREAM_HEADER, 0);
+    const uint64_t numbers[] = {stream->last_id.ms,         stream->last_id.seq, stream->max_deleted_id.ms,
+                                stream->max_deleted_id.seq, stream->removed,     stream->last_number};
+    if (!stream->exists)
+        cake__notify_new(stream->call, stream->key);
+    stream->exists = true;
+    put_numbers(stream, name_slice(&name), numbers, CAKE_COUNT_OF(numbers));
+}
+
+/* ---- Scans ------------------------------------------------------------------------------------------------------- */
+
+/* Scans the names from `start` up to, but not including, `end`. */
+static cake__stream_scan_t begin_scan(const cake__stream_t *stream, size_t prefix_len, cake_slice_t start,
+                                      cake_slice_t end, bool is_descending)
+{
+    const cake__order_t *rows = rows_of(stream);
+    const size_t start_rank = cake__name_rank(rows, start), end_rank = cake__name_rank(rows, end);
+    cake__stream_scan_t scan = {
+        .stream = stream,
+        .left = start_rank < end_rank ? end_rank - start_rank : 0,
+        .prefix_len = prefix_len,
+        .walk = cake__order_from(rows, is_descending ? rows->count - end_rank : start_rank, is_descending),
+        .changes = stream->call->txn->direct->changes,
+    };
+    scan.upcoming = cake__order_next(&scan.walk);
+    return scan;
+}
+
+cake__stream_scan_t cake__stream_scan_names(const cake__stream_t *stream, cake__stream_table_t table, uint64_t number)
+{
+    const cake__stream_name_t start = cake__stream_prefix(table, number), end = cake__stream_prefix(table, number + 1);
+    return begin_scan(stream, start.len, name_slice(&start), name_slice(&end), false);
+}
+
+static cake__stream_scan_t begin_id_scan(const cake__stream_t *stream, cake__stream_table_t table, uint64_t number,
+                                         cake__stream_range_t range, bool is_descending)
+{
+    const cake__stream_name_t start = cake__stream_id_name(table, number, range.first);
+    cake__stream_name_t end = cake__stream_id_name(table, number, range.last);
+    end.bytes[end.len++] = 0;
+    return begin_scan(stream, cake__stream_prefix(table, number).len, name_slice(&start), name_slice(&end),
+                      is_descending);
+}
+
+cake__stream_scan_t cake__stream_scan_ids(const cake__stream_t *stream, cake__stream_table_t table, uint64_t number,
+                                          cake__stream_range_t range)
+{
+    return begin_id_scan(stream, table, number, range, false);
+}
+
+cake__stream_scan_t cake__stream_scan_ids_descending(const cake__stream_t *stream, cake__stream_table_t table,
+                                                     uint64_t number, cake__stream_range_t range)
+{
+    return begin_id_scan(stream, table, number, range, true);
+}
+
+bool cake__stream_scan_next(cake__stream_scan_t *scan)
+{
+    cake__txn_t *txn = scan->stream->call->txn;
+    if (scan->left == 0 || !cake__direct_spend(txn, 1))
+        return false;
+    const cake__scored_t *row = scan->upcoming;
+    if (--scan->left > 0 && scan->changes != txn->direct->changes) {
+        CAKE_ASSERT(!scan->walk.is_descending);
+        const cake__order_t *rows = rows_of(scan->stream);
+        scan->walk = cake__order_from(rows, cake__name_rank(rows, row->name) + 1, false);
+        scan->changes = txn->direct->changes;
+    }
+    scan->upcoming = scan->left > 0 ? cake__order_next(&scan->walk) : NULL;
+    scan->suffix = cake__slice((const char *)row->name.data + scan->prefix_len, row->name.len - scan->prefix_len);
+    scan->value = cake__member_value(cake__member_of(row));
+    return txn->err == 0;
+}
+
+void cake__stream_scan_remove(cake__stream_scan_t *scan)
+{
+    for (const cake__scored_t *row = scan->upcoming; cake__stream_scan_next(scan); row = scan->upcoming)
+        remove_row(scan->stream, row->name);
+}
+
+/* ---- Entries ----------------------------------------------------------------------------------------------------- */
+
+void cake__stream_entry_add(cake__stream_t *stream, cake__stream_id_t id, const cake_slice_t *words, size_t count)
+{
+    const cake__stream_name_t name = cake__stream_id_name(CAKE__STREAM_ENTRIES, 0, id);
+    cake__buf_t fields = {.alloc = stream->call->txn->alloc};
+    size_t bytes = VARINT_MAX;
+    for (size_t i = 0; i < count; i++)
+        bytes += VARINT_MAX + words[i].len;
+    (void)cake__buf_reserve(&fields, bytes);
+    cake__put_varint(&fields, count);
+    for (size_t i = 0; i < count; i++)
+        cake__put_string(&fields, words[i]);
+    cake__txn_fail(stream->call->txn, fields.err);
+    if (!stream->exists)
+        cake__stream_save(stream);
+    put_row(stream, name_slice(&name), cake__buf_slice(&fields));
+    cake__buf_free(&fields);
+    stream->last_id = id;
+    stream->length++;
+}
+
+bool cake__stream_entry_find(const cake__stream_t *stream, cake__stream_id_t id, cake_slice_t *fields)
+{
+    const cake__stream_name_t name = cake__stream_id_name(CAKE__STREAM_ENTRIES, 0, id);
+    return find_row(stream, name_slice(&name), fields);
+}
+
+bool cake__stream_entry_remove(cake__stream_t *stream, cake__stream_id_t id)
+{
+    const cake__stream_name_t name = cake__stream_id_name(CAKE__STREAM_ENTRIES, 0, id);
+    cake_slice_t fields;
+    if (!find_row(stream, name_slice(&name), &fields))
+        return false;
+    remove_row(stream, name_slice(&name));
+    stream->length--;
+    stream->removed++;
+    return true;
+}
+
+/* ---- Groups ------------------------------------------------------------------------------------------------------ */
+
+/* Groups and consumers store a number that may be CAKE__STREAM_UNKNOWN plus 1, so that unknown takes one byte. */
+cake__stream_group_t cake__stream_group_decode(cake_slice_t name, cake_slice_t value)
+{
+    cake__reader_t reader = cake__reader(value.data, value.len);
+    cake__stream_group_t group = {.name = name, .number = cake__get_varint(&reader)};
+    group.delivered_id = read_id(&reader);
+    group.entries_read = cake__get_varint(&reader) - 1;
+    return group;
+}
+
+bool cake__stream_group_find(const cake__stream_t *stream, cake_slice_t name, cake__stream_group_t *out)
+{
+    cake__buf_t row_name = make_long_name(stream, CAKE__STREAM_GROUPS, 0, name);
+    cake_slice_t value;
+    const bool exists = find_row(stream, cake__buf_slice(&row_name), &value);
+    cake__buf_free(&row_name);
+    *out = cake__stream_group_decode(name, value);
+    return exists;
+}
+
+void cake__stream_group_save(const cake__stream_t *stream, const cake__stream_group_t *group)
+{
+    const uint64_t numbers[] = {group->number, group->delivered_id.ms, group->delivered_id.seq,
+                                group->entries_read + 1};
+    cake__buf_t name = make_long_name(stream, CAKE__STREAM_GROUPS, 0, group->name);
+    put_numbers(stream, cake__buf_slice(&name), numbers, CAKE_COUNT_OF(numbers));
+    cake__buf_free(&name);
+}
+
+void cake__stream_group_create(cake__stream_t *stream, cake__stream_group_t *group)
+{
+    group->number = ++stream->last_number;
+    cake__stream_save(stream);
+    cake__stream_group_save(stream, group);
+}
+
+void cake__stream_group_remove(const cake__stream_t *stream, const cake__stream_group_t *group)
+{
+    cake__stream_scan_t scan = cake__stream_scan_names(stream, CAKE__STREAM_CONSUMERS, group->number);
+    while (cake__stream_scan_next(&scan)) {
+        const cake__stream_consumer_t consumer = cake__stream_consumer_decode(group, scan.suffix, scan.value);
+        (void)cake__stream_consumer_remove(stream, &consumer);
+    }
+    cake__buf_t name = make_long_name(stream, CAKE__STREAM_GROUPS, 0, group->name);
+    remove_row(stream, cake__buf_slice(&name));
+    cake__buf_free(&name);
+}
+
+/* ---- Consumers --------------------------------------------------------------------------------------------------- */
+
+cake__stream_consumer_t cake__stream_consumer_decode(const cake__stream_group_t *group, cake_slice_t name,
+                                                     cake_slice_t value)
+{
+    cake__reader_t reader = cake__reader(value.data, value.len);
+    cake__stream_consumer_t consumer = {.name = name, .group_number = group->number};
+    consumer.number = cake__get_varint(&reader);
+    consumer.seen_ms = cake__get_varint(&reader);
+    consumer.active_ms = cake__get_varint(&reader) - 1;
+    return consumer;
+}
+
+bool cake__stream_consumer_find(const cake__stream_t *stream, const cake__stream_group_t *group, cake_slice_t name,
+                                cake__stream_consumer_t *out)
+{
+    cake__buf_t row_name = make_long_name(stream, CAKE__STREAM_CONSUMERS, group->number, name);
+    cake_slice_t value;
+    const bool exists = find_row(stream, cake__buf_slice(&row_name), &value);
+    cake__buf_free(&row_name);
+    *out = cake__stream_consumer_decode(group, name, value);
+    return exists;
+}
+
+cake__stream_consumer_t cake__stream_consumer_visit(cake__stream_t *stream, const cake__stream_group_t *group,
+                                                    cake_slice_t name)
+{
+    cake__stream_consumer_t consumer;
+    if (!cake__stream_consumer_find(stream, group, name, &consumer)) {
+        consumer.number = ++stream->last_number;
+        consumer.active_ms = CAKE__STREAM_UNKNOWN;
+        const cake__stream_name_t row_name = cake__stream_prefix(CAKE__STREAM_CONSUMER_NAMES, consumer.number);
+        put_row(stream, name_slice(&row_name), name);
+        cake__stream_save(stream);
+        cake__stream_notify(stream, "xgroup-createconsumer");
+    }
+    consumer.seen_ms = stream->call->txn->now_ms;
+    return consumer;
+}
+
+void cake__stream_consumer_save(const cake__stream_t *stream, const cake__stream_consumer_t *consumer)
+{
+    const uint64_t numbers[] = {consumer->number, consumer->seen_ms, consumer->active_ms + 1};
+    cake__buf_t name = make_long_name(stream, CAKE__STREAM_CONSUMERS, consumer->group_number, consumer->name);
+    put_numbers(stream, cake__buf_slice(&name), numbers, CAKE_COUNT_OF(numbers));
+    cake__buf_free(&name);
+}
+
+size_t cake__stream_consumer_remove(const cake__stream_t *stream, const cake__stream_consumer_t *consumer)
+{
+    cake__stream_scan_t scan = cake__stream_scan_ids(stream, CAKE__STREAM_OWNED, consumer->number, CAKE__STREAM_ALL);
+    const size_t pending_count = scan.left;
+    while (cake__stream_scan_next(&scan)) {
+        const cake__stream_pending_t pending = {.id = cake__stream_id_decode(scan.suffix),
+                                                .consumer_number = consumer->number};
+        cake__stream_pending_remove(stream, consumer->group_number, &pending);
+    }
+    const cake__stream_name_t number_name = cake__stream_prefix(CAKE__STREAM_CONSUMER_NAMES, consumer->number);
+    cake__buf_t name = make_long_name(stream, CAKE__STREAM_CONSUMERS, consumer->group_number, consumer->name);
+    remove_row(stream, name_slice(&number_name));
+    remove_row(stream, cake__buf_slice(&name));
+    cake__buf_free(&name);
+    return pending_count;
+}
+
+cake_slice_t cake__stream_consumer_name(const cake__stream_t *stream, uint64_t number)
+{
+    const cake__stream_name_t row_name = cake__stream_prefix(CAKE__STREAM_CONSUMER_NAMES, number);
+    cake_slice_t name;
+    (void)find_row(stream, name_slice(&row_name), &name);
+    return name;
+}
+
+/* ---- Pending entries --------------------------------------------------------------------------------------------- */
+
+cake__stream_pending_t cake__stream_pending_decode(cake__stream_id_t id, cake_slice_t value)
+{
+    cake__reader_t reader = cake__reader(value.data, value.len);
+    cake__stream_pending_t pending = {.id = id, .consumer_number = cake__get_varint(&reader)};
+    pending.delivered_ms = cake__get_varint(&reader);
+    pending.deliveries = cake__get_varint(&reader);
+    return pending;
+}
+
+bool cake__stream_pending_find(const cake__stream_t *stream, uint64_t group_number, cake__stream_id_t id,
+                               cake__stream_pending_t *out)
+{
+    const cake__stream_name_t name = cake__stream_id_name(CAKE__STREAM_PENDING, group_number, id);
+    cake_slice_t value;
+    const bool exists = find_row(stream, name_slice(&name), &value);
+    *out = cake__stream_pending_decode(id, value);
+    return exists;
+}
+
+void cake__stream_pending_assign(const cake__stream_t *stream, const cake__stream_consumer_t *consumer,
+                                 const cake__stream_pending_t *pending)
+{
+    const uint64_t numbers[] = {consumer->number, pending->delivered_ms, pending->deliveries};
+    cake__stream_name_t name = cake__stream_id_name(CAKE__STREAM_PENDING, consumer->group_number, pending->id);
+    put_numbers(stream, name_slice(&name), numbers, CAKE_COUNT_OF(numbers));
+    if (pending->consumer_number == consumer->number)
+        return;
+    name = cake__stream_id_name(CAKE__STREAM_OWNED, consumer->number, pending->id);
+    put_row(stream, name_slice(&name), NOTHING);
+    if (pending->consumer_number == 0)
+        return;
+    name = cake__stream_id_name(CAKE__STREAM_OWNED, pending->consumer_number, pending->id);
+    remove_row(stream, name_slice(&name));
+}
+
+void cake__stream_pending_remove(const cake__stream_t *stream, uint64_t group_number,
+                                 const cake__stream_pending_t *pending)
+{
+    cake__stream_name_t name = cake__stream_id_name(CAKE__STREAM_PENDING, group_number, pending->id);
+    remove_row(stream, name_slice(&name));
+    name = cake__stream_id_name(CAKE__STREAM_OWNED, pending->consumer_number, pending->id);
+    remove_row(stream, name_slice(&name));
+}
