@@ -3,6 +3,8 @@
  *   TO/node        as in the data directory: whose data it is
  *   TO/store/      the storage, copied in one snapshot per lane
  *   TO/registers/  that of the registers, if the node has them. It knows that it is a copy, and does not vote
+ *   TO/wal/, TO/snapshots/, TO/consistent
+ *                  the consistent Redis databases, if the node has any. A restored replica does not vote either
  *
  * A copy is made in TO.new and gets its name when it is whole and has been checked. Where there is an empty directory
  * already it is filled instead: a disk may be mounted there, or the one above not be ours to write. Until the copy is
@@ -39,6 +41,8 @@ typedef struct copy {
     bool is_there; /* TO is a directory, empty or with half a copy: draft is the same */
     int mark;      /* DRAFT/unfinished, locked */
     datadir_owner_t owner;
+    uint32_t consistent_dbs; /* This is the content of the file "consistent". */
+    const char *backend;     /* The part that is being copied uses this storage backend. */
     unsigned keyspaces;
     unsigned long long documents;
 } copy_t;
@@ -70,11 +74,16 @@ static int read_node(copy_t *copy)
     if (err != 0)
         return fail(copy->args, EXIT_OTHER, "%s is not a Datacake data directory: cannot read its file \"node\" (%s)",
                     copy->from, strerror(errno));
+    if ((err = datadir_read_consistent(copy->from, &copy->consistent_dbs)) != 0)
+        return fail(copy->args, EXIT_OTHER, "cannot read %s/" DATADIR_CONSISTENT ": %s", copy->from,
+                    cake_strerror(err));
     return 0;
 }
 
 static int write_node(const copy_t *copy)
 {
+    if (copy->consistent_dbs != 0 && datadir_write_consistent(copy->draft, copy->consistent_dbs) != 0)
+        return fail(copy->args, EXIT_OTHER, "cannot write %s/" DATADIR_CONSISTENT ": %s", copy->draft, strerror(errno));
     int err = datadir_write_owner(copy->draft, &copy->owner);
     return err == 0 ? 0 : fail(copy->args, EXIT_OTHER, "cannot write %s/node: %s", copy->draft, strerror(errno));
 }
@@ -85,9 +94,9 @@ static int copy_storage(const copy_t *copy, const char *from, const char *to)
 {
     cake_log_t log = {print_log, NULL, CAKE_LOG_ERROR};
     int err = CAKE_EINVAL;
-    if (strcmp(copy->owner.storage, "sqlite") == 0)
+    if (strcmp(copy->backend, "sqlite") == 0)
         err = cake_sqlite_copy(from, to, &log);
-    if (strcmp(copy->owner.storage, "lmdb") == 0)
+    if (strcmp(copy->backend, "lmdb") == 0)
         err = cake_lmdb_copy(from, to, &log);
     return err;
 }
@@ -108,7 +117,7 @@ static int open_store(const copy_t *copy, const char *dir, cake_storage_t **stor
     cake_log_t log = {print_log, NULL, CAKE_LOG_ERROR};
     cake_sqlite_options_t sqlite = CAKE_SQLITE_OPTIONS_INIT;
     sqlite.log = &log;
-    if (strcmp(copy->owner.storage, "sqlite") == 0)
+    if (strcmp(copy->backend, "sqlite") == 0)
         return cake_sqlite_open(dir, &sqlite, storage);
     cake_lmdb_options_t lmdb = CAKE_LMDB_OPTIONS_INIT;
     lmdb.log = &log;
@@ -210,8 +219,19 @@ static void remove_tree(const char *path)
 /* What an attempt has left; a directory that was there before it stays. */
 static void discard_draft(const copy_t *copy)
 {
-    static const char *const made[] = {"store", "store.unfinished", "registers",       "registers.unfinished",
-                                       "node",  "node.new",         DATADIR_UNFINISHED};
+    static const char *const made[] = {"store",
+                                       "store.unfinished",
+                                       "registers",
+                                       "registers.unfinished",
+                                       "node",
+                                       "node.new",
+                                       DATADIR_WAL,
+                                       DATADIR_WAL ".unfinished",
+                                       DATADIR_SNAPSHOTS,
+                                       DATADIR_SNAPSHOTS ".unfinished",
+                                       DATADIR_CONSISTENT,
+                                       DATADIR_CONSISTENT ".new",
+                                       DATADIR_UNFINISHED};
     char path[PATH_BYTES];
     for (size_t i = 0; i < sizeof(made) / sizeof(made[0]); i++) {
         snprintf(path, sizeof(path), "%s/%s", copy->draft, made[i]);
@@ -295,10 +315,26 @@ static int copy_part(copy_t *copy, const char *name, bool is_needed)
     return err == 0 ? check_store(copy, to) : fail_to_copy(copy, from, err);
 }
 
-/* Registers come first: the documents that they name are then in the copy. Version 0.1.0 has none. */
+/* The log is copied first. A newer snapshot fits an older log, but a newer log may not fit an older snapshot. Both use
+ * SQLite with every --storage. They precede the registers, which then have the name of the group in the log. */
+static int copy_consistent_dbs(copy_t *copy)
+{
+    char path[PATH_BYTES];
+    snprintf(path, sizeof(path), "%s/" DATADIR_WAL, copy->from);
+    if (access(path, F_OK) != 0 && errno == ENOENT)
+        return 0;
+    copy->backend = "sqlite";
+    int status = copy_part(copy, DATADIR_WAL, true);
+    return status == 0 ? copy_part(copy, DATADIR_SNAPSHOTS, true) : status;
+}
+
+/* Registers come before the store: the documents that they name are then in the copy. Version 0.1.0 has none. */
 static int copy_and_check(copy_t *copy)
 {
-    int status = copy_part(copy, "registers", false);
+    int status = copy_consistent_dbs(copy);
+    copy->backend = copy->owner.storage;
+    if (status == 0)
+        status = copy_part(copy, "registers", false);
     copy->keyspaces = 0; /* these are counts of documents */
     copy->documents = 0;
     return status == 0 ? copy_part(copy, "store", true) : status;
@@ -412,6 +448,13 @@ static int take_paths(copy_t *copy, const char *from, const char *to)
     return status != 0 ? status : read_node(copy);
 }
 
+static const char *describe_consistent_dbs(const copy_t *copy)
+{
+    char path[PATH_BYTES];
+    snprintf(path, sizeof(path), "%s/" DATADIR_WAL, copy->to);
+    return access(path, F_OK) == 0 ? ", the consistent Redis databases" : "";
+}
+
 static int run_backup(const args_t *args)
 {
     copy_t copy = {.args = args};
@@ -426,8 +469,8 @@ static int run_backup(const args_t *args)
     if (status != 0 && copy.is_there)
         (void)rmdir(copy.to);
     if (status == 0)
-        printf("backed up %s of node %u to %s: %u keyspaces, %llu documents, checked\n", copy.from, copy.owner.node_id,
-               copy.to, copy.keyspaces, copy.documents);
+        printf("backed up %s of node %u to %s: %u keyspaces, %llu documents%s, checked\n", copy.from,
+               copy.owner.node_id, copy.to, copy.keyspaces, copy.documents, describe_consistent_dbs(&copy));
     return status;
 }
 
@@ -467,8 +510,8 @@ static int run_restore(const args_t *args)
     if (status == 0)
         status = make_copy(&copy);
     if (status == 0)
-        printf("restored node %u from %s into %s: %u keyspaces, %llu documents, checked\n", copy.owner.node_id,
-               copy.from, copy.to, copy.keyspaces, copy.documents);
+        printf("restored node %u from %s into %s: %u keyspaces, %llu documents%s, checked\n", copy.owner.node_id,
+               copy.from, copy.to, copy.keyspaces, copy.documents, describe_consistent_dbs(&copy));
     return status;
 }
 
@@ -490,7 +533,7 @@ const command_t backup_command = {
     .summary = "back up a node's data directory",
     .details = "Copies the data into the new directory TO and checks the copy. The node may be running. The backup\n"
                "is a compacted snapshot of each worker lane, and has the layout of a data directory. It includes the\n"
-               "registers if the node is an acceptor.",
+               "registers if the node is an acceptor, and the consistent Redis databases if the node has a replica.",
     .flags = backup_flags,
     .run = run_backup,
 };
@@ -505,7 +548,9 @@ const command_t restore_command = {
                "fetches the writes that it missed from the other nodes, and then counts for quorums again. The other\n"
                "nodes receive any data that only the backup has.\n\n"
                "A restored acceptor does not vote on registers, and the other acceptors replace it. If a majority of\n"
-               "the acceptors were restored or are empty, start all nodes and then run datacake acceptors --rescue.",
+               "the acceptors were restored or are empty, start all nodes and then run datacake acceptors --rescue.\n\n"
+               "The same applies to the replicas of the consistent Redis databases. If a majority of them were\n"
+               "restored or are empty, first run datacake groups datacake.redis --rescue --confirm.",
     .flags = restore_flags,
     .run = run_restore,
 };

@@ -14,6 +14,8 @@
 #include <sys/statvfs.h>
 #include <unistd.h>
 
+#include <datacake/redis.h>
+
 #define SMALL_FILE_MAX       512
 #define SLOT_BYTES           512
 #define REGISTERS_ROOM_BYTES (UINT64_C(16) << 20)
@@ -126,6 +128,32 @@ int datadir_write_owner(const char *dir, const datadir_owner_t *owner)
     snprintf(text, sizeof(text), "node-id %u\ncluster-id %s\nstorage %s\n", owner->node_id, owner->cluster,
              owner->storage);
     return write_small(dir, "node", text);
+}
+
+int datadir_read_consistent(const char *dir, uint32_t *dbs)
+{
+    char text[SMALL_FILE_MAX], *rest;
+    *dbs = 0;
+    int err = read_small(dir, DATADIR_CONSISTENT, text);
+    if (err != 0)
+        return err == CAKE_ENOTFOUND ? 0 : err;
+    for (char *word = strtok_r(text, " \r\n", &rest); word != NULL; word = strtok_r(NULL, " \r\n", &rest)) {
+        uint64_t number;
+        if (parse_number(word, 0, CAKE_REDIS_DBS_MAX - 1, &number) != 0)
+            return CAKE_ECORRUPT;
+        *dbs |= 1u << number;
+    }
+    return 0;
+}
+
+int datadir_write_consistent(const char *dir, uint32_t dbs)
+{
+    char text[SMALL_FILE_MAX] = "";
+    size_t len = 0;
+    for (unsigned number = 0; number < CAKE_REDIS_DBS_MAX; number++)
+        if ((dbs >> number & 1) != 0)
+            len += (size_t)snprintf(text + len, sizeof(text) - len, "%u\n", number);
+    return write_small(dir, DATADIR_CONSISTENT, text);
 }
 
 bool datadir_is_in_use(const char *dir)

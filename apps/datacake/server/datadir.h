@@ -7,6 +7,9 @@
  *                    place
  *   DIR/store/       the storage
  *   DIR/registers/   that of the registers, and the file that tells it from a copy (place.h)
+ *   DIR/wal/         the write-ahead log of the consistent Redis databases, with its own file "place"
+ *   DIR/snapshots/   the snapshots of those databases
+ *   DIR/consistent   the numbers of the Redis databases that this node has served as consistent, one per line
  *   DIR/unfinished   only in copies that are being made or were cut short (backup.c): no node starts there */
 #ifndef DATACAKE_APP_DATADIR_H
 #define DATACAKE_APP_DATADIR_H
@@ -18,6 +21,9 @@
 
 #define DATADIR_PATH_MAX   4096
 #define DATADIR_UNFINISHED "unfinished"
+#define DATADIR_WAL        "wal"
+#define DATADIR_SNAPSHOTS  "snapshots"
+#define DATADIR_CONSISTENT "consistent"
 
 typedef struct datadir_owner {
     unsigned node_id;
@@ -50,5 +56,11 @@ int datadir_read_owner(const char *dir, datadir_owner_t *owner);        /* CAKE_
 int datadir_write_owner(const char *dir, const datadir_owner_t *owner); /* CAKE_ENOSPC, CAKE_EIO */
 bool datadir_is_in_use(const char *dir);                                /* by a process that holds its lock */
 int datadir_sync(const char *directory); /* makes the names in it durable; -1 and errno */
+
+/* Reads the file "consistent", and sets bit N of *dbs for database N. A missing file lists no database. Returns 0,
+ * CAKE_ECORRUPT or CAKE_EIO. */
+int datadir_read_consistent(const char *dir, uint32_t *dbs);
+/* Replaces that file durably. Returns 0, CAKE_ENOSPC or CAKE_EIO. */
+int datadir_write_consistent(const char *dir, uint32_t dbs);
 
 #endif

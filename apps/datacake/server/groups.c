@@ -13,14 +13,43 @@
 
 #define GROUPS_PATH_MAX (DATADIR_PATH_MAX + 16)
 
+/* A forgotten flag must not turn a consistent database into an empty database that accepts writes. */
+int groups_check_modes(const args_t *args, const char *dir, const redis_flags_t *redis, const log_t *log)
+{
+    uint32_t recorded;
+    const int err = datadir_read_consistent(dir, &recorded);
+    if (err != 0)
+        return fail(args, EXIT_OTHER, "cannot read %s/" DATADIR_CONSISTENT ": %s", dir,
+                    err == CAKE_ECORRUPT ? "each line must be a database number from 0 to 15" : strerror(errno));
+    for (size_t i = 0; i < redis->db_count; i++) {
+        const unsigned number = redis->dbs[i].number;
+        if (((recorded & ~redis->consistent_dbs) >> number & 1) != 0)
+            return fail(args, EXIT_USAGE,
+                        "Redis database %u was consistent at an earlier start, and its keys are not visible in another "
+                        "mode; add --redis-db %u=consistent, or change the mode on purpose by removing the line \"%u\" "
+                        "from %s/" DATADIR_CONSISTENT,
+                        number, number, number, dir);
+    }
+    if (recorded != 0 && redis->consistent_dbs == 0)
+        log_line(log, CAKE_LOG_WARN,
+                 "%s contains consistent Redis databases, but no --redis-db flag selects that mode; their data is "
+                 "kept, but this node's replica is down",
+                 dir);
+    if ((redis->consistent_dbs & ~recorded) != 0 &&
+        datadir_write_consistent(dir, recorded | redis->consistent_dbs) != 0)
+        return fail(args, EXIT_OTHER, "cannot write %s/" DATADIR_CONSISTENT ": %s", dir, strerror(errno));
+    return 0;
+}
+
 static int report_open_error(const groups_setup_t *setup, int err)
 {
     char why[LOG_KEPT_MAX];
     log_kept(setup->log, cake_strerror(err), why);
     return fail(setup->args, EXIT_OTHER, "cannot open the consistent databases in %s: %s%s",
                 setup->dir == NULL ? "memory" : setup->dir, why,
-                err == CAKE_ECORRUPT ? "; if a majority of the nodes is healthy, move the directories " GROUPS_WAL
-                                       " and " GROUPS_SNAPSHOTS " away and restart the node, which then copies the data"
+                err == CAKE_ECORRUPT ? "; if a majority of the nodes is healthy, move the directories " DATADIR_WAL
+                                       " and " DATADIR_SNAPSHOTS
+                                       " away and restart the node, which then copies the data"
                                      : "");
 }
 
@@ -45,7 +74,7 @@ static int find_wal_place(const groups_setup_t *setup, uint64_t *number)
 {
     char path[GROUPS_PATH_MAX];
     place_t place;
-    snprintf(path, sizeof path, "%s/" GROUPS_WAL, setup->dir);
+    snprintf(path, sizeof path, "%s/" DATADIR_WAL, setup->dir);
     if (place_find(path, &place) != 0)
         return fail(setup->args, EXIT_OTHER, "cannot use %s/place: %s", path, strerror(errno));
     *number = place.number;
@@ -56,7 +85,7 @@ static void log_durability(const groups_setup_t *setup)
 {
     if (setup->dir != NULL)
         log_line(setup->log, CAKE_LOG_INFO,
-                 "consistent databases are durable: every write is synced to %s/" GROUPS_WAL
+                 "consistent databases are durable: every write is synced to %s/" DATADIR_WAL
                  " on a majority of the replicas before it is acknowledged",
                  setup->dir);
     else
@@ -78,9 +107,9 @@ int groups_open(const groups_setup_t *setup, cake_groups_t **groups)
     options.machines = machines;
     options.machine_count = 1;
     int status = 0;
-    int err = open_backend(setup, GROUPS_WAL, &options.wal);
+    int err = open_backend(setup, DATADIR_WAL, &options.wal);
     if (err == 0)
-        err = open_backend(setup, GROUPS_SNAPSHOTS, &options.snapshots);
+        err = open_backend(setup, DATADIR_SNAPSHOTS, &options.snapshots);
     if (err == 0 && setup->dir != NULL)
         status = find_wal_place(setup, &options.place);
     if (err == 0 && status == 0)

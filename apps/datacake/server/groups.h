@@ -6,10 +6,7 @@
 
 #include "command.h"
 #include "server/log.h"
-
-/* These are the names of the groups' storage backends in a data directory. */
-#define GROUPS_WAL       "wal"
-#define GROUPS_SNAPSHOTS "snapshots"
+#include "server/redis.h"
 
 /* This struct holds the parts of a server that the groups depend on. */
 typedef struct groups_setup {
@@ -23,6 +20,10 @@ typedef struct groups_setup {
     /* This is the data directory, or NULL to keep the log and the snapshots in memory. */
     const char *dir;
 } groups_setup_t;
+
+/* Compares the modes of the databases with those of earlier starts in dir, and records the consistent databases. Returns
+ * 0, or prints an error and returns the exit status. */
+int groups_check_modes(const args_t *args, const char *dir, const redis_flags_t *redis, const log_t *log);
 
 /* Opens the groups, and logs what is durable. Returns 0, or prints an error and returns the exit status. */
 int groups_open(const groups_setup_t *setup, cake_groups_t **groups);

@@ -309,6 +309,10 @@ static int open_data(server_t *server)
     if (path != NULL && datadir_open(&server->datadir, path, (uint16_t)server->node_id,
                                      args_value(args, "cluster-id", "datacake"), server->storage_name) != 0)
         return fail(args, EXIT_OTHER, "%s", server->datadir.message);
+    int status =
+        is_in_memory(server) ? 0 : groups_check_modes(args, server->datadir.path, &server->redis, &server->log);
+    if (status != 0)
+        return status;
     int err = open_storage(server, server->datadir.store_path, (unsigned)server->lanes, store_footprint(server));
     return err == 0 ? 0 : fail_storage(server, server->datadir.store_path, err);
 }
