@@ -162,6 +162,16 @@ typedef struct {
     uint64_t evicted_keys;
     /* This many pub/sub messages could not be delivered to another node. */
     uint64_t lost_messages;
+    /* This is 1 if there are consistent databases, and the node has known no leader of them for 3 seconds or since its
+     * start. Otherwise it is 0. */
+    uint64_t is_leaderless;
+    /* These are the number of keys and the size of the consistent databases, according to this node's replica. A node
+     * without a replica repeats what the leader has last reported to it. */
+    uint64_t consistent_keys, consistent_bytes;
+    /* This is the current value of maxmemory for the consistent databases, or 0 if there is no limit. */
+    uint64_t consistent_max_bytes;
+    /* Bit N is set if the node rejects the commands on database N, because other nodes use another mode for it. */
+    uint64_t misconfigured_dbs;
 } cake_redis_stats_t;
 
 /* This macro initializes a cake_redis_stats_t. */

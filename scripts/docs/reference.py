@@ -105,7 +105,7 @@ def metrics_page(metrics: str) -> list[str]:
 # A command belongs to the first group whose pattern matches its whole name.
 GROUPS = {
     "Connection": "auth|client|echo|hello|ping|quit|readonly|readwrite|reset|select",
-    "Server": "acl|command|config|dbsize|flush.*|info|latency|memory|monitor|role|sentinel|slowlog|time|wait",
+    "Server": "acl|command|config|dbsize|flush.*|info|latency|memory|monitor|role|sentinel|slowlog|time|wait.*",
     "Transactions": "discard|exec|multi|(un)?watch",
     "Scripts and functions": "eval.*|fcall.*|function|script",
     "Pub/sub": ".*subscribe|s?publish|pubsub",
@@ -128,7 +128,7 @@ OWN_RIGHTS = {"set": "write (read for some options)", "function": "admin (`LIST`
               "publish": "write", "spublish": "write", "subscribe": "read", "psubscribe": "read", "ssubscribe": "read"}
 ONLY_CONSISTENT = "dump|move|restore|swapdb|hp?(expire.*|ttl)|hpersist|h[gs]etex|hgetdel|x.*"
 WITHOUT_KEY = {"memory purge", "memory stats"}
-ALWAYS_FAIL = {"acl deluser", "acl setuser", "command docs", "config rewrite"}
+ALWAYS_FAIL = {"acl deluser", "acl setuser", "config rewrite"}
 
 
 @dataclass
@@ -180,6 +180,8 @@ def command_row(name: str, command: Command, needs_admin: bool) -> list[str]:
         return [f"`{name.upper()}`", "no", "no", "no", right]
     in_data = "no" if "EXCLUSIVE" in flags else PARTLY_IN_DATA.get(name, "yes")
     in_strong = not uses_data or name in WITHOUT_KEY or ("STRONG" if command.has_keys else "NO_KEYS") in flags
+    if name == "waitaof":  # Only consistent databases support this command.
+        return ["`WAITAOF`", "no", "no", "no", right]
     return [f"`{name.upper()}`", in_data, "yes", "yes" if in_strong else "no", OWN_RIGHTS.get(name, right)]
 
 

@@ -47,6 +47,33 @@ uint16_t cake__executor_leader(const cake__executor_t *executor)
     return executor->group == NULL ? 0 : executor->group->client.leader;
 }
 
+/* New voters count only once their configuration is committed, because they may lack earlier entries until then. */
+unsigned cake__executor_quorum(const cake__executor_t *executor)
+{
+    const cake__group_replica_t *replica = cake__group_active(executor->group);
+    if (replica == NULL)
+        return 0;
+    const cake__raft_t *raft = &replica->raft;
+    cake__raft_config_t committed = raft->config;
+    if (raft->config_index > raft->commit)
+        (void)cake__raft_config_at(raft, raft->config_index - 1, &committed);
+    const int before = __builtin_popcount(committed.new_voters), after = __builtin_popcount(raft->config.new_voters);
+    return (unsigned)(before < after ? before : after) / 2 + 1;
+}
+
+bool cake__executor_is_durable(const cake__executor_t *executor)
+{
+    return executor->group != NULL && (executor->group->groups->options.wal->ops->flags & CAKE_STORAGE_INLINE) == 0;
+}
+
+void cake__executor_avoid_leading(cake__executor_t *executor, bool avoids)
+{
+    if (executor->group == NULL || executor->avoids_leading == avoids)
+        return;
+    executor->avoids_leading = avoids;
+    cake__group_touch(executor->group);
+}
+
 void cake__group_on_effects(const cake_group_t *group, cake_slice_t body)
 {
     cake__executor_t *executor = cake__group_executor(group);

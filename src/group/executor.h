@@ -46,7 +46,8 @@ struct cake__executor {
     void (*on_committed)(cake__executor_t *executor, uint64_t number, cake_slice_t effects);
     void (*on_idle)(cake__executor_t *executor); /* is_busy has become false. */
     cake_group_t *group;
-    bool is_busy; /* A worker is using the executor, which must not be freed. */
+    bool avoids_leading; /* The node leads only if no other member can. */
+    bool is_busy;        /* A worker is using the executor, which must not be freed. */
 };
 
 /* Opens the group. A node has at most one executor, and avoids leading the group without it. The name of the group is
@@ -62,5 +63,10 @@ int cake__executor_submit(cake__executor_t *executor, cake_slice_t item, cake_gr
 void *cake__executor_state(const cake__executor_t *executor);
 /* Returns the node ID of the leader, or 0 if this node knows of none. */
 uint16_t cake__executor_leader(const cake__executor_t *executor);
+/* Returns the number of replicas that are known to have every acknowledged request, or 0 without a local replica. */
+unsigned cake__executor_quorum(const cake__executor_t *executor);
+/* Returns whether this node's write-ahead log is on a disk. */
+bool cake__executor_is_durable(const cake__executor_t *executor);
+void cake__executor_avoid_leading(cake__executor_t *executor, bool avoids);
 
 #endif

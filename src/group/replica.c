@@ -224,7 +224,8 @@ bool cake__replica_is_fit(const cake__group_replica_t *replica)
 {
     const cake_groups_t *groups = replica->group->groups;
     const bool is_stalled = replica->phase == CAKE__MACHINE_BUSY && replica->phase_ns <= groups->now_ns;
-    const bool lacks_executor = replica->speculation != NULL && cake__group_executor(replica->group) == NULL;
+    const cake__executor_t *executor = cake__group_executor(replica->group);
+    const bool lacks_executor = replica->speculation != NULL && (executor == NULL || executor->avoids_leading);
     return replica->failure == 0 && !is_stalled && !lacks_executor && !replica->has_diverged &&
            !cake__replica_is_log_full(replica) && (groups->peers->self->flags & CAKE__GROUP_UNFIT) == 0;
 }

@@ -98,6 +98,8 @@ static void stop(cake_node_t *node, void *arg, cake_event_fn ended, void *ended_
     server->store->env->ops->listener_close(server->listener, on_listener_closed, server);
     CAKE_LIST_FOR_EACH(link, &server->clients)
     cake__client_close(CAKE_CONTAINER_OF(link, cake__resp_client_t, link));
+    cake__sentinel_stop(server);
+    cake__modes_stop(server);
     cake__consistent_stop(server);
     if (server->evictor != NULL)
         cake__evictor_stop(server->evictor, on_evictor_ended, server);
@@ -131,8 +133,11 @@ static int start(cake_node_t *node, void *arg)
     if (err == 0)
         err = cake__consistent_start(server);
     if (err == 0)
+        err = cake__modes_start(server);
+    if (err == 0)
         err = cake__relay_start(server);
     if (err != 0) {
+        cake__modes_stop(server);
         cake__consistent_stop(server);
         for (size_t i = 0; i < CAKE_REDIS_DBS_MAX; i++) {
             cake_watch_stop(server->dbs[i].watch);
@@ -145,6 +150,7 @@ static int start(cake_node_t *node, void *arg)
     env->ops->listener_addr(server->listener, &server->addr);
     cake__levels_start(server);
     cake__housekeeping_start(server);
+    cake__sentinel_start(server);
     cake__store_lend(server->store);
     return 0;
 }
@@ -350,6 +356,7 @@ static int copy_stats(void *arg)
 {
     stats_request_t *request = arg;
     const cake__resp_server_t *server = request->server;
+    const cake__dataset_status_t *status = &server->consistent.status;
     request->stats = (cake_redis_stats_t){.size = request->stats.size,
                                           .clients = server->by_id.count,
                                           .client_memory_bytes = server->protection.buffered,
@@ -360,7 +367,13 @@ static int copy_stats(void *arg)
                                           .commands = server->commands,
                                           .errors = server->errors,
                                           .evicted_keys = cake__evictor_count(server->evictor),
-                                          .lost_messages = server->relay.lost};
+                                          .lost_messages = server->relay.lost,
+                                          .is_leaderless = atomic_load(&server->sentinel.is_leaderless),
+                                          .consistent_bytes = status->bytes,
+                                          .consistent_max_bytes = status->settings[CAKE__SETTING_MAX_MEMORY],
+                                          .misconfigured_dbs = cake__modes_overruled_dbs(server)};
+    for (size_t db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        request->stats.consistent_keys += status->keys[db];
     return 0;
 }
 

@@ -13,6 +13,7 @@
  *      overtaking.c    reads during a write                housekeeping.c  steps without clients
  *      protection.c    limits on buffers                   census.c      PUBSUB, for the whole cluster
  *      isolation.c     conflicts with writes that do not come from this port
+ *      modes.c         nodes with other database modes     sentinel.c    SENTINEL, and failover of its clients
  *      session.c, others.c, about.c, settings.c, info.c    commands about this connection, others, and the server
  *
  * The commands on consistent databases take another path, which consistent/consistent.h describes.
@@ -33,9 +34,11 @@
 #include "resp/clients/housekeeping.h"
 #include "resp/clients/isolation.h"
 #include "resp/clients/levels.h"
+#include "resp/clients/modes.h"
 #include "resp/clients/news.h"
 #include "resp/clients/protection.h"
 #include "resp/clients/relay.h"
+#include "resp/clients/sentinel.h"
 #include "resp/clients/statistics.h"
 #include "resp/clients/step.h"
 #include "resp/clients/strong.h"
@@ -80,6 +83,8 @@ typedef struct cake__resp_server {
     cake__levels_t levels;
     cake__relay_t relay;
     cake__consistent_t consistent;
+    cake__db_modes_t modes;
+    cake__sentinel_t sentinel;
     cake__evictor_t *evictor; /* NULL: the storage has no limit, or there is no cache */
     cake_event_fn ended;      /* it closes */
     void *ended_arg;

@@ -1,5 +1,5 @@
-/* http_groups.c lists and operates the Raft groups of the cluster. The server hosts no replicas, so each request
- * waits for other nodes on a thread of its own. */
+/* http_groups.c lists and operates the Raft groups of the cluster. Each request waits for other nodes on a thread of
+ * its own. */
 #include "server/group_metrics.h"
 
 #include <inttypes.h>

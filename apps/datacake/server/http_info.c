@@ -556,6 +556,8 @@ void http_readiness(http_t *http, cake_readiness_t *out)
             out->err = CAKE_ENOTJOINED;
             snprintf(out->why, sizeof(out->why), "this node has just started and is still contacting the other nodes");
         }
+        if (err == 0 && out->err == 0)
+            redis_check_readiness(http->options.redis, out);
         http_leave(http);
     }
     if (err != 0) {

@@ -277,6 +277,24 @@ uint64_t redis_limit_clients(redis_flags_t *flags, uint64_t files, const log_t *
     return flags->max_clients;
 }
 
+void redis_check_readiness(cake_redis_t *redis, cake_readiness_t *readiness)
+{
+    cake_redis_stats_t stats = CAKE_REDIS_STATS_INIT;
+    if (cake_redis_stats(redis, &stats) != 0)
+        return;
+    if (stats.misconfigured_dbs != 0) {
+        readiness->err = CAKE_ECONFLICT;
+        snprintf(readiness->why, sizeof(readiness->why),
+                 "Redis database %d has another mode on other nodes; start all nodes with the same --redis-db flags",
+                 __builtin_ctzll(stats.misconfigured_dbs));
+    } else if (stats.is_leaderless) {
+        readiness->err = CAKE_ENOTENOUGHNODES;
+        snprintf(readiness->why, sizeof(readiness->why),
+                 "the consistent Redis databases have no leader that this node can reach; a new cluster needs up to a "
+                 "minute to create them; otherwise, run datacake groups and start the missing members");
+    }
+}
+
 void redis_add_metrics(cake_redis_t *redis, text_t *text)
 {
     cake_redis_stats_t stats = CAKE_REDIS_STATS_INIT;
@@ -295,7 +313,15 @@ void redis_add_metrics(cake_redis_t *redis, text_t *text)
         {"commands_total", "Redis commands that have run.", stats.commands},
         {"errors_total", "Error replies to Redis commands.", stats.errors},
         {"evicted_keys_total", "Keys that this node has evicted from cache databases.", stats.evicted_keys},
-        {"lost_messages_total", "Pub/sub messages that did not reach another node.", stats.lost_messages}};
+        {"lost_messages_total", "Pub/sub messages that did not reach another node.", stats.lost_messages},
+        {"leaderless", "1 if this node has known no leader of the consistent databases for 3 seconds, otherwise 0.",
+         stats.is_leaderless},
+        {"consistent_keys", "Number of keys in the consistent databases.", stats.consistent_keys},
+        {"consistent_memory_bytes", "Size of the consistent databases, in bytes.", stats.consistent_bytes},
+        {"consistent_max_memory_bytes", "Memory limit of the consistent databases, in bytes, or 0.",
+         stats.consistent_max_bytes},
+        {"misconfigured_databases", "Number of databases that this node rejects because other nodes use another mode.",
+         (uint64_t)__builtin_popcountll(stats.misconfigured_dbs)}};
     for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++)
         text_printf(text, "# HELP datacake_redis_%s %s\n# TYPE datacake_redis_%s %s\ndatacake_redis_%s %llu\n",
                     rows[i].name, rows[i].help, rows[i].name,

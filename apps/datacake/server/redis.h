@@ -40,6 +40,8 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, ch
 void redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log);
 /* Lowers max_clients to this number of file descriptors if necessary. Returns how many the Redis port may use. */
 uint64_t redis_limit_clients(redis_flags_t *flags, uint64_t files, const log_t *log);
+/* Fills in the error and its reason if the Redis port, which may be NULL, cannot serve one of its databases. */
+void redis_check_readiness(cake_redis_t *redis, cake_readiness_t *readiness);
 /* Appends the metrics of the Redis port, which may be NULL. */
 void redis_add_metrics(cake_redis_t *redis, text_t *text);
 

@@ -64,10 +64,62 @@ static void run_count(cake__resp_call_t *call)
     cake__reply_integer(&call->reply, (int64_t)count_supported(&call->client->server->table));
 }
 
-/* There are none; redis-cli then takes its own. */
+/* Returns the command's group in the manual of Redis. The first row with a matching pattern applies. */
+static const char *group_of(const cake__listed_t *listed)
+{
+    static const struct {
+        const char *group, *patterns;
+    } rows[] = {{"connection", "auth client echo hello ping quit reset select"},
+                {"cluster", "readonly readwrite"},
+                {"sentinel", "sentinel"},
+                {"server", "acl command config dbsize flush* info latency memory monitor role slowlog swapdb time "
+                           "lastsave *save bgrewriteaof debug"},
+                {"transactions", "discard exec multi *watch"},
+                {"scripting", "eval* fcall* function script"},
+                {"pubsub", "*subscribe *publish pubsub"},
+                {"generic", "copy del dump exists expire* keys move object persist pexpire* pttl randomkey rename* "
+                            "restore scan sort* touch ttl type unlink wait*"},
+                {"bitmap", "bit* [gs]etbit"},
+                {"string", "append decr* delifeq incr* lcs [gs]et* [mp][gs]et* strlen substr"},
+                {"geo", "geo*"},
+                {"hyperloglog", "pf*"},
+                {"stream", "x*"},
+                {"hash", "h*"},
+                {"set", "s*"},
+                {"sorted-set", "z* bz*"},
+                {"list", "[lr]* b[lr]*"}};
+    for (size_t i = 0; i < CAKE_COUNT_OF(rows); i++) {
+        for (const char *pattern = rows[i].patterns; *pattern != '\0'; pattern += *pattern == ' ') {
+            const size_t len = strcspn(pattern, " ");
+            if (cake__glob(cake__slice(pattern, len), cake__slice_str(listed->command->name)))
+                return rows[i].group;
+            pattern += len;
+        }
+    }
+    return "server";
+}
+
+/* The server has no descriptions of arguments. redis-cli asks for the documentation of all commands, and uses its own,
+ * complete help only if that request fails. */
 static void run_docs(cake__resp_call_t *call)
 {
-    cake__reply_error(&call->reply, "ERR command documentation is not available on this server");
+    cake__commands_t *table = &call->client->server->table;
+    size_t count = 0;
+    if (call->count == 2) {
+        cake__reply_error(&call->reply, "ERR COMMAND DOCS requires command names on this server");
+        return;
+    }
+    for (size_t i = 2; i < call->count; i++)
+        count += is_supported(cake__listed_find(table, call->words[i]));
+    cake__reply_map(&call->reply, count);
+    for (size_t i = 2; i < call->count; i++) {
+        const cake__listed_t *listed = cake__listed_find(table, call->words[i]);
+        if (!is_supported(listed))
+            continue;
+        cake__reply_text(&call->reply, listed->command->name);
+        cake__reply_map(&call->reply, 1);
+        cake__reply_pair(&call->reply, "group", group_of(listed));
+    }
 }
 
 void cake__reply_names(cake__resp_call_t *call, bool (*fits)(const cake__listed_t *listed, cake_slice_t word),

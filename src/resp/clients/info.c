@@ -1,10 +1,11 @@
-/* What tools ask about the server: INFO, ROLE, SENTINEL. A figure that this node does not have is left out. */
+/* What tools ask about the server: INFO, ROLE, LATENCY. A figure that this node does not have is left out. */
 #include "resp/clients/rights.h"
 #include "resp/clients/session.h"
 #include "resp/scripts/script.h"
 #include "resp/server.h"
 #include "storage/storage.h"
 #include "store/frontend.h"
+#include "types/engine/direct.h"
 
 static void put(cake__buf_t *text, const char *name, uint64_t number)
 {
@@ -51,41 +52,101 @@ static void put_clients(cake__buf_t *text, const cake__resp_client_t *caller)
     put(text, "total_blocking_keys", server->interests.by_name[CAKE__AWAITED].count);
 }
 
+static void put_size(cake__buf_t *text, const char *name, uint64_t bytes)
+{
+    put(text, name, bytes);
+    cake__put_text(text, "%s_human:%.2fM\r\n", name, (double)bytes / (1 << 20));
+}
+
+/* As in Redis, used_memory is the number that maxmemory limits. */
+static void put_consistent_memory(cake__buf_t *text, const cake__resp_server_t *server, uint64_t resident_bytes)
+{
+    const cake__consistent_t *consistent = &server->consistent;
+    const cake__direct_t *direct = server->txn.direct;
+    const uint64_t bytes = direct != NULL ? cake__dataset_bytes(direct->dataset) : consistent->status.bytes;
+    put_size(text, "maxmemory", consistent->status.settings[CAKE__SETTING_MAX_MEMORY]);
+    put_size(text, "used_memory", bytes);
+    put_size(text, "used_memory_peak", cake__max_u64(consistent->peak_bytes, bytes));
+    put(text, "used_memory_dataset", bytes);
+    if (resident_bytes != 0)
+        put_size(text, "used_memory_rss", resident_bytes);
+}
+
+static void put_store_memory(cake__buf_t *text, const cake__resp_server_t *server, uint64_t resident_bytes)
+{
+    put(text, "maxmemory", cake__memory_limit(server->store->storage));
+    if (cake__memory_bytes(server->store->storage) != 0)
+        put(text, "used_memory_dataset", cake__memory_bytes(server->store->storage));
+    if (resident_bytes != 0) {
+        put_size(text, "used_memory", resident_bytes);
+        put(text, "used_memory_rss", resident_bytes);
+    }
+}
+
 static void put_memory(cake__buf_t *text, const cake__resp_client_t *caller)
 {
     const cake__resp_server_t *server = caller->server;
     cake_redis_usage_t usage = {0};
     if (server->usage != NULL)
         server->usage(&usage);
-    put(text, "maxmemory", cake__memory_limit(server->store->storage));
+    if (server->dbs[caller->db].is_consistent)
+        put_consistent_memory(text, server, usage.resident_bytes);
+    else
+        put_store_memory(text, server, usage.resident_bytes);
     cake__put_text(text, "maxmemory_policy:%s\r\n", cake__eviction_policy(caller));
-    if (cake__memory_bytes(server->store->storage) != 0)
-        put(text, "used_memory_dataset", cake__memory_bytes(server->store->storage));
-    if (usage.resident_bytes != 0) {
-        put(text, "used_memory", usage.resident_bytes);
-        cake__put_text(text, "used_memory_human:%.2fM\r\n", (double)usage.resident_bytes / (1 << 20));
-        put(text, "used_memory_rss", usage.resident_bytes);
-    }
     put(text, "used_memory_lua", server->scripts == NULL ? 0 : server->scripts->bytes);
     put(text, "number_of_cached_scripts",
         server->scripts == NULL ? 0 : server->scripts->count + server->scripts->pinned);
 }
 
+typedef struct {
+    bool has_replica;
+    cake_group_state_t state; /* The strings of the state are no longer valid. */
+} local_replica_t;
+
+static void copy_replica(const cake_group_state_t *state, void *arg)
+{
+    if (strcmp(state->name, CAKE_REDIS_GROUP) == 0)
+        *(local_replica_t *)arg = (local_replica_t){true, *state};
+}
+
+static local_replica_t find_replica(const cake__resp_server_t *server)
+{
+    local_replica_t replica = {.has_replica = false};
+    if (server->consistent.dbs != 0)
+        (void)cake_groups_list(server->consistent.groups, copy_replica, &replica);
+    return replica;
+}
+
+/* The write-ahead log of the consistent databases has the role of the append-only file. */
 static void put_persistence(cake__buf_t *text, const cake__resp_client_t *caller)
 {
     const cake__resp_server_t *server = caller->server;
     put(text, "loading", !server->store->is_joined);
-    cake__put_text(text, "rdb_bgsave_in_progress:0\r\naof_enabled:0\r\naof_rewrite_in_progress:0\r\n");
+    put(text, "rdb_bgsave_in_progress", 0);
+    put(text, "aof_enabled", cake__executor_is_durable(&server->consistent.executor));
+    put(text, "aof_rewrite_in_progress", 0);
+    if (server->consistent.dbs == 0)
+        return;
+    const int err = find_replica(server).state.err;
+    const char *status = err == CAKE_EIO || err == CAKE_ENOSPC ? "err" : "ok";
+    cake__put_text(text, "rdb_last_bgsave_status:%s\r\naof_last_write_status:%s\r\n", status, status);
 }
 
 static void put_stats(cake__buf_t *text, const cake__resp_client_t *caller)
 {
     const cake__resp_server_t *server = caller->server;
     const cake__interests_t *interests = &server->interests;
+    const cake__dataset_status_t *status = &server->consistent.status;
     put(text, "total_connections_received", server->last_id);
     put(text, "total_commands_processed", server->statistics.commands);
-    put(text, "expired_keys", server->news.expired_keys);
-    put(text, "evicted_keys", cake__evictor_count(server->evictor));
+    put(text, "expired_keys", server->news.expired_keys + status->expired_keys);
+    put(text, "evicted_keys", cake__evictor_count(server->evictor) + status->evicted_keys);
+    if (server->consistent.dbs != 0) {
+        put(text, "instantaneous_ops_per_sec", server->consistent.commands_per_second);
+        put(text, "keyspace_hits", status->keyspace_hits);
+        put(text, "keyspace_misses", status->keyspace_misses);
+    }
     put(text, "evicted_clients", server->protection.disconnected);
     put(text, "acl_access_denied_auth", server->protection.failed_logins);
     put(text, "total_net_input_bytes", server->bytes_in);
@@ -111,9 +172,42 @@ static void put_replication(cake__buf_t *text, const cake__resp_client_t *caller
         replicas += view.is_replica;
         there += view.is_replica && view.is_up;
     }
-    cake__put_text(text, "role:master\r\nconnected_slaves:0\r\nmaster_repl_offset:0\r\n");
+    cake__put_text(text, "role:master\r\nconnected_slaves:0\r\n");
+    put(text, "master_repl_offset", find_replica(server).state.commit_index);
     put(text, "datacake_other_replicas", replicas);
     put(text, "datacake_other_replicas_there", there);
+}
+
+/* Only the leader knows the lag of the members. */
+static void put_raft(cake__buf_t *text, const cake__resp_client_t *caller)
+{
+    const cake__resp_server_t *server = caller->server;
+    const local_replica_t replica = find_replica(server);
+    const cake_group_state_t *state = &replica.state;
+    const uint16_t self = cake_node_id(server->store->node);
+    const uint16_t leader = cake__executor_leader(&server->consistent.executor);
+    cake__put_text(text, "raft_group:" CAKE_REDIS_GROUP "\r\nraft_role:%s\r\n",
+                   !replica.has_replica ? "proxy"
+                   : leader == self     ? "leader"
+                                        : "follower");
+    put(text, "raft_leader", leader);
+    if (!replica.has_replica)
+        return;
+    put(text, "raft_healthy", state->err == 0);
+    put(text, "raft_term", state->term);
+    put(text, "raft_last_index", state->last_index);
+    put(text, "raft_commit_index", state->commit_index);
+    put(text, "raft_applied_index", state->applied_index);
+    put(text, "raft_snapshot_index", state->snapshot_index);
+    put(text, "raft_members", state->member_count);
+    for (size_t i = 0; i < state->member_count; i++) {
+        const cake_group_member_t *member = &state->members[i];
+        cake__put_text(text, "raft_member%zu:node=%u,voter=%d,reachable=%d", i, member->node_id, member->is_voter,
+                       member->is_reachable);
+        if (leader == self)
+            cake__put_text(text, ",lag=%llu", (unsigned long long)member->lag);
+        cake__put_text(text, "\r\n");
+    }
 }
 
 static void put_cpu(cake__buf_t *text, const cake__resp_client_t *caller)
@@ -153,6 +247,15 @@ static void put_cluster(cake__buf_t *text, const cake__resp_client_t *caller)
     put(text, "cluster_enabled", 0);
 }
 
+static void put_consistent_db(cake__buf_t *text, const cake__resp_server_t *server, unsigned db)
+{
+    const cake__dataset_status_t *status = &server->consistent.status;
+    if (status->keys[db] > 0)
+        cake__put_text(text, "db%u:keys=%llu,expires=%llu,avg_ttl=0\r\n", db, (unsigned long long)status->keys[db],
+                       (unsigned long long)status->expiring[db]);
+    cake__put_text(text, "datacake_db%u:kind=consistent,keyspace=%s\r\n", db, server->dbs[db].keys.keyspace);
+}
+
 /* The count of a large database may be outdated. If there are only strings, the number of records is exact. */
 static void put_keyspace(cake__buf_t *text, const cake__resp_client_t *caller)
 {
@@ -161,6 +264,10 @@ static void put_keyspace(cake__buf_t *text, const cake__resp_client_t *caller)
         const cake__resp_db_t *db = &server->dbs[i];
         if (!db->is_there || !cake__may_see_db(caller, i))
             continue;
+        if (db->is_consistent) {
+            put_consistent_db(text, server, i);
+            continue;
+        }
         size_t records = cake__store_live_records(server->store, db->keys.name);
         const cake__key_count_t *count = &db->counter.last;
         const bool has_only_strings = db->keys.directory.read.is_over && db->keys.directory.keys.count == 0;
@@ -208,16 +315,19 @@ void cake__run_info(cake__resp_call_t *call)
                     {"persistence", "Persistence", put_persistence},
                     {"stats", "Stats", put_stats},
                     {"replication", "Replication", put_replication},
+                    {"raft", "Raft", put_raft},
                     {"cpu", "CPU", put_cpu, true},
                     {"commandstats", "Commandstats", put_commands},
                     {"errorstats", "Errorstats", put_errors},
                     {"cluster", "Cluster", put_cluster, true},
                     {"keyspace", "Keyspace", put_keyspace}};
+    const cake__resp_server_t *server = call->client->server;
+    const bool is_in_script = server->step.is_reading || call->txn->direct != NULL;
     cake__buf_t text;
     cake__buf_init(&text, call->txn->alloc);
     for (size_t i = 0; i < CAKE_COUNT_OF(sections); i++) {
-        if (!is_requested(call, sections[i].name) ||
-            (call->client->server->step.is_reading && !sections[i].is_for_scripts))
+        if (!is_requested(call, sections[i].name) || (is_in_script && !sections[i].is_for_scripts) ||
+            (sections[i].put == put_raft && server->consistent.dbs == 0))
             continue;
         cake__put_text(&text, "%s# %s\r\n", text.len == 0 ? "" : "\r\n", sections[i].title);
         sections[i].put(&text, call->client);
@@ -258,79 +368,12 @@ static void run_cluster(cake__resp_call_t *call)
     cake__reply_error(&call->reply, "ERR This instance has cluster support disabled");
 }
 
-/* ---- SENTINEL: each node names itself master, so a client that is given all of them takes one that answers -------*/
-
-/* False, with the error. */
-static bool own_host(cake__resp_call_t *call, char host[CAKE_ADDR_TEXT_MAX])
-{
-    static const uint8_t any[16] = {0};
-    cake_addr_t addr = call->client->server->addr;
-    if (memcmp(addr.ip, any, addr.family == 4 ? 4 : 16) == 0) {
-        cake__reply_error(
-            &call->reply,
-            "ERR SENTINEL cannot report a wildcard address: set --redis to a specific address of this machine");
-        return false;
-    }
-    cake_addr_format(&addr, host);
-    *strrchr(host, ':') = '\0';
-    if (host[0] == '[') {
-        memmove(host, host + 1, strlen(host));
-        host[strlen(host) - 1] = '\0';
-    }
-    return true;
-}
-
-static void tell_address(cake__resp_call_t *call)
-{
-    char host[CAKE_ADDR_TEXT_MAX];
-    if (!own_host(call, host))
-        return;
-    if (!call->client->server->step.is_joined) { /* The client then asks the next node. */
-        cake__reply_null_array(&call->reply);
-        return;
-    }
-    cake__reply_array(&call->reply, 2);
-    cake__reply_text(&call->reply, host);
-    cake__reply_digits(&call->reply, call->client->server->addr.port);
-}
-
-static void tell_master(cake__resp_call_t *call)
-{
-    const cake__reply_t *reply = &call->reply;
-    char host[CAKE_ADDR_TEXT_MAX];
-    if (!own_host(call, host))
-        return;
-    if (call->count == 2)
-        cake__reply_array(reply, 1);
-    cake__reply_map(reply, 6);
-    cake__reply_text(reply, "name");
-    cake__reply_bulk(reply, call->count == 2 ? cake__slice_str("mymaster") : call->words[2]);
-    cake__reply_pair(reply, "ip", host);
-    cake__reply_text(reply, "port");
-    cake__reply_digits(reply, call->client->server->addr.port);
-    cake__reply_pair(reply, "flags", call->client->server->step.is_joined ? "master" : "s_down,o_down,master");
-    cake__reply_pair(reply, "num-slaves", "0");
-    cake__reply_pair(reply, "num-other-sentinels", "0");
-}
+/* ---- LATENCY: as in Redis with its monitor turned off -------------------------------------------------------------*/
 
 static void tell_none(cake__resp_call_t *call)
 {
     cake__reply_array(&call->reply, 0);
 }
-
-static void run_sentinel(cake__resp_call_t *call)
-{
-    static const cake__subcommand_t rows[] = {{"get-master-addr-by-name", tell_address, 3, false},
-                                              {"master", tell_master, 3, false},
-                                              {"masters", tell_master, 2, false},
-                                              {"replicas", tell_none, 3, false},
-                                              {"sentinels", tell_none, 3, false},
-                                              {"slaves", tell_none, 3, false},
-                                              {NULL}};
-    cake__run_subcommand(call, "sentinel", rows);
-}
-
-/* ---- LATENCY: as in Redis with its monitor turned off -------------------------------------------------------------*/
 
 static void tell_no_histogram(cake__resp_call_t *call)
 {
@@ -351,6 +394,6 @@ const cake__command_t cake__info_commands[] = {
     {"info", cake__run_info, -1, CAKE__COMMAND_STATE, 0, 0, 0},
     {"latency", run_latency, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
     {"role", run_role, 1, CAKE__COMMAND_NO_DATA, 0, 0, 0},
-    {"sentinel", run_sentinel, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
+    {"sentinel", cake__run_sentinel, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
     {NULL},
 };

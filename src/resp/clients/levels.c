@@ -93,6 +93,36 @@ void cake__waits_check(cake__resp_server_t *server)
     }
 }
 
+/* Returns the number of replicas of the consistent databases, besides one, that have every acknowledged write. */
+static int64_t count_consistent_replicas(const cake__resp_server_t *server)
+{
+    const unsigned quorum = cake__executor_quorum(&server->consistent.executor);
+    return (int64_t)(quorum != 0 ? quorum : cake__max_u64(server->consistent.status.quorum, 1)) - 1;
+}
+
+static void run_waitaof(cake__resp_call_t *call)
+{
+    const cake__resp_server_t *server = call->client->server;
+    int64_t local, replicas, timeout_ms;
+    if (!cake__word_integer(call, call->words[1], &local) || !cake__word_integer(call, call->words[2], &replicas) ||
+        !cake__word_integer(call, call->words[3], &timeout_ms))
+        return;
+    if (local < 0 || local > 1) {
+        cake__reply_error(&call->reply, "ERR value is out of range, value must between 0 and 1");
+    } else if (replicas < 0) {
+        cake__reply_error(&call->reply, "ERR value is out of range, must be positive");
+    } else if (timeout_ms < 0) {
+        cake__reply_error(&call->reply, "ERR timeout is negative");
+    } else if (!server->dbs[call->client->db].is_consistent) {
+        cake__reply_error(&call->reply, "ERR WAITAOF requires a consistent database; in this database, use WAIT");
+    } else {
+        const bool is_durable = cake__executor_is_durable(&server->consistent.executor);
+        cake__reply_array(&call->reply, 2);
+        cake__reply_integer(&call->reply, is_durable);
+        cake__reply_integer(&call->reply, is_durable ? count_consistent_replicas(server) : 0);
+    }
+}
+
 static void run_wait(cake__resp_call_t *call)
 {
     cake__resp_client_t *client = call->client;
@@ -103,6 +133,10 @@ static void run_wait(cake__resp_call_t *call)
         return;
     if (timeout_ms < 0) {
         cake__reply_error(&call->reply, "ERR timeout is negative");
+        return;
+    }
+    if (client->server->dbs[client->db].is_consistent) {
+        cake__reply_integer(&call->reply, count_consistent_replicas(client->server));
         return;
     }
     int64_t count = count_replicas(client, client->wanted_replicas > 0);
@@ -359,5 +393,6 @@ void cake__levels_free(cake__resp_server_t *server)
 
 const cake__command_t cake__level_commands[] = {
     {"wait", run_wait, 3, CAKE__COMMAND_STATE, 0, 0, 0},
+    {"waitaof", run_waitaof, 4, CAKE__COMMAND_STATE, 0, 0, 0},
     {NULL},
 };

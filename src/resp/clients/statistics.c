@@ -1,6 +1,7 @@
 #include "resp/clients/statistics.h"
 
 #include "resp/server.h"
+#include "types/engine/direct.h"
 
 #define WORDS_KEPT 32u  /* of a slow command */
 #define BYTES_KEPT 128u /* of each */
@@ -25,6 +26,20 @@ void cake__statistics_reset(cake__resp_server_t *server)
     for (size_t i = 0; i < CAKE__COMMAND_PLACES; i++) {
         cake__listed_t *listed = &server->table.places[i];
         listed->calls = listed->ns = listed->rejected = listed->failed = 0;
+    }
+}
+
+void cake__count_lookups(const cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    cake__statistics_t *statistics = &call->client->server->statistics;
+    const cake__direct_t *direct = call->txn->direct;
+    if (direct == NULL || !cake__only_reads(listed))
+        return;
+    for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;) {
+        const cake__object_t *object = cake__dataset_find(direct->dataset, direct->db, call->words[at]);
+        const bool is_hit = object != NULL && (object->expires_ms == 0 || object->expires_ms > call->txn->now_ms);
+        statistics->keyspace_hits += is_hit;
+        statistics->keyspace_misses += !is_hit;
     }
 }
 

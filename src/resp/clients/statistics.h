@@ -9,6 +9,7 @@
 
 typedef struct cake__statistics {
     uint64_t commands, errors;
+    uint64_t keyspace_hits, keyspace_misses; /* Only the leader of the consistent databases counts these. */
     struct cake__error_count {
         char code[16];
         uint64_t count;
@@ -25,6 +26,8 @@ void cake__slow_keep(struct cake__resp_server *server, uint64_t count);
 /* It has run, and its answer begins there. Moves step.now_ns on. */
 void cake__count_command(cake__resp_call_t *call, cake__listed_t *listed, size_t answer);
 bool cake__count_error(struct cake__resp_server *server, const cake__buf_t *out, size_t answer); /* if it is one */
+/* Counts the keys of a read command on a consistent database as hits or misses, before the command runs. */
+void cake__count_lookups(const cake__resp_call_t *call, const cake__listed_t *listed);
 void cake__monitor(cake__resp_call_t *call, const cake__listed_t *listed);
 
 #endif

@@ -105,6 +105,7 @@ bool cake__command_admit(cake__resp_call_t *call, const cake__command_t *command
         call->txn->direct->db = client->db;
     else
         cake__read_set_add_command(call, listed);
+    cake__count_lookups(call, listed);
     client->has_run_write |= (listed->flags & CAKE__COMMAND_WRITES) != 0;
     listed->calls++;
     return true;
@@ -360,6 +361,15 @@ static void end_command(cake__resp_client_t *client, const cake__listed_t *liste
     }
 }
 
+/* Scripts and transactions are checked only here, so a conflict of modes cannot stop them halfway. */
+static bool may_start(cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    const cake__resp_client_t *client = call->client;
+    const unsigned db = client->is_in_multi ? client->multi.selected : client->db;
+    return may_run(call, listed, db) && (!(cake__needs_data(listed) || cake__may_write(listed)) ||
+                                         cake__modes_admit(client->server, &call->reply, db));
+}
+
 static outcome_t run_command(cake__resp_client_t *client)
 {
     cake__resp_call_t call = cake__call_of(client, client->request.words, client->request.count);
@@ -370,8 +380,7 @@ static outcome_t run_command(cake__resp_client_t *client)
     if (listed == NULL)
         refuse_unknown(&call);
     call.is_strong = client->errand != NULL; /* it may have happened: to refuse it now would be a lie */
-    if (listed == NULL || (!call.is_strong && !cake__forward_is_answered(client) &&
-                           !may_run(&call, listed, client->is_in_multi ? client->multi.selected : client->db))) {
+    if (listed == NULL || (!call.is_strong && !cake__forward_is_answered(client) && !may_start(&call, listed))) {
         client->multi.is_refused = true;
         if (listed != NULL && is_exec(listed) && client->is_in_multi)
             cake__multi_end(client); /* for its client the transaction is over */

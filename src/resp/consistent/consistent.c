@@ -68,12 +68,32 @@ static void start_upkeep(cake__resp_server_t *server)
         cake__consistent_submit(server, &(cake__item_t){.type = CAKE__ITEM_UPKEEP}, on_upkeep_done, server) == 0;
 }
 
+static void update_status(cake__resp_server_t *server, const cake__dataset_t *dataset)
+{
+    cake__consistent_t *consistent = &server->consistent;
+    const uint64_t now_ns = cake__now_ns(server->store->env);
+    const uint64_t elapsed_ms = (now_ns - consistent->sampled_ns) / CAKE_NS_PER_MS;
+    if (dataset != NULL)
+        cake__runner_describe(consistent->runner, dataset, &consistent->status);
+    if (!consistent->executor.is_busy)
+        consistent->runner->status.quorum = cake__executor_quorum(&consistent->executor);
+    consistent->peak_bytes = cake__max_u64(consistent->peak_bytes, consistent->status.bytes);
+    if (elapsed_ms < 1000)
+        return;
+    const uint64_t commands = server->commands - cake__min_u64(server->commands, consistent->sampled_commands);
+    consistent->commands_per_second = commands * 1000 / elapsed_ms;
+    consistent->sampled_commands = server->commands;
+    consistent->sampled_ns = now_ns;
+}
+
 static void on_tick(void *arg)
 {
     cake__resp_server_t *server = arg;
     cake__dataset_t *dataset = cake__executor_state(&server->consistent.executor);
     if (dataset != NULL)
         cake__dataset_collect(dataset, COLLECT_PER_TICK);
+    if (!server->step.is_reading) /* INFO in a script on another database reads the status. */
+        update_status(server, dataset);
     start_upkeep(server);
     cake__subscriptions_renew(server);
     cake__timer_arm_ms(server->store->env, &server->consistent.timer, TICK_MS);

@@ -21,7 +21,12 @@ typedef struct cake__consistent {
     uint32_t replicas;
     cake__executor_t executor;
     struct cake__runner *runner;
-    cake__dataset_status_t status; /* This is the latest status that the leader has sent. */
+    cake__dataset_status_t
+        status; /* The leader has sent this status. The local replica updates its keys and settings. */
+    uint64_t peak_bytes;
+    uint64_t commands_per_second;
+    uint64_t sampled_commands; /* The server had run this many commands when commands_per_second was computed. */
+    uint64_t sampled_ns;
     cake_timer_t timer;
     bool is_upkeep_running;
     cake__buf_t scratch;

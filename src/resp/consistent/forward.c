@@ -296,6 +296,7 @@ bool cake__forward_take(cake__resp_call_t *call, const cake__listed_t *listed)
     if (forward->err != 0) {
         reply_unavailable(call, listed, forward->err);
         forward->stage = !is_exec && --forward->count > 0 ? FORWARD_ANSWERED : FORWARD_IDLE;
+        client->ends |= forward->stage == FORWARD_IDLE && cake__sentinel_is_stranded(client);
         return true;
     }
     if (cake__reader_left(&forward->replies) == 0) {
@@ -329,6 +330,16 @@ static void use_preparation(forward_t *forward, bool subscribes)
         consistent->subscribed_at = cake__max_u64(consistent->subscribed_at, forward->result.number);
 }
 
+/* A node without a replica learns the size of the majority from the leader. */
+static bool reports_status(const cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    const cake__resp_server_t *server = call->client->server;
+    return listed->command->run == cake__run_info ||
+           (server->dbs[call->client->db].is_consistent &&
+            (cake__is_named(call, "wait") || cake__is_named(call, "waitaof")) &&
+            cake__executor_quorum(&server->consistent.executor) == 0);
+}
+
 /* INFO has to work without a majority, so it waits only for a leader that is known. */
 bool cake__forward_prepare(const cake__resp_call_t *call, const cake__listed_t *listed)
 {
@@ -344,7 +355,7 @@ bool cake__forward_prepare(const cake__resp_call_t *call, const cake__listed_t *
         return true;
     }
     if (!subscribes && !(is_consistent && cake__is_named(call, "config")) &&
-        !(listed->command->run == cake__run_info && cake__consistent_is_ready(server)))
+        !(reports_status(call, listed) && cake__consistent_is_ready(server)))
         return true;
     cake__buf_t body = {.alloc = server->alloc};
     if (subscribes)

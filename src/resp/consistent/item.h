@@ -69,8 +69,11 @@ typedef struct cake__dataset_status {
     uint64_t keys[CAKE_REDIS_DBS_MAX];
     uint64_t expiring[CAKE_REDIS_DBS_MAX];
     uint64_t bytes;
-    uint64_t expired_keys; /* This member and the next one count what the current leader has done. */
+    uint64_t expired_keys; /* This member and the next three count what the current leader has done. */
     uint64_t evicted_keys;
+    uint64_t keyspace_hits;
+    uint64_t keyspace_misses;
+    uint64_t quorum; /* This many replicas have every acknowledged write. */
 } cake__dataset_status_t;
 
 void cake__item_encode(const cake__item_t *item, cake__buf_t *out);

@@ -224,15 +224,31 @@ static cake_slice_t setting_record(uint64_t setting, char name[sizeof SETTING_RE
     return cake__slice(name, sizeof SETTING_RECORD - 1);
 }
 
-static void load_settings(cake__runner_t *runner)
+static void read_settings(const cake__runner_t *runner, const cake__dataset_t *dataset, uint64_t *settings)
 {
     char name[sizeof SETTING_RECORD];
     for (size_t i = 0; i < CAKE__SETTINGS; i++) {
-        const cake__object_t *record =
-            cake__dataset_find(runner->direct.dataset, CAKE__DATASET_META, setting_record(i, name));
+        const cake__object_t *record = cake__dataset_find(dataset, CAKE__DATASET_META, setting_record(i, name));
         const cake_slice_t value = record == NULL ? cake__slice(NULL, 0) : cake__object_string(record);
-        runner->status.settings[i] = value.len == 8 ? cake__load_le(value.data, 8) : runner->defaults[i];
+        settings[i] = value.len == 8 ? cake__load_le(value.data, 8) : runner->defaults[i];
     }
+}
+
+void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *dataset, cake__dataset_status_t *status)
+{
+    read_settings(runner, dataset, status->settings);
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        status->keys[db] = dataset->dbs[db]->by_name.count;
+        status->expiring[db] = dataset->dbs[db]->by_due.count;
+    }
+    status->bytes = cake__dataset_bytes(dataset);
+}
+
+/* The private server needs the settings for keyspace events, and for INFO in a script. */
+static void load_settings(cake__runner_t *runner)
+{
+    read_settings(runner, runner->direct.dataset, runner->status.settings);
+    memcpy(runner->server->consistent.status.settings, runner->status.settings, sizeof runner->status.settings);
     runner->server->events = (unsigned)runner->status.settings[CAKE__SETTING_EVENTS];
 }
 
@@ -266,11 +282,9 @@ static void run_for_node(cake__runner_t *runner, const cake__item_t *item)
         return;
     load_settings(runner);
     (void)cake__upkeep_evict(runner);
-    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
-        status->keys[db] = dataset->dbs[db]->by_name.count;
-        status->expiring[db] = dataset->dbs[db]->by_due.count;
-    }
-    status->bytes = cake__dataset_bytes(dataset);
+    cake__runner_describe(runner, dataset, status);
+    status->keyspace_hits = runner->server->statistics.keyspace_hits;
+    status->keyspace_misses = runner->server->statistics.keyspace_misses;
     cake__dataset_status_encode(status, &runner->client->out);
     keep_reply(runner);
 }

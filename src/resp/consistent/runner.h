@@ -29,6 +29,9 @@ cake__runner_t *cake__runner_new(const cake__resp_server_t *server);
 void cake__runner_free(cake__runner_t *runner);
 void cake__runner_use_users(cake__runner_t *runner, cake_users_t *users);
 cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cake__execution_t *execution);
+/* Copies the settings, the numbers of keys and the size of a dataset into a status. The runner may be busy. */
+void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *dataset,
+                           cake__dataset_status_t *status);
 /* A *unit* is a command, a transaction or a piece of upkeep. Its changes and messages are all kept or all undone. */
 void cake__runner_begin_unit(cake__runner_t *runner);
 /* Returns 0, or the error for which the unit has been undone. */

@@ -1,0 +1,148 @@
+/* sentinel.c implements the SENTINEL command, and the availability that sentinel.h describes. */
+#include "resp/clients/sentinel.h"
+
+#include "resp/server.h"
+
+#define CHECK_MS 100u
+#define GRACE_MS 3000u
+
+/* ---- Availability ------------------------------------------------------------------------------------------------ */
+
+bool cake__sentinel_is_stranded(const cake__resp_client_t *client)
+{
+    return client->id <= client->server->sentinel.last_stranded_id && client->server->dbs[client->db].is_consistent;
+}
+
+/* A client whose command is in flight first receives the error, which says whether the command may have run. */
+static void disconnect_stranded(cake__resp_server_t *server)
+{
+    CAKE_LIST_FOR_EACH(link, &server->clients)
+    {
+        cake__resp_client_t *client = CAKE_CONTAINER_OF(link, cake__resp_client_t, link);
+        if (client->id > server->sentinel.last_stranded_id)
+            break;
+        if (client->is_in_step || client->is_closing || client->ends || !cake__sentinel_is_stranded(client) ||
+            cake__forward_is_out(client) || cake__forward_is_answered(client))
+            continue;
+        client->ends = true;
+        cake__client_go_on(client);
+    }
+}
+
+static void check_leader(void *arg)
+{
+    cake__resp_server_t *server = arg;
+    cake__sentinel_t *sentinel = &server->sentinel;
+    cake_env_t *env = server->store->env;
+    cake__timer_arm_ms(env, &sentinel->timer, CHECK_MS);
+    if (cake__consistent_is_ready(server))
+        sentinel->grace_until_ns = cake__deadline_ns(env, GRACE_MS);
+    const bool is_leaderless = cake__now_ns(env) >= sentinel->grace_until_ns;
+    const bool was_leaderless = atomic_exchange(&sentinel->is_leaderless, is_leaderless);
+    if (!is_leaderless) {
+        sentinel->last_stranded_id = 0;
+    } else if (!was_leaderless && atomic_load(&sentinel->has_named_itself)) {
+        sentinel->last_stranded_id = server->last_id;
+        cake__log(server->store->node->log, CAKE_LOG_WARN,
+                  "the consistent databases have had no leader for %u seconds; closing their connections, so that "
+                  "Sentinel clients move to another node",
+                  GRACE_MS / 1000);
+    }
+    disconnect_stranded(server);
+}
+
+void cake__sentinel_start(cake__resp_server_t *server)
+{
+    server->sentinel.timer = CAKE_TIMER_INIT(check_leader, server);
+    if (server->consistent.dbs == 0)
+        return;
+    atomic_store(&server->sentinel.is_leaderless, true);
+    cake__timer_arm_ms(server->store->env, &server->sentinel.timer, 0);
+}
+
+void cake__sentinel_stop(cake__resp_server_t *server)
+{
+    server->store->env->ops->timer_cancel(server->store->env, &server->sentinel.timer);
+}
+
+/* Returns whether the node is available, and remembers that a Sentinel client may now connect to it. */
+static bool offer_node(cake__resp_server_t *server)
+{
+    if (!server->step.is_joined || atomic_load(&server->sentinel.is_leaderless) ||
+        cake__modes_overruled_dbs(server) != 0)
+        return false;
+    atomic_store(&server->sentinel.has_named_itself, true);
+    return true;
+}
+
+/* ---- The command ------------------------------------------------------------------------------------------------- */
+
+/* Returns false, and replies with the error, if the Redis port listens on a wildcard address. */
+static bool own_host(cake__resp_call_t *call, char host[CAKE_ADDR_TEXT_MAX])
+{
+    static const uint8_t any[16] = {0};
+    cake_addr_t addr = call->client->server->addr;
+    if (memcmp(addr.ip, any, addr.family == 4 ? 4 : 16) == 0) {
+        cake__reply_error(
+            &call->reply,
+            "ERR SENTINEL cannot report a wildcard address: set --redis to a specific address of this machine");
+        return false;
+    }
+    cake_addr_format(&addr, host);
+    *strrchr(host, ':') = '\0';
+    if (host[0] == '[') {
+        memmove(host, host + 1, strlen(host));
+        host[strlen(host) - 1] = '\0';
+    }
+    return true;
+}
+
+static void tell_address(cake__resp_call_t *call)
+{
+    char host[CAKE_ADDR_TEXT_MAX];
+    if (!own_host(call, host))
+        return;
+    if (!offer_node(call->client->server)) { /* The client then asks the next node. */
+        cake__reply_null_array(&call->reply);
+        return;
+    }
+    cake__reply_array(&call->reply, 2);
+    cake__reply_text(&call->reply, host);
+    cake__reply_digits(&call->reply, call->client->server->addr.port);
+}
+
+static void tell_master(cake__resp_call_t *call)
+{
+    const cake__reply_t *reply = &call->reply;
+    char host[CAKE_ADDR_TEXT_MAX];
+    if (!own_host(call, host))
+        return;
+    if (call->count == 2)
+        cake__reply_array(reply, 1);
+    cake__reply_map(reply, 6);
+    cake__reply_text(reply, "name");
+    cake__reply_bulk(reply, call->count == 2 ? cake__slice_str("mymaster") : call->words[2]);
+    cake__reply_pair(reply, "ip", host);
+    cake__reply_text(reply, "port");
+    cake__reply_digits(reply, call->client->server->addr.port);
+    cake__reply_pair(reply, "flags", offer_node(call->client->server) ? "master" : "s_down,o_down,master");
+    cake__reply_pair(reply, "num-slaves", "0");
+    cake__reply_pair(reply, "num-other-sentinels", "0");
+}
+
+static void reply_no_peers(cake__resp_call_t *call)
+{
+    cake__reply_array(&call->reply, 0);
+}
+
+void cake__run_sentinel(cake__resp_call_t *call)
+{
+    static const cake__subcommand_t rows[] = {{"get-master-addr-by-name", tell_address, 3, false},
+                                              {"master", tell_master, 3, false},
+                                              {"masters", tell_master, 2, false},
+                                              {"replicas", reply_no_peers, 3, false},
+                                              {"sentinels", reply_no_peers, 3, false},
+                                              {"slaves", reply_no_peers, 3, false},
+                                              {NULL}};
+    cake__run_subcommand(call, "sentinel", rows);
+}

@@ -1,0 +1,40 @@
+/* sentinel.h lets Sentinel-aware clients find a node that can serve them, and leave a node that no longer can.
+ *
+ * Every available node names itself as the master, and an unavailable node names no master. A client that has all nodes
+ * as its sentinels therefore connects to an available node. A node with consistent databases is unavailable while it
+ * knows no leader, except during the first seconds, in which a normal election ends. A node is also unavailable while
+ * other nodes overrule the mode of one of its databases (modes.h).
+ *
+ * Clients ask the sentinels again only when they reconnect. A node that has named itself therefore closes its
+ * connections when it becomes unavailable, as a Redis Sentinel does on a master that it demotes. */
+#ifndef CAKE_RESP_SENTINEL_H
+#define CAKE_RESP_SENTINEL_H
+
+#include <stdatomic.h>
+
+#include "env/env.h"
+#include "resp/commands/command.h"
+
+struct cake__resp_server;
+
+typedef struct cake__sentinel {
+    cake_timer_t timer;
+    /* The node counts as having a leader until this time. The value is 0 before the first leader. */
+    uint64_t grace_until_ns;
+    /* The connections up to this ID were open when the node lost its leader. The value is 0 while it has a leader. */
+    uint64_t last_stranded_id;
+    /* SENTINEL can run on another thread, where it uses only the next two members. */
+    atomic_bool is_leaderless;
+    atomic_bool has_named_itself;
+} cake__sentinel_t;
+
+/* Starts to watch the leader, if the server has consistent databases. */
+void cake__sentinel_start(struct cake__resp_server *server);
+void cake__sentinel_stop(struct cake__resp_server *server);
+
+/* Returns whether the node has lost its leader, and closes this connection as soon as no command is in flight. */
+bool cake__sentinel_is_stranded(const struct cake__resp_client *client);
+
+void cake__run_sentinel(cake__resp_call_t *call);
+
+#endif
