@@ -1,5 +1,6 @@
 /* The payload of RESTORE is rejected, or creates a value that can be dumped and opened again. The input gets a valid
  * header and checksum, because the fuzzer could not guess them. The input is also read as a HyperLogLog. */
+#include "resp/commands/stream.h"
 #include "types/dataset/dump.h"
 #include "types/encoding/hyperloglog.h"
 
@@ -8,6 +9,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 static void restore_and_dump(cake__reader_t effects, cake__buf_t *dump)
 {
     cake__dataset_t *dataset = cake__dataset_new(dump->alloc);
+    (void)cake__stream_check(dump->alloc, effects);
     for (cake__effect_t effect = {0}; cake__effect_read(&effects, &effect);) {
         effect.key = cake__slice_str("key");
         CAKE_ASSERT(cake__dataset_change(dataset, &effect) == 0);

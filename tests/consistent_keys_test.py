@@ -15,6 +15,7 @@ VALUES = {
     "set": (["SADD {} a b"], "SMEMBERS {}"),
     "zset": (["ZADD {} 2 a -1.5 b"], "ZRANGE {} 0 -1 WITHSCORES"),
     "list": (["RPUSH {} a c", "LINSERT {} AFTER a b"], "LRANGE {} 0 -1"),
+    "stream": (["XADD {} 1-1 f v", "XGROUP CREATE {} g 0", "XREADGROUP GROUP g c STREAMS {} >"], "XINFO STREAM {} FULL"),
 }
 
 

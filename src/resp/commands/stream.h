@@ -208,6 +208,9 @@ void cake__stream_pending_assign(const cake__stream_t *stream, const cake__strea
 void cake__stream_pending_remove(const cake__stream_t *stream, uint64_t group_number,
                                  const cake__stream_pending_t *pending);
 
+/* Validates the effects of a dump (stream_check.c). Returns 0, CAKE_ENOMEM, or CAKE_EPARSE if they are no stream. */
+int cake__stream_check(const cake_alloc_t *alloc, cake__reader_t effects);
+
 /* ---- Replies and events (stream_replies.c) ----------------------------------------------------------------------- */
 
 void cake__stream_reply_id(const cake__reply_t *reply, cake__stream_id_t id);

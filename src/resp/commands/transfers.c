@@ -6,6 +6,7 @@
 #include "resp/clients/rights.h"
 #include "resp/clients/session.h"
 #include "resp/commands/rows.h"
+#include "resp/commands/stream.h"
 #include "resp/protocol/request.h"
 #include "types/dataset/dump.h"
 #include "types/engine/direct.h"
@@ -91,19 +92,21 @@ static void run_move(cake__resp_call_t *call)
         cake__reply_integer(&call->reply, cake__transfer_key(call, &move));
 }
 
-static bool read_swapped_db(cake__resp_call_t *call, size_t word, const char *error, unsigned *db)
+static bool check_index(cake__resp_call_t *call, cake_slice_t word, const char *error)
 {
     int64_t number;
-    if (!cake__resp_integer(call->words[word], &number) || number < INT32_MIN || number > INT32_MAX)
-        return cake__answer_error(call, error);
-    return cake__word_target_db(call, call->words[word], cake__slice("", 0), db);
+    return (cake__resp_integer(word, &number) && number >= INT32_MIN && number <= INT32_MAX) ||
+           cake__answer_error(call, error);
 }
 
 static void run_swapdb(cake__resp_call_t *call)
 {
+    const cake_slice_t all_keys = cake__slice("", 0);
     unsigned first = 0, second = 0;
-    if (!cake__require_consistent(call) || !read_swapped_db(call, 1, "ERR invalid first DB index", &first) ||
-        !read_swapped_db(call, 2, "ERR invalid second DB index", &second))
+    if (!cake__require_consistent(call) || !check_index(call, call->words[1], "ERR invalid first DB index") ||
+        !check_index(call, call->words[2], "ERR invalid second DB index") ||
+        !cake__word_target_db(call, call->words[1], all_keys, &first) ||
+        !cake__word_target_db(call, call->words[2], all_keys, &second))
         return;
     const unsigned selected = switch_db(call, first);
     if (first != second)
@@ -176,7 +179,9 @@ static bool open_dump(cake__resp_call_t *call, cake__reader_t *effects)
     int err = cake__dump_open(call->words[3], effects);
     if (err == 0 && cake__effect_read(&(cake__reader_t){effects->at, effects->end, 0}, &first) &&
         first.kind == CAKE__KEY_STREAM)
-        err = CAKE_EPARSE;
+        err = cake__stream_check(call->txn->alloc, *effects);
+    if (err == CAKE_ENOMEM)
+        cake__txn_fail(call->txn, err);
     if (err == CAKE_ECORRUPT)
         return cake__answer_error(call, "ERR DUMP payload version or checksum are wrong. RESTORE accepts only the "
                                         "output of DUMP from Datacake, and not that of Redis");

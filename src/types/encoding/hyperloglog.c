@@ -49,7 +49,7 @@ size_t cake__hll_next(const cake__hll_t *hll, size_t index)
     return index;
 }
 
-/* ---- Estimation ------------------------------------------------------------------------------------------------------
+/* ---- Estimation -----------------------------------------------------------------------------------------------------
  * This is the improved estimator of Otmar Ertl, "New cardinality estimation algorithms for HyperLogLog sketches". It
  * needs no tables of corrections. The paper also corrects for registers at the highest rank, which matters only near
  * 2^64 elements and is left out. */
