@@ -14,7 +14,7 @@ all: ## build the libraries, the server and the examples (build/release)
 	@$(CMAKE) release >build/release.log 2>&1 || { cat build/release.log; exit 1; }
 	@cmake --build $(RELEASE)
 
-demo: all ## run three nodes: import data, kill a node, restart it, and compare the data
+demo: all ## run three nodes: kill a node during writes, then the leader of a job queue, and check the data
 	@scripts/demo $(RELEASE)
 
 check: ## build and run the short test suite, in a few minutes

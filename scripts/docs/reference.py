@@ -126,7 +126,7 @@ PARTLY_IN_DATA = {"set": "without `NX`, `GET`, `IFEQ`", "bitfield": "without `IN
                   "zadd": "`INCR` by integers only", "eval": "read-only", "evalsha": "read-only", "fcall": "read-only"}
 OWN_RIGHTS = {"set": "write (read for some options)", "function": "admin (`LIST`, `STATS`: any user)",
               "publish": "write", "spublish": "write", "subscribe": "read", "psubscribe": "read", "ssubscribe": "read"}
-ONLY_CONSISTENT = "dump|move|restore|swapdb|hp?(expire.*|ttl)|hpersist|h[gs]etex|hgetdel|x.*"
+ONLY_CONSISTENT = "dump|move|restore|swapdb|hp?(expire.*|ttl)|hpersist|h[gs]etex|hgetdel|x.*|waitaof"
 WITHOUT_KEY = {"memory purge", "memory stats"}
 ALWAYS_FAIL = {"acl deluser", "acl setuser", "config rewrite"}
 
@@ -177,12 +177,10 @@ def command_row(name: str, command: Command, needs_admin: bool) -> list[str]:
     else:
         right = "read"
     if re.fullmatch(ONLY_CONSISTENT, name):
-        return [f"`{name.upper()}`", "no", "no", "no", right]
+        return [f"`{name.upper()}`", "yes", "no", "no", "no", right]
     in_data = "no" if "EXCLUSIVE" in flags else PARTLY_IN_DATA.get(name, "yes")
     in_strong = not uses_data or name in WITHOUT_KEY or ("STRONG" if command.has_keys else "NO_KEYS") in flags
-    if name == "waitaof":  # Only consistent databases support this command.
-        return ["`WAITAOF`", "no", "no", "no", right]
-    return [f"`{name.upper()}`", in_data, "yes", "yes" if in_strong else "no", OWN_RIGHTS.get(name, right)]
+    return [f"`{name.upper()}`", "yes", in_data, "yes", "yes" if in_strong else "no", OWN_RIGHTS.get(name, right)]
 
 
 def redis_page(served: set[str]) -> list[str]:
@@ -202,9 +200,10 @@ def redis_page(served: set[str]) -> list[str]:
                 sys.exit(f"The command {name} has no group. Add it to GROUPS in {__file__}.")
             else:
                 groups[title].append(command_row(full_name, command, needs_admin))
+    header = ["Command", "`consistent`", "`data`", "`cache`", "`strong`", "Right"]
     blocks = []
     for title in sorted(groups):
-        blocks += [f"## {title}", table(["Command", "`data`", "`cache`", "`strong`", "Right"], groups[title])]
+        blocks += [f"## {title}", table(header, groups[title])]
     return [*blocks, "## Unsupported commands", paragraph(", ".join(unsupported) + ".")]
 
 
