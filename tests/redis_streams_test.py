@@ -5,7 +5,7 @@ from typing import Any
 from processes import Cluster, Node, main, wait_for
 from redis_client import Client
 
-MANY = 30_000  # A command on this many entries does not finish on the event loop.
+MANY = 12_000  # The delivery of this many entries does not finish on the event loop.
 
 
 def start(cluster: Cluster) -> Node:
@@ -53,6 +53,7 @@ def test_each_entry_goes_to_one_blocked_consumer(cluster: Cluster) -> None:
     client = Client(node)
     ask(client, "XGROUP CREATE s g $ MKSTREAM")
     alice, bob, carol = (block(node, f"XREADGROUP GROUP g {name} BLOCK 0 STREAMS s >") for name in "abc")
+    assert b"total_blocking_keys_on_nokey:1" in ask(client, "INFO clients")
     assert len(ask(client, "XINFO CONSUMERS s g")) == 3
     for consumer, entry_id in ((alice, b"1-0"), (bob, b"2-0")):
         assert client("XADD", "s", entry_id, "f", "v") == entry_id
@@ -86,10 +87,11 @@ def test_a_stream_and_its_groups_survive_key_commands_and_a_restart(cluster: Clu
         assert not isinstance(ask(client, line), RuntimeError), line
     state = ask(client, "XINFO STREAM s FULL")
     assert ask(client, "COPY s copy") == 1 and ask(client, "RENAME s renamed") == b"OK"
+    assert client("RESTORE", "restored", 100_000_000, ask(client, "DUMP copy")) == b"OK"
     node.kill()
     client = Client(node.start())
-    assert ask(client, "SCAN 0 TYPE stream") == [b"0", [b"copy", b"renamed"]]
-    for key in ("copy", "renamed"):
+    assert ask(client, "SCAN 0 TYPE stream") == [b"0", [b"copy", b"renamed", b"restored"]]
+    for key in ("copy", "renamed", "restored"):
         assert client("XINFO", "STREAM", key, "FULL") == state
         assert client("TYPE", key) == b"stream" and client("TTL", key) > 0
         assert "equal or smaller" in str(client("XADD", key, 5, "f", "v"))

@@ -22,7 +22,7 @@ static void describe(const cake__reply_t *reply, const cake__listed_t *listed)
         return;
     }
     const cake__command_t *command = listed->command;
-    bool is_counted = (listed->flags & CAKE__COMMAND_COUNTED) != 0,
+    bool is_counted = (listed->flags & (CAKE__COMMAND_COUNTED | CAKE__COMMAND_STREAM_KEYS)) != 0,
          stores = (listed->flags & CAKE__COMMAND_STORES) != 0;
     bool reads = cake__only_reads(listed);
     bool writes = (listed->flags & CAKE__COMMAND_WRITES) != 0, is_admins = (listed->flags & CAKE__COMMAND_ADMIN) != 0;
@@ -167,7 +167,7 @@ static void run_getkeys(cake__resp_call_t *call)
     }
     for (size_t at = 0; (at = cake__command_key(command, words, count, at)) != 0;)
         keys++;
-    if (keys == 0 && (command->flags & CAKE__COMMAND_COUNTED) == 0) {
+    if (keys == 0 && (command->flags & (CAKE__COMMAND_COUNTED | CAKE__COMMAND_STREAM_KEYS)) == 0) {
         cake__reply_error(&call->reply, "ERR The command has no key arguments");
         return;
     }

@@ -28,6 +28,23 @@ static void put_server(cake__buf_t *text, const cake__resp_client_t *caller)
     put(text, "uptime_in_days", up_s / 86400);
 }
 
+/* Counts the keys whose deletion would unblock a client. Only XREADGROUP returns when its key is deleted. */
+static uint64_t count_keys_of_blocked_consumers(const cake__resp_server_t *server)
+{
+    uint64_t count = 0;
+    CAKE_LIST_FOR_EACH(topic_link, &server->interests.topics[CAKE__AWAITED])
+    {
+        bool has_consumer = false;
+        CAKE_LIST_FOR_EACH(link, &cake__topic_at(topic_link)->interests)
+        {
+            const char *command = cake__interest_of_topic(link)->client->last_command;
+            has_consumer |= command != NULL && strcmp(command, "xreadgroup") == 0;
+        }
+        count += has_consumer;
+    }
+    return count;
+}
+
 static void put_clients(cake__buf_t *text, const cake__resp_client_t *caller)
 {
     const cake__resp_server_t *server = caller->server;
@@ -50,6 +67,7 @@ static void put_clients(cake__buf_t *text, const cake__resp_client_t *caller)
     put(text, "watching_clients", watching);
     put(text, "total_watched_keys", server->interests.by_name[CAKE__WATCHED].count);
     put(text, "total_blocking_keys", server->interests.by_name[CAKE__AWAITED].count);
+    put(text, "total_blocking_keys_on_nokey", count_keys_of_blocked_consumers(server));
 }
 
 static void put_size(cake__buf_t *text, const char *name, uint64_t bytes)

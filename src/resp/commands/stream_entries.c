@@ -79,8 +79,9 @@ static bool check_trim_options(cake__resp_call_t *call, bool is_xadd, const stre
            cake__answer_error(call, "ERR syntax error, LIMIT cannot be used without the special ~ option");
 }
 
-/* Returns how many of the entries that the scan has left fit the limit and form whole batches. The last batch of a
- * stream may be smaller than the others. The oldest entry serves as the estimate for the size of all entries. */
+/* Returns how many of the entries that the scan has left fit the limit and end with a whole batch. Batches are
+ * counted from the first entry that was ever added, and the last batch may be incomplete. The oldest entry serves as
+ * the estimate for the size of all entries. */
 static size_t round_to_batches(cake__stream_scan_t scan, const stream_trim_t *trim)
 {
     const uint64_t limit = trim->limit < 0 ? DEFAULT_BATCHES * BATCH_ENTRIES : (uint64_t)trim->limit;
@@ -88,7 +89,7 @@ static size_t round_to_batches(cake__stream_scan_t scan, const stream_trim_t *tr
     if (count == scan.stream->length || !cake__stream_scan_next(&scan))
         return count;
     const size_t batch = (size_t)cake__min_u64(BATCH_ENTRIES, BATCH_BYTES / (scan.value.len + 1) + 1);
-    return count - count % batch;
+    return count - (size_t)cake__min_u64(count, (scan.stream->removed + count) % batch);
 }
 
 /* Returns the number of removed entries. */

@@ -124,9 +124,11 @@ void cake__run_subcommand(cake__resp_call_t *call, const char *name, const cake_
         row++;
     call->client->last_subcommand = row->name;
     const bool is_help = row->name == NULL && cake__word_is(call->words[1], "help");
-    if (is_help && call->only_checks)
+    if (is_help && call->count > 2)
+        cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s|help' command", name);
+    else if (is_help && call->only_checks)
         return;
-    if (is_help)
+    else if (is_help)
         help(call, name, rows);
     else if (row->name == NULL)
         cake__reply_error(&call->reply, "ERR unknown subcommand '%.*s'. Try %s HELP.", CAKE__QUOTED(call->words[1]),
