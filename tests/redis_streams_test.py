@@ -43,6 +43,7 @@ def test_a_blocked_reader_gets_the_entries_after_its_first_attempt(cluster: Clus
     assert ask(client, "SET other text") == b"OK"
     assert ask(client, "XADD s 2 new 2") == b"2-0"
     assert reader.read() == [[b"s", [[b"2-0", [b"new", b"2"]]]]]
+    assert ask(reader, "XREAD STREAMS missing s + +") == [[b"s", [[b"2-0", [b"new", b"2"]]]]]
     assert ask(reader, "XREAD BLOCK 1 STREAMS s $") is None
     assert ask(reader, "XREAD STREAMS s 0")[0][1][0][0] == b"1-0"
     assert client("EVAL", "return redis.call('XREAD', 'BLOCK', 0, 'STREAMS', 's', '$')", 0) is None

@@ -142,8 +142,9 @@ cake__stream_name_t cake__stream_id_name(cake__stream_table_t table, uint64_t nu
 /* Decodes the part of a name that follows the prefix. */
 cake__stream_id_t cake__stream_id_decode(cake_slice_t suffix);
 
-/* Changes an ID to the next greater one. Returns false, without a change, if there is none. */
+/* These functions change an ID to its successor or predecessor. They return false if there is none. */
 bool cake__stream_id_increment(cake__stream_id_t *id);
+bool cake__stream_id_decrement(cake__stream_id_t *id);
 /* Returns the range of all greater IDs. */
 cake__stream_range_t cake__stream_range_after(cake__stream_id_t id);
 /* Parses "ms-seq" or "ms". The second form gets default_seq. */

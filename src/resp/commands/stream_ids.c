@@ -63,7 +63,7 @@ bool cake__stream_id_increment(cake__stream_id_t *id)
     return true;
 }
 
-static bool decrement_id(cake__stream_id_t *id)
+bool cake__stream_id_decrement(cake__stream_id_t *id)
 {
     if (cake__stream_id_equal(*id, CAKE__STREAM_ID_MIN))
         return false;
@@ -140,5 +140,6 @@ bool cake__word_stream_end(cake__resp_call_t *call, cake_slice_t word, cake__str
     bool is_excluded;
     if (!read_bound(call, word, UINT64_MAX, out, &is_excluded))
         return false;
-    return !is_excluded || decrement_id(out) || cake__answer_error(call, "ERR invalid end ID for the interval");
+    return !is_excluded || cake__stream_id_decrement(out) ||
+           cake__answer_error(call, "ERR invalid end ID for the interval");
 }

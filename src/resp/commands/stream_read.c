@@ -141,17 +141,22 @@ static bool check_key(const stream_read_t *read, size_t index)
         return read->group != NULL ||
                cake__answer_error(call, "ERR The > ID can be specified only when calling XREADGROUP using the GROUP "
                                         "<group> <consumer> option.");
-    return cake__word_stream_id(call, word, &id);
+    return (read->group == NULL && cake__word_is(word, "+")) || cake__word_stream_id(call, word, &id);
 }
 
-/* Returns the ID after which the command reads a stream. The result has no meaning for ">". */
+/* Returns the ID after which the command reads a stream. "+" starts at the newest entry, and means the same as "$" if
+ * the stream is empty. The result has no meaning for ">". */
 static cake__stream_id_t start_id(const stream_read_t *read, size_t index, const cake__stream_t *stream)
 {
-    cake__stream_id_t id;
-    if (!read->is_resumed)
-        return cake__stream_id_parse(read->keys[read->key_count + index], 0, &id) ? id : stream->last_id;
-    const uint8_t *saved = read->call->client->resume.data + index * SAVED_ID_BYTES;
-    return (cake__stream_id_t){cake__load_le(saved, sizeof id.ms), cake__load_le(saved + sizeof id.ms, sizeof id.seq)};
+    const cake_slice_t word = read->keys[read->key_count + index];
+    cake__stream_id_t id = stream->top_id;
+    if (read->is_resumed) {
+        const uint8_t *saved = read->call->client->resume.data + index * SAVED_ID_BYTES;
+        return (cake__stream_id_t){cake__load_le(saved, 8), cake__load_le(saved + 8, 8)};
+    }
+    if (cake__word_is(word, "+") && cake__stream_id_decrement(&id))
+        return id;
+    return cake__stream_id_parse(word, 0, &id) ? id : stream->last_id;
 }
 
 /* ---- Delivering -------------------------------------------------------------------------------------------------- */
