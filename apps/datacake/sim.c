@@ -22,15 +22,17 @@ static const flag_t flags[] = {
     {"seeds", "N", "Runs N consecutive seeds. Default: 100."},
     {"from", "S", "Sets the first seed for --seeds. Default: 1."},
     {"workload", "NAME",
-     "Selects what the clients test: store (documents, data types and registers) or groups (Raft groups). With groups, "
-     "the defaults are 30 seconds, the memory backend and no writes to the store. Default: store."},
+     "Selects what the clients test: store (documents, data types and registers), groups (Raft groups) or consistent "
+     "(consistent Redis databases). With groups and consistent, the defaults are 30 seconds, the memory backend and no "
+     "writes to the store. Default: store."},
     {"faults", "LIST",
      "Limits the faults that a seed may inject to a comma-separated list such as loss,crash. The words all and none "
      "are also accepted. Default: all."},
     {"nodes", "N", "Sets the initial number of nodes. Default: chosen by the seed."},
     {"seconds", "N", "Sets the length of each run in seconds of virtual time. Default: 60."},
     {"writes", "N", "Sets the number of puts and deletes in each run. Default: 500."},
-    {"steps", "N", "Sets the number of bursts of requests in each run of --workload groups. Default: 200."},
+    {"steps", "N",
+     "Sets the number of bursts of requests in each run of the workloads groups and consistent. Default: 200."},
     {"storage", "KIND",
      "Selects the storage backend: memory or sqlite. SQLite runs on a simulated disk that can fail. Default: chosen by "
      "the seed (sqlite in one run of 16)."},
@@ -439,11 +441,12 @@ static int read_workload(const args_t *args, cake_sim_options_t *options)
     const char *name = args_value(args, "workload", "store");
     if (strcasecmp(name, "store") == 0)
         return 0;
-    if (strcasecmp(name, "groups") != 0)
-        return fail(args, EXIT_USAGE, "--workload must be store or groups, not \"%s\"", name);
+    const bool is_consistent = strcasecmp(name, "consistent") == 0;
+    if (!is_consistent && strcasecmp(name, "groups") != 0)
+        return fail(args, EXIT_USAGE, "--workload must be store, groups or consistent, not \"%s\"", name);
     if (options->no_registers)
-        return fail(args, EXIT_USAGE, "--workload groups requires registers; remove --no-registers");
-    options->workload = cake_sim_group_workload();
+        return fail(args, EXIT_USAGE, "--workload %s requires registers; remove --no-registers", name);
+    options->workload = is_consistent ? cake_sim_consistent_workload() : cake_sim_group_workload();
     if (options->seconds == 0)
         options->seconds = 30;
     if (options->storage == CAKE_SIM_STORAGE_DRAWN)

@@ -207,6 +207,8 @@ typedef struct cake_sim_workload {
 
 /* Returns the built-in workload that tests Raft groups. `datacake sim --workload groups` runs it. */
 CAKE_API const cake_sim_workload_t *cake_sim_group_workload(void);
+/* Returns the built-in workload that tests consistent Redis databases. `datacake sim --workload consistent` runs it. */
+CAKE_API const cake_sim_workload_t *cake_sim_consistent_workload(void);
 
 /* Says that your rule is broken. The run ends as failed, with the first violation. */
 CAKE_API void cake_sim_fail(cake_sim_t *sim, const char *rule, const char *format, ...) CAKE_SIM_PRINTF(3, 4);

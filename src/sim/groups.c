@@ -6,6 +6,8 @@
 
 #include "sim/registers.h"
 
+#include <datacake/redis.h>
+
 typedef struct tracked_object {
     cake__list_t link;
     const cake__hosted_kind_t *kind;
@@ -85,6 +87,10 @@ static cake_machine_t wrap_machine(cake__hosted_kind_t *kind)
 {
     cake_machine_t machine = *kind->machine;
     machine.size = sizeof machine;
+    if (strcmp(machine.kind, CAKE_REDIS_GROUP) == 0) { /* The Redis port needs the dataset itself as the state. */
+        machine.arg = &cake__host_env(kind->node->host)->alloc;
+        return machine;
+    }
     machine.arg = kind;
     machine.create = object_create;
     machine.destroy = machine.release = object_free;
@@ -165,7 +171,7 @@ void cake__trial_groups_start(cake__trial_t *trial)
 
 /* ---- Starting and stopping --------------------------------------------------------------------------------------- */
 
-/* The built-in workload spends its time on the groups, and has shorter runs with more frequent faults. */
+/* The built-in workloads spend their time on the groups, and have shorter runs with more frequent faults. */
 static void focus_plan(cake__trial_t *trial)
 {
     cake__plan_t *plan = &trial->plan;
@@ -192,7 +198,8 @@ static void focus_plan(cake__trial_t *trial)
 
 void cake__trial_groups_plan(cake__trial_t *trial)
 {
-    if (trial->workload.machine_count == 0)
+    const bool is_consistent = cake__has_consistent_workload(trial);
+    if (trial->workload.machine_count == 0 && !is_consistent)
         return;
     struct cake__trial_groups *all = trial->groups = cake__sim_alloc(sizeof *all);
     cake__list_init(&all->observed);
@@ -200,11 +207,13 @@ void cake__trial_groups_plan(cake__trial_t *trial)
         (void)cake__options_copy(&all->machines[i], sizeof all->machines[i], trial->workload.machines[i]);
     all->options.size = sizeof all->options;
     all->options.machine_count = trial->workload.machine_count;
+    if (is_consistent)
+        all->machines[all->options.machine_count++] = *cake_redis_machine();
     all->options.timeout_ms = 4000 + draw_below(trial, 6000);
     all->options.replace_after_ms = 500 + draw_below(trial, 8000);
     all->options.snapshot_after_bytes = UINT64_C(128) << draw_below(trial, 8);
     all->drain_ms = trial->plan.kinds != 0 && draw_below(trial, 3) == 0 ? 3000 : 0;
-    if (cake__has_group_workload(trial))
+    if (cake__has_group_workload(trial) || is_consistent)
         focus_plan(trial);
     if (trial->options.nodes < 3) /* The registers would not survive the loss of a disk. */
         trial->plan.disk_loss_ms = trial->plan.backup_ms = trial->plan.double_ms = 0;

@@ -1,5 +1,6 @@
 /* What a seed draws: which kinds of faults are on, and a rate for each. Not all are on, since a fault that is always
  * there hides what only happens without it (swarm testing). */
+#include "sim/groups.h"
 #include "sim/scenes.h"
 
 #include <stdio.h>
@@ -122,9 +123,10 @@ static void draw_work(cake__trial_t *trial)
 static void draw_nodes(cake__trial_t *trial)
 {
     static const uint8_t counts[] = {5, 5, 5, 5, 5, 5, 5, 5, 2, 3, 3, 4, 4, 6, 7, 8};
+    static const uint8_t consistent_counts[CAKE_COUNT_OF(counts)] = {1, 1, 2, 2, 3, 3, 3, 3, 3, 3, 4, 4, 4, 5, 5, 5};
     uint64_t which = cake__below(trial, CAKE__TRIAL_DRAW_SHAPE, CAKE_COUNT_OF(counts));
     if (trial->options.nodes == 0)
-        trial->options.nodes = counts[which];
+        trial->options.nodes = (cake__has_consistent_workload(trial) ? consistent_counts : counts)[which];
     bool has_calls = cake__below(trial, CAKE__TRIAL_DRAW_SHAPE, 3) != 0;
     uint32_t calls = 10 + (uint32_t)cake__below(trial, CAKE__TRIAL_DRAW_SHAPE, 100);
     trial->plan.calls = has_calls && trial->options.writes > 0 ? calls : 0;

@@ -145,6 +145,8 @@ typedef struct cake__answer {
     cake_slice_t text;
 } cake__answer_t;
 
+/* Appends a command in RESP. Spaces separate its words. */
+void cake__put_redis_command(cake__buf_t *out, const char *line);
 cake__talk_t *cake__talk_new(cake__trial_node_t *node);
 void cake__talk_add(cake__talk_t *talk, const char *format, ...) CAKE_PRINTF(2, 3); /* words, and spaces between */
 void cake__talk_begin(cake__talk_t *talk);

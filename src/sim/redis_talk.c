@@ -31,24 +31,29 @@ static void put_length(cake__buf_t *out, char kind, size_t length)
     cake__put_bytes(out, text, (size_t)snprintf(text, sizeof text, "%c%zu\r\n", kind, length));
 }
 
+void cake__put_redis_command(cake__buf_t *out, const char *line)
+{
+    size_t count = 0;
+    for (const char *at = line; *at != '\0'; at += strspn(at, " "), count++)
+        at += strcspn(at, " ");
+    put_length(out, '*', count);
+    for (const char *at = line; *at != '\0'; at += strspn(at, " ")) {
+        size_t len = strcspn(at, " ");
+        put_length(out, '$', len);
+        cake__put_bytes(out, at, len);
+        cake__put_bytes(out, "\r\n", 2);
+        at += len;
+    }
+}
+
 void cake__talk_add(cake__talk_t *talk, const char *format, ...)
 {
     char line[128];
-    size_t count = 0;
     va_list list;
     va_start(list, format);
     vsnprintf(line, sizeof line, format, list);
     va_end(list);
-    for (const char *at = line; *at != '\0'; at += strspn(at, " "), count++)
-        at += strcspn(at, " ");
-    put_length(&talk->out, '*', count);
-    for (const char *at = line; *at != '\0'; at += strspn(at, " ")) {
-        size_t len = strcspn(at, " ");
-        put_length(&talk->out, '$', len);
-        cake__put_bytes(&talk->out, at, len);
-        cake__put_bytes(&talk->out, "\r\n", 2);
-        at += len;
-    }
+    cake__put_redis_command(&talk->out, line);
     talk->commands++;
 }
 

@@ -14,6 +14,7 @@
  *   failures.c   one failure alone                       members.c    the membership core alone, a thousand of it
  *   trace.c      what happened, as lines                 picture.c    what happened, drawn
  *   load.c       sustained load, memory and TTLs         groups.h     Raft groups and their workload
+ *   consistent.h the workload for consistent Redis databases
  *   range.c      many seeds, determinism, shrinking      explore.c    every interleaving of small cases
  *
  *      trial --- world of sim/env --- host n --- environment while it is up

@@ -1,0 +1,370 @@
+/* check_consistent.c implements the checker "consistent" for the workload of consistent.h.
+ *
+ * The history is strictly serializable if its dependency graph has no cycle. An append precedes the next append to its
+ * log. A read follows the last append that it has seen, and precedes the first one that it has missed. The ticks are
+ * vertices too: they form a chain, and each request lies between the tick of its call and the tick of its reply. That
+ * chain represents the real-time order with a linear number of edges. */
+#include "sim/consistent.h"
+
+#include <stdio.h>
+
+bool cake__demand_require(cake__consistent_run_t *run, uint32_t number, bool holds, const char *problem)
+{
+    if (!holds && !cake__may_groups_form_twice(run->trial))
+        cake__violation(run->trial, "consistent", "request %u %s", (unsigned)number, problem);
+    return holds;
+}
+
+static cake__demand_t *find_demand(const cake__consistent_run_t *run, cake_slice_t element)
+{
+    uint32_t number = 0;
+    for (size_t i = 0; i < element.len && element.len == CAKE__NUMBER_DIGITS; i++)
+        number = number * 10 + (uint32_t)(((const char *)element.data)[i] - '0');
+    return number < run->demand_count ? run->demands[number] : NULL;
+}
+
+void cake__check_log_element(cake__consistent_run_t *run, uint32_t reader, unsigned log, uint32_t position,
+                             cake_slice_t element)
+{
+    cake__log_values_t *values = &run->logs[log];
+    cake__demand_t *writer = find_demand(run, element);
+    const bool is_known = writer != NULL && (writer->appends >> log & 1) != 0;
+    if (!cake__demand_require(run, reader, is_known, "has read an element that no client has appended"))
+        return;
+    if (position <= values->length) {
+        (void)cake__demand_require(run, values->numbers[position - 1], values->numbers[position - 1] == writer->number,
+                                   "was read, but another request has replaced it");
+    } else if (cake__demand_require(run, writer->number, writer->positions[log] == 0, "has run twice")) {
+        values->numbers[values->length++] = (uint16_t)writer->number;
+        writer->positions[log] = values->length;
+    }
+}
+
+uint32_t cake__check_queue_element(cake__consistent_run_t *run, unsigned queue, cake_slice_t element)
+{
+    cake__demand_t *push = find_demand(run, element);
+    const bool is_known = push != NULL && push->kind == CAKE__DEMAND_PUSH && push->target == queue;
+    if (!cake__demand_require(run, 0, is_known, "is in a queue, but no client has pushed it"))
+        return 0;
+    (void)cake__demand_require(run, push->number, !push->is_found, "has pushed an element that was found twice");
+    push->is_found = true;
+    return push->number;
+}
+
+/* ---- Datasets ---------------------------------------------------------------------------------------------------- */
+
+static uint64_t add_to_hash(uint64_t hash, cake_slice_t bytes, uint64_t number)
+{
+    return cake__mix64(hash ^ cake__hash_bytes(bytes.data, bytes.len)) + number;
+}
+
+static uint64_t hash_dataset(const cake__dataset_t *dataset)
+{
+    uint64_t hash = dataset->version;
+    for (unsigned db = 0; db < CAKE__DATASET_DBS; db++) {
+        for (cake__order_walk_t keys = cake__order_from(&dataset->dbs[db]->by_name, 0, false); keys.left > 0;) {
+            const cake__object_t *object = cake__object_of(cake__order_next(&keys));
+            hash = add_to_hash(hash + db, object->by_name.name, object->expires_ms);
+            if (object->kind == CAKE__KEY_STRING) {
+                hash = add_to_hash(hash, cake__object_string(object), 0);
+                continue;
+            }
+            for (cake__order_walk_t walk = cake__order_from(&object->collection->by_name, 0, false); walk.left > 0;) {
+                const cake__member_t *member = cake__member_of(cake__order_next(&walk));
+                hash = add_to_hash(hash, cake__member_value(member), member->by_name.score);
+            }
+        }
+    }
+    return hash;
+}
+
+const cake__dataset_t *cake__agreed_dataset(const cake__consistent_run_t *run)
+{
+    const cake__dataset_t *first = NULL;
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < run->trial->node_count; i++) {
+        const cake__dataset_t *dataset =
+            run->ports[i] == NULL ? NULL : cake__executor_state(&run->ports[i]->consistent.executor);
+        if (dataset != NULL && first != NULL && hash_dataset(dataset) != hash_dataset(first))
+            return NULL;
+        first = first != NULL ? first : dataset;
+        count += dataset != NULL;
+    }
+    return count >= cake__min_u64(run->replicas, run->trial->node_count) ? first : NULL;
+}
+
+static const cake__object_t *find_key(const cake__dataset_t *dataset, const char *prefix, unsigned number)
+{
+    char key[32];
+    snprintf(key, sizeof key, "%s%u", prefix, number);
+    return cake__dataset_find(dataset, 0, cake__slice_str(key));
+}
+
+static uint32_t count_elements(const cake__object_t *object)
+{
+    if (object == NULL)
+        return 0;
+    return (uint32_t)(object->kind == CAKE__KEY_STRING ? object->string_len / CAKE__NUMBER_DIGITS
+                                                       : object->collection->by_name.count);
+}
+
+static cake_slice_t element_at(const cake__object_t *object, size_t index)
+{
+    if (object->kind != CAKE__KEY_STRING)
+        return cake__member_value(cake__member_of(cake__order_at(&object->collection->by_name, index)));
+    return cake__slice((const char *)cake__object_string(object).data + index * CAKE__NUMBER_DIGITS,
+                       CAKE__NUMBER_DIGITS);
+}
+
+/* The network may have lost the reply to a client, so the check asks the node whether the client is still blocked. */
+void cake__check_blocked_clients(cake__consistent_run_t *run, const cake__dataset_t *dataset)
+{
+    CAKE__PIPELINES_FOR_EACH(pipeline, run)
+    {
+        cake__resp_server_t *port = run->ports[pipeline->node->id - 1];
+        const cake__object_t *list = find_key(dataset, "key", pipeline->first);
+        if (run->demands[pipeline->first]->kind == CAKE__DEMAND_WAIT && list != NULL && port != NULL)
+            (void)cake__demand_require(run, pipeline->first,
+                                       cake__topic_find(&port->interests, CAKE__AWAITED, list->by_name.name) == NULL,
+                                       "is still blocked, although its list has an element");
+    }
+}
+
+/* ---- Outcomes ---------------------------------------------------------------------------------------------------- */
+
+static void check_outcome(cake__consistent_run_t *run, const cake__demand_t *demand, bool has_run)
+{
+    (void)cake__demand_require(run, demand->number, has_run || demand->outcome != CAKE__DEMAND_SUCCEEDED,
+                               "was acknowledged, but is lost");
+    (void)cake__demand_require(run, demand->number, !has_run || demand->outcome != CAKE__DEMAND_REJECTED,
+                               "has run, but got a definite error");
+}
+
+static void check_appends(cake__consistent_run_t *run, const cake__demand_t *demand)
+{
+    unsigned found = 0;
+    for (unsigned log = 0; log < CAKE__LOGS; log++)
+        found |= (unsigned)(demand->positions[log] != 0) << log;
+    check_outcome(run, demand, found != 0);
+    (void)cake__demand_require(run, demand->number, found == 0 || found == demand->appends, "has run only in part");
+    (void)cake__demand_require(run, demand->number, found == 0 || demand->kind != CAKE__DEMAND_FAILING_SCRIPT,
+                               "has failed, but was not rolled back");
+    (void)cake__demand_require(run, demand->number,
+                               demand->outcome != CAKE__DEMAND_SUCCEEDED ||
+                                   memcmp(demand->positions, demand->reported_positions, sizeof demand->positions) == 0,
+                               "has returned a wrong length");
+}
+
+static void check_logs(cake__consistent_run_t *run, const cake__dataset_t *dataset)
+{
+    for (unsigned log = 0; log < CAKE__LOGS; log++) {
+        const cake__object_t *object = find_key(dataset, "log", log);
+        const uint32_t length = count_elements(object);
+        for (uint32_t i = 0; i < length; i++)
+            cake__check_log_element(run, 0, log, i + 1, element_at(object, i));
+        (void)cake__demand_require(run, run->logs[log].numbers[length], length == run->logs[log].length,
+                                   "was read, but is lost");
+    }
+    for (uint32_t i = 1; i < run->demand_count; i++) {
+        if (run->demands[i]->appends != 0)
+            check_appends(run, run->demands[i]);
+    }
+}
+
+static void check_move(cake__consistent_run_t *run, const cake__demand_t *move, const cake__object_t *destination)
+{
+    const uint32_t element = destination == NULL ? 0 : cake__check_queue_element(run, 1, element_at(destination, 0));
+    (void)cake__demand_require(run, move->number, count_elements(destination) <= 1, "has run twice");
+    (void)cake__demand_require(run, move->number, move->outcome == CAKE__DEMAND_UNCERTAIN || element == move->element,
+                               "has not returned the element that it has moved");
+}
+
+/* Each pop with an unknown outcome explains the loss of one element. */
+static void check_queues(cake__consistent_run_t *run, const cake__dataset_t *dataset)
+{
+    uint32_t uncertain_pops = 0;
+    for (unsigned queue = 0; queue < 2; queue++) {
+        const cake__object_t *object = find_key(dataset, "queue", queue);
+        for (uint32_t i = 0; i < count_elements(object); i++)
+            (void)cake__check_queue_element(run, queue, element_at(object, i));
+    }
+    for (uint32_t i = 1; i < run->demand_count; i++) {
+        const cake__demand_t *demand = run->demands[i];
+        uncertain_pops += demand->kind == CAKE__DEMAND_POP && demand->outcome == CAKE__DEMAND_UNCERTAIN;
+        if (demand->kind == CAKE__DEMAND_MOVE)
+            check_move(run, demand, find_key(dataset, "key", i));
+    }
+    for (uint32_t i = 1; i < run->demand_count; i++) {
+        const cake__demand_t *demand = run->demands[i];
+        const bool is_missing = demand->outcome == CAKE__DEMAND_SUCCEEDED && !demand->is_found;
+        if (demand->kind == CAKE__DEMAND_PUSH && is_missing && demand->target == 0 && uncertain_pops > 0)
+            uncertain_pops--;
+        else if (demand->kind == CAKE__DEMAND_PUSH)
+            check_outcome(run, demand, demand->is_found);
+    }
+}
+
+/* ---- Messages ---------------------------------------------------------------------------------------------------- */
+
+/* Returns the first position of log 0 whose request was sent after this tick. */
+static uint32_t first_position_after(const cake__consistent_run_t *run, uint32_t tick)
+{
+    uint32_t position = 1;
+    while (position <= run->logs[0].length && run->demands[run->logs[0].numbers[position - 1]]->sent_tick < tick)
+        position++;
+    return position;
+}
+
+/* After some faults, a client cannot know that its connection is gone. */
+static bool is_surely_connected(const cake__pipeline_t *pipeline)
+{
+    return !pipeline->is_closed && pipeline->starts == pipeline->node->starts &&
+           (pipeline->run->trial->plan.kinds & (CAKE_SIM_HALF_OPEN | CAKE_SIM_BLACK_HOLE)) == 0;
+}
+
+static void check_subscriber(cake__consistent_run_t *run, const cake__pipeline_t *pipeline)
+{
+    const uint32_t subscriber = pipeline->first;
+    uint32_t next = first_position_after(run, run->demands[subscriber]->reply_tick);
+    bool has_received[CAKE__DEMANDS_MAX] = {false}, is_first = true;
+    cake__reader_t messages = cake__reader(pipeline->messages.data, pipeline->messages.len);
+    while (cake__reader_left(&messages) > 0) {
+        const uint32_t number = cake__get_u16(&messages);
+        const cake__demand_t *sender = number < run->demand_count ? run->demands[number] : NULL;
+        const bool is_committed =
+            sender != NULL && (sender->kind == CAKE__DEMAND_PUBLISH ? sender->outcome != CAKE__DEMAND_REJECTED
+                                                                    : sender->positions[0] != 0);
+        if (!cake__demand_require(run, subscriber, is_committed, "has received a message that was not committed") ||
+            !cake__demand_require(run, subscriber, !has_received[number], "has received a message twice"))
+            return;
+        has_received[number] = true;
+        if (sender->kind == CAKE__DEMAND_PUBLISH)
+            continue;
+        (void)cake__demand_require(run, subscriber, sender->positions[0] <= next, "has missed a message");
+        (void)cake__demand_require(run, subscriber, is_first || sender->positions[0] >= next,
+                                   "has received messages out of order");
+        next = sender->positions[0] + 1;
+        is_first = false;
+    }
+    (void)cake__demand_require(run, subscriber, next > run->logs[0].length || !is_surely_connected(pipeline),
+                               "is still subscribed, but has not received the last message");
+}
+
+/* ---- The dependency graph ---------------------------------------------------------------------------------------- */
+
+typedef struct dependency {
+    uint32_t from;
+    uint32_t next; /* This is the index of the next edge to the same vertex, or 0. */
+} dependency_t;
+
+typedef enum visit_stage { NOT_VISITED, BEING_VISITED, VISITED } visit_stage_t;
+
+typedef struct vertex {
+    uint32_t edge; /* This is the index of the next incoming edge that the search has not followed, or 0. */
+    uint32_t successor;
+    visit_stage_t stage;
+} vertex_t;
+
+/* The requests are the first vertices, and the ticks follow. */
+typedef struct dependency_graph {
+    vertex_t *vertices;
+    dependency_t *edges;
+    uint32_t edge_count;
+} dependency_graph_t;
+
+static void add_edge(dependency_graph_t *graph, uint32_t from, uint32_t to)
+{
+    if (from == 0 || to == 0 || from == to)
+        return;
+    graph->edges[++graph->edge_count] = (dependency_t){from, graph->vertices[to].edge};
+    graph->vertices[to].edge = graph->edge_count;
+}
+
+static void add_dependencies(dependency_graph_t *graph, const cake__consistent_run_t *run, const cake__demand_t *demand)
+{
+    const bool has_succeeded = demand->outcome == CAKE__DEMAND_SUCCEEDED;
+    add_edge(graph, run->demand_count + demand->sent_tick, demand->number);
+    add_edge(graph, demand->predecessor, demand->number);
+    if (has_succeeded)
+        add_edge(graph, demand->number, run->demand_count + demand->reply_tick);
+    for (unsigned log = 0; log < CAKE__LOGS; log++) {
+        const uint16_t *numbers = run->logs[log].numbers;
+        const uint32_t length = demand->read_lengths[log];
+        if (demand->positions[log] > 1)
+            add_edge(graph, numbers[demand->positions[log] - 2], demand->number);
+        if (!has_succeeded || (demand->reads >> log & 1) == 0)
+            continue;
+        add_edge(graph, length > 0 ? numbers[length - 1] : 0, demand->number);
+        add_edge(graph, demand->number, numbers[length]);
+    }
+}
+
+/* Searches depth first against the direction of the edges. Returns a vertex of a cycle, or 0. The members `successor`
+ * then lead around the cycle. */
+static uint32_t find_cycle(dependency_graph_t *graph, uint32_t start)
+{
+    for (uint32_t at = start; at != 0 && graph->vertices[start].stage != VISITED;) {
+        vertex_t *vertex = &graph->vertices[at];
+        vertex->stage = vertex->edge == 0 ? VISITED : BEING_VISITED;
+        if (vertex->edge == 0) {
+            at = vertex->successor;
+            continue;
+        }
+        const dependency_t edge = graph->edges[vertex->edge];
+        vertex->edge = edge.next;
+        if (graph->vertices[edge.from].stage == VISITED)
+            continue;
+        graph->vertices[edge.from].successor = at;
+        if (graph->vertices[edge.from].stage == BEING_VISITED)
+            return edge.from;
+        at = edge.from;
+    }
+    return 0;
+}
+
+static void report_cycle(cake__consistent_run_t *run, const dependency_graph_t *graph, uint32_t start)
+{
+    char problem[200] = "is not strictly serializable: the dependencies form the cycle";
+    uint32_t at = start, last = 0;
+    do {
+        const size_t len = strlen(problem);
+        if (at < run->demand_count)
+            snprintf(problem + len, sizeof problem - len, " %u", (unsigned)(last = at));
+        at = graph->vertices[at].successor;
+    } while (at != start);
+    (void)cake__demand_require(run, last, false, problem);
+}
+
+static void check_serializability(cake__consistent_run_t *run)
+{
+    const uint32_t count = run->demand_count + run->ticks + 1;
+    dependency_graph_t graph = {
+        .vertices = cake__sim_alloc(count * sizeof(vertex_t)),
+        .edges = cake__sim_alloc((count + run->demand_count * (3 + 3 * CAKE__LOGS)) * sizeof(dependency_t))};
+    uint32_t cycle = 0;
+    for (uint32_t tick = run->demand_count + 1; tick < count; tick++)
+        add_edge(&graph, tick - 1, tick);
+    for (uint32_t i = 1; i < run->demand_count; i++)
+        add_dependencies(&graph, run, run->demands[i]);
+    for (uint32_t i = 1; i < count && cycle == 0; i++)
+        cycle = find_cycle(&graph, i);
+    if (cycle != 0)
+        report_cycle(run, &graph, cycle);
+    cake__free(&cake__libc_alloc, graph.vertices);
+    cake__free(&cake__libc_alloc, graph.edges);
+}
+
+void cake__check_consistent_history(cake__consistent_run_t *run, const cake__dataset_t *dataset)
+{
+    check_logs(run, dataset);
+    check_queues(run, dataset);
+    if (cake__has_failed(run->trial))
+        return;
+    check_serializability(run);
+    CAKE__PIPELINES_FOR_EACH(pipeline, run)
+    {
+        const cake__demand_t *first = run->demands[pipeline->first];
+        if (first->kind == CAKE__DEMAND_SUBSCRIBE && first->outcome == CAKE__DEMAND_SUCCEEDED)
+            check_subscriber(run, pipeline);
+    }
+}

@@ -1,0 +1,135 @@
+/* consistent.h is the built-in workload for the consistent Redis databases.
+ *
+ *   consistent_workload.c  opens the Redis ports, draws the requests, and runs the final round
+ *   consistent_clients.c   sends the requests as Redis commands, and checks each reply
+ *   check_consistent.c     checks the whole history against the final dataset
+ *
+ * Every request has a unique number, which is also the value that it writes. Transactions read *logs*, and append to
+ * them. A log never shrinks, so its final value shows the order of its writes, and the length that a read returns shows
+ * which write the read has followed. A transaction that appends to log 0 also publishes its number. */
+#ifndef CAKE_SIM_CONSISTENT_H
+#define CAKE_SIM_CONSISTENT_H
+
+#include "resp/server.h"
+#include "sim/groups.h"
+#include "sim/redis.h"
+#include "types/dataset/dataset.h"
+
+#define CAKE__LOGS          4u
+#define CAKE__LIST_LOGS     2u /* These logs are lists. The other logs are strings. */
+#define CAKE__NUMBER_DIGITS 4u
+#define CAKE__DEMANDS_MAX   10000u
+
+typedef enum cake__demand_kind {
+    CAKE__DEMAND_COMMAND, /* One command reads a log or appends to it. */
+    CAKE__DEMAND_MULTI,
+    CAKE__DEMAND_SCRIPT,
+    CAKE__DEMAND_LONG_SCRIPT,    /* The script writes, and is then rolled back and repeated on a worker. */
+    CAKE__DEMAND_FAILING_SCRIPT, /* The script writes, and then exceeds its memory limit. */
+    CAKE__DEMAND_WATCH,          /* The next two requests are a read of the watched log and a transaction. */
+    CAKE__DEMAND_PUSH,           /* The target is 0 for the queue of the pops, and 1 for the queue of the moves. */
+    CAKE__DEMAND_POP,
+    CAKE__DEMAND_MOVE, /* The element moves to a key of this request, which shows the outcome even without a reply. */
+    CAKE__DEMAND_WAIT, /* The client blocks on a key of this request, without a timeout. */
+    CAKE__DEMAND_WAKE, /* The client pushes to the key of the target. */
+    CAKE__DEMAND_SET_TTL,
+    CAKE__DEMAND_GET_TTL, /* The client reads the key of the target. */
+    CAKE__DEMAND_PUBLISH,
+    CAKE__DEMAND_SUBSCRIBE,
+} cake__demand_kind_t;
+
+typedef enum cake__demand_outcome {
+    CAKE__DEMAND_UNCERTAIN, /* This is also the outcome of a request without a reply. */
+    CAKE__DEMAND_SUCCEEDED,
+    CAKE__DEMAND_REJECTED,
+} cake__demand_outcome_t;
+
+/* This struct describes one request. A *tick* is a position in the real-time order of all requests and replies. */
+typedef struct cake__demand {
+    uint32_t number; /* The first request has the number 1. */
+    cake__demand_kind_t kind;
+    cake__demand_outcome_t outcome;
+    uint32_t sent_tick;
+    uint32_t reply_tick;
+    uint32_t predecessor; /* This request has succeeded earlier on the same connection, unless the number is 0. */
+    uint32_t target;
+    uint32_t duration_ms; /* This is a TTL or the timeout of a blocking command. A pop does not block if it is 0. */
+
+    unsigned reads; /* This mask and the next one have a bit for each log. The reads come first. */
+    unsigned appends;
+    uint32_t read_lengths[CAKE__LOGS];
+    uint32_t reported_positions[CAKE__LOGS]; /* The reply has given the appended elements these positions. */
+    uint32_t positions[CAKE__LOGS];          /* The reads have found them here. The first position is 1. */
+
+    uint32_t element;      /* A pop or a move has returned this element. */
+    bool is_found;         /* The pushed element has been popped, or is in the final dataset. */
+    uint32_t present_tick; /* A reply has shown at this tick that the key with the TTL was written. */
+    uint32_t expired_tick;
+} cake__demand_t;
+
+typedef struct cake__log_values {
+    uint32_t length;
+    uint16_t numbers[CAKE__DEMANDS_MAX];
+} cake__log_values_t;
+
+typedef struct cake__consistent_run {
+    cake__trial_t *trial;
+    cake__host_t *host; /* All clients run on this host, which never fails. */
+    uint32_t replicas;
+    uint32_t kinds; /* This mask has a bit for each kind of request that the run uses. */
+    uint32_t long_scripts_left;
+    uint32_t latest_ttl; /* This is the number of the latest request that sets a key with a TTL. */
+    cake__resp_server_t *ports[CAKE__TRIAL_NODES_MAX];
+    cake__list_t pipelines;
+    uint32_t ticks;
+    cake__demand_t *demands[CAKE__DEMANDS_MAX];
+    uint32_t demand_count;               /* The count includes the unused number 0. */
+    cake__log_values_t logs[CAKE__LOGS]; /* These are the longest values that have been read. */
+} cake__consistent_run_t;
+
+/* A pipeline is a connection that sends its requests together. It closes after the last reply, unless it subscribes. */
+typedef struct cake__pipeline {
+    cake__list_t link;
+    cake__consistent_run_t *run;
+    cake__trial_node_t *node;
+    uint32_t starts; /* This number identifies the process of the node. */
+    uint32_t first;  /* The requests have the numbers from `first` to `end`, excluding `end`. */
+    uint32_t end;
+    uint32_t next; /* This request gets the next reply. */
+    uint32_t last_success;
+    bool is_closed;
+    cake_post_t dial;
+    cake_post_t hang_up;
+    cake_stream_t *stream;
+    cake__buf_t in;
+    size_t parsed; /* This many bytes of `in` have been processed. */
+    cake__buf_t out;
+    cake__buf_t messages; /* A subscriber has received these 16-bit numbers. */
+} cake__pipeline_t;
+
+#define CAKE__PIPELINES_FOR_EACH(pipeline, run)                                                                        \
+    for (cake__pipeline_t *pipeline = (void *)(run)->pipelines.next; &pipeline->link != &(run)->pipelines;             \
+         pipeline = (void *)pipeline->link.next)
+
+/* consistent_clients.c */
+cake__pipeline_t *cake__pipeline_new(cake__consistent_run_t *run, cake__trial_node_t *node);
+/* Adds a copy of the request to the newest pipeline, and returns its number. */
+uint32_t cake__pipeline_add(cake__pipeline_t *pipeline, cake__demand_t demand);
+/* The client disconnects after this time, unless the time is 0. */
+void cake__pipeline_send(cake__pipeline_t *pipeline, uint64_t patience_ms);
+void cake__pipeline_free(cake__pipeline_t *pipeline);
+
+/* check_consistent.c */
+/* Reports a violation unless `holds` is true, and returns `holds`. */
+bool cake__demand_require(cake__consistent_run_t *run, uint32_t number, bool holds, const char *problem);
+/* Checks that a reader has found this request at this position of a log. */
+void cake__check_log_element(cake__consistent_run_t *run, uint32_t reader, unsigned log, uint32_t position,
+                             cake_slice_t element);
+/* Checks an element that has left a queue, or is in it at the end. Returns the number of its push, or 0. */
+uint32_t cake__check_queue_element(cake__consistent_run_t *run, unsigned queue, cake_slice_t element);
+/* Returns the dataset of the replicas, or NULL if they differ. */
+const cake__dataset_t *cake__agreed_dataset(const cake__consistent_run_t *run);
+void cake__check_blocked_clients(cake__consistent_run_t *run, const cake__dataset_t *dataset);
+void cake__check_consistent_history(cake__consistent_run_t *run, const cake__dataset_t *dataset);
+
+#endif

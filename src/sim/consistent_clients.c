@@ -1,0 +1,387 @@
+/* consistent_clients.c sends the requests of the workload (consistent.h) over simulated TCP, and checks each reply. */
+#include "sim/consistent.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#define READ_BYTES 1024u
+#define LINE_BYTES 1024u
+
+/* Spaces separate the words of a command, so the scripts use tabs. The loop exceeds the budget of the event loop. */
+#define LONG_LUA    "local\tt={};for\ti=1,500\tdo\tt[i]='x'\tend;for\ti=1,62\tdo\tredis.call('MGET',unpack(t))\tend;"
+#define FAILING_LUA "string.rep('x',2^30);"
+
+/* ---- Commands ---------------------------------------------------------------------------------------------------- */
+
+static void add_command(cake__pipeline_t *pipeline, const char *format, ...) CAKE_PRINTF(2, 3);
+
+static void add_command(cake__pipeline_t *pipeline, const char *format, ...)
+{
+    char line[LINE_BYTES];
+    va_list list;
+    va_start(list, format);
+    vsnprintf(line, sizeof line, format, list);
+    va_end(list);
+    cake__put_redis_command(&pipeline->out, line);
+    cake__note_of(pipeline->node, CAKE__MARK_NONE, "request %u: %.200s", (unsigned)pipeline->end, line);
+}
+
+/* Writes the commands of a transaction, with the separator between their words, and returns their count. */
+static size_t list_commands(const cake__demand_t *demand, const char *gap, char lines[2 * CAKE__LOGS + 1][48])
+{
+    const unsigned number = demand->number;
+    size_t count = 0;
+    for (unsigned log = 0; log < CAKE__LOGS; log++) {
+        if ((demand->reads >> log & 1) != 0 && log < CAKE__LIST_LOGS)
+            snprintf(lines[count++], sizeof *lines, "LRANGE%slog%u%s0%s-1", gap, log, gap, gap);
+        else if ((demand->reads >> log & 1) != 0)
+            snprintf(lines[count++], sizeof *lines, "GET%slog%u", gap, log);
+    }
+    for (unsigned log = 0; log < CAKE__LOGS; log++) {
+        if ((demand->appends >> log & 1) != 0)
+            snprintf(lines[count++], sizeof *lines, "%s%slog%u%s%04u", log < CAKE__LIST_LOGS ? "RPUSH" : "APPEND", gap,
+                     log, gap, number);
+    }
+    if ((demand->appends & 1) != 0)
+        snprintf(lines[count++], sizeof *lines, "PUBLISH%snews%s%04u", gap, gap, number);
+    return count;
+}
+
+static void add_transaction(cake__pipeline_t *pipeline, const cake__demand_t *demand)
+{
+    char lines[2 * CAKE__LOGS + 1][48], calls[LINE_BYTES] = "";
+    const bool is_script = demand->kind >= CAKE__DEMAND_SCRIPT;
+    const size_t count = list_commands(demand, is_script ? "','" : " ", lines);
+    if (demand->kind == CAKE__DEMAND_MULTI)
+        add_command(pipeline, "MULTI");
+    for (size_t i = 0, len = 0; i < count; i++) {
+        if (is_script)
+            len += (size_t)snprintf(calls + len, sizeof calls - len, "redis.call('%s'),", lines[i]);
+        else
+            add_command(pipeline, "%s", lines[i]);
+    }
+    if (demand->kind == CAKE__DEMAND_MULTI)
+        add_command(pipeline, "EXEC");
+    if (is_script)
+        add_command(pipeline, "EVAL local\tr={%s};%sreturn\tr 0", calls,
+                    demand->kind == CAKE__DEMAND_LONG_SCRIPT      ? LONG_LUA
+                    : demand->kind == CAKE__DEMAND_FAILING_SCRIPT ? FAILING_LUA
+                                                                  : "");
+}
+
+static void add_commands(cake__pipeline_t *pipeline, const cake__demand_t *demand)
+{
+    const unsigned number = demand->number, target = demand->target, ms = demand->duration_ms;
+    if (demand->kind < CAKE__DEMAND_WATCH)
+        add_transaction(pipeline, demand);
+    else if (demand->kind == CAKE__DEMAND_WATCH)
+        add_command(pipeline, "WATCH log%u", target);
+    else if (demand->kind == CAKE__DEMAND_PUSH)
+        add_command(pipeline, "RPUSH queue%u %04u", target, number);
+    else if (demand->kind == CAKE__DEMAND_POP && ms == 0)
+        add_command(pipeline, "LPOP queue0");
+    else if (demand->kind == CAKE__DEMAND_POP)
+        add_command(pipeline, "BLPOP queue0 %u.%03u", ms / 1000, ms % 1000);
+    else if (demand->kind == CAKE__DEMAND_MOVE && ms == 0)
+        add_command(pipeline, "LMOVE queue1 key%u LEFT RIGHT", number);
+    else if (demand->kind == CAKE__DEMAND_MOVE)
+        add_command(pipeline, "BLMOVE queue1 key%u LEFT RIGHT %u.%03u", number, ms / 1000, ms % 1000);
+    else if (demand->kind == CAKE__DEMAND_WAIT)
+        add_command(pipeline, "BLPOP key%u 0", number);
+    else if (demand->kind == CAKE__DEMAND_WAKE)
+        add_command(pipeline, "RPUSH key%u %04u", target, number);
+    else if (demand->kind == CAKE__DEMAND_SET_TTL)
+        add_command(pipeline, "SET key%u 1 PX %u", number, ms);
+    else if (demand->kind == CAKE__DEMAND_GET_TTL)
+        add_command(pipeline, "GET key%u", target);
+    else if (demand->kind == CAKE__DEMAND_PUBLISH)
+        add_command(pipeline, "PUBLISH news %04u", number);
+    else
+        add_command(pipeline, "SUBSCRIBE news");
+}
+
+/* ---- Replies ----------------------------------------------------------------------------------------------------- */
+
+/* Returns false if the reply is incomplete. */
+static bool skip_reply(cake_slice_t *bytes)
+{
+    cake__answer_t answer;
+    int64_t left = 1;
+    while (left > 0 && cake__answer_next(bytes, &answer))
+        left += answer.kind == '*' && answer.number > 0 ? answer.number - 1 : -1;
+    return left == 0;
+}
+
+static cake__answer_t next_answer(cake_slice_t *bytes)
+{
+    cake__answer_t answer = {.text = {"", 0}};
+    (void)cake__answer_next(bytes, &answer);
+    return answer;
+}
+
+static bool is_null(cake__answer_t answer)
+{
+    return (answer.kind == '$' || answer.kind == '*') && cake__slice_equal(answer.text, cake__slice_str("-1"));
+}
+
+static bool has_prefix(cake_slice_t text, const char *prefix)
+{
+    return text.len >= strlen(prefix) && memcmp(text.data, prefix, strlen(prefix)) == 0;
+}
+
+static void check_read(cake__consistent_run_t *run, cake__demand_t *demand, unsigned log, cake_slice_t *bytes)
+{
+    const cake__answer_t value = next_answer(bytes);
+    const bool is_list = log < CAKE__LIST_LOGS;
+    if (!cake__demand_require(run, demand->number, value.kind == (is_list ? '*' : '$'), "has read a wrong type"))
+        return;
+    demand->read_lengths[log] = is_list ? (uint32_t)value.number : (uint32_t)value.text.len / CAKE__NUMBER_DIGITS;
+    for (uint32_t i = 0; i < demand->read_lengths[log]; i++)
+        cake__check_log_element(
+            run, demand->number, log, i + 1,
+            is_list ? next_answer(bytes).text
+                    : cake__slice((const char *)value.text.data + i * CAKE__NUMBER_DIGITS, CAKE__NUMBER_DIGITS));
+}
+
+/* If a transaction commits, the value that was read after WATCH is still current, and counts as its own read. */
+static void adopt_watched_read(cake__consistent_run_t *run, cake__demand_t *demand)
+{
+    const cake__demand_t *watch = demand->number > 2 ? run->demands[demand->number - 2] : NULL;
+    const cake__demand_t *read = run->demands[demand->number - 1];
+    if (watch == NULL || watch->kind != CAKE__DEMAND_WATCH || watch->outcome != CAKE__DEMAND_SUCCEEDED ||
+        read->outcome != CAKE__DEMAND_SUCCEEDED)
+        return;
+    demand->reads |= read->reads;
+    demand->read_lengths[watch->target] = read->read_lengths[watch->target];
+}
+
+static void check_transaction(cake__consistent_run_t *run, cake__demand_t *demand, cake_slice_t bytes)
+{
+    (void)cake__demand_require(run, demand->number, demand->kind != CAKE__DEMAND_FAILING_SCRIPT, "should have failed");
+    if (demand->kind != CAKE__DEMAND_COMMAND)
+        (void)next_answer(&bytes);
+    for (unsigned log = 0; log < CAKE__LOGS; log++) {
+        if ((demand->reads >> log & 1) != 0)
+            check_read(run, demand, log, &bytes);
+    }
+    for (unsigned log = 0; log < CAKE__LOGS; log++) {
+        if ((demand->appends >> log & 1) != 0)
+            demand->reported_positions[log] =
+                (uint32_t)next_answer(&bytes).number / (log < CAKE__LIST_LOGS ? 1 : CAKE__NUMBER_DIGITS);
+    }
+    adopt_watched_read(run, demand);
+}
+
+static void check_ttl(cake__consistent_run_t *run, const cake__demand_t *read, bool exists)
+{
+    cake__demand_t *set = run->demands[read->target];
+    const bool was_present = set->present_tick != 0 && set->present_tick < read->sent_tick;
+    const bool was_expired = set->expired_tick != 0 && set->expired_tick < read->sent_tick;
+    (void)cake__demand_require(run, read->number, !exists || !was_expired, "has found a key that had expired");
+    if (exists && set->present_tick == 0)
+        set->present_tick = read->reply_tick;
+    if (!exists && was_present && set->expired_tick == 0)
+        set->expired_tick = read->reply_tick;
+}
+
+static void check_success(cake__consistent_run_t *run, cake__demand_t *demand, cake_slice_t bytes)
+{
+    if (demand->kind < CAKE__DEMAND_WATCH) {
+        check_transaction(run, demand, bytes);
+        return;
+    }
+    cake__answer_t answer = next_answer(&bytes);
+    if (demand->kind == CAKE__DEMAND_SET_TTL && demand->present_tick == 0)
+        demand->present_tick = demand->reply_tick;
+    if (demand->kind == CAKE__DEMAND_GET_TTL)
+        check_ttl(run, demand, !is_null(answer));
+    if (demand->kind == CAKE__DEMAND_WAIT)
+        (void)cake__demand_require(run, demand->number, !is_null(answer), "has timed out without a timeout");
+    if ((demand->kind != CAKE__DEMAND_POP && demand->kind != CAKE__DEMAND_MOVE) || is_null(answer))
+        return;
+    if (answer.kind == '*' && skip_reply(&bytes))
+        answer = next_answer(&bytes);
+    demand->element =
+        demand->kind == CAKE__DEMAND_MOVE ? (uint32_t)answer.number : cake__check_queue_element(run, 0, answer.text);
+}
+
+static bool is_error_expected(const cake__trial_t *trial, const cake__demand_t *demand, cake_slice_t error)
+{
+    if (has_prefix(error, "UNCERTAIN ") || has_prefix(error, "NOREPLICAS "))
+        return trial->plan.kinds != 0;
+    return demand->kind == CAKE__DEMAND_FAILING_SCRIPT || (trial->plan.kinds & CAKE_SIM_ALLOC) != 0;
+}
+
+/* Every error except UNCERTAIN promises that the request has not run. */
+static void check_reply(cake__pipeline_t *pipeline, cake__demand_t *demand, cake_slice_t bytes)
+{
+    cake__consistent_run_t *run = pipeline->run;
+    const cake__answer_t answer = next_answer(&(cake_slice_t){bytes.data, bytes.len});
+    cake__note_of(pipeline->node, CAKE__MARK_NONE, "reply %u: %c%.*s", (unsigned)demand->number, answer.kind,
+                  (int)cake__min_u64(answer.text.len, 100), (const char *)answer.text.data);
+    demand->reply_tick = ++run->ticks;
+    if (answer.kind == '-') {
+        demand->outcome = has_prefix(answer.text, "UNCERTAIN ") ? CAKE__DEMAND_UNCERTAIN : CAKE__DEMAND_REJECTED;
+        (void)cake__demand_require(run, demand->number, is_error_expected(run->trial, demand, answer.text),
+                                   "has failed unexpectedly");
+    } else if (demand->kind == CAKE__DEMAND_MULTI && is_null(answer)) {
+        demand->outcome = CAKE__DEMAND_REJECTED;
+    } else {
+        demand->outcome = CAKE__DEMAND_SUCCEEDED;
+        demand->predecessor = pipeline->last_success;
+        pipeline->last_success = demand->number;
+        check_success(run, demand, bytes);
+    }
+}
+
+/* Processes the replies to one request, or one message. Returns false if they have not arrived completely. */
+static bool consume_reply(cake__pipeline_t *pipeline)
+{
+    char lines[2 * CAKE__LOGS + 1][48];
+    cake__demand_t *demand = pipeline->next < pipeline->end ? pipeline->run->demands[pipeline->next] : NULL;
+    cake_slice_t rest = cake__slice(pipeline->in.data + pipeline->parsed, pipeline->in.len - pipeline->parsed), last;
+    size_t count = demand != NULL && demand->kind == CAKE__DEMAND_MULTI ? 2 + list_commands(demand, " ", lines) : 1;
+    do {
+        last = rest;
+        if (!skip_reply(&rest))
+            return false;
+    } while (--count > 0);
+    pipeline->parsed = pipeline->in.len - rest.len;
+    if (demand != NULL) {
+        pipeline->next++;
+        check_reply(pipeline, demand, last);
+        return true;
+    }
+    cake__answer_t payload;
+    for (unsigned i = 0; i < 4; i++)
+        payload = next_answer(&last);
+    cake__put_u16(&pipeline->messages, (uint16_t)payload.number);
+    cake__note_of(pipeline->node, CAKE__MARK_NONE, "subscriber %u receives %u", (unsigned)pipeline->first,
+                  (unsigned)payload.number);
+    return true;
+}
+
+/* ---- Connections ------------------------------------------------------------------------------------------------- */
+
+static cake_env_t *env_of(const cake__pipeline_t *pipeline)
+{
+    return cake__host_env(pipeline->run->host);
+}
+
+static void close_stream(void *arg)
+{
+    cake__pipeline_t *pipeline = arg;
+    if (pipeline->stream != NULL)
+        env_of(pipeline)->ops->stream_close(pipeline->stream);
+}
+
+static void on_connect(void *arg, int err)
+{
+    cake__pipeline_t *pipeline = arg;
+    const cake_slice_t bytes = cake__buf_slice(&pipeline->out);
+    if (err == 0 && env_of(pipeline)->ops->stream_write(pipeline->stream, &bytes, 1) == 0)
+        return;
+    for (uint32_t i = pipeline->first; i < pipeline->end && err != 0; i++)
+        pipeline->run->demands[i]->outcome = CAKE__DEMAND_REJECTED;
+    close_stream(pipeline);
+}
+
+static void on_buffer(void *arg, void **data, size_t *size)
+{
+    cake__buf_t *in = &((cake__pipeline_t *)arg)->in;
+    *size = cake__buf_reserve(in, READ_BYTES) ? in->capacity - in->len : 0;
+    *data = in->data + in->len;
+}
+
+static void on_read(void *arg, void *data, intptr_t len)
+{
+    cake__pipeline_t *pipeline = arg;
+    const cake__demand_t *first = pipeline->run->demands[pipeline->first];
+    pipeline->in.len += len > 0 ? (size_t)len : 0;
+    while (len > 0 && consume_reply(pipeline))
+        continue;
+    const bool is_subscribed = first->kind == CAKE__DEMAND_SUBSCRIBE && first->outcome == CAKE__DEMAND_SUCCEEDED;
+    if (len <= 0 || (pipeline->next == pipeline->end && !is_subscribed))
+        close_stream(pipeline);
+}
+
+static void on_written(void *pipeline, int err)
+{
+    if (err != 0)
+        close_stream(pipeline);
+}
+
+static void on_closed(void *arg)
+{
+    cake__pipeline_t *pipeline = arg;
+    pipeline->stream = NULL;
+    pipeline->is_closed = true;
+    cake__buf_free(&pipeline->in);
+    cake__buf_free(&pipeline->out);
+}
+
+static void dial(void *arg)
+{
+    static const cake_stream_handlers_t handlers = {on_connect, on_buffer, on_read, on_written, on_closed};
+    cake__pipeline_t *pipeline = arg;
+    cake_addr_t addr;
+    cake__host_addr(pipeline->node->host, CAKE__REDIS_PORT, &addr);
+    if (env_of(pipeline)->ops->connect(env_of(pipeline), &addr, &handlers, pipeline, &pipeline->stream) != 0)
+        on_closed(pipeline);
+}
+
+static void on_impatient(void *arg)
+{
+    cake__pipeline_t *pipeline = arg;
+    if (!pipeline->is_closed)
+        env_of(pipeline)->ops->post(env_of(pipeline), &pipeline->hang_up);
+}
+
+cake__pipeline_t *cake__pipeline_new(cake__consistent_run_t *run, cake__trial_node_t *node)
+{
+    cake__pipeline_t *pipeline = cake__sim_alloc(sizeof *pipeline);
+    if (run->host == NULL)
+        run->host = cake__world_add_host(run->trial->world);
+    *pipeline = (cake__pipeline_t){.run = run,
+                                   .node = node,
+                                   .starts = node->starts,
+                                   .first = run->demand_count,
+                                   .end = run->demand_count,
+                                   .next = run->demand_count,
+                                   .dial = {.fn = dial, .arg = pipeline},
+                                   .hang_up = {.fn = close_stream, .arg = pipeline},
+                                   .in.alloc = &cake__libc_alloc,
+                                   .out.alloc = &cake__libc_alloc,
+                                   .messages.alloc = &cake__libc_alloc};
+    cake__list_init(&pipeline->link);
+    cake__list_push_back(&run->pipelines, &pipeline->link);
+    return pipeline;
+}
+
+uint32_t cake__pipeline_add(cake__pipeline_t *pipeline, cake__demand_t demand)
+{
+    cake__consistent_run_t *run = pipeline->run;
+    CAKE_ASSERT(pipeline->end == run->demand_count && run->demand_count < CAKE__DEMANDS_MAX);
+    demand.number = run->demand_count++;
+    demand.sent_tick = ++run->ticks;
+    run->demands[demand.number] = memcpy(cake__sim_alloc(sizeof demand), &demand, sizeof demand);
+    add_commands(pipeline, &demand);
+    pipeline->end++;
+    return demand.number;
+}
+
+void cake__pipeline_send(cake__pipeline_t *pipeline, uint64_t patience_ms)
+{
+    cake__world_t *world = pipeline->run->trial->world;
+    env_of(pipeline)->ops->post(env_of(pipeline), &pipeline->dial);
+    if (patience_ms != 0)
+        cake__world_at(world, cake__world_now_ns(world) + patience_ms * CAKE_NS_PER_MS, on_impatient, pipeline);
+}
+
+void cake__pipeline_free(cake__pipeline_t *pipeline)
+{
+    cake__list_remove(&pipeline->link);
+    on_closed(pipeline);
+    cake__buf_free(&pipeline->messages);
+    cake__free(&cake__libc_alloc, pipeline);
+}
