@@ -197,6 +197,9 @@ void cake__replica_on_request(cake__group_peer_t *peer, uint64_t group_id, cake_
     if (replica->raft.config.is_deleted)
         return;
     const bool is_executed = replica->speculation != NULL;
+    /* A node without a replica may have missed elections, and would otherwise keep naming a term that has ended. */
+    if (request.kind == CAKE__GROUP_EXECUTE && request.term < replica->raft.hard.term)
+        cake__group_send_status(peer, group_id, 0);
     if (request.kind == CAKE__GROUP_EXECUTE && is_executed)
         cake__replica_queue_execution(replica, &request);
     else if (request.kind == CAKE__GROUP_SUBMIT && !is_executed)
