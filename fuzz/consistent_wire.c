@@ -1,0 +1,93 @@
+/* This target passes arbitrary bytes to the decoders of the consistent databases: effects, snapshots and items. A
+ * dataset that has accepted the bytes must survive saving and loading, and a decoded item must survive encoding. */
+#include "resp/consistent/item.h"
+#include "types/dataset/snapshot.h"
+
+#define INPUT_MAX 4096u /* A few bytes of effects can copy a large key, so a long input could exhaust the memory. */
+
+static int append_bytes(void *buf, const void *data, size_t len)
+{
+    cake__put_bytes(buf, data, len);
+    return 0;
+}
+
+static int take_bytes(void *reader, void *data, size_t len)
+{
+    if (len > cake__reader_left(reader))
+        return CAKE_EPARSE;
+    if (len > 0)
+        memcpy(data, cake__get_bytes(reader, len), len);
+    return 0;
+}
+
+static int load_snapshot(cake__dataset_t *dataset, cake_slice_t bytes)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    return cake__dataset_load(dataset, bytes.len, take_bytes, &reader);
+}
+
+static void save_snapshot(cake__dataset_t *dataset, cake__buf_t *out)
+{
+    cake__dataset_view_t *view = cake__dataset_freeze(dataset);
+    CAKE_ASSERT(cake__dataset_save(view, append_bytes, out) == 0);
+    cake__dataset_release(view);
+}
+
+static void assert_equal_and_free(cake__buf_t *first, cake__buf_t *second)
+{
+    CAKE_ASSERT(cake__slice_equal(cake__buf_slice(first), cake__buf_slice(second)));
+    cake__buf_free(first);
+    cake__buf_free(second);
+}
+
+static void check_dataset(int (*fill)(cake__dataset_t *dataset, cake_slice_t bytes), cake_slice_t bytes)
+{
+    cake__dataset_t *dataset = cake__dataset_new(&cake__libc_alloc);
+    const int err = fill(dataset, bytes);
+    if (err != 0)
+        cake__dataset_roll_back(dataset);
+    if (dataset->version != 0) {
+        cake__dataset_t *copy = cake__dataset_new(&cake__libc_alloc);
+        cake__buf_t first = {.alloc = &cake__libc_alloc}, second = first;
+        save_snapshot(dataset, &first);
+        CAKE_ASSERT(load_snapshot(copy, cake__buf_slice(&first)) == 0);
+        CAKE_ASSERT(cake__dataset_bytes(copy) == cake__dataset_bytes(dataset));
+        save_snapshot(copy, &second);
+        assert_equal_and_free(&first, &second);
+        cake__dataset_free(copy);
+    }
+    cake__dataset_free(dataset);
+}
+
+static void check_items(cake_slice_t bytes)
+{
+    cake__buf_t first = {.alloc = &cake__libc_alloc}, second = first;
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    cake__item_t item;
+    cake__item_result_t result;
+    cake__dataset_status_t status;
+    if (cake__item_decode(bytes, &item)) {
+        cake__item_encode(&item, &first);
+        CAKE_ASSERT(cake__item_decode(cake__buf_slice(&first), &item));
+        cake__item_encode(&item, &second);
+        assert_equal_and_free(&first, &second);
+    }
+    if (cake__item_result_decode(bytes, &result)) {
+        cake__item_result_encode(&result, &first);
+        CAKE_ASSERT(cake__item_result_decode(cake__buf_slice(&first), &result));
+        cake__item_result_encode(&result, &second);
+        assert_equal_and_free(&first, &second);
+    }
+    (void)cake__dataset_status_decode(bytes, &status);
+    for (cake__key_read_t use; cake__key_read_decode(&reader, &use);)
+        CAKE_ASSERT(use.db < CAKE_REDIS_DBS_MAX);
+}
+
+int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    const cake_slice_t bytes = cake__slice(data, (size_t)cake__min_u64(size, INPUT_MAX));
+    check_dataset(cake__dataset_apply, bytes);
+    check_dataset(load_snapshot, bytes);
+    check_items(bytes);
+    return 0;
+}

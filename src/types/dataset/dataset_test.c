@@ -1,0 +1,353 @@
+/* This test applies random effects to a dataset and to a model of plain arrays, and compares the two. It also commits,
+ * rolls back, replays the effects on a follower, saves snapshots while the dataset changes, and fails allocations. */
+#include <setjmp.h>
+#include <stdarg.h>
+#include <stddef.h>
+
+#include <cmocka.h>
+
+#include "base/random.h"
+#include "types/dataset/snapshot.h"
+
+#define DBS         2u
+#define KEYS        5u
+#define NAMES       6u
+#define VALUE_BYTES 24u
+#define SEEDS       300u
+#define COMMANDS    120u
+
+typedef struct model_value {
+    bool exists;
+    uint8_t bytes[VALUE_BYTES];
+    size_t len;
+    uint64_t expires_ms;
+} model_value_t;
+
+typedef struct model_key {
+    cake__key_kind_t kind;
+    model_value_t value; /* A collection uses only `exists` and `expires_ms`. */
+    model_value_t members[NAMES];
+} model_key_t;
+
+typedef struct model {
+    model_key_t keys[DBS][KEYS];
+} model_t;
+
+typedef struct experiment {
+    cake__random_t random;
+    uint64_t failure_odds; /* One of this many allocations fails, unless the number is 0. */
+    size_t live_blocks;
+    cake__dataset_t *leader;
+    cake__dataset_t *follower;
+    cake__dataset_view_t *view;
+    model_t current;
+    model_t frozen;
+} experiment_t;
+
+/* The last two names have the same score. */
+static const char *const names[NAMES] = {"", "a", "ab", "b", "12345678x", "12345678y"};
+
+static unsigned draw(experiment_t *experiment, uint64_t bound)
+{
+    return (unsigned)cake__random_below(&experiment->random, bound);
+}
+
+static void *resize_or_fail(void *arg, void *block, size_t size)
+{
+    experiment_t *experiment = arg;
+    if (size > 0 && draw(experiment, experiment->failure_odds) == 1)
+        return NULL;
+    experiment->live_blocks += (size_t)(size > 0) - (block != NULL);
+    return cake__libc_alloc.resize(cake__libc_alloc.ctx, block, size);
+}
+
+/* ---- The model --------------------------------------------------------------------------------------------------- */
+
+static unsigned index_of(cake_slice_t name)
+{
+    unsigned index = 0;
+    while (index + 1 < NAMES && !cake__slice_equal(name, cake__slice_str(names[index])))
+        index++;
+    return index;
+}
+
+static size_t count_members(const model_key_t *key)
+{
+    size_t count = 0;
+    for (unsigned i = 0; i < NAMES; i++)
+        count += key->members[i].exists;
+    return count;
+}
+
+static model_value_t patched_value(const model_value_t *before, const cake__effect_t *effect)
+{
+    model_value_t value = {true, .len = effect->head + effect->value.len + effect->tail,
+                           .expires_ms = effect->expires_ms};
+    memcpy(value.bytes, before->bytes, effect->head);
+    memcpy(value.bytes + effect->head, effect->value.data, effect->value.len);
+    memcpy(value.bytes + value.len - effect->tail, before->bytes + before->len - effect->tail, effect->tail);
+    return value;
+}
+
+static bool fits_model(const model_t *model, const cake__effect_t *effect)
+{
+    const model_key_t *key = &model->keys[effect->db][index_of(effect->key)];
+    switch (effect->type) {
+    case CAKE__EFFECT_PATCH:
+        return key->value.exists && key->kind == CAKE__KEY_STRING && effect->head + effect->tail <= key->value.len;
+    case CAKE__EFFECT_DELETE:
+    case CAKE__EFFECT_EXPIRE:
+        return key->value.exists;
+    case CAKE__EFFECT_PUT:
+        return !key->value.exists || key->kind == effect->kind;
+    case CAKE__EFFECT_REMOVE:
+        return key->members[index_of(effect->name)].exists;
+    case CAKE__EFFECT_COPY:
+    case CAKE__EFFECT_RENAME:
+        return !key->value.exists && model->keys[effect->other_db][index_of(effect->name)].value.exists;
+    default:
+        return true;
+    }
+}
+
+static void change_model(model_t *model, const cake__effect_t *effect)
+{
+    const model_t before = *model;
+    const unsigned name = index_of(effect->name);
+    model_key_t *key = &model->keys[effect->db][index_of(effect->key)];
+    if (effect->type == CAKE__EFFECT_SET || effect->type == CAKE__EFFECT_PATCH)
+        *key = (model_key_t){CAKE__KEY_STRING, patched_value(&key->value, effect)};
+    if (effect->type == CAKE__EFFECT_EXPIRE)
+        key->value.expires_ms = effect->expires_ms;
+    if (effect->type == CAKE__EFFECT_PUT) {
+        key->kind = effect->kind;
+        key->value.exists = true;
+        key->members[name] = patched_value(&key->value, effect);
+    }
+    if (effect->type == CAKE__EFFECT_REMOVE)
+        key->members[name].exists = false;
+    if (effect->type == CAKE__EFFECT_DELETE || (effect->type == CAKE__EFFECT_REMOVE && count_members(key) == 0))
+        *key = (model_key_t){0};
+    if (effect->type == CAKE__EFFECT_FLUSH)
+        memset(model->keys[effect->db], 0, sizeof *model->keys);
+    if (effect->type == CAKE__EFFECT_SWAP) {
+        memcpy(model->keys[effect->db], before.keys[effect->other_db], sizeof *model->keys);
+        memcpy(model->keys[effect->other_db], before.keys[effect->db], sizeof *model->keys);
+    }
+    if (effect->type == CAKE__EFFECT_COPY || effect->type == CAKE__EFFECT_RENAME)
+        *key = before.keys[effect->other_db][name];
+    if (effect->type == CAKE__EFFECT_RENAME)
+        model->keys[effect->other_db][name] = (model_key_t){0};
+}
+
+/* ---- Comparing --------------------------------------------------------------------------------------------------- */
+
+static void assert_value(const model_value_t *expected, cake_slice_t bytes)
+{
+    assert_true(cake__slice_equal(bytes, cake__slice(expected->bytes, expected->len)));
+}
+
+static void assert_object(const model_key_t *key, const cake__object_t *object)
+{
+    uint64_t due_ms = key->value.expires_ms, bytes = 0;
+    size_t ranked = 0;
+    assert_int_equal(object->kind, key->kind);
+    assert_int_equal(object->expires_ms, key->value.expires_ms);
+    for (unsigned i = 0; i < NAMES && key->kind != CAKE__KEY_STRING; i++) {
+        const model_value_t *expected = &key->members[i];
+        const cake__member_t *member = cake__collection_find(object->collection, cake__slice_str(names[i]));
+        assert_int_equal(member != NULL, expected->exists);
+        if (member == NULL)
+            continue;
+        assert_value(expected, cake__member_value(member));
+        assert_int_equal(cake__member_expires_ms(member, key->kind), expected->expires_ms);
+        if (expected->expires_ms != 0 && (due_ms == 0 || expected->expires_ms < due_ms))
+            due_ms = expected->expires_ms;
+        ranked += key->kind == CAKE__KEY_SORTED || expected->expires_ms != 0;
+        bytes += cake__member_bytes(member);
+    }
+    assert_int_equal(object->by_due.score, due_ms);
+    if (key->kind == CAKE__KEY_STRING) {
+        assert_value(&key->value, cake__object_string(object));
+        return;
+    }
+    assert_int_equal(object->collection->by_name.count, count_members(key));
+    assert_int_equal(object->collection->by_rank.count, ranked);
+    assert_int_equal(object->collection->bytes, bytes);
+}
+
+static void assert_dataset(const model_t *model, const cake__dataset_t *dataset)
+{
+    for (unsigned db = 0; db < DBS; db++) {
+        uint64_t count = 0, due = 0, bytes = 0;
+        for (unsigned i = 0; i < KEYS; i++) {
+            const cake__object_t *object = cake__dataset_find(dataset, db, cake__slice_str(names[i]));
+            assert_int_equal(object != NULL, model->keys[db][i].value.exists);
+            if (object == NULL)
+                continue;
+            assert_object(&model->keys[db][i], object);
+            count++;
+            due += object->by_due.score != 0;
+            bytes += cake__object_bytes(object);
+        }
+        assert_int_equal(dataset->dbs[db]->by_name.count, count);
+        assert_int_equal(dataset->dbs[db]->by_due.count, due);
+        assert_int_equal(dataset->dbs[db]->bytes, bytes);
+    }
+}
+
+/* WATCH relies on the dataset to report each key that a command has changed. */
+static void assert_changes_reported(const model_t *before, const model_t *after, const cake__dataset_t *dataset)
+{
+    for (unsigned i = 0; i < DBS * KEYS; i++) {
+        const model_key_t *old_key = &before->keys[i / KEYS][i % KEYS], *key = &after->keys[i / KEYS][i % KEYS];
+        const cake_slice_t name = cake__slice_str(names[i % KEYS]);
+        if (old_key->value.exists != key->value.exists || old_key->value.expires_ms != key->value.expires_ms ||
+            old_key->value.len != key->value.len || count_members(old_key) != count_members(key))
+            assert_true(
+                cake__dataset_has_changed(dataset, i / KEYS, name, dataset->version - 1, old_key->value.exists));
+        assert_false(cake__dataset_has_changed(dataset, i / KEYS, name, dataset->version, key->value.exists));
+    }
+}
+
+/* ---- The experiment ---------------------------------------------------------------------------------------------- */
+
+static cake__effect_t draw_effect(experiment_t *experiment)
+{
+    static const cake__effect_type_t types[] = {CAKE__EFFECT_SET,    CAKE__EFFECT_PATCH,  CAKE__EFFECT_DELETE,
+                                                CAKE__EFFECT_EXPIRE, CAKE__EFFECT_REMOVE, CAKE__EFFECT_COPY,
+                                                CAKE__EFFECT_RENAME, CAKE__EFFECT_SWAP,   CAKE__EFFECT_FLUSH};
+    static const cake__key_kind_t kinds[] = {CAKE__KEY_HASH, CAKE__KEY_SORTED, CAKE__KEY_LIST};
+    const size_t type_count = CAKE_COUNT_OF(types) - (draw(experiment, 8) == 0 ? 0 : 2);
+    cake__effect_t effect = {.type = draw(experiment, 2) == 0 ? CAKE__EFFECT_PUT : types[draw(experiment, type_count)]};
+    const bool is_transfer = effect.type == CAKE__EFFECT_COPY || effect.type == CAKE__EFFECT_RENAME;
+    effect.db = draw(experiment, DBS);
+    effect.other_db = draw(experiment, DBS);
+    effect.key = cake__slice_str(names[draw(experiment, KEYS)]);
+    effect.name = cake__slice_str(names[draw(experiment, is_transfer ? KEYS : NAMES)]);
+    effect.kind = kinds[draw(experiment, CAKE_COUNT_OF(kinds))];
+    effect.value = cake__slice(&"abcdefghijklmnop"[draw(experiment, 8)], 8);
+    if (effect.kind != CAKE__KEY_SORTED)
+        effect.value.len = draw(experiment, 8);
+    if (effect.type != CAKE__EFFECT_PUT || effect.kind == CAKE__KEY_HASH)
+        effect.expires_ms = draw(experiment, 4);
+    if (effect.type == CAKE__EFFECT_PATCH) {
+        effect.head = draw(experiment, 5);
+        effect.tail = draw(experiment, 5);
+    }
+    return effect;
+}
+
+/* Returns the error of the first effect that has failed. Most of the effects that do not fit are left out. */
+static int make_changes(experiment_t *experiment, cake__effect_writer_t *log)
+{
+    for (unsigned left = 1 + draw(experiment, 8); left > 0; left--) {
+        const cake__effect_t effect = draw_effect(experiment);
+        const bool fits = fits_model(&experiment->current, &effect);
+        if (!fits && draw(experiment, 10) != 0)
+            continue;
+        const int err = cake__dataset_change(experiment->leader, &effect);
+        if (err != CAKE_ENOMEM || experiment->failure_odds == 0)
+            assert_int_equal(err, fits ? 0 : CAKE_ECORRUPT);
+        if (err != 0)
+            return err;
+        change_model(&experiment->current, &effect);
+        cake__effect_write(log, &effect);
+    }
+    assert_dataset(&experiment->current, experiment->leader);
+    return 0;
+}
+
+static void run_command(experiment_t *experiment)
+{
+    const model_t before = experiment->current;
+    const cake__effect_t commit = {CAKE__EFFECT_COMMIT, .version = experiment->leader->version + 1};
+    cake__effect_writer_t log = {.bytes.alloc = &cake__libc_alloc};
+    if (make_changes(experiment, &log) != 0 || draw(experiment, 4) == 0) {
+        cake__dataset_roll_back(experiment->leader);
+        experiment->current = before;
+    } else {
+        assert_int_equal(cake__dataset_change(experiment->leader, &commit), 0);
+        cake__effect_write(&log, &commit);
+        assert_int_equal(cake__dataset_apply(experiment->follower, cake__buf_slice(&log.bytes)), 0);
+        assert_changes_reported(&before, &experiment->current, experiment->leader);
+    }
+    if (!experiment->leader->is_broken)
+        assert_dataset(&experiment->current, experiment->leader);
+    cake__buf_free(&log.bytes);
+}
+
+static int append_bytes(void *buf, const void *data, size_t len)
+{
+    cake__put_bytes(buf, data, len);
+    return 0;
+}
+
+static int take_bytes(void *reader, void *data, size_t len)
+{
+    memcpy(data, cake__get_bytes(reader, len), len);
+    return 0;
+}
+
+static void save_and_load(experiment_t *experiment)
+{
+    cake__buf_t saved = {.alloc = &cake__libc_alloc};
+    cake__dataset_t *loaded = cake__dataset_new(experiment->leader->alloc);
+    int err = loaded == NULL ? CAKE_ENOMEM : cake__dataset_save(experiment->view, append_bytes, &saved);
+    cake__reader_t reader = cake__reader(saved.data, saved.len);
+    cake__dataset_release(experiment->view);
+    experiment->view = NULL;
+    if (err == 0)
+        err = cake__dataset_load(loaded, saved.len, take_bytes, &reader);
+    if (err == 0)
+        assert_dataset(&experiment->frozen, loaded);
+    assert_true(err == 0 || (err == CAKE_ENOMEM && experiment->failure_odds != 0));
+    cake__dataset_free(loaded);
+    cake__buf_free(&saved);
+}
+
+static void run_experiment(uint64_t seed, uint64_t failure_odds)
+{
+    experiment_t experiment = {.follower = cake__dataset_new(&cake__libc_alloc)};
+    const cake_alloc_t alloc = {resize_or_fail, &experiment};
+    cake__random_init(&experiment.random, seed);
+    experiment.leader = cake__dataset_new(&alloc);
+    experiment.failure_odds = failure_odds;
+    for (unsigned i = 0; i < COMMANDS && !experiment.leader->is_broken; i++) {
+        if (experiment.view == NULL && draw(&experiment, 6) == 0) {
+            experiment.view = cake__dataset_freeze(experiment.leader);
+            experiment.frozen = experiment.current;
+        } else if (experiment.view != NULL && draw(&experiment, 8) == 0) {
+            save_and_load(&experiment);
+        }
+        run_command(&experiment);
+    }
+    assert_true(failure_odds != 0 || !experiment.leader->is_broken);
+    assert_dataset(&experiment.current, experiment.follower);
+    if (experiment.view != NULL)
+        save_and_load(&experiment);
+    cake__dataset_free(experiment.leader);
+    cake__dataset_free(experiment.follower);
+    assert_int_equal(experiment.live_blocks, 0);
+}
+
+static void a_dataset_behaves_like_its_model(void **state)
+{
+    for (uint64_t seed = 1; seed <= SEEDS / CAKE_TEST_PART; seed++)
+        run_experiment(seed, 0);
+}
+
+static void a_failed_allocation_is_rolled_back_or_breaks_the_dataset_without_a_leak(void **state)
+{
+    for (uint64_t seed = 1; seed <= 4 * SEEDS / CAKE_TEST_PART; seed++)
+        run_experiment(seed, 10 + seed % 100);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_dataset_behaves_like_its_model),
+        cmocka_unit_test(a_failed_allocation_is_rolled_back_or_breaks_the_dataset_without_a_leak),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
