@@ -78,7 +78,8 @@ typedef struct cake__consistent_run {
     uint32_t replicas;
     uint32_t kinds; /* This mask has a bit for each kind of request that the run uses. */
     uint32_t long_scripts_left;
-    uint32_t latest_ttl; /* This is the number of the latest request that sets a key with a TTL. */
+    uint32_t bursts_left; /* Some runs fall silent early, so that no later write makes up for a missed wakeup. */
+    uint32_t latest_ttl;  /* This is the number of the latest request that sets a key with a TTL. */
     cake__resp_server_t *ports[CAKE__TRIAL_NODES_MAX];
     cake__list_t pipelines;
     uint32_t ticks;

@@ -101,11 +101,10 @@ static void wake_waiter(void *arg)
                          PATIENCE_MS);
 }
 
-static void start_waiter(cake__consistent_run_t *run, cake__trial_node_t *node)
+static void start_waiter(cake__consistent_run_t *run, cake__trial_node_t *node, uint64_t delay_ms)
 {
     cake__world_t *world = run->trial->world;
-    const uint64_t delay_ns = draw_below(run, UINT64_C(1) << (20 + draw_below(run, 12)));
-    cake__world_at(world, cake__world_now_ns(world) + delay_ns, wake_waiter,
+    cake__world_at(world, cake__world_now_ns(world) + delay_ms * CAKE_NS_PER_MS, wake_waiter,
                    send_alone(run, node, (cake__demand_t){.kind = CAKE__DEMAND_WAIT}, 0));
 }
 
@@ -114,10 +113,16 @@ static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t
 {
     cake__consistent_run_t *run = arg;
     cake__trial_node_t *node = sim->nodes[node_id - 1];
-    if (run->demand_count >= CAKE__DEMANDS_MAX - FINAL_DEMANDS)
+    if (run->bursts_left == 0 || run->demand_count >= CAKE__DEMANDS_MAX - FINAL_DEMANDS)
         return;
+    if (--run->bursts_left == 0) {
+        const uint64_t delay_ms = draw_below(run, 8000);
+        for (uint32_t i = 0; i < sim->node_count; i++)
+            start_waiter(run, sim->nodes[i], delay_ms);
+        return;
+    }
     if ((run->kinds >> CAKE__DEMAND_WAIT & 1) != 0 && draw_below(run, 10) == 0)
-        start_waiter(run, node);
+        start_waiter(run, node, draw_below(run, 1u << draw_below(run, 12)));
     if ((run->kinds >> CAKE__DEMAND_SUBSCRIBE & 1) != 0 && draw_below(run, 25) == 0)
         (void)send_alone(run, node, (cake__demand_t){.kind = CAKE__DEMAND_SUBSCRIBE},
                          draw_below(run, 2) == 0 ? 0 : 1 + draw_below(run, 3000));
@@ -207,6 +212,7 @@ static void *begin_run(cake_sim_t *sim, void *arg)
     run->kinds = draw_below(run, 2u << CAKE__DEMAND_SUBSCRIBE);
     run->kinds |= draw_below(run, 2u << CAKE__DEMAND_SUBSCRIBE) | 1u << CAKE__DEMAND_COMMAND;
     run->long_scripts_left = draw_below(run, 16) == 0 ? 12 : 1;
+    run->bursts_left = draw_below(run, 3) == 0 ? 1 + draw_below(run, sim->options.steps / 2) : UINT32_MAX;
     cake__list_init(&run->pipelines);
     cake__observed_group(sim, CAKE_REDIS_GROUP)->replicas = run->replicas;
     cake__note(sim, "the consistent databases have %u replicas", (unsigned)run->replicas);
