@@ -86,6 +86,8 @@ static void put_consistent_memory(cake__buf_t *text, const cake__resp_server_t *
     put_size(text, "used_memory", bytes);
     put_size(text, "used_memory_peak", cake__max_u64(consistent->peak_bytes, bytes));
     put(text, "used_memory_dataset", bytes);
+    put(text, "mem_not_counted_for_evict", 0);
+    put(text, "lazyfree_pending_objects", 0); /* Deleted keys leave used_memory immediately. */
     if (resident_bytes != 0)
         put_size(text, "used_memory_rss", resident_bytes);
 }
@@ -408,7 +410,7 @@ static void run_latency(cake__resp_call_t *call)
 }
 
 const cake__command_t cake__info_commands[] = {
-    {"cluster", run_cluster, -2, CAKE__COMMAND_NO_DATA | CAKE__COMMAND_UNSUPPORTED, 0, 0, 0},
+    {"cluster", run_cluster, -2, CAKE__COMMAND_NO_DATA | CAKE__COMMAND_UNSUPPORTED | CAKE__COMMAND_NO_SCRIPT, 0, 0, 0},
     {"info", cake__run_info, -1, CAKE__COMMAND_STATE, 0, 0, 0},
     {"latency", run_latency, -2, CAKE__COMMAND_NO_DATA, 0, 0, 0},
     {"role", run_role, 1, CAKE__COMMAND_NO_DATA, 0, 0, 0},

@@ -132,7 +132,7 @@ bool cake__multi_all(cake__resp_client_t *client,
     cake__resp_request_t request = {.alloc = client->server->alloc};
     bool all_fit = client->is_in_multi && client->queued.err == 0;
     for (size_t i = 0, at = client->multi.from; all_fit && i < client->multi.count; i++) {
-        all_fit = read_queued(client, &request, &at);
+        all_fit = read_queued(client, &request, &at) && request.count > 0;
         const cake__resp_call_t call = cake__call_of(client, request.words, request.count);
         all_fit = all_fit && fits(&call, cake__listed_find(&client->server->table, request.words[0]));
     }
@@ -212,6 +212,7 @@ static void run_queued(cake__resp_call_t *exec)
         } else if (cake__command_admit(&call, command)) {
             command->run(&call);
             cake__txn_release(exec->txn);
+            cake__nested_record(&call, false, answer);
         }
         if (exec->is_consistent && command->run == cake__run_select && client->out.err == 0 &&
             client->out.data[answer] == '-') {

@@ -151,13 +151,13 @@ static void note(cake__resp_db_t *db, const cake_change_t *change)
 }
 
 /* The change counts as a rewrite, because the leader checks the watched keys. */
-void cake__news_note_key(cake__resp_server_t *server, unsigned db, cake_slice_t key)
+void cake__changed_encode(unsigned db, cake_slice_t key, uint64_t author_id, cake__buf_t *out)
 {
-    cake__put_u8(&server->news.changes, (uint8_t)db);
-    cake__put_u8(&server->news.changes, NO_EVENT);
-    cake__put_u8(&server->news.changes, 1u << 2);
-    cake__put_string(&server->news.changes, key);
-    server->news.noted++;
+    cake__put_u8(out, (uint8_t)db);
+    cake__put_u8(out, NO_EVENT);
+    cake__put_u8(out, 1u << 2 | 1u << 3);
+    cake__put_varint(out, author_id);
+    cake__put_string(out, key);
 }
 
 /* The lookup is skipped if no key has parts, because then a document cannot conflict with anything. */
@@ -208,6 +208,7 @@ bool cake__changed_next(cake__reader_t *changes, cake__changed_t *out)
     out->is_delete = (bits & 1) != 0;
     out->is_authors = (bits & 2) != 0;
     out->is_rewrite = (bits & 4) != 0;
+    out->author_id = (bits & 8) != 0 ? cake__get_varint(changes) : 0;
     out->key = cake__get_string(changes, SIZE_MAX);
     return changes->err == 0;
 }
@@ -261,7 +262,7 @@ void cake__news_touch_all(cake__resp_server_t *server, uint32_t dbs, bool is_del
     cake__invalidate_all(server);
 }
 
-static void tell_changes(cake__resp_server_t *server, cake_slice_t changes)
+void cake__news_tell_changes(cake__resp_server_t *server, cake_slice_t changes)
 {
     cake__reader_t reader = cake__reader(changes.data, changes.len);
     cake__changed_t changed, last = {.event = NO_EVENT};
@@ -270,7 +271,10 @@ static void tell_changes(cake__resp_server_t *server, cake_slice_t changes)
         for (cake__interest_kind_t kind = changed.is_rewrite ? CAKE__AWAITED : CAKE__WATCHED; kind <= CAKE__AWAITED;
              kind++)
             touch(cake__topic_find(&server->interests, kind, changed.key), 1u << changed.db, changed.is_delete, number);
-        cake__invalidate(server, changed.key, changed.is_authors ? server->step.writer : NULL);
+        cake__invalidate(server, changed.key,
+                         changed.is_authors       ? server->step.writer
+                         : changed.author_id != 0 ? cake__map_get_u64(&server->by_id, changed.author_id)
+                                                  : NULL);
         bool is_same = changed.event == last.event && changed.db == last.db && cake__slice_equal(changed.key, last.key);
         if (event != NULL && !is_same && is_told(server, event[0]))
             notify(server, changed.db, event + 1, changed.key);
@@ -292,7 +296,7 @@ void cake__news_tell(cake__resp_server_t *server)
     if (news->changes.err != 0)
         cake__news_touch_all(server, UINT32_MAX, false);
     if (news->changes.len > 0)
-        tell_changes(server, cake__buf_slice(&news->changes));
+        cake__news_tell_changes(server, cake__buf_slice(&news->changes));
     if (news->has_receipts)
         cake__waits_check(server);
     cake__tracking_trim(server);

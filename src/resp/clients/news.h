@@ -27,9 +27,12 @@ typedef struct cake__changed {
     cake_slice_t key;
     unsigned db, event;
     bool is_delete, is_authors; /* is_authors: the step's only writer has made it */
-    bool is_rewrite; /* A command of the step has written a record, which may have had the same value before. */
+    bool is_rewrite;    /* A command of the step has written a record, which may have had the same value before. */
+    uint64_t author_id; /* In a consistent database, the client with this ID has made the change. It may be 0. */
 } cake__changed_t;
 
+/* Encodes a change of a consistent database. */
+void cake__changed_encode(unsigned db, cake_slice_t key, uint64_t author_id, cake__buf_t *out);
 bool cake__changed_next(cake__reader_t *changes, cake__changed_t *out);
 
 void cake__news_init(cake__news_t *news, const cake_alloc_t *alloc);
@@ -37,8 +40,8 @@ void cake__news_note(void *db, const cake_change_t *change);
 void cake__news_note_ended(void *server, const cake_change_t *change); /* as the store's witness */
 /* Aborts the transactions that watch a key which the step has modified, if the step has been written. */
 void cake__news_end_step(struct cake__resp_server *server, bool is_written);
-/* Notes a change in a consistent database, for the clients that wait for the key or cache it. */
-void cake__news_note_key(struct cake__resp_server *server, unsigned db, cake_slice_t key);
+/* Informs the clients that watch, await or cache the keys of encoded changes. */
+void cake__news_tell_changes(struct cake__resp_server *server, cake_slice_t changes);
 /* Treats all keys of the databases in the mask as changed. */
 void cake__news_touch_all(struct cake__resp_server *server, uint32_t dbs, bool is_delete);
 void cake__news_tell(struct cake__resp_server *server);

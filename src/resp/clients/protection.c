@@ -69,11 +69,16 @@ void cake__protection_note_failed_login(const cake__resp_client_t *client)
         log_failed_logins(client->server);
 }
 
-void cake__protection_init(cake__resp_server_t *server, uint64_t buffer_limit)
+void cake__protection_set_limit(cake__resp_server_t *server, uint64_t buffer_limit)
 {
     const uint64_t memory = cake__memory_limit(server->store->storage);
     const uint64_t usual =
         memory == 0 ? BUFFERS_DEFAULT : cake__min_u64(cake__max_u64(memory, BUFFERS_LEAST), BUFFERS_DEFAULT);
     server->protection.buffer_limit = buffer_limit != 0 ? buffer_limit : usual;
+}
+
+void cake__protection_init(cake__resp_server_t *server, uint64_t buffer_limit)
+{
+    cake__protection_set_limit(server, buffer_limit);
     server->protection.login_timer = CAKE_TIMER_INIT(log_failed_logins, server);
 }

@@ -17,6 +17,7 @@ typedef struct cake__protection {
 
 /* A limit of 0 selects the default. */
 void cake__protection_init(struct cake__resp_server *server, uint64_t buffer_limit);
+void cake__protection_set_limit(struct cake__resp_server *server, uint64_t buffer_limit);
 /* Updates the size of the client's buffers, and may disconnect any client. No step may own the client. */
 void cake__protection_measure(cake__resp_client_t *client);
 void cake__protection_disconnect(cake__resp_client_t *client, const char *reason);

@@ -17,7 +17,7 @@ typedef struct setting {
     int64_t least, most;
 } setting_t;
 
-enum { SETTINGS = 17 };
+enum { SETTINGS = 18 };
 
 const char *cake__eviction_policy(const cake__resp_client_t *client)
 {
@@ -43,6 +43,7 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
         {.name = "proto-max-bulk-len"},
         {.name = "databases"},
         {.name = "maxmemory"},
+        {.name = "maxmemory-clients"},
         {.name = "maxmemory-policy"},
         {"slowlog-log-slower-than", "", &server->statistics.slow_us, -1, INT64_MAX},
         {"slowlog-max-len", "", &server->statistics.slow_max, 0, 100000},
@@ -55,9 +56,13 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
         {.name = "replica-read-only", .value = "no"},
         {.name = "cluster-enabled", .value = "no"},
     };
-    const uint64_t numbers[] = {
-        server->max_clients, server->addr.port, server->store->options.max_value_bytes, CAKE_REDIS_DBS_MAX,
-        shared != NULL ? shared[CAKE__SETTING_MAX_MEMORY] : cake__memory_limit(server->store->storage)};
+    const uint64_t numbers[] = {server->max_clients,
+                                server->addr.port,
+                                server->store->options.max_value_bytes,
+                                CAKE_REDIS_DBS_MAX,
+                                shared != NULL ? shared[CAKE__SETTING_MAX_MEMORY]
+                                               : cake__memory_limit(server->store->storage),
+                                server->protection.buffer_limit};
     memcpy(out, all, sizeof all);
     cake__events_text(shared != NULL ? (unsigned)shared[CAKE__SETTING_EVENTS] : server->events, out[0].value);
     for (size_t i = 0; i < CAKE_COUNT_OF(numbers); i++)
@@ -150,6 +155,21 @@ static const char *set_shared(const cake__resp_client_t *client, cake__shared_se
     return NULL;
 }
 
+/* The value is a size, or a percentage of maxmemory. Buffers are always limited, so 0 selects the default. */
+static const char *set_client_memory(cake__resp_server_t *server, cake_slice_t text, bool applies)
+{
+    const bool is_percentage = text.len > 0 && ((const char *)text.data)[text.len - 1] == '%';
+    uint64_t value;
+    if (!read_bytes(cake__slice(text.data, text.len - is_percentage), &value))
+        return "argument must be a memory or percent value";
+    if (is_percentage && value > 100)
+        return "percentage argument must be less or equal to 100";
+    if (applies)
+        cake__protection_set_limit(
+            server, is_percentage ? server->consistent.status.settings[CAKE__SETTING_MAX_MEMORY] / 100 * value : value);
+    return NULL;
+}
+
 /* Returns why the setting cannot have this value, or NULL. The change is made only if `applies` is true. */
 static const char *set_one(const cake__resp_client_t *client, cake_slice_t name, cake_slice_t value, bool applies)
 {
@@ -161,6 +181,8 @@ static const char *set_one(const cake__resp_client_t *client, cake_slice_t name,
     const int shared = server->dbs[client->db].is_consistent ? cake__word_among(name, shared_names) : -1;
     if (shared >= 0)
         return set_shared(client, (cake__shared_setting_t)shared, value, applies);
+    if (cake__word_is(name, "maxmemory-clients"))
+        return set_client_memory(server, value, applies);
     if (cake__word_is(name, EVENTS)) {
         if (!cake__events_read(value, &events))
             return BAD_EVENTS;
@@ -191,6 +213,8 @@ static void run_set(cake__resp_call_t *call)
     }
     for (size_t i = 2; i < call->count; i += 2) {
         const char *problem = set_one(call->client, call->words[i], call->words[i + 1], false);
+        for (size_t k = 2; k < i && k <= 2 * SETTINGS; k += 2)
+            problem = cake__slice_equal(call->words[k], call->words[i]) ? "duplicate parameter" : problem;
         if (problem != NULL) {
             cake__reply_error(&call->reply, "ERR CONFIG SET failed (possibly related to argument '%.*s') - %s",
                               CAKE__QUOTED(call->words[i]), problem);

@@ -198,7 +198,7 @@ bool cake__count_error(cake__resp_server_t *server, const cake__buf_t *out, size
     if (answer >= out->len || out->data[answer] != '-')
         return false;
     const uint8_t *at = out->data + answer + 1, *end = out->data + out->len;
-    for (size_t i = 0; i + 1 < sizeof code && at + i < end && at[i] >= 'A' && at[i] <= 'Z'; i++)
+    for (size_t i = 0; i + 1 < sizeof code && at + i < end && ((at[i] >= 'A' && at[i] <= 'Z') || at[i] == '_'); i++)
         code[i] = (char)at[i];
     statistics->errors++;
     for (size_t i = 0; i < CAKE__ERROR_CODES && code[0] != '\0'; i++) {
@@ -219,7 +219,10 @@ void cake__count_command(cake__resp_call_t *call, cake__listed_t *listed, size_t
     server->statistics.commands++;
     listed->calls++;
     listed->ns += ns;
-    listed->failed += cake__count_error(server, call->reply.out, answer);
+    if (call->is_error_counted)
+        listed->failed += answer < call->reply.out->len && call->reply.out->data[answer] == '-';
+    else
+        listed->failed += cake__count_error(server, call->reply.out, answer);
     if (ns / 1000 >= (uint64_t)server->statistics.slow_us)
         keep_slow(call, listed, ns / 1000);
     if (!cake__runs_scripts(listed) && call->client->waits_until_ms == 0)

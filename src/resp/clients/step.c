@@ -119,7 +119,7 @@ static void rest(cake__resp_server_t *server)
     server->commands = server->statistics.commands;
     server->errors = server->statistics.errors;
     if (!cake__list_is_empty(&server->ready) || !cake__list_is_empty(&server->woken) ||
-        !cake__list_is_empty(&server->gone) || server->next_users != NULL ||
+        !cake__list_is_empty(&server->gone) || server->next_users != NULL || server->consistent.has_news ||
         cake__isolation_has_granted_locks(&server->isolation) || (server->housekeeping.is_due && server->ended == NULL))
         cake__step_want(server);
     cake__server_check_ended(server);
@@ -143,7 +143,6 @@ static void end_step(cake__resp_server_t *server, bool stands, bool is_written)
         cake__buf_clear(&server->messages);
     cake__messages_send(server);
     cake__news_tell(server);
-    cake__notices_tell(server);
     cake__relay_tell(server);
     step->db = NULL;
     step->writers = 0;
@@ -393,7 +392,6 @@ static void catch_up(cake__resp_server_t *server)
         cake__client_free(client_at(server->gone.next));
     cake__users_renew(server);
     cake__news_tell(server);
-    cake__notices_tell(server);
     cake__relay_tell(server);
     serve_first(server, &server->woken);
 }
@@ -417,10 +415,13 @@ static void take_clients(cake__resp_server_t *server)
     }
     (void)uselocale(locale);
     step->pause = server->pause;
+    CAKE_LIST_FOR_EACH(link, &step->clients)
+    cake__multi_finish(client_at(link));
+    if (!step->is_writing)
+        cake__notices_tell(server);
     CAKE_LIST_FOR_EACH_SAFE(link, &step->clients)
     {
         cake__resp_client_t *client = client_at(link);
-        cake__multi_finish(client);
         if (client->has_had_turn) {
             cake__list_remove(link);
             release(server, client, &server->ready);

@@ -103,7 +103,8 @@ static size_t put_changed(const cake__interest_t *prefix, cake_slice_t changes, 
     cake__changed_t changed;
     size_t count = 0;
     while (cake__changed_next(&reader, &changed)) {
-        bool is_own = changed.is_authors && client == client->server->step.writer && client->tracking.skips_own;
+        bool is_own = (changed.is_authors ? client == client->server->step.writer : changed.author_id == client->id) &&
+                      client->tracking.skips_own;
         if (is_own || !cake__slice_has_prefix(changed.key, prefix->topic->name) ||
             (count > 0 && cake__slice_equal(changed.key, last)) || !cake__may_read(client, changed.db, changed.key))
             continue;

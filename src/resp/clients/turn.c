@@ -93,17 +93,28 @@ bool cake__command_check(cake__resp_call_t *call, const cake__command_t *command
     return command != NULL && may_run(call, cake__listed_find(table, call->words[0]), call->client->db);
 }
 
+/* As in Redis, a script that has begun to write may finish even if memory is full. */
+static bool admit_to_dataset(cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    cake__direct_t *direct = call->txn->direct;
+    if (direct->is_full && cake__may_grow(listed))
+        return cake__answer_error(call, CAKE__OVER_MAXMEMORY);
+    direct->is_full &= (listed->flags & CAKE__COMMAND_WRITES) == 0;
+    direct->db = call->client->db;
+    return true;
+}
+
 bool cake__command_admit(cake__resp_call_t *call, const cake__command_t *command)
 {
     cake__resp_client_t *client = call->client;
     cake__listed_t *listed = cake__listed_find(&client->server->table, cake__slice_str(command->name));
     if (!may_run(call, listed, client->db) || !cake__strong_admits(call, listed))
         return false;
+    if (call->txn->direct != NULL && !admit_to_dataset(call, listed))
+        return false;
     cake__track(call, listed);
     cake__monitor(call, listed);
-    if (call->txn->direct != NULL)
-        call->txn->direct->db = client->db;
-    else
+    if (call->txn->direct == NULL)
         cake__read_set_add_command(call, listed);
     cake__count_lookups(call, listed);
     client->has_run_write |= (listed->flags & CAKE__COMMAND_WRITES) != 0;

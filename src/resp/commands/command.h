@@ -16,10 +16,11 @@ typedef struct cake__resp_call {
     const cake_slice_t *words; /* the first is the name */
     size_t count;
     cake__reply_t reply;
-    bool is_cache;      /* the database is one: this node decides alone what only one client may win */
-    bool is_strong;     /* its key is a register: a majority decides */
-    bool is_consistent; /* The database is a Raft group. The command runs on its leader, with txn->direct. */
-    bool only_checks;   /* A subcommand is validated but does not run. */
+    bool is_cache;         /* the database is one: this node decides alone what only one client may win */
+    bool is_strong;        /* its key is a register: a majority decides */
+    bool is_consistent;    /* The database is a Raft group. The command runs on its leader, with txn->direct. */
+    bool is_error_counted; /* An error reply only passes on the error of a nested command. */
+    bool only_checks;      /* A subcommand is validated but does not run. */
 } cake__resp_call_t;
 
 typedef enum cake__command_flag {
@@ -108,6 +109,7 @@ void cake__visit_string(cake__resp_call_t *call, cake__text_fn fn, void *arg);
 const char *cake__kind_name(cake__key_kind_t kind);
 cake__key_kind_t cake__kind_of_command(const cake__resp_call_t *call); /* on a collection: its name says which */
 
+#define CAKE__OVER_MAXMEMORY   "OOM command not allowed when used memory > 'maxmemory'."
 #define CAKE__ANSWER_MAX       (512u << 20) /* bytes */
 #define CAKE__ANSWER_TOO_LONG  "the reply would exceed 512 MiB: request the data in smaller parts"
 #define CAKE__SCRIPT_TOO_LARGE "the script exceeded the memory limit of 64 MiB; nothing was written"

@@ -19,6 +19,11 @@ static const struct {
     {CAKE__COMMAND_MAY_WRITE, "eval evalsha fcall function"},
     {CAKE__COMMAND_PRIVATE, "auth hello ping echo time select quit multi discard readonly readwrite role sentinel"},
     {CAKE__COMMAND_CONTAINER, "acl client command config latency memory pubsub sentinel slowlog"},
+    {CAKE__COMMAND_SHRINKS,
+     "del unlink delifeq getdel getex flushdb flushall expire expireat pexpire pexpireat persist rename renamenx move "
+     "swapdb hdel hgetdel hgetex hexpire hexpireat hpexpire hpexpireat hpersist srem spop smove zrem zremrangebylex "
+     "zremrangebyrank zremrangebyscore zpopmin zpopmax zmpop bzpopmin bzpopmax bzmpop lpop rpop lmpop blpop brpop "
+     "blmpop lrem ltrim xdel xtrim xack xclaim xautoclaim xreadgroup"},
     {CAKE__COMMAND_ANY_KEY, "sort sort_ro"},
     {CAKE__COMMAND_VALIDATED,
      "mget exists hmget smismember zmscore lcs sort sort_ro sunion sinter sintercard sdiff zunion zinter zintercard "

@@ -8,6 +8,7 @@
 
 /* More flags of rows, beside those of cake__command_flag_t. */
 enum cake__server_flag {
+    CAKE__COMMAND_SHRINKS = 1 << 11,     /* The command writes, but is allowed above maxmemory. */
     CAKE__COMMAND_VALIDATED = 1 << 13,   /* The command is repeated if its keys change meanwhile (isolation.h). */
     CAKE__COMMAND_UNSUPPORTED = 1 << 14, /* The command only explains why it is missing. */
     CAKE__COMMAND_CONTAINER = 1 << 15,   /* The command runs cake__run_subcommand. */
@@ -56,6 +57,11 @@ static inline bool cake__needs_data(const cake__listed_t *listed)
 static inline bool cake__may_write(const cake__listed_t *listed)
 {
     return (listed->flags & (CAKE__COMMAND_WRITES | CAKE__COMMAND_MAY_WRITE)) != 0;
+}
+
+static inline bool cake__may_grow(const cake__listed_t *listed)
+{
+    return (listed->flags & (CAKE__COMMAND_WRITES | CAKE__COMMAND_SHRINKS)) == CAKE__COMMAND_WRITES;
 }
 
 static inline bool cake__only_reads(const cake__listed_t *listed)

@@ -133,10 +133,12 @@ int cake__consistent_init(cake__resp_server_t *server, const cake_redis_options_
         .dbs = options->consistent_dbs,
         .groups = options->groups,
         .replicas = options->replicas,
+        .script_timeout_ms = (uint64_t)server->script_timeout_ms,
         .executor = {.execute = execute_item, .on_committed = cake__notices_note, .on_idle = on_executor_idle},
         .status.settings = {server->events, options->max_memory_bytes, (uint64_t)policy},
         .timer = CAKE_TIMER_INIT(on_tick, server),
         .scratch.alloc = server->alloc,
+        .changes.alloc = server->alloc,
         .messages.alloc = server->alloc};
     consistent->runner = cake__runner_new(server);
     return consistent->runner == NULL ? CAKE_ENOMEM : 0;
@@ -169,5 +171,6 @@ void cake__consistent_free(cake__resp_server_t *server)
         return;
     cake__runner_free(server->consistent.runner);
     cake__buf_free(&server->consistent.scratch);
+    cake__buf_free(&server->consistent.changes);
     cake__buf_free(&server->consistent.messages);
 }

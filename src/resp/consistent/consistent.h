@@ -6,6 +6,7 @@
  *   forward.c        a client's commands and their replies  runner.h         running commands against the dataset
  *   notices.c        waking clients, and their messages     upkeep.c         expiry and eviction
  *   subscriptions.c  the subscriptions of all nodes         machine.c        the state machine
+ *   nested.c         the statistics of nested commands
  *
  * The functions here run on the event loop thread, and do nothing if no database is consistent. */
 #ifndef CAKE_RESP_CONSISTENT_H
@@ -19,6 +20,7 @@ typedef struct cake__consistent {
     uint32_t dbs; /* This mask has a bit for each consistent database. */
     cake_groups_t *groups;
     uint32_t replicas;
+    uint64_t script_timeout_ms; /* In Redis, CONFIG SET cannot make a script fail, so it cannot lower this limit. */
     cake__executor_t executor;
     struct cake__runner *runner;
     cake__dataset_status_t
@@ -34,9 +36,11 @@ typedef struct cake__consistent {
     uint64_t noted;         /* The effects up to this number have arrived. */
     uint64_t passed;        /* The effects up to this number cannot wake a client that blocks from now on. */
     uint64_t subscribed_at; /* The messages up to this number are older than all subscriptions of this node. */
+    cake__buf_t changes;    /* These changed keys have the encoding of news.h, and wait like the messages. */
     cake__buf_t messages;   /* These messages wait until no step is running. */
     bool has_replaced_keys; /* All keys count as changed. */
     bool has_lost_messages;
+    bool has_news; /* A step has to call cake__notices_tell. */
 
     uint64_t epoch;      /* A new epoch replaces all subscriptions of this node. It is 0 if one is needed. */
     uint64_t renewal_ns; /* The node renews the lease of its subscriptions at this time. */
@@ -73,9 +77,17 @@ bool cake__forward_prepare(const cake__resp_call_t *call, const cake__listed_t *
 int cake__forward_error(const cake__resp_client_t *client);
 void cake__forward_drop(cake__resp_client_t *client);
 
+/* nested.c */
+/* Call this function after each command of a script or transaction. It does nothing except on the leader. */
+void cake__nested_record(const cake__resp_call_t *call, bool is_rejected, size_t reply_start);
+/* Counts the commands of a trace, and shows them to monitors. Returns whether the last one has failed. */
+bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace);
+
 /* notices.c */
+/* Returns the number that marks the client's effects. */
+uint64_t cake__author_of(const cake__resp_client_t *client);
 void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_t effects);
-/* Call this function between steps, after cake__news_tell. */
+/* Call this function while no step reads or writes, and after the clients have taken their replies. */
 void cake__notices_tell(struct cake__resp_server *server);
 
 /* subscriptions.c */

@@ -29,6 +29,7 @@ typedef struct cake__forward {
     cake__buf_t bytes;
     cake__item_result_t result;
     cake__reader_t replies;
+    cake__reader_t traces;
 } forward_t;
 
 static bool is_in_stage(const cake__resp_client_t *client, forward_stage_t stage)
@@ -103,8 +104,10 @@ static void on_result(int err, cake_slice_t bytes, void *arg)
     const bool is_valid =
         forward->bytes.err == 0 && cake__item_result_decode(cake__buf_slice(&forward->bytes), &forward->result);
     forward->err = err != 0 || is_valid ? err : CAKE_EUNCERTAIN;
-    if (forward->err == 0)
+    if (forward->err == 0) {
         forward->replies = cake__reader(forward->result.replies.data, forward->result.replies.len);
+        forward->traces = cake__reader(forward->result.traces.data, forward->result.traces.len);
+    }
     forward->stage = forward->stage == FORWARD_OUT ? FORWARD_ANSWERED : FORWARD_PREPARED;
     cake__client_go_on(forward->client);
 }
@@ -203,7 +206,10 @@ bool cake__forward_command(cake__resp_call_t *call, const cake__listed_t *listed
                          .db = client->db,
                          .protocol = client->version,
                          .is_tracked = cake__will_cache(client) && !client->tracking.is_broadcast,
-                         .script_timeout_ms = (uint64_t)client->server->script_timeout_ms,
+                         .is_monitored = client->server->interests.counts[CAKE__MONITOR] > 0,
+                         .author = client->tracking.skips_own ? cake__author_of(client) : 0,
+                         .script_timeout_ms = cake__max_u64((uint64_t)client->server->script_timeout_ms,
+                                                            client->server->consistent.script_timeout_ms),
                          .user = cake__slice_str(client->user == NULL ? "" : cake__user_name(client))};
     if (listed->command->run != cake__multi_exec) {
         describe_pipeline(call, listed, &item, &buffer);
@@ -305,6 +311,9 @@ bool cake__forward_take(cake__resp_call_t *call, const cake__listed_t *listed)
     }
     const cake_slice_t reply = cake__get_string(&forward->replies, SIZE_MAX);
     cake__put_bytes(&client->out, reply.data, reply.len);
+    if (cake__runs_scripts(listed))
+        cake__monitor(call, listed);
+    call->is_error_counted = cake__nested_replay(call, cake__get_string(&forward->traces, SIZE_MAX));
     if (is_exec)
         finish_transaction(forward, reply_start);
     if (cake__reader_left(&forward->replies) == 0 && forward->result.wait_ms == 0) {

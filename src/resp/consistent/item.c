@@ -22,6 +22,8 @@ void cake__item_encode(const cake__item_t *item, cake__buf_t *out)
     cake__put_varint(out, item->db);
     cake__put_varint(out, item->protocol);
     cake__put_varint(out, item->is_tracked);
+    cake__put_varint(out, item->is_monitored);
+    cake__put_varint(out, item->author);
     cake__put_varint(out, item->script_timeout_ms);
     cake__put_varint(out, item->count);
     cake__put_string(out, item->user);
@@ -38,6 +40,8 @@ bool cake__item_decode(cake_slice_t bytes, cake__item_t *out)
     out->db = get_below(&reader, CAKE_REDIS_DBS_MAX);
     out->protocol = get_below(&reader, 4);
     out->is_tracked = get_below(&reader, 2) != 0;
+    out->is_monitored = get_below(&reader, 2) != 0;
+    out->author = cake__get_varint(&reader);
     out->script_timeout_ms = get_below(&reader, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS + 1);
     out->count = cake__get_varint(&reader);
     out->user = cake__get_string(&reader, SIZE_MAX);
@@ -55,6 +59,7 @@ void cake__item_result_encode(const cake__item_result_t *result, cake__buf_t *ou
     cake__put_string(out, result->uses);
     cake__put_string(out, result->resume);
     cake__put_string(out, result->gaps);
+    cake__put_string(out, result->traces);
     cake__put_bytes(out, result->replies.data, result->replies.len);
 }
 
@@ -67,6 +72,7 @@ bool cake__item_result_decode(cake_slice_t bytes, cake__item_result_t *out)
     out->uses = cake__get_string(&reader, SIZE_MAX);
     out->resume = cake__get_string(&reader, SIZE_MAX);
     out->gaps = cake__get_string(&reader, SIZE_MAX);
+    out->traces = cake__get_string(&reader, SIZE_MAX);
     out->replies = get_rest(&reader);
     while (reader.err == 0 && cake__reader_left(&reader) > 0)
         (void)cake__get_string(&reader, SIZE_MAX);

@@ -29,6 +29,8 @@ typedef struct cake__item {
     unsigned db;
     unsigned protocol; /* This is the version of RESP for the replies. */
     bool is_tracked;   /* The client caches the keys that it reads. */
+    bool is_monitored; /* The client's node has a monitor. */
+    uint64_t author;   /* Unless it is 0, this number marks the effects, because the client ignores its own changes. */
     uint64_t script_timeout_ms;
     uint64_t count;       /* This is the number of commands in the body. */
     cake_slice_t user;    /* This name is empty if the client has all rights. */
@@ -44,6 +46,7 @@ typedef struct cake__item_result {
     cake_slice_t uses; /* The client now watches or caches these keys (cake__key_read_t). */
     cake_slice_t resume;
     cake_slice_t gaps;    /* The client's node has to run these commands of the transaction (clients/multi.c). */
+    cake_slice_t traces;  /* Each reply has a string here, which lists its nested commands (nested.c). */
     cake_slice_t replies; /* Each reply is a string. The remaining commands have not run. */
 } cake__item_result_t;
 

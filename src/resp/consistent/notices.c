@@ -2,7 +2,8 @@
 #include "resp/server.h"
 #include "types/dataset/dataset.h"
 
-#define MESSAGES_MAX (64u << 20)
+#define BACKLOG_MAX    (64u << 20)
+#define CLIENT_ID_BITS 48u
 
 /* A step that reads may be adding interests at this moment. */
 static bool may_await_keys(const cake__resp_server_t *server)
@@ -13,29 +14,58 @@ static bool may_await_keys(const cake__resp_server_t *server)
 
 static void note_messages(cake__consistent_t *consistent, cake_slice_t messages)
 {
-    const bool is_full = consistent->messages.len > MESSAGES_MAX;
+    const bool is_full = consistent->messages.len > BACKLOG_MAX;
     if (!is_full)
         cake__put_bytes(&consistent->messages, messages.data, messages.len);
     consistent->has_lost_messages |= is_full || consistent->messages.err != 0;
 }
 
+uint64_t cake__author_of(const cake__resp_client_t *client)
+{
+    return (uint64_t)client->server->store->node->id << CLIENT_ID_BITS | client->id;
+}
+
+/* Returns the ID of the local client that has marked the effects up to the next commit, or 0. */
+static uint64_t find_author(const cake__resp_server_t *server, cake__reader_t reader, cake__effect_t effect)
+{
+    while (server->interests.counts[CAKE__TRACKER] > 0 && cake__effect_read(&reader, &effect) &&
+           effect.type != CAKE__EFFECT_COMMIT) {
+        if (effect.type == CAKE__EFFECT_AUTHOR && effect.version >> CLIENT_ID_BITS == server->store->node->id)
+            return effect.version & ((UINT64_C(1) << CLIENT_ID_BITS) - 1);
+    }
+    return 0;
+}
+
+static void note_key(cake__consistent_t *consistent, uint64_t db, cake_slice_t key, uint64_t author_id)
+{
+    if (db == CAKE__DATASET_META || consistent->has_replaced_keys)
+        return;
+    cake__changed_encode((unsigned)db, key, author_id, &consistent->changes);
+    consistent->has_replaced_keys = consistent->changes.err != 0 || consistent->changes.len > BACKLOG_MAX;
+}
+
 static void note_effects(cake__resp_server_t *server, cake_slice_t effects, bool wants_keys, bool wants_messages)
 {
+    cake__consistent_t *consistent = &server->consistent;
     cake__reader_t reader = cake__reader(effects.data, effects.len);
     cake__effect_t effect = {0};
     const void *last_key = NULL;
-    while (cake__effect_read(&reader, &effect)) {
+    for (uint64_t author_id = find_author(server, reader, effect); cake__effect_read(&reader, &effect);) {
         if (effect.type == CAKE__EFFECT_MESSAGE && wants_messages)
-            note_messages(&server->consistent, effect.value);
+            note_messages(consistent, effect.value);
+        if (effect.type == CAKE__EFFECT_COMMIT) {
+            author_id = find_author(server, reader, effect);
+            last_key = NULL;
+        }
         if (!wants_keys || effect.type == CAKE__EFFECT_MESSAGE || effect.type == CAKE__EFFECT_COMMIT ||
-            effect.db == CAKE__DATASET_META)
+            effect.type == CAKE__EFFECT_AUTHOR)
             continue;
         if (effect.type == CAKE__EFFECT_RENAME)
-            cake__news_note_key(server, (unsigned)effect.other_db, effect.name);
+            note_key(consistent, effect.other_db, effect.name, author_id);
         if (effect.type == CAKE__EFFECT_FLUSH || effect.type == CAKE__EFFECT_SWAP)
-            server->consistent.has_replaced_keys = true;
+            consistent->has_replaced_keys = true;
         else if (effect.key.data != last_key)
-            cake__news_note_key(server, effect.db, effect.key);
+            note_key(consistent, effect.db, effect.key, author_id);
         last_key = effect.key.data;
     }
 }
@@ -58,6 +88,7 @@ void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_
     if (!wants_keys && !wants_messages)
         return;
     note_effects(server, effects, wants_keys, wants_messages);
+    consistent->has_news = true;
     cake__step_want(server);
 }
 
@@ -75,14 +106,18 @@ static void disconnect_subscribers(cake__resp_server_t *server)
 void cake__notices_tell(cake__resp_server_t *server)
 {
     cake__consistent_t *consistent = &server->consistent;
-    if (consistent->dbs == 0)
+    if (!consistent->has_news)
         return;
+    consistent->has_news = false;
+    if (consistent->changes.len > 0 && consistent->changes.err == 0)
+        cake__news_tell_changes(server, cake__buf_slice(&consistent->changes));
     if (consistent->has_replaced_keys)
         cake__news_touch_all(server, consistent->dbs, false);
     if (consistent->has_lost_messages)
         disconnect_subscribers(server);
     if (consistent->messages.err == 0)
         cake__messages_tell(server, cake__buf_slice(&consistent->messages), false);
+    cake__buf_reuse(&consistent->changes);
     cake__buf_reuse(&consistent->messages);
     consistent->has_replaced_keys = consistent->has_lost_messages = false;
     consistent->passed = consistent->noted;

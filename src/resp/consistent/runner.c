@@ -8,8 +8,6 @@
 #define REPLY_MAX      (128u << 20)
 #define SETTING_RECORD "setting/0"
 
-#define OUT_OF_MEMORY "command not allowed when used memory > 'maxmemory'."
-
 /* ---- Units ------------------------------------------------------------------------------------------------------- */
 
 void cake__runner_begin_unit(cake__runner_t *runner)
@@ -18,6 +16,7 @@ void cake__runner_begin_unit(cake__runner_t *runner)
     runner->direct.command_start = runner->direct.effects.bytes.len;
     runner->direct.budget = runner->given_budget = runner->is_on_worker ? SIZE_MAX : LOOP_BUDGET;
     runner->direct.db = runner->client->db;
+    runner->author = 0;
     txn->err = 0;
     txn->problem = NULL;
 }
@@ -31,6 +30,8 @@ int cake__runner_end_unit(cake__runner_t *runner)
     direct->budget = SIZE_MAX;
     if (messages->len > 0)
         cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_MESSAGE, .value = cake__buf_slice(messages)});
+    if (direct->effects.bytes.len > direct->command_start && runner->author != 0)
+        cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_AUTHOR, .version = runner->author});
     if (direct->effects.bytes.len > direct->command_start)
         cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_COMMIT, .version = direct->dataset->version + 1});
     cake__buf_reuse(messages);
@@ -54,6 +55,7 @@ static void on_expired(cake__direct_t *direct, cake_slice_t key, bool are_fields
 {
     cake__runner_t *runner = CAKE_CONTAINER_OF(direct, cake__runner_t, direct);
     runner->status.expired_keys += !are_fields;
+    runner->author = 0;
     cake__runner_notify(runner, are_fields ? 'h' : 'x', are_fields ? "hexpired" : "expired", key);
     if (are_fields && cake__dataset_find(direct->dataset, direct->db, key) == NULL)
         cake__runner_notify(runner, 'g', "del", key);
@@ -74,6 +76,11 @@ static void check_watches(cake__runner_t *runner, cake_slice_t watches)
     runner->direct.db = runner->client->db;
 }
 
+static bool needs_no_memory(const cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    return listed == NULL || !cake__may_grow(listed);
+}
+
 static void run_transaction(cake__runner_t *runner, const cake__item_t *item, cake__resp_call_t *call)
 {
     cake__resp_client_t *client = runner->client;
@@ -82,7 +89,11 @@ static void run_transaction(cake__runner_t *runner, const cake__item_t *item, ca
     cake__txn_fail(call->txn, client->queued.err);
     client->is_in_multi = true;
     client->multi = (cake__multi_t){.count = (size_t)item->count};
-    cake__multi_exec(call);
+    if (runner->direct.is_full && !cake__multi_all(client, needs_no_memory))
+        cake__reply_error(&call->reply, "EXECABORT Transaction discarded because of: " CAKE__OVER_MAXMEMORY);
+    else
+        cake__multi_exec(call);
+    client->is_in_multi = false;
     client->has_changed = false;
     cake__buf_reuse(&client->queued);
 }
@@ -95,16 +106,15 @@ static void run_command(cake__resp_call_t *call, const cake__listed_t *listed)
         listed->command->run(call);
 }
 
-/* Runs a command, or the transaction of the item if there are no words. Returns false if that needs a worker. As in
- * Redis, a write may cross the memory limit, but may not add to a dataset that is over it. */
+/* Runs a command, or the transaction of the item if there are no words. Returns false if that needs a worker. */
 static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cake_slice_t *words, size_t count)
 {
     cake__resp_client_t *client = runner->client;
     cake__resp_call_t call = cake__call_of(client, words, count);
-    const bool has_room = cake__upkeep_evict(runner);
-    const uint64_t bytes = has_room ? UINT64_MAX : cake__dataset_bytes(runner->direct.dataset);
     const unsigned db = client->db;
+    runner->direct.is_full = !cake__upkeep_evict(runner);
     cake__runner_begin_unit(runner);
+    runner->author = item->author;
     if (words == NULL)
         run_transaction(runner, item, &call);
     else
@@ -113,14 +123,13 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
     if (client->out.err == CAKE_ETOOBIG)
         cake__txn_refuse(call.txn, "the reply would exceed 128 MiB: request the data in smaller parts");
     cake__txn_fail(call.txn, client->out.err != 0 ? client->out.err : client->resume.err);
-    if (!has_room && call.txn->err == 0 && cake__dataset_bytes(runner->direct.dataset) > bytes) {
-        call.txn->err = CAKE_ENOMEM;
-        call.txn->problem = OUT_OF_MEMORY;
-    }
     const int err = cake__runner_end_unit(runner);
     const bool needs_worker = err == CAKE__PAUSED || cake__needs_script_thread(client);
-    if (err == 0)
+    if (err == 0) {
+        (void)cake__upkeep_evict(runner);
         return true;
+    }
+    cake__buf_reuse(&runner->trace);
     cake__buf_reuse(&client->out);
     cake__buf_clear(&client->gaps);
     cake__interests_end(client, CAKE__WATCHED);
@@ -134,6 +143,8 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
 
 static void keep_reply(cake__runner_t *runner)
 {
+    cake__put_string(&runner->traces, cake__slice(runner->trace.data, runner->trace.err == 0 ? runner->trace.len : 0));
+    cake__buf_reuse(&runner->trace);
     cake__put_string(&runner->replies, cake__buf_slice(&runner->client->out));
     if (runner->client->out.err != 0)
         runner->replies.err = runner->client->out.err;
@@ -197,6 +208,7 @@ static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
     server->users = item->user.len == 0 ? NULL : runner->users;
     client->user = server->users == NULL ? NULL : cake_users_find(server->users, item->user);
     client->tracking.is_on = item->is_tracked;
+    runner->is_monitored = item->is_monitored;
     client->waits_until_ms = waits_until_ms[item->attempt];
     cake__put_bytes(&client->resume, item->resume.data, item->resume.len);
     if (item->user.len > 0 && client->user == NULL)
@@ -312,6 +324,7 @@ static void write_result(const cake__runner_t *runner, const cake__execution_t *
                                         .uses = cake__buf_slice(&runner->uses),
                                         .resume = cake__buf_slice(&client->resume),
                                         .gaps = cake__buf_slice(&client->gaps),
+                                        .traces = cake__buf_slice(&runner->traces),
                                         .replies = cake__buf_slice(&runner->replies)};
     cake__item_result_encode(&result, execution->result);
     if (runner->replies.err != 0 || runner->uses.err != 0)
@@ -321,7 +334,8 @@ static void write_result(const cake__runner_t *runner, const cake__execution_t *
 static bool run_item(cake__runner_t *runner, const cake__execution_t *execution, const cake__item_t *item)
 {
     cake__resp_client_t *client = runner->client;
-    cake__buf_t *const buffers[] = {&runner->replies, &runner->uses, &client->out, &client->resume, &client->gaps};
+    cake__buf_t *const buffers[] = {&runner->replies, &runner->traces, &runner->uses,
+                                    &client->out,     &client->resume, &client->gaps};
     const locale_t locale = uselocale(runner->server->c_locale);
     bool has_run = true;
     client->db = item->db;
@@ -369,6 +383,8 @@ cake__runner_t *cake__runner_new(const cake__resp_server_t *server)
     *runner = (cake__runner_t){.direct.on_expired = on_expired,
                                .server = cake__server_new(server->store),
                                .replies.alloc = server->alloc,
+                               .trace.alloc = server->alloc,
+                               .traces.alloc = server->alloc,
                                .uses.alloc = server->alloc};
     runner->client = runner->server == NULL ? NULL : cake__client_new(runner->server);
     if (runner->client == NULL) {
@@ -402,6 +418,8 @@ void cake__runner_free(cake__runner_t *runner)
     }
     cake_users_release(runner->users);
     cake__buf_free(&runner->replies);
+    cake__buf_free(&runner->trace);
+    cake__buf_free(&runner->traces);
     cake__buf_free(&runner->uses);
     cake__free(alloc, runner);
 }

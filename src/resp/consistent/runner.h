@@ -19,6 +19,10 @@ typedef struct cake__runner {
     bool is_on_worker;
     size_t work;         /* The current request has used this much of the budget of the event loop thread. */
     size_t given_budget; /* The current unit has started with this budget. */
+    bool is_monitored;
+    uint64_t author; /* This number marks the effects of the current unit. It is reset if a key expires. */
+    cake__buf_t trace;
+    cake__buf_t traces;
     cake__buf_t replies;
     cake__buf_t uses;
 } cake__runner_t;

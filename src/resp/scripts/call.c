@@ -98,14 +98,28 @@ static const char *refusal_of(const cake__scripts_t *scripts, const cake__resp_c
     return NULL;
 }
 
-static void run(lua_State *lua, cake__resp_call_t *call, const cake__command_t *command)
+/* The writes of a script are not replicated before it ends. */
+static bool answers_wait(cake__resp_call_t *call)
+{
+    const bool is_aof = cake__is_named(call, "waitaof");
+    if (!is_aof && !cake__is_named(call, "wait"))
+        return false;
+    if (is_aof) {
+        cake__reply_array(&call->reply, 2);
+        cake__reply_integer(&call->reply, 0);
+    }
+    cake__reply_integer(&call->reply, 0);
+    return true;
+}
+
+/* Returns false if the command has been rejected. */
+static bool run(lua_State *lua, cake__resp_call_t *call, const cake__command_t *command)
 {
     if (!cake__overtaking_admits(call))
         cake__script_end(lua, "the script has to wait for a write");
-    if (!cake__command_admit(call, command))
-        return;
-    if ((command->flags & CAKE__COMMAND_WRITES) != 0 && !cake__may_exclude(call))
-        return;
+    if (!cake__command_admit(call, command) ||
+        ((command->flags & CAKE__COMMAND_WRITES) != 0 && !cake__may_exclude(call)))
+        return false;
     if (is_select(command))
         note_database(cake__scripts_in(lua), call);
     else
@@ -122,6 +136,7 @@ static void run(lua_State *lua, cake__resp_call_t *call, const cake__command_t *
         cake__script_end(lua, "the script exceeded the write limit of 65536 elements or 48 MiB; nothing was written");
     if (call->txn->err != 0)
         cake__script_end(lua, "a command in the script failed");
+    return true;
 }
 
 static int call_command(lua_State *lua, bool raises)
@@ -131,10 +146,12 @@ static int call_command(lua_State *lua, bool raises)
     const char *refusal = take_call(lua, &call);
     const cake__command_t *command = refusal == NULL ? command_of(&call) : NULL;
     refusal = refusal != NULL ? refusal : refusal_of(scripts, &call, command);
-    if (refusal != NULL)
+    const bool is_wait = call.is_consistent && command != NULL && answers_wait(&call);
+    if (refusal != NULL && !is_wait)
         cake__reply_error(&call.reply, "%s", refusal);
-    else
-        run(lua, &call, command);
+    const bool has_run = is_wait || (refusal == NULL && run(lua, &call, command));
+    if (command != NULL)
+        cake__nested_record(&call, !has_run, 0);
     cake__put_u8(&scripts->out, 0); /* lines are looked through as text */
     if (scripts->out.err != 0)
         cake__script_end(lua, scripts->out.err == CAKE_ENOMEM ? CAKE__SCRIPT_NO_MEMORY : CAKE__SCRIPT_TOO_LARGE);

@@ -4,6 +4,7 @@
 
 #include "resp/commands/table.h"
 #include "resp/scripts/script.h"
+#include "types/engine/direct.h"
 
 /* A consistent database stores its scripts in records with this prefix, so they survive a change of the leader. The Lua
  * state is then only a cache. */
@@ -37,7 +38,11 @@ bool cake__script_take_flags(lua_State *lua, unsigned flags)
         return false;
     }
     scripts->only_reads = (flags & CAKE__SCRIPT_NO_WRITES) != 0;
-    return true;
+    cake__direct_t *direct = scripts->call->txn->direct;
+    if (direct == NULL || scripts->only_reads)
+        return true;
+    direct->is_full &= (flags & CAKE__SCRIPT_ALLOW_OOM) == 0;
+    return !direct->is_full || cake__answer_error(scripts->call, CAKE__OVER_MAXMEMORY);
 }
 
 cake_slice_t cake__script_cut(cake_slice_t *text, char separator)

@@ -101,9 +101,10 @@ void cake__script_answer(lua_State *lua);
 
 /* ---- what scripts and functions have in common --------------------------------------------------------------------*/
 
-#define CAKE__SCRIPT_NO_WRITES 1u              /* the first of these flags; the others change nothing here */
-extern const char *const cake__script_flags[]; /* up to NULL */
-unsigned cake__script_flag(cake_slice_t name); /* 0: unknown */
+#define CAKE__SCRIPT_NO_WRITES 1u                             /* This is the first of these flags. */
+#define CAKE__SCRIPT_ALLOW_OOM 2u                             /* This is the second. The others change nothing here. */
+extern const char *const cake__script_flags[];                /* up to NULL */
+unsigned cake__script_flag(cake_slice_t name);                /* 0: unknown */
 bool cake__script_take_flags(lua_State *lua, unsigned flags); /* for this run. False: answered */
 /* Takes a first line like "#!lua name=x" out of a text, but for its end, so that lines keep their numbers. */
 bool cake__script_heading(cake_slice_t *text, cake_slice_t *heading);

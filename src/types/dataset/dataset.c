@@ -333,6 +333,7 @@ int cake__dataset_change(cake__dataset_t *dataset, const cake__effect_t *effect)
         return CAKE_ENOMEM;
     switch (effect->type) {
     case CAKE__EFFECT_MESSAGE:
+    case CAKE__EFFECT_AUTHOR:
         return 0;
     case CAKE__EFFECT_SWAP:
         return take_step(dataset, (undo_t){STEP_SWAP, effect->db, .number = effect->other_db});

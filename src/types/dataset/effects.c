@@ -19,6 +19,7 @@ static const uint8_t members_of[] = {
     [CAKE__EFFECT_COMMIT] = VERSION,
     [CAKE__EFFECT_COPY] = KEY | NAME | OTHER_DB,
     [CAKE__EFFECT_RENAME] = KEY | NAME | OTHER_DB,
+    [CAKE__EFFECT_AUTHOR] = VERSION,
 };
 
 static void write_target(cake__effect_writer_t *writer, const cake__effect_t *effect, bool has_key)

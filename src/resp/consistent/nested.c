@@ -1,0 +1,74 @@
+/* nested.c reports the commands within scripts and transactions to the client's node, for its statistics and MONITOR.
+ *
+ *      trace   for each command: u8 outcome | the beginning of its reply if that is an error | varint count | words
+ *
+ * Unless the node has a monitor, the only word is the name of the command. */
+#include "resp/consistent/runner.h"
+
+#define TRACE_MAX   (64u << 10) /* The commands after this many bytes are not reported. */
+#define ERROR_BYTES 16u
+
+void cake__nested_record(const cake__resp_call_t *call, bool is_rejected, size_t reply_start)
+{
+    if (call->txn->direct == NULL || call->count == 0)
+        return;
+    cake__runner_t *runner = CAKE_CONTAINER_OF(call->txn->direct, cake__runner_t, direct);
+    const cake__buf_t *out = call->reply.out;
+    const bool is_error = out->len > reply_start && out->data[reply_start] == '-';
+    const size_t count = runner->is_monitored ? call->count : 1;
+    if (runner->trace.len >= TRACE_MAX)
+        return;
+    cake__put_u8(&runner->trace, is_rejected);
+    cake__put_string(&runner->trace, is_error ? cake__slice(out->data + reply_start,
+                                                            (size_t)cake__min_u64(out->len - reply_start, ERROR_BYTES))
+                                              : cake__slice(NULL, 0));
+    cake__put_varint(&runner->trace, count);
+    for (size_t i = 0; i < count; i++)
+        cake__put_string(&runner->trace,
+                         cake__slice(call->words[i].data, (size_t)cake__min_u64(call->words[i].len, TRACE_MAX)));
+}
+
+/* A monitor shows "lua" as the origin of a command whose reply does not go to the connection. */
+static void show_command(const cake__resp_call_t *outer, const cake__listed_t *listed, cake__reader_t words,
+                         size_t count)
+{
+    cake_slice_t *all = cake__calloc(outer->txn->alloc, count, sizeof *all);
+    cake__resp_call_t call = *outer;
+    for (size_t i = 0; all != NULL && i < count; i++)
+        all[i] = cake__get_string(&words, SIZE_MAX);
+    call.words = all;
+    call.count = count;
+    call.reply.out = outer->client->is_in_multi ? outer->reply.out : NULL;
+    if (all != NULL)
+        cake__monitor(&call, listed);
+    cake__free(outer->txn->alloc, all);
+}
+
+bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace)
+{
+    cake__resp_server_t *server = call->client->server;
+    cake__reader_t reader = cake__reader(trace.data, trace.len);
+    bool has_failed = false;
+    while (cake__reader_left(&reader) > 0) {
+        const bool is_rejected = cake__get_u8(&reader) != 0;
+        const cake_slice_t error = cake__get_string(&reader, ERROR_BYTES);
+        const uint64_t count = cake__get_varint(&reader);
+        const cake__reader_t words = reader;
+        cake__listed_t *listed = cake__listed_find(&server->table, cake__get_string(&reader, SIZE_MAX));
+        for (uint64_t i = 1; i < count && reader.err == 0; i++)
+            (void)cake__get_string(&reader, SIZE_MAX);
+        if (reader.err != 0 || count == 0)
+            break;
+        has_failed =
+            cake__count_error(server, &(cake__buf_t){.data = (uint8_t *)(uintptr_t)error.data, .len = error.len}, 0);
+        if (listed == NULL)
+            continue;
+        listed->rejected += is_rejected;
+        listed->calls += !is_rejected;
+        listed->failed += !is_rejected && has_failed;
+        server->statistics.commands += !is_rejected;
+        if (!is_rejected && server->interests.counts[CAKE__MONITOR] > 0)
+            show_command(call, listed, words, (size_t)count);
+    }
+    return has_failed;
+}
