@@ -26,6 +26,8 @@ type call struct {
 	Status       int    // 0: nobody can tell, so it may happen at any later time, or never
 	Value        string // that was put or read; no two calls put the same
 	Version      uint64 // that the answer tells; 0: none
+
+	chain, position int // The call follows this many calls of its chain. The chain 0 has no order. See chains.go.
 }
 
 type register struct {
@@ -60,8 +62,7 @@ func (r register) meets(c call) bool {
 	return true
 }
 
-func step(state, input, _ interface{}) (bool, interface{}) {
-	r, c := state.(register), input.(call)
+func step(r register, c call) (bool, register) {
 	changes := r.meets(c) && (c.Method == "PUT" || r.value != "")
 	wasGuess := r.isGuess
 	r.isGuess = false
@@ -87,37 +88,47 @@ func step(state, input, _ interface{}) (bool, interface{}) {
 }
 
 var model = porcupine.Model{
-	Init: func() interface{} { return register{} },
-	Step: step,
+	Init: func() interface{} { return progress{} },
+	Step: stepInChain,
 	DescribeOperation: func(input, _ interface{}) string {
 		c := input.(call)
 		return fmt.Sprint(c.Method, " ", c.Value, " ", c.Condition, " ", c.Expected, ": ", c.Status, " ", c.Version)
 	},
 }
 
+func operationsOf(calls []call) []porcupine.Operation {
+	operations := []porcupine.Operation{{Input: call{Method: "END"}, Call: math.MaxInt64 - 1, Return: math.MaxInt64 - 1}}
+	for _, c := range calls {
+		if c.Status == 0 {
+			c.Ended = math.MaxInt64
+		}
+		operations = append(operations, porcupine.Operation{ClientId: c.Client, Input: c, Call: c.Began, Return: c.Ended})
+	}
+	return operations
+}
+
 func main() {
 	if len(os.Args) != 2 {
 		log.Fatal("usage: linearizable DIRECTORY <CALLS")
 	}
-	histories := map[string][]porcupine.Operation{}
+	histories := map[string][]call{}
 	for input := json.NewDecoder(os.Stdin); input.More(); {
 		var c call
 		if err := input.Decode(&c); err != nil {
 			log.Fatal(err)
 		}
-		if c.Status == 0 {
-			c.Ended = math.MaxInt64
-		}
-		operation := porcupine.Operation{ClientId: c.Client, Input: c, Call: c.Began, Return: c.Ended}
-		histories[c.Key] = append(histories[c.Key], operation)
+		histories[c.Key] = append(histories[c.Key], c)
 	}
 	results := map[porcupine.CheckResult]int{}
-	for key, history := range histories {
-		end := porcupine.Operation{Input: call{Method: "END"}, Call: math.MaxInt64 - 1, Return: math.MaxInt64 - 1}
-		history = append(history, end)
+	for key, calls := range histories {
+		history := operationsOf(withChains(calls))
 		result := porcupine.CheckOperationsTimeout(model, history, searchTime)
 		results[result]++
+		if result == porcupine.Unknown {
+			fmt.Printf("key %s is undecided after %v (%d calls)\n", key, searchTime, len(calls))
+		}
 		if result == porcupine.Illegal {
+			fmt.Printf("key %s is not linearizable\n", key)
 			_, orders := porcupine.CheckOperationsVerbose(model, history, searchTime)
 			if err := porcupine.VisualizePath(model, orders, filepath.Join(os.Args[1], key+".html")); err != nil {
 				log.Fatal(err)
