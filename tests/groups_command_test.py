@@ -80,6 +80,7 @@ def check_without_groups(server):
         ("--backup relative --node 2", 2, "absolute path"),
         ("--node 2", 2, "requires --backup"),
         ("accounts --rescue", 2, "add --confirm"),
+        ("accounts --rescue", 2, "If the registers are unavailable"),
         ("accounts --delete", 2, "add --confirm"),
         ("accounts --delete --confirm", 1, "no live node has a replica"),
         ("accounts --rescue --confirm", 1, "no live node has a replica"),
@@ -193,6 +194,8 @@ def test_a_whole_cluster_is_restored_and_rescued(cluster):
         wait_for("the restored register", lambda: server.ask("GET", "/registers/app/owner").body == b"ada")
         wait_for_members(server, [2, 3, 4])
         assert [count_commands(hosts[0], name) for name in NAMES] == [12, 10]
+        header, row, _ = operate(server).splitlines()
+        assert header.index("kind") == row.index("tally"), (header, row)
         check_deletion(server, hosts[0])
 
 

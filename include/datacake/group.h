@@ -280,6 +280,11 @@ typedef struct cake_group_state {
     const char *why;
     /* This many groups with the same name have been deleted before this group was created. */
     uint64_t incarnation;
+    /* This member is true if the group has fewer voters than its replicas option, although another node could vote. */
+    bool lacks_voters;
+    /* This member is true for up to 5 seconds after the replica's creation or the start of its deletion, unless the
+     * replica has another error. The metrics leaderless and unhealthy do not count such a replica. */
+    bool is_settling;
 } cake_group_state_t;
 
 /* A function of this type receives the state of a replica. It runs on the event loop thread and must not block. *state
@@ -337,9 +342,12 @@ CAKE_API int cake_groups_backup(cake_groups_t *groups, const char *dir);
  * function on one node only, the one with the greatest last_term and, among those, the greatest last_index. The
  * rescue is durable once a command has succeeded.
  *
- * Returns 0, CAKE_EINVAL, CAKE_ECLOSED, CAKE_ENOMEM, or one of these errors:
+ * The function asks the registers whether the group has been deleted. If they are unavailable, the rescue continues and
+ * logs a warning. A deleted group is then erased with its new commands when the registers return.
  *
- * - CAKE_ENOTFOUND: This node has no replica of the group.
+ * The call blocks. Returns 0, CAKE_EINVAL, CAKE_ECLOSED, CAKE_ENOMEM, CAKE_EDEADLK, or one of these errors:
+ *
+ * - CAKE_ENOTFOUND: This node has no replica of the group, or the group has been deleted.
  * - CAKE_ECONFLICT: The group has a leader, or a majority of its voters is reachable.
  * - CAKE_ECORRUPT: The snapshot of this replica is damaged.
  * - CAKE_EBUSY: The node has just started, or is still writing to the replica. Try again in a few seconds. */

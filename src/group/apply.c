@@ -1,6 +1,7 @@
 /* apply.c loads a replica's state machine, and passes it the committed entries and the confirmed reads.
  *
- * A blocking state machine runs on whichever worker is free, so a machine that hangs occupies only one worker. */
+ * A blocking state machine runs on whichever worker is free, so a machine that hangs occupies only one worker. Once
+ * that worker has stalled, the pool may start another one. */
 #include "group/replica.h"
 
 #define JOB_BYTES   (1u << 20)
@@ -19,13 +20,23 @@ typedef struct {
 
 cake__group_worker_t *cake__group_find_worker(cake_groups_t *groups)
 {
-    for (size_t i = 0; i < CAKE__GROUP_WORKERS; i++) {
+    cake_env_t *env = groups->env;
+    uint64_t retry_ns = CAKE_NEVER;
+    for (size_t i = 0, running = 0; i < CAKE__GROUP_WORKERS_MAX && running < CAKE__GROUP_WORKERS; i++) {
         cake__group_worker_t *worker = &groups->workers[i];
-        if (worker->lane == NULL && groups->env->ops->lane_open(groups->env, "group-apply", &worker->lane) != 0)
-            return NULL;
-        if (!worker->is_busy)
+        if (worker->lane == NULL && env->ops->lane_open(env, "group-apply", &worker->lane) != 0) {
+            retry_ns = cake__groups_after_ms(groups, CAKE__GROUP_RETRY_MS);
+            break;
+        }
+        if (worker->stall_ns == 0)
             return worker;
+        if (worker->stall_ns > groups->now_ns) {
+            running++;
+            retry_ns = cake__min_u64(retry_ns, worker->stall_ns);
+        }
     }
+    if (retry_ns < (groups->next_turn.is_armed ? groups->next_turn.deadline_ns : CAKE_NEVER))
+        env->ops->timer_arm(env, &groups->next_turn, retry_ns);
     return NULL;
 }
 
@@ -69,10 +80,10 @@ void cake__replica_rebuild_machine(cake__group_replica_t *replica, int cause)
 static void finish_run(cake__group_replica_t *replica, uint64_t index, int err)
 {
     if (replica->machine.has_diverged && !replica->has_diverged)
-        cake__log(
-            replica->group->groups->node->log, CAKE_LOG_ERROR,
-            "the replicas of group \"%s\" have computed different results; its state machine is not deterministic",
-            replica->group->name);
+        cake__log(replica->group->groups->node->log, CAKE_LOG_ERROR,
+                  "this replica of group \"%s\" has computed other results than the replica that answered the client; "
+                  "either replica may be wrong, because the state machine is not deterministic",
+                  replica->group->name);
     replica->has_diverged |= replica->machine.has_diverged;
     if (err != 0) {
         stop_machine(replica, err);
@@ -129,6 +140,7 @@ static machine_job_t *new_job(cake__group_replica_t *replica, uint64_t index, bo
     cake__group_worker_t *worker = needs_worker ? cake__group_find_worker(groups) : NULL;
     if (needs_worker && worker == NULL) {
         cake__list_push_back(&groups->worker_queue, &replica->worker_link);
+        replica->starved_ns = cake__group_wake_after(replica->group, CAKE__GROUP_STALL_MS);
         return NULL;
     }
     machine_job_t *job = cake__malloc(groups->alloc, sizeof *job);
@@ -288,8 +300,12 @@ static bool matches_log(const cake__group_replica_t *replica)
 
 void cake__replica_apply(cake__group_replica_t *replica)
 {
-    if (!cake__replica_is_active(replica) || cake__list_is_linked(&replica->worker_link))
+    if (!cake__replica_is_active(replica))
         return;
+    if (cake__list_is_linked(&replica->worker_link)) { /* A leader must wake up to hand over if no worker comes. */
+        (void)cake__group_is_due(replica->group, replica->starved_ns);
+        return;
+    }
     switch (replica->phase) {
     case CAKE__MACHINE_UNLOADED:
         if (cake__group_is_due(replica->group, replica->phase_ns))

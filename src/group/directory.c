@@ -160,3 +160,31 @@ void cake__group_recheck(cake_group_t *group)
         cake__group_look_up(group);
     (void)cake__group_wake_after(group, CAKE__GROUP_RETRY_MS);
 }
+
+typedef struct {
+    cake_group_t *group;
+    cake__group_descriptor_t stored;
+} deletion_check_t;
+
+static int discard_if_deleted(void *arg)
+{
+    const deletion_check_t *check = arg;
+    if (check->group->id != 0 && check->stored.incarnation <= cake__group_describe(check->group).incarnation)
+        return 0;
+    if (check->group->id != 0)
+        finish_deletion(check->group);
+    return CAKE_ENOTFOUND;
+}
+
+int cake__group_check_deletion(cake_group_t *group)
+{
+    deletion_check_t check = {.group = group};
+    cake_doc_t *doc = NULL;
+    int err = cake_register_get(group->groups->options.registers, CAKE__GROUPS, cake_key_str(group->name), &doc);
+    if (err != 0)
+        return err == CAKE_ENOTFOUND ? 0 : err;
+    if (cake__group_descriptor_decode(cake_doc_value(doc), &check.stored))
+        err = cake__groups_run(group->groups, discard_if_deleted, &check);
+    cake_doc_free(doc);
+    return err;
+}

@@ -109,6 +109,59 @@ static void ignore_result(int err, cake_slice_t result, void *arg)
 {
 }
 
+static int postpone_recheck(void *arg)
+{
+    cake_group_t *group = arg;
+    group->lookup_ns = cake__groups_after_ms(group->groups, 60000);
+    return 0;
+}
+
+/* Nodes 1 and 2 remain acceptors, but close their groups, so only the register reveals the deletion. */
+static void a_deleted_group_is_not_rescued(void **state)
+{
+    test_cluster_t test = {0};
+    test_open(&test, 3);
+    add_until(&test, 1, 5);
+    crash_node(&test, 3);
+    assert_int_equal(cake_group_delete(group_on(&test, 2, "g")), 0);
+    for (int id = 1; id <= 2; id++)
+        assert_int_equal(cake_groups_close(test.nodes[id].groups), 0);
+    restart_node(&test, 3);
+    cake_group_t *group = existing_group_on(&test, 3);
+    assert_int_equal(cake__groups_run(group->groups, postpone_recheck, group), 0);
+    wait_ms(&test, 6000);
+    assert_int_equal(stats_on(&test, 3).leaderless, 1);
+    assert_int_equal(cake_group_rescue(group), CAKE_ENOTFOUND);
+    assert_int_equal(stats_on(&test, 3).replicas, 0);
+    test_close(&test);
+}
+
+static void watch_metrics(test_cluster_t *test)
+{
+    for (int ms = 0; ms < 500; ms++) {
+        wait_ms(test, 1);
+        for (int id = 1; id <= 3; id++)
+            assert_int_equal(stats_on(test, id).leaderless + stats_on(test, id).unhealthy, 0);
+    }
+}
+
+static void only_a_slow_creation_or_deletion_counts_as_a_fault(void **state)
+{
+    test_cluster_t test = {0};
+    test_open(&test, 3);
+    cake_group_t *group = group_on(&test, 1, "job");
+    assert_int_equal(cake_group_submit_async(group, "add", 3, ignore_result, NULL), 0);
+    watch_metrics(&test);
+    wait_ms(&test, 6000);
+    for (int id = 1; id <= 3; id++)
+        test.voting.nodes[id].refusing.err = CAKE_EIO;
+    assert_int_equal(cake_group_delete_async(group, ignore_result, NULL), 0);
+    watch_metrics(&test);
+    wait_ms(&test, 8000);
+    assert_int_equal(stats_on(&test, 1).unhealthy, 1);
+    test_close(&test);
+}
+
 static void closed_handles_and_deleted_groups_leave_nothing_behind(void **state)
 {
     test_cluster_t test = {.nodes[4].lacks_kind = true};
@@ -142,6 +195,8 @@ int main(void)
         cmocka_unit_test(a_leader_that_missed_a_deletion_erases_its_replica),
         cmocka_unit_test(a_node_that_missed_a_deletion_deletes_the_current_group),
         cmocka_unit_test(a_group_whose_machines_have_failed_can_be_deleted),
+        cmocka_unit_test(a_deleted_group_is_not_rescued),
+        cmocka_unit_test(only_a_slow_creation_or_deletion_counts_as_a_fault),
         cmocka_unit_test(closed_handles_and_deleted_groups_leave_nothing_behind),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

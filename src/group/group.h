@@ -21,12 +21,13 @@
 #include "group/executor.h"
 #include "node/node.h"
 
-#define CAKE__GROUPS          "datacake.groups" /* This names the extension, its service, gossip key and registers. */
-#define CAKE__GROUP_KINDS_MAX 64u
-#define CAKE__GROUP_WORKERS   16u
-#define CAKE__GROUP_STALL_MS  2000u /* A disk or a state machine that is busy for this long counts as stalled. */
-#define CAKE__GROUP_RETRY_MS  100u
-#define CAKE__GROUP_PREFETCH  16u /* This many groups are prefetched together. */
+#define CAKE__GROUPS            "datacake.groups" /* This names the extension, its service, gossip key and registers. */
+#define CAKE__GROUP_KINDS_MAX   64u
+#define CAKE__GROUP_WORKERS     16u /* This many workers can be busy, not counting those that have stalled. */
+#define CAKE__GROUP_WORKERS_MAX 256u
+#define CAKE__GROUP_STALL_MS    2000u /* A disk or a state machine that is busy for this long counts as stalled. */
+#define CAKE__GROUP_RETRY_MS    100u
+#define CAKE__GROUP_PREFETCH    16u /* This many groups are prefetched together. */
 
 typedef struct cake__group_peer cake__group_peer_t;
 typedef struct cake__group_replica cake__group_replica_t;
@@ -120,7 +121,7 @@ typedef enum cake__groups_phase {
 
 typedef struct cake__group_worker {
     cake_lane_t *lane; /* The lane is opened when it is first needed. */
-    bool is_busy;
+    uint64_t stall_ns; /* The running job counts as stalled at this time. It is 0 while the worker is free. */
 } cake__group_worker_t;
 
 struct cake_groups {
@@ -154,7 +155,7 @@ struct cake_groups {
 
     struct cake__group_peers *peers;
     struct cake__wal *wal;
-    cake__group_worker_t workers[CAKE__GROUP_WORKERS];
+    cake__group_worker_t workers[CAKE__GROUP_WORKERS_MAX];
     cake__list_t worker_queue; /* These replicas wait for a free worker. */
     cake__snapshot_disk_t disk;
     cake_lane_t *snapshot_lane;
@@ -220,6 +221,9 @@ void cake__group_free(cake_group_t *group);
 void cake__group_look_up(cake_group_t *group);
 /* Works like cake__group_look_up, but limits the rate of calls to the registers. */
 void cake__group_recheck(cake_group_t *group);
+/* Reads the group's register, and discards the group if it has been deleted. Returns 0, CAKE_ENOTFOUND for a deleted
+ * group, or an error of the registers. The call blocks, so it must not run on the event loop thread. */
+int cake__group_check_deletion(cake_group_t *group);
 
 /* prefetch.c */
 void cake__groups_prefetch(cake_group_t *const *groups, size_t count);

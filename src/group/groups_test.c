@@ -271,6 +271,89 @@ static void a_diverged_replica_reports_it_and_does_not_lead(void **state)
     test_close(&test);
 }
 
+static void repair_node(test_cluster_t *test, int id)
+{
+    crash_node(test, id);
+    test->nodes[id].skew = 0;
+    disk_lose(&test->nodes[id].wal);
+    disk_lose(&test->nodes[id].snapshots);
+    restart_node(test, id);
+    wait_ms(test, 20000);
+}
+
+/* This test and the next one follow the remedies in docs/operations/groups.md. */
+static void a_diverged_follower_is_replaced(void **state)
+{
+    test_cluster_t test = {.nodes[3].skew = 1};
+    test_open(&test, 3);
+    add_until(&test, 1, 2);
+    wait_ms(&test, 1000);
+    assert_int_equal(replica_on(&test, 3).err, CAKE_ECONFLICT);
+    repair_node(&test, 3);
+    for (int id = 1; id <= 3; id++)
+        assert_three_healthy_voters(&test, id);
+    test_close(&test);
+}
+
+static void a_diverged_leader_is_replaced(void **state)
+{
+    test_cluster_t test = {.options.snapshot_after_bytes = 2000, .nodes[1].skew = 100};
+    test_open(&test, 3);
+    assert_int_equal(add(&test, 1), 101);
+    assert_int_equal(add(&test, 1), 102);
+    wait_ms(&test, 1000);
+    for (int id = 1; id <= 3; id++)
+        assert_int_equal(replica_on(&test, id).err, id == 1 ? 0 : CAKE_ECONFLICT);
+    repair_node(&test, 1);
+    assert_int_equal(add(&test, 2), 3);
+    const uint64_t last_index = replica_on(&test, 2).last_index;
+    for (int id = 1; id <= 3; id++) {
+        while (replica_on(&test, id).snapshot_index < last_index)
+            assert_in_range(add(&test, 2), 4, 100);
+    }
+    for (int id = 1; id <= 3; id++) {
+        crash_node(&test, id);
+        restart_node(&test, id);
+        wait_ms(&test, 10000);
+    }
+    for (int id = 1; id <= 3; id++)
+        assert_three_healthy_voters(&test, id);
+    test_close(&test);
+}
+
+/* A simulated callback cannot hang, so this function marks the first workers as if their jobs had just started. */
+static void occupy_workers(test_cluster_t *test, int id, size_t count, uint64_t stall_after_ms)
+{
+    cake_groups_t *groups = test->nodes[id].groups;
+    for (size_t i = 0; i < CAKE__GROUP_WORKERS_MAX; i++)
+        groups->workers[i].stall_ns = i < count ? cake__deadline_ns(groups->env, stall_after_ms) : 0;
+}
+
+static void stalled_workers_do_not_block_other_groups(void **state)
+{
+    test_cluster_t test = {0};
+    test_open(&test, 3);
+    assert_int_equal(add(&test, 1), 1);
+    wait_ms(&test, 3000);
+    const uint64_t term = replica_on(&test, 1).term;
+    occupy_workers(&test, 1, CAKE__GROUP_WORKERS, 1000);
+    assert_int_equal(add(&test, 1), 2);
+    assert_int_equal(replica_on(&test, 1).term, term);
+
+    occupy_workers(&test, 1, CAKE__GROUP_WORKERS_MAX, 0);
+    assert_int_equal(add(&test, 1), 3);
+    assert_int_equal(replica_on(&test, 1).err, CAKE_EBUSY);
+    assert_int_equal(stats_on(&test, 1).unhealthy, 1);
+    assert_in_range(replica_on(&test, 1).leader, 2, 3);
+
+    occupy_workers(&test, 1, 0, 0);
+    assert_int_equal(add(&test, 1), 4);
+    wait_ms(&test, 10000);
+    assert_three_healthy_voters(&test, 1);
+    assert_int_equal(replica_on(&test, 1).leader, 1);
+    test_close(&test);
+}
+
 static void a_follower_relays_requests_around_a_broken_link(void **state)
 {
     test_cluster_t test = {.nodes[4].lacks_kind = true};
@@ -287,16 +370,22 @@ static void a_follower_relays_requests_around_a_broken_link(void **state)
     test_close(&test);
 }
 
+static void expect_cause(const cake_group_state_t *state, void *arg)
+{
+    assert_non_null(strstr(state->why, cake_strerror(state->err)));
+}
+
 static void the_log_stops_growing_while_snapshots_fail(void **state)
 {
     test_cluster_t test = {.options.snapshot_after_bytes = 100};
     int64_t count = 0;
     for (int id = 1; id <= 3; id++)
-        test.nodes[id].save_err = CAKE_ENOSPC;
+        test.nodes[id].save_err = CAKE_EPARSE;
     test_open(&test, 3);
     while (add(&test, 1) > 0)
         assert_in_range(++count, 1, 100);
-    assert_int_equal(replica_on(&test, 1).err, CAKE_ENOSPC);
+    assert_int_equal(replica_on(&test, 1).err, CAKE_EPARSE);
+    assert_int_equal(cake_groups_list(test.nodes[1].groups, expect_cause, NULL), 0);
     assert_int_equal(add_to(&test, 1, "other"), 1);
     for (int id = 1; id <= 3; id++)
         test.nodes[id].save_err = 0;
@@ -336,6 +425,9 @@ int main(void)
         cmocka_unit_test(dead_and_draining_members_are_replaced),
         cmocka_unit_test(a_failed_machine_stops_only_its_replica),
         cmocka_unit_test(a_diverged_replica_reports_it_and_does_not_lead),
+        cmocka_unit_test(a_diverged_follower_is_replaced),
+        cmocka_unit_test(a_diverged_leader_is_replaced),
+        cmocka_unit_test(stalled_workers_do_not_block_other_groups),
         cmocka_unit_test(a_follower_relays_requests_around_a_broken_link),
         cmocka_unit_test(the_log_stops_growing_while_snapshots_fail),
         cmocka_unit_test(a_leader_with_a_full_disk_hands_over),

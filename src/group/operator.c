@@ -5,48 +5,72 @@
 #include <stdio.h>
 
 #define BACKUP_PATH_BYTES 1024u
+#define WHY_BYTES         256u
 #define RESCUE_UPTIME_NS  (5000 * CAKE_NS_PER_MS) /* A node needs this long to find a leader that still exists. */
 #define RESCUE_SERIALS    (UINT64_C(1) << 24)
 
 typedef struct {
     int err;
     const char *why;
+    bool has_cause; /* err comes from a callback or a storage backend, so its text completes the explanation. */
 } diagnosis_t;
 
 static diagnosis_t diagnose(const cake__group_replica_t *replica)
 {
     const cake_groups_t *groups = replica->group->groups;
     if (replica->raft.config.is_deleted)
-        return (diagnosis_t){CAKE_ENOTFOUND, "The group is being deleted, which requires a leader and the registers."};
+        return (diagnosis_t){CAKE_ENOTFOUND, "The group is being deleted, which requires a leader and the registers.",
+                             false};
     if (replica->storage == CAKE__STORAGE_DAMAGED)
-        return (diagnosis_t){CAKE_ECORRUPT, "The snapshot is missing or damaged. The replica waits to be replaced."};
+        return (diagnosis_t){CAKE_ECORRUPT, "The snapshot is missing or damaged. The replica waits to be replaced.",
+                             false};
     if (!cake__replica_is_active(replica))
         return (diagnosis_t){CAKE_ECORRUPT,
-                             "The disk was restored or damaged. The replica waits to be replaced or rescued."};
+                             "The disk was restored or damaged. The replica waits to be replaced or rescued.", false};
     if (replica->machine.kind == NULL)
-        return (diagnosis_t){CAKE_EUNAVAILABLE, "This node does not have the group's kind of state machine."};
+        return (diagnosis_t){CAKE_EUNAVAILABLE, "This node does not have the group's kind of state machine.", false};
     if (replica->failure != 0)
-        return (diagnosis_t){replica->failure, "The state machine has returned an error."};
+        return (diagnosis_t){replica->failure, "The state machine has returned an error", true};
     if (replica->has_diverged)
-        return (diagnosis_t){CAKE_ECONFLICT, "The replicas have diverged. The state machine is not deterministic."};
+        return (diagnosis_t){
+            CAKE_ECONFLICT,
+            "The results differ from those of the replica that answered the client. Either replica may be wrong.",
+            false};
     if (groups->wal->failure != 0)
-        return (diagnosis_t){groups->wal->failure, "The write-ahead log cannot be written."};
+        return (diagnosis_t){groups->wal->failure, "The write-ahead log cannot be written", true};
     if (cake__wal_is_stalled(groups))
-        return (diagnosis_t){CAKE_ETIMEDOUT, "A write to the write-ahead log has been running for over 2 seconds."};
-    if (replica->phase == CAKE__MACHINE_BUSY && replica->phase_ns <= groups->now_ns)
-        return (diagnosis_t){CAKE_ETIMEDOUT, "The state machine has been busy for over 2 seconds."};
-    if (cake__replica_is_log_full(replica))
-        return (diagnosis_t){CAKE_ENOSPC, "The log is full. The replica accepts no entries until a snapshot succeeds."};
+        return (diagnosis_t){CAKE_ETIMEDOUT, "A write to the write-ahead log has been running for over 2 seconds.",
+                             false};
+    if (cake__replica_is_stalled(replica))
+        return (diagnosis_t){CAKE_ETIMEDOUT, "The state machine has been busy for over 2 seconds.", false};
+    if (cake__replica_is_starved(replica))
+        return (diagnosis_t){
+            CAKE_EBUSY,
+            "The replica has waited over 2 seconds for a worker thread. Other state machines are slow or hang.", false};
+    if (replica->snapshot_ns != 0 && cake__replica_is_log_full(replica))
+        return (diagnosis_t){replica->save_failure,
+                             "The log is full and accepts no entries, because snapshots keep failing", true};
     if (replica->snapshot_ns != 0)
-        return (diagnosis_t){CAKE_EIO, "The latest attempt to take a snapshot has failed."};
-    return (diagnosis_t){0, ""};
+        return (diagnosis_t){replica->save_failure, "The latest attempt to take a snapshot has failed", true};
+    if (cake__replica_is_log_full(replica))
+        return (diagnosis_t){CAKE_EBUSY, "The log is full and accepts no entries until a slow snapshot is complete.",
+                             false};
+    return (diagnosis_t){0, "", false};
 }
 
-static cake_group_state_t describe_replica(const cake__group_replica_t *replica)
+/* A new replica has no leader yet, and a deleted one reports its deletion. Any other error counts immediately. */
+static bool is_settling(const cake__group_replica_t *replica, int err)
+{
+    return replica->group->groups->now_ns < replica->settled_ns && (err == 0 || replica->raft.config.is_deleted);
+}
+
+static cake_group_state_t describe_replica(const cake__group_replica_t *replica, char why[WHY_BYTES])
 {
     const cake__raft_t *raft = &replica->raft;
     const cake__raft_set_t reachable = cake__replica_reachable(replica);
     const diagnosis_t diagnosis = diagnose(replica);
+    if (diagnosis.has_cause)
+        snprintf(why, WHY_BYTES, "%s: %s.", diagnosis.why, cake_strerror(diagnosis.err));
     cake_group_state_t state = {.name = replica->group->name,
                                 .kind = replica->group->kind,
                                 .leader = cake__raft_node_of(raft->leader),
@@ -58,8 +82,10 @@ static cake_group_state_t describe_replica(const cake__group_replica_t *replica)
                                 .last_term = cake__raft_log_term(&raft->log, raft->log.last),
                                 .member_count = raft->config.count,
                                 .err = diagnosis.err,
-                                .why = diagnosis.why,
-                                .incarnation = cake__group_describe(replica->group).incarnation};
+                                .why = diagnosis.has_cause ? why : diagnosis.why,
+                                .incarnation = cake__group_describe(replica->group).incarnation,
+                                .lacks_voters = cake__replica_lacks_voters(replica),
+                                .is_settling = is_settling(replica, diagnosis.err)};
     for (unsigned i = 0; i < raft->config.count; i++) {
         const cake__raft_id_t id = raft->config.members[i].id;
         state.members[i] = (cake_group_member_t){.node_id = cake__raft_node_of(id),
@@ -84,7 +110,8 @@ static int list_replicas(void *arg)
     CAKE__GROUPS_FOR_EACH(group, inquiry->groups)
     {
         if (group->replica != NULL) {
-            const cake_group_state_t state = describe_replica(group->replica);
+            char why[WHY_BYTES];
+            const cake_group_state_t state = describe_replica(group->replica, why);
             inquiry->fn(&state, inquiry->arg);
         }
     }
@@ -105,8 +132,11 @@ static int collect_stats(void *arg)
         if (group->replica == NULL)
             continue;
         stats.leaders += cake__replica_leads(group->replica);
+        const int err = diagnose(group->replica).err;
+        if (is_settling(group->replica, err))
+            continue;
         stats.leaderless += group->replica->raft.leader == 0;
-        stats.unhealthy += diagnose(group->replica).err != 0;
+        stats.unhealthy += err != 0;
     }
     stats.size = out->size;
     memcpy(out, &stats, (size_t)cake__min_u64(out->size, sizeof stats));
@@ -197,8 +227,9 @@ static bool can_elect_leader(const cake__group_replica_t *replica)
     return cake__raft_config_is_quorum(&raft->config, reachable) && cake__raft_config_is_quorum(&previous, remaining);
 }
 
-static int check_rescue(const cake_group_t *group)
+static int check_rescue(void *arg)
 {
+    const cake_group_t *group = arg;
     const cake__group_replica_t *replica = group->replica;
     if (replica == NULL)
         return CAKE_ENOTFOUND;
@@ -234,7 +265,30 @@ static int rescue_group(void *arg)
     return 0;
 }
 
+/* The disaster that requires a rescue may have hit the registers too, so the rescue does not depend on them. */
+static int rescue_unless_deleted(cake_group_t *group)
+{
+    cake_groups_t *groups = group->groups;
+    int err = cake__groups_run(groups, check_rescue, group);
+    if (err != 0)
+        return err;
+    const int lookup_err = cake__group_check_deletion(group);
+    err = lookup_err == CAKE_ENOTFOUND ? lookup_err : cake__groups_run(groups, rescue_group, group);
+    if (err == 0 && lookup_err != 0)
+        cake__log(groups->node->log, CAKE_LOG_WARN,
+                  "cannot check whether the rescued group \"%s\" has been deleted: %s; if it has, the group and its "
+                  "new commands are erased when the registers return",
+                  group->name, cake_strerror(lookup_err));
+    return err;
+}
+
 int cake_group_rescue(cake_group_t *group)
 {
-    return group == NULL ? CAKE_EINVAL : cake__groups_run(group->groups, rescue_group, group);
+    int err = group == NULL ? CAKE_EINVAL : cake__callers_enter(&group->groups->callers);
+    if (err != 0)
+        return err;
+    cake_groups_t *groups = group->groups;
+    err = groups->env->ops->on_loop(groups->env) ? CAKE_EDEADLK : rescue_unless_deleted(group);
+    cake__callers_leave(&groups->callers);
+    return err;
 }

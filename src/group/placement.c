@@ -154,6 +154,13 @@ bool cake__group_place(const cake_group_t *group, uint64_t group_id, cake__raft_
     return config->count >= group->min_replicas;
 }
 
+bool cake__replica_lacks_voters(const cake__group_replica_t *replica)
+{
+    cake__raft_config_t config = replica->raft.config;
+    return __builtin_popcount(config.new_voters) < replica->group->replicas &&
+           add_best_node(replica->group, replica->group->id, &config, (cake__raft_set_t)~config.new_voters);
+}
+
 /* Returns the members that have lost their data, are draining, or have been down for too long. */
 static cake__raft_set_t find_leaving(cake__group_replica_t *replica, cake__raft_set_t reachable)
 {

@@ -160,6 +160,7 @@ static void a_rescue_continues_from_a_copy(void **state)
     assert_int_equal(count_on(&test, 2), CAKE_ENOTENOUGHNODES);
     assert_int_equal(replica_on(&test, 2).err, CAKE_ECORRUPT);
     assert_int_equal(cake_group_rescue(group_on(&test, 2, "g")), 0);
+    assert_true(replica_on(&test, 2).lacks_voters);
     assert_int_equal(add(&test, 2), 6);
     crash_node(&test, 2);
     restart_node(&test, 2);
@@ -167,6 +168,7 @@ static void a_rescue_continues_from_a_copy(void **state)
     assert_three_healthy_voters(&test, 1);
     assert_int_equal(cake_group_transfer(group_on(&test, 1, "g"), 1), 0);
     assert_int_equal(add(&test, 1), 7);
+    assert_false(replica_on(&test, 1).lacks_voters);
     test_close(&test);
 }
 

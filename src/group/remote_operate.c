@@ -218,6 +218,9 @@ static int rescue_newest_replica(operator_t *self)
                                    "the group needs no rescue, because node %u can reach a leader or a majority of "
                                    "the voters; check with datacake groups",
                                    target);
+        if (err == CAKE_ENOTFOUND && !is_explained(self))
+            return explain_failure(self, err, "cannot rescue the group \"%s\", because it has been deleted",
+                                   self->operation.group);
         if (err == CAKE_ECORRUPT)
             self->damaged[self->damaged_count++] = target;
         else if (err != CAKE_EBUSY)

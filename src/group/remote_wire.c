@@ -71,6 +71,8 @@ static void encode_state(const cake_group_state_t *state, cake__buf_t *out)
     cake__put_varint(out, state->commit_index);
     cake__put_varint(out, state->applied_index);
     cake__put_varint(out, state->snapshot_index);
+    cake__put_u8(out, state->lacks_voters);
+    cake__put_u8(out, state->is_settling);
     cake__put_u8(out, (uint8_t)state->member_count);
     for (size_t i = 0; i < state->member_count; i++) {
         cake__put_u16(out, state->members[i].node_id);
@@ -94,6 +96,8 @@ static bool decode_state(cake__reader_t record, cake_group_state_t *state)
     state->commit_index = cake__get_varint(&record);
     state->applied_index = cake__get_varint(&record);
     state->snapshot_index = cake__get_varint(&record);
+    state->lacks_voters = cake__get_u8(&record) != 0;
+    state->is_settling = cake__get_u8(&record) != 0;
     state->member_count = cake__get_u8(&record);
     if (state->member_count > CAKE_COUNT_OF(state->members))
         return false;

@@ -1,6 +1,7 @@
 /* replica.c hosts the Raft core of one replica: it carries the core's messages and supplies its timeouts. */
 #include "group/replica.h"
 
+#define SETTLE_MS         5000u /* Creating or deleting a replica counts as a fault only after this time. */
 #define QUORUM_MS         1000u /* A leader steps down after this long without a quorum. */
 #define FIRST_RANK_MS     10u   /* The preferred successor waits until the other voters have noticed a failure too. */
 #define RANK_MS           100u
@@ -48,6 +49,7 @@ int cake__replica_create(cake_group_t *group, cake__raft_member_t member)
         .group = group,
         .origin = member.id,
         .storage = member.storage,
+        .settled_ns = groups->phase == CAKE__GROUPS_LOADING ? 0 : cake__groups_after_ms(groups, SETTLE_MS),
         .machine = {.kind = cake__groups_find_kind(groups, group->kind), .alloc = groups->alloc}};
     if (is_executed) {
         replica->speculation = (cake__group_speculation_t *)(replica + 1);
@@ -167,7 +169,7 @@ static void on_job_done(void *arg)
     cake_groups_t *groups = replica->group->groups;
     groups->now_ns = cake__now_ns(groups->env);
     if (job->worker != NULL)
-        job->worker->is_busy = false;
+        job->worker->stall_ns = 0;
     job->finish(job);
     cake__free(groups->alloc, job);
     cake__group_touch(replica->group);
@@ -181,7 +183,7 @@ void cake__replica_submit(cake__group_job_t *job, cake_event_fn run)
     job->work = (cake_work_t){.run = run, .done = on_job_done, .arg = job};
     job->replica->job_count++;
     if (job->worker != NULL)
-        job->worker->is_busy = true;
+        job->worker->stall_ns = cake__groups_after_ms(groups, CAKE__GROUP_STALL_MS);
     groups->env->ops->lane_submit(job->worker != NULL ? job->worker->lane : groups->snapshot_lane, &job->work);
 }
 
@@ -223,7 +225,7 @@ static size_t count_control_entries(const cake__raft_message_t *message)
 bool cake__replica_is_fit(const cake__group_replica_t *replica)
 {
     const cake_groups_t *groups = replica->group->groups;
-    const bool is_stalled = replica->phase == CAKE__MACHINE_BUSY && replica->phase_ns <= groups->now_ns;
+    const bool is_stalled = cake__replica_is_stalled(replica) || cake__replica_is_starved(replica);
     const cake__executor_t *executor = cake__group_executor(replica->group);
     const bool lacks_executor = replica->speculation != NULL && (executor == NULL || executor->avoids_leading);
     return replica->failure == 0 && !is_stalled && !lacks_executor && !replica->has_diverged &&
@@ -343,6 +345,8 @@ static void react_to_core(cake__group_replica_t *replica)
     cake_groups_t *groups = replica->group->groups;
     if (raft->config_index != replica->seen_config_index) {
         replica->seen_config_index = raft->config_index;
+        if (raft->config.is_deleted)
+            replica->settled_ns = cake__groups_after_ms(groups, SETTLE_MS);
         replica->review_ns = 0;
         groups->peers->are_hashes_stale = true;
         cake__group_touch(replica->group);

@@ -71,14 +71,17 @@ struct cake__group_replica {
     uint64_t applied;
     cake__group_speculation_t *speculation; /* This may be NULL. */
     cake__list_t worker_link;
+    uint64_t starved_ns; /* A replica that still waits for a worker at this time is unfit. */
 
     cake__snapshot_file_t file;     /* This file holds raft.snapshot. */
     cake__snapshot_file_t incoming; /* This file holds the chunks that have arrived from the leader. */
     cake__list_t snapshot_link;
     uint64_t snapshot_ns; /* No snapshot is taken before this time. */
+    int save_failure;     /* The latest attempt has failed with this error, if snapshot_ns is not 0. */
     bool is_snapshot_due; /* A snapshot is needed even though the log is short. */
     bool is_saving;
 
+    uint64_t settled_ns; /* Until this time, the replica is just being created or deleted. */
     bool has_diverged;
     bool has_reported_unfit;
 };
@@ -121,6 +124,17 @@ static inline bool cake__replica_is_speculating(const cake__group_replica_t *rep
     return replica->speculation != NULL && replica->speculation->index > replica->applied;
 }
 
+static inline bool cake__replica_is_stalled(const cake__group_replica_t *replica)
+{
+    return replica->phase == CAKE__MACHINE_BUSY && replica->phase_ns <= replica->group->groups->now_ns;
+}
+
+/* Returns whether the replica has waited too long for a worker. */
+static inline bool cake__replica_is_starved(const cake__group_replica_t *replica)
+{
+    return cake__list_is_linked(&replica->worker_link) && replica->starved_ns <= replica->group->groups->now_ns;
+}
+
 static inline cake__group_peer_t *cake__replica_peer(const cake__group_replica_t *replica, cake__raft_id_t member)
 {
     return cake__group_peer_find(replica->group->groups, cake__raft_node_of(member));
@@ -151,6 +165,8 @@ void cake__replica_submit(cake__group_job_t *job, cake_event_fn run);
 bool cake__group_place(const cake_group_t *group, uint64_t group_id, cake__raft_config_t *config);
 /* Returns the members that can exchange messages with this replica, including the replica itself. */
 cake__raft_set_t cake__replica_reachable(const cake__group_replica_t *replica);
+/* Returns whether the group has fewer voters than it should, although another node could vote. */
+bool cake__replica_lacks_voters(const cake__group_replica_t *replica);
 /* Returns the voters that could lead. */
 cake__raft_set_t cake__replica_eligible(const cake__group_replica_t *replica);
 /* Returns the number of eligible voters that are preferred to this replica as the leader. */
@@ -182,7 +198,7 @@ void cake__replica_publish_effects(cake__group_replica_t *replica, const cake__g
 void cake__replica_rebuild_machine(cake__group_replica_t *replica, int cause);
 void cake__replica_apply(cake__group_replica_t *replica);
 void cake__replica_occupy_machine(cake__group_replica_t *replica);
-/* Returns NULL if all workers are busy. */
+/* Returns NULL if no worker is available. A turn then follows when that may have changed. */
 cake__group_worker_t *cake__group_find_worker(cake_groups_t *groups);
 /* Gives free workers to the replicas that wait for one. */
 void cake__group_workers_dispatch(cake_groups_t *groups);

@@ -142,6 +142,7 @@ static void note_save_failure(cake__group_replica_t *replica, int err)
                   "cannot take a snapshot of group \"%s\": %s; the replica will try again, and rejects commands once "
                   "its log is full",
                   replica->group->name, cake_strerror(err));
+    replica->save_failure = err;
     replica->is_snapshot_due = true; /* The retry must happen even if the threshold rises meanwhile. */
     replica->snapshot_ns = cake__group_wake_after(replica->group, SAVE_RETRY_MS);
 }

@@ -7,7 +7,8 @@
 #define NO_HOSTS "no live node hosts groups; groups run in programs that embed the library"
 
 static const flag_t groups_flags[] = {
-    {"unhealthy", NULL, "Lists only the groups that lack a leader, have an unreachable member, or report an error."},
+    {"unhealthy", NULL,
+     "Lists only the groups that lack a leader or voters, have an unreachable member, or report an error."},
     {"transfer", "NODE_ID",
      "Makes this node the preferred leader of the group NAME, and waits until it leads. The value auto restores "
      "automatic balancing."},
@@ -30,7 +31,7 @@ static const flag_t groups_flags[] = {
 /* ---- Listing ----------------------------------------------------------------------------------------------------- */
 
 /* The name comes last because it can be long and can contain spaces. */
-static void print_group(const json_t *group)
+static void print_group(const json_t *group, int term_width)
 {
     const json_t *item;
     size_t i;
@@ -48,14 +49,16 @@ static void print_group(const json_t *group)
         snprintf(lag_text, sizeof(lag_text), "%lld", lag);
     if (number_of(group, "leader") != 0)
         snprintf(leader_text, sizeof(leader_text), "%lld", number_of(group, "leader"));
-    printf("%6s %6lld %6s  %-7s  %-20s %-12s %s\n", leader_text, number_of(group, "term"), lag_text,
+    printf("%6s %*lld %6s  %-7s  %-20s %-12s %s\n", leader_text, term_width, number_of(group, "term"), lag_text,
            is_so(group, "healthy") ? "yes" : "no", members.len == 0 ? "-" : members.data, text_of(group, "kind"),
            text_of(group, "name"));
     text_free(&members);
+    if (is_so(group, "lacks_voters"))
+        printf("        The group has too few voters, and is adding members.\n");
     json_array_foreach(json_object_get(group, "replicas"), i, item)
     {
         if (json_object_get(item, "error") != NULL)
-            printf("        node %lld: %s (%s)\n", number_of(item, "id"), text_of(item, "why"), text_of(item, "error"));
+            printf("        node %lld: %s\n", number_of(item, "id"), text_of(item, "why"));
     }
 }
 
@@ -63,8 +66,15 @@ static void print_groups(const args_t *args, const json_t *root)
 {
     const json_t *item;
     size_t i;
-    printf("%6s %6s %6s  %-7s  %-20s %-12s %s\n", "leader", "term", "lag", "healthy", "members", "kind", "name");
-    json_array_foreach(json_object_get(root, "groups"), i, item) print_group(item);
+    int term_width = 6; /* A rescue raises the term to ten digits or more. */
+    json_array_foreach(json_object_get(root, "groups"), i, item)
+    {
+        const int digits = snprintf(NULL, 0, "%lld", number_of(item, "term"));
+        term_width = digits > term_width ? digits : term_width;
+    }
+    printf("%6s %*s %6s  %-7s  %-20s %-12s %s\n", "leader", term_width, "term", "lag", "healthy", "members", "kind",
+           "name");
+    json_array_foreach(json_object_get(root, "groups"), i, item) print_group(item, term_width);
     fflush(stdout);
     json_array_foreach(json_object_get(root, "nodes"), i, item)
     {
@@ -240,8 +250,10 @@ static const groups_mode_t modes[] = {
     {"undrain", NAME_FORBIDDEN, drain_node, NULL},
     {"backup", NAME_FORBIDDEN, back_up_nodes, NULL},
     {"rescue", NAME_REQUIRED, rescue_group,
-     "a rescue loses the acknowledged commands that the newest reachable replica lacks; start all nodes that still "
-     "have a replica, make sure that the missing nodes are stopped, and then add --confirm"},
+     "a rescue loses the acknowledged commands that the newest reachable replica lacks. If the registers are "
+     "unavailable, a rescue also succeeds for a group that has been deleted, and its new commands are lost when the "
+     "registers return. Check datacake acceptors, start all nodes that still have a replica, make sure that the "
+     "missing nodes are stopped, and then add --confirm"},
     {"delete", NAME_REQUIRED, delete_group,
      "a deletion permanently erases all data of the group; add --confirm to delete it"},
 };

@@ -90,7 +90,7 @@ static void write_replica(text_t *json, const replica_row_t *row)
     add_number(json, "applied_index", row->state.applied_index);
     add_number(json, "snapshot_index", row->state.snapshot_index);
     if (row->state.err != 0) {
-        add_string(json, "error", cake_strerror(row->state.err));
+        add_string(json, "error", cake_err_name(row->state.err));
         add_string(json, "why", row->state.why);
     }
     text_add(json, "}");
@@ -117,16 +117,17 @@ static void write_group(group_listing_t *listing, const replica_row_t *rows, siz
 {
     text_t *json = &listing->json;
     const replica_row_t *best = rows;
-    size_t problems = 0;
+    size_t problems = 0, settling = 0;
     for (size_t i = 0; i < count; i++) {
         best = is_better_informed(&rows[i], best) ? &rows[i] : best;
         problems += rows[i].state.err != 0;
+        settling += rows[i].state.is_settling;
     }
     const cake_group_state_t *state = &best->state;
     for (size_t i = 0; i < state->member_count; i++)
         problems += !state->members[i].is_reachable;
-    const bool is_healthy = problems == 0 && is_leader(best) && count >= state->member_count;
-    if (is_healthy && listing->is_unhealthy_only)
+    const bool is_healthy = problems == 0 && !state->lacks_voters && is_leader(best) && count >= state->member_count;
+    if ((is_healthy || settling == count) && listing->is_unhealthy_only)
         return;
     begin_element(json);
     text_add(json, "\"name\":");
@@ -134,7 +135,8 @@ static void write_group(group_listing_t *listing, const replica_row_t *rows, siz
     add_string(json, "kind", state->kind);
     add_number(json, "leader", state->leader);
     add_number(json, "term", state->term);
-    text_printf(json, ",\"healthy\":%s,\"members\":[", boolean_text(is_healthy));
+    text_printf(json, ",\"healthy\":%s,\"lacks_voters\":%s,\"members\":[", boolean_text(is_healthy),
+                boolean_text(state->lacks_voters));
     for (size_t i = 0; i < state->member_count; i++) {
         const cake_group_member_t *member = &state->members[i];
         begin_element(json);
