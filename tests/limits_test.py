@@ -131,7 +131,7 @@ def test_oversized_commands(cluster):
         ("SETRANGE", 16, SIZE, command("SETRANGE k", 16 * MIB, "v")),
         ("SETBIT", 16, SIZE, command("SETBIT k", 128 * MIB, 1)),
         ("arguments", 16, b"too many arguments", command("MGET" + " k" * 65537)),
-        ("announced arguments", 16, b"invalid multibulk length", b"*1048577\r\n"),
+        ("announced arguments", 16, b"invalid multibulk length", b"*2097153\r\n"),
         ("announced bytes", 16, b"command is too long", b"*1\r\n$%d\r\n" % (64 * MIB)),
         ("arguments of MULTI", 16, b"262144 arguments", multi(command("MGET" + " k" * 65535) * 4 + command("PING"))),
         ("bytes of MULTI", 160, b"48 MiB of commands", multi(command("SET k", VALUE) * 48)),

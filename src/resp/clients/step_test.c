@@ -175,7 +175,7 @@ static void what_is_announced_takes_no_memory_and_has_limits(void **state)
     static const char *const refused[][2] = {
         {"*2\r\n$3\r\nGET\r\n$10000000000", "-ERR Protocol error: invalid bulk length\r\n"},
         {"*2\r\n$3\r\nGET\r\n$100000000", "-ERR Protocol error: the command is too long\r\n"},
-        {"*2000000", "-ERR Protocol error: invalid multibulk length\r\n"},
+        {"*3000000", "-ERR Protocol error: invalid multibulk length\r\n"},
         {"SET a 1\r\n*1\r\nx", OK "-ERR Protocol error: expected '$', got 'x'\r\n"}};
     scene_t *scene = scene_open(state, 1);
     uint64_t before = heap_bytes(scene);

@@ -426,7 +426,7 @@ static bool is_of_browser(cake_slice_t name)
 /* A connection is ended on the loop only: that could not be taken back. */
 static outcome_t run_next(cake__resp_client_t *client)
 {
-    static const cake__resp_limits_t usual = {1u << 20, 512u << 20, CAKE__COMMAND_MAX, false};
+    static const cake__resp_limits_t usual = {CAKE__COMMAND_WORDS_MAX, 512u << 20, CAKE__COMMAND_MAX, false};
     static const cake__resp_limits_t of_strangers = {10, 16384, CAKE__COMMAND_MAX, true};
     const cake_slice_t left = cake__slice(client->in.data + client->at, client->in.len - client->at);
     size_t used = 0;

@@ -154,7 +154,7 @@ static void keep_reply(cake__runner_t *runner)
 /* Returns false if the first command needs a worker. A worker runs only one command. */
 static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
 {
-    static const cake__resp_limits_t limits = {1u << 20, UINT32_MAX, UINT32_MAX, false};
+    static const cake__resp_limits_t limits = {CAKE__COMMAND_WORDS_MAX, UINT32_MAX, UINT32_MAX, false};
     cake__resp_client_t *client = runner->client;
     cake__resp_request_t *request = &client->request;
     const uint8_t *body = item->body.data;
