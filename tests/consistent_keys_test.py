@@ -132,6 +132,8 @@ def test_a_hyperloglog_is_a_string_in_the_format_of_redis(cluster: Cluster) -> N
     assert (client("PFADD", "small", "a", "b", "c"), client("PFADD", "small", "a")) == (1, 0)
     assert client("GET", "small") == b"HYLL\1" + bytes(10) + b"\x80`\xf3\x80P\xb1\x84K\xfb\x80BZ"
     client("PFADD", "large", *range(20_000))
+    assert [client("PFADD", "halves", *range(i, i + 10_000)) for i in (0, 10_000, 0)] == [1, 1, 0]
+    assert client("GET", "halves") == client("GET", "large")
     assert client("SET", "copy", client("GET", "large"), "PXAT", LATER_MS) == b"OK"
     assert client("PFMERGE", "copy", "small") == b"OK" and client("PEXPIRETIME", "copy") == LATER_MS
     assert 19_500 < client("PFCOUNT", "copy") == client("PFCOUNT", "large", "small", "missing") < 20_500

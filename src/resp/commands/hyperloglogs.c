@@ -8,11 +8,14 @@
 
 #include "resp/commands/rows.h"
 #include "types/encoding/hyperloglog.h"
+#include "types/engine/direct.h"
 
 #define MEMBER_SHAPE "hll:00000:00"
 #define MEMBER_BYTES (sizeof MEMBER_SHAPE - 1)
 #define REMOVED_MAX  (2 * CAKE__HLL_REGISTERS) /* This keeps a command below the limit of one write. */
 #define NO_HLL       "WRONGTYPE Key is not a valid HyperLogLog string value."
+
+#define BYTES_PER_OPERATION 32u /* Decoding so many bytes takes about as long as one operation on the dataset. */
 
 typedef struct {
     unsigned index;
@@ -132,6 +135,8 @@ static bool read_key(cake__resp_call_t *call, cake_slice_t key, bool is_target, 
         return out->kind == CAKE__KEY_NONE || cake__wrong_type(call);
     cake__string_get(call->txn, key, &string);
     out->expires_ms = string.expires_ms;
+    if (call->is_consistent)
+        (void)cake__direct_spend(call->txn, string.text.len / BYTES_PER_OPERATION);
     const cake__hll_status_t status = cake__hll_merge_string(hll, string.text);
     cake__txn_release_to(call->txn, held);
     return status == CAKE__HLL_VALID ||
@@ -162,8 +167,28 @@ static bool write_target(cake__resp_call_t *call, const hll_key_t *stored, cake_
     return true;
 }
 
+/* This is the usual case for a large HyperLogLog. Returns false, without a reply, if the key is no dense string. */
+static bool add_to_dense_string(cake__resp_call_t *call)
+{
+    uint8_t copy[CAKE__HLL_STRING_MAX];
+    cake__string_t string;
+    bool has_changed = false;
+    cake__string_get(call->txn, call->words[1], &string);
+    if (!cake__hll_is_dense(string.text))
+        return false;
+    memcpy(copy, string.text.data, sizeof copy);
+    for (size_t i = 2; i < call->count; i++)
+        has_changed |= cake__hll_add_dense(copy, call->words[i]);
+    if (has_changed)
+        cake__write_string(call, call->words[1], cake__slice(copy, sizeof copy), string.expires_ms, "pfadd");
+    cake__reply_integer(&call->reply, has_changed);
+    return true;
+}
+
 static void run_pfadd(cake__resp_call_t *call)
 {
+    if (stores_strings(call) && add_to_dense_string(call))
+        return;
     cake__hll_t hll = {0};
     hll_key_t stored;
     if (!read_key(call, call->words[1], true, &hll, &stored))

@@ -11,6 +11,7 @@
 #define RUN_MAX          4u
 #define LONG_GAP         0x40u
 #define RUN              0x80u
+#define STALE            0x80u
 
 enum { DENSE, SPARSE };
 
@@ -33,11 +34,15 @@ static uint64_t hash_element(cake_slice_t element)
     return hash ^ (hash >> 47);
 }
 
+static unsigned rank_of_hash(uint64_t hash)
+{
+    return hash >> INDEX_BITS == 0 ? CAKE__HLL_RANK_MAX : (unsigned)__builtin_ctzll(hash >> INDEX_BITS) + 1;
+}
+
 bool cake__hll_add(cake__hll_t *hll, cake_slice_t element)
 {
-    const uint64_t hash = hash_element(element), rest = hash >> INDEX_BITS;
-    return cake__hll_raise(hll, hash % CAKE__HLL_REGISTERS,
-                           rest == 0 ? CAKE__HLL_RANK_MAX : (unsigned)__builtin_ctzll(rest) + 1);
+    const uint64_t hash = hash_element(element);
+    return cake__hll_raise(hll, hash % CAKE__HLL_REGISTERS, rank_of_hash(hash));
 }
 
 size_t cake__hll_next(const cake__hll_t *hll, size_t index)
@@ -95,6 +100,27 @@ static void merge_dense(cake__hll_t *hll, const uint8_t *bytes)
     }
 }
 
+bool cake__hll_is_dense(cake_slice_t string)
+{
+    return string.len == CAKE__HLL_STRING_MAX && memcmp(string.data, "HYLL", ENCODING_AT) == 0 &&
+           ((const uint8_t *)string.data)[ENCODING_AT] == DENSE;
+}
+
+bool cake__hll_add_dense(uint8_t string[CAKE__HLL_STRING_MAX], cake_slice_t element)
+{
+    const uint64_t hash = hash_element(element);
+    const unsigned index = hash % CAKE__HLL_REGISTERS, shift = index % 4 * 6, rank = rank_of_hash(hash);
+    uint8_t *bytes = string + HEADER_BYTES + index / 4 * 3;
+    unsigned group = bytes[0] | (unsigned)bytes[1] << 8 | (unsigned)bytes[2] << 16;
+    if ((group >> shift & 63) >= rank)
+        return false;
+    group = (group & ~(63u << shift)) | rank << shift;
+    for (unsigned i = 0; i < 3; i++)
+        bytes[i] = (uint8_t)(group >> 8 * i);
+    string[HEADER_BYTES - 1] |= STALE;
+    return true;
+}
+
 static bool merge_sparse(cake__hll_t *hll, cake__reader_t reader)
 {
     size_t index = 0;
@@ -120,7 +146,7 @@ cake__hll_status_t cake__hll_merge_string(cake__hll_t *hll, cake_slice_t string)
     if (bytes[ENCODING_AT] == SPARSE)
         return merge_sparse(hll, cake__reader(bytes + HEADER_BYTES, string.len - HEADER_BYTES)) ? CAKE__HLL_VALID
                                                                                                 : CAKE__HLL_CORRUPT;
-    if (bytes[ENCODING_AT] != DENSE || string.len != CAKE__HLL_STRING_MAX)
+    if (!cake__hll_is_dense(string))
         return CAKE__HLL_WRONG_HEADER;
     merge_dense(hll, bytes + HEADER_BYTES);
     return CAKE__HLL_VALID;
@@ -146,7 +172,7 @@ static size_t encode_sparse(const cake__hll_t *hll, uint8_t *out)
 
 size_t cake__hll_encode(const cake__hll_t *hll, uint8_t out[CAKE__HLL_STRING_MAX])
 {
-    static const uint8_t header[HEADER_BYTES] = {'H', 'Y', 'L', 'L', SPARSE, [HEADER_BYTES - 1] = 0x80};
+    static const uint8_t header[HEADER_BYTES] = {'H', 'Y', 'L', 'L', SPARSE, [HEADER_BYTES - 1] = STALE};
     memcpy(out, header, sizeof header);
     const size_t len = encode_sparse(hll, out);
     if (len > 0)

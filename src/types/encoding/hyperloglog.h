@@ -36,6 +36,10 @@ cake__hll_status_t cake__hll_merge_string(cake__hll_t *hll, cake_slice_t string)
 /* Writes the sketch as a string, which is sparse if that needs at most 3000 bytes. Returns the length. */
 size_t cake__hll_encode(const cake__hll_t *hll, uint8_t out[CAKE__HLL_STRING_MAX]);
 
+/* The next two functions change a dense string without decoding all of it. Adding returns whether it has changed. */
+bool cake__hll_is_dense(cake_slice_t string);
+bool cake__hll_add_dense(uint8_t string[CAKE__HLL_STRING_MAX], cake_slice_t element);
+
 /* Raises a register to at least this rank. Returns whether the register has changed. */
 static inline bool cake__hll_raise(cake__hll_t *hll, size_t index, unsigned rank)
 {
