@@ -317,7 +317,9 @@ static void add_store_metrics(http_t *http, text_t *text)
                stats.is_joined);
     cake_readiness_t readiness;
     http_readiness(http, &readiness);
-    add_metric(text, "ready", "gauge", "1 if this node accepts quorum writes, otherwise 0.", readiness.err == 0);
+    add_metric(text, "ready", "gauge",
+               "1 if this node accepts quorum writes and can serve its Redis databases, otherwise 0.",
+               readiness.err == 0);
     add_metric(text, "replicas_away", "gauge",
                "Number of replicas that count for consistency levels but are down or unreachable.",
                readiness.replicas_away);

@@ -579,7 +579,10 @@ static void look_whether_ready(const server_t *server, watch_t *watch)
         *watch = (watch_t){.was_ready = true, .ready_ms = monotonic_ms()};
     } else if (watch->told_err != readiness.err && monotonic_ms() - watch->ready_ms > UNREADY_TOLD_MS) {
         watch->told_err = readiness.err;
-        log_line(&server->log, CAKE_LOG_WARN, "this node cannot accept quorum writes: %s", readiness.why);
+        cake_readiness_t store = CAKE_READINESS_INIT; /* The reason may concern only the Redis port. */
+        const bool is_store_ready = cake_store_readiness(server->store, &store) == 0 && store.err == 0;
+        log_line(&server->log, CAKE_LOG_WARN, "this node %s: %s",
+                 is_store_ready ? "is not ready" : "cannot accept quorum writes", readiness.why);
     }
 }
 

@@ -314,6 +314,11 @@ static bool is_requested(const cake__resp_call_t *call, const char *section)
     return is_named;
 }
 
+bool cake__info_reports_dataset(const cake__resp_call_t *call)
+{
+    return is_requested(call, "keyspace") || is_requested(call, "memory") || is_requested(call, "stats");
+}
+
 /* Keys cannot be counted during a write, so an INFO that overtakes one reports the previous count. */
 bool cake__info_prepare(const cake__resp_call_t *call)
 {

@@ -16,6 +16,8 @@ bool cake__word_name(cake__resp_call_t *call, cake_slice_t word, const char *wha
 
 /* Returns false if INFO has to wait for one step, in which the first page of keys is counted. */
 bool cake__info_prepare(const cake__resp_call_t *call);
+/* Returns whether INFO includes a section with numbers from the leader of the consistent databases. */
+bool cake__info_reports_dataset(const cake__resp_call_t *call);
 void cake__run_info(cake__resp_call_t *call);
 void cake__run_memory_stats(cake__resp_call_t *call);
 

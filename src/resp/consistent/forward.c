@@ -343,7 +343,7 @@ static void use_preparation(forward_t *forward, bool subscribes)
 static bool reports_status(const cake__resp_call_t *call, const cake__listed_t *listed)
 {
     const cake__resp_server_t *server = call->client->server;
-    return listed->command->run == cake__run_info ||
+    return (listed->command->run == cake__run_info && cake__info_reports_dataset(call)) ||
            (server->dbs[call->client->db].is_consistent &&
             (cake__is_named(call, "wait") || cake__is_named(call, "waitaof")) &&
             cake__executor_quorum(&server->consistent.executor) == 0);
