@@ -23,8 +23,12 @@ def wait_for_voters(nodes):
     def has_all():
         groups = nodes[0].ask("GET", "/groups").json()["groups"]
         assert len(groups) <= 1, groups
-        members = groups[0]["members"] if groups and groups[0]["healthy"] else []
-        return sorted(member["id"] for member in members if member["voter"]) == [node.id for node in nodes]
+        if not groups or not groups[0]["healthy"]:
+            return False
+        # A new voter is listed before its configuration is committed, and until then the old members are needed.
+        indexes = {replica[name] for replica in groups[0]["replicas"] for name in ("last_index", "commit_index")}
+        voters = sorted(member["id"] for member in groups[0]["members"] if member["voter"])
+        return len(indexes) == 1 and voters == [node.id for node in nodes]
     wait_for("a group on all nodes", lambda: all(node.is_ready() for node in nodes) and has_all())
 
 
@@ -116,7 +120,9 @@ def test_one_backup_restores_a_cluster_on_empty_directories(cluster):
     wait_for_voters(nodes)
     leader.kill()
     client = Client(next(node for node in nodes if node is not leader))
-    assert client("SELECT", 3) == b"OK" and client("LRANGE", "jobs", 0, -1) == [b"a", b"b"]
+    assert client("SELECT", 3) == b"OK"
+    jobs = client("LRANGE", "jobs", 0, -1)
+    assert jobs == [b"a", b"b"], jobs
 
 
 def test_invalid_flags_are_refused(cluster):
