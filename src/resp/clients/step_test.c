@@ -294,7 +294,7 @@ static void tools_are_told_what_has_happened(void **state)
     assert_contains(client, "INFO", "maxmemory_policy:noeviction\r\n");
     assert_contains(client, "CONFIG SET maxmemory 1000000", "-ERR CONFIG SET failed");
     assert_answer(client, "CONFIG SET maxmemory 0 hash-max-listpack-entries 9 lua-time-limit 100", OK);
-    assert_answer(client, "COMMAND LIST FILTERBY PATTERN xadd", "*0\r\n");
+    assert_answer(client, "COMMAND LIST FILTERBY PATTERN migrate", "*0\r\n");
     assert_answer(client, "COMMAND GETKEYS SORT a BY store STORE b", "*2\r\n$1\r\na\r\n$1\r\nb\r\n");
     assert_contains(client, "MEMORY STATS", "dataset.bytes\r\n:");
     assert_answer(client, "LATENCY LATEST\r\nMODULE LIST", "*0\r\n*0\r\n");
