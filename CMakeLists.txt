@@ -121,7 +121,7 @@ cake_layer(group USES base env hlc gossip rpc node crdt storage store paxos regi
 
 cake_layer(users USES base LINKS cake::OPENSSL)
 
-cake_layer(resp ROOMS protocol commands clients scripts consistent HEADERS redis
+cake_layer(resp ROOMS protocol commands clients scripts consistent HEADERS redis consistent
            USES base env hlc gossip crdt rpc node storage store types paxos register raft group users
            LINKS cake::LUA cake::OPENSSL m TESTS_USE simenv)
 

@@ -6,7 +6,7 @@
  *   forward.c        a client's commands and their replies  runner.h         running commands against the dataset
  *   notices.c        waking clients, and their messages     upkeep.c         expiry and eviction
  *   subscriptions.c  the subscriptions of all nodes         machine.c        the state machine
- *   nested.c         the statistics of nested commands
+ *   nested.c         the statistics of nested commands      request.h        the requests of the C API
  *
  * The functions here run on the event loop thread, and do nothing if no database is consistent. */
 #ifndef CAKE_RESP_CONSISTENT_H

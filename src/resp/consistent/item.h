@@ -15,6 +15,7 @@ typedef enum cake__item_type {
     CAKE__ITEM_SETTINGS, /* The body is pairs of a cake__shared_setting_t and its new value. The reply is a status. */
     CAKE__ITEM_SUBSCRIPTIONS, /* subscriptions.c describes the body. */
     CAKE__ITEM_UPKEEP,        /* The leader deletes expired keys, and evicts keys. */
+    CAKE__ITEM_REQUEST,       /* request.h describes the body and the reply. */
 } cake__item_type_t;
 
 typedef enum cake__item_attempt {

@@ -343,8 +343,10 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
     runner->direct.effects = (cake__effect_writer_t){.bytes = *execution->effects};
     if (item->type == CAKE__ITEM_COMMANDS || item->type == CAKE__ITEM_TRANSACTION)
         has_run = run_for_client(runner, item);
-    else
+    else if (item->type != CAKE__ITEM_REQUEST)
         run_for_node(runner, item);
+    else if ((has_run = cake__request_run(runner, item, &client->out)))
+        keep_reply(runner);
     *execution->effects = runner->direct.effects.bytes;
     (void)uselocale(locale);
     write_result(runner, execution);

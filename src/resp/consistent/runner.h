@@ -43,6 +43,10 @@ int cake__runner_end_unit(cake__runner_t *runner);
 /* Publishes a keyspace event for a key in the database of runner->direct. */
 void cake__runner_notify(cake__runner_t *runner, char class, const char *event, cake_slice_t key);
 
+/* request_run.c */
+/* Returns false, without a reply, if the request needs a worker. */
+bool cake__request_run(cake__runner_t *runner, const cake__item_t *item, cake__buf_t *reply);
+
 /* upkeep.c */
 bool cake__upkeep_is_due(const cake__runner_t *runner, const cake__dataset_t *dataset, uint64_t now_ms);
 /* Deletes some of the keys that have expired. */
