@@ -7,6 +7,7 @@ struct cake__dataset_view {
     cake__dataset_t *dataset;
     uint64_t version;
     cake__order_t objects[CAKE__DATASET_DBS];
+    uint64_t db_versions[CAKE__DATASET_DBS];
 };
 
 typedef struct {
@@ -26,6 +27,7 @@ cake__dataset_view_t *cake__dataset_freeze(cake__dataset_t *dataset)
     view->dataset = dataset;
     view->version = dataset->version;
     for (size_t i = 0; i < CAKE__DATASET_DBS; i++) {
+        view->db_versions[i] = dataset->dbs[i]->version;
         if (cake__order_copy(&dataset->dbs[i]->by_name, &view->objects[i]) != 0) {
             cake__dataset_release(view);
             return NULL;
@@ -60,9 +62,17 @@ static void end_block(saver_t *saver)
 
 static void save_effect(saver_t *saver, const cake__effect_t *effect)
 {
-    cake__effect_write(&saver->block, effect);
     if (saver->block.bytes.len >= BLOCK_BYTES)
         end_block(saver);
+    cake__effect_write(&saver->block, effect);
+}
+
+/* Clients compare the versions of a key, so all replicas must agree on them. The commit has to be in the same block as
+ * the last effect of the object, because it applies only to the changes since the previous commit. */
+static void save_version(saver_t *saver, unsigned db, const cake__object_t *object)
+{
+    const uint64_t version = cake__max_u64(object->version, saver->view->db_versions[db]);
+    cake__effect_write(&saver->block, &(cake__effect_t){CAKE__EFFECT_COMMIT, .version = version});
 }
 
 static void save_object(saver_t *saver, unsigned db, const cake__object_t *object)
@@ -90,8 +100,11 @@ int cake__dataset_save(const cake__dataset_view_t *view, int (*write)(void *arg,
     saver_t saver = {view, write, arg, .block.bytes.alloc = view->dataset->alloc};
     for (unsigned db = 0; db < CAKE__DATASET_DBS; db++) {
         cake__order_walk_t walk = cake__order_from(&view->objects[db], 0, false);
-        while (walk.left > 0 && saver.err == 0)
-            save_object(&saver, db, cake__object_of(cake__order_next(&walk)));
+        while (walk.left > 0 && saver.err == 0) {
+            const cake__object_t *object = cake__object_of(cake__order_next(&walk));
+            save_object(&saver, db, object);
+            save_version(&saver, db, object);
+        }
     }
     end_block(&saver);
     cake__buf_free(&saver.block.bytes);
