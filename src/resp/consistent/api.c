@@ -1,4 +1,4 @@
-/* api.c implements datacake/consistent.h. The calling thread encodes a request, and the event loop thread submits it. */
+/* api.c implements datacake/consistent.h. The caller encodes a request, and the event loop thread submits it. */
 #include "resp/consistent/request.h"
 #include "resp/server.h"
 

@@ -24,7 +24,7 @@ typedef struct {
     uint64_t version;
 } versioned_key_t;
 
-/* A lookup changes a hash if it removes expired fields. SWAPDB changes all keys, but only the version of the database. */
+/* A lookup changes a hash if it removes expired fields. SWAPDB changes all keys, but only the database's version. */
 static versioned_key_t look_up_key(cake__txn_t *txn, cake_slice_t key, bool is_use)
 {
     const cake__direct_t *direct = txn->direct;
@@ -163,7 +163,7 @@ static void run_operation(request_run_t *run, const cake_consistent_operation_t 
     cake__txn_fail(txn, run->outcomes.err);
 }
 
-/* A false condition does not fail the unit, because the keys that the conditions have found expired must stay deleted. */
+/* A false condition does not fail the unit, because keys that have been found expired must stay deleted. */
 static void run_body(request_run_t *run, cake_slice_t body)
 {
     cake__txn_t *txn = run->call.txn;

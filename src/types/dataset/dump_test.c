@@ -81,6 +81,30 @@ static void a_transfer_can_be_rolled_back_and_leaves_a_running_snapshot_alone(vo
     }
 }
 
+static void a_snapshot_keeps_the_version_of_each_key(void **state)
+{
+    static const char large[300000];
+    const cake_slice_t keys[] = {TEXT("a"), TEXT("b"), TEXT("c")};
+    cake__dataset_t *dataset = cake__dataset_new(&cake__libc_alloc), *loaded = cake__dataset_new(&cake__libc_alloc);
+    cake__buf_t saved = {.alloc = &cake__libc_alloc};
+    for (size_t i = 0; i < CAKE_COUNT_OF(keys); i++) {
+        change(dataset, (cake__effect_t){CAKE__EFFECT_SET, 0, keys[i], .value = {large, i == 1 ? sizeof large : 1}});
+        change(dataset, (cake__effect_t){CAKE__EFFECT_COMMIT, .version = i + 1});
+    }
+    change(dataset, (cake__effect_t){CAKE__EFFECT_COMMIT, .version = 9});
+    cake__dataset_view_t *view = cake__dataset_freeze(dataset);
+    assert_int_equal(cake__dataset_save(view, append_bytes, &saved), 0);
+    cake__dataset_release(view);
+    cake__reader_t reader = cake__reader(saved.data, saved.len);
+    assert_int_equal(cake__dataset_load(loaded, saved.len, take_bytes, &reader), 0);
+    assert_int_equal(loaded->version, 9);
+    for (size_t i = 0; i < CAKE_COUNT_OF(keys); i++)
+        assert_int_equal(cake__dataset_find(loaded, 0, keys[i])->version, i + 1);
+    cake__buf_free(&saved);
+    cake__dataset_free(loaded);
+    cake__dataset_free(dataset);
+}
+
 static void every_damaged_byte_of_a_dump_is_detected(void **state)
 {
     cake__dataset_t *dataset = new_dataset();
@@ -141,6 +165,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_transfer_can_be_rolled_back_and_leaves_a_running_snapshot_alone),
+        cmocka_unit_test(a_snapshot_keeps_the_version_of_each_key),
         cmocka_unit_test(every_damaged_byte_of_a_dump_is_detected),
         cmocka_unit_test(a_forged_dump_with_a_valid_checksum_is_rejected),
     };
