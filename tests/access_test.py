@@ -184,6 +184,8 @@ def http_requirements(method: str, route: str, path: str) -> tuple[set[str], str
     rights = {"read" if method == "GET" else "write"}
     if route == "/kv":
         return rights, "nothing"
+    if (method, route) == ("POST", "/consistent/{keyspace}"):
+        return set(), "filtered"
     if "{keyspace}" not in route and not route.startswith("/locks/"):
         return rights if method == "GET" else {"admin"}, "node"
     if method != "GET" and "redis-functions" in path:

@@ -434,8 +434,10 @@ def test_users_keep_to_their_rights_on_every_route(cluster):
             is_admin = pattern in ("/verify", "/members/{id}", "/acceptors", "/acceptors/rescue") or pattern.startswith("/groups/")
             is_sifted = pattern in ("/kv", "/watch/{keyspace}") or (method, pattern) == ("POST", "/kv/{keyspace}")
             is_add = method == "POST" and pattern.startswith(("/counters", "/registers"))
+            is_transaction = (method, pattern) == ("POST", "/consistent/{keyspace}")  # Each of its keys is checked.
+            is_sifted |= is_transaction
             told = [may(who, method, own) for who in (admin, reader, writer, shop)]
-            assert told == [True, method == "GET", method != "GET" and not is_admin and not is_add, has_key or is_sifted], (method, own)
+            assert told == [True, method == "GET" or is_transaction, method != "GET" and not is_admin and not is_add, has_key or is_sifted], (method, own)
             assert may(shop, method, at("web", "a")) == is_sifted, (method, pattern)
             assert may(shop, method, at("other", "a%2F1")) == (pattern == "/kv"), (method, pattern)
 

@@ -4,6 +4,8 @@
 
 #include <string.h>
 
+#define CONSISTENT_ROOT "/consistent/"
+
 static const flag_t export_flags[] = {
     {"prefix", "P", "Exports only the keys that start with this prefix."},
     CLIENT_FLAGS,
@@ -56,7 +58,7 @@ static int print_all(const args_t *args, client_t *client, const char *root, uin
 {
     text_t path = TEXT_INIT(0);
     response_t response;
-    add_path(&path, args, root, "?values=1");
+    add_path(&path, args, root, strcmp(root, CONSISTENT_ROOT) == 0 ? "?export=1" : "?values=1");
     int err = path.failed ? CAKE_ENOMEM
                           : client_request(client, "GET", path.data, NULL, 0, count_and_print, bytes, &response);
     bool is_done = err == 0 && (response.status == 200 || (response.status == 404 && strcmp(root, "/kv/") != 0));
@@ -96,10 +98,16 @@ static int check_whole(const args_t *args, client_t *client, bool has_lists)
 static int run_export(const args_t *args)
 {
     static const char *const roots[] = {"/kv/", "/maps/", "/sets/", "/sorted/", "/counters/"};
-    bool has_path;
+    bool has_path = false;
     client_t *client = NULL;
     uint64_t bytes = 0;
     int status = client_from_args(args, &client);
+    if (status == 0)
+        status = print_all(args, client, CONSISTENT_ROOT, &bytes, &has_path);
+    if (has_path) { /* The keyspace is that of a consistent database, whose listing has all types. */
+        client_close(client);
+        return status;
+    }
     for (size_t i = 0; i < sizeof(roots) / sizeof(roots[0]) && status == 0; i++)
         status = print_all(args, client, roots[i], &bytes, &has_path);
     if (status == 0)

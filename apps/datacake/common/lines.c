@@ -180,6 +180,8 @@ static int take_value(line_t *line, const char *text, size_t len, size_t max_val
     if (line->is_delete)
         return 0;
     const json_t *value = json_object_get(line->root, "value");
+    if (value == NULL && json_object_get(line->root, "dump") != NULL)
+        return refuse(line, CAKE_EPARSE, "a line with \"dump\" can be imported only into a consistent Redis database");
     if (value == NULL)
         return refuse(line, CAKE_EPARSE, "\"value\" is missing");
     int err = json_bytes(value, &line->decoded_value, &line->value);
@@ -264,6 +266,7 @@ const char *line_ignored_member(json_t *object)
                                  "ttl",
                                  "delete",
                                  "timestamp",
+                                 json_object_get(object, "value") == NULL ? "dump" : NULL,
                                  kind == LINE_MEMBER || kind == LINE_SCORED ? NULL : "value"};
     json_object_foreach(object, name, member)
     {
@@ -368,6 +371,36 @@ int line_parse(line_t *line, const char *text, size_t len, size_t max_value_byte
     if (err == 0)
         err = take_name(line, "key", &line->decoded_key, &line->key);
     return err != 0 ? err : take_value(line, text, len, max_value_bytes);
+}
+
+int line_json_bytes(const json_t *value, text_t *decoded, cake_slice_t *out)
+{
+    return json_bytes(value, decoded, out);
+}
+
+int line_parse_consistent(line_t *line, const char *text, size_t len, size_t max_value_bytes)
+{
+    int err = take_root(line, text, len);
+    if (err != 0)
+        return err;
+    const line_kind_t kind = line_kind_of(line->root);
+    if (kind != LINE_DOCUMENT && kind != LINE_KINDS)
+        return refuse(line, CAKE_EINVAL,
+                      "a consistent database can import collections and counters only from the export of a "
+                      "consistent database; write this key with a Redis client");
+    err = take_name(line, "key", &line->decoded_key, &line->key);
+    if (err != 0 && err != CAKE_EINVAL) /* CAKE_EINVAL concerns only the length of the key. */
+        return err;
+    const json_t *dump = json_object_get(line->root, "dump");
+    if (dump == NULL || json_object_get(line->root, "value") != NULL || json_object_get(line->root, "delete") != NULL)
+        return take_value(line, text, len, max_value_bytes);
+    err = json_is_string(dump) ? base64_decode(&line->decoded_value, json_string_value(dump), json_string_length(dump))
+                               : CAKE_EPARSE;
+    if (err != 0)
+        return refuse(line, err, err == CAKE_EPARSE ? "\"dump\" is not valid base64" : cake_strerror(err));
+    line->is_dump = true;
+    line->value = (cake_slice_t){line->decoded_value.data, line->decoded_value.len};
+    return take_expires(line);
 }
 
 void line_free(line_t *line)
@@ -506,6 +539,16 @@ void line_write(text_t *out, cake_slice_t key, const cake_slice_t *value, uint64
         text_json_bytes(out, *value);
     }
     end_line(out, timestamp, expires_ms);
+}
+
+void line_write_dump(text_t *out, cake_slice_t key, cake_slice_t dump, uint64_t expires_ms)
+{
+    text_add(out, "{\"key\":");
+    text_json_bytes(out, key);
+    text_add(out, ",\"dump\":\"");
+    base64_encode(out, dump.data, dump.len);
+    text_add(out, "\"");
+    end_line(out, 0, expires_ms);
 }
 
 void line_write_element(text_t *out, const line_t *line, uint64_t timestamp)

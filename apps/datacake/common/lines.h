@@ -44,6 +44,7 @@ typedef struct line {
     int64_t number;      /* a counter's value */
     uint64_t expires_ms; /* Unix; 0: it stays */
     bool is_delete;
+    bool is_dump;      /* The value is the dump of a key of a consistent database. */
     bool is_end;       /* of a whole map, set or counter */
     cake_slice_t text; /* root was parsed from this text. */
     json_t *root;
@@ -56,7 +57,12 @@ typedef struct line {
  * are ignored. CAKE_EPARSE; CAKE_EINVAL (key or expiry out of bounds); CAKE_ETOOBIG; CAKE_ENOMEM. Call line_free in any
  * case. */
 int line_parse(line_t *line, const char *text, size_t len, size_t max_value_bytes);
-/* The same, but looks only at the key, which is that of a document. */
+/* Works like line_parse, for a consistent database. A key may have any length, and a line may be {"key": K, "dump":
+ * BASE64}. The lines of collections and counters are errors. */
+int line_parse_consistent(line_t *line, const char *text, size_t len, size_t max_value_bytes);
+/* Reads a string or {"base64": "..."}. Returns 0, CAKE_ENOTFOUND for other values, CAKE_EPARSE or CAKE_ENOMEM. */
+int line_json_bytes(const json_t *value, text_t *decoded, cake_slice_t *out);
+/* Works like line_parse, but looks only at the key, which is that of a document. */
 int line_parse_key(line_t *line, const char *text, size_t len);
 void line_free(line_t *line);
 /* Returns the name of a member that line_parse would ignore, or NULL. "timestamp" does not count. */
@@ -80,6 +86,8 @@ void line_unescape(text_t *out, const char *text, size_t len);
 
 /* Writes a document as a line of JSON. value NULL: only its key. timestamp 0, expires_ms 0: none. */
 void line_write(text_t *out, cake_slice_t key, const cake_slice_t *value, uint64_t timestamp, uint64_t expires_ms);
+/* Writes the line of a key that is not a string, from its dump. */
+void line_write_dump(text_t *out, cake_slice_t key, cake_slice_t dump, uint64_t expires_ms);
 /* Writes what is no document, from its kind, key, name, value, score, number, expires_ms and is_end. */
 void line_write_element(text_t *out, const line_t *line, uint64_t timestamp);
 /* What the JSON of a line stands for; LINE_KINDS: none of these. */

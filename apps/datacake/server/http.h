@@ -40,6 +40,7 @@ typedef struct http_options {
     cake_redis_t *redis;      /* This is NULL if the node has no Redis port. */
     const cake_redis_db_t *redis_dbs; /* of --redis; the same */
     size_t redis_db_count;
+    uint32_t consistent_dbs;            /* Bit N is set if database N is consistent. */
     const char *const *strong_prefixes; /* These are the values of --redis-strong. The caller keeps them. */
     size_t strong_prefix_count;
 } http_options_t;

@@ -186,3 +186,11 @@ void access_check(request_t *request)
         refuse_access(request, permission);
     text_free(&prefix);
 }
+
+void access_check_key(request_t *request, cake_access_t kind, cake_slice_t key)
+{
+    const cake_permission_t permission =
+        request->user == NULL ? CAKE_PERMITTED : cake_user_check(request->user, kind, request->keyspace, key);
+    if (permission != CAKE_PERMITTED)
+        refuse_access(request, permission);
+}

@@ -177,6 +177,8 @@ json_t *request_error_body(const request_t *request, unsigned *status)
     char message[HTTPD_MESSAGE_MAX];
     bool is_told = answer->message[0] != 0 && strcmp(answer->message, cake_strerror(answer->err)) != 0;
     snprintf(message, sizeof(message), "%s", is_told ? answer->message : text_of(answer->err));
+    if (request->is_consistent)
+        return json_pack("{s:{s:s,s:s}}", "error", "code", row.code, "message", message);
     describe_level(request, message);
     if (answer->err == CAKE_ECONFLICT && !is_told)
         snprintf(message, sizeof(message),

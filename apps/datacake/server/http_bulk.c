@@ -11,6 +11,7 @@
  *
  * The error of a batch does not say which key has a type conflict. Such a batch is therefore written again, one key at
  * a time, which is safe because writing a line twice has the same effect as writing it once. */
+#include "server/http_consistent.h"
 #include "server/http_elements.h"
 
 #include "input/format.h"
@@ -46,6 +47,7 @@ typedef struct bulk {
     text_t converted, arena; /* the line, if it is of another format; what the batch has */
     struct {
         line_kind_t kind;
+        bool is_dump;
         size_t key_at, key_len, name_len, value_len; /* name and value stand behind the key */
         double score;
         int64_t number;
@@ -91,7 +93,7 @@ void bulk_begin(request_t *request)
     request->own = bulk;
     if (bulk != NULL) {
         bulk->writing.request = request;
-        bulk->db = find_redis_db(request);
+        bulk->db = request->is_consistent ? NULL : find_redis_db(request);
         bulk->errors = json_array();
         bulk->plain = plain_new(NULL);
     }
@@ -148,6 +150,7 @@ static void add_item(bulk_t *bulk, const line_t *line)
     text_append(&bulk->arena, line->name.data, line->name.len);
     text_append(&bulk->arena, line->value.data, line->value.len);
     bulk->items[bulk->count].kind = line->kind;
+    bulk->items[bulk->count].is_dump = line->is_dump;
     bulk->items[bulk->count].key_at = at;
     bulk->items[bulk->count].key_len = line->key.len;
     bulk->items[bulk->count].name_len = line->name.len;
@@ -239,7 +242,8 @@ static void end_line(request_t *request, bulk_t *bulk)
         return;
     if (err == 0) {
         message = line.message;
-        err = line_parse(&line, text->data, text->len, request->http->options.max_value_bytes);
+        err = (request->is_consistent ? line_parse_consistent : line_parse)(&line, text->data, text->len,
+                                                                            request->http->options.max_value_bytes);
     }
     if (err == 0 && line.kind == LINE_COUNTER && !line.is_end && request->ttl_ms != 0) {
         err = CAKE_EINVAL;
@@ -251,7 +255,7 @@ static void end_line(request_t *request, bulk_t *bulk)
         err = CAKE_EUNAUTHENTICATED;
         message = "this user may use only keys that start with one of its prefixes";
     }
-    if (err == 0 && !line.is_delete)
+    if (err == 0 && !line.is_delete && !request->is_consistent)
         err = check_readable(request, bulk, &line, &message);
     bulk->is_held = err == 0 && bulk->count > 0 && batch_of(&line) != bulk->holds;
     if (err != 0)
@@ -381,9 +385,30 @@ static int delete_counters(request_t *request, bulk_t *bulk)
     return 0;
 }
 
+/* Each write is one transaction. */
+static int write_consistent(request_t *request, const bulk_t *bulk)
+{
+    cake_consistent_operation_t *operations = calloc(bulk->to - bulk->from, sizeof(*operations));
+    const int err = operations == NULL || bulk->arena.failed ? CAKE_ENOMEM : 0;
+    for (size_t i = bulk->from; err == 0 && i < bulk->to; i++) {
+        const cake_slice_t key = key_of_item(bulk, i);
+        const cake_consistent_verb_t verb = bulk->items[i].is_dump ? CAKE_CONSISTENT_RESTORE : CAKE_CONSISTENT_PUT;
+        operations[i - bulk->from] =
+            (cake_consistent_operation_t){bulk->holds == BATCH_DELETES ? CAKE_CONSISTENT_DELETE : verb, .key = key,
+                                          .value = {(const char *)key.data + key.len, bulk->items[i].value_len},
+                                          .ttl_ms = request->ttl_ms, .expires_ms = bulk->items[i].expires_ms};
+    }
+    if (err == 0)
+        consistent_submit(request, NULL, 0, operations, bulk->to - bulk->from);
+    free(operations);
+    return err;
+}
+
 static int write_batch(request_t *request, bulk_t *bulk)
 {
     bulk->to = bulk->stage == STAGE_BY_KEY ? end_of_key(bulk, bulk->from) : bulk->count;
+    if (request->is_consistent)
+        return write_consistent(request, bulk);
     if (bulk->stage == STAGE_COUNTERS)
         return delete_counters(request, bulk);
     if (bulk->holds == BATCH_ELEMENTS || bulk->holds == BATCH_ENDS)
@@ -446,7 +471,7 @@ static bool advance_stage(request_t *request, bulk_t *bulk)
 {
     const int err = request->answer.err;
     const bool has_documents = bulk->holds == BATCH_PUTS || bulk->holds == BATCH_DELETES;
-    if (bulk->stage == STAGE_WHOLE && err == CAKE_EINVAL && !has_documents) {
+    if (bulk->stage == STAGE_WHOLE && err == CAKE_EINVAL && (!has_documents || request->is_consistent)) {
         bulk->stage = STAGE_BY_KEY;
     } else if (bulk->stage == STAGE_WHOLE && err == 0 && has_documents && bulk->db != NULL &&
                has_typed_records(request)) {
@@ -474,6 +499,8 @@ static void take_result(request_t *request, bulk_t *bulk)
         bulk->deleted += bulk->count;
     else
         bulk->put += bulk->count - bulk->from;
+    for (size_t i = 0; bulk->holds == BATCH_DELETES && request->result != NULL && i < request->result->count; i++)
+        bulk->unknown_count += request->result->outcomes[i].count == 0;
     bulk->unknown += request->answer.err == 0 ? bulk->unknown_count : 0;
     bulk->unknown_count = 0;
     bulk->count = bulk->from = 0;

@@ -1,5 +1,5 @@
 /* http_request.c: the life of a request: parsed, routed, given its body, suspended, answered, freed. */
-#include "server/http_request.h"
+#include "server/http_consistent.h"
 
 #include "command.h"
 
@@ -353,6 +353,8 @@ static httpd_next_t request_begin(void *http, httpd_connection_t *connection, vo
     if (request->refusal == 0)
         access_check(request);
     if (request->refusal == 0)
+        consistent_check_keyspace(request);
+    if (request->refusal == 0)
         conditions_check_write(request);
     if (request->refusal == 0 && !http_enter(request->http)) {
         request_refuse(request, 503, "closing", "this node is stopping");
@@ -418,6 +420,7 @@ static void request_end(void *own)
     if (request->route != NULL && request->route->end != NULL)
         request->route->end(request);
     cake_doc_free(request->answer.doc);
+    cake_consistent_result_free(request->result);
     request_drop_body(request);
     cake_users_release(request->users);
     free(request);

@@ -9,6 +9,7 @@
 #include "common/text.h"
 #include "server/http.h"
 
+#include <datacake/consistent.h>
 #include <datacake/types.h>
 
 #define MIB               (UINT64_C(1) << 20)
@@ -143,6 +144,9 @@ typedef struct request {
     cake_post_t post;
     answer_t answer;
     register_call_t call;
+    bool is_consistent; /* The keyspace belongs to the consistent Redis database `db`. */
+    unsigned db;
+    cake_consistent_result_t *result;
     int64_t number;          /* of counters and sequences */
     struct counted *counted; /* the types of its keyspace, once it has asked for them */
     bool changes_counters;
@@ -223,6 +227,8 @@ void http_add_event(http_t *http, const char *kind, const char *format, ...) __a
 /* Both may refuse the request. access_check comes when its names and its query are known. */
 void access_log_in(request_t *request);
 void access_check(request_t *request);
+/* Checks a key that the body of the request names. */
+void access_check_key(request_t *request, cake_access_t kind, cake_slice_t key);
 void access_challenge(const request_t *request, httpd_answer_t *response); /* for a 401 */
 void http_tell_tokens(http_t *http); /* once a second: the log has a line a minute about wrong tokens */
 

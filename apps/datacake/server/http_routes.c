@@ -1,11 +1,12 @@
 /* http_routes.c: what the server answers to, in one table. */
-#include "server/http_request.h"
+#include "server/http_consistent.h"
 
 static const char *const put_queries[] = {"consistency", "ttl", NULL};
 static const char *const delete_queries[] = {"consistency", NULL};
 static const char *const add_queries[] = {"consistency", "add", NULL};
 static const char *const read_queries[] = {"consistency", NULL};
 static const char *const list_queries[] = {"prefix", "after", "limit", "values", NULL};
+static const char *const scan_queries[] = {"prefix", "after", "limit", "values", "export", NULL};
 static const char *const unlisted_queries[] = {"prefix", "without_lists", NULL};
 static const char *const item_queries[] = {"after", "limit", NULL};
 static const char *const member_queries[] = {"prefix", "after", "limit", NULL};
@@ -131,6 +132,32 @@ const route_t http_routes[] = {
      .conditions = CONDITIONS_MUST_EXIST,
      .begin = kv_begin_expire,
      .finish = kv_expire},
+    {.path = "/consistent/{}",
+     .method = METHOD_GET,
+     .queries = scan_queries,
+     .begin = consistent_begin,
+     .finish = consistent_scan,
+     .end = consistent_end_scan},
+    {.path = "/consistent/{}",
+     .method = METHOD_POST,
+     .access = CAKE_ACCESS_SELECT, /* The route checks each key of the transaction. */
+     .begin = consistent_begin_with_body,
+     .body = kv_take_body,
+     .finish = consistent_transact,
+     .end = consistent_end_transaction},
+    {.path = "/consistent/{}/{}", .method = METHOD_GET, .begin = consistent_begin, .finish = consistent_get},
+    {.path = "/consistent/{}/{}",
+     .method = METHOD_PUT,
+     .queries = ttl_queries,
+     .conditions = CONDITIONS_EVALUATED,
+     .begin = consistent_begin_with_body,
+     .body = kv_take_body,
+     .finish = consistent_change},
+    {.path = "/consistent/{}/{}",
+     .method = METHOD_DELETE,
+     .conditions = CONDITIONS_EVALUATED,
+     .begin = consistent_begin,
+     .finish = consistent_change},
     {.path = "/registers/{}/{}",
      .method = METHOD_GET,
      .queries = wait_queries,

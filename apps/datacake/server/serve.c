@@ -495,6 +495,7 @@ static int start_http(server_t *server)
         .redis = server->redis.redis,
         .redis_dbs = server->redis.dbs,
         .redis_db_count = server->redis.db_count,
+        .consistent_dbs = server->redis.consistent_dbs,
         .strong_prefixes = server->redis.prefixes,
         .strong_prefix_count = server->redis.prefix_count,
         .certificate = server->certificate,
