@@ -1,7 +1,7 @@
 """Run a Datacake node inside a Python program.
 
 A :class:`Node` joins a cluster and provides replicated documents, counters, collections (maps, sets and sorted sets),
-registers and locks::
+registers, locks and consistent Redis databases::
 
     import json
     import datacake
@@ -19,8 +19,9 @@ The calls in this module block, and any thread may use any object. :mod:`datacak
 asyncio.
 """
 from . import _c, aio
-from ._blocking import Counter, Keyspace, Lock, Map, Node, RedisList, Register, Set, SortedSet, Watch
+from ._blocking import Counter, Database, Keyspace, Lock, Map, Node, RedisList, Register, Set, SortedSet, Watch
 from ._values import BYTES, TEXT, TLS, Change, Changed, Codec, Delete, Entry, Level, Member, Put, Reset
+from .aio._database import Transaction
 from .aio._store import Batch
 from .errors import (
     BusyError,
@@ -54,6 +55,7 @@ __all__ = [
     "Codec",
     "ConflictError",
     "Counter",
+    "Database",
     "Delete",
     "Entry",
     "Error",
@@ -78,6 +80,7 @@ __all__ = [
     "StorageError",
     "TimedOutError",
     "TooBigError",
+    "Transaction",
     "UnavailableError",
     "UncertainError",
     "VersionError",

@@ -6,6 +6,7 @@ from typing import Any, Generic, Literal, Self, TypeVar, overload
 from . import _c, aio
 from ._values import BYTES, TLS, Change, Codec, Duration, Entry, Level, Member, Path, V
 from ._waiting import block, block_each
+from .aio._database import Transaction
 from .aio._store import Batch, Collection
 
 T = TypeVar("T")
@@ -343,6 +344,41 @@ class Register(Generic[V]):
         return block(self._aio.wait(version, timeout))
 
 
+@_documented_by(aio.Database)
+class Database(Generic[V]):
+    def __init__(self, database: aio.Database[V]) -> None:
+        self._aio = database
+        self.number = database.number
+
+    def __repr__(self) -> str:
+        return repr(self._aio)
+
+    def entry(self, key: str) -> Entry[V] | None:
+        return block(self._aio.entry(key))
+
+    @overload
+    def get(self, key: str) -> V | None: ...
+    @overload
+    def get(self, key: str, default: T) -> V | T: ...
+    def get(self, key: str, default: Any = None) -> Any:
+        return block(self._aio.get(key, default))
+
+    def put(self, key: str, value: V, *, ttl: Duration | None = None, if_version: int | None = None) -> int:
+        return block(self._aio.put(key, value, ttl=ttl, if_version=if_version))
+
+    def delete(self, key: str, *, if_version: int | None = None) -> bool:
+        return block(self._aio.delete(key, if_version=if_version))
+
+    def commit(self, transaction: Transaction[V]) -> list[Entry[V] | None]:
+        return block(self._aio.commit(transaction))
+
+    def scan(self, prefix: str = "", *, after: str | None = None) -> Iterator[Entry[V]]:
+        return block_each(self._aio.scan(prefix, after=after))
+
+    def keys(self, prefix: str = "", *, after: str | None = None) -> Iterator[str]:
+        return block_each(self._aio.keys(prefix, after=after))
+
+
 @_documented_by(aio.Lock)
 class Lock:
     def __init__(self, lock: aio.Lock) -> None:
@@ -382,11 +418,11 @@ class Node:
     def __init__(self, id: int, listen: str = "127.0.0.1:0", *, seeds: Iterable[str] = (), data: Path | None = None,
                  storage: Literal["sqlite", "lmdb"] = "sqlite", advertise: str | None = None, cluster: str = "datacake",
                  data_center: str = "default", keys: Iterable[bytes] = (), tls: TLS | None = None,
-                 timeout: Duration = 2) -> None:
+                 timeout: Duration = 2, redis: str | None = None) -> None:
         self._aio = aio.Node(id, listen, seeds=seeds, data=data, storage=storage, advertise=advertise, cluster=cluster,
-                             data_center=data_center, keys=keys, tls=tls, timeout=timeout)
+                             data_center=data_center, keys=keys, tls=tls, timeout=timeout, redis=redis)
         block(self._aio.start())
-        self.id, self.address = id, self._aio.address
+        self.id, self.address, self.redis_address = id, self._aio.address, self._aio.redis_address
 
     def __repr__(self) -> str:
         return repr(self._aio)
@@ -414,6 +450,13 @@ class Node:
     def register(self, keyspace: str, key: str, codec: Codec[V]) -> Register[V]: ...
     def register(self, keyspace: str, key: str, codec: Codec[Any] = BYTES) -> Register[Any]:
         return Register(self._aio.register(keyspace, key, codec))
+
+    @overload
+    def database(self, number: int = 0) -> Database[bytes]: ...
+    @overload
+    def database(self, number: int, codec: Codec[V]) -> Database[V]: ...
+    def database(self, number: int = 0, codec: Codec[Any] = BYTES) -> Database[Any]:
+        return Database(self._aio.database(number, codec))
 
     def lock(self, name: str, *, timeout: Duration | None = None, lease: Duration = 10, holder: str = "") -> Lock:
         return Lock(self._aio.lock(name, timeout=timeout, lease=lease, holder=holder))

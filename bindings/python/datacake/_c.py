@@ -150,6 +150,7 @@ class Letter(NamedTuple):
     key: bytes = b""
     value: bytes = b""
     note: bytes = b""
+    outcomes: tuple["Outcome", ...] = ()
 
     def checked(self) -> "Letter":
         check(self.err, decode(self.note))
@@ -165,12 +166,27 @@ class Letter(NamedTuple):
         return datetime.datetime.fromtimestamp(self.expires_ms / 1000, datetime.UTC)
 
 
+class Outcome(NamedTuple):
+    """A cake_consistent_outcome_t. The note of an entry is its type."""
+
+    entries: list[Letter]
+    has_more: bool
+
+
+def read_outcome(c: Any) -> Outcome:
+    return Outcome([Letter(version=entry.version, expires_ms=entry.expires_ms, key=copied(entry.key),
+                           value=copied(entry.value), note=ffi.string(entry.type)) for entry in c.entries[0:c.count]],
+                   c.has_more)
+
+
 def read_document(doc: Any, expires_ms: int = 0) -> Letter:
     return Letter(kind=DOCUMENT, version=lib.cake_doc_timestamp(doc), value=copied(lib.cake_doc_value(doc)),
                   expires_ms=expires_ms or lib.cake_doc_expires(doc))
 
 
 def read_letter(c: Any) -> Letter:
+    if c.committed and not c.err:
+        return Letter(outcomes=tuple(map(read_outcome, c.committed.outcomes[0:c.committed.count])))
     if c.doc and not c.err:
         return read_document(c.doc, c.expires_ms)._replace(number=c.number)
     return Letter(c.err, c.kind, c.number, c.version, c.expires_ms, copied(c.key), copied(c.value), copied(c.note))

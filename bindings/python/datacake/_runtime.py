@@ -31,7 +31,7 @@ class Runtime:
         self.mailbox = ffi.gc(_c.allocated(lib.mailbox_new()), lib.mailbox_free)
         self.log = ffi.new("cake_log_t *", [lib.on_log, self.mailbox, lib.CAKE_LOG_INFO])
         self.node = ffi.new("cake_node_t **")
-        self.store = self.registers = ffi.NULL
+        self.store = self.registers = self.redis = ffi.NULL
         self.routes: dict[int, Deliver] = {}
         self.new_route = itertools.count(1).__next__
         self._id = node_id

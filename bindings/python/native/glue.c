@@ -96,8 +96,10 @@ letter_t *letter_new(mailbox_t *mailbox, uint64_t route)
 
 void letter_free(letter_t *letter)
 {
-    if (letter != NULL)
-        cake_doc_free(letter->doc);
+    if (letter == NULL)
+        return;
+    cake_doc_free(letter->doc);
+    cake_consistent_result_free(letter->committed);
     free(letter);
 }
 
@@ -141,6 +143,16 @@ void on_agreed(const cake_register_result_t *result, void *arg)
     letter->expires_ms = result->ends_ms;
     letter->doc = result->doc;
     answer(letter, result->err, result->message);
+}
+
+void on_committed(int err, cake_consistent_result_t *result, void *arg)
+{
+    letter_t *letter = arg;
+    letter->committed = result;
+    if (result == NULL && err == CAKE_ENOTENOUGHNODES)
+        answer(letter, err, "the consistent databases have no leader that this node can reach; nothing was written");
+    else
+        answer(letter, err, result != NULL ? result->message : NULL);
 }
 
 void on_log(void *arg, cake_log_level_t level, const char *message)
@@ -274,6 +286,17 @@ uint64_t birth_ns(const char *path)
     if (statx(AT_FDCWD, path, 0, STATX_BTIME, &info) != 0 || (info.stx_mask & STATX_BTIME) == 0)
         return 0;
     return (uint64_t)info.stx_btime.tv_sec * 1000000000 + info.stx_btime.tv_nsec;
+}
+
+int redis_address(gate_t *gate, cake_redis_t *redis, char out[256])
+{
+    cake_addr_t addr;
+    if (!gate_enter(gate))
+        return CAKE_ECLOSED;
+    cake_redis_addr(redis, &addr);
+    cake_addr_format(&addr, out);
+    gate_count(gate, -1);
+    return 0;
 }
 
 int node_address(gate_t *gate, cake_node_t *node, char *out, size_t size)

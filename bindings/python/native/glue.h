@@ -24,17 +24,19 @@ typedef struct letter {
     int err, kind;
     int64_t number;
     uint64_t version, expires_ms;
-    cake_slice_t key, value, note; /* note: the message of an error, the position of a change */
-    cake_doc_t *doc;               /* owned */
+    cake_slice_t key, value, note;       /* note: the message of an error, the position of a change */
+    cake_doc_t *doc;                     /* owned */
+    cake_consistent_result_t *committed; /* The letter owns this result. */
 } letter_t;
 
 enum { CHANGE_PUT = -1, CHANGE_DELETE = -2, CHANGE_EXPIRED = -3, CHANGE_RESET = -4, CHANGE_SILENT = -5 };
 
-letter_t *letter_new(mailbox_t *mailbox, uint64_t route); /* the argument of the next three, which cannot fail then */
+letter_t *letter_new(mailbox_t *mailbox, uint64_t route); /* the argument of the next four, which cannot fail then */
 void letter_free(letter_t *letter);
 void on_done(const cake_result_t *result, void *letter);
 void on_counted(const cake_result_t *result, int64_t value, void *letter);
 void on_agreed(const cake_register_result_t *result, void *letter);
+void on_committed(int err, cake_consistent_result_t *result, void *letter);
 
 mailbox_t *mailbox_new(void);
 void mailbox_free(mailbox_t *mailbox);
@@ -62,4 +64,5 @@ int on_name(void *page, const char *name);
 void page_clear(page_t *page);
 
 uint64_t birth_ns(const char *path); /* 0: the file system does not say */
+int redis_address(gate_t *gate, cake_redis_t *redis, char out[256]);
 int node_address(gate_t *gate, cake_node_t *node, char *out, size_t size);

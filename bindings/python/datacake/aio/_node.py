@@ -10,8 +10,11 @@ from .._c import ffi, lib
 from .._runtime import Runtime, through
 from .._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
 from .._waiting import Deadline, briefly, to_completion
+from ._database import DATABASES, Database
 from ._registers import Lock, Register
 from ._store import Keyspace
+
+_FAILOVER_MS = 10_000  # A request to the consistent databases must be able to outlast an election.
 
 
 class Node:
@@ -30,18 +33,20 @@ class Node:
     :param keys: The cluster keys, which are secrets of 32 bytes that all nodes share. The first key is used to encrypt.
     :param tls: The certificates for mutual TLS between nodes. Default: no TLS.
     :param timeout: The time limit for a write to reach its consistency level, and for a register operation.
+    :param redis: The loopback ``IP:PORT`` of a Redis port whose 16 databases are consistent, which :meth:`database`
+        requires. Port 0 selects a free port. Default: no Redis port.
     :raises InvalidError: A setting is invalid.
     :raises ConflictError: The address is in use, or the data directory belongs to another node.
     :raises BusyError: Another running node is using the data directory.
 
     The attribute ``id`` is the node ID. Once the node has started, the attribute ``address`` is the address that other
-    nodes can use as a seed.
+    nodes can use as a seed, and ``redis_address`` is the address of the Redis port or ``None``.
     """
 
     def __init__(self, id: int, listen: str = "127.0.0.1:0", *, seeds: Iterable[str] = (), data: Path | None = None,
                  storage: Literal["sqlite", "lmdb"] = "sqlite", advertise: str | None = None, cluster: str = "datacake",
                  data_center: str = "default", keys: Iterable[bytes] = (), tls: TLS | None = None,
-                 timeout: Duration = 2) -> None:
+                 timeout: Duration = 2, redis: str | None = None) -> None:
         if not 1 <= operator.index(id) <= 65535:
             raise errors.InvalidError(f"the node ID must be from 1 to 65535, not {id}")
         if storage not in ("sqlite", "lmdb"):
@@ -49,6 +54,7 @@ class Node:
         if isinstance(seeds, str) or isinstance(keys, bytes):
             raise TypeError("seeds and keys must be lists, even if they have only one item")
         self.id, self.address = id, advertise or listen
+        self.redis_address = redis
         self._listen, self._storage, self._timeout_ms = listen, storage, _c.milliseconds(timeout)
         self._data = None if data is None else pathlib.Path(data).absolute()
         self._runtime = Runtime(id)
@@ -134,6 +140,21 @@ class Node:
         """
         return Register(self._runtime, keyspace, key, _c.codec(codec))
 
+    @overload
+    def database(self, number: int = 0) -> Database[bytes]: ...
+    @overload
+    def database(self, number: int, codec: Codec[V]) -> Database[V]: ...
+    def database(self, number: int = 0, codec: Codec[Any] = BYTES) -> Database[Any]:
+        """Return the consistent Redis database with this number, from 0 to 15.
+
+        The node must have been created with ``redis``. In a new cluster, call :meth:`choose_acceptors` first.
+
+        :param codec: The codec that converts values to and from bytes. Default: values are ``bytes``.
+        """
+        if self.redis_address is None:
+            raise errors.InvalidError("this node has no consistent databases; create it with redis='127.0.0.1:0'")
+        return Database(self._runtime, number, _c.codec(codec))
+
     def lock(self, name: str, *, timeout: Duration | None = None, lease: Duration = 10, holder: str = "") -> Lock:
         """Return an object for the cluster-wide lock with this name, without acquiring the lock.
 
@@ -187,6 +208,42 @@ class Node:
         runtime.store = self._open("store", _c.sized("cake_store_options_t", timeout_ms=self._timeout_ms))
         runtime.registers = self._open("registers", _c.sized("cake_registers_options_t", timeout_ms=self._timeout_ms,
                                                              store=runtime.store))
+        if self.redis_address is not None:
+            self._open_redis(self.redis_address, self._open_groups())
+
+    def _open_groups(self) -> Any:
+        """Both backends are SQLite, which needs fewer syncs than LMDB to commit an entry of the log."""
+        runtime, groups = self._runtime, ffi.new("cake_groups_t **")
+        wal, snapshots = ffi.new("cake_storage_t **"), ffi.new("cake_storage_t **")
+        machines = ffi.new("cake_machine_t *[]", [lib.cake_redis_machine()])
+        try:
+            for name, storage in ("wal", wal), ("snapshots", snapshots):
+                if self._data is None:
+                    runtime.call("memory_open", storage)
+                else:
+                    runtime.call("sqlite_open", bytes(self._data / name),
+                                 _c.sized("cake_sqlite_options_t", log=runtime.log, lanes=1), storage,
+                                 about=str(self._data / name))
+            options = _c.sized("cake_groups_options_t", registers=runtime.registers, wal=wal[0], snapshots=snapshots[0],
+                               machines=machines, machine_count=1, timeout_ms=max(self._timeout_ms, _FAILOVER_MS),
+                               place=0 if self._data is None else _place(self._data / "wal"))
+            runtime.call("groups_open", runtime.node[0], options, groups, about="the consistent databases")
+            return groups[0]
+        finally:
+            if not groups[0]:
+                lib.cake_storage_free(wal[0])
+                lib.cake_storage_free(snapshots[0])
+
+    def _open_redis(self, listen: str, groups: Any) -> None:
+        runtime, redis, address = self._runtime, ffi.new("cake_redis_t **"), ffi.new("char[]", 256)
+        listen_addr = ffi.new("char[]", _c.name(listen))
+        keyspaces = [ffi.new("char[]", b"redis-%d" % number) for number in range(DATABASES)]
+        dbs = ffi.new("cake_redis_db_t[]", [{"number": n, "keyspace": name} for n, name in enumerate(keyspaces)])
+        options = _c.sized("cake_redis_options_t", listen_addr=listen_addr, dbs=dbs, db_count=DATABASES, groups=groups,
+                           consistent_dbs=2**DATABASES - 1)
+        runtime.call("redis_open", runtime.store, options, redis, about=f"the Redis port at {listen} (loopback only)")
+        _c.check(lib.redis_address(runtime.gate, redis[0], address))
+        runtime.redis, self.redis_address = redis[0], _c.text(address)
 
     def _open(self, part: str, options: Any) -> Any:
         runtime, path = self._runtime, self._data and self._data / part
