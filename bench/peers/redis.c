@@ -38,7 +38,7 @@ typedef struct {
 
 typedef struct {
     uint16_t port;
-    int replicas; /* to wait for; 0: no WAIT */
+    int replicas;   /* to wait for; 0: no WAIT */
     bool is_synced; /* WAITAOF replaces WAIT. Its reply is an array of two numbers. */
     double end;
     uint64_t limit, begun, done, failed;

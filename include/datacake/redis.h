@@ -10,8 +10,8 @@
  *   options.db_count = 2;
  *   int err = cake_redis_open(store, &options, &redis);
  *
- * The Redis port closes when its node stops. If you close the store, the registers or the groups without stopping the node, close
- * the Redis port first. */
+ * The Redis port closes when its node stops. If you close the store, the registers or the groups without stopping the
+ * node, close the Redis port first. */
 #ifndef DATACAKE_REDIS_H
 #define DATACAKE_REDIS_H
 
@@ -30,7 +30,8 @@ typedef struct cake_redis cake_redis_t;
 
 /* This struct defines one Redis database. Its database mode determines how the node handles commands that must succeed
  * for only one client, such as SET NX and SPOP. In the default mode, data, the node rejects these commands, because two
- * nodes could both report success. is_cache and is_strong select two other modes, and consistent_dbs in the options selects the mode consistent. */
+ * nodes could both report success. is_cache and is_strong select two other modes. The option consistent_dbs selects
+ * the mode consistent. */
 typedef struct cake_redis_db {
     /* Clients select the database by this number, which must be less than CAKE_REDIS_DBS_MAX. */
     unsigned number;

@@ -74,13 +74,23 @@ void cake__executor_avoid_leading(cake__executor_t *executor, bool avoids)
     cake__group_touch(executor->group);
 }
 
-void cake__group_on_effects(const cake_group_t *group, cake_slice_t body)
+static void deliver_effects(const cake_group_t *group, uint64_t history, uint64_t number, cake_slice_t effects)
 {
     cake__executor_t *executor = cake__group_executor(group);
+    if (executor == NULL)
+        return;
+    if (executor->history != 0 && executor->history != history)
+        executor->on_reset(executor);
+    executor->history = history;
+    executor->on_committed(executor, number, effects);
+}
+
+void cake__group_on_effects(const cake_group_t *group, cake_slice_t body)
+{
     cake__reader_t reader = cake__reader(body.data, body.len);
-    const uint64_t number = cake__get_varint(&reader);
-    if (executor != NULL && reader.err == 0)
-        executor->on_committed(executor, number, cake__group_get_rest(&reader));
+    const uint64_t history = cake__get_u64(&reader), number = cake__get_varint(&reader);
+    if (reader.err == 0)
+        deliver_effects(group, history, number, cake__group_get_rest(&reader));
 }
 
 static bool has_member_on(const cake__raft_config_t *config, uint16_t node_id)
@@ -96,9 +106,9 @@ static bool has_member_on(const cake__raft_config_t *config, uint16_t node_id)
 void cake__replica_publish_effects(cake__group_replica_t *replica, const cake__group_outcome_t *outcome)
 {
     cake_group_t *group = replica->group;
-    cake__executor_t *executor = cake__group_executor(group);
-    if (executor != NULL)
-        executor->on_committed(executor, outcome->number, outcome->effects);
+    const uint64_t history =
+        group->id + (replica->raft.hard.term >> 32); /* A rescue raises the upper half of the term. */
+    deliver_effects(group, history, outcome->number, outcome->effects);
     if (!cake__replica_leads(replica))
         return;
     (void)cake__replica_step(replica, (cake__raft_event_t){.kind = CAKE__RAFT_ANNOUNCE_COMMIT});
@@ -109,6 +119,7 @@ void cake__replica_publish_effects(cake__group_replica_t *replica, const cake__g
         cake__buf_t *body = cake__group_record_begin(peer, CAKE__GROUP_EFFECTS, group->id);
         if (body == NULL)
             continue;
+        cake__put_u64(body, history);
         cake__put_varint(body, outcome->number);
         cake__put_bytes(body, outcome->effects.data, outcome->effects.len);
         cake__group_record_end(peer);

@@ -44,8 +44,11 @@ struct cake__executor {
     /* This callback runs on every node for the committed effects, which are numbered from 1. A node repeats numbers
      * when it rebuilds its state, and skips numbers when it loads a snapshot or loses a message. */
     void (*on_committed)(cake__executor_t *executor, uint64_t number, cake_slice_t effects);
+    /* The group has been deleted or rescued, so the numbers of its effects may repeat with other contents. */
+    void (*on_reset)(cake__executor_t *executor);
     void (*on_idle)(cake__executor_t *executor); /* is_busy has become false. */
     cake_group_t *group;
+    uint64_t history;    /* This number identifies the history of the latest effects. It is 0 before the first ones. */
     bool avoids_leading; /* The node leads only if no other member can. */
     bool is_busy;        /* A worker is using the executor, which must not be freed. */
 };

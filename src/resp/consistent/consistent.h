@@ -1,4 +1,4 @@
-/* consistent.h: the databases in mode consistent, which are one Raft group. docs/internals/consistent.md has the design.
+/* consistent.h: the databases in mode consistent, which are one Raft group. See docs/internals/consistent.md.
  *
  *      client ──▶ forward.c ──▶ item ──▶ runner.c, on the leader ──▶ effects ──▶ log ──▶ notices.c, on every node
  *
@@ -86,6 +86,7 @@ bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace);
 /* notices.c */
 /* Returns the number that marks the client's effects. */
 uint64_t cake__author_of(const cake__resp_client_t *client);
+void cake__notices_reset(cake__executor_t *executor);
 void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_t effects);
 /* Call this function while no step reads or writes, and after the clients have taken their replies. */
 void cake__notices_tell(struct cake__resp_server *server);

@@ -70,6 +70,15 @@ static void note_effects(cake__resp_server_t *server, cake_slice_t effects, bool
     }
 }
 
+void cake__notices_reset(cake__executor_t *executor)
+{
+    cake__resp_server_t *server = CAKE_CONTAINER_OF(executor, cake__resp_server_t, consistent.executor);
+    cake__consistent_t *consistent = &server->consistent;
+    consistent->noted = consistent->passed = consistent->subscribed_at = consistent->epoch = 0;
+    consistent->has_replaced_keys = consistent->has_lost_messages = consistent->has_news = true;
+    cake__step_want(server);
+}
+
 void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_t effects)
 {
     cake__resp_server_t *server = CAKE_CONTAINER_OF(executor, cake__resp_server_t, consistent.executor);

@@ -9,7 +9,7 @@
  *
  * All changes are *effects*, and cake__dataset_change is the only function that makes them. The leader runs a command
  * against its dataset and records the effects. The followers apply the same effects. A dataset therefore has no clock,
- * and never deletes a key by itself.
+ * and never expires a key.
  *
  * Changes are provisional until cake__dataset_commit. Replaced objects and members stay allocated at least until then,
  * so a command may keep pointers to whatever it has read.
@@ -83,7 +83,7 @@ typedef struct cake__dataset {
     const cake_alloc_t *alloc;
     cake__database_t *dbs[CAKE__DATASET_DBS];
     uint64_t version; /* This many commands have had effects. */
-    /* A key with one of these hashes was last deleted by this version, or by an earlier one if a snapshot was loaded. */
+    /* A key with one of these hashes was last deleted by this version, or earlier if a snapshot was loaded. */
     uint64_t deleted[CAKE__DELETION_BUCKETS];
     bool is_broken; /* An allocation has failed in the middle of a change. The dataset can only be freed. */
 
