@@ -62,7 +62,7 @@ def test_keys_end_on_every_node(cluster):
 def test_what_only_one_may_win_is_refused_or_of_one_node(cluster):
     _, (client,) = start(cluster, 1, "--redis-db", "0=data", "--redis-db", "1=cache")
     for words in (("SET", "lock", "me", "NX"), ("SETNX", "lock", "me"), ("LPOP", "jobs"), ("WATCH", "lock")):
-        assert re.search("mode strong.*mode cache", str(client(*words))), words
+        assert re.search("mode consistent", str(client(*words))), words
     assert client("EXISTS", "lock") == 0
     assert client("SELECT", 1) == b"OK"
     assert [client("SET", "lock", name, "NX") for name in ("me", "you")] == [b"OK", None]
