@@ -86,6 +86,8 @@ bool cake__message_add(cake__resp_server_t *server, const cake__message_t *messa
     cake__put_string(messages, message->key);
     cake__put_string(messages, message->channel);
     cake__put_string(messages, message->text);
+    if (server->txn.direct != NULL) /* A consistent write must not commit without its messages. */
+        cake__txn_fail(&server->txn, messages->err);
     messages->len = messages->err == 0 ? messages->len : len;
     messages->err = 0;
     return messages->len > len;

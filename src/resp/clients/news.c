@@ -63,6 +63,8 @@ static void notify(cake__resp_server_t *server, unsigned db, const char *event, 
         message.text = cake__slice_str(event);
         if (channel.err == 0)
             cake__message_add(server, &message);
+        else if (server->txn.direct != NULL)
+            cake__txn_fail(&server->txn, channel.err);
         cake__buf_free(&channel);
     }
     if ((server->events & bit_of('E')) != 0) {
