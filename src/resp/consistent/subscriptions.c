@@ -66,10 +66,20 @@ void cake__subscriptions_report(cake__resp_server_t *server, const cake__topic_t
         send_report(server, topic);
 }
 
+/* A node without a replica may lose the latest effects, and notices the gap only when further effects arrive. Renewing
+ * the lease causes such effects. */
+static bool may_miss_changes(const cake__resp_server_t *server)
+{
+    const size_t *counts = server->interests.counts;
+    return cake__executor_state(&server->consistent.executor) == NULL &&
+           (server->step.is_reading || counts[CAKE__AWAITED] + counts[CAKE__TRACKER] + counts[CAKE__CACHED] > 0);
+}
+
 /* The first report of a node also makes it find or create the group. */
 void cake__subscriptions_renew(cake__resp_server_t *server)
 {
-    if ((server->consistent.epoch == 0 || cake__has_subscribers(server) || !cake__consistent_is_ready(server)) &&
+    if ((server->consistent.epoch == 0 || cake__has_subscribers(server) || may_miss_changes(server) ||
+         !cake__consistent_is_ready(server)) &&
         cake__now_ns(server->store->env) >= server->consistent.renewal_ns)
         send_report(server, NULL);
 }
