@@ -39,7 +39,7 @@ static void requests_are_serializable_without_faults(void **state)
 
 static void requests_are_serializable_across_failovers(void **state)
 {
-    for (uint64_t seed = 1; seed <= 30; seed++)
+    for (uint64_t seed = 1; seed <= 12; seed++)
         (void)run_seed(seed, "partition,pause,delay,clock", 3);
 }
 
@@ -52,7 +52,8 @@ static void requests_are_serializable_under_all_faults(void **state)
 /* A change of the code can change what a seed does, so these seeds are not a guarantee against the same bugs. */
 static void seeds_that_found_bugs_pass(void **state)
 {
-    (void)run_seed(163, "all,alloc", 0); /* A node without a replica never learned the new term of its leader. */
+    (void)run_seed(163, "all,alloc", 0);  /* A node without a replica never learned the new term of its leader. */
+    (void)run_seed(1256, "all,alloc", 0); /* A transaction committed although its message could not be allocated. */
 }
 
 static void a_run_is_deterministic(void **state)

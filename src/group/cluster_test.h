@@ -27,6 +27,7 @@ typedef struct test_node {
 typedef struct test_cluster {
     voting_t voting;
     cake_groups_options_t options;
+    const char *kind; /* This is the kind of the state machine. Default: "tally". */
     test_node_t nodes[CLUSTER_MAX + 1];
 } test_cluster_t;
 
@@ -69,6 +70,8 @@ static inline int tally_apply(void *state, const cake_entry_t *entry, cake_outpu
     tally_t *tally = state;
     tally->count++;
     assert_int_equal(entry->index, tally->count);
+    if (result == NULL) /* The effects of an executor have no result. */
+        return 0;
     return tally->may_fail && tally->node->apply_err != 0 ? tally->node->apply_err
                                                           : tally_query(state, entry->command, result);
 }
@@ -130,7 +133,7 @@ static inline int try_open_groups(test_cluster_t *test, int id, cake_storage_t *
 {
     test_node_t *node = &test->nodes[id];
     const cake_machine_t machine = {.size = sizeof machine,
-                                    .kind = "tally",
+                                    .kind = test->kind != NULL ? test->kind : "tally",
                                     .arg = node,
                                     .create = tally_create,
                                     .destroy = tally_destroy,

@@ -1,0 +1,196 @@
+/* These tests script the rare cases of speculative execution, with a counter as the state. */
+#include "group/cluster_test.h"
+
+#define KIND    CAKE__EXECUTED_KINDS "tally"
+#define PENDING INT64_MAX
+
+typedef struct counting_executor {
+    cake__executor_t base;
+    uint64_t committed; /* This is the number of the latest effects that were reported as committed. */
+    int64_t result;     /* This is the count or the error of this node's latest call. */
+    cake_groups_t *groups;
+    const char *item;                  /* submit_item sends this item. */
+    const cake__group_request_t *copy; /* deliver_copy passes this request to the replica. */
+} counting_executor_t;
+
+typedef struct executor_test {
+    test_cluster_t cluster;
+    counting_executor_t executors[4];
+} executor_test_t;
+
+/* "add" increments the count, "get" reads it, and "round" increments it only if it is odd. */
+static cake__execution_outcome_t execute_item(cake__executor_t *executor, const cake__execution_t *execution)
+{
+    tally_t *tally = execution->state;
+    const char verb = *(const char *)execution->item.data;
+    if (verb == 'a' || (verb == 'r' && tally->count % 2 == 1)) {
+        tally->count++;
+        cake__put_u8(execution->effects, 1);
+    }
+    cake__put_u64(execution->result, tally->count);
+    return CAKE__EXECUTED;
+}
+
+static void on_committed(cake__executor_t *executor, uint64_t number, cake_slice_t effects)
+{
+    CAKE_CONTAINER_OF(executor, counting_executor_t, base)->committed = number;
+}
+
+static void on_result(int err, cake_slice_t result, void *executor)
+{
+    ((counting_executor_t *)executor)->result = err != 0 ? err : (int64_t)cake__load_le(result.data, 8);
+}
+
+static void attach_executor(void *arg)
+{
+    counting_executor_t *executor = arg;
+    assert_int_equal(cake__executor_attach(&executor->base, executor->groups, KIND, NULL), 0);
+}
+
+static void detach_executor(void *executor)
+{
+    cake__executor_detach(&((counting_executor_t *)executor)->base);
+}
+
+static void submit_item(void *arg)
+{
+    counting_executor_t *executor = arg;
+    assert_int_equal(cake__executor_submit(&executor->base, cake__slice_str(executor->item), on_result, executor), 0);
+}
+
+static void deliver_copy(void *arg)
+{
+    const counting_executor_t *executor = arg;
+    cake__replica_queue_execution(executor->base.group->replica, executor->copy);
+}
+
+static void run_on_loop(executor_test_t *test, int id, cake_event_fn fn)
+{
+    cake_env_t *env = test->executors[id].groups->env;
+    cake_post_t post = {.fn = fn, .arg = &test->executors[id]};
+    env->ops->post(env, &post);
+    wait_ms(&test->cluster, 10);
+}
+
+/* Returns the result, or PENDING if there is none after this time. */
+static int64_t run_for_ms(executor_test_t *test, int id, const char *item, uint64_t ms)
+{
+    counting_executor_t *executor = &test->executors[id];
+    executor->result = PENDING;
+    executor->item = item;
+    run_on_loop(test, id, submit_item);
+    for (; executor->result == PENDING && ms > 0; ms--)
+        wait_ms(&test->cluster, 1);
+    return executor->result;
+}
+
+static int64_t run_item(executor_test_t *test, int id, const char *item)
+{
+    return run_for_ms(test, id, item, 60000);
+}
+
+static void transfer_to(executor_test_t *test, int id)
+{
+    assert_int_equal(cake_group_transfer(test->executors[id].base.group, (uint16_t)id), 0);
+}
+
+/* Node 1 leads, and every node has a session. */
+static void open_test(executor_test_t *test)
+{
+    *test = (executor_test_t){.cluster.kind = KIND};
+    voting_open(&test->cluster.voting, 3);
+    for (int id = 1; id <= 3; id++) {
+        open_groups(&test->cluster, id);
+        test->executors[id].base = (cake__executor_t){.execute = execute_item, .on_committed = on_committed};
+        test->executors[id].groups = test->cluster.nodes[id].groups;
+        run_on_loop(test, id, attach_executor);
+    }
+    wait_ms(&test->cluster, 3000);
+    transfer_to(test, 1);
+    for (int id = 1; id <= 3; id++)
+        assert_int_equal(run_item(test, id, "add"), id);
+}
+
+static void close_test(executor_test_t *test)
+{
+    for (int id = 1; id <= 3; id++)
+        run_on_loop(test, id, detach_executor);
+    test_close(&test->cluster);
+}
+
+/* The followers still confirm the leadership, but cannot store the entry. */
+static void nothing_reveals_effects_before_their_commit(void **state)
+{
+    executor_test_t test;
+    open_test(&test);
+    test.cluster.nodes[2].wal.refusing.err = test.cluster.nodes[3].wal.refusing.err = CAKE_EIO;
+    assert_int_equal(run_for_ms(&test, 1, "add", 20), PENDING);
+    assert_int_equal(run_for_ms(&test, 2, "get", 200), PENDING);
+    assert_int_equal(test.executors[1].committed, 3);
+    test.cluster.nodes[2].wal.refusing.err = test.cluster.nodes[3].wal.refusing.err = 0;
+    wait_ms(&test.cluster, 3000);
+    assert_int_equal(test.executors[1].result, 4);
+    assert_int_equal(test.executors[1].committed, 4);
+    close_test(&test);
+}
+
+static void an_isolated_leader_answers_no_read(void **state)
+{
+    executor_test_t test;
+    open_test(&test);
+    cluster_cut_off(&test.cluster.voting.cluster, 1, true);
+    assert_int_equal(run_item(&test, 2, "add"), 4);
+    assert_int_equal(cake__executor_leader(&test.executors[1].base), 1);
+    assert_int_equal(run_item(&test, 1, "get"), CAKE_EUNCERTAIN);
+    close_test(&test);
+}
+
+static void an_isolated_leader_discards_its_overwritten_effects(void **state)
+{
+    executor_test_t test;
+    open_test(&test);
+    cluster_cut_off(&test.cluster.voting.cluster, 1, true);
+    assert_int_equal(run_item(&test, 1, "add"), CAKE_EUNCERTAIN);
+    assert_int_equal(run_item(&test, 2, "get"), 3);
+    cluster_cut_off(&test.cluster.voting.cluster, 1, false);
+    wait_ms(&test.cluster, 10000);
+    assert_int_equal(((const tally_t *)cake__executor_state(&test.executors[1].base))->count, 3);
+    close_test(&test);
+}
+
+static void a_delayed_copy_of_a_request_without_effects_does_not_run(void **state)
+{
+    executor_test_t test;
+    open_test(&test);
+    assert_int_equal(run_item(&test, 1, "add"), 4);
+    assert_int_equal(run_item(&test, 2, "round"), 4);
+    const cake_group_t *sender = test.executors[2].base.group;
+    const cake__group_request_t copy = {.kind = CAKE__GROUP_EXECUTE,
+                                        .node_id = 2,
+                                        .run = sender->groups->wal->position.run,
+                                        .generation = sender->client.generation,
+                                        .sequence = sender->groups->last_sequence,
+                                        .term = sender->replica->raft.hard.term,
+                                        .items = cake__slice_str("\5round")};
+    assert_int_equal(run_item(&test, 1, "add"), 5);
+    for (int leader = 1; leader <= 3; leader += 2) {
+        transfer_to(&test, leader);
+        test.executors[leader].copy = &copy;
+        run_on_loop(&test, leader, deliver_copy);
+        wait_ms(&test.cluster, 1000);
+        assert_int_equal(run_item(&test, 1, "get"), 5);
+    }
+    close_test(&test);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(nothing_reveals_effects_before_their_commit),
+        cmocka_unit_test(an_isolated_leader_answers_no_read),
+        cmocka_unit_test(an_isolated_leader_discards_its_overwritten_effects),
+        cmocka_unit_test(a_delayed_copy_of_a_request_without_effects_does_not_run),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
