@@ -13,7 +13,7 @@
 #define CAKE__RESP_LINE_MAX 65536u /* bytes of a line, and of one with a number */
 
 #define CAKE__COMMAND_WORDS_MAX (1u << 21) /* This allows a million pairs, such as fields with their values. */
-#define CAKE__RESP_PEEKED   3u     /* words */
+#define CAKE__RESP_PEEKED       3u         /* words */
 
 typedef struct cake__resp_limits {
     uint64_t words, word_bytes;
