@@ -97,7 +97,7 @@ static void transfer_to(executor_test_t *test, int id)
 /* Node 1 leads, and every node has a session. */
 static void open_test(executor_test_t *test)
 {
-    *test = (executor_test_t){.cluster.kind = KIND};
+    test->cluster.kind = KIND;
     voting_open(&test->cluster.voting, 3);
     for (int id = 1; id <= 3; id++) {
         open_groups(&test->cluster, id);
@@ -121,7 +121,7 @@ static void close_test(executor_test_t *test)
 /* The followers still confirm the leadership, but cannot store the entry. */
 static void nothing_reveals_effects_before_their_commit(void **state)
 {
-    executor_test_t test;
+    executor_test_t test = {0};
     open_test(&test);
     test.cluster.nodes[2].wal.refusing.err = test.cluster.nodes[3].wal.refusing.err = CAKE_EIO;
     assert_int_equal(run_for_ms(&test, 1, "add", 20), PENDING);
@@ -136,7 +136,7 @@ static void nothing_reveals_effects_before_their_commit(void **state)
 
 static void an_isolated_leader_answers_no_read(void **state)
 {
-    executor_test_t test;
+    executor_test_t test = {0};
     open_test(&test);
     cluster_cut_off(&test.cluster.voting.cluster, 1, true);
     assert_int_equal(run_item(&test, 2, "add"), 4);
@@ -147,7 +147,7 @@ static void an_isolated_leader_answers_no_read(void **state)
 
 static void an_isolated_leader_discards_its_overwritten_effects(void **state)
 {
-    executor_test_t test;
+    executor_test_t test = {0};
     open_test(&test);
     cluster_cut_off(&test.cluster.voting.cluster, 1, true);
     assert_int_equal(run_item(&test, 1, "add"), CAKE_EUNCERTAIN);
@@ -158,9 +158,28 @@ static void an_isolated_leader_discards_its_overwritten_effects(void **state)
     close_test(&test);
 }
 
+/* The snapshots of node 1 fail at first, so that a snapshot becomes due while the node speculates. */
+static void a_snapshot_omits_uncommitted_effects(void **state)
+{
+    executor_test_t test = {.cluster.options.snapshot_after_bytes = 1};
+    open_test(&test);
+    wait_ms(&test.cluster, 3000);
+    test.cluster.nodes[1].snapshots.refusing.err = CAKE_EIO;
+    assert_int_equal(run_item(&test, 1, "add"), 4);
+    test.cluster.nodes[2].wal.refusing.err = test.cluster.nodes[3].wal.refusing.err = CAKE_EIO;
+    assert_int_equal(run_for_ms(&test, 1, "add", 20), PENDING);
+    test.cluster.nodes[1].snapshots.refusing.err = 0;
+    const uint64_t saved_index = test.executors[1].base.group->replica->raft.snapshot.index;
+    wait_ms(&test.cluster, 10000);
+    const cake__group_replica_t *replica = test.executors[1].base.group->replica;
+    assert_true(cake__replica_is_speculating(replica) && saved_index < replica->applied);
+    assert_int_equal(replica->raft.snapshot.index, saved_index);
+    close_test(&test);
+}
+
 static void a_delayed_copy_of_a_request_without_effects_does_not_run(void **state)
 {
-    executor_test_t test;
+    executor_test_t test = {0};
     open_test(&test);
     assert_int_equal(run_item(&test, 1, "add"), 4);
     assert_int_equal(run_item(&test, 2, "round"), 4);
@@ -189,6 +208,7 @@ int main(void)
         cmocka_unit_test(nothing_reveals_effects_before_their_commit),
         cmocka_unit_test(an_isolated_leader_answers_no_read),
         cmocka_unit_test(an_isolated_leader_discards_its_overwritten_effects),
+        cmocka_unit_test(a_snapshot_omits_uncommitted_effects),
         cmocka_unit_test(a_delayed_copy_of_a_request_without_effects_does_not_run),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
