@@ -174,4 +174,17 @@ def test_fields_expire_separately(cluster: Cluster) -> None:
     wait_for("the expiry of the last field", lambda: client("DBSIZE") == 0)
 
 
+def test_scripts_and_stream_consumers_can_empty_a_full_database(cluster: Cluster) -> None:
+    client = connect(cluster)
+    for line in ("SET lock owner", "XADD s 1-1 a b", "XGROUP CREATE s g 0", "CONFIG SET maxmemory 1"):
+        assert not isinstance(ask(client, line), RuntimeError), line
+    wait_for("the memory limit", lambda: "OOM" in str(client("RPUSH", "list", "a")))
+    assert "OOM" in str(client("EVAL", "return redis.call('SET', 'new', 1)", 0))
+    assert client("EVAL", "return redis.call('DEL', 'lock')", 0) == 1
+    assert client("EVALSHA", client("SCRIPT", "LOAD", "return 7"), 0) == 7
+    assert ask(client, "XREADGROUP GROUP g first STREAMS s >") == [[b"s", [[b"1-1", [b"a", b"b"]]]]]
+    assert ask(client, "XCLAIM s g second 0 1-1 JUSTID") == [b"1-1"]
+    assert ask(client, "XAUTOCLAIM s g third 0 0 JUSTID")[1] == [b"1-1"]
+
+
 sys.exit(main(globals()))
