@@ -55,6 +55,7 @@ ARGUMENTS = {name: arguments for names, arguments in {
     "FUNCTION,SCRIPT": "FLUSH",
     "HELLO": f"2 AUTH reader {PASSWORD}",
     "WAIT": "0 1",
+    "WAITAOF": "0 0 1",
 }.items() for name in names.split(",")}
 SCOPES = {**dict.fromkeys(["DBSIZE", "RANDOMKEY", "SORT", "SORT_RO", "FLUSHDB", "SWAPDB"], "keyspace"),
           "FLUSHALL": "node", "SELECT": "filtered", "MEMORY PURGE": "nothing", "MEMORY STATS": "nothing"}

@@ -133,17 +133,31 @@ static bool may_be_pipelined(const cake__resp_client_t *client, const cake__list
     return listed != NULL && (listed->flags & CAKE__COMMAND_AT_ONCE) == 0 && cake__is_forwarded(client, listed);
 }
 
+/* Returns the length of the first command if it is complete, short and may join a pipeline, and otherwise 0. */
+static size_t measure_command(const cake__resp_client_t *client, size_t offset)
+{
+    static const cake__resp_limits_t limits = {PIPELINE_BYTES, PIPELINE_BYTES, PIPELINE_BYTES, false};
+    const size_t at = client->at + offset;
+    const cake_slice_t left = cake__slice(client->in.data + at, client->in.len - at);
+    cake__resp_request_t request = {.alloc = client->server->alloc};
+    cake_slice_t words[CAKE__RESP_PEEKED];
+    size_t len = left.len == 0 ? 0 : cake__resp_peek(left, words), used;
+    if (len == 0 && left.len > 0 && cake__resp_read(&request, &limits, left, &used) == 0 && request.count > 0) {
+        words[0] = request.words[0];
+        len = used;
+    }
+    const bool fits = len > 0 && may_be_pipelined(client, cake__listed_find(&client->server->table, words[0]));
+    cake__resp_free(&request);
+    return fits ? len : 0;
+}
+
 /* The body is the client's own bytes if possible, and otherwise a new encoding in the buffer. */
-static void describe_pipeline(const cake__resp_call_t *call, const cake__listed_t *listed, cake__item_t *item,
-                              cake__buf_t *buffer)
+static void describe_pipeline(const cake__resp_call_t *call, cake__item_t *item, cake__buf_t *buffer)
 {
     const cake__resp_client_t *client = call->client;
-    const uint8_t *start = client->in.data + client->at;
-    const size_t left = client->in.len - client->at;
-    const bool is_alone = client->tracking.is_on || client->waits_until_ms != 0 ||
-                          client->server->pause != CAKE__PAUSE_NONE || !may_be_pipelined(client, listed);
-    cake_slice_t words[CAKE__RESP_PEEKED];
-    size_t len = cake__resp_peek(cake__slice(start, left), words);
+    const bool is_alone =
+        client->tracking.is_on || client->waits_until_ms != 0 || client->server->pause != CAKE__PAUSE_NONE;
+    size_t len = measure_command(client, 0);
     item->count = 1;
     if (len == 0) {
         const cake__reply_t to = {.out = buffer, .version = 2};
@@ -153,14 +167,11 @@ static void describe_pipeline(const cake__resp_call_t *call, const cake__listed_
         item->body = cake__buf_slice(buffer);
         return;
     }
-    for (size_t next; !is_alone && item->count < PIPELINE_COMMANDS && len < cake__min_u64(left, PIPELINE_BYTES);
-         len += next) {
-        next = cake__resp_peek(cake__slice(start + len, left - len), words);
-        if (next == 0 || !may_be_pipelined(client, cake__listed_find(&client->server->table, words[0])))
-            break;
+    for (size_t next; !is_alone && item->count < PIPELINE_COMMANDS && len < PIPELINE_BYTES &&
+                      (next = measure_command(client, len)) > 0;
+         len += next)
         item->count++;
-    }
-    item->body = cake__slice(start, len);
+    item->body = cake__slice(client->in.data + client->at, len);
 }
 
 static void describe_transaction(cake__resp_client_t *client, cake__item_t *item, cake__buf_t *watches)
@@ -212,7 +223,7 @@ bool cake__forward_command(cake__resp_call_t *call, const cake__listed_t *listed
                                                             client->server->consistent.script_timeout_ms),
                          .user = cake__slice_str(client->user == NULL ? "" : cake__user_name(client))};
     if (listed->command->run != cake__multi_exec) {
-        describe_pipeline(call, listed, &item, &buffer);
+        describe_pipeline(call, &item, &buffer);
     } else if (is_transaction_consistent(client) && client->server->dbs[client->db].is_consistent &&
                count_consistent_watches(client) == client->interests.counts[CAKE__WATCHED]) {
         describe_transaction(client, &item, &buffer);
