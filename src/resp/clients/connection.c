@@ -14,7 +14,6 @@
 #define STALL_MS      10000u
 #define AWAY_MAX      64u    /* that are told at a time that there are too many; others are just closed */
 #define WAIT_SLICE_MS 60000u /* the time of day may jump */
-#define FORWARDED_MS  1000u  /* A node without a replica may miss the change that a forwarded command waits for. */
 #define REPLICAS_MS   20u    /* between looks at what replicas have got by catching up */
 
 static const cake_env_ops_t *ops_of(const cake__resp_client_t *client)
@@ -210,9 +209,7 @@ static void wait_on(cake__resp_client_t *client)
         return;
     uint64_t now_ms = cake__wall_ms(env),
              left_ms = client->waits_until_ms - cake__min_u64(client->waits_until_ms, now_ms);
-    uint64_t most_ms = client->interests.counts[CAKE__REPLICAS] > 0    ? REPLICAS_MS
-                       : client->server->dbs[client->db].is_consistent ? FORWARDED_MS
-                                                                       : WAIT_SLICE_MS;
+    uint64_t most_ms = client->interests.counts[CAKE__REPLICAS] > 0 ? REPLICAS_MS : WAIT_SLICE_MS;
     cake__timer_arm_ms(env, &client->timer, cake__min_u64(left_ms, most_ms));
 }
 

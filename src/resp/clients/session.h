@@ -27,6 +27,8 @@ void cake__pause_end(void *server);
 
 /* ---- settings.c ---------------------------------------------------------------------------------------------------*/
 
+/* If the command is a valid CONFIG SET, appends its settings of the consistent databases to the body of an item. */
+void cake__config_list_shared(const cake__resp_call_t *call, cake__buf_t *body);
 const char *cake__eviction_policy(const cake__resp_client_t *client);
 bool cake__name_fits(cake_slice_t pattern, const char *name); /* pattern: in letters of any size */
 

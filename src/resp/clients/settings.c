@@ -1,6 +1,7 @@
 /* The CONFIG command. Most settings are flags of the server. A change with CONFIG SET lasts until the node stops. */
 #include <stdio.h>
 
+#include "resp/clients/rights.h"
 #include "resp/clients/session.h"
 #include "resp/clients/tracking.h"
 #include "resp/server.h"
@@ -134,25 +135,37 @@ static bool read_bytes(cake_slice_t text, uint64_t *bytes)
     return unit >= 0 && !__builtin_mul_overflow((uint64_t)number, factors[unit], bytes);
 }
 
-/* These settings apply to the consistent databases on all nodes. */
-static const char *set_shared(const cake__resp_client_t *client, cake__shared_setting_t setting, cake_slice_t text,
-                              bool applies)
+/* Returns which setting of the consistent databases has this name, or -1. */
+static int find_shared(const cake__resp_client_t *client, cake_slice_t name)
+{
+    static const char *const names[CAKE__SETTINGS + 1] = {EVENTS, "maxmemory", "maxmemory-policy"};
+    return client->server->dbs[client->db].is_consistent ? cake__word_among(name, names) : -1;
+}
+
+/* Returns why the setting cannot have this value, or NULL. */
+static const char *read_shared(int setting, cake_slice_t text, uint64_t *value)
 {
     const int policy = cake__word_among(text, cake__eviction_policies);
-    uint64_t value = (uint64_t)policy;
     unsigned events = 0;
+    if (setting == CAKE__SETTING_MAX_MEMORY)
+        return read_bytes(text, value) ? NULL : "argument must be a memory value";
     if (setting == CAKE__SETTING_EVENTS && !cake__events_read(text, &events))
         return BAD_EVENTS;
-    if (setting == CAKE__SETTING_MAX_MEMORY && !read_bytes(text, &value))
-        return "argument must be a memory value";
+    *value = setting == CAKE__SETTING_EVENTS ? events : (uint64_t)policy;
     if (setting == CAKE__SETTING_POLICY && policy < 0)
         return "argument(s) must be one of the following: noeviction, allkeys-lru, allkeys-random, volatile-lru, "
                "volatile-random, volatile-ttl";
-    if (!client->is_in_multi && cake__forward_error(client) != 0)
-        return "a majority of the replicas is not reachable";
-    if (applies)
-        cake__consistent_set(client->server, setting, setting == CAKE__SETTING_EVENTS ? events : value);
     return NULL;
+}
+
+/* The leader has the value already, unless the command is part of a transaction, which cannot wait. */
+static const char *set_shared(const cake__resp_client_t *client, int setting, cake_slice_t text, bool applies)
+{
+    uint64_t value = 0;
+    const char *problem = read_shared(setting, text, &value);
+    if (problem == NULL && applies && client->is_in_multi)
+        cake__consistent_set(client->server, (cake__shared_setting_t)setting, value);
+    return problem;
 }
 
 /* The value is a size, or a percentage of maxmemory. Buffers are always limited, so 0 selects the default. */
@@ -177,10 +190,9 @@ static const char *set_one(const cake__resp_client_t *client, cake_slice_t name,
     setting_t settings[SETTINGS];
     unsigned events;
     int64_t number;
-    static const char *const shared_names[CAKE__SETTINGS + 1] = {EVENTS, "maxmemory", "maxmemory-policy"};
-    const int shared = server->dbs[client->db].is_consistent ? cake__word_among(name, shared_names) : -1;
+    const int shared = find_shared(client, name);
     if (shared >= 0)
-        return set_shared(client, (cake__shared_setting_t)shared, value, applies);
+        return set_shared(client, shared, value, applies);
     if (cake__word_is(name, "maxmemory-clients"))
         return set_client_memory(server, value, applies);
     if (cake__word_is(name, EVENTS)) {
@@ -204,20 +216,49 @@ static const char *set_one(const cake__resp_client_t *client, cake_slice_t name,
                            : "can't set immutable config: use the flags or the configuration file of datacake serve";
 }
 
-static void run_set(cake__resp_call_t *call)
+/* Replies with an error, and returns false, unless all pairs of CONFIG SET are valid. */
+static bool check_changes(cake__resp_call_t *call)
 {
-    cake__resp_server_t *server = call->client->server;
-    if (call->count % 2 != 0) {
-        cake__reply_error(&call->reply, "ERR wrong number of arguments for 'config|set' command");
-        return;
-    }
+    if (call->count % 2 != 0)
+        return cake__answer_error(call, "ERR wrong number of arguments for 'config|set' command");
     for (size_t i = 2; i < call->count; i += 2) {
         const char *problem = set_one(call->client, call->words[i], call->words[i + 1], false);
-        for (size_t k = 2; k < i && k <= 2 * SETTINGS; k += 2)
+        for (size_t k = 2; k < i && k <= 2 * (size_t)SETTINGS; k += 2)
             problem = cake__slice_equal(call->words[k], call->words[i]) ? "duplicate parameter" : problem;
         if (problem != NULL) {
             cake__reply_error(&call->reply, "ERR CONFIG SET failed (possibly related to argument '%.*s') - %s",
                               CAKE__QUOTED(call->words[i]), problem);
+            return false;
+        }
+    }
+    return true;
+}
+
+void cake__config_list_shared(const cake__resp_call_t *call, cake__buf_t *body)
+{
+    const size_t reply_start = call->reply.out->len;
+    cake__resp_call_t check = *call;
+    const bool is_valid = cake__word_is(call->words[1], "set") && cake__is_admin(&check) && check_changes(&check);
+    call->reply.out->len = reply_start;
+    for (size_t i = 2; is_valid && i < call->count; i += 2) {
+        const int setting = find_shared(call->client, call->words[i]);
+        uint64_t value = 0;
+        if (setting < 0 || read_shared(setting, call->words[i + 1], &value) != NULL)
+            continue;
+        cake__put_varint(body, (uint64_t)setting);
+        cake__put_varint(body, value);
+    }
+}
+
+static void run_set(cake__resp_call_t *call)
+{
+    cake__resp_server_t *server = call->client->server;
+    if (!check_changes(call))
+        return;
+    for (size_t i = 2; i < call->count && !call->client->is_in_multi; i += 2) {
+        if (find_shared(call->client, call->words[i]) >= 0 && cake__forward_error(call->client) != 0) {
+            cake__reply_error(&call->reply,
+                              "UNCERTAIN a majority of the replicas has not confirmed the setting in time");
             return;
         }
     }

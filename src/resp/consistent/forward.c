@@ -380,9 +380,13 @@ bool cake__forward_prepare(const cake__resp_call_t *call, const cake__listed_t *
     cake__buf_t body = {.alloc = server->alloc};
     if (subscribes)
         cake__subscriptions_anticipate(call, kind, &body);
+    else if (cake__is_named(call, "config"))
+        cake__config_list_shared(call, &body);
     const cake__item_t item = {subscribes ? CAKE__ITEM_SUBSCRIPTIONS : CAKE__ITEM_SETTINGS,
                                .body = cake__buf_slice(&body)};
     const bool is_sent = body.err == 0 && send_item(client, &item, FORWARD_PREPARING) == 0;
+    if (!is_sent && client->forward != NULL)
+        client->forward->err = CAKE_ENOMEM;
     if (subscribes && !is_sent)
         server->consistent.epoch = 0;
     cake__buf_free(&body);
@@ -391,5 +395,5 @@ bool cake__forward_prepare(const cake__resp_call_t *call, const cake__listed_t *
 
 int cake__forward_error(const cake__resp_client_t *client)
 {
-    return client->forward == NULL ? 0 : client->forward->err;
+    return client->forward == NULL ? CAKE_ENOMEM : client->forward->err;
 }
