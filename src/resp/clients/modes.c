@@ -94,6 +94,19 @@ static void judge_db(cake__resp_server_t *server, unsigned db, const mode_side_t
                   is_overruled ? "this" : "that");
 }
 
+static int publish_modes(cake__resp_server_t *server)
+{
+    const node_modes_t modes = own_modes(server);
+    uint8_t value[MODES_BYTES];
+    cake__store_le(value, modes.served_dbs, 4);
+    cake__store_le(value + 4, modes.consistent_dbs, 4);
+    cake__store_le(value + 8, modes.started_ms, 8);
+    server->modes.is_published = true;
+    const int err = cake_node_publish(server->store->node, MODES_NAME, value, sizeof value);
+    server->modes.is_published = err == 0;
+    return err;
+}
+
 static void on_membership(void *arg, cake_membership_kind_t kind, const cake_member_t *changed)
 {
     cake__resp_server_t *server = arg;
@@ -112,6 +125,8 @@ static void on_membership(void *arg, cake_membership_kind_t kind, const cake_mem
     bool lacks_db = false; /* A leader can run commands only on its own consistent databases. */
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         const bool is_consistent = server->dbs[db].is_consistent;
+        if (sides[db][1].node_count > 0 && !server->modes.is_published)
+            (void)publish_modes(server);
         if (server->dbs[db].is_there)
             judge_db(server, db, &sides[db][is_consistent], &sides[db][!is_consistent]);
         lacks_db |= !is_consistent && side_wins(&sides[db][1], &sides[db][0]);
@@ -135,13 +150,8 @@ static void warn_of_hidden_keys(cake__resp_server_t *server)
 
 int cake__modes_start(cake__resp_server_t *server)
 {
-    const node_modes_t modes = own_modes(server);
-    uint8_t value[MODES_BYTES];
-    cake__store_le(value, modes.served_dbs, 4);
-    cake__store_le(value + 4, modes.consistent_dbs, 4);
-    cake__store_le(value + 8, modes.started_ms, 8);
     warn_of_hidden_keys(server);
-    const int err = cake_node_publish(server->store->node, MODES_NAME, value, sizeof value);
+    const int err = server->consistent.dbs != 0 ? publish_modes(server) : 0;
     if (err != 0 && err != CAKE_ENOSPC) /* A program may have used all names, and its Redis port must still open. */
         return err;
     return cake_node_watch(server->store->node, on_membership, server, &server->modes.watch);
@@ -151,7 +161,8 @@ void cake__modes_stop(cake__resp_server_t *server)
 {
     cake_watch_stop(server->modes.watch);
     server->modes.watch = NULL;
-    (void)cake_node_publish(server->store->node, MODES_NAME, NULL, 0);
+    if (server->modes.is_published)
+        (void)cake_node_publish(server->store->node, MODES_NAME, NULL, 0);
 }
 
 uint32_t cake__modes_overruled_dbs(const cake__resp_server_t *server)

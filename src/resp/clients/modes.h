@@ -24,6 +24,7 @@ typedef struct cake__db_modes {
     _Atomic uint16_t overruled_by[CAKE_REDIS_DBS_MAX];
     /* Bit N is set while a live node disagrees about database N, whichever side continues. */
     uint32_t disputed_dbs;
+    bool is_published; /* A node publishes nothing until it or a peer has a consistent database. */
 } cake__db_modes_t;
 
 /* Publishes the modes, and warns about keys that a change of mode has hidden. Call cake__modes_stop in any case. */

@@ -222,7 +222,7 @@ static void a_prefix_makes_keys_strong_among_others(void **state)
                   OK OK ":1\r\n:2\r\n*1\r\n$1\r\na\r\n");
     assert_answer(on(state, 2), "SETNX lock:a 2\r\nSELECT 2\r\nSETNX lock:a 2\r\n" RELEASE "lock:a 1",
                   ":1\r\n" OK ":0\r\n:1\r\n");
-    assert_contains(on(state, 1), "SETNX b 1", "mode strong");
+    assert_contains(on(state, 1), "SETNX b 1", "mode consistent");
     assert_contains(on(state, 1), "DEL a lock:a", "-CROSSSLOT");
     assert_contains(on(state, 1), "SORT list STORE lock:a", "not supported on strong keys");
     assert_contains(on(state, 1), "EVAL \"return redis.call('get','lock:a')\" 1 a", "-CROSSSLOT");
