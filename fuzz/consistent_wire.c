@@ -35,7 +35,8 @@ static void save_snapshot(cake__dataset_t *dataset, cake__buf_t *out)
 
 static void assert_equal_and_free(cake__buf_t *first, cake__buf_t *second)
 {
-    CAKE_ASSERT(cake__slice_equal(cake__buf_slice(first), cake__buf_slice(second)));
+    CAKE_ASSERT(first->len == second->len);
+    CAKE_ASSERT(first->data == NULL || second->data == NULL || memcmp(first->data, second->data, first->len) == 0);
     cake__buf_free(first);
     cake__buf_free(second);
 }

@@ -92,6 +92,7 @@ static bool exchange_object(cake__dataset_t *dataset, unsigned db, cake__object_
                             cake__object_t *new_object)
 {
     cake__database_t *database = dataset->dbs[db];
+    CAKE_ASSERT(old_object != NULL || new_object != NULL);
     if (!exchange_entry(&database->by_name, old_object == NULL ? NULL : &old_object->by_name,
                         new_object == NULL ? NULL : &new_object->by_name))
         return false;

@@ -209,7 +209,7 @@ void cake__order_remove(cake__order_t *order, const cake__scored_t *member)
 
 void cake__order_free(cake__order_t *order)
 {
-    for (size_t i = 0; i < order->block_count; i++)
+    for (size_t i = 0; order->blocks != NULL && i < order->block_count; i++)
         cake__free(order->alloc, order->blocks[i]);
     cake__free(order->alloc, order->blocks);
     *order = (cake__order_t){.alloc = order->alloc};

@@ -55,7 +55,7 @@ static bool is_due(const cake__txn_t *txn, const cake__object_t *object)
 cake__object_t *cake__direct_peek(cake__txn_t *txn, cake_slice_t key)
 {
     cake__object_t *object = spend_budget(txn) ? find_stored(txn, key) : NULL;
-    if (!is_due(txn, object))
+    if (object == NULL || !is_due(txn, object))
         return object;
     const bool are_fields = object->expires_ms == 0 || object->expires_ms > txn->now_ms;
     if (!are_fields)
@@ -226,7 +226,8 @@ static cake__order_walk_t walk_after(const cake__order_t *order, cake_slice_t na
 static bool report_entry(const iteration_t *iteration, const cake__scored_t *entry)
 {
     cake__element_t element;
-    if (iteration->kind != CAKE__KEY_NONE) {
+    if (iteration->key_fn == NULL) {
+        CAKE_ASSERT(iteration->element_fn != NULL);
         describe_member(cake__member_of(entry), iteration->kind, &element);
         return iteration->element_fn(iteration->arg, &element);
     }
