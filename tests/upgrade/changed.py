@@ -98,6 +98,16 @@ CHANGED_SINCE_0_2_0: list[Change] = [
         "the new routes below /groups/ require the admin right",
     ),
     Change(
+        "security_test.py",
+        """            told = [may(who, method, own) for who in (admin, reader, writer, shop)]
+""",
+        """            if (method, pattern) == ("POST", "/consistent/{keyspace}"):
+                continue
+            told = [may(who, method, own) for who in (admin, reader, writer, shop)]
+""",
+        "the new route for transactions checks the rights for each key in its body",
+    ),
+    Change(
         "redis_test.py",
         """"of 4 keys" in done.err and len(done.out.splitlines()) == 1""",
         """"of 3 keys" in done.err and len(done.out.splitlines()) == 3""",
