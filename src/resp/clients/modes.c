@@ -101,7 +101,7 @@ static int publish_modes(cake__resp_server_t *server)
     cake__store_le(value, modes.served_dbs, 4);
     cake__store_le(value + 4, modes.consistent_dbs, 4);
     cake__store_le(value + 8, modes.started_ms, 8);
-    server->modes.is_published = true;
+    server->modes.is_published = true; /* This keeps on_membership from publishing again during the call. */
     const int err = cake_node_publish(server->store->node, MODES_NAME, value, sizeof value);
     server->modes.is_published = err == 0;
     return err;

@@ -182,7 +182,7 @@ static bool is_awaited(const cake__resp_call_t *call, const cake__listed_t *list
     return is_exec(listed);
 }
 
-/* Some commands report data that has to be collected first. */
+/* Returns false while a command such as INFO, CONFIG or SUBSCRIBE waits for other nodes or for a count of keys. */
 static bool is_prepared(const cake__resp_call_t *call, const cake__listed_t *listed)
 {
     if (!cake__forward_prepare(call, listed))

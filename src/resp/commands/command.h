@@ -16,7 +16,7 @@ typedef struct cake__resp_call {
     const cake_slice_t *words; /* the first is the name */
     size_t count;
     cake__reply_t reply;
-    bool is_cache;         /* the database is one: this node decides alone what only one client may win */
+    bool is_cache;         /* The database mode is cache, so this node decides commands such as SET NX alone. */
     bool is_strong;        /* its key is a register: a majority decides */
     bool is_consistent;    /* The database is a Raft group. The command runs on its leader, with txn->direct. */
     bool is_error_counted; /* An error reply only passes on the error of a nested command. */

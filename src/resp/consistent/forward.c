@@ -269,7 +269,8 @@ static void add_uses(const forward_t *forward)
     }
 }
 
-/* The positions of a gap are relative to the reply and to the first command of the transaction. */
+/* The leader skips commands on the connection, such as CLIENT SETNAME, and leaves a *gap* in the reply of EXEC for
+ * this node to fill. Each gap has an offset in that reply, and the offset of its command in the transaction. */
 static void finish_transaction(const forward_t *forward, size_t reply_start)
 {
     cake__resp_client_t *client = forward->client;
