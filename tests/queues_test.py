@@ -123,16 +123,14 @@ def healthy_group(node):
     return None
 
 
-def choose_victim(observer, victims):
-    """Returns the leader, after moving the leadership to one of the victims if necessary."""
-    def leading_victim():
+def make_leader(observer, victim):
+    """Makes the victim the preferred leader. Otherwise, the leadership could return to a node with clients."""
+    def leads():
         group = healthy_group(observer)
-        leader = next((node for node in victims if group and node.id == group["leader"]), None)
-        if group and not leader:
-            for preferred in (victims[group["term"] % len(victims)].id, 0):
-                observer.ask("POST", "/groups/transfer", json.dumps({"group": group["name"], "leader": preferred}))
-        return leader
-    return wait_for("a leader without clients", leading_victim)
+        if group and group["leader"] != victim.id:
+            observer.ask("POST", "/groups/transfer", json.dumps({"group": group["name"], "leader": victim.id}))
+        return group and group["leader"] == victim.id
+    wait_for(f"node {victim.id} as the leader", leads)
 
 
 def block(node, others):
@@ -166,7 +164,8 @@ def run_faults(workload, observer, victims, job_count):
     counts = collections.Counter()
     for index, (name, start_fault, end_fault) in zip(range(rounds), itertools.cycle(FAULTS)):
         first, before, during, after = (job_count * (3 * index + third) // (3 * rounds) for third in range(4))
-        victim = choose_victim(observer, victims)
+        victim = victims[index % len(victims)]
+        make_leader(observer, victim)
         workload.submit_until(before)
         workload.wait_for_jobs(first + 1)
         start_fault(victim)
