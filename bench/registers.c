@@ -1,6 +1,6 @@
 /* Registers on disk, and etcd by the same clients. A client has a key of its own, with a value of 100 bytes, and one
  * call under way: a put on the condition of the version that it has written last, or a linearizable read. With "new"
- * each put is that of a key which is not there yet.
+ * each put is that of a key which is not there yet. "set" is an unconditional put, and applies only to etcd.
  *
  *   bench-registers
  *       Three nodes in this process, in memory: what the protocol alone costs.
@@ -9,7 +9,7 @@
  *   bench-registers etcd ADDRESS
  *       Clients of that member, by gRPC on one connection. Prints "ready".
  *
- * The last two read lines "put|new|get - CLIENTS SECONDS -", as scripts/bench-registers sends them, and answer
+ * The last two read lines "put|new|set|get - CLIENTS SECONDS -", as scripts/bench-registers sends them, and answer
  *   row SYSTEM 3 - OP - CLIENTS CALLS/S CPU_US DONE FAILED LONGEST_MS */
 #include <semaphore.h>
 #include <string.h>
@@ -33,7 +33,7 @@ static struct {
     cake_registers_t *registers;
     cake_channel_t *etcd;
     client_t clients[2][CLIENTS_MAX]; /* by makes_keys */
-    bool reads, makes_keys;
+    bool reads, makes_keys, is_unconditional;
     unsigned count, running;
     uint64_t done, failed, made_keys;
     double end_s, longest_s;
@@ -83,14 +83,15 @@ static void on_etcd(cake_reply_t *reply, void *arg)
     (void)cake__get_bytes(&message, 5);
     const size_t header_len = find_field(&message, 1);
     cake__reader_t header = cake__reader(cake__get_bytes(&message, header_len), message.err == 0 ? header_len : 0);
-    const bool is_done = find_field(&message, 2) != 0; /* succeeded; or the key that was found */
+    /* The second field says that a transaction has succeeded, or holds the key that a read has found. */
+    const bool is_done = run.is_unconditional ? header_len > 0 : find_field(&message, 2) != 0;
     if (is_done && !run.reads)
         client->version = find_field(&header, 3);
     cake_reply_free(reply);
     end_call(client, is_done);
 }
 
-/* Txn{compare{target MOD, key, mod_revision}, success{put{key, value}}}, or Range{key}. */
+/* Txn{compare{target MOD, key, mod_revision}, success{put{key, value}}}, Put{key, value} or Range{key}. */
 static void call_etcd(client_t *client)
 {
     static const cake_header_t headers[] = {{"content-type", "application/grpc"}};
@@ -100,6 +101,9 @@ static void call_etcd(client_t *client)
     message.len = outer.len = inner.len = 0;
     if (run.reads) {
         put_field(&message, 1, key);
+    } else if (run.is_unconditional) {
+        put_field(&message, 1, key);
+        put_field(&message, 2, cake__slice(value, sizeof value));
     } else {
         cake__put_bytes(&outer, "\x10\x02\x30", 3);
         cake__put_varint(&outer, client->version);
@@ -115,9 +119,10 @@ static void call_etcd(client_t *client)
     cake__store_be(frame + 1, message.len, 4);
     const cake_slice_t parts[] = {{frame, sizeof frame}, cake__buf_slice(&message)};
     const cake_call_options_t options = {.size = sizeof options, .headers = headers, .header_count = 1};
-    check(cake_channel_call_async(run.etcd, run.reads ? "/etcdserverpb.KV/Range" : "/etcdserverpb.KV/Txn", parts, 2,
-                                  &options, on_etcd, client, NULL),
-          "a call of etcd");
+    const char *path = run.reads              ? "/etcdserverpb.KV/Range"
+                       : run.is_unconditional ? "/etcdserverpb.KV/Put"
+                                              : "/etcdserverpb.KV/Txn";
+    check(cake_channel_call_async(run.etcd, path, parts, 2, &options, on_etcd, client, NULL), "a call of etcd");
 }
 
 /* ---- registers --------------------------------------------------------------------------------------------------- */
@@ -172,6 +177,7 @@ static void measure(const char *system, const char *op, unsigned clients, double
     check(clients == 0 || clients > CLIENTS_MAX ? CAKE_EINVAL : 0, "the number of clients");
     run.reads = strcmp(op, "get") == 0;
     run.makes_keys = strcmp(op, "new") == 0;
+    run.is_unconditional = strcmp(op, "set") == 0;
     run.count = run.running = clients;
     run.done = run.failed = 0;
     run.longest_s = 0;
