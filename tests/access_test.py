@@ -157,6 +157,8 @@ def test_every_key_and_option_of_a_redis_command_is_checked(cluster: Cluster) ->
     for option in ("NX", "XX", "GET", "IFEQ x"):
         assert try_command(writer, f"SET own x {option}".split()) == {"NOPERM"}, option
     assert writer("SET", "own", "x", "EX", 100) == b"OK"
+    for user, target in (("own-prefix", "other"), ("reader", "own")):
+        assert try_command(log_in(node, user), f"GEORADIUS own 0 0 1 m STORE {target}".split()) == {"NOPERM"}, user
 
 
 def test_only_an_admin_writes_functions_through_a_database(cluster: Cluster) -> None:

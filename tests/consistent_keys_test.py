@@ -187,4 +187,38 @@ def test_scripts_and_stream_consumers_can_empty_a_full_database(cluster: Cluster
     assert ask(client, "XAUTOCLAIM s g third 0 0 JUSTID")[1] == [b"1-1"]
 
 
+def test_a_pipeline_does_not_take_the_element_of_a_blocked_client(cluster: Cluster) -> None:
+    client = connect(cluster)
+    blocked = Client(cluster.nodes[0])
+    blocked.send("BLPOP", "queue", 0)
+    blocked.file.flush()
+    wait_for("the blocked client", lambda: b"blocked_clients:1" in client("INFO", "clients"))
+    client.send("RPUSH", "queue", "first", "second")
+    assert (client("LPOP", "queue"), client.read(), blocked.read()) == (2, b"second", [b"queue", b"first"])
+
+
+def test_georadius_stores_only_where_a_write_is_allowed(cluster: Cluster) -> None:
+    client = connect(cluster)
+    assert ask(client, "GEOADD map 10 50 here 10 51 there") == 2
+    assert ask(client, "GEORADIUS map 10 50 1 km STOREDIST unused COUNT 5 STORE near") == 1
+    assert ask(client, "ZSCORE near here") == ask(client, "ZSCORE map here") and client("EXISTS", "unused") == 0
+    assert ask(client, "GEORADIUSBYMEMBER map here 200 km STOREDIST store") == 2
+    assert round(float(ask(client, "ZSCORE store there"))) == 111
+    script = "return redis.call('GEORADIUS', 'map', 10, 50, 1, 'km', unpack(ARGV))"
+    assert client("EVAL_RO", script, 0) == [b"here"]
+    assert "read-only scripts" in str(client("EVAL_RO", script, 0, "STORE", "near"))
+    for line in ("GEORADIUS_RO map 10 50 1 km STORE x", "GEORADIUSBYMEMBER map here 1 km FROMMEMBER store ASC"):
+        assert "syntax error" in str(ask(client, line)), line
+    assert ask(client, "CONFIG SET maxmemory 1") == b"OK" and "OOM" in str(client("EVAL", script, 0, "STORE", "x"))
+    assert client("SELECT", 2) == b"OK" and "not supported" in str(ask(client, "GEORADIUS map 10 50 1 km STORE x"))
+
+
+def test_no_touch_keeps_the_idle_time(cluster: Cluster) -> None:
+    client = connect(cluster)
+    assert client("SET", "key", 1) == client("CLIENT", "NO-TOUCH", "ON") == b"OK"
+    assert client("RESTORE", "key", 0, client("DUMP", "key"), "REPLACE", "IDLETIME", 5000) == b"OK"
+    assert client("GET", "key") == b"1" and client("OBJECT", "IDLETIME", "key") >= 5000
+    assert client("TOUCH", "key") == 1 and client("OBJECT", "IDLETIME", "key") < 5000
+
+
 sys.exit(main(globals()))

@@ -57,11 +57,12 @@ typedef struct cake__resp_client {
     cake__list_t link;  /* in server->clients */
     cake__list_t place; /* among those that are ready, in the step, paused, held for a level, or gone */
     cake_stream_t *stream;
-    cake_timer_t timer;       /* while it waits, and until it has said who it is */
-    cake_timer_t stall_timer; /* This runs while both the commands and the replies of the client are backed up. */
-    uint64_t taken;           /* The client had received so many bytes when that timer was started. */
-    size_t buffered;          /* This was the size of the buffers when they were last measured (protection.h). */
-    cake__buf_t more, sent;   /* what arrives while a step reads `in`; what the stream is writing */
+    cake_timer_t timer;           /* while it waits, and until it has said who it is */
+    cake_timer_t stall_timer;     /* This runs while both the commands and the replies of the client are backed up. */
+    uint64_t bytes_in, bytes_out; /* These members count the traffic of the connection. */
+    uint64_t taken;               /* The client had received so many bytes when that timer was started. */
+    size_t buffered;              /* This was the size of the buffers when they were last measured (protection.h). */
+    cake__buf_t more, sent;       /* what arrives while a step reads `in`; what the stream is writing */
     bool is_in_step, is_held, is_writing, is_stopped; /* is_stopped: its stream is not read */
     bool has_ended, is_closing, is_closed;            /* has_ended: no more will arrive */
 
@@ -101,11 +102,14 @@ typedef struct cake__resp_client {
     const cake_user_t *user; /* NULL: it has not said, or there are no users */
     unsigned version;        /* of the protocol */
     unsigned db;
-    bool is_silent; /* CLIENT REPLY OFF */
-    unsigned skips; /* SKIP: this command, and the next one */
+    bool is_silent;        /* CLIENT REPLY OFF */
+    bool keeps_idle_times; /* CLIENT NO-TOUCH is on. */
+    bool avoids_eviction;  /* CLIENT NO-EVICT is on. */
+    unsigned skips;        /* SKIP: this command, and the next one */
     char name[CAKE__CLIENT_NAME_MAX], library[CAKE__CLIENT_NAME_MAX], library_version[CAKE__CLIENT_NAME_MAX];
     const char *last_command, *last_subcommand; /* NULL */
     uint64_t active_ms, commands;
+    uint64_t nested_commands; /* The client's scripts have run this many commands on the leader. */
     struct {
         uint64_t until;
         int err;

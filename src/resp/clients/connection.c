@@ -55,6 +55,7 @@ static void send_answers(cake__resp_client_t *client)
     client->asked = 0;
     const cake_slice_t bytes = cake__buf_slice(&client->sent);
     client->server->bytes_out += bytes.len;
+    client->bytes_out += bytes.len;
     client->is_writing = ops_of(client)->stream_write(client->stream, &bytes, 1) == 0;
     if (!client->is_writing)
         cake__client_close(client);
@@ -155,6 +156,7 @@ static void on_read(void *arg, void *data, intptr_t len)
     }
     client->has_ended = len == 0;
     client->server->bytes_in += (size_t)len;
+    client->bytes_in += (size_t)len;
     if (is_read_by_step(client)) {
         client->more.len += (size_t)len;
     } else {
@@ -268,7 +270,7 @@ void cake__client_reset(cake__resp_client_t *client)
     client->db = client->skips = 0;
     client->name[0] = '\0';
     client->user = NULL;
-    client->is_silent = false;
+    client->is_silent = client->keeps_idle_times = client->avoids_eviction = false;
     cake__multi_end(client);
     cake__unwatch(client);
     cake__tracking_end(client);

@@ -148,6 +148,7 @@ static void put_persistence(cake__buf_t *text, const cake__resp_client_t *caller
     put(text, "aof_rewrite_in_progress", 0);
     if (server->consistent.dbs == 0)
         return;
+    put(text, "rdb_changes_since_last_save", server->consistent.status.changes);
     const int err = find_replica(server).state.err;
     const char *status = err == CAKE_EIO || err == CAKE_ENOSPC ? "err" : "ok";
     cake__put_text(text, "rdb_last_bgsave_status:%s\r\naof_last_write_status:%s\r\n", status, status);

@@ -55,13 +55,20 @@ static void run_reply(cake__resp_call_t *call)
     cake__reply_ok(&call->reply);
 }
 
-/* No connection is ended for the memory of others, and reading does not make a key stay longer. */
+/* Only an admin can exempt a connection from the limit on buffers, because that limit protects the other users. */
 static void run_switch(cake__resp_call_t *call)
 {
-    if (cake__word_is(call->words[2], "on") || cake__word_is(call->words[2], "off"))
-        cake__reply_ok(&call->reply);
-    else
+    cake__resp_client_t *client = call->client;
+    const bool is_on = cake__word_is(call->words[2], "on");
+    if (!is_on && !cake__word_is(call->words[2], "off")) {
         cake__syntax_error(call);
+        return;
+    }
+    if (cake__word_is(call->words[1], "no-touch"))
+        client->keeps_idle_times = is_on;
+    else
+        client->avoids_eviction = is_on && cake__may_administer(client);
+    cake__reply_ok(&call->reply);
 }
 
 /* ---- descriptions -------------------------------------------------------------------------------------------------*/

@@ -35,7 +35,8 @@ void cake__protection_measure(cake__resp_client_t *client)
 {
     cake__protection_t *protection = &client->server->protection;
     protection->buffered -= client->buffered;
-    client->buffered = client->in.len + client->out.len + client->sent.len + client->queued.len;
+    client->buffered =
+        client->avoids_eviction ? 0 : client->in.len + client->out.len + client->sent.len + client->queued.len;
     protection->buffered += client->buffered;
     while (protection->buffered - client->buffered > protection->buffer_limit) {
         cake__resp_client_t *largest = largest_client(client);

@@ -40,9 +40,14 @@ static bool refuse_command(cake__resp_call_t *call)
     return false;
 }
 
+bool cake__may_administer(const cake__resp_client_t *client)
+{
+    return may(client, CAKE_ACCESS_ADMIN, CAKE__NO_DB, NO_KEY);
+}
+
 bool cake__is_admin(cake__resp_call_t *call)
 {
-    return may(call->client, CAKE_ACCESS_ADMIN, CAKE__NO_DB, NO_KEY) || refuse_command(call);
+    return cake__may_administer(call->client) || refuse_command(call);
 }
 
 /* What all that fits a pattern begins with. */
@@ -89,7 +94,7 @@ static cake_access_t access_of(const cake__resp_call_t *call, const cake__listed
     bool is_blind = (listed->flags & CAKE__COMMAND_BLIND) != 0;
     for (size_t i = 3; i < call->count && cake__word_is(call->words[0], "set"); i += 2)
         is_blind &= cake__word_is(call->words[i], "ex") || cake__word_is(call->words[i], "px");
-    if ((listed->flags & CAKE__COMMAND_WRITES) == 0)
+    if (!cake__command_writes(listed->command, call->words, call->count))
         return CAKE_ACCESS_READ;
     return is_blind ? CAKE_ACCESS_WRITE : CAKE_ACCESS_UPDATE;
 }
@@ -162,6 +167,7 @@ bool cake__login(cake__resp_call_t *call, cake_slice_t name, cake_slice_t passwo
     if (err != 0)
         return false;
     call->client->user = user;
+    call->client->avoids_eviction &= cake__may_administer(call->client);
     env->ops->timer_cancel(env, &call->client->timer);
     return true;
 }
@@ -193,6 +199,7 @@ void cake__users_renew(cake__resp_server_t *server)
         cake__resp_client_t *client = CAKE_CONTAINER_OF(link, cake__resp_client_t, link);
         bool was_known = client->user != NULL;
         client->user = was_known ? cake_users_renew(server->users, client->user) : NULL;
+        client->avoids_eviction &= cake__may_administer(client);
         if ((was_known && client->user == NULL) || !may_stay(client))
             cake__client_close(client);
     }

@@ -203,7 +203,7 @@ static void answer(cake__resp_call_t *call, const char *name, terms_t *terms)
     if (terms->is_counted) {
         cake__reply_integer(&call->reply, (int64_t)listing->total);
     } else if (terms->is_stored) {
-        cake__listing_store(listing, call, terms->kind, name);
+        cake__listing_store(listing, call, terms->kind, call->words[1], name);
     } else if (terms->kind == CAKE__KEY_SET) {
         cake__listing_reply(listing, &call->reply, CAKE__SHOW_NAMES | CAKE__SHOW_SET);
     } else {

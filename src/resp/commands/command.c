@@ -41,6 +41,8 @@ size_t cake__command_key(const cake__command_t *command, const cake_slice_t *wor
         return 0;
     if (command == &cake__sort_rows[0] && after == first)
         return cake__sort_target(words, count);
+    if ((command->flags & CAKE__COMMAND_GEO_TARGET) != 0 && after == first)
+        return cake__geo_target(words, count);
     if ((command->flags & CAKE__COMMAND_STREAM_KEYS) != 0)
         return cake__stream_read_key(words, count, after);
     if ((command->flags & CAKE__COMMAND_COUNTED) != 0) {
@@ -53,6 +55,12 @@ size_t cake__command_key(const cake__command_t *command, const cake_slice_t *wor
     }
     size_t next = after < first ? first : after + (size_t)command->step;
     return next < end && next < count ? next : 0;
+}
+
+bool cake__command_writes(const cake__command_t *command, const cake_slice_t *words, size_t count)
+{
+    return (command->flags & CAKE__COMMAND_WRITES) != 0 ||
+           ((command->flags & CAKE__COMMAND_GEO_TARGET) != 0 && cake__geo_target(words, count) != 0);
 }
 
 bool cake__may_exclude(cake__resp_call_t *call)

@@ -25,13 +25,14 @@ typedef struct cake__resp_call {
 
 typedef enum cake__command_flag {
     CAKE__COMMAND_WRITES = 1,
-    CAKE__COMMAND_STATE = 2,       /* of the connection: it has a step of its own */
-    CAKE__COMMAND_EXCLUSIVE = 4,   /* only one client may win: not in databases of kind data */
-    CAKE__COMMAND_OPEN = 8,        /* before AUTH, too */
-    CAKE__COMMAND_SUBSCRIBED = 32, /* also while a connection of RESP2 has subscribed to something */
-    CAKE__COMMAND_NO_SCRIPT = 64,  /* not within one */
-    CAKE__COMMAND_COUNTED = 128,   /* word `first` is no key, but says how many follow it */
-    CAKE__COMMAND_STORES = 256,    /* it writes its first key only, and reads the others; if COUNTED, that is word 1 */
+    CAKE__COMMAND_STATE = 2,        /* of the connection: it has a step of its own */
+    CAKE__COMMAND_EXCLUSIVE = 4,    /* only one client may win: not in databases of kind data */
+    CAKE__COMMAND_OPEN = 8,         /* before AUTH, too */
+    CAKE__COMMAND_SUBSCRIBED = 32,  /* also while a connection of RESP2 has subscribed to something */
+    CAKE__COMMAND_NO_SCRIPT = 64,   /* not within one */
+    CAKE__COMMAND_COUNTED = 128,    /* word `first` is no key, but says how many follow it */
+    CAKE__COMMAND_STORES = 256,     /* it writes its first key only, and reads the others; if COUNTED, that is word 1 */
+    CAKE__COMMAND_GEO_TARGET = 512, /* The command writes only if STORE or STOREDIST names a second key. */
     CAKE__COMMAND_STREAM_KEYS = 4096, /* The keys are the first half of the words after STREAMS. */
     CAKE__COMMAND_DROPS = 16          /* whole databases: nothing else is written in its step */
 } cake__command_flag_t;
@@ -49,6 +50,8 @@ extern const cake__command_t *const cake__data_commands[];
 
 /* The place of the next key among the words of a command, behind place `after` (0 at first); 0: there is none. */
 size_t cake__command_key(const cake__command_t *command, const cake_slice_t *words, size_t count, size_t after);
+/* Returns whether the command is a write with these arguments. */
+bool cake__command_writes(const cake__command_t *command, const cake_slice_t *words, size_t count);
 
 /* ---- its words (words.c) ------------------------------------------------------------------------------------------*/
 

@@ -5,6 +5,7 @@
 #include <stdio.h>
 
 #include "resp/commands/rows.h"
+#include "types/engine/direct.h"
 
 #define GRID_BITS     26
 #define LONGITUDE_MAX 180.0
@@ -205,6 +206,8 @@ enum {
 
 typedef struct {
     cake_slice_t key;
+    size_t target;       /* This is the position of the key that receives the result, or 0. */
+    bool is_radius_form; /* The command is GEORADIUS or a variant, which have no options for the center and area. */
     bool has[OPTIONS];
     point_t center;
     double north_m, east_m; /* how far from the center */
@@ -247,21 +250,40 @@ static bool read_option(cake__resp_call_t *call, int option, const cake_slice_t 
     }
 }
 
-/* From word `i` on. */
-static bool read_search(cake__resp_call_t *call, size_t i, bool stores, search_t *search)
+static bool is_store_option(cake_slice_t word)
 {
+    return cake__word_is(word, "store") || cake__word_is(word, "storedist");
+}
+
+/* The only other option with a value is COUNT, whose value is a number. */
+size_t cake__geo_target(const cake_slice_t *words, size_t count)
+{
+    size_t target = 0;
+    for (size_t i = cake__word_is(words[0], "georadius") ? 6 : 5; i + 1 < count; i++) {
+        if (is_store_option(words[i]))
+            target = ++i;
+    }
+    return target;
+}
+
+/* From word `i` on. */
+static bool read_search(cake__resp_call_t *call, size_t i, search_t *search)
+{
+    const bool stores = search->target != 0;
     static const char *const names[] = {"withdist",  "withhash",   "withcoord",  "asc",      "desc",  "any", "count",
                                         "storedist", "frommember", "fromlonlat", "byradius", "bybox", NULL};
-    static const char *const storing[] = {"georadius", "georadiusbymember", NULL}; /* in Redis */
     static const size_t words[OPTIONS] = {
         [COUNT] = 1, [FROM_MEMBER] = 1, [FROM_POINT] = 2, [BY_RADIUS] = 2, [BY_BOX] = 3};
     bool *has = search->has;
     for (; i < call->count; i++) {
         int option = cake__word_among(call->words[i], names);
-        if ((option == STORE_DISTANCE || cake__word_is(call->words[i], "store")) &&
-            cake__word_among(call->words[0], storing) >= 0)
-            return cake__answer_error(call, "ERR STORE and STOREDIST are not supported: use GEOSEARCHSTORE");
-        if (option < 0 || i + words[option] >= call->count || (option == STORE_DISTANCE && !stores))
+        if (search->is_radius_form && i < search->target && is_store_option(call->words[i])) {
+            has[STORE_DISTANCE] = option == STORE_DISTANCE;
+            i++;
+            continue;
+        }
+        if (option < 0 || i + words[option] >= call->count || (option == STORE_DISTANCE && !stores) ||
+            (search->is_radius_form && option >= STORE_DISTANCE))
             return cake__syntax_error(call);
         has[option] = true;
         if ((has[FROM_MEMBER] && has[FROM_POINT]) || (has[BY_RADIUS] && has[BY_BOX]))
@@ -270,9 +292,11 @@ static bool read_search(cake__resp_call_t *call, size_t i, bool stores, search_t
             return false;
         i += words[option];
     }
-    if (stores && (has[WITH_DISTANCE] || has[WITH_SCORE] || has[WITH_POINT]))
-        return cake__answer_error(call,
-                                  "ERR GEOSEARCHSTORE is not compatible with WITHDIST, WITHHASH and WITHCOORD options");
+    if (stores && (has[WITH_DISTANCE] || has[WITH_SCORE] || has[WITH_POINT])) {
+        cake__reply_error(&call->reply, "ERR %s is not compatible with WITHDIST, WITHHASH and WITHCOORD options",
+                          search->is_radius_form ? "STORE option in GEORADIUS" : "GEOSEARCHSTORE");
+        return false;
+    }
     if (!has[FROM_MEMBER] && !has[FROM_POINT])
         return cake__answer_error(call, "ERR exactly one of FROMMEMBER or FROMLONLAT can be specified for GEOSEARCH");
     if (!has[BY_RADIUS] && !has[BY_BOX])
@@ -357,6 +381,15 @@ static void reply_found(const cake__reply_t *reply, const search_t *search, cons
     }
 }
 
+/* The server treats GEORADIUS as a read, so that it stays available to read-only users and scripts. Only a consistent
+ * database can add a write to such a command. */
+static bool may_store_radius(cake__resp_call_t *call)
+{
+    if (!call->is_consistent)
+        return cake__answer_error(call, "ERR STORE and STOREDIST are not supported: use GEOSEARCHSTORE");
+    return !call->txn->direct->is_full || cake__answer_error(call, CAKE__OVER_MAXMEMORY);
+}
+
 /* GEORADIUS and GEORADIUSBYMEMBER have the center and the radius behind the key, without their names. */
 static bool read_command(cake__resp_call_t *call, bool stores, search_t *search)
 {
@@ -366,16 +399,17 @@ static bool read_command(cake__resp_call_t *call, bool stores, search_t *search)
     if (!cake__key_is(call, search->key, CAKE__KEY_SORTED))
         return false;
     if (strstr(name.text, "radius") == NULL)
-        return read_search(call, 2 + stores, stores, search);
-    search->has[from] = search->has[BY_RADIUS] = true;
+        return read_search(call, 2 + stores, search);
+    search->is_radius_form = search->has[from] = search->has[BY_RADIUS] = true;
+    search->target = strstr(name.text, "_ro") != NULL ? 0 : cake__geo_target(call->words, call->count);
     return read_option(call, from, call->words + 2, search) && read_area(call, call->words + area, false, search) &&
-           read_search(call, area + 2, false, search);
+           read_search(call, area + 2, search) && (search->target == 0 || may_store_radius(call));
 }
 
 static void run_search(cake__resp_call_t *call)
 {
     bool stores = cake__is_named(call, "geosearchstore");
-    search_t search = {.key = call->words[1 + stores], .most = INT64_MAX};
+    search_t search = {.key = call->words[1 + stores], .target = stores, .most = INT64_MAX};
     cake__listing_t found;
     if (!read_command(call, stores, &search))
         return;
@@ -384,10 +418,11 @@ static void run_search(cake__resp_call_t *call)
     if (search.has[ASCENDING] || search.has[DESCENDING] || (search.has[COUNT] && !search.has[ANY]))
         cake__listing_sort(&found, true);
     found.count = call->txn->err != 0 ? 0 : (size_t)cake__min_u64(found.count, (uint64_t)search.most);
-    for (size_t i = 0; i < found.count && stores; i++)
+    for (size_t i = 0; i < found.count && search.target != 0; i++)
         found.all[i].score = search.has[STORE_DISTANCE] ? fabs(found.all[i].score) : stored_score(&found.all[i]);
-    if (stores)
-        cake__listing_store(&found, call, CAKE__KEY_SORTED, "geosearchstore");
+    if (search.target != 0)
+        cake__listing_store(&found, call, CAKE__KEY_SORTED, call->words[search.target],
+                            stores ? "geosearchstore" : "georadiusstore");
     else
         reply_found(&call->reply, &search, &found);
     cake__listing_free(&found);
@@ -398,9 +433,9 @@ const cake__command_t cake__geo_rows[] = {
     {"geodist", run_geodist, -4, READS, 1, 1, 1},
     {"geohash", run_geopos, -2, READS, 1, 1, 1},
     {"geopos", run_geopos, -2, READS, 1, 1, 1},
-    {"georadius", run_search, -6, READS, 1, 1, 1},
+    {"georadius", run_search, -6, CAKE__COMMAND_GEO_TARGET, 1, 1, 1},
     {"georadius_ro", run_search, -6, READS, 1, 1, 1},
-    {"georadiusbymember", run_search, -5, READS, 1, 1, 1},
+    {"georadiusbymember", run_search, -5, CAKE__COMMAND_GEO_TARGET, 1, 1, 1},
     {"georadiusbymember_ro", run_search, -5, READS, 1, 1, 1},
     {"geosearch", run_search, -7, READS, 1, 1, 1},
     {"geosearchstore", run_search, -8, STORES, 1, 2, 1},

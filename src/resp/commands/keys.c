@@ -30,8 +30,11 @@ static void run_exists(cake__resp_call_t *call)
 
 static void run_touch(cake__resp_call_t *call)
 {
-    for (size_t i = 1; i < call->count && call->is_consistent; i++)
-        (void)cake__direct_find(call->txn, call->words[i]);
+    for (size_t i = 1; i < call->count && call->is_consistent; i++) {
+        cake__object_t *object = cake__direct_peek(call->txn, call->words[i]);
+        if (object != NULL)
+            object->used_ms = call->txn->now_ms; /* CLIENT NO-TOUCH does not apply to this command. */
+    }
     run_exists(call);
 }
 

@@ -213,9 +213,8 @@ void cake__entry_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, 
 }
 
 void cake__listing_store(const cake__listing_t *listing, cake__resp_call_t *call, cake__key_kind_t kind,
-                         const char *event)
+                         cake_slice_t key, const char *event)
 {
-    const cake_slice_t key = call->words[1];
     cake__reply_integer(&call->reply, (int64_t)listing->count);
     if (listing->count == 0) {
         (void)cake__delete(call, key);

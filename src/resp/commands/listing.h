@@ -81,9 +81,9 @@ typedef enum cake__shown {
 
 void cake__listing_reply(const cake__listing_t *listing, const cake__reply_t *reply, unsigned shown);
 void cake__entry_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, const cake__entry_t *entry);
-/* These also tell of the event, if anything changes. _store: in place of word 1; it answers with the count. */
+/* These also tell of the event, if anything changes. _store: in place of the key; it answers with the count. */
 void cake__listing_store(const cake__listing_t *listing, cake__resp_call_t *call, cake__key_kind_t kind,
-                         const char *event);
+                         cake_slice_t key, const char *event);
 void cake__listing_remove(const cake__listing_t *listing, cake__resp_call_t *call, cake__key_kind_t kind,
                           cake_slice_t key, const char *event);
 

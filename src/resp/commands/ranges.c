@@ -161,7 +161,7 @@ static void run_store(cake__resp_call_t *call)
     cake__listing_t listing;
     if (!list_range(call, 2, true, &range, &listing))
         return;
-    cake__listing_store(&listing, call, CAKE__KEY_SORTED, "zrangestore");
+    cake__listing_store(&listing, call, CAKE__KEY_SORTED, call->words[1], "zrangestore");
     cake__listing_free(&listing);
 }
 

@@ -27,6 +27,8 @@ size_t cake__push(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t 
 
 /* Returns the position of the key after the STORE option of SORT, or 0 (sort.c). */
 size_t cake__sort_target(const cake_slice_t *words, size_t count);
+/* Returns the position of the key after STORE or STOREDIST in GEORADIUS or GEORADIUSBYMEMBER, or 0 (geo.c). */
+size_t cake__geo_target(const cake_slice_t *words, size_t count);
 
 extern const cake__command_t cake__stream_entry_rows[], cake__stream_group_rows[], cake__stream_info_rows[],
     cake__stream_pending_rows[], cake__stream_read_rows[];

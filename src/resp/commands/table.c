@@ -16,7 +16,7 @@ static const struct {
     {CAKE__COMMAND_BLIND, "set setex psetex mset del unlink expire pexpire expireat pexpireat persist hset hmset hdel "
                           "sadd srem zrem lpush rpush pfadd flushdb flushall"},
     {CAKE__COMMAND_NO_KEYS, "eval evalsha eval_ro evalsha_ro fcall fcall_ro function script"},
-    {CAKE__COMMAND_MAY_WRITE, "eval evalsha fcall function"},
+    {CAKE__COMMAND_MAY_WRITE, "eval evalsha fcall function georadius georadiusbymember"},
     {CAKE__COMMAND_PRIVATE, "auth hello ping echo time select quit multi discard readonly readwrite role sentinel"},
     {CAKE__COMMAND_CONTAINER, "acl client command config latency memory pubsub sentinel slowlog"},
     {CAKE__COMMAND_SHRINKS,

@@ -25,6 +25,8 @@ typedef struct cake__forward {
     cake__resp_client_t *client; /* This is NULL if the client has gone while the item was out. */
     forward_stage_t stage;
     int err;
+    /* The command with this number, counting from 1, would take an element for which other clients wait. */
+    uint64_t yielding_command;
     uint64_t count; /* The error applies to this many further commands. */
     cake__buf_t bytes;
     cake__item_result_t result;
@@ -133,8 +135,41 @@ static bool may_be_pipelined(const cake__resp_client_t *client, const cake__list
     return listed != NULL && (listed->flags & CAKE__COMMAND_AT_ONCE) == 0 && cake__is_forwarded(client, listed);
 }
 
+/* In Redis, a push serves the blocked clients before the next command runs. A pipeline therefore ends between a write
+ * to a key for which clients of this node wait, and a pop from such a key. */
+typedef struct pipeline_fairness {
+    bool has_pushed;
+    bool would_overtake;
+} pipeline_fairness_t;
+
+static bool is_fair(const cake__resp_client_t *client, const cake__listed_t *listed, cake_slice_t key,
+                    pipeline_fairness_t *fairness)
+{
+    const cake__interests_t *interests = &client->server->interests;
+    if (interests->counts[CAKE__AWAITED] == 0 || (listed->flags & CAKE__COMMAND_WRITES) == 0 ||
+        cake__topic_find(interests, CAKE__AWAITED, key) == NULL)
+        return true;
+    const bool pops = (listed->flags & CAKE__COMMAND_EXCLUSIVE) != 0;
+    fairness->would_overtake = pops && fairness->has_pushed;
+    fairness->has_pushed |= !pops;
+    return !fairness->would_overtake;
+}
+
+/* The reply to a push can arrive before its effects. The next step sends the commands of woken clients first. */
+static void yield_to_blocked_clients(const cake__resp_call_t *call)
+{
+    cake__topic_t *topic = cake__topic_find(&call->client->server->interests, CAKE__AWAITED, call->words[1]);
+    call->client->forward->yielding_command = 0;
+    if (topic == NULL)
+        return;
+    CAKE_LIST_FOR_EACH(link, &topic->interests)
+    {
+        cake__client_wake(cake__interest_of_topic(link)->client);
+    }
+}
+
 /* Returns the length of the first command if it is complete, short and may join a pipeline, and otherwise 0. */
-static size_t measure_command(const cake__resp_client_t *client, size_t offset)
+static size_t measure_command(const cake__resp_client_t *client, size_t offset, pipeline_fairness_t *fairness)
 {
     static const cake__resp_limits_t limits = {PIPELINE_BYTES, PIPELINE_BYTES, PIPELINE_BYTES, false};
     const size_t at = client->at + offset;
@@ -144,20 +179,23 @@ static size_t measure_command(const cake__resp_client_t *client, size_t offset)
     size_t len = left.len == 0 ? 0 : cake__resp_peek(left, words), used;
     if (len == 0 && left.len > 0 && cake__resp_read(&request, &limits, left, &used) == 0 && request.count > 0) {
         words[0] = request.words[0];
+        words[1] = request.words[request.count > 1];
         len = used;
     }
-    const bool fits = len > 0 && may_be_pipelined(client, cake__listed_find(&client->server->table, words[0]));
+    const cake__listed_t *listed = len == 0 ? NULL : cake__listed_find(&client->server->table, words[0]);
+    const bool fits = may_be_pipelined(client, listed) && is_fair(client, listed, words[1], fairness);
     cake__resp_free(&request);
     return fits ? len : 0;
 }
 
 /* The body is the client's own bytes if possible, and otherwise a new encoding in the buffer. */
-static void describe_pipeline(const cake__resp_call_t *call, cake__item_t *item, cake__buf_t *buffer)
+static void describe_pipeline(const cake__resp_call_t *call, cake__item_t *item, cake__buf_t *buffer,
+                              pipeline_fairness_t *fairness)
 {
     const cake__resp_client_t *client = call->client;
     const bool is_alone =
         client->tracking.is_on || client->waits_until_ms != 0 || client->server->pause != CAKE__PAUSE_NONE;
-    size_t len = measure_command(client, 0);
+    size_t len = measure_command(client, 0, fairness);
     item->count = 1;
     if (len == 0) {
         const cake__reply_t to = {.out = buffer, .version = 2};
@@ -168,7 +206,7 @@ static void describe_pipeline(const cake__resp_call_t *call, cake__item_t *item,
         return;
     }
     for (size_t next; !is_alone && item->count < PIPELINE_COMMANDS && len < PIPELINE_BYTES &&
-                      (next = measure_command(client, len)) > 0;
+                      (next = measure_command(client, len, fairness)) > 0;
          len += next)
         item->count++;
     item->body = cake__slice(client->in.data + client->at, len);
@@ -210,6 +248,11 @@ static void reply_unavailable(cake__resp_call_t *call, const cake__listed_t *lis
 bool cake__forward_command(cake__resp_call_t *call, const cake__listed_t *listed)
 {
     cake__resp_client_t *client = call->client;
+    if (client->forward != NULL && client->forward->yielding_command == client->commands + 1) {
+        yield_to_blocked_clients(call);
+        return false;
+    }
+    pipeline_fairness_t fairness = {false, false};
     cake__buf_t buffer = {.alloc = client->server->alloc};
     cake__item_t item = {.attempt = client->waits_until_ms == 0                  ? CAKE__ATTEMPT_FIRST
                                     : call->txn->now_ms < client->waits_until_ms ? CAKE__ATTEMPT_RESUMED
@@ -218,12 +261,13 @@ bool cake__forward_command(cake__resp_call_t *call, const cake__listed_t *listed
                          .protocol = client->version,
                          .is_tracked = cake__will_cache(client) && !client->tracking.is_broadcast,
                          .is_monitored = client->server->interests.counts[CAKE__MONITOR] > 0,
+                         .keeps_idle_times = client->keeps_idle_times,
                          .author = client->tracking.skips_own ? cake__author_of(client) : 0,
                          .script_timeout_ms = cake__max_u64((uint64_t)client->server->script_timeout_ms,
                                                             client->server->consistent.script_timeout_ms),
                          .user = cake__slice_str(client->user == NULL ? "" : cake__user_name(client))};
     if (listed->command->run != cake__multi_exec) {
-        describe_pipeline(call, &item, &buffer);
+        describe_pipeline(call, &item, &buffer, &fairness);
     } else if (is_transaction_consistent(client) && client->server->dbs[client->db].is_consistent &&
                count_consistent_watches(client) == client->interests.counts[CAKE__WATCHED]) {
         describe_transaction(client, &item, &buffer);
@@ -238,6 +282,8 @@ bool cake__forward_command(cake__resp_call_t *call, const cake__listed_t *listed
     cake__buf_free(&buffer);
     if (err != 0)
         reply_unavailable(call, listed, err);
+    else
+        client->forward->yielding_command = fairness.would_overtake ? client->commands + item.count + 1 : 0;
     return err != 0;
 }
 

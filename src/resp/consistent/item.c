@@ -21,6 +21,7 @@ void cake__item_encode(const cake__item_t *item, cake__buf_t *out)
     cake__put_varint(out, item->attempt);
     cake__put_varint(out, item->db);
     cake__put_varint(out, item->protocol);
+    cake__put_varint(out, item->keeps_idle_times);
     cake__put_varint(out, item->is_tracked);
     cake__put_varint(out, item->is_monitored);
     cake__put_varint(out, item->author);
@@ -39,6 +40,7 @@ bool cake__item_decode(cake_slice_t bytes, cake__item_t *out)
     out->attempt = (cake__item_attempt_t)get_below(&reader, CAKE__ATTEMPT_FINAL + 1);
     out->db = get_below(&reader, CAKE_REDIS_DBS_MAX);
     out->protocol = get_below(&reader, 4);
+    out->keeps_idle_times = get_below(&reader, 2) != 0;
     out->is_tracked = get_below(&reader, 2) != 0;
     out->is_monitored = get_below(&reader, 2) != 0;
     out->author = cake__get_varint(&reader);

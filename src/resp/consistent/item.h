@@ -28,10 +28,11 @@ typedef struct cake__item {
     cake__item_type_t type;
     cake__item_attempt_t attempt;
     unsigned db;
-    unsigned protocol; /* This is the version of RESP for the replies. */
-    bool is_tracked;   /* The client caches the keys that it reads. */
-    bool is_monitored; /* The client's node has a monitor. */
-    uint64_t author;   /* Unless it is 0, this number marks the effects, because the client ignores its own changes. */
+    unsigned protocol;     /* This is the version of RESP for the replies. */
+    bool keeps_idle_times; /* The client has sent CLIENT NO-TOUCH ON. */
+    bool is_tracked;       /* The client caches the keys that it reads. */
+    bool is_monitored;     /* The client's node has a monitor. */
+    uint64_t author; /* Unless it is 0, this number marks the effects, because the client ignores its own changes. */
     uint64_t script_timeout_ms;
     uint64_t count;       /* This is the number of commands in the body. */
     cake_slice_t user;    /* This name is empty if the client has all rights. */
@@ -73,6 +74,7 @@ typedef struct cake__dataset_status {
     uint64_t keys[CAKE_REDIS_DBS_MAX];
     uint64_t expiring[CAKE_REDIS_DBS_MAX];
     uint64_t bytes;
+    uint64_t changes;      /* This many commands have had effects since the latest snapshot. */
     uint64_t expired_keys; /* This member and the next three count what the current leader has done. */
     uint64_t evicted_keys;
     uint64_t keyspace_hits;

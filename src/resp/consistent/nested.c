@@ -67,6 +67,7 @@ bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace)
         listed->calls += !is_rejected;
         listed->failed += !is_rejected && has_failed;
         server->statistics.commands += !is_rejected;
+        call->client->nested_commands += !is_rejected && !call->client->is_in_multi;
         if (!is_rejected && server->interests.counts[CAKE__MONITOR] > 0)
             show_command(call, listed, words, (size_t)count);
     }

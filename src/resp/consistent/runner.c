@@ -254,6 +254,7 @@ void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *
         status->expiring[db] = dataset->dbs[db]->by_due.count;
     }
     status->bytes = cake__dataset_bytes(dataset);
+    status->changes = dataset->version - dataset->saved_version;
 }
 
 /* The private server needs the settings for keyspace events, and for INFO in a script. */
@@ -339,6 +340,7 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
     const locale_t locale = uselocale(runner->server->c_locale);
     bool has_run = true;
     client->db = item->db;
+    runner->direct.keeps_idle_times = item->keeps_idle_times;
     client->wants_to_wait = false;
     runner->direct.effects = (cake__effect_writer_t){.bytes = *execution->effects};
     if (item->type == CAKE__ITEM_COMMANDS || item->type == CAKE__ITEM_TRANSACTION)

@@ -93,7 +93,7 @@ static const char *refusal_of(const cake__scripts_t *scripts, const cake__resp_c
     if ((command->flags &
          (CAKE__COMMAND_STATE | CAKE__COMMAND_NO_SCRIPT | (call->is_consistent ? 0 : CAKE__COMMAND_DROPS))) != 0)
         return "ERR This command is not allowed from script";
-    if (scripts->only_reads && (command->flags & CAKE__COMMAND_WRITES) != 0)
+    if (scripts->only_reads && cake__command_writes(command, call->words, call->count))
         return "ERR Write commands are not allowed from read-only scripts.";
     return NULL;
 }

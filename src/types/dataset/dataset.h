@@ -82,7 +82,8 @@ typedef struct cake__garbage {
 typedef struct cake__dataset {
     const cake_alloc_t *alloc;
     cake__database_t *dbs[CAKE__DATASET_DBS];
-    uint64_t version; /* This many commands have had effects. */
+    uint64_t version;       /* This many commands have had effects. */
+    uint64_t saved_version; /* The latest snapshot that this node has begun or loaded has this version. */
     /* A key with one of these hashes was last deleted by this version, or earlier if a snapshot was loaded. */
     uint64_t deleted[CAKE__DELETION_BUCKETS];
     bool is_broken; /* An allocation has failed in the middle of a change. The dataset can only be freed. */

@@ -25,7 +25,7 @@ cake__dataset_view_t *cake__dataset_freeze(cake__dataset_t *dataset)
         return NULL;
     CAKE_ASSERT(dataset->undo_count == 0 && !atomic_load(&dataset->is_shared));
     view->dataset = dataset;
-    view->version = dataset->version;
+    view->version = dataset->saved_version = dataset->version;
     for (size_t i = 0; i < CAKE__DATASET_DBS; i++) {
         view->db_versions[i] = dataset->dbs[i]->version;
         if (cake__order_copy(&dataset->dbs[i]->by_name, &view->objects[i]) != 0) {
@@ -132,5 +132,6 @@ int cake__dataset_load(cake__dataset_t *dataset, uint64_t bytes, int (*read)(voi
     cake__buf_free(&block);
     for (size_t i = 0; i < CAKE__DELETION_BUCKETS; i++)
         dataset->deleted[i] = dataset->version;
+    dataset->saved_version = dataset->version;
     return err;
 }

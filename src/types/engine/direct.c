@@ -71,7 +71,7 @@ cake__object_t *cake__direct_peek(cake__txn_t *txn, cake_slice_t key)
 cake__object_t *cake__direct_find(cake__txn_t *txn, cake_slice_t key)
 {
     cake__object_t *object = cake__direct_peek(txn, key);
-    if (object != NULL)
+    if (object != NULL && !txn->direct->keeps_idle_times)
         object->used_ms = txn->now_ms;
     return object;
 }

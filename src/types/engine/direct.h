@@ -22,8 +22,9 @@ typedef struct cake__direct {
     /* The transaction pauses after this many more operations. The caller then rolls the command back, and repeats it
      * where it may take longer. */
     size_t budget;
-    bool is_full;     /* The dataset is over its memory limit, and the current command has not begun to write. */
-    uint64_t changes; /* This number grows with every change. */
+    bool is_full;          /* The dataset is over its memory limit, and the current command has not begun to write. */
+    bool keeps_idle_times; /* Looking up a key does not count as a use. */
+    uint64_t changes;      /* This number grows with every change. */
     /* This callback reports that a key has expired, or that fields of a hash have. */
     void (*on_expired)(struct cake__direct *direct, cake_slice_t key, bool are_fields);
 } cake__direct_t;
