@@ -93,11 +93,11 @@ const cake__dataset_t *cake__agreed_dataset(const cake__consistent_run_t *run)
     return count >= cake__min_u64(run->replicas, run->trial->node_count) ? first : NULL;
 }
 
-static const cake__object_t *find_key(const cake__dataset_t *dataset, const char *prefix, unsigned number)
+static const cake__object_t *find_key(const cake__dataset_t *dataset, unsigned db, const char *prefix, unsigned number)
 {
     char key[32];
     snprintf(key, sizeof key, "%s%u", prefix, number);
-    return cake__dataset_find(dataset, 0, cake__slice_str(key));
+    return cake__dataset_find(dataset, db, cake__slice_str(key));
 }
 
 static uint32_t count_elements(const cake__object_t *object)
@@ -122,7 +122,7 @@ void cake__check_blocked_clients(cake__consistent_run_t *run, const cake__datase
     CAKE__PIPELINES_FOR_EACH(pipeline, run)
     {
         cake__resp_server_t *port = run->ports[pipeline->node->id - 1];
-        const cake__object_t *list = find_key(dataset, "key", pipeline->first);
+        const cake__object_t *list = find_key(dataset, 0, "key", pipeline->first);
         if (run->demands[pipeline->first]->kind == CAKE__DEMAND_WAIT && list != NULL && port != NULL)
             (void)cake__demand_require(run, pipeline->first,
                                        cake__topic_find(&port->interests, CAKE__AWAITED, list->by_name.name) == NULL,
@@ -158,7 +158,7 @@ static void check_appends(cake__consistent_run_t *run, const cake__demand_t *dem
 static void check_logs(cake__consistent_run_t *run, const cake__dataset_t *dataset)
 {
     for (unsigned log = 0; log < CAKE__LOGS; log++) {
-        const cake__object_t *object = find_key(dataset, "log", log);
+        const cake__object_t *object = find_key(dataset, run->log_dbs[log], "log", log);
         const uint32_t length = count_elements(object);
         for (uint32_t i = 0; i < length; i++)
             cake__check_log_element(run, 0, log, i + 1, element_at(object, i));
@@ -184,7 +184,7 @@ static void check_queues(cake__consistent_run_t *run, const cake__dataset_t *dat
 {
     uint32_t uncertain_pops = 0;
     for (unsigned queue = 0; queue < 2; queue++) {
-        const cake__object_t *object = find_key(dataset, "queue", queue);
+        const cake__object_t *object = find_key(dataset, 0, "queue", queue);
         for (uint32_t i = 0; i < count_elements(object); i++)
             (void)cake__check_queue_element(run, queue, element_at(object, i));
     }
@@ -192,7 +192,7 @@ static void check_queues(cake__consistent_run_t *run, const cake__dataset_t *dat
         const cake__demand_t *demand = run->demands[i];
         uncertain_pops += demand->kind == CAKE__DEMAND_POP && demand->outcome == CAKE__DEMAND_UNCERTAIN;
         if (demand->kind == CAKE__DEMAND_MOVE)
-            check_move(run, demand, find_key(dataset, "key", i));
+            check_move(run, demand, find_key(dataset, 0, "key", i));
     }
     for (uint32_t i = 1; i < run->demand_count; i++) {
         const cake__demand_t *demand = run->demands[i];
@@ -222,14 +222,21 @@ static bool is_surely_connected(const cake__pipeline_t *pipeline)
            (pipeline->run->trial->plan.kinds & (CAKE_SIM_HALF_OPEN | CAKE_SIM_BLACK_HOLE)) == 0;
 }
 
+/* The keyspace event of an append to log 0 directly precedes the message of the same transaction. */
 static void check_subscriber(cake__consistent_run_t *run, const cake__pipeline_t *pipeline)
 {
     const uint32_t subscriber = pipeline->first;
     uint32_t next = first_position_after(run, run->demands[subscriber]->reply_tick);
-    bool has_received[CAKE__DEMANDS_MAX] = {false}, is_first = true;
+    bool has_received[CAKE__DEMANDS_MAX] = {false}, is_first = true, follows_event = false;
     cake__reader_t messages = cake__reader(pipeline->messages.data, pipeline->messages.len);
     while (cake__reader_left(&messages) > 0) {
         const uint32_t number = cake__get_u16(&messages);
+        if (number == 0) {
+            (void)cake__demand_require(run, subscriber, !follows_event,
+                                       "has received a keyspace event without a write");
+            follows_event = true;
+            continue;
+        }
         const cake__demand_t *sender = number < run->demand_count ? run->demands[number] : NULL;
         const bool is_committed =
             sender != NULL && (sender->kind == CAKE__DEMAND_PUBLISH ? sender->outcome != CAKE__DEMAND_REJECTED
@@ -238,6 +245,9 @@ static void check_subscriber(cake__consistent_run_t *run, const cake__pipeline_t
             !cake__demand_require(run, subscriber, !has_received[number], "has received a message twice"))
             return;
         has_received[number] = true;
+        (void)cake__demand_require(run, subscriber, follows_event == (run->has_events && sender->appends != 0),
+                                   "has not received exactly the keyspace events of the writes");
+        follows_event = false;
         if (sender->kind == CAKE__DEMAND_PUBLISH)
             continue;
         (void)cake__demand_require(run, subscriber, sender->positions[0] <= next, "has missed a message");

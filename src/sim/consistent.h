@@ -6,7 +6,9 @@
  *
  * Every request has a unique number, which is also the value that it writes. Transactions read *logs*, and append to
  * them. A log never shrinks, so its final value shows the order of its writes, and the length that a read returns shows
- * which write the read has followed. A transaction that appends to log 0 also publishes its number. */
+ * which write the read has followed. A transaction that appends to log 0 also publishes its number.
+ *
+ * In half of the runs, the logs 1 and 3 are in a second database, so transactions and scripts span two databases. */
 #ifndef CAKE_SIM_CONSISTENT_H
 #define CAKE_SIM_CONSISTENT_H
 
@@ -53,6 +55,8 @@ typedef struct cake__demand {
     uint32_t reply_tick;
     uint32_t predecessor; /* This request has succeeded earlier on the same connection, unless the number is 0. */
     uint32_t target;
+    uint32_t replies_before; /* This many replies, such as QUEUED, precede the reply that has the result. */
+    uint32_t replies_after;
     uint32_t duration_ms; /* This is a TTL or the timeout of a blocking command. A pop does not block if it is 0. */
 
     unsigned reads; /* This mask and the next one have a bit for each log. The reads come first. */
@@ -76,7 +80,9 @@ typedef struct cake__consistent_run {
     cake__trial_t *trial;
     cake__host_t *host; /* All clients run on this host, which never fails. */
     uint32_t replicas;
-    uint32_t kinds; /* This mask has a bit for each kind of request that the run uses. */
+    unsigned log_dbs[CAKE__LOGS]; /* All other keys are in database 0. */
+    bool has_events;              /* Subscribers also receive the keyspace events of log 0. */
+    uint32_t kinds;               /* This mask has a bit for each kind of request that the run uses. */
     uint32_t long_scripts_left;
     uint32_t bursts_left; /* Some runs fall silent early, so that no later write makes up for a missed wakeup. */
     uint32_t latest_ttl;  /* This is the number of the latest request that sets a key with a TTL. */
@@ -105,7 +111,7 @@ typedef struct cake__pipeline {
     cake__buf_t in;
     size_t parsed; /* This many bytes of `in` have been processed. */
     cake__buf_t out;
-    cake__buf_t messages; /* A subscriber has received these 16-bit numbers. */
+    cake__buf_t messages; /* A subscriber has received these 16-bit numbers. A keyspace event is a 0. */
 } cake__pipeline_t;
 
 #define CAKE__PIPELINES_FOR_EACH(pipeline, run)                                                                        \

@@ -26,56 +26,89 @@ static void add_command(cake__pipeline_t *pipeline, const char *format, ...)
     cake__note_of(pipeline->node, CAKE__MARK_NONE, "request %u: %.200s", (unsigned)pipeline->end, line);
 }
 
-/* Writes the commands of a transaction, with the separator between their words, and returns their count. */
-static size_t list_commands(const cake__demand_t *demand, const char *gap, char lines[2 * CAKE__LOGS + 1][48])
+/* This struct holds the commands of a transaction. Each transaction starts and ends in database 0. */
+typedef struct command_list {
+    const char *gap; /* This text separates the words of a command. */
+    unsigned db;
+    size_t count;
+    char lines[4 * CAKE__LOGS + 2][48];
+} command_list_t;
+
+/* Adds SELECT unless the database is already selected. */
+static void list_select(command_list_t *list, unsigned db)
 {
+    if (db != list->db)
+        snprintf(list->lines[list->count++], sizeof *list->lines, "SELECT%s%u", list->gap, db);
+    list->db = db;
+}
+
+static command_list_t list_commands(const cake__consistent_run_t *run, const cake__demand_t *demand)
+{
+    const bool is_script = demand->kind >= CAKE__DEMAND_SCRIPT && demand->kind < CAKE__DEMAND_WATCH;
+    const char *gap = is_script ? "','" : " ";
     const unsigned number = demand->number;
-    size_t count = 0;
-    for (unsigned log = 0; log < CAKE__LOGS; log++) {
-        if ((demand->reads >> log & 1) != 0 && log < CAKE__LIST_LOGS)
-            snprintf(lines[count++], sizeof *lines, "LRANGE%slog%u%s0%s-1", gap, log, gap, gap);
-        else if ((demand->reads >> log & 1) != 0)
-            snprintf(lines[count++], sizeof *lines, "GET%slog%u", gap, log);
+    command_list_t list = {gap};
+    if (demand->kind == CAKE__DEMAND_WATCH) {
+        list_select(&list, run->log_dbs[demand->target]);
+        snprintf(list.lines[list.count++], sizeof *list.lines, "WATCH log%u", (unsigned)demand->target);
     }
     for (unsigned log = 0; log < CAKE__LOGS; log++) {
-        if ((demand->appends >> log & 1) != 0)
-            snprintf(lines[count++], sizeof *lines, "%s%slog%u%s%04u", log < CAKE__LIST_LOGS ? "RPUSH" : "APPEND", gap,
-                     log, gap, number);
+        if ((demand->reads >> log & 1) == 0)
+            continue;
+        list_select(&list, run->log_dbs[log]);
+        if (log < CAKE__LIST_LOGS)
+            snprintf(list.lines[list.count++], sizeof *list.lines, "LRANGE%slog%u%s0%s-1", gap, log, gap, gap);
+        else
+            snprintf(list.lines[list.count++], sizeof *list.lines, "GET%slog%u", gap, log);
+    }
+    for (unsigned log = 0; log < CAKE__LOGS; log++) {
+        if ((demand->appends >> log & 1) == 0)
+            continue;
+        list_select(&list, run->log_dbs[log]);
+        snprintf(list.lines[list.count++], sizeof *list.lines, "%s%slog%u%s%04u",
+                 log < CAKE__LIST_LOGS ? "RPUSH" : "APPEND", gap, log, gap, number);
     }
     if ((demand->appends & 1) != 0)
-        snprintf(lines[count++], sizeof *lines, "PUBLISH%snews%s%04u", gap, gap, number);
-    return count;
+        snprintf(list.lines[list.count++], sizeof *list.lines, "PUBLISH%snews%s%04u", gap, gap, number);
+    if (!is_script) /* The SELECT of a script does not affect its connection. */
+        list_select(&list, 0);
+    return list;
 }
 
-static void add_transaction(cake__pipeline_t *pipeline, const cake__demand_t *demand)
+static void add_script(cake__pipeline_t *pipeline, const cake__demand_t *demand)
 {
-    char lines[2 * CAKE__LOGS + 1][48], calls[LINE_BYTES] = "";
-    const bool is_script = demand->kind >= CAKE__DEMAND_SCRIPT;
-    const size_t count = list_commands(demand, is_script ? "','" : " ", lines);
-    if (demand->kind == CAKE__DEMAND_MULTI)
-        add_command(pipeline, "MULTI");
-    for (size_t i = 0, len = 0; i < count; i++) {
-        if (is_script)
-            len += (size_t)snprintf(calls + len, sizeof calls - len, "redis.call('%s'),", lines[i]);
-        else
-            add_command(pipeline, "%s", lines[i]);
-    }
-    if (demand->kind == CAKE__DEMAND_MULTI)
-        add_command(pipeline, "EXEC");
-    if (is_script)
-        add_command(pipeline, "EVAL local\tr={%s};%sreturn\tr 0", calls,
-                    demand->kind == CAKE__DEMAND_LONG_SCRIPT      ? LONG_LUA
-                    : demand->kind == CAKE__DEMAND_FAILING_SCRIPT ? FAILING_LUA
-                                                                  : "");
+    const command_list_t list = list_commands(pipeline->run, demand);
+    char calls[LINE_BYTES] = "";
+    for (size_t i = 0, len = 0; i < list.count; i++)
+        len += (size_t)snprintf(calls + len, sizeof calls - len, "redis.call('%s'),", list.lines[i]);
+    add_command(pipeline, "EVAL local\tr={%s};%sreturn\tr 0", calls,
+                demand->kind == CAKE__DEMAND_LONG_SCRIPT      ? LONG_LUA
+                : demand->kind == CAKE__DEMAND_FAILING_SCRIPT ? FAILING_LUA
+                                                              : "");
 }
 
-static void add_commands(cake__pipeline_t *pipeline, const cake__demand_t *demand)
+/* A single command in the second database stands between two SELECT commands, whose replies carry no result. */
+static void add_transaction(cake__pipeline_t *pipeline, cake__demand_t *demand)
+{
+    const command_list_t list = list_commands(pipeline->run, demand);
+    const bool is_multi = demand->kind == CAKE__DEMAND_MULTI;
+    if (is_multi)
+        add_command(pipeline, "MULTI");
+    for (size_t i = 0; i < list.count; i++)
+        add_command(pipeline, "%s", list.lines[i]);
+    if (is_multi)
+        add_command(pipeline, "EXEC");
+    demand->replies_before = (uint32_t)(is_multi ? 1 + list.count : list.count / 2);
+    demand->replies_after = (uint32_t)(is_multi ? 0 : list.count / 2);
+}
+
+static void add_commands(cake__pipeline_t *pipeline, cake__demand_t *demand)
 {
     const unsigned number = demand->number, target = demand->target, ms = demand->duration_ms;
-    if (demand->kind < CAKE__DEMAND_WATCH)
+    if (demand->kind < CAKE__DEMAND_SCRIPT || demand->kind == CAKE__DEMAND_WATCH)
         add_transaction(pipeline, demand);
-    else if (demand->kind == CAKE__DEMAND_WATCH)
-        add_command(pipeline, "WATCH log%u", target);
+    else if (demand->kind < CAKE__DEMAND_WATCH)
+        add_script(pipeline, demand);
     else if (demand->kind == CAKE__DEMAND_PUSH)
         add_command(pipeline, "RPUSH queue%u %04u", target, number);
     else if (demand->kind == CAKE__DEMAND_POP && ms == 0)
@@ -97,7 +130,7 @@ static void add_commands(cake__pipeline_t *pipeline, const cake__demand_t *deman
     else if (demand->kind == CAKE__DEMAND_PUBLISH)
         add_command(pipeline, "PUBLISH news %04u", number);
     else
-        add_command(pipeline, "SUBSCRIBE news");
+        add_command(pipeline, "SUBSCRIBE news __keyspace@0__:log0");
 }
 
 /* ---- Replies ----------------------------------------------------------------------------------------------------- */
@@ -119,6 +152,13 @@ static cake__answer_t next_answer(cake_slice_t *bytes)
     return answer;
 }
 
+/* Skips the replies to SELECT in a transaction. */
+static cake__answer_t next_result(cake_slice_t *bytes)
+{
+    const cake__answer_t answer = next_answer(bytes);
+    return answer.kind == '+' ? next_answer(bytes) : answer;
+}
+
 static bool is_null(cake__answer_t answer)
 {
     return (answer.kind == '$' || answer.kind == '*') && cake__slice_equal(answer.text, cake__slice_str("-1"));
@@ -131,7 +171,7 @@ static bool has_prefix(cake_slice_t text, const char *prefix)
 
 static void check_read(cake__consistent_run_t *run, cake__demand_t *demand, unsigned log, cake_slice_t *bytes)
 {
-    const cake__answer_t value = next_answer(bytes);
+    const cake__answer_t value = next_result(bytes);
     const bool is_list = log < CAKE__LIST_LOGS;
     if (!cake__demand_require(run, demand->number, value.kind == (is_list ? '*' : '$'), "has read a wrong type"))
         return;
@@ -167,7 +207,7 @@ static void check_transaction(cake__consistent_run_t *run, cake__demand_t *deman
     for (unsigned log = 0; log < CAKE__LOGS; log++) {
         if ((demand->appends >> log & 1) != 0)
             demand->reported_positions[log] =
-                (uint32_t)next_answer(&bytes).number / (log < CAKE__LIST_LOGS ? 1 : CAKE__NUMBER_DIGITS);
+                (uint32_t)next_result(&bytes).number / (log < CAKE__LIST_LOGS ? 1 : CAKE__NUMBER_DIGITS);
     }
     adopt_watched_read(run, demand);
 }
@@ -237,24 +277,32 @@ static void check_reply(cake__pipeline_t *pipeline, cake__demand_t *demand, cake
 /* Processes the replies to one request, or one message. Returns false if they have not arrived completely. */
 static bool consume_reply(cake__pipeline_t *pipeline)
 {
-    char lines[2 * CAKE__LOGS + 1][48];
     cake__demand_t *demand = pipeline->next < pipeline->end ? pipeline->run->demands[pipeline->next] : NULL;
-    cake_slice_t rest = cake__slice(pipeline->in.data + pipeline->parsed, pipeline->in.len - pipeline->parsed), last;
-    size_t count = demand != NULL && demand->kind == CAKE__DEMAND_MULTI ? 2 + list_commands(demand, " ", lines) : 1;
-    do {
-        last = rest;
+    cake_slice_t rest = cake__slice(pipeline->in.data + pipeline->parsed, pipeline->in.len - pipeline->parsed);
+    cake_slice_t result = rest;
+    const uint32_t before = demand == NULL ? 0 : demand->replies_before;
+    const uint32_t after = demand == NULL ? 0 : demand->replies_after;
+    for (uint32_t i = 0; i <= before + after; i++) {
+        if (i == before)
+            result = rest;
         if (!skip_reply(&rest))
             return false;
-    } while (--count > 0);
+    }
     pipeline->parsed = pipeline->in.len - rest.len;
     if (demand != NULL) {
         pipeline->next++;
-        check_reply(pipeline, demand, last);
+        check_reply(pipeline, demand, result);
         return true;
     }
-    cake__answer_t payload;
-    for (unsigned i = 0; i < 4; i++)
-        payload = next_answer(&last);
+    if (has_prefix(result, "-")) { /* The subscription of the second channel has failed. */
+        check_reply(pipeline, pipeline->run->demands[pipeline->first], result);
+        return true;
+    }
+    (void)next_answer(&result);
+    if (!has_prefix(next_answer(&result).text, "message")) /* This reply confirms the second channel. */
+        return true;
+    (void)next_answer(&result);
+    const cake__answer_t payload = next_answer(&result);
     cake__put_u16(&pipeline->messages, (uint16_t)payload.number);
     cake__note_of(pipeline->node, CAKE__MARK_NONE, "subscriber %u receives %u", (unsigned)pipeline->first,
                   (unsigned)payload.number);
@@ -364,8 +412,8 @@ uint32_t cake__pipeline_add(cake__pipeline_t *pipeline, cake__demand_t demand)
     CAKE_ASSERT(pipeline->end == run->demand_count && run->demand_count < CAKE__DEMANDS_MAX);
     demand.number = run->demand_count++;
     demand.sent_tick = ++run->ticks;
-    run->demands[demand.number] = memcpy(cake__sim_alloc(sizeof demand), &demand, sizeof demand);
     add_commands(pipeline, &demand);
+    run->demands[demand.number] = memcpy(cake__sim_alloc(sizeof demand), &demand, sizeof demand);
     pipeline->end++;
     return demand.number;
 }

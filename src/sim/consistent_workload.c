@@ -213,6 +213,8 @@ static void *begin_run(cake_sim_t *sim, void *arg)
     run->kinds |= draw_below(run, 2u << CAKE__DEMAND_SUBSCRIBE) | 1u << CAKE__DEMAND_COMMAND;
     run->long_scripts_left = draw_below(run, 16) == 0 ? 12 : 1;
     run->bursts_left = draw_below(run, 3) == 0 ? 1 + draw_below(run, sim->options.steps / 2) : UINT32_MAX;
+    run->log_dbs[1] = run->log_dbs[3] = draw_below(run, 2) == 0 ? 0 : 1 + draw_below(run, CAKE_REDIS_DBS_MAX - 1);
+    run->has_events = draw_below(run, 2) == 0;
     cake__list_init(&run->pipelines);
     cake__observed_group(sim, CAKE_REDIS_GROUP)->replicas = run->replicas;
     cake__note(sim, "the consistent databases have %u replicas", (unsigned)run->replicas);
@@ -240,10 +242,13 @@ static int open_port(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t *
     cake_addr_format(&addr, address);
     options.listen_addr = address;
     options.trusts_network = true;
-    options.dbs = &(cake_redis_db_t){.keyspace = CAKE__REDIS_KEYSPACE};
-    options.db_count = 1;
+    const cake_redis_db_t dbs[] = {{.keyspace = CAKE__REDIS_KEYSPACE},
+                                   {.number = run->log_dbs[1], .keyspace = "second"}};
+    options.dbs = dbs;
+    options.db_count = run->log_dbs[1] == 0 ? 1 : 2;
+    options.events = run->has_events ? "Kl" : NULL;
     options.groups = cake_sim_groups(sim, node_id);
-    options.consistent_dbs = 1;
+    options.consistent_dbs = 1u | 1u << run->log_dbs[1];
     options.replicas = run->replicas;
     const int err = cake_redis_open(store, &options, &port);
     run->ports[node_id - 1] = err == 0 ? (cake__resp_server_t *)port : NULL;
