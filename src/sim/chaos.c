@@ -473,15 +473,20 @@ static void on_room(void *arg)
     cake__note_of(happening.node, CAKE__MARK_EVENT, "its disk has free space again");
 }
 
-static void fill_disk(cake__trial_t *trial)
+static void fill_disk_for(cake__trial_node_t *node, uint64_t duration_ms)
 {
-    cake__trial_node_t *node = any_node(trial, CAKE__IS_UP);
-    if (node == NULL || node->disk.is_full)
-        return;
+    cake__trial_t *trial = node->trial;
     cake__note_of(node, CAKE__MARK_EVENT, "its disk is full");
     trial->result->disk_errors++;
     node->disk.is_full = true;
-    later(trial, 100 + below(trial, trial->plan.full_len_ms), on_room, (happening_t){.trial = trial, .node = node});
+    later(trial, duration_ms, on_room, (happening_t){.trial = trial, .node = node});
+}
+
+static void fill_disk(cake__trial_t *trial)
+{
+    cake__trial_node_t *node = any_node(trial, CAKE__IS_UP);
+    if (node != NULL && !node->disk.is_full)
+        fill_disk_for(node, 100 + below(trial, trial->plan.full_len_ms));
 }
 
 static bool has_room(const cake__trial_t *trial)
@@ -537,6 +542,43 @@ static void join(cake__trial_t *trial)
         cake__node_up(node, true);
         if (is_worst)
             later(trial, 1, on_joining, (happening_t){.trial = trial, .node = node, .starts = node->starts});
+    }
+}
+
+/* ---- faults that a workload aims ----------------------------------------------------------------------------------*/
+
+void cake__chaos_isolate(cake__trial_node_t *node, uint64_t duration_ms)
+{
+    cake__trial_t *trial = node->trial;
+    if (!trial->is_chaotic || trial->plan.partition_ms == 0)
+        return;
+    cake__note(trial, "the network isolates node %u", node->id);
+    cake__world_heal(trial->world);
+    cut(trial, SHAPE_ALONE, UINT64_C(1) << node->id, 0);
+    later(trial, duration_ms, on_mended, (happening_t){.trial = trial});
+}
+
+static void on_power_cut(void *arg)
+{
+    const happening_t happening = take(arg);
+    cake__trial_t *trial = happening.trial;
+    for (cake__trial_node_t *node; trial->is_chaotic && (node = any_node(trial, CAKE__IS_UP)) != NULL;) {
+        trial->result->crashes++;
+        cake__node_crash(node, CAKE__CRASH_DRAWN);
+        later(trial, below(trial, node == happening.node ? 4000 : 300), on_back,
+              (happening_t){.trial = trial, .node = node});
+    }
+}
+
+void cake__chaos_cut_power(cake__trial_node_t *node, uint64_t delay_ms)
+{
+    cake__trial_t *trial = node->trial;
+    if (!trial->is_chaotic || trial->plan.crash_ms == 0)
+        return;
+    later(trial, delay_ms, on_power_cut, (happening_t){.trial = trial, .node = node});
+    for (uint32_t i = 0; i < trial->node_count && (trial->plan.kinds & CAKE_SIM_DISK_ERROR) != 0; i++) {
+        if (trial->nodes[i] != node)
+            fill_disk_for(trial->nodes[i], delay_ms);
     }
 }
 

@@ -83,6 +83,9 @@ typedef struct cake__consistent_run {
     unsigned log_dbs[CAKE__LOGS]; /* All other keys are in database 0. */
     bool has_events;              /* Subscribers also receive the keyspace events of log 0. */
     uint32_t kinds;               /* This mask has a bit for each kind of request that the run uses. */
+    bool leaders_only_read;       /* A node has one request in flight, so a stuck write would hold up its reads. */
+    uint32_t isolations_left;     /* The network isolates the leader this many more times. */
+    uint32_t power_cuts_left;     /* All nodes crash together this many more times. */
     uint32_t long_scripts_left;
     uint32_t bursts_left; /* Some runs fall silent early, so that no later write makes up for a missed wakeup. */
     uint32_t latest_ttl;  /* This is the number of the latest request that sets a key with a TTL. */

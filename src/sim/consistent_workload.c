@@ -57,9 +57,20 @@ static cake__demand_kind_t draw_kind(cake__consistent_run_t *run)
     }
 }
 
+static bool believes_it_leads(const cake__consistent_run_t *run, const cake__trial_node_t *node)
+{
+    const cake__resp_server_t *port = run->ports[node->id - 1];
+    return node->state == CAKE__IS_UP && port != NULL && cake__executor_leader(&port->consistent.executor) == node->id;
+}
+
 static void add_any_demand(cake__pipeline_t *pipeline)
 {
     cake__consistent_run_t *run = pipeline->run;
+    if (run->leaders_only_read && believes_it_leads(run, pipeline->node)) {
+        (void)cake__pipeline_add(pipeline,
+                                 (cake__demand_t){.kind = CAKE__DEMAND_MULTI, .reads = 1 + draw_below(run, ALL_LOGS)});
+        return;
+    }
     cake__demand_t demand = {.kind = draw_kind(run)};
     if (demand.kind == CAKE__DEMAND_WATCH) {
         add_watched_transaction(pipeline);
@@ -108,6 +119,20 @@ static void start_waiter(cake__consistent_run_t *run, cake__trial_node_t *node, 
                    send_alone(run, node, (cake__demand_t){.kind = CAKE__DEMAND_WAIT}, 0));
 }
 
+/* Random faults seldom expose a stale or uncommitted read. An isolated leader can serve a stale read until it steps
+ * down. Followers with full disks confirm the leadership but not the writes, which a power cut then destroys. */
+static void aim_fault(cake__consistent_run_t *run, cake__trial_node_t *leader)
+{
+    const uint32_t choice = draw_below(run, 16);
+    if (choice == 0 && run->isolations_left > 0) {
+        run->isolations_left--;
+        cake__chaos_isolate(leader, 1500 + draw_below(run, 2000));
+    } else if (choice == 1 && run->power_cuts_left > 0) {
+        run->power_cuts_left--;
+        cake__chaos_cut_power(leader, draw_below(run, 800));
+    }
+}
+
 /* Some clients disconnect while their commands are running or blocked. */
 static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t *handle, cake_store_t *store)
 {
@@ -121,6 +146,8 @@ static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t
             start_waiter(run, sim->nodes[i], delay_ms);
         return;
     }
+    if (believes_it_leads(run, node))
+        aim_fault(run, node);
     if ((run->kinds >> CAKE__DEMAND_WAIT & 1) != 0 && draw_below(run, 10) == 0)
         start_waiter(run, node, draw_below(run, 1u << draw_below(run, 12)));
     if ((run->kinds >> CAKE__DEMAND_SUBSCRIBE & 1) != 0 && draw_below(run, 25) == 0)
@@ -215,6 +242,11 @@ static void *begin_run(cake_sim_t *sim, void *arg)
     run->bursts_left = draw_below(run, 3) == 0 ? 1 + draw_below(run, sim->options.steps / 2) : UINT32_MAX;
     run->log_dbs[1] = run->log_dbs[3] = draw_below(run, 2) == 0 ? 0 : 1 + draw_below(run, CAKE_REDIS_DBS_MAX - 1);
     run->has_events = draw_below(run, 2) == 0;
+    if (run->replicas >= 3 && sim->options.nodes >= 3) {
+        run->leaders_only_read = draw_below(run, 2) == 0;
+        run->isolations_left = draw_below(run, 4);
+    }
+    run->power_cuts_left = draw_below(run, 3);
     cake__list_init(&run->pipelines);
     cake__observed_group(sim, CAKE_REDIS_GROUP)->replicas = run->replicas;
     cake__note(sim, "the consistent databases have %u replicas", (unsigned)run->replicas);

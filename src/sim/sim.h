@@ -398,6 +398,10 @@ void cake__votes_free(struct cake__votes *votes);
 
 void cake__chaos_start(cake__trial_t *trial);
 void cake__chaos_free(cake__trial_t *trial);
+/* A workload calls the next two functions to inject a fault at a critical moment, if the run has that kind of fault. */
+void cake__chaos_isolate(cake__trial_node_t *node, uint64_t duration_ms);
+/* All nodes crash together after the delay. Until then, the disks of the other nodes are full, if disks may fail. */
+void cake__chaos_cut_power(cake__trial_node_t *node, uint64_t delay_ms);
 void cake__chaos_end(cake__trial_t *trial); /* mends everything, starts whoever is down */
 void cake__settle(cake__trial_t *trial);    /* waits until all is well again, and checks it */
 /* Uses all connections, which finds those that have died silently, and gives earlier calls the time to end. */
