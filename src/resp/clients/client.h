@@ -74,6 +74,8 @@ typedef struct cake__resp_client {
     struct cake__errand *errand;   /* of its command on a strong key (strong.h) */
     struct cake__forward *forward; /* This holds its commands on a consistent database (consistent/forward.c). */
     struct cake__census *census;   /* A PUBSUB command collects the subscriptions of all nodes here (census.h). */
+    struct cake__inquiry *inquiry; /* The command asks the leader about a long script (consistent/busy.h). */
+    uint64_t admitted_command;     /* The command with this number, counting from 1, can no longer fail with BUSY. */
     bool has_counted_keys;         /* The current INFO command has already waited for a count of the keys. */
     cake__client_mark_t before;
     bool is_half;            /* the next command, until more arrives */

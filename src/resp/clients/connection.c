@@ -255,7 +255,8 @@ void cake__client_go_on(cake__resp_client_t *client)
     }
     watch_for_stall(client);
     if (has_command && client->out.len < CAKE__UNREAD_MAX && !cake__list_is_linked(&client->place) &&
-        !cake__errand_is_out(client) && !cake__forward_is_out(client) && !cake__census_is_waiting(client)) {
+        !cake__errand_is_out(client) && !cake__forward_is_out(client) && !cake__census_is_waiting(client) &&
+        !cake__busy_is_inquiring(client)) {
         cake__list_push_back(client->waits_until_ms != 0 ? &client->server->woken : &client->server->ready,
                              &client->place);
         cake__step_want(client->server);
@@ -296,6 +297,7 @@ void cake__client_free(cake__resp_client_t *client)
     cake__errand_drop(client);
     cake__forward_drop(client);
     cake__census_drop(client);
+    cake__busy_drop(client);
     cake__list_remove(&client->link);
     cake__list_remove(&client->place);
     (void)cake__map_remove_u64(&server->by_id, client->id);

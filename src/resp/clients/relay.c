@@ -208,7 +208,10 @@ static void on_removed(void *arg)
 
 int cake__relay_start(cake__resp_server_t *server)
 {
-    static const cake_rpc_method_t methods[] = {{"publish", on_call, 0}, {"census", cake__census_serve, 0}};
+    static const cake_rpc_method_t methods[] = {{"publish", on_call, 0},
+                                                {"census", cake__census_serve, 0},
+                                                {"busy", cake__busy_serve_warning, 0},
+                                                {"inquire", cake__busy_serve_inquiry, 0}};
     const cake_rpc_service_t service = {CAKE__RELAY_SERVICE, methods, CAKE_COUNT_OF(methods), server, on_removed};
     int err = cake_node_add_service(server->store->node, &service);
     server->relay.is_serving = err == 0;

@@ -364,6 +364,7 @@ static void end_command(cake__resp_client_t *client, const cake__listed_t *liste
     client->active_ms = cake__current_txn(client->server)->now_ms;
     client->was_deferred = client->has_counted_keys = false;
     cake__census_drop(client);
+    cake__busy_drop(client);
     if (client->waits_until_ms != 0) {
         client->waits_until_ms = 0;
         client->is_unblocked = client->is_overdue = false;
@@ -391,13 +392,20 @@ static outcome_t run_command(cake__resp_client_t *client)
     if (listed == NULL)
         refuse_unknown(&call);
     call.is_strong = client->errand != NULL; /* it may have happened: to refuse it now would be a lie */
-    if (listed == NULL || (!call.is_strong && !cake__forward_is_answered(client) && !may_start(&call, listed))) {
+    cake__busy_verdict_t verdict = listed == NULL ? CAKE__BUSY_REJECTED : CAKE__BUSY_PASSED;
+    if (listed != NULL && !call.is_strong && !cake__forward_is_answered(client))
+        verdict = may_start(&call, listed) ? cake__busy_check(&call, listed) : CAKE__BUSY_REJECTED;
+    if (verdict == CAKE__BUSY_NEEDS_LOOP || verdict == CAKE__BUSY_INQUIRING)
+        return verdict == CAKE__BUSY_NEEDS_LOOP ? ELSEWHERE : AGAIN;
+    if (verdict == CAKE__BUSY_REJECTED) {
         client->multi.is_refused = true;
         if (listed != NULL && is_exec(listed) && client->is_in_multi)
             cake__multi_end(client); /* for its client the transaction is over */
         if (listed != NULL)
             listed->rejected++;
         cake__count_error(client->server, &client->out, answer);
+    } else if (verdict == CAKE__BUSY_ANSWERED) {
+        cake__count_command(&call, listed, answer);
     } else if (client->is_in_multi && (listed->flags & CAKE__COMMAND_AT_ONCE) == 0) {
         cake__multi_queue(&call, listed->command);
     } else {

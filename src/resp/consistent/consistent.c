@@ -103,10 +103,13 @@ static void on_tick(void *arg)
 
 static cake__execution_outcome_t execute_item(cake__executor_t *executor, const cake__execution_t *execution)
 {
-    const cake__resp_server_t *server = server_of(executor);
+    cake__resp_server_t *server = server_of(executor);
     if (!execution->is_on_worker)
         cake__runner_use_users(server->consistent.runner, server->users);
-    return cake__runner_execute(server->consistent.runner, execution);
+    const cake__execution_outcome_t outcome = cake__runner_execute(server->consistent.runner, execution);
+    if (outcome == CAKE__POSTPONED && !execution->is_on_worker)
+        cake__busy_watch(server);
+    return outcome;
 }
 
 static void on_executor_idle(cake__executor_t *executor)
@@ -164,6 +167,7 @@ void cake__consistent_stop(cake__resp_server_t *server)
     if (server->consistent.dbs == 0)
         return;
     server->store->env->ops->timer_cancel(server->store->env, &server->consistent.timer);
+    server->store->env->ops->timer_cancel(server->store->env, &server->consistent.busy.timer);
     cake__executor_detach(&server->consistent.executor);
 }
 

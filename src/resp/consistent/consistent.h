@@ -7,6 +7,7 @@
  *   notices.c        waking clients, and their messages     upkeep.c         expiry and eviction
  *   subscriptions.c  the subscriptions of all nodes         machine.c        the state machine
  *   nested.c         the statistics of nested commands      request.h        the requests of the C API
+ *   busy.h           BUSY errors and SCRIPT KILL
  *
  * The functions here run on the event loop thread, and do nothing if no database is consistent. */
 #ifndef CAKE_RESP_CONSISTENT_H
@@ -14,6 +15,7 @@
 
 #include "group/executor.h"
 #include "resp/clients/channels.h"
+#include "resp/consistent/busy.h"
 #include "resp/consistent/item.h"
 
 typedef struct cake__consistent {
@@ -23,6 +25,7 @@ typedef struct cake__consistent {
     uint64_t script_timeout_ms; /* In Redis, CONFIG SET cannot make a script fail, so it cannot lower this limit. */
     cake__executor_t executor;
     struct cake__runner *runner;
+    cake__busy_t busy;
     cake__dataset_status_t
         status; /* The leader has sent this status. The local replica updates its keys and settings. */
     uint64_t peak_bytes;

@@ -263,8 +263,7 @@ bool cake__forward_command(cake__resp_call_t *call, const cake__listed_t *listed
                          .is_monitored = client->server->interests.counts[CAKE__MONITOR] > 0,
                          .keeps_idle_times = client->keeps_idle_times,
                          .author = client->tracking.skips_own ? cake__author_of(client) : 0,
-                         .script_timeout_ms = cake__max_u64((uint64_t)client->server->script_timeout_ms,
-                                                            client->server->consistent.script_timeout_ms),
+                         .script_timeout_ms = (uint64_t)client->server->script_timeout_ms,
                          .user = cake__slice_str(client->user == NULL ? "" : cake__user_name(client))};
     if (listed->command->run != cake__multi_exec) {
         describe_pipeline(call, &item, &buffer, &fairness);

@@ -33,6 +33,7 @@ typedef struct cake__item {
     bool is_tracked;       /* The client caches the keys that it reads. */
     bool is_monitored;     /* The client's node has a monitor. */
     uint64_t author; /* Unless it is 0, this number marks the effects, because the client ignores its own changes. */
+    /* This is busy-reply-threshold on the client's node. The leader raises its own time limit to this value. */
     uint64_t script_timeout_ms;
     uint64_t count;       /* This is the number of commands in the body. */
     cake_slice_t user;    /* This name is empty if the client has all rights. */

@@ -204,7 +204,8 @@ static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
     cake__resp_client_t *client = runner->client;
     const cake__reply_t reply = {&client->out, client->version = item->protocol};
     bool has_run = true;
-    server->script_timeout_ms = (int64_t)item->script_timeout_ms;
+    server->script_timeout_ms = (int64_t)cake__max_u64(item->script_timeout_ms, server->consistent.script_timeout_ms);
+    server->consistent.busy.threshold_ms = item->script_timeout_ms;
     server->users = item->user.len == 0 ? NULL : runner->users;
     client->user = server->users == NULL ? NULL : cake_users_find(server->users, item->user);
     client->tracking.is_on = item->is_tracked;
@@ -403,6 +404,7 @@ cake__runner_t *cake__runner_new(const cake__resp_server_t *server)
         runner->server->dbs[i].is_consistent = true;
         runner->server->txn.db = &runner->server->dbs[i].keys;
     }
+    runner->server->consistent.script_timeout_ms = server->consistent.script_timeout_ms;
     runner->server->txn.direct = &runner->direct;
     runner->server->step.is_joined = true;
     runner->client->out.max = REPLY_MAX;

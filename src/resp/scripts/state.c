@@ -51,12 +51,26 @@ static void note_problem(cake__scripts_t *scripts, const char *problem)
     set_hook(scripts->lua);
 }
 
+/* The names of FCALL, FCALL_RO and FUNCTION begin with the same letter. */
+static bool is_function(const cake__resp_call_t *call)
+{
+    return (*(const char *)call->words[0].data | 32) == 'f';
+}
+
+static const char *killed_text(const cake__resp_call_t *call)
+{
+    return is_function(call) ? "Script killed by user with FUNCTION KILL; nothing was written"
+                             : "Script killed by user with SCRIPT KILL; nothing was written";
+}
+
 static void note_steps(cake__scripts_t *scripts, uint64_t steps)
 {
     scripts->steps += steps;
     if (scripts->steps < scripts->looks_at || scripts->steps < STEPS_SURE)
         return;
     scripts->looks_at = scripts->steps + LOOK_AFTER;
+    if (atomic_load(&scripts->call->client->server->consistent.busy.activity) == CAKE__RUNS_KILLED)
+        note_problem(scripts, killed_text(scripts->call));
     if (scripts->steps > scripts->limit_ms * STEPS_PER_MS ||
         cake__now_ns(scripts->call->txn->store->env) > scripts->until_ns) {
         snprintf(scripts->too_long, sizeof scripts->too_long,
@@ -378,6 +392,9 @@ void cake__script_enter(cake__resp_call_t *call, cake__lua_fn fn, const void *ar
     }
     set_limits(scripts, call);
     scripts->arg = arg;
+    const bool is_killable = call->is_consistent && server->step.is_on_script_thread;
+    if (is_killable)
+        cake__busy_begin_script(server, is_function(call) ? CAKE__RUNS_FUNCTION : CAKE__RUNS_SCRIPT);
     if (lua_cpcall(scripts->lua, begin, &fn) != 0) {
         call->reply.out->len = answered;
         cake__reply_error(&call->reply, "ERR %s", scripts->problem != NULL ? scripts->problem : "the script failed");
@@ -386,6 +403,8 @@ void cake__script_enter(cake__resp_call_t *call, cake__lua_fn fn, const void *ar
         if (scripts->problem != NULL && call->txn->err == 0)
             cake__txn_refuse(call->txn, scripts->problem);
     }
+    if (is_killable && cake__busy_end_script(server))
+        cake__txn_refuse(call->txn, killed_text(call));
     scripts->call = NULL;
     call->client->db = db;
     call->txn->result_max = 0;
