@@ -116,7 +116,9 @@ static void put_memory(cake__buf_t *text, const cake__resp_client_t *caller)
     cake__put_text(text, "maxmemory_policy:%s\r\n", cake__eviction_policy(caller));
     put(text, "used_memory_lua", server->scripts == NULL ? 0 : server->scripts->bytes);
     put(text, "number_of_cached_scripts",
-        server->scripts == NULL ? 0 : server->scripts->count + server->scripts->pinned);
+        server->dbs[caller->db].is_consistent ? server->consistent.status.scripts
+        : server->scripts == NULL             ? 0
+                                              : server->scripts->count + server->scripts->pinned);
 }
 
 typedef struct {

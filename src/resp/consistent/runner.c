@@ -2,6 +2,7 @@
 
 #include "resp/clients/rights.h"
 #include "resp/commands/listing.h"
+#include "resp/scripts/stored.h"
 
 #define LOOP_BUDGET    30000u     /* This many operations on the dataset take a few milliseconds. */
 #define LOOP_BYTES     (4u << 20) /* A longer item runs on a worker. */
@@ -256,6 +257,7 @@ void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *
     }
     status->bytes = cake__dataset_bytes(dataset);
     status->changes = dataset->version - dataset->saved_version;
+    status->scripts = cake__stored_scripts_count(dataset);
 }
 
 /* The private server needs the settings for keyspace events, and for INFO in a script. */

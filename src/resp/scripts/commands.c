@@ -1,18 +1,8 @@
-#include <stdio.h>
-
 #include <lauxlib.h>
 
 #include "resp/commands/table.h"
 #include "resp/scripts/script.h"
-#include "types/engine/direct.h"
-
-/* A consistent database stores its scripts in records with this prefix, so they survive a change of the leader. The Lua
- * state is then only a cache. */
-#define RECORD "script/"
-
-typedef struct script_record {
-    char key[sizeof RECORD + CAKE__SHA_TEXT];
-} script_record_t;
+#include "resp/scripts/stored.h"
 
 enum { FUNCTION = 1, FLAGS, TEXT }; /* of a known script; FLAGS: nil without a heading */
 
@@ -103,17 +93,10 @@ static bool read_flags(const cake__reply_t *reply, cake_slice_t heading, unsigne
 
 static bool learn(lua_State *lua, cake_slice_t text);
 
-static script_record_t record_of(const cake__scripts_t *scripts)
-{
-    script_record_t record;
-    snprintf(record.key, sizeof record.key, RECORD "%.40s", scripts->name);
-    return record;
-}
-
 static bool find_by_digest(lua_State *lua, cake_slice_t digest)
 {
     const cake__resp_call_t *call = cake__scripts_in(lua)->call;
-    cake__found_t stored;
+    cake_slice_t stored;
     char *sha = cake__scripts_in(lua)->name;
     size_t len = digest.len == CAKE__SHA_TEXT - 1 ? digest.len : 0;
     for (size_t i = 0; i < len; i++) {
@@ -124,9 +107,7 @@ static bool find_by_digest(lua_State *lua, cake_slice_t digest)
     lua_pushlstring(lua, sha, len);
     if (!call->is_consistent)
         return cake__script_recall(lua) && lua_istable(lua, -1);
-    const script_record_t record = record_of(cake__scripts_in(lua));
-    return cake__txn_get(call->txn, cake__slice_str(record.key), &stored) &&
-           (cake__script_recall(lua) || learn(lua, stored.value));
+    return cake__stored_script_find(call->txn, sha, &stored) && (cake__script_recall(lua) || learn(lua, stored));
 }
 
 /* False: answered. */
@@ -173,15 +154,8 @@ static bool learn_and_store(lua_State *lua, cake_slice_t text)
     const cake__scripts_t *scripts = cake__scripts_in(lua);
     if (!learn(lua, text))
         return false;
-    const script_record_t record = record_of(scripts);
     if (scripts->call->is_consistent)
-        cake__txn_put(scripts->call->txn, cake__slice_str(record.key), text, 0);
-    return true;
-}
-
-static bool delete_record(void *txn, const cake__found_t *found)
-{
-    cake__txn_delete(txn, found->key);
+        cake__stored_script_cache(scripts->call->txn, scripts->name, text);
     return true;
 }
 
@@ -260,10 +234,13 @@ static int manage(lua_State *lua)
     cake__resp_call_t *call = scripts->call;
     const cake_slice_t what = call->words[1];
     if (cake__word_is(what, "load") && call->count == 3) {
-        if (!learn_and_store(lua, call->words[2]))
+        if (!learn(lua, call->words[2]))
             return 0;
-        if (call->is_consistent || cake__script_pin(lua))
+        if (call->is_consistent ? cake__stored_script_load(call->txn, scripts->name, call->words[2])
+                                : cake__script_pin(lua))
             cake__reply_text(&call->reply, scripts->name);
+        else if (call->is_consistent)
+            cake__reply_error(&call->reply, CAKE__OVER_MAXMEMORY);
         else
             cake__reply_error(&call->reply,
                               "OOM the loaded scripts use more than 64 MiB: remove them with SCRIPT FLUSH");
@@ -278,8 +255,7 @@ static int manage(lua_State *lua)
         if (!cake__script_is_flush(call, "SCRIPT"))
             return 0;
         if (call->is_consistent)
-            cake__txn_scan(call->txn, &(cake__range_t){.prefix = cake__slice_str(RECORD)}, NULL, delete_record,
-                           call->txn);
+            cake__stored_scripts_flush(call->txn);
         cake__script_forget_all(lua);
         scripts->has_garbage = true;
         cake__reply_status(&call->reply, "OK");

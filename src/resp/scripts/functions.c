@@ -13,6 +13,7 @@
 
 #include "types/engine/db.h"
 #include "resp/scripts/script.h"
+#include "types/engine/direct.h"
 #include "store/frontend.h"
 
 #define LIBRARY      "library/"
@@ -349,6 +350,10 @@ static void load(lua_State *lua, cake__resp_call_t *call)
     }
     if (!replaces && cake__txn_get(call->txn, library.key, &found)) {
         cake__reply_error(&call->reply, "ERR Library '%.*s' already exists", (int)name.len, (const char *)name.data);
+        return;
+    }
+    if (call->is_consistent && call->txn->direct->is_full) {
+        cake__reply_error(&call->reply, CAKE__OVER_MAXMEMORY);
         return;
     }
     note_name(lua, name);

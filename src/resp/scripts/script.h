@@ -7,6 +7,7 @@
  *      call.c        redis.call and what else there is of `redis`
  *      value.c       answers <-> values
  *      commands.c    EVAL, EVALSHA, SCRIPT: scripts that are known by their digests
+ *      stored.c      the scripts of the consistent databases
  *      functions.c   FCALL, FUNCTION: libraries of functions
  *
  * A script runs within a step, as any command: what it writes is pending, and one step runs at a time, on whichever

@@ -1,0 +1,122 @@
+#include "resp/scripts/stored.h"
+
+#include <stdio.h>
+
+#include "resp/scripts/script.h"
+
+#define ALL     "script/"
+#define ALL_END "script0" /* This is the first name after all names that begin with ALL. */
+#define LOADED  ALL "loaded/"
+#define CACHED  ALL "cached/"
+
+#define CACHED_COUNT_MAX 500u
+#define CACHED_BYTES_MAX (64u << 20)
+#define FULL_BYTES_MAX   (4u << 20) /* This limits each kind of script while the dataset is over maxmemory. */
+
+typedef struct script_record {
+    char key[sizeof LOADED + CAKE__SHA_TEXT];
+} script_record_t;
+
+typedef struct script_usage {
+    size_t count;
+    uint64_t bytes;
+    const cake__object_t *least_used;
+} script_usage_t;
+
+static script_record_t record_of(const char *prefix, const char *sha)
+{
+    script_record_t record;
+    snprintf(record.key, sizeof record.key, "%s%.40s", prefix, sha);
+    return record;
+}
+
+static cake__object_t *find_record(const cake__txn_t *txn, const char *prefix, const char *sha)
+{
+    const script_record_t record = record_of(prefix, sha);
+    return cake__dataset_find(txn->direct->dataset, CAKE__DATASET_META, cake__slice_str(record.key));
+}
+
+static void put_record(cake__txn_t *txn, const char *prefix, const char *sha, const cake_slice_t *text)
+{
+    const script_record_t record = record_of(prefix, sha);
+    cake__direct_put_record(txn, cake__slice_str(record.key), text);
+}
+
+/* A new leader has no times of use, and then evicts the oldest script. A version of 0 is not committed yet. */
+static bool is_used_less(const cake__object_t *script, const cake__object_t *other)
+{
+    return script->used_ms != other->used_ms ? script->used_ms < other->used_ms
+                                             : script->version - 1 < other->version - 1;
+}
+
+/* The walk stops when the size exceeds bytes_max. */
+static script_usage_t measure_scripts(const cake__txn_t *txn, const char *prefix, uint64_t bytes_max)
+{
+    const cake__order_t *order = &txn->direct->dataset->dbs[CAKE__DATASET_META]->by_name;
+    cake__order_walk_t walk = cake__order_from(order, cake__name_rank(order, cake__slice_str(prefix)), false);
+    script_usage_t usage = {.count = 0};
+    for (const cake__scored_t *entry; usage.bytes <= bytes_max && (entry = cake__order_next(&walk)) != NULL &&
+                                      cake__slice_has_prefix(entry->name, cake__slice_str(prefix));) {
+        const cake__object_t *script = cake__object_of(entry);
+        usage.count++;
+        usage.bytes += cake__object_bytes(script);
+        if (usage.least_used == NULL || is_used_less(script, usage.least_used))
+            usage.least_used = script;
+    }
+    return usage;
+}
+
+bool cake__stored_script_find(cake__txn_t *txn, const char *sha, cake_slice_t *text)
+{
+    cake__object_t *script = find_record(txn, LOADED, sha);
+    if (script == NULL && (script = find_record(txn, CACHED, sha)) == NULL)
+        return false;
+    script->used_ms = txn->now_ms;
+    *text = cake__object_string(script);
+    return true;
+}
+
+void cake__stored_script_cache(cake__txn_t *txn, const char *sha, cake_slice_t text)
+{
+    const uint64_t bytes_max = txn->direct->is_full ? FULL_BYTES_MAX : CACHED_BYTES_MAX;
+    cake_slice_t stored;
+    if (cake__stored_script_find(txn, sha, &stored) || text.len > bytes_max)
+        return;
+    for (;;) {
+        const script_usage_t usage = measure_scripts(txn, CACHED, UINT64_MAX);
+        if (usage.least_used == NULL || (usage.count < CACHED_COUNT_MAX && usage.bytes + text.len <= bytes_max) ||
+            !cake__direct_spend(txn, 1))
+            break;
+        cake__direct_put_record(txn, usage.least_used->by_name.name, NULL);
+    }
+    put_record(txn, CACHED, sha, &text);
+    (void)cake__stored_script_find(txn, sha, &stored);
+}
+
+bool cake__stored_script_load(cake__txn_t *txn, const char *sha, cake_slice_t text)
+{
+    if (find_record(txn, LOADED, sha) != NULL)
+        return true;
+    if (txn->direct->is_full && measure_scripts(txn, LOADED, FULL_BYTES_MAX).bytes + text.len > FULL_BYTES_MAX)
+        return false;
+    put_record(txn, LOADED, sha, &text);
+    put_record(txn, CACHED, sha, NULL);
+    return true;
+}
+
+static bool delete_record(void *txn, const cake__found_t *found)
+{
+    cake__txn_delete(txn, found->key);
+    return true;
+}
+
+void cake__stored_scripts_flush(cake__txn_t *txn)
+{
+    cake__direct_scan_records(txn, cake__slice_str(ALL), delete_record, txn);
+}
+
+size_t cake__stored_scripts_count(const cake__dataset_t *dataset)
+{
+    const cake__order_t *order = &dataset->dbs[CAKE__DATASET_META]->by_name;
+    return cake__name_rank(order, cake__slice_str(ALL_END)) - cake__name_rank(order, cake__slice_str(ALL));
+}
