@@ -30,6 +30,8 @@ typedef struct cake__multi {
     unsigned db;        /* that their keys are in; CAKE__NO_DB */
     bool is_refused, writes, drops;
     bool changes_tracking;  /* CLIENT TRACKING or CLIENT CACHING is queued, and will run after the reads. */
+    bool has_config;        /* CONFIG is queued. */
+    bool has_sent_settings; /* The leader stores the shared settings of CONFIG SET together with the writes. */
     size_t key_at, key_len; /* of its strong key, behind `from`; 0: it has none */
     bool has_others;        /* commands that cannot go with one */
 } cake__multi_t;

@@ -9,7 +9,7 @@
 /* The words of a command that was queued; *at moves behind it. False: no memory. */
 static bool read_queued(cake__resp_client_t *client, cake__resp_request_t *request, size_t *at)
 {
-    static const cake__resp_limits_t limits = {1u << 20, UINT32_MAX, UINT32_MAX, false};
+    static const cake__resp_limits_t limits = {CAKE__COMMAND_WORDS_MAX, UINT32_MAX, UINT32_MAX, false};
     size_t used = 0;
     int err =
         cake__resp_read(request, &limits, cake__slice(client->queued.data + *at, client->queued.len - *at), &used);
@@ -71,12 +71,15 @@ static bool fits_strong_key(cake__resp_call_t *call, const cake__listed_t *liste
 
 static const char *refusal_of(const cake__resp_call_t *call, const cake__listed_t *listed)
 {
+    static const char *const outside_only[] = {"save", "shutdown", "sync", "psync", NULL};
     const cake__multi_t *multi = &call->client->multi;
     size_t bytes = call->client->queued.len - multi->from;
     for (size_t i = 0; i < call->count; i++)
         bytes += call->words[i].len;
     if (bytes > QUEUED_MAX)
         return "the transaction is too large: the limit is 48 MiB of commands";
+    if (call->is_consistent && cake__word_among(call->words[0], outside_only) >= 0)
+        return "Command not allowed inside a transaction";
     if (call->is_consistent)
         return multi->db == CAKE__NO_DB || call->client->server->dbs[multi->db].is_consistent ||
                        !cake__needs_data(listed)
@@ -112,6 +115,7 @@ void cake__multi_queue(cake__resp_call_t *call, const cake__command_t *command)
     multi->drops |= (listed->flags & CAKE__COMMAND_DROPS) != 0;
     multi->changes_tracking |= cake__is_named(call, "client") &&
                                (cake__word_is(call->words[1], "tracking") || cake__word_is(call->words[1], "caching"));
+    multi->has_config |= cake__is_named(call, "config");
     multi->count++;
     multi->words += call->count;
     cake__reply_array(&to, call->count);
@@ -138,6 +142,22 @@ bool cake__multi_all(cake__resp_client_t *client,
     }
     cake__resp_free(&request);
     return all_fit;
+}
+
+void cake__multi_list_settings(cake__resp_client_t *client, cake__buf_t *settings)
+{
+    cake__resp_request_t request = {.alloc = client->server->alloc};
+    for (size_t i = 0, at = client->multi.from; client->multi.has_config && i < client->multi.count; i++) {
+        if (!read_queued(client, &request, &at) || request.count == 0) {
+            settings->err = CAKE_ENOMEM;
+            break;
+        }
+        const cake__resp_call_t call = cake__call_of(client, request.words, request.count);
+        if (cake__is_named(&call, "config"))
+            cake__config_list_shared(&call, settings);
+    }
+    client->multi.has_sent_settings = true;
+    cake__resp_free(&request);
 }
 
 bool cake__multi_is_strong(const cake__resp_client_t *client)

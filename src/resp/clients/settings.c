@@ -158,12 +158,14 @@ static const char *read_shared(int setting, cake_slice_t text, uint64_t *value)
     return NULL;
 }
 
-/* The leader has the value already, unless the command is part of a transaction, which cannot wait. */
+/* The leader has the value already, unless the command is part of a transaction that began in another mode. */
 static const char *set_shared(const cake__resp_client_t *client, int setting, cake_slice_t text, bool applies)
 {
     uint64_t value = 0;
     const char *problem = read_shared(setting, text, &value);
-    if (problem == NULL && applies && client->is_in_multi)
+    if (problem == NULL && applies && client->is_in_multi && client->multi.has_sent_settings)
+        client->server->consistent.status.settings[setting] = value;
+    else if (problem == NULL && applies && client->is_in_multi)
         cake__consistent_set(client->server, (cake__shared_setting_t)setting, value);
     return problem;
 }

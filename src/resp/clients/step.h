@@ -98,6 +98,8 @@ void cake__multi_exec(cake__resp_call_t *call);
 /* Returns whether `fits` is true for every queued command. */
 bool cake__multi_all(cake__resp_client_t *client,
                      bool (*fits)(const cake__resp_call_t *call, const cake__listed_t *listed));
+/* Appends the shared settings that the queued commands change, as the body of a CAKE__ITEM_SETTINGS. */
+void cake__multi_list_settings(cake__resp_client_t *client, cake__buf_t *settings);
 bool cake__multi_is_strong(const cake__resp_client_t *client);    /* by a key that it has, or watches */
 bool cake__multi_key(cake__resp_call_t *exec, cake_slice_t *key); /* of such a one. False: it has others; answered */
 void cake__multi_end(cake__resp_client_t *client);

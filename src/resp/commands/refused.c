@@ -31,18 +31,17 @@ static void no_files(cake__resp_call_t *call)
            "the on-disk storage backends persist each write as it happens; use datacake backup to make a snapshot");
 }
 
+static void no_shutdown(cake__resp_call_t *call)
+{
+    refuse(call, "clients cannot stop a node; send SIGTERM to its process");
+}
+
 const cake__command_t cake__refused_rows[] = {
-    {"bgrewriteaof", no_files, -1, READS, 0, 0, 0},
-    {"bgsave", no_files, -1, READS, 0, 0, 0},
-    {"failover", no_links, -1, READS, 0, 0, 0},
-    {"lastsave", no_files, -1, READS, 0, 0, 0},
-    {"migrate", no_dumps, -1, READS, 0, 0, 0},
-    {"module", no_modules, -1, READS, 0, 0, 0},
-    {"psync", no_links, -1, READS, 0, 0, 0},
-    {"replconf", no_links, -1, READS, 0, 0, 0},
-    {"replicaof", no_links, -1, READS, 0, 0, 0},
-    {"save", no_files, -1, READS, 0, 0, 0},
-    {"slaveof", no_links, -1, READS, 0, 0, 0},
-    {"sync", no_links, -1, READS, 0, 0, 0},
-    {NULL},
+    {"bgrewriteaof", no_files, -1, READS, 0, 0, 0}, {"bgsave", no_files, -1, READS, 0, 0, 0},
+    {"failover", no_links, -1, READS, 0, 0, 0},     {"lastsave", no_files, -1, READS, 0, 0, 0},
+    {"migrate", no_dumps, -1, READS, 0, 0, 0},      {"module", no_modules, -1, READS, 0, 0, 0},
+    {"psync", no_links, -1, READS, 0, 0, 0},        {"replconf", no_links, -1, READS, 0, 0, 0},
+    {"replicaof", no_links, -1, READS, 0, 0, 0},    {"save", no_files, -1, READS, 0, 0, 0},
+    {"shutdown", no_shutdown, -1, READS, 0, 0, 0},  {"slaveof", no_links, -1, READS, 0, 0, 0},
+    {"sync", no_links, -1, READS, 0, 0, 0},         {NULL},
 };

@@ -212,19 +212,23 @@ static void describe_pipeline(const cake__resp_call_t *call, cake__item_t *item,
     item->body = cake__slice(client->in.data + client->at, len);
 }
 
-static void describe_transaction(cake__resp_client_t *client, cake__item_t *item, cake__buf_t *watches)
+static void describe_transaction(cake__resp_client_t *client, cake__item_t *item, cake__buf_t *buffer)
 {
     CAKE_LIST_FOR_EACH(link, &client->interests.lists[CAKE__WATCHED])
     {
         const cake__interest_t *watched = cake__interest_of_client(link);
         cake__key_read_encode(&(cake__key_read_t){true, watched->was_there, (unsigned)watched->db, watched->version,
                                                   watched->topic->name},
-                              watches);
+                              buffer);
     }
+    const size_t watches_len = buffer->len;
+    cake__multi_list_settings(client, buffer);
     item->type = CAKE__ITEM_TRANSACTION;
     item->is_tracked |= client->multi.changes_tracking;
     item->count = client->multi.count;
-    item->watches = cake__buf_slice(watches);
+    item->watches = cake__slice(buffer->data, watches_len);
+    if (buffer->len > watches_len)
+        item->settings = cake__slice(buffer->data + watches_len, buffer->len - watches_len);
     if (item->count > 0)
         item->body = cake__slice(client->queued.data + client->multi.from, client->queued.len - client->multi.from);
 }

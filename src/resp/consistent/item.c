@@ -29,6 +29,7 @@ void cake__item_encode(const cake__item_t *item, cake__buf_t *out)
     cake__put_varint(out, item->count);
     cake__put_string(out, item->user);
     cake__put_string(out, item->watches);
+    cake__put_string(out, item->settings);
     cake__put_string(out, item->resume);
     cake__put_bytes(out, item->body.data, item->body.len);
 }
@@ -48,6 +49,7 @@ bool cake__item_decode(cake_slice_t bytes, cake__item_t *out)
     out->count = cake__get_varint(&reader);
     out->user = cake__get_string(&reader, SIZE_MAX);
     out->watches = cake__get_string(&reader, SIZE_MAX);
+    out->settings = cake__get_string(&reader, SIZE_MAX);
     out->resume = cake__get_string(&reader, SIZE_MAX);
     out->body = get_rest(&reader);
     return reader.err == 0;

@@ -82,6 +82,8 @@ static bool needs_no_memory(const cake__resp_call_t *call, const cake__listed_t 
     return listed == NULL || !cake__may_grow(listed);
 }
 
+static void store_settings(cake__txn_t *txn, cake_slice_t body);
+
 static void run_transaction(cake__runner_t *runner, const cake__item_t *item, cake__resp_call_t *call)
 {
     cake__resp_client_t *client = runner->client;
@@ -90,10 +92,13 @@ static void run_transaction(cake__runner_t *runner, const cake__item_t *item, ca
     cake__txn_fail(call->txn, client->queued.err);
     client->is_in_multi = true;
     client->multi = (cake__multi_t){.count = (size_t)item->count};
-    if (runner->direct.is_full && !cake__multi_all(client, needs_no_memory))
+    if (runner->direct.is_full && !cake__multi_all(client, needs_no_memory)) {
         cake__reply_error(&call->reply, "EXECABORT Transaction discarded because of: " CAKE__OVER_MAXMEMORY);
-    else
+    } else {
         cake__multi_exec(call);
+        if (!client->has_changed)
+            store_settings(call->txn, item->settings);
+    }
     client->is_in_multi = false;
     client->has_changed = false;
     cake__buf_reuse(&client->queued);
@@ -352,6 +357,8 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
         run_for_node(runner, item);
     else if ((has_run = cake__request_run(runner, item, &client->out)))
         keep_reply(runner);
+    if (item->settings.len > 0)
+        load_settings(runner);
     *execution->effects = runner->direct.effects.bytes;
     (void)uselocale(locale);
     write_result(runner, execution);

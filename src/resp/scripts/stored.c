@@ -2,6 +2,7 @@
 
 #include <stdio.h>
 
+#include "storage/storage.h"
 #include "resp/scripts/script.h"
 
 #define ALL     "script/"
