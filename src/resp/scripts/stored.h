@@ -1,5 +1,5 @@
-/* stored.h: the scripts of the consistent databases, as records of the dataset. They survive a change of the leader, and
- * the Lua state is only a cache of their compiled form.
+/* stored.h: the scripts of the consistent databases, as records of the dataset. They survive a change of the leader,
+ * and the Lua state is only a cache of their compiled form.
  *
  *      script/loaded/SHA   SCRIPT LOAD has stored this script, which stays until SCRIPT FLUSH.
  *      script/cached/SHA   EVAL has stored this script. The least recently used of these scripts are evicted.
