@@ -63,15 +63,15 @@ static uint64_t hash_dataset(const cake__dataset_t *dataset)
     uint64_t hash = dataset->version;
     for (unsigned db = 0; db < CAKE__DATASET_DBS; db++) {
         for (cake__order_walk_t keys = cake__order_from(&dataset->dbs[db]->by_name, 0, false); keys.left > 0;) {
-            const cake__object_t *object = cake__object_of(cake__order_next(&keys));
-            hash = add_to_hash(hash + db, object->by_name.name, object->expires_ms);
+            const cake__object_t *object = cake__order_pointer(cake__order_next(&keys));
+            hash = add_to_hash(hash + db, cake__object_key(object), object->expires_ms);
             if (object->kind == CAKE__KEY_STRING) {
                 hash = add_to_hash(hash, cake__object_string(object), 0);
                 continue;
             }
             for (cake__order_walk_t walk = cake__order_from(&object->collection->by_name, 0, false); walk.left > 0;) {
-                const cake__member_t *member = cake__member_of(cake__order_next(&walk));
-                hash = add_to_hash(hash, cake__member_value(member), member->by_name.score);
+                const cake__scored_t *member = cake__order_next(&walk);
+                hash = add_to_hash(hash, member->value, add_to_hash(0, member->name, member->expires_ms));
             }
         }
     }
@@ -111,7 +111,7 @@ static uint32_t count_elements(const cake__object_t *object)
 static cake_slice_t element_at(const cake__object_t *object, size_t index)
 {
     if (object->kind != CAKE__KEY_STRING)
-        return cake__member_value(cake__member_of(cake__order_at(&object->collection->by_name, index)));
+        return cake__order_at(&object->collection->by_name, index).value;
     return cake__slice((const char *)cake__object_string(object).data + index * CAKE__NUMBER_DIGITS,
                        CAKE__NUMBER_DIGITS);
 }
@@ -124,9 +124,9 @@ void cake__check_blocked_clients(cake__consistent_run_t *run, const cake__datase
         cake__resp_server_t *port = run->ports[pipeline->node->id - 1];
         const cake__object_t *list = find_key(dataset, 0, "key", pipeline->first);
         if (run->demands[pipeline->first]->kind == CAKE__DEMAND_WAIT && list != NULL && port != NULL)
-            (void)cake__demand_require(run, pipeline->first,
-                                       cake__topic_find(&port->interests, CAKE__AWAITED, list->by_name.name) == NULL,
-                                       "is still blocked, although its list has an element");
+            (void)cake__demand_require(
+                run, pipeline->first, cake__topic_find(&port->interests, CAKE__AWAITED, cake__object_key(list)) == NULL,
+                "is still blocked, although its list has an element");
     }
 }
 

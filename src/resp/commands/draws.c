@@ -41,21 +41,21 @@ static void draw_many(draw_t *draw, size_t count)
 {
     cake__txn_t *txn = draw->listing.txn;
     size_t left = draw->order->count;
-    const cake__scored_t **members = cake__calloc(txn->alloc, left, sizeof(void *));
+    cake__scored_t *members = cake__calloc(txn->alloc, left, sizeof *members);
     if (members == NULL) {
         cake__txn_fail(txn, CAKE_ENOMEM);
         return;
     }
     cake__order_walk_t walk = cake__order_from(draw->order, 0, false);
     for (size_t i = 0; i < left; i++)
-        members[i] = cake__order_next(&walk);
+        members[i] = *cake__order_next(&walk);
     for (; count > 0 && left > 0 && txn->err == 0; count--) {
         size_t place = below(draw, left);
-        (void)cake__listing_add_member(&draw->listing, draw->kind, draw->key, members[place]);
+        (void)cake__listing_add_member(&draw->listing, draw->kind, draw->key, &members[place]);
         if (!draw->repeats)
             members[place] = members[--left];
     }
-    cake__free(txn->alloc, (void *)members);
+    cake__free(txn->alloc, members);
 }
 
 /* Of word 1. A negative count may tell a member twice. */

@@ -104,7 +104,7 @@ bool cake__listing_add_member(cake__listing_t *listing, cake__key_kind_t kind, c
     size_t held = listing->txn->read_count;
     const bool has_value = !listing->omits_values && (kind == CAKE__KEY_HASH || kind == CAKE__KEY_LIST);
     if (has_value && listing->txn->direct != NULL) {
-        entry.value = cake__member_value(cake__member_of(member));
+        entry.value = member->value;
     } else if (has_value) {
         if (!cake__element_get(listing->txn, kind, key, member->name, &element)) /* it has gone just now */
             return listing->txn->err == 0;

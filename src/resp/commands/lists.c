@@ -29,8 +29,7 @@ static const cake__order_t *order_of(cake__resp_call_t *call, cake_slice_t key)
 /* Empty if there is none. */
 static cake_slice_t place_at(const cake__order_t *order, size_t index)
 {
-    cake__order_walk_t walk = cake__order_from(order, index, false);
-    return walk.left > 0 ? cake__order_next(&walk)->name : cake__slice("", 0);
+    return index < order->count ? cake__order_at(order, index).name : cake__slice("", 0);
 }
 
 /* It does not end with a zero, so that there is room before each place. */
@@ -162,7 +161,7 @@ static bool read_item(cake__resp_call_t *call, const cake__scored_t *entry, cake
     if (!call->is_consistent)
         return cake__element_get(call->txn, CAKE__KEY_LIST, call->words[1], entry->name, out);
     out->name = entry->name;
-    out->value = cake__member_value(cake__member_of(entry));
+    out->value = entry->value;
     return cake__direct_spend(call->txn, 1);
 }
 

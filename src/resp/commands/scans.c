@@ -76,9 +76,9 @@ static void run_keys(cake__resp_call_t *call)
 static const cake__order_t *live_keys(cake__txn_t *txn)
 {
     const cake__database_t *database = txn->direct->dataset->dbs[txn->direct->db];
-    const cake__scored_t *due;
-    while (txn->err == 0 && (due = cake__order_at(&database->by_due, 0)) != NULL && due->score <= txn->now_ms)
-        (void)cake__direct_peek(txn, due->name);
+    cake__scored_t due;
+    while (txn->err == 0 && (due = cake__order_at(&database->by_due, 0)).score != 0 && due.score <= txn->now_ms)
+        (void)cake__direct_peek(txn, due.name);
     return &database->by_name;
 }
 
@@ -140,7 +140,8 @@ static void run_randomkey(cake__resp_call_t *call)
     }
     const cake__order_t *keys = live_keys(call->txn);
     const uint64_t random = cake__draw_u64(call->txn->store->env);
-    cake__answer_value(call, keys->count == 0 ? NULL : &cake__order_at(keys, (size_t)(random % keys->count))->name);
+    const cake__scored_t drawn = cake__order_at(keys, keys->count == 0 ? 0 : (size_t)(random % keys->count));
+    cake__answer_value(call, keys->count == 0 ? NULL : &drawn.name);
 }
 
 /* ---- page by page -------------------------------------------------------------------------------------------------*/

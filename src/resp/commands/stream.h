@@ -100,7 +100,7 @@ typedef struct cake__stream_scan {
     size_t prefix_len;
     cake__order_walk_t walk;
     uint64_t changes; /* `walk` is valid while the transaction has this many changes. */
-    const cake__scored_t *upcoming;
+    cake__scored_t upcoming;
     cake_slice_t suffix; /* This is the name of the current row, without the prefix of its table. */
     cake_slice_t value;
 } cake__stream_scan_t;

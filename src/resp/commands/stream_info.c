@@ -105,7 +105,9 @@ static void reply_full_group(const cake__stream_t *stream, const cake__stream_gr
 static void reply_stream_fields(const cake__stream_t *stream)
 {
     const cake__reply_t *reply = &stream->call->reply;
-    const size_t blocks = cake__direct_order(stream->call->txn, CAKE__KEY_STREAM, stream->key)->block_count;
+    /* Redis reports the size of its index here. The closest equivalent is the number of pages that the rows fill. */
+    const cake__object_t *object = cake__direct_peek(stream->call->txn, stream->key);
+    const uint64_t blocks = object == NULL ? 0 : cake__object_bytes(object) / CAKE__PAGE_BYTES + 1;
     reply_number_field(reply, "length", stream->length);
     reply_number_field(reply, "radix-tree-keys", blocks);
     reply_number_field(reply, "radix-tree-nodes", blocks);

@@ -73,7 +73,7 @@ static cake__buf_t make_long_name(const cake__stream_t *stream, cake__stream_tab
 
 static void load_stream(cake__stream_t *stream, const cake__order_t *rows)
 {
-    const cake_slice_t header = cake__member_value(cake__member_of(cake__order_at(rows, 0)));
+    const cake_slice_t header = cake__order_at(rows, 0).value;
     cake__reader_t reader = cake__reader(header.data, header.len);
     stream->exists = true;
     stream->last_id = read_id(&reader);
@@ -85,8 +85,8 @@ static void load_stream(cake__stream_t *stream, const cake__order_t *rows)
     stream->length = rows->count - first;
     if (stream->length == 0)
         return;
-    stream->first_id = cake__stream_id_decode(cake__order_at(rows, first)->name);
-    stream->top_id = cake__stream_id_decode(cake__order_at(rows, rows->count - 1)->name);
+    stream->first_id = cake__stream_id_decode(cake__order_at(rows, first).name);
+    stream->top_id = cake__stream_id_decode(cake__order_at(rows, rows->count - 1).name);
     if (cake__stream_id_less(stream->last_id, stream->top_id))
         stream->last_id = stream->top_id;
 }
@@ -117,6 +117,13 @@ void cake__stream_save(cake__stream_t *stream)
 
 /* ---- Scans ------------------------------------------------------------------------------------------------------- */
 
+/* The walk is empty after the transaction has failed. */
+static void read_ahead(cake__stream_scan_t *scan)
+{
+    if (scan->left > 0 && scan->walk.left > 0)
+        scan->upcoming = *cake__order_next(&scan->walk);
+}
+
 /* Scans the names from `start` up to, but not including, `end`. */
 static cake__stream_scan_t begin_scan(const cake__stream_t *stream, size_t prefix_len, cake_slice_t start,
                                       cake_slice_t end, bool is_descending)
@@ -130,7 +137,7 @@ static cake__stream_scan_t begin_scan(const cake__stream_t *stream, size_t prefi
         .walk = cake__order_from(rows, is_descending ? rows->count - end_rank : start_rank, is_descending),
         .changes = stream->call->txn->direct->changes,
     };
-    scan.upcoming = cake__order_next(&scan.walk);
+    read_ahead(&scan);
     return scan;
 }
 
@@ -167,23 +174,23 @@ bool cake__stream_scan_next(cake__stream_scan_t *scan)
     cake__txn_t *txn = scan->stream->call->txn;
     if (scan->left == 0 || !cake__direct_spend(txn, 1))
         return false;
-    const cake__scored_t *row = scan->upcoming;
+    const cake__scored_t row = scan->upcoming;
     if (--scan->left > 0 && scan->changes != txn->direct->changes) {
         CAKE_ASSERT(!scan->walk.is_descending);
         const cake__order_t *rows = rows_of(scan->stream);
-        scan->walk = cake__order_from(rows, cake__name_rank(rows, row->name) + 1, false);
+        scan->walk = cake__order_from(rows, cake__name_rank(rows, row.name) + 1, false);
         scan->changes = txn->direct->changes;
     }
-    scan->upcoming = scan->left > 0 ? cake__order_next(&scan->walk) : NULL;
-    scan->suffix = cake__slice((const char *)row->name.data + scan->prefix_len, row->name.len - scan->prefix_len);
-    scan->value = cake__member_value(cake__member_of(row));
+    read_ahead(scan);
+    scan->suffix = cake__slice((const char *)row.name.data + scan->prefix_len, row.name.len - scan->prefix_len);
+    scan->value = row.value;
     return txn->err == 0;
 }
 
 void cake__stream_scan_remove(cake__stream_scan_t *scan)
 {
-    for (const cake__scored_t *row = scan->upcoming; cake__stream_scan_next(scan); row = scan->upcoming)
-        remove_row(scan->stream, row->name);
+    for (cake_slice_t name = scan->upcoming.name; cake__stream_scan_next(scan); name = scan->upcoming.name)
+        remove_row(scan->stream, name);
 }
 
 /* ---- Entries ----------------------------------------------------------------------------------------------------- */

@@ -136,12 +136,13 @@ static void validation_rejects_the_rows_that_commands_cannot_use(void **state)
     cake__dataset_commit(fixture->direct.dataset);
     const cake__order_t *rows = cake__direct_order(&fixture->txn, CAKE__KEY_STREAM, KEY);
     for (size_t rank = 0; rank < rows->count; rank++) {
-        const cake__member_t *row = cake__member_of(cake__order_at(rows, rank));
-        const cake_slice_t old_name = row->by_name.name;
+        const cake__scored_t row = cake__order_at(rows, rank);
+        const cake_slice_t old_name = row.name;
         uint8_t bytes[64];
         const cake_slice_t name = cake__slice(bytes, old_name.len);
-        const cake_slice_t value = cake__slice(bytes + name.len, row->value_len);
-        memcpy(bytes, old_name.data, name.len + value.len);
+        const cake_slice_t value = cake__slice(bytes + name.len, row.value.len);
+        memcpy(bytes, old_name.data, name.len);
+        memcpy(bytes + name.len, row.value.data, value.len);
         assert_true(check_changed_row(fixture, old_name, name, value));
         assert_false(check_changed_row(fixture, old_name, cake__slice(bytes, 0), value));
         for (size_t bit = 0; bit < 8 * (name.len + value.len); bit++) {

@@ -1,5 +1,6 @@
 /* request_run.c runs a request (request.h) on the leader, as one unit (runner.h). */
 #include "resp/consistent/request.h"
+#include "storage/storage.h"
 #include "resp/consistent/runner.h"
 #include "types/dataset/dump.h"
 
@@ -65,7 +66,7 @@ static bool add_entry(request_run_t *run, versioned_key_t found, cake_consistent
     if (!is_string && content == CAKE_CONSISTENT_DUMPS && cake__direct_spend(txn, object->collection->by_name.count))
         cake__dump_write(object, &dump);
     cake__put_u8(&run->outcomes, (uint8_t)object->kind);
-    cake__put_string(&run->outcomes, object->by_name.name);
+    cake__put_string(&run->outcomes, cake__object_key(object));
     cake__put_string(&run->outcomes, is_string && content != CAKE_CONSISTENT_KEYS_ONLY ? cake__object_string(object)
                                                                                        : cake__buf_slice(&dump));
     cake__put_varint(&run->outcomes, found.version);
@@ -73,12 +74,6 @@ static bool add_entry(request_run_t *run, versioned_key_t found, cake_consistent
     cake__txn_fail(txn, dump.err != 0 ? dump.err : run->outcomes.err);
     cake__buf_free(&dump);
     return true;
-}
-
-static bool has_prefix(const cake__scored_t *entry, cake_slice_t prefix)
-{
-    return entry != NULL && entry->name.len >= prefix.len &&
-           cake__slice_equal(cake__slice(entry->name.data, prefix.len), prefix);
 }
 
 /* Returns whether more keys may follow. A key that has expired leaves the order, so its rank passes to the next key. */
@@ -92,12 +87,12 @@ static bool scan_keys(request_run_t *run, const cake_consistent_operation_t *sca
         rank = cake__name_rank(order, scan->after) +
                (cake__dataset_find(txn->direct->dataset, txn->direct->db, scan->after) != NULL);
     for (size_t left = scan->limit != 0 ? scan->limit : SCAN_KEYS; txn->err == 0;) {
-        const cake__scored_t *entry = rank < order->count ? cake__order_at(order, rank) : NULL;
-        if (!has_prefix(entry, scan->key))
+        const cake_slice_t key = cake__order_at(order, rank).name;
+        if (rank >= order->count || !cake__slice_has_prefix(key, scan->key))
             return false;
         if (left == 0 || run->outcomes.len >= end_len)
             return true;
-        if (add_entry(run, look_up_key(txn, entry->name, false), scan->content)) {
+        if (add_entry(run, look_up_key(txn, key, false), scan->content)) {
             rank++;
             left--;
         }
@@ -139,7 +134,7 @@ static void write_key(request_run_t *run, const cake_consistent_operation_t *wri
         if (expires_ms != 0)
             cake__notify_change(call, CAKE__KEY_NONE, "expire", write->key);
     }
-    /* Later operations have to see the version that the commit will assign. A rollback discards this new object. */
+    /* Later operations have to see the version that the commit will assign. A rollback restores the old version. */
     cake__object_t *object = cake__direct_peek(txn, write->key);
     if (object != NULL)
         object->version = txn->direct->dataset->version + 1;

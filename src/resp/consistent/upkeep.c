@@ -23,10 +23,10 @@ typedef struct victim {
     unsigned db;
 } victim_t;
 
-static const cake__scored_t *first_due(const cake__dataset_t *dataset, unsigned db, uint64_t now_ms)
+static bool find_due(const cake__dataset_t *dataset, unsigned db, uint64_t now_ms, cake__scored_t *first)
 {
-    const cake__scored_t *first = cake__order_at(&dataset->dbs[db]->by_due, 0);
-    return first != NULL && first->score <= now_ms ? first : NULL;
+    *first = cake__order_at(&dataset->dbs[db]->by_due, 0);
+    return first->score != 0 && first->score <= now_ms;
 }
 
 void cake__upkeep_expire(cake__runner_t *runner)
@@ -34,11 +34,11 @@ void cake__upkeep_expire(cake__runner_t *runner)
     cake__txn_t *txn = &runner->server->txn;
     size_t count = 0;
     for (runner->direct.db = 0; runner->direct.db < CAKE_REDIS_DBS_MAX; runner->direct.db++) {
-        const cake__scored_t *entry;
+        cake__scored_t entry;
         for (; count < KEYS_PER_UNIT && txn->err == 0 &&
-               (entry = first_due(runner->direct.dataset, runner->direct.db, txn->now_ms)) != NULL;
+               find_due(runner->direct.dataset, runner->direct.db, txn->now_ms, &entry);
              count++)
-            (void)cake__direct_peek(txn, entry->name);
+            (void)cake__direct_peek(txn, entry.name);
     }
     runner->direct.db = 0;
 }
@@ -63,9 +63,9 @@ static victim_t draw_candidate(const cake__runner_t *runner, uint64_t policy, si
     unsigned db = 0;
     for (; position >= candidates_in(dataset, db, policy)->count; db++)
         position -= candidates_in(dataset, db, policy)->count;
-    const cake__scored_t *entry =
+    const cake__scored_t entry =
         cake__order_at(candidates_in(dataset, db, policy), policy == VOLATILE_TTL ? 0 : position);
-    return (victim_t){cake__dataset_find(dataset, db, entry->name), db};
+    return (victim_t){cake__dataset_find(dataset, db, entry.name), db};
 }
 
 /* A hash is among the keys that are due if only its fields have TTLs, but then it is not volatile. */
@@ -102,8 +102,8 @@ bool cake__upkeep_evict(cake__runner_t *runner)
         if (victim.object == NULL)
             break;
         runner->direct.db = victim.db;
-        cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_DELETE, .key = victim.object->by_name.name});
-        cake__runner_notify(runner, 'e', "evicted", victim.object->by_name.name);
+        cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_DELETE, .key = cake__object_key(victim.object)});
+        cake__runner_notify(runner, 'e', "evicted", cake__object_key(victim.object));
     }
     if (cake__runner_end_unit(runner) != 0)
         return false;
@@ -117,6 +117,6 @@ bool cake__upkeep_is_due(const cake__runner_t *runner, const cake__dataset_t *da
     const uint64_t policy = runner->status.settings[CAKE__SETTING_POLICY];
     bool is_due = policy < VOLATILE_LRU && is_over_limit(runner, dataset) && count_candidates(dataset, policy) > 0;
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        is_due |= first_due(dataset, db, now_ms) != NULL;
+        is_due |= find_due(dataset, db, now_ms, &(cake__scored_t){0});
     return is_due;
 }

@@ -58,7 +58,7 @@ static script_usage_t measure_scripts(const cake__txn_t *txn, const char *prefix
     script_usage_t usage = {.count = 0};
     for (const cake__scored_t *entry; usage.bytes <= bytes_max && (entry = cake__order_next(&walk)) != NULL &&
                                       cake__slice_has_prefix(entry->name, cake__slice_str(prefix));) {
-        const cake__object_t *script = cake__object_of(entry);
+        const cake__object_t *script = cake__order_pointer(entry);
         usage.count++;
         usage.bytes += cake__object_bytes(script);
         if (usage.least_used == NULL || is_used_less(script, usage.least_used))
@@ -88,7 +88,7 @@ void cake__stored_script_cache(cake__txn_t *txn, const char *sha, cake_slice_t t
         if (usage.least_used == NULL || (usage.count < CACHED_COUNT_MAX && usage.bytes + text.len <= bytes_max) ||
             !cake__direct_spend(txn, 1))
             break;
-        cake__direct_put_record(txn, usage.least_used->by_name.name, NULL);
+        cake__direct_put_record(txn, cake__object_key(usage.least_used), NULL);
     }
     put_record(txn, CACHED, sha, &text);
     (void)cake__stored_script_find(txn, sha, &stored);

@@ -44,11 +44,10 @@ static int copy_range(query_t *query, const cake__order_t *order)
 static int find_rank(const query_t *query, const cake__parts_t *parts, int64_t *rank)
 {
     const cake__rank_index_t *index = parts->entry->index;
-    const cake__scored_t *member =
-        cake__rank_index_find(index, cake__element_suffix(parts, cake__record_bytes(query->member)));
-    if (member == NULL)
+    cake__scored_t member;
+    if (!cake__rank_index_find(index, cake__element_suffix(parts, cake__record_bytes(query->member)), &member))
         return CAKE_ENOTFOUND;
-    size_t place = cake__order_place(&index->order, member->score, member->name);
+    size_t place = cake__order_place(&index->order, member.score, member.name);
     *rank = (int64_t)(query->is_descending ? index->order.count - 1 - place : place);
     return 0;
 }

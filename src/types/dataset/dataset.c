@@ -1,38 +1,40 @@
-/* dataset.c changes a dataset. Every step replaces one old item with a new item, either of which may be absent, and
- * records both in the undo log. A rollback performs the same steps in reverse, with the two items exchanged.
+/* dataset.c changes a dataset. Every *step* exchanges a part of the dataset with the contents of an entry of the undo
+ * log. A rollback therefore performs the same steps again, in reverse order.
  *
- * The orders by name own their items. A step changes that order first, and fails cleanly if there is no memory. A later
- * failure leaves another index incomplete, and breaks the dataset. */
+ * A step changes an order by name first, and fails cleanly if there is no memory. A later failure leaves another index
+ * incomplete, and breaks the dataset. */
 #include "types/dataset/dataset.h"
+
+#include "base/map.h"
 
 #define UNDO_KEPT      1024u
 #define EFFECT_STEPS   4u  /* One effect adds at most this many steps to the undo log, and this much garbage. */
 #define COLLECT_MARGIN 64u /* A commit frees this much more garbage than it adds. */
 
-typedef enum { STEP_OBJECT, STEP_MEMBER, STEP_EXPIRY, STEP_HANDOVER, STEP_FLUSH, STEP_SWAP } step_kind_t;
+typedef enum { STEP_OBJECT, STEP_STRING, STEP_MEMBER, STEP_EXPIRY, STEP_HANDOVER, STEP_FLUSH, STEP_SWAP } step_kind_t;
 
 typedef struct cake__undo {
     step_kind_t kind;
     unsigned db;
-    cake__object_t *object; /* This object has the member or the expiry time. */
-    void *old_item;
-    void *new_item;
+    cake__object_t *object; /* The step changes this object. STEP_OBJECT exchanges it with `item`; one may be NULL. */
+    void *item;             /* This object, string or database is not in the dataset, and the step owns it. */
     union {
-        uint64_t number;      /* This is the old expiry time, or the other database of a swap. */
+        struct {
+            uint64_t expires_ms;
+            uint64_t version;
+            uint32_t string_len;
+        };
+        struct {
+            cake__scored_t member;
+            bool is_removal; /* The member has only a name. */
+        };
         cake__object_t *heir; /* A handover exchanges the members of this object with those of `object`. */
+        unsigned other_db;
     };
 } undo_t;
 
-static const cake__garbage_kind_t garbage_kinds[] = {[STEP_OBJECT] = CAKE__GARBAGE_OBJECT,
-                                                     [STEP_MEMBER] = CAKE__GARBAGE_MEMBER,
-                                                     [STEP_FLUSH] = CAKE__GARBAGE_DATABASE,
-                                                     [STEP_SWAP] = CAKE__GARBAGE_DATABASE};
-
-cake__member_t *cake__collection_find(const cake__collection_t *collection, cake_slice_t name)
-{
-    const cake__scored_t *entry = cake__order_at(&collection->by_name, cake__name_rank(&collection->by_name, name));
-    return entry != NULL && cake__slice_equal(entry->name, name) ? cake__member_of(entry) : NULL;
-}
+static const cake__garbage_kind_t garbage_kinds[STEP_SWAP + 1] = {
+    [STEP_OBJECT] = CAKE__GARBAGE_OBJECT, [STEP_STRING] = CAKE__GARBAGE_BLOCK, [STEP_FLUSH] = CAKE__GARBAGE_DATABASE};
 
 uint64_t cake__dataset_bytes(const cake__dataset_t *dataset)
 {
@@ -58,76 +60,110 @@ bool cake__dataset_has_changed(const cake__dataset_t *dataset, unsigned db, cake
 
 /* ---- Steps ------------------------------------------------------------------------------------------------------- */
 
-/* Returns false, without any change, if there is no memory. */
-static bool exchange_entry(cake__order_t *order, const cake__scored_t *old_entry, cake__scored_t *new_entry)
+/* Moves a name within an order whose entries have no value. The score 0 means that the order lacks the name. */
+static void change_score(cake__dataset_t *dataset, cake__order_t *order, cake_slice_t name, uint64_t from, uint64_t to)
 {
-    if (old_entry == NULL)
-        return cake__order_add(order, new_entry) == 0;
-    if (new_entry == NULL)
-        cake__order_remove(order, old_entry);
-    else
-        cake__order_replace(order, old_entry, new_entry);
-    return true;
-}
-
-static void set_due(cake__dataset_t *dataset, cake__database_t *database, cake__object_t *object, uint64_t due_ms)
-{
-    if (object->by_due.score == due_ms || dataset->is_broken)
+    if (from == to || dataset->is_broken)
         return;
-    if (object->by_due.score != 0)
-        cake__order_remove(&database->by_due, &object->by_due);
-    object->by_due.score = due_ms;
-    dataset->is_broken |= due_ms != 0 && cake__order_add(&database->by_due, &object->by_due) != 0;
+    dataset->is_broken = (from != 0 && cake__order_remove(&dataset->pages, order, from, name, NULL) != 0) ||
+                         (to != 0 && cake__order_put(&dataset->pages, order, &(cake__scored_t){to, name}, NULL) != 0);
 }
 
-static void update_due(cake__dataset_t *dataset, cake__database_t *database, cake__object_t *object)
+static void update_due(cake__dataset_t *dataset, unsigned db, const cake__object_t *object, uint64_t old_due_ms)
 {
-    const cake__scored_t *field =
-        object->kind == CAKE__KEY_HASH ? cake__order_at(&object->collection->by_rank, 0) : NULL;
-    const bool is_field_first = field != NULL && (object->expires_ms == 0 || field->score < object->expires_ms);
-    set_due(dataset, database, object, is_field_first ? field->score : object->expires_ms);
+    change_score(dataset, &dataset->dbs[db]->by_due, cake__object_key(object), old_due_ms, cake__object_due_ms(object));
 }
 
-static bool exchange_object(cake__dataset_t *dataset, unsigned db, cake__object_t *old_object,
-                            cake__object_t *new_object)
+/* Returns false, without any change, if there is no memory. */
+static bool index_object(cake__dataset_t *dataset, cake__database_t *database, const cake__object_t *old_object,
+                         cake__object_t *object)
 {
-    cake__database_t *database = dataset->dbs[db];
-    CAKE_ASSERT(old_object != NULL || new_object != NULL);
-    if (!exchange_entry(&database->by_name, old_object == NULL ? NULL : &old_object->by_name,
-                        new_object == NULL ? NULL : &new_object->by_name))
-        return false;
-    if (old_object != NULL) {
-        database->bytes -= cake__object_bytes(old_object);
-        set_due(dataset, database, old_object, 0);
-    }
-    if (new_object == NULL) {
-        (void)cake__map_remove(&database->objects, old_object->by_name.name);
+    if (object == NULL) {
+        if (cake__order_remove(&dataset->pages, &database->by_name, 0, cake__object_key(old_object), NULL) != 0)
+            return false;
+        cake__key_table_remove(&database->objects, dataset->alloc, old_object);
         return true;
     }
-    database->bytes += cake__object_bytes(new_object);
-    dataset->is_broken |= cake__map_put(&database->objects, new_object->by_name.name, new_object) != 0;
-    new_object->by_due.score = 0;
-    update_due(dataset, database, new_object);
+    cake__scored_t entry = {0, cake__object_key(object), cake__slice((const void *)&object, sizeof(void *))};
+    if (!cake__key_table_reserve(&database->objects, dataset->alloc) ||
+        cake__order_put(&dataset->pages, &database->by_name, &entry, NULL) != 0)
+        return false;
+    cake__key_table_put(&database->objects, object);
     return true;
 }
 
-static bool exchange_member(cake__dataset_t *dataset, unsigned db, cake__object_t *object, cake__member_t *old_member,
-                            cake__member_t *new_member)
+static bool exchange_object(cake__dataset_t *dataset, undo_t *step)
 {
-    cake__collection_t *collection = object->collection;
-    if (!exchange_entry(&collection->by_name, old_member == NULL ? NULL : &old_member->by_name,
-                        new_member == NULL ? NULL : &new_member->by_name))
+    cake__database_t *database = dataset->dbs[step->db];
+    cake__object_t *old_object = step->object, *object = step->item;
+    CAKE_ASSERT(old_object != NULL || object != NULL);
+    if (!index_object(dataset, database, old_object, object))
         return false;
-    const uint64_t growth = (new_member == NULL ? 0 : cake__member_bytes(new_member)) -
-                            (old_member == NULL ? 0 : cake__member_bytes(old_member));
-    collection->bytes += growth;
-    dataset->dbs[db]->bytes += growth;
-    if (old_member != NULL && old_member->by_name.may_end)
-        cake__order_remove(&collection->by_rank, &old_member->by_rank);
-    if (new_member != NULL && new_member->by_name.may_end)
-        dataset->is_broken |= cake__order_add(&collection->by_rank, &new_member->by_rank) != 0;
-    update_due(dataset, dataset->dbs[db], object);
+    database->bytes +=
+        (object == NULL ? 0 : cake__object_bytes(object)) - (old_object == NULL ? 0 : cake__object_bytes(old_object));
+    change_score(dataset, &database->by_due, cake__object_key(object != NULL ? object : old_object),
+                 old_object == NULL ? 0 : cake__object_due_ms(old_object),
+                 object == NULL ? 0 : cake__object_due_ms(object));
+    step->object = object;
+    step->item = old_object;
     return true;
+}
+
+static void exchange_expiry(cake__dataset_t *dataset, undo_t *step)
+{
+    const uint64_t expires_ms = step->expires_ms, due_ms = cake__object_due_ms(step->object);
+    step->expires_ms = step->object->expires_ms;
+    step->object->expires_ms = expires_ms;
+    update_due(dataset, step->db, step->object, due_ms);
+}
+
+static void exchange_string(cake__dataset_t *dataset, undo_t *step)
+{
+    cake__object_t *object = step->object;
+    const cake__object_t old_object = *object;
+    dataset->dbs[step->db]->bytes += (uint64_t)step->string_len - object->string_len;
+    object->string = step->item;
+    object->string_len = step->string_len;
+    object->version = step->version;
+    step->item = old_object.string;
+    step->string_len = old_object.string_len;
+    step->version = old_object.version;
+    exchange_expiry(dataset, step);
+}
+
+/* Returns the score of a member in the order by rank, or 0 if that order lacks the member. */
+static uint64_t rank_score(const cake__scored_t *member, cake__key_kind_t kind)
+{
+    return kind == CAKE__KEY_SORTED ? cake__load_be(member->value.data, sizeof(uint64_t)) : member->expires_ms;
+}
+
+/* Returns 0, CAKE_ENOMEM, or CAKE_ECORRUPT if a member that is to be removed does not exist. */
+static int exchange_member(cake__dataset_t *dataset, undo_t *step)
+{
+    const cake__object_t *object = step->object;
+    cake__collection_t *collection = object->collection;
+    cake__scored_t *member = &step->member, old;
+    const int err = step->is_removal ? cake__order_remove(&dataset->pages, &collection->by_name, 0, member->name, &old)
+                                     : cake__order_put(&dataset->pages, &collection->by_name, member, &old);
+    if (err != 0)
+        return err == CAKE_ENOTFOUND ? CAKE_ECORRUPT : err;
+    const bool has_existed = old.name.data != NULL;
+    const uint64_t growth = (step->is_removal ? 0 : cake__member_bytes(member, object->kind)) -
+                            (has_existed ? cake__member_bytes(&old, object->kind) : 0);
+    const uint64_t from = has_existed ? rank_score(&old, object->kind) : 0;
+    const uint64_t to = step->is_removal ? 0 : rank_score(member, object->kind);
+    collection->bytes += growth;
+    dataset->dbs[step->db]->bytes += growth;
+    change_score(dataset, &collection->by_rank, member->name, from, to);
+    if (object->kind == CAKE__KEY_HASH && from != to) {
+        const uint64_t due_ms = cake__object_due_ms(object);
+        collection->field_due_ms = cake__order_at(&collection->by_rank, 0).score;
+        update_due(dataset, step->db, object, due_ms);
+    }
+    if (has_existed)
+        *member = old;
+    step->is_removal = !has_existed;
+    return 0;
 }
 
 /* Neither object may be in a database, whose size and order by expiry time would become wrong. */
@@ -138,43 +174,46 @@ static void exchange_collections(cake__object_t *first, cake__object_t *second)
     *second->collection = collection;
 }
 
-/* Performs a step. Afterward, performing step->new_item and step->old_item in each other's roles undoes the step. */
-static bool perform_step(cake__dataset_t *dataset, undo_t *step)
+static int perform_step(cake__dataset_t *dataset, undo_t *step)
 {
     cake__database_t **database = &dataset->dbs[step->db], *before = *database;
-    const uint64_t number = step->number;
     switch (step->kind) {
     case STEP_OBJECT:
-        return exchange_object(dataset, step->db, step->old_item, step->new_item);
+        return exchange_object(dataset, step) ? 0 : CAKE_ENOMEM;
     case STEP_MEMBER:
-        return exchange_member(dataset, step->db, step->object, step->old_item, step->new_item);
+        return exchange_member(dataset, step);
+    case STEP_STRING:
+        exchange_string(dataset, step);
+        break;
     case STEP_EXPIRY:
-        step->number = step->object->expires_ms;
-        step->object->expires_ms = number;
-        update_due(dataset, *database, step->object);
+        exchange_expiry(dataset, step);
         break;
     case STEP_HANDOVER:
         exchange_collections(step->object, step->heir);
         break;
     case STEP_FLUSH:
-        *database = step->new_item;
+        *database = step->item;
+        step->item = before;
         break;
     case STEP_SWAP:
-        *database = dataset->dbs[number];
-        dataset->dbs[number] = before;
+        *database = dataset->dbs[step->other_db];
+        dataset->dbs[step->other_db] = before;
         break;
     }
-    return true;
+    return 0;
 }
 
-/* The step owns its new item, even if it fails. */
-static int take_step(cake__dataset_t *dataset, undo_t step)
+/* The step owns its item, even if it fails. */
+static int take_step(cake__dataset_t *dataset, const undo_t *wanted)
 {
-    if (dataset->is_broken || !perform_step(dataset, &step)) {
-        cake__dataset_discard(dataset, garbage_kinds[step.kind], step.new_item);
-        return CAKE_ENOMEM;
+    undo_t *step = &dataset->undo[dataset->undo_count];
+    *step = *wanted;
+    const int err = dataset->is_broken ? CAKE_ENOMEM : perform_step(dataset, step);
+    if (err != 0) {
+        cake__dataset_discard(dataset, garbage_kinds[step->kind], step->item);
+        return err;
     }
-    dataset->undo[dataset->undo_count++] = step;
+    dataset->undo_count++;
     return dataset->is_broken ? CAKE_ENOMEM : 0;
 }
 
@@ -183,37 +222,56 @@ static int take_step(cake__dataset_t *dataset, undo_t step)
 /* Replaces an object that a snapshot shares with a copy. That is no visible change, so a rollback keeps the copy. */
 static cake__object_t *unshare_object(cake__dataset_t *dataset, unsigned db, cake__object_t *object)
 {
-    if (object->epoch == dataset->epoch || !atomic_load(&dataset->is_shared))
+    if (!cake__page_pool_shares(&dataset->pages, object->epoch))
         return object;
     cake__object_t *copy = cake__object_copy(dataset, object);
-    if (copy == NULL)
+    if (copy == NULL || !index_object(dataset, dataset->dbs[db], object, copy)) {
+        cake__free(dataset->alloc, copy);
         return NULL;
-    (void)exchange_object(dataset, db, object, copy);
-    cake__dataset_discard(dataset, CAKE__GARBAGE_SHELL, object);
+    }
+    cake__dataset_discard(dataset, CAKE__GARBAGE_BLOCK, object);
     return copy;
 }
 
 static int replace_object(cake__dataset_t *dataset, unsigned db, cake__object_t *old_object, cake__object_t *new_object)
 {
-    return take_step(dataset, (undo_t){STEP_OBJECT, db, .old_item = old_object, .new_item = new_object});
+    return take_step(dataset, &(undo_t){STEP_OBJECT, db, old_object, new_object});
+}
+
+/* Returns NULL if there is no memory. */
+static char *build_string(const cake_alloc_t *alloc, const cake__effect_t *effect, cake_slice_t before, size_t len)
+{
+    char *bytes = cake__malloc(alloc, len + (len == 0));
+    if (bytes != NULL && effect->head > 0)
+        memcpy(bytes, before.data, (size_t)effect->head);
+    if (bytes != NULL && effect->value.len > 0)
+        memcpy(bytes + effect->head, effect->value.data, effect->value.len);
+    if (bytes != NULL && effect->tail > 0)
+        memcpy(bytes + len - effect->tail, (const char *)before.data + before.len - effect->tail, (size_t)effect->tail);
+    return bytes;
 }
 
 static int set_string(cake__dataset_t *dataset, const cake__effect_t *effect, cake__object_t *old_object)
 {
-    const bool is_patch = effect->type == CAKE__EFFECT_PATCH;
-    if (is_patch && (old_object == NULL || old_object->kind != CAKE__KEY_STRING ||
-                     effect->head > old_object->string_len || effect->tail > old_object->string_len - effect->head))
+    const bool was_string = old_object != NULL && old_object->kind == CAKE__KEY_STRING;
+    const cake_slice_t before = was_string ? cake__object_string(old_object) : cake__slice("", 0);
+    const uint64_t len = effect->head + effect->value.len + effect->tail;
+    if ((effect->type == CAKE__EFFECT_PATCH && !was_string) || effect->head > before.len ||
+        effect->tail > before.len - effect->head || len > UINT32_MAX)
         return CAKE_ECORRUPT;
-    const cake_slice_t before = is_patch ? cake__object_string(old_object) : cake__slice("", 0);
-    const size_t head = (size_t)effect->head, tail = (size_t)effect->tail, len = head + effect->value.len + tail;
-    cake__object_t *object = cake__object_new(dataset, CAKE__KEY_STRING, effect->key, len);
-    if (object == NULL)
+    char *string = build_string(dataset->alloc, effect, before, (size_t)len);
+    cake__object_t *object = string == NULL ? NULL
+                             : was_string   ? unshare_object(dataset, effect->db, old_object)
+                                            : cake__object_new(dataset, CAKE__KEY_STRING, effect->key);
+    if (object == NULL) {
+        cake__free(dataset->alloc, string);
         return CAKE_ENOMEM;
-    char *bytes = (void *)(uintptr_t)cake__object_string(object).data;
-    memcpy(bytes, before.data, head);
-    if (effect->value.len > 0)
-        memcpy(bytes + head, effect->value.data, effect->value.len);
-    memcpy(bytes + len - tail, (const char *)before.data + before.len - tail, tail);
+    }
+    if (was_string)
+        return take_step(dataset, &(undo_t){STEP_STRING, effect->db, object, string, .expires_ms = effect->expires_ms,
+                                            .string_len = (uint32_t)len});
+    object->string = string;
+    object->string_len = (uint32_t)len;
     object->expires_ms = effect->expires_ms;
     object->used_ms = old_object == NULL ? 0 : old_object->used_ms;
     return replace_object(dataset, effect->db, old_object, object);
@@ -223,27 +281,23 @@ static int put_member(cake__dataset_t *dataset, const cake__effect_t *effect, ca
 {
     int err = object == NULL || object->kind == effect->kind ? 0 : CAKE_ECORRUPT;
     if (object == NULL) {
-        object = cake__object_new(dataset, effect->kind, effect->key, 0);
+        object = cake__object_new(dataset, effect->kind, effect->key);
         err = object == NULL ? CAKE_ENOMEM : replace_object(dataset, effect->db, NULL, object);
     }
-    if (err != 0)
-        return err;
-    cake__member_t *member = cake__member_new(dataset->alloc, effect);
-    if (member == NULL)
-        return CAKE_ENOMEM;
-    return take_step(dataset, (undo_t){STEP_MEMBER, effect->db, object,
-                                       cake__collection_find(object->collection, effect->name), member});
+    return err != 0 ? err
+                    : take_step(dataset, &(undo_t){STEP_MEMBER, effect->db, object,
+                                                   .member = {0, effect->name, effect->value, effect->expires_ms}});
 }
 
 static int remove_member(cake__dataset_t *dataset, const cake__effect_t *effect, cake__object_t *object)
 {
-    cake__member_t *member =
-        object->kind == CAKE__KEY_STRING ? NULL : cake__collection_find(object->collection, effect->name);
-    if (member == NULL)
+    if (object->kind == CAKE__KEY_STRING)
         return CAKE_ECORRUPT;
-    if (object->collection->by_name.count == 1)
+    const cake__order_t *members = &object->collection->by_name;
+    if (members->count == 1 && cake__slice_equal(cake__order_at(members, 0).name, effect->name))
         return replace_object(dataset, effect->db, object, NULL);
-    return take_step(dataset, (undo_t){STEP_MEMBER, effect->db, object, .old_item = member});
+    return take_step(dataset,
+                     &(undo_t){STEP_MEMBER, effect->db, object, .member.name = effect->name, .is_removal = true});
 }
 
 static int change_key(cake__dataset_t *dataset, const cake__effect_t *effect)
@@ -258,7 +312,7 @@ static int change_key(cake__dataset_t *dataset, const cake__effect_t *effect)
     if ((object = unshare_object(dataset, effect->db, object)) == NULL)
         return CAKE_ENOMEM;
     if (effect->type == CAKE__EFFECT_EXPIRE)
-        return take_step(dataset, (undo_t){STEP_EXPIRY, effect->db, object, .number = effect->expires_ms});
+        return take_step(dataset, &(undo_t){STEP_EXPIRY, effect->db, object, .expires_ms = effect->expires_ms});
     return (effect->type == CAKE__EFFECT_PUT ? put_member : remove_member)(dataset, effect, object);
 }
 
@@ -280,12 +334,12 @@ static int rename_collection(cake__dataset_t *dataset, const cake__effect_t *eff
 {
     cake__object_t *heir = NULL;
     if ((source = unshare_object(dataset, (unsigned)effect->other_db, source)) == NULL ||
-        (heir = cake__object_new(dataset, source->kind, effect->key, 0)) == NULL)
+        (heir = cake__object_new(dataset, source->kind, effect->key)) == NULL)
         return CAKE_ENOMEM;
     heir->expires_ms = source->expires_ms;
     int err = replace_object(dataset, (unsigned)effect->other_db, source, NULL);
     if (err == 0)
-        err = take_step(dataset, (undo_t){STEP_HANDOVER, .object = source, .heir = heir});
+        err = take_step(dataset, &(undo_t){STEP_HANDOVER, .object = source, .heir = heir});
     if (err == 0)
         return replace_object(dataset, effect->db, NULL, heir);
     cake__dataset_discard(dataset, CAKE__GARBAGE_OBJECT, heir);
@@ -294,14 +348,14 @@ static int rename_collection(cake__dataset_t *dataset, const cake__effect_t *eff
 
 static int copy_collection(cake__dataset_t *dataset, const cake__effect_t *effect, const cake__object_t *source)
 {
-    cake__object_t *copy = cake__object_new(dataset, source->kind, effect->key, 0);
+    cake__object_t *copy = cake__object_new(dataset, source->kind, effect->key);
     if (copy == NULL)
         return CAKE_ENOMEM;
     copy->expires_ms = source->expires_ms;
     int err = replace_object(dataset, effect->db, NULL, copy);
     cake__order_walk_t walk = cake__order_from(&source->collection->by_name, 0, false);
     while (err == 0 && walk.left > 0) {
-        cake__effect_t put = cake__member_effect(cake__member_of(cake__order_next(&walk)), source->kind);
+        cake__effect_t put = cake__member_effect(cake__order_next(&walk), source->kind);
         put.db = effect->db;
         err = reserve_steps(dataset) ? put_member(dataset, &put, copy) : CAKE_ENOMEM;
     }
@@ -337,12 +391,11 @@ int cake__dataset_change(cake__dataset_t *dataset, const cake__effect_t *effect)
     case CAKE__EFFECT_AUTHOR:
         return 0;
     case CAKE__EFFECT_SWAP:
-        return take_step(dataset, (undo_t){STEP_SWAP, effect->db, .number = effect->other_db});
+        return take_step(dataset, &(undo_t){STEP_SWAP, effect->db, .other_db = (unsigned)effect->other_db});
     case CAKE__EFFECT_FLUSH:
         if ((empty = cake__database_new(dataset->alloc)) == NULL)
             return CAKE_ENOMEM;
-        return take_step(dataset,
-                         (undo_t){STEP_FLUSH, effect->db, .old_item = dataset->dbs[effect->db], .new_item = empty});
+        return take_step(dataset, &(undo_t){STEP_FLUSH, effect->db, .item = empty});
     case CAKE__EFFECT_COPY:
     case CAKE__EFFECT_RENAME:
         return transfer_key(dataset, effect);
@@ -365,14 +418,12 @@ int cake__dataset_apply(cake__dataset_t *dataset, cake_slice_t effects)
 
 static void stamp_step(cake__dataset_t *dataset, const undo_t *step)
 {
-    cake__object_t *object = step->kind == STEP_OBJECT ? step->new_item : step->object;
-    const cake__object_t *deleted = step->old_item;
-    if (object != NULL)
-        object->version = dataset->version;
+    if (step->object != NULL)
+        step->object->version = dataset->version;
     else if (step->kind == STEP_OBJECT)
-        dataset->deleted[bucket_of(step->db, deleted->by_name.name)] = dataset->version;
+        dataset->deleted[bucket_of(step->db, cake__object_key(step->item))] = dataset->version;
     else if (step->kind == STEP_SWAP)
-        dataset->dbs[step->db]->version = dataset->dbs[step->number]->version = dataset->version;
+        dataset->dbs[step->db]->version = dataset->dbs[step->other_db]->version = dataset->version;
 }
 
 static void end_changes(cake__dataset_t *dataset, size_t step_count)
@@ -392,7 +443,7 @@ void cake__dataset_commit(cake__dataset_t *dataset)
         const undo_t *step = &dataset->undo[i];
         if (!dataset->is_broken)
             stamp_step(dataset, step);
-        cake__dataset_discard(dataset, garbage_kinds[step->kind], step->old_item);
+        cake__dataset_discard(dataset, garbage_kinds[step->kind], step->item);
     }
     end_changes(dataset, dataset->undo_count);
 }
@@ -401,15 +452,12 @@ void cake__dataset_roll_back(cake__dataset_t *dataset)
 {
     const size_t step_count = dataset->undo_count;
     for (; dataset->undo_count > 0 && !dataset->is_broken; dataset->undo_count--) {
-        const undo_t *step = &dataset->undo[dataset->undo_count - 1];
-        undo_t reverse = *step;
-        reverse.old_item = step->new_item;
-        reverse.new_item = step->old_item;
-        if (!perform_step(dataset, &reverse)) {
+        undo_t *step = &dataset->undo[dataset->undo_count - 1];
+        if (perform_step(dataset, step) != 0) {
             dataset->is_broken = true;
             return;
         }
-        cake__dataset_discard(dataset, garbage_kinds[step->kind], step->new_item);
+        cake__dataset_discard(dataset, garbage_kinds[step->kind], step->item);
     }
     if (!dataset->is_broken)
         end_changes(dataset, step_count);

@@ -155,18 +155,19 @@ static void assert_object(const model_key_t *key, const cake__object_t *object)
     assert_int_equal(object->expires_ms, key->value.expires_ms);
     for (unsigned i = 0; i < NAMES && key->kind != CAKE__KEY_STRING; i++) {
         const model_value_t *expected = &key->members[i];
-        const cake__member_t *member = cake__collection_find(object->collection, cake__slice_str(names[i]));
-        assert_int_equal(member != NULL, expected->exists);
-        if (member == NULL)
+        cake__scored_t member;
+        assert_int_equal(cake__order_find(&object->collection->by_name, 0, cake__slice_str(names[i]), &member),
+                         expected->exists);
+        if (!expected->exists)
             continue;
-        assert_value(expected, cake__member_value(member));
-        assert_int_equal(cake__member_expires_ms(member, key->kind), expected->expires_ms);
+        assert_value(expected, member.value);
+        assert_int_equal(member.expires_ms, expected->expires_ms);
         if (expected->expires_ms != 0 && (due_ms == 0 || expected->expires_ms < due_ms))
             due_ms = expected->expires_ms;
         ranked += key->kind == CAKE__KEY_SORTED || expected->expires_ms != 0;
-        bytes += cake__member_bytes(member);
+        bytes += cake__member_bytes(&member, key->kind);
     }
-    assert_int_equal(object->by_due.score, due_ms);
+    assert_int_equal(cake__object_due_ms(object), due_ms);
     if (key->kind == CAKE__KEY_STRING) {
         assert_value(&key->value, cake__object_string(object));
         return;
@@ -187,7 +188,7 @@ static void assert_dataset(const model_t *model, const cake__dataset_t *dataset)
                 continue;
             assert_object(&model->keys[db][i], object);
             count++;
-            due += object->by_due.score != 0;
+            due += cake__object_due_ms(object) != 0;
             bytes += cake__object_bytes(object);
         }
         assert_int_equal(dataset->dbs[db]->by_name.count, count);

@@ -19,7 +19,7 @@ static void write_members(cake__effect_writer_t *writer, const cake__object_t *o
 {
     cake__order_walk_t walk = cake__order_from(&object->collection->by_name, 0, false);
     for (uint64_t item = FIRST_ITEM; walk.left > 0 && writer->bytes.err == 0; item++) {
-        cake__effect_t put = cake__member_effect(cake__member_of(cake__order_next(&walk)), object->kind);
+        cake__effect_t put = cake__member_effect(cake__order_next(&walk), object->kind);
         uint8_t name[sizeof item];
         cake__store_be(name, item, sizeof name);
         if (object->kind == CAKE__KEY_LIST)

@@ -36,7 +36,7 @@ static void assert_only_key(const cake__dataset_t *dataset, unsigned db, const c
     assert_non_null(object);
     assert_int_equal(object->collection->by_name.count, 2);
     assert_int_equal(object->expires_ms, 70);
-    assert_int_equal(cake__order_at(&dataset->dbs[db]->by_due, 0)->score, 50);
+    assert_int_equal(cake__order_at(&dataset->dbs[db]->by_due, 0).score, 50);
     assert_int_equal(dataset->dbs[db]->bytes, cake__object_bytes(object));
 }
 

@@ -2,22 +2,18 @@
  * collection or flushing a database does not block the event loop. */
 #include "types/dataset/dataset.h"
 
-#define OBJECT_INDEX_BYTES 88u /* These are the average sizes of the entries that refer to an object or a member. */
-#define MEMBER_INDEX_BYTES 32u
+#define OBJECT_INDEX_BYTES 48u /* The indexes of a database need this much for an object, and a copy of its key. */
+#define ENTRY_BYTES        8u  /* An entry of an order needs this much in addition to its contents. */
 #define GARBAGE_KEPT       1024u
 
 /* ---- Allocating -------------------------------------------------------------------------------------------------- */
 
-static void *copy_bytes(void *to, cake_slice_t from)
-{
-    return from.len == 0 ? to : memcpy(to, from.data, from.len);
-}
-
+/* A state machine has no source of randomness, so the seed comes from the randomized layout of the address space. */
 cake__database_t *cake__database_new(const cake_alloc_t *alloc)
 {
     cake__database_t *database = cake__malloc(alloc, sizeof *database);
     if (database != NULL)
-        *database = (cake__database_t){.objects.alloc = alloc, .by_name.alloc = alloc, .by_due.alloc = alloc};
+        *database = (cake__database_t){.objects.seed = cake__mix64((uintptr_t)database) ^ (uintptr_t)&database};
     return database;
 }
 
@@ -26,7 +22,7 @@ cake__dataset_t *cake__dataset_new(const cake_alloc_t *alloc)
     cake__dataset_t *dataset = cake__calloc(alloc, 1, sizeof *dataset);
     if (dataset == NULL)
         return NULL;
-    dataset->alloc = alloc;
+    dataset->alloc = dataset->pages.alloc = alloc;
     for (size_t i = 0; i < CAKE__DATASET_DBS; i++) {
         if ((dataset->dbs[i] = cake__database_new(alloc)) == NULL) {
             cake__dataset_free(dataset);
@@ -36,94 +32,52 @@ cake__dataset_t *cake__dataset_new(const cake_alloc_t *alloc)
     return dataset;
 }
 
-cake__object_t *cake__object_new(const cake__dataset_t *dataset, cake__key_kind_t kind, cake_slice_t key,
-                                 size_t string_len)
+cake__object_t *cake__object_new(const cake__dataset_t *dataset, cake__key_kind_t kind, cake_slice_t key)
 {
-    const size_t collection_bytes = kind == CAKE__KEY_STRING ? 0 : sizeof(cake__collection_t);
-    cake__object_t *object = cake__malloc(dataset->alloc, sizeof *object + collection_bytes + key.len + string_len);
+    const size_t alignment = _Alignof(cake__collection_t);
+    const size_t key_end = (sizeof(cake__object_t) + key.len + alignment - 1) / alignment * alignment;
+    cake__object_t *object =
+        cake__malloc(dataset->alloc, key_end + (kind == CAKE__KEY_STRING ? 0 : sizeof(cake__collection_t)));
     if (object == NULL)
         return NULL;
-    const cake_slice_t name = cake__slice(copy_bytes((char *)(object + 1) + collection_bytes, key), key.len);
-    *object = (cake__object_t){.by_name = {.score = cake__name_score(name), .name = name},
-                               .by_due.name = name,
-                               .epoch = dataset->epoch,
-                               .kind = kind,
-                               .string_len = string_len};
+    *object = (cake__object_t){.epoch = dataset->pages.epoch, .key_len = (uint32_t)key.len, .kind = kind};
+    if (key.len > 0)
+        memcpy(object + 1, key.data, key.len);
     if (kind != CAKE__KEY_STRING) {
-        object->collection = (void *)(object + 1);
-        *object->collection = (cake__collection_t){.by_name.alloc = dataset->alloc, .by_rank.alloc = dataset->alloc};
+        object->collection = (void *)((char *)object + key_end);
+        *object->collection = (cake__collection_t){0};
     }
     return object;
 }
 
-static void free_shell(const cake_alloc_t *alloc, cake__object_t *object)
-{
-    if (object->kind != CAKE__KEY_STRING) {
-        cake__order_free(&object->collection->by_name);
-        cake__order_free(&object->collection->by_rank);
-    }
-    cake__free(alloc, object);
-}
-
 cake__object_t *cake__object_copy(const cake__dataset_t *dataset, const cake__object_t *object)
 {
-    const bool is_string = object->kind == CAKE__KEY_STRING;
-    cake__object_t *copy =
-        cake__object_new(dataset, object->kind, object->by_name.name, is_string ? object->string_len : 0);
+    cake__object_t *copy = cake__object_new(dataset, object->kind, cake__object_key(object));
     if (copy == NULL)
         return NULL;
-    copy->by_due.score = object->by_due.score;
     copy->expires_ms = object->expires_ms;
     copy->version = object->version;
     copy->used_ms = object->used_ms;
-    if (is_string) {
-        (void)copy_bytes((void *)(uintptr_t)cake__object_string(copy).data, cake__object_string(object));
-        return copy;
-    }
-    copy->collection->bytes = object->collection->bytes;
-    if (cake__order_copy(&object->collection->by_name, &copy->collection->by_name) == 0 &&
-        cake__order_copy(&object->collection->by_rank, &copy->collection->by_rank) == 0)
-        return copy;
-    free_shell(dataset->alloc, copy);
-    return NULL;
-}
-
-static size_t member_header_bytes(bool has_rank)
-{
-    return has_rank ? sizeof(cake__member_t) : offsetof(cake__member_t, by_rank);
-}
-
-cake__member_t *cake__member_new(const cake_alloc_t *alloc, const cake__effect_t *put)
-{
-    const bool has_rank = put->kind == CAKE__KEY_SORTED || put->expires_ms != 0;
-    const size_t header_bytes = member_header_bytes(has_rank);
-    cake__member_t *member = cake__malloc(alloc, header_bytes + put->name.len + put->value.len);
-    if (member == NULL)
-        return NULL;
-    char *bytes = copy_bytes((char *)member + header_bytes, put->name);
-    const cake_slice_t name = cake__slice(bytes, put->name.len);
-    (void)copy_bytes(bytes + name.len, put->value);
-    member->by_name = (cake__scored_t){cake__name_score(name), has_rank, name};
-    member->value_len = put->value.len;
-    if (has_rank)
-        member->by_rank = (cake__scored_t){
-            .score = put->kind == CAKE__KEY_SORTED ? cake__load_be(put->value.data, sizeof(uint64_t)) : put->expires_ms,
-            .name = name};
-    return member;
+    copy->string_len = object->string_len;
+    if (object->kind == CAKE__KEY_STRING)
+        copy->string = object->string;
+    else
+        *copy->collection = *object->collection;
+    return copy;
 }
 
 uint64_t cake__object_bytes(const cake__object_t *object)
 {
-    return OBJECT_INDEX_BYTES + sizeof *object + object->by_name.name.len +
+    return OBJECT_INDEX_BYTES + sizeof *object + 2 * (uint64_t)object->key_len +
            (object->kind == CAKE__KEY_STRING ? object->string_len
                                              : 2 * sizeof(cake__collection_t) + object->collection->bytes);
 }
 
-uint64_t cake__member_bytes(const cake__member_t *member)
+uint64_t cake__member_bytes(const cake__scored_t *member, cake__key_kind_t kind)
 {
-    const bool has_rank = member->by_name.may_end;
-    return member_header_bytes(has_rank) + (has_rank ? 2u : 1u) * MEMBER_INDEX_BYTES + member->by_name.name.len +
-           member->value_len;
+    const bool has_rank = kind == CAKE__KEY_SORTED || member->expires_ms != 0;
+    return ENTRY_BYTES + member->name.len + member->value.len +
+           (has_rank ? ENTRY_BYTES + sizeof member->score + member->name.len : 0);
 }
 
 /* ---- Freeing ----------------------------------------------------------------------------------------------------- */
@@ -148,64 +102,51 @@ void cake__dataset_discard(cake__dataset_t *dataset, cake__garbage_kind_t kind, 
     dataset->garbage[dataset->garbage_count++] = (cake__garbage_t){.item = item, .kind = kind};
 }
 
-/* Frees members from position *freed on, until *budget is 0. Returns whether the object is gone. */
-static bool free_object(const cake_alloc_t *alloc, cake__object_t *object, size_t *freed, size_t *budget)
+static void free_object(cake__dataset_t *dataset, cake__object_t *object)
 {
-    if (object->kind != CAKE__KEY_STRING) {
-        cake__order_walk_t walk = cake__order_from(&object->collection->by_name, *freed, false);
-        for (; walk.left > 0 && *budget > 0; --*budget, ++*freed)
-            cake__free(alloc, cake__member_of(cake__order_next(&walk)));
-        if (walk.left > 0)
-            return false;
+    if (object->kind == CAKE__KEY_STRING) {
+        cake__free(dataset->alloc, object->string);
+    } else {
+        cake__order_clear(&dataset->pages, &object->collection->by_name);
+        cake__order_clear(&dataset->pages, &object->collection->by_rank);
     }
-    free_shell(alloc, object);
-    return true;
+    cake__free(dataset->alloc, object);
 }
 
-/* Works like free_object, but frees each object in one piece. */
-static bool free_database(const cake_alloc_t *alloc, cake__database_t *database, size_t *freed, size_t *budget)
+/* Frees objects from position *freed on, until *budget is 0. Returns whether the database is gone. */
+static bool free_database(cake__dataset_t *dataset, cake__database_t *database, size_t *freed, size_t *budget)
 {
     cake__order_walk_t walk = cake__order_from(&database->by_name, *freed, false);
-    for (; walk.left > 0 && *budget > 0; ++*freed) {
-        size_t members = 0;
-        (void)free_object(alloc, cake__object_of(cake__order_next(&walk)), &members, &(size_t){SIZE_MAX});
-        *budget -= (size_t)cake__min_u64(*budget, members + 1);
-    }
+    for (; walk.left > 0 && *budget > 0; ++*freed, --*budget)
+        free_object(dataset, cake__order_pointer(cake__order_next(&walk)));
     if (walk.left > 0)
         return false;
-    cake__map_free(&database->objects);
-    cake__order_free(&database->by_name);
-    cake__order_free(&database->by_due);
-    cake__free(alloc, database);
+    cake__key_table_free(&database->objects, dataset->alloc);
+    cake__order_clear(&dataset->pages, &database->by_name);
+    cake__order_clear(&dataset->pages, &database->by_due);
+    cake__free(dataset->alloc, database);
     return true;
 }
 
-static bool free_garbage(const cake_alloc_t *alloc, cake__garbage_t *garbage, size_t *budget)
+static bool free_garbage(cake__dataset_t *dataset, cake__garbage_t *garbage, size_t *budget)
 {
-    switch (garbage->kind) {
-    case CAKE__GARBAGE_OBJECT:
-        return free_object(alloc, garbage->item, &garbage->freed, budget);
-    case CAKE__GARBAGE_DATABASE:
-        return free_database(alloc, garbage->item, &garbage->freed, budget);
-    case CAKE__GARBAGE_SHELL:
-        free_shell(alloc, garbage->item);
-        break;
-    case CAKE__GARBAGE_MEMBER:
-        cake__free(alloc, garbage->item);
-        break;
-    }
+    if (garbage->kind == CAKE__GARBAGE_DATABASE)
+        return free_database(dataset, garbage->item, &garbage->freed, budget);
+    if (garbage->kind == CAKE__GARBAGE_OBJECT)
+        free_object(dataset, garbage->item);
+    else
+        cake__free(dataset->alloc, garbage->item);
     return true;
 }
 
 void cake__dataset_collect(cake__dataset_t *dataset, size_t count)
 {
-    if (dataset->garbage_count == 0 || atomic_load(&dataset->is_shared))
-        return;
-    while (dataset->garbage_count > 0 && count > 0 &&
-           free_garbage(dataset->alloc, &dataset->garbage[dataset->garbage_count - 1], &count)) {
+    for (size_t left = count; dataset->garbage_count > 0 && left > 0 && !atomic_load(&dataset->pages.is_shared) &&
+                              free_garbage(dataset, &dataset->garbage[dataset->garbage_count - 1], &left);) {
         dataset->garbage_count--;
-        count -= count > 0;
+        left -= left > 0;
     }
+    cake__page_pool_collect(&dataset->pages, count);
     if (dataset->garbage_count == 0 && dataset->garbage_capacity > GARBAGE_KEPT) {
         cake__free(dataset->alloc, dataset->garbage);
         dataset->garbage = NULL;
@@ -219,9 +160,9 @@ void cake__dataset_free(cake__dataset_t *dataset)
         return;
     dataset->is_broken = true;
     cake__dataset_commit(dataset);
-    cake__dataset_collect(dataset, SIZE_MAX);
     for (size_t i = 0; i < CAKE__DATASET_DBS && dataset->dbs[i] != NULL; i++)
-        (void)free_database(dataset->alloc, dataset->dbs[i], &(size_t){0}, &(size_t){SIZE_MAX});
+        (void)free_database(dataset, dataset->dbs[i], &(size_t){0}, &(size_t){SIZE_MAX});
+    cake__dataset_collect(dataset, SIZE_MAX);
     cake__free(dataset->alloc, dataset->garbage);
     cake__free(dataset->alloc, dataset->undo);
     cake__free(dataset->alloc, dataset);

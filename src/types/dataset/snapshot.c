@@ -23,28 +23,23 @@ cake__dataset_view_t *cake__dataset_freeze(cake__dataset_t *dataset)
     cake__dataset_view_t *view = cake__calloc(dataset->alloc, 1, sizeof *view);
     if (view == NULL)
         return NULL;
-    CAKE_ASSERT(dataset->undo_count == 0 && !atomic_load(&dataset->is_shared));
+    CAKE_ASSERT(dataset->undo_count == 0 && !atomic_load(&dataset->pages.is_shared));
     view->dataset = dataset;
     view->version = dataset->saved_version = dataset->version;
     for (size_t i = 0; i < CAKE__DATASET_DBS; i++) {
         view->db_versions[i] = dataset->dbs[i]->version;
-        if (cake__order_copy(&dataset->dbs[i]->by_name, &view->objects[i]) != 0) {
-            cake__dataset_release(view);
-            return NULL;
-        }
+        view->objects[i] = dataset->dbs[i]->by_name;
     }
-    dataset->epoch++;
-    atomic_store(&dataset->is_shared, true);
+    dataset->pages.epoch++;
+    atomic_store(&dataset->pages.is_shared, true);
     return view;
 }
 
 void cake__dataset_release(cake__dataset_view_t *view)
 {
     cake__dataset_t *dataset = view->dataset;
-    for (size_t i = 0; i < CAKE__DATASET_DBS; i++)
-        cake__order_free(&view->objects[i]);
     cake__free(dataset->alloc, view);
-    atomic_store(&dataset->is_shared, false);
+    atomic_store(&dataset->pages.is_shared, false);
 }
 
 static void end_block(saver_t *saver)
@@ -77,7 +72,7 @@ static void save_version(saver_t *saver, unsigned db, const cake__object_t *obje
 
 static void save_object(saver_t *saver, unsigned db, const cake__object_t *object)
 {
-    const cake_slice_t key = object->by_name.name;
+    const cake_slice_t key = cake__object_key(object);
     if (object->kind == CAKE__KEY_STRING) {
         save_effect(saver, &(cake__effect_t){CAKE__EFFECT_SET, db, key, .value = cake__object_string(object),
                                              .expires_ms = object->expires_ms});
@@ -85,10 +80,9 @@ static void save_object(saver_t *saver, unsigned db, const cake__object_t *objec
     }
     cake__order_walk_t walk = cake__order_from(&object->collection->by_name, 0, false);
     while (walk.left > 0 && saver->err == 0) {
-        const cake__member_t *member = cake__member_of(cake__order_next(&walk));
-        save_effect(saver,
-                    &(cake__effect_t){CAKE__EFFECT_PUT, db, key, member->by_name.name, cake__member_value(member),
-                                      cake__member_expires_ms(member, object->kind), object->kind});
+        const cake__scored_t *member = cake__order_next(&walk);
+        save_effect(saver, &(cake__effect_t){CAKE__EFFECT_PUT, db, key, member->name, member->value, member->expires_ms,
+                                             object->kind});
     }
     if (object->expires_ms != 0)
         save_effect(saver, &(cake__effect_t){CAKE__EFFECT_EXPIRE, db, key, .expires_ms = object->expires_ms});
@@ -101,7 +95,7 @@ int cake__dataset_save(const cake__dataset_view_t *view, int (*write)(void *arg,
     for (unsigned db = 0; db < CAKE__DATASET_DBS; db++) {
         cake__order_walk_t walk = cake__order_from(&view->objects[db], 0, false);
         while (walk.left > 0 && saver.err == 0) {
-            const cake__object_t *object = cake__object_of(cake__order_next(&walk));
+            const cake__object_t *object = cake__order_pointer(cake__order_next(&walk));
             save_object(&saver, db, object);
             save_version(&saver, db, object);
         }

@@ -1,22 +1,22 @@
+/* A page that has no room for an entry is replaced by a copy or by two halves. The old page stays intact until that
+ * has succeeded on all levels, so a failed allocation changes nothing. Sparse pages shrink instead of being merged. */
 #include "types/encoding/order.h"
 
 #include <math.h>
 
-/* With its score, so that a search has to fetch only members of the same one. */
-typedef struct entry {
-    uint64_t score;
-    const cake__scored_t *member;
-} entry_t;
+#define SIGN        (UINT64_C(1) << 63)
+#define LEVELS_MAX  32u
+#define SPLIT_BYTES (CAKE__PAGE_BYTES / 8 * 7) /* A fuller page is split, because it would soon be copied again. */
+#define SHRINK_MIN  256u
 
-struct cake__order_block {
-    size_t count;
-    size_t capacity; /* The only block of a small order has room for fewer than CAKE__ORDER_BLOCK entries. */
-    size_t sum;      /* Block n, counting from 1, has the sum of the counts of the last lowest_bit(n) blocks up to n. */
-    entry_t entries[];
-};
-
-#define SIGN           (UINT64_C(1) << 63)
-#define FIRST_CAPACITY 4u
+/* A path leads from the root to an entry, and is indexed by level. No snapshot shares its pages. */
+typedef struct {
+    cake__page_pool_t *pool;
+    cake__order_t *order;
+    cake__page_t *pages[LEVELS_MAX];
+    size_t slots[LEVELS_MAX];
+    const uint8_t *inserted; /* This is the new entry of the leaf. */
+} order_path_t;
 
 bool cake__score_sortable(double score, uint64_t *out)
 {
@@ -35,228 +35,332 @@ double cake__score_of(uint64_t sortable)
     return score;
 }
 
-static bool is_before(entry_t entry, uint64_t score, cake_slice_t name)
+/* ---- Reading ----------------------------------------------------------------------------------------------------- */
+
+bool cake__order_find(const cake__order_t *order, uint64_t score, cake_slice_t name, cake__scored_t *out)
 {
-    if (entry.score != score)
-        return entry.score < score;
-    const cake_slice_t own = entry.member->name;
-    size_t common = own.len < name.len ? own.len : name.len;
-    int order = common == 0 ? 0 : memcmp(own.data, name.data, common);
-    return order != 0 ? order < 0 : own.len < name.len;
+    const cake__page_t *page = order->root;
+    size_t slot;
+    for (; page != NULL && page->level > 0; page = cake__page_link(page, slot).child)
+        (void)cake__page_search(page, score, name, &slot);
+    if (page == NULL || !cake__page_search(page, score, name, &slot))
+        return false;
+    cake__entry_unpack(cake__page_entry(page, slot), out);
+    return true;
 }
 
-/* The last block that begins before, or the first one. */
-static size_t find_block(const cake__order_t *order, uint64_t score, cake_slice_t name)
+static size_t count_before(const cake__page_t *page, size_t slot)
 {
-    size_t from = 0, to = order->block_count;
-    while (to - from > 1) {
-        size_t middle = from + (to - from) / 2;
-        if (is_before(order->blocks[middle]->entries[0], score, name))
-            from = middle;
-        else
-            to = middle;
-    }
-    return from;
-}
-
-/* Where it is in the block, or would be. */
-static size_t find_in(const cake__order_block_t *block, uint64_t score, cake_slice_t name)
-{
-    size_t from = 0, to = block->count;
-    while (from < to) {
-        size_t middle = from + (to - from) / 2;
-        if (is_before(block->entries[middle], score, name))
-            from = middle + 1;
-        else
-            to = middle;
-    }
-    return from;
-}
-
-static size_t lowest_bit(size_t number)
-{
-    return number & (0 - number);
-}
-
-/* Call this function after a block has been inserted or removed at the index. */
-static void rebuild_sums(const cake__order_t *order, size_t index)
-{
-    for (size_t n = index + 1; n <= order->block_count; n++) {
-        size_t sum = order->blocks[n - 1]->count;
-        for (size_t step = 1; step < lowest_bit(n); step *= 2)
-            sum += order->blocks[n - step - 1]->sum;
-        order->blocks[n - 1]->sum = sum;
-    }
-}
-
-static void change_count(cake__order_t *order, size_t index, int by)
-{
-    order->count += (size_t)by;
-    order->blocks[index]->count += (size_t)by;
-    for (size_t n = index + 1; n <= order->block_count; n += lowest_bit(n))
-        order->blocks[n - 1]->sum += (size_t)by;
-}
-
-static size_t block_bytes(size_t capacity)
-{
-    return sizeof(cake__order_block_t) + capacity * sizeof(entry_t);
-}
-
-/* A new block at this index. */
-static cake__order_block_t *insert_block(cake__order_t *order, size_t index)
-{
-    const size_t capacity = order->block_count == 0 ? FIRST_CAPACITY : CAKE__ORDER_BLOCK;
-    if (order->capacity == 0 && (order->blocks = cake__malloc(order->alloc, sizeof(void *))) != NULL)
-        order->capacity = 1;
-    cake__order_block_t **blocks =
-        cake__grow(order->alloc, order->blocks, order->block_count, &order->capacity, sizeof(void *));
-    if (blocks == NULL)
-        return NULL;
-    order->blocks = blocks;
-    cake__order_block_t *block = cake__malloc(order->alloc, block_bytes(capacity));
-    if (block == NULL)
-        return NULL;
-    block->count = block->sum = 0;
-    block->capacity = capacity;
-    memmove(blocks + index + 1, blocks + index, (order->block_count - index) * sizeof(void *));
-    blocks[index] = block;
-    order->block_count++;
-    return block;
-}
-
-int cake__order_add(cake__order_t *order, cake__scored_t *member)
-{
-    if (order->block_count == 0 && insert_block(order, 0) == NULL)
-        return CAKE_ENOMEM;
-    size_t index = find_block(order, member->score, member->name);
-    cake__order_block_t *block = order->blocks[index];
-    if (block->count == block->capacity && block->capacity < CAKE__ORDER_BLOCK) {
-        if ((block = cake__realloc(order->alloc, block, block_bytes(2 * block->capacity))) == NULL)
-            return CAKE_ENOMEM;
-        block->capacity *= 2;
-        order->blocks[index] = block;
-    } else if (block->count == CAKE__ORDER_BLOCK) {
-        cake__order_block_t *next = insert_block(order, index + 1);
-        if (next == NULL)
-            return CAKE_ENOMEM;
-        size_t half = block->count / 2;
-        next->count = block->count - half;
-        memcpy(next->entries, block->entries + half, next->count * sizeof(entry_t));
-        block->count = half;
-        rebuild_sums(order, index);
-        if (is_before(next->entries[0], member->score, member->name))
-            block = order->blocks[++index];
-    }
-    size_t at = find_in(block, member->score, member->name);
-    memmove(block->entries + at + 1, block->entries + at, (block->count - at) * sizeof(entry_t));
-    block->entries[at] = (entry_t){member->score, member};
-    change_count(order, index, 1);
-    return 0;
-}
-
-/* Returns the index of the block that has the member, and stores the position within that block in *at. */
-static size_t find_member(const cake__order_t *order, const cake__scored_t *member, size_t *at)
-{
-    size_t index = find_block(order, member->score, member->name);
-    /* a block that begins with it is not before it */
-    if (index + 1 < order->block_count && order->blocks[index + 1]->entries[0].member == member)
-        index++;
-    const cake__order_block_t *block = order->blocks[index];
-    *at = find_in(block, member->score, member->name);
-    CAKE_ASSERT(*at < block->count && block->entries[*at].member == member);
-    return index;
-}
-
-void cake__order_replace(cake__order_t *order, const cake__scored_t *member, const cake__scored_t *next)
-{
-    size_t at;
-    const size_t index = find_member(order, member, &at);
-    order->blocks[index]->entries[at].member = next;
-}
-
-int cake__order_copy(const cake__order_t *order, cake__order_t *copy)
-{
-    *copy = (cake__order_t){.alloc = order->alloc, .count = order->count, .capacity = order->block_count};
-    if (order->block_count > 0 && (copy->blocks = cake__calloc(order->alloc, copy->capacity, sizeof(void *))) == NULL)
-        copy->capacity = 0;
-    for (; copy->block_count < copy->capacity; copy->block_count++) {
-        const cake__order_block_t *block = order->blocks[copy->block_count];
-        cake__order_block_t *twin = cake__malloc(order->alloc, block_bytes(block->capacity));
-        if (twin == NULL)
-            break;
-        copy->blocks[copy->block_count] = memcpy(twin, block, block_bytes(block->count));
-    }
-    if (copy->block_count == order->block_count)
-        return 0;
-    cake__order_free(copy);
-    return CAKE_ENOMEM;
-}
-
-void cake__order_remove(cake__order_t *order, const cake__scored_t *member)
-{
-    size_t at;
-    const size_t index = find_member(order, member, &at);
-    cake__order_block_t *block = order->blocks[index];
-    change_count(order, index, -1);
-    memmove(block->entries + at, block->entries + at + 1, (block->count - at) * sizeof(entry_t));
-    if (block->count > 0)
-        return;
-    cake__free(order->alloc, block);
-    order->block_count--;
-    memmove(order->blocks + index, order->blocks + index + 1, (order->block_count - index) * sizeof(void *));
-    rebuild_sums(order, index);
-}
-
-void cake__order_free(cake__order_t *order)
-{
-    for (size_t i = 0; order->blocks != NULL && i < order->block_count; i++)
-        cake__free(order->alloc, order->blocks[i]);
-    cake__free(order->alloc, order->blocks);
-    *order = (cake__order_t){.alloc = order->alloc};
+    size_t count = page->level == 0 ? slot : 0;
+    for (size_t i = 0; page->level > 0 && i < slot; i++)
+        count += cake__page_link(page, i).count;
+    return count;
 }
 
 size_t cake__order_place(const cake__order_t *order, uint64_t score, cake_slice_t name)
 {
-    if (order->block_count == 0)
-        return 0;
-    size_t index = find_block(order, score, name), before = find_in(order->blocks[index], score, name);
-    for (size_t n = index; n > 0; n -= lowest_bit(n))
-        before += order->blocks[n - 1]->sum;
-    return before;
+    size_t rank = 0, slot;
+    for (const cake__page_t *page = order->root; page != NULL;) {
+        (void)cake__page_search(page, score, name, &slot);
+        rank += count_before(page, slot);
+        page = page->level == 0 ? NULL : cake__page_link(page, slot).child;
+    }
+    return rank;
 }
 
-cake__order_walk_t cake__order_from(const cake__order_t *order, size_t place, bool is_descending)
+/* Each branch is searched from its nearer end, so both ends of a list are found quickly. */
+static const cake__page_t *find_leaf(const cake__order_t *order, size_t rank, size_t *slot)
 {
-    cake__order_walk_t walk = {.order = order, .is_descending = is_descending};
-    if (place >= order->count)
-        return walk;
-    walk.left = order->count - place;
-    walk.at = is_descending ? walk.left - 1 : place;
-    for (size_t step = (size_t)1 << (63 - __builtin_clzll(order->block_count)); step > 0; step /= 2) {
-        const size_t n = walk.block + step;
-        if (n <= order->block_count && order->blocks[n - 1]->sum <= walk.at) {
-            walk.at -= order->blocks[n - 1]->sum;
-            walk.block = n;
+    cake__page_link_t link = {order->root, order->count};
+    while (link.child->level > 0) {
+        const cake__page_t *branch = link.child;
+        if (rank <= link.count / 2) {
+            for (size_t i = 0; rank >= (link = cake__page_link(branch, i)).count; i++)
+                rank -= link.count;
+            continue;
         }
+        size_t start = link.count;
+        for (size_t i = branch->count; start > rank; start -= link.count)
+            link = cake__page_link(branch, --i);
+        rank -= start;
     }
-    return walk;
+    *slot = rank;
+    return link.child;
 }
 
 const cake__scored_t *cake__order_next(cake__order_walk_t *walk)
 {
     if (walk->left == 0)
         return NULL;
-    const cake__order_block_t *block = walk->order->blocks[walk->block];
-    const cake__scored_t *member = block->entries[walk->at].member;
-    if (--walk->left == 0)
-        return member;
-    if (walk->is_descending && walk->at == 0)
-        walk->at = walk->order->blocks[--walk->block]->count - 1;
-    else if (walk->is_descending)
-        walk->at--;
-    else if (++walk->at == block->count) {
-        walk->block++;
-        walk->at = 0;
+    if (walk->leaf == NULL)
+        walk->leaf =
+            find_leaf(walk->order, walk->is_descending ? walk->left - 1 : walk->order->count - walk->left, &walk->slot);
+    cake__entry_unpack(cake__page_entry(walk->leaf, walk->slot), &walk->entry);
+    walk->left--;
+    if (walk->is_descending ? walk->slot-- == 0 : ++walk->slot == walk->leaf->count)
+        walk->leaf = NULL;
+    return &walk->entry;
+}
+
+cake__scored_t cake__order_at(const cake__order_t *order, size_t rank)
+{
+    cake__scored_t entry = {0};
+    size_t slot;
+    if (rank < order->count) {
+        const cake__page_t *leaf = find_leaf(order, rank, &slot);
+        cake__entry_unpack(cake__page_entry(leaf, slot), &entry);
     }
-    return member;
+    return entry;
+}
+
+/* ---- Paths ------------------------------------------------------------------------------------------------------- */
+
+/* Replaces a page of the path with a copy that has room for more bytes. Returns false if there is no memory. */
+static bool replace_page(order_path_t *path, unsigned level, size_t room)
+{
+    cake__page_t *page = path->pages[level], *copy = cake__page_copy(path->pool, page, 0, page->count, room);
+    if (copy == NULL)
+        return false;
+    if (page == path->order->root) {
+        path->order->root = copy;
+    } else {
+        const size_t count = cake__page_link(path->pages[level + 1], path->slots[level + 1]).count;
+        cake__page_set_link(path->pages[level + 1], path->slots[level + 1], (cake__page_link_t){copy, count});
+    }
+    cake__page_retire(path->pool, page);
+    path->pages[level] = copy;
+    return true;
+}
+
+/* The order must have a root. Returns 0, CAKE_ENOMEM, or CAKE_ENOTFOUND with the path to where the key belongs. */
+static int find_path(order_path_t *path, uint64_t score, cake_slice_t name)
+{
+    unsigned level = path->order->root->level;
+    for (path->pages[level] = path->order->root;; level--) {
+        if (cake__page_pool_shares(path->pool, path->pages[level]->epoch) && !replace_page(path, level, 0))
+            return CAKE_ENOMEM;
+        const bool is_found = cake__page_search(path->pages[level], score, name, &path->slots[level]);
+        if (level == 0)
+            return is_found ? 0 : CAKE_ENOTFOUND;
+        path->pages[level - 1] = cake__page_link(path->pages[level], path->slots[level]).child;
+    }
+}
+
+static void change_counts(const order_path_t *path, int change)
+{
+    path->order->count += (size_t)change;
+    for (unsigned level = path->order->root->level; level > 0; level--) {
+        cake__page_link_t link = cake__page_link(path->pages[level], path->slots[level]);
+        link.count += (size_t)change;
+        cake__page_set_link(path->pages[level], path->slots[level], link);
+    }
+}
+
+/* ---- Inserting --------------------------------------------------------------------------------------------------- */
+
+static int insert_entry(order_path_t *path, unsigned level, size_t slot, const cake__packed_t *entry);
+
+static void place_entry(order_path_t *path, cake__page_t *page, size_t slot, const cake__packed_t *entry)
+{
+    const uint8_t *stored = cake__page_insert(page, slot, entry);
+    if (page->level == 0)
+        path->inserted = stored;
+}
+
+static bool add_level(order_path_t *path)
+{
+    const cake__page_link_t link = {path->order->root, path->order->count};
+    const unsigned level = link.child->level + 1u;
+    cake__packed_t entry;
+    cake__page_t *root = level < LEVELS_MAX ? cake__page_new(path->pool, level, CAKE__PACKED_BYTES) : NULL;
+    if (root == NULL)
+        return false;
+    (void)cake__entry_pack(path->pool, &(cake__scored_t){.value = cake__slice(&link, sizeof link)}, &entry);
+    (void)cake__page_insert(root, 0, &entry);
+    path->order->root = path->pages[level] = root;
+    path->slots[level] = 0;
+    return true;
+}
+
+static cake__page_link_t link_to(cake__page_t *page)
+{
+    return (cake__page_link_t){page, count_before(page, page->count)};
+}
+
+/* Makes the parent refer to two pages instead of one. */
+static int link_halves(order_path_t *path, unsigned level, cake__page_t *left, cake__page_t *right)
+{
+    if (path->pages[level] == path->order->root && !add_level(path))
+        return CAKE_ENOMEM;
+    cake__page_t *parent = path->pages[level + 1];
+    const size_t slot = path->slots[level + 1];
+    const cake__page_link_t old_link = cake__page_link(parent, slot), right_link = link_to(right);
+    cake__scored_t first;
+    cake__packed_t separator;
+    cake__entry_unpack(cake__page_entry(right, 0), &first);
+    if (!cake__entry_pack(path->pool,
+                          &(cake__scored_t){first.score, first.name, cake__slice(&right_link, sizeof right_link)},
+                          &separator))
+        return CAKE_ENOMEM;
+    cake__page_set_link(parent, slot, link_to(left));
+    const int err = insert_entry(path, level + 1, slot + 1, &separator);
+    if (err != 0) {
+        cake__page_set_link(parent, slot, old_link);
+        cake__entry_retire_blobs(path->pool, separator.bytes);
+    }
+    return err;
+}
+
+/* An entry at either end of the order starts a new leaf, so that lists and streams leave their pages full. */
+static size_t choose_cut(const order_path_t *path, unsigned level, size_t slot)
+{
+    bool is_first = level == 0 && slot == 0, is_last = level == 0 && slot == path->pages[0]->count;
+    for (unsigned above = path->order->root->level; above > 0; above--) {
+        is_first &= path->slots[above] == 0;
+        is_last &= path->slots[above] + 1 == path->pages[above]->count;
+    }
+    return is_first || is_last ? slot : cake__page_middle(path->pages[level]);
+}
+
+static cake__page_t *make_half(cake__page_pool_t *pool, cake__page_t *page, size_t from, size_t to, size_t room)
+{
+    if (to - from == page->count)
+        return page;
+    return cake__page_copy(pool, page, from, to, from == to ? CAKE__PAGE_BYTES / 4 : room);
+}
+
+static int split_page(order_path_t *path, unsigned level, size_t slot, const cake__packed_t *entry)
+{
+    cake__page_t *page = path->pages[level];
+    const size_t cut = choose_cut(path, level, slot);
+    const bool goes_left = slot < cut || cut == 0;
+    cake__page_t *halves[] = {make_half(path->pool, page, 0, cut, goes_left ? entry->len : 0),
+                              make_half(path->pool, page, cut, page->count, goes_left ? 0 : entry->len)};
+    int err = halves[0] == NULL || halves[1] == NULL ? CAKE_ENOMEM : 0;
+    if (err == 0) {
+        place_entry(path, halves[!goes_left], goes_left ? slot : slot - cut, entry);
+        err = link_halves(path, level, halves[0], halves[1]);
+    }
+    for (size_t i = 0; i < CAKE_COUNT_OF(halves) && err != 0; i++) {
+        if (halves[i] != NULL && halves[i] != page)
+            cake__page_retire(path->pool, halves[i]);
+    }
+    if (err == 0 && halves[0] != page && halves[1] != page)
+        cake__page_retire(path->pool, page);
+    return err;
+}
+
+static int insert_entry(order_path_t *path, unsigned level, size_t slot, const cake__packed_t *entry)
+{
+    if (!cake__page_has_room(path->pages[level], entry)) {
+        if (path->pages[level]->used + entry->len > SPLIT_BYTES)
+            return split_page(path, level, slot, entry);
+        if (!replace_page(path, level, entry->len))
+            return CAKE_ENOMEM;
+    }
+    place_entry(path, path->pages[level], slot, entry);
+    return 0;
+}
+
+static int add_entry(order_path_t *path, const cake__packed_t *entry)
+{
+    change_counts(path, 1);
+    const int err = insert_entry(path, 0, path->slots[0], entry);
+    if (err != 0)
+        change_counts(path, -1);
+    return err;
+}
+
+static int replace_entry(order_path_t *path, const cake__packed_t *entry, cake__scored_t *old)
+{
+    cake__page_t *leaf = path->pages[0];
+    const uint8_t *old_entry = cake__page_entry(leaf, path->slots[0]);
+    const uint16_t offset = cake__page_remove(leaf, path->slots[0]);
+    const int err = insert_entry(path, 0, path->slots[0], entry);
+    if (err != 0) {
+        cake__page_restore(leaf, path->slots[0], offset);
+        return err;
+    }
+    if (old != NULL)
+        cake__entry_unpack(old_entry, old);
+    cake__entry_retire_blobs(path->pool, old_entry);
+    return 0;
+}
+
+int cake__order_put(cake__page_pool_t *pool, cake__order_t *order, cake__scored_t *entry, cake__scored_t *old)
+{
+    order_path_t path;
+    cake__packed_t packed;
+    path.pool = pool;
+    path.order = order;
+    if (old != NULL)
+        *old = (cake__scored_t){0};
+    if (!cake__entry_pack(pool, entry, &packed))
+        return CAKE_ENOMEM;
+    if (order->root == NULL)
+        order->root = cake__page_new(pool, 0, packed.len);
+    int err = order->root == NULL ? CAKE_ENOMEM : find_path(&path, entry->score, entry->name);
+    if (err != CAKE_ENOMEM)
+        err = err == 0 ? replace_entry(&path, &packed, old) : add_entry(&path, &packed);
+    if (err == 0)
+        cake__entry_unpack(path.inserted, entry);
+    else
+        cake__entry_retire_blobs(pool, packed.bytes);
+    return err;
+}
+
+/* ---- Removing ---------------------------------------------------------------------------------------------------- */
+
+static void remove_levels(cake__page_pool_t *pool, cake__order_t *order)
+{
+    for (cake__page_t *root; (root = order->root)->level > 0 && root->count == 1;) {
+        order->root = cake__page_link(root, 0).child;
+        cake__entry_retire_blobs(pool, cake__page_entry(root, 0));
+        cake__page_retire(pool, root);
+    }
+}
+
+static void remove_entry(order_path_t *path)
+{
+    for (unsigned level = 0;; level++) {
+        cake__page_t *page = path->pages[level];
+        cake__entry_retire_blobs(path->pool, cake__page_entry(page, path->slots[level]));
+        (void)cake__page_remove(page, path->slots[level]);
+        if (page->count > 0) {
+            if (page->size > cake__max_u64(path->pool->page_min, SHRINK_MIN) && page->used < page->size / 4)
+                (void)replace_page(path, level, 0);
+            remove_levels(path->pool, path->order);
+            return;
+        }
+        cake__page_retire(path->pool, page);
+        if (page == path->order->root) {
+            path->order->root = NULL;
+            return;
+        }
+    }
+}
+
+int cake__order_remove(cake__page_pool_t *pool, cake__order_t *order, uint64_t score, cake_slice_t name,
+                       cake__scored_t *old)
+{
+    order_path_t path;
+    path.pool = pool;
+    path.order = order;
+    const int err = order->root == NULL ? CAKE_ENOTFOUND : find_path(&path, score, name);
+    if (err != 0)
+        return err;
+    if (old != NULL)
+        cake__entry_unpack(cake__page_entry(path.pages[0], path.slots[0]), old);
+    change_counts(&path, -1);
+    remove_entry(&path);
+    return 0;
+}
+
+void cake__order_clear(cake__page_pool_t *pool, cake__order_t *order)
+{
+    if (order->root != NULL) {
+        order->root->next = pool->dropped;
+        pool->dropped = order->root;
+    }
+    *order = (cake__order_t){0};
 }

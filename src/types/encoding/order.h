@@ -1,57 +1,67 @@
-/* order.h: the members of a set by their scores, and their places. Pure: no store, no clock.
+/* order.h: an ordered map in memory, which also finds entries by their rank.
  *
- *   blocks   [ a b c | d e f g | h i ]     by score, members of one score by name; each block has 1 to 512
+ * An order is a B+ tree of slotted pages (page.h). It keeps its own copy of every entry, at a cost of 4 bytes in
+ * addition to the name and the value. A small order is a single page of just the size that it needs.
  *
- * A full block is split in half, and an empty block is removed. The sizes of the blocks form a Fenwick tree, so a rank
- * is found in logarithmic time. */
+ * A change never overwrites the bytes of an entry. The slices that an order returns therefore stay valid until the
+ * next call of cake__page_pool_collect, even if their entry is replaced or removed. A walk is invalid after a change.
+ *
+ * A copy of the struct is a snapshot of the order while the pool is shared, because pages are then copied on write. */
 #ifndef CAKE_TYPES_ORDER_H
 #define CAKE_TYPES_ORDER_H
 
-#include "base/base.h"
+#include "types/encoding/page.h"
 
-#include <datacake/hlc.h>
-
-#define CAKE__ORDER_BLOCK 512u
-
-typedef struct cake__scored {
-    uint64_t score;    /* as it sorts */
-    bool may_end;      /* The member has a TTL of its own. */
-    cake_slice_t name; /* behind the struct */
-} cake__scored_t;
-
-typedef struct cake__order_block cake__order_block_t;
-
+/* A zeroed struct is an empty order. */
 typedef struct cake__order {
-    cake__order_block_t **blocks;
-    size_t block_count, capacity;
-    size_t count; /* members */
-    const cake_alloc_t *alloc;
+    cake__page_t *root;
+    size_t count;
 } cake__order_t;
 
-/* Numbers that sort as their scores do. False: it is no number. */
+/* Converts a score to a number that sorts in the same way. Returns false if the score is NaN. */
 bool cake__score_sortable(double score, uint64_t *out);
 double cake__score_of(uint64_t sortable);
 
-void cake__order_free(cake__order_t *order); /* not the members */
-/* CAKE_ENOMEM: nothing has changed. Score and name of a member must not change while it is here. */
-int cake__order_add(cake__order_t *order, cake__scored_t *member);
-void cake__order_remove(cake__order_t *order, const cake__scored_t *member);
-/* Puts `next` in the place of `member`. Both must have the same score and name. */
-void cake__order_replace(cake__order_t *order, const cake__scored_t *member, const cake__scored_t *next);
-/* Makes a second order of the same members. Returns 0, or CAKE_ENOMEM with an empty copy. */
-int cake__order_copy(const cake__order_t *order, cake__order_t *copy);
-/* How many members come before this score and name. */
-size_t cake__order_place(const cake__order_t *order, uint64_t score, cake_slice_t name);
+/* Adds an entry, or replaces the entry that has the same score and name. Afterward, *entry points to the stored copy.
+ * Unless `old` is NULL, it receives the replaced entry, or zeros. Returns 0, or CAKE_ENOMEM without a change. */
+int cake__order_put(cake__page_pool_t *pool, cake__order_t *order, cake__scored_t *entry, cake__scored_t *old);
+/* `old` may be NULL. Returns 0, CAKE_ENOTFOUND, or CAKE_ENOMEM, which is possible only while the pool is shared. */
+int cake__order_remove(cake__page_pool_t *pool, cake__order_t *order, uint64_t score, cake_slice_t name,
+                       cake__scored_t *old);
+/* Empties the order in constant time. The pool frees the pages later. */
+void cake__order_clear(cake__page_pool_t *pool, cake__order_t *order);
 
-/* Walks from a place, in one direction or the other. */
+bool cake__order_find(const cake__order_t *order, uint64_t score, cake_slice_t name, cake__scored_t *out);
+/* Returns how many entries come before this score and name. */
+size_t cake__order_place(const cake__order_t *order, uint64_t score, cake_slice_t name);
+/* Returns the entry with this rank, or zeros. */
+cake__scored_t cake__order_at(const cake__order_t *order, size_t rank);
+
+/* Reads the value of an entry that holds a pointer. */
+static inline void *cake__order_pointer(const cake__scored_t *entry)
+{
+    void *pointer;
+    memcpy((void *)&pointer, entry->value.data, sizeof pointer);
+    return pointer;
+}
+
 typedef struct cake__order_walk {
     const cake__order_t *order;
-    size_t block, at, left; /* left: members from here to the end of the walk */
+    const cake__page_t *leaf; /* This is NULL if the next entry has to be found by its rank. */
+    size_t slot;
+    size_t left; /* So many entries are still to come. */
     bool is_descending;
+    cake__scored_t entry;
 } cake__order_walk_t;
 
-/* place: from the front; if the walk is descending, from the back. */
-cake__order_walk_t cake__order_from(const cake__order_t *order, size_t place, bool is_descending);
-const cake__scored_t *cake__order_next(cake__order_walk_t *walk); /* NULL: the end */
+/* Starts a walk that skips some entries. A descending walk skips them at the end of the order. */
+static inline cake__order_walk_t cake__order_from(const cake__order_t *order, size_t skipped, bool is_descending)
+{
+    return (cake__order_walk_t){
+        .order = order, .left = skipped < order->count ? order->count - skipped : 0, .is_descending = is_descending};
+}
+
+/* Returns NULL at the end. Otherwise the result points into the walk, and the next call overwrites it. */
+const cake__scored_t *cake__order_next(cake__order_walk_t *walk);
 
 #endif

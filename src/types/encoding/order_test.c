@@ -2,70 +2,159 @@
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
-#include <stdlib.h>
 
 #include <cmocka.h>
 
+#include "base/bytes.h"
 #include "base/random.h"
 #include "types/encoding/order.h"
 
-#define MEMBERS 5000
+#define KEYS       3000u
+#define TEXT_BYTES 300u
 
-static int by_place(const void *a, const void *b)
+/* The model is an array in which key i sorts before key i + 1. */
+typedef struct {
+    bool exists[KEYS];
+    uint16_t value_len[KEYS];
+} order_model_t;
+
+typedef struct {
+    cake__random_t random;
+    uint64_t failure_odds;
+    size_t live_blocks;
+    cake__page_pool_t pool;
+    cake__order_t order, snapshot;
+    order_model_t model, frozen;
+} order_trial_t;
+
+static void *resize_or_fail(void *context, void *block, size_t size)
 {
-    const cake__scored_t *left = *(cake__scored_t *const *)a, *right = *(cake__scored_t *const *)b;
-    int names = memcmp(left->name.data, right->name.data, 4);
-    return left->score != right->score ? (left->score > right->score) - (left->score < right->score) : names;
+    order_trial_t *trial = context;
+    if (size > 0 && trial->failure_odds != 0 && cake__random_below(&trial->random, trial->failure_odds) == 0)
+        return NULL;
+    trial->live_blocks += (size_t)((size > 0) - (block != NULL));
+    return cake__libc_alloc.resize(NULL, block, size);
 }
 
-/* Whatever comes and goes, the order is that of a sorted array. */
-static void the_order_is_that_of_the_scores(void **state)
+/* The name starts with the number of the key, and some names are long enough for a blob. */
+static cake__scored_t make_entry(uint32_t key, size_t value_len, uint8_t text[TEXT_BYTES])
 {
-    static cake__scored_t members[MEMBERS];
-    static uint32_t names[MEMBERS];
-    static cake__scored_t *sorted[MEMBERS];
-    cake__order_t order = {.alloc = &cake__libc_alloc};
-    cake__random_t random;
-    (void)state;
-    cake__random_init(&random, 1);
-    for (uint32_t step = 0; step < 60000; step++) {
-        uint32_t i = (uint32_t)cake__random_below(&random, MEMBERS);
-        cake__scored_t *member = &members[i];
-        bool is_there = member->name.len > 0;
-        if (is_there)
-            cake__order_remove(&order, member);
-        names[i] = i;
-        member->name = cake__slice(&names[i], is_there && step % 3 == 0 ? 0 : 4);
-        member->score = cake__random_below(&random, 100);
-        if (member->name.len > 0)
-            assert_int_equal(cake__order_add(&order, member), 0);
-        if (step % 5000 != 4999)
+    memset(text, (int)(key + value_len), TEXT_BYTES);
+    memset(text + 4, 'n', TEXT_BYTES / 2);
+    cake__store_be(text, key, 4);
+    return (cake__scored_t){key / 1000, cake__slice(text, key % 5 == 0 ? 4 + key % 140 : 4 + key % 9),
+                            cake__slice(text + TEXT_BYTES - value_len, value_len), value_len % 3};
+}
+
+static void assert_entry(const cake__scored_t *entry, uint32_t key, size_t value_len)
+{
+    uint8_t text[TEXT_BYTES];
+    const cake__scored_t expected = make_entry(key, value_len, text);
+    assert_true(entry->score == expected.score && entry->expires_ms == expected.expires_ms);
+    assert_true(cake__slice_equal(entry->name, expected.name) && cake__slice_equal(entry->value, expected.value));
+}
+
+static void assert_order(const cake__order_t *order, const order_model_t *model)
+{
+    cake__order_walk_t up = cake__order_from(order, 0, false), down = cake__order_from(order, 0, true);
+    size_t rank = 0;
+    for (uint32_t key = 0; key < KEYS; key++) {
+        uint8_t text[TEXT_BYTES];
+        const cake__scored_t wanted = make_entry(key, 0, text);
+        cake__scored_t found;
+        assert_int_equal(cake__order_place(order, wanted.score, wanted.name), rank);
+        assert_int_equal(cake__order_find(order, wanted.score, wanted.name, &found), model->exists[key]);
+        if (model->exists[KEYS - 1 - key])
+            assert_entry(cake__order_next(&down), KEYS - 1 - key, model->value_len[KEYS - 1 - key]);
+        if (!model->exists[key])
             continue;
-        size_t count = 0;
-        for (uint32_t k = 0; k < MEMBERS; k++) {
-            if (members[k].name.len > 0)
-                sorted[count++] = &members[k];
+        assert_entry(&found, key, model->value_len[key]);
+        assert_entry(cake__order_next(&up), key, model->value_len[key]);
+        assert_ptr_equal(cake__order_at(order, rank++).name.data, found.name.data);
+    }
+    assert_int_equal(order->count, rank);
+    assert_null(cake__order_next(&up));
+    assert_null(cake__order_next(&down));
+}
+
+static void change_key(order_trial_t *trial, uint32_t key, bool is_put)
+{
+    uint8_t text[TEXT_BYTES];
+    const size_t value_len = (size_t)cake__random_below(&trial->random, 140);
+    cake__scored_t entry = make_entry(key, value_len, text), old;
+    const int err = is_put ? cake__order_put(&trial->pool, &trial->order, &entry, &old)
+                           : cake__order_remove(&trial->pool, &trial->order, entry.score, entry.name, &old);
+    if (err == CAKE_ENOMEM && trial->failure_odds != 0)
+        return;
+    assert_int_equal(err, is_put || trial->model.exists[key] ? 0 : CAKE_ENOTFOUND);
+    if (trial->model.exists[key])
+        assert_entry(&old, key, trial->model.value_len[key]);
+    trial->model.exists[key] = is_put;
+    trial->model.value_len[key] = (uint16_t)value_len;
+    cake__page_pool_collect(&trial->pool, 2);
+}
+
+/* Each round fills or drains the order, upward, downward or at random. Every other round runs during a snapshot. */
+static void run_trial(uint64_t seed, uint64_t failure_odds)
+{
+    order_trial_t trial = {.failure_odds = failure_odds};
+    const cake_alloc_t alloc = {resize_or_fail, &trial};
+    trial.pool.alloc = &alloc;
+    cake__random_init(&trial.random, seed);
+    for (unsigned round = 0; round < 12; round++) {
+        const uint64_t direction = cake__random_below(&trial.random, 3), puts = cake__random_below(&trial.random, 4);
+        trial.snapshot = trial.order;
+        trial.frozen = trial.model;
+        trial.pool.epoch += round % 2;
+        atomic_store(&trial.pool.is_shared, round % 2 == 1);
+        for (uint32_t i = 0; i < KEYS; i++) {
+            const uint32_t keys[] = {i, KEYS - 1 - i, (uint32_t)cake__random_below(&trial.random, KEYS)};
+            change_key(&trial, keys[direction], cake__random_below(&trial.random, 3) < puts);
         }
-        qsort(sorted, count, sizeof(void *), by_place);
-        assert_int_equal(order.count, count);
-        cake__order_walk_t up = cake__order_from(&order, count / 3, false), down = cake__order_from(&order, 7, true);
-        for (size_t k = count / 3; k < count; k++)
-            assert_ptr_equal(cake__order_next(&up), sorted[k]);
-        for (size_t k = count - 7; k > 0; k--)
-            assert_ptr_equal(cake__order_next(&down), sorted[k - 1]);
-        assert_null(cake__order_next(&up));
-        assert_null(cake__order_next(&down));
-        for (size_t k = 0; k < count; k += 97)
-            assert_int_equal(cake__order_place(&order, sorted[k]->score, sorted[k]->name), k);
+        assert_order(&trial.order, &trial.model);
+        if (round % 2 == 1)
+            assert_order(&trial.snapshot, &trial.frozen);
     }
-    while (order.count > 0) { /* Removing from the middle empties whole blocks. */
-        cake__order_walk_t middle = cake__order_from(&order, order.count / 2, false);
-        const cake__scored_t *member = cake__order_next(&middle);
-        assert_ptr_equal(member, sorted[order.count / 2]);
-        memmove(sorted + order.count / 2, sorted + order.count / 2 + 1, (order.count - 1) / 2 * sizeof(void *));
-        cake__order_remove(&order, member);
+    atomic_store(&trial.pool.is_shared, false);
+    cake__order_clear(&trial.pool, &trial.order);
+    cake__page_pool_collect(&trial.pool, SIZE_MAX);
+    assert_int_equal(trial.live_blocks, 0);
+}
+
+static void an_order_and_its_snapshots_behave_like_sorted_arrays(void **state)
+{
+    for (uint64_t seed = 1; seed <= 6; seed++)
+        run_trial(seed, 0);
+}
+
+static void a_failed_allocation_changes_nothing(void **state)
+{
+    for (uint64_t seed = 1; seed <= 6; seed++)
+        run_trial(seed, 1 + seed);
+}
+
+static void a_list_fills_its_pages_and_shrinks_with_its_entries(void **state)
+{
+    order_trial_t trial = {0};
+    const cake_alloc_t alloc = {resize_or_fail, &trial};
+    const uint64_t count = 100000, entry_bytes = 4 + 8 + 16;
+    uint8_t name[8];
+    trial.pool.alloc = &alloc;
+    for (uint64_t i = 0; i < count; i++) {
+        cake__store_be(name, i % 2 == 0 ? count + i : count - i, sizeof name);
+        cake__scored_t entry = {0, cake__slice(name, sizeof name), cake__slice_str("sixteen letters.")};
+        assert_int_equal(cake__order_put(&trial.pool, &trial.order, &entry, NULL), 0);
+        cake__page_pool_collect(&trial.pool, 0);
     }
-    cake__order_free(&order);
+    assert_true(trial.live_blocks < count * entry_bytes / (CAKE__PAGE_BYTES * 3 / 4));
+    while (trial.order.count > 1)
+        assert_int_equal(cake__order_remove(&trial.pool, &trial.order, 0, cake__order_at(&trial.order, 0).name, NULL),
+                         0);
+    cake__page_pool_collect(&trial.pool, 0);
+    assert_int_equal(trial.live_blocks, 1);
+    assert_true(trial.order.root->size <= 256);
+    cake__order_clear(&trial.pool, &trial.order);
+    cake__page_pool_collect(&trial.pool, SIZE_MAX);
 }
 
 static void scores_sort_as_numbers(void **state)
@@ -86,7 +175,9 @@ static void scores_sort_as_numbers(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(the_order_is_that_of_the_scores),
+        cmocka_unit_test(an_order_and_its_snapshots_behave_like_sorted_arrays),
+        cmocka_unit_test(a_failed_allocation_changes_nothing),
+        cmocka_unit_test(a_list_fills_its_pages_and_shrinks_with_its_entries),
         cmocka_unit_test(scores_sort_as_numbers),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

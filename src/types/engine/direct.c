@@ -49,7 +49,8 @@ static cake__object_t *find_stored(const cake__txn_t *txn, cake_slice_t key)
 
 static bool is_due(const cake__txn_t *txn, const cake__object_t *object)
 {
-    return object != NULL && object->by_due.score != 0 && object->by_due.score <= txn->now_ms;
+    const uint64_t due_ms = object == NULL ? 0 : cake__object_due_ms(object);
+    return due_ms != 0 && due_ms <= txn->now_ms;
 }
 
 cake__object_t *cake__direct_peek(cake__txn_t *txn, cake_slice_t key)
@@ -62,7 +63,7 @@ cake__object_t *cake__direct_peek(cake__txn_t *txn, cake_slice_t key)
         cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_DELETE, .key = key});
     while (is_due(txn, object = find_stored(txn, key)))
         cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_REMOVE, .key = key,
-                                                  .name = cake__order_at(&object->collection->by_rank, 0)->name});
+                                                  .name = cake__order_at(&object->collection->by_rank, 0).name});
     if (txn->err == 0)
         txn->direct->on_expired(txn->direct, key, are_fields);
     return object;
@@ -147,21 +148,24 @@ static cake__collection_t *find_collection(cake__txn_t *txn, cake__key_kind_t ki
     return object != NULL && object->kind == kind ? object->collection : NULL;
 }
 
-static void describe_member(const cake__member_t *member, cake__key_kind_t kind, cake__element_t *out)
+static void describe_member(const cake__scored_t *member, cake__element_t *out)
 {
-    *out = (cake__element_t){.name = member->by_name.name,
-                             .value = cake__member_value(member),
-                             .expires_ms = cake__member_expires_ms(member, kind)};
+    *out = (cake__element_t){.name = member->name, .value = member->value, .expires_ms = member->expires_ms};
+}
+
+static bool find_member(const cake__collection_t *collection, cake_slice_t name, cake__scored_t *out)
+{
+    return collection != NULL && cake__order_find(&collection->by_name, 0, name, out);
 }
 
 bool cake__direct_get(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name,
                       cake__element_t *out)
 {
-    const cake__collection_t *collection = find_collection(txn, kind, key);
-    const cake__member_t *member = collection == NULL ? NULL : cake__collection_find(collection, name);
-    if (member != NULL)
-        describe_member(member, kind, out);
-    return member != NULL;
+    cake__scored_t member;
+    const bool exists = find_member(find_collection(txn, kind, key), name, &member);
+    if (exists)
+        describe_member(&member, out);
+    return exists;
 }
 
 /* As in Redis, adding an existing member to a set changes nothing, but writing a field always counts as a change. */
@@ -170,8 +174,8 @@ void cake__direct_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key,
 {
     const cake__collection_t *collection = find_collection(txn, kind, key);
     const bool is_set = kind == CAKE__KEY_SET || kind == CAKE__KEY_SORTED;
-    const cake__member_t *member = collection != NULL && is_set ? cake__collection_find(collection, name) : NULL;
-    if (member != NULL && cake__slice_equal(cake__member_value(member), value))
+    cake__scored_t member;
+    if (is_set && find_member(collection, name, &member) && cake__slice_equal(member.value, value))
         return;
     cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_PUT, .key = key, .name = name, .value = value,
                                               .expires_ms = kind == CAKE__KEY_HASH ? expires_ms : 0, .kind = kind});
@@ -181,8 +185,8 @@ void cake__direct_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key,
 
 void cake__direct_remove(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name)
 {
-    const cake__collection_t *collection = find_collection(txn, kind, key);
-    if (collection != NULL && cake__collection_find(collection, name) != NULL)
+    cake__scored_t member;
+    if (find_member(find_collection(txn, kind, key), name, &member))
         cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_REMOVE, .key = key, .name = name});
 }
 
@@ -216,8 +220,9 @@ static const cake__order_t *order_of(const iteration_t *iteration)
 static cake__order_walk_t walk_after(const cake__order_t *order, cake_slice_t name, bool is_prefix)
 {
     size_t rank = cake__name_rank(order, name);
-    for (const cake__scored_t *entry; (entry = cake__order_at(order, rank)) != NULL; rank++) {
-        if (!(is_prefix ? cake__slice_has_prefix(entry->name, name) : cake__slice_equal(entry->name, name)))
+    for (; rank < order->count; rank++) {
+        const cake_slice_t next = cake__order_at(order, rank).name;
+        if (!(is_prefix ? cake__slice_has_prefix(next, name) : cake__slice_equal(next, name)))
             break;
     }
     return cake__order_from(order, rank, false);
@@ -228,10 +233,10 @@ static bool report_entry(const iteration_t *iteration, const cake__scored_t *ent
     cake__element_t element;
     if (iteration->key_fn == NULL) {
         CAKE_ASSERT(iteration->element_fn != NULL);
-        describe_member(cake__member_of(entry), iteration->kind, &element);
+        describe_member(entry, &element);
         return iteration->element_fn(iteration->arg, &element);
     }
-    const cake__object_t *object = cake__object_of(entry);
+    const cake__object_t *object = cake__order_pointer(entry);
     if (is_due(iteration->txn, object))
         object = cake__direct_peek(iteration->txn, entry->name);
     return object == NULL || iteration->key_fn(iteration->arg, entry->name, object->kind);
@@ -286,7 +291,7 @@ void cake__direct_walk(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key
 
 static cake__found_t describe_record(const cake__object_t *object)
 {
-    return (cake__found_t){.key = object->by_name.name, .value = cake__object_string(object)};
+    return (cake__found_t){.key = cake__object_key(object), .value = cake__object_string(object)};
 }
 
 bool cake__direct_get_record(cake__txn_t *txn, cake_slice_t key, cake__found_t *out)
@@ -313,7 +318,7 @@ void cake__direct_scan_records(cake__txn_t *txn, cake_slice_t prefix, cake__foun
     const cake__order_t *order = &txn->direct->dataset->dbs[CAKE__DATASET_META]->by_name;
     cake__order_walk_t walk = cake__order_from(order, cake__name_rank(order, prefix), false);
     for (const cake__scored_t *entry; txn->err == 0 && (entry = cake__order_next(&walk)) != NULL;) {
-        const cake__found_t found = describe_record(cake__object_of(entry));
+        const cake__found_t found = describe_record(cake__order_pointer(entry));
         const uint64_t changes = txn->direct->changes;
         if (!cake__slice_has_prefix(found.key, prefix) || !fn(arg, &found) || txn->err != 0)
             return;

@@ -49,7 +49,7 @@ bool cake__direct_get(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key,
 void cake__direct_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name, cake_slice_t value,
                       uint64_t expires_ms);
 void cake__direct_remove(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake_slice_t name);
-/* Except for a sorted set, the entries are members (cake__member_of), and cake__name_rank searches the order. */
+/* Except for a sorted set, the entries have the values of the members, and cake__name_rank searches the order. */
 const cake__order_t *cake__direct_order(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key);
 void cake__direct_walk(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__cursor_t *cursor, size_t most,
                        cake__element_fn fn, void *arg);

@@ -6,7 +6,7 @@
 
 /* The key and the value follow the struct in the same block. A transaction keeps only the last edit of each key. */
 typedef struct cake__pending {
-    cake__scored_t place;        /* Its name is the key of the record. */
+    cake_slice_t key;
     cake__list_t link;           /* This links the edit into txn->edits or txn->replaced. */
     cake__list_t unordered_link; /* If this is not linked, the edit is in txn->order. */
     cake_slice_t value;

@@ -1,46 +1,19 @@
 #include "types/engine/rank_index.h"
 
-#define EMPTY_BYTES   5120u       /* This is the size of the struct and of the first block of its order. */
-#define MEMBER_BYTES  140u        /* A member needs this much in addition to its name. */
+#define EMPTY_BYTES   (sizeof(cake__rank_index_t) + 256u)
+#define ENTRY_BYTES   16u         /* An entry of an order needs about this much in addition to its name and value. */
 #define SMALL_BYTES   (16u << 10) /* An index up to this size is small. */
 #define SMALL_BUDGET  (32u << 20)
 #define IDLE_MS       300000u
 #define STALE_LEAST   1024u /* An index may have this many stale marks, plus one for every two elements. */
 #define STALE_AWAITED (4u * CAKE__MANY_MAX) /* This replaces STALE_LEAST while a command waits for the index. */
-#define FREED_MAX     256u                  /* So many members are freed after each command. */
-
-/* One block holds the struct, an expiry_t if scored.may_end is set, the suffix unless it is the name, and the name. */
-typedef struct {
-    cake__scored_t scored;
-} member_t;
-
-typedef struct {
-    cake__heap_node_t node; /* This must be the first member. */
-    uint64_t expires_ms;
-} expiry_t;
-
-static uint64_t expires_ms_of(const member_t *member)
-{
-    return member->scored.may_end ? ((const expiry_t *)(member + 1))->expires_ms : 0;
-}
-
-static cake_slice_t suffix_of(const member_t *member)
-{
-    const uint8_t *bytes = (const uint8_t *)(member + 1) + (member->scored.may_end ? sizeof(expiry_t) : 0);
-    const uint8_t *name = member->scored.name.data;
-    return name == bytes ? member->scored.name : cake__slice(bytes, (size_t)(name - bytes));
-}
-
-static bool expires_before(const cake__heap_node_t *a, const cake__heap_node_t *b)
-{
-    return ((const expiry_t *)a)->expires_ms < ((const expiry_t *)b)->expires_ms;
-}
+#define FREED_PAGES   8u                    /* So many pages of large indexes are freed after each command. */
 
 /* ---- the indexes of a database ------------------------------------------------------------------------------------*/
 
 void cake__rank_indexes_init(cake__rank_indexes_t *indexes, const cake_alloc_t *alloc)
 {
-    *indexes = (cake__rank_indexes_t){.alloc = alloc};
+    *indexes = (cake__rank_indexes_t){.pool.alloc = alloc};
     cake__list_init(&indexes->small);
     cake__list_init(&indexes->large);
     cake__list_init(&indexes->dropped);
@@ -53,15 +26,12 @@ static cake__rank_index_t *first_of(const cake__list_t *list)
 
 cake__rank_index_t *cake__rank_index_new(cake__rank_indexes_t *indexes, cake__rank_index_t **home)
 {
-    cake__rank_index_t *index = cake__calloc(indexes->alloc, 1, sizeof *index);
+    cake__rank_index_t *index = cake__calloc(indexes->pool.alloc, 1, sizeof *index);
     if (index == NULL)
         return NULL;
     index->home = home;
     index->bytes = EMPTY_BYTES;
-    index->order.alloc = indexes->alloc;
-    cake__map_init(&index->by_suffix, indexes->alloc);
-    cake__heap_init(&index->expiring, expires_before);
-    cake__buf_init(&index->stale, indexes->alloc);
+    cake__buf_init(&index->stale, indexes->pool.alloc);
     cake__list_init(&index->link);
     cake__list_push_back(&indexes->small, &index->link);
     return *home = index;
@@ -92,20 +62,18 @@ void cake__rank_index_drop(cake__rank_indexes_t *indexes, cake__rank_index_t *in
     move_index(indexes, index, &indexes->dropped);
 }
 
-static void free_dropped(cake__rank_indexes_t *indexes, size_t most)
+static void free_dropped(cake__rank_indexes_t *indexes, size_t pages)
 {
-    cake__rank_index_t *index;
-    for (; most > 0 && (index = first_of(&indexes->dropped)) != NULL; most--) {
-        member_t *member = cake__map_next(&index->by_suffix, &index->freed);
-        cake__free(indexes->alloc, member);
-        if (member != NULL)
-            continue;
+    for (cake__rank_index_t *index; (index = first_of(&indexes->dropped)) != NULL;) {
+        pages += (size_t)cake__min_u64(index->order.count, SMALL_BYTES / ENTRY_BYTES);
         cake__list_remove(&index->link);
-        cake__order_free(&index->order);
-        cake__map_free(&index->by_suffix);
+        cake__order_clear(&indexes->pool, &index->order);
+        cake__order_clear(&indexes->pool, &index->by_suffix);
+        cake__order_clear(&indexes->pool, &index->expiring);
         cake__buf_free(&index->stale);
-        cake__free(indexes->alloc, index);
+        cake__free(indexes->pool.alloc, index);
     }
+    cake__page_pool_collect(&indexes->pool, pages);
 }
 
 static bool is_idle(const cake__rank_index_t *index, uint64_t now_ms)
@@ -116,15 +84,12 @@ static bool is_idle(const cake__rank_index_t *index, uint64_t now_ms)
 void cake__rank_indexes_trim(cake__rank_indexes_t *indexes, uint64_t now_ms)
 {
     cake__rank_index_t *index;
-    size_t freed = FREED_MAX;
     while ((index = first_of(&indexes->small)) != NULL &&
-           (indexes->small_bytes > SMALL_BUDGET || is_idle(index, now_ms))) {
-        freed += index->order.count + 1;
+           (indexes->small_bytes > SMALL_BUDGET || is_idle(index, now_ms)))
         cake__rank_index_drop(indexes, index);
-    }
     while ((index = first_of(&indexes->large)) != NULL && is_idle(index, now_ms))
         cake__rank_index_drop(indexes, index);
-    free_dropped(indexes, freed);
+    free_dropped(indexes, FREED_PAGES);
 }
 
 void cake__rank_indexes_free(cake__rank_indexes_t *indexes)
@@ -132,7 +97,8 @@ void cake__rank_indexes_free(cake__rank_indexes_t *indexes)
     cake__rank_index_t *index;
     while ((index = first_of(&indexes->small)) != NULL || (index = first_of(&indexes->large)) != NULL)
         cake__rank_index_drop(indexes, index);
-    free_dropped(indexes, SIZE_MAX);
+    free_dropped(indexes, 0);
+    cake__page_pool_collect(&indexes->pool, SIZE_MAX);
 }
 
 /* ---- one index ----------------------------------------------------------------------------------------------------*/
@@ -161,68 +127,85 @@ void cake__rank_index_pop_stale(cake__rank_index_t *index)
 
 uint64_t cake__rank_index_next_expiry(const cake__rank_index_t *index, cake_slice_t *suffix)
 {
-    const cake__heap_node_t *node = cake__heap_least(&index->expiring);
-    if (node == NULL)
-        return 0;
-    const member_t *member = (const member_t *)node - 1;
-    *suffix = suffix_of(member);
-    return expires_ms_of(member);
+    const cake__scored_t first = cake__order_at(&index->expiring, 0);
+    *suffix = first.name;
+    return first.score;
 }
 
-static size_t bytes_of(const member_t *member)
+bool cake__rank_index_find(const cake__rank_index_t *index, cake_slice_t suffix, cake__scored_t *out)
 {
-    return MEMBER_BYTES + member->scored.name.len;
+    cake__scored_t mapping;
+    if (!cake__order_find(&index->by_suffix, 0, suffix, &mapping))
+        return cake__order_find(&index->order, 0, suffix, out) && out->value.len == 0;
+    const uint8_t *value = mapping.value.data;
+    const cake_slice_t name = cake__slice(value + sizeof out->score, mapping.value.len - sizeof out->score);
+    *out = (cake__scored_t){.name = name.len > 0 ? name : mapping.name,
+                            .value = cake__slice(mapping.name.data, name.len > 0 ? mapping.name.len : 0),
+                            .expires_ms = mapping.expires_ms};
+    memcpy(&out->score, value, sizeof out->score);
+    return true;
+}
+
+static bool needs_mapping(const cake__scored_t *entry)
+{
+    return entry->score != 0 || entry->value.len > 0;
+}
+
+static size_t bytes_of(const cake__scored_t *entry)
+{
+    return (ENTRY_BYTES + entry->name.len + entry->value.len) * (1u + needs_mapping(entry) + (entry->expires_ms != 0));
+}
+
+static void remove_entry(cake__page_pool_t *pool, cake__rank_index_t *index, cake_slice_t suffix,
+                         const cake__scored_t *entry)
+{
+    (void)cake__order_remove(pool, &index->order, entry->score, entry->name, NULL);
+    if (entry->expires_ms != 0)
+        (void)cake__order_remove(pool, &index->expiring, entry->expires_ms, suffix, NULL);
+    index->bytes -= bytes_of(entry);
 }
 
 void cake__rank_index_remove(cake__rank_indexes_t *indexes, cake__rank_index_t *index, cake_slice_t suffix)
 {
-    member_t *member = cake__map_remove(&index->by_suffix, suffix);
-    if (member == NULL)
+    cake__scored_t entry;
+    if (!cake__rank_index_find(index, suffix, &entry))
         return;
-    if (member->scored.may_end)
-        cake__heap_remove(&index->expiring, (cake__heap_node_t *)(member + 1));
-    cake__order_remove(&index->order, &member->scored);
-    index->bytes -= bytes_of(member);
-    cake__free(indexes->alloc, member);
+    remove_entry(&indexes->pool, index, suffix, &entry);
+    (void)cake__order_remove(&indexes->pool, &index->by_suffix, 0, suffix, NULL);
 }
 
-static member_t *new_member(const cake_alloc_t *alloc, const cake__ranked_t *element)
+static int put_mapping(cake__page_pool_t *pool, cake__rank_index_t *index, cake_slice_t suffix,
+                       const cake__scored_t *entry)
 {
-    const size_t expiry_size = element->expires_ms != 0 ? sizeof(expiry_t) : 0;
-    const size_t suffix_size = cake__slice_equal(element->suffix, element->name) ? 0 : element->suffix.len;
-    member_t *member = cake__malloc(alloc, sizeof *member + expiry_size + suffix_size + element->name.len);
-    if (member == NULL)
-        return NULL;
-    uint8_t *bytes = (uint8_t *)(member + 1) + expiry_size;
-    memcpy(bytes, element->suffix.data, suffix_size);
-    memcpy(bytes + suffix_size, element->name.data, element->name.len);
-    member->scored = (cake__scored_t){.score = element->score,
-                                      .may_end = expiry_size != 0,
-                                      .name = cake__slice(bytes + suffix_size, element->name.len)};
-    if (expiry_size != 0)
-        *(expiry_t *)(member + 1) = (expiry_t){.expires_ms = element->expires_ms};
-    return member;
+    cake__scored_t mapping = {0, suffix, cake__slice(&entry->score, sizeof entry->score), entry->expires_ms};
+    cake__buf_t value = {.alloc = pool->alloc};
+    if (entry->value.len > 0) {
+        cake__put_bytes(&value, &entry->score, sizeof entry->score);
+        cake__put_bytes(&value, entry->name.data, entry->name.len);
+        mapping.value = cake__buf_slice(&value);
+    }
+    const int err = value.err != 0 ? value.err : cake__order_put(pool, &index->by_suffix, &mapping, NULL);
+    cake__buf_free(&value);
+    return err;
 }
 
 int cake__rank_index_put(cake__rank_indexes_t *indexes, cake__rank_index_t *index, const cake__ranked_t *element)
 {
-    member_t *member = cake__map_get(&index->by_suffix, element->suffix);
-    if (member != NULL && member->scored.score == element->score && expires_ms_of(member) == element->expires_ms)
-        return 0;
-    if (member != NULL)
-        cake__rank_index_remove(indexes, index, element->suffix);
-    member = new_member(indexes->alloc, element);
-    if (member == NULL)
-        return CAKE_ENOMEM;
-    int err = cake__map_put(&index->by_suffix, suffix_of(member), member);
-    if (err == 0 && (err = cake__order_add(&index->order, &member->scored)) != 0)
-        (void)cake__map_remove(&index->by_suffix, suffix_of(member));
-    if (err != 0) {
-        cake__free(indexes->alloc, member);
-        return err;
+    cake__page_pool_t *pool = &indexes->pool;
+    const cake_slice_t suffix = element->suffix;
+    cake__scored_t old, entry = {element->score, element->name, suffix, element->expires_ms};
+    if (cake__slice_equal(suffix, entry.name))
+        entry.value.len = 0;
+    if (cake__rank_index_find(index, suffix, &old)) {
+        if (old.score == entry.score && old.expires_ms == entry.expires_ms)
+            return 0;
+        remove_entry(pool, index, suffix, &old);
     }
-    if (member->scored.may_end)
-        cake__heap_insert(&index->expiring, (cake__heap_node_t *)(member + 1));
-    index->bytes += bytes_of(member);
-    return 0;
+    index->bytes += bytes_of(&entry);
+    int err = cake__order_put(pool, &index->order, &entry, NULL);
+    if (err == 0 && needs_mapping(&entry))
+        err = put_mapping(pool, index, suffix, &entry);
+    if (err == 0 && entry.expires_ms != 0)
+        err = cake__order_put(pool, &index->expiring, &(cake__scored_t){entry.expires_ms, suffix}, NULL);
+    return err;
 }

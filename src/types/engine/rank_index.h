@@ -8,7 +8,6 @@
 #ifndef CAKE_TYPES_RANK_INDEX_H
 #define CAKE_TYPES_RANK_INDEX_H
 
-#include "base/heap.h"
 #include "types/encoding/owner.h"
 #include "types/engine/transaction.h"
 
@@ -21,12 +20,13 @@ typedef struct cake__rank_index {
     uint64_t expired_ms; /* The index may lack elements that expired up to this time. */
     uint64_t used_ms;
     size_t bytes;
-    size_t small_bytes; /* The index contributes this much to the member of that name in cake__rank_indexes_t. */
-    cake__order_t order;
-    cake__map_t by_suffix; /* This maps the suffixes of record keys to the members of `order`. */
-    cake__heap_t expiring; /* This heap has the members with a TTL of their own. */
-    size_t freed;          /* After a drop, this is the position in by_suffix up to which members are freed. */
-    cake__buf_t stale;     /* Each stale element is stored as its suffix, followed by the length as 16 bits. */
+    size_t small_bytes;  /* The index contributes this much to the member of that name in cake__rank_indexes_t. */
+    cake__order_t order; /* An entry has the suffix of its record key as its value, unless the suffix is the name. */
+    /* The other entries can be found by their suffix. For those with a score or a value, this order maps the suffix to
+     * the score and the name. The name is left out if it is the suffix. */
+    cake__order_t by_suffix;
+    cake__order_t expiring; /* This order has the expiry times and suffixes of the elements with a TTL of their own. */
+    cake__buf_t stale;      /* Each stale element is stored as its suffix, followed by the length as 16 bits. */
     size_t stale_count;
     bool is_awaited;       /* A command has paused until the index is up to date. */
     size_t stale_at_pause; /* This was stale_count when that command paused. */
@@ -36,9 +36,9 @@ typedef struct cake__rank_index {
 /* These are the indexes of one database. A small index is cheap to rebuild and has a high fixed cost, so the small ones
  * share a memory budget. A large index stays while it is in use, or commands would cost as much as the collection. */
 typedef struct cake__rank_indexes {
-    const cake_alloc_t *alloc;
+    cake__page_pool_t pool;
     cake__list_t small, large; /* Each list begins with the least recently used index. */
-    cake__list_t dropped;      /* These are freed gradually, because the running command may still refer to them. */
+    cake__list_t dropped;      /* The running command may still refer to these indexes. */
     size_t small_bytes;
 } cake__rank_indexes_t;
 
@@ -67,13 +67,9 @@ void cake__rank_index_pop_stale(cake__rank_index_t *index);
 /* Returns the earliest expiry time of an element, and stores its suffix. Returns 0 if no element has a TTL. */
 uint64_t cake__rank_index_next_expiry(const cake__rank_index_t *index, cake_slice_t *suffix);
 
-/* Returns NULL if the index lacks the element. */
-static inline const cake__scored_t *cake__rank_index_find(const cake__rank_index_t *index, cake_slice_t suffix)
-{
-    return cake__map_get(&index->by_suffix, suffix);
-}
+bool cake__rank_index_find(const cake__rank_index_t *index, cake_slice_t suffix, cake__scored_t *out);
 
-/* Adds or replaces an element. After CAKE_ENOMEM, the index lacks the element. */
+/* Adds or replaces an element. After CAKE_ENOMEM, the index has to be dropped. */
 int cake__rank_index_put(cake__rank_indexes_t *indexes, cake__rank_index_t *index, const cake__ranked_t *element);
 void cake__rank_index_remove(cake__rank_indexes_t *indexes, cake__rank_index_t *index, cake_slice_t suffix);
 

@@ -142,7 +142,7 @@ void cake__txn_scan(cake__txn_t *txn, const cake__range_t *range, cake__cursor_t
         cursor->is_over = !is_stored && pending == NULL;
         if (cursor->is_over)
             break;
-        bool is_pending = pending != NULL && (!is_stored || cake__slice_compare(pending->place.name, found.key) <= 0);
+        bool is_pending = pending != NULL && (!is_stored || cake__slice_compare(pending->key, found.key) <= 0);
         if (is_pending)
             found = cake__found_pending(pending);
         memcpy(cursor->after, found.key.data, found.key.len);

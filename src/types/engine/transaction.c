@@ -25,7 +25,8 @@ uint64_t cake__run_renew(const cake_store_t *store, uint64_t run)
 void cake__txn_init_reader(cake__txn_t *txn, cake_store_t *store)
 {
     *txn = (cake__txn_t){.store = store, .alloc = store->alloc, .stamp_limit = UINT64_MAX};
-    txn->order.alloc = txn->alloc;
+    txn->pages.alloc = txn->alloc;
+    txn->pages.page_min = CAKE__PAGE_BYTES;
     cake__map_init(&txn->by_key, txn->alloc);
     cake__buf_init(&txn->snapshot, txn->alloc);
     cake__list_init(&txn->edits);
@@ -104,7 +105,8 @@ void cake__txn_clear(cake__txn_t *txn)
     cake__list_splice(&txn->replaced, &txn->edits);
     cake__txn_release(txn);
     cake__list_init(&txn->unordered);
-    cake__order_free(&txn->order);
+    cake__order_clear(&txn->pages, &txn->order);
+    cake__page_pool_collect(&txn->pages, SIZE_MAX);
     cake__map_clear(&txn->by_key);
     cake__pile_clear(&txn->pile, txn->alloc);
     cake__buf_free(&txn->snapshot);
@@ -126,7 +128,7 @@ void cake__txn_end(cake__txn_t *txn, bool is_written)
         txn->run = cake__run_renew(txn->store, txn->run);
     for (cake__list_t *link = txn->edits.next; link != &txn->edits && !is_written && txn->has_directory;
          link = link->next)
-        (void)cake__directory_touch(&txn->db->directory, pending_of(link)->place.name, CAKE__TOUCH_DELETE);
+        (void)cake__directory_touch(&txn->db->directory, pending_of(link)->key, CAKE__TOUCH_DELETE);
     cake__txn_clear(txn);
 }
 
@@ -167,7 +169,7 @@ bool cake__txn_pause(cake__txn_t *txn)
 
 cake__found_t cake__found_pending(const cake__pending_t *pending)
 {
-    return (cake__found_t){.key = pending->place.name,
+    return (cake__found_t){.key = pending->key,
                            .value = pending->value,
                            .expires_ms = pending->expires_ms,
                            .hlc = pending->as_of != 0 ? pending->as_of : CAKE__PENDING,
@@ -243,7 +245,7 @@ int cake__txn_list_keys(const cake__txn_t *txn, cake__map_t *hashes)
     cake__owner_t owner;
     int err = 0;
     for (cake__list_t *link = txn->edits.next; link != &txn->edits && err == 0; link = link->next) {
-        if (cake__owner_of(pending_of(link)->place.name, &owner))
+        if (cake__owner_of(pending_of(link)->key, &owner))
             err = cake__map_put_u64(hashes, cake__hash_bytes(owner.key.data, owner.key.len), link);
     }
     return err;
@@ -254,7 +256,8 @@ cake__pending_t *cake__pending_after(cake__txn_t *txn, cake_slice_t prefix, cake
 {
     while (!cake__list_is_empty(&txn->unordered) && txn->err == 0) {
         cake__pending_t *pending = CAKE_CONTAINER_OF(txn->unordered.next, cake__pending_t, unordered_link);
-        cake__txn_fail(txn, cake__order_add(&txn->order, &pending->place));
+        cake__scored_t entry = {.name = pending->key, .value = cake__slice((const void *)&pending, sizeof(void *))};
+        cake__txn_fail(txn, cake__order_put(&txn->pages, &txn->order, &entry, NULL));
         if (txn->err == 0)
             cake__list_remove(&pending->unordered_link);
     }
@@ -267,7 +270,7 @@ cake__pending_t *cake__pending_after(cake__txn_t *txn, cake_slice_t prefix, cake
         next = cake__order_next(&walk);
     if (next == NULL || !cake__slice_has_prefix(next->name, prefix))
         return NULL;
-    return CAKE_CONTAINER_OF((uintptr_t)next, cake__pending_t, place);
+    return cake__order_pointer(next);
 }
 
 /* ---- editing ------------------------------------------------------------------------------------------------------*/
@@ -278,11 +281,11 @@ static void take_out(cake__txn_t *txn, cake__pending_t *pending)
     if (cake__list_is_linked(&pending->unordered_link))
         cake__list_remove(&pending->unordered_link);
     else
-        cake__order_remove(&txn->order, &pending->place);
+        (void)cake__order_remove(&txn->pages, &txn->order, 0, pending->key, NULL);
     cake__list_remove(&pending->link);
     cake__list_push_back(&txn->replaced, &pending->link);
     txn->count--;
-    txn->bytes -= pending->place.name.len + pending->value.len;
+    txn->bytes -= pending->key.len + pending->value.len;
 }
 
 bool cake__txn_has_room(cake__txn_t *txn, size_t edits, size_t bytes)
@@ -311,9 +314,9 @@ static void add(cake__txn_t *txn, cake_slice_t key, const cake__pending_t *from)
     memcpy(bytes, key.data, key.len);
     if (from->value.len > 0)
         memcpy(bytes + key.len, from->value.data, from->value.len);
-    pending->place.name = cake__slice(bytes, key.len);
+    pending->key = cake__slice(bytes, key.len);
     pending->value = cake__slice(bytes + key.len, from->value.len);
-    txn->err = cake__map_put(&txn->by_key, pending->place.name, pending);
+    txn->err = cake__map_put(&txn->by_key, pending->key, pending);
     if (txn->err != 0) {
         cake__pile_give(&txn->pile, txn->alloc, pending);
         return;
@@ -382,7 +385,7 @@ static void forget_edits(cake__txn_t *txn, cake_slice_t prefix)
 {
     cake__pending_t *pending;
     while ((pending = cake__pending_after(txn, prefix, cake__slice(NULL, 0))) != NULL) {
-        (void)cake__map_remove(&txn->by_key, pending->place.name);
+        (void)cake__map_remove(&txn->by_key, pending->key);
         take_out(txn, pending);
     }
 }
@@ -422,7 +425,7 @@ int cake__txn_commit(cake__txn_t *txn, const cake__commit_t *commit, cake_done_f
                                             .lineage = pending->lineage,
                                             .as_of = pending->as_of,
                                             .ends_ms = pending->expires_ms};
-        edits[count++] = (cake_edit_t){.key = cake_key_bytes(pending->place.name.data, pending->place.name.len),
+        edits[count++] = (cake_edit_t){.key = cake_key_bytes(pending->key.data, pending->key.len),
                                        .value = pending->value.data,
                                        .len = pending->value.len,
                                        .is_delete = pending->is_delete && pending->as_of == 0};

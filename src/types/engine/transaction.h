@@ -69,14 +69,15 @@ typedef struct cake__txn {
     bool ignores_ranks; /* Another transaction of the database may be uncommitted, so rank indexes are left alone. */
     bool has_shares;    /* A share of `run` is among the edits. */
     cake_hlc_t cleared_below;
-    cake_hlc_t stamp_limit; /* The write fails as stale unless its timestamps are below this one. */
-    uint64_t repairs;       /* So many repairs had removed records, which watches do not report. */
-    unsigned refused_ahead; /* This is the counter of store/documents/lane.h at the start. */
-    cake__map_t by_key;     /* This map holds the pending edits. */
-    cake__list_t edits;     /* The edits are written in this order. */
-    cake__list_t unordered; /* No scan has needed these edits yet. */
-    cake__order_t order;    /* The other edits are sorted by key here. */
-    cake__pile_t pile;      /* The edits are allocated from this pile. */
+    cake_hlc_t stamp_limit;  /* The write fails as stale unless its timestamps are below this one. */
+    uint64_t repairs;        /* So many repairs had removed records, which watches do not report. */
+    unsigned refused_ahead;  /* This is the counter of store/documents/lane.h at the start. */
+    cake__map_t by_key;      /* This map holds the pending edits. */
+    cake__list_t edits;      /* The edits are written in this order. */
+    cake__list_t unordered;  /* No scan has needed these edits yet. */
+    cake__order_t order;     /* The other edits are sorted by key here. */
+    cake__page_pool_t pages; /* This pool allocates that order, whose values are the addresses of the edits. */
+    cake__pile_t pile;       /* The edits are allocated from this pile. */
     size_t count, bytes;
     uint64_t edits_made;  /* This number grows with every edit, including one that replaces a pending edit. */
     uint64_t snapshot_id; /* `snapshot` holds the stored records of the last range that had this snapshot_id. */

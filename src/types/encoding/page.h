@@ -1,0 +1,115 @@
+/* page.h: the pages of an order (order.h), and the pool that allocates them.
+ *
+ *      page      header | slot, slot, ... ──▶     free space     ◀── ..., entry, entry
+ *      entry     u16 lengths and flags | value | name | u64 score, unless it is 0 | u64 expiry time, unless it is 0
+ *
+ * The slots are the offsets of the entries, in sorted order. Removing an entry removes only its slot, and the space is
+ * reclaimed when the page is copied. A long name or value is a pointer to a *blob*. In a branch, the value of an entry
+ * is a link to a child, and the key is at most the least key of that child. The first key of a branch is ignored. */
+#ifndef CAKE_TYPES_PAGE_H
+#define CAKE_TYPES_PAGE_H
+
+#include <stdatomic.h>
+
+#include "base/base.h"
+
+#define CAKE__PAGE_BYTES   4096u
+#define CAKE__BLOB_LENGTH  127u /* A name or value of at least this length is stored in a blob. */
+#define CAKE__PACKED_BYTES (2 + 2 * CAKE__BLOB_LENGTH + 2 * sizeof(uint64_t))
+
+/* Entries sort by score, and then by name. */
+typedef struct cake__scored {
+    uint64_t score;
+    cake_slice_t name; /* The data of a stored name is never NULL. */
+    cake_slice_t value;
+    uint64_t expires_ms;
+} cake__scored_t;
+
+typedef struct cake__page {
+    struct cake__page *next; /* This member links a page or a blob into one of the lists of the pool. */
+    uint32_t epoch;
+    uint16_t size;
+    uint16_t heap; /* The entries begin at this offset. */
+    uint16_t used; /* A copy of the page needs this many bytes. */
+    uint16_t count;
+    uint16_t level; /* This is 0 in a leaf. */
+    uint16_t slots[];
+} cake__page_t;
+
+typedef struct cake__page_link {
+    cake__page_t *child;
+    size_t count; /* The leaves below the child have this many entries. */
+} cake__page_link_t;
+
+/* This struct is an entry that belongs to no page yet. */
+typedef struct cake__packed {
+    size_t len;
+    uint8_t bytes[CAKE__PACKED_BYTES];
+} cake__packed_t;
+
+/* To take a snapshot of its orders, the owner of a pool increments `epoch` and sets is_shared. */
+typedef struct cake__page_pool {
+    const cake_alloc_t *alloc;
+    uint16_t page_min; /* A short-lived order saves copies if its pages start at this size. */
+    uint32_t epoch;
+    atomic_bool is_shared; /* Another thread reads the pages of earlier epochs. That thread clears this member. */
+    cake__page_t *retired; /* No order uses these pages and blobs. */
+    cake__page_t *held;    /* These are retired too, but a snapshot uses them. */
+    cake__page_t *dropped; /* These pages still own their children and blobs. */
+} cake__page_pool_t;
+
+static inline bool cake__page_pool_shares(const cake__page_pool_t *pool, uint32_t epoch)
+{
+    return epoch != pool->epoch && atomic_load(&pool->is_shared);
+}
+
+/* Frees all retired pages, and at most this many of the others. */
+void cake__page_pool_collect(cake__page_pool_t *pool, size_t count);
+
+/* The remaining functions are for order.c. */
+
+/* Returns an empty page with room for about this many bytes, or NULL. */
+cake__page_t *cake__page_new(cake__page_pool_t *pool, unsigned level, size_t bytes);
+/* Returns a new page with a range of the entries and room for more bytes, or NULL. Both pages refer to the same blobs. */
+cake__page_t *cake__page_copy(cake__page_pool_t *pool, const cake__page_t *page, size_t from, size_t to, size_t room);
+/* Frees the page at the next collection, without its children and blobs. */
+void cake__page_retire(cake__page_pool_t *pool, cake__page_t *page);
+
+/* Returns false if there is no memory for a blob. */
+bool cake__entry_pack(cake__page_pool_t *pool, const cake__scored_t *entry, cake__packed_t *out);
+void cake__entry_unpack(const uint8_t *packed, cake__scored_t *out);
+void cake__entry_retire_blobs(cake__page_pool_t *pool, const uint8_t *packed);
+
+static inline const uint8_t *cake__page_entry(const cake__page_t *page, size_t slot)
+{
+    return (const uint8_t *)page + page->slots[slot];
+}
+
+static inline cake__page_link_t cake__page_link(const cake__page_t *branch, size_t slot)
+{
+    cake__page_link_t link;
+    memcpy(&link, cake__page_entry(branch, slot) + sizeof(uint16_t), sizeof link);
+    return link;
+}
+
+static inline void cake__page_set_link(cake__page_t *branch, size_t slot, cake__page_link_t link)
+{
+    memcpy((uint8_t *)branch + branch->slots[slot] + sizeof(uint16_t), &link, sizeof link);
+}
+
+static inline bool cake__page_has_room(const cake__page_t *page, const cake__packed_t *entry)
+{
+    return offsetof(cake__page_t, slots) + (page->count + 1u) * sizeof(uint16_t) + entry->len <= page->heap;
+}
+
+/* Finds the slot of a key in a leaf, or of its child in a branch. Returns whether the entry there has that key. */
+bool cake__page_search(const cake__page_t *page, uint64_t score, cake_slice_t name, size_t *slot);
+/* Returns the slot at which the page splits into two parts of about the same size. */
+size_t cake__page_middle(const cake__page_t *page);
+/* The page must have room. Returns the stored entry. */
+const uint8_t *cake__page_insert(cake__page_t *page, size_t slot, const cake__packed_t *entry);
+/* Returns the offset of the removed entry, which cake__page_restore accepts. */
+uint16_t cake__page_remove(cake__page_t *page, size_t slot);
+void cake__page_restore(cake__page_t *page, size_t slot, uint16_t offset);
+
+#endif
