@@ -318,6 +318,74 @@ static void a_ttl_that_arrives_before_its_key_is_kept(void **state)
     close_site(&site);
 }
 
+/* The first increments open the connections between all nodes. */
+static void open_site_and_cut_all_links(site_t *site)
+{
+    open_site(site, 0, DATA);
+    increment_everywhere(site, "INCR other", 0);
+    for (int id = 1; id <= NODES; id++)
+        cluster_cut_off(&site->cluster, id, true);
+}
+
+/* Lets only the writes of node 1 through, so that the other two nodes react to them independently. */
+static void deliver_writes_of_node_1(site_t *site)
+{
+    cake__world_cut(site->cluster.world, 1, 2, false);
+    cake__world_cut(site->cluster.world, 1, 3, false);
+    run_for_ms(site, 500);
+}
+
+static void heal_all_links(site_t *site)
+{
+    cake__world_heal(site->cluster.world);
+    run_for_ms(site, 5000);
+}
+
+/* A collection replaces the string on node 2, while node 3 adds an increment to that string. The only order of the
+ * commands that gives 1 is SET, HSET, INCR, and it leaves no TTL. */
+static void race_string_collection_and_counter(bool is_delete_first)
+{
+    site_t site;
+    open_site_and_cut_all_links(&site);
+    assert_answer(&site.clients[1], "SET a 200 EX 100\r\nSET b 200 EX 100", "+OK\r\n+OK\r\n");
+    send_and_replicate(&site, 2, "HSET a f 1\r\nSADD b m", ":1\r\n:1\r\n");
+    assert_answer(&site.clients[3], "INCR a", ":1\r\n");
+    deliver_writes_of_node_1(&site);
+    assert_answer(&site.clients[2], "TYPE a\r\nTYPE b", "+hash\r\n+set\r\n");
+    assert_answer(&site.clients[3], "GET a\r\nINCR b", "$3\r\n201\r\n:201\r\n");
+    if (is_delete_first) {
+        cake__world_cut(site.cluster.world, 2, 1, false);
+        run_for_ms(&site, 500);
+        assert_answer(&site.clients[3], "GET a", "$1\r\n1\r\n");
+    }
+    heal_all_links(&site);
+    assert_everywhere(&site, "GET a\r\nTTL a\r\nGET b\r\nTTL b", "$1\r\n1\r\n:-1\r\n$1\r\n1\r\n:-1\r\n");
+    close_site(&site);
+}
+
+/* Node 3 can receive the delete of the string either together with the collection, or earlier from node 1. */
+static void a_counter_does_not_keep_the_ttl_of_a_replaced_string(void **state)
+{
+    race_string_collection_and_counter(false);
+    race_string_collection_and_counter(true);
+}
+
+/* The order is SET, HSET, INCR, EXPIRE. A rate limiter depends on that TTL. */
+static void a_counter_keeps_its_own_ttl_after_a_race_of_types(void **state)
+{
+    site_t site;
+    open_site_and_cut_all_links(&site);
+    assert_answer(&site.clients[1], "SET a 200 EX 100\r\nSET b 200", "+OK\r\n+OK\r\n");
+    send_and_replicate(&site, 2, "HSET a f 1\r\nHSET b f 1", ":1\r\n:1\r\n");
+    assert_answer(&site.clients[3], "INCR a\r\nEXPIRE a 60\r\nINCR b\r\nEXPIRE b 60", ":1\r\n:1\r\n:1\r\n:1\r\n");
+    deliver_writes_of_node_1(&site);
+    heal_all_links(&site);
+    assert_everywhere(&site, "MGET a b", "*2\r\n$1\r\n1\r\n$1\r\n1\r\n");
+    run_for_ms(&site, 100000);
+    assert_everywhere(&site, "EXISTS a b", ":0\r\n");
+    close_site(&site);
+}
+
 static void the_ttl_of_a_deleted_collection_is_reclaimed(void **state)
 {
     site_t site;
@@ -573,6 +641,8 @@ int main(void)
         cmocka_unit_test(a_write_before_the_expiry_time_expires_although_its_timestamp_is_later),
         cmocka_unit_test(a_ttl_that_arrives_before_its_key_is_kept),
         cmocka_unit_test(the_ttl_of_a_deleted_collection_is_reclaimed),
+        cmocka_unit_test(a_counter_does_not_keep_the_ttl_of_a_replaced_string),
+        cmocka_unit_test(a_counter_keeps_its_own_ttl_after_a_race_of_types),
         cmocka_unit_test(a_delete_that_has_not_seen_its_collection_leaves_no_ttl),
         cmocka_unit_test(a_limiter_expires_although_its_first_increment_was_deleted),
         cmocka_unit_test(a_limiter_expires_although_its_first_increment_has_expired),

@@ -11,6 +11,7 @@
 
 #define MARK_1      "datacake lease 1"
 #define MARK_2      "datacake lease 2"
+#define MARK_COPY   "datacake lease c"
 #define ENDS_AT     16u /* These are the offsets of the members of a stored lease. */
 #define UNTIL_AT    24u
 #define FLOOR_AT    32u
@@ -42,7 +43,7 @@ static void put_number(cake__buf_t *out, uint64_t number)
 
 void cake__lease_encode(const cake__lease_t *lease, cake__buf_t *out)
 {
-    cake__put_bytes(out, lease->is_format_2 ? MARK_2 : MARK_1, ENDS_AT);
+    cake__put_bytes(out, !lease->is_format_2 ? MARK_1 : lease->is_copy ? MARK_COPY : MARK_2, ENDS_AT);
     put_number(out, lease->ends_ms);
     if (!lease->is_format_2)
         return;
@@ -57,7 +58,8 @@ bool cake__is_lease(cake_slice_t key, cake_slice_t value)
 {
     return cake__names_collection(key, CAKE__LEASE_KIND) &&
            (value.len == UNTIL_AT ? memcmp(value.data, MARK_1, ENDS_AT) == 0
-                                  : value.len >= BASELINE_AT && memcmp(value.data, MARK_2, ENDS_AT) == 0);
+                                  : value.len >= BASELINE_AT && (memcmp(value.data, MARK_2, ENDS_AT) == 0 ||
+                                                                 memcmp(value.data, MARK_COPY, ENDS_AT) == 0));
 }
 
 bool cake__lease_decode(cake_slice_t key, cake_slice_t value, cake__lease_t *out)
@@ -70,6 +72,7 @@ bool cake__lease_decode(cake_slice_t key, cake_slice_t value, cake__lease_t *out
     out->until = cake_hlc_from_parts(out->ends_ms, 0);
     out->is_format_2 = value.len >= BASELINE_AT;
     if (out->is_format_2) {
+        out->is_copy = memcmp(bytes, MARK_COPY, ENDS_AT) == 0;
         out->until = cake__max_u64(out->until, cake__load_be(bytes + UNTIL_AT, sizeof(uint64_t)));
         out->floor = cake__load_be(bytes + FLOOR_AT, sizeof(uint64_t));
         out->anchor.actor = cake__load_be(bytes + ANCHOR_AT, sizeof(uint64_t));

@@ -33,6 +33,7 @@ typedef struct cake__leases {
  *
  *     format 1   "datacake lease 1" | ends_ms
  *     format 2   "datacake lease 2" | ends_ms | until | floor | anchor (actor, seq) | baseline
+ *                "datacake lease c" | the same members, if the lease is a copy
  *
  * The wall clock decides when a key expires, but hybrid timestamps can be ahead of the wall clock. Format 2 therefore
  * keeps the two apart: at the wall clock time `ends_ms`, all records older than `until` expire. */
@@ -43,6 +44,7 @@ typedef struct cake__lease {
     cake_dot_t anchor;     /* The writer had seen this write of an element or a share. It is zero if none is known. */
     cake_slice_t baseline; /* These are the parts of a counter's shares that the writer had seen. */
     bool is_format_2;
+    bool is_copy; /* The lease of a counter only repeats the TTL of its string's document. This requires format 2. */
 } cake__lease_t;
 
 /* ---- any thread ---- */

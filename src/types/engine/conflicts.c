@@ -58,7 +58,12 @@ static void align_lease(const cake__string_t *string, contender_t *shares)
         bool may_be_ahead = cake__parts_have_lease(parts) && parts->lease_record.hlc > string->document.version &&
                             parts->lease_record.dot.actor != shares->conflict->actor;
         if ((shares->newest != 0 || parts->expires_ms != 0) && !may_be_ahead)
-            cake__parts_set_expiry(parts, string->document.expires_ms);
+            cake__parts_copy_expiry(parts, string->document.expires_ms);
+    } else if (expired_ms == CAKE__GONE_MS) {
+        /* Another type has replaced the document on a node that had not seen the later increments. Those increments now
+         * replace that type, and form a new key. Only the writer of the copy knows that the document had not expired. */
+        if (parts->expires_ms != 0 && parts->lease.is_copy && parts->lease_record.dot.actor == shares->conflict->actor)
+            cake__parts_forget_expiry(parts);
     } else if (expired_ms > CAKE__GONE_MS && cake__txn_is_over(parts->txn, expired_ms) && !parts->is_expired) {
         const cake_hlc_t expired = cake_hlc_from_parts(expired_ms, 0);
         bool is_lease_older = parts->expires_ms == 0 || parts->lease_record.hlc < expired;

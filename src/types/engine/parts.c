@@ -134,7 +134,7 @@ static cake_dot_t find_anchor(const cake__parts_t *parts)
 
 /* The new lease repeats the final cutoff as its floor. A node that is catching up can receive the lease before the
  * collection tombstone, and would otherwise show the parts that had expired under the previous lease. */
-static void put_lease(cake__parts_t *parts, uint64_t expires_ms, cake_hlc_t until)
+static void put_lease(cake__parts_t *parts, uint64_t expires_ms, cake_hlc_t until, bool is_copy)
 {
     cake__txn_t *txn = parts->txn;
     cake__wipe_key_t wipe_key, lease_key;
@@ -143,7 +143,8 @@ static void put_lease(cake__parts_t *parts, uint64_t expires_ms, cake_hlc_t unti
                                  .until = until,
                                  .floor = parts->final.written == CAKE__PENDING ? 0 : parts->final.written,
                                  .anchor = find_anchor(parts),
-                                 .is_format_2 = txn->writes_format_2};
+                                 .is_format_2 = txn->writes_format_2,
+                                 .is_copy = is_copy};
     if (!make_keys(parts, &wipe_key, &lease_key)) {
         cake__refuse_key(txn);
         return;
@@ -156,6 +157,7 @@ static void put_lease(cake__parts_t *parts, uint64_t expires_ms, cake_hlc_t unti
     cake__txn_put(txn, bytes_of(&lease_key), cake__buf_slice(&value), 0);
     cake__buf_free(&value);
     parts->lease_record.hlc = parts->lease_record.version = CAKE__PENDING;
+    parts->lease.is_copy = is_copy;
 }
 
 static void delete_lease(const cake__parts_t *parts, cake_hlc_t version)
@@ -165,15 +167,20 @@ static void delete_lease(const cake__parts_t *parts, cake_hlc_t version)
         cake__txn_delete_version(parts->txn, bytes_of(&lease_key), version);
 }
 
-void cake__parts_write_expiry(cake__parts_t *parts, uint64_t expires_ms)
+static void replace_lease(cake__parts_t *parts, uint64_t expires_ms, bool is_copy)
 {
     if (parts->is_expired)
         cake__parts_finish_expiry(parts);
     if (expires_ms != 0)
-        put_lease(parts, expires_ms, 0);
+        put_lease(parts, expires_ms, 0, is_copy);
     else
         delete_lease(parts, CAKE__PENDING);
     parts->expires_ms = expires_ms;
+}
+
+void cake__parts_write_expiry(cake__parts_t *parts, uint64_t expires_ms)
+{
+    replace_lease(parts, expires_ms, false);
 }
 
 void cake__parts_set_expiry(cake__parts_t *parts, uint64_t expires_ms)
@@ -182,9 +189,15 @@ void cake__parts_set_expiry(cake__parts_t *parts, uint64_t expires_ms)
         cake__parts_write_expiry(parts, expires_ms);
 }
 
+void cake__parts_copy_expiry(cake__parts_t *parts, uint64_t expires_ms)
+{
+    if (expires_ms != parts->expires_ms)
+        replace_lease(parts, expires_ms, parts->expires_ms == 0 || parts->lease.is_copy);
+}
+
 void cake__parts_set_past_expiry(cake__parts_t *parts, uint64_t expires_ms)
 {
-    put_lease(parts, expires_ms, cake_hlc_from_parts(expires_ms, 0));
+    put_lease(parts, expires_ms, cake_hlc_from_parts(expires_ms, 0), false);
 }
 
 void cake__parts_forget_expiry(cake__parts_t *parts)

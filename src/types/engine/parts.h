@@ -51,6 +51,9 @@ void cake__refuse_key(cake__txn_t *txn);
 void cake__parts_write_expiry(cake__parts_t *parts, uint64_t expires_ms);
 /* Works like cake__parts_write_expiry, but writes nothing if the parts already have this expiry time. */
 void cake__parts_set_expiry(cake__parts_t *parts, uint64_t expires_ms);
+/* Gives the shares of a string the expiry time of its document. Unless the shares had a TTL of their own, the lease is
+ * marked as a copy, which conflicts.c removes if another type replaces the document. */
+void cake__parts_copy_expiry(cake__parts_t *parts, uint64_t expires_ms);
 /* Sets an expiry time that has passed. Parts that were written after that time stay. */
 void cake__parts_set_past_expiry(cake__parts_t *parts, uint64_t expires_ms);
 /* Removes the TTL of a key that has no parts left. A concurrent TTL change on another node is kept. */

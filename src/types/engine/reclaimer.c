@@ -170,6 +170,9 @@ static bool may_conflict(const cake__reclaimer_t *reclaimer, const cake__owner_t
 {
     const bool is_string = owner->kind == CAKE__KEY_STRING;
     cake_record_t document;
+    if (owner->role == CAKE__ROLE_DOCUMENT && change->expires_ms == CAKE__GONE_MS &&
+        (has & CAKE__HAS_LIFE(CAKE__KEY_STRING)) != 0)
+        return true; /* The type that has replaced the document may arrive later, or never. */
     if (owner->role == CAKE__ROLE_DOCUMENT)
         return (has & (change->is_delete ? CAKE__HAS_COLLECTION : CAKE__HAS_ANY_PARTS | CAKE__HAS_ANY_LIFE)) != 0;
     if (change->is_local || owner->role == CAKE__ROLE_WIPE || (owner->role == CAKE__ROLE_PART && change->is_delete))
@@ -260,7 +263,7 @@ static void finish_expiry(cake__reclaimer_t *reclaimer, cake_slice_t key, cake_h
     if (parts.is_expired)
         cake__parts_finish_expiry(&parts);
     else if (string.has_document)
-        cake__parts_set_expiry(&parts, string.expires_ms);
+        cake__parts_copy_expiry(&parts, string.expires_ms);
 }
 
 static void run_job(cake__reclaimer_t *reclaimer, job_t *job)

@@ -134,7 +134,7 @@ void cake__string_flush_counter(const cake__string_t *string, cake__counter_t *c
     if (counter->changed == NULL)
         return;
     if (string->has_document && string->document.expires_ms != 0)
-        cake__parts_set_expiry(counter->parts, string->document.expires_ms);
+        cake__parts_copy_expiry(counter->parts, string->document.expires_ms);
     else if (string->has_document || (counter->is_new && !cake__parts_are_in_transit(counter->parts)))
         cake__parts_forget_expiry(counter->parts);
     cake__counter_flush(counter);
