@@ -16,6 +16,10 @@ endforeach()
 add_executable(mutants-hunt mutants/hunt.c)
 target_link_libraries(mutants-hunt PRIVATE cake_all)
 
+# scripts/count-instructions runs this program.
+add_executable(instructions-commands instructions/commands.c)
+target_link_libraries(instructions-commands PRIVATE cake_all PkgConfig::CMOCKA)
+
 # interfaces_test.py calls the C API through this program.
 add_executable(interfaces-driver interfaces/driver.c)
 target_link_libraries(interfaces-driver PRIVATE cake_all)
