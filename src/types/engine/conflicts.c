@@ -60,8 +60,8 @@ static void align_lease(const cake__string_t *string, contender_t *shares)
         if ((shares->newest != 0 || parts->expires_ms != 0) && !may_be_ahead)
             cake__parts_copy_expiry(parts, string->document.expires_ms);
     } else if (expired_ms == CAKE__GONE_MS) {
-        /* Another type has replaced the document on a node that had not seen the later increments. Those increments now
-         * replace that type, and form a new key. Only the writer of the copy knows that the document had not expired. */
+        /* Another type has replaced the document, on a node that had not seen the later increments. They replace that
+         * type in turn, and form a new key. An expired document can look the same, so only the copy's writer acts. */
         if (parts->expires_ms != 0 && parts->lease.is_copy && parts->lease_record.dot.actor == shares->conflict->actor)
             cake__parts_forget_expiry(parts);
     } else if (expired_ms > CAKE__GONE_MS && cake__txn_is_over(parts->txn, expired_ms) && !parts->is_expired) {
