@@ -78,6 +78,7 @@ def test_a_user_needs_rights_in_both_databases(cluster: Cluster) -> None:
         for words in (["MOVE", "k", "1"], ["COPY", "k", "k", "DB", "1"], ["SWAPDB", "0", "1"]):
             for reply in (client(*words), client("EVAL", "return redis.pcall(unpack(ARGV))", 0, *words)):
                 assert ("NOPERM" in str(reply)) == (words[0] in denied), (name, words, reply)
+        assert str(client("SCRIPT", "KILL")).startswith("NOPERM"), name
 
 
 def test_only_reading_or_writing_a_value_counts_as_use(cluster: Cluster) -> None:

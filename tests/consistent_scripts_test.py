@@ -45,8 +45,8 @@ def test_eval_keeps_only_the_recently_used_scripts(cluster):
     client = connect(cluster)
     assert client("EVAL", "return 'loaded'", 0) == b"loaded"
     loaded = client("SCRIPT", "LOAD", "return 'loaded'")
-    cold, hot = (client("EVAL", f"return redis.sha1hex(ARGV[1]) -- {name}", 0, f"return redis.sha1hex(ARGV[1]) -- {name}")
-                 for name in ("cold", "hot"))
+    scripts = [f"return redis.sha1hex(ARGV[1]) -- {name}" for name in ("cold", "hot")]
+    cold, hot = (client("EVAL", script, 0, script) for script in scripts)
     assert count_scripts(client) == 3
     for number in range(600):
         client.send("EVAL", f"return {number}", 0)
