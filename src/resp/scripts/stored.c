@@ -43,11 +43,11 @@ static void put_record(cake__txn_t *txn, const char *prefix, const char *sha, co
     cake__direct_put_record(txn, cake__slice_str(record.key), text);
 }
 
-/* A new leader has no times of use, and then evicts the oldest script. A version of 0 is not committed yet. */
+/* The member used_ms of a script holds the number of its latest use, because the clock stands still during a request.
+ * A new leader lacks these numbers, and then evicts the oldest script. */
 static bool is_used_less(const cake__object_t *script, const cake__object_t *other)
 {
-    return script->used_ms != other->used_ms ? script->used_ms < other->used_ms
-                                             : script->version - 1 < other->version - 1;
+    return script->used_ms != other->used_ms ? script->used_ms < other->used_ms : script->version < other->version;
 }
 
 /* The walk stops when the size exceeds bytes_max. */
@@ -72,7 +72,7 @@ bool cake__stored_script_find(cake__txn_t *txn, const char *sha, cake_slice_t *t
     cake__object_t *script = find_record(txn, LOADED, sha);
     if (script == NULL && (script = find_record(txn, CACHED, sha)) == NULL)
         return false;
-    script->used_ms = txn->now_ms;
+    script->used_ms = ++txn->direct->script_uses;
     *text = cake__object_string(script);
     return true;
 }
