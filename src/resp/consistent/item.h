@@ -76,7 +76,7 @@ typedef struct cake__dataset_status {
     uint64_t keys[CAKE_REDIS_DBS_MAX];
     uint64_t expiring[CAKE_REDIS_DBS_MAX];
     uint64_t bytes;
-    uint64_t changes;      /* This many commands have had effects since the latest snapshot. */
+    uint64_t changes; /* This many commands have had effects since the latest snapshot. */
     uint64_t scripts;
     uint64_t expired_keys; /* This member and the next three count what the current leader has done. */
     uint64_t evicted_keys;
