@@ -202,6 +202,27 @@ static void a_delayed_copy_of_a_request_without_effects_does_not_run(void **stat
     close_test(&test);
 }
 
+/* A copy of a request runs again, and increments the odd count, only after the leader has dropped its slot. */
+static void the_leader_remembers_four_runs_of_a_node(void **state)
+{
+    executor_test_t test = {0};
+    open_test(&test);
+    const uint64_t term = test.executors[1].base.group->replica->raft.hard.term;
+    cake__group_request_t copy = {.kind = CAKE__GROUP_EXECUTE, .node_id = 9, .generation = 1, .sequence = 1};
+    copy.term = term;
+    test.executors[1].copy = &copy;
+    for (uint64_t run = 1; run <= 5; run++) {
+        copy.run = run;
+        copy.items = cake__slice_str("\3get");
+        run_on_loop(&test, 1, deliver_copy);
+        copy.run = 1;
+        copy.items = cake__slice_str("\5round");
+        run_on_loop(&test, 1, deliver_copy);
+        assert_int_equal(run_item(&test, 1, "get"), run <= 4 ? 3 : 4);
+    }
+    close_test(&test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -210,6 +231,7 @@ int main(void)
         cmocka_unit_test(an_isolated_leader_discards_its_overwritten_effects),
         cmocka_unit_test(a_snapshot_omits_uncommitted_effects),
         cmocka_unit_test(a_delayed_copy_of_a_request_without_effects_does_not_run),
+        cmocka_unit_test(the_leader_remembers_four_runs_of_a_node),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

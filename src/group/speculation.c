@@ -1,6 +1,10 @@
 /* speculation.c runs the requests for an executor on the leader, and releases their replies. See executor.h. */
 #include "group/replica.h"
 
+/* A node can restart any number of times in one term. The leader keeps the slots of this many runs of each node, and so
+ * assumes that a copy of a request is not still in transit after its node has restarted that often. */
+#define RUNS_KEPT 4u
+
 typedef enum slot_stage {
     SLOT_QUEUED,
     SLOT_RUNNING, /* A worker runs the request. */
@@ -40,8 +44,22 @@ static slot_t *find_slot(const cake__group_replica_t *replica, const cake__group
     return slot;
 }
 
-static slot_t *add_slot(cake__group_replica_t *replica)
+static void drop_slot(const cake__group_replica_t *replica, slot_t **link)
 {
+    slot_t *slot = *link;
+    *link = slot->next;
+    cake__buf_free(&slot->bytes);
+    cake__free(replica->group->groups->alloc, slot);
+}
+
+/* The newest slot is the first one in the list. */
+static slot_t *add_slot(cake__group_replica_t *replica, uint16_t node_id)
+{
+    slot_t **link = &replica->speculation->slots;
+    for (unsigned runs = 0; *link != NULL && ((*link)->request.node_id != node_id || ++runs < RUNS_KEPT);)
+        link = &(*link)->next;
+    if (*link != NULL)
+        drop_slot(replica, link);
     const cake_alloc_t *alloc = replica->group->groups->alloc;
     slot_t *slot = cake__malloc(alloc, sizeof *slot);
     if (slot != NULL) {
@@ -53,11 +71,8 @@ static slot_t *add_slot(cake__group_replica_t *replica)
 
 void cake__replica_drop_slots(cake__group_replica_t *replica)
 {
-    for (slot_t *slot; replica->speculation != NULL && (slot = replica->speculation->slots) != NULL;) {
-        replica->speculation->slots = slot->next;
-        cake__buf_free(&slot->bytes);
-        cake__free(replica->group->groups->alloc, slot);
-    }
+    while (replica->speculation != NULL && replica->speculation->slots != NULL)
+        drop_slot(replica, &replica->speculation->slots);
 }
 
 static void send_slot_reply(const cake__group_replica_t *replica, slot_t *slot)
@@ -81,7 +96,7 @@ void cake__replica_queue_execution(cake__group_replica_t *replica, const cake__g
     }
     cake__buf_t items = {.alloc = replica->group->groups->alloc};
     cake__put_bytes(&items, request->items.data, request->items.len);
-    if (items.err != 0 || (slot == NULL && (slot = add_slot(replica)) == NULL)) {
+    if (items.err != 0 || (slot == NULL && (slot = add_slot(replica, request->node_id)) == NULL)) {
         cake__buf_free(&items);
         return;
     }
