@@ -108,6 +108,10 @@ def test_long_keys_and_large_collections_work(cluster: Cluster) -> None:
         cursor, page = client("SCAN", cursor or 0, "COUNT", 1)
         keys.update(page)
     assert keys == {first.encode(), second.encode(), b"list", b"union"}
+    # The two keys can have the same address in consecutive requests.
+    assert client("SREM", first, *range(1, count)) == count - 1
+    assert (client("SCARD", first), client("SCARD", second)) == (1, count)
+    assert client("SMOVE", first, second, 0) == 1 and client("SADD", first, *range(count)) == count
 
 
 def test_repeated_insertions_keep_the_order_and_stay_small(cluster: Cluster) -> None:

@@ -374,8 +374,10 @@ cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cak
         begin_request(runner, execution);
     if (!cake__item_decode(execution->item, &item))
         return CAKE__EXECUTED;
+    cake__dataset_pin(runner->direct.dataset, execution->item);
     const bool has_run = (execution->is_on_worker || (runner->work < LOOP_BUDGET && item.body.len < LOOP_BYTES)) &&
                          run_item(runner, execution, &item);
+    cake__dataset_pin(runner->direct.dataset, cake__slice(NULL, 0));
     return runner->direct.dataset->is_broken ? CAKE__STATE_BROKEN : has_run ? CAKE__EXECUTED : CAKE__POSTPONED;
 }
 

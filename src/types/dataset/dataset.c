@@ -36,6 +36,25 @@ typedef struct cake__undo {
 static const cake__garbage_kind_t garbage_kinds[STEP_SWAP + 1] = {
     [STEP_OBJECT] = CAKE__GARBAGE_OBJECT, [STEP_STRING] = CAKE__GARBAGE_BLOCK, [STEP_FLUSH] = CAKE__GARBAGE_DATABASE};
 
+/* Comparing a long key is much faster than hashing it, so the search uses the order by name. */
+cake__object_t *cake__dataset_search(const cake__dataset_t *dataset, unsigned db, cake_slice_t key)
+{
+    cake__database_t *database = dataset->dbs[db];
+    if (key.data == database->searched_key.data && key.len == database->searched_key.len &&
+        database->searched_pin == dataset->pin_count)
+        return database->searched_object;
+    cake__scored_t entry;
+    cake__object_t *object = NULL;
+    if (cake__order_find(&database->by_name, 0, key, &entry))
+        memcpy((void *)&object, entry.value.data, sizeof(void *));
+    if ((uintptr_t)key.data - (uintptr_t)dataset->pinned.data < dataset->pinned.len) {
+        database->searched_key = key;
+        database->searched_pin = dataset->pin_count;
+        database->searched_object = object;
+    }
+    return object;
+}
+
 uint64_t cake__dataset_bytes(const cake__dataset_t *dataset)
 {
     uint64_t bytes = 0;
@@ -78,6 +97,7 @@ static void update_due(cake__dataset_t *dataset, unsigned db, const cake__object
 static bool index_object(cake__dataset_t *dataset, cake__database_t *database, const cake__object_t *old_object,
                          cake__object_t *object)
 {
+    database->searched_key.len = 0;
     if (object == NULL) {
         if (cake__order_remove(&dataset->pages, &database->by_name, 0, cake__object_key(old_object), NULL) != 0)
             return false;
@@ -409,8 +429,10 @@ int cake__dataset_apply(cake__dataset_t *dataset, cake_slice_t effects)
     cake__reader_t reader = cake__reader(effects.data, effects.len);
     cake__effect_t effect = {0};
     int err = 0;
+    cake__dataset_pin(dataset, effects);
     while (err == 0 && cake__effect_read(&reader, &effect))
         err = cake__dataset_change(dataset, &effect);
+    cake__dataset_pin(dataset, cake__slice(NULL, 0));
     return err != 0 ? err : reader.err != 0 || dataset->undo_count > 0 ? CAKE_EPARSE : 0;
 }
 

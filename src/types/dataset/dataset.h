@@ -57,6 +57,10 @@ typedef struct cake__database {
     cake__order_t by_due;  /* The scores are the results of cake__object_due_ms, unless those are 0. */
     uint64_t bytes;        /* This is an estimate of the memory of all objects. */
     uint64_t version;      /* This version of the dataset has last swapped the database with another. */
+    /* This is the latest search for a long key in the pinned bytes. Any exchange of an object clears the key. */
+    cake_slice_t searched_key;
+    uint64_t searched_pin;
+    cake__object_t *searched_object;
 } cake__database_t;
 
 typedef enum cake__garbage_kind {
@@ -79,6 +83,9 @@ typedef struct cake__dataset {
     /* A key with one of these hashes was last deleted by this version, or earlier if a snapshot was loaded. */
     uint64_t deleted[CAKE__DELETION_BUCKETS];
     bool is_broken; /* An allocation has failed in the middle of a change. The dataset can only be freed. */
+
+    cake_slice_t pinned; /* See cake__dataset_pin. */
+    uint64_t pin_count;
 
     struct cake__undo *undo;
     size_t undo_count, undo_capacity;
@@ -118,10 +125,22 @@ static inline cake__effect_t cake__member_effect(const cake__scored_t *member, c
                             .expires_ms = member->expires_ms, .kind = kind};
 }
 
+/* Promises that the bytes stay unchanged until the next call. A command looks up its key once for each element, and a
+ * long key in these bytes is then recognized by its address, without being read again. */
+static inline void cake__dataset_pin(cake__dataset_t *dataset, cake_slice_t bytes)
+{
+    dataset->pinned = bytes;
+    dataset->pin_count++;
+}
+
+#define CAKE__LONG_KEY 1024u
+cake__object_t *cake__dataset_search(const cake__dataset_t *dataset, unsigned db, cake_slice_t key);
+
 /* Returns the object, even if its expiry time has passed, or NULL. */
 static inline cake__object_t *cake__dataset_find(const cake__dataset_t *dataset, unsigned db, cake_slice_t key)
 {
-    return cake__key_table_find(&dataset->dbs[db]->objects, key);
+    return key.len < CAKE__LONG_KEY ? cake__key_table_find(&dataset->dbs[db]->objects, key)
+                                    : cake__dataset_search(dataset, db, key);
 }
 
 /* dataset.c */

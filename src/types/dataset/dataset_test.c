@@ -344,11 +344,33 @@ static void a_failed_allocation_is_rolled_back_or_breaks_the_dataset_without_a_l
         run_experiment(seed, 10 + seed % 100);
 }
 
+static void a_snapshot_does_not_repeat_a_long_key_for_each_member(void **state)
+{
+    enum { KEY_BYTES = 1 << 20 };
+    void *key = cake__calloc(&cake__libc_alloc, 1, KEY_BYTES);
+    cake__dataset_t *dataset = cake__dataset_new(&cake__libc_alloc);
+    cake__buf_t saved = {.alloc = &cake__libc_alloc};
+    for (size_t i = 0; i < NAMES; i++) {
+        const cake__effect_t put = {CAKE__EFFECT_PUT, .key = cake__slice(key, KEY_BYTES),
+                                    .name = cake__slice_str(names[i]), .kind = CAKE__KEY_SET};
+        assert_int_equal(cake__dataset_change(dataset, &put), 0);
+    }
+    cake__dataset_commit(dataset);
+    cake__dataset_view_t *view = cake__dataset_freeze(dataset);
+    assert_int_equal(cake__dataset_save(view, append_bytes, &saved), 0);
+    assert_in_range(saved.len, KEY_BYTES, 2 * KEY_BYTES);
+    cake__dataset_release(view);
+    cake__dataset_free(dataset);
+    cake__buf_free(&saved);
+    cake__free(&cake__libc_alloc, key);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_dataset_behaves_like_its_model),
         cmocka_unit_test(a_failed_allocation_is_rolled_back_or_breaks_the_dataset_without_a_leak),
+        cmocka_unit_test(a_snapshot_does_not_repeat_a_long_key_for_each_member),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

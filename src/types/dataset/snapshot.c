@@ -1,7 +1,7 @@
 #include "types/dataset/snapshot.h"
 
 #define LENGTH_BYTES 4u
-#define BLOCK_BYTES  (256u << 10) /* A block takes no further effect once it has this size. */
+#define BLOCK_BYTES  (256u << 10) /* A block takes no further effect once it has about this size. */
 
 struct cake__dataset_view {
     cake__dataset_t *dataset;
@@ -55,9 +55,10 @@ static void end_block(saver_t *saver)
     cake__effect_writer_truncate(&saver->block, 0);
 }
 
+/* Each block repeats the key of a collection, so a long key needs larger blocks. */
 static void save_effect(saver_t *saver, const cake__effect_t *effect)
 {
-    if (saver->block.bytes.len >= BLOCK_BYTES)
+    if (saver->block.bytes.len >= BLOCK_BYTES + 2 * effect->key.len)
         end_block(saver);
     cake__effect_write(&saver->block, effect);
 }

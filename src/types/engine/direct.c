@@ -4,6 +4,9 @@
 
 #define PATCH_MIN 128u /* A string that keeps at least this many bytes is logged as a patch. */
 
+/* Writing an effect compares its key, which takes as long as an operation for every so many bytes. */
+#define KEY_BYTES_PER_OPERATION 8192u
+
 static const cake__order_t empty_order = {0};
 
 bool cake__direct_spend(cake__txn_t *txn, size_t operations)
@@ -23,7 +26,7 @@ static bool spend_budget(cake__txn_t *txn)
 static void change_in(cake__txn_t *txn, const cake__effect_t *effect)
 {
     cake__direct_t *direct = txn->direct;
-    if (!spend_budget(txn))
+    if (!cake__direct_spend(txn, 1 + effect->key.len / KEY_BYTES_PER_OPERATION))
         return;
     cake__effect_write(&direct->effects, effect);
     cake__txn_fail(txn, direct->effects.bytes.err);
