@@ -74,18 +74,23 @@ void cake__message_tell(cake__resp_server_t *server, const cake__message_t *mess
     (void)reach(server, message, true);
 }
 
-bool cake__message_add(cake__resp_server_t *server, const cake__message_t *message)
+void cake__message_encode(const cake__message_t *message, cake__buf_t *messages)
 {
-    cake__buf_t *messages = &server->messages;
-    size_t len = messages->len;
-    if (len > CAKE__COMMAND_MAX)
-        return false;
     cake__put_u8(messages, (uint8_t)message->kind);
     cake__put_u8(messages, (uint8_t)message->db);
     cake__put_u8(messages, message->is_event);
     cake__put_string(messages, message->key);
     cake__put_string(messages, message->channel);
     cake__put_string(messages, message->text);
+}
+
+bool cake__message_add(cake__resp_server_t *server, const cake__message_t *message)
+{
+    cake__buf_t *messages = &server->messages;
+    size_t len = messages->len;
+    if (len > CAKE__COMMAND_MAX)
+        return false;
+    cake__message_encode(message, messages);
     if (server->txn.direct != NULL) /* A consistent write must not commit without its messages. */
         cake__txn_fail(&server->txn, messages->err);
     messages->len = messages->err == 0 ? messages->len : len;

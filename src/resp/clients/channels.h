@@ -12,6 +12,9 @@ typedef struct cake__message {
     cake_slice_t key;
 } cake__message_t;
 
+/* Appends the message in the encoding of server->messages. */
+void cake__message_encode(const cake__message_t *message, cake__buf_t *messages);
+
 bool cake__has_subscribers(const struct cake__resp_server *server); /* subscriptions change on the loop only */
 
 bool cake__message_add(struct cake__resp_server *server, const cake__message_t *message); /* false: no room */

@@ -114,6 +114,8 @@ static void on_membership(void *arg, cake_membership_kind_t kind, const cake_mem
     mode_side_t sides[CAKE_REDIS_DBS_MAX][2] = {0};
     cake_member_t *members;
     size_t count;
+    if (kind == CAKE_MEMBER_LEFT)
+        cake__sentinel_note_failure(server, changed);
     if (cake_node_members(node, &members, &count) != 0)
         return;
     count_node(sides, cake_node_id(node), own_modes(server));

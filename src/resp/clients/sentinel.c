@@ -1,10 +1,62 @@
 /* sentinel.c implements the SENTINEL command, and the availability that sentinel.h describes. */
 #include "resp/clients/sentinel.h"
 
+#include <stdio.h>
+
 #include "resp/server.h"
 
 #define CHECK_MS 100u
 #define GRACE_MS 3000u
+#define SERVICE  "mymaster"
+
+/* Splits "HOST:PORT" or "[HOST]:PORT" in place. The text becomes the host, and the result is the port. */
+static const char *split_address(char *text)
+{
+    char *colon = strrchr(text, ':');
+    if (colon == NULL)
+        return "0";
+    *colon = '\0';
+    if (text[0] == '[') {
+        memmove(text, text + 1, strlen(text));
+        text[strlen(text) - 1] = '\0';
+    }
+    return colon + 1;
+}
+
+/* ---- Announcements ----------------------------------------------------------------------------------------------- */
+
+void cake__sentinel_note_failure(cake__resp_server_t *server, const cake_member_t *member)
+{
+    cake__sentinel_t *sentinel = &server->sentinel;
+    if (!member->is_self && atomic_load(&sentinel->has_named_itself))
+        snprintf(sentinel->failed_address, sizeof sentinel->failed_address, "%s", member->address);
+}
+
+static void announce_switch(int err, cake_slice_t result, void *arg)
+{
+    cake__resp_server_t *server = arg;
+    char *failed = server->sentinel.failed_address;
+    char own[CAKE_ADDR_TEXT_MAX], text[sizeof SERVICE + 4 * CAKE_ADDR_TEXT_MAX];
+    server->sentinel.is_confirming = false;
+    if (err != 0)
+        return;
+    cake_addr_format(&server->addr, own);
+    const char *failed_port = split_address(failed), *own_port = split_address(own);
+    snprintf(text, sizeof text, SERVICE " %s %s %s %s", failed, failed_port, own, own_port);
+    failed[0] = '\0';
+    cake__notices_publish(server, cake__slice_str("+switch-master"), cake__slice_str(text));
+}
+
+/* A node that is cut off also sees the others fail, but must not attract their clients. The node therefore first reads
+ * the settings, which succeeds only with a majority. */
+static void confirm_switch(cake__resp_server_t *server)
+{
+    cake__sentinel_t *sentinel = &server->sentinel;
+    if (sentinel->failed_address[0] == '\0' || sentinel->is_confirming || cake__modes_overruled_dbs(server) != 0)
+        return;
+    sentinel->is_confirming =
+        cake__consistent_submit(server, &(cake__item_t){.type = CAKE__ITEM_SETTINGS}, announce_switch, server) == 0;
+}
 
 /* ---- Availability ------------------------------------------------------------------------------------------------ */
 
@@ -41,6 +93,7 @@ static void check_leader(void *arg)
     const bool was_leaderless = atomic_exchange(&sentinel->is_leaderless, is_leaderless);
     if (!is_leaderless) {
         sentinel->last_stranded_id = 0;
+        confirm_switch(server);
     } else if (!was_leaderless && atomic_load(&sentinel->has_named_itself)) {
         sentinel->last_stranded_id = server->last_id;
         cake__log(server->store->node->log, CAKE_LOG_WARN,
@@ -89,11 +142,7 @@ static bool own_host(cake__resp_call_t *call, char host[CAKE_ADDR_TEXT_MAX])
         return false;
     }
     cake_addr_format(&addr, host);
-    *strrchr(host, ':') = '\0';
-    if (host[0] == '[') {
-        memmove(host, host + 1, strlen(host));
-        host[strlen(host) - 1] = '\0';
-    }
+    (void)split_address(host);
     return true;
 }
 
@@ -121,7 +170,7 @@ static void tell_master(cake__resp_call_t *call)
         cake__reply_array(reply, 1);
     cake__reply_map(reply, 6);
     cake__reply_text(reply, "name");
-    cake__reply_bulk(reply, call->count == 2 ? cake__slice_str("mymaster") : call->words[2]);
+    cake__reply_bulk(reply, call->count == 2 ? cake__slice_str(SERVICE) : call->words[2]);
     cake__reply_pair(reply, "ip", host);
     cake__reply_text(reply, "port");
     cake__reply_digits(reply, call->client->server->addr.port);

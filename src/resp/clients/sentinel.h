@@ -6,11 +6,16 @@
  * other nodes overrule the mode of one of its databases (modes.h).
  *
  * Clients ask the sentinels again only when they reconnect. A node that has named itself therefore closes its
- * connections when it becomes unavailable, as a Redis Sentinel does on a master that it demotes. */
+ * connections when it becomes unavailable, as a Redis Sentinel does on a master that it demotes.
+ *
+ * Some clients, such as Jedis, wait for the message +switch-master instead. When a member fails or leaves, a node with
+ * consistent databases therefore announces itself to its own subscribers. */
 #ifndef CAKE_RESP_SENTINEL_H
 #define CAKE_RESP_SENTINEL_H
 
 #include <stdatomic.h>
+
+#include <datacake/node.h>
 
 #include "env/env.h"
 #include "resp/commands/command.h"
@@ -23,6 +28,9 @@ typedef struct cake__sentinel {
     uint64_t grace_until_ns;
     /* The connections up to this ID were open when the node lost its leader. The value is 0 while it has a leader. */
     uint64_t last_stranded_id;
+    /* This is the address of the member whose failure is still to be announced, or an empty string. */
+    char failed_address[CAKE_ADDR_TEXT_MAX];
+    bool is_confirming; /* A request to the leader is in flight, and the announcement follows its reply. */
     /* SENTINEL can run on another thread, where it uses only the next two members. */
     atomic_bool is_leaderless;
     atomic_bool has_named_itself;
@@ -31,6 +39,9 @@ typedef struct cake__sentinel {
 /* Starts to watch the leader, if the server has consistent databases. */
 void cake__sentinel_start(struct cake__resp_server *server);
 void cake__sentinel_stop(struct cake__resp_server *server);
+
+/* Schedules the message +switch-master for a member that is dead or has left. */
+void cake__sentinel_note_failure(struct cake__resp_server *server, const cake_member_t *member);
 
 /* Returns whether the node has lost its leader, and closes this connection as soon as no command is in flight. */
 bool cake__sentinel_is_stranded(const struct cake__resp_client *client);

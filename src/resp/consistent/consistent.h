@@ -91,6 +91,8 @@ bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace);
 uint64_t cake__author_of(const cake__resp_client_t *client);
 void cake__notices_reset(cake__executor_t *executor);
 void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_t effects);
+/* Queues a message for the subscribers of this node only. */
+void cake__notices_publish(struct cake__resp_server *server, cake_slice_t channel, cake_slice_t text);
 /* Call this function while no step reads or writes, and after the clients have taken their replies. */
 void cake__notices_tell(struct cake__resp_server *server);
 

@@ -101,6 +101,15 @@ void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_
     cake__step_want(server);
 }
 
+void cake__notices_publish(cake__resp_server_t *server, cake_slice_t channel, cake_slice_t text)
+{
+    cake__consistent_t *consistent = &server->consistent;
+    cake__message_encode(&(cake__message_t){CAKE__CHANNEL, channel, text, .db = CAKE__NO_DB}, &consistent->messages);
+    consistent->has_lost_messages |= consistent->messages.err != 0;
+    consistent->has_news = true;
+    cake__step_want(server);
+}
+
 /* In Redis, a subscriber loses messages only together with its connection. Clients rely on that to resynchronize. */
 static void disconnect_subscribers(cake__resp_server_t *server)
 {
