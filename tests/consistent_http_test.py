@@ -52,6 +52,22 @@ def test_conditional_writes_share_keys_with_redis(cluster: Cluster) -> None:
     assert node.put("redis-2", "n", b"1").status == 200
 
 
+def test_the_key_commands_use_consistent_databases(cluster: Cluster) -> None:
+    node, client = start(cluster)
+    large = b"x" * (3 << 20)
+    version = node.run("put", "redis-0", "a/b", "--consistency=all", "--ttl=1h", stdin=large).out
+    assert node.ask("GET", ROOT + "/a%2Fb").headers["ETag"] == f'"{int(version)}"' and client("TTL", "a/b") > 0
+    assert node.run("get", "redis-0", "a/b", "--consistency=quorum").out == large
+    assert client("SADD", "set", "member") == 1
+    assert node.run("ls", "redis-0").out == b"a/b\nset\n"
+    assert json.loads(node.run("ls", "redis-0", "--prefix=s", "--values").out)["type"] == "set"
+    for words in ("drop", "redis-0"), ("expire", "redis-0", "set", "1"), ("put", "redis-0", "--set=set", "other"):
+        refused(node.run(*words), 2, "consistent Redis database 0")
+    assert node.run("del", "redis-0", "set").status == 0 and client("EXISTS", "set") == 0
+    assert [line.split()[::4] for line in node.run("keyspaces").out.splitlines() if b"consistent" in line] == [
+        [b"redis-0", b"0"], [b"redis-1", b"1"]]
+
+
 def test_a_transaction_is_all_or_nothing(cluster: Cluster) -> None:
     node, client = start(cluster)
     binary = {"base64": "/wA="}
@@ -130,7 +146,7 @@ def test_import_reports_bad_lines(cluster: Cluster) -> None:
     result = node.run("import", "redis-0", "-", stdin=lines)
     assert result.status != 0 and ":2: a consistent database" in result.err and '"b": the dump is damaged' in result.err
     assert client("KEYS", "*") == [b"a"]
-    refused(node.run("get", "redis-0", "a"), 2, "consistent Redis database 0")
+    refused(node.run("count", "redis-0", "a"), 2, "consistent Redis database 0")
 
 
 sys.exit(main(globals()))

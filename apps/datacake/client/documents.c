@@ -1,5 +1,6 @@
 /* documents.c: put, get, del, ls, keyspaces, watch, count: one document or counter, or what a keyspace holds. */
 #include "client/client.h"
+#include "client/consistent.h"
 #include "client/import.h"
 #include "common/lines.h"
 
@@ -208,9 +209,11 @@ static int write_request(const args_t *args, const char *method, const text_t *v
     if (ttl != NULL)
         text_printf(&path, "%cttl=%s", args_has(args, "consistency") ? '&' : '?', ttl);
     if (status == 0)
-        status = client_ask(args, method, &path, value, NULL, NULL, &response);
+        status = ask_for_keys(args, method, &path, value, NULL, NULL, &response);
     if (status == 0 && args_has(args, "json"))
         client_print(NULL, response.body.data, response.body.len);
+    else if (status == 0 && response.stamp[0] == '\0')
+        print_key_version(&response);
     else if (status == 0)
         printf("%s\n", response.stamp);
     response_free(&response);
@@ -296,7 +299,7 @@ static int run_get(const args_t *args)
         status = add_level(args, &path);
     }
     if (status == 0)
-        status = client_ask(args, "GET", &path, NULL, client_print, NULL, &response);
+        status = ask_for_keys(args, "GET", &path, NULL, client_print, NULL, &response);
     if (status == 0 && isatty(STDOUT_FILENO))
         putchar('\n');
     response_free(&response);
@@ -411,7 +414,7 @@ static int run_ls(const args_t *args)
         add_after(&path, &separator, args_value(args, "after", NULL), is_json);
         add_query(&path, &separator, "limit", args_value(args, "limit", NULL));
         add_query(&path, &separator, "values", args_has(args, "values") ? "1" : NULL);
-        status = client_ask(args, "GET", &path, NULL, is_json ? client_print : print_lines, &printer, &response);
+        status = ask_for_keys(args, "GET", &path, NULL, is_json ? client_print : print_lines, &printer, &response);
     }
     text_free(&printer.line);
     response_free(&response);
@@ -428,6 +431,9 @@ static void print_keyspaces(const response_t *response)
                (long long)json_integer_value(json_object_get(entry, "live")),
                (long long)json_integer_value(json_object_get(entry, "tombstones")),
                json_string_value(json_object_get(entry, "fingerprint")));
+    json_array_foreach(json_object_get(root, "consistent"), i, entry)
+        printf("%-32s consistent Redis database %lld\n", json_string_value(json_object_get(entry, "name")),
+               (long long)json_integer_value(json_object_get(entry, "database")));
     json_decref(root);
 }
 
@@ -581,7 +587,8 @@ const command_t put_command = {
     .most = 3,
     .summary = "write a document, a map field or a set member",
     .details = "Reads the value from standard input if VALUE is omitted or is -. Prints the timestamp of the write.\n"
-               "With --map, --set or --sorted, the KEY argument is the name of a field or member.",
+               "With --map, --set or --sorted, the KEY argument is the name of a field or member.\n"
+               "In the keyspace of a consistent Redis database, writes a string and prints its version.",
     .flags = write_flags,
     .run = run_put,
 };

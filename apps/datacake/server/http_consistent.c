@@ -31,8 +31,23 @@ void consistent_check_keyspace(request_t *request)
     if (request->is_consistent && !has_root(request, "/consistent/") && request->route->finish != bulk_finish)
         request_refuse(request, 400, "consistent_keyspace",
                        "this keyspace belongs to the consistent Redis database %u; use a Redis client, the HTTP routes "
-                       "under /consistent/, or datacake export and import",
+                       "under /consistent/, or datacake get, put, del, ls, export and import",
                        request->db);
+}
+
+json_t *consistent_list_keyspaces(const request_t *request)
+{
+    const http_options_t *options = &request->http->options;
+    json_t *list = json_array();
+    for (size_t i = 0; i < options->redis_db_count; i++) {
+        const char *name = options->redis_dbs[i].keyspace;
+        const unsigned db = options->redis_dbs[i].number;
+        if ((options->consistent_dbs >> db & 1) != 0 &&
+            (request->user == NULL ||
+             cake_user_check(request->user, CAKE_ACCESS_SELECT, name, cake_slice_str("")) == CAKE_PERMITTED))
+            json_array_append_new(list, json_pack("{s:s,s:i}", "name", name, "database", (int)db));
+    }
+    return list;
 }
 
 void consistent_begin(request_t *request)

@@ -1,5 +1,6 @@
 /* http_info.c: what a node says about itself and its cluster: members, keyspaces, status, metrics, health, the page. */
 #include "server/group_metrics.h"
+#include "server/http_consistent.h"
 #include "server/http_request.h"
 #include "server/redis.h"
 
@@ -63,7 +64,10 @@ httpd_next_t info_keyspaces(request_t *request)
         json_decref(list.array);
         return request_error(request, err, NULL);
     }
-    return request_json(request, 200, json_pack("{s:o}", "keyspaces", list.array), 0);
+    json_t *body = json_pack("{s:o}", "keyspaces", list.array);
+    if (request->http->options.consistent_dbs != 0)
+        json_object_set_new(body, "consistent", consistent_list_keyspaces(request));
+    return request_json(request, 200, body, 0);
 }
 
 /* ---- members ----------------------------------------------------------------------------------------------------- */
