@@ -123,6 +123,7 @@ class Node:
         self.process, self.life, self.blocked, self.applied = None, 0, set(), set()
         self.is_heard = self.is_wanted = self.is_paused = False
         self.peak_kib = 0
+        self.headers = {}  # Every HTTP request has these headers.
 
     def start(self, seeds):
         self.life += 1
@@ -197,7 +198,7 @@ class Node:
     def ask(self, method, path, body=None, timeout=120):
         connection = self.connect(timeout)
         try:
-            connection.request(method, path, body=body)
+            connection.request(method, path, body=body, headers=self.headers)
             response = connection.getresponse()
             return response.status, response.read()
         finally:
