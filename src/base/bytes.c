@@ -31,26 +31,34 @@ bool cake__buf_reserve(cake__buf_t *buf, size_t more)
     return true;
 }
 
-void cake__put_varint(cake__buf_t *buf, uint64_t value)
+static size_t varint_bytes(uint64_t value)
 {
-    uint8_t bytes[10];
-    size_t len = 0;
-    if (value < 0x80) {
-        cake__put_le(buf, value, 1);
-        return;
-    }
-    do {
-        bytes[len++] = (uint8_t)(value | 0x80);
-        value >>= 7;
-    } while (value != 0);
-    bytes[len - 1] &= 0x7f;
-    cake__put_bytes(buf, bytes, len);
+    return (size_t)(70 - __builtin_clzll(value | 1)) / 7;
+}
+
+static uint8_t *store_varint(uint8_t *to, uint64_t value)
+{
+    for (; value >= 0x80; value >>= 7)
+        *to++ = (uint8_t)(value | 0x80);
+    *to = (uint8_t)value;
+    return to + 1;
+}
+
+void cake__put_long_varint(cake__buf_t *buf, uint64_t value)
+{
+    uint8_t *to = cake__buf_extend(buf, varint_bytes(value));
+    if (to != NULL)
+        (void)store_varint(to, value);
 }
 
 void cake__put_string(cake__buf_t *buf, cake_slice_t text)
 {
-    cake__put_varint(buf, text.len);
-    cake__put_bytes(buf, text.data, text.len);
+    uint8_t *to = cake__buf_extend(buf, varint_bytes(text.len) + text.len);
+    if (to == NULL)
+        return;
+    to = store_varint(to, text.len);
+    if (text.len > 0)
+        cake__copy(to, text.data, text.len);
 }
 
 uint64_t cake__get_varint(cake__reader_t *reader)

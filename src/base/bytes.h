@@ -142,7 +142,16 @@ static inline void cake__put_u64(cake__buf_t *buf, uint64_t value)
     cake__put_le(buf, value, 8);
 }
 
-void cake__put_varint(cake__buf_t *buf, uint64_t value);
+void cake__put_long_varint(cake__buf_t *buf, uint64_t value);
+
+static inline void cake__put_varint(cake__buf_t *buf, uint64_t value)
+{
+    if (value < 0x80)
+        cake__put_le(buf, value, 1);
+    else
+        cake__put_long_varint(buf, value);
+}
+
 void cake__put_string(cake__buf_t *buf, cake_slice_t text); /* varint length, then the bytes */
 
 typedef struct cake__reader {

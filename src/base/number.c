@@ -18,3 +18,17 @@ bool cake__number_of(cake_slice_t text, int64_t *out)
     *out = is_negative ? (int64_t)(0 - number) : (int64_t)number;
     return true;
 }
+
+size_t cake__number_text(int64_t number, char text[CAKE__INTEGER_TEXT])
+{
+    uint64_t left = number < 0 ? 0 - (uint64_t)number : (uint64_t)number;
+    size_t len = number < 0 ? 2 : 1;
+    for (uint64_t power = 10; power <= left; power *= 10)
+        len++;
+    text[0] = '-';
+    char *at = text + len;
+    do
+        *--at = (char)('0' + left % 10);
+    while ((left /= 10) != 0);
+    return len;
+}

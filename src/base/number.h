@@ -8,4 +8,9 @@
  * front. */
 bool cake__number_of(cake_slice_t text, int64_t *out);
 
+#define CAKE__INTEGER_TEXT 20u /* This is the length of the longest 64-bit integer, which has a sign. */
+
+/* Writes a number in decimal, without a terminating zero. Returns the length. */
+size_t cake__number_text(int64_t number, char text[CAKE__INTEGER_TEXT]);
+
 #endif

@@ -124,6 +124,6 @@ void cake__server_check_ended(cake__resp_server_t *server);
 bool cake__command_check(cake__resp_call_t *call, const cake__command_t *command);
 /* For a command within EXEC or a script, before it runs: the user's rights, and what the client caches. False: it is
  * answered with an error. */
-bool cake__command_admit(cake__resp_call_t *call, const cake__command_t *command);
+bool cake__command_admit(cake__resp_call_t *call);
 
 #endif

@@ -229,7 +229,7 @@ static void run_queued(cake__resp_call_t *exec)
         } else if (!exec->is_consistent && cake__needs_data(listed) &&
                    cake__db_of(listed, client->db) != client->multi.db) {
             cake__reply_error(&call.reply, "NOPERM the preceding SELECT was denied");
-        } else if (cake__command_admit(&call, command)) {
+        } else if (cake__command_admit(&call)) {
             command->run(&call);
             cake__txn_release(exec->txn);
             cake__nested_record(&call, false, answer);
@@ -287,7 +287,7 @@ static void fill_gaps(cake__resp_client_t *client)
         }
         cake__resp_call_t call = cake__call_of(client, request.words, request.count);
         const cake__command_t *command = cake__command_find(&client->server->table, request.words[0]);
-        if (cake__command_admit(&call, command))
+        if (cake__command_admit(&call))
             command->run(&call);
     }
     cake__put_bytes(&client->out, answers.data + copied, answers.len - copied);

@@ -104,10 +104,10 @@ static bool admit_to_dataset(cake__resp_call_t *call, const cake__listed_t *list
     return true;
 }
 
-bool cake__command_admit(cake__resp_call_t *call, const cake__command_t *command)
+bool cake__command_admit(cake__resp_call_t *call)
 {
     cake__resp_client_t *client = call->client;
-    cake__listed_t *listed = cake__listed_find(&client->server->table, cake__slice_str(command->name));
+    cake__listed_t *listed = cake__listed_find(&client->server->table, call->words[0]);
     if (!may_run(call, listed, client->db) || !cake__strong_admits(call, listed))
         return false;
     if (call->txn->direct != NULL && !admit_to_dataset(call, listed))

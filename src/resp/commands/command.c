@@ -3,8 +3,6 @@
 #include "resp/commands/rows.h"
 #include "resp/protocol/request.h"
 
-#define LARGE_RESULT (16u << 20)
-
 const cake__command_t *const cake__data_commands[] = {cake__bit_rows,
                                                       cake__combine_rows,
                                                       cake__draw_rows,
@@ -144,7 +142,7 @@ bool cake__result_fits(cake__txn_t *txn, size_t bytes)
 void *cake__result_reserve(const cake__txn_t *txn, void *items, size_t count, size_t *capacity, size_t size)
 {
     const size_t bytes = result_limit(txn) + result_limit(txn) / 4;
-    if (count * size < LARGE_RESULT || *capacity >= bytes / size)
+    if (count * size < CAKE__LARGE_RESULT || *capacity >= bytes / size)
         return items;
     void *larger = cake__realloc(txn->alloc, items, bytes);
     if (larger == NULL)

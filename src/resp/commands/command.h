@@ -68,7 +68,7 @@ bool cake__glob(cake_slice_t pattern, cake_slice_t text);            /* as KEYS 
 /* For a function that runs several commands. */
 static inline bool cake__is_named(const cake__resp_call_t *call, const char *name)
 {
-    return cake__word_is(call->words[0], name);
+    return call->words[0].len == strlen(name) && cake__word_is(call->words[0], name);
 }
 
 /* All from here on that return false have answered with an error. These always do. */
@@ -113,6 +113,7 @@ const char *cake__kind_name(cake__key_kind_t kind);
 cake__key_kind_t cake__kind_of_command(const cake__resp_call_t *call); /* on a collection: its name says which */
 
 #define CAKE__OVER_MAXMEMORY   "OOM command not allowed when used memory > 'maxmemory'."
+#define CAKE__LARGE_RESULT     (16u << 20)  /* A smaller result is within every limit, and grows gradually. */
 #define CAKE__ANSWER_MAX       (512u << 20) /* bytes */
 #define CAKE__ANSWER_TOO_LONG  "the reply would exceed 512 MiB: request the data in smaller parts"
 #define CAKE__SCRIPT_TOO_LARGE "the script exceeded the memory limit of 64 MiB; nothing was written"

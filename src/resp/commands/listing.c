@@ -175,32 +175,81 @@ void cake__listing_drop(cake__listing_t **waiting)
 
 /* ---- what is done with one ----------------------------------------------------------------------------------------*/
 
+/* Returns whether each entry is an array of its own. */
+static bool reply_header(const cake__reply_t *reply, size_t count, unsigned shown)
+{
+    const size_t each = (size_t)((shown & CAKE__SHOW_NAMES) != 0) + ((shown & CAKE__SHOW_VALUES) != 0) +
+                        ((shown & CAKE__SHOW_SCORES) != 0);
+    const bool are_pairs =
+        each == 2 && (shown & (CAKE__SHOW_PAIRS | (reply->version > 2 ? CAKE__SHOW_PAIRS_3 : 0))) != 0;
+    if ((shown & CAKE__SHOW_MAP) != 0)
+        cake__reply_map(reply, count);
+    else if ((shown & CAKE__SHOW_SET) != 0)
+        cake__reply_set(reply, count);
+    else if ((shown & CAKE__SHOW_BARE) == 0)
+        cake__reply_array(reply, count * (are_pairs ? 1 : each));
+    else if (count == 0)
+        cake__reply_null(reply);
+    return are_pairs;
+}
+
+static inline void reply_entry(const cake__reply_t *reply, const cake__entry_t *entry, unsigned shown, bool is_pair)
+{
+    if (is_pair)
+        cake__reply_array(reply, 2);
+    if ((shown & CAKE__SHOW_NAMES) != 0)
+        cake__reply_bulk(reply, entry->name);
+    if ((shown & CAKE__SHOW_VALUES) != 0)
+        cake__reply_bulk(reply, entry->value);
+    if ((shown & CAKE__SHOW_SCORES) != 0)
+        cake__reply_double(reply, entry->score);
+}
+
 void cake__listing_reply(const cake__listing_t *listing, const cake__reply_t *reply, unsigned shown)
 {
-    size_t each = (size_t)__builtin_popcount(shown & (CAKE__SHOW_NAMES | CAKE__SHOW_VALUES | CAKE__SHOW_SCORES));
-    bool are_pairs = each == 2 && (shown & (CAKE__SHOW_PAIRS | (reply->version > 2 ? CAKE__SHOW_PAIRS_3 : 0))) != 0;
     if (listing->txn->err != 0)
         return;
-    if ((shown & CAKE__SHOW_MAP) != 0)
-        cake__reply_map(reply, listing->count);
-    else if ((shown & CAKE__SHOW_SET) != 0)
-        cake__reply_set(reply, listing->count);
-    else if ((shown & CAKE__SHOW_BARE) == 0)
-        cake__reply_array(reply, listing->count * (are_pairs ? 1 : each));
-    else if (listing->count == 0)
-        cake__reply_null(reply);
+    const bool are_pairs = reply_header(reply, listing->count, shown);
     for (size_t i = 0; i < listing->count; i++) {
         cake__buf_t *out = reply->out;
-        out->data = cake__result_reserve(listing->txn, out->data, out->len, &out->capacity, 1);
-        if (are_pairs)
-            cake__reply_array(reply, 2);
-        if ((shown & CAKE__SHOW_NAMES) != 0)
-            cake__reply_bulk(reply, listing->all[i].name);
-        if ((shown & CAKE__SHOW_VALUES) != 0)
-            cake__reply_bulk(reply, listing->all[i].value);
-        if ((shown & CAKE__SHOW_SCORES) != 0)
-            cake__reply_double(reply, listing->all[i].score);
+        if (out->len >= CAKE__LARGE_RESULT)
+            out->data = cake__result_reserve(listing->txn, out->data, out->len, &out->capacity, 1);
+        reply_entry(reply, &listing->all[i], shown, are_pairs);
     }
+}
+
+/* The order must have everything that is shown. */
+static void reply_from_order(cake__resp_call_t *call, const cake__order_t *order, cake__span_t span, unsigned shown)
+{
+    cake__order_walk_t walk = cake__order_from(order, span.first, span.is_descending);
+    const size_t count = (size_t)cake__min_u64(span.count, walk.left);
+    if (call->txn->err != 0 || (call->txn->direct != NULL && !cake__direct_spend(call->txn, count)))
+        return;
+    const bool are_pairs = reply_header(&call->reply, count, shown);
+    for (size_t i = 0; i < count; i++) {
+        const cake__scored_t *member = cake__order_next(&walk);
+        const cake__entry_t entry = {.name = member->name,
+                                     .value = member->value,
+                                     .score = (shown & CAKE__SHOW_SCORES) != 0 ? cake__score_of(member->score) : 0};
+        const size_t len = entry.name.len + entry.value.len;
+        if (call->reply.out->len + len >= CAKE__LARGE_RESULT && !cake__reply_fits(call, len))
+            return;
+        reply_entry(&call->reply, &entry, shown, are_pairs);
+    }
+}
+
+void cake__reply_span(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key, cake__span_t span,
+                      unsigned shown)
+{
+    cake__listing_t listing;
+    if (call->txn->direct != NULL || (shown & CAKE__SHOW_VALUES) == 0) {
+        reply_from_order(call, cake__elements_order(call->txn, kind, key), span, shown);
+        return;
+    }
+    cake__listing_init(&listing, call);
+    cake__listing_add_span(&listing, kind, key, span);
+    cake__listing_reply(&listing, &call->reply, shown);
+    cake__listing_free(&listing);
 }
 
 void cake__entry_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, const cake__entry_t *entry)

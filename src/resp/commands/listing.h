@@ -80,6 +80,9 @@ typedef enum cake__shown {
 } cake__shown_t;
 
 void cake__listing_reply(const cake__listing_t *listing, const cake__reply_t *reply, unsigned shown);
+/* Replies with a span of a collection, if possible without a listing. */
+void cake__reply_span(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key, cake__span_t span,
+                      unsigned shown);
 void cake__entry_put(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, const cake__entry_t *entry);
 /* These also tell of the event, if anything changes. _store: in place of the key; it answers with the count. */
 void cake__listing_store(const cake__listing_t *listing, cake__resp_call_t *call, cake__key_kind_t kind,

@@ -97,15 +97,11 @@ static bool read_span(cake__resp_call_t *call, size_t *len, cake__span_t *out)
 /* LINDEX is a range of one. */
 static void run_lrange(cake__resp_call_t *call)
 {
-    cake__listing_t listing;
     cake__span_t span;
     size_t len;
-    if (!read_span(call, &len, &span))
-        return;
-    cake__listing_init(&listing, call);
-    cake__listing_add_span(&listing, CAKE__KEY_LIST, call->words[1], span);
-    cake__listing_reply(&listing, &call->reply, CAKE__SHOW_VALUES | (call->count == 3 ? CAKE__SHOW_BARE : 0));
-    cake__listing_free(&listing);
+    if (read_span(call, &len, &span))
+        cake__reply_span(call, CAKE__KEY_LIST, call->words[1], span,
+                         CAKE__SHOW_VALUES | (call->count == 3 ? CAKE__SHOW_BARE : 0));
 }
 
 static void run_ltrim(cake__resp_call_t *call)

@@ -126,10 +126,10 @@ static bool read_span(cake__resp_call_t *call, size_t at, range_t *range, cake__
     return true;
 }
 
-static bool list_range(cake__resp_call_t *call, size_t at, bool writes, range_t *range, cake__listing_t *out)
+static bool list_range(cake__resp_call_t *call, size_t at, range_t *range, cake__listing_t *out)
 {
     cake__span_t span;
-    if (!read_span(call, at, range, &span) || (writes && !cake__txn_has_room(call->txn, span.count, 0)))
+    if (!read_span(call, at, range, &span) || !cake__txn_has_room(call->txn, span.count, 0))
         return false;
     cake__listing_init(out, call);
     cake__listing_add_span(out, CAKE__KEY_SORTED, call->words[at], span);
@@ -147,19 +147,17 @@ static void run_count(cake__resp_call_t *call)
 static void run_range(cake__resp_call_t *call)
 {
     range_t range;
-    cake__listing_t listing;
-    if (!list_range(call, 1, false, &range, &listing))
-        return;
-    cake__listing_reply(&listing, &call->reply,
-                        CAKE__SHOW_NAMES | CAKE__SHOW_PAIRS_3 | (range.has_scores ? CAKE__SHOW_SCORES : 0));
-    cake__listing_free(&listing);
+    cake__span_t span;
+    if (read_span(call, 1, &range, &span))
+        cake__reply_span(call, CAKE__KEY_SORTED, call->words[1], span,
+                         CAKE__SHOW_NAMES | CAKE__SHOW_PAIRS_3 | (range.has_scores ? CAKE__SHOW_SCORES : 0));
 }
 
 static void run_store(cake__resp_call_t *call)
 {
     range_t range;
     cake__listing_t listing;
-    if (!list_range(call, 2, true, &range, &listing))
+    if (!list_range(call, 2, &range, &listing))
         return;
     cake__listing_store(&listing, call, CAKE__KEY_SORTED, call->words[1], "zrangestore");
     cake__listing_free(&listing);
@@ -170,7 +168,7 @@ static void run_remove(cake__resp_call_t *call)
     const cake__command_name_t name = cake__command_name(call);
     range_t range;
     cake__listing_t listing;
-    if (!list_range(call, 1, true, &range, &listing))
+    if (!list_range(call, 1, &range, &listing))
         return;
     cake__listing_remove(&listing, call, CAKE__KEY_SORTED, call->words[1], name.text);
     cake__reply_integer(&call->reply, (int64_t)listing.count);

@@ -58,6 +58,10 @@ static void tell_all(cake__resp_call_t *call, cake__key_kind_t kind, const cake_
     walk_t walk = {.kind = kind, .pattern = pattern, .shown = shown};
     if (kind != CAKE__KEY_NONE && !cake__key_is(call, call->words[1], kind))
         return;
+    if (kind != CAKE__KEY_NONE && call->is_consistent) {
+        cake__reply_span(call, kind, call->words[1], (cake__span_t){.count = SIZE_MAX}, shown);
+        return;
+    }
     (void)cake__listing_resume(&walk.listing, call);
     gather(call, &walk, ALL);
     if (shown == 0)

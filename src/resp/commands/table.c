@@ -38,12 +38,28 @@ static const struct {
                            "expiretime pexpiretime pfadd pfcount watch eval evalsha eval_ro evalsha_ro"},
 };
 
+/* A tag has the first and the last bytes of a name, in lower case. Together with the length, it identifies a name of
+ * at most 8 letters. The name must not be empty. */
+static uint64_t tag_of(cake_slice_t name)
+{
+    const uint8_t *bytes = name.data;
+    const uint64_t tag = name.len < 4
+                             ? bytes[0] | (uint64_t)bytes[name.len / 2] << 8 | (uint64_t)bytes[name.len - 1] << 16
+                             : cake__load_le(bytes, 4) | cake__load_le(bytes + name.len - 4, 4) << 32;
+    return tag | UINT64_C(0x2020202020202020);
+}
+
 static size_t place_of(cake_slice_t name)
 {
-    uint32_t hash = 0;
-    for (size_t i = 0; i < name.len; i++)
-        hash = hash * 31 + (((const uint8_t *)name.data)[i] | 32);
-    return hash % CAKE__COMMAND_PLACES;
+    return (size_t)((tag_of(name) + name.len) * UINT64_C(0x9e3779b97f4a7c15) >> 40) % CAKE__COMMAND_PLACES;
+}
+
+static cake__listed_t describe_row(const cake__command_t *command)
+{
+    const cake_slice_t name = cake__slice_str(command->name);
+    const bool has_tag =
+        name.len <= sizeof(uint64_t) && strspn(command->name, "abcdefghijklmnopqrstuvwxyz") == name.len;
+    return (cake__listed_t){command, command->flags, (unsigned)name.len, has_tag ? tag_of(name) : 0};
 }
 
 static void add_rows(cake__commands_t *commands, const cake__command_t *rows)
@@ -53,7 +69,7 @@ static void add_rows(cake__commands_t *commands, const cake__command_t *rows)
         CAKE_ASSERT(cake__listed_find(commands, cake__slice_str(command->name)) == NULL);
         while (commands->places[at].command != NULL)
             at = (at + 1) % CAKE__COMMAND_PLACES;
-        commands->places[at] = (cake__listed_t){.command = command, .flags = command->flags};
+        commands->places[at] = describe_row(command);
         commands->places[at].flags |= rows == cake__refused_rows ? CAKE__COMMAND_UNSUPPORTED : 0u;
         commands->count++;
         CAKE_ASSERT(commands->count < CAKE__COMMAND_PLACES / 2);
@@ -84,11 +100,15 @@ void cake__commands_init(cake__commands_t *commands)
 
 cake__listed_t *cake__listed_find(cake__commands_t *commands, cake_slice_t name)
 {
-    if (name.len > NAME_MAX_BYTES)
+    if (name.len == 0 || name.len > NAME_MAX_BYTES)
         return NULL;
-    for (size_t at = place_of(name); commands->places[at].command != NULL; at = (at + 1) % CAKE__COMMAND_PLACES)
-        if (cake__word_is(name, commands->places[at].command->name))
-            return &commands->places[at];
+    const uint64_t tag = tag_of(name);
+    for (size_t at = place_of(name); commands->places[at].command != NULL; at = (at + 1) % CAKE__COMMAND_PLACES) {
+        cake__listed_t *listed = &commands->places[at];
+        if (listed->name_len == name.len &&
+            (listed->tag != 0 ? listed->tag == tag : cake__word_is(name, listed->command->name)))
+            return listed;
+    }
     return NULL;
 }
 

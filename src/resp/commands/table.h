@@ -36,6 +36,8 @@ extern const cake__command_t cake__about_commands[], cake__channel_commands[], c
 typedef struct cake__listed {
     const cake__command_t *command; /* NULL: the place is free */
     unsigned flags;                 /* of its row, and what table.c adds */
+    unsigned name_len;
+    uint64_t tag; /* Unless it is 0, this number identifies the name (table.c). */
     uint64_t calls, ns, rejected, failed;
 } cake__listed_t;
 

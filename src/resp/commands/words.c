@@ -112,8 +112,15 @@ static bool read_fraction(cake_slice_t word, bool is_long, long double *out)
     return end == text + word.len && text[0] > ' ' && !is_lost && !isnan(*out);
 }
 
+/* Most scores are integers, such as timestamps, which do not need strtod. */
 bool cake__double_of(cake_slice_t word, double *out)
 {
+    const int64_t exact_max = INT64_C(1) << 53;
+    int64_t integer;
+    if (cake__resp_integer(word, &integer) && integer >= -exact_max && integer <= exact_max) {
+        *out = (double)integer;
+        return true;
+    }
     long double number;
     bool is_number = read_fraction(word, false, &number);
     *out = (double)number;

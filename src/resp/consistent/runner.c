@@ -108,7 +108,7 @@ static void run_command(cake__resp_call_t *call, const cake__listed_t *listed)
 {
     if (listed == NULL || (listed->flags & CAKE__COMMAND_STATE) != 0 || listed->command->run == cake__multi_exec)
         cake__reply_error(&call->reply, "ERR the leader of the consistent databases does not know this command");
-    else if (cake__command_admit(call, listed->command))
+    else if (cake__command_admit(call))
         listed->command->run(call);
 }
 

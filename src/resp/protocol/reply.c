@@ -1,5 +1,7 @@
 #include "resp/protocol/reply.h"
 
+#include "base/number.h"
+
 #include <math.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -12,20 +14,33 @@ static void put(const cake__reply_t *reply, const char *text, size_t len)
     cake__put_bytes(reply->out, text, len);
 }
 
-/* A kind, a number, and the end of the line. */
+static uint8_t *end_line(uint8_t *at)
+{
+    at[0] = '\r';
+    at[1] = '\n';
+    return at + 2;
+}
+
+/* Writes a line with a type and a number. Returns the room for this many further bytes, or NULL after an error. */
+static inline uint8_t *put_header(const cake__reply_t *reply, char kind, int64_t number, size_t more)
+{
+    const size_t short_len = number < 0 || number > 999 ? 0 : 1u + (number > 9) + (number > 99);
+    char digits[CAKE__INTEGER_TEXT];
+    const size_t len = short_len != 0 ? short_len : cake__number_text(number, digits);
+    uint8_t *at = cake__buf_extend(reply->out, 1 + len + 2 + more);
+    if (at == NULL)
+        return NULL;
+    at[0] = (uint8_t)kind;
+    if (short_len == 0)
+        memcpy(at + 1, digits, len);
+    for (unsigned left = (unsigned)number, i = (unsigned)short_len; i > 0; left /= 10)
+        at[i--] = (uint8_t)('0' + left % 10);
+    return end_line(at + 1 + len);
+}
+
 static void put_number(const cake__reply_t *reply, char kind, int64_t number)
 {
-    char line[24], *at = line + sizeof line;
-    uint64_t left = number < 0 ? 0 - (uint64_t)number : (uint64_t)number;
-    *--at = '\n';
-    *--at = '\r';
-    do
-        *--at = (char)('0' + left % 10);
-    while ((left /= 10) != 0);
-    if (number < 0)
-        *--at = '-';
-    *--at = kind;
-    put(reply, at, (size_t)(line + sizeof line - at));
+    (void)put_header(reply, kind, number, 0);
 }
 
 void cake__reply_ok(const cake__reply_t *reply)
@@ -35,9 +50,13 @@ void cake__reply_ok(const cake__reply_t *reply)
 
 void cake__reply_status(const cake__reply_t *reply, const char *text)
 {
-    put(reply, "+", 1);
-    put(reply, text, strlen(text));
-    put(reply, "\r\n", 2);
+    const cake_slice_t line = cake__slice_str(text);
+    uint8_t *at = cake__buf_extend(reply->out, 1 + line.len + 2);
+    if (at == NULL)
+        return;
+    at[0] = '+';
+    memcpy(at + 1, line.data, line.len);
+    (void)end_line(at + 1 + line.len);
 }
 
 void cake__reply_error(const cake__reply_t *reply, const char *format, ...)
@@ -61,9 +80,12 @@ void cake__reply_integer(const cake__reply_t *reply, int64_t number)
 
 void cake__reply_bulk(const cake__reply_t *reply, cake_slice_t text)
 {
-    put_number(reply, '$', (int64_t)text.len);
-    cake__put_bytes(reply->out, text.data, text.len);
-    put(reply, "\r\n", 2);
+    uint8_t *at = put_header(reply, '$', (int64_t)text.len, text.len + 2);
+    if (at == NULL)
+        return;
+    if (text.len > 0)
+        cake__copy(at, text.data, text.len);
+    (void)end_line(at + text.len);
 }
 
 void cake__reply_text(const cake__reply_t *reply, const char *text)
@@ -134,8 +156,11 @@ size_t cake__double_text(double number, char *room)
     int precision = 1;
     if (isinf(number))
         return (size_t)snprintf(room, 40, "%s", number > 0 ? "inf" : "-inf");
-    if (fabs(number) < 1e17 && number == (double)(int64_t)number)
-        return (size_t)snprintf(room, 40, "%lld", (long long)number);
+    if (fabs(number) < 1e17 && number == (double)(int64_t)number) {
+        const size_t len = cake__number_text((int64_t)number, room);
+        room[len] = '\0';
+        return len;
+    }
     do
         snprintf(room, 40, "%.*g", precision, number);
     while (precision++ < 17 && strtod(room, NULL) != number);

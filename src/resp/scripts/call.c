@@ -117,8 +117,7 @@ static bool run(lua_State *lua, cake__resp_call_t *call, const cake__command_t *
 {
     if (!cake__overtaking_admits(call))
         cake__script_end(lua, "the script has to wait for a write");
-    if (!cake__command_admit(call, command) ||
-        ((command->flags & CAKE__COMMAND_WRITES) != 0 && !cake__may_exclude(call)))
+    if (!cake__command_admit(call) || ((command->flags & CAKE__COMMAND_WRITES) != 0 && !cake__may_exclude(call)))
         return false;
     if (is_select(command))
         note_database(cake__scripts_in(lua), call);

@@ -27,7 +27,10 @@ typedef struct script_usage {
 static script_record_t record_of(const char *prefix, const char *sha)
 {
     script_record_t record;
-    snprintf(record.key, sizeof record.key, "%s%.40s", prefix, sha);
+    const size_t prefix_len = strlen(prefix), sha_len = strnlen(sha, CAKE__SHA_TEXT - 1);
+    memcpy(record.key, prefix, prefix_len);
+    memcpy(record.key + prefix_len, sha, sha_len);
+    record.key[prefix_len + sha_len] = '\0';
     return record;
 }
 

@@ -52,9 +52,11 @@ void cake__key_table_free(cake__key_table_t *table, const cake_alloc_t *alloc)
     cake__free(alloc, table->slots);
 }
 
-cake__object_t *cake__key_table_find(const cake__key_table_t *table, cake_slice_t key)
+cake__object_t *cake__key_table_find(cake__key_table_t *table, cake_slice_t key)
 {
-    return table->count == 0 ? NULL : find_slot(table, key, hash_key(table, key))->object;
+    if (table->recent == NULL || !cake__slice_equal(cake__object_key(table->recent), key))
+        table->recent = table->count == 0 ? NULL : find_slot(table, key, hash_key(table, key))->object;
+    return table->recent;
 }
 
 bool cake__key_table_reserve(cake__key_table_t *table, const cake_alloc_t *alloc)
@@ -69,6 +71,7 @@ void cake__key_table_put(cake__key_table_t *table, cake__object_t *object)
     key_slot_t *slot = find_slot(table, cake__object_key(object), hash);
     table->count += slot->object == NULL;
     *slot = (key_slot_t){hash, object};
+    table->recent = object;
 }
 
 /* Later entries move back into the hole, so the table needs no tombstones. */
@@ -83,7 +86,7 @@ void cake__key_table_remove(cake__key_table_t *table, const cake_alloc_t *alloc,
             hole = i;
         }
     }
-    table->slots[hole].object = NULL;
+    table->slots[hole].object = table->recent = NULL;
     if (--table->count < table->capacity / 16 && table->capacity >= 4 * CAPACITY_MIN)
         (void)resize_table(table, alloc, table->capacity / 4);
 }

@@ -14,11 +14,12 @@ typedef struct cake__key_table {
     size_t count;
     size_t capacity; /* This is 0 or a power of two. */
     uint64_t seed;
+    struct cake__object *recent; /* A command looks up its key several times, so the last result is kept. */
 } cake__key_table_t;
 
 void cake__key_table_free(cake__key_table_t *table, const cake_alloc_t *alloc);
 /* Returns NULL if the table lacks the key. */
-struct cake__object *cake__key_table_find(const cake__key_table_t *table, cake_slice_t key);
+struct cake__object *cake__key_table_find(cake__key_table_t *table, cake_slice_t key);
 /* Makes room for another key. Returns false if there is no memory. */
 bool cake__key_table_reserve(cake__key_table_t *table, const cake_alloc_t *alloc);
 /* Adds an object for which there is room, or replaces the object that has the same key. */

@@ -1,7 +1,6 @@
 #include "types/encoding/element.h"
 
 #include <openssl/evp.h>
-#include <stdio.h>
 
 #include "base/number.h"
 #include "types/encoding/order.h"
@@ -92,7 +91,7 @@ bool cake__number_plus(const cake_slice_t *base, int64_t sum, char room[CAKE__SU
         return false;
     if (__builtin_add_overflow(number, sum, &number)) /* two sides of a split may pass the limit together */
         number = sum > 0 ? INT64_MAX : INT64_MIN;
-    *out = cake__slice(room, (size_t)snprintf(room, CAKE__SUM_TEXT, "%lld", (long long)number));
+    *out = cake__slice(room, cake__number_text(number, room));
     return true;
 }
 

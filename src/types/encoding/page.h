@@ -70,7 +70,7 @@ void cake__page_pool_collect(cake__page_pool_t *pool, size_t count);
 
 /* Returns an empty page with room for about this many bytes, or NULL. */
 cake__page_t *cake__page_new(cake__page_pool_t *pool, unsigned level, size_t bytes);
-/* Returns a new page with a range of the entries and room for more bytes, or NULL. Both pages refer to the same blobs. */
+/* Returns a new page with a range of the entries and room for more bytes, or NULL. The pages share their blobs. */
 cake__page_t *cake__page_copy(cake__page_pool_t *pool, const cake__page_t *page, size_t from, size_t to, size_t room);
 /* Frees the page at the next collection, without its children and blobs. */
 void cake__page_retire(cake__page_pool_t *pool, cake__page_t *page);
