@@ -42,6 +42,7 @@ def pages() -> dict[str, str]:
     found = {str(path): LINK_TO_SOURCE.sub(r"\1.md)", (ROOT / path).read_text()).replace("](LICENSE)", "](LICENSE.md)")
              for path in files("*.md", "docs/**/*.md")}
     found["LICENSE.md"] = "---\norphan: true\n---\n# License\n\n" + (ROOT / "LICENSE").read_text()
+    found |= {str(path): (ROOT / path).read_text() for path in files("docs/**/*.svg")}
     headers = files("include/datacake/*.h")
     for path in headers:
         found[f"{path}.md"] = f"# {path.name}\n\n```{{doxygenfile}} {path.name}\n```\n"

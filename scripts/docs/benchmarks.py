@@ -1,0 +1,140 @@
+#!/usr/bin/env python3
+"""Generates the Redis tables and the chart of docs/reference/benchmarks.md. Usage: benchmarks.py RESULTS
+
+RESULTS is the file that `scripts/bench-commands --results RESULTS` writes. Each table replaces the text between the
+comments "results: NAME" and "end of results" in the page."""
+import json
+import math
+import pathlib
+import re
+import sys
+import textwrap
+
+PAGE = pathlib.Path(__file__).resolve().parents[2] / "docs/reference/benchmarks.md"
+CHART = PAGE.with_name("redis-cpu.svg")
+TITLES = {"merging": "Merging", "consistent": "Consistent", "merging-lmdb": "Merging, LMDB",
+          "consistent-lmdb": "Consistent, LMDB"}
+COLORS = {"merging": "#0072b2", "consistent": "#e69f00"}
+LEVEL = dict.fromkeys(["HSET", "ZADD", "HGETALL", "LRANGE", "ZRANGE"], 1.0)
+UPDATES = ["INCR", "SADD", "LPUSH", "LPOP"]
+# The goals are CPU ratios, and apply to keys of 40 bytes.
+GOALS = {"merging": {"GET": 1.8, "MGET": 1.8, "SET": 1.4, "SET EX": 1.4} | LEVEL | dict.fromkeys(UPDATES, 0.8),
+         "consistent": {"GET": 1.3, "MGET": 1.3, "SET": 1.0, "SET EX": 1.0} | LEVEL | dict.fromkeys(UPDATES, 1.0)}
+# Each item has a description, and its goal in a merging database in bytes.
+ITEMS = {"string": ("String of 100 bytes", 190), "counter": ("Counter", None), "set member": ("Set member", 100),
+         "sorted set member": ("Sorted set member", None), "list item": ("List item", 110),
+         "hash": ("Hash with ten values of 20 bytes", 1200)}
+CONSISTENT_BYTES_GOAL = 1.5
+
+Row = dict[str, dict[str, float]]
+Commands = dict[tuple[str, str], Row]  # The key is the command and the size of the collections.
+
+
+def table(header: list[str], rows: list[list[str]]) -> str:
+    return "\n".join(f"| {' | '.join(row)} |" for row in [header, ["---"] * len(header), *rows])
+
+
+def with_keys_of(key_bytes: int, rows: dict[str, Row]) -> Commands:
+    parts = ((title.split("/"), row) for title, row in rows.items())
+    return {(name, size): row for (name, size, length), row in parts if int(length) == key_bytes}
+
+
+def label(name: str, size: str) -> str:
+    return f"`{name}`, {size}" if size else f"`{name}`"
+
+
+def with_goal(text: str, goal: str, is_met: bool) -> str:
+    return f"{text} (goal {goal}{'' if is_met else ', missed'})"
+
+
+def cpu_table(commands: Commands, goals: dict[str, dict[str, float]]) -> str:
+    rows = []
+    for (name, size), row in commands.items():
+        rows.append([label(name, size), f"{row['valkey']['cpu_us']:,.2f}"])
+        for system in TITLES:
+            ratio, goal = round(row[system]["ratio"], 2), goals.get(system, {}).get(name)
+            rows[-1].append(with_goal(f"{ratio:.2f}", str(goal), ratio >= goal) if goal else f"{ratio:.2f}")
+    return table(["Command", "Valkey: CPU, µs", *TITLES.values()], rows)
+
+
+def latency_table(commands: Commands) -> str:
+    return table(["Command", "Valkey", *TITLES.values()],
+                 [[label(*key), *(f"{row[system]['p50_us']:,.0f} / {row[system]['p99_us']:,.0f}"
+                                  for system in ["valkey", *TITLES])] for key, row in commands.items()])
+
+
+def bytes_table(items: dict[str, Row]) -> str:
+    rows = []
+    for item, (title, goal) in ITEMS.items():
+        valkey, merging, consistent = (round(items[item][name]["bytes"]) for name in ["valkey", *COLORS])
+        limit = round(CONSISTENT_BYTES_GOAL * valkey)
+        rows.append([title, f"{valkey:,}",
+                     with_goal(f"{merging:,}", f"{goal:,}", merging <= goal) if goal else f"{merging:,}",
+                     with_goal(f"{consistent:,}", f"{limit:,}", consistent <= limit)])
+    return table(["Item", "Valkey", "Merging", "Consistent"], rows)
+
+
+def losses(commands: Commands, items: dict[str, Row]) -> str:
+    """Lists the worst result of each command and item for which Datacake loses."""
+    lines = []
+    for system in COLORS:
+        worst: dict[str, float] = {}
+        for (name, _), row in commands.items():
+            worst[name] = min(worst.get(name, math.inf), round(row[system]["ratio"], 2))
+        slower = [f"`{name}` ({ratio:.2f})" for name, ratio in worst.items() if ratio < 1]
+        sizes = {item: round(row[system]["bytes"] / row["valkey"]["bytes"], 1) for item, row in items.items()}
+        larger = [f"{item} ({times} times)" for item, times in sizes.items() if times > 1]
+        if slower:
+            lines.append(f"- **{TITLES[system]} databases use more CPU time** than Valkey for {', '.join(slower)}.")
+        if larger:
+            lines.append(f"- **{TITLES[system]} databases use more memory** than Valkey per {', '.join(larger)}.")
+    return "\n".join(textwrap.fill(line, 120, subsequent_indent="  ") for line in lines)
+
+
+def chart(commands: Commands) -> str:
+    """Draws bars that start at the ratio 1, on a logarithmic axis from 1/8 to 8."""
+    def x_of(ratio: float) -> float:
+        return 420 + 90 * max(-3, min(3, math.log2(ratio)))
+
+    def text(x: float, y: float, words: str, anchor: str = "start") -> str:
+        return f'<text x="{x:.0f}" y="{y:.0f}" text-anchor="{anchor}">{words}</text>'
+
+    top, bottom = 70, 70 + 32 * len(commands)
+    parts = [f'<svg xmlns="http://www.w3.org/2000/svg" width="740" height="{bottom + 30}">',
+             '<style>text { font: 12px sans-serif }</style>', '<rect width="100%" height="100%" fill="white"/>',
+             text(10, 20, "CPU time of Valkey divided by that of Datacake (pipelined, in memory, 40-byte keys)"),
+             text(410, top - 8, "Valkey is better", "end"), text(430, top - 8, "Datacake is better")]
+    for ratio in 0.125, 0.25, 0.5, 1, 2, 4, 8:
+        parts += [f'<path d="M{x_of(ratio):.0f} {top}V{bottom}" stroke="{"black" if ratio == 1 else "#ddd"}"/>',
+                  text(x_of(ratio), bottom + 16, str(ratio), "middle")]
+    for column, (system, color) in enumerate(COLORS.items()):
+        parts += [f'<rect x="{10 + 100 * column}" y="32" width="12" height="12" fill="{color}"/>',
+                  text(27 + 100 * column, 42, TITLES[system])]
+        for line, row in enumerate(commands.values()):
+            ratio, y = row[system]["ratio"], top + 32 * line + 13 * column + 3
+            left, right = sorted([x_of(1), x_of(ratio)])
+            parts += [f'<rect x="{left:.0f}" y="{y}" width="{right - left:.0f}" height="12" fill="{color}"/>',
+                      text(right + 4, y + 10, f"{ratio:.2f}") if ratio >= 1 else
+                      text(left - 4, y + 10, f"{ratio:.2f}", "end")]
+    parts += [text(10, top + 32 * line + 20, label(*key).replace("`", "")) for line, key in enumerate(commands)]
+    return "\n".join([*parts, "</svg>", ""])
+
+
+def main(path: pathlib.Path) -> None:
+    results = json.loads(path.read_text(encoding="utf-8"))
+    long_keys = with_keys_of(40, results["commands"])
+    blocks = {"losses": losses(long_keys, results["bytes"]),
+              "chart": f"![CPU ratios of Datacake to Valkey for each command]({CHART.name})",
+              "cpu-40": cpu_table(long_keys, GOALS), "cpu-16": cpu_table(with_keys_of(16, results["commands"]), {}),
+              "latency": latency_table(long_keys), "bytes": bytes_table(results["bytes"])}
+    page = re.sub(r"(<!-- results: (\S+) -->\n).*?(<!-- end of results -->)",
+                  lambda match: f"{match[1]}\n{blocks[match[2]]}\n\n{match[3]}", PAGE.read_text(encoding="utf-8"),
+                  flags=re.DOTALL)
+    PAGE.write_text(page, encoding="utf-8")
+    CHART.write_text(chart(long_keys), encoding="utf-8")
+
+
+if __name__ == "__main__":
+    if len(sys.argv) != 2:
+        sys.exit(__doc__)
+    main(pathlib.Path(sys.argv[1]))
