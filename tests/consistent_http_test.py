@@ -58,8 +58,8 @@ def test_the_key_commands_use_consistent_databases(cluster: Cluster) -> None:
     version = node.run("put", "redis-0", "a/b", "--consistency=all", "--ttl=1h", stdin=large).out
     assert node.ask("GET", ROOT + "/a%2Fb").headers["ETag"] == f'"{int(version)}"' and client("TTL", "a/b") > 0
     assert node.run("get", "redis-0", "a/b", "--consistency=quorum").out == large
-    assert client("SADD", "set", "member") == 1
-    assert node.run("ls", "redis-0").out == b"a/b\nset\n"
+    assert client("SADD", "set", "member") == 1 and client("MSET", "", 1, "z" * 1000, 2) == b"OK"
+    assert node.run("ls", "redis-0").out.splitlines() == [b"", b"a/b", b"set", b"z" * 1000]
     assert json.loads(node.run("ls", "redis-0", "--prefix=s", "--values").out)["type"] == "set"
     for words in ("drop", "redis-0"), ("expire", "redis-0", "set", "1"), ("put", "redis-0", "--set=set", "other"):
         refused(node.run(*words), 2, "consistent Redis database 0")

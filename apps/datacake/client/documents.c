@@ -344,6 +344,8 @@ static int print_key(line_printer_t *printer)
     line_t line;
     text_t out = TEXT_INIT(0);
     int err = line_parse_key(&line, printer->line.data, printer->line.len);
+    if (err == CAKE_EINVAL) /* The key of a consistent database can have any length. */
+        err = 0;
     if (err == 0)
         line_escape(&out, line.key);
     text_append(&out, "\n", 1);
