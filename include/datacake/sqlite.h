@@ -25,6 +25,8 @@ typedef struct cake_sqlite_options {
     /* A registered file system of SQLite (sqlite3_vfs) to open the databases with; NULL: SQLite's own. The directory
      * and its lock file are always on the machine's file system. At most 63 characters. */
     const char *vfs;
+    /* This limits the page cache of each lane's writer, in MiB. A log of groups needs very little. Default (0): 64. */
+    size_t cache_mib;
 } cake_sqlite_options_t;
 
 #define CAKE_SQLITE_OPTIONS_INIT CAKE_SIZED(cake_sqlite_options_t)

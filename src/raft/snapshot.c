@@ -2,6 +2,8 @@
  * that the follower expects, so a transfer resumes after a lost message and starts over after a restart. */
 #include "raft/internal.h"
 
+#define TRAILING_BYTES (32u << 20)
+
 static void request_chunk(cake__raft_t *raft)
 {
     const cake__raft_message_t reply = {
@@ -71,6 +73,15 @@ static void restart_transfers(cake__raft_t *raft)
     }
 }
 
+/* Some entries before a new snapshot stay, so that a follower that lags slightly does not need the whole snapshot.
+ * These are the entries since the previous snapshot, up to a size that does not grow with the state. */
+static uint64_t last_unneeded_index(const cake__raft_log_t *log, uint64_t previous, uint64_t index)
+{
+    while (cake__raft_log_bytes(log, previous, index) > TRAILING_BYTES)
+        previous++;
+    return previous;
+}
+
 void cake__raft_adopt_snapshot(cake__raft_t *raft, const cake__raft_snapshot_t *snapshot)
 {
     cake__raft_log_t *log = &raft->log;
@@ -80,12 +91,11 @@ void cake__raft_adopt_snapshot(cake__raft_t *raft, const cake__raft_snapshot_t *
     raft->snapshot = *snapshot;
     raft->commit = cake__max_u64(raft->commit, snapshot->index);
 
-    /* Figure 13, step 6: a log that contains the last entry of the snapshot stays. The entries since the previous
-     * snapshot stay too, so that a follower that lags slightly does not need the whole snapshot. */
+    /* Figure 13, step 6: a log that contains the last entry of the snapshot stays. */
     if (cake__raft_log_contains(log, snapshot->index, snapshot->term)) {
         log->stable = cake__max_u64(log->stable, snapshot->index);
         log->written = cake__max_u64(log->written, snapshot->index);
-        cake__raft_log_compact(log, previous);
+        cake__raft_log_compact(log, last_unneeded_index(log, previous, snapshot->index));
         restart_transfers(raft);
         return;
     }

@@ -266,6 +266,7 @@ static int open_lanes(const char *dir, const cake__sqlite_settings_t *settings, 
         return CAKE_ENOMEM;
     sqlite->base.ops = &sqlite_ops;
     sqlite->alloc = *alloc;
+    sqlite->cache_mib = options->cache_mib;
     sqlite->is_relaxed = options->lose_last_writes_on_power_cut;
     if (options->vfs != NULL)
         snprintf(sqlite->vfs, sizeof sqlite->vfs, "%s", options->vfs);

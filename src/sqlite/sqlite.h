@@ -133,6 +133,7 @@ typedef struct cake__sqlite {
     cake_storage_t base;
     cake_alloc_t alloc;
     cake_log_t log;
+    size_t cache_mib;
     bool is_relaxed;                /* synchronous=NORMAL */
     char vfs[CAKE__SQLITE_VFS_MAX]; /* "": SQLite's own */
     const cake__sqlite_schema_t *schema;

@@ -9,12 +9,15 @@
  * waits a little for such readers. */
 #include "sqlite/sqlite.h"
 
+#include <stdio.h>
+
 #define WAL_PAGES_MAX      64000 /* 256 MiB */
 #define CHECKPOINT_RETRY   1000  /* pages until the next attempt, if one did not finish */
 #define CHECKPOINT_WAIT_MS 200
 #define LARGE_VALUE_BYTES  (1u << 20)
 #define JOURNAL_BYTES_KEPT "67108864"
-#define WRITER_CACHE_KIB   "65536"
+#define DEFAULT_CACHE_MIB  64u
+#define CACHE_MIB_MAX      (1u << 20)
 
 static const char *const texts[CAKE__WRITE_STATEMENTS] = {
     [CAKE__WRITE_STAY] = "SELECT number FROM lane",
@@ -316,12 +319,14 @@ int cake__sqlite_writer_open(cake__sqlite_lane_t *lane)
                                 lane->storage->is_relaxed ? "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL"
                                                           : "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL",
                                 log);
+    const size_t cache_mib = lane->storage->cache_mib != 0 ? lane->storage->cache_mib : DEFAULT_CACHE_MIB;
+    char settings[160];
+    snprintf(settings, sizeof settings,
+             "PRAGMA wal_autocheckpoint = 0; PRAGMA secure_delete = FAST;"
+             " PRAGMA journal_size_limit = " JOURNAL_BYTES_KEPT "; PRAGMA cache_size = -%u",
+             (unsigned)cake__min_u64(cache_mib, CACHE_MIB_MAX) * 1024);
     if (err == 0)
-        err = cake__sqlite_exec(lane->db,
-                                "PRAGMA wal_autocheckpoint = 0; PRAGMA secure_delete = FAST;"
-                                " PRAGMA journal_size_limit = " JOURNAL_BYTES_KEPT
-                                "; PRAGMA cache_size = -" WRITER_CACHE_KIB,
-                                log);
+        err = cake__sqlite_exec(lane->db, settings, log);
     if (err == 0)
         err = cake__sqlite_number(lane->db, "PRAGMA page_size", &lane->page_bytes);
     if (err == 0)

@@ -65,6 +65,7 @@ static int open_backend(const groups_setup_t *setup, const char *name, cake_stor
     snprintf(path, sizeof path, "%s/%s", setup->dir, name);
     cake_sqlite_options_t sqlite = CAKE_SQLITE_OPTIONS_INIT;
     sqlite.lanes = 1;
+    sqlite.cache_mib = 4; /* The log and the snapshots are rarely read again. */
     sqlite.log = setup->hook;
     return cake_sqlite_open(path, &sqlite, storage);
 }

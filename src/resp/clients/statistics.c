@@ -35,6 +35,9 @@ void cake__count_lookups(const cake__resp_call_t *call, const cake__listed_t *li
     const cake__direct_t *direct = call->txn->direct;
     if (direct == NULL || !cake__only_reads(listed))
         return;
+    const cake__key_table_t *table = &direct->dataset->dbs[direct->db]->objects;
+    if (listed->command->last == -1 && call->count > 2 && cake__key_table_is_large(table))
+        cake__key_table_prefetch(table, call->words + 1, (size_t)cake__min_u64(call->count - 1, CAKE__PREFETCHED_KEYS));
     for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;) {
         const cake__object_t *object = cake__dataset_find(direct->dataset, direct->db, call->words[at]);
         const bool is_hit = object != NULL && (object->expires_ms == 0 || object->expires_ms > call->txn->now_ms);

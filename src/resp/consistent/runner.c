@@ -157,6 +157,20 @@ static void keep_reply(cake__runner_t *runner)
     cake__buf_reuse(&runner->client->out);
 }
 
+/* Prefetches the first keys of the next commands. Returns the length of those commands. */
+static size_t prefetch_keys(const cake__key_table_t *table, cake_slice_t commands)
+{
+    cake_slice_t keys[CAKE__PREFETCHED_KEYS], words[CAKE__RESP_PEEKED];
+    size_t count = 0, at = 0;
+    for (size_t len = 1; count < CAKE__PREFETCHED_KEYS && len > 0; at += len) {
+        len = cake__resp_peek(cake__slice((const uint8_t *)commands.data + at, commands.len - at), words);
+        keys[count] = words[1];
+        count += len > 0;
+    }
+    cake__key_table_prefetch(table, keys, count);
+    return at;
+}
+
 /* Returns false if the first command needs a worker. A worker runs only one command. */
 static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
 {
@@ -164,8 +178,12 @@ static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
     cake__resp_client_t *client = runner->client;
     cake__resp_request_t *request = &client->request;
     const uint8_t *body = item->body.data;
-    for (size_t at = 0, used; at < item->body.len; at += used) {
-        const int err = cake__resp_read(request, &limits, cake__slice(body + at, item->body.len - at), &used);
+    for (size_t at = 0, prefetched = 0, used; at < item->body.len; at += used) {
+        const cake__key_table_t *table = &runner->direct.dataset->dbs[client->db]->objects;
+        const cake_slice_t left = cake__slice(body + at, item->body.len - at);
+        if (at >= prefetched && item->count > 1 && cake__key_table_is_large(table))
+            prefetched = at + prefetch_keys(table, left);
+        const int err = cake__resp_read(request, &limits, left, &used);
         if (err != 0 || request->count == 0) {
             const cake__reply_t reply = cake__reply_to(client);
             cake__resp_free(request);

@@ -6,6 +6,7 @@
 #include "types/dataset/dataset.h"
 
 #define CAPACITY_MIN 8u
+#define LINE_BYTES   64u
 
 typedef struct __attribute__((packed)) cake__key_slot {
     uint32_t hash;
@@ -57,6 +58,34 @@ cake__object_t *cake__key_table_find(cake__key_table_t *table, cake_slice_t key)
     if (table->recent == NULL || !cake__slice_equal(cake__object_key(table->recent), key))
         table->recent = table->count == 0 ? NULL : find_slot(table, key, hash_key(table, key))->object;
     return table->recent;
+}
+
+void cake__key_table_prefetch(const cake__key_table_t *table, const cake_slice_t *keys, size_t count)
+{
+    const size_t mask = table->capacity - 1;
+    const cake__object_t *objects[CAKE__PREFETCHED_KEYS];
+    uint32_t hashes[CAKE__PREFETCHED_KEYS];
+    for (size_t i = 0; i < count; i++) {
+        hashes[i] = hash_key(table, keys[i]);
+        __builtin_prefetch(&table->slots[hashes[i] & mask]);
+    }
+    for (size_t i = 0; i < count; i++) {
+        size_t at = hashes[i] & mask;
+        while (table->slots[at].object != NULL && table->slots[at].hash != hashes[i])
+            at = (at + 1) & mask;
+        if ((objects[i] = table->slots[at].object) != NULL) {
+            __builtin_prefetch(objects[i]);
+            __builtin_prefetch((const char *)(objects[i] + 1) + keys[i].len);
+        }
+    }
+    for (size_t i = 0; i < count; i++) {
+        if (objects[i] == NULL)
+            continue;
+        const char *value = objects[i]->kind == CAKE__KEY_STRING ? objects[i]->string
+                                                                 : (const char *)objects[i]->collection->by_name.root;
+        __builtin_prefetch(value);
+        __builtin_prefetch(value + LINE_BYTES);
+    }
 }
 
 bool cake__key_table_reserve(cake__key_table_t *table, const cake_alloc_t *alloc)
