@@ -49,7 +49,8 @@ ARGUMENTS = {name: arguments for names, arguments in {
     "CLIENT PAUSE,CLIENT UNBLOCK,SELECT": "0",
     "CLIENT KILL": "ID 999999",
     "CLIENT SETINFO": "LIB-NAME x",
-    "COMMAND GETKEYS": "GET x",
+    "COMMAND GETKEYS,COMMAND GETKEYSANDFLAGS": "GET x",
+    "ACL DRYRUN": "reader GET x",
     "CONFIG SET": "slowlog-max-len 10",
     "EVAL,EVAL_RO,EVALSHA,EVALSHA_RO,FCALL,FCALL_RO": "return 0",
     "FUNCTION,SCRIPT": "FLUSH",
@@ -130,7 +131,10 @@ def try_command(client: Client, words: list[str]) -> set[str]:
 
 def test_every_redis_command(cluster: Cluster) -> None:
     node, commands, failures = start(cluster), documented_commands(), []
-    listed = {name.decode().upper() for name in log_in(node, "admin")("COMMAND", "LIST")}
+    admin = log_in(node, "admin")
+    listed = {name.decode().upper().partition("|")[0] for name in admin("COMMAND", "LIST")}
+    for_admins = {name.decode().upper().replace("|", " ") for name in admin("ACL", "CAT", "admin")}
+    assert for_admins & set(commands) == {name for name, (_, right) in commands.items() if right == "admin"}
     documented = {name.split()[0] for name in commands}
     if listed != documented:
         failures.append(f"COMMAND LIST and the manual differ in {listed ^ documented}")
@@ -143,6 +147,8 @@ def test_every_redis_command(cluster: Cluster) -> None:
                 outcomes = {redis_outcome(connection(*words[:10]))}
             else:
                 outcomes = try_command(connection, words)
+            if user != ANONYMOUS:
+                outcomes.add("allowed" if admin("ACL", "DRYRUN", user, *words) == b"OK" else "NOPERM")
             if outcomes != {expected}:
                 failures.append(f"{user}: {' '.join(words)}: {outcomes} instead of {expected}")
     assert not failures, "\n".join(failures)

@@ -125,6 +125,7 @@ GROUPS = {
 PARTLY_IN_DATA = {"set": "without `NX`, `GET`, `IFEQ`", "bitfield": "without `INCRBY`", "zincrby": "integers only",
                   "zadd": "`INCR` by integers only", "eval": "read-only", "evalsha": "read-only", "fcall": "read-only"}
 OWN_RIGHTS = {"set": "write (read for some options)", "function": "admin (`LIST`, `STATS`: any user)",
+              "georadius": "read (write for `STORE`)", "georadiusbymember": "read (write for `STORE`)",
               "publish": "write", "spublish": "write", "subscribe": "read", "psubscribe": "read", "ssubscribe": "read"}
 ONLY_CONSISTENT = "dump|move|restore|swapdb|hp?(expire.*|ttl)|hpersist|h[gs]etex|hgetdel|x.*|waitaof"
 WITHOUT_KEY = {"memory purge", "memory stats"}

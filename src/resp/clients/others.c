@@ -73,7 +73,9 @@ static void run_switch(cake__resp_call_t *call)
 
 /* ---- descriptions -------------------------------------------------------------------------------------------------*/
 
-static void put_flags(cake__buf_t *text, const cake__resp_client_t *client)
+#define FLAG_LETTERS "OPxbtRBdeT"
+
+static void format_flags(const cake__resp_client_t *client, char text[sizeof FLAG_LETTERS])
 {
     const bool has[] = {client->interests.counts[CAKE__MONITOR] > 0,
                         cake__subscriptions(client) > 0,
@@ -82,13 +84,16 @@ static void put_flags(cake__buf_t *text, const cake__resp_client_t *client)
                         client->tracking.is_on,
                         client->tracking.is_broken,
                         client->tracking.is_broadcast,
-                        client->has_changed};
-    size_t len = text->len;
+                        client->has_changed,
+                        client->avoids_eviction,
+                        client->keeps_idle_times};
+    size_t len = 0;
     for (size_t i = 0; i < CAKE_COUNT_OF(has); i++)
         if (has[i])
-            cake__put_u8(text, (uint8_t) "OPxbtRBd"[i]);
-    if (text->len == len)
-        cake__put_u8(text, 'N');
+            text[len++] = FLAG_LETTERS[i];
+    if (len == 0)
+        text[len++] = 'N';
+    text[len] = '\0';
 }
 
 static unsigned long long seconds_since(uint64_t then_ms, uint64_t now_ms)
@@ -96,32 +101,43 @@ static unsigned long long seconds_since(uint64_t then_ms, uint64_t now_ms)
     return (now_ms - cake__min_u64(then_ms, now_ms)) / 1000;
 }
 
-/* Only fields of Redis 7.2: some clients fail on others. */
+/* The environment does not reveal file descriptors, so fd is -1. */
 static void describe(cake__buf_t *text, const cake__resp_client_t *client, uint64_t now_ms)
 {
-    char addr[CAKE_ADDR_TEXT_MAX], own_addr[CAKE_ADDR_TEXT_MAX];
+    char addr[CAKE_ADDR_TEXT_MAX], own_addr[CAKE_ADDR_TEXT_MAX], flags[sizeof FLAG_LETTERS];
     const size_t *counts = client->interests.counts;
     const char *part = client->last_subcommand;
     size_t words_bytes = client->request.capacity * sizeof(cake_slice_t);
     size_t out_bytes = client->out.capacity + client->sent.capacity;
     cake_addr_format(&client->peer, addr);
     cake_addr_format(&client->server->addr, own_addr);
-    cake__put_text(text, "id=%llu addr=%s laddr=%s name=%s age=%llu idle=%llu flags=", (unsigned long long)client->id,
-                   addr, own_addr, client->name, seconds_since(client->since_ms, now_ms),
-                   seconds_since(client->active_ms, now_ms));
-    put_flags(text, client);
+    format_flags(client, flags);
+    cake__put_text(text, "id=%llu addr=%s laddr=%s fd=-1 name=%s age=%llu idle=%llu flags=%s",
+                   (unsigned long long)client->id, addr, own_addr, client->name,
+                   seconds_since(client->since_ms, now_ms), seconds_since(client->active_ms, now_ms), flags);
     cake__put_text(text, " db=%u sub=%zu psub=%zu ssub=%zu multi=%lld watch=%zu", client->db, counts[CAKE__CHANNEL],
                    counts[CAKE__PATTERN], counts[CAKE__SHARD],
                    client->is_in_multi ? (long long)client->multi.count : -1, counts[CAKE__WATCHED]);
-    cake__put_text(text, " qbuf=%zu qbuf-free=%zu argv-mem=%zu multi-mem=%zu obl=%zu oll=0 omem=%zu tot-mem=%zu",
+    cake__put_text(text, " qbuf=%zu qbuf-free=%zu argv-mem=%zu multi-mem=%zu rbs=%zu rbp=%zu",
                    client->in.len - client->at, client->in.capacity - client->in.len, words_bytes,
-                   client->queued.capacity, client->out.len + client->sent.len, out_bytes,
-                   sizeof *client + client->in.capacity + words_bytes + client->queued.capacity + out_bytes);
+                   client->queued.capacity, client->out.capacity, client->out.len);
+    cake__put_text(text, " obl=%zu oll=0 omem=%zu tot-mem=%zu events=%s%s", client->out.len + client->sent.len,
+                   out_bytes, sizeof *client + client->in.capacity + words_bytes + client->queued.capacity + out_bytes,
+                   client->is_stopped ? "" : "r", client->is_writing ? "w" : "");
     cake__put_text(text, " cmd=%s%s%s user=%s redir=%lld resp=%u",
                    client->last_command == NULL ? "NULL" : client->last_command, part == NULL ? "" : "|",
                    part == NULL ? "" : part, cake__user_name(client), (long long)cake__redirect_of(client),
                    client->version);
-    cake__put_text(text, " lib-name=%s lib-ver=%s\n", client->library, client->library_version);
+    cake__put_text(text, " lib-name=%s lib-ver=%s", client->library, client->library_version);
+}
+
+/* The counters are newer than Redis 7.2. CLIENT INFO omits them, because some libraries reject unknown fields there. */
+static void describe_with_counters(cake__buf_t *text, const cake__resp_client_t *client, uint64_t now_ms)
+{
+    describe(text, client, now_ms);
+    cake__put_text(text, " tot-net-in=%llu tot-net-out=%llu tot-cmds=%llu\n", (unsigned long long)client->bytes_in,
+                   (unsigned long long)client->bytes_out,
+                   (unsigned long long)(client->commands + client->nested_commands));
 }
 
 static void run_info(cake__resp_call_t *call)
@@ -129,6 +145,7 @@ static void run_info(cake__resp_call_t *call)
     cake__buf_t text;
     cake__buf_init(&text, call->txn->alloc);
     describe(&text, call->client, call->txn->now_ms);
+    cake__put_u8(&text, '\n');
     cake__reply_verbatim(&call->reply, &text);
 }
 
@@ -141,63 +158,163 @@ static bool is_at(const cake_addr_t *addr, cake_slice_t text)
     return cake__slice_equal(text, cake__slice_str(own));
 }
 
-static bool is_type(cake_slice_t word)
+/* The order is that of the names in read_filter. The prefix "not-" negates the fields before FILTER_MAXAGE. */
+typedef enum client_filter_field {
+    FILTER_UNKNOWN = -1,
+    FILTER_ID,
+    FILTER_TYPE,
+    FILTER_USER,
+    FILTER_ADDR,
+    FILTER_LADDR,
+    FILTER_IP,
+    FILTER_NAME,
+    FILTER_LIBRARY,
+    FILTER_LIBRARY_VERSION,
+    FILTER_FLAGS,
+    FILTER_DB,
+    FILTER_MAXAGE,
+    FILTER_IDLE,
+    FILTER_SKIPME,
+} client_filter_field_t;
+
+typedef struct client_filter {
+    client_filter_field_t field;
+    bool is_negated;
+    size_t value; /* This is the position of the value. ID accepts several values. */
+    size_t end;   /* The next filter starts at this position. */
+} client_filter_t;
+
+static client_filter_t read_filter(const cake__resp_call_t *call, size_t at)
 {
-    return cake__word_is(word, "normal") || cake__word_is(word, "pubsub") || cake__word_is(word, "master") ||
-           cake__word_is(word, "replica") || cake__word_is(word, "slave");
+    static const char *const names[] = {"id",      "type",  "user", "addr",   "laddr", "ip",     "name", "lib-name",
+                                        "lib-ver", "flags", "db",   "maxage", "idle",  "skipme", NULL};
+    const cake_slice_t word = call->words[at];
+    const size_t prefix = word.len > 4 && cake__word_is(cake__slice(word.data, 4), "not-") ? 4 : 0;
+    const cake_slice_t name = prefix == 0 ? word : cake__slice((const char *)word.data + prefix, word.len - prefix);
+    client_filter_t filter = {(client_filter_field_t)cake__word_among(name, names), prefix > 0, at + 1, at + 2};
+    int64_t id;
+    if (filter.end > call->count || (filter.is_negated && filter.field >= FILTER_MAXAGE))
+        filter.field = FILTER_UNKNOWN;
+    while (filter.field == FILTER_ID && filter.end < call->count && cake__resp_integer(call->words[filter.end], &id))
+        filter.end++;
+    return filter;
 }
 
-/* False, with the error: the words from the third on are no pairs of what to look at and what it has to be. */
-static bool are_filters(cake__resp_call_t *call)
+/* Returns whether `letters` contains every letter of `wanted`. */
+static bool has_letters(const char *letters, cake_slice_t wanted)
 {
-    const cake_users_t *users = call->client->server->users;
-    for (size_t i = 2; i < call->count; i += 2) {
-        const cake_slice_t what = call->words[i], value = call->words[i + 1 < call->count ? i + 1 : i];
-        int64_t number = 0;
-        bool is_id = cake__word_is(what, "id"), is_number = is_id || cake__word_is(what, "maxage");
-        bool is_known = is_number || cake__word_is(what, "type") || cake__word_is(what, "user") ||
-                        cake__word_is(what, "addr") || cake__word_is(what, "laddr") ||
-                        (cake__word_is(what, "skipme") && (cake__word_is(value, "yes") || cake__word_is(value, "no")));
-        if (!is_known || i + 1 == call->count)
-            cake__syntax_error(call);
-        else if (is_number && !cake__resp_integer(value, &number) && !is_id)
-            cake__reply_error(&call->reply, "ERR maxage is not an integer or out of range");
-        else if (is_number && number <= 0)
-            cake__reply_error(&call->reply, "ERR %s should be greater than 0", is_id ? "client-id" : "maxage");
-        else if (cake__word_is(what, "type") && !is_type(value))
-            cake__reply_error(&call->reply, "ERR Unknown client type '%.*s'", CAKE__QUOTED(value));
-        else if (cake__word_is(what, "user") &&
-                 (users == NULL ? !cake__word_is(value, "default") : cake_users_find(users, value) == NULL))
-            cake__reply_error(&call->reply, "ERR No such user '%.*s'", CAKE__QUOTED(value));
-        else
-            continue;
-        return false;
+    for (size_t i = 0; i < wanted.len; i++) {
+        if (memchr(letters, ((const char *)wanted.data)[i], strlen(letters)) == NULL)
+            return false;
     }
     return true;
 }
 
-static bool fits_filter(const cake__resp_client_t *client, cake_slice_t what, cake_slice_t value)
+/* Replies with an error, and returns false, if the value is invalid. */
+static bool check_filter_value(cake__resp_call_t *call, client_filter_field_t field, cake_slice_t value)
 {
+    static const char *const types[] = {"normal", "pubsub", "master", "primary", "replica", "slave", NULL};
+    const cake_users_t *users = call->client->server->users;
+    const bool is_age = field == FILTER_MAXAGE || field == FILTER_IDLE;
+    const char *name = field == FILTER_ID ? "client-id" : field == FILTER_IDLE ? "idle" : "maxage";
+    int64_t number = 0;
+    const bool is_number = cake__resp_integer(value, &number);
+    if (field == FILTER_SKIPME && !cake__word_is(value, "yes") && !cake__word_is(value, "no"))
+        cake__syntax_error(call);
+    else if (is_age && !is_number)
+        cake__reply_error(&call->reply, "ERR %s is not an integer or out of range", name);
+    else if ((is_age || field == FILTER_ID) && (!is_number || number <= 0))
+        cake__reply_error(&call->reply, "ERR %s should be greater than 0", name);
+    else if (field == FILTER_DB && (!is_number || number < 0 || number >= CAKE_REDIS_DBS_MAX))
+        cake__reply_error(&call->reply, "ERR DB index is out of range");
+    else if (field == FILTER_FLAGS && (value.len == 0 || !has_letters("N" FLAG_LETTERS, value)))
+        cake__reply_error(&call->reply, "ERR Unknown flags '%.*s': use N" FLAG_LETTERS, CAKE__QUOTED(value));
+    else if (field == FILTER_TYPE && cake__word_among(value, types) < 0)
+        cake__reply_error(&call->reply, "ERR Unknown client type '%.*s'", CAKE__QUOTED(value));
+    else if (field == FILTER_USER &&
+             (users == NULL ? !cake__word_is(value, "default") : cake_users_find(users, value) == NULL))
+        cake__reply_error(&call->reply, "ERR No such user '%.*s'", CAKE__QUOTED(value));
+    else
+        return true;
+    return false;
+}
+
+/* Replies with an error, and returns false, unless all words after the subcommand are valid filters. */
+static bool are_filters(cake__resp_call_t *call)
+{
+    for (size_t at = 2; at < call->count;) {
+        const client_filter_t filter = read_filter(call, at);
+        if (filter.field == FILTER_UNKNOWN)
+            return cake__syntax_error(call);
+        for (at = filter.value; at < filter.end; at++) {
+            if (!check_filter_value(call, filter.field, call->words[at]))
+                return false;
+        }
+    }
+    return true;
+}
+
+void cake__format_ip(const cake_addr_t *addr, char out[CAKE_ADDR_TEXT_MAX])
+{
+    char text[CAKE_ADDR_TEXT_MAX];
+    cake_addr_format(addr, text);
+    const bool has_brackets = text[0] == '[';
+    const size_t len = strcspn(text + has_brackets, has_brackets ? "]" : ":");
+    memcpy(out, text + has_brackets, len);
+    out[len] = '\0';
+}
+
+static bool fits_filter(const cake__resp_client_t *client, client_filter_field_t field, cake_slice_t value,
+                        uint64_t now_ms)
+{
+    char flags[sizeof FLAG_LETTERS], ip[CAKE_ADDR_TEXT_MAX];
     int64_t number = 0;
     (void)cake__resp_integer(value, &number);
-    if (cake__word_is(what, "id"))
+    switch (field) {
+    case FILTER_ID:
         return client->id == (uint64_t)number;
-    if (cake__word_is(what, "maxage"))
-        return seconds_since(client->since_ms, client->server->txn.now_ms) >= (uint64_t)number;
-    if (cake__word_is(what, "type"))
+    case FILTER_TYPE:
         return cake__word_is(value, cake__subscriptions(client) > 0 ? "pubsub" : "normal");
-    if (cake__word_is(what, "user"))
+    case FILTER_USER:
         return cake__slice_equal(value, cake__slice_str(cake__user_name(client)));
-    return is_at(cake__word_is(what, "addr") ? &client->peer : &client->server->addr, value);
+    case FILTER_ADDR:
+        return is_at(&client->peer, value);
+    case FILTER_LADDR:
+        return is_at(&client->server->addr, value);
+    case FILTER_IP:
+        cake__format_ip(&client->peer, ip);
+        return cake__slice_equal(value, cake__slice_str(ip));
+    case FILTER_NAME:
+        return cake__slice_equal(value, cake__slice_str(client->name));
+    case FILTER_LIBRARY:
+        return cake__slice_equal(value, cake__slice_str(client->library));
+    case FILTER_LIBRARY_VERSION:
+        return cake__slice_equal(value, cake__slice_str(client->library_version));
+    case FILTER_FLAGS:
+        format_flags(client, flags);
+        return has_letters(flags, value);
+    case FILTER_DB:
+        return client->db == number;
+    case FILTER_MAXAGE:
+        return seconds_since(client->since_ms, now_ms) >= (uint64_t)number;
+    case FILTER_IDLE:
+        return seconds_since(client->active_ms, now_ms) >= (uint64_t)number;
+    default:
+        return true;
+    }
 }
 
 static bool fits_filters(const cake__resp_call_t *call, const cake__resp_client_t *client, bool skips_caller)
 {
-    for (size_t i = 2; i < call->count; i += 2) {
-        if (cake__word_is(call->words[i], "skipme"))
-            skips_caller = cake__word_is(call->words[i + 1], "yes");
-        else if (!fits_filter(client, call->words[i], call->words[i + 1]))
+    for (size_t at = 2; at < call->count;) {
+        const client_filter_t filter = read_filter(call, at);
+        bool fits = false;
+        for (at = filter.value; at < filter.end; at++)
+            fits |= fits_filter(client, filter.field, call->words[at], call->txn->now_ms);
+        if (fits == filter.is_negated)
             return false;
+        if (filter.field == FILTER_SKIPME)
+            skips_caller = cake__word_is(call->words[filter.value], "yes");
     }
     return !client->is_closing && !(skips_caller && client == call->client);
 }
@@ -208,10 +325,16 @@ static cake__resp_client_t *find_client(const cake__resp_call_t *call, int64_t i
     return client == NULL || client->is_closing ? NULL : client;
 }
 
+static bool has_filter_after_ids(const cake__resp_call_t *call)
+{
+    const client_filter_t ids = read_filter(call, 2);
+    return ids.end < call->count && read_filter(call, ids.end).field >= 0;
+}
+
 static void run_list(cake__resp_call_t *call)
 {
     cake__list_t *clients = &call->client->server->clients;
-    bool has_ids = call->count > 3 && cake__word_is(call->words[2], "id");
+    bool has_ids = call->count > 3 && cake__word_is(call->words[2], "id") && !has_filter_after_ids(call);
     cake__buf_t text;
     if (!has_ids && !are_filters(call))
         return;
@@ -224,11 +347,11 @@ static void run_list(cake__resp_call_t *call)
             return;
         }
         if (find_client(call, id) != NULL)
-            describe(&text, find_client(call, id), call->txn->now_ms);
+            describe_with_counters(&text, find_client(call, id), call->txn->now_ms);
     }
     for (cake__list_t *link = clients->next; !has_ids && link != clients; link = link->next)
         if (fits_filters(call, client_at(link), false))
-            describe(&text, client_at(link), call->txn->now_ms);
+            describe_with_counters(&text, client_at(link), call->txn->now_ms);
     cake__reply_verbatim(&call->reply, &text);
 }
 

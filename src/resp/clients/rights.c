@@ -5,7 +5,8 @@
 #include "resp/scripts/script.h"
 #include "storage/storage.h"
 
-#define NO_KEY cake__slice("", 0)
+#define PASSWORD_BITS_MAX 4096
+#define NO_KEY            cake__slice("", 0)
 
 static bool may(const cake__resp_client_t *client, cake_access_t kind, unsigned db, cake_slice_t key)
 {
@@ -292,30 +293,83 @@ static void get_user(cake__resp_call_t *call)
     cake__reply_array(reply, 0);
 }
 
-bool cake__is_of_category(const cake__listed_t *listed, cake_slice_t category)
+/* The commands of pub/sub check their channels only when they run. */
+static bool may_use_channels(cake__resp_call_t *call)
 {
-    if (cake__word_is(category, "admin"))
-        return (listed->flags & CAKE__COMMAND_ADMIN) != 0;
-    if (cake__word_is(category, "write"))
-        return (listed->flags & CAKE__COMMAND_WRITES) != 0;
-    return cake__word_is(category, "read") && cake__only_reads(listed);
+    static const char *const names[] = {"publish", "spublish", "subscribe", "ssubscribe", "psubscribe", NULL};
+    const int command = cake__word_among(call->words[0], names);
+    if (command == 0 || command == 1)
+        return cake__may_use_channel(call, CAKE_MAY_WRITE, call->words[1], false);
+    for (size_t i = 1; command >= 0 && i < call->count; i++) {
+        if (!cake__slice_equal(call->words[i], cake__slice_str(CAKE__INVALIDATIONS)) &&
+            !cake__may_use_channel(call, CAKE_MAY_READ, call->words[i], cake__is_named(call, "psubscribe")))
+            return false;
+    }
+    return true;
 }
 
-static void list_categories(cake__resp_call_t *call)
+/* Runs the real checks as the other user, and turns their error into a string. */
+static void reply_rights_of(const cake__resp_call_t *call, const cake_user_t *user, const cake__listed_t *listed)
 {
-    static const char *const names[] = {"read", "write", "admin"};
-    bool is_known = false;
-    if (call->count == 2)
-        cake__reply_array(&call->reply, CAKE_COUNT_OF(names));
-    for (size_t i = 0; i < CAKE_COUNT_OF(names); i++) {
-        if (call->count == 2)
-            cake__reply_text(&call->reply, names[i]);
-        is_known |= call->count == 3 && cake__word_is(call->words[2], names[i]);
+    cake__resp_client_t *client = call->client;
+    const cake_user_t *own_user = client->user;
+    const char *own_subcommand = client->last_subcommand;
+    cake__buf_t error = {.alloc = call->txn->alloc};
+    cake__resp_call_t check = *call;
+    check.words += 3;
+    check.count -= 3;
+    check.reply.out = &error;
+    client->user = user;
+    client->last_subcommand = NULL;
+    const bool is_allowed = (user == NULL || cake__has_rights(&check, listed, client->db)) &&
+                            cake__subcommand_check(&check, listed) && may_use_channels(&check);
+    client->user = own_user;
+    client->last_subcommand = own_subcommand;
+    const cake_slice_t prefix = cake__slice_str("-NOPERM ");
+    if (error.err != 0)
+        cake__reply_failure(&call->reply, error.err, NULL);
+    else if (is_allowed)
+        cake__reply_ok(&call->reply);
+    else if (cake__slice_has_prefix(cake__buf_slice(&error), prefix))
+        cake__reply_bulk(&call->reply, cake__slice(error.data + prefix.len, error.len - prefix.len - 2));
+    else
+        cake__put_bytes(call->reply.out, error.data, error.len);
+    cake__buf_free(&error);
+}
+
+static void run_dryrun(cake__resp_call_t *call)
+{
+    const cake_users_t *users = call->client->server->users;
+    const cake_user_t *user = users == NULL ? NULL : cake_users_find(users, call->words[2]);
+    const cake__listed_t *listed = cake__listed_find(&call->client->server->table, call->words[3]);
+    if (user == NULL && (users != NULL || !cake__slice_equal(call->words[2], cake__slice_str("default"))))
+        cake__reply_error(&call->reply, "ERR User '%.*s' not found", CAKE__QUOTED(call->words[2]));
+    else if (listed == NULL)
+        cake__reply_error(&call->reply, "ERR Command '%.*s' not found", CAKE__QUOTED(call->words[3]));
+    else if (!cake__words_fit(listed->command->words, call->count - 3))
+        cake__reply_error(&call->reply, "ERR wrong number of arguments for '%s' command", listed->command->name);
+    else
+        reply_rights_of(call, user, listed);
+}
+
+static void run_genpass(cake__resp_call_t *call)
+{
+    cake_env_t *env = call->client->server->store->env;
+    uint8_t digits[PASSWORD_BITS_MAX / 4];
+    int64_t bits = 256;
+    if (call->count > 3) {
+        cake__syntax_error(call);
+        return;
     }
-    if (is_known)
-        cake__reply_names(call, cake__is_of_category, call->words[2]);
-    else if (call->count > 2)
-        cake__reply_error(&call->reply, "ERR Unknown category '%.*s'", CAKE__QUOTED(call->words[2]));
+    if (call->count == 3 && (!cake__resp_integer(call->words[2], &bits) || bits <= 0 || bits > PASSWORD_BITS_MAX)) {
+        cake__reply_error(&call->reply, "ERR ACL GENPASS requires a number of bits from 1 to %d", PASSWORD_BITS_MAX);
+        return;
+    }
+    const size_t len = (size_t)(bits + 3) / 4;
+    env->ops->random(env, digits, len);
+    for (size_t i = 0; i < len; i++)
+        digits[i] = (uint8_t) "0123456789abcdef"[digits[i] % 16];
+    cake__reply_bulk(&call->reply, cake__slice(digits, len));
 }
 
 static void who_am_i(cake__resp_call_t *call)
@@ -333,10 +387,11 @@ static void refuse_change(cake__resp_call_t *call)
 static void run_acl(cake__resp_call_t *call)
 {
     static const cake__subcommand_t rows[] = {
-        {"cat", list_categories, -2, false},  {"deluser", refuse_change, -3, true},
-        {"getuser", get_user, 3, true},       {"list", list_users, 2, true},
-        {"setuser", refuse_change, -3, true}, {"users", list_users, 2, true},
-        {"whoami", who_am_i, 2, false},       {NULL},
+        {"cat", cake__run_acl_cat, -2, false}, {"deluser", refuse_change, -3, true},
+        {"dryrun", run_dryrun, -4, true},      {"genpass", run_genpass, -2, false},
+        {"getuser", get_user, 3, true},        {"list", list_users, 2, true},
+        {"setuser", refuse_change, -3, true},  {"users", list_users, 2, true},
+        {"whoami", who_am_i, 2, false},        {NULL},
     };
     cake__run_subcommand(call, "acl", rows);
 }

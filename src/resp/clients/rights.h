@@ -20,7 +20,6 @@ bool cake__may_read(const cake__resp_client_t *client, unsigned db, cake_slice_t
 bool cake__may_update(const cake__resp_client_t *client, unsigned db, cake_slice_t key);
 bool cake__may_administer(const cake__resp_client_t *client);
 bool cake__may_see_db(const cake__resp_client_t *client, unsigned db);
-bool cake__is_of_category(const cake__listed_t *listed, cake_slice_t category); /* read, write, admin */
 
 /* These answer with an error, and return false. */
 bool cake__has_rights(cake__resp_call_t *call, const cake__listed_t *listed, unsigned db);

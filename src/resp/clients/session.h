@@ -24,6 +24,8 @@ void cake__run_memory_stats(cake__resp_call_t *call);
 /* ---- others.c -----------------------------------------------------------------------------------------------------*/
 
 void cake__pause_end(void *server);
+/* Writes the address without its port and brackets. */
+void cake__format_ip(const cake_addr_t *addr, char out[CAKE_ADDR_TEXT_MAX]);
 
 /* ---- settings.c ---------------------------------------------------------------------------------------------------*/
 
@@ -34,8 +36,6 @@ bool cake__name_fits(cake_slice_t pattern, const char *name); /* pattern: in let
 
 /* ---- about.c ------------------------------------------------------------------------------------------------------*/
 
-/* Of the commands that fit. */
-void cake__reply_names(cake__resp_call_t *call, bool (*fits)(const cake__listed_t *listed, cake_slice_t word),
-                       cake_slice_t word);
+void cake__run_acl_cat(cake__resp_call_t *call);
 
 #endif

@@ -9,7 +9,7 @@
 
 #define EVENTS     "notify-keyspace-events"
 #define BAD_EVENTS "Invalid event class character. Use 'Ag$lshzxeKEtmdn'."
-#define VALUE_TEXT 32u
+#define VALUE_TEXT CAKE_ADDR_TEXT_MAX
 
 typedef struct setting {
     const char *name;
@@ -18,7 +18,7 @@ typedef struct setting {
     int64_t least, most;
 } setting_t;
 
-enum { SETTINGS = 18 };
+enum { SETTINGS = 24 };
 
 const char *cake__eviction_policy(const cake__resp_client_t *client)
 {
@@ -45,7 +45,10 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
         {.name = "databases"},
         {.name = "maxmemory"},
         {.name = "maxmemory-clients"},
+        {.name = "maxmemory-samples"},
+        {.name = "client-query-buffer-limit"},
         {.name = "maxmemory-policy"},
+        {.name = "bind"},
         {"slowlog-log-slower-than", "", &server->statistics.slow_us, -1, INT64_MAX},
         {"slowlog-max-len", "", &server->statistics.slow_max, 0, 100000},
         {"tracking-table-max-keys", "", &server->cached_max, 1, CAKE__CACHED_MAX},
@@ -54,6 +57,9 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
         {.name = "appendonly", .value = "no"},
         {.name = "save"},
         {.name = "timeout", .value = "0"},
+        {.name = "tcp-keepalive", .value = "60"},
+        {.name = "replicaof"},
+        {.name = "slaveof"},
         {.name = "replica-read-only", .value = "no"},
         {.name = "cluster-enabled", .value = "no"},
     };
@@ -63,12 +69,15 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
                                 CAKE_REDIS_DBS_MAX,
                                 shared != NULL ? shared[CAKE__SETTING_MAX_MEMORY]
                                                : cake__memory_limit(server->store->storage),
-                                server->protection.buffer_limit};
+                                server->protection.buffer_limit,
+                                CAKE__LRU_SAMPLES,
+                                CAKE__COMMAND_MAX};
     memcpy(out, all, sizeof all);
     cake__events_text(shared != NULL ? (unsigned)shared[CAKE__SETTING_EVENTS] : server->events, out[0].value);
     for (size_t i = 0; i < CAKE_COUNT_OF(numbers); i++)
         snprintf(out[1 + i].value, VALUE_TEXT, "%llu", (unsigned long long)numbers[i]);
     snprintf(out[1 + CAKE_COUNT_OF(numbers)].value, VALUE_TEXT, "%s", cake__eviction_policy(client));
+    cake__format_ip(&server->addr, out[2 + CAKE_COUNT_OF(numbers)].value);
     for (size_t i = 0; i < SETTINGS; i++)
         if (out[i].number != NULL)
             snprintf(out[i].value, VALUE_TEXT, "%lld", (long long)*out[i].number);

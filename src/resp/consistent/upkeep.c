@@ -4,7 +4,6 @@
 #include "resp/consistent/runner.h"
 
 #define KEYS_PER_UNIT 1000u
-#define LRU_SAMPLES   10u
 
 typedef enum policy {
     NO_EVICTION,
@@ -74,7 +73,7 @@ static victim_t choose_victim(const cake__runner_t *runner, uint64_t policy)
     const size_t count = count_candidates(runner->direct.dataset, policy);
     const bool is_lru = policy == ALL_KEYS_LRU || policy == VOLATILE_LRU;
     victim_t best = {NULL, 0};
-    for (unsigned i = 0; count > 0 && i < LRU_SAMPLES && (is_lru || best.object == NULL); i++) {
+    for (unsigned i = 0; count > 0 && i < CAKE__LRU_SAMPLES && (is_lru || best.object == NULL); i++) {
         const victim_t drawn = draw_candidate(runner, policy, count);
         if ((policy < VOLATILE_LRU || drawn.object->expires_ms != 0) &&
             (best.object == NULL || drawn.object->used_ms < best.object->used_ms))
