@@ -77,6 +77,10 @@ def test_large_streams_are_read_delivered_and_trimmed(cluster: Cluster) -> None:
     cursor, claimed, deleted = ask(client, f"XAUTOCLAIM s g b 0 - COUNT {MANY}")
     assert (cursor, claimed, len(deleted)) == (b"0-0", entries[-100:], MANY - 100)
     assert ask(client, "XGROUP DESTROY s g") == 1 and ask(client, "XTRIM s MAXLEN ~ 0") == 100
+    assert ask(client, "CONFIG SET stream-node-max-entries 2") == b"OK"
+    for _ in range(5):
+        ask(client, "XADD small * f v")
+    assert ask(client, "XTRIM small MAXLEN ~ 2") == 2
     assert ask(client, "MEMORY USAGE s") < 1000
 
 

@@ -293,9 +293,12 @@ static void get_user(cake__resp_call_t *call)
     cake__reply_array(reply, 0);
 }
 
-/* The commands of pub/sub check their channels only when they run. */
-static bool may_use_channels(cake__resp_call_t *call)
+/* SELECT and the commands of pub/sub check their arguments only when they run. */
+static bool may_use_arguments(cake__resp_call_t *call)
 {
+    unsigned db;
+    if (cake__is_named(call, "select"))
+        return cake__word_db(call, call->words[1], &db);
     static const char *const names[] = {"publish", "spublish", "subscribe", "ssubscribe", "psubscribe", NULL};
     const int command = cake__word_among(call->words[0], names);
     if (command == 0 || command == 1)
@@ -322,7 +325,7 @@ static void reply_rights_of(const cake__resp_call_t *call, const cake_user_t *us
     client->user = user;
     client->last_subcommand = NULL;
     const bool is_allowed = (user == NULL || cake__has_rights(&check, listed, client->db)) &&
-                            cake__subcommand_check(&check, listed) && may_use_channels(&check);
+                            cake__subcommand_check(&check, listed) && may_use_arguments(&check);
     client->user = own_user;
     client->last_subcommand = own_subcommand;
     const cake_slice_t prefix = cake__slice_str("-NOPERM ");

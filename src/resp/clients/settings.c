@@ -7,9 +7,10 @@
 #include "resp/server.h"
 #include "storage/storage.h"
 
-#define EVENTS     "notify-keyspace-events"
-#define BAD_EVENTS "Invalid event class character. Use 'Ag$lshzxeKEtmdn'."
-#define VALUE_TEXT CAKE_ADDR_TEXT_MAX
+#define EVENTS       "notify-keyspace-events"
+#define STREAM_BATCH "stream-node-max-entries"
+#define BAD_EVENTS   "Invalid event class character. Use 'Ag$lshzxeKEtmdn'."
+#define VALUE_TEXT   CAKE_ADDR_TEXT_MAX
 
 typedef struct setting {
     const char *name;
@@ -18,7 +19,7 @@ typedef struct setting {
     int64_t least, most;
 } setting_t;
 
-enum { SETTINGS = 24 };
+enum { SETTINGS = 25 };
 
 const char *cake__eviction_policy(const cake__resp_client_t *client)
 {
@@ -47,6 +48,7 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
         {.name = "maxmemory-clients"},
         {.name = "maxmemory-samples"},
         {.name = "client-query-buffer-limit"},
+        {.name = STREAM_BATCH},
         {.name = "maxmemory-policy"},
         {.name = "bind"},
         {"slowlog-log-slower-than", "", &server->statistics.slow_us, -1, INT64_MAX},
@@ -71,7 +73,8 @@ static void list_settings(const cake__resp_client_t *client, setting_t out[SETTI
                                                : cake__memory_limit(server->store->storage),
                                 server->protection.buffer_limit,
                                 CAKE__LRU_SAMPLES,
-                                CAKE__COMMAND_MAX};
+                                CAKE__COMMAND_MAX,
+                                shared != NULL ? shared[CAKE__SETTING_STREAM_BATCH] : CAKE__STREAM_BATCH};
     memcpy(out, all, sizeof all);
     cake__events_text(shared != NULL ? (unsigned)shared[CAKE__SETTING_EVENTS] : server->events, out[0].value);
     for (size_t i = 0; i < CAKE_COUNT_OF(numbers); i++)
@@ -147,7 +150,7 @@ static bool read_bytes(cake_slice_t text, uint64_t *bytes)
 /* Returns which setting of the consistent databases has this name, or -1. */
 static int find_shared(const cake__resp_client_t *client, cake_slice_t name)
 {
-    static const char *const names[CAKE__SETTINGS + 1] = {EVENTS, "maxmemory", "maxmemory-policy"};
+    static const char *const names[CAKE__SETTINGS + 1] = {EVENTS, "maxmemory", "maxmemory-policy", STREAM_BATCH};
     return client->server->dbs[client->db].is_consistent ? cake__word_among(name, names) : -1;
 }
 
@@ -158,6 +161,9 @@ static const char *read_shared(int setting, cake_slice_t text, uint64_t *value)
     unsigned events = 0;
     if (setting == CAKE__SETTING_MAX_MEMORY)
         return read_bytes(text, value) ? NULL : "argument must be a memory value";
+    if (setting == CAKE__SETTING_STREAM_BATCH)
+        return read_bytes(text, value) && *value <= UINT32_MAX ? NULL
+                                                               : "argument must be an integer within the allowed range";
     if (setting == CAKE__SETTING_EVENTS && !cake__events_read(text, &events))
         return BAD_EVENTS;
     *value = setting == CAKE__SETTING_EVENTS ? events : (uint64_t)policy;

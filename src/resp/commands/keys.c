@@ -166,7 +166,8 @@ static void run_copy(cake__resp_call_t *call)
 static bool is_subcommand(cake__resp_call_t *call, bool is_known, const char *help)
 {
     if (cake__word_is(call->words[1], "help") && call->count == 2) {
-        cake__reply_array(&call->reply, 1);
+        cake__reply_array(&call->reply, 2);
+        cake__reply_status(&call->reply, "OBJECT <subcommand> [<arg> ...]. Subcommands are:");
         cake__reply_status(&call->reply, help);
         return false;
     }

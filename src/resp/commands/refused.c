@@ -19,10 +19,15 @@ static void no_links(cake__resp_call_t *call)
 
 static void no_modules(cake__resp_call_t *call)
 {
-    if (call->count == 2 && cake__word_is(call->words[1], "list"))
+    if (call->count == 2 && cake__word_is(call->words[1], "list")) {
         cake__reply_array(&call->reply, 0);
-    else
+    } else if (call->count == 2 && cake__word_is(call->words[1], "help")) {
+        cake__reply_array(&call->reply, 2);
+        cake__reply_status(&call->reply, "MODULE <subcommand> [<arg> ...]. Subcommands are:");
+        cake__reply_status(&call->reply, "LIST");
+    } else {
         refuse(call, "Redis modules depend on the internals of Redis");
+    }
 }
 
 static void no_files(cake__resp_call_t *call)

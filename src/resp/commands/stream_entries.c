@@ -1,10 +1,10 @@
 /* stream_entries.c has the commands that add, remove and list the entries of a stream. */
 #include "resp/commands/rows.h"
 #include "resp/commands/stream.h"
+#include "resp/server.h"
 
 /* Trimming with "~" removes whole batches, so most calls of XADD log nothing but their entry. A batch is about as large
  * as a node of a stream in Redis, which is the unit that applications expect. */
-#define BATCH_ENTRIES   100u
 #define BATCH_BYTES     4096u
 #define DEFAULT_BATCHES 100u /* Without LIMIT, one command removes at most this many full batches. */
 
@@ -16,8 +16,9 @@ typedef struct {
     int64_t max_length;
     cake__stream_id_t min_id;
     bool is_approximate;
-    int64_t limit;     /* This is -1 without LIMIT. LIMIT 0 means that there is no limit. */
-    bool needs_stream; /* XADD has the option NOMKSTREAM. */
+    int64_t limit;          /* This is -1 without LIMIT. LIMIT 0 means that there is no limit. */
+    bool needs_stream;      /* XADD has the option NOMKSTREAM. */
+    uint64_t batch_entries; /* This is the setting stream-node-max-entries. */
 } stream_trim_t;
 
 /* This is the ID argument of XADD: "*", "ms-*" or a whole ID. */
@@ -47,7 +48,8 @@ static bool read_threshold(cake__resp_call_t *call, size_t *at, stream_trim_t *t
 /* Reads options from word 2 on, and stores the position of the first other word in *end. */
 static bool read_trim_options(cake__resp_call_t *call, bool is_xadd, stream_trim_t *trim, size_t *end)
 {
-    *trim = (stream_trim_t){.limit = -1};
+    const uint64_t *settings = call->client->server->consistent.status.settings;
+    *trim = (stream_trim_t){.limit = -1, .batch_entries = settings[CAKE__SETTING_STREAM_BATCH]};
     for (*end = 2; *end < call->count; ++*end) {
         const cake_slice_t word = call->words[*end];
         const bool has_value = *end + 1 < call->count;
@@ -84,11 +86,12 @@ static bool check_trim_options(cake__resp_call_t *call, bool is_xadd, const stre
  * the estimate for the size of all entries. */
 static size_t round_to_batches(cake__stream_scan_t scan, const stream_trim_t *trim)
 {
-    const uint64_t limit = trim->limit < 0 ? DEFAULT_BATCHES * BATCH_ENTRIES : (uint64_t)trim->limit;
+    const uint64_t entries = trim->batch_entries == 0 ? BATCH_BYTES : cake__min_u64(trim->batch_entries, BATCH_BYTES);
+    const uint64_t limit = trim->limit < 0 ? DEFAULT_BATCHES * entries : (uint64_t)trim->limit;
     const size_t count = limit == 0 ? scan.left : (size_t)cake__min_u64(scan.left, limit);
     if (count == scan.stream->length || !cake__stream_scan_next(&scan))
         return count;
-    const size_t batch = (size_t)cake__min_u64(BATCH_ENTRIES, BATCH_BYTES / (scan.value.len + 1) + 1);
+    const size_t batch = (size_t)cake__min_u64(entries, BATCH_BYTES / (scan.value.len + 1) + 1);
     return count - (size_t)cake__min_u64(count, (scan.stream->removed + count) % batch);
 }
 

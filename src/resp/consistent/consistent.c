@@ -132,19 +132,20 @@ int cake__consistent_init(cake__resp_server_t *server, const cake_redis_options_
         if (db->is_consistent && (!db->is_there || db->is_cache || db->is_strong || db->level != CAKE_NONE))
             return CAKE_EINVAL;
     }
-    *consistent = (cake__consistent_t){.dbs = options->consistent_dbs,
-                                       .groups = options->groups,
-                                       .replicas = options->replicas,
-                                       .script_timeout_ms = (uint64_t)server->script_timeout_ms,
-                                       .executor = {.execute = execute_item,
-                                                    .on_committed = cake__notices_note,
-                                                    .on_reset = cake__notices_reset,
-                                                    .on_idle = on_executor_idle},
-                                       .status.settings = {server->events, options->max_memory_bytes, (uint64_t)policy},
-                                       .timer = CAKE_TIMER_INIT(on_tick, server),
-                                       .scratch.alloc = server->alloc,
-                                       .changes.alloc = server->alloc,
-                                       .messages.alloc = server->alloc};
+    *consistent = (cake__consistent_t){
+        .dbs = options->consistent_dbs,
+        .groups = options->groups,
+        .replicas = options->replicas,
+        .script_timeout_ms = (uint64_t)server->script_timeout_ms,
+        .executor = {.execute = execute_item,
+                     .on_committed = cake__notices_note,
+                     .on_reset = cake__notices_reset,
+                     .on_idle = on_executor_idle},
+        .status.settings = {server->events, options->max_memory_bytes, (uint64_t)policy, CAKE__STREAM_BATCH},
+        .timer = CAKE_TIMER_INIT(on_tick, server),
+        .scratch.alloc = server->alloc,
+        .changes.alloc = server->alloc,
+        .messages.alloc = server->alloc};
     consistent->runner = cake__runner_new(server);
     return consistent->runner == NULL ? CAKE_ENOMEM : 0;
 }

@@ -49,7 +49,8 @@ typedef struct cake__consistent {
     uint64_t renewal_ns; /* The node renews the lease of its subscriptions at this time. */
 } cake__consistent_t;
 
-#define CAKE__LRU_SAMPLES 10u /* Eviction chooses the least recently used of this many random keys. */
+#define CAKE__STREAM_BATCH 100u /* This is the default of stream-node-max-entries. */
+#define CAKE__LRU_SAMPLES  10u  /* Eviction chooses the least recently used of this many random keys. */
 
 /* The names end with NULL. */
 extern const char *const cake__eviction_policies[];

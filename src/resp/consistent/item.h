@@ -67,7 +67,8 @@ typedef struct cake__key_read {
 typedef enum cake__shared_setting {
     CAKE__SETTING_EVENTS,
     CAKE__SETTING_MAX_MEMORY,
-    CAKE__SETTING_POLICY, /* The value is an index of cake__eviction_policies. */
+    CAKE__SETTING_POLICY,       /* The value is an index of cake__eviction_policies. */
+    CAKE__SETTING_STREAM_BATCH, /* Approximate trimming removes this many entries at a time. 0 means no limit. */
     CAKE__SETTINGS
 } cake__shared_setting_t;
 
