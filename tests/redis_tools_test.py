@@ -49,7 +49,8 @@ def find_keys(specs: list[Any], words: list[bytes]) -> Iterator[bytes]:
         elif find["limit"] > 0:
             yield from words[first:][:(len(words) - first) // find["limit"]]
         else:
-            yield from words[first:find["lastkey"] + 1 + (first if find["lastkey"] >= 0 else len(words)):find["keystep"]]
+            last = find["lastkey"] + (first if find["lastkey"] >= 0 else len(words))
+            yield from words[first:last + 1:find["keystep"]]
 
 
 def test_the_documentation_agrees_with_the_commands(cluster: Cluster) -> None:
@@ -75,7 +76,7 @@ def test_the_documentation_agrees_with_the_commands(cluster: Cluster) -> None:
 def test_key_specifications_find_the_same_keys_as_getkeys(cluster: Cluster) -> None:
     client = connect(cluster)
     examples = [generate(random.Random(1), name, 0) for name in (*COMMANDS, *STREAM_COMMANDS)]
-    for words in [*examples, "GEORADIUS a 0 0 1 m STOREDIST b".split(), "SORT a STORE b".split()]:
+    for words in [*examples, *map(str.split, ("GEORADIUS a 0 0 1 m STOREDIST b", "SORT a STORE b"))]:
         keys = client("COMMAND", "GETKEYS", *words)
         info, = client("COMMAND", "INFO", words[0])
         if info[9]:
@@ -112,7 +113,8 @@ def test_filters_select_clients(cluster: Cluster) -> None:
 def test_settings_and_generated_passwords(cluster: Cluster) -> None:
     client = connect(cluster)
     assert as_map(ask(client, "CONFIG GET bind *of")) == {"bind": b"127.0.0.1", "replicaof": b"", "slaveof": b""}
-    assert re.fullmatch(rb"[0-9a-f]{64}", password := ask(client, "ACL GENPASS")) and password != ask(client, "ACL GENPASS")
+    password = ask(client, "ACL GENPASS")
+    assert re.fullmatch(rb"[0-9a-f]{64}", password) and password != ask(client, "ACL GENPASS")
     assert len(ask(client, "ACL GENPASS 5")) == 2 and isinstance(ask(client, "ACL GENPASS 4097"), RuntimeError)
 
 
