@@ -49,12 +49,13 @@ static void run_getbit(cake__resp_call_t *call)
         cake__visit_string(call, reply_bit, &query);
 }
 
-/* Frees the text. It is written though it is the same, to win over what another node has done a moment ago. */
+/* Frees the text. The modes that merge also write an unchanged text, so that it wins over a concurrent write. */
 static void write_bits(cake__resp_call_t *call, const cake__string_t *old, uint8_t *text, size_t len)
 {
-    if (cake__slice_equal(old->text, cake__slice(text, len)))
+    const bool is_same = cake__slice_equal(old->text, cake__slice(text, len));
+    if (is_same && !call->is_consistent)
         cake__string_set(call->txn, call->words[1], old->text, old->expires_ms);
-    else
+    else if (!is_same)
         cake__write_string(call, call->words[1], cake__slice(text, len), old->expires_ms, "setbit");
     cake__free(call->txn->alloc, text);
 }
