@@ -42,12 +42,19 @@ KEYS_AT_ONCE, APPENDS_PER_KEY = 6, 40
 DIGITS = 8  # A string key is a list of values with this fixed width.
 BALLAST = bytes(256 << 10)  # Large writes make the replicas take snapshots.
 
-# The script does not declare its keys. ARGV[1] is the length of a delay, and the other arguments are commands.
+# The script does not declare its keys. ARGV[1] is a number of extra reads, and the other arguments are commands.
 SCRIPT = """
 local replies = {}
 for i = 2, #ARGV do
     replies[i - 1] = redis.call(unpack(cjson.decode(ARGV[i])))
-    for _ = 1, tonumber(ARGV[1]) do end
+end
+local keys = {}
+for i = 1, tonumber(ARGV[1]) do
+    keys[#keys + 1] = 'none'
+    if i % 5000 == 0 then
+        redis.call('EXISTS', unpack(keys))
+        keys = {}
+    end
 end
 return replies"""
 
@@ -185,11 +192,11 @@ class Caller(threading.Thread):
         self.record("MULTI", operations, lambda: self.execute(operations))
 
     def run_script(self) -> None:
-        """A few scripts are so slow that the leader repeats them on a worker thread."""
+        """A few scripts exceed the budget of the event loop, so the leader repeats them on a worker thread."""
         operations = self.choose_operations(self.random.randint(2, 5))
-        delay = 5_000_000 if self.random.random() < 0.005 else 0
+        extra_reads = 35_000 if self.random.random() < 0.01 else 0
         commands = [json.dumps(encode(operation)) for operation in operations]
-        self.record("EVAL", operations, lambda: self.call("EVAL", SCRIPT, 0, delay, *commands))
+        self.record("EVAL", operations, lambda: self.call("EVAL", SCRIPT, 0, extra_reads, *commands))
 
     def run_mget(self) -> None:
         keys = [self.choose_key("string") for _ in range(3)]
