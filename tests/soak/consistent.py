@@ -31,6 +31,7 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 
 from nodes import Node
 from redis_client import Client
+from registers import set_acceptors
 from serializable import Append, Operation, Outcome, Read, Transaction, find_anomalies
 from soak import HEAL_S, Soak
 
@@ -284,6 +285,14 @@ class Consistent(Soak):
         with self.lock:
             self.last_value += 1
             return self.last_value
+
+    def form(self) -> bool:
+        """The first node starts as the only acceptor, and losing its disk would then require a rescue."""
+        def has_three_acceptors() -> bool:
+            set_acceptors(self.nodes[0], [1, 2, 3])
+            acceptors = json.loads(self.nodes[0].ask("GET", "/acceptors")[1])["acceptors"]
+            return [acceptor["joining"] for acceptor in acceptors] == [False] * 3
+        return super().form() and self.wait("on three acceptors", has_three_acceptors, HEAL_S) is not None
 
     def group(self, node: Node) -> dict[str, Any]:
         with contextlib.suppress(OSError, LookupError):
