@@ -50,11 +50,12 @@ typedef enum cake__lmdb_table {
     CAKE__TABLES
 } cake__lmdb_table_t;
 
-/* A slot for one reader at a time. It keeps its transaction, because renewing one is much cheaper than beginning
- * one. */
+/* A slot for one reader at a time. Its transaction stays open after a read, so all reads between two batches share it.
+ * Before a batch the writer resets the transactions of idle slots, which would keep old pages from being reused. */
 typedef struct cake__lmdb_reader {
     cake__lock_t lock;          /* held while in use */
     MDB_txn *txn;               /* NULL: not begun yet */
+    atomic_bool is_open;        /* The transaction has a snapshot. This changes only under the lock. */
     atomic_uint_fast64_t since; /* its snapshot has at least so many commits of the lane; UINT64_MAX: idle */
     uint8_t apart[64];          /* keeps the next slot, which another thread uses, in another cache line */
 } cake__lmdb_reader_t;
@@ -217,6 +218,7 @@ uint64_t cake__lmdb_readers_oldest(cake__lmdb_lane_t *lane); /* every reader see
 int cake__lmdb_reader_take(cake__lmdb_lane_t *lane, cake__lmdb_reader_t **out);
 int cake__lmdb_reader_take_long(cake__lmdb_lane_t *lane, cake__lmdb_reader_t **out); /* for reads that may take long */
 void cake__lmdb_reader_give(cake__lmdb_reader_t *reader);
+void cake__lmdb_readers_reset_idle(cake__lmdb_lane_t *lane);
 void cake__lmdb_readers_init(cake__lmdb_lane_t *lane);
 void cake__lmdb_readers_close(cake__lmdb_lane_t *lane); /* ends their transactions */
 void cake__lmdb_readers_destroy(cake__lmdb_lane_t *lane);

@@ -19,6 +19,7 @@ void cake__lmdb_readers_init(cake__lmdb_lane_t *lane)
     atomic_init(&lane->wanted, CAKE__LMDB_SLOTS);
     for (unsigned i = 0; i < CAKE__LMDB_SLOTS; i++) {
         cake__lock_init(&lane->readers[i].lock);
+        atomic_init(&lane->readers[i].is_open, false);
         atomic_init(&lane->readers[i].since, UINT64_MAX);
     }
 }
@@ -29,6 +30,23 @@ void cake__lmdb_readers_destroy(cake__lmdb_lane_t *lane)
         cake__lock_destroy(&lane->readers[i].lock);
     cake__lock_destroy(&lane->entry_of_long);
     cake__lock_destroy(&lane->entry);
+}
+
+/* The caller holds the slot. The transaction is kept, because renewing one is much cheaper than beginning one. */
+static void reset_reader(cake__lmdb_reader_t *reader)
+{
+    if (atomic_exchange(&reader->is_open, false))
+        mdb_txn_reset(reader->txn);
+}
+
+void cake__lmdb_readers_reset_idle(cake__lmdb_lane_t *lane)
+{
+    for (cake__lmdb_reader_t *reader = lane->readers; reader < lane->readers + CAKE__LMDB_SLOTS; reader++) {
+        if (atomic_load(&reader->is_open) && cake__lock_try(&reader->lock)) {
+            reset_reader(reader);
+            cake__lock_give(&reader->lock);
+        }
+    }
 }
 
 /* Takes all slots, or none: then it tells which one is in use after so many looks. A free lock goes to whoever asks
@@ -42,7 +60,7 @@ static bool take_slots(cake__lmdb_lane_t *lane, unsigned looks, unsigned *busy)
     atomic_store(&lane->is_entry_shut, true);
     while (count < CAKE__LMDB_SLOTS && looks > 0) {
         if (cake__lock_try(&lane->readers[count].lock))
-            count++;
+            reset_reader(&lane->readers[count++]);
         else if (--looks > 0)
             nanosleep(&pause, NULL);
     }
@@ -102,6 +120,7 @@ static void drop_reader(cake__lmdb_reader_t *reader)
     if (reader->txn != NULL)
         mdb_txn_abort(reader->txn);
     reader->txn = NULL;
+    atomic_store(&reader->is_open, false);
 }
 
 void cake__lmdb_readers_close(cake__lmdb_lane_t *lane)
@@ -124,6 +143,20 @@ static int settle_snapshot(cake__lmdb_lane_t *lane, MDB_txn *txn)
             status = mdb_env_info(lane->env, &info);
     }
     return status;
+}
+
+/* Gives the slot a snapshot of the latest commit. Returns a code of LMDB. */
+static int refresh_reader(cake__lmdb_lane_t *lane, cake__lmdb_reader_t *reader)
+{
+    MDB_envinfo info;
+    if (atomic_load(&reader->is_open) && mdb_env_info(lane->env, &info) == 0 &&
+        info.me_last_txnid == mdb_txn_id(reader->txn))
+        return 0;
+    reset_reader(reader);
+    int code =
+        reader->txn == NULL ? mdb_txn_begin(lane->env, NULL, MDB_RDONLY, &reader->txn) : mdb_txn_renew(reader->txn);
+    atomic_store(&reader->is_open, code == 0);
+    return code == 0 ? settle_snapshot(lane, reader->txn) : code;
 }
 
 /* Each thread looks for a free slot from another one on, which its stack tells: so they seldom meet. If all are in use
@@ -150,13 +183,8 @@ static cake__lmdb_reader_t *take_slot(cake__lmdb_lane_t *lane)
 int cake__lmdb_reader_take(cake__lmdb_lane_t *lane, cake__lmdb_reader_t **out)
 {
     cake__lmdb_reader_t *reader = take_slot(lane);
-    int code = EIO; /* it could not be opened again */
     atomic_store(&reader->since, atomic_load(&lane->commits));
-    if (lane->env != NULL)
-        code =
-            reader->txn == NULL ? mdb_txn_begin(lane->env, NULL, MDB_RDONLY, &reader->txn) : mdb_txn_renew(reader->txn);
-    if (code == 0)
-        code = settle_snapshot(lane, reader->txn);
+    int code = lane->env == NULL ? EIO : refresh_reader(lane, reader); /* EIO: it could not be opened again */
     *out = code == 0 ? reader : NULL;
     if (code != 0) {
         drop_reader(reader);
@@ -175,7 +203,6 @@ int cake__lmdb_reader_take_long(cake__lmdb_lane_t *lane, cake__lmdb_reader_t **o
 
 void cake__lmdb_reader_give(cake__lmdb_reader_t *reader)
 {
-    mdb_txn_reset(reader->txn);
     atomic_store_explicit(&reader->since, UINT64_MAX, memory_order_release);
     cake__lock_give(&reader->lock);
 }

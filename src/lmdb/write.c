@@ -286,6 +286,7 @@ int cake__lmdb_write(cake_storage_t *storage, const cake_batch_t *batch)
     bool only_removes = cake__batch_only_removes(batch);
     if (lane->env == NULL && (err = cake__lmdb_env_reopen(lane)) != 0)
         return err;
+    cake__lmdb_readers_reset_idle(lane);
     if (!only_removes && !leaves_room(lane, batch))
         return CAKE_ENOSPC;
     err = write_batch(lane, batch);
