@@ -1,11 +1,11 @@
 /* The storage in memory.
  *
- *      names: map name -> keyspace { rows: tree by key, and shortcuts; long_ids: id -> row, of keys that no id holds }
+ *      names: map name -> keyspace { rows: tree by key, and shortcuts; ids: id -> row, of keys that no id holds }
  *      metas: tree of rows whose key is the name
  *
- * A write puts a new row in the place of the old one; if both have one size, and no snapshot is being read, they just
- * swap what they hold. A batch is first copied to new rows, without the lock; those of a large one lie in a pile. Then
- * these are put in place under the lock, and what was there is remembered.
+ * A write puts a new row in the place of the old one. If both have one size, and no snapshot is being read, it
+ * overwrites the old row instead, and keeps a copy in a pile. Rows with long values are made first, without the lock.
+ * Then all writes are applied under the lock, and what was there is remembered.
  * If something fails on the way, everything is put back: that allocates nothing, so it cannot fail. Only then is the
  * lock released, so readers see all of a batch or nothing. Every map entry borrows its key from its value.
  *
@@ -23,27 +23,28 @@
 #include "base/lock.h"
 #include "base/map.h"
 #include "base/pile.h"
+#include "storage/id_index.h"
 #include "storage/usage.h"
 
 #define STAGED_KEPT 4096 /* entries of the work space kept between batches */
-#define SWAPPED_MAX 1024 /* bytes of a value: to copy more takes longer than to find its place */
+#define SHORT_VALUE 1024 /* bytes: to copy more takes longer than to find its place */
 #define AHEAD       6    /* writes of a batch: so far ahead their rows are fetched, and their shortcuts twice as far */
 
 typedef struct keyspace {
     cake__tree_t rows;
     cake__shortcuts_t shortcuts;
-    cake__map_t long_ids;
+    cake__id_index_t ids;
     size_t row_count, name_len;
     char name[];
 } keyspace_t;
 
 /* One write of the batch under way. */
 typedef struct staged {
-    cake__memory_row_t *row; /* what to put; NULL: erase */
+    cake__memory_row_t *row; /* what was put; NULL: an erase, or not made yet */
     cake__memory_row_t *old; /* what stood there; for an erase: the row that goes */
     keyspace_t *keyspace;    /* NULL: metas, or nothing to do */
     bool is_new_keyspace;
-    bool is_swapped; /* `row` is the one that was there, with what was to be put; `old` has what it held */
+    bool is_overwritten; /* `row` is the row that was there, and `old` is a copy of what it held. */
 } staged_t;
 
 /* A read under way, on the reader's stack. */
@@ -69,14 +70,16 @@ typedef struct memory {
     bool may_overdraw; /* Only the writer uses this. */
     cake__rwlock_t lock;
     cake__map_t names;
+    keyspace_t *last_written; /* Most calls are for this keyspace. It may be NULL. */
     cake__tree_t metas;
     cake__spares_t spares;
     staged_t *staged;
     size_t staged_capacity;
-    cake__pile_t pile;           /* staged rows: who swaps needs them no longer, who puts one in a tree copies it */
-    cake__lock_t snapshots_lock; /* of what follows; taken within the other or alone */
+    cake__pile_t pile;                 /* copies of the rows that the batch has overwritten */
+    cake__lock_t snapshots_lock;       /* of what follows; taken within the other or alone */
     cake__list_t snapshots, leftovers; /* both by version */
     atomic_uint snapshot_count;
+    cake__dot_bases_t dot_bases;
 } memory_t;
 
 static memory_t *memory_of(cake_storage_t *storage)
@@ -86,43 +89,12 @@ static memory_t *memory_of(cake_storage_t *storage)
 
 /* ---- rows -------------------------------------------------------------------------------------------------------- */
 
-static cake__memory_row_t *new_row(memory_t *memory, const cake_id_t *id, cake_slice_t key, cake_slice_t value)
+static cake__memory_row_t *new_row(memory_t *memory, const cake__row_layout_t *layout, const cake_write_t *write)
 {
-    size_t key_len = key.len <= CAKE_ID_PLAIN_MAX ? 0 : key.len;
-    cake__memory_row_t *row = cake__pile_take(&memory->pile, &memory->alloc, sizeof *row + key_len + value.len);
-    if (row == NULL)
-        return NULL;
-    row->id = *id;
-    row->hlc = 0;
-    row->dot = (cake_dot_t){0, 0};
-    row->value_len = (uint32_t)value.len;
-    row->key_len = (uint16_t)key.len;
-    row->is_tombstone = row->is_erased = false;
-    if (key_len > 0)
-        memcpy(row->bytes, key.data, key_len);
-    if (value.len > 0)
-        memcpy(row->bytes + key_len, value.data, value.len);
+    cake__memory_row_t *row = cake__malloc(&memory->alloc, layout->size);
+    if (row != NULL)
+        cake__row_fill(row, layout, write);
     return row;
-}
-
-static cake__memory_row_t *row_of_write(memory_t *memory, const cake_write_t *write)
-{
-    bool is_tombstone = write->kind == CAKE_WRITE_TOMBSTONE;
-    cake__memory_row_t *row =
-        new_row(memory, &write->id, write->key, is_tombstone ? cake__slice(NULL, 0) : write->value);
-    if (row == NULL)
-        return NULL;
-    row->hlc = write->hlc;
-    row->dot = write->dot;
-    row->is_tombstone = is_tombstone;
-    return row;
-}
-
-static cake__memory_row_t *row_of_meta(memory_t *memory, const cake_meta_write_t *meta)
-{
-    cake_id_t id = {{0}};
-    (void)cake_id_of_key(meta->name, &id);
-    return new_row(memory, &id, meta->name, meta->value);
 }
 
 static cake__memory_row_t *find_by_id(const keyspace_t *keyspace, const cake_id_t *id)
@@ -130,15 +102,17 @@ static cake__memory_row_t *find_by_id(const keyspace_t *keyspace, const cake_id_
     char room[CAKE_ID_KEY_MAX];
     if (cake_id_holds_key(id))
         return cake__shortcuts_get(&keyspace->shortcuts, &keyspace->rows, cake_id_key(id, room));
-    return cake__map_get(&keyspace->long_ids, cake__slice(id->bytes, sizeof id->bytes));
-}
-
-static cake_slice_t id_slice(const cake__memory_row_t *row)
-{
-    return cake__slice(row->id.bytes, sizeof row->id.bytes);
+    return cake__id_index_get(&keyspace->ids, id);
 }
 
 /* ---- keyspaces --------------------------------------------------------------------------------------------------- */
+
+static keyspace_t *find_keyspace(const memory_t *memory, cake_slice_t name)
+{
+    keyspace_t *last = memory->last_written;
+    bool is_last = last != NULL && cake__slice_equal(cake__slice(last->name, last->name_len), name);
+    return is_last ? last : cake__map_get(&memory->names, name);
+}
 
 static keyspace_t *add_keyspace(memory_t *memory, cake_slice_t name)
 {
@@ -148,7 +122,6 @@ static keyspace_t *add_keyspace(memory_t *memory, cake_slice_t name)
     *keyspace = (keyspace_t){.name_len = name.len};
     memcpy(keyspace->name, name.data, name.len);
     keyspace->name[name.len] = '\0';
-    cake__map_init(&keyspace->long_ids, &memory->alloc);
     if (cake__map_put(&memory->names, cake__slice(keyspace->name, name.len), keyspace) != 0) {
         cake__free(&memory->alloc, keyspace);
         return NULL;
@@ -160,7 +133,8 @@ static void free_keyspace(memory_t *memory, keyspace_t *keyspace)
 {
     cake__tree_free(&keyspace->rows, &memory->alloc);
     cake__shortcuts_free(&keyspace->shortcuts, &memory->alloc);
-    cake__map_free(&keyspace->long_ids);
+    cake__id_index_free(&keyspace->ids, &memory->alloc);
+    memory->last_written = NULL;
     cake__free(&memory->alloc, keyspace);
 }
 
@@ -171,6 +145,7 @@ static void note_replaced(keyspace_t *keyspace, const cake__memory_row_t *old, c
         return;
     keyspace->row_count = keyspace->row_count + (row != NULL) - (old != NULL);
     cake__shortcuts_replace(&keyspace->shortcuts, old, row);
+    cake__id_index_replace(&keyspace->ids, old, row);
 }
 
 /* ---- snapshots --------------------------------------------------------------------------------------------------- */
@@ -179,7 +154,7 @@ static void note_replaced(keyspace_t *keyspace, const cake__memory_row_t *old, c
 static bool begin_snapshot(memory_t *memory, cake_slice_t name, snapshot_t *snapshot)
 {
     cake__rwlock_read(&memory->lock);
-    const keyspace_t *keyspace = cake__map_get(&memory->names, name);
+    const keyspace_t *keyspace = find_keyspace(memory, name);
     bool has_rows = keyspace != NULL && keyspace->rows.root != NULL;
     if (has_rows) {
         snapshot->rows = keyspace->rows;
@@ -302,50 +277,40 @@ static void trim_staged(memory_t *memory)
     memory->staged_capacity = 0;
 }
 
+/* Makes the rows of metas and of long values, so that readers do not wait while they are copied. */
 static int stage(memory_t *memory, const cake_batch_t *batch)
 {
     size_t count = batch->write_count + batch->meta_count;
     int err = reserve_staged(memory, count);
     for (size_t i = 0; i < count && err == 0; i++) {
-        const cake_write_t *write = i < batch->write_count ? &batch->writes[i] : NULL;
-        const cake_meta_write_t *meta = write != NULL ? NULL : &batch->metas[i - batch->write_count];
-        bool is_erase = write != NULL ? write->kind == CAKE_WRITE_ERASE : meta->value.data == NULL;
-        staged_t *staged = &memory->staged[i];
-        *staged = (staged_t){0};
-        if (is_erase)
+        const cake_meta_write_t *meta = i < batch->write_count ? NULL : &batch->metas[i - batch->write_count];
+        memory->staged[i] = (staged_t){0};
+        if (meta != NULL ? meta->value.data == NULL
+                         : batch->writes[i].kind != CAKE_WRITE_PUT || batch->writes[i].value.len <= SHORT_VALUE)
             continue;
-        staged->row = write != NULL ? row_of_write(memory, write) : row_of_meta(memory, meta);
-        if (staged->row != NULL)
+        const cake_write_t write =
+            meta == NULL ? batch->writes[i]
+                         : (cake_write_t){.kind = CAKE_WRITE_PUT, .key = meta->name, .value = meta->value};
+        const cake__row_layout_t layout = cake__row_layout(&memory->dot_bases, &write);
+        memory->staged[i].row = new_row(memory, &layout, &write);
+        if (memory->staged[i].row != NULL)
             continue;
         while (i-- > 0)
-            cake__pile_give(&memory->pile, &memory->alloc, memory->staged[i].row);
-        err = CAKE_ENOMEM;
-        break;
+            cake__free(&memory->alloc, memory->staged[i].row);
+        return CAKE_ENOMEM;
     }
     return err;
 }
 
-static int put_row(memory_t *memory, cake__tree_t *tree, cake__map_t *long_ids, staged_t *staged)
+static int put_row(memory_t *memory, cake__tree_t *tree, staged_t *staged)
 {
     cake__memory_row_t *row = staged->row;
-    if (cake__pile_has(&memory->pile, row)) {
-        if ((row = cake__malloc(&memory->alloc, cake__row_size(row))) == NULL)
-            return CAKE_ENOMEM;
-        staged->row = memcpy(row, staged->row, cake__row_size(staged->row));
-    }
     int err = cake__spares_fill(&memory->spares, tree);
+    if (err == 0 && row->has_id)
+        err = cake__id_index_reserve(&staged->keyspace->ids, &memory->alloc);
     if (err != 0)
         return err;
     staged->old = cake__tree_put(tree, &memory->spares, row);
-    if (long_ids != NULL && !cake_id_holds_key(&row->id))
-        err = cake__map_put(long_ids, id_slice(row), row);
-    if (err != 0) {
-        if (staged->old == NULL)
-            (void)cake__tree_remove(tree, &memory->spares, cake__row_key(row));
-        else
-            (void)cake__tree_put(tree, &memory->spares, staged->old);
-        return err;
-    }
     note_replaced(staged->keyspace, staged->old, row);
     bool had_old = staged->old != NULL && !staged->old->is_erased; /* an erased one was subtracted before */
     cake__usage_replace(&memory->usage, had_old ? staged->old : NULL, row);
@@ -353,20 +318,23 @@ static int put_row(memory_t *memory, cake__tree_t *tree, cake__map_t *long_ids, 
 }
 
 /* That spares the way down the tree. */
-static bool put_in_place(memory_t *memory, staged_t *staged)
+static bool overwrite_row(memory_t *memory, const cake__row_layout_t *layout, const cake_write_t *write,
+                          staged_t *staged)
 {
-    cake__memory_row_t *row = staged->row;
-    if (memory->spares.frozen != 0 || row->value_len > SWAPPED_MAX)
+    if (memory->spares.frozen != 0)
         return false;
-    cake__memory_row_t *there = cake__shortcuts_find(&staged->keyspace->shortcuts, cake__row_key(row));
-    if (there == NULL || there->is_erased || there->value_len != row->value_len ||
-        !cake__slice_equal(id_slice(there), id_slice(row)))
+    cake__memory_row_t *there = cake__shortcuts_find(&staged->keyspace->shortcuts, write->key);
+    if (there == NULL || there->is_erased || cake__row_size(there) != layout->size ||
+        (layout->has_id && !cake__row_stores_id(there, &write->id)))
         return false;
-    cake__usage_replace(&memory->usage, there, row);
-    cake__rows_swap(there, row);
+    cake__memory_row_t *copy = cake__pile_take(&memory->pile, &memory->alloc, layout->size);
+    if (copy == NULL)
+        return false;
+    staged->old = memcpy(copy, there, layout->size);
     staged->row = there;
-    staged->old = row;
-    staged->is_swapped = true;
+    staged->is_overwritten = true;
+    cake__row_fill(there, layout, write);
+    cake__usage_replace(&memory->usage, copy, there);
     return true;
 }
 
@@ -386,11 +354,9 @@ static int erase_row(memory_t *memory, cake__tree_t *tree, cake__memory_row_t *r
     return 0;
 }
 
-static int apply_write(memory_t *memory, const cake_write_t *write, keyspace_t **last, staged_t *staged)
+static int apply_write(memory_t *memory, const cake_write_t *write, staged_t *staged)
 {
-    keyspace_t *keyspace = *last;
-    if (keyspace == NULL || !cake__slice_equal(cake__slice(keyspace->name, keyspace->name_len), write->keyspace))
-        keyspace = cake__map_get(&memory->names, write->keyspace);
+    keyspace_t *keyspace = find_keyspace(memory, write->keyspace);
     if (write->kind == CAKE_WRITE_ERASE) {
         staged->keyspace = keyspace;
         if (keyspace != NULL)
@@ -403,15 +369,21 @@ static int apply_write(memory_t *memory, const cake_write_t *write, keyspace_t *
             return CAKE_ENOMEM;
         staged->is_new_keyspace = true;
     }
-    *last = staged->keyspace = keyspace;
+    memory->last_written = staged->keyspace = keyspace;
     cake__shortcuts_fit(&keyspace->shortcuts, keyspace->row_count, &memory->alloc);
-    return put_in_place(memory, staged) ? 0 : put_row(memory, &keyspace->rows, &keyspace->long_ids, staged);
+    if (staged->row == NULL) {
+        const cake__row_layout_t layout = cake__row_layout(&memory->dot_bases, write);
+        if (overwrite_row(memory, &layout, write, staged))
+            return 0;
+        staged->row = new_row(memory, &layout, write);
+    }
+    return staged->row == NULL ? CAKE_ENOMEM : put_row(memory, &keyspace->rows, staged);
 }
 
 static int apply_meta(memory_t *memory, const cake_meta_write_t *meta, staged_t *staged)
 {
     if (staged->row != NULL)
-        return put_row(memory, &memory->metas, NULL, staged);
+        return put_row(memory, &memory->metas, staged);
     return erase_row(memory, &memory->metas, cake__tree_get(&memory->metas, meta->name), staged);
 }
 
@@ -423,8 +395,8 @@ static void take_back(memory_t *memory, staged_t *staged, bool was_applied)
     cake__memory_row_t *row = staged->row, *old = staged->old;
     if (row == NULL && old != NULL)
         old->is_erased = false;
-    if (staged->is_swapped) {
-        cake__rows_swap(row, old);
+    if (staged->is_overwritten) {
+        memcpy(row, old, cake__row_size(old));
         cake__pile_give(&memory->pile, &memory->alloc, old);
         return;
     }
@@ -434,25 +406,22 @@ static void take_back(memory_t *memory, staged_t *staged, bool was_applied)
             (void)cake__tree_put(tree, &memory->spares, old);
         else
             (void)cake__tree_remove(tree, &memory->spares, cake__row_key(row));
-        bool is_long = keyspace != NULL && !cake_id_holds_key(&row->id);
-        if (is_long && old != NULL)
-            (void)cake__map_put(&keyspace->long_ids, id_slice(old), old); /* replaces: does not fail */
-        else if (is_long)
-            (void)cake__map_remove(&keyspace->long_ids, id_slice(row));
     }
     if (keyspace != NULL && staged->is_new_keyspace) {
         (void)cake__map_remove(&memory->names, cake__slice(keyspace->name, keyspace->name_len));
         free_keyspace(memory, keyspace);
     }
-    cake__pile_give(&memory->pile, &memory->alloc, row);
+    cake__free(&memory->alloc, row);
 }
 
 /* Most batches are of one keyspace. */
 static void prefetch(const keyspace_t *last, const cake_batch_t *batch, size_t done)
 {
-    if (last != NULL && done + 2 * AHEAD < batch->write_count)
+    if (last == NULL || !cake__shortcuts_need_prefetch(&last->shortcuts))
+        return;
+    if (done + 2 * AHEAD < batch->write_count)
         cake__shortcuts_prefetch(&last->shortcuts, batch->writes[done + 2 * AHEAD].key, false);
-    if (last != NULL && done + AHEAD < batch->write_count)
+    if (done + AHEAD < batch->write_count)
         cake__shortcuts_prefetch(&last->shortcuts, batch->writes[done + AHEAD].key, true);
 }
 
@@ -461,12 +430,11 @@ static int apply(memory_t *memory, const cake_batch_t *batch, leftover_t **lefto
     size_t count = batch->write_count + batch->meta_count, done = 0;
     const cake__usage_t before = memory->usage;
     uint64_t peak = cake__usage_charged(&before);
-    keyspace_t *last = NULL;
     int err = freeze_snapshots(memory, count, leftover);
     for (; done < count && err == 0; done++) {
         staged_t *staged = &memory->staged[done];
-        prefetch(last, batch, done);
-        err = done < batch->write_count ? apply_write(memory, &batch->writes[done], &last, staged)
+        prefetch(memory->last_written, batch, done);
+        err = done < batch->write_count ? apply_write(memory, &batch->writes[done], staged)
                                         : apply_meta(memory, &batch->metas[done - batch->write_count], staged);
         peak = cake__max_u64(peak, cake__usage_charged(&memory->usage));
     }
@@ -476,7 +444,7 @@ static int apply(memory_t *memory, const cake_batch_t *batch, leftover_t **lefto
     if (err == 0)
         return 0;
     for (size_t i = count; i > done; i--)
-        cake__pile_give(&memory->pile, &memory->alloc, memory->staged[i - 1].row);
+        cake__free(&memory->alloc, memory->staged[i - 1].row);
     for (size_t i = done; i > 0; i--)
         take_back(memory, &memory->staged[i - 1], !(last_failed && i == done));
     memory->usage = before;
@@ -499,8 +467,8 @@ static void settle_erases(memory_t *memory, size_t count)
         }
         (void)cake__tree_remove(tree, &memory->spares, cake__row_key(old));
         note_replaced(keyspace, old, NULL);
-        if (keyspace != NULL && !cake_id_holds_key(&old->id))
-            (void)cake__map_remove(&keyspace->long_ids, id_slice(old));
+        if (keyspace != NULL)
+            cake__id_index_trim(&keyspace->ids, &memory->alloc);
     }
 }
 
@@ -538,11 +506,12 @@ static int memory_get(cake_storage_t *storage, cake_slice_t name, cake_slice_t k
     int err = CAKE_ENOTFOUND;
     *doc = NULL;
     cake__rwlock_read(&memory->lock);
-    const keyspace_t *keyspace = cake__map_get(&memory->names, name);
+    const keyspace_t *keyspace = find_keyspace(memory, name);
     const cake__memory_row_t *row =
         keyspace == NULL ? NULL : cake__shortcuts_get(&keyspace->shortcuts, &keyspace->rows, key);
     if (row != NULL && !row->is_tombstone) {
-        *doc = cake_doc_new(&memory->alloc, key, cake__row_value(row), row->hlc, row->dot);
+        *doc =
+            cake_doc_new(&memory->alloc, key, cake__row_value(row), row->hlc, cake__row_dot(&memory->dot_bases, row));
         err = *doc == NULL ? CAKE_ENOMEM : 0;
     }
     cake__rwlock_give(&memory->lock);
@@ -600,19 +569,36 @@ void cake__memory_prefetch(cake_storage_t *storage, cake_slice_t name, const cak
         return;
     memory_t *memory = memory_of(storage);
     cake__rwlock_read(&memory->lock);
-    const keyspace_t *keyspace = cake__map_get(&memory->names, name);
-    for (size_t i = 0; keyspace != NULL && i < 2 * count; i++)
+    const keyspace_t *keyspace = find_keyspace(memory, name);
+    const bool is_needed = keyspace != NULL && cake__shortcuts_need_prefetch(&keyspace->shortcuts);
+    for (size_t i = 0; is_needed && i < 2 * count; i++)
         cake__shortcuts_prefetch(&keyspace->shortcuts, keys[i < count ? i : i - count], i >= count);
     cake__rwlock_give(&memory->lock);
 }
 
-static cake_row_t public_row(const cake__memory_row_t *row, bool with_value)
+bool cake__memory_recall_id(cake_storage_t *storage, cake_slice_t name, cake_slice_t key, cake_id_t *id)
 {
-    return (cake_row_t){.id = row->id,
+    if (!is_in_memory(storage))
+        return false;
+    memory_t *memory = memory_of(storage);
+    cake__rwlock_read(&memory->lock);
+    const keyspace_t *keyspace = find_keyspace(memory, name);
+    const cake__memory_row_t *row = keyspace == NULL ? NULL : cake__shortcuts_find(&keyspace->shortcuts, key);
+    const bool is_known = row != NULL && row->has_id;
+    if (is_known)
+        *id = cake__row_stored_id(row);
+    cake__rwlock_give(&memory->lock);
+    return is_known;
+}
+
+/* The id is zero if it holds the key. A scan may leave it so. */
+static cake_row_t public_row(const memory_t *memory, const cake__memory_row_t *row, bool with_value)
+{
+    return (cake_row_t){.id = cake__row_stored_id(row),
                         .key = cake__row_key(row),
                         .value = with_value ? cake__row_value(row) : cake__slice(NULL, 0),
                         .hlc = row->hlc,
-                        .dot = row->dot,
+                        .dot = cake__row_dot(&memory->dot_bases, row),
                         .is_tombstone = row->is_tombstone};
 }
 
@@ -622,19 +608,21 @@ static int memory_fetch(cake_storage_t *storage, cake_slice_t name, const cake_i
     memory_t *memory = memory_of(storage);
     int err = 0;
     cake__rwlock_read(&memory->lock);
-    const keyspace_t *keyspace = cake__map_get(&memory->names, name);
+    const keyspace_t *keyspace = find_keyspace(memory, name);
     for (size_t i = 0; keyspace != NULL && i < count && err == 0; i++) {
         const cake__memory_row_t *row = find_by_id(keyspace, &ids[i]);
         if (row == NULL)
             continue;
-        cake_row_t out = public_row(row, true);
+        cake_row_t out = public_row(memory, row, true);
+        out.id = ids[i];
         err = fn(arg, &out);
     }
     cake__rwlock_give(&memory->lock);
     return err;
 }
 
-static int scan_rows(const cake__tree_t *rows, const cake_scan_t *range, cake_row_fn fn, void *arg)
+static int scan_rows(const memory_t *memory, const cake__tree_t *rows, const cake_scan_t *range, cake_row_fn fn,
+                     void *arg)
 {
     bool from_after = cake__slice_compare(range->after, range->prefix) >= 0;
     cake__tree_cursor_t cursor;
@@ -647,7 +635,7 @@ static int scan_rows(const cake__tree_t *rows, const cake_scan_t *range, cake_ro
             return 0;
         if (row->is_tombstone || (range->after.len > 0 && cake__slice_equal(key, range->after)))
             continue;
-        cake_row_t out = public_row(row, !range->keys_only);
+        cake_row_t out = public_row(memory, row, !range->keys_only);
         int err = fn(arg, &out);
         if (err != 0)
             return err;
@@ -663,7 +651,7 @@ static int memory_scan(cake_storage_t *storage, cake_slice_t name, const cake_sc
     snapshot_t snapshot;
     if (!begin_snapshot(memory, name, &snapshot))
         return 0;
-    int err = scan_rows(&snapshot.rows, range, fn, arg);
+    int err = scan_rows(memory, &snapshot.rows, range, fn, arg);
     end_snapshot(memory, &snapshot);
     return err;
 }
@@ -679,7 +667,8 @@ static int memory_metadata(cake_storage_t *storage, cake_slice_t name, cake_row_
         return 0;
     cake__tree_seek(&snapshot.rows, cake__slice(NULL, 0), &cursor);
     while (err == 0 && (row = cake__tree_next(&cursor)) != NULL) {
-        cake_row_t out = public_row(row, false);
+        cake_row_t out = public_row(memory, row, false);
+        (void)cake_id_of_key(out.key, &out.id);
         err = fn(arg, &out);
     }
     end_snapshot(memory, &snapshot);

@@ -3,10 +3,11 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
-#define WAYS       6u
-#define LINE_BYTES 64u
-#define ROWS_LEAST 2048u      /* a smaller tree stays in the caches */
-#define LINES_MAX  (1u << 17) /* 8 MiB: to clear more would hold up the writer */
+#define WAYS         6u
+#define LINE_BYTES   64u
+#define ROWS_LEAST   128u       /* a smaller tree is searched as quickly */
+#define LINES_MAX    (1u << 17) /* 8 MiB: to clear more would hold up the writer */
+#define LINES_CACHED 512u       /* The rows of so few lines stay in the caches of the processor. */
 
 typedef struct cake__shortcut_line {
     uint16_t tags[8];
@@ -70,10 +71,13 @@ cake__memory_row_t *cake__shortcuts_get(const cake__shortcuts_t *shortcuts, cons
     return row;
 }
 
+bool cake__shortcuts_need_prefetch(const cake__shortcuts_t *shortcuts)
+{
+    return shortcuts->mask >= LINES_CACHED;
+}
+
 void cake__shortcuts_prefetch(const cake__shortcuts_t *shortcuts, cake_slice_t key, bool of_row)
 {
-    if (shortcuts->lines == NULL)
-        return;
     uint64_t hash = hash_of(key);
     const line_t *line = line_of(shortcuts, hash);
     __builtin_prefetch(line);
@@ -102,7 +106,7 @@ void cake__shortcuts_free(cake__shortcuts_t *shortcuts, const cake_alloc_t *allo
     *shortcuts = (cake__shortcuts_t){0};
 }
 
-/* A line for each two to four rows. Those of another size begin empty. */
+/* A line for each two to four rows. The shortcuts of a large table are dropped, because copying each is a cache miss. */
 void cake__shortcuts_fit(cake__shortcuts_t *shortcuts, size_t rows, const cake_alloc_t *alloc)
 {
     size_t had = shortcuts->lines == NULL ? 0 : shortcuts->mask + 1, lines = rows < ROWS_LEAST ? 0 : ROWS_LEAST / 4;
@@ -110,10 +114,13 @@ void cake__shortcuts_fit(cake__shortcuts_t *shortcuts, size_t rows, const cake_a
         return;
     while (lines != 0 && lines * 4 < rows && lines < LINES_MAX)
         lines *= 2;
+    cake__shortcuts_t fitted = {.block = lines == 0 ? NULL : cake__calloc(alloc, lines + 1, sizeof(line_t))};
+    if (fitted.block != NULL) {
+        fitted.lines = (line_t *)((char *)fitted.block + -(uintptr_t)fitted.block % LINE_BYTES);
+        fitted.mask = lines - 1;
+    }
+    for (size_t i = 0; had <= LINES_CACHED && i < had * WAYS; i++)
+        cake__shortcuts_replace(&fitted, NULL, shortcuts->lines[i / WAYS].rows[i % WAYS]);
     cake__shortcuts_free(shortcuts, alloc);
-    shortcuts->block = lines == 0 ? NULL : cake__calloc(alloc, lines + 1, sizeof(line_t));
-    if (shortcuts->block == NULL)
-        return;
-    shortcuts->lines = (line_t *)((char *)shortcuts->block + -(uintptr_t)shortcuts->block % LINE_BYTES);
-    shortcuts->mask = lines - 1;
+    *shortcuts = fitted;
 }

@@ -24,7 +24,8 @@ typedef struct cake__shortcuts {
 cake__memory_row_t *cake__shortcuts_get(const cake__shortcuts_t *shortcuts, const cake__tree_t *tree, cake_slice_t key);
 cake__memory_row_t *cake__shortcuts_find(const cake__shortcuts_t *shortcuts,
                                          cake_slice_t key); /* NULL: none is known */
-/* Has the processor fetch the line of a key; some time later, its row. */
+bool cake__shortcuts_need_prefetch(const cake__shortcuts_t *shortcuts);
+/* Has the processor fetch the line of a key; some time later, its row. Only if the function above returns true. */
 void cake__shortcuts_prefetch(const cake__shortcuts_t *shortcuts, cake_slice_t key, bool of_row);
 
 /* ---- with the lock for writing ---- */

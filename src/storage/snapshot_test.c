@@ -12,8 +12,8 @@
 #include "storage/heap_test.h"
 #include "storage/suite.h"
 
-#define ROWS      3000u /* a tree of three levels */
-#define FIRST     2304u /* rows below the first of the two nodes of its root, when put in order (tree.c: 48 * 48) */
+#define ROWS      4400u /* a tree of three levels */
+#define FIRST     4096u /* rows below the first of the two nodes of its root, when put in order (tree.c: 64 * 64) */
 #define BATCH_MAX 200u  /* of neighbours: whole nodes come and go; or of rows that lie apart: in many nodes */
 #define APART     14u
 #define DEPTH_MAX 3u

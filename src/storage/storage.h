@@ -3,7 +3,7 @@
  *
  *   doc.c        documents
  *   storage.c    checks and rules that all storages share
- *   memory.c     the storage in memory, on the trees of tree.c and the shortcuts of shortcuts.c
+ *   memory.c     the storage in memory, on row.c, tree.c, shortcuts.c and id_index.c
  *   wrap.c       the wrappers: one reports every call, the other makes calls fail
  *   suite*.c     the conformance suite */
 #ifndef CAKE_STORAGE_STORAGE_H
@@ -61,5 +61,7 @@ void cake__memory_allow_overdraft(cake_storage_t *storage, bool is_allowed);
 /* These keys will be asked for soon: the processor fetches their rows side by side, not one after another. Does
  * nothing unless this is the storage in memory. */
 void cake__memory_prefetch(cake_storage_t *storage, cake_slice_t keyspace, const cake_slice_t *keys, size_t count);
+/* Copies the id from the key's row, if this is the in-memory backend and it has a shortcut to that row. */
+bool cake__memory_recall_id(cake_storage_t *storage, cake_slice_t keyspace, cake_slice_t key, cake_id_t *id);
 
 #endif

@@ -2,121 +2,116 @@
 
 #include "base/bytes.h"
 
-#define NODE_ENTRIES 48
+#define NODE_ENTRIES 64u
+#define PREFIX_MAX   68u /* With this length a node leaves no unused bytes in a block of malloc. */
+#define TAG_BYTES    4u
 #define SPARES_KEPT  8
-
-typedef struct tag {
-    uint64_t high, low;
-} tag_t;
 
 typedef union target {
     cake__memory_row_t *row;
     cake__tree_node_t *child;
 } target_t;
 
-typedef struct entry {
-    tag_t tag;
-    target_t to;
-} entry_t;
-
-/* The parts of the entries are in arrays of their own. A search reads the high halves of tags, which fill few cache
- * lines, and seldom more. */
+/* The parts of the entries are in arrays of their own. A search reads the tags, which fill few cache lines, and seldom
+ * more. */
 struct cake__tree_node {
     cake__tree_node_t *next; /* in the list of spares, or of replaced nodes; readers of snapshots do not use it */
     uint64_t version;
-    uint16_t count;
-    uint16_t level; /* 0: leaf */
-    uint64_t high[NODE_ENTRIES], low[NODE_ENTRIES];
+    uint8_t count;
+    uint8_t level;         /* 0: leaf */
+    uint8_t last_inserted; /* This is the position of the newest entry. It helps to choose where the node splits. */
+    uint8_t prefix_len;
+    uint8_t prefix[PREFIX_MAX];
+    uint32_t tags[NODE_ENTRIES];
     target_t to[NODE_ENTRIES];
 };
 
 typedef cake__tree_cursor_t path_t;
 
-void cake__rows_swap(cake__memory_row_t *one, cake__memory_row_t *other)
+/* The key must have the node's prefix. */
+static inline uint32_t tag_of(const cake__tree_node_t *node, cake_slice_t key)
 {
-    uint8_t piece[256], *a = (uint8_t *)one, *b = (uint8_t *)other;
-    for (size_t left = cake__row_size(one), len; left > 0; left -= len) {
-        len = left < sizeof piece ? left : sizeof piece;
-        memcpy(piece, a, len);
-        memcpy(a, b, len);
-        memcpy(b, piece, len);
-        a += len;
-        b += len;
-    }
+    const uint8_t *rest = (const uint8_t *)key.data + node->prefix_len;
+    const size_t len = key.len - node->prefix_len;
+    if (len >= TAG_BYTES)
+        return (uint32_t)cake__load_be(rest, TAG_BYTES);
+    uint32_t tag = 0;
+    for (size_t i = 0; i < len; i++)
+        tag |= (uint32_t)rest[i] << 8 * (TAG_BYTES - 1 - i);
+    return tag;
 }
 
-static tag_t tag_of(cake_slice_t key)
+/* Returns the lowest key below entry i. */
+static cake_slice_t entry_key(const cake__tree_node_t *node, unsigned i)
 {
-    uint8_t bytes[16] = {0};
-    size_t len = key.len < 15 ? key.len : 15;
-    if (len > 0)
-        memcpy(bytes, key.data, len);
-    bytes[15] = key.len > 15 ? 0xff : (uint8_t)key.len;
-    return (tag_t){cake__load_be(bytes, 8), cake__load_be(bytes + 8, 8)};
-}
-
-static const cake__memory_row_t *leftmost(target_t to, unsigned level)
-{
-    for (; level > 0; level--)
+    target_t to = node->to[i];
+    for (unsigned level = node->level; level > 0; level--)
         to = to.child->to[0];
-    return to.row;
+    return cake__row_key(to.row);
 }
 
-/* Entry i against the key: below 0, 0 or above. */
-static int compare(const cake__tree_node_t *node, unsigned i, tag_t tag, cake_slice_t key)
+/* The first entry of an inner node has no lower bound, and need not have the prefix. */
+static unsigned first_tagged(const cake__tree_node_t *node)
 {
-    if (node->high[i] != tag.high)
-        return node->high[i] < tag.high ? -1 : 1;
-    if (node->low[i] != tag.low)
-        return node->low[i] < tag.low ? -1 : 1;
-    if ((tag.low & 0xff) <= CAKE_ID_PLAIN_MAX)
-        return 0;
-    return cake__slice_compare(cake__row_key(leftmost(node->to[i], node->level)), key);
+    return node->level > 0;
 }
 
-/* The first entry, from `low` on, that is not below the key. *found: it is the key. */
-static unsigned lower_bound(const cake__tree_node_t *node, unsigned low, tag_t tag, cake_slice_t key, bool *found)
+/* Returns 0 if the key has the node's prefix, and otherwise the order of the key relative to the prefix. */
+static inline int compare_with_prefix(const cake__tree_node_t *node, cake_slice_t key)
 {
-    unsigned high = node->count;
+    const cake_slice_t start = cake__slice(key.data, (size_t)cake__min_u64(key.len, node->prefix_len));
+    return cake__slice_compare(start, cake__slice(node->prefix, node->prefix_len));
+}
+
+/* The first tagged entry that is not below the key. *found: it is the key. */
+static inline unsigned lower_bound(const cake__tree_node_t *node, cake_slice_t key, bool *found)
+{
+    size_t low = first_tagged(node), high = node->count;
+    const int side = compare_with_prefix(node, key);
     *found = false;
+    if (side != 0)
+        return (unsigned)(side < 0 ? low : high);
+    const uint32_t tag = tag_of(node, key);
     while (low < high) {
-        unsigned middle = (low + high) / 2;
-        int order = compare(node, middle, tag, key);
-        if (order == 0) {
-            *found = true;
-            return middle;
+        const size_t middle = (low + high) / 2;
+        bool is_below = node->tags[middle] < tag;
+        if (node->tags[middle] == tag) {
+            const int order = cake__slice_compare(entry_key(node, (unsigned)middle), key);
+            if ((*found = order == 0))
+                return (unsigned)middle;
+            is_below = order < 0;
         }
-        if (order < 0)
+        if (is_below)
             low = middle + 1;
         else
             high = middle;
     }
-    return low;
+    return (unsigned)low;
 }
 
 /* A search would wait for one line after another. */
 static void prefetch(const cake__tree_node_t *node)
 {
+#pragma GCC unroll 16
     for (size_t at = 0; at < sizeof *node; at += 64)
         __builtin_prefetch((const char *)node + at);
 }
 
 /* Down to the leaf that has the key, or would. */
-static bool descend(const cake__tree_t *tree, tag_t tag, cake_slice_t key, path_t *path)
+static bool descend(const cake__tree_t *tree, cake_slice_t key, path_t *path)
 {
-    bool found;
-    cake__tree_node_t *node = tree->root;
-    while (node->level > 0) {
-        unsigned at = lower_bound(node, 1, tag, key, &found);
-        at -= !found;
+    if (key.len == 0)
+        key.data = "";
+    for (cake__tree_node_t *node = tree->root;; prefetch(node)) {
+        bool found;
+        unsigned at = lower_bound(node, key, &found);
+        at -= node->level > 0 && !found;
         path->nodes[node->level] = node;
         path->at[node->level] = at;
+        if (node->level == 0)
+            return found;
         node = node->to[at].child;
-        prefetch(node);
     }
-    path->nodes[0] = node;
-    path->at[0] = lower_bound(node, 0, tag, key, &found);
-    return found;
 }
 
 int cake__spares_fill(cake__spares_t *spares, const cake__tree_t *tree)
@@ -158,8 +153,8 @@ static cake__tree_node_t *take_spare(cake__spares_t *spares, unsigned level)
     spares->count--;
     node->next = NULL;
     node->version = spares->version;
-    node->count = 0;
-    node->level = (uint16_t)level;
+    node->count = node->prefix_len = node->last_inserted = 0;
+    node->level = (uint8_t)level;
     return node;
 }
 
@@ -184,13 +179,22 @@ static void give_spare(cake__spares_t *spares, cake__tree_node_t *node)
     spares->count++;
 }
 
-static cake__tree_node_t *copy_node(cake__spares_t *spares, cake__tree_node_t *node)
+/* Returns a new node with the entries from `first` on. */
+static cake__tree_node_t *copy_entries(cake__spares_t *spares, const cake__tree_node_t *node, unsigned first)
 {
     cake__tree_node_t *copy = take_spare(spares, node->level);
-    copy->count = node->count;
-    memcpy(copy->high, node->high, node->count * sizeof node->high[0]);
-    memcpy(copy->low, node->low, node->count * sizeof node->low[0]);
-    memcpy(copy->to, node->to, node->count * sizeof node->to[0]);
+    copy->count = (uint8_t)(node->count - first);
+    copy->prefix_len = node->prefix_len;
+    memcpy(copy->prefix, node->prefix, node->prefix_len);
+    memcpy(copy->tags, &node->tags[first], copy->count * sizeof node->tags[0]);
+    memcpy(copy->to, &node->to[first], copy->count * sizeof node->to[0]);
+    return copy;
+}
+
+static cake__tree_node_t *copy_node(cake__spares_t *spares, cake__tree_node_t *node)
+{
+    cake__tree_node_t *copy = copy_entries(spares, node, 0);
+    copy->last_inserted = node->last_inserted;
     keep_replaced(spares, node);
     return copy;
 }
@@ -210,68 +214,108 @@ static void thaw(cake__tree_t *tree, cake__spares_t *spares, path_t *path)
     }
 }
 
-static void insert_at(cake__tree_node_t *node, unsigned at, entry_t entry)
+/* Returns the prefix that the keys of all tagged entries share. The node must have such an entry. */
+static cake_slice_t shared_prefix(const cake__tree_node_t *node)
+{
+    const cake_slice_t first = entry_key(node, first_tagged(node)), last = entry_key(node, node->count - 1u);
+    const size_t most = (size_t)cake__min_u64(cake__min_u64(first.len, last.len), PREFIX_MAX);
+    size_t len = 0;
+    while (len < most && ((const uint8_t *)first.data)[len] == ((const uint8_t *)last.data)[len])
+        len++;
+    return cake__slice(first.data, len);
+}
+
+static void set_prefix(cake__tree_node_t *node, cake_slice_t prefix)
+{
+    node->prefix_len = (uint8_t)prefix.len;
+    memcpy(node->prefix, prefix.data, prefix.len);
+    for (unsigned i = first_tagged(node); i < node->count; i++)
+        node->tags[i] = tag_of(node, entry_key(node, i));
+}
+
+/* After a split the keys of a node may share more bytes than before. */
+static void extend_prefix(cake__tree_node_t *node)
+{
+    if (node->count <= first_tagged(node))
+        return;
+    const cake_slice_t prefix = shared_prefix(node);
+    if (prefix.len > node->prefix_len)
+        set_prefix(node, prefix);
+}
+
+static void insert_at(cake__tree_node_t *node, unsigned at, target_t to)
 {
     CAKE_ASSERT(node->count < NODE_ENTRIES && at <= node->count);
     size_t above = node->count - at;
-    memmove(&node->high[at + 1], &node->high[at], above * sizeof node->high[0]);
-    memmove(&node->low[at + 1], &node->low[at], above * sizeof node->low[0]);
+    memmove(&node->tags[at + 1], &node->tags[at], above * sizeof node->tags[0]);
     memmove(&node->to[at + 1], &node->to[at], above * sizeof node->to[0]);
-    node->high[at] = entry.tag.high;
-    node->low[at] = entry.tag.low;
-    node->to[at] = entry.to;
+    node->to[at] = to;
+    node->last_inserted = (uint8_t)at;
     node->count++;
+    const cake_slice_t key = entry_key(node, at);
+    if (at < first_tagged(node))
+        node->tags[at] = 0;
+    else if (compare_with_prefix(node, key) == 0)
+        node->tags[at] = tag_of(node, key);
+    else
+        set_prefix(node, shared_prefix(node));
 }
 
-/* Moves the upper half to a new right neighbour. An append moves nothing, so that growing keys leave full nodes
- * behind. */
-static cake__tree_node_t *split(cake__tree_node_t *node, bool is_append, cake__spares_t *spares)
+/* Returns how many entries stay in a full node that gets a new entry at `at`. Keys that arrive in ascending or
+ * descending order, as the items of a list do, split the node where they arrive, and so leave full nodes behind. */
+static unsigned split_point(const cake__tree_node_t *node, unsigned at)
 {
-    cake__tree_node_t *right = take_spare(spares, node->level);
-    unsigned keep = is_append ? NODE_ENTRIES : NODE_ENTRIES / 2;
-    right->count = (uint16_t)(node->count - keep);
-    memcpy(right->high, &node->high[keep], right->count * sizeof node->high[0]);
-    memcpy(right->low, &node->low[keep], right->count * sizeof node->low[0]);
-    memcpy(right->to, &node->to[keep], right->count * sizeof node->to[0]);
-    node->count = (uint16_t)keep;
+    const unsigned half = NODE_ENTRIES / 2;
+    const bool is_ascending = at == node->last_inserted + 1u, is_descending = at == node->last_inserted;
+    return (is_ascending && at > half) || (is_descending && at < half) ? at : half;
+}
+
+/* Inserts into a full node, and returns its new right neighbour. */
+static cake__tree_node_t *split(cake__tree_node_t *node, unsigned at, target_t to, cake__spares_t *spares)
+{
+    const unsigned keep = split_point(node, at);
+    cake__tree_node_t *right = copy_entries(spares, node, keep);
+    node->count = (uint8_t)keep;
+    if (at <= keep && keep < NODE_ENTRIES)
+        insert_at(node, at, to);
+    else
+        insert_at(right, at - keep, to);
+    extend_prefix(node);
+    extend_prefix(right);
     return right;
 }
 
-static void insert_and_split(cake__tree_t *tree, cake__spares_t *spares, path_t *path, entry_t entry)
+static void insert_and_split(cake__tree_t *tree, cake__spares_t *spares, path_t *path, target_t to)
 {
     unsigned top = tree->root->level;
     for (unsigned level = 0; level <= top; level++) {
         cake__tree_node_t *node = path->nodes[level];
         unsigned at = path->at[level] + (level > 0); /* a new child goes to the right of the one that was split */
         if (node->count < NODE_ENTRIES) {
-            insert_at(node, at, entry);
+            insert_at(node, at, to);
             return;
         }
-        cake__tree_node_t *right = split(node, at == NODE_ENTRIES, spares);
-        if (at <= node->count && node->count < NODE_ENTRIES)
-            insert_at(node, at, entry);
-        else
-            insert_at(right, at - node->count, entry);
-        entry = (entry_t){.tag = {right->high[0], right->low[0]}, .to.child = right};
+        to.child = split(node, at, to, spares);
     }
     cake__tree_node_t *root = take_spare(spares, top + 1);
     CAKE_ASSERT(root->level < CAKE__TREE_HEIGHT_MAX);
-    insert_at(root, 0, (entry_t){.to.child = tree->root});
-    insert_at(root, 1, entry);
+    insert_at(root, 0, (target_t){.child = tree->root});
+    insert_at(root, 1, to);
+    extend_prefix(root);
     tree->root = root;
 }
 
 cake__memory_row_t *cake__tree_put(cake__tree_t *tree, cake__spares_t *spares, cake__memory_row_t *row)
 {
-    cake_slice_t key = cake__row_key(row);
-    entry_t entry = {.tag = tag_of(key), .to.row = row};
+    const target_t entry = {.row = row};
     if (tree->root == NULL) {
         tree->root = take_spare(spares, 0);
         insert_at(tree->root, 0, entry);
+        extend_prefix(tree->root);
         return NULL;
     }
     path_t path;
-    bool is_there = descend(tree, entry.tag, key, &path);
+    bool is_there = descend(tree, cake__row_key(row), &path);
     thaw(tree, spares, &path);
     if (!is_there) {
         insert_and_split(tree, spares, &path, entry);
@@ -287,15 +331,14 @@ static void remove_at(cake__tree_node_t *node, unsigned at)
 {
     CAKE_ASSERT(at < node->count);
     size_t above = --node->count - at;
-    memmove(&node->high[at], &node->high[at + 1], above * sizeof node->high[0]);
-    memmove(&node->low[at], &node->low[at + 1], above * sizeof node->low[0]);
+    memmove(&node->tags[at], &node->tags[at + 1], above * sizeof node->tags[0]);
     memmove(&node->to[at], &node->to[at + 1], above * sizeof node->to[0]);
 }
 
 cake__memory_row_t *cake__tree_remove(cake__tree_t *tree, cake__spares_t *spares, cake_slice_t key)
 {
     path_t path;
-    if (tree->root == NULL || !descend(tree, tag_of(key), key, &path))
+    if (tree->root == NULL || !descend(tree, key, &path))
         return NULL;
     thaw(tree, spares, &path);
     cake__memory_row_t *row = path.nodes[0]->to[path.at[0]].row;
@@ -321,7 +364,7 @@ cake__memory_row_t *cake__tree_remove(cake__tree_t *tree, cake__spares_t *spares
 void cake__tree_thaw(cake__tree_t *tree, cake__spares_t *spares, cake_slice_t key)
 {
     path_t path;
-    bool is_there = descend(tree, tag_of(key), key, &path);
+    bool is_there = descend(tree, key, &path);
     CAKE_ASSERT(is_there);
     thaw(tree, spares, &path);
 }
@@ -329,7 +372,7 @@ void cake__tree_thaw(cake__tree_t *tree, cake__spares_t *spares, cake_slice_t ke
 cake__memory_row_t *cake__tree_get(const cake__tree_t *tree, cake_slice_t key)
 {
     path_t path;
-    if (tree->root == NULL || !descend(tree, tag_of(key), key, &path))
+    if (tree->root == NULL || !descend(tree, key, &path))
         return NULL;
     return path.nodes[0]->to[path.at[0]].row;
 }
@@ -338,7 +381,7 @@ void cake__tree_seek(const cake__tree_t *tree, cake_slice_t from, cake__tree_cur
 {
     cursor->levels = tree->root == NULL ? 0 : tree->root->level + 1u;
     if (tree->root != NULL)
-        (void)descend(tree, tag_of(from), from, cursor);
+        (void)descend(tree, from, cursor);
 }
 
 /* On to the next leaf. */

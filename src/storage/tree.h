@@ -1,12 +1,12 @@
-/* tree.h: rows in bytewise order of their keys: a B+ tree of pointers. Beside each pointer are the first bytes of its
- * key, so that few comparisons have to look outside the node.
+/* tree.h: rows in bytewise order of their keys: a B+ tree of pointers. Each node stores the prefix that its keys share.
+ * Beside each pointer are the next four bytes of its key, so that few comparisons have to look outside the node.
  *
- *      inner   [ tag,child | tag,child | ... ]          tag of entry i: a lower bound of all keys below child i
- *      leaf    [ tag,row   | tag,row   | ... ]
+ *      inner   [ prefix | tag,child | tag,child | ... ]     prefix and tag i: a lower bound of all keys below child i
+ *      leaf    [ prefix | tag,row   | tag,row   | ... ]
  *
- *      tag     the first 15 bytes of the key, zero padded, then its length; 0xff there when it is longer. Tags compare
- *              like keys, except that equal tags of long keys say nothing: then the keys themselves are compared, in
- *              inner nodes that of the leftmost row below.
+ * Tags are padded with zeroes. They compare like keys, except that equal tags say nothing: then the keys themselves are
+ * compared, in inner nodes that of the leftmost row below. A key that lacks the prefix belongs before or after all
+ * entries.
  *
  * Invariants: every key below entry i < every key below entry i + 1; no empty nodes; a root has two children or is a
  * leaf. A node that becomes empty is removed; others are not merged. The tag of the first entry of an inner node is
@@ -20,20 +20,9 @@
 #ifndef CAKE_STORAGE_TREE_H
 #define CAKE_STORAGE_TREE_H
 
-#include "storage/storage.h"
+#include "storage/row.h"
 
 #define CAKE__TREE_HEIGHT_MAX 16 /* a level is added only when the root has all its children */
-
-typedef struct cake__memory_row {
-    cake_id_t id;
-    cake_hlc_t hlc;
-    cake_dot_t dot;
-    uint32_t value_len;
-    uint16_t key_len;
-    bool is_tombstone;
-    bool is_erased;  /* goes when the batch under way commits */
-    uint8_t bytes[]; /* the key, unless it is short enough to be read from the id; then the value */
-} cake__memory_row_t;
 
 typedef struct cake__tree_node cake__tree_node_t;
 
@@ -57,28 +46,6 @@ typedef struct cake__tree_cursor {
     unsigned at[CAKE__TREE_HEIGHT_MAX];
     unsigned levels; /* 0: the tree is empty */
 } cake__tree_cursor_t;
-
-static inline bool cake__row_is_short(const cake__memory_row_t *row)
-{
-    return row->key_len <= CAKE_ID_PLAIN_MAX;
-}
-
-static inline cake_slice_t cake__row_key(const cake__memory_row_t *row)
-{
-    return cake__slice(cake__row_is_short(row) ? row->id.bytes : row->bytes, row->key_len);
-}
-
-static inline cake_slice_t cake__row_value(const cake__memory_row_t *row)
-{
-    return cake__slice(row->bytes + (cake__row_is_short(row) ? 0 : row->key_len), row->value_len);
-}
-
-static inline size_t cake__row_size(const cake__memory_row_t *row)
-{
-    return sizeof *row + (cake__row_is_short(row) ? 0u : row->key_len) + row->value_len;
-}
-
-void cake__rows_swap(cake__memory_row_t *one, cake__memory_row_t *other); /* of one key, with values of one length */
 
 /* Enough for one cake__tree_put() or cake__tree_thaw() to this tree. 0 or CAKE_ENOMEM. */
 int cake__spares_fill(cake__spares_t *spares, const cake__tree_t *tree);

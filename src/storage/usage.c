@@ -6,10 +6,9 @@
 #define TOMBSTONE_BUDGET_MIN (UINT64_C(16) << 20)
 
 /* The store writes some tombstones as puts whose expiry time is CAKE__GONE_MS. */
-static bool is_gone(uint64_t seq, cake_slice_t value)
+static bool is_gone(bool expires, cake_slice_t value)
 {
-    return (seq & CAKE__SEQ_EXPIRES) != 0 && value.len >= CAKE__DEADLINE_BYTES &&
-           cake__deadline_ms(value.data) == CAKE__GONE_MS;
+    return expires && value.len >= CAKE__DEADLINE_BYTES && cake__deadline_ms(value.data) == CAKE__GONE_MS;
 }
 
 cake__usage_t cake__usage_of_options(const cake_memory_options_t *options)
@@ -27,13 +26,13 @@ static uint64_t row_bytes(const cake__usage_t *usage, const cake__memory_row_t *
 {
     if (row == NULL)
         return 0;
-    return (uint64_t)row->key_len + row->value_len +
+    return (uint64_t)row->key_len + cake__row_value(row).len +
            (usage->counts_overhead ? cake__row_overhead(cake__row_key(row)) : 0);
 }
 
 static bool is_tombstone(const cake__memory_row_t *row)
 {
-    return row != NULL && (row->is_tombstone || is_gone(row->dot.seq, cake__row_value(row)));
+    return row != NULL && (row->is_tombstone || is_gone(row->expires, cake__row_value(row)));
 }
 
 void cake__usage_replace(cake__usage_t *usage, const cake__memory_row_t *removed, const cake__memory_row_t *added)
@@ -66,8 +65,8 @@ static bool only_deletes(const cake_batch_t *batch)
 {
     for (size_t i = 0; i < batch->write_count; i++) {
         const cake_write_t *write = &batch->writes[i];
-        if (write->kind == CAKE_WRITE_PUT && !is_gone(write->dot.seq, write->value) && !is_counter_reset(write) &&
-            !is_collection_ttl(write))
+        if (write->kind == CAKE_WRITE_PUT && !is_gone((write->dot.seq & CAKE__SEQ_EXPIRES) != 0, write->value) &&
+            !is_counter_reset(write) && !is_collection_ttl(write))
             return false;
     }
     return batch->write_count > 0;

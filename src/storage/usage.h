@@ -9,7 +9,7 @@
 #ifndef CAKE_STORAGE_USAGE_H
 #define CAKE_STORAGE_USAGE_H
 
-#include "storage/tree.h"
+#include "storage/row.h"
 
 typedef struct cake__usage {
     uint64_t max_bytes;        /* This is the limit, or 0 if there is none. */

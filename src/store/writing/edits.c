@@ -84,7 +84,6 @@ static uint8_t *copy_slice(uint8_t *at, cake_slice_t from, cake_slice_t *to)
 static int copy_documents(cake__write_call_t *write, const char *keyspace, const documents_t *documents)
 {
     uint8_t *at = (uint8_t *)&write->items[write->count];
-    cake__key_hasher_t hasher = {0};
     int err = 0;
     at = copy_slice(at, cake__slice_str(keyspace), &write->keyspace_name);
     for (size_t i = 0; i < write->count && err == 0; i++) {
@@ -93,12 +92,13 @@ static int copy_documents(cake__write_call_t *write, const char *keyspace, const
         const cake__edit_terms_t terms = terms_at(documents, i);
         at = copy_slice(at, cake_key_slice(&edit.key), &item->value.key);
         uint8_t *head = at;
-        at = copy_slice(at + head_len(documents, i, &edit), value_of(&edit), &item->value.value);
+        const size_t head_bytes = head_len(documents, i, &edit);
+        at = copy_slice(at + head_bytes, value_of(&edit), &item->value.value);
         item->value.value = cake__slice(head, (size_t)(at - head)); /* the deadline follows from the stamp */
-        item->value.expires = head_len(documents, i, &edit) > 0;
+        item->value.expires = head_bytes > 0;
         if (item->value.expires)
             cake__deadline_put(head, 0, 0);
-        if (head_len(documents, i, &edit) > CAKE__DEADLINE_BYTES)
+        if (head_bytes > CAKE__DEADLINE_BYTES)
             cake__deadline_add(head, &terms.lineage);
         item->ttl_ms = edit.ttl_ms;
         item->ends_ms = terms.ends_ms;
@@ -111,9 +111,8 @@ static int copy_documents(cake__write_call_t *write, const char *keyspace, const
         item->is_delete = edit.is_delete;
         item->has_condition = edit.has_condition;
         item->expected = edit.expected;
-        err = cake__key_hasher_id(&hasher, item->value.key, &item->id);
+        err = cake__stored_key_id(write->store, write->keyspace_name, item->value.key, &item->id);
     }
-    cake__key_hasher_free(&hasher);
     return err;
 }
 
@@ -137,6 +136,7 @@ static int post_write(cake_store_t *store, const char *keyspace, const documents
     if (write == NULL)
         return err;
     memset(write, 0, sizeof *write + documents->count * sizeof(cake__write_item_t));
+    write->store = store;
     write->size = size;
     write->count = documents->count;
     err = copy_documents(write, keyspace, documents);
@@ -145,7 +145,6 @@ static int post_write(cake_store_t *store, const char *keyspace, const documents
         cake__free(store->alloc, write);
         return err;
     }
-    write->store = store;
     write->level = terms->level;
     write->timeout_ms = terms->timeout_ms != 0 ? terms->timeout_ms : store->options.timeout_ms;
     write->stamp_limit = terms->stamp_limit;
