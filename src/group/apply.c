@@ -1,7 +1,8 @@
 /* apply.c loads a replica's state machine, and passes it the committed entries and the confirmed reads.
  *
  * A blocking state machine runs on whichever worker is free, so a machine that hangs occupies only one worker. Once
- * that worker has stalled, the pool may start another one. */
+ * that worker has stalled, the pool may start another one. The effects of a large executed request are applied on a
+ * worker too. */
 #include "group/replica.h"
 
 #define JOB_BYTES   (1u << 20)
@@ -12,8 +13,10 @@ typedef struct {
     cake__group_job_t job;
     uint64_t index; /* After the job, the machine has applied the log up to this index. */
     cake_input_t snapshot;
-    cake__buf_t requests; /* Each element is a time and a request. */
-    cake__buf_t replies;  /* Each element is a 32-bit length and a reply. */
+    cake__buf_t requests;           /* Each element is a time and a request. */
+    cake__buf_t replies;            /* Each element is a 32-bit length and a reply. */
+    cake__group_request_t executed; /* A replay has only this request. Its outcome is in `requests`. */
+    cake__group_outcome_t outcome;
 } machine_job_t;
 
 /* ---- Workers ----------------------------------------------------------------------------------------------------- */
@@ -207,23 +210,29 @@ static int pass_request(cake__group_replica_t *replica, machine_job_t *job, cons
     return err;
 }
 
-/* The node that has executed a request has its effects already. Its leader's slot or its own log answers a client. */
-static int pass_outcome(cake__group_replica_t *replica, const cake__group_request_t *request, uint64_t index)
+/* The leader's slot or the log of the client's own node answers a client. */
+static void announce_outcome(cake__group_replica_t *replica, const cake__group_request_t *request,
+                             const cake__group_outcome_t *outcome)
 {
     cake_group_t *group = replica->group;
+    cake__replica_publish_effects(replica, outcome);
+    if (!cake__replica_leads(replica) && request->node_id == group->groups->node->id &&
+        request->sequence == cake__group_client_sequence(group, CAKE__GROUP_EXECUTE))
+        cake__group_send_reply(group, &(cake__group_reply_t){request->node_id, request->run, request->sequence,
+                                                             request->generation, outcome->results, 0});
+}
+
+/* The node that has executed a request has its effects already. */
+static int pass_outcome(cake__group_replica_t *replica, const cake__group_request_t *request, uint64_t index)
+{
     cake__group_outcome_t outcome;
     if (replica->speculation == NULL || !cake__group_outcome_decode(request->items, &outcome))
         return CAKE_EPARSE;
     const int err =
         index <= replica->speculation->index ? 0 : cake__group_machine_replay(&replica->machine, request, &outcome);
-    if (err != 0)
-        return err;
-    cake__replica_publish_effects(replica, &outcome);
-    if (!cake__replica_leads(replica) && request->node_id == group->groups->node->id &&
-        request->sequence == cake__group_client_sequence(group, CAKE__GROUP_EXECUTE))
-        cake__group_send_reply(group, &(cake__group_reply_t){request->node_id, request->run, request->sequence,
-                                                             request->generation, outcome.results, 0});
-    return 0;
+    if (err == 0)
+        announce_outcome(replica, request, &outcome);
+    return err;
 }
 
 static int pass_requests(cake__group_replica_t *replica, machine_job_t *job, uint64_t until)
@@ -269,12 +278,54 @@ static void run_requests(void *arg)
     cake__buf_free(&scratch);
 }
 
+/* This function runs on a worker. */
+static void run_replay(void *arg)
+{
+    machine_job_t *job = arg;
+    job->job.err = job->requests.err != 0 ? job->requests.err
+                   : cake__group_outcome_decode(cake__buf_slice(&job->requests), &job->outcome)
+                       ? cake__group_machine_replay(&job->job.replica->machine, &job->executed, &job->outcome)
+                       : CAKE_EPARSE;
+}
+
+static void finish_replay(void *arg)
+{
+    machine_job_t *job = arg;
+    cake__group_replica_t *replica = job->job.replica;
+    if (replica->group->replica == replica && job->job.err == 0 && cake__replica_is_active(replica))
+        announce_outcome(replica, &job->executed, &job->outcome);
+    finish_job(job);
+}
+
+/* Returns whether the next entry has so many effects that the event loop thread must not apply them. */
+static bool offload_outcome(cake__group_replica_t *replica)
+{
+    const uint64_t index = replica->applied + 1, snapshot_bytes = replica->group->groups->options.snapshot_after_bytes;
+    const uint64_t inline_bytes = snapshot_bytes == 0 ? JOB_BYTES : cake__min_u64(snapshot_bytes / 16, JOB_BYTES);
+    cake__group_request_t request;
+    uint64_t time_ms;
+    if (replica->speculation == NULL || index <= replica->speculation->index || index > replica->raft.commit ||
+        cake__raft_log_bytes(&replica->raft.log, replica->applied, index) <= inline_bytes ||
+        !cake__group_entry_decode(cake__raft_log_at(&replica->raft.log, index), &request, &time_ms) ||
+        request.kind != CAKE__GROUP_EXECUTE)
+        return false;
+    machine_job_t *job = new_job(replica, index, true);
+    if (job != NULL) {
+        cake__put_bytes(&job->requests, request.items.data, request.items.len);
+        job->executed = request;
+        job->executed.items = cake__buf_slice(&job->requests);
+        job->job.finish = finish_replay;
+        submit_job(job, run_replay);
+    }
+    return true;
+}
+
 static void start_run(cake__group_replica_t *replica)
 {
     const cake__raft_t *raft = &replica->raft;
     const size_t most = (size_t)cake__min_u64(raft->commit - replica->applied, JOB_ENTRIES);
     const uint64_t until = replica->applied + cake__raft_log_fit(&raft->log, replica->applied, most, JOB_BYTES);
-    if (until == replica->applied && cake__replica_find_read(replica, until) == NULL)
+    if ((until == replica->applied && cake__replica_find_read(replica, until) == NULL) || offload_outcome(replica))
         return;
     if (replica->machine.kind->is_nonblocking) {
         finish_run(replica, until, pass_requests(replica, NULL, until));
