@@ -2,6 +2,7 @@
 import operator
 import os
 import pathlib
+import time
 from collections.abc import Iterable
 from typing import Any, Literal, Self, overload
 
@@ -15,6 +16,7 @@ from ._registers import Lock, Register
 from ._store import Keyspace
 
 _FAILOVER_MS = 10_000  # A request to the consistent databases must be able to outlast an election.
+_GOSSIP_S = 3  # A node can be ready before the other nodes have learned that it has registers.
 
 
 class Node:
@@ -191,7 +193,15 @@ class Node:
         :raises NotEnoughNodesError: A required node is not up.
         :raises BusyError: Another change of the acceptors is in progress.
         """
-        await self._runtime.ask("registers_change", self._runtime.registers, ids, len(ids), callback=lib.on_agreed)
+        runtime, deadline = self._runtime, Deadline(_GOSSIP_S)
+        while True:
+            try:
+                await runtime.ask("registers_change", runtime.registers, ids, len(ids), callback=lib.on_agreed)
+                return
+            except errors.NotEnoughNodesError:
+                if not deadline.left:
+                    raise
+            await briefly(lambda: time.sleep(0.05))
 
     async def __aenter__(self) -> Self:
         await self.start()
