@@ -1,5 +1,7 @@
 #include "base/map.h"
 
+#include "base/quick_hash.h"
+
 #define CLEARED_SLOTS_MAX 4096u
 
 uint64_t cake__hash_bytes(const void *data, size_t len)
@@ -53,8 +55,7 @@ static bool same_key(cake_slice_t a, cake_slice_t b)
 
 static uint64_t hash_of(cake_slice_t key)
 {
-    uint64_t hash =
-        key.data == NULL ? cake__mix64(key.len ^ UINT64_C(0x9e3779b97f4a7c15)) : cake__hash_bytes(key.data, key.len);
+    uint64_t hash = key.data == NULL ? cake__mix64(key.len ^ UINT64_C(0x9e3779b97f4a7c15)) : cake__quick_hash(key);
     return hash == 0 ? 1 : hash;
 }
 

@@ -1,5 +1,6 @@
 #include "resp/clients/isolation.h"
 
+#include "base/quick_hash.h"
 #include "resp/server.h"
 
 #define KEYS_MAX  (1u << 18) /* Beyond so many used or changed keys, a read set tracks whole databases. */
@@ -40,7 +41,7 @@ static uint32_t current_locks(const cake__resp_server_t *server)
 
 static uint64_t hash_key(unsigned db, cake_slice_t key)
 {
-    return cake__hash_bytes(key.data, key.len) + db;
+    return cake__quick_hash(key) + db;
 }
 
 /* ---- used keys ----------------------------------------------------------------------------------------------------*/
