@@ -18,17 +18,8 @@ cake_doc_t *cake_doc_new(const cake_alloc_t *alloc, cake_slice_t key, cake_slice
                          cake_dot_t dot)
 {
     size_t size;
-    uint64_t expires_ms = 0, original = 0;
-    cake__lineage_t lineage = {.earliest_ms = 0};
-    size_t head = dot.seq / CAKE__SEQ_EXPIRES == 1 ? cake__deadline_len(value) : 0; /* a higher bit: no seq of ours */
-    if (head != 0) {
-        lineage = cake__deadline_lineage(value);
-        original = cake__deadline_original(value).version;
-        expires_ms = cake__deadline_ms(value.data);
-        hlc -= cake__deadline_since(value.data);
-        value = cake__slice((const uint8_t *)value.data + head, value.len - head);
-        dot.seq -= CAKE__SEQ_EXPIRES;
-    }
+    const cake__row_contents_t contents = cake__row_contents(value, hlc, dot);
+    value = contents.value;
     alloc = cake__alloc_or_default(alloc);
     if (__builtin_add_overflow(sizeof(cake_doc_t) + key.len + 2, value.len, &size))
         return NULL;
@@ -36,11 +27,11 @@ cake_doc_t *cake_doc_new(const cake_alloc_t *alloc, cake_slice_t key, cake_slice
     if (doc == NULL)
         return NULL;
     *doc = (cake_doc_t){.alloc = *alloc,
-                        .hlc = hlc,
-                        .original = original,
-                        .dot = dot,
-                        .expires_ms = expires_ms,
-                        .lineage = lineage,
+                        .hlc = contents.hlc,
+                        .original = contents.lineage.original.version,
+                        .dot = contents.dot,
+                        .expires_ms = contents.expires_ms,
+                        .lineage = contents.lineage,
                         .key_len = key.len,
                         .value_len = value.len};
     uint8_t *to = doc->bytes;

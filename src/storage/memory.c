@@ -523,6 +523,26 @@ static bool is_in_memory(const cake_storage_t *storage)
     return storage->ops->get == memory_get;
 }
 
+bool cake__memory_can_peek(const cake_storage_t *storage)
+{
+    return is_in_memory(storage);
+}
+
+bool cake__memory_peek(cake_storage_t *storage, cake_slice_t name, cake_slice_t key, cake_row_t *out)
+{
+    memory_t *memory = memory_of(storage);
+    const keyspace_t *keyspace = find_keyspace(memory, name);
+    const cake__memory_row_t *row =
+        keyspace == NULL ? NULL : cake__shortcuts_get(&keyspace->shortcuts, &keyspace->rows, key);
+    if (row == NULL || row->is_tombstone)
+        return false;
+    *out = (cake_row_t){.key = cake__row_key(row),
+                        .value = cake__row_value(row),
+                        .hlc = row->hlc,
+                        .dot = cake__row_dot(&memory->dot_bases, row)};
+    return true;
+}
+
 /* Returns all zeroes for any other backend. */
 static cake__usage_t usage_of(cake_storage_t *storage)
 {

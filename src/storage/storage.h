@@ -22,6 +22,27 @@ int cake__batch_check(const cake_batch_t *batch, unsigned lanes);
 /* The lane of a keyspace: FNV-1a of its name, mixed. It must never change, since data directories depend on it. */
 unsigned cake__lane_of(cake_slice_t keyspace, unsigned lanes);
 
+/* This is a row without the head of its value (base/deadline.h). */
+typedef struct cake__row_contents {
+    cake_slice_t value;
+    cake_hlc_t hlc;
+    cake_dot_t dot;
+    uint64_t expires_ms;
+    cake__lineage_t lineage;
+} cake__row_contents_t;
+
+static inline cake__row_contents_t cake__row_contents(cake_slice_t value, cake_hlc_t hlc, cake_dot_t dot)
+{
+    const size_t head = dot.seq / CAKE__SEQ_EXPIRES == 1 ? cake__deadline_len(value) : 0; /* No seq has higher bits. */
+    if (head == 0)
+        return (cake__row_contents_t){.value = value, .hlc = hlc, .dot = dot};
+    return (cake__row_contents_t){.value = cake__slice((const uint8_t *)value.data + head, value.len - head),
+                                  .hlc = hlc - cake__deadline_since(value.data),
+                                  .dot = {dot.actor, dot.seq - CAKE__SEQ_EXPIRES},
+                                  .expires_ms = cake__deadline_ms(value.data),
+                                  .lineage = cake__deadline_lineage(value)};
+}
+
 cake_doc_t *cake__doc_copy(const cake_alloc_t *alloc, const cake_doc_t *doc); /* NULL: out of memory */
 /* Its timestamp, or that of the original if a repair has written it anew: what a wipe or a lease is held against. */
 cake_hlc_t cake__doc_written(const cake_doc_t *doc);
@@ -58,6 +79,11 @@ static inline uint64_t cake__row_overhead(cake_slice_t key)
 bool cake__memory_has_tombstones(cake_storage_t *storage, unsigned percent);
 /* Lets the following batches of an in-memory backend exceed its limit (usage.c). Only the writer may call this. */
 void cake__memory_allow_overdraft(cake_storage_t *storage, bool is_allowed);
+/* Returns whether this is the in-memory backend. */
+bool cake__memory_can_peek(const cake_storage_t *storage);
+/* Finds a live row of the in-memory backend without a lock or a copy. Only the thread that writes may call this
+ * function, and the row is valid until the next write. The row has no id. */
+bool cake__memory_peek(cake_storage_t *storage, cake_slice_t keyspace, cake_slice_t key, cake_row_t *out);
 /* These keys will be asked for soon: the processor fetches their rows side by side, not one after another. Does
  * nothing unless this is the storage in memory. */
 void cake__memory_prefetch(cake_storage_t *storage, cake_slice_t keyspace, const cake_slice_t *keys, size_t count);

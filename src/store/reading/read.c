@@ -1,6 +1,7 @@
 /* Reading: from this node's own storage, on the caller's thread where the storage allows it. */
 #include "store/reading/read.h"
 
+#include "storage/storage.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
 #include "store/documents/keyspace.h"
@@ -388,6 +389,15 @@ int cake__store_get_one(cake_store_t *store, cake_slice_t keyspace, cake_slice_t
     return err == CAKE_ENOTFOUND ? 0 : err;
 }
 
+int cake__store_peek(cake_store_t *store, cake_slice_t keyspace, cake_slice_t key, uint64_t as_of_ms, cake_row_t *out)
+{
+    count_reads(store, 1);
+    if (cake__memory_peek(store->storage, keyspace, key, out) &&
+        !is_hidden(store, cake__cleared_below(store, keyspace), true, as_of_ms, out))
+        return 0;
+    return err_of(lacks_data(store), CAKE_ENOTFOUND, true);
+}
+
 typedef struct {
     const cake_store_t *store;
     cake_hlc_t cleared_below;
@@ -432,6 +442,7 @@ typedef struct {
     cake_scan_t range; /* what is left of it */
     bool tells_wipes;
     cake_doc_fn fn;
+    cake_row_fn row_fn; /* If this is set, it is called instead of fn. */
     void *arg;
     int err;
     cake_gate_t gate;
@@ -460,6 +471,8 @@ static int on_scanned(void *arg, const cake_row_t *row)
         return 0;
     }
     scan->is_full = ++scan->told == scan->left;
+    if (scan->row_fn != NULL)
+        return scan->row_fn(scan->arg, row);
     cake_doc_t *doc = cake_doc_new(NULL, row->key, row->value, row->hlc, row->dot);
     if (doc == NULL)
         return CAKE_ENOMEM;
@@ -545,6 +558,20 @@ int cake__store_scan(cake_store_t *store, const char *keyspace, const cake_scan_
                    .as_of_ms = as_of_ms,
                    .tells_wipes = true,
                    .fn = fn,
+                   .arg = arg};
+    run_scan(&scan);
+    return scan.err;
+}
+
+int cake__store_scan_rows(cake_store_t *store, cake_slice_t keyspace, const cake_scan_t *range, uint64_t as_of_ms,
+                          cake_row_fn fn, void *arg)
+{
+    scan_t scan = {.store = store,
+                   .keyspace = keyspace,
+                   .range = *range,
+                   .as_of_ms = as_of_ms,
+                   .tells_wipes = true,
+                   .row_fn = fn,
                    .arg = arg};
     run_scan(&scan);
     return scan.err;
