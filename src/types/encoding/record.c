@@ -18,11 +18,16 @@ int cake__record_prefix(uint8_t kind, cake_slice_t key, size_t rest, cake__recor
     out->data[0] = CAKE__RECORD_MARK;
     out->data[1] = kind;
     out->len = 0;
-    for (size_t i = 0; i < key.len; i++) {
-        if (len + (from[i] == 0) >= room)
+    for (size_t left = key.len; left > 0;) { /* Each pass copies up to and including a zero byte, and escapes it. */
+        const uint8_t *zero = memchr(from, 0, left);
+        const size_t piece = zero == NULL ? left : (size_t)(zero + 1 - from);
+        if (len + piece + (zero != NULL) > room)
             return CAKE_EINVAL;
-        out->data[len++] = from[i];
-        if (from[i] == 0)
+        memcpy(out->data + len, from, piece);
+        len += piece;
+        from += piece;
+        left -= piece;
+        if (zero != NULL)
             out->data[len++] = 0xff;
     }
     out->data[len] = out->data[len + 1] = 0;
