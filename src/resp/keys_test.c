@@ -119,6 +119,33 @@ static void a_scan_tells_a_key_whose_kind_an_older_write_changes_meanwhile(void 
     assert_answer(pair.one, line, "*2\r\n$1\r\n0\r\n*1\r\n$1\r\nk\r\n");
 }
 
+static void a_string_from_a_peer_replaces_a_collection_that_was_read(void **state)
+{
+    const pair_t pair = open_pair(state);
+    assert_answer(pair.one, "HSET k f v\r\nTYPE k\r\nSADD j a\r\nTYPE j", ":1\r\n+hash\r\n:1\r\n+set\r\n");
+    assert_answer(pair.one, "SET j own\r\nGET j", "+OK\r\n$3\r\nown\r\n");
+    meet(&pair);
+    assert_answer(pair.two, "SET k v", "+OK\r\n");
+    meet(&pair);
+    assert_both(&pair, "MGET k j", "*2\r\n$1\r\nv\r\n$3\r\nown\r\n");
+}
+
+#define ITEM(text) "$1\r\n" #text "\r\n"
+
+/* These ranges are long enough to be read by a scan. The second one includes edits that are still pending. */
+static void a_range_of_a_list_has_stored_and_pending_items(void **state)
+{
+    const pair_t pair = open_pair(state);
+    assert_answer(pair.one, "RPUSH l a b c d f g h i j k l\r\nLREM l 0 c", ":11\r\n:1\r\n");
+    assert_answer(pair.one, "LINSERT l AFTER d e", ":11\r\n");
+    meet(&pair);
+    assert_both(&pair, "LRANGE l 1 -2",
+                "*9\r\n" ITEM(b) ITEM(d) ITEM(e) ITEM(f) ITEM(g) ITEM(h) ITEM(i) ITEM(j) ITEM(k));
+    assert_answer(pair.two, "MULTI\r\nLREM l 0 f\r\nRPUSH l m\r\nLRANGE l 3 -1\r\nEXEC",
+                  "+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n:1\r\n:11\r\n"
+                  "*8\r\n" ITEM(e) ITEM(g) ITEM(h) ITEM(i) ITEM(j) ITEM(k) ITEM(l) ITEM(m));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -128,6 +155,8 @@ int main(void)
         ON_BOTH(what_a_node_adds_after_its_own_del_stays),
         ON_BOTH(what_a_set_has_seen_stays_away_whatever_its_clock_says),
         ON_BOTH(a_scan_tells_a_key_whose_kind_an_older_write_changes_meanwhile),
+        ON_BOTH(a_string_from_a_peer_replaces_a_collection_that_was_read),
+        ON_BOTH(a_range_of_a_list_has_stored_and_pending_items),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

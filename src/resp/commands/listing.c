@@ -4,6 +4,9 @@
 #include "resp/clients/client.h"
 #include "types/engine/direct.h"
 
+#define USUAL_ITEM_BYTES   128u /* A listing reserves this much for each item of a list. */
+#define RESERVED_ITEMS_MAX 512u
+
 void cake__listing_init(cake__listing_t *listing, const cake__resp_call_t *call)
 {
     *listing = (cake__listing_t){.txn = call->txn, .replied = call->reply.out->len};
@@ -115,10 +118,22 @@ bool cake__listing_add_member(cake__listing_t *listing, cake__key_kind_t kind, c
     return is_added;
 }
 
+static bool add_item(void *listing, const cake__element_t *item)
+{
+    return cake__listing_add(listing, &(cake__entry_t){.name = item->name, .value = item->value});
+}
+
 void cake__listing_add_span(cake__listing_t *listing, cake__key_kind_t kind, cake_slice_t key, cake__span_t span)
 {
     cake__order_walk_t walk =
         cake__order_from(cake__elements_order(listing->txn, kind, key), span.first, span.is_descending);
+    if (kind == CAKE__KEY_LIST && !listing->omits_values && listing->txn->direct == NULL) {
+        const size_t items = (size_t)cake__min_u64(cake__min_u64(span.count, walk.left), RESERVED_ITEMS_MAX);
+        if (listing->count == 0 && items > 0)
+            (void)cake__buf_reserve(&listing->bytes, items * USUAL_ITEM_BYTES);
+        cake__list_read(listing->txn, key, &walk, span.count, add_item, listing);
+        return;
+    }
     for (size_t left = (size_t)cake__min_u64(span.count, walk.left); left > 0; left--) {
         if (!cake__listing_add_member(listing, kind, key, cake__order_next(&walk)))
             return;

@@ -47,7 +47,7 @@ static void gather(cake__resp_call_t *call, walk_t *walk, uint64_t most)
         if (walk->kind == CAKE__KEY_NONE)
             cake__keys_walk(call->txn, &listing->cursor, records, listing->place.since_ms, on_key, walk);
         else
-            cake__elements_walk(call->txn, walk->kind, call->words[1], &listing->cursor, records, on_element, walk);
+            cake__elements_stream(call->txn, walk->kind, call->words[1], &listing->cursor, records, on_element, walk);
     }
 }
 

@@ -96,8 +96,7 @@ static void scan_records(scan_t *scan, cake_slice_t start)
     if (start.len > sizeof prefix.data - scan->parts.prefix.len || scan->is_stopped)
         return;
     cake__element_record_key(&scan->parts, start.len > 0 ? start : cake__slice("", 0), &prefix);
-    const cake__range_t range = {.prefix = cake__record_bytes(&prefix),
-                                 .is_streamed = !cake__parts_have_shares(&scan->parts)};
+    const cake__range_t range = {.prefix = cake__record_bytes(&prefix), .is_streamed = true};
     scan->cursor.is_over = false;
     cake__elements_scan(&scan->parts, &range, &scan->cursor, report_element, scan);
 }

@@ -97,15 +97,13 @@ void cake__counter_put_share(const cake__counter_t *counter, const cake__share_t
 {
     cake__txn_t *txn = counter->parts->txn;
     uint8_t room[CAKE_KEY_MAX];
-    cake__buf_t value;
-    cake__buf_init(&value, txn->alloc);
-    cake__share_write(share, &value);
-    cake__txn_fail(txn, value.err);
+    cake__buf_clear(&txn->scratch);
+    cake__share_write(share, &txn->scratch);
+    cake__txn_fail(txn, txn->scratch.err);
     txn->has_shares = true;
     if (counter->shares.count > 1 && txn->db->reclaimer != NULL)
         cake__reclaimer_note_added_share(txn->db->reclaimer, share->since);
-    cake__txn_put(txn, share_key(counter, share->part.run, room), cake__buf_slice(&value), 0);
-    cake__buf_free(&value);
+    cake__txn_put(txn, share_key(counter, share->part.run, room), cake__buf_slice(&txn->scratch), 0);
 }
 
 void cake__counter_delete_share(const cake__counter_t *counter, const cake__share_t *share)

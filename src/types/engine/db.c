@@ -57,12 +57,14 @@ void cake__db_open(cake__db_t *db, cake__txn_t *txn)
     }
     cake__db_open_unindexed(db, txn);
     txn->has_directory = true;
+    txn->borrows_rows =
+        db->has_one_type_per_key && cake__db_reads_on_loop(db) && cake__memory_can_peek(db->store->storage);
     if (!db->directory.is_partial)
         cake__directory_open(&db->directory, txn);
 }
 
 /* Guesses which record a command will read. The result is the command's key or points into `room`. */
-static cake_slice_t likely_record(const cake__db_t *db, const cake__prefetch_t *command, cake__record_key_t *room)
+static cake_slice_t likely_record(cake__db_t *db, const cake__prefetch_t *command, cake__record_key_t *room)
 {
     const cake__directory_entry_t *entry = cake__directory_find(&db->directory, command->key);
     uint8_t run[sizeof(uint64_t)];
@@ -70,7 +72,7 @@ static cake_slice_t likely_record(const cake__db_t *db, const cake__prefetch_t *
     while (entry != NULL && kind < CAKE__KEY_LIST && (entry->has & CAKE__HAS_PARTS(kind)) == 0)
         kind++;
     const cake_slice_t rest = kind == CAKE__KEY_STRING ? cake__slice(run, sizeof run) : command->name;
-    if (entry == NULL || rest.len == 0 || !cake__prefix_of(kind, command->key, room) ||
+    if (entry == NULL || kind == CAKE__KEY_LIST || rest.len == 0 || !cake__prefix_of(kind, command->key, room) ||
         rest.len > sizeof room->data - room->len)
         return command->key;
     cake__store_be(run, db->directory.run, sizeof run);
@@ -79,7 +81,7 @@ static cake_slice_t likely_record(const cake__db_t *db, const cake__prefetch_t *
     return cake__record_bytes(room);
 }
 
-void cake__db_prefetch(const cake__db_t *db, const cake__prefetch_t *all, size_t count)
+void cake__db_prefetch(cake__db_t *db, const cake__prefetch_t *all, size_t count)
 {
     cake__record_key_t rooms[CAKE__PREFETCH_MAX];
     cake_slice_t records[CAKE__PREFETCH_MAX];
@@ -95,12 +97,12 @@ void cake__db_prefetch(const cake__db_t *db, const cake__prefetch_t *all, size_t
 
 /* ---- changes ------------------------------------------------------------------------------------------------------*/
 
-static void touch(cake__db_t *db, cake_slice_t record, bool is_delete, bool is_own)
+static void touch(cake__db_t *db, const cake__owner_t *owner, bool is_delete, bool is_own)
 {
-    if (cake__directory_touch(&db->directory, record,
-                              is_delete ? CAKE__TOUCH_DELETE
-                              : is_own  ? CAKE__TOUCH_COMMIT
-                                        : CAKE__TOUCH_PUT) != 0)
+    if (cake__directory_touch_owner(&db->directory, owner,
+                                    is_delete ? CAKE__TOUCH_DELETE
+                                    : is_own  ? CAKE__TOUCH_COMMIT
+                                              : CAKE__TOUCH_PUT) != 0)
         db->late.err = CAKE_ENOMEM;
 }
 
@@ -150,8 +152,9 @@ void cake__db_changed(cake__db_t *db, const cake_change_t *change, unsigned flag
     }
     if (summary.may_conflict)
         check_conflicts(db, &owner, &summary);
-    touch(db, change->key, summary.is_delete, is_own);
-    cake__db_catch_up(db);
+    touch(db, &owner, summary.is_delete, is_own);
+    if (db->late.len > 0 || db->late.err != 0)
+        cake__db_catch_up(db);
 }
 
 void cake__db_catch_up(cake__db_t *db)
@@ -162,9 +165,11 @@ void cake__db_catch_up(cake__db_t *db)
         cake__owner_t owner;
         memcpy(&change, cake__get_bytes(&reader, sizeof change), sizeof change);
         const cake_slice_t record = cake__get_string(&reader, CAKE_KEY_MAX);
-        if (change.may_conflict && cake__owner_of(record, &owner))
+        if (!cake__owner_of(record, &owner))
+            continue;
+        if (change.may_conflict)
             check_conflicts(db, &owner, &change);
-        touch(db, record, change.is_delete, false);
+        touch(db, &owner, change.is_delete, false);
     }
     if (db->late.err != 0)
         cake__directory_free(&db->directory);

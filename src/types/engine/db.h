@@ -76,6 +76,6 @@ typedef struct cake__prefetch {
 
 /* Prefetches the records of up to CAKE__PREFETCH_MAX commands that are about to run. Cache misses take most of a
  * command's time, and several misses at once cost little more than one. */
-void cake__db_prefetch(const cake__db_t *db, const cake__prefetch_t *all, size_t count);
+void cake__db_prefetch(cake__db_t *db, const cake__prefetch_t *all, size_t count);
 
 #endif

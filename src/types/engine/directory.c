@@ -67,37 +67,42 @@ static bool may_move_key(const cake__directory_entry_t *entry, const cake__owner
                                           : owner->role == CAKE__ROLE_DOCUMENT && parts != 0;
 }
 
-int cake__directory_touch(cake__directory_t *directory, cake_slice_t record, cake__touch_t touch)
+int cake__directory_touch_owner(cake__directory_t *directory, const cake__owner_t *owner, cake__touch_t touch)
 {
-    cake__owner_t owner;
-    if (!cake__owner_of(record, &owner) || (owner.role == CAKE__ROLE_DOCUMENT && directory->moved.scanned_ms == 0))
+    cake__directory_entry_t *entry = cake__directory_find(directory, owner->key);
+    if (entry != NULL && touch == CAKE__TOUCH_PUT && may_move_key(entry, owner))
+        cake__moved_keys_add(&directory->moved, owner->key);
+    if (entry != NULL && owner->role == CAKE__ROLE_DOCUMENT)
+        entry->lacks_document = false;
+    if (owner->role == CAKE__ROLE_DOCUMENT || (entry == NULL && directory->is_partial))
         return 0;
-    cake__directory_entry_t *entry = cake__directory_find(directory, owner.key);
-    if (entry != NULL && touch == CAKE__TOUCH_PUT && may_move_key(entry, &owner))
-        cake__moved_keys_add(&directory->moved, owner.key);
-    if (owner.role == CAKE__ROLE_DOCUMENT || (entry == NULL && directory->is_partial))
-        return 0;
-    if (entry == NULL && (entry = add(directory, owner.key)) == NULL)
+    if (entry == NULL && (entry = add(directory, owner->key)) == NULL)
         return CAKE_ENOMEM;
-    cake_slice_t element = owner.rest;
-    bool is_part = owner.role == CAKE__ROLE_PART;
-    entry->has |= is_part ? CAKE__HAS_PARTS(owner.kind) : CAKE__HAS_LIFE(owner.kind);
-    bool is_share = is_part && (owner.kind == CAKE__KEY_STRING || cake__element_is_share(owner.rest, &element));
-    if (is_share && owner.kind != CAKE__KEY_STRING) {
+    cake_slice_t element = owner->rest;
+    bool is_part = owner->role == CAKE__ROLE_PART;
+    entry->has |= is_part ? CAKE__HAS_PARTS(owner->kind) : CAKE__HAS_LIFE(owner->kind);
+    bool is_share = is_part && (owner->kind == CAKE__KEY_STRING || cake__element_is_share(owner->rest, &element));
+    if (is_share && owner->kind != CAKE__KEY_STRING) {
         entry->has |= CAKE__HAS_SUMS;
         directory->has_sums = true;
     }
-    if (is_share && !ends_with_run(owner.rest, directory->run))
+    if (is_share && !ends_with_run(owner->rest, directory->run))
         entry->has |= CAKE__HAS_OTHERS;
-    if (touch == CAKE__TOUCH_DELETE || owner.role == CAKE__ROLE_WIPE)
+    if (touch == CAKE__TOUCH_DELETE || owner->role == CAKE__ROLE_WIPE)
         doubt(directory, entry);
-    if (entry->index == NULL || entry->index->kind != owner.kind)
+    if (entry->index == NULL || entry->index->kind != owner->kind)
         return 0;
     if (is_part && touch != CAKE__TOUCH_COMMIT)
         cake__rank_index_mark_stale(&directory->indexes, entry->index, element);
-    else if (owner.role == CAKE__ROLE_WIPE)
+    else if (owner->role == CAKE__ROLE_WIPE)
         cake__rank_index_drop(&directory->indexes, entry->index);
     return 0;
+}
+
+int cake__directory_touch(cake__directory_t *directory, cake_slice_t record, cake__touch_t touch)
+{
+    cake__owner_t owner;
+    return cake__owner_of(record, &owner) ? cake__directory_touch_owner(directory, &owner, touch) : 0;
 }
 
 /* ---- checking entries ---------------------------------------------------------------------------------------------*/
@@ -127,6 +132,7 @@ static void remove_entry(cake__directory_t *directory, cake__directory_entry_t *
     cake__rank_index_drop(&directory->indexes, entry->index);
     (void)cake__map_remove(&directory->keys, key_of(entry));
     cake__free(directory->alloc, entry);
+    directory->recent = NULL;
     directory->turn--; /* Another entry may have moved into this position. */
 }
 

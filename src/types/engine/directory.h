@@ -30,6 +30,7 @@ typedef struct cake__directory_entry {
     /* If this differs from the directory's era, records of the key may have been deleted, and `has` is checked
      * again. */
     uint8_t era;
+    bool lacks_document; /* A read has found no document, and none has been written since (string.c). */
     uint8_t key[];
 } cake__directory_entry_t;
 
@@ -37,9 +38,10 @@ typedef struct cake__directory {
     const cake_alloc_t *alloc;
     uint64_t run; /* The owner of the directory writes the shares of this run. */
     bool is_partial;
-    bool has_sums;          /* Some key has had CAKE__HAS_SUMS. */
-    bool has_large_strings; /* A transaction has read a string that is expensive to copy. */
-    cake__map_t keys;       /* This maps keys to entries. */
+    bool has_sums;                   /* Some key has had CAKE__HAS_SUMS. */
+    bool has_large_strings;          /* A transaction has read a string that is expensive to copy. */
+    cake__map_t keys;                /* This maps keys to entries. */
+    cake__directory_entry_t *recent; /* This entry was found last, and may be NULL. */
     cake__rank_indexes_t indexes;
     cake__cursor_t read;
     cake_hlc_t cleared_below;
@@ -61,6 +63,8 @@ typedef enum cake__touch {
 
 /* Notes that a record is pending, has been committed, or has not been written after all. Returns 0 or CAKE_ENOMEM. */
 int cake__directory_touch(cake__directory_t *directory, cake_slice_t record, cake__touch_t touch);
+/* Works like cake__directory_touch, for a record key that has been parsed. */
+int cake__directory_touch_owner(cake__directory_t *directory, const cake__owner_t *owner, cake__touch_t touch);
 /* Call this before the first command of a transaction. It pauses the transaction until the directory is complete. */
 void cake__directory_open(cake__directory_t *directory, cake__txn_t *txn);
 
@@ -75,10 +79,13 @@ cake__cleanup_t cake__directory_trim(cake__directory_t *directory, uint64_t now_
 /* Gives a key of a partial directory an entry with these bits. Returns 0 or CAKE_ENOMEM. */
 int cake__directory_pin(cake__directory_t *directory, cake_slice_t key, unsigned has);
 
-/* Returns NULL if the key has no entry. */
-static inline cake__directory_entry_t *cake__directory_find(const cake__directory_t *directory, cake_slice_t key)
+/* Returns NULL if the key has no entry. A command asks for its key several times, and hashes it only once. */
+static inline cake__directory_entry_t *cake__directory_find(cake__directory_t *directory, cake_slice_t key)
 {
-    return directory->keys.count == 0 ? NULL : cake__map_get(&directory->keys, key);
+    cake__directory_entry_t *recent = directory->recent;
+    if (directory->keys.count == 0 || (recent != NULL && cake__slice_equal(cake__slice(recent->key, recent->len), key)))
+        return recent;
+    return directory->recent = cake__map_get(&directory->keys, key);
 }
 
 #endif

@@ -7,7 +7,8 @@
 #include "types/engine/direct.h"
 
 /* After this many deleted records in a row, the rank index tells faster than a scan whether an element is left. */
-#define DELETED_MAX 64u
+#define DELETED_MAX   64u
+#define SCANNED_LEAST 8u /* Fewer items of a list are cheaper to read one by one. */
 
 void cake__element_record_key(const cake__parts_t *parts, cake_slice_t suffix, cake__record_key_t *out)
 {
@@ -175,6 +176,7 @@ void cake__elements_scan(cake__parts_t *parts, const cake__range_t *range, cake_
 {
     cake__range_t records = *range;
     records.only_pending = parts->current.written == CAKE__PENDING;
+    records.is_streamed &= !cake__parts_have_shares(parts);
     if (!cake__slice_has_prefix(cake__slice(cursor->after, cursor->len), cake__record_bytes(&parts->prefix)))
         cursor->len = 0; /* The cursor belongs to another collection. */
     cake__txn_scan(parts->txn, &records, cursor, on_record, &(scan_t){parts, cursor, fn, arg});
@@ -191,19 +193,86 @@ static bool report_to_caller(void *arg, cake_slice_t suffix, const cake__element
     return caller->fn(caller->arg, element);
 }
 
+static void walk_elements(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__cursor_t *cursor,
+                          cake__range_t range, caller_t caller)
+{
+    cake__parts_t parts;
+    if (txn->direct != NULL) {
+        cake__direct_walk(txn, kind, key, cursor, range.most, caller.fn, caller.arg);
+    } else if (cake__parts_find(txn, kind, key, &parts)) {
+        range.prefix = cake__record_bytes(&parts.prefix);
+        cake__elements_scan(&parts, &range, cursor, report_to_caller, &caller);
+    } else {
+        cursor->is_over |= txn->err == 0;
+    }
+}
+
 void cake__elements_walk(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__cursor_t *cursor, size_t most,
                          cake__element_fn fn, void *arg)
 {
-    cake__parts_t parts;
     cake__cursor_t whole = {0};
-    cursor = cursor != NULL ? cursor : &whole;
-    if (txn->direct != NULL)
-        cake__direct_walk(txn, kind, key, cursor, most, fn, arg);
-    else if (cake__parts_find(txn, kind, key, &parts))
-        cake__elements_scan(&parts, &(cake__range_t){.prefix = cake__record_bytes(&parts.prefix), .most = most}, cursor,
-                            report_to_caller, &(caller_t){fn, arg});
-    else
-        cursor->is_over |= txn->err == 0;
+    walk_elements(txn, kind, key, cursor != NULL ? cursor : &whole, (cake__range_t){.most = most}, (caller_t){fn, arg});
+}
+
+void cake__elements_stream(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__cursor_t *cursor,
+                           size_t most, cake__element_fn fn, void *arg)
+{
+    walk_elements(txn, kind, key, cursor, (cake__range_t){.most = most, .is_streamed = true}, (caller_t){fn, arg});
+}
+
+typedef struct {
+    cake__order_walk_t *ranks;
+    const cake__scored_t *next; /* This item has not been reported yet. It is NULL at the end. */
+    size_t left;
+    caller_t caller;
+} item_scan_t;
+
+static void advance_item(item_scan_t *scan, bool continues)
+{
+    scan->next = continues && --scan->left > 0 ? cake__order_next(scan->ranks) : NULL;
+}
+
+static bool on_item(void *arg, cake_slice_t suffix, const cake__element_t *element)
+{
+    item_scan_t *scan = arg;
+    const int order = cake__slice_compare(suffix, scan->next->name);
+    if (order == 0)
+        advance_item(scan, scan->caller.fn(scan->caller.arg, element));
+    return order <= 0 && scan->next != NULL;
+}
+
+/* The scan starts directly before the first item, so it does not pass the tombstones of popped items. It stops if it
+ * misses an item, which has either just been deleted or is stored under a digest. */
+static void scan_items(cake__parts_t *parts, item_scan_t *scan)
+{
+    const cake__range_t range = {.prefix = cake__record_bytes(&parts->prefix), .is_streamed = true};
+    const cake_slice_t first = scan->next->name;
+    cake__cursor_t cursor;
+    cursor.is_over = false;
+    cursor.len = (size_t)cake__min_u64(range.prefix.len + first.len, sizeof cursor.after) - 1;
+    memcpy(cursor.after, range.prefix.data, range.prefix.len);
+    if (cursor.len > range.prefix.len)
+        memcpy(cursor.after + range.prefix.len, first.data, cursor.len - range.prefix.len);
+    cake__elements_scan(parts, &range, &cursor, on_item, scan);
+}
+
+void cake__list_read(cake__txn_t *txn, cake_slice_t key, cake__order_walk_t *ranks, size_t count, cake__element_fn fn,
+                     void *arg)
+{
+    item_scan_t scan = {ranks, count > 0 ? cake__order_next(ranks) : NULL, count, {fn, arg}};
+    const size_t held = txn->read_count;
+    cake__parts_t parts;
+    cake__element_t item;
+    if (scan.next == NULL || !cake__parts_find(txn, CAKE__KEY_LIST, key, &parts))
+        return;
+    const size_t read_count = txn->read_count;
+    if (!ranks->is_descending && cake__min_u64(count, ranks->left + 1) >= SCANNED_LEAST)
+        scan_items(&parts, &scan);
+    while (scan.next != NULL && txn->err == 0) {
+        advance_item(&scan, !cake__elements_get(&parts, scan.next->name, &item) || fn(arg, &item));
+        cake__txn_release_to(txn, read_count);
+    }
+    cake__txn_release_to(txn, held);
 }
 
 static bool on_any(void *arg, cake_slice_t suffix, const cake__element_t *element)
@@ -215,7 +284,8 @@ static bool on_any(void *arg, cake_slice_t suffix, const cake__element_t *elemen
 bool cake__elements_exist(cake__parts_t *parts)
 {
     const cake__range_t range = {.prefix = cake__record_bytes(&parts->prefix),
-                                 .most = parts->entry == NULL ? 0 : DELETED_MAX};
+                                 .most = parts->entry == NULL ? 0 : DELETED_MAX,
+                                 .is_streamed = true};
     cake__cursor_t cursor;
     bool has_some = false;
     cursor.is_over = false;
@@ -282,6 +352,7 @@ void cake__elements_put(cake__parts_t *parts, cake_slice_t name, cake_slice_t va
     txn->may_pause = false;
     cake__elements_before_put(parts);
     cake__txn_put(txn, cake__record_bytes(&record), value, expires_ms);
+    cake__ranks_follow_edit(parts, &record, &(cake__element_t){.name = name, .expires_ms = expires_ms});
     cake__buf_free(&joined);
     cake__element_reset_counter(parts, &record);
 }
@@ -316,6 +387,7 @@ void cake__element_delete(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t 
         !record_of_name(&parts, name, &record))
         return;
     cake__txn_delete(txn, cake__record_bytes(&record));
+    cake__ranks_follow_edit(&parts, &record, NULL);
     cake__element_reset_counter(&parts, &record);
     cake__elements_after_delete(&parts);
 }

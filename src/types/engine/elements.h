@@ -45,5 +45,7 @@ void cake__element_record_key(const cake__parts_t *parts, cake_slice_t suffix, c
 /* Works like cake__elements_order. The parts must have a directory entry (ranks.c). */
 const cake__order_t *cake__ranks_of(cake__parts_t *parts);
 bool cake__ranks_are_loaded(const cake__parts_t *parts);
+/* Call this directly after the edit of an element's record. `element` is NULL after a delete. */
+void cake__ranks_follow_edit(cake__parts_t *parts, const cake__record_key_t *record, const cake__element_t *element);
 
 #endif

@@ -87,8 +87,8 @@ cake__added_t cake__element_add(cake__txn_t *txn, cake__key_kind_t kind, cake_sl
                                 int64_t by, int64_t *sum);
 
 /* Returns the rank index of a collection, and never NULL. A sorted set is ordered by score, and the other types by
- * name. The first call reads the whole collection, and later calls read only the changes. The result does not follow
- * later edits, and is valid until the next call that writes the key or examines its type or size. */
+ * name. The first call reads the whole collection, and later calls read only the changes. The result
+ * is valid until the next call that writes the key or examines its type or size. */
 const cake__order_t *cake__elements_order(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key);
 size_t cake__elements_count(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key);
 
@@ -101,6 +101,12 @@ size_t cake__elements_count(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_
 typedef bool (*cake__element_fn)(void *arg, const cake__element_t *element);
 void cake__elements_walk(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__cursor_t *cursor, size_t most,
                          cake__element_fn fn, void *arg);
+/* Works like cake__elements_walk, and is faster, but fn must not read or edit. The cursor must not be NULL. */
+void cake__elements_stream(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key, cake__cursor_t *cursor,
+                           size_t most, cake__element_fn fn, void *arg);
+/* Reports the next `count` items of a walk through the rank index of a list. fn must not read or edit. */
+void cake__list_read(cake__txn_t *txn, cake_slice_t key, cake__order_walk_t *ranks, size_t count, cake__element_fn fn,
+                     void *arg);
 
 /* A key that changes its type can move past the cursor. If since_ms is the Unix time at which the iteration began, such
  * a key is still reported, perhaps twice. If since_ms is 0, the key may be missed. */

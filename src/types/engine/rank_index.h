@@ -2,7 +2,8 @@
  * ranks, ranges and random elements. It is built on first use (ranks.c), and dropped when it has been idle for long.
  *
  * A change is not applied to the index. It only marks the element as stale, and the next user reads the element again.
- * The order of the marks therefore does not matter, nor whether a pending edit is written in the end.
+ * The order of the marks therefore does not matter, nor whether a pending edit is written in the end. Only a
+ * transaction's own edits of a list are applied immediately.
  *
  * Invariant: up to the cursor `loaded`, the index has exactly the existing elements, except for the stale ones. */
 #ifndef CAKE_TYPES_RANK_INDEX_H

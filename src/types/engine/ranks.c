@@ -69,6 +69,25 @@ bool cake__ranks_are_loaded(const cake__parts_t *parts)
     return is_index_valid(parts) && parts->entry->index->loaded.is_over;
 }
 
+/* Every command on a list uses the index, so a stale mark would only make the next command read the item back. If the
+ * write fails, cake__txn_end marks the item as stale again. */
+void cake__ranks_follow_edit(cake__parts_t *parts, const cake__record_key_t *record, const cake__element_t *element)
+{
+    if (parts->kind != CAKE__KEY_LIST || parts->txn->err != 0 || parts->entry == NULL || !cake__ranks_are_loaded(parts))
+        return;
+    cake__rank_index_t *index = parts->entry->index;
+    const cake_slice_t suffix = cake__element_suffix(parts, cake__record_bytes(record));
+    if (index->stale_count == 0 || !cake__slice_equal(cake__rank_index_last_stale(index), suffix))
+        return;
+    cake__rank_index_pop_stale(index);
+    if (element == NULL)
+        cake__rank_index_remove(indexes_of(parts), index, suffix);
+    else
+        (void)add_to_index(parts, suffix, element);
+    if (parts->txn->err != 0)
+        cake__rank_index_drop(indexes_of(parts), index);
+}
+
 static cake__rank_index_t *replace_index(const cake__parts_t *parts)
 {
     cake__rank_index_drop(indexes_of(parts), parts->entry->index);
@@ -86,7 +105,8 @@ static cake__rank_index_t *replace_index(const cake__parts_t *parts)
 const cake__order_t *cake__ranks_of(cake__parts_t *parts)
 {
     cake__txn_t *txn = parts->txn;
-    const cake__range_t range = {.prefix = cake__record_bytes(&parts->prefix), .most = CAKE__STEP_RECORDS};
+    const cake__range_t range = {
+        .prefix = cake__record_bytes(&parts->prefix), .most = CAKE__STEP_RECORDS, .is_streamed = true};
     cake__rank_index_t *index = txn->err != 0           ? NULL
                                 : is_index_valid(parts) ? parts->entry->index
                                                         : replace_index(parts);

@@ -1,13 +1,15 @@
 /* Scans of a transaction. The stored records are read one page at a time and merged with the pending edits. The
- * callback does not run while the backend is being read, so it may read as well. */
+ * callback does not run while the backend is being read, so it may read as well. A streamed scan without pending edits
+ * needs no pages. */
 #include "types/engine/db.h"
 #include "types/engine/direct.h"
 #include "types/engine/pending.h"
 #include "store/reading/read.h"
 
-#define FIRST_PAGE 4u /* Each further page has four times as many records. */
-#define PAGE_MAX   256u
-#define PAGE_BYTES (1u << 20)
+#define FIRST_PAGE       4u /* Each further page has four times as many records. */
+#define FIRST_PAGE_BYTES 1024u
+#define PAGE_MAX         256u
+#define PAGE_BYTES       (1u << 20)
 
 typedef struct {
     cake__buf_t rows; /* Each row is a cake__found_t, followed by its key and value. */
@@ -16,21 +18,43 @@ typedef struct {
     bool is_last;
 } page_t;
 
+/* The callback returns 0 to continue, as those of the backend do. */
+typedef struct {
+    int (*fn)(void *arg, const cake__found_t *found);
+    void *arg;
+} receiver_t;
+
 static int on_doc(void *arg, const cake_doc_t *doc)
 {
-    page_t *page = arg;
+    const receiver_t *receiver = arg;
     const cake__found_t found = cake__found_stored(doc);
-    cake__put_bytes(&page->rows, &found, sizeof found);
-    cake__put_bytes(&page->rows, found.key.data, found.key.len);
-    cake__put_bytes(&page->rows, found.value.data, found.value.len);
-    page->count++;
-    return page->rows.err != 0 ? page->rows.err : page->rows.len >= PAGE_BYTES ? CAKE_EBUSY : 0;
+    return receiver->fn(receiver->arg, &found);
 }
 
-static int scan_stored(const cake__txn_t *txn, const cake_scan_t *scan, cake_doc_fn fn, void *arg)
+static int on_row(void *arg, const cake_row_t *row)
 {
-    return txn->is_foreign ? cake_store_scan(txn->store, txn->db->keyspace, scan, fn, arg)
-                           : cake__store_scan(txn->store, txn->db->keyspace, scan, txn->now_ms, fn, arg);
+    const receiver_t *receiver = arg;
+    cake__found_t found;
+    cake__found_of_row(row, &found);
+    return receiver->fn(receiver->arg, &found);
+}
+
+static int scan_stored(const cake__txn_t *txn, const cake_scan_t *scan, receiver_t receiver)
+{
+    return txn->is_foreign ? cake_store_scan(txn->store, txn->db->keyspace, scan, on_doc, &receiver)
+                           : cake__store_scan_rows(txn->store, txn->db->name, scan, txn->now_ms, on_row, &receiver);
+}
+
+static int add_to_page(void *arg, const cake__found_t *found)
+{
+    page_t *page = arg;
+    if (page->rows.data == NULL)
+        (void)cake__buf_reserve(&page->rows, FIRST_PAGE_BYTES);
+    cake__put_bytes(&page->rows, found, sizeof *found);
+    cake__put_bytes(&page->rows, found->key.data, found->key.len);
+    cake__put_bytes(&page->rows, found->value.data, found->value.len);
+    page->count++;
+    return page->rows.err != 0 ? page->rows.err : page->rows.len >= PAGE_BYTES ? CAKE_EBUSY : 0;
 }
 
 static void read_page(cake__txn_t *txn, const cake__range_t *range, cake_slice_t after, page_t *page)
@@ -40,7 +64,7 @@ static void read_page(cake__txn_t *txn, const cake__range_t *range, cake_slice_t
         .prefix = range->prefix, .after = after, .limit = page->limit, .keys_only = range->keys_only};
     cake__buf_clear(&page->rows);
     page->at = page->count = 0;
-    int err = scan_stored(txn, &scan, on_doc, page);
+    int err = scan_stored(txn, &scan, (receiver_t){add_to_page, page});
     bool is_full = page->rows.err == 0 && page->rows.len >= PAGE_BYTES;
     cake__txn_fail(txn, is_full && err == CAKE_EBUSY ? 0 : err);
     page->is_last = !is_full && page->count < page->limit;
@@ -69,26 +93,41 @@ static bool stored_after(cake__txn_t *txn, const cake__range_t *range, cake_slic
 }
 
 typedef struct {
+    const cake__txn_t *txn;
+    cake__cursor_t *cursor;
+    size_t left; /* So many records may still be examined. */
     cake__found_fn fn;
     void *arg;
     bool is_stopped;
 } stream_t;
 
-static int on_streamed(void *arg, const cake_doc_t *doc)
+static int on_streamed(void *arg, const cake__found_t *found)
 {
     stream_t *stream = arg;
-    const cake__found_t found = cake__found_stored(doc);
-    stream->is_stopped = !stream->fn(stream->arg, &found);
+    memcpy(stream->cursor->after, found->key.data, found->key.len);
+    stream->cursor->len = found->key.len;
+    stream->is_stopped = !stream->fn(stream->arg, found) || --stream->left == 0 || stream->txn->err != 0;
     return stream->is_stopped ? CAKE_EBUSY : 0;
 }
 
-/* The cursor only gives the start. */
-static void stream_stored(cake__txn_t *txn, const cake__range_t *range, const cake__cursor_t *cursor, stream_t *stream)
+/* The backend gets a copy of the cursor, because it may look at the start while the cursor moves. */
+static void stream_stored(cake__txn_t *txn, const cake__range_t *range, cake__cursor_t *cursor, cake__found_fn fn,
+                          void *arg)
 {
-    const cake_scan_t scan = {
-        .prefix = range->prefix, .after = cake__slice(cursor->after, cursor->len), .keys_only = range->keys_only};
-    int err = txn->err != 0 ? 0 : scan_stored(txn, &scan, on_streamed, stream);
-    cake__txn_fail(txn, stream->is_stopped ? 0 : err);
+    uint8_t start[CAKE_KEY_MAX];
+    stream_t stream = {txn, cursor, range->most == 0 ? SIZE_MAX : range->most, fn, arg, false};
+    const cake_scan_t scan = {.prefix = range->prefix,
+                              .after = cake__slice(memcpy(start, cursor->after, cursor->len), cursor->len),
+                              .keys_only = range->keys_only};
+    const int err = scan_stored(txn, &scan, (receiver_t){on_streamed, &stream});
+    cake__txn_fail(txn, stream.is_stopped ? 0 : err);
+    cursor->is_over = !stream.is_stopped && err == 0;
+}
+
+static bool can_stream(cake__txn_t *txn, const cake__range_t *range, const cake__cursor_t *cursor)
+{
+    return range->is_streamed && !range->only_pending && !cursor->is_over &&
+           cake__pending_after(txn, range->prefix, cake__slice(cursor->after, cursor->len)) == NULL && txn->err == 0;
 }
 
 /* The snapshot begins with the prefix of its range, because two ranges may have the same ID. */
@@ -125,9 +164,8 @@ void cake__txn_scan(cake__txn_t *txn, const cake__range_t *range, cake__cursor_t
         own.len = 0;
         cursor = &own;
     }
-    if (range->is_streamed) {
-        CAKE_ASSERT(txn->count == 0 && range->most == 0);
-        stream_stored(txn, range, cursor, &(stream_t){fn, arg});
+    if (can_stream(txn, range, cursor)) {
+        stream_stored(txn, range, cursor, fn, arg);
         return;
     }
     if (range->snapshot_id != 0 && txn->err == 0)
@@ -162,6 +200,8 @@ static bool stop_at_first(void *is_found, const cake__found_t *found)
 bool cake__txn_has_any(cake__txn_t *txn, const cake__range_t *range)
 {
     bool is_found = false;
-    cake__txn_scan(txn, range, NULL, stop_at_first, &is_found);
+    cake__range_t streamed = *range;
+    streamed.is_streamed = true;
+    cake__txn_scan(txn, &streamed, NULL, stop_at_first, &is_found);
     return is_found;
 }

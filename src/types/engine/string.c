@@ -1,4 +1,5 @@
 /* Strings. A string that has been incremented consists of a document and a counter, and its value is their sum. */
+#include "base/quick_hash.h"
 #include "store/reading/read.h"
 #include "types/encoding/element.h"
 #include "types/engine/counter.h"
@@ -15,12 +16,33 @@ static void note_use(const cake__txn_t *txn, cake_slice_t key)
         cake__evictor_used(txn->db, key);
 }
 
-void cake__string_get_document(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
+/* Returns the directory entry of the key if it learns of every document before a read could find that document. A disk
+ * has a write before the directory learns of it, and the evictor may read while another transaction is uncommitted. */
+static cake__directory_entry_t *entry_for_document(const cake__txn_t *txn, cake_slice_t key)
 {
+    const bool is_exact = txn->has_directory && txn->db->has_one_type_per_key && cake__db_reads_on_loop(txn->db) &&
+                          !txn->ignores_ranks && txn->copy == NULL;
+    return is_exact ? cake__directory_find(&txn->db->directory, key) : NULL;
+}
+
+/* Collections and most counters have no document, so their entries remember that the search has failed. */
+static bool find_document(cake__txn_t *txn, cake_slice_t key, cake__found_t *out)
+{
+    cake__directory_entry_t *entry = entry_for_document(txn, key);
     cake__record_key_t room;
     cake_slice_t document;
+    if ((entry != NULL && entry->lacks_document) || !cake__document_of(key, &room, &document))
+        return false;
+    const bool is_found = cake__txn_get(txn, document, out);
+    if (entry != NULL && !is_found)
+        entry->lacks_document = txn->err == 0 && !cake__txn_deletes(txn, document);
+    return is_found;
+}
+
+void cake__string_get_document(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
+{
     note_use(txn, key);
-    out->has_document = cake__document_of(key, &room, &document) && cake__txn_get(txn, document, &out->document);
+    out->has_document = find_document(txn, key, &out->document);
     out->is_there = out->has_document;
     out->text = out->is_there ? out->document.value : cake__slice("", 0);
     out->expires_ms = out->is_there ? out->document.expires_ms : 0;
@@ -89,7 +111,7 @@ void cake__string_get(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
 static bool may_visit_stored(const cake__txn_t *txn, cake_slice_t key, cake__record_key_t *room, cake_slice_t *document)
 {
     cake__directory_entry_t *entry;
-    return txn->has_directory && txn->db->directory.has_large_strings && txn->err == 0 &&
+    return txn->has_directory && !txn->borrows_rows && txn->db->directory.has_large_strings && txn->err == 0 &&
            cake__db_lookup(txn, key, &entry) == 0 && cake__document_of(key, room, document) &&
            cake__map_get(&txn->by_key, *document) == NULL;
 }
@@ -98,6 +120,11 @@ bool cake__string_visit(cake__txn_t *txn, cake_slice_t key, cake__text_fn fn, vo
 {
     cake__record_key_t room;
     cake_slice_t document;
+    const cake__directory_entry_t *entry = entry_for_document(txn, key);
+    if (entry != NULL && entry->lacks_document && (entry->has & CAKE__HAS_PARTS(CAKE__KEY_STRING)) == 0) {
+        note_use(txn, key);
+        return false;
+    }
     if (may_visit_stored(txn, key, &room, &document)) {
         note_use(txn, key);
         const int err = cake__store_visit(txn->store, txn->db->name, document, txn->now_ms, fn, arg);
@@ -197,7 +224,7 @@ cake__added_t cake__string_add(cake__txn_t *txn, cake_slice_t key, int64_t by, i
     prefer_document_ttl(&shares, &string);
     if (txn->count > 0) /* A pipeline of increments scans the stored shares once, unless a SET arrives meanwhile. */
         shares.snapshot_id =
-            (cake__hash_bytes(key.data, key.len) ^ cake__mix64(string.has_document ? string.document.version : 0)) | 1;
+            (cake__quick_hash(key) ^ cake__mix64(string.has_document ? string.document.version : 0)) | 1;
     cake__counter_open(&counter, &shares, NULL);
     include_counter(&string, &counter);
     cake__added_t added = cake__number_add(string.is_there ? &string.text : NULL, by, sum);

@@ -29,6 +29,7 @@ void cake__txn_init_reader(cake__txn_t *txn, cake_store_t *store)
     txn->pages.page_min = CAKE__PAGE_BYTES;
     cake__map_init(&txn->by_key, txn->alloc);
     cake__buf_init(&txn->snapshot, txn->alloc);
+    cake__buf_init(&txn->scratch, txn->alloc);
     cake__list_init(&txn->edits);
     cake__list_init(&txn->unordered);
     cake__list_init(&txn->replaced);
@@ -107,13 +108,15 @@ void cake__txn_clear(cake__txn_t *txn)
     cake__list_init(&txn->unordered);
     cake__order_clear(&txn->pages, &txn->order);
     cake__page_pool_collect(&txn->pages, SIZE_MAX);
-    cake__map_clear(&txn->by_key);
+    if (txn->count > 0) /* Clearing an empty map would free its slots, which the next write needs again. */
+        cake__map_clear(&txn->by_key);
     cake__pile_clear(&txn->pile, txn->alloc);
     cake__buf_free(&txn->snapshot);
+    cake__buf_free(&txn->scratch);
     txn->snapshot_id = 0;
     txn->db = NULL;
     txn->copy = NULL;
-    txn->has_directory = txn->has_shares = false;
+    txn->has_directory = txn->borrows_rows = txn->has_shares = false;
     txn->stamp_limit = UINT64_MAX;
     txn->count = txn->bytes = 0;
     txn->err = 0;
@@ -189,6 +192,29 @@ cake__found_t cake__found_stored(const cake_doc_t *doc)
                            .lineage = cake__doc_next_lineage(doc, 0)};
 }
 
+void cake__found_of_row(const cake_row_t *row, cake__found_t *out)
+{
+    const cake__row_contents_t contents = cake__row_contents(row->value, row->hlc, row->dot);
+    out->key = row->key;
+    out->value = contents.value.len > 0 ? contents.value : cake__slice("", 0);
+    out->expires_ms = contents.expires_ms;
+    out->hlc = contents.lineage.original.version != 0 ? contents.lineage.original.version : contents.hlc;
+    out->version = contents.hlc;
+    out->dot = contents.dot;
+    out->lineage = cake__lineage_next(contents.lineage, contents.dot, contents.expires_ms, 0);
+}
+
+static bool borrow_stored(cake__txn_t *txn, cake_slice_t key, cake__found_t *out)
+{
+    cake_row_t row;
+    const int err = cake__store_peek(txn->store, txn->db->name, key, txn->now_ms, &row);
+    if (err == 0)
+        cake__found_of_row(&row, out);
+    else if (err != CAKE_ENOTFOUND)
+        cake__txn_fail(txn, err);
+    return err == 0;
+}
+
 static int read_stored(const cake__txn_t *txn, cake_slice_t key, cake_doc_t **doc)
 {
     const cake_key_t foreign_key = cake_key_bytes(key.data, key.len);
@@ -198,6 +224,19 @@ static int read_stored(const cake__txn_t *txn, cake_slice_t key, cake_doc_t **do
         return cake__store_get_with_wipes(txn->store, txn->db->keyspace, &foreign_key, 1, doc);
     int err = cake_store_get(txn->store, txn->db->keyspace, foreign_key, doc);
     return err == CAKE_ENOTFOUND ? 0 : err;
+}
+
+static bool copy_stored(cake__txn_t *txn, cake_slice_t key, cake__found_t *out)
+{
+    cake_doc_t **read = cake__grow(txn->alloc, txn->read, txn->read_count, &txn->read_capacity, sizeof(void *));
+    cake_doc_t *doc = NULL;
+    txn->read = read != NULL ? read : txn->read;
+    cake__txn_fail(txn, read == NULL ? CAKE_ENOMEM : read_stored(txn, key, &doc));
+    if (doc == NULL)
+        return false;
+    txn->read[txn->read_count++] = doc;
+    *out = cake__found_stored(doc);
+    return true;
 }
 
 bool cake__txn_get(cake__txn_t *txn, cake_slice_t key, cake__found_t *out)
@@ -215,15 +254,7 @@ bool cake__txn_get(cake__txn_t *txn, cake_slice_t key, cake__found_t *out)
         *out = txn->copy->found;
         return txn->copy->version != 0;
     }
-    cake_doc_t **read = cake__grow(txn->alloc, txn->read, txn->read_count, &txn->read_capacity, sizeof(void *));
-    cake_doc_t *doc = NULL;
-    txn->read = read != NULL ? read : txn->read;
-    cake__txn_fail(txn, read == NULL ? CAKE_ENOMEM : read_stored(txn, key, &doc));
-    if (doc == NULL)
-        return false;
-    txn->read[txn->read_count++] = doc;
-    *out = cake__found_stored(doc);
-    return true;
+    return txn->borrows_rows ? borrow_stored(txn, key, out) : copy_stored(txn, key, out);
 }
 
 bool cake__txn_deletes(const cake__txn_t *txn, cake_slice_t key)

@@ -63,6 +63,7 @@ typedef struct cake__txn {
     cake__copy_t *copy;
     struct cake__direct *direct; /* If this is set, the transaction works on a dataset instead of the store. */
     bool has_directory;          /* The transaction uses and maintains db->directory. */
+    bool borrows_rows;           /* Reads point into the in-memory backend, which cannot change meanwhile. */
     bool is_foreign;             /* The transaction only reads, on a thread of the application. */
     bool has_peers;              /* Other nodes may be writing concurrently. */
     bool writes_format_2;        /* All replicas have CAKE__FEATURE_FORMAT_2. */
@@ -82,6 +83,7 @@ typedef struct cake__txn {
     uint64_t edits_made;  /* This number grows with every edit, including one that replaces a pending edit. */
     uint64_t snapshot_id; /* `snapshot` holds the stored records of the last range that had this snapshot_id. */
     cake__buf_t snapshot;
+    cake__buf_t scratch; /* A value is encoded here before it is put. */
     int err;             /* This is the first error. */
     const char *problem; /* If set, this message replaces the text of the error. */
 
@@ -161,6 +163,7 @@ int cake__txn_list_keys(const cake__txn_t *txn, cake__map_t *hashes);
 /* Fails the transaction, and returns false, if it is too large or could never hold so many edits or bytes. */
 bool cake__txn_has_room(cake__txn_t *txn, size_t edits, size_t bytes);
 cake__found_t cake__found_stored(const cake_doc_t *doc);
+void cake__found_of_row(const cake_row_t *row, cake__found_t *out);
 
 typedef struct cake__range {
     cake_slice_t prefix;
@@ -170,7 +173,9 @@ typedef struct cake__range {
     /* If this is not 0 and equals the value in the previous such scan of the transaction, the records that were stored
      * then are used again. The value must identify the prefix. */
     uint64_t snapshot_id;
-    bool is_streamed; /* The callback neither reads nor moves the cursor, so it may run inside a backend's scan. */
+    /* The callback does not read, edit or move the cursor. It can therefore run inside the backend's scan, which saves
+     * copying the records. */
+    bool is_streamed;
 } cake__range_t;
 
 /* Calls fn for the records after the cursor, in the order of their keys. fn returns false to stop. It may read, edit
