@@ -29,11 +29,24 @@ void cake__map_init(cake__map_t *map, const cake_alloc_t *alloc)
     *map = (cake__map_t){.alloc = alloc};
 }
 
+void cake__map_init_unordered(cake__map_t *map, const cake_alloc_t *alloc)
+{
+    const uint64_t seed = cake__mix64(cake__mix64((uintptr_t)map) ^ (uintptr_t)&cake__libc_alloc);
+    *map = (cake__map_t){.alloc = alloc, .seed = seed, .is_unordered = true};
+}
+
+void cake__map_seed(cake__map_t *map, uint64_t seed)
+{
+    CAKE_ASSERT(map->count == 0);
+    map->seed = seed;
+}
+
 void cake__map_free(cake__map_t *map)
 {
     if (map->alloc != NULL)
         cake__free(map->alloc, map->slots);
-    *map = (cake__map_t){.alloc = map->alloc};
+    map->slots = NULL;
+    map->count = map->capacity = 0;
 }
 
 void cake__map_clear(cake__map_t *map)
@@ -59,6 +72,46 @@ static uint64_t hash_of(cake_slice_t key)
     return hash == 0 ? 1 : hash;
 }
 
+/* Both factors contain a secret. Otherwise a client could make one of them 0, and the other one would not matter. */
+static inline uint64_t absorb_words(uint64_t hash, uint64_t secret, uint64_t first, uint64_t second)
+{
+    const unsigned __int128 product = (unsigned __int128)(first ^ secret) * (second ^ hash);
+    return (uint64_t)product ^ (uint64_t)(product >> 64);
+}
+
+static inline uint64_t load_word(const uint8_t *at)
+{
+    uint64_t word;
+    memcpy(&word, at, sizeof word);
+    return word;
+}
+
+/* The last block of a key may overlap the previous block. */
+static uint64_t seeded_hash(uint64_t seed, cake_slice_t key)
+{
+    const uint64_t secret = (seed << 32 | seed >> 32) * UINT64_C(0x9e3779b97f4a7c15);
+    const uint8_t *bytes = key.data;
+    uint64_t hash = seed, first = 0, second = 0;
+    if (bytes == NULL) {
+        first = key.len;
+    } else if (key.len < 8) {
+        for (size_t i = 0; i < key.len; i++)
+            first = first << 8 | bytes[i];
+    } else {
+        for (size_t at = 0; at + 16 < key.len; at += 16)
+            hash = absorb_words(hash, secret, load_word(bytes + at), load_word(bytes + at + 8));
+        first = load_word(key.len < 16 ? bytes : bytes + key.len - 16);
+        second = load_word(bytes + key.len - 8);
+    }
+    hash = absorb_words(seed, secret, absorb_words(hash, secret, first, second), key.len);
+    return hash == 0 ? 1 : hash;
+}
+
+static uint64_t hash_in(const cake__map_t *map, cake_slice_t key)
+{
+    return map->seed != 0 ? seeded_hash(map->seed, key) : hash_of(key);
+}
+
 /* The slot of the key, or the empty slot where it belongs. */
 static cake__map_slot_t *find(const cake__map_t *map, cake_slice_t key, uint64_t hash)
 {
@@ -75,7 +128,9 @@ static int resize(cake__map_t *map, size_t capacity)
     cake__map_slot_t *slots = cake__calloc(map->alloc, capacity, sizeof *slots);
     if (slots == NULL)
         return CAKE_ENOMEM;
-    cake__map_t resized = {slots, map->count, capacity, map->alloc};
+    cake__map_t resized = *map;
+    resized.slots = slots;
+    resized.capacity = capacity;
     for (size_t i = 0; i < map->capacity; i++) {
         if (map->slots[i].hash != 0)
             *find(&resized, map->slots[i].key, map->slots[i].hash) = map->slots[i];
@@ -101,7 +156,7 @@ static size_t capacity_for_new_key(const cake__map_t *map)
 static int put(cake__map_t *map, cake_slice_t key, void *value)
 {
     CAKE_ASSERT(value != NULL);
-    uint64_t hash = hash_of(key);
+    uint64_t hash = hash_in(map, key);
     cake__map_slot_t *slot = map->capacity == 0 ? NULL : find(map, key, hash);
     bool is_new = slot == NULL || slot->hash == 0;
     const size_t capacity = is_new ? capacity_for_new_key(map) : map->capacity;
@@ -118,14 +173,14 @@ static int put(cake__map_t *map, cake_slice_t key, void *value)
 
 static void *get(const cake__map_t *map, cake_slice_t key)
 {
-    return map->count == 0 ? NULL : find(map, key, hash_of(key))->value;
+    return map->count == 0 ? NULL : find(map, key, hash_in(map, key))->value;
 }
 
 static void *take(cake__map_t *map, cake_slice_t key)
 {
     if (map->count == 0)
         return NULL;
-    cake__map_slot_t *slot = find(map, key, hash_of(key));
+    cake__map_slot_t *slot = find(map, key, hash_in(map, key));
     if (slot->hash == 0)
         return NULL;
     void *value = slot->value;
@@ -162,7 +217,7 @@ void *cake__map_get(const cake__map_t *map, cake_slice_t key)
 void cake__map_prefetch(const cake__map_t *map, cake_slice_t key)
 {
     if (map->count > 0)
-        __builtin_prefetch(&map->slots[hash_of(bytes_key(key)) & (map->capacity - 1)]);
+        __builtin_prefetch(&map->slots[hash_in(map, bytes_key(key)) & (map->capacity - 1)]);
 }
 
 void *cake__map_remove(cake__map_t *map, cake_slice_t key)
@@ -187,6 +242,7 @@ void *cake__map_remove_u64(cake__map_t *map, uint64_t key)
 
 void *cake__map_next(const cake__map_t *map, size_t *cursor)
 {
+    CAKE_ASSERT(!map->is_unordered);
     while (*cursor < map->capacity) {
         cake__map_slot_t *slot = &map->slots[(*cursor)++];
         if (slot->hash != 0)

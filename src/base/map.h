@@ -3,7 +3,10 @@
  *      slots: [ . | k,v | k,v | . | k,v ]     at most 3/4 full; removal shifts back, so there are no tombstones
  *
  * Keys of byte maps are borrowed: they live as long as their entry, normally inside the value. Iteration goes in
- * slot order, which depends on the keys and the insertions alone, never on addresses. */
+ * slot order, which depends on the keys and the insertions alone, never on addresses.
+ *
+ * A client that knows the hash function can choose keys that collide. A map of clients' keys therefore needs a secret
+ * seed, from cake__map_seed or cake__map_init_unordered. */
 #ifndef CAKE_BASE_MAP_H
 #define CAKE_BASE_MAP_H
 
@@ -19,9 +22,16 @@ typedef struct cake__map {
     cake__map_slot_t *slots;
     size_t count, capacity; /* capacity: 0 or a power of two */
     const cake_alloc_t *alloc;
+    uint64_t seed; /* A map without a seed has 0. */
+    bool is_unordered;
 } cake__map_t;
 
 void cake__map_init(cake__map_t *map, const cake_alloc_t *alloc);
+/* Makes a map whose seed comes from the random addresses of the process. Its order would differ between two runs of a
+ * simulation, so cake__map_next must not be called for it. */
+void cake__map_init_unordered(cake__map_t *map, const cake_alloc_t *alloc);
+/* Gives an empty map a seed. Take the seed from the environment, so that a simulation repeats the order. */
+void cake__map_seed(cake__map_t *map, uint64_t seed);
 void cake__map_free(cake__map_t *map);  /* the slots only */
 void cake__map_clear(cake__map_t *map); /* keeps its room, unless far less of that was used */
 int cake__map_put(cake__map_t *map, cake_slice_t key, void *value); /* 0, or CAKE_ENOMEM and no change; replacing an

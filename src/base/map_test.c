@@ -2,6 +2,7 @@
 #include <stdarg.h>
 #include <stdlib.h>
 #include <cmocka.h>
+#include <stdio.h>
 
 #include "base/map.h"
 #include "base/random.h"
@@ -131,6 +132,44 @@ static void out_of_memory_changes_nothing(void **state)
     cake__map_free(&map);
 }
 
+static size_t longest_run(const cake__map_t *map)
+{
+    size_t longest = 0;
+    for (size_t i = 0, run = 0; i < map->capacity; i++) {
+        run = map->slots[i].hash == 0 ? 0 : run + 1;
+        longest = run > longest ? run : longest;
+    }
+    return longest;
+}
+
+/* The keys are those that a map without a seed puts into the first slots of any table of up to 512 slots. */
+static void a_seed_separates_keys_that_were_chosen_to_collide(void **state)
+{
+    (void)state;
+    enum { COLLIDING = 200 };
+    static char keys[COLLIDING][64];
+    cake__map_t probe, plain, seeded;
+    cake__map_init(&probe, &cake__libc_alloc);
+    plain = seeded = probe;
+    cake__map_seed(&seeded, UINT64_C(0x243f6a8885a308d3));
+    for (unsigned number = 0; plain.count < COLLIDING; number++) {
+        char *text = keys[plain.count];
+        const cake_slice_t key = cake__slice(text, (size_t)snprintf(text, 64, "%0*u", (int)(number % 50), number));
+        size_t cursor = 0;
+        assert_true(cake__map_put(&probe, key, text) == 0 && cake__map_next(&probe, &cursor) == text);
+        if (probe.slots[cursor - 1].hash % 512 < 8)
+            assert_true(cake__map_put(&plain, key, text) == 0 && cake__map_put(&seeded, key, text) == 0);
+        cake__map_clear(&probe);
+    }
+    assert_in_range(longest_run(&plain), COLLIDING - 8, COLLIDING);
+    assert_in_range(longest_run(&seeded), 1, 30);
+    for (size_t i = 0; i < COLLIDING; i++)
+        assert_ptr_equal(cake__map_remove(&seeded, cake__slice_str(keys[i])), keys[i]);
+    cake__map_free(&probe);
+    cake__map_free(&plain);
+    cake__map_free(&seeded);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -140,6 +179,7 @@ int main(void)
         cmocka_unit_test(a_cleared_map_is_empty_and_keeps_only_the_room_that_it_has_used),
         cmocka_unit_test(a_map_that_was_mostly_emptied_shrinks_with_the_next_key),
         cmocka_unit_test(out_of_memory_changes_nothing),
+        cmocka_unit_test(a_seed_separates_keys_that_were_chosen_to_collide),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

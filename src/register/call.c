@@ -249,7 +249,7 @@ void cake__register_calls_init(cake_registers_t *registers)
     cake__list_t *lists[] = {&calls->all, &calls->due, &calls->idle, &calls->mailing};
     for (size_t i = 0; i < CAKE_COUNT_OF(lists); i++)
         cake__list_init(lists[i]);
-    cake__map_init(&calls->keys, registers->alloc);
+    cake__map_init_unordered(&calls->keys, registers->alloc);
     cake__map_init(&calls->forwarded, registers->alloc);
     cake__buf_init(&calls->spare, registers->alloc);
     calls->start = CAKE_DEFERRED_INIT(cake__keys_start, registers);

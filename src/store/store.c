@@ -544,7 +544,7 @@ static cake_store_t *make_store(cake_node_t *node, cake_storage_t *storage, cons
     cake__buf_init(&store->sending->packed, store->alloc);
     cake__map_init(&store->documents->keyspaces, store->alloc);
     cake__map_init(&store->servings->by_token, store->alloc);
-    cake__map_init(&store->leases->by_id, store->alloc);
+    cake__map_init_unordered(&store->leases->by_id, store->alloc);
     cake__map_init(&store->agents, store->alloc);
     cake__list_t *lists[] = {&store->lanes->ready,    &store->documents->changed, &store->purges->with_tombstones,
                              &store->wants->sources,  &store->peers->all,         &store->outcalls,

@@ -10,10 +10,10 @@ static cake_slice_t key_of(const cake__interest_t *interest)
 void cake__interests_init(cake__interests_t *interests, const cake_alloc_t *alloc)
 {
     for (size_t kind = 0; kind < CAKE__INTEREST_KINDS; kind++) {
-        cake__map_init(&interests->by_name[kind], alloc);
+        cake__map_init_unordered(&interests->by_name[kind], alloc);
         cake__list_init(&interests->topics[kind]);
     }
-    cake__map_init(&interests->by_key, alloc);
+    cake__map_init_unordered(&interests->by_key, alloc);
 }
 
 void cake__interests_free(cake__interests_t *interests)

@@ -15,8 +15,8 @@ typedef struct cake__key_use {
 
 void cake__isolation_init(cake__isolation_t *isolation, const cake_alloc_t *alloc)
 {
-    cake__map_init(&isolation->of_step.changed, alloc);
-    cake__map_init(&isolation->of_overtakers.changed, alloc);
+    cake__map_init_unordered(&isolation->of_step.changed, alloc);
+    cake__map_init_unordered(&isolation->of_overtakers.changed, alloc);
     cake__list_init(&isolation->waiting);
 }
 

@@ -502,6 +502,6 @@ void cake__step_init(cake__resp_server_t *server)
     cake__list_init(&server->step.clients);
     cake__list_init(&server->step.writing);
     cake__list_init(&server->step.deferred);
-    cake__map_init(&server->step.written_keys, server->alloc);
+    cake__map_init_unordered(&server->step.written_keys, server->alloc);
     server->step.post = (cake_post_t){.fn = on_wanted, .arg = server};
 }

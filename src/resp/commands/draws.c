@@ -24,7 +24,7 @@ static void draw_few(draw_t *draw, size_t count)
 {
     cake__txn_t *txn = draw->listing.txn;
     cake__map_t drawn;
-    cake__map_init(&drawn, txn->alloc);
+    cake__map_init_unordered(&drawn, txn->alloc);
     while (count > 0 && txn->err == 0) {
         size_t place = below(draw, draw->order->count);
         if (cake__map_get_u64(&drawn, place) != NULL)

@@ -135,7 +135,7 @@ int cake__stream_check(const cake_alloc_t *alloc, cake__reader_t effects)
     const size_t *counts = checker.counts;
     bool is_valid = true;
     cake__map_init(&checker.parties, alloc);
-    cake__map_init(&checker.owners, alloc);
+    cake__map_init_unordered(&checker.owners, alloc);
     for (cake__effect_t put = {0}; is_valid && cake__effect_read(&effects, &put);) {
         stream_row_t row = {.name = put.name, .value = put.value};
         is_valid = split_name(&row) && check_row(&checker, &row);

@@ -347,7 +347,7 @@ void cake__queue_init(cake__queue_t *queue, cake_types_t *types)
     queue->post = (cake_post_t){.fn = start_batch, .arg = queue};
     cake__txn_init(&queue->txn, types->store);
     queue->run = queue->txn.run;
-    cake__map_init(&queue->keys, types->alloc);
+    cake__map_init_unordered(&queue->keys, types->alloc);
     cake__list_init(&queue->ready);
     cake__list_init(&queue->others);
     cake__list_init(&queue->unwritten);

@@ -15,6 +15,7 @@ void cake__db_init(cake__db_t *db, cake_store_t *store, const char *keyspace, ui
     *db = (cake__db_t){.store = store, .name = cake__slice(db->keyspace, strlen(keyspace))};
     memcpy(db->keyspace, keyspace, db->name.len);
     cake__directory_init(&db->directory, store->alloc, run);
+    cake__map_seed(&db->directory.keys, store->documents->seed);
     cake__buf_init(&db->late, store->alloc);
     cake__context_init(&db->seen, store->alloc);
     cake__buf_init(&db->candidates, store->alloc);

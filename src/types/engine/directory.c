@@ -22,9 +22,11 @@ void cake__directory_free(cake__directory_t *directory)
         cake__free(directory->alloc, entry);
     cake__map_free(&directory->keys);
     cake__buf_free(&directory->moved.log);
+    const uint64_t seed = directory->keys.seed;
     bool is_partial = directory->is_partial;
     cake__directory_init(directory, directory->alloc, directory->run);
     directory->is_partial = is_partial;
+    cake__map_seed(&directory->keys, seed);
 }
 
 static cake_slice_t key_of(const cake__directory_entry_t *entry)

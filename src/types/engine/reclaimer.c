@@ -537,6 +537,7 @@ static void init_reclaimer(cake__reclaimer_t *reclaimer, cake_store_t *store, co
     reclaimer->timer = CAKE_TIMER_INIT(run_next, reclaimer);
     reclaimer->compaction.stable = &reclaimer->stable_writes;
     cake__map_init(&reclaimer->jobs, store->alloc);
+    cake__map_seed(&reclaimer->jobs, store->documents->seed);
     cake__context_init(&reclaimer->barrier.context, store->alloc);
     cake__context_init(&reclaimer->stable_writes, store->alloc);
     cake__buf_init(&reclaimer->scanned, store->alloc);

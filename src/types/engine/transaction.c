@@ -27,7 +27,7 @@ void cake__txn_init_reader(cake__txn_t *txn, cake_store_t *store)
     *txn = (cake__txn_t){.store = store, .alloc = store->alloc, .stamp_limit = UINT64_MAX};
     txn->pages.alloc = txn->alloc;
     txn->pages.page_min = CAKE__PAGE_BYTES;
-    cake__map_init(&txn->by_key, txn->alloc);
+    cake__map_init_unordered(&txn->by_key, txn->alloc);
     cake__buf_init(&txn->snapshot, txn->alloc);
     cake__buf_init(&txn->scratch, txn->alloc);
     cake__list_init(&txn->edits);
