@@ -466,6 +466,33 @@ static void reads_do_not_wait_for_a_long_one(void **state)
     cake__test_dir_remove(&dir);
 }
 
+static size_t open_transactions(cake_storage_t *storage)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < CAKE__LMDB_SLOTS; i++)
+        count += atomic_load(&cake__lmdb_of(storage)->lanes[0].readers[i].is_open);
+    return count;
+}
+
+static void reads_share_a_transaction_until_the_next_batch(void **state)
+{
+    (void)state;
+    const cake_slice_t key = cake__slice_str("key");
+    cake__test_dir_t dir;
+    cake__suite_t suite = {.keeps = true};
+    cake__test_dir_make(&dir);
+    assert_int_equal(open_dir(dir.path, &suite.storage), 0);
+    for (uint64_t stamp = 1; stamp <= 3; stamp++) {
+        assert_int_equal(cake__suite_commit_one(&suite, cake__suite_put("k", key, key, stamp)), 0);
+        assert_int_equal(open_transactions(suite.storage), 0);
+        cake__suite_expect_live(&suite, "k", key, key, stamp);
+        assert_in_range(open_transactions(suite.storage), 1, 2); /* The slot depends on the address of the stack. */
+    }
+    assert_string_equal(suite.why, "");
+    cake_storage_close(suite.storage);
+    cake__test_dir_remove(&dir);
+}
+
 static void *write_large(void *arg)
 {
     static const char value[2 << 20];
@@ -743,6 +770,7 @@ int main(void)
         cmocka_unit_test(refuses_other_programs_and_newer_versions),
         cmocka_unit_test(opens_files_of_older_versions),
         cmocka_unit_test(finds_damage),
+        cmocka_unit_test(reads_share_a_transaction_until_the_next_batch),
         cmocka_unit_test(opens_with_the_defaults),
         cmocka_unit_test(results_of_lmdb_are_told_apart),
         cmocka_unit_test(keys_longer_than_lmdb_allows),
