@@ -611,17 +611,6 @@ bool cake__memory_recall_id(cake_storage_t *storage, cake_slice_t name, cake_sli
     return is_known;
 }
 
-/* The id is zero if it holds the key. A scan may leave it so. */
-static cake_row_t public_row(const memory_t *memory, const cake__memory_row_t *row, bool with_value)
-{
-    return (cake_row_t){.id = cake__row_stored_id(row),
-                        .key = cake__row_key(row),
-                        .value = with_value ? cake__row_value(row) : cake__slice(NULL, 0),
-                        .hlc = row->hlc,
-                        .dot = cake__row_dot(&memory->dot_bases, row),
-                        .is_tombstone = row->is_tombstone};
-}
-
 static int memory_fetch(cake_storage_t *storage, cake_slice_t name, const cake_id_t *ids, size_t count, cake_row_fn fn,
                         void *arg)
 {
@@ -633,7 +622,7 @@ static int memory_fetch(cake_storage_t *storage, cake_slice_t name, const cake_i
         const cake__memory_row_t *row = find_by_id(keyspace, &ids[i]);
         if (row == NULL)
             continue;
-        cake_row_t out = public_row(memory, row, true);
+        cake_row_t out = cake__row_view(&memory->dot_bases, row, true);
         out.id = ids[i];
         err = fn(arg, &out);
     }
@@ -655,7 +644,7 @@ static int scan_rows(const memory_t *memory, const cake__tree_t *rows, const cak
             return 0;
         if (row->is_tombstone || (range->after.len > 0 && cake__slice_equal(key, range->after)))
             continue;
-        cake_row_t out = public_row(memory, row, !range->keys_only);
+        cake_row_t out = cake__row_view(&memory->dot_bases, row, !range->keys_only);
         int err = fn(arg, &out);
         if (err != 0)
             return err;
@@ -687,7 +676,7 @@ static int memory_metadata(cake_storage_t *storage, cake_slice_t name, cake_row_
         return 0;
     cake__tree_seek(&snapshot.rows, cake__slice(NULL, 0), &cursor);
     while (err == 0 && (row = cake__tree_next(&cursor)) != NULL) {
-        cake_row_t out = public_row(memory, row, false);
+        cake_row_t out = cake__row_view(&memory->dot_bases, row, false);
         (void)cake_id_of_key(out.key, &out.id);
         err = fn(arg, &out);
     }

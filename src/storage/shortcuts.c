@@ -106,7 +106,7 @@ void cake__shortcuts_free(cake__shortcuts_t *shortcuts, const cake_alloc_t *allo
     *shortcuts = (cake__shortcuts_t){0};
 }
 
-/* A line for each two to four rows. The shortcuts of a large table are dropped, because copying each is a cache miss. */
+/* A line for each two to four rows. A large table is not copied, because each of its rows is a cache miss. */
 void cake__shortcuts_fit(cake__shortcuts_t *shortcuts, size_t rows, const cake_alloc_t *alloc)
 {
     size_t had = shortcuts->lines == NULL ? 0 : shortcuts->mask + 1, lines = rows < ROWS_LEAST ? 0 : ROWS_LEAST / 4;
