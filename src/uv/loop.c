@@ -114,6 +114,8 @@ static void end_turn(uv_prepare_t *handle)
         while (steps < TURN_STEPS_MAX && (cake__deferreds_run_one(&env->deferreds) || run_one_later(env)))
             steps++;
     } while (has_posts(env) && uv_hrtime() < until_ns);
+    while (!cake__list_is_empty(&env->outboxes))
+        cake__uv_outbox_flush(CAKE_CONTAINER_OF(env->outboxes.next, cake__outbox_t, node));
     bool is_left = env->deferreds.first != NULL || !cake__list_is_empty(&env->later) || has_posts(env);
     if (is_left && !uv_is_active((uv_handle_t *)&env->idle))
         uv_idle_start(&env->idle, do_not_sleep);
@@ -142,13 +144,13 @@ static void drain_wakes(cake__uvenv_t *env)
         continue;
 }
 
-void cake__uv_post(cake_env_t *base, cake_post_t *post)
+/* The posts are linked from `post`, the newest, to `oldest`. */
+static void push_posts(cake__uvenv_t *env, cake_post_t *post, cake_post_t *oldest)
 {
-    cake__uvenv_t *env = cake__uvenv(base);
     atomic_fetch_add_explicit(&env->posting, 1, memory_order_relaxed);
     cake_post_t *newest = atomic_load_explicit(&env->posts, memory_order_relaxed);
     do {
-        post->next = newest;
+        oldest->next = newest;
     } while (
         !atomic_compare_exchange_weak_explicit(&env->posts, &newest, post, memory_order_acq_rel, memory_order_relaxed));
     /* Whoever found it empty wakes the loop, for all that follow until it takes them. The loop itself is awake, and
@@ -156,6 +158,37 @@ void cake__uv_post(cake_env_t *base, cake_post_t *post)
     if (newest == NULL && !pthread_equal(pthread_self(), env->thread))
         wake_loop(env);
     atomic_fetch_sub_explicit(&env->posting, 1, memory_order_release);
+}
+
+void cake__uv_post(cake_env_t *base, cake_post_t *post)
+{
+    push_posts(cake__uvenv(base), post, post);
+}
+
+void cake__uv_outbox_init(cake__outbox_t *outbox, cake__uvenv_t *from, cake__uvenv_t *to)
+{
+    *outbox = (cake__outbox_t){.from = from, .to = to};
+    cake__list_init(&outbox->node);
+}
+
+void cake__uv_outbox_add(cake__outbox_t *outbox, cake_post_t *post)
+{
+    if (outbox->newest == NULL) {
+        outbox->oldest = post;
+        cake__list_push_back(&outbox->from->outboxes, &outbox->node);
+    }
+    post->next = outbox->newest;
+    outbox->newest = post;
+}
+
+void cake__uv_outbox_flush(cake__outbox_t *outbox)
+{
+    cake_post_t *newest = outbox->newest;
+    if (newest == NULL)
+        return;
+    outbox->newest = NULL;
+    cake__list_remove(&outbox->node);
+    push_posts(outbox->to, newest, outbox->oldest);
 }
 
 void cake__uv_run_posts(cake__uvenv_t *env)
@@ -236,6 +269,7 @@ int cake__uv_loop_init(cake__uvenv_t *env)
     cake__deferreds_init(&env->deferreds);
     env->timer_set_for_ns = CAKE_NEVER;
     cake__list_init(&env->later);
+    cake__list_init(&env->outboxes);
     int err = open_files(env);
     if (err != 0)
         return err;

@@ -5,6 +5,7 @@
  *   loop.c   timers, posts, deferred calls: one turn of the loop       datagram.c  datagrams          resolve.c  names
  *   tls.c    TLS as a machine without sockets          secure.c    streams with it
  *   stream.c listeners, connects, streams. A stream with TLS has its bytes go through secure.c.
+ *   offload.c  streams whose sockets belong to I/O threads
  *
  * One turn of the loop: due timers, callbacks of libuv (posts and sockets among them), then end_turn before it sleeps:
  *
@@ -57,6 +58,7 @@ typedef struct cake__uvenv {
     uint64_t timer_set_for_ns;
     cake__deferreds_t deferreds;
     cake__list_t later;
+    cake__list_t outboxes;        /* These outboxes have posts, and are flushed at the end of the turn. */
     _Atomic(cake_post_t *) posts; /* the newest first */
     atomic_size_t posting;        /* threads inside of post: the loop stays until they have left */
     atomic_size_t gates;          /* not destroyed yet: this stays until their waiters have left */
@@ -67,6 +69,13 @@ typedef struct cake__uvenv {
     cake__tls_pool_t tls_pool;
     uint8_t *datagram_buffer; /* one is enough: a datagram is handed over before the next is received */
 } cake__uvenv_t;
+
+/* An outbox collects posts from one loop to another, so that a turn wakes the other loop only once. */
+typedef struct {
+    cake__list_t node;
+    cake__uvenv_t *from, *to;
+    cake_post_t *newest, *oldest;
+} cake__outbox_t;
 
 static inline cake__uvenv_t *cake__uvenv(cake_env_t *env)
 {
@@ -100,6 +109,9 @@ void cake__uv_timer_cancel(cake_env_t *env, cake_timer_t *timer);
 void cake__uv_defer(cake_env_t *env, cake_deferred_t *deferred);
 void cake__uv_defer_cancel(cake_env_t *env, cake_deferred_t *deferred);
 void cake__uv_post(cake_env_t *env, cake_post_t *post);
+void cake__uv_outbox_init(cake__outbox_t *outbox, cake__uvenv_t *from, cake__uvenv_t *to);
+void cake__uv_outbox_add(cake__outbox_t *outbox, cake_post_t *post);
+void cake__uv_outbox_flush(cake__outbox_t *outbox);
 
 static inline void cake__uv_later_init(cake__later_t *later, void (*fn)(cake__later_t *later))
 {
@@ -118,6 +130,7 @@ void cake__uv_lane_close(cake_lane_t *lane, cake_event_fn closed, void *arg);
 
 int cake__uv_listen(cake_env_t *env, const cake_addr_t *addr, cake_accept_fn accept, void *arg, cake_listener_t **out);
 void cake__uv_listener_addr(cake_listener_t *listener, cake_addr_t *out);
+int cake__uv_listener_offload(cake_listener_t *listener, unsigned count);
 void cake__uv_listener_close(cake_listener_t *listener, cake_event_fn closed, void *arg);
 int cake__uv_connect(cake_env_t *env, const cake_addr_t *addr, const cake_stream_handlers_t *handlers, void *arg,
                      cake_stream_t **out);

@@ -9,6 +9,7 @@
 #include "uv/stream.h"
 
 #include "env/env.h"
+#include "uv/offload.h"
 
 struct cake__secure {
     cake__tls_session_t *tls;
@@ -53,6 +54,10 @@ int cake__uv_stream_secure(cake_stream_t *stream, cake_tls_t *context)
 {
     cake__uv_check_on_loop(stream->env);
     CAKE_ASSERT(stream->secure == NULL && stream->is_started != stream->is_connected);
+    if (stream->is_proxy) {
+        cake__offload_secure(stream, context);
+        return 0;
+    }
     cake__secure_t *secure = cake__calloc(&stream->env->base.alloc, 1, sizeof *secure);
     if (secure == NULL)
         return CAKE_ENOMEM;
@@ -84,6 +89,8 @@ void cake__secure_free(cake_stream_t *stream)
 
 const char *cake__uv_stream_reason(cake_stream_t *stream)
 {
+    if (stream->is_proxy)
+        return cake__offload_inspect(stream).reason;
     return stream->secure != NULL ? cake__tls_reason(stream->secure->tls) : NULL;
 }
 

@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include "env/env.h"
+#include "uv/offload.h"
 
 #define LISTEN_BACKLOG 1024
 #define ACCEPTS_MAX    64   /* connections before all others have their turn again */
@@ -25,6 +26,7 @@ struct cake_listener {
     cake_timer_t pause;
     uint64_t said_ns; /* when the log last said why connections are not taken; 0: never */
     cake__uvenv_t *env;
+    cake__io_threads_t *io_threads; /* If this is NULL, the loop serves the streams itself. */
     cake_accept_fn accept;
     void *arg;
     cake_addr_t addr;
@@ -102,7 +104,7 @@ void cake__uv_stream_pause(cake_stream_t *stream)
 {
     cake__uv_check_on_loop(stream->env);
     stream->is_paused = true;
-    if (!stream->is_closing && (stream->secure == NULL || !cake__secure_wants_bytes(stream)))
+    if (!stream->is_closing && !stream->is_proxy && (stream->secure == NULL || !cake__secure_wants_bytes(stream)))
         stop_reading(stream);
 }
 
@@ -110,6 +112,10 @@ void cake__uv_stream_resume(cake_stream_t *stream)
 {
     cake__uv_check_on_loop(stream->env);
     stream->is_paused = false;
+    if (stream->is_proxy) {
+        cake__offload_resume(stream);
+        return;
+    }
     if (stream->secure != NULL && !stream->is_closing)
         cake__secure_deliver(stream);
     cake__uv_start_reading(stream);
@@ -171,6 +177,11 @@ int cake__uv_send_later(cake_stream_t *stream, uv_buf_t *bufs, unsigned count, u
 
 bool cake__uv_stream_taken(cake_stream_t *stream, uint64_t *taken)
 {
+    if (stream->is_proxy) {
+        const cake__stream_status_t status = cake__offload_inspect(stream);
+        *taken = status.taken;
+        return status.is_waiting;
+    }
     size_t left = uv_stream_get_write_queue_size((const uv_stream_t *)&stream->tcp);
     uv_os_fd_t socket;
     int unanswered = 0;
@@ -204,6 +215,11 @@ int cake__uv_stream_write(cake_stream_t *stream, const cake_slice_t *iov, size_t
         return CAKE_EINVAL;
     if (stream->is_writing || !stream->is_connected)
         return CAKE_EBUSY;
+    stream->is_writing = true;
+    if (stream->is_proxy) {
+        cake__offload_write(stream, iov, count);
+        return 0;
+    }
     for (size_t i = 0; i < count; i++) {
         if (iov[i].len == 0)
             continue;
@@ -211,7 +227,6 @@ int cake__uv_stream_write(cake_stream_t *stream, const cake_slice_t *iov, size_t
         bufs[used++].len = iov[i].len;
         total += iov[i].len;
     }
-    stream->is_writing = true;
     if (stream->secure != NULL) {
         cake__secure_write(stream, bufs, used);
         return 0;
@@ -240,7 +255,9 @@ void cake__uv_stream_shutdown(cake_stream_t *stream)
     if (stream->is_closing || stream->is_shut || !stream->is_connected)
         return;
     stream->is_shut = true;
-    if (stream->secure != NULL)
+    if (stream->is_proxy)
+        cake__offload_shutdown(stream);
+    else if (stream->secure != NULL)
         cake__secure_shutdown(stream);
     else
         uv_shutdown(&stream->shutdown, (uv_stream_t *)&stream->tcp, on_shut); /* libuv lets the write end first */
@@ -289,6 +306,10 @@ void cake__uv_stream_close(cake_stream_t *stream)
     if (stream->is_closing)
         return;
     stream->is_closing = true;
+    if (stream->is_proxy) {
+        cake__offload_close(stream);
+        return;
+    }
     cake__list_remove(&stream->connect_failed.node);
     cake__list_remove(&stream->written.node);
     if (stream->secure == NULL || !cake__secure_lingers(stream))
@@ -374,7 +395,24 @@ void cake__uv_stream_start(cake_stream_t *stream, const cake_stream_handlers_t *
     stream->handlers = *handlers;
     stream->arg = arg;
     stream->is_started = true;
-    cake__uv_start_reading(stream);
+    if (stream->is_proxy)
+        cake__offload_start(stream);
+    else
+        cake__uv_start_reading(stream);
+}
+
+cake_stream_t *cake__uv_adopt(cake__uvenv_t *env, int socket)
+{
+    cake_stream_t *stream = new_stream(env);
+    if (stream == NULL || uv_tcp_open(&stream->tcp, socket) != 0) {
+        close(socket);
+        if (stream != NULL)
+            cake__uv_stream_close(stream);
+        return NULL;
+    }
+    stream->is_connected = true;
+    enable_keepalive(stream);
+    return stream;
 }
 
 /* ---- listeners: these return 0 or errno -------------------------------------------------------------------------- */
@@ -411,16 +449,11 @@ static int take_one(cake_listener_t *listener)
     }
     if (socket < 0)
         return errno;
-    cake_stream_t *stream = new_stream(listener->env);
-    if (stream == NULL || uv_tcp_open(&stream->tcp, socket) != 0) {
-        close(socket);
-        if (stream != NULL)
-            cake__uv_stream_close(stream);
+    cake_stream_t *stream = listener->io_threads != NULL ? cake__offload_adopt(listener->io_threads, socket)
+                                                         : cake__uv_adopt(listener->env, socket);
+    if (stream == NULL)
         return 0;
-    }
     cake__uv_to_addr((const struct sockaddr *)&peer, &stream->peer);
-    stream->is_connected = true;
-    enable_keepalive(stream);
     listener->accept(listener->arg, stream);
     return 0;
 }
@@ -458,6 +491,7 @@ static void on_listener_closed(uv_handle_t *handle)
     cake__uvenv_t *env = listener->env;
     cake_event_fn closed = listener->closed;
     void *arg = listener->closed_arg;
+    cake__io_threads_release(listener->io_threads);
     cake__free(&env->base.alloc, listener);
     env->open_count--;
     if (closed != NULL)
@@ -480,6 +514,13 @@ void cake__uv_listener_close(cake_listener_t *listener, cake_event_fn closed, vo
 void cake__uv_listener_addr(cake_listener_t *listener, cake_addr_t *out)
 {
     *out = listener->addr;
+}
+
+int cake__uv_listener_offload(cake_listener_t *listener, unsigned count)
+{
+    cake__uv_check_on_loop(listener->env);
+    CAKE_ASSERT(listener->io_threads == NULL);
+    return count == 0 ? 0 : cake__io_threads_open(listener->env, count, &listener->io_threads);
 }
 
 static int bind_and_listen(cake_listener_t *listener, const cake_addr_t *addr)

@@ -1,4 +1,4 @@
-/* stream.h: a TCP stream, and what one with TLS has besides; for stream.c and secure.c only. */
+/* stream.h: a TCP stream, and what one with TLS has besides; for stream.c, secure.c and offload.c only. */
 #ifndef CAKE_UV_STREAM_H
 #define CAKE_UV_STREAM_H
 
@@ -22,9 +22,12 @@ struct cake_stream {
     cake__secure_t *secure; /* NULL: the bytes are the application's as they are */
     bool is_started, is_connected, is_writing, is_paused, is_read_over, is_shut, is_closing;
     bool was_asked; /* for a buffer while it is paused */
+    bool is_proxy;  /* An I/O thread has the socket, so the members of libuv are unused. See offload.c. */
 };
 
 /* stream.c */
+/* Returns a stream that owns the connected socket. Without memory, it closes the socket and returns NULL. */
+cake_stream_t *cake__uv_adopt(cake__uvenv_t *env, int socket);
 void cake__uv_start_reading(cake_stream_t *stream);
 void cake__uv_read(cake_stream_t *stream); /* the socket, whatever the application wants */
 /* How many bytes the socket takes at once, 0 for none, or an error of libuv's. Not while libuv sends. */

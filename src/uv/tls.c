@@ -400,6 +400,12 @@ int cake__tls_open_public(cake_env_t *env, const char *cert_file, const char *ke
     return make_context(env, &(cake_tls_config_t){.cert_file = cert_file, .key_file = key_file}, out);
 }
 
+cake_tls_t *cake__tls_retain(cake_tls_t *context)
+{
+    atomic_fetch_add(&context->refs, 1);
+    return context;
+}
+
 void cake__tls_close(cake_tls_t *context)
 {
     if (context == NULL || atomic_fetch_sub(&context->refs, 1) > 1)
@@ -446,8 +452,7 @@ int cake__tls_new(cake_tls_t *context, bool is_server, cake__tls_pool_t *pool, c
         SSL_set_connect_state(tls->ssl);
     tls->is_server = is_server;
     tls->pool = pool;
-    tls->context = context;
-    atomic_fetch_add(&context->refs, 1);
+    tls->context = cake__tls_retain(context);
     *out = tls;
     return 0;
 }

@@ -28,6 +28,7 @@ void cake__tls_pool_free(cake__tls_pool_t *pool);
 
 int cake__tls_open(cake_env_t *env, const cake_tls_config_t *config, cake_tls_t **out);
 int cake__tls_open_public(cake_env_t *env, const char *cert_file, const char *key_file, cake_tls_t **out);
+cake_tls_t *cake__tls_retain(cake_tls_t *context); /* Each call needs one more cake__tls_close. */
 void cake__tls_close(cake_tls_t *context);
 
 int cake__tls_new(cake_tls_t *context, bool is_server, cake__tls_pool_t *pool,

@@ -1,0 +1,37 @@
+/* offload.h: streams whose sockets belong to I/O threads. Only the loop thread calls these functions. */
+#ifndef CAKE_UV_OFFLOAD_H
+#define CAKE_UV_OFFLOAD_H
+
+#include "uv/stream.h"
+
+typedef struct cake__io_threads cake__io_threads_t;
+
+/* Starts the threads. Returns 0, CAKE_ENOMEM or CAKE_EINTERNAL. */
+int cake__io_threads_open(cake__uvenv_t *env, unsigned count, cake__io_threads_t **out);
+
+/* Gives up the opener's reference. The threads exit once their streams are closed too. pool may be NULL. */
+void cake__io_threads_release(cake__io_threads_t *pool);
+
+/* Returns a proxy stream that owns the connected socket. Without memory, it closes the socket and returns NULL. */
+cake_stream_t *cake__offload_adopt(cake__io_threads_t *pool, int socket);
+
+/* These functions pass a call on to the I/O thread. The caller has checked the call and updated the proxy's flags. */
+void cake__offload_secure(cake_stream_t *proxy, cake_tls_t *context);
+void cake__offload_start(cake_stream_t *proxy);
+void cake__offload_resume(cake_stream_t *proxy);
+void cake__offload_write(cake_stream_t *proxy, const cake_slice_t *iov, size_t count);
+void cake__offload_shutdown(cake_stream_t *proxy);
+void cake__offload_close(cake_stream_t *proxy);
+
+/* This struct holds the results of stream_taken and stream_reason. */
+typedef struct {
+    cake_stream_t *proxy;
+    uint64_t taken;
+    bool is_waiting;
+    const char *reason;
+} cake__stream_status_t;
+
+/* Blocks the loop until the I/O thread has replied, so it is only for rare calls. A closing stream reports zeros. */
+cake__stream_status_t cake__offload_inspect(cake_stream_t *proxy);
+
+#endif
