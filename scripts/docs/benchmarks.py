@@ -74,6 +74,17 @@ def bytes_table(items: dict[str, Row]) -> str:
     return table(["Item", "Valkey", "Merging", "Consistent"], rows)
 
 
+def threads_table(commands: dict[str, Row]) -> str:
+    rows = []
+    for name, row in commands.items():
+        for title, result in row.items():
+            system, threads = title.split("/")
+            rows.append([f"`{name}`", TITLES.get(system, "Valkey"), threads, f"{result['rate']:,.0f}",
+                         f"{result['p99_us']:,.0f}", f"{result['cpu_us']:.1f}",
+                         f"{result['cpu_us'] * result['loop_share']:.1f} ({result['loop_share']:.0%})"])
+    return table(["Command", "System", "I/O threads", "Commands/s", "p99, µs", "CPU, µs", "On the event loop, µs"], rows)
+
+
 def losses(commands: Commands, items: dict[str, Row]) -> str:
     """Lists the worst result of each command and item for which Datacake loses."""
     lines = []
@@ -126,7 +137,8 @@ def main(path: pathlib.Path) -> None:
     blocks = {"losses": losses(long_keys, results["bytes"]),
               "chart": f"![CPU ratios of Datacake to Valkey for each command]({CHART.name})",
               "cpu-40": cpu_table(long_keys, GOALS), "cpu-16": cpu_table(with_keys_of(16, results["commands"]), {}),
-              "latency": latency_table(long_keys), "bytes": bytes_table(results["bytes"])}
+              "latency": latency_table(long_keys), "bytes": bytes_table(results["bytes"]),
+              "threads": threads_table(results["threads"])}
     page = re.sub(r"(<!-- results: (\S+) -->\n).*?(<!-- end of results -->)",
                   lambda match: f"{match[1]}\n{blocks[match[2]]}\n\n{match[3]}", PAGE.read_text(encoding="utf-8"),
                   flags=re.DOTALL)
