@@ -1,6 +1,7 @@
 """Clients of Redis on real clusters: what they write on one node is on the others, also what two write at the same time."""
 import importlib.util
 import json
+import pathlib
 import re
 import resource
 import signal
@@ -244,6 +245,44 @@ def test_users_and_certificates_are_read_again(cluster):
     except ssl.SSLCertVerificationError:
         return
     raise AssertionError("the old certificate is still shown")
+
+
+def check_io_threads(node, context):
+    """The reader leaves 64 MB unread, so the node stops while an I/O thread is writing."""
+    big = bytes(range(256)) * 4000
+    clients = [Client(node, context) for _ in range(6)]
+    names = [path.read_text() for path in pathlib.Path(f"/proc/{node.process.pid}/task").glob("*/comm")]
+    assert names.count("datacake-io\n") == 2
+    for number, client in enumerate(clients):
+        for _ in range(500):
+            client.send("INCR", f"counter:{number}")
+        client.send("SET", number, big)
+        client.file.flush()
+    for number, client in enumerate(clients):
+        assert [client.read() for _ in range(501)] == [*range(1, 501), b"OK"] and client("GET", number) == big
+    first, subscriber, reader, killed = clients[:4]
+    assert subscriber("SUBSCRIBE", "news")[2] == 1 and first("PUBLISH", "news", big) == 1
+    assert subscriber.read() == [b"message", b"news", big]
+    for client in reader, killed:
+        client.send("CLIENT", "ID")
+        for _ in range(64):
+            client.send("GET", 0)
+        client.file.flush()
+    assert reader.read() > 0 and first("CLIENT", "KILL", "ID", killed.read()) == 1
+    assert first("QUIT") == b"OK" and first.file.read() == b""
+    node.stop()
+
+
+def test_io_threads(cluster):
+    refused(run("serve", "--node-id", "1", "--storage", "memory", "--redis", "127.0.0.1:0", "--redis-io-threads", "65"),
+            2, "--redis-io-threads")
+    check_io_threads(cluster.add("--storage", "memory", "--redis", "127.0.0.1:0", "--redis-io-threads", "2"), None)
+
+
+def test_io_threads_with_tls(cluster):
+    tls = Tls(cluster.dir)
+    check_io_threads(cluster.add("--storage", "memory", "--redis", "127.0.0.1:0", "--redis-io-threads", "2",
+                                 "--redis-cert", str(tls.cert), "--redis-key", str(tls.key)), tls.context)
 
 
 sys.exit(main(globals()))

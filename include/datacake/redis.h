@@ -53,6 +53,9 @@ typedef struct cake_redis_db {
 /* This is the maximum of script_timeout_ms, which is ten minutes. */
 #define CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS 600000u
 
+/* This is the maximum of io_threads. */
+#define CAKE_REDIS_IO_THREADS_MAX 64u
+
 /* This struct holds the resource usage of the process, which the INFO command reports. */
 typedef struct cake_redis_usage {
     /* This is the resident memory of the process in bytes, or 0 if it is unknown. */
@@ -113,6 +116,9 @@ typedef struct cake_redis_options {
     /* This is the default of maxmemory-policy: "noeviction", "allkeys-lru", "allkeys-random", "volatile-lru",
      * "volatile-random" or "volatile-ttl". Default: "noeviction". */
     const char *max_memory_policy;
+    /* This many I/O threads read and write the clients' sockets and do their TLS. Commands still run on the event loop.
+     * The maximum is CAKE_REDIS_IO_THREADS_MAX. The simulator ignores this member. Default: 0, for no I/O threads. */
+    uint32_t io_threads;
 } cake_redis_options_t;
 
 /* This macro initializes a cake_redis_options_t with the defaults. */
@@ -133,6 +139,7 @@ CAKE_API const cake_machine_t *cake_redis_machine(void);
  * - CAKE_EADDRINUSE: Another socket already listens on the address.
  * - CAKE_EDUPLICATE: The node already has a Redis port.
  * - CAKE_ENOTFOUND or CAKE_EPARSE: The certificate file or the key file is missing or invalid.
+ * - CAKE_EINTERNAL: An I/O thread could not be started.
  * - CAKE_ENOMEM or CAKE_ECLOSED: The node is out of memory, or the store is closing. */
 CAKE_API int cake_redis_open(cake_store_t *store, const cake_redis_options_t *options, cake_redis_t **redis);
 

@@ -121,6 +121,8 @@ static int start(cake_node_t *node, void *arg)
     int err = env->ops->listen(env, &server->addr, cake__client_accept, server, &server->listener);
     if (err != 0)
         return err;
+    if (server->io_threads > 0 && env->ops->version >= 7 && env->ops->listener_offload != NULL)
+        err = env->ops->listener_offload(server->listener, server->io_threads);
     for (size_t i = 0; i < CAKE_REDIS_DBS_MAX && err == 0; i++) {
         cake__resp_db_t *db = &server->dbs[i];
         if (db->is_consistent)
@@ -210,9 +212,11 @@ static int take_options(cake__resp_server_t *server, const cake_redis_options_t 
     server->max_clients = options->max_clients != 0 ? options->max_clients : 10000;
     server->users = cake_users_retain(options->users);
     server->usage = options->usage;
+    server->io_threads = options->io_threads;
     server->script_timeout_ms = options->script_timeout_ms != 0 ? (int64_t)options->script_timeout_ms : 5000;
     cake__protection_init(server, options->client_memory_bytes);
     if (cake_addr_parse(addr, &server->addr) != 0 || options->script_timeout_ms > CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS ||
+        options->io_threads > CAKE_REDIS_IO_THREADS_MAX ||
         (options->users == NULL && !options->trusts_network && !cake__addr_is_loopback(&server->addr)) ||
         (options->events != NULL && !cake__events_read(cake__slice_str(options->events), &server->events)))
         return CAKE_EINVAL;

@@ -63,6 +63,7 @@ typedef struct cake__resp_server {
     const cake_alloc_t *alloc;
     cake_addr_t addr;
     uint32_t max_clients;
+    uint32_t io_threads;
     uint64_t started_ms;
     locale_t c_locale;                      /* Commands run in this locale, whichever locale the application has set. */
     void (*usage)(cake_redis_usage_t *out); /* NULL */

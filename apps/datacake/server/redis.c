@@ -137,6 +137,8 @@ static int read_listening(const args_t *args, redis_flags_t *out)
     if (args_number(args, "redis-client-memory-mib", 1, 1u << 20, &out->client_memory_mib) != 0 ||
         args_number(args, "redis-script-timeout-ms", 1, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS, &out->script_timeout_ms) != 0)
         return EXIT_USAGE;
+    if (args_number(args, "redis-io-threads", 0, CAKE_REDIS_IO_THREADS_MAX, &out->io_threads) != 0)
+        return EXIT_USAGE;
     out->max_clients = 10000;
     return args_number(args, "redis-max-clients", 1, 1000000, &out->max_clients);
 }
@@ -162,6 +164,7 @@ int redis_read(const args_t *args, redis_flags_t *out)
                                          "redis-key",
                                          "redis-max-clients",
                                          "redis-events",
+                                         "redis-io-threads",
                                          "redis-client-memory-mib",
                                          "redis-script-timeout-ms"};
     out->address = args_value(args, "redis", NULL);
@@ -226,6 +229,7 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, ch
     options.max_clients = (uint32_t)flags->max_clients;
     options.client_memory_bytes = flags->client_memory_mib << 20;
     options.script_timeout_ms = flags->script_timeout_ms;
+    options.io_threads = (uint32_t)flags->io_threads;
     options.users = flags->users;
     options.cert_file = args_value(args, "redis-cert", NULL);
     options.key_file = args_value(args, "redis-key", NULL);
@@ -265,8 +269,13 @@ void redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log)
         log_line(log, CAKE_LOG_INFO, "reloaded the certificate of the Redis port");
 }
 
+#define FILES_PER_IO_THREAD 8u
+
 uint64_t redis_limit_clients(redis_flags_t *flags, uint64_t files, const log_t *log)
 {
+    const uint64_t of_threads =
+        flags->io_threads * FILES_PER_IO_THREAD < files ? flags->io_threads * FILES_PER_IO_THREAD : 0;
+    files -= of_threads;
     if (flags->max_clients > files) {
         log_line(log, CAKE_LOG_WARN,
                  "allowing only %llu Redis connections instead of %llu, because of the open file limit; raise it "
@@ -274,7 +283,7 @@ uint64_t redis_limit_clients(redis_flags_t *flags, uint64_t files, const log_t *
                  (unsigned long long)files, (unsigned long long)flags->max_clients);
         flags->max_clients = files;
     }
-    return flags->max_clients;
+    return flags->max_clients + of_threads;
 }
 
 void redis_check_readiness(cake_redis_t *redis, cake_readiness_t *readiness)

@@ -40,6 +40,9 @@ const flag_t serve_flags[] = {
     {"redis-cert", "FILE", "Enables TLS on the Redis port with this certificate, in PEM format. Requires --redis-key."},
     {"redis-key", "FILE", "The private key for --redis-cert, in PEM format."},
     {"redis-max-clients", "N", "The maximum number of concurrent Redis connections. Default: 10000."},
+    {"redis-io-threads", "N",
+     "The number of threads for the sockets and the TLS of Redis clients, at most 64. They help only if the machine "
+     "has idle cores. Default: 0, so the event loop does this work."},
     {"redis-client-memory-mib", "N",
      "Limits the buffers of all Redis clients together. Above the limit, the clients with the largest buffers are "
      "disconnected. Default: 1024, or the node's memory limit if that is lower, but at least 32."},
