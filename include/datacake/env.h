@@ -202,10 +202,10 @@ typedef struct cake_env_ops {
      * protocol. For accepted streams. NULL in an environment without TLS. */
     int (*tls_open_public)(cake_env_t *env, const char *cert_file, const char *key_file, cake_tls_t **out);
 
-    /* Version 7: starts `count` I/O threads, which do the reads, writes and TLS of the streams that the listener accepts
-     * from now on. All callbacks still run on the loop. The threads exit when the listener and its streams are closed.
-     * Call it at most once for a listener. Returns 0, CAKE_ENOMEM, or CAKE_EINTERNAL if a thread cannot be started.
-     * This member is NULL in an environment without I/O threads. */
+    /* Version 7: starts `count` I/O threads, which do the reads, writes and TLS of the streams that the listener
+     * accepts from now on. All callbacks still run on the loop. The threads exit when the listener and its streams are
+     * closed. Call it at most once for a listener. Returns 0, CAKE_ENOMEM, or CAKE_EINTERNAL if a thread cannot be
+     * started. This member is NULL in an environment without I/O threads. */
     int (*listener_offload)(cake_listener_t *listener, unsigned count);
 } cake_env_ops_t;
 

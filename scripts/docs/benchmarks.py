@@ -82,7 +82,7 @@ def threads_table(commands: dict[str, Row]) -> str:
             rows.append([f"`{name}`", TITLES.get(system, "Valkey"), threads, f"{result['rate']:,.0f}",
                          f"{result['p99_us']:,.0f}", f"{result['cpu_us']:.1f}",
                          f"{result['cpu_us'] * result['loop_share']:.1f} ({result['loop_share']:.0%})"])
-    return table(["Command", "System", "I/O threads", "Commands/s", "p99, µs", "CPU, µs", "On the event loop, µs"], rows)
+    return table(["Command", "System", "I/O threads", "Commands/s", "p99, µs", "CPU, µs", "Event loop, µs"], rows)
 
 
 def losses(commands: Commands, items: dict[str, Row]) -> str:
