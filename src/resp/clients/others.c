@@ -135,9 +135,9 @@ static void describe(cake__buf_t *text, const cake__resp_client_t *client, uint6
 static void describe_with_counters(cake__buf_t *text, const cake__resp_client_t *client, uint64_t now_ms)
 {
     describe(text, client, now_ms);
+    const uint64_t commands = client->commands + client->nested_commands;
     cake__put_text(text, " tot-net-in=%llu tot-net-out=%llu tot-cmds=%llu\n", (unsigned long long)client->bytes_in,
-                   (unsigned long long)client->bytes_out,
-                   (unsigned long long)(client->commands + client->nested_commands));
+                   (unsigned long long)client->bytes_out, (unsigned long long)commands);
 }
 
 static void run_info(cake__resp_call_t *call)
@@ -204,7 +204,8 @@ static client_filter_t read_filter(const cake__resp_call_t *call, size_t at)
 static bool has_letters(const char *letters, cake_slice_t wanted)
 {
     for (size_t i = 0; i < wanted.len; i++) {
-        if (memchr(letters, ((const char *)wanted.data)[i], strlen(letters)) == NULL)
+        const char letter = ((const char *)wanted.data)[i];
+        if (letter == '\0' || strchr(letters, letter) == NULL)
             return false;
     }
     return true;

@@ -26,7 +26,7 @@ typedef struct cake__resp_call {
 typedef enum cake__command_flag {
     CAKE__COMMAND_WRITES = 1,
     CAKE__COMMAND_STATE = 2,        /* of the connection: it has a step of its own */
-    CAKE__COMMAND_EXCLUSIVE = 4,    /* only one client may win: not in databases of kind data */
+    CAKE__COMMAND_EXCLUSIVE = 4,    /* The command must be atomic, so mode data rejects it. */
     CAKE__COMMAND_OPEN = 8,         /* before AUTH, too */
     CAKE__COMMAND_SUBSCRIBED = 32,  /* also while a connection of RESP2 has subscribed to something */
     CAKE__COMMAND_NO_SCRIPT = 64,   /* not within one */
