@@ -645,6 +645,8 @@ static int scan_rows(const memory_t *memory, const cake__tree_t *rows, const cak
         if (row->is_tombstone || (range->after.len > 0 && cake__slice_equal(key, range->after)))
             continue;
         cake_row_t out = cake__row_view(&memory->dot_bases, row, !range->keys_only);
+        if (!row->has_id)
+            (void)cake_id_of_key(key, &out.id);
         int err = fn(arg, &out);
         if (err != 0)
             return err;

@@ -104,7 +104,7 @@ static inline bool cake__row_stores_id(const cake__memory_row_t *row, const cake
            id->bytes[CAKE__ROW_ID_BYTES] == (row->is_wide ? cake__row_wide_part(row)->id_last : CAKE__ROW_ID_LAST);
 }
 
-/* The id of the result is zero if the id holds the key. A scan may leave it so. */
+/* The id of the result is zero if the id holds the key. */
 static inline cake_row_t cake__row_view(const cake__dot_bases_t *bases, const cake__memory_row_t *row, bool with_value)
 {
     return (cake_row_t){.id = cake__row_stored_id(row),
