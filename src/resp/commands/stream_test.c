@@ -137,8 +137,8 @@ static void validation_rejects_the_rows_that_commands_cannot_use(void **state)
     const cake__order_t *rows = cake__direct_order(&fixture->txn, CAKE__KEY_STREAM, KEY);
     for (size_t rank = 0; rank < rows->count; rank++) {
         const cake__scored_t row = cake__order_at(rows, rank);
-        const cake_slice_t old_name = row.name;
-        uint8_t bytes[64];
+        uint8_t bytes[64], name_copy[64]; /* A rollback may free the page of the row. */
+        const cake_slice_t old_name = cake__slice(memcpy(name_copy, row.name.data, row.name.len), row.name.len);
         const cake_slice_t name = cake__slice(bytes, old_name.len);
         const cake_slice_t value = cake__slice(bytes + name.len, row.value.len);
         memcpy(bytes, old_name.data, name.len);
