@@ -79,13 +79,6 @@ static inline uint64_t absorb_words(uint64_t hash, uint64_t secret, uint64_t fir
     return (uint64_t)product ^ (uint64_t)(product >> 64);
 }
 
-static inline uint64_t load_word(const uint8_t *at)
-{
-    uint64_t word;
-    memcpy(&word, at, sizeof word);
-    return word;
-}
-
 /* The last block of a key may overlap the previous block. */
 static uint64_t seeded_hash(uint64_t seed, cake_slice_t key)
 {
@@ -99,9 +92,9 @@ static uint64_t seeded_hash(uint64_t seed, cake_slice_t key)
             first = first << 8 | bytes[i];
     } else {
         for (size_t at = 0; at + 16 < key.len; at += 16)
-            hash = absorb_words(hash, secret, load_word(bytes + at), load_word(bytes + at + 8));
-        first = load_word(key.len < 16 ? bytes : bytes + key.len - 16);
-        second = load_word(bytes + key.len - 8);
+            hash = absorb_words(hash, secret, cake__load_le(bytes + at, 8), cake__load_le(bytes + at + 8, 8));
+        first = cake__load_le(key.len < 16 ? bytes : bytes + key.len - 16, 8);
+        second = cake__load_le(bytes + key.len - 8, 8);
     }
     hash = absorb_words(seed, secret, absorb_words(hash, secret, first, second), key.len);
     return hash == 0 ? 1 : hash;

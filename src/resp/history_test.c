@@ -318,7 +318,7 @@ static void a_ttl_that_arrives_before_its_key_is_kept(void **state)
     close_site(&site);
 }
 
-/* The first increments open the connections between all nodes. */
+/* Each node first increments an unrelated key, so that all nodes are connected before the partition begins. */
 static void open_site_and_cut_all_links(site_t *site)
 {
     open_site(site, 0, DATA);

@@ -39,7 +39,7 @@ static described_t *find_entry(cake_slice_t name)
     return NULL;
 }
 
-/* A subcommand has the row of its command. */
+/* Returns the entry of the command table (table.h). A subcommand shares the entry of its parent command. */
 static const cake__listed_t *row_of(const cake__resp_call_t *call, described_t *entry)
 {
     return cake__listed_find(&call->client->server->table, cake__slice(entry->name, strcspn(entry->name, "|")));
@@ -62,7 +62,7 @@ static bool accepts_names(cake__resp_call_t *call)
 
 /* ---- ACL categories ---------------------------------------------------------------------------------------------- */
 
-/* The categories read and write follow from the row of a command, and slow is the opposite of fast. */
+/* The categories read and write come from the flags in the command table, and slow is the opposite of fast. */
 static const struct {
     const char *name;
     const char *group;
@@ -231,12 +231,6 @@ static size_t list_key_specs(const cake__listed_t *listed, described_t *entry, k
     return (row->flags & CAKE__COMMAND_GEO_TARGET) != 0 ? 3 : 2;
 }
 
-static void reply_number(const cake__reply_t *reply, const char *name, int number)
-{
-    cake__reply_text(reply, name);
-    cake__reply_integer(reply, number);
-}
-
 /* The caller writes the fields of the step. */
 static void begin_spec_step(const cake__reply_t *reply, const char *name, const char *type, size_t fields)
 {
@@ -256,16 +250,16 @@ static void reply_key_spec(const cake__reply_t *reply, const key_spec_t *spec)
     begin_spec_step(reply, "begin_search", has_keyword ? "keyword" : "index", has_keyword ? 2 : 1);
     if (has_keyword)
         cake__reply_pair(reply, "keyword", spec->keyword);
-    reply_number(reply, has_keyword ? "startfrom" : "index", spec->index);
+    cake__reply_field(reply, has_keyword ? "startfrom" : "index", spec->index);
     begin_spec_step(reply, "find_keys", spec->is_counted ? "keynum" : "range", 3);
     if (spec->is_counted) {
-        reply_number(reply, "keynumidx", 0);
-        reply_number(reply, "firstkey", 1);
-        reply_number(reply, "keystep", spec->step);
+        cake__reply_field(reply, "keynumidx", 0);
+        cake__reply_field(reply, "firstkey", 1);
+        cake__reply_field(reply, "keystep", spec->step);
     } else {
-        reply_number(reply, "lastkey", spec->last);
-        reply_number(reply, "keystep", spec->step);
-        reply_number(reply, "limit", spec->limit);
+        cake__reply_field(reply, "lastkey", spec->last);
+        cake__reply_field(reply, "keystep", spec->step);
+        cake__reply_field(reply, "limit", spec->limit);
     }
 }
 

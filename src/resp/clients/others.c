@@ -255,14 +255,23 @@ static bool are_filters(cake__resp_call_t *call)
     return true;
 }
 
+const char *cake__split_address(char *text)
+{
+    char *colon = strrchr(text, ':');
+    if (colon == NULL)
+        return "0";
+    *colon = '\0';
+    if (text[0] == '[') {
+        memmove(text, text + 1, strlen(text));
+        text[strlen(text) - 1] = '\0';
+    }
+    return colon + 1;
+}
+
 void cake__format_ip(const cake_addr_t *addr, char out[CAKE_ADDR_TEXT_MAX])
 {
-    char text[CAKE_ADDR_TEXT_MAX];
-    cake_addr_format(addr, text);
-    const bool has_brackets = text[0] == '[';
-    const size_t len = strcspn(text + has_brackets, has_brackets ? "]" : ":");
-    memcpy(out, text + has_brackets, len);
-    out[len] = '\0';
+    cake_addr_format(addr, out);
+    (void)cake__split_address(out);
 }
 
 static bool fits_filter(const cake__resp_client_t *client, client_filter_field_t field, cake_slice_t value,

@@ -3,25 +3,12 @@
 
 #include <stdio.h>
 
+#include "resp/clients/session.h"
 #include "resp/server.h"
 
 #define CHECK_MS 100u
 #define GRACE_MS 3000u
 #define SERVICE  "mymaster"
-
-/* Splits "HOST:PORT" or "[HOST]:PORT" in place. The text becomes the host, and the result is the port. */
-static const char *split_address(char *text)
-{
-    char *colon = strrchr(text, ':');
-    if (colon == NULL)
-        return "0";
-    *colon = '\0';
-    if (text[0] == '[') {
-        memmove(text, text + 1, strlen(text));
-        text[strlen(text) - 1] = '\0';
-    }
-    return colon + 1;
-}
 
 /* ---- Announcements ----------------------------------------------------------------------------------------------- */
 
@@ -41,7 +28,7 @@ static void announce_switch(int err, cake_slice_t result, void *arg)
     if (err != 0)
         return;
     cake_addr_format(&server->addr, own);
-    const char *failed_port = split_address(failed), *own_port = split_address(own);
+    const char *failed_port = cake__split_address(failed), *own_port = cake__split_address(own);
     snprintf(text, sizeof text, SERVICE " %s %s %s %s", failed, failed_port, own, own_port);
     failed[0] = '\0';
     cake__notices_publish(server, cake__slice_str("+switch-master"), cake__slice_str(text));
@@ -141,8 +128,7 @@ static bool own_host(cake__resp_call_t *call, char host[CAKE_ADDR_TEXT_MAX])
             "ERR SENTINEL cannot report a wildcard address: set --redis to a specific address of this machine");
         return false;
     }
-    cake_addr_format(&addr, host);
-    (void)split_address(host);
+    cake__format_ip(&addr, host);
     return true;
 }
 

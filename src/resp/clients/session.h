@@ -24,6 +24,8 @@ void cake__run_memory_stats(cake__resp_call_t *call);
 /* ---- others.c -----------------------------------------------------------------------------------------------------*/
 
 void cake__pause_end(void *server);
+/* Splits "HOST:PORT" or "[HOST]:PORT" in place. The text becomes the host, and the result is the port. */
+const char *cake__split_address(char *text);
 /* Writes the address without its port and brackets. */
 void cake__format_ip(const cake_addr_t *addr, char out[CAKE_ADDR_TEXT_MAX]);
 

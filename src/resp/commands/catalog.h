@@ -1,6 +1,6 @@
 /* catalog.h: the descriptions of all supported commands and subcommands, for COMMAND and ACL CAT.
  *
- * The catalog only describes. The rows of table.h decide how a command runs, and which rights it requires. */
+ * The catalog only describes. The command table (table.h) decides how a command runs, and which rights it requires. */
 #ifndef CAKE_RESP_COMMANDS_CATALOG_H
 #define CAKE_RESP_COMMANDS_CATALOG_H
 
@@ -22,7 +22,8 @@ typedef enum cake__key_usage {
     CAKE__USAGE_DELETES,  /* RM delete */
 } cake__key_usage_t;
 
-/* These bits are the ACL categories that follow neither from the group nor from the row of a command. */
+/* Most ACL categories of a command are derived from its documentation group, such as "hash", or from its flags in the
+ * command table. A catalog entry lists its other categories with these bits. */
 typedef enum cake__catalog_trait {
     CAKE__TRAIT_FAST = 1,
     CAKE__TRAIT_BLOCKING = 2,
@@ -33,7 +34,7 @@ typedef enum cake__catalog_trait {
 } cake__catalog_trait_t;
 
 typedef struct cake__catalog_entry {
-    const char *name; /* A subcommand, such as "client|list", follows its command. */
+    const char *name; /* The entry of a subcommand, such as "client|list", comes after that of "client". */
     const char *group;
     unsigned traits;
     cake__key_usage_t usage[2]; /* The second usage applies after the first key, unless it is CAKE__USAGE_NONE. */
@@ -41,7 +42,7 @@ typedef struct cake__catalog_entry {
     const char *summary;
 } cake__catalog_entry_t;
 
-/* The last entry has no name. */
+/* This array describes every command, and ends with an entry whose name is NULL. */
 extern const cake__catalog_entry_t cake__catalog[];
 
 /* syntax.c */

@@ -4,7 +4,7 @@
 #include "resp/clients/client.h"
 #include "types/engine/direct.h"
 
-#define USUAL_ITEM_BYTES   128u /* A listing reserves this much for each item of a list. */
+#define USUAL_ITEM_BYTES   128u /* Reading a range of a list preallocates this much for each item. */
 #define RESERVED_ITEMS_MAX 512u
 
 void cake__listing_init(cake__listing_t *listing, const cake__resp_call_t *call)

@@ -9,8 +9,7 @@
 /* CAKE__STREAM_UNKNOWN becomes -1. */
 static void reply_number_field(const cake__reply_t *reply, const char *name, uint64_t number)
 {
-    cake__reply_text(reply, name);
-    cake__reply_integer(reply, (int64_t)number);
+    cake__reply_field(reply, name, (int64_t)number);
 }
 
 static void reply_id_field(const cake__reply_t *reply, const char *name, cake__stream_id_t id)

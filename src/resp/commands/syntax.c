@@ -110,7 +110,8 @@ static const char *type_of_value(cake_slice_t name)
                                                    : "string";
 }
 
-/* An argument has the name of its first word. The caller completes the map if the argument has children. */
+/* Writes the COMMAND DOCS map of one argument, whose name is the first word of `text`. If the argument has nested
+ * arguments, the caller must write that many maps next. */
 static void reply_argument(const cake__reply_t *reply, syntax_span_t text, const char *type, syntax_argument_t argument,
                            size_t children)
 {

@@ -99,6 +99,12 @@ void cake__reply_pair(const cake__reply_t *reply, const char *name, const char *
     cake__reply_text(reply, value);
 }
 
+void cake__reply_field(const cake__reply_t *reply, const char *name, int64_t number)
+{
+    cake__reply_text(reply, name);
+    cake__reply_integer(reply, number);
+}
+
 void cake__reply_digits(const cake__reply_t *reply, uint64_t number)
 {
     char text[24];

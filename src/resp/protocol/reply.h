@@ -22,7 +22,9 @@ void cake__reply_integer(const cake__reply_t *reply, int64_t number);
 void cake__reply_bulk(const cake__reply_t *reply, cake_slice_t text);
 void cake__reply_text(const cake__reply_t *reply, const char *text);
 void cake__reply_pair(const cake__reply_t *reply, const char *name, const char *value); /* two texts */
-void cake__reply_digits(const cake__reply_t *reply, uint64_t number);                   /* as a text */
+/* Writes one pair of a map, whose value is an integer. */
+void cake__reply_field(const cake__reply_t *reply, const char *name, int64_t number);
+void cake__reply_digits(const cake__reply_t *reply, uint64_t number); /* as a text */
 void cake__reply_flags(const cake__reply_t *reply, const char *const *flags,
                        size_t count); /* those that are not NULL */
 void cake__reply_double(const cake__reply_t *reply, double number);

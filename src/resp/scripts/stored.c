@@ -1,7 +1,5 @@
 #include "resp/scripts/stored.h"
 
-#include <stdio.h>
-
 #include "storage/storage.h"
 #include "resp/scripts/script.h"
 

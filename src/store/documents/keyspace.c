@@ -65,6 +65,13 @@ int cake__key_id(cake_slice_t key, cake_id_t *out)
     return err;
 }
 
+/* An id of zeroes counts as holding a key, and such an id is cheap to compute again. */
+int cake__scanned_row_id(const cake_row_t *row, cake_id_t *out)
+{
+    *out = row->id;
+    return cake_id_holds_key(out) ? cake__key_id(row->key, out) : 0;
+}
+
 /* Other threads hash the key, because they would have to wait for the lock while the loop writes a batch. */
 int cake__stored_key_id(const cake_store_t *store, cake__key_hasher_t *hasher, cake_slice_t keyspace, cake_slice_t key,
                         cake_id_t *out)

@@ -103,6 +103,8 @@ typedef struct cake__key_hasher {
 
 int cake__key_hasher_id(cake__key_hasher_t *hasher, cake_slice_t key, cake_id_t *out);
 void cake__key_hasher_free(cake__key_hasher_t *hasher);
+/* Finds the id of a row from a scan. A storage backend may leave row->id zero there. */
+int cake__scanned_row_id(const cake_row_t *row, cake_id_t *out);
 /* Works like cake__key_hasher_id, but takes the id from the key's row if that is cheaper than hashing the key. */
 int cake__stored_key_id(const cake_store_t *store, cake__key_hasher_t *hasher, cake_slice_t keyspace, cake_slice_t key,
                         cake_id_t *out);

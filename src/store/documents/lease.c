@@ -323,8 +323,8 @@ static int on_summed(void *arg, const cake_row_t *row)
     summing_t *summing = arg;
     const cake__value_t value = cake__row_value(row);
     const cake_record_t record = cake__row_record(row);
-    cake_id_t id = row->id; /* A scan may leave the id zero, which counts as holding a key. */
-    if (cake_id_holds_key(&id) && cake__key_id(row->key, &id) != 0)
+    cake_id_t id;
+    if (cake__scanned_row_id(row, &id) != 0)
         return CAKE_EINTERNAL;
     if (cake_hlc_unix_ms(cake__wipe_age(&value, &record)) < summing->ending->wiped_ms &&
         cake__value_expires_ms(&value) != CAKE__GONE_MS)

@@ -268,8 +268,7 @@ static int on_row(void *arg, const cake_row_t *row)
     static const uint8_t head[CAKE__DEADLINE_BYTES];
     cake__put_bytes(&wipes->keys, row->key.data, row->key.len);
     cake__put_bytes(&wipes->keys, head, sizeof head);
-    found->id = row->id; /* A scan may leave the id zero, which counts as holding a key. */
-    int err = cake_id_holds_key(&row->id) ? cake__key_id(row->key, &found->id) : 0;
+    int err = cake__scanned_row_id(row, &found->id);
     return err != 0 ? err : wipes->keys.err;
 }
 

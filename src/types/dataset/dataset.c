@@ -17,7 +17,7 @@ typedef struct cake__undo {
     step_kind_t kind;
     unsigned db;
     cake__object_t *object; /* The step changes this object. STEP_OBJECT exchanges it with `item`; one may be NULL. */
-    void *item;             /* This object, string or database is not in the dataset, and the step owns it. */
+    void *item;             /* The undo entry owns this replaced object, string or database until the commit. */
     union {
         struct {
             uint64_t expires_ms;
@@ -44,9 +44,7 @@ cake__object_t *cake__dataset_search(const cake__dataset_t *dataset, unsigned db
         database->searched_pin == dataset->pin_count)
         return database->searched_object;
     cake__scored_t entry;
-    cake__object_t *object = NULL;
-    if (cake__order_find(&database->by_name, 0, key, &entry))
-        memcpy((void *)&object, entry.value.data, sizeof(void *));
+    cake__object_t *object = cake__order_find(&database->by_name, 0, key, &entry) ? cake__order_pointer(&entry) : NULL;
     if ((uintptr_t)key.data - (uintptr_t)dataset->pinned.data < dataset->pinned.len) {
         database->searched_key = key;
         database->searched_pin = dataset->pin_count;

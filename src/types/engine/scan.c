@@ -110,7 +110,7 @@ static int on_streamed(void *arg, const cake__found_t *found)
     return stream->is_stopped ? CAKE_EBUSY : 0;
 }
 
-/* The backend gets a copy of the cursor, because it may look at the start while the cursor moves. */
+/* The start key is copied, because the storage backend may still read it after the callback has advanced the cursor. */
 static void stream_stored(cake__txn_t *txn, const cake__range_t *range, cake__cursor_t *cursor, cake__found_fn fn,
                           void *arg)
 {
