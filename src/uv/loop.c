@@ -217,7 +217,7 @@ static void on_wake(uv_poll_t *handle, int status, int events)
     drain_wakes(env); /* before the posts are taken: one that comes now writes again */
     bool is_ending = atomic_load_explicit(&env->is_ending, memory_order_acquire);
     cake__uv_run_posts(env);
-    if (!is_ending)
+    if (!is_ending || env->closing_proxies > 0)
         return;
     if (!env->has_begun_to_end) { /* what could not be opened is closed at this turn's end: nobody waits for it */
         env->has_begun_to_end = true;

@@ -64,8 +64,9 @@ typedef struct cake__uvenv {
     atomic_size_t gates;          /* not destroyed yet: this stays until their waiters have left */
     atomic_bool is_ending;
     bool has_begun_to_end;
-    size_t open_count;    /* listeners, streams, lanes, datagram sockets, resolves: 0 when it is closed */
-    atomic_uint *lookups; /* threads that look names up, and 1 for this; whoever is last frees it */
+    size_t open_count;      /* listeners, streams, lanes, datagram sockets, resolves: 0 when it is closed */
+    size_t closing_proxies; /* The loop cannot end before I/O threads have closed these streams. */
+    atomic_uint *lookups;   /* threads that look names up, and 1 for this; whoever is last frees it */
     cake__tls_pool_t tls_pool;
     uint8_t *datagram_buffer; /* one is enough: a datagram is handed over before the next is received */
 } cake__uvenv_t;

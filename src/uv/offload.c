@@ -10,6 +10,8 @@
  *                <------      ended       The peer has sent its end, or the stream has broken.
  *      write     ------>                  The message refers to the application's buffers, which are not copied.
  *                <------      written
+ *      inspect   ------>
+ *                <------      inspected   The message says how much output the peer has received.
  *      shutdown  ------>
  *      close     ------>                  This is the last message to the I/O thread.
  *                <------      closed      This is the last message to the loop, which then frees the stream.
@@ -40,26 +42,36 @@ struct cake__io_threads {
 };
 
 typedef struct {
+    uint64_t taken;
+    bool is_waiting;
+} output_progress_t;
+
+typedef struct {
     cake_stream_t proxy;
     cake__io_threads_t *pool;
     io_thread_t *thread;
-    cake_post_t open, consumed, write, shutdown, close;
-    cake_post_t received, ended, written, closed;
+    cake_post_t open, consumed, write, inspect, shutdown, close;
+    cake_post_t received, ended, written, inspected, closed;
 
     /* Each of these members belongs to the side that has last received the message in its comment. */
     int socket;      /* open */
     cake_tls_t *tls; /* open */
     uint8_t *input;  /* received, consumed */
     size_t input_len;
-    int end_err;   /* ended */
+    int end_err; /* ended */
+    const char *end_reason;
     int write_err; /* written */
     size_t slice_count;
     cake_slice_t slices[CAKE_STREAM_IOV_MAX]; /* write, written */
+    output_progress_t report;                 /* inspect, inspected */
 
     /* The loop owns these members. */
     cake__later_t resumed;
     size_t input_left; /* The application has not yet consumed this many bytes at the end of the input. */
     bool is_end_due;
+    bool is_inspecting;
+    output_progress_t progress;
+    const char *reason;
 
     /* The I/O thread owns these members. */
     cake_stream_t *stream; /* This is NULL if there was no memory for the stream. */
@@ -83,6 +95,7 @@ static void thread_end_input(offloaded_t *self, int err)
 {
     self->has_ended = true;
     self->end_err = err;
+    self->end_reason = self->stream != NULL ? cake__uv_stream_reason(self->stream) : NULL;
     send_to_loop(self, &self->ended);
 }
 
@@ -173,15 +186,12 @@ static void thread_close(void *arg)
         thread_on_closed(self);
 }
 
-static int thread_inspect(void *arg)
+static void thread_inspect(void *arg)
 {
-    cake__stream_status_t *status = arg;
-    cake_stream_t *stream = offloaded_of(status->proxy)->stream;
-    if (stream != NULL) {
-        status->is_waiting = cake__uv_stream_taken(stream, &status->taken);
-        status->reason = cake__uv_stream_reason(stream);
-    }
-    return 0;
+    offloaded_t *self = arg;
+    if (self->stream != NULL)
+        self->report.is_waiting = cake__uv_stream_taken(self->stream, &self->report.taken);
+    send_to_loop(self, &self->inspected);
 }
 
 /* ---- on the loop ---- */
@@ -228,6 +238,7 @@ static void proxy_on_ended(void *arg)
 {
     offloaded_t *self = arg;
     self->is_end_due = true;
+    self->reason = self->end_reason;
     proxy_deliver(self);
 }
 
@@ -244,6 +255,13 @@ static void proxy_on_written(void *arg)
         self->proxy.handlers.on_written(self->proxy.arg, self->write_err);
 }
 
+static void proxy_on_inspected(void *arg)
+{
+    offloaded_t *self = arg;
+    self->is_inspecting = false;
+    self->progress = self->report;
+}
+
 static void proxy_on_closed(void *arg)
 {
     offloaded_t *self = arg;
@@ -256,6 +274,7 @@ static void proxy_on_closed(void *arg)
     cake__free(&env->base.alloc, self->input);
     cake__free(&env->base.alloc, self);
     env->open_count--;
+    env->closing_proxies--;
     if (on_closed != NULL)
         on_closed(closed_arg);
 }
@@ -284,11 +303,13 @@ cake_stream_t *cake__offload_adopt(cake__io_threads_t *pool, int socket)
     self->open = (cake_post_t){.fn = thread_open, .arg = self};
     self->consumed = (cake_post_t){.fn = thread_read_more, .arg = self};
     self->write = (cake_post_t){.fn = thread_write, .arg = self};
+    self->inspect = (cake_post_t){.fn = thread_inspect, .arg = self};
     self->shutdown = (cake_post_t){.fn = thread_shutdown, .arg = self};
     self->close = (cake_post_t){.fn = thread_close, .arg = self};
     self->received = (cake_post_t){.fn = proxy_on_received, .arg = self};
     self->ended = (cake_post_t){.fn = proxy_on_ended, .arg = self};
     self->written = (cake_post_t){.fn = proxy_on_written, .arg = self};
+    self->inspected = (cake_post_t){.fn = proxy_on_inspected, .arg = self};
     self->closed = (cake_post_t){.fn = proxy_on_closed, .arg = self};
     cake__uv_later_init(&self->resumed, proxy_on_resumed);
     self->thread->stream_count++;
@@ -336,18 +357,23 @@ void cake__offload_close(cake_stream_t *proxy)
     if (!proxy->is_started)
         send_to_thread(self, &self->open);
     send_to_thread(self, &self->close);
+    proxy->env->closing_proxies++;
 }
 
-/* An I/O thread never waits for the loop, so waiting for the I/O thread cannot deadlock. */
-cake__stream_status_t cake__offload_inspect(cake_stream_t *proxy)
+bool cake__offload_taken(cake_stream_t *proxy, uint64_t *taken)
 {
-    io_thread_t *thread = offloaded_of(proxy)->thread;
-    cake__stream_status_t status = {.proxy = proxy};
-    if (proxy->is_closing)
-        return status;
-    cake__uv_outbox_flush(&thread->to_thread);
-    (void)cake__run_on_loop(&thread->env->base, thread_inspect, &status);
-    return status;
+    offloaded_t *self = offloaded_of(proxy);
+    if (proxy->is_started && !proxy->is_closing && !self->is_inspecting) {
+        self->is_inspecting = true;
+        send_to_thread(self, &self->inspect);
+    }
+    *taken = self->progress.taken;
+    return self->progress.is_waiting;
+}
+
+const char *cake__offload_reason(cake_stream_t *proxy)
+{
+    return proxy->is_closing ? NULL : offloaded_of(proxy)->reason;
 }
 
 /* ---- the threads ---- */

@@ -23,15 +23,8 @@ void cake__offload_write(cake_stream_t *proxy, const cake_slice_t *iov, size_t c
 void cake__offload_shutdown(cake_stream_t *proxy);
 void cake__offload_close(cake_stream_t *proxy);
 
-/* This struct holds the results of stream_taken and stream_reason. */
-typedef struct {
-    cake_stream_t *proxy;
-    uint64_t taken;
-    bool is_waiting;
-    const char *reason;
-} cake__stream_status_t;
-
-/* Blocks the loop until the I/O thread has replied, so it is only for rare calls. A closing stream reports zeros. */
-cake__stream_status_t cake__offload_inspect(cake_stream_t *proxy);
+/* Returns the I/O thread's previous report and requests the next one, because the loop must not wait. */
+bool cake__offload_taken(cake_stream_t *proxy, uint64_t *taken);
+const char *cake__offload_reason(cake_stream_t *proxy);
 
 #endif

@@ -90,7 +90,7 @@ void cake__secure_free(cake_stream_t *stream)
 const char *cake__uv_stream_reason(cake_stream_t *stream)
 {
     if (stream->is_proxy)
-        return cake__offload_inspect(stream).reason;
+        return cake__offload_reason(stream);
     return stream->secure != NULL ? cake__tls_reason(stream->secure->tls) : NULL;
 }
 

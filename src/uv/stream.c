@@ -177,11 +177,8 @@ int cake__uv_send_later(cake_stream_t *stream, uv_buf_t *bufs, unsigned count, u
 
 bool cake__uv_stream_taken(cake_stream_t *stream, uint64_t *taken)
 {
-    if (stream->is_proxy) {
-        const cake__stream_status_t status = cake__offload_inspect(stream);
-        *taken = status.taken;
-        return status.is_waiting;
-    }
+    if (stream->is_proxy)
+        return cake__offload_taken(stream, taken);
     size_t left = uv_stream_get_write_queue_size((const uv_stream_t *)&stream->tcp);
     uv_os_fd_t socket;
     int unanswered = 0;
