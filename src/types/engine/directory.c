@@ -109,6 +109,17 @@ int cake__directory_touch(cake__directory_t *directory, cake_slice_t record, cak
 
 /* ---- checking entries ---------------------------------------------------------------------------------------------*/
 
+/* Returns whether the rank index proves that the key has an element of this type. A scan would have to pass the
+ * tombstones of all popped items to find that element. The index does not follow the TTL of the whole collection, a
+ * drop of the keyspace or a repair, and each of its stale or expiring elements may be gone. */
+static bool has_indexed_element(const cake__txn_t *txn, const cake__directory_entry_t *entry, cake__key_kind_t kind)
+{
+    const cake__rank_index_t *index = entry->index;
+    return index != NULL && index->kind == kind && (entry->has & CAKE__HAS_LIFE(kind)) == 0 &&
+           index->cutoff >= txn->cleared_below && index->repairs == txn->repairs &&
+           index->order.count > index->stale_count + index->expiring.count;
+}
+
 /* Returns the bits of this type that the key really has. Sets *has_wipe if the key has a collection tombstone. */
 static unsigned look_at_kind(cake__txn_t *txn, const cake__directory_entry_t *entry, cake__key_kind_t kind,
                              bool *has_wipe)
@@ -116,6 +127,8 @@ static unsigned look_at_kind(cake__txn_t *txn, const cake__directory_entry_t *en
     cake__record_key_t prefix;
     cake__wipe_key_t wipe, lease;
     cake__found_t found;
+    if (has_indexed_element(txn, entry, kind))
+        return CAKE__HAS_PARTS(kind);
     if ((entry->has & (CAKE__HAS_PARTS(kind) | CAKE__HAS_LIFE(kind))) == 0 ||
         !cake__prefix_of(kind, key_of(entry), &prefix) || !cake__wipe_key(cake__record_bytes(&prefix), &wipe))
         return 0;
