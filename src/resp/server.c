@@ -250,6 +250,7 @@ cake__resp_server_t *cake__server_new(cake_store_t *store)
     cake__news_init(&server->news, store->alloc);
     cake__statistics_init(&server->statistics);
     cake__txn_init(&server->txn, store);
+    cake__random_init(&server->list_tags, server->txn.run);
     cake__txn_init_reader(&server->overtaking_txn, store);
     cake__relay_init(server);
     cake__step_init(server);

@@ -28,6 +28,7 @@
 
 #include <datacake/redis.h>
 
+#include "base/random.h"
 #include "resp/clients/census.h"
 #include "resp/clients/channels.h"
 #include "resp/clients/client.h"
@@ -104,6 +105,7 @@ typedef struct cake__resp_server {
     int64_t script_timeout_ms;
     cake__txn_t txn;
     cake__txn_t overtaking_txn; /* Reads use this transaction while `txn` is being written. */
+    cake__random_t list_tags;   /* This generator is seeded with the random run of `txn` at each start. */
     cake__step_t step;
     cake__isolation_t isolation;
     cake__housekeeping_t housekeeping;

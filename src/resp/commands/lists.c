@@ -8,6 +8,7 @@
  * A consistent database has one writer, and needs neither times nor tags. A place there is a sequence of 64-bit digits:
  * one digit for a pushed item, and more for an inserted one. */
 #include "resp/commands/rows.h"
+#include "resp/server.h"
 #include "types/engine/direct.h"
 
 #define MIDDLE       (UINT64_C(1) << 63)
@@ -35,7 +36,7 @@ static cake_slice_t place_at(const cake__order_t *order, size_t index)
 /* It does not end with a zero, so that there is room before each place. */
 static uint64_t draw_tag(cake__resp_call_t *call)
 {
-    return cake__draw_u64(call->txn->store->env) | 1;
+    return cake__random_u64(&call->client->server->list_tags) | 1;
 }
 
 size_t cake__put_at_end(cake__resp_call_t *call, cake_slice_t key, const cake_slice_t *values, size_t count,
