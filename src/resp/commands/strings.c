@@ -1,5 +1,6 @@
 /* Commands on whole strings, and on the numbers among them. */
 #include "resp/commands/rows.h"
+#include "types/engine/db.h"
 
 static void reply_string(cake__resp_call_t *call, const cake__string_t *string)
 {
@@ -13,12 +14,24 @@ static void run_get(cake__resp_call_t *call)
         reply_string(call, &string);
 }
 
+/* Prefetches the keys from word `first` on, as many as one prefetch accepts. */
+static void prefetch_keys(cake__resp_call_t *call, size_t first)
+{
+    cake__prefetch_t keys[CAKE__PREFETCH_MAX];
+    const size_t count = (size_t)cake__min_u64(call->count - first, CAKE__PREFETCH_MAX);
+    for (size_t i = 0; i < count; i++)
+        keys[i] = (cake__prefetch_t){.key = call->words[first + i]};
+    cake__db_prefetch(call->txn->db, keys, count);
+}
+
 static void run_mget(cake__resp_call_t *call)
 {
     cake__reply_array(&call->reply, call->count - 1);
     for (size_t i = 1; i < call->count; i++) {
         cake__string_t string;
         size_t held = call->txn->read_count;
+        if (call->txn->has_directory && (i - 1) % CAKE__PREFETCH_MAX == 0)
+            prefetch_keys(call, i);
         cake__string_get(call->txn, call->words[i], &string);
         reply_string(call, &string);
         cake__txn_release_to(call->txn, held);
