@@ -253,6 +253,38 @@ static void reply_from_order(cake__resp_call_t *call, const cake__order_t *order
     }
 }
 
+typedef struct {
+    cake__resp_call_t *call;
+    size_t count; /* So many items have been written to the reply. */
+} item_reply_t;
+
+static bool reply_item(void *arg, const cake__element_t *item)
+{
+    item_reply_t *items = arg;
+    cake__resp_call_t *call = items->call;
+    if (call->reply.out->len + item->value.len >= CAKE__LARGE_RESULT && !cake__reply_fits(call, item->value.len))
+        return false;
+    cake__reply_bulk(&call->reply, item->value);
+    items->count++;
+    return true;
+}
+
+/* Copies the values of a list from the store straight into the reply. The header comes first and has the count of the
+ * rank index. If an item has been deleted meanwhile, that count is wrong, so the function removes what it has written
+ * and returns false. */
+static bool reply_from_store(cake__resp_call_t *call, cake_slice_t key, cake__span_t span, unsigned shown)
+{
+    cake__order_walk_t walk =
+        cake__order_from(cake__elements_order(call->txn, CAKE__KEY_LIST, key), span.first, span.is_descending);
+    const size_t count = (size_t)cake__min_u64(span.count, walk.left), start = call->reply.out->len;
+    item_reply_t items = {.call = call};
+    (void)reply_header(&call->reply, count, shown);
+    cake__list_read(call->txn, key, &walk, count, reply_item, &items);
+    if (items.count != count)
+        call->reply.out->len = start;
+    return items.count == count;
+}
+
 void cake__reply_span(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice_t key, cake__span_t span,
                       unsigned shown)
 {
@@ -261,6 +293,8 @@ void cake__reply_span(cake__resp_call_t *call, cake__key_kind_t kind, cake_slice
         reply_from_order(call, cake__elements_order(call->txn, kind, key), span, shown);
         return;
     }
+    if (kind == CAKE__KEY_LIST && reply_from_store(call, key, span, shown))
+        return;
     cake__listing_init(&listing, call);
     cake__listing_add_span(&listing, kind, key, span);
     cake__listing_reply(&listing, &call->reply, shown);
