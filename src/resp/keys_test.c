@@ -1,5 +1,6 @@
 /* How keys merge that two nodes have changed while they were apart. */
 #include "resp/clients/scene_test.h"
+#include "resp/server.h"
 
 typedef struct {
     scene_t *scene;
@@ -146,6 +147,60 @@ static void a_range_of_a_list_has_stored_and_pending_items(void **state)
                   "*8\r\n" ITEM(e) ITEM(g) ITEM(h) ITEM(i) ITEM(j) ITEM(k) ITEM(l) ITEM(m));
 }
 
+static cake__directory_t *directory_of(const pair_t *pair)
+{
+    return &scene_server(pair->scene, 1)->dbs[0].keys.directory;
+}
+
+/* A reader thread can find an item deleted before the rank index has been notified. The extra entry imitates that. */
+static void a_range_omits_an_item_that_only_the_index_has(void **state)
+{
+    const pair_t pair = open_pair(state);
+    const cake_slice_t place = cake__slice_str("deleted");
+    cake__directory_t *directory = directory_of(&pair);
+    assert_answer(pair.one, "RPUSH l a b\r\nLLEN l", ":2\r\n:2\r\n");
+    cake__rank_index_t *index = cake__directory_find(directory, cake__slice_str("l"))->index;
+    const cake__ranked_t deleted = {.suffix = place, .name = place};
+    assert_int_equal(cake__rank_index_put(&directory->indexes, index, &deleted), 0);
+    assert_answer(pair.one, "LLEN l\r\nLRANGE l 0 -1\r\nLINDEX l 0", ":3\r\n*2\r\n" ITEM(a) ITEM(b) NIL);
+}
+
+static void the_directory_drops_an_indexed_list_that_is_gone(void **state)
+{
+    const pair_t pair = open_pair(state);
+    const char *const removals[] = {"LTRIM l 1 0", "FLUSHDB"};
+    for (size_t i = 0; i < CAKE_COUNT_OF(removals); i++) {
+        assert_answer(pair.one, "RPUSH l a b\r\nLLEN l", ":2\r\n:2\r\n");
+        meet(&pair);
+        assert_answer(pair.one, "LLEN l", ":2\r\n");
+        assert_answer(pair.two, removals[i], OK);
+        meet(&pair);
+        scene_pass(pair.scene, 5000);
+        assert_int_equal(directory_of(&pair)->keys.count, 0);
+    }
+}
+
+/* Both nodes compute the same position between a and z, so only the tags tell the new items apart. */
+static void concurrent_inserts_at_one_position_both_stay(void **state)
+{
+    const pair_t pair = open_pair(state);
+    assert_answer(pair.one, "RPUSH l a z", ":2\r\n");
+    assert_answer(pair.two, "RPUSH other a z", ":2\r\n");
+    part(&pair);
+    assert_both(&pair, "LINSERT l AFTER a m", ":3\r\n");
+    meet(&pair);
+    assert_both(&pair, "LLEN l", ":4\r\n");
+}
+
+#define TEN(text) text text text text text text text text text text
+
+static void mget_reads_more_keys_than_one_prefetch_accepts(void **state)
+{
+    const pair_t pair = open_pair(state);
+    assert_answer(pair.one, "SET s v\r\nINCR n\r\nSADD z a", OK ":1\r\n:1\r\n");
+    assert_answer(pair.one, "MGET" TEN(" s n z missing"), "*40\r\n" TEN(ITEM(v) ITEM(1) NIL NIL));
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -157,6 +212,10 @@ int main(void)
         ON_BOTH(a_scan_tells_a_key_whose_kind_an_older_write_changes_meanwhile),
         ON_BOTH(a_string_from_a_peer_replaces_a_collection_that_was_read),
         ON_BOTH(a_range_of_a_list_has_stored_and_pending_items),
+        ON_BOTH(a_range_omits_an_item_that_only_the_index_has),
+        ON_BOTH(the_directory_drops_an_indexed_list_that_is_gone),
+        ON_BOTH(concurrent_inserts_at_one_position_both_stay),
+        ON_BOTH(mget_reads_more_keys_than_one_prefetch_accepts),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
