@@ -1,5 +1,5 @@
 /* Commands that transfer whole values in consistent databases: between keys, between databases, and to and from a
- * client. RENAME, COPY and MOVE log a single effect, so a value may have any size. */
+ * client. RENAME and MOVE log a single effect, so a value may have any size. */
 #include "resp/commands/transfers.h"
 
 #include "resp/clients/news.h"
@@ -54,6 +54,23 @@ static void set_used(cake__txn_t *txn, cake_slice_t key, uint64_t used_ms)
         object->used_ms = used_ms;
 }
 
+/* A copy is logged member by member. Followers rely on the size of a log entry to tell how long applying it takes. */
+static void copy_value(cake__txn_t *txn, const cake__object_t *source, cake_slice_t key)
+{
+    if (source->kind == CAKE__KEY_STRING) {
+        cake__direct_set_string(txn, key, cake__object_string(source), source->expires_ms);
+        return;
+    }
+    cake__order_walk_t walk = cake__order_from(&source->collection->by_name, 0, false);
+    while (txn->err == 0 && walk.left > 0) {
+        cake__effect_t put = cake__member_effect(cake__order_next(&walk), source->kind);
+        put.key = key;
+        cake__direct_change(txn, put);
+    }
+    if (source->expires_ms != 0)
+        cake__direct_expire(txn, key, source->expires_ms);
+}
+
 bool cake__transfer_key(cake__resp_call_t *call, const cake__transfer_t *transfer)
 {
     cake__txn_t *txn = call->txn;
@@ -63,13 +80,13 @@ bool cake__transfer_key(cake__resp_call_t *call, const cake__transfer_t *transfe
     const unsigned source_db = switch_db(call, transfer->db);
     const bool is_free = transfer->replaces || cake__direct_peek(txn, transfer->key) == NULL;
     if (is_free) {
-        if (transfer->from_event == NULL && source->kind != CAKE__KEY_STRING)
-            (void)cake__direct_spend(txn, source->collection->by_name.count);
         (void)cake__direct_delete(txn, transfer->key);
         cake__notify_new(call, transfer->key);
-        cake__direct_change(txn,
-                            (cake__effect_t){transfer->from_event == NULL ? CAKE__EFFECT_COPY : CAKE__EFFECT_RENAME,
-                                             .key = transfer->key, .name = call->words[1], .other_db = source_db});
+        if (transfer->from_event == NULL)
+            copy_value(txn, source, transfer->key);
+        else
+            cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_RENAME, .key = transfer->key, .name = call->words[1],
+                                                      .other_db = source_db});
         set_used(txn, transfer->key, txn->now_ms);
         (void)switch_db(call, source_db);
         if (transfer->from_event != NULL)

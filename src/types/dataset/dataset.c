@@ -364,34 +364,17 @@ static int rename_collection(cake__dataset_t *dataset, const cake__effect_t *eff
     return err;
 }
 
-static int copy_collection(cake__dataset_t *dataset, const cake__effect_t *effect, const cake__object_t *source)
+static int rename_key(cake__dataset_t *dataset, const cake__effect_t *effect)
 {
-    cake__object_t *copy = cake__object_new(dataset, source->kind, effect->key);
-    if (copy == NULL)
-        return CAKE_ENOMEM;
-    copy->expires_ms = source->expires_ms;
-    int err = replace_object(dataset, effect->db, NULL, copy);
-    cake__order_walk_t walk = cake__order_from(&source->collection->by_name, 0, false);
-    while (err == 0 && walk.left > 0) {
-        cake__effect_t put = cake__member_effect(cake__order_next(&walk), source->kind);
-        put.db = effect->db;
-        err = reserve_steps(dataset) ? put_member(dataset, &put, copy) : CAKE_ENOMEM;
-    }
-    return err;
-}
-
-static int transfer_key(cake__dataset_t *dataset, const cake__effect_t *effect)
-{
-    const bool is_rename = effect->type == CAKE__EFFECT_RENAME;
     cake__object_t *source = cake__dataset_find(dataset, (unsigned)effect->other_db, effect->name);
     if (source == NULL || cake__dataset_find(dataset, effect->db, effect->key) != NULL)
         return CAKE_ECORRUPT;
     if (source->kind != CAKE__KEY_STRING)
-        return is_rename ? rename_collection(dataset, effect, source) : copy_collection(dataset, effect, source);
+        return rename_collection(dataset, effect, source);
     const cake__effect_t set = {CAKE__EFFECT_SET, effect->db, effect->key, .value = cake__object_string(source),
                                 .expires_ms = source->expires_ms};
     const int err = set_string(dataset, &set, NULL);
-    return err == 0 && is_rename ? replace_object(dataset, (unsigned)effect->other_db, source, NULL) : err;
+    return err == 0 ? replace_object(dataset, (unsigned)effect->other_db, source, NULL) : err;
 }
 
 int cake__dataset_change(cake__dataset_t *dataset, const cake__effect_t *effect)
@@ -414,9 +397,8 @@ int cake__dataset_change(cake__dataset_t *dataset, const cake__effect_t *effect)
         if ((empty = cake__database_new(dataset->alloc)) == NULL)
             return CAKE_ENOMEM;
         return take_step(dataset, &(undo_t){STEP_FLUSH, effect->db, .item = empty});
-    case CAKE__EFFECT_COPY:
     case CAKE__EFFECT_RENAME:
-        return transfer_key(dataset, effect);
+        return rename_key(dataset, effect);
     default:
         return change_key(dataset, effect);
     }

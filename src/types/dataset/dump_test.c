@@ -1,4 +1,4 @@
-/* Tests of dumps, and of the effects that copy and rename a key. */
+/* Tests of dumps, and of the effect that renames a key. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -52,33 +52,31 @@ static int take_bytes(void *reader, void *data, size_t len)
     return 0;
 }
 
-static void a_transfer_can_be_rolled_back_and_leaves_a_running_snapshot_alone(void **state)
+static void a_rename_can_be_rolled_back_and_leaves_a_running_snapshot_alone(void **state)
 {
-    for (cake__effect_type_t type = CAKE__EFFECT_COPY; type <= CAKE__EFFECT_RENAME; type++) {
-        const cake__effect_t transfer = {type, 1, TEXT("b"), TEXT("a")};
-        cake__dataset_t *dataset = new_dataset(), *loaded = cake__dataset_new(&cake__libc_alloc);
-        cake__dataset_view_t *view = cake__dataset_freeze(dataset);
-        cake__buf_t saved = {.alloc = &cake__libc_alloc};
-        change(dataset, transfer);
-        change(dataset, (cake__effect_t){CAKE__EFFECT_REMOVE, 1, TEXT("b"), TEXT("f")});
-        cake__dataset_roll_back(dataset);
-        assert_only_key(dataset, 0, "a");
-        assert_int_equal(dataset->dbs[1]->bytes, 0);
-        change(dataset, transfer);
-        cake__dataset_commit(dataset);
-        assert_only_key(dataset, 1, "b");
-        assert_int_equal(dataset->dbs[0]->by_due.count, type == CAKE__EFFECT_COPY);
-        assert_int_equal(cake__dataset_change(dataset, &transfer), CAKE_ECORRUPT);
+    const cake__effect_t transfer = {CAKE__EFFECT_RENAME, 1, TEXT("b"), TEXT("a")};
+    cake__dataset_t *dataset = new_dataset(), *loaded = cake__dataset_new(&cake__libc_alloc);
+    cake__dataset_view_t *view = cake__dataset_freeze(dataset);
+    cake__buf_t saved = {.alloc = &cake__libc_alloc};
+    change(dataset, transfer);
+    change(dataset, (cake__effect_t){CAKE__EFFECT_REMOVE, 1, TEXT("b"), TEXT("f")});
+    cake__dataset_roll_back(dataset);
+    assert_only_key(dataset, 0, "a");
+    assert_int_equal(dataset->dbs[1]->bytes, 0);
+    change(dataset, transfer);
+    cake__dataset_commit(dataset);
+    assert_only_key(dataset, 1, "b");
+    assert_int_equal(dataset->dbs[0]->by_due.count, 0);
+    assert_int_equal(cake__dataset_change(dataset, &transfer), CAKE_ECORRUPT);
 
-        assert_int_equal(cake__dataset_save(view, append_bytes, &saved), 0);
-        cake__dataset_release(view);
-        cake__reader_t reader = cake__reader(saved.data, saved.len);
-        assert_int_equal(cake__dataset_load(loaded, saved.len, take_bytes, &reader), 0);
-        assert_only_key(loaded, 0, "a");
-        cake__buf_free(&saved);
-        cake__dataset_free(loaded);
-        cake__dataset_free(dataset);
-    }
+    assert_int_equal(cake__dataset_save(view, append_bytes, &saved), 0);
+    cake__dataset_release(view);
+    cake__reader_t reader = cake__reader(saved.data, saved.len);
+    assert_int_equal(cake__dataset_load(loaded, saved.len, take_bytes, &reader), 0);
+    assert_only_key(loaded, 0, "a");
+    cake__buf_free(&saved);
+    cake__dataset_free(loaded);
+    cake__dataset_free(dataset);
 }
 
 static void a_snapshot_keeps_the_version_of_each_key(void **state)
@@ -164,7 +162,7 @@ static void a_forged_dump_with_a_valid_checksum_is_rejected(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_transfer_can_be_rolled_back_and_leaves_a_running_snapshot_alone),
+        cmocka_unit_test(a_rename_can_be_rolled_back_and_leaves_a_running_snapshot_alone),
         cmocka_unit_test(a_snapshot_keeps_the_version_of_each_key),
         cmocka_unit_test(every_damaged_byte_of_a_dump_is_detected),
         cmocka_unit_test(a_forged_dump_with_a_valid_checksum_is_rejected),

@@ -17,7 +17,6 @@ static const uint8_t members_of[] = {
     [CAKE__EFFECT_SWAP] = OTHER_DB,
     [CAKE__EFFECT_MESSAGE] = VALUE,
     [CAKE__EFFECT_COMMIT] = VERSION,
-    [CAKE__EFFECT_COPY] = KEY | NAME | OTHER_DB,
     [CAKE__EFFECT_RENAME] = KEY | NAME | OTHER_DB,
     [CAKE__EFFECT_AUTHOR] = VERSION,
 };

@@ -20,9 +20,8 @@ typedef enum cake__effect_type {
     CAKE__EFFECT_SWAP,    /* other_db: The two databases exchange their keys. */
     CAKE__EFFECT_MESSAGE, /* value: Pub/sub messages are published. The dataset does not change. */
     CAKE__EFFECT_COMMIT,  /* version: The effects since the previous commit are those of one command. */
-    CAKE__EFFECT_COPY, /* name, other_db: The key, which must not exist, becomes a copy of that key in that database. */
-    CAKE__EFFECT_RENAME, /* name, other_db: This works like a copy, but the other key is deleted. */
-    CAKE__EFFECT_AUTHOR, /* version: This client has sent the command. The dataset does not change. */
+    CAKE__EFFECT_RENAME,  /* name, other_db: That key of that database moves to this key, which must not exist. */
+    CAKE__EFFECT_AUTHOR,  /* version: This client has sent the command. The dataset does not change. */
 } cake__effect_type_t;
 
 typedef struct cake__effect {
