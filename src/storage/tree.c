@@ -403,7 +403,12 @@ const cake__memory_row_t *cake__tree_next(cake__tree_cursor_t *cursor)
 {
     if (cursor->levels == 0 || (cursor->at[0] == cursor->nodes[0]->count && !climb_over(cursor)))
         return NULL;
-    return cursor->nodes[0]->to[cursor->at[0]++].row;
+    const cake__tree_node_t *leaf = cursor->nodes[0];
+    const unsigned at = cursor->at[0]++;
+    /* Rows are scattered over the heap, so a scan that has reached a new leaf loads all of its rows in parallel. */
+    for (unsigned i = 1; at == 0 && i < leaf->count; i++)
+        __builtin_prefetch(leaf->to[i].row);
+    return leaf->to[at].row;
 }
 
 static void free_node(cake__tree_node_t *node, const cake_alloc_t *alloc)
