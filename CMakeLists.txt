@@ -64,6 +64,7 @@ if(CAKE_PROGRAMS)
   else()
     cake_needs(HTTP_PARSER programs libhttp-parser-dev)
   endif()
+  cake_needs(HIREDIS programs libhiredis-dev hiredis)
   cake_needs(JANSSON programs libjansson-dev jansson)
   cake_needs(ZLIB programs zlib1g-dev zlib)
   if(CAKE_JEMALLOC AND NOT CAKE_SANITIZE) # Sanitizers have allocators of their own.

@@ -89,7 +89,8 @@ extern const flag_t no_flags[];
 extern const command_t serve_command, put_command, expire_command, drop_command, get_command, del_command, ls_command,
     keyspaces_command, import_command, export_command, members_command, status_command, watch_command, verify_command,
     forget_command, demo_command, bench_command, sim_command, keygen_command, backup_command, restore_command,
-    count_command, user_command, register_command, lock_command, acceptors_command, groups_command, manual_command;
+    count_command, user_command, register_command, lock_command, acceptors_command, groups_command, manual_command,
+    migrate_command, doctor_command;
 
 extern const command_t *const commands[]; /* ends with NULL */
 extern const char exit_status_help[];

@@ -10,12 +10,14 @@
 #ifndef DATACAKE_APP_HTTP_H
 #define DATACAKE_APP_HTTP_H
 
+#include <datacake/group.h>
 #include <datacake/node.h>
 #include <datacake/redis.h>
 #include <datacake/registers.h>
 #include <datacake/store.h>
 #include <datacake/users.h>
 
+#include "command.h"
 #include "httpd/httpd.h"
 #include "input/token.h"
 #include "server/log.h"
@@ -29,6 +31,9 @@ typedef struct http_options {
     cake_node_t *node;
     cake_store_t *store;
     cake_registers_t *registers; /* NULL: HTTP_NO_REGISTERS */
+    cake_groups_t *groups;       /* This is NULL unless a database is consistent. */
+    const char *data_dir;        /* This is NULL if the data is in memory. The caller keeps the string. */
+    const args_t *args;          /* These are the flags of the server. The caller keeps them. */
     const log_t *log;
     uint64_t max_value_bytes; /* of one document */
     uint64_t max_body_bytes;  /* held for all requests together */

@@ -1,5 +1,8 @@
 /* http_routes.c: what the server answers to, in one table. */
+#include "server/http_backup.h"
 #include "server/http_consistent.h"
+#include "server/http_diagnosis.h"
+#include "server/http_redis.h"
 
 static const char *const put_queries[] = {"consistency", "ttl", NULL};
 static const char *const delete_queries[] = {"consistency", NULL};
@@ -98,6 +101,15 @@ const route_t http_routes[] = {
      .access = CAKE_ACCESS_ADMIN,
      .finish = job_verify,
      .end = job_verify_end},
+    {.path = "/diagnosis", .method = METHOD_GET, .access = CAKE_ACCESS_STATUS, .finish = diagnosis_get},
+    {.path = "/backup", .method = METHOD_GET, .access = CAKE_ACCESS_ADMIN, .finish = backup_send, .end = backup_end},
+    {.path = "/redis/{}",
+     .method = METHOD_POST,
+     .access = CAKE_ACCESS_SELECT, /* The Redis port checks the rights for each command. */
+     .begin = kv_expect_body,
+     .body = kv_take_body,
+     .finish = redis_run_commands,
+     .end = redis_end_commands},
     {.path = "/events", .method = METHOD_GET, .access = CAKE_ACCESS_STATUS, .finish = watch_cluster},
     {.path = "/kv", .method = METHOD_GET, .access = CAKE_ACCESS_LIST_KEYSPACES, .finish = info_keyspaces},
     {.path = "/kv/{}", .method = METHOD_GET, .queries = list_queries, .finish = list_documents},

@@ -1,0 +1,10 @@
+/* PLACEHOLDER */
+#ifndef DATACAKE_APP_HTTP_REDIS_H
+#define DATACAKE_APP_HTTP_REDIS_H
+
+#include "server/http_request.h"
+
+httpd_next_t redis_run_commands(request_t *request);
+void redis_end_commands(request_t *request);
+
+#endif
