@@ -448,7 +448,7 @@ def killed_at_every_step(cluster, library, target, *words):
         if not is_whole:
             result = run(*words)
             assert result.status == 0, (step, result.err)
-        assert sorted(at.name for at in target.iterdir()) == ["node", "registers", "store"], step
+        assert {at.name for at in target.iterdir()} - {"SHA256SUMS", "backup.json"} == {"node", "registers", "store"}, step
         shutil.rmtree(target)
 
 

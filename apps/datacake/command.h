@@ -15,7 +15,9 @@ enum exit_status {
     EXIT_OTHER = 5,
     EXIT_CONFLICT = 6,  /* a condition does not hold, or another has the lock */
     EXIT_UNCERTAIN = 7, /* a register may have changed, or may still */
-    EXIT_LOCK_LOST = 8
+    EXIT_LOCK_LOST = 8,
+    EXIT_WARNING = 9,  /* datacake doctor has found a warning. */
+    EXIT_CRITICAL = 10 /* datacake doctor has found a critical problem. */
 };
 
 /* A flag: `--name value`, or `--name` alone if value is NULL. Tables of flags end with a NULL name.

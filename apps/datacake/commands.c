@@ -39,4 +39,5 @@ const char exit_status_help[] =
     "0 success, 1 not found, 2 usage error, 3 the node is unreachable,\n"
     "4 the consistency level was not reached, 5 any other failure.\n"
     "The register and lock commands can also exit with 6 (the condition failed or the lock is held),\n"
-    "7 (the outcome is unknown) or 8 (the lock was lost).";
+    "7 (the outcome is unknown) or 8 (the lock was lost).\n"
+    "The doctor command exits with 9 for a warning and with 10 for a critical problem.";

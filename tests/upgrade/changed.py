@@ -113,6 +113,12 @@ CHANGED_SINCE_0_2_0: list[Change] = [
         """"of 3 keys" in done.err and len(done.out.splitlines()) == 3""",
         "an export no longer omits lists",
     ),
+    Change(
+        "storage_test.py",
+        "sorted(at.name for at in target.iterdir())",
+        'sorted({at.name for at in target.iterdir()} - {"SHA256SUMS", "backup.json"})',
+        "a backup also contains checksums and a manifest",
+    ),
     Change("redis_test.py", "of 1102 keys", "of 2 keys", "an export no longer omits lists"),
 ]
 
