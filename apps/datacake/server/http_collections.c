@@ -153,9 +153,12 @@ static int add_line(void *arg, const cake_scored_t *scored)
 
 static void take_bound(request_t *request, const char *name, bool *is_given, double *bound)
 {
-    const char *text = request_query(request, name);
-    *is_given = text != NULL;
-    if (text != NULL && !read_score(text, strlen(text), bound))
+    const char *raw = request_query(request, name);
+    char text[CAKE_KEY_MAX];
+    size_t len;
+    *is_given = raw != NULL;
+    if (raw != NULL &&
+        (percent_decode(raw, strlen(raw), text, sizeof(text), &len) != 0 || !read_score(text, len, bound)))
         request_refuse(request, 400, "invalid_argument", "%s must be a number", name);
 }
 

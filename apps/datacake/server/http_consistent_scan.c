@@ -112,7 +112,7 @@ static bool read_range(request_t *request, key_scan_t *scan)
                                                           : CAKE_CONSISTENT_KEYS_ONLY;
     scan->left = UINT64_MAX;
     scan->has_after = request_query(request, "after") != NULL;
-    if (limit != NULL && parse_number(limit, 1, UINT64_MAX, &scan->left) != 0)
+    if (limit != NULL && parse_number(limit, 1, INT64_MAX, &scan->left) != 0)
         request_refuse(request, 400, "invalid_argument", "limit must be a whole number of at least 1");
     return request_query_bytes(request, "prefix", &scan->prefix) == 0 &&
            request_query_bytes(request, "after", &scan->after) == 0 && request->refusal == 0;

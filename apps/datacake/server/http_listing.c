@@ -308,6 +308,10 @@ static httpd_next_t list(request_t *request, line_kind_t kind)
     int err = request->refusal != 0 ? CAKE_EINVAL : make_page(listing);
     if (err != 0) {
         listing_free(listing);
+        if (err == CAKE_EINVAL && kind != LINE_DOCUMENT)
+            request_refuse(
+                request, 400, "invalid_argument",
+                "prefix or after is too long; the key of a counter or collection has at most about 490 bytes");
         return err == WAITS ? HTTPD_GO_ON : request_error(request, err, NULL);
     }
     return request_stream(request, "application/x-ndjson", read_listing, listing, listing_free);
