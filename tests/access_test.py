@@ -62,7 +62,7 @@ SCOPES = {**dict.fromkeys(["DBSIZE", "RANDOMKEY", "SORT", "SORT_RO", "FLUSHDB", 
           "FLUSHALL": "node", "SELECT": "filtered", "MEMORY PURGE": "nothing", "MEMORY STATS": "nothing"}
 CHANGES_CONNECTION = {"HELLO", "QUIT", "RESET", "MONITOR", "MULTI", "SUBSCRIBE", "PSUBSCRIBE", "SSUBSCRIBE", "WATCH",
                       "CLIENT TRACKING"}
-PUBLIC_ROUTES = {"/", "/healthz", "/readyz", "/openapi.json"}
+PUBLIC_ROUTES = {"/", "/healthz", "/readyz", "/openapi.json", "/ui/{file}"}
 
 
 def start(cluster: Cluster, *flags: str) -> Node:
@@ -191,8 +191,10 @@ def test_failed_redis_logins_are_logged(cluster: Cluster) -> None:
 def http_requirements(method: str, route: str, path: str) -> tuple[set[str], str]:
     """Returns the rights that a request requires, and its scope."""
     rights = {"read" if method == "GET" else "write"}
-    if route == "/kv":
-        return rights, "nothing"
+    if route in ("/kv", "/session", "/redis/{database}"):  # The Redis port checks each command of the last route.
+        return {"read"}, "nothing"
+    if route == "/backup":
+        return {"admin"}, "node"
     if (method, route) == ("POST", "/consistent/{keyspace}"):
         return set(), "filtered"
     if "{keyspace}" not in route and not route.startswith("/locks/"):

@@ -445,7 +445,7 @@ def test_members_have_scores_and_places(cluster):
     every = [("bob", -3, 0), ("ada", 12.5, 1), ("di", 12.5, 2), ("cy/", 1000, 3), ("eve", "inf", 4)]
     for query, expected in (
             ("", every), ("?skip=1&limit=2", every[1:3]), ("?least=-3&most=12.4", every[:1]),
-            ("?descending=1&limit=1", [("eve", "inf", 0)]), ("?most=-4", [])):
+            ("?descending=1&limit=1", [("eve", "inf", 0)]), ("?most=-4", []), ("?least=1e%2B3", every[3:])):
         listed = lines(nodes[1].ask("GET", "/sorted/site/players" + query))
         assert [(line["key"], line["score"], line["place"]) for line in listed] == expected, (query, listed)
     for score in (b"", b"many", b"nan", b"1 2", b"1\x002"):

@@ -428,6 +428,9 @@ def test_users_keep_to_their_rights_on_every_route(cluster):
         return status != 403
     for pattern, item in node.ask("GET", "/openapi.json").json()["paths"].items():
         for method in (name.upper() for name in item if name != "parameters" and "security" not in item[name]):
+            if pattern in ("/backup", "/session", "/redis/{database}"):  # access_test.py covers these routes.
+                continue
+
             def at(keyspace, key, pattern=pattern):
                 return re.sub("{[^}]*}", key, pattern.replace("{keyspace}", keyspace).replace("{id}", "9"), count=1).replace("{", "a%2F")
             own, has_key = at("web", "a%2F1"), pattern.count("{") > 1

@@ -103,9 +103,11 @@ CHANGED_SINCE_0_2_0: list[Change] = [
 """,
         """            if (method, pattern) == ("POST", "/consistent/{keyspace}"):
                 continue
+            if pattern in ("/backup", "/session", "/redis/{database}"):
+                continue
             told = [may(who, method, own) for who in (admin, reader, writer, shop)]
 """,
-        "the new route for transactions checks the rights for each key in its body",
+        "the new routes for transactions, backups, sessions and Redis commands have rules of their own",
     ),
     Change(
         "redis_test.py",
