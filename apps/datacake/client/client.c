@@ -398,6 +398,7 @@ static int read_answer(client_t *client, bool is_head, client_body_fn take, void
     head_t head;
     int err = read_head(client, &line, &head, response);
     bool has_begun = err == 0;
+    response->length = has_begun ? head.length : 0;
     sink_t sink = {response->status == 200 ? take : NULL, arg, &response->body};
     if (err == 0 && !is_head && response->status != 204 && response->status != 304) {
         if (head.is_chunked)

@@ -21,6 +21,7 @@ typedef struct response {
     char stamp[64];   /* X-Datacake-Timestamp, or empty */
     uint64_t version; /* the ETag of a register, or 0 */
     uint64_t ttl_s;   /* X-Datacake-TTL, or 0 */
+    uint64_t length;  /* This is the Content-Length, or 0. It is set before a body_fn is called. */
     text_t body;      /* empty when a body_fn took it */
 } response_t;
 

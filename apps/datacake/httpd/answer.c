@@ -11,7 +11,7 @@
 
 /* ---- the head ---------------------------------------------------------------------------------------------------- */
 
-static void add_number(text_t *text, size_t number)
+static void add_number(text_t *text, uint64_t number)
 {
     char digits[20], *end = digits + sizeof(digits);
     const char *first = digits_before(end, number);
@@ -80,9 +80,9 @@ static void write_head(httpd_connection_t *connection, const httpd_answer_t *ans
         text_add(text, "Connection: close\r\n");
     else if (connection->parser.is_old)
         text_add(text, "Connection: Keep-Alive\r\n");
-    if (answer->stream == NULL) {
+    if (answer->stream == NULL || answer->stream_len != 0) {
         text_add(text, "Content-Length: ");
-        add_number(text, answer->body.len);
+        add_number(text, answer->stream == NULL ? answer->body.len : answer->stream_len);
         text_add(text, "\r\n\r\n");
     } else {
         /* Python's client would wait for the chunks of a 304 response. */
@@ -100,6 +100,7 @@ httpd_next_t httpd_answer(httpd_connection_t *connection, const httpd_answer_t *
     bool has_body = !is_head && answer->status != 304;
     out->is_last = answer->is_last || !parser->keeps_alive || connection->stage != STAGE_FINISH ||
                    (answer->stream != NULL && parser->is_old);
+    out->is_chunked = answer->stream_len == 0 && !parser->is_old;
     out->release = answer->release;
     out->arg = answer->arg;
     out->stream = has_body ? answer->stream : NULL;
@@ -136,10 +137,10 @@ static int take_chunk(httpd_connection_t *connection)
     size_t len = given == HTTPD_STREAM_ENDS ? 0 : (size_t)given;
     if (len == 0)
         out->stream = NULL;
-    if (!connection->parser.is_old)
+    if (out->is_chunked)
         text_printf(&out->text, "%zx\r\n", len);
     text_append(&out->text, chunk, len);
-    if (!connection->parser.is_old)
+    if (out->is_chunked)
         text_add(&out->text, "\r\n");
     return 0;
 }

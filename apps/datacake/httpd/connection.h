@@ -32,6 +32,7 @@ typedef struct outgoing {
     httpd_stream_fn stream;
     void (*release)(void *arg);
     void *arg;
+    bool is_chunked;
     bool is_last;
 } outgoing_t;
 

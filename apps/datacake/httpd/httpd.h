@@ -103,6 +103,7 @@ typedef struct httpd_answer {
     size_t header_count;
     cake_slice_t body;          /* borrowed until release. To HEAD and with 304 only its length is sent */
     httpd_stream_fn stream;     /* in its place: a body of any length, made as the client reads it */
+    uint64_t stream_len;        /* If this is not 0, the stream has exactly this length and is sent without chunks. */
     void (*release)(void *arg); /* called once, in any case; may be NULL */
     void *arg;
     bool is_last; /* of this connection */

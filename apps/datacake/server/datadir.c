@@ -6,6 +6,7 @@
 
 #include <errno.h>
 #include <fcntl.h>
+#include <ftw.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -88,7 +89,7 @@ static int read_small(const char *dir, const char *name, char out[SMALL_FILE_MAX
 }
 
 /* Whole and durable, or not at all. */
-static int write_small(const char *dir, const char *name, const char *text)
+int datadir_write_file(const char *dir, const char *name, const char *text)
 {
     char path[DATADIR_PATH_MAX + 32], temporary[DATADIR_PATH_MAX + 40];
     snprintf(path, sizeof(path), "%s/%s", dir, name);
@@ -109,6 +110,34 @@ out:
     return err;
 }
 
+/* ---- temporary directories --------------------------------------------------------------------------------------- */
+
+static int remove_entry(const char *path, const struct stat *info, int kind, struct FTW *place)
+{
+    return remove(path);
+}
+
+void datadir_remove_tree(const char *path)
+{
+    (void)nftw(path, remove_entry, 8, FTW_DEPTH | FTW_PHYS);
+}
+
+void datadir_find_staging(const char *dir, unsigned node_id, char path[DATADIR_STAGING_MAX])
+{
+    snprintf(path, DATADIR_STAGING_MAX, "%s/" DATADIR_STAGING, dir);
+    const char *below = access(path, F_OK) == 0 ? "/" DATADIR_STAGING : "";
+    snprintf(path, DATADIR_STAGING_MAX, "%s%s/backup-%u.tmp", dir, below, node_id);
+}
+
+void datadir_remove_staging(const char *dir, unsigned node_id)
+{
+    char path[DATADIR_STAGING_MAX], draft[DATADIR_STAGING_MAX + sizeof(DATADIR_DRAFT_SUFFIX)];
+    datadir_find_staging(dir, node_id, path);
+    snprintf(draft, sizeof(draft), "%s" DATADIR_DRAFT_SUFFIX, path);
+    datadir_remove_tree(draft);
+    datadir_remove_tree(path);
+}
+
 /* ---- whose it is ------------------------------------------------------------------------------------------------- */
 
 int datadir_read_owner(const char *dir, datadir_owner_t *owner)
@@ -127,7 +156,7 @@ int datadir_write_owner(const char *dir, const datadir_owner_t *owner)
     char text[SMALL_FILE_MAX];
     snprintf(text, sizeof(text), "node-id %u\ncluster-id %s\nstorage %s\n", owner->node_id, owner->cluster,
              owner->storage);
-    return write_small(dir, "node", text);
+    return datadir_write_file(dir, "node", text);
 }
 
 int datadir_read_consistent(const char *dir, uint32_t *dbs)
@@ -153,7 +182,7 @@ int datadir_write_consistent(const char *dir, uint32_t dbs)
     for (unsigned number = 0; number < CAKE_REDIS_DBS_MAX; number++)
         if ((dbs >> number & 1) != 0)
             len += (size_t)snprintf(text + len, sizeof(text) - len, "%u\n", number);
-    return write_small(dir, DATADIR_CONSISTENT, text);
+    return datadir_write_file(dir, DATADIR_CONSISTENT, text);
 }
 
 bool datadir_is_in_use(const char *dir)
@@ -279,7 +308,7 @@ static int make_generation(datadir_t *datadir)
     fill_slot(text, datadir->generation);
     memset(text + SLOT_BYTES, ' ', SLOT_BYTES);
     text[sizeof(text) - 1] = 0;
-    int err = write_small(datadir->path, "generation", text);
+    int err = datadir_write_file(datadir->path, "generation", text);
     return err == 0 ? 0 : report(datadir, err, "cannot write %s/generation: %s", datadir->path, strerror(errno));
 }
 
@@ -333,9 +362,10 @@ int datadir_open(datadir_t *datadir, const char *path, uint16_t node_id, const c
         err = take_lock(datadir);
     if (err == 0)
         err = check_owner(datadir, node_id, cluster_id, storage);
-    if (err == 0)
-        err = raise_generation(datadir);
-    return err;
+    if (err != 0)
+        return err;
+    datadir_remove_staging(datadir->path, node_id);
+    return raise_generation(datadir);
 }
 
 bool datadir_has_room_for_registers(const datadir_t *datadir)

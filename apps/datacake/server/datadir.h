@@ -10,7 +10,10 @@
  *   DIR/wal/         the write-ahead log of the consistent Redis databases, with its own file "place"
  *   DIR/snapshots/   the snapshots of those databases
  *   DIR/consistent   the numbers of the Redis databases that this node has served as consistent, one per line
- *   DIR/unfinished   only in copies that are being made or were cut short (backup.c): no node starts there */
+ *   DIR/unfinished   only in copies that are being made or were cut short (backup/draft.h): no node starts there
+ *   DIR/backup-ID.tmp/
+ *                    the staging directory, which exists while the node takes the snapshot for a network backup
+ *   DIR/staging/     an optional link to another disk, which then holds the staging directory */
 #ifndef DATACAKE_APP_DATADIR_H
 #define DATACAKE_APP_DATADIR_H
 
@@ -19,11 +22,14 @@
 
 #include <datacake/base.h>
 
-#define DATADIR_PATH_MAX   4096
-#define DATADIR_UNFINISHED "unfinished"
-#define DATADIR_WAL        "wal"
-#define DATADIR_SNAPSHOTS  "snapshots"
-#define DATADIR_CONSISTENT "consistent"
+#define DATADIR_PATH_MAX     4096
+#define DATADIR_UNFINISHED   "unfinished"
+#define DATADIR_WAL          "wal"
+#define DATADIR_SNAPSHOTS    "snapshots"
+#define DATADIR_CONSISTENT   "consistent"
+#define DATADIR_STAGING      "staging"
+#define DATADIR_STAGING_MAX  (DATADIR_PATH_MAX + 32)
+#define DATADIR_DRAFT_SUFFIX ".new"
 
 typedef struct datadir_owner {
     unsigned node_id;
@@ -62,5 +68,15 @@ int datadir_sync(const char *directory); /* makes the names in it durable; -1 an
 int datadir_read_consistent(const char *dir, uint32_t *dbs);
 /* Replaces that file durably. Returns 0, CAKE_ENOSPC or CAKE_EIO. */
 int datadir_write_consistent(const char *dir, uint32_t dbs);
+
+/* Replaces a file in dir atomically and durably. Returns 0, or CAKE_ENOSPC or CAKE_EIO with errno. */
+int datadir_write_file(const char *dir, const char *name, const char *text);
+/* Removes a file, or a directory with its contents, as far as possible. Symbolic links are not followed. */
+void datadir_remove_tree(const char *path);
+
+/* Returns the path of the node's staging directory. */
+void datadir_find_staging(const char *dir, unsigned node_id, char path[DATADIR_STAGING_MAX]);
+/* Removes the staging directory and its draft. datadir_open does the same, because a crash can leave them behind. */
+void datadir_remove_staging(const char *dir, unsigned node_id);
 
 #endif

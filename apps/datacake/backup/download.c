@@ -1,0 +1,115 @@
+/* download.c fetches a backup from a running node, and shows the progress. */
+#include "backup/download.h"
+
+#include "backup/tar.h"
+#include "client/client.h"
+#include "common/progress.h"
+
+#include <errno.h>
+#include <stdio.h>
+
+#define MIB_SHIFT 20
+
+typedef struct download {
+    const draft_t *draft;
+    client_t *client;
+    response_t response;
+    tar_unpacker_t unpacker;
+    progress_t progress;
+    uint64_t received;
+    /* This is the errno value of a failed write, or 0. */
+    int write_error;
+} download_t;
+
+static int start_progress(const args_t *args, progress_t *progress, uint64_t total)
+{
+    if (progress_start(progress, args_value(args, "progress", NULL), "backup", total) != 0)
+        return fail(args, EXIT_USAGE, "--progress must be bar, lines or none");
+    progress->unit = "MiB";
+    return 0;
+}
+
+int download_prepare(draft_t *draft)
+{
+    progress_t progress;
+    client_t *client = NULL;
+    int status = start_progress(draft->args, &progress, 0);
+    if (status == 0)
+        status = client_from_args(draft->args, &client);
+    if (status == 0)
+        snprintf(draft->from, sizeof draft->from, "%s", client_url(client));
+    client_close(client);
+    return status;
+}
+
+static int receive_piece(void *arg, const char *data, size_t len)
+{
+    download_t *download = arg;
+    if (download->received == 0) {
+        /* The snapshot may take any time, but a transfer that has begun must not stall. */
+        client_set_timeout(download->client, CLIENT_TIMEOUT_MS);
+        progress_clear(&download->progress);
+        start_progress(download->draft->args, &download->progress, download->response.length);
+    }
+    download->received += len;
+    const int err = tar_unpacker_write(&download->unpacker, data, len);
+    if (err == CAKE_EIO)
+        download->write_error = errno;
+    if (err == 0 && download->response.length >> MIB_SHIFT > 0)
+        progress_show(&download->progress, download->received, download->received >> MIB_SHIFT);
+    return err;
+}
+
+static int report_failure(const download_t *download, int err)
+{
+    const draft_t *draft = download->draft;
+    const args_t *args = draft->args;
+    const int status = download->response.status;
+    if (download->write_error != 0)
+        return fail(args, EXIT_OTHER,
+                    "cannot write %s: %s; the backup needs %llu MiB, so free some space or use "
+                    "another disk",
+                    draft->to, strerror(download->write_error),
+                    (unsigned long long)(download->response.length >> MIB_SHIFT) + 1);
+    if (status == 200 && (err == CAKE_ECONNECTION || err == CAKE_ETIMEDOUT))
+        return fail(args, EXIT_UNREACHABLE,
+                    "the download from %s stopped after %llu of %llu bytes: %s; nothing was kept, so check the node "
+                    "and run the backup again",
+                    draft->from, (unsigned long long)download->received, (unsigned long long)download->response.length,
+                    client_message(download->client));
+    if (status == 200)
+        return fail(args, EXIT_OTHER,
+                    "%s did not send a valid backup; check that --http is the address of a node, and that this "
+                    "program is as new as the node",
+                    draft->from);
+    if (err == 0 && status == 404)
+        return fail(args, EXIT_OTHER,
+                    "%s does not support network backups; upgrade the node, or use --data-dir on its machine",
+                    draft->from);
+    return client_fail(args, download->client, err, &download->response);
+}
+
+int download_backup(const draft_t *draft, backup_info_t *info)
+{
+    download_t download = {.draft = draft, .unpacker = TAR_UNPACKER_INIT(draft->path)};
+    int status = client_from_args(draft->args, &download.client);
+    if (status != 0)
+        return status;
+    start_progress(draft->args, &download.progress, 0);
+    if (download.progress.kind == PROGRESS_BAR) {
+        fputs("waiting for the node to take a snapshot", stderr);
+        download.progress.shown_ms = download.progress.started_ms; /* progress_clear then erases the text. */
+    }
+    const int err =
+        client_request(download.client, "GET", "/backup", NULL, 0, receive_piece, &download, &download.response);
+    progress_clear(&download.progress);
+    if (err != 0 || !download.unpacker.is_complete)
+        status = report_failure(&download, err);
+    tar_unpacker_close(&download.unpacker);
+    response_free(&download.response);
+    client_close(download.client);
+    if (status != 0)
+        return status;
+    return manifest_check(draft->args, draft->path, "the download is damaged and was removed, so run the backup again",
+                          info);
+}

@@ -1,0 +1,14 @@
+/* download.h fetches a backup from a running node, with GET /backup. */
+#ifndef DATACAKE_APP_BACKUP_DOWNLOAD_H
+#define DATACAKE_APP_BACKUP_DOWNLOAD_H
+
+#include "backup/draft.h"
+
+/* Checks the flags of the download, and sets draft->from to the URL of the node. Returns 0, or prints an error and
+ * returns the exit status. */
+int download_prepare(draft_t *draft);
+
+/* Downloads the backup and verifies its checksums. This function is a draft_fill_fn. */
+int download_backup(const draft_t *draft, backup_info_t *info);
+
+#endif

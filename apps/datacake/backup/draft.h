@@ -1,0 +1,41 @@
+/* draft.h creates the directory of a backup or of a restore, so that an incomplete copy never looks complete.
+ *
+ * The copy is written to the *draft* TO.new, which is renamed to TO when it is complete. If TO is an existing
+ * directory, TO itself is the draft, because a disk may be mounted there, or its parent may be read-only.
+ *
+ * A draft contains the file DATADIR_UNFINISHED, which is locked while a process writes the draft. No node starts in a
+ * directory with that file, and the next attempt empties the directory. */
+#ifndef DATACAKE_APP_BACKUP_DRAFT_H
+#define DATACAKE_APP_BACKUP_DRAFT_H
+
+#include "backup/manifest.h"
+
+typedef enum draft_kind {
+    DRAFT_NEW,      /* TO does not exist yet. */
+    DRAFT_IN_PLACE, /* TO is empty, or contains an unfinished copy. */
+    DRAFT_SCRATCH   /* TO is an empty temporary directory, which is removed even after success. */
+} draft_kind_t;
+
+typedef struct draft {
+    const args_t *args;
+    draft_kind_t kind;
+    /* This is the directory or the URL that is copied. */
+    char from[DATADIR_PATH_MAX];
+    char to[DATADIR_PATH_MAX];
+    /* draft_run sets this member to the directory that receives the files. */
+    char path[DATADIR_PATH_MAX + 8];
+} draft_t;
+
+/* A function of this type writes durable files into draft->path, and describes them in *info. It runs in a child
+ * process, because reading a damaged LMDB file can crash. It returns 0, or prints an error and returns the exit
+ * status. */
+typedef int (*draft_fill_fn)(const draft_t *draft, backup_info_t *info);
+
+/* Creates the draft, fills it, and publishes it as TO. After an error, the draft is removed. SIGINT and SIGTERM remove
+ * the draft too, and then end the process. Returns 0, or prints an error and returns the exit status. */
+int draft_run(draft_t *draft, draft_fill_fn fill, backup_info_t *info);
+
+/* Returns true if dir contains a copy that is being written or was interrupted. */
+bool draft_is_unfinished(const char *dir);
+
+#endif

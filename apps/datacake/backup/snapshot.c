@@ -1,0 +1,189 @@
+/* snapshot.c copies and checks the databases of a data directory, as snapshot.h describes. */
+#include "backup/snapshot.h"
+
+#include "common/text.h"
+
+#include <errno.h>
+#include <stdio.h>
+#include <unistd.h>
+
+#include <datacake/lmdb.h>
+#include <datacake/sqlite.h>
+
+#define DETAIL_MAX 512u
+
+/* This struct holds the state of the copy of one database, such as the store. */
+typedef struct database_copy {
+    const draft_t *draft;
+    bool is_sqlite;
+    char from[BACKUP_PATH_MAX];
+    char to[BACKUP_PATH_MAX];
+    cake_log_t log;
+    /* This is the first error that the storage backend has logged. It usually names the file and the cause. */
+    char detail[DETAIL_MAX];
+    uint64_t keyspaces, documents;
+} database_copy_t;
+
+int snapshot_read_owner(const draft_t *draft, datadir_owner_t *owner)
+{
+    const int err = datadir_read_owner(draft->from, owner);
+    if (err == CAKE_ECORRUPT)
+        return fail(draft->args, EXIT_OTHER, "%s/node is damaged", draft->from);
+    if (err != 0)
+        return fail(draft->args, EXIT_OTHER,
+                    "%s is not a Datacake data directory or a complete backup: cannot read its file \"node\" (%s)%s",
+                    draft->from, strerror(errno), errno == ENOTDIR ? "; unpack an archive with tar -xf first" : "");
+    if (strcmp(owner->storage, "sqlite") != 0 && strcmp(owner->storage, "lmdb") != 0)
+        return fail(draft->args, EXIT_OTHER,
+                    "cannot copy data of the storage backend \"%s\"; only sqlite and lmdb can be copied",
+                    owner->storage);
+    return 0;
+}
+
+/* ---- Checking a copy --------------------------------------------------------------------------------------------- */
+
+static int open_copy(database_copy_t *copy, cake_storage_t **storage)
+{
+    cake_sqlite_options_t sqlite = CAKE_SQLITE_OPTIONS_INIT;
+    cake_lmdb_options_t lmdb = CAKE_LMDB_OPTIONS_INIT;
+    sqlite.log = lmdb.log = &copy->log;
+    sqlite.cache_mib = 4;
+    return copy->is_sqlite ? cake_sqlite_open(copy->to, &sqlite, storage) : cake_lmdb_open(copy->to, &lmdb, storage);
+}
+
+static int count_document(void *arg, const cake_row_t *row)
+{
+    database_copy_t *copy = arg;
+    copy->documents += !row->is_tombstone;
+    return 0;
+}
+
+static int collect_name(void *arg, const char *name)
+{
+    text_t *names = arg;
+    text_append(names, name, strlen(name) + 1);
+    return names->failed ? CAKE_ENOMEM : 0;
+}
+
+/* The names are collected first, because a callback must not call the storage backend. */
+static int count_documents(database_copy_t *copy, cake_storage_t *storage)
+{
+    text_t names = TEXT_INIT(0);
+    int err = storage->ops->keyspaces(storage, collect_name, &names);
+    for (size_t at = 0; at < names.len && err == 0; at += strlen(names.data + at) + 1) {
+        copy->keyspaces++;
+        err = storage->ops->metadata(storage, cake_slice_str(names.data + at), count_document, copy);
+    }
+    text_free(&names);
+    return err;
+}
+
+/* Removes the files that opening the copy has created next to its data. */
+static void remove_lock_files(const char *dir, unsigned lanes)
+{
+    char path[BACKUP_PATH_MAX + BACKUP_NAME_MAX];
+    snprintf(path, sizeof path, "%s/lock", dir);
+    (void)unlink(path);
+    for (unsigned lane = 0; lane < lanes; lane++) {
+        snprintf(path, sizeof path, "%s/reserve-%03u", dir, lane);
+        (void)unlink(path);
+        snprintf(path, sizeof path, "%s/lane-%03u.mdb-lock", dir, lane);
+        (void)unlink(path);
+    }
+}
+
+static int check_copy(database_copy_t *copy)
+{
+    cake_storage_t *storage = NULL;
+    int err = open_copy(copy, &storage);
+    if (err == 0)
+        err = storage->ops->check(storage, copy->detail, sizeof copy->detail);
+    if (err == 0)
+        err = count_documents(copy, storage);
+    const unsigned lanes = err == 0 ? storage->ops->lanes(storage) : 0;
+    cake_storage_close(storage);
+    remove_lock_files(copy->to, lanes);
+    return err;
+}
+
+/* ---- Copying ----------------------------------------------------------------------------------------------------- */
+
+static void keep_first_error(void *arg, cake_log_level_t level, const char *message)
+{
+    database_copy_t *copy = arg;
+    if (level == CAKE_LOG_ERROR && copy->detail[0] == 0)
+        snprintf(copy->detail, sizeof copy->detail, "%s", message);
+}
+
+static int report_failure(database_copy_t *copy, const char *action, int err)
+{
+    const args_t *args = copy->draft->args;
+    if (err == CAKE_ENOTFOUND)
+        return fail(args, EXIT_OTHER, "%s contains no database files", copy->from);
+    if (err == CAKE_ENOSPC)
+        return fail(args, EXIT_OTHER, "the disk of %s is full; free some space, or %s", copy->draft->to,
+                    copy->draft->kind == DRAFT_SCRATCH ? "set TMPDIR to a larger disk" : "use a larger disk");
+    copy->detail[strcspn(copy->detail, "\n")] = 0;
+    return fail(args, EXIT_OTHER, "cannot %s %s: %s", action, copy->from,
+                copy->detail[0] != 0 ? copy->detail : cake_strerror(err));
+}
+
+/* Copies and checks the database in the subdirectory `name`. info may be NULL, and receives the counts otherwise. */
+static int copy_database(const draft_t *draft, const char *name, bool is_sqlite, bool is_optional, backup_info_t *info)
+{
+    database_copy_t copy = {.draft = draft, .is_sqlite = is_sqlite, .log = {keep_first_error, &copy, CAKE_LOG_ERROR}};
+    snprintf(copy.from, sizeof copy.from, "%s/%s", draft->from, name);
+    snprintf(copy.to, sizeof copy.to, "%s/%s", draft->path, name);
+    int err = (is_sqlite ? cake_sqlite_copy : cake_lmdb_copy)(copy.from, copy.to, &copy.log);
+    if (err != 0)
+        return err == CAKE_ENOTFOUND && is_optional ? 0 : report_failure(&copy, "copy", err);
+    err = check_copy(&copy);
+    if (err != 0)
+        return report_failure(&copy, "verify the integrity of", err);
+    if (info != NULL) {
+        info->keyspaces = copy.keyspaces;
+        info->documents = copy.documents;
+    }
+    return 0;
+}
+
+/* The log is copied first. A newer snapshot fits an older log, but a newer log may not fit an older snapshot. Both use
+ * SQLite with every --storage. */
+static int copy_consistent_dbs(const draft_t *draft, backup_info_t *info)
+{
+    char path[BACKUP_PATH_MAX];
+    uint32_t numbers;
+    const int err = datadir_read_consistent(draft->from, &numbers);
+    if (err != 0)
+        return fail(draft->args, EXIT_OTHER, "cannot read %s/" DATADIR_CONSISTENT ": %s", draft->from,
+                    cake_strerror(err));
+    if (numbers != 0 && datadir_write_consistent(draft->path, numbers) != 0)
+        return fail(draft->args, EXIT_OTHER, "cannot write %s/" DATADIR_CONSISTENT ": %s", draft->path,
+                    strerror(errno));
+    snprintf(path, sizeof path, "%s/" DATADIR_WAL, draft->from);
+    info->has_consistent_dbs = access(path, F_OK) == 0 || errno != ENOENT;
+    if (!info->has_consistent_dbs)
+        return 0;
+    const int status = copy_database(draft, DATADIR_WAL, true, false, NULL);
+    return status != 0 ? status : copy_database(draft, DATADIR_SNAPSHOTS, true, false, NULL);
+}
+
+/* The order keeps references intact. The registers follow the log, so they have the name of the group in the log. The
+ * store follows the registers, so it has the documents that the registers name. Version 0.1.0 has no registers. */
+int snapshot_copy(const draft_t *draft, backup_info_t *info)
+{
+    datadir_owner_t owner;
+    int status = snapshot_read_owner(draft, &owner);
+    if (status != 0)
+        return status;
+    const bool is_sqlite = strcmp(owner.storage, "sqlite") == 0;
+    info->node_id = owner.node_id;
+    status = copy_consistent_dbs(draft, info);
+    if (status == 0)
+        status = copy_database(draft, "registers", is_sqlite, true, NULL);
+    if (status == 0)
+        status = copy_database(draft, "store", is_sqlite, false, info);
+    if (status == 0 && datadir_write_owner(draft->path, &owner) != 0)
+        status = fail(draft->args, EXIT_OTHER, "cannot write %s/node: %s", draft->path, strerror(errno));
+    return status;
+}

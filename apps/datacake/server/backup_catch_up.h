@@ -1,0 +1,14 @@
+/* backup_catch_up.h brings a node up to date before its snapshot. A write needs only a majority of the nodes, so
+ * without this step a backup could lack writes that were acknowledged before it began. */
+#ifndef DATACAKE_APP_BACKUP_CATCH_UP_H
+#define DATACAKE_APP_BACKUP_CATCH_UP_H
+
+#include "backup/manifest.h"
+#include "server/http.h"
+
+/* Waits until the node has stored the documents of all live nodes and the log of the consistent databases. Each thing
+ * that the node may still lack adds a line to the warnings. That is no error, because a backup is needed most when the
+ * cluster is in trouble. The call blocks for up to about 70 seconds, and the store must stay open meanwhile. */
+void backup_catch_up(const http_options_t *server, char warnings[BACKUP_WARNING_MAX]);
+
+#endif
