@@ -343,7 +343,7 @@ static int raise_generation(datadir_t *datadir)
     return err;
 }
 
-int datadir_open(datadir_t *datadir, const char *path, uint16_t node_id, const char *cluster_id, const char *storage)
+static int set_paths(datadir_t *datadir, const char *path)
 {
     memset(datadir, 0, sizeof(*datadir));
     datadir->lock = -1;
@@ -355,7 +355,46 @@ int datadir_open(datadir_t *datadir, const char *path, uint16_t node_id, const c
     memcpy(datadir->path, path, len);
     snprintf(datadir->store_path, sizeof(datadir->store_path), "%s/store", datadir->path);
     snprintf(datadir->registers_path, sizeof(datadir->registers_path), "%s/registers", datadir->path);
-    int err = make_directories(datadir);
+    return 0;
+}
+
+/* A start writes to the directory, or creates it in the nearest ancestor that exists. */
+static int check_writable(datadir_t *datadir)
+{
+    char path[DATADIR_PATH_MAX];
+    struct stat info;
+    snprintf(path, sizeof(path), "%s", datadir->path);
+    while (lstat(path, &info) != 0 && errno == ENOENT && strcmp(path, ".") != 0) {
+        char *slash = strrchr(path, '/');
+        if (slash == NULL)
+            snprintf(path, sizeof(path), ".");
+        else
+            slash[slash == path] = 0;
+    }
+    const bool exists = strcmp(path, datadir->path) == 0;
+    if (stat(path, &info) == 0 && !S_ISDIR(info.st_mode))
+        return report(datadir, CAKE_EIO, "%s is not a directory; use a different --data-dir", path);
+    if (access(path, W_OK | X_OK) != 0)
+        return report(datadir, CAKE_EIO, "cannot %s the data directory %s: %s", exists ? "write to" : "create",
+                      datadir->path, strerror(errno));
+    return 0;
+}
+
+int datadir_check(datadir_t *datadir, const char *path, uint16_t node_id, const char *cluster_id, const char *storage)
+{
+    int err = set_paths(datadir, path);
+    if (err == 0)
+        err = check_writable(datadir);
+    if (err == 0)
+        err = refuse_half(datadir);
+    return err != 0 ? err : check_owner(datadir, node_id, cluster_id, storage);
+}
+
+int datadir_open(datadir_t *datadir, const char *path, uint16_t node_id, const char *cluster_id, const char *storage)
+{
+    int err = set_paths(datadir, path);
+    if (err == 0)
+        err = make_directories(datadir);
     if (err == 0)
         err = refuse_half(datadir);
     if (err == 0)

@@ -50,6 +50,8 @@ typedef struct datadir {
  * it), CAKE_ECONFLICT (it belongs to another node or cluster), CAKE_ECORRUPT (also half a copy). Call datadir_close in
  * any case. */
 int datadir_open(datadir_t *datadir, const char *path, uint16_t node_id, const char *cluster_id, const char *storage);
+/* Reports the errors that datadir_open would find, but writes nothing and ignores the lock. */
+int datadir_check(datadir_t *datadir, const char *path, uint16_t node_id, const char *cluster_id, const char *storage);
 /* Writes whose it is, if that is not there. Call it when the storage has agreed: it may know another node. CAKE_ENOSPC,
  * CAKE_EIO */
 int datadir_own(datadir_t *datadir);

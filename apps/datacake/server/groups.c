@@ -35,7 +35,7 @@ int groups_check_modes(const args_t *args, const char *dir, const redis_flags_t 
                  "%s contains consistent Redis databases, but no --redis-db flag selects that mode; their data is "
                  "kept, but this node's replica is down",
                  dir);
-    if ((redis->consistent_dbs & ~recorded) != 0 &&
+    if (!args_has(args, "check") && (redis->consistent_dbs & ~recorded) != 0 &&
         datadir_write_consistent(dir, recorded | redis->consistent_dbs) != 0)
         return fail(args, EXIT_OTHER, "cannot write %s/" DATADIR_CONSISTENT ": %s", dir, strerror(errno));
     return 0;
