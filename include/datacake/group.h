@@ -285,6 +285,9 @@ typedef struct cake_group_state {
     /* This member is true for up to 5 seconds after the replica's creation or the start of its deletion, unless the
      * replica has another error. The metrics leaderless and unhealthy do not count such a replica. */
     bool is_settling;
+    /* The replica has learned of a newly elected leader this many times since its node started. cake_groups_inspect
+     * reports 0. */
+    uint64_t leader_changes;
 } cake_group_state_t;
 
 /* A function of this type receives the state of a replica. It runs on the event loop thread and must not block. *state
@@ -310,6 +313,9 @@ typedef struct {
     uint64_t elections_won;
     /* These members count the snapshots that the node has taken, and those that it has received from a leader. */
     uint64_t snapshots_taken, snapshots_received;
+    /* This histogram has the duration of each successful write to the write-ahead log, including its fsync.
+     * cake_groups_inspect reports an empty histogram. */
+    cake_histogram_t wal_write_duration;
 } cake_groups_stats_t;
 
 /* This macro initializes a cake_groups_stats_t. */

@@ -180,6 +180,20 @@ typedef struct {
     uint64_t consistent_max_bytes;
     /* Bit N is set if the node rejects the commands on database N, because other nodes use another mode for it. */
     uint64_t misconfigured_dbs;
+    /* This is the limit on the number of connections. */
+    uint64_t max_clients;
+    /* This many clients are waiting in a blocking command, such as BLPOP or WAIT. */
+    uint64_t blocked_clients;
+    /* These members count the bytes that the port has received and sent. */
+    uint64_t received_bytes, sent_bytes;
+    /* These members count the reads that have found data, and the reads that have found none. Reads of a consistent
+     * database count on the node that was the leader. */
+    uint64_t keyspace_hits, keyspace_misses;
+    /* This node has evicted this many keys from the consistent databases while it was their leader. */
+    uint64_t consistent_evicted_keys;
+    /* This histogram has the time from the arrival of each command until its reply was ready to be sent. The time
+     * includes commits and replication. Commands that have blocked, such as BLPOP on an empty list, are left out. */
+    cake_histogram_t command_duration;
 } cake_redis_stats_t;
 
 /* This macro initializes a cake_redis_stats_t. */
@@ -187,6 +201,77 @@ typedef struct {
 
 /* Stores the current metrics in *out. Any thread may call this function. Returns 0, CAKE_EINVAL or CAKE_ECLOSED. */
 CAKE_API int cake_redis_stats(cake_redis_t *redis, cake_redis_stats_t *out);
+
+/* These are the metrics of one command, as INFO commandstats shows them. CONFIG RESETSTAT resets them. */
+typedef struct cake_redis_command_stats {
+    /* This is the name of the command in lowercase. */
+    const char *name;
+    /* These members count the calls that have run, and those of them that have returned an error. */
+    uint64_t calls, failed;
+    /* This many further calls were rejected before they ran, for example because of the user's rights. */
+    uint64_t rejected;
+    /* This node has spent this many nanoseconds on running the calls, without waiting for disks or other nodes. */
+    uint64_t run_ns;
+} cake_redis_command_stats_t;
+
+/* A function of this type receives the metrics of a command. It runs on the event loop thread and must not block.
+ * *stats is valid only until the function returns. */
+typedef void (*cake_redis_command_stats_fn)(const cake_redis_command_stats_t *stats, void *arg);
+
+/* Calls fn for each command that a client has sent at least once, and then returns 0, CAKE_EINVAL or CAKE_ECLOSED. Any
+ * thread may call this function. */
+CAKE_API int cake_redis_command_stats(cake_redis_t *redis, cake_redis_command_stats_fn fn, void *arg);
+
+/* This struct describes one command of a batch. */
+typedef struct cake_redis_command {
+    /* This array has the name of the command and its arguments, which are arbitrary bytes. */
+    const cake_slice_t *words;
+    /* This is the number of words, which must be at least 1. */
+    size_t count;
+} cake_redis_command_t;
+
+/* This struct describes commands for cake_redis_run_async. Initialize the struct with CAKE_REDIS_BATCH_INIT. */
+typedef struct cake_redis_batch {
+    /* CAKE_REDIS_BATCH_INIT sets this member to the size of the struct. */
+    size_t size;
+    /* The commands start in the database with this number. */
+    unsigned db;
+    /* The commands run with the rights of the user with this name. Default: NULL, which grants all rights. */
+    const char *user;
+    /* This array has the commands. */
+    const cake_redis_command_t *commands;
+    /* This is the number of commands. */
+    size_t count;
+} cake_redis_batch_t;
+
+/* This macro initializes a cake_redis_batch_t. */
+#define CAKE_REDIS_BATCH_INIT CAKE_SIZED(cake_redis_batch_t)
+
+/* Returns true if a batch may contain the command. Commands that block, subscribe, log in or change the protocol need a
+ * connection of their own. */
+CAKE_API bool cake_redis_is_batchable(const cake_redis_command_t *command);
+
+/* A function of this type receives the outcome of a batch. It runs on the event loop thread and must not block. If err
+ * is 0, replies has one RESP2 reply for each command, and is valid during the call. Otherwise err is one of these:
+ *
+ * - CAKE_EUNAUTHENTICATED: The user does not exist, or may not use the database. No command has run.
+ * - CAKE_ENOMEM or CAKE_ECLOSED: The node is out of memory or is stopping. No command has run.
+ * - CAKE_ETOOBIG: The replies exceed 64 MiB. Some commands may have run.
+ * - CAKE_EUNCERTAIN: The batch was interrupted, or did not finish within 60 seconds. Some commands may have run. */
+typedef void (*cake_redis_batch_fn)(int err, cake_slice_t replies, void *arg);
+
+/* Runs commands in a database of any mode, like a client that connects, sends a pipeline and disconnects. A batch is
+ * not atomic unless it uses MULTI and EXEC. The batch is copied. Any thread may call this function, but not
+ * concurrently with cake_redis_close or cake_node_stop.
+ *
+ * If the function returns 0, fn is called exactly once, and never from inside this call. The errors are:
+ *
+ * - CAKE_EINVAL: An argument is invalid, or a command is not batchable.
+ * - CAKE_ENOTFOUND: The database does not exist.
+ * - CAKE_ETOOBIG: The commands exceed 64 MiB.
+ * - CAKE_ENOMEM or CAKE_ECLOSED: The node is out of memory or is stopping. */
+CAKE_API int cake_redis_run_async(cake_redis_t *redis, const cake_redis_batch_t *batch, cake_redis_batch_fn fn,
+                                  void *arg);
 
 /* Closes the Redis port, disconnects its clients and frees the handle. redis may be NULL. cake_node_stop also closes
  * the Redis port, so you do not need to call this function before you stop the node.

@@ -353,6 +353,8 @@ typedef struct {
     uint64_t commits, commits_failed;
     /* This member counts the deleted registers that have been purged from the storage backend. */
     uint64_t collected;
+    /* This histogram has the duration of each successful commit, including its fsync. */
+    cake_histogram_t commit_duration;
 } cake_registers_state_t;
 
 /* This macro initializes a cake_registers_state_t. */

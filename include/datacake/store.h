@@ -317,6 +317,41 @@ CAKE_API int cake_store_stats(cake_store_t *store, cake_store_stats_t *out);
 CAKE_API int cake_store_peers(cake_store_t *store, cake_peer_info_t **peers, size_t *count);
 CAKE_API void cake_peers_free(cake_peer_info_t *peers);
 
+#define CAKE_HISTOGRAM_BUCKETS 25
+
+/* This struct is a histogram of durations. Bucket i counts the durations below 2^i microseconds that no earlier bucket
+ * counts. The last bucket has no upper bound, so it counts the durations of about 8.4 seconds and more. */
+typedef struct cake_histogram {
+    /* This array holds the count of each bucket. */
+    uint64_t counts[CAKE_HISTOGRAM_BUCKETS];
+    /* This is the sum of all durations in nanoseconds. */
+    uint64_t sum_ns;
+} cake_histogram_t;
+
+/* This struct holds the metrics of a store's storage backend. Initialize it with CAKE_STORE_METRICS_INIT. */
+typedef struct cake_store_metrics {
+    /* CAKE_STORE_METRICS_INIT sets this member to the size of the struct. */
+    size_t size;
+    /* This histogram has the duration of each successful commit, including its fsync. */
+    cake_histogram_t commit_duration;
+    /* These are the size of the live data in the in-memory backend and its limit. Both are 0 for other backends, and
+     * the limit is 0 if there is none. */
+    uint64_t memory_bytes, max_memory_bytes;
+} cake_store_metrics_t;
+
+/* This macro initializes a cake_store_metrics_t. */
+#define CAKE_STORE_METRICS_INIT CAKE_SIZED(cake_store_metrics_t)
+
+/* Fills in *out. Any thread may call this function. Returns 0, CAKE_EINVAL or CAKE_ECLOSED. */
+CAKE_API int cake_store_metrics(cake_store_t *store, cake_store_metrics_t *out);
+
+/* Stores in *offset_ms how far the wall clock of a peer is ahead of this node's. The offset is negative if the peer's
+ * clock is behind. It is accurate to *error_ms, which is half the round-trip time of the measurement. Nodes measure
+ * their offsets at least every sync_interval_ms, so the function sends no message. Any thread may call it.
+ *
+ * Returns 0, CAKE_EINVAL, CAKE_ECLOSED, or CAKE_ENOTFOUND if the peer is down or has not reported its clock. */
+CAKE_API int cake_store_clock_offset(cake_store_t *store, uint16_t node_id, int64_t *offset_ms, uint64_t *error_ms);
+
 /* Compares this node with all live replicas now, and gets what it lacks. CAKE_ETIMEDOUT after a minute, also if one
  * stays alive and does not answer. A replica that goes away meanwhile is left out, and that is no error; so is one that
  * this node has not met since its start (cake_store_wait_for). */

@@ -85,7 +85,8 @@ static cake_group_state_t describe_replica(const cake__group_replica_t *replica,
                                 .why = diagnosis.has_cause ? why : diagnosis.why,
                                 .incarnation = cake__group_describe(replica->group).incarnation,
                                 .lacks_voters = cake__replica_lacks_voters(replica),
-                                .is_settling = is_settling(replica, diagnosis.err)};
+                                .is_settling = is_settling(replica, diagnosis.err),
+                                .leader_changes = replica->leader_changes};
     for (unsigned i = 0; i < raft->config.count; i++) {
         const cake__raft_id_t id = raft->config.members[i].id;
         state.members[i] = (cake_group_member_t){.node_id = cake__raft_node_of(id),

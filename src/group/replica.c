@@ -358,6 +358,7 @@ static void react_to_core(cake__group_replica_t *replica)
     if (raft->leader != 0)
         replica->election_ns = replica->election_count = 0;
     drop_leader_state(replica);
+    replica->leader_changes += raft->leader != 0;
     replica->seen_leader = raft->leader;
     replica->seen_term = raft->hard.term;
     replica->group->client.leader = replica->group->client.relay = 0;

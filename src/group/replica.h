@@ -51,6 +51,7 @@ struct cake__group_replica {
     cake__raft_id_t seen_leader;
     uint64_t seen_term;
     uint64_t seen_config_index;
+    uint64_t leader_changes;
 
     uint64_t election_ns; /* This is the election timeout, or 0 if none is set. */
     uint32_t election_count;

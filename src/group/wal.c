@@ -1,5 +1,6 @@
 /* wal.c appends rows to the write-ahead log, and erases the rows that no group needs. */
 #include "group/replica.h"
+#include "store/histogram.h"
 
 #define ROW_BYTES      (8u << 20) /* A row takes no further group once it has this size. */
 #define ERASE_ROWS     32u        /* One write erases at most this many rows, which limits its latency. */
@@ -251,6 +252,7 @@ static void finish_row(cake_groups_t *groups)
     wal->rows[wal->row_count++] = (cake__wal_row_t){++wal->position.row, wal->row.len};
     wal->unchecked_bytes += wal->row.len;
     groups->stats.wal_writes++;
+    cake__histogram_record(&groups->stats.wal_write_duration, cake__now_ns(groups->env) - wal->started_ns, 1);
     atomic_store_explicit(&groups->disk.is_log_busy, true, memory_order_relaxed);
     groups->stats.wal_bytes += wal->row.len;
     for (size_t i = 0; i < wal->erase_count; i++)

@@ -7,6 +7,7 @@
 #include "register/calls.h"
 #include "register/chores.h"
 #include "register/link.h"
+#include "store/histogram.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -157,7 +158,11 @@ static void take_written(cake_registers_t *registers, const cake__register_batch
     }
     if ((disk->is_dirty || disk->has_old_rows) && !serving->again.is_armed && !registers->is_stopping)
         cake__timer_arm_ms(registers->env, &serving->again, disk->is_dirty ? FAILED_MS : ERASE_MS);
-    registers->counts.commits += batch->has_written && batch->err == 0;
+    if (batch->has_written && batch->err == 0) {
+        registers->counts.commits++;
+        cake__histogram_record(&registers->counts.commit_duration,
+                               cake__now_ns(registers->env) - serving->writer.started_ns, 1);
+    }
     registers->counts.commits_failed += batch->err != 0 || batch->has_rejected;
     if (batch->err != 0 || registers->is_stopping)
         return;
@@ -210,6 +215,7 @@ static void start_batch(void *arg)
     batch->is_joint = cake__configuration(registers)->new != 0;
     batch->acceptor = serving->acceptor;
     if (is_writer(lane)) {
+        lane->started_ns = cake__now_ns(registers->env);
         batch->now_ms = next_ms(registers);
         put_stance(registers, &batch->stance);
         batch->has_news = serving->has_news;

@@ -15,6 +15,7 @@ typedef struct cake__register_lane {
     cake_deferred_t start;
     cake_work_t work;
     bool is_running;
+    uint64_t started_ns; /* The writer has started its current batch at this time. */
     cake__register_batch_t batch;
 } cake__register_lane_t;
 

@@ -352,46 +352,6 @@ int cake_redis_reload_tls(cake_redis_t *redis, const char *cert_file, const char
     return err;
 }
 
-typedef struct {
-    const cake__resp_server_t *server;
-    cake_redis_stats_t stats;
-} stats_request_t;
-
-static int copy_stats(void *arg)
-{
-    stats_request_t *request = arg;
-    const cake__resp_server_t *server = request->server;
-    const cake__dataset_status_t *status = &server->consistent.status;
-    request->stats = (cake_redis_stats_t){.size = request->stats.size,
-                                          .clients = server->by_id.count,
-                                          .client_memory_bytes = server->protection.buffered,
-                                          .connections = server->last_id,
-                                          .rejected_connections = server->rejected,
-                                          .disconnected_clients = server->protection.disconnected,
-                                          .failed_logins = server->protection.failed_logins,
-                                          .commands = server->commands,
-                                          .errors = server->errors,
-                                          .evicted_keys = cake__evictor_count(server->evictor),
-                                          .lost_messages = server->relay.lost,
-                                          .is_leaderless = atomic_load(&server->sentinel.is_leaderless),
-                                          .consistent_bytes = status->bytes,
-                                          .consistent_max_bytes = status->settings[CAKE__SETTING_MAX_MEMORY],
-                                          .misconfigured_dbs = cake__modes_overruled_dbs(server)};
-    for (size_t db = 0; db < CAKE_REDIS_DBS_MAX; db++)
-        request->stats.consistent_keys += status->keys[db];
-    return 0;
-}
-
-int cake_redis_stats(cake_redis_t *redis, cake_redis_stats_t *out)
-{
-    if (redis == NULL || out == NULL || out->size < sizeof out->size)
-        return CAKE_EINVAL;
-    stats_request_t request = {(cake__resp_server_t *)redis, {.size = out->size}};
-    int err = cake__store_run(request.server->store, copy_stats, &request);
-    memcpy(out, &request.stats, (size_t)cake__min_u64(out->size, sizeof *out));
-    return err;
-}
-
 void cake_redis_addr(const cake_redis_t *redis, cake_addr_t *out)
 {
     *out = ((const cake__resp_server_t *)redis)->addr;

@@ -15,6 +15,7 @@
  *      isolation.c     conflicts with writes that do not come from this port
  *      modes.c         nodes with other database modes     sentinel.c    SENTINEL, and failover of its clients
  *      session.c, others.c, about.c, settings.c, info.c    commands about this connection, others, and the server
+ *      batch.c         a client inside the process, for cake_redis_run_async
  *
  * The commands on consistent databases take another path, which consistent/consistent.h describes.
  *
@@ -81,6 +82,7 @@ typedef struct cake__resp_server {
     cake_timer_t pause_timer;
     cake__protection_t protection;
     uint64_t commands, errors; /* These are copies from `statistics`, as of the last step. */
+    cake_histogram_t command_duration;
     cake__news_t news;
     cake__levels_t levels;
     cake__relay_t relay;

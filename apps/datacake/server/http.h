@@ -34,6 +34,7 @@ typedef struct http_options {
     cake_groups_t *groups;       /* This is NULL unless a database is consistent. */
     const char *data_dir;        /* This is NULL if the data is in memory. The caller keeps the string. */
     const args_t *args;          /* These are the flags of the server. The caller keeps them. */
+    struct diagnosis *diagnosis; /* This is the state of GET /diagnosis. The caller keeps it. */
     const log_t *log;
     uint64_t max_value_bytes; /* of one document */
     uint64_t max_body_bytes;  /* held for all requests together */
@@ -70,6 +71,20 @@ void http_set_tokens(http_t *http, const tokens_t *tokens);
 void http_set_users(http_t *http, cake_users_t *users);
 /* For new connections; those that are there go on with the old one. Retains it. */
 void http_set_certificate(http_t *http, SSL_CTX *certificate);
+
+typedef enum certificate_use {
+    CERTIFICATE_NODE,
+    CERTIFICATE_CA,
+    CERTIFICATE_HTTP,
+    CERTIFICATE_REDIS,
+    CERTIFICATE_USES
+} certificate_use_t;
+
+/* Records the expiry time of a certificate file. Call this function after the node has reloaded the file successfully.
+ * A renewed file that the node has not loaded must not silence the alert about the certificate that is still in use. */
+void http_note_certificate(http_t *http, certificate_use_t use);
+/* Returns the expiry time of the certificate in use, in seconds since the Unix epoch, or 0 if there is none. */
+int64_t http_certificate_expiry(http_t *http, certificate_use_t use);
 
 /* Takes no new connections, and ends each with its next answer. The server does its full work until http_quiesce. */
 void http_drain(http_t *http);

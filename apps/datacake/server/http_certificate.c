@@ -13,6 +13,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 
 #include <datacake/base.h>
 
@@ -121,4 +122,24 @@ int certificate_days(const char *file)
     BIO_free(chain);
     free(text);
     return days;
+}
+
+int64_t certificate_expiry(const char *file)
+{
+    char message[PLAIN_MESSAGE_MAX] = "";
+    char *text = read_text(file, message);
+    BIO *chain = text == NULL ? NULL : BIO_new_mem_buf(text, -1);
+    int64_t earliest = 0;
+    for (X509 *next; chain != NULL && (next = PEM_read_bio_X509(chain, NULL, NULL, NULL)) != NULL; X509_free(next)) {
+        struct tm date;
+        const int64_t expiry = ASN1_TIME_to_tm(X509_get0_notAfter(next), &date) == 1 ? timegm(&date) : 0;
+        if (expiry > 0 && (earliest == 0 || expiry < earliest))
+            earliest = expiry;
+    }
+    ERR_clear_error();
+    BIO_free(chain);
+    if (text != NULL)
+        explicit_bzero(text, strlen(text)); /* The file may also contain the private key. */
+    free(text);
+    return earliest;
 }

@@ -3,6 +3,7 @@
 #define DATACAKE_APP_HTTP_CERTIFICATE_H
 
 #include <stddef.h>
+#include <stdint.h>
 
 #include <openssl/types.h>
 
@@ -11,5 +12,8 @@
 int http_certificate_read(const char *chain_file, const char *key_file, SSL_CTX **out, char *message, size_t size);
 /* Days until the first certificate in a file of PEM ends, below 0 if it has; INT_MAX: none can be read. */
 int certificate_days(const char *file);
+/* Returns the earliest expiry time of the certificates in a PEM file, in seconds since the Unix epoch, or 0 if the file
+ * contains no readable certificate. */
+int64_t certificate_expiry(const char *file);
 
 #endif

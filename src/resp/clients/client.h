@@ -59,11 +59,14 @@ typedef struct cake__resp_client {
     cake__list_t link;  /* in server->clients */
     cake__list_t place; /* among those that are ready, in the step, paused, held for a level, or gone */
     cake_stream_t *stream;
+    struct cake__batch *batch;    /* The client of a batch has no stream (batch.h). */
     cake_timer_t timer;           /* while it waits, and until it has said who it is */
     cake_timer_t stall_timer;     /* This runs while both the commands and the replies of the client are backed up. */
     uint64_t bytes_in, bytes_out; /* These members count the traffic of the connection. */
     uint64_t taken;               /* The client had received so many bytes when that timer was started. */
     size_t buffered;              /* This was the size of the buffers when they were last measured (protection.h). */
+    uint64_t arrived_ns;          /* The oldest unanswered command arrived at this time. It is 0 if none is timed. */
+    uint64_t timed_commands;      /* This was the value of `commands` when latencies were last recorded. */
     cake__buf_t more, sent;       /* what arrives while a step reads `in`; what the stream is writing */
     bool is_in_step, is_held, is_writing, is_stopped; /* is_stopped: its stream is not read */
     bool has_ended, is_closing, is_closed;            /* has_ended: no more will arrive */
@@ -150,6 +153,7 @@ cake__resp_client_t *cake__client_new(struct cake__resp_server *server); /* It h
 void cake__client_accept(void *server, cake_stream_t *stream);
 void cake__client_reset(cake__resp_client_t *client); /* as it is when it connects */
 void cake__client_close(cake__resp_client_t *client); /* it is freed later, between steps */
+void cake__client_closed(void *client);               /* Its stream or batch calls this function after the close. */
 void cake__client_free(cake__resp_client_t *client);
 void cake__client_go_on(cake__resp_client_t *client);  /* sends what it may, and asks for a turn if it needs one */
 void cake__client_wake(cake__resp_client_t *client);   /* if it waits */

@@ -1,6 +1,7 @@
 #include "resp/clients/statistics.h"
 
 #include "resp/server.h"
+#include "store/histogram.h"
 #include "types/engine/direct.h"
 
 #define WORDS_KEPT 32u  /* of a slow command */
@@ -41,8 +42,7 @@ void cake__count_lookups(const cake__resp_call_t *call, const cake__listed_t *li
     for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;) {
         const cake__object_t *object = cake__dataset_find(direct->dataset, direct->db, call->words[at]);
         const bool is_hit = object != NULL && (object->expires_ms == 0 || object->expires_ms > call->txn->now_ms);
-        statistics->keyspace_hits += is_hit;
-        statistics->keyspace_misses += !is_hit;
+        cake__tally_add(is_hit ? &statistics->keyspace_hits : &statistics->keyspace_misses, 1);
     }
 }
 
@@ -214,18 +214,86 @@ bool cake__count_error(cake__resp_server_t *server, const cake__buf_t *out, size
     return true;
 }
 
+/* A null is "_" in RESP3, and has the length -1 in RESP2. */
+static bool is_null_reply(const uint8_t *reply)
+{
+    return reply[0] == '_' || reply[1] == '-';
+}
+
+/* The elements of the reply are bulk strings and nulls. */
+static void count_mget(cake__statistics_t *statistics, const uint8_t *at, const uint8_t *end)
+{
+    uint64_t hits = 0, misses = 0;
+    for (at = memchr(at, '\n', (size_t)(end - at)); at != NULL && end - at > 3;) {
+        if (is_null_reply(++at)) {
+            misses++;
+            at += *at == '_' ? 2 : 4;
+            continue;
+        }
+        size_t len = 0;
+        while (++at < end && *at != '\r')
+            len = 10 * len + (size_t)(*at - '0');
+        hits++;
+        at = len + 3 < (size_t)(end - at) ? at + len + 3 : NULL;
+    }
+    cake__tally_add(&statistics->keyspace_hits, hits);
+    cake__tally_add(&statistics->keyspace_misses, misses);
+}
+
+/* Looking a key up again in the store could cost a disk read, so the reply decides whether a read was a hit. A null or
+ * an empty collection is a miss. A number or a status, as from EXISTS or TYPE, is neither a hit nor a miss. */
+static void count_read(cake__statistics_t *statistics, const cake__command_t *command, const uint8_t *reply,
+                       const uint8_t *end)
+{
+    if (end - reply < 3 || command->first == 0 || reply[0] == ':' || reply[0] == '+')
+        return;
+    if (command->last == -1 && strcmp(command->name, "mget") == 0) {
+        count_mget(statistics, reply, end);
+        return;
+    }
+    const bool is_empty = reply[1] == '0' && (reply[0] == '*' || reply[0] == '%' || reply[0] == '~');
+    cake__tally_add(is_empty || is_null_reply(reply) ? &statistics->keyspace_misses : &statistics->keyspace_hits, 1);
+}
+
+void cake__latency_start(cake__resp_client_t *client)
+{
+    if (client->arrived_ns == 0)
+        client->arrived_ns = cake__now_ns(client->server->store->env);
+}
+
+/* The clock is read per batch of commands, not per command. The rest of a pipeline is timed from the end of the
+ * previous batch, or the latency of a client that always has commands waiting would grow without limit. */
+void cake__latency_record(cake__resp_client_t *client)
+{
+    const uint64_t answered = client->commands - client->timed_commands;
+    const bool is_idle = client->at == client->in.len || client->is_half || client->waits_until_ms != 0;
+    if (answered > 0) {
+        const uint64_t now_ns = cake__now_ns(client->server->store->env);
+        if (client->arrived_ns != 0)
+            cake__histogram_record(&client->server->command_duration, now_ns - client->arrived_ns, answered);
+        client->timed_commands = client->commands;
+        client->arrived_ns = now_ns;
+    }
+    if (is_idle)
+        client->arrived_ns = 0;
+}
+
 void cake__count_command(cake__resp_call_t *call, cake__listed_t *listed, size_t answer)
 {
     cake__resp_server_t *server = call->client->server;
     uint64_t now_ns = cake__now_ns(server->store->env), ns = now_ns - server->step.now_ns;
     server->step.now_ns = now_ns;
     server->statistics.commands++;
-    listed->calls++;
-    listed->ns += ns;
-    if (call->is_error_counted)
-        listed->failed += answer < call->reply.out->len && call->reply.out->data[answer] == '-';
-    else
-        listed->failed += cake__count_error(server, call->reply.out, answer);
+    cake__tally_add(&listed->calls, 1);
+    cake__tally_add(&listed->ns, ns);
+    const cake__buf_t *out = call->reply.out;
+    if (answer < out->len && out->data[answer] == '-') {
+        cake__tally_add(&listed->failed, 1);
+        if (!call->is_error_counted)
+            cake__count_error(server, out, answer);
+    } else if (!server->dbs[call->client->db].is_consistent && cake__only_reads(listed)) {
+        count_read(&server->statistics, listed->command, out->data + answer, out->data + out->len);
+    }
     if (ns / 1000 >= (uint64_t)server->statistics.slow_us)
         keep_slow(call, listed, ns / 1000);
     if (!cake__runs_scripts(listed) && call->client->waits_until_ms == 0)

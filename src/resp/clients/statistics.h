@@ -9,7 +9,7 @@
 
 typedef struct cake__statistics {
     uint64_t commands, errors;
-    uint64_t keyspace_hits, keyspace_misses; /* Only the leader of the consistent databases counts these. */
+    uint64_t keyspace_hits, keyspace_misses; /* The leader's runner counts those of the consistent databases. */
     struct cake__error_count {
         char code[16];
         uint64_t count;
@@ -18,6 +18,18 @@ typedef struct cake__statistics {
     uint64_t slow_count, slow_id;
     int64_t slow_us, slow_max; /* from when on a command is kept, or never if negative; how many */
 } cake__statistics_t;
+
+/* A tally is a counter that a step may increase on another thread while the event loop reads it for the metrics. Only
+ * one thread writes at a time, so the addition needs no locked instruction. */
+static inline void cake__tally_add(uint64_t *tally, uint64_t count) /* NOLINT(readability-non-const-parameter) */
+{
+    __atomic_store_n(tally, *tally + count, __ATOMIC_RELAXED);
+}
+
+static inline uint64_t cake__tally_read(const uint64_t *tally)
+{
+    return __atomic_load_n(tally, __ATOMIC_RELAXED);
+}
 
 void cake__statistics_init(cake__statistics_t *statistics);
 void cake__statistics_reset(struct cake__resp_server *server); /* the counts */
@@ -28,6 +40,10 @@ void cake__count_command(cake__resp_call_t *call, cake__listed_t *listed, size_t
 bool cake__count_error(struct cake__resp_server *server, const cake__buf_t *out, size_t answer); /* if it is one */
 /* Counts the keys of a read command on a consistent database as hits or misses, before the command runs. */
 void cake__count_lookups(const cake__resp_call_t *call, const cake__listed_t *listed);
+/* Starts the latency measurement, unless it is running. Call this function when bytes of a client have arrived. */
+void cake__latency_start(cake__resp_client_t *client);
+/* Records the latency of the commands that have been answered since the last call. The client must not be in a step. */
+void cake__latency_record(cake__resp_client_t *client);
 void cake__monitor(cake__resp_call_t *call, const cake__listed_t *listed);
 
 #endif

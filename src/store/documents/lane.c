@@ -20,6 +20,7 @@
 #include "store/documents/stamps.h"
 #include "store/documents/task.h"
 #include "store/documents/wipe.h"
+#include "store/histogram.h"
 #include "store/store.h"
 #include "store/watching/watch.h"
 #include "store/watching/watch_from.h"
@@ -440,6 +441,8 @@ static void finish_batch(cake__commit_lane_t *lane, int err)
     if (err == 0 && lane->clock_bound > store->lanes->clock_bound)
         store->lanes->clock_bound = lane->clock_bound;
     store->lanes->has_format_2 |= err == 0 && lane->raises_format;
+    if (err == 0 && (lane->write_count > 0 || lane->meta_count > 0))
+        cake__histogram_record(&store->lanes->commit_duration, cake__now_ns(store->env) - lane->busy_since_ns, 1);
     store->stats.commits += err == 0;
     store->stats.commits_failed += err != 0;
     cake__list_init(&done);

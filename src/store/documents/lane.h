@@ -64,6 +64,7 @@ typedef struct cake__lanes {
     cake_hlc_t clock_bound; /* above all stamps that were given; on disk */
     bool has_format_2;      /* The stored data has format 2. */
     unsigned refused_ahead; /* batches that peers may have all the same */
+    cake_histogram_t commit_duration;
 } cake__lanes_t;
 
 int cake__lanes_open(cake_store_t *store);

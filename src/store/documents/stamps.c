@@ -149,6 +149,16 @@ uint64_t cake__slowest_clock_lag_ms(const cake_store_t *store)
     return cake__min_u64(own_ms - slowest_ms, cake_node_clock(store->node)->max_drift_ms);
 }
 
+/* As in NTP, the peer is assumed to have read its clock in the middle of the round trip. */
+bool cake__peer_clock_offset(const cake__peer_t *peer, int64_t *offset_ms, uint64_t *error_ms)
+{
+    if (peer->told_day_ms == 0 || !cake__peer_is_there(peer))
+        return false;
+    *error_ms = peer->told_round_trip_ns / 2 / CAKE_NS_PER_MS;
+    *offset_ms = (int64_t)(now_of(peer, peer->told_day_ms) - *error_ms - cake__wall_ms(peer->store->env));
+    return true;
+}
+
 /* What is known of the others' time of day, this node included. */
 typedef struct {
     uint32_t replicas, agreeing, ahead;
@@ -188,6 +198,7 @@ bool cake__stamps_are_known(const cake_store_t *store, cake_consistency_t level)
 bool cake__stamps_told(cake__peer_t *peer, uint64_t sent_ns, uint64_t wall_ms, uint64_t day_ms)
 {
     peer->told_wall_ns = sent_ns;
+    peer->told_round_trip_ns = cake__now_ns(peer->store->env) - sent_ns;
     peer->told_wall_ms = wall_ms;
     peer->told_day_ms = day_ms;
     cake_store_t *store = peer->store;

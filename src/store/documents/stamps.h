@@ -55,5 +55,7 @@ bool cake__stamps_wait_for(const cake__peer_t *peer);
 bool cake__majority_has_reached(const cake_store_t *store, uint64_t unix_ms);
 /* Returns how far the slowest wall clock of a replica is behind this node's, but at most the maximum clock drift. */
 uint64_t cake__slowest_clock_lag_ms(const cake_store_t *store);
+/* Works like cake_store_clock_offset. Returns false if the offset is unknown. */
+bool cake__peer_clock_offset(const cake__peer_t *peer, int64_t *offset_ms, uint64_t *error_ms);
 
 #endif

@@ -56,7 +56,8 @@ struct cake__peer {
      * that was (stamps.h). */
     bool leads;
     uint64_t told_wall_ms, told_day_ms, told_wall_ns;
-    cake_hlc_t newest; /* the greatest stamp that its present run has told with what it acknowledged */
+    uint64_t told_round_trip_ns; /* The reply with those times arrived this long after told_wall_ns. */
+    cake_hlc_t newest;           /* the greatest stamp that its present run has told with what it acknowledged */
     uint32_t pack_misses, plain_batches; /* batches in a row that did not pack; how many to send without trying */
 
     bool is_compared; /* all that it had when its present run was first heard from is here or wanted */

@@ -1,0 +1,104 @@
+/* metrics.c reports the counters of a Redis port to the application. */
+#include "resp/consistent/runner.h"
+#include "resp/server.h"
+
+typedef struct {
+    const cake__resp_server_t *server;
+    cake_redis_stats_t stats;
+} stats_request_t;
+
+/* The state of a client in a step may belong to another thread, but such a client is not blocked. */
+static uint64_t count_blocked_clients(const cake__resp_server_t *server)
+{
+    uint64_t count = 0;
+    CAKE_LIST_FOR_EACH(link, &server->clients)
+    {
+        const cake__resp_client_t *client = CAKE_CONTAINER_OF(link, cake__resp_client_t, link);
+        count += !client->is_in_step && !client->is_closing && client->waits_until_ms != 0;
+    }
+    return count;
+}
+
+static void add_lookups(cake_redis_stats_t *stats, const cake__statistics_t *statistics)
+{
+    stats->keyspace_hits += cake__tally_read(&statistics->keyspace_hits);
+    stats->keyspace_misses += cake__tally_read(&statistics->keyspace_misses);
+}
+
+static int copy_stats(void *arg)
+{
+    stats_request_t *request = arg;
+    const cake__resp_server_t *server = request->server;
+    const cake__dataset_status_t *status = &server->consistent.status;
+    request->stats = (cake_redis_stats_t){.size = request->stats.size,
+                                          .clients = server->by_id.count,
+                                          .client_memory_bytes = server->protection.buffered,
+                                          .connections = server->last_id,
+                                          .rejected_connections = server->rejected,
+                                          .disconnected_clients = server->protection.disconnected,
+                                          .failed_logins = server->protection.failed_logins,
+                                          .commands = server->commands,
+                                          .errors = server->errors,
+                                          .evicted_keys = cake__evictor_count(server->evictor),
+                                          .lost_messages = server->relay.lost,
+                                          .is_leaderless = atomic_load(&server->sentinel.is_leaderless),
+                                          .consistent_bytes = status->bytes,
+                                          .consistent_max_bytes = status->settings[CAKE__SETTING_MAX_MEMORY],
+                                          .misconfigured_dbs = cake__modes_overruled_dbs(server),
+                                          .max_clients = server->max_clients,
+                                          .blocked_clients = count_blocked_clients(server),
+                                          .received_bytes = server->bytes_in,
+                                          .sent_bytes = server->bytes_out,
+                                          .command_duration = server->command_duration};
+    for (size_t db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        request->stats.consistent_keys += status->keys[db];
+    add_lookups(&request->stats, &server->statistics);
+    const cake__runner_t *runner = server->consistent.runner;
+    if (runner != NULL) {
+        add_lookups(&request->stats, &runner->server->statistics);
+        request->stats.consistent_evicted_keys = cake__tally_read(&runner->status.evicted_keys);
+    }
+    return 0;
+}
+
+int cake_redis_stats(cake_redis_t *redis, cake_redis_stats_t *out)
+{
+    if (redis == NULL || out == NULL || out->size < sizeof out->size)
+        return CAKE_EINVAL;
+    stats_request_t request = {(cake__resp_server_t *)redis, {.size = out->size}};
+    int err = cake__store_run(request.server->store, copy_stats, &request);
+    memcpy(out, &request.stats, (size_t)cake__min_u64(out->size, sizeof *out));
+    return err;
+}
+
+typedef struct {
+    const cake__resp_server_t *server;
+    cake_redis_command_stats_fn fn;
+    void *arg;
+} command_stats_request_t;
+
+static int report_commands(void *arg)
+{
+    const command_stats_request_t *request = arg;
+    for (size_t i = 0; i < CAKE__COMMAND_PLACES; i++) {
+        const cake__listed_t *listed = &request->server->table.places[i];
+        if (listed->command == NULL)
+            continue;
+        const cake_redis_command_stats_t stats = {.name = listed->command->name,
+                                                  .calls = cake__tally_read(&listed->calls),
+                                                  .failed = cake__tally_read(&listed->failed),
+                                                  .rejected = cake__tally_read(&listed->rejected),
+                                                  .run_ns = cake__tally_read(&listed->ns)};
+        if (stats.calls + stats.rejected > 0)
+            request->fn(&stats, request->arg);
+    }
+    return 0;
+}
+
+int cake_redis_command_stats(cake_redis_t *redis, cake_redis_command_stats_fn fn, void *arg)
+{
+    if (redis == NULL || fn == NULL)
+        return CAKE_EINVAL;
+    command_stats_request_t request = {(cake__resp_server_t *)redis, fn, arg};
+    return cake__store_run(request.server->store, report_commands, &request);
+}
