@@ -7,11 +7,13 @@
 #include "server/faults.h"
 
 #include <assert.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-#define BLOCKED_MAX 64u
+#define BLOCKED_MAX         64u
+#define CLOCK_OFFSET_MAX_MS (INT64_C(365) * 86400 * 1000)
 
 /* A stream that this node has opened. Stands between it and whoever opened it. */
 typedef struct held_stream {
@@ -33,7 +35,8 @@ typedef struct held_socket {
 typedef struct faults {
     cake_env_ops_t ops;         /* what the node calls */
     const cake_env_ops_t *real; /* what they stand in front of */
-    held_stream_t *streams;     /* all below: on the loop */
+    _Atomic int64_t clock_offset_ms;
+    held_stream_t *streams; /* all below: on the loop */
     held_socket_t sockets[4];
     size_t socket_count;
     cake_addr_t blocked[BLOCKED_MAX];
@@ -194,6 +197,26 @@ static void send_unless_blocked(cake_datagram_t *socket, const cake_addr_t *to, 
         faults->real->datagram_send(socket, to, data, len);
 }
 
+/* ---- clock ------------------------------------------------------------------------------------------------------- */
+
+static uint64_t shifted_wall_ms(cake_env_t *env)
+{
+    return faults->real->wall_ms(env) + (uint64_t)atomic_load(&faults->clock_offset_ms);
+}
+
+int64_t faults_read_clock_offset(const char *path)
+{
+    char line[32];
+    FILE *file = fopen(path, "re");
+    int64_t offset_ms = file != NULL && fgets(line, sizeof line, file) != NULL ? strtoll(line, NULL, 10) : 0;
+    if (file != NULL)
+        fclose(file);
+    if (offset_ms > CLOCK_OFFSET_MAX_MS || offset_ms < -CLOCK_OFFSET_MAX_MS)
+        offset_ms = 0;
+    atomic_store(&faults->clock_offset_ms, offset_ms);
+    return offset_ms;
+}
+
 /* ---- control ----------------------------------------------------------------------------------------------------- */
 
 int faults_install(cake_env_t *env)
@@ -205,6 +228,7 @@ int faults_install(cake_env_t *env)
     faults->env = env;
     faults->real = env->ops;
     faults->ops = *env->ops;
+    faults->ops.wall_ms = shifted_wall_ms;
     faults->ops.connect = connect_unless_blocked;
     faults->ops.stream_write = write_unless_held;
     faults->ops.datagram_open = open_socket;
