@@ -1,7 +1,9 @@
 /* group_metrics.c collects and prints the metrics that group_metrics.h describes. */
 #include "server/group_metrics.h"
 
-#include <inttypes.h>
+#include "server/exposition.h"
+#include "server/redundancy.h"
+
 #include <stdio.h>
 
 #define COLLECT_EVERY_MS 3000u
@@ -108,35 +110,127 @@ void group_metrics_tick(http_t *http)
 
 /* ---- Printing ---------------------------------------------------------------------------------------------------- */
 
-static void write_header(text_t *text, const char *name, const char *type, const char *help)
+static void write_host_sample(text_t *text, const char *name, const group_host_t *host, uint64_t value)
 {
-    text_printf(text, "# HELP datacake_groups_%s %s\n# TYPE datacake_groups_%s %s\n", name, help, name, type);
-}
-
-static void write_sample(text_t *text, const char *name, const group_host_t *host, uint64_t value)
-{
-    text_printf(text, "datacake_groups_%s{node=\"%u\"} %" PRIu64 "\n", name, host->node_id, value);
+    char labels[16];
+    (void)snprintf(labels, sizeof labels, "node=\"%u\"", host->node_id);
+    expose_sample(text, name, labels, (double)value);
 }
 
 static void write_hosts(text_t *text, const group_host_t *hosts, size_t count)
 {
-    write_header(text, "up", "gauge", "1 if a node that hosts Raft groups has reported its metrics, otherwise 0.");
+    static const char up[] = "datacake_groups_up", draining[] = "datacake_groups_draining";
+    expose_family(text, up, "1 if a node that hosts Raft groups has reported its metrics, otherwise 0.");
     for (size_t i = 0; i < count; i++)
-        write_sample(text, "up", &hosts[i], hosts[i].is_up);
-    write_header(text, "draining", "gauge", "1 if a node is draining its replicas, otherwise 0.");
+        write_host_sample(text, up, &hosts[i], hosts[i].is_up);
+    expose_family(text, draining, "1 if a node is draining its replicas, otherwise 0.");
     for (size_t i = 0; i < count; i++) {
         if (hosts[i].is_up)
-            write_sample(text, "draining", &hosts[i], hosts[i].is_draining);
+            write_host_sample(text, draining, &hosts[i], hosts[i].is_draining);
     }
     for (const group_metric_t *metric = group_metrics; metric < group_metrics + group_metric_count; metric++) {
         char name[64];
-        snprintf(name, sizeof name, "%s%s", metric->field, metric->is_counter ? "_total" : "");
-        write_header(text, name, metric->is_counter ? "counter" : "gauge", metric->help);
+        snprintf(name, sizeof name, "datacake_groups_%s%s", metric->field, metric->is_counter ? "_total" : "");
+        expose_family(text, name, metric->help);
         for (size_t i = 0; i < count; i++) {
             if (hosts[i].is_up)
-                write_sample(text, name, &hosts[i], group_metric_value(metric, &hosts[i].stats));
+                write_host_sample(text, name, &hosts[i], group_metric_value(metric, &hosts[i].stats));
         }
     }
+}
+
+/* ---- The replicas on this node ----------------------------------------------------------------------------------- */
+
+typedef enum replica_family {
+    REPLICA_HAS_LEADER,
+    REPLICA_IS_LEADER,
+    REPLICA_LEADER_CHANGES,
+    REPLICA_TERM,
+    REPLICA_VOTERS,
+    REPLICA_REACHABLE_VOTERS,
+    REPLICA_FAILURE_TOLERANCE,
+    REPLICA_MEMBER_LAG, /* This family has a sample for each member, and the families above have one for the group. */
+    REPLICA_FAMILIES
+} replica_family_t;
+
+static const struct {
+    const char *name, *help;
+} replica_families[REPLICA_FAMILIES] = {
+    {"datacake_group_has_leader", "1 if this node's replica of a group knows a leader, otherwise 0."},
+    {"datacake_group_is_leader", "1 if this node is the leader of a group, otherwise 0."},
+    {"datacake_group_leader_changes_total", "Newly elected leaders that this node's replica of a group has seen."},
+    {"datacake_group_term", "Raft term of a group."},
+    {"datacake_group_voters", "Number of voting members of a group."},
+    {"datacake_group_voters_reachable", "Number of voting members of a group that this node can reach."},
+    {"datacake_group_failure_tolerance",
+     "Number of additional voters that can fail without making a group unavailable."},
+    {"datacake_group_member_lag_entries", "Number of log entries that a member lacks. Only the leader reports it."},
+};
+
+typedef struct {
+    uint16_t node_id;
+    text_t families[REPLICA_FAMILIES];
+} replica_samples_t;
+
+static void collect_member_lag(text_t *samples, const char *group, const cake_group_member_t *member)
+{
+    char peer[8];
+    text_t labels = TEXT_INIT(0);
+    (void)snprintf(peer, sizeof peer, "%u", member->node_id);
+    labels_add(&labels, "group", group);
+    labels_add(&labels, "peer", peer);
+    if (!labels.failed)
+        expose_sample(samples, replica_families[REPLICA_MEMBER_LAG].name, labels.data, (double)member->lag);
+    text_free(&labels);
+}
+
+/* A node that has lost its disk is a member twice while it rejoins, but a scrape must not repeat a set of labels. */
+static bool is_listed_again(const cake_group_state_t *state, size_t position)
+{
+    for (size_t i = position + 1; i < state->member_count; i++) {
+        if (state->members[i].node_id == state->members[position].node_id)
+            return true;
+    }
+    return false;
+}
+
+static void collect_replica(const cake_group_state_t *state, void *arg)
+{
+    replica_samples_t *samples = arg;
+    const bool is_leader = state->leader == samples->node_id;
+    const uint64_t values[REPLICA_MEMBER_LAG] = {[REPLICA_HAS_LEADER] = state->leader != 0,
+                                                 [REPLICA_IS_LEADER] = is_leader,
+                                                 [REPLICA_LEADER_CHANGES] = state->leader_changes,
+                                                 [REPLICA_TERM] = state->term,
+                                                 [REPLICA_VOTERS] = group_voters(state),
+                                                 [REPLICA_REACHABLE_VOTERS] = group_reachable_voters(state),
+                                                 [REPLICA_FAILURE_TOLERANCE] = group_failure_tolerance(state)};
+    text_t labels = TEXT_INIT(0);
+    labels_add(&labels, "group", state->name);
+    for (size_t i = 0; i < REPLICA_MEMBER_LAG && !labels.failed; i++)
+        expose_sample(&samples->families[i], replica_families[i].name, labels.data, (double)values[i]);
+    text_free(&labels);
+    for (size_t i = 0; is_leader && i < state->member_count; i++) {
+        if (state->members[i].node_id != samples->node_id && !is_listed_again(state, i))
+            collect_member_lag(&samples->families[REPLICA_MEMBER_LAG], state->name, &state->members[i]);
+    }
+}
+
+static void write_local_replicas(http_t *http, text_t *text)
+{
+    static const char fsync_name[] = "datacake_wal_fsync_duration_seconds";
+    cake_groups_t *groups = http->options.groups;
+    cake_groups_stats_t stats = CAKE_GROUPS_STATS_INIT;
+    replica_samples_t samples = {.node_id = http->node_id};
+    const bool has_groups = groups != NULL && cake_groups_stats(groups, &stats) == 0 &&
+                            cake_groups_list(groups, collect_replica, &samples) == 0;
+    for (size_t i = 0; i < REPLICA_FAMILIES; i++) {
+        expose_family(text, replica_families[i].name, replica_families[i].help);
+        expose_collected(text, &samples.families[i]);
+    }
+    expose_histogram_family(text, fsync_name, "Latency of writes to this node's write-ahead log, including fsync.");
+    if (has_groups)
+        expose_histogram(text, fsync_name, "", &stats.wal_write_duration);
 }
 
 void group_metrics_write(http_t *http, text_t *text)
@@ -144,4 +238,5 @@ void group_metrics_write(http_t *http, text_t *text)
     pthread_mutex_lock(&http->lock);
     write_hosts(text, (const void *)http->group_hosts.data, http->group_hosts.len / sizeof(group_host_t));
     pthread_mutex_unlock(&http->lock);
+    write_local_replicas(http, text);
 }

@@ -1,4 +1,5 @@
-/* group_metrics.h exports the metrics of the nodes that host Raft groups.
+/* group_metrics.h exports the metrics of the nodes that host Raft groups (datacake_groups_*), and those of
+ * the replicas on this node (datacake_group_*).
  *
  * A scrape never waits for another node. The server collects the metrics in the background, and a scrape copies the
  * latest result. In a cluster without groups, the server starts no thread and sends no request. */

@@ -1,5 +1,6 @@
 /* http.c: the REST side as a whole: its start, what it does once a second, and how it ends. */
 #include "server/group_metrics.h"
+#include "server/http_certificate.h"
 #include "server/http_request.h"
 
 #include <assert.h>
@@ -145,6 +146,8 @@ int http_start(const http_options_t *options, int socket, http_t **out)
     http->started_ms = monotonic_ms();
     http->started_wall_ms = wall_ms();
     http->node_id = cake_node_id(options->node);
+    for (certificate_use_t use = 0; use < CERTIFICATE_USES; use++)
+        http_note_certificate(http, use);
     pthread_condattr_t monotonic;
     pthread_condattr_init(&monotonic);
     pthread_condattr_setclock(&monotonic, CLOCK_MONOTONIC);
@@ -181,6 +184,19 @@ int http_start(const http_options_t *options, int socket, http_t **out)
 void http_set_certificate(http_t *http, SSL_CTX *certificate)
 {
     httpd_set_tls(http->httpd, certificate);
+    http_note_certificate(http, CERTIFICATE_HTTP);
+}
+
+void http_note_certificate(http_t *http, certificate_use_t use)
+{
+    static const char *const flags[CERTIFICATE_USES] = {"tls-cert", "tls-ca", "http-cert", "redis-cert"};
+    const char *path = args_value(http->options.args, flags[use], NULL);
+    atomic_store(&http->certificate_expiry[use], path == NULL ? 0 : certificate_expiry(path));
+}
+
+int64_t http_certificate_expiry(http_t *http, certificate_use_t use)
+{
+    return atomic_load(&http->certificate_expiry[use]);
 }
 
 /* ---- end --------------------------------------------------------------------------------------------------------- */

@@ -187,7 +187,8 @@ struct http {
     uint64_t sessions_next_ms;
     uint64_t groups_next_ms;          /* The tick thread next collects the metrics of groups at this time. */
     atomic_bool is_collecting_groups; /* Such a collection is running. */
-    atomic_bool is_backing_up;        /* A request for /backup is running. */
+    _Atomic int64_t certificate_expiry[CERTIFICATE_USES];
+    atomic_bool is_backing_up; /* A request for /backup is running. */
 
     pthread_mutex_t lock; /* of all below */
     pthread_cond_t tick_wake;
