@@ -122,8 +122,10 @@ cake_layer(group USES base env hlc gossip rpc node crdt storage store paxos regi
 
 cake_layer(users USES base LINKS cake::OPENSSL)
 
+cake_layer(rdb USES base)
+
 cake_layer(resp ROOMS protocol commands clients scripts consistent HEADERS redis consistent
-           USES base env hlc gossip crdt rpc node storage store types paxos register raft group users
+           USES base env hlc gossip crdt rpc node storage store types paxos register raft group users rdb
            LINKS cake::LUA cake::OPENSSL m TESTS_USE simenv)
 
 cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types paxos register group resp simenv

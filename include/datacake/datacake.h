@@ -10,6 +10,7 @@
 #include <datacake/lock.h>
 #include <datacake/node.h>
 #include <datacake/orswot.h>
+#include <datacake/rdb.h>
 #include <datacake/redis.h>
 #include <datacake/registers.h>
 #include <datacake/rpc.h>

@@ -47,6 +47,10 @@ typedef enum cake_rdb_record_kind {
     CAKE_RDB_END       /* The file is complete, and its checksum is correct. */
 } cake_rdb_record_kind_t;
 
+/* A record of kind CAKE_RDB_AUX with this name stands for data that a module has saved outside of any key, such as the
+ * definition of a search index. The value of the record is the name of the module's data type. The data is not read. */
+#define CAKE_RDB_AUX_MODULE "module-aux"
+
 /* A file is a sequence of records. Members that do not apply to the kind are zero. */
 typedef struct cake_rdb_record {
     cake_rdb_record_kind_t kind;
@@ -209,7 +213,7 @@ CAKE_API int cake_rdb_write_element(cake_rdb_writer_t *writer, const cake_rdb_el
 /* Writes a key whose value is a DUMP payload, and ignores key->type. The parsing errors are also possible. */
 CAKE_API int cake_rdb_write_dump(cake_rdb_writer_t *writer, const cake_rdb_record_t *key, cake_slice_t dump);
 
-/* Returns the number of hashes with field TTLs that have been written. */
+/* Returns the number of hashes with field TTLs that have been written. The current key does not count yet. */
 CAKE_API uint64_t cake_rdb_writer_ttl_hashes(const cake_rdb_writer_t *writer);
 
 #ifdef __cplusplus
