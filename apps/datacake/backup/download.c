@@ -9,6 +9,8 @@
 #include <stdio.h>
 
 #define MIB_SHIFT 20
+/* A smaller download is too short to need a progress display. */
+#define PROGRESS_MIN_MIB 10u
 
 typedef struct download {
     const draft_t *draft;
@@ -55,7 +57,7 @@ static int receive_piece(void *arg, const char *data, size_t len)
     const int err = tar_unpacker_write(&download->unpacker, data, len);
     if (err == CAKE_EIO)
         download->write_error = errno;
-    if (err == 0 && download->response.length >> MIB_SHIFT > 0)
+    if (err == 0 && download->response.length >> MIB_SHIFT >= PROGRESS_MIN_MIB)
         progress_show(&download->progress, download->received, download->received >> MIB_SHIFT);
     return err;
 }

@@ -11,6 +11,8 @@
 #include <datacake/sqlite.h>
 
 #define DETAIL_MAX 512u
+/* A copy fails with CAKE_EBUSY if the node enlarges its LMDB map at the wrong moment. */
+#define ATTEMPTS_MAX 3u
 
 /* This struct holds the state of the copy of one database, such as the store. */
 typedef struct database_copy {
@@ -134,7 +136,11 @@ static int copy_database(const draft_t *draft, const char *name, bool is_sqlite,
     database_copy_t copy = {.draft = draft, .is_sqlite = is_sqlite, .log = {keep_first_error, &copy, CAKE_LOG_ERROR}};
     snprintf(copy.from, sizeof copy.from, "%s/%s", draft->from, name);
     snprintf(copy.to, sizeof copy.to, "%s/%s", draft->path, name);
-    int err = (is_sqlite ? cake_sqlite_copy : cake_lmdb_copy)(copy.from, copy.to, &copy.log);
+    int err = CAKE_EBUSY;
+    for (unsigned attempt = 0; attempt < ATTEMPTS_MAX && err == CAKE_EBUSY; attempt++) {
+        copy.detail[0] = 0;
+        err = (is_sqlite ? cake_sqlite_copy : cake_lmdb_copy)(copy.from, copy.to, &copy.log);
+    }
     if (err != 0)
         return err == CAKE_ENOTFOUND && is_optional ? 0 : report_failure(&copy, "copy", err);
     err = check_copy(&copy);

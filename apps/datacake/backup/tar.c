@@ -13,6 +13,8 @@
 /* POSIX ends an archive with two blocks of zeros. */
 #define TRAILER_BYTES (UINT64_C(2) * TAR_BLOCK_BYTES)
 #define BASE_256      0x80u
+/* An unpacked file is synced after this many bytes. One sync of a whole file could exceed the sender's idle timeout. */
+#define SYNC_BYTES (UINT64_C(32) << 20)
 
 /* These are the fields of a ustar header. Numbers are octal text. */
 typedef struct tar_header {
@@ -244,8 +246,9 @@ static int unpack_piece(tar_unpacker_t *unpacker, const char *data, size_t *len)
         if (written < 0)
             return CAKE_EIO;
         *len = (size_t)written;
+        const bool is_sync_due = unpacker->data_left % SYNC_BYTES < *len;
         unpacker->data_left -= *len;
-        return 0;
+        return is_sync_due && fdatasync(unpacker->file) != 0 ? CAKE_EIO : 0;
     }
     if (unpacker->padding_left > 0) {
         *len = at_most(*len, unpacker->padding_left);
