@@ -206,7 +206,7 @@ static const flag_t *find_similar_flag(const command_t *command, const char *typ
     size_t limit = len > 4 ? 3 : 2;
     for (const flag_t *flag = command->flags; flag->name != NULL && len <= NAME_MAX_BYTES; flag++) {
         size_t distance = name_distance(typed, len, flag->name);
-        if (distance < limit && strcmp(flag->name, "config") != 0) {
+        if (distance < limit && strcmp(flag->name, "config") != 0 && strcmp(flag->name, "check") != 0) {
             limit = distance;
             best = flag;
         }
@@ -240,6 +240,9 @@ static int read_file_line(args_t *args, const char *path, unsigned number, char 
         *equals = 0;
     char *name = plain_trim(line);
     const flag_t *flag = find_flag(args->command, name);
+    if (flag != NULL && strcmp(name, "check") == 0)
+        return fail(args, EXIT_USAGE,
+                    "%s:%u: check would prevent every start; remove the line, and pass --check instead", path, number);
     if (flag == NULL || strcmp(name, "config") == 0)
         return refuse_setting(args, path, number, name, value == NULL || (*value != 0 && *value != '='));
     for (size_t i = 0; i < args->given_count && strstr(flag->help, "Repeatable.") == NULL; i++)

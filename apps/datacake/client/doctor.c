@@ -1,3 +1,117 @@
-#include "command.h"
+/* doctor.c implements `datacake doctor`, which prints the response of GET /diagnosis. */
+#include "client/ask.h"
+#include "client/nodes.h"
 
-const command_t doctor_command = {.name = "doctor", .operands = "", .summary = "PLACEHOLDER", .flags = no_flags};
+#include <stdio.h>
+
+#define LINE_COLUMNS  100u
+#define LABEL_COLUMNS 10
+
+static const flag_t doctor_flags[] = {
+    {"json", NULL, "Prints the node's JSON response."},
+    CLIENT_FLAGS,
+    {NULL, NULL, NULL},
+};
+
+/* Prints the label in the left margin, and wraps the text between words. */
+static void print_paragraph(const char *label, const char *text)
+{
+    const size_t width = LINE_COLUMNS - LABEL_COLUMNS;
+    while (*text != 0) {
+        size_t len = strlen(text);
+        const char *space = len > width ? memrchr(text, ' ', width + 1) : NULL;
+        if (space != NULL)
+            len = (size_t)(space - text);
+        printf("%-*s%.*s\n", LABEL_COLUMNS, label, (int)len, text);
+        text += len + (space != NULL);
+        label = "";
+    }
+}
+
+static void print_finding(const json_t *finding)
+{
+    print_paragraph(text_of(finding, "severity"), text_of(finding, "check"));
+    print_paragraph("", text_of(finding, "message"));
+    print_paragraph("", text_of(finding, "action"));
+    printf("\n");
+}
+
+static size_t count_with(const json_t *array, const char *name, const char *value)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < json_array_size(array); i++)
+        count += strcmp(text_of(json_array_get(array, i), name), value) == 0;
+    return count;
+}
+
+static void print_diagnosis(const json_t *diagnosis)
+{
+    const json_t *findings = json_object_get(diagnosis, "findings"), *nodes = json_object_get(diagnosis, "nodes");
+    for (size_t i = 0; i < json_array_size(findings); i++)
+        print_finding(json_array_get(findings, i));
+    for (size_t i = 0; i < json_array_size(nodes); i++) {
+        const json_t *node = json_array_get(nodes, i);
+        if (strcmp(text_of(node, "report"), "unsupported") == 0)
+            printf("Node %lld is up, but its flags and resources were not checked. It runs an older version or embeds "
+                   "the library.\n",
+                   number_of(node, "id"));
+    }
+    printf("Checked %zu of %zu nodes. Findings: %zu critical, %zu warning, %zu advice.\n",
+           count_with(nodes, "report", "received"), json_array_size(nodes),
+           count_with(findings, "severity", "critical"), count_with(findings, "severity", "warning"),
+           count_with(findings, "severity", "advice"));
+    printf("Status: %s. %s\n", text_of(diagnosis, "status"), text_of(diagnosis, "summary"));
+}
+
+static int show_response(const args_t *args, const text_t *body)
+{
+    json_t *diagnosis = json_loadb(body->len == 0 ? "" : body->data, body->len, 0, NULL);
+    if (!json_is_array(json_object_get(diagnosis, "findings"))) {
+        json_decref(diagnosis);
+        return fail(args, EXIT_OTHER, "the response is not a diagnosis; check that --http is the address of a node");
+    }
+    if (args_has(args, "json"))
+        client_print(NULL, body->data, body->len);
+    else
+        print_diagnosis(diagnosis);
+    const bool is_ok = strcmp(text_of(diagnosis, "status"), "ok") == 0;
+    const int failure = strcmp(text_of(diagnosis, "status"), "warning") == 0 ? EXIT_WARNING : EXIT_CRITICAL;
+    json_decref(diagnosis);
+    return is_ok ? EXIT_DONE : failure;
+}
+
+static int request_diagnosis(nodes_t *nodes)
+{
+    text_t path = TEXT_INIT(0);
+    text_add(&path, "/diagnosis");
+    const int status = nodes_ask(nodes, &(question_t){.method = "GET", .path = &path, .try_ms = NODES_TRY_MS});
+    text_free(&path);
+    if (status == 404)
+        return fail(nodes->args, EXIT_OTHER,
+                    "%s is too old to diagnose the cluster; upgrade that node, or set --http to an upgraded node",
+                    client_url(nodes->clients[nodes->at]));
+    return status == 200 ? show_response(nodes->args, &nodes->response.body) : nodes_fail(nodes);
+}
+
+static int run_doctor(const args_t *args)
+{
+    nodes_t nodes;
+    int status = nodes_open(args, &nodes);
+    if (status == 0)
+        status = request_diagnosis(&nodes);
+    nodes_close(&nodes);
+    return status;
+}
+
+const command_t doctor_command = {
+    .name = "doctor",
+    .operands = "",
+    .summary = "check the health and the configuration of the cluster",
+    .details = "Asks one node to check the whole cluster, and prints each finding with its cause and what to do.\n"
+               "The checks cover nodes that are down, quorum, leaders, replication lag, redundancy, clock skew, disk\n"
+               "space, memory, file limits, certificates, open ports, seeds, versions and flags that differ.\n\n"
+               "The exit status is 0 if the cluster is healthy, even if there is advice. It is 9 if the most severe\n"
+               "finding is a warning, and 10 if a finding is critical.\n\n" NODES_DETAILS,
+    .flags = doctor_flags,
+    .run = run_doctor,
+};

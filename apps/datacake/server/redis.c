@@ -1,5 +1,7 @@
 #include "server/redis.h"
 
+#include "server/addresses.h"
+
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -7,13 +9,8 @@
 #include <sys/resource.h>
 #include <unistd.h>
 
+#define EVENT_LETTERS      "KEg$lshzxetdnmA"
 #define MAX_MEMORY_MAX_MIB (1u << 22) /* A larger --redis-maxmemory is probably a number of bytes, as in Redis. */
-
-static bool is_of_this_machine(const cake_addr_t *addr)
-{
-    static const uint8_t loopback[16] = {[15] = 1};
-    return addr->family == 4 ? addr->ip[0] == 127 : memcmp(addr->ip, loopback, sizeof(loopback)) == 0;
-}
 
 /* N=KIND, and perhaps ,keyspace=NAME and ,level=LEVEL. name: room for that of its keyspace */
 static bool parse_db(const char *text, cake_redis_db_t *db, char name[CAKE_KEYSPACE_NAME_MAX + 1], bool *is_consistent)
@@ -51,6 +48,9 @@ static int read_db(const args_t *args, const char *text, redis_flags_t *out)
                     "--redis-db must be N=data, N=cache, N=strong or N=consistent with N below %u, optionally followed "
                     "by ,keyspace=NAME and ,level=LEVEL, or it must be *=consistent; got \"%s\"",
                     CAKE_REDIS_DBS_MAX, text);
+    if (!is_utf8_name(db->keyspace, strlen(db->keyspace)))
+        return fail(args, EXIT_USAGE,
+                    "--redis-db: the keyspace of database %u must be UTF-8 without control characters", db->number);
     if (is_consistent && db->level != CAKE_NONE)
         return fail(args, EXIT_USAGE,
                     "--redis-db %s: a consistent database does not accept a consistency level, because every write "
@@ -127,13 +127,16 @@ static int read_listening(const args_t *args, redis_flags_t *out)
     cake_addr_t addr;
     if (cake_addr_parse(out->address, &addr) != 0)
         return fail(args, EXIT_USAGE, "--redis must be IP:PORT, not \"%s\"", out->address);
-    if (out->users == NULL && !is_of_this_machine(&addr))
+    if (out->users == NULL && !address_is_loopback(out->address))
         return fail(args, EXIT_USAGE,
                     "--redis %s: without --users, the Redis port must use a loopback address such as 127.0.0.1:%u; "
                     "see: datacake help user",
                     out->address, addr.port);
     if (args_has(args, "redis-cert") != args_has(args, "redis-key"))
         return fail(args, EXIT_USAGE, "--redis-cert and --redis-key must be used together");
+    const char *events = args_value(args, "redis-events", "");
+    if (events[strspn(events, EVENT_LETTERS)] != 0)
+        return fail(args, EXIT_USAGE, "--redis-events accepts only the letters " EVENT_LETTERS ", not \"%s\"", events);
     if (args_number(args, "redis-client-memory-mib", 1, 1u << 20, &out->client_memory_mib) != 0 ||
         args_number(args, "redis-script-timeout-ms", 1, CAKE_REDIS_SCRIPT_TIMEOUT_MAX_MS, &out->script_timeout_ms) != 0)
         return EXIT_USAGE;
@@ -206,8 +209,7 @@ static const char *reason_of(int err)
     case CAKE_EPARSE:
         return "cannot load --redis-cert or --redis-key";
     case CAKE_EINVAL:
-        return "the address does not belong to this machine, or a --redis-db keyspace or a --redis-events letter is "
-               "invalid";
+        return "the address does not belong to this machine";
     default:
         return cake_strerror(err);
     }
@@ -270,6 +272,11 @@ void redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log)
 }
 
 #define FILES_PER_IO_THREAD 8u
+
+uint64_t redis_count_files(const redis_flags_t *flags)
+{
+    return flags->max_clients + flags->io_threads * FILES_PER_IO_THREAD;
+}
 
 uint64_t redis_limit_clients(redis_flags_t *flags, uint64_t files, const log_t *log)
 {

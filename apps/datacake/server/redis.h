@@ -39,6 +39,8 @@ int redis_read(const args_t *args, redis_flags_t *out);
 int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, char address[CAKE_ADDR_TEXT_MAX]);
 /* On SIGHUP, when flags->users may be others. */
 void redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log);
+/* Returns how many file descriptors the Redis port needs for max_clients. */
+uint64_t redis_count_files(const redis_flags_t *flags);
 /* Lowers max_clients to this number of file descriptors if necessary. Returns how many the Redis port may use. */
 uint64_t redis_limit_clients(redis_flags_t *flags, uint64_t files, const log_t *log);
 /* Fills in the error and its reason if the Redis port, which may be NULL, cannot serve one of its databases. */

@@ -3,12 +3,17 @@
 #include "common/clock.h"
 #include "common/output.h"
 #include "common/text.h"
+#include "diagnosis/configuration.h"
+#include "diagnosis/report.h"
 #include "input/token.h"
 #include "input/users_file.h"
+#include "server/addresses.h"
+#include "server/check.h"
 #include "server/datadir.h"
 #include "server/faults.h"
 #include "server/groups.h"
 #include "server/http.h"
+#include "server/http_diagnosis.h"
 #include "server/memory.h"
 #include "server/place.h"
 #include "server/redis.h"
@@ -57,7 +62,9 @@ typedef struct server {
     bool has_manual_acceptors;
     uint64_t patience_s, max_tombstones; /* 0: the default */
     http_t *http;
-    int http_socket; /* -1: none, or the HTTP side's */
+    diagnosis_t diagnosis;
+    uint64_t wanted_files; /* This open file limit would allow all configured connections. */
+    int http_socket;       /* -1: none, or the HTTP side's */
     char http_address[HTTPD_ADDRESS_MAX];
     const char *http_names[HTTP_NAMES_MAX + 2]; /* the host of --http first, NULL at the end */
     const char *storage_name;
@@ -124,54 +131,6 @@ static int read_numbers(server_t *server)
     return 0;
 }
 
-/* Says which address it is: the node only says that one of them is bad. */
-static int check_address(const args_t *args, const char *flag, bool takes_names, const char *text)
-{
-    const char *colon = strrchr(text, ':');
-    uint64_t port;
-    cake_addr_t numeric;
-    if (cake_addr_parse(text, &numeric) == 0)
-        return 0;
-    bool has_name = colon != NULL && colon > text && strchr(text, ':') == colon &&
-                    (takes_names || strncmp(text, "localhost:", strlen("localhost:")) == 0);
-    if (has_name && parse_number(colon + 1, 0, 65535, &port) == 0)
-        return 0;
-    return fail(args, EXIT_USAGE, "--%s \"%s\" is not a valid address; use %s:PORT, for example 127.0.0.1:7001", flag,
-                text, takes_names ? "HOST" : "IP");
-}
-
-static bool is_any_address(const char *text)
-{
-    static const uint8_t any[16];
-    cake_addr_t addr;
-    return cake_addr_parse(text, &addr) == 0 && memcmp(addr.ip, any, sizeof(any)) == 0;
-}
-
-static int check_addresses(const args_t *args)
-{
-    static const struct {
-        const char *flag;
-        bool takes_names;
-    } rows[] = {{"listen", false}, {"public", false}, {"http", true}, {"seed", true}};
-    const char *given[ARGS_VALUES_MAX];
-    for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++) {
-        size_t count = args_values(args, rows[i].flag, given, ARGS_VALUES_MAX);
-        for (size_t j = 0; j < count; j++)
-            if (check_address(args, rows[i].flag, rows[i].takes_names, given[j]) != 0)
-                return EXIT_USAGE;
-    }
-    const char *listen = args_value(args, "listen", "127.0.0.1:7001"), *public = args_value(args, "public", NULL);
-    if (public == NULL && is_any_address(listen))
-        return fail(args, EXIT_USAGE,
-                    "--listen %s is a wildcard address; also set --public IP:PORT to the address at which other nodes "
-                    "reach this node",
-                    listen);
-    if (public != NULL && is_any_address(public))
-        return fail(args, EXIT_USAGE,
-                    "--public %s is a wildcard address; use the IP:PORT at which other nodes reach this node", public);
-    return 0;
-}
-
 static int check_name(const args_t *args, const char *flag)
 {
     const char *name = args_value(args, flag, "default");
@@ -229,9 +188,9 @@ static int read_flags(server_t *server)
         return fail(args, EXIT_USAGE, "too many --seed flags; the maximum is %u", SEEDS_MAX);
     if (args_values(args, "http-name", server->http_names + 1, HTTP_NAMES_MAX) > HTTP_NAMES_MAX)
         return fail(args, EXIT_USAGE, "too many --http-name flags; the maximum is %u", HTTP_NAMES_MAX);
-    server->http_names[0] = args_value(args, "http", "127.0.0.1:8001");
+    server->http_names[0] = args_value(args, "http", DEFAULT_HTTP_ADDRESS);
     server->hook = log_hook(&server->log);
-    int err = check_addresses(args);
+    int err = addresses_check_syntax(args);
     if (err == 0)
         err = check_name(args, "cluster-id");
     if (err == 0)
@@ -334,9 +293,19 @@ static int fail_node(server_t *server, const cake_node_config_t *config, int err
     if (why[0] != 0 && err == CAKE_EIO) /* the address, and what the system has against it */
         return fail(args, EXIT_OTHER,
                     "%s; use a different --listen, or give the process permission to bind this address", why);
-    if (why[0] != 0 && config->tls != NULL)
-        return fail(args, EXIT_OTHER, "%s; check --tls-cert, --tls-key and --tls-ca", why);
     return fail(args, EXIT_OTHER, "cannot start the node: %s", why[0] != 0 ? why : cake_strerror(err));
+}
+
+static int open_env(server_t *server)
+{
+    cake_uv_options_t options = CAKE_UV_OPTIONS_INIT;
+    options.log = &server->hook;
+    int err = cake_uv_env_new(&options, &server->env);
+    if (err == 0)
+        return check_certificates(server->args, server->env, &server->security, &server->log);
+    char why[LOG_KEPT_MAX];
+    log_kept(&server->log, cake_strerror(err), why);
+    return fail(server->args, EXIT_OTHER, "%s", why);
 }
 
 static int start_node(server_t *server)
@@ -345,7 +314,7 @@ static int start_node(server_t *server)
     const char *seeds[SEEDS_MAX];
     cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
     config.node_id = (uint16_t)server->node_id;
-    config.listen_addr = args_value(args, "listen", "127.0.0.1:7001");
+    config.listen_addr = args_value(args, "listen", DEFAULT_LISTEN_ADDRESS);
     config.public_addr = args_value(args, "public", NULL);
     config.seeds = seeds;
     config.seed_count = args_values(args, "seed", seeds, SEEDS_MAX);
@@ -353,18 +322,10 @@ static int start_node(server_t *server)
     config.data_center = args_value(args, "data-center", "default");
     config.generation = server->datadir.generation;
     security_configure(&server->security, &config);
-    cake_uv_options_t options = CAKE_UV_OPTIONS_INIT;
-    options.log = &server->hook;
-    int err = cake_uv_env_new(&options, &server->env);
-    if (err != 0) {
-        char why[LOG_KEPT_MAX];
-        log_kept(&server->log, cake_strerror(err), why);
-        return fail(args, EXIT_OTHER, "%s", why);
-    }
     if (args_has(args, "demo-faults") && faults_install(server->env) != 0)
         return fail(args, EXIT_OTHER, "out of memory");
     config.env = server->env;
-    err = cake_node_start(&config, &server->node);
+    int err = cake_node_start(&config, &server->node);
     security_wipe(&server->security);
     return err == 0 ? 0 : fail_node(server, &config, err);
 }
@@ -469,11 +430,27 @@ static void tell_address(const server_t *server, char out[HTTPD_ADDRESS_MAX])
 {
     cake_addr_t http, node;
     snprintf(out, HTTPD_ADDRESS_MAX, "%s", server->http_address);
-    if (!is_any_address(out) || cake_addr_parse(out, &http) != 0 ||
+    if (!address_is_wildcard(out) || cake_addr_parse(out, &http) != 0 ||
         cake_addr_parse(cake_node_address(server->node), &node) != 0)
         return;
     node.port = http.port;
     cake_addr_format(&node, out);
+}
+
+static int describe_configuration(server_t *server)
+{
+    const char *listen = args_value(server->args, "listen", DEFAULT_LISTEN_ADDRESS);
+    const configuration_source_t source = {
+        .args = server->args,
+        .redis = &server->redis,
+        .listen_address = args_has(server->args, "public") ? listen : cake_node_address(server->node),
+        .http_address = server->http_address,
+        .max_value_mib = server->max_value_mib,
+        .wanted_files = server->wanted_files,
+        .has_manual_acceptors = server->has_manual_acceptors,
+    };
+    server->diagnosis.configuration = configuration_describe(&source);
+    return server->diagnosis.configuration != NULL ? 0 : fail(server->args, EXIT_OTHER, "out of memory");
 }
 
 static int start_http(server_t *server)
@@ -487,6 +464,7 @@ static int start_http(server_t *server)
         .groups = server->redis.groups,
         .data_dir = is_in_memory(server) ? NULL : server->datadir.path,
         .args = server->args,
+        .diagnosis = &server->diagnosis,
         .log = &server->log,
         .max_value_bytes = server->max_value_mib << 20,
         .max_body_bytes = server->max_body_mib << 20,
@@ -511,6 +489,8 @@ static int start_http(server_t *server)
         err = http_start(&options, server->http_socket, &server->http);
         server->http_socket = -1;
     }
+    if (err == 0)
+        err = report_service_start(server->http);
     if (err != 0 && cake_node_is_duplicate(server->node))
         return fail_duplicate(server);
     if (err == 0)
@@ -526,6 +506,7 @@ static int share_files(server_t *server)
     struct rlimit limit;
     uint64_t least = LEAST_FILES + LANE_FILES * server->lanes;
     server->max_workers = HTTPD_WORKERS_MAX;
+    server->wanted_files = OTHER_FILES + server->max_connections + redis_count_files(&server->redis);
     if (getrlimit(RLIMIT_NOFILE, &limit) != 0)
         return 0;
     limit.rlim_cur = limit.rlim_max;
@@ -695,11 +676,13 @@ static int wait_for_end(server_t *server, const sigset_t *signals)
 static void stop(server_t *server)
 {
     http_quiesce(server->http); /* /metrics reads from the Redis port. */
+    report_service_stop(server->http);
     cake_redis_close(server->redis.redis);
     cake_groups_close(server->redis.groups);
     cake_registers_close(server->registers);
     cake_store_close(server->store);
     http_stop(server->http);
+    diagnosis_free(&server->diagnosis);
     cake_node_stop(server->node);
     cake_storage_close(server->storage);
     if (server->http_socket >= 0)
@@ -709,6 +692,51 @@ static void stop(server_t *server)
     if (server->env != NULL)
         server->env->ops->close(server->env);
     datadir_close(&server->datadir);
+}
+
+static int serve(server_t *server, const sigset_t *signals)
+{
+    int status = open_http(server);
+    if (status == 0)
+        status = open_data(server);
+    if (status == 0)
+        status = start_node(server);
+    if (status == 0)
+        status = open_store(server);
+    if (status == 0)
+        status = open_registers(server);
+    if (status == 0 && server->redis.consistent_dbs != 0)
+        status = open_groups(server);
+    if (status == 0 && server->redis.address != NULL)
+        status = redis_open(server->args, &server->redis, server->store, server->redis_address);
+    if (status == 0)
+        status = describe_configuration(server);
+    if (status == 0)
+        status = start_http(server);
+    atomic_store(&server->log.keeps_errors, false);
+    if (status == 0) {
+        log_line(&server->log, CAKE_LOG_INFO, "node %u serves %s://%s, version %s", cake_node_id(server->node),
+                 server->scheme, server->http_address, cake_version());
+        if (server->redis.address != NULL)
+            log_line(&server->log, CAKE_LOG_INFO, "clients of Redis are served at %s", server->redis_address);
+        status = wait_for_end(server, signals);
+        log_line(&server->log, CAKE_LOG_INFO, "node %u is shutting down", cake_node_id(server->node));
+        pthread_sigmask(SIG_UNBLOCK, signals, NULL); /* a second signal ends the process at once */
+    }
+    return status;
+}
+
+static int check_only(server_t *server)
+{
+    const check_setup_t setup = {.args = server->args,
+                                 .log = &server->log,
+                                 .redis = &server->redis,
+                                 .node_id = (uint16_t)server->node_id,
+                                 .storage_name = server->storage_name,
+                                 .lanes = (unsigned)server->lanes};
+    security_wipe(&server->security);
+    atomic_store(&server->log.keeps_errors, false);
+    return check_without_starting(&setup);
 }
 
 static int run(const args_t *given)
@@ -732,31 +760,9 @@ static int run(const args_t *given)
     if (status == 0)
         status = share_files(&server);
     if (status == 0)
-        status = open_http(&server);
+        status = open_env(&server);
     if (status == 0)
-        status = open_data(&server);
-    if (status == 0)
-        status = start_node(&server);
-    if (status == 0)
-        status = open_store(&server);
-    if (status == 0)
-        status = open_registers(&server);
-    if (status == 0 && server.redis.consistent_dbs != 0)
-        status = open_groups(&server);
-    if (status == 0 && server.redis.address != NULL)
-        status = redis_open(&args, &server.redis, server.store, server.redis_address);
-    if (status == 0)
-        status = start_http(&server);
-    atomic_store(&server.log.keeps_errors, false);
-    if (status == 0) {
-        log_line(&server.log, CAKE_LOG_INFO, "node %u serves %s://%s, version %s", cake_node_id(server.node),
-                 server.scheme, server.http_address, cake_version());
-        if (server.redis.address != NULL)
-            log_line(&server.log, CAKE_LOG_INFO, "clients of Redis are served at %s", server.redis_address);
-        status = wait_for_end(&server, &signals);
-        log_line(&server.log, CAKE_LOG_INFO, "node %u is shutting down", cake_node_id(server.node));
-        pthread_sigmask(SIG_UNBLOCK, &signals, NULL); /* a second signal ends the process at once */
-    }
+        status = args_has(&args, "check") ? check_only(&server) : serve(&server, &signals);
     stop(&server);
     if (args.file != given->file)
         args_free(&args);
@@ -769,7 +775,8 @@ const command_t serve_command = {
     .summary = "run a Datacake node (the server)",
     .details = "When the node is ready, it prints one line with its addresses on standard output. It logs to\n"
                "standard error. SIGINT or SIGTERM shuts the node down gracefully. SIGHUP reloads cluster keys,\n"
-               "certificates, HTTP tokens and users.",
+               "certificates, HTTP tokens and users.\n\n"
+               "To validate a configuration before a start or a restart, add --check.",
     .flags = serve_flags,
     .run = run,
 };

@@ -106,6 +106,9 @@ const flag_t serve_flags[] = {
      "DATA_DIR/blocked."},
     {"config", "FILE",
      "Reads more flags from this file, one name = value per line. Flags on the command line take precedence."},
+    {"check", NULL,
+     "Validates the flags, the files that they name and the data directory, and exits without starting the node. The "
+     "check changes nothing, and also works while the node is running."},
     {"log-level", "LEVEL", "debug, info, warn or error. Sets the lowest severity that is logged. Default: info."},
     {"log-format", "FORMAT", "text or json. Selects the format of log lines. Default: text."},
     {NULL, NULL, NULL},

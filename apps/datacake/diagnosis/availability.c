@@ -1,0 +1,260 @@
+/* availability.c checks the nodes, the store, the registers and the groups. A cause is checked before its consequences,
+ * because the first finding of the highest severity becomes the summary. */
+#include "diagnosis/checks.h"
+
+#include <stdio.h>
+
+#define MAX_LAG_MS      15000
+#define MAX_LAG_ENTRIES 10000
+
+/* A majority of this many members survives the failure of one member. */
+#define REDUNDANT_MEMBERS 3
+
+/* ---- Nodes and the store ----------------------------------------------------------------------------------------- */
+
+static void check_node_status(const survey_node_t *node, const survey_t *survey, findings_t *findings)
+{
+    const uint16_t id = node->member.node_id;
+    const char *address = node->member.address;
+    if (node->outcome == SURVEY_DOWN)
+        findings_add(findings, "node_down", SEVERITY_WARNING, node_set_of(id),
+                     "Node %u%s%s %s.\n"
+                     "Start the node, or repair its network. If the node is permanently lost, run: datacake forget %u",
+                     id, address[0] == 0 ? "" : " at ", address,
+                     node->member.status == CAKE_LEFT ? "is down because it was stopped" : "is down or unreachable",
+                     id);
+    else if (node->outcome == SURVEY_FAILED)
+        findings_add(findings, "node_unresponsive", SEVERITY_WARNING, node_set_of(id),
+                     "Node %u at %s did not respond to node %u within %u ms (%s).\n"
+                     "Check that the node is running and not overloaded, and that the firewall allows TCP to that "
+                     "address.",
+                     id, address, survey->local->member.node_id, SURVEY_TIMEOUT_MS, cake_strerror(node->err));
+}
+
+static bool lacks_quorum(const survey_node_t *node)
+{
+    const json_t *store = survey_section(node, "store");
+    return number_of(store, "replicas_down") > 0 &&
+           2 * number_of(store, "replicas_down") >= number_of(store, "replicas");
+}
+
+static void check_quorum(const survey_t *survey, findings_t *findings)
+{
+    if (!lacks_quorum(survey->local))
+        return;
+    const json_t *store = survey_section(survey->local, "store");
+    const long long replicas = number_of(store, "replicas");
+    node_set_t down = {0};
+    SURVEY_FOR_EACH(node, survey)
+    {
+        if (node->outcome == SURVEY_DOWN || node->outcome == SURVEY_FAILED)
+            node_set_add(&down, node->member.node_id);
+    }
+    findings_add(findings, "no_quorum", SEVERITY_CRITICAL, down,
+                 "There is no majority: node %u reaches only %lld of %lld replicas, so quorum reads and writes fail.\n"
+                 "Start %s, or repair the network. Remove permanently lost nodes with datacake forget.",
+                 survey->local->member.node_id, replicas - number_of(store, "replicas_down"), replicas,
+                 down.count == 0 ? "the missing nodes" : phrase_nodes(&down).text);
+}
+
+static void check_readiness(const survey_node_t *node, const survey_t *survey, findings_t *findings)
+{
+    const json_t *store = survey_section(node, "store");
+    const long long err = number_of(store, "error");
+    const bool is_waiting = err == CAKE_ENOTJOINED || err == CAKE_ENOTENOUGHNODES || err == CAKE_ECLOSED;
+    const uint16_t id = node->member.node_id;
+    if (err == 0 || (is_waiting && lacks_quorum(survey->local)))
+        return;
+    findings_add(findings, "node_not_ready", is_waiting ? SEVERITY_WARNING : SEVERITY_CRITICAL, node_set_of(id),
+                 "Node %u rejects quorum writes. It reports: %s.\n%s the log of node %u.", id, text_of(store, "why"),
+                 is_waiting ? "If the state persists, read" : "Fix the reported cause. For details, read", id);
+}
+
+static void check_lag(const survey_node_t *node, const survey_t *survey, findings_t *findings)
+{
+    char id[8];
+    snprintf(id, sizeof id, "%u", node->member.node_id);
+    long long worst_ms = 0;
+    uint16_t sender_id = 0;
+    SURVEY_FOR_EACH(sender, survey)
+    {
+        const long long lag_ms = number_of(survey_section(sender, "lag_ms"), id);
+        if (lag_ms > worst_ms) {
+            worst_ms = lag_ms;
+            sender_id = sender->member.node_id;
+        }
+    }
+    if (worst_ms > MAX_LAG_MS && node->outcome != SURVEY_DOWN)
+        findings_add(findings, "replica_lag", SEVERITY_WARNING, node_set_of(node->member.node_id),
+                     "Node %s lags %lld s behind the writes of node %u, so its local reads are stale.\n"
+                     "Check the disk and the CPU load of node %s, and the network between the two nodes.",
+                     id, worst_ms / 1000, sender_id, id);
+}
+
+/* ---- Registers --------------------------------------------------------------------------------------------------- */
+
+static void check_acceptors(const json_t *registers, const survey_t *survey, findings_t *findings)
+{
+    const long long acceptors = number_of(registers, "acceptors");
+    const json_t *ids = json_object_get(registers, "down");
+    node_set_t down = {0};
+    for (size_t i = 0; i < json_array_size(ids); i++)
+        node_set_add(&down, (uint16_t)json_integer_value(json_array_get(ids, i)));
+    if (json_object_get(registers, "why") != NULL)
+        findings_add(findings, "registers_unavailable", SEVERITY_CRITICAL, down,
+                     "Registers and locks are unavailable, with %lld of %s up.\nThe node reports: %s",
+                     acceptors - (long long)down.count, phrase_count(acceptors, "acceptor").text,
+                     text_of(registers, "why"));
+    else if (down.count > 0)
+        findings_add(findings, "registers_redundancy", SEVERITY_WARNING, down,
+                     "Only %lld of %lld acceptors are up, so registers and locks can survive %s.\n"
+                     "Start %s, or choose other acceptors with: datacake acceptors --set auto",
+                     acceptors - (long long)down.count, acceptors,
+                     phrase_count(number_of(registers, "failure_tolerance"), "more failure").text,
+                     phrase_nodes(&down).text);
+    else if (acceptors < REDUNDANT_MEMBERS && survey->count >= REDUNDANT_MEMBERS)
+        findings_add(findings, "registers_redundancy", SEVERITY_ADVICE, down,
+                     "Registers and locks have only %s among %zu nodes, so one failure can make them unavailable.\n"
+                     "Add acceptors with: datacake acceptors --set auto",
+                     phrase_count(acceptors, "acceptor").text, survey->count);
+}
+
+/* A cluster that has never used registers has no acceptors, which is not a problem. */
+static void check_registers(const survey_t *survey, findings_t *findings)
+{
+    const json_t *view = survey_section(survey->local, "registers");
+    node_set_t disabled = {0};
+    SURVEY_FOR_EACH(node, survey)
+    {
+        const json_t *registers = survey_section(node, "registers");
+        if (is_so(registers, "is_disabled"))
+            node_set_add(&disabled, node->member.node_id);
+        if (number_of(view, "acceptors") == 0)
+            view = registers;
+    }
+    if (number_of(view, "acceptors") > 0)
+        check_acceptors(view, survey, findings);
+    if (disabled.count > 0)
+        findings_add(findings, "registers_disabled", SEVERITY_WARNING, disabled,
+                     "Registers and locks are disabled on %s, because the disk was nearly full at startup.\n"
+                     "Free some disk space, and restart the node.",
+                     phrase_nodes(&disabled).text);
+}
+
+/* ---- Groups ------------------------------------------------------------------------------------------------------ */
+
+/* The replica with the highest term has the latest view. Within a term, the leader knows most, and a follower that has
+ * heard from the leader knows more than a replica that has not. */
+static long long rank_replica(const json_t *replica, uint16_t node_id)
+{
+    const long long leader = number_of(replica, "leader");
+    return replica == NULL ? -1
+                           : 4 * (number_of(replica, "term") & (INT64_MAX >> 2)) + (leader != 0) + (leader == node_id);
+}
+
+static const survey_node_t *find_best_informed(const survey_t *survey, const char *group)
+{
+    const survey_node_t *best = NULL;
+    long long best_rank = -1;
+    SURVEY_FOR_EACH(node, survey)
+    {
+        const long long rank =
+            rank_replica(json_object_get(survey_section(node, "groups"), group), node->member.node_id);
+        if (rank > best_rank) {
+            best = node;
+            best_rank = rank;
+        }
+    }
+    return best;
+}
+
+static void check_group_lag(const char *group, const json_t *member, findings_t *findings)
+{
+    const uint16_t id = (uint16_t)number_of(member, "id");
+    if (is_so(member, "is_reachable") && number_of(member, "lag") > MAX_LAG_ENTRIES)
+        findings_add(findings, "group_lag", SEVERITY_WARNING, node_set_of(id),
+                     "Node %u lags %lld log entries behind the leader of group %s.\n"
+                     "If the lag does not shrink, check the disk, the CPU load and the network of node %u.",
+                     id, number_of(member, "lag"), group, id);
+}
+
+static void check_group(const char *group, const json_t *replica, const survey_t *survey, findings_t *findings)
+{
+    const json_t *members = json_object_get(replica, "members");
+    node_set_t down = {0};
+    long long voters = 0;
+    for (size_t i = 0; i < json_array_size(members); i++) {
+        const json_t *member = json_array_get(members, i);
+        voters += is_so(member, "is_voter");
+        if (is_so(member, "is_voter") && !is_so(member, "is_reachable"))
+            node_set_add(&down, (uint16_t)number_of(member, "id"));
+        check_group_lag(group, member, findings);
+    }
+    const long long up = voters - (long long)down.count, tolerance = up - (voters / 2 + 1);
+    if (tolerance < 0 && down.count > 0)
+        findings_add(findings, "group_no_leader", SEVERITY_CRITICAL, down,
+                     "Group %s has no leader and is unavailable, because only %lld of %lld voters are up.\n"
+                     "Start %s. If a majority is permanently lost, see: datacake help groups",
+                     group, up, voters, phrase_nodes(&down).text);
+    else if (number_of(replica, "leader") == 0)
+        findings_add(findings, "group_no_leader", SEVERITY_CRITICAL, down,
+                     "Group %s has no leader and is unavailable, although %lld of %s are up.\n"
+                     "An election takes a few seconds. If the state persists, run: datacake groups",
+                     group, up, phrase_count(voters, "voter").text);
+    else if (down.count > 0)
+        findings_add(findings, "group_redundancy", SEVERITY_WARNING, down,
+                     "Only %lld of %lld voters of group %s are up, so the group can survive %s.\n"
+                     "Start %s, or add a node that can take over the replica.",
+                     up, voters, group, phrase_count(tolerance, "more failure").text, phrase_nodes(&down).text);
+    else if (voters < REDUNDANT_MEMBERS && survey->count >= REDUNDANT_MEMBERS)
+        findings_add(findings, "group_redundancy", SEVERITY_ADVICE, down,
+                     "Group %s has only %s among %zu nodes, so one failure can make it unavailable.\n"
+                     "Give at least three nodes the same --redis-db flags. The value of --redis-replicas at the "
+                     "group's creation limits its size.",
+                     group, phrase_count(voters, "voter").text, survey->count);
+}
+
+static void check_groups(const survey_t *survey, findings_t *findings)
+{
+    node_set_t leaderless = {0};
+    SURVEY_FOR_EACH(node, survey)
+    {
+        const uint16_t id = node->member.node_id;
+        const char *group;
+        const json_t *replica;
+        json_object_foreach(survey_section(node, "groups"), group, replica)
+        {
+            if (find_best_informed(survey, group) == node)
+                check_group(group, replica, survey, findings);
+            if (json_object_get(replica, "why") != NULL)
+                findings_add(findings, "group_replica_error", SEVERITY_WARNING, node_set_of(id),
+                             "The replica of group %s on node %u has an error. %s\n"
+                             "Read the log of node %u, and run: datacake groups",
+                             group, id, text_of(replica, "why"), id);
+        }
+        if (is_so(survey_section(node, "redis"), "is_leaderless"))
+            node_set_add(&leaderless, id);
+    }
+    if (leaderless.count > 0 && find_best_informed(survey, CAKE_REDIS_GROUP) == NULL)
+        findings_add(findings, "group_no_leader", SEVERITY_CRITICAL, leaderless,
+                     "The consistent Redis databases are unavailable on %s, because no replica of them is up.\n"
+                     "A new cluster needs up to a minute to create the databases. Otherwise, start the nodes that "
+                     "store them.",
+                     phrase_nodes(&leaderless).text);
+}
+
+void check_availability(const survey_t *survey, findings_t *findings)
+{
+    check_quorum(survey, findings);
+    SURVEY_FOR_EACH(node, survey)
+    {
+        check_node_status(node, survey, findings);
+    }
+    SURVEY_FOR_EACH(node, survey)
+    {
+        check_readiness(node, survey, findings);
+        check_lag(node, survey, findings);
+    }
+    check_registers(survey, findings);
+    check_groups(survey, findings);
+}

@@ -1,0 +1,206 @@
+/* deployment.c checks the flags and the versions of the nodes, and the size of the cluster. */
+#include "diagnosis/checks.h"
+
+#define RECOMMENDED_NODES 3u
+
+/* ---- Values that should agree ------------------------------------------------------------------------------------ */
+
+/* A function of this type returns a node's value of the named property, or NULL if the property does not apply. */
+typedef const char *(*node_property_fn)(const survey_node_t *node, const char *name);
+
+static const char *get_setting(const survey_node_t *node, const char *flag)
+{
+    return json_string_value(json_object_get(json_object_get(survey_section(node, "configuration"), "settings"), flag));
+}
+
+static const char *get_version(const survey_node_t *node, const char *name)
+{
+    return node->outcome == SURVEY_DOWN || node->member.version[0] == 0 ? NULL : node->member.version;
+}
+
+static node_set_t find_nodes_with(const survey_t *survey, node_property_fn get, const char *name, const char *value)
+{
+    node_set_t nodes = {0};
+    SURVEY_FOR_EACH(node, survey)
+    {
+        const char *own = get(node, name);
+        if (own != NULL && strcmp(own, value) == 0)
+            node_set_add(&nodes, node->member.node_id);
+    }
+    return nodes;
+}
+
+/* Writes a text such as "16 on nodes 1 and 2; 32 on node 3", and returns the nodes that differ from the most common
+ * value. The result is empty if all nodes agree. */
+static node_set_t compare_nodes(const survey_t *survey, node_property_fn get, const char *name, text_t *text)
+{
+    const char *common = "";
+    size_t common_count = 0;
+    SURVEY_FOR_EACH(node, survey)
+    {
+        const char *value = get(node, name);
+        const node_set_t same = value == NULL ? (node_set_t){0} : find_nodes_with(survey, get, name, value);
+        if (value == NULL || same.ids[0] != node->member.node_id)
+            continue;
+        text_printf(text, "%s%s on %s", text->len == 0 ? "" : "; ", value, phrase_nodes(&same).text);
+        if (same.count > common_count) {
+            common = value;
+            common_count = same.count;
+        }
+    }
+    node_set_t differing = {0};
+    SURVEY_FOR_EACH(node, survey)
+    {
+        const char *value = get(node, name);
+        if (value != NULL && strcmp(value, common) != 0 && text->len > 0)
+            node_set_add(&differing, node->member.node_id);
+    }
+    return differing;
+}
+
+typedef struct shared_flag {
+    const char *name;
+    severity_t severity;
+    const char *consequence;
+} shared_flag_t;
+
+static const shared_flag_t shared_flags[] = {
+    {"--redis-db", SEVERITY_WARNING, "a database behaves differently on each node"},
+    {"--redis-strong", SEVERITY_WARNING, "a key can be linearizable on one node and not on another"},
+    {"--redis-maxmemory", SEVERITY_WARNING, "the memory limit depends on which node is the leader"},
+    {"--redis-maxmemory-policy", SEVERITY_WARNING, "the eviction policy depends on which node is the leader"},
+    {"--redis-replicas", SEVERITY_ADVICE, "the number of replicas depends on which node creates the databases"},
+    {"--max-value-mib", SEVERITY_ADVICE, "some nodes reject values that other nodes accept"},
+    {"--acceptors", SEVERITY_ADVICE, "some nodes can replace acceptors that you have chosen manually"},
+    {"--users", SEVERITY_ADVICE, "the rights of a client depend on the node that it connects to"},
+    {"--http-token", SEVERITY_ADVICE, "a token works on only some nodes"},
+};
+
+static void check_shared_flags(const survey_t *survey, findings_t *findings)
+{
+    for (size_t i = 0; i < sizeof shared_flags / sizeof shared_flags[0]; i++) {
+        const shared_flag_t *flag = &shared_flags[i];
+        text_t values = TEXT_INIT(0);
+        const node_set_t differing = compare_nodes(survey, get_setting, flag->name, &values);
+        if (differing.count > 0)
+            findings_add(findings, "flags_differ", flag->severity, differing,
+                         "The flag %s differs between nodes: %s.\n"
+                         "Use the same value on all nodes, and restart the changed nodes. Until then, %s.",
+                         flag->name, values.data, flag->consequence);
+        findings->has_failed |= values.failed;
+        text_free(&values);
+    }
+}
+
+static void check_database_modes(const survey_t *survey, findings_t *findings)
+{
+    SURVEY_FOR_EACH(node, survey)
+    {
+        const uint16_t id = node->member.node_id;
+        if (is_so(survey_section(node, "redis"), "rejects_databases"))
+            findings_add(findings, "database_mode_conflict", SEVERITY_CRITICAL, node_set_of(id),
+                         "Node %u rejects Redis commands, because other nodes use a different mode for a database.\n"
+                         "Restart node %u with the same --redis-db flags as the other nodes.",
+                         id, id);
+    }
+}
+
+static void check_versions(const survey_t *survey, findings_t *findings)
+{
+    text_t versions = TEXT_INIT(0);
+    const node_set_t differing = compare_nodes(survey, get_version, "version", &versions);
+    if (differing.count > 0)
+        findings_add(findings, "mixed_versions", SEVERITY_ADVICE, differing,
+                     "The nodes run different versions: %s.\nFinish the rolling upgrade, one node at a time.",
+                     versions.data);
+    findings->has_failed |= versions.failed;
+    text_free(&versions);
+}
+
+/* ---- Open ports -------------------------------------------------------------------------------------------------- */
+
+/* A rule requires either authentication or encryption. A port without authentication violates only the first kind. */
+typedef struct port_rule {
+    const char *port;
+    bool is_about_authentication;
+    const char *problem, *action;
+} port_rule_t;
+
+static const port_rule_t port_rules[] = {
+    {"http", true, "The HTTP API lets anyone on the network read and change all data",
+     "Set --users or --http-token, or bind --http to 127.0.0.1."},
+    {"listen", true, "The cluster port lets anyone on the network join as a node",
+     "Create a key with datacake keygen, and set --cluster-key on all nodes."},
+    {"http", false, "The HTTP API receives passwords, tokens and data without TLS", "Set --http-cert and --http-key."},
+    {"redis", false, "The Redis port receives passwords and data without TLS", "Set --redis-cert and --redis-key."},
+    {"listen", false, "Gossip is neither encrypted nor authenticated",
+     "Set --cluster-key on all nodes, because --tls-cert protects only RPC."},
+};
+
+static void check_ports(const survey_t *survey, const port_rule_t *rule, findings_t *findings)
+{
+    node_set_t exposed = {0};
+    const char *first_address = NULL;
+    SURVEY_FOR_EACH(node, survey)
+    {
+        const json_t *port =
+            json_object_get(json_object_get(survey_section(node, "configuration"), "ports"), rule->port);
+        const bool is_authenticated = is_so(port, "is_authenticated");
+        const bool is_violated =
+            rule->is_about_authentication ? !is_authenticated : is_authenticated && !is_so(port, "is_encrypted");
+        if (port == NULL || !is_violated)
+            continue;
+        first_address = first_address == NULL ? text_of(port, "address") : first_address;
+        node_set_add(&exposed, node->member.node_id);
+    }
+    if (first_address != NULL)
+        findings_add(findings, rule->is_about_authentication ? "no_authentication" : "no_encryption",
+                     rule->is_about_authentication ? SEVERITY_WARNING : SEVERITY_ADVICE, exposed,
+                     "%s on %s (%s%s).\n%s", rule->problem, phrase_nodes(&exposed).text,
+                     exposed.count == 1 ? "" : "for example ", first_address, rule->action);
+}
+
+/* ---- The shape of the cluster ------------------------------------------------------------------------------------ */
+
+static void check_seeds(const survey_t *survey, findings_t *findings)
+{
+    node_set_t without_seeds = {0}, with_one_seed = {0};
+    SURVEY_FOR_EACH(node, survey)
+    {
+        const json_t *configuration = survey_section(node, "configuration");
+        if (configuration != NULL && number_of(configuration, "other_seeds") == 0)
+            node_set_add(&without_seeds, node->member.node_id);
+        else if (number_of(configuration, "seeds") == 1)
+            node_set_add(&with_one_seed, node->member.node_id);
+    }
+    if (without_seeds.count > 0 && survey->count > 1)
+        findings_add(findings, "few_seeds", SEVERITY_ADVICE, without_seeds,
+                     "No other node is a seed of %s. Such a node starts a new cluster if it loses its disk.\n"
+                     "Give all nodes the same two or three --seed addresses.",
+                     phrase_nodes(&without_seeds).text);
+    if (with_one_seed.count > 0 && survey->count > 2)
+        findings_add(findings, "few_seeds", SEVERITY_ADVICE, with_one_seed,
+                     "Only one seed is set on %s. Such a node may not find the cluster while that seed is down.\n"
+                     "Give all nodes the same two or three --seed addresses.",
+                     phrase_nodes(&with_one_seed).text);
+}
+
+static void check_size(const survey_t *survey, findings_t *findings)
+{
+    if (survey->count < RECOMMENDED_NODES)
+        findings_add(findings, "few_nodes", SEVERITY_ADVICE, (node_set_t){0},
+                     "The cluster has %s, so it loses its majority if one node fails.\n"
+                     "For production, run at least %u nodes.",
+                     phrase_count((int64_t)survey->count, "node").text, RECOMMENDED_NODES);
+}
+
+void check_deployment(const survey_t *survey, findings_t *findings)
+{
+    check_database_modes(survey, findings);
+    check_shared_flags(survey, findings);
+    for (size_t i = 0; i < sizeof port_rules / sizeof port_rules[0]; i++)
+        check_ports(survey, &port_rules[i], findings);
+    check_size(survey, findings);
+    check_seeds(survey, findings);
+    check_versions(survey, findings);
+}

@@ -1,0 +1,167 @@
+/* report.c collects the facts that report.h lists. No function here contacts another node. */
+#include "diagnosis/report.h"
+
+#include "server/http_diagnosis.h"
+#include "server/redundancy.h"
+#include "server/resources.h"
+
+#include <stdio.h>
+
+#define SERVICE_NAME "datacake.server"
+
+static void set_number(json_t *object, const char *name, uint64_t value)
+{
+    json_object_set_new(object, name, json_integer(value > INT64_MAX ? INT64_MAX : (json_int_t)value));
+}
+
+static json_t *report_store(cake_store_t *store)
+{
+    cake_readiness_t readiness = CAKE_READINESS_INIT;
+    if (cake_store_readiness(store, &readiness) != 0)
+        return NULL;
+    return json_pack("{s:i,s:s,s:i,s:i}", "error", readiness.err, "why", readiness.why, "replicas",
+                     (int)readiness.replicas, "replicas_down", (int)readiness.replicas_away);
+}
+
+static json_t *report_lag(cake_store_t *store)
+{
+    cake_peer_info_t *peers = NULL;
+    size_t count = 0;
+    if (cake_store_peers(store, &peers, &count) != 0)
+        return NULL;
+    json_t *lag = json_object();
+    for (size_t i = 0; i < count; i++) {
+        char id[8];
+        snprintf(id, sizeof id, "%u", peers[i].node_id);
+        if (peers[i].lag_ms > 0)
+            set_number(lag, id, peers[i].lag_ms);
+    }
+    cake_peers_free(peers);
+    return lag;
+}
+
+static json_t *report_resources(const http_t *http)
+{
+    resources_t resources;
+    resources_read(&http->options, &resources);
+    json_t *report = json_object();
+    if (resources.has_disk) {
+        set_number(report, "disk_free_bytes", resources.disk_available_bytes);
+        set_number(report, "disk_total_bytes", resources.disk_bytes);
+    }
+    set_number(report, "memory_bytes", resources.resident_bytes);
+    set_number(report, "memory_limit_bytes", resources.memory_limit_bytes);
+    set_number(report, "open_files", resources.open_files);
+    set_number(report, "max_files", resources.max_files);
+    return report;
+}
+
+static json_t *report_certificates(http_t *http)
+{
+    static const struct {
+        certificate_use_t use;
+        const char *flag;
+    } rows[] = {{CERTIFICATE_NODE, "--tls-cert"},
+                {CERTIFICATE_CA, "--tls-ca"},
+                {CERTIFICATE_HTTP, "--http-cert"},
+                {CERTIFICATE_REDIS, "--redis-cert"}};
+    json_t *certificates = json_object();
+    for (size_t i = 0; i < sizeof rows / sizeof rows[0]; i++) {
+        const int64_t expiry = http_certificate_expiry(http, rows[i].use);
+        if (expiry != 0)
+            json_object_set_new(certificates, rows[i].flag, json_integer(expiry - (int64_t)(wall_ms() / 1000)));
+    }
+    return certificates;
+}
+
+static json_t *report_registers(cake_registers_t *registers)
+{
+    cake_registers_state_t state = CAKE_REGISTERS_STATE_INIT;
+    if (registers == NULL)
+        return json_pack("{s:b}", "is_disabled", true);
+    if (cake_registers_state(registers, &state) != 0)
+        return NULL;
+    json_t *down = json_array();
+    for (size_t i = 0; i < state.count; i++) {
+        if (!state.acceptors[i].is_alive)
+            json_array_append_new(down, json_integer(state.acceptors[i].node_id));
+    }
+    return json_pack("{s:s*,s:i,s:o,s:i}", "why", state.err == 0 ? NULL : state.why, "acceptors", (int)state.count,
+                     "down", down, "failure_tolerance", (int)acceptors_failure_tolerance(&state));
+}
+
+static void add_replica(const cake_group_state_t *state, void *groups)
+{
+    if (state->is_settling)
+        return;
+    json_t *members = json_array();
+    for (size_t i = 0; i < state->member_count; i++) {
+        const cake_group_member_t *member = &state->members[i];
+        json_array_append_new(members,
+                              json_pack("{s:i,s:b,s:b,s:I}", "id", member->node_id, "is_voter", member->is_voter,
+                                        "is_reachable", member->is_reachable, "lag", (json_int_t)member->lag));
+    }
+    json_object_set_new(groups, state->name,
+                        json_pack("{s:i,s:I,s:s*,s:o}", "leader", state->leader, "term", (json_int_t)state->term, "why",
+                                  state->err == 0 ? NULL : state->why, "members", members));
+}
+
+static json_t *report_groups(cake_groups_t *groups)
+{
+    json_t *report = json_object();
+    if (groups != NULL)
+        (void)cake_groups_list(groups, add_replica, report); /* Groups that are closing have nothing to report. */
+    return report;
+}
+
+static json_t *report_redis(cake_redis_t *redis)
+{
+    cake_redis_stats_t stats = CAKE_REDIS_STATS_INIT;
+    if (cake_redis_stats(redis, &stats) != 0)
+        return NULL;
+    return json_pack("{s:b,s:b}", "is_leaderless", stats.is_leaderless != 0, "rejects_databases",
+                     stats.misconfigured_dbs != 0);
+}
+
+json_t *report_create(http_t *http)
+{
+    const http_options_t *options = &http->options;
+    return json_pack("{s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o*}", "configuration",
+                     json_deep_copy(options->diagnosis->configuration), "store", report_store(options->store), "lag_ms",
+                     report_lag(options->store), "resources", report_resources(http), "certificates",
+                     report_certificates(http), "registers", report_registers(options->registers), "groups",
+                     report_groups(options->groups), "redis", report_redis(options->redis));
+}
+
+static void serve_report(cake_rpc_call_t *call, void *arg)
+{
+    http_t *http = arg;
+    if (!http_enter(http)) {
+        (void)cake_rpc_fail(call, CAKE_ECLOSED, NULL);
+        return;
+    }
+    json_t *report = report_create(http);
+    http_leave(http);
+    text_t text = TEXT_INIT(0);
+    if (report != NULL)
+        text_json(&text, report);
+    if (report == NULL || text.failed)
+        (void)cake_rpc_fail(call, CAKE_ENOMEM, NULL);
+    else
+        (void)cake_rpc_reply(call, text.data, text.len);
+    text_free(&text);
+    json_decref(report);
+}
+
+int report_service_start(http_t *http)
+{
+    static const cake_rpc_method_t method = {"report", serve_report, CAKE_RPC_BLOCKING};
+    const cake_rpc_service_t service = {.name = SERVICE_NAME, .methods = &method, .count = 1, .arg = http};
+    return cake_node_add_service(http->options.node, &service);
+}
+
+void report_service_stop(http_t *http)
+{
+    if (http != NULL)
+        (void)cake_node_remove_service(http->options.node, SERVICE_NAME); /* The start may have failed to add it. */
+}

@@ -1,0 +1,32 @@
+/* report.h describes the local node for a diagnosis. A report is JSON, also between nodes, so a later version can add
+ * members. A member that does not apply to the node is missing.
+ *
+ *   {"configuration": see configuration.h,
+ *    "store": {"error": a CAKE_E code or 0, "why": "...", "replicas": 3, "replicas_down": 0},
+ *    "lag_ms": {"2": 0, "3": 17000},
+ *    "resources": {"disk_free_bytes", "disk_total_bytes", "memory_bytes", "memory_limit_bytes", "open_files",
+ *                  "max_files"},
+ *    "certificates": {"--http-cert": the seconds until it expires},
+ *    "registers": {"why": "..." if they are unavailable, "acceptors": 3, "down": [3], "failure_tolerance": 0},
+ *                 or {"is_disabled": true},
+ *    "groups": {"datacake.redis": {"leader": 1, "term": 2, "why": "..." if the replica has an error,
+ *                                  "members": [{"id": 1, "is_voter": true, "is_reachable": true, "lag": 0}]}},
+ *    "redis": {"is_leaderless": false, "rejects_databases": false}} */
+#ifndef DATACAKE_APP_REPORT_H
+#define DATACAKE_APP_REPORT_H
+
+#include "server/http.h"
+
+/* Other nodes request a report by calling this path without a body. */
+#define REPORT_PATH "/datacake.server/report"
+
+/* Returns the report, or NULL if the process is out of memory. The caller must be inside http_enter. */
+json_t *report_create(http_t *http);
+
+/* Starts to serve reports to other nodes. Returns the result of cake_node_add_service. */
+int report_service_start(http_t *http);
+
+/* Stops serving reports, and waits for the calls in progress. Call it before http_stop. http may be NULL. */
+void report_service_stop(http_t *http);
+
+#endif

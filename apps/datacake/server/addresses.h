@@ -1,0 +1,23 @@
+/* addresses.h validates the addresses in the flags of `datacake serve`. */
+#ifndef DATACAKE_APP_ADDRESSES_H
+#define DATACAKE_APP_ADDRESSES_H
+
+#include "command.h"
+
+#define DEFAULT_LISTEN_ADDRESS "127.0.0.1:7001"
+#define DEFAULT_HTTP_ADDRESS   "127.0.0.1:8001"
+
+/* Returns true for IP:PORT with the IP address 0.0.0.0 or [::]. */
+bool address_is_wildcard(const char *text);
+
+/* Returns true for a numeric IP:PORT that only this machine can reach. */
+bool address_is_loopback(const char *text);
+
+/* Checks the syntax of the addresses. Returns 0, or prints an error and returns EXIT_USAGE. */
+int addresses_check_syntax(const args_t *args);
+
+/* Checks that the addresses to listen on belong to this machine and differ from each other. The function occupies no
+ * port, so it also succeeds while the node is running. Returns 0, or prints an error and returns the exit status. */
+int addresses_check_local(const args_t *args);
+
+#endif
