@@ -92,6 +92,14 @@ def test_a_node_that_hangs_does_not_block_the_diagnosis(cluster: Cluster) -> Non
     second.process.send_signal(signal.SIGCONT)
 
 
+def test_a_wrong_clock_is_blamed_on_the_same_node_from_every_side(cluster: Cluster) -> None:
+    nodes = cluster.of(3, *MEMORY, "--demo-faults")
+    (nodes[2].dir / "data" / "clock-offset-ms").write_text("40000\n")
+    nodes[2].process.send_signal(signal.SIGHUP)
+    for node in nodes:
+        wait_finding(node, "clock_skew", "warning", [3], "The clock of node 3 is", "s ahead of")
+
+
 def test_limits_and_certificates_of_a_node(cluster: Cluster) -> None:
     cluster.tls = Tls(cluster.dir)
     node = Node(cluster, 1, *MEMORY)

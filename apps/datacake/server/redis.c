@@ -254,7 +254,7 @@ int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, ch
     return 0;
 }
 
-void redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log)
+bool redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log)
 {
     const char *cert_file = args_value(args, "redis-cert", NULL);
     int err = flags->users == NULL ? 0 : cake_redis_set_users(flags->redis, flags->users);
@@ -262,13 +262,14 @@ void redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log)
         log_line(log, CAKE_LOG_ERROR, "cannot reload the users of the Redis port, keeping the old ones: %s",
                  cake_strerror(err));
     if (cert_file == NULL)
-        return;
+        return false;
     err = cake_redis_reload_tls(flags->redis, cert_file, args_value(args, "redis-key", NULL));
     if (err != 0)
         log_line(log, CAKE_LOG_ERROR, "cannot reload the certificate of the Redis port, keeping the old one: %s",
                  reason_of(err));
     else
         log_line(log, CAKE_LOG_INFO, "reloaded the certificate of the Redis port");
+    return err == 0;
 }
 
 #define FILES_PER_IO_THREAD 8u
@@ -309,38 +310,4 @@ void redis_check_readiness(cake_redis_t *redis, cake_readiness_t *readiness)
                  "the consistent Redis databases have no leader that this node can reach; a new cluster needs up to a "
                  "minute to create them; otherwise, run datacake groups and start the missing members");
     }
-}
-
-void redis_add_metrics(cake_redis_t *redis, text_t *text)
-{
-    cake_redis_stats_t stats = CAKE_REDIS_STATS_INIT;
-    if (cake_redis_stats(redis, &stats) != 0)
-        return;
-    const struct {
-        const char *name, *help;
-        uint64_t value;
-    } rows[] = {
-        {"clients", "Number of open Redis connections.", stats.clients},
-        {"client_memory_bytes", "Buffered commands and replies of Redis clients, in bytes.", stats.client_memory_bytes},
-        {"connections_total", "Redis connections that were opened.", stats.connections},
-        {"rejected_connections_total", "Redis connections above --redis-max-clients.", stats.rejected_connections},
-        {"disconnected_clients_total", "Redis clients that exceeded a buffer limit.", stats.disconnected_clients},
-        {"failed_logins_total", "Redis logins with a wrong user name or password.", stats.failed_logins},
-        {"commands_total", "Redis commands that have run.", stats.commands},
-        {"errors_total", "Error replies to Redis commands.", stats.errors},
-        {"evicted_keys_total", "Keys that this node has evicted from cache databases.", stats.evicted_keys},
-        {"lost_messages_total", "Pub/sub messages that did not reach another node.", stats.lost_messages},
-        {"leaderless", "1 if this node has known no leader of the consistent databases for 3 seconds, otherwise 0.",
-         stats.is_leaderless},
-        {"consistent_keys", "Number of keys in the consistent databases.", stats.consistent_keys},
-        {"consistent_memory_bytes", "Size of the consistent databases, in bytes.", stats.consistent_bytes},
-        {"consistent_max_memory_bytes", "Memory limit of the consistent databases, in bytes, or 0.",
-         stats.consistent_max_bytes},
-        {"misconfigured_databases", "Number of databases that this node rejects because other nodes use another mode.",
-         (uint64_t)__builtin_popcountll(stats.misconfigured_dbs)}};
-    for (size_t i = 0; i < sizeof(rows) / sizeof(rows[0]); i++)
-        text_printf(text, "# HELP datacake_redis_%s %s\n# TYPE datacake_redis_%s %s\ndatacake_redis_%s %llu\n",
-                    rows[i].name, rows[i].help, rows[i].name,
-                    strstr(rows[i].name, "_total") != NULL ? "counter" : "gauge", rows[i].name,
-                    (unsigned long long)rows[i].value);
 }

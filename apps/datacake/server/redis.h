@@ -37,15 +37,13 @@ typedef struct redis_flags {
 int redis_read(const args_t *args, redis_flags_t *out);
 /* 0, or the exit status. address: where it listens, for people */
 int redis_open(const args_t *args, redis_flags_t *flags, cake_store_t *store, char address[CAKE_ADDR_TEXT_MAX]);
-/* On SIGHUP, when flags->users may be others. */
-void redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log);
+/* On SIGHUP, when flags->users may be others. Returns true if the port has reloaded its certificate. */
+bool redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log);
 /* Returns how many file descriptors the Redis port needs for max_clients. */
 uint64_t redis_count_files(const redis_flags_t *flags);
 /* Lowers max_clients to this number of file descriptors if necessary. Returns how many the Redis port may use. */
 uint64_t redis_limit_clients(redis_flags_t *flags, uint64_t files, const log_t *log);
 /* Fills in the error and its reason if the Redis port, which may be NULL, cannot serve one of its databases. */
 void redis_check_readiness(cake_redis_t *redis, cake_readiness_t *readiness);
-/* Appends the metrics of the Redis port, which may be NULL. */
-void redis_add_metrics(cake_redis_t *redis, text_t *text);
 
 #endif

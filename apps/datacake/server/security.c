@@ -269,15 +269,19 @@ void security_warn_of_ends(const args_t *args, const log_t *log)
     }
 }
 
-void security_reload(cake_node_t *node, const args_t *args, const log_t *log)
+bool security_reload(cake_node_t *node, const args_t *args, const log_t *log)
 {
     security_t security;
-    if (security_read(&security, args) != 0)
+    int err = security_read(&security, args);
+    if (err != 0)
         log_line(log, CAKE_LOG_ERROR, "cannot reload the cluster keys and certificates, keeping the old ones: %s",
                  security.message);
-    else if (reload_tls(node, &security, args, log) == 0 && security.key_count > 0) /* keys that can be read are good */
+    else
+        err = reload_tls(node, &security, args, log);
+    if (err == 0 && security.key_count > 0) /* keys that can be read are good */
         reload_keys(node, &security, log);
     security_wipe(&security);
+    return err == 0;
 }
 
 /* ---- datacake keygen --------------------------------------------------------------------------------------------- */

@@ -32,8 +32,8 @@ int security_parse_keys(security_t *security, const char *where, char *text);
 
 /* Puts keys and certificates into the configuration, which then points into security until the node has started. */
 void security_configure(const security_t *security, cake_node_config_t *config);
-/* Reads everything again, gives it to the node, and logs the result. */
-void security_reload(cake_node_t *node, const args_t *args, const log_t *log);
+/* Reads everything again, gives it to the node, and logs the result. Returns false if the old certificates stay. */
+bool security_reload(cake_node_t *node, const args_t *args, const log_t *log);
 /* Like security_read, for --http-cert and --http-key. */
 int security_read_http(security_t *security, const args_t *args, SSL_CTX **out);
 /* Logs which certificates end within CERTIFICATE_DAYS, or have ended. */

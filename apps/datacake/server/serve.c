@@ -573,10 +573,14 @@ static void look_whether_ready(const server_t *server, watch_t *watch)
 
 static void read_faults(server_t *server)
 {
-    char path[DATADIR_PATH_MAX + 16];
+    char path[DATADIR_PATH_MAX + 32];
     snprintf(path, sizeof(path), "%s/blocked", server->datadir.path);
     size_t count = faults_read(server->env, path);
     log_line(&server->log, CAKE_LOG_WARN, "blocked addresses: %zu, listed in %s", count, path);
+    snprintf(path, sizeof(path), "%s/clock-offset-ms", server->datadir.path);
+    const long long offset_ms = faults_read_clock_offset(path);
+    if (offset_ms != 0)
+        log_line(&server->log, CAKE_LOG_WARN, "the clock is shifted by %lld ms, as set in %s", offset_ms, path);
 }
 
 /* Lets HTTP clients go: a proxy has sent requests here, and passes the next ones to other nodes since this one
@@ -605,11 +609,19 @@ static void reload_users(server_t *server)
         cake_users_release(server->users);
         server->redis.users = server->users = users;
     }
-    if (server->redis.redis != NULL)
-        redis_reload(server->args, &server->redis, &server->log);
+    if (server->redis.redis != NULL && redis_reload(server->args, &server->redis, &server->log))
+        http_note_certificate(server->http, CERTIFICATE_REDIS);
     if (users != NULL)
         log_line(&server->log, CAKE_LOG_INFO, "reloaded %zu user%s", cake_users_count(users),
                  cake_users_count(users) == 1 ? "" : "s");
+}
+
+static void reload_security(server_t *server)
+{
+    if (!security_reload(server->node, server->args, &server->log))
+        return;
+    http_note_certificate(server->http, CERTIFICATE_NODE);
+    http_note_certificate(server->http, CERTIFICATE_CA);
 }
 
 /* What HTTP clients meet changes without an end of their connections. */
@@ -656,7 +668,7 @@ static int wait_for_end(server_t *server, const sigset_t *signals)
         if (received == SIGHUP && args_has(server->args, "demo-faults") && server->datadir.path[0] != 0)
             read_faults(server);
         if (received == SIGHUP) {
-            security_reload(server->node, server->args, &server->log);
+            reload_security(server);
             reload_http(server);
             reload_users(server);
         }

@@ -103,7 +103,7 @@ const flag_t serve_flags[] = {
     {"tls-ca", "FILE", "The certificate of the CA that signed the certificates of all nodes, in PEM format."},
     {"demo-faults", NULL,
      "Simulates network partitions for datacake demo. On SIGHUP, the node blocks the addresses that are listed in "
-     "DATA_DIR/blocked."},
+     "DATA_DIR/blocked, and shifts its clock by the number of milliseconds in DATA_DIR/clock-offset-ms."},
     {"config", "FILE",
      "Reads more flags from this file, one name = value per line. Flags on the command line take precedence."},
     {"check", NULL,
