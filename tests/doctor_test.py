@@ -51,8 +51,7 @@ def test_failures_of_nodes_turn_the_status_to_warning_and_critical(cluster: Clus
     wait_finding(first, "no_quorum", "critical", [2, 3], "1 of 3 replicas", "Start nodes 2 and 3")
     wait_finding(first, "registers_unavailable", "critical", [2, 3], "1 of 3 acceptors")
     wait_for("no leader", lambda: any(f["check"] == "group_no_leader" for f in diagnose(first)["findings"]))
-    result = run("doctor", "--json", "--http", f"127.0.0.1:{second.http}", "--http", f"127.0.0.1:{first.http}") \
-        if not cluster.tls else first.run("doctor", "--json")
+    result = run("doctor", "--json", "--http", f"127.0.0.1:{second.http}", "--http", f"127.0.0.1:{first.http}")
     diagnosis = json.loads(result.out)
     assert result.status == CRITICAL and diagnosis["summary"].startswith("There is no majority")
     assert [node["report"] for node in diagnosis["nodes"]] == ["received", "down", "down"]
@@ -76,7 +75,7 @@ def test_flags_are_compared_by_meaning_and_reveal_no_secrets(cluster: Cluster) -
     wait_finding(first, "flags_differ", "advice", [3], "--http-token")
     wait_finding(first, "database_mode_conflict", "critical", [3])
     assert "secret" not in json.dumps(diagnose(first))
-    refused(third.run("doctor"), 2)
+    refused(third.run("doctor"), 5, "--http-token")
 
     third.stop()
     wait_for("the removal", lambda: first.run("forget", "3").status in (0, 1))
@@ -93,11 +92,12 @@ def test_a_node_that_hangs_does_not_block_the_diagnosis(cluster: Cluster) -> Non
 
 
 def test_a_wrong_clock_is_blamed_on_the_same_node_from_every_side(cluster: Cluster) -> None:
-    nodes = cluster.of(3, *MEMORY, "--demo-faults")
-    (nodes[2].dir / "data" / "clock-offset-ms").write_text("40000\n")
-    nodes[2].process.send_signal(signal.SIGHUP)
-    for node in nodes:
-        wait_finding(node, "clock_skew", "warning", [3], "The clock of node 3 is", "s ahead of")
+    first = cluster.add(*MEMORY, "--demo-faults")
+    (first.dir / "data" / "clock-offset-ms").write_text("40000\n")
+    first.process.send_signal(signal.SIGHUP)
+    wait_for("the shifted clock", lambda: "clock is shifted" in (first.dir / "log").read_text())
+    for node in cluster.of(2, *MEMORY):  # Nodes compare their clocks when they meet, and later only every few seconds.
+        wait_finding(node, "clock_skew", "warning", [1], "The clock of node 1 is", "s ahead of")
 
 
 def test_limits_and_certificates_of_a_node(cluster: Cluster) -> None:
