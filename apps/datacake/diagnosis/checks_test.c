@@ -1,4 +1,4 @@
-/* These tests feed the checks with surveys of three nodes, to cover thresholds that real processes reach only slowly. */
+/* These tests feed the checks with surveys of three nodes, to cover thresholds that real processes reach slowly. */
 #include "diagnosis/checks.h"
 
 #include <setjmp.h>

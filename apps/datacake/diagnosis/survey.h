@@ -1,4 +1,4 @@
-/* survey.h collects the reports of all nodes. The checks then need no other input, so tests can feed them any cluster. */
+/* survey.h collects the reports of all nodes. The checks need no other input, so tests can feed them any cluster. */
 #ifndef DATACAKE_APP_SURVEY_H
 #define DATACAKE_APP_SURVEY_H
 
