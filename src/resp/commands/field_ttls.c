@@ -1,7 +1,7 @@
 /* Commands on the TTLs of hash fields, in consistent databases. All of them end with "FIELDS count field ...". The
  * dataset removes a field whose expiry time has passed when a command looks up its key (types/engine/direct.h). */
 #include "resp/commands/rows.h"
-#include "types/dataset/dump.h"
+#include "types/engine/direct.h"
 
 /* These numbers are the replies for one field. */
 enum { NO_FIELD = -2, NO_TTL = -1, NOT_CHANGED = 0, CHANGED = 1, DELETED = 2 };

@@ -4,6 +4,7 @@
  *   stream_ids.c       IDs in commands and rows    stream_read.c      XREAD, XREADGROUP
  *   stream_replies.c   parts of replies            stream_pending.c   XACK, XPENDING, XCLAIM, XAUTOCLAIM
  *   stream_info.c      XINFO                       stream_groups.c    XGROUP
+ *   stream_dump.c      DUMP and RESTORE
  *
  * A stream is one collection of a dataset, so replication, snapshots, rollback and COPY need no code for streams. The
  * members of the collection are *rows*, sorted by name:
@@ -191,6 +192,8 @@ cake__stream_consumer_t cake__stream_consumer_decode(const cake__stream_group_t 
                                                      cake_slice_t value);
 bool cake__stream_consumer_find(const cake__stream_t *stream, const cake__stream_group_t *group, cake_slice_t name,
                                 cake__stream_consumer_t *out);
+/* Gives a new consumer its number, and writes its name and the header. The caller must save the consumer. */
+void cake__stream_consumer_register(cake__stream_t *stream, cake__stream_consumer_t *consumer);
 /* Returns the consumer, seen now. A new consumer is announced by an event. The caller must save the consumer. */
 cake__stream_consumer_t cake__stream_consumer_visit(cake__stream_t *stream, const cake__stream_group_t *group,
                                                     cake_slice_t name);
@@ -208,9 +211,6 @@ void cake__stream_pending_assign(const cake__stream_t *stream, const cake__strea
                                  const cake__stream_pending_t *pending);
 void cake__stream_pending_remove(const cake__stream_t *stream, uint64_t group_number,
                                  const cake__stream_pending_t *pending);
-
-/* Validates the effects of a dump (stream_check.c). Returns 0, CAKE_ENOMEM, or CAKE_EPARSE if they are no stream. */
-int cake__stream_check(const cake_alloc_t *alloc, cake__reader_t effects);
 
 /* ---- Replies and events (stream_replies.c) ----------------------------------------------------------------------- */
 

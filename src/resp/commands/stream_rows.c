@@ -307,16 +307,21 @@ bool cake__stream_consumer_find(const cake__stream_t *stream, const cake__stream
     return exists;
 }
 
+void cake__stream_consumer_register(cake__stream_t *stream, cake__stream_consumer_t *consumer)
+{
+    consumer->number = ++stream->last_number;
+    const cake__stream_name_t row_name = cake__stream_prefix(CAKE__STREAM_CONSUMER_NAMES, consumer->number);
+    put_row(stream, name_slice(&row_name), consumer->name);
+    cake__stream_save(stream);
+}
+
 cake__stream_consumer_t cake__stream_consumer_visit(cake__stream_t *stream, const cake__stream_group_t *group,
                                                     cake_slice_t name)
 {
     cake__stream_consumer_t consumer;
     if (!cake__stream_consumer_find(stream, group, name, &consumer)) {
-        consumer.number = ++stream->last_number;
         consumer.active_ms = CAKE__STREAM_UNKNOWN;
-        const cake__stream_name_t row_name = cake__stream_prefix(CAKE__STREAM_CONSUMER_NAMES, consumer.number);
-        put_row(stream, name_slice(&row_name), name);
-        cake__stream_save(stream);
+        cake__stream_consumer_register(stream, &consumer);
         cake__stream_notify(stream, "xgroup-createconsumer");
     }
     consumer.seen_ms = stream->call->txn->now_ms;

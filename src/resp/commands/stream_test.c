@@ -1,4 +1,4 @@
-/* Tests of how stream commands use a dataset: the bytes that they log, their budget, and the validation of rows. */
+/* Tests of how stream commands use a dataset: the bytes that they log, their budget, and the validation of dumps. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
@@ -7,8 +7,9 @@
 
 #include "resp/commands/stream.h"
 
+#include "rdb/rdb.h"
+#include "resp/commands/dump.h"
 #include "resp/server.h"
-#include "types/dataset/dump.h"
 
 #define KEY cake__slice_str("s")
 
@@ -105,52 +106,45 @@ static void the_budget_that_a_command_uses_depends_on_its_result(void **state)
     }
 }
 
-static bool can_be_restored(stream_fixture_t *fixture)
-{
-    cake__reader_t effects;
-    cake__dump_write(cake__direct_find(&fixture->txn, KEY), &fixture->out);
-    assert_int_equal(cake__dump_open(cake__buf_slice(&fixture->out), &effects), 0);
-    return cake__stream_check(fixture->txn.alloc, effects) == 0;
-}
-
-/* Some changes of a row give another valid stream, on which the commands must then work. */
-static bool check_changed_row(stream_fixture_t *fixture, cake_slice_t old_name, cake_slice_t name, cake_slice_t value)
+/* Some changes of a dump give another valid stream, on which the commands must then work. */
+static bool restore_and_use(stream_fixture_t *fixture, cake_slice_t dump)
 {
     static const char *const lines[] = {"XINFO STREAM s FULL", "XAUTOCLAIM s g c 0 -", "XGROUP DESTROY s g",
                                         "XGROUP DESTROY s h", "XTRIM s MAXLEN 0"};
-    cake__direct_remove(&fixture->txn, CAKE__KEY_STREAM, KEY, old_name);
-    cake__direct_put(&fixture->txn, CAKE__KEY_STREAM, KEY, name, value, 0);
-    const bool is_valid = can_be_restored(fixture);
+    bool is_valid = cake__dump_check(&fixture->call, dump);
+    if (is_valid && cake__direct_delete(&fixture->txn, KEY))
+        cake__dump_restore(&fixture->call, KEY, dump);
+    is_valid &= fixture->txn.err == 0;
     for (size_t i = 0; is_valid && i < CAKE_COUNT_OF(lines); i++) {
+        cake__buf_t again = {.alloc = fixture->txn.alloc};
         assert_int_equal(run_line(fixture, lines[i]), 0);
-        assert_true(can_be_restored(fixture));
+        cake__dump_write(&fixture->call, cake__direct_find(&fixture->txn, KEY), &again);
+        assert_true(cake__dump_check(&fixture->call, cake__buf_slice(&again)));
+        cake__buf_free(&again);
     }
     roll_back(fixture);
     return is_valid;
 }
 
-static void validation_rejects_the_rows_that_commands_cannot_use(void **state)
+static void restore_rejects_the_streams_that_commands_cannot_use(void **state)
 {
     stream_fixture_t *fixture = *state;
+    cake__buf_t dump = {.alloc = fixture->txn.alloc};
+    assert_int_equal(run_line(fixture, "XGROUP CREATE s f 0"), 0);
+    assert_int_equal(run_line(fixture, "XGROUP CREATECONSUMER s g c"), 0);
     assert_int_equal(run_line(fixture, "XTRIM s MAXLEN 2"), 0);
     cake__dataset_commit(fixture->direct.dataset);
-    const cake__order_t *rows = cake__direct_order(&fixture->txn, CAKE__KEY_STREAM, KEY);
-    for (size_t rank = 0; rank < rows->count; rank++) {
-        const cake__scored_t row = cake__order_at(rows, rank);
-        uint8_t bytes[64], name_copy[64]; /* A rollback may free the page of the row. */
-        const cake_slice_t old_name = cake__slice(memcpy(name_copy, row.name.data, row.name.len), row.name.len);
-        const cake_slice_t name = cake__slice(bytes, old_name.len);
-        const cake_slice_t value = cake__slice(bytes + name.len, row.value.len);
-        memcpy(bytes, old_name.data, name.len);
-        memcpy(bytes + name.len, row.value.data, value.len);
-        assert_true(check_changed_row(fixture, old_name, name, value));
-        assert_false(check_changed_row(fixture, old_name, cake__slice(bytes, 0), value));
-        for (size_t bit = 0; bit < 8 * (name.len + value.len); bit++) {
-            bytes[bit / 8] ^= (uint8_t)(1u << bit % 8);
-            (void)check_changed_row(fixture, old_name, name, value);
-            bytes[bit / 8] ^= (uint8_t)(1u << bit % 8);
-        }
+    cake__dump_write(&fixture->call, cake__direct_find(&fixture->txn, KEY), &dump);
+    assert_true(restore_and_use(fixture, cake__buf_slice(&dump)));
+    const size_t value_len = dump.len - 10;
+    for (size_t bit = 8; bit < 8 * value_len; bit++) {
+        dump.len = value_len;
+        dump.data[bit / 8] ^= (uint8_t)(1u << bit % 8);
+        cake__rdb_dump_seal(&dump, CAKE__RDB_VERSION_REDIS_7_0);
+        (void)restore_and_use(fixture, cake__buf_slice(&dump));
+        dump.data[bit / 8] ^= (uint8_t)(1u << bit % 8);
     }
+    cake__buf_free(&dump);
 }
 
 int main(void)
@@ -158,7 +152,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(xadd_logs_only_its_entry, set_up, tear_down),
         cmocka_unit_test_setup_teardown(the_budget_that_a_command_uses_depends_on_its_result, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(validation_rejects_the_rows_that_commands_cannot_use, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(restore_rejects_the_streams_that_commands_cannot_use, set_up, tear_down),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

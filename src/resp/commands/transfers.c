@@ -5,10 +5,9 @@
 #include "resp/clients/news.h"
 #include "resp/clients/rights.h"
 #include "resp/clients/session.h"
+#include "resp/commands/dump.h"
 #include "resp/commands/rows.h"
-#include "resp/commands/stream.h"
 #include "resp/protocol/request.h"
-#include "types/dataset/dump.h"
 #include "types/engine/direct.h"
 
 typedef struct {
@@ -143,10 +142,8 @@ static void run_dump(cake__resp_call_t *call)
     const cake__object_t *object = cake__direct_find(txn, call->words[1]);
     if (object == NULL) {
         cake__reply_null(&call->reply);
-    } else if ((object->kind == CAKE__KEY_STRING || cake__direct_spend(txn, object->collection->by_name.count)) &&
-               cake__result_fits(txn, (size_t)cake__object_bytes(object) / 8)) {
-        cake__dump_write(object, &dump);
-        cake__txn_fail(txn, dump.err);
+    } else if (cake__result_fits(txn, (size_t)cake__object_bytes(object) / 8)) {
+        cake__dump_write(call, object, &dump);
         const cake_slice_t bytes = cake__buf_slice(&dump);
         cake__answer_value(call, &bytes);
     }
@@ -190,50 +187,22 @@ static bool read_restore_ttl(cake__resp_call_t *call, restore_options_t *options
                                &options->expires_ms);
 }
 
-static bool open_dump(cake__resp_call_t *call, cake__reader_t *effects)
-{
-    cake__effect_t first = {0};
-    int err = cake__dump_open(call->words[3], effects);
-    if (err == 0 && cake__effect_read(&(cake__reader_t){effects->at, effects->end, 0}, &first) &&
-        first.kind == CAKE__KEY_STREAM)
-        err = cake__stream_check(call->txn->alloc, *effects);
-    if (err == CAKE_ENOMEM)
-        cake__txn_fail(call->txn, err);
-    if (err == CAKE_ECORRUPT)
-        return cake__answer_error(call, "ERR DUMP payload version or checksum are wrong. RESTORE accepts only the "
-                                        "output of DUMP from Datacake, and not that of Redis");
-    return err == 0 || cake__answer_error(call, "ERR Bad data format");
-}
-
-/* Fields that have expired since the dump are left out. */
-static void restore_value(cake__txn_t *txn, cake_slice_t key, cake__reader_t effects)
-{
-    for (cake__effect_t effect = {0}; txn->err == 0 && cake__effect_read(&effects, &effect);) {
-        effect.key = key;
-        if (effect.type == CAKE__EFFECT_SET)
-            cake__direct_set_string(txn, key, effect.value, 0);
-        else if (effect.expires_ms == 0 || effect.expires_ms > txn->now_ms)
-            cake__direct_change(txn, effect);
-    }
-}
-
 static void run_restore(cake__resp_call_t *call)
 {
     cake__txn_t *txn = call->txn;
     const cake_slice_t key = call->words[1];
     restore_options_t options = {0};
-    cake__reader_t effects;
     if (!cake__require_consistent(call) || !read_restore_options(call, &options))
         return;
     if (!options.replaces && cake__direct_peek(txn, key) != NULL) {
         (void)cake__answer_error(call, "BUSYKEY Target key name already exists.");
         return;
     }
-    if (!read_restore_ttl(call, &options) || !open_dump(call, &effects))
+    if (!read_restore_ttl(call, &options) || !cake__dump_check(call, call->words[3]))
         return;
     const bool has_existed = cake__direct_delete(txn, key);
     if (options.expires_ms == 0 || (uint64_t)options.expires_ms > txn->now_ms)
-        restore_value(txn, key, effects);
+        cake__dump_restore(call, key, call->words[3]);
     if (options.expires_ms != 0)
         cake__direct_expire(txn, key, (uint64_t)options.expires_ms);
     set_used(txn, key, txn->now_ms - 1000 * cake__min_u64((uint64_t)options.idle_s, (txn->now_ms - 1) / 1000));

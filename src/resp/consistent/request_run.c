@@ -1,8 +1,8 @@
 /* request_run.c runs a request (request.h) on the leader, as one unit (runner.h). */
+#include "resp/commands/dump.h"
 #include "resp/consistent/request.h"
 #include "storage/storage.h"
 #include "resp/consistent/runner.h"
-#include "types/dataset/dump.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -63,15 +63,15 @@ static bool add_entry(request_run_t *run, versioned_key_t found, cake_consistent
     if (object == NULL)
         return false;
     const bool is_string = object->kind == CAKE__KEY_STRING;
-    if (!is_string && content == CAKE_CONSISTENT_DUMPS && cake__direct_spend(txn, object->collection->by_name.count))
-        cake__dump_write(object, &dump);
+    if (!is_string && content == CAKE_CONSISTENT_DUMPS)
+        cake__dump_write(&run->call, object, &dump);
     cake__put_u8(&run->outcomes, (uint8_t)object->kind);
     cake__put_string(&run->outcomes, cake__object_key(object));
     cake__put_string(&run->outcomes, is_string && content != CAKE_CONSISTENT_KEYS_ONLY ? cake__object_string(object)
                                                                                        : cake__buf_slice(&dump));
     cake__put_varint(&run->outcomes, found.version);
     cake__put_varint(&run->outcomes, object->expires_ms);
-    cake__txn_fail(txn, dump.err != 0 ? dump.err : run->outcomes.err);
+    cake__txn_fail(txn, run->outcomes.err);
     cake__buf_free(&dump);
     return true;
 }
@@ -113,7 +113,7 @@ static void restore_key(cake__resp_call_t *outer, const cake_consistent_operatio
     cake__listed_find(&client->server->table, words[0])->command->run(&call);
     cake__txn_fail(call.txn, client->out.err);
     if (call.txn->err == 0 && client->out.len > 0 && client->out.data[0] == '-')
-        cake__txn_refuse(call.txn, "the dump is damaged, or was not made by this version of Datacake");
+        cake__txn_refuse(call.txn, "the dump is damaged, or has a type or version that is not supported");
     cake__buf_reuse(&client->out);
 }
 

@@ -2,7 +2,7 @@
  *
  *   dataset.c   changes, and their commit or rollback      effects.h    the encoding of changes
  *   objects.c   allocating and freeing keys                snapshot.h   saving and loading
- *   dump.h      the value of one key, for DUMP and RESTORE key_table.h  the hash table of keys
+ *   key_table.h the hash table of keys
  *
  *      dataset ──▶ database ──▶ object ──▶ the bytes of a string, or
  *                                          collection ──▶ member, member, ...

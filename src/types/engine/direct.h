@@ -12,7 +12,8 @@
 #include "types/dataset/dataset.h"
 #include "types/engine/key.h"
 
-#define CAKE__EFFECTS_MAX (256u << 20) /* This limits the effects of one command, transaction or script. */
+#define CAKE__EFFECTS_MAX      (256u << 20) /* This limits the effects of one command, transaction or script. */
+#define CAKE__FIELD_EXPIRY_MAX ((UINT64_C(1) << 48) - 1) /* Redis has the same limit for the expiry time of a field. */
 
 typedef struct cake__direct {
     cake__dataset_t *dataset;

@@ -1,11 +1,9 @@
-/* Tests of dumps, and of the effect that renames a key. */
+/* Tests of snapshots, and of the effect that renames a key. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
 
 #include <cmocka.h>
-
-#include "types/dataset/dump.h"
 
 #include "types/dataset/snapshot.h"
 
@@ -103,69 +101,11 @@ static void a_snapshot_keeps_the_version_of_each_key(void **state)
     cake__dataset_free(dataset);
 }
 
-static void every_damaged_byte_of_a_dump_is_detected(void **state)
-{
-    cake__dataset_t *dataset = new_dataset();
-    cake__buf_t dump = {.alloc = &cake__libc_alloc};
-    cake__reader_t effects;
-    cake__dump_write(cake__dataset_find(dataset, 0, cake__slice_str("a")), &dump);
-    assert_int_equal(cake__dump_open(cake__buf_slice(&dump), &effects), 0);
-    for (size_t i = 0; i < dump.len; i++) {
-        assert_int_equal(cake__dump_open(cake__slice(dump.data, i), &effects), CAKE_ECORRUPT);
-        dump.data[i] ^= 1;
-        assert_int_equal(cake__dump_open(cake__buf_slice(&dump), &effects), CAKE_ECORRUPT);
-        dump.data[i] ^= 1;
-    }
-    cake__buf_free(&dump);
-    cake__dataset_free(dataset);
-}
-
-static int open_effects(const cake__effect_t *first, const cake__effect_t *second)
-{
-    cake__effect_writer_t writer = {.bytes.alloc = &cake__libc_alloc};
-    cake__reader_t effects;
-    cake__put_bytes(&writer.bytes, "CAKE\1", 5);
-    if (first != NULL)
-        cake__effect_write(&writer, first);
-    if (second != NULL)
-        cake__effect_write(&writer, second);
-    cake__dump_seal(&writer.bytes);
-    const int err = cake__dump_open(cake__buf_slice(&writer.bytes), &effects);
-    cake__buf_free(&writer.bytes);
-    return err;
-}
-
-static void a_forged_dump_with_a_valid_checksum_is_rejected(void **state)
-{
-    const cake__effect_t member = {CAKE__EFFECT_PUT, .name = TEXT("m"), .kind = CAKE__KEY_SET};
-    const cake__effect_t invalid[] = {
-        {CAKE__EFFECT_FLUSH},
-        {CAKE__EFFECT_COMMIT},
-        {CAKE__EFFECT_RENAME, .name = TEXT("secret")},
-        {CAKE__EFFECT_SET, CAKE__DATASET_META},
-        {CAKE__EFFECT_SET, .key = TEXT("other")},
-        {CAKE__EFFECT_PUT, .value = TEXT("v"), .kind = CAKE__KEY_SET},
-        {CAKE__EFFECT_PUT, .name = TEXT("short"), .kind = CAKE__KEY_LIST},
-        {CAKE__EFFECT_PUT, .value = TEXT("\xff\xff\xff\xff\xff\xff\xff\xff"), .kind = CAKE__KEY_SORTED},
-        {CAKE__EFFECT_PUT, .expires_ms = UINT64_MAX, .kind = CAKE__KEY_HASH},
-    };
-    const cake__effect_t field = {CAKE__EFFECT_PUT, .name = TEXT("n"), .kind = CAKE__KEY_HASH};
-    for (size_t i = 0; i < CAKE_COUNT_OF(invalid); i++)
-        assert_int_equal(open_effects(&invalid[i], NULL), CAKE_EPARSE);
-    assert_int_equal(open_effects(&member, NULL), 0);
-    assert_int_equal(open_effects(NULL, NULL), CAKE_EPARSE);
-    assert_int_equal(open_effects(&member, &member), CAKE_EPARSE);
-    assert_int_equal(open_effects(&member, &field), CAKE_EPARSE);
-    assert_int_equal(open_effects(&(cake__effect_t){CAKE__EFFECT_SET}, &member), CAKE_EPARSE);
-}
-
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_rename_can_be_rolled_back_and_leaves_a_running_snapshot_alone),
         cmocka_unit_test(a_snapshot_keeps_the_version_of_each_key),
-        cmocka_unit_test(every_damaged_byte_of_a_dump_is_detected),
-        cmocka_unit_test(a_forged_dump_with_a_valid_checksum_is_rejected),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
