@@ -21,8 +21,8 @@ static uint64_t count_blocked_clients(const cake__resp_server_t *server)
 
 static void add_lookups(cake_redis_stats_t *stats, const cake__statistics_t *statistics)
 {
-    stats->keyspace_hits += cake__tally_read(&statistics->keyspace_hits);
-    stats->keyspace_misses += cake__tally_read(&statistics->keyspace_misses);
+    stats->keyspace_hits += cake__stat_read(&statistics->keyspace_hits);
+    stats->keyspace_misses += cake__stat_read(&statistics->keyspace_misses);
 }
 
 static int copy_stats(void *arg)
@@ -56,7 +56,7 @@ static int copy_stats(void *arg)
     const cake__runner_t *runner = server->consistent.runner;
     if (runner != NULL) {
         add_lookups(&request->stats, &runner->server->statistics);
-        request->stats.consistent_evicted_keys = cake__tally_read(&runner->status.evicted_keys);
+        request->stats.consistent_evicted_keys = cake__stat_read(&runner->status.evicted_keys);
     }
     return 0;
 }
@@ -85,10 +85,10 @@ static int report_commands(void *arg)
         if (listed->command == NULL)
             continue;
         const cake_redis_command_stats_t stats = {.name = listed->command->name,
-                                                  .calls = cake__tally_read(&listed->calls),
-                                                  .failed = cake__tally_read(&listed->failed),
-                                                  .rejected = cake__tally_read(&listed->rejected),
-                                                  .run_ns = cake__tally_read(&listed->ns)};
+                                                  .calls = cake__stat_read(&listed->calls),
+                                                  .failed = cake__stat_read(&listed->failed),
+                                                  .rejected = cake__stat_read(&listed->rejected),
+                                                  .run_ns = cake__stat_read(&listed->ns)};
         if (stats.calls + stats.rejected > 0)
             request->fn(&stats, request->arg);
     }

@@ -42,7 +42,7 @@ void cake__count_lookups(const cake__resp_call_t *call, const cake__listed_t *li
     for (size_t at = 0; (at = cake__command_key(listed->command, call->words, call->count, at)) != 0;) {
         const cake__object_t *object = cake__dataset_find(direct->dataset, direct->db, call->words[at]);
         const bool is_hit = object != NULL && (object->expires_ms == 0 || object->expires_ms > call->txn->now_ms);
-        cake__tally_add(is_hit ? &statistics->keyspace_hits : &statistics->keyspace_misses, 1);
+        cake__stat_add(is_hit ? &statistics->keyspace_hits : &statistics->keyspace_misses, 1);
     }
 }
 
@@ -236,8 +236,8 @@ static void count_mget(cake__statistics_t *statistics, const uint8_t *at, const 
         hits++;
         at = len + 3 < (size_t)(end - at) ? at + len + 3 : NULL;
     }
-    cake__tally_add(&statistics->keyspace_hits, hits);
-    cake__tally_add(&statistics->keyspace_misses, misses);
+    cake__stat_add(&statistics->keyspace_hits, hits);
+    cake__stat_add(&statistics->keyspace_misses, misses);
 }
 
 /* Looking a key up again in the store could cost a disk read, so the reply decides whether a read was a hit. A null or
@@ -252,7 +252,7 @@ static void count_read(cake__statistics_t *statistics, const cake__command_t *co
         return;
     }
     const bool is_empty = reply[1] == '0' && (reply[0] == '*' || reply[0] == '%' || reply[0] == '~');
-    cake__tally_add(is_empty || is_null_reply(reply) ? &statistics->keyspace_misses : &statistics->keyspace_hits, 1);
+    cake__stat_add(is_empty || is_null_reply(reply) ? &statistics->keyspace_misses : &statistics->keyspace_hits, 1);
 }
 
 void cake__latency_start(cake__resp_client_t *client)
@@ -284,11 +284,11 @@ void cake__count_command(cake__resp_call_t *call, cake__listed_t *listed, size_t
     uint64_t now_ns = cake__now_ns(server->store->env), ns = now_ns - server->step.now_ns;
     server->step.now_ns = now_ns;
     server->statistics.commands++;
-    cake__tally_add(&listed->calls, 1);
-    cake__tally_add(&listed->ns, ns);
+    cake__stat_add(&listed->calls, 1);
+    cake__stat_add(&listed->ns, ns);
     const cake__buf_t *out = call->reply.out;
     if (answer < out->len && out->data[answer] == '-') {
-        cake__tally_add(&listed->failed, 1);
+        cake__stat_add(&listed->failed, 1);
         if (!call->is_error_counted)
             cake__count_error(server, out, answer);
     } else if (!server->dbs[call->client->db].is_consistent && cake__only_reads(listed)) {

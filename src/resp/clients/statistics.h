@@ -19,16 +19,16 @@ typedef struct cake__statistics {
     int64_t slow_us, slow_max; /* from when on a command is kept, or never if negative; how many */
 } cake__statistics_t;
 
-/* A tally is a counter that a step may increase on another thread while the event loop reads it for the metrics. Only
+/* These functions access the counters that a step may increase on another thread while the event loop reads them. Only
  * one thread writes at a time, so the addition needs no locked instruction. */
-static inline void cake__tally_add(uint64_t *tally, uint64_t count) /* NOLINT(readability-non-const-parameter) */
+static inline void cake__stat_add(uint64_t *counter, uint64_t count) /* NOLINT(readability-non-const-parameter) */
 {
-    __atomic_store_n(tally, *tally + count, __ATOMIC_RELAXED);
+    __atomic_store_n(counter, *counter + count, __ATOMIC_RELAXED);
 }
 
-static inline uint64_t cake__tally_read(const uint64_t *tally)
+static inline uint64_t cake__stat_read(const uint64_t *counter)
 {
-    return __atomic_load_n(tally, __ATOMIC_RELAXED);
+    return __atomic_load_n(counter, __ATOMIC_RELAXED);
 }
 
 void cake__statistics_init(cake__statistics_t *statistics);

@@ -118,7 +118,7 @@ bool cake__command_admit(cake__resp_call_t *call)
         cake__read_set_add_command(call, listed);
     cake__count_lookups(call, listed);
     client->has_run_write |= (listed->flags & CAKE__COMMAND_WRITES) != 0;
-    cake__tally_add(&listed->calls, 1);
+    cake__stat_add(&listed->calls, 1);
     return true;
 }
 
@@ -402,7 +402,7 @@ static outcome_t run_command(cake__resp_client_t *client)
         if (listed != NULL && is_exec(listed) && client->is_in_multi)
             cake__multi_end(client); /* for its client the transaction is over */
         if (listed != NULL)
-            cake__tally_add(&listed->rejected, 1);
+            cake__stat_add(&listed->rejected, 1);
         cake__count_error(client->server, &client->out, answer);
     } else if (verdict == CAKE__BUSY_ANSWERED) {
         cake__count_command(&call, listed, answer);

@@ -63,8 +63,8 @@ bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace)
             cake__count_error(server, &(cake__buf_t){.data = (uint8_t *)(uintptr_t)error.data, .len = error.len}, 0);
         if (listed == NULL)
             continue;
-        cake__tally_add(is_rejected ? &listed->rejected : &listed->calls, 1);
-        cake__tally_add(&listed->failed, !is_rejected && has_failed);
+        cake__stat_add(is_rejected ? &listed->rejected : &listed->calls, 1);
+        cake__stat_add(&listed->failed, !is_rejected && has_failed);
         server->statistics.commands += !is_rejected;
         call->client->nested_commands += !is_rejected && !call->client->is_in_multi;
         if (!is_rejected && server->interests.counts[CAKE__MONITOR] > 0)

@@ -106,7 +106,7 @@ bool cake__upkeep_evict(cake__runner_t *runner)
     }
     if (cake__runner_end_unit(runner) != 0)
         return false;
-    cake__tally_add(&runner->status.evicted_keys, count);
+    cake__stat_add(&runner->status.evicted_keys, count);
     return count == KEYS_PER_UNIT || !is_over_limit(runner, runner->direct.dataset);
 }
 
