@@ -79,7 +79,7 @@ static void catch_up_consistent_dbs(const http_options_t *server, char warnings[
                           "catch up with a leader; check datacake groups, or back up another node");
 }
 
-/* An acceptor catches up by itself, so this function only reports. */
+/* An acceptor catches up automatically, so this function only reports. */
 static void check_registers(const http_options_t *server, char warnings[BACKUP_WARNING_MAX])
 {
     cake_registers_state_t state = CAKE_REGISTERS_STATE_INIT;
