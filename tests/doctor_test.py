@@ -33,21 +33,22 @@ def wait_finding(node: Node, check: str, severity: str, nodes: list[int], *texts
 
 def test_failures_of_nodes_turn_the_status_to_warning_and_critical(cluster: Cluster) -> None:
     first, second, third = cluster.of(3, *MEMORY, *REDIS, "--redis-db", "0=consistent")
-    assert first.run("acceptors", "--set", "1,2,3").status == 0
+    wait_for("three acceptors", lambda: first.run("acceptors", "--set", "1,2,3").status == 0)
     wait_for("three voters", lambda: not any(f["check"].startswith("group") for f in diagnose(first)["findings"])
              and b" 1,2,3 " in first.run("groups").out)
     wait_for("a healthy report", lambda: (result := first.run("doctor")).status == 0
              and result.out.endswith(b"Status: ok. All 3 nodes are healthy.\n"))
-    wait_finding(third, "few_seeds", "advice", [1], "No other node")
+    wait_finding(third, "few_seeds", "advice", [1], "There is no seed")
     wait_finding(third, "few_seeds", "advice", [2], "Only one seed")
 
     third.stop()
     wait_finding(first, "node_down", "warning", [3], f"127.0.0.1:{third.listen}", "datacake forget 3")
-    wait_finding(first, "registers_redundancy", "warning", [3], "2 of 3", "0 more failures")
+    wait_finding(first, "registers_redundancy", "warning", [3], "2 of 3", "cannot survive")
     wait_finding(first, "group_redundancy", "warning", [3], "2 of 3", "datacake.redis")
     wait_for("the exit status of a warning", lambda: first.run("doctor").status == WARNING)
 
     second.stop()
+    wait_finding(first, "node_down", "warning", [2])
     wait_finding(first, "no_quorum", "critical", [2, 3], "1 of 3 replicas", "Start nodes 2 and 3")
     wait_finding(first, "registers_unavailable", "critical", [2, 3], "1 of 3 acceptors")
     wait_for("no leader", lambda: any(f["check"] == "group_no_leader" for f in diagnose(first)["findings"]))
@@ -102,12 +103,15 @@ def test_a_wrong_clock_is_blamed_on_the_same_node_from_every_side(cluster: Clust
 
 def test_limits_and_certificates_of_a_node(cluster: Cluster) -> None:
     cluster.tls = Tls(cluster.dir)
-    node = Node(cluster, 1, *MEMORY)
+    node = Node(cluster, 1, *MEMORY, "--max-memory-mib", "10")
     cluster.nodes.append(node)
     node.start(limit=lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (200, 200)))
     wait_finding(node, "certificate_expiry", "warning", [1], "--http-cert", "expires in")
     wait_finding(node, "file_limit", "advice", [1], "only 200 files", "at least 1280")
     wait_finding(node, "few_nodes", "advice", [], "1 node,")
+    for key in range(19):
+        assert node.put("k", str(key), bytes(500_000)).status == 200
+    wait_finding(node, "memory", "warning", [1], "in-memory storage", "10.0 MiB")
 
 
 def snapshot(directory: pathlib.Path) -> dict[pathlib.Path, tuple[int, int]]:

@@ -72,6 +72,7 @@ def test_a_disk_that_fills_up_makes_its_replica_lag(cluster: Cluster) -> None:
         wait_finding(first, "disk_space", "critical", [3])
         for i in range(12):
             assert first.put("k", str(i), os.urandom(MIB)).status == 200
+        wait_for("a rejected put", lambda: third.put("k", os.urandom(8).hex(), os.urandom(20_000)).status == 507)
         wait_finding(first, "node_not_ready", "critical", [3], "storage is full")
         wait_finding(first, "replica_lag", "warning", [3], "writes of node 1")
         (disk / "filler").unlink()
@@ -108,13 +109,26 @@ def test_memory(cluster: Cluster) -> None:
         wait_finding(node, "memory", "warning", [1], "limit of 64.0 MiB")
 
 
+def test_quotas(cluster: Cluster) -> None:
+    node = cluster.add(*MEMORY, *REDIS, "--redis-db", "0=consistent", "--redis-maxmemory", "1", "--redis-max-clients", "1",
+                       "--max-connections", "12")
+    client = Client(node)
+    assert client("SET", "large", "x" * 1_000_000) == b"OK"
+    wait_finding(node, "memory", "warning", [1], "consistent Redis databases", "1.0 MiB")
+    wait_finding(node, "connections", "warning", [1], "Redis port", "100%")
+    with contextlib.ExitStack() as stack:
+        for _ in range(10):
+            stack.enter_context(node.connect())
+        wait_finding(node, "connections", "warning", [1], "HTTP API", "12 connections")
+
+
 def test_open_files(cluster: Cluster) -> None:
     first = cluster.add(*MEMORY)
-    second = prepare(cluster).start(limit=lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (70, 70)))
+    second = prepare(cluster).start(limit=lambda: resource.setrlimit(resource.RLIMIT_NOFILE, (48, 48)))
     with contextlib.ExitStack() as stack:
-        for _ in range(33):
+        for _ in range(23):
             stack.enter_context(second.connect())
-        wait_finding(first, "open_files", "warning", [2], "limit is 70")
+        wait_finding(first, "open_files", "warning", [2], "limit is 48")
 
 
 def test_an_expired_certificate_is_reported_until_it_is_reloaded(cluster: Cluster) -> None:

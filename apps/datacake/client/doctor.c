@@ -13,26 +13,28 @@ static const flag_t doctor_flags[] = {
     {NULL, NULL, NULL},
 };
 
-/* Prints the label in the left margin, and wraps the text between words. */
-static void print_paragraph(const char *label, const char *text)
+/* Prints the first len bytes of the text beside the margin, and wraps them between words. */
+static void print_wrapped(const char *text, size_t len)
 {
     const size_t width = LINE_COLUMNS - LABEL_COLUMNS;
-    while (*text != 0) {
-        size_t len = strlen(text);
-        const char *space = len > width ? memrchr(text, ' ', width + 1) : NULL;
-        if (space != NULL)
-            len = (size_t)(space - text);
-        printf("%-*s%.*s\n", LABEL_COLUMNS, label, (int)len, text);
-        text += len + (space != NULL);
-        label = "";
+    for (const char *end = text + len; text < end;) {
+        const char *space = (size_t)(end - text) > width ? memrchr(text, ' ', width + 1) : NULL;
+        const char *line_end = space == NULL ? end : space;
+        printf("%*s%.*s\n", LABEL_COLUMNS, "", (int)(line_end - text), text);
+        text = line_end + (space != NULL);
     }
 }
 
+/* A command at the end of an action gets its own line, so that it is easy to copy. */
 static void print_finding(const json_t *finding)
 {
-    print_paragraph(text_of(finding, "severity"), text_of(finding, "check"));
-    print_paragraph("", text_of(finding, "message"));
-    print_paragraph("", text_of(finding, "action"));
+    const char *message = text_of(finding, "message"), *action = text_of(finding, "action");
+    const char *colon = strstr(action, ": datacake ");
+    printf("%-*s%s\n", LABEL_COLUMNS, text_of(finding, "severity"), text_of(finding, "check"));
+    print_wrapped(message, strlen(message));
+    print_wrapped(action, colon == NULL ? strlen(action) : (size_t)(colon + 1 - action));
+    if (colon != NULL)
+        printf("%*s  %s\n", LABEL_COLUMNS, "", colon + 2);
     printf("\n");
 }
 

@@ -10,6 +10,15 @@
 /* A majority of this many members survives the failure of one member. */
 #define REDUNDANT_MEMBERS 3
 
+static phrase_t phrase_tolerance(long long failures)
+{
+    phrase_t phrase = {"cannot survive another failure"};
+    if (failures > 0)
+        snprintf(phrase.text, sizeof phrase.text, "can survive %lld more failure%s", failures,
+                 failures == 1 ? "" : "s");
+    return phrase;
+}
+
 /* ---- Nodes and the store ----------------------------------------------------------------------------------------- */
 
 static void check_node_status(const survey_node_t *node, const survey_t *survey, findings_t *findings)
@@ -25,10 +34,10 @@ static void check_node_status(const survey_node_t *node, const survey_t *survey,
                      id);
     else if (node->outcome == SURVEY_FAILED)
         findings_add(findings, "node_unresponsive", SEVERITY_WARNING, node_set_of(id),
-                     "Node %u at %s did not respond to node %u within %u ms (%s).\n"
+                     "Node %u at %s does not respond to node %u (%s).\n"
                      "Check that the node is running and not overloaded, and that the firewall allows TCP to that "
                      "address.",
-                     id, address, survey->local->member.node_id, SURVEY_TIMEOUT_MS, cake_strerror(node->err));
+                     id, address, survey->local->member.node_id, cake_strerror(node->err));
 }
 
 static bool lacks_quorum(const survey_node_t *node)
@@ -50,11 +59,11 @@ static void check_quorum(const survey_t *survey, findings_t *findings)
         if (node->outcome == SURVEY_DOWN || node->outcome == SURVEY_FAILED)
             node_set_add(&down, node->member.node_id);
     }
+    const phrase_t missing = down.count == 0 ? (phrase_t){"the missing nodes"} : phrase_nodes(&down);
     findings_add(findings, "no_quorum", SEVERITY_CRITICAL, down,
                  "There is no majority: node %u reaches only %lld of %lld replicas, so quorum reads and writes fail.\n"
-                 "Start %s, or repair the network. Remove permanently lost nodes with datacake forget.",
-                 survey->local->member.node_id, replicas - number_of(store, "replicas_down"), replicas,
-                 down.count == 0 ? "the missing nodes" : phrase_nodes(&down).text);
+                 "Start %s, or repair the network. If a node is permanently lost, run: datacake forget ID",
+                 survey->local->member.node_id, replicas - number_of(store, "replicas_down"), replicas, missing.text);
 }
 
 static void check_readiness(const survey_node_t *node, const survey_t *survey, findings_t *findings)
@@ -107,11 +116,10 @@ static void check_acceptors(const json_t *registers, const survey_t *survey, fin
                      text_of(registers, "why"));
     else if (down.count > 0)
         findings_add(findings, "registers_redundancy", SEVERITY_WARNING, down,
-                     "Only %lld of %lld acceptors are up, so registers and locks can survive %s.\n"
+                     "Only %lld of %lld acceptors are up, so registers and locks %s.\n"
                      "Start %s, or choose other acceptors with: datacake acceptors --set auto",
                      acceptors - (long long)down.count, acceptors,
-                     phrase_count(number_of(registers, "failure_tolerance"), "more failure").text,
-                     phrase_nodes(&down).text);
+                     phrase_tolerance(number_of(registers, "failure_tolerance")).text, phrase_nodes(&down).text);
     else if (acceptors < REDUNDANT_MEMBERS && survey->count >= REDUNDANT_MEMBERS)
         findings_add(findings, "registers_redundancy", SEVERITY_ADVICE, down,
                      "Registers and locks have only %s among %zu nodes, so one failure can make them unavailable.\n"
@@ -203,9 +211,9 @@ static void check_group(const char *group, const json_t *replica, const survey_t
                      group, up, phrase_count(voters, "voter").text);
     else if (down.count > 0)
         findings_add(findings, "group_redundancy", SEVERITY_WARNING, down,
-                     "Only %lld of %lld voters of group %s are up, so the group can survive %s.\n"
+                     "Only %lld of %lld voters of group %s are up, so the group %s.\n"
                      "Start %s, or add a node that can take over the replica.",
-                     up, voters, group, phrase_count(tolerance, "more failure").text, phrase_nodes(&down).text);
+                     up, voters, group, phrase_tolerance(tolerance).text, phrase_nodes(&down).text);
     else if (voters < REDUNDANT_MEMBERS && survey->count >= REDUNDANT_MEMBERS)
         findings_add(findings, "group_redundancy", SEVERITY_ADVICE, down,
                      "Group %s has only %s among %zu nodes, so one failure can make it unavailable.\n"

@@ -130,7 +130,7 @@ static const port_rule_t port_rules[] = {
     {"http", true, "The HTTP API lets anyone on the network read and change all data",
      "Set --users or --http-token, or bind --http to 127.0.0.1."},
     {"listen", true, "The cluster port lets anyone on the network join as a node",
-     "Create a key with datacake keygen, and set --cluster-key on all nodes."},
+     "Set --cluster-key on all nodes. To create a key, run: datacake keygen"},
     {"http", false, "The HTTP API receives passwords, tokens and data without TLS", "Set --http-cert and --http-key."},
     {"redis", false, "The Redis port receives passwords and data without TLS", "Set --redis-cert and --redis-key."},
     {"listen", false, "Gossip is neither encrypted nor authenticated",
@@ -175,7 +175,8 @@ static void check_seeds(const survey_t *survey, findings_t *findings)
     }
     if (without_seeds.count > 0 && survey->count > 1)
         findings_add(findings, "few_seeds", SEVERITY_ADVICE, without_seeds,
-                     "No other node is a seed of %s. Such a node starts a new cluster if it loses its disk.\n"
+                     "There is no seed, other than the node itself, on %s. Such a node starts a new cluster if it "
+                     "loses its disk.\n"
                      "Give all nodes the same two or three --seed addresses.",
                      phrase_nodes(&without_seeds).text);
     if (with_one_seed.count > 0 && survey->count > 2)

@@ -12,6 +12,7 @@
 
 #define MEMORY_WARNING_PERCENT 90
 #define FILES_WARNING_PERCENT  80
+#define QUOTA_WARNING_PERCENT  90
 
 #define DAY_S                 (INT64_C(24) * 3600)
 #define CERTIFICATE_WARNING_S (14 * DAY_S)
@@ -102,6 +103,35 @@ static void check_files(const survey_node_t *node, findings_t *findings)
                      id, limit, wanted);
 }
 
+/* A quota is a limit that a flag sets. It counts either connections or bytes. */
+typedef struct quota_rule {
+    const char *flag;
+    bool counts_bytes;
+    const char *subject, *action;
+} quota_rule_t;
+
+static const quota_rule_t quota_rules[] = {
+    {"--max-connections", false, "The HTTP API", "Look for clients that leak connections, or raise --max-connections."},
+    {"--redis-max-clients", false, "The Redis port",
+     "Look for clients that leak connections, or raise --redis-max-clients."},
+    {"--max-memory-mib", true, "The in-memory storage",
+     "Delete data, or raise --max-memory-mib or --max-process-memory-mib. Writes fail at the limit."},
+    {"--redis-maxmemory", true, "The data of the consistent Redis databases",
+     "Delete keys, raise --redis-maxmemory, or enable eviction with --redis-maxmemory-policy."},
+};
+
+static void check_quota(const survey_node_t *node, const quota_rule_t *rule, findings_t *findings)
+{
+    const json_t *quota = json_object_get(survey_section(node, "quotas"), rule->flag);
+    const long long used = number_of(quota, "used"), limit = number_of(quota, "limit");
+    if (limit <= 0 || percent_of(used, limit) <= QUOTA_WARNING_PERCENT)
+        return;
+    const phrase_t amount = rule->counts_bytes ? phrase_bytes(limit) : phrase_count(limit, "connection");
+    findings_add(findings, rule->counts_bytes ? "memory" : "connections", SEVERITY_WARNING,
+                 node_set_of(node->member.node_id), "%s on node %u is at %.0f%% of its limit of %s.\n%s", rule->subject,
+                 node->member.node_id, percent_of(used, limit), amount.text, rule->action);
+}
+
 static phrase_t phrase_duration(int64_t seconds)
 {
     if (seconds >= 2 * DAY_S)
@@ -137,6 +167,8 @@ void check_machines(const survey_t *survey, findings_t *findings)
         check_disk(node->member.node_id, survey_section(node, "resources"), findings);
         check_memory(node->member.node_id, survey_section(node, "resources"), findings);
         check_files(node, findings);
+        for (size_t i = 0; i < sizeof quota_rules / sizeof quota_rules[0]; i++)
+            check_quota(node, &quota_rules[i], findings);
         check_certificates(node, findings);
     }
 }

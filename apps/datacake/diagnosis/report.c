@@ -6,6 +6,7 @@
 #include "server/resources.h"
 
 #include <stdio.h>
+#include <strings.h>
 
 #define SERVICE_NAME "datacake.server"
 
@@ -114,6 +115,40 @@ static json_t *report_groups(cake_groups_t *groups)
     return report;
 }
 
+static void add_quota(json_t *quotas, const char *flag, uint64_t used, uint64_t limit)
+{
+    if (limit > 0)
+        json_object_set_new(quotas, flag, json_pack("{s:I,s:I}", "used", (json_int_t)used, "limit", (json_int_t)limit));
+}
+
+static bool has_cache_database(const http_options_t *options)
+{
+    for (size_t i = 0; i < options->redis_db_count; i++) {
+        if (options->redis_dbs[i].is_cache)
+            return true;
+    }
+    return false;
+}
+
+/* Memory with eviction is meant to be full, so it has no quota. */
+static json_t *report_quotas(const http_t *http)
+{
+    const http_options_t *options = &http->options;
+    cake_store_metrics_t store = CAKE_STORE_METRICS_INIT;
+    cake_redis_stats_t redis = CAKE_REDIS_STATS_INIT;
+    json_t *quotas = json_object();
+    add_quota(quotas, "--max-connections", httpd_stats(http->httpd).connections, options->max_connections);
+    if (!has_cache_database(options) && cake_store_metrics(options->store, &store) == 0)
+        add_quota(quotas, "--max-memory-mib", store.memory_bytes, store.max_memory_bytes);
+    if (cake_redis_stats(options->redis, &redis) != 0)
+        return quotas;
+    add_quota(quotas, "--redis-max-clients", redis.clients, redis.max_clients);
+    const char *policy = args_value(options->args, "redis-maxmemory-policy", "noeviction");
+    if (strcasecmp(policy, "noeviction") == 0 && redis.consistent_evicted_keys == 0)
+        add_quota(quotas, "--redis-maxmemory", redis.consistent_bytes, redis.consistent_max_bytes);
+    return quotas;
+}
+
 static json_t *report_redis(cake_redis_t *redis)
 {
     cake_redis_stats_t stats = CAKE_REDIS_STATS_INIT;
@@ -126,11 +161,11 @@ static json_t *report_redis(cake_redis_t *redis)
 json_t *report_create(http_t *http)
 {
     const http_options_t *options = &http->options;
-    return json_pack("{s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o*}", "configuration",
+    return json_pack("{s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o*}", "configuration",
                      json_deep_copy(options->diagnosis->configuration), "store", report_store(options->store), "lag_ms",
-                     report_lag(options->store), "resources", report_resources(http), "certificates",
-                     report_certificates(http), "registers", report_registers(options->registers), "groups",
-                     report_groups(options->groups), "redis", report_redis(options->redis));
+                     report_lag(options->store), "resources", report_resources(http), "quotas", report_quotas(http),
+                     "certificates", report_certificates(http), "registers", report_registers(options->registers),
+                     "groups", report_groups(options->groups), "redis", report_redis(options->redis));
 }
 
 static void serve_report(cake_rpc_call_t *call, void *arg)
