@@ -49,7 +49,8 @@ void cake__rdb_encoder_init(cake__rdb_encoder_t *encoder, cake_rdb_dialect_t dia
 {
     *encoder = (cake__rdb_encoder_t){.dialect = dialect};
     for (size_t i = 0; i < CAKE__RDB_SECTIONS; i++)
-        encoder->sections[i].bytes = (cake__buf_t){.alloc = alloc, .max = max};
+        encoder->sections[i] =
+            (cake__rdb_section_t){{.alloc = alloc, .max = max}, .pads_sizes = dialect == CAKE_RDB_REDIS};
 }
 
 void cake__rdb_encoder_free(cake__rdb_encoder_t *encoder)

@@ -158,11 +158,12 @@ int64_t cake__rdb_next_integer(cake__rdb_cursor_t *cursor)
 
 /* ---- Writing listpacks ------------------------------------------------------------------------------------------- */
 
-/* Ends the item that began at offset `start`. Redis gives the sizes 2^14 - 1, 2^21 - 1 and 2^28 - 1 a leading zero
- * byte, and relies on that byte when it walks forward. */
+/* Ends the item that began at offset `start`. Redis 7 gives the sizes 2^14 - 1, 2^21 - 1 and 2^28 - 1 a leading zero
+ * byte, and Valkey 9 and Redis 8.8 do not. Each server rejects the other form, and no encoding suits all of them. */
 static void put_back_size(cake__rdb_section_t *items, size_t start)
 {
-    const size_t size = items->bytes.len - start, bytes = back_size_bytes(size > 127 ? size + 1 : size);
+    const size_t size = items->bytes.len - start,
+                 bytes = back_size_bytes(items->pads_sizes && size > 127 ? size + 1 : size);
     for (size_t i = 0; i < bytes; i++)
         cake__put_u8(&items->bytes, (uint8_t)((size >> 7 * (bytes - 1 - i) & 0x7f) | (i > 0 ? 0x80 : 0)));
     items->count++;

@@ -50,6 +50,7 @@ static inline bool cake__rdb_cursor_is_complete(const cake__rdb_cursor_t *cursor
 typedef struct cake__rdb_section {
     cake__buf_t bytes;
     uint64_t count;
+    bool pads_sizes; /* The items of a listpack are written as Redis 7 writes them. See put_back_size. */
 } cake__rdb_section_t;
 
 /* These two functions append an item of a listpack. */
