@@ -98,10 +98,10 @@ static inline int cake__rdb_id_compare(cake_rdb_id_t a, cake_rdb_id_t b)
     return a.ms != b.ms ? (a.ms > b.ms) - (a.ms < b.ms) : (a.seq > b.seq) - (a.seq < b.seq);
 }
 
-/* Interprets the lowest `bits` bits as a number in two's complement. */
+/* Interprets the lowest 1 to 64 bits as a number in two's complement. */
 static inline int64_t cake__rdb_signed(uint64_t value, unsigned bits)
 {
-    const uint64_t sign = UINT64_C(1) << (bits - 1);
+    const uint64_t sign = UINT64_C(1) << ((bits - 1) % 64);
     return (int64_t)(((value & (sign | (sign - 1))) ^ sign) - sign);
 }
 
