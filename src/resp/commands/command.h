@@ -21,6 +21,7 @@ typedef struct cake__resp_call {
     bool is_consistent;    /* The database is a Raft group. The command runs on its leader, with txn->direct. */
     bool is_error_counted; /* An error reply only passes on the error of a nested command. */
     bool only_checks;      /* A subcommand is validated but does not run. */
+    uint32_t hits, misses; /* MGET counts its keys here for the metrics. Other commands leave both members 0. */
 } cake__resp_call_t;
 
 typedef enum cake__command_flag {

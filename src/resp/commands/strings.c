@@ -33,6 +33,7 @@ static void run_mget(cake__resp_call_t *call)
         if (call->txn->has_directory && (i - 1) % CAKE__PREFETCH_MAX == 0)
             prefetch_keys(call, i);
         cake__string_get(call->txn, call->words[i], &string);
+        ++*(string.is_there ? &call->hits : &call->misses);
         reply_string(call, &string);
         cake__txn_release_to(call->txn, held);
     }
