@@ -63,14 +63,16 @@ def test_flags_are_compared_by_meaning_and_reveal_no_secrets(cluster: Cluster) -
     token = cluster.dir / "token"
     token.write_text("a-secret-that-no-response-may-contain\n")
     first = cluster.add(*MEMORY, *REDIS, "--redis-db", "1=cache", "--redis-strong", "a:", "--redis-strong", "b:")
-    cluster.add(*MEMORY, *REDIS, "--redis-db", "1=cache,keyspace=redis-1", "--redis-db", "0=data", "--max-value-mib", "16",
-                "--redis-strong", "b:", "--redis-strong", "a:")
+    cluster.add(*MEMORY, *REDIS, "--redis-db", "1=cache,keyspace=redis-1", "--redis-db", "0=data",
+                "--max-value-mib", "16", "--redis-strong", "b:", "--redis-strong", "a:")
     wait_for("two reports", lambda: [node["report"] for node in diagnose(first)["nodes"]] == ["received"] * 2)
     assert not any(finding["check"] == "flags_differ" for finding in diagnose(first)["findings"])
 
-    third = Node(cluster, 3, *MEMORY, *REDIS, "--redis-db", "1=consistent", "--max-value-mib", "8", "--http-token", str(token))
+    third = Node(cluster, 3, *MEMORY, *REDIS, "--redis-db", "1=consistent", "--max-value-mib", "8",
+                 "--http-token", str(token))
     cluster.nodes.append(third.start(wait=False))
-    wait_finding(first, "flags_differ", "warning", [3], "0=data 1=cache on nodes 1 and 2; 0=data 1=consistent on node 3")
+    wait_finding(first, "flags_differ", "warning", [3],
+                 "0=data 1=cache on nodes 1 and 2; 0=data 1=consistent on node 3")
     wait_finding(first, "flags_differ", "warning", [3], "--redis-strong", "a: b: on nodes 1 and 2; not set on node 3")
     wait_finding(first, "flags_differ", "advice", [3], "--max-value-mib", "8 on node 3")
     wait_finding(first, "flags_differ", "advice", [3], "--http-token")
@@ -148,10 +150,12 @@ def test_check_and_a_real_start_reject_bad_files_alike(cluster: Cluster) -> None
     config.write_text("check\n")
     flags = ("serve", "--node-id", "1", "--data-dir", str(cluster.dir / "data"), "--listen", f"127.0.0.1:{free_port()}",
              "--http", "127.0.0.1:0")
-    for wrong in (("--users", junk), ("--cluster-key", junk), ("--http-cert", tls.cert, "--http-key", junk),
-                  ("--tls-cert", tls.cert, "--tls-key", tls.key, "--tls-ca", junk),
-                  (*REDIS, "--redis-cert", junk, "--redis-key", tls.key), (*REDIS, "--redis-events", "KQ"),
-                  (*REDIS, "--redis-db", "1=data,keyspace=a\tb"), ("--config", config)):
+    mistakes: list[tuple[object, ...]] = [
+        ("--users", junk), ("--cluster-key", junk), ("--http-cert", tls.cert, "--http-key", junk),
+        ("--tls-cert", tls.cert, "--tls-key", tls.key, "--tls-ca", junk),
+        (*REDIS, "--redis-cert", junk, "--redis-key", tls.key), (*REDIS, "--redis-events", "KQ"),
+        (*REDIS, "--redis-db", "1=data,keyspace=a\tb"), ("--config", config)]
+    for wrong in mistakes:
         checked, started = (run(*flags, *map(str, wrong), *check) for check in (["--check"], []))
         assert checked.status != 0 and not checked.out, wrong
         refused(started, checked.status, checked.err)

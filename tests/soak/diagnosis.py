@@ -1,5 +1,7 @@
 #!/usr/bin/env python3
-"""Provokes the findings of datacake doctor that are too slow for CI or need namespaces. Usage: diagnosis.py BIN_DIR [NAME...]
+"""Provokes the findings of datacake doctor that are too slow for CI or need namespaces.
+
+Usage: diagnosis.py BIN_DIR [NAME...]
 
 The script runs in its own mount and network namespaces, which have only a loopback interface, so a wildcard address
 exposes nothing. Set OLD_DATACAKE to a released program to include a cluster with mixed versions."""
@@ -48,7 +50,8 @@ def test_open_ports(cluster: Cluster) -> None:
     key.write_bytes(run("keygen").out)
     token.write_bytes(run("keygen").out)
     node = prepare(cluster)
-    wildcards = ("--listen", f"0.0.0.0:{node.listen}", "--public", f"127.0.0.1:{node.listen}", "--http", f"0.0.0.0:{node.http}")
+    wildcards = ("--listen", f"0.0.0.0:{node.listen}", "--public", f"127.0.0.1:{node.listen}",
+                 "--http", f"0.0.0.0:{node.http}")
     node.flags = (*MEMORY, *wildcards)
     node.start()
     wait_finding(node, "no_authentication", "warning", [1], "HTTP API", f"0.0.0.0:{node.http}")
@@ -105,13 +108,14 @@ def test_memory(cluster: Cluster) -> None:
     with contextlib.ExitStack() as stack:  # Unfinished uploads hold memory outside the store.
         for _ in range(5):
             upload = stack.enter_context(node.connect())
-            upload.sendall(b"PUT /kv/k/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n" % (15 * MIB) + bytes(14 * MIB))
+            upload.sendall(b"PUT /kv/k/k HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n" % (15 * MIB))
+            upload.sendall(bytes(14 * MIB))
         wait_finding(node, "memory", "warning", [1], "limit of 64.0 MiB")
 
 
 def test_quotas(cluster: Cluster) -> None:
-    node = cluster.add(*MEMORY, *REDIS, "--redis-db", "0=consistent", "--redis-maxmemory", "1", "--redis-max-clients", "1",
-                       "--max-connections", "12")
+    node = cluster.add(*MEMORY, *REDIS, "--redis-db", "0=consistent", "--redis-maxmemory", "1",
+                       "--redis-max-clients", "1", "--max-connections", "12")
     client = Client(node)
     assert client("SET", "large", "x" * 1_000_000) == b"OK"
     wait_finding(node, "memory", "warning", [1], "consistent Redis databases", "1.0 MiB")
@@ -133,7 +137,8 @@ def test_open_files(cluster: Cluster) -> None:
 
 def test_an_expired_certificate_is_reported_until_it_is_reloaded(cluster: Cluster) -> None:
     tls, expired = Tls(cluster.dir), cluster.dir / "redis.pem"
-    subprocess.run(["openssl", "x509", "-in", tls.cert, "-signkey", tls.key, "-days", "-1", "-out", expired], check=True)
+    subprocess.run(["openssl", "x509", "-in", tls.cert, "-signkey", tls.key, "-days", "-1", "-out", expired],
+                   check=True)
     node = cluster.add(*MEMORY, *REDIS, "--redis-cert", str(expired), "--redis-key", str(tls.key))
     expired.write_bytes(tls.cert.read_bytes())
     wait_finding(node, "certificate_expiry", "critical", [1], "--redis-cert", "expired")
@@ -148,7 +153,8 @@ def test_an_older_node_is_healthy(cluster: Cluster) -> None:
     old = prepare(cluster, *MEMORY)
     old.program = os.environ["OLD_DATACAKE"]
     old.start()
-    wait_for("a healthy cluster", lambda: (result := first.run("doctor")).status == 0 and b"Node 3 is up, but" in result.out)
+    wait_for("a healthy cluster", lambda: (result := first.run("doctor")).status == 0
+             and b"Node 3 is up, but" in result.out)
     wait_finding(first, "mixed_versions", "advice", [3])
     refused(old.run("doctor"), 5, "too old")
 
