@@ -156,7 +156,8 @@ def test_check_and_a_real_start_reject_bad_files_alike(cluster: Cluster) -> None
         (*REDIS, "--redis-cert", junk, "--redis-key", tls.key), (*REDIS, "--redis-events", "KQ"),
         (*REDIS, "--redis-db", "1=data,keyspace=a\tb"), ("--config", config)]
     for wrong in mistakes:
-        checked, started = (run(*flags, *map(str, wrong), *check) for check in (["--check"], []))
+        words = [*flags, *map(str, wrong)]
+        checked, started = run(*words, "--check"), run(*words)
         assert checked.status != 0 and not checked.out, wrong
         refused(started, checked.status, checked.err)
     assert not (cluster.dir / "data").exists()

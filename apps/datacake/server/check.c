@@ -58,7 +58,7 @@ static int inspect_directory(const args_t *args, const char *path, unsigned *lan
 /* The storage backends cannot be opened while the node runs, so the check looks only at the names of their files. */
 static int check_files(const check_setup_t *setup, const datadir_t *datadir)
 {
-    static const char *const others[] = {".", "registers", DATADIR_WAL, DATADIR_SNAPSHOTS};
+    static const char *const others[] = {"", "/registers", "/" DATADIR_WAL, "/" DATADIR_SNAPSHOTS};
     unsigned lanes;
     int status = inspect_directory(setup->args, datadir->store_path, &lanes);
     if (status == 0 && lanes != 0 && lanes != setup->lanes && !datadir->is_unowned)
@@ -67,7 +67,7 @@ static int check_files(const check_setup_t *setup, const datadir_t *datadir)
                     datadir->path, lanes, setup->lanes);
     for (size_t i = 0; status == 0 && i < sizeof others / sizeof others[0]; i++) {
         char path[DATADIR_PATH_MAX + 16];
-        snprintf(path, sizeof path, "%s/%s", datadir->path, others[i]);
+        snprintf(path, sizeof path, "%s%s", datadir->path, others[i]);
         status = inspect_directory(setup->args, path, &lanes);
     }
     return status;
