@@ -26,7 +26,8 @@ typedef struct {
     cake__buf_t pending; /* This is an array of unclaimed_entry_t, sorted by ID. */
     size_t claimed;
     uint64_t length;
-    cake_rdb_id_t top_id;
+    cake_rdb_id_t first_id;
+    cake_rdb_id_t last_id; /* This is the ID of the latest entry until the last ID of the stream has been read. */
 } stream_decoder_t;
 
 typedef struct {
@@ -81,10 +82,11 @@ static void decode_entry(stream_decoder_t *stream, stream_node_t *node)
     (void)cake__rdb_next_integer(items);
     if (items->items.err != 0 || (flags & CAKE__RDB_ENTRY_DELETED) != 0)
         return;
-    if (cake__rdb_id_compare(entry.id, stream->top_id) <= 0)
+    if (cake__rdb_id_compare(entry.id, stream->last_id) <= 0)
         cake__rdb_malformed(stream->input, "the order of the stream entries");
-    stream->top_id = entry.id;
-    stream->length++;
+    stream->last_id = entry.id;
+    if (stream->length++ == 0)
+        stream->first_id = entry.id;
     entry.fields = fields;
     cake__rdb_emit(stream->decoder, &entry);
 }
@@ -116,7 +118,7 @@ static void decode_node(stream_decoder_t *stream)
         cake__rdb_malformed(input, "a stream node");
 }
 
-static void decode_state(const stream_decoder_t *stream)
+static void decode_state(stream_decoder_t *stream)
 {
     cake__rdb_input_t *input = stream->input;
     const uint64_t length = cake__rdb_get_length(input);
@@ -126,8 +128,9 @@ static void decode_state(const stream_decoder_t *stream)
         state.max_deleted_id = get_id(input);
         state.entries_added = cake__max_u64(cake__rdb_get_length(input), length);
     }
-    if (!input->is_skipping && (length != stream->length || cake__rdb_id_compare(state.id, stream->top_id) < 0))
+    if (!input->is_skipping && (length != stream->length || cake__rdb_id_compare(state.id, stream->last_id) < 0))
         cake__rdb_malformed(input, "the length or the last ID of the stream");
+    stream->last_id = state.id;
     cake__rdb_emit(stream->decoder, &state);
 }
 
@@ -206,13 +209,23 @@ static void decode_consumer(stream_decoder_t *stream)
     }
 }
 
+/* The first encoding has no counters. Like Redis, the decoder then assumes that no entry was ever removed. */
+static uint64_t estimate_entries_read(const stream_decoder_t *stream, cake_rdb_id_t delivered_id)
+{
+    const int order = cake__rdb_id_compare(delivered_id, stream->first_id);
+    if (stream->length == 0 || cake__rdb_id_compare(delivered_id, stream->last_id) == 0)
+        return stream->length;
+    return order < 0 ? 0 : order == 0 ? 1 : CAKE_RDB_UNKNOWN;
+}
+
 static void decode_group(stream_decoder_t *stream)
 {
     cake__rdb_input_t *input = stream->input;
     const unsigned encoding = stream->decoder->encoding;
     cake_rdb_element_t group = {.kind = CAKE_RDB_GROUP, .name = cake__rdb_get_string(input, &input->name)};
     group.id = get_id(input);
-    group.entries_read = encoding >= CAKE__RDB_AS_STREAM_2 ? cake__rdb_get_length(input) : CAKE_RDB_UNKNOWN;
+    group.entries_read =
+        encoding >= CAKE__RDB_AS_STREAM_2 ? cake__rdb_get_length(input) : estimate_entries_read(stream, group.id);
     cake__rdb_emit(stream->decoder, &group);
     load_pending(stream);
     for (uint64_t left = cake__rdb_get_length(input); left > 0 && input->err == 0; left--)

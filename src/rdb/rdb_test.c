@@ -268,7 +268,7 @@ static void older_and_newer_forms_have_the_same_contents(void **state)
     assert_same_contents(BYTES("REDIS0012\x19\1k\x09\0\0\0\0\0\0\0\x0f\x0f\0\0\0\3\0\x81\x66\2\x81v\2\x09\1\xff" END),
                          BYTES("VALKEY080\x16\1k\1\1f\1v\x09\0\0\0\0\0\0\0" END));
     /* The empty stream has the group "g". */
-    assert_same_contents(BYTES("REDIS0014\x1b\1k\0\0\0\0\0\0\0\0\0\1\1g\0\0\x81\xff\xff\xff\xff\xff\xff\xff\xff\0\0\0"
+    assert_same_contents(BYTES("REDIS0014\x1b\1k\0\0\0\0\0\0\0\0\0\1\1g\0\0\0\0\0\0"
                                "\1\1\0\0\0" END),
                          BYTES("REDIS0009\x0f\1k\0\0\0\0\1\1g\0\0\0\0" END));
     assert_same_contents(BYTES("REDIS0012\xf7\x81\x45\xe2\x52\x38\xdf\x91\x2c\x03\2\1\5\1x\3abcd\0" END),

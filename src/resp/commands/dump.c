@@ -4,7 +4,7 @@
 #include "rdb/encode.h"
 
 #define FIRST_ITEM          (UINT64_C(1) << 63) /* A list can grow equally far in both directions from this number. */
-#define BYTES_PER_OPERATION 64u                 /* Verifying and decompressing so many bytes uses up one operation. */
+#define BYTES_PER_OPERATION 64u                 /* Encoding or verifying so many bytes uses up one operation. */
 
 static const cake__key_kind_t kinds_by_type[] = {
     [CAKE_RDB_STRING] = CAKE__KEY_STRING, [CAKE_RDB_LIST] = CAKE__KEY_LIST, [CAKE_RDB_SET] = CAKE__KEY_SET,
@@ -45,13 +45,15 @@ static void encode_members(const cake__object_t *object, cake__rdb_encoder_t *en
 void cake__dump_write(cake__resp_call_t *call, const cake__object_t *object, cake__buf_t *out)
 {
     cake__rdb_encoder_t encoder;
+    if (!cake__direct_spend(call->txn, (size_t)cake__object_bytes(object) / BYTES_PER_OPERATION))
+        return;
     cake__rdb_encoder_init(&encoder, CAKE_RDB_REDIS, out->alloc, out->max);
     cake__rdb_encoder_begin(&encoder, type_of_kind(object->kind));
     if (object->kind == CAKE__KEY_STRING)
         (void)cake__rdb_encoder_add(&encoder, &(cake_rdb_element_t){.value = cake__object_string(object)});
     else if (object->kind == CAKE__KEY_STREAM)
         cake__stream_visit(call, cake__object_key(object), cake__rdb_encoder_add, &encoder);
-    else if (cake__direct_spend(call->txn, object->collection->by_name.count))
+    else
         encode_members(object, &encoder);
     cake__rdb_put_dump(out, &encoder);
     cake__txn_fail(call->txn, out->err);
@@ -64,12 +66,14 @@ static int check_element(void *arg, const cake_rdb_element_t *element)
 {
     restoration_t *restoration = arg;
     restoration->count++;
+    if (!cake__direct_spend(restoration->txn, 1 + element->field_count))
+        return CAKE_ECANCELED;
     return element->expires_ms <= CAKE__FIELD_EXPIRY_MAX ? 0 : CAKE_EPARSE;
 }
 
 bool cake__dump_check(cake__resp_call_t *call, cake_slice_t dump)
 {
-    restoration_t restoration = {0};
+    restoration_t restoration = {call->txn};
     cake__rdb_input_t input;
     if (!cake__direct_spend(call->txn, dump.len / BYTES_PER_OPERATION))
         return false;
@@ -78,6 +82,8 @@ bool cake__dump_check(cake__resp_call_t *call, cake_slice_t dump)
     cake__rdb_input_free(&input);
     if (input.err == CAKE_ENOMEM)
         cake__txn_fail(call->txn, input.err);
+    if (call->txn->err != 0)
+        return false;
     if (input.err == CAKE_ECORRUPT)
         return cake__answer_error(call, "ERR DUMP payload version or checksum are wrong");
     if (input.err == CAKE_EVERSION) {
