@@ -4,17 +4,13 @@ set(tests ${sources})
 list(FILTER sources EXCLUDE REGEX "(_test|/main)\\.c$")
 list(FILTER tests INCLUDE REGEX "_test\\.c$")
 
-set(embedded)
-foreach(file server/page/index.html server/openapi.json)
-  get_filename_component(name ${file} NAME)
-  string(REPLACE . _ name ${name}) # index_html
-  set(output ${CMAKE_CURRENT_BINARY_DIR}/${name}.c)
-  add_custom_command(OUTPUT ${output}
-    COMMAND ${CMAKE_COMMAND} -DINPUT=${CMAKE_CURRENT_SOURCE_DIR}/${file} -DOUTPUT=${output} -DNAME=${name}
-      -P ${CMAKE_CURRENT_SOURCE_DIR}/server/embed.cmake
-    DEPENDS ${file} server/embed.cmake VERBATIM)
-  list(APPEND embedded ${output})
-endforeach()
+# The web UI and the OpenAPI description are built into the program.
+file(GLOB page_files CONFIGURE_DEPENDS server/page/*)
+set(embedded ${CMAKE_CURRENT_BINARY_DIR}/embedded.c)
+add_custom_command(OUTPUT ${embedded}
+  COMMAND ${CMAKE_COMMAND} -DSERVER=${CMAKE_CURRENT_SOURCE_DIR}/server -DOUTPUT=${embedded}
+    -P ${CMAKE_CURRENT_SOURCE_DIR}/server/embed.cmake
+  DEPENDS ${page_files} server/openapi.json server/embed.cmake VERBATIM)
 
 add_library(datacake_app STATIC ${sources} ${embedded})
 target_include_directories(datacake_app PUBLIC ${CMAKE_CURRENT_SOURCE_DIR}) # for the folders in it

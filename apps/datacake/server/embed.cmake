@@ -1,8 +1,19 @@
-# Makes a C file with the bytes of INPUT as the array NAME and its length NAME_len: cmake -DINPUT= -DOUTPUT= -DNAME= -P
-file(READ ${INPUT} bytes HEX)
-string(LENGTH "${bytes}" digits)
-math(EXPR len "${digits} / 2")
-string(REGEX REPLACE "([0-9a-f][0-9a-f])" "0x\\1," bytes "${bytes}")
-string(REGEX REPLACE "((0x..,){24})" "\\1\n" bytes "${bytes}")
-file(WRITE ${OUTPUT} "#include <stddef.h>\nextern const char ${NAME}[];\nextern const size_t ${NAME}_len;\n\
-const char ${NAME}[] = {\n${bytes}0};\nconst size_t ${NAME}_len = ${len};\n")
+# Writes a C file that defines page_files (http_page.h) and openapi_json: cmake -DSERVER=FOLDER -DOUTPUT=FILE -P
+function(append_array declaration input)
+  file(READ ${input} bytes HEX)
+  string(REGEX REPLACE "(..)" "'\\\\x\\1'," bytes "${bytes}")
+  file(APPEND ${OUTPUT} "${declaration}[] = {${bytes}0};\n")
+endfunction()
+
+file(WRITE ${OUTPUT} "#include \"server/http_page.h\"\n")
+append_array("const char openapi_json" ${SERVER}/openapi.json)
+file(APPEND ${OUTPUT} "const size_t openapi_json_len = sizeof(openapi_json) - 1;\n")
+
+file(GLOB names RELATIVE ${SERVER}/page ${SERVER}/page/*.html ${SERVER}/page/*.css ${SERVER}/page/*.js ${SERVER}/page/*.svg)
+set(rows "")
+foreach(name ${names})
+  string(MAKE_C_IDENTIFIER ${name} array)
+  append_array("static const char ${array}" ${SERVER}/page/${name})
+  string(APPEND rows "{\"${name}\", {${array}, sizeof(${array}) - 1}},\n")
+endforeach()
+file(APPEND ${OUTPUT} "const page_file_t page_files[] = {\n${rows}{NULL, {NULL, 0}}};\n")

@@ -1,4 +1,4 @@
-/* PLACEHOLDER */
+/* http_redis.h: the route that runs Redis commands with the rights of the HTTP user. */
 #ifndef DATACAKE_APP_HTTP_REDIS_H
 #define DATACAKE_APP_HTTP_REDIS_H
 

@@ -1,4 +1,5 @@
 /* The bytes of connections, and their beginning and end. */
+#include "resp/clients/batch.h"
 #include "resp/clients/rights.h"
 #include "resp/clients/tracking.h"
 #include "resp/commands/listing.h"
@@ -23,7 +24,9 @@ static const cake_env_ops_t *ops_of(const cake__resp_client_t *client)
 
 void cake__client_close(cake__resp_client_t *client)
 {
-    if (!client->is_closing)
+    if (!client->is_closing && client->batch != NULL)
+        cake__batch_close(client->batch);
+    else if (!client->is_closing)
         ops_of(client)->stream_close(client->stream);
     client->is_closing = true;
     client->server->protection.buffered -= client->buffered;
@@ -49,6 +52,10 @@ static void send_answers(cake__resp_client_t *client)
 {
     if (client->is_writing || client->out.len == 0)
         return;
+    if (client->batch != NULL) {
+        cake__batch_take_replies(client->batch);
+        return;
+    }
     const cake__buf_t sent = client->sent;
     client->sent = client->out;
     client->out = sent;
@@ -292,6 +299,8 @@ static void reset_buffers(cake__resp_client_t *client, const cake_alloc_t *alloc
 void cake__client_free(cake__resp_client_t *client)
 {
     cake__resp_server_t *server = client->server;
+    if (client->batch != NULL)
+        cake__batch_finish(client->batch);
     cake__client_reset(client);
     cake__listing_drop(&client->listing);
     cake__errand_drop(client);
@@ -306,7 +315,7 @@ void cake__client_free(cake__resp_client_t *client)
     cake__free(server->alloc, client);
 }
 
-static void on_closed(void *arg)
+void cake__client_closed(void *arg)
 {
     cake__resp_client_t *client = arg;
     cake__resp_server_t *server = client->server;
@@ -350,7 +359,7 @@ cake__resp_client_t *cake__client_new(cake__resp_server_t *server)
 void cake__client_accept(void *arg, cake_stream_t *stream)
 {
     static const cake_stream_handlers_t handlers = {
-        .on_buffer = on_buffer, .on_read = on_read, .on_written = on_sent, .on_closed = on_closed};
+        .on_buffer = on_buffer, .on_read = on_read, .on_written = on_sent, .on_closed = cake__client_closed};
     cake__resp_server_t *server = arg;
     const cake_env_ops_t *ops = server->store->env->ops;
     bool is_extra = server->by_id.count >= server->max_clients;

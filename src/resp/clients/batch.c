@@ -1,0 +1,200 @@
+#include "resp/clients/batch.h"
+
+#include "resp/clients/rights.h"
+#include "users/users.h"
+
+#define REPLIES_MAX (64u << 20)
+#define TIMEOUT_MS  60000u /* Without a timeout, CLIENT PAUSE could delay a batch indefinitely. */
+
+typedef struct cake__batch {
+    cake_post_t post;
+    cake__resp_server_t *server;
+    cake__resp_client_t *client; /* This is NULL until the event loop thread has started the batch. */
+    unsigned db;
+    size_t count;
+    cake__buf_t commands; /* The client takes this buffer over. */
+    cake__buf_t replies;
+    bool has_user;
+    char user_name[CAKE_USER_NAME_MAX + 1];
+    cake_user_t superuser; /* A batch without a user runs as this one. The leader grants all rights to an empty name. */
+    cake_timer_t timeout;
+    cake_deferred_t closed;
+    cake_redis_batch_fn fn;
+    void *arg;
+} cake__batch_t;
+
+static void batch_free(cake__batch_t *batch)
+{
+    cake__buf_free(&batch->commands);
+    cake__buf_free(&batch->replies);
+    cake__free(batch->server->alloc, batch);
+}
+
+static void batch_report(cake__batch_t *batch, int err)
+{
+    batch->fn(err, err == 0 ? cake__buf_slice(&batch->replies) : cake__slice(NULL, 0), batch->arg);
+    batch_free(batch);
+}
+
+/* ---- In place of a stream ---------------------------------------------------------------------------------------- */
+
+void cake__batch_take_replies(cake__batch_t *batch)
+{
+    cake__resp_client_t *client = batch->client;
+    cake__put_bytes(&batch->replies, client->out.data, client->out.len);
+    cake__buf_reuse(&client->out);
+    client->asked = 0;
+    if (batch->replies.err != 0)
+        cake__client_close(client);
+}
+
+void cake__batch_close(cake__batch_t *batch)
+{
+    cake_env_t *env = batch->server->store->env;
+    env->ops->timer_cancel(env, &batch->timeout);
+    env->ops->defer(env, &batch->closed);
+}
+
+void cake__batch_finish(cake__batch_t *batch)
+{
+    const cake__resp_client_t *client = batch->client;
+    const int err = batch->replies.err != 0 ? batch->replies.err : client->out.err;
+    const bool is_complete = err == 0 && client->commands == batch->count && client->out.len == 0;
+    batch_report(batch, is_complete ? 0 : err == CAKE_ETOOBIG ? err : CAKE_EUNCERTAIN);
+}
+
+/* ---- Starting ---------------------------------------------------------------------------------------------------- */
+
+static void on_batch_timeout(void *client)
+{
+    cake__client_close(client);
+}
+
+/* Stores NULL if the server has no users. */
+static int batch_find_user(cake__batch_t *batch, const cake_user_t **out)
+{
+    const cake__resp_server_t *server = batch->server;
+    *out = server->users == NULL ? NULL : &batch->superuser;
+    if (!batch->has_user)
+        return 0;
+    *out = server->users == NULL ? NULL : cake_users_find(server->users, cake__slice_str(batch->user_name));
+    return *out != NULL && cake_user_has_keyspace(*out, server->dbs[batch->db].keys.keyspace) ? 0
+                                                                                              : CAKE_EUNAUTHENTICATED;
+}
+
+static int batch_start(cake__batch_t *batch)
+{
+    cake_env_t *env = batch->server->store->env;
+    const cake_user_t *user = NULL;
+    const int err = batch->server->ended != NULL ? CAKE_ECLOSED : batch_find_user(batch, &user);
+    if (err != 0)
+        return err;
+    cake__resp_client_t *client = batch->client = cake__client_new(batch->server);
+    if (client == NULL)
+        return CAKE_ENOMEM;
+    client->batch = batch;
+    client->user = user;
+    client->db = batch->db;
+    client->in = batch->commands;
+    client->out.max = REPLIES_MAX;
+    client->has_ended = true;
+    batch->commands = (cake__buf_t){0};
+    batch->closed = CAKE_DEFERRED_INIT(cake__client_closed, client);
+    batch->timeout = CAKE_TIMER_INIT(on_batch_timeout, client);
+    env->ops->timer_cancel(env, &client->timer); /* The client does not have to log in. */
+    cake__timer_arm_ms(env, &batch->timeout, TIMEOUT_MS);
+    cake__client_go_on(client);
+    return 0;
+}
+
+static void on_batch_posted(void *arg)
+{
+    cake__batch_t *batch = arg;
+    cake_store_t *store = batch->server->store;
+    const int err = batch_start(batch);
+    if (err != 0)
+        batch_report(batch, err);
+    cake__store_leave(store);
+}
+
+/* XREAD and XREADGROUP block only with the option BLOCK, which stands between the names of GROUP and STREAMS. */
+static bool is_blocking_stream_read(const cake_redis_command_t *command)
+{
+    if (!cake__word_is(command->words[0], "xread") && !cake__word_is(command->words[0], "xreadgroup"))
+        return false;
+    for (size_t i = 1; i < command->count && !cake__word_is(command->words[i], "streams"); i++) {
+        if (cake__word_is(command->words[i], "block"))
+            return true;
+        i += cake__word_is(command->words[i], "group") ? 2 : 0;
+    }
+    return false;
+}
+
+bool cake_redis_is_batchable(const cake_redis_command_t *command)
+{
+    static const char *const blocking[] = {"blmove",   "blmpop",   "blpop", "brpop",   "brpoplpush", "bzmpop",
+                                           "bzpopmax", "bzpopmin", "wait",  "waitaof", NULL};
+    static const char *const pushing[] = {"monitor",   "psubscribe",   "punsubscribe", "ssubscribe",
+                                          "subscribe", "sunsubscribe", "unsubscribe",  NULL};
+    /* The port disconnects a client that sends POST or Host:, because that client is a browser. */
+    static const char *const session[] = {"auth", "hello", "quit", "reset", "post", "host:", NULL};
+    static const char *const client_modes[] = {"reply", "tracking", NULL};
+    if (command == NULL || command->words == NULL || command->count == 0)
+        return false;
+    const cake_slice_t name = command->words[0];
+    if (command->count > 1 && cake__word_is(name, "client"))
+        return cake__word_among(command->words[1], client_modes) < 0;
+    return cake__word_among(name, blocking) < 0 && cake__word_among(name, pushing) < 0 &&
+           cake__word_among(name, session) < 0 && !is_blocking_stream_read(command);
+}
+
+/* A request has the same encoding as a reply that is an array of strings. */
+static int batch_encode(const cake_redis_batch_t *from, cake__buf_t *out)
+{
+    const cake__reply_t encoder = {.out = out, .version = 2};
+    for (size_t i = 0; i < from->count; i++) {
+        const cake_redis_command_t *command = &from->commands[i];
+        if (!cake_redis_is_batchable(command))
+            return CAKE_EINVAL;
+        if (command->count > CAKE__COMMAND_WORDS_MAX)
+            return CAKE_ETOOBIG;
+        cake__reply_array(&encoder, command->count);
+        for (size_t k = 0; k < command->count; k++)
+            cake__reply_bulk(&encoder, command->words[k]);
+    }
+    return out->err;
+}
+
+int cake_redis_run_async(cake_redis_t *redis, const cake_redis_batch_t *given, cake_redis_batch_fn fn, void *arg)
+{
+    cake__resp_server_t *server = (cake__resp_server_t *)redis;
+    cake_redis_batch_t from = {0};
+    if (redis == NULL || given == NULL || fn == NULL || cake__options_copy(&from, sizeof from, given) != 0 ||
+        (from.commands == NULL && from.count > 0) || (from.user != NULL && strlen(from.user) > CAKE_USER_NAME_MAX))
+        return CAKE_EINVAL;
+    if (from.db >= CAKE_REDIS_DBS_MAX || !server->dbs[from.db].is_there)
+        return CAKE_ENOTFOUND;
+    cake__batch_t *batch = cake__malloc(server->alloc, sizeof *batch);
+    if (batch == NULL)
+        return CAKE_ENOMEM;
+    *batch = (cake__batch_t){.post = {.fn = on_batch_posted, .arg = batch},
+                             .server = server,
+                             .db = from.db,
+                             .count = from.count,
+                             .commands = {.alloc = server->alloc, .max = CAKE__COMMAND_MAX},
+                             .replies = {.alloc = server->alloc, .max = REPLIES_MAX},
+                             .has_user = from.user != NULL,
+                             .superuser = {.name = {"", 0}, .rights = CAKE_MAY_READ | CAKE_MAY_WRITE | CAKE_MAY_ADMIN},
+                             .fn = fn,
+                             .arg = arg};
+    if (batch->has_user)
+        memcpy(batch->user_name, from.user, strlen(from.user));
+    int err = batch_encode(&from, &batch->commands);
+    if (err == 0)
+        err = cake__store_enter(server->store);
+    if (err != 0)
+        batch_free(batch);
+    else
+        server->store->env->ops->post(server->store->env, &batch->post);
+    return err;
+}
