@@ -364,6 +364,19 @@ typedef struct {
  * Returns 0, CAKE_EINVAL if out->size is not set, or CAKE_ECLOSED. */
 CAKE_API int cake_registers_state(cake_registers_t *registers, cake_registers_state_t *out);
 
+/* A function of this type receives one page of cake_registers_list_async, which is valid during the call. The keys are
+ * in bytewise order. Unless `next` is empty, pass it as `after` to get the next page, even if this page has no keys.
+ * err is 0, CAKE_ENOTENOUGHNODES, CAKE_ENOMEM or CAKE_ECLOSED. The function runs on the event loop thread. */
+typedef void (*cake_registers_page_fn)(int err, const cake_slice_t *keys, size_t count, cake_slice_t next, void *arg);
+
+/* Lists the keys of the registers in a keyspace that start with `prefix` and sort after `after`. Both may be empty. A
+ * majority of the acceptors reports its keys, so the listing has every register that exists from its start to its end.
+ * A listing is not linearizable: read a key to learn whether it exists. Any thread may call this function.
+ *
+ * Returns 0, CAKE_EINVAL, or an error of cake_registers_page_fn. If the function returns 0, fn is called exactly once. */
+CAKE_API int cake_registers_list_async(cake_registers_t *registers, const char *keyspace, cake_slice_t prefix,
+                                       cake_slice_t after, cake_registers_page_fn fn, void *arg);
+
 /* Makes the count nodes in ids the acceptors, and blocks until the change is complete. If count is 0, the node selects
  * the acceptors as it would automatically. If message is not NULL, it receives an explanation of any error.
  *

@@ -8,7 +8,7 @@
  *   an acceptor   serve.c (takes requests) ──lane──> disk.c (rules, rows, one sync for all); chores.c (leases, deletes)
  *   the set       view.c (who is there, which configuration holds), forming.c, moving.c, keeper.c, choice.c,
  *                 orders.c (of operators), bootstrap.c (when to form it), repair.c (catching up)
- *   on top        lock.c
+ *   on top        lock.c, list.c (the keys of a keyspace)
  *
  * All of it runs on the loop, but for disk.c. */
 #ifndef CAKE_REGISTER_REGISTERS_H

@@ -16,12 +16,12 @@ static bool has_root(const request_t *request, const char *root)
     return strncmp(request->route->path, root, strlen(root)) == 0;
 }
 
-/* Registers and locks have keyspaces of their own, and the first part of the path under /members is a node ID. */
+/* Registers and locks have keyspaces of their own, and the paths under /members, /redis and /ui name none. */
 void consistent_check_keyspace(request_t *request)
 {
     const http_options_t *options = &request->http->options;
     if (options->consistent_dbs == 0 || has_root(request, "/registers/") || has_root(request, "/locks/") ||
-        has_root(request, "/members/"))
+        has_root(request, "/members/") || has_root(request, "/redis/") || has_root(request, "/ui/"))
         return;
     for (size_t i = 0; i < options->redis_db_count && !request->is_consistent; i++) {
         request->db = options->redis_dbs[i].number;

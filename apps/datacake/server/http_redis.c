@@ -198,8 +198,3 @@ httpd_next_t redis_run_commands(request_t *request)
     json_decref(root);
     return has_started ? HTTPD_GO_ON : request_error(request, 0, NULL);
 }
-
-void redis_end_commands(request_t *request)
-{
-    (void)request;
-}

@@ -5,6 +5,5 @@
 #include "server/http_request.h"
 
 httpd_next_t redis_run_commands(request_t *request);
-void redis_end_commands(request_t *request);
 
 #endif

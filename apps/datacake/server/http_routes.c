@@ -2,7 +2,9 @@
 #include "server/http_backup.h"
 #include "server/http_consistent.h"
 #include "server/http_diagnosis.h"
+#include "server/http_page.h"
 #include "server/http_redis.h"
+#include "server/http_register_list.h"
 
 static const char *const put_queries[] = {"consistency", "ttl", NULL};
 static const char *const delete_queries[] = {"consistency", NULL};
@@ -89,6 +91,8 @@ static const char *const group_queries[] = {"prefix", "unhealthy", NULL};
 
 const route_t http_routes[] = {
     {.path = "/", .method = METHOD_GET, .is_open = true, .finish = info_page},
+    {.path = "/ui/{}", .method = METHOD_GET, .is_open = true, .finish = page_get_file},
+    {.path = "/session", .method = METHOD_GET, .access = CAKE_ACCESS_LIST_KEYSPACES, .finish = page_get_session},
     {.path = "/openapi.json", .method = METHOD_GET, .is_open = true, .finish = info_description},
     {.path = "/healthz", .method = METHOD_GET, .is_open = true, .finish = info_health},
     {.path = "/readyz", .method = METHOD_GET, .is_open = true, .finish = info_ready},
@@ -105,11 +109,10 @@ const route_t http_routes[] = {
     {.path = "/backup", .method = METHOD_GET, .access = CAKE_ACCESS_ADMIN, .finish = backup_send, .end = backup_end},
     {.path = "/redis/{}",
      .method = METHOD_POST,
-     .access = CAKE_ACCESS_SELECT, /* The Redis port checks the rights for each command. */
+     .access = CAKE_ACCESS_LIST_KEYSPACES, /* The Redis port checks the rights for each command. */
      .begin = kv_expect_body,
      .body = kv_take_body,
-     .finish = redis_run_commands,
-     .end = redis_end_commands},
+     .finish = redis_run_commands},
     {.path = "/events", .method = METHOD_GET, .access = CAKE_ACCESS_STATUS, .finish = watch_cluster},
     {.path = "/kv", .method = METHOD_GET, .access = CAKE_ACCESS_LIST_KEYSPACES, .finish = info_keyspaces},
     {.path = "/kv/{}", .method = METHOD_GET, .queries = list_queries, .finish = list_documents},
@@ -170,6 +173,11 @@ const route_t http_routes[] = {
      .conditions = CONDITIONS_EVALUATED,
      .begin = consistent_begin,
      .finish = consistent_change},
+    {.path = "/registers/{}",
+     .method = METHOD_GET,
+     .queries = member_queries,
+     .begin = acceptors_begin,
+     .finish = register_list_keys},
     {.path = "/registers/{}/{}",
      .method = METHOD_GET,
      .queries = wait_queries,

@@ -164,6 +164,7 @@ static void on_read(void *arg, void *data, intptr_t len)
     client->has_ended = len == 0;
     client->server->bytes_in += (size_t)len;
     client->bytes_in += (size_t)len;
+    cake__latency_start(client);
     if (is_read_by_step(client)) {
         client->more.len += (size_t)len;
     } else {
@@ -243,6 +244,7 @@ void cake__client_go_on(cake__resp_client_t *client)
         cake__protection_disconnect(client, "there is not enough memory for its commands or replies");
         return;
     }
+    cake__latency_record(client);
     drop_done(client);
     shrink_replies(&client->out);
     cake__protection_measure(client);

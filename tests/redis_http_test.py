@@ -1,0 +1,108 @@
+#!/usr/bin/env python3
+"""Tests the routes that the web UI needs: Redis commands over HTTP, the session, and the listing of registers.
+Usage: redis_http_test.py BIN_DIR [NAME...]"""
+import base64
+import json
+import sys
+
+from processes import free_port, main, quote, run, wait_for
+
+
+def redis_flags():
+    return ["--storage", "memory", "--redis", f"127.0.0.1:{free_port()}", "--redis-db=0=consistent",
+            "--redis-db=1=data,level=quorum", "--redis-db=2=cache", "--redis-db=3=strong"]
+
+
+def post(node, db, *commands, **headers):
+    return node.ask("POST", f"/redis/{db}", json.dumps({"commands": commands}), headers)
+
+
+def replies(node, db, *commands, **headers):
+    response = post(node, db, *commands, **headers)
+    assert response.status == 200, response.body
+    return response.json()["replies"]
+
+
+def start_with_acceptors(cluster, count):
+    nodes = [cluster.add(*redis_flags()) for _ in range(count)]
+    cluster.wait_whole()
+    ids = json.dumps({"ids": [node.id for node in nodes]})
+    wait_for("acceptors", lambda: nodes[0].ask("PUT", "/acceptors", ids).status == 200)
+    wait_for("all nodes", lambda: all(node.is_ready() and node.status()["registers"]["ready"] for node in nodes))
+    return nodes
+
+
+def test_commands_run_in_every_mode_and_registers_are_listed(cluster):
+    one, two, three = start_with_acceptors(cluster, 3)
+    binary = {"base64": "/wA="}
+    for node in cluster.nodes:
+        for db in range(4):
+            key = f"k{node.id}"
+            assert replies(node, db, ["SET", key, binary], ["GET", key], ["MULTI"], ["STRLEN", key], ["DEL", key], ["EXEC"],
+                           ["GET", key]) == ["OK", binary, "OK", "QUEUED", "QUEUED", [2, 1], None]
+    assert replies(two, 0) == []
+    assert replies(two, 0, ["EVAL", "return {{}, {1, false}, {err='E x'}}", "0"]) == [[[], [1, None], {"error": "E x"}]]
+
+    def listed(query):
+        response = two.ask("GET", f"/registers/redis-3?{query}")
+        assert response.status == 200, response.body
+        return [json.loads(line)["key"] for line in response.body.splitlines()]
+
+    # The values are so large that an acceptor needs several pages for them.
+    names = ["a", "a\0", "b", "b1", "b2", "b3", "c"]
+    for name in names:
+        assert one.ask("PUT", f"/registers/redis-3/{quote(name)}", b"x" * 600_000).status == 200
+    assert one.ask("PUT", "/registers/redis-30/a", b"x").status == 200
+    three.kill()
+    assert listed("") == names
+    assert listed("prefix=b") == names[2:6] and listed("prefix=a%00") == ["a\0"]
+    assert listed("prefix=b&after=b&limit=2") == ["b1", "b2"] and listed("after=c") == []
+    assert two.ask("GET", "/registers/redis-3?limit=0").status == 400
+    one.kill()
+    assert two.ask("GET", "/registers/redis-3").status == 503
+
+
+def test_bad_requests_change_nothing(cluster):
+    node = cluster.add(*redis_flags())
+    write = ["SET", "k", "v"]
+    for command in ([], "GET", ["GET", 1], ["GET", {"base64": "?"}], ["BLPOP", "l", "0"], ["subscribe", "c"], ["HELLO", "3"],
+                    ["XREAD", "BLOCK", "0", "STREAMS", "s", "$"], ["CLIENT", "REPLY", "OFF"], ["MONITOR"], ["RESET"]):
+        response = post(node, 1, write, command)
+        assert response.status == 400 and b"commands[1]" in response.body, response.body
+    for body in ("", "[]", "{}", '{"commands": [], "atomic": true}'):
+        assert node.ask("POST", "/redis/1", body).status == 400
+    assert [post(node, db, write).status for db in (4, 16, "x")] == [404] * 3
+    for headers in ({"Origin": "http://other.example"}, {"Origin": "null"}, {"Sec-Fetch-Site": "same-site"},
+                    {"Origin": "http://rebound.example", "Host": "rebound.example"}):
+        assert post(node, 1, write, **headers).status == 403
+    assert replies(node, 1, ["MULTI"], write) == ["OK", "QUEUED"]
+    assert replies(node, 1, ["EXISTS", "k"]) == [0]
+    assert replies(node, 0, ["XREAD", "STREAMS", "block", "0"]) == [None]
+    megabyte = ["SETRANGE", "big", str((1 << 20) - 1), "x"]
+    assert post(node, 2, megabyte, *[["GET", "big"]] * 65).status == 413
+
+
+def test_the_rights_of_the_user_apply(cluster):
+    users, token = cluster.dir / "users", cluster.dir / "token"
+    token.write_text("s3cret\n")
+
+    def add_user(name, *rights):
+        password = run("user", str(users), name, *rights).out.strip()
+        return {"Authorization": "Basic " + base64.b64encode(name.encode() + b":" + password).decode()}
+
+    shop, viewer = add_user("shop", "read", "write", "keyspace=redis-0", "prefix=cart:"), add_user("viewer", "read")
+    node = cluster.add("--users", str(users), "--http-token", str(token), *redis_flags())
+    assert post(node, 0, ["PING"]).status == 401 and post(node, 1, ["PING"], **shop).status == 403
+    assert replies(node, 0, ["SET", "k", "v"], ["SLOWLOG", "RESET"], Authorization="Bearer s3cret") == ["OK", "OK"]
+    assert replies(node, 0, ["SET", "cart:1", "v"], ["ACL", "WHOAMI"], **shop) == ["OK", "shop"]
+    denied = replies(node, 0, ["GET", "k"], ["SELECT", "1"], ["SLOWLOG", "GET"], ["EVAL", "return redis.call('GET', 'k')", "0"],
+                     **shop)
+    denied += [replies(node, db, ["SET", "k", "w"], **viewer)[0] for db in range(4)]
+    assert all("no permissions" in reply["error"] for reply in denied), denied
+    assert node.ask("GET", "/registers/redis-0", headers=shop).status == 403
+    assert node.ask("GET", "/session", headers=shop).json() == {
+        "user": "shop", "write": True, "admin": False, "keyspaces": ["redis-0"], "prefixes": ["cart:"],
+        "databases": [{"number": 0, "keyspace": "redis-0", "mode": "consistent"}], "strong_prefixes": []}
+
+
+sys.exit(main(globals()))
