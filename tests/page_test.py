@@ -1,225 +1,240 @@
 #!/usr/bin/env python3
-"""The page as people use it, in a headless Chromium; where there is none, nothing is tested.
-Usage: page_test.py BIN_DIR [NAME...]
-
-The browser is told what to do by its DevTools protocol: messages of JSON, a zero byte after each, over the pipes that
-it finds as descriptors 3 and 4."""
-import fcntl
+"""Uses the web UI in a headless Chromium, as an operator would. Without Chromium, nothing is tested.
+Usage: page_test.py BIN_DIR [NAME...]"""
 import json
-import os
-import shutil
 import signal
-import subprocess
 import sys
 
-from processes import PATIENCE_S, main, run, wait_for
+from browser import CHROMIUM, Browser
+from processes import free_port, main, run, wait_for
 
-CHROMIUM = next(filter(None, map(shutil.which, ("chromium", "chromium-browser", "google-chrome"))), None)
-
-
-class Browser:
-    def __init__(self, cluster, node, width=1280):
-        down, up = os.pipe(), os.pipe()
-
-        def take_pipes():
-            ends = [fcntl.fcntl(end, fcntl.F_DUPFD, 10) for end in (down[0], up[1])]
-            os.dup2(ends[0], 3)
-            os.dup2(ends[1], 4)
-        self.process = subprocess.Popen(
-            [CHROMIUM, "--headless=new", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run",
-             "--remote-debugging-pipe", f"--user-data-dir={cluster.dir / 'browser'}", "about:blank"],
-            stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL, preexec_fn=take_pipes, close_fds=False)
-        os.close(down[0])
-        os.close(up[1])
-        self.sink, self.source = os.fdopen(down[1], "wb", 0), os.fdopen(up[0], "rb", 0)
-        self.number, self.rest, self.session = 0, b"", {}
-        pages = wait_for("a tab", lambda: [target for target in self.call("Target.getTargets")["targetInfos"]
-                                           if target["type"] == "page"])
-        attached = self.call("Target.attachToTarget", targetId=pages[0]["targetId"], flatten=True)
-        self.session = {"sessionId": attached["sessionId"]}
-        self.call("Emulation.setDeviceMetricsOverride", width=width, height=800, deviceScaleFactor=1,
-                  mobile=width < 600)
-        self.call("Page.navigate", url=f"http://127.0.0.1:{node.http}/")
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.sink.close()  # which ends the browser
-        self.source.close()
-        self.process.wait(PATIENCE_S)
-
-    def call(self, method, **parameters):
-        self.number += 1
-        message = {"id": self.number, "method": method, "params": parameters} | self.session
-        self.sink.write(json.dumps(message).encode() + b"\0")
-        while True:
-            while b"\0" not in self.rest:
-                piece = self.source.read(1 << 16)
-                assert piece, "the browser has ended"
-                self.rest += piece
-            text, self.rest = self.rest.split(b"\0", 1)
-            answer = json.loads(text)
-            if answer.get("id") == self.number:
-                assert "error" not in answer, answer
-                return answer["result"]
-
-    def run(self, script):
-        result = self.call("Runtime.evaluate", expression=script, returnByValue=True)["result"]
-        return result.get("value") if result.get("subtype") != "error" else None  # the page may not be there yet
-
-    def wait(self, script):
-        return wait_for(script, lambda: self.run(script))
-
-    def press(self, key, text=""):
-        for kind in ("keyDown", "keyUp"):
-            self.call("Input.dispatchKeyEvent", type=kind, key=key, code=key, text=text if kind == "keyDown" else "",
-                      windowsVirtualKeyCode={"Tab": 9, "Enter": 13, "ArrowDown": 40}[key])
-
-    def wait_for_news(self):
-        """Until the page has drawn the next state of the cluster."""
-        before = self.wait("last && last.at")
-        self.wait(f"last && last.at !== {before}")
+MARKUP = "<img src=x onerror=\"document.title='hacked'\">"
+MODES = ("consistent", "data", "cache", "strong")
 
 
-def test_the_keyboard_reaches_everything(cluster):
-    nodes = cluster.of(3)
-    for i in range(150):
-        assert nodes[0].put("books", f"{i:03}", f"value {i}", "none").status == 200
-    with Browser(cluster, nodes[0]) as browser:
-        browser.wait("document.querySelectorAll('.node a').length === 2 && $('space').value === 'books'")
-        reached = []
-        for _ in range(5):
-            browser.press("Tab")
-            browser.wait_for_news()  # which takes the focus from nobody
-            reached.append(browser.run("document.activeElement.id || document.activeElement.textContent.slice(0, 20)"))
-        assert reached == ["node 2", "node 3", "space", "prefix", "List"], reached
-        browser.wait("$('keys').children.length === 100 && !$('more').disabled")  # without being asked
-        browser.run("$('prefix').value = '0'")
-        browser.press("Enter", "\r")
-        browser.wait("listing.prefix === '0' && $('keys').children.length === 100 && !$('more').disabled")
-        browser.run("$('prefix').value = ''")
-        browser.press("Enter", "\r")
-        browser.wait("listing.prefix === '' && $('keys').children.length === 100 && !$('more').disabled")
-        for key in ("Tab", "Tab", "ArrowDown", "ArrowDown"):
-            browser.press(key)
-        browser.press("Enter", "\r")
-        browser.wait("$('value').textContent === 'value 2'")
-        browser.press("Tab")  # past the other keys
-        assert browser.run("document.activeElement.id") == "value"
-        browser.run("$('more').click(); $('more').click()")
-        browser.wait("$('keys').children.length >= 150")
-        browser.wait_for_news()
-        assert browser.run("$('keys').children.length") == 150
+def redis_flags(*modes):
+    return ["--storage", "memory", "--redis", f"127.0.0.1:{free_port()}",
+            *(f"--redis-db={number}={mode}" for number, mode in enumerate(modes))]
 
 
-def test_a_phone_shows_all_of_it(cluster):
-    one, two = cluster.of(2)
-    assert one.put("a keyspace whose name is longer than the screen of a phone is wide", "x", b"1", "all").status == 200
-    with Browser(cluster, one, 360) as browser:
-        browser.wait("$('space').value && document.querySelectorAll('.node').length === 2")
-        assert browser.run("[innerWidth, document.documentElement.scrollWidth]") == [360, 360]
+def redis(node, db, *words):
+    return node.ask("POST", f"/redis/{db}", json.dumps({"commands": [words]})).json()["replies"][0]
+
+
+def choose_acceptors(node):
+    wait_for("acceptors", lambda: node.ask("PUT", "/acceptors", '{"ids": []}').status == 200)
+
+
+def create_key(browser, type_name, **fields):
+    browser.click("New key")
+    browser.submit("Create", type=type_name, **fields)
+    browser.see(fields["key"], ".detail h2")
+
+
+def open_source(browser, source):
+    browser.fill(source=source)
+    browser.wait("all('.list-footer').some(footer => !footer.innerText.includes('Searching'))")
+
+
+def test_the_health_follows_the_cluster(cluster):
+    one, two, three = (cluster.add(*redis_flags("consistent")) for _ in range(3))
+    cluster.wait_whole()
+    with Browser(cluster.dir) as browser:
+        browser.open(one.http)
+        browser.see("3 of 3", ".tile")
+        browser.see("Healthy", ".health.ok")
+        browser.click("Groups")
+        browser.see("datacake.redis", "td")
+        browser.see("Node", "[data-heading=Leader]")
+        browser.click("Nodes")
+        browser.click("Verify this node")
+        browser.submit("Verify")
+        browser.see("No damage was found")
+
         two.kill()
-        dead = browser.wait("document.querySelector('.node.dead')?.textContent")
-        assert "last heard" in dead and "in sync" not in dead, dead
+        three.kill()
+        browser.see("Critical", ".health.critical")
+        browser.click("Remove node 3")
+        browser.fill(confirmation="2")
+        browser.click("Remove node")
+        browser.see("Type 3 to confirm", ".notice")
+        assert one.status()["store"]["replicas"] == 3
+        browser.submit("Remove node", confirmation="3")
+        wait_for("the removal", lambda: one.status()["store"]["replicas"] == 2)
+        browser.click("Overview")
+        browser.see("Node 2", ".findings")
 
 
-def test_names_keys_and_values_are_shown_as_they_are(cluster):
-    node = cluster.add()
-    script = "<script>document.title = 'x'</script>"
-    documents = {"<b>bold</b>": (script.encode(), script), "half a letter": (b"\xe2\x82", "e2 82"), "k" * 511: (b"\0\xff", "00 ff"),
-                 "two  spaces": (b"two  spaces", "two  spaces"), b"\xff" * 511: (b"", "")}
-    for key, (value, _) in documents.items():
-        assert node.put(" two  <i>spaces</i> ", key, value).status == 200
-    with Browser(cluster, node, 360) as browser:
-        browser.wait(f"$('keys').querySelectorAll('button').length === {len(documents)}")
-        for i, (key, (value, shown)) in enumerate(documents.items()):
-            browser.run(f"$('keys').children[{i}].firstChild.click()")
-            browser.wait(f"$('chosen').textContent.endsWith('  {len(value)} bytes') && $('value').textContent === {json.dumps(shown)}")
-            if isinstance(key, str):
-                assert browser.run(f"$('keys').children[{i}].innerText") == key
-        assert browser.run("[innerWidth, document.documentElement.scrollWidth]") == [360, 360]
-
-
-def test_counters_and_collections_are_shown_as_what_they_are(cluster):
+def test_the_page_is_not_green_while_its_node_hangs(cluster):
     node = cluster.add("--storage", "memory")
-    for i in range(250):
-        assert node.ask("PUT", f"/sets/site/many%00/{i:03}").status == 200
-    for path, value in (("maps/site/ada/city", b"London"), ("maps/site/ada/name", b"Ada"), ("sorted/site/best/ada", b"2"),
-                        ("sorted/site/best/bob", b"12.5"), ("counters/site/visits", b"7"), ("kv/site/x", b"plain")):
-        assert node.ask("PUT", "/" + path, value).status == 200
-    assert node.ask("DELETE", "/maps/site/gone").status == 200
-    with Browser(cluster, node) as browser:
-        labels = ["x", "ada map", "many\0 set", "best sorted set", "visits counter"]
-        browser.wait(f"[...$('keys').children].map(item => item.textContent).join() === {json.dumps(','.join(labels))}")
-        for i, shown in enumerate(("plain", "city: London\nname: Ada", None, "bob: 12.5\nada: 2", "7")):
-            browser.run(f"$('keys').children[{i}].firstChild.click()")
-            browser.wait(f"$('value').textContent === {json.dumps(shown)}" if shown else
-                         "$('value').textContent.split('\\n').length === 250")
-
-
-def test_the_keys_of_a_node_that_is_gone(cluster):
-    node = cluster.add()
-    for key in "ab":
-        assert node.put("books", key, b"of " + key.encode()).status == 200
-    with Browser(cluster, node) as browser:
-        browser.wait("$('keys').children.length === 2")
-        browser.run("$('keys').children[0].firstChild.click()")
-        browser.wait("$('value').textContent === 'of a'")
-        node.kill()
-        browser.run("$('keys').children[1].firstChild.click()")
-        browser.wait("$('chosen').textContent.startsWith('b') && $('value').textContent.includes('does not respond')")
-        browser.run("$('browse').requestSubmit()")
-        browser.wait("!$('keys').children.length && $('value').textContent.includes('does not respond')")
-
-
-def test_a_node_that_hangs_or_takes_no_writes_is_not_live(cluster):
-    one, two = cluster.of(2)
-    with Browser(cluster, one) as browser:
-        browser.wait("$('state').textContent === 'live' && $('state').className === 'good'")
-        one.pause()
+    with Browser(cluster.dir) as browser:
+        browser.open(node.http, "nodes")
+        browser.see("Up", ".badge.ok")
+        node.pause()
         try:
-            browser.wait("$('state').textContent === 'the node does not respond' && $('state').className === 'bad'")
+            browser.see("This node does not respond", ".health.critical")
+            assert browser.run("all('.ok').length") == 0
         finally:
-            one.process.send_signal(signal.SIGCONT)
-        browser.wait("$('state').textContent === 'live' && $('state').className === 'good'")
-        two.kill()
-        browser.wait("$('state').textContent.startsWith('not ready') && $('state').className === 'bad'")
+            node.process.send_signal(signal.SIGCONT)
+        browser.see("Up", ".badge.ok")
 
 
-def test_a_document_is_not_shown_beside_the_keys_of_another_keyspace(cluster):
-    node = cluster.add()
-    for space in ("books", "cups"):
-        assert node.put(space, "a", b"of " + space.encode()).status == 200
-    with Browser(cluster, node) as browser:
-        browser.wait("$('space').value === 'books' && $('keys').querySelectorAll('button').length === 1")
-        browser.run("$('keys').children[0].firstChild.click()")
-        browser.wait("$('value').textContent === 'of books'")
-        browser.run("$('space').value = 'cups'; $('space').onchange()")
-        assert browser.run("[$('keys').childElementCount, $('chosen').textContent, $('value').textContent]") == [0, "", ""]
-        browser.wait("$('keys').querySelectorAll('button').length === 1")
-        # Nor does one that was asked for before the list, and comes after it.
-        browser.run("$('keys').children[0].firstChild.click(); $('space').value = 'books'; $('space').onchange()")
-        browser.wait("$('keys').querySelectorAll('button').length === 1")
-        browser.wait_for_news()
-        assert browser.run("$('value').textContent") == ""
+def edit_every_redis_type(browser, node, db):
+    create_key(browser, "hash", key="h", id="f", value="1", ttl="500")
+    browser.click("Edit f")
+    browser.submit("Save", value=MARKUP)
+    browser.see(MARKUP, ".detail td")
+    assert redis(node, db, "HGET", "h", "f") == MARKUP and redis(node, db, "TTL", "h") > 0
+    browser.click("Set TTL")
+    browser.submit("Save", ttl="")
+    assert redis(node, db, "TTL", "h") == -1
+    create_key(browser, "list", key="l", value="same")
+    for value in ("other", "same"):
+        browser.click("Add item")
+        browser.submit("Save", value=value)
+    browser.click("Delete 2")
+    browser.submit("Delete")
+    assert redis(node, db, "LRANGE", "l", "0", "-1") == ["same", "other"]
+    create_key(browser, "zset", key="z", id="ada", value="1.5")
+    browser.click("Edit ada")
+    browser.submit("Save", value="2.5")
+    assert redis(node, db, "ZSCORE", "z", "ada") == "2.5"
+    create_key(browser, "set", key="s", id="ada")
+    assert redis(node, db, "SMEMBERS", "s") == ["ada"]
+    browser.click("Delete")
+    browser.submit("Delete")
+    assert redis(node, db, "EXISTS", "s") == 0
 
 
-def test_the_page_asks_for_the_token_or_a_password(cluster):
-    token = cluster.dir / "token"
+def edit_against_another_writer(browser, write, read):
+    browser.click("Edit")
+    browser.fill(value="17")
+    write("23")
+    browser.click("Save")
+    browser.see("Someone else has changed this value")
+    assert browser.run("all('[name=value], [name=theirs]').map(field => field.value)") == ["17", "23"]
+    assert read() == "23"
+    browser.submit("Overwrite")
+    assert read() == "17"
+
+
+def test_redis_keys_in_every_mode(cluster):
+    node = cluster.add(*redis_flags(*MODES))
+    choose_acceptors(node)
+    with Browser(cluster.dir) as browser:
+        browser.open(node.http, "keys")
+        for db, mode in enumerate(MODES):
+            open_source(browser, f"db:{db}")
+            create_key(browser, "string", key="k", value="1", ttl="500")
+            browser.see("k", ".keys code")
+            edit_against_another_writer(browser, lambda value: redis(node, db, "SET", "k", value, "KEEPTTL"),
+                                        lambda: redis(node, db, "GET", "k"))
+            assert redis(node, db, "TTL", "k") > 0
+            browser.click("New key")
+            browser.fill(key="k")
+            browser.click("Create")
+            browser.see("already exists")
+            browser.submit("Cancel")
+            if mode in ("consistent", "data"):
+                edit_every_redis_type(browser, node, db)
+
+        redis(node, 0, "SET", {"base64": "/wBc"}, {"base64": "DQr/"})
+        open_source(browser, "db:0")
+        browser.click(r"\xff\x00\\")
+        browser.see(r"\x0d\x0a\xff", ".value")
+        browser.click("Edit")
+        browser.submit("Save", value=r"\x00\xfe")
+        assert redis(node, 0, "GET", {"base64": "/wBc"}) == {"base64": "AP4="}
+        create_key(browser, "stream", key="x", value='{"item": "book"}')
+        browser.see('{"item": "book"}', ".detail td")
+
+        redis(node, 0, "CONFIG", "SET", "slowlog-log-slower-than", "0")
+        redis(node, 0, "ECHO", MARKUP)
+        browser.click("Slow log")
+        browser.see(MARKUP, "td")
+
+
+def test_keyspaces_and_locks_on_a_phone_and_by_keyboard(cluster):
+    node = cluster.add("--storage", "memory")
+    choose_acceptors(node)
+    space = f"{MARKUP} is a name that is wider than the screen of a phone"
+    lines = "".join(json.dumps({"key": f"{i:03}", "value": f"value {i}"}) + "\n" for i in range(150))
+    assert node.ask("POST", "/kv/books", lines).status == 200
+    assert node.put(space, "k" * 511, MARKUP).status == 200
+    assert node.ask("POST", "/locks/nightly?lease=600", MARKUP).status == 200
+
+    def assert_fits():
+        assert browser.run("[innerWidth, document.documentElement.scrollWidth, document.images.length]") == [360, 360, 1]
+
+    with Browser(cluster.dir, 360) as browser:
+        browser.open(node.http, "keys?source=keyspace:books")
+        browser.see("100 keys so far")
+        wait_for("the focus in the list", lambda: browser.press("Tab") or browser.run("!!document.activeElement.closest('.keys')"))
+        for key in ("ArrowDown", "ArrowDown", "Enter"):
+            browser.press(key)
+        browser.see("value 2", ".value")
+        browser.press("Tab")
+        assert browser.run("document.activeElement.textContent") == "Load more"
+        browser.press("Enter")
+        browser.see("150 keys")
+        browser.fill(search="14")
+        browser.click("Search")
+        browser.see("10 keys")
+
+        for type_name, root in (("document", "kv"), ("register", "registers"), ("counter", "counters")):
+            path = f"/{root}/books/{type_name}"
+            create_key(browser, type_name, key=type_name, value="1", ttl="500")
+            edit_against_another_writer(
+                browser, lambda value: node.ask("PUT", path + ("" if root == "counters" else "?ttl=500"), value),
+                lambda: str(node.ask("GET", path).json()["value"] if root == "counters" else node.ask("GET", path).json()))
+            assert root == "counters" or "X-Datacake-TTL" in node.ask("GET", path).headers
+        for type_name, root in (("map", "maps"), ("zset", "sorted")):
+            create_key(browser, type_name, key=type_name, id="a/b", value="1", ttl="500")
+            browser.see("Expires in", ".detail")
+            browser.click("Edit a/b")
+            browser.submit("Save", value="2.5")
+            assert node.ask("GET", f"/{root}/books/{type_name}/a%2Fb").body == b"2.5"
+            assert_fits()
+
+        open_source(browser, f"keyspace:{space}")
+        browser.click("k" * 511)
+        browser.see(MARKUP, ".value")
+        assert_fits()
+        for view, text in (("Overview", "1 of 1"), ("Nodes", "This node"), ("Groups", "No groups"), ("Locks", MARKUP)):
+            browser.click(view)
+            browser.see(text, "#view")
+            assert_fits()
+        browser.click("Release nightly")
+        browser.submit("Release")
+        browser.see("No locks are held")
+
+
+def test_users_see_what_their_rights_allow(cluster):
+    users, token = cluster.dir / "users", cluster.dir / "token"
     token.write_text("s3cret\n")
-    password = run("user", str(cluster.dir / "users"), "anna", "read").out.decode().strip()
-    node = cluster.add("--http-token", str(token), "--users", str(cluster.dir / "users"))
-    with Browser(cluster, node) as browser:
-        browser.wait("!$('login').hidden")
-        browser.run("$('token').value = 's3cret\\u200b'; $('login').requestSubmit()")
-        browser.wait("$('state').textContent === 'live' && $('login').hidden")
-        browser.run(f"$('user').value = 'anna'; $('token').value = '{password}'; $('login').requestSubmit()")
-        browser.run("ask('/kv/a/b', {method: 'DELETE'}).then(answer => window.told = answer.status); 0")
-        browser.wait("window.told === 403")
+    password = run("user", str(users), "anna", "read", "prefix=cart:").out.decode().strip()
+    node = cluster.add("--http-token", str(token), "--users", str(users), *redis_flags("data"))
+    commands = json.dumps({"commands": [["MSET", "cart:1", "mug", "secret", "x"]]})
+    assert node.ask("POST", "/redis/0", commands, {"Authorization": "Bearer s3cret"}).status == 200
+    with Browser(cluster.dir) as browser:
+        browser.open(node.http)
+        browser.fill(user="anna", secret="wrong")
+        browser.click("Sign in")
+        browser.see("password or token is wrong")
+        browser.submit("Sign in", secret=password)
+        browser.click("cart:1")
+        browser.see("mug", ".value")
+        assert not any(map(browser.has_control, ("secret", "Edit", "Delete", "New key", "Nodes", "Slow log")))
+        browser.fill(search="s")
+        browser.click("Search")
+        browser.see("NOPERM")
+        browser.click("Sign out")
+        browser.submit("Sign in", secret="s3cret\u200b")
+        browser.click("Slow log")
+        browser.see("Slow commands")
 
 
 if CHROMIUM is None:
-    print("no Chromium here: the page is not tested")
+    print("Chromium is not installed, so the web UI is not tested")
     sys.exit(0)
 sys.exit(main(globals()))
