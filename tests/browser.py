@@ -95,9 +95,10 @@ class Browser:
         except AssertionError as error:
             raise AssertionError(f"{error}\n{self.run('document.body.innerText')}\n{self.errors}") from None
 
-    def see(self, text, selector="*"):
+    def see(self, text, selector=None):
         """Waits until an element shows the text."""
-        self.wait(f"all({json.dumps(selector)}).some(element => element.innerText?.includes({json.dumps(text)}))")
+        elements = f"all({json.dumps(selector)})" if selector else "[scope()]"
+        self.wait(f"{elements}.some(element => element.innerText?.includes({json.dumps(text)}))")
 
     def has_control(self, name):
         return self.run(f"control({json.dumps(name)}) !== undefined")

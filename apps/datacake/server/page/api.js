@@ -45,7 +45,8 @@ export async function request(method, path, { query = {}, body, headers, accept 
     });
     bytes = new Uint8Array(await response.arrayBuffer());
   } catch {
-    throw new ApiError(0, "The node does not respond. Any change that you requested may or may not have been applied.");
+    const outcome = method === "GET" ? "" : " If you requested a change, it may or may not have been applied.";
+    throw new ApiError(0, `The node does not respond.${outcome}`);
   }
   const text = () => new TextDecoder().decode(bytes);
   const result = { status: response.status, headers: response.headers, bytes, text, json: () => JSON.parse(text()) };

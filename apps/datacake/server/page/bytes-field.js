@@ -12,14 +12,16 @@ const ENCODINGS = {
 // Returns {element, read}. read() returns the bytes, and throws if the input is invalid.
 export function bytesField(label, name, bytes, { isMultiline = false, isReadOnly = false, placeholder } = {}) {
   const attributes = { name, placeholder, readonly: isReadOnly, "aria-label": label, spellcheck: "false" };
-  const input = isMultiline ? h("textarea.code", { ...attributes, rows: 9 }) : textInput({ ...attributes, class: "code" });
+  const input = isMultiline ? h("textarea.code", { ...attributes, rows: 9 })
+    : textInput({ ...attributes, class: "code" });
   const show = (encoding, value) => { // An <input> drops line feeds.
     const text = ENCODINGS[encoding].show(value);
     return isMultiline || !text?.includes("\n") ? text : null;
   };
   let encoding = show("Text", bytes) === null ? "Escaped" : "Text";
   const read = () => ENCODINGS[encoding].parse(input.value);
-  const chooser = select({ "aria-label": `Encoding of ${label}` }, Object.keys(ENCODINGS).map(key => [key, key]), encoding);
+  const chooser = select({ "aria-label": `Encoding of ${label}` },
+    Object.keys(ENCODINGS).map(key => [key, key]), encoding);
   const problem = h("p.problem", { role: "alert" });
   chooser.onchange = () => {
     try {

@@ -29,7 +29,8 @@ export function chart(title, history, series, format, unit = 1) {
   const x = point => (SIZE - SIZE * (end - point.at) / span).toFixed(2);
   const paths = series.flatMap(([, name], i) => splitAtGaps(history, name).flatMap(run => {
     const line = `M${run.map(point => `${x(point)} ${(SIZE - SIZE * point[name] / top).toFixed(2)}`).join("L")}h0`;
-    return [h(`path.area.series-${i}`, { d: `${line}V${SIZE}H${x(run[0])}z` }), h(`path.line.series-${i}`, { d: line })];
+    const area = `${line}V${SIZE}H${x(run[0])}z`;
+    return [h(`path.area.series-${i}`, { d: area }), h(`path.line.series-${i}`, { d: line })];
   }));
   return h("section.card.chart",
     h("header", h("h2", title), h("div.legend", series.map(([label, name], i) =>

@@ -21,11 +21,12 @@ export function openForm({ title, content, action, submit, kind = "primary", exp
       dialog.close();
     } catch (error) {
       fill(problem, explain(error, confirm));
+      problem.querySelector("textarea")?.focus(); // A second Enter must not confirm what the user has not yet read.
     }
     form.ariaBusy = cancel.disabled = isBusy = false;
   };
   form.onkeydown = event => {
-    if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) form.requestSubmit();
+    if (event.key === "Enter" && (event.ctrlKey || event.metaKey) && !event.repeat) form.requestSubmit();
   };
   document.body.append(dialog);
   dialog.showModal();

@@ -11,7 +11,7 @@ function scaled(value, units) {
 export const count = orDash(value => value.toLocaleString("en"));
 export const plural = (value, one, many = `${one}s`) => `${count(value)} ${value === 1 ? one : many}`;
 export const rate = orDash(value =>
-  `${value.toLocaleString("en", { notation: "compact", maximumFractionDigits: 1 })}/s`);
+  `${value.toLocaleString("en", { notation: "compact", maximumSignificantDigits: 3 })}/s`);
 export const size = orDash(bytes =>
   scaled(bytes, ["B", "KiB", "MiB", "GiB", "TiB"].map((name, i) => [1024 ** i, name])));
 export const latency = orDash(seconds => scaled(seconds, [[1e-6, "µs"], [1e-3, "ms"], [1, "s"]]));

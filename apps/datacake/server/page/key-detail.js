@@ -7,15 +7,25 @@ import { session } from "./session.js";
 import { EDITABLE_BYTES_MAX, TYPES } from "./source.js";
 import { badge, button, empty, failure, notice, table, toast } from "./widgets.js";
 
+const CELL_LENGTH = 200;
+
 const isTooLong = row => row.value?.length > EDITABLE_BYTES_MAX;
 
-function valueView(row) {
-  const bytes = row.value.subarray(0, EDITABLE_BYTES_MAX), text = toText(bytes);
+function valueView(value) {
+  let end = EDITABLE_BYTES_MAX;
+  while (end > EDITABLE_BYTES_MAX - 3 && value[end] >> 6 === 2) end--; // The cut must not split a UTF-8 character.
+  const bytes = value.subarray(0, end), text = toText(bytes);
   return [
-    isTooLong(row) && notice("info", `Only the first ${size(bytes.length)} are shown, and the value cannot be edited here.`),
+    end < value.length && notice("info", `Only the first ${size(end)} are shown, and cannot be edited here.`),
     text === null && h("p.muted", "This value is not printable text. Bytes are shown as \\xNN."),
     h("pre.value", { tabindex: 0, "aria-label": "Value" }, text ?? toEscaped(bytes)),
   ];
+}
+
+function cellView(bytes) {
+  const cell = h("div", h("code", preview(bytes, CELL_LENGTH)),
+    bytes.length > CELL_LENGTH && button("Show all", () => fill(cell, valueView(bytes)), { kind: "quiet" }));
+  return cell;
 }
 
 function summaryOf(key) {
@@ -59,7 +69,7 @@ export class KeyDetail {
         mayEdit && (type.row ? this.#action(`Add ${type.row}`, editRow, key, undefined, { kind: "primary" })
           : !isTooLong(first) && this.#action("Edit", editRow, key, first, { kind: "primary" })))),
       summaryOf(key),
-      type.row ? this.#rowTable(key, page, mayEdit) : valueView(first),
+      type.row ? this.#rowTable(key, page, mayEdit) : valueView(first.value),
     ];
   }
 
@@ -85,8 +95,8 @@ export class KeyDetail {
       };
       rows.push(...page.rows);
       fill(element, table([
-        [type.id, row => h("code", preview(row.id))],
-        type.value && [type.value, row => h("code", preview(row.value))],
+        [type.id, row => cellView(row.id)],
+        type.value && [type.value, row => cellView(row.value)],
         rows.some(row => row.ttlMs) && ["TTL", row => h("span.unbroken", duration(row.ttlMs))],
         mayEdit && ["", rowActions],
       ].filter(column => column), rows), page.cursor !== null && button("Load more", loadMore));

@@ -31,7 +31,8 @@ function rowFields(typeName, row) {
 // Resolves to the new key, or to null.
 export async function createKey(source) {
   const types = source.types.filter(type => !source.readOnlyTypes?.includes(type));
-  const name = bytesField("Key", "key", session.prefixes[0] ?? NO_BYTES), ttl = ttlField(null), content = h("div.stack");
+  const name = bytesField("Key", "key", session.prefixes[0] ?? NO_BYTES);
+  const ttl = ttlField(null), content = h("div.stack");
   const type = select({ name: "type" }, types.map(each => [each, each]));
   let fields, key;
   type.onchange = () => {
@@ -77,7 +78,7 @@ export function editTtl(source, key) {
   const ttl = ttlField(key.ttlMs);
   return openForm({
     title: "Set TTL", action: "Save",
-    content: [h("p", h("code", preview(key.name))), ttl.element, h("p.muted", "Leave the field empty to remove the TTL.")],
+    content: [h("p", h("code", preview(key.name))), ttl.element, h("p.muted", "An empty field removes the TTL.")],
     submit: () => source.expire(key, ttl.read()),
   });
 }
@@ -90,6 +91,6 @@ export const removeRow = (source, key, row) => confirmAction({
 
 export const deleteKey = (source, key) => confirmAction({
   title: "Delete this key?", action: "Delete",
-  text: [h("code", preview(key.name)), "The key and all its content will be deleted on all nodes. This cannot be undone."],
+  text: [h("code", preview(key.name)), "The key will be deleted on all nodes. This cannot be undone."],
   run: () => source.delete(key),
 });

@@ -31,7 +31,8 @@ async function askForKeyspace() {
   });
   if (!isChosen) return;
   const database = session.databases.find(({ keyspace }) => keyspace === name.value);
-  location.hash = `keys?${new URLSearchParams({ source: database ? `db:${database.number}` : `keyspace:${name.value}` })}`;
+  const source = database ? `db:${database.number}` : `keyspace:${name.value}`;
+  location.hash = `keys?${new URLSearchParams({ source })}`;
 }
 
 // Returns the controls and the two panes for one source.
@@ -58,9 +59,11 @@ function browse(source, params) {
     await Promise.all([open(key), find()]);
   }
   const list = new KeyList(source, open), detail = new KeyDetail(source, (wanted, key) => list.update(wanted, key));
-  const search = textInput({ type: "search", name: "search", "aria-label": "Search keys", placeholder: source.searchHint,
+  const search = textInput({ type: "search", name: "search", "aria-label": "Search keys",
+    placeholder: source.searchHint,
     value: params.get("search") ?? (session.prefixes[0] && toEscaped(session.prefixes[0])) });
-  const type = select({ "aria-label": "Type", onchange: find }, [["", "All types"], ...source.types.map(each => [each, each])]);
+  const type = select({ "aria-label": "Type", onchange: find },
+    [["", "All types"], ...source.types.map(each => [each, each])]);
   if (params.has("key") && source.types.includes(params.get("type"))) {
     open({ name: fromEscaped(params.get("key")), type: params.get("type") });
   }
@@ -89,6 +92,8 @@ export async function showKeys(root, { signal, params }) {
     fill(paneSlot, panes);
   }
   chooser.onchange = () => show(sources[chooser.selectedIndex], new URLSearchParams());
-  fill(root, h("div.toolbar", chooser, openKeyspace, controlSlot), paneSlot);
+  const restriction = session.prefixes.length > 0 &&
+    h("p.muted", `You may use the keys that start with: ${session.prefixes.map(toEscaped).join(", ")}`);
+  fill(root, h("div.toolbar", chooser, openKeyspace, controlSlot), restriction, paneSlot);
   show(first, params);
 }

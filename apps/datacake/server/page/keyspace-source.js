@@ -74,7 +74,8 @@ export class KeyspaceSource {
       id: fromJson(key.type === "list" ? skip + i : line.key), value: fromJson(line.value ?? line.score ?? null),
       ttlMs: ttlOf(line),
     }));
-    return { rows, cursor: lines.length < PAGE_SIZE ? null : { skip: skip + PAGE_SIZE, after: fromJson(lines.at(-1).key) } };
+    if (lines.length < PAGE_SIZE) return { rows, cursor: null };
+    return { rows, cursor: { skip: skip + PAGE_SIZE, after: fromJson(lines.at(-1).key) } };
   }
 
   // Resolves to the current row, or throws a Conflict unless the row has the expected value.

@@ -47,6 +47,7 @@ export function showLocks(root) {
     event.preventDefault();
     load();
   };
-  fill(root, card("Held locks", h("form.toolbar", { role: "search", onsubmit }, search, h("button.button", "Refresh")), list));
+  const form = h("form.toolbar", { role: "search", onsubmit }, search, h("button.button", "Refresh"));
+  fill(root, card("Held locks", form, list));
   load();
 }

@@ -38,7 +38,8 @@ function drawHealth() {
   patch(byId("health"), h(`div.health.${tone}.${isOverview ? "large" : "small"}`, icon(tone),
     h("div", h("strong", title), " ", h("span", summary)),
     isProblem && !isOverview && maySeeStatus() && h("a", { href: "#overview" }, "Details")));
-  patch(byId("place"), status && `Cluster ${status.node.cluster_id} · node ${status.node.id} · ${status.node.version}`);
+  const node = status?.node;
+  patch(byId("place"), node && `Cluster ${node.cluster_id} · node ${node.id} · version ${node.version}`);
 }
 
 function drawAccount() {

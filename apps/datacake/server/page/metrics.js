@@ -13,7 +13,8 @@ export class Metrics {
 
   // Adds up the samples whose labels match. Returns NaN if the node does not have the metric.
   sum(name, pattern = /^/) {
-    return this.#samples.get(name)?.reduce((sum, [labels, value]) => sum + (pattern.test(labels) ? value : 0), 0) ?? NaN;
+    const matches = this.#samples.get(name)?.filter(([labels]) => pattern.test(labels));
+    return matches?.reduce((sum, [, value]) => sum + value, 0) ?? NaN;
   }
 
   // Returns the increase per second since an earlier reading, or NaN if the node has restarted.

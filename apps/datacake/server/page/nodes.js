@@ -15,22 +15,25 @@ export function listNodes() {
   const { status: { members, peers }, diagnosis } = cluster;
   const withId = (list, id) => list.find(item => item.id === id);
   const ids = new Set([...members, ...peers.filter(peer => peer.replica)].map(node => node.id));
-  return [...ids].sort((a, b) => a - b).map(id =>
-    ({ id, status: "dead", ...withId(members, id), peer: withId(peers, id), usage: withId(diagnosis.nodes, id) ?? {} }));
+  return [...ids].sort((a, b) => a - b).map(id => ({
+    id, status: "dead", ...withId(members, id), peer: withId(peers, id), usage: withId(diagnosis.nodes, id) ?? {},
+  }));
 }
 
 const isDown = node => node.status === "dead" || node.status === "left";
 
 export function nodeState(node) {
   if (cluster.isStale) return { text: "Unknown", tone: "neutral" };
-  if (isDown(node)) return node.peer?.replica ? { text: "Down", tone: "critical" } : { text: "Removed", tone: "neutral" };
+  if (isDown(node) && node.peer?.replica) return { text: "Down", tone: "critical" };
+  if (isDown(node)) return { text: "Removed", tone: "neutral" };
   if (node.status === "suspect" || node.usage.report === "failed") return { text: "Unresponsive", tone: "warning" };
   return node.degraded ? { text: "Flapping", tone: "warning" } : { text: "Up", tone: "ok" };
 }
 
 function nameOf({ id, self, http }) {
   if (self) return [h("strong", `Node ${id}`), h("p.muted", "This node")];
-  return http ? h("a", { href: `${http.startsWith("https://") ? "" : "http://"}${http}/` }, `Node ${id}`) : `Node ${id}`;
+  if (!http) return `Node ${id}`;
+  return h("a", { href: `${http.startsWith("https://") ? "" : "http://"}${http}/` }, `Node ${id}`);
 }
 
 function replicationOf(node) {
@@ -65,7 +68,8 @@ const COLUMNS = [
   ["Version", node => node.version ?? "–"],
   ["Replication", replicationOf],
   ["Memory", ({ usage }) => usageOf(usage.memory_bytes, usage.memory_limit_bytes, "Memory in use")],
-  ["Disk", ({ usage }) => usageOf(usage.disk_total_bytes - usage.disk_free_bytes, usage.disk_total_bytes, "Disk in use")],
+  ["Disk", ({ usage }) =>
+    usageOf(usage.disk_total_bytes - usage.disk_free_bytes, usage.disk_total_bytes, "Disk in use")],
   ["", node => session.admin && nodeState(node).text === "Down" &&
     button("Remove", () => removeNode(node.id), { kind: "risky", label: `Remove node ${node.id}` })],
 ];

@@ -7,8 +7,12 @@ import { listNodes, nodeState } from "./nodes.js";
 import { session } from "./session.js";
 import { badge, card, empty, usageBar } from "./widgets.js";
 
-const finding = ({ severity, message, action }) => h("li",
-  badge(severity, severity === "advice" ? "info" : severity), h("div", h("strong", message), h("p.muted", action)));
+// An action that recommends a command ends with a colon and that command.
+function finding({ severity, message, action }) {
+  const [advice, command] = action.split(/(?<=: )(?=datacake )/, 2);
+  return h("li", badge(severity, severity === "advice" ? "info" : severity),
+    h("div", h("strong", message), h("p.muted", advice, command && h("code", action.slice(advice.length)))));
+}
 
 const tile = (title, value, detail, extra) =>
   h("section.card.tile", h("h2", title), h("div.figure", value), h("p.muted", detail), extra);
@@ -27,9 +31,10 @@ function nodesTile() {
 
 function dataTile({ metrics, status }) {
   const hasConsistent = session.databases.some(database => database.mode === "consistent");
-  const documents = plural(status.store.live, "document");
-  return hasConsistent ? tile("Consistent keys", count(metrics.sum("redis_consistent_keys")), `and ${documents}`)
-    : tile("Documents", count(status.store.live), `in ${plural(status.store.keyspaces, "keyspace")}`);
+  const { live, keyspaces } = status.store, keys = metrics.sum("redis_consistent_keys");
+  const bytes = metrics.sum("data_size_bytes"), files = bytes > 0 && h("p.muted", `${size(bytes)} on disk`);
+  return hasConsistent ? tile("Consistent keys", count(keys), `and ${plural(live, "document")}`, files)
+    : tile("Documents", count(live), `in ${plural(keyspaces, "keyspace")}`, files);
 }
 
 function resourceTiles({ metrics }) {
@@ -37,8 +42,8 @@ function resourceTiles({ metrics }) {
   const disk = metrics.sum("disk_size_bytes"), free = metrics.sum("disk_available_bytes");
   return [
     tile("Memory", size(memory), `of ${size(limit)}`, limit > 0 && usageBar(memory, limit, "Memory in use")),
-    disk > 0 ? tile("Disk free", size(free), `of ${size(disk)}, with ${size(metrics.sum("data_size_bytes"))} of data`,
-      usageBar(disk - free, disk, "Disk in use")) : tile("Disk free", "–", "This node has no data directory."),
+    disk > 0 ? tile("Disk free", size(free), `of ${size(disk)}`, usageBar(disk - free, disk, "Disk in use"))
+      : tile("Disk free", "–", "This node has no data directory."),
   ];
 }
 

@@ -1,6 +1,6 @@
 // The keys of a Redis database, as a source (source.js).
 import { getLines, pathOf } from "./api.js";
-import { equal, fromEscaped, fromJson, fromText, preview, startsWith, toText } from "./bytes.js";
+import { equal, fromEscaped, fromJson, fromText, startsWith, toEscaped, toText } from "./bytes.js";
 import { runCommands } from "./redis.js";
 import { session } from "./session.js";
 import { Conflict, EDITABLE_BYTES_MAX, keyExists, keyIsGone, PAGE_SIZE } from "./source.js";
@@ -24,10 +24,11 @@ const COMPARE_AND_SET = `
 const pairs = list => Array.from({ length: list.length / 2 }, (_, i) => [list[2 * i], list[2 * i + 1]]);
 const toRow = ([id, value = null]) => ({ id: fromJson(id), value: fromJson(value) });
 const scanPage = (cursor, rows) => ({ rows: rows.map(toRow), cursor: cursor === "0" ? null : cursor });
-const rangePage = (start, rows) => ({ rows: rows.map(toRow), cursor: rows.length < PAGE_SIZE ? null : start + PAGE_SIZE });
+const rangePage = (start, rows) =>
+  ({ rows: rows.map(toRow), cursor: rows.length < PAGE_SIZE ? null : start + PAGE_SIZE });
 
 function streamPage(entries) {
-  const text = word => JSON.stringify(preview(fromJson(word)));
+  const text = word => JSON.stringify(toText(fromJson(word)) ?? toEscaped(fromJson(word)));
   const rows = entries.map(([id, fields]) =>
     toRow([id, `{${pairs(fields).map(([name, value]) => `${text(name)}: ${text(value)}`).join(", ")}}`]));
   return { rows, cursor: entries.length < PAGE_SIZE ? null : `(${entries.at(-1)[0]}` };
@@ -36,7 +37,8 @@ function streamPage(entries) {
 function streamFields(value) {
   try {
     const fields = JSON.parse(toText(value)), words = Object.entries(fields).flat();
-    if (fields.constructor === Object && words.length > 0 && words.every(word => typeof word === "string")) return words;
+    const areStrings = words.every(word => typeof word === "string");
+    if (fields.constructor === Object && words.length > 0 && areStrings) return words;
   } catch {
     // Invalid JSON gets the same advice as JSON of the wrong shape.
   }
@@ -64,7 +66,7 @@ const COMMANDS = {
     page: ([cursor, items]) => scanPage(cursor, pairs(items)),
     get: (key, { id }) => ["HGET", key, id],
     put: (key, { id, value, expiresAt }) =>
-      [["HSET", key, id, value], ...expiresAt > 0 ? [["HPEXPIREAT", key, expiresAt, "FIELDS", 1, id]] : []],
+      [["HSET", key, id, value], ...expiresAt > Date.now() ? [["HPEXPIREAT", key, expiresAt, "FIELDS", 1, id]] : []],
     remove: (key, { id }) => [["HDEL", key, id]],
   },
   list: {
@@ -132,10 +134,10 @@ export class RedisSource {
   async scan(search, type, cursor) {
     if (this.#isStrong(fromEscaped(search))) return this.#scanStrong(fromEscaped(search), cursor);
     const pattern = fromEscaped(/[*?[]/.test(search) ? search : `${search.replaceAll("\\\\", "\\\\\\\\")}*`);
-    const names = [];
+    const filter = ["MATCH", pattern, ...type ? ["TYPE", type] : []], names = [];
     for (let round = 0; round < SCAN_ROUNDS_MAX && cursor !== "0" && names.length < PAGE_SIZE; round++) {
       const count = round === 0 ? PAGE_SIZE : 10 * PAGE_SIZE;
-      const [page] = await this.#run(["SCAN", cursor ?? 0, "MATCH", pattern, "COUNT", count, ...type ? ["TYPE", type] : []]);
+      const [page] = await this.#run(["SCAN", cursor ?? 0, "COUNT", count, ...filter]);
       cursor = page[0];
       names.push(...page[1].map(fromJson));
     }
@@ -150,11 +152,16 @@ export class RedisSource {
   async rows({ name, type }, cursor) {
     const [reply] = await this.#run(COMMANDS[type].list(name, cursor));
     const page = COMMANDS[type].page(reply, cursor);
-    if (type === "hash" && this.mode === "consistent" && page.rows.length > 0) {
-      const [times] = await this.#run(["HPEXPIRETIME", name, "FIELDS", page.rows.length, ...page.rows.map(row => row.id)]);
-      page.rows.forEach((row, i) => Object.assign(row, times[i] > 0 && { expiresAt: times[i], ttlMs: times[i] - Date.now() }));
-    }
+    if (type === "hash" && this.mode === "consistent" && page.rows.length > 0) await this.#addTtls(name, page.rows);
     return page;
+  }
+
+  // HSET removes the TTL of a field, so a row remembers its expiry time for the next write.
+  async #addTtls(name, rows) {
+    const [times] = await this.#run(["HPEXPIRETIME", name, "FIELDS", rows.length, ...rows.map(row => row.id)]);
+    times.forEach((expiresAt, i) => {
+      if (expiresAt > 0) Object.assign(rows[i], { expiresAt, ttlMs: expiresAt - Date.now() });
+    });
   }
 
   // Runs `writes` if `read` replies with `expected`, and throws a Conflict otherwise.

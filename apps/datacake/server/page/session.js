@@ -12,7 +12,7 @@ export const maySeeStatus = () => session.keyspaces.length + session.prefixes.le
 export const mayUseKeyspace = name => session.keyspaces.length === 0 || session.keyspaces.includes(name);
 
 async function loadSession() {
-  const loaded = await getJson("session", { timeoutMs: 10_000 });
+  const loaded = await getJson("session");
   Object.assign(session, { user: null }, loaded,
     { prefixes: loaded.prefixes.map(fromJson), strong_prefixes: loaded.strong_prefixes.map(fromJson) });
 }

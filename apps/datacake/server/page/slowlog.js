@@ -13,7 +13,7 @@ const COLUMNS = [
   ["Time", ([, seconds]) => h("time", dateTime(seconds * 1000))],
   ["Duration", ([, , microseconds]) => h("strong.unbroken", latency(microseconds / 1e6))],
   ["Command", ([, , , words]) => h("code", words.map(word => preview(fromJson(word), 130)).join(" "))],
-  ["Client", ([, , , , address, name]) => [h("span.unbroken", address), h("p.muted", name)]],
+  ["Client", ([, , , , address, name]) => [h("span.unbroken", address === "-" ? "HTTP" : address), h("p.muted", name)]],
 ];
 
 function entryList([entries, [, threshold]]) {

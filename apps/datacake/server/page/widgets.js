@@ -14,7 +14,8 @@ const ICONS = {
   neutral: "M21 12a9 9 0 1 1-18 0 9 9 0 0 1 18 0zM8 12h8",
 };
 
-export const icon = name => h("svg.icon", { viewBox: "0 0 24 24", "aria-hidden": "true" }, h("path", { d: ICONS[name] }));
+export const icon = name =>
+  h("svg.icon", { viewBox: "0 0 24 24", "aria-hidden": "true" }, h("path", { d: ICONS[name] }));
 
 export const badge = (text, tone = "neutral") => h(`span.badge.${tone}`, text);
 
