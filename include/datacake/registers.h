@@ -373,7 +373,7 @@ typedef void (*cake_registers_page_fn)(int err, const cake_slice_t *keys, size_t
  * majority of the acceptors reports its keys, so the listing has every register that exists from its start to its end.
  * A listing is not linearizable: read a key to learn whether it exists. Any thread may call this function.
  *
- * Returns 0, CAKE_EINVAL, or an error of cake_registers_page_fn. If the function returns 0, fn is called exactly once. */
+ * Returns 0, CAKE_EINVAL, or an error of cake_registers_page_fn. After 0, fn is called exactly once. */
 CAKE_API int cake_registers_list_async(cake_registers_t *registers, const char *keyspace, cake_slice_t prefix,
                                        cake_slice_t after, cake_registers_page_fn fn, void *arg);
 
