@@ -136,6 +136,24 @@ static void write_peer_sample(text_t *text, const char *name, const cake_peer_in
     expose_sample(text, name, labels, value);
 }
 
+static void write_peers_up(http_t *http, text_t *text, const cake_peer_info_t *peers, size_t count)
+{
+    static const char name[] = "datacake_peer_up";
+    cake_member_t *members = NULL;
+    size_t member_count = 0;
+    if (cake_node_members(http->options.node, &members, &member_count) != 0)
+        return;
+    expose_family(text, name, "1 if a peer is alive or suspect, and 0 if it is dead or has left.");
+    for (size_t i = 0; i < count; i++) {
+        bool is_up = false;
+        for (const cake_member_t *member = members; member < members + member_count; member++)
+            is_up |=
+                member->node_id == peers[i].node_id && (member->status == CAKE_ALIVE || member->status == CAKE_SUSPECT);
+        write_peer_sample(text, name, &peers[i], is_up);
+    }
+    cake_members_free(members);
+}
+
 static void write_peers(http_t *http, text_t *text)
 {
     static const char lag[] = "datacake_peer_lag_seconds", queued[] = "datacake_peer_queued_writes",
@@ -144,6 +162,7 @@ static void write_peers(http_t *http, text_t *text)
     size_t count = 0;
     if (cake_store_peers(http->options.store, &peers, &count) != 0)
         return;
+    write_peers_up(http, text, peers, count);
     expose_family(text, lag, "Age of the oldest write that a peer has not acknowledged.");
     for (size_t i = 0; i < count; i++)
         write_peer_sample(text, lag, &peers[i], (double)peers[i].lag_ms / 1e3);

@@ -1,0 +1,87 @@
+# These tests cover the rules whose logic goes beyond a threshold. Run them with: promtool test rules alerts_test.yml
+rule_files: [alerts.yml]
+evaluation_interval: 10s
+tests:
+  - name: One of three replicas may be down, but not two, nor two of four
+    interval: 10s
+    input_series:
+      - {series: 'datacake_replicas{job="datacake", instance="a"}', values: 3x6}
+      - {series: 'datacake_replicas_away{job="datacake", instance="a"}', values: 1x6}
+      - {series: 'datacake_replicas{job="datacake", instance="b"}', values: 3x6}
+      - {series: 'datacake_replicas_away{job="datacake", instance="b"}', values: 2x6}
+      - {series: 'datacake_replicas{job="datacake", instance="c"}', values: 4x6}
+      - {series: 'datacake_replicas_away{job="datacake", instance="c"}', values: 2x6}
+    promql_expr_test:
+      - expr: &firing count by (alertname, instance, node, peer) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="DatacakeNoQuorum", instance="b"}', value: 1}
+          - {labels: '{alertname="DatacakeNoQuorum", instance="c"}', value: 1}
+
+  - name: Only the node with the wrong clock is blamed
+    interval: 10s
+    input_series:
+      - {series: 'datacake_peer_clock_offset_seconds{instance="a", peer="2"}', values: 0x6}
+      - {series: 'datacake_peer_clock_offset_seconds{instance="a", peer="3"}', values: 40x6}
+      - {series: 'datacake_peer_clock_offset_seconds{instance="c", peer="1"}', values: -40x6}
+      - {series: 'datacake_peer_clock_offset_seconds{instance="c", peer="2"}', values: -40x6}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="DatacakeClockSkew", instance="c"}', value: 1}
+
+  - name: A peer that is down for a restart does not count as lagging
+    interval: 10s
+    input_series:
+      - {series: 'datacake_peer_lag_seconds{instance="a", peer="2"}', values: 0+10x6}
+      - {series: 'datacake_peer_up{instance="a", peer="2"}', values: 0x6}
+      - {series: 'datacake_peer_lag_seconds{instance="a", peer="3"}', values: 0+10x6}
+      - {series: 'datacake_peer_up{instance="a", peer="3"}', values: 1x6}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="DatacakeReplicationLag", instance="a", peer="3"}', value: 1}
+
+  - name: A leaderless replica is reported once, whether a server or an application hosts it
+    interval: 10s
+    input_series:
+      - {series: 'datacake_node_info{job="datacake", instance="a", node="1"}', values: 1x6}
+      - {series: 'datacake_group_has_leader{job="datacake", instance="a", group="datacake.redis"}', values: 0x6}
+      - {series: 'datacake_groups_leaderless{job="datacake", instance="a", node="1"}', values: 1x6}
+      - {series: 'datacake_groups_leaderless{job="datacake", instance="a", node="9"}', values: 1x6}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="DatacakeGroupLeaderless", instance="a"}', value: 1}
+          - {labels: '{alertname="DatacakeGroupLeaderless", node="9"}', value: 1}
+
+  - name: Leader changes are expected after a restart
+    interval: 1m
+    input_series:
+      - {series: 'datacake_group_leader_changes_total{job="old", instance="a"}', values: 0+1x8}
+      - {series: 'process_start_time_seconds{job="old", instance="a"}', values: -9999x8}
+      - {series: 'datacake_group_leader_changes_total{job="restarted", instance="b"}', values: 0+1x8}
+      - {series: 'process_start_time_seconds{job="restarted", instance="c"}', values: 0x8}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="DatacakeFrequentLeaderChanges", instance="a"}', value: 1}
+
+  - name: A full cache is normal
+    interval: 1m
+    input_series:
+      - {series: 'datacake_storage_memory_bytes{instance="cache"}', values: 99x8}
+      - {series: 'datacake_storage_max_memory_bytes{instance="cache"}', values: 100x8}
+      - {series: 'datacake_redis_evicted_keys_total{instance="cache"}', values: 0+50x8}
+      - {series: 'datacake_commits_failed_total{instance="cache"}', values: 0+1x8}
+      - {series: 'datacake_storage_memory_bytes{instance="data"}', values: 99x8}
+      - {series: 'datacake_storage_max_memory_bytes{instance="data"}', values: 100x8}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{alertname="DatacakeStorageMemoryFull", instance="data"}', value: 1}
