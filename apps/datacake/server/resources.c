@@ -2,6 +2,7 @@
 #include "server/resources.h"
 
 #include <dirent.h>
+#include <errno.h>
 #include <fcntl.h>
 #include <limits.h>
 #include <stdio.h>
@@ -79,12 +80,13 @@ static uint64_t memory_limit(const args_t *args)
     return lower_limit(flag_mib << 20, lower_limit(cgroup_memory_limit(), ram_bytes));
 }
 
-static uint64_t count_open_files(void)
+/* A process that has reached its limit cannot open the directory. */
+static uint64_t count_open_files(uint64_t limit)
 {
     uint64_t count = 0;
     DIR *directory = opendir("/proc/self/fd");
     if (directory == NULL)
-        return 0;
+        return errno == EMFILE ? limit : 0;
     while (readdir(directory) != NULL)
         count++;
     (void)closedir(directory);
@@ -98,7 +100,7 @@ void resources_read(const http_options_t *options, resources_t *out)
     (void)getrlimit(RLIMIT_NOFILE, &files);
     *out = (resources_t){.resident_bytes = file_number("/proc/self/statm", 1) * (uint64_t)sysconf(_SC_PAGESIZE),
                          .memory_limit_bytes = memory_limit(options->args),
-                         .open_files = count_open_files(),
+                         .open_files = count_open_files(files.rlim_cur),
                          .max_files = files.rlim_cur};
     if (options->data_dir == NULL || statvfs(options->data_dir, &disk) != 0 || disk.f_blocks == 0)
         return;
