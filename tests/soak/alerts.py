@@ -4,7 +4,8 @@
 Usage: tests/soak/alerts.py BIN_DIR [SCENARIO...]
 
 Each scenario starts a healthy cluster, causes one problem, and prints the seconds until the alert fires. A scenario fails
-if that takes more than a minute. The scenario rolling_restart fails if any alert fires.
+if that takes more than a minute. The scenario rolling_restart fails if any alert fires, and dashboard_has_data
+fails if a query of the dashboard returns nothing.
 """
 import contextlib
 import http.client
@@ -13,6 +14,7 @@ import os
 import pathlib
 import shutil
 import signal
+import ssl
 import subprocess
 import sys
 import threading
@@ -27,6 +29,7 @@ if len(sys.argv) < 2 or sys.argv[1].startswith("-"):
     sys.exit(__doc__)
 
 from processes import Cluster, Node, Tls, free_port, main, wait_for  # noqa: E402
+from redis_client import Client  # noqa: E402
 
 FLAGS = ("--demo-faults", "--redis", "127.0.0.1:0", "--redis-db", "0=consistent")
 LIMIT_S = 60
@@ -122,6 +125,13 @@ def start(cluster: Cluster, count: int, *flags: str) -> list[Node]:
     return list(cluster.nodes)
 
 
+def start_with_certificate(cluster: Cluster) -> tuple[Tls, list[Node]]:
+    tls = Tls(cluster.dir)
+    subprocess.run(["openssl", "req", "-x509", "-key", tls.key, "-days", "90", "-subj", "/CN=datacake",
+                    "-addext", "subjectAltName=IP:127.0.0.1", "-out", tls.cert], check=True)
+    return tls, start(cluster, 3, f"--redis-cert={tls.cert}", f"--redis-key={tls.key}")
+
+
 @contextlib.contextmanager
 def small_disk(cluster: Cluster, node_id: int) -> Iterator[pathlib.Path]:
     path = cluster.dir / f"node-{node_id}/data"
@@ -153,8 +163,25 @@ def test_rolling_restart(cluster: Cluster) -> None:
             cluster.wait_whole()
         time.sleep(LIMIT_S)
         assert not prometheus.fired(), prometheus.fired()
-        pending = sorted({row["alertname"] for row in prometheus.query("ALERTS")})
-        print(f"No alert fired during the rolling restart. Pending a minute later: {pending}", flush=True)
+        pending = prometheus.query('ALERTS{alertname!="DatacakeDiskFillingUp"}')  # Other programs also use the disk.
+        assert not pending, pending
+        print("No alert fired during the rolling restart, and none is pending.", flush=True)
+
+
+def test_dashboard_has_data(cluster: Cluster) -> None:
+    """Prometheus runs each query of the dashboard, with the variables replaced as Grafana would replace them."""
+    dashboard = json.loads((ROOT / "packaging/monitoring/dashboard.json").read_text())
+    queries = [target["expr"].replace("$job", "datacake").replace("$instance", ".*").replace("$__rate_interval", "1m")
+               for panel in dashboard["panels"] for target in panel.get("targets", [])]
+    tls, nodes = start_with_certificate(cluster)
+    with monitored(cluster) as prometheus, writing(nodes):
+        client = Client(nodes[0], ssl.create_default_context(cafile=tls.cert))
+        client("CONFIG", "SET", "maxmemory", "1gb")
+        deadline = time.monotonic() + LIMIT_S
+        while empty := [query for query in queries if not prometheus.query(query)]:
+            assert time.monotonic() < deadline, empty
+            client("GET")
+            time.sleep(2)
 
 
 def test_no_quorum(cluster: Cluster) -> None:
@@ -183,10 +210,7 @@ def test_clock_skew(cluster: Cluster) -> None:
 
 
 def test_expiring_certificate(cluster: Cluster) -> None:
-    tls = Tls(cluster.dir)
-    subprocess.run(["openssl", "req", "-x509", "-key", tls.key, "-days", "90", "-subj", "/CN=datacake", "-out", tls.cert],
-                   check=True)
-    nodes = start(cluster, 3, f"--redis-cert={tls.cert}", f"--redis-key={tls.key}")
+    tls, nodes = start_with_certificate(cluster)
     with monitored(cluster) as prometheus:
         tls.renew()  # The new certificate is valid for two days.
         nodes[2].process.send_signal(signal.SIGHUP)
@@ -199,6 +223,7 @@ def test_lagging_replica(cluster: Cluster) -> None:
         nodes = start(cluster, 3)
         with monitored(cluster) as prometheus, writing(nodes[:1]):
             fill(disk, 0)
+            wait_for("a rejected write", lambda: not nodes[2].is_ready())  # SQLite first reuses the space of its WAL.
             prometheus.expect("DatacakeReplicationLag", peer=3)
 
 

@@ -214,45 +214,24 @@ bool cake__count_error(cake__resp_server_t *server, const cake__buf_t *out, size
     return true;
 }
 
-/* A null is "_" in RESP3, and has the length -1 in RESP2. */
-static bool is_null_reply(const uint8_t *reply)
-{
-    return reply[0] == '_' || reply[1] == '-';
-}
-
-/* The elements of the reply are bulk strings and nulls. */
-static void count_mget(cake__statistics_t *statistics, const uint8_t *at, const uint8_t *end)
-{
-    uint64_t hits = 0, misses = 0;
-    for (at = memchr(at, '\n', (size_t)(end - at)); at != NULL && end - at > 3;) {
-        if (is_null_reply(++at)) {
-            misses++;
-            at += *at == '_' ? 2 : 4;
-            continue;
-        }
-        size_t len = 0;
-        while (++at < end && *at != '\r')
-            len = 10 * len + (size_t)(*at - '0');
-        hits++;
-        at = len + 3 < (size_t)(end - at) ? at + len + 3 : NULL;
-    }
-    cake__stat_add(&statistics->keyspace_hits, hits);
-    cake__stat_add(&statistics->keyspace_misses, misses);
-}
-
 /* Looking a key up again in the store could cost a disk read, so the reply decides whether a read was a hit. A null or
  * an empty collection is a miss. A number or a status, as from EXISTS or TYPE, is neither a hit nor a miss. */
-static void count_read(cake__statistics_t *statistics, const cake__command_t *command, const uint8_t *reply,
-                       const uint8_t *end)
+static void count_read(const cake__resp_call_t *call, const cake__command_t *command, size_t answer)
 {
-    if (end - reply < 3 || command->first == 0 || reply[0] == ':' || reply[0] == '+')
-        return;
-    if (command->last == -1 && strcmp(command->name, "mget") == 0) {
-        count_mget(statistics, reply, end);
+    cake__statistics_t *statistics = &call->client->server->statistics;
+    if (call->hits + call->misses > 0) {
+        cake__stat_add(&statistics->keyspace_hits, call->hits);
+        cake__stat_add(&statistics->keyspace_misses, call->misses);
         return;
     }
-    const bool is_empty = reply[1] == '0' && (reply[0] == '*' || reply[0] == '%' || reply[0] == '~');
-    cake__stat_add(is_empty || is_null_reply(reply) ? &statistics->keyspace_misses : &statistics->keyspace_hits, 1);
+    if (call->reply.out->len < answer + 2 || command->first == 0)
+        return;
+    const uint8_t type = call->reply.out->data[answer], length = call->reply.out->data[answer + 1];
+    if (type == ':' || type == '+')
+        return;
+    const bool is_null = type == '_' || (length == '-' && type != ','); /* RESP2 gives a null the length -1. */
+    const bool is_empty = length == '0' && (type == '*' || type == '%' || type == '~');
+    cake__stat_add(is_null || is_empty ? &statistics->keyspace_misses : &statistics->keyspace_hits, 1);
 }
 
 void cake__latency_start(cake__resp_client_t *client)
@@ -292,7 +271,7 @@ void cake__count_command(cake__resp_call_t *call, cake__listed_t *listed, size_t
         if (!call->is_error_counted)
             cake__count_error(server, out, answer);
     } else if (!server->dbs[call->client->db].is_consistent && cake__only_reads(listed)) {
-        count_read(&server->statistics, listed->command, out->data + answer, out->data + out->len);
+        count_read(call, listed->command, answer);
     }
     if (ns / 1000 >= (uint64_t)server->statistics.slow_us)
         keep_slow(call, listed, ns / 1000);
