@@ -9,6 +9,7 @@
 
 #define EVENTS       "notify-keyspace-events"
 #define STREAM_BATCH "stream-node-max-entries"
+#define IMPORT_CLOCK "import-clock-ms"
 #define BAD_EVENTS   "Invalid event class character. Use 'Ag$lshzxeKEtmdn'."
 #define VALUE_TEXT   CAKE_ADDR_TEXT_MAX
 
@@ -151,7 +152,9 @@ static bool read_bytes(cake_slice_t text, uint64_t *bytes)
 static int find_shared(const cake__resp_client_t *client, cake_slice_t name)
 {
     static const char *const names[CAKE__SETTINGS + 1] = {EVENTS, "maxmemory", "maxmemory-policy", STREAM_BATCH};
-    return client->server->dbs[client->db].is_consistent ? cake__word_among(name, names) : -1;
+    if (!client->server->dbs[client->db].is_consistent)
+        return -1;
+    return cake__word_is(name, IMPORT_CLOCK) ? (int)CAKE__SETTING_IMPORT_CLOCK : cake__word_among(name, names);
 }
 
 /* Returns why the setting cannot have this value, or NULL. */
@@ -159,6 +162,8 @@ static const char *read_shared(int setting, cake_slice_t text, uint64_t *value)
 {
     const int policy = cake__word_among(text, cake__eviction_policies);
     unsigned events = 0;
+    if (setting == (int)CAKE__SETTING_IMPORT_CLOCK)
+        return read_bytes(text, value) ? NULL : "argument must be a Unix time in milliseconds, or 0";
     if (setting == CAKE__SETTING_MAX_MEMORY)
         return read_bytes(text, value) ? NULL : "argument must be a memory value";
     if (setting == CAKE__SETTING_STREAM_BATCH)
@@ -178,6 +183,8 @@ static const char *set_shared(const cake__resp_client_t *client, int setting, ca
 {
     uint64_t value = 0;
     const char *problem = read_shared(setting, text, &value);
+    if (setting == (int)CAKE__SETTING_IMPORT_CLOCK && client->is_in_multi)
+        return "the import clock cannot be set in a transaction";
     if (problem == NULL && applies && client->is_in_multi && client->multi.has_sent_settings)
         client->server->consistent.status.settings[setting] = value;
     else if (problem == NULL && applies && client->is_in_multi)

@@ -72,6 +72,10 @@ typedef enum cake__shared_setting {
     CAKE__SETTINGS
 } cake__shared_setting_t;
 
+/* This number identifies the setting import-clock-ms in an item. The setting is not part of the status, whose encoding
+ * is fixed, and a leader of an older version ignores it. See import_clock.c. */
+#define CAKE__SETTING_IMPORT_CLOCK 64u
+
 typedef struct cake__dataset_status {
     uint64_t settings[CAKE__SETTINGS];
     uint64_t keys[CAKE_REDIS_DBS_MAX];

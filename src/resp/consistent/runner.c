@@ -82,7 +82,7 @@ static bool needs_no_memory(const cake__resp_call_t *call, const cake__listed_t 
     return listed == NULL || !cake__may_grow(listed);
 }
 
-static void store_settings(cake__txn_t *txn, cake_slice_t body);
+static void store_settings(cake__runner_t *runner, cake_slice_t body);
 
 static void run_transaction(cake__runner_t *runner, const cake__item_t *item, cake__resp_call_t *call)
 {
@@ -97,7 +97,7 @@ static void run_transaction(cake__runner_t *runner, const cake__item_t *item, ca
     } else {
         cake__multi_exec(call);
         if (!client->has_changed)
-            store_settings(call->txn, item->settings);
+            store_settings(runner, item->settings);
     }
     client->is_in_multi = false;
     client->has_changed = false;
@@ -283,24 +283,28 @@ void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *
     status->scripts = cake__stored_scripts_count(dataset);
 }
 
-/* The private server needs the settings for keyspace events, and for INFO in a script. */
+/* The private server needs the settings for its clock, for keyspace events, and for INFO in a script. */
 static void load_settings(cake__runner_t *runner)
 {
+    runner->server->txn.now_ms = cake__import_clock_now(runner->direct.dataset, runner->wall_ms);
     read_settings(runner, runner->direct.dataset, runner->status.settings);
     memcpy(runner->server->consistent.status.settings, runner->status.settings, sizeof runner->status.settings);
     runner->server->events = (unsigned)runner->status.settings[CAKE__SETTING_EVENTS];
 }
 
-static void store_settings(cake__txn_t *txn, cake_slice_t body)
+static void store_settings(cake__runner_t *runner, cake_slice_t body)
 {
     char name[sizeof SETTING_RECORD];
     uint8_t value[8];
     for (cake__reader_t reader = cake__reader(body.data, body.len); cake__reader_left(&reader) > 0;) {
         const uint64_t setting = cake__get_varint(&reader);
         cake__store_le(value, cake__get_varint(&reader), sizeof value);
-        if (reader.err != 0 || setting >= CAKE__SETTINGS)
+        if (reader.err == 0 && setting == CAKE__SETTING_IMPORT_CLOCK)
+            cake__import_clock_store(runner, cake__load_le(value, sizeof value));
+        else if (reader.err == 0 && setting < CAKE__SETTINGS)
+            cake__txn_put(&runner->server->txn, setting_record(setting, name), cake__slice(value, sizeof value), 0);
+        else
             return;
-        cake__txn_put(txn, setting_record(setting, name), cake__slice(value, sizeof value), 0);
     }
 }
 
@@ -312,7 +316,7 @@ static void run_for_node(cake__runner_t *runner, const cake__item_t *item)
     cake__runner_begin_unit(runner);
     runner->direct.budget = runner->given_budget = SIZE_MAX;
     if (item->type == CAKE__ITEM_SETTINGS)
-        store_settings(&runner->server->txn, item->body);
+        store_settings(runner, item->body);
     else if (item->type == CAKE__ITEM_SUBSCRIPTIONS)
         cake__subscriptions_store(&runner->server->txn, item->body);
     else
@@ -337,7 +341,7 @@ static void begin_request(cake__runner_t *runner, const cake__execution_t *execu
     runner->is_on_worker = server->step.is_on_script_thread = execution->is_on_worker;
     runner->work = 0;
     server->step.now_ns = cake__now_ns(server->store->env);
-    server->txn.now_ms = cake__wall_ms(server->store->env);
+    runner->wall_ms = cake__wall_ms(server->store->env);
     load_settings(runner);
 }
 

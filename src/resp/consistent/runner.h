@@ -17,6 +17,7 @@ typedef struct cake__runner {
     uint64_t defaults[CAKE__SETTINGS];
     cake__dataset_status_t status;
     bool is_on_worker;
+    uint64_t wall_ms;    /* The current request has begun at this time of the wall clock. */
     size_t work;         /* The current request has used this much of the budget of the event loop thread. */
     size_t given_budget; /* The current unit has started with this budget. */
     bool is_monitored;
@@ -42,6 +43,12 @@ void cake__runner_begin_unit(cake__runner_t *runner);
 int cake__runner_end_unit(cake__runner_t *runner);
 /* Publishes a keyspace event for a key in the database of runner->direct. */
 void cake__runner_notify(cake__runner_t *runner, char class, const char *event, cake_slice_t key);
+
+/* import_clock.c */
+/* Stops the clock of the dataset at clock_ms. The value 0 returns to the wall clock. */
+void cake__import_clock_store(cake__runner_t *runner, uint64_t clock_ms);
+/* Returns the time by which the keys of the dataset expire. */
+uint64_t cake__import_clock_now(const cake__dataset_t *dataset, uint64_t wall_ms);
 
 /* request_run.c */
 /* Returns false, without a reply, if the request needs a worker. */

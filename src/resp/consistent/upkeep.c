@@ -115,6 +115,7 @@ bool cake__upkeep_is_due(const cake__runner_t *runner, const cake__dataset_t *da
 {
     const uint64_t policy = runner->status.settings[CAKE__SETTING_POLICY];
     bool is_due = policy < VOLATILE_LRU && is_over_limit(runner, dataset) && count_candidates(dataset, policy) > 0;
+    now_ms = cake__import_clock_now(dataset, now_ms);
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
         is_due |= find_due(dataset, db, now_ms, &(cake__scored_t){0});
     return is_due;
