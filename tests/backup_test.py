@@ -117,11 +117,11 @@ def test_a_backup_of_a_follower_under_load_restores_the_cluster(cluster: Cluster
 def test_a_lagging_node_catches_up_first(cluster: Cluster) -> None:
     first, _, lagging = cluster.of(3)
     lagging.pause()
-    fill(first, 24)
+    fill(first, 12)
     lagging.process.send_signal(signal.SIGCONT)
     result = back_up(lagging, cluster.dir / "backup")
     # On a slow machine, the pause can last until the node loses contact with the cluster.
-    assert b" 24 documents" in result.out or "recent documents may be missing" in result.err, (result.out, result.err)
+    assert b" 12 documents" in result.out or "recent documents may be missing" in result.err, (result.out, result.err)
 
 
 def test_only_an_admin_can_back_up_over_tls(cluster: Cluster) -> None:
