@@ -16,7 +16,8 @@
 
 struct client_tls {
     SSL_CTX *context;
-    SSL *session;      /* NULL: none */
+    SSL *session; /* NULL: none */
+    const char *ca_flag, *plain_scheme;
     char message[200]; /* of client_tls_begin */
 };
 
@@ -36,8 +37,27 @@ int client_tls_new(const char *ca_file, client_tls_t **out)
         client_tls_free(tls);
         return CAKE_EINVAL;
     }
+    client_tls_set_advice(tls, "--http-ca", "http://");
     *out = tls;
     return 0;
+}
+
+void client_tls_set_advice(client_tls_t *tls, const char *ca_flag, const char *plain_scheme)
+{
+    tls->ca_flag = ca_flag;
+    tls->plain_scheme = plain_scheme;
+}
+
+int client_tls_use_certificate(client_tls_t *tls, const char *certificate_file, const char *key_file)
+{
+    const bool is_loaded = SSL_CTX_use_certificate_chain_file(tls->context, certificate_file) == 1 &&
+                           SSL_CTX_use_PrivateKey_file(tls->context, key_file, SSL_FILETYPE_PEM) == 1;
+    return is_loaded ? 0 : CAKE_EINVAL;
+}
+
+bool client_tls_has_unread(const client_tls_t *tls)
+{
+    return SSL_pending(tls->session) > 0;
 }
 
 void client_tls_free(client_tls_t *tls)
@@ -56,19 +76,23 @@ static const char *explain(client_tls_t *tls, int result, int system_error)
     long verified = SSL_get_verify_result(tls->session);
     if (verified != X509_V_OK) {
         bool is_of_other = verified == X509_V_ERR_HOSTNAME_MISMATCH || verified == X509_V_ERR_IP_ADDRESS_MISMATCH;
+        char advice[64];
+        snprintf(advice, sizeof(advice), " (use %s FILE to trust its CA)", tls->ca_flag);
         snprintf(tls->message, sizeof(tls->message), "the server's certificate was rejected: %s%s",
-                 X509_verify_cert_error_string(verified), is_of_other ? "" : " (use --http-ca FILE to trust its CA)");
+                 X509_verify_cert_error_string(verified), is_of_other ? "" : advice);
         return tls->message;
     }
     if (kind == SSL_ERROR_WANT_READ)
         return "the TLS handshake timed out";
     bool has_ended = reason == SSL_R_UNEXPECTED_EOF_WHILE_READING || (reason == 0 && system_error == ECONNRESET);
     if (reason == SSL_R_WRONG_VERSION_NUMBER || reason == SSL_R_HTTP_REQUEST)
-        return "the server does not use TLS; try http://";
-    if (has_ended) /* it was faster with closing than with its answer, or is no HTTP server */
-        return "the server closed the connection, probably because it does not use TLS; try http://";
-    snprintf(tls->message, sizeof(tls->message), "the TLS handshake failed: %s",
-             reason != 0 ? ERR_reason_error_string(ERR_peek_error()) : strerror(system_error));
+        snprintf(tls->message, sizeof(tls->message), "the server does not use TLS; try %s", tls->plain_scheme);
+    else if (has_ended) /* it was faster with closing than with its answer, or is no HTTP server */
+        snprintf(tls->message, sizeof(tls->message),
+                 "the server closed the connection, probably because it does not use TLS; try %s", tls->plain_scheme);
+    else
+        snprintf(tls->message, sizeof(tls->message), "the TLS handshake failed: %s",
+                 reason != 0 ? ERR_reason_error_string(ERR_peek_error()) : strerror(system_error));
     return tls->message;
 }
 

@@ -3,6 +3,7 @@
 #ifndef DATACAKE_APP_CLIENT_TLS_H
 #define DATACAKE_APP_CLIENT_TLS_H
 
+#include <stdbool.h>
 #include <stddef.h>
 #include <sys/types.h>
 
@@ -12,6 +13,15 @@ typedef struct client_tls client_tls_t;
  * it. CAKE_ENOMEM. */
 int client_tls_new(const char *ca_file, client_tls_t **out);
 void client_tls_free(client_tls_t *tls); /* NULL allowed */
+
+/* Sets the flag and the URL scheme that error messages recommend. Default: "--http-ca" and "http://". */
+void client_tls_set_advice(client_tls_t *tls, const char *ca_flag, const char *plain_scheme);
+
+/* Presents a client certificate in later handshakes. Both files are PEM. Returns 0 or CAKE_EINVAL. */
+int client_tls_use_certificate(client_tls_t *tls, const char *certificate_file, const char *key_file);
+
+/* Returns whether decrypted bytes are waiting, which poll cannot see. */
+bool client_tls_has_unread(const client_tls_t *tls);
 
 /* Makes the handshake on a connected socket, within the socket's time-out. Returns NULL, or what is wrong. */
 const char *client_tls_begin(client_tls_t *tls, int socket, const char *host);

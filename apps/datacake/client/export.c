@@ -1,6 +1,7 @@
 /* export.c: a keyspace as lines of JSON, which import takes: documents, then collections and counters. */
 #include "client/client.h"
 #include "common/text.h"
+#include "migration/rdb_commands.h"
 
 #include <string.h>
 
@@ -8,7 +9,12 @@
 
 static const flag_t export_flags[] = {
     {"prefix", "P", "Exports only the keys that start with this prefix."},
+    {"format", "FORMAT",
+     "Sets the output format: ndjson, rdb or valkey. Redis 7.0 or later and Valkey load the format rdb. If hash fields "
+     "have TTLs, use rdb for Redis 7.4 or later, and valkey for Valkey 9 or later. Default: ndjson."},
+    {"db", "N", "Exports only database N to the RDB file. Default: all databases."},
     CLIENT_FLAGS,
+    REDIS_PORT_FLAGS,
     {NULL, NULL, NULL},
 };
 
@@ -95,7 +101,7 @@ static int check_whole(const args_t *args, client_t *client, bool has_lists)
     return status;
 }
 
-static int run_export(const args_t *args)
+static int export_lines(const args_t *args)
 {
     static const char *const roots[] = {"/kv/", "/maps/", "/sets/", "/sorted/", "/counters/"};
     bool has_path = false;
@@ -118,12 +124,29 @@ static int run_export(const args_t *args)
     return status == 0 && bytes == 0 ? check_name(args) : status;
 }
 
+static int run_export(const args_t *args)
+{
+    static const char *const rdb_flags[] = {"db", "redis", "redis-ca", "redis-user", "redis-password", NULL};
+    const char *format = args_value(args, "format", "ndjson");
+    if (strcmp(format, "rdb") == 0 || strcmp(format, "valkey") == 0)
+        return export_rdb_run(args, strcmp(format, "valkey") == 0);
+    if (strcmp(format, "ndjson") != 0)
+        return fail(args, EXIT_USAGE, "--format must be ndjson, rdb or valkey, not \"%s\"", format);
+    if (args->operand_count == 0)
+        return fail(
+            args, EXIT_USAGE,
+            "too few arguments; usage: datacake export KEYSPACE [flags], or datacake export --format rdb [flags]");
+    return flags_reject(args, rdb_flags, "without --format rdb") != 0 ? EXIT_USAGE : export_lines(args);
+}
+
 const command_t export_command = {
     .name = "export",
-    .operands = "KEYSPACE",
-    .least = 1,
+    .operands = "[KEYSPACE]",
+    .least = 0,
     .most = 1,
-    .summary = "print the contents of a keyspace as JSON lines that import can read",
+    .summary = "print a keyspace as JSON lines, or the Redis databases as an RDB file",
+    .details = "The command import reads both formats. For an RDB file, omit KEYSPACE. The keys are read through\n"
+               "the Redis port (--redis). An export is not a point-in-time view, so stop the writers first.",
     .flags = export_flags,
     .run = run_export,
 };

@@ -11,6 +11,7 @@
 #include "common/clock.h"
 #include "common/progress.h"
 #include "input/input.h"
+#include "migration/rdb_commands.h"
 
 #include <pthread.h>
 #include <signal.h>
@@ -61,7 +62,7 @@ typedef struct import {
 
 static const flag_t import_flags[] = {
     {"format", "FORMAT",
-     "Sets the file format: ndjson, json, tsv, csv, etcd, consul or redis. Default: detected from the name and "
+     "Sets the file format: ndjson, json, tsv, csv, etcd, consul, redis or rdb. Default: detected from the name and "
      "contents of the file."},
     {"key-field", "NAME", "Names the JSON field or table column that contains the key. Default: key."},
     {"value-field", "NAME",
@@ -72,10 +73,13 @@ static const flag_t import_flags[] = {
      "Sets how the cells of a TSV file without a header row are read: auto, escaped, quoted or literal. Style escaped "
      "decodes backslash escapes, quoted removes the quotes of a spreadsheet, and literal changes nothing. Default: "
      "auto."},
-    {"db", "N", "Imports only database N of a Redis dump. Required if the dump contains several databases."},
+    {"db", "N",
+     "Imports only database N of an RDB file or of the output of redis-dump. Required if the output of redis-dump "
+     "contains several databases."},
     TTL_FLAG,
     IMPORT_FLAGS,
     CLIENT_FLAGS,
+    REDIS_PORT_FLAGS,
     {NULL, NULL, NULL},
 };
 
@@ -546,18 +550,27 @@ static int run_import(const args_t *args)
 {
     const char *name = args_value(args, "format", "auto");
     format_kind_t kind = format_parse(name);
-    if (kind == FORMAT_UNKNOWN && strcmp(name, "auto") != 0)
-        return fail(args, EXIT_USAGE, "--format must be ndjson, json, tsv, csv, etcd, consul or redis, not \"%s\"",
+    const bool is_rdb = strcmp(name, "rdb") == 0;
+    if (kind == FORMAT_UNKNOWN && !is_rdb && strcmp(name, "auto") != 0)
+        return fail(args, EXIT_USAGE, "--format must be ndjson, json, tsv, csv, etcd, consul, redis or rdb, not \"%s\"",
                     name);
+    if (args->operand_count == 1 && kind == FORMAT_UNKNOWN)
+        return import_rdb_run(args, args->operands[0]);
+    if (args->operand_count == 1)
+        return fail(args, EXIT_USAGE, "too few arguments; usage: datacake import KEYSPACE FILE|- [flags]");
+    if (is_rdb || args_has(args, "redis"))
+        return fail(args, EXIT_USAGE,
+                    "%s applies only to an RDB file, which is imported without a keyspace: datacake import FILE",
+                    is_rdb ? "--format rdb" : "--redis");
     return import_run(args, args->operands[0], args->operands[1], kind);
 }
 
 const command_t import_command = {
     .name = "import",
-    .operands = "KEYSPACE FILE|-",
-    .least = 2,
+    .operands = "[KEYSPACE] FILE|-",
+    .least = 1,
     .most = 2,
-    .summary = "load documents from a JSON, CSV or TSV file, or from an etcd, Consul or Redis export",
+    .summary = "load a JSON, CSV or TSV file, a Redis RDB file, or an etcd or Consul export",
     .details = "Reads FILE, or standard input if FILE is -. The file may be compressed with gzip or zstd. An invalid\n"
                "document is reported with its line number, and the import continues.\n\n"
                "A JSON file contains objects of the form {\"key\": ..., \"value\": ...}, one per line, spread over\n"
@@ -565,7 +578,10 @@ const command_t import_command = {
                "other value that is not a string is stored as its JSON text.\n\n"
                "Each line of a TSV file contains a key, a tab and a value. The sequences \\t, \\n, \\r, \\\\ and\n"
                "\\xHH are interpreted as escapes. A CSV file must have a header row.\n\n"
-               "The output of \"etcdctl get -w json\", \"consul kv export\" and redis-dump is also accepted.",
+               "The output of \"etcdctl get -w json\", \"consul kv export\" and redis-dump is also accepted.\n\n"
+               "For an RDB file of Redis or Valkey, omit KEYSPACE. The keys are written through the Redis port\n"
+               "(--redis), each into the database with the same number. If the file is damaged, or if the node\n"
+               "cannot hold a key, nothing is imported.",
     .flags = import_flags,
     .run = run_import,
 };

@@ -23,8 +23,6 @@ static const struct {
     {"\xd0\xcf\x11\xe0", 4, "the input is a legacy Microsoft Office file; save the table as CSV"},
     {"%PDF-", 5, "the input is a PDF file, not text"},
     {"SQLite f", 8, "the input is an SQLite database, not text"},
-    {"REDIS0", 6,
-     "the input is a Redis RDB file, which cannot be imported directly; the manual explains how to migrate from Redis"},
 };
 
 static bool has_mark(const unpack_t *unpack, const char *mark, size_t len)
@@ -52,6 +50,8 @@ static int find_kind(unpack_t *unpack)
         ZSTD_DCtx_setParameter(unpack->zstd, ZSTD_d_windowLogMax, WINDOW_LOG_MAX);
         unpack->kind = UNPACK_ZSTD;
     }
+    if (!unpack->accepts_rdb && (has_mark(unpack, "REDIS0", 6) || has_mark(unpack, "VALKEY0", 7)))
+        return refuse(unpack, "the input is an RDB file; import it without a keyspace: datacake import FILE");
     for (size_t i = 0; i < sizeof(others) / sizeof(others[0]); i++)
         if (has_mark(unpack, others[i].mark, others[i].len))
             return refuse(unpack, others[i].advice);

@@ -12,7 +12,8 @@
 
 typedef struct unpack {
     enum { UNPACK_UNKNOWN, UNPACK_NOTHING, UNPACK_GZIP, UNPACK_ZSTD } kind;
-    bool is_whole; /* what came so far ends where a packed part ends */
+    bool accepts_rdb; /* The caller reads RDB files, which are otherwise rejected. */
+    bool is_whole;    /* what came so far ends where a packed part ends */
     char head[UNPACK_MARK_BYTES];
     size_t head_at, head_len;
     z_stream gzip;

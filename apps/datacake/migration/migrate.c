@@ -1,3 +1,545 @@
-#include "command.h"
+/* migrate.c implements `datacake migrate`, which copies a running Redis server and follows its writes.
+ *
+ *   DOWNLOADING -> LOADING -> CATCHING_UP -> VERIFYING -> IN_SYNC -> the user finishes
+ *        ^            ^                          ^           |
+ *        |            |                          +-----------+  A node has failed, so writes may be missing.
+ *        |            +-- A node has failed during the load.
+ *        +-- The source cannot resume its stream.
+ *
+ * This file decides what to do next and tells the user. replica.h receives the data, snapshot.h loads the snapshot,
+ * follower.h applies the stream, and verifier.h compares the result. All of them write through target.h. */
+#include "common/clock.h"
+#include "migration/snapshot.h"
+#include "migration/verifier.h"
 
-const command_t migrate_command = {.name = "migrate", .operands = "", .summary = "PLACEHOLDER", .flags = no_flags};
+#include <poll.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#define IDLE_POLL_MS   50
+#define RETRY_MS       300
+#define CAUGHT_UP_MS   1000u /* With less lag than this, the target has caught up. */
+#define QUIET_MS       1000u /* A finish requires that the source has had no writes for this long. */
+#define PASSES_MAX     5u    /* The migration fails if this many passes in a row find differences. */
+#define BAR_PERIOD_MS  200u
+#define LINE_PERIOD_MS 5000u
+#define DAY_MS         UINT64_C(86400000)
+#define MIB            (1024.0 * 1024.0)
+
+typedef enum migration_phase { DOWNLOADING, LOADING, CATCHING_UP, VERIFYING, IN_SYNC, FINISHED } migration_phase_t;
+
+typedef struct migration {
+    const args_t *args;
+    redis_address_t source_address;
+    node_addresses_t node_addresses;
+    uint64_t timeout_ms;
+    uint64_t idle_ms; /* The migration finishes after this long without writes, or never if the value is UINT64_MAX. */
+
+    problem_t problem;
+    redis_link_t source;
+    follower_t follower;
+    verifier_t verifier;
+    snapshot_t snapshot;
+    migration_phase_t phase;
+    bool has_written;                       /* The target has been changed. */
+    bool was_in_sync;                       /* The user has been told to switch, so an interrupt now means "finish". */
+    bool is_finishing;                      /* The user has asked to finish. */
+    unsigned failed_passes;                 /* This many passes in a row have found differences. */
+    uint64_t down_since_ms;                 /* A server has been down since this monotonic time, or the value is 0. */
+    uint64_t resumptions;                   /* The user knows of this many partial resynchronizations. */
+    char history[REPLICATION_ID_BYTES + 1]; /* The data in the target has this replication ID. */
+
+    progress_t progress;
+    uint64_t status_ms;     /* The status was last shown at this monotonic time. */
+    uint64_t status_writes; /* The follower had then applied this many writes. */
+    uint64_t downloaded;
+} migration_t;
+
+static volatile sig_atomic_t is_interrupted;
+
+static void on_signal(int number)
+{
+    (void)number;
+    is_interrupted = 1;
+}
+
+/* ---- Output ------------------------------------------------------------------------------------------------------ */
+
+__attribute__((format(printf, 2, 3))) static void announce(migration_t *migration, const char *format, ...)
+{
+    va_list list;
+    progress_clear(&migration->progress);
+    va_start(list, format);
+    vprintf(format, list);
+    va_end(list);
+    printf("\n");
+    fflush(stdout);
+}
+
+static void warn(void *arg, const char *message)
+{
+    migration_t *migration = arg;
+    progress_clear(&migration->progress);
+    fprintf(stderr, "warning: %s\n", message);
+}
+
+static void describe_lag(const migration_t *migration, uint64_t elapsed_ms, char *out, size_t size)
+{
+    const follower_t *follower = &migration->follower;
+    replica_status_t status;
+    replica_wait(follower->replica, 0, &status);
+    const uint64_t end = status.received > follower->goal ? status.received : follower->goal;
+    snprintf(out, size, "lag %.1f s (%llu bytes), %llu writes/s", (double)(monotonic_ms() - follower->synced_ms) / 1000,
+             (unsigned long long)(end - replica_position(follower->replica)),
+             (unsigned long long)((follower->writes - migration->status_writes) * 1000 / elapsed_ms));
+}
+
+static void show_status(migration_t *migration)
+{
+    const progress_kind_t kind = migration->progress.kind;
+    const uint64_t now_ms = monotonic_ms(), elapsed_ms = now_ms - migration->status_ms;
+    char lag[100] = "", line[200];
+    if (kind == PROGRESS_NONE || migration->phase == LOADING ||
+        elapsed_ms < (kind == PROGRESS_BAR ? BAR_PERIOD_MS : LINE_PERIOD_MS))
+        return;
+    if (migration->phase != DOWNLOADING)
+        describe_lag(migration, elapsed_ms, lag, sizeof(lag));
+    if (migration->phase == DOWNLOADING && migration->downloaded == 0)
+        snprintf(line, sizeof(line), "waiting for the source to make a snapshot");
+    else if (migration->phase == DOWNLOADING)
+        snprintf(line, sizeof(line), "downloading: %.1f MiB", (double)migration->downloaded / MIB);
+    else if (migration->phase == VERIFYING)
+        snprintf(line, sizeof(line), "verifying: %llu keys checked, %s",
+                 (unsigned long long)migration->verifier.checked, lag);
+    else
+        snprintf(line, sizeof(line), "%s: %s",
+                 migration->down_since_ms != 0 ? "waiting for a server"
+                 : migration->phase == IN_SYNC ? "following"
+                                               : "catching up",
+                 lag);
+    fprintf(stderr, kind == PROGRESS_BAR ? "\r\033[K%s" : "%s\n", line);
+    migration->progress.shown_ms = migration->status_ms = now_ms;
+    migration->status_writes = migration->follower.writes;
+}
+
+/* All long work calls this function regularly. */
+static bool migration_poll(void *arg)
+{
+    migration_t *migration = arg;
+    if (is_interrupted && !migration->was_in_sync)
+        return problem_set(&migration->problem, PROBLEM_FATAL, "interrupted");
+    if (is_interrupted && !migration->is_finishing) {
+        migration->is_finishing = true;
+        announce(migration, "finishing as soon as the writes to the source have stopped; press Ctrl-C again to abort");
+    }
+    show_status(migration);
+    return true;
+}
+
+static bool on_download(void *arg, uint64_t bytes)
+{
+    migration_t *migration = arg;
+    migration->downloaded = bytes;
+    return migration_poll(migration);
+}
+
+/* ---- Checks before the copy -------------------------------------------------------------------------------------- */
+
+/* Leaves the source's INFO in the link. */
+static bool source_connect(migration_t *migration)
+{
+    redis_link_t *source = &migration->source;
+    const char *name = migration->source_address.name;
+    if (!link_open(source, &migration->source_address, &migration->problem) || !link_call(source, WORDS(WORD("INFO"))))
+        return false;
+    const unsigned long major = strtoul(info_field(source->reply, "redis_version"), NULL, 10);
+    migration->verifier.is_source_old = major < 7;
+    if (*info_field(source->reply, "datacake_version") != 0)
+        return problem_set(&migration->problem, PROBLEM_FATAL,
+                           "the source %s is a Datacake node; name the Redis server first, and the node with --redis",
+                           name);
+    if (*info_field(source->reply, "cluster_enabled") == '1')
+        return problem_set(&migration->problem, PROBLEM_FATAL,
+                           "the source %s is part of a Redis Cluster; stop the writes, and load the RDB file of each "
+                           "primary with \"datacake import\"",
+                           name);
+    return major >= 5 ||
+           problem_set(&migration->problem, PROBLEM_FATAL,
+                       "the source %s is not Redis 5 or later; upgrade it, or use \"datacake import\"", name);
+}
+
+static bool count_target_keys(target_t *target, unsigned db, uint64_t *count)
+{
+    if (!target_select(target, db) || !link_call(&target->link, WORDS(WORD("DBSIZE"))))
+        return false;
+    *count += (uint64_t)target->link.reply->integer;
+    return true;
+}
+
+/* The migration may use the databases that are empty. With --replace, it may also use those in which the source has
+ * keys. Any other database belongs to someone else, and is left alone. */
+static bool choose_databases(migration_t *migration)
+{
+    follower_t *follower = &migration->follower;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        char text[120];
+        uint64_t keys = 0;
+        snprintf(text, sizeof(text), "db%u", db);
+        const bool is_in_source = *info_field(migration->source.reply, text) != 0;
+        if (target_can_list(follower->target, db) && !count_target_keys(follower->target, db, &keys))
+            return false;
+        if (keys == 0 || (is_in_source && args_has(migration->args, "replace")))
+            follower->allowed_dbs |= 1u << db;
+        if (is_in_source && !follower_use_db(follower, db))
+            return false;
+        snprintf(text, sizeof(text), "database %u is empty in the source, and keeps its %llu keys in Datacake", db,
+                 (unsigned long long)keys);
+        if (keys > 0 && !is_in_source)
+            warn(migration, text);
+    }
+    return true;
+}
+
+/* A source without persistence restarts empty. The target then has the only copy, which must not be overwritten. */
+static bool check_source_kept_data(migration_t *migration, const char *history)
+{
+    const follower_t *follower = &migration->follower;
+    uint64_t keys = 0;
+    if (!migration->has_written || strcmp(history, migration->history) == 0)
+        return true;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        if ((follower->used_dbs >> db & 1) != 0 && !count_target_keys(follower->target, db, &keys))
+            return false;
+    return migration->snapshot.keys * 2 >= keys ||
+           problem_set(&migration->problem, PROBLEM_FATAL,
+                       "the source has restarted with only %llu keys, so the %llu keys in Datacake were kept",
+                       (unsigned long long)migration->snapshot.keys, (unsigned long long)keys);
+}
+
+/* ---- Phases ------------------------------------------------------------------------------------------------------ */
+
+/* The source's time is read first, so the import clock is not later than the snapshot. */
+static bool download(migration_t *migration)
+{
+    follower_t *follower = &migration->follower;
+    replica_close(follower->replica);
+    follower->replica = NULL;
+    follower_reset(follower);
+    migration->resumptions = 0;
+    follower->synced_ms = follower->last_write_ms = monotonic_ms();
+    if (!source_connect(migration) || !link_call(&migration->source, WORDS(WORD("TIME"))))
+        return false;
+    follower->source_ms = reply_time_ms(migration->source.reply);
+    announce(migration, "requesting a snapshot from %s", migration->source_address.name);
+    if (!replica_open(&migration->source_address, on_download, migration, &migration->problem, &follower->replica))
+        return false;
+    migration->phase = LOADING;
+    return true;
+}
+
+static bool check_snapshot(migration_t *migration, const char *history)
+{
+    follower_t *follower = &migration->follower;
+    snapshot_t *snapshot = &migration->snapshot;
+    *snapshot = (snapshot_t){.file = replica_snapshot(follower->replica),
+                             .name = "the snapshot of the source",
+                             .only_db = SNAPSHOT_ALL_DBS,
+                             .progress = &migration->progress,
+                             .poll = migration_poll,
+                             .poll_arg = migration};
+    if (!snapshot_check(snapshot, follower->target))
+        return false;
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        if ((snapshot->dbs >> db & 1) != 0 && !follower_use_db(follower, db))
+            return false;
+    return check_source_kept_data(migration, history);
+}
+
+static bool hold_clock(migration_t *migration)
+{
+    target_t *target = migration->follower.target;
+    if (!target_hold_clock(target, migration->follower.source_ms - 1))
+        return false;
+    const bool is_requested = target->clock_ms != 0;
+    if (!target_drain(target))
+        return false;
+    if (is_requested && target->clock_ms == 0)
+        warn(migration, "the node did not pause expiry, so a key can expire shortly before its new TTL arrives; use a "
+                        "user with the right admin, and upgrade all nodes");
+    target->has_clock_lapsed = false;
+    return true;
+}
+
+static bool load(migration_t *migration)
+{
+    follower_t *follower = &migration->follower;
+    replica_status_t status;
+    replica_wait(follower->replica, 0, &status);
+    progress_clear(&migration->progress);
+    if (!check_snapshot(migration, status.id) || !hold_clock(migration))
+        return false;
+    migration->has_written = true;
+    memcpy(migration->history, status.id, sizeof(status.id));
+    announce(migration, "copying %llu keys to %s", (unsigned long long)migration->snapshot.keys,
+             follower->target->link.address->name);
+    (void)progress_start(&migration->progress, args_value(migration->args, "progress", NULL), "copy",
+                         migration->downloaded);
+    migration->progress.unit = "keys";
+    if (!follower_flush_dbs(follower) || !snapshot_load(&migration->snapshot, follower->target))
+        return false;
+    replica_drop_snapshot(follower->replica);
+    follower->db = migration->snapshot.stream_db;
+    follower->needs_libraries = true;
+    follower->is_unverified = false;
+    migration->verifier.stage = PASS_DONE;
+    migration->phase = CATCHING_UP;
+    announce(migration, "copied the snapshot in %.1f s; applying the writes since then",
+             (double)(monotonic_ms() - migration->progress.started_ms) / 1000);
+    return true;
+}
+
+static void begin_verifying(migration_t *migration)
+{
+    migration->follower.needs_full_check = migration->follower.target->has_clock_lapsed = false;
+    verifier_begin_pass(&migration->verifier);
+    migration->phase = VERIFYING;
+}
+
+static bool end_pass(migration_t *migration, bool needs_another)
+{
+    const verifier_t *verifier = &migration->verifier;
+    const unsigned long long checked = verifier->checked, differences = verifier->differences;
+    migration->failed_passes = differences == 0 ? 0 : migration->failed_passes + 1;
+    if (migration->failed_passes == PASSES_MAX)
+        return problem_set(&migration->problem, PROBLEM_FATAL,
+                           "%u verifications in a row found differences, the last in %s; check that no other client "
+                           "writes to Datacake, and that Datacake does not evict keys",
+                           PASSES_MAX, verifier->difference);
+    if (differences > 0)
+        announce(migration, "checked %llu keys and copied %llu again, including %s; verifying once more", checked,
+                 differences, verifier->difference);
+    if (differences > 0 || needs_another) {
+        begin_verifying(migration);
+        return true;
+    }
+    announce(migration, "verified %llu keys: no differences", checked);
+    if (verifier->large > 0)
+        announce(migration, "%llu keys of more than 64 MiB were compared only by type, length and TTL",
+                 (unsigned long long)verifier->large);
+    if (migration->idle_ms == UINT64_MAX)
+        announce(migration, "ready to switch: stop the writes to the source, and then press Ctrl-C to finish");
+    else
+        announce(migration, "ready to switch: stop the writes to the source; the migration then finishes by itself");
+    migration->follower.is_unverified = false;
+    migration->was_in_sync = true;
+    migration->phase = IN_SYNC;
+    return true;
+}
+
+static bool can_finish(const migration_t *migration)
+{
+    const follower_t *follower = &migration->follower;
+    const uint64_t quiet_ms = migration->is_finishing ? QUIET_MS : migration->idle_ms;
+    return follower->synced_ms - follower->last_write_ms >= quiet_ms && follower->dirty_bytes == 0 &&
+           !follower->needs_libraries;
+}
+
+static void note_resumptions(migration_t *migration)
+{
+    replica_status_t status;
+    replica_wait(migration->follower.replica, 0, &status);
+    if (status.resumptions != migration->resumptions)
+        announce(migration, "resumed the replication stream without a new snapshot");
+    migration->resumptions = status.resumptions;
+    memcpy(migration->history, status.id, sizeof(status.id));
+}
+
+static bool follow(migration_t *migration)
+{
+    follower_t *follower = &migration->follower;
+    const uint64_t started_ms = monotonic_ms();
+    if (!verifier_step(&migration->verifier))
+        return false;
+    note_resumptions(migration);
+    const bool needs_pass = follower->needs_full_check || follower->target->has_clock_lapsed;
+    if (migration->phase == VERIFYING)
+        return migration->verifier.stage != PASS_DONE || end_pass(migration, needs_pass);
+    if (migration->phase == CATCHING_UP ? monotonic_ms() - follower->synced_ms < CAUGHT_UP_MS : needs_pass) {
+        announce(migration, migration->phase == IN_SYNC ? "do not switch yet: verifying all keys again"
+                                                        : "caught up; verifying all keys");
+        begin_verifying(migration);
+    } else if (migration->phase == IN_SYNC && can_finish(migration)) {
+        migration->phase = FINISHED;
+    } else if (monotonic_ms() - started_ms < IDLE_POLL_MS) {
+        poll(NULL, 0, IDLE_POLL_MS);
+    }
+    return true;
+}
+
+/* ---- Failures ---------------------------------------------------------------------------------------------------- */
+
+/* Commands without a reply may or may not have run, and a node without a disk loses even those that it confirmed. A
+ * pass finds both. */
+static bool recover_node(migration_t *migration)
+{
+    follower_t *follower = &migration->follower;
+    follower->needs_full_check = follower->needs_libraries = follower->is_unverified = true;
+    migration->failed_passes = 0;
+    if (!target_reconnect(follower->target))
+        return false;
+    if (migration->phase == VERIFYING)
+        begin_verifying(migration);
+    return true;
+}
+
+/* The target receives the writes that have arrived, because the source may never return. */
+static bool recover_source(migration_t *migration)
+{
+    follower_t *follower = &migration->follower;
+    target_t *target = follower->target;
+    if (migration->phase < CATCHING_UP)
+        return true;
+    if (!follower_apply_received(follower) ||
+        (target->clock_ms != 0 && (!target_hold_clock(target, target->clock_ms) || !target_drain(target))))
+        return false;
+    if (migration->phase == VERIFYING)
+        begin_verifying(migration);
+    return source_connect(migration);
+}
+
+/* Returns true when the current phase can be tried again. */
+static bool recover(migration_t *migration)
+{
+    problem_t *problem = &migration->problem;
+    for (;;) {
+        const problem_kind_t kind = problem->kind;
+        if (kind == PROBLEM_FATAL)
+            return false;
+        if (migration->down_since_ms == 0 || kind == PROBLEM_NEW_HISTORY)
+            announce(migration, "%s; %s", problem->message,
+                     kind == PROBLEM_NEW_HISTORY ? "copying all keys again, so do not switch yet" : "retrying");
+        if (kind == PROBLEM_NEW_HISTORY) {
+            migration->was_in_sync = migration->is_finishing;
+            migration->phase = DOWNLOADING;
+            return true;
+        }
+        if (migration->down_since_ms == 0)
+            migration->down_since_ms = monotonic_ms();
+        if (monotonic_ms() - migration->down_since_ms >= migration->timeout_ms)
+            return false;
+        poll(NULL, 0, RETRY_MS);
+        if (!migration_poll(migration))
+            return false;
+        if (kind == PROBLEM_NODE_DOWN ? recover_node(migration) : recover_source(migration))
+            return true;
+        if (migration->is_finishing && kind == PROBLEM_SOURCE_DOWN && problem->kind == PROBLEM_SOURCE_DOWN)
+            return false;
+    }
+}
+
+/* ---- The command ------------------------------------------------------------------------------------------------- */
+
+static bool migration_run(migration_t *migration)
+{
+    follower_t *follower = &migration->follower;
+    if (!target_open(&migration->node_addresses, &migration->problem, &follower->target) ||
+        !source_connect(migration) || !choose_databases(migration))
+        return false;
+    while (migration->phase != FINISHED) {
+        const migration_phase_t phase = migration->phase;
+        if (phase == DOWNLOADING ? download(migration) : phase == LOADING ? load(migration) : follow(migration))
+            migration->down_since_ms = 0;
+        else if (!recover(migration))
+            return false;
+    }
+    return follower->target->clock_ms == 0 ||
+           (target_hold_clock(follower->target, 0) && target_drain(follower->target));
+}
+
+/* After a failure, the pipeline is in an unknown state, so a new connection releases the import clock. If that fails
+ * too, the lease ends by itself. */
+static int migration_report_failure(migration_t *migration)
+{
+    const problem_t problem = migration->problem;
+    target_t *target = migration->follower.target;
+    progress_clear(&migration->progress);
+    if (target != NULL && target->clock_ms != 0 && problem.kind != PROBLEM_NODE_DOWN)
+        (void)(target_reconnect(target) && target_hold_clock(target, 0) && target_drain(target));
+    const char *consequence = !migration->has_written ? "nothing was changed"
+                              : migration->phase >= IN_SYNC
+                                  ? "Datacake has a verified copy that may lack the latest writes; to start over, "
+                                    "run the command with --replace"
+                                  : "the copy in Datacake is unfinished; to start over, run the command with --replace";
+    return problem_report(migration->args, &problem, consequence);
+}
+
+static int migration_read_flags(migration_t *migration)
+{
+    const args_t *args = migration->args;
+    if (source_address_read(args, args->operands[0], &migration->source_address) != 0 ||
+        node_addresses_read(args, &migration->node_addresses) != 0 ||
+        args_time(args, "timeout", 1, 7 * DAY_MS, &migration->timeout_ms) != 0 ||
+        args_time(args, "finish-when-idle", 0, DAY_MS, &migration->idle_ms) != 0)
+        return EXIT_USAGE;
+    if (progress_start(&migration->progress, args_value(args, "progress", NULL), "copy", 0) != 0)
+        return fail(args, EXIT_USAGE, "--progress must be bar, lines or none");
+    return 0;
+}
+
+static int run_migrate(const args_t *args)
+{
+    migration_t migration = {.args = args, .timeout_ms = 300000, .idle_ms = UINT64_MAX, .status_ms = monotonic_ms()};
+    migration.follower =
+        (follower_t){.source = &migration.source, .poll = migration_poll, .warn = warn, .arg = &migration};
+    migration.verifier.follower = &migration.follower;
+    if (migration_read_flags(&migration) != 0)
+        return EXIT_USAGE;
+    const struct sigaction action = {.sa_handler = on_signal, .sa_flags = (int)(SA_RESETHAND | SA_RESTART)};
+    sigaction(SIGINT, &action, NULL);
+    sigaction(SIGTERM, &action, NULL);
+    const int status = migration_run(&migration) ? 0 : migration_report_failure(&migration);
+    if (status == 0)
+        announce(&migration, "migration complete: Datacake has all writes of the source; switch your application now");
+    verifier_free(&migration.verifier);
+    follower_reset(&migration.follower);
+    replica_close(migration.follower.replica);
+    target_close(migration.follower.target);
+    link_close(&migration.source);
+    return status;
+}
+
+static const flag_t migrate_flags[] = {
+    REDIS_PORT_FLAGS,
+    {"source-user", "NAME", "Logs in to the source as this user. Default: default."},
+    {"source-password", "FILE", "Reads the password for the source from this file."},
+    {"source-ca", "FILE",
+     "Verifies the certificate of the source with the CA certificates in this file. Default: the system's CA "
+     "certificates."},
+    {"source-cert", "FILE", "Presents this client certificate to the source."},
+    {"source-key", "FILE", "Reads the private key of the client certificate from this file."},
+    {"replace", NULL, "Deletes the existing keys in the Datacake databases that the source uses."},
+    {"finish-when-idle", "TIME",
+     "Finishes when the copy is verified and the source has had no writes for this long, in seconds or with a unit "
+     "(500ms, 30m). Default: finish on Ctrl-C or SIGTERM."},
+    {"timeout", "TIME", "Gives up when the source or all nodes have been down for this long. Default: 5m."},
+    {"progress", "KIND",
+     "Selects the progress display: bar, lines or none. Default: bar on a terminal, otherwise lines."},
+    {NULL, NULL, NULL},
+};
+
+const command_t migrate_command = {
+    .name = "migrate",
+    .operands = "redis://HOST[:PORT]",
+    .least = 1,
+    .most = 1,
+    .summary = "copy a running Redis or Valkey server, and follow its writes until you switch",
+    .details = "Connects to the source as a replica, and copies each database to the Datacake database with the\n"
+               "same number. The command then applies new writes, compares every key, and prints \"ready to switch\".\n"
+               "Stop the writes to the source, and press Ctrl-C. Switch the application when the command has\n"
+               "exited with status 0.\n\n"
+               "Use rediss:// for TLS. The snapshot and the writes that are not yet applied are kept in temporary\n"
+               "files in $TMPDIR, or otherwise in /var/tmp.",
+    .flags = migrate_flags,
+    .run = run_migrate,
+};

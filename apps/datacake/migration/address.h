@@ -1,0 +1,53 @@
+/* address.h reads the address and the credentials of a Redis port from a URL and from flags. */
+#ifndef DATACAKE_APP_ADDRESS_H
+#define DATACAKE_APP_ADDRESS_H
+
+#include "command.h"
+
+#include <datacake/users.h>
+
+#define NODE_ADDRESSES_MAX 16u
+
+/* node_addresses_read reads these flags. */
+#define REDIS_PORT_FLAGS                                                                                               \
+    {"redis", "URL",                                                                                                   \
+     "Sets the address of a node's Redis port, as HOST:PORT, redis://HOST:PORT or rediss://HOST:PORT (TLS). Further "  \
+     "nodes are used if the first node is down. Repeatable. Default: $DATACAKE_REDIS if it is set, otherwise "         \
+     "127.0.0.1:6380."},                                                                                               \
+        {"redis-ca", "FILE",                                                                                           \
+         "Verifies the certificate of the Redis port with the CA certificates in this file. Default: the system's CA " \
+         "certificates."},                                                                                             \
+        {"redis-user", "NAME", "Logs in to the Redis port as this user. Default: default."},                           \
+    {                                                                                                                  \
+        "redis-password", "FILE", "Reads the password for the Redis port from this file."                              \
+    }
+
+typedef struct redis_address {
+    bool is_source; /* The server is the source of a migration. Otherwise, it is a Datacake node. */
+    bool uses_tls;
+    char host[256];
+    char port[8];
+    char name[272]; /* Messages show this HOST:PORT, because the URL may contain a password. */
+    char user[256];
+    char password[CAKE_PASSWORD_MAX + 1];
+    const char *ca_file; /* The three files may be NULL. */
+    const char *certificate_file;
+    const char *key_file;
+} redis_address_t;
+
+typedef struct node_addresses {
+    redis_address_t nodes[NODE_ADDRESSES_MAX];
+    size_t count;
+} node_addresses_t;
+
+/* Both functions return 0, or print what is wrong and return EXIT_USAGE. */
+int source_address_read(const args_t *args, const char *url, redis_address_t *out);
+int node_addresses_read(const args_t *args, node_addresses_t *out);
+
+/* Rejects the flags, in a list that ends with NULL, that were given although they do not apply `where`. */
+int flags_reject(const args_t *args, const char *const *names, const char *where);
+
+/* Rejects an HTTP address without a Redis address, because the default Redis port may belong to another cluster. */
+int flags_require_redis(const args_t *args);
+
+#endif

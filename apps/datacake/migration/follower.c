@@ -1,0 +1,340 @@
+#include "migration/follower.h"
+
+#include "common/clock.h"
+#include "migration/keys.h"
+#include "migration/loader.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define READ_BYTES      (16u << 10)
+#define DIRTY_BYTES_MAX (64u << 20) /* Beyond this size of the dirty keys, all keys are checked instead. */
+#define DIRTY_OVERHEAD  80u
+#define CLOCK_STEP_MS   100u
+#define STALL_MS        60000u
+
+/* The target has no clients yet, so it needs neither transactions nor messages nor the script cache. */
+#define IGNORED_COMMANDS "PING MULTI EXEC REPLCONF PUBLISH SPUBLISH SCRIPT"
+
+/* The source also sends these commands when keys or fields expire. */
+#define EXPIRY_COMMANDS "DEL UNLINK HDEL"
+
+/* These commands extend or remove a TTL. */
+#define TTL_COMMANDS "PEXPIREAT PERSIST EXPIRE PEXPIRE EXPIREAT"
+
+/* The bytes of a HyperLogLog depend on the implementation, so its key is copied instead. */
+#define HYPERLOGLOG_COMMANDS "PFADD PFCOUNT PFMERGE"
+
+/* These commands compute one key from another. */
+#define COMBINING_COMMANDS                                                                                             \
+    "RENAME RENAMENX COPY MOVE SWAPDB LMOVE RPOPLPUSH SMOVE SORT BITOP SUNIONSTORE SINTERSTORE SDIFFSTORE "            \
+    "ZUNIONSTORE ZINTERSTORE ZDIFFSTORE ZRANGESTORE GEOSEARCHSTORE GEORADIUS GEORADIUSBYMEMBER EVAL EVALSHA"
+
+/* These commands have a key after their first argument. */
+#define MULTI_KEY_COMMANDS "MSET MSETNX DEL UNLINK XGROUP " COMBINING_COMMANDS
+
+void follower_reset(follower_t *follower)
+{
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        json_decref(follower->dirty[db]);
+        follower->dirty[db] = NULL;
+    }
+    if (follower->decoder != NULL)
+        redisReaderFree(follower->decoder);
+    json_decref(follower->warned);
+    follower->decoder = NULL;
+    follower->warned = NULL;
+    follower->dirty_bytes = 0;
+    follower->goal = 0;
+}
+
+bool follower_use_db(follower_t *follower, uint64_t db)
+{
+    target_t *target = follower->target;
+    if (!loader_check_db(target, db))
+        return false;
+    if (target_mode(target, db) == DB_STRONG)
+        return problem_set(target->problem, PROBLEM_FATAL,
+                           "database %u has the mode strong, whose keys cannot be listed or verified; start the nodes "
+                           "with --redis-db %u=consistent",
+                           (unsigned)db, (unsigned)db);
+    if ((follower->allowed_dbs >> db & 1) == 0)
+        return problem_set(target->problem, PROBLEM_FATAL,
+                           "the source uses database %u, which is not empty in Datacake; add --replace to delete the "
+                           "keys in Datacake first",
+                           (unsigned)db);
+    follower->used_dbs |= 1u << db;
+    return true;
+}
+
+/* ---- Dirty keys -------------------------------------------------------------------------------------------------- */
+
+bool follower_is_dirty(const follower_t *follower, unsigned db, cake_slice_t key)
+{
+    return json_object_getn(follower->dirty[db], key.data, key.len) != NULL;
+}
+
+void follower_mark_dirty(follower_t *follower, unsigned db, cake_slice_t key)
+{
+    if (follower_is_dirty(follower, db, key))
+        return;
+    if (follower->dirty[db] == NULL)
+        follower->dirty[db] = json_object();
+    if (follower->dirty_bytes < DIRTY_BYTES_MAX &&
+        json_object_setn_new_nocheck(follower->dirty[db], key.data, key.len, json_true()) == 0)
+        follower->dirty_bytes += key.len + DIRTY_OVERHEAD;
+    else
+        follower->needs_full_check = true;
+}
+
+void follower_mark_clean(follower_t *follower, unsigned db, cake_slice_t key)
+{
+    if (json_object_deln(follower->dirty[db], key.data, key.len) == 0)
+        follower->dirty_bytes -= key.len + DIRTY_OVERHEAD;
+}
+
+/* Returns the argument that names the second database of MOVE, SWAPDB or COPY, or NULL. */
+static const redisReply *command_other_db(const redisReply *command)
+{
+    if (reply_is_among(reply_at(command, 0), "MOVE SWAPDB"))
+        return reply_at(command, 2);
+    for (size_t i = 3; i < command->elements && reply_is_among(reply_at(command, 0), "COPY"); i++)
+        if (reply_is_among(reply_at(command, i), "DB"))
+            return reply_at(command, i + 1);
+    return NULL;
+}
+
+/* An argument that is not a key does no harm: its copy finds no key, or a key that is already equal. */
+static void mark_command_dirty(follower_t *follower, unsigned db, const redisReply *command, bool has_more_keys)
+{
+    const redisReply *other_db = command_other_db(command);
+    follower->needs_full_check |= reply_is_among(reply_at(command, 0), "SWAPDB FLUSHDB");
+    for (size_t i = 1; i < command->elements && (i == 1 || has_more_keys); i++) {
+        follower_mark_dirty(follower, db, reply_bytes(reply_at(command, i)));
+        if (other_db != NULL)
+            follower_mark_dirty(follower, (unsigned)reply_number(other_db), reply_bytes(reply_at(command, i)));
+    }
+}
+
+static bool command_uses_dirty_key(const follower_t *follower, unsigned db, const redisReply *command)
+{
+    bool uses_dirty_key = follower->dirty_bytes > 0 && reply_is_among(reply_at(command, 0), "SWAPDB");
+    for (size_t i = 1; i < command->elements; i++)
+        uses_dirty_key |= follower_is_dirty(follower, db, reply_bytes(reply_at(command, i)));
+    return uses_dirty_key;
+}
+
+/* ---- Replies of the target --------------------------------------------------------------------------------------- */
+
+/* The application would get the same error after the switch, so the user has to know. */
+static void warn_of_rejection(follower_t *follower, unsigned db, const char *name, const redisReply *error)
+{
+    char message[600];
+    if (follower->warned == NULL)
+        follower->warned = json_object();
+    if (json_object_get(follower->warned, name) != NULL)
+        return;
+    (void)json_object_set_new_nocheck(follower->warned, name, json_true());
+    snprintf(message, sizeof(message),
+             "Datacake rejected the source's %.40s in database %u (%.300s); the affected keys are copied again, but "
+             "check that your application works without this command",
+             name, db, error->str);
+    follower->warn(follower->arg, message);
+}
+
+static bool on_command_reply(void *arg, target_reply_t *answered)
+{
+    follower_t *follower = arg;
+    const redisReply *reply = answered->reply;
+    if (reply->type != REDIS_REPLY_ERROR)
+        return true;
+    if (reply_has_code(reply, "OOM NOPERM MISCONF READONLY"))
+        return link_refused(&follower->target->link, reply);
+    const redisReply *command = target_reply_command(answered), *name = reply_at(command, 0);
+    if (!follower->is_unverified && !command_uses_dirty_key(follower, answered->db, command))
+        warn_of_rejection(follower, answered->db, reply_text(name), reply);
+    mark_command_dirty(follower, answered->db, command,
+                       reply_is_among(name, MULTI_KEY_COMMANDS) || strstr(reply->str, "unknown command") != NULL);
+    return true;
+}
+
+static bool on_combining_reply(void *arg, target_reply_t *answered)
+{
+    follower_t *follower = arg;
+    if (answered->reply->type == REDIS_REPLY_ERROR)
+        return on_command_reply(arg, answered);
+    if (follower->dirty_bytes > 0 && command_uses_dirty_key(follower, answered->db, target_reply_command(answered)))
+        mark_command_dirty(follower, answered->db, target_reply_command(answered), true);
+    return true;
+}
+
+/* This function receives the reply to PTTL, and marks the key unless the key has a TTL. */
+static bool on_ttl_reply(void *arg, target_reply_t *answered)
+{
+    if (answered->reply->integer <= 0)
+        mark_command_dirty(arg, answered->db, target_reply_command(answered), false);
+    return true;
+}
+
+/* ---- Commands of the source -------------------------------------------------------------------------------------- */
+
+/* Without the import clock, a key can expire in the target just before the command that extends its TTL arrives. Such a
+ * key is missing, or an earlier command has recreated it without a TTL. */
+static bool check_ttl_before_change(follower_t *follower, unsigned db, const redisReply *command)
+{
+    target_t *target = follower->target;
+    if ((target_mode(target, db) == DB_CONSISTENT && target->clock_ms != 0) ||
+        !reply_is_among(reply_at(command, 0), TTL_COMMANDS))
+        return true;
+    return target_send(target, db, WORDS(WORD("PTTL"), reply_bytes(reply_at(command, 1))), on_ttl_reply, follower);
+}
+
+static bool forward_command(follower_t *follower, unsigned db, const redisReply *command)
+{
+    const bool combines = reply_is_among(reply_at(command, 0), COMBINING_COMMANDS);
+    const redisReply *other_db = combines ? command_other_db(command) : NULL;
+    if ((other_db != NULL && !follower_use_db(follower, reply_number(other_db))) ||
+        !check_ttl_before_change(follower, db, command))
+        return false;
+    text_t *out = target_begin(follower->target, db);
+    if (out == NULL)
+        return false;
+    resp_add_header(out, command->elements);
+    for (size_t i = 0; i < command->elements; i++)
+        resp_add_word(out, reply_bytes(reply_at(command, i)));
+    return target_end(follower->target, combines ? on_combining_reply : on_command_reply, follower);
+}
+
+bool follower_flush_dbs(follower_t *follower)
+{
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        if ((follower->used_dbs >> db & 1) != 0 && !target_write(follower->target, db, WORDS(WORD("FLUSHDB"))))
+            return false;
+    return true;
+}
+
+static bool apply_command(follower_t *follower, const redisReply *command)
+{
+    const redisReply *name = reply_at(command, 0);
+    if (name->type != REDIS_REPLY_STRING)
+        return problem_set(follower->target->problem, PROBLEM_FATAL, "the replication stream has an invalid command");
+    if (reply_is_among(name, "SELECT"))
+        follower->db = reply_number(reply_at(command, 1));
+    if (reply_is_among(name, "SELECT " IGNORED_COMMANDS))
+        return true;
+    follower->writes++;
+    follower->has_new_write |= !reply_is_among(name, EXPIRY_COMMANDS);
+    if (reply_is_among(name, "FUNCTION")) {
+        follower->needs_libraries = true;
+        return true;
+    }
+    if (reply_is_among(name, "FLUSHALL"))
+        return follower_flush_dbs(follower);
+    const uint64_t db = reply_is_among(name, "SWAPDB") ? reply_number(reply_at(command, 1)) : follower->db;
+    if (!follower_use_db(follower, db))
+        return false;
+    if (!reply_is_among(name, HYPERLOGLOG_COMMANDS))
+        return forward_command(follower, (unsigned)db, command);
+    mark_command_dirty(follower, (unsigned)db, command, false);
+    return true;
+}
+
+/* ---- The stream -------------------------------------------------------------------------------------------------- */
+
+static bool apply_decoded(follower_t *follower)
+{
+    for (;;) {
+        void *command = NULL;
+        if (redisReaderGetReply(follower->decoder, &command) != REDIS_OK)
+            return problem_set(follower->target->problem, PROBLEM_FATAL, "cannot decode the replication stream: %s",
+                               follower->decoder->errstr);
+        if (command == NULL)
+            return true;
+        const bool is_applied = apply_command(follower, command);
+        freeReplyObject(command);
+        if (!is_applied)
+            return false;
+    }
+}
+
+/* The stream must have arrived up to `offset`. */
+static bool apply_until(follower_t *follower, uint64_t offset)
+{
+    problem_t *problem = follower->target->problem;
+    if (follower->decoder == NULL && (follower->decoder = resp_decoder_new()) == NULL)
+        return problem_no_memory(problem);
+    while (apply_decoded(follower) && follower->poll(follower->arg)) {
+        char block[READ_BYTES];
+        const uint64_t position = replica_position(follower->replica);
+        if (position >= offset)
+            return true;
+        const size_t len = offset - position < sizeof(block) ? (size_t)(offset - position) : sizeof(block);
+        if (!replica_read(follower->replica, block, len, problem))
+            return false;
+        if (redisReaderFeed(follower->decoder, block, len) != REDIS_OK)
+            return problem_no_memory(problem);
+    }
+    return false;
+}
+
+bool follower_apply_received(follower_t *follower)
+{
+    replica_status_t status;
+    replica_wait(follower->replica, 0, &status);
+    return apply_until(follower, status.received) && target_drain(follower->target);
+}
+
+/* The offset of a checkpoint is meaningful only if the replica follows the history that the checkpoint belongs to. */
+static bool apply_until_goal(follower_t *follower, const char *replication_id)
+{
+    uint64_t deadline_ms = monotonic_ms() + STALL_MS;
+    for (;;) {
+        replica_status_t status;
+        replica_wait(follower->replica, follower->goal, &status);
+        if (status.problem.kind != PROBLEM_NONE) {
+            *follower->target->problem = status.problem;
+            return false;
+        }
+        const uint64_t position = replica_position(follower->replica);
+        if (strncmp(status.id, replication_id, REPLICATION_ID_BYTES) != 0 || follower->goal < position)
+            return link_lost(follower->source, "the server has another replication history");
+        if (!apply_until(follower, status.received < follower->goal ? status.received : follower->goal))
+            return false;
+        if (status.received >= follower->goal)
+            return target_drain(follower->target);
+        if (status.received > position)
+            deadline_ms = monotonic_ms() + STALL_MS;
+        if (monotonic_ms() > deadline_ms)
+            return link_lost(follower->source, "the replication stream has stalled");
+    }
+}
+
+uint64_t reply_time_ms(const redisReply *time)
+{
+    return reply_number(reply_at(time, 0)) * 1000 + reply_number(reply_at(time, 1)) / 1000;
+}
+
+bool follower_checkpoint(follower_t *follower, size_t count, redisReply **replies)
+{
+    target_t *target = follower->target;
+    const uint64_t asked_ms = monotonic_ms();
+    *replies = NULL;
+    link_queue(follower->source, WORDS(WORD("TIME")));
+    link_queue(follower->source, WORDS(WORD("INFO"), WORD("replication")));
+    if (!keys_execute(follower->source, count + 2))
+        return false;
+    *replies = link_take_reply(follower->source);
+    const redisReply *info = reply_at(*replies, count + 1);
+    follower->goal = strtoull(info_field(info, "master_repl_offset"), NULL, 10);
+    if (!apply_until_goal(follower, info_field(info, "master_replid")))
+        return false;
+    follower->source_ms = reply_time_ms(reply_at(*replies, count));
+    follower->synced_ms = asked_ms;
+    if (follower->has_new_write)
+        follower->last_write_ms = asked_ms;
+    follower->has_new_write = false;
+
+    /* Redis keeps a key during the millisecond of its expiry time, and Datacake does not. */
+    return target->clock_ms == 0 || monotonic_ms() - target->clock_sent_ms < CLOCK_STEP_MS ||
+           (target_hold_clock(target, follower->source_ms - 1) && target_drain(target));
+}

@@ -1,0 +1,66 @@
+/* follower.h applies the replication stream of the source to the target, from one checkpoint to the next.
+ *
+ * A *checkpoint* is a transaction on the source that returns its time and its replication offset, and may also read
+ * keys. When the stream has been applied exactly up to that offset, the target must have the values that the
+ * transaction has read. Keys can therefore be compared or copied while the source keeps changing.
+ *
+ * A key is *dirty* if the stream cannot be trusted to have produced its value, for example because the target has
+ * rejected a command. The verifier copies dirty keys again. A command that combines a dirty key with other keys makes
+ * those keys dirty too. */
+#ifndef DATACAKE_APP_FOLLOWER_H
+#define DATACAKE_APP_FOLLOWER_H
+
+#include "migration/replica.h"
+#include "migration/target.h"
+
+/* The creator sets the members up to `arg`, and leaves the others zero. */
+typedef struct follower {
+    target_t *target;
+    redis_link_t *source; /* This is an ordinary connection to the source. */
+    replica_t *replica;
+    uint32_t allowed_dbs;                         /* The migration may write to the databases in this mask. */
+    bool (*poll)(void *arg);                      /* This is called during long work, and may set a problem. */
+    void (*warn)(void *arg, const char *message); /* This shows a warning. */
+    void *arg;
+
+    uint32_t used_dbs;    /* The migration has written to the databases in this mask. */
+    uint64_t db;          /* The stream has selected this database. */
+    redisReader *decoder; /* The decoder holds the part of the stream that has been read but not applied. */
+    json_t *dirty[CAKE_REDIS_DBS_MAX]; /* The names of these objects are the dirty keys. */
+    size_t dirty_bytes;
+    json_t *warned;         /* The names of this object are the commands whose rejection has been reported. */
+    bool needs_full_check;  /* The target may differ in keys that are not known. */
+    bool needs_libraries;   /* The function libraries have to be copied again. */
+    bool is_unverified;     /* The target has lost writes, so its errors say nothing about the application. */
+    bool has_new_write;     /* A write that cannot have been an expiry has been applied since the last checkpoint. */
+    uint64_t writes;        /* This many commands have been applied. */
+    uint64_t last_write_ms; /* This is the monotonic time of the last checkpoint that had such a write. */
+    uint64_t goal;          /* This is the offset of the latest checkpoint. */
+    uint64_t source_ms;     /* The target has all writes that the source made before this time of its own clock. */
+    uint64_t synced_ms;     /* This is the same moment on the monotonic clock. */
+} follower_t;
+
+/* Forgets the stream and the dirty keys. Call this function before each new snapshot, and at the end. */
+void follower_reset(follower_t *follower);
+
+/* Records that the migration writes to a database. Fails if the target cannot accept that. */
+bool follower_use_db(follower_t *follower, uint64_t db);
+
+/* Queues the deletion of all keys in the databases that the migration uses. */
+bool follower_flush_dbs(follower_t *follower);
+
+/* Completes a checkpoint, for which the caller has queued MULTI and `count` reads on the source, and applies the stream
+ * up to that checkpoint. *replies begins with the replies to the reads. The caller frees *replies in any case. */
+bool follower_checkpoint(follower_t *follower, size_t count, redisReply **replies);
+
+/* Applies the part of the stream that has arrived, without contacting the source. */
+bool follower_apply_received(follower_t *follower);
+
+/* Returns the time in a reply to TIME, in milliseconds. */
+uint64_t reply_time_ms(const redisReply *time);
+
+void follower_mark_dirty(follower_t *follower, unsigned db, cake_slice_t key);
+void follower_mark_clean(follower_t *follower, unsigned db, cake_slice_t key);
+bool follower_is_dirty(const follower_t *follower, unsigned db, cake_slice_t key);
+
+#endif

@@ -1,0 +1,102 @@
+/* import_rdb.c implements `datacake import FILE.rdb`. A file that can be read twice is checked before it is loaded. */
+#include "migration/rdb_commands.h"
+
+#include "common/clock.h"
+#include "migration/snapshot.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <stdio.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#define USAGE "too few arguments; usage: datacake import KEYSPACE FILE|-, or for an RDB file: datacake import FILE|-"
+
+static void print_result(const args_t *args, const snapshot_t *snapshot, uint64_t started_ms)
+{
+    const double spent_s = (double)(monotonic_ms() - started_ms) / 1000;
+    const unsigned long long keys = snapshot->keys, expired = snapshot->expired_keys, libraries = snapshot->libraries;
+    if (args_has(args, "json")) {
+        printf("{\"put\":%llu,\"expired\":%llu,\"libraries\":%llu,\"seconds\":%.3f,\"complete\":true}\n", keys, expired,
+               libraries, spent_s);
+        return;
+    }
+    printf("imported %llu keys", keys);
+    if (libraries > 0)
+        printf(" and %llu function %s", libraries, libraries == 1 ? "library" : "libraries");
+    printf(" in %.1f s (%.0f/s)", spent_s, spent_s > 0 ? (double)keys / spent_s : 0.0);
+    if (expired > 0)
+        printf("; %llu more had already expired", expired);
+    printf("\n");
+}
+
+static bool check_selection(const snapshot_t *snapshot, problem_t *problem)
+{
+    return snapshot->only_db == SNAPSHOT_ALL_DBS || snapshot->keys + snapshot->expired_keys > 0 ||
+           problem_set(problem, PROBLEM_FATAL, "%s has no keys in the database that --db selects", snapshot->name);
+}
+
+static int import_snapshot(const args_t *args, const node_addresses_t *addresses, snapshot_t *snapshot)
+{
+    const uint64_t started_ms = monotonic_ms();
+    problem_t problem = {0};
+    target_t *target = NULL;
+    int status = 0;
+    if (!target_open(addresses, &problem, &target) ||
+        (snapshot->start >= 0 && !(snapshot_check(snapshot, target) && check_selection(snapshot, &problem)))) {
+        status = problem_report(args, &problem, "nothing was stored");
+    } else if (!snapshot_load(snapshot, target) || !check_selection(snapshot, &problem)) {
+        progress_clear(snapshot->progress);
+        status = problem_report(args, &problem,
+                                snapshot->keys + snapshot->libraries == 0
+                                    ? "nothing was stored"
+                                    : "some keys may have been stored, and it is safe to run the import again");
+    } else {
+        progress_end(snapshot->progress, snapshot->keys);
+        print_result(args, snapshot, started_ms);
+    }
+    target_close(target);
+    return status;
+}
+
+static int import_file(const args_t *args, snapshot_t *snapshot)
+{
+    static const char *const other_flags[] = {"key-field", "value-field", "tsv-cells", "ttl", "consistency",
+                                              "skip",      "encoding",    "workers",   NULL};
+    node_addresses_t addresses;
+    struct stat info;
+    if (fstat(snapshot->file, &info) != 0)
+        return fail(args, EXIT_USAGE, "cannot read %s: %s", snapshot->name, strerror(errno));
+    snapshot->start = S_ISREG(info.st_mode) ? lseek(snapshot->file, 0, SEEK_CUR) : -1;
+    if (S_ISDIR(info.st_mode) || !snapshot_may_be_rdb(snapshot))
+        return fail(args, EXIT_USAGE,
+                    "%s is not an RDB file; for another format, name a keyspace: datacake import KEYSPACE FILE",
+                    snapshot->name);
+    if (flags_reject(args, other_flags, "to an RDB file") != 0 || flags_require_redis(args) != 0 ||
+        args_number(args, "db", 0, UINT32_MAX, &snapshot->only_db) != 0 || node_addresses_read(args, &addresses) != 0)
+        return EXIT_USAGE;
+    if (progress_start(snapshot->progress, args_value(args, "progress", NULL), "import",
+                       snapshot->start < 0 ? 0 : (uint64_t)info.st_size) != 0)
+        return fail(args, EXIT_USAGE, "--progress must be bar, lines or none");
+    snapshot->progress->unit = "keys";
+    return import_snapshot(args, &addresses, snapshot);
+}
+
+int import_rdb_run(const args_t *args, const char *path)
+{
+    const bool is_stdin = strcmp(path, "-") == 0;
+    progress_t progress;
+    snapshot_t snapshot = {.file = is_stdin ? STDIN_FILENO : open(path, O_RDONLY | O_CLOEXEC),
+                           .name = is_stdin ? "standard input" : path,
+                           .only_db = SNAPSHOT_ALL_DBS,
+                           .expired_ms = wall_ms(),
+                           .progress = &progress};
+    if (snapshot.file < 0 && errno == ENOENT && strpbrk(path, "./") == NULL) /* The word is probably a keyspace. */
+        return fail(args, EXIT_USAGE, USAGE);
+    if (snapshot.file < 0)
+        return fail(args, EXIT_USAGE, "cannot read %s: %s", path, strerror(errno));
+    const int status = import_file(args, &snapshot);
+    if (!is_stdin)
+        close(snapshot.file);
+    return status;
+}

@@ -1,0 +1,366 @@
+#include "migration/loader.h"
+
+#include <stdio.h>
+
+#define ARGUMENTS_MAX   1000u
+#define ARGUMENTS_BYTES (64u << 10)
+#define MERGING_KEY_MAX 450u /* A key may have this many bytes in the modes data, cache and strong. */
+
+/* RESTORE is used up to these sizes. Streams have a high limit, because commands cannot recreate all of their state. */
+#define DUMP_BYTES        (256u << 10)
+#define STREAM_DUMP_BYTES (32u << 20)
+
+#define USE_CONSISTENT "start the nodes with --redis-db %u=consistent"
+
+void loader_free(loader_t *loader)
+{
+    text_free(&loader->elements.bytes);
+    text_free(&loader->strings.bytes);
+    text_free(&loader->group);
+}
+
+static int as_error(bool has_succeeded)
+{
+    return has_succeeded ? 0 : CAKE_ECANCELED;
+}
+
+/* ---- What the target can hold ------------------------------------------------------------------------------------ */
+
+bool loader_check_db(target_t *target, uint64_t db)
+{
+    if (db >= CAKE_REDIS_DBS_MAX)
+        return problem_set(target->problem, PROBLEM_FATAL,
+                           "database %llu is in use, but Datacake has only the databases 0 to %u; move its keys to an "
+                           "unused database in Redis, for example with SWAPDB",
+                           (unsigned long long)db, CAKE_REDIS_DBS_MAX - 1);
+    return target_mode(target, db) != DB_MISSING ||
+           problem_set(target->problem, PROBLEM_FATAL,
+                       "database %u is in use, but the node does not have it or the user may not access it; start the "
+                       "nodes with --redis-db '*=consistent'",
+                       (unsigned)db);
+}
+
+static bool reject_for_mode(target_t *target, const cake_rdb_record_t *key, const char *reason)
+{
+    return problem_set(target->problem, PROBLEM_FATAL,
+                       "key %s in database %u %s, which the mode %s does not support; " USE_CONSISTENT,
+                       QUOTED(key->name), key->db, reason, db_mode_name(target_mode(target, key->db)), key->db);
+}
+
+static bool key_check(target_t *target, const cake_rdb_record_t *key)
+{
+    const db_mode_t mode = target_mode(target, key->db);
+    if (mode == DB_CONSISTENT)
+        return true;
+    if (!loader_check_db(target, key->db))
+        return false;
+    if (key->type == CAKE_RDB_STREAM)
+        return reject_for_mode(target, key, "is a stream");
+    if (key->type != CAKE_RDB_STRING && mode == DB_STRONG)
+        return reject_for_mode(target, key, "is a collection");
+    return key->name.len <= MERGING_KEY_MAX || reject_for_mode(target, key, "has a name of more than 450 bytes");
+}
+
+static bool element_check(target_t *target, const cake_rdb_record_t *key, const cake_rdb_element_t *element)
+{
+    if (element->value.len > target->value_max)
+        return problem_set(target->problem, PROBLEM_FATAL,
+                           "key %s in database %u has a value of %zu bytes, but the node accepts at most %llu; raise "
+                           "--max-value-mib on the nodes, or delete the key in Redis",
+                           QUOTED(key->name), key->db, element->value.len, (unsigned long long)target->value_max);
+    return element->expires_ms == 0 || target_mode(target, key->db) == DB_CONSISTENT ||
+           reject_for_mode(target, key, "has a field with a TTL");
+}
+
+static int on_checked_element(void *arg, const cake_rdb_element_t *element)
+{
+    const loader_t *loader = arg;
+    return as_error(element_check(loader->target, loader->key, element));
+}
+
+int loader_check(target_t *target, cake_rdb_reader_t *reader, const cake_rdb_record_t *key)
+{
+    loader_t loader = {.target = target, .key = key};
+    return key_check(target, key) ? cake_rdb_read_value(reader, on_checked_element, &loader) : CAKE_ECANCELED;
+}
+
+/* ---- Variadic commands ------------------------------------------------------------------------------------------- */
+
+static void arguments_add(argument_list_t *list, cake_slice_t word)
+{
+    resp_add_word(&list->bytes, word);
+    list->count++;
+}
+
+static bool arguments_are_full(const argument_list_t *list)
+{
+    return list->count >= ARGUMENTS_MAX || list->bytes.len >= ARGUMENTS_BYTES;
+}
+
+/* Queues a command that consists of `head` and the arguments, and empties the list. */
+static bool arguments_flush(target_t *target, argument_list_t *list, resp_words_t head)
+{
+    if (list->count == 0)
+        return true;
+    text_t *out = target_begin(target, list->db);
+    if (out == NULL)
+        return false;
+    resp_add_header(out, head.count + list->count);
+    for (size_t i = 0; i < head.count; i++)
+        resp_add_word(out, head.words[i]);
+    text_append(out, list->bytes.data, list->bytes.len);
+    out->failed |= list->bytes.failed;
+    text_clear(&list->bytes);
+    list->count = 0;
+    return target_end(target, NULL, NULL);
+}
+
+bool loader_flush(loader_t *loader)
+{
+    return arguments_flush(loader->target, &loader->strings, WORDS(WORD("MSET")));
+}
+
+static bool elements_flush(loader_t *loader)
+{
+    static const char *const verbs[] = {[CAKE_RDB_LIST] = "RPUSH",
+                                        [CAKE_RDB_SET] = "SADD",
+                                        [CAKE_RDB_ZSET] = "ZADD",
+                                        [CAKE_RDB_HASH] = "HSET",
+                                        [CAKE_RDB_STREAM] = "XADD"};
+    const cake_rdb_record_t *key = loader->key;
+    loader->elements.db = key->db;
+    return arguments_flush(loader->target, &loader->elements, WORDS(WORD(verbs[key->type]), key->name));
+}
+
+/* ---- Strings and collections ------------------------------------------------------------------------------------- */
+
+/* Only consistent databases use MSET, because a key in another mode may be a strong key, which must be alone. */
+static bool string_write(loader_t *loader, cake_slice_t value)
+{
+    const cake_rdb_record_t *key = loader->key;
+    if (key->expires_ms != 0)
+        return target_write(loader->target, key->db,
+                            WORDS(WORD("SET"), key->name, value, WORD("PXAT"), NUMBER(key->expires_ms)));
+    if (target_mode(loader->target, key->db) != DB_CONSISTENT || value.len >= ARGUMENTS_BYTES)
+        return target_write(loader->target, key->db, WORDS(WORD("SET"), key->name, value));
+    if (loader->strings.db != key->db && !loader_flush(loader))
+        return false;
+    loader->strings.db = key->db;
+    arguments_add(&loader->strings, key->name);
+    arguments_add(&loader->strings, value);
+    return !arguments_are_full(&loader->strings) || loader_flush(loader);
+}
+
+static bool item_write(loader_t *loader, const cake_rdb_element_t *item)
+{
+    const cake_rdb_record_t *key = loader->key;
+    char score[SCORE_TEXT_MAX];
+    if (item->expires_ms != 0)
+        return target_write(loader->target, key->db,
+                            WORDS(WORD("HSETEX"), key->name, WORD("PXAT"), NUMBER(item->expires_ms), WORD("FIELDS"),
+                                  WORD("1"), item->name, item->value));
+    if (key->type == CAKE_RDB_ZSET)
+        arguments_add(&loader->elements, WORD(score_text(item->score, score)));
+    if (key->type != CAKE_RDB_LIST)
+        arguments_add(&loader->elements, item->name);
+    if (key->type == CAKE_RDB_LIST || key->type == CAKE_RDB_HASH)
+        arguments_add(&loader->elements, item->value);
+    return !arguments_are_full(&loader->elements) || elements_flush(loader);
+}
+
+/* ---- Streams ----------------------------------------------------------------------------------------------------- */
+
+#define ID_TEXT_MAX (2 * NUMBER_TEXT_MAX + 2)
+#define ID(id)      id_word((char[ID_TEXT_MAX]){0}, (id))
+
+static cake_slice_t id_word(char text[ID_TEXT_MAX], cake_rdb_id_t id)
+{
+    snprintf(text, ID_TEXT_MAX, "%llu-%llu", (unsigned long long)id.ms, (unsigned long long)id.seq);
+    return WORD(text);
+}
+
+static bool entry_write(loader_t *loader, const cake_rdb_element_t *entry)
+{
+    arguments_add(&loader->elements, ID(entry->id));
+    for (size_t i = 0; i < 2 * entry->field_count; i++)
+        arguments_add(&loader->elements, entry->fields[i]);
+    loader->has_entries = true;
+    return elements_flush(loader);
+}
+
+/* XSETID requires the stream to exist. A temporary group creates a stream without entries. */
+static bool stream_state_write(loader_t *loader, const cake_rdb_element_t *state)
+{
+    const cake_rdb_record_t *key = loader->key;
+    target_t *target = loader->target;
+    const cake_slice_t group = WORD("import");
+    if (!loader->has_entries &&
+        (!target_write(target, key->db,
+                       WORDS(WORD("XGROUP"), WORD("CREATE"), key->name, group, WORD("0"), WORD("MKSTREAM"))) ||
+         !target_write(target, key->db, WORDS(WORD("XGROUP"), WORD("DESTROY"), key->name, group))))
+        return false;
+    return target_write(target, key->db,
+                        WORDS(WORD("XSETID"), key->name, ID(state->id), WORD("ENTRIESADDED"),
+                              NUMBER(state->entries_added), WORD("MAXDELETEDID"), ID(state->max_deleted_id)));
+}
+
+static bool group_write(loader_t *loader, const cake_rdb_element_t *group)
+{
+    const cake_slice_t entries_read =
+        group->entries_read == CAKE_RDB_UNKNOWN ? WORD("-1") : NUMBER(group->entries_read);
+    text_clear(&loader->group);
+    text_append(&loader->group, group->name.data, group->name.len);
+    if (loader->group.failed)
+        return problem_no_memory(loader->target->problem);
+    return target_write(loader->target, loader->key->db,
+                        WORDS(WORD("XGROUP"), WORD("CREATE"), loader->key->name, group->name, ID(group->id),
+                              WORD("ENTRIESREAD"), entries_read));
+}
+
+/* XCLAIM claims nothing if the entry has been deleted from the stream. */
+static bool on_claim_reply(void *arg, target_reply_t *answered)
+{
+    target_t *target = arg;
+    if (answered->reply->type == REDIS_REPLY_ERROR)
+        return link_refused(&target->link, answered->reply);
+    if (answered->reply->elements > 0)
+        return true;
+    const redisReply *command = target_reply_command(answered);
+    return problem_set(
+        target->problem, PROBLEM_FATAL,
+        "the large stream %s in database %u has the deleted entry %s pending in group %s; acknowledge such "
+        "entries in Redis with XACK or XAUTOCLAIM",
+        QUOTED(reply_bytes(reply_at(command, 1))), answered->db, reply_text(reply_at(command, 5)),
+        QUOTED(reply_bytes(reply_at(command, 2))));
+}
+
+static bool pending_write(loader_t *loader, cake_slice_t group, const cake_rdb_element_t *pending)
+{
+    return target_send(loader->target, loader->key->db,
+                       WORDS(WORD("XCLAIM"), loader->key->name, group, pending->name, WORD("0"), ID(pending->id),
+                             WORD("TIME"), NUMBER(pending->delivered_ms), WORD("RETRYCOUNT"),
+                             NUMBER(pending->deliveries), WORD("FORCE"), WORD("JUSTID")),
+                       on_claim_reply, loader->target);
+}
+
+/* ---- Keys -------------------------------------------------------------------------------------------------------- */
+
+static bool element_write(loader_t *loader, const cake_rdb_element_t *element)
+{
+    const cake_rdb_record_t *key = loader->key;
+    const cake_slice_t group = {loader->group.data, loader->group.len};
+    switch (element->kind) {
+    case CAKE_RDB_ITEM:
+        return key->type == CAKE_RDB_STRING ? string_write(loader, element->value) : item_write(loader, element);
+    case CAKE_RDB_ENTRY:
+        return entry_write(loader, element);
+    case CAKE_RDB_STREAM_STATE:
+        return stream_state_write(loader, element);
+    case CAKE_RDB_GROUP:
+        return group_write(loader, element);
+    case CAKE_RDB_CONSUMER:
+        return target_write(loader->target, key->db,
+                            WORDS(WORD("XGROUP"), WORD("CREATECONSUMER"), key->name, group, element->name));
+    case CAKE_RDB_PENDING:
+        return pending_write(loader, group, element);
+    }
+    return true;
+}
+
+static int on_element(void *arg, const cake_rdb_element_t *element)
+{
+    loader_t *loader = arg;
+    return as_error(element_check(loader->target, loader->key, element) && element_write(loader, element));
+}
+
+static bool key_begin(loader_t *loader, const cake_rdb_record_t *key)
+{
+    loader->key = key;
+    loader->has_entries = false;
+    loader->elements.count = 0;
+    text_clear(&loader->elements.bytes);
+    return key_check(loader->target, key) &&
+           (key->type == CAKE_RDB_STRING || target_write(loader->target, key->db, WORDS(WORD("DEL"), key->name)));
+}
+
+static bool key_end(loader_t *loader)
+{
+    const cake_rdb_record_t *key = loader->key;
+    if (key->type == CAKE_RDB_STRING)
+        return true;
+    return elements_flush(loader) &&
+           (key->expires_ms == 0 ||
+            target_write(loader->target, key->db, WORDS(WORD("PEXPIREAT"), key->name, NUMBER(key->expires_ms))));
+}
+
+/* Returns the size up to which a value is sent with RESTORE. */
+static size_t dump_limit(const target_t *target, const cake_rdb_record_t *key)
+{
+    if (target_mode(target, key->db) != DB_CONSISTENT || key->type == CAKE_RDB_STRING)
+        return 0;
+    return key->type == CAKE_RDB_STREAM ? STREAM_DUMP_BYTES : DUMP_BYTES;
+}
+
+static bool dump_write(target_t *target, const cake_rdb_record_t *key, cake_slice_t dump)
+{
+    return target_write(
+        target, key->db,
+        WORDS(WORD("RESTORE"), key->name, NUMBER(key->expires_ms), dump, WORD("REPLACE"), WORD("ABSTTL")));
+}
+
+int loader_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_record_t *key)
+{
+    const size_t limit = dump_limit(loader->target, key);
+    cake_slice_t dump = {0};
+    int err = limit == 0 ? 0 : cake_rdb_read_dump(reader, limit, &dump);
+    if (err != 0)
+        return err;
+    if (dump.len > 0)
+        return as_error(dump_write(loader->target, key, dump));
+    err = key_begin(loader, key) ? cake_rdb_read_value(reader, on_element, loader) : CAKE_ECANCELED;
+    return err != 0 ? err : as_error(key_end(loader));
+}
+
+bool loader_restore(loader_t *loader, const cake_rdb_record_t *key, cake_slice_t dump)
+{
+    if (dump.len <= dump_limit(loader->target, key))
+        return dump_write(loader->target, key, dump);
+    const int err = key_begin(loader, key) ? cake_rdb_dump_visit(dump, NULL, on_element, loader) : CAKE_ECANCELED;
+    if (err != 0 && err != CAKE_ECANCELED)
+        return problem_set(loader->target->problem, PROBLEM_FATAL, "cannot decode key %s in database %u: %s",
+                           QUOTED(key->name), key->db, cake_strerror(err));
+    return err == 0 && key_end(loader) && loader_flush(loader);
+}
+
+bool loader_delete(target_t *target, unsigned db, cake_slice_t name)
+{
+    return (name.len > MERGING_KEY_MAX && target_mode(target, db) != DB_CONSISTENT) ||
+           target_write(target, db, WORDS(WORD("DEL"), name));
+}
+
+/* ---- Function libraries ------------------------------------------------------------------------------------------ */
+
+static bool libraries_change(target_t *target, resp_words_t command, target_reply_fn on_reply)
+{
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        if (target_holds_functions(target, db) && !target_send(target, db, command, on_reply, target))
+            return false;
+    return true;
+}
+
+bool loader_add_library(target_t *target, cake_slice_t code)
+{
+    return libraries_change(target, WORDS(WORD("FUNCTION"), WORD("LOAD"), WORD("REPLACE"), code), NULL);
+}
+
+static bool on_library_deleted(void *arg, target_reply_t *answered)
+{
+    target_t *target = arg;
+    return answered->reply->type != REDIS_REPLY_ERROR || reply_has_code(answered->reply, "ERR") ||
+           link_refused(&target->link, answered->reply);
+}
+
+bool loader_delete_library(target_t *target, cake_slice_t name)
+{
+    return libraries_change(target, WORDS(WORD("FUNCTION"), WORD("DELETE"), name), on_library_deleted);
+}

@@ -1,0 +1,54 @@
+/* loader.h turns the keys of an RDB file or of DUMP into commands for the target.
+ *
+ * A consistent database receives a small value as one RESTORE, without decoding. Large values and the other modes
+ * receive the elements in commands of bounded size, so memory does not depend on the size of a collection. */
+#ifndef DATACAKE_APP_LOADER_H
+#define DATACAKE_APP_LOADER_H
+
+#include "migration/target.h"
+
+#include <datacake/rdb.h>
+
+/* These arguments of a variadic command are being collected. */
+typedef struct argument_list {
+    text_t bytes;
+    size_t count;
+    unsigned db;
+} argument_list_t;
+
+/* To initialize a loader, set `target` and leave the other members zero. */
+typedef struct loader {
+    target_t *target;
+    const cake_rdb_record_t *key; /* The elements of this key are being visited. */
+    argument_list_t elements;     /* These are the arguments of RPUSH, SADD, ZADD or HSET for that key. */
+    argument_list_t strings;      /* These are the arguments of MSET for earlier keys. */
+    text_t group;                 /* This is the name of the current consumer group. */
+    bool has_entries;             /* The current stream has received an entry. */
+} loader_t;
+
+void loader_free(loader_t *loader);
+
+/* Returns true if the target has a database with this number. */
+bool loader_check_db(target_t *target, uint64_t db);
+
+/* Reads the value of the reader's current key. Returns CAKE_ECANCELED after it has set the target's problem, and
+ * otherwise the result of the reader. loader_check only checks that the target can hold the key. */
+int loader_check(target_t *target, cake_rdb_reader_t *reader, const cake_rdb_record_t *key);
+int loader_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_record_t *key);
+
+/* Replaces a key with the value of a DUMP payload. */
+bool loader_restore(loader_t *loader, const cake_rdb_record_t *key, cake_slice_t dump);
+
+/* Deletes a key. A name that is too long for the database is allowed. */
+bool loader_delete(target_t *target, unsigned db, cake_slice_t name);
+
+/* Loads a function library, and replaces a library of the same name. */
+bool loader_add_library(target_t *target, cake_slice_t code);
+
+/* Deletes a function library if it exists. */
+bool loader_delete_library(target_t *target, cake_slice_t name);
+
+/* Queues the keys that the loader has held back. */
+bool loader_flush(loader_t *loader);
+
+#endif

@@ -1,0 +1,351 @@
+#include "migration/replica.h"
+
+#include "common/clock.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <limits.h>
+#include <poll.h>
+#include <pthread.h>
+#include <stdatomic.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+
+#define BLOCK_BYTES   (64u << 10)
+#define RECLAIM_BYTES (UINT64_C(16) << 20) /* The disk space of the stream is freed in pieces of this size. */
+#define POLL_MS       100
+#define ACK_MS        500u
+#define RETRY_MS      300
+#define SILENCE_MS    60000u /* The source sends a PING every 10 seconds by default. */
+#define EOF_MARK      "$EOF:"
+
+struct replica {
+    const redis_address_t *address;
+    int snapshot_file;
+    int stream_file;
+    uint64_t first_offset;     /* The stream file begins at this replication offset. */
+    uint64_t reclaimed;        /* This many bytes at the start of the stream file have been freed. */
+    _Atomic uint64_t position; /* The caller has read the stream up to this replication offset. */
+    atomic_bool is_stopped;
+    bool has_thread;
+    pthread_t thread;
+
+    /* These members belong to replica_open until the thread starts, and then to the thread. */
+    redis_link_t link;
+    replica_status_t own;
+    replica_progress_fn on_progress;
+    void *progress_arg;
+    uint64_t snapshot_bytes;
+    uint64_t acknowledged_ms;
+    bool is_streaming;
+    char block[BLOCK_BYTES];
+
+    pthread_mutex_t lock;
+    pthread_cond_t changed;
+    replica_status_t published; /* The lock protects this copy of `own`. */
+};
+
+/* ---- Temporary files --------------------------------------------------------------------------------------------- */
+
+static const char *spool_directory(void)
+{
+    const char *directory = getenv("TMPDIR");
+    return directory != NULL && *directory != 0 ? directory : "/var/tmp";
+}
+
+static bool spool_failed(problem_t *problem)
+{
+    return problem_set(problem, PROBLEM_FATAL,
+                       "cannot use a temporary file in %s: %s; set TMPDIR to a directory with room for the snapshot",
+                       spool_directory(), strerror(errno));
+}
+
+static bool spool_create(int *file, problem_t *problem)
+{
+    char path[PATH_MAX];
+    snprintf(path, sizeof(path), "%s/datacake-migrate-XXXXXX", spool_directory());
+    *file = mkostemp(path, O_CLOEXEC);
+    return (*file >= 0 && unlink(path) == 0) || spool_failed(problem);
+}
+
+static bool spool_append(int file, const char *data, size_t len, problem_t *problem)
+{
+    while (len > 0) {
+        const ssize_t written = write(file, data, len);
+        if (written < 0)
+            return spool_failed(problem);
+        data += written;
+        len -= (size_t)written;
+    }
+    return true;
+}
+
+/* ---- Receiving --------------------------------------------------------------------------------------------------- */
+
+static void replica_publish(replica_t *replica)
+{
+    pthread_mutex_lock(&replica->lock);
+    replica->published = replica->own;
+    pthread_cond_signal(&replica->changed);
+    pthread_mutex_unlock(&replica->lock);
+}
+
+/* The source shows the acknowledged offset in INFO, and closes the connection if acknowledgements stop. */
+static bool replica_acknowledge(replica_t *replica)
+{
+    if (!replica->is_streaming || monotonic_ms() - replica->acknowledged_ms < ACK_MS)
+        return true;
+    replica->acknowledged_ms = monotonic_ms();
+    link_queue(&replica->link, WORDS(WORD("REPLCONF"), WORD("ACK"), NUMBER(replica->position)));
+    return link_flush(&replica->link);
+}
+
+static bool replica_receive(replica_t *replica, char *data, size_t capacity, size_t *len)
+{
+    const uint64_t deadline_ms = monotonic_ms() + SILENCE_MS;
+    do {
+        if (replica->is_stopped)
+            return problem_set(&replica->own.problem, PROBLEM_FATAL, "the replica has stopped");
+        if (monotonic_ms() > deadline_ms)
+            return link_lost(&replica->link, strerror(ETIMEDOUT));
+        if (!replica_acknowledge(replica) ||
+            (replica->on_progress != NULL && !replica->on_progress(replica->progress_arg, replica->snapshot_bytes)))
+            return false;
+    } while (!link_is_readable(&replica->link, POLL_MS));
+    return link_receive(&replica->link, data, capacity, len);
+}
+
+/* Reads a line into the block, without reading beyond it. The source sends empty lines while it prepares a snapshot. */
+static bool replica_receive_line(replica_t *replica)
+{
+    for (size_t len = 0; len < sizeof(replica->block) - 1;) {
+        char byte = 0;
+        if (!replica_receive(replica, &byte, 1, &(size_t){0}))
+            return false;
+        replica->block[len] = 0;
+        if (byte == '\n' && len > 0)
+            return true;
+        if (byte != '\n' && byte != '\r')
+            replica->block[len++] = byte;
+    }
+    return link_lost(&replica->link, "a line of the replication protocol is too long");
+}
+
+static bool replica_unexpected_line(replica_t *replica)
+{
+    const redisReply error = {.type = REDIS_REPLY_ERROR, .str = replica->block + 1};
+    if (reply_has_code(&error, "LOADING NOMASTERLINK NOAUTH"))
+        return link_refused(&replica->link, &error);
+    return problem_set(&replica->own.problem, PROBLEM_FATAL,
+                       "the source %s does not allow replication: %s; grant the user +psync and +replconf, or save an "
+                       "RDB file and load it with \"datacake import\"",
+                       replica->address->name, QUOTED(WORD(replica->block)));
+}
+
+/* Leaves the reply to PSYNC in the block. A server that does not know an option of REPLCONF may reject it. Valkey sends
+ * hash field TTLs only to a replica that announces version 9. */
+static bool replica_request_sync(replica_t *replica, cake_slice_t id, cake_slice_t offset)
+{
+    redis_link_t *link = &replica->link;
+    replica->is_streaming = false;
+    if (!link_open(link, replica->address, &replica->own.problem))
+        return false;
+    link_queue(link, WORDS(WORD("PING")));
+    link_queue(link, WORDS(WORD("REPLCONF"), WORD("capa"), WORD("eof"), WORD("capa"), WORD("psync2")));
+    link_queue(link, WORDS(WORD("REPLCONF"), WORD("version"), WORD("9.0.0")));
+    for (int i = 0; i < 3; i++)
+        if (!link_next(link))
+            return false;
+    link_queue(link, WORDS(WORD("PSYNC"), id, offset));
+    return link_flush(link) && replica_receive_line(replica);
+}
+
+/* ---- The snapshot ------------------------------------------------------------------------------------------------ */
+
+static bool snapshot_receive_block(replica_t *replica, uint64_t most)
+{
+    size_t len = 0;
+    if (!replica_receive(replica, replica->block, most < BLOCK_BYTES ? (size_t)most : BLOCK_BYTES, &len))
+        return false;
+    replica->snapshot_bytes += len;
+    return spool_append(replica->snapshot_file, replica->block, len, &replica->own.problem);
+}
+
+/* A diskless source announces a random mark instead of a length, and repeats the mark after the snapshot. The source
+ * then sends nothing until the first acknowledgement, so the mark is at the end of a block. */
+static bool snapshot_receive_until_mark(replica_t *replica)
+{
+    char mark[REPLICATION_ID_BYTES], tail[REPLICATION_ID_BYTES];
+    memcpy(mark, replica->block + strlen(EOF_MARK), sizeof(mark));
+    for (;;) {
+        if (!snapshot_receive_block(replica, UINT64_MAX))
+            return false;
+        if (replica->snapshot_bytes < sizeof(tail))
+            continue;
+        if (pread(replica->snapshot_file, tail, sizeof(tail), (off_t)(replica->snapshot_bytes - sizeof(tail))) < 0)
+            return spool_failed(&replica->own.problem);
+        if (memcmp(tail, mark, sizeof(mark)) == 0)
+            return true;
+    }
+}
+
+static bool replica_download(replica_t *replica)
+{
+    static const char reply[] = "+FULLRESYNC ";
+    const char *line = replica->block, *id = line + strlen(reply);
+    uint64_t length = 0;
+    if (!replica_request_sync(replica, WORD("?"), WORD("-1")))
+        return false;
+    if (strncmp(line, reply, strlen(reply)) != 0 || strlen(id) <= REPLICATION_ID_BYTES ||
+        parse_number(id + REPLICATION_ID_BYTES + 1, 0, INT64_MAX, &replica->first_offset) != 0)
+        return replica_unexpected_line(replica);
+    memcpy(replica->own.id, id, REPLICATION_ID_BYTES);
+    replica->position = replica->own.received = replica->first_offset;
+    if (!replica_receive_line(replica))
+        return false;
+    if (strncmp(line, EOF_MARK, strlen(EOF_MARK)) == 0)
+        return snapshot_receive_until_mark(replica);
+    if (*line != '$' || parse_number(line + 1, 0, INT64_MAX, &length) != 0)
+        return replica_unexpected_line(replica);
+    while (replica->snapshot_bytes < length)
+        if (!snapshot_receive_block(replica, length - replica->snapshot_bytes))
+            return false;
+    return true;
+}
+
+/* ---- The stream -------------------------------------------------------------------------------------------------- */
+
+/* Returns only after a problem. */
+static void replica_stream(replica_t *replica)
+{
+    size_t len = 0;
+    replica->is_streaming = true;
+    replica->own.problem.kind = PROBLEM_NONE;
+    do {
+        replica->own.received += len;
+        replica_publish(replica);
+    } while (replica_receive(replica, replica->block, BLOCK_BYTES, &len) &&
+             spool_append(replica->stream_file, replica->block, len, &replica->own.problem));
+}
+
+/* A source that has restarted from its own snapshot can continue the stream under a new ID. */
+static bool replica_resume(replica_t *replica)
+{
+    static const char reply[] = "+CONTINUE";
+    const char *line = replica->block;
+    if (!replica_request_sync(replica, WORD(replica->own.id), NUMBER(replica->own.received + 1)))
+        return false;
+    if (strncmp(line, "+FULLRESYNC", strlen("+FULLRESYNC")) == 0)
+        return problem_set(&replica->own.problem, PROBLEM_NEW_HISTORY,
+                           "the source cannot resume its replication stream, because it has restarted or because its "
+                           "repl-backlog-size is too small");
+    if (strncmp(line, reply, strlen(reply)) != 0)
+        return replica_unexpected_line(replica);
+    if (strlen(line) == sizeof(reply) + REPLICATION_ID_BYTES)
+        memcpy(replica->own.id, line + sizeof(reply), REPLICATION_ID_BYTES);
+    replica->own.resumptions++;
+    return true;
+}
+
+static void *replica_run(void *arg)
+{
+    replica_t *replica = arg;
+    replica_stream(replica);
+    while (replica->own.problem.kind == PROBLEM_SOURCE_DOWN && !replica->is_stopped) {
+        replica_publish(replica);
+        if (replica_resume(replica))
+            replica_stream(replica);
+        else
+            poll(NULL, 0, RETRY_MS);
+    }
+    link_close(&replica->link);
+    replica_publish(replica);
+    return NULL;
+}
+
+/* ---- The caller's side ------------------------------------------------------------------------------------------- */
+
+bool replica_open(const redis_address_t *address, replica_progress_fn on_progress, void *arg, problem_t *problem,
+                  replica_t **out)
+{
+    replica_t *replica = *out = calloc(1, sizeof(*replica));
+    if (replica == NULL)
+        return problem_no_memory(problem);
+    replica->address = address;
+    replica->snapshot_file = replica->stream_file = -1;
+    replica->on_progress = on_progress;
+    replica->progress_arg = arg;
+    pthread_mutex_init(&replica->lock, NULL);
+    pthread_cond_init(&replica->changed, NULL);
+    if (!spool_create(&replica->snapshot_file, problem) || !spool_create(&replica->stream_file, problem))
+        return false;
+    if (!replica_download(replica)) {
+        if (replica->own.problem.kind != PROBLEM_NONE)
+            *problem = replica->own.problem;
+        return false;
+    }
+    replica->on_progress = NULL;
+    replica->published = replica->own;
+    replica->has_thread = pthread_create(&replica->thread, NULL, replica_run, replica) == 0;
+    return replica->has_thread || problem_set(problem, PROBLEM_FATAL, "cannot start a thread");
+}
+
+void replica_close(replica_t *replica)
+{
+    if (replica == NULL)
+        return;
+    replica->is_stopped = true;
+    if (replica->has_thread)
+        pthread_join(replica->thread, NULL);
+    link_close(&replica->link);
+    replica_drop_snapshot(replica);
+    if (replica->stream_file >= 0)
+        close(replica->stream_file);
+    pthread_cond_destroy(&replica->changed);
+    pthread_mutex_destroy(&replica->lock);
+    free(replica);
+}
+
+int replica_snapshot(const replica_t *replica)
+{
+    return replica->snapshot_file;
+}
+
+void replica_drop_snapshot(replica_t *replica)
+{
+    if (replica->snapshot_file >= 0)
+        close(replica->snapshot_file);
+    replica->snapshot_file = -1;
+}
+
+uint64_t replica_position(const replica_t *replica)
+{
+    return replica->position;
+}
+
+void replica_wait(replica_t *replica, uint64_t offset, replica_status_t *status)
+{
+    const uint64_t deadline_ms = monotonic_ms() + POLL_MS;
+    const struct timespec deadline = {(time_t)(deadline_ms / 1000), (long)(deadline_ms % 1000 * 1000000)};
+    pthread_mutex_lock(&replica->lock);
+    for (int err = 0; err == 0 && replica->published.received < offset;)
+        err = pthread_cond_clockwait(&replica->changed, &replica->lock, CLOCK_MONOTONIC, &deadline);
+    *status = replica->published;
+    pthread_mutex_unlock(&replica->lock);
+}
+
+bool replica_read(replica_t *replica, void *data, size_t len, problem_t *problem)
+{
+    const uint64_t start = replica->position - replica->first_offset;
+    errno = EIO;
+    if (pread(replica->stream_file, data, len, (off_t)start) != (ssize_t)len)
+        return spool_failed(problem);
+    replica->position += len;
+    if (start - replica->reclaimed >= RECLAIM_BYTES) {
+        (void)fallocate(replica->stream_file, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, (off_t)replica->reclaimed,
+                        (off_t)RECLAIM_BYTES);
+        replica->reclaimed += RECLAIM_BYTES;
+    }
+    return true;
+}

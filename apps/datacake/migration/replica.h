@@ -1,0 +1,47 @@
+/* replica.h receives the data of a Redis server through its replication protocol.
+ *
+ *   replica:  AUTH, REPLCONF, PSYNC ? -1
+ *   source:   +FULLRESYNC ID OFFSET, an RDB snapshot, and then every write as a command
+ *   replica:  REPLCONF ACK OFFSET, twice a second
+ *
+ * Redis disconnects a replica that reads slowly. The snapshot and the stream therefore go into temporary files as fast
+ * as they arrive, and are applied from there. A thread receives the stream. If the connection breaks, the thread
+ * reconnects and asks for the rest of the stream (a partial resynchronization). */
+#ifndef DATACAKE_APP_REPLICA_H
+#define DATACAKE_APP_REPLICA_H
+
+#include "migration/link.h"
+
+#define REPLICATION_ID_BYTES 40u
+
+typedef struct replica replica_t;
+
+typedef struct replica_status {
+    char id[REPLICATION_ID_BYTES + 1]; /* This is the source's replication ID, which names the history of its writes. */
+    uint64_t received;                 /* The stream has arrived up to this replication offset. */
+    uint64_t resumptions;              /* The stream has been resumed this many times. */
+    problem_t problem; /* Unless the kind is PROBLEM_NONE, the stream is not arriving for this reason. */
+} replica_status_t;
+
+/* Reports how many bytes of the snapshot have arrived. Returns false after it has set the problem. */
+typedef bool (*replica_progress_fn)(void *arg, uint64_t bytes);
+
+/* Downloads a snapshot, and starts to receive the stream. Call replica_close in any case. */
+bool replica_open(const redis_address_t *address, replica_progress_fn on_progress, void *arg, problem_t *problem,
+                  replica_t **out);
+void replica_close(replica_t *replica);
+
+/* Returns the file of the snapshot. The file is open until replica_drop_snapshot. */
+int replica_snapshot(const replica_t *replica);
+void replica_drop_snapshot(replica_t *replica);
+
+/* Returns the replication offset up to which replica_read has returned the stream. */
+uint64_t replica_position(const replica_t *replica);
+
+/* Waits briefly until the stream has arrived up to `offset`, and then returns the status in any case. */
+void replica_wait(replica_t *replica, uint64_t offset, replica_status_t *status);
+
+/* Reads the next `len` bytes of the stream, which must have arrived. */
+bool replica_read(replica_t *replica, void *data, size_t len, problem_t *problem);
+
+#endif

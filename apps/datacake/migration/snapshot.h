@@ -1,0 +1,39 @@
+/* snapshot.h reads an RDB file, which may be compressed, and checks or loads its keys. */
+#ifndef DATACAKE_APP_SNAPSHOT_H
+#define DATACAKE_APP_SNAPSHOT_H
+
+#include "common/progress.h"
+#include "migration/target.h"
+
+#include <sys/types.h>
+
+#define SNAPSHOT_ALL_DBS UINT64_MAX
+
+typedef struct snapshot {
+    int file;
+    off_t start;             /* The data begins at this offset. The offset is -1 if the file cannot be read twice. */
+    const char *name;        /* Messages call the file by this name. */
+    uint64_t only_db;        /* Only this database is read, unless the value is SNAPSHOT_ALL_DBS. */
+    uint64_t expired_ms;     /* Keys that expire at or before this time are left out. */
+    progress_t *progress;    /* The load shows its progress here. */
+    bool (*poll)(void *arg); /* This optional function is called for each block, and may set a problem. */
+    void *poll_arg;
+
+    /* Each pass sets the following results. */
+    uint32_t dbs; /* This mask has a bit for each database with keys. */
+    uint64_t keys;
+    uint64_t expired_keys;
+    uint64_t libraries;
+    uint64_t stream_db; /* The replication stream after the snapshot begins in this database. */
+} snapshot_t;
+
+/* Returns whether the file begins like an RDB file, without consuming it. Returns true if the file is a pipe. */
+bool snapshot_may_be_rdb(snapshot_t *snapshot);
+
+/* Reads the whole file without writing, and checks that the file is intact and that the target can hold every key. */
+bool snapshot_check(snapshot_t *snapshot, target_t *target);
+
+/* Writes all keys and function libraries, and waits for the replies. */
+bool snapshot_load(snapshot_t *snapshot, target_t *target);
+
+#endif

@@ -1,0 +1,253 @@
+#include "migration/target.h"
+
+#include "common/clock.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define BATCH_BYTES (256u << 10)
+
+/* The node ends the lease of the import clock after 30 seconds. */
+#define CLOCK_RENEWAL_MS 5000u
+#define CLOCK_LAPSE_MS   20000u
+
+const char *db_mode_name(db_mode_t mode)
+{
+    static const char *const names[] = {[DB_MISSING] = "missing",
+                                        [DB_CONSISTENT] = "consistent",
+                                        [DB_DATA] = "data",
+                                        [DB_CACHE] = "cache",
+                                        [DB_STRONG] = "strong"};
+    return names[mode];
+}
+
+db_mode_t target_mode(const target_t *target, uint64_t db)
+{
+    return db < CAKE_REDIS_DBS_MAX ? target->modes[db] : DB_MISSING;
+}
+
+bool target_can_list(const target_t *target, unsigned db)
+{
+    return target_mode(target, db) != DB_MISSING && target_mode(target, db) != DB_STRONG;
+}
+
+static unsigned target_first_db(const target_t *target, bool is_consistent)
+{
+    unsigned db = 0;
+    while (db < CAKE_REDIS_DBS_MAX &&
+           (target->modes[db] == DB_MISSING || (target->modes[db] == DB_CONSISTENT) != is_consistent))
+        db++;
+    return db;
+}
+
+bool target_holds_functions(const target_t *target, unsigned db)
+{
+    return db == target_first_db(target, target_mode(target, db) == DB_CONSISTENT);
+}
+
+/* ---- Connecting -------------------------------------------------------------------------------------------------- */
+
+static db_mode_t read_db_mode(const redisReply *info, unsigned db)
+{
+    char name[32];
+    snprintf(name, sizeof(name), "datacake_db%u", db);
+    const char *field = info_field(info, name);
+    for (db_mode_t mode = DB_CONSISTENT; mode <= DB_STRONG; mode++)
+        if (strncmp(field, name, (size_t)snprintf(name, sizeof(name), "kind=%s,", db_mode_name(mode))) == 0)
+            return mode;
+    return DB_MISSING;
+}
+
+static bool target_connect(target_t *target)
+{
+    redis_link_t *link = &target->link;
+    const redis_address_t *address = &target->addresses->nodes[target->node];
+    if (!link_open(link, address, target->problem) || !link_call(link, WORDS(WORD("INFO"))))
+        return false;
+    if (*info_field(link->reply, "datacake_version") == 0)
+        return problem_set(target->problem, PROBLEM_FATAL,
+                           "%s is not a Datacake node; set --redis to the Redis port of a node", address->name);
+    if (*info_field(link->reply, "loading") == '1')
+        return problem_set(target->problem, PROBLEM_NODE_DOWN, "the node %s is still starting; wait until it is ready",
+                           address->name);
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
+        target->modes[db] = read_db_mode(link->reply, db);
+    link_queue(link, WORDS(WORD("CONFIG"), WORD("GET"), WORD("proto-max-bulk-len")));
+    if (!link_next(link))
+        return false;
+    const char *limit = reply_at(link->reply, 1)->str;
+    target->value_max = limit == NULL ? UINT64_MAX : strtoull(limit, NULL, 10);
+    target->db = CAKE_REDIS_DBS_MAX;
+    return true;
+}
+
+bool target_reconnect(target_t *target)
+{
+    for (size_t i = 0; i < TARGET_BATCHES; i++) {
+        text_free(&target->batches[i].bytes);
+        target->batches[i].count = 0;
+    }
+    for (size_t i = 0; i < target->addresses->count; i++) {
+        target->node = (target->node + 1) % target->addresses->count;
+        if (target_connect(target))
+            return true;
+        if (target->problem->kind != PROBLEM_NODE_DOWN)
+            break;
+    }
+    return false;
+}
+
+bool target_open(const node_addresses_t *addresses, problem_t *problem, target_t **out)
+{
+    target_t *target = *out = calloc(1, sizeof(*target));
+    if (target == NULL)
+        return problem_no_memory(problem);
+    target->addresses = addresses;
+    target->node = addresses->count - 1;
+    target->problem = problem;
+    return target_reconnect(target);
+}
+
+void target_close(target_t *target)
+{
+    if (target == NULL)
+        return;
+    link_close(&target->link);
+    for (size_t i = 0; i < TARGET_BATCHES; i++)
+        text_free(&target->batches[i].bytes);
+    free(target);
+}
+
+/* ---- The pipeline ------------------------------------------------------------------------------------------------ */
+
+const redisReply *target_reply_command(target_reply_t *answered)
+{
+    if (answered->command == NULL)
+        answered->command = resp_decode(answered->encoded_command);
+    answered->is_out_of_memory = answered->command == NULL;
+    return answered->is_out_of_memory ? reply_at(answered->reply, SIZE_MAX) : answered->command;
+}
+
+static bool target_require_success(target_t *target, target_reply_t *answered)
+{
+    if (answered->reply->type != REDIS_REPLY_ERROR)
+        return true;
+    const redisReply *command = target_reply_command(answered);
+    return problem_set(target->problem, PROBLEM_FATAL, "the node %s rejected %s %s in database %u: %s",
+                       target->link.address->name, reply_text(reply_at(command, 0)),
+                       QUOTED(reply_bytes(reply_at(command, 1))), answered->db, answered->reply->str);
+}
+
+static bool batch_read_replies(target_t *target, command_batch_t *batch)
+{
+    for (size_t i = 0, start = 0; i < batch->count; start = batch->commands[i++].end) {
+        const sent_command_t *sent = &batch->commands[i];
+        if (!link_next(&target->link))
+            return false;
+        target_reply_t answered = {.reply = target->link.reply,
+                                   .db = sent->db,
+                                   .encoded_command = {batch->bytes.data + start, sent->end - start}};
+        const bool is_accepted =
+            sent->on_reply == NULL ? target_require_success(target, &answered) : sent->on_reply(sent->arg, &answered);
+        freeReplyObject(answered.command);
+        if (answered.is_out_of_memory)
+            return problem_no_memory(target->problem);
+        if (!is_accepted)
+            return false;
+    }
+    batch->count = 0;
+    if (batch->bytes.size > (size_t)4 * BATCH_BYTES)
+        text_free(&batch->bytes);
+    text_clear(&batch->bytes);
+    return true;
+}
+
+/* Sends the batch that is being filled, and frees the place of the oldest batch. */
+static bool target_advance(target_t *target)
+{
+    const command_batch_t *full = &target->batches[target->filling];
+    target->filling = (target->filling + 1) % TARGET_BATCHES;
+    return link_send(&target->link, full->bytes.data, full->bytes.len) &&
+           batch_read_replies(target, &target->batches[target->filling]);
+}
+
+bool target_end(target_t *target, target_reply_fn on_reply, void *arg)
+{
+    command_batch_t *batch = &target->batches[target->filling];
+    if (batch->bytes.failed)
+        return problem_no_memory(target->problem);
+    batch->commands[batch->count++] = (sent_command_t){batch->bytes.len, target->db, on_reply, arg};
+    return (batch->count < TARGET_BATCH_COMMANDS && batch->bytes.len < BATCH_BYTES) || target_advance(target);
+}
+
+static bool target_queue(target_t *target, resp_words_t command, target_reply_fn on_reply)
+{
+    resp_add_command(&target->batches[target->filling].bytes, command);
+    return target_end(target, on_reply, target);
+}
+
+static bool target_queue_select(target_t *target, unsigned db)
+{
+    if (target->db == db)
+        return true;
+    target->db = db;
+    return target_queue(target, WORDS(WORD("SELECT"), NUMBER(db)), NULL);
+}
+
+static bool on_clock_reply(void *arg, target_reply_t *answered)
+{
+    target_t *target = arg;
+    if (answered->reply->type == REDIS_REPLY_ERROR)
+        target->clock_ms = 0;
+    return true;
+}
+
+bool target_hold_clock(target_t *target, uint64_t clock_ms)
+{
+    const unsigned db = target_first_db(target, true);
+    const uint64_t now_ms = monotonic_ms();
+    if (db == CAKE_REDIS_DBS_MAX)
+        return true;
+    target->has_clock_lapsed |= target->clock_ms != 0 && now_ms - target->clock_sent_ms > CLOCK_LAPSE_MS;
+    target->clock_ms = clock_ms;
+    target->clock_sent_ms = now_ms;
+    return target_queue_select(target, db) &&
+           target_queue(target, WORDS(WORD("CONFIG"), WORD("SET"), WORD("import-clock-ms"), NUMBER(clock_ms)),
+                        on_clock_reply);
+}
+
+text_t *target_begin(target_t *target, unsigned db)
+{
+    const bool renews = target->clock_ms != 0 && target->batches[target->filling].count == 0 &&
+                        monotonic_ms() - target->clock_sent_ms > CLOCK_RENEWAL_MS;
+    if ((renews && !target_hold_clock(target, target->clock_ms)) || !target_queue_select(target, db))
+        return NULL;
+    return &target->batches[target->filling].bytes;
+}
+
+bool target_send(target_t *target, unsigned db, resp_words_t command, target_reply_fn on_reply, void *arg)
+{
+    text_t *out = target_begin(target, db);
+    if (out == NULL)
+        return false;
+    resp_add_command(out, command);
+    return target_end(target, on_reply, arg);
+}
+
+bool target_write(target_t *target, unsigned db, resp_words_t command)
+{
+    return target_send(target, db, command, NULL, NULL);
+}
+
+bool target_drain(target_t *target)
+{
+    for (size_t i = 0; i < TARGET_BATCHES; i++)
+        if (!target_advance(target))
+            return false;
+    return true;
+}
+
+bool target_select(target_t *target, unsigned db)
+{
+    return target_begin(target, db) != NULL && target_drain(target);
+}

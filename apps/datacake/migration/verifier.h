@@ -1,0 +1,41 @@
+/* verifier.h compares the target with the source at checkpoints, and copies the keys that differ or are dirty.
+ *
+ * A *pass* scans each database twice. The scan of the source finds keys that are missing or different in the target,
+ * and the scan of the target finds keys that the source does not have. A wrong key can spread to a key that the pass
+ * has already checked, as in a RENAME, so the target is verified only after a pass without any difference. */
+#ifndef DATACAKE_APP_VERIFIER_H
+#define DATACAKE_APP_VERIFIER_H
+
+#include "migration/follower.h"
+#include "migration/keys.h"
+
+typedef enum pass_stage { PASS_DONE, PASS_SOURCE_KEYS, PASS_TARGET_KEYS } pass_stage_t;
+
+/* The creator sets the first two members, and leaves the others zero. */
+typedef struct verifier {
+    follower_t *follower;
+    bool is_source_old; /* The source is older than Redis 7, so it has neither PEXPIRETIME nor functions. */
+
+    pass_stage_t stage;
+    unsigned db;
+    uint64_t cursor;
+    bool is_scan_over; /* The page is the last page of the scan. */
+    key_page_t page;
+
+    uint64_t checked;       /* The pass has checked this many keys of the source. */
+    uint64_t large;         /* For this many of those keys, the pass has compared only the type, length and TTL. */
+    uint64_t differences;   /* The pass has found this many differences. */
+    char difference[140];   /* This text names the last key that differed. */
+    unsigned next_dirty_db; /* The databases take turns in having their dirty keys copied. */
+    json_t *libraries;      /* The names of this object are the function libraries that have been copied. */
+} verifier_t;
+
+void verifier_free(verifier_t *verifier);
+
+/* Begins a pass, and abandons the current pass. */
+void verifier_begin_pass(verifier_t *verifier);
+
+/* Makes at least one checkpoint. The step also copies some dirty keys, and continues the pass if there is one. */
+bool verifier_step(verifier_t *verifier);
+
+#endif
