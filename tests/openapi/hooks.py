@@ -42,7 +42,7 @@ def before_call(context: HookContext, case: Case, kwargs: dict[str, object]) -> 
         resolve_conflicts(case)
     if UUID.fullmatch(str(case.headers.get("Idempotency-Key"))):  # A version 7 UUID begins with the current time.
         now = f"{time.time_ns() // 1_000_000:012x}"
-        case.headers["Idempotency-Key"] = f"{now[:8]}-{now[8:]}{case.headers['Idempotency-Key'][13:]}"
+        case.headers["Idempotency-Key"] = f"{now[:8]}-{now[8:]}-7{case.headers['Idempotency-Key'][15:]}"
     if is_valid_wait(case.query.get("wait")):
         case.query["wait"] = MAX_WAIT_S
     # The node writes a backup to the given path, which must stay inside the directory of the test.
