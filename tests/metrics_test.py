@@ -51,7 +51,8 @@ def test_rules_and_dashboard_use_existing_metrics(cluster: Cluster) -> None:
     types = re.findall(r"(?m)^# TYPE (\w+) (\w+)", body.decode())
     served = {name + "_bucket" if kind == "histogram" else name for name, kind in types}
     assert len(served) == len(types), "a family is repeated"
-    for text in (MONITORING / "alerts.yml").read_text(), json.dumps(json.loads((MONITORING / "dashboard.json").read_text())):
+    dashboard = json.loads((MONITORING / "dashboard.json").read_text())
+    for text in (MONITORING / "alerts.yml").read_text(), json.dumps(dashboard):
         used = set(re.findall(r"\b(?:datacake|process)_\w+", text))
         assert used and used <= served, used - served
     promtool("check", "metrics", stdin=body)
@@ -115,17 +116,17 @@ def test_expiry_is_that_of_the_loaded_certificate(cluster: Cluster) -> None:
         return ssl.cert_time_to_seconds(line.strip().removeprefix("notAfter="))
 
     def expiry_in_metrics() -> set[float]:
-        samples = scrape(node)
-        return {samples[f'certificate_expiry_timestamp_seconds{{certificate="{use}"}}'] for use in ("node", "ca", "redis")}
+        samples, name = scrape(node), "certificate_expiry_timestamp_seconds"
+        return {samples[f'{name}{{certificate="{use}"}}'] for use in ("node", "ca", "redis")}
 
     old = expiry_in_file()
     assert expiry_in_metrics() == {old}
-    subprocess.run(["openssl", "req", "-x509", "-key", tls.key, "-days", "90", "-subj", "/CN=datacake", "-out", tls.cert],
-                   check=True)
+    subprocess.run(["openssl", "req", "-x509", "-key", tls.key, "-days", "90", "-subj", "/CN=datacake",
+                    "-out", tls.cert], check=True)
     key = tls.key.read_bytes()
     tls.key.write_text("This is not a key.\n")
     node.process.send_signal(signal.SIGHUP)
-    wait_for("a failed reload", lambda: "cannot reload the certificate of the Redis port" in (node.dir / "log").read_text())
+    wait_for("a rejection", lambda: "cannot reload the certificate of the Redis" in (node.dir / "log").read_text())
     assert expiry_in_metrics() == {old}
     tls.key.write_bytes(key)
     node.process.send_signal(signal.SIGHUP)

@@ -276,7 +276,8 @@ groups:
           severity: warning
         annotations:
           summary: >-
-            The {{ $labels.certificate }} certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left.
+            The {{ $labels.certificate }} certificate of {{ $labels.instance }}
+            has {{ $value | humanizeDuration }} left.
           runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakecertificateexpiring
 
       - alert: DatacakeCertificateExpiryImminent
@@ -285,7 +286,8 @@ groups:
           severity: critical
         annotations:
           summary: >-
-            The {{ $labels.certificate }} certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left.
+            The {{ $labels.certificate }} certificate of {{ $labels.instance }}
+            has {{ $value | humanizeDuration }} left.
           runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakecertificateexpiryimminent
 
   - name: datacake-clients
@@ -311,7 +313,9 @@ groups:
 
       - alert: DatacakeRedisMemory
         expr: |
-          max by (job) (datacake_redis_consistent_memory_bytes / (datacake_redis_consistent_max_memory_bytes > 0)) > 0.9
+          max by (job) (
+            datacake_redis_consistent_memory_bytes / (datacake_redis_consistent_max_memory_bytes > 0)
+          ) > 0.9
           unless on (job) rate(datacake_redis_consistent_evicted_keys_total[15m]) > 0
         for: 5m
         labels:

@@ -3,8 +3,8 @@
 
 Usage: tests/soak/alerts.py BIN_DIR [SCENARIO...]
 
-Each scenario starts a healthy cluster, causes one problem, and prints the seconds until the alert fires. A scenario fails
-if that takes more than a minute. The scenario rolling_restart fails if any alert fires, and dashboard_has_data
+Each scenario starts a healthy cluster, causes one problem, and prints the seconds until the alert fires. A scenario
+fails if that takes more than a minute. The scenario rolling_restart fails if any alert fires, and dashboard_has_data
 fails if a query of the dashboard returns nothing.
 """
 import contextlib
@@ -28,8 +28,8 @@ sys.path.insert(0, str(ROOT / "tests"))
 if len(sys.argv) < 2 or sys.argv[1].startswith("-"):
     sys.exit(__doc__)
 
-from processes import Cluster, Node, Tls, free_port, main, wait_for  # noqa: E402
-from redis_client import Client  # noqa: E402
+from processes import Cluster, Node, Tls, free_port, main, wait_for
+from redis_client import Client
 
 FLAGS = ("--demo-faults", "--redis", "127.0.0.1:0", "--redis-db", "0=consistent")
 LIMIT_S = 60
@@ -43,9 +43,9 @@ class Prometheus:
         self.port = free_port()
         targets = [f"127.0.0.1:{node.http}" for node in cluster.nodes]
         config = cluster.dir / "prometheus.yml"
-        config.write_text(json.dumps({
-            "rule_files": [str(ROOT / "packaging/monitoring/alerts.yml")],
-            "scrape_configs": [{"job_name": "datacake", "scrape_interval": "5s", "static_configs": [{"targets": targets}]}]}))
+        job = {"job_name": "datacake", "scrape_interval": "5s", "static_configs": [{"targets": targets}]}
+        rules = str(ROOT / "packaging/monitoring/alerts.yml")
+        config.write_text(json.dumps({"rule_files": [rules], "scrape_configs": [job]}))
         self.process = subprocess.Popen(
             ["prometheus", f"--config.file={config}", f"--storage.tsdb.path={cluster.dir / 'tsdb'}",
              f"--web.listen-address=127.0.0.1:{self.port}", "--log.level=error"])
@@ -67,7 +67,7 @@ class Prometheus:
         """Call this method immediately after causing the problem."""
         began = time.monotonic()
         while not (found := [row for row in self.fired() if row["alertname"] == alert]):
-            assert time.monotonic() - began < LIMIT_S, f"{alert} did not fire within {LIMIT_S} s: {self.query('ALERTS')}"
+            assert time.monotonic() - began < LIMIT_S, f"{alert} did not fire in time: {self.query('ALERTS')}"
             time.sleep(0.5)
         print(f"{alert} fired after {time.monotonic() - began:.0f} s", flush=True)
         assert all(row[name] == str(value) for row in found for name, value in labels.items()), found
@@ -80,9 +80,8 @@ def monitored(cluster: Cluster) -> Iterator[Prometheus]:
         wait_for("a ready node", node.is_ready)
     prometheus = Prometheus(cluster)
     try:
-        wait_for("a healthy cluster", lambda: time.sleep(0.5) or (
-            len(prometheus.query("datacake_ready == 1")) == len(cluster.nodes)
-            and len(prometheus.query("datacake_group_voters_reachable == 3")) == 3))
+        wait_for("ready nodes", lambda: len(prometheus.query("datacake_ready == 1")) == len(cluster.nodes))
+        wait_for("three voters", lambda: len(prometheus.query("datacake_group_voters_reachable == 3")) == 3)
         assert not prometheus.fired()
         yield prometheus
     finally:
