@@ -52,12 +52,12 @@ groups:
           runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakeisolated
 
       - alert: DatacakeReplicaDown
-        expr: max by (job) (datacake_replicas_away) > 0
+        expr: min by (job, peer) (datacake_peer_up) == 0 and on (job) datacake_replicas_away > 0
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: '{{ $labels.job }} has {{ $value }} unreachable replica(s).'
+          summary: 'Node {{ $labels.peer }} of {{ $labels.job }} is down or unreachable.'
           runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakereplicadown
 
   - name: datacake-replication
@@ -73,7 +73,7 @@ groups:
           runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakereplicationlag
 
       - alert: DatacakeSyncFailing
-        expr: increase(datacake_sessions_failed_total[5m]) > 0
+        expr: increase(datacake_sessions_failed_total[2m]) > 0
         for: 15m
         labels:
           severity: warning
@@ -116,7 +116,7 @@ groups:
         expr: |
           datacake_acceptors_away > 0
           or datacake_acceptors_failure_tolerance == 0 and datacake_acceptors > 0 and datacake_replicas >= 3
-        for: 5m
+        for: 10m
         labels:
           severity: warning
         annotations:
@@ -125,8 +125,8 @@ groups:
 
       - alert: DatacakeRegisterErrors
         expr: |
-          increase(datacake_registers_uncertain_total[5m]) > 0
-          or increase(datacake_registers_failed_total[5m]) > 0
+          increase(datacake_registers_uncertain_total[2m]) > 0
+          or increase(datacake_registers_failed_total[2m]) > 0
         for: 10m
         labels:
           severity: warning
@@ -149,7 +149,7 @@ groups:
         expr: |
           datacake_group_voters_reachable < datacake_group_voters
           or datacake_group_failure_tolerance == 0 and on (job, instance) datacake_replicas >= 3
-        for: 5m
+        for: 10m
         labels:
           severity: warning
         annotations:

@@ -44,6 +44,19 @@ tests:
         exp_samples:
           - {labels: '{alertname="DatacakeReplicationLag", instance="a", peer="3"}', value: 1}
 
+  - name: Replicas that are down one after another do not add up to a long outage
+    interval: 1m
+    input_series:
+      - {series: 'datacake_replicas_away{job="datacake", instance="a"}', values: 1x7}
+      - {series: 'datacake_peer_up{job="datacake", instance="a", peer="2"}', values: 0x3 1x3}
+      - {series: 'datacake_peer_up{job="datacake", instance="a", peer="3"}', values: 1x3 0x3}
+      - {series: 'datacake_peer_up{job="datacake", instance="a", peer="4"}', values: 0x7}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - {labels: '{alertname="DatacakeReplicaDown", peer="4"}', value: 1}
+
   - name: A leaderless replica is reported once, whether a server or an application hosts it
     interval: 10s
     input_series:
