@@ -81,7 +81,7 @@ static void write_commands(text_t *text, cake_redis_t *redis)
     expose_family(text, COMMAND_ERRORS, "Calls of a Redis command that failed or were rejected.");
     expose_collected(text, &samples.errors);
     expose_family(text, COMMAND_SECONDS,
-                  "Time that this node spent running a Redis command, without waiting for commits or other nodes.");
+                  "Time spent running a Redis command, without waiting for commits or replication.");
     expose_collected(text, &samples.seconds);
 }
 
