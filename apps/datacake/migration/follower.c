@@ -151,7 +151,7 @@ static bool on_command_reply(void *arg, target_reply_t *answered)
     if (reply_has_code(reply, "OOM NOPERM MISCONF READONLY"))
         return link_refused(&follower->target->link, reply);
     const redisReply *command = target_reply_command(answered), *name = reply_at(command, 0);
-    if (!follower->is_unverified && !command_uses_dirty_key(follower, answered->db, command))
+    if (!follower->has_lost_writes && !command_uses_dirty_key(follower, answered->db, command))
         warn_of_rejection(follower, answered->db, reply_text(name), reply);
     mark_command_dirty(follower, answered->db, command,
                        reply_is_among(name, MULTI_KEY_COMMANDS) || strstr(reply->str, "unknown command") != NULL);

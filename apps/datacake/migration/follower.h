@@ -31,7 +31,7 @@ typedef struct follower {
     json_t *warned;         /* The names of this object are the commands whose rejection has been reported. */
     bool needs_full_check;  /* The target may differ in keys that are not known. */
     bool needs_libraries;   /* The function libraries have to be copied again. */
-    bool is_unverified;     /* The target has lost writes, so its errors say nothing about the application. */
+    bool has_lost_writes;   /* The target has lost writes, so its errors say nothing about the application. */
     bool has_new_write;     /* A write that cannot have been an expiry has been applied since the last checkpoint. */
     uint64_t writes;        /* This many commands have been applied. */
     uint64_t last_write_ms; /* This is the monotonic time of the last checkpoint that had such a write. */

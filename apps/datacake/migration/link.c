@@ -44,7 +44,8 @@ bool link_refused(redis_link_t *link, const redisReply *error)
         return problem_set(link->problem, PROBLEM_FATAL,
                            "%s %s requires a valid login; use --%s-password FILE, and --%s-user NAME for a named user",
                            link_side(link), name, flag, flag);
-    if (reply_has_code(error, TEMPORARY_CODES))
+    /* A full Redis server rejects even the reads in a transaction, until some of its keys are deleted or expire. */
+    if (reply_has_code(error, TEMPORARY_CODES) || (link->address->is_source && reply_has_code(error, "OOM")))
         return problem_set(link->problem, link_down_kind(link), "%s %s is not ready: %s", link_side(link), name,
                            error->str);
     return problem_set(link->problem, PROBLEM_FATAL, "%s %s rejected a command: %s", link_side(link), name, error->str);

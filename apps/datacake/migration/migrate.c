@@ -42,12 +42,13 @@ typedef struct migration {
     verifier_t verifier;
     snapshot_t snapshot;
     migration_phase_t phase;
-    bool has_written;                       /* The target has been changed. */
-    bool was_in_sync;                       /* The user has been told to switch, so an interrupt now means "finish". */
-    bool is_finishing;                      /* The user has asked to finish. */
-    unsigned failed_passes;                 /* This many passes in a row have found differences. */
-    uint64_t down_since_ms;                 /* A server has been down since this monotonic time, or the value is 0. */
-    uint64_t resumptions;                   /* The user knows of this many partial resynchronizations. */
+    bool has_written;       /* The target has been changed. */
+    bool is_verified;       /* The last pass has found no differences, and nothing has been lost since. */
+    bool was_in_sync;       /* The user has been told to switch, so an interrupt now means "finish". */
+    bool is_finishing;      /* The user has asked to finish. */
+    unsigned failed_passes; /* This many passes in a row have found differences. */
+    uint64_t down_since_ms; /* A server has been down since this monotonic time, or the value is 0. */
+    uint64_t resumptions;   /* The user knows of this many partial resynchronizations. */
     char history[REPLICATION_ID_BYTES + 1]; /* The data in the target has this replication ID. */
 
     progress_t progress;
@@ -280,6 +281,7 @@ static bool load(migration_t *migration)
     if (!check_snapshot(migration, status.id) || !hold_clock(migration))
         return false;
     migration->has_written = true;
+    migration->is_verified = false;
     memcpy(migration->history, status.id, sizeof(status.id));
     announce(migration, "copying %llu keys to %s", (unsigned long long)migration->snapshot.keys,
              follower->target->link.address->name);
@@ -291,7 +293,7 @@ static bool load(migration_t *migration)
     replica_drop_snapshot(follower->replica);
     follower->db = migration->snapshot.stream_db;
     follower->needs_libraries = true;
-    follower->is_unverified = false;
+    follower->has_lost_writes = false;
     migration->verifier.stage = PASS_DONE;
     migration->phase = CATCHING_UP;
     announce(migration, "copied the snapshot in %.1f s; applying the writes since then",
@@ -303,6 +305,7 @@ static void begin_verifying(migration_t *migration)
 {
     migration->follower.needs_full_check = migration->follower.target->has_clock_lapsed = false;
     verifier_begin_pass(&migration->verifier);
+    migration->is_verified = false;
     migration->phase = VERIFYING;
 }
 
@@ -331,8 +334,8 @@ static bool end_pass(migration_t *migration, bool needs_another)
         announce(migration, "ready to switch: stop the writes to the source, and then press Ctrl-C to finish");
     else
         announce(migration, "ready to switch: stop the writes to the source; the migration then finishes by itself");
-    migration->follower.is_unverified = false;
-    migration->was_in_sync = true;
+    migration->follower.has_lost_writes = false;
+    migration->is_verified = migration->was_in_sync = true;
     migration->phase = IN_SYNC;
     return true;
 }
@@ -384,7 +387,8 @@ static bool follow(migration_t *migration)
 static bool recover_node(migration_t *migration)
 {
     follower_t *follower = &migration->follower;
-    follower->needs_full_check = follower->needs_libraries = follower->is_unverified = true;
+    follower->needs_full_check = follower->needs_libraries = follower->has_lost_writes = true;
+    migration->is_verified = false;
     migration->failed_passes = 0;
     if (!target_reconnect(follower->target))
         return false;
@@ -467,7 +471,7 @@ static int migration_report_failure(migration_t *migration)
     if (target != NULL && target->clock_ms != 0 && problem.kind != PROBLEM_NODE_DOWN)
         (void)(target_reconnect(target) && target_hold_clock(target, 0) && target_drain(target));
     const char *consequence = !migration->has_written ? "nothing was changed"
-                              : migration->phase >= IN_SYNC
+                              : migration->is_verified
                                   ? "Datacake has a verified copy that may lack the latest writes; to start over, "
                                     "run the command with --replace"
                                   : "the copy in Datacake is unfinished; to start over, run the command with --replace";
