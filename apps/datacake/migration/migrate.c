@@ -42,6 +42,7 @@ typedef struct migration {
     verifier_t verifier;
     snapshot_t snapshot;
     migration_phase_t phase;
+    bool shares_clock;      /* Another application uses a consistent database, so the clock must not be held. */
     bool has_written;       /* The target has been changed. */
     bool is_verified;       /* The last pass has found no differences, and nothing has been lost since. */
     bool was_in_sync;       /* The user has been told to switch, so an interrupt now means "finish". */
@@ -196,8 +197,10 @@ static bool choose_databases(migration_t *migration)
             return false;
         snprintf(text, sizeof(text), "database %u is empty in the source, and keeps its %llu keys in Datacake", db,
                  (unsigned long long)keys);
-        if (keys > 0 && !is_in_source)
-            warn(migration, text);
+        if (keys == 0 || is_in_source)
+            continue;
+        warn(migration, text);
+        migration->shares_clock |= target_mode(follower->target, db) == DB_CONSISTENT;
     }
     return true;
 }
@@ -260,6 +263,8 @@ static bool check_snapshot(migration_t *migration, const char *history)
 static bool hold_clock(migration_t *migration)
 {
     target_t *target = migration->follower.target;
+    if (migration->shares_clock)
+        return true;
     if (!target_hold_clock(target, migration->follower.source_ms - 1))
         return false;
     const bool is_requested = target->clock_ms != 0;
@@ -328,7 +333,7 @@ static bool end_pass(migration_t *migration, bool needs_another)
     }
     announce(migration, "verified %llu keys: no differences", checked);
     if (verifier->large > 0)
-        announce(migration, "%llu keys of more than 64 MiB were compared only by type, length and TTL",
+        announce(migration, "keys of more than 64 MiB, compared only by type, length and TTL: %llu",
                  (unsigned long long)verifier->large);
     if (migration->idle_ms == UINT64_MAX)
         announce(migration, "ready to switch: stop the writes to the source, and then press Ctrl-C to finish");
