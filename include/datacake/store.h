@@ -357,6 +357,10 @@ CAKE_API int cake_store_clock_offset(cake_store_t *store, uint16_t node_id, int6
  * this node has not met since its start (cake_store_wait_for). */
 CAKE_API int cake_store_sync(cake_store_t *store);
 
+/* Works like cake_store_sync, but returns CAKE_ECANCELED as soon as is_canceled returns true. The event loop thread
+ * calls is_canceled many times per second, so the callback must not block. is_canceled may be NULL. */
+CAKE_API int cake_store_sync_cancelable(cake_store_t *store, bool (*is_canceled)(void *arg), void *arg);
+
 /* ---- looking for damage ---------------------------------------------------------------------------------------------
  * cake_store_verify finds damage and mends it. First it runs the storage's own check of its files, if there is one.
  * Then it compares, for each keyspace:

@@ -27,10 +27,11 @@ static void add_warning(char warnings[BACKUP_WARNING_MAX], const char *warning)
     snprintf(warnings + len, BACKUP_WARNING_MAX - len, "%s\n", warning);
 }
 
-static void catch_up_documents(const http_options_t *server, char warnings[BACKUP_WARNING_MAX])
+static void catch_up_documents(const http_options_t *server, const staging_t *staging,
+                               char warnings[BACKUP_WARNING_MAX])
 {
     cake_readiness_t readiness = CAKE_READINESS_INIT;
-    if (cake_store_sync(server->store) != 0)
+    if (cake_store_sync_cancelable(server->store, staging->is_canceled, staging->arg) != 0)
         add_warning(warnings, "recent documents may be missing, because the node could not catch up with the other "
                               "nodes; check datacake status, or back up another node");
     else if (cake_store_readiness(server->store, &readiness) != 0 || readiness.err != 0)
@@ -56,11 +57,12 @@ static void note_leader(const cake_groups_report_t *report, void *arg)
 
 /* A leader's log contains every acknowledged write, so the end of that log is the target. Only the leader can report
  * whether the target is reached. The local last_index also counts entries that are not on disk yet. */
-static void catch_up_consistent_dbs(const http_options_t *server, char warnings[BACKUP_WARNING_MAX])
+static void catch_up_consistent_dbs(const http_options_t *server, const staging_t *staging,
+                                    char warnings[BACKUP_WARNING_MAX])
 {
     const uint64_t deadline_ms = monotonic_ms() + LOG_WAIT_MS;
     uint64_t target = UINT64_MAX;
-    do {
+    while (monotonic_ms() < deadline_ms && !staging->is_canceled(staging->arg)) {
         leader_view_t view = {.local_id = cake_node_id(server->node)};
         if (cake_groups_inspect(server->node, CAKE_REDIS_GROUP, note_leader, &view) != 0)
             break;
@@ -74,7 +76,7 @@ static void catch_up_consistent_dbs(const http_options_t *server, char warnings[
         if (view.durable_index >= target || (view.term == 0 && server->groups == NULL))
             return;
         nanosleep(&(struct timespec){.tv_nsec = LOG_PAUSE_NS}, NULL);
-    } while (monotonic_ms() < deadline_ms);
+    }
     add_warning(warnings, "recent writes to the consistent Redis databases may be missing, because the node could not "
                           "catch up with a leader; check datacake groups, or back up another node");
 }
@@ -99,10 +101,11 @@ static void check_registers(const http_options_t *server, char warnings[BACKUP_W
                               "check datacake acceptors");
 }
 
-void backup_catch_up(const http_options_t *server, char warnings[BACKUP_WARNING_MAX])
+int backup_catch_up(const http_options_t *server, const staging_t *staging, char warnings[BACKUP_WARNING_MAX])
 {
     warnings[0] = 0;
-    catch_up_documents(server, warnings);
-    catch_up_consistent_dbs(server, warnings);
+    catch_up_documents(server, staging, warnings);
+    catch_up_consistent_dbs(server, staging, warnings);
     check_registers(server, warnings);
+    return staging->is_canceled(staging->arg) ? CAKE_ECLOSED : 0;
 }

@@ -4,11 +4,13 @@
 #define DATACAKE_APP_BACKUP_CATCH_UP_H
 
 #include "backup/manifest.h"
+#include "server/backup_staging.h"
 #include "server/http.h"
 
 /* Waits until the node has stored the documents of all live nodes and the log of the consistent databases. Each thing
  * that the node may still lack adds a line to the warnings. That is no error, because a backup is needed most when the
- * cluster is in trouble. The call blocks for up to about 70 seconds, and the store must stay open meanwhile. */
-void backup_catch_up(const http_options_t *server, char warnings[BACKUP_WARNING_MAX]);
+ * cluster is in trouble. The call blocks for up to about 70 seconds, and the store must stay open meanwhile.
+ * Returns 0, or CAKE_ECLOSED if staging->is_canceled has ended the wait. */
+int backup_catch_up(const http_options_t *server, const staging_t *staging, char warnings[BACKUP_WARNING_MAX]);
 
 #endif

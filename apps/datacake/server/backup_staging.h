@@ -19,7 +19,8 @@ typedef struct staging {
     unsigned node_id;
     /* These lines become the warnings of the backup. */
     const char *warnings;
-    /* This function is called many times per second. If it returns true, the snapshot is abandoned. */
+    /* This function is called many times per second, also by the event loop thread, so it must not block. If it
+     * returns true, the backup is abandoned. */
     bool (*is_canceled)(void *arg);
     void *arg;
     /* After CAKE_ENOSPC or CAKE_EIO, this line says what has failed and what to do. */

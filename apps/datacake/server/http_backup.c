@@ -38,14 +38,15 @@ static void *prepare_archive(void *arg)
     request_t *request = arg;
     backup_job_t *job = request->own;
     http_t *http = request->http;
-    backup_catch_up(&http->options, job->warnings);
     job->staging = (staging_t){.data_dir = http->options.data_dir,
                                .node_id = http->node_id,
                                .warnings = job->warnings,
                                .is_canceled = is_canceled,
                                .arg = request};
-    cake_result_t result = {.err = staging_take_snapshot(&job->staging, &job->archive),
+    cake_result_t result = {.err = backup_catch_up(&http->options, &job->staging, job->warnings),
                             .message = job->staging.message};
+    if (result.err == 0)
+        result.err = staging_take_snapshot(&job->staging, &job->archive);
     if (result.err == CAKE_ECLOSED)
         result.message = atomic_load(&http->is_stopping)
                              ? "this node is stopping; run the backup again later, or back up another node"

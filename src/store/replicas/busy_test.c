@@ -165,6 +165,12 @@ static void heal(void *world)
     cake__world_heal(world);
 }
 
+static bool count_down(void *arg)
+{
+    unsigned *calls_left = arg;
+    return --*calls_left == 0;
+}
+
 /* Node 2 stays a live member, since node 3 reaches both. */
 static void a_sync_asks_again_who_has_not_answered(void **state)
 {
@@ -179,6 +185,9 @@ static void a_sync_asks_again_who_has_not_answered(void **state)
     refuse_documents(cluster.members[3].storage, &full, CAKE_ENOSPC);
     cake__world_cut_both(cluster.world, 1, 2, true);
     assert_int_equal(put_text(&cluster, 2, "k", "v", CAKE_NONE), 0);
+    unsigned calls_left = 10;
+    assert_int_equal(cake_store_sync_cancelable(one, count_down, &calls_left), CAKE_ECANCELED);
+    assert_int_equal(calls_left, 0);
     assert_int_equal(cake_store_sync(one), CAKE_ETIMEDOUT);
     assert_true(cake__peer_is_there(cake__peer_find(one, 2)));
     assert_int_equal(cake_store_verify(one, NULL, &report), 0);

@@ -23,6 +23,9 @@ typedef struct waiting {
     uint64_t sync;                            /* its number, if it is one */
     bool insists;                             /* on an answer of each peer that stays there */
     bool (*is_over)(struct waiting *waiting); /* may set err */
+    /* If this optional callback returns true, the wait ends with CAKE_ECANCELED. */
+    bool (*is_canceled)(void *arg);
+    void *arg;
     int err;
 } waiting_t;
 
@@ -33,12 +36,13 @@ static void look(void *arg)
     bool is_over = waiting->is_over(waiting), is_late = cake__now_ns(store->env) >= waiting->deadline_ns;
     /* A node stops its store only after its handlers have answered, and one of them may be who waits. */
     bool is_closed = store->state != CAKE__STORE_RUNNING || cake__node_is_stopping(store->node);
-    if (!is_over && !is_late && !is_closed) {
+    const bool is_canceled = waiting->is_canceled != NULL && waiting->is_canceled(waiting->arg);
+    if (!is_over && !is_late && !is_closed && !is_canceled) {
         cake__timer_arm_ms(store->env, &waiting->timer, TICK_MS);
         return;
     }
     if (!is_over)
-        waiting->err = is_closed ? CAKE_ECLOSED : CAKE_ETIMEDOUT;
+        waiting->err = is_closed ? CAKE_ECLOSED : is_canceled ? CAKE_ECANCELED : CAKE_ETIMEDOUT;
     store->reading->running--;
     store->env->ops->gate_open(store->env, &waiting->gate);
     cake__store_check_stopped(store);
@@ -108,10 +112,20 @@ static int begin_sync(void *arg)
     return begin(waiting);
 }
 
+int cake_store_sync_cancelable(cake_store_t *store, bool (*is_canceled)(void *arg), void *arg)
+{
+    waiting_t waiting = {.store = store,
+                         .timeout_ms = SYNC_TIMEOUT_MS,
+                         .insists = true,
+                         .is_over = is_compared,
+                         .is_canceled = is_canceled,
+                         .arg = arg};
+    return wait_on_loop(&waiting, begin_sync);
+}
+
 int cake_store_sync(cake_store_t *store)
 {
-    waiting_t waiting = {.store = store, .timeout_ms = SYNC_TIMEOUT_MS, .insists = true, .is_over = is_compared};
-    return wait_on_loop(&waiting, begin_sync);
+    return cake_store_sync_cancelable(store, NULL, NULL);
 }
 
 int cake__sync_once(cake_store_t *store)
