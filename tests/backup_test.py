@@ -68,6 +68,8 @@ def test_a_backup_of_a_follower_under_load_restores_the_cluster(cluster: Cluster
     nodes = start_together(cluster, *REDIS, "--redis-db", "0=consistent")
     leader = nodes[int(get_info(Client(nodes[0]), "raft")["raft_leader"]) - 1]
     follower = next(node for node in nodes if node is not leader)
+    # On a slow machine, the first node can choose the acceptors before it has met the other nodes.
+    wait_for("the choice of acceptors", lambda: follower.run("acceptors", "--set", "1,2,3").status == 0)
     wait_for("three acceptors", lambda: [(each["alive"], each["joining"]) for each in
                                          follower.ask("GET", "/acceptors").json()["acceptors"]] == [(True, False)] * 3)
     wait_for("a register", lambda: follower.ask("PUT", "/registers/ids/next", b"42").status == 200)
@@ -102,8 +104,12 @@ def test_a_backup_of_a_follower_under_load_restores_the_cluster(cluster: Cluster
         node.start(wait=False)
     wait_for("all members", lambda: all(node.ask_ready().get("code") != "no_answer" and
                                         node.status()["cluster"]["alive"] == 3 for node in nodes))
-    for words in (["groups", GROUP, "--rescue", "--confirm"], ["acceptors", "--rescue"]):
-        result = follower.run(*words)
+    rescues = [f"groups {GROUP} --rescue --confirm", "acceptors --rescue"]
+    wait_for("the advice to rescue", lambda: rescues == [
+        line.strip().removeprefix("datacake ") for line in follower.run("doctor").out.decode().splitlines()
+        if "--rescue" in line])
+    for command in rescues:
+        result = follower.run(*command.split())
         assert result.status == 0, result.err
     wait_for_voters(nodes)
     assert Client(leader)("MGET", *keys_before) == [b"%d" % number for number in keys_before]
