@@ -19,6 +19,45 @@ static phrase_t phrase_tolerance(long long failures)
     return phrase;
 }
 
+static bool is_up(const survey_node_t *node)
+{
+    return node != NULL && (node->outcome == SURVEY_RECEIVED || node->outcome == SURVEY_UNSUPPORTED);
+}
+
+static long long count_up(const survey_t *survey)
+{
+    long long count = 0;
+    SURVEY_FOR_EACH(node, survey)
+    {
+        count += is_up(node);
+    }
+    return count;
+}
+
+static const survey_node_t *find_node(const survey_t *survey, uint16_t id)
+{
+    SURVEY_FOR_EACH(node, survey)
+    {
+        if (node->member.node_id == id)
+            return node;
+    }
+    return NULL;
+}
+
+/* Says how to get missing acceptors or voters back. Their nodes may be running, for example on a new disk. */
+static phrase_t phrase_remedy(const node_set_t *missing, const survey_t *survey)
+{
+    node_set_t stopped = {0};
+    for (size_t i = 0; i < missing->count && i < NODE_SET_MAX; i++) {
+        if (!is_up(find_node(survey, missing->ids[i])))
+            node_set_add(&stopped, missing->ids[i]);
+    }
+    phrase_t phrase;
+    snprintf(phrase.text, sizeof phrase.text, "%s %.80s", stopped.count > 0 ? "Start" : "Read the log of",
+             phrase_nodes(stopped.count > 0 ? &stopped : missing).text);
+    return phrase;
+}
+
 /* ---- Nodes and the store ----------------------------------------------------------------------------------------- */
 
 static void check_node_status(const survey_node_t *node, const survey_t *survey, findings_t *findings)
@@ -109,18 +148,20 @@ static void check_acceptors(const json_t *registers, const survey_t *survey, fin
     node_set_t down = {0};
     for (size_t i = 0; i < json_array_size(ids); i++)
         node_set_add(&down, (uint16_t)json_integer_value(json_array_get(ids, i)));
+    const long long up = acceptors - (long long)down.count;
     if (json_object_get(registers, "why") != NULL)
         findings_add(findings, "registers_unavailable", SEVERITY_CRITICAL, down,
-                     "Registers and locks are unavailable, with %lld of %s up.\nThe node reports: %s",
-                     acceptors - (long long)down.count, phrase_count(acceptors, "acceptor").text,
-                     text_of(registers, "why"));
+                     "Registers and locks are unavailable, with %lld of %s up.\nThe node reports: %s", up,
+                     phrase_count(acceptors, "acceptor").text, text_of(registers, "why"));
     else if (down.count > 0)
         findings_add(findings, "registers_redundancy", SEVERITY_WARNING, down,
                      "Only %lld of %lld acceptors are up, so registers and locks %s.\n"
-                     "Start %s, or choose other acceptors with: datacake acceptors --set auto",
-                     acceptors - (long long)down.count, acceptors,
-                     phrase_tolerance(number_of(registers, "failure_tolerance")).text, phrase_nodes(&down).text);
-    else if (acceptors < REDUNDANT_MEMBERS && survey->count >= REDUNDANT_MEMBERS)
+                     "%s, or %s",
+                     up, acceptors, phrase_tolerance(number_of(registers, "failure_tolerance")).text,
+                     phrase_remedy(&down, survey).text,
+                     count_up(survey) > up ? "choose other acceptors with: datacake acceptors --set auto"
+                                           : "add a node that can become an acceptor.");
+    else if (acceptors < REDUNDANT_MEMBERS && count_up(survey) >= REDUNDANT_MEMBERS)
         findings_add(findings, "registers_redundancy", SEVERITY_ADVICE, down,
                      "Registers and locks have only %s among %zu nodes, so one failure can make them unavailable.\n"
                      "Add acceptors with: datacake acceptors --set auto",
@@ -186,24 +227,44 @@ static void check_group_lag(const char *group, const json_t *member, findings_t 
                      id, number_of(member, "lag"), group, id);
 }
 
+/* A voter has lost its replica if its node is up, but has no replica or only a restored or damaged one. */
+static bool has_lost_replica(const survey_node_t *node, const char *group)
+{
+    if (node == NULL || node->outcome != SURVEY_RECEIVED)
+        return false;
+    const json_t *replica = json_object_get(survey_section(node, "groups"), group);
+    return replica == NULL || number_of(replica, "error") == CAKE_ECORRUPT;
+}
+
 static void check_group(const char *group, const json_t *replica, const survey_t *survey, findings_t *findings)
 {
     const json_t *members = json_object_get(replica, "members");
-    node_set_t down = {0};
+    node_set_t down = {0}, lost = {0};
     long long voters = 0;
     for (size_t i = 0; i < json_array_size(members); i++) {
         const json_t *member = json_array_get(members, i);
         voters += is_so(member, "is_voter");
-        if (is_so(member, "is_voter") && !is_so(member, "is_reachable"))
-            node_set_add(&down, (uint16_t)number_of(member, "id"));
+        if (is_so(member, "is_voter") && !is_so(member, "is_reachable")) {
+            const uint16_t id = (uint16_t)number_of(member, "id");
+            node_set_add(&down, id);
+            if (has_lost_replica(find_node(survey, id), group))
+                node_set_add(&lost, id);
+        }
         check_group_lag(group, member, findings);
     }
     const long long up = voters - (long long)down.count, tolerance = up - (voters / 2 + 1);
-    if (tolerance < 0 && down.count > 0)
+    if (lost.count > 0 && 2 * (long long)lost.count >= voters)
+        findings_add(findings, "group_no_leader", SEVERITY_CRITICAL, lost,
+                     "Group %s has no leader and is unavailable, because its data on %s was lost or restored from a "
+                     "backup.\n"
+                     "A rescue loses the writes that all running replicas lack, so first start every node that has a "
+                     "replica. Then, before you rescue any registers, run: datacake groups %s --rescue --confirm",
+                     group, phrase_nodes(&lost).text, group);
+    else if (tolerance < 0 && down.count > 0)
         findings_add(findings, "group_no_leader", SEVERITY_CRITICAL, down,
                      "Group %s has no leader and is unavailable, because only %lld of %lld voters are up.\n"
-                     "Start %s. If a majority is permanently lost, see: datacake help groups",
-                     group, up, voters, phrase_nodes(&down).text);
+                     "%s. If a majority is permanently lost, see: datacake help groups",
+                     group, up, voters, phrase_remedy(&down, survey).text);
     else if (number_of(replica, "leader") == 0)
         findings_add(findings, "group_no_leader", SEVERITY_CRITICAL, down,
                      "Group %s has no leader and is unavailable, although %lld of %s are up.\n"
@@ -212,8 +273,8 @@ static void check_group(const char *group, const json_t *replica, const survey_t
     else if (down.count > 0)
         findings_add(findings, "group_redundancy", SEVERITY_WARNING, down,
                      "Only %lld of %lld voters of group %s are up, so the group %s.\n"
-                     "Start %s, or add a node that can take over the replica.",
-                     up, voters, group, phrase_tolerance(tolerance).text, phrase_nodes(&down).text);
+                     "%s, or add a node that can take over the replica.",
+                     up, voters, group, phrase_tolerance(tolerance).text, phrase_remedy(&down, survey).text);
     else if (voters < REDUNDANT_MEMBERS && survey->count >= REDUNDANT_MEMBERS)
         findings_add(findings, "group_redundancy", SEVERITY_ADVICE, down,
                      "Group %s has only %s among %zu nodes, so one failure can make it unavailable.\n"
@@ -263,6 +324,6 @@ void check_availability(const survey_t *survey, findings_t *findings)
         check_readiness(node, survey, findings);
         check_lag(node, survey, findings);
     }
+    check_groups(survey, findings); /* After a restore, the groups must be rescued before the registers. */
     check_registers(survey, findings);
-    check_groups(survey, findings);
 }

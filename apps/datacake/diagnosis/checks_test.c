@@ -94,6 +94,27 @@ static void lagging_replicas_are_named(void **state)
            "warning", "Node 3 lags 20000 log entries behind the leader of group g.");
 }
 
+/* Frees the cluster, and compares the action of the last finding. */
+static void expect_action(test_cluster_t cluster, const char *action)
+{
+    json_t *diagnosis = checks_run(&(survey_t){.nodes = cluster.nodes, .count = 3, .local = &cluster.nodes[0]});
+    const json_t *findings = json_object_get(diagnosis, "findings");
+    assert_string_equal(text_of(json_array_get(findings, json_array_size(findings) - 1), "action"), action);
+    json_decref(diagnosis);
+    for (size_t i = 0; i < 3; i++)
+        json_decref(cluster.nodes[i].report);
+}
+
+static void the_advice_depends_on_whether_the_node_of_an_acceptor_is_up(void **state)
+{
+    static const char report[] = "{'registers':{'acceptors':3,'down':[3]}}";
+    expect_action(cluster_with(report),
+                  "Read the log of node 3, or choose other acceptors with: datacake acceptors --set auto");
+    test_cluster_t cluster = cluster_with(report);
+    cluster.nodes[2].outcome = SURVEY_DOWN;
+    expect_action(cluster, "Start node 3, or add a node that can become an acceptor.");
+}
+
 static void an_open_port_needs_authentication_first_and_then_encryption(void **state)
 {
     expect(cluster_with("{'configuration':{'other_seeds':2,'ports':{'http':{'address':'0.0.0.0:8001'}}}}"), "warning",
@@ -119,6 +140,7 @@ int main(void)
         cmocka_unit_test(an_older_node_is_only_a_reason_for_advice),
         cmocka_unit_test(resources_are_compared_with_their_limits),
         cmocka_unit_test(lagging_replicas_are_named),
+        cmocka_unit_test(the_advice_depends_on_whether_the_node_of_an_acceptor_is_up),
         cmocka_unit_test(an_open_port_needs_authentication_first_and_then_encryption),
         cmocka_unit_test(a_long_list_of_nodes_is_shortened),
     };

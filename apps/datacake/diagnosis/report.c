@@ -103,8 +103,8 @@ static void add_replica(const cake_group_state_t *state, void *groups)
                                         "is_reachable", member->is_reachable, "lag", (json_int_t)member->lag));
     }
     json_object_set_new(groups, state->name,
-                        json_pack("{s:i,s:I,s:s*,s:o}", "leader", state->leader, "term", (json_int_t)state->term, "why",
-                                  state->err == 0 ? NULL : state->why, "members", members));
+                        json_pack("{s:i,s:I,s:i,s:s*,s:o}", "leader", state->leader, "term", (json_int_t)state->term,
+                                  "error", state->err, "why", state->err == 0 ? NULL : state->why, "members", members));
 }
 
 static json_t *report_groups(cake_groups_t *groups)

@@ -10,7 +10,7 @@
  *    "certificates": {"--http-cert": the seconds until it expires},
  *    "registers": {"why": "..." if they are unavailable, "acceptors": 3, "down": [3], "failure_tolerance": 0},
  *                 or {"is_disabled": true},
- *    "groups": {"datacake.redis": {"leader": 1, "term": 2, "why": "..." if the replica has an error,
+ *    "groups": {"datacake.redis": {"leader": 1, "term": 2, "error": a CAKE_E code or 0, "why": "..." unless 0,
  *                                  "members": [{"id": 1, "is_voter": true, "is_reachable": true, "lag": 0}]}},
  *    "redis": {"is_leaderless": false, "rejects_databases": false}} */
 #ifndef DATACAKE_APP_REPORT_H
