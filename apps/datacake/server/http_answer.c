@@ -1,4 +1,5 @@
 /* http_answer.c: answers: documents in JSON, errors with their status and code, the stamp that every answer carries. */
+#include "server/http_diagnosis.h"
 #include "server/http_request.h"
 
 #include <assert.h>
@@ -79,6 +80,8 @@ static void count_answer(request_t *request, unsigned status)
     atomic_fetch_add(&request->http->answers[status], 1);
     if (request->method == 0)
         return; /* 405 */
+    if (request->route != NULL && request->route->finish == diagnosis_get)
+        return; /* A diagnosis waits for nodes that are down, so an open web UI would distort the percentiles. */
     latency_t *latency = &request->http->latencies[__builtin_ctz(request->method)];
     uint64_t spent_us = monotonic_us() - request->began_us;
     size_t at = 0;
