@@ -118,6 +118,33 @@ def edit_against_another_writer(browser, write, read):
     assert read() == "17"
 
 
+def edit_redis_string(browser, node, db):
+    create_key(browser, "string", key="k", value="1", ttl="500")
+    browser.see("k", ".keys code")
+    edit_against_another_writer(browser, lambda value: redis(node, db, "SET", "k", value, "KEEPTTL"),
+                                lambda: redis(node, db, "GET", "k"))
+    assert redis(node, db, "TTL", "k") > 0
+    browser.click("New key")
+    browser.fill(key="k")
+    browser.click("Create")
+    browser.see("already exists")
+    browser.submit("Cancel")
+
+
+def edit_single_value(browser, node, type_name, path):
+    is_counter = type_name == "counter"
+
+    def read():
+        response = node.ask("GET", path)
+        return str(response.json()["value"]) if is_counter else response.body.decode()
+
+    create_key(browser, type_name, key=type_name, value="1", ttl="500")
+    browser.see("Expires in", ".detail")
+    write_path = path if is_counter else f"{path}?ttl=500"
+    edit_against_another_writer(browser, lambda value: node.ask("PUT", write_path, value), read)
+    assert is_counter or "X-Datacake-TTL" in node.ask("GET", path).headers
+
+
 def test_redis_keys_in_every_mode(cluster):
     node = cluster.add(*redis_flags(*MODES))
     choose_acceptors(node)
@@ -125,16 +152,7 @@ def test_redis_keys_in_every_mode(cluster):
         browser.open(node.http, "keys")
         for db, mode in enumerate(MODES):
             open_source(browser, f"db:{db}")
-            create_key(browser, "string", key="k", value="1", ttl="500")
-            browser.see("k", ".keys code")
-            edit_against_another_writer(browser, lambda value: redis(node, db, "SET", "k", value, "KEEPTTL"),
-                                        lambda: redis(node, db, "GET", "k"))
-            assert redis(node, db, "TTL", "k") > 0
-            browser.click("New key")
-            browser.fill(key="k")
-            browser.click("Create")
-            browser.see("already exists")
-            browser.submit("Cancel")
+            edit_redis_string(browser, node, db)
             if mode in ("consistent", "data"):
                 edit_every_redis_type(browser, node, db)
 
@@ -145,6 +163,13 @@ def test_redis_keys_in_every_mode(cluster):
         browser.click("Edit")
         browser.submit("Save", value=r"\x00\xfe")
         assert redis(node, 0, "GET", {"base64": "/wBc"}) == {"base64": "AP4="}
+        redis(node, 0, "HSETEX", "h", "EX", "500", "FIELDS", "1", "long", "x" * 300 + "the end")
+        browser.click("h")
+        browser.click("Show all")
+        browser.see("the end", ".value")
+        browser.click("Edit long")
+        browser.submit("Save", value="short")
+        assert redis(node, 0, "HTTL", "h", "FIELDS", "1", "long")[0] > 0
         create_key(browser, "stream", key="x", value='{"item": "book"}')
         browser.see('{"item": "book"}', ".detail td")
 
@@ -164,12 +189,14 @@ def test_keyspaces_and_locks_on_a_phone_and_by_keyboard(cluster):
     assert node.ask("POST", "/locks/nightly?lease=600", MARKUP).status == 200
 
     def assert_fits():
-        assert browser.run("[innerWidth, document.documentElement.scrollWidth, document.images.length]") == [360, 360, 1]
+        assert browser.run("[innerWidth, document.documentElement.scrollWidth]") == [360, 360]
+        assert browser.run("document.images.length") == 1  # Only the logo is an image.
 
     with Browser(cluster.dir, 360) as browser:
         browser.open(node.http, "keys?source=keyspace:books")
         browser.see("100 keys so far")
-        wait_for("the focus in the list", lambda: browser.press("Tab") or browser.run("!!document.activeElement.closest('.keys')"))
+        wait_for("the focus in the list",
+                 lambda: browser.press("Tab") or browser.run("!!document.activeElement.closest('.keys')"))
         for key in ("ArrowDown", "ArrowDown", "Enter"):
             browser.press(key)
         browser.see("value 2", ".value")
@@ -182,12 +209,7 @@ def test_keyspaces_and_locks_on_a_phone_and_by_keyboard(cluster):
         browser.see("10 keys")
 
         for type_name, root in (("document", "kv"), ("register", "registers"), ("counter", "counters")):
-            path = f"/{root}/books/{type_name}"
-            create_key(browser, type_name, key=type_name, value="1", ttl="500")
-            edit_against_another_writer(
-                browser, lambda value: node.ask("PUT", path + ("" if root == "counters" else "?ttl=500"), value),
-                lambda: str(node.ask("GET", path).json()["value"] if root == "counters" else node.ask("GET", path).json()))
-            assert root == "counters" or "X-Datacake-TTL" in node.ask("GET", path).headers
+            edit_single_value(browser, node, type_name, f"/{root}/books/{type_name}")
         for type_name, root in (("map", "maps"), ("zset", "sorted")):
             create_key(browser, type_name, key=type_name, id="a/b", value="1", ttl="500")
             browser.see("Expires in", ".detail")

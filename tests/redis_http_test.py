@@ -1,4 +1,3 @@
-#!/usr/bin/env python3
 """Tests the routes that the web UI needs: Redis commands over HTTP, the session, and the listing of registers.
 Usage: redis_http_test.py BIN_DIR [NAME...]"""
 import base64
@@ -38,10 +37,17 @@ def test_commands_run_in_every_mode_and_registers_are_listed(cluster):
     for node in cluster.nodes:
         for db in range(4):
             key = f"k{node.id}"
-            assert replies(node, db, ["SET", key, binary], ["GET", key], ["MULTI"], ["STRLEN", key], ["DEL", key], ["EXEC"],
-                           ["GET", key]) == ["OK", binary, "OK", "QUEUED", "QUEUED", [2, 1], None]
+            assert replies(node, db, ["SET", key, binary], ["GET", key]) == ["OK", binary]
+            assert replies(node, db, ["MULTI"], ["STRLEN", key], ["DEL", key], ["EXEC"], ["GET", key]) == [
+                "OK", "QUEUED", "QUEUED", [2, 1], None]
     assert replies(two, 0) == []
     assert replies(two, 0, ["EVAL", "return {{}, {1, false}, {err='E x'}}", "0"]) == [[[], [1, None], {"error": "E x"}]]
+
+    # Every node logs the time that its client's command ran on the leader. The loop takes milliseconds on any machine.
+    for node in cluster.nodes:
+        _, _, log = replies(node, 0, ["CONFIG", "SET", "slowlog-log-slower-than", "1000"],
+                            ["EVAL", "for i = 1, 3e6 do end", "0"], ["SLOWLOG", "GET"])
+        assert "for i = 1, 3e6 do end" in str(log), log
 
     def listed(query):
         response = two.ask("GET", f"/registers/redis-3?{query}")
@@ -65,8 +71,9 @@ def test_commands_run_in_every_mode_and_registers_are_listed(cluster):
 def test_bad_requests_change_nothing(cluster):
     node = cluster.add(*redis_flags())
     write = ["SET", "k", "v"]
-    for command in ([], "GET", ["GET", 1], ["GET", {"base64": "?"}], ["BLPOP", "l", "0"], ["subscribe", "c"], ["HELLO", "3"],
-                    ["XREAD", "BLOCK", "0", "STREAMS", "s", "$"], ["CLIENT", "REPLY", "OFF"], ["MONITOR"], ["RESET"]):
+    for command in ([], "GET", ["GET", 1], ["GET", {"base64": "?"}], ["BLPOP", "l", "0"], ["subscribe", "c"],
+                    ["XREAD", "BLOCK", "0", "STREAMS", "s", "$"], ["HELLO", "3"],
+                    ["CLIENT", "REPLY", "OFF"], ["MONITOR"], ["RESET"]):
         response = post(node, 1, write, command)
         assert response.status == 400 and b"commands[1]" in response.body, response.body
     for body in ("", "[]", "{}", '{"commands": [], "atomic": true}'):
@@ -82,6 +89,16 @@ def test_bad_requests_change_nothing(cluster):
     assert post(node, 2, megabyte, *[["GET", "big"]] * 65).status == 413
 
 
+def test_a_node_stops_while_commands_wait(cluster):
+    node = cluster.add(*redis_flags())
+    assert replies(node, 2, ["CLIENT", "PAUSE", "600000", "WRITE"]) == ["OK"]
+    connection = node.client()
+    connection.request("POST", "/redis/2", json.dumps({"commands": [["SET", "k", "v"]]}))
+    wait_for("the paused command", lambda: "cmd=set" in replies(node, 2, ["CLIENT", "LIST"])[0])
+    node.stop()
+    assert connection.getresponse().status == 504
+
+
 def test_the_rights_of_the_user_apply(cluster):
     users, token = cluster.dir / "users", cluster.dir / "token"
     token.write_text("s3cret\n")
@@ -95,8 +112,8 @@ def test_the_rights_of_the_user_apply(cluster):
     assert post(node, 0, ["PING"]).status == 401 and post(node, 1, ["PING"], **shop).status == 403
     assert replies(node, 0, ["SET", "k", "v"], ["SLOWLOG", "RESET"], Authorization="Bearer s3cret") == ["OK", "OK"]
     assert replies(node, 0, ["SET", "cart:1", "v"], ["ACL", "WHOAMI"], **shop) == ["OK", "shop"]
-    denied = replies(node, 0, ["GET", "k"], ["SELECT", "1"], ["SLOWLOG", "GET"], ["EVAL", "return redis.call('GET', 'k')", "0"],
-                     **shop)
+    denied = replies(node, 0, ["GET", "k"], ["SELECT", "1"], ["SLOWLOG", "GET"],
+                     ["EVAL", "return redis.call('GET', 'k')", "0"], **shop)
     denied += [replies(node, db, ["SET", "k", "w"], **viewer)[0] for db in range(4)]
     assert all("no permissions" in reply["error"] for reply in denied), denied
     assert node.ask("GET", "/registers/redis-0", headers=shop).status == 403
