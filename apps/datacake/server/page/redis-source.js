@@ -113,7 +113,9 @@ export class RedisSource {
     return runCommands(this.number, ...commands);
   }
 
+  // Strong prefixes do not apply to consistent databases.
   #isStrong(name) {
+    if (this.mode === "consistent") return false;
     return this.mode === "strong" || session.strong_prefixes.some(prefix => startsWith(name, prefix));
   }
 
