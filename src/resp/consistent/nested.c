@@ -2,7 +2,10 @@
  *
  *      trace   for each command: u8 outcome | the beginning of its reply if that is an error | varint count | words
  *
- * Unless the node has a monitor, the only word is the name of the command. */
+ * Unless the node has a monitor, the only word is the name of the command.
+ *
+ * A last entry can report how long the whole unit ran on the leader, for the slow log. Its words are an empty name and
+ * the nanoseconds as a u64. Older nodes skip that entry, like any command that they do not know. */
 #include "resp/consistent/runner.h"
 
 #define TRACE_MAX   (64u << 10) /* The commands after this many bytes are not reported. */
@@ -26,6 +29,27 @@ void cake__nested_record(const cake__resp_call_t *call, bool is_rejected, size_t
     for (size_t i = 0; i < count; i++)
         cake__put_string(&runner->trace,
                          cake__slice(call->words[i].data, (size_t)cake__min_u64(call->words[i].len, TRACE_MAX)));
+}
+
+void cake__nested_record_duration(cake__runner_t *runner, uint64_t start_ns)
+{
+    const uint64_t ns = cake__now_ns(runner->server->store->env) - start_ns;
+    if (ns < CAKE_NS_PER_MS)
+        return;
+    cake__put_u8(&runner->trace, false);
+    cake__put_string(&runner->trace, cake__slice(NULL, 0));
+    cake__put_varint(&runner->trace, 2);
+    cake__put_string(&runner->trace, cake__slice(NULL, 0));
+    cake__put_varint(&runner->trace, sizeof ns);
+    cake__put_u64(&runner->trace, ns);
+}
+
+/* cake__count_command measures a command from step.now_ns, so an earlier start adds the leader's time to it. */
+static void add_duration(cake__resp_server_t *server, cake__reader_t words)
+{
+    (void)cake__get_string(&words, 0);
+    if (cake__get_varint(&words) == sizeof(uint64_t))
+        server->step.now_ns -= cake__get_u64(&words);
 }
 
 /* A monitor shows "lua" as the origin of a command whose reply does not go to the connection. */
@@ -54,11 +78,16 @@ bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace)
         const cake_slice_t error = cake__get_string(&reader, ERROR_BYTES);
         const uint64_t count = cake__get_varint(&reader);
         const cake__reader_t words = reader;
-        cake__listed_t *listed = cake__listed_find(&server->table, cake__get_string(&reader, SIZE_MAX));
+        const cake_slice_t name = cake__get_string(&reader, SIZE_MAX);
+        cake__listed_t *listed = cake__listed_find(&server->table, name);
         for (uint64_t i = 1; i < count && reader.err == 0; i++)
             (void)cake__get_string(&reader, SIZE_MAX);
         if (reader.err != 0 || count == 0)
             break;
+        if (name.len == 0) {
+            add_duration(server, words);
+            continue;
+        }
         has_failed =
             cake__count_error(server, &(cake__buf_t){.data = (uint8_t *)(uintptr_t)error.data, .len = error.len}, 0);
         if (listed == NULL)

@@ -118,13 +118,17 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
     cake__resp_client_t *client = runner->client;
     cake__resp_call_t call = cake__call_of(client, words, count);
     const unsigned db = client->db;
+    const cake__listed_t *listed = words == NULL ? NULL : cake__listed_find(&runner->server->table, words[0]);
+    /* LOOP_BUDGET moves any other slow command to a worker, so the fast commands need not read the clock. */
+    const bool may_be_slow = runner->is_on_worker || listed == NULL || cake__runs_scripts(listed);
+    const uint64_t start_ns = may_be_slow ? cake__now_ns(runner->server->store->env) : 0;
     runner->direct.is_full = !cake__upkeep_evict(runner);
     cake__runner_begin_unit(runner);
     runner->author = item->author;
     if (words == NULL)
         run_transaction(runner, item, &call);
     else
-        run_command(&call, cake__listed_find(&runner->server->table, words[0]));
+        run_command(&call, listed);
     cake__listing_drop(&client->listing);
     if (client->out.err == CAKE_ETOOBIG)
         cake__txn_refuse(call.txn, "the reply would exceed 128 MiB: request the data in smaller parts");
@@ -132,6 +136,8 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
     const int err = cake__runner_end_unit(runner);
     const bool needs_worker = err == CAKE__PAUSED || cake__needs_script_thread(client);
     if (err == 0) {
+        if (may_be_slow)
+            cake__nested_record_duration(runner, start_ns);
         (void)cake__upkeep_evict(runner);
         return true;
     }
@@ -142,9 +148,12 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
     client->db = db;
     client->wants_to_wait = false;
     client->slow_command = 0;
-    if (!needs_worker)
-        cake__reply_failure(&call.reply, err, call.txn->problem);
-    return !needs_worker;
+    if (needs_worker)
+        return false;
+    if (may_be_slow)
+        cake__nested_record_duration(runner, start_ns);
+    cake__reply_failure(&call.reply, err, call.txn->problem);
+    return true;
 }
 
 static void keep_reply(cake__runner_t *runner)

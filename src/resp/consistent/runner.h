@@ -50,6 +50,10 @@ void cake__import_clock_store(cake__runner_t *runner, uint64_t clock_ms);
 /* Returns the time by which the keys of the dataset expire. */
 uint64_t cake__import_clock_now(const cake__dataset_t *dataset, uint64_t wall_ms);
 
+/* nested.c */
+/* Tells the client's node how long the current unit has run, unless that is less than a millisecond. */
+void cake__nested_record_duration(cake__runner_t *runner, uint64_t start_ns);
+
 /* request_run.c */
 /* Returns false, without a reply, if the request needs a worker. */
 bool cake__request_run(cake__runner_t *runner, const cake__item_t *item, cake__buf_t *reply);
