@@ -133,6 +133,14 @@ static void a_long_list_of_nodes_is_shortened(void **state)
                         "nodes 65000, 65001, 65002, 65003, 65004, 65005, 65006, 65007 and 92 more");
 }
 
+static void nodes_are_named_in_the_order_of_their_ids(void **state)
+{
+    node_set_t nodes = node_set_of(3);
+    node_set_add(&nodes, 1);
+    node_set_add(&nodes, 2);
+    assert_string_equal(phrase_nodes(&nodes).text, "nodes 1, 2 and 3");
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -143,6 +151,7 @@ int main(void)
         cmocka_unit_test(the_advice_depends_on_whether_the_node_of_an_acceptor_is_up),
         cmocka_unit_test(an_open_port_needs_authentication_first_and_then_encryption),
         cmocka_unit_test(a_long_list_of_nodes_is_shortened),
+        cmocka_unit_test(nodes_are_named_in_the_order_of_their_ids),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

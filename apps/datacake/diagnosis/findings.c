@@ -6,10 +6,15 @@
 
 #define NAMED_NODES_MAX 8u
 
+/* The IDs stay sorted, because a group lists its members in the order in which they have joined. */
 void node_set_add(node_set_t *set, uint16_t id)
 {
-    if (set->count < NODE_SET_MAX)
-        set->ids[set->count] = id;
+    if (set->count < NODE_SET_MAX) {
+        size_t at = set->count;
+        for (; at > 0 && set->ids[at - 1] > id; at--)
+            set->ids[at] = set->ids[at - 1];
+        set->ids[at] = id;
+    }
     set->count++;
 }
 
