@@ -17,6 +17,8 @@ void loader_free(loader_t *loader)
     text_free(&loader->elements.bytes);
     text_free(&loader->strings.bytes);
     text_free(&loader->group);
+    sorter_free(&loader->members);
+    sorter_free(&loader->small_keys);
 }
 
 static int as_error(bool has_succeeded)
@@ -115,11 +117,6 @@ static bool arguments_flush(target_t *target, argument_list_t *list, resp_words_
     return target_end(target, NULL, NULL);
 }
 
-bool loader_flush(loader_t *loader)
-{
-    return arguments_flush(loader->target, &loader->strings, WORDS(WORD("MSET")));
-}
-
 static bool elements_flush(loader_t *loader)
 {
     static const char *const verbs[] = {[CAKE_RDB_LIST] = "RPUSH",
@@ -132,40 +129,95 @@ static bool elements_flush(loader_t *loader)
     return arguments_flush(loader->target, &loader->elements, WORDS(WORD(verbs[key->type]), key->name));
 }
 
-/* ---- Strings and collections ------------------------------------------------------------------------------------- */
+/* ---- Keys that are written with one command ---------------------------------------------------------------------- */
 
-/* Only consistent databases use MSET, because a key in another mode may be a strong key, which must be alone. */
-static bool string_write(loader_t *loader, cake_slice_t value)
+static bool whole_key_send(target_t *target, unsigned db, const sorted_item_t *key)
 {
-    const cake_rdb_record_t *key = loader->key;
+    if (key->is_dump)
+        return target_write(
+            target, db,
+            WORDS(WORD("RESTORE"), key->name, NUMBER(key->expires_ms), key->value, WORD("REPLACE"), WORD("ABSTTL")));
     if (key->expires_ms != 0)
-        return target_write(loader->target, key->db,
-                            WORDS(WORD("SET"), key->name, value, WORD("PXAT"), NUMBER(key->expires_ms)));
-    if (target_mode(loader->target, key->db) != DB_CONSISTENT || value.len >= ARGUMENTS_BYTES)
-        return target_write(loader->target, key->db, WORDS(WORD("SET"), key->name, value));
-    if (loader->strings.db != key->db && !loader_flush(loader))
-        return false;
-    loader->strings.db = key->db;
-    arguments_add(&loader->strings, key->name);
-    arguments_add(&loader->strings, value);
-    return !arguments_are_full(&loader->strings) || loader_flush(loader);
+        return target_write(target, db,
+                            WORDS(WORD("SET"), key->name, key->value, WORD("PXAT"), NUMBER(key->expires_ms)));
+    return target_write(target, db, WORDS(WORD("SET"), key->name, key->value));
 }
 
+static bool strings_flush(loader_t *loader)
+{
+    return arguments_flush(loader->target, &loader->strings, WORDS(WORD("MSET")));
+}
+
+static bool small_key_send(loader_t *loader, const sorted_item_t *key)
+{
+    if (key->is_dump || key->expires_ms != 0)
+        return whole_key_send(loader->target, loader->strings.db, key);
+    arguments_add(&loader->strings, key->name);
+    arguments_add(&loader->strings, key->value);
+    return !arguments_are_full(&loader->strings) || strings_flush(loader);
+}
+
+bool loader_flush(loader_t *loader)
+{
+    sorter_sort(&loader->small_keys);
+    for (size_t i = 0; i < loader->small_keys.count; i++)
+        if (!small_key_send(loader, loader->small_keys.items[i]))
+            return false;
+    sorter_clear(&loader->small_keys);
+    return strings_flush(loader);
+}
+
+/* Only consistent databases use MSET, because a key in another mode may be a strong key, which must be alone. */
+static bool whole_key_write(loader_t *loader, const cake_rdb_record_t *key, cake_slice_t value, bool is_dump)
+{
+    const sorted_item_t item = {key->name, value, key->expires_ms, is_dump};
+    if (target_mode(loader->target, key->db) != DB_CONSISTENT || key->name.len + value.len > SORTER_ITEM_MAX)
+        return whole_key_send(loader->target, key->db, &item);
+    if ((loader->strings.db != key->db || sorter_is_full(&loader->small_keys)) && !loader_flush(loader))
+        return false;
+    loader->strings.db = key->db;
+    return sorter_add(&loader->small_keys, &item) || problem_no_memory(loader->target->problem);
+}
+
+/* ---- Collections ------------------------------------------------------------------------------------------------- */
+
+static bool item_send(loader_t *loader, cake_slice_t name, cake_slice_t value, double score)
+{
+    const cake_rdb_type_t type = loader->key->type;
+    char text[SCORE_TEXT_MAX];
+    if (type == CAKE_RDB_ZSET)
+        arguments_add(&loader->elements, WORD(score_text(score, text)));
+    if (type != CAKE_RDB_LIST)
+        arguments_add(&loader->elements, name);
+    if (type == CAKE_RDB_LIST || type == CAKE_RDB_HASH)
+        arguments_add(&loader->elements, value);
+    return !arguments_are_full(&loader->elements) || elements_flush(loader);
+}
+
+static bool members_flush(loader_t *loader)
+{
+    sorter_sort(&loader->members);
+    for (size_t i = 0; i < loader->members.count; i++)
+        if (!item_send(loader, loader->members.items[i]->name, loader->members.items[i]->value, 0))
+            return false;
+    sorter_clear(&loader->members);
+    return true;
+}
+
+/* Lists and sorted sets are in order already. */
 static bool item_write(loader_t *loader, const cake_rdb_element_t *item)
 {
     const cake_rdb_record_t *key = loader->key;
-    char score[SCORE_TEXT_MAX];
     if (item->expires_ms != 0)
         return target_write(loader->target, key->db,
                             WORDS(WORD("HSETEX"), key->name, WORD("PXAT"), NUMBER(item->expires_ms), WORD("FIELDS"),
                                   WORD("1"), item->name, item->value));
-    if (key->type == CAKE_RDB_ZSET)
-        arguments_add(&loader->elements, WORD(score_text(item->score, score)));
-    if (key->type != CAKE_RDB_LIST)
-        arguments_add(&loader->elements, item->name);
-    if (key->type == CAKE_RDB_LIST || key->type == CAKE_RDB_HASH)
-        arguments_add(&loader->elements, item->value);
-    return !arguments_are_full(&loader->elements) || elements_flush(loader);
+    if (key->type == CAKE_RDB_LIST || key->type == CAKE_RDB_ZSET || item->name.len + item->value.len > SORTER_ITEM_MAX)
+        return item_send(loader, item->name, item->value, item->score);
+    if (sorter_is_full(&loader->members) && !members_flush(loader))
+        return false;
+    return sorter_add(&loader->members, &(sorted_item_t){.name = item->name, .value = item->value}) ||
+           problem_no_memory(loader->target->problem);
 }
 
 /* ---- Streams ----------------------------------------------------------------------------------------------------- */
@@ -251,7 +303,8 @@ static bool element_write(loader_t *loader, const cake_rdb_element_t *element)
     const cake_slice_t group = {loader->group.data, loader->group.len};
     switch (element->kind) {
     case CAKE_RDB_ITEM:
-        return key->type == CAKE_RDB_STRING ? string_write(loader, element->value) : item_write(loader, element);
+        return key->type == CAKE_RDB_STRING ? whole_key_write(loader, key, element->value, false)
+                                            : item_write(loader, element);
     case CAKE_RDB_ENTRY:
         return entry_write(loader, element);
     case CAKE_RDB_STREAM_STATE:
@@ -277,8 +330,6 @@ static bool key_begin(loader_t *loader, const cake_rdb_record_t *key)
 {
     loader->key = key;
     loader->has_entries = false;
-    loader->elements.count = 0;
-    text_clear(&loader->elements.bytes);
     return key_check(loader->target, key) &&
            (key->type == CAKE_RDB_STRING || target_write(loader->target, key->db, WORDS(WORD("DEL"), key->name)));
 }
@@ -288,7 +339,7 @@ static bool key_end(loader_t *loader)
     const cake_rdb_record_t *key = loader->key;
     if (key->type == CAKE_RDB_STRING)
         return true;
-    return elements_flush(loader) &&
+    return members_flush(loader) && elements_flush(loader) &&
            (key->expires_ms == 0 ||
             target_write(loader->target, key->db, WORDS(WORD("PEXPIREAT"), key->name, NUMBER(key->expires_ms))));
 }
@@ -301,13 +352,6 @@ static size_t dump_limit(const target_t *target, const cake_rdb_record_t *key)
     return key->type == CAKE_RDB_STREAM ? STREAM_DUMP_BYTES : DUMP_BYTES;
 }
 
-static bool dump_write(target_t *target, const cake_rdb_record_t *key, cake_slice_t dump)
-{
-    return target_write(
-        target, key->db,
-        WORDS(WORD("RESTORE"), key->name, NUMBER(key->expires_ms), dump, WORD("REPLACE"), WORD("ABSTTL")));
-}
-
 int loader_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_record_t *key)
 {
     const size_t limit = dump_limit(loader->target, key);
@@ -316,7 +360,7 @@ int loader_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_reco
     if (err != 0)
         return err;
     if (dump.len > 0)
-        return as_error(dump_write(loader->target, key, dump));
+        return as_error(whole_key_write(loader, key, dump, true));
     err = key_begin(loader, key) ? cake_rdb_read_value(reader, on_element, loader) : CAKE_ECANCELED;
     return err != 0 ? err : as_error(key_end(loader));
 }
@@ -324,12 +368,12 @@ int loader_read(loader_t *loader, cake_rdb_reader_t *reader, const cake_rdb_reco
 bool loader_restore(loader_t *loader, const cake_rdb_record_t *key, cake_slice_t dump)
 {
     if (dump.len <= dump_limit(loader->target, key))
-        return dump_write(loader->target, key, dump);
+        return whole_key_write(loader, key, dump, true);
     const int err = key_begin(loader, key) ? cake_rdb_dump_visit(dump, NULL, on_element, loader) : CAKE_ECANCELED;
     if (err != 0 && err != CAKE_ECANCELED)
         return problem_set(loader->target->problem, PROBLEM_FATAL, "cannot decode key %s in database %u: %s",
                            QUOTED(key->name), key->db, cake_strerror(err));
-    return err == 0 && key_end(loader) && loader_flush(loader);
+    return err == 0 && key_end(loader);
 }
 
 bool loader_delete(target_t *target, unsigned db, cake_slice_t name)

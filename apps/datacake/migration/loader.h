@@ -5,6 +5,7 @@
 #ifndef DATACAKE_APP_LOADER_H
 #define DATACAKE_APP_LOADER_H
 
+#include "migration/sorter.h"
 #include "migration/target.h"
 
 #include <datacake/rdb.h>
@@ -21,7 +22,9 @@ typedef struct loader {
     target_t *target;
     const cake_rdb_record_t *key; /* The elements of this key are being visited. */
     argument_list_t elements;     /* These are the arguments of RPUSH, SADD, ZADD or HSET for that key. */
-    argument_list_t strings;      /* These are the arguments of MSET for earlier keys. */
+    sorter_t members;             /* These members or fields of that key are held back. */
+    sorter_t small_keys;          /* These whole keys of one consistent database are held back. */
+    argument_list_t strings;      /* These are the arguments of MSET for the small keys. */
     text_t group;                 /* This is the name of the current consumer group. */
     bool has_entries;             /* The current stream has received an entry. */
 } loader_t;
@@ -48,7 +51,7 @@ bool loader_add_library(target_t *target, cake_slice_t code);
 /* Deletes a function library if it exists. */
 bool loader_delete_library(target_t *target, cake_slice_t name);
 
-/* Queues the keys that the loader has held back. */
+/* Queues the keys that loader_read and loader_restore have held back. */
 bool loader_flush(loader_t *loader);
 
 #endif

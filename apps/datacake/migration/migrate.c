@@ -112,8 +112,9 @@ static void show_status(migration_t *migration)
     else if (migration->phase == DOWNLOADING)
         snprintf(line, sizeof(line), "downloading: %.1f MiB", (double)migration->downloaded / MIB);
     else if (migration->phase == VERIFYING)
-        snprintf(line, sizeof(line), "verifying: %llu keys checked, %s",
-                 (unsigned long long)migration->verifier.checked, lag);
+        snprintf(line, sizeof(line), "verifying: %llu keys of the source, %llu of Datacake, %s",
+                 (unsigned long long)migration->verifier.checked, (unsigned long long)migration->verifier.searched,
+                 lag);
     else
         snprintf(line, sizeof(line), "%s: %s",
                  migration->down_since_ms != 0 ? "waiting for a server"

@@ -7,6 +7,9 @@
 
 #define BATCH_BYTES (256u << 10)
 
+/* Only a large command makes a batch exceed this size. The ring never holds more than one such batch. */
+#define LARGE_BATCH_BYTES (1u << 20)
+
 /* The node ends the lease of the import clock after 30 seconds. */
 #define CLOCK_RENEWAL_MS 5000u
 #define CLOCK_LAPSE_MS   20000u
@@ -156,7 +159,7 @@ static bool batch_read_replies(target_t *target, command_batch_t *batch)
             return false;
     }
     batch->count = 0;
-    if (batch->bytes.size > (size_t)4 * BATCH_BYTES)
+    if (batch->bytes.size > LARGE_BATCH_BYTES)
         text_free(&batch->bytes);
     text_clear(&batch->bytes);
     return true;
@@ -177,6 +180,8 @@ bool target_end(target_t *target, target_reply_fn on_reply, void *arg)
     if (batch->bytes.failed)
         return problem_no_memory(target->problem);
     batch->commands[batch->count++] = (sent_command_t){batch->bytes.len, target->db, on_reply, arg};
+    if (batch->bytes.len > LARGE_BATCH_BYTES)
+        return target_drain(target);
     return (batch->count < TARGET_BATCH_COMMANDS && batch->bytes.len < BATCH_BYTES) || target_advance(target);
 }
 

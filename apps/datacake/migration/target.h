@@ -9,7 +9,7 @@
 
 #include <datacake/redis.h>
 
-#define TARGET_BATCHES        4u
+#define TARGET_BATCHES        24u
 #define TARGET_BATCH_COMMANDS 2048u
 
 typedef enum db_mode { DB_MISSING, DB_CONSISTENT, DB_DATA, DB_CACHE, DB_STRONG } db_mode_t;

@@ -153,6 +153,7 @@ static bool batch_reconcile(verifier_t *verifier, key_batch_t *batch)
         is_ok = batch->states[i].needs_copy || key_compare(verifier, batch, i);
     for (size_t i = 0; i < batch->count && is_ok; i++)
         is_ok = !batch->states[i].needs_copy || key_copy(verifier, batch, i, &loader);
+    is_ok = is_ok && loader_flush(&loader);
     loader_free(&loader);
     return is_ok && target_drain(loader.target);
 }
@@ -253,7 +254,7 @@ static void pass_begin_db(verifier_t *verifier, unsigned db)
 
 void verifier_begin_pass(verifier_t *verifier)
 {
-    verifier->checked = verifier->large = verifier->differences = 0;
+    verifier->checked = verifier->searched = verifier->large = verifier->differences = 0;
     pass_begin_db(verifier, 0);
 }
 
@@ -284,8 +285,9 @@ static bool pass_read_page(verifier_t *verifier)
         verifier->checked += page->count;
     } else {
         is_ok = target_select(follower->target, verifier->db) &&
-                keys_scan(&follower->target->link, &verifier->cursor, WORD("*"), page) &&
-                page_keep_unknown(follower->source, page);
+                keys_scan(&follower->target->link, &verifier->cursor, WORD("*"), page);
+        verifier->searched += page->count;
+        is_ok = is_ok && page_keep_unknown(follower->source, page);
     }
     verifier->is_scan_over = verifier->cursor == 0;
     return is_ok;
