@@ -144,7 +144,7 @@ def read_key(client: Client, key: bytes) -> Any:
     elif kind == b"zset":
         value = list(zip(value[::2], map(float, value[1::2])))
     elif kind == b"stream":
-        value = value, [(group[:8], client("XPENDING", key, group[1])) for group in client("XINFO", "GROUPS", key)]
+        value = value, [(group, client("XPENDING", key, group[1])) for group in client("XINFO", "GROUPS", key)]
     return kind, value, client("PEXPIRETIME", key)
 
 
@@ -196,10 +196,15 @@ def test_a_file_that_cannot_be_imported_changes_nothing(cluster: Cluster) -> Non
         refused(run("import", path, "--http=127.0.0.1:1"), 2, "--redis")
         refused(run("import", path, f"--redis={source.url}"), 5, "not a Datacake node")
         whole, broken = (source.dir / "dump.rdb").read_bytes(), cluster.dir / "broken.rdb"
-        for content, status in (whole[:-20], 5), (whole.replace(b"two", b"too"), 5), (b"key\tvalue\n", 2):
+        for content, status in ((whole[:-20], 5), (whole.replace(b"two", b"too"), 5), (whole * 2, 5),
+                                (b"key\tvalue\n", 2)):
             broken.write_bytes(content)
             refused(run("import", str(broken), target), status, "broken.rdb")
-    assert client("DBSIZE") == 0
+        assert client("DBSIZE") == 0
+        write(client, "CONFIG SET maxmemory 100kb maxmemory-policy allkeys-lru")
+        source("SELECT", 0)
+        source("MSET", *(part for number in range(2000) for part in (number, "x" * 100)))
+        refused(run("import", source.save(), target, "--progress=none"), 5, "has evicted")
 
 
 def test_a_migration_follows_writes_and_holds_expiry(cluster: Cluster) -> None:
@@ -211,7 +216,8 @@ def test_a_migration_follows_writes_and_holds_expiry(cluster: Cluster) -> None:
         refused(run("migrate", source.url, target), 5, "--replace", "nothing was changed")
         with migrating(cluster, source.url, target, "--replace") as migration:
             migration.expect("verified 22 keys: no differences")
-            write(source, "SELECT 1", "LPOP list", "RENAME list moved", "SETNX lock 1", "PFADD visitors d", "SELECT 0",
+            write(source, "SELECT 1", "LPOP list", "RENAME list moved", "SETNX lock 1", "PFADD visitors d", "SELECT 7",
+                  "FLUSHDB", "SELECT 0",
                   "MULTI", "INCR count", "SPOP names", "EXEC", "XREADGROUP GROUP team bob STREAMS stream >",
                   "PFADD visitors d", "SET session a PX 1500", "SET canary a PX 1500")
             source("FUNCTION", "LOAD", LIBRARY)

@@ -5,6 +5,9 @@
 /* Redis before version 7 reports and replicates only relative TTLs, so expiry times may differ by this much. */
 #define EXPIRY_TOLERANCE_MS 1000u
 
+/* The modes data and cache reduce a TTL to 100 years, so all expiry times this far ahead count as equal. */
+#define FOREVER_MS (UINT64_C(99) * 365 * 86400000)
+
 typedef struct hashing {
     fingerprint_t *out;
     cake_rdb_type_t type;
@@ -80,7 +83,8 @@ bool fingerprints_match(const fingerprint_t *first, const fingerprint_t *second,
 {
     if (is_gone_by(first, horizon_ms) && is_gone_by(second, horizon_ms))
         return true;
+    const uint64_t earlier_ms = first->expires_ms < second->expires_ms ? first->expires_ms : second->expires_ms;
+    const uint64_t later_ms = first->expires_ms < second->expires_ms ? second->expires_ms : first->expires_ms;
     return first->elements == second->elements && first->hash == second->hash &&
-           first->expires_ms <= second->expires_ms + EXPIRY_TOLERANCE_MS &&
-           second->expires_ms <= first->expires_ms + EXPIRY_TOLERANCE_MS;
+           (later_ms - earlier_ms <= EXPIRY_TOLERANCE_MS || earlier_ms > horizon_ms + FOREVER_MS);
 }

@@ -7,11 +7,12 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define READ_BYTES      (16u << 10)
-#define DIRTY_BYTES_MAX (64u << 20) /* Beyond this size of the dirty keys, all keys are checked instead. */
-#define DIRTY_OVERHEAD  80u
-#define CLOCK_STEP_MS   100u
-#define STALL_MS        60000u
+#define READ_BYTES           (16u << 10)
+#define DIRTY_BYTES_MAX      (64u << 20) /* Beyond this size of the dirty keys, all keys are checked instead. */
+#define DIRTY_OVERHEAD       80u
+#define CONSUMED_STREAMS_MAX 100000u
+#define CLOCK_STEP_MS        100u
+#define STALL_MS             60000u
 
 /* The target has no clients yet, so it needs neither transactions nor messages nor the script cache. */
 #define IGNORED_COMMANDS "PING MULTI EXEC REPLCONF PUBLISH SPUBLISH SCRIPT"
@@ -37,7 +38,8 @@ void follower_reset(follower_t *follower)
 {
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
         json_decref(follower->dirty[db]);
-        follower->dirty[db] = NULL;
+        json_decref(follower->consumed[db]);
+        follower->dirty[db] = follower->consumed[db] = NULL;
     }
     if (follower->decoder != NULL)
         redisReaderFree(follower->decoder);
@@ -213,6 +215,15 @@ bool follower_flush_dbs(follower_t *follower)
     return true;
 }
 
+/* Beyond the limit or without memory, a stream only keeps an outdated lag in XINFO GROUPS. */
+static void note_consumed_stream(follower_t *follower, unsigned db, cake_slice_t key)
+{
+    if (follower->consumed[db] == NULL)
+        follower->consumed[db] = json_object();
+    if (json_object_size(follower->consumed[db]) < CONSUMED_STREAMS_MAX)
+        (void)json_object_setn_new_nocheck(follower->consumed[db], key.data, key.len, json_true());
+}
+
 static bool apply_command(follower_t *follower, const redisReply *command)
 {
     const redisReply *name = reply_at(command, 0);
@@ -231,8 +242,12 @@ static bool apply_command(follower_t *follower, const redisReply *command)
     if (reply_is_among(name, "FLUSHALL"))
         return follower_flush_dbs(follower);
     const uint64_t db = reply_is_among(name, "SWAPDB") ? reply_number(reply_at(command, 1)) : follower->db;
+    if (reply_is_among(name, "FLUSHDB") && (db >= CAKE_REDIS_DBS_MAX || (follower->used_dbs >> db & 1) == 0))
+        return true;
     if (!follower_use_db(follower, db))
         return false;
+    if (reply_is_among(name, "XCLAIM"))
+        note_consumed_stream(follower, (unsigned)db, reply_bytes(reply_at(command, 1)));
     if (!reply_is_among(name, HYPERLOGLOG_COMMANDS))
         return forward_command(follower, (unsigned)db, command);
     mark_command_dirty(follower, (unsigned)db, command, false);

@@ -28,6 +28,7 @@ typedef struct follower {
     redisReader *decoder; /* The decoder holds the part of the stream that has been read but not applied. */
     json_t *dirty[CAKE_REDIS_DBS_MAX]; /* The names of these objects are the dirty keys. */
     size_t dirty_bytes;
+    json_t *consumed[CAKE_REDIS_DBS_MAX]; /* The names of these objects are the streams that consumers have read. */
     json_t *warned;         /* The names of this object are the commands whose rejection has been reported. */
     bool needs_full_check;  /* The target may differ in keys that are not known. */
     bool needs_libraries;   /* The function libraries have to be copied again. */

@@ -41,11 +41,18 @@ bool link_refused(redis_link_t *link, const redisReply *error)
 {
     const char *flag = link->address->is_source ? "source" : "redis", *name = link->address->name;
     if (reply_has_code(error, "NOAUTH WRONGPASS"))
-        return problem_set(link->problem, PROBLEM_FATAL,
-                           "%s %s requires a valid login; use --%s-password FILE, and --%s-user NAME for a named user",
-                           link_side(link), name, flag, flag);
-    /* A full Redis server rejects even the reads in a transaction, until some of its keys are deleted or expire. */
-    if (reply_has_code(error, TEMPORARY_CODES) || (link->address->is_source && reply_has_code(error, "OOM")))
+        return problem_set(
+            link->problem, PROBLEM_FATAL, "%s %s %s; use --%s-password FILE, and --%s-user NAME for a named user",
+            link_side(link), name,
+            reply_has_code(error, "NOAUTH") ? "requires a login" : "rejected the user name or password", flag, flag);
+    if (reply_has_code(error, "OOM") && link->address->is_source)
+        return problem_set(link->problem, PROBLEM_SOURCE_DOWN,
+                           "the source %s is out of memory, and then rejects even transactions that only read; raise "
+                           "its limit with CONFIG SET maxmemory",
+                           name);
+    if (reply_has_code(error, "OOM"))
+        return problem_set(link->problem, PROBLEM_FATAL, "the node %s is out of memory; " RAISE_MEMORY_LIMIT, name);
+    if (reply_has_code(error, TEMPORARY_CODES))
         return problem_set(link->problem, link_down_kind(link), "%s %s is not ready: %s", link_side(link), name,
                            error->str);
     return problem_set(link->problem, PROBLEM_FATAL, "%s %s rejected a command: %s", link_side(link), name, error->str);

@@ -9,6 +9,9 @@
 #include "migration/problem.h"
 #include "migration/resp.h"
 
+#define RAISE_MEMORY_LIMIT                                                                                             \
+    "raise --redis-maxmemory for consistent databases, or --max-process-memory-mib for the others"
+
 /* A link whose members are all zero is closed. */
 typedef struct redis_link {
     const redis_address_t *address;

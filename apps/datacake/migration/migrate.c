@@ -58,12 +58,24 @@ typedef struct migration {
     uint64_t downloaded;
 } migration_t;
 
-static volatile sig_atomic_t is_interrupted;
+/* The first signal finishes a migration that is ready, and the second aborts it. SIGHUP always aborts. After an abort,
+ * the next signal kills the process. */
+static volatile sig_atomic_t signal_count;
 
 static void on_signal(int number)
 {
-    (void)number;
-    is_interrupted = 1;
+    signal_count = number == SIGHUP || signal_count > 0 ? 2 : 1;
+    if (signal_count == 2 && number != SIGHUP)
+        signal(number, SIG_DFL);
+}
+
+static void listen_for_signals(void)
+{
+    const struct sigaction action = {.sa_handler = on_signal, .sa_flags = SA_RESTART};
+    sigaction(SIGINT, &action, NULL);
+    sigaction(SIGTERM, &action, NULL);
+    if (signal(SIGHUP, SIG_IGN) != SIG_IGN) /* Under nohup, the signal stays ignored. */
+        sigaction(SIGHUP, &action, NULL);
 }
 
 /* ---- Output ------------------------------------------------------------------------------------------------------ */
@@ -130,9 +142,9 @@ static void show_status(migration_t *migration)
 static bool migration_poll(void *arg)
 {
     migration_t *migration = arg;
-    if (is_interrupted && !migration->was_in_sync)
+    if (signal_count > (migration->was_in_sync ? 1 : 0))
         return problem_set(&migration->problem, PROBLEM_FATAL, "interrupted");
-    if (is_interrupted && !migration->is_finishing) {
+    if (signal_count > 0 && !migration->is_finishing) {
         migration->is_finishing = true;
         announce(migration, "finishing as soon as the writes to the source have stopped; press Ctrl-C again to abort");
     }
@@ -319,6 +331,8 @@ static bool end_pass(migration_t *migration, bool needs_another)
 {
     const verifier_t *verifier = &migration->verifier;
     const unsigned long long checked = verifier->checked, differences = verifier->differences;
+    if (!target_check_evictions(migration->follower.target))
+        return false;
     migration->failed_passes = differences == 0 ? 0 : migration->failed_passes + 1;
     if (migration->failed_passes == PASSES_MAX)
         return problem_set(&migration->problem, PROBLEM_FATAL,
@@ -354,6 +368,17 @@ static bool can_finish(const migration_t *migration)
            !follower->needs_libraries;
 }
 
+static bool finish(migration_t *migration)
+{
+    target_t *target = migration->follower.target;
+    migration->is_verified = target_check_evictions(target);
+    if (!migration->is_verified || !verifier_copy_group_counters(&migration->verifier) ||
+        (target->clock_ms != 0 && !target_hold_clock(target, 0)) || !target_drain(target))
+        return false;
+    migration->phase = FINISHED;
+    return true;
+}
+
 static void note_resumptions(migration_t *migration)
 {
     replica_status_t status;
@@ -379,7 +404,7 @@ static bool follow(migration_t *migration)
                                                         : "caught up; verifying all keys");
         begin_verifying(migration);
     } else if (migration->phase == IN_SYNC && can_finish(migration)) {
-        migration->phase = FINISHED;
+        return finish(migration);
     } else if (monotonic_ms() - started_ms < IDLE_POLL_MS) {
         poll(NULL, 0, IDLE_POLL_MS);
     }
@@ -463,8 +488,7 @@ static bool migration_run(migration_t *migration)
         else if (!recover(migration))
             return false;
     }
-    return follower->target->clock_ms == 0 ||
-           (target_hold_clock(follower->target, 0) && target_drain(follower->target));
+    return true;
 }
 
 /* After a failure, the pipeline is in an unknown state, so a new connection releases the import clock. If that fails
@@ -476,12 +500,15 @@ static int migration_report_failure(migration_t *migration)
     progress_clear(&migration->progress);
     if (target != NULL && target->clock_ms != 0 && problem.kind != PROBLEM_NODE_DOWN)
         (void)(target_reconnect(target) && target_hold_clock(target, 0) && target_drain(target));
-    const char *consequence = !migration->has_written ? "nothing was changed"
-                              : migration->is_verified
-                                  ? "Datacake has a verified copy that may lack the latest writes; to start over, "
-                                    "run the command with --replace"
-                                  : "the copy in Datacake is unfinished; to start over, run the command with --replace";
-    return problem_report(migration->args, &problem, consequence);
+    if (!migration->has_written)
+        return problem_report(migration->args, &problem, "nothing was changed");
+    if (migration->is_verified)
+        return problem_report(migration->args, &problem,
+                              "Datacake has a verified copy, which may lack the latest writes; switch to it, or if the "
+                              "source has all of its data, start over with --replace");
+    return problem_report(
+        migration->args, &problem,
+        "the copy in Datacake is unfinished; if the source has all of its data, start over with --replace");
 }
 
 static int migration_read_flags(migration_t *migration)
@@ -505,9 +532,7 @@ static int run_migrate(const args_t *args)
     migration.verifier.follower = &migration.follower;
     if (migration_read_flags(&migration) != 0)
         return EXIT_USAGE;
-    const struct sigaction action = {.sa_handler = on_signal, .sa_flags = (int)(SA_RESETHAND | SA_RESTART)};
-    sigaction(SIGINT, &action, NULL);
-    sigaction(SIGTERM, &action, NULL);
+    listen_for_signals();
     const int status = migration_run(&migration) ? 0 : migration_report_failure(&migration);
     if (status == 0)
         announce(&migration, "migration complete: Datacake has all writes of the source; switch your application now");

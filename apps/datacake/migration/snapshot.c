@@ -7,6 +7,8 @@
 #include <stdio.h>
 #include <unistd.h>
 
+#define EOF_MARK_BYTES 40u
+
 /* This is the state of one pass over the file. */
 typedef struct snapshot_pass {
     snapshot_t *snapshot;
@@ -115,6 +117,20 @@ static int pass_take_record(snapshot_pass_t *pass, const cake_rdb_record_t *reco
     return 0;
 }
 
+/* A snapshot from a replication connection can end with the EOF mark. Any other data after the checksum would be lost. */
+static bool pass_check_end(snapshot_pass_t *pass)
+{
+    char rest[2 * EOF_MARK_BYTES];
+    size_t total = cake_rdb_reader_rest(pass->reader).len;
+    for (size_t len = 1; len > 0 && total <= EOF_MARK_BYTES; total += len)
+        if (pass_input(pass, rest, sizeof(rest), &len) != 0)
+            return false;
+    return total == 0 || total == EOF_MARK_BYTES ||
+           pass_cannot_read(
+               pass,
+               "more data follows the RDB data; import each file alone, and use SAVE instead of an append-only file");
+}
+
 static bool snapshot_read(snapshot_t *snapshot, target_t *target, bool writes)
 {
     snapshot_pass_t pass = {.snapshot = snapshot,
@@ -132,7 +148,7 @@ static bool snapshot_read(snapshot_t *snapshot, target_t *target, bool writes)
         err = pass_take_record(&pass, &record);
     if (err != 0 && err != CAKE_ECANCELED)
         pass_cannot_read(&pass, cake_rdb_reader_error(pass.reader));
-    const bool has_succeeded = err == 0 && loader_flush(&pass.loader);
+    const bool has_succeeded = err == 0 && pass_check_end(&pass) && loader_flush(&pass.loader);
     cake_rdb_reader_close(pass.reader);
     loader_free(&pass.loader);
     unpack_end(&pass.unpack);
@@ -146,5 +162,5 @@ bool snapshot_check(snapshot_t *snapshot, target_t *target)
 
 bool snapshot_load(snapshot_t *snapshot, target_t *target)
 {
-    return snapshot_read(snapshot, target, true) && target_drain(target);
+    return snapshot_read(snapshot, target, true) && target_check_evictions(target);
 }

@@ -75,6 +75,7 @@ static bool target_connect(target_t *target)
                            address->name);
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
         target->modes[db] = read_db_mode(link->reply, db);
+    target->evicted_keys = strtoull(info_field(link->reply, "evicted_keys"), NULL, 10);
     link_queue(link, WORDS(WORD("CONFIG"), WORD("GET"), WORD("proto-max-bulk-len")));
     if (!link_next(link))
         return false;
@@ -135,6 +136,8 @@ static bool target_require_success(target_t *target, target_reply_t *answered)
 {
     if (answered->reply->type != REDIS_REPLY_ERROR)
         return true;
+    if (reply_has_code(answered->reply, "OOM"))
+        return link_refused(&target->link, answered->reply);
     const redisReply *command = target_reply_command(answered);
     return problem_set(target->problem, PROBLEM_FATAL, "the node %s rejected %s %s in database %u: %s",
                        target->link.address->name, reply_text(reply_at(command, 0)),
@@ -255,4 +258,16 @@ bool target_drain(target_t *target)
 bool target_select(target_t *target, unsigned db)
 {
     return target_begin(target, db) != NULL && target_drain(target);
+}
+
+bool target_check_evictions(target_t *target)
+{
+    if (!target_drain(target) || !link_call(&target->link, WORDS(WORD("INFO"), WORD("stats"))))
+        return false;
+    const uint64_t before = target->evicted_keys;
+    target->evicted_keys = strtoull(info_field(target->link.reply, "evicted_keys"), NULL, 10);
+    return target->evicted_keys <= before ||
+           problem_set(target->problem, PROBLEM_FATAL,
+                       "the node %s has evicted %llu keys for lack of memory; " RAISE_MEMORY_LIMIT,
+                       target->link.address->name, (unsigned long long)(target->evicted_keys - before));
 }

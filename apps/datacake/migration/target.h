@@ -49,8 +49,9 @@ typedef struct target {
     problem_t *problem;
     redis_link_t link; /* Other modules may use the link directly after target_select. */
     db_mode_t modes[CAKE_REDIS_DBS_MAX];
-    uint64_t value_max; /* A string or the value of a field may have this many bytes. */
-    unsigned db;        /* The commands that are queued next run in this database. */
+    uint64_t value_max;    /* A string or the value of a field may have this many bytes. */
+    uint64_t evicted_keys; /* The node had evicted this many keys at the last check. */
+    unsigned db;           /* The commands that are queued next run in this database. */
     command_batch_t batches[TARGET_BATCHES];
     size_t filling; /* This is the index of the batch that has not been sent. */
 
@@ -88,6 +89,9 @@ bool target_drain(target_t *target);
 
 /* Selects a database, and waits for the replies to all queued commands. */
 bool target_select(target_t *target, unsigned db);
+
+/* Waits for all replies, and fails if the node has evicted keys since the last check or since the connection began. */
+bool target_check_evictions(target_t *target);
 
 /* Holds the clock of the consistent databases at clock_ms, so that no key expires after that time. The value 0 releases
  * the clock. Writes renew the lease. If the node rejects the setting, target->clock_ms is 0 afterward. */

@@ -179,7 +179,7 @@ static bool source_select(const verifier_t *verifier, unsigned db)
     return link_call(verifier->follower->source, WORDS(WORD("SELECT"), NUMBER(db)));
 }
 
-/* ---- Dirty keys and function libraries --------------------------------------------------------------------------- */
+/* ---- Dirty keys, function libraries and consumer groups ---------------------------------------------------------- */
 
 /* The names point into the set of dirty keys, so a name is invalid as soon as its key is clean. The page therefore gets
  * its own copy of the names. */
@@ -236,6 +236,37 @@ static bool copy_libraries(verifier_t *verifier)
             return false;
     }
     return target_drain(follower->target);
+}
+
+/* A stream that has been deleted since gives an error, which has no elements. */
+static bool copy_group_counters(verifier_t *verifier, unsigned db, cake_slice_t key)
+{
+    redis_link_t *source = verifier->follower->source;
+    link_queue(source, WORDS(WORD("XINFO"), WORD("GROUPS"), key));
+    bool is_ok = link_next(source);
+    for (size_t i = 0; is_ok && i < source->reply->elements; i++) {
+        const redisReply *group = reply_at(source->reply, i), *entries_read = reply_field(group, "entries-read");
+        if (entries_read->type == REDIS_REPLY_INTEGER && entries_read->integer >= 0)
+            is_ok = target_write(verifier->follower->target, db,
+                                 WORDS(WORD("XGROUP"), WORD("SETID"), key, reply_bytes(reply_field(group, "name")),
+                                       reply_bytes(reply_field(group, "last-delivered-id")), WORD("ENTRIESREAD"),
+                                       NUMBER((uint64_t)entries_read->integer)));
+    }
+    return is_ok;
+}
+
+bool verifier_copy_group_counters(verifier_t *verifier)
+{
+    for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++) {
+        json_t *streams = verifier->follower->consumed[db];
+        if (streams != NULL && !source_select(verifier, db))
+            return false;
+        for (void *entry = json_object_iter(streams); entry != NULL; entry = json_object_iter_next(streams, entry))
+            if (!copy_group_counters(verifier, db,
+                                     (cake_slice_t){json_object_iter_key(entry), json_object_iter_key_len(entry)}))
+                return false;
+    }
+    return true;
 }
 
 /* ---- The pass ---------------------------------------------------------------------------------------------------- */
