@@ -221,8 +221,8 @@ cake_rdb_type_t cake__rdb_type_of(cake__rdb_input_t *input, unsigned encoding)
                        (int)sizeof name, name);
     }
     cake__rdb_fail(input, CAKE_EVERSION,
-                   "value type %u of RDB version %u is not supported; delete the key at the source, or convert it to a "
-                   "string, list, set, sorted set, hash or stream",
+                   "value type %u of RDB version %u is not supported; check the file for damage with redis-check-rdb, "
+                   "and if it is intact, delete the key at the source or convert it to another type",
                    encoding, input->version);
     return CAKE_RDB_STRING;
 }

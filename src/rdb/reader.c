@@ -168,8 +168,8 @@ static cake_rdb_record_t read_key(cake_rdb_reader_t *reader, unsigned encoding, 
     cake__rdb_input_t *input = &reader->input;
     if (encoding > INT8_MAX) /* Encodings are numbered up from 0, and opcodes down from 255. */
         cake__rdb_fail(input, CAKE_EVERSION,
-                       "opcode %u of RDB version %u is not supported; finish any slot migration at the source, turn "
-                       "off modules and hash templates, and save the file again",
+                       "opcode %u of RDB version %u is not supported, or the file is damaged; finish any slot "
+                       "migration at the source, turn off modules and hash templates, and save the file again",
                        encoding, input->version);
     reader->key = cake__rdb_get_string(input, &reader->name);
     reader->encoding = encoding;
