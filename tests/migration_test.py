@@ -1,16 +1,17 @@
 """Tests `datacake import`, `export --format rdb` and `migrate` against a real redis-server, if one is installed."""
 import contextlib
 import gzip
+import os
 import shutil
 import signal
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Self
 
-from processes import (DATACAKE, ENVIRONMENT, PATIENCE_S, Cluster, Node, Tls, free_port, main, refused, run,
-                       wait_for)
+from processes import DATACAKE, ENVIRONMENT, PATIENCE_S, Cluster, Node, Tls, free_port, main, refused, run, wait_for
 from redis_client import Client
 
 # Debian's redis-check-rdb is the server if it is started under the name redis-server.
@@ -43,7 +44,7 @@ class Redis(Client):
             return "LOADING" not in str(self("PING"))
         return False
 
-    def __enter__(self) -> "Redis":
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -81,6 +82,7 @@ class Migration:
     @contextlib.contextmanager
     def paused(self) -> Iterator[None]:
         self.process.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         yield
         self.process.send_signal(signal.SIGCONT)
 
@@ -224,7 +226,9 @@ def test_a_migration_follows_writes_and_holds_expiry(cluster: Cluster) -> None:
             wait_for("the writes", lambda: client("EXISTS", "count"))
             with migration.paused():
                 write(source, "APPEND session b", "PERSIST session", "CLIENT KILL TYPE replica", "INCR count")
+                write(client, f"SET held x PXAT {time.time_ns() // 1_000_000 + 1}")
                 wait_for("the old expiry time", lambda: source("EXISTS", "canary") == 0)
+                assert client("DEL", "held") == 1
             migration.expect("resumed the replication stream")
             migration.finish()
             assert "rejected the source's LPOP in database 1" in migration.log.read_text()

@@ -18,10 +18,10 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-import redis
+import redis  # type: ignore[import]
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent))
-from processes import DATACAKE, Cluster, free_port, wait_for  # noqa: E402
+from processes import DATACAKE, Cluster, free_port, wait_for
 
 DBS = 2
 PATIENCE_S = 1200
@@ -120,9 +120,10 @@ def write_until(stop: Any, written: Any, port: int, keys: int, has_field_ttls: b
 
 
 def read_commands(kind: bytes, key: bytes) -> list[Any]:
-    return {b"list": ["LRANGE", key, 0, -1], b"set": ["SMEMBERS", key], b"hash": ["HGETALL", key],
-            b"zset": ["ZRANGE", key, 0, -1, "WITHSCORES"],
-            b"stream": ["XINFO", "STREAM", key, "FULL", "COUNT", 0]}.get(kind, ["GET", key])
+    commands: dict[bytes, list[Any]] = {
+        b"list": ["LRANGE", key, 0, -1], b"set": ["SMEMBERS", key], b"hash": ["HGETALL", key],
+        b"zset": ["ZRANGE", key, 0, -1, "WITHSCORES"], b"stream": ["XINFO", "STREAM", key, "FULL", "COUNT", 0]}
+    return commands.get(kind, ["GET", key])
 
 
 def as_dict(pairs: list[Any]) -> dict[Any, Any]:
@@ -198,7 +199,8 @@ def peak_mib(pid: int) -> float:
 
 
 def migrate(cluster: Cluster, port: int, targets: list[str], keys: int, has_field_ttls: bool) -> None:
-    stop, written, began = multiprocessing.Event(), multiprocessing.Value("q"), time.monotonic()
+    stop, began = multiprocessing.Event(), time.monotonic()
+    written: Any = multiprocessing.Value("q")
     writer = multiprocessing.Process(target=write_until, args=(stop, written, port, keys, has_field_ttls), daemon=True)
     writer.start()
     process = subprocess.Popen([DATACAKE, "migrate", f"redis://127.0.0.1:{port}", *targets], stdout=subprocess.PIPE,

@@ -353,7 +353,7 @@ static bool end_pass(migration_t *migration, bool needs_another)
     if (migration->idle_ms == UINT64_MAX)
         announce(migration, "ready to switch: stop the writes to the source, and then press Ctrl-C to finish");
     else
-        announce(migration, "ready to switch: stop the writes to the source; the migration then finishes by itself");
+        announce(migration, "ready to switch: stop the writes to the source; the migration then finishes");
     migration->follower.has_lost_writes = false;
     migration->is_verified = migration->was_in_sync = true;
     migration->phase = IN_SYNC;
@@ -492,7 +492,7 @@ static bool migration_run(migration_t *migration)
 }
 
 /* After a failure, the pipeline is in an unknown state, so a new connection releases the import clock. If that fails
- * too, the lease ends by itself. */
+ * too, the lease ends automatically. */
 static int migration_report_failure(migration_t *migration)
 {
     const problem_t problem = migration->problem;

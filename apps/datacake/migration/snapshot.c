@@ -117,7 +117,7 @@ static int pass_take_record(snapshot_pass_t *pass, const cake_rdb_record_t *reco
     return 0;
 }
 
-/* A snapshot from a replication connection can end with the EOF mark. Any other data after the checksum would be lost. */
+/* A snapshot from a replica connection can end with the EOF mark. Other data after the checksum would be lost. */
 static bool pass_check_end(snapshot_pass_t *pass)
 {
     char rest[2 * EOF_MARK_BYTES];

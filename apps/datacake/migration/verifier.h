@@ -39,8 +39,8 @@ void verifier_begin_pass(verifier_t *verifier);
 /* Makes at least one checkpoint. The step also copies some dirty keys, and continues the pass if there is one. */
 bool verifier_step(verifier_t *verifier);
 
-/* Redis 7.0 does not replicate how many entries a consumer group has read, from which XINFO GROUPS computes the lag. This
- * function copies those counters. Call it when the source has no more writes. */
+/* Redis 7.0 does not replicate how many entries a consumer group has read, from which XINFO GROUPS computes the lag.
+ * This function copies those counters. Call it when the source has no more writes. */
 bool verifier_copy_group_counters(verifier_t *verifier);
 
 #endif
