@@ -1,12 +1,14 @@
 """Drives a headless Chromium through its DevTools protocol: JSON messages, each followed by a zero byte, over the pipes
 that the browser finds as descriptors 3 and 4."""
 import base64
+import collections
 import json
 import os
-import pathlib
+import select
 import shutil
 import subprocess
 import tempfile
+import threading
 from typing import Any, Self
 
 from processes import PATIENCE_S, wait_for
@@ -26,22 +28,59 @@ HELPERS = """
 """
 
 
-class Browser:
-    def __init__(self, directory: pathlib.Path, width: int = 1280, height: int = 800) -> None:
+class Chromium:
+    """One browser serves the tabs of all tests, because starting it costs more than most tests."""
+
+    def __init__(self) -> None:
         assert CHROMIUM
+        self.profile = tempfile.mkdtemp(prefix="datacake-browser-")
         self.process = subprocess.Popen(
             ["sh", "-c", 'exec "$@" 3<&0 4>&1 </dev/null >/dev/null', "sh", CHROMIUM, *FLAGS,
-             f"--user-data-dir={tempfile.mkdtemp(dir=directory)}", "about:blank"],
+             f"--user-data-dir={self.profile}", "about:blank"],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, bufsize=0)
         assert self.process.stdin and self.process.stdout
         self.sink, self.source = self.process.stdin, self.process.stdout
-        self.number, self.rest = 0, b""
-        self.session: dict[str, str] = {}
-        self.errors: list[object] = []  # These are uncaught exceptions and violations of the security policy.
-        pages = wait_for("a tab", lambda: [target for target in self.call("Target.getTargets")["targetInfos"]
-                                           if target["type"] == "page"])
-        attached = self.call("Target.attachToTarget", targetId=pages[0]["targetId"], flatten=True)
-        self.session = {"sessionId": attached["sessionId"]}
+        self.lock, self.number, self.rest = threading.Lock(), 0, b""
+        # For each tab, this has the uncaught exceptions and the violations of the security policy.
+        self.errors: dict[str, list[object]] = collections.defaultdict(list)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.sink.close()  # The browser exits when its input ends.
+        self.source.close()
+        self.process.wait(PATIENCE_S)
+        shutil.rmtree(self.profile, ignore_errors=True)
+
+    def receive(self) -> Any:
+        while b"\0" not in self.rest:
+            assert select.select([self.source], [], [], PATIENCE_S)[0], "the browser does not respond"
+            piece = self.source.read(1 << 16)
+            assert piece, "the browser has exited"
+            self.rest += piece
+        text, self.rest = self.rest.split(b"\0", 1)
+        return json.loads(text)
+
+    def call(self, method: str, session: str = "", **parameters: object) -> Any:
+        with self.lock:
+            self.number += 1
+            request = {"id": self.number, "method": method, "params": parameters}
+            self.sink.write(json.dumps(request | ({"sessionId": session} if session else {})).encode() + b"\0")
+            while (message := self.receive()).get("id") != self.number:
+                if (message.get("method") == "Runtime.exceptionThrown"
+                        or message.get("params", {}).get("entry", {}).get("source") == "security"):
+                    self.errors[message["sessionId"]].append(message["params"])
+        assert "error" not in message or method == "Runtime.evaluate", message
+        return message.get("result", {})
+
+
+class Tab:
+    def __init__(self, chromium: Chromium, width: int = 1000, height: int = 600) -> None:
+        self.chromium = chromium
+        self.target = chromium.call("Target.createTarget", url="about:blank", newWindow=True)["targetId"]
+        self.session = chromium.call("Target.attachToTarget", targetId=self.target, flatten=True)["sessionId"]
+        self.errors = chromium.errors[self.session]
         self.call("Runtime.enable")
         self.call("Log.enable")
         self.call("Emulation.setFocusEmulationEnabled", enabled=True)
@@ -51,30 +90,13 @@ class Browser:
         return self
 
     def __exit__(self, failure: type[BaseException] | None, *_: object) -> None:
-        self.sink.close()  # The browser exits when its input ends.
-        self.source.close()
-        self.process.wait(PATIENCE_S)
+        self.chromium.call("Target.closeTarget", targetId=self.target)
         assert failure or not self.errors, self.errors
 
     def call(self, method: str, **parameters: object) -> Any:
-        self.number += 1
-        request = {"id": self.number, "method": method, "params": parameters} | self.session
-        self.sink.write(json.dumps(request).encode() + b"\0")
-        while True:
-            while b"\0" not in self.rest:
-                piece = self.source.read(1 << 16)
-                assert piece, "the browser has exited"
-                self.rest += piece
-            text, self.rest = self.rest.split(b"\0", 1)
-            message = json.loads(text)
-            if message.get("id") == self.number:
-                assert "error" not in message or method == "Runtime.evaluate", message
-                return message.get("result", {})
-            if (message.get("method") == "Runtime.exceptionThrown"
-                    or message.get("params", {}).get("entry", {}).get("source") == "security"):
-                self.errors.append(message["params"])
+        return self.chromium.call(method, self.session, **parameters)
 
-    def resize(self, width: int, height: int = 800) -> None:
+    def resize(self, width: int, height: int) -> None:
         self.call("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1,
                   mobile=width < 600)
 

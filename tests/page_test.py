@@ -5,7 +5,7 @@ import json
 import signal
 import sys
 
-from browser import CHROMIUM, Browser
+from browser import CHROMIUM, Chromium, Tab
 from processes import free_port, main, run, wait_for
 
 MARKUP = "<img src=x onerror=\"document.title='hacked'\">"
@@ -39,7 +39,7 @@ def open_source(browser, source):
 def test_the_health_follows_the_cluster(cluster):
     one, two, three = (cluster.add(*redis_flags("consistent")) for _ in range(3))
     cluster.wait_whole()
-    with Browser(cluster.dir) as browser:
+    with Tab(chromium) as browser:
         browser.open(one.http)
         browser.see("3 of 3", ".tile")
         browser.see("Healthy", ".health.ok")
@@ -51,9 +51,9 @@ def test_the_health_follows_the_cluster(cluster):
         browser.submit("Verify")
         browser.see("No damage was found")
 
+        three.stop()  # A node that says goodbye counts as down sooner than one that is killed.
+        browser.wait("!all('.health.ok').length && control('Remove node 3') !== undefined")
         two.kill()
-        three.kill()
-        browser.see("Critical", ".health.critical")
         browser.click("Remove node 3")
         browser.fill(confirmation="2")
         browser.click("Remove node")
@@ -62,12 +62,14 @@ def test_the_health_follows_the_cluster(cluster):
         browser.submit("Remove node", confirmation="3")
         wait_for("the removal", lambda: one.status()["store"]["replicas"] == 2)
         browser.click("Overview")
+        browser.see("Critical", ".health.critical")
         browser.see("Node 2", ".findings")
+    one.kill()  # Without a majority, a graceful stop takes several seconds.
 
 
 def test_the_page_is_not_green_while_its_node_hangs(cluster):
     node = cluster.add("--storage", "memory")
-    with Browser(cluster.dir) as browser:
+    with Tab(chromium) as browser:
         browser.open(node.http, "nodes")
         browser.see("Up", ".badge.ok")
         node.pause()
@@ -148,7 +150,7 @@ def edit_single_value(browser, node, type_name, path):
 def test_redis_keys_in_every_mode(cluster):
     node = cluster.add(*redis_flags(*MODES))
     choose_acceptors(node)
-    with Browser(cluster.dir) as browser:
+    with Tab(chromium) as browser:
         browser.open(node.http, "keys")
         for db, mode in enumerate(MODES):
             open_source(browser, f"db:{db}")
@@ -192,7 +194,7 @@ def test_keyspaces_and_locks_on_a_phone_and_by_keyboard(cluster):
         assert browser.run("[innerWidth, document.documentElement.scrollWidth]") == [360, 360]
         assert browser.run("document.images.length") == 1  # Only the logo is an image.
 
-    with Browser(cluster.dir, 360) as browser:
+    with Tab(chromium, 360) as browser:
         browser.open(node.http, "keys?source=keyspace:books")
         browser.see("100 keys so far")
         wait_for("the focus in the list",
@@ -238,7 +240,7 @@ def test_users_see_what_their_rights_allow(cluster):
     node = cluster.add("--http-token", str(token), "--users", str(users), *redis_flags("data"))
     commands = json.dumps({"commands": [["MSET", "cart:1", "mug", "secret", "x"]]})
     assert node.ask("POST", "/redis/0", commands, {"Authorization": "Bearer s3cret"}).status == 200
-    with Browser(cluster.dir) as browser:
+    with Tab(chromium) as browser:
         browser.open(node.http)
         browser.fill(user="anna", secret="wrong")
         browser.click("Sign in")
@@ -259,4 +261,5 @@ def test_users_see_what_their_rights_allow(cluster):
 if CHROMIUM is None:
     print("Chromium is not installed, so the web UI is not tested")
     sys.exit(0)
-sys.exit(main(globals()))
+with Chromium() as chromium:
+    sys.exit(main(globals()))
