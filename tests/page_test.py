@@ -170,8 +170,13 @@ def test_redis_keys_in_every_mode(cluster):
         browser.click("Show all")
         browser.see("the end", ".value")
         browser.click("Edit long")
+        redis(node, 0, "HEXPIRE", "h", "9000", "FIELDS", "1", "long")
         browser.submit("Save", value="short")
-        assert redis(node, 0, "HTTL", "h", "FIELDS", "1", "long")[0] > 0
+        assert redis(node, 0, "HTTL", "h", "FIELDS", "1", "long")[0] > 500
+        redis(node, 0, "SET", "user[1]?\\:a", "v")
+        browser.fill(search="user[1]?\\")
+        browser.click("Search")
+        browser.see("user[1]?\\:a", ".keys code")
         create_key(browser, "stream", key="x", value='{"item": "book"}')
         browser.see('{"item": "book"}', ".detail td")
 

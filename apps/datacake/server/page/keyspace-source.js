@@ -98,6 +98,7 @@ export class KeyspaceSource {
   #addToCounter(key, value, current) {
     if (!/^-?\d+$/.test(toText(value))) throw new Error("A counter must be a whole number.");
     const add = BigInt(toText(value)) - BigInt(current ? toText(current.value) : 0);
+    if (BigInt.asIntN(64, add) !== add) throw new Error("A counter and its change must each fit in 64 bits.");
     return request("POST", this.#path(key), { query: { add } });
   }
 

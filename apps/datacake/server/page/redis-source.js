@@ -27,6 +27,14 @@ const scanPage = (cursor, rows) => ({ rows: rows.map(toRow), cursor: cursor === 
 const rangePage = (start, rows) =>
   ({ rows: rows.map(toRow), cursor: rows.length < PAGE_SIZE ? null : start + PAGE_SIZE });
 
+// Only a search with * is a pattern, because keys such as "user[1]" and "/page?id=7" are common.
+function patternOf(search) {
+  const bytes = fromEscaped(search), special = fromText("*?[\\");
+  if (search.includes("*")) return bytes;
+  const escaped = [...bytes].flatMap(byte => special.includes(byte) ? [...fromText("\\"), byte] : [byte]);
+  return Uint8Array.from([...escaped, ...fromText("*")]);
+}
+
 function streamPage(entries) {
   const text = word => JSON.stringify(toText(fromJson(word)) ?? toEscaped(fromJson(word)));
   const rows = entries.map(([id, fields]) =>
@@ -65,8 +73,9 @@ const COMMANDS = {
     list: (key, cursor) => ["HSCAN", key, cursor ?? 0, "COUNT", PAGE_SIZE],
     page: ([cursor, items]) => scanPage(cursor, pairs(items)),
     get: (key, { id }) => ["HGET", key, id],
-    put: (key, { id, value, expiresAt }) =>
-      [["HSET", key, id, value], ...expiresAt > Date.now() ? [["HPEXPIREAT", key, expiresAt, "FIELDS", 1, id]] : []],
+    // HSET would remove the TTL of the field. Only consistent databases have such TTLs, and HSETEX.
+    put: (key, { id, value }, mode) =>
+      [mode === "consistent" ? ["HSETEX", key, "KEEPTTL", "FIELDS", 1, id, value] : ["HSET", key, id, value]],
     remove: (key, { id }) => [["HDEL", key, id]],
   },
   list: {
@@ -135,8 +144,7 @@ export class RedisSource {
 
   async scan(search, type, cursor) {
     if (this.#isStrong(fromEscaped(search))) return this.#scanStrong(fromEscaped(search), cursor);
-    const pattern = fromEscaped(/[*?[]/.test(search) ? search : `${search.replaceAll("\\\\", "\\\\\\\\")}*`);
-    const filter = ["MATCH", pattern, ...type ? ["TYPE", type] : []], names = [];
+    const filter = ["MATCH", patternOf(search), ...type ? ["TYPE", type] : []], names = [];
     for (let round = 0; round < SCAN_ROUNDS_MAX && cursor !== "0" && names.length < PAGE_SIZE; round++) {
       const count = round === 0 ? PAGE_SIZE : 10 * PAGE_SIZE;
       const [page] = await this.#run(["SCAN", cursor ?? 0, "COUNT", count, ...filter]);
@@ -158,12 +166,9 @@ export class RedisSource {
     return page;
   }
 
-  // HSET removes the TTL of a field, so a row remembers its expiry time for the next write.
   async #addTtls(name, rows) {
-    const [times] = await this.#run(["HPEXPIRETIME", name, "FIELDS", rows.length, ...rows.map(row => row.id)]);
-    times.forEach((expiresAt, i) => {
-      if (expiresAt > 0) Object.assign(rows[i], { expiresAt, ttlMs: expiresAt - Date.now() });
-    });
+    const [ttls] = await this.#run(["HPTTL", name, "FIELDS", rows.length, ...rows.map(row => row.id)]);
+    rows.forEach((row, i) => row.ttlMs = ttls[i] < 0 ? null : ttls[i]);
   }
 
   // Runs `writes` if `read` replies with `expected`, and throws a Conflict otherwise.
@@ -194,7 +199,8 @@ export class RedisSource {
   }
 
   put({ name, type }, row, expected) {
-    return this.#writeIf(name, COMMANDS[type].get?.(name, row), expected, COMMANDS[type].put(name, row));
+    const { get, put } = COMMANDS[type];
+    return this.#writeIf(name, get?.(name, row), expected, put(name, row, this.mode));
   }
 
   remove({ name, type }, row) {
