@@ -62,6 +62,8 @@ def main(work: pathlib.Path, out: pathlib.Path) -> int:
         page = work / "source" / name
         page.parent.mkdir(parents=True, exist_ok=True)
         page.write_text(text)
+    for path in files("docs/**/*.png"):
+        shutil.copy(ROOT / path, work / "source" / path)
     environment = {**os.environ, "DOXYGEN_OUT": str(work), "PYTHONDONTWRITEBYTECODE": "1"}
     sphinx = ["sphinx-build", "-q", "-W", "--keep-going", "-j", "auto", "-c", str(HERE), "-d", str(work / "doctrees"),
               "-D", f"breathe_projects.datacake={work}/xml", str(work / "source"), str(out)]
