@@ -93,6 +93,13 @@ def test_redis_commands_and_their_commits_are_counted(cluster: Cluster) -> None:
     assert {f'data_size_bytes{{component="{name}"}}' for name in ("store", "registers", "groups")} <= after.keys()
 
 
+def test_redis_commands_over_http_are_timed(cluster: Cluster) -> None:
+    node = cluster.add(*REDIS)
+    assert node.ask("POST", "/redis/0", json.dumps({"commands": [["SET", "a", "1"], ["GET", "a"]]})).status == 200
+    samples = scrape(node)
+    assert samples["redis_command_duration_seconds_count"] == samples["redis_commands_total"] == 2
+
+
 def test_clock_offset_and_liveness_of_a_peer(cluster: Cluster) -> None:
     first, second = cluster.of(2, "--demo-faults")
     (second.dir / "data/clock-offset-ms").write_text("-40000\n")

@@ -103,6 +103,7 @@ static int batch_start(cake__batch_t *batch)
     batch->timeout = CAKE_TIMER_INIT(on_batch_timeout, client);
     env->ops->timer_cancel(env, &client->timer); /* The client does not have to log in. */
     cake__timer_arm_ms(env, &batch->timeout, TIMEOUT_MS);
+    cake__latency_start(client);
     cake__client_go_on(client);
     return 0;
 }
