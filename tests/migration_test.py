@@ -183,6 +183,17 @@ def test_an_rdb_file_is_imported_and_exported(cluster: Cluster) -> None:
         assert run("export", "--format=rdb", "--db=0", "--prefix=large", target).err == "exported 4 keys\n"
 
 
+def test_an_export_has_each_key_once(cluster: Cluster) -> None:
+    """On a node with a disk, SCAN returns a number twice if another node has written it with both SET and INCR."""
+    _, writer, _ = start(cluster, "data")
+    address = f"127.0.0.1:{free_port()}"
+    reader = Client(cluster.add("--storage", "sqlite", "--redis", address))
+    cluster.wait_whole()
+    write(writer, "SET number 5", "INCR number")
+    wait_for("the number", lambda: reader("GET", "number") == b"6")
+    assert run("export", "--format=rdb", "--redis", address).err.startswith("exported 1 key")
+
+
 def test_a_file_that_cannot_be_imported_changes_nothing(cluster: Cluster) -> None:
     _, client, target = start(cluster, "consistent", "data")
     with Redis(cluster, "source") as source:
@@ -207,6 +218,18 @@ def test_a_file_that_cannot_be_imported_changes_nothing(cluster: Cluster) -> Non
         source("SELECT", 0)
         source("MSET", *(part for number in range(2000) for part in (number, "x" * 100)))
         refused(run("import", source.save(), target, "--progress=none"), 5, "has evicted")
+
+
+def test_a_migration_does_not_finish_from_a_replica_without_its_primary(cluster: Cluster) -> None:
+    _, _, target = start(cluster, "consistent")
+    with Redis(cluster, "primary") as primary, Redis(cluster, "source") as source:
+        source("REPLICAOF", "127.0.0.1", primary.port)
+        wait_for("the replica", lambda: b"master_link_status:up" in source("INFO", "replication"))
+        with migrating(cluster, source.url, target, "--timeout=100ms") as migration:
+            migration.expect("ready to switch")
+            primary.process.kill()
+            migration.expect("has lost its primary")
+            assert migration.process.wait(PATIENCE_S) == 3
 
 
 def test_a_migration_follows_writes_and_holds_expiry(cluster: Cluster) -> None:

@@ -6,6 +6,7 @@
 #include "migration/target.h"
 
 #include <errno.h>
+#include <jansson.h>
 #include <stdio.h>
 #include <unistd.h>
 
@@ -23,6 +24,7 @@ typedef struct rdb_export {
     cake_rdb_writer_t *writer;
     text_t pattern;
     key_page_t page;
+    json_t *seen; /* The names of this object are the keys of the current database that have been written. */
     unsigned db;
     uint64_t keys;
 } rdb_export_t;
@@ -66,6 +68,13 @@ static bool export_key(rdb_export_t *export, const probed_key_t *key, long long 
                            export->db, value->str);
     if (value->type == REDIS_REPLY_NIL || (value->type == REDIS_REPLY_ARRAY && value->elements == 0))
         return true;
+    if (export_form(export) != VALUE_DUMP) {
+        /* In the modes data and cache, SCAN can return a key twice, and Redis cannot load a file that repeats a key. */
+        if (json_object_getn(export->seen, key->name.data, key->name.len) != NULL)
+            return true;
+        if (json_object_setn_new_nocheck(export->seen, key->name.data, key->name.len, json_true()) != 0)
+            return problem_no_memory(&export->problem);
+    }
     export->keys++;
     if (export_form(export) == VALUE_DUMP)
         return export_check(export, cake_rdb_write_dump(export->writer, &record, reply_bytes(value)));
@@ -116,6 +125,9 @@ static bool export_db(rdb_export_t *export, unsigned db)
     const cake_slice_t pattern = {export->pattern.data, export->pattern.len};
     uint64_t cursor = 0;
     export->db = db;
+    json_decref(export->seen);
+    if ((export->seen = json_object()) == NULL)
+        return problem_no_memory(&export->problem);
     if (!target_select(export->target, db))
         return false;
     do {
@@ -220,6 +232,7 @@ int export_rdb_run(const args_t *args, bool is_for_valkey)
     if (has_succeeded)
         print_result(&export, is_for_valkey);
     cake_rdb_writer_close(export.writer);
+    json_decref(export.seen);
     page_free(&export.page);
     text_free(&export.pattern);
     target_close(export.target);

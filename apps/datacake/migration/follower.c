@@ -62,9 +62,10 @@ bool follower_use_db(follower_t *follower, uint64_t db)
                            (unsigned)db, (unsigned)db);
     if ((follower->allowed_dbs >> db & 1) == 0)
         return problem_set(target->problem, PROBLEM_FATAL,
-                           "the source uses database %u, which is not empty in Datacake; add --replace to delete the "
-                           "keys in Datacake first",
-                           (unsigned)db);
+                           "the source uses database %u, which is not empty in Datacake; %s", (unsigned)db,
+                           follower->replica == NULL
+                               ? "add --replace to delete the keys in Datacake first"
+                               : "run FLUSHDB there, because --replace keeps databases that are empty in the source");
     follower->used_dbs |= 1u << db;
     return true;
 }
@@ -160,12 +161,14 @@ static bool on_command_reply(void *arg, target_reply_t *answered)
     return true;
 }
 
+/* After lost writes, any key may be wrong, and this command could move the error to a key that a pass has checked. */
 static bool on_combining_reply(void *arg, target_reply_t *answered)
 {
     follower_t *follower = arg;
     if (answered->reply->type == REDIS_REPLY_ERROR)
         return on_command_reply(arg, answered);
-    if (follower->dirty_bytes > 0 && command_uses_dirty_key(follower, answered->db, target_reply_command(answered)))
+    if (follower->has_lost_writes ||
+        (follower->dirty_bytes > 0 && command_uses_dirty_key(follower, answered->db, target_reply_command(answered))))
         mark_command_dirty(follower, answered->db, target_reply_command(answered), true);
     return true;
 }
@@ -340,6 +343,11 @@ bool follower_checkpoint(follower_t *follower, size_t count, redisReply **replie
         return false;
     *replies = link_take_reply(follower->source);
     const redisReply *info = reply_at(*replies, count + 1);
+    if (*info_field(info, "master_link_status") == 'd')
+        return problem_set(target->problem, PROBLEM_SOURCE_DOWN,
+                           "the source %s is a replica that has lost its primary, so it may lack writes; repair its "
+                           "replication, or migrate from the primary",
+                           follower->source->address->name);
     follower->goal = strtoull(info_field(info, "master_repl_offset"), NULL, 10);
     if (!apply_until_goal(follower, info_field(info, "master_replid")))
         return false;

@@ -155,6 +155,12 @@ void link_close(redis_link_t *link)
 
 /* ---- Bytes ------------------------------------------------------------------------------------------------------- */
 
+static bool link_failed(redis_link_t *link)
+{
+    link->has_timed_out = errno == EAGAIN || errno == ETIMEDOUT;
+    return link_lost(link, describe_errno());
+}
+
 bool link_send(redis_link_t *link, const void *data, size_t len)
 {
     for (const char *at = data; len > 0;) {
@@ -163,7 +169,7 @@ bool link_send(redis_link_t *link, const void *data, size_t len)
         if (sent < 0 && errno == EINTR)
             continue;
         if (sent <= 0)
-            return link_lost(link, describe_errno());
+            return link_failed(link);
         at += sent;
         len -= (size_t)sent;
     }
@@ -177,7 +183,7 @@ bool link_receive(redis_link_t *link, void *data, size_t capacity, size_t *len)
         got = link->tls != NULL ? client_tls_receive(link->tls, data, capacity) : recv(link->socket, data, capacity, 0);
     while (got < 0 && errno == EINTR);
     *len = got > 0 ? (size_t)got : 0;
-    return got > 0 || link_lost(link, got == 0 ? "the server closed the connection" : describe_errno());
+    return got > 0 || (got == 0 ? link_lost(link, "the server closed the connection") : link_failed(link));
 }
 
 bool link_is_readable(const redis_link_t *link, int timeout_ms)

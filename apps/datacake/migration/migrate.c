@@ -21,6 +21,7 @@
 #define RETRY_MS       300
 #define CAUGHT_UP_MS   1000u /* With less lag than this, the target has caught up. */
 #define QUIET_MS       1000u /* A finish requires that the source has had no writes for this long. */
+#define CLOCK_SKEW_MS  1000u /* A larger offset between the clocks of the servers causes a warning. */
 #define PASSES_MAX     5u    /* The migration fails if this many passes in a row find differences. */
 #define BAR_PERIOD_MS  200u
 #define LINE_PERIOD_MS 5000u
@@ -215,6 +216,27 @@ static bool choose_databases(migration_t *migration)
         warn(migration, text);
         migration->shares_clock |= target_mode(follower->target, db) == DB_CONSISTENT;
     }
+    return true;
+}
+
+/* Expiry times are absolute, so a clock offset shortens or extends every TTL. */
+static bool check_clocks(migration_t *migration)
+{
+    redis_link_t *source = &migration->source, *node = &migration->follower.target->link;
+    char text[200];
+    const uint64_t started_ms = monotonic_ms();
+    if (!link_call(source, WORDS(WORD("TIME"))))
+        return false;
+    link_queue(node, WORDS(WORD("TIME")));
+    if (!link_next(node))
+        return false;
+    const int64_t ahead_ms = (int64_t)(reply_time_ms(node->reply) - reply_time_ms(source->reply));
+    const uint64_t offset_ms = (uint64_t)llabs(ahead_ms);
+    snprintf(text, sizeof(text),
+             "the clock of Datacake is %.1f s %s the source, so keys will expire that much %s; synchronize the clocks",
+             (double)offset_ms / 1000, ahead_ms > 0 ? "ahead of" : "behind", ahead_ms > 0 ? "earlier" : "later");
+    if (node->reply->type == REDIS_REPLY_ARRAY && offset_ms > CLOCK_SKEW_MS + monotonic_ms() - started_ms)
+        warn(migration, text);
     return true;
 }
 
@@ -451,6 +473,11 @@ static bool recover(migration_t *migration)
         const problem_kind_t kind = problem->kind;
         if (kind == PROBLEM_FATAL)
             return false;
+        if (kind == PROBLEM_NODE_DOWN && target_has_stalled(migration->follower.target))
+            return problem_set(problem, kind,
+                               "the node %s has stopped replying, and could apply old writes when it resumes; kill or "
+                               "restart that node first",
+                               migration->follower.target->link.address->name);
         if (migration->down_since_ms == 0 || kind == PROBLEM_NEW_HISTORY)
             announce(migration, "%s; %s", problem->message,
                      kind == PROBLEM_NEW_HISTORY ? "copying all keys again, so do not switch yet" : "retrying");
@@ -479,7 +506,7 @@ static bool migration_run(migration_t *migration)
 {
     follower_t *follower = &migration->follower;
     if (!target_open(&migration->node_addresses, &migration->problem, &follower->target) ||
-        !source_connect(migration) || !choose_databases(migration))
+        !source_connect(migration) || !choose_databases(migration) || !check_clocks(migration))
         return false;
     while (migration->phase != FINISHED) {
         const migration_phase_t phase = migration->phase;

@@ -101,6 +101,14 @@ bool target_reconnect(target_t *target)
     return false;
 }
 
+bool target_has_stalled(const target_t *target)
+{
+    bool has_commands = false;
+    for (size_t i = 0; i < TARGET_BATCHES; i++)
+        has_commands |= target->batches[i].count > 0;
+    return has_commands && target->link.has_timed_out;
+}
+
 bool target_open(const node_addresses_t *addresses, problem_t *problem, target_t **out)
 {
     target_t *target = *out = calloc(1, sizeof(*target));

@@ -67,6 +67,9 @@ void target_close(target_t *target);
 /* Connects to the next node that is up. The outcome of the commands without a reply is unknown. */
 bool target_reconnect(target_t *target);
 
+/* Returns whether the node has stalled with commands that it may still run when it resumes. */
+bool target_has_stalled(const target_t *target);
+
 db_mode_t target_mode(const target_t *target, uint64_t db);
 const char *db_mode_name(db_mode_t mode);
 
