@@ -33,12 +33,19 @@ def gated(result: str, name: str, parameters: str) -> tuple[str, str]:
     }}"""
 
 
-free, guarded = (HERE / "library.cdef").read_text().split("/* Behind a gate")
+def read_all(first: str) -> list[str]:
+    """Returns the text of the file `first`, and then of all other files with its suffix."""
+    paths = sorted(HERE.glob(f"*{pathlib.Path(first).suffix}"), key=lambda path: (path.name != first, path.name))
+    return [path.read_text() for path in paths]
+
+
+parts = [text.partition("/* Behind a gate") for text in read_all("library.cdef")]
+free, guarded = "".join(part[0] for part in parts), "".join(part[2] for part in parts)
 gates = [gated(*function) for function in re.findall(r"^(\w+) (\w+)\(([^)]*)\);", guarded, re.MULTILINE)]
 
 ffi = cffi.FFI()
-ffi.cdef(free + (HERE / "glue.h").read_text() + "".join(f"{head};\n" for head, _ in gates))
+ffi.cdef(free + "".join(read_all("glue.h")) + "".join(f"{head};\n" for head, _ in gates))
 ffi.set_source("datacake._native",
-               (HERE / "glue.c").read_text() + "".join(f"static {head}\n{body}\n" for head, body in gates),
+               "".join(read_all("glue.c")) + "".join(f"static {head}\n{body}\n" for head, body in gates),
                include_dirs=[str(HERE)], extra_link_args=flags("--libs"),
                extra_compile_args=[*flags("--cflags"), "-O1", "-g0", "-Werror=incompatible-pointer-types"])
