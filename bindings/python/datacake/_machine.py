@@ -1,0 +1,243 @@
+"""State machines: the protocol that a class implements, and the threads that run its methods (native/groups.h)."""
+import contextlib
+import dataclasses
+import inspect
+import logging
+import threading
+import traceback
+from collections.abc import Iterable
+from typing import Any, NamedTuple, Protocol
+
+from . import _c, errors
+from ._c import ffi, lib
+from ._runtime import Runtime
+from ._values import BYTES, Codec
+
+_KINDS_MAX = 63  # The C library accepts one more, which the consistent Redis databases may need.
+_MESSAGE_MAX = 1000
+_log = logging.getLogger("datacake")
+
+# A result is sent unchanged, so that C and Python can use each other's groups. An exception is sent as _MARK, a tag and
+# a message. A result that happens to begin with _MARK is escaped with the tag _ESCAPED.
+_MARK = b"\xffdatacake\xff"
+_ESCAPED, _REJECTED, _FAILED = _MARK + b"V", _MARK + b"R", _MARK + b"E"
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class LogEntry:
+    """The position and time of a command, which are the same on every replica.
+
+    The attribute ``index`` numbers the commands of a group from 1. The attribute ``time`` is the leader's clock in
+    seconds since the Unix epoch. It never decreases from one command to the next.
+    """
+
+    index: int
+    time: float
+
+
+class StateMachine(Protocol):
+    """The protocol for classes that a Raft group replicates. A class does not have to inherit from it.
+
+    Each replica calls the class without arguments to create its empty state. The methods of one replica run one at a
+    time on worker threads, and must not be coroutines.
+
+    Two class attributes are optional. ``codec`` converts commands, queries and results (default: ``datacake.BYTES``).
+    ``kind`` identifies the class on all nodes and on disk (default: the name of the class).
+    """
+
+    def apply(self, command: Any, entry: LogEntry, /) -> Any:
+        """Change the state and return the result. Both must depend only on the state and the arguments.
+
+        Raise :exc:`~datacake.RejectedError` to refuse the command. An exception does not roll back earlier changes.
+        """
+
+    def query(self, query: Any, /) -> Any:
+        """Return the result of a query, without changing the state."""
+
+    def save(self) -> bytes:
+        """Return a snapshot of the whole state."""
+
+    def load(self, snapshot: bytes, /) -> None:
+        """Restore the state from a snapshot. The replica calls this method on a new object."""
+
+
+class Kind(NamedTuple):
+    """A class that has been checked to be a state machine."""
+
+    name: str
+    codec: Codec[Any]
+    create: type[StateMachine]
+
+
+def checked_name(name: str, of: str) -> bytes:
+    """Return the name of a group or kind for C."""
+    if len(data := _c.name(name)) > lib.CAKE_GROUP_NAME_MAX or not name.isprintable():
+        raise errors.InvalidError(f"the name of a {of} must be printable and have at most {lib.CAKE_GROUP_NAME_MAX} "
+                                  f"bytes: {name!r}")
+    return data
+
+
+def kind_of(machine: type[StateMachine]) -> Kind:
+    """Check a class now, because a mistake that a replica discovers later would stop the group."""
+    if not isinstance(machine, type):
+        raise TypeError(f"a state machine must be a class, not an instance of {type(machine).__name__}")
+    for name, parameters in ("apply", ["command", "entry"]), ("query", ["query"]), ("save", []), ("load", ["snapshot"]):
+        method, usage = getattr(machine, name, None), f"def {name}({', '.join(['self', *parameters])})"
+        if not callable(method) or method is getattr(StateMachine, name) or inspect.iscoroutinefunction(method):
+            raise TypeError(f"the state machine {machine.__name__} requires the method '{usage}', without async")
+        if inspect.isfunction(inspect.getattr_static(machine, name)) and not _accepts(method, 1 + len(parameters)):
+            raise TypeError(f"{machine.__name__}.{name} must be declared as '{usage}'")
+    if not _accepts(machine, 0):
+        raise TypeError(f"the constructor of the state machine {machine.__name__} must not require arguments")
+    kind = Kind(getattr(machine, "kind", machine.__name__), _c.codec(getattr(machine, "codec", BYTES)), machine)
+    checked_name(kind.name, "kind")
+    return kind
+
+
+def _accepts(function: Any, argument_count: int) -> bool:
+    try:
+        inspect.signature(function).bind(*range(argument_count))
+    except TypeError:
+        return False
+    except ValueError:  # A built-in function may have no signature.
+        pass
+    return True
+
+
+def decode_result(data: bytes, codec: Codec[Any]) -> Any:
+    """Return the result of a command or query, or raise the exception that the state machine has sent."""
+    for tag, error in (_REJECTED, errors.RejectedError), (_FAILED, errors.StateMachineError):
+        if data.startswith(tag):
+            raise error(data.removeprefix(tag).decode(errors="replace"))
+    return codec.loads(data.removeprefix(_ESCAPED))
+
+
+def _encode_result(result: Any, codec: Codec[Any]) -> bytes:
+    data = _c.dump(codec, result)
+    data = _ESCAPED + data if data.startswith(_MARK) else data
+    if len(data) > lib.CAKE_GROUP_DATA_MAX:
+        raise errors.TooBigError(f"the result has {len(data)} bytes, but the limit is {lib.CAKE_GROUP_DATA_MAX}")
+    return data
+
+
+def _encode_error(tag: bytes, message: str) -> bytes:
+    return tag + message[:_MESSAGE_MAX].encode(errors="backslashreplace")
+
+
+def _outcome_of(error: BaseException) -> int:
+    """Recognize the exceptions that depend on this computer, which the other replicas probably do not raise."""
+    if isinstance(error, MemoryError):
+        return int(lib.MACHINE_NO_MEMORY)
+    return int(lib.MACHINE_IO_ERROR if isinstance(error, OSError) and error.errno else lib.MACHINE_FAILED)
+
+
+class _Replica:
+    """One object of a state machine. The C library runs the callbacks of a replica one at a time."""
+
+    def __init__(self, kind: Kind, label: str) -> None:
+        self._kind, self._label = kind, label
+        self._state: StateMachine
+
+    def run(self, call: Any) -> bytes:
+        """Run a machine_call_t and return its output. An exception fails the callback."""
+        data = _c.copied(call.input)
+        if call.op == lib.MACHINE_APPLY:
+            return self._respond("apply", data, LogEntry(call.index, call.time_ms / 1000))
+        if call.op == lib.MACHINE_QUERY:
+            return self._respond("query", data)
+        if call.op == lib.MACHINE_SAVE:
+            if not isinstance(snapshot := self._state.save(), (bytes, bytearray, memoryview)):
+                raise TypeError(f"save must return bytes, not {type(snapshot).__name__}")
+            return bytes(snapshot)
+        if call.op == lib.MACHINE_LOAD:
+            self._state.load(data)
+        else:
+            self._state = self._kind.create()
+        return b""
+
+    def log_exception(self) -> None:
+        with contextlib.suppress(Exception):  # A failing log handler must not change the result of a command.
+            _log.exception("%s: the state machine %s has raised an exception", self._label, self._kind.name)
+
+    def _respond(self, method: str, request: bytes, *entry: LogEntry) -> bytes:
+        """Turn an exception into a result, so that a bad command cannot stop the group.
+
+        Replicas compare their results, so the C library reports an exception that only some of them raise.
+        """
+        codec, failure = self._kind.codec, f"the request for {method} cannot be decoded"
+        try:
+            argument, failure = codec.loads(request), f"{method} has raised an exception"
+            result = getattr(self._state, method)(argument, *entry)
+            failure = f"{method} has completed, but its result cannot be sent"
+            return _encode_result(result, codec)
+        except errors.RejectedError as error:
+            return _encode_error(_REJECTED, str(error))
+        except BaseException as error:
+            if method == "apply" and not (isinstance(error, Exception) and _outcome_of(error) == lib.MACHINE_FAILED):
+                raise
+            self.log_exception()
+            cause = "".join(traceback.format_exception_only(error)).strip()
+            return _encode_error(_FAILED, f"{self._kind.name}: {failure}: {cause}")
+
+
+class MachineThread(threading.Thread):
+    """A thread that runs the methods of state machines."""
+
+
+class MachineHost:
+    """The state machines of one node.
+
+    One thread always waits for the next callback, so a callback that blocks delays only its own group. The worker limit
+    of the C library bounds the number of threads.
+    """
+
+    def __init__(self, runtime: Runtime, node_id: int, machines: Iterable[type[StateMachine]]) -> None:
+        if isinstance(machines, type):
+            raise TypeError("machines must be a list, even if it has only one class")
+        self._runtime, self._node_id, self._kinds = runtime, node_id, [kind_of(machine) for machine in machines]
+        names = [kind.name for kind in self._kinds]
+        if len(set(names)) < len(names) or len(names) > _KINDS_MAX:
+            raise errors.InvalidError(f"a node accepts up to {_KINDS_MAX} state machines with different kinds: {names}")
+        self._names = [ffi.new("char[]", _c.name(name)) for name in names]
+        self._host = ffi.gc(_c.allocated(lib.machine_host_new(runtime.gate, len(names))), lib.machine_host_free)
+        self._replicas: dict[int, _Replica] = {}
+
+    def start(self) -> list[Any]:
+        """Start serving callbacks until the node has stopped. Return the cake_machine_t of each kind."""
+        if self._kinds:
+            self._runtime.routes[self._runtime.new_route()] = self._on_node_stopped
+            if not self._runtime.is_open:  # The node may have stopped before the route existed.
+                _c.check(lib.CAKE_ECLOSED)
+            self._start_thread()
+        return [lib.machine_host_add(self._host, name) for name in self._names]
+
+    def _on_node_stopped(self, _: object) -> None:
+        lib.machine_host_close(self._host)
+
+    def _start_thread(self) -> None:
+        MachineThread(target=self._serve, name=f"datacake-{self._node_id}-machine", daemon=True).start()
+
+    def _serve(self) -> None:
+        call, outcome, output = ffi.NULL, lib.MACHINE_OK, b""
+        while call := lib.machine_host_next(self._host, call, outcome, output, len(output)):
+            try:
+                outcome, output = lib.MACHINE_OK, self._run(call)
+            except BaseException as error:  # noqa: BLE001  The C library waits for an outcome.
+                outcome, output = _outcome_of(error), b""
+                if replica := self._replicas.get(call.replica):
+                    replica.log_exception()
+                if call.op == lib.MACHINE_CREATE:
+                    self._replicas.pop(call.replica, None)
+        self._replicas.clear()
+
+    def _run(self, call: Any) -> bytes:
+        if call.needs_thread:
+            with contextlib.suppress(RuntimeError):  # Without another thread, callbacks wait for each other.
+                self._start_thread()
+        if call.op == lib.MACHINE_DESTROY:
+            self._replicas.pop(call.replica, None)
+            return b""
+        if call.op == lib.MACHINE_CREATE:
+            label = f"node {self._node_id}: group {_c.decode(_c.copied(call.input))!r}"
+            self._replicas[call.replica] = _Replica(self._kinds[call.kind], label)
+        return self._replicas[call.replica].run(call)
