@@ -1,6 +1,14 @@
 # Datacake: one target per layer of docs/internals/architecture.md, then the libraries made of them, then the programs.
 cmake_minimum_required(VERSION 3.22)
-project(datacake LANGUAGES C) # a VERSION here would become that of a project above, if it has none
+set(languages C)
+if(CAKE_PYTHON) # pyproject.toml sets this variable.
+  include(CheckLanguage)
+  check_language(C)
+  if(NOT CMAKE_C_COMPILER)
+    set(languages NONE) # Continue until cake_report_missing, which names the compiler along with the libraries.
+  endif()
+endif()
+project(datacake LANGUAGES ${languages}) # a VERSION here would become that of a project above, if it has none
 if(CMAKE_SIZEOF_VOID_P LESS 8)
   message(FATAL_ERROR " datacake needs a system of 64 bits: build it on, or for, amd64 or arm64") # the space: one line
 endif()
@@ -71,6 +79,10 @@ if(CAKE_PROGRAMS)
     cake_needs(ALLOCATOR programs libjemalloc-dev jemalloc)
   endif()
 endif()
+if(CAKE_PYTHON)
+  include(cmake/python.cmake)
+  cake_needs_python()
+endif()
 cake_report_missing()
 if(BUILD_TESTING)
   pkg_check_modules(CMOCKA IMPORTED_TARGET cmocka)
@@ -132,6 +144,9 @@ cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store 
            LINKS cake::SQLITE)
 
 cake_libraries()
+if(CAKE_PYTHON)
+  cake_python_module()
+endif()
 if(NOT CAKE_PROGRAMS)
   return()
 endif()

@@ -1,8 +1,12 @@
-"""Describes the module datacake._native to cffi: library.cdef, the glue, and a gate around each call with a handle."""
+"""Describes the module datacake._native to cffi: library.cdef, the glue, and a gate around each call with a handle.
+
+setup.py compiles `ffi` against the installed libraries. CMake runs `generate.py FILE`, which only writes the C source.
+"""
 import pathlib
 import re
 import shlex
 import subprocess
+import sys
 
 import cffi  # type: ignore
 
@@ -15,7 +19,7 @@ def flags(kind: str) -> list[str]:
         return shlex.split(subprocess.check_output(["pkg-config", kind, *LIBRARIES], text=True, stderr=subprocess.PIPE))
     except (OSError, subprocess.CalledProcessError):
         raise SystemExit("datacake: pkg-config finds no libdatacake 0.2: run `make install` in Datacake's source, "
-                         "set PKG_CONFIG_PATH, or install the wheel that `make wheel` builds") from None
+                         "set PKG_CONFIG_PATH, or run `pip install .` at the root of the source") from None
 
 
 def gated(result: str, name: str, parameters: str) -> tuple[str, str]:
@@ -45,7 +49,10 @@ gates = [gated(*function) for function in re.findall(r"^(\w+) (\w+)\(([^)]*)\);"
 
 ffi = cffi.FFI()
 ffi.cdef(free + "".join(read_all("glue.h")) + "".join(f"{head};\n" for head, _ in gates))
-ffi.set_source("datacake._native",
-               "".join(read_all("glue.c")) + "".join(f"static {head}\n{body}\n" for head, body in gates),
-               include_dirs=[str(HERE)], extra_link_args=flags("--libs"),
-               extra_compile_args=[*flags("--cflags"), "-O1", "-g0", "-Werror=incompatible-pointer-types"])
+source = "".join(read_all("glue.c")) + "".join(f"static {head}\n{body}\n" for head, body in gates)
+if __name__ == "__main__":
+    ffi.set_source("datacake._native", source)
+    ffi.emit_c_code(sys.argv[1])
+else:
+    ffi.set_source("datacake._native", source, include_dirs=[str(HERE)], extra_link_args=flags("--libs"),
+                   extra_compile_args=[*flags("--cflags"), "-O1", "-g0", "-Werror=incompatible-pointer-types"])
