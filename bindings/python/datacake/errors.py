@@ -90,3 +90,18 @@ class ClosedError(Error):
 
     A write that was in progress when the node closed may have been applied.
     """
+
+
+class RejectedError(Error):
+    """A state machine has refused a command or a query.
+
+    Raise this exception in ``apply`` or ``query``, before you change the state. The caller receives the same message.
+    """
+
+
+class StateMachineError(Error):
+    """The ``apply`` or ``query`` method of a state machine has raised an unexpected exception.
+
+    The message names that exception, and the replica has logged the traceback. Changes that ``apply`` made before the
+    exception are not rolled back.
+    """

@@ -203,6 +203,24 @@ void on_change(void *arg, const cake_change_t *change)
     post(letter);
 }
 
+void on_member(void *arg, cake_membership_kind_t kind, const cake_member_t *member)
+{
+    feed_t *feed = arg;
+    const cake_slice_t none = {NULL, 0};
+    if (feed->last == NULL)
+        return;
+    letter_t *letter =
+        letter_of(feed->last->mailbox, feed->last->route, none, (cake_slice_t){member, sizeof *member}, none);
+    if (letter == NULL) {
+        answer(feed->last, CAKE_ENOMEM, NULL);
+        feed->last = NULL;
+        return;
+    }
+    letter->kind = (int)kind;
+    letter->number = member->node_id;
+    post(letter);
+}
+
 /* ---- the mailbox ------------------------------------------------------------------------------------------------- */
 
 mailbox_t *mailbox_new(void)

@@ -51,6 +51,8 @@ typedef struct {
 } feed_t;
 
 void on_change(void *feed, const cake_change_t *change);
+/* Posts a letter whose kind is `kind`, whose number is the node ID and whose value is a copy of the member. */
+void on_member(void *feed, cake_membership_kind_t kind, const cake_member_t *member);
 
 /* The argument of scans. They end with 1 once it has max_bytes. */
 typedef struct {
