@@ -19,8 +19,12 @@ The calls in this module block, and any thread may use any object. :mod:`datacak
 asyncio.
 """
 from . import _c, aio
-from ._blocking import Counter, Database, Keyspace, Lock, Map, Node, RedisList, Register, Set, SortedSet, Watch
-from ._values import BYTES, TEXT, TLS, Change, Changed, Codec, Delete, Entry, Level, Member, Put, Reset
+from ._blocking import Extension, Node
+from ._database import Database
+from ._registers import Lock, Register
+from ._store import Counter, Keyspace, Map, RedisList, Set, SortedSet
+from ._values import BYTES, TEXT, TLS, Change, Changed, Codec, Delete, Entry, Level, Member, MemberEvent, Put, Reset
+from ._watch import MemberWatch, Watch
 from .aio._database import Transaction
 from .aio._store import Batch
 from .errors import (
@@ -59,6 +63,7 @@ __all__ = [
     "Delete",
     "Entry",
     "Error",
+    "Extension",
     "InvalidError",
     "Keyspace",
     "Level",
@@ -67,6 +72,8 @@ __all__ = [
     "LockLostError",
     "Map",
     "Member",
+    "MemberEvent",
+    "MemberWatch",
     "Node",
     "NotEnoughNodesError",
     "NotFoundError",

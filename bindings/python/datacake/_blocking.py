@@ -1,440 +1,107 @@
-"""Blocking versions of the classes in ``datacake.aio``, which also implement Python's container protocols."""
-import contextlib
-from collections.abc import Callable, ItemsView, Iterable, Iterator, MutableMapping, MutableSet, ValuesView
-from typing import Any, Generic, Literal, Self, TypeVar, overload
+"""The blocking node and its extensions. Each method runs the method of ``datacake.aio.Node`` that has the same name."""
+import functools
+from collections.abc import Iterable
+from typing import Any, Literal, Self, overload
 
-from . import _c, aio
-from ._values import BYTES, TLS, Change, Codec, Duration, Entry, Level, Member, Path, V
-from ._waiting import block, block_each
-from .aio._database import Transaction
-from .aio._store import Batch, Collection
-
-T = TypeVar("T")
-_NO_DEFAULT = object()
-
-
-def _documented_by(original: type) -> Callable[[T], T]:
-    """Gives a class and its methods the docstrings that they lack."""
-    def document(cls: Any) -> Any:
-        cls.__doc__ = cls.__doc__ or original.__doc__
-        for name, member in vars(cls).items():
-            if not name.startswith("_") and member.__doc__ is None and hasattr(original, name):
-                member.__doc__ = getattr(original, name).__doc__
-        return cls
-    return document
+from . import aio
+from ._database import Database
+from ._registers import Lock, Register
+from ._store import Keyspace
+from ._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
+from ._waiting import block
+from ._watch import MemberWatch
 
 
-@_documented_by(aio.Watch)
-class Watch(Generic[V]):
-    def __init__(self, watch: aio.Watch[V]) -> None:
-        self._aio = watch
+class Extension:
+    """The base class for a component that starts and stops with a node.
 
-    @property
-    def position(self) -> bytes:
-        """The watch position after the last event that was read, or the starting position if none was read.
+    Override :meth:`start` and :meth:`stop`, and pass an instance to :meth:`Node.add_extension` or in the argument
+    ``extensions`` of :class:`Node`.
+    """
 
-        Pass it as ``since`` to :meth:`Keyspace.watch` on any node to resume from there.
+    @functools.cached_property
+    def name(self) -> str:
+        """The name of the extension, which must be unique on its node. Default: the name of the class."""
+        return type(self).__name__
+
+    def start(self, node: "Node") -> None:
+        """Start the extension. The node is running, but may not have caught up with its cluster yet.
+
+        If this method raises an exception, the extension is not added and :meth:`stop` is not called.
         """
-        return self._aio.position
 
-    def get(self, timeout: Duration | None = None) -> Change[V]:
-        return block(self._aio.get(timeout))
+    def stop(self, node: "Node") -> None:
+        """Undo what :meth:`start` did. The store, the network and the extensions that started earlier still work."""
 
-    def close(self) -> None:
-        self._aio.close()
 
-    def __iter__(self) -> Self:
-        return self
-
-    def __next__(self) -> Change[V]:
-        try:
-            return block(self._aio.__anext__())
-        except StopAsyncIteration:
-            raise StopIteration from None
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *exception: object) -> None:
-        self.close()
-
-
-# The usual views look up each key again, and would fail at one that another node has deleted meanwhile.
-class _Items(ItemsView[str, V]):
-    _mapping: "_Mapping[V]"
-
-    def __iter__(self) -> Iterator[tuple[str, V]]:
-        return ((entry.key, entry.value) for entry in self._mapping.scan())
-
-
-class _Values(ValuesView[V]):
-    _mapping: "_Mapping[V]"
-
-    def __iter__(self) -> Iterator[V]:
-        return (entry.value for entry in self._mapping.scan())
-
-
-@_documented_by(Collection)
-class _Mapping(MutableMapping[str, V]):
-    def __init__(self, collection: Collection[V]) -> None:
-        self._aio = collection
-        self.name = collection.name
-
-    def __repr__(self) -> str:
-        return repr(self._aio)
-
-    def __getitem__(self, key: str) -> V:
-        if entry := self.entry(key):
-            return entry.value
-        raise KeyError(key)
-
-    def __setitem__(self, key: str, value: V) -> None:
-        self.put(key, value)
-
-    def __delitem__(self, key: str) -> None:
-        if key not in self:
-            raise KeyError(key)
-        self.delete(key)
-
-    def __contains__(self, key: object) -> bool:
-        return isinstance(key, str) and key != "" and block(self._aio.contains(key))
-
-    def __iter__(self) -> Iterator[str]:
-        return block_each(self._aio.keys())
-
-    def __len__(self) -> int:
-        return block(self._aio.count())
-
-    def __bool__(self) -> bool:
-        return block(self._aio._first(keys_only=True)) is not None
-
-    def items(self) -> ItemsView[str, V]:
-        """Return a view of the ``(key, value)`` pairs in this node's copy, which iterates like :meth:`scan`."""
-        return _Items(self)
-
-    def values(self) -> ValuesView[V]:
-        """Return a view of the values in this node's copy, which iterates like :meth:`scan`."""
-        return _Values(self)
-
-    # The usual one looks twice, and would fail at a key that has gone meanwhile, even with a default.
-    def pop(self, key: str, default: Any = _NO_DEFAULT) -> Any:
-        """Delete ``key`` and return its value, or return ``default`` if this node does not have the key.
-
-        This method is a read followed by a separate write, so two clients can pop the same value.
-
-        :raises KeyError: The key does not exist and no default was given.
-        """
-        if entry := self.entry(key):
-            self.delete(key)
-            return entry.value
-        if default is _NO_DEFAULT:
-            raise KeyError(key)
-        return default
-
-    def popitem(self) -> tuple[str, V]:
-        """Delete the first key in iteration order, and return the key with its value.
-
-        This method is a read followed by a separate write, so two clients can pop the same item.
-
-        :raises KeyError: This node's copy is empty.
-        """
-        if (row := block(self._aio._first(keys_only=False))) is None:
-            raise KeyError(f"{self.name!r} is empty")
-        entry = row.entry(_c.decode(row.key), self._aio._codec)
-        self.delete(entry.key)
-        return entry.key, entry.value
-
-    def entry(self, key: str) -> Entry[V] | None:
-        return block(self._aio.entry(key))
-
-    def scan(self, prefix: str = "") -> Iterator[Entry[V]]:
-        return block_each(self._aio.scan(prefix))
-
-    def put(self, key: str, value: V, *, ttl: Duration | None = None, if_version: int | None = None,
-            level: Level | None = None) -> int:
-        return block(self._aio.put(key, value, ttl=ttl, if_version=if_version, level=level))
-
-    def delete(self, key: str, *, if_version: int | None = None, level: Level | None = None) -> None:
-        block(self._aio.delete(key, if_version=if_version, level=level))
-
-    def update(self, values: Any = (), /, **more: V) -> None:  # type: ignore[override]
-        """Write several values in one batch: either all of them are written, or none.
-
-        The arguments are the same as for ``dict.update``.
-        """
-        block(self._aio.update(dict(values, **more)))
-
-    @contextlib.contextmanager
-    def batch(self, *, level: Level | None = None) -> Iterator[Batch[V]]:
-        yield (batch := self._aio._batch())
-        block(self._aio._write(batch, level))
-
-    def expire(self, key: str, ttl: Duration | None, *, level: Level | None = None) -> None:
-        block(self._aio.expire(key, ttl, level=level))
-
-    def clear(self, *, level: Level | None = None) -> None:
-        block(self._aio.clear(level=level))
-
-
-@_documented_by(aio.Map)
-class Map(_Mapping[V]):
-    _aio: aio.Map[V]
-
-    def expire_all(self, ttl: Duration | None) -> None:
-        block(self._aio.expire_all(ttl))
-
-
-@_documented_by(aio.SortedSet)
-class SortedSet(Map[float]):
-    _aio: aio.SortedSet
-
-    def range(self, min: float | None = None, max: float | None = None, *, reverse: bool = False, skip: int = 0,
-              limit: int = 1000) -> list[tuple[str, float]]:
-        return block(self._aio.range(min, max, reverse=reverse, skip=skip, limit=limit))
-
-    def rank(self, member: str, *, reverse: bool = False) -> int:
-        return block(self._aio.rank(member, reverse=reverse))
-
-
-@_documented_by(aio.Set)
-class Set(MutableSet[str]):
-    def __init__(self, members: aio.Set) -> None:
-        self._aio = members
-        self.name = members.name
-
-    @classmethod
-    def _from_iterable(cls, members: Iterable[str]) -> set[str]:
-        return set(members)  # what &, | and - give
-
-    def __contains__(self, member: object) -> bool:
-        return isinstance(member, str) and member != "" and block(self._aio.contains(member))
-
-    def __iter__(self) -> Iterator[str]:
-        return block_each(aiter(self._aio))
-
-    def __len__(self) -> int:
-        return block(self._aio.count())
-
-    def __bool__(self) -> bool:
-        return block(self._aio._members._first(keys_only=True)) is not None
-
-    def pop(self) -> str:
-        """Remove the first member in iteration order, and return it.
-
-        This method is a read followed by a separate write, so two clients can pop the same member.
-
-        :raises KeyError: This node's copy is empty.
-        """
-        return Map(self._aio._members).popitem()[0]
-
-    def add(self, value: str, *, ttl: Duration | None = None) -> None:
-        block(self._aio.add(value, ttl=ttl))
-
-    def update(self, members: Iterable[str]) -> None:
-        block(self._aio.update(members))
-
-    def discard(self, value: str) -> None:
-        block(self._aio.discard(value))
-
-    def clear(self) -> None:
-        block(self._aio.clear())
-
-    def expire_all(self, ttl: Duration | None) -> None:
-        block(self._aio.expire_all(ttl))
-
-
-@_documented_by(aio.RedisList)
-class RedisList:
-    def __init__(self, items: aio.RedisList) -> None:
-        self._aio = items
-        self.name = items.name
-
-    def items(self) -> list[bytes]:
-        return block(self._aio.items())
-
-    def count(self) -> int:
-        return block(self._aio.count())
-
-    def clear(self) -> None:
-        block(self._aio.clear())
-
-    def expire_all(self, ttl: Duration | None) -> None:
-        block(self._aio.expire_all(ttl))
-
-
-@_documented_by(aio.Counter)
-class Counter:
-    def __init__(self, counter: aio.Counter) -> None:
-        self._aio = counter
-        self.name = counter.name
-
-    def add(self, amount: int = 1) -> int:
-        return block(self._aio.add(amount))
-
-    def get(self) -> int:
-        return block(self._aio.get())
-
-    def set(self, value: int) -> None:
-        block(self._aio.set(value))
-
-    def clear(self) -> None:
-        block(self._aio.clear())
-
-    def expire_all(self, ttl: Duration | None) -> None:
-        block(self._aio.expire_all(ttl))
-
-    __int__ = get
-
-
-@_documented_by(aio.Keyspace)
-class Keyspace(_Mapping[V]):
-    _aio: aio.Keyspace[V]
-
-    def entry(self, key: str, *, level: Level | None = None) -> Entry[V] | None:
-        return block(self._aio.entry(key, level=level))
-
-    def watch(self, *, existing: bool = False, since: bytes | None = None) -> Watch[V]:
-        return Watch(self._aio.watch(existing=existing, since=since))
-
-    def counter(self, key: str) -> Counter:
-        return Counter(self._aio.counter(key))
-
-    def map(self, key: str) -> Map[V]:
-        return Map(self._aio.map(key))
-
-    def set(self, key: str) -> Set:
-        return Set(self._aio.set(key))
-
-    def sorted_set(self, key: str) -> SortedSet:
-        return SortedSet(self._aio.sorted_set(key))
-
-    def redis_list(self, key: str) -> RedisList:
-        return RedisList(self._aio.redis_list(key))
-
-
-@_documented_by(aio.Register)
-class Register(Generic[V]):
-    def __init__(self, register: aio.Register[V]) -> None:
-        self._aio = register
-        self.keyspace, self.key = register.keyspace, register.key
-
-    def entry(self) -> Entry[V] | None:
-        return block(self._aio.entry())
-
-    @overload
-    def get(self) -> V | None: ...
-    @overload
-    def get(self, default: T) -> V | T: ...
-    def get(self, default: Any = None) -> Any:
-        return block(self._aio.get(default))
-
-    def put(self, value: V, *, ttl: Duration | None = None, if_version: int | None = None) -> int:
-        return block(self._aio.put(value, ttl=ttl, if_version=if_version))
-
-    def delete(self, *, if_version: int | None = None) -> bool:
-        return block(self._aio.delete(if_version=if_version))
-
-    def add(self, amount: int = 1) -> int:
-        return block(self._aio.add(amount))
-
-    def update(self, change: Callable[[V | None], V]) -> V:
-        return block(self._aio.update(change))
-
-    def wait(self, version: int, timeout: Duration | None = None) -> Entry[V] | None:
-        return block(self._aio.wait(version, timeout))
-
-
-@_documented_by(aio.Database)
-class Database(Generic[V]):
-    def __init__(self, database: aio.Database[V]) -> None:
-        self._aio = database
-        self.number = database.number
-
-    def __repr__(self) -> str:
-        return repr(self._aio)
-
-    def entry(self, key: str) -> Entry[V] | None:
-        return block(self._aio.entry(key))
-
-    @overload
-    def get(self, key: str) -> V | None: ...
-    @overload
-    def get(self, key: str, default: T) -> V | T: ...
-    def get(self, key: str, default: Any = None) -> Any:
-        return block(self._aio.get(key, default))
-
-    def put(self, key: str, value: V, *, ttl: Duration | None = None, if_version: int | None = None) -> int:
-        return block(self._aio.put(key, value, ttl=ttl, if_version=if_version))
-
-    def delete(self, key: str, *, if_version: int | None = None) -> bool:
-        return block(self._aio.delete(key, if_version=if_version))
-
-    def commit(self, transaction: Transaction[V]) -> list[Entry[V] | None]:
-        return block(self._aio.commit(transaction))
-
-    def scan(self, prefix: str = "", *, after: str | None = None) -> Iterator[Entry[V]]:
-        return block_each(self._aio.scan(prefix, after=after))
-
-    def keys(self, prefix: str = "", *, after: str | None = None) -> Iterator[str]:
-        return block_each(self._aio.keys(prefix, after=after))
-
-
-@_documented_by(aio.Lock)
-class Lock:
-    def __init__(self, lock: aio.Lock) -> None:
-        self._aio = lock
-        self.name = lock.name
-
-    def acquire(self, timeout: Duration | None = None) -> bool:
-        return block(self._aio.acquire(timeout))
-
-    def release(self) -> None:
-        block(self._aio.release())
-
-    @property
-    def held(self) -> bool:
-        return self._aio.held
-
-    @property
-    def token(self) -> int:
-        return self._aio.token
-
-    def holder(self) -> Entry[str] | None:
-        return block(self._aio.holder())
-
-    def __enter__(self) -> Self:
-        block(self._aio.__aenter__())
-        return self
-
-    def __exit__(self, *exception: object) -> None:
-        self.release()
-
-
-@_documented_by(aio.Node)
 class Node:
-    __doc__ = (aio.Node.__doc__ or "").replace("Use ``async with`` to start and close the node.",
-                                               "The constructor starts the node. Use ``with`` to close it.")
+    """A member of a cluster that runs in this process.
+
+    The constructor starts the node. Use ``with`` to close it.
+
+    :param id: The node ID, from 1 to 65535. It must be unique in the cluster.
+    :param listen: The numeric ``IP:PORT`` on which the node listens for other nodes. Port 0 selects a free port.
+    :param seeds: The ``HOST:PORT`` addresses of other nodes to contact. The seeds do not have to be up yet.
+    :param data: The data directory, which is created if necessary. Default: all data is kept in memory.
+    :param storage: The storage backend for ``data``, ``"sqlite"`` or ``"lmdb"``.
+    :param advertise: The address at which other nodes reach this node. Default: the ``listen`` address.
+    :param cluster: The name of the cluster. It must be the same on all nodes.
+    :param data_center: The name of this node's data center.
+    :param keys: The cluster keys, which are secrets of 32 bytes that all nodes share. The first key is used to encrypt.
+    :param tls: The certificates for mutual TLS between nodes. Default: no TLS.
+    :param timeout: The time limit for a write to reach its consistency level, and for a register operation.
+    :param redis: The loopback ``IP:PORT`` of a Redis port whose 16 databases are consistent, which :meth:`database`
+        requires. Port 0 selects a free port. Default: no Redis port.
+    :param extensions: The extensions to start with the node, in this order. See :meth:`add_extension`.
+    :raises InvalidError: A setting is invalid.
+    :raises ConflictError: The address is in use, or the data directory belongs to another node.
+    :raises BusyError: Another running node is using the data directory.
+
+    The attribute ``id`` is the node ID. Once the node has started, the attribute ``address`` is the address that other
+    nodes can use as a seed, and ``redis_address`` is the address of the Redis port or ``None``.
+    """
 
     def __init__(self, id: int, listen: str = "127.0.0.1:0", *, seeds: Iterable[str] = (), data: Path | None = None,
                  storage: Literal["sqlite", "lmdb"] = "sqlite", advertise: str | None = None, cluster: str = "datacake",
                  data_center: str = "default", keys: Iterable[bytes] = (), tls: TLS | None = None,
-                 timeout: Duration = 2, redis: str | None = None) -> None:
+                 timeout: Duration = 2, redis: str | None = None, extensions: Iterable[Extension] = ()) -> None:
         self._aio = aio.Node(id, listen, seeds=seeds, data=data, storage=storage, advertise=advertise, cluster=cluster,
                              data_center=data_center, keys=keys, tls=tls, timeout=timeout, redis=redis)
         block(self._aio.start())
         self.id, self.address, self.redis_address = id, self._aio.address, self._aio.redis_address
+        try:
+            for extension in extensions:
+                self.add_extension(extension)
+        except BaseException:
+            self.close()
+            raise
 
     def __repr__(self) -> str:
         return repr(self._aio)
 
     def close(self) -> None:
+        """Stop the extensions in reverse order, leave the cluster and stop the node.
+
+        Calls that are in progress raise :exc:`~datacake.ClosedError`, and loops over watches finish. Locks that the
+        node still holds become free when their leases expire.
+
+        If an extension raises an exception while it stops, the exception is logged and the node still closes.
+        """
         block(self._aio.close())
 
     @property
     def closed(self) -> bool:
+        """This property is ``True`` if the node is not running in this process."""
         return self._aio.closed
 
     def wait_ready(self, *ids: int, timeout: Duration | None = 60) -> None:
+        """Wait until the node has caught up with the cluster and accepts writes at consistency level ``QUORUM``.
+
+        :param ids: The IDs of nodes that this node must also count as replicas before the call returns. Pass the IDs of
+            all nodes when you start a new cluster.
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :raises TimedOutError: The node is not ready in time. The message gives the reason.
+        """
         block(self._aio.wait_ready(*ids, timeout=timeout))
 
     @overload
@@ -442,6 +109,11 @@ class Node:
     @overload
     def keyspace(self, name: str, codec: Codec[V], *, level: Level = ...) -> Keyspace[V]: ...
     def keyspace(self, name: str, codec: Codec[Any] = BYTES, *, level: Level = Level.QUORUM) -> Keyspace[Any]:
+        """Return the keyspace with this name. A keyspace is created by the first write to it.
+
+        :param codec: The codec that converts values to and from bytes. Default: values are ``bytes``.
+        :param level: The default consistency level for writes to the keyspace, including its counters and collections.
+        """
         return Keyspace(self._aio.keyspace(name, codec, level=level))
 
     @overload
@@ -449,6 +121,12 @@ class Node:
     @overload
     def register(self, keyspace: str, key: str, codec: Codec[V]) -> Register[V]: ...
     def register(self, keyspace: str, key: str, codec: Codec[Any] = BYTES) -> Register[Any]:
+        """Return the register with this keyspace name and key. The register does not have to exist.
+
+        Registers are separate from documents, even if their keyspaces have the same name.
+
+        :param codec: The codec that converts values to and from bytes. Default: values are ``bytes``.
+        """
         return Register(self._aio.register(keyspace, key, codec))
 
     @overload
@@ -456,21 +134,143 @@ class Node:
     @overload
     def database(self, number: int, codec: Codec[V]) -> Database[V]: ...
     def database(self, number: int = 0, codec: Codec[Any] = BYTES) -> Database[Any]:
+        """Return the consistent Redis database with this number, from 0 to 15.
+
+        The node must have been created with ``redis``. In a new cluster, call :meth:`choose_acceptors` first.
+
+        :param codec: The codec that converts values to and from bytes. Default: values are ``bytes``.
+        """
         return Database(self._aio.database(number, codec))
 
     def lock(self, name: str, *, timeout: Duration | None = None, lease: Duration = 10, holder: str = "") -> Lock:
+        """Return an object for the cluster-wide lock with this name, without acquiring the lock.
+
+        :param timeout: How long ``with`` and :meth:`Lock.acquire` wait for the lock. Default: no limit.
+        :param lease: How long the lock stays held if this node stops renewing it. The minimum is 0.1 seconds.
+        :param holder: The description of this client that :meth:`Lock.holder` returns to other clients. Default: the
+            node's address.
+        """
         return Lock(self._aio.lock(name, timeout=timeout, lease=lease, holder=holder))
 
     def keyspaces(self) -> list[str]:
+        """Return the names of the keyspaces in this node's copy of the store."""
         return block(self._aio.keyspaces())
 
     def members(self) -> list[Member]:
+        """Return all nodes in this node's membership list, including this node."""
         return block(self._aio.members())
 
+    def wait_for_members(self, *ids: int, timeout: Duration | None = 60) -> None:
+        """Wait until the nodes with these IDs are alive. Before you use the store, call :meth:`wait_ready` instead.
+
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :raises TimedOutError: A node is not alive in time. The message lists the missing nodes.
+        """
+        block(self._aio.wait_for_members(*ids, timeout=timeout))
+
+    def watch_members(self) -> MemberWatch:
+        """Return a watch that reports each member that is up, and then every change to the membership."""
+        return MemberWatch(self._aio.watch_members())
+
+    @overload
+    def publish(self, name: str, value: bytes) -> None: ...
+    @overload
+    def publish(self, name: str, value: V, codec: Codec[V]) -> None: ...
+    def publish(self, name: str, value: Any, codec: Codec[Any] = BYTES) -> None:
+        """Publish metadata about this node, such as its role, to all members by gossip.
+
+        The value replaces any earlier value with this name, and lasts until the node closes.
+
+        :param name: The name of the value, which can have up to 63 bytes.
+        :param codec: The codec that converts the value to bytes. Default: the value is ``bytes``.
+        :raises TooBigError: The value exceeds 16 KiB, or this node already publishes 256 names.
+        """
+        block(self._aio.publish(name, value, codec))
+
+    def unpublish(self, name: str) -> None:
+        """Remove the metadata that this node has published under this name, if there is any."""
+        block(self._aio.unpublish(name))
+
+    @overload
+    def published(self, name: str) -> dict[int, bytes]: ...
+    @overload
+    def published(self, name: str, codec: Codec[V]) -> dict[int, V]: ...
+    def published(self, name: str, codec: Codec[Any] = BYTES) -> dict[int, Any]:
+        """Return the metadata with this name by node ID, for all members that are up and publish the name.
+
+        The result includes this node. The values of other nodes arrive by gossip, and can lag behind.
+
+        :param codec: The codec that converts the values from bytes. Default: values are ``bytes``.
+        """
+        return block(self._aio.published(name, codec))
+
+    def select(self, level: Level, *, among: Iterable[int] | None = None) -> list[int]:
+        """Return the IDs of as many other nodes as the consistency level requires.
+
+        The result never includes this node, although the quorum levels count it. Healthy nodes are preferred, and
+        successive calls rotate among equally good nodes. ``ONE``, ``TWO`` and ``THREE`` prefer other data centers.
+
+        :param among: The IDs of the nodes to choose from. Default: all members that have not left the cluster.
+        :raises NotEnoughNodesError: Too few of the nodes are up.
+        """
+        return block(self._aio.select(level, among=among))
+
+    def now(self) -> int:
+        """Return a timestamp of the cluster clock that is greater than all that this node has issued or observed.
+
+        The clock is a hybrid logical clock. ``timestamp >> 16`` is close to the Unix time in milliseconds.
+        """
+        return self._aio.now()
+
+    def observe(self, timestamp: int) -> None:
+        """Advance the cluster clock, so that :meth:`now` returns timestamps that are greater than ``timestamp``.
+
+        Calls between nodes carry the clock automatically. Use this method for timestamps that arrive in another way.
+
+        :raises UnavailableError: The timestamp is more than 60 seconds ahead of the wall clock, and was ignored.
+        """
+        self._aio.observe(timestamp)
+
+    @property
+    def extensions(self) -> dict[str, Extension]:
+        """The running extensions by name, in the order in which they started. The dictionary is a copy."""
+        return self._aio._extensions.by_name()
+
+    def add_extension(self, extension: Extension) -> None:
+        """Start an extension, which then runs until it is removed or the node closes.
+
+        If the extension's ``start`` method raises an exception, this call raises it and the extension is not added.
+
+        :raises ConflictError: The node already has an extension with the same name.
+        """
+        block(self._aio._extensions.add(extension, self, Extension))
+
+    def remove_extension(self, extension: Extension | str) -> None:
+        """Stop and remove an extension. Pass the extension or its name.
+
+        If the extension's ``stop`` method raises an exception, this call raises it, but the extension is still removed.
+
+        :raises NotFoundError: No running extension has this name.
+        """
+        block(self._aio._extensions.remove(extension))
+
     def forget(self, id: int) -> None:
+        """Remove (decommission) a node that is permanently down, so that consistency levels no longer count it.
+
+        :raises NotFoundError: No replica has this ID.
+        :raises BusyError: The node is still up.
+        """
         block(self._aio.forget(id))
 
     def choose_acceptors(self, *ids: int) -> None:
+        """Make the nodes with these IDs the acceptors, which store registers and locks.
+
+        Without this call, a new cluster chooses its acceptors after all nodes have been up for 30 seconds, and
+        registers and locks are unavailable until then. Acceptors should have a data directory.
+
+        :raises NotEnoughNodesError: A required node is not up.
+        :raises BusyError: Another change of the acceptors is in progress.
+        """
         block(self._aio.choose_acceptors(*ids))
 
     def __enter__(self) -> Self:

@@ -73,7 +73,10 @@ class _Text:
 
 
 BYTES: Codec[bytes] = _Bytes()
+"""The default codec, which stores ``bytes`` values unchanged."""
+
 TEXT: Codec[str] = _Text()
+"""The codec that stores ``str`` values as UTF-8."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -101,6 +104,8 @@ class Member:
     :param data_center: The name of the node's data center.
     :param status: One of ``"alive"``, ``"suspect"``, ``"dead"`` and ``"left"``.
     :param version: The Datacake version that the node runs.
+    :param generation: A number that increases each time the node restarts.
+    :param degraded: ``True`` if the node is flapping, which means that it keeps going down and coming back.
     """
 
     id: int
@@ -108,6 +113,22 @@ class Member:
     data_center: str
     status: str
     version: str
+    generation: int = dataclasses.field(default=0, compare=False)
+    degraded: bool = dataclasses.field(default=False, compare=False)
+
+
+@dataclasses.dataclass(frozen=True)
+class MemberEvent:
+    """A change to the cluster's membership, which a :class:`MemberWatch` reports.
+
+    :param kind: ``"joined"`` if the member is new, has restarted or is up again. ``"updated"`` if its status, address,
+        ``degraded`` flag or metadata has changed. ``"left"`` if it has failed or has left the cluster. A node gets
+        no event for its own metadata.
+    :param member: The member after the change.
+    """
+
+    kind: Literal["joined", "updated", "left"]
+    member: Member
 
 
 @dataclasses.dataclass(frozen=True)
@@ -168,3 +189,4 @@ class Reset:
 
 
 Change = Put[V] | Delete | Changed | Reset
+"""The union of the events that a :class:`Watch` returns."""

@@ -9,11 +9,26 @@ This module has the same classes as :mod:`datacake`, but every method that waits
 Operators cannot be awaited, so use the methods ``get``, ``put``, ``delete``, ``contains`` and ``count`` instead. A
 write may still be applied after its task is canceled. Import value classes, codecs and exceptions from :mod:`datacake`.
 """
+from ._cluster import MemberWatch
 from ._database import Database
+from ._extensions import Extension
 from ._node import Node
 from ._registers import Lock, Register
 from ._store import Counter, Keyspace, Map, RedisList, Set, SortedSet
 from ._watch import Watch
 
-__all__ = ["Counter", "Database", "Keyspace", "Lock", "Map", "Node", "RedisList", "Register", "Set", "SortedSet",
-           "Watch"]
+__all__ = [
+    "Counter",
+    "Database",
+    "Extension",
+    "Keyspace",
+    "Lock",
+    "Map",
+    "MemberWatch",
+    "Node",
+    "RedisList",
+    "Register",
+    "Set",
+    "SortedSet",
+    "Watch",
+]

@@ -10,8 +10,10 @@ from .. import _c, errors
 from .._c import ffi, lib
 from .._runtime import Runtime, through
 from .._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
-from .._waiting import Deadline, briefly, to_completion
+from .._waiting import Deadline, briefly
+from ._cluster import Cluster, MemberWatch, node_id
 from ._database import DATABASES, Database
+from ._extensions import Extension, Extensions
 from ._registers import Lock, Register
 from ._store import Keyspace
 
@@ -37,6 +39,7 @@ class Node:
     :param timeout: The time limit for a write to reach its consistency level, and for a register operation.
     :param redis: The loopback ``IP:PORT`` of a Redis port whose 16 databases are consistent, which :meth:`database`
         requires. Port 0 selects a free port. Default: no Redis port.
+    :param extensions: The extensions to start with the node, in this order. See :meth:`add_extension`.
     :raises InvalidError: A setting is invalid.
     :raises ConflictError: The address is in use, or the data directory belongs to another node.
     :raises BusyError: Another running node is using the data directory.
@@ -48,9 +51,8 @@ class Node:
     def __init__(self, id: int, listen: str = "127.0.0.1:0", *, seeds: Iterable[str] = (), data: Path | None = None,
                  storage: Literal["sqlite", "lmdb"] = "sqlite", advertise: str | None = None, cluster: str = "datacake",
                  data_center: str = "default", keys: Iterable[bytes] = (), tls: TLS | None = None,
-                 timeout: Duration = 2, redis: str | None = None) -> None:
-        if not 1 <= operator.index(id) <= 65535:
-            raise errors.InvalidError(f"the node ID must be from 1 to 65535, not {id}")
+                 timeout: Duration = 2, redis: str | None = None, extensions: Iterable[Extension] = ()) -> None:
+        node_id(id)
         if storage not in ("sqlite", "lmdb"):
             raise errors.InvalidError(f"storage must be 'sqlite' or 'lmdb', not {storage!r}")
         if isinstance(seeds, str) or isinstance(keys, bytes):
@@ -60,6 +62,8 @@ class Node:
         self._listen, self._storage, self._timeout_ms = listen, storage, _c.milliseconds(timeout)
         self._data = None if data is None else pathlib.Path(data).absolute()
         self._runtime = Runtime(id)
+        self._cluster = Cluster(self._runtime, id, data_center)
+        self._extensions, self._initial_extensions = Extensions(self._runtime), list(extensions)
         self._config = _config(id, self._runtime.log, [
             ("listen_addr", listen), ("cluster_id", cluster), ("data_center", data_center),
             *([] if advertise is None else [("public_addr", advertise)]),
@@ -77,19 +81,23 @@ class Node:
         self._runtime.open()
         try:
             await briefly(self._start)
+            for extension in self._initial_extensions:
+                await self.add_extension(extension)
         except BaseException:
             await self.close()
             raise
 
     async def close(self) -> None:
-        """Leave the cluster and stop the node.
+        """Stop the extensions in reverse order, leave the cluster and stop the node.
 
         Calls that are in progress raise :exc:`~datacake.ClosedError`, and loops over watches finish. Locks that the
         node still holds become free when their leases expire.
 
+        If an extension raises an exception while it stops, the exception is logged and the node still closes.
+
         If the call is canceled while it waits, the node still stops. Call this method again to wait until it has.
         """
-        await to_completion(self._runtime.close)
+        await self._extensions.close_node()
 
     @property
     def closed(self) -> bool:
@@ -174,7 +182,115 @@ class Node:
 
     async def members(self) -> list[Member]:
         """Return all nodes in this node's membership list, including this node."""
-        return await briefly(self._members)
+        return await briefly(self._cluster.members)
+
+    async def wait_for_members(self, *ids: int, timeout: Duration | None = 60) -> None:
+        """Wait until the nodes with these IDs are alive. Before you use the store, call :meth:`wait_ready` instead.
+
+        :param timeout: The maximum time to wait, or ``None`` for no limit.
+        :raises TimedOutError: A node is not alive in time. The message lists the missing nodes.
+        """
+        runtime, deadline, wanted = self._runtime, Deadline(timeout), [node_id(id) for id in ids]
+
+        def step() -> int:
+            return through(runtime.gate, "node_wait_for", runtime.node[0], wanted, len(wanted), deadline.step_ms(0.1))
+
+        while (err := await briefly(step)) == lib.CAKE_ETIMEDOUT:
+            alive = {member.id for member in await self.members() if member.status == "alive"}
+            if not deadline.left and (missing := sorted(set(wanted) - alive)):
+                _c.check(err, f"the nodes {missing} were not alive before the timeout")
+        _c.check(err)
+
+    def watch_members(self) -> MemberWatch:
+        """Return a watch that reports each member that is up, and then every change to the membership."""
+        return MemberWatch(self._runtime)
+
+    @overload
+    async def publish(self, name: str, value: bytes) -> None: ...
+    @overload
+    async def publish(self, name: str, value: V, codec: Codec[V]) -> None: ...
+    async def publish(self, name: str, value: Any, codec: Codec[Any] = BYTES) -> None:
+        """Publish metadata about this node, such as its role, to all members by gossip.
+
+        The value replaces any earlier value with this name, and lasts until the node closes.
+
+        :param name: The name of the value, which can have up to 63 bytes.
+        :param codec: The codec that converts the value to bytes. Default: the value is ``bytes``.
+        :raises TooBigError: The value exceeds 16 KiB, or this node already publishes 256 names.
+        """
+        data = _c.dump(_c.codec(codec), value)
+        await briefly(lambda: self._cluster.publish(name, data))
+
+    async def unpublish(self, name: str) -> None:
+        """Remove the metadata that this node has published under this name, if there is any."""
+        await briefly(lambda: self._cluster.unpublish(name))
+
+    @overload
+    async def published(self, name: str) -> dict[int, bytes]: ...
+    @overload
+    async def published(self, name: str, codec: Codec[V]) -> dict[int, V]: ...
+    async def published(self, name: str, codec: Codec[Any] = BYTES) -> dict[int, Any]:
+        """Return the metadata with this name by node ID, for all members that are up and publish the name.
+
+        The result includes this node. The values of other nodes arrive by gossip, and can lag behind.
+
+        :param codec: The codec that converts the values from bytes. Default: values are ``bytes``.
+        """
+        loads = _c.codec(codec).loads
+        return {id: loads(data) for id, data in (await briefly(lambda: self._cluster.published(name))).items()}
+
+    async def select(self, level: Level, *, among: Iterable[int] | None = None) -> list[int]:
+        """Return the IDs of as many other nodes as the consistency level requires.
+
+        The result never includes this node, although the quorum levels count it. Healthy nodes are preferred, and
+        successive calls rotate among equally good nodes. ``ONE``, ``TWO`` and ``THREE`` prefer other data centers.
+
+        :param among: The IDs of the nodes to choose from. Default: all members that have not left the cluster.
+        :raises NotEnoughNodesError: Too few of the nodes are up.
+        """
+        ids = None if among is None else {node_id(id) for id in among}
+        return await briefly(lambda: self._cluster.select(level, ids))
+
+    def now(self) -> int:
+        """Return a timestamp of the cluster clock that is greater than all that this node has issued or observed.
+
+        The clock is a hybrid logical clock. ``timestamp >> 16`` is close to the Unix time in milliseconds.
+        """
+        return self._runtime.call("node_now", self._runtime.node[0])
+
+    def observe(self, timestamp: int) -> None:
+        """Advance the cluster clock, so that :meth:`now` returns timestamps that are greater than ``timestamp``.
+
+        Calls between nodes carry the clock automatically. Use this method for timestamps that arrive in another way.
+
+        :raises UnavailableError: The timestamp is more than 60 seconds ahead of the wall clock, and was ignored.
+        """
+        if not 0 <= operator.index(timestamp) < 2**64:
+            raise errors.InvalidError(f"a timestamp must be from 0 to 2**64 - 1, not {timestamp}")
+        self._runtime.call("node_observe", self._runtime.node[0], timestamp, about=f"the timestamp {timestamp}")
+
+    @property
+    def extensions(self) -> dict[str, Extension]:
+        """The running extensions by name, in the order in which they started. The dictionary is a copy."""
+        return self._extensions.by_name()
+
+    async def add_extension(self, extension: Extension) -> None:
+        """Start an extension, which then runs until it is removed or the node closes.
+
+        If the extension's ``start`` method raises an exception, this call raises it and the extension is not added.
+
+        :raises ConflictError: The node already has an extension with the same name.
+        """
+        await self._extensions.add(extension, self, Extension)
+
+    async def remove_extension(self, extension: Extension | str) -> None:
+        """Stop and remove an extension. Pass the extension or its name.
+
+        If the extension's ``stop`` method raises an exception, this call raises it, but the extension is still removed.
+
+        :raises NotFoundError: No running extension has this name.
+        """
+        await self._extensions.remove(extension)
 
     async def forget(self, id: int) -> None:
         """Remove (decommission) a node that is permanently down, so that consistency levels no longer count it.
@@ -272,15 +388,6 @@ class Node:
         finally:
             if not handle[0]:
                 lib.cake_storage_free(storage[0])
-
-    def _members(self) -> list[Member]:
-        members, count = ffi.new("cake_member_t **"), ffi.new("size_t *")
-        self._runtime.call("node_members", self._runtime.node[0], members, count)
-        try:
-            return [Member(m.node_id, _c.text(m.address), _c.text(m.data_center),
-                           _c.text(lib.cake_status_name(m.status)), _c.text(m.version)) for m in members[0][0:count[0]]]
-        finally:
-            lib.cake_members_free(members[0])
 
 
 def _tls_settings(tls: TLS) -> list[tuple[str, Any]]:

@@ -1,7 +1,8 @@
 """Watches, which deliver the changes to a keyspace no faster than the reader consumes them."""
+import abc
 import collections
 import weakref
-from typing import Generic, Literal, Self
+from typing import Generic, Literal, Self, TypeVar
 
 from .. import _c, errors
 from .._c import Letter, ffi, lib
@@ -9,11 +10,12 @@ from .._runtime import Runtime, through
 from .._values import Change, Changed, Codec, Delete, Duration, Put, Reset, V
 from .._waiting import Deadline, Deliver, delivery
 
+E = TypeVar("E")
 _CREDIT = 128  # changes that may wait for the reader
 _KINDS: tuple[Literal["counter", "map", "set", "sorted_set"], ...] = ("counter", "map", "set", "sorted_set")
 
 
-class _Feed:
+class Feed:
     """The part of a watch that the node keeps alive for as long as C may use it."""
 
     def __init__(self, runtime: Runtime) -> None:
@@ -28,6 +30,9 @@ class _Feed:
         self.letters.append(letter)
         self.wake()
 
+    def has_events(self) -> bool:
+        return bool(self.letters)
+
     def wake(self) -> None:
         for reader in self.readers.copy():
             reader(None)
@@ -39,7 +44,7 @@ class _Feed:
         def order(deliver: Deliver) -> None:
             mine.append(deliver)
             self.readers.add(deliver)
-            if self.letters or self.gate.is_shut:
+            if self.has_events() or self.gate.is_shut:
                 deliver(None)
 
         try:
@@ -61,35 +66,12 @@ class _Feed:
         self.wake()
 
 
-class Watch(Generic[V]):
-    """An iterator over the changes to a keyspace, in the order in which this node applies them.
+class Events(abc.ABC, Generic[E]):
+    """The methods that watches of keyspaces and of members have in common."""
 
-    Get a watch from :meth:`Keyspace.watch`. Each event is a :class:`~datacake.Put`, :class:`~datacake.Delete`,
-    :class:`~datacake.Changed` or :class:`~datacake.Reset`. Iteration finishes when the watch or its node is closed. As
-    a context manager, the watch is closed on exit.
+    _feed: Feed
 
-    At most 128 events are queued. A reader that lags further behind may receive only the latest change of each key.
-
-    The attribute ``position`` is the watch position after the last event that was read, or the starting position if
-    none was read. Pass it as ``since`` to :meth:`Keyspace.watch` on any node to resume from there.
-    """
-
-    def __init__(self, runtime: Runtime, keyspace: bytes, codec: Codec[V], since: bytes | None, existing: bool) -> None:
-        if not isinstance(since, bytes | None):
-            raise TypeError(f"a watch position must be bytes, not {type(since).__name__}")
-        only_new = since is None and not existing
-        self.position = position = since or b""  # empty: before all that is there
-        self._codec, self._read = codec, 0
-        self._feed = feed = _Feed(runtime)
-        weakref.finalize(self, feed.stop).atexit = False
-        name = ffi.new("char[]", keyspace)
-        options = _c.sized("cake_watch_options_t", keyspace=name, position=_c.borrowed(position), credit=_CREDIT,
-                           only_new=only_new)
-        runtime.call("store_watch_from", runtime.store, options, lib.on_change, feed.c, ffi.addressof(feed.c, "watch"))
-        if only_new:
-            self.position = feed.position()
-
-    async def get(self, timeout: Duration | None = None) -> Change[V]:
+    async def get(self, timeout: Duration | None = None) -> E:
         """Wait for the next event and return it.
 
         :param timeout: The maximum time to wait. Default: no limit.
@@ -109,6 +91,54 @@ class Watch(Generic[V]):
     def close(self) -> None:
         """Stop the watch. All loops over the watch finish, including those in other threads and tasks."""
         self._feed.stop()
+
+    @abc.abstractmethod
+    def _take(self) -> E | None:
+        """Return the next event, or None if no event is queued."""
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> E:
+        try:
+            return await self.get()
+        except errors.ClosedError:
+            raise StopAsyncIteration from None
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        self.close()
+
+
+class Watch(Events[Change[V]]):
+    """An iterator over the changes to a keyspace, in the order in which this node applies them.
+
+    Get a watch from :meth:`Keyspace.watch`. Each event is a :class:`~datacake.Put`, :class:`~datacake.Delete`,
+    :class:`~datacake.Changed` or :class:`~datacake.Reset`. Iteration finishes when the watch or its node is closed. As
+    a context manager, the watch is closed on exit.
+
+    At most 128 events are queued. A reader that lags further behind may receive only the latest change of each key.
+
+    The attribute ``position`` is the watch position after the last event that was read, or the starting position if
+    none was read. Pass it as ``since`` to :meth:`Keyspace.watch` on any node to resume from there.
+    """
+
+    def __init__(self, runtime: Runtime, keyspace: bytes, codec: Codec[V], since: bytes | None, existing: bool) -> None:
+        if not isinstance(since, bytes | None):
+            raise TypeError(f"a watch position must be bytes, not {type(since).__name__}")
+        only_new = since is None and not existing
+        self.position = position = since or b""  # empty: before all that is there
+        self._codec, self._read = codec, 0
+        self._feed = feed = Feed(runtime)
+        weakref.finalize(self, feed.stop).atexit = False
+        name = ffi.new("char[]", keyspace)
+        options = _c.sized("cake_watch_options_t", keyspace=name, position=_c.borrowed(position), credit=_CREDIT,
+                           only_new=only_new)
+        runtime.call("store_watch_from", runtime.store, options, lib.on_change, feed.c, ffi.addressof(feed.c, "watch"))
+        if only_new:
+            self.position = feed.position()
 
     def _take(self) -> Change[V] | None:
         feed = self._feed
@@ -137,18 +167,3 @@ class Watch(Generic[V]):
         if letter.kind == lib.CHANGE_RESET:
             return Reset()
         return Changed(_KINDS[letter.kind], key, _c.decode(letter.value) or None)
-
-    def __aiter__(self) -> Self:
-        return self
-
-    async def __anext__(self) -> Change[V]:
-        try:
-            return await self.get()
-        except errors.ClosedError:
-            raise StopAsyncIteration from None
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *exception: object) -> None:
-        self.close()
