@@ -21,11 +21,14 @@ asyncio.
 from . import _c, aio
 from ._blocking import Extension, Node
 from ._database import Database
+from ._group import Group
+from ._machine import LogEntry, StateMachine
 from ._registers import Lock, Register
 from ._store import Counter, Keyspace, Map, RedisList, Set, SortedSet
 from ._values import BYTES, TEXT, TLS, Change, Changed, Codec, Delete, Entry, Level, Member, MemberEvent, Put, Reset
 from ._watch import MemberWatch, Watch
 from .aio._database import Transaction
+from .aio._group import ReplicaState
 from .aio._store import Batch
 from .errors import (
     BusyError,
@@ -38,6 +41,8 @@ from .errors import (
     NotEnoughNodesError,
     NotFoundError,
     NotJoinedError,
+    RejectedError,
+    StateMachineError,
     StorageError,
     TimedOutError,
     TooBigError,
@@ -64,12 +69,14 @@ __all__ = [
     "Entry",
     "Error",
     "Extension",
+    "Group",
     "InvalidError",
     "Keyspace",
     "Level",
     "LevelNotReachedError",
     "Lock",
     "LockLostError",
+    "LogEntry",
     "Map",
     "Member",
     "MemberEvent",
@@ -81,9 +88,13 @@ __all__ = [
     "Put",
     "RedisList",
     "Register",
+    "RejectedError",
+    "ReplicaState",
     "Reset",
     "Set",
     "SortedSet",
+    "StateMachine",
+    "StateMachineError",
     "StorageError",
     "TimedOutError",
     "TooBigError",

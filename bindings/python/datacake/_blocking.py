@@ -5,6 +5,8 @@ from typing import Any, Literal, Self, overload
 
 from . import aio
 from ._database import Database
+from ._group import Group
+from ._machine import StateMachine
 from ._registers import Lock, Register
 from ._store import Keyspace
 from ._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
@@ -53,6 +55,9 @@ class Node:
     :param redis: The loopback ``IP:PORT`` of a Redis port whose 16 databases are consistent, which :meth:`database`
         requires. Port 0 selects a free port. Default: no Redis port.
     :param extensions: The extensions to start with the node, in this order. See :meth:`add_extension`.
+    :param machines: The state machine classes whose Raft groups this node can replicate. :meth:`group` requires this
+        list, which is empty if the node only sends requests.
+    :param snapshot_after_bytes: The growth of a Raft log that triggers a snapshot. Default: 16 KiB to 16 MiB.
     :raises InvalidError: A setting is invalid.
     :raises ConflictError: The address is in use, or the data directory belongs to another node.
     :raises BusyError: Another running node is using the data directory.
@@ -64,9 +69,11 @@ class Node:
     def __init__(self, id: int, listen: str = "127.0.0.1:0", *, seeds: Iterable[str] = (), data: Path | None = None,
                  storage: Literal["sqlite", "lmdb"] = "sqlite", advertise: str | None = None, cluster: str = "datacake",
                  data_center: str = "default", keys: Iterable[bytes] = (), tls: TLS | None = None,
-                 timeout: Duration = 2, redis: str | None = None, extensions: Iterable[Extension] = ()) -> None:
+                 timeout: Duration = 2, redis: str | None = None, extensions: Iterable[Extension] = (),
+                 machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None) -> None:
         self._aio = aio.Node(id, listen, seeds=seeds, data=data, storage=storage, advertise=advertise, cluster=cluster,
-                             data_center=data_center, keys=keys, tls=tls, timeout=timeout, redis=redis)
+                             data_center=data_center, keys=keys, tls=tls, timeout=timeout, redis=redis,
+                             machines=machines, snapshot_after_bytes=snapshot_after_bytes)
         block(self._aio.start())
         self.id, self.address, self.redis_address = id, self._aio.address, self._aio.redis_address
         try:
@@ -141,6 +148,20 @@ class Node:
         :param codec: The codec that converts values to and from bytes. Default: values are ``bytes``.
         """
         return Database(self._aio.database(number, codec))
+
+    def group(self, name: str, machine: type[StateMachine] | str | None = None, codec: Codec[Any] | None = None, *,
+              replicas: int = 3, min_replicas: int | None = None) -> Group:
+        """Return a handle of the Raft group with this name. The first request creates the group if it does not exist.
+
+        The node must have been created with ``machines``. In a new cluster, call :meth:`choose_acceptors` first.
+
+        :param machine: The class of the state machine, or the name of its kind. Default: use only an existing group.
+        :param codec: The codec for commands, queries and results. Default: the ``codec`` of the class, or ``bytes``.
+        :param replicas: The number of replicas of a new group, from 1 to 7.
+        :param min_replicas: The number of nodes that must be up to create the group. Default: a majority of replicas.
+        :raises ConflictError: The group is known with a different kind.
+        """
+        return Group(self._aio.group(name, machine, codec, replicas=replicas, min_replicas=min_replicas))
 
     def lock(self, name: str, *, timeout: Duration | None = None, lease: Duration = 10, holder: str = "") -> Lock:
         """Return an object for the cluster-wide lock with this name, without acquiring the lock.

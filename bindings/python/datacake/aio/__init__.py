@@ -12,6 +12,7 @@ write may still be applied after its task is canceled. Import value classes, cod
 from ._cluster import MemberWatch
 from ._database import Database
 from ._extensions import Extension
+from ._group import Group
 from ._node import Node
 from ._registers import Lock, Register
 from ._store import Counter, Keyspace, Map, RedisList, Set, SortedSet
@@ -21,6 +22,7 @@ __all__ = [
     "Counter",
     "Database",
     "Extension",
+    "Group",
     "Keyspace",
     "Lock",
     "Map",

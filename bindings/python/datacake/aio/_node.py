@@ -8,16 +8,18 @@ from typing import Any, Literal, Self, overload
 
 from .. import _c, errors
 from .._c import ffi, lib
+from .._machine import MachineHost, StateMachine
 from .._runtime import Runtime, through
 from .._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
 from .._waiting import Deadline, briefly
 from ._cluster import Cluster, MemberWatch, node_id
 from ._database import DATABASES, Database
 from ._extensions import Extension, Extensions
+from ._group import Group
 from ._registers import Lock, Register
 from ._store import Keyspace
 
-_FAILOVER_MS = 10_000  # A request to the consistent databases must be able to outlast an election.
+_FAILOVER_MS = 10_000  # A request to a Raft group must be able to outlast an election.
 _GOSSIP_S = 3  # A node can be ready before the other nodes have learned that it has registers.
 
 
@@ -40,6 +42,9 @@ class Node:
     :param redis: The loopback ``IP:PORT`` of a Redis port whose 16 databases are consistent, which :meth:`database`
         requires. Port 0 selects a free port. Default: no Redis port.
     :param extensions: The extensions to start with the node, in this order. See :meth:`add_extension`.
+    :param machines: The state machine classes whose Raft groups this node can replicate. :meth:`group` requires this
+        list, which is empty if the node only sends requests.
+    :param snapshot_after_bytes: The growth of a Raft log that triggers a snapshot. Default: 16 KiB to 16 MiB.
     :raises InvalidError: A setting is invalid.
     :raises ConflictError: The address is in use, or the data directory belongs to another node.
     :raises BusyError: Another running node is using the data directory.
@@ -51,12 +56,15 @@ class Node:
     def __init__(self, id: int, listen: str = "127.0.0.1:0", *, seeds: Iterable[str] = (), data: Path | None = None,
                  storage: Literal["sqlite", "lmdb"] = "sqlite", advertise: str | None = None, cluster: str = "datacake",
                  data_center: str = "default", keys: Iterable[bytes] = (), tls: TLS | None = None,
-                 timeout: Duration = 2, redis: str | None = None, extensions: Iterable[Extension] = ()) -> None:
+                 timeout: Duration = 2, redis: str | None = None, extensions: Iterable[Extension] = (),
+                 machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None) -> None:
         node_id(id)
         if storage not in ("sqlite", "lmdb"):
             raise errors.InvalidError(f"storage must be 'sqlite' or 'lmdb', not {storage!r}")
         if isinstance(seeds, str) or isinstance(keys, bytes):
             raise TypeError("seeds and keys must be lists, even if they have only one item")
+        if snapshot_after_bytes is not None and _c.int64(snapshot_after_bytes) < 1:
+            raise errors.InvalidError(f"snapshot_after_bytes must be at least 1, not {snapshot_after_bytes}")
         self.id, self.address = id, advertise or listen
         self.redis_address = redis
         self._listen, self._storage, self._timeout_ms = listen, storage, _c.milliseconds(timeout)
@@ -64,6 +72,8 @@ class Node:
         self._runtime = Runtime(id)
         self._cluster = Cluster(self._runtime, id, data_center)
         self._extensions, self._initial_extensions = Extensions(self._runtime), list(extensions)
+        self._machines = None if machines is None else MachineHost(self._runtime, id, machines)
+        self._groups, self._snapshot_after_bytes = ffi.NULL, snapshot_after_bytes or 0
         self._config = _config(id, self._runtime.log, [
             ("listen_addr", listen), ("cluster_id", cluster), ("data_center", data_center),
             *([] if advertise is None else [("public_addr", advertise)]),
@@ -164,6 +174,22 @@ class Node:
         if self.redis_address is None:
             raise errors.InvalidError("this node has no consistent databases; create it with redis='127.0.0.1:0'")
         return Database(self._runtime, number, _c.codec(codec))
+
+    def group(self, name: str, machine: type[StateMachine] | str | None = None, codec: Codec[Any] | None = None, *,
+              replicas: int = 3, min_replicas: int | None = None) -> Group:
+        """Return a handle of the Raft group with this name. The first request creates the group if it does not exist.
+
+        The node must have been created with ``machines``. In a new cluster, call :meth:`choose_acceptors` first.
+
+        :param machine: The class of the state machine, or the name of its kind. Default: use only an existing group.
+        :param codec: The codec for commands, queries and results. Default: the ``codec`` of the class, or ``bytes``.
+        :param replicas: The number of replicas of a new group, from 1 to 7.
+        :param min_replicas: The number of nodes that must be up to create the group. Default: a majority of replicas.
+        :raises ConflictError: The group is known with a different kind.
+        """
+        if self._machines is None:
+            raise errors.InvalidError("this node has no Raft groups; create it with machines=[...], which may be empty")
+        return Group(self._runtime, self._groups, name, machine, codec, replicas, min_replicas)
 
     def lock(self, name: str, *, timeout: Duration | None = None, lease: Duration = 10, holder: str = "") -> Lock:
         """Return an object for the cluster-wide lock with this name, without acquiring the lock.
@@ -334,14 +360,17 @@ class Node:
         runtime.store = self._open("store", _c.sized("cake_store_options_t", timeout_ms=self._timeout_ms))
         runtime.registers = self._open("registers", _c.sized("cake_registers_options_t", timeout_ms=self._timeout_ms,
                                                              store=runtime.store))
+        if self.redis_address is not None or self._machines is not None:
+            self._groups = self._open_groups()
         if self.redis_address is not None:
-            self._open_redis(self.redis_address, self._open_groups())
+            self._open_redis(self.redis_address, self._groups)
 
     def _open_groups(self) -> Any:
         """Both backends are SQLite, which needs fewer syncs than LMDB to commit an entry of the log."""
         runtime, groups = self._runtime, ffi.new("cake_groups_t **")
         wal, snapshots = ffi.new("cake_storage_t **"), ffi.new("cake_storage_t **")
-        machines = ffi.new("cake_machine_t *[]", [lib.cake_redis_machine()])
+        kinds = [] if self._machines is None else self._machines.start()
+        machines = ffi.new("cake_machine_t *[]", kinds + [lib.cake_redis_machine()] if self.redis_address else kinds)
         try:
             for name, storage in ("wal", wal), ("snapshots", snapshots):
                 if self._data is None:
@@ -351,9 +380,11 @@ class Node:
                                  _c.sized("cake_sqlite_options_t", log=runtime.log, lanes=1), storage,
                                  about=str(self._data / name))
             options = _c.sized("cake_groups_options_t", registers=runtime.registers, wal=wal[0], snapshots=snapshots[0],
-                               machines=machines, machine_count=1, timeout_ms=max(self._timeout_ms, _FAILOVER_MS),
+                               machines=machines, machine_count=len(machines),
+                               timeout_ms=max(self._timeout_ms, _FAILOVER_MS),
+                               snapshot_after_bytes=self._snapshot_after_bytes,
                                place=0 if self._data is None else _place(self._data / "wal"))
-            runtime.call("groups_open", runtime.node[0], options, groups, about="the consistent databases")
+            runtime.call("groups_open", runtime.node[0], options, groups, about="the Raft groups")
             return groups[0]
         finally:
             if not groups[0]:
