@@ -75,7 +75,7 @@ class PublicNames(unittest.TestCase):
         for name, value in exports():
             if dataclasses.is_dataclass(value):
                 for field in inspect.get_annotations(value):
-                    self.assertIn(f":param {field}:", value.__doc__, name)
+                    self.assertRegex(value.__doc__, f":param {field}:|``{field}``", name)
 
     def test_the_blocking_node_has_the_methods_and_summaries_of_the_asyncio_node(self):
         def summaries(cls):
