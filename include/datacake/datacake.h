@@ -16,6 +16,7 @@
 #include <datacake/rpc.h>
 #include <datacake/storage.h>
 #include <datacake/store.h>
+#include <datacake/tasks.h>
 #include <datacake/types.h>
 #include <datacake/users.h>
 #include <datacake/uv.h>

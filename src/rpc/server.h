@@ -38,6 +38,8 @@ typedef struct cake__service {
     char *name;
     void *arg;
     void (*removed)(void *arg);
+    cake_event_fn freed; /* See cake__service_on_freed. This member may be NULL. */
+    void *freed_arg;
     cake_deferred_t done; /* runs after the removal, when the last call has ended */
     cake_gate_t *gate;    /* of the thread that waits for its removal */
     cake_rpc_server_t *server;

@@ -1,4 +1,6 @@
 /* service.c: the services of a server, which are added and removed while calls run. */
+#include "rpc/service.h"
+
 #include "rpc/server.h"
 
 static int check(const cake_rpc_service_t *service)
@@ -37,6 +39,8 @@ static void last_call_ended(void *arg)
     cake__list_remove(&service->link);
     if (service->removed != NULL)
         service->removed(service->arg);
+    if (service->freed != NULL)
+        service->freed(service->freed_arg);
     free_service(service);
     if (gate != NULL)
         server->env->ops->gate_open(server->env, gate);
@@ -116,6 +120,14 @@ int cake__service_add(cake_rpc_server_t *server, const cake_rpc_service_t *from,
     cake__list_push_back(&server->service_list, &service->link);
     server->services_version++;
     return 0;
+}
+
+void cake__service_on_freed(cake_rpc_server_t *server, const char *name, cake_event_fn freed, void *arg)
+{
+    cake__service_t *service = cake__map_get(&server->services, cake__slice_str(name));
+    CAKE_ASSERT(service != NULL && service->freed == NULL);
+    service->freed = freed;
+    service->freed_arg = arg;
 }
 
 static void mark_removed(cake_rpc_server_t *server, cake__service_t *service, cake_gate_t *gate)
