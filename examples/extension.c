@@ -17,8 +17,7 @@ typedef struct roles {
     char by_node[MAX_NODE_ID + 1][ROLE_SIZE];
     cake_node_t *node;
     cake_watch_t *watch;
-    cake_event_fn stopped;
-    void *stopped_arg;
+    cake_tasks_t *tasks;
 } roles_t;
 
 /* Updates the table when a member joins, changes its metadata, or leaves. */
@@ -49,28 +48,23 @@ static void handle_find(cake_rpc_call_t *call, void *arg)
     cake_rpc_fail(call, CAKE_ENOTFOUND, "no live node has this role");
 }
 
-/* Runs when the service has completed its last call. No callback uses the state after this one. */
-static void on_service_removed(void *arg)
-{
-    roles_t *roles = arg;
-    roles->stopped(roles->stopped_arg);
-}
-
 static int roles_init(cake_node_t *node, void *arg)
 {
     static const cake_rpc_method_t find = {"find", handle_find, 0};
     roles_t *roles = arg;
-    const cake_rpc_service_t service = {
-        .name = "roles", .methods = &find, .count = 1, .arg = roles, .removed = on_service_removed};
+    const cake_rpc_service_t service = {.name = "roles", .methods = &find, .count = 1, .arg = roles};
     roles->node = node;
-    int err = cake_node_publish(node, "role", roles->own_role, strlen(roles->own_role));
+    int err = cake_tasks_open(node, &roles->tasks);
+    if (err == 0)
+        err = cake_node_publish(node, "role", roles->own_role, strlen(roles->own_role));
     if (err == 0)
         err = cake_node_watch(node, on_member, roles, &roles->watch);
     if (err == 0)
-        err = cake_node_add_service(node, &service);
+        err = cake_tasks_add_service(roles->tasks, &service);
     if (err != 0) { /* The node does not call stop after a failed init. */
         cake_watch_stop(roles->watch);
         cake_node_publish(node, "role", NULL, 0);
+        cake_tasks_close(roles->tasks, NULL, NULL, NULL, NULL);
     }
     return err;
 }
@@ -78,12 +72,9 @@ static int roles_init(cake_node_t *node, void *arg)
 static void roles_stop(cake_node_t *node, void *arg, cake_event_fn stopped, void *stopped_arg)
 {
     roles_t *roles = arg;
-    roles->stopped = stopped;
-    roles->stopped_arg = stopped_arg;
     cake_watch_stop(roles->watch);
     cake_node_publish(node, "role", NULL, 0);
-    if (cake_node_remove_service(node, "roles") != 0)
-        stopped(stopped_arg);
+    cake_tasks_close(roles->tasks, NULL, NULL, stopped, stopped_arg);
 }
 
 static const cake_extension_t roles_extension = {"roles", roles_init, roles_stop};

@@ -17,13 +17,8 @@ typedef struct outbox {
     cake_node_t *node;
     cake_store_t *store;
     cake_registers_t *registers;
-    cake_lock_t *lock; /* This is NULL unless the node is the sender. Only the worker lane uses it. */
-    cake_env_t *env;
-    cake_lane_t *lane;
-    cake_timer_t timer;
-    cake_work_t delivery, resignation;
-    cake_event_fn stopped; /* This is NULL until the node tells the extension to stop. */
-    void *stopped_arg;
+    cake_tasks_t *tasks;
+    cake_lock_t *lock; /* This is NULL unless the node is the sender. Only the worker thread uses it. */
 } outbox_t;
 
 /* Prints err if it is an error, and returns it. */
@@ -87,7 +82,7 @@ static int deliver_oldest(outbox_t *outbox)
     return cake_store_del(outbox->store, KEYSPACE, cake_key_str(key), CAKE_QUORUM);
 }
 
-/* Releases the lock, if this node has taken it. Runs on the worker lane. */
+/* Releases the lock, if this node has taken it. Runs on the worker thread. */
 static void resign(void *arg)
 {
     outbox_t *outbox = arg;
@@ -95,8 +90,8 @@ static void resign(void *arg)
     outbox->lock = NULL;
 }
 
-/* Tries to become the sender, and as the sender delivers up to 100 messages. Runs on the worker lane. */
-static void deliver(void *arg)
+/* Tries to become the sender, and as the sender delivers up to 100 messages. Runs on the worker thread. */
+static int deliver(void *arg)
 {
     outbox_t *outbox = arg;
     int err = 0;
@@ -111,63 +106,34 @@ static void deliver(void *arg)
     }
     for (int i = 0; i < 100 && err == 0 && cake_lock_is_held(outbox->lock); i++)
         err = deliver_oldest(outbox);
+    return err;
+}
+
+/* Receives the result of deliver. Runs on the event loop thread. */
+static void on_delivered(void *arg, int err)
+{
     if (err != CAKE_ECONFLICT && err != CAKE_ENOTFOUND) /* These mean "not the sender" and "no message". */
         report("deliver", err);
-}
-
-/* Hands the next round of deliveries to the worker lane. */
-static void on_timer(void *arg)
-{
-    outbox_t *outbox = arg;
-    outbox->env->ops->lane_submit(outbox->lane, &outbox->delivery);
-}
-
-/* Schedules the next round of deliveries in 100 ms, unless the extension is stopping. */
-static void schedule(void *arg)
-{
-    outbox_t *outbox = arg;
-    cake_env_t *env = outbox->env;
-    if (outbox->stopped == NULL)
-        env->ops->timer_arm(env, &outbox->timer, env->ops->now_ns(env) + 100 * CAKE_NS_PER_MS);
-}
-
-/* Runs when the service has completed its last call. The lane finishes its queued work, and then runs the callback
- * outbox->stopped, which reports to the node that the extension has stopped. */
-static void on_service_removed(void *arg)
-{
-    outbox_t *outbox = arg;
-    outbox->env->ops->lane_close(outbox->lane, outbox->stopped, outbox->stopped_arg);
 }
 
 static int outbox_init(cake_node_t *node, void *arg)
 {
     outbox_t *outbox = arg;
-    const cake_rpc_service_t service = {
-        .name = "outbox", .methods = methods, .count = 2, .arg = outbox, .removed = on_service_removed};
-    outbox->env = cake_node_env(node);
-    outbox->timer = CAKE_TIMER_INIT(on_timer, outbox);
-    outbox->delivery = (cake_work_t){.run = deliver, .done = schedule, .arg = outbox};
-    outbox->resignation = (cake_work_t){.run = resign, .done = schedule, .arg = outbox};
-    int err = outbox->env->ops->lane_open(outbox->env, "outbox", &outbox->lane);
-    if (err != 0)
-        return err;
-    err = cake_node_add_service(node, &service);
+    const cake_rpc_service_t service = {.name = "outbox", .methods = methods, .count = 2, .arg = outbox};
+    int err = cake_tasks_open(node, &outbox->tasks);
     if (err == 0)
-        schedule(outbox);
-    else
-        outbox->env->ops->lane_close(outbox->lane, NULL, NULL); /* The node does not call stop after a failed init. */
+        err = cake_tasks_add_service(outbox->tasks, &service);
+    if (err == 0)
+        err = cake_tasks_work_every(outbox->tasks, 100, deliver, on_delivered, outbox, NULL);
+    if (err != 0) /* The node does not call stop after a failed init. */
+        cake_tasks_close(outbox->tasks, NULL, NULL, NULL, NULL);
     return err;
 }
 
 static void outbox_stop(cake_node_t *node, void *arg, cake_event_fn stopped, void *stopped_arg)
 {
     outbox_t *outbox = arg;
-    outbox->stopped = stopped;
-    outbox->stopped_arg = stopped_arg;
-    outbox->env->ops->timer_cancel(outbox->env, &outbox->timer);
-    outbox->env->ops->lane_submit(outbox->lane, &outbox->resignation);
-    if (report("remove the service", cake_node_remove_service(node, "outbox")) != 0)
-        on_service_removed(outbox);
+    cake_tasks_close(outbox->tasks, resign, outbox, stopped, stopped_arg);
 }
 
 static const cake_extension_t outbox_extension = {"outbox", outbox_init, outbox_stop};
