@@ -23,7 +23,10 @@ class Extension:
 
     @functools.cached_property
     def name(self) -> str:
-        """The name of the extension, which must be unique on its node. Default: the name of the class."""
+        """The name of the extension, which must be unique on its node.
+
+        Default: the name of the class.
+        """
         return type(self).__name__
 
     def start(self, node: "Node") -> None:
