@@ -16,7 +16,7 @@ except ImportError as cause:
                       "run `make wheel` in the Datacake source tree on this machine, "
                       "and install the resulting wheel with pip") from None
 
-_ERRORS: dict[str, type[errors.Error]] = {
+ERRORS: dict[str, type[errors.Error]] = {
     "CAKE_EINVAL": errors.InvalidError,
     "CAKE_EPARSE": errors.InvalidError,
     "CAKE_ETOOBIG": errors.TooBigError,
@@ -46,7 +46,7 @@ def check(result: int, message: str = "", about: str = "") -> int:
     code, message = text(lib.cake_err_name(result)), message or text(lib.cake_strerror(result))
     if result == lib.CAKE_ECLOSED:
         message = "the node is closed, has not been started, or belongs to the parent of this forked process"
-    error = _ERRORS.get(code, errors.Error)(f"{about}: {message}" if about else message)
+    error = ERRORS.get(code, errors.Error)(f"{about}: {message}" if about else message)
     error.code = code
     raise error
 

@@ -10,6 +10,7 @@ from typing import Any
 
 from . import _c, errors
 from ._c import Letter, ffi, lib
+from ._transport import Transport
 from ._waiting import Deliver, briefly, delivery
 
 _LOG_LEVELS = (logging.DEBUG, logging.INFO, logging.WARNING, logging.ERROR)
@@ -31,6 +32,7 @@ class Runtime:
         self.mailbox = ffi.gc(_c.allocated(lib.mailbox_new()), lib.mailbox_free)
         self.log = ffi.new("cake_log_t *", [lib.on_log, self.mailbox, lib.CAKE_LOG_INFO])
         self.node = ffi.new("cake_node_t **")
+        self.rpc = Transport(self.gate, self.node)
         self.store = self.registers = self.redis = ffi.NULL
         self.routes: dict[int, Deliver] = {}
         self.new_route = itertools.count(1).__next__

@@ -67,6 +67,18 @@ class LevelNotReachedError(UncertainError):
     """
 
 
+class DisconnectedError(UncertainError, ConnectionError):
+    """The connection for an RPC call failed or was lost, or the called node closed. The handler may have run."""
+
+
+class CanceledError(UncertainError):
+    """An RPC call was canceled before its handler finished, for example because its service was removed."""
+
+
+class RemoteError(Error):
+    """An RPC handler failed with an error that has no other class here, such as a Python ``KeyError``."""
+
+
 class TimedOutError(Error, TimeoutError):
     """The timeout expired before the awaited event occurred."""
 
