@@ -10,19 +10,20 @@
 #include <unistd.h>
 
 #include "glue.h"
+#define HAVE_GLUE_H
 
 #define LOG_LINES_MAX 1024u /* that wait for Python; more are dropped */
 #define MESSAGE_MAX   512u
 
 /* ---- gates ------------------------------------------------------------------------------------------------------- */
 
-static void gate_count(gate_t *gate, int by)
+void gate_count(gate_t *gate, int by)
 {
     for (; gate != NULL; gate = gate->outer)
         __atomic_add_fetch(&gate->users, by, __ATOMIC_SEQ_CST);
 }
 
-static bool gate_is_open(gate_t *gate)
+bool gate_is_open(gate_t *gate)
 {
     for (; gate != NULL; gate = gate->outer)
         if (__atomic_load_n(&gate->is_shut, __ATOMIC_SEQ_CST))
@@ -31,7 +32,7 @@ static bool gate_is_open(gate_t *gate)
 }
 
 /* It looks before it counts, too: else threads that keep knocking could hold up gate_shut for ever. */
-static inline bool gate_enter(gate_t *gate)
+bool gate_enter(gate_t *gate)
 {
     if (gate->process != getpid() || !gate_is_open(gate))
         return false;

@@ -12,6 +12,9 @@ typedef struct gate {
     int is_shut, users; /* atomic */
 } gate_t;
 
+bool gate_enter(gate_t *gate); /* If this function returns true, the caller must leave with gate_count(gate, -1). */
+void gate_count(gate_t *gate, int by);
+bool gate_is_open(gate_t *gate);
 bool gate_shut(gate_t *gate); /* waits for calls under way. True for the one caller that has to free the handle. */
 
 typedef struct mailbox mailbox_t;

@@ -2,16 +2,17 @@
  *
  * Only an event that finds the inbox empty causes a wake-up. A consumer that leaves events behind passes the wake-up
  * on, so a burst of events costs the loop thread one system call. */
+#include <datacake/base.h>
+
+#include <pthread.h>
 #include <semaphore.h>
+#include <stdlib.h>
+#include <string.h>
 #include <sys/eventfd.h>
+#include <unistd.h>
 
 #include "inbox.h"
-
-/* An event is one allocation, which inbox_take frees. Its data follows the struct. */
-typedef struct inbox_event {
-    struct inbox_event *next;
-    inbox_header_t header;
-} inbox_event_t;
+#define HAVE_INBOX_H
 
 struct inbox {
     unsigned references; /* This member is atomic. */
@@ -36,7 +37,7 @@ inbox_t *inbox_new(bool is_polled)
     return inbox;
 }
 
-static inbox_t *inbox_retain(inbox_t *inbox)
+inbox_t *inbox_retain(inbox_t *inbox)
 {
     if (inbox != NULL)
         __atomic_add_fetch(&inbox->references, 1, __ATOMIC_RELAXED);
@@ -59,7 +60,7 @@ int inbox_fd(const inbox_t *inbox)
     return inbox->fd;
 }
 
-static void inbox_wake(inbox_t *inbox)
+void inbox_wake(inbox_t *inbox)
 {
     if (inbox->fd >= 0)
         (void)eventfd_write(inbox->fd, 1);
@@ -67,7 +68,7 @@ static void inbox_wake(inbox_t *inbox)
         (void)sem_post(&inbox->semaphore);
 }
 
-static inbox_event_t *inbox_event_new(uint64_t id, int64_t number, cake_slice_t data)
+inbox_event_t *inbox_event_new(uint64_t id, int64_t number, cake_slice_t data)
 {
     inbox_event_t *event = malloc(sizeof *event + data.len);
     if (event == NULL)
@@ -78,8 +79,7 @@ static inbox_event_t *inbox_event_new(uint64_t id, int64_t number, cake_slice_t 
     return event;
 }
 
-/* Returns true if the caller must call inbox_wake. */
-static bool inbox_push(inbox_t *inbox, inbox_event_t *event)
+bool inbox_push(inbox_t *inbox, inbox_event_t *event)
 {
     pthread_mutex_lock(&inbox->mutex);
     *inbox->end = event;
@@ -89,7 +89,7 @@ static bool inbox_push(inbox_t *inbox, inbox_event_t *event)
     return was_empty;
 }
 
-static size_t inbox_count(inbox_t *inbox)
+size_t inbox_count(inbox_t *inbox)
 {
     pthread_mutex_lock(&inbox->mutex);
     const size_t count = inbox->count;
@@ -107,8 +107,7 @@ static inbox_event_t *inbox_unlink(inbox_t *inbox, inbox_event_t **link)
     return event;
 }
 
-/* Deletes the event with this ID. Returns false if a consumer has already taken the event. */
-static bool inbox_withdraw(inbox_t *inbox, uint64_t id)
+bool inbox_withdraw(inbox_t *inbox, uint64_t id)
 {
     pthread_mutex_lock(&inbox->mutex);
     inbox_event_t **link = &inbox->first;
@@ -121,7 +120,7 @@ static bool inbox_withdraw(inbox_t *inbox, uint64_t id)
     return is_found;
 }
 
-static void inbox_close(inbox_t *inbox)
+void inbox_close(inbox_t *inbox)
 {
     pthread_mutex_lock(&inbox->mutex);
     inbox->is_closed = true;

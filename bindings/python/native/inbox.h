@@ -22,3 +22,20 @@ int inbox_fd(const inbox_t *inbox); /* Returns the descriptor of a polled inbox.
  * waits. Any other inbox waits for one event, and may return 0, for example after a signal. A result above `size` is
  * the size that the first event requires, and nothing was moved. Returns -1 if the inbox is closed and empty. */
 int64_t inbox_take(inbox_t *inbox, char *buffer, size_t size);
+
+/* ---- for the producer ---- */
+
+/* An event is one allocation, which inbox_take frees. Its data follows the struct. */
+typedef struct inbox_event {
+    struct inbox_event *next;
+    inbox_header_t header;
+} inbox_event_t;
+
+inbox_event_t *inbox_event_new(uint64_t id, int64_t number, cake_slice_t data); /* Copies the data. May return NULL. */
+
+inbox_t *inbox_retain(inbox_t *inbox);                 /* Adds a reference, and returns the argument. */
+bool inbox_push(inbox_t *inbox, inbox_event_t *event); /* Returns true if the caller must call inbox_wake. */
+void inbox_wake(inbox_t *inbox);
+size_t inbox_count(inbox_t *inbox);
+bool inbox_withdraw(inbox_t *inbox, uint64_t id); /* Deletes an event. Returns false if a consumer has taken it. */
+void inbox_close(inbox_t *inbox);

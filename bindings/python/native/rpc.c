@@ -1,8 +1,21 @@
 /* rpc.c: see rpc.h. It is compiled as a part of the module that generate.py makes.
  *
  * Only the node's loop thread uses the calls and services here, so they have no locks. */
-#include <time.h>
+#include <datacake/datacake.h>
 
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+#include <unistd.h>
+
+/* The headers have no include guards because cffi reads them, and generate.py joins the C files into one. */
+#ifndef HAVE_GLUE_H
+#include "glue.h"
+#endif
+#ifndef HAVE_INBOX_H
+#include "inbox.h"
+#endif
 #include "rpc.h"
 
 #define RPC_BUCKETS     1024u
