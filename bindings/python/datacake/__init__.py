@@ -20,10 +20,13 @@ asyncio.
 """
 from . import _c, aio
 from ._blocking import Extension, Node
+from ._client import Client
 from ._database import Database
 from ._group import Group
 from ._machine import LogEntry, StateMachine
 from ._registers import Lock, Register
+from ._server import Call, current_call
+from ._service import Service
 from ._store import Counter, Keyspace, Map, RedisList, Set, SortedSet
 from ._values import BYTES, TEXT, TLS, Change, Changed, Codec, Delete, Entry, Level, Member, MemberEvent, Put, Reset
 from ._watch import MemberWatch, Watch
@@ -32,8 +35,10 @@ from .aio._group import ReplicaState
 from .aio._store import Batch
 from .errors import (
     BusyError,
+    CanceledError,
     ClosedError,
     ConflictError,
+    DisconnectedError,
     Error,
     InvalidError,
     LevelNotReachedError,
@@ -42,6 +47,7 @@ from .errors import (
     NotFoundError,
     NotJoinedError,
     RejectedError,
+    RemoteError,
     StateMachineError,
     StorageError,
     TimedOutError,
@@ -58,14 +64,18 @@ __all__ = [
     "TLS",
     "Batch",
     "BusyError",
+    "Call",
+    "CanceledError",
     "Change",
     "Changed",
+    "Client",
     "ClosedError",
     "Codec",
     "ConflictError",
     "Counter",
     "Database",
     "Delete",
+    "DisconnectedError",
     "Entry",
     "Error",
     "Extension",
@@ -89,8 +99,10 @@ __all__ = [
     "RedisList",
     "Register",
     "RejectedError",
+    "RemoteError",
     "ReplicaState",
     "Reset",
+    "Service",
     "Set",
     "SortedSet",
     "StateMachine",
@@ -104,4 +116,5 @@ __all__ = [
     "VersionError",
     "Watch",
     "aio",
+    "current_call",
 ]

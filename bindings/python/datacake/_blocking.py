@@ -4,10 +4,12 @@ from collections.abc import Iterable
 from typing import Any, Literal, Self, overload
 
 from . import aio
+from ._client import Client
 from ._database import Database
 from ._group import Group
 from ._machine import StateMachine
 from ._registers import Lock, Register
+from ._service import Service
 from ._store import Keyspace
 from ._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
 from ._waiting import block
@@ -175,6 +177,38 @@ class Node:
             node's address.
         """
         return Lock(self._aio.lock(name, timeout=timeout, lease=lease, holder=holder))
+
+    def add_service(self, service: Service) -> None:
+        """Start serving the methods that the service has at this moment.
+
+        Handlers that are ``async`` run on an event loop that the service starts on a thread of its own.
+
+        :raises ConflictError: The node already has a service with the same name.
+        """
+        block(self._aio.add_service(service))
+
+    def remove_service(self, service: Service | str, *, timeout: Duration = 5) -> None:
+        """Stop serving a service, and wait for its running calls. Pass the service or its name.
+
+        New calls fail immediately with :exc:`~datacake.UnavailableError`. A handler that removes its own service does
+        not wait.
+
+        :param timeout: How long running calls may continue. Then they fail with :exc:`~datacake.CanceledError`.
+        :raises NotFoundError: The node has no service with this name.
+        """
+        block(self._aio.remove_service(service, timeout=timeout))
+
+    @overload
+    def client(self, service: str, *, timeout: Duration | None = ...) -> Client[bytes]: ...
+    @overload
+    def client(self, service: str, codec: Codec[V], *, timeout: Duration | None = ...) -> Client[V]: ...
+    def client(self, service: str, codec: Codec[Any] = BYTES, *, timeout: Duration | None = 10) -> Client[Any]:
+        """Return a client that calls the RPC service with this name on any node.
+
+        :param codec: The codec for requests and responses. Default: both are ``bytes``.
+        :param timeout: The default time limit for calls, or ``None`` for no limit. It does not apply to streams.
+        """
+        return Client(self._aio.client(service, codec, timeout=timeout))
 
     def keyspaces(self) -> list[str]:
         """Return the names of the keyspaces in this node's copy of the store."""

@@ -9,6 +9,8 @@ This module has the same classes as :mod:`datacake`, but every method that waits
 Operators cannot be awaited, so use the methods ``get``, ``put``, ``delete``, ``contains`` and ``count`` instead. A
 write may still be applied after its task is canceled. Import value classes, codecs and exceptions from :mod:`datacake`.
 """
+from .._service import Service
+from ._client import Client
 from ._cluster import MemberWatch
 from ._database import Database
 from ._extensions import Extension
@@ -19,6 +21,7 @@ from ._store import Counter, Keyspace, Map, RedisList, Set, SortedSet
 from ._watch import Watch
 
 __all__ = [
+    "Client",
     "Counter",
     "Database",
     "Extension",
@@ -30,6 +33,7 @@ __all__ = [
     "Node",
     "RedisList",
     "Register",
+    "Service",
     "Set",
     "SortedSet",
     "Watch",

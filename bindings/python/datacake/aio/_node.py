@@ -6,12 +6,14 @@ import time
 from collections.abc import Iterable
 from typing import Any, Literal, Self, overload
 
-from .. import _c, errors
+from .. import _c, _server, errors
 from .._c import ffi, lib
 from .._machine import MachineHost, StateMachine
 from .._runtime import Runtime, through
+from .._service import Service
 from .._values import BYTES, TLS, Codec, Duration, Level, Member, Path, V
 from .._waiting import Deadline, briefly
+from ._client import Client
 from ._cluster import Cluster, MemberWatch, node_id
 from ._database import DATABASES, Database
 from ._extensions import Extension, Extensions
@@ -200,6 +202,38 @@ class Node:
             node's address.
         """
         return Lock(self._runtime, name, lease, holder or self.address, timeout)
+
+    async def add_service(self, service: Service) -> None:
+        """Start serving the methods that the service has at this moment.
+
+        Handlers that are ``async`` run on the event loop that calls this method.
+
+        :raises ConflictError: The node already has a service with the same name.
+        """
+        await _server.add_service(self._runtime.rpc, service)
+
+    async def remove_service(self, service: Service | str, *, timeout: Duration = 5) -> None:
+        """Stop serving a service, and wait for its running calls. Pass the service or its name.
+
+        New calls fail immediately with :exc:`~datacake.UnavailableError`. A handler that removes its own service does
+        not wait.
+
+        :param timeout: How long running calls may continue. Then they fail with :exc:`~datacake.CanceledError`.
+        :raises NotFoundError: The node has no service with this name.
+        """
+        await _server.remove_service(self._runtime.rpc, service, timeout)
+
+    @overload
+    def client(self, service: str, *, timeout: Duration | None = ...) -> Client[bytes]: ...
+    @overload
+    def client(self, service: str, codec: Codec[V], *, timeout: Duration | None = ...) -> Client[V]: ...
+    def client(self, service: str, codec: Codec[Any] = BYTES, *, timeout: Duration | None = 10) -> Client[Any]:
+        """Return a client that calls the RPC service with this name on any node.
+
+        :param codec: The codec for requests and responses. Default: both are ``bytes``.
+        :param timeout: The default time limit for calls, or ``None`` for no limit. It does not apply to streams.
+        """
+        return Client(self._runtime, self.select, service, codec, timeout)
 
     async def keyspaces(self) -> list[str]:
         """Return the names of the keyspaces in this node's copy of the store."""
