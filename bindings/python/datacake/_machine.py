@@ -15,6 +15,8 @@ from ._values import BYTES, Codec
 
 _KINDS_MAX = 63  # The C library accepts one more, which the consistent Redis databases may need.
 _MESSAGE_MAX = 1000
+_METHODS = {"apply": ["self", "command", "entry"], "query": ["self", "query"], "save": ["self"],
+            "load": ["self", "snapshot"]}
 _log = logging.getLogger("datacake")
 
 # A result is sent unchanged, so that C and Python can use each other's groups. An exception is sent as _MARK, a tag and
@@ -81,11 +83,11 @@ def kind_of(machine: type[StateMachine]) -> Kind:
     """Check a class now, because a mistake that a replica discovers later would stop the group."""
     if not isinstance(machine, type):
         raise TypeError(f"a state machine must be a class, not an instance of {type(machine).__name__}")
-    for name, parameters in ("apply", ["command", "entry"]), ("query", ["query"]), ("save", []), ("load", ["snapshot"]):
-        method, usage = getattr(machine, name, None), f"def {name}({', '.join(['self', *parameters])})"
+    for name, parameters in _METHODS.items():
+        method, usage = getattr(machine, name, None), f"def {name}({', '.join(parameters)})"
         if not callable(method) or method is getattr(StateMachine, name) or inspect.iscoroutinefunction(method):
             raise TypeError(f"the state machine {machine.__name__} requires the method '{usage}', without async")
-        if inspect.isfunction(inspect.getattr_static(machine, name)) and not _accepts(method, 1 + len(parameters)):
+        if inspect.isfunction(inspect.getattr_static(machine, name)) and not _accepts(method, len(parameters)):
             raise TypeError(f"{machine.__name__}.{name} must be declared as '{usage}'")
     if not _accepts(machine, 0):
         raise TypeError(f"the constructor of the state machine {machine.__name__} must not require arguments")
@@ -176,7 +178,7 @@ class _Replica:
             if method == "apply" and not (isinstance(error, Exception) and _outcome_of(error) == lib.MACHINE_FAILED):
                 raise
             self.log_exception()
-            cause = "".join(traceback.format_exception_only(error)).strip()
+            cause = "".join(traceback.format_exception_only(type(error), error)).strip()
             return _encode_error(_FAILED, f"{self._kind.name}: {failure}: {cause}")
 
 

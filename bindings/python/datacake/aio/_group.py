@@ -66,7 +66,10 @@ class Group:
             raise errors.InvalidError(f"replicas must be from 1 to {lib.CAKE_GROUP_REPLICAS_MAX}, not {replicas}")
         if min_replicas is not None and not 1 <= operator.index(min_replicas) <= replicas:
             raise errors.InvalidError(f"min_replicas must be from 1 to replicas ({replicas}), not {min_replicas}")
-        kind, default_codec = (machine, BYTES) if isinstance(machine, str | None) else kind_of(machine)[:2]
+        if machine is None or isinstance(machine, str):
+            kind, default_codec = machine, BYTES
+        else:
+            kind, default_codec, _ = kind_of(machine)
         self.name, self._runtime, self._groups = name, runtime, groups
         self._codec: Codec[Any] = default_codec if codec is None else _c.codec(codec)
         options = _c.sized("cake_group_options_t", replicas=replicas, min_replicas=min_replicas or 0)
