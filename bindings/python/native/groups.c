@@ -1,5 +1,5 @@
 /* groups.c implements groups.h. generate.py compiles it after glue.c, in the same translation unit. */
-#include <datacake/group.h>
+#include <datacake/datacake.h>
 
 #include <pthread.h>
 #include <stdio.h>
@@ -8,6 +8,9 @@
 #include <time.h>
 #include <unistd.h>
 
+#ifndef HAVE_GLUE_H
+#include "glue.h"
+#endif
 #include "groups.h"
 
 #define MACHINE_GRACE_S 3 /* A closing node waits this long for callbacks, which covers the transfer of leadership. */

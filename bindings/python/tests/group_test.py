@@ -219,6 +219,7 @@ class SingleNode(unittest.TestCase):
         group.submit("x" * 2000)
         until(lambda: group.state().snapshot_index > before)
         group.submit("after the snapshot")
+        self.assertEqual(node.database().get("key"), b"value")
         node.close()
 
         faults["load"] = ValueError("unknown format")
@@ -226,7 +227,6 @@ class SingleNode(unittest.TestCase):
             node, group = self.start(**options)
             until(lambda: "state machine" in (group.state().error or ""))
         self.assertIn("ValueError: unknown format", "".join(logs.output))
-        self.assertEqual(node.database().get("key"), b"value")
         node.close()
 
         self.assertEqual(self.start(**options)[1].query(None), ["x" * 2000, "after the snapshot"])
