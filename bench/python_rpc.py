@@ -75,6 +75,7 @@ async def connect(library: str, style: str, address: str, stack: contextlib.Asyn
         return channel.unary_unary("/bench/echo")
     import datacake
 
+    node: Any
     if style == "blocking":
         node = stack.enter_context(datacake.Node(2, seeds=[address]))
         node.wait_for_members(1)
@@ -110,8 +111,8 @@ async def measure(library: str, style: str, in_flight: int, seconds: float) -> t
     """Start a server process and call it. Return the calls per second and the CPU microseconds per call."""
     server = await asyncio.create_subprocess_exec(sys.executable, __file__, "--serve", library, style,
                                                   stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    assert server.stdin and server.stdout
     commands, replies = server.stdin, server.stdout
-    assert commands and replies
 
     async def cpu_time() -> float:
         commands.write(b"\n")
@@ -123,7 +124,8 @@ async def measure(library: str, style: str, in_flight: int, seconds: float) -> t
             await count_calls(call, style, in_flight, WARM_UP_S)
             cpu, start = await cpu_time(), time.monotonic()
             calls = await count_calls(call, style, in_flight, seconds)
-            return calls / (time.monotonic() - start), (await cpu_time() - cpu) / calls * 1e6
+            rate, cpu = calls / (time.monotonic() - start), await cpu_time() - cpu
+        return rate, cpu / calls * 1e6
     finally:
         commands.close()
         await server.wait()
@@ -137,7 +139,8 @@ def compare(seconds: float, rounds: int) -> None:
         for library in LIBRARIES * rounds:
             command = [sys.executable, __file__, str(seconds), "--measure", library, style, str(in_flight)]
             results[library].append(json.loads(subprocess.check_output(command)))
-        (rate, cpu), (grpc_rate, grpc_cpu) = (map(statistics.median, zip(*results[name])) for name in LIBRARIES)
+        rate, cpu, grpc_rate, grpc_cpu = (statistics.median(result[column] for result in results[library])
+                                          for library in LIBRARIES for column in (0, 1))
         print(f"{style:9}{in_flight:10}{rate:10.0f}{grpc_rate:10.0f}{rate / grpc_rate:8.1f}  "
               f"{cpu:10.0f}{grpc_cpu:10.0f}{grpc_cpu / cpu:8.1f}", flush=True)
 

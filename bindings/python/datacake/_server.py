@@ -178,7 +178,7 @@ class _Server:
         except GeneratorExit:  # The event loop was closed while the handler was suspended.
             self.transport.send(lib.RPC_RESPOND, id, *self._failure(method, asyncio.CancelledError()))
             raise
-        except BaseException as error:  # noqa: BLE001 (the caller must get a response in any case)
+        except BaseException as error:  # The caller must get a response in any case.
             err, response = self._failure(method, error)
             if method.is_async and isinstance(error, KeyboardInterrupt):
                 self.transport.send(lib.RPC_RESPOND, id, err, response)
@@ -207,5 +207,5 @@ class _Server:
             message = str(error)
         else:
             _log.error("RPC handler %s/%s failed", self.name, method.name, exc_info=error)
-            message = "".join(traceback.format_exception_only(error)).strip()
+            message = "".join(traceback.format_exception_only(type(error), error)).strip()
         return error_code(error), message.encode(errors="replace")

@@ -59,7 +59,8 @@ class Service:
     @overload
     def method(self, handler: F, /, *, name: str | None = ..., codec: Codec[Any] | None = ...) -> F: ...
     @overload
-    def method(self, *, name: str | None = ..., codec: Codec[Any] | None = ...) -> Callable[[F], F]: ...
+    def method(self, handler: None = ..., /, *, name: str | None = ...,
+               codec: Codec[Any] | None = ...) -> Callable[[F], F]: ...
     def method(self, handler: Any = None, /, *, name: str | None = None, codec: Codec[Any] | None = None) -> Any:
         """Decorate a function that accepts one request and returns one response.
 
@@ -75,7 +76,7 @@ class Service:
     def stream(self, handler: F, /, *, name: str | None = ..., codec: Codec[Any] | None = ...,
                raw: bool = ...) -> F: ...
     @overload
-    def stream(self, *, name: str | None = ..., codec: Codec[Any] | None = ...,
+    def stream(self, handler: None = ..., /, *, name: str | None = ..., codec: Codec[Any] | None = ...,
                raw: bool = ...) -> Callable[[F], F]: ...
     def stream(self, handler: Any = None, /, *, name: str | None = None, codec: Codec[Any] | None = None,
                raw: bool = False) -> Any:

@@ -262,8 +262,8 @@ static void rpc_outgoing_start(rpc_op_t *op)
     } else if (err == 0) {
         const size_t path_size = strlen(op->data) + 1;
         const cake_slice_t request = {op->data + path_size, op->len - path_size};
-        err = cake_channel_call_async(channel, op->data, &request, 1, &options, rpc_outgoing_done, call,
-                                      &call->outgoing);
+        err =
+            cake_channel_call_async(channel, op->data, &request, 1, &options, rpc_outgoing_done, call, &call->outgoing);
         if (err == 0) {
             call->reader = op;
             return;

@@ -22,6 +22,7 @@ def setUpModule():
     two = datacake.Node(2, seeds=[one.address])
     unittest.addModuleCleanup(two.close)
     one.wait_for_members(2)
+    two.wait_for_members(1)
 
 
 class Fixture(unittest.TestCase):
