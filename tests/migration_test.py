@@ -183,6 +183,13 @@ def test_an_rdb_file_is_imported_and_exported(cluster: Cluster) -> None:
         assert run("export", "--format=rdb", "--db=0", "--prefix=large", target).err == "exported 4 keys\n"
 
 
+def test_an_export_warns_about_strong_keys(cluster: Cluster) -> None:
+    address = f"127.0.0.1:{free_port()}"
+    cluster.add("--storage", "memory", "--redis", address, "--redis-strong", "lock:")
+    exported = run("export", "--format=rdb", "--redis", address)
+    assert exported.status == 0 and "lacks the strong keys" in exported.err, exported.err
+
+
 def test_an_export_has_each_key_once(cluster: Cluster) -> None:
     """On a node with a disk, SCAN returns a number twice if another node has written it with both SET and INCR."""
     _, writer, _ = start(cluster, "data")

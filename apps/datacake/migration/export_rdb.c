@@ -201,6 +201,9 @@ static void print_result(const rdb_export_t *export, bool is_for_valkey)
 {
     const unsigned long long ttl_hashes = cake_rdb_writer_ttl_hashes(export->writer);
     fprintf(stderr, "exported %llu keys\n", (unsigned long long)export->keys);
+    if (export->target->has_strong_prefixes && target_first_db(export->target, false) < CAKE_REDIS_DBS_MAX)
+        fputs("warning: the file lacks the strong keys that match --redis-strong; use datacake backup to save them\n",
+              stderr);
     if (ttl_hashes > 0 && !is_for_valkey)
         fprintf(stderr,
                 "warning: %llu hashes have field TTLs, so the file requires Redis 7.4 or later; for Valkey 9, use "

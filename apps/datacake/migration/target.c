@@ -34,7 +34,7 @@ bool target_can_list(const target_t *target, unsigned db)
     return target_mode(target, db) != DB_MISSING && target_mode(target, db) != DB_STRONG;
 }
 
-static unsigned target_first_db(const target_t *target, bool is_consistent)
+unsigned target_first_db(const target_t *target, bool is_consistent)
 {
     unsigned db = 0;
     while (db < CAKE_REDIS_DBS_MAX &&
@@ -75,6 +75,7 @@ static bool target_connect(target_t *target)
                            address->name);
     for (unsigned db = 0; db < CAKE_REDIS_DBS_MAX; db++)
         target->modes[db] = read_db_mode(link->reply, db);
+    target->has_strong_prefixes = *info_field(link->reply, "datacake_has_strong_prefixes") == '1';
     target->evicted_keys = strtoull(info_field(link->reply, "evicted_keys"), NULL, 10);
     link_queue(link, WORDS(WORD("CONFIG"), WORD("GET"), WORD("proto-max-bulk-len")));
     if (!link_next(link))

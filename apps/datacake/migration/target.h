@@ -49,6 +49,7 @@ typedef struct target {
     problem_t *problem;
     redis_link_t link; /* Other modules may use the link directly after target_select. */
     db_mode_t modes[CAKE_REDIS_DBS_MAX];
+    bool has_strong_prefixes;
     uint64_t value_max;    /* A string or the value of a field may have this many bytes. */
     uint64_t evicted_keys; /* The node had evicted this many keys at the last check. */
     unsigned db;           /* The commands that are queued next run in this database. */
@@ -75,6 +76,9 @@ const char *db_mode_name(db_mode_t mode);
 
 /* Returns whether the database exists and is not in mode strong, whose keys cannot be listed or flushed. */
 bool target_can_list(const target_t *target, unsigned db);
+
+/* Returns the first consistent database, or the first other one, or CAKE_REDIS_DBS_MAX if there is none. */
+unsigned target_first_db(const target_t *target, bool is_consistent);
 
 /* Consistent databases and the other databases keep separate function libraries. This function returns true for one
  * database of each of the two kinds. */

@@ -18,6 +18,7 @@ static void put_server(cake__buf_t *text, const cake__resp_client_t *caller)
     uint64_t now_ms = cake__current_txn(caller->server)->now_ms,
              up_s = (now_ms - cake__min_u64(now_ms, server->started_ms)) / 1000;
     cake__put_text(text, "redis_version:" CAKE__REDIS_VERSION "\r\ndatacake_version:%s\r\n", cake_version());
+    put(text, "datacake_has_strong_prefixes", server->strong.prefixes.len > 0);
     cake__put_text(text, "redis_git_sha1:00000000\r\nredis_mode:standalone\r\nrun_id:%040llx\r\n",
                    (unsigned long long)server->relay.run);
     put(text, "datacake_node_id", cake_node_id(server->store->node));
