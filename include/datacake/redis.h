@@ -203,7 +203,7 @@ typedef struct {
 CAKE_API int cake_redis_stats(cake_redis_t *redis, cake_redis_stats_t *out);
 
 /* These are the metrics of one command, as INFO commandstats shows them. CONFIG RESETSTAT resets them. */
-typedef struct cake_redis_command_stats {
+typedef struct {
     /* This is the name of the command in lowercase. */
     const char *name;
     /* These members count the calls that have run, and those of them that have returned an error. */

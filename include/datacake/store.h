@@ -329,7 +329,7 @@ typedef struct cake_histogram {
 } cake_histogram_t;
 
 /* This struct holds the metrics of a store's storage backend. Initialize it with CAKE_STORE_METRICS_INIT. */
-typedef struct cake_store_metrics {
+typedef struct {
     /* CAKE_STORE_METRICS_INIT sets this member to the size of the struct. */
     size_t size;
     /* This histogram has the duration of each successful commit, including its fsync. */
