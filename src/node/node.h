@@ -7,6 +7,7 @@
  *   seal.c        encrypts gossip                   channels.c    one channel per member
  *   extensions.c  adds and stops extensions         select.c      consistency levels and the default selector
  *   features.h    versions, and what each understands
+ *   tasks.c       timers and background work
  *
  *      application threads ──post──> [ loop thread: gossip <─ datagrams, timer; rpc server; channels; extensions ] */
 #ifndef CAKE_NODE_NODE_H
