@@ -43,7 +43,8 @@ def parse(page: pathlib.Path) -> tuple[list[Step], dict[str, str]]:
         step, previous = previous, None
         if marker.startswith("file: "):
             name = marker.removeprefix("file: ")
-            files[name] = f"{files[name]}\n{text}" if name in files else text
+            gap = "\n\n" if text.startswith(("def ", "class ")) else "\n"  # Python definitions follow two blank lines.
+            files[name] = files[name] + gap + text if name in files else text
             steps.append(Step(f"cat >{name} <<'END OF FILE'\n{files[name]}END OF FILE\n"))
         elif language == "sh" and marker != "not run":
             previous = Step(text)

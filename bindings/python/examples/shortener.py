@@ -1,4 +1,4 @@
-"""A link shortener on three nodes. The Python tutorial builds this program step by step."""
+"""A link shortener on three nodes. The Python store tutorial builds this program step by step."""
 from concurrent.futures import ThreadPoolExecutor
 
 from datacake import TEXT, Delete, Level, Node, Put
@@ -33,6 +33,7 @@ with links3.watch() as changes:
                 print("node 3 sees that sale has expired")
                 break
 
+
 def count_clicks(node: Node) -> None:
     clicks = node.keyspace("clicks", level=Level.ALL).counter("docs")
     for _ in range(100):
@@ -41,6 +42,7 @@ def count_clicks(node: Node) -> None:
 with ThreadPoolExecutor() as pool:
     list(pool.map(count_clicks, nodes))
 print("clicks:", [node.keyspace("clicks").counter("docs").get() for node in nodes])
+
 
 def write_report(node: Node) -> bool:
     reports = node.keyspace("reports", TEXT)
