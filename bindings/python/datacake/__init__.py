@@ -11,6 +11,9 @@ registers, locks and consistent Redis databases::
         users = node.keyspace("users", json)
         users["ada"] = {"born": 1815}
 
+A program can also add its own RPC methods (:class:`Service`), components that start and stop with the node
+(:class:`Extension`) and replicated state machines (:class:`StateMachine`).
+
 Keys and names are ``str``. Durations are numbers of seconds or ``datetime.timedelta`` objects. Values are converted by
 a :class:`Codec`: ``datacake.BYTES`` (the default) accepts ``bytes``, and ``datacake.TEXT`` accepts ``str``.
 ``datacake.Change`` is the union of the events that a :class:`Watch` returns.
