@@ -24,7 +24,7 @@ _CLASSES: dict[str, type[errors.Error]] = {
     **{name: kind for name, kind in _c.ERRORS.items() if kind is not errors.ClosedError},
 }
 _CODES = {_c.text(lib.cake_err_name(code)): code for code in range(-1, -128, -1)}
-_CODE_OF_CLASS = {kind: _CODES[name] for name, kind in reversed(_CLASSES.items())}
+_NAME_OF_CLASS = {kind: name for name, kind in reversed(_CLASSES.items())}
 
 new_id = itertools.count(1).__next__
 
@@ -33,8 +33,8 @@ def error_code(error: BaseException) -> int:
     """Return the C error code from which the caller's side creates an exception of the same class."""
     if isinstance(error, errors.Error) and error.code in _CODES:
         return _CODES[error.code]
-    return next((_CODE_OF_CLASS[kind] for kind in type(error).__mro__ if kind in _CODE_OF_CLASS),
-                _CODE_OF_CLASS[errors.RemoteError])
+    kind = next((kind for kind in type(error).__mro__ if kind in _NAME_OF_CLASS), errors.RemoteError)
+    return _CODES[_NAME_OF_CLASS[kind]]
 
 
 def new_inbox(*, polled: bool) -> Any:
