@@ -17,7 +17,7 @@ from . import _c, errors
 from ._c import ffi, lib
 from ._service import Method, Service, rpc_name
 from ._stream import Stream, check_size
-from ._transport import Event, Reader, Transport, error_code, new_inbox
+from ._transport import Event, Reader, Transport, error_code, error_message, new_inbox
 from ._values import BYTES, Duration
 from ._waiting import block, block_each, is_blocking
 
@@ -140,10 +140,12 @@ class _Server:
         raise AssertionError("a blocking handler was suspended")
 
     def _run_own_loop(self) -> None:
-        async def serve() -> None:
-            await self._attach(asyncio.get_running_loop()).wait()
-
-        asyncio.run(serve())
+        with asyncio.Runner() as runner:
+            loop = runner.get_loop()
+            removed = loop.create_task(self._attach(loop).wait())
+            while not removed.done():
+                with contextlib.suppress(KeyboardInterrupt, SystemExit):  # In any task, these exceptions stop the loop.
+                    loop.run_until_complete(removed)
 
     def _attach(self, loop: asyncio.AbstractEventLoop) -> asyncio.Event:
         """Start a task for each call. The returned event is set when the service is gone."""
@@ -175,10 +177,10 @@ class _Server:
                 result = await result if method.is_async else result
                 response = b"" if result is None and method.codec is BYTES else _c.dump(method.codec, result)
                 check_size(len(response))
-        except GeneratorExit:  # The event loop was closed while the handler was suspended.
-            self.transport.send(lib.RPC_RESPOND, id, *self._failure(method, asyncio.CancelledError()))
-            raise
         except BaseException as error:  # The caller must get a response in any case.
+            if method.is_async and isinstance(error, GeneratorExit):  # The event loop was closed during the call.
+                self.transport.send(lib.RPC_RESPOND, id, *self._failure(method, asyncio.CancelledError()))
+                raise
             err, response = self._failure(method, error)
             if method.is_async and isinstance(error, KeyboardInterrupt):
                 self.transport.send(lib.RPC_RESPOND, id, err, response)
@@ -204,7 +206,7 @@ class _Server:
         if isinstance(error, asyncio.CancelledError):
             error = errors.CanceledError("the handler was canceled")
         if isinstance(error, errors.Error):
-            message = str(error)
+            message = error_message(error)
         else:
             _log.error("RPC handler %s/%s failed", self.name, method.name, exc_info=error)
             message = "".join(traceback.format_exception_only(type(error), error)).strip()

@@ -25,6 +25,9 @@ _CLASSES: dict[str, type[errors.Error]] = {
 }
 _CODES = {_c.text(lib.cake_err_name(code)): code for code in range(-1, -128, -1)}
 _NAME_OF_CLASS = {kind: name for name, kind in reversed(_CLASSES.items())}
+# These classes have no error code of their own, so the message of the error starts with their name.
+_PREFIXES = {kind: f"datacake.{kind.__name__}: "
+             for kind in (errors.LockLostError, errors.RejectedError, errors.StateMachineError)}
 
 new_id = itertools.count(1).__next__
 
@@ -35,6 +38,15 @@ def error_code(error: BaseException) -> int:
         return _CODES[error.code]
     kind = next((kind for kind in type(error).__mro__ if kind in _NAME_OF_CLASS), errors.RemoteError)
     return _CODES[_NAME_OF_CLASS[kind]]
+
+
+def error_message(error: errors.Error) -> str:
+    """Return the message that is sent with the error code."""
+    prefix = next((prefix for kind, prefix in _PREFIXES.items() if isinstance(error, kind)), "")
+    try:
+        return prefix + str(error)
+    except Exception:  # noqa: BLE001 (the caller must get a response even if __str__ of a subclass fails)
+        return prefix + type(error).__name__
 
 
 def new_inbox(*, polled: bool) -> Any:
@@ -83,6 +95,15 @@ class _LoopReader(Reader):
 
 
 _loop_readers: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, _LoopReader] = weakref.WeakKeyDictionary()
+
+
+def _add_loop_reader(loop: asyncio.AbstractEventLoop) -> _LoopReader:
+    """Also drop the readers of closed loops. An unfinished future refers to its loop, so the weak key would stay."""
+    for reference in _loop_readers.keyrefs():
+        if (other := reference()) and other.is_closed():
+            _loop_readers.pop(other, None)
+    return _loop_readers.setdefault(loop, _LoopReader(loop))
+
 
 Pending = Reader | asyncio.Future[Event]  # An operation that was submitted by a thread or by an event loop.
 
@@ -136,7 +157,7 @@ class Transport:
             _c.check(submit(self._rpc, reader.inbox, id, *arguments))
             return reader
         loop = asyncio.get_running_loop()
-        shared = _loop_readers.get(loop) or _loop_readers.setdefault(loop, _LoopReader(loop))
+        shared = _loop_readers.get(loop) or _add_loop_reader(loop)
         _c.check(submit(self._rpc, shared.inbox, id, *arguments))
         future = shared.futures[id] = loop.create_future()
         return future
@@ -145,6 +166,8 @@ class Transport:
         self.check_open()
         code = _c.text(lib.cake_err_name(err))
         text = message.decode(errors="replace") or _c.text(lib.cake_strerror(err))
-        error = _CLASSES.get(code, errors.RemoteError)(f"{about}: {text}")
+        kind = next((kind for kind, prefix in _PREFIXES.items() if text.startswith(prefix)),
+                    _CLASSES.get(code, errors.RemoteError))
+        error = kind(f"{about}: {text.removeprefix(_PREFIXES.get(kind, ''))}")
         error.code = code
         return error

@@ -1,12 +1,14 @@
 """RPC services and clients: calls, streams, failures, and handlers that misbehave."""
 import asyncio
 import contextlib
+import gc
 import itertools
 import json
 import logging
 import queue
 import threading
 import unittest
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 
 import datacake
@@ -101,7 +103,8 @@ class Calls(Fixture):
             raise getattr(datacake, name)("no luck")
 
         self.serve()
-        for name in "InvalidError", "NotFoundError", "ConflictError", "BusyError", "UnavailableError", "TooBigError":
+        for name in ("InvalidError", "NotFoundError", "ConflictError", "BusyError", "UnavailableError", "TooBigError",
+                     "LockLostError", "RejectedError", "StateMachineError"):
             with self.assertRaisesRegex(datacake.Error, "/fail on node 2: no luck$") as caught:
                 self.client.call(2, "fail", name)
             self.assertIs(type(caught.exception), getattr(datacake, name))
@@ -119,6 +122,31 @@ class Calls(Fixture):
             with self.assertLogs("datacake", logging.ERROR), self.assertRaisesRegex(datacake.RemoteError, message):
                 self.client.call(2, method, None)
         self.assertEqual(self.client.call(2, "echo", 1), 1)
+
+    def test_unusual_exceptions_do_not_stop_a_service(self):
+        class Unprintable(datacake.ConflictError):
+            def __str__(self):
+                return self.missing
+
+        def fail(index):
+            raise [Unprintable, GeneratorExit][index]
+
+        async def interrupt():
+            raise KeyboardInterrupt
+
+        async def interrupt_a_task(_):
+            await asyncio.wait([task := asyncio.create_task(interrupt())])
+            return repr(task.exception())
+
+        self.service = datacake.Service(self.service.name, json, threads=1)
+        self.service.method(fail)
+        self.service.method(interrupt_a_task)
+        self.serve()
+        for _ in range(2):
+            self.assertRaises(datacake.ConflictError, self.client.call, 2, "fail", 0)
+            with self.assertLogs("datacake", logging.ERROR):
+                self.assertRaises(datacake.RemoteError, self.client.call, 2, "fail", 1)
+            self.assertEqual(self.client.call(2, "interrupt_a_task", None), "KeyboardInterrupt()")
 
     def test_bad_input_is_rejected(self):
         self.serve()
@@ -147,6 +175,22 @@ class SlowHandlers(Fixture):
         self.assertRaises(datacake.TimedOutError, self.client.call, 2, "hold", 1, timeout=0.01)
         self.release.set()
         self.assertEqual(call.result(), "held")
+
+    def test_an_unfinished_call_does_not_keep_its_closed_event_loop(self):
+        node = aio.Node(3)
+        asyncio.run(node.start())
+        self.addCleanup(lambda: asyncio.run(node.close()))
+        asyncio.run(node.add_service(self.service))
+        client, loop = node.client(self.service.name, json, timeout=WAIT), asyncio.new_event_loop()
+        call = client.call(3, "hold", None)
+        loop.call_soon(call.send, None)  # The call starts, but the loop closes before the response arrives.
+        loop.run_until_complete(asyncio.sleep(0))
+        loop.close()
+        call.close()
+        loop = weakref.ref(loop)
+        self.assertEqual(asyncio.run(client.call(3, "echo", 1)), 1)
+        gc.collect()
+        self.assertIsNone(loop())
 
     def test_removal_cancels_calls_after_its_timeout(self):
         calls = queue.SimpleQueue()
