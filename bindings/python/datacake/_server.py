@@ -6,6 +6,7 @@ and the threads and tasks that read them exit.
 import asyncio
 import contextlib
 import contextvars
+import inspect
 import logging
 import threading
 import time
@@ -81,6 +82,13 @@ def _decode(method: Method, request: bytes) -> Any:
         return method.codec.loads(request)
     except Exception as error:
         raise errors.InvalidError(f"the service cannot decode the request: {error}") from error
+
+
+def _reject_coroutine(result: Any) -> Any:
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError("the handler returned a coroutine; declare the handler and its decorators with async def")
+    return result
 
 
 async def _decode_each(method: Method, stream: Stream) -> AsyncIterator[Any]:
@@ -174,7 +182,7 @@ class _Server:
                 await self._serve_stream(method, id)
             else:
                 result = method.handler(_decode(method, request))
-                result = await result if method.is_async else result
+                result = await result if method.is_async else _reject_coroutine(result)
                 response = b"" if result is None and method.codec is BYTES else _c.dump(method.codec, result)
                 check_size(len(response))
         except BaseException as error:  # The caller must get a response in any case.

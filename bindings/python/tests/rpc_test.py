@@ -123,6 +123,12 @@ class Calls(Fixture):
                 self.client.call(2, method, None)
         self.assertEqual(self.client.call(2, "echo", 1), 1)
 
+    def test_a_function_that_returns_a_coroutine_is_explained(self):
+        self.service.method(lambda seconds: asyncio.sleep(seconds), name="sleep")
+        self.serve()
+        with self.assertLogs("datacake", logging.ERROR), self.assertRaisesRegex(datacake.RemoteError, "async def"):
+            self.client.call(2, "sleep", 0)
+
     def test_unusual_exceptions_do_not_stop_a_service(self):
         class Unprintable(datacake.ConflictError):
             def __str__(self):
