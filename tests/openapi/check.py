@@ -10,7 +10,7 @@ import sys
 
 HERE = pathlib.Path(__file__).resolve().parent
 sys.path.insert(0, str(HERE.parent))
-from processes import Cluster, main, wait_for  # noqa: E402
+from processes import Cluster, main, wait_for
 
 TOOLS = pathlib.Path(sys.argv[1]).resolve().with_name("schemathesis")
 

@@ -3,8 +3,8 @@ import os
 import re
 import time
 
-import schemathesis
-from hypothesis import strategies
+import schemathesis  # type: ignore
+from hypothesis import strategies  # type: ignore
 from schemathesis import Case, HookContext
 
 MAX_WAIT_S = 0.01
