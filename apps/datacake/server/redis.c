@@ -1,6 +1,7 @@
 #include "server/redis.h"
 
 #include "server/addresses.h"
+#include "server/resources.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -188,16 +189,10 @@ static uint64_t microseconds(struct timeval time)
 static void tell_usage(cake_redis_usage_t *out)
 {
     struct rusage usage = {0};
-    char line[128], *resident;
     getrusage(RUSAGE_SELF, &usage);
     out->user_us = microseconds(usage.ru_utime);
     out->system_us = microseconds(usage.ru_stime);
-    FILE *file = fopen("/proc/self/statm", "re");
-    if (file == NULL)
-        return;
-    if (fgets(line, sizeof(line), file) != NULL && (resident = strchr(line, ' ')) != NULL)
-        out->resident_bytes = strtoull(resident, NULL, 10) * (uint64_t)sysconf(_SC_PAGESIZE);
-    fclose(file);
+    out->resident_bytes = resources_resident_bytes();
 }
 
 static const char *reason_of(int err)

@@ -93,12 +93,17 @@ static uint64_t count_open_files(uint64_t limit)
     return count > 3 ? count - 3 : 0; /* The entries include ".", ".." and the descriptor of the directory. */
 }
 
+uint64_t resources_resident_bytes(void)
+{
+    return file_number("/proc/self/statm", 1) * (uint64_t)sysconf(_SC_PAGESIZE);
+}
+
 void resources_read(const http_options_t *options, resources_t *out)
 {
     struct rlimit files = {0};
     struct statvfs disk;
     (void)getrlimit(RLIMIT_NOFILE, &files);
-    *out = (resources_t){.resident_bytes = file_number("/proc/self/statm", 1) * (uint64_t)sysconf(_SC_PAGESIZE),
+    *out = (resources_t){.resident_bytes = resources_resident_bytes(),
                          .memory_limit_bytes = memory_limit(options->args),
                          .open_files = count_open_files(files.rlim_cur),
                          .max_files = files.rlim_cur};

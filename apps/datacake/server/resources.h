@@ -1,6 +1,6 @@
 /* resources.h measures the disk space, memory and files that a node uses, and finds their limits.
  *
- * All functions ask the operating system and may block, so they must not run on the event loop thread. */
+ * Except for resources_resident_bytes, the functions may wait for a disk, and must not run on the event loop thread. */
 #ifndef DATACAKE_APP_RESOURCES_H
 #define DATACAKE_APP_RESOURCES_H
 
@@ -21,5 +21,8 @@ void resources_read(const http_options_t *options, resources_t *out);
 
 /* Returns the disk space that the files in a directory and its subdirectories occupy, or 0 if it does not exist. */
 uint64_t directory_size(const char *path);
+
+/* Returns the resident memory of the process, or 0 if it is unknown. */
+uint64_t resources_resident_bytes(void);
 
 #endif
