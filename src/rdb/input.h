@@ -44,7 +44,7 @@ void cake__rdb_check(cake__rdb_input_t *input, int err);
 /* Records that a part of the input, such as "a length", is malformed. */
 void cake__rdb_malformed(cake__rdb_input_t *input, const char *part);
 
-/* Returns a few bytes, which are valid until the next call, or NULL after an error. */
+/* Consumes the next `len` bytes. Returns a pointer that is valid until the next read, or NULL after an error. */
 const uint8_t *cake__rdb_get_bytes(cake__rdb_input_t *input, size_t len);
 uint64_t cake__rdb_get_le(cake__rdb_input_t *input, size_t size);
 uint64_t cake__rdb_get_be(cake__rdb_input_t *input, size_t size);

@@ -8,7 +8,7 @@
 
 #define NODE_ADDRESSES_MAX 16u
 
-/* node_addresses_read reads these flags. */
+/* These flags tell a command how to connect to the Redis port of a node. node_addresses_read parses them. */
 #define REDIS_PORT_FLAGS                                                                                               \
     {"redis", "URL",                                                                                                   \
      "Sets the address of a node's Redis port, as HOST:PORT, redis://HOST:PORT or rediss://HOST:PORT (TLS). Further "  \

@@ -13,7 +13,8 @@
 #include "migration/replica.h"
 #include "migration/target.h"
 
-/* The creator sets the members up to `arg`, and leaves the others zero. */
+/* A follower applies the replication stream of the source to Datacake. The caller fills in the members from `target` to
+ * `arg`. The remaining members are internal state, and must start as zero. */
 typedef struct follower {
     target_t *target;
     redis_link_t *source; /* This is an ordinary connection to the source. */

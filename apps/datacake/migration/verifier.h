@@ -24,7 +24,7 @@ typedef struct verifier {
 
     uint64_t checked;       /* The pass has checked this many keys of the source. */
     uint64_t searched;      /* The pass has looked up this many keys of the target in the source. */
-    uint64_t large;         /* For this many of those keys, the pass has compared only the type, length and TTL. */
+    uint64_t large;         /* This many keys were too large to compare, except for their type, length and TTL. */
     uint64_t differences;   /* The pass has found this many differences. */
     char difference[140];   /* This text names the last key that differed. */
     unsigned next_dirty_db; /* The databases take turns in having their dirty keys copied. */
