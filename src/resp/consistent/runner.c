@@ -6,6 +6,7 @@
 
 #define LOOP_BUDGET    30000u     /* This many operations on the dataset take a few milliseconds. */
 #define LOOP_BYTES     (4u << 20) /* A longer item runs on a worker. */
+#define KEYS_PER_UNIT  1000u
 #define REPLY_MAX      (128u << 20)
 #define SETTING_RECORD "setting/0"
 
@@ -15,7 +16,7 @@ void cake__runner_begin_unit(cake__runner_t *runner)
 {
     cake__txn_t *txn = &runner->server->txn;
     runner->direct.command_start = runner->direct.effects.bytes.len;
-    runner->direct.budget = runner->given_budget = runner->is_on_worker ? SIZE_MAX : LOOP_BUDGET;
+    runner->direct.budget = runner->given_budget = runner->is_on_worker ? SIZE_MAX : runner->loop_budget;
     runner->direct.db = runner->client->db;
     runner->author = 0;
     txn->err = 0;
@@ -210,7 +211,7 @@ static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
         keep_reply(runner);
         client->waits_until_ms = 0;
         cake__buf_clear(&client->resume);
-        if (runner->is_on_worker || runner->work >= LOOP_BUDGET || runner->replies.len >= CAKE__UNREAD_MAX ||
+        if (runner->is_on_worker || runner->work >= runner->loop_budget || runner->replies.len >= CAKE__UNREAD_MAX ||
             runner->replies.err != 0 || runner->direct.dataset->is_broken)
             break;
     }
@@ -406,8 +407,9 @@ cake__execution_outcome_t cake__runner_execute(cake__runner_t *runner, const cak
     if (!cake__item_decode(execution->item, &item))
         return CAKE__EXECUTED;
     cake__dataset_pin(runner->direct.dataset, execution->item);
-    const bool has_run = (execution->is_on_worker || (runner->work < LOOP_BUDGET && item.body.len < LOOP_BYTES)) &&
-                         run_item(runner, execution, &item);
+    const bool has_run =
+        (execution->is_on_worker || (runner->work < runner->loop_budget && item.body.len < LOOP_BYTES)) &&
+        run_item(runner, execution, &item);
     cake__dataset_pin(runner->direct.dataset, cake__slice(NULL, 0));
     return runner->direct.dataset->is_broken ? CAKE__STATE_BROKEN : has_run ? CAKE__EXECUTED : CAKE__POSTPONED;
 }
@@ -429,6 +431,8 @@ cake__runner_t *cake__runner_new(const cake__resp_server_t *server)
         return NULL;
     *runner = (cake__runner_t){.direct.on_expired = on_expired,
                                .server = cake__server_new(server->store),
+                               .loop_budget = LOOP_BUDGET,
+                               .keys_per_unit = KEYS_PER_UNIT,
                                .replies.alloc = server->alloc,
                                .trace.alloc = server->alloc,
                                .traces.alloc = server->alloc,

@@ -16,6 +16,8 @@ typedef struct cake__runner {
     cake_users_t *users;
     uint64_t defaults[CAKE__SETTINGS];
     cake__dataset_status_t status;
+    size_t loop_budget; /* A unit that needs more operations moves to a worker. Tests lower this limit and the next. */
+    size_t keys_per_unit; /* One unit of upkeep deletes at most this many keys. */
     bool is_on_worker;
     uint64_t wall_ms;    /* The current request has begun at this time of the wall clock. */
     size_t work;         /* The current request has used this much of the budget of the event loop thread. */

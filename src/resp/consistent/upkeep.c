@@ -3,8 +3,6 @@
  * As in Redis, LRU eviction is approximate: the least recently used key of a random sample is evicted. */
 #include "resp/consistent/runner.h"
 
-#define KEYS_PER_UNIT 1000u
-
 typedef enum policy {
     NO_EVICTION,
     ALL_KEYS_LRU,
@@ -34,7 +32,7 @@ void cake__upkeep_expire(cake__runner_t *runner)
     size_t count = 0;
     for (runner->direct.db = 0; runner->direct.db < CAKE_REDIS_DBS_MAX; runner->direct.db++) {
         cake__scored_t entry;
-        for (; count < KEYS_PER_UNIT && txn->err == 0 &&
+        for (; count < runner->keys_per_unit && txn->err == 0 &&
                find_due(runner->direct.dataset, runner->direct.db, txn->now_ms, &entry);
              count++)
             (void)cake__direct_peek(txn, entry.name);
@@ -96,7 +94,7 @@ bool cake__upkeep_evict(cake__runner_t *runner)
     if (!is_over_limit(runner, runner->direct.dataset))
         return true;
     cake__runner_begin_unit(runner);
-    for (; count < KEYS_PER_UNIT && txn->err == 0 && is_over_limit(runner, runner->direct.dataset); count++) {
+    for (; count < runner->keys_per_unit && txn->err == 0 && is_over_limit(runner, runner->direct.dataset); count++) {
         const victim_t victim = choose_victim(runner, policy);
         if (victim.object == NULL)
             break;
@@ -107,7 +105,7 @@ bool cake__upkeep_evict(cake__runner_t *runner)
     if (cake__runner_end_unit(runner) != 0)
         return false;
     cake__stat_add(&runner->status.evicted_keys, count);
-    return count == KEYS_PER_UNIT || !is_over_limit(runner, runner->direct.dataset);
+    return count == runner->keys_per_unit || !is_over_limit(runner, runner->direct.dataset);
 }
 
 /* A dataset in which nothing can be evicted must not keep the leader busy, so only the first policies count. */
