@@ -11,6 +11,10 @@
 #define SEARCH_MAX_MS  500u
 #define RECHECK_MS     1000u /* A search that has taken this long also checks whether the group has been deleted. */
 
+/* The last item may cross the size of a batch, and the length of each item needs at most 4 bytes. */
+_Static_assert(CAKE__GROUP_BATCH_BYTES + CAKE_GROUP_DATA_MAX + 4 * REQUEST_CALLS <= CAKE__GROUP_ITEMS_MAX,
+               "every replica must accept the largest request");
+
 static cake__group_call_t *call_of(cake__list_t *link)
 {
     return CAKE_CONTAINER_OF(link, cake__group_call_t, link);

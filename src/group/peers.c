@@ -273,6 +273,7 @@ static void on_membership(void *groups, cake_membership_kind_t kind, const cake_
 int cake__group_peers_start(cake_groups_t *groups)
 {
     cake__group_peers_t *peers = groups->peers;
+    peers->limits = cake__group_limits(1);
     peers->tick = CAKE_TIMER_INIT(on_tick, groups);
     cake__timer_arm_ms(groups->env, &peers->tick, 0);
     int err = cake_node_watch(groups->node, on_membership, groups, &peers->watch);

@@ -48,6 +48,7 @@ typedef struct cake__group_peers {
     bool has_service;
     cake__list_t inbounds;
     uint64_t inbound_count;
+    cake__group_limits_t limits; /* Tests may lower these limits after the groups have opened. */
 } cake__group_peers_t;
 
 #define CAKE__GROUP_PEERS_FOR_EACH(peer, groups)                                                                       \

@@ -8,6 +8,13 @@
 #define OUTBOX_BYTES (16u << 20)  /* An outbox of this size accepts no further record. */
 #define KEEP_BYTES   (128u << 10) /* An empty buffer keeps at most this much memory. */
 
+/* An APPEND_ENTRIES message has 12 numbers and each entry has 3, of which each needs at most 10 bytes. */
+_Static_assert(HEADER_BYTES + (12 + 3) * 10 + CAKE__GROUP_ENTRY_MAX <= CAKE__GROUP_COMMON_RECORD_MAX,
+               "every follower must accept the message that carries the largest entry");
+_Static_assert(CAKE__GROUP_HEADERS_MAX + 2 * CAKE__GROUP_BATCH_BYTES + CAKE__EXECUTED_ITEM_MAX <=
+                   CAKE__GROUP_COMMON_RECORD_MAX,
+               "every leader must accept the request that carries the largest item");
+
 typedef struct {
     cake__list_t link;
     cake_groups_t *groups;
@@ -34,9 +41,12 @@ static void start_record(cake__group_peer_t *peer, cake__group_record_kind_t kin
     cake__put_u64(&peer->outbox, group_id);
 }
 
+/* A record that the peer would reject is dropped here, because it would break the stream of all groups. */
 void cake__group_record_end(cake__group_peer_t *peer)
 {
     cake__buf_t *outbox = &peer->outbox;
+    if (outbox->len - peer->record_start > LENGTH_BYTES + peer->groups->peers->limits.record_bytes)
+        outbox->err = CAKE_ETOOBIG;
     if (cake__buf_keep(outbox, peer->record_start))
         cake__store_le(outbox->data + peer->record_start, outbox->len - peer->record_start - LENGTH_BYTES,
                        LENGTH_BYTES);
@@ -172,7 +182,7 @@ static int consume_records(inbound_t *inbound)
     size_t at = 0, prefetched = 0;
     while (bytes->len - at >= LENGTH_BYTES) {
         const size_t len = (size_t)cake__load_le(bytes->data + at, LENGTH_BYTES);
-        if (len > CAKE__GROUP_RECORD_MAX)
+        if (len > inbound->groups->peers->limits.record_bytes)
             return CAKE_EPARSE;
         if (len > bytes->len - at - LENGTH_BYTES)
             break;

@@ -9,6 +9,10 @@
 #define COPY_BYTES     (1u << 20)  /* A longer log is shortened by a snapshot, if possible, instead of being copied. */
 #define COPY_BYTES_MAX (96u << 20) /* A longer log is never copied. */
 
+/* A row has the records of earlier groups, the copied entries of its last group, and that group's new entries. */
+_Static_assert(2 * ROW_BYTES + COPY_BYTES_MAX + CAKE__GROUP_ENTRY_MAX < 1000000000u,
+               "a row with the largest entry must fit into SQLite's default limit for a value");
+
 void cake__wal_renew_identity(cake_groups_t *groups, const char *cause)
 {
     cake__wal_t *wal = groups->wal;

@@ -114,7 +114,7 @@ bool cake__group_request_decode(cake_slice_t bytes, cake__group_request_t *out)
     out->term = out->kind == CAKE__GROUP_EXECUTE ? cake__get_varint(&reader) : 0;
     out->items = cake__group_get_rest(&reader);
     return reader.err == 0 && out->kind < CAKE__GROUP_REQUEST_KINDS &&
-           (out->kind == CAKE__GROUP_EXECUTE || out->items.len <= CAKE_GROUP_DATA_MAX + 2 * CAKE__GROUP_BATCH_BYTES);
+           (out->kind == CAKE__GROUP_EXECUTE || out->items.len <= CAKE__GROUP_ITEMS_MAX);
 }
 
 void cake__group_outcome_encode(const cake__group_outcome_t *outcome, cake__buf_t *out)
