@@ -72,6 +72,14 @@ static inline bool cake__only_reads(const cake__listed_t *listed)
            (listed->flags & (CAKE__COMMAND_WRITES | CAKE__COMMAND_NO_KEYS | CAKE__COMMAND_WATCHES)) == 0;
 }
 
+/* Returns whether running the command changes nothing beyond its own connection, whatever its arguments are. Scripts
+ * never qualify, because even a read-only script can publish messages. */
+static inline bool cake__has_no_effects(const cake__listed_t *listed)
+{
+    return (cake__only_reads(listed) || (listed->flags & (CAKE__COMMAND_WATCHES | CAKE__COMMAND_PRIVATE)) != 0) &&
+           !cake__may_write(listed);
+}
+
 static inline bool cake__runs_scripts(const cake__listed_t *listed)
 {
     return (listed->flags & (CAKE__COMMAND_NO_KEYS | CAKE__COMMAND_AT_ONCE)) == CAKE__COMMAND_NO_KEYS;
