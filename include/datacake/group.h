@@ -154,6 +154,10 @@ typedef struct cake_groups_options {
     uint64_t snapshot_after_bytes;
     /* This number detects copies of the files, as in cake_registers_options_t. Default: 0. */
     uint64_t place;
+    /* A replica of the consistent Redis databases that differs from the other replicas backs up its node to this
+     * directory before it accepts their state. The string must outlive the groups. Default: NULL, with which a replica
+     * on a disk only reports the difference. */
+    const char *diverged_dir;
 } cake_groups_options_t;
 
 /* This macro initializes a cake_groups_options_t with the defaults. */
@@ -288,6 +292,13 @@ typedef struct cake_group_state {
     /* The replica has learned of a newly elected leader this many times since its node started. cake_groups_inspect
      * reports 0. */
     uint64_t leader_changes;
+    /* This random number identifies the group. It is 0 if the replica's node runs version 0.3.0. */
+    uint64_t id;
+    /* This member is true if the name belongs to two groups, which reject commands until an operator keeps one. */
+    bool is_split;
+    /* This member is true if the report describes no replica, but a known group whose replicas are all lost. Only
+     * cake_groups_inspect reports such groups. */
+    bool is_lost;
 } cake_group_state_t;
 
 /* A function of this type receives the state of a replica. It runs on the event loop thread and must not block. *state
@@ -316,6 +327,13 @@ typedef struct {
     /* This histogram has the duration of each successful write to the write-ahead log, including its fsync.
      * cake_groups_inspect reports an empty histogram. */
     cake_histogram_t wal_write_duration;
+    /* This member counts how often a replica on the node has found that its state was wrong. */
+    uint64_t divergences;
+    /* This member counts the groups that the node knows to be lost: no member of the cluster has a replica. */
+    uint64_t lost;
+    /* If the node cannot create groups because its inventory is incomplete, this string names the node that the
+     * inventory waits for. Otherwise, and in the reports of cake_groups_inspect, it is empty. */
+    char inventory_delay[192];
 } cake_groups_stats_t;
 
 /* This macro initializes a cake_groups_stats_t. */

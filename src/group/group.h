@@ -8,6 +8,7 @@
  *   client.c     batching, resending and timeouts       wire.h       the formats of records
  *   locate.c     finding leaders and inviting members   remote.h     operating the groups of other nodes
  *   prefetch.c   overlapping cache misses               executor.h   commands that run only on the leader
+ *   splits.c     groups that are split or lost          inventory.h  which groups exist
  *
  * An event, such as a message, a timer or a finished write, only changes state and *touches* the affected group. At the
  * end of the loop's step, the *turn* advances every touched group, which does whatever its state requires. The turn
@@ -32,6 +33,10 @@
 typedef struct cake__group_peer cake__group_peer_t;
 typedef struct cake__group_replica cake__group_replica_t;
 
+/* Returns whether the caller has gone, and wants its call to be dropped. is_delayed is true if the call has waited
+ * for a long time, or if the node has lost contact with the group. The function must not change anything. */
+typedef bool (*cake__group_abandoned_fn)(void *arg, bool is_delayed);
+
 /* A call is one command, query, transfer or deletion of the program. */
 typedef struct cake__group_call {
     union {
@@ -41,6 +46,7 @@ typedef struct cake__group_call {
     cake_group_t *group;
     cake_group_fn fn; /* This is NULL after the call has timed out. */
     void *arg;
+    cake__group_abandoned_fn is_abandoned; /* This may be NULL. */
     uint64_t deadline_ns;
     cake__group_request_kind_t kind;
     uint32_t len;
@@ -63,10 +69,30 @@ typedef enum __attribute__((packed)) cake__group_lookup {
     CAKE__LOOKUP_OUTDATED, /* The group has been deleted since that call began, so its result is ignored. */
 } cake__group_lookup_t;
 
+/* These values say what the latest read of a group's register has shown. */
+typedef enum __attribute__((packed)) cake__group_naming {
+    CAKE__NAMING_OWN,       /* The register names the group, or has not been read yet. */
+    CAKE__NAMING_EARLIER,   /* The register names a group with an earlier incarnation. */
+    CAKE__NAMING_RIVAL,     /* The register names another group with the same incarnation. */
+    CAKE__NAMING_RECLAIMED, /* The named group is obsolete, so the next read is followed by a write. */
+    CAKE__NAMING_LATER,     /* The register has a later incarnation, so the group is either deleted or split. */
+} cake__group_naming_t;
+
+/* This struct sums up what the members have reported about a group's name in the current census (inventory.h). */
+typedef struct cake__group_tally {
+    cake__raft_set_t holders; /* These members of the local replica's configuration have a replica. */
+    bool is_counted : 1;      /* The group has had its ID since the census began. */
+    bool has_replica : 1;
+    bool has_rival : 1;
+    bool has_successor : 1; /* A replica has a later incarnation. */
+    bool has_unknown : 1;   /* A replica is on a node of version 0.3.0, which does not report IDs. */
+} cake__group_tally_t;
+
 /* A client has this state only while calls are in progress, which keeps idle groups small. */
 typedef struct cake__group_calls {
     cake__group_queue_t queues[CAKE__GROUP_REQUEST_KINDS];
     uint64_t search_ns; /* The next search for the group or for its leader starts at this time. */
+    uint64_t sweep_ns;  /* The next search for abandoned calls starts at this time. */
 } cake__group_calls_t;
 
 typedef struct cake__group_client {
@@ -96,14 +122,21 @@ struct cake_group {
     uint8_t opened_replicas; /* This member and the next one are the options of cake_group_open, or 0 without a kind. */
     uint8_t min_replicas;
     cake__group_lookup_t lookup;
+    cake__group_naming_t naming;
+    bool is_split;        /* Another group has the same name, so this group rejects commands and deletions. */
+    bool is_doubted;      /* A census has to find out whether the group is split, lost or deleted. */
+    uint8_t empty_counts; /* This many censuses in a row have reached all members and found no replica. */
+    cake__group_tally_t tally;
     uint32_t references; /* This counts the program's handles and the retired replicas that still have jobs. */
     uint32_t descriptor_len;
     uint8_t *descriptor;
     const char *kind; /* This name belongs to groups->kind_names. */
     cake_timer_t timer;
     cake__list_t link;
-    uint64_t lookup_ns;    /* The latest read of the group's register began at this time. */
-    uint64_t confirmed_ns; /* A read that began at this time has shown that the group is not deleted. It may be 0. */
+    cake__list_t check_link; /* The inventory has yet to compare the group with its register. */
+    cake_group_t *namesake;  /* This is the next group with the same name. Only the first one is in by_name. */
+    uint64_t lookup_ns;      /* The latest read of the group's register began at this time. */
+    uint64_t confirmed_ns;   /* A read that began at this time has shown that the group is not deleted. It may be 0. */
     /* This is the node's latest member ID. It outlives the replica, so that a delayed invitation cannot revive a member
      * that has forgotten its votes. */
     cake__raft_id_t member;
@@ -155,6 +188,7 @@ struct cake_groups {
 
     struct cake__group_peers *peers;
     struct cake__wal *wal;
+    struct cake__inventory *inventory;
     cake__group_worker_t workers[CAKE__GROUP_WORKERS_MAX];
     cake__list_t worker_queue; /* These replicas wait for a free worker. */
     cake__snapshot_disk_t disk;
@@ -217,6 +251,8 @@ void cake__group_collect(cake_group_t *group);
 void cake__group_free(cake_group_t *group);
 
 /* directory.c */
+/* Handles a peer's notice that the group has been deleted. */
+void cake__group_on_deleted(cake_group_t *group, cake_slice_t body);
 /* Starts to read the group's register. The result creates a missing group, or completes a deletion. */
 void cake__group_look_up(cake_group_t *group);
 /* Works like cake__group_look_up, but limits the rate of calls to the registers. */
@@ -225,6 +261,15 @@ void cake__group_recheck(cake_group_t *group);
  * group, or an error of the registers. The call blocks, so it must not run on the event loop thread. */
 int cake__group_check_deletion(cake_group_t *group);
 
+/* inventory.c */
+#define CAKE__GROUP_OBSTACLE_BYTES sizeof(((cake_groups_stats_t *)NULL)->inventory_delay)
+/* Returns whether the group is lost or cannot be created yet. If so, the function writes the cause to why. */
+bool cake__group_obstacle(const cake_group_t *group, char why[CAKE__GROUP_OBSTACLE_BYTES]);
+
+/* operator.c */
+/* Works like cake_groups_backup, for a caller that keeps the groups open. The call blocks. */
+int cake__groups_back_up(const cake_groups_t *groups, const char *dir);
+
 /* prefetch.c */
 void cake__groups_prefetch(cake_group_t *const *groups, size_t count);
 /* Prefetches the first groups of a list, and returns their number. */
@@ -232,6 +277,9 @@ size_t cake__groups_prefetch_list(cake__list_t *list, size_t link_offset);
 
 /* client.c */
 void cake__group_client_add(cake__group_call_t *call);
+/* Lets the group drop the call that the event loop thread has just started, if is_abandoned returns true. The call then
+ * fails with CAKE_ENOTENOUGHNODES, or with CAKE_EUNCERTAIN if it has been sent before. */
+void cake__group_client_allow_drop(cake_group_t *group, cake__group_abandoned_fn is_abandoned);
 void cake__group_client_advance(cake_group_t *group);
 /* Returns the number of the request of this kind that is in flight, or 0. */
 uint64_t cake__group_client_sequence(const cake_group_t *group, cake__group_request_kind_t kind);

@@ -187,7 +187,7 @@ static int back_up_registers(const cake_groups_t *groups, const char *dir)
 
 /* The log is copied first. A newer snapshot fits an older log, but a newer log may not fit an older snapshot. The
  * registers are copied last, so that they have the name of every group in the log. */
-static int back_up_node(const cake_groups_t *groups, const char *dir)
+int cake__groups_back_up(const cake_groups_t *groups, const char *dir)
 {
     cake_storage_t *wal = groups->options.wal, *snapshots = groups->options.snapshots;
     if (wal->ops->backup == NULL || snapshots->ops->backup == NULL)
@@ -207,7 +207,7 @@ int cake_groups_backup(cake_groups_t *groups, const char *dir)
     int err = groups == NULL || dir == NULL || *dir == 0 ? CAKE_EINVAL : cake__callers_enter(&groups->callers);
     if (err != 0)
         return err;
-    err = groups->env->ops->on_loop(groups->env) ? CAKE_EDEADLK : back_up_node(groups, dir);
+    err = groups->env->ops->on_loop(groups->env) ? CAKE_EDEADLK : cake__groups_back_up(groups, dir);
     cake__callers_leave(&groups->callers);
     return err;
 }
