@@ -38,6 +38,13 @@ if(CAKE_COVERAGE)
   add_link_options(--coverage)
 endif()
 
+function(cake_read_marks source result)
+  file(STRINGS ${source} marks REGEX "ctest: ")
+  string(REGEX REPLACE ".*ctest: ([^:]*):.*" "\\1" marks "${marks}")
+  string(REPLACE " " ";" marks "${marks}")
+  set(${result} ${marks} PARENT_SCOPE)
+endfunction()
+
 # cake_add_test(PROGRAM SOURCE LABEL) makes a program a test. SOURCE may have a line with marks for it, such as
 #   /* ctest: no-tsan serial: why */
 #   no-asan, no-tsan   it is left out of that run of scripts/check; the latter also if it has a simulated cluster and no
@@ -47,9 +54,7 @@ endif()
 # The limits are this high because a test of half a minute may take ten times as long on a busy machine. If a test
 # passes its limit, scripts/limit shows where it hangs.
 function(cake_add_test test source label)
-  file(STRINGS ${source} marks REGEX "ctest: ")
-  string(REGEX REPLACE ".*ctest: ([^:]*):.*" "\\1" marks "${marks}")
-  string(REPLACE " " ";" marks "${marks}")
+  cake_read_marks(${source} marks)
   file(STRINGS ${source} simulated REGEX "^#include \"store/cluster_test.h\"")
   file(STRINGS ${source} threads REGEX "^#include <pthread.h>")
   if(simulated AND NOT threads)

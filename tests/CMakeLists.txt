@@ -32,16 +32,22 @@ target_link_libraries(groups-host PRIVATE cake_all)
 add_custom_target(group-nodes ALL)
 add_dependencies(group-nodes soak-group-node)
 
-# Tests that are scripts. Each gets the directory with the programs of this build as its argument.
-file(GLOB scripts CONFIGURE_DEPENDS *_test.sh)
+# Each FILE_test.py or FILE_test.sh becomes the test test-FILE, and gets the directory with the programs of this build as
+# its argument. If both files exist, the shell script starts the Python file.
+file(GLOB scripts CONFIGURE_DEPENDS *_test.sh *_test.py)
 foreach(script ${scripts})
   get_filename_component(stem ${script} NAME_WE)
+  set(command ${script})
+  if(script MATCHES "\\.py$")
+    if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/${stem}.sh)
+      continue()
+    endif()
+    set(command python3 -B ${script})
+  endif()
   string(REGEX REPLACE "_test$" "" stem ${stem})
-  file(STRINGS ${script} marks REGEX "ctest: ") # the same marks as for cake_add_test
-  string(REGEX REPLACE ".*ctest: ([^:]*):.*" "\\1" marks "${marks}")
-  string(REPLACE " " ";" marks "${marks}")
-  add_test(NAME test-${stem} COMMAND ${PROJECT_SOURCE_DIR}/scripts/limit 1200 ${script} ${PROJECT_BINARY_DIR}/bin)
-  set_tests_properties(test-${stem} PROPERTIES TIMEOUT 1500 LABELS "integration;${marks}" COST 10)
+  cake_read_marks(${script} marks)
+  add_test(NAME test-${stem} COMMAND ${PROJECT_SOURCE_DIR}/scripts/limit 1200 ${command} ${PROJECT_BINARY_DIR}/bin)
+  set_tests_properties(test-${stem} PROPERTIES TIMEOUT 1500 LABELS "integration;script;${marks}" COST 10)
 endforeach()
 # Random faults for two minutes, or for DATACAKE_SOAK_S seconds.
 set_tests_properties(test-soak PROPERTIES LABELS soak COST 100) # the longest begin first
