@@ -223,6 +223,15 @@ static int write_line(text_t *out, cake_slice_t key, cake_slice_t value)
     return out->failed ? CAKE_ENOMEM : 0;
 }
 
+/* Rows with the same key overwrite each other. In a table, an empty cell is a missing key, although a consistent
+ * database would accept the empty key. */
+static int check_row_key(format_t *format, cake_slice_t key, const text_t *row)
+{
+    if (key.len == 0)
+        return refuse(format, CAKE_EPARSE, "the key is empty; fill it in, or remove the row");
+    return warnings_examine_key(&format->warnings, key, row) ? 0 : CAKE_ENOMEM;
+}
+
 static cake_slice_t slice_of(const json_t *string)
 {
     return (cake_slice_t){json_string_value(string), json_string_length(string)};
@@ -239,7 +248,11 @@ static int take_fields(format_t *format, json_t *object, const text_t *piece, te
                  key == NULL || value != NULL ? format->key_field : format->value_field);
         return CAKE_EPARSE;
     }
-    return write_line(out, json_is_string(key) ? slice_of(key) : line_member(piece->data, piece->len, object, key),
+    const cake_slice_t name = json_is_string(key) ? slice_of(key) : line_member(piece->data, piece->len, object, key);
+    const int err = check_row_key(format, name, piece);
+    if (err != 0)
+        return err;
+    return write_line(out, name,
                       json_is_string(value) ? slice_of(value)
                       : value == object     ? (cake_slice_t){piece->data, piece->len}
                                             : line_member(piece->data, piece->len, object, value));
@@ -560,6 +573,9 @@ static int take_tsv(format_t *format, const text_t *piece, text_t *out)
         if (format->key.failed || format->made.failed)
             return CAKE_ENOMEM;
     }
+    const int err = check_row_key(format, key, piece);
+    if (err != 0)
+        return err;
     warnings_examine_row(&format->warnings, key, value);
     return format->cells == TSV_ESCAPED ? line_from_tsv(out, piece->data, piece->len) : write_line(out, key, value);
 }
@@ -667,6 +683,9 @@ static int take_row(format_t *format, const text_t *piece, text_t *out)
         return CAKE_EPARSE;
     }
     cake_slice_t key = table_cell(&format->row, format->key_column);
+    const int err = check_row_key(format, key, piece);
+    if (err != 0)
+        return err;
     if (format->value_column != SIZE_MAX)
         return write_line(out, key, table_cell(&format->row, format->value_column));
     text_clear(&format->made);
@@ -722,6 +741,7 @@ void format_free(format_t *format)
     text_free(&format->made);
     text_free(&format->key);
     text_free(&format->name);
+    warnings_free(&format->warnings);
     table_free(&format->header);
     table_free(&format->row);
 }

@@ -64,6 +64,10 @@ static const sample_t samples[] = {
     GIVES("tabs.tsv", "mug\tBlue\t3\n", "{\"key\":\"mug\",\"value\":\"Blue\\t3\"}\n"),
     GIVES("a.csv", "key,value\nmug,Blue\njug,Red\n", MUG JUG),
     GIVES("semicolons.csv", "Stock;\n\nKey;Value\nmug;Blue\n;\njug;\"Red\"\n", MUG JUG),
+    GIVES("keyless.csv", "key,value\nmug,Blue\n,Green\njug,Red\n", MUG "3:" JUG),
+    GIVES("keyless.tsv", "mug\tBlue\n\tGreen\njug\tRed\n", MUG "2:" JUG),
+    GIVES("keyless.ndjson", "{\"id\":\"\",\"name\":\"Green\"}\n{\"id\":\"jug\",\"name\":\"Red\"}\n", "1:" JUG,
+          .key_field = "id", .value_field = "name"),
     GIVES("sep.csv", "sep=|\nkey|value\nmug|Blue\n", MUG),
     GIVES("rows.csv", "sku,name\na1,\"Mug, \"\"blue\"\"\nlarge\"\n",
           "{\"key\":\"a1\",\"value\":\"{\\\"sku\\\":\\\"a1\\\",\\\"name\\\":\\\"Mug, "

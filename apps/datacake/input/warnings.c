@@ -4,10 +4,14 @@
 #include "common/lines.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 #include <strings.h>
+#include <xxhash.h>
 
 #define EXAMINED_MAX       100u
 #define EXAMINED_BYTES_MAX (1u << 20)
+#define ROWS_MAX           500000u
+#define ROW_SLOTS          (1u << 20)
 
 void warnings_examine_row(warnings_t *warnings, cake_slice_t key, cake_slice_t value)
 {
@@ -57,6 +61,29 @@ void warnings_examine_json(warnings_t *warnings, const text_t *document)
     json_decref(object);
 }
 
+bool warnings_examine_key(warnings_t *warnings, cake_slice_t key, const text_t *row)
+{
+    if (warnings->rows == NULL && (warnings->rows = calloc(ROW_SLOTS, sizeof(*warnings->rows))) == NULL)
+        return false;
+    const row_hashes_t hashes = {XXH3_64bits(key.data, key.len) | UINT64_C(1) << 63, XXH3_64bits(row->data, row->len)};
+    size_t slot = hashes.key % ROW_SLOTS;
+    while (warnings->rows[slot].key != 0 && warnings->rows[slot].key != hashes.key)
+        slot = (slot + 1) % ROW_SLOTS;
+    if (warnings->rows[slot].key == hashes.key && warnings->rows[slot].row != hashes.row)
+        warnings->found |= WARNING_DUPLICATE;
+    if (warnings->rows[slot].key == 0 && warnings->row_count < ROWS_MAX) {
+        warnings->rows[slot] = hashes;
+        warnings->row_count++;
+    }
+    return true;
+}
+
+void warnings_free(warnings_t *warnings)
+{
+    free(warnings->rows);
+    warnings->rows = NULL;
+}
+
 const char *warnings_next(warnings_t *warnings)
 {
     const struct {
@@ -71,6 +98,7 @@ const char *warnings_next(warnings_t *warnings)
         {WARNING_CONSUL,
          "the values look like Consul's base64, but are stored as written; to decode them, use --format consul"},
         {WARNING_FIELD, warnings->field},
+        {WARNING_DUPLICATE, "an earlier row has the same key, so only one of the rows is kept; choose a unique key"},
     };
     for (size_t i = 0; i < sizeof(texts) / sizeof(texts[0]); i++) {
         if ((warnings->found & ~warnings->reported & texts[i].warning) != 0) {
