@@ -96,6 +96,15 @@ static bool record_is_named(const cake_rdb_record_t *record, const char *name)
     return record->name.len == strlen(name) && memcmp(record->name.data, name, record->name.len) == 0;
 }
 
+/* Redis marks the RDB data at the start of an append-only file: aof-base since version 7, and aof-preamble before. In
+ * the older layout, the later writes are in the same file, where pass_check_end finds them. */
+static bool record_marks_append_only_base(const cake_rdb_record_t *record)
+{
+    int64_t is_base = 0;
+    return record_is_named(record, "aof-base") && read_integer(record->value.data, record->value.len, &is_base) &&
+           is_base != 0;
+}
+
 static int pass_take_record(snapshot_pass_t *pass, const cake_rdb_record_t *record)
 {
     int64_t db = 0;
@@ -104,6 +113,11 @@ static int pass_take_record(snapshot_pass_t *pass, const cake_rdb_record_t *reco
     if (record->kind == CAKE_RDB_FUNCTION) {
         pass->snapshot->libraries++;
         return !pass->writes || loader_add_library(pass->loader.target, record->value) ? 0 : CAKE_ECANCELED;
+    }
+    if (record_marks_append_only_base(record)) {
+        pass_cannot_read(pass, "it is the base of an append-only file, and lacks the writes since the last rewrite; "
+                               "run SAVE on a Redis server that has loaded the directory, and import its dump.rdb");
+        return CAKE_ECANCELED;
     }
     if (pass->writes && record_is_named(record, CAKE_RDB_AUX_MODULE)) {
         progress_clear(pass->snapshot->progress);
@@ -117,15 +131,19 @@ static int pass_take_record(snapshot_pass_t *pass, const cake_rdb_record_t *reco
     return 0;
 }
 
-/* A snapshot from a replica connection can end with the EOF mark. Other data after the checksum would be lost. */
+/* A snapshot from a replica connection can end with the EOF mark, which consists of hexadecimal digits. Other data
+ * after the checksum would be lost. */
 static bool pass_check_end(snapshot_pass_t *pass)
 {
-    char rest[2 * EOF_MARK_BYTES];
-    size_t total = cake_rdb_reader_rest(pass->reader).len;
+    char rest[EOF_MARK_BYTES + 2] = "";
+    const cake_slice_t buffered = cake_rdb_reader_rest(pass->reader);
+    size_t total = buffered.len;
+    if (total > 0 && total <= EOF_MARK_BYTES)
+        memcpy(rest, buffered.data, total);
     for (size_t len = 1; len > 0 && total <= EOF_MARK_BYTES; total += len)
-        if (pass_input(pass, rest, sizeof(rest), &len) != 0)
+        if (pass_input(pass, rest + total, EOF_MARK_BYTES + 1 - total, &len) != 0)
             return false;
-    return total == 0 || total == EOF_MARK_BYTES ||
+    return total == 0 || (total == EOF_MARK_BYTES && strspn(rest, "0123456789abcdef") == total) ||
            pass_cannot_read(
                pass,
                "more data follows the RDB data; import each file alone, and use SAVE instead of an append-only file");
