@@ -169,7 +169,7 @@ def test_an_rdb_file_is_imported_and_exported(cluster: Cluster) -> None:
         imported = run("import", source.save(), target)
         assert imported.status == 0 and b"imported 36 keys and 1 function library" in imported.out, imported.err
         assert_equal(source, client, 3)
-        assert client("FCALL", "hello", 0) == b"hi"
+        assert client("FCALL", "hello", 0) == b"hi" and "keep no state" in imported.err
         packed = gzip.compress((source.dir / "dump.rdb").read_bytes(), 1)
         assert b'"put":10,' in run("import", "-", "--db=1", "--json", target, stdin=packed).out
 
@@ -217,6 +217,7 @@ def test_a_file_that_cannot_be_imported_changes_nothing(cluster: Cluster) -> Non
         refused(run("import", path, f"--redis={source.url}"), 5, "not a Datacake node")
         whole, broken = (source.dir / "dump.rdb").read_bytes(), cluster.dir / "broken.rdb"
         for content, status in ((whole[:-20], 5), (whole.replace(b"two", b"too"), 5), (whole * 2, 5),
+                                (whole + b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$13\r\nof forty byte\r\n", 5),
                                 (b"key\tvalue\n", 2)):
             broken.write_bytes(content)
             refused(run("import", str(broken), target), status, "broken.rdb")
@@ -225,6 +226,42 @@ def test_a_file_that_cannot_be_imported_changes_nothing(cluster: Cluster) -> Non
         source("SELECT", 0)
         source("MSET", *(part for number in range(2000) for part in (number, "x" * 100)))
         refused(run("import", source.save(), target, "--progress=none"), 5, "has evicted")
+
+
+def test_the_base_of_an_append_only_file_is_rejected(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent")
+    with Redis(cluster, "source") as source:
+        write(source, "SET deleted x", "CONFIG SET appendonly yes")
+        wait_for("the base file", lambda: list(source.dir.glob("appendonlydir/*.base.rdb")))
+        write(source, "DEL deleted")
+        base, = source.dir.glob("appendonlydir/*.base.rdb")
+        refused(run("import", str(base), target), 5, "append-only", "nothing was stored")
+        refused(run("import", "-", target, stdin=base.read_bytes()), 5, "append-only", "nothing was stored")
+    assert client("DBSIZE") == 0
+
+
+def test_rows_do_not_overwrite_each_other_silently(cluster: Cluster) -> None:
+    node, client, _ = start(cluster, "consistent")
+    table = cluster.dir / "products.csv"
+    table.write_text("sku,name\nA1,Mug\n,Kettle\nB2,Plate\nA1,Fork\n")
+    imported = run("import", "redis-0", str(table), "--key-field=sku", f"--http=127.0.0.1:{node.http}")
+    assert imported.status == 5 and ":3: the key is empty" in imported.err, imported.err
+    assert ":5: warning: an earlier row has the same key" in imported.err, imported.err
+    assert sorted(client("KEYS", "*")) == [b"A1", b"B2"]
+
+
+def test_a_migration_copies_results_that_servers_compute_differently(cluster: Cluster) -> None:
+    _, client, target = start(cluster, "consistent")
+    with Redis(cluster, "source") as source:
+        for number in range(200):
+            write(source, f"SADD users user-{number}", f"GEOADD shops {13 + number * 37 % 200 / 100} 52.5 {number}")
+        with migrating(cluster, source.url, target) as migration:
+            migration.expect("ready to switch")
+            write(source, "SORT users BY missing-* ALPHA LIMIT 0 20 STORE sorted", "RENAME sorted renamed",
+                  "GEOSEARCHSTORE near shops FROMLONLAT 14 52.5 BYRADIUS 60 km COUNT 5 ANY",
+                  "GEORADIUS shops 14 52.5 60 km COUNT 5 ANY STOREDIST distances")
+            migration.finish()
+        assert_equal(source, client, 1)
 
 
 def test_a_migration_does_not_finish_from_a_replica_without_its_primary(cluster: Cluster) -> None:
@@ -262,6 +299,7 @@ def test_a_migration_follows_writes_and_holds_expiry(cluster: Cluster) -> None:
             migration.expect("resumed the replication stream")
             migration.finish()
             assert "rejected the source's LPOP in database 1" in migration.log.read_text()
+            assert migration.log.read_text().count("keep no state") == 1
         assert_equal(source, client, 2)
         assert client("FCALL", "hello", 0) == b"hi"
         write(client, "SET brief x PX 1")

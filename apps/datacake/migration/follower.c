@@ -26,10 +26,14 @@
 /* The bytes of a HyperLogLog depend on the implementation, so its key is copied instead. */
 #define HYPERLOGLOG_COMMANDS "PFADD PFCOUNT PFMERGE"
 
+/* The results of these commands can differ between two correct servers: in the order of ties, in the members that ANY
+ * picks, in the rounding of sums and distances, or in anything that a script computes. The results are copied. */
+#define INEXACT_COMMANDS "SORT GEOSEARCHSTORE GEORADIUS GEORADIUSBYMEMBER ZUNIONSTORE ZINTERSTORE EVAL EVALSHA"
+
 /* These commands compute one key from another. */
 #define COMBINING_COMMANDS                                                                                             \
-    "RENAME RENAMENX COPY MOVE SWAPDB LMOVE RPOPLPUSH SMOVE SORT BITOP SUNIONSTORE SINTERSTORE SDIFFSTORE "            \
-    "ZUNIONSTORE ZINTERSTORE ZDIFFSTORE ZRANGESTORE GEOSEARCHSTORE GEORADIUS GEORADIUSBYMEMBER EVAL EVALSHA"
+    "RENAME RENAMENX COPY MOVE SWAPDB LMOVE RPOPLPUSH SMOVE BITOP SUNIONSTORE SINTERSTORE SDIFFSTORE ZDIFFSTORE "      \
+    "ZRANGESTORE " INEXACT_COMMANDS
 
 /* These commands have a key after their first argument. */
 #define MULTI_KEY_COMMANDS "MSET MSETNX DEL UNLINK XGROUP " COMBINING_COMMANDS
@@ -119,6 +123,19 @@ static void mark_command_dirty(follower_t *follower, unsigned db, const redisRep
     }
 }
 
+/* Marks the keys that one of the INEXACT_COMMANDS writes. Its other keys may be large, and need no copy. */
+static void mark_results_dirty(follower_t *follower, unsigned db, const redisReply *command)
+{
+    const redisReply *name = reply_at(command, 0);
+    if (!reply_is_among(name, "SORT GEORADIUS GEORADIUSBYMEMBER")) {
+        mark_command_dirty(follower, db, command, reply_is_among(name, "EVAL EVALSHA"));
+        return;
+    }
+    for (size_t i = 2; i + 1 < command->elements; i++)
+        if (reply_is_among(reply_at(command, i), "STORE STOREDIST"))
+            follower_mark_dirty(follower, db, reply_bytes(reply_at(command, i + 1)));
+}
+
 static bool command_uses_dirty_key(const follower_t *follower, unsigned db, const redisReply *command)
 {
     bool uses_dirty_key = follower->dirty_bytes > 0 && reply_is_among(reply_at(command, 0), "SWAPDB");
@@ -173,6 +190,14 @@ static bool on_combining_reply(void *arg, target_reply_t *answered)
     return true;
 }
 
+static bool on_inexact_reply(void *arg, target_reply_t *answered)
+{
+    if (answered->reply->type == REDIS_REPLY_ERROR && !on_command_reply(arg, answered))
+        return false;
+    mark_results_dirty(arg, answered->db, target_reply_command(answered));
+    return true;
+}
+
 /* This function receives the reply to PTTL, and marks the key unless the key has a TTL. */
 static bool on_ttl_reply(void *arg, target_reply_t *answered)
 {
@@ -207,6 +232,8 @@ static bool forward_command(follower_t *follower, unsigned db, const redisReply 
     resp_add_header(out, command->elements);
     for (size_t i = 0; i < command->elements; i++)
         resp_add_word(out, reply_bytes(reply_at(command, i)));
+    if (combines && reply_is_among(reply_at(command, 0), INEXACT_COMMANDS))
+        return target_end(follower->target, on_inexact_reply, follower);
     return target_end(follower->target, combines ? on_combining_reply : on_command_reply, follower);
 }
 

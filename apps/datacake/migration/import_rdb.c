@@ -2,6 +2,7 @@
 #include "migration/rdb_commands.h"
 
 #include "common/clock.h"
+#include "migration/loader.h"
 #include "migration/snapshot.h"
 
 #include <errno.h>
@@ -53,6 +54,8 @@ static int import_snapshot(const args_t *args, const node_addresses_t *addresses
                                     : "some keys may have been stored, and it is safe to run the import again");
     } else {
         progress_end(snapshot->progress, snapshot->keys);
+        if (snapshot->libraries > 0)
+            fprintf(stderr, "warning: %s\n", LOADER_LIBRARY_WARNING);
         print_result(args, snapshot, started_ms);
     }
     target_close(target);

@@ -45,6 +45,10 @@ bool loader_restore(loader_t *loader, const cake_rdb_record_t *key, cake_slice_t
 /* Deletes a key. A name that is too long for the database is allowed. */
 bool loader_delete(target_t *target, unsigned db, cake_slice_t name);
 
+/* An import or migration that copies function libraries shows this warning. */
+#define LOADER_LIBRARY_WARNING                                                                                         \
+    "in Datacake, the variables of a function library keep no state between calls; keep such state in keys"
+
 /* Loads a function library, and replaces a library of the same name. */
 bool loader_add_library(target_t *target, cake_slice_t code);
 

@@ -221,6 +221,8 @@ static bool copy_libraries(verifier_t *verifier)
         return problem_no_memory(verifier_problem(verifier));
     if (!link_call(source, WORDS(WORD("FUNCTION"), WORD("LIST"), WORD("WITHCODE"))))
         return false;
+    if (source->reply->elements > 0 && json_object_size(verifier->libraries) == 0)
+        follower->warn(follower->arg, LOADER_LIBRARY_WARNING);
     for (void *entry; (entry = json_object_iter(verifier->libraries)) != NULL;) {
         if (!loader_delete_library(follower->target, WORD(json_object_iter_key(entry))) ||
             !target_drain(follower->target))
