@@ -4,7 +4,7 @@
 # compiled. Counts how many seeds the simulator needs to find the bug. If 150 do not, this tries the test that `list` names,
 # or else that of the file (NAME_test.c), and for the set the explorer. If they do not either, it goes on with seeds.
 #   -t   only the tests that `list` names, as CI does. Of the other bugs it checks that they can still be put in.
-#        With DATACAKE_CHECK_SHORT, only every fourth of these tests runs. CAKE_SIM_FROM decides which ones.
+#        If DATACAKE_MUTANTS is a list of names, only the tests of those mutants run.
 # Prints a table. Exits with 1 if a bug is not found in all its seeds (5000 by default), or if its change no longer applies.
 set -u
 here=$(cd "$(dirname "$0")" && pwd)
@@ -107,7 +107,7 @@ while IFS='@' read -r name file change text test; do
     if [ -z "$program" ] && [ -z "$tests_only" ] && [ -f "$root/${file%.c}_test.c" ]; then
         program=$(sed 's#^src/\([^/]*\)/\(.*/\)\?\(.*\)\.c$#\1-\3#' <<<"$file")
     fi
-    if [ -n "$tests_only" ] && [ -n "${DATACAKE_CHECK_SHORT:-}" ] && (((${#names[@]} + ${CAKE_SIM_FROM:-0}) % 4)); then
+    if [ -n "$tests_only" ] && [ -n "${DATACAKE_MUTANTS:-}" ] && [[ " $DATACAKE_MUTANTS " != *" $name "* ]]; then
         program=''
     fi
     names+=("$name") programs+=(${program:+"$program"})
