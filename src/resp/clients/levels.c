@@ -19,6 +19,7 @@ typedef struct cake__hold {
     cake__list_t clients;
     size_t uncommitted, unreached;
     int err, level_err; /* the first of a write that is not on this node; of one that is */
+    bool has_written;   /* At least one of the writes is on this node. */
     cake__resp_db_t *db;
     cake_timer_t timer; /* While this timer runs, the clients also wait for the writes up to `earlier`. */
     cake_dot_t earlier;
@@ -212,6 +213,10 @@ static void count_committed(hold_t *hold, const cake_result_t *result)
     hold->err = hold->err != 0 ? hold->err : result->err;
     if (--hold->uncommitted > 0)
         return;
+    if (hold->err != 0 && hold->has_written) { /* FLUSHALL has emptied only some databases, and cannot be undone. */
+        hold->level_err = CAKE_EUNCERTAIN;
+        hold->err = 0;
+    }
     on_written(hold->err == result->err ? result : &(cake_result_t){.err = hold->err}, hold->server);
 }
 
@@ -221,7 +226,7 @@ static void on_committed(void *arg, void *write_arg)
     for (size_t i = 0; hold != NULL && i < hold->count; i++) {
         if (write_arg != &hold->writes[i])
             continue;
-        hold->writes[i].is_committed = true;
+        hold->writes[i].is_committed = hold->has_written = true;
         count_committed(hold, &(cake_result_t){.err = 0});
         return;
     }
@@ -252,6 +257,7 @@ static void on_reached(const cake_result_t *result, void *arg)
     const held_write_t *write = arg;
     hold_t *hold = write->hold;
     const bool is_here = write->is_committed || result->err == CAKE_ECONSISTENCY; /* it must not run again */
+    hold->has_written |= is_here || result->err == 0;
     if (is_here)
         hold->level_err = hold->level_err != 0 ? hold->level_err : result->err;
     if (!write->is_committed)

@@ -37,6 +37,18 @@ static void a_flush_with_a_level_holds_up_nobody(void **state)
     assert_heard(all, OK UNCERTAIN);
 }
 
+static void a_flush_of_only_some_databases_is_uncertain(void **state)
+{
+    scene_t *scene = scene_open(state, 3);
+    client_t *client = scene_client(scene, 1);
+    assert_answer(client, "SET k v", OK);
+    cluster_cut_off(&scene->cluster, 1, true);
+    scene_pass(scene, 60000);
+    assert_contains(client, "FLUSHALL", "-UNCERTAIN ");
+    assert_answer(client, "EXISTS k\r\nSELECT 3", ":0\r\n" OK);
+    assert_contains(client, "FLUSHDB", "-NOREPLICAS ");
+}
+
 static void a_client_or_its_node_may_end_while_a_level_is_waited_for(void **state)
 {
     scene_t *scene = scene_open(state, 3);
@@ -133,6 +145,7 @@ int main(void)
         ON_BOTH(a_retry_that_changes_nothing_waits_for_the_level),
         ON_BOTH(a_write_with_a_level_is_on_most_nodes_and_holds_up_nobody),
         ON_BOTH(a_flush_with_a_level_holds_up_nobody),
+        ON_BOTH(a_flush_of_only_some_databases_is_uncertain),
         ON_BOTH(a_client_or_its_node_may_end_while_a_level_is_waited_for),
         ON_BOTH(wait_hurries_and_counts_those_that_have_all),
         IN_MEMORY(wait_does_not_count_a_node_that_has_lost_it),
