@@ -286,6 +286,20 @@ static void init_lane(cake_registers_t *registers, cake__register_lane_t *lane)
     cake__buf_init(&lane->batch.waiting.rows, registers->alloc);
 }
 
+/* A damaged index can hide a row from a lookup or a scan without any error. The acceptor would then vote as if it had
+ * never accepted that row, and nothing else records which rows exist. */
+static int check_storage(const cake_registers_t *registers, cake_storage_t *storage)
+{
+    char report[CAKE_REGISTER_MESSAGE_MAX] = "";
+    const int err = storage->ops->check == NULL ? 0 : storage->ops->check(storage, report, sizeof report);
+    if (err == CAKE_ECORRUPT)
+        cake__log(registers->node->log, CAKE_LOG_ERROR,
+                  "the files of this node's registers are damaged: %s; move them aside and start the node again, so "
+                  "that it replaces its acceptor",
+                  report);
+    return err;
+}
+
 int cake__serving_load(cake_registers_t *registers, cake_storage_t *storage)
 {
     cake__serving_t *serving = registers->serving;
@@ -297,6 +311,8 @@ int cake__serving_load(cake_registers_t *registers, cake_storage_t *storage)
         .storage = storage, .alloc = registers->alloc, .run = registers->run, .began_ms = next_ms(registers)};
     const uint64_t drawn = registers->stance.storage = cake__draw_u64(registers->env) | 1;
     int err = cake__acceptor_disk_load(&serving->disk, &batch->stance, &is_backup);
+    if (err == 0)
+        err = check_storage(registers, storage);
     if (err == 0 && batch->stance.len > 0)
         err = get_stance(registers, cake__buf_slice(&batch->stance), is_backup);
     serving->serial = serving->first_serial = serving->disk.serial;
