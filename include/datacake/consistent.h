@@ -118,6 +118,10 @@ typedef struct cake_consistent_request {
     const cake_consistent_operation_t *operations;
     /* This is the number of operations, which may be 0. */
     size_t operation_count;
+    /* While the request is delayed, cake_consistent_async calls this function with its arg, on the event loop thread.
+     * If the function returns true, for example because a client has disconnected, the request is not sent again and
+     * fails as after a timeout. The function must not block. The blocking calls ignore it. Default: NULL. */
+    bool (*is_abandoned)(void *arg);
 } cake_consistent_request_t;
 
 /* This macro initializes a cake_consistent_request_t. */

@@ -242,6 +242,9 @@ typedef struct cake_redis_batch {
     const cake_redis_command_t *commands;
     /* This is the number of commands. */
     size_t count;
+    /* This function works as in cake_consistent_request_t, for the commands on consistent databases and strong keys. If
+     * a command is dropped, the later commands do not run. Default: NULL. */
+    bool (*is_abandoned)(void *arg);
 } cake_redis_batch_t;
 
 /* This macro initializes a cake_redis_batch_t. */

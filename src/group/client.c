@@ -1,7 +1,11 @@
 /* client.c sends the calls of this node to the leader of their group.
  *
  * Each queue has one request in flight. The calls that arrive in the meantime form the next request, so batches grow
- * with the load. A request is resent unchanged until it gets a reply or all of its calls have timed out. */
+ * with the load. A request is resent unchanged until it gets a reply or all of its calls have timed out.
+ *
+ * A call for an executor may be *abandoned*, for example because its client has disconnected. Such a call is dropped
+ * instead of being sent. If the call was sent before, an empty item takes its place when the request is resent. The
+ * sequence number lets only one of the two versions run, and the results of the other calls keep their positions. */
 #include "group/replica.h"
 
 #define REQUEST_CALLS  4096u
@@ -9,6 +13,8 @@
 #define RESEND_DOUBLES 3u
 #define SEARCH_MIN_MS  10u
 #define SEARCH_MAX_MS  500u
+#define DELAYED_MS     1000u /* A healthy group accepts a call within this time. */
+#define SWEEP_MS       250u
 #define RECHECK_MS     1000u /* A search that has taken this long also checks whether the group has been deleted. */
 
 /* The last item may cross the size of a batch, and the length of each item needs at most 4 bytes. */
@@ -34,6 +40,14 @@ void cake__group_client_add(cake__group_call_t *call)
     cake__group_touch(call->group);
 }
 
+void cake__group_client_allow_drop(cake_group_t *group, cake__group_abandoned_fn is_abandoned)
+{
+    CAKE_ASSERT(!cake__list_is_empty(&group->client.arrivals));
+    cake__group_call_t *call = call_of(group->client.arrivals.prev);
+    CAKE_ASSERT(call->kind == CAKE__GROUP_EXECUTE);
+    call->is_abandoned = is_abandoned;
+}
+
 static void answer_call(cake__group_call_t *call, int err, cake_slice_t result)
 {
     const cake_group_fn fn = call->fn;
@@ -53,11 +67,14 @@ static void free_call(cake__group_call_t *call)
 /* Frees the calls that have been answered. The other calls of the request will be part of the next one. */
 static void end_request(cake__group_queue_t *queue)
 {
+    uint32_t count = 0;
     CAKE_LIST_FOR_EACH_SAFE(link, &queue->calls)
     {
-        if (call_of(link)->fn != NULL)
+        const bool was_sent = count++ < queue->sent_count;
+        if (call_of(link)->fn == NULL)
+            free_call(call_of(link));
+        else if (!was_sent)
             break;
-        free_call(call_of(link));
     }
     queue->sequence = queue->sent_term = 0;
     queue->sent_count = queue->attempts = 0;
@@ -159,6 +176,47 @@ uint64_t cake__group_client_sequence(const cake_group_t *group, cake__group_requ
     return group->client.calls == NULL ? 0 : group->client.calls->queues[kind].sequence;
 }
 
+/* ---- Abandoned calls --------------------------------------------------------------------------------------------- */
+
+/* A change of the leader takes one election, so a second election means that this node cannot reach a majority. */
+static bool is_cut_off(const cake_group_t *group)
+{
+    const cake__group_replica_t *replica = cake__group_active(group);
+    return replica != NULL && replica->raft.leader == 0 && replica->election_count > 1;
+}
+
+static void drop_abandoned_calls(cake_group_t *group, cake__group_queue_t *queue)
+{
+    const cake_groups_t *groups = group->groups;
+    const uint64_t new_deadline_ns = cake__groups_after_ms(groups, groups->options.timeout_ms);
+    const bool are_all_delayed = is_cut_off(group);
+    uint32_t count = 0, awaited = 0;
+    CAKE_LIST_FOR_EACH_SAFE(link, &queue->calls)
+    {
+        cake__group_call_t *call = call_of(link);
+        const bool was_sent = count++ < queue->sent_count;
+        const bool is_delayed = are_all_delayed || call->deadline_ns + DELAYED_MS * CAKE_NS_PER_MS <= new_deadline_ns;
+        if (call->fn != NULL && call->is_abandoned != NULL && call->is_abandoned(call->arg, is_delayed))
+            answer_call(call, was_sent ? CAKE_EUNCERTAIN : CAKE_ENOTENOUGHNODES, cake__slice(NULL, 0));
+        if (was_sent)
+            awaited += call->fn != NULL;
+        else if (call->fn == NULL)
+            free_call(call);
+    }
+    if (awaited == 0 && (queue->sent_count > 0 || cake__list_is_empty(&queue->calls)))
+        end_request(queue);
+}
+
+/* Abandoned calls are also dropped while there is no leader, because the old leader may return with the same term. */
+static void sweep_if_due(cake_group_t *group)
+{
+    cake__group_calls_t *calls = group->client.calls;
+    if (!cake__group_is_due(group, calls->sweep_ns))
+        return;
+    calls->sweep_ns = cake__group_wake_after(group, SWEEP_MS);
+    drop_abandoned_calls(group, &calls->queues[CAKE__GROUP_EXECUTE]);
+}
+
 /* ---- Sending ----------------------------------------------------------------------------------------------------- */
 
 static void form_request(cake_group_t *group, cake__group_request_kind_t kind)
@@ -192,8 +250,11 @@ static void encode_request(const cake_group_t *group, cake__group_request_kind_t
     }
     cake__group_request_encode(&request, out);
     cake__list_t *link = queue->calls.next;
-    for (uint32_t i = 0; i < queue->sent_count; i++, link = link->next)
-        cake__put_string(out, cake__slice(call_of(link)->data, call_of(link)->len));
+    for (uint32_t i = 0; i < queue->sent_count; i++, link = link->next) {
+        const cake__group_call_t *call = call_of(link);
+        const bool is_dropped = call->fn == NULL && call->is_abandoned != NULL;
+        cake__put_string(out, cake__slice(call->data, is_dropped ? 0 : call->len));
+    }
 }
 
 static void send_request(cake_group_t *group, cake__group_request_kind_t kind, cake__group_peer_t *leader,
@@ -202,6 +263,10 @@ static void send_request(cake_group_t *group, cake__group_request_kind_t kind, c
     cake__group_queue_t *queue = &group->client.calls->queues[kind];
     if ((queue->sent_term == term && !cake__group_is_due(group, queue->resend_ns)) ||
         (kind == CAKE__GROUP_EXECUTE && term < queue->sent_term))
+        return;
+    if (kind == CAKE__GROUP_EXECUTE && queue->sent_term != term && cake__group_peer_can_send(leader))
+        drop_abandoned_calls(group, queue);
+    if (cake__list_is_empty(&queue->calls))
         return;
     cake__buf_t *body = cake__group_record_begin(leader, CAKE__GROUP_REQUEST, group->id);
     if (body == NULL) {
@@ -246,6 +311,8 @@ static void route_request(cake_group_t *group, cake__group_request_kind_t kind, 
     if (client->leader != 0)
         send_request(group, kind, is_direct ? leader : cake__group_peer_find(group->groups, client->relay),
                      client->leader_term);
+    else if (kind == CAKE__GROUP_EXECUTE)
+        sweep_if_due(group);
     /* A replica has its own search. A relay may not have noticed yet that its leader has failed. */
     if (replica == NULL && !is_direct)
         search_leader(group, called_ns);
@@ -255,6 +322,8 @@ static void advance_queue(cake_group_t *group, cake__group_request_kind_t kind)
 {
     const cake_groups_t *groups = group->groups;
     cake__group_queue_t *queue = &group->client.calls->queues[kind];
+    if (group->is_split && (kind == CAKE__GROUP_SUBMIT || kind == CAKE__GROUP_DELETE))
+        (void)fail_calls(queue, CAKE_NEVER, CAKE_ECONFLICT);
     const uint64_t deadline_ns = fail_calls(queue, groups->now_ns, CAKE_ENOTENOUGHNODES);
     const uint64_t called_ns = deadline_ns - groups->options.timeout_ms * CAKE_NS_PER_MS;
     if (deadline_ns == CAKE_NEVER || cake__group_is_due(group, deadline_ns))

@@ -196,6 +196,8 @@ void cake__replica_on_request(cake__group_peer_t *peer, uint64_t group_id, cake_
         origin->relay = peer;
     if (replica->raft.config.is_deleted)
         return;
+    if (replica->group->is_split && (request.kind == CAKE__GROUP_SUBMIT || request.kind == CAKE__GROUP_DELETE))
+        return;
     const bool is_executed = replica->speculation != NULL;
     /* A node without a replica may have missed elections, and would otherwise keep naming a term that has ended. */
     if (request.kind == CAKE__GROUP_EXECUTE && request.term < replica->raft.hard.term)

@@ -30,6 +30,7 @@
 /* The items of a request of commands or queries have at most this size. */
 #define CAKE__GROUP_ITEMS_MAX (CAKE_GROUP_DATA_MAX + 2 * CAKE__GROUP_BATCH_BYTES)
 
+_Static_assert(CAKE__GROUP_RECORD_MAX >= 1000000000u + CAKE__GROUP_HEADERS_MAX, "an entry of version 0.3.0 must fit");
 _Static_assert(CAKE__GROUP_COMMON_RECORD_MAX <= CAKE__GROUP_RECORD_MAX, "this version must accept every new entry");
 _Static_assert(CAKE__GROUP_ITEMS_MAX + CAKE__GROUP_HEADERS_MAX <= CAKE__GROUP_ENTRY_MAX,
                "every request of commands must fit into an entry");

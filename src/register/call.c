@@ -112,6 +112,18 @@ void cake__register_fail(cake__register_call_t *call, int err)
     cake__register_end(call, NULL);
 }
 
+void cake__register_abandon(cake_registers_t *registers, const void *arg)
+{
+    CAKE_LIST_FOR_EACH(link, &registers->calls->all)
+    {
+        cake__register_call_t *call = CAKE_CONTAINER_OF(link, cake__register_call_t, all_link);
+        if (call->arg == arg) {
+            cake__register_fail(call, CAKE_ENOTENOUGHNODES);
+            return;
+        }
+    }
+}
+
 /* ---- the way ----------------------------------------------------------------------------------------------------- */
 
 void cake__register_wake_at(cake__register_call_t *call, uint64_t ms)

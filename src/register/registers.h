@@ -84,4 +84,7 @@ static inline cake__ballot_t cake__next_ballot(cake_registers_t *registers)
 int cake__registers_run(cake_registers_t *registers, cake__loop_fn fn, void *arg);
 void cake__locks_free(cake_registers_t *registers);
 
+/* Ends the call that has this arg as if it had timed out. The function runs on the event loop thread. */
+void cake__register_abandon(cake_registers_t *registers, const void *arg);
+
 #endif

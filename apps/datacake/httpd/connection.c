@@ -8,6 +8,7 @@
 #include "httpd/connection.h"
 
 #include <assert.h>
+#include <poll.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
@@ -41,6 +42,12 @@ const char *httpd_header(const httpd_connection_t *connection, const char *name)
 int httpd_socket(const httpd_connection_t *connection)
 {
     return connection->transport.socket;
+}
+
+bool httpd_has_gone(const httpd_connection_t *connection)
+{
+    struct pollfd polled = {.fd = connection->transport.socket, .events = POLLRDHUP};
+    return poll(&polled, 1, 0) > 0;
 }
 
 static const httpd_handlers_t *handlers_of(const httpd_connection_t *connection)

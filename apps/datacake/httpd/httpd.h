@@ -88,6 +88,9 @@ int httpd_socket(const httpd_connection_t *connection);                         
  * any time after it; the request may be gone when that returns. */
 void httpd_suspend(httpd_connection_t *connection);
 void httpd_resume(httpd_connection_t *connection);
+/* Returns whether the client has closed at least its sending side. Any thread may call this function while the
+ * connection is suspended. */
+bool httpd_has_gone(const httpd_connection_t *connection);
 
 #define HTTPD_STREAM_ENDS   (-1)
 #define HTTPD_STREAM_BREAKS (-2) /* the client sees that something is missing */

@@ -13,7 +13,6 @@
 #include "server/backup_staging.h"
 
 #include <errno.h>
-#include <poll.h>
 #include <stdlib.h>
 
 #define ARCHIVE_TYPE "application/x-tar"
@@ -29,8 +28,7 @@ typedef struct backup_job {
 static bool is_canceled(void *arg)
 {
     const request_t *request = arg;
-    struct pollfd client = {.fd = httpd_socket(request->connection), .events = POLLRDHUP};
-    return atomic_load(&request->http->is_stopping) || poll(&client, 1, 0) > 0;
+    return atomic_load(&request->http->is_stopping) || httpd_has_gone(request->connection);
 }
 
 static void *prepare_archive(void *arg)

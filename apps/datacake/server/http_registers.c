@@ -8,7 +8,6 @@
 
 #include <ctype.h>
 #include <inttypes.h>
-#include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -205,12 +204,6 @@ static bool is_unchanged(const request_t *request)
     return request->has_expected && (err == 0 || err == CAKE_ENOTFOUND) && request->call.version == request->expected;
 }
 
-static bool has_client_gone(const request_t *request)
-{
-    struct pollfd socket = {.fd = httpd_socket(request->connection), .events = POLLRDHUP};
-    return poll(&socket, 1, 0) > 0;
-}
-
 /* ---- answers ----------------------------------------------------------------------------------------------------- */
 
 /* In quotes, which makes it an ETag, and a string of JSON. */
@@ -335,7 +328,8 @@ httpd_next_t register_finish(request_t *request)
     const uint64_t spent_ms = call->wait_ms == 0 ? 0 : (monotonic_us() - request->began_us) / 1000;
     if (call->piece_ms != 0 && (err == 0 || err == CAKE_ETIMEDOUT || err == CAKE_ENOTENOUGHNODES)) {
         call->waited_ms = spent_ms;
-        return has_client_gone(request) ? HTTPD_CUT : start(request, 0); /* no lock for one who would never know */
+        return httpd_has_gone(request->connection) ? HTTPD_CUT
+                                                   : start(request, 0); /* no lock for one who would never know */
     }
     if (spent_ms < call->wait_ms && (is_read ? is_unchanged(request) : err == CAKE_ECONFLICT))
         return start(request, call->wait_ms - spent_ms < PIECE_MS ? call->wait_ms - spent_ms : PIECE_MS);

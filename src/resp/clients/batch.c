@@ -20,6 +20,7 @@ typedef struct cake__batch {
     cake_timer_t timeout;
     cake_deferred_t closed;
     cake_redis_batch_fn fn;
+    bool (*is_abandoned)(void *arg);
     void *arg;
 } cake__batch_t;
 
@@ -46,6 +47,11 @@ void cake__batch_take_replies(cake__batch_t *batch)
     client->asked = 0;
     if (batch->replies.err != 0)
         cake__client_close(client);
+}
+
+bool cake__batch_is_abandoned(const cake__batch_t *batch)
+{
+    return batch->is_abandoned != NULL && batch->is_abandoned(batch->arg);
 }
 
 void cake__batch_close(cake__batch_t *batch)
@@ -187,6 +193,7 @@ int cake_redis_run_async(cake_redis_t *redis, const cake_redis_batch_t *given, c
                              .has_user = from.user != NULL,
                              .superuser = {.name = {"", 0}, .rights = CAKE_MAY_READ | CAKE_MAY_WRITE | CAKE_MAY_ADMIN},
                              .fn = fn,
+                             .is_abandoned = from.is_abandoned,
                              .arg = arg};
     if (batch->has_user)
         memcpy(batch->user_name, from.user, strlen(from.user));

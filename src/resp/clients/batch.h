@@ -6,6 +6,8 @@
 #ifndef CAKE_RESP_BATCH_H
 #define CAKE_RESP_BATCH_H
 
+#include <stdbool.h>
+
 struct cake__batch;
 
 /* Moves the pending replies from the client to the batch. */
@@ -14,5 +16,7 @@ void cake__batch_take_replies(struct cake__batch *batch);
 void cake__batch_close(struct cake__batch *batch);
 /* Reports the outcome and frees the batch. The client is about to be freed. */
 void cake__batch_finish(struct cake__batch *batch);
+/* Returns whether the caller of the batch no longer waits for the replies. */
+bool cake__batch_is_abandoned(const struct cake__batch *batch);
 
 #endif

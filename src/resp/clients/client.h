@@ -154,6 +154,8 @@ void cake__client_accept(void *server, cake_stream_t *stream);
 void cake__client_reset(cake__resp_client_t *client); /* as it is when it connects */
 void cake__client_close(cake__resp_client_t *client); /* it is freed later, between steps */
 void cake__client_closed(void *client);               /* Its stream or batch calls this function after the close. */
+/* Returns whether the client has closed at least the sending side of its connection, or has abandoned its batch. */
+bool cake__client_has_gone(const cake__resp_client_t *client);
 void cake__client_free(cake__resp_client_t *client);
 void cake__client_go_on(cake__resp_client_t *client);  /* sends what it may, and asks for a turn if it needs one */
 void cake__client_wake(cake__resp_client_t *client);   /* if it waits */

@@ -33,6 +33,11 @@ void cake__client_close(cake__resp_client_t *client)
     client->buffered = 0;
 }
 
+bool cake__client_has_gone(const cake__resp_client_t *client)
+{
+    return client->is_closing || (client->batch != NULL ? cake__batch_is_abandoned(client->batch) : client->has_ended);
+}
+
 /* ---- out ----------------------------------------------------------------------------------------------------------*/
 
 /* A reply that was discarded leaves a large buffer behind, which the client's other replies must not keep in memory. */

@@ -5,13 +5,17 @@
  *                    ▲─────────────────────────── overtaken ──┘
  *      plain ones   rehearse with a key and with none ─▶ change, on the condition that this needs ─▶ one of the answers
  *
- * A change is sent again only when it is known not to have happened. */
+ * A change is sent again only when it is known not to have happened. A command that is delayed is dropped if its
+ * client has gone, together with that client's later commands. */
 #include "resp/clients/strong.h"
 
+#include "register/registers.h"
 #include "types/engine/db.h"
 #include "resp/server.h"
 
 #define PATIENCE_MS 5000u /* of one that is overtaken again and again */
+#define DELAYED_MS  1000u /* Healthy acceptors finish a command within this time. */
+#define CHECK_MS    100u
 
 typedef struct rehearsal {
     cake__buf_t answer, messages, value;
@@ -33,6 +37,8 @@ typedef struct cake__errand {
     stage_t stage;
     bool is_out;
     uint64_t until_ns;
+    uint64_t delayed_ns;           /* The command counts as delayed from this time on. */
+    cake_timer_t timer;            /* While a delayed call is out, this timer checks whether the client has gone. */
     cake_register_result_t result; /* of the last call */
     rehearsal_t sent, otherwise;   /* otherwise: of a plain one whose condition does not hold */
 } errand_t;
@@ -183,8 +189,25 @@ static bool answer(const turn_t *turn, const rehearsal_t *rehearsal)
     return true;
 }
 
+static bool is_abandoned(const errand_t *errand)
+{
+    return cake__now_ns(errand->server->store->env) >= errand->delayed_ns &&
+           (errand->client == NULL || cake__client_has_gone(errand->client));
+}
+
+static void on_delayed(void *arg)
+{
+    errand_t *errand = arg;
+    if (is_abandoned(errand))
+        cake__register_abandon(errand->server->strong.registers, errand);
+    else
+        cake__timer_arm_ms(errand->server->store->env, &errand->timer, CHECK_MS);
+}
+
 static bool fail(const turn_t *turn, int err, const char *problem)
 {
+    if (turn->errand != NULL && !turn->errand->server->step.is_reading && is_abandoned(turn->errand))
+        turn->call->client->ends = true;
     if (err == CAKE_EUNCERTAIN)
         cake__reply_error(&turn->call->reply, "UNCERTAIN no majority of the acceptors responded in time. The key may "
                                               "have changed or may still change: read it before you retry");
@@ -200,6 +223,7 @@ static void on_result(const cake_register_result_t *result, void *arg)
     cake_doc_free(errand->result.doc);
     errand->result = *result;
     errand->is_out = false;
+    server->store->env->ops->timer_cancel(server->store->env, &errand->timer);
     server->strong.calls--;
     if (errand->client != NULL)
         cake__client_go_on(errand->client);
@@ -214,9 +238,12 @@ static bool send(const turn_t *turn, stage_t stage, cake_register_request_t requ
     request.size = sizeof request;
     request.keyspace = errand->server->dbs[errand->client->db].keys.keyspace;
     request.key = cake_key_bytes(turn->key.data, turn->key.len);
-    int err = cake_register_async(errand->server->strong.registers, &request, on_result, errand);
+    int err = is_abandoned(errand) ? CAKE_ENOTENOUGHNODES
+                                   : cake_register_async(errand->server->strong.registers, &request, on_result, errand);
     if (err != 0)
         return fail(turn, err, NULL);
+    cake_env_t *env = errand->server->store->env;
+    env->ops->timer_arm(env, &errand->timer, errand->delayed_ns);
     errand->stage = stage;
     errand->is_out = true;
     errand->server->strong.calls++;
@@ -334,6 +361,8 @@ static bool begin(turn_t *turn)
     turn->errand->server = server;
     turn->errand->client = client;
     turn->errand->until_ns = cake__deadline_ns(server->store->env, PATIENCE_MS);
+    turn->errand->delayed_ns = cake__deadline_ns(server->store->env, DELAYED_MS);
+    turn->errand->timer = CAKE_TIMER_INIT(on_delayed, turn->errand);
     reset_buffers(turn->errand);
     return is_plain(turn) ? begin_plainly(turn) : begin_reading(turn);
 }

@@ -285,6 +285,28 @@ static void while_one_waits_others_go_on(void **state)
     cluster_stop(&voting->cluster, 1);
 }
 
+static void send_and_close(void **state, const char *commands)
+{
+    client_t client;
+    client_open(&client, &voting_of(state)->cluster, 1);
+    say(&client, commands);
+    client_close(&client);
+}
+
+static void the_delayed_commands_of_a_closed_connection_are_dropped(void **state)
+{
+    voting_t *voting = voting_of(state);
+    send_and_close(state, "INCR lock:a\r\nINCR lock:a\r\n");
+    pass_ms(voting, 500);
+    assert_answer(on(state, 2), "SELECT 0\r\nGET lock:a", OK "$1\r\n2\r\n");
+    cluster_cut_off(&voting->cluster, 1, true);
+    send_and_close(state, "APPEND lock:a 0\r\nINCR lock:a\r\n");
+    pass_ms(voting, 1200);
+    cluster_cut_off(&voting->cluster, 1, false);
+    pass_ms(voting, 10000);
+    assert_answer(on(state, 2), "GET lock:a", "$1\r\n2\r\n");
+}
+
 #define ON_THREE(test) cmocka_unit_test_setup_teardown(test, open_trio, close_trio)
 
 static void exec_fails_if_the_client_has_seen_a_key_that_is_gone_again(void **state)
@@ -326,6 +348,7 @@ int main(void)
         ON_THREE(a_message_of_a_script_comes_once_it_has_happened),
         ON_THREE(an_error_says_whether_it_may_have_happened),
         ON_THREE(while_one_waits_others_go_on),
+        ON_THREE(the_delayed_commands_of_a_closed_connection_are_dropped),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

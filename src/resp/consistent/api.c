@@ -1,4 +1,5 @@
 /* api.c implements datacake/consistent.h. The caller encodes a request, and the event loop thread submits it. */
+#include "group/group.h"
 #include "resp/consistent/request.h"
 #include "resp/server.h"
 
@@ -10,6 +11,7 @@ typedef struct {
     bool writes;
     cake__buf_t body;
     cake_consistent_fn fn;
+    bool (*is_abandoned)(void *arg);
     void *arg;
 } api_call_t;
 
@@ -43,10 +45,18 @@ static void on_item_result(int err, cake_slice_t bytes, void *arg)
     free_call(call);
 }
 
+static bool is_call_abandoned(void *arg, bool is_delayed)
+{
+    const api_call_t *call = arg;
+    return is_delayed && call->is_abandoned(call->arg);
+}
+
 static int submit_call(api_call_t *call)
 {
     const cake__item_t item = {CAKE__ITEM_REQUEST, .db = call->db, .body = cake__buf_slice(&call->body)};
     const int err = cake__consistent_submit(call->server, &item, on_item_result, call);
+    if (err == 0 && call->is_abandoned != NULL)
+        cake__group_client_allow_drop(call->server->consistent.executor.group, is_call_abandoned);
     cake__buf_free(&call->body);
     cake__store_leave(call->server->store);
     return err;
@@ -58,6 +68,8 @@ static void on_call_posted(void *call)
     if (err != 0)
         on_item_result(err, cake__slice(NULL, 0), call);
 }
+
+static void wake_waiter(int err, cake_consistent_result_t *result, void *arg);
 
 int cake_consistent_async(cake_redis_t *redis, const cake_consistent_request_t *given, cake_consistent_fn fn, void *arg)
 {
@@ -75,6 +87,7 @@ int cake_consistent_async(cake_redis_t *redis, const cake_consistent_request_t *
                          .db = request.db,
                          .body = {.alloc = server->alloc, .max = CAKE__EXECUTED_ITEM_MAX},
                          .fn = fn,
+                         .is_abandoned = fn == wake_waiter ? NULL : request.is_abandoned,
                          .arg = arg};
     int err = cake__request_encode(&request, &call->body);
     if (err == 0)

@@ -4,7 +4,12 @@
  * later meets the same commands again, each of which then takes its reply.
  *
  * A blocked command waits on this node, so it survives a change of the leader. It is sent again when one of its keys
- * has changed, and a last time when its timeout has passed. */
+ * has changed, and a last time when its timeout has passed.
+ *
+ * The end of a client's input can mean that the client has gone, or that it only waits for its replies. Redis runs the
+ * commands that it has received in both cases, except for a blocked one. This node does the same as long as the leader
+ * accepts them promptly. Once an item is delayed, the item and all later commands of that client are dropped. */
+#include "group/group.h"
 #include "resp/clients/rights.h"
 #include "resp/clients/session.h"
 #include "resp/clients/tracking.h"
@@ -24,6 +29,7 @@ typedef struct cake__forward {
     cake__resp_server_t *server;
     cake__resp_client_t *client; /* This is NULL if the client has gone while the item was out. */
     forward_stage_t stage;
+    bool is_resumed; /* The item repeats a blocked command. */
     int err;
     /* The command with this number, counting from 1, would take an element for which other clients wait. */
     uint64_t yielding_command;
@@ -114,6 +120,12 @@ static void on_result(int err, cake_slice_t bytes, void *arg)
     cake__client_go_on(forward->client);
 }
 
+static bool is_item_abandoned(void *arg, bool is_delayed)
+{
+    const forward_t *forward = arg;
+    return (is_delayed || forward->is_resumed) && (forward->client == NULL || cake__client_has_gone(forward->client));
+}
+
 static int send_item(cake__resp_client_t *client, const cake__item_t *item, forward_stage_t stage)
 {
     cake__resp_server_t *server = client->server;
@@ -123,6 +135,9 @@ static int send_item(cake__resp_client_t *client, const cake__item_t *item, forw
         *client->forward = (forward_t){.server = server, .client = client, .bytes.alloc = server->alloc};
     }
     const int err = cake__consistent_submit(server, item, on_result, client->forward);
+    if (err == 0)
+        cake__group_client_allow_drop(server->consistent.executor.group, is_item_abandoned);
+    client->forward->is_resumed = item->attempt != CAKE__ATTEMPT_FIRST;
     client->forward->stage = err == 0 ? stage : FORWARD_IDLE;
     client->forward->err = err;
     client->forward->count = item->count;
@@ -233,11 +248,17 @@ static void describe_transaction(cake__resp_client_t *client, cake__item_t *item
         item->body = cake__slice(client->queued.data + client->multi.from, client->queued.len - client->multi.from);
 }
 
+static bool is_without_effects(const cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    return listed != NULL && cake__has_no_effects(listed);
+}
+
+/* The group knows whether the item was sent. A command that was sent may have run, unless it cannot have effects. */
 static void reply_unavailable(cake__resp_call_t *call, const cake__listed_t *listed, int err)
 {
     const bool is_exec = listed->command->run == cake__multi_exec;
-    const bool may_write = is_exec ? call->client->multi.writes : cake__may_write(listed);
-    if (err == CAKE_EUNCERTAIN && may_write)
+    if (err == CAKE_EUNCERTAIN &&
+        !(is_exec ? cake__multi_all(call->client, is_without_effects) : cake__has_no_effects(listed)))
         cake__reply_error(&call->reply, "UNCERTAIN a majority of the replicas has not confirmed the command in time; "
                                         "it may or may not have run");
     else if (err == CAKE_EUNCERTAIN || err == CAKE_ENOTENOUGHNODES || err == CAKE_ECLOSED)
@@ -354,18 +375,29 @@ static bool block_command(const forward_t *forward, cake__resp_call_t *call, con
     return false;
 }
 
+/* The later commands of a client that has gone must not run without the failed ones. A blocked command of such a
+ * client gets no reply, as in Redis. */
+static bool take_error(forward_t *forward, cake__resp_call_t *call, const cake__listed_t *listed)
+{
+    cake__resp_client_t *client = call->client;
+    const bool has_gone = cake__client_has_gone(client);
+    const bool is_last = listed->command->run == cake__multi_exec || --forward->count == 0;
+    forward->stage = is_last ? FORWARD_IDLE : FORWARD_ANSWERED;
+    client->wants_to_wait = has_gone && forward->is_resumed;
+    if (!client->wants_to_wait)
+        reply_unavailable(call, listed, forward->err);
+    client->ends |= is_last && (has_gone || cake__sentinel_is_stranded(client));
+    return !client->wants_to_wait;
+}
+
 bool cake__forward_take(cake__resp_call_t *call, const cake__listed_t *listed)
 {
     cake__resp_client_t *client = call->client;
     forward_t *forward = client->forward;
     const bool is_exec = listed->command->run == cake__multi_exec;
     const size_t reply_start = client->out.len;
-    if (forward->err != 0) {
-        reply_unavailable(call, listed, forward->err);
-        forward->stage = !is_exec && --forward->count > 0 ? FORWARD_ANSWERED : FORWARD_IDLE;
-        client->ends |= forward->stage == FORWARD_IDLE && cake__sentinel_is_stranded(client);
-        return true;
-    }
+    if (forward->err != 0)
+        return take_error(forward, call, listed);
     if (cake__reader_left(&forward->replies) == 0) {
         forward->stage = FORWARD_IDLE;
         return block_command(forward, call, listed);
