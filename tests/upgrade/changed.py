@@ -125,6 +125,11 @@ CHANGED_SINCE_0_2_0: list[Change] = [
 ]
 
 
+CHANGED_SINCE_0_3_0: list[Change] = []
+
+CHANGES = {"0.1.0": CHANGED_SINCE_0_1_0, "0.2.0": CHANGED_SINCE_0_2_0, "0.3.0": CHANGED_SINCE_0_3_0}
+
+
 def apply_changes(tests: pathlib.Path, changes: list[Change]) -> None:
     for change in changes:
         path = tests / change.file
@@ -143,7 +148,7 @@ def apply_rewordings(tree: pathlib.Path) -> None:
 
 
 def main(release: str, tree: pathlib.Path) -> None:
-    apply_changes(tree / "tests", CHANGED_SINCE_0_1_0 if release == "0.1.0" else CHANGED_SINCE_0_2_0)
+    apply_changes(tree / "tests", CHANGES[release])
     apply_rewordings(tree)
 
 

@@ -102,19 +102,22 @@ def write_registers(node, mark):
     request(node, "POST", f"/locks/{mark}?lease=3600", b"holder")
 
 
-def read_redis(node, marks):
-    client = database(node, 1)
+def read_key(client, key):
+    """Returns the value and the expiry time of a key."""
     readers = {b"string": ("GET",), b"hash": ("HGETALL",), b"set": ("SMEMBERS",), b"list": ("LRANGE", 0, -1),
                b"zset": ("ZRANGE", 0, -1, "WITHSCORES")}
+    kind = client("TYPE", key)
+    name, *arguments = readers[kind]
+    value = checked(client(name, key, *arguments))
+    if kind == b"hash":
+        value = dict(zip(value[::2], value[1::2]))
+    return set(value) if kind == b"set" else value, checked(client("EXPIRETIME", key))
+
+
+def read_redis(node, marks):
+    client = database(node, 1)
     content = {f"function {mark}": checked(client("FCALL", mark, 0)) for mark in marks}
-    for key in checked(client("KEYS", "*")):
-        kind = client("TYPE", key)
-        name, *arguments = readers[kind]
-        value = checked(client(name, key, *arguments))
-        if kind == b"hash":
-            value = dict(zip(value[::2], value[1::2]))
-        content[key] = (set(value) if kind == b"set" else value, checked(client("EXPIRETIME", key)))
-    return content
+    return content | {key: read_key(client, key) for key in checked(client("KEYS", "*"))}
 
 
 def read_http(node):
@@ -147,8 +150,9 @@ def assert_same(found, expected, what):
 
 
 def open_stored_data(cluster, storage):
-    """The versions take turns on one data directory, until today's version writes a TTL in its own format."""
+    """The versions take turns on one data directory, until today's version writes a TTL that 0.2.0 cannot read."""
     node = start(cluster, RELEASED, "--storage", storage)
+    released_version = node.status()["node"]["version"]
     choose_acceptors(cluster)
     marks = ["first"]
     write_everything(node, "first")
@@ -169,8 +173,12 @@ def open_stored_data(cluster, storage):
     assert expected["/registers/site/sequence"][0] == b"4"
     node.stop()
     node.program = RELEASED
-    node.start(wait=False)
-    assert node.process.wait(timeout=60) != 0 and "data of format 2" in (node.dir / "log").read_text()
+    if released_version == "0.2.0":
+        node.start(wait=False)
+        assert node.process.wait(timeout=60) != 0 and "data of format 2" in (node.dir / "log").read_text()
+    else:
+        assert_same(read_everything(node.start(), marks), expected, "after the downgrade")
+        node.stop()
     node.program = DATACAKE
 
     node.dir = cluster.dir / "restored"

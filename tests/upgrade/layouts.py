@@ -17,8 +17,6 @@ GROWN: dict[str, str] = {
     "cake_result": "cake_store_last_failure; callbacks get a pointer to one",
 }
 
-HEADERS = ["datacake", "lmdb", "sim", "sqlite"]
-
 Row = tuple[int, str]  # offset, and type with name; members of members are indented
 
 
@@ -42,7 +40,7 @@ def name_of(record: str) -> str:
 
 
 def read_layouts(include: str) -> dict[str, Layout]:
-    source = "".join(f"#include <datacake/{header}.h>\n" for header in HEADERS)
+    source = "".join(f"#include <datacake/{path.name}>\n" for path in sorted(pathlib.Path(include, "datacake").glob("*.h")))
     clang = ["clang", "-x", "c", "-std=c11", "-fsyntax-only", f"-I{include}"]
     dump = subprocess.run([*clang, "-Xclang", "-fdump-record-layouts-complete", "-"], input=source, text=True,
                           capture_output=True, check=True).stdout
