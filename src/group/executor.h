@@ -24,17 +24,19 @@
 /* This struct describes one item of a request. */
 typedef struct cake__execution {
     void *state;
-    cake_slice_t item;
+    cake_slice_t item;   /* An empty item stands for a call that its node has dropped, and must do nothing. */
     uint64_t number;     /* The state includes the effects with this number, and all earlier ones. */
+    size_t batch_bytes;  /* No further item runs once the results and the effects have this size together. */
     bool is_first;       /* The item is the first one of its request. */
-    bool is_on_worker;   /* The item may take long, and must not be postponed. */
+    bool is_on_worker;   /* The item may take long. If it is postponed nevertheless, it starts over. */
     cake__buf_t *result; /* The executor appends to this buffer and to the next one. */
     cake__buf_t *effects;
 } cake__execution_t;
 
+/* With any outcome, the executor must have appended the effects of every change that it has made to the state. */
 typedef enum cake__execution_outcome {
     CAKE__EXECUTED,
-    CAKE__POSTPONED, /* Nothing has run. The item comes first in the next request, and after that runs on a worker. */
+    CAKE__POSTPONED, /* The item has no result. It comes first in the next request, and after that runs on a worker. */
     CAKE__STATE_BROKEN, /* The state does not match the effects, and must be rebuilt. */
 } cake__execution_outcome_t;
 

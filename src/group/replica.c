@@ -191,6 +191,9 @@ void cake__replica_submit(cake__group_job_t *job, cake_event_fn run)
 
 int cake__replica_step(cake__group_replica_t *replica, cake__raft_event_t event)
 {
+    /* Every entry of variable size passes here. wire.h shows that configurations always fit. */
+    if (event.kind == CAKE__RAFT_PROPOSE && event.command.len > replica->group->groups->peers->limits.entry_bytes)
+        return CAKE_ETOOBIG;
     cake__group_touch(replica->group);
     return cake__raft_step(&replica->raft, event);
 }

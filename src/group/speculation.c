@@ -29,6 +29,7 @@ typedef struct attempt {
     cake__group_request_t request;
     cake__execution_outcome_t outcome;
     uint64_t generation;
+    size_t batch_bytes;
     cake__buf_t items; /* A worker has its own copy of the items. */
     cake__buf_t results;
     cake__buf_t effects;
@@ -116,9 +117,13 @@ static void run_items(attempt_t *attempt, bool is_on_worker)
     const cake__group_machine_t *machine = &attempt->job.replica->machine;
     cake__reader_t items = cake__reader(attempt->request.items.data, attempt->request.items.len);
     cake__buf_t *results = &attempt->results;
-    cake__execution_t execution = {machine->state,    .number = machine->command_count,
-                                   .is_first = true,  .is_on_worker = is_on_worker,
-                                   .result = results, .effects = &attempt->effects};
+    cake__execution_t execution = {.state = machine->state,
+                                   .number = machine->command_count,
+                                   .batch_bytes = attempt->batch_bytes,
+                                   .is_first = true,
+                                   .is_on_worker = is_on_worker,
+                                   .result = results,
+                                   .effects = &attempt->effects};
     do {
         const size_t start = results->len;
         execution.item = cake__get_string(&items, CAKE__EXECUTED_ITEM_MAX);
@@ -135,16 +140,15 @@ static void run_items(attempt_t *attempt, bool is_on_worker)
         if (results->err == 0)
             cake__store_le(results->data + start + 4, results->len - start - 8, 4);
         execution.is_first = false;
-    } while (!is_on_worker && results->err == 0 && results->len + attempt->effects.len < CAKE__GROUP_BATCH_BYTES);
+    } while (!is_on_worker && results->err == 0 && results->len + attempt->effects.len < attempt->batch_bytes);
 }
 
-static int log_attempt(attempt_t *attempt)
+/* Appends effects that the state already includes. After an error, the state has to be rebuilt. */
+static int log_effects(cake__group_replica_t *replica, cake__group_request_t header, cake_slice_t results,
+                       cake_slice_t effects)
 {
-    cake__group_replica_t *replica = attempt->job.replica;
     cake_groups_t *groups = replica->group->groups;
-    const cake__group_outcome_t outcome = {replica->machine.command_count + 1, cake__buf_slice(&attempt->results),
-                                           cake__buf_slice(&attempt->effects)};
-    cake__group_request_t header = attempt->request;
+    const cake__group_outcome_t outcome = {replica->machine.command_count + 1, results, effects};
     cake__buf_t entry = {.alloc = groups->alloc};
     header.items = cake__slice(NULL, 0);
     cake__group_entry_encode(groups, &header, &entry);
@@ -155,37 +159,83 @@ static int log_attempt(attempt_t *attempt)
     cake__buf_free(&entry);
     if (err == 0)
         replica->speculation->index = replica->raft.log.last;
-    attempt->generation = header.generation;
     return err;
 }
 
-/* Logs the effects, and lets the reply wait. If the log cannot take the effects, the state has to be rebuilt. */
-static void conclude_attempt(attempt_t *attempt)
+/* An entry of the leader itself has the node ID 0, so it changes the session of no client. */
+static int log_own_effects(cake__group_replica_t *replica, cake_slice_t effects)
+{
+    const cake__group_request_t header = {CAKE__GROUP_EXECUTE, .generation = 1, .term = replica->raft.hard.term};
+    return log_effects(replica, header, cake__slice(NULL, 0), effects);
+}
+
+static int log_attempt(attempt_t *attempt)
 {
     cake__group_replica_t *replica = attempt->job.replica;
+    const cake_slice_t effects = cake__buf_slice(&attempt->effects);
+    if (attempt->outcome == CAKE__POSTPONED)
+        return log_own_effects(replica, effects);
+    attempt->generation = attempt->request.generation;
+    return log_effects(replica, attempt->request, cake__buf_slice(&attempt->results), effects);
+}
+
+/* An outcome that fits into no entry or reply is undone, and each of its items fails with CAKE_ETOOBIG. */
+static void reject_if_too_large(attempt_t *attempt)
+{
+    cake__group_replica_t *replica = attempt->job.replica;
+    cake__buf_t *results = &attempt->results;
+    size_t count = 0;
+    if (results->err != 0 || results->len + attempt->effects.len <= replica->group->groups->peers->limits.outcome_bytes)
+        return;
+    for (size_t at = 0; at < results->len; count++)
+        at += 8 + (size_t)cake__load_le(results->data + at + 4, 4);
+    cake__buf_clear(results);
+    while (count-- > 0)
+        cake__put_u64(results, (uint32_t)CAKE_ETOOBIG);
+    if (attempt->effects.len > 0)
+        cake__replica_rebuild_machine(replica, CAKE_ETOOBIG);
+    cake__buf_clear(&attempt->effects);
+}
+
+/* The effects of an attempt either reach the log, or are undone by rebuilding the state. */
+static int settle_effects(attempt_t *attempt, bool is_current)
+{
     const bool has_effects = attempt->effects.len > 0;
-    const bool is_current = cake__replica_leads(replica) && replica->raft.hard.term == attempt->request.term;
-    slot_t *slot = is_current ? find_slot(replica, &attempt->request) : NULL;
     int err = attempt->outcome == CAKE__STATE_BROKEN ? CAKE_ENOMEM : attempt->results.err;
     if (err == 0 && has_effects)
         err = is_current ? log_attempt(attempt) : CAKE_EUNAVAILABLE;
     if (err != 0 && (has_effects || attempt->outcome == CAKE__STATE_BROKEN))
-        cake__replica_rebuild_machine(replica, err);
+        cake__replica_rebuild_machine(attempt->job.replica, err);
+    return err;
+}
+
+/* Every attempt ends here, whatever its outcome. Returns whether the request has to continue on a worker. */
+static bool conclude_attempt(attempt_t *attempt)
+{
+    cake__group_replica_t *replica = attempt->job.replica;
+    reject_if_too_large(attempt);
+    const bool has_effects = attempt->effects.len > 0;
+    const bool is_current = cake__replica_leads(replica) && replica->raft.hard.term == attempt->request.term;
+    slot_t *slot = is_current ? find_slot(replica, &attempt->request) : NULL;
+    const int err = settle_effects(attempt, is_current);
     if (slot == NULL || slot->request.sequence != attempt->request.sequence)
-        return;
-    slot->stage = err != 0 ? SLOT_QUEUED : SLOT_WAITING;
-    if (err != 0) {
+        return false;
+    if (err != 0)
         (void)cake__group_wake_after(replica->group, CAKE__GROUP_RETRY_MS);
-        return;
+    if (err != 0 || attempt->outcome == CAKE__POSTPONED) {
+        slot->stage = SLOT_QUEUED;
+        return err == 0 && replica->phase == CAKE__MACHINE_IDLE;
     }
     if (!has_effects)
         (void)cake__replica_step(replica, (cake__raft_event_t){.kind = CAKE__RAFT_READ});
+    slot->stage = SLOT_WAITING;
     slot->barrier = (cake__raft_barrier_t){.round = has_effects ? 0 : cake__raft_read_barrier(&replica->raft).round,
                                            .index = replica->speculation->index};
     slot->generation = attempt->generation;
     cake__buf_free(&slot->bytes);
     slot->bytes = attempt->results;
     attempt->results = (cake__buf_t){.alloc = slot->bytes.alloc};
+    return false;
 }
 
 static void free_buffers(attempt_t *attempt)
@@ -206,7 +256,7 @@ static void finish_on_worker(void *arg)
     cake__group_replica_t *replica = attempt->job.replica;
     replica->phase = CAKE__MACHINE_IDLE;
     if (replica->group->replica == replica)
-        conclude_attempt(attempt);
+        (void)conclude_attempt(attempt);
     free_buffers(attempt);
     attempt->executor->is_busy = false;
     attempt->executor->on_idle(attempt->executor);
@@ -231,6 +281,7 @@ static void move_to_worker(const attempt_t *postponed, slot_t *slot)
                            .executor = postponed->executor,
                            .request = postponed->request,
                            .generation = postponed->generation,
+                           .batch_bytes = postponed->batch_bytes,
                            .items = items,
                            .results.alloc = groups->alloc,
                            .effects.alloc = groups->alloc};
@@ -248,6 +299,7 @@ static void start_attempt(cake__group_replica_t *replica, slot_t *slot)
     attempt_t attempt = {.job.replica = replica,
                          .executor = cake__group_executor(replica->group),
                          .request = slot->request,
+                         .batch_bytes = replica->group->groups->peers->limits.batch_bytes,
                          .results.alloc = alloc,
                          .effects.alloc = alloc};
     cake__group_reply_t known = {.sequence = slot->request.sequence};
@@ -257,10 +309,8 @@ static void start_attempt(cake__group_replica_t *replica, slot_t *slot)
         run_items(&attempt, false);
     else if (known.sequence == slot->request.sequence)
         cake__put_bytes(&attempt.results, known.results.data, known.results.len);
-    if (attempt.outcome == CAKE__POSTPONED)
+    if (conclude_attempt(&attempt))
         move_to_worker(&attempt, slot);
-    else
-        conclude_attempt(&attempt);
     free_buffers(&attempt);
 }
 

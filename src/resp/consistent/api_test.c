@@ -1,39 +1,7 @@
 /* Tests of datacake/consistent.h on three simulated nodes. */
-#include "group/cluster_test.h"
+#include "resp/consistent/site_test.h"
 
 #include <datacake/consistent.h>
-
-#define NODES 3
-#define S     cake_slice_str
-
-typedef struct {
-    test_cluster_t test;
-    cake_redis_t *redis[NODES + 1]; /* The index is the node ID. */
-} api_site_t;
-
-static void open_site(api_site_t *site)
-{
-    static const cake_redis_db_t dbs[] = {{.number = 0, .keyspace = "zero"}, {.number = 1, .keyspace = "one"}};
-    const cake_machine_t *machines[] = {cake_redis_machine()};
-    voting_open(&site->test.voting, NODES);
-    for (int id = 1; id <= NODES; id++) {
-        test_node_t *node = &site->test.nodes[id];
-        const cake_groups_options_t groups = {sizeof groups,
-                                              site->test.voting.nodes[id].registers,
-                                              disk_open(&node->wal),
-                                              disk_open(&node->snapshots),
-                                              machines,
-                                              1};
-        assert_int_equal(cake_groups_open(site->test.voting.cluster.members[id].node, &groups, &node->groups), 0);
-        char addr[32];
-        snprintf(addr, sizeof addr, "10.0.0.%d:6379", id);
-        const cake_redis_options_t options = {
-            sizeof options,     addr, dbs, CAKE_COUNT_OF(dbs), .trusts_network = true, .groups = node->groups,
-            .consistent_dbs = 1};
-        assert_int_equal(cake_redis_open(site->test.voting.cluster.members[id].store, &options, &site->redis[id]), 0);
-    }
-    wait_ms(&site->test, 10000);
-}
 
 static void assert_value(cake_redis_t *redis, const char *key, const char *value, uint64_t version)
 {
@@ -46,7 +14,7 @@ static void assert_value(cake_redis_t *redis, const char *key, const char *value
 
 static void conditions_guard_writes_through_any_node(void **state)
 {
-    api_site_t site = {0};
+    site_t site = {0};
     const cake_consistent_condition_t is_new = {.test = CAKE_CONSISTENT_IF_ABSENT};
     const cake_consistent_condition_t is_two = {CAKE_CONSISTENT_IF_VALUE, .value = S("2")};
     uint64_t first, current;
@@ -68,7 +36,7 @@ static void conditions_guard_writes_through_any_node(void **state)
 
 static void a_failed_operation_undoes_the_transaction(void **state)
 {
-    api_site_t site = {0};
+    site_t site = {0};
     const cake_consistent_operation_t operations[] = {{CAKE_CONSISTENT_PUT, S("a"), S("2")},
                                                       {CAKE_CONSISTENT_RESTORE, S("b"), S("not a dump")}};
     const cake_consistent_request_t request = {sizeof request, .operations = operations, .operation_count = 2};
@@ -83,7 +51,7 @@ static void a_failed_operation_undoes_the_transaction(void **state)
 static void a_scan_has_pages_and_omits_expired_keys(void **state)
 {
     static const char *const keys[] = {"a", "b", "b1", "b2", "b3", "c"};
-    api_site_t site = {0};
+    site_t site = {0};
     cake_consistent_result_t *first, *second;
     open_site(&site);
     for (size_t i = 0; i < CAKE_COUNT_OF(keys); i++)
@@ -107,7 +75,7 @@ static void note_error(int err, cake_consistent_result_t *result, void *out)
 
 static void errors_say_whether_a_write_may_have_happened(void **state)
 {
-    api_site_t site = {0};
+    site_t site = {0};
     const cake_consistent_operation_t put = {CAKE_CONSISTENT_PUT, S("a"), S("2")}, get = {.key = S("a")};
     const cake_consistent_request_t write = {sizeof write, .operations = &put, .operation_count = 1};
     const cake_consistent_request_t read = {sizeof read, .operations = &get, .operation_count = 1};

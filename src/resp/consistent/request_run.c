@@ -134,10 +134,6 @@ static void write_key(request_run_t *run, const cake_consistent_operation_t *wri
         if (expires_ms != 0)
             cake__notify_change(call, CAKE__KEY_NONE, "expire", write->key);
     }
-    /* Later operations have to see the version that the commit will assign. A rollback restores the old version. */
-    cake__object_t *object = cake__direct_peek(txn, write->key);
-    if (object != NULL)
-        object->version = txn->direct->dataset->version + 1;
     (void)add_entry(run, look_up_key(txn, write->key, false), CAKE_CONSISTENT_KEYS_ONLY);
 }
 
@@ -201,6 +197,8 @@ bool cake__request_run(cake__runner_t *runner, const cake__item_t *item, cake__b
                          .outcomes = {.alloc = reply->alloc, .max = OUTCOME_MAX}};
     cake__txn_t *txn = run.call.txn;
     const uint64_t bytes = cake__upkeep_evict(runner) ? UINT64_MAX : cake__dataset_bytes(runner->direct.dataset);
+    if (cake__runner_is_entry_full(runner))
+        return false;
     cake__runner_begin_unit(runner);
     if (runner->server->dbs[item->db].is_there)
         run_body(&run, item->body);

@@ -1,5 +1,6 @@
 #include "resp/consistent/runner.h"
 
+#include "group/wire.h"
 #include "resp/clients/rights.h"
 #include "resp/commands/listing.h"
 #include "resp/scripts/stored.h"
@@ -8,7 +9,13 @@
 #define LOOP_BYTES     (4u << 20) /* A longer item runs on a worker. */
 #define KEYS_PER_UNIT  1000u
 #define REPLY_MAX      (128u << 20)
+#define TRACES_MAX     (16u << 20) /* Further nested commands of an item are not reported. */
 #define SETTING_RECORD "setting/0"
+#define ENTRY_BATCHES  8u /* Only effects of this many times the size of a batch make an item wait for the next entry. */
+
+_Static_assert(ENTRY_BATCHES *CAKE__GROUP_BATCH_BYTES + CAKE__EFFECTS_MAX + CAKE__UNREAD_MAX + REPLY_MAX + TRACES_MAX <
+                   CAKE__GROUP_OUTCOME_MAX - CAKE__GROUP_BATCH_BYTES,
+               "the last unit of a request must fit into its log entry");
 
 /* ---- Units ------------------------------------------------------------------------------------------------------- */
 
@@ -105,15 +112,20 @@ static void run_transaction(cake__runner_t *runner, const cake__item_t *item, ca
     cake__buf_reuse(&client->queued);
 }
 
+/* A node may report that a command without effects has not run, even if the leader has run it. */
 static void run_command(cake__resp_call_t *call, const cake__listed_t *listed)
 {
+    const cake__direct_t *direct = call->txn->direct;
+    const uint64_t writes = direct->changes - direct->expiries;
     if (listed == NULL || (listed->flags & CAKE__COMMAND_STATE) != 0 || listed->command->run == cake__multi_exec)
         cake__reply_error(&call->reply, "ERR the leader of the consistent databases does not know this command");
     else if (cake__command_admit(call))
         listed->command->run(call);
+    if (direct->changes - direct->expiries != writes && cake__has_no_effects(listed))
+        cake__txn_refuse(call->txn, "a read-only command has tried to write");
 }
 
-/* Runs a command, or the transaction of the item if there are no words. Returns false if that needs a worker. */
+/* Runs a command, or the transaction of the item if there are no words. Returns false if it is postponed. */
 static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cake_slice_t *words, size_t count)
 {
     cake__resp_client_t *client = runner->client;
@@ -124,6 +136,8 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
     const bool may_be_slow = runner->is_on_worker || listed == NULL || cake__runs_scripts(listed);
     const uint64_t start_ns = may_be_slow ? cake__now_ns(runner->server->store->env) : 0;
     runner->direct.is_full = !cake__upkeep_evict(runner);
+    if (cake__runner_is_entry_full(runner))
+        return false;
     cake__runner_begin_unit(runner);
     runner->author = item->author;
     if (words == NULL)
@@ -159,7 +173,8 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
 
 static void keep_reply(cake__runner_t *runner)
 {
-    cake__put_string(&runner->traces, cake__slice(runner->trace.data, runner->trace.err == 0 ? runner->trace.len : 0));
+    const bool has_trace = runner->trace.err == 0 && runner->traces.len + runner->trace.len <= TRACES_MAX;
+    cake__put_string(&runner->traces, cake__slice(runner->trace.data, has_trace ? runner->trace.len : 0));
     cake__buf_reuse(&runner->trace);
     cake__put_string(&runner->replies, cake__buf_slice(&runner->client->out));
     if (runner->client->out.err != 0)
@@ -181,7 +196,7 @@ static size_t prefetch_keys(const cake__key_table_t *table, cake_slice_t command
     return at;
 }
 
-/* Returns false if the first command needs a worker. A worker runs only one command. */
+/* Returns false if the first command is postponed. A worker runs only one command. */
 static bool run_pipeline(cake__runner_t *runner, const cake__item_t *item)
 {
     static const cake__resp_limits_t limits = {CAKE__COMMAND_WORDS_MAX, UINT32_MAX, UINT32_MAX, false};
@@ -230,7 +245,7 @@ static void list_uses(cake__runner_t *runner, cake__interest_kind_t kind)
     cake__interests_end(runner->client, kind);
 }
 
-/* Returns false if the item needs a worker. */
+/* Returns false if the item is postponed. */
 static bool run_for_client(cake__runner_t *runner, const cake__item_t *item)
 {
     static const uint64_t waits_until_ms[] = {[CAKE__ATTEMPT_RESUMED] = UINT64_MAX, [CAKE__ATTEMPT_FINAL] = 1};
@@ -350,6 +365,7 @@ static void begin_request(cake__runner_t *runner, const cake__execution_t *execu
     runner->direct.dataset = execution->state;
     runner->is_on_worker = server->step.is_on_script_thread = execution->is_on_worker;
     runner->work = 0;
+    runner->entry_bytes = ENTRY_BATCHES * execution->batch_bytes;
     server->step.now_ns = cake__now_ns(server->store->env);
     runner->wall_ms = cake__wall_ms(server->store->env);
     load_settings(runner);

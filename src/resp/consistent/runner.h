@@ -18,6 +18,9 @@ typedef struct cake__runner {
     cake__dataset_status_t status;
     size_t loop_budget; /* A unit that needs more operations moves to a worker. Tests lower this limit and the next. */
     size_t keys_per_unit; /* One unit of upkeep deletes at most this many keys. */
+    /* No unit starts, and upkeep stops, once the log entry has this many bytes of effects. A unit adds at most
+     * CAKE__EFFECTS_MAX, so the entry stays below the size that followers accept. */
+    size_t entry_bytes;
     bool is_on_worker;
     uint64_t wall_ms;    /* The current request has begun at this time of the wall clock. */
     size_t work;         /* The current request has used this much of the budget of the event loop thread. */
@@ -29,6 +32,11 @@ typedef struct cake__runner {
     cake__buf_t replies;
     cake__buf_t uses;
 } cake__runner_t;
+
+static inline bool cake__runner_is_entry_full(const cake__runner_t *runner)
+{
+    return runner->direct.effects.bytes.len >= runner->entry_bytes;
+}
 
 /* runner.c */
 /* Returns NULL if there is no memory. */
@@ -57,14 +65,15 @@ uint64_t cake__import_clock_now(const cake__dataset_t *dataset, uint64_t wall_ms
 void cake__nested_record_duration(cake__runner_t *runner, uint64_t start_ns);
 
 /* request_run.c */
-/* Returns false, without a reply, if the request needs a worker. */
+/* Returns false, without a reply, if the request is postponed. */
 bool cake__request_run(cake__runner_t *runner, const cake__item_t *item, cake__buf_t *reply);
 
 /* upkeep.c */
 bool cake__upkeep_is_due(const cake__runner_t *runner, const cake__dataset_t *dataset, uint64_t now_ms);
 /* Deletes some of the keys that have expired. */
 void cake__upkeep_expire(cake__runner_t *runner);
-/* Evicts some keys if the dataset is over its limit. Returns false if it stays so, and nothing can be evicted. */
+/* Evicts some keys if the dataset is over its limit. Returns false if it stays so, and nothing can be evicted.
+ * The evictions may fill the log entry. */
 bool cake__upkeep_evict(cake__runner_t *runner);
 
 #endif

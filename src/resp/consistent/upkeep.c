@@ -26,13 +26,19 @@ static bool find_due(const cake__dataset_t *dataset, unsigned db, uint64_t now_m
     return first->score != 0 && first->score <= now_ms;
 }
 
+/* Returns whether the current unit, which has deleted this many keys, has to leave the others to a later unit. */
+static bool is_unit_full(const cake__runner_t *runner, size_t count)
+{
+    return count >= runner->keys_per_unit || cake__runner_is_entry_full(runner);
+}
+
 void cake__upkeep_expire(cake__runner_t *runner)
 {
     cake__txn_t *txn = &runner->server->txn;
     size_t count = 0;
     for (runner->direct.db = 0; runner->direct.db < CAKE_REDIS_DBS_MAX; runner->direct.db++) {
         cake__scored_t entry;
-        for (; count < runner->keys_per_unit && txn->err == 0 &&
+        for (; !is_unit_full(runner, count) && txn->err == 0 &&
                find_due(runner->direct.dataset, runner->direct.db, txn->now_ms, &entry);
              count++)
             (void)cake__direct_peek(txn, entry.name);
@@ -94,7 +100,7 @@ bool cake__upkeep_evict(cake__runner_t *runner)
     if (!is_over_limit(runner, runner->direct.dataset))
         return true;
     cake__runner_begin_unit(runner);
-    for (; count < runner->keys_per_unit && txn->err == 0 && is_over_limit(runner, runner->direct.dataset); count++) {
+    for (; !is_unit_full(runner, count) && txn->err == 0 && is_over_limit(runner, runner->direct.dataset); count++) {
         const victim_t victim = choose_victim(runner, policy);
         if (victim.object == NULL)
             break;
@@ -105,7 +111,7 @@ bool cake__upkeep_evict(cake__runner_t *runner)
     if (cake__runner_end_unit(runner) != 0)
         return false;
     cake__stat_add(&runner->status.evicted_keys, count);
-    return count == runner->keys_per_unit || !is_over_limit(runner, runner->direct.dataset);
+    return is_unit_full(runner, count) || !is_over_limit(runner, runner->direct.dataset);
 }
 
 /* A dataset in which nothing can be evicted must not keep the leader busy, so only the first policies count. */

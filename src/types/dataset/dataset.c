@@ -287,7 +287,7 @@ static int set_string(cake__dataset_t *dataset, const cake__effect_t *effect, ca
     }
     if (was_string)
         return take_step(dataset, &(undo_t){STEP_STRING, effect->db, object, string, .expires_ms = effect->expires_ms,
-                                            .string_len = (uint32_t)len});
+                                            .version = dataset->version + 1, .string_len = (uint32_t)len});
     object->string = string;
     object->string_len = (uint32_t)len;
     object->expires_ms = effect->expires_ms;

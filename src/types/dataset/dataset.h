@@ -43,7 +43,7 @@ typedef struct cake__object {
         cake__collection_t *collection;
     };
     uint64_t expires_ms;
-    uint64_t version; /* This version of the dataset has last changed the key. */
+    uint64_t version; /* This version has last changed the key. A provisional new value has the next version. */
     uint64_t used_ms; /* This is when a command on this node has last used the key. It is not replicated. */
     uint32_t epoch;   /* A snapshot may share the object if this is not the epoch of the pool. */
     uint32_t key_len;

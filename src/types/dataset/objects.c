@@ -40,7 +40,8 @@ cake__object_t *cake__object_new(const cake__dataset_t *dataset, cake__key_kind_
         cake__malloc(dataset->alloc, key_end + (kind == CAKE__KEY_STRING ? 0 : sizeof(cake__collection_t)));
     if (object == NULL)
         return NULL;
-    *object = (cake__object_t){.epoch = dataset->pages.epoch, .key_len = (uint32_t)key.len, .kind = kind};
+    *object = (cake__object_t){
+        .version = dataset->version + 1, .epoch = dataset->pages.epoch, .key_len = (uint32_t)key.len, .kind = kind};
     if (key.len > 0)
         memcpy(object + 1, key.data, key.len);
     if (kind != CAKE__KEY_STRING) {

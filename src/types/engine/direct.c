@@ -62,11 +62,13 @@ cake__object_t *cake__direct_peek(cake__txn_t *txn, cake_slice_t key)
     if (object == NULL || !is_due(txn, object))
         return object;
     const bool are_fields = object->expires_ms == 0 || object->expires_ms > txn->now_ms;
+    const uint64_t changes = txn->direct->changes;
     if (!are_fields)
         cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_DELETE, .key = key});
     while (is_due(txn, object = find_stored(txn, key)))
         cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_REMOVE, .key = key,
                                                   .name = cake__order_at(&object->collection->by_rank, 0).name});
+    txn->direct->expiries += txn->direct->changes - changes;
     if (txn->err == 0)
         txn->direct->on_expired(txn->direct, key, are_fields);
     return object;

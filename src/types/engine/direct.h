@@ -26,6 +26,7 @@ typedef struct cake__direct {
     bool is_full;          /* The dataset is over its memory limit, and the current command has not begun to write. */
     bool keeps_idle_times; /* Looking up a key does not count as a use. */
     uint64_t changes;      /* This number grows with every change. */
+    uint64_t expiries;     /* This many of those changes have deleted a key or a field that had expired. */
     uint64_t script_uses;  /* This counter orders the stored scripts for eviction. */
     /* This callback reports that a key has expired, or that fields of a hash have. */
     void (*on_expired)(struct cake__direct *direct, cake_slice_t key, bool are_fields);

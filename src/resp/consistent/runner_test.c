@@ -1,0 +1,89 @@
+/* These tests check that the log gets every change that the leader makes, in entries of a limited size. */
+#include "resp/consistent/site_test.h"
+
+#define KEYS 40
+
+static size_t count_keys(const site_t *site, int id)
+{
+    return dataset_on(site, id)->dbs[0]->by_name.count;
+}
+
+/* Afterward, the next command has to evict keys first, and a command that reads all keys needs a worker. */
+static void open_full_site(site_t *site)
+{
+    char command[32];
+    open_led_site(site);
+    for (int i = 0; i < KEYS; i++) {
+        (void)snprintf(command, sizeof command, "SET key%d x\r\n", i);
+        assert_reply(site, 1, command, "+OK\r\n");
+    }
+    cake__runner_t *runner = server_on(site, 1)->consistent.runner;
+    runner->loop_budget = 10;
+    runner->keys_per_unit = 2;
+    runner->defaults[CAKE__SETTING_MAX_MEMORY] = cake__dataset_bytes(dataset_on(site, 1)) / 2;
+    runner->defaults[CAKE__SETTING_POLICY] = (uint64_t)cake__word_among(S("allkeys-lru"), cake__eviction_policies);
+}
+
+static void assert_evictions_replicated(site_t *site)
+{
+    wait_ms(&site->test, 5000);
+    assert_in_range(count_keys(site, 1), 1, KEYS / 2);
+    for (int id = 1; id <= NODES; id++)
+        assert_int_equal(count_keys(site, id), count_keys(site, 1));
+}
+
+static void evictions_before_a_slow_command_reach_the_log(void **state)
+{
+    site_t site = {0};
+    open_full_site(&site);
+    assert_reply(&site, 2, "KEYS none*\r\n", "*0\r\n");
+    assert_evictions_replicated(&site);
+    test_close(&site.test);
+}
+
+static void evictions_before_a_slow_transaction_reach_the_log(void **state)
+{
+    const cake__item_t item = {CAKE__ITEM_TRANSACTION, .count = 1, .body = S("*2\r\n$4\r\nKEYS\r\n$1\r\n-\r\n")};
+    site_t site = {0};
+    open_full_site(&site);
+    assert_string_equal(send_item(&site, 2, item).reply, "*1\r\n*0\r\n");
+    assert_evictions_replicated(&site);
+    test_close(&site.test);
+}
+
+/* Each entry then has room for one eviction, so the command is postponed several times, also on the worker. */
+static void a_command_waits_for_evictions_that_fill_their_entries(void **state)
+{
+    site_t site = {0};
+    open_full_site(&site);
+    site.test.nodes[1].groups->peers->limits.batch_bytes = 1;
+    const uint64_t index = redis_group_on(&site, 1)->replica->raft.log.last;
+    assert_reply(&site, 2, "EXISTS none\r\n", ":0\r\n");
+    assert_true(redis_group_on(&site, 1)->replica->raft.log.last >= index + KEYS / 2);
+    assert_evictions_replicated(&site);
+    test_close(&site.test);
+}
+
+static void a_pipeline_ends_when_its_effects_fill_an_entry(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    assert_reply(&site, 1, "SETRANGE a 2999 x\r\n", ":3000\r\n");
+    site.test.nodes[1].groups->peers->limits.batch_bytes = 1000;
+    const pipeline_t pipeline = send_commands(&site, 2, "COPY a b\r\nCOPY a c\r\nCOPY a d\r\nCOPY a e\r\nCOPY a f\r\n");
+    assert_int_equal(pipeline.count, 3);
+    assert_reply(&site, 2, "DBSIZE\r\n", ":4\r\n");
+    test_close(&site.test);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(evictions_before_a_slow_command_reach_the_log),
+        cmocka_unit_test(evictions_before_a_slow_transaction_reach_the_log),
+        cmocka_unit_test(a_command_waits_for_evictions_that_fill_their_entries),
+        cmocka_unit_test(a_pipeline_ends_when_its_effects_fill_an_entry),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
