@@ -28,6 +28,7 @@ typedef struct cake__execution {
     uint64_t number;     /* The state includes the effects with this number, and all earlier ones. */
     size_t batch_bytes;  /* No further item runs once the results and the effects have this size together. */
     bool is_first;       /* The item is the first one of its request. */
+    bool is_split;       /* The name belongs to two groups, so the item must not write. */
     bool is_on_worker;   /* The item may take long. If it is postponed nevertheless, it starts over. */
     cake__buf_t *result; /* The executor appends to this buffer and to the next one. */
     cake__buf_t *effects;

@@ -29,8 +29,8 @@ typedef struct attempt {
     cake__group_request_t request;
     cake__execution_outcome_t outcome;
     uint64_t generation;
-    size_t batch_bytes;
-    cake__buf_t items; /* A worker has its own copy of the items. */
+    cake__execution_t execution; /* The event loop thread prepares these members, because a worker cannot. */
+    cake__buf_t items;           /* A worker has its own copy of the items. */
     cake__buf_t results;
     cake__buf_t effects;
 } attempt_t;
@@ -111,19 +111,24 @@ void cake__replica_queue_execution(cake__group_replica_t *replica, const cake__g
 
 /* ---- Attempts ---------------------------------------------------------------------------------------------------- */
 
+static cake__execution_t describe_execution(const cake__group_replica_t *replica)
+{
+    return (cake__execution_t){.state = replica->machine.state,
+                               .number = replica->machine.command_count,
+                               .batch_bytes = replica->group->groups->peers->limits.batch_bytes,
+                               .is_first = true,
+                               .is_split = replica->group->is_split};
+}
+
 /* A worker runs only the first item, so that the other clients get their results in the next request. */
 static void run_items(attempt_t *attempt, bool is_on_worker)
 {
-    const cake__group_machine_t *machine = &attempt->job.replica->machine;
     cake__reader_t items = cake__reader(attempt->request.items.data, attempt->request.items.len);
     cake__buf_t *results = &attempt->results;
-    cake__execution_t execution = {.state = machine->state,
-                                   .number = machine->command_count,
-                                   .batch_bytes = attempt->batch_bytes,
-                                   .is_first = true,
-                                   .is_on_worker = is_on_worker,
-                                   .result = results,
-                                   .effects = &attempt->effects};
+    cake__execution_t execution = attempt->execution;
+    execution.is_on_worker = is_on_worker;
+    execution.result = results;
+    execution.effects = &attempt->effects;
     do {
         const size_t start = results->len;
         execution.item = cake__get_string(&items, CAKE__EXECUTED_ITEM_MAX);
@@ -140,7 +145,7 @@ static void run_items(attempt_t *attempt, bool is_on_worker)
         if (results->err == 0)
             cake__store_le(results->data + start + 4, results->len - start - 8, 4);
         execution.is_first = false;
-    } while (!is_on_worker && results->err == 0 && results->len + attempt->effects.len < attempt->batch_bytes);
+    } while (!is_on_worker && results->err == 0 && results->len + attempt->effects.len < execution.batch_bytes);
 }
 
 /* Appends effects that the state already includes. After an error, the state has to be rebuilt. */
@@ -281,7 +286,7 @@ static void move_to_worker(const attempt_t *postponed, slot_t *slot)
                            .executor = postponed->executor,
                            .request = postponed->request,
                            .generation = postponed->generation,
-                           .batch_bytes = postponed->batch_bytes,
+                           .execution = describe_execution(replica),
                            .items = items,
                            .results.alloc = groups->alloc,
                            .effects.alloc = groups->alloc};
@@ -299,7 +304,7 @@ static void start_attempt(cake__group_replica_t *replica, slot_t *slot)
     attempt_t attempt = {.job.replica = replica,
                          .executor = cake__group_executor(replica->group),
                          .request = slot->request,
-                         .batch_bytes = replica->group->groups->peers->limits.batch_bytes,
+                         .execution = describe_execution(replica),
                          .results.alloc = alloc,
                          .effects.alloc = alloc};
     cake__group_reply_t known = {.sequence = slot->request.sequence};

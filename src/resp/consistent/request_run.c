@@ -209,6 +209,10 @@ bool cake__request_run(cake__runner_t *runner, const cake__item_t *item, cake__b
         txn->problem = "the consistent databases have reached maxmemory, so nothing was written; delete keys or raise "
                        "the limit";
     }
+    if (txn->err == 0 && runner->is_split && cake__runner_has_written(runner)) {
+        txn->err = CAKE_EUNAVAILABLE;
+        txn->problem = CAKE__SPLIT_PROBLEM;
+    }
     const int err = cake__runner_end_unit(runner);
     if (err != CAKE__PAUSED)
         write_reply(&run, err, reply);

@@ -25,6 +25,7 @@ void cake__runner_begin_unit(cake__runner_t *runner)
     runner->direct.command_start = runner->direct.effects.bytes.len;
     runner->direct.budget = runner->given_budget = runner->is_on_worker ? SIZE_MAX : runner->loop_budget;
     runner->direct.db = runner->client->db;
+    runner->earlier_writes = runner->direct.changes - runner->direct.expiries;
     runner->author = 0;
     txn->err = 0;
     txn->problem = NULL;
@@ -113,15 +114,13 @@ static void run_transaction(cake__runner_t *runner, const cake__item_t *item, ca
 }
 
 /* A node may report that a command without effects has not run, even if the leader has run it. */
-static void run_command(cake__resp_call_t *call, const cake__listed_t *listed)
+static void run_command(cake__runner_t *runner, cake__resp_call_t *call, const cake__listed_t *listed)
 {
-    const cake__direct_t *direct = call->txn->direct;
-    const uint64_t writes = direct->changes - direct->expiries;
     if (listed == NULL || (listed->flags & CAKE__COMMAND_STATE) != 0 || listed->command->run == cake__multi_exec)
         cake__reply_error(&call->reply, "ERR the leader of the consistent databases does not know this command");
     else if (cake__command_admit(call))
         listed->command->run(call);
-    if (direct->changes - direct->expiries != writes && cake__has_no_effects(listed))
+    if (cake__runner_has_written(runner) && cake__has_no_effects(listed))
         cake__txn_refuse(call->txn, "a read-only command has tried to write");
 }
 
@@ -143,11 +142,13 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
     if (words == NULL)
         run_transaction(runner, item, &call);
     else
-        run_command(&call, listed);
+        run_command(runner, &call, listed);
     cake__listing_drop(&client->listing);
     if (client->out.err == CAKE_ETOOBIG)
         cake__txn_refuse(call.txn, "the reply would exceed 128 MiB: request the data in smaller parts");
     cake__txn_fail(call.txn, client->out.err != 0 ? client->out.err : client->resume.err);
+    if (runner->is_split && cake__runner_has_written(runner))
+        cake__txn_fail(call.txn, CAKE_EUNAVAILABLE);
     const int err = cake__runner_end_unit(runner);
     const bool needs_worker = err == CAKE__PAUSED || cake__needs_script_thread(client);
     if (err == 0) {
@@ -167,7 +168,10 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
         return false;
     if (may_be_slow)
         cake__nested_record_duration(runner, start_ns);
-    cake__reply_failure(&call.reply, err, call.txn->problem);
+    if (runner->is_split && err == CAKE_EUNAVAILABLE)
+        cake__reply_error(&call.reply, "MISCONF " CAKE__SPLIT_PROBLEM);
+    else
+        cake__reply_failure(&call.reply, err, call.txn->problem);
     return true;
 }
 
@@ -364,6 +368,7 @@ static void begin_request(cake__runner_t *runner, const cake__execution_t *execu
     cake__resp_server_t *server = runner->server;
     runner->direct.dataset = execution->state;
     runner->is_on_worker = server->step.is_on_script_thread = execution->is_on_worker;
+    runner->is_split = execution->is_split;
     runner->work = 0;
     runner->entry_bytes = ENTRY_BATCHES * execution->batch_bytes;
     server->step.now_ns = cake__now_ns(server->store->env);

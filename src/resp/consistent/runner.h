@@ -9,6 +9,9 @@
 #include "resp/server.h"
 #include "types/engine/direct.h"
 
+#define CAKE__SPLIT_PROBLEM                                                                                            \
+    "the consistent databases are split into two copies, which reject writes; run: datacake doctor"
+
 typedef struct cake__runner {
     cake__direct_t direct;
     cake__resp_server_t *server;
@@ -22,9 +25,11 @@ typedef struct cake__runner {
      * CAKE__EFFECTS_MAX, so the entry stays below the size that followers accept. */
     size_t entry_bytes;
     bool is_on_worker;
-    uint64_t wall_ms;    /* The current request has begun at this time of the wall clock. */
-    size_t work;         /* The current request has used this much of the budget of the event loop thread. */
-    size_t given_budget; /* The current unit has started with this budget. */
+    bool is_split;           /* The group is split, so keys expire, but nothing else may change. */
+    uint64_t wall_ms;        /* The current request has begun at this time of the wall clock. */
+    size_t work;             /* The current request has used this much of the budget of the event loop thread. */
+    size_t given_budget;     /* The current unit has started with this budget. */
+    uint64_t earlier_writes; /* The units before the current one have made this many changes besides expiries. */
     bool is_monitored;
     uint64_t author; /* This number marks the effects of the current unit. It is reset if a key expires. */
     cake__buf_t trace;
@@ -36,6 +41,12 @@ typedef struct cake__runner {
 static inline bool cake__runner_is_entry_full(const cake__runner_t *runner)
 {
     return runner->direct.effects.bytes.len >= runner->entry_bytes;
+}
+
+/* Returns whether the current unit has changed anything other than by deleting expired keys and fields. */
+static inline bool cake__runner_has_written(const cake__runner_t *runner)
+{
+    return runner->direct.changes - runner->direct.expiries != runner->earlier_writes;
 }
 
 /* runner.c */

@@ -51,7 +51,7 @@ static void evictions_before_a_slow_transaction_reach_the_log(void **state)
     test_close(&site.test);
 }
 
-/* Each entry then has room for one eviction, so the command is postponed several times, also on the worker. */
+/* Each entry then has room for two evictions, so the command is postponed several times, also on the worker. */
 static void a_command_waits_for_evictions_that_fill_their_entries(void **state)
 {
     site_t site = {0};
@@ -59,7 +59,7 @@ static void a_command_waits_for_evictions_that_fill_their_entries(void **state)
     site.test.nodes[1].groups->peers->limits.batch_bytes = 1;
     const uint64_t index = redis_group_on(&site, 1)->replica->raft.log.last;
     assert_reply(&site, 2, "EXISTS none\r\n", ":0\r\n");
-    assert_true(redis_group_on(&site, 1)->replica->raft.log.last >= index + KEYS / 2);
+    assert_true(redis_group_on(&site, 1)->replica->raft.log.last >= index + KEYS / 4);
     assert_evictions_replicated(&site);
     test_close(&site.test);
 }
@@ -76,6 +76,18 @@ static void a_pipeline_ends_when_its_effects_fill_an_entry(void **state)
     test_close(&site.test);
 }
 
+static void a_split_group_serves_reads_and_rejects_writes(void **state)
+{
+    site_t site = {0};
+    open_full_site(&site);
+    redis_group_on(&site, 1)->is_split = true;
+    assert_memory_equal(send_commands(&site, 1, "DEL key1\r\n").reply, "-MISCONF ", 9);
+    assert_memory_equal(send_commands(&site, 1, "FLUSHALL\r\n").reply, "-MISCONF ", 9);
+    assert_reply(&site, 1, "GET key1\r\n", "$1\r\nx\r\n");
+    assert_int_equal(count_keys(&site, 1), KEYS);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -83,6 +95,7 @@ int main(void)
         cmocka_unit_test(evictions_before_a_slow_transaction_reach_the_log),
         cmocka_unit_test(a_command_waits_for_evictions_that_fill_their_entries),
         cmocka_unit_test(a_pipeline_ends_when_its_effects_fill_an_entry),
+        cmocka_unit_test(a_split_group_serves_reads_and_rejects_writes),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

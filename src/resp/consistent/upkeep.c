@@ -89,7 +89,7 @@ static victim_t choose_victim(const cake__runner_t *runner, uint64_t policy)
 static bool is_over_limit(const cake__runner_t *runner, const cake__dataset_t *dataset)
 {
     const uint64_t limit = runner->status.settings[CAKE__SETTING_MAX_MEMORY];
-    return limit != 0 && cake__dataset_bytes(dataset) > limit;
+    return limit != 0 && !runner->is_split && cake__dataset_bytes(dataset) > limit;
 }
 
 bool cake__upkeep_evict(cake__runner_t *runner)
