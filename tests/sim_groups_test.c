@@ -191,20 +191,9 @@ static void groups_are_linearizable_under_all_faults(void **state)
     run_seeds(1, 4, "all,alloc");
 }
 
-/* A change of the code can change what a seed does, so these seeds are not a guarantee against the same bugs. */
-static void seeds_that_found_bugs_pass(void **state)
+/* These seeds have exposed bugs of the simulator. The tests in src/group script the bugs that seeds found in groups. */
+static void seeds_that_raised_false_alarms_pass(void **state)
 {
-    run_seeds(126, 1, "all");            /* A group with two of three voters replaced a voter instead of growing. */
-    run_seeds(422, 1, "all");            /* A failed save was still reported after a snapshot had arrived. */
-    run_seeds(803, 1, "all");            /* A rescue counted nodes that no longer had a replica. */
-    run_seeds(1340, 1, "all,alloc");     /* The rescue of a restored replica did the same. */
-    run_seeds(49014920, 1, "all,alloc"); /* A failed save was reported forever but never repeated. */
-    run_seeds(49018584, 1, "all,alloc"); /* A rescue relied on an uncommitted configuration. */
-    run_seeds(50002026, 1, "all,alloc"); /* A leader missed the deletion of its group, and led it forever. */
-    run_seeds(50005431, 1, "all,alloc"); /* A leader was paused while its group was deleted and created again. */
-    run_seeds(50008817, 1, "all,alloc"); /* A paused leader missed two elections and a deletion. */
-    run_seeds(50010014, 1, "all,alloc"); /* A leader could not commit a configuration that followed the deletion. */
-    run_seeds(50015229, 1, "all,alloc"); /* One more replica outlived the deletion of its group. */
     run_seeds(50017788, 1, "all,alloc"); /* A short timeout of the registers delayed the creation of a group. */
     run_seeds(50013474, 1, "all,alloc"); /* The simulator gave the registers a timeout below one round trip. */
 }
@@ -216,7 +205,7 @@ int main(void)
         cmocka_unit_test(a_machine_that_ignores_its_snapshot_is_detected),
         cmocka_unit_test(a_machine_without_a_required_callback_is_rejected),
         cmocka_unit_test(groups_are_linearizable_under_all_faults),
-        cmocka_unit_test(seeds_that_found_bugs_pass),
+        cmocka_unit_test(seeds_that_raised_false_alarms_pass),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
