@@ -24,8 +24,10 @@
  * - CAKE_EBUSY: The requests that are in progress on this node occupy 256 MiB.
  * - CAKE_ECLOSED: The groups are closing.
  * - CAKE_ENOTFOUND: The group does not exist, and was opened without a kind.
- * - CAKE_ECONFLICT: The group exists with a different kind.
- * - CAKE_ENOTENOUGHNODES: The group could not be created, or no leader responded, within the timeout.
+ * - CAKE_ECONFLICT: The group exists with a different kind. A command or deletion also fails with this error if the
+ *   group is split (cake_group_state_t.is_split).
+ * - CAKE_ENOTENOUGHNODES: The group could not be created, or no leader responded, within the timeout. The log
+ *   says why a creation has to wait, and whether all replicas of the group are lost.
  *
  * A command can also fail with CAKE_EUNCERTAIN: it was sent, but no result arrived within the timeout. The command may
  * have been applied, or may still be applied later, but at most once. */
@@ -294,6 +296,8 @@ typedef struct cake_group_state {
     uint64_t leader_changes;
     /* This random number identifies the group. It is 0 if the replica's node runs version 0.3.0. */
     uint64_t id;
+    /* This is the size of the replica's snapshot and of its log after that snapshot, in bytes. */
+    uint64_t stored_bytes;
     /* This member is true if the name belongs to two groups, which reject commands until an operator keeps one. */
     bool is_split;
     /* This member is true if the report describes no replica, but a known group whose replicas are all lost. Only
@@ -367,7 +371,7 @@ CAKE_API int cake_groups_backup(cake_groups_t *groups, const char *dir);
  * rescue is durable once a command has succeeded.
  *
  * The function asks the registers whether the group has been deleted. If they are unavailable, the rescue continues and
- * logs a warning. A deleted group is then erased with its new commands when the registers return.
+ * logs a warning. A deleted group then counts as split when the registers return.
  *
  * The call blocks. Returns 0, CAKE_EINVAL, CAKE_ECLOSED, CAKE_ENOMEM, CAKE_EDEADLK, or one of these errors:
  *
@@ -421,8 +425,11 @@ typedef enum cake_groups_action {
     /* This action runs cake_group_rescue on the newest undamaged replica of group, and waits until the rescue is
      * durable. It retries for 15 seconds while that replica is busy, or while a live node is silent. */
     CAKE_GROUPS_RESCUE,
-    /* This action deletes group, as cake_group_delete does. */
-    CAKE_GROUPS_DELETE
+    /* This action deletes group, as cake_group_delete does. It also frees the name of a lost group. */
+    CAKE_GROUPS_DELETE,
+    /* This action ends a split of group. It keeps the group with the ID group_id, and erases the other groups with that
+     * name on all live nodes. */
+    CAKE_GROUPS_KEEP
 } cake_groups_action_t;
 
 /* This struct describes an operation. Initialize it with CAKE_GROUPS_OPERATION_INIT. An action ignores the members that
@@ -443,6 +450,8 @@ typedef struct cake_groups_operation {
     bool (*is_canceled)(void *arg);
     /* This pointer is passed to is_canceled. */
     void *arg;
+    /* This is the ID of a group, as in cake_group_state_t. */
+    uint64_t group_id;
 } cake_groups_operation_t;
 
 /* This macro initializes a cake_groups_operation_t. */
@@ -469,6 +478,7 @@ typedef struct cake_groups_outcome {
  * The call blocks. Returns 0, an error of the function that the action runs, or one of these errors:
  *
  * - CAKE_ENOTFOUND: No live node has a replica of the group, or node_id does not host groups.
+ * - CAKE_ECONFLICT: The group is split, and the action is not CAKE_GROUPS_KEEP, or the other way around.
  * - CAKE_ENOTENOUGHNODES: The action was not started, because a live node did not report its replicas.
  * - CAKE_EUNCERTAIN: The action was not confirmed, but may still take effect.
  * - CAKE_EINVAL, CAKE_ENOMEM, CAKE_ECLOSED or CAKE_EDEADLK. */

@@ -7,7 +7,8 @@
  *   2. The leader replaces the descriptor with a tombstone, which has the next incarnation. The name is now free.
  *   3. A node that reads a later incarnation discards the group, and notifies its peers.
  *
- * A missing register never counts as a deletion, because the registers may have been restored from a backup. */
+ * The registers may have lost data, so a missing register proves neither a deletion nor a free name (inventory.h). */
+#include "group/inventory.h"
 #include "group/replica.h"
 
 #define WARNING_MS   5000u
@@ -53,11 +54,13 @@ static void explain_delay(const cake_group_t *group, const char *cause)
 static void on_written(const cake_register_result_t *result, void *arg)
 {
     cake_group_t *group = arg;
-    if (!finish_register_call(group) || (result->err != 0 && result->err != CAKE_ECONFLICT))
-        return;
-    if (result->err == 0 && group->id == 0) /* A new group has no session that this run would have to ask about. */
-        group->client.generation = 1;
-    cake__group_look_up(group);
+    if (finish_register_call(group) && (result->err == 0 || result->err == CAKE_ECONFLICT)) {
+        if (result->err == 0 && group->id == 0) /* A new group has no session that this run would have to ask about. */
+            group->client.generation = 1;
+        cake__group_look_up(group);
+    }
+    if (group->lookup == CAKE__LOOKUP_IDLE)
+        cake__inventory_on_lookup(group, false);
 }
 
 static void write_descriptor(cake_group_t *group, const cake__group_descriptor_t *descriptor, uint64_t version)
@@ -75,6 +78,12 @@ static void write_descriptor(cake_group_t *group, const cake__group_descriptor_t
 
 static void create_group(cake_group_t *group, uint64_t incarnation, uint64_t version)
 {
+    char why[CAKE__GROUP_OBSTACLE_BYTES];
+    if (!cake__inventory_permits(group, incarnation)) {
+        if (cake__group_obstacle(group, why))
+            explain_delay(group, why);
+        return;
+    }
     cake__group_descriptor_t descriptor = {.incarnation = incarnation,
                                            .id = cake__draw_u64(group->groups->env) | 1,
                                            .name = cake__slice_str(group->name),
@@ -87,36 +96,69 @@ static void create_group(cake_group_t *group, uint64_t incarnation, uint64_t ver
         explain_delay(group, "fewer than min_replicas nodes are up and have its kind of state machine");
 }
 
+/* Only a replica with the deletion in its log notifies the peers, because the tombstone may be that of another group
+ * with the same name. The byte in the notice distinguishes it from those of 0.3.0, which any node sends. */
 static void finish_deletion(cake_group_t *group)
 {
     const uint64_t id = group->id;
-    if (cake__group_discard(group) != 0)
+    const bool is_witness = group->replica != NULL && group->replica->raft.config.is_deleted;
+    if (cake__group_discard(group) != 0 || !is_witness)
         return;
     CAKE__GROUP_PEERS_FOR_EACH(peer, group->groups)
     {
-        if (cake__group_record_begin(peer, CAKE__GROUP_DELETED, id) != NULL)
-            cake__group_record_end(peer);
+        cake__buf_t *body = cake__group_record_begin(peer, CAKE__GROUP_DELETED, id);
+        if (body == NULL)
+            continue;
+        cake__put_u8(body, 1);
+        cake__group_record_end(peer);
     }
 }
 
-/* Compares a known group with its register. If the registers have lost data, the name can belong to another group,
- * whose descriptor must not be overwritten. */
-static void check_group(cake_group_t *group, const cake__group_descriptor_t *stored, uint64_t version)
+void cake__group_on_deleted(cake_group_t *group, cake_slice_t body)
 {
-    const uint64_t incarnation = cake__group_describe(group).incarnation;
+    if (body.len == 0 && cake__group_may_be_alive(group))
+        cake__group_look_up(group);
+    else
+        (void)cake__group_discard(group);
+}
+
+static void confirm_group(cake_group_t *group)
+{
+    cake__group_set_naming(group, CAKE__NAMING_OWN);
+    group->confirmed_ns = group->lookup_ns;
+    if (cake__group_active(group) == NULL) /* The group may be waiting to invite this node again. */
+        cake__group_announce(group);
+    if (group->replica == NULL && group->client.calls != NULL && group->client.leader == 0)
+        cake__group_doubt(group);
+}
+
+/* Compares a known group with its register, and returns false if the register needs a write. If the registers have
+ * lost data, the name can belong to another group, whose descriptor only a census can declare obsolete. */
+static bool check_group(cake_group_t *group, const cake__group_descriptor_t *stored, uint64_t version)
+{
+    const cake__group_descriptor_t own = cake__group_describe(group);
     const bool is_deleting = group->replica != NULL && cake__replica_is_deleted(group->replica);
-    if (stored->incarnation > incarnation || (is_deleting && stored->id != 0 && stored->id != group->id)) {
+    if (stored->incarnation > own.incarnation && cake__group_may_be_alive(group)) {
+        cake__group_set_naming(group, CAKE__NAMING_LATER);
+    } else if (stored->incarnation > own.incarnation || (is_deleting && stored->id != 0 && stored->id != own.id)) {
         finish_deletion(group);
     } else if (is_deleting) {
-        write_descriptor(group, &(cake__group_descriptor_t){.incarnation = incarnation + 1}, version);
+        write_descriptor(group, &(cake__group_descriptor_t){.incarnation = own.incarnation + 1}, version);
+        return false;
+    } else if (stored->id == own.id) {
+        confirm_group(group);
+    } else if (stored->id == 0 || group->naming == CAKE__NAMING_RECLAIMED) {
+        write_descriptor(group, &own, version);
+        return false;
     } else {
-        group->confirmed_ns = group->lookup_ns;
-        if (cake__group_active(group) == NULL) /* The group may be waiting to invite this node again. */
-            cake__group_announce(group);
+        cake__group_set_naming(group,
+                               stored->incarnation < own.incarnation ? CAKE__NAMING_EARLIER : CAKE__NAMING_RIVAL);
     }
+    return true;
 }
 
-static void use_register(cake_group_t *group, cake_slice_t value, uint64_t version)
+/* Returns false if the register needs a write. */
+static bool use_register(cake_group_t *group, cake_slice_t value, uint64_t version)
 {
     cake__group_descriptor_t stored = {.id = 0};
     cake_group_t *learned;
@@ -124,23 +166,27 @@ static void use_register(cake_group_t *group, cake_slice_t value, uint64_t versi
         if (group->id == 0)
             cake__group_client_fail(group, CAKE_ECONFLICT);
     } else if (group->id != 0) {
-        check_group(group, &stored, version);
+        return check_group(group, &stored, version);
     } else if (stored.id == 0) {
         if (cake__group_client_miss(group))
             create_group(group, stored.incarnation, version);
     } else if (cake__group_learn(group->groups, value, &learned) == 0) {
         learned->confirmed_ns = group->lookup_ns;
     }
+    return true;
 }
 
 static void on_read(const cake_register_result_t *result, void *arg)
 {
     cake_group_t *group = arg;
     const bool is_current = finish_register_call(group);
+    bool is_checked = false;
     if (is_current && (result->err == 0 || result->err == CAKE_ENOTFOUND))
-        use_register(group, cake_doc_value(result->doc), result->err == 0 ? result->version : 0);
+        is_checked = use_register(group, cake_doc_value(result->doc), result->err == 0 ? result->version : 0);
     else if (is_current && group->id == 0)
         explain_delay(group, result->message);
+    if (group->lookup == CAKE__LOOKUP_IDLE)
+        cake__inventory_on_lookup(group, is_checked);
     cake_doc_free(result->doc);
 }
 
@@ -169,7 +215,8 @@ typedef struct {
 static int discard_if_deleted(void *arg)
 {
     const deletion_check_t *check = arg;
-    if (check->group->id != 0 && check->stored.incarnation <= cake__group_describe(check->group).incarnation)
+    if (check->group->is_split ||
+        (check->group->id != 0 && check->stored.incarnation <= cake__group_describe(check->group).incarnation))
         return 0;
     if (check->group->id != 0)
         finish_deletion(check->group);

@@ -267,6 +267,7 @@ int cake__group_check_deletion(cake_group_t *group);
 bool cake__group_obstacle(const cake_group_t *group, char why[CAKE__GROUP_OBSTACLE_BYTES]);
 
 /* operator.c */
+void cake__groups_list_lost(const cake_groups_t *groups, cake_group_state_fn fn, void *arg);
 /* Works like cake_groups_backup, for a caller that keeps the groups open. The call blocks. */
 int cake__groups_back_up(const cake_groups_t *groups, const char *dir);
 

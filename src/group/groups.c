@@ -1,4 +1,5 @@
 /* groups.c opens and closes the groups of a node, and runs the turn that group.h describes. */
+#include "group/inventory.h"
 #include "group/replica.h"
 
 #define TURN_PASSES        6u    /* After this many passes, the turn yields to the other work of the loop. */
@@ -11,6 +12,7 @@ typedef struct {
     cake_groups_t groups;
     cake__group_peers_t peers;
     cake__wal_t wal;
+    cake__inventory_t inventory;
     bool owns_storage;
     cake_timer_t poll;
     uint64_t leave_until_ns;
@@ -141,6 +143,7 @@ static void free_extension(groups_extension_t *extension)
     }
     cake__group_erase_garbage(groups);
     cake__group_peers_free(groups);
+    cake__inventory_free(groups);
     cake__map_free(&groups->by_id);
     cake__map_free(&groups->by_name);
     size_t cursor = 0;
@@ -179,6 +182,7 @@ static void stop_serving(cake_groups_t *groups)
     }
     retire_replicas(groups);
     cake__group_peers_stop(groups);
+    cake__inventory_stop(groups);
 }
 
 static void fail_calls(cake_groups_t *groups)
@@ -289,6 +293,8 @@ static int start_extension(cake_node_t *node, void *arg)
         err = env->ops->lane_open(env, "group-snapshot", &groups->snapshot_lane);
     if (err == 0)
         err = cake__group_peers_start(groups);
+    if (err == 0)
+        cake__inventory_start(groups);
     extension->owns_storage = err == 0;
     return err;
 }
@@ -362,6 +368,7 @@ static groups_extension_t *new_extension(cake_node_t *node, const cake_groups_op
                               .scratch.alloc = &env->alloc,
                               .peers = &extension->peers,
                               .wal = &extension->wal,
+                              .inventory = &extension->inventory,
                               .disk = {.storage = options->snapshots, .env = env, .alloc = &env->alloc}};
     extension->wal = (cake__wal_t){.storage = options->wal,
                                    .position.run = cake__draw_u64(env),
@@ -378,6 +385,7 @@ static groups_extension_t *new_extension(cake_node_t *node, const cake_groups_op
     cake__map_init(&groups->by_name, groups->alloc);
     cake__map_init(&groups->kind_names, groups->alloc);
     cake__map_init(&groups->peers->by_id, groups->alloc);
+    cake__inventory_init(groups);
     return extension;
 }
 

@@ -1,4 +1,5 @@
 /* handles.c manages the struct that represents a group on this node. The struct is also the program's handle. */
+#include "group/inventory.h"
 #include "group/replica.h"
 
 #define DEFAULT_REPLICAS 3u
@@ -16,8 +17,11 @@ static cake_group_t *add_group(cake_groups_t *groups, cake_slice_t name)
     if (group == NULL)
         return NULL;
     memcpy(group->name, name.data, name.len);
-    if (cake__map_get(&groups->by_name, name) == NULL &&
-        cake__map_put(&groups->by_name, cake__slice(group->name, name.len), group) != 0) {
+    cake_group_t *first = cake__map_get(&groups->by_name, name);
+    if (first != NULL) {
+        group->namesake = first->namesake;
+        first->namesake = group;
+    } else if (cake__map_put(&groups->by_name, cake__slice(group->name, name.len), group) != 0) {
         cake__free(groups->alloc, group);
         return NULL;
     }
@@ -26,6 +30,7 @@ static cake_group_t *add_group(cake_groups_t *groups, cake_slice_t name)
     cake__list_init(&group->client.arrivals);
     cake__list_init(&group->touched_link);
     cake__list_init(&group->wal_link);
+    cake__list_init(&group->check_link);
     cake__list_init(&group->link);
     cake__list_push_back(&groups->all, &group->link);
     cake__group_touch(group);
@@ -80,6 +85,8 @@ int cake__group_learn(cake_groups_t *groups, cake_slice_t descriptor, cake_group
     group->descriptor_len = (uint32_t)descriptor.len;
     group->replicas = decoded.replicas;
     cake__group_client_reconnect(group, 0);
+    if (groups->inventory->is_rescued) /* The descriptor may come from a node that does not write it back. */
+        cake__inventory_check(group);
     *out = group;
     return 0;
 }
@@ -101,6 +108,50 @@ static void forget_unused_kind(cake_group_t *group)
         group->kind = NULL;
 }
 
+/* Leaves a struct that only stands for its name. */
+static void clear_identity(cake_group_t *group)
+{
+    cake__list_remove(&group->wal_link);
+    cake__list_remove(&group->check_link);
+    group->descriptor = NULL;
+    group->id = group->member = group->member_row = group->confirmed_ns = 0;
+    group->is_member_dirty = group->is_copy_due = group->is_split = group->is_doubted = false;
+    group->naming = CAKE__NAMING_OWN;
+    group->empty_counts = 0;
+    group->tally.is_counted = false;
+    if (group->lookup == CAKE__LOOKUP_RUNNING)
+        group->lookup = CAKE__LOOKUP_OUTDATED;
+    forget_unused_kind(group);
+    cake__group_client_reset(group);
+    cake__group_touch(group);
+}
+
+/* The program's handles point to the first struct with a name, so the surviving group of a split moves into it. */
+static void move_group(cake_group_t *from, cake_group_t *to)
+{
+    (void)cake__map_put_u64(&to->groups->by_id, from->id, to); /* Replacing an entry cannot fail. */
+    to->id = from->id;
+    to->descriptor = from->descriptor;
+    to->descriptor_len = from->descriptor_len;
+    to->has_kind_conflict = to->min_replicas != 0 && to->kind != from->kind;
+    to->kind = from->kind;
+    to->replicas = from->replicas;
+    to->member = from->member;
+    to->member_row = from->member_row;
+    to->is_member_dirty = from->is_member_dirty;
+    to->is_copy_due = from->is_copy_due;
+    to->is_split = from->is_split;
+    to->replica = from->replica;
+    if (to->replica != NULL)
+        to->replica->group = to;
+    if (cake__list_is_linked(&from->wal_link))
+        cake__list_insert_before(&from->wal_link, &to->wal_link);
+    from->replica = NULL;
+    clear_identity(from);
+    cake__inventory_check(to);
+    cake__group_doubt(to);
+}
+
 int cake__group_discard(cake_group_t *group)
 {
     cake_groups_t *groups = group->groups;
@@ -109,30 +160,45 @@ int cake__group_discard(cake_group_t *group)
     if (group->replica != NULL)
         cake__replica_retire(group->replica);
     (void)cake__map_remove_u64(&groups->by_id, group->id);
-    cake__list_remove(&group->wal_link);
     cake__free(groups->alloc, group->descriptor);
-    group->descriptor = NULL;
-    group->id = group->member = group->member_row = group->confirmed_ns = 0;
-    group->is_member_dirty = group->is_copy_due = false;
-    if (group->lookup == CAKE__LOOKUP_RUNNING)
-        group->lookup = CAKE__LOOKUP_OUTDATED;
-    forget_unused_kind(group);
-    cake__group_client_reset(group);
-    cake__group_touch(group);
+    clear_identity(group);
+    for (cake_group_t *next = group->namesake; next != NULL && group->id == 0; next = next->namesake) {
+        if (next->id != 0)
+            move_group(next, group);
+    }
     return 0;
+}
+
+static bool is_in_use(const cake_group_t *group)
+{
+    return group->replica != NULL || group->references > 0 || group->member != 0 || group->client.calls != NULL ||
+           group->lookup != CAKE__LOOKUP_IDLE || cake__list_is_linked(&group->touched_link) ||
+           group->namesake != NULL || cake__group_is_lost(group);
+}
+
+/* The struct before this one in the chain of namesakes may have waited for it. */
+static void release_name(cake_group_t *group)
+{
+    cake_group_t *previous = cake__map_get(&group->groups->by_name, cake__slice_str(group->name));
+    if (previous == group) {
+        (void)cake__map_remove(&group->groups->by_name, cake__slice_str(group->name));
+        return;
+    }
+    while (previous->namesake != group)
+        previous = previous->namesake;
+    previous->namesake = NULL;
+    cake__group_touch(previous);
 }
 
 void cake__group_collect(cake_group_t *group)
 {
     cake_groups_t *groups = group->groups;
-    if (group->replica != NULL || group->references > 0 || group->member != 0 || group->client.calls != NULL ||
-        group->lookup != CAKE__LOOKUP_IDLE || cake__list_is_linked(&group->touched_link) ||
-        (group->id != 0 && !cake__group_is_due(group, group->lookup_ns + LINGER_NS)))
+    if (is_in_use(group) || (group->id != 0 && !cake__group_is_due(group, group->lookup_ns + LINGER_NS)))
         return;
-    if (cake__map_get(&groups->by_name, cake__slice_str(group->name)) == group)
-        (void)cake__map_remove(&groups->by_name, cake__slice_str(group->name));
+    release_name(group);
     (void)cake__map_remove_u64(&groups->by_id, group->id);
     groups->env->ops->timer_cancel(groups->env, &group->timer);
+    cake__list_remove(&group->check_link);
     cake__list_remove(&group->link);
     cake__group_free(group);
 }

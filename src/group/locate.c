@@ -1,6 +1,7 @@
 /* locate.c exchanges the status of replicas. A node sends its status when it is asked, and when it receives a record
  * that it cannot handle. From a status, the receiver learns who leads, which member needs an invitation, and whether
  * its own replica has been removed. */
+#include "group/inventory.h"
 #include "group/replica.h"
 
 static void send_locate(const cake_group_t *group, cake__group_peer_t *peer)
@@ -77,6 +78,14 @@ static void send_invitation(const cake_group_t *group, cake__group_peer_t *peer,
     cake__group_record_end(peer);
 }
 
+/* The register of a new group has just been written. A later member may replace one of version 0.3.0, which has never
+ * compared the group with its register. After a failure, the next status causes another invitation. */
+static void accept_invitation(cake_group_t *group, cake__raft_member_t member)
+{
+    if (cake__replica_create(group, member) == 0 && cake__raft_config_find(&group->replica->raft.config, member.id) < 0)
+        cake__inventory_check(group);
+}
+
 /* The check of the storage ID keeps an empty disk from voting as a member that existed before. A node also has no
  * record of its membership in a deleted group, so a node that has ever discarded one asks the registers first. */
 void cake__group_on_invite(cake_groups_t *groups, cake_slice_t body)
@@ -91,7 +100,7 @@ void cake__group_on_invite(cake_groups_t *groups, cake_slice_t body)
     if (err == CAKE_ECONFLICT || (err == 0 && groups->wal->has_deletions && group->confirmed_ns == 0))
         cake__group_look_up(group);
     else if (err == 0 && member.id > group->member)
-        (void)cake__replica_create(group, member); /* After a failure, the next status causes another invitation. */
+        accept_invitation(group, member);
 }
 
 /* Any node invites the first members, because the creator of the group may have failed before it could.

@@ -1,4 +1,5 @@
 /* operator.c reports the state of replicas, and drains, backs up and rescues them. */
+#include "group/inventory.h"
 #include "group/replica.h"
 #include "register/serve.h"
 
@@ -20,6 +21,9 @@ static diagnosis_t diagnose(const cake__group_replica_t *replica)
     const cake_groups_t *groups = replica->group->groups;
     if (replica->raft.config.is_deleted)
         return (diagnosis_t){CAKE_ENOTFOUND, "The group is being deleted, which requires a leader and the registers.",
+                             false};
+    if (replica->group->is_split)
+        return (diagnosis_t){CAKE_ECONFLICT, "The name has been given to two groups, so this group rejects writes.",
                              false};
     if (replica->storage == CAKE__STORAGE_DAMAGED)
         return (diagnosis_t){CAKE_ECORRUPT, "The snapshot is missing or damaged. The replica waits to be replaced.",
@@ -86,7 +90,11 @@ static cake_group_state_t describe_replica(const cake__group_replica_t *replica,
                                 .incarnation = cake__group_describe(replica->group).incarnation,
                                 .lacks_voters = cake__replica_lacks_voters(replica),
                                 .is_settling = is_settling(replica, diagnosis.err),
-                                .leader_changes = replica->leader_changes};
+                                .leader_changes = replica->leader_changes,
+                                .id = replica->group->id,
+                                .stored_bytes = replica->file.bytes +
+                                                cake__raft_log_bytes(&raft->log, raft->snapshot.index, raft->log.last),
+                                .is_split = replica->group->is_split};
     for (unsigned i = 0; i < raft->config.count; i++) {
         const cake__raft_id_t id = raft->config.members[i].id;
         state.members[i] = (cake_group_member_t){.node_id = cake__raft_node_of(id),
@@ -124,12 +132,30 @@ int cake_groups_list(cake_groups_t *groups, cake_group_state_fn fn, void *arg)
     return fn == NULL ? CAKE_EINVAL : cake__groups_run(groups, list_replicas, &(group_inquiry_t){groups, fn, arg});
 }
 
+void cake__groups_list_lost(const cake_groups_t *groups, cake_group_state_fn fn, void *arg)
+{
+    CAKE__GROUPS_FOR_EACH(group, groups)
+    {
+        if (!cake__group_is_lost(group))
+            continue;
+        const cake_group_state_t state = {.name = group->name,
+                                          .kind = group->kind,
+                                          .err = CAKE_ECORRUPT,
+                                          .why = "The group is lost, because no member has a replica of it.",
+                                          .incarnation = cake__group_describe(group).incarnation,
+                                          .id = group->id,
+                                          .is_lost = true};
+        fn(&state, arg);
+    }
+}
+
 static int collect_stats(void *arg)
 {
     const group_inquiry_t *inquiry = arg;
     cake_groups_stats_t stats = inquiry->groups->stats, *out = inquiry->arg;
     CAKE__GROUPS_FOR_EACH(group, inquiry->groups)
     {
+        stats.lost += cake__group_is_lost(group);
         if (group->replica == NULL)
             continue;
         stats.leaders += cake__replica_leads(group->replica);
@@ -139,6 +165,7 @@ static int collect_stats(void *arg)
         stats.leaderless += group->replica->raft.leader == 0;
         stats.unhealthy += err != 0;
     }
+    cake__inventory_explain(inquiry->groups, stats.inventory_delay);
     stats.size = out->size;
     memcpy(out, &stats, (size_t)cake__min_u64(out->size, sizeof stats));
     return 0;
@@ -277,8 +304,8 @@ static int rescue_unless_deleted(cake_group_t *group)
     err = lookup_err == CAKE_ENOTFOUND ? lookup_err : cake__groups_run(groups, rescue_group, group);
     if (err == 0 && lookup_err != 0)
         cake__log(groups->node->log, CAKE_LOG_WARN,
-                  "cannot check whether the rescued group \"%s\" has been deleted: %s; if it has, the group and its "
-                  "new commands are erased when the registers return",
+                  "cannot check whether the rescued group \"%s\" has been deleted: %s; if it has, the group "
+                  "counts as split when the registers return",
                   group->name, cake_strerror(lookup_err));
     return err;
 }

@@ -128,7 +128,7 @@ int cake__groups_inspect_members(cake_node_t *node, const char *prefix, cake_gro
             continue;
         calls[started] = (remote_call_t){.node = node,
                                          .target = members[i].node_id,
-                                         .path = "/" CAKE__GROUPS "/inspect",
+                                         .path = CAKE__GROUPS_INSPECT_PATH,
                                          .request = cake__buf_slice(&request),
                                          .timeout_ms = INSPECT_TIMEOUT_MS};
         start_call(&calls[started++]);

@@ -8,13 +8,15 @@
  *   remote_serve.c  the node that is called     remote_operate.c   choosing the node for an action
  *
  * Texts and records start with a varint length, and texts include their final zero byte. Readers ignore additional
- * bytes at the end of a request or record, so later versions can append fields. */
+ * bytes at the end of a request or record, so later versions can append fields. Version 0.4.0 has appended the
+ * IDs of groups, the progress of the inventory, and a byte by which a census reports a disputed name. */
 #ifndef CAKE_GROUP_REMOTE_H
 #define CAKE_GROUP_REMOTE_H
 
-#include "group/group.h"
+#include "group/inventory.h"
 
-#define CAKE__GROUPS_DIR_MAX 900u /* This leaves room for the names of a backup's files in a path of 1,024 bytes. */
+#define CAKE__GROUPS_INSPECT_PATH "/" CAKE__GROUPS "/inspect"
+#define CAKE__GROUPS_DIR_MAX      900u /* This leaves room for the names of a backup's files in a path of 1,024 bytes. */
 
 /* The other actions apply to a group. */
 static inline bool cake__groups_acts_on_node(cake_groups_action_t action)
@@ -26,6 +28,12 @@ static inline bool cake__groups_acts_on_node(cake_groups_action_t action)
 /* If prefix is NULL, the request asks only for the metrics. */
 void cake__groups_inspection_encode(const char *prefix, cake__buf_t *out);
 bool cake__groups_inspection_decode(cake_slice_t bytes, const char **prefix);
+bool cake__groups_inspection_has_dispute(cake_slice_t bytes);
+/* Appends the record of the metrics, with the progress of the node's inventory. */
+void cake__groups_metrics_encode(const cake_groups_report_t *report, const cake__inventory_progress_t *progress,
+                                 cake__buf_t *scratch, cake__buf_t *out);
+/* Reads a reply that cake__groups_reports_decode has accepted. The progress of a node of version 0.3.0 is all zeros. */
+cake__inventory_progress_t cake__groups_progress_decode(cake_slice_t bytes);
 /* Appends the record of a replica or of the metrics. scratch is an empty buffer, and is left empty. */
 void cake__groups_report_encode(const cake_groups_report_t *report, cake__buf_t *scratch, cake__buf_t *out);
 /* Reports the replicas and then the metrics. Returns 0, or CAKE_EPARSE without having reported the metrics. */

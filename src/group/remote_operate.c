@@ -73,6 +73,12 @@ typedef struct {
     found_replica_t informed; /* This replica knows a leader if any replica does. */
     found_replica_t newest;   /* This replica has the most up-to-date log of those that are not known to be damaged. */
     found_replica_t chosen;   /* This is the replica on the node that has last run the action. */
+    uint64_t id;              /* This is the ID of the group, or 0 if no node has reported it. */
+    bool has_rivals;          /* The replicas belong to more than one group. */
+    uint16_t old_leader;      /* This leader runs version 0.3.0, and does not report the ID of its group. */
+    unsigned leader_count;
+    bool is_split;    /* A replica of any incarnation is marked as split. */
+    uint16_t lost_on; /* This node reports that the group is lost. */
 } survey_t;
 
 /* Logs are compared as in an election (Raft paper, section 5.4.1). The node ID breaks ties, so that two operators who
@@ -95,6 +101,15 @@ static bool is_damaged(const operator_t *self, uint16_t node_id)
     return false;
 }
 
+static void note_identity(survey_t *survey, uint16_t node_id, const cake_group_state_t *state)
+{
+    survey->has_rivals |= state->id != 0 && survey->id != 0 && state->id != survey->id;
+    survey->id = state->id != 0 ? state->id : survey->id;
+    survey->leader_count += state->leader == node_id;
+    if (state->leader == node_id && state->id == 0)
+        survey->old_leader = node_id;
+}
+
 static void add_to_survey(const cake_groups_report_t *report, void *arg)
 {
     survey_t *survey = arg;
@@ -103,10 +118,19 @@ static void add_to_survey(const cake_groups_report_t *report, void *arg)
         survey->silent = report->node_id;
     if (state == NULL || strcmp(state->name, survey->owner->operation.group) != 0)
         return;
+    survey->is_split |= state->is_split;
+    if (state->is_lost) {
+        survey->lost_on = report->node_id;
+        return;
+    }
     if (state->incarnation < survey->incarnation) /* This replica is left over from a deleted group. */
         return;
     if (state->incarnation > survey->incarnation)
-        *survey = (survey_t){.owner = survey->owner, .silent = survey->silent, .incarnation = state->incarnation};
+        *survey = (survey_t){.owner = survey->owner,
+                             .silent = survey->silent,
+                             .incarnation = state->incarnation,
+                             .is_split = survey->is_split};
+    note_identity(survey, report->node_id, state);
     const found_replica_t replica = {.node_id = report->node_id,
                                      .leader = state->leader,
                                      .is_healthy = state->err == 0,
@@ -126,6 +150,21 @@ static int take_survey(const operator_t *self, survey_t *survey)
 {
     *survey = (survey_t){.owner = self};
     return cake__groups_inspect_members(self->node, self->operation.group, add_to_survey, survey);
+}
+
+/* An action on a name would hit an arbitrary side of a split. */
+static int refuse_split(operator_t *self, const survey_t *survey)
+{
+    if (survey->is_split || survey->has_rivals)
+        return explain_failure(self, CAKE_ECONFLICT,
+                               "the group is split, because its name has been given to two groups; compare them with "
+                               "datacake groups, and choose one with --keep");
+    if (survey->old_leader != 0 && survey->leader_count > 1)
+        return explain_failure(self, CAKE_ECONFLICT,
+                               "the group has two leaders and may be split; try again, and upgrade node %u if the "
+                               "error persists",
+                               survey->old_leader);
+    return 0;
 }
 
 static int explain_missing_group(operator_t *self, const survey_t *survey)
@@ -208,7 +247,7 @@ static int rescue_newest_replica(operator_t *self)
         int err = take_survey(self, &survey);
         if (err == 0 && survey.silent != 0 && survey.informed.leader == 0 && pause_before_retry(self, deadline_ns) == 0)
             continue;
-        if (err != 0 || (err = check_survey_for_rescue(self, &survey)) != 0)
+        if (err != 0 || (err = refuse_split(self, &survey)) != 0 || (err = check_survey_for_rescue(self, &survey)) != 0)
             return err;
         const uint16_t target = survey.newest.node_id;
         self->outcome.last_index = survey.newest.last_index;
@@ -253,14 +292,88 @@ static int rescue_from_any_node(operator_t *self)
     return err != 0 ? err : await_durable_rescue(self);
 }
 
+/* ---- Ending a split ---------------------------------------------------------------------------------------------- */
+
+/* A node ID of 0 means that there is no such node. */
+typedef struct {
+    const cake_groups_operation_t *operation;
+    cake__buf_t hosts; /* These are the IDs of all nodes that host groups, with two bytes each. */
+    uint16_t silent;
+    uint16_t old;    /* This node has a replica, but runs version 0.3.0. */
+    uint16_t keeper; /* This node has a replica of the group to keep. */
+    bool is_split;
+} sides_t;
+
+static void add_to_sides(const cake_groups_report_t *report, void *arg)
+{
+    sides_t *sides = arg;
+    const cake_group_state_t *state = report->replica;
+    if (report->err != 0)
+        sides->silent = report->node_id;
+    if (report->stats != NULL)
+        cake__put_u16(&sides->hosts, report->node_id);
+    if (state == NULL || state->is_lost || strcmp(state->name, sides->operation->group) != 0)
+        return;
+    sides->is_split |= state->is_split;
+    if (state->id == 0)
+        sides->old = report->node_id;
+    else if (state->id == sides->operation->group_id)
+        sides->keeper = report->node_id;
+}
+
+static int check_sides(operator_t *self, const sides_t *sides)
+{
+    if (sides->silent != 0)
+        return explain_failure(self, CAKE_ENOTENOUGHNODES, "node %u did not report its replicas; try again later",
+                               sides->silent);
+    if (sides->old != 0)
+        return explain_failure(self, CAKE_EVERSION, "node %u has a replica, but runs version 0.3.0; upgrade it first",
+                               sides->old);
+    if (sides->keeper == 0)
+        return explain_failure(self, CAKE_ENOTFOUND,
+                               "no live node has a replica with that name and ID; check both with datacake groups");
+    if (!sides->is_split)
+        return explain_failure(self, CAKE_ECONFLICT, "the group is not split, so nothing has been changed");
+    return sides->hosts.err;
+}
+
+/* A node of version 0.3.0 does not know the action, but check_sides has found no replica on it. */
+static int keep_on_hosts(operator_t *self, const sides_t *sides)
+{
+    int err = 0;
+    for (cake__reader_t hosts = cake__reader(sides->hosts.data, sides->hosts.len);
+         (err == 0 || err == CAKE_EPARSE) && cake__reader_left(&hosts) > 0;)
+        err = run_on_node(self, cake__get_u16(&hosts));
+    return err == CAKE_EPARSE ? 0 : err;
+}
+
+/* The first call writes the register. The second pass undoes what the other group has done during the first pass,
+ * such as inviting a new member. */
+static int keep_from_any_node(operator_t *self)
+{
+    sides_t sides = {.operation = &self->operation, .hosts.alloc = &self->node->env->alloc};
+    int err = cake__groups_inspect_members(self->node, self->operation.group, add_to_sides, &sides);
+    if (err == 0 && (err = check_sides(self, &sides)) == 0)
+        err = run_on_node(self, sides.keeper);
+    for (unsigned pass = 0; pass < 2 && err == 0; pass++)
+        err = keep_on_hosts(self, &sides);
+    cake__buf_free(&sides.hosts);
+    if (err == CAKE_ENOTENOUGHNODES && !is_explained(self))
+        return explain_failure(self, err, "the registers are unavailable; check datacake acceptors, and try again");
+    return err;
+}
+
 /* ---- The other actions ------------------------------------------------------------------------------------------- */
 
 static int run_on_informed_replica(operator_t *self)
 {
     survey_t survey;
-    const int err = take_survey(self, &survey);
-    if (err != 0)
+    int err = take_survey(self, &survey);
+    if (err != 0 || (err = refuse_split(self, &survey)) != 0)
         return err;
+    if (survey.informed.node_id == 0 && survey.silent == 0 && survey.lost_on != 0 &&
+        self->operation.action == CAKE_GROUPS_DELETE)
+        return run_on_node(self, survey.lost_on);
     if (survey.informed.node_id == 0)
         return explain_missing_group(self, &survey);
     return run_on_node(self, survey.informed.node_id);
@@ -319,6 +432,8 @@ static int run_action(operator_t *self)
         return rescue_from_any_node(self);
     case CAKE_GROUPS_DELETE:
         return delete_from_any_node(self);
+    case CAKE_GROUPS_KEEP:
+        return keep_from_any_node(self);
     case CAKE_GROUPS_BACKUP:
         return back_up_from_any_node(self);
     case CAKE_GROUPS_DRAIN:

@@ -21,9 +21,12 @@ static int write_reports(cake_groups_t *groups, report_writer_t *writer)
     if (err != 0)
         return err;
     const cake_groups_report_t report = {.stats = &stats, .is_draining = groups->is_draining};
-    cake__groups_report_encode(&report, &writer->scratch, &writer->reply);
-    if (writer->prefix != NULL)
+    const cake__inventory_progress_t progress = cake__inventory_progress(groups);
+    cake__groups_metrics_encode(&report, &progress, &writer->scratch, &writer->reply);
+    if (writer->prefix != NULL) {
         err = cake_groups_list(groups, write_replica, writer);
+        cake__groups_list_lost(groups, write_replica, writer);
+    }
     return err != 0 ? err : writer->reply.err;
 }
 
@@ -32,6 +35,7 @@ void cake__groups_serve_inspect(cake_rpc_call_t *call, void *arg)
     cake_groups_t *groups = arg;
     report_writer_t writer = {.scratch.alloc = groups->alloc, .reply.alloc = groups->alloc};
     const bool is_valid = cake__groups_inspection_decode(cake_rpc_body(call), &writer.prefix);
+    groups->inventory->is_census_wanted |= cake__groups_inspection_has_dispute(cake_rpc_body(call));
     const int err = is_valid ? write_reports(groups, &writer) : CAKE_EPARSE;
     (void)(err != 0 ? cake_rpc_fail(call, err, NULL) : cake_rpc_reply(call, writer.reply.data, writer.reply.len));
     cake__buf_free(&writer.scratch);
@@ -48,7 +52,9 @@ static int run_on_group(cake_groups_t *groups, const cake_groups_operation_t *op
         err = cake_group_transfer(group, operation->node_id);
     else if (operation->action == CAKE_GROUPS_RESCUE)
         err = cake_group_rescue(group);
-    else
+    else if (operation->action == CAKE_GROUPS_KEEP)
+        err = cake__group_keep(group, operation->group_id);
+    else if ((err = cake__group_delete_lost(group)) == CAKE_EUNAVAILABLE)
         err = cake_group_delete(group);
     cake_group_close(group);
     return err;

@@ -57,6 +57,14 @@ bool cake__groups_inspection_decode(cake_slice_t bytes, const char **prefix)
     return reader.err == 0;
 }
 
+bool cake__groups_inspection_has_dispute(cake_slice_t bytes)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    (void)get_text(&reader, CAKE_GROUP_NAME_MAX);
+    (void)cake__get_u8(&reader);
+    return cake__get_u8(&reader) != 0;
+}
+
 static void encode_state(const cake_group_state_t *state, cake__buf_t *out)
 {
     put_text(out, state->name);
@@ -80,6 +88,10 @@ static void encode_state(const cake_group_state_t *state, cake__buf_t *out)
         cake__put_u8(out, state->members[i].is_reachable);
         cake__put_varint(out, state->members[i].lag);
     }
+    cake__put_u64(out, state->id);
+    cake__put_varint(out, state->stored_bytes);
+    cake__put_u8(out, state->is_split);
+    cake__put_u8(out, state->is_lost);
 }
 
 static bool decode_state(cake__reader_t record, cake_group_state_t *state)
@@ -107,33 +119,84 @@ static bool decode_state(cake__reader_t record, cake_group_state_t *state)
         state->members[i].is_reachable = cake__get_u8(&record) != 0;
         state->members[i].lag = cake__get_varint(&record);
     }
+    if (cake__reader_left(&record) > 0) {
+        state->id = cake__get_u64(&record);
+        state->stored_bytes = cake__get_varint(&record);
+        state->is_split = cake__get_u8(&record) != 0;
+        state->is_lost = cake__get_u8(&record) != 0;
+    }
     return record.err == 0;
 }
 
-void cake__groups_report_encode(const cake_groups_report_t *report, cake__buf_t *scratch, cake__buf_t *out)
+static void put_record(cake__buf_t *scratch, cake__buf_t *out)
 {
-    if (report->replica != NULL) {
-        encode_state(report->replica, scratch);
-    } else {
-        cake_groups_stats_t stats = *report->stats;
-        cake__put_u8(scratch, report->is_draining);
-        for (size_t i = 0; i < CAKE_COUNT_OF(stats_offsets); i++)
-            cake__put_varint(scratch, *stats_member(&stats, i));
-    }
     cake__put_string(out, cake__buf_slice(scratch));
     if (scratch->err != 0)
         out->err = scratch->err;
     cake__buf_clear(scratch);
 }
 
+void cake__groups_metrics_encode(const cake_groups_report_t *report, const cake__inventory_progress_t *progress,
+                                 cake__buf_t *scratch, cake__buf_t *out)
+{
+    cake_groups_stats_t stats = *report->stats;
+    cake__put_u8(scratch, report->is_draining);
+    for (size_t i = 0; i < CAKE_COUNT_OF(stats_offsets); i++)
+        cake__put_varint(scratch, *stats_member(&stats, i));
+    cake__put_varint(scratch, stats.divergences);
+    cake__put_varint(scratch, stats.lost);
+    cake__put_u64(scratch, progress->history);
+    cake__put_varint(scratch, progress->live_count);
+    cake__put_u16(scratch, progress->missing);
+    cake__put_u8(scratch, progress->has_groups);
+    put_record(scratch, out);
+}
+
+void cake__groups_report_encode(const cake_groups_report_t *report, cake__buf_t *scratch, cake__buf_t *out)
+{
+    if (report->replica == NULL) {
+        cake__groups_metrics_encode(report, &(cake__inventory_progress_t){.history = 0}, scratch, out);
+        return;
+    }
+    encode_state(report->replica, scratch);
+    put_record(scratch, out);
+}
+
+typedef struct {
+    bool is_draining;
+    cake_groups_stats_t stats;
+    cake__inventory_progress_t progress;
+} metrics_record_t;
+
+static bool decode_metrics(cake__reader_t record, metrics_record_t *out)
+{
+    *out = (metrics_record_t){.is_draining = cake__get_u8(&record) != 0, .stats = CAKE_GROUPS_STATS_INIT};
+    for (size_t i = 0; i < CAKE_COUNT_OF(stats_offsets); i++)
+        *stats_member(&out->stats, i) = cake__get_varint(&record);
+    if (cake__reader_left(&record) > 0) {
+        out->stats.divergences = cake__get_varint(&record);
+        out->stats.lost = cake__get_varint(&record);
+        out->progress.history = cake__get_u64(&record);
+        out->progress.live_count = cake__get_varint(&record);
+        out->progress.missing = cake__get_u16(&record);
+        out->progress.has_groups = cake__get_u8(&record) != 0;
+    }
+    return record.err == 0;
+}
+
+cake__inventory_progress_t cake__groups_progress_decode(cake_slice_t bytes)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    metrics_record_t metrics;
+    (void)decode_metrics(get_record(&reader), &metrics);
+    return metrics.progress;
+}
+
 int cake__groups_reports_decode(uint16_t node_id, cake_slice_t bytes, cake_groups_report_fn fn, void *arg)
 {
-    cake__reader_t reader = cake__reader(bytes.data, bytes.len), record = get_record(&reader);
-    cake_groups_stats_t stats = CAKE_GROUPS_STATS_INIT;
-    const bool is_draining = cake__get_u8(&record) != 0;
-    for (size_t i = 0; i < CAKE_COUNT_OF(stats_offsets); i++)
-        *stats_member(&stats, i) = cake__get_varint(&record);
-    if (record.err != 0)
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    metrics_record_t metrics;
+    if (!decode_metrics(get_record(&reader), &metrics))
         return CAKE_EPARSE;
     while (cake__reader_left(&reader) > 0) {
         cake_group_state_t state = {0};
@@ -141,7 +204,7 @@ int cake__groups_reports_decode(uint16_t node_id, cake_slice_t bytes, cake_group
             return CAKE_EPARSE;
         fn(&(cake_groups_report_t){.node_id = node_id, .replica = &state}, arg);
     }
-    fn(&(cake_groups_report_t){.node_id = node_id, .stats = &stats, .is_draining = is_draining}, arg);
+    fn(&(cake_groups_report_t){.node_id = node_id, .stats = &metrics.stats, .is_draining = metrics.is_draining}, arg);
     return 0;
 }
 
@@ -159,6 +222,9 @@ const char *cake__groups_operation_check(const cake_groups_operation_t *operatio
     case CAKE_GROUPS_TRANSFER:
     case CAKE_GROUPS_RESCUE:
     case CAKE_GROUPS_DELETE:
+    case CAKE_GROUPS_KEEP:
+        if (operation->action == CAKE_GROUPS_KEEP && operation->group_id == 0)
+            return "the ID of the group to keep is missing; datacake groups shows the IDs of a split group";
         if (!cake__is_name(cake_slice_str(operation->group), CAKE_GROUP_NAME_MAX))
             return "the name of a group must be 1 to 127 bytes of UTF-8 without control characters";
         return NULL;
@@ -181,6 +247,8 @@ void cake__groups_operation_encode(const cake_groups_operation_t *operation, cak
     cake__put_u16(out, operation->node_id);
     put_text(out, cake__groups_acts_on_node(operation->action) ? "" : operation->group);
     put_text(out, operation->action == CAKE_GROUPS_BACKUP ? operation->dir : "");
+    if (operation->action == CAKE_GROUPS_KEEP)
+        cake__put_u64(out, operation->group_id);
 }
 
 bool cake__groups_operation_decode(cake_slice_t bytes, cake_groups_operation_t *operation)
@@ -191,5 +259,7 @@ bool cake__groups_operation_decode(cake_slice_t bytes, cake_groups_operation_t *
     operation->node_id = cake__get_u16(&reader);
     operation->group = get_text(&reader, CAKE_GROUP_NAME_MAX);
     operation->dir = get_text(&reader, CAKE__GROUPS_DIR_MAX);
+    if (operation->action == CAKE_GROUPS_KEEP)
+        operation->group_id = cake__get_u64(&reader);
     return reader.err == 0 && cake__groups_operation_check(operation) == NULL;
 }

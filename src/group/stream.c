@@ -143,7 +143,7 @@ static void dispatch_record(cake__group_peer_t *peer, unsigned kind, uint64_t gr
         break;
     case CAKE__GROUP_DELETED: /* Without memory, the group stays until it reads its register. */
         if ((group = cake__map_get_u64(&peer->groups->by_id, group_id)) != NULL)
-            (void)cake__group_discard(group);
+            cake__group_on_deleted(group, body);
         break;
     case CAKE__GROUP_EFFECTS:
         if ((group = cake__map_get_u64(&peer->groups->by_id, group_id)) != NULL)

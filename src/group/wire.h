@@ -64,7 +64,7 @@ typedef enum cake__group_record_kind {
     CAKE__GROUP_LOCATE,    /* The sender asks for a STATUS record. The body is the sender's member ID, or 0. */
     CAKE__GROUP_STATUS,    /* The body is a cake__group_status_t. */
     CAKE__GROUP_INVITE,    /* The receiver starts a replica. The body is a member ID, a storage ID and a descriptor. */
-    CAKE__GROUP_DELETED,   /* The sender has read the group's tombstone in the registers. The body is empty. */
+    CAKE__GROUP_DELETED,   /* The sender has read the group's tombstone. The body is one byte, or empty in 0.3.0. */
     CAKE__GROUP_EFFECTS,   /* The body is a u64 history, a varint number and committed effects (executor.h). */
     CAKE__GROUP_AUDIT,     /* The replicas compare their states. audit.h describes the body. */
 } cake__group_record_kind_t;

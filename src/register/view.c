@@ -199,8 +199,7 @@ bool cake__is_forgotten(cake_registers_t *registers, uint16_t node_id)
     return is;
 }
 
-/* 0: none. -1: that cannot be told now. */
-static int missing_node(cake_registers_t *registers)
+int cake__missing_node(cake_registers_t *registers)
 {
     const cake_node_t *node = registers->node;
     cake_peer_info_t *peers = NULL;
@@ -224,7 +223,7 @@ bool cake__somebody_is_missing(cake_registers_t *registers, char why[CAKE_REGIST
     static const char what_to_do[] = "is unreachable and may already have chosen some: start it, or choose the "
                                      "acceptors yourself (datacake acceptors --set)";
     const char *seed = cake__node_missing_seed(registers->node);
-    const int node_id = seed == NULL ? missing_node(registers) : 0;
+    const int node_id = seed == NULL ? cake__missing_node(registers) : 0;
     if (why != NULL && seed != NULL)
         snprintf(why, CAKE_REGISTER_MESSAGE_MAX, "registers have no acceptors yet, and the seed %.100s %s", seed,
                  what_to_do);

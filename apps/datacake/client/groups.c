@@ -22,13 +22,32 @@ static const flag_t groups_flags[] = {
      "Recovers the group NAME from the permanent loss of its majority by continuing with its newest replica. "
      "Acknowledged commands may be lost. Requires --confirm."},
     {"delete", NULL, "Deletes the group NAME and all its data. Requires --confirm."},
-    {"confirm", NULL, "Accepts the loss of data that --rescue and --delete cause."},
+    {"keep", "ID",
+     "Ends a split of the group NAME by keeping the side with this ID and erasing the other side. Requires --confirm."},
+    {"confirm", NULL, "Accepts the loss of data that --rescue, --delete and --keep cause."},
     {"json", NULL, "Prints the node's JSON response."},
     CLIENT_FLAGS,
     {NULL, NULL, NULL},
 };
 
 /* ---- Listing ----------------------------------------------------------------------------------------------------- */
+
+static void print_side(const json_t *group)
+{
+    const json_t *replica;
+    size_t i;
+    long long bytes = 0;
+    if (json_object_get(group, "id") == NULL) {
+        printf("        The group is split. Upgrade the nodes of these replicas to see their side.\n");
+        return;
+    }
+    json_array_foreach(json_object_get(group, "replicas"), i, replica)
+    {
+        bytes = number_of(replica, "stored_bytes") > bytes ? number_of(replica, "stored_bytes") : bytes;
+    }
+    printf("        The group is split and rejects writes. This side has the ID %s and stores %lld bytes.\n",
+           text_of(group, "id"), bytes);
+}
 
 /* The name comes last because it can be long and can contain spaces. */
 static void print_group(const json_t *group, int term_width)
@@ -53,6 +72,12 @@ static void print_group(const json_t *group, int term_width)
            is_so(group, "healthy") ? "yes" : "no", members.len == 0 ? "-" : members.data, text_of(group, "kind"),
            text_of(group, "name"));
     text_free(&members);
+    if (is_so(group, "split")) {
+        print_side(group);
+        return;
+    }
+    if (is_so(group, "lost"))
+        printf("        The group is lost, because no member has a replica of it.\n");
     if (is_so(group, "lacks_voters"))
         printf("        The group has too few voters, and is adding members.\n");
     json_array_foreach(json_object_get(group, "replicas"), i, item)
@@ -231,6 +256,20 @@ static int delete_group(const args_t *args, const char *name)
     return status;
 }
 
+static int keep_side(const args_t *args, const char *name)
+{
+    const char *id = args_value(args, "keep", NULL);
+    json_t *response;
+    if (strlen(id) != 16 || strspn(id, "0123456789abcdefABCDEF") != 16)
+        return fail(args, EXIT_USAGE, "--keep must be an ID of 16 hexadecimal digits from datacake groups, not \"%s\"",
+                    id);
+    const int status = post_operation(args, "/groups/keep", json_pack("{s:s,s:s}", "group", name, "id", id), &response);
+    if (response != NULL)
+        printf("%s continues with the side %s\n", name, id);
+    json_decref(response);
+    return status;
+}
+
 /* ---- Choosing the mode ------------------------------------------------------------------------------------------- */
 
 typedef enum { NAME_OPTIONAL, NAME_REQUIRED, NAME_FORBIDDEN } name_rule_t;
@@ -251,11 +290,14 @@ static const groups_mode_t modes[] = {
     {"backup", NAME_FORBIDDEN, back_up_nodes, NULL},
     {"rescue", NAME_REQUIRED, rescue_group,
      "a rescue loses the acknowledged commands that the newest reachable replica lacks. If the registers are "
-     "unavailable, a rescue also succeeds for a group that has been deleted, and its new commands are lost when the "
+     "unavailable, a rescue also succeeds for a group that has been deleted, which then counts as split when the "
      "registers return. Check datacake acceptors, start all nodes that still have a replica, make sure that the "
      "missing nodes are stopped, and then add --confirm"},
     {"delete", NAME_REQUIRED, delete_group,
      "a deletion permanently erases all data of the group; add --confirm to delete it"},
+    {"keep", NAME_REQUIRED, keep_side,
+     "keeping one side permanently erases the data of the other side. Save both sides with datacake groups --backup "
+     "PATH, and then add --confirm"},
 };
 
 static int run_groups(const args_t *args)

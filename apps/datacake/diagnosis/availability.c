@@ -258,7 +258,7 @@ static void check_group(const char *group, const json_t *replica, const survey_t
                      "Group %s has no leader and is unavailable, because its data on %s was lost or restored from a "
                      "backup.\n"
                      "A rescue loses the writes that all running replicas lack, so first start every node that has a "
-                     "replica. Then, before you rescue any registers, run: datacake groups %s --rescue --confirm",
+                     "replica. Then run: datacake groups %s --rescue --confirm",
                      group, phrase_nodes(&lost).text, group);
     else if (tolerance < 0 && down.count > 0)
         findings_add(findings, "group_no_leader", SEVERITY_CRITICAL, down,
@@ -283,9 +283,76 @@ static void check_group(const char *group, const json_t *replica, const survey_t
                      group, phrase_count(voters, "voter").text, survey->count);
 }
 
+/* Returns the nodes whose replica of the group is marked as split. */
+static node_set_t find_split(const survey_t *survey, const char *group)
+{
+    node_set_t split = {0};
+    SURVEY_FOR_EACH(node, survey)
+    {
+        if (is_so(json_object_get(survey_section(node, "groups"), group), "is_split"))
+            node_set_add(&split, node->member.node_id);
+    }
+    return split;
+}
+
+/* The other checks would mix the replicas of both sides of a split, so they skip such a group. */
+static void check_replica(const survey_node_t *node, const char *group, const json_t *replica, const survey_t *survey,
+                          findings_t *findings)
+{
+    const uint16_t id = node->member.node_id;
+    const node_set_t split = find_split(survey, group);
+    if (split.count > 0 && split.ids[0] == id)
+        findings_add(
+            findings, "group_split", SEVERITY_CRITICAL, split,
+            "Group %s is split: it was created twice, so its replicas on %s reject writes, and reads depend on "
+            "the node.\n"
+            "No data has been discarded. Upgrade all nodes, compare the sides with datacake groups, and back "
+            "them up. Then run: datacake groups %s --keep ID --confirm",
+            group, phrase_nodes(&split).text, group);
+    if (split.count > 0)
+        return;
+    if (find_best_informed(survey, group) == node)
+        check_group(group, replica, survey, findings);
+    if (json_object_get(replica, "why") != NULL)
+        findings_add(findings, "group_replica_error", SEVERITY_WARNING, node_set_of(id),
+                     "The replica of group %s on node %u has an error. %s\n"
+                     "Read the log of node %u, and run: datacake groups",
+                     group, id, text_of(replica, "why"), id);
+}
+
+/* Explains why no node has a replica of the consistent databases. */
+static void check_missing_databases(const survey_t *survey, findings_t *findings)
+{
+    node_set_t leaderless = {0}, lost = {0};
+    const char *delay = NULL;
+    SURVEY_FOR_EACH(node, survey)
+    {
+        const json_t *host = survey_section(node, "group_host");
+        if (is_so(survey_section(node, "redis"), "is_leaderless"))
+            node_set_add(&leaderless, node->member.node_id);
+        if (is_so(host, "has_lost_group"))
+            node_set_add(&lost, node->member.node_id);
+        if (json_object_get(host, "inventory_delay") != NULL && (delay == NULL || node == survey->local))
+            delay = text_of(host, "inventory_delay");
+    }
+    if (lost.count > 0)
+        findings_add(findings, "group_lost", SEVERITY_CRITICAL, lost,
+                     "The consistent Redis databases are lost, because no member has a replica of them.\n"
+                     "Restore a backup. To start again with empty databases instead, run: datacake groups %s --delete "
+                     "--confirm",
+                     CAKE_REDIS_GROUP);
+    else if (leaderless.count > 0)
+        findings_add(findings, "group_no_leader", SEVERITY_CRITICAL, leaderless,
+                     "The consistent Redis databases are unavailable on %s, because no replica of them is up.\n%s%s",
+                     phrase_nodes(&leaderless).text,
+                     delay != NULL ? "The nodes report: "
+                                   : "A new cluster needs up to a minute to create the databases. Otherwise, start the "
+                                     "nodes that store them.",
+                     delay != NULL ? delay : "");
+}
+
 static void check_groups(const survey_t *survey, findings_t *findings)
 {
-    node_set_t leaderless = {0};
     SURVEY_FOR_EACH(node, survey)
     {
         const uint16_t id = node->member.node_id;
@@ -293,23 +360,18 @@ static void check_groups(const survey_t *survey, findings_t *findings)
         const json_t *replica;
         json_object_foreach(survey_section(node, "groups"), group, replica)
         {
-            if (find_best_informed(survey, group) == node)
-                check_group(group, replica, survey, findings);
-            if (json_object_get(replica, "why") != NULL)
-                findings_add(findings, "group_replica_error", SEVERITY_WARNING, node_set_of(id),
-                             "The replica of group %s on node %u has an error. %s\n"
-                             "Read the log of node %u, and run: datacake groups",
-                             group, id, text_of(replica, "why"), id);
+            check_replica(node, group, replica, survey, findings);
         }
-        if (is_so(survey_section(node, "redis"), "is_leaderless"))
-            node_set_add(&leaderless, id);
+        if (is_so(survey_section(node, "group_host"), "has_diverged"))
+            findings_add(findings, "replica_diverged", SEVERITY_WARNING, node_set_of(id),
+                         "The replica of the consistent databases on node %u has differed from the other replicas or "
+                         "from its log.\n"
+                         "Read the log of node %u. If its data directory contains the directory diverged, that "
+                         "directory holds the previous data; delete it when you no longer need it.",
+                         id, id);
     }
-    if (leaderless.count > 0 && find_best_informed(survey, CAKE_REDIS_GROUP) == NULL)
-        findings_add(findings, "group_no_leader", SEVERITY_CRITICAL, leaderless,
-                     "The consistent Redis databases are unavailable on %s, because no replica of them is up.\n"
-                     "A new cluster needs up to a minute to create the databases. Otherwise, start the nodes that "
-                     "store them.",
-                     phrase_nodes(&leaderless).text);
+    if (find_best_informed(survey, CAKE_REDIS_GROUP) == NULL)
+        check_missing_databases(survey, findings);
 }
 
 void check_availability(const survey_t *survey, findings_t *findings)
@@ -324,6 +386,6 @@ void check_availability(const survey_t *survey, findings_t *findings)
         check_readiness(node, survey, findings);
         check_lag(node, survey, findings);
     }
-    check_groups(survey, findings); /* After a restore, the groups must be rescued before the registers. */
+    check_groups(survey, findings);
     check_registers(survey, findings);
 }

@@ -5,8 +5,10 @@
 #include "server/redundancy.h"
 #include "server/resources.h"
 
+#include <limits.h>
 #include <stdio.h>
 #include <strings.h>
+#include <unistd.h>
 
 #define SERVICE_NAME "datacake.server"
 
@@ -93,7 +95,7 @@ static json_t *report_registers(cake_registers_t *registers)
 
 static void add_replica(const cake_group_state_t *state, void *groups)
 {
-    if (state->is_settling)
+    if (state->is_settling && !state->is_split)
         return;
     json_t *members = json_array();
     for (size_t i = 0; i < state->member_count; i++) {
@@ -103,8 +105,9 @@ static void add_replica(const cake_group_state_t *state, void *groups)
                                         "is_reachable", member->is_reachable, "lag", (json_int_t)member->lag));
     }
     json_object_set_new(groups, state->name,
-                        json_pack("{s:i,s:I,s:i,s:s*,s:o}", "leader", state->leader, "term", (json_int_t)state->term,
-                                  "error", state->err, "why", state->err == 0 ? NULL : state->why, "members", members));
+                        json_pack("{s:b,s:i,s:I,s:i,s:s*,s:o}", "is_split", state->is_split, "leader", state->leader,
+                                  "term", (json_int_t)state->term, "error", state->err, "why",
+                                  state->err == 0 ? NULL : state->why, "members", members));
 }
 
 static json_t *report_groups(cake_groups_t *groups)
@@ -113,6 +116,24 @@ static json_t *report_groups(cake_groups_t *groups)
     if (groups != NULL)
         (void)cake_groups_list(groups, add_replica, report); /* Groups that are closing have nothing to report. */
     return report;
+}
+
+/* A replica that has differed from the others leaves its previous data in this directory. */
+static bool has_diverged_copy(const http_options_t *options)
+{
+    char path[PATH_MAX];
+    return options->data_dir != NULL &&
+           snprintf(path, sizeof path, "%s/diverged", options->data_dir) < (int)sizeof path && access(path, F_OK) == 0;
+}
+
+static json_t *report_group_host(const http_options_t *options)
+{
+    cake_groups_stats_t stats = CAKE_GROUPS_STATS_INIT;
+    if (options->groups == NULL || cake_groups_stats(options->groups, &stats) != 0)
+        return NULL;
+    return json_pack("{s:b,s:b,s:s*}", "has_lost_group", stats.lost > 0, "has_diverged",
+                     stats.divergences > 0 || has_diverged_copy(options), "inventory_delay",
+                     stats.inventory_delay[0] == 0 ? NULL : stats.inventory_delay);
 }
 
 static void add_quota(json_t *quotas, const char *flag, uint64_t used, uint64_t limit)
@@ -161,11 +182,12 @@ static json_t *report_redis(cake_redis_t *redis)
 json_t *report_create(http_t *http)
 {
     const http_options_t *options = &http->options;
-    return json_pack("{s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o*}", "configuration",
+    return json_pack("{s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o*,s:o*}", "configuration",
                      json_deep_copy(options->diagnosis->configuration), "store", report_store(options->store), "lag_ms",
                      report_lag(options->store), "resources", report_resources(http), "quotas", report_quotas(http),
                      "certificates", report_certificates(http), "registers", report_registers(options->registers),
-                     "groups", report_groups(options->groups), "redis", report_redis(options->redis));
+                     "groups", report_groups(options->groups), "group_host", report_group_host(options), "redis",
+                     report_redis(options->redis));
 }
 
 static void serve_report(cake_rpc_call_t *call, void *arg)

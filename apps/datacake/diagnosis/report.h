@@ -11,7 +11,9 @@
  *    "registers": {"why": "..." if they are unavailable, "acceptors": 3, "down": [3], "failure_tolerance": 0},
  *                 or {"is_disabled": true},
  *    "groups": {"datacake.redis": {"leader": 1, "term": 2, "error": a CAKE_E code or 0, "why": "..." unless 0,
+ *                                  "is_split": false,
  *                                  "members": [{"id": 1, "is_voter": true, "is_reachable": true, "lag": 0}]}},
+ *    "group_host": {"has_lost_group": false, "has_diverged": false, "inventory_delay": "..." if there is one},
  *    "redis": {"is_leaderless": false, "rejects_databases": false}} */
 #ifndef DATACAKE_APP_REPORT_H
 #define DATACAKE_APP_REPORT_H

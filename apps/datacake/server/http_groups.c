@@ -9,6 +9,7 @@
 
 typedef struct {
     uint16_t node_id;
+    uint64_t side; /* This is the ID of the group if the name is split, and otherwise 0. */
     cake_group_state_t state;
     char *strings; /* This allocation holds the strings of state. */
 } replica_row_t;
@@ -89,6 +90,8 @@ static void write_replica(text_t *json, const replica_row_t *row)
     add_number(json, "commit_index", row->state.commit_index);
     add_number(json, "applied_index", row->state.applied_index);
     add_number(json, "snapshot_index", row->state.snapshot_index);
+    if (row->state.id != 0)
+        add_number(json, "stored_bytes", row->state.stored_bytes);
     if (row->state.err != 0) {
         add_string(json, "error", cake_err_name(row->state.err));
         add_string(json, "why", row->state.why);
@@ -113,15 +116,17 @@ static bool is_better_informed(const replica_row_t *row, const replica_row_t *ot
 }
 
 /* rows are the replicas of one group. The best informed replica supplies the leader, the term and the members. */
-static void write_group(group_listing_t *listing, const replica_row_t *rows, size_t count)
+static void write_group(group_listing_t *listing, const replica_row_t *rows, size_t count, bool is_split)
 {
     text_t *json = &listing->json;
     const replica_row_t *best = rows;
-    size_t problems = 0, settling = 0;
+    uint64_t id = 0;
+    size_t problems = is_split, settling = 0;
     for (size_t i = 0; i < count; i++) {
         best = is_better_informed(&rows[i], best) ? &rows[i] : best;
         problems += rows[i].state.err != 0;
-        settling += rows[i].state.is_settling;
+        settling += rows[i].state.is_settling && !is_split;
+        id = rows[i].state.id != 0 && rows[i].state.incarnation == best->state.incarnation ? rows[i].state.id : id;
     }
     const cake_group_state_t *state = &best->state;
     for (size_t i = 0; i < state->member_count; i++)
@@ -133,6 +138,9 @@ static void write_group(group_listing_t *listing, const replica_row_t *rows, siz
     text_add(json, "\"name\":");
     text_json_bytes(json, cake_slice_str(state->name));
     add_string(json, "kind", state->kind);
+    if (id != 0)
+        text_printf(json, ",\"id\":\"%016" PRIx64 "\"", id);
+    text_printf(json, ",\"split\":%s,\"lost\":%s", boolean_text(is_split), boolean_text(state->is_lost));
     add_number(json, "leader", state->leader);
     add_number(json, "term", state->term);
     text_printf(json, ",\"healthy\":%s,\"lacks_voters\":%s,\"members\":[", boolean_text(is_healthy),
@@ -147,8 +155,10 @@ static void write_group(group_listing_t *listing, const replica_row_t *rows, siz
         text_add(json, "}");
     }
     text_add(json, "],\"replicas\":[");
-    for (size_t i = 0; i < count; i++)
-        write_replica(json, &rows[i]);
+    for (size_t i = 0; i < count; i++) {
+        if (!rows[i].state.is_lost)
+            write_replica(json, &rows[i]);
+    }
     text_add(json, "]}");
 }
 
@@ -159,7 +169,7 @@ static void copy_replica(text_t *rows, uint16_t node_id, const cake_group_state_
     if (!text_reserve(rows, sizeof(replica_row_t)))
         return;
     replica_row_t *row = (void *)(rows->data + rows->len);
-    *row = (replica_row_t){node_id, *state, malloc(name_size + kind_size + why_size)};
+    *row = (replica_row_t){node_id, 0, *state, malloc(name_size + kind_size + why_size)};
     if (row->strings == NULL) {
         rows->failed = true;
         return;
@@ -183,7 +193,26 @@ static int compare_rows(const void *left, const void *right)
 {
     const replica_row_t *a = left, *b = right;
     const int order = strcmp(a->state.name, b->state.name);
+    if (order == 0 && a->side != b->side)
+        return a->side < b->side ? -1 : 1;
     return order != 0 ? order : a->node_id - b->node_id;
+}
+
+/* rows are the replicas with one name. The sides of a split are listed as separate groups. */
+static void write_name(group_listing_t *listing, replica_row_t *rows, size_t count)
+{
+    bool is_split = false;
+    for (size_t i = 0; i < count; i++)
+        is_split |= rows[i].state.is_split;
+    for (size_t i = 0; i < count && is_split; i++)
+        rows[i].side = rows[i].state.id;
+    qsort(rows, count, sizeof *rows, compare_rows);
+    for (size_t first = 0, end = 1; end <= count; end++) {
+        if (end == count || rows[end].side != rows[first].side) {
+            write_group(listing, &rows[first], end - first, is_split);
+            first = end;
+        }
+    }
 }
 
 static void *run_listing(void *arg)
@@ -199,7 +228,7 @@ static void *run_listing(void *arg)
     text_add(&listing->json, "],\"groups\":[");
     for (size_t first = 0, end = 1; end <= count; end++) {
         if (end == count || strcmp(rows[end].state.name, rows[first].state.name) != 0) {
-            write_group(listing, &rows[first], end - first);
+            write_name(listing, &rows[first], end - first);
             first = end;
         }
     }
@@ -258,6 +287,12 @@ typedef struct {
     cake_groups_outcome_t outcome;
 } group_operation_t;
 
+/* An ID is a string, because JSON numbers cannot hold 64 bits. Returns 0 if the text is not an ID. */
+static uint64_t parse_group_id(const char *text)
+{
+    return strlen(text) == 16 && strspn(text, "0123456789abcdefABCDEF") == 16 ? strtoull(text, NULL, 16) : 0;
+}
+
 /* Reads the fields that the action requires. Returns NULL, or an example of a valid body if the body is invalid. */
 static const char *read_operation(json_t *body, cake_groups_operation_t *operation)
 {
@@ -273,6 +308,13 @@ static const char *read_operation(json_t *body, cake_groups_operation_t *operati
     } else if (operation->action == CAKE_GROUPS_BACKUP) {
         example = "{\"node\":2,\"directory\":\"/backups/monday\"}, with a node ID from 1 to 65535";
         err = json_unpack(body, "{s:I,s:s!}", "node", &node_id, "directory", &operation->dir);
+    } else if (operation->action == CAKE_GROUPS_KEEP) {
+        const char *id = "";
+        example =
+            "{\"group\":\"accounts\",\"id\":\"5f3a9c0e12d47b61\"}, with the 16 hexadecimal digits of a group's ID";
+        err = json_unpack(body, "{s:s,s:s!}", "group", &operation->group, "id", &id);
+        operation->group_id = parse_group_id(id);
+        err |= operation->group_id == 0;
     } else {
         err = json_unpack(body, "{s:s!}", "group", &operation->group);
     }
@@ -322,8 +364,9 @@ static httpd_next_t serve_operation(request_t *request, cake_groups_action_t act
         return start_operation(request, action);
     group_operation_t *job = request->own;
     const cake_groups_outcome_t *outcome = &job->outcome;
-    /* CAKE_EUNAVAILABLE means that the chosen node is unsuitable, so a client should not retry as after a 503. */
-    const int err = request->answer.err == CAKE_EUNAVAILABLE ? CAKE_ECONFLICT : request->answer.err;
+    /* These errors mean that the chosen node is unsuitable, so a client should not retry as after a 503. */
+    const bool is_unsuitable = request->answer.err == CAKE_EUNAVAILABLE || request->answer.err == CAKE_EVERSION;
+    const int err = is_unsuitable ? CAKE_ECONFLICT : request->answer.err;
     if (err != 0)
         return request_error(request, err, outcome->message[0] != 0 ? outcome->message : NULL);
     if (action == CAKE_GROUPS_RESCUE)
@@ -357,6 +400,11 @@ httpd_next_t groups_rescue(request_t *request)
 httpd_next_t groups_delete(request_t *request)
 {
     return serve_operation(request, CAKE_GROUPS_DELETE);
+}
+
+httpd_next_t groups_keep(request_t *request)
+{
+    return serve_operation(request, CAKE_GROUPS_KEEP);
 }
 
 void groups_end_operation(request_t *request)

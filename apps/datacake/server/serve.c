@@ -327,6 +327,9 @@ static int start_node(server_t *server)
     config.env = server->env;
     int err = cake_node_start(&config, &server->node);
     security_wipe(&server->security);
+    /* Opening the data can take minutes. Until then, the inventory of the groups must not pass over this node. */
+    if (err == 0 && server->redis.consistent_dbs != 0)
+        err = cake_node_publish(server->node, CAKE_GROUPS_PUBLISHED, "", 1);
     return err == 0 ? 0 : fail_node(server, &config, err);
 }
 

@@ -257,8 +257,12 @@ static bool is_without_effects(const cake__resp_call_t *call, const cake__listed
 static void reply_unavailable(cake__resp_call_t *call, const cake__listed_t *listed, int err)
 {
     const bool is_exec = listed->command->run == cake__multi_exec;
-    if (err == CAKE_EUNCERTAIN &&
-        !(is_exec ? cake__multi_all(call->client, is_without_effects) : cake__has_no_effects(listed)))
+    const cake_group_t *group = call->client->server->consistent.executor.group;
+    char why[CAKE__GROUP_OBSTACLE_BYTES];
+    if (err == CAKE_ENOTENOUGHNODES && group != NULL && cake__group_obstacle(group, why))
+        cake__reply_error(&call->reply, "NOREPLICAS %s; the command has not run", why);
+    else if (err == CAKE_EUNCERTAIN &&
+             !(is_exec ? cake__multi_all(call->client, is_without_effects) : cake__has_no_effects(listed)))
         cake__reply_error(&call->reply, "UNCERTAIN a majority of the replicas has not confirmed the command in time; "
                                         "it may or may not have run");
     else if (err == CAKE_EUNCERTAIN || err == CAKE_ENOTENOUGHNODES || err == CAKE_ECLOSED)
