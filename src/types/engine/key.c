@@ -143,6 +143,13 @@ static bool is_from_peer(const cake__txn_t *txn, const cake__string_t *string)
            string->document.dot.actor != txn->store->actor;
 }
 
+/* Moves the cursor past all records that share its first `prefix_len` bytes. */
+static void skip_records(cake__cursor_t *cursor, size_t prefix_len)
+{
+    memset(cursor->after + prefix_len, 0xff, CAKE_KEY_MAX - prefix_len);
+    cursor->len = CAKE_KEY_MAX;
+}
+
 /* A key is reported at the first record of its type. For a number, that is its document if it has one. A paged scan
  * also reports a key at the records of a type that is losing a conflict, because the winner may still change. */
 static bool on_record(void *arg, const cake__found_t *found)
@@ -150,17 +157,19 @@ static bool on_record(void *arg, const cake__found_t *found)
     walk_t *walk = arg;
     cake__owner_t owner;
     cake__string_t string;
-    if (!cake__owner_of(found->key, &owner) || owner.role == CAKE__ROLE_LEASE || owner.role == CAKE__ROLE_WIPE)
+    if (!cake__owner_of(found->key, &owner))
         return true;
+    if (owner.role == CAKE__ROLE_LEASE || owner.role == CAKE__ROLE_WIPE) {
+        skip_records(walk->cursor, 2); /* All records with one of these roles share their first two bytes. */
+        return true;
+    }
     if (owner.role == CAKE__ROLE_DOCUMENT)
         return walk->fn(walk->arg, owner.key, CAKE__KEY_STRING);
     size_t held = walk->txn->read_count;
     cake__string_get(walk->txn, owner.key, &string);
     cake__key_kind_t kind = string.is_there ? CAKE__KEY_STRING : collection_kind(walk->txn, owner.key);
     cake__txn_release_to(walk->txn, held);
-    const size_t prefix_len = found->key.len - owner.rest.len;
-    memset(walk->cursor->after + prefix_len, 0xff, CAKE_KEY_MAX - prefix_len);
-    walk->cursor->len = CAKE_KEY_MAX;
+    skip_records(walk->cursor, found->key.len - owner.rest.len);
     bool is_first = !string.has_document && kind == owner.kind;
     bool may_have_moved = walk->is_paged && (kind != owner.kind || is_from_peer(walk->txn, &string));
     bool is_reported = kind != CAKE__KEY_NONE && (is_first || may_have_moved);
