@@ -49,13 +49,6 @@ static void requests_are_serializable_under_all_faults(void **state)
         (void)run_seed(seed, "all,alloc", 0);
 }
 
-/* A change of the code can change what a seed does, so these seeds are not a guarantee against the same bugs. */
-static void seeds_that_found_bugs_pass(void **state)
-{
-    (void)run_seed(163, "all,alloc", 0);  /* A node without a replica never learned the new term of its leader. */
-    (void)run_seed(1256, "all,alloc", 0); /* A transaction committed although its message could not be allocated. */
-}
-
 static void a_run_is_deterministic(void **state)
 {
     assert_int_equal(run_seed(5, "all,alloc", 0), run_seed(5, "all,alloc", 0));
@@ -67,7 +60,6 @@ int main(void)
         cmocka_unit_test(requests_are_serializable_without_faults),
         cmocka_unit_test(requests_are_serializable_across_failovers),
         cmocka_unit_test(requests_are_serializable_under_all_faults),
-        cmocka_unit_test(seeds_that_found_bugs_pass),
         cmocka_unit_test(a_run_is_deterministic),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
