@@ -4,8 +4,15 @@
  *   2. The manifests give each replica its latest snapshot.
  *   3. The entries of the write-ahead log continue those snapshots.
  *
- * Damaged rows are skipped. The remaining data cannot vote, but it can still serve for a rescue. */
+ * Damaged rows are skipped. The remaining data cannot vote, but it can still serve for a rescue.
+ *
+ * A scan of a damaged file can skip rows or end early without an error, so recovery trusts no scan to be complete.
+ * The rows have consecutive numbers, each row names the first required row, and a meta names the last row. A member
+ * record names the snapshot of its replica, and a manifest gives the size of that snapshot. */
 #include "group/replica.h"
+
+#define REPORT_BYTES 256u
+#define UNKNOWN_ROWS (UINT64_C(1) << 40) /* No log has ever had this many rows. */
 
 typedef struct {
     cake_groups_t *groups;
@@ -14,12 +21,18 @@ typedef struct {
     bool is_backup;
     uint64_t place;
     uint64_t intact_from; /* All rows from this one to the current one are present and valid. */
+    uint64_t last_row;    /* The meta names this row as the last one. It is 0 if the meta has no valid number. */
+    uint64_t scanned_row; /* The current pass has last read this valid row. */
+    uint64_t row_sum;     /* This is the sum of the numbers of the valid rows that the current pass has read. */
     cake__map_t files;    /* This map holds the IDs of the snapshot files that are in use. */
 } recovery_t;
 
 static int check_meta(void *arg, cake_slice_t name, cake_slice_t value)
 {
     recovery_t *recovery = arg;
+    if (cake__slice_equal(name, cake__slice_str(CAKE__WAL)) && value.len == 16 &&
+        cake__load_le((const uint8_t *)value.data + 8, 8) == cake__group_checksum(cake__slice(value.data, 8), 0))
+        recovery->last_row = cake__load_be(value.data, 8);
     if (!cake__slice_equal(name, cake__slice_str(CAKE_JOINED_META)))
         return cake__slice_equal(name, cake__slice_str(recovery->marker)) ? 0 : CAKE_ECONFLICT;
     recovery->is_backup |= cake__slice_equal(value, cake__slice_str(CAKE_JOINED_IN_COPY));
@@ -79,7 +92,7 @@ static int restore_member(cake_groups_t *groups, const member_record_t *record, 
 {
     cake_group_t *group;
     int err = cake__group_learn(groups, record->descriptor, &group);
-    if (err == CAKE_ECONFLICT && (err = cake__group_discard(group)) == 0) /* The deletion is in a damaged row. */
+    while (err == CAKE_ECONFLICT && (err = cake__group_discard(group)) == 0) /* The deletion is in a damaged row. */
         err = cake__group_learn(groups, record->descriptor, &group);
     if (err == 0 && origin != 0)
         err = cake__replica_create(group, record->member);
@@ -164,6 +177,15 @@ static int read_row(void *arg, const cake_row_t *row)
         return CAKE_ECORRUPT;
     const uint64_t number = cake__load_be(row->key.data, 8);
     const bool is_valid = cake__group_row_unseal(row->key, &value);
+    /* A row with a damaged key leaves a gap where it belongs, and must not disturb the order of the other rows. */
+    if (number <= recovery->scanned_row || (!is_valid && recovery->last_row != 0 && number > recovery->last_row))
+        return 0;
+    if (is_valid) {
+        recovery->scanned_row = number;
+        recovery->row_sum += number;
+    }
+    if (is_valid && number > recovery->last_row) /* Version 0.3.0 has continued the log after a downgrade. */
+        recovery->last_row = 0;
     int err =
         recovery->pass == CAKE__WAL_MEMBER ? list_row(recovery, (cake__wal_row_t){number, value.len}, is_valid) : 0;
     if (err != 0 || !is_valid)
@@ -175,11 +197,47 @@ static int read_row(void *arg, const cake_row_t *row)
     return err == 0 && reader.err != 0 ? CAKE_ECORRUPT : err;
 }
 
+/* Reads one row by its key. If is_used is false, the function only finds out whether the row exists. */
+static int fetch_row(recovery_t *recovery, uint64_t number, bool is_used)
+{
+    cake_storage_t *storage = recovery->groups->wal->storage;
+    cake_doc_t *doc = NULL;
+    uint8_t bytes[8];
+    const cake_slice_t key = cake__slice(bytes, sizeof bytes);
+    cake__store_be(bytes, number, sizeof bytes);
+    int err = storage->ops->get(storage, cake__slice_str(CAKE__WAL), key, &doc);
+    if (err == 0 && is_used)
+        err = read_row(recovery, &(cake_row_t){.key = key, .value = cake_doc_value(doc)});
+    cake_doc_free(doc);
+    return err;
+}
+
+/* A damaged index ends the scan at the same place after every start. Without this function, the node would also lose
+ * the rows that it has written since it noticed the damage. */
+static int fetch_tail(recovery_t *recovery)
+{
+    const uint64_t last = recovery->last_row;
+    uint64_t before = last;
+    int err = 0;
+    while (before > recovery->scanned_row && (err = fetch_row(recovery, before, false)) == 0)
+        before--;
+    if (err == CAKE_ENOTFOUND)
+        err = 0;
+    while (err == 0 && before < last)
+        err = fetch_row(recovery, ++before, true);
+    return err;
+}
+
 static int scan_wal(recovery_t *recovery, cake__wal_record_kind_t pass)
 {
     cake_storage_t *storage = recovery->groups->wal->storage;
+    const uint64_t previous_sum = recovery->row_sum;
     recovery->pass = pass;
-    return storage->ops->scan(storage, cake__slice_str(CAKE__WAL), &(cake_scan_t){.limit = 0}, read_row, recovery);
+    recovery->scanned_row = recovery->row_sum = 0;
+    int err = storage->ops->scan(storage, cake__slice_str(CAKE__WAL), &(cake_scan_t){.limit = 0}, read_row, recovery);
+    if (err == 0)
+        err = fetch_tail(recovery);
+    return err == 0 && pass == CAKE__WAL_ENTRIES && recovery->row_sum != previous_sum ? CAKE_ECORRUPT : err;
 }
 
 /* ---- Snapshots --------------------------------------------------------------------------------------------------- */
@@ -214,11 +272,34 @@ static int discard_unused_file(void *arg, const cake__snapshot_file_t *file)
 
 /* ---- The identity of the disk ------------------------------------------------------------------------------------ */
 
+/* A log of version 0.3.0 does not name its last row, so the storage backend has to vouch for its scans. */
+static int check_unmarked_log(recovery_t *recovery)
+{
+    cake_groups_t *groups = recovery->groups;
+    cake_storage_t *storage = groups->wal->storage;
+    char report[REPORT_BYTES] = "";
+    if (recovery->last_row != 0 || storage->ops->check == NULL)
+        return 0;
+    const int err = storage->ops->check(storage, report, sizeof report);
+    if (err != CAKE_ECORRUPT)
+        return err;
+    cake__log(groups->node->log, CAKE_LOG_ERROR, "the write-ahead log of this node's groups is damaged: %s", report);
+    recovery->last_row = recovery->scanned_row + UNKNOWN_ROWS;
+    return 0;
+}
+
+/* The numbers of lost rows are not used again. Such a row may become readable later, and would then bring back the old
+ * storage ID if it were the last one. */
 static void check_identity(const recovery_t *recovery)
 {
     cake_groups_t *groups = recovery->groups;
+    const bool has_lost_tail = groups->wal->position.row < recovery->last_row;
+    if (has_lost_tail)
+        groups->wal->position.row = recovery->last_row;
     groups->wal->start_row = groups->wal->position.row;
-    if (groups->wal->row_count == 0)
+    if (has_lost_tail)
+        cake__wal_renew_identity(groups, "has lost its last rows");
+    else if (groups->wal->row_count == 0)
         cake__wal_renew_identity(groups, groups->stats.replicas == 0 ? NULL : "is missing");
     else if (recovery->intact_from > groups->wal->identity_row)
         cake__wal_renew_identity(groups, "has missing or damaged rows");
@@ -240,6 +321,8 @@ int cake__groups_recover(cake_groups_t *groups)
                                  (cake__chunks_visitor_t){restore_snapshot, discard_unused_file, &recovery});
     if (err == 0)
         err = scan_wal(&recovery, CAKE__WAL_ENTRIES);
+    if (err == 0)
+        err = check_unmarked_log(&recovery);
     if (err == 0)
         check_identity(&recovery);
     cake__map_free(&recovery.files);

@@ -88,6 +88,66 @@ static void a_follower_gets_a_snapshot_even_if_the_stored_one_is_damaged(void **
     test_close(&test);
 }
 
+/* These functions imitate SQLite with a damaged index: a scan ends at one row, and a lookup misses that row. */
+typedef struct {
+    refusing_t refusing; /* This member is first, so that storage->ops leads back to the struct. */
+    const cake_storage_ops_t *intact;
+    uint64_t hidden_row;
+    uint64_t hidden_count; /* A lookup misses this many rows from hidden_row on. */
+} broken_index_t;
+
+typedef struct {
+    uint64_t end;
+    cake_row_fn fn;
+    void *arg;
+} short_scan_t;
+
+static int pass_early_row(void *arg, const cake_row_t *row)
+{
+    const short_scan_t *scan = arg;
+    return cake__load_be(row->key.data, 8) < scan->end ? scan->fn(scan->arg, row) : 0;
+}
+
+static int scan_broken(cake_storage_t *storage, cake_slice_t keyspace, const cake_scan_t *range, cake_row_fn fn,
+                       void *arg)
+{
+    const broken_index_t *index = (const broken_index_t *)storage->ops;
+    return index->intact->scan(storage, keyspace, range, pass_early_row, &(short_scan_t){index->hidden_row, fn, arg});
+}
+
+static int get_broken(cake_storage_t *storage, cake_slice_t keyspace, cake_slice_t key, cake_doc_t **doc)
+{
+    const broken_index_t *index = (const broken_index_t *)storage->ops;
+    const bool is_hidden = cake__load_be(key.data, 8) - index->hidden_row < index->hidden_count;
+    return is_hidden ? CAKE_ENOTFOUND : index->intact->get(storage, keyspace, key, doc);
+}
+
+static int check_broken(cake_storage_t *storage, char *report, size_t size)
+{
+    return CAKE_ECORRUPT;
+}
+
+static void break_index(broken_index_t *index, cake_storage_t *storage, uint64_t row, uint64_t count)
+{
+    *index = (broken_index_t){*(const refusing_t *)storage->ops, storage->ops, row, count};
+    index->refusing.ops.scan = scan_broken;
+    index->refusing.ops.get = get_broken;
+    index->refusing.ops.check = check_broken;
+    storage->ops = &index->refusing.ops;
+}
+
+/* Version 0.3.0 does not record the last row. */
+static void forget_last_row(cake_storage_t *storage)
+{
+    const cake_meta_write_t meta = {cake__slice_str(CAKE__WAL), cake__slice_str("1")};
+    assert_int_equal(storage->ops->write(storage, &(cake_batch_t){.metas = &meta, .meta_count = 1}), 0);
+}
+
+static cake__wal_position_t position_on(const test_cluster_t *test, int id)
+{
+    return test->nodes[id].groups->wal->position;
+}
+
 static void damage_node(test_node_t *node, int how)
 {
     if (how == 0 || how == 1)
@@ -127,6 +187,129 @@ static void a_damaged_member_does_not_vote_and_is_replaced(void **state)
     }
 }
 
+typedef enum { ERASED_TAIL, BROKEN_INDEX, BROKEN_INDEX_OF_0_3_0, TAIL_DAMAGES } tail_damage_t;
+
+/* Node 3 is down during the commands, so it cannot tell node 2 which rows that node has had. */
+static void a_member_that_has_lost_its_last_rows_does_not_vote(void **state)
+{
+    for (tail_damage_t damage = 0; damage < TAIL_DAMAGES; damage++) {
+        test_cluster_t test = {0};
+        broken_index_t index;
+        test_open(&test, 3);
+        crash_node(&test, 3);
+        add_until(&test, 1, 20);
+        const uint64_t last_row = position_on(&test, 2).row;
+        cake_storage_t *wal = test.nodes[2].wal.storage;
+        crash_node(&test, 1);
+        crash_node(&test, 2);
+        if (damage == BROKEN_INDEX_OF_0_3_0)
+            forget_last_row(wal);
+        for (int i = 0; damage == ERASED_TAIL && i < 10; i++)
+            damage_row(wal, CAKE__WAL, 0, ERASE_ROW);
+        if (damage != ERASED_TAIL)
+            break_index(&index, wal, last_row - 10, 1);
+        restart_node(&test, 2);
+        restart_node(&test, 3);
+        assert_int_equal(count_on(&test, 3), CAKE_ENOTENOUGHNODES);
+        restart_node(&test, 1);
+        assert_int_equal(count_on(&test, 3), 20);
+        wait_ms(&test, 5000);
+        assert_three_healthy_voters(&test, 2);
+        test_close(&test);
+    }
+}
+
+static void open_single_replica(test_cluster_t *test)
+{
+    const cake_group_options_t options = {sizeof options, .replicas = 1};
+    cake_group_t *group;
+    voting_open(&test->voting, 3);
+    open_groups(test, 1);
+    assert_int_equal(cake_group_open(test->nodes[1].groups, "g", "tally", &options, &group), 0);
+    assert_int_equal(cake_group_submit(group, "add", 3, NULL), 0);
+    add_until(test, 1, 20);
+}
+
+/* The damage stays, so the later scans never reach the rows that follow the rescue. */
+static void a_single_replica_serves_a_shortened_log_only_after_a_rescue(void **state)
+{
+    test_cluster_t test = {0};
+    broken_index_t index;
+    open_single_replica(&test);
+    const uint64_t last_row = position_on(&test, 1).row;
+    crash_node(&test, 1);
+    break_index(&index, test.nodes[1].wal.storage, last_row - 4, 5);
+    restart_node(&test, 1);
+    assert_int_equal(count_on(&test, 1), CAKE_ENOTENOUGHNODES);
+    assert_int_equal(replica_on(&test, 1).err, CAKE_ECORRUPT);
+    assert_int_equal(cake_group_rescue(group_on(&test, 1, "g")), 0);
+    assert_int_equal(add(&test, 1), 16);
+    crash_node(&test, 1);
+    restart_node(&test, 1);
+    assert_int_equal(count_on(&test, 1), 16);
+    test_close(&test);
+}
+
+static void rows_that_reappear_do_not_restore_the_old_storage_id(void **state)
+{
+    test_cluster_t test = {0};
+    broken_index_t index;
+    open_single_replica(&test);
+    const cake__wal_position_t before = position_on(&test, 1);
+    crash_node(&test, 1);
+    break_index(&index, test.nodes[1].wal.storage, before.row - 9, 10);
+    restart_node(&test, 1);
+    wait_ms(&test, 1000);
+    const cake__wal_position_t after = position_on(&test, 1);
+    assert_int_not_equal(after.storage, before.storage);
+    crash_node(&test, 1);
+    test.nodes[1].wal.storage->ops = index.intact;
+    restart_node(&test, 1);
+    assert_int_equal(position_on(&test, 1).storage, after.storage);
+    test_close(&test);
+}
+
+static void an_intact_log_of_version_0_3_0_keeps_its_vote(void **state)
+{
+    test_cluster_t test = {0};
+    open_single_replica(&test);
+    crash_node(&test, 1);
+    forget_last_row(test.nodes[1].wal.storage);
+    restart_node(&test, 1);
+    assert_int_equal(count_on(&test, 1), 20);
+    test_close(&test);
+}
+
+static void an_acceptor_with_a_damaged_index_does_not_open(void **state)
+{
+    test_cluster_t test = {0};
+    broken_index_t index;
+    cake_registers_t *registers;
+    test_open(&test, 3);
+    crash_node(&test, 2);
+    break_index(&index, test.voting.nodes[2].storage, 0, 0);
+    cluster_start(&test.voting.cluster, 2);
+    assert_int_equal(
+        cake_registers_open(test.voting.cluster.members[2].node, test.voting.nodes[2].storage, NULL, &registers),
+        CAKE_ECORRUPT);
+    test_close(&test);
+}
+
+static void a_leader_appends_no_entry_above_the_limit(void **state)
+{
+    static const uint8_t command[1000];
+    test_cluster_t test = {0};
+    test_open(&test, 3);
+    assert_int_equal(add(&test, 1), 1);
+    const uint64_t last_index = replica_on(&test, 1).last_index;
+    test.nodes[1].groups->peers->limits.entry_bytes = sizeof command;
+    assert_int_not_equal(cake_group_submit(group_on(&test, 1, "g"), command, sizeof command, NULL), 0);
+    assert_int_equal(replica_on(&test, 1).last_index, last_index);
+    assert_int_equal(add(&test, 1), 2);
+    test_close(&test);
+}
+
+/* The log does not record its last row here, as after the rollback of a whole disk. */
 static void a_peer_notices_that_the_last_row_is_lost(void **state)
 {
     test_cluster_t test = {0};
@@ -136,6 +319,7 @@ static void a_peer_notices_that_the_last_row_is_lost(void **state)
     const cake__raft_id_t member = group_on(&test, 2, "g")->member;
     crash_node(&test, 2);
     damage_row(test.nodes[2].wal.storage, CAKE__WAL, 0, ERASE_ROW);
+    forget_last_row(test.nodes[2].wal.storage);
     restart_node(&test, 2);
     wait_ms(&test, 10000);
     assert_true(group_on(&test, 2, "g")->member > member);
@@ -233,6 +417,12 @@ int main(void)
         cmocka_unit_test(compaction_keeps_the_vote_and_entries_of_an_idle_group),
         cmocka_unit_test(a_follower_gets_a_snapshot_even_if_the_stored_one_is_damaged),
         cmocka_unit_test(a_damaged_member_does_not_vote_and_is_replaced),
+        cmocka_unit_test(a_member_that_has_lost_its_last_rows_does_not_vote),
+        cmocka_unit_test(a_single_replica_serves_a_shortened_log_only_after_a_rescue),
+        cmocka_unit_test(rows_that_reappear_do_not_restore_the_old_storage_id),
+        cmocka_unit_test(an_intact_log_of_version_0_3_0_keeps_its_vote),
+        cmocka_unit_test(an_acceptor_with_a_damaged_index_does_not_open),
+        cmocka_unit_test(a_leader_appends_no_entry_above_the_limit),
         cmocka_unit_test(a_peer_notices_that_the_last_row_is_lost),
         cmocka_unit_test(a_rescue_continues_from_a_copy),
         cmocka_unit_test(malformed_rows_with_valid_checksums_are_handled),

@@ -239,11 +239,17 @@ static void write_row(void *arg)
     cake__group_row_seal(key, &wal->row);
     writes[wal->erase_count] = cake__group_row_write(CAKE__WAL, key, cake__buf_slice(&wal->row));
 
+    uint8_t last_row[16];
+    memcpy(last_row, key.data, 8);
+    cake__store_le(last_row + 8, cake__group_checksum(key, 0), 8);
+
     /* A backup changes the second meta, which lets a restored node recognize its copy. */
-    const cake_meta_write_t metas[] = {{cake__slice_str(CAKE__WAL), cake__slice_str("1")},
+    const cake_meta_write_t metas[] = {{cake__slice_str(CAKE__WAL), cake__slice(last_row, sizeof last_row)},
                                        {cake__slice_str(CAKE_JOINED_META), cake__slice_str("\1")}};
-    const cake_batch_t batch = {
-        .writes = writes, .write_count = wal->erase_count + 1, .metas = metas, .meta_count = wal->has_metas ? 2 : 0};
+    const cake_batch_t batch = {.writes = writes,
+                                .write_count = wal->erase_count + 1,
+                                .metas = metas,
+                                .meta_count = wal->is_new_identity ? 2 : 1};
     wal->result = wal->row.err != 0 ? wal->row.err : wal->storage->ops->write(wal->storage, &batch);
     wal->row.len = len;
     wal->row.err = 0;
@@ -316,8 +322,8 @@ void cake__wal_flush(cake_groups_t *groups)
     if (wal->state != CAKE__WAL_IDLE)
         return;
     wal->erase_count = count_erasable_rows(wal);
-    wal->has_metas = !cake__wal_has_identity(wal);
-    const bool is_needed = wal->erase_count > 0 || wal->has_metas || wal->deletions.len > 0;
+    wal->is_new_identity = !cake__wal_has_identity(wal);
+    const bool is_needed = wal->erase_count > 0 || wal->is_new_identity || wal->deletions.len > 0;
     if ((!is_needed && cake__list_is_empty(&wal->waiting)) || !cake__wal_reserve_row(groups))
         return;
     cake__buf_clear(&wal->row);

@@ -12,6 +12,9 @@
  * The origin identifies a replica, and is 0 in the member record of a node that has none. A group *pins* the rows from
  * its latest member record, or from the first entry after its snapshot if that entry is older. Earlier rows are erased.
  *
+ * The rows cannot prove that none is missing at the end. The batch that writes a row therefore also stores the row's
+ * number, with a checksum, in the meta CAKE__WAL. Version 0.3.0 stores "1" there, and ignores the value.
+ *
  * The storage ID is a random number that stands for the promise to remember all votes and entries. A node that cannot
  * keep this promise takes a new storage ID, and its existing replicas stop voting. */
 #ifndef CAKE_GROUP_WAL_H
@@ -19,7 +22,7 @@
 
 #include "group/group.h"
 
-#define CAKE__WAL "group-wal" /* This names the keyspace of the rows and the meta that marks the storage backend. */
+#define CAKE__WAL "group-wal" /* This names the keyspace of the rows and the meta with the last row's number. */
 
 typedef enum cake__wal_record_kind { CAKE__WAL_MEMBER, CAKE__WAL_ENTRIES, CAKE__WAL_DELETION } cake__wal_record_kind_t;
 
@@ -56,7 +59,7 @@ typedef struct cake__wal {
     cake_work_t work;
     cake__buf_t row;
     size_t erase_count;
-    bool has_metas;
+    bool is_new_identity; /* The row is the first one of its storage ID. */
     uint64_t started_ns;
     int result;  /* The lane owns this member while it writes. */
     int failure; /* This is the error of the previous attempt, or 0. */
