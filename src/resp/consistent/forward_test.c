@@ -133,6 +133,17 @@ static void a_write_that_was_never_sent_has_not_run(void **state)
     assert_answer(&site->clients[3], "GET k", NIL);
 }
 
+static void an_outcome_that_fits_into_no_entry_fails_and_changes_nothing(void **state)
+{
+    forward_site_t *site = *state;
+    assert_answer(&site->clients[2], "SETRANGE first 60000 x\r\nSETRANGE second 60000 x", ":60001\r\n:60001\r\n");
+    for (int id = 1; id <= NODES; id++)
+        site->test.nodes[id].groups->peers->limits = cake__group_limits(4096);
+    assert_contains(&site->clients[2], "SETRANGE large 200000 x", "-ERR ");
+    assert_contains(&site->clients[1], "MGET first second", "-ERR ");
+    assert_answer(&site->clients[2], "EXISTS large\r\nSET small 1", ":0\r\n" OK);
+}
+
 /* ---- Clients that have gone -------------------------------------------------------------------------------------- */
 
 /* The commands have to wait behind the request of another client, and the transaction is an item of its own. */
@@ -276,6 +287,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         ON_SITE(a_sent_command_is_uncertain_unless_it_has_no_effects),
         ON_SITE(a_write_that_was_never_sent_has_not_run),
+        ON_SITE(an_outcome_that_fits_into_no_entry_fails_and_changes_nothing),
         ON_SITE(a_healthy_node_runs_the_commands_of_a_closed_connection),
         ON_SITE(a_node_that_is_cut_off_drops_the_commands_of_a_closed_connection),
         ON_SITE(commands_behind_a_stuck_request_are_dropped_with_their_successors),
