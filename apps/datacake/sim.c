@@ -22,8 +22,9 @@ static const flag_t flags[] = {
     {"seeds", "N", "Runs N consecutive seeds. Default: 100."},
     {"from", "S", "Sets the first seed for --seeds. Default: 1."},
     {"workload", "NAME",
-     "Selects what the clients test: store (documents, data types and registers), groups (Raft groups) or consistent "
-     "(consistent Redis databases). With groups and consistent, the defaults are 30 seconds, the memory backend and no "
+     "Selects what the clients test: store (documents, data types and registers), merging (only data types), "
+     "groups (Raft groups) or consistent (consistent Redis databases). With groups and consistent, the defaults are 30 "
+     "seconds, the memory backend and no "
      "writes to the store. Default: store."},
     {"faults", "LIST",
      "Limits the faults that a seed may inject to a comma-separated list such as loss,crash. The words all and none "
@@ -441,9 +442,13 @@ static int read_workload(const args_t *args, cake_sim_options_t *options)
     const char *name = args_value(args, "workload", "store");
     if (strcasecmp(name, "store") == 0)
         return 0;
+    if (strcasecmp(name, "merging") == 0) {
+        options->workload = cake_sim_merging_workload();
+        return 0;
+    }
     const bool is_consistent = strcasecmp(name, "consistent") == 0;
     if (!is_consistent && strcasecmp(name, "groups") != 0)
-        return fail(args, EXIT_USAGE, "--workload must be store, groups or consistent, not \"%s\"", name);
+        return fail(args, EXIT_USAGE, "--workload must be store, merging, groups or consistent, not \"%s\"", name);
     if (options->no_registers)
         return fail(args, EXIT_USAGE, "--workload %s requires registers; remove --no-registers", name);
     options->workload = is_consistent ? cake_sim_consistent_workload() : cake_sim_group_workload();

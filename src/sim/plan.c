@@ -195,12 +195,26 @@ static void draw_streams(cake__trial_t *trial)
     trial->plan.streams = is_drawn && trial->options.writes > 0 ? streams : 0;
 }
 
+/* The workload has no hooks. It turns on the clients of kinds.h and redis.h, which other runs have only by chance. */
+const cake_sim_workload_t *cake_sim_merging_workload(void)
+{
+    static const char name[] = "merging"; /* Unlike a literal, the array has an address that no other name shares. */
+    static const cake_sim_workload_t workload = {.size = sizeof workload, .name = name};
+    return &workload;
+}
+
+static bool has_merging_workload(const cake__trial_t *trial)
+{
+    return trial->workload.name == cake_sim_merging_workload()->name;
+}
+
 /* Wipes that are dropped while a node is away need much at once, which would meet in one run of 400: collections, nodes
  * that are forgotten, and queues so short that contexts have holes. */
 static bool draws_wipes(cake__trial_t *trial)
 {
     const uint32_t kinds = CAKE_SIM_FORGET | CAKE_SIM_PARTITION;
-    bool is_drawn = cake__below(trial, CAKE__TRIAL_DRAW_WIPES, 16) == 0 && trial->options.workload == NULL &&
+    bool is_drawn = cake__below(trial, CAKE__TRIAL_DRAW_WIPES, 16) == 0 &&
+                    (trial->options.workload == NULL || has_merging_workload(trial)) &&
                     (trial->options.faults & kinds) == kinds;
     trial->plan.kinds |= is_drawn ? kinds : 0;
     return is_drawn;
@@ -233,6 +247,8 @@ void cake__plan_draw(cake__trial_t *trial)
     trial->plan.has_kinds = cake__below(trial, CAKE__TRIAL_DRAW_KINDS, 3) == 0;
     trial->plan.has_redis =
         trial->plan.has_kinds && trial->options.workload == NULL && cake__below(trial, CAKE__TRIAL_DRAW_REDIS, 2) == 0;
+    if (has_merging_workload(trial))
+        trial->plan.has_kinds = trial->plan.has_redis = true;
     if (has_wipes)
         draw_wipes(trial);
 }
