@@ -8,35 +8,42 @@
 #include <stdio.h>
 
 #define MEAN_MS    100u
-#define ACTS_MAX   4096u
 #define SHORT_MS   500u
 #define TTL_MS     20000u
 #define LONG_MS    7200000u /* longer than any run, unless a day passes at once */
 #define HORIZON_MS 1800000u /* what ends later is not waited for */
-#define NO_ACT     UINT32_MAX
-#define BUSY_FOR   24u /* calls */
+#define BUSY_FOR   24u      /* calls */
 
 static const char *const spaces[CAKE__KIND_SPACES] = {"kinds-1", "kinds-2"};
 static const char *const kind_names[CAKE__KIND_COUNT] = {"document", "field", "member", "score", "counter"};
 static const char *const act_names[CAKE__ACT_COUNT] = {
     "puts", "deletes", "changes the TTL of", "clears", "drops", "expires", "adds to", "sets", "deletes"};
 
+static const cake__model_type_t model_types[CAKE__KIND_COUNT] = {CAKE__MODEL_STRING, CAKE__MODEL_HASH, CAKE__MODEL_SET,
+                                                                 CAKE__MODEL_SORTED, CAKE__MODEL_COUNTER};
+static const cake__verb_t verbs[CAKE__ACT_COUNT] = {CAKE__VERB_PUT,   CAKE__VERB_REMOVE, CAKE__VERB_EXTEND,
+                                                    CAKE__VERB_CLEAR, CAKE__VERB_FLUSH,  CAKE__VERB_EXPIRE,
+                                                    CAKE__VERB_ADD,   CAKE__VERB_PUT,    CAKE__VERB_DEL};
+
+/* An ask is one call. A read is freed when it completes, and any other call stays in the history of its key. */
 typedef struct ask {
     cake__list_t link;
     cake__trial_node_t *node;
-    uint32_t act, place; /* act NO_ACT: it reads */
-    cake__viewer_t viewer;
+    uint32_t place;
+    cake__act_kind_t kind; /* A read has the kind CAKE__ACT_COUNT. */
+    cake__span_t span;
+    cake__act_t act;
 } ask_t;
 
 struct cake__kinds {
-    cake__list_t asks;
-    cake__ledger_t ledger;
-    cake__act_t acts[ACTS_MAX];
+    cake__list_t running, completed;
+    uint64_t events;
+    uint32_t count;   /* This many calls other than reads have been made. */
     uint32_t allowed; /* bits of acts; a run has not all of them */
     bool is_waiting;  /* a call on a thread of its own */
     uint32_t busy;    /* a place that many work on just now */
     uint32_t additions[CAKE__KIND_PLACES], settings[CAKE__KIND_PLACES];
-    uint64_t known[CAKE__TRIAL_NODES_MAX][CAKE__KIND_PLACES]; /* additions that a node has shown, or made */
+    cake__history_t keys[CAKE__KIND_PLACES]; /* A collection uses the history of its first place. */
 };
 
 static uint64_t below(cake__trial_t *trial, uint64_t bound)
@@ -89,36 +96,38 @@ static cake_key_t collection(void)
 
 /* ---- looking ------------------------------------------------------------------------------------------------------*/
 
-static void look_now(const cake__trial_node_t *node, cake__viewer_t *viewer)
+static cake__history_t *history_of(const cake__trial_node_t *node, uint32_t place)
 {
-    cake__trial_t *trial = node->trial;
-    bool is_right = (trial->plan.kinds & CAKE_SIM_CLOCK) == 0;
-    uint64_t now_ms = cake__wall_ms(cake__host_env(node->host));
-    uint64_t off_ms = is_right ? 0 : 2 * trial->plan.clock_offset_ms + 1000; /* some clock may have ended it before */
-    viewer->from_ms = viewer->from_ms == 0 ? now_ms : cake__min_u64(viewer->from_ms, now_ms);
-    now_ms = cake__max_u64(now_ms, cake__world_wall_ms(trial->world)) + off_ms;
-    viewer->now_ms = cake__max_u64(viewer->now_ms, now_ms);
-    viewer->is_lenient = cake__may_lose_writes(trial);
-    viewer->has_format_2 = !trial->plan.has_versions && trial->result->joins + trial->result->disk_losses == 0;
+    return &node->trial->kinds->keys[place - cake__kind_name(place)];
 }
 
-static cake__viewer_t view_of(const cake__trial_node_t *node)
+static void begin_ask(ask_t *ask, cake__trial_node_t *node, uint32_t place)
 {
-    cake__viewer_t viewer = {.node_id = node->id, .asked = ++node->trial->kinds->ledger.events};
-    look_now(node, &viewer);
-    return viewer;
+    *ask = (ask_t){.node = node, .place = place, .kind = CAKE__ACT_COUNT};
+    ask->act = (cake__act_t){.span = &ask->span,
+                             .verb = CAKE__VERB_LOOK,
+                             .type = model_types[cake__kind_of(place)],
+                             .name = cake__kind_name(place)};
+    cake__span_begin(&ask->span, node, ++node->trial->kinds->events);
 }
 
 static void show(const cake_doc_t *doc, double score, cake__shown_t *out)
 {
-    cake_slice_t value = cake_doc_value(doc);
-    *out = (cake__shown_t){.hlc = cake_doc_timestamp(doc), .ends_ms = cake_doc_expires(doc), .number = UINT32_MAX};
-    if (out->ends_ms == 0)
-        out->ends_ms = CAKE__NEVER_MS;
-    if (value.len == sizeof out->number)
-        memcpy(&out->number, value.data, sizeof out->number);
-    else if (value.len > 0)
-        out->number = (uint32_t)score;
+    const cake_slice_t value = cake_doc_value(doc);
+    uint32_t number = (uint32_t)score;
+    if (value.len == sizeof number)
+        memcpy(&number, value.data, sizeof number);
+    *out = (cake__shown_t){.exists = true,
+                           .put = value.len > 0 ? (int64_t)number : CAKE__ANY_PUT,
+                           .hlc = cake_doc_timestamp(doc),
+                           .ends_ms = cake_doc_expires(doc) != 0 ? cake_doc_expires(doc) : CAKE__NEVER_MS};
+}
+
+static cake__shown_t show_counter(int64_t value)
+{
+    const int64_t setting = value & CAKE__SETTINGS_MAX;
+    return (cake__shown_t){
+        .exists = value != 0, .put = setting, .increments = value - setting, .ends_ms = CAKE__NEVER_MS};
 }
 
 static int read_place(const cake__trial_node_t *node, uint32_t place, cake__shown_t *out)
@@ -146,33 +155,39 @@ static int read_place(const cake__trial_node_t *node, uint32_t place, cake__show
     return err == CAKE_ENOTFOUND ? 0 : err;
 }
 
-static void check(const cake__trial_node_t *node, uint32_t place, const cake__shown_t *shown,
-                  const cake__viewer_t *viewer)
+static void check_sight(ask_t *ask, cake__sight_t *sight)
 {
-    char why[160];
-    cake__ledger_check(&node->trial->kinds->ledger, place, shown, viewer, why);
+    cake__trial_node_t *node = ask->node;
+    char why[CAKE__WHY_BYTES];
+    sight->type = ask->act.type;
+    cake__span_end(&ask->span, node, ++node->trial->kinds->events);
+    cake__model_check(history_of(node, ask->place), &ask->act, sight, why);
     if (why[0] != '\0')
-        cake__violation(node->trial, "kinds", "node %u, reading %s %u%s, returned %s", node->id,
-                        kind_names[cake__kind_of(place)], (unsigned)place, viewer->is_at_quorum ? " at quorum" : "",
-                        why);
+        cake__violation(node->trial, "kinds", "node %u, reading %s %u%s, %s", node->id,
+                        kind_names[cake__kind_of(ask->place)], (unsigned)ask->place,
+                        ask->span.reads_quorum ? " at quorum" : "", why);
 }
 
-static void check_value(const cake__trial_node_t *node, uint32_t place, int64_t value, const cake__viewer_t *viewer)
+static void check(ask_t *ask, cake__shown_t shown)
 {
-    char why[160];
-    cake__counts_check(&node->trial->kinds->ledger, place, value, viewer, why);
-    if (why[0] != '\0')
-        cake__violation(node->trial, "kinds", "counter %u on node %u %s", (unsigned)place, node->id, why);
+    cake__sight_t sight = {.names = 1u << ask->act.name};
+    sight.places[ask->act.name] = shown;
+    check_sight(ask, &sight);
+}
+
+static void check_ttl(ask_t *ask, uint64_t ends_ms)
+{
+    check_sight(ask, &(cake__sight_t){.ends_ms = ends_ms != 0 ? ends_ms : CAKE__NEVER_MS});
 }
 
 /* ---- asking -------------------------------------------------------------------------------------------------------*/
 
-static ask_t *new_ask(cake__trial_node_t *node, uint32_t place, uint32_t act)
+static ask_t *new_ask(cake__trial_node_t *node, uint32_t place)
 {
     ask_t *ask = cake__sim_alloc(sizeof *ask);
-    *ask = (ask_t){.node = node, .place = place, .act = act, .viewer = view_of(node)};
+    begin_ask(ask, node, place);
     cake__list_init(&ask->link);
-    cake__list_push_back(&node->trial->kinds->asks, &ask->link);
+    cake__list_push_back(&node->trial->kinds->running, &ask->link);
     return ask;
 }
 
@@ -205,45 +220,59 @@ static cake__fate_t fate_after(int err)
 static void end_act(ask_t *ask, int err, cake_hlc_t timestamp)
 {
     struct cake__kinds *kinds = ask->node->trial->kinds;
-    cake__act_t *act = &kinds->acts[ask->act];
-    act->ended = ++kinds->ledger.events;
+    cake__act_t *act = &ask->act;
+    cake__span_end(&ask->span, ask->node, ++kinds->events);
     act->fate = fate_after(err);
-    act->is_at_quorum = act->is_at_quorum && err == 0;
+    act->has_quorum = act->has_quorum && err == 0;
     if (ask->node->node != NULL)
-        act->most = cake_clock_last(cake_node_clock(ask->node->node));
-    if (act->kind == CAKE__ACT_EXTEND)
-        act->version = timestamp;
-    else if (act->fate == CAKE__IS_DONE && act->kind <= CAKE__ACT_DROP)
-        act->least = act->most = timestamp;
-    if (act->kind == CAKE__ACT_ADD && act->fate == CAKE__IS_DONE)
-        kinds->known[act->node_id - 1][act->place] |= UINT64_C(1) << act->number;
-    cake__note_of(ask->node, CAKE__MARK_NONE, "operation %u completes: %s %llx", (unsigned)ask->act,
+        ask->span.most = cake_clock_last(cake_node_clock(ask->node->node));
+    if (ask->kind == CAKE__ACT_EXTEND) {
+        act->has_target = timestamp != 0;
+        act->target = (cake__shown_t){.put = CAKE__ANY_PUT, .hlc = timestamp};
+    } else if (act->fate == CAKE__IS_DONE && ask->kind <= CAKE__ACT_DROP) {
+        ask->span.least = ask->span.most = timestamp;
+    }
+    cake__note_of(ask->node, CAKE__MARK_NONE, "operation %u completes: %s %llx", (unsigned)act->number,
                   err == 0 ? "ok" : cake_err_name(err), (unsigned long long)timestamp);
-    end(ask);
+    cake__list_remove(&ask->link);
+    cake__list_push_back(&kinds->completed, &ask->link);
 }
 
 static void on_written(const cake_result_t *result, void *arg)
 {
     ask_t *ask = arg;
-    const cake__act_t *act = &ask->node->trial->kinds->acts[ask->act];
-    look_now(ask->node, &ask->viewer);
-    if (act->kind == CAKE__ACT_EXTEND && result->err == CAKE_ENOTFOUND)
-        check(ask->node, ask->place, &(cake__shown_t){0}, &ask->viewer);
+    if (ask->kind == CAKE__ACT_EXTEND && result->err == CAKE_ENOTFOUND)
+        check(ask, (cake__shown_t){0});
     end_act(ask, result->err, result->timestamp);
+}
+
+/* The value shows all increments in the node's share, except for those that have failed or were overwritten. */
+static cake_hlc_t share_began_after(const ask_t *addition, int64_t value)
+{
+    const cake__history_t *history = history_of(addition->node, addition->place);
+    cake_hlc_t since = addition->span.least;
+    for (uint32_t i = 0; i < history->count; i++) {
+        const cake__act_t *act = history->acts[i];
+        if (act->verb == CAKE__VERB_PUT || act->verb == CAKE__VERB_DEL)
+            return 0;
+        if (act->verb == CAKE__VERB_ADD && act->span->node_id == addition->span.node_id &&
+            ((value & act->value) != 0 || act->fate != CAKE__IS_DONE))
+            since = cake__min_u64(since, act->span->least);
+    }
+    return since - 1;
 }
 
 /* Nothing is written if there is no counter to delete here. */
 static void on_counted(const cake_result_t *result, int64_t value, void *arg)
 {
-    const ask_t *ask = arg;
+    ask_t *ask = arg;
     bool was_there = result->err != 0 || result->timestamp != 0;
-    cake__act_t *act = &ask->node->trial->kinds->acts[ask->act];
-    if (act->kind == CAKE__ACT_ADD && result->err == 0)
-        act->since = cake__counts_since(&ask->node->trial->kinds->ledger, act, value);
-    if (act->kind == CAKE__ACT_UNSET && !was_there)
-        end_act(arg, CAKE_ENOTFOUND, 0);
+    if (ask->kind == CAKE__ACT_ADD && result->err == 0)
+        ask->act.since = share_began_after(ask, value);
+    if (ask->kind == CAKE__ACT_UNSET && !was_there)
+        end_act(ask, CAKE_ENOTFOUND, 0);
     else
-        end_act(arg, result->err, result->timestamp);
+        end_act(ask, result->err, result->timestamp);
 }
 
 static int write_one(const ask_t *ask, const cake_edit_t *edit, const cake_write_options_t *options)
@@ -266,13 +295,15 @@ static int write_one(const ask_t *ask, const cake_edit_t *edit, const cake_write
 static int write(const ask_t *ask, const cake__act_t *act, const cake_write_options_t *options)
 {
     const cake__kind_t kind = cake__kind_of(ask->place);
-    const double score = ask->act;
-    cake_edit_t edit = {
-        .key = name_of(ask->place), .is_delete = act->kind == CAKE__ACT_DEL, .ttl_ms = act->ttl_ms, .value = &ask->act};
+    const double score = act->number;
+    cake_edit_t edit = {.key = name_of(ask->place),
+                        .is_delete = ask->kind == CAKE__ACT_DEL,
+                        .ttl_ms = act->ttl_ms,
+                        .value = &act->number};
     if (kind == CAKE__OF_SCORES)
         edit.value = &score;
     if (!edit.is_delete && kind != CAKE__OF_MEMBERS)
-        edit.len = kind == CAKE__OF_SCORES ? sizeof score : sizeof ask->act;
+        edit.len = kind == CAKE__OF_SCORES ? sizeof score : sizeof act->number;
     return write_one(ask, &edit, options);
 }
 
@@ -320,7 +351,7 @@ static int call(ask_t *ask, const cake__act_t *act, cake_consistency_t level)
     cake_types_t *types = types_of(ask->node, ask->place);
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
     options.level = level;
-    switch (act->kind) {
+    switch (ask->kind) {
     case CAKE__ACT_PUT:
     case CAKE__ACT_DEL:
         return write(ask, act, &options);
@@ -334,9 +365,9 @@ static int call(ask_t *ask, const cake__act_t *act, cake_consistency_t level)
         return cake_types_expire_async(types, public_kind(ask->place), whole_of(ask->place), act->ttl_ms, level,
                                        on_written, ask);
     case CAKE__ACT_ADD:
-        return cake_counter_add_async(types, name_of(ask->place), cake__addition(act->number), level, on_counted, ask);
+        return cake_counter_add_async(types, name_of(ask->place), act->value, level, on_counted, ask);
     case CAKE__ACT_SET:
-        return cake_counter_set_async(types, name_of(ask->place), act->number, level, on_counted, ask);
+        return cake_counter_set_async(types, name_of(ask->place), act->value, level, on_counted, ask);
     default:
         return cake_counter_del_async(types, name_of(ask->place), level, on_counted, ask);
     }
@@ -385,6 +416,24 @@ static cake__act_kind_t draw_act(cake__trial_t *trial, uint32_t place)
     return is_possible && !is_full && (kinds->allowed >> kind & 1) != 0 ? kind : CAKE__ACT_COUNT;
 }
 
+static ask_t *new_act(cake__trial_node_t *node, uint32_t place, cake__act_kind_t kind)
+{
+    struct cake__kinds *kinds = node->trial->kinds;
+    ask_t *ask = new_ask(node, place);
+    ask->kind = kind;
+    ask->span.dropped_below = cake__cleared_below(node->store, cake__slice_str(space_of(place)));
+    ask->act.verb = verbs[kind];
+    ask->act.value = ask->act.number = ++kinds->count;
+    for (uint32_t other = 0; other < CAKE__KIND_PLACES; other++) {
+        const bool is_dropped =
+            kind == CAKE__ACT_DROP && cake__kind_space(other) == cake__kind_space(place) && cake__kind_name(other) == 0;
+        cake__history_t *history = &kinds->keys[other];
+        if (is_dropped || history == history_of(node, place))
+            history->acts[history->count++] = &ask->act;
+    }
+    return ask;
+}
+
 static void act_on(cake__trial_node_t *node, uint32_t place)
 {
     cake__trial_t *trial = node->trial;
@@ -395,31 +444,21 @@ static void act_on(cake__trial_node_t *node, uint32_t place)
     if (is_about_ends(kinds) && kind == CAKE__ACT_END && node->id != 1 && below(trial, 3) != 0)
         kind = CAKE__ACT_COUNT; /* to end what is over makes that final */
     const cake_consistency_t level = below(trial, 2) == 0 ? CAKE_NONE : CAKE_QUORUM;
-    if (kind == CAKE__ACT_COUNT || kinds->ledger.count == ACTS_MAX)
+    if (kind == CAKE__ACT_COUNT || kinds->count == CAKE__ACTS_MAX)
         return;
-    uint32_t number = kinds->ledger.count++;
-    ask_t *ask = new_ask(node, place, number);
-    cake__act_t *act = &kinds->acts[number];
-    *act = (cake__act_t){.kind = kind,
-                         .place = place,
-                         .node_id = node->id,
-                         .is_at_quorum = level == CAKE_QUORUM,
-                         .asked = ask->viewer.asked,
-                         .least = cake_clock_last(cake_node_clock(node->node)) + 1,
-                         .most = UINT64_MAX,
-                         .wall_ms = ask->viewer.from_ms,
-                         .saw = kinds->known[node->id - 1][place],
-                         .knew = cake__cleared_below(node->store, cake__slice_str(space_of(place)))};
+    ask_t *ask = new_act(node, place, kind);
+    cake__act_t *act = &ask->act;
+    act->has_quorum = level == CAKE_QUORUM;
     if (kind == CAKE__ACT_PUT || kind == CAKE__ACT_EXTEND || kind == CAKE__ACT_END)
         act->ttl_ms = draw_ttl(trial);
     if (kind == CAKE__ACT_END && is_about_ends(kinds))
         act->ttl_ms = node->id == 1 ? LONG_MS : 1 + below(trial, SHORT_MS);
     if (kind == CAKE__ACT_ADD)
-        act->number = kinds->additions[place]++;
+        act->value = cake__addition(kinds->additions[place]++);
     if (kind == CAKE__ACT_SET)
-        act->number = ++kinds->settings[place];
-    cake__note_of(node, CAKE__MARK_NONE, "operation %u %s %s %u, for %llu ms, at %s", (unsigned)number, act_names[kind],
-                  kind_names[cake__kind_of(place)], (unsigned)place, (unsigned long long)act->ttl_ms,
+        act->value = ++kinds->settings[place];
+    cake__note_of(node, CAKE__MARK_NONE, "operation %u %s %s %u, for %llu ms, at %s", (unsigned)act->number,
+                  act_names[kind], kind_names[cake__kind_of(place)], (unsigned)place, (unsigned long long)act->ttl_ms,
                   cake_consistency_name(level));
     int err = call(ask, act, level);
     if (err != 0)
@@ -431,16 +470,19 @@ static void act_on(cake__trial_node_t *node, uint32_t place)
 static void on_value(const cake_result_t *result, int64_t value, void *arg)
 {
     ask_t *ask = arg;
-    struct cake__kinds *kinds = ask->node->trial->kinds;
-    look_now(ask->node, &ask->viewer);
-    uint64_t *known = &kinds->known[ask->node->id - 1][ask->place];
+    cake__note_of(ask->node, CAKE__MARK_NONE, "counter %u is %llx", (unsigned)ask->place, (unsigned long long)value);
     if (result->err == 0 || result->err == CAKE_ENOTFOUND)
-        check_value(ask->node, ask->place, value, &ask->viewer);
-    for (uint32_t i = 0; i < kinds->ledger.count; i++) {
-        const cake__act_t *act = &kinds->acts[i];
-        if (act->kind == CAKE__ACT_ADD && act->place == ask->place && (value & cake__addition(act->number)) != 0 &&
-            act->node_id != ask->node->id) /* what it adds itself may still fail */
-            *known |= UINT64_C(1) << act->number;
+        check(ask, show_counter(value));
+    end(ask);
+}
+
+static void on_ttl(const cake_result_t *result, int64_t ends_ms, void *arg)
+{
+    ask_t *ask = arg;
+    if (result->err == 0) {
+        cake__note_of(ask->node, CAKE__MARK_NONE, "the key of %s %u expires at %lld",
+                      kind_names[cake__kind_of(ask->place)], (unsigned)ask->place, (long long)ends_ms);
+        check_ttl(ask, (uint64_t)ends_ms);
     }
     end(ask);
 }
@@ -450,27 +492,33 @@ static void on_read(const cake_result_t *result, void *arg)
     ask_t *ask = arg;
     cake_doc_t *doc = result->doc_count > 0 ? result->docs[0] : NULL;
     cake__shown_t shown = {0};
-    look_now(ask->node, &ask->viewer);
     if (doc != NULL)
         show(doc, 0, &shown);
     if (result->err == 0 || result->err == CAKE_ENOTFOUND)
-        check(ask->node, ask->place, &shown, &ask->viewer);
+        check(ask, shown);
     cake_doc_free(doc);
     end(ask);
 }
 
 static void read_at_quorum(cake__trial_node_t *node, uint32_t place)
 {
-    ask_t *ask = new_ask(node, place, NO_ACT);
-    ask->viewer.is_at_quorum = true;
+    ask_t *ask = new_ask(node, place);
+    ask->span.reads_quorum = true;
     if (cake_store_get_at_async(node->store, space_of(place), name_of(place), CAKE_QUORUM, on_read, ask) != 0)
         end(ask);
 }
 
 static void read_value(cake__trial_node_t *node, uint32_t place)
 {
-    ask_t *ask = new_ask(node, place, NO_ACT);
+    ask_t *ask = new_ask(node, place);
     if (cake_counter_get_async(types_of(node, place), name_of(place), on_value, ask) != 0)
+        end(ask);
+}
+
+static void read_ttl(cake__trial_node_t *node, uint32_t place)
+{
+    ask_t *ask = new_ask(node, place);
+    if (cake_types_ends_async(types_of(node, place), public_kind(place), whole_of(place), on_ttl, ask) != 0)
         end(ask);
 }
 
@@ -491,17 +539,17 @@ static void ask_for_order(cake__trial_node_t *node, uint32_t place)
 static void read_here(cake__trial_node_t *node, uint32_t place)
 {
     cake__shown_t shown;
-    cake__viewer_t viewer = view_of(node);
+    ask_t ask;
+    begin_ask(&ask, node, place);
     node->waiting++;
     int err = read_place(node, place, &shown);
     node->waiting--;
-    look_now(node, &viewer);
     if (err == 0)
-        check(node, place, &shown, &viewer);
+        check(&ask, shown);
 }
 
 typedef struct {
-    cake__shown_t shown[CAKE__KIND_NAMES];
+    cake__sight_t sight;
     bool has_others;
 } scanned_t;
 
@@ -509,8 +557,8 @@ static int on_scanned(void *arg, const cake_doc_t *doc)
 {
     scanned_t *scanned = arg;
     uint32_t at = place_of(cake_doc_key(doc));
-    scanned->has_others |= at == CAKE__KIND_NAMES || scanned->shown[at % CAKE__KIND_NAMES].hlc != 0;
-    show(doc, 0, &scanned->shown[at % CAKE__KIND_NAMES]);
+    scanned->has_others |= at == CAKE__KIND_NAMES || scanned->sight.places[at % CAKE__KIND_NAMES].hlc != 0;
+    show(doc, 0, &scanned->sight.places[at % CAKE__KIND_NAMES]);
     return 0;
 }
 
@@ -518,23 +566,25 @@ static void scan(cake__trial_node_t *node, uint32_t place)
 {
     bool is_map = cake__kind_of(place) == CAKE__OF_FIELDS;
     uint32_t first = place / CAKE__KIND_NAMES * CAKE__KIND_NAMES;
-    scanned_t scanned = {0};
-    cake__viewer_t viewer = view_of(node);
+    scanned_t scanned = {.sight.names = (1u << CAKE__KIND_NAMES) - 1};
+    ask_t ask;
+    begin_ask(&ask, node, first);
     node->waiting++;
     int err = (is_map ? cake_map_scan : cake_set_scan)(types_of(node, place), collection(), NULL, on_scanned, &scanned);
     node->waiting--;
-    look_now(node, &viewer);
     if (scanned.has_others)
         cake__violation(node->trial, "kinds", "node %u listed %s %u twice, or listed unknown entries", node->id,
                         kind_names[cake__kind_of(place)], (unsigned)first);
-    for (uint32_t i = 0; i < CAKE__KIND_NAMES && err == 0; i++)
-        check(node, first + i, &scanned.shown[i], &viewer);
+    if (err == 0)
+        check_sight(&ask, &scanned.sight);
 }
 
 static void read(cake__trial_node_t *node, uint32_t place)
 {
     const cake__kind_t kind = cake__kind_of(place);
     bool is_other = below(node->trial, 4) == 0;
+    if (kind != CAKE__OF_DOCUMENTS && below(node->trial, 2) == 0)
+        read_ttl(node, place);
     if (kind == CAKE__OF_COUNTERS)
         read_value(node, place);
     else if (kind == CAKE__OF_DOCUMENTS && is_other)
@@ -589,8 +639,8 @@ void cake__kinds_new(cake__trial_t *trial)
     if (!trial->plan.has_kinds)
         return;
     trial->kinds = cake__sim_alloc(sizeof *trial->kinds);
-    trial->kinds->ledger.acts = trial->kinds->acts;
-    cake__list_init(&trial->kinds->asks);
+    cake__list_init(&trial->kinds->running);
+    cake__list_init(&trial->kinds->completed);
 }
 
 int cake__kinds_open(cake__trial_node_t *node)
@@ -605,10 +655,10 @@ void cake__kinds_gone(const cake__trial_node_t *node)
 {
     if (node->trial->kinds == NULL)
         return;
-    CAKE_LIST_FOR_EACH_SAFE(link, &node->trial->kinds->asks)
+    CAKE_LIST_FOR_EACH_SAFE(link, &node->trial->kinds->running)
     {
         ask_t *ask = CAKE_CONTAINER_OF(link, ask_t, link);
-        if (ask->node == node && ask->act != NO_ACT)
+        if (ask->node == node && ask->kind != CAKE__ACT_COUNT)
             end_act(ask, CAKE_ECLOSED, 0);
         else if (ask->node == node)
             end(ask);
@@ -617,8 +667,10 @@ void cake__kinds_gone(const cake__trial_node_t *node)
 
 void cake__kinds_free(cake__trial_t *trial)
 {
-    while (trial->kinds != NULL && !cake__list_is_empty(&trial->kinds->asks))
-        cake__free(&cake__libc_alloc, CAKE_CONTAINER_OF(cake__list_pop_front(&trial->kinds->asks), ask_t, link));
+    if (trial->kinds != NULL)
+        cake__list_splice(&trial->kinds->running, &trial->kinds->completed);
+    while (trial->kinds != NULL && !cake__list_is_empty(&trial->kinds->running))
+        cake__free(&cake__libc_alloc, CAKE_CONTAINER_OF(cake__list_pop_front(&trial->kinds->running), ask_t, link));
     cake__free(&cake__libc_alloc, trial->kinds);
 }
 
@@ -643,7 +695,7 @@ bool cake__are_kinds_over(cake__trial_t *trial, char *why, size_t size)
         const cake__expiry_t *expiry = node->store->expiry;
         bool is_over =
             expiry->count == 0 || expiry->deadlines[0].at / 2 > cake__world_wall_ms(trial->world) + HORIZON_MS;
-        if (is_over && cake__list_is_empty(&trial->kinds->asks))
+        if (is_over && cake__list_is_empty(&trial->kinds->running))
             continue;
         snprintf(why, size,
                  is_over ? "calls on counters, collections or documents with a TTL never completed"
@@ -666,7 +718,7 @@ static int on_scored(void *arg, const cake_scored_t *scored)
     ordered_t *ordered = arg;
     uint32_t at = place_of(scored->member);
     const cake__shown_t *member = &ordered->shown[at % CAKE__KIND_NAMES];
-    if (at == CAKE__KIND_NAMES || member->hlc == 0 || member->number != (uint32_t)scored->score ||
+    if (at == CAKE__KIND_NAMES || member->hlc == 0 || member->put != (int64_t)scored->score ||
         scored->place != ordered->count || scored->score < ordered->last)
         cake__violation(ordered->node->trial, "kinds",
                         "node %u returned score %g at rank %llu, which matches no member in that position",
@@ -688,29 +740,34 @@ static void check_order(const cake__trial_node_t *node, uint32_t place, const ca
                         (unsigned long long)ordered.count, (unsigned long long)count, cake_err_name(err));
 }
 
-static void check_node(const cake__trial_node_t *node, cake__shown_t shown[CAKE__KIND_PLACES])
+static int check_place(cake__trial_node_t *node, uint32_t place, cake__shown_t *shown)
 {
-    cake__viewer_t viewer = view_of(node);
-    uint64_t ends_ms;
-    viewer.node_id = 0;
+    const cake__kind_t kind = cake__kind_of(place);
+    uint64_t ends_ms = 0;
+    int64_t value = 0;
+    ask_t ask;
+    begin_ask(&ask, node, place);
+    ask.span.is_final = true;
+    int err = kind == CAKE__OF_COUNTERS ? cake_counter_get(types_of(node, place), name_of(place), &value)
+                                        : read_place(node, place, shown);
+    if (err != 0 && err != CAKE_ENOTFOUND)
+        return err;
+    if (kind == CAKE__OF_COUNTERS)
+        *shown = show_counter(value);
+    check(&ask, *shown);
+    if (kind == CAKE__OF_DOCUMENTS || !shown->exists)
+        return 0;
+    err = cake_types_ends(types_of(node, place), public_kind(place), whole_of(place), &ends_ms);
+    if (err == 0)
+        check_ttl(&ask, ends_ms);
+    shown->ends_ms ^= cake__mix64(ends_ms); /* to compare nodes by */
+    return err;
+}
+
+static void check_node(cake__trial_node_t *node, cake__shown_t shown[CAKE__KIND_PLACES])
+{
     for (uint32_t place = 0; place < CAKE__KIND_PLACES; place++) {
-        int64_t value = 0;
-        int err;
-        if (cake__kind_of(place) != CAKE__OF_COUNTERS) {
-            err = read_place(node, place, &shown[place]);
-            if (err == 0)
-                check(node, place, &shown[place], &viewer);
-        } else {
-            err = cake_counter_get(types_of(node, place), name_of(place), &value);
-            shown[place] = (cake__shown_t){.hlc = (cake_hlc_t)value};
-            err = err == CAKE_ENOTFOUND ? 0 : err;
-            if (err == 0)
-                check_value(node, place, value, &viewer);
-        }
-        if (cake__kind_of(place) != CAKE__OF_DOCUMENTS && shown[place].hlc != 0 && err == 0) {
-            err = cake_types_ends(types_of(node, place), public_kind(place), whole_of(place), &ends_ms);
-            shown[place].ends_ms ^= cake__mix64(ends_ms); /* to compare nodes by */
-        }
+        const int err = check_place(node, place, &shown[place]);
         if (err != 0)
             cake__violation(node->trial, "kinds", "a read on node %u failed: %s", node->id, cake_err_name(err));
         if (cake__kind_of(place) == CAKE__OF_SCORES && place % CAKE__KIND_NAMES == CAKE__KIND_NAMES - 1)
@@ -720,11 +777,12 @@ static void check_node(const cake__trial_node_t *node, cake__shown_t shown[CAKE_
 
 void cake__check_kinds(cake__trial_t *trial)
 {
-    cake__shown_t first[CAKE__KIND_PLACES], shown[CAKE__KIND_PLACES];
+    cake__shown_t first[CAKE__KIND_PLACES] = {0}, shown[CAKE__KIND_PLACES] = {0};
     for (uint32_t i = 0; trial->kinds != NULL && i < trial->node_count; i++) {
         check_node(trial->nodes[i], i == 0 ? first : shown);
         for (uint32_t place = 0; i > 0 && place < CAKE__KIND_PLACES; place++) {
-            if (shown[place].hlc != first[place].hlc || shown[place].ends_ms != first[place].ends_ms)
+            if (shown[place].hlc != first[place].hlc || shown[place].ends_ms != first[place].ends_ms ||
+                shown[place].put != first[place].put || shown[place].increments != first[place].increments)
                 cake__violation(trial, "kinds", "nodes 1 and %u disagree about %s %u", trial->nodes[i]->id,
                                 kind_names[cake__kind_of(place)], (unsigned)place);
         }

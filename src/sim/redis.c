@@ -12,11 +12,11 @@
 #define FINAL_ACTS (3 * CAKE__TRIAL_NODES_MAX * CAKE__REDIS_KEYS)
 #define LONG_MS    7200000u /* longer than any run, unless a day passes at once */
 #define FINAL_NS   (60 * CAKE__SECOND_NS)
-#define DEADLINES  (1u << CAKE__VERB_LOOK) /* among the allowed verbs: SET may have one */
+#define DEADLINES  (1u << (CAKE__VERB_FLUSH + 1)) /* among the allowed verbs: SET may have one */
 
 /* The first five have the type of their place. The last is a string, and begins as records do. */
 const char *const cake__redis_keys[CAKE__REDIS_KEYS] = {"k", "kk", "s", "z", "l", "\xffh"};
-const char *const cake__redis_names[CAKE__REDIS_NAMES] = {"a", "b", "ab"};
+const char *const cake__redis_names[CAKE__MODEL_NAMES] = {"a", "b", "ab"};
 
 static uint64_t below(cake__trial_t *trial, uint64_t bound)
 {
@@ -41,18 +41,18 @@ static void add_look(cake__talk_t *talk, const char *key)
         cake__talk_add(talk, "%s %s%s", parts[i][0], i < CAKE__LOOK_KEYS ? key : "", parts[i][1]);
 }
 
-static void write_change(const cake__redis_act_t *act, char *out, size_t size)
+static void write_change(const cake__act_t *act, char *out, size_t size)
 {
-    static const char *const commands[][CAKE__REDIS_NONE] = {
+    static const char *const commands[][CAKE__MODEL_NONE] = {
         {"SET", "HSET", "SADD", "ZADD", "RPUSH"}, {"INCRBY", "HINCRBY", "", "ZINCRBY"}, {"", "HDEL", "SREM", "ZREM"}};
     const char *command = commands[act->verb][act->type], *key = cake__redis_keys[act->key];
     const char *name = cake__redis_names[act->name];
     const long long value = act->value;
-    if (act->verb == CAKE__VERB_REMOVE || act->type == CAKE__REDIS_SET)
+    if (act->verb == CAKE__VERB_REMOVE || act->type == CAKE__MODEL_SET)
         snprintf(out, size, "%s %s %s", command, key, name);
-    else if (act->type == CAKE__REDIS_HASH)
+    else if (act->type == CAKE__MODEL_HASH)
         snprintf(out, size, "%s %s %s %lld", command, key, name, value);
-    else if (act->type == CAKE__REDIS_SORTED)
+    else if (act->type == CAKE__MODEL_SORTED)
         snprintf(out, size, "%s %s %lld %s", command, key, value, name);
     else if (act->ends_ms != 0)
         snprintf(out, size, "%s %s %lld PXAT %llu", command, key, value, (unsigned long long)act->ends_ms);
@@ -60,7 +60,7 @@ static void write_change(const cake__redis_act_t *act, char *out, size_t size)
         snprintf(out, size, "%s %s %lld", command, key, value);
 }
 
-static void add_commands(cake__talk_t *talk, const cake__redis_act_t *act)
+static void add_commands(cake__talk_t *talk, const cake__act_t *act)
 {
     const char *key = cake__redis_keys[act->key];
     char line[96] = "FLUSHDB";
@@ -88,7 +88,7 @@ static void add_commands(cake__talk_t *talk, const cake__redis_act_t *act)
 
 static void send(cake__talk_t *talk)
 {
-    cake__redis_act_t *const *acts = &talk->node->trial->redis->acts[talk->first];
+    cake__act_t *const *acts = &talk->node->trial->redis->acts[talk->first];
     for (uint32_t i = 0, left = 0; i < talk->count; i++) {
         if (acts[i]->together > 0)
             cake__talk_add(talk, "MULTI");
@@ -103,13 +103,13 @@ static void send(cake__talk_t *talk)
 
 /* ---- drawing ------------------------------------------------------------------------------------------------------*/
 
-static cake__redis_act_t *add_act(cake__talk_t *talk, const cake__redis_act_t *from)
+static cake__act_t *add_act(cake__talk_t *talk, const cake__act_t *from)
 {
     struct cake__redis *redis = talk->node->trial->redis;
-    cake__redis_act_t *act = cake__sim_alloc(sizeof *act);
-    CAKE_ASSERT(redis->count < CAKE__REDIS_ACTS);
+    cake__act_t *act = cake__sim_alloc(sizeof *act);
+    CAKE_ASSERT(redis->count < CAKE__ACTS_MAX);
     *act = *from;
-    act->talk = talk;
+    act->span = &talk->span;
     act->number = redis->count++;
     redis->acts[act->number] = act;
     talk->count++;
@@ -133,18 +133,28 @@ static uint64_t draw_end(const cake__trial_node_t *node)
     return now_ms + spans_ms[which] / 3 + below(trial, spans_ms[which]);
 }
 
-static cake__verb_t draw_verb(cake__trial_t *trial, cake__redis_type_t type)
+static cake__verb_t draw_verb(cake__trial_t *trial, cake__model_type_t type)
 {
     static const uint8_t verbs[] = {CAKE__VERB_PUT,    CAKE__VERB_PUT,    CAKE__VERB_ADD,
                                     CAKE__VERB_ADD,    CAKE__VERB_ADD,    CAKE__VERB_DEL,
                                     CAKE__VERB_REMOVE, CAKE__VERB_EXPIRE, CAKE__VERB_LOOK};
     cake__verb_t verb = (cake__verb_t)verbs[below(trial, sizeof verbs)];
-    bool has_numbers = type != CAKE__REDIS_SET && type != CAKE__REDIS_LIST;
+    bool has_numbers = type != CAKE__MODEL_SET && type != CAKE__MODEL_LIST;
     if (verb == CAKE__VERB_ADD && !has_numbers)
         return CAKE__VERB_PUT;
-    if (verb == CAKE__VERB_REMOVE && (type == CAKE__REDIS_STRING || type == CAKE__REDIS_LIST))
+    if (verb == CAKE__VERB_REMOVE && (type == CAKE__MODEL_STRING || type == CAKE__MODEL_LIST))
         verb = CAKE__VERB_DEL;
     return (trial->redis->allowed >> verb & 1) != 0 ? verb : CAKE__VERB_LOOK;
+}
+
+/* Returns false if the place has no bit left for another increment or list item. */
+static bool assign_bit(struct cake__redis *redis, cake__act_t *act)
+{
+    uint8_t *additions = &redis->additions[act->key][act->type][act->name];
+    if (*additions == CAKE__REDIS_ADDITIONS)
+        return false;
+    act->value = (int64_t)CAKE__ACTS_MAX << (*additions)++;
+    return true;
 }
 
 static void draw_act(cake__talk_t *talk)
@@ -153,25 +163,22 @@ static void draw_act(cake__talk_t *talk)
     struct cake__redis *redis = trial->redis;
     if (below(trial, BUSY_FOR) == 0)
         redis->busy = (uint32_t)below(trial, CAKE__REDIS_KEYS);
-    cake__redis_act_t act = {.key = (uint8_t)(below(trial, 3) != 0 ? redis->busy : below(trial, CAKE__REDIS_KEYS))};
+    cake__act_t act = {.key = (uint8_t)(below(trial, 3) != 0 ? redis->busy : below(trial, CAKE__REDIS_KEYS))};
     bool is_other = redis->is_mixed && below(trial, 3) == 0;
-    act.type = (cake__redis_type_t)(is_other ? below(trial, CAKE__REDIS_NONE) : act.key % CAKE__REDIS_NONE);
+    act.type = (cake__model_type_t)(is_other ? below(trial, CAKE__MODEL_NONE) : act.key % CAKE__MODEL_NONE);
     act.verb = draw_verb(trial, act.type);
-    if (act.type != CAKE__REDIS_STRING && act.type != CAKE__REDIS_LIST)
-        act.name = (uint8_t)below(trial, CAKE__REDIS_NAMES);
-    uint8_t *additions = &redis->additions[act.key][act.type][act.name];
-    bool is_counted = act.verb == CAKE__VERB_ADD || (act.verb == CAKE__VERB_PUT && act.type == CAKE__REDIS_LIST);
-    if (is_counted && *additions == CAKE__REDIS_ADDITIONS)
+    if (act.type != CAKE__MODEL_STRING && act.type != CAKE__MODEL_LIST)
+        act.name = (uint8_t)below(trial, CAKE__MODEL_NAMES);
+    bool is_counted = act.verb == CAKE__VERB_ADD || (act.verb == CAKE__VERB_PUT && act.type == CAKE__MODEL_LIST);
+    if (is_counted && !assign_bit(redis, &act))
         act.verb = CAKE__VERB_LOOK;
-    else if (is_counted)
-        act.value = (int64_t)CAKE__REDIS_ACTS << (*additions)++;
-    bool is_set = act.verb == CAKE__VERB_PUT && act.type == CAKE__REDIS_STRING;
+    bool is_set = act.verb == CAKE__VERB_PUT && act.type == CAKE__MODEL_STRING;
     if (act.verb == CAKE__VERB_EXPIRE || (is_set && (redis->allowed & DEADLINES) != 0))
         act.ends_ms = draw_end(talk->node);
     if (act.verb > CAKE__VERB_REMOVE)
-        act.type = CAKE__REDIS_NONE;
+        act.type = CAKE__MODEL_NONE;
     if (act.verb == CAKE__VERB_EXPIRE)
-        (void)add_act(talk, &(cake__redis_act_t){.verb = CAKE__VERB_LOOK, .key = act.key});
+        (void)add_act(talk, &(cake__act_t){.verb = CAKE__VERB_LOOK, .key = act.key});
     (void)add_act(talk, &act);
 }
 
@@ -181,7 +188,7 @@ static void draw_group(cake__talk_t *talk)
     cake__trial_t *trial = talk->node->trial;
     struct cake__redis *redis = trial->redis;
     if ((redis->allowed >> CAKE__VERB_FLUSH & 1) != 0 && below(trial, 60) == 0) {
-        (void)add_act(talk, &(cake__redis_act_t){.verb = CAKE__VERB_FLUSH, .type = CAKE__REDIS_NONE});
+        (void)add_act(talk, &(cake__act_t){.verb = CAKE__VERB_FLUSH, .type = CAKE__MODEL_NONE});
         return;
     }
     uint32_t first = redis->count;
@@ -196,8 +203,7 @@ static void draw_page(cake__talk_t *talk)
 {
     cake__trial_t *trial = talk->node->trial;
     struct cake__redis *redis = trial->redis;
-    const cake__redis_act_t *page =
-        add_act(talk, &(cake__redis_act_t){.verb = CAKE__VERB_PAGE, .name = (uint8_t)below(trial, 4)});
+    const cake__act_t *page = add_act(talk, &(cake__act_t){.verb = CAKE__VERB_PAGE, .name = (uint8_t)below(trial, 4)});
     redis->scan.is_asking = true;
     if (redis->scan.began != NULL)
         return;
@@ -206,16 +212,21 @@ static void draw_page(cake__talk_t *talk)
     memcpy(redis->scan.cursor, "0", 2);
 }
 
+static bool is_full(const struct cake__redis *redis)
+{
+    return redis->count + TALK_MAX + FINAL_ACTS > CAKE__ACTS_MAX;
+}
+
 static void on_client(void *arg)
 {
     cake__trial_t *trial = arg;
     struct cake__redis *redis = trial->redis;
     cake__trial_node_t *node = cake__next_client(trial, CAKE__TRIAL_DRAW_REDIS, MEAN_MS, on_client);
-    if (node == NULL || redis->count + TALK_MAX + FINAL_ACTS > CAKE__REDIS_ACTS)
+    if (node == NULL || is_full(redis))
         return;
     bool scans = !redis->scan.is_asking && below(trial, 2) == 0;
-    if (scans && redis->scan.began != NULL && redis->scan.began->talk->node->state == CAKE__IS_UP)
-        node = redis->scan.began->talk->node;
+    if (scans && redis->scan.began != NULL && cake__talk_of(redis->scan.began)->node->state == CAKE__IS_UP)
+        node = cake__talk_of(redis->scan.began)->node;
     else if (scans)
         redis->scan.began = NULL;
     cake__talk_t *talk = cake__talk_new(node);
@@ -224,6 +235,61 @@ static void on_client(void *arg)
     if (scans)
         draw_page(talk);
     send(talk);
+}
+
+/* ---- races with deletes -------------------------------------------------------------------------------------------*/
+
+/* Sends one transaction on the key of the race. The list of verbs ends with PAGE. */
+static void send_race_step(cake__trial_node_t *node, uint8_t name, const cake__verb_t *verbs)
+{
+    struct cake__redis *redis = node->trial->redis;
+    cake__talk_t *talk = cake__talk_new(node);
+    for (; *verbs != CAKE__VERB_PAGE; verbs++) {
+        cake__act_t act = {.verb = *verbs, .key = redis->race.key, .name = name};
+        act.type = act.verb <= CAKE__VERB_REMOVE ? (cake__model_type_t)act.key : CAKE__MODEL_NONE;
+        if (act.verb == CAKE__VERB_PUT && act.type != CAKE__MODEL_SET && below(node->trial, 2) == 0 &&
+            assign_bit(redis, &act))
+            act.verb = CAKE__VERB_ADD;
+        if (act.verb == CAKE__VERB_EXPIRE)
+            act.ends_ms = draw_end(node);
+        (void)add_act(talk, &act);
+    }
+    redis->acts[talk->first]->together = (uint8_t)talk->count;
+    send(talk);
+}
+
+/* Random clients soon create a deleted key again, which hides what the delete has done to the TTL. This client uses a
+ * quiet collection instead. One node creates it with a TTL, and a second node reads it. The first node then writes while
+ * the second one deletes, and the client reads the result. */
+static void on_race(void *arg)
+{
+    static const cake__verb_t create[] = {CAKE__VERB_DEL, CAKE__VERB_PUT, CAKE__VERB_LOOK, CAKE__VERB_EXPIRE,
+                                          CAKE__VERB_PAGE};
+    static const cake__verb_t look[] = {CAKE__VERB_LOOK, CAKE__VERB_PAGE};
+    static const cake__verb_t write[] = {CAKE__VERB_PUT, CAKE__VERB_LOOK, CAKE__VERB_PAGE};
+    static const cake__verb_t deletes[][2] = {{CAKE__VERB_DEL, CAKE__VERB_PAGE}, {CAKE__VERB_REMOVE, CAKE__VERB_PAGE}};
+    cake__trial_t *trial = arg;
+    struct cake__redis *redis = trial->redis;
+    cake__trial_node_t *node = cake__next_client(trial, CAKE__TRIAL_DRAW_REDIS, MEAN_MS, on_race);
+    cake__trial_node_t **writer = &redis->race.writer, **deleter = &redis->race.deleter;
+    if (node == NULL || is_full(redis))
+        return;
+    if (*writer == NULL || (*writer)->state != CAKE__IS_UP || (*deleter != NULL && (*deleter)->state != CAKE__IS_UP)) {
+        redis->race = (cake__race_t){.key = (uint8_t)(CAKE__MODEL_HASH + below(trial, 3))};
+        *writer = redis->race.key != redis->busy ? node : NULL;
+        if (*writer != NULL)
+            send_race_step(node, 0, create);
+    } else if (*deleter == NULL) {
+        *deleter = node;
+        send_race_step(node, 0, look);
+    } else if (!redis->race.has_run) {
+        redis->race.has_run = true;
+        send_race_step(*writer, 1, write);
+        send_race_step(*deleter, 0, deletes[below(trial, CAKE_COUNT_OF(deletes))]);
+    } else {
+        send_race_step(*writer, 0, look);
+        *writer = NULL;
+    }
 }
 
 /* ---- the run ------------------------------------------------------------------------------------------------------*/
@@ -237,7 +303,7 @@ void cake__redis_new(cake__trial_t *trial)
     redis->count = 1;
     redis->level = below(trial, 4) == 0 ? CAKE_QUORUM : CAKE_NONE;
     redis->is_mixed = below(trial, 2) == 0;
-    redis->allowed = 1u << CAKE__VERB_PUT | 1u << CAKE__VERB_ADD | (uint32_t)below(trial, 1u << CAKE__VERB_PAGE);
+    redis->allowed = 1u << CAKE__VERB_PUT | 1u << CAKE__VERB_ADD | (uint32_t)below(trial, 2 * DEADLINES);
 }
 
 int cake__redis_open(cake__trial_node_t *node)
@@ -263,6 +329,8 @@ void cake__redis_start(cake__trial_t *trial)
         return;
     trial->redis->host = cake__world_add_host(trial->world);
     on_client(trial);
+    if (below(trial, 2) == 0)
+        on_race(trial);
 }
 
 void cake__redis_changed(const cake__trial_node_t *node, const cake_change_t *change)
@@ -298,9 +366,9 @@ void cake__check_redis(cake__trial_t *trial)
         return;
     for (uint32_t i = 0; i < count; i++) {
         talks[i] = cake__talk_new(trial->nodes[i]);
-        talks[i]->is_final = true;
+        talks[i]->span.is_final = true;
         for (uint8_t key = 0; key < CAKE__REDIS_KEYS; key++)
-            (void)add_act(talks[i], &(cake__redis_act_t){.verb = CAKE__VERB_LOOK, .key = key, .together = 1});
+            (void)add_act(talks[i], &(cake__act_t){.verb = CAKE__VERB_LOOK, .key = key, .together = 1});
         send(talks[i]);
     }
     if (!cake__world_run_until(trial->world, has_ended, trial, cake__world_now_ns(trial->world) + FINAL_NS))

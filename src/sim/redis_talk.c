@@ -93,23 +93,10 @@ static bool has_all(const cake__talk_t *talk)
 
 /* ---- its time -----------------------------------------------------------------------------------------------------*/
 
-static void look_at_clocks(cake__talk_t *talk)
-{
-    cake__trial_t *trial = talk->node->trial;
-    cake_env_t *env = cake__host_env(talk->node->host);
-    bool is_right = (trial->plan.kinds & CAKE_SIM_CLOCK) == 0;
-    uint64_t off_ms = is_right ? 0 : 2 * trial->plan.clock_offset_ms + 1000; /* some clock may have ended it before */
-    uint64_t now_ms = env == NULL || talk->jumps != trial->result->jumps ? 0 : cake__wall_ms(env);
-    talk->from_ms = cake__min_u64(talk->from_ms, now_ms);
-    talk->to_ms = cake__max_u64(talk->to_ms, cake__max_u64(now_ms, cake__world_wall_ms(trial->world)) + off_ms);
-    if (trial->was_tomorrow && !talk->is_final)
-        talk->to_ms = UINT64_MAX;
-}
-
 static bool is_idle(const cake__talk_t *talk)
 {
     const cake__trial_node_t *node = talk->node;
-    return node->state == CAKE__IS_UP && node->starts == talk->starts && node->store->lanes->pending_bytes == 0 &&
+    return node->state == CAKE__IS_UP && node->starts == talk->span.starts && node->store->lanes->pending_bytes == 0 &&
            node->trial->redis->changes[node->id] + node->store->documents->untold == talk->changes;
 }
 
@@ -119,15 +106,9 @@ cake__talk_t *cake__talk_new(cake__trial_node_t *node)
     cake__talk_t *talk = cake__sim_alloc(sizeof *talk);
     *talk = (cake__talk_t){.node = node,
                            .check = cake__check_answers,
-                           .starts = node->starts,
                            .first = redis->count,
-                           .asked = ++redis->events,
-                           .least = cake_clock_last(cake_node_clock(node->node)) + 1,
-                           .most = UINT64_MAX,
-                           .from_ms = UINT64_MAX,
-                           .changes = redis->changes[node->id] + node->store->documents->untold,
-                           .jumps = node->trial->result->jumps};
-    look_at_clocks(talk);
+                           .changes = redis->changes[node->id] + node->store->documents->untold};
+    cake__span_begin(&talk->span, node, ++redis->events);
     cake__buf_init(&talk->in, &cake__libc_alloc);
     cake__buf_init(&talk->out, &cake__libc_alloc);
     cake__list_init(&talk->link);
@@ -140,10 +121,7 @@ cake__talk_t *cake__talk_new(cake__trial_node_t *node)
 static void end(cake__talk_t *talk)
 {
     const cake__trial_node_t *node = talk->node;
-    look_at_clocks(talk);
-    talk->ended = ++node->trial->redis->events;
-    if (node->state == CAKE__IS_UP)
-        talk->most = cake_clock_last(cake_node_clock(node->node));
+    cake__span_end(&talk->span, node, ++node->trial->redis->events);
     node->trial->redis->open--;
 }
 

@@ -7,8 +7,8 @@
  *   clients.c    reads and writes, and their answers     calls.c      calls between the nodes
  *   streams.c    calls with streaming bodies             names.c      keys published through gossip
  *   followers.c  applications that follow a keyspace     operators.c  waiting for others, looking for damage
- *   kinds.c      all that a keyspace can hold            ledger.c     and a plain model of that
- *   redis*.c     clients of Redis, and their model       registers.h  registers, their clients and acceptors
+ *   kinds.c      all that a keyspace can hold            model.h      the results that the merge rules allow
+ *   redis*.c     clients of Redis                        registers.h  registers, their clients and acceptors
  *   workload.c   code of users: services, clients        check_*.c    the checkers, one each
  *   settle.c     healing, and what must hold then        last.c       all levels, asked for once more
  *   failures.c   one failure alone                       members.c    the membership core alone, a thousand of it
