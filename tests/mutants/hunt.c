@@ -3,7 +3,10 @@
  * mutant. A failed assertion counts as caught, too, and so does a seed that does not end.
  *
  * hunt explore STATES: explores every interleaving of a small case instead, and prints after how many states something
- * failed. */
+ * failed.
+ *
+ * hunt FROM COUNT consistent: runs the seeds of `datacake sim --workload consistent --faults all,alloc` instead.
+ * hunt FROM COUNT merging: runs the seeds of `datacake sim --workload merging` instead. */
 #include <signal.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -107,6 +110,7 @@ int main(int argc, char **argv)
     signal(SIGPROF, on_too_long);
     if (argc > 2 && strcmp(argv[1], "explore") == 0)
         return explore(strtoull(argv[2], NULL, 10));
+    const char *workload = argc > 3 ? argv[3] : "";
     for (uint64_t seed = from; seed < from + count; seed++) {
         cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;
         cake_sim_result_t result;
@@ -118,6 +122,14 @@ int main(int argc, char **argv)
         options.faults = shapes[shape].faults;
         options.force_faults = shapes[shape].faults != 0;
         options.storage = shapes[shape].storage;
+        if (strcmp(workload, "consistent") == 0)
+            options = (cake_sim_options_t){.size = sizeof options,
+                                           .workload = cake_sim_consistent_workload(),
+                                           .seconds = 30,
+                                           .faults = CAKE_SIM_ALL | CAKE_SIM_ALLOC,
+                                           .storage = CAKE_SIM_STORAGE_MEMORY};
+        if (strcmp(workload, "merging") == 0)
+            options = (cake_sim_options_t){.size = sizeof options, .workload = cake_sim_merging_workload()};
         const struct itimerval limit = {.it_value.tv_sec = SEED_SECONDS_MAX};
         setitimer(ITIMER_PROF, &limit, NULL);
         seeds++;
