@@ -1,6 +1,7 @@
 /* This target passes arbitrary bytes to the decoders of the consistent databases: effects, snapshots and items. A
  * dataset that has accepted the bytes must survive saving and loading, and a decoded item must survive encoding. */
 #include "resp/consistent/item.h"
+#include "types/dataset/checksum.h"
 #include "types/dataset/snapshot.h"
 
 #define INPUT_MAX 4096u /* A few bytes of effects can copy a large key, so a long input could exhaust the memory. */
@@ -53,6 +54,7 @@ static void check_dataset(int (*fill)(cake__dataset_t *dataset, cake_slice_t byt
         save_snapshot(dataset, &first);
         CAKE_ASSERT(load_snapshot(copy, cake__buf_slice(&first)) == 0);
         CAKE_ASSERT(cake__dataset_bytes(copy) == cake__dataset_bytes(dataset));
+        CAKE_ASSERT(cake__dataset_checksum(copy) == cake__dataset_checksum(dataset));
         save_snapshot(copy, &second);
         assert_equal_and_free(&first, &second);
         cake__dataset_free(copy);

@@ -106,8 +106,7 @@ static bool has_member_on(const cake__raft_config_t *config, uint16_t node_id)
 void cake__replica_publish_effects(cake__group_replica_t *replica, const cake__group_outcome_t *outcome)
 {
     cake_group_t *group = replica->group;
-    const uint64_t history =
-        group->id + (replica->raft.hard.term >> 32); /* A rescue raises the upper half of the term. */
+    const uint64_t history = cake__replica_history(replica);
     deliver_effects(group, history, outcome->number, outcome->effects);
     if (!cake__replica_leads(replica))
         return;

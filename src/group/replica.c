@@ -53,7 +53,8 @@ int cake__replica_create(cake_group_t *group, cake__raft_member_t member)
         .machine = {.kind = cake__groups_find_kind(groups, group->kind), .alloc = groups->alloc}};
     if (is_executed) {
         replica->speculation = (cake__group_speculation_t *)(replica + 1);
-        *replica->speculation = (cake__group_speculation_t){.index = 0};
+        *replica->speculation =
+            (cake__group_speculation_t){.has_predecessor = cake__group_describe(group).incarnation > 0};
     }
     if (replica->machine.kind == NULL) {
         replica->failure = CAKE_EUNAVAILABLE;

@@ -38,7 +38,8 @@ typedef struct cake__group_speculation {
     struct cake__group_slot *slots;
     uint64_t index; /* The machine includes the log up to the entry with this index and term, unless both are 0. */
     uint64_t term;
-    bool is_draining; /* No request runs until that entry is applied. */
+    bool is_draining;     /* No request runs until that entry is applied. */
+    bool has_predecessor; /* A deleted group has had the same name. */
 } cake__group_speculation_t;
 
 struct cake__group_replica {
@@ -123,6 +124,12 @@ static inline bool cake__replica_is_deleted(const cake__group_replica_t *replica
 static inline bool cake__replica_is_speculating(const cake__group_replica_t *replica)
 {
     return replica->speculation != NULL && replica->speculation->index > replica->applied;
+}
+
+/* Returns a number that identifies the history of the log. A rescue raises the upper half of the term. */
+static inline uint64_t cake__replica_history(const cake__group_replica_t *replica)
+{
+    return replica->group->id + (replica->raft.hard.term >> 32);
 }
 
 static inline bool cake__replica_is_stalled(const cake__group_replica_t *replica)

@@ -113,7 +113,10 @@ void cake__replica_queue_execution(cake__group_replica_t *replica, const cake__g
 
 static cake__execution_t describe_execution(const cake__group_replica_t *replica)
 {
-    return (cake__execution_t){.state = replica->machine.state,
+    const bool is_first_history =
+        !replica->speculation->has_predecessor && cake__replica_history(replica) == replica->group->id;
+    return (cake__execution_t){.history = is_first_history ? 0 : cake__replica_history(replica),
+                               .state = replica->machine.state,
                                .number = replica->machine.command_count,
                                .batch_bytes = replica->group->groups->peers->limits.batch_bytes,
                                .is_first = true,

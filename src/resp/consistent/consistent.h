@@ -7,7 +7,7 @@
  *   notices.c        waking clients, and their messages     upkeep.c         expiry and eviction
  *   subscriptions.c  the subscriptions of all nodes         machine.c        the state machine
  *   nested.c         the statistics of nested commands      request.h        the requests of the C API
- *   busy.h           BUSY errors and SCRIPT KILL
+ *   busy.h           BUSY errors and SCRIPT KILL            history.c        the versions after a rescue
  *
  * The functions here run on the event loop thread, and do nothing if no database is consistent. */
 #ifndef CAKE_RESP_CONSISTENT_H

@@ -36,6 +36,7 @@ int cake__runner_end_unit(cake__runner_t *runner)
     cake__direct_t *direct = &runner->direct;
     cake__txn_t *txn = &runner->server->txn;
     cake__buf_t *messages = &runner->server->messages;
+    const uint64_t version = cake__max_u64(direct->dataset->version + 1, runner->first_version);
     runner->work += runner->given_budget - direct->budget;
     direct->budget = SIZE_MAX;
     if (messages->len > 0)
@@ -43,7 +44,7 @@ int cake__runner_end_unit(cake__runner_t *runner)
     if (direct->effects.bytes.len > direct->command_start && runner->author != 0)
         cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_AUTHOR, .version = runner->author});
     if (direct->effects.bytes.len > direct->command_start)
-        cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_COMMIT, .version = direct->dataset->version + 1});
+        cake__direct_change(txn, (cake__effect_t){CAKE__EFFECT_COMMIT, .version = version});
     cake__buf_reuse(messages);
     if (txn->err != 0) {
         cake__dataset_roll_back(direct->dataset);
@@ -73,6 +74,7 @@ static void on_expired(cake__direct_t *direct, cake_slice_t key, bool are_fields
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
 
+/* A version outside the current history belongs to commands that a rescue or a deletion of the group has lost. */
 static void check_watches(cake__runner_t *runner, cake_slice_t watches)
 {
     cake__reader_t reader = cake__reader(watches.data, watches.len);
@@ -80,7 +82,8 @@ static void check_watches(cake__runner_t *runner, cake_slice_t watches)
         runner->direct.db = watch.db;
         const bool exists = cake__direct_peek(&runner->server->txn, watch.key) != NULL;
         runner->client->has_changed |=
-            exists != watch.exists ||
+            exists != watch.exists || watch.version < runner->first_version ||
+            watch.version > runner->direct.dataset->version ||
             cake__dataset_has_changed(runner->direct.dataset, watch.db, watch.key, watch.version, watch.exists);
     }
     runner->direct.db = runner->client->db;
@@ -308,7 +311,7 @@ void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *
         status->expiring[db] = dataset->dbs[db]->by_due.count;
     }
     status->bytes = cake__dataset_bytes(dataset);
-    status->changes = dataset->version - dataset->saved_version;
+    status->changes = dataset->unsaved_count;
     status->scripts = cake__stored_scripts_count(dataset);
 }
 
@@ -370,6 +373,7 @@ static void begin_request(cake__runner_t *runner, const cake__execution_t *execu
     runner->is_on_worker = server->step.is_on_script_thread = execution->is_on_worker;
     runner->is_split = execution->is_split;
     runner->work = 0;
+    runner->first_version = 0;
     runner->entry_bytes = ENTRY_BATCHES * execution->batch_bytes;
     server->step.now_ns = cake__now_ns(server->store->env);
     runner->wall_ms = cake__wall_ms(server->store->env);
@@ -404,7 +408,9 @@ static bool run_item(cake__runner_t *runner, const cake__execution_t *execution,
     runner->direct.keeps_idle_times = item->keeps_idle_times;
     client->wants_to_wait = false;
     runner->direct.effects = (cake__effect_writer_t){.bytes = *execution->effects};
-    if (item->type == CAKE__ITEM_COMMANDS || item->type == CAKE__ITEM_TRANSACTION)
+    if (execution->history != 0 && runner->first_version == 0 && !cake__history_enter(runner, execution->history))
+        has_run = false;
+    else if (item->type == CAKE__ITEM_COMMANDS || item->type == CAKE__ITEM_TRANSACTION)
         has_run = run_for_client(runner, item);
     else if (item->type != CAKE__ITEM_REQUEST)
         run_for_node(runner, item);

@@ -29,6 +29,7 @@ typedef struct cake__runner {
     uint64_t wall_ms;        /* The current request has begun at this time of the wall clock. */
     size_t work;             /* The current request has used this much of the budget of the event loop thread. */
     size_t given_budget;     /* The current unit has started with this budget. */
+    uint64_t first_version;  /* The current history starts at this version (history.c), or 0. */
     uint64_t earlier_writes; /* The units before the current one have made this many changes besides expiries. */
     bool is_monitored;
     uint64_t author; /* This number marks the effects of the current unit. It is reset if a key expires. */
@@ -64,6 +65,10 @@ void cake__runner_begin_unit(cake__runner_t *runner);
 int cake__runner_end_unit(cake__runner_t *runner);
 /* Publishes a keyspace event for a key in the database of runner->direct. */
 void cake__runner_notify(cake__runner_t *runner, char class, const char *event, cake_slice_t key);
+
+/* history.c */
+/* Sets runner->first_version, and starts the history if it is new. Returns false if there is no memory. */
+bool cake__history_enter(cake__runner_t *runner, uint64_t history);
 
 /* import_clock.c */
 /* Stops the clock of the dataset at clock_ms. The value 0 returns to the wall clock. */

@@ -1,4 +1,5 @@
-/* These tests check that the log gets every change that the leader makes, in entries of a limited size. */
+/* These tests check that the log gets every change that the leader makes, in entries of a limited size, and that
+ * versions do not repeat. */
 #include "resp/consistent/site_test.h"
 
 #define KEYS 40
@@ -88,6 +89,45 @@ static void a_split_group_serves_reads_and_rejects_writes(void **state)
     test_close(&site.test);
 }
 
+static const char *run_watching(site_t *site, pipeline_t *watch)
+{
+    const cake__item_t item = {CAKE__ITEM_TRANSACTION, .count = 1, .watches = cake__slice(watch->uses, watch->uses_len),
+                               .body = S("*1\r\n$6\r\nDBSIZE\r\n")};
+    *watch = send_item(site, 3, item);
+    return watch->reply;
+}
+
+/* The survivor lacks the value that the first watch has seen, and its version of the key is older than that watch. */
+static void a_watch_fails_after_a_rescue(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    assert_reply(&site, 1, "SET balance 100\r\n", "+OK\r\n");
+    wait_ms(&site.test, 1000);
+    cluster_cut_off(&site.test.voting.cluster, 3, true);
+    pipeline_t earlier = send_commands(&site, 1, "SET balance 200\r\nWATCH balance\r\n");
+    crash_node(&site.test, 1);
+    crash_node(&site.test, 2);
+    wait_ms(&site.test, 5000);
+    assert_int_equal(cake_group_rescue(redis_group_on(&site, 3)), 0);
+    pipeline_t later = send_commands(&site, 3, "INCR visits\r\nINCR visits\r\nWATCH balance\r\n");
+    assert_string_equal(run_watching(&site, &earlier), "*-1\r\n");
+    assert_string_equal(run_watching(&site, &later), "*1\r\n:2\r\n");
+    test_close(&site.test);
+}
+
+static void a_watch_fails_after_the_group_was_deleted(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    pipeline_t watch = send_commands(&site, 1, "SET other 1\r\nSET balance 100\r\nWATCH balance\r\n");
+    assert_int_equal(cake_group_delete(redis_group_on(&site, 1)), 0);
+    wait_ms(&site.test, 3000);
+    assert_reply(&site, 1, "SET balance 500\r\nSET other 1\r\n", "+OK\r\n");
+    assert_string_equal(run_watching(&site, &watch), "*-1\r\n");
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -96,6 +136,8 @@ int main(void)
         cmocka_unit_test(a_command_waits_for_evictions_that_fill_their_entries),
         cmocka_unit_test(a_pipeline_ends_when_its_effects_fill_an_entry),
         cmocka_unit_test(a_split_group_serves_reads_and_rejects_writes),
+        cmocka_unit_test(a_watch_fails_after_a_rescue),
+        cmocka_unit_test(a_watch_fails_after_the_group_was_deleted),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -6,6 +6,7 @@
 #include "types/dataset/dataset.h"
 
 #include "base/map.h"
+#include "types/dataset/checksum.h"
 
 #define UNDO_KEPT      1024u
 #define EFFECT_STEPS   4u  /* One effect adds at most this many steps to the undo log, and this much garbage. */
@@ -110,6 +111,11 @@ static bool index_object(cake__dataset_t *dataset, cake__database_t *database, c
     return true;
 }
 
+static uint64_t checksum_term(const cake__object_t *object)
+{
+    return object == NULL ? 0 : cake__checksum_weight(object) * cake__checksum_value(object);
+}
+
 static bool exchange_object(cake__dataset_t *dataset, undo_t *step)
 {
     cake__database_t *database = dataset->dbs[step->db];
@@ -119,6 +125,7 @@ static bool exchange_object(cake__dataset_t *dataset, undo_t *step)
         return false;
     database->bytes +=
         (object == NULL ? 0 : cake__object_bytes(object)) - (old_object == NULL ? 0 : cake__object_bytes(old_object));
+    database->checksum += checksum_term(object) - checksum_term(old_object);
     change_score(dataset, &database->by_due, cake__object_key(object != NULL ? object : old_object),
                  old_object == NULL ? 0 : cake__object_due_ms(old_object),
                  object == NULL ? 0 : cake__object_due_ms(object));
@@ -149,6 +156,15 @@ static void exchange_string(cake__dataset_t *dataset, undo_t *step)
     exchange_expiry(dataset, step);
 }
 
+/* Exchanges the string or the expiry time of an object. */
+static void exchange_value(cake__dataset_t *dataset, undo_t *step)
+{
+    const uint64_t before = cake__checksum_value(step->object);
+    (step->kind == STEP_STRING ? exchange_string : exchange_expiry)(dataset, step);
+    dataset->dbs[step->db]->checksum +=
+        cake__checksum_weight(step->object) * (cake__checksum_value(step->object) - before);
+}
+
 /* Returns the score of a member in the order by rank, or 0 if that order lacks the member. */
 static uint64_t rank_score(const cake__scored_t *member, cake__key_kind_t kind)
 {
@@ -170,6 +186,10 @@ static int exchange_member(cake__dataset_t *dataset, undo_t *step)
                             (has_existed ? cake__member_bytes(&old, object->kind) : 0);
     const uint64_t from = has_existed ? rank_score(&old, object->kind) : 0;
     const uint64_t to = step->is_removal ? 0 : rank_score(member, object->kind);
+    const uint64_t difference =
+        (step->is_removal ? 0 : cake__checksum_member(member)) - (has_existed ? cake__checksum_member(&old) : 0);
+    collection->checksum += difference;
+    dataset->dbs[step->db]->checksum += collection->weight * difference;
     collection->bytes += growth;
     dataset->dbs[step->db]->bytes += growth;
     change_score(dataset, &collection->by_rank, member->name, from, to);
@@ -190,6 +210,8 @@ static void exchange_collections(cake__object_t *first, cake__object_t *second)
     const cake__collection_t collection = *first->collection;
     *first->collection = *second->collection;
     *second->collection = collection;
+    second->collection->weight = first->collection->weight;
+    first->collection->weight = collection.weight;
 }
 
 static int perform_step(cake__dataset_t *dataset, undo_t *step)
@@ -201,10 +223,8 @@ static int perform_step(cake__dataset_t *dataset, undo_t *step)
     case STEP_MEMBER:
         return exchange_member(dataset, step);
     case STEP_STRING:
-        exchange_string(dataset, step);
-        break;
     case STEP_EXPIRY:
-        exchange_expiry(dataset, step);
+        exchange_value(dataset, step);
         break;
     case STEP_HANDOVER:
         exchange_collections(step->object, step->heir);
@@ -259,13 +279,15 @@ static int replace_object(cake__dataset_t *dataset, unsigned db, cake__object_t 
 /* Returns NULL if there is no memory. */
 static char *build_string(const cake_alloc_t *alloc, const cake__effect_t *effect, cake_slice_t before, size_t len)
 {
-    char *bytes = cake__malloc(alloc, len + (len == 0));
+    char *bytes = cake__malloc(alloc, len + (len == 0) + cake__checksum_trailer_bytes(len));
     if (bytes != NULL && effect->head > 0)
         memcpy(bytes, before.data, (size_t)effect->head);
     if (bytes != NULL && effect->value.len > 0)
         memcpy(bytes + effect->head, effect->value.data, effect->value.len);
     if (bytes != NULL && effect->tail > 0)
         memcpy(bytes + len - effect->tail, (const char *)before.data + before.len - effect->tail, (size_t)effect->tail);
+    if (bytes != NULL)
+        cake__checksum_seal_string(bytes, len, effect, before);
     return bytes;
 }
 
@@ -382,6 +404,7 @@ int cake__dataset_change(cake__dataset_t *dataset, const cake__effect_t *effect)
     cake__database_t *empty;
     if (effect->type == CAKE__EFFECT_COMMIT) {
         dataset->version = effect->version;
+        dataset->unsaved_count++;
         cake__dataset_commit(dataset);
         return 0;
     }
@@ -404,14 +427,33 @@ int cake__dataset_change(cake__dataset_t *dataset, const cake__effect_t *effect)
     }
 }
 
+/* The leader that has recorded the effect had another state. For example, version 0.3.0 evicted keys without logging
+ * it. An effect that creates a key shows that the key did not exist for the clients, so the old value gives way. A
+ * patch for another string, or the renaming of a missing key, leaves a value that is unknown here. */
+static int force_effect(cake__dataset_t *dataset, const cake__effect_t *effect)
+{
+    const bool writes_key =
+        effect->type == CAKE__EFFECT_PUT || effect->type == CAKE__EFFECT_RENAME || effect->type == CAKE__EFFECT_PATCH;
+    dataset->misfit_count++;
+    if (!writes_key)
+        return 0;
+    int err = cake__dataset_change(dataset, &(cake__effect_t){CAKE__EFFECT_DELETE, effect->db, effect->key});
+    if (err == 0)
+        err = cake__dataset_change(dataset, effect);
+    return err == CAKE_ECORRUPT ? 0 : err;
+}
+
 int cake__dataset_apply(cake__dataset_t *dataset, cake_slice_t effects)
 {
     cake__reader_t reader = cake__reader(effects.data, effects.len);
     cake__effect_t effect = {0};
     int err = 0;
     cake__dataset_pin(dataset, effects);
-    while (err == 0 && cake__effect_read(&reader, &effect))
+    while (err == 0 && cake__effect_read(&reader, &effect)) {
         err = cake__dataset_change(dataset, &effect);
+        if (err == CAKE_ECORRUPT)
+            err = force_effect(dataset, &effect);
+    }
     cake__dataset_pin(dataset, cake__slice(NULL, 0));
     return err != 0 ? err : reader.err != 0 || dataset->undo_count > 0 ? CAKE_EPARSE : 0;
 }

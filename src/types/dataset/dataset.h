@@ -2,7 +2,7 @@
  *
  *   dataset.c   changes, and their commit or rollback      effects.h    the encoding of changes
  *   objects.c   allocating and freeing keys                snapshot.h   saving and loading
- *   key_table.h the hash table of keys
+ *   key_table.h the hash table of keys                     checksum.h   the running checksum
  *
  *      dataset ──▶ database ──▶ object ──▶ the bytes of a string, or
  *                                          collection ──▶ member, member, ...
@@ -34,6 +34,8 @@ typedef struct cake__collection {
     cake__order_t by_rank; /* This order has the names of a sorted set by score, or the fields with a TTL by expiry. */
     uint64_t bytes;
     uint64_t field_due_ms; /* This is the earliest expiry time of a field, or 0. */
+    uint64_t checksum;     /* This is the sum over the members (checksum.h). */
+    uint64_t weight;       /* This is the hash of the key, which may be too long to hash for each member. */
 } cake__collection_t;
 
 /* An object is a key with its value. The bytes of the key follow the struct, and then the collection. */
@@ -56,6 +58,7 @@ typedef struct cake__database {
     cake__order_t by_name; /* The values are the addresses of the objects. */
     cake__order_t by_due;  /* The scores are the results of cake__object_due_ms, unless those are 0. */
     uint64_t bytes;        /* This is an estimate of the memory of all objects. */
+    uint64_t checksum;     /* This is the sum over the keys (checksum.h). */
     uint64_t version;      /* This version of the dataset has last swapped the database with another. */
     /* This is the latest search for a long key in the pinned bytes. Any exchange of an object clears the key. */
     cake_slice_t searched_key;
@@ -78,8 +81,9 @@ typedef struct cake__garbage {
 typedef struct cake__dataset {
     const cake_alloc_t *alloc;
     cake__database_t *dbs[CAKE__DATASET_DBS];
-    uint64_t version;       /* This many commands have had effects. */
-    uint64_t saved_version; /* The latest snapshot that this node has begun or loaded has this version. */
+    uint64_t version;       /* Every command with effects raises this number. */
+    uint64_t unsaved_count; /* This many commands have had effects since this node began or loaded a snapshot. */
+    uint64_t misfit_count;  /* cake__dataset_apply has met this many effects that did not fit. */
     /* A key with one of these hashes was last deleted by this version, or earlier if a snapshot was loaded. */
     uint64_t deleted[CAKE__DELETION_BUCKETS];
     bool is_broken; /* An allocation has failed in the middle of a change. The dataset can only be freed. */
@@ -150,7 +154,8 @@ int cake__dataset_change(cake__dataset_t *dataset, const cake__effect_t *effect)
 void cake__dataset_commit(cake__dataset_t *dataset);
 /* Undoes the provisional changes. If there is no memory for that, the dataset is broken. */
 void cake__dataset_roll_back(cake__dataset_t *dataset);
-/* Applies and commits recorded effects. After an error, the dataset can only be freed. */
+/* Applies and commits recorded effects. An effect that does not fit is counted, and applied as far as possible. After
+ * an error, the dataset can only be freed. */
 int cake__dataset_apply(cake__dataset_t *dataset, cake_slice_t effects);
 uint64_t cake__dataset_bytes(const cake__dataset_t *dataset);
 /* Returns whether the key may have changed since a version, at which it did or did not exist. */

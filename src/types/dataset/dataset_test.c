@@ -7,6 +7,7 @@
 #include <cmocka.h>
 
 #include "base/random.h"
+#include "types/dataset/checksum.h"
 #include "types/dataset/snapshot.h"
 
 #define DBS         2u
@@ -42,6 +43,7 @@ typedef struct experiment {
     cake__dataset_view_t *view;
     model_t current;
     model_t frozen;
+    uint64_t frozen_checksum;
 } experiment_t;
 
 /* The last two names have the same score. */
@@ -272,8 +274,10 @@ static void run_command(experiment_t *experiment)
         assert_int_equal(cake__dataset_apply(experiment->follower, cake__buf_slice(&log.bytes)), 0);
         assert_changes_reported(&before, &experiment->current, experiment->leader);
     }
-    if (!experiment->leader->is_broken)
+    if (!experiment->leader->is_broken) {
         assert_dataset(&experiment->current, experiment->leader);
+        assert_int_equal(cake__dataset_checksum(experiment->leader), cake__dataset_checksum(experiment->follower));
+    }
     cake__buf_free(&log.bytes);
 }
 
@@ -299,8 +303,10 @@ static void save_and_load(experiment_t *experiment)
     experiment->view = NULL;
     if (err == 0)
         err = cake__dataset_load(loaded, saved.len, take_bytes, &reader);
-    if (err == 0)
+    if (err == 0) {
         assert_dataset(&experiment->frozen, loaded);
+        assert_int_equal(cake__dataset_checksum(loaded), experiment->frozen_checksum);
+    }
     assert_true(err == 0 || (err == CAKE_ENOMEM && experiment->failure_odds != 0));
     cake__dataset_free(loaded);
     cake__buf_free(&saved);
@@ -317,6 +323,7 @@ static void run_experiment(uint64_t seed, uint64_t failure_odds)
         if (experiment.view == NULL && draw(&experiment, 6) == 0) {
             experiment.view = cake__dataset_freeze(experiment.leader);
             experiment.frozen = experiment.current;
+            experiment.frozen_checksum = cake__dataset_checksum(experiment.leader);
         } else if (experiment.view != NULL && draw(&experiment, 8) == 0) {
             save_and_load(&experiment);
         }

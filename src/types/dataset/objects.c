@@ -1,6 +1,6 @@
 /* objects.c allocates and frees the parts of a dataset. Garbage is freed in small portions, so that deleting a large
  * collection or flushing a database does not block the event loop. */
-#include "types/dataset/dataset.h"
+#include "types/dataset/checksum.h"
 
 #define OBJECT_INDEX_BYTES 48u /* The indexes of a database need this much for an object, and a copy of its key. */
 #define ENTRY_BYTES        8u  /* An entry of an order needs this much in addition to its contents. */
@@ -46,7 +46,7 @@ cake__object_t *cake__object_new(const cake__dataset_t *dataset, cake__key_kind_
         memcpy(object + 1, key.data, key.len);
     if (kind != CAKE__KEY_STRING) {
         object->collection = (void *)((char *)object + key_end);
-        *object->collection = (cake__collection_t){0};
+        *object->collection = (cake__collection_t){.weight = cake__checksum_name(key)};
     }
     return object;
 }

@@ -25,7 +25,8 @@ cake__dataset_view_t *cake__dataset_freeze(cake__dataset_t *dataset)
         return NULL;
     CAKE_ASSERT(dataset->undo_count == 0 && !atomic_load(&dataset->pages.is_shared));
     view->dataset = dataset;
-    view->version = dataset->saved_version = dataset->version;
+    view->version = dataset->version;
+    dataset->unsaved_count = 0;
     for (size_t i = 0; i < CAKE__DATASET_DBS; i++) {
         view->db_versions[i] = dataset->dbs[i]->version;
         view->objects[i] = dataset->dbs[i]->by_name;
@@ -127,6 +128,6 @@ int cake__dataset_load(cake__dataset_t *dataset, uint64_t bytes, int (*read)(voi
     cake__buf_free(&block);
     for (size_t i = 0; i < CAKE__DELETION_BUCKETS; i++)
         dataset->deleted[i] = dataset->version;
-    dataset->saved_version = dataset->version;
-    return err;
+    dataset->unsaved_count = 0;
+    return err == 0 && dataset->misfit_count > 0 ? CAKE_ECORRUPT : err;
 }

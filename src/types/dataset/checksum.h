@@ -1,0 +1,39 @@
+/* checksum.h: the running checksum of a dataset, which the replicas compare (group/audit.h).
+ *
+ * The checksum depends only on the keys, their types, their values and their expiry times. It does not depend on the
+ * order of the changes, on the versions of keys, or on the layout in memory. Log entries contain it, so the definition
+ * is a stored format. All arithmetic is modulo 2^64, and H(bytes, seed) is XXH3:
+ *
+ *      string       the sum of H(block, number of the block), over blocks of 1,024 bytes
+ *      collection   the sum of H(value, H(name, expiry time)), over the members
+ *      key          (H(name, 0) | 1) * (string or collection + mix(expiry time ^ mix(kind + 1)))
+ *      database     the sum over the keys
+ *      dataset      H(the sums of the 17 databases in little-endian order, 0)
+ *
+ * A change subtracts the old terms and adds the new ones, so its cost follows the size of the change. Collections and
+ * strings of several blocks store their sums. Deleting or renaming a key therefore hashes at most one block. */
+#ifndef CAKE_TYPES_CHECKSUM_H
+#define CAKE_TYPES_CHECKSUM_H
+
+#include "types/dataset/dataset.h"
+
+#define CAKE__CHECKSUM_BLOCK_BYTES 1024u
+
+/* Returns how many bytes follow a string of this length in its allocation, and hold its sum. */
+static inline size_t cake__checksum_trailer_bytes(size_t len)
+{
+    return len > CAKE__CHECKSUM_BLOCK_BYTES ? sizeof(uint64_t) : 0;
+}
+
+/* Writes the trailer of a string that the effect has made from the string `before`. */
+void cake__checksum_seal_string(char *string, size_t len, const cake__effect_t *effect, cake_slice_t before);
+uint64_t cake__checksum_member(const cake__scored_t *member);
+/* Returns the first factor of a key's term. */
+uint64_t cake__checksum_name(cake_slice_t key);
+/* The next two functions return the two factors of an object's term. */
+uint64_t cake__checksum_weight(const cake__object_t *object);
+uint64_t cake__checksum_value(const cake__object_t *object);
+
+uint64_t cake__dataset_checksum(const cake__dataset_t *dataset);
+
+#endif
