@@ -165,6 +165,15 @@ groups:
           summary: 'Node {{ $labels.node }} has {{ $value }} unhealthy group replica(s).'
           runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakegroupunhealthy
 
+      # A replica can find the difference before the first scrape, so the rule tests the value and not its increase.
+      - alert: DatacakeReplicaDiverged
+        expr: max by (job, node) (datacake_groups_divergences_total) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: 'The data of the consistent databases on node {{ $labels.node }} has differed from the other replicas.'
+          runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakereplicadiverged
+
       - alert: DatacakeGroupReplicaLag
         expr: datacake_group_member_lag_entries > 1000 and on (job, instance, peer) datacake_peer_up == 1
         for: 30s

@@ -95,6 +95,7 @@ static void finish_run(cake__group_replica_t *replica, uint64_t index, int err)
     replica->phase = CAKE__MACHINE_IDLE;
     replica->applied = index;
     replica->failure = 0;
+    cake__audit_compare(replica);
 }
 
 /* A follower answers its own node too, in case the leader fails between committing and replying. */
@@ -216,6 +217,7 @@ static void announce_outcome(cake__group_replica_t *replica, const cake__group_r
 {
     cake_group_t *group = replica->group;
     cake__replica_publish_effects(replica, outcome);
+    cake__audit_vote(replica, request, outcome);
     if (!cake__replica_leads(replica) && request->node_id == group->groups->node->id &&
         request->sequence == cake__group_client_sequence(group, CAKE__GROUP_EXECUTE))
         cake__group_send_reply(group, &(cake__group_reply_t){request->node_id, request->run, request->sequence,

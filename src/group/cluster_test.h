@@ -20,6 +20,7 @@ typedef struct test_node {
     int save_err;         /* Its snapshots fail with this error. */
     uint64_t skew;        /* The state machine adds this number to its results. */
     size_t padding_bytes; /* Snapshots and results get this much padding. */
+    uint64_t copy_count;  /* The node has this many backups of a replica that differed. */
     bool pads_results;
     bool lacks_kind;
 } test_node_t;

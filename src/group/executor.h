@@ -20,6 +20,9 @@
 
 #define CAKE__EXECUTED_KINDS    "datacake."
 #define CAKE__EXECUTED_ITEM_MAX (96u << 20)
+/* The state machine may answer this query with two 64-bit numbers: a checksum of its state, and the number of effects
+ * that did not fit the state. The replicas then compare their states (audit.h). The query has to be fast. */
+#define CAKE__EXECUTED_SUMMARY "summary"
 
 /* This struct describes one item of a request. */
 typedef struct cake__execution {

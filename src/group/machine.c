@@ -1,6 +1,9 @@
 #include "group/machine.h"
 
+#include "group/executor.h"
+
 #define RESULT_HEADER_BYTES 8u
+#define CHECKSUM_FORMAT     1u /* A state machine that defines its checksum differently needs another number. */
 
 struct cake__group_session {
     cake__group_session_t *next;
@@ -39,6 +42,40 @@ static cake__group_session_t *update_session(cake__group_machine_t *machine, con
                                        .node_id = request->node_id};
     *link = session;
     return session;
+}
+
+/* ---- Checksums --------------------------------------------------------------------------------------------------- */
+
+static cake__state_summary_t summarize_state(const cake__group_machine_t *machine)
+{
+    uint8_t bytes[2 * sizeof(uint64_t)] = {0};
+    cake__buf_t buffer = {.data = bytes, .capacity = sizeof bytes};
+    cake_output_t output = {.buffer = &buffer, .limit = sizeof bytes};
+    const int err = machine->kind->query(machine->state, cake__slice_str(CAKE__EXECUTED_SUMMARY), &output);
+    if (err != 0 || buffer.len != sizeof bytes)
+        return (cake__state_summary_t){.exists = false};
+    return (cake__state_summary_t){true, cake__load_le(bytes, 8), cake__load_le(bytes + 8, 8)};
+}
+
+void cake__group_machine_sign(const cake__group_machine_t *machine, cake__group_request_t *header)
+{
+    header->previous_sequence = machine->checks->summary.exists ? CHECKSUM_FORMAT : 0;
+    header->previous_hash = machine->checks->summary.checksum;
+}
+
+bool cake__group_machine_is_intact(const cake__group_machine_t *machine)
+{
+    return summarize_state(machine).checksum == machine->checks->summary.checksum;
+}
+
+/* An entry without a checksum shows a difference only if its effects did not fit. */
+static void compare_state(cake__group_machine_t *machine, const cake__group_request_t *header, uint64_t misfit_count)
+{
+    const cake__state_summary_t *summary = &machine->checks->summary;
+    const bool is_signed = header->previous_sequence == CHECKSUM_FORMAT;
+    if (summary->exists && (is_signed || summary->misfit_count != misfit_count))
+        machine->checks->comparison = (cake__state_comparison_t){
+            machine->command_count, header->term, is_signed && header->previous_hash == summary->checksum};
 }
 
 /* ---- Requests ---------------------------------------------------------------------------------------------------- */
@@ -124,15 +161,21 @@ int cake__group_machine_record(cake__group_machine_t *machine, const cake__group
                                const cake__group_outcome_t *outcome)
 {
     machine->command_count = outcome->number;
+    machine->checks->summary = summarize_state(machine);
     return store_results(machine, request, outcome->results);
 }
 
 int cake__group_machine_replay(cake__group_machine_t *machine, const cake__group_request_t *request,
                                const cake__group_outcome_t *outcome)
 {
-    const int err = machine->kind->apply(machine->state,
-                                         &(cake_entry_t){.index = outcome->number, .command = outcome->effects}, NULL);
-    return err != 0 ? err : cake__group_machine_record(machine, request, outcome);
+    const cake_entry_t entry = {.index = outcome->number, .command = outcome->effects};
+    const uint64_t misfit_count = machine->checks->summary.misfit_count;
+    int err = machine->kind->apply(machine->state, &entry, NULL);
+    if (err == 0)
+        err = cake__group_machine_record(machine, request, outcome);
+    if (err == 0)
+        compare_state(machine, request, misfit_count);
+    return err;
 }
 
 int cake__group_machine_run(cake__group_machine_t *machine, const cake__group_request_t *request, uint64_t time_ms,
@@ -194,17 +237,24 @@ static int load_sessions(cake__group_machine_t *machine, cake_input_t *snapshot)
     return snapshot->err;
 }
 
+static int load_snapshot(cake__group_machine_t *machine, cake_input_t *snapshot)
+{
+    int err = load_sessions(machine, snapshot);
+    if (err == 0)
+        err = machine->kind->load(machine->state, snapshot);
+    return snapshot->err != 0 ? snapshot->err : err;
+}
+
 int cake__group_machine_load(cake__group_machine_t *machine, const char *group, cake_input_t *snapshot)
 {
     cake__group_machine_destroy(machine);
     int err = machine->kind->create(machine->kind->arg, group, &machine->state);
     machine->is_created = err == 0;
-    if (err != 0 || snapshot == NULL)
-        return err;
-    err = load_sessions(machine, snapshot);
-    if (err == 0)
-        err = machine->kind->load(machine->state, snapshot);
-    return snapshot->err != 0 ? snapshot->err : err;
+    if (err == 0 && snapshot != NULL)
+        err = load_snapshot(machine, snapshot);
+    if (err == 0 && machine->checks != NULL)
+        *machine->checks = (cake__state_checks_t){.summary = summarize_state(machine)};
+    return err;
 }
 
 void cake__group_machine_destroy(cake__group_machine_t *machine)

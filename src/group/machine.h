@@ -13,6 +13,10 @@
  *
  * Sessions therefore never expire, and their number is limited by the number of node IDs.
  *
+ * The state machine of an executor may answer CAKE__EXECUTED_SUMMARY (executor.h). The log entry of an executed request
+ * then carries the checksum of the leader's state after its effects. The checksum takes the place of previous_hash, and
+ * previous_sequence names its definition. Version 0.3.0 writes zeros there, and never reads them.
+ *
  * The functions here are deterministic. Any thread may call them, but only one thread at a time for each machine. */
 #ifndef CAKE_GROUP_MACHINE_H
 #define CAKE_GROUP_MACHINE_H
@@ -21,6 +25,24 @@
 
 typedef struct cake__group_session cake__group_session_t;
 
+typedef struct cake__state_summary {
+    bool exists; /* The state machine has answered the query. */
+    uint64_t checksum;
+    uint64_t misfit_count; /* This many effects did not fit the state since it was created. */
+} cake__state_summary_t;
+
+/* This struct describes the latest replayed entry that has shown whether the state equals that of its leader. */
+typedef struct cake__state_comparison {
+    uint64_t number; /* This is the number of the entry's effects, or 0 if there is no such entry. */
+    uint64_t term;
+    bool is_equal;
+} cake__state_comparison_t;
+
+typedef struct cake__state_checks {
+    cake__state_summary_t summary; /* The state had this summary after it was loaded, or after the latest entry. */
+    cake__state_comparison_t comparison;
+} cake__state_checks_t;
+
 typedef struct cake__group_machine {
     const cake_machine_t *kind; /* This is NULL if the node does not have the group's kind. */
     const cake_alloc_t *alloc;
@@ -28,6 +50,7 @@ typedef struct cake__group_machine {
     cake__group_session_t *sessions;
     uint64_t command_count;
     uint64_t time_ms;
+    cake__state_checks_t *checks; /* This is NULL unless the group has an executor. */
     bool is_created;
     bool has_diverged; /* A client has received results that differ from the results of this machine. */
 } cake__group_machine_t;
@@ -44,6 +67,10 @@ bool cake__group_machine_admits(cake__group_machine_t *machine, const cake__grou
 /* Updates the sessions for an executed request whose effects are in the state. Returns 0 or CAKE_ENOMEM. */
 int cake__group_machine_record(cake__group_machine_t *machine, const cake__group_request_t *request,
                                const cake__group_outcome_t *outcome);
+/* Puts the checksum of the recorded state into the header of a log entry. */
+void cake__group_machine_sign(const cake__group_machine_t *machine, cake__group_request_t *header);
+/* Returns whether the state still has the checksum that it had when it was last loaded or recorded. */
+bool cake__group_machine_is_intact(const cake__group_machine_t *machine);
 /* Applies the effects of an executed request, and records it. After an error, the machine must be loaded again. */
 int cake__group_machine_replay(cake__group_machine_t *machine, const cake__group_request_t *request,
                                const cake__group_outcome_t *outcome);

@@ -12,10 +12,11 @@
 static void send_from_core(cake__raft_t *raft, const cake__raft_message_t *message)
 {
     cake__group_replica_t *replica = CAKE_CONTAINER_OF(raft, cake__group_replica_t, raft);
-    if (message->kind == CAKE__RAFT_INSTALL_SNAPSHOT)
-        cake__replica_send_chunk(replica, message);
-    else
+    /* A leader settles a doubt about its state only after its log is committed, which may require its snapshot. */
+    if (message->kind != CAKE__RAFT_INSTALL_SNAPSHOT)
         cake__replica_send(replica, message);
+    else if (!cake__audit_doubts_leader(replica) || raft->commit < raft->log.last)
+        cake__replica_send_chunk(replica, message, cake__replica_send);
 }
 
 static const cake__raft_host_t host = {.send = send_from_core,
@@ -55,6 +56,7 @@ int cake__replica_create(cake_group_t *group, cake__raft_member_t member)
         replica->speculation = (cake__group_speculation_t *)(replica + 1);
         *replica->speculation =
             (cake__group_speculation_t){.has_predecessor = cake__group_describe(group).incarnation > 0};
+        replica->machine.checks = &replica->speculation->checks;
     }
     if (replica->machine.kind == NULL) {
         replica->failure = CAKE_EUNAVAILABLE;
@@ -95,6 +97,8 @@ static void free_replica(cake__group_replica_t *replica)
     if (groups->phase == CAKE__GROUPS_RUNNING) {
         cake__group_discard_file(groups, &replica->file);
         cake__group_discard_file(groups, &replica->incoming);
+        if (replica->speculation != NULL)
+            cake__group_discard_file(groups, &replica->speculation->audit.fetch.file);
     }
     drop_leader_state(replica);
     cake__raft_free(&replica->raft);
@@ -233,7 +237,8 @@ bool cake__replica_is_fit(const cake__group_replica_t *replica)
     const cake__executor_t *executor = cake__group_executor(replica->group);
     const bool lacks_executor = replica->speculation != NULL && (executor == NULL || executor->avoids_leading);
     return replica->failure == 0 && !is_stalled && !lacks_executor && !replica->has_diverged &&
-           !cake__replica_is_log_full(replica) && (groups->peers->self->flags & CAKE__GROUP_UNFIT) == 0;
+           cake__audit_problem(replica) == NULL && !cake__replica_is_log_full(replica) &&
+           (groups->peers->self->flags & CAKE__GROUP_UNFIT) == 0;
 }
 
 void cake__replica_on_message(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body)
@@ -266,6 +271,8 @@ void cake__replica_reconnect(cake__group_replica_t *replica, const cake__group_p
         const cake__raft_id_t member = replica->raft.config.members[i].id;
         if (cake__raft_node_of(member) != peer->node_id)
             continue;
+        if (replica->speculation != NULL && peer->is_up)
+            replica->speculation->audit.poll.is_wanted = true;
         if (replica->election_count > 1)
             replica->election_ns = replica->election_count = 0;
         if (cake__map_remove_u64(&replica->reports, member) != NULL)
@@ -392,6 +399,7 @@ void cake__replica_advance(cake__group_replica_t *replica)
         (void)cake__raft_step(
             raft, (cake__raft_event_t){CAKE__RAFT_FLUSH, .reachable = without_congested(replica, reachable)});
     react_to_core(replica);
+    cake__audit_advance(replica);
     cake__replica_save_if_due(replica);
     cake__replica_apply(replica);
     if (replica->speculation != NULL && cake__replica_leads(replica))

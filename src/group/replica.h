@@ -2,10 +2,12 @@
  *
  *   replica.c    its lifetime, its messages and its timers    apply.c      loading and running the state machine
  *   serve.c      the requests that a replica receives         snapshots.c  taking, sending and receiving snapshots
- *   placement.c  which nodes are members, and who leads       speculation.c  running requests for an executor */
+ *   placement.c  which nodes are members, and who leads       speculation.c  running requests for an executor
+ *   audit.h      comparing the states of the replicas */
 #ifndef CAKE_GROUP_REPLICA_H
 #define CAKE_GROUP_REPLICA_H
 
+#include "group/audit.h"
 #include "group/machine.h"
 #include "group/peers.h"
 #include "group/wal.h"
@@ -38,8 +40,10 @@ typedef struct cake__group_speculation {
     struct cake__group_slot *slots;
     uint64_t index; /* The machine includes the log up to the entry with this index and term, unless both are 0. */
     uint64_t term;
-    bool is_draining;     /* No request runs until that entry is applied. */
-    bool has_predecessor; /* A deleted group has had the same name. */
+    bool is_draining;            /* No request runs until that entry is applied. */
+    bool has_predecessor;        /* A deleted group has had the same name. */
+    cake__state_checks_t checks; /* The machine owns this member. */
+    cake__audit_t audit;
 } cake__group_speculation_t;
 
 struct cake__group_replica {
@@ -96,6 +100,8 @@ typedef struct cake__group_job {
     cake_event_fn finish;         /* This callback runs on the event loop thread, even if the replica is retired. */
     int err;
 } cake__group_job_t;
+
+typedef void (*cake__replica_send_fn)(cake__group_replica_t *replica, const cake__raft_message_t *message);
 
 /* Returns the group's replica if it takes part in Raft, or NULL. group may be NULL. */
 static inline cake__group_replica_t *cake__group_active(const cake_group_t *group)
@@ -216,8 +222,15 @@ uint64_t cake__group_snapshot_threshold(const cake_groups_t *groups);
 /* Returns whether snapshots have been failing for so long that the log must stop growing. */
 bool cake__replica_is_log_full(const cake__group_replica_t *replica);
 void cake__replica_save_if_due(cake__group_replica_t *replica);
-void cake__replica_send_chunk(cake__group_replica_t *replica, const cake__raft_message_t *message);
+/* Reads the chunk that the message names, and passes the complete message to `send`. */
+void cake__replica_send_chunk(cake__group_replica_t *replica, const cake__raft_message_t *message,
+                              cake__replica_send_fn send);
 bool cake__replica_store_chunk(cake__raft_t *raft, const cake__raft_message_t *message);
+/* Starts to append a chunk to a file of repair.c. Returns false if it cannot. */
+bool cake__replica_store_fetched_chunk(cake__group_replica_t *replica, const cake__raft_message_t *message,
+                                       cake__snapshot_file_t file);
+/* Makes a complete file the replica's snapshot, or discards the file if it is outdated. */
+void cake__replica_adopt_file(cake__group_replica_t *replica, cake__manifest_t *manifest);
 void cake__group_snapshots_dispatch(cake_groups_t *groups);
 /* Queues a file for erasing, and clears *file. */
 void cake__group_discard_file(cake_groups_t *groups, cake__snapshot_file_t *file);

@@ -7,6 +7,7 @@
 #define THRESHOLD_MIN   (16u << 10)
 #define THRESHOLD_MAX   (16u << 20)
 #define TRANSFER_FACTOR 4u /* The log may grow this many times longer while a follower receives the snapshot. */
+#define REPAIR_FACTOR   8u /* The log may grow this many times longer while a repair needs the old snapshot. */
 #define SAVE_RETRY_MS   1000u
 #define SAVES_MAX       (CAKE__GROUP_WORKERS / 4) /* Saves leave most workers to the state machines. */
 #define FULL_FACTOR     16u          /* While snapshots fail, the log may grow to this many times its normal length. */
@@ -19,6 +20,7 @@ typedef struct {
     void *view;
     bool is_last_chunk;
     cake__raft_message_t message; /* This message is sent when its chunk has been read into `doc`. */
+    cake__replica_send_fn send;
     cake_doc_t *doc;
     uint8_t descriptor[]; /* A deletion frees the group's descriptor, so the job has a copy. */
 } snapshot_job_t;
@@ -49,7 +51,7 @@ static bool is_recorded(const cake__group_replica_t *replica)
     return replica->raft.stable.term > 0;
 }
 
-static void adopt_file(cake__group_replica_t *replica, cake__manifest_t *manifest)
+void cake__replica_adopt_file(cake__group_replica_t *replica, cake__manifest_t *manifest)
 {
     cake_group_t *group = replica->group;
     if (group->replica != replica || manifest->snapshot.index <= replica->raft.snapshot.index) {
@@ -74,8 +76,11 @@ uint64_t cake__group_snapshot_threshold(const cake_groups_t *groups)
     return cake__min_u64(cake__max_u64(LOGS_BYTES / (groups->stats.replicas + 1), THRESHOLD_MIN), THRESHOLD_MAX);
 }
 
-static bool is_being_sent(const cake__raft_t *raft)
+static bool is_being_sent(const cake__group_replica_t *replica)
 {
+    const cake__raft_t *raft = &replica->raft;
+    if (replica->speculation != NULL && replica->speculation->audit.serving_ns > replica->group->groups->now_ns)
+        return true;
     for (unsigned i = 0; raft->leading != NULL && i < raft->config.count; i++) {
         if (raft->leading->progress[i].flow == CAKE__RAFT_SNAPSHOTTING)
             return true;
@@ -104,11 +109,12 @@ bool cake__replica_is_log_full(const cake__group_replica_t *replica)
 
 static bool needs_snapshot(const cake__group_replica_t *replica)
 {
-    const cake__raft_t *raft = &replica->raft;
     const uint64_t bytes = releasable_bytes(replica), threshold = normal_log_bytes(replica);
+    if (cake__repair_holds_snapshot(replica))
+        return bytes >= REPAIR_FACTOR * cake__max_u64(threshold, THRESHOLD_MAX);
     if (replica->is_snapshot_due)
         return bytes > 0;
-    return bytes >= threshold && (bytes / TRANSFER_FACTOR >= threshold || !is_being_sent(raft));
+    return bytes >= threshold && (bytes / TRANSFER_FACTOR >= threshold || !is_being_sent(replica));
 }
 
 /* This function runs on a worker. job->chunk holds the encoded sessions. */
@@ -163,7 +169,7 @@ static void finish_save(void *arg)
         return;
     }
     groups->stats.snapshots_taken++;
-    adopt_file(replica, &job->manifest);
+    cake__replica_adopt_file(replica, &job->manifest);
 }
 
 static int start_save(cake__group_replica_t *replica)
@@ -215,7 +221,7 @@ void cake__replica_save_if_due(cake__group_replica_t *replica)
         cake__list_push_back(&groups->snapshot_queue, &replica->snapshot_link);
         return;
     }
-    const int err = start_save(replica);
+    const int err = cake__audit_verify(replica) ? start_save(replica) : 0;
     if (err != 0)
         note_save_failure(replica, err);
 }
@@ -254,19 +260,21 @@ static void finish_read(void *arg)
     cake__group_replica_t *replica = job->job.replica;
     const bool is_current = cake__replica_is_active(replica) && replica->file.id == job->manifest.file.id;
     if (is_current && job->job.err == 0)
-        cake__replica_send(replica, &job->message);
+        job->send(replica, &job->message);
     else if (is_current && job->job.err == CAKE_ECORRUPT)
         replace_damaged_file(replica);
     cake_doc_free(job->doc);
 }
 
-void cake__replica_send_chunk(cake__group_replica_t *replica, const cake__raft_message_t *message)
+void cake__replica_send_chunk(cake__group_replica_t *replica, const cake__raft_message_t *message,
+                              cake__replica_send_fn send)
 {
     snapshot_job_t *job = replica->job_count > CAKE__RAFT_MEMBERS_MAX ? NULL : new_job(replica, finish_read);
     if (job == NULL)
         return;
     job->manifest.file = replica->file;
     job->manifest.snapshot = *message->snapshot;
+    job->send = send;
     job->message = *message;
     job->message.snapshot = &job->manifest.snapshot;
     cake__replica_submit(&job->job, run_read);
@@ -283,6 +291,15 @@ static void run_store(void *arg)
     cake__buf_free(&job->chunk);
 }
 
+static void submit_store(snapshot_job_t *job, const cake__raft_message_t *message, cake__snapshot_file_t file)
+{
+    cake__put_bytes(&job->chunk, message->chunk_data.data, message->chunk_data.len);
+    job->manifest.file = file;
+    job->manifest.snapshot = *message->snapshot;
+    job->is_last_chunk = message->chunk + 1 == message->snapshot->chunk_count;
+    cake__replica_submit(&job->job, run_store);
+}
+
 static void finish_store(void *arg)
 {
     snapshot_job_t *job = arg;
@@ -290,7 +307,7 @@ static void finish_store(void *arg)
     if (job->job.err == 0 && job->is_last_chunk) {
         replica->incoming = (cake__snapshot_file_t){0};
         replica->group->groups->stats.snapshots_received++;
-        adopt_file(replica, &job->manifest);
+        cake__replica_adopt_file(replica, &job->manifest);
     } else if (job->job.err == 0) {
         replica->incoming = job->manifest.file;
     }
@@ -310,12 +327,23 @@ bool cake__replica_store_chunk(cake__raft_t *raft, const cake__raft_message_t *m
         cake__group_discard_file(groups, &replica->incoming);
         replica->incoming.id = cake__draw_u64(groups->env) | 1;
     }
-    cake__put_bytes(&job->chunk, message->chunk_data.data, message->chunk_data.len);
-    job->manifest.file = replica->incoming;
-    job->manifest.snapshot = *message->snapshot;
-    job->is_last_chunk = message->chunk + 1 == message->snapshot->chunk_count;
-    cake__replica_submit(&job->job, run_store);
+    submit_store(job, message, replica->incoming);
     return true;
+}
+
+static void finish_fetched_store(void *arg)
+{
+    snapshot_job_t *job = arg;
+    cake__repair_on_chunk_stored(job->job.replica, &job->manifest, job->is_last_chunk, job->job.err);
+}
+
+bool cake__replica_store_fetched_chunk(cake__group_replica_t *replica, const cake__raft_message_t *message,
+                                       cake__snapshot_file_t file)
+{
+    snapshot_job_t *job = is_recorded(replica) ? new_job(replica, finish_fetched_store) : NULL;
+    if (job != NULL)
+        submit_store(job, message, file);
+    return job != NULL;
 }
 
 /* ---- Erasing ----------------------------------------------------------------------------------------------------- */

@@ -158,10 +158,13 @@ static int log_effects(cake__group_replica_t *replica, cake__group_request_t hea
     cake_groups_t *groups = replica->group->groups;
     const cake__group_outcome_t outcome = {replica->machine.command_count + 1, results, effects};
     cake__buf_t entry = {.alloc = groups->alloc};
+    int err = cake__group_machine_record(&replica->machine, &header, &outcome);
     header.items = cake__slice(NULL, 0);
+    cake__group_machine_sign(&replica->machine, &header);
     cake__group_entry_encode(groups, &header, &entry);
     cake__group_outcome_encode(&outcome, &entry);
-    int err = entry.err != 0 ? entry.err : cake__group_machine_record(&replica->machine, &header, &outcome);
+    if (err == 0)
+        err = entry.err;
     if (err == 0)
         err = cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_PROPOSE, .command = cake__buf_slice(&entry)});
     cake__buf_free(&entry);
@@ -342,14 +345,26 @@ static bool may_execute(cake__group_replica_t *replica)
     return speculation->term == raft->hard.term && !speculation->is_draining && !cake__replica_is_backlogged(replica);
 }
 
+static void log_checkpoint(cake__group_replica_t *replica)
+{
+    const int err = log_own_effects(replica, cake__slice(NULL, 0));
+    if (err == 0)
+        cake__audit_open_poll(replica);
+    else
+        cake__replica_rebuild_machine(replica, err);
+}
+
 void cake__replica_execute(cake__group_replica_t *replica)
 {
     const uint64_t confirmed = cake__raft_confirmed_round(&replica->raft);
+    if (may_execute(replica) && cake__audit_needs_checkpoint(replica) && cake__audit_verify(replica))
+        log_checkpoint(replica);
     for (slot_t *slot = replica->speculation->slots; slot != NULL; slot = slot->next) {
         if (slot->stage == SLOT_WAITING && slot->barrier.round <= confirmed &&
             slot->barrier.index <= replica->raft.commit)
             send_slot_reply(replica, slot);
-        else if (slot->stage == SLOT_QUEUED && may_execute(replica))
+        else if (slot->stage == SLOT_QUEUED && may_execute(replica) && !cake__audit_doubts_leader(replica) &&
+                 cake__audit_verify(replica))
             start_attempt(replica, slot);
     }
 }

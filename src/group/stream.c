@@ -145,6 +145,9 @@ static void dispatch_record(cake__group_peer_t *peer, unsigned kind, uint64_t gr
         if ((group = cake__map_get_u64(&peer->groups->by_id, group_id)) != NULL)
             cake__group_on_deleted(group, body);
         break;
+    case CAKE__GROUP_AUDIT:
+        cake__replica_on_audit(peer, group_id, body);
+        break;
     case CAKE__GROUP_EFFECTS:
         if ((group = cake__map_get_u64(&peer->groups->by_id, group_id)) != NULL)
             cake__group_on_effects(group, body);

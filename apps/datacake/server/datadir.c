@@ -355,6 +355,7 @@ static int set_paths(datadir_t *datadir, const char *path)
     memcpy(datadir->path, path, len);
     snprintf(datadir->store_path, sizeof(datadir->store_path), "%s/store", datadir->path);
     snprintf(datadir->registers_path, sizeof(datadir->registers_path), "%s/registers", datadir->path);
+    snprintf(datadir->diverged_path, sizeof(datadir->diverged_path), "%s/" DATADIR_DIVERGED, datadir->path);
     return 0;
 }
 

@@ -10,6 +10,7 @@
  *   DIR/wal/         the write-ahead log of the consistent Redis databases, with its own file "place"
  *   DIR/snapshots/   the snapshots of those databases
  *   DIR/consistent   the numbers of the Redis databases that this node has served as consistent, one per line
+ *   DIR/diverged/    up to three backups of a replica of those databases that differed from the other replicas
  *   DIR/unfinished   only in copies that are being made or were cut short (backup/draft.h): no node starts there
  *   DIR/backup-ID.tmp/
  *                    the staging directory, which exists while the node takes the snapshot for a network backup
@@ -27,6 +28,7 @@
 #define DATADIR_WAL          "wal"
 #define DATADIR_SNAPSHOTS    "snapshots"
 #define DATADIR_CONSISTENT   "consistent"
+#define DATADIR_DIVERGED     "diverged"
 #define DATADIR_STAGING      "staging"
 #define DATADIR_STAGING_MAX  (DATADIR_PATH_MAX + 32)
 #define DATADIR_DRAFT_SUFFIX ".new"
@@ -39,6 +41,7 @@ typedef struct datadir_owner {
 typedef struct datadir {
     char path[DATADIR_PATH_MAX];
     char store_path[DATADIR_PATH_MAX + 8], registers_path[DATADIR_PATH_MAX + 16];
+    char diverged_path[DATADIR_PATH_MAX + 16];
     int lock; /* -1: not held */
     uint64_t generation;
     datadir_owner_t owner;

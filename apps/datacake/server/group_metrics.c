@@ -25,6 +25,7 @@ const group_metric_t group_metrics[] = {
     GROUP_METRIC(elections_won, true, "Elections that a node won."),
     GROUP_METRIC(snapshots_taken, true, "Snapshots that a node saved."),
     GROUP_METRIC(snapshots_received, true, "Snapshots that a node received from leaders."),
+    GROUP_METRIC(divergences, true, "Times that a replica on a node found that its state was wrong."),
 };
 
 const size_t group_metric_count = sizeof group_metrics / sizeof group_metrics[0];

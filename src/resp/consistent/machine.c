@@ -1,6 +1,8 @@
 /* machine.c presents a dataset as the state machine of a group. */
 #include <datacake/redis.h>
 
+#include "group/executor.h"
+#include "types/dataset/checksum.h"
 #include "types/dataset/snapshot.h"
 
 /* A copy of the machine may have an allocator as its argument. */
@@ -20,9 +22,15 @@ static int apply_effects(void *state, const cake_entry_t *entry, cake_output_t *
     return cake__dataset_apply(state, entry->command);
 }
 
-static int reject_query(void *state, cake_slice_t query, cake_output_t *result)
+static int summarize_dataset(void *state, cake_slice_t query, cake_output_t *result)
 {
-    return CAKE_EINVAL;
+    const cake__dataset_t *dataset = state;
+    uint8_t summary[2 * sizeof(uint64_t)];
+    if (!cake__slice_equal(query, cake__slice_str(CAKE__EXECUTED_SUMMARY)))
+        return CAKE_EINVAL;
+    cake__store_le(summary, cake__dataset_checksum(dataset), 8);
+    cake__store_le(summary + 8, dataset->misfit_count, 8);
+    return cake_output_write(result, summary, sizeof summary);
 }
 
 static int write_output(void *output, const void *data, size_t len)
@@ -63,7 +71,7 @@ const cake_machine_t *cake_redis_machine(void)
                                            .create = create_dataset,
                                            .destroy = destroy_dataset,
                                            .apply = apply_effects,
-                                           .query = reject_query,
+                                           .query = summarize_dataset,
                                            .save = save_view,
                                            .load = load_dataset,
                                            .freeze = freeze_dataset,
