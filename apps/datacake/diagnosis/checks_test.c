@@ -115,6 +115,19 @@ static void the_advice_depends_on_whether_the_node_of_an_acceptor_is_up(void **s
     expect_action(cluster, "Start node 3, or add a node that can become an acceptor.");
 }
 
+static void split_lost_and_diverged_databases_are_reported(void **state)
+{
+    expect(cluster_with("{'groups':{'g':{'is_split':true,'why':'The name has two groups.'}}}"), "critical",
+           "Group g is split: it was created twice, so its replicas on node 2 reject writes, and reads depend on the "
+           "node.");
+    expect(cluster_with("{'group_host':{'has_lost_group':true},'redis':{'is_leaderless':true}}"), "critical",
+           "The consistent Redis databases are lost, because no member has a replica of them.");
+    expect(cluster_with("{'group_host':{'has_diverged':true}}"), "warning",
+           "The replica of the consistent databases on node 2 has differed from the other replicas or from its log.");
+    expect_action(cluster_with("{'group_host':{'inventory_delay':'node 4 is down'},'redis':{'is_leaderless':true}}"),
+                  "The nodes report: node 4 is down");
+}
+
 static void an_open_port_needs_authentication_first_and_then_encryption(void **state)
 {
     expect(cluster_with("{'configuration':{'other_seeds':2,'ports':{'http':{'address':'0.0.0.0:8001'}}}}"), "warning",
@@ -149,6 +162,7 @@ int main(void)
         cmocka_unit_test(resources_are_compared_with_their_limits),
         cmocka_unit_test(lagging_replicas_are_named),
         cmocka_unit_test(the_advice_depends_on_whether_the_node_of_an_acceptor_is_up),
+        cmocka_unit_test(split_lost_and_diverged_databases_are_reported),
         cmocka_unit_test(an_open_port_needs_authentication_first_and_then_encryption),
         cmocka_unit_test(a_long_list_of_nodes_is_shortened),
         cmocka_unit_test(nodes_are_named_in_the_order_of_their_ids),

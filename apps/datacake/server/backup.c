@@ -230,7 +230,7 @@ const command_t restore_command = {
                "A restored acceptor does not vote on registers, and the other acceptors replace it. If a majority of\n"
                "the acceptors were restored or are empty, start all nodes and then run datacake acceptors --rescue.\n\n"
                "The same applies to the replicas of the consistent Redis databases. If a majority of them were\n"
-               "restored or are empty, first run datacake groups datacake.redis --rescue --confirm.",
+               "restored or are empty, then run datacake groups datacake.redis --rescue --confirm.",
     .flags = restore_flags,
     .run = run_restore,
 };

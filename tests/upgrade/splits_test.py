@@ -1,0 +1,95 @@
+#!/usr/bin/env python3
+"""Upgrade tests for clusters in which the registers of 0.3.0 have lost the name of the consistent databases.
+
+    DATACAKE_RELEASED=RELEASED_BIN_DIR splits_test.py BIN_DIR [test...]"""
+import sys
+
+from upgrade_test import DATACAKE, RELEASED, main, wait_for  # isort: skip
+from consistent_rescue_test import GROUP, find, lose_registers, start_listening, start_replica_and_acceptor, succeed
+from redis_client import Client
+
+
+def upgrade(node):
+    node.stop()
+    node.program = DATACAKE
+    start_listening(node)
+
+
+def split_with_released(cluster):
+    """Returns a node with the original database, and a node with a second database."""
+    holder, acceptor = start_replica_and_acceptor(cluster, RELEASED)
+    lose_registers(acceptor)
+    holder.stop()
+    succeed(acceptor, "acceptors", "--rescue")
+    wait_for("the second database", lambda: Client(acceptor)("SET", "order", "new") == b"OK")
+    holder.start()
+    assert Client(holder)("SET", "padding", "x" * 100000) == b"OK"
+    return holder, acceptor
+
+
+def get_sides(node):
+    """Returns the IDs of the sides, with the smallest side first."""
+    groups = node.ask("GET", "/groups").json()["groups"]
+    groups.sort(key=lambda group: group["replicas"][0].get("stored_bytes", 0))
+    return [group["id"] for group in groups if group["split"] and "id" in group]
+
+
+def assert_refused(node, text, *words):
+    result = node.run("groups", GROUP, *words, "--confirm")
+    assert result.status != 0 and text in str(result.err), result.err
+
+
+def assert_original_is_kept(cluster, side):
+    result = cluster.nodes[1].run("groups", GROUP, "--keep", side, "--confirm")
+    assert result.status == 0, result.err
+    for node in cluster.nodes:
+        wait_for("a write", lambda node=node: Client(node)("SET", "after", node.id) == b"OK")
+        assert Client(node)("GET", "order") == b"paid"
+    wait_for("the end of the finding", lambda: find(cluster.nodes[0], "group_split") is None)
+
+
+def test_a_split_is_reported_and_loses_no_copy(cluster):
+    holder, acceptor = split_with_released(cluster)
+    upgrade(holder)
+    assert wait_for("the finding", lambda: find(holder, "group_split"))["severity"] == "critical"
+    assert_refused(holder, "is split", "--delete")
+    assert_refused(holder, "upgrade it first", "--keep", get_sides(holder)[0])
+    upgrade(acceptor)
+    wait_for("both sides", lambda: find(holder, "group_split")["nodes"] == [1, 2])
+    for node, value in (holder, b"paid"), (acceptor, b"new"):
+        wait_for("the database", node.is_ready)
+        assert str(Client(node)("SET", "order", "changed")).startswith("MISCONF")
+        assert Client(node)("GET", "order") == value
+        wait_for("the log", lambda node=node: b"is split" in (node.dir / "log").read_bytes())
+        assert_refused(node, "is split", "--delete")
+    _, larger = get_sides(holder)
+    assert larger.encode() in holder.run("groups").out
+    assert_original_is_kept(cluster, larger)
+
+
+def test_the_upgrade_keeps_a_database_whose_rival_was_deleted(cluster):
+    holder, acceptor = split_with_released(cluster)
+    holder.stop()
+    succeed(acceptor, "groups", GROUP, "--delete", "--confirm")
+    wait_for("the third database", lambda: Client(acceptor)("SET", "order", "newer") == b"OK")
+    holder.program = DATACAKE
+    holder.start()
+    upgrade(acceptor)
+    wait_for("both sides", lambda: (find(holder, "group_split") or {}).get("nodes") == [1, 2])
+    assert_original_is_kept(cluster, get_sides(holder)[1])
+
+
+def test_a_new_node_waits_for_the_upgrade_of_the_only_replica(cluster):
+    holder, acceptor = start_replica_and_acceptor(cluster, RELEASED)
+    acceptor.program = DATACAKE
+    lose_registers(acceptor)
+    succeed(acceptor, "acceptors", "--rescue")
+    error = str(Client(acceptor)("SET", "order", "lost"))
+    assert error.startswith("NOREPLICAS") and "node 1 has a replica" in error, error
+    upgrade(holder)
+    wait_for("the database", acceptor.is_ready)
+    assert Client(acceptor)("GET", "order") == b"paid"
+
+
+if __name__ == "__main__":
+    sys.exit(main(globals()))
