@@ -35,6 +35,8 @@ static diagnosis_t diagnose(const cake__group_replica_t *replica)
         return (diagnosis_t){CAKE_EUNAVAILABLE, "This node does not have the group's kind of state machine.", false};
     if (replica->failure != 0)
         return (diagnosis_t){replica->failure, "The state machine has returned an error", true};
+    if (cake__audit_problem(replica) != NULL)
+        return (diagnosis_t){CAKE_ECONFLICT, cake__audit_problem(replica), false};
     if (replica->has_diverged)
         return (diagnosis_t){
             CAKE_ECONFLICT,

@@ -107,6 +107,7 @@ int groups_open(const groups_setup_t *setup, cake_groups_t **groups)
     options.registers = setup->registers;
     options.machines = machines;
     options.machine_count = 1;
+    options.diverged_dir = setup->dir == NULL ? NULL : setup->diverged_dir;
     int status = 0;
     int err = open_backend(setup, DATADIR_WAL, &options.wal);
     if (err == 0)

@@ -19,6 +19,8 @@ typedef struct groups_setup {
     cake_registers_t *registers;
     /* This is the data directory, or NULL to keep the log and the snapshots in memory. */
     const char *dir;
+    /* A replica that differs keeps its data here, unless dir is NULL. The string must outlive the groups. */
+    const char *diverged_dir;
 } groups_setup_t;
 
 /* Compares the modes of the databases with those of earlier starts in dir, and records the consistent databases.

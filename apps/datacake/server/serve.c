@@ -413,7 +413,8 @@ static int open_groups(server_t *server)
                                   .hook = &server->hook,
                                   .node = server->node,
                                   .registers = server->registers,
-                                  .dir = is_in_memory(server) ? NULL : server->datadir.path};
+                                  .dir = is_in_memory(server) ? NULL : server->datadir.path,
+                                  .diverged_dir = server->datadir.diverged_path};
     return groups_open(&setup, &server->redis.groups);
 }
 
