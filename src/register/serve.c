@@ -293,10 +293,7 @@ static int check_storage(const cake_registers_t *registers, cake_storage_t *stor
     char report[CAKE_REGISTER_MESSAGE_MAX] = "";
     const int err = storage->ops->check == NULL ? 0 : storage->ops->check(storage, report, sizeof report);
     if (err == CAKE_ECORRUPT)
-        cake__log(registers->node->log, CAKE_LOG_ERROR,
-                  "the files of this node's registers are damaged: %s; move them aside and start the node again, so "
-                  "that it replaces its acceptor",
-                  report);
+        cake__log(registers->node->log, CAKE_LOG_ERROR, "%s", report);
     return err;
 }
 
