@@ -181,7 +181,7 @@ int cake_orswot_purge(cake_orswot_t *set, uint64_t wall_ms, const cake_orswot_t 
     const cake__context_t **peers = err == 0 ? contexts_of(set, replicas, count) : NULL;
     if (peers == NULL)
         return err != 0 ? err : CAKE_ENOMEM;
-    cake__purge_t policy = {peers, count, min_age_ms, hole_age_ms, max_count, NULL, NULL};
+    cake__purge_t policy = {peers, count, min_age_ms, hole_age_ms, max_count, NULL, NULL, NULL};
     err = purge(set, wall_ms, &policy, dropped);
     cake__table_tidy(&set->table, *dropped, *dropped < max_count);
     cake__free(set->alloc, peers);

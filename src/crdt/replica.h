@@ -153,6 +153,9 @@ typedef struct cake__purge {
      * then leaves that tombstone for a later purge. */
     bool (*is_pinned)(void *arg, const cake_id_t *id);
     void *arg;
+    /* No replica has a write that is missing below the highest dots of this context, so those gaps delay no purge. The
+     * member may be NULL. */
+    const cake__context_t *final_gaps;
 } cake__purge_t;
 int cake__change_purge(cake__set_change_t *change, const cake__purge_t *policy, size_t *dropped);
 /* Rule 4, forced: drops these tombstones. Safe at any time, but may cost repair sessions. Ids without a tombstone are
@@ -204,6 +207,8 @@ bool cake__change_has_refused(const cake__set_change_t *change);
 /* ---- the stability bookkeeping ----------------------------------------------------------------------------------- */
 /* The hlc of the oldest tombstone, which tells when a purge is worth trying; 0: there is none. */
 cake_hlc_t cake__orswot_oldest_tombstone(const cake_orswot_t *set);
+/* Returns whether an actor with tombstones has a gap that is not final (cake__purge_t.final_gaps). */
+bool cake__orswot_has_open_gaps(const cake_orswot_t *set, const cake__context_t *final_gaps);
 /* Whether g counts one as dropped that is still there. */
 bool cake__orswot_has_old_tombstones(cake_orswot_t *set);
 

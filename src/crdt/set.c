@@ -261,6 +261,30 @@ static uint64_t stable_seq(const cake__context_t *context, uint64_t actor, const
     return stable;
 }
 
+/* Returns the greatest seq below which the actor has no gap that may still be filled. */
+static uint64_t gapless_seq(const cake__context_t *context, uint64_t actor, const cake__context_t *final_gaps)
+{
+    const uint64_t base = cake__context_base(context, actor);
+    const uint64_t final = final_gaps == NULL ? 0 : cake__context_highest(final_gaps, actor);
+    cake__actor_dots_t spare;
+    cake__run_t run;
+    if (final <= base || !cake__actor_dots_gap(cake__context_view(context, actor, &spare), NULL, final, &run))
+        return base;
+    return run.first == final ? run.last : final;
+}
+
+bool cake__orswot_has_open_gaps(const cake_orswot_t *set, const cake__context_t *final_gaps)
+{
+    const cake__context_t *context = &set->summary.context;
+    for (uint32_t i = 0; i < set->table.shard_count; i++) {
+        const cake__shard_t *shard = &set->table.shards[i];
+        if (shard->tombstones > 0 &&
+            gapless_seq(context, shard->actor, final_gaps) < cake__context_highest(context, shard->actor))
+            return true;
+    }
+    return false;
+}
+
 /* The newest stamp of that age; false when nothing can be so old. */
 static bool newest_of_age(uint64_t wall_ms, uint64_t age_ms, cake_hlc_t *newest)
 {
@@ -273,7 +297,7 @@ static bool newest_of_age(uint64_t wall_ms, uint64_t age_ms, cake_hlc_t *newest)
 uint32_t cake__stable_sweeps(const cake__context_t *context, uint64_t actor, const cake__purge_t *policy,
                              uint64_t wall_ms, cake__sweep_t sweeps[2])
 {
-    uint64_t stable = stable_seq(context, actor, policy), base = cake__context_base(context, actor);
+    uint64_t stable = stable_seq(context, actor, policy), base = gapless_seq(context, actor, policy->final_gaps);
     uint32_t count = 0;
     cake_hlc_t newest;
     if (stable == 0 || !newest_of_age(wall_ms, policy->min_age_ms, &newest))

@@ -9,6 +9,7 @@
 #include "store/catching_up/want.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
+#include "store/documents/gaps.h"
 #include "store/documents/lane.h"
 #include "store/documents/settled.h"
 #include "store/documents/stamps.h"
@@ -196,6 +197,7 @@ void cake__keyspace_free(cake__held_t *keyspace)
     for (uint32_t i = 0; i < keyspace->acked_count; i++)
         free_acked(&keyspace->acked[i]);
     cake__settled_free(keyspace);
+    cake__gaps_free(keyspace);
     cake__wants_free(keyspace);
     cake__retired_release(keyspace->loaded_table);
     cake__free(store->alloc, keyspace->acked);

@@ -9,6 +9,7 @@
 
 #include "storage/storage.h"
 #include "store/documents/expiry.h"
+#include "store/documents/gaps.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
 #include "store/documents/settled.h"
@@ -112,7 +113,8 @@ static int stage_purge(cake__task_t *task, cake__set_change_t *change)
                                   .hole_age_ms = options->hole_age_ms,
                                   .max_count = part_count(keyspace->store),
                                   .is_pinned = is_pinned,
-                                  .arg = purge};
+                                  .arg = purge,
+                                  .final_gaps = cake__gaps_final(keyspace)};
     err = cake__change_purge(change, &policy, &purge->dropped);
     cake__free(keyspace->store->alloc, acked);
     return err;
@@ -176,7 +178,8 @@ static void finish_purge(cake__task_t *task, int err)
     cake__held_t *keyspace = purge->keyspace;
     cake__purging_t *purging = &keyspace->purging;
     size_t dropped = err == 0 ? purge->dropped : 0;
-    const bool is_busy = err != 0 || purge->was_held || (dropped == 0 && purge->pinned > 0);
+    const bool is_busy =
+        err != 0 || purge->was_held || (dropped == 0 && (purge->pinned > 0 || cake__gaps_need_poll(keyspace)));
     const bool has_more = dropped > 0 && dropped + purge->pinned >= part_count(keyspace->store);
     purging->is_running = false;
     purging->idle_looks = dropped > 0 || purging->is_due_again || is_busy ? 0 : purging->idle_looks + 1;
@@ -213,6 +216,8 @@ static void look_at(cake__held_t *keyspace, uint64_t wall_ms)
         return;
     if (keyspace->has_wipes && cake__settled_look(keyspace))
         keyspace->purging.idle_looks = 0;
+    if (old_ms <= wall_ms && !is_held(keyspace))
+        cake__gaps_poll(keyspace);
     if (old_ms > wall_ms)
         look_after(keyspace, cake__min_u64(old_ms - wall_ms, YOUNG_MAX_MS));
     else if (is_held(keyspace))

@@ -17,8 +17,9 @@ typedef struct cake__purging {
     uint64_t due_ns;
     uint32_t idle_looks; /* in a row that have found nothing */
     bool is_waiting;
-    bool is_running;   /* a purge is in the lane */
-    bool is_due_again; /* something has changed meanwhile */
+    bool is_running;         /* a purge is in the lane */
+    bool is_due_again;       /* something has changed meanwhile */
+    struct cake__gaps *gaps; /* This member is NULL until a gap delays a purge (gaps.h). */
 } cake__purging_t;
 
 /* Of a store. */
