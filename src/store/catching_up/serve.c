@@ -8,6 +8,9 @@
  * what it replaced. If a row has gone, the others are sent, and then the session ends without a FIN: that would cover a
  * write that was never sent.
  *
+ * A swept element never travels ahead of its collection tombstone. The tombstone is put at the front of the first part
+ * that has a deleted element of the collection, even if the session also sends it at its regular position.
+ *
  * Parts follow the line and the disk: the first one is small, and each later one as large as the receiver takes in
  * about a second, so that no answer is long in coming, and little is lost with a connection.
  *
@@ -67,6 +70,10 @@ typedef struct serving {
     bool is_full;            /* this part takes no more rows */
     cake__buf_t rows;        /* encoded records with their values */
     cake__buf_t packed;      /* the same, packed, with the byte for its encoding; empty: not packed */
+    cake__buf_t wipe_keys;   /* The rows of the current fetch need the collection tombstones with these keys. */
+    size_t wipe_count;
+    cake__wipe_key_t last_wipe; /* This key was added to wipe_keys last. */
+    cake__context_t sent_wipes; /* The collection tombstones with these dots have been put at the front of a part. */
     int result;
     cake_work_t work;
 } serving_t;
@@ -106,6 +113,8 @@ static void free_serving(serving_t *serving)
     cake__free(store->alloc, serving->ids);
     cake__buf_free(&serving->rows);
     cake__buf_free(&serving->packed);
+    cake__buf_free(&serving->wipe_keys);
+    cake__context_free(&serving->sent_wipes);
     cake__free(store->alloc, serving);
     cake__store_check_stopped(store);
 }
@@ -175,6 +184,76 @@ static void finish_answer(serving_t *serving, int err)
         free_serving(serving);
 }
 
+/* ---- collection tombstones ----------------------------------------------------------------------------------------*/
+
+/* Notes the collection tombstone that may have deleted a row. Returns false if the part has no room for both. */
+static bool reserve_row(serving_t *serving, const cake_row_t *row)
+{
+    const cake_record_t record = cake__row_record(row);
+    const cake__value_t value = cake__row_value(row);
+    const size_t most = serving->may_be_long ? CAKE__PART_RECORDS_MAX : CAKE__CHUNK_RECORDS;
+    cake__wipe_key_t wipe;
+    const bool needs_wipe = __atomic_load_n(&serving->keyspace->has_wipes, __ATOMIC_ACQUIRE) &&
+                            cake__may_be_swept(&record, &value, &wipe) &&
+                            !cake__slice_equal(cake__slice(wipe.data, wipe.len),
+                                               cake__slice(serving->last_wipe.data, serving->last_wipe.len));
+    if (serving->part_count + serving->wipe_count + 1 + needs_wipe > most)
+        return false;
+    if (needs_wipe) {
+        cake__put_string(&serving->wipe_keys, cake__slice(wipe.data, wipe.len));
+        serving->wipe_count++;
+        serving->last_wipe = wipe;
+    }
+    return true;
+}
+
+typedef struct {
+    serving_t *serving;
+    cake__buf_t rows;
+} wipe_rows_t;
+
+static int on_wipe_row(void *arg, const cake_row_t *row)
+{
+    wipe_rows_t *wipes = arg;
+    const cake_dot_t dot = cake__row_record(row).dot;
+    const cake__value_t value = cake__row_value(row);
+    if (!cake__is_wipe(&value) || cake__context_contains(&wipes->serving->sent_wipes, dot))
+        return 0;
+    cake__put_u8(&wipes->rows, CAKE__ACTOR_FOLLOWS);
+    wipes->serving->part_count++;
+    const int err = cake__put_row(&wipes->rows, row);
+    return err != 0 ? err : cake__context_add(&wipes->serving->sent_wipes, dot);
+}
+
+/* The tombstones are read after the elements, because a sweep may have run since the records were chosen. They are put
+ * in front, because a receiver may commit a part in several batches. */
+static int prepend_wipes(serving_t *serving)
+{
+    cake_storage_t *storage = serving->store->storage;
+    cake__reader_t keys = cake__reader(serving->wipe_keys.data, serving->wipe_keys.len);
+    wipe_rows_t wipes = {.serving = serving};
+    cake__key_hasher_t hasher = {0};
+    int err = serving->wipe_keys.err;
+    cake__buf_init(&wipes.rows, serving->store->alloc);
+    while (err == 0 && cake__reader_left(&keys) > 0) {
+        cake_id_t id;
+        err = cake__key_hasher_id(&hasher, cake__get_string(&keys, CAKE_KEY_MAX), &id);
+        if (err == 0)
+            err = storage->ops->fetch(storage, cake__slice_str(serving->keyspace->name), &id, 1, on_wipe_row, &wipes);
+    }
+    cake__key_hasher_free(&hasher);
+    cake__buf_clear(&serving->wipe_keys);
+    serving->wipe_count = serving->last_wipe.len = 0;
+    if (err != 0 || wipes.rows.len == 0) {
+        cake__buf_free(&wipes.rows);
+        return err;
+    }
+    cake__put_bytes(&wipes.rows, serving->rows.data, serving->rows.len);
+    cake__buf_free(&serving->rows);
+    serving->rows = wipes.rows;
+    return serving->rows.err;
+}
+
 /* ---- values -------------------------------------------------------------------------------------------------------*/
 
 static size_t count_of(const cake_store_t *store, uint16_t node_id)
@@ -214,6 +293,8 @@ static int on_row(void *arg, const cake_row_t *row)
     }
     bool is_slow = cake__now_ns(serving->store->env) - serving->asked_ns > PART_NS;
     if (len > 0 && (is_slow || len + row->key.len + row->value.len > serving->part_bytes))
+        return CAKE_ETOOBIG;
+    if (!reserve_row(serving, row))
         return CAKE_ETOOBIG;
     cake_record_t record = cake__row_record(row);
     cake__value_t value = cake__row_value(row);
@@ -264,6 +345,8 @@ static void run_fetch(void *arg)
     }
     if (serving->result == CAKE_ETOOBIG)
         serving->result = 0;
+    if (serving->result == 0 && serving->wipe_count > 0)
+        serving->result = prepend_wipes(serving);
     serving->is_full = !has_room(serving);
     if (serving->result == 0 && serving->may_pack && serving->is_full)
         pack_rows(serving);
@@ -441,6 +524,8 @@ static int make_serving(cake__held_t *keyspace, uint16_t node_id, const cake__he
     serving->step_timer = CAKE_TIMER_INIT(on_step, serving);
     serving->look_timer = CAKE_TIMER_INIT(fetch_records, serving);
     cake__buf_init(&serving->packed, store->alloc);
+    cake__buf_init(&serving->wipe_keys, store->alloc);
+    cake__context_init(&serving->sent_wipes, store->alloc);
     int err = cake__sender_new(keyspace->set, cake_node_id(store->node), hello, token, &serving->sender);
     if (err == 0)
         err = cake__sender_welcome(serving->sender, &serving->welcome);

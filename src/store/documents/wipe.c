@@ -73,7 +73,7 @@ static cake__sweeping_t *new_sweeping(cake__held_t *keyspace, cake_slice_t key, 
     memcpy(sweeping->prefix, key.data, 1);
     memcpy(sweeping->prefix + 1, (const uint8_t *)key.data + skipped, len - 1);
     sweeping->has_shares = sweeping->prefix[1] == CAKE__SHARE_KIND;
-    keyspace->has_wipes = true;
+    __atomic_store_n(&keyspace->has_wipes, true, __ATOMIC_RELEASE); /* Sessions read the flag on another thread. */
     return sweeping;
 }
 
@@ -159,6 +159,12 @@ static bool is_gone(const cake_write_t *row)
 {
     return row->kind == CAKE_WRITE_TOMBSTONE ||
            ((row->dot.seq & CAKE__SEQ_EXPIRES) != 0 && cake__deadline_ms(row->value.data) == CAKE__GONE_MS);
+}
+
+bool cake__may_be_swept(const cake_record_t *record, const cake__value_t *document, cake__wipe_key_t *wipe)
+{
+    return (record->is_tombstone || cake__value_expires_ms(document) == CAKE__GONE_MS) &&
+           cake__wipe_key(document->key, wipe);
 }
 
 static int sweep_later(cake__commit_lane_t *lane, cake__sweeping_t *sweeping)

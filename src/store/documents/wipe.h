@@ -80,6 +80,9 @@ bool cake__wipe_key(cake_slice_t document, cake__wipe_key_t *out);
 /* Whether the key is FF kind KIND NAME 00 00, and no more. */
 bool cake__names_collection(cake_slice_t key, uint8_t kind);
 bool cake__is_wipe(const cake__value_t *document);
+/* Returns whether a sweep may have deleted this record, and if so, the key of its collection tombstone. Such a record
+ * has the dot of a write that is still live on other replicas, so it must not reach them without that tombstone. */
+bool cake__may_be_swept(const cake_record_t *record, const cake__value_t *document, cake__wipe_key_t *wipe);
 bool cake__is_element_share(cake_slice_t document);
 /* The time by which wipes and ends take a document: that of its version, of its original, or when a share began. */
 cake_hlc_t cake__wipe_age(const cake__value_t *document, const cake_record_t *record);

@@ -29,6 +29,7 @@
 #include "store/documents/lane.h"
 #include "store/documents/stamps.h"
 #include "store/documents/task.h"
+#include "store/documents/wipe.h"
 #include "store/reading/read.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/settle.h"
@@ -188,6 +189,9 @@ static void finish_repair(cake__task_t *task, int err)
 static void repair_stale(read_at_t *read)
 {
     cake_store_t *store = read->store;
+    cake__wipe_key_t wipe;
+    if (cake__may_be_swept(&read->best.record, &read->best.value, &wipe))
+        return; /* A sync session delivers the record together with its collection tombstone. */
     if (read->asked[0].has_answered && !is_stale(read, 0)) {
         send_to_stale(read);
         return;
