@@ -125,6 +125,17 @@ typedef int (*cake_row_fn)(void *arg, const cake_row_t *row);
 typedef int (*cake_name_fn)(void *arg, const char *name);
 typedef int (*cake_meta_fn)(void *arg, cake_slice_t name, cake_slice_t value);
 
+/* Lets the store skip deleted and expired rows. A backend may call this function at the start of scan, with the
+ * arguments of that scan. If the result is NULL, the scan is an ordinary one. Otherwise:
+ *
+ *   - The scan also passes tombstones to fn. They do not count toward the limit.
+ *   - Whenever fn has returned 0 and *result is not empty, the scan continues at the first key that is not less than
+ *     *result, in the same snapshot. That key is greater than the key of the last row. It is valid until the next call
+ *     of fn.
+ *
+ * A backend that does not call this function works, but each of its scans reads all deleted rows in the range. */
+CAKE_API const cake_slice_t *cake_scan_skip_key(cake_row_fn fn, void *arg);
+
 #define CAKE_STORAGE_CONCURRENT_READS 1u /* reads may come on any thread */
 #define CAKE_STORAGE_INLINE           2u /* no call waits for I/O: all may come on the loop thread */
 #define CAKE_STORAGE_FETCHES          4u /* write() calls other nodes: a batch has writes of one. Not with INLINE */
@@ -161,7 +172,7 @@ typedef struct cake_storage_ops {
     /* Rows, live or dead, in the order of ids; those that do not exist are left out. */
     int (*fetch)(cake_storage_t *storage, cake_slice_t keyspace, const cake_id_t *ids, size_t count, cake_row_fn fn,
                  void *arg);
-    /* Live rows, in bytewise order of their keys. */
+    /* Live rows, in bytewise order of their keys. See also cake_scan_skip_key. */
     int (*scan)(cake_storage_t *storage, cake_slice_t keyspace, const cake_scan_t *range, cake_row_fn fn, void *arg);
     /* Every row, in any order, with id and key but without value. */
     int (*metadata)(cake_storage_t *storage, cake_slice_t keyspace, cake_row_fn fn, void *arg);

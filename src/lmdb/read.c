@@ -294,6 +294,8 @@ typedef struct scan {
     void *arg;
     size_t count;
     bool is_done;
+    const cake_slice_t *skip_key; /* See cake_scan_skip_key. */
+    bool is_skipping;             /* The walk has stopped in order to continue at skip_key. */
 } scan_t;
 
 static int tell_key(const scan_t *scan, const cake_row_t *row)
@@ -310,23 +312,31 @@ static int scan_row(void *arg, const cake_row_t *row)
     scan->is_done = !cake__slice_has_prefix(row->key, range->prefix);
     if (scan->is_done)
         return CAKE_ECANCELED;
-    if (row->is_tombstone || (range->after.len > 0 && cake__slice_equal(row->key, range->after)))
+    if ((row->is_tombstone && scan->skip_key == NULL) ||
+        (range->after.len > 0 && cake__slice_equal(row->key, range->after)))
         return 0;
     int err = range->keys_only ? tell_key(scan, row) : scan->fn(scan->arg, row);
-    scan->is_done = err == 0 && ++scan->count == range->limit;
-    return scan->is_done ? CAKE_ECANCELED : err;
+    scan->is_done = err == 0 && !row->is_tombstone && ++scan->count == range->limit;
+    scan->is_skipping = err == 0 && !scan->is_done && scan->skip_key != NULL && scan->skip_key->len > 0;
+    return scan->is_done || scan->is_skipping ? CAKE_ECANCELED : err;
 }
 
 int cake__lmdb_scan(cake_storage_t *storage, cake_slice_t keyspace, const cake_scan_t *range, cake_row_fn fn, void *arg)
 {
     cake__table_ref_t ref;
     cake__lmdb_reader_t *reader;
-    scan_t scan = {range, fn, arg, 0, false};
+    scan_t scan = {.range = range, .fn = fn, .arg = arg, .skip_key = cake_scan_skip_key(fn, arg)};
     int from_fn, err = begin(storage, keyspace, true, &ref, &reader);
     if (err != 0)
         return err == CAKE_ENOTFOUND ? 0 : err;
     bool from_after = cake__slice_compare(range->after, range->prefix) >= 0;
     int code = cake__lmdb_each_row(&ref, from_after ? range->after : range->prefix, scan_row, &scan, &from_fn);
+    while (code == 0 && scan.is_skipping) {
+        uint8_t from[CAKE_KEY_MAX]; /* The walk still reads its start key after fn has overwritten skip_key. */
+        memcpy(from, scan.skip_key->data, scan.skip_key->len);
+        scan.is_skipping = false;
+        code = cake__lmdb_each_row(&ref, cake__slice(from, scan.skip_key->len), scan_row, &scan, &from_fn);
+    }
     return finish(&ref, reader, code, scan.is_done ? 0 : from_fn);
 }
 
@@ -339,7 +349,7 @@ int cake__lmdb_metadata(cake_storage_t *storage, cake_slice_t keyspace, cake_row
 {
     cake__table_ref_t ref;
     cake__lmdb_reader_t *reader;
-    scan_t scan = {NULL, fn, arg, 0, false};
+    scan_t scan = {.fn = fn, .arg = arg};
     int from_fn, err = begin(storage, keyspace, true, &ref, &reader);
     if (err != 0)
         return err == CAKE_ENOTFOUND ? 0 : err;

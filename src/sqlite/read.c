@@ -22,9 +22,9 @@ static const char *const texts[CAKE__READ_STATEMENTS] = {
     [CAKE__READ_BY_KEY] = ("SELECT " ROW_COLUMNS ", value FROM documents WHERE keyspace = ?1 AND key = ?2"),
     [CAKE__READ_BY_ID] = ("SELECT " ROW_COLUMNS ", value FROM documents WHERE keyspace = ?1 AND id = ?2"),
     [CAKE__READ_SCAN] = ("SELECT " ROW_COLUMNS ", value FROM documents"
-                         " WHERE keyspace = ?1 AND key >= ?2 AND key < ?3 AND value IS NOT NULL ORDER BY key"),
-    [CAKE__READ_SCAN_KEYS] = ("SELECT " ROW_COLUMNS ", x'' FROM documents"
-                              " WHERE keyspace = ?1 AND key >= ?2 AND key < ?3 AND value IS NOT NULL ORDER BY key"),
+                         " WHERE keyspace = ?1 AND key >= ?2 AND key < ?3 ORDER BY key"),
+    [CAKE__READ_SCAN_KEYS] = ("SELECT " ROW_COLUMNS ", CASE WHEN value IS NOT NULL THEN x'' END FROM documents"
+                              " WHERE keyspace = ?1 AND key >= ?2 AND key < ?3 ORDER BY key"),
     [CAKE__READ_COUNT] =
         ("WITH most (n) AS (SELECT coalesce(max(rowid), 0) / 8 FROM documents) SELECT count(*), n FROM most,"
          " (SELECT 1 FROM documents WHERE keyspace = ?1 LIMIT (SELECT n + 1 FROM most))"),
@@ -301,14 +301,27 @@ static cake_slice_t end_of_prefix(cake_slice_t prefix, uint8_t bound[BOUND_MAX])
     return cake__slice(bound, BOUND_MAX);
 }
 
+/* The reader's transaction stays open, so the scan continues in the same snapshot. SQLite copies the key, because the
+ * callback overwrites it while the statement is running. */
+static int seek(sqlite3_stmt *statement, cake_slice_t key)
+{
+    sqlite3_reset(statement);
+    return cake__sqlite_err(NULL, sqlite3_bind_blob64(statement, 2, key.data, key.len, SQLITE_TRANSIENT));
+}
+
 static int scan_rows(cake__reader_connection_t *reader, sqlite3_stmt *statement, const cake_scan_t *range,
                      cake_row_fn fn, void *arg, int *code)
 {
+    const cake_slice_t *skip_key = cake_scan_skip_key(fn, arg);
     size_t count = 0;
     int err = 0;
     while (err == 0 && (*code = sqlite3_step(statement)) == SQLITE_ROW) {
+        const bool is_tombstone = sqlite3_column_type(statement, 5) == SQLITE_NULL;
+        if (is_tombstone && skip_key == NULL)
+            continue;
         cake_row_t row;
         err = read_row(statement, &row);
+        row.is_tombstone = is_tombstone;
         if (err == 0 && range->after.len > 0 && cake__slice_equal(row.key, range->after))
             continue;
         row.value = column_bytes(statement, 5);
@@ -316,8 +329,10 @@ static int scan_rows(cake__reader_connection_t *reader, sqlite3_stmt *statement,
             err = CAKE_ENOMEM;
         if (err == 0)
             err = fn(arg, &row);
-        if (++count == range->limit)
+        if (!is_tombstone && ++count == range->limit)
             break;
+        if (err == 0 && skip_key != NULL && skip_key->len > 0)
+            err = seek(statement, *skip_key);
     }
     return err;
 }

@@ -630,39 +630,13 @@ static int memory_fetch(cake_storage_t *storage, cake_slice_t name, const cake_i
     return err;
 }
 
-static int scan_rows(const memory_t *memory, const cake__tree_t *rows, const cake_scan_t *range, cake_row_fn fn,
-                     void *arg)
-{
-    bool from_after = cake__slice_compare(range->after, range->prefix) >= 0;
-    cake__tree_cursor_t cursor;
-    const cake__memory_row_t *row;
-    size_t count = 0;
-    cake__tree_seek(rows, from_after ? range->after : range->prefix, &cursor);
-    while ((row = cake__tree_next(&cursor)) != NULL) {
-        cake_slice_t key = cake__row_key(row);
-        if (!cake__slice_has_prefix(key, range->prefix))
-            return 0;
-        if (row->is_tombstone || (range->after.len > 0 && cake__slice_equal(key, range->after)))
-            continue;
-        cake_row_t out = cake__row_view(&memory->dot_bases, row, !range->keys_only);
-        if (!row->has_id)
-            (void)cake_id_of_key(key, &out.id);
-        int err = fn(arg, &out);
-        if (err != 0)
-            return err;
-        if (++count == range->limit)
-            return 0;
-    }
-    return 0;
-}
-
 static int memory_scan(cake_storage_t *storage, cake_slice_t name, const cake_scan_t *range, cake_row_fn fn, void *arg)
 {
     memory_t *memory = memory_of(storage);
     snapshot_t snapshot;
     if (!begin_snapshot(memory, name, &snapshot))
         return 0;
-    int err = scan_rows(memory, &snapshot.rows, range, fn, arg);
+    int err = cake__tree_scan(&snapshot.rows, &memory->dot_bases, range, fn, arg);
     end_snapshot(memory, &snapshot);
     return err;
 }

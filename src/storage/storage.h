@@ -4,6 +4,7 @@
  *   doc.c        documents
  *   storage.c    checks and rules that all storages share
  *   memory.c     the storage in memory, on row.c, tree.c, shortcuts.c and id_index.c
+ *   skipping.c   scans that skip deleted rows
  *   wrap.c       the wrappers: one reports every call, the other makes calls fail
  *   suite*.c     the conformance suite */
 #ifndef CAKE_STORAGE_STORAGE_H

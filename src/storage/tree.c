@@ -411,6 +411,35 @@ const cake__memory_row_t *cake__tree_next(cake__tree_cursor_t *cursor)
     return leaf->to[at].row;
 }
 
+int cake__tree_scan(const cake__tree_t *tree, const cake__dot_bases_t *bases, const cake_scan_t *range, cake_row_fn fn,
+                    void *arg)
+{
+    const cake_slice_t *skip_key = cake_scan_skip_key(fn, arg);
+    bool from_after = cake__slice_compare(range->after, range->prefix) >= 0;
+    cake__tree_cursor_t cursor;
+    const cake__memory_row_t *row;
+    size_t count = 0;
+    cake__tree_seek(tree, from_after ? range->after : range->prefix, &cursor);
+    while ((row = cake__tree_next(&cursor)) != NULL) {
+        cake_slice_t key = cake__row_key(row);
+        if (!cake__slice_has_prefix(key, range->prefix))
+            return 0;
+        if ((row->is_tombstone && skip_key == NULL) || (range->after.len > 0 && cake__slice_equal(key, range->after)))
+            continue;
+        cake_row_t out = cake__row_view(bases, row, !range->keys_only);
+        if (!row->has_id && !row->is_tombstone)
+            (void)cake_id_of_key(key, &out.id);
+        int err = fn(arg, &out);
+        if (err != 0)
+            return err;
+        if (!row->is_tombstone && ++count == range->limit)
+            return 0;
+        if (skip_key != NULL && skip_key->len > 0)
+            cake__tree_seek(tree, *skip_key, &cursor);
+    }
+    return 0;
+}
+
 static void free_node(cake__tree_node_t *node, const cake_alloc_t *alloc)
 {
     for (unsigned i = 0; i < node->count; i++) {

@@ -63,6 +63,9 @@ cake__memory_row_t *cake__tree_get(const cake__tree_t *tree, cake_slice_t key);
 /* At the first row whose key is not below `from`. */
 void cake__tree_seek(const cake__tree_t *tree, cake_slice_t from, cake__tree_cursor_t *cursor);
 const cake__memory_row_t *cake__tree_next(cake__tree_cursor_t *cursor); /* NULL at the end */
+/* Implements the scan of the backend interface on a tree. */
+int cake__tree_scan(const cake__tree_t *tree, const cake__dot_bases_t *bases, const cake_scan_t *range, cake_row_fn fn,
+                    void *arg);
 
 void cake__tree_free(cake__tree_t *tree, const cake_alloc_t *alloc); /* and every row */
 

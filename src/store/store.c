@@ -189,6 +189,7 @@ static void free_store(cake_store_t *store)
     cake__expiry_free(store);
     cake__releases_free(store);
     cake__wipes_free(store);
+    cake__dead_ranges_free(store);
     cake__buf_free(&store->sending->packed);
     cake__agent_t *agent;
     for (size_t cursor = 0; (agent = cake__map_next(&store->agents, &cursor)) != NULL;)
@@ -541,6 +542,7 @@ static cake_store_t *make_store(cake_node_t *node, cake_storage_t *storage, cons
     store->sending->flush = CAKE_DEFERRED_INIT(cake__flush_peers, store);
     store->settling->recount = CAKE_DEFERRED_INIT(cake__registry_changed, store);
     cake__lock_init(&store->writing->failure_lock);
+    cake__dead_ranges_init(store);
     cake__buf_init(&store->sending->packed, store->alloc);
     cake__map_init(&store->documents->keyspaces, store->alloc);
     cake__map_init(&store->servings->by_token, store->alloc);

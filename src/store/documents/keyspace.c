@@ -14,6 +14,7 @@
 #include "store/documents/settled.h"
 #include "store/documents/stamps.h"
 #include "store/documents/wipe.h"
+#include "store/reading/dead_ranges.h"
 #include "store/replicas/peers.h"
 #include "store/store.h"
 #include "store/watching/watch_from.h"
@@ -241,6 +242,7 @@ void cake__keyspace_committed(cake__held_t *keyspace)
     else if (!is_crowded)
         cake__list_remove(&keyspace->crowded_link);
     cake__keyspace_buried(keyspace);
+    cake__dead_ranges_trim(keyspace);
     cake__clearing_look(keyspace);
 }
 

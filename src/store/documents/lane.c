@@ -21,6 +21,7 @@
 #include "store/documents/task.h"
 #include "store/documents/wipe.h"
 #include "store/histogram.h"
+#include "store/reading/dead_ranges.h"
 #include "store/store.h"
 #include "store/watching/watch.h"
 #include "store/watching/watch_from.h"
@@ -325,7 +326,7 @@ static void run_batch(void *arg)
     lane->result = fill_reissued(lane);
     cake__memory_allow_overdraft(storage, lane->may_overdraw);
     if (lane->result == 0 && (batch.write_count > 0 || batch.meta_count > 0))
-        lane->result = storage->ops->write(storage, &batch);
+        lane->result = cake__dead_ranges_write(lane->store, &batch);
     if (lane->caller_err != NULL)
         *lane->caller_err = lane->result;
 }

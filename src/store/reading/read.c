@@ -456,11 +456,32 @@ typedef struct {
     uint8_t last[CAKE_KEY_MAX];                /* key */
     size_t last_len;
     uint8_t after[CAKE_KEY_MAX]; /* of the range: the storage looks at that while `last` changes */
+    cake__dead_scan_t *dead;
 } scan_t;
+
+/* A lease is hidden from some scans, but it is not dead. */
+static void note_hidden(const scan_t *scan, const cake_row_t *row)
+{
+    const cake__value_t value = cake__row_value(row);
+    const cake_record_t record = cake__row_record(row);
+    if (cake__version_hlc(&record) < scan->cleared_below)
+        cake__dead_scan_note_dead(scan->dead, row->key, (cake__dead_if_t){0});
+    else if (cake__is_wipe(&value))
+        cake__dead_scan_note_dead(scan->dead, row->key, (cake__dead_if_t){.hides_wipes = true});
+    else if (cake__lease_of(&value) == 0)
+        cake__dead_scan_note_dead(scan->dead, row->key,
+                                  (cake__dead_if_t){.expires_ms = cake__value_expires_ms(&value)});
+    else
+        cake__dead_scan_note_live(scan->dead);
+}
 
 static int on_scanned(void *arg, const cake_row_t *row)
 {
     scan_t *scan = arg;
+    if (row->is_tombstone && !scan->is_full) {
+        cake__dead_scan_note_dead(scan->dead, row->key, (cake__dead_if_t){0});
+        return 0;
+    }
     bool expires = (row->dot.seq & CAKE__SEQ_EXPIRES) != 0;
     scan->lacks_deadline = scan->range.keys_only && expires && row->value.len < CAKE__DEADLINE_BYTES;
     scan->was_stopped = scan->lacks_deadline || scan->is_full;
@@ -472,8 +493,10 @@ static int on_scanned(void *arg, const cake_row_t *row)
     }
     if (is_hidden(scan->store, scan->cleared_below, scan->tells_wipes, scan->as_of_ms, row)) {
         scan->hidden++;
+        note_hidden(scan, row);
         return 0;
     }
+    cake__dead_scan_note_live(scan->dead);
     scan->is_full = ++scan->told == scan->left;
     if (scan->row_fn != NULL)
         return scan->row_fn(scan->arg, row);
@@ -490,11 +513,10 @@ static int on_scanned(void *arg, const cake_row_t *row)
  * has to. */
 static bool scan_on(scan_t *scan)
 {
-    cake_storage_t *storage = scan->store->storage;
     size_t limit = scan->range.limit;
     scan->hidden = scan->told = 0;
     scan->lacks_deadline = scan->was_stopped = false;
-    scan->err = storage->ops->scan(storage, scan->keyspace, &scan->range, on_scanned, scan);
+    scan->err = cake__dead_scan_run(scan->dead, &scan->range, on_scanned, scan);
     if (scan->was_stopped)
         scan->err = 0;
     scan->range.keys_only &= !scan->lacks_deadline;
@@ -509,11 +531,16 @@ static bool scan_on(scan_t *scan)
 static void run_scan(void *arg)
 {
     scan_t *scan = arg;
+    cake__dead_scan_t dead;
+    scan->dead = &dead;
+    cake__dead_scan_begin(&dead, scan->store, scan->keyspace, scan->as_of_ms, !scan->tells_wipes);
     scan->err = lacks_data(scan->store) ? CAKE_ENOTJOINED : 0; /* it would be a part that looks like the whole */
-    scan->cleared_below = cake__cleared_below(scan->store, scan->keyspace);
+    scan->cleared_below = dead.cleared_below;
     scan->left = scan->range.limit;
     while (scan->err == 0 && scan_on(scan))
         ;
+    cake__dead_scan_end(&dead);
+    scan->dead = NULL;
 }
 
 static void end_scan(void *arg)

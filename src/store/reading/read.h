@@ -3,6 +3,7 @@
 #define CAKE_STORE_READ_H
 
 #include "store/frontend.h"
+#include "store/reading/dead_ranges.h"
 
 /* Of a store. */
 typedef struct cake__reading {
@@ -10,6 +11,7 @@ typedef struct cake__reading {
     size_t bytes;        /* atomic: memory of calls that are not done */
     uint64_t count;      /* atomic */
     uint32_t running;
+    cake__dead_ranges_t dead_ranges;
 } cake__reading_t;
 
 /* As cake_store_get_many, and finds wipes, too, which are hidden otherwise (documents/wipe.h). */
