@@ -206,21 +206,23 @@ static bool should_take_inventory(cake_groups_t *groups)
 static void start_census_if_due(cake_groups_t *groups)
 {
     const cake__inventory_t *inventory = groups->inventory;
+    const uint64_t pause_ms = inventory->returned_ns > inventory->census.started_ns ? 0 : PAUSE_MS;
     if (inventory->census.calls == NULL &&
-        (should_take_inventory(groups) || (inventory->is_census_wanted && has_paused(groups, PAUSE_MS))))
+        (should_take_inventory(groups) || (inventory->is_census_wanted && has_paused(groups, pause_ms))))
         cake__census_start(groups);
 }
 
 /* A peer that returns may bring the replicas of a second group. A census finds them even without the registers. */
 static void watch_peers(cake_groups_t *groups)
 {
-    uint64_t hash = 0;
+    cake__inventory_t *inventory = groups->inventory;
     CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
     {
-        hash += peer->is_up ? cake__mix64(peer->position.run) : 0;
+        if (!peer->is_up || peer->changed_ns <= inventory->returned_ns)
+            continue;
+        inventory->returned_ns = peer->changed_ns;
+        inventory->is_census_wanted |= groups->stats.replicas > 0;
     }
-    groups->inventory->is_census_wanted |= hash != groups->inventory->peers_hash && groups->stats.replicas > 0;
-    groups->inventory->peers_hash = hash;
 }
 
 /* The marker is written here, and not at the end of the census, so that its commit does not delay a creation. */

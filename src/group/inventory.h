@@ -79,7 +79,7 @@ typedef struct cake__inventory {
     cake__map_t old_names;
     bool is_awaited;       /* A creation has been refused since the latest census began. */
     bool is_census_wanted; /* A group is doubted, a peer has returned, or another node has reported a dispute. */
-    uint64_t peers_hash;   /* This hash covers the runs of the peers that were up at the latest tick. */
+    uint64_t returned_ns;  /* A peer has last come up at this time. */
     cake_timer_t tick;
     cake__census_t census;
 } cake__inventory_t;

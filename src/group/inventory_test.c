@@ -215,6 +215,46 @@ static void a_replica_that_missed_a_deletion_yields_to_the_next_group(void **sta
     test_close(&test);
 }
 
+static void count_result(int err, cake_slice_t result, void *count)
+{
+    *(int *)count += err == 0;
+}
+
+static uint64_t count_register_calls(test_cluster_t *test)
+{
+    uint64_t calls = 0;
+    for (int id = 1; id <= 4; id++)
+        calls += state_of(&test->voting, id).reads + state_of(&test->voting, id).changes;
+    return calls;
+}
+
+/* A creation needs two reads and one write. The groups outnumber the checks that may run concurrently. */
+static void many_groups_share_one_inventory(void **state)
+{
+    enum { COUNT = 200 };
+    test_cluster_t test = {0};
+    char name[16];
+    int done = 0;
+    open_with_one_acceptor(&test, 4);
+    const uint64_t calls = count_register_calls(&test), census_ns = test.nodes[1].groups->inventory->census.started_ns;
+    for (int i = 0; i < COUNT; i++) {
+        snprintf(name, sizeof name, "job-%d", i);
+        assert_int_equal(cake_group_submit_async(group_on(&test, 1, name), "add", 3, count_result, &done), 0);
+        wait_ms(&test, 1);
+    }
+    wait_ms(&test, 3000);
+    assert_int_equal(done, COUNT);
+    assert_int_equal(count_register_calls(&test) - calls, 3 * COUNT);
+    assert_int_equal(test.nodes[1].groups->inventory->census.started_ns, census_ns);
+    lose_registers(&test, 4);
+    assert_int_equal(add_to(&test, 4, "other"), 1);
+    for (int i = 0; i < COUNT; i += 10) {
+        snprintf(name, sizeof name, "job-%d", i);
+        assert_int_equal(add_to(&test, 4, name), 2);
+    }
+    test_close(&test);
+}
+
 /* The reply lists one replica of "g" without a leader or members, in the format of version 0.3.0. */
 static void serve_old_inspection(cake_rpc_call_t *call, void *arg)
 {
@@ -400,6 +440,7 @@ int main(void)
         cmocka_unit_test(a_member_that_is_still_opening_its_groups_blocks_creation),
         cmocka_unit_test(a_group_that_was_created_again_replaces_an_outdated_register),
         cmocka_unit_test(a_replica_that_missed_a_deletion_yields_to_the_next_group),
+        cmocka_unit_test(many_groups_share_one_inventory),
         cmocka_unit_test(a_node_of_the_previous_version_blocks_only_the_names_of_its_replicas),
         cmocka_unit_test(a_lost_group_is_created_again_only_after_its_deletion),
         cmocka_unit_test(a_split_rejects_writes_until_one_side_is_kept),
