@@ -1,6 +1,7 @@
 /* Removes the shares that a counter no longer needs, so that its cost depends on its writers and not on its history.
  *
  * Both steps use only shares that are causally stable: every replica has them, and every concurrent write has arrived.
+ * The absence of a share has to be stable too (has_unstable_delete).
  *
  * Deleting. A reset is needed only while a writer may still send a share that ignores it. Every later version of a
  * share absorbs the reset (cake__share_rebase), so a stable share can be deleted if the counter reads the same without
@@ -159,11 +160,13 @@ static cake__share_t *choose_target(const cake__counter_t *counter, const cake__
     return target;
 }
 
-/* An entry for a run without a share is dropped. An earlier compaction has deleted that share, before the barrier. */
-static void keep_seen(const cake__shares_t *shares, const cake__share_t *share, cake__buf_t *seen)
+/* An entry for a run without a share is dropped, because every replica has the delete of that share. A collection
+ * tombstone leaves no such delete, so the entries stay next to one. */
+static void keep_seen(const cake__counter_t *counter, const cake__share_t *share, cake__buf_t *seen)
 {
+    const bool is_cleared = counter->parts->final.written > counter->parts->txn->cleared_below;
     for (uint32_t i = 0; i < share->seen_count; i++) {
-        if (cake__shares_find(shares, share->seen[i].run) != NULL)
+        if (is_cleared || cake__shares_find(&counter->shares, share->seen[i].run) != NULL)
             cake__put_bytes(seen, &share->seen[i], sizeof share->seen[i]);
     }
 }
@@ -179,7 +182,7 @@ static bool fold(cake__counter_t *counter, cake__share_t *target, const cake__co
     bool has_folded = false;
     cake__buf_init(&seen, txn->alloc);
     cake__share_rebase(target, &counter->shares, &counter->parts->final);
-    keep_seen(&counter->shares, target, &seen);
+    keep_seen(counter, target, &seen);
     for (size_t i = 0; i < counter->shares.count; i++) {
         const cake__share_t *share = counter->shares.items[i];
         if (share == target || !is_foldable(counter, share, compaction) ||
@@ -187,7 +190,7 @@ static bool fold(cake__counter_t *counter, cake__share_t *target, const cake__co
             continue;
         remainder = sum;
         has_folded = true;
-        keep_seen(&counter->shares, share, &seen);
+        keep_seen(counter, share, &seen);
         cake__put_bytes(&seen, &share->part, sizeof share->part);
     }
     const size_t count = seen.len / sizeof(cake__part_t);
@@ -253,9 +256,29 @@ static bool is_delete_stable(const cake__counter_t *counter, const cake__compact
     return is_all_stable;
 }
 
+/* Returns whether a seen entry names a share that is deleted here, but perhaps not on every replica. Suppose that node 1
+ * has folded share B into share A, and that node 3 deletes B. If node 1 dropped the entry for B as soon as it had that
+ * delete, node 2 could receive the new A while it still has B, and would count the increments of B twice. */
+static bool has_unstable_delete(const cake__counter_t *counter, const cake__compaction_t *compaction)
+{
+    for (size_t i = 0; i < counter->shares.count; i++) {
+        const cake__share_t *share = counter->shares.items[i];
+        for (const cake__part_t *entry = share->seen; entry < share->seen + share->seen_count; entry++) {
+            cake_dot_t dot;
+            if (cake__shares_find(&counter->shares, entry->run) == NULL &&
+                cake__counter_get_last_dot(counter, entry->run, &dot) &&
+                !cake__context_contains(compaction->stable, dot))
+                return true;
+        }
+    }
+    return false;
+}
+
 static bool compact_shares(cake__counter_t *counter, const cake__compaction_t *compaction)
 {
     delete_dropped(counter);
+    if (has_unstable_delete(counter, compaction))
+        return true;
     const size_t count = counter->shares.count;
     delete_redundant(counter, compaction);
     bool has_more = has_unstable_garbage(counter, compaction);

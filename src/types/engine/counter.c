@@ -112,6 +112,12 @@ void cake__counter_delete_share(const cake__counter_t *counter, const cake__shar
     cake__txn_delete_version(counter->parts->txn, share_key(counter, share->part.run, room), share->version);
 }
 
+bool cake__counter_get_last_dot(const cake__counter_t *counter, uint64_t run, cake_dot_t *out)
+{
+    uint8_t room[CAKE_KEY_MAX];
+    return cake__txn_get_last_dot(counter->parts->txn, share_key(counter, run, room), out);
+}
+
 static uint64_t writer_of(const cake__counter_t *counter)
 {
     const cake__parts_t *parts = counter->parts;

@@ -43,6 +43,9 @@ void cake__counter_put_share(const cake__counter_t *counter, const cake__share_t
 /* Deletes the version of the share that was read. */
 void cake__counter_delete_share(const cake__counter_t *counter, const cake__share_t *share);
 
+/* Works like cake__txn_get_last_dot, for the share of this run. */
+bool cake__counter_get_last_dot(const cake__counter_t *counter, uint64_t run, cake_dot_t *out);
+
 /* Adds an amount to the text of a number, which may be NULL. */
 cake__added_t cake__number_add(const cake_slice_t *number, int64_t by, int64_t *sum);
 

@@ -257,6 +257,23 @@ bool cake__txn_get(cake__txn_t *txn, cake_slice_t key, cake__found_t *out)
     return txn->borrows_rows ? borrow_stored(txn, key, out) : copy_stored(txn, key, out);
 }
 
+static int keep_dot(void *out, const cake_row_t *row)
+{
+    *(cake_dot_t *)out = cake__row_record(row).dot;
+    return 0;
+}
+
+bool cake__txn_get_last_dot(cake__txn_t *txn, cake_slice_t key, cake_dot_t *out)
+{
+    cake_storage_t *storage = txn->store->storage;
+    cake_id_t id;
+    *out = (cake_dot_t){0};
+    cake__txn_fail(txn, cake__key_id(key, &id));
+    if (txn->err == 0)
+        txn->err = storage->ops->fetch(storage, txn->db->name, &id, 1, keep_dot, out);
+    return out->seq != 0;
+}
+
 bool cake__txn_deletes(const cake__txn_t *txn, cake_slice_t key)
 {
     const cake__pending_t *pending = txn->count == 0 ? NULL : cake__map_get(&txn->by_key, key);

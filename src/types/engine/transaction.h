@@ -154,6 +154,9 @@ bool cake__txn_is_over(const cake__txn_t *txn, uint64_t expires_ms);
 cake_hlc_t cake__txn_now(const cake__txn_t *txn);
 
 bool cake__txn_get(cake__txn_t *txn, cake_slice_t key, cake__found_t *out);
+/* Finds the dot of the last stored write of a record, which may be its delete. Returns false if the record has never
+ * been stored or its tombstone has been purged. */
+bool cake__txn_get_last_dot(cake__txn_t *txn, cake_slice_t key, cake_dot_t *out);
 /* Returns whether a delete of the record is pending. */
 bool cake__txn_deletes(const cake__txn_t *txn, cake_slice_t key);
 /* Returns whether the change is what a pending edit writes. */
