@@ -5,6 +5,7 @@
 #include "resp/clients/tracking.h"
 #include "resp/server.h"
 #include "store/frontend.h"
+#include "types/engine/reclaimer.h"
 
 #define CHANGES_MAX  (64u << 20) /* bytes */
 #define CHANGES_KEPT (1u << 20)
@@ -110,8 +111,10 @@ static const char *const events[] = {[EXPIRED] = "xexpired",
 
 static unsigned event_of(const cake__resp_db_t *db, const cake_change_t *change, const cake__owner_t *owner)
 {
+    if (change->is_expired && owner->role == CAKE__ROLE_LEASE) /* The TTL of a deleted key may run out too. */
+        return cake__reclaimer_is_emptied(db->keys.reclaimer, owner) ? NO_EVENT : EXPIRED;
     if (change->is_expired)
-        return owner->role == CAKE__ROLE_DOCUMENT || owner->role == CAKE__ROLE_LEASE ? EXPIRED : NO_EVENT;
+        return owner->role == CAKE__ROLE_DOCUMENT ? EXPIRED : NO_EVENT;
     if (change->is_local || db->server->news.is_sweeping || change->expires_ms == CAKE__GONE_MS)
         return NO_EVENT;
     if (owner->role == CAKE__ROLE_DOCUMENT)

@@ -60,7 +60,7 @@ static void run_expire(cake__resp_call_t *call)
     if (exists && is_allowed)
         cake__expire(call, call->words[1], new_ms);
     else if (is_allowed && new_ms > (int64_t)call->txn->now_ms)
-        cake__string_expire_survivors(call->txn, call->words[1], (uint64_t)new_ms);
+        cake__key_expire_survivors(call->txn, call->words[1], (uint64_t)new_ms);
     cake__reply_integer(&call->reply, exists && is_allowed);
 }
 

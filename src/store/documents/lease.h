@@ -47,6 +47,15 @@ typedef struct cake__lease {
     bool is_copy; /* The lease of a counter only repeats the TTL of its string's document. This requires format 2. */
 } cake__lease_t;
 
+/* A delete that empties a collection leaves the lease behind with this anchor (types/engine/parts.h). Its seq is 0, so
+ * version 0.3.0 reads it as no anchor. */
+#define CAKE__ANCHOR_OF_EMPTIED ((cake_dot_t){.actor = UINT64_MAX})
+
+static inline bool cake__lease_is_emptied(const cake__lease_t *lease)
+{
+    return lease->anchor.actor == CAKE__ANCHOR_OF_EMPTIED.actor && lease->anchor.seq == 0;
+}
+
 /* ---- any thread ---- */
 /* The key of the lease of a wipe's collection. */
 void cake__lease_key(const cake__wipe_key_t *wipe, cake__wipe_key_t *out);

@@ -14,7 +14,11 @@ static bool take_whole(const cake_change_t *change, uint8_t record, cake_typed_c
     if (!out->is_cleared && !cake__record_parse(CAKE__LEASE_KIND, change->key, out->room, &len, &rest))
         return false;
     out->key = cake__slice(out->room + 1, len - 1);
-    out->ends_ms = out->is_cleared ? 0 : cake__lease_at(change->key, change->value);
+    cake__lease_t lease;
+    if (cake__lease_decode(change->key, change->value, &lease)) {
+        out->is_silent = cake__lease_is_emptied(&lease);
+        out->ends_ms = lease.ends_ms;
+    }
     return out->room[0] == record && len > 1;
 }
 

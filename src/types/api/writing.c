@@ -143,15 +143,16 @@ static void run_write(cake__call_t *call, cake__txn_t *txn)
     if ((puts && !cake__call_fits_key(call, txn)) || !cake__parts_open(txn, call->kind, call->key, &parts) ||
         !check_conditions(call, &parts, edits))
         return;
+    const bool may_empty = !puts && !cake__elements_are_emptied(&parts);
     if (puts)
         cake__elements_before_put(&parts);
     for (size_t i = 0; i < count; i++) {
         record_of_edit(&edits[i], &record);
         cake__element_reset_counter(&parts, &record);
-        if (!puts && parts.expires_ms != 0 && count <= CAKE__STEP_RECORDS)
+        if (may_empty && parts.expires_ms != 0 && count <= CAKE__STEP_RECORDS)
             cake__txn_delete(txn, cake__record_bytes(&record)); /* The check for an empty collection must see this. */
     }
-    if (!puts)
+    if (may_empty)
         cake__elements_after_delete(&parts);
     call->edits = edits;
     call->edit_count = count;
@@ -161,7 +162,7 @@ static void run_clear(cake__call_t *call, cake__txn_t *txn)
 {
     cake__parts_t parts;
     if (cake__parts_open(txn, call->kind, call->key, &parts))
-        cake__parts_clear(&parts);
+        cake__elements_clear(&parts);
 }
 
 static int start_call(cake__call_t *call, const cake__completion_t *completion)

@@ -233,19 +233,27 @@ static bool has_orphaned_ttl(const cake__counter_t *counter, cake_slice_t key)
 
 static bool is_lease_stable(const cake__parts_t *parts, const cake__compaction_t *compaction)
 {
-    return parts->lease_record.hlc != CAKE__PENDING &&
+    return parts->lease_record.version != CAKE__PENDING && parts->lease_record.hlc != CAKE__PENDING &&
            cake__context_contains(compaction->stable, parts->lease_record.dot);
 }
 
-/* Removes the TTL that a race between EXPIRE and DEL has left behind. Returns whether it has to wait for a barrier. */
+/* Removes the TTL of an empty collection. A stable mark shows that every write which saw the collection before it was
+ * emptied has arrived. If concurrent deletes have emptied the collection, or a TTL change has replaced the mark, the
+ * mark is written first. Returns whether the job has to wait for another barrier. */
 static bool compact_collection(cake__parts_t *parts, const cake__compaction_t *compaction)
 {
-    if (parts->expires_ms == 0 || cake__elements_exist(parts))
+    if (parts->expires_ms == 0)
+        return false;
+    const bool is_empty = !cake__elements_exist(parts), is_marked = cake__lease_is_emptied(&parts->lease);
+    if (!is_empty && !is_marked)
         return false;
     if (!is_lease_stable(parts, compaction))
         return true;
-    cake__parts_forget_expiry(parts);
-    return false;
+    if (is_empty && is_marked)
+        cake__parts_forget_expiry(parts);
+    else
+        cake__parts_mark_emptied(parts, is_empty);
+    return is_empty && !is_marked;
 }
 
 static bool is_delete_stable(const cake__counter_t *counter, const cake__compaction_t *compaction)

@@ -18,6 +18,7 @@ typedef struct {
     const cake__conflict_t *conflict;
     cake_hlc_t oldest, newest; /* Both are 0 if the key has no value of this type. */
     bool is_ours;
+    bool follows_document; /* The writer of the document, or of its delete, has put an element afterward. */
 } contender_t;
 
 static void count_record(contender_t *contender, cake_hlc_t written, cake_dot_t dot)
@@ -30,8 +31,12 @@ static void count_record(contender_t *contender, cake_hlc_t written, cake_dot_t 
 static bool on_element_record(void *arg, const cake__found_t *found)
 {
     contender_t *contender = arg;
-    if (found->hlc >= contender->parts.current.written && found->hlc != CAKE__PENDING)
-        count_record(contender, found->hlc, found->dot);
+    const cake__conflict_t *conflict = contender->conflict;
+    if (found->hlc < contender->parts.current.written || found->hlc == CAKE__PENDING)
+        return true;
+    count_record(contender, found->hlc, found->dot);
+    contender->follows_document |= found->dot.actor == conflict->document_actor &&
+                                   found->hlc > conflict->document_version && !cake__is_element_share(found->key);
     return true;
 }
 
@@ -90,6 +95,30 @@ static void delete_string(const cake__string_t *string, cake__counter_t *counter
     cake__parts_forget_expiry(counter->parts);
 }
 
+static void clear_older(cake__parts_t *parts, cake_hlc_t as_of)
+{
+    cake__txn_wipe(parts->txn, cake__record_bytes(&parts->prefix), as_of,
+                   parts->txn->writes_format_2 ? CAKE__WIPE_SEEN_SHARES : CAKE__WIPE_WHOLE_SHARES);
+}
+
+/* Applies a DEL to the older elements that its node had not seen. The TTL stays, as after any delete, unless that node
+ * has created the key again without having known the TTL. */
+static void finish_delete(contender_t *collection, cake_hlc_t as_of)
+{
+    cake__parts_t *parts = &collection->parts;
+    const bool loses_ttl = collection->follows_document && parts->expires_ms != 0 && parts->lease_record.hlc < as_of &&
+                           !cake__lease_is_emptied(&parts->lease);
+    if (!collection->conflict->has_seen_all && cake__elements_are_deleted_singly(parts)) {
+        cake__elements_delete_older(parts, as_of);
+        if (loses_ttl)
+            cake__parts_forget_expiry(parts);
+    } else {
+        clear_older(parts, as_of);
+        if (!loses_ttl)
+            cake__parts_restore_expiry(parts, as_of);
+    }
+}
+
 /* Deletes the collections that lose, and returns the type that wins. */
 static cake__key_kind_t resolve_types(cake__txn_t *txn, cake__conflict_t *conflict, bool has_document, contender_t *all)
 {
@@ -104,12 +133,10 @@ static cake__key_kind_t resolve_types(cake__txn_t *txn, cake__conflict_t *confli
         if (all[kind].newest == 0 || all[kind].oldest >= as_of)
             continue;
         conflict->deleted |= CAKE__HAS_PARTS(kind);
-        if (kind == winner && !has_document && !conflict->has_seen_all &&
-            cake__elements_are_deleted_singly(&all[kind].parts))
-            cake__elements_delete_older(&all[kind].parts, as_of);
+        if (kind == winner && !has_document)
+            finish_delete(&all[kind], as_of);
         else
-            cake__txn_wipe(txn, cake__record_bytes(&all[kind].parts.prefix), as_of,
-                           txn->writes_format_2 ? CAKE__WIPE_SEEN_SHARES : CAKE__WIPE_WHOLE_SHARES);
+            clear_older(&all[kind].parts, as_of);
     }
     return is_ours ? winner : CAKE__KEY_STRING;
 }
@@ -122,7 +149,7 @@ void cake__conflict_resolve(cake__txn_t *txn, cake_slice_t key, cake__conflict_t
     for (cake__key_kind_t kind = CAKE__KEY_STRING; kind <= CAKE__KEY_LIST; kind++) {
         all[kind].conflict = conflict;
         all[kind].oldest = all[kind].newest = 0;
-        all[kind].is_ours = false;
+        all[kind].is_ours = all[kind].follows_document = false;
         if (kind != CAKE__KEY_STRING)
             examine_collection(txn, kind, key, &all[kind]);
     }

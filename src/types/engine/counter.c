@@ -9,6 +9,12 @@
 
 /* ---- reading ------------------------------------------------------------------------------------------------------*/
 
+static int parse_share(const cake__txn_t *txn, const cake__found_t *found, cake__share_t **out)
+{
+    const uint64_t run = cake__load_be((const uint8_t *)found->key.data + found->key.len - sizeof run, sizeof run);
+    return cake__share_parse(txn->alloc, run, found->value, found->hlc, out);
+}
+
 static bool add_stored_share(void *arg, const cake__found_t *found)
 {
     cake__counter_t *counter = arg;
@@ -16,8 +22,7 @@ static bool add_stored_share(void *arg, const cake__found_t *found)
     cake__share_t *share;
     if (found->key.len != counter->prefix.len + sizeof(uint64_t))
         return true;
-    uint64_t run = cake__load_be((const uint8_t *)found->key.data + counter->prefix.len, sizeof run);
-    int err = cake__share_parse(txn->alloc, run, found->value, found->hlc, &share);
+    int err = parse_share(txn, found, &share);
     if (err == 0) {
         share->version = found->version;
         share->dot = found->dot;
@@ -255,6 +260,48 @@ bool cake__counter_delete_with_ttl(cake__counter_t *counter)
     if (counter->has_value || counter->shares.count == 0)
         cake__counter_set(counter, NULL);
     return true;
+}
+
+/* Returns whether the share shows that another node has removed an increment of this writer. That node has either
+ * deleted the counter, or has renewed an expired lease because its clock is slow (cake__parts_cover_write). */
+static bool shows_removed_increment(const cake__parts_t *parts, const cake__share_t *share)
+{
+    const uint64_t run = parts->txn->run;
+    if (cake__run_is_successor(share->part.run, run))
+        return parts->is_expired && cake_hlc_unix_ms(share->since) >= parts->lease.ends_ms;
+    for (uint32_t i = 0; i < share->seen_count && share->is_deleted && !parts->is_expired; i++) {
+        if (cake__run_is_successor(share->seen[i].run, run))
+            return true;
+    }
+    return false;
+}
+
+typedef struct {
+    const cake__parts_t *parts;
+    bool is_found;
+} removal_search_t;
+
+static bool on_searched_record(void *arg, const cake__found_t *found)
+{
+    removal_search_t *search = arg;
+    const cake__parts_t *parts = search->parts;
+    cake__share_t *share;
+    if (parts->kind == CAKE__KEY_STRING ? found->key.len != parts->prefix.len + sizeof(uint64_t)
+                                        : !cake__is_element_share(found->key))
+        return true;
+    cake__txn_fail(parts->txn, parse_share(parts->txn, found, &share));
+    search->is_found = share != NULL && shows_removed_increment(parts, share);
+    cake__free(parts->txn->alloc, share);
+    return !search->is_found;
+}
+
+bool cake__counters_show_removed_increment(const cake__parts_t *parts)
+{
+    const cake__range_t range = {.prefix = cake__record_bytes(&parts->prefix), .most = CLEARED_RECORDS_MAX};
+    removal_search_t search = {parts, false};
+    if (cake__parts_have_shares(parts))
+        cake__txn_scan(parts->txn, &range, NULL, on_searched_record, &search);
+    return search.is_found;
 }
 
 /* ---- expiry -------------------------------------------------------------------------------------------------------*/

@@ -34,6 +34,8 @@ void cake__counter_set(cake__counter_t *counter, const int64_t *value);
 /* Deletes the counter of a string that has a TTL. Returns false, and changes nothing, if the caller can simply reset
  * the counter and remove the TTL. */
 bool cake__counter_delete_with_ttl(cake__counter_t *counter);
+/* Returns whether the shares of a key show that another node has removed an increment of this writer. */
+bool cake__counters_show_removed_increment(const cake__parts_t *parts);
 /* Reads the document that has the counter's key. Outside a Redis database the two are unrelated, so none is found. */
 void cake__string_get_for_counter(cake__txn_t *txn, cake_slice_t key, cake__string_t *out);
 /* Stores the increments of a string in the transaction, and makes them expire together with that string. */

@@ -145,6 +145,8 @@ void cake__db_changed(cake__db_t *db, const cake_change_t *change, unsigned flag
         return;
     if (owner.role == CAKE__ROLE_PART && !summary.is_delete && db->reclaimer != NULL)
         cake__reclaimer_check_share(db->reclaimer, &owner, change);
+    if (owner.role == CAKE__ROLE_LEASE && db->reclaimer != NULL)
+        cake__reclaimer_note_lease(db->reclaimer, &owner, change);
     db->is_seen_current &= owner.role == CAKE__ROLE_DOCUMENT;
     if ((flags & CAKE__CHANGED_DURING_READ) != 0) {
         cake__put_bytes(&db->late, &summary, sizeof summary);

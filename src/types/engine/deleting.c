@@ -1,4 +1,4 @@
-/* Deletes a small collection with ordinary deletes of its records (elements.h). */
+/* Deletes a whole collection, either record by record or with a collection tombstone (elements.h). */
 #include "types/encoding/element.h"
 #include "types/engine/elements.h"
 
@@ -17,7 +17,9 @@ bool cake__elements_are_deleted_singly(cake__parts_t *parts)
     cake__cursor_t cursor = {0};
     bool may_be_incremented = (parts->kind == CAKE__KEY_HASH || parts->kind == CAKE__KEY_SORTED) &&
                               (!txn->has_directory || txn->db->directory.has_sums);
-    if (!may_be_incremented || !txn->writes_format_2 || parts->is_expired || txn->count > CAKE__MANY_MAX / 8)
+    bool has_shared_ttl = parts->expires_ms != 0 && txn->has_peers;
+    if (!(may_be_incremented || has_shared_ttl) || !txn->writes_format_2 || parts->is_expired ||
+        txn->count > CAKE__MANY_MAX / 8)
         return false;
     cake__txn_scan(txn, &range, &cursor, on_counted, NULL);
     return cursor.is_over;
@@ -27,7 +29,6 @@ typedef struct {
     cake__parts_t *parts;
     cake__cursor_t cursor;
     cake_hlc_t as_of;
-    bool has_values; /* A deleted record was not a counter share. */
 } deletion_t;
 
 static bool delete_seen(void *arg, const cake__found_t *found)
@@ -38,7 +39,6 @@ static bool delete_seen(void *arg, const cake__found_t *found)
     cake_slice_t suffix = cake__element_suffix(parts, found->key);
     if (!cake__element_is_share(suffix, &suffix)) {
         cake__txn_delete(parts->txn, found->key);
-        deletion->has_values = true;
         return true;
     }
     cake__element_record_key(parts, suffix, &record);
@@ -61,14 +61,16 @@ static void delete_records(deletion_t *deletion, cake__found_fn fn)
     cake__txn_scan(deletion->parts->txn, &range, &deletion->cursor, fn, deletion);
 }
 
-/* A collection that consists of counters keeps its TTL for concurrent increments, as a single counter does
- * (cake__counter_delete_with_ttl). The other nodes remove the TTL if no increment has survived. */
 void cake__elements_delete_seen(cake__parts_t *parts)
 {
-    deletion_t deletion = {.parts = parts};
-    delete_records(&deletion, delete_seen);
-    if (deletion.has_values || !cake__parts_have_shares(parts) || !parts->txn->has_peers)
-        cake__parts_set_expiry(parts, 0);
+    delete_records(&(deletion_t){.parts = parts}, delete_seen);
+    cake__parts_leave_expiry(parts);
+}
+
+void cake__elements_clear(cake__parts_t *parts)
+{
+    cake__parts_clear(parts);
+    cake__parts_restore_expiry(parts, CAKE__PENDING);
 }
 
 void cake__elements_delete_older(cake__parts_t *parts, cake_hlc_t as_of)

@@ -299,8 +299,7 @@ bool cake__elements_exist(cake__parts_t *parts)
 
 /* ---- writing ------------------------------------------------------------------------------------------------------*/
 
-/* A lease can outlive its collection. For example, two nodes each delete one of the two fields of a hash, so neither
- * node sees the hash become empty. The write that creates the key again removes such a lease. */
+/* A lease outlives its collection (parts.h), so the write that creates the key again has to remove it. */
 void cake__elements_before_put(cake__parts_t *parts)
 {
     cake__txn_t *txn = parts->txn;
@@ -315,10 +314,15 @@ void cake__elements_before_put(cake__parts_t *parts)
     }
 }
 
+bool cake__elements_are_emptied(cake__parts_t *parts)
+{
+    return parts->expires_ms != 0 && cake__lease_is_emptied(&parts->lease) && !cake__elements_exist(parts);
+}
+
 void cake__elements_after_delete(cake__parts_t *parts)
 {
     if (parts->expires_ms != 0 && !cake__elements_exist(parts) && !cake__parts_are_in_transit(parts))
-        cake__parts_forget_expiry(parts);
+        cake__parts_leave_expiry(parts);
 }
 
 void cake__element_reset_counter(cake__parts_t *parts, const cake__record_key_t *record)
@@ -386,10 +390,13 @@ void cake__element_delete(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t 
     if (!cake__prefix_of(kind, key, &record) || !cake__parts_open(txn, kind, key, &parts) ||
         !record_of_name(&parts, name, &record))
         return;
+    txn->may_pause = false;
+    const bool was_emptied = cake__elements_are_emptied(&parts);
     cake__txn_delete(txn, cake__record_bytes(&record));
     cake__ranks_follow_edit(&parts, &record, NULL);
     cake__element_reset_counter(&parts, &record);
-    cake__elements_after_delete(&parts);
+    if (!was_emptied)
+        cake__elements_after_delete(&parts);
 }
 
 bool cake__element_may_add(cake_slice_t key, cake_slice_t name)

@@ -24,14 +24,18 @@ void cake__element_reset_counter(cake__parts_t *parts, const cake__record_key_t 
 bool cake__elements_exist(cake__parts_t *parts);
 /* Call this function before adding or changing elements, so that they get the TTL of the right life of the key. */
 void cake__elements_before_put(cake__parts_t *parts);
-/* Call this function after deleting elements. A collection loses its TTL together with its last element. */
+/* Returns whether a delete has already emptied the collection and left its TTL behind. */
+bool cake__elements_are_emptied(cake__parts_t *parts);
+/* Call this function after deleting elements, unless the collection was already emptied. */
 void cake__elements_after_delete(cake__parts_t *parts);
 
 /* Returns whether the collection should be deleted record by record. A collection tombstone would also delete the older
- * increments that this node has not seen, so a small collection that may be incremented does without one. */
+ * increments and TTL changes that this node has not seen, so a small collection that may have any does without one. */
 bool cake__elements_are_deleted_singly(cake__parts_t *parts);
-/* Deletes every element that this node has seen, with its increments, and the TTL. */
+/* Deletes every element that this node has seen, with its increments. */
 void cake__elements_delete_seen(cake__parts_t *parts);
+/* Deletes all older elements with a collection tombstone, including those that this node has not seen. */
+void cake__elements_clear(cake__parts_t *parts);
 /* Deletes the elements that were put before this timestamp. Their increments stay. */
 void cake__elements_delete_older(cake__parts_t *parts, cake_hlc_t as_of);
 

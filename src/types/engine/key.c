@@ -45,31 +45,32 @@ bool cake__key_fits(cake__txn_t *txn, cake_slice_t key, cake__key_kind_t kind)
     return found == CAKE__KEY_NONE || found == kind;
 }
 
+static void delete_collection(cake__parts_t *parts)
+{
+    if (cake__elements_are_emptied(parts))
+        return;
+    if (cake__elements_are_deleted_singly(parts))
+        cake__elements_delete_seen(parts);
+    else
+        cake__elements_clear(parts);
+}
+
 /* Parts that have expired are deleted too, because another node may have extended their TTL. */
 static void delete_parts(cake__txn_t *txn, cake_slice_t key, bool is_replaced, uint64_t expires_ms)
 {
     cake__directory_entry_t *entry;
     cake__parts_t parts;
-    cake__counter_t counter;
     if (cake__db_lookup(txn, key, &entry) == 0)
         return;
     for (cake__key_kind_t kind = CAKE__KEY_HASH; kind <= CAKE__KEY_LIST; kind++) {
         if (!cake__parts_are_left(txn, kind, key, &parts))
             continue;
-        if (!is_replaced && cake__elements_are_deleted_singly(&parts))
-            cake__elements_delete_seen(&parts);
-        else
+        if (is_replaced)
             cake__parts_clear(&parts);
+        else
+            delete_collection(&parts);
     }
-    if (!cake__parts_are_left(txn, CAKE__KEY_STRING, key, &parts))
-        return;
-    cake__counter_open(&counter, &parts, NULL);
-    if (is_replaced || !cake__counter_delete_with_ttl(&counter)) {
-        cake__counter_reset(&counter);
-        if (counter.has_value || parts.expires_ms != 0)
-            cake__parts_set_expiry(&parts, expires_ms);
-    }
-    cake__counter_free(&counter);
+    cake__string_remove_counter(txn, key, is_replaced, expires_ms);
 }
 
 void cake__key_replace_parts(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms)
@@ -124,6 +125,24 @@ void cake__key_expire(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms)
     if (string.is_there ? cake__string_find_shares(txn, key, &string, &parts)
                         : kind != CAKE__KEY_NONE && cake__parts_find(txn, kind, key, &parts))
         cake__parts_set_expiry(&parts, expires_ms);
+}
+
+/* A rate limiter sets its TTL only after INCR has returned 1. Suppose that node 1 returns 1 and node 2 returns 2, and
+ * that node 3 removes the first increment before node 1 runs EXPIRE. Node 1 finds no key, but the second increment is
+ * on its way and would never expire. The TTL is therefore stored, and a compaction removes it if nothing arrives. */
+void cake__key_expire_survivors(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms)
+{
+    cake__parts_t parts;
+    if (!txn->has_peers || !txn->writes_format_2)
+        return;
+    for (cake__key_kind_t kind = CAKE__KEY_STRING; kind <= CAKE__KEY_LIST; kind++) {
+        if (!cake__parts_find(txn, kind, key, &parts) || parts.expires_ms != 0 ||
+            !cake__counters_show_removed_increment(&parts))
+            continue;
+        cake__parts_write_expiry(&parts, expires_ms);
+        if (kind != CAKE__KEY_STRING && cake__parts_find(txn, kind, key, &parts))
+            cake__parts_leave_expiry(&parts);
+    }
 }
 
 /* ---- all keys -----------------------------------------------------------------------------------------------------*/

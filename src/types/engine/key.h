@@ -26,6 +26,9 @@ void cake__key_replace_parts(cake__txn_t *txn, cake_slice_t key, uint64_t expire
 bool cake__key_expires(cake__txn_t *txn, cake_slice_t key, uint64_t *expires_ms);
 /* Sets the expiry time of an existing key. The value 0 removes the TTL. */
 void cake__key_expire(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms);
+/* Call this for a TTL change that finds no key. If another node has just removed an increment of this writer, the
+ * increments that survive get the expiry time. */
+void cake__key_expire_survivors(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms);
 
 /* ---- strings (string.c) -------------------------------------------------------------------------------------------*/
 
@@ -51,9 +54,9 @@ void cake__string_add_counter(cake__txn_t *txn, cake_slice_t key, cake__string_t
 void cake__string_set(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms);
 /* Increments a key that is a string or does not exist. Concurrent increments add up. */
 cake__added_t cake__string_add(cake__txn_t *txn, cake_slice_t key, int64_t by, int64_t *sum);
-/* Call this for a TTL change that finds no key. Concurrent increments of a counter that has just been removed get the
- * expiry time. */
-void cake__string_expire_survivors(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms);
+/* Deletes the increments of a string whose document is being replaced or deleted in the same write. If the document is
+ * replaced, concurrent increments get this expiry time. */
+void cake__string_remove_counter(cake__txn_t *txn, cake_slice_t key, bool is_replaced, uint64_t expires_ms);
 
 /* Opens the shares of a string whose document has been read, as cake__parts_are_left does. */
 struct cake__parts;

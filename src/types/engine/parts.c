@@ -200,11 +200,71 @@ void cake__parts_set_past_expiry(cake__parts_t *parts, uint64_t expires_ms)
     put_lease(parts, expires_ms, cake_hlc_from_parts(expires_ms, 0), false);
 }
 
+/* A mark (cake__parts_mark_emptied) has the version of its lease. The delete names the next version, so that a later mark
+ * on another node cannot bring the TTL back for a collection that has been created again. */
 void cake__parts_forget_expiry(cake__parts_t *parts)
 {
+    const bool may_be_marked = parts->kind != CAKE__KEY_STRING;
     if (parts->expires_ms != 0)
-        delete_lease(parts, parts->lease_record.version);
+        delete_lease(parts, parts->lease_record.version +
+                                (may_be_marked && parts->lease_record.version != CAKE__PENDING ? 1 : 0));
     parts->expires_ms = 0;
+}
+
+/* Encodes the lease with another anchor. If `until` is 0, the store raises it above the timestamps of the write. */
+static cake_slice_t encode_renewal(cake__parts_t *parts, cake_dot_t anchor, cake_hlc_t until)
+{
+    cake__buf_t *value = &parts->txn->scratch;
+    cake__lease_t lease = parts->lease;
+    lease.until = until;
+    lease.anchor = parts->lease.anchor = anchor;
+    lease.is_format_2 = true;
+    cake__buf_clear(value);
+    cake__lease_encode(&lease, value);
+    cake__txn_fail(parts->txn, value->err);
+    return cake__buf_slice(value);
+}
+
+static void renew_lease(cake__parts_t *parts, cake_dot_t anchor, cake_hlc_t until)
+{
+    cake__found_t renewed = parts->lease_record;
+    renewed.value = encode_renewal(parts, anchor, until);
+    cake__txn_extend(parts->txn, &renewed, 0);
+    parts->lease_record.hlc = CAKE__PENDING;
+}
+
+/* A mark must not change which parts expire. If it raised `until`, a node with a slow clock would make the next key
+ * expire too. If it replaced a concurrent renewal (cake__parts_cover_write), a write would outlive its key. A lease
+ * that is about to run out therefore gets no mark. */
+void cake__parts_mark_emptied(cake__parts_t *parts, bool is_emptied)
+{
+    if (!cake__parts_need_renewal(parts))
+        renew_lease(parts, is_emptied ? CAKE__ANCHOR_OF_EMPTIED : (cake_dot_t){0},
+                    parts->lease_record.version == CAKE__PENDING ? 0 : parts->lease.until);
+}
+
+/* Version 0.2.0 would give a TTL that is left behind to the next collection with the key. */
+static bool keeps_expiry(const cake__parts_t *parts)
+{
+    return parts->expires_ms != 0 && parts->txn->has_peers && parts->txn->writes_format_2;
+}
+
+void cake__parts_leave_expiry(cake__parts_t *parts)
+{
+    if (keeps_expiry(parts))
+        cake__parts_mark_emptied(parts, true);
+    else
+        cake__parts_forget_expiry(parts);
+}
+
+/* After a pending collection tombstone, the lease may cover the whole write, because all older parts are gone anyway. */
+void cake__parts_restore_expiry(cake__parts_t *parts, cake_hlc_t deleted)
+{
+    const bool is_pending = deleted == CAKE__PENDING;
+    if (!keeps_expiry(parts) || (!is_pending && (parts->lease_record.hlc >= deleted || parts->lease.until <= deleted)))
+        return;
+    const cake_slice_t value = encode_renewal(parts, CAKE__ANCHOR_OF_EMPTIED, is_pending ? 0 : parts->lease.until);
+    cake__txn_put_as_of(parts->txn, parts->lease_record.key, value, deleted);
 }
 
 /* Suppose that node 1 creates a hash and node 2 sets its TTL. Node 3 may receive the TTL first. The hash then looks as
@@ -229,21 +289,10 @@ void cake__parts_cover_write(cake__parts_t *parts)
     cake__txn_t *txn = parts->txn;
     if (parts->expires_ms == 0 || parts->lease_record.hlc == CAKE__PENDING || !parts->lease.is_format_2)
         return;
-    if (!cake__parts_need_renewal(parts)) {
+    if (cake__parts_need_renewal(parts))
+        renew_lease(parts, parts->lease.anchor, 0);
+    else
         txn->stamp_limit = cake__min_u64(txn->stamp_limit, parts->lease.until);
-        return;
-    }
-    cake__buf_t value;
-    cake__lease_t lease = parts->lease;
-    cake__found_t renewed = parts->lease_record;
-    lease.until = 0;
-    cake__buf_init(&value, txn->alloc);
-    cake__lease_encode(&lease, &value);
-    cake__txn_fail(txn, value.err);
-    renewed.value = cake__buf_slice(&value);
-    cake__txn_extend(txn, &renewed, 0);
-    cake__buf_free(&value);
-    parts->lease_record.hlc = CAKE__PENDING;
 }
 
 void cake__parts_finish_expiry(cake__parts_t *parts)

@@ -2,7 +2,12 @@
  *
  * Two more records describe the parts as a whole. The collection tombstone (store/documents/wipe.h) deletes all older
  * parts, and the lease (store/documents/lease.h) holds the TTL. Opening the parts reads both records and reduces them
- * to cutoffs. Every interface decides by these cutoffs which parts exist. */
+ * to cutoffs. Every interface decides by these cutoffs which parts exist.
+ *
+ * A delete never removes the TTL, because another node may be writing to the key. Suppose that a session has one field
+ * and a TTL. Node 1 adds a second field while node 2 deletes the first one. The key has never been empty, so it must
+ * still expire. Node 2 therefore only marks the lease as *emptied*. The lease is removed by a write that finds the key
+ * empty and creates it again, or by a compaction when the mark is causally stable and no part has survived. */
 #ifndef CAKE_TYPES_PARTS_H
 #define CAKE_TYPES_PARTS_H
 
@@ -58,6 +63,10 @@ void cake__parts_copy_expiry(cake__parts_t *parts, uint64_t expires_ms);
 void cake__parts_set_past_expiry(cake__parts_t *parts, uint64_t expires_ms);
 /* Removes the TTL of a key that has no parts left. A concurrent TTL change on another node is kept. */
 void cake__parts_forget_expiry(cake__parts_t *parts);
+/* Call this function when a delete has left a collection empty. The TTL stays for concurrent writes of other nodes. */
+void cake__parts_leave_expiry(cake__parts_t *parts);
+/* Sets or clears the mark of an emptied lease. The write loses against every change or removal of the TTL. */
+void cake__parts_mark_emptied(cake__parts_t *parts, bool is_emptied);
 /* Returns whether the key has a TTL that was set for parts which this node has not received yet. */
 bool cake__parts_are_in_transit(const cake__parts_t *parts);
 /* Ensures that the TTL covers the parts which this transaction writes. Call it for every write to an existing key. */
@@ -68,5 +77,8 @@ bool cake__parts_need_renewal(const cake__parts_t *parts);
 void cake__parts_finish_expiry(cake__parts_t *parts);
 /* Deletes all parts and the TTL with a collection tombstone. */
 void cake__parts_clear(cake__parts_t *parts);
+/* Writes the TTL again after a collection tombstone with this timestamp, which may be CAKE__PENDING, has deleted it. The
+ * TTL then stays as after cake__parts_leave_expiry. */
+void cake__parts_restore_expiry(cake__parts_t *parts, cake_hlc_t deleted);
 
 #endif

@@ -29,6 +29,7 @@ typedef struct job {
     bool is_running;   /* The job is in the current batch. */
     bool is_due_again; /* The job was requested again while it was running. */
     bool has_more;     /* A compaction has to run again after the next barrier. */
+    bool is_emptied;   /* For the compaction of a collection, its lease has the mark of a delete. */
     bool is_local;     /* For a conflict, these three members describe the last change of the key's document. */
     uint64_t expires_ms;
     cake_hlc_t stamp; /* For an expiry, this is `until` of the lease. */
@@ -133,18 +134,25 @@ static void free_job(cake__reclaimer_t *reclaimer, job_t *job)
     cake__free(reclaimer->txn.alloc, job);
 }
 
+static cake_slice_t name_job(job_type_t type, cake_slice_t subject, uint8_t room[1 + CAKE_KEY_MAX])
+{
+    room[0] = (uint8_t)type;
+    memcpy(room + 1, subject.data, subject.len);
+    return cake__slice(room, 1 + subject.len);
+}
+
 /* Returns NULL if the queue is full. A scan makes up for a lost compaction, and the store repeats an expiry. A conflict
  * is also resolved by the other node that is involved. */
 static job_t *queue_job(cake__reclaimer_t *reclaimer, job_type_t type, cake_slice_t subject, cake__list_t *list)
 {
-    uint8_t name[1 + CAKE_KEY_MAX] = {(uint8_t)type};
-    memcpy(name + 1, subject.data, subject.len);
-    job_t *job = cake__map_get(&reclaimer->jobs, cake__slice(name, 1 + subject.len));
+    uint8_t room[1 + CAKE_KEY_MAX];
+    const cake_slice_t name = name_job(type, subject, room);
+    job_t *job = cake__map_get(&reclaimer->jobs, name);
     if (job != NULL) {
         job->is_due_again = job->is_running;
         return job;
     }
-    job = new_job(reclaimer, cake__slice(name, 1 + subject.len));
+    job = new_job(reclaimer, name);
     if (job != NULL)
         cake__list_push_back(list, &job->link);
     else if (type == JOB_COMPACTION)
@@ -191,6 +199,32 @@ void cake__reclaimer_check_lease(cake__reclaimer_t *reclaimer, cake__key_kind_t 
     cake__record_key_t prefix;
     if (cake__prefix_of(kind, key, &prefix))
         (void)queue_job(reclaimer, JOB_COMPACTION, cake__record_bytes(&prefix), &reclaimer->unstable);
+}
+
+static job_t *find_lease_job(const cake__reclaimer_t *reclaimer, const cake__owner_t *owner)
+{
+    uint8_t room[1 + CAKE_KEY_MAX];
+    cake__record_key_t prefix;
+    return reclaimer->compactions > 0 && cake__prefix_of(owner->kind, owner->key, &prefix)
+               ? cake__map_get(&reclaimer->jobs, name_job(JOB_COMPACTION, cake__record_bytes(&prefix), room))
+               : NULL;
+}
+
+void cake__reclaimer_note_lease(cake__reclaimer_t *reclaimer, const cake__owner_t *owner, const cake_change_t *change)
+{
+    cake__lease_t lease;
+    const bool is_emptied = cake__lease_decode(change->key, change->value, &lease) && cake__lease_is_emptied(&lease);
+    if (is_emptied)
+        cake__reclaimer_check_lease(reclaimer, owner->kind, owner->key);
+    job_t *job = find_lease_job(reclaimer, owner);
+    if (job != NULL)
+        job->is_emptied = is_emptied;
+}
+
+bool cake__reclaimer_is_emptied(const cake__reclaimer_t *reclaimer, const cake__owner_t *owner)
+{
+    const job_t *job = reclaimer == NULL ? NULL : find_lease_job(reclaimer, owner);
+    return job != NULL && job->is_emptied;
 }
 
 void cake__reclaimer_check_conflicts(cake__reclaimer_t *reclaimer, const cake__owner_t *owner,
@@ -368,6 +402,7 @@ static void describe_conflict(const cake__held_t *keyspace, job_t *job)
     job->conflict.document_version = cake__version_hlc(&document);
     job->conflict.document_expires_ms = job->stamp == cake__version_hlc(&document) ? job->expires_ms : 0;
     job->conflict.has_seen_all = job->stamp == cake__version_hlc(&document) && job->is_local;
+    job->conflict.document_actor = document.dot.actor;
     job->conflict.is_document_ours = document.dot.actor == keyspace->actor;
 }
 
@@ -402,8 +437,14 @@ static bool on_scanned(void *arg, const cake__found_t *found)
 {
     cake__reclaimer_t *reclaimer = arg;
     cake__owner_t owner;
-    if (cake__owner_of(found->key, &owner) && is_share(&owner))
+    cake__record_key_t prefix;
+    if (!cake__owner_of(found->key, &owner))
+        return true;
+    if (is_share(&owner))
         cake__put_string(&reclaimer->scanned, prefix_of_share(found->key));
+    else if (owner.role == CAKE__ROLE_LEASE && owner.kind != CAKE__KEY_STRING &&
+             cake__prefix_of(owner.kind, owner.key, &prefix))
+        cake__put_string(&reclaimer->scanned, cake__record_bytes(&prefix));
     return true;
 }
 
@@ -454,8 +495,8 @@ static bool is_actor_class_unique(const cake_store_t *store)
 /* A writer of an older version does not absorb resets, so nothing is compacted until all replicas are upgraded. */
 static void advance_barrier(cake__reclaimer_t *reclaimer, cake__held_t *keyspace, bool is_scan_due)
 {
-    static const char counters[] = {CAKE__RECORD_SHARE, 0};
-    static const char all_kinds[] = {CAKE__RECORD_SHARE, CAKE__RECORD_FIELD, CAKE__RECORD_SCORED, 0};
+    static const char without_sums[] = {CAKE__RECORD_SHARE, CAKE__LEASE_KIND, 0};
+    static const char all_kinds[] = {CAKE__RECORD_SHARE, CAKE__LEASE_KIND, CAKE__RECORD_FIELD, CAKE__RECORD_SCORED, 0};
     cake_store_t *store = keyspace->store;
     if (!cake__replicas_understand(store, CAKE__FEATURE_FORMAT_2))
         return;
@@ -471,7 +512,7 @@ static void advance_barrier(cake__reclaimer_t *reclaimer, cake__held_t *keyspace
     reclaimer->barrier_ns = cake__deadline_ns(store->env, BARRIER_GAP_MS);
     cake__list_splice(&reclaimer->stable, &reclaimer->settling);
     if (is_scan_due) {
-        reclaimer->scan_kinds = keyspace->has_sums ? all_kinds : counters;
+        reclaimer->scan_kinds = keyspace->has_sums ? all_kinds : without_sums;
         reclaimer->scan_ns =
             cake__deadline_ns(store->env, reclaimer->barrier.is_complete ? SCAN_EVERY_MS : SCAN_PARTIAL_MS);
     }

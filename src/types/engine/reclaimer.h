@@ -7,7 +7,7 @@
  *      compaction   A key has resets, a TTL or shares of ended runs that may no longer be needed (compaction.c).
  *
  * Changes queue the jobs. A compaction waits behind a barrier until the records are causally stable. A scan of all
- * counters, at the start and then every few hours, finds garbage whose writer is gone or ran an older version. */
+ * counters and TTLs, at the start and then every few hours, finds garbage whose writer is gone or ran an older version. */
 #ifndef CAKE_TYPES_RECLAIMER_H
 #define CAKE_TYPES_RECLAIMER_H
 
@@ -36,8 +36,12 @@ void cake__reclaimer_detach(struct cake__db *db);
 /* Returns whether the keyspace is being served as a Redis database. Any thread may call this function. */
 bool cake__reclaimer_has_one_type_per_key(const cake__reclaimer_t *reclaimer);
 
-/* Queues a job for a lease that may have raced with the delete of its key. */
+/* Queues a job for a lease whose key may be empty. */
 void cake__reclaimer_check_lease(cake__reclaimer_t *reclaimer, cake__key_kind_t kind, cake_slice_t key);
+/* Call this for every change of a lease. It queues a job if a delete has left the lease behind (parts.h). */
+void cake__reclaimer_note_lease(cake__reclaimer_t *reclaimer, const cake__owner_t *owner, const cake_change_t *change);
+/* Returns whether a delete has left this lease behind, and the lease is waiting for its job. */
+bool cake__reclaimer_is_emptied(const cake__reclaimer_t *reclaimer, const cake__owner_t *owner);
 /* Queues a job if the change may have caused a conflict. `has` are the key's directory bits before the change. */
 void cake__reclaimer_check_conflicts(cake__reclaimer_t *reclaimer, const cake__owner_t *owner,
                                      const cake__key_change_t *change, unsigned has);
@@ -50,6 +54,7 @@ void cake__reclaimer_check_share(cake__reclaimer_t *reclaimer, const cake__owner
 typedef struct cake__conflict {
     cake_hlc_t document_version;  /* This is the last write or delete of the key's document, or 0. */
     uint64_t document_expires_ms; /* This is the expiry time of that version, if it is known. */
+    uint64_t document_actor;      /* This actor has written that version. */
     bool is_document_ours;        /* This process has written that version. */
     bool has_seen_all;            /* It was written on this node by another interface, which left the parts alone. */
     uint64_t actor;               /* This process writes the keyspace under this actor. */

@@ -167,37 +167,19 @@ void cake__string_flush_counter(const cake__string_t *string, cake__counter_t *c
     cake__counter_flush(counter);
 }
 
-/* Returns whether the share shows that another node has removed an increment of this writer. That node has either
- * deleted the counter, or has renewed an expired lease because its clock is slow (cake__parts_cover_write). */
-static bool shows_removed_increment(const cake__parts_t *parts, const cake__share_t *share)
+void cake__string_remove_counter(cake__txn_t *txn, cake_slice_t key, bool is_replaced, uint64_t expires_ms)
 {
-    const uint64_t run = parts->txn->run;
-    if (cake__run_is_successor(share->part.run, run))
-        return parts->is_expired && cake_hlc_unix_ms(share->since) >= parts->lease.ends_ms;
-    for (uint32_t i = 0; i < share->seen_count && share->is_deleted && !parts->is_expired; i++) {
-        if (cake__run_is_successor(share->seen[i].run, run))
-            return true;
-    }
-    return false;
-}
-
-/* A rate limiter sets its TTL only after INCR has returned 1. Suppose that node 1 returns 1 and node 2 returns 2, and
- * that node 3 removes the first increment before node 1 runs EXPIRE. Node 1 finds no key, but the second increment is
- * on its way and would never expire. The TTL is therefore stored, and a compaction removes it if nothing arrives. */
-void cake__string_expire_survivors(cake__txn_t *txn, cake_slice_t key, uint64_t expires_ms)
-{
-    cake__parts_t shares;
+    cake__parts_t parts;
     cake__counter_t counter;
-    bool may_have_survivors = false;
-    if (!txn->has_peers || !txn->writes_format_2 || !cake__parts_find(txn, CAKE__KEY_STRING, key, &shares) ||
-        shares.expires_ms != 0)
+    if (!cake__parts_are_left(txn, CAKE__KEY_STRING, key, &parts))
         return;
-    cake__counter_open(&counter, &shares, NULL);
-    for (size_t i = 0; i < counter.shares.count; i++)
-        may_have_survivors |= shows_removed_increment(&shares, counter.shares.items[i]);
+    cake__counter_open(&counter, &parts, NULL);
+    if (is_replaced || !cake__counter_delete_with_ttl(&counter)) {
+        cake__counter_reset(&counter);
+        if (counter.has_value || parts.expires_ms != 0)
+            cake__parts_set_expiry(&parts, expires_ms);
+    }
     cake__counter_free(&counter);
-    if (may_have_survivors)
-        cake__parts_write_expiry(&shares, expires_ms);
 }
 
 /* Writes the sum as a plain value. Registers and datasets need that, and so does a sum whose increments alone exceed

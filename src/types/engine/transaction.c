@@ -400,6 +400,11 @@ void cake__txn_put(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint6
     add(txn, key, &(cake__pending_t){.value = value, .expires_ms = expires_ms});
 }
 
+void cake__txn_put_as_of(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, cake_hlc_t version)
+{
+    add(txn, key, &(cake__pending_t){.value = value, .as_of = version == CAKE__PENDING ? 0 : version});
+}
+
 void cake__txn_delete(cake__txn_t *txn, cake_slice_t key)
 {
     if (txn->direct != NULL)

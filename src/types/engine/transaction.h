@@ -189,6 +189,8 @@ void cake__txn_scan(cake__txn_t *txn, const cake__range_t *range, cake__cursor_t
 bool cake__txn_has_any(cake__txn_t *txn, const cake__range_t *range);
 
 void cake__txn_put(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, uint64_t expires_ms);
+/* Writes a record without a TTL that competes with other writes as if it had this timestamp. */
+void cake__txn_put_as_of(cake__txn_t *txn, cake_slice_t key, cake_slice_t value, cake_hlc_t version);
 void cake__txn_delete(cake__txn_t *txn, cake_slice_t key);
 /* Deletes only this version of a record. A newer version wins, even if its timestamp is below that of the delete. */
 void cake__txn_delete_version(cake__txn_t *txn, cake_slice_t key, cake_hlc_t version);
