@@ -102,8 +102,9 @@ typedef enum cake_kind {
  *   cake_types_expire(types, CAKE_MAP, cake_key_str("session-7"), 1800000, CAKE_NONE);
  *
  * At the expiry time, everything that was written before that time disappears on every node. Incrementing a counter or
- * adding to a collection keeps its TTL. Setting or deleting a counter, or clearing a collection, removes the TTL. A
- * write after the expiry time creates a new counter or collection without a TTL.
+ * adding to a collection keeps its TTL. Setting a counter removes the TTL. A write after the expiry time, a delete or a
+ * clear creates a new counter or collection without a TTL. A write on another node that is concurrent with the delete
+ * or the clear keeps the TTL.
  *
  * The call blocks. Returns 0, a store error, or one of these errors:
  *
@@ -178,6 +179,15 @@ CAKE_API int cake_counter_set_async(cake_types_t *types, cake_key_t key, int64_t
 /* Starts cake_counter_del without blocking. fn receives the result. */
 CAKE_API int cake_counter_del_async(cake_types_t *types, cake_key_t key, cake_consistency_t level, cake_counter_fn fn,
                                     void *arg);
+
+/* Works like cake_store_write_async in the handle's keyspace, and deletes the counter of each edit's key in the same
+ * atomic write. Use this function to put or delete documents that Redis clients increment (see cake_counter_sum). As
+ * with the Redis commands SET and DEL, concurrent increments are added to the new value.
+ *
+ * The call does not wait for earlier asynchronous calls on the handle. In a keyspace that cannot hold counters, it only
+ * writes the documents. */
+CAKE_API int cake_counter_overwrite_async(cake_types_t *types, const cake_edit_t *edits, size_t count,
+                                          const cake_write_options_t *options, cake_done_fn fn, void *arg);
 
 /* Starts cake_types_expire without blocking. fn receives the result. */
 CAKE_API int cake_types_expire_async(cake_types_t *types, cake_kind_t kind, cake_key_t key, uint64_t ttl_ms,

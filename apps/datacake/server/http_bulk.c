@@ -33,11 +33,10 @@
 /* What a batch holds. Ends come behind what they are of. */
 typedef enum batch_kind { BATCH_PUTS, BATCH_DELETES, BATCH_ELEMENTS, BATCH_ENDS } batch_kind_t;
 
-/* A batch begins in STAGE_WHOLE, and may continue in one of the other stages. */
+/* A batch begins in STAGE_WHOLE, and may continue in STAGE_BY_KEY. */
 typedef enum batch_stage {
-    STAGE_WHOLE,    /* All items are written together. */
-    STAGE_BY_KEY,   /* The batch was rejected, and the items from `from` to `to` are written to find the cause. */
-    STAGE_COUNTERS, /* The documents are written, and the Redis increments of their keys are deleted. */
+    STAGE_WHOLE,  /* All items are written together. */
+    STAGE_BY_KEY, /* The batch was rejected, and the items from `from` to `to` are written to find the cause. */
 } batch_stage_t;
 
 typedef struct bulk {
@@ -340,51 +339,6 @@ static size_t end_of_key(const bulk_t *bulk, size_t from)
     return to;
 }
 
-/* The last call resumes the request, which may then be freed. */
-static void finish_counter(elements_writing_t *writing)
-{
-    request_t *request = writing->request;
-    if (atomic_fetch_sub(&writing->pending, 1) > 1)
-        return;
-    if (request->answer.err == 0)
-        request->answer.err = writing->err;
-    request_resume(request);
-}
-
-static void on_counter_deleted(const cake_result_t *result, int64_t value, void *arg)
-{
-    elements_writing_t *writing = arg;
-    (void)value;
-    if (result->err != 0)
-        request_note(writing->request, result);
-    finish_counter(writing);
-}
-
-/* A Redis number is the sum of a document and a counter. Without this step, importing "10" over a key that INCR has
- * raised by 1 would make the key read as 11. */
-static int delete_counters(request_t *request, bulk_t *bulk)
-{
-    elements_writing_t *writing = &bulk->writing;
-    cake_types_t *types;
-    request->changes_counters = true;
-    int err = counters_hold(request, &types);
-    if (err != 0)
-        return err;
-    atomic_store(&writing->pending, 1); /* This function counts as one call. */
-    writing->err = 0;
-    for (size_t i = 0; i < bulk->count && writing->err == 0; i++) {
-        const cake_slice_t key = key_of_item(bulk, i);
-        atomic_fetch_add(&writing->pending, 1);
-        err = cake_counter_del_async(types, cake_key_bytes(key.data, key.len), request->level, on_counter_deleted,
-                                     writing);
-        if (err != 0)
-            atomic_fetch_sub(&writing->pending, 1);
-        writing->err = err == CAKE_EINVAL ? 0 : err; /* CAKE_EINVAL means that the key is too long for a counter. */
-    }
-    finish_counter(writing);
-    return 0;
-}
-
 /* Each write is one transaction. */
 static int write_consistent(request_t *request, const bulk_t *bulk)
 {
@@ -409,8 +363,6 @@ static int write_batch(request_t *request, bulk_t *bulk)
     bulk->to = bulk->stage == STAGE_BY_KEY ? end_of_key(bulk, bulk->from) : bulk->count;
     if (request->is_consistent)
         return write_consistent(request, bulk);
-    if (bulk->stage == STAGE_COUNTERS)
-        return delete_counters(request, bulk);
     if (bulk->holds == BATCH_ELEMENTS || bulk->holds == BATCH_ENDS)
         return write_elements(request, bulk);
     const bool is_delete = bulk->holds == BATCH_DELETES;
@@ -427,8 +379,7 @@ static int write_batch(request_t *request, bulk_t *bulk)
     }
     options.level = request->level;
     if (err == 0)
-        err = cake_store_write_async(request->http->options.store, request->keyspace, edits, bulk->count, &options,
-                                     request_done, request);
+        err = counters_write_documents(request, edits, bulk->count, &options);
     free(edits);
     return err;
 }
@@ -473,9 +424,6 @@ static bool advance_stage(request_t *request, bulk_t *bulk)
     const bool has_documents = bulk->holds == BATCH_PUTS || bulk->holds == BATCH_DELETES;
     if (bulk->stage == STAGE_WHOLE && err == CAKE_EINVAL && (!has_documents || request->is_consistent)) {
         bulk->stage = STAGE_BY_KEY;
-    } else if (bulk->stage == STAGE_WHOLE && err == 0 && has_documents && bulk->db != NULL &&
-               has_typed_records(request)) {
-        bulk->stage = STAGE_COUNTERS;
     } else if (bulk->stage == STAGE_BY_KEY && err == 0 && bulk->to < bulk->count) {
         bulk->put += bulk->to - bulk->from;
         bulk->from = bulk->to;

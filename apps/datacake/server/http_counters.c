@@ -234,7 +234,7 @@ httpd_next_t counters_finish(request_t *request)
 /* ---- numbers of Redis -------------------------------------------------------------------------------------------- */
 
 /* The usual names count on a node without --redis, too. */
-static bool is_of_redis(const request_t *request)
+bool counters_extend_documents(const request_t *request)
 {
     static const char start[] = "redis-"; /* and the number (redis.c) */
     const http_options_t *options = &request->http->options;
@@ -248,41 +248,44 @@ static bool is_of_redis(const request_t *request)
            number[strspn(number, "0123456789")] == 0;
 }
 
+/* Returns whether the document has been replaced or deleted since it had this timestamp, and then puts the current one
+ * in the answer. A read with a level can have found a document that this node does not have yet. */
+static bool reread_document(request_t *request, cake_hlc_t read)
+{
+    const bool is_local = !request->has_level || request->level == CAKE_NONE;
+    cake_doc_t *doc;
+    int err = cake_store_get(request->http->options.store, request->keyspace,
+                             cake_key_bytes(request->key, request->key_len), &doc);
+    const bool has_changed = err == 0 ? cake_doc_timestamp(doc) > read : err == CAKE_ENOTFOUND && read != 0 && is_local;
+    cake_doc_free(has_changed ? request->answer.doc : doc);
+    if (has_changed)
+        request->answer.doc = doc;
+    return has_changed;
+}
+
+/* A write that commits between the two reads would leave the old document without its increments. */
 int counters_add_to_document(request_t *request)
 {
     cake_types_t *types;
-    if (!is_of_redis(request))
+    if (!counters_extend_documents(request))
         return 0;
     int err = counters_hold(request, &types);
-    if (err == 0)
+    while (err == 0) {
+        const cake_hlc_t read = cake_doc_timestamp(request->answer.doc);
         err = cake_counter_sum(types, cake_key_bytes(request->key, request->key_len), &request->answer.doc);
+        if (err == 0 && !reread_document(request, read))
+            break;
+    }
     return err == CAKE_ECONFLICT ? 0 : err; /* a keyspace that takes no types has no counters */
 }
 
-static void on_deleted(const cake_result_t *result, int64_t value, void *arg)
-{
-    (void)value;
-    if (result->err == 0 || result->err == CAKE_ECONFLICT)
-        request_resume(arg); /* with the answer of the write */
-    else
-        request_done(result, arg);
-}
-
-bool counters_follow_write(request_t *request)
+int counters_write_documents(request_t *request, const cake_edit_t *edits, size_t count,
+                             const cake_write_options_t *options)
 {
     cake_types_t *types;
-    bool is_written = request->answer.err == 0 || request->answer.err == CAKE_ECONSISTENCY;
-    if (!is_written || request->changes_counters || !is_of_redis(request))
-        return false;
-    request->changes_counters = true;
+    if (!counters_extend_documents(request))
+        return cake_store_write_async(request->http->options.store, request->keyspace, edits, count, options,
+                                      request_done, request);
     int err = counters_hold(request, &types);
-    request_suspend(request);
-    if (err == 0)
-        err = cake_counter_del_async(types, cake_key_bytes(request->key, request->key_len), request->level, on_deleted,
-                                     request);
-    if (err == CAKE_EINVAL) /* no counter has such a key */
-        request_resume(request);
-    else if (err != 0)
-        request_not_started(request, err);
-    return true;
+    return err != 0 ? err : cake_counter_overwrite_async(types, edits, count, options, request_done, request);
 }

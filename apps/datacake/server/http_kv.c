@@ -166,10 +166,8 @@ static void kv_write(request_t *request)
                               .expected = request->expected,
                               .ttl_ms = request->ttl_ms};
     options.level = request->level;
-    int err = request->route->collection != COLLECTION_NONE
-                  ? collection_write(request, &edit, &options)
-                  : cake_store_write_async(request->http->options.store, request->keyspace, &edit, 1, &options,
-                                           request_done, request);
+    int err = request->route->collection != COLLECTION_NONE ? collection_write(request, &edit, &options)
+                                                            : counters_write_documents(request, &edit, 1, &options);
     if (err != 0)
         request_not_started(request, err);
 }
@@ -193,9 +191,9 @@ httpd_next_t kv_change(request_t *request)
     if (wrong != NULL)
         return request_error(request, CAKE_EINVAL, wrong);
     if (request->is_started && !is_to_be_tried_again(request))
-        return counters_follow_write(request) ? HTTPD_GO_ON : answer_write(request);
+        return answer_write(request);
     request_suspend(request);
-    if (!gather_add(request, kv_write))
+    if (counters_extend_documents(request) || !gather_add(request, kv_write))
         kv_write(request);
     return HTTPD_GO_ON;
 }

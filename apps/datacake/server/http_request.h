@@ -313,9 +313,14 @@ httpd_next_t list_items(request_t *request);
 int counters_hold(request_t *request, cake_types_t **out);
 void counters_begin(request_t *request);
 httpd_next_t counters_finish(request_t *request);
-/* In the databases of Redis a number is a document and a counter. Elsewhere these do nothing. */
-int counters_add_to_document(request_t *request); /* of the answer */
-bool counters_follow_write(request_t *request);   /* deletes the counter, once. True: the request is suspended */
+/* Returns whether the request's documents are Redis strings, whose value is the sum of a document and a counter. */
+bool counters_extend_documents(const request_t *request);
+/* Adds the counter of a Redis string to the document of the answer. */
+int counters_add_to_document(request_t *request);
+/* Starts a write of documents that also deletes the counters of Redis strings. The result goes to request_done. The
+ * event loop thread must not call this function for Redis strings. */
+int counters_write_documents(request_t *request, const cake_edit_t *edits, size_t count,
+                             const cake_write_options_t *options);
 void counters_end(request_t *request);
 void counters_close(http_t *http);           /* before the store closes, with nobody inside */
 void counters_free(http_t *http);            /* after the last request */

@@ -6,6 +6,8 @@
 #define BATCH_CALLS 1024u
 #define TRIES       10u /* A call whose reads keep becoming stale is repeated this often. */
 
+#define JOIN_POLL_MS 50u
+
 #define BIT(access) (1u << (access))
 
 /* These are the calls for one key. A call is *active* from when it joins a batch until its write is on the local
@@ -196,8 +198,11 @@ static void run_calls(cake__queue_t *queue, cake__list_t *calls)
     cake__txn_t *txn = &queue->txn;
     const cake__call_t *first = call_of(calls->next);
     (first->uses_directory ? cake__db_open : cake__db_open_unindexed)(&queue->types->db, txn);
-    txn->run = queue->batch_run + first->options.level;
-    cake__txn_fail(txn, cake__types_check_in_work(queue->types));
+    txn->run = queue->batch_run + (first->writes_documents ? CAKE__RUN_OF_DOCUMENTS : first->options.level);
+    if (!first->writes_documents)
+        cake__txn_fail(txn, cake__types_check_in_work(queue->types));
+    else if (!queue->was_joined)
+        cake__txn_fail(txn, CAKE_ENOTJOINED);
     CAKE_LIST_FOR_EACH(link, calls)
     {
         cake__call_t *call = call_of(link);
@@ -273,6 +278,25 @@ static void read_batch(void *arg)
     }
 }
 
+static void on_join_polled(void *arg)
+{
+    cake__call_t *call = arg;
+    repeat_call(&call->types->queue, call);
+}
+
+/* Returns false if the call has to fail instead. */
+static bool wait_for_join(cake__call_t *call)
+{
+    const cake_store_t *store = call->types->store;
+    const uint64_t timeout_ms = call->options.timeout_ms != 0 ? call->options.timeout_ms : store->options.timeout_ms;
+    if (!call->writes_documents || call->waited_ms >= timeout_ms || call->types->closed != NULL)
+        return false;
+    call->waited_ms += JOIN_POLL_MS;
+    call->timer = CAKE_TIMER_INIT(on_join_polled, call);
+    cake__timer_arm_ms(store->env, &call->timer, JOIN_POLL_MS);
+    return true;
+}
+
 static void on_batch_read(void *arg)
 {
     cake__queue_t *queue = arg;
@@ -283,7 +307,7 @@ static void on_batch_read(void *arg)
         cake__call_t *call = call_of(link);
         if (call->txn_err == CAKE__PAUSED) {
             repeat_call(queue, call);
-        } else {
+        } else if (call->txn_err != CAKE_ENOTJOINED || !wait_for_join(call)) {
             deactivate(queue, call);
             finish_merged(call, &(cake_result_t){.err = call->txn_err});
         }
@@ -335,6 +359,7 @@ static void start_batch(void *arg)
         return;
     queue->is_reading = true;
     queue->batch_run = queue->run;
+    queue->was_joined = queue->types->store->is_joined;
     queue->work = (cake_work_t){.run = read_batch, .done = on_batch_read, .arg = queue};
     cake__db_copy_context(&queue->types->db);
     cake__txn_begin(&queue->txn);

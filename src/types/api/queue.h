@@ -21,9 +21,13 @@ typedef enum cake__access {
     CAKE__ACCESS_DELETE,             /* The call only deletes elements. */
     CAKE__ACCESS_EXCLUSIVE,          /* The call depends on everything before it, and later calls depend on it. */
     CAKE__ACCESS_READ,               /* The call sees the results of all earlier calls. */
-    CAKE__ACCESS_UNORDERED,          /* The call only reads, and does not wait for other calls. */
+    CAKE__ACCESS_UNORDERED,          /* The call does not wait for other calls. */
     CAKE__ACCESS_COUNT
 } cake__access_t;
+
+/* A call that writes documents uses this run, counted from that of level CAKE_NONE. No increment uses it, so its resets
+ * treat the increments of this handle like those of any other writer, and the call need not wait for them. */
+#define CAKE__RUN_OF_DOCUMENTS (CAKE_ALL + 1u)
 
 typedef struct cake__call {
     /* The public function that creates the call sets the members of this first group. */
@@ -32,6 +36,8 @@ typedef struct cake__call {
     void (*run)(struct cake__call *call, cake__txn_t *txn);
     cake__access_t access;
     bool uses_directory;
+    /* The call stands in for a write of the store. It works in any keyspace, and waits until the node has joined. */
+    bool writes_documents;
     cake_write_options_t options;
     cake_done_fn on_done; /* One of the two callbacks is set. */
     cake_counter_fn on_value;
@@ -54,6 +60,8 @@ typedef struct cake__call {
     struct cake__key_queue *queue;
     int txn_err; /* The transaction has failed with this error. */
     unsigned tries;
+    uint64_t waited_ms; /* The call has waited this long for the node to join. */
+    cake_timer_t timer;
     size_t size;
 } cake__call_t;
 
@@ -69,6 +77,7 @@ typedef struct cake__queue {
     cake_work_t work;
     cake__txn_t txn;
     uint64_t batch_run;
+    bool was_joined; /* The node had joined its cluster when the batch began. */
     cake__list_t increments[CAKE_ALL + 1];
     cake__list_t others;
     cake__list_t unwritten; /* These calls have run without starting a write. */

@@ -1,4 +1,4 @@
-/* Writes to collections. */
+/* Writes that carry edits of the caller: elements of collections, and documents that replace counters. */
 #include "types/api/collection.h"
 
 #include "types/encoding/element.h"
@@ -216,26 +216,83 @@ static void copy_edits(const records_t *records, cake_edit_t *edits)
     }
 }
 
-static int queue_write(cake_types_t *types, const cake__element_edits_t *elements, const records_t *records,
-                       const cake_write_options_t *given, const cake__completion_t *completion)
+/* Creates a call that has a copy of the edits in call->context, and their count in call->number. */
+static int create_write(cake_types_t *types, cake__key_kind_t kind, const cake_key_t *key, const records_t *records,
+                        const cake_write_options_t *given, cake__call_t **out)
 {
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
-    cake__call_t *call;
     size_t bytes;
     int err = given == NULL ? 0 : cake__options_copy(&options, sizeof options, given);
     if (err == 0)
         err = measure_edits(types, records, &bytes);
     if (err == 0)
-        err = cake__call_create(types, elements->kind, &elements->key, options.level,
-                                2 * records->count * sizeof(cake_edit_t) + bytes, &call);
+        err = cake__call_create(types, kind, key, options.level, 2 * records->count * sizeof(cake_edit_t) + bytes, out);
     if (err != 0)
         return err;
-    copy_edits(records, call->context);
+    copy_edits(records, (*out)->context);
+    (*out)->options = options;
+    (*out)->number = (int64_t)records->count;
+    return 0;
+}
+
+static int queue_write(cake_types_t *types, const cake__element_edits_t *elements, const records_t *records,
+                       const cake_write_options_t *given, const cake__completion_t *completion)
+{
+    cake__call_t *call;
+    int err = create_write(types, elements->kind, &elements->key, records, given, &call);
+    if (err != 0)
+        return err;
     call->run = run_write;
     call->access = access_of(records);
-    call->options = options;
-    call->number = (int64_t)records->count;
     return start_call(call, completion);
+}
+
+/* ---- documents that replace counters ------------------------------------------------------------------------------*/
+
+/* One scan saves an import into a keyspace without counters from examining each key. */
+static bool may_have_counters(const cake__call_t *call, cake__txn_t *txn)
+{
+    static const uint8_t shares[] = {CAKE__RECORD_MARK, CAKE__RECORD_SHARE};
+    const cake__range_t range = {.prefix = {shares, sizeof shares}, .keys_only = true};
+    const int err = cake__types_check_in_work(call->types);
+    cake__txn_fail(txn, err == CAKE_ECONFLICT ? 0 : err);
+    return err == 0 && (call->number == 1 || cake__txn_has_any(txn, &range));
+}
+
+static void run_overwrite(cake__call_t *call, cake__txn_t *txn)
+{
+    call->edits = call->context;
+    call->edit_count = (size_t)call->number;
+    if (!may_have_counters(call, txn))
+        return;
+    for (const cake_edit_t *edit = call->edits; edit < call->edits + call->edit_count; edit++) {
+        const uint64_t expires_ms = edit->ttl_ms == 0 ? 0 : cake_hlc_unix_ms(cake__txn_now(txn)) + edit->ttl_ms;
+        cake__string_remove_counter(txn, cake_key_slice(&edit->key), !edit->is_delete, expires_ms);
+        cake__txn_release(txn);
+    }
+}
+
+int cake_counter_overwrite_async(cake_types_t *types, const cake_edit_t *edits, size_t count,
+                                 const cake_write_options_t *options, cake_done_fn fn, void *arg)
+{
+    const cake_key_t any_key = cake_key_str("*"); /* An unordered call is not queued behind the calls for its key. */
+    const records_t records = {.edits = (cake_edit_t *)(uintptr_t)edits, .count = count};
+    cake__call_t *call;
+    if (types == NULL || edits == NULL || count == 0 || fn == NULL)
+        return CAKE_EINVAL;
+    if (count > CAKE__MANY_MAX)
+        return CAKE_ETOOBIG;
+    for (size_t i = 0; i < count; i++) {
+        if (edits[i].key.len == 0 || edits[i].key.len > CAKE_KEY_MAX)
+            return CAKE_EINVAL;
+    }
+    int err = create_write(types, CAKE__KEY_STRING, &any_key, &records, options, &call);
+    if (err != 0)
+        return err;
+    call->run = run_overwrite;
+    call->access = CAKE__ACCESS_UNORDERED;
+    call->writes_documents = true;
+    return start_call(call, &(cake__completion_t){.fn = fn, .arg = arg});
 }
 
 /* ---- choosing the path --------------------------------------------------------------------------------------------*/

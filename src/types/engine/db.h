@@ -60,6 +60,12 @@ static inline bool cake__db_reads_on_loop(const cake__db_t *db)
     return db->store->is_inline && !db->is_off_loop;
 }
 
+/* Returns whether a write can commit between two reads of the transaction. */
+static inline bool cake__txn_sees_commits(const cake__txn_t *txn)
+{
+    return txn->is_foreign || !cake__db_reads_on_loop(txn->db);
+}
+
 /* Returns the bits that say which records the key may have. *entry may be NULL. */
 static inline unsigned cake__db_lookup(const cake__txn_t *txn, cake_slice_t key, cake__directory_entry_t **entry)
 {

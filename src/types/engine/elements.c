@@ -93,17 +93,25 @@ static bool include_shares(cake__parts_t *parts, const cake__record_key_t *recor
     return exists;
 }
 
-/* One write can replace both the record and the shares. On a thread of the application, such a write can commit between
- * the two reads, so they are repeated until the record is the same before and after. */
+/* One write can replace both the record and the shares. If such a write commits between the two reads, they have to be
+ * repeated. */
+static bool has_record_changed(const cake__parts_t *parts, const cake__record_key_t *record,
+                               const cake__element_t *element)
+{
+    const size_t held = parts->txn->read_count;
+    cake__element_t again;
+    if (!cake__parts_have_shares(parts) || !cake__txn_sees_commits(parts->txn))
+        return false;
+    (void)read_record(parts, record, &again);
+    cake__txn_release_to(parts->txn, held);
+    return again.version != element->version;
+}
+
 bool cake__element_read(cake__parts_t *parts, const cake__record_key_t *record, cake__element_t *out)
 {
-    cake__element_t again;
     for (;;) {
         bool exists = include_shares(parts, record, read_record(parts, record, out), out);
-        if (!parts->txn->is_foreign || !cake__parts_have_shares(parts))
-            return exists;
-        (void)read_record(parts, record, &again);
-        if (again.version == out->version)
+        if (!has_record_changed(parts, record, out))
             return exists;
     }
 }
@@ -159,12 +167,13 @@ static bool on_record(void *arg, const cake__found_t *found)
     cake__element_record_key(parts, suffix, &record);
     if (is_share)
         memset(scan->cursor->after + scan->cursor->len - sizeof(uint64_t), 0xff, sizeof(uint64_t));
-    if (is_share)
+    if (is_share) {
         exists = !read_record(parts, &record, &element) && include_shares(parts, &record, false, &element);
-    else if (parts->txn->is_foreign)
-        exists = cake__element_read(parts, &record, &element);
-    else
+    } else {
         exists = include_shares(parts, &record, true, &element);
+        if (has_record_changed(parts, &record, &element))
+            exists = cake__element_read(parts, &record, &element);
+    }
     bool continues = !exists || scan->fn(scan->arg, suffix, &element);
     if (parts->txn->is_foreign)
         cake__txn_release_to(parts->txn, held);

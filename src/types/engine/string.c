@@ -86,15 +86,35 @@ static void include_counter(cake__string_t *string, const cake__counter_t *count
     string->is_there = true;
 }
 
-void cake__string_add_counter(cake__txn_t *txn, cake_slice_t key, cake__string_t *string)
+/* Returns false if the string certainly has no shares. */
+static bool add_counter(cake__txn_t *txn, cake_slice_t key, cake__string_t *string)
 {
     cake__parts_t shares;
     cake__counter_t counter;
     if (!cake__string_find_shares(txn, key, string, &shares))
-        return;
+        return false;
     cake__counter_open(&counter, &shares, NULL);
     include_counter(string, &counter);
     cake__counter_free(&counter);
+    return true;
+}
+
+void cake__string_add_counter(cake__txn_t *txn, cake_slice_t key, cake__string_t *string)
+{
+    (void)add_counter(txn, key, string);
+}
+
+/* One write can replace both the document and the shares. If that write commits between the two reads, they give the old
+ * document without its increments, which is a value that nobody wrote. The caller then has to read both again. */
+static bool has_document_changed(cake__txn_t *txn, cake_slice_t key, const cake__string_t *string)
+{
+    const size_t held = txn->read_count;
+    cake__found_t again;
+    if (!cake__txn_sees_commits(txn))
+        return false;
+    const cake_hlc_t version = find_document(txn, key, &again) ? again.version : 0;
+    cake__txn_release_to(txn, held);
+    return txn->err == 0 && version != (string->has_document ? string->document.version : 0);
 }
 
 void cake__string_get(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
@@ -103,8 +123,9 @@ void cake__string_get(cake__txn_t *txn, cake_slice_t key, cake__string_t *out)
         cake__direct_get_string(txn, key, out);
         return;
     }
-    cake__string_get_document(txn, key, out);
-    cake__string_add_counter(txn, key, out);
+    do
+        cake__string_get_document(txn, key, out);
+    while (add_counter(txn, key, out) && has_document_changed(txn, key, out));
 }
 
 /* A visit has to hash a long key, which costs more than copying a small value. */
@@ -192,22 +213,37 @@ static cake__added_t add_in_place(cake__txn_t *txn, cake_slice_t key, cake__stri
     return added;
 }
 
+/* Reads a string for an increment. Returns false if the transaction has failed. Otherwise the caller frees the counter. */
+static bool open_number(cake__txn_t *txn, cake_slice_t key, cake__string_t *string, cake__parts_t *shares,
+                        cake__counter_t *counter)
+{
+    for (;;) {
+        cake__string_get_document(txn, key, string);
+        if (!cake__parts_open(txn, CAKE__KEY_STRING, key, shares))
+            return false;
+        prefer_document_ttl(shares, string);
+        if (txn->count > 0) /* A pipeline of increments scans the stored shares once, unless a SET arrives meanwhile. */
+            shares->snapshot_id =
+                (cake__quick_hash(key) ^ cake__mix64(string->has_document ? string->document.version : 0)) | 1;
+        cake__counter_open(counter, shares, NULL);
+        if (!cake__parts_have_shares(shares) || !has_document_changed(txn, key, string))
+            return true;
+        cake__counter_free(counter);
+    }
+}
+
 cake__added_t cake__string_add(cake__txn_t *txn, cake_slice_t key, int64_t by, int64_t *sum)
 {
     cake__string_t string;
     cake__parts_t shares;
     cake__counter_t counter;
     *sum = 0;
-    (txn->direct != NULL ? cake__direct_get_string : cake__string_get_document)(txn, key, &string);
-    if (txn->copy != NULL || txn->direct != NULL)
+    if (txn->copy != NULL || txn->direct != NULL) {
+        (txn->direct != NULL ? cake__direct_get_string : cake__string_get_document)(txn, key, &string);
         return add_in_place(txn, key, &string, by, sum);
-    if (!cake__parts_open(txn, CAKE__KEY_STRING, key, &shares))
+    }
+    if (!open_number(txn, key, &string, &shares, &counter))
         return CAKE__ADDED;
-    prefer_document_ttl(&shares, &string);
-    if (txn->count > 0) /* A pipeline of increments scans the stored shares once, unless a SET arrives meanwhile. */
-        shares.snapshot_id =
-            (cake__quick_hash(key) ^ cake__mix64(string.has_document ? string.document.version : 0)) | 1;
-    cake__counter_open(&counter, &shares, NULL);
     include_counter(&string, &counter);
     cake__added_t added = cake__number_add(string.is_there ? &string.text : NULL, by, sum);
     if (added == CAKE__ADDED && !cake__counter_add(&counter, by))
