@@ -32,7 +32,7 @@ static void run_get(cake__call_t *call, cake__txn_t *txn)
 /* `base` is the number in the document of a Redis string, or 0. Redis clients read its sum with the counter. */
 static void add_one(cake__call_t *call, cake__counter_t *counter, int64_t base)
 {
-    __extension__ const __int128 sum = (__int128)base + counter->value + call->number;
+    const cake__sum_t sum = (cake__sum_t)base + counter->value + call->number;
     const bool fits = sum >= INT64_MIN && sum <= INT64_MAX && cake__counter_add(counter, call->number);
     call->result = (cake_result_t){.err = fits ? 0 : CAKE_ETOOBIG};
     call->value = counter->value;

@@ -84,18 +84,17 @@ bool cake__element_split(cake_slice_t stored, cake_slice_t *value, cake_slice_t 
 
 /* ---- sums ---------------------------------------------------------------------------------------------------------*/
 
-bool cake__number_plus(const cake_slice_t *base, int64_t sum, char room[CAKE__SUM_TEXT], cake_slice_t *out)
+bool cake__number_plus(const cake_slice_t *base, cake__sum_t sum, char room[CAKE__SUM_TEXT], cake_slice_t *out)
 {
     int64_t number = 0;
     if (base != NULL && !cake__number_of(*base, &number))
         return false;
-    if (__builtin_add_overflow(number, sum, &number)) /* two sides of a split may pass the limit together */
-        number = sum > 0 ? INT64_MAX : INT64_MIN;
+    number = cake__sum_saturate(number + sum); /* two sides of a split may pass the limit together */
     *out = cake__slice(room, cake__number_text(number, room));
     return true;
 }
 
-cake_slice_t cake__score_plus(const cake_slice_t *base, int64_t sum, char room[CAKE__SUM_TEXT])
+cake_slice_t cake__score_plus(const cake_slice_t *base, cake__sum_t sum, char room[CAKE__SUM_TEXT])
 {
     uint64_t sortable = 0;
     double score = base == NULL ? 0 : cake__score_of(cake__load_be(base->data, sizeof sortable));

@@ -12,6 +12,7 @@
 #include "base/bytes.h"
 #include "store/documents/wipe.h"
 #include "types/encoding/record.h"
+#include "types/encoding/share.h"
 
 #define CAKE__ELEMENT_MARK_BYTES 8u
 #define CAKE__ELEMENT_LONG       "\0\xff/long/"
@@ -35,8 +36,8 @@ bool cake__element_split(cake_slice_t stored, cake_slice_t *value, cake_slice_t 
 
 /* The text of a number with a sum added; base is NULL if there is none. False: that is no number, and sums
  * do not show. */
-bool cake__number_plus(const cake_slice_t *base, int64_t sum, char room[CAKE__SUM_TEXT], cake_slice_t *out);
+bool cake__number_plus(const cake_slice_t *base, cake__sum_t sum, char room[CAKE__SUM_TEXT], cake_slice_t *out);
 /* The same for a score, as it is stored. */
-cake_slice_t cake__score_plus(const cake_slice_t *base, int64_t sum, char room[CAKE__SUM_TEXT]);
+cake_slice_t cake__score_plus(const cake_slice_t *base, cake__sum_t sum, char room[CAKE__SUM_TEXT]);
 
 #endif

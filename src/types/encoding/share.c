@@ -112,11 +112,11 @@ static const cake__share_t *latest_setting(const cake__shares_t *shares, const c
     return last;
 }
 
-int cake__shares_value(const cake__shares_t *shares, const cake__cutoff_t *cutoff, int64_t *value)
+int cake__shares_sum(const cake__shares_t *shares, const cake__cutoff_t *cutoff, cake__sum_t *out)
 {
     const cake__share_t *last = latest_setting(shares, cutoff);
     bool exists = last != NULL && !last->is_deleted;
-    __extension__ __int128 sum = exists ? last->set_to : 0;
+    cake__sum_t sum = exists ? last->set_to : 0;
     compute_taken(shares, cutoff);
     for (size_t i = 0; i < shares->count; i++) {
         const cake__share_t *share = shares->items[i];
@@ -125,8 +125,16 @@ int cake__shares_value(const cake__shares_t *shares, const cake__cutoff_t *cutof
         exists = true;
         sum += (int64_t)(share->part.sum - share->taken.sum);
     }
-    *value = sum > INT64_MAX ? INT64_MAX : sum < INT64_MIN ? INT64_MIN : (int64_t)sum;
+    *out = sum;
     return exists ? 0 : CAKE_ENOTFOUND;
+}
+
+int cake__shares_value(const cake__shares_t *shares, const cake__cutoff_t *cutoff, int64_t *value)
+{
+    cake__sum_t sum;
+    const int err = cake__shares_sum(shares, cutoff, &sum);
+    *value = cake__sum_saturate(sum);
+    return err;
 }
 
 /* ---- changes ------------------------------------------------------------------------------------------------------*/

@@ -26,6 +26,14 @@
 #define CAKE__SUCCESSOR      (UINT64_C(1) << 56) /* A run plus this number is its successor (cake__shares_writer). */
 #define CAKE__AS_WRITTEN     UINT64_MAX          /* In `since`, this stands for the timestamp of the share's record. */
 
+/* The increments of several runs can exceed 64 bits together, although their sum with a base value fits. */
+__extension__ typedef __int128 cake__sum_t;
+
+static inline int64_t cake__sum_saturate(cake__sum_t sum)
+{
+    return sum > INT64_MAX ? INT64_MAX : sum < INT64_MIN ? INT64_MIN : (int64_t)sum;
+}
+
 typedef struct cake__part {
     uint64_t run;
     uint64_t writes; /* This is the number of the last change. */
@@ -130,6 +138,8 @@ void cake__shares_free(const cake_alloc_t *alloc, cake__shares_t *shares);
 /* Computes the value, and `taken` of every share. Returns CAKE_ENOTFOUND if the counter does not exist. If concurrent
  * increments have overflowed together, the value is INT64_MAX or INT64_MIN. */
 int cake__shares_value(const cake__shares_t *shares, const cake__cutoff_t *cutoff, int64_t *value);
+/* Works like cake__shares_value, but computes the exact value. */
+int cake__shares_sum(const cake__shares_t *shares, const cake__cutoff_t *cutoff, cake__sum_t *out);
 
 /* Returns the run whose share a writer must change. An expiry that is not final can still be undone by a TTL extension
  * from another node. A share that began before `expired` therefore stays as it is, and a successor continues. */

@@ -6,6 +6,7 @@
 
 /* Clearing a collection that has increments examines at most this many records. */
 #define CLEARED_RECORDS_MAX 4096u
+#define OWN_SHARES_MAX      256u /* A run has this many successors, including itself. */
 
 /* ---- reading ------------------------------------------------------------------------------------------------------*/
 
@@ -75,7 +76,8 @@ void cake__counter_open(cake__counter_t *counter, cake__parts_t *parts, const ca
     init_counter(counter, parts, cake__record_bytes(prefix != NULL ? prefix : &parts->prefix));
     if (cake__parts_have_shares(parts))
         read_shares(counter);
-    counter->has_value = cake__shares_value(&counter->shares, &parts->current, &counter->value) == 0;
+    counter->has_value = cake__shares_sum(&counter->shares, &parts->current, &counter->sum) == 0;
+    counter->value = cake__sum_saturate(counter->sum);
     counter->is_new = !counter->has_value;
 }
 
@@ -123,11 +125,11 @@ bool cake__counter_get_last_dot(const cake__counter_t *counter, uint64_t run, ca
     return cake__txn_get_last_dot(counter->parts->txn, share_key(counter, run, room), out);
 }
 
-static uint64_t writer_of(const cake__counter_t *counter)
+/* Returns the first of this run and its successors whose share may be changed. */
+static uint64_t writer_from(const cake__counter_t *counter, uint64_t run)
 {
     const cake__parts_t *parts = counter->parts;
-    return cake__shares_writer(&counter->shares, parts->txn->run, &parts->final,
-                               parts->is_expired ? parts->lease.until : 0);
+    return cake__shares_writer(&counter->shares, run, &parts->final, parts->is_expired ? parts->lease.until : 0);
 }
 
 static cake_hlc_t next_stamp(const cake__parts_t *parts)
@@ -136,11 +138,11 @@ static cake_hlc_t next_stamp(const cake__parts_t *parts)
 }
 
 /* Returns NULL if the transaction has failed. */
-static cake__share_t *open_own_share(cake__counter_t *counter)
+static cake__share_t *open_own_share(cake__counter_t *counter, uint64_t first_run)
 {
     const cake__parts_t *parts = counter->parts;
     cake__txn_t *txn = parts->txn;
-    const uint64_t run = writer_of(counter);
+    const uint64_t run = writer_from(counter, first_run);
     cake__share_t *share, **last = cake__shares_find(&counter->shares, run);
     if (last != NULL && !cake__share_is_dropped(*last, &parts->current)) {
         cake__share_rebase(*last, &counter->shares, &parts->current);
@@ -153,15 +155,28 @@ static cake__share_t *open_own_share(cake__counter_t *counter)
     return err == 0 ? share : NULL;
 }
 
+/* One share holds 64 bits. If node 1 keeps adding what node 2 subtracts, the share of node 1 fills up although the
+ * counter is small, and the increments continue in the share of a successor. */
 bool cake__counter_add(cake__counter_t *counter, int64_t by)
 {
-    cake__share_t *share = counter->changed != NULL ? counter->changed : open_own_share(counter);
+    cake__txn_t *txn = counter->parts->txn;
+    const cake__sum_t value = (cake__sum_t)counter->value + by;
+    if (counter->parts->kind == CAKE__KEY_STRING && value != cake__sum_saturate(value))
+        return false;
+    cake__share_t *share = counter->changed != NULL ? counter->changed : open_own_share(counter, txn->run);
+    for (unsigned full = 1; share != NULL && cake__share_add(share, by, ++txn->changes, &(int64_t){0}) != 0; full++) {
+        if (full == OWN_SHARES_MAX)
+            return false;
+        share = open_own_share(counter, share->part.run + CAKE__SUCCESSOR);
+    }
     if (share == NULL)
         return true;
-    if (cake__share_add(share, by, ++counter->parts->txn->changes, &counter->value) != 0)
-        return false;
+    if (counter->changed != NULL && counter->changed != share)
+        cake__counter_put_share(counter, counter->changed);
     counter->changed = share;
     counter->has_value = true;
+    counter->value = cake__sum_saturate(value);
+    counter->sum += by;
     return true;
 }
 
@@ -220,7 +235,7 @@ static cake__share_t *make_setting(const cake__counter_t *counter, uint64_t run,
 static void replace_shares(cake__counter_t *counter, const int64_t *value, bool overrides_settings)
 {
     cake__txn_t *txn = counter->parts->txn;
-    cake__share_t *setting = make_setting(counter, writer_of(counter), value);
+    cake__share_t *setting = make_setting(counter, writer_from(counter, txn->run), value);
     uint8_t room[CAKE_KEY_MAX];
     if (setting == NULL)
         return;

@@ -9,8 +9,9 @@ typedef struct cake__counter {
     cake__parts_t *parts; /* These are the parts of the key that the counter belongs to. */
     cake__shares_t shares;
     bool has_value;
-    bool is_new; /* The counter did not exist when it was opened. */
-    int64_t value;
+    bool is_new;   /* The counter did not exist when it was opened. */
+    int64_t value; /* This is `sum`, limited to 64 bits. */
+    cake__sum_t sum;
     cake__share_t *changed;    /* This share has increments that cake__counter_flush has not yet stored. */
     cake__record_key_t prefix; /* The key of each share is this prefix and the run. */
 } cake__counter_t;
@@ -22,7 +23,8 @@ void cake__counter_free(cake__counter_t *counter);
 /* Returns the timestamp of the last change that contributes to the value, or 0. */
 cake_hlc_t cake__counter_written(const cake__counter_t *counter);
 
-/* Adds to the counter in memory. Returns false, and changes nothing, if a sum would overflow. */
+/* Adds to the counter in memory. Returns false, and adds nothing, if the counter of a string would
+ * overflow. The counter of an element is read only together with its base value, so the caller checks their sum. */
 bool cake__counter_add(cake__counter_t *counter, int64_t by);
 /* Stores the increments in the transaction. */
 void cake__counter_flush(cake__counter_t *counter);

@@ -64,7 +64,7 @@ static bool read_record(const cake__parts_t *parts, const cake__record_key_t *re
     return false;
 }
 
-static void add_number(const cake__parts_t *parts, cake__element_t *element, bool has_record, int64_t number)
+static void add_number(const cake__parts_t *parts, cake__element_t *element, bool has_record, cake__sum_t number)
 {
     const cake_slice_t base = element->value;
     if (parts->kind == CAKE__KEY_SORTED)
@@ -77,7 +77,7 @@ static void add_number(const cake__parts_t *parts, cake__element_t *element, boo
 static bool include_counter(const cake__counter_t *counter, bool has_record, cake__element_t *element)
 {
     if (counter->has_value) {
-        add_number(counter->parts, element, has_record, counter->value);
+        add_number(counter->parts, element, has_record, counter->sum);
         element->counted = cake__counter_written(counter);
     }
     return has_record || counter->has_value;

@@ -79,7 +79,7 @@ bool cake__string_find_shares(cake__txn_t *txn, cake_slice_t key, const cake__st
 static void include_counter(cake__string_t *string, const cake__counter_t *counter)
 {
     const cake_slice_t *base = string->has_document ? &string->document.value : NULL;
-    if (!counter->has_value || !cake__number_plus(base, counter->value, string->number, &string->text))
+    if (!counter->has_value || !cake__number_plus(base, counter->sum, string->number, &string->text))
         return;
     string->expires_ms = string->has_document ? string->expires_ms : counter->parts->expires_ms;
     string->counted = cake__counter_written(counter);
