@@ -3,6 +3,8 @@ Usage: redis_http_test.py BIN_DIR [NAME...]"""
 import base64
 import json
 import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
 
 from processes import free_port, main, quote, run, wait_for
 
@@ -120,6 +122,32 @@ def test_the_rights_of_the_user_apply(cluster):
     assert node.ask("GET", "/session", headers=shop).json() == {
         "user": "shop", "write": True, "admin": False, "keyspaces": ["redis-0"], "prefixes": ["cart:"],
         "databases": [{"number": 0, "keyspace": "redis-0", "mode": "consistent"}], "strong_prefixes": []}
+
+
+def test_an_http_write_replaces_a_redis_number_in_one_write(cluster):
+    node = cluster.add("--storage", "lmdb", "--redis", f"127.0.0.1:{free_port()}", "--redis-db=0=data")
+    wait_for("the node", node.is_ready)
+    lines = '{"key": "k", "value": "100"}\n{"key": "other", "value": "1"}\n'
+    for method, path, body, expected in (("PUT", "/kv/redis-0/k", "100", "100"), ("POST", "/kv/redis-0", lines, "100"),
+                                         ("DELETE", "/kv/redis-0/k", None, None),
+                                         ("POST", "/kv/redis-0", '{"key": "k", "delete": true}\n', None)):
+        assert replies(node, 0, ["SET", "k", "5"], ["INCRBY", "k", "7"]) == ["OK", 12]
+        assert node.ask("PUT", "/kv/redis-0/k", "1", {"If-None-Match": "*"}).status == 409
+        assert node.ask("GET", "/kv/redis-0/k").body == b"12"
+        seen, is_written = set(), threading.Event()
+
+        def read(seen=seen, is_written=is_written):
+            while not is_written.is_set():
+                seen.add(replies(node, 0, ["GET", "k"])[0])
+
+        with ThreadPoolExecutor(1) as pool:
+            reader = pool.submit(read)
+            response = node.ask(method, path, body)
+            is_written.set()
+            reader.result()
+        assert response.status == 200, response.body
+        assert seen <= {"12", expected}, seen
+        assert replies(node, 0, ["GET", "k"]) == [expected]
 
 
 sys.exit(main(globals()))

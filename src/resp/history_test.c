@@ -1,59 +1,9 @@
 /* The state and the cost of a key depend on its live data, and not on what has happened to it before. */
-#include "resp/site_test.h"
+#include "resp/history_test.h"
 #include "store/documents/wipe.h"
 #include "store/reading/read.h"
 #include "types/engine/db.h"
 #include "types/engine/key.h"
-
-#include <datacake/types.h>
-
-static void converge(site_t *site)
-{
-    cluster_wait(&site->cluster, cluster_is_equal, 60000);
-}
-
-static void assert_everywhere(site_t *site, const char *line, const char *reply)
-{
-    converge(site);
-    for (int id = 1; id <= NODES; id++)
-        assert_answer(&site->clients[id], line, reply);
-}
-
-/* Sends a command, and gives the nodes that can be reached directly the time to receive its write. */
-static void send_and_replicate(site_t *site, int id, const char *line, const char *reply)
-{
-    assert_answer(&site->clients[id], line, reply);
-    run_for_ms(site, 150);
-}
-
-static void restart(site_t *site, int id)
-{
-    converge(site);
-    client_close(&site->clients[id]);
-    cluster_crash(&site->cluster, id);
-    cluster_start(&site->cluster, id);
-    cluster_wait(&site->cluster, cluster_has_joined, 60000);
-    cluster_answer(&site->cluster, id);
-    client_open(&site->clients[id], &site->cluster, id);
-    assert_answer(&site->clients[id], "SELECT 2", "+OK\r\n");
-}
-
-static void increment_everywhere(site_t *site, const char *line, int from)
-{
-    char reply[16];
-    for (int id = 1; id <= NODES; id++) {
-        snprintf(reply, sizeof reply, ":%d\r\n", from + id);
-        assert_answer(&site->clients[id], line, reply);
-        converge(site);
-    }
-}
-
-static cake_types_t *open_types(const site_t *site, int id)
-{
-    cake_types_t *types;
-    assert_int_equal(cake_types_open(site->cluster.members[id].store, "data", NULL, &types), 0);
-    return types;
-}
 
 /* ---- deleted counters -------------------------------------------------------------------------------------------- */
 

@@ -38,9 +38,9 @@ static const spec_command_t commands[] = {
 };
 
 /* Each row lists the commands that make a starting key. */
-static const int starts[][3] = {{NOTHING},        {SET},     {SET_EX},       {INCR},
-                                {HSET_A},         {HINCRBY}, {INCR, EXPIRE}, {HSET_A, HSET_B, EXPIRE},
-                                {HINCRBY, EXPIRE}};
+static const int starts[][3] = {{NOTHING},         {SET},           {SET_EX},       {INCR},
+                                {HSET_A},          {HINCRBY},       {INCR, EXPIRE}, {HSET_A, HSET_B, EXPIRE},
+                                {HINCRBY, EXPIRE}, {HSET_A, EXPIRE}};
 
 #define COMMANDS CAKE_COUNT_OF(commands)
 #define RACES    (CAKE_COUNT_OF(starts) * COMMANDS * COMMANDS * COMMANDS)

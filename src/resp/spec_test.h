@@ -7,8 +7,7 @@
  *   2. An increment comes after every concurrent command that overwrites or deletes its number. An increment therefore
  *      counts unless the overwrite had seen it.
  *   3. A write of another type replaces the key, where Redis would report WRONGTYPE, because its node has accepted it.
- *   4. A write that outlives a concurrent DEL of a string, or of a hash that has only been incremented, may keep the
- *      TTL of that key.
+ *   4. A write that outlives a concurrent delete of its key, or of the key's last element, keeps the TTL of that key.
  *   5. An expiry time that passes before the nodes have exchanged the commands may take effect between the commands.
  *
  * For example, a counter is 5. Node 1 runs DEL while node 2 runs INCR. Rule 2 leaves only the order DEL, INCR, so the
@@ -111,10 +110,16 @@ static inline bool spec_keeps_increments(const spec_command_t *const *order, siz
     return true;
 }
 
-/* In these tests, a hash field is 1 only if a single increment has created it. */
-static inline bool spec_is_hash_of_counters(spec_key_t key)
+/* Returns whether rule 4 holds: a key has lost its TTL only if a command has removed the TTL or replaced the key. */
+static inline bool spec_keeps_ttl(spec_key_t start, const spec_command_t *const commands[3], spec_key_t result)
 {
-    return key.type == SPEC_HASH && key.slots[0] <= 1 && key.slots[1] <= 1;
+    bool may_lose = start.ttl == SPEC_NO_TTL || result.type != start.type;
+    for (size_t i = 0; i < 3; i++) {
+        const bool sets_ttl = commands[i]->action == SPEC_EXPIRE || spec_is_set_command(commands[i]);
+        may_lose |= sets_ttl && commands[i]->ttl == SPEC_NO_TTL;
+        may_lose |= spec_is_set_command(commands[i]) && start.type != SPEC_STRING;
+    }
+    return may_lose || result.ttl != SPEC_NO_TTL;
 }
 
 /* Runs the commands in this order, and returns whether that can give the result. The short expiry time passes after
@@ -122,18 +127,16 @@ static inline bool spec_is_hash_of_counters(spec_key_t key)
 static inline bool spec_order_gives(spec_key_t key, const spec_command_t *const *order, size_t count,
                                     size_t before_expiry, spec_key_t result)
 {
-    spec_ttl_t deleted_ttl = key.type == SPEC_STRING ? key.ttl : SPEC_NO_TTL;
-    const spec_ttl_t hash_ttl = spec_is_hash_of_counters(key) ? key.ttl : SPEC_NO_TTL;
+    spec_key_t kept = key; /* This has the type and the TTL that the key would have if a delete left its TTL behind. */
     bool is_deleted = false;
     for (size_t i = 0; i < count; i++) {
         key = spec_apply(i >= before_expiry ? spec_expire(key) : key, order[i]);
-        is_deleted = order[i]->action == SPEC_DELETE || (is_deleted && !spec_is_set_command(order[i]));
-        deleted_ttl = spec_is_set_command(order[i]) && order[i]->ttl != SPEC_NO_TTL ? order[i]->ttl : deleted_ttl;
+        is_deleted = key.type == SPEC_NONE || (is_deleted && !spec_is_set_command(order[i]));
+        if (spec_is_set_command(order[i]) && order[i]->ttl != SPEC_NO_TTL)
+            kept = key;
     }
     spec_key_t with_old_ttl = key;
-    with_old_ttl.ttl = is_deleted && key.type == SPEC_STRING ? deleted_ttl : key.ttl;
-    if (is_deleted && key.type == SPEC_HASH && hash_ttl != SPEC_NO_TTL)
-        with_old_ttl.ttl = hash_ttl;
+    with_old_ttl.ttl = is_deleted && key.type == kept.type ? kept.ttl : key.ttl;
     if (before_expiry <= count)
         return spec_equal(spec_expire(key), result) || spec_equal(spec_expire(with_old_ttl), result);
     return spec_equal(key, result) || spec_equal(with_old_ttl, result);
@@ -145,6 +148,8 @@ static inline bool spec_allows(spec_key_t start, const spec_command_t *const com
                                spec_key_t result)
 {
     static const int orders[][3] = {{0, 1, 2}, {0, 2, 1}, {1, 0, 2}, {1, 2, 0}, {2, 0, 1}, {2, 1, 0}};
+    if (!has_expired && !spec_keeps_ttl(start, commands, result))
+        return false;
     for (size_t i = 0; i < sizeof orders / sizeof orders[0]; i++) {
         const spec_command_t *order[3];
         size_t count = 0;

@@ -1,0 +1,323 @@
+/* A write that survives a concurrent delete keeps the TTL of its key, and a key that is created again has none. */
+#include "resp/history_test.h"
+
+#define LARGE 300 /* A collection of this size is deleted with a collection tombstone. */
+
+typedef struct {
+    const char *create; /* Each command is about the key k, and its reply is ignored. */
+    const char *write;
+    const char *delete;
+} race_t;
+
+/* Only a cache accepts the pops. */
+static const race_t races[] = {
+    {"HSET k a 1", "HSET k b 1", "HDEL k a"},
+    {"HSET k a 1", "HSET k b 1", "DEL k"},
+    {"HSET k a 1", "HINCRBY k a 1", "HDEL k a"},
+    {"HSET k a 1\r\nHINCRBY k n 1", "HINCRBY k n 1", "DEL k"},
+    {"SADD k a", "SADD k b", "SREM k a"},
+    {"SADD k a", "SADD k b", "DEL k"},
+    {"ZADD k 1 a", "ZINCRBY k 1 a", "ZPOPMIN k"},
+    {"ZADD k 1 a", "ZADD k 1 b", "DEL k"},
+    {"RPUSH k a", "RPUSH k b", "LPOP k"},
+    {"RPUSH k a", "RPUSH k b", "DEL k"},
+    {"INCR k", "INCR k", "DEL k"},
+};
+
+static bool has_pong(void *client)
+{
+    const cake__buf_t *in = &((client_t *)client)->in;
+    return in->len >= 7 && memcmp(in->data + in->len - 7, "+PONG\r\n", 7) == 0;
+}
+
+static void run(site_t *site, int id, const char *commands)
+{
+    client_t *client = &site->clients[id];
+    client_send(client, cake__slice_str(commands));
+    client_send(client, cake__slice_str("\r\nPING\r\n"));
+    assert_true(client_wait(client, has_pong));
+    assert_null(memchr(client->in.data, '-', client->in.len));
+    cake__buf_clear(&client->in);
+    run_for_ms(site, 50);
+}
+
+/* Gives the key a TTL of 80 s, which runs out during heal_and_expect, and cuts node 3 off. */
+static void start_race(site_t *site, const char *create)
+{
+    run(site, 1, create);
+    run(site, 1, "EXPIRE k 80");
+    converge(site);
+    cluster_cut_off(&site->cluster, 3, true);
+}
+
+static void heal(site_t *site)
+{
+    cluster_cut_off(&site->cluster, 3, false);
+    converge(site);
+    run_for_ms(site, 15000);
+}
+
+static void expect_survivor_to_expire(site_t *site)
+{
+    heal(site);
+    assert_everywhere(site, "EXISTS k", ":1\r\n");
+    heal_and_expect(site, 0);
+}
+
+static void expect_key_without_ttl(site_t *site)
+{
+    heal(site);
+    assert_everywhere(site, "TTL k", ":-1\r\n");
+}
+
+static void add_many_fields(site_t *site)
+{
+    cake__buf_t command;
+    cake__buf_init(&command, site->clients[1].in.alloc);
+    cake__put_text(&command, "HSET k");
+    for (int i = 0; i < LARGE; i++)
+        cake__put_text(&command, " f%d 1", i);
+    cake__put_u8(&command, 0);
+    run(site, 1, (const char *)command.data);
+    cake__buf_free(&command);
+}
+
+/* The partition lasts longer than a compaction waits, so the TTL must stay for as long as node 3 is missing. */
+static void a_write_after_a_concurrent_delete_keeps_the_ttl(void **state)
+{
+    site_t site;
+    open_site(&site, 0, CACHE);
+    for (const race_t *race = races; race < races + CAKE_COUNT_OF(races); race++) {
+        start_race(&site, race->create);
+        run(&site, 1, race->delete);
+        run(&site, 3, race->write);
+        run_for_ms(&site, 10000);
+        expect_survivor_to_expire(&site);
+    }
+    close_site(&site);
+}
+
+static void a_write_before_the_removal_of_the_last_element_keeps_the_ttl(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    start_race(&site, "HSET k a 1");
+    run(&site, 3, "HSET k b 1");
+    run(&site, 1, "HDEL k a");
+    expect_survivor_to_expire(&site);
+    close_site(&site);
+}
+
+static void a_key_that_is_created_again_has_no_ttl(void **state)
+{
+    site_t site;
+    open_site(&site, 0, CACHE);
+    for (const race_t *race = races; race < races + CAKE_COUNT_OF(races); race++) {
+        for (int creator = 1; creator <= 2; creator++) {
+            start_race(&site, race->create);
+            run(&site, 1, race->delete);
+            run_for_ms(&site, 200);
+            assert_answer(&site.clients[creator], "TTL k", ":-2\r\n");
+            run(&site, creator, race->write);
+            expect_key_without_ttl(&site);
+            run(&site, 1, "DEL k");
+        }
+    }
+    close_site(&site);
+}
+
+static void a_deleted_key_leaves_no_ttl_behind(void **state)
+{
+    site_t site;
+    open_site(&site, 0, CACHE);
+    for (const race_t *race = races; race < races + CAKE_COUNT_OF(races); race++) {
+        run(&site, 1, race->create);
+        run(&site, 1, "EXPIRE k 3600");
+        run(&site, 1, race->delete);
+        heal_and_expect(&site, 0);
+    }
+    close_site(&site);
+}
+
+static void a_large_collection_keeps_its_ttl(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    add_many_fields(&site);
+    start_race(&site, "HINCRBY k n 1");
+    run(&site, 1, "DEL k");
+    run(&site, 3, "HINCRBY k n 1");
+    expect_survivor_to_expire(&site);
+    add_many_fields(&site);
+    start_race(&site, "MULTI\r\nEXPIRE k 80\r\nDEL k\r\nHSET k a 1\r\nEXEC");
+    run(&site, 1, "MULTI\r\nDEL k\r\nHSET k a 1\r\nEXEC");
+    expect_key_without_ttl(&site);
+    close_site(&site);
+}
+
+static void a_map_that_is_cleared_or_emptied_in_c_keeps_its_ttl(void **state)
+{
+    const cake_key_t key = cake_key_str("k"), field = cake_key_str("a");
+    site_t site;
+    open_site(&site, 0, DATA);
+    cake_types_t *types = open_types(&site, 1);
+    for (int clears = 0; clears <= 1; clears++) {
+        start_race(&site, "HSET k a 1");
+        assert_int_equal(clears ? cake_map_clear(types, key, CAKE_NONE) : cake_map_del(types, key, field, CAKE_NONE),
+                         0);
+        run_for_ms(&site, 50);
+        run(&site, 3, "HSET k b 1");
+        expect_survivor_to_expire(&site);
+    }
+    close_site(&site);
+}
+
+/* A document delete in C leaves the hash to conflicts.c, which uses a collection tombstone. */
+static void a_hash_whose_key_is_deleted_as_a_document_keeps_its_ttl(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    start_race(&site, "HSET k a 1");
+    assert_int_equal(cake_store_del(site.cluster.members[1].store, "data", cake_key_str("k"), CAKE_NONE), 0);
+    run_for_ms(&site, 500);
+    run(&site, 3, "HSET k b 1");
+    expect_survivor_to_expire(&site);
+    close_site(&site);
+}
+
+static void a_delete_does_not_undo_a_ttl_change_that_it_has_not_seen(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    start_race(&site, "SADD k a");
+    run(&site, 3, "PERSIST k");
+    run(&site, 1, "DEL k");
+    run(&site, 3, "SADD k b");
+    expect_key_without_ttl(&site);
+    close_site(&site);
+}
+
+static void a_second_delete_does_not_give_a_new_key_the_old_ttl(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    start_race(&site, "SADD k a");
+    run(&site, 3, "SREM k a");
+    run(&site, 3, "SADD k b");
+    run(&site, 1, "SREM k a");
+    expect_key_without_ttl(&site);
+    close_site(&site);
+}
+
+static void a_key_that_is_created_after_a_delete_does_not_get_an_unseen_ttl(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    cluster_cut_off(&site.cluster, 3, true);
+    run(&site, 1, "SADD k a\r\nEXPIRE k 80");
+    run(&site, 3, "DEL k\r\nSADD k b");
+    expect_key_without_ttl(&site);
+    assert_everywhere(&site, "SMEMBERS k", "*1\r\n$1\r\nb\r\n");
+    close_site(&site);
+}
+
+static void a_hash_keeps_a_first_ttl_that_races_with_a_delete(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    run(&site, 3, "HSET k name ada\r\nHINCRBY k n 1");
+    converge(&site);
+    cluster_cut_off(&site.cluster, 3, true);
+    run(&site, 3, "EXPIRE k 80");
+    run(&site, 1, "DEL k");
+    run(&site, 3, "HINCRBY k n 1");
+    expect_survivor_to_expire(&site);
+    close_site(&site);
+}
+
+static void a_hash_expires_although_its_first_increment_was_deleted(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    send_and_replicate(&site, 1, "HINCRBY k n 1", ":1\r\n");
+    cluster_cut_off(&site.cluster, 3, true);
+    send_and_replicate(&site, 3, "HINCRBY k n 1", ":2\r\n");
+    send_and_replicate(&site, 2, "DEL k", ":1\r\n");
+    send_and_replicate(&site, 1, "EXPIRE k 80", ":0\r\n");
+    expect_survivor_to_expire(&site);
+    close_site(&site);
+}
+
+/* Node 3 still sees the old key when it removes the member, and its timestamps are above those of the new key. */
+static void a_removal_on_a_slow_node_does_not_make_the_next_key_expire(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    cake__host_jump_clock(site.cluster.members[3].host, -20000);
+    run_for_ms(&site, 15000);
+    run(&site, 1, "SADD k a\r\nEXPIRE k 1");
+    run_for_ms(&site, 2000);
+    cake__world_cut_both(site.cluster.world, 1, 3, true);
+    run(&site, 1, "SADD k b");
+    run(&site, 2, "SET other 1");
+    run(&site, 3, "SREM k a");
+    run_for_ms(&site, 20000);
+    expect_key_without_ttl(&site);
+    close_site(&site);
+}
+
+/* Neither node sees the hash become empty, so only the scan after a restart finds its TTL. */
+static void the_ttl_is_reclaimed_after_concurrent_removals(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    run(&site, 1, "HSET k a 1 b 1\r\nEXPIRE k 3600");
+    run_for_ms(&site, 15000);
+    cluster_cut_off(&site.cluster, 3, true);
+    run(&site, 1, "HDEL k a");
+    run(&site, 3, "HDEL k b");
+    heal(&site);
+    restart(&site, 2);
+    heal_and_expect(&site, 0);
+    close_site(&site);
+}
+
+static void a_deleted_key_is_not_reported_as_expired(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    run(&site, 1, "HSET k a 1\r\nHSET other a 1\r\nPEXPIRE k 500\r\nPEXPIRE other 900");
+    run(&site, 1, "DEL k");
+    assert_answer(&site.clients[2], "CONFIG SET notify-keyspace-events Ex", "+OK\r\n");
+    assert_answer(&site.clients[2], "SUBSCRIBE __keyevent@2__:expired",
+                  "*3\r\n$9\r\nsubscribe\r\n$22\r\n__keyevent@2__:expired\r\n:1\r\n");
+    run_for_ms(&site, 3000);
+    cake__put_u8(&site.clients[2].in, 0);
+    assert_non_null(strstr((const char *)site.clients[2].in.data, "\r\nother\r\n"));
+    assert_null(strstr((const char *)site.clients[2].in.data, "\r\nk\r\n"));
+    close_site(&site);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_write_after_a_concurrent_delete_keeps_the_ttl),
+        cmocka_unit_test(a_write_before_the_removal_of_the_last_element_keeps_the_ttl),
+        cmocka_unit_test(a_key_that_is_created_again_has_no_ttl),
+        cmocka_unit_test(a_deleted_key_leaves_no_ttl_behind),
+        cmocka_unit_test(a_large_collection_keeps_its_ttl),
+        cmocka_unit_test(a_map_that_is_cleared_or_emptied_in_c_keeps_its_ttl),
+        cmocka_unit_test(a_hash_whose_key_is_deleted_as_a_document_keeps_its_ttl),
+        cmocka_unit_test(a_delete_does_not_undo_a_ttl_change_that_it_has_not_seen),
+        cmocka_unit_test(a_second_delete_does_not_give_a_new_key_the_old_ttl),
+        cmocka_unit_test(a_key_that_is_created_after_a_delete_does_not_get_an_unseen_ttl),
+        cmocka_unit_test(a_hash_keeps_a_first_ttl_that_races_with_a_delete),
+        cmocka_unit_test(a_hash_expires_although_its_first_increment_was_deleted),
+        cmocka_unit_test(a_removal_on_a_slow_node_does_not_make_the_next_key_expire),
+        cmocka_unit_test(the_ttl_is_reclaimed_after_concurrent_removals),
+        cmocka_unit_test(a_deleted_key_is_not_reported_as_expired),
+    };
+    if (getenv("CAKE_TEST_ONLY") != NULL)
+        cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
