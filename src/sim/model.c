@@ -423,7 +423,9 @@ static bool may_be_created_again(const view_t *view, const act_t *change)
     return false;
 }
 
-/* Returns whether the act, which may be later than the TTL change, may leave a key that exists without a TTL. */
+/* Returns whether the act, which may be later than the TTL change, may leave a key that exists without a TTL. In
+ * format 2, a delete leaves the TTL for concurrent writes (rule 4). A delete of a whole collection can do so only for a
+ * TTL that its node has received. */
 static bool may_remove_ttl(const view_t *view, const act_t *act, const act_t *change)
 {
     switch (act->verb) {
@@ -431,9 +433,10 @@ static bool may_remove_ttl(const view_t *view, const act_t *act, const act_t *ch
     case CAKE__VERB_ADD:
         return act->type != change->type || (act->verb == CAKE__VERB_PUT && act->type == CAKE__MODEL_COUNTER);
     case CAKE__VERB_REMOVE:
+        return !act->span->has_format_2;
     case CAKE__VERB_DEL:
     case CAKE__VERB_CLEAR:
-        return !act->span->has_format_2 || is_collection(change->type);
+        return !act->span->has_format_2 || (is_collection(change->type) && !knows(view, act, change));
     case CAKE__VERB_EXPIRE:
         return earliest_ms(act) == CAKE__NEVER_MS;
     default:
