@@ -257,7 +257,7 @@ static void count_votes(cake__group_replica_t *replica)
     for (unsigned i = 1; i < poll->count; i++) {
         const cake__audit_vote_t *vote = &poll->votes[i];
         const cake__raft_set_t member = cake__raft_config_select(config, vote->member);
-        if (member & supporters)
+        if (vote->checksum == poll->votes[0].checksum || member == 0) /* A member may have left since its vote. */
             continue;
         const cake__raft_set_t allies = find_supporters(replica, vote->checksum);
         if (cake__raft_config_is_quorum(config, allies)) {

@@ -116,6 +116,33 @@ static void equal_replicas_raise_no_alert_and_stay_idle(void **state)
     test_close(&site.test);
 }
 
+static void repeat_vote_of_node_2(void *site)
+{
+    const cake__group_replica_t *follower = redis_replica_on(site, 2);
+    const cake__audit_message_t vote = {CAKE__AUDIT_VOTE, .number = follower->speculation->audit.voted_number,
+                                        .checksum =
+                                            redis_replica_on(site, 1)->speculation->audit.poll.votes[0].checksum};
+    cake__audit_send(follower, follower->raft.leader, vote, NULL);
+    cake__group_touch(follower->group);
+}
+
+/* The vote of node 3 gets the ID of a member that the configuration lacks, as after a replacement. */
+static void the_vote_of_a_removed_member_does_not_outvote_the_leader(void **state)
+{
+    site_t site = {0};
+    open_filled_site(&site);
+    cake__audit_poll_t *poll = &redis_replica_on(&site, 1)->speculation->audit.poll;
+    cake_env_t *env = site.test.nodes[2].groups->env;
+    cake_post_t post = {.fn = repeat_vote_of_node_2, .arg = &site};
+    assert_int_equal(poll->count, NODES);
+    poll->votes[cake__raft_node_of(poll->votes[1].member) == 3 ? 1 : 2].member += 1u << 20;
+    env->ops->post(env, &post);
+    wait_ms(&site.test, 1000);
+    write_and_settle(&site, 1);
+    assert_repaired(&site, 0, 0);
+    test_close(&site.test);
+}
+
 static void a_follower_with_wrong_memory_reloads(void **state)
 {
     site_t site = {0};
@@ -296,6 +323,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(equal_replicas_raise_no_alert_and_stay_idle),
+        cmocka_unit_test(the_vote_of_a_removed_member_does_not_outvote_the_leader),
         cmocka_unit_test(a_follower_with_wrong_memory_reloads),
         cmocka_unit_test(a_leader_notices_an_unlogged_change_before_a_client_does),
         cmocka_unit_test(a_leader_with_wrong_memory_is_outvoted),
