@@ -10,6 +10,12 @@ static uint64_t hash_bytes(cake_slice_t bytes, uint64_t seed)
     return XXH3_64bits_withSeed(bytes.data == NULL ? "" : bytes.data, bytes.len, seed);
 }
 
+/* The result is that of the seed 0, but the constant seed saves instructions. */
+static uint64_t hash_unseeded(cake_slice_t bytes)
+{
+    return XXH3_64bits(bytes.data == NULL ? "" : bytes.data, bytes.len);
+}
+
 /* Returns the sum over the blocks that start before `to`, beginning with the block that contains `from`. */
 static uint64_t sum_blocks(cake_slice_t string, size_t from, size_t to)
 {
@@ -24,7 +30,7 @@ static uint64_t sum_blocks(cake_slice_t string, size_t from, size_t to)
 static uint64_t sum_string(cake_slice_t string)
 {
     if (cake__checksum_trailer_bytes(string.len) == 0)
-        return sum_blocks(string, 0, string.len);
+        return string.len == 0 ? 0 : hash_unseeded(string);
     return cake__load_le((const uint8_t *)string.data + string.len, sizeof(uint64_t));
 }
 
@@ -32,8 +38,6 @@ static uint64_t sum_string(cake_slice_t string)
 void cake__checksum_seal_string(char *string, size_t len, const cake__effect_t *effect, cake_slice_t before)
 {
     const size_t head = (size_t)effect->head, tail = len == before.len ? (size_t)effect->tail : 0;
-    if (cake__checksum_trailer_bytes(len) == 0)
-        return;
     uint64_t sum = sum_blocks(cake__slice(string, len), head, len - tail);
     if (head + tail > 0)
         sum += sum_string(before) - sum_blocks(before, head, before.len - tail);
@@ -47,7 +51,7 @@ uint64_t cake__checksum_member(const cake__scored_t *member)
 
 uint64_t cake__checksum_name(cake_slice_t key)
 {
-    return hash_bytes(key, 0) | 1;
+    return hash_unseeded(key) | 1;
 }
 
 uint64_t cake__checksum_weight(const cake__object_t *object)

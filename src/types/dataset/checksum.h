@@ -25,7 +25,7 @@ static inline size_t cake__checksum_trailer_bytes(size_t len)
     return len > CAKE__CHECKSUM_BLOCK_BYTES ? sizeof(uint64_t) : 0;
 }
 
-/* Writes the trailer of a string that the effect has made from the string `before`. */
+/* Writes the trailer of a long string that the effect has made from the string `before`. */
 void cake__checksum_seal_string(char *string, size_t len, const cake__effect_t *effect, cake_slice_t before);
 uint64_t cake__checksum_member(const cake__scored_t *member);
 /* Returns the first factor of a key's term. */

@@ -286,7 +286,7 @@ static char *build_string(const cake_alloc_t *alloc, const cake__effect_t *effec
         memcpy(bytes + effect->head, effect->value.data, effect->value.len);
     if (bytes != NULL && effect->tail > 0)
         memcpy(bytes + len - effect->tail, (const char *)before.data + before.len - effect->tail, (size_t)effect->tail);
-    if (bytes != NULL)
+    if (bytes != NULL && cake__checksum_trailer_bytes(len) > 0)
         cake__checksum_seal_string(bytes, len, effect, before);
     return bytes;
 }
