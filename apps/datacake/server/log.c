@@ -70,6 +70,8 @@ static void write_line(void *ctx, cake_log_level_t level, const char *message)
         if (level == CAKE_LOG_ERROR)
             snprintf(log->kept, sizeof(log->kept), "%s", message);
         bool is_kept = level == CAKE_LOG_ERROR && atomic_load(&log->keeps_errors);
+        if (is_kept && log->held_count++ < LOG_HELD_MAX)
+            memcpy(log->held[log->held_count - 1], log->kept, LOG_KEPT_MAX);
         unsigned count = is_kept ? 0 : count_kind(log, message);
         pthread_mutex_unlock(&log->lock);
         if (is_kept || count > KIND_LINES_MAX)
@@ -115,6 +117,19 @@ void log_kept(log_t *log, const char *otherwise, char out[LOG_KEPT_MAX])
     pthread_mutex_lock(&log->lock);
     snprintf(out, LOG_KEPT_MAX, "%s", log->kept[0] != 0 ? log->kept : otherwise);
     pthread_mutex_unlock(&log->lock);
+}
+
+void log_release_errors(log_t *log)
+{
+    pthread_mutex_lock(&log->lock);
+    atomic_store(&log->keeps_errors, false);
+    const size_t count = log->held_count;
+    pthread_mutex_unlock(&log->lock);
+    for (size_t i = 0; i < count && i < LOG_HELD_MAX; i++)
+        write_line(log, CAKE_LOG_ERROR, log->held[i]);
+    if (count > LOG_HELD_MAX)
+        log_line(log, CAKE_LOG_ERROR, "%zu further errors occurred during the start; run: datacake doctor",
+                 count - LOG_HELD_MAX);
 }
 
 cake_log_t log_hook(log_t *log)

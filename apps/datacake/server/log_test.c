@@ -93,9 +93,30 @@ static void a_reader_that_stands_still_holds_nobody_up(void **state)
     close(ends[1]);
 }
 
+static void start_with_errors(log_t *log)
+{
+    atomic_store(&log->keeps_errors, true);
+    log_line(log, CAKE_LOG_ERROR, "the group is split");
+    for (unsigned i = 0; i < LOG_HELD_MAX + 2; i++)
+        log_line(log, CAKE_LOG_ERROR, "row %u is damaged", i);
+}
+
+static void errors_of_a_successful_start_are_logged(void **state)
+{
+    (void)state;
+    log_t log = LOG_INIT;
+    take_standard_error(start_with_errors, &log);
+    assert_string_equal(written, "");
+    take_standard_error(log_release_errors, &log);
+    assert_int_equal(count_of("the group is split"), 1);
+    assert_int_equal(count_of("row 0 is damaged"), 1);
+    assert_int_equal(count_of(" 3 further errors"), 1);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {cmocka_unit_test(warnings_that_repeat_are_said_ten_times),
+                                       cmocka_unit_test(errors_of_a_successful_start_are_logged),
                                        cmocka_unit_test(a_reader_that_stands_still_holds_nobody_up)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
