@@ -222,6 +222,40 @@ static void nothing_is_replaced_without_a_majority(void **state)
     test_close(&site.test);
 }
 
+static void a_leader_without_a_majority_checks_its_own_files(void **state)
+{
+    site_t site = {0};
+    open_filled_site(&site);
+    cluster_cut_off(&site.test.voting.cluster, 3, true);
+    corrupt_memory(&site, 1, CAKE__EFFECT_DELETE, "key");
+    write_and_settle(&site, 1);
+    assert_reply(&site, 2, "EXISTS key\r\n", ":1\r\n");
+    assert_true(stage_on(&site, 1) == CAKE__REPAIR_NONE && stage_on(&site, 2) == CAKE__REPAIR_NONE);
+    test_close(&site.test);
+}
+
+/* The leader changes as soon as the copy is complete, and all replicas take snapshots meanwhile. */
+static void a_repair_survives_writes_and_a_change_of_the_leader(void **state)
+{
+    site_t site = {.test.options.snapshot_after_bytes = 1};
+    bool has_changed_leader = false;
+    open_filled_site(&site);
+    assert_reply(&site, 1, "DEL large\r\n", ":1\r\n");
+    wait_ms(&site.test, 1000);
+    corrupt_snapshot(&site, 3, CAKE__EFFECT_DELETE, "key");
+    for (int writes = 0; writes < 10000 && !(has_changed_leader && stage_on(&site, 3) == CAKE__REPAIR_NONE); writes++) {
+        assert_reply(&site, 2, "SET trigger 1\r\n", "+OK\r\n");
+        if (has_changed_leader || stage_on(&site, 3) < CAKE__REPAIR_COPIED)
+            continue;
+        lead_from(&site, 2);
+        has_changed_leader = stage_on(&site, 3) != CAKE__REPAIR_NONE;
+    }
+    assert_true(has_changed_leader && stage_on(&site, 3) == CAKE__REPAIR_NONE);
+    wait_ms(&site.test, 1000);
+    assert_repaired(&site, 3, 1);
+    test_close(&site.test);
+}
+
 static void the_leader_decides_if_all_replicas_differ(void **state)
 {
     static const char *const keys[NODES + 1] = {NULL, "one", "two", "three"};
@@ -330,6 +364,8 @@ int main(void)
         cmocka_unit_test(a_follower_with_a_wrong_snapshot_keeps_a_copy_and_fetches_another),
         cmocka_unit_test(a_new_leader_does_not_spread_its_wrong_snapshot),
         cmocka_unit_test(nothing_is_replaced_without_a_majority),
+        cmocka_unit_test(a_leader_without_a_majority_checks_its_own_files),
+        cmocka_unit_test(a_repair_survives_writes_and_a_change_of_the_leader),
         cmocka_unit_test(the_leader_decides_if_all_replicas_differ),
         cmocka_unit_test(a_repair_waits_until_it_can_keep_a_copy),
         cmocka_unit_test(a_replica_that_cannot_be_repaired_gives_up),

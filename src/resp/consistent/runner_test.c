@@ -29,8 +29,10 @@ static void assert_evictions_replicated(site_t *site)
 {
     wait_ms(&site->test, 5000);
     assert_in_range(count_keys(site, 1), 1, KEYS / 2);
-    for (int id = 1; id <= NODES; id++)
+    for (int id = 1; id <= NODES; id++) {
         assert_int_equal(count_keys(site, id), count_keys(site, 1));
+        assert_int_equal(stats_on(&site->test, id).divergences, 0);
+    }
 }
 
 static void evictions_before_a_slow_command_reach_the_log(void **state)
@@ -58,6 +60,8 @@ static void a_command_waits_for_evictions_that_fill_their_entries(void **state)
     site_t site = {0};
     open_full_site(&site);
     site.test.nodes[1].groups->peers->limits.batch_bytes = 1;
+    server_on(&site, 1)->consistent.runner->keys_per_unit = KEYS;
+    server_on(&site, 1)->consistent.runner->loop_budget = 1000;
     const uint64_t index = redis_group_on(&site, 1)->replica->raft.log.last;
     assert_reply(&site, 2, "EXISTS none\r\n", ":0\r\n");
     assert_true(redis_group_on(&site, 1)->replica->raft.log.last >= index + KEYS / 4);
