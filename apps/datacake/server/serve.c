@@ -729,8 +729,10 @@ static int serve(server_t *server, const sigset_t *signals)
         status = describe_configuration(server);
     if (status == 0)
         status = start_http(server);
-    atomic_store(&server->log.keeps_errors, false);
+    if (status != 0)
+        atomic_store(&server->log.keeps_errors, false);
     if (status == 0) {
+        log_release_errors(&server->log);
         log_line(&server->log, CAKE_LOG_INFO, "node %u serves %s://%s, version %s", cake_node_id(server->node),
                  server->scheme, server->http_address, cake_version());
         if (server->redis.address != NULL)
