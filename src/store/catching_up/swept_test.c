@@ -52,7 +52,7 @@ static void clear_on_node_1_only(cluster_t *cluster)
     for (uint64_t i = 0; i < 4; i++)
         assert_int_equal(cake_store_put(store, "ks", cake_key_u64(i), "v", 1, CAKE_NONE), 0);
     assert_int_equal(cake_store_write(store, "ks", &clear, 1, NULL, NULL), 0);
-    cake__world_run_for(cluster->world, 30 * SECOND_NS);
+    cake__world_run_for(cluster->world, 120 * SECOND_NS); /* The connections close, and lose what they had queued. */
     assert_int_equal(cake_orswot_tombstones(keyspace_of(cluster, 1)->set), 2);
 }
 
