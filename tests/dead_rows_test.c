@@ -166,6 +166,7 @@ static void check_other_collections(fixture_t *fixture)
     send_command(fixture, "HSET hash z v\r\nZADD sorted 1 z", ":1\r\n:1\r\n");
     churn(fixture, "HSET hash @ v\r\nHDEL hash @\r\nZADD sorted 0 @\r\nZREM sorted @\r\nRPUSH list v\r\nLPOP list",
           ":1\r\n:1\r\n:1\r\n:1\r\n:1\r\n$1\r\nv\r\n");
+    churn(fixture, "HINCRBY hash @ 1\r\nHDEL hash @", ":1\r\n:1\r\n"); /* Counter shares leave tombstones too. */
     send_command(fixture, "RPUSH list z\r\nHKEYS hash\r\nZCARD sorted", ":1\r\n*1\r\n$1\r\nz\r\n:1\r\n");
     assert_cheap(fixture, "HGETALL hash", "*2\r\n$1\r\nz\r\n$1\r\nv\r\n");
     assert_cheap(fixture, "ZRANGE sorted 0 -1", "*1\r\n$1\r\nz\r\n");
