@@ -39,15 +39,15 @@ def make_leader(node):
     wait_for(f"the leadership of node {node.id}", leads)
 
 
-def write_until_snapshot(node):
+def write_until_snapshot(node, key="filler"):
     """Fills the log until the node's snapshot contains all earlier writes."""
     client, last_index, fillers = database(node, 0), get_replica(node)["last_index"], itertools.count()
 
     def has_snapshot():
-        checked(client("SET", "filler", bytes([next(fillers) % 256]) * (1 << 20)))
+        checked(client("SET", key, bytes([next(fillers) % 256]) * 1000000))
         return get_replica(node)["snapshot_index"] > last_index
     wait_for("a snapshot", has_snapshot)
-    checked(client("DEL", "filler"))
+    checked(client("DEL", key))
 
 
 def script_of(mark):
