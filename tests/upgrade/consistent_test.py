@@ -104,7 +104,8 @@ def read_everything(node, marks):
         for key in checked(client("KEYS", "*")):
             if client("TYPE", key) == b"stream":
                 pending = checked(client("XPENDING", key, "workers", "-", "+", 100))
-                content[number, key] = (checked(client("XRANGE", key, "-", "+")), checked(client("XINFO", "GROUPS", key)),
+                content[number, key] = (checked(client("XRANGE", key, "-", "+")),
+                                        checked(client("XINFO", "GROUPS", key)),
                                         [(entry, consumer, count) for entry, consumer, _, count in pending])
             else:
                 content[number, key] = read_key(client, key)
@@ -226,7 +227,7 @@ def check_jobs(node, producers):
     assert len(set(jobs)) == len(jobs), "a job was added twice"
     assert [fields[1] for _, fields in checked(client("XRANGE", "events", "-", "+"))] == jobs
     for producer in producers:
-        assert {job: jobs[position] for job, position in producer.positions.items()} == {job: job for job in producer.positions}
+        assert [jobs[position] for position in producer.positions.values()] == list(producer.positions)
 
 
 def test_rolling_upgrade_under_writes(cluster):
@@ -240,7 +241,8 @@ def test_rolling_upgrade_under_writes(cluster):
     try:
         for turn, (node, end, program, leaders) in enumerate([
                 (one, one.stop, DATACAKE, [one, two]), (two, two.kill, DATACAKE, [three, two]),
-                (two, two.stop, RELEASED, [two]), (two, two.stop, DATACAKE, []), (three, three.stop, DATACAKE, [three])]):
+                (two, two.stop, RELEASED, [two]), (two, two.stop, DATACAKE, []),
+                (three, three.stop, DATACAKE, [three])]):
             replace(producers[node.id - 1], program, end)
             for leader in leaders:
                 make_leader(leader)

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Version 0.3.0 damages a consistent database by its eviction bug, and today's version reports and repairs that damage.
+"""Version 0.3.0 damages a consistent database by its eviction bug, and today's version reports and repairs the damage.
 
     DATACAKE_RELEASED=RELEASED_BIN_DIR eviction_test.py BIN_DIR [test...]"""
 import sys
@@ -46,7 +46,8 @@ def test_a_log_that_the_eviction_bug_has_damaged_opens(cluster):
     node, = start_released(cluster, 1, *EVICTING)
     evicted = evict_without_logging(node)
     assert set(pipeline(Client(node), [("RPUSH", key, "job") for key in evicted])) == {1}
-    lists = [key for key, kind in zip(evicted, pipeline(Client(node), [("TYPE", key) for key in evicted])) if kind == b"list"]
+    kinds = pipeline(Client(node), [("TYPE", key) for key in evicted])
+    lists = [key for key, kind in zip(evicted, kinds) if kind == b"list"]
     node.kill()
     node.start(wait=False)
     wait_for_log(node, "the replica is stopped")

@@ -87,8 +87,8 @@ def wait_for_state(journal, condition):
 
 def run_node(step, data, seed=None):
     """Runs in one of the two interpreters."""
-    with datacake.Node(2 if seed else 1, data=data, seeds=[seed] if seed else [], timeout=PATIENCE_S, machines=[Journal],
-                       snapshot_after_bytes=512) as node:
+    with datacake.Node(2 if seed else 1, data=data, seeds=[seed] if seed else [], timeout=PATIENCE_S,
+                       machines=[Journal], snapshot_after_bytes=512) as node:
         node.add_service(make_service(node.id))
         node.wait_ready(timeout=PATIENCE_S)
         journal = node.group("journal", Journal, replicas=1)
