@@ -21,7 +21,7 @@ check: ## build and run the short test suite, in a few minutes
 	@scripts/setup check
 	@scripts/check quick
 
-check-all: ## run all tests, sanitizers, fuzzers, linters and package checks, in about an hour
+check-all: ## run all tests, sanitizers, fuzzers, linters and package checks
 	@scripts/setup all
 	@scripts/check
 

@@ -28,7 +28,10 @@ if(CAKE_SANITIZE)
   add_compile_options(-fsanitize=${CAKE_SANITIZE} -fno-omit-frame-pointer -fno-sanitize-recover=all)
   add_link_options(-fsanitize=${CAKE_SANITIZE})
 endif()
-if(CAKE_SANITIZE OR CAKE_SHORT_TESTS)
+if(CAKE_FUZZ) # Unlike gcc, clang reports NULL + 0. Only UBSAN_OPTIONS=halt_on_error=1 makes that report fatal.
+  add_compile_options(-fsanitize-recover=pointer-overflow)
+endif()
+if(CAKE_SANITIZE)
   add_compile_definitions(CAKE_TEST_PART=10) # Long tests run one case in this many.
 else()
   add_compile_definitions(CAKE_TEST_PART=1)
@@ -38,10 +41,18 @@ if(CAKE_COVERAGE)
   add_link_options(--coverage)
 endif()
 
-function(cake_read_marks source result)
+# These tests take from ten seconds to several minutes each, and get the label `long`.
+string(JOIN "|" CAKE_LONG_TESTS "sqlite-(calls|sqlite)" "lmdb-(lmdb|power)" "crdt-(schedule|catch_up)" rpc-faults
+  simenv-conformance "gossip-(membership|schedule|runs|seek|properties)" resp-races "test-(storage|sim_hooks)"
+  "store-(stamps|settle|places|starting|sync|returning)")
+
+function(cake_read_marks test source result)
   file(STRINGS ${source} marks REGEX "ctest: ")
   string(REGEX REPLACE ".*ctest: ([^:]*):.*" "\\1" marks "${marks}")
   string(REPLACE " " ";" marks "${marks}")
+  if(test MATCHES "^(${CAKE_LONG_TESTS})$")
+    list(APPEND marks long)
+  endif()
   set(${result} ${marks} PARENT_SCOPE)
 endfunction()
 
@@ -50,18 +61,27 @@ endfunction()
 #   no-asan, no-tsan   it is left out of that run of scripts/check; the latter also if it has a simulated cluster and no
 #                      threads of its own
 #   serial             no other test runs at the same time
+#   long               `make check` omits it, and so do the sanitizers in CI; its code is optimized
+#   sim                it uses no real clock, so it runs with a low priority
 #   slow               it may take 20 minutes instead of 10, as all tests may under sanitizers
 # The limits are this high because a test of half a minute may take ten times as long on a busy machine. If a test
 # passes its limit, scripts/limit shows where it hangs.
 function(cake_add_test test source label)
-  cake_read_marks(${source} marks)
+  cake_read_marks(${test} ${source} marks)
   file(STRINGS ${source} simulated REGEX "^#include \"store/cluster_test.h\"")
   file(STRINGS ${source} threads REGEX "^#include <pthread.h>")
-  if(simulated AND NOT threads)
+  if(threads)
+    list(APPEND marks threads)
+  elseif(simulated)
     list(APPEND marks no-tsan)
   endif()
-  if(CAKE_SHORT_TESTS) # Optimizing the code of a short test takes longer than running it.
-    set_property(SOURCE ${source} APPEND PROPERTY COMPILE_OPTIONS -O0)
+  # Optimizing the code of a short test takes longer than running it. Models and tests with many cases are not short.
+  file(STRINGS ${source} many_cases REGEX "CAKE_TEST_PART")
+  if(source MATCHES "_test\\.c$" AND NOT many_cases AND NOT long IN_LIST marks AND NOT serial IN_LIST marks)
+    target_compile_options(${test} PRIVATE -O0 -U_FORTIFY_SOURCE)
+  endif()
+  if(CAKE_FUZZ) # The build of the fuzzers compiles tests only for their warnings.
+    target_compile_options(${test} PRIVATE -O0 -g0 -fno-sanitize=all)
   endif()
   set(limit 600)
   if(slow IN_LIST marks OR CAKE_SANITIZE)

@@ -1,6 +1,6 @@
-# Each FILE.c defines LLVMFuzzerTestOneInput and becomes fuzz-FILE (preset fuzz: clang, address and undefined
+# Each FILE.c defines LLVMFuzzerTestOneInput and becomes fuzz-FILE (preset clang: address and undefined
 # sanitizers). fuzz/corpus/FILE/ may hold inputs to start from. scripts/check runs each target for some seconds.
-#   build/fuzz/bin/fuzz-FILE fuzz/corpus/FILE
+#   build/clang/bin/fuzz-FILE fuzz/corpus/FILE
 file(GLOB sources CONFIGURE_DEPENDS *.c)
 add_custom_target(fuzzers)
 foreach(source ${sources})

@@ -45,9 +45,9 @@ foreach(script ${scripts})
     set(command python3 -B ${script})
   endif()
   string(REGEX REPLACE "_test$" "" stem ${stem})
-  cake_read_marks(${script} marks)
+  cake_read_marks(test-${stem} ${script} marks)
   add_test(NAME test-${stem} COMMAND ${PROJECT_SOURCE_DIR}/scripts/limit 1200 ${command} ${PROJECT_BINARY_DIR}/bin)
-  set_tests_properties(test-${stem} PROPERTIES TIMEOUT 1500 LABELS "integration;script;${marks}" COST 10)
+  set_tests_properties(test-${stem} PROPERTIES TIMEOUT 1500 LABELS "integration;${marks}" COST 10)
 endforeach()
 # Random faults for two minutes, or for DATACAKE_SOAK_S seconds.
 set_tests_properties(test-soak PROPERTIES LABELS soak COST 100) # the longest begin first

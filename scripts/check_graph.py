@@ -1,0 +1,159 @@
+"""Runs the steps of scripts/check as one dependency graph, and reports their results. CTest does the scheduling."""
+import collections
+import dataclasses
+import enum
+import itertools
+import json
+import os
+import pathlib
+import re
+import subprocess
+import sys
+from collections.abc import Iterable, Sequence
+
+ROOT = pathlib.Path(__file__).resolve().parent.parent
+LOGS = pathlib.Path("build/logs")
+GRAPH = LOGS / "graph"
+CORES = len(os.sched_getaffinity(0))
+EXIT_SKIPPED = 77
+LOG_TAIL_LINES = 60
+
+
+class Kind(enum.Enum):
+    """The kind of a step decides its CPU priority, and how many steps run beside it.
+
+    Steps with real timeouts have the highest priority, so that a busy machine does not make them fail. They mostly
+    wait, and the other kinds use the CPU time that they leave."""
+
+    # The members are the niceness, the pool and the number of slots in that pool.
+    REAL_TIME = (0, "real_time", 3)  # Real processes, threads or sockets. Two steps run per core.
+    SANITIZED = (0, "real_time", 4)  # The same under a sanitizer. Three steps run per two cores.
+    PARALLEL = (5, "parallel", 1)  # A step that uses all cores, such as a build. These run in the order of the list.
+    COMPUTING = (15, "computing", 1)  # A step that no delay can make fail, such as a simulation. One runs per core.
+
+
+POOL_SLOTS = {"real_time": 6 * CORES, "parallel": 1, "computing": CORES}
+
+
+@dataclasses.dataclass
+class Step:
+    name: str  # SECTION/NAME
+    command: Sequence[object]
+    kind: Kind = Kind.REAL_TIME
+    needs: Sequence[str] = ()  # The step does not run if one of these steps fails.
+    after: Sequence[str] = ()  # These steps finish first if they run at all, and may fail.
+    environment: dict[str, str] = dataclasses.field(default_factory=dict)
+    directory: pathlib.Path = ROOT
+    lock: str = ""  # Steps with the same lock never overlap.
+    is_exclusive: bool = False  # No other step runs at the same time.
+    cost: float = 0  # Steps with a higher cost start earlier.
+    limit_s: int = 1200
+
+    @property
+    def log(self) -> pathlib.Path:
+        return LOGS / f"{self.name}.log"
+
+
+@dataclasses.dataclass
+class Result:
+    name: str
+    status: str  # ok, FAILED, skipped, or blocked by a step that has failed
+    elapsed_s: float = 0
+    cpu_s: float = 0
+
+
+def with_needs(wanted: Iterable[str], steps: list[Step]) -> list[Step]:
+    """Returns the wanted steps and all steps that they need, in the order of `steps`."""
+    by_name, found, pending = {step.name: step for step in steps}, set(), list(wanted)
+    while pending:
+        if (name := pending.pop()) not in found:
+            found.add(name)
+            pending += by_name[name].needs
+    return [step for step in by_name.values() if step.name in found]
+
+
+def describe_for_ctest(step: Step, after: list[str]) -> str:
+    niceness, pool, slots = step.kind.value
+    limit_s = step.limit_s if niceness == 0 else 3600  # A step with a low priority can wait long for the CPU.
+    command = ["bash", "-c", 'TIMEFORMAT="CPU seconds: %U + %S"; { time "$@"; } >"$0" 2>&1 </dev/null', ROOT / step.log,
+               "env", *(f"{name}={value}" for name, value in step.environment.items()),
+               "nice", f"-n{niceness}", sys.executable, ROOT / "scripts/limit", limit_s, *step.command]
+    properties = {"FIXTURES_SETUP": step.name, "FIXTURES_REQUIRED": ";".join(step.needs), "DEPENDS": ";".join(after),
+                  "RESOURCE_GROUPS": f"{pool}:{slots}", "RESOURCE_LOCK": step.lock, "RUN_SERIAL": step.is_exclusive,
+                  "COST": step.cost, "SKIP_RETURN_CODE": EXIT_SKIPPED, "WORKING_DIRECTORY": step.directory}
+
+    def quote(words: Iterable[object]) -> str:
+        return " ".join(f"[==[{word}]==]" for word in words)
+
+    settings = itertools.chain.from_iterable(item for item in properties.items() if item[1])
+    return f"add_test({quote([step.name, *command])})\nset_tests_properties({step.name} PROPERTIES {quote(settings)})\n"
+
+
+def write_graph(steps: list[Step]) -> None:
+    GRAPH.mkdir(parents=True, exist_ok=True)
+    names = {step.name for step in steps}
+    parallel = [step.name for step in steps if step.kind is Kind.PARALLEL]
+    previous = dict(zip(parallel[1:], parallel))
+    (GRAPH / "CTestTestfile.cmake").write_text("".join(
+        describe_for_ctest(step, [name for name in (*step.after, previous.get(step.name, "")) if name in names])
+        for step in steps))
+    pools = {pool: [{"id": "0", "slots": slots}] for pool, slots in POOL_SLOTS.items()}
+    (GRAPH / "pools.json").write_text(json.dumps({"version": {"major": 1, "minor": 0}, "local": [pools]}))
+
+
+def read_log(step: Step) -> tuple[list[str], float]:
+    """Returns the output of a step and its CPU time."""
+    text = step.log.read_text(errors="replace") if step.log.exists() else ""
+    times = re.search(r"CPU seconds: (\d+)[.,](\d+) \+ (\d+)[.,](\d+)\n\Z", text)
+    if times is None:
+        return text.splitlines(), 0
+    return text[:times.start()].splitlines(), float(f"{times[1]}.{times[2]}") + float(f"{times[3]}.{times[4]}")
+
+
+def print_result(step: Step, result: Result, output: list[str]) -> None:
+    print(f"  {result.status:8}{step.name:44}{result.elapsed_s:7.1f} s{result.cpu_s:7.1f} s of CPU", flush=True)
+    # A step that passes may have skipped a part of its work.
+    notes = [line for line in output if re.match(r"(\S+: )?skipped[:,]", line)]
+    for line in output[-1:] if result.status == "skipped" else notes:
+        print(f"    | {line}", flush=True)
+
+
+def print_log(step: Step) -> None:
+    print(f"  FAILED  {step.name}: {step.log}")
+    for line in read_log(step)[0][-LOG_TAIL_LINES:]:
+        print(f"    | {line}")
+
+
+def run(steps: list[Step]) -> list[Result]:
+    """Runs the steps, and prints each result as it arrives. A step whose result is unknown has failed."""
+    write_graph(steps)
+    for step in steps:
+        step.log.parent.mkdir(parents=True, exist_ok=True)
+        step.log.unlink(missing_ok=True)
+    by_name = {step.name: step for step in steps}
+    results = {step.name: Result(step.name, "FAILED") for step in steps}
+    statuses = {"Passed": "ok", "Skipped": "skipped", "Not Run": "blocked"}
+    command = ["ctest", "--test-dir", str(GRAPH), "--resource-spec-file", f"{ROOT / GRAPH}/pools.json",
+               f"-j{sum(POOL_SLOTS.values())}", "--timeout", "7200"]
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
+                          text=True) as ctest:
+        assert ctest.stdout is not None
+        for line in ctest.stdout:
+            if found := re.search(r"Test +#\d+: (\S+) [.* ]*(\w.*?) +([\d.]+) sec$", line):
+                step = by_name[found[1]]
+                output, cpu_s = read_log(step)
+                results[step.name] = Result(step.name, statuses.get(found[2], "FAILED"), float(found[3]), cpu_s)
+                print_result(step, results[step.name], output)
+            elif line.startswith(("CMake Error", "Error:")):
+                print(line, end="", flush=True)
+    return list(results.values())
+
+
+def print_sections(results: list[Result]) -> None:
+    """Steps overlap, so their elapsed times add up to more than the duration of the run."""
+    sections = collections.defaultdict(list)
+    for result in results:
+        sections[result.name.partition("/")[0]].append(result)
+    for name, parts in sorted(sections.items()):
+        elapsed_s, cpu_s = sum(part.elapsed_s for part in parts), sum(part.cpu_s for part in parts)
+        print(f"  {name:12}{len(parts):5} steps{elapsed_s:7.0f} s{cpu_s:7.0f} s of CPU")
