@@ -2,10 +2,19 @@
 """Upgrade tests for clusters in which the registers of 0.3.0 have lost the name of the consistent databases.
 
     DATACAKE_RELEASED=RELEASED_BIN_DIR splits_test.py BIN_DIR [test...]"""
+import shutil
 import sys
 
-from upgrade_test import DATACAKE, RELEASED, main, wait_for  # isort: skip
-from consistent_rescue_test import GROUP, find, lose_registers, start_listening, start_replica_and_acceptor, succeed
+from upgrade_test import DATACAKE, RELEASED, Node, main, wait_for  # isort: skip
+from consistent_rescue_test import (
+    find,
+    get_acceptors,
+    lose_registers,
+    start_listening,
+    start_replica_and_acceptor,
+    succeed,
+)
+from consistent_server_test import CONSISTENT, GROUP, wait_for_voters
 from redis_client import Client
 
 
@@ -77,6 +86,36 @@ def test_the_upgrade_keeps_a_database_whose_rival_was_deleted(cluster):
     upgrade(acceptor)
     wait_for("both sides", lambda: (find(holder, "group_split") or {}).get("nodes") == [1, 2])
     assert_original_is_kept(cluster, get_sides(holder)[1])
+
+
+def test_a_node_with_replicas_of_both_sides_serves_the_kept_side(cluster):
+    """Node 2 loses its replica and the name. Its second database and the original both spread to all nodes."""
+    nodes = cluster.nodes = [Node(cluster, node_id, *CONSISTENT, "--acceptors", "manual") for node_id in (1, 2, 3)]
+    for node in nodes:
+        node.program = RELEASED
+        start_listening(node)
+    succeed(nodes[0], "acceptors", "--set", "2")
+    wait_for_voters(nodes)
+    wait_for("the acceptor", lambda: all(get_acceptors(node) for node in nodes))
+    assert Client(nodes[0])("MSET", "order", "paid", "padding", "x" * 100000) == b"OK"
+    wait_for_voters(nodes)
+    for node in nodes[::2]:
+        node.stop()
+    result = nodes[1].run("register", "del", "datacake.groups", GROUP)
+    assert result.status == 0, result.err
+    nodes[1].kill()
+    for name in ("wal", "snapshots"):
+        shutil.rmtree(nodes[1].dir / "data" / name)
+    start_listening(nodes[1])
+    wait_for("the second database", lambda: Client(nodes[1])("SET", "order", "new") == b"OK")
+    for node in nodes[::2]:
+        start_listening(node)
+    wait_for("both groups", lambda: len(nodes[0].ask("GET", "/groups").json()["groups"][0]["replicas"]) == 6)
+    for node in nodes:
+        upgrade(node)
+    wait_for("both sides", lambda: len(get_sides(nodes[0])) == 2)
+    assert_original_is_kept(cluster, get_sides(nodes[0])[1])
+    wait_for_voters(nodes)
 
 
 def test_a_new_node_waits_for_the_upgrade_of_the_only_replica(cluster):
