@@ -258,8 +258,8 @@ static void a_removal_on_a_slow_node_does_not_make_the_next_key_expire(void **st
     run(&site, 1, "SADD k a\r\nEXPIRE k 1");
     run_for_ms(&site, 2000);
     cake__world_cut_both(site.cluster.world, 1, 3, true);
-    run(&site, 1, "SADD k b");
-    run(&site, 2, "SET other 1");
+    send_and_replicate(&site, 1, "SADD k b", ":1\r\n");
+    send_and_replicate(&site, 2, "SET other 1", "+OK\r\n");
     run(&site, 3, "SREM k a");
     run_for_ms(&site, 20000);
     expect_key_without_ttl(&site);
