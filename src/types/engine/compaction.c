@@ -264,9 +264,9 @@ static bool is_delete_stable(const cake__counter_t *counter, const cake__compact
     return is_all_stable;
 }
 
-/* Returns whether a seen entry names a share that is deleted here, but perhaps not on every replica. Suppose that node 1
- * has folded share B into share A, and that node 3 deletes B. If node 1 dropped the entry for B as soon as it had that
- * delete, node 2 could receive the new A while it still has B, and would count the increments of B twice. */
+/* Returns whether a seen entry names a share that is deleted here, but perhaps not on every replica. Suppose that node
+ * 1 has folded share B into share A, and that node 3 deletes B. If node 1 dropped the entry for B as soon as it had
+ * that delete, node 2 could receive the new A while it still has B, and would count the increments of B twice. */
 static bool has_unstable_delete(const cake__counter_t *counter, const cake__compaction_t *compaction)
 {
     for (size_t i = 0; i < counter->shares.count; i++) {

@@ -200,8 +200,8 @@ void cake__parts_set_past_expiry(cake__parts_t *parts, uint64_t expires_ms)
     put_lease(parts, expires_ms, cake_hlc_from_parts(expires_ms, 0), false);
 }
 
-/* A mark (cake__parts_mark_emptied) has the version of its lease. The delete names the next version, so that a later mark
- * on another node cannot bring the TTL back for a collection that has been created again. */
+/* A mark (cake__parts_mark_emptied) has the version of its lease. The delete names the next version, so that a later
+ * mark on another node cannot bring the TTL back for a collection that has been created again. */
 void cake__parts_forget_expiry(cake__parts_t *parts)
 {
     const bool may_be_marked = parts->kind != CAKE__KEY_STRING;
@@ -257,7 +257,8 @@ void cake__parts_leave_expiry(cake__parts_t *parts)
         cake__parts_forget_expiry(parts);
 }
 
-/* After a pending collection tombstone, the lease may cover the whole write, because all older parts are gone anyway. */
+/* After a pending collection tombstone, the lease may cover the whole write, because all older parts are gone
+ * anyway. */
 void cake__parts_restore_expiry(cake__parts_t *parts, cake_hlc_t deleted)
 {
     const bool is_pending = deleted == CAKE__PENDING;

@@ -77,8 +77,8 @@ bool cake__parts_need_renewal(const cake__parts_t *parts);
 void cake__parts_finish_expiry(cake__parts_t *parts);
 /* Deletes all parts and the TTL with a collection tombstone. */
 void cake__parts_clear(cake__parts_t *parts);
-/* Writes the TTL again after a collection tombstone with this timestamp, which may be CAKE__PENDING, has deleted it. The
- * TTL then stays as after cake__parts_leave_expiry. */
+/* Writes the TTL again after a collection tombstone with this timestamp, which may be CAKE__PENDING, has deleted it.
+ * The TTL then stays as after cake__parts_leave_expiry. */
 void cake__parts_restore_expiry(cake__parts_t *parts, cake_hlc_t deleted);
 
 #endif

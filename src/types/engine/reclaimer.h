@@ -7,7 +7,8 @@
  *      compaction   A key has resets, a TTL or shares of ended runs that may no longer be needed (compaction.c).
  *
  * Changes queue the jobs. A compaction waits behind a barrier until the records are causally stable. A scan of all
- * counters and TTLs, at the start and then every few hours, finds garbage whose writer is gone or ran an older version. */
+ * counters and TTLs, at the start and then every few hours, finds garbage whose writer is gone or ran an older
+ * version. */
 #ifndef CAKE_TYPES_RECLAIMER_H
 #define CAKE_TYPES_RECLAIMER_H
 

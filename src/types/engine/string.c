@@ -104,8 +104,8 @@ void cake__string_add_counter(cake__txn_t *txn, cake_slice_t key, cake__string_t
     (void)add_counter(txn, key, string);
 }
 
-/* One write can replace both the document and the shares. If that write commits between the two reads, they give the old
- * document without its increments, which is a value that nobody wrote. The caller then has to read both again. */
+/* One write can replace both the document and the shares. If that write commits between the two reads, they give the
+ * old document without its increments, which is a value that nobody wrote. The caller then has to read both again. */
 static bool has_document_changed(cake__txn_t *txn, cake_slice_t key, const cake__string_t *string)
 {
     const size_t held = txn->read_count;
@@ -213,7 +213,8 @@ static cake__added_t add_in_place(cake__txn_t *txn, cake_slice_t key, cake__stri
     return added;
 }
 
-/* Reads a string for an increment. Returns false if the transaction has failed. Otherwise the caller frees the counter. */
+/* Reads a string for an increment. Returns false if the transaction has failed. Otherwise the caller frees the
+ * counter. */
 static bool open_number(cake__txn_t *txn, cake_slice_t key, cake__string_t *string, cake__parts_t *shares,
                         cake__counter_t *counter)
 {
