@@ -171,7 +171,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'The data of the consistent databases on node {{ $labels.node }} has differed from the other replicas.'
+          summary: 'The consistent databases on node {{ $labels.node }} have differed from the other replicas.'
           runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakereplicadiverged
 
       - alert: DatacakeGroupReplicaLag

@@ -19,7 +19,7 @@ static bool has_key(const site_t *site, int id, const char *key)
     return cake__dataset_find(dataset_on(site, id), 0, S(key)) != NULL;
 }
 
-/* Changes the memory of one replica, which notices the change by itself. */
+/* Changes the memory of one replica, which can notice the change without the other replicas. */
 static void change_secretly(const site_t *site, int id, cake__effect_type_t type, const char *key)
 {
     assert_int_equal(cake__dataset_change(dataset_on(site, id), &(cake__effect_t){type, 0, S(key)}), 0);

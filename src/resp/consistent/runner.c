@@ -11,7 +11,7 @@
 #define REPLY_MAX      (128u << 20)
 #define TRACES_MAX     (16u << 20) /* Further nested commands of an item are not reported. */
 #define SETTING_RECORD "setting/0"
-#define ENTRY_BATCHES  8u /* Only effects of this many times the size of a batch make an item wait for the next entry. */
+#define ENTRY_BATCHES  8u /* Effects of this many batches fill a log entry. */
 
 _Static_assert(ENTRY_BATCHES *CAKE__GROUP_BATCH_BYTES + CAKE__EFFECTS_MAX + CAKE__UNREAD_MAX + REPLY_MAX + TRACES_MAX <
                    CAKE__GROUP_OUTCOME_MAX - CAKE__GROUP_BATCH_BYTES,

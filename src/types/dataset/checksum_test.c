@@ -1,4 +1,4 @@
-/* These tests cover what the random effects of dataset_test.c do not reach: long strings, and effects that do not fit. */
+/* These tests cover what the random effects of dataset_test.c do not reach, such as long strings. */
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stddef.h>
