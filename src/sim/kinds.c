@@ -230,7 +230,9 @@ static void end_act(ask_t *ask, int err, cake_hlc_t timestamp)
         act->has_target = timestamp != 0;
         act->target = (cake__shown_t){.put = CAKE__ANY_PUT, .hlc = timestamp};
     } else if (act->fate == CAKE__IS_DONE && ask->kind <= CAKE__ACT_DROP) {
-        ask->span.least = ask->span.most = timestamp;
+        /* A call reports the timestamp of its last record. A clear may write the TTL after its tombstone. */
+        ask->span.least = timestamp - (ask->kind == CAKE__ACT_CLEAR ? CAKE__STAMP_CLASSES : 0);
+        ask->span.most = timestamp;
     }
     cake__note_of(ask->node, CAKE__MARK_NONE, "operation %u completes: %s %llx", (unsigned)act->number,
                   err == 0 ? "ok" : cake_err_name(err), (unsigned long long)timestamp);
