@@ -6,6 +6,7 @@
 #include "paxos/row.h"
 #include "register/serve.h"
 #include "register/view.h"
+#include "sim/groups.h"
 #include "sim/registers.h"
 
 #include <inttypes.h>
@@ -30,8 +31,12 @@ static bool are_equal(const cake__configuration_t *a, const cake__configuration_
     return are;
 }
 
-/* Those who form a set may never have heard of those who know one, or have forgotten them. */
-static bool may_form_twice(const cake__trial_t *trial)
+static bool has_lost_registers(const cake__trial_t *trial)
+{
+    return trial->groups != NULL && trial->groups->has_lost_registers;
+}
+
+bool cake__may_miss_members(const cake__trial_t *trial)
 {
     bool have_few_seeds = trial->first_count == 1 || (trial->scenes != NULL && trial->scenes->seeds > 0);
     return (trial->plan.kinds & CAKE_SIM_FORGET) != 0 || trial->was_taken_over ||
@@ -59,7 +64,7 @@ void cake__acceptors_see(const cake__trial_node_t *node)
     CAKE_ASSERT(acceptors->seen != NULL);
     acceptors->seen[acceptors->count++] = *known;
     acceptors->has_two_sets |= known->set != acceptors->seen[0].set;
-    if (known->set != acceptors->seen[0].set && !may_form_twice(trial))
+    if (known->set != acceptors->seen[0].set && !cake__may_miss_members(trial) && !has_lost_registers(trial))
         cake__violation(trial, "acceptors", "node %u knows a second, independent set of acceptors", node->id);
     trial->result->acceptor_changes += known->new != 0;
     char ids[8 * CAKE__VOTERS_MAX] = "";
@@ -145,7 +150,7 @@ void cake__acceptors_start(cake__trial_t *trial)
 static void have_them_chosen(cake__trial_t *trial)
 {
     cake__trial_node_t *node = trial->nodes[0];
-    if (trial->scenes != NULL || cake__has_lost_disks(trial))
+    if (trial->scenes != NULL || cake__has_lost_disks(trial) || has_lost_registers(trial))
         order_at(node);
     else if (!node->registers->keeper->is_wanted)
         cake__registers_ask_any(node);
@@ -155,6 +160,11 @@ static void have_them_chosen(cake__trial_t *trial)
 static void begin_empty(cake__trial_node_t *node)
 {
     cake__note_of(node, CAKE__MARK_EVENT, "has the newer of two acceptor sets, and gets empty register storage");
+    if (node->trial->groups != NULL) { /* The groups use the registers, so the whole node has to restart. */
+        cake__node_crash(node, CAKE__CRASH_RESET);
+        cake__votes_lose(node->disk.votes);
+        return;
+    }
     cake_registers_t *registers = node->registers;
     node->registers = NULL;
     int err = cake_registers_close(registers);
@@ -167,8 +177,8 @@ static void begin_empty(cake__trial_node_t *node)
 static void rescue(cake__trial_t *trial)
 {
     char message[CAKE_REGISTER_MESSAGE_MAX];
-    bool is_explained =
-        cake__has_lost_disks(trial) || trial->was_taken_over || trial->registers->acceptors.has_two_sets;
+    bool is_explained = cake__has_lost_disks(trial) || has_lost_registers(trial) || trial->was_taken_over ||
+                        trial->registers->acceptors.has_two_sets;
     cake__histories_end(trial);
     int err = cake_registers_rescue(trial->nodes[0]->registers, message);
     cake__note(trial, "rescue: %s", message);
@@ -205,10 +215,8 @@ static bool do_all_agree(cake__trial_t *trial)
     return all;
 }
 
-bool cake__are_acceptors_whole(cake__trial_t *trial, char *why, size_t size)
+bool cake__have_acceptors_quorum(cake__trial_t *trial, char *why, size_t size)
 {
-    if (!cake__have_registers_answered(trial, why, size))
-        return false;
     snprintf(why, size, "the nodes disagree about the acceptors, or about which of them are up");
     if (trial->nodes[0]->state != CAKE__IS_UP || !sees_all(trial) || !do_all_agree(trial))
         return false;
@@ -223,9 +231,17 @@ bool cake__are_acceptors_whole(cake__trial_t *trial, char *why, size_t size)
         rescue(trial);
         return false;
     }
+    return true;
+}
+
+bool cake__are_acceptors_whole(cake__trial_t *trial, char *why, size_t size)
+{
+    if (!cake__have_registers_answered(trial, why, size) || !cake__have_acceptors_quorum(trial, why, size))
+        return false;
+    const cake__configuration_t *configuration = cake__configuration(trial->nodes[0]->registers);
     if (trial->registers->acceptors.has_two_sets)
         cake__histories_end(trial);
-    return configuration->new == 0 && left == configuration->old;
+    return configuration->new == 0 && voters_left(trial, configuration) == configuration->old;
 }
 
 /* ---- what has to go -----------------------------------------------------------------------------------------------*/

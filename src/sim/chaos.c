@@ -1,7 +1,10 @@
 /* Faults of hosts and links, at their times. (Faults that have a rate, such as lost datagrams, happen inside sim/env.)
  * Each kind is a chain of events: one fault, then after a drawn time the next one. */
-#include "sim/sim.h"
+#include "sim/groups.h"
+#include "sim/registers.h"
 #include "store/replicas/peers.h"
+
+#include <datacake/redis.h>
 
 #define DAY_MS INT64_C(86400000)
 
@@ -249,6 +252,81 @@ static void lose_disk(cake__trial_t *trial)
     }
     cake__node_leave(node);
     later(trial, 200, on_left, (happening_t){.trial = trial, .node = node, .starts = node->starts});
+}
+
+/* ---- damage to the files of groups --------------------------------------------------------------------------------*/
+
+/* The damage counts as the one lost disk of the run. */
+static void lose_log_tail(cake__trial_t *trial)
+{
+    cake__trial_node_t *node = any_node(trial, CAKE__IS_UP);
+    if (node == NULL || trial->result->disk_losses > 0)
+        return;
+    trial->result->disk_losses++;
+    cake__trial_groups_lose_tail(node);
+    node->has_lost_disk = true;
+    come_back(node);
+}
+
+/* happening.starts is the number of configurations that had been seen when the registers were lost. Node 1 is left out,
+ * because it may have to rescue the registers after the faults, and two rescues by one node would share their epoch. */
+static void on_registers_missed(void *arg)
+{
+    const happening_t happening = take(arg);
+    cake__trial_t *trial = happening.trial;
+    cake__trial_node_t *node = any_node(trial, CAKE__IS_UP);
+    const cake__configuration_t lost = trial->registers->acceptors.seen[happening.starts - 1];
+    char message[CAKE_REGISTER_MESSAGE_MAX];
+    if (!trial->is_chaotic)
+        return;
+    if (node == NULL || node->id == 1 || node->is_paused || cake__configuration(node->registers)->set != lost.set ||
+        cake__configuration(node->registers)->epoch != lost.epoch) {
+        later(trial, 500, on_registers_missed, happening);
+        return;
+    }
+    node->waiting++;
+    const int err = cake_registers_rescue(node->registers, message);
+    node->waiting--;
+    trial->result->rescues += err == 0;
+    cake__note_of(node, CAKE__MARK_EVENT, "rescues the registers: %s", message);
+    if (err != 0)
+        later(trial, 500, on_registers_missed, happening);
+}
+
+static bool is_acceptor(const cake__configuration_t *configuration, const cake__trial_node_t *node)
+{
+    bool is_found = false;
+    for (unsigned i = 0; i < configuration->count; i++)
+        is_found |= configuration->voters[i].node_id == node->id;
+    return is_found;
+}
+
+/* All acceptors, and some other nodes, lose their registers but keep their replicas. An operator later rescues the
+ * registers, unless no node remembers them and a new set of acceptors forms. */
+static void lose_registers(cake__trial_t *trial)
+{
+    const cake__acceptors_t *acceptors = &trial->registers->acceptors;
+    if (trial->groups->has_lost_registers || cake__observed_group(trial, CAKE_REDIS_GROUP)->commit_index == 0)
+        return;
+    for (uint32_t i = 0; i < trial->node_count; i++) {
+        if (trial->nodes[i]->waiting > 0 || trial->nodes[i]->state == CAKE__IS_STARTING)
+            return;
+    }
+    trial->groups->has_lost_registers = true;
+    for (uint32_t i = 0; i < trial->node_count; i++) {
+        cake__trial_node_t *node = trial->nodes[i];
+        if (!is_acceptor(&acceptors->seen[acceptors->count - 1], node) && below(trial, 4) != 0)
+            continue;
+        if (node->state != CAKE__IS_DOWN) {
+            trial->result->crashes++;
+            cake__node_crash(node, CAKE__CRASH_DRAWN);
+            later(trial, below(trial, 1000), on_back, (happening_t){.trial = trial, .node = node});
+        }
+        cake__note_of(node, CAKE__MARK_DEATH, "its registers are lost");
+        cake__votes_lose(node->disk.votes);
+    }
+    later(trial, below(trial, 4000), on_registers_missed,
+          (happening_t){.trial = trial, .starts = (uint32_t)acceptors->count});
 }
 
 /* ---- a backup: made while the node goes on, restored some time later ----------------------------------------------*/
@@ -602,6 +680,10 @@ void cake__chaos_start(cake__trial_t *trial)
     start_chain(trial, plan->absence_ms, be_absent);
     start_chain(trial, plan->double_ms, double_one);
     start_chain(trial, plan->full_ms, fill_disk);
+    if (trial->groups == NULL)
+        return;
+    start_chain(trial, trial->groups->tail_loss_ms, lose_log_tail);
+    start_chain(trial, trial->groups->register_loss_ms, lose_registers);
 }
 
 void cake__chaos_free(cake__trial_t *trial)

@@ -6,6 +6,8 @@
  * chain represents the real-time order with a linear number of edges. */
 #include "sim/consistent.h"
 
+#include "storage/storage.h"
+
 #include <stdio.h>
 
 bool cake__demand_require(cake__consistent_run_t *run, uint32_t number, bool holds, const char *problem)
@@ -53,46 +55,6 @@ uint32_t cake__check_queue_element(cake__consistent_run_t *run, unsigned queue, 
 
 /* ---- Datasets ---------------------------------------------------------------------------------------------------- */
 
-static uint64_t add_to_hash(uint64_t hash, cake_slice_t bytes, uint64_t number)
-{
-    return cake__mix64(hash ^ cake__hash_bytes(bytes.data, bytes.len)) + number;
-}
-
-static uint64_t hash_dataset(const cake__dataset_t *dataset)
-{
-    uint64_t hash = dataset->version;
-    for (unsigned db = 0; db < CAKE__DATASET_DBS; db++) {
-        for (cake__order_walk_t keys = cake__order_from(&dataset->dbs[db]->by_name, 0, false); keys.left > 0;) {
-            const cake__object_t *object = cake__order_pointer(cake__order_next(&keys));
-            hash = add_to_hash(hash + db, cake__object_key(object), object->expires_ms);
-            if (object->kind == CAKE__KEY_STRING) {
-                hash = add_to_hash(hash, cake__object_string(object), 0);
-                continue;
-            }
-            for (cake__order_walk_t walk = cake__order_from(&object->collection->by_name, 0, false); walk.left > 0;) {
-                const cake__scored_t *member = cake__order_next(&walk);
-                hash = add_to_hash(hash, member->value, add_to_hash(0, member->name, member->expires_ms));
-            }
-        }
-    }
-    return hash;
-}
-
-const cake__dataset_t *cake__agreed_dataset(const cake__consistent_run_t *run)
-{
-    const cake__dataset_t *first = NULL;
-    uint32_t count = 0;
-    for (uint32_t i = 0; i < run->trial->node_count; i++) {
-        const cake__dataset_t *dataset =
-            run->ports[i] == NULL ? NULL : cake__executor_state(&run->ports[i]->consistent.executor);
-        if (dataset != NULL && first != NULL && hash_dataset(dataset) != hash_dataset(first))
-            return NULL;
-        first = first != NULL ? first : dataset;
-        count += dataset != NULL;
-    }
-    return count >= cake__min_u64(run->replicas, run->trial->node_count) ? first : NULL;
-}
-
 static const cake__object_t *find_key(const cake__dataset_t *dataset, unsigned db, const char *prefix, unsigned number)
 {
     char key[32];
@@ -137,7 +99,26 @@ static void check_outcome(cake__consistent_run_t *run, const cake__demand_t *dem
     (void)cake__demand_require(run, demand->number, has_run || demand->outcome != CAKE__DEMAND_SUCCEEDED,
                                "was acknowledged, but is lost");
     (void)cake__demand_require(run, demand->number, !has_run || demand->outcome != CAKE__DEMAND_REJECTED,
-                               "has run, but got a definite error");
+                               demand->is_abandoned ? "has run, but its connection was closed before it could be sent"
+                                                    : "has run, but got a definite error");
+}
+
+void cake__forget_outcomes(cake__consistent_run_t *run, uint32_t first)
+{
+    for (unsigned log = 0; log < CAKE__LOGS; log++) {
+        cake__log_values_t *values = &run->logs[log];
+        while (values->length > 0 && values->numbers[values->length - 1] >= first)
+            values->numbers[--values->length] = 0;
+    }
+    for (uint32_t i = first; i < run->demand_count; i++) {
+        cake__demand_t *demand = run->demands[i];
+        if (demand->outcome == CAKE__DEMAND_REJECTED)
+            continue;
+        demand->outcome = CAKE__DEMAND_UNCERTAIN;
+        demand->predecessor = demand->present_tick = demand->expired_tick = 0;
+        demand->is_found = false;
+        memset(demand->positions, 0, sizeof demand->positions);
+    }
 }
 
 static void check_appends(cake__consistent_run_t *run, const cake__demand_t *demand)
@@ -175,6 +156,8 @@ static void check_move(cake__consistent_run_t *run, const cake__demand_t *move, 
 {
     const uint32_t element = destination == NULL ? 0 : cake__check_queue_element(run, 1, element_at(destination, 0));
     (void)cake__demand_require(run, move->number, count_elements(destination) <= 1, "has run twice");
+    if (element != 0)
+        check_outcome(run, move, true);
     (void)cake__demand_require(run, move->number, move->outcome == CAKE__DEMAND_UNCERTAIN || element == move->element,
                                "has not returned the element that it has moved");
 }
@@ -200,6 +183,26 @@ static void check_queues(cake__consistent_run_t *run, const cake__dataset_t *dat
         if (demand->kind == CAKE__DEMAND_PUSH && is_missing && demand->target == 0 && uncertain_pops > 0)
             uncertain_pops--;
         else if (demand->kind == CAKE__DEMAND_PUSH)
+            check_outcome(run, demand, demand->is_found);
+    }
+}
+
+/* A later limit replaces an earlier one, so an acknowledged limit may never have been seen. */
+static void check_scripts_and_limits(cake__consistent_run_t *run, const cake__dataset_t *dataset)
+{
+    for (cake__order_walk_t walk = cake__order_from(&dataset->dbs[CAKE__DATASET_META]->by_name, 0, false);
+         walk.left > 0;) {
+        const cake__object_t *record = cake__order_pointer(cake__order_next(&walk));
+        if (!cake__slice_has_prefix(cake__object_key(record), cake__slice_str("script/loaded/")))
+            continue;
+        cake__demand_t *load = find_demand(
+            run, cake__slice(record->string + record->string_len - CAKE__NUMBER_DIGITS, CAKE__NUMBER_DIGITS));
+        if (cake__demand_require(run, 0, load != NULL, "is a stored script, but no client has loaded it"))
+            load->is_found = true;
+    }
+    for (uint32_t i = 1; i < run->demand_count; i++) {
+        const cake__demand_t *demand = run->demands[i];
+        if (demand->kind == CAKE__DEMAND_LOAD_SCRIPT || (demand->kind == CAKE__DEMAND_LIMIT_MEMORY && demand->is_found))
             check_outcome(run, demand, demand->is_found);
     }
 }
@@ -238,13 +241,12 @@ static void check_subscriber(cake__consistent_run_t *run, const cake__pipeline_t
             continue;
         }
         const cake__demand_t *sender = number < run->demand_count ? run->demands[number] : NULL;
-        const bool is_committed =
-            sender != NULL && (sender->kind == CAKE__DEMAND_PUBLISH ? sender->outcome != CAKE__DEMAND_REJECTED
-                                                                    : sender->positions[0] != 0);
+        const bool is_committed = sender != NULL && (sender->kind == CAKE__DEMAND_PUBLISH || sender->positions[0] != 0);
         if (!cake__demand_require(run, subscriber, is_committed, "has received a message that was not committed") ||
             !cake__demand_require(run, subscriber, !has_received[number], "has received a message twice"))
             return;
         has_received[number] = true;
+        check_outcome(run, sender, true);
         (void)cake__demand_require(run, subscriber, follows_event == (run->has_events && sender->appends != 0),
                                    "has not received exactly the keyspace events of the writes");
         follows_event = false;
@@ -368,6 +370,7 @@ void cake__check_consistent_history(cake__consistent_run_t *run, const cake__dat
 {
     check_logs(run, dataset);
     check_queues(run, dataset);
+    check_scripts_and_limits(run, dataset);
     if (cake__has_failed(run->trial))
         return;
     check_serializability(run);

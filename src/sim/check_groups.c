@@ -33,9 +33,26 @@ cake__observed_group_t *cake__observed_group(cake__trial_t *trial, const char *n
     return group;
 }
 
+static uint64_t nodes_with_lost_disks(const cake__trial_t *trial)
+{
+    uint64_t lost = 0;
+    for (uint32_t i = 0; i < trial->node_count; i++)
+        lost |= (uint64_t)trial->nodes[i]->has_lost_disk << i;
+    return lost;
+}
+
+/* The inventory finds a group unless the members with its replicas are unknown, or the only replica is lost too. */
 bool cake__may_groups_form_twice(const cake__trial_t *trial)
 {
-    return trial->registers->acceptors.has_two_sets;
+    const struct cake__trial_groups *all = trial->groups;
+    if (all->is_restoring || !(trial->registers->acceptors.has_two_sets || all->has_lost_registers))
+        return false;
+    CAKE_LIST_FOR_EACH(link, &all->observed)
+    {
+        if ((group_of(link)->essential_nodes & nodes_with_lost_disks(trial)) != 0)
+            return true;
+    }
+    return cake__may_miss_members(trial);
 }
 
 /* ---- Reports of replicas ----------------------------------------------------------------------------------------- */
@@ -60,6 +77,15 @@ static void check_leader(cake__trial_t *trial, cake__observed_group_t *group, co
     }
 }
 
+static void check_identity(const cake__trial_node_t *node, cake__observed_group_t *group,
+                           const cake_group_state_t *state)
+{
+    if (group->id == 0)
+        group->id = state->id;
+    if (state->id != group->id && !cake__may_groups_form_twice(node->trial))
+        cake__violation(node->trial, "groups", "node %u has a replica of a second group %s", node->id, group->name);
+}
+
 static void trace_replica(cake__trial_node_t *node, const cake_group_state_t *state)
 {
     char members[20 * CAKE_COUNT_OF(state->members)] = "";
@@ -78,7 +104,7 @@ static void start_incarnation(cake__observed_group_t *group, uint64_t incarnatio
     cake__map_free(&group->leaders);
     memset(group->states, 0, sizeof group->states);
     group->outdated_holders |= group->holders;
-    group->holders = group->commit_index = group->essential_nodes = group->rescued_term = 0;
+    group->id = group->holders = group->commit_index = group->essential_nodes = group->rescued_term = 0;
     group->may_be_deleted = false;
     group->incarnation = incarnation;
 }
@@ -95,6 +121,7 @@ static void on_replica(const cake_group_state_t *state, void *arg)
         group->outdated_holders |= node_bit(node->id);
         return;
     }
+    check_identity(node, group, state);
     group->may_be_deleted |= state->err == CAKE_ENOTFOUND;
     if (state->term != previous->term || state->leader != previous->leader || state->err != previous->err ||
         state->member_count != previous->member_count || voters != voting_nodes(previous) ||
@@ -136,12 +163,10 @@ static const cake_group_state_t *find_leader(const cake__trial_t *trial, const c
 /* A run loses at most one disk. If no replica has ever reported, that disk may have been the only member. */
 bool cake__is_group_lost(const cake__trial_t *trial, const cake__observed_group_t *group)
 {
-    uint64_t lost = 0;
+    uint64_t lost = nodes_with_lost_disks(trial);
     bool has_reported = false;
-    for (uint32_t i = 0; i < trial->node_count; i++) {
-        lost |= (uint64_t)trial->nodes[i]->has_lost_disk << i;
+    for (uint32_t i = 0; i < trial->node_count; i++)
         has_reported |= group->states[i].member_count > 0;
-    }
     if (has_reported)
         lost &= group->essential_nodes;
     return cake__may_groups_form_twice(trial) ||

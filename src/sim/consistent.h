@@ -2,13 +2,17 @@
  *
  *   consistent_workload.c  opens the Redis ports, draws the requests, and runs the final round
  *   consistent_clients.c   sends the requests as Redis commands, and checks each reply
+ *   consistent_incidents.c isolates a node, or restores the group from a backup, after the random faults
  *   check_consistent.c     checks the whole history against the final dataset
+ *   check_datasets.c       compares the datasets of the replicas throughout the run
  *
  * Every request has a unique number, which is also the value that it writes. Transactions read *logs*, and append to
  * them. A log never shrinks, so its final value shows the order of its writes, and the length that a read returns shows
  * which write the read has followed. A transaction that appends to log 0 also publishes its number.
  *
- * In half of the runs, the logs 1 and 3 are in a second database, so transactions and scripts span two databases. */
+ * In half of the runs, the logs 1 and 3 are in a second database, so transactions and scripts span two databases.
+ *
+ * The checker needs the logs and the queues, so eviction is limited to keys with a TTL. */
 #ifndef CAKE_SIM_CONSISTENT_H
 #define CAKE_SIM_CONSISTENT_H
 
@@ -21,6 +25,8 @@
 #define CAKE__LIST_LOGS     2u /* These logs are lists. The other logs are strings. */
 #define CAKE__NUMBER_DIGITS 4u
 #define CAKE__DEMANDS_MAX   10000u
+#define CAKE__KNOWN_STATES  64u
+#define CAKE__PATIENCE_MS   15000u /* A patient client waits longer than its node waits for the leader. */
 
 typedef enum cake__demand_kind {
     CAKE__DEMAND_COMMAND, /* One command reads a log or appends to it. */
@@ -36,7 +42,12 @@ typedef enum cake__demand_kind {
     CAKE__DEMAND_WAKE, /* The client pushes to the key of the target. */
     CAKE__DEMAND_SET_TTL,
     CAKE__DEMAND_GET_TTL, /* The client reads the key of the target. */
-    CAKE__DEMAND_PUBLISH,
+    CAKE__DEMAND_PUBLISH, /* If the target is 1, a read-only script publishes the message. */
+    CAKE__DEMAND_LOAD_SCRIPT,
+    CAKE__DEMAND_LIST_KEYS,
+    CAKE__DEMAND_FILL_CACHE,   /* The client writes several keys that may be evicted. */
+    CAKE__DEMAND_LIMIT_MEMORY, /* The target is the new maxmemory, which is unique unless it is 0. */
+    CAKE__DEMAND_BULK,         /* The effects of many short commands together exceed a lowered limit of a log entry. */
     CAKE__DEMAND_SUBSCRIBE,
 } cake__demand_kind_t;
 
@@ -55,6 +66,7 @@ typedef struct cake__demand {
     uint32_t reply_tick;
     uint32_t predecessor; /* This request has succeeded earlier on the same connection, unless the number is 0. */
     uint32_t target;
+    bool is_abandoned;       /* The client has disconnected before its node could reach a leader. */
     uint32_t replies_before; /* This many replies, such as QUEUED, precede the reply that has the result. */
     uint32_t replies_after;
     uint32_t duration_ms; /* This is a TTL or the timeout of a blocking command. A pop does not block if it is 0. */
@@ -66,7 +78,7 @@ typedef struct cake__demand {
     uint32_t positions[CAKE__LOGS];          /* The reads have found them here. The first position is 1. */
 
     uint32_t element;      /* A pop or a move has returned this element. */
-    bool is_found;         /* The pushed element has been popped, or is in the final dataset. */
+    bool is_found;         /* A pop or a committed dataset has shown the element, script or limit. */
     uint32_t present_tick; /* A reply has shown at this tick that the key with the TTL was written. */
     uint32_t expired_tick;
 } cake__demand_t;
@@ -75,6 +87,14 @@ typedef struct cake__log_values {
     uint32_t length;
     uint16_t numbers[CAKE__DEMANDS_MAX];
 } cake__log_values_t;
+
+/* A node has had a dataset with this hash after the log entry with this index and term. */
+typedef struct cake__known_state {
+    uint64_t index;
+    uint64_t term;
+    uint64_t hash;
+    uint16_t node_id;
+} cake__known_state_t;
 
 typedef struct cake__consistent_run {
     cake__trial_t *trial;
@@ -89,6 +109,13 @@ typedef struct cake__consistent_run {
     uint32_t long_scripts_left;
     uint32_t bursts_left; /* Some runs fall silent early, so that no later write makes up for a missed wakeup. */
     uint32_t latest_ttl;  /* This is the number of the latest request that sets a key with a TTL. */
+    uint32_t bulks_left;
+    uint32_t loop_budget; /* This member and the next one replace the limits of the runner, unless they are 0. */
+    uint32_t keys_per_unit;
+    bool has_small_entries;   /* The size limit of a log entry is lowered. */
+    const char *policy;       /* This is the eviction policy, or NULL if the run has no memory limit. */
+    uint64_t permanent_bytes; /* The keys that cannot be evicted had this size in the latest dataset. */
+    cake__known_state_t states[CAKE__KNOWN_STATES];
     cake__resp_server_t *ports[CAKE__TRIAL_NODES_MAX];
     cake__list_t pipelines;
     uint32_t ticks;
@@ -108,7 +135,9 @@ typedef struct cake__pipeline {
     uint32_t next; /* This request gets the next reply. */
     uint32_t last_success;
     bool is_closed;
+    size_t held_from; /* The bytes of `out` from this offset on wait for cake__pipeline_resume, unless it is 0. */
     cake_post_t dial;
+    cake_post_t resume;
     cake_post_t hang_up;
     cake_stream_t *stream;
     cake__buf_t in;
@@ -121,12 +150,36 @@ typedef struct cake__pipeline {
     for (cake__pipeline_t *pipeline = (void *)(run)->pipelines.next; &pipeline->link != &(run)->pipelines;             \
          pipeline = (void *)pipeline->link.next)
 
+static inline uint32_t cake__consistent_below(const cake__consistent_run_t *run, uint64_t bound)
+{
+    return (uint32_t)cake__below(run->trial, CAKE__TRIAL_DRAW_WORKLOAD, bound);
+}
+
+/* consistent_workload.c */
+/* Adds a random request, or the three requests of a watched transaction. */
+void cake__pipeline_add_any(cake__pipeline_t *pipeline);
+/* Repeats a request until it succeeds. Reports a violation if the request still fails long after the faults. */
+void cake__require_success(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand);
+
+/* consistent_incidents.c. Time passes in these functions. */
+/* Rescues the registers, or has new acceptors chosen, if that is necessary. Returns false after a violation. */
+bool cake__repair_registers(cake__trial_t *trial);
+/* Rescues the group from its newest replica. Returns false if no usable replica is left. */
+bool cake__rescue_database(cake__consistent_run_t *run);
+/* Draws which incidents happen. The cluster must be healthy before the call, and is healthy afterward. */
+void cake__run_incidents(cake__consistent_run_t *run);
+
 /* consistent_clients.c */
 cake__pipeline_t *cake__pipeline_new(cake__consistent_run_t *run, cake__trial_node_t *node);
 /* Adds a copy of the request to the newest pipeline, and returns its number. */
 uint32_t cake__pipeline_add(cake__pipeline_t *pipeline, cake__demand_t demand);
 /* The client disconnects after this time, unless the time is 0. */
 void cake__pipeline_send(cake__pipeline_t *pipeline, uint64_t patience_ms);
+/* The requests that are added after this call are not sent until cake__pipeline_resume. */
+void cake__pipeline_hold(cake__pipeline_t *pipeline);
+void cake__pipeline_resume(cake__pipeline_t *pipeline);
+/* Runs the simulation until the connection is closed. The client must have a limited patience. */
+void cake__pipeline_await(cake__pipeline_t *pipeline);
 void cake__pipeline_free(cake__pipeline_t *pipeline);
 
 /* check_consistent.c */
@@ -137,9 +190,15 @@ void cake__check_log_element(cake__consistent_run_t *run, uint32_t reader, unsig
                              cake_slice_t element);
 /* Checks an element that has left a queue, or is in it at the end. Returns the number of its push, or 0. */
 uint32_t cake__check_queue_element(cake__consistent_run_t *run, unsigned queue, cake_slice_t element);
-/* Returns the dataset of the replicas, or NULL if they differ. */
-const cake__dataset_t *cake__agreed_dataset(const cake__consistent_run_t *run);
+/* Allows a rescue to take back the requests from this number on. A rejected request must still not have run. */
+void cake__forget_outcomes(cake__consistent_run_t *run, uint32_t first);
 void cake__check_blocked_clients(cake__consistent_run_t *run, const cake__dataset_t *dataset);
 void cake__check_consistent_history(cake__consistent_run_t *run, const cake__dataset_t *dataset);
+
+/* check_datasets.c */
+/* Checks the replica of every node that is up against the replicas that have been seen before. */
+void cake__check_datasets(cake__consistent_run_t *run);
+/* Returns the dataset of the replicas, or NULL if they differ. */
+const cake__dataset_t *cake__agreed_dataset(const cake__consistent_run_t *run);
 
 #endif

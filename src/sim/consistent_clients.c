@@ -4,11 +4,17 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#define READ_BYTES 1024u
-#define LINE_BYTES 1024u
+#define READ_BYTES  1024u
+#define LINE_BYTES  1024u
+#define CACHE_KEYS  64u
+#define CACHE_TTL_S 1000000u /* No key expires, although clocks jump by a day. */
+#define BULK_WRITES 32u
+#define BULK_BYTES  8192u
 
-/* Spaces separate the words of a command, so the scripts use tabs. The loop exceeds the budget of the event loop. */
+/* Spaces separate the words of a command, so the scripts use tabs. The loop exceeds the budget of the event loop, and
+ * the short form exceeds a lowered budget. */
 #define LONG_LUA    "local\tt={};for\ti=1,500\tdo\tt[i]='x'\tend;for\ti=1,62\tdo\tredis.call('MGET',unpack(t))\tend;"
+#define SHORT_LUA   "for\ti=1,200\tdo\tredis.call('GET','x')\tend;"
 #define FAILING_LUA "string.rep('x',2^30);"
 
 /* ---- Commands ---------------------------------------------------------------------------------------------------- */
@@ -78,11 +84,12 @@ static command_list_t list_commands(const cake__consistent_run_t *run, const cak
 static void add_script(cake__pipeline_t *pipeline, const cake__demand_t *demand)
 {
     const command_list_t list = list_commands(pipeline->run, demand);
+    const char *long_lua = pipeline->run->loop_budget == 0 ? LONG_LUA : SHORT_LUA;
     char calls[LINE_BYTES] = "";
     for (size_t i = 0, len = 0; i < list.count; i++)
         len += (size_t)snprintf(calls + len, sizeof calls - len, "redis.call('%s'),", list.lines[i]);
     add_command(pipeline, "EVAL local\tr={%s};%sreturn\tr 0", calls,
-                demand->kind == CAKE__DEMAND_LONG_SCRIPT      ? LONG_LUA
+                demand->kind == CAKE__DEMAND_LONG_SCRIPT      ? long_lua
                 : demand->kind == CAKE__DEMAND_FAILING_SCRIPT ? FAILING_LUA
                                                               : "");
 }
@@ -100,6 +107,39 @@ static void add_transaction(cake__pipeline_t *pipeline, cake__demand_t *demand)
         add_command(pipeline, "EXEC");
     demand->replies_before = (uint32_t)(is_multi ? 1 + list.count : list.count / 2);
     demand->replies_after = (uint32_t)(is_multi ? 0 : list.count / 2);
+}
+
+static void add_cache_writes(cake__pipeline_t *pipeline, cake__demand_t *demand)
+{
+    demand->replies_before = cake__consistent_below(pipeline->run, 8);
+    for (uint32_t i = 0; i <= demand->replies_before; i++) {
+        const unsigned key = cake__consistent_below(pipeline->run, CACHE_KEYS);
+        const int len = (int)cake__consistent_below(pipeline->run, 400);
+        add_command(pipeline, "SET cache%u %0*u EX %u", key, len, (unsigned)demand->number, CACHE_TTL_S);
+    }
+}
+
+/* The result is the reply to the last write. */
+static void add_bulk_writes(cake__pipeline_t *pipeline, cake__demand_t *demand)
+{
+    for (uint32_t i = 0; i < BULK_WRITES; i++) {
+        add_command(pipeline, "SETRANGE bulk %u x", BULK_BYTES);
+        add_command(pipeline, "DEL bulk");
+    }
+    demand->replies_before = 2 * BULK_WRITES - 2;
+    demand->replies_after = 1;
+}
+
+/* A node forwards CONFIG SET in one way inside a transaction, and in another way outside. */
+static void add_memory_limit(cake__pipeline_t *pipeline, cake__demand_t *demand)
+{
+    const bool is_multi = cake__consistent_below(pipeline->run, 2) == 0;
+    if (is_multi)
+        add_command(pipeline, "MULTI");
+    add_command(pipeline, "CONFIG SET maxmemory %u", (unsigned)demand->target);
+    if (is_multi)
+        add_command(pipeline, "EXEC");
+    demand->replies_before = is_multi ? 2 : 0;
 }
 
 static void add_commands(cake__pipeline_t *pipeline, cake__demand_t *demand)
@@ -127,8 +167,20 @@ static void add_commands(cake__pipeline_t *pipeline, cake__demand_t *demand)
         add_command(pipeline, "SET key%u 1 PX %u", number, ms);
     else if (demand->kind == CAKE__DEMAND_GET_TTL)
         add_command(pipeline, "GET key%u", target);
-    else if (demand->kind == CAKE__DEMAND_PUBLISH)
+    else if (demand->kind == CAKE__DEMAND_PUBLISH && target == 0)
         add_command(pipeline, "PUBLISH news %04u", number);
+    else if (demand->kind == CAKE__DEMAND_PUBLISH)
+        add_command(pipeline, "EVAL_RO return\tredis.call('PUBLISH','news',ARGV[1]) 0 %04u", number);
+    else if (demand->kind == CAKE__DEMAND_LOAD_SCRIPT)
+        add_command(pipeline, "SCRIPT LOAD return\t%04u", number);
+    else if (demand->kind == CAKE__DEMAND_LIST_KEYS)
+        add_command(pipeline, "KEYS log*");
+    else if (demand->kind == CAKE__DEMAND_FILL_CACHE)
+        add_cache_writes(pipeline, demand);
+    else if (demand->kind == CAKE__DEMAND_LIMIT_MEMORY)
+        add_memory_limit(pipeline, demand);
+    else if (demand->kind == CAKE__DEMAND_BULK)
+        add_bulk_writes(pipeline, demand);
     else
         add_command(pipeline, "SUBSCRIBE news __keyspace@0__:log0");
 }
@@ -245,8 +297,12 @@ static void check_success(cake__consistent_run_t *run, cake__demand_t *demand, c
         demand->kind == CAKE__DEMAND_MOVE ? (uint32_t)answer.number : cake__check_queue_element(run, 0, answer.text);
 }
 
-static bool is_error_expected(const cake__trial_t *trial, const cake__demand_t *demand, cake_slice_t error)
+static bool is_error_expected(const cake__consistent_run_t *run, const cake__demand_t *demand, cake_slice_t error)
 {
+    const cake__trial_t *trial = run->trial;
+    if (has_prefix(error, "OOM ") || has_prefix(error, "EXECABORT Transaction discarded because of: OOM "))
+        return run->policy != NULL || (trial->plan.kinds & CAKE_SIM_ALLOC) != 0 ||
+               demand->kind == CAKE__DEMAND_FAILING_SCRIPT;
     if (has_prefix(error, "UNCERTAIN ") || has_prefix(error, "NOREPLICAS "))
         return trial->plan.kinds != 0;
     return demand->kind == CAKE__DEMAND_FAILING_SCRIPT || (trial->plan.kinds & CAKE_SIM_ALLOC) != 0;
@@ -262,7 +318,7 @@ static void check_reply(cake__pipeline_t *pipeline, cake__demand_t *demand, cake
     demand->reply_tick = ++run->ticks;
     if (answer.kind == '-') {
         demand->outcome = has_prefix(answer.text, "UNCERTAIN ") ? CAKE__DEMAND_UNCERTAIN : CAKE__DEMAND_REJECTED;
-        (void)cake__demand_require(run, demand->number, is_error_expected(run->trial, demand, answer.text),
+        (void)cake__demand_require(run, demand->number, is_error_expected(run, demand, answer.text),
                                    "has failed unexpectedly");
     } else if (demand->kind == CAKE__DEMAND_MULTI && is_null(answer)) {
         demand->outcome = CAKE__DEMAND_REJECTED;
@@ -326,12 +382,24 @@ static void close_stream(void *arg)
 static void on_connect(void *arg, int err)
 {
     cake__pipeline_t *pipeline = arg;
-    const cake_slice_t bytes = cake__buf_slice(&pipeline->out);
+    const cake_slice_t bytes =
+        cake__slice(pipeline->out.data, pipeline->held_from != 0 ? pipeline->held_from : pipeline->out.len);
     if (err == 0 && env_of(pipeline)->ops->stream_write(pipeline->stream, &bytes, 1) == 0)
         return;
     for (uint32_t i = pipeline->first; i < pipeline->end && err != 0; i++)
         pipeline->run->demands[i]->outcome = CAKE__DEMAND_REJECTED;
     close_stream(pipeline);
+}
+
+static void write_held_bytes(void *arg)
+{
+    cake__pipeline_t *pipeline = arg;
+    if (pipeline->is_closed)
+        return;
+    const cake_slice_t bytes =
+        cake__slice(pipeline->out.data + pipeline->held_from, pipeline->out.len - pipeline->held_from);
+    if (env_of(pipeline)->ops->stream_write(pipeline->stream, &bytes, 1) != 0)
+        close_stream(pipeline);
 }
 
 static void on_buffer(void *arg, void **data, size_t *size)
@@ -397,6 +465,7 @@ cake__pipeline_t *cake__pipeline_new(cake__consistent_run_t *run, cake__trial_no
                                    .end = run->demand_count,
                                    .next = run->demand_count,
                                    .dial = {.fn = dial, .arg = pipeline},
+                                   .resume = {.fn = write_held_bytes, .arg = pipeline},
                                    .hang_up = {.fn = close_stream, .arg = pipeline},
                                    .in.alloc = &cake__libc_alloc,
                                    .out.alloc = &cake__libc_alloc,
@@ -418,12 +487,38 @@ uint32_t cake__pipeline_add(cake__pipeline_t *pipeline, cake__demand_t demand)
     return demand.number;
 }
 
-void cake__pipeline_send(cake__pipeline_t *pipeline, uint64_t patience_ms)
+static void hang_up_after(cake__pipeline_t *pipeline, uint64_t delay_ms)
 {
     cake__world_t *world = pipeline->run->trial->world;
+    cake__world_at(world, cake__world_now_ns(world) + delay_ms * CAKE_NS_PER_MS, on_impatient, pipeline);
+}
+
+void cake__pipeline_send(cake__pipeline_t *pipeline, uint64_t patience_ms)
+{
     env_of(pipeline)->ops->post(env_of(pipeline), &pipeline->dial);
     if (patience_ms != 0)
-        cake__world_at(world, cake__world_now_ns(world) + patience_ms * CAKE_NS_PER_MS, on_impatient, pipeline);
+        hang_up_after(pipeline, patience_ms);
+}
+
+void cake__pipeline_hold(cake__pipeline_t *pipeline)
+{
+    pipeline->held_from = pipeline->out.len;
+}
+
+void cake__pipeline_resume(cake__pipeline_t *pipeline)
+{
+    env_of(pipeline)->ops->post(env_of(pipeline), &pipeline->resume);
+    hang_up_after(pipeline, CAKE__PATIENCE_MS);
+}
+
+static bool is_pipeline_closed(void *pipeline)
+{
+    return ((const cake__pipeline_t *)pipeline)->is_closed;
+}
+
+void cake__pipeline_await(cake__pipeline_t *pipeline)
+{
+    (void)cake__world_run_until(pipeline->run->trial->world, is_pipeline_closed, pipeline, CAKE_NEVER);
 }
 
 void cake__pipeline_free(cake__pipeline_t *pipeline)

@@ -1,15 +1,19 @@
 /* consistent_workload.c has the hooks of the workload for consistent Redis databases. See consistent.h. */
 #include "sim/consistent.h"
 
-#define PATIENCE_MS   15000u
-#define RECOVERY_NS   (15 * CAKE__SECOND_NS) /* Requests may still fail for this long after the faults. */
-#define POLL_NS       (CAKE__SECOND_NS / 2)
-#define FINAL_DEMANDS 2000u /* The last step and the final rounds need fewer requests than this. */
-#define ALL_LOGS      ((1u << CAKE__LOGS) - 1)
+#include "group/peers.h"
+#include "resp/consistent/runner.h"
+
+#define RECOVERY_NS           (15 * CAKE__SECOND_NS) /* Requests may still fail for this long after the faults. */
+#define POLL_NS               (CAKE__SECOND_NS / 2)
+#define FINAL_DEMANDS         2000u /* The last step and the final rounds need fewer requests than this. */
+#define ENTRY_DIVISOR         2048u /* A log entry then has at most 223 KiB. */
+#define SMALL_ENTRY_STEPS_MAX 400u  /* The replies of a longer run could fill such an entry. */
+#define ALL_LOGS              ((1u << CAKE__LOGS) - 1)
 
 static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
 {
-    return (uint32_t)cake__below(run->trial, CAKE__TRIAL_DRAW_WORKLOAD, bound);
+    return cake__consistent_below(run, bound);
 }
 
 /* ---- Requests ---------------------------------------------------------------------------------------------------- */
@@ -43,15 +47,18 @@ static void add_watched_transaction(cake__pipeline_t *pipeline)
 static cake__demand_kind_t draw_kind(cake__consistent_run_t *run)
 {
     static const uint8_t weights[] = {
-        [CAKE__DEMAND_COMMAND] = 16,       [CAKE__DEMAND_MULTI] = 6,   [CAKE__DEMAND_SCRIPT] = 4,
-        [CAKE__DEMAND_LONG_SCRIPT] = 1,    [CAKE__DEMAND_WATCH] = 4,   [CAKE__DEMAND_PUSH] = 7,
-        [CAKE__DEMAND_FAILING_SCRIPT] = 1, [CAKE__DEMAND_POP] = 5,     [CAKE__DEMAND_MOVE] = 5,
-        [CAKE__DEMAND_SET_TTL] = 1,        [CAKE__DEMAND_GET_TTL] = 8, [CAKE__DEMAND_PUBLISH] = 1};
+        [CAKE__DEMAND_COMMAND] = 16,       [CAKE__DEMAND_MULTI] = 6,     [CAKE__DEMAND_SCRIPT] = 4,
+        [CAKE__DEMAND_LONG_SCRIPT] = 1,    [CAKE__DEMAND_WATCH] = 4,     [CAKE__DEMAND_PUSH] = 7,
+        [CAKE__DEMAND_FAILING_SCRIPT] = 1, [CAKE__DEMAND_POP] = 5,       [CAKE__DEMAND_MOVE] = 5,
+        [CAKE__DEMAND_SET_TTL] = 1,        [CAKE__DEMAND_GET_TTL] = 8,   [CAKE__DEMAND_PUBLISH] = 2,
+        [CAKE__DEMAND_LOAD_SCRIPT] = 1,    [CAKE__DEMAND_LIST_KEYS] = 2, [CAKE__DEMAND_FILL_CACHE] = 6,
+        [CAKE__DEMAND_LIMIT_MEMORY] = 3,   [CAKE__DEMAND_BULK] = 1};
     for (;;) {
         const cake__demand_kind_t kind = draw_below(run, CAKE_COUNT_OF(weights));
         if ((run->kinds >> kind & 1) == 0 || draw_below(run, weights[CAKE__DEMAND_COMMAND]) >= weights[kind])
             continue;
-        if (kind == CAKE__DEMAND_LONG_SCRIPT && --run->long_scripts_left == 0)
+        if ((kind == CAKE__DEMAND_LONG_SCRIPT && --run->long_scripts_left == 0) ||
+            (kind == CAKE__DEMAND_BULK && --run->bulks_left == 0))
             run->kinds &= ~(1u << kind);
         return kind == CAKE__DEMAND_GET_TTL && run->latest_ttl == 0 ? CAKE__DEMAND_SET_TTL : kind;
     }
@@ -63,7 +70,20 @@ static bool believes_it_leads(const cake__consistent_run_t *run, const cake__tri
     return node->state == CAKE__IS_UP && port != NULL && cake__executor_leader(&port->consistent.executor) == node->id;
 }
 
-static void add_any_demand(cake__pipeline_t *pipeline)
+/* The limit follows the keys that cannot be evicted, because it would otherwise soon reject every write. */
+static uint32_t draw_memory_limit(const cake__consistent_run_t *run)
+{
+    uint32_t bytes = (uint32_t)run->permanent_bytes + 1000 + draw_below(run, 12000);
+    for (uint32_t i = 1; i < run->demand_count; i++) {
+        if (run->demands[i]->kind == CAKE__DEMAND_LIMIT_MEMORY && run->demands[i]->target == bytes) {
+            bytes++;
+            i = 0;
+        }
+    }
+    return bytes;
+}
+
+void cake__pipeline_add_any(cake__pipeline_t *pipeline)
 {
     cake__consistent_run_t *run = pipeline->run;
     if (run->leaders_only_read && believes_it_leads(run, pipeline->node)) {
@@ -78,8 +98,10 @@ static void add_any_demand(cake__pipeline_t *pipeline)
     }
     if (demand.kind < CAKE__DEMAND_WATCH)
         demand = draw_transaction(run, demand.kind);
-    else if (demand.kind == CAKE__DEMAND_PUSH)
+    else if (demand.kind == CAKE__DEMAND_PUSH || demand.kind == CAKE__DEMAND_PUBLISH)
         demand.target = draw_below(run, 2);
+    else if (demand.kind == CAKE__DEMAND_LIMIT_MEMORY)
+        demand.target = draw_memory_limit(run);
     else if (demand.kind == CAKE__DEMAND_GET_TTL)
         demand.target = run->latest_ttl;
     else if (demand.kind == CAKE__DEMAND_SET_TTL || draw_below(run, 3) == 0)
@@ -109,7 +131,7 @@ static void wake_waiter(void *arg)
     cake__consistent_run_t *run = waiter->run;
     if (run->trial->is_chaotic && run->demand_count < CAKE__DEMANDS_MAX - FINAL_DEMANDS)
         (void)send_alone(run, draw_node(run), (cake__demand_t){.kind = CAKE__DEMAND_WAKE, .target = waiter->first},
-                         PATIENCE_MS);
+                         CAKE__PATIENCE_MS);
 }
 
 static void start_waiter(cake__consistent_run_t *run, cake__trial_node_t *node, uint64_t delay_ms)
@@ -138,6 +160,8 @@ static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t
 {
     cake__consistent_run_t *run = arg;
     cake__trial_node_t *node = sim->nodes[node_id - 1];
+    if (sim->result->steps % 4 == 0)
+        cake__check_datasets(run);
     if (run->bursts_left == 0 || run->demand_count >= CAKE__DEMANDS_MAX - FINAL_DEMANDS)
         return;
     if (--run->bursts_left == 0) {
@@ -156,26 +180,21 @@ static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t
     for (uint32_t left = 1 + draw_below(run, 2); left > 0; left--, node = draw_node(run)) {
         cake__pipeline_t *pipeline = cake__pipeline_new(run, node);
         for (uint32_t count = 1 + draw_below(run, 4); count > 0; count--)
-            add_any_demand(pipeline);
-        cake__pipeline_send(pipeline, draw_below(run, 40) == 0 ? 1 + draw_below(run, 300) : PATIENCE_MS);
+            cake__pipeline_add_any(pipeline);
+        cake__pipeline_send(pipeline, draw_below(run, 40) == 0 ? 1 + draw_below(run, 300) : CAKE__PATIENCE_MS);
     }
 }
 
 /* ---- The final round --------------------------------------------------------------------------------------------- */
 
-static bool is_pipeline_closed(void *pipeline)
-{
-    return ((const cake__pipeline_t *)pipeline)->is_closed;
-}
-
-static void require_progress(cake__consistent_run_t *run, cake__trial_node_t *node)
+void cake__require_success(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand)
 {
     cake__trial_t *trial = run->trial;
-    const cake__demand_t transaction = {.kind = CAKE__DEMAND_MULTI, .reads = ALL_LOGS, .appends = ALL_LOGS};
     while (!cake__has_failed(trial)) {
         const bool must_succeed = cake__world_now_ns(trial->world) >= trial->calm_since_ns + RECOVERY_NS;
-        cake__pipeline_t *pipeline = send_alone(run, node, transaction, PATIENCE_MS);
-        (void)cake__world_run_until(trial->world, is_pipeline_closed, pipeline, CAKE_NEVER);
+        cake__pipeline_t *pipeline = send_alone(run, node, demand, CAKE__PATIENCE_MS);
+        cake__pipeline_await(pipeline);
+        cake__check_datasets(run);
         const bool has_succeeded = run->demands[pipeline->first]->outcome == CAKE__DEMAND_SUCCEEDED;
         if (must_succeed)
             (void)cake__demand_require(run, pipeline->first, has_succeeded, "has failed long after the faults");
@@ -185,12 +204,23 @@ static void require_progress(cake__consistent_run_t *run, cake__trial_node_t *no
     }
 }
 
+static void require_progress(cake__consistent_run_t *run)
+{
+    const cake__demand_t transaction = {.kind = CAKE__DEMAND_MULTI, .reads = ALL_LOGS, .appends = ALL_LOGS};
+    if (run->policy != NULL)
+        cake__require_success(run, draw_node(run), (cake__demand_t){.kind = CAKE__DEMAND_LIMIT_MEMORY});
+    run->kinds &= ~(1u << CAKE__DEMAND_LIMIT_MEMORY);
+    for (uint32_t i = 0; i < run->trial->node_count; i++)
+        cake__require_success(run, run->trial->nodes[i], transaction);
+}
+
 /* Returns NULL after reporting a violation. The first pause lets the last messages reach the subscribers. */
 static const cake__dataset_t *await_agreement(cake__consistent_run_t *run)
 {
     const cake__dataset_t *dataset = NULL;
     for (uint64_t waited_ns = 0; dataset == NULL && waited_ns < RECOVERY_NS; waited_ns += 2 * POLL_NS) {
         cake__world_run_for(run->trial->world, 2 * POLL_NS);
+        cake__check_datasets(run);
         dataset = cake__agreed_dataset(run);
     }
     if (dataset == NULL)
@@ -212,21 +242,84 @@ static void count_outcomes(const cake__consistent_run_t *run, cake_sim_result_t 
     }
 }
 
-/* The blocked clients are checked first, because a further write could wake them. */
-static void check_run(void *arg, cake_sim_t *sim)
+/* Returns false if the history proves nothing, or if no replica is left to compare it with. */
+static bool repair_damage(cake__consistent_run_t *run)
 {
-    cake__consistent_run_t *run = arg;
+    cake__trial_t *trial = run->trial;
+    if (trial->groups->has_lost_registers && !cake__may_groups_form_twice(trial) && !cake__repair_registers(trial))
+        return false;
+    cake__check_datasets(run);
+    if (!cake__is_any_group_lost(trial))
+        return true;
+    cake__forget_outcomes(run, 1);
+    if (!cake__rescue_database(run))
+        return false;
+    require_progress(run);
+    return cake__await_recovery(trial);
+}
+
+/* The blocked clients are checked first, because a further write could wake them. */
+static void run_final_round(cake__consistent_run_t *run)
+{
     const cake__dataset_t *dataset = await_agreement(run);
     if (dataset != NULL)
         cake__check_blocked_clients(run, dataset);
-    for (uint32_t i = 0; i < sim->node_count; i++)
-        require_progress(run, sim->nodes[i]);
-    if (!cake__has_failed(sim) && (dataset = await_agreement(run)) != NULL)
+    require_progress(run);
+    if (run->has_small_entries)
+        cake__require_success(run, draw_node(run), (cake__demand_t){.kind = CAKE__DEMAND_BULK});
+    const uint32_t demand_count = run->demand_count;
+    cake__run_incidents(run);
+    if (run->demand_count != demand_count)
+        require_progress(run);
+    if (!cake__has_failed(run->trial) && (dataset = await_agreement(run)) != NULL)
         cake__check_consistent_history(run, dataset);
+}
+
+static void check_run(void *run, cake_sim_t *sim)
+{
+    if (repair_damage(run))
+        run_final_round(run);
     count_outcomes(run, sim->result);
 }
 
 /* ---- Starting and stopping --------------------------------------------------------------------------------------- */
+
+/* With the real limits, only megabytes of data would move a command to a worker, or fill a log entry. */
+static void draw_limits(cake__consistent_run_t *run)
+{
+    static const char *const policies[] = {"volatile-lru", "volatile-random", "volatile-ttl"};
+    const uint32_t evicting_kinds = 1u << CAKE__DEMAND_FILL_CACHE | 1u << CAKE__DEMAND_LIMIT_MEMORY;
+    if (draw_below(run, 4) != 0) {
+        run->loop_budget = 16u << draw_below(run, 4);
+        run->keys_per_unit = 1 + draw_below(run, 3);
+        run->long_scripts_left = 12;
+    }
+    if (draw_below(run, 3) == 0)
+        run->policy = policies[draw_below(run, CAKE_COUNT_OF(policies))];
+    run->kinds = run->policy != NULL ? run->kinds | evicting_kinds : run->kinds & ~evicting_kinds;
+    run->has_small_entries = draw_below(run, 4) == 0 && run->trial->options.steps <= SMALL_ENTRY_STEPS_MAX;
+    run->bulks_left = 2;
+    if (!run->has_small_entries)
+        run->kinds &= ~(1u << CAKE__DEMAND_BULK);
+    cake__note(run->trial, "the loop budget is %u, the eviction policy is %s, and log entries are %s",
+               (unsigned)run->loop_budget, run->policy != NULL ? run->policy : "unused",
+               run->has_small_entries ? "small" : "large");
+}
+
+/* The limit of a record stays, because a record may also carry a megabyte of small entries, or of a snapshot. */
+static void lower_limits(const cake__consistent_run_t *run, const cake__consistent_t *consistent)
+{
+    cake__group_limits_t *limits = &consistent->groups->peers->limits;
+    if (run->loop_budget != 0) {
+        consistent->runner->loop_budget = run->loop_budget;
+        consistent->runner->keys_per_unit = run->keys_per_unit;
+    }
+    if (run->has_small_entries) {
+        const size_t record_bytes = limits->record_bytes;
+        *limits = cake__group_limits(ENTRY_DIVISOR);
+        limits->record_bytes = record_bytes;
+    }
+}
 
 /* Each run leaves out about a quarter of the kinds of requests. */
 static void *begin_run(cake_sim_t *sim, void *arg)
@@ -247,6 +340,7 @@ static void *begin_run(cake_sim_t *sim, void *arg)
         run->isolations_left = draw_below(run, 4);
     }
     run->power_cuts_left = draw_below(run, 3);
+    draw_limits(run);
     cake__list_init(&run->pipelines);
     cake__observed_group(sim, CAKE_REDIS_GROUP)->replicas = run->replicas;
     cake__note(sim, "the consistent databases have %u replicas", (unsigned)run->replicas);
@@ -282,8 +376,11 @@ static int open_port(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t *
     options.groups = cake_sim_groups(sim, node_id);
     options.consistent_dbs = 1u | 1u << run->log_dbs[1];
     options.replicas = run->replicas;
+    options.max_memory_policy = run->policy;
     const int err = cake_redis_open(store, &options, &port);
     run->ports[node_id - 1] = err == 0 ? (cake__resp_server_t *)port : NULL;
+    if (err == 0)
+        lower_limits(run, &run->ports[node_id - 1]->consistent);
     return err;
 }
 

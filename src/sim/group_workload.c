@@ -443,35 +443,16 @@ static bool is_round_over(void *arg)
     return run->pending == 0 || cake__has_failed(run->trial);
 }
 
-static bool has_newer_log(const cake_group_state_t *a, const cake_group_state_t *b)
-{
-    return a->last_term != b->last_term ? a->last_term > b->last_term : a->last_index > b->last_index;
-}
-
 /* Rescues the replica with the newest log. Returns false if no replica is left. */
 static bool rescue_group(chain_group_t *group)
 {
-    cake__trial_t *trial = group->run->trial;
-    cake__observed_group_t *observed = group->observed;
-    cake__trial_node_t *best = NULL;
+    cake__trial_node_t *best = cake__newest_replica(group->run->trial, group->observed);
     cake_group_t *handle;
-    for (uint32_t i = 0; i < trial->node_count; i++) {
-        if ((observed->holders >> i & 1) != 0 &&
-            (best == NULL || has_newer_log(&observed->states[i], &observed->states[best->id - 1])))
-            best = trial->nodes[i];
-    }
-    if (best == NULL || cake__may_groups_form_twice(trial) || open_handle(group, best, &handle) != 0)
+    if (best == NULL || open_handle(group, best, &handle) != 0)
         return false;
-    const int err = cake_group_rescue(handle);
-    cake__note_of(best, CAKE__MARK_EVENT, "rescues group %s: %s", group->name, err == 0 ? "ok" : cake_err_name(err));
-    if (err != 0) /* After CAKE_ECONFLICT, the group still has its majority and must serve requests. */
-        return err == CAKE_ECONFLICT;
-    group->is_rescued = true;
-    trial->result->rescues++;
-    cake__observe_groups(best);
-    observed->rescued_term = observed->states[best->id - 1].term;
-    observed->commit_index = 0;
-    return true;
+    const int err = cake__rescue_replica(best, group->observed, handle);
+    group->is_rescued |= err == 0;
+    return err == 0 || err == CAKE_ECONFLICT; /* After CAKE_ECONFLICT, the group has its majority and must serve. */
 }
 
 /* The transfer races with the requests of the final round. Its target may not be a voter. */

@@ -4,6 +4,7 @@
  * therefore wraps each state and view, and frees those that a crashed process leaves behind. */
 #include "sim/groups.h"
 
+#include "group/wal.h"
 #include "sim/registers.h"
 
 #include <datacake/redis.h>
@@ -169,6 +170,63 @@ void cake__trial_groups_start(cake__trial_t *trial)
     cake__world_at(trial->world, trial->chaos_ends_ns + 1, on_drain_timer, trial);
 }
 
+static bool has_newer_log(const cake_group_state_t *a, const cake_group_state_t *b)
+{
+    return a->last_term != b->last_term ? a->last_term > b->last_term : a->last_index > b->last_index;
+}
+
+cake__trial_node_t *cake__newest_replica(const cake__trial_t *trial, const cake__observed_group_t *group)
+{
+    cake__trial_node_t *best = NULL;
+    for (uint32_t i = 0; i < trial->node_count; i++) {
+        if ((group->holders >> i & 1) != 0 &&
+            (best == NULL || has_newer_log(&group->states[i], &group->states[best->id - 1])))
+            best = trial->nodes[i];
+    }
+    return cake__may_groups_form_twice(trial) ? NULL : best;
+}
+
+int cake__rescue_replica(cake__trial_node_t *node, cake__observed_group_t *group, cake_group_t *handle)
+{
+    const int err = cake_group_rescue(handle);
+    cake__note_of(node, CAKE__MARK_EVENT, "rescues group %s: %s", group->name, err == 0 ? "ok" : cake_err_name(err));
+    if (err != 0)
+        return err;
+    node->trial->result->rescues++;
+    cake__observe_groups(node);
+    group->rescued_term = group->states[node->id - 1].term;
+    group->commit_index = 0;
+    return 0;
+}
+
+/* ---- A log that loses its tail ----------------------------------------------------------------------------------- */
+
+void cake__trial_groups_lose_tail(cake__trial_node_t *node)
+{
+    cake__trial_t *trial = node->trial;
+    const cake__wal_position_t position = node->group_host->groups->wal->position;
+    const uint64_t count = cake__min_u64(1 + draw_below(trial, UINT64_C(1) << draw_below(trial, 8)), position.row);
+    const bool is_lasting = draw_below(trial, 3) != 0;
+    cake__node_crash(node, CAKE__CRASH_DRAWN);
+    if (count == 0)
+        return;
+    cake__note_of(node, CAKE__MARK_DEATH, "the last %u rows of its WAL are %s", (unsigned)count,
+                  is_lasting ? "lost" : "unreadable at the next start");
+    node->disk.wal->forfeited_storage = position.storage;
+    /* A write that was running at the crash may have added one more row. */
+    cake__votes_lose_tail(node->disk.wal, position.row + 1 - count, position.row + 1, is_lasting);
+}
+
+/* A peer that has seen a later row would also expose the loss, but only while that peer is reachable. */
+static void check_storage_id(const cake__trial_node_t *node)
+{
+    cake__votes_t *wal = node->disk.wal;
+    if (node->group_host->groups->wal->position.storage == wal->forfeited_storage)
+        cake__violation(node->trial, "elections", "node %u has lost the tail of its WAL, but still votes", node->id);
+    if (wal->hidden_from != 0)
+        wal->hidden_from = wal->forfeited_storage = 0;
+}
+
 /* ---- Starting and stopping --------------------------------------------------------------------------------------- */
 
 /* The built-in workloads spend their time on the groups, and have shorter runs with more frequent faults. */
@@ -188,7 +246,14 @@ static void focus_plan(cake__trial_t *trial)
     plan->full_len_ms /= divisor;
     trial->groups->drain_ms /= divisor;
     trial->groups->options.replace_after_ms /= divisor;
-    if (plan->kinds == 0 || (trial->options.faults & CAKE_SIM_DISK_LOSS) == 0 || draw_below(trial, 4) != 0)
+    if (plan->kinds == 0 || (trial->options.faults & CAKE_SIM_DISK_LOSS) == 0)
+        return;
+    if (draw_below(trial, 8) == 0)
+        trial->groups->tail_loss_ms = 6000;
+    if (cake__has_consistent_workload(trial) && draw_below(trial, 4) == 0 &&
+        (plan->kinds & (CAKE_SIM_FORGET | CAKE_SIM_DUPLICATE_ID)) == 0) /* Those faults would excuse a second group. */
+        trial->groups->register_loss_ms = 3000;
+    if (draw_below(trial, 4) != 0)
         return;
     plan->kinds |= CAKE_SIM_DISK_LOSS;
     plan->hole_age_ms = cake__plan_hole_age_ms(plan->kinds);
@@ -244,8 +309,10 @@ int cake__trial_groups_open(cake__trial_node_t *node)
     if (err != 0) {
         cake_storage_close(options.wal);
         cake_storage_close(options.snapshots);
+        return err;
     }
-    return err;
+    check_storage_id(node);
+    return 0;
 }
 
 void cake__trial_groups_gone(cake__trial_node_t *node)

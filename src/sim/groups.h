@@ -10,12 +10,14 @@
 #include "sim/sim.h"
 
 #define CAKE__TRIAL_MACHINES_MAX 64u
+#define CAKE__REPAIR_NS          (60 * CAKE__SECOND_NS) /* Each step of a simulated operator must succeed within this time. */
 
 /* This struct holds what the replicas of one group have reported. In a set of nodes, bit i stands for the ID i + 1. */
 typedef struct cake__observed_group {
     cake__list_t link;
     char name[CAKE_GROUP_NAME_MAX + 1];
     cake__map_t leaders;       /* This map leads from a term to the cake__trial_node_t that led in that term. */
+    uint64_t id;               /* This is the ID of the group, or 0 before the first report. */
     uint64_t commit_index;     /* This is the greatest commit index that any replica has reported. */
     uint64_t essential_nodes;  /* Each of these nodes was at some time one of at most two voters. */
     uint32_t replicas;         /* The group must reach this many voters. The value is 0 if it is unknown. */
@@ -47,9 +49,13 @@ typedef struct cake__group_host {
 struct cake__trial_groups {
     cake_machine_t machines[CAKE__TRIAL_MACHINES_MAX];
     cake_groups_options_t options;
-    uint32_t drain_ms;       /* This is the mean time between two changes of the draining nodes, or 0. */
-    cake__list_t observed;   /* This list holds a cake__observed_group_t for each group. */
-    uint64_t activity;       /* This is the latest sum of the messages and WAL writes of all nodes. */
+    uint32_t drain_ms;     /* This is the mean time between two changes of the draining nodes, or 0. */
+    uint32_t tail_loss_ms; /* This member and the next one are the mean times until those faults, or 0. */
+    uint32_t register_loss_ms;
+    bool has_lost_registers;
+    bool is_restoring;     /* An operator restores a group in a healthy cluster, so no earlier fault excuses a split. */
+    cake__list_t observed; /* This list holds a cake__observed_group_t for each group. */
+    uint64_t activity;     /* This is the latest sum of the messages and WAL writes of all nodes. */
     uint64_t quiet_since_ns; /* The sum last changed at this time. */
 };
 
@@ -60,9 +66,27 @@ void cake__trial_groups_start(cake__trial_t *trial);
 int cake__trial_groups_open(cake__trial_node_t *node);
 void cake__trial_groups_gone(cake__trial_node_t *node);
 void cake__trial_groups_lose(cake__disk_t *disk); /* Loses the WAL, the snapshots, or both. */
+/* Crashes the node, and makes the last rows of its WAL unreadable. */
+void cake__trial_groups_lose_tail(cake__trial_node_t *node);
 void cake__trial_groups_free(cake__trial_t *trial);
 /* Makes the node's event loop report its replicas to the checker, and start or stop draining. */
 void cake__trial_groups_visit(cake__trial_node_t *node);
+
+/* Returns the node whose replica has the newest log, or NULL if the group has no replica or may exist twice. */
+cake__trial_node_t *cake__newest_replica(const cake__trial_t *trial, const cake__observed_group_t *group);
+/* Calls cake_group_rescue with the node's handle, informs the checkers, and returns the result of that call. */
+int cake__rescue_replica(cake__trial_node_t *node, cake__observed_group_t *group, cake_group_t *handle);
+
+/* acceptors.c */
+/* Returns whether the registers can serve calls. Otherwise, the function takes the next step of an operator. */
+bool cake__have_acceptors_quorum(cake__trial_t *trial, char *why, size_t size);
+
+/* settle.c */
+/* Runs the simulation until `holds` is true, and starts nodes that are down. Returns false after a violation. */
+bool cake__await(cake__trial_t *trial, const char *checker, bool (*holds)(cake__trial_t *trial, char *why, size_t size),
+                 uint64_t within_ns);
+/* Waits until the stores have converged and the groups have recovered. Returns false after a violation. */
+bool cake__await_recovery(cake__trial_t *trial);
 
 /* Returns the record of a group, which is created on first use. */
 cake__observed_group_t *cake__observed_group(cake__trial_t *trial, const char *name);
@@ -70,7 +94,8 @@ void cake__observe_groups(cake__trial_node_t *node);
 /* Returns whether the group has no leader, and a lost disk may have destroyed its majority. */
 bool cake__is_group_lost(const cake__trial_t *trial, const cake__observed_group_t *group);
 bool cake__is_any_group_lost(const cake__trial_t *trial);
-/* Returns whether a second set of acceptors may have created a group again. The history then proves nothing. */
+/* Returns whether the registers have lost the names of the groups, and the inventory may have missed every replica.
+ * A group may then have been created again, and its history proves nothing. */
 bool cake__may_groups_form_twice(const cake__trial_t *trial);
 bool cake__are_groups_recovered(cake__trial_t *trial, char *why, size_t size);
 bool cake__are_groups_idle(cake__trial_t *trial, char *why, size_t size);

@@ -83,7 +83,10 @@ typedef struct cake__votes {
     cake_storage_t *kept, *backup;
     cake__pending_t pending;
     bool is_open;
-    cake__order_t order; /* of an operator at this node */
+    /* These members describe a WAL that has lost its tail. */
+    uint64_t hidden_from;       /* The rows from this number on are unreadable at the next start, unless it is 0. */
+    uint64_t forfeited_storage; /* The node must not start with this storage ID while the rows are missing. */
+    cake__order_t order;        /* of an operator at this node */
     cake_post_t order_post;
     bool is_ordering;
 } cake__votes_t;
@@ -111,6 +114,10 @@ void cake__check_lock(const cake__history_t *history);
 void cake__registers_ask_any(cake__trial_node_t *node); /* a read */
 void cake__histories_end(cake__trial_t *trial);         /* checks them; clients go on with other keys */
 void cake__votes_open(cake__votes_t *votes);            /* draws whether a refused batch turns up */
+/* Erases a range of rows of a WAL. If is_lasting is false, the rows are only hidden until after the next start. */
+void cake__votes_lose_tail(cake__votes_t *wal, uint64_t first_row, uint64_t last_row, bool is_lasting);
+/* Returns whether some nodes may never have heard of the other nodes, or may have removed them. */
+bool cake__may_miss_members(const cake__trial_t *trial);
 void cake__acceptors_start(cake__trial_t *trial);
 void cake__acceptors_see(const cake__trial_node_t *node);
 void cake__check_history(const cake__history_t *history);

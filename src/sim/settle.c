@@ -206,13 +206,25 @@ static bool have_groups_recovered(cake__trial_t *trial)
     return trial->groups == NULL || await(trial, "groups", cake__are_groups_recovered, CONVERGENCE_NS);
 }
 
-/* Only the built-in workload knows how to leave out a lost group, and is known to send no further requests. */
+bool cake__await(cake__trial_t *trial, const char *checker, bool (*holds)(cake__trial_t *trial, char *why, size_t size),
+                 uint64_t within_ns)
+{
+    return await(trial, checker, holds, within_ns);
+}
+
+bool cake__await_recovery(cake__trial_t *trial)
+{
+    return await(trial, "convergence", is_still, convergence_ns(trial)) && have_groups_recovered(trial);
+}
+
+/* Only the built-in workloads can handle a lost group. The group workload is known to send no further requests. */
 static bool have_checked_groups(cake__trial_t *trial)
 {
     const bool is_built_in = cake__has_group_workload(trial);
     if (!have_groups_recovered(trial))
         return false;
-    if (trial->workload.check != NULL && (is_built_in || !cake__is_any_group_lost(trial)))
+    if (trial->workload.check != NULL &&
+        (is_built_in || cake__has_consistent_workload(trial) || !cake__is_any_group_lost(trial)))
         trial->workload.check(trial->run, trial);
     return have_groups_recovered(trial) &&
            (!is_built_in || await(trial, "idle", cake__are_groups_idle, CONVERGENCE_NS));

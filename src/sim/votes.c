@@ -1,6 +1,7 @@
 /* The storages of registers: one in memory for each disk, which fails, fills, is lost and is restored with that disk.
  * As there (disk.c), a batch that was refused may turn up at the next start, unless a later one was written.
  * The WAL and the snapshots of groups use two more storages of this type. */
+#include "group/wal.h"
 #include "sim/groups.h"
 #include "sim/registers.h"
 #include "storage/copy.h"
@@ -70,11 +71,18 @@ static cake_storage_t *to_read(cake_storage_t *storage)
     return fails(votes, votes->disk->trial->plan.read_error_rate) ? NULL : votes->kept;
 }
 
+static bool is_hidden(const cake__votes_t *votes, cake_slice_t key)
+{
+    return votes->hidden_from != 0 && key.len == 8 && cake__load_be(key.data, 8) >= votes->hidden_from;
+}
+
 static int votes_get(cake_storage_t *storage, cake_slice_t keyspace, cake_slice_t key, cake_doc_t **doc)
 {
     cake_storage_t *kept = to_read(storage);
     cake_doc_t *found;
     *doc = NULL;
+    if (is_hidden(votes_of(storage), key))
+        return CAKE_ENOTFOUND;
     int err = kept == NULL ? CAKE_EIO : kept->ops->get(kept, keyspace, key, &found);
     if (err != 0)
         return err;
@@ -83,11 +91,24 @@ static int votes_get(cake_storage_t *storage, cake_slice_t keyspace, cake_slice_
     return *doc == NULL ? CAKE_ENOMEM : 0;
 }
 
+typedef struct filtered_scan {
+    const cake__votes_t *votes;
+    cake_row_fn fn;
+    void *arg;
+} filtered_scan_t;
+
+static int pass_visible_row(void *arg, const cake_row_t *row)
+{
+    const filtered_scan_t *scan = arg;
+    return is_hidden(scan->votes, row->key) ? 0 : scan->fn(scan->arg, row);
+}
+
 static int votes_scan(cake_storage_t *storage, cake_slice_t keyspace, const cake_scan_t *range, cake_row_fn fn,
                       void *arg)
 {
     cake_storage_t *kept = to_read(storage);
-    return kept == NULL ? CAKE_EIO : kept->ops->scan(kept, keyspace, range, fn, arg);
+    filtered_scan_t scan = {votes_of(storage), fn, arg};
+    return kept == NULL ? CAKE_EIO : kept->ops->scan(kept, keyspace, range, pass_visible_row, &scan);
 }
 
 static int votes_keyspaces(cake_storage_t *storage, cake_name_fn fn, void *arg)
@@ -170,9 +191,24 @@ void cake__votes_lose(cake__votes_t *votes)
     CAKE_ASSERT(err == 0);
 }
 
+void cake__votes_lose_tail(cake__votes_t *wal, uint64_t first_row, uint64_t last_row, bool is_lasting)
+{
+    wal->hidden_from = is_lasting ? 0 : first_row;
+    for (uint64_t row = first_row; is_lasting && row <= last_row; row++) {
+        uint8_t key[8];
+        cake__store_be(key, row, sizeof key);
+        const cake_write_t erase = cake__group_row_write(CAKE__WAL, cake__slice(key, sizeof key), cake__slice(NULL, 0));
+        const int err = wal->kept->ops->write(wal->kept, &(cake_batch_t){.writes = &erase, .write_count = 1});
+        CAKE_ASSERT(err == 0);
+    }
+}
+
 void cake__votes_back_up(cake__votes_t *votes)
 {
-    int err = votes == NULL ? 0 : cake__memory_copy(votes->kept, &votes->backup);
+    if (votes == NULL)
+        return;
+    cake_storage_close(votes->backup);
+    int err = cake__memory_copy(votes->kept, &votes->backup);
     CAKE_ASSERT(err == 0);
 }
 
@@ -180,6 +216,7 @@ void cake__votes_restore(cake__votes_t *votes)
 {
     if (votes == NULL)
         return;
+    cake__pending_drop(&votes->pending);
     cake_storage_close(votes->kept);
     votes->kept = votes->backup;
     votes->backup = NULL;
