@@ -61,23 +61,34 @@ static bool has_folded(void *cluster)
     return ((cluster_t *)cluster)->members[1].store->stats.writes > 0;
 }
 
+static void copy_context(const site_t *site, int id, cake__context_t *out)
+{
+    cake_store_t *store = site->cluster.members[id].store;
+    const cake__held_t *keyspace = cake__keyspace_get(store, cake__slice_str("data"));
+    cake__context_init(out, store->alloc);
+    assert_int_equal(cake__context_copy(out, cake__keyspace_context(keyspace)), 0);
+}
+
+/* Leaves two shares of ended runs of node 1, which add up to 105. */
+static void leave_two_shares(site_t *site)
+{
+    assert_answer(&site->clients[1], "INCRBY k 100", ":100\r\n");
+    restart(site, 1);
+    assert_answer(&site->clients[1], "INCRBY k 5", ":105\r\n");
+    restart(site, 1);
+}
+
 static void a_folded_share_is_not_counted_twice(void **state)
 {
     site_t site;
     cake__context_t stable;
     open_site(&site, 0, DATA);
-    assert_answer(&site.clients[1], "INCRBY k 100", ":100\r\n");
-    restart(&site, 1);
-    assert_answer(&site.clients[1], "INCRBY k 5", ":105\r\n");
-    restart(&site, 1);
+    leave_two_shares(&site);
 
     /* Node 1 folds one of its two old shares into the other, and every node receives the result. */
     cluster_wait(&site.cluster, has_folded, 60000);
     converge(&site);
-    cake_store_t *store = site.cluster.members[1].store;
-    cake__context_init(&stable, store->alloc);
-    assert_int_equal(
-        cake__context_copy(&stable, cake__keyspace_context(cake__keyspace_get(store, cake__slice_str("data")))), 0);
+    copy_context(&site, 1, &stable);
 
     /* Node 3 deletes the folded share. Node 1 receives that delete, but node 2 does not. */
     cake__world_cut_both(site.cluster.world, 2, 3, true);
@@ -92,6 +103,31 @@ static void a_folded_share_is_not_counted_twice(void **state)
     cake__context_free(&stable);
     heal_and_expect(&site, 1);
     assert_everywhere(&site, "GET k", "$3\r\n105\r\n");
+    close_site(&site);
+}
+
+static void a_share_stays_until_every_replica_has_its_fold(void **state)
+{
+    site_t site;
+    cake__context_t stable;
+    open_site(&site, 0, DATA);
+    leave_two_shares(&site);
+    send_and_replicate(&site, 1, "SET other 1", "+OK\r\n");
+    converge(&site);
+    copy_context(&site, 1, &stable);
+    const uint64_t writes = stats_of(&site, 1).writes;
+
+    /* Node 1 folds its shares. Node 3 receives the result, but node 2 does not. */
+    cake__world_cut_both(site.cluster.world, 1, 2, true);
+    compact(&site, 1, &stable);
+    assert_int_equal(stats_of(&site, 1).writes, writes + 1);
+
+    /* Node 3 compacts, and node 2 receives whatever node 3 writes. */
+    compact(&site, 3, &stable);
+    assert_answer(&site.clients[2], "GET k", "$3\r\n105\r\n");
+    assert_int_equal(stats_of(&site, 2).live, 3);
+
+    cake__context_free(&stable);
     close_site(&site);
 }
 
@@ -301,6 +337,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_folded_share_is_not_counted_twice),
+        cmocka_unit_test(a_share_stays_until_every_replica_has_its_fold),
         cmocka_unit_test(documents_replace_their_counters_in_one_write),
         cmocka_unit_test(a_rejected_document_leaves_its_counter),
         cmocka_unit_test(an_increment_of_the_same_handle_may_race_with_a_document),

@@ -90,10 +90,28 @@ static bool is_entry_covered(const cake__shares_t *shares, const cake__share_t *
     return false;
 }
 
+/* Suppose that node 1 has folded share B into share A, and that node 2 has the new A. If node 2 deleted B now, node 3
+ * could receive that delete before the new A, and would lack the increments of B. */
+static bool is_in_unstable_fold(const cake__shares_t *shares, const cake__share_t *share,
+                                const cake__compaction_t *compaction)
+{
+    bool is_seen = false;
+    for (size_t i = 0; i < shares->count; i++) {
+        const cake__share_t *other = shares->items[i];
+        if (!has_seen(other, &share->part))
+            continue;
+        if (is_stable(other, compaction))
+            return false;
+        is_seen |= cake__share_has_remainder(other);
+    }
+    return is_seen;
+}
+
 static bool is_redundant(const cake__shares_t *shares, const cake__share_t *share, const cake__compaction_t *compaction)
 {
     bool is_needed =
         !is_stable(share, compaction) || !is_idle(shares, share) || (share->is_set && has_older_setting(shares, share));
+    is_needed = is_needed || is_in_unstable_fold(shares, share, compaction);
     for (uint32_t i = 0; i < share->seen_count && !is_needed; i++)
         is_needed = !is_entry_covered(shares, share, &share->seen[i], compaction);
     return !is_needed;

@@ -67,6 +67,7 @@ static void init_counter(cake__counter_t *counter, cake__parts_t *parts, cake_sl
     counter->parts = parts;
     counter->shares = (cake__shares_t){0};
     counter->changed = NULL;
+    counter->sum = 0;
     memcpy(counter->prefix.data, prefix.data, prefix.len);
     counter->prefix.len = prefix.len;
 }
