@@ -53,7 +53,7 @@ def find(node, check):
 
 def test_a_restore_without_the_registers_keeps_one_database(cluster):
     for order in (slice(None), slice(None, None, -1)):
-        holder, acceptor = start_replica_and_acceptor(cluster)
+        holder, _ = start_replica_and_acceptor(cluster)
         backup = cluster.dir / "backup"
         assert holder.run("backup", backup).status == 0
         for node in cluster.nodes:

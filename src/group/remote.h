@@ -16,7 +16,8 @@
 #include "group/inventory.h"
 
 #define CAKE__GROUPS_INSPECT_PATH "/" CAKE__GROUPS "/inspect"
-#define CAKE__GROUPS_DIR_MAX      900u /* This leaves room for the names of a backup's files in a path of 1,024 bytes. */
+/* This limit leaves room for the names of a backup's files in a path of 1,024 bytes. */
+#define CAKE__GROUPS_DIR_MAX 900u
 
 /* The other actions apply to a group. */
 static inline bool cake__groups_acts_on_node(cake_groups_action_t action)

@@ -127,7 +127,9 @@ static void conclude_later(cake_group_t *group, bool is_complete)
     const cake__group_replica_t *replica = group->replica;
     if (!cake__group_may_be_alive(group)) {
         (void)cake__group_discard(group);
-    } else if (cake__raft_config_is_quorum(&replica->raft.config, group->tally.holders)) {
+        return;
+    }
+    if (cake__raft_config_is_quorum(&replica->raft.config, group->tally.holders)) {
         if (replica->raft.leader != 0)
             mark_split(group);
     } else if (!group->is_split && (is_complete || has_voter_left(group))) {
