@@ -88,11 +88,10 @@ static void on_report(const cake_groups_report_t *report, void *arg)
 }
 
 /* A node that has just joined may not know all members yet, so it also relies on the knowledge of the other nodes. */
-static void note_progress(const census_call_t *call, cake_slice_t reply)
+static void note_progress(const census_call_t *call, cake__inventory_progress_t progress)
 {
     cake__inventory_t *inventory = call->groups->inventory;
     cake__census_t *census = &inventory->census;
-    const cake__inventory_progress_t progress = cake__groups_progress_decode(reply);
     if (progress.missing != 0)
         note_delay(&census->absent, CAKE__DELAY_DOWN, progress.missing);
     if (progress.live_count > census->call_count)
@@ -141,7 +140,7 @@ static void on_reply(cake_reply_t *reply, void *arg)
     call->has_reported =
         err == 0 && cake__groups_reports_decode(call->node_id, cake_reply_body(reply), on_report, groups) == 0;
     if (call->has_reported)
-        note_progress(call, cake_reply_body(reply));
+        note_progress(call, cake__groups_progress_decode(cake_reply_body(reply)));
     else if (err == CAKE_EUNAVAILABLE)
         note_hostless(call);
     else
@@ -174,6 +173,25 @@ static void call_member(cake_groups_t *groups, uint16_t node_id, uint64_t genera
     groups->pending++;
 }
 
+static void on_own_replica(const cake_group_state_t *replica, void *arg)
+{
+    const cake_groups_t *groups = arg;
+    on_report(&(cake_groups_report_t){.node_id = groups->node->id, .replica = replica}, arg);
+}
+
+/* A node behind a port mapping may be unable to reach its own public address, so the node does not call itself. */
+static void count_own_replicas(cake_groups_t *groups)
+{
+    cake__census_t *census = &groups->inventory->census;
+    census_call_t *call = &census->calls[census->call_count++];
+    *call = (census_call_t){.groups = groups, .node_id = groups->node->id};
+    call->has_reported = cake_groups_list(groups, on_own_replica, groups) == 0;
+    if (call->has_reported)
+        note_progress(call, cake__inventory_progress(groups));
+    else
+        note_delay(&census->absent, CAKE__DELAY_SILENT, call->node_id);
+}
+
 void cake__census_start(cake_groups_t *groups)
 {
     const cake_node_t *node = groups->node;
@@ -190,13 +208,13 @@ void cake__census_start(cake_groups_t *groups)
     census->unfinished = (cake__delay_t){CAKE__DELAY_NONE, 0};
     cake__groups_inspection_encode("", &request);
     cake__put_u8(&request, cake__splits_begin(groups));
-    call_member(groups, node->id, 0, &request);
     for (size_t i = 0; i < node->told_count; i++) {
         const cake_member_t *member = &node->told[i].member;
         if (is_live_peer(node, member))
             call_member(groups, member->node_id, member->generation, &request);
     }
     cake__buf_free(&request);
+    count_own_replicas(groups);
     if (census->open_count == 0)
         finish_census(groups);
 }

@@ -215,6 +215,20 @@ static void a_replica_that_missed_a_deletion_yields_to_the_next_group(void **sta
     test_close(&test);
 }
 
+/* Behind a port mapping, a node may be unable to connect to its own public address. */
+static void nodes_that_cannot_call_themselves_create_a_group(void **state)
+{
+    test_cluster_t test = {0};
+    voting_open(&test.voting, 3);
+    for (int id = 1; id <= 3; id++) {
+        cake__world_cut(test.voting.cluster.world, (uint32_t)id, (uint32_t)id, true);
+        open_groups(&test, id);
+    }
+    wait_ms(&test, 3000);
+    assert_int_equal(add(&test, 1), 1);
+    test_close(&test);
+}
+
 static void count_result(int err, cake_slice_t result, void *count)
 {
     *(int *)count += err == 0;
@@ -440,6 +454,7 @@ int main(void)
         cmocka_unit_test(a_member_that_is_still_opening_its_groups_blocks_creation),
         cmocka_unit_test(a_group_that_was_created_again_replaces_an_outdated_register),
         cmocka_unit_test(a_replica_that_missed_a_deletion_yields_to_the_next_group),
+        cmocka_unit_test(nodes_that_cannot_call_themselves_create_a_group),
         cmocka_unit_test(many_groups_share_one_inventory),
         cmocka_unit_test(a_node_of_the_previous_version_blocks_only_the_names_of_its_replicas),
         cmocka_unit_test(a_lost_group_is_created_again_only_after_its_deletion),
