@@ -70,6 +70,7 @@ typedef struct cake__audit {
     uint64_t calm_ns;          /* A follower does not reload again before this time. */
     uint64_t serving_ns;       /* Until this time, a follower is probably fetching the leader's snapshot. */
     int copy_failure;          /* The latest backup of this repair has failed with this error. */
+    unsigned partial_copy;     /* A failure has left the backup with this number incomplete. It may be 0. */
     bool is_reload_due;
     bool is_counted;         /* The metrics include the current difference. */
     bool has_logged_misfits; /* The log has reported effects that did not fit. */

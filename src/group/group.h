@@ -268,8 +268,9 @@ bool cake__group_obstacle(const cake_group_t *group, char why[CAKE__GROUP_OBSTAC
 
 /* operator.c */
 void cake__groups_list_lost(const cake_groups_t *groups, cake_group_state_fn fn, void *arg);
-/* Works like cake_groups_backup, for a caller that keeps the groups open. The call blocks. */
-int cake__groups_back_up(const cake_groups_t *groups, const char *dir);
+/* Works like cake_groups_backup, for a caller that keeps the groups open. The call blocks. If is_resumed is true, the
+ * call completes a backup that has failed, and keeps the parts that exist. */
+int cake__groups_back_up(const cake_groups_t *groups, const char *dir, bool is_resumed);
 
 /* prefetch.c */
 void cake__groups_prefetch(cake_group_t *const *groups, size_t count);

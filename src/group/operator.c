@@ -214,18 +214,23 @@ static int back_up_registers(const cake_groups_t *groups, const char *dir)
     return err;
 }
 
+static int skip_if_copied(int err, bool is_resumed)
+{
+    return err == CAKE_ECONFLICT && is_resumed ? 0 : err;
+}
+
 /* The log is copied first. A newer snapshot fits an older log, but a newer log may not fit an older snapshot. The
  * registers are copied last, so that they have the name of every group in the log. */
-int cake__groups_back_up(const cake_groups_t *groups, const char *dir)
+int cake__groups_back_up(const cake_groups_t *groups, const char *dir, bool is_resumed)
 {
     cake_storage_t *wal = groups->options.wal, *snapshots = groups->options.snapshots;
     if (wal->ops->backup == NULL || snapshots->ops->backup == NULL)
         return CAKE_EUNAVAILABLE;
-    int err = back_up_storage(groups, wal, dir, "wal");
+    int err = skip_if_copied(back_up_storage(groups, wal, dir, "wal"), is_resumed);
     if (err == 0)
-        err = back_up_storage(groups, snapshots, dir, "snapshots");
+        err = skip_if_copied(back_up_storage(groups, snapshots, dir, "snapshots"), is_resumed);
     if (err == 0)
-        err = back_up_registers(groups, dir);
+        err = skip_if_copied(back_up_registers(groups, dir), is_resumed);
     if (err == 0)
         cake__log(groups->node->log, CAKE_LOG_INFO, "backed up the groups to %s/node-%u", dir, groups->node->id);
     return err;
@@ -236,7 +241,7 @@ int cake_groups_backup(cake_groups_t *groups, const char *dir)
     int err = groups == NULL || dir == NULL || *dir == 0 ? CAKE_EINVAL : cake__callers_enter(&groups->callers);
     if (err != 0)
         return err;
-    err = groups->env->ops->on_loop(groups->env) ? CAKE_EDEADLK : cake__groups_back_up(groups, dir);
+    err = groups->env->ops->on_loop(groups->env) ? CAKE_EDEADLK : cake__groups_back_up(groups, dir, false);
     cake__callers_leave(&groups->callers);
     return err;
 }

@@ -11,6 +11,7 @@
 
 typedef struct {
     cake__group_job_t job;
+    unsigned partial; /* The job completes the copy with this number, unless it is 0. A failure sets the number. */
     char dir[PATH_BYTES];
 } copy_job_t;
 
@@ -29,7 +30,7 @@ void cake__repair_end(cake__group_replica_t *replica, bool is_confirmed)
               is_confirmed ? "agrees with the other replicas again"
                            : "continues to lead with the state from its own files, which no majority has confirmed");
     audit->stage = CAKE__REPAIR_NONE;
-    audit->differing_number = 0;
+    audit->differing_number = audit->partial_copy = 0;
     audit->copy_failure = 0;
     audit->is_counted = false;
     replica->is_snapshot_due = true;
@@ -65,12 +66,15 @@ static void run_copy(void *arg)
 {
     copy_job_t *copy = arg;
     const cake_groups_t *groups = copy->job.replica->group->groups;
-    copy->job.err = CAKE_ECONFLICT;
-    for (unsigned number = 1; number <= COPIES_MAX && copy->job.err == CAKE_ECONFLICT; number++) {
-        const int len = snprintf(copy->dir, sizeof copy->dir, "%s/%u", groups->options.diverged_dir, number);
-        copy->job.err =
-            len < 0 || (size_t)len >= sizeof copy->dir ? CAKE_EINVAL : cake__groups_back_up(groups, copy->dir);
-    }
+    const bool is_resumed = copy->partial != 0;
+    unsigned number = is_resumed ? copy->partial - 1 : 0;
+    do {
+        const int len = snprintf(copy->dir, sizeof copy->dir, "%s/%u", groups->options.diverged_dir, ++number);
+        copy->job.err = len < 0 || (size_t)len >= sizeof copy->dir
+                            ? CAKE_EINVAL
+                            : cake__groups_back_up(groups, copy->dir, is_resumed);
+    } while (copy->job.err == CAKE_ECONFLICT && number < COPIES_MAX);
+    copy->partial = copy->job.err == 0 || copy->job.err == CAKE_ECONFLICT ? 0 : number;
 }
 
 static void start_fetch(cake__group_replica_t *replica)
@@ -95,6 +99,7 @@ static void finish_copy(void *arg)
                   replica->group->name, copy->dir);
     if (audit->stage != CAKE__REPAIR_COPYING || replica->group->replica != replica)
         return;
+    audit->partial_copy = copy->partial;
     if (copy->job.err != 0) {
         fail_copy(replica, copy->job.err);
         return;
@@ -118,7 +123,8 @@ static void start_copy(cake__group_replica_t *replica)
     copy_job_t *copy = worker == NULL ? NULL : cake__malloc(groups->alloc, sizeof *copy);
     if (copy == NULL)
         return;
-    *copy = (copy_job_t){.job = {.replica = replica, .worker = worker, .finish = finish_copy}};
+    *copy = (copy_job_t){.job = {.replica = replica, .worker = worker, .finish = finish_copy},
+                         .partial = replica->speculation->audit.partial_copy};
     replica->speculation->audit.stage = CAKE__REPAIR_COPYING;
     cake__replica_submit(&copy->job, run_copy);
 }

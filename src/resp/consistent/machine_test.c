@@ -288,6 +288,26 @@ static void a_repair_waits_until_it_can_keep_a_copy(void **state)
     test_close(&site.test);
 }
 
+static int copy_to_full_disk(cake_storage_t *storage, const char *dir)
+{
+    return CAKE_ENOSPC;
+}
+
+/* The disk has room for a copy of the log, but at first not for a copy of the snapshots. */
+static void a_failed_copy_is_completed_in_its_directory(void **state)
+{
+    site_t site = {0};
+    open_filled_site(&site);
+    site.test.nodes[3].snapshots.refusing.ops.backup = copy_to_full_disk;
+    corrupt_snapshot(&site, 3, CAKE__EFFECT_SET, "only");
+    write_and_settle(&site, 1);
+    assert_true(has_key(&site, 3, "only"));
+    site.test.nodes[3].snapshots.refusing.ops.backup = copy_snapshots;
+    wait_ms(&site.test, 2 * SETTLE_MS);
+    assert_repaired(&site, 3, 1);
+    test_close(&site.test);
+}
+
 static int load_wrongly(void *state, cake_input_t *snapshot)
 {
     const int err = cake_redis_machine()->load(state, snapshot);
@@ -368,6 +388,7 @@ int main(void)
         cmocka_unit_test(a_repair_survives_writes_and_a_change_of_the_leader),
         cmocka_unit_test(the_leader_decides_if_all_replicas_differ),
         cmocka_unit_test(a_repair_waits_until_it_can_keep_a_copy),
+        cmocka_unit_test(a_failed_copy_is_completed_in_its_directory),
         cmocka_unit_test(a_replica_that_cannot_be_repaired_gives_up),
         cmocka_unit_test(matches_before_the_difference_do_not_restart_the_repair),
         cmocka_unit_test(a_log_with_an_effect_that_does_not_fit_opens),
