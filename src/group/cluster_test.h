@@ -34,13 +34,14 @@ typedef struct test_cluster {
 
 typedef struct {
     test_node_t *node;
+    const char *group; /* A state machine may keep the name for as long as its state exists. */
     bool may_fail;
     uint64_t count;
 } tally_t;
 
 static inline int tally_create(void *node, const char *group, void **state)
 {
-    const tally_t tally = {.node = node, .may_fail = strcmp(group, "g") == 0};
+    const tally_t tally = {.node = node, .group = group, .may_fail = strcmp(group, "g") == 0};
     *state = cake__memdup(tally.node->alloc, &tally, sizeof tally);
     return *state == NULL ? CAKE_ENOMEM : 0;
 }
@@ -69,6 +70,7 @@ static inline int tally_query(void *state, cake_slice_t query, cake_output_t *re
 static inline int tally_apply(void *state, const cake_entry_t *entry, cake_output_t *result)
 {
     tally_t *tally = state;
+    assert_int_equal(strcmp(tally->group, "g") == 0, tally->may_fail);
     tally->count++;
     assert_int_equal(entry->index, tally->count);
     if (result == NULL) /* The effects of an executor have no result. */

@@ -126,7 +126,8 @@ static void clear_identity(cake_group_t *group)
     cake__group_touch(group);
 }
 
-/* The program's handles point to the first struct with a name, so the surviving group of a split moves into it. */
+/* The program's handles point to the first struct with a name, so the surviving group of a split moves into it. The
+ * state machine may still use the name in the old struct, which therefore stays until the groups close. */
 static void move_group(cake_group_t *from, cake_group_t *to)
 {
     (void)cake__map_put_u64(&to->groups->by_id, from->id, to); /* Replacing an entry cannot fail. */
@@ -142,8 +143,10 @@ static void move_group(cake_group_t *from, cake_group_t *to)
     to->is_copy_due = from->is_copy_due;
     to->is_split = from->is_split;
     to->replica = from->replica;
-    if (to->replica != NULL)
+    if (to->replica != NULL) {
         to->replica->group = to;
+        from->references++;
+    }
     if (cake__list_is_linked(&from->wal_link))
         cake__list_insert_before(&from->wal_link, &to->wal_link);
     from->replica = NULL;
