@@ -399,6 +399,24 @@ static void the_deletion_of_a_second_group_does_not_erase_the_first(void **state
     keep_side(6, 1, false);
 }
 
+/* A restart makes the nodes forget the split. Nodes 2 and 3 are members long before they have opened their groups. */
+static void a_slow_start_does_not_erase_the_earlier_side_of_a_split(void **state)
+{
+    test_cluster_t test = {0};
+    (void)split_group(&test, 6, 1);
+    crash_replicas(&test);
+    for (int id = 1; id <= 3; id++)
+        restart(&test.voting, id);
+    for (int id = 1; id <= 3; id++) {
+        open_groups(&test, id);
+        wait_ms(&test, id == 1 ? 15000 : 2000);
+    }
+    wait_ms(&test, SETTLE_MS);
+    assert_int_equal(count_replicas(&test, 6), 6);
+    assert_int_equal(count_on(&test, 2), 5);
+    test_close(&test);
+}
+
 static int receive_old_notice(void *group)
 {
     cake__group_on_deleted(group, cake__slice("", 0));
@@ -460,6 +478,7 @@ int main(void)
         cmocka_unit_test(a_lost_group_is_created_again_only_after_its_deletion),
         cmocka_unit_test(a_split_rejects_writes_until_one_side_is_kept),
         cmocka_unit_test(the_deletion_of_a_second_group_does_not_erase_the_first),
+        cmocka_unit_test(a_slow_start_does_not_erase_the_earlier_side_of_a_split),
         cmocka_unit_test(a_notice_of_the_previous_version_does_not_erase_a_working_group),
         cmocka_unit_test(a_split_outlasts_an_outage_and_ends_when_one_side_is_removed),
         cmocka_unit_test(the_side_that_the_register_names_stays_split_while_the_other_is_down),

@@ -121,6 +121,20 @@ static bool has_voter_left(const cake_group_t *group)
     return false;
 }
 
+/* Returns whether a voter is up but has not reported its replicas, however long it takes to open its groups. */
+static bool has_silent_voter(const cake_group_t *group)
+{
+    const cake__raft_config_t *config = &group->replica->raft.config;
+    for (unsigned i = 0; i < config->count; i++) {
+        const uint16_t node_id = cake__raft_node_of(config->members[i].id);
+        const cake_member_t *member = cake__node_told(group->groups->node, node_id);
+        if ((cake__raft_config_voters(config) & cake__raft_bit(i)) && member != NULL && cake__member_is_live(member) &&
+            !cake__census_has_heard(group->groups, node_id))
+            return true;
+    }
+    return false;
+}
+
 /* The group waits while too few of its voters respond to tell a deletion from a split. */
 static void conclude_later(cake_group_t *group, bool is_complete)
 {
@@ -132,7 +146,7 @@ static void conclude_later(cake_group_t *group, bool is_complete)
     if (cake__raft_config_is_quorum(&replica->raft.config, group->tally.holders)) {
         if (replica->raft.leader != 0)
             mark_split(group);
-    } else if (!group->is_split && (is_complete || has_voter_left(group))) {
+    } else if (!group->is_split && ((is_complete && !has_silent_voter(group)) || has_voter_left(group))) {
         (void)cake__group_discard(group);
     }
 }
