@@ -16,7 +16,7 @@
 
 /* Starts a barrier if a gap may be delaying a purge, or advances the running barrier. */
 void cake__gaps_poll(cake__held_t *keyspace);
-/* Returns whether the barrier is waiting for something that does not trigger a purge by itself. */
+/* Returns whether the barrier is waiting for something that does not trigger a purge automatically. */
 bool cake__gaps_need_poll(const cake__held_t *keyspace);
 /* Returns the value for cake__purge_t.final_gaps. */
 const cake__context_t *cake__gaps_final(const cake__held_t *keyspace);

@@ -1,7 +1,7 @@
 /* dead_ranges.h: ranges of keys in which a scan would find nothing, so that scans can skip them.
  *
  * A row is *dead* if it is a tombstone, has expired, or was deleted by a keyspace drop. Dead rows stay in the storage
- * backend until they are purged, which takes a day if a replica is down. A scan that passes many dead rows in a row
+ * backend until they are purged, which takes a day if a replica is down. A scan that passes many adjacent dead rows
  * records them as a range, and later scans seek to the end of that range (cake_scan_skip_key). Each dead row is
  * therefore read about once, instead of once per scan.
  *
@@ -42,7 +42,7 @@ typedef struct cake__dead_bound {
     uint8_t data[CAKE_KEY_MAX];
 } cake__dead_bound_t;
 
-/* The part of a scan that uses and finds dead ranges. A *run* is a series of dead rows without a live row in between. */
+/* The part of a scan that uses and finds dead ranges. A *run* is a series of consecutive dead rows. */
 typedef struct cake__dead_scan {
     cake__list_t link; /* The scan is in ranges->scans. */
     cake_store_t *store;
@@ -72,7 +72,7 @@ void cake__dead_ranges_trim(const cake__held_t *keyspace);
 
 void cake__dead_scan_begin(cake__dead_scan_t *scan, cake_store_t *store, cake_slice_t keyspace, uint64_t as_of_ms,
                            bool hides_wipes);
-/* Calls the scan of the backend. fn may also get tombstones, and must pass each row to one of the next two functions. */
+/* Calls the scan of the backend. fn may also get tombstones, and passes each row to one of the next two functions. */
 int cake__dead_scan_run(cake__dead_scan_t *scan, const cake_scan_t *range, cake_row_fn fn, void *arg);
 void cake__dead_scan_note_dead(cake__dead_scan_t *scan, cake_slice_t key, cake__dead_if_t condition);
 void cake__dead_scan_note_live(cake__dead_scan_t *scan);
