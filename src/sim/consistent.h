@@ -158,6 +158,8 @@ static inline uint32_t cake__consistent_below(const cake__consistent_run_t *run,
 /* consistent_workload.c */
 /* Adds a random request, or the three requests of a watched transaction. */
 void cake__pipeline_add_any(cake__pipeline_t *pipeline);
+/* Sends a pipeline of a few random requests. */
+void cake__send_any(cake__consistent_run_t *run, cake__trial_node_t *node, uint64_t patience_ms);
 /* Repeats a request until it succeeds. Reports a violation if the request still fails long after the faults. */
 void cake__require_success(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand);
 

@@ -25,15 +25,6 @@ static cake__executor_t *executor_of(const cake__consistent_run_t *run, const ca
     return &run->ports[node->id - 1]->consistent.executor;
 }
 
-static cake__pipeline_t *send_any(cake__consistent_run_t *run, cake__trial_node_t *node, uint64_t patience_ms)
-{
-    cake__pipeline_t *pipeline = cake__pipeline_new(run, node);
-    for (uint32_t count = 1 + cake__consistent_below(run, 4); count > 0; count--)
-        cake__pipeline_add_any(pipeline);
-    cake__pipeline_send(pipeline, patience_ms);
-    return pipeline;
-}
-
 /* ---- An isolated node -------------------------------------------------------------------------------------------- */
 
 static void cut_links(const cake__trial_node_t *node, bool is_outgoing)
@@ -48,7 +39,7 @@ static void cut_links(const cake__trial_node_t *node, bool is_outgoing)
 }
 
 /* The node can still send, so these commands run. Their replies arrive only if the isolation ends in time. */
-static void send_unconfirmed(cake__consistent_run_t *run, cake__trial_node_t *node)
+static cake__pipeline_t *send_unconfirmed(cake__consistent_run_t *run, cake__trial_node_t *node)
 {
     static const cake__demand_t demands[] = {
         {.kind = CAKE__DEMAND_LOAD_SCRIPT}, {.kind = CAKE__DEMAND_PUBLISH, .target = 1}, {.kind = CAKE__DEMAND_PUSH}};
@@ -56,6 +47,7 @@ static void send_unconfirmed(cake__consistent_run_t *run, cake__trial_node_t *no
     (void)cake__pipeline_add(pipeline, demands[cake__consistent_below(run, CAKE_COUNT_OF(demands))]);
     cake__pipeline_add_any(pipeline);
     cake__pipeline_send(pipeline, CAKE__PATIENCE_MS);
+    return pipeline;
 }
 
 /* The function returns when the node has had the time to notice that the connections are closed. */
@@ -65,7 +57,7 @@ static void send_and_abandon(cake__consistent_run_t *run, cake__trial_node_t *no
     const uint64_t latency_ms = run->trial->plan.latency_max_ns / CAKE_NS_PER_MS;
     const uint64_t patience_ms = 3 * latency_ms + 1 + cake__consistent_below(run, 1000);
     for (uint32_t count = 1 + cake__consistent_below(run, ABANDONED_MAX); count > 0; count--)
-        (void)send_any(run, node, patience_ms);
+        cake__send_any(run, node, patience_ms);
     pass_ms(run, patience_ms + latency_ms + 1500);
     for (uint32_t i = first; i < run->demand_count; i++) {
         cake__demand_t *demand = run->demands[i];
@@ -86,8 +78,7 @@ static void isolate_node(cake__consistent_run_t *run)
     trial->result->partitions++;
     restart_calm(trial);
     cut_links(node, false);
-    if (cake__consistent_below(run, 4) != 0)
-        send_unconfirmed(run, node);
+    cake__pipeline_t *unconfirmed = cake__consistent_below(run, 4) != 0 ? send_unconfirmed(run, node) : NULL;
     pass_ms(run, 1000);
     cut_links(node, true);
     pass_ms(run, NOTICE_MS - 1000 + cake__consistent_below(run, trial->groups->options.timeout_ms - 3000));
@@ -95,6 +86,8 @@ static void isolate_node(cake__consistent_run_t *run)
     cake__note(trial, "the network is healed");
     cake__world_heal(trial->world);
     restart_calm(trial);
+    if (unconfirmed != NULL)
+        cake__pipeline_await(unconfirmed);
     (void)cake__await_recovery(trial);
 }
 
@@ -102,7 +95,7 @@ static void isolate_node(cake__consistent_run_t *run)
 
 bool cake__repair_registers(cake__trial_t *trial)
 {
-    const bool has_quorum = cake__await(trial, "acceptors", cake__have_acceptors_quorum, CAKE__REPAIR_NS);
+    const bool has_quorum = cake__await(trial, "acceptors", cake__have_acceptors_quorum, CAKE__OPERATOR_NS);
     restart_calm(trial);
     return has_quorum;
 }
@@ -111,7 +104,7 @@ bool cake__rescue_database(cake__consistent_run_t *run)
 {
     cake__trial_t *trial = run->trial;
     cake__observed_group_t *group = cake__observed_group(trial, CAKE_REDIS_GROUP);
-    const uint64_t until_ns = cake__world_now_ns(trial->world) + CAKE__REPAIR_NS;
+    const uint64_t until_ns = cake__world_now_ns(trial->world) + CAKE__OPERATOR_NS;
     for (uint32_t i = 0; i < trial->node_count; i++)
         cake__observe_groups(trial->nodes[i]);
     cake__trial_node_t *node = cake__newest_replica(trial, group);

@@ -9,6 +9,7 @@
 #define FINAL_DEMANDS         2000u /* The last step and the final rounds need fewer requests than this. */
 #define ENTRY_DIVISOR         2048u /* A log entry then has at most 223 KiB. */
 #define SMALL_ENTRY_STEPS_MAX 400u  /* The replies of a longer run could fill such an entry. */
+#define BULK_LATENCY_NS       (20 * CAKE_NS_PER_MS) /* A bulk request needs dozens of round trips. */
 #define ALL_LOGS              ((1u << CAKE__LOGS) - 1)
 
 static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
@@ -125,6 +126,14 @@ static cake__pipeline_t *send_alone(cake__consistent_run_t *run, cake__trial_nod
     return pipeline;
 }
 
+void cake__send_any(cake__consistent_run_t *run, cake__trial_node_t *node, uint64_t patience_ms)
+{
+    cake__pipeline_t *pipeline = cake__pipeline_new(run, node);
+    for (uint32_t count = 1 + draw_below(run, 4); count > 0; count--)
+        cake__pipeline_add_any(pipeline);
+    cake__pipeline_send(pipeline, patience_ms);
+}
+
 static void wake_waiter(void *arg)
 {
     const cake__pipeline_t *waiter = arg;
@@ -177,12 +186,8 @@ static void send_burst(void *arg, cake_sim_t *sim, uint16_t node_id, cake_node_t
     if ((run->kinds >> CAKE__DEMAND_SUBSCRIBE & 1) != 0 && draw_below(run, 25) == 0)
         (void)send_alone(run, node, (cake__demand_t){.kind = CAKE__DEMAND_SUBSCRIBE},
                          draw_below(run, 2) == 0 ? 0 : 1 + draw_below(run, 3000));
-    for (uint32_t left = 1 + draw_below(run, 2); left > 0; left--, node = draw_node(run)) {
-        cake__pipeline_t *pipeline = cake__pipeline_new(run, node);
-        for (uint32_t count = 1 + draw_below(run, 4); count > 0; count--)
-            cake__pipeline_add_any(pipeline);
-        cake__pipeline_send(pipeline, draw_below(run, 40) == 0 ? 1 + draw_below(run, 300) : CAKE__PATIENCE_MS);
-    }
+    for (uint32_t left = 1 + draw_below(run, 2); left > 0; left--, node = draw_node(run))
+        cake__send_any(run, node, draw_below(run, 40) == 0 ? 1 + draw_below(run, 300) : CAKE__PATIENCE_MS);
 }
 
 /* ---- The final round --------------------------------------------------------------------------------------------- */
@@ -297,7 +302,8 @@ static void draw_limits(cake__consistent_run_t *run)
     if (draw_below(run, 3) == 0)
         run->policy = policies[draw_below(run, CAKE_COUNT_OF(policies))];
     run->kinds = run->policy != NULL ? run->kinds | evicting_kinds : run->kinds & ~evicting_kinds;
-    run->has_small_entries = draw_below(run, 4) == 0 && run->trial->options.steps <= SMALL_ENTRY_STEPS_MAX;
+    run->has_small_entries = draw_below(run, 3) == 0 && run->trial->options.steps <= SMALL_ENTRY_STEPS_MAX &&
+                             run->trial->plan.latency_max_ns <= BULK_LATENCY_NS;
     run->bulks_left = 2;
     if (!run->has_small_entries)
         run->kinds &= ~(1u << CAKE__DEMAND_BULK);

@@ -10,7 +10,9 @@
 #include "sim/sim.h"
 
 #define CAKE__TRIAL_MACHINES_MAX 64u
-#define CAKE__REPAIR_NS          (60 * CAKE__SECOND_NS) /* Each step of a simulated operator must succeed within this time. */
+
+/* Each step of a simulated operator must succeed within this time. */
+#define CAKE__OPERATOR_NS (60 * CAKE__SECOND_NS)
 
 /* This struct holds what the replicas of one group have reported. In a set of nodes, bit i stands for the ID i + 1. */
 typedef struct cake__observed_group {
