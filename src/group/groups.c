@@ -406,6 +406,18 @@ static int open_groups(cake_node_t *node, const cake_groups_options_t *options, 
     return err;
 }
 
+/* Reading the log can take minutes. The node announces its groups before that, so that an inventory waits for it. */
+static int announce_and_open(cake_node_t *node, const cake_groups_options_t *options, cake_groups_t **out)
+{
+    size_t len = 0;
+    if (cake_node_published(node, node->id, CAKE__GROUPS, NULL, &len) != CAKE_ENOTFOUND)
+        return open_groups(node, options, out);
+    int err = cake_node_publish(node, CAKE__GROUPS, "", 1);
+    if (err == 0 && (err = open_groups(node, options, out)) != 0)
+        (void)cake_node_publish(node, CAKE__GROUPS, NULL, 0);
+    return err;
+}
+
 static bool is_valid_storage(cake_storage_t *storage)
 {
     return storage != NULL && storage->ops->version > 0 && storage->ops->version <= CAKE_STORAGE_VERSION &&
@@ -429,7 +441,7 @@ int cake_groups_open(cake_node_t *node, const cake_groups_options_t *options, ca
     int err = cake__node_hold(node);
     if (err != 0)
         return err;
-    err = node->env->ops->on_loop(node->env) ? CAKE_EDEADLK : open_groups(node, &chosen, groups);
+    err = node->env->ops->on_loop(node->env) ? CAKE_EDEADLK : announce_and_open(node, &chosen, groups);
     cake__node_release(node);
     return err;
 }

@@ -164,6 +164,37 @@ static void a_member_that_is_still_opening_its_groups_blocks_creation(void **sta
     }
 }
 
+static cake_node_t *opening_node;
+
+static bool has_announced_groups(cake_node_t *node)
+{
+    size_t len = 0;
+    return cake_node_published(node, node->id, CAKE__GROUPS, NULL, &len) != CAKE_ENOTFOUND;
+}
+
+static int fail_if_announced(cake_storage_t *storage, unsigned lane, cake_slice_t prefix, cake_meta_fn fn, void *arg)
+{
+    return has_announced_groups(opening_node) ? CAKE_EIO : CAKE_EINVAL;
+}
+
+static void a_node_announces_its_groups_while_it_reads_its_log(void **state)
+{
+    test_cluster_t test = {0};
+    cake_storage_t *wal, *snapshots;
+    test_open(&test, 4);
+    opening_node = test.voting.cluster.members[4].node;
+    assert_int_equal(cake_memory_open(&wal), 0);
+    assert_int_equal(cake_memory_open(&snapshots), 0);
+    cake_storage_ops_t ops = *wal->ops;
+    ops.metas = fail_if_announced;
+    wal->ops = &ops;
+    assert_int_equal(try_open_groups(&test, 4, wal, snapshots), CAKE_EIO);
+    assert_false(has_announced_groups(opening_node));
+    wal->ops->close(wal);
+    snapshots->ops->close(snapshots);
+    test_close(&test);
+}
+
 /* The register is as old as a backup from before the deletion, or from between the deletion and the creation. */
 static void a_group_that_was_created_again_replaces_an_outdated_register(void **state)
 {
@@ -470,6 +501,7 @@ int main(void)
         cmocka_unit_test(a_removed_member_and_later_failures_do_not_block_creation),
         cmocka_unit_test(creation_waits_until_the_replicas_have_written_their_descriptors),
         cmocka_unit_test(a_member_that_is_still_opening_its_groups_blocks_creation),
+        cmocka_unit_test(a_node_announces_its_groups_while_it_reads_its_log),
         cmocka_unit_test(a_group_that_was_created_again_replaces_an_outdated_register),
         cmocka_unit_test(a_replica_that_missed_a_deletion_yields_to_the_next_group),
         cmocka_unit_test(nodes_that_cannot_call_themselves_create_a_group),
