@@ -33,8 +33,9 @@ static diagnosis_t diagnose(const cake__group_replica_t *replica)
                              "The disk was restored or damaged. The replica waits to be replaced or rescued.", false};
     if (replica->machine.kind == NULL)
         return (diagnosis_t){CAKE_EUNAVAILABLE, "This node does not have the group's kind of state machine.", false};
-    if (replica->failure != 0)
-        return (diagnosis_t){replica->failure, "The state machine has returned an error", true};
+    if (replica->failure != 0) /* A census takes CAKE_ENOTFOUND for a deletion. */
+        return (diagnosis_t){replica->failure == CAKE_ENOTFOUND ? CAKE_ECORRUPT : replica->failure,
+                             "The state machine has returned an error", true};
     if (cake__audit_problem(replica) != NULL)
         return (diagnosis_t){CAKE_ECONFLICT, cake__audit_problem(replica), false};
     if (replica->has_diverged)
