@@ -150,4 +150,24 @@ def test_an_http_write_replaces_a_redis_number_in_one_write(cluster):
         assert replies(node, 0, ["GET", "k"]) == [expected]
 
 
+def test_a_read_with_a_level_does_not_return_a_deleted_redis_string(cluster):
+    one, two = cluster.add(), cluster.add()
+    cluster.wait_whole()
+    keys = [f"k{i}" for i in range(5)]
+    for key in keys:
+        wait_for("a write to both nodes", lambda key=key: one.put("redis-0", key, b"old", "all").status == 200)
+    two.stop()
+    assert all(one.delete("redis-0", key, "none").status == 200 for key in keys)
+    two.start()
+    for key in keys:
+        statuses = []
+
+        def is_answered(key=key, statuses=statuses):
+            statuses.append(two.get("redis-0", key, "?consistency=all").status)
+            return statuses[-1] < 500
+
+        wait_for("a read of both nodes", is_answered)
+        assert statuses[-1] == 404
+
+
 sys.exit(main(globals()))

@@ -249,14 +249,17 @@ bool counters_extend_documents(const request_t *request)
 }
 
 /* Returns whether the document has been replaced or deleted since it had this timestamp, and then puts the current one
- * in the answer. A read with a level can have found a document that this node does not have yet. */
+ * in the answer. A read with a level can have found a document or a delete that this node does not have yet.
+ * answer.timestamp is then the timestamp of that write, and an older local document must not replace it. */
 static bool reread_document(request_t *request, cake_hlc_t read)
 {
     const bool is_local = !request->has_level || request->level == CAKE_NONE;
     cake_doc_t *doc;
     int err = cake_store_get(request->http->options.store, request->keyspace,
                              cake_key_bytes(request->key, request->key_len), &doc);
-    const bool has_changed = err == 0 ? cake_doc_timestamp(doc) > read : err == CAKE_ENOTFOUND && read != 0 && is_local;
+    const cake_hlc_t found = cake_doc_timestamp(doc);
+    const bool is_newer = found > read && found > request->answer.timestamp;
+    const bool has_changed = is_newer || (err == CAKE_ENOTFOUND && read != 0 && is_local);
     cake_doc_free(has_changed ? request->answer.doc : doc);
     if (has_changed)
         request->answer.doc = doc;
