@@ -85,6 +85,7 @@ static void collect_keys(cake__dead_scan_t *scan, const cake_batch_t *batch)
         const cake_write_t *write = &batch->writes[i];
         if (!cake__slice_equal(write->keyspace, scan->keyspace))
             continue;
+        scan->written_count++;
         if (write->kind == CAKE_WRITE_ERASE)
             scan->has_erasures = true;
         else
@@ -155,7 +156,7 @@ void cake__dead_scan_begin(cake__dead_scan_t *scan, cake_store_t *store, cake_sl
     scan->keyspace = keyspace;
     scan->as_of_ms = as_of_ms;
     scan->hides_wipes = hides_wipes;
-    scan->run_cost = 0;
+    scan->run_cost = scan->written_count = 0;
     scan->has_erasures = false;
     cake__buf_init(&scan->written, store->alloc);
     cake__buf_init(&scan->found, store->alloc);
@@ -212,26 +213,33 @@ static void stop_at(cake__dead_range_t *range, cake_slice_t position, cake_slice
         range->end = written;
 }
 
+/* The keys are counted before any is searched, because a scan that cannot use a range asks again every few rows. */
+static size_t count_written(const cake__dead_scan_t *scan)
+{
+    size_t count = scan->written_count;
+    CAKE_LIST_FOR_EACH(link, &ranges_of(scan->store)->batches)
+    {
+        count += CAKE_CONTAINER_OF(link, running_batch_t, link)->batch->write_count;
+    }
+    return count;
+}
+
 /* Shortens a range that is newer than the scan, so that it ends at the first key after `position` that may be live in
  * the scan's snapshot. Returns false if those keys are unknown. */
 static bool fit_to_snapshot(const cake__dead_scan_t *scan, cake_slice_t position, cake__dead_range_t *range)
 {
-    size_t searched = 0;
-    if (scan->has_erasures || scan->written.err != 0 ||
+    if (scan->has_erasures || scan->written.err != 0 || count_written(scan) > SEARCHED_KEYS_MAX ||
         scan->cleared_below != cake__cleared_below(scan->store, scan->keyspace))
         return false;
     cake__reader_t keys = cake__reader(scan->written.data, scan->written.len);
-    while (cake__reader_left(&keys) > 0) {
-        if (++searched > SEARCHED_KEYS_MAX)
-            return false;
+    while (cake__reader_left(&keys) > 0)
         stop_at(range, position, cake__get_string(&keys, CAKE_KEY_MAX));
-    }
     CAKE_LIST_FOR_EACH(link, &ranges_of(scan->store)->batches)
     {
         const cake_batch_t *batch = CAKE_CONTAINER_OF(link, running_batch_t, link)->batch;
         for (size_t i = 0; i < batch->write_count; i++) {
             const cake_write_t *write = &batch->writes[i];
-            if (++searched > SEARCHED_KEYS_MAX || write->kind == CAKE_WRITE_ERASE)
+            if (write->kind == CAKE_WRITE_ERASE)
                 return false;
             stop_at(range, position, write->key);
         }

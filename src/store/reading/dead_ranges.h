@@ -53,6 +53,7 @@ typedef struct cake__dead_scan {
     bool has_ranges;          /* The store had ranges when the scan began. */
     cake_hlc_t cleared_below; /* The scan hides older rows, because the keyspace was dropped. */
     cake__buf_t written;      /* These keys have been written since the scan began. The lock protects the buffer. */
+    size_t written_count;     /* So many rows have been written since then. The lock protects the number. */
     bool has_erasures; /* Rows have been erased since then, whose keys are unknown. The lock protects the flag. */
     cake__buf_t found; /* The scan will record these ranges at its end. */
     cake__skipping_t skipping;
