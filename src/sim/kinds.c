@@ -7,12 +7,13 @@
 
 #include <stdio.h>
 
-#define MEAN_MS    100u
-#define SHORT_MS   500u
-#define TTL_MS     20000u
-#define LONG_MS    7200000u /* longer than any run, unless a day passes at once */
-#define HORIZON_MS 1800000u /* what ends later is not waited for */
-#define BUSY_FOR   24u      /* calls */
+#define MEAN_MS      100u
+#define SHORT_MS     500u
+#define TTL_MS       20000u
+#define LONG_MS      7200000u /* longer than any run, unless a day passes at once */
+#define HORIZON_MS   1800000u /* what ends later is not waited for */
+#define FOLDS_ONE_IN 6u
+#define BUSY_FOR     24u /* calls */
 
 static const char *const spaces[CAKE__KIND_SPACES] = {"kinds-1", "kinds-2"};
 static const char *const kind_names[CAKE__KIND_COUNT] = {"document", "field", "member", "score", "counter"};
@@ -38,10 +39,11 @@ typedef struct ask {
 struct cake__kinds {
     cake__list_t running, completed;
     uint64_t events;
-    uint32_t count;   /* This many calls other than reads have been made. */
-    uint32_t allowed; /* bits of acts; a run has not all of them */
-    bool is_waiting;  /* a call on a thread of its own */
-    uint32_t busy;    /* a place that many work on just now */
+    uint32_t count;      /* This many calls other than reads have been made. */
+    uint32_t allowed;    /* bits of acts; a run has not all of them */
+    bool is_about_folds; /* The clients only add to counters, and often replace their handles. */
+    bool is_waiting;     /* a call on a thread of its own */
+    uint32_t busy;       /* a place that many work on just now */
     uint32_t additions[CAKE__KIND_PLACES], settings[CAKE__KIND_PLACES];
     cake__history_t keys[CAKE__KIND_PLACES]; /* A collection uses the history of its first place. */
 };
@@ -69,29 +71,6 @@ static const char *space_of(uint32_t place)
 static cake_types_t *types_of(const cake__trial_node_t *node, uint32_t place)
 {
     return node->types[cake__kind_space(place)];
-}
-
-static cake_key_t name_of(uint32_t place)
-{
-    static const char *const names[CAKE__KIND_NAMES] = {"a", "b", "ab"};
-    return cake_key_str(names[place % CAKE__KIND_NAMES]);
-}
-
-/* CAKE__KIND_NAMES: it is no name of ours. */
-static uint32_t place_of(cake_slice_t name)
-{
-    for (uint32_t i = 0; i < CAKE__KIND_NAMES; i++) {
-        const cake_key_t known = name_of(i);
-        if (cake__slice_equal(name, cake_key_slice(&known)))
-            return i;
-    }
-    return CAKE__KIND_NAMES;
-}
-
-/* Of all maps, sets and sorted sets; its zero byte is escaped in records. */
-static cake_key_t collection(void)
-{
-    return cake_key_bytes("c\0d", 3);
 }
 
 /* ---- looking ------------------------------------------------------------------------------------------------------*/
@@ -138,16 +117,16 @@ static int read_place(const cake__trial_node_t *node, uint32_t place, cake__show
     *out = (cake__shown_t){0};
     switch (cake__kind_of(place)) {
     case CAKE__OF_DOCUMENTS:
-        err = cake_store_get(node->store, space_of(place), name_of(place), &doc);
+        err = cake_store_get(node->store, space_of(place), cake__kind_key(place), &doc);
         break;
     case CAKE__OF_FIELDS:
-        err = cake_map_get(types_of(node, place), collection(), name_of(place), &doc);
+        err = cake_map_get(types_of(node, place), cake__kind_collection(), cake__kind_key(place), &doc);
         break;
     case CAKE__OF_MEMBERS:
-        err = cake_set_get(types_of(node, place), collection(), name_of(place), &doc);
+        err = cake_set_get(types_of(node, place), cake__kind_collection(), cake__kind_key(place), &doc);
         break;
     default:
-        err = cake_sorted_get_doc(types_of(node, place), collection(), name_of(place), &score, &doc);
+        err = cake_sorted_get_doc(types_of(node, place), cake__kind_collection(), cake__kind_key(place), &score, &doc);
     }
     if (err == 0)
         show(doc, score, out);
@@ -285,11 +264,11 @@ static int write_one(const ask_t *ask, const cake_edit_t *edit, const cake_write
     case CAKE__OF_DOCUMENTS:
         return cake_store_write_async(ask->node->store, space_of(ask->place), edit, 1, options, on_written, arg);
     case CAKE__OF_FIELDS:
-        return cake_map_write_async(types, collection(), edit, 1, options, on_written, arg);
+        return cake_map_write_async(types, cake__kind_collection(), edit, 1, options, on_written, arg);
     case CAKE__OF_MEMBERS:
-        return cake_set_write_async(types, collection(), edit, 1, options, on_written, arg);
+        return cake_set_write_async(types, cake__kind_collection(), edit, 1, options, on_written, arg);
     default:
-        return cake_sorted_write_async(types, collection(), edit, 1, options, on_written, arg);
+        return cake_sorted_write_async(types, cake__kind_collection(), edit, 1, options, on_written, arg);
     }
 }
 
@@ -298,7 +277,7 @@ static int write(const ask_t *ask, const cake__act_t *act, const cake_write_opti
 {
     const cake__kind_t kind = cake__kind_of(ask->place);
     const double score = act->number;
-    cake_edit_t edit = {.key = name_of(ask->place),
+    cake_edit_t edit = {.key = cake__kind_key(ask->place),
                         .is_delete = ask->kind == CAKE__ACT_DEL,
                         .ttl_ms = act->ttl_ms,
                         .value = &act->number};
@@ -312,16 +291,16 @@ static int write(const ask_t *ask, const cake__act_t *act, const cake_write_opti
 static int extend(ask_t *ask, uint64_t ttl_ms, const cake_write_options_t *options)
 {
     cake_types_t *types = types_of(ask->node, ask->place);
-    const cake_key_t name = name_of(ask->place);
+    const cake_key_t name = cake__kind_key(ask->place);
     switch (cake__kind_of(ask->place)) {
     case CAKE__OF_DOCUMENTS:
         return cake_store_expire_async(ask->node->store, space_of(ask->place), name, ttl_ms, options, on_written, ask);
     case CAKE__OF_FIELDS:
-        return cake_map_expire_async(types, collection(), name, ttl_ms, options, on_written, ask);
+        return cake_map_expire_async(types, cake__kind_collection(), name, ttl_ms, options, on_written, ask);
     case CAKE__OF_MEMBERS:
-        return cake_set_expire_async(types, collection(), name, ttl_ms, options, on_written, ask);
+        return cake_set_expire_async(types, cake__kind_collection(), name, ttl_ms, options, on_written, ask);
     default:
-        return cake_sorted_expire_async(types, collection(), name, ttl_ms, options, on_written, ask);
+        return cake_sorted_expire_async(types, cake__kind_collection(), name, ttl_ms, options, on_written, ask);
     }
 }
 
@@ -329,23 +308,9 @@ static int clear(ask_t *ask, cake_consistency_t level)
 {
     cake_types_t *types = types_of(ask->node, ask->place);
     const cake__kind_t kind = cake__kind_of(ask->place);
-    return kind == CAKE__OF_FIELDS    ? cake_map_clear_async(types, collection(), level, on_written, ask)
-           : kind == CAKE__OF_MEMBERS ? cake_set_clear_async(types, collection(), level, on_written, ask)
-                                      : cake_sorted_clear_async(types, collection(), level, on_written, ask);
-}
-
-static cake_kind_t public_kind(uint32_t place)
-{
-    static const cake_kind_t kinds[] = {[CAKE__OF_FIELDS] = CAKE_MAP,
-                                        [CAKE__OF_MEMBERS] = CAKE_SET,
-                                        [CAKE__OF_SCORES] = CAKE_SORTED,
-                                        [CAKE__OF_COUNTERS] = CAKE_COUNTER};
-    return kinds[cake__kind_of(place)];
-}
-
-static cake_key_t whole_of(uint32_t place)
-{
-    return cake__kind_of(place) == CAKE__OF_COUNTERS ? name_of(place) : collection();
+    return kind == CAKE__OF_FIELDS    ? cake_map_clear_async(types, cake__kind_collection(), level, on_written, ask)
+           : kind == CAKE__OF_MEMBERS ? cake_set_clear_async(types, cake__kind_collection(), level, on_written, ask)
+                                      : cake_sorted_clear_async(types, cake__kind_collection(), level, on_written, ask);
 }
 
 static int call(ask_t *ask, const cake__act_t *act, cake_consistency_t level)
@@ -364,14 +329,14 @@ static int call(ask_t *ask, const cake__act_t *act, cake_consistency_t level)
     case CAKE__ACT_DROP:
         return cake_store_drop_async(ask->node->store, space_of(ask->place), &options, on_written, ask);
     case CAKE__ACT_END:
-        return cake_types_expire_async(types, public_kind(ask->place), whole_of(ask->place), act->ttl_ms, level,
-                                       on_written, ask);
+        return cake_types_expire_async(types, cake__kind_public(ask->place), cake__kind_whole_key(ask->place),
+                                       act->ttl_ms, level, on_written, ask);
     case CAKE__ACT_ADD:
-        return cake_counter_add_async(types, name_of(ask->place), act->value, level, on_counted, ask);
+        return cake_counter_add_async(types, cake__kind_key(ask->place), act->value, level, on_counted, ask);
     case CAKE__ACT_SET:
-        return cake_counter_set_async(types, name_of(ask->place), act->value, level, on_counted, ask);
+        return cake_counter_set_async(types, cake__kind_key(ask->place), act->value, level, on_counted, ask);
     default:
-        return cake_counter_del_async(types, name_of(ask->place), level, on_counted, ask);
+        return cake_counter_del_async(types, cake__kind_key(ask->place), level, on_counted, ask);
     }
 }
 
@@ -506,21 +471,22 @@ static void read_at_quorum(cake__trial_node_t *node, uint32_t place)
 {
     ask_t *ask = new_ask(node, place);
     ask->span.reads_quorum = true;
-    if (cake_store_get_at_async(node->store, space_of(place), name_of(place), CAKE_QUORUM, on_read, ask) != 0)
+    if (cake_store_get_at_async(node->store, space_of(place), cake__kind_key(place), CAKE_QUORUM, on_read, ask) != 0)
         end(ask);
 }
 
 static void read_value(cake__trial_node_t *node, uint32_t place)
 {
     ask_t *ask = new_ask(node, place);
-    if (cake_counter_get_async(types_of(node, place), name_of(place), on_value, ask) != 0)
+    if (cake_counter_get_async(types_of(node, place), cake__kind_key(place), on_value, ask) != 0)
         end(ask);
 }
 
 static void read_ttl(cake__trial_node_t *node, uint32_t place)
 {
     ask_t *ask = new_ask(node, place);
-    if (cake_types_ends_async(types_of(node, place), public_kind(place), whole_of(place), on_ttl, ask) != 0)
+    if (cake_types_ends_async(types_of(node, place), cake__kind_public(place), cake__kind_whole_key(place), on_ttl,
+                              ask) != 0)
         end(ask);
 }
 
@@ -533,7 +499,7 @@ static void ask_for_order(cake__trial_node_t *node, uint32_t place)
         return;
     kinds->is_waiting = true;
     node->waiting++;
-    (void)cake_sorted_size(types_of(node, place), collection(), &size);
+    (void)cake_sorted_size(types_of(node, place), cake__kind_collection(), &size);
     node->waiting--;
     kinds->is_waiting = false;
 }
@@ -558,7 +524,7 @@ typedef struct {
 static int on_scanned(void *arg, const cake_doc_t *doc)
 {
     scanned_t *scanned = arg;
-    uint32_t at = place_of(cake_doc_key(doc));
+    uint32_t at = cake__kind_find_key(cake_doc_key(doc));
     scanned->has_others |= at == CAKE__KIND_NAMES || scanned->sight.places[at % CAKE__KIND_NAMES].hlc != 0;
     show(doc, 0, &scanned->sight.places[at % CAKE__KIND_NAMES]);
     return 0;
@@ -572,7 +538,8 @@ static void scan(cake__trial_node_t *node, uint32_t place)
     ask_t ask;
     begin_ask(&ask, node, first);
     node->waiting++;
-    int err = (is_map ? cake_map_scan : cake_set_scan)(types_of(node, place), collection(), NULL, on_scanned, &scanned);
+    int err = (is_map ? cake_map_scan : cake_set_scan)(types_of(node, place), cake__kind_collection(), NULL, on_scanned,
+                                                       &scanned);
     node->waiting--;
     if (scanned.has_others)
         cake__violation(node->trial, "kinds", "node %u listed %s %u twice, or listed unknown entries", node->id,
@@ -601,12 +568,35 @@ static void read(cake__trial_node_t *node, uint32_t place)
 
 /* ---- clients ------------------------------------------------------------------------------------------------------*/
 
+static bool is_about_counters(const struct cake__kinds *kinds)
+{
+    return kinds->is_about_folds || is_about_ends(kinds);
+}
+
+/* A closed handle leaves its shares behind, as a restart does. All nodes then fold and delete the shares of one counter
+ * concurrently, which restarts alone would rarely achieve. */
+static void replace_handle(cake__trial_node_t *node, uint32_t place)
+{
+    struct cake__kinds *kinds = node->trial->kinds;
+    cake_types_t *old = types_of(node, place), *next;
+    if (kinds->is_waiting)
+        return;
+    kinds->is_waiting = true;
+    node->waiting++;
+    if (cake_types_open(node->store, space_of(place), NULL, &next) == 0) {
+        node->types[cake__kind_space(place)] = next;
+        (void)cake_types_close(old);
+    }
+    node->waiting--;
+    kinds->is_waiting = false;
+}
+
 static void choose_busy(cake__trial_t *trial)
 {
     struct cake__kinds *kinds = trial->kinds;
-    if (!is_about_ends(kinds) && below(trial, BUSY_FOR) == 0)
+    if (!is_about_counters(kinds) && below(trial, BUSY_FOR) == 0)
         kinds->busy = (uint32_t)below(trial, CAKE__KIND_PLACES);
-    while (is_about_ends(kinds) && kinds->busy + 1 < CAKE__KIND_PLACES &&
+    while (is_about_counters(kinds) && kinds->busy + 1 < CAKE__KIND_PLACES &&
            (cake__kind_of(kinds->busy) != CAKE__OF_COUNTERS || kinds->additions[kinds->busy] == CAKE__ADDITIONS_MAX))
         kinds->busy++;
 }
@@ -618,10 +608,13 @@ static void on_client(void *arg)
     if (node == NULL || node->waiting != 0)
         return;
     choose_busy(trial);
-    uint32_t place = below(trial, is_about_ends(trial->kinds) ? 8 : 2) != 1 ? trial->kinds->busy
-                                                                            : (uint32_t)below(trial, CAKE__KIND_PLACES);
+    uint32_t place = below(trial, is_about_counters(trial->kinds) ? 8 : 2) != 1
+                         ? trial->kinds->busy
+                         : (uint32_t)below(trial, CAKE__KIND_PLACES);
     if (below(trial, 2) == 0)
         read(node, place);
+    else if (trial->kinds->is_about_folds && below(trial, 2) == 0)
+        replace_handle(node, place);
     else
         act_on(node, place);
 }
@@ -633,6 +626,9 @@ void cake__kinds_start(cake__trial_t *trial)
     trial->kinds->allowed = (1u << CAKE__ACT_PUT | 1u << CAKE__ACT_ADD) |
                             (uint32_t)below(trial, 1u << CAKE__ACT_COUNT) |
                             (uint32_t)below(trial, 1u << CAKE__ACT_COUNT);
+    trial->kinds->is_about_folds = below(trial, FOLDS_ONE_IN) == 0;
+    if (trial->kinds->is_about_folds)
+        trial->kinds->allowed = 1u << CAKE__ACT_ADD;
     on_client(trial);
 }
 
@@ -718,7 +714,7 @@ typedef struct {
 static int on_scored(void *arg, const cake_scored_t *scored)
 {
     ordered_t *ordered = arg;
-    uint32_t at = place_of(scored->member);
+    uint32_t at = cake__kind_find_key(scored->member);
     const cake__shown_t *member = &ordered->shown[at % CAKE__KIND_NAMES];
     if (at == CAKE__KIND_NAMES || member->hlc == 0 || member->put != (int64_t)scored->score ||
         scored->place != ordered->count || scored->score < ordered->last)
@@ -736,7 +732,7 @@ static void check_order(const cake__trial_node_t *node, uint32_t place, const ca
     uint64_t count = 0;
     for (uint32_t i = 0; i < CAKE__KIND_NAMES; i++)
         count += shown[i].hlc != 0;
-    int err = cake_sorted_range(types_of(node, place), collection(), NULL, on_scored, &ordered);
+    int err = cake_sorted_range(types_of(node, place), cake__kind_collection(), NULL, on_scored, &ordered);
     if (err != 0 || ordered.count != count)
         cake__violation(node->trial, "kinds", "node %u returned %llu of %llu members of a sorted set: %s", node->id,
                         (unsigned long long)ordered.count, (unsigned long long)count, cake_err_name(err));
@@ -750,7 +746,7 @@ static int check_place(cake__trial_node_t *node, uint32_t place, cake__shown_t *
     ask_t ask;
     begin_ask(&ask, node, place);
     ask.span.is_final = true;
-    int err = kind == CAKE__OF_COUNTERS ? cake_counter_get(types_of(node, place), name_of(place), &value)
+    int err = kind == CAKE__OF_COUNTERS ? cake_counter_get(types_of(node, place), cake__kind_key(place), &value)
                                         : read_place(node, place, shown);
     if (err != 0 && err != CAKE_ENOTFOUND)
         return err;
@@ -759,7 +755,7 @@ static int check_place(cake__trial_node_t *node, uint32_t place, cake__shown_t *
     check(&ask, *shown);
     if (kind == CAKE__OF_DOCUMENTS || !shown->exists)
         return 0;
-    err = cake_types_ends(types_of(node, place), public_kind(place), whole_of(place), &ends_ms);
+    err = cake_types_ends(types_of(node, place), cake__kind_public(place), cake__kind_whole_key(place), &ends_ms);
     if (err == 0)
         check_ttl(&ask, ends_ms);
     shown->ends_ms ^= cake__mix64(ends_ms); /* to compare nodes by */

@@ -53,6 +53,43 @@ static inline uint8_t cake__kind_name(uint32_t place)
     return kind == CAKE__OF_DOCUMENTS || kind == CAKE__OF_COUNTERS ? 0 : (uint8_t)(place % CAKE__KIND_NAMES);
 }
 
+static inline cake_key_t cake__kind_key(uint32_t place)
+{
+    static const char *const names[CAKE__KIND_NAMES] = {"a", "b", "ab"};
+    return cake_key_str(names[place % CAKE__KIND_NAMES]);
+}
+
+/* CAKE__KIND_NAMES: it is no name of ours. */
+static inline uint32_t cake__kind_find_key(cake_slice_t name)
+{
+    for (uint32_t i = 0; i < CAKE__KIND_NAMES; i++) {
+        const cake_key_t known = cake__kind_key(i);
+        if (cake__slice_equal(name, cake_key_slice(&known)))
+            return i;
+    }
+    return CAKE__KIND_NAMES;
+}
+
+/* Of all maps, sets and sorted sets; its zero byte is escaped in records. */
+static inline cake_key_t cake__kind_collection(void)
+{
+    return cake_key_bytes("c\0d", 3);
+}
+
+static inline cake_kind_t cake__kind_public(uint32_t place)
+{
+    static const cake_kind_t kinds[] = {[CAKE__OF_FIELDS] = CAKE_MAP,
+                                        [CAKE__OF_MEMBERS] = CAKE_SET,
+                                        [CAKE__OF_SCORES] = CAKE_SORTED,
+                                        [CAKE__OF_COUNTERS] = CAKE_COUNTER};
+    return kinds[cake__kind_of(place)];
+}
+
+static inline cake_key_t cake__kind_whole_key(uint32_t place)
+{
+    return cake__kind_of(place) == CAKE__OF_COUNTERS ? cake__kind_key(place) : cake__kind_collection();
+}
+
 /* Additions are of different powers of two, and settings of small numbers: so a value tells which ones it has. */
 static inline int64_t cake__addition(uint32_t number)
 {
