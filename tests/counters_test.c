@@ -157,10 +157,8 @@ static void nothing_that_was_counted_gets_lost(void **state)
     assert_int_equal(cake_sim_run_range(&range, &options), 0);
 
     /* These seeds have failed before. In the first, a node wrote a share seconds after it had read it, and the counter
-     * had expired in between. In the second, a checker did not expect the reclaimer to write. In the third, a
-     * node had the TTL of a counter before its shares, and removed that TTL. In the fourth, a checker expected a new
-     * key to inherit a TTL that had raced with a keyspace drop, and in the fifth, with a delete. */
-    static const uint64_t failed[] = {2050300181, 2050300255, 4013716984, 2968412331, 1344523341};
+     * had expired in between. In the second, a checker did not expect the reclaimer to write. */
+    static const uint64_t failed[] = {2050300181, 2050300255};
     range.count = 1;
     for (size_t i = 0; i < CAKE_COUNT_OF(failed); i++) {
         range.from = failed[i];

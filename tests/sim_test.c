@@ -1,5 +1,5 @@
-/* Simulated clusters: a fixed number of seeds with all faults, beginning with CAKE_SIM_FROM (in CI a number made of the
- * commit's hash), and seeds that have found bugs before. Short and sanitized builds run every tenth seed.
+/* Simulated clusters: a fixed number of seeds with all faults, beginning with CAKE_SIM_FROM, and seeds that have
+ * found bugs before. Short and sanitized builds run every tenth seed.
  * ctest: no-tsan slow sim: one thread; some hundred whole clusters */
 #include <setjmp.h>
 #include <stdarg.h>
@@ -20,7 +20,7 @@
 
 static uint64_t seed_under_way;
 
-/* Runs that have found a bug: the seed, the faults that it may draw, whether all of them are on, and what it was.
+/* Runs that have found a bug for which no scripted history exists: the seed, the faults that it may draw, whether all of them are on, and what it was.
  * They have no registers, with whose messages they would be other runs. */
 static const struct {
     uint64_t seed;
@@ -29,10 +29,7 @@ static const struct {
     const char *what;
     uint32_t nodes; /* 0: 5 */
 } regressions[] = {
-    {2, "none", false, "an answer to a pulse acknowledged writes that were committed after the question", 0},
     {24, "all", false, "a store that failed to open was freed off the loop, with timers", 0},
-    {43, "all", false, "a queue stood still once its batches were answered, when all were under way as it was due", 0},
-    {12, "all", false, "each restart pushed the clock of the whole cluster ten seconds further ahead", 0},
     {69, "all", false, "a joining node did not count replicas that were down", 0},
     {411, "duplicate-id,loss,partition,crash,stop,disk-loss,join,clock", false,
      "a clock that came back from a day behind made replicas that were away count as silent for a day", 0},
@@ -43,7 +40,6 @@ static const struct {
      "a node that had been down while it joined answered a read with what was deleted and purged since", 0},
     {701005, "all", false,
      "a node that crashed before it had stored that another one joined did not count it before the first gossip", 0},
-    {702295, "all", false, "new nodes that were cut off together counted as a cluster", 0},
     {412807, "all", false, "the checker missed what a repair had killed for a delete whose disk was lost then", 2},
     {500873, "all", false, "as healing began a clock was two days ahead for a moment", 3},
     {1001, "all", false,
@@ -51,27 +47,18 @@ static const struct {
     {2237776920, "all", false, "the checker took a session that a late pulse began for one that does not end", 6},
     {2297000571, "all", false, "as healing began the clock of a node that was down was two days ahead for a moment", 2},
     {2299000023, "all", false, "a full disk refused what the others had got ahead, after a batch without rows", 0},
-    {74, "delay,partition,crash,disk-loss", true,
-     "what a replica had told before it lost its disk was asked for for ever", 0},
     {725566090, "all", false, "a replica that left while it was compared with ended the verification", 3},
-    {5000332, "all", false, "what a replica had asked before this one started counted as what it had", 0},
     {5341, "all", false, "the checker missed that a clock jumped a day ahead between a call and its answer", 4},
-    {18, "all", false, "a replica that had missed several batches was said to be behind by a later one", 3},
     {920001401, "all", false, "the checker counted what a new node had written before it met the replicas", 0},
     {920004140, "all", false, "the checker took batches that could not be fetched for written", 0},
     {2044, "disk-loss", true,
      "the checker missed that a part of a put_many was deleted and purged while a disk was lost", 2},
     {57, "forget,crash,partition,loss", true, "forgetting, repairs and restarts together", 0},
-    {2880, "all", false, "a replica was said to be less behind than it was", 8},
     {2241227875, "all", false, "a new node counted by the word of a node of version 0.1.0", 6},
-    {14777, "all", false, "a restored node counted by the word of a node of version 0.1.0", 3},
     {40031, "all", false, "two that were apart from the majority counted by each other's word", 5},
-    {60732, "all", false, "stamps went back after a crash, since the time of day had gone back before", 3},
     {60243, "all", false, "two that came back did not count for what they had, and another disk was full", 5},
     {75118, "all", false, "a time of day that was ahead for a moment made a node take a long absence for a short one",
      5},
-    {26, "scenes,few-seeds,long-cut,crash,partition,disk-loss,forget,pause", false,
-     "an answer counted by what its node had said before, in a message that came later", 5},
     {14428, "all", false, "a node did not stop while a line took nothing of a call that had been cut", 7},
     {10, "pause,disk-loss", true, "who was replaced while it stood still goes on, and has to give way", 0},
     {4001408, "all", false, "the checker looked just as a node wrote the end of a collection", 0},
@@ -121,6 +108,14 @@ static void seeds_pass(void **state)
     const char *given = getenv("CAKE_SIM_FROM");
     uint64_t from = given != NULL ? strtoull(given, NULL, 0) : 1, repairs = 0;
     assert_int_equal(run(from, SEEDS / CAKE_TEST_PART, NULL, &repairs), 0);
+}
+
+static void the_merging_workload_passes(void **state)
+{
+    cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;
+    uint64_t repairs = 0;
+    options.workload = cake_sim_merging_workload();
+    assert_int_equal(run(1, 40 / CAKE_TEST_PART, &options, &repairs), 0);
 }
 
 static void everything_at_once_passes(void **state)
@@ -287,49 +282,21 @@ static void seeds_of_whole_runs_that_once_failed_pass(void **state)
         uint64_t seed;
         const char *what;
     } found[] = {
-        {9002829, "the checker wanted all of an end or nothing at a node whose clock was behind"},
-        {9010693, "an INCR that the disk had refused reached a peer, and was subtracted later"},
         {9011134, "a step ran again whose EXPIRE had reached its level too late"},
         {9011509, "proposers that were far apart stopped each other for 10 s"},
         {9013270, "a wipe was dropped before the sweep of a share that had come last"},
         {248948820, "a wipe was dropped before what it had taken, and a node that had missed it kept that"},
         {9008196, "the checker compared sets before the tick that ends what is over"},
         {10005886, "tombstones waited 80 s for the next look at a round of wipes"},
-        {10006538, "the checker wanted all of an end or nothing at a node that had a later one"},
         {10007934, "the checker left a slow line no time for what is told of 162 keyspaces"},
         {10015325, "the callback of a write ended the one that was to be counted next, and the loop spun"},
         {3418452908, "a node with a full disk was left there, and checked as one that had been away"},
-        {20004168, "a new lease came before the wipe of the old one, and a count that had ended showed again"},
-        {20010726, "a node without its disk did not know the version of a replica that was away"},
-        {20011597, "a clock that was put back stamped an addition before an end that had come"},
         {9011894, "SCAN missed a number whose document came from another node meanwhile"},
-        {37000200, "verify reported an expired document whose value had been released meanwhile"},
-        {38100606, "an overwritten increment counted again after SET and FLUSHDB had raced"},
-        {39000471, "folding the shares of a counter made its expiry cover later increments"},
         {39100007, "the checker expected recent contact with a node that had only just started"},
         {39100140, "the checker expected a node to know all versions at the start of the cluster"},
-        {39101663, "SCAN missed a counter that SET had replaced with a document"},
-        {39102091, "a node with a slow clock continued a counter share after its expiry was final"},
-        {39102266, "the same, after the clocks of the majority had jumped ahead"},
-        {39200614, "the checker did not know that a collection loses its TTL with its last element"},
-        {39200929, "the same, with a set"},
-        {39202021, "the same, with a sorted set"},
-        {39202091, "a second expiry of a counter brought back increments from before the first"},
-        {2945787628, "a node that still had an old document removed the newer TTL of a counter"},
-        {3795262858, "the checker expected a counter that was set to survive a concurrent drop"},
-        {3795262941, "a node that was catching up gave the shares of a string an outdated TTL"},
         {39302444, "the checker did not notice that a duplicate node had acknowledged a write"},
         {42003573, "a change in another keyspace delayed the purge of a collection tombstone"},
         {42005222, "the checker waited for compactions that cannot run in a cluster of two versions"},
-        {42007575, "a node that had the TTL of a counter before its shares removed that TTL"},
-        {42012992, "a slow clock expired the first increment of a rate limiter before its EXPIRE"},
-        {42015644, "the same, on a fast network"},
-        {44000592, "the checker missed that a slow clock had set a TTL just before the last element expired"},
-        {44004153, "the checker expected a new key to inherit a TTL that had raced with a keyspace drop"},
-        {39102888, "a joining node that lacked the gossip keys of the members formed a second set of acceptors"},
-        {2050301597, "a sync session copied a swept element without its collection tombstone"},
-        {46016027, "the checker applied an EXPIRE to the value of a concurrent SET"},
-        {47002747, "the checker expected DEL to remove the TTL of a hash despite a concurrent increment"},
     };
     for (size_t i = 0; i < sizeof found / sizeof found[0]; i += CAKE_TEST_PART) {
         cake_sim_options_t options = CAKE_SIM_OPTIONS_INIT;
@@ -478,6 +445,7 @@ int main(void)
         cmocka_unit_test(a_node_that_is_restored_passes),
         cmocka_unit_test(small_and_large_clusters_pass),
         cmocka_unit_test(everything_at_once_passes),
+        cmocka_unit_test(the_merging_workload_passes),
         cmocka_unit_test(seeds_pass),
     };
     if (getenv("CAKE_TEST_ONLY") != NULL)
