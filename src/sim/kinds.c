@@ -1,5 +1,4 @@
-/* Checker "kinds" (kinds.h): a node shows what the acts give that it has to know of, and so does a read at quorum. In
- * the end all nodes show what all acts give, and the order of a sorted set is that of its members. */
+/* The clients of the C API (kinds.h), and their writes. */
 #include "sim/kinds.h"
 #include "store/documents/clearing.h"
 #include "store/documents/expiry.h"
@@ -15,38 +14,14 @@
 #define FOLDS_ONE_IN 6u
 #define BUSY_FOR     24u /* calls */
 
-static const char *const spaces[CAKE__KIND_SPACES] = {"kinds-1", "kinds-2"};
-static const char *const kind_names[CAKE__KIND_COUNT] = {"document", "field", "member", "score", "counter"};
+const char *const cake__kind_spaces[CAKE__KIND_SPACES] = {"kinds-1", "kinds-2"};
+const char *const cake__kind_names[CAKE__KIND_COUNT] = {"document", "field", "member", "score", "counter"};
 static const char *const act_names[CAKE__ACT_COUNT] = {
     "puts", "deletes", "changes the TTL of", "clears", "drops", "expires", "adds to", "sets", "deletes"};
 
-static const cake__model_type_t model_types[CAKE__KIND_COUNT] = {CAKE__MODEL_STRING, CAKE__MODEL_HASH, CAKE__MODEL_SET,
-                                                                 CAKE__MODEL_SORTED, CAKE__MODEL_COUNTER};
 static const cake__verb_t verbs[CAKE__ACT_COUNT] = {CAKE__VERB_PUT,   CAKE__VERB_REMOVE, CAKE__VERB_EXTEND,
                                                     CAKE__VERB_CLEAR, CAKE__VERB_FLUSH,  CAKE__VERB_EXPIRE,
                                                     CAKE__VERB_ADD,   CAKE__VERB_PUT,    CAKE__VERB_DEL};
-
-/* An ask is one call. A read is freed when it completes, and any other call stays in the history of its key. */
-typedef struct ask {
-    cake__list_t link;
-    cake__trial_node_t *node;
-    uint32_t place;
-    cake__act_kind_t kind; /* A read has the kind CAKE__ACT_COUNT. */
-    cake__span_t span;
-    cake__act_t act;
-} ask_t;
-
-struct cake__kinds {
-    cake__list_t running, completed;
-    uint64_t events;
-    uint32_t count;      /* This many calls other than reads have been made. */
-    uint32_t allowed;    /* bits of acts; a run has not all of them */
-    bool is_about_folds; /* The clients only add to counters, and often replace their handles. */
-    bool is_waiting;     /* a call on a thread of its own */
-    uint32_t busy;       /* a place that many work on just now */
-    uint32_t additions[CAKE__KIND_PLACES], settings[CAKE__KIND_PLACES];
-    cake__history_t keys[CAKE__KIND_PLACES]; /* A collection uses the history of its first place. */
-};
 
 static uint64_t below(cake__trial_t *trial, uint64_t bound)
 {
@@ -57,124 +32,11 @@ bool cake__is_of_kinds(cake_slice_t keyspace)
 {
     bool is_it = false;
     for (uint32_t i = 0; i < CAKE__KIND_SPACES; i++)
-        is_it |= cake__slice_equal(keyspace, cake__slice_str(spaces[i]));
+        is_it |= cake__slice_equal(keyspace, cake__slice_str(cake__kind_spaces[i]));
     return is_it;
 }
 
-/* ---- keys ---------------------------------------------------------------------------------------------------------*/
-
-static const char *space_of(uint32_t place)
-{
-    return spaces[cake__kind_space(place)];
-}
-
-static cake_types_t *types_of(const cake__trial_node_t *node, uint32_t place)
-{
-    return node->types[cake__kind_space(place)];
-}
-
-/* ---- looking ------------------------------------------------------------------------------------------------------*/
-
-static cake__history_t *history_of(const cake__trial_node_t *node, uint32_t place)
-{
-    return &node->trial->kinds->keys[place - cake__kind_name(place)];
-}
-
-static void begin_ask(ask_t *ask, cake__trial_node_t *node, uint32_t place)
-{
-    *ask = (ask_t){.node = node, .place = place, .kind = CAKE__ACT_COUNT};
-    ask->act = (cake__act_t){.span = &ask->span,
-                             .verb = CAKE__VERB_LOOK,
-                             .type = model_types[cake__kind_of(place)],
-                             .name = cake__kind_name(place)};
-    cake__span_begin(&ask->span, node, ++node->trial->kinds->events);
-}
-
-static void show(const cake_doc_t *doc, double score, cake__shown_t *out)
-{
-    const cake_slice_t value = cake_doc_value(doc);
-    uint32_t number = (uint32_t)score;
-    if (value.len == sizeof number)
-        memcpy(&number, value.data, sizeof number);
-    *out = (cake__shown_t){.exists = true,
-                           .put = value.len > 0 ? (int64_t)number : CAKE__ANY_PUT,
-                           .hlc = cake_doc_timestamp(doc),
-                           .ends_ms = cake_doc_expires(doc) != 0 ? cake_doc_expires(doc) : CAKE__NEVER_MS};
-}
-
-static cake__shown_t show_counter(int64_t value)
-{
-    const int64_t setting = value & CAKE__SETTINGS_MAX;
-    return (cake__shown_t){
-        .exists = value != 0, .put = setting, .increments = value - setting, .ends_ms = CAKE__NEVER_MS};
-}
-
-static int read_place(const cake__trial_node_t *node, uint32_t place, cake__shown_t *out)
-{
-    cake_doc_t *doc = NULL;
-    double score = 0;
-    int err;
-    *out = (cake__shown_t){0};
-    switch (cake__kind_of(place)) {
-    case CAKE__OF_DOCUMENTS:
-        err = cake_store_get(node->store, space_of(place), cake__kind_key(place), &doc);
-        break;
-    case CAKE__OF_FIELDS:
-        err = cake_map_get(types_of(node, place), cake__kind_collection(), cake__kind_key(place), &doc);
-        break;
-    case CAKE__OF_MEMBERS:
-        err = cake_set_get(types_of(node, place), cake__kind_collection(), cake__kind_key(place), &doc);
-        break;
-    default:
-        err = cake_sorted_get_doc(types_of(node, place), cake__kind_collection(), cake__kind_key(place), &score, &doc);
-    }
-    if (err == 0)
-        show(doc, score, out);
-    cake_doc_free(doc);
-    return err == CAKE_ENOTFOUND ? 0 : err;
-}
-
-static void check_sight(ask_t *ask, cake__sight_t *sight)
-{
-    cake__trial_node_t *node = ask->node;
-    char why[CAKE__WHY_BYTES];
-    sight->type = ask->act.type;
-    cake__span_end(&ask->span, node, ++node->trial->kinds->events);
-    cake__model_check(history_of(node, ask->place), &ask->act, sight, why);
-    if (why[0] != '\0')
-        cake__violation(node->trial, "kinds", "node %u, reading %s %u%s, %s", node->id,
-                        kind_names[cake__kind_of(ask->place)], (unsigned)ask->place,
-                        ask->span.reads_quorum ? " at quorum" : "", why);
-}
-
-static void check(ask_t *ask, cake__shown_t shown)
-{
-    cake__sight_t sight = {.names = 1u << ask->act.name};
-    sight.places[ask->act.name] = shown;
-    check_sight(ask, &sight);
-}
-
-static void check_ttl(ask_t *ask, uint64_t ends_ms)
-{
-    check_sight(ask, &(cake__sight_t){.ends_ms = ends_ms != 0 ? ends_ms : CAKE__NEVER_MS});
-}
-
 /* ---- asking -------------------------------------------------------------------------------------------------------*/
-
-static ask_t *new_ask(cake__trial_node_t *node, uint32_t place)
-{
-    ask_t *ask = cake__sim_alloc(sizeof *ask);
-    begin_ask(ask, node, place);
-    cake__list_init(&ask->link);
-    cake__list_push_back(&node->trial->kinds->running, &ask->link);
-    return ask;
-}
-
-static void end(ask_t *ask)
-{
-    cake__list_remove(&ask->link);
-    cake__free(&cake__libc_alloc, ask);
-}
 
 static cake__fate_t fate_after(int err)
 {
@@ -196,7 +58,7 @@ static cake__fate_t fate_after(int err)
 }
 
 /* The process has not given later timestamps, so the act has none. */
-static void end_act(ask_t *ask, int err, cake_hlc_t timestamp)
+static void end_act(cake__ask_t *ask, int err, cake_hlc_t timestamp)
 {
     struct cake__kinds *kinds = ask->node->trial->kinds;
     cake__act_t *act = &ask->act;
@@ -221,16 +83,16 @@ static void end_act(ask_t *ask, int err, cake_hlc_t timestamp)
 
 static void on_written(const cake_result_t *result, void *arg)
 {
-    ask_t *ask = arg;
+    cake__ask_t *ask = arg;
     if (ask->kind == CAKE__ACT_EXTEND && result->err == CAKE_ENOTFOUND)
-        check(ask, (cake__shown_t){0});
+        cake__kinds_check(ask, (cake__shown_t){0});
     end_act(ask, result->err, result->timestamp);
 }
 
 /* The value shows all increments in the node's share, except for those that have failed or were overwritten. */
-static cake_hlc_t share_began_after(const ask_t *addition, int64_t value)
+static cake_hlc_t share_began_after(const cake__ask_t *addition, int64_t value)
 {
-    const cake__history_t *history = history_of(addition->node, addition->place);
+    const cake__history_t *history = cake__kind_history(addition->node, addition->place);
     cake_hlc_t since = addition->span.least;
     for (uint32_t i = 0; i < history->count; i++) {
         const cake__act_t *act = history->acts[i];
@@ -246,23 +108,26 @@ static cake_hlc_t share_began_after(const ask_t *addition, int64_t value)
 /* Nothing is written if there is no counter to delete here. */
 static void on_counted(const cake_result_t *result, int64_t value, void *arg)
 {
-    ask_t *ask = arg;
+    cake__ask_t *ask = arg;
     bool was_there = result->err != 0 || result->timestamp != 0;
-    if (ask->kind == CAKE__ACT_ADD && result->err == 0)
+    if (ask->kind == CAKE__ACT_ADD && result->err == 0) {
         ask->act.since = share_began_after(ask, value);
+        ask->act.has_kept_ttl = value != ask->act.value;
+    }
     if (ask->kind == CAKE__ACT_UNSET && !was_there)
         end_act(ask, CAKE_ENOTFOUND, 0);
     else
         end_act(ask, result->err, result->timestamp);
 }
 
-static int write_one(const ask_t *ask, const cake_edit_t *edit, const cake_write_options_t *options)
+static int write_one(const cake__ask_t *ask, const cake_edit_t *edit, const cake_write_options_t *options)
 {
-    cake_types_t *types = types_of(ask->node, ask->place);
+    cake_types_t *types = cake__kind_types(ask->node, ask->place);
     void *arg = (void *)(uintptr_t)ask;
     switch (cake__kind_of(ask->place)) {
     case CAKE__OF_DOCUMENTS:
-        return cake_store_write_async(ask->node->store, space_of(ask->place), edit, 1, options, on_written, arg);
+        return cake_store_write_async(ask->node->store, cake__kind_keyspace(ask->place), edit, 1, options, on_written,
+                                      arg);
     case CAKE__OF_FIELDS:
         return cake_map_write_async(types, cake__kind_collection(), edit, 1, options, on_written, arg);
     case CAKE__OF_MEMBERS:
@@ -273,7 +138,7 @@ static int write_one(const ask_t *ask, const cake_edit_t *edit, const cake_write
 }
 
 /* The value is the number of the act; members of a set have none. */
-static int write(const ask_t *ask, const cake__act_t *act, const cake_write_options_t *options)
+static int write(const cake__ask_t *ask, const cake__act_t *act, const cake_write_options_t *options)
 {
     const cake__kind_t kind = cake__kind_of(ask->place);
     const double score = act->number;
@@ -288,13 +153,14 @@ static int write(const ask_t *ask, const cake__act_t *act, const cake_write_opti
     return write_one(ask, &edit, options);
 }
 
-static int extend(ask_t *ask, uint64_t ttl_ms, const cake_write_options_t *options)
+static int extend(cake__ask_t *ask, uint64_t ttl_ms, const cake_write_options_t *options)
 {
-    cake_types_t *types = types_of(ask->node, ask->place);
+    cake_types_t *types = cake__kind_types(ask->node, ask->place);
     const cake_key_t name = cake__kind_key(ask->place);
     switch (cake__kind_of(ask->place)) {
     case CAKE__OF_DOCUMENTS:
-        return cake_store_expire_async(ask->node->store, space_of(ask->place), name, ttl_ms, options, on_written, ask);
+        return cake_store_expire_async(ask->node->store, cake__kind_keyspace(ask->place), name, ttl_ms, options,
+                                       on_written, ask);
     case CAKE__OF_FIELDS:
         return cake_map_expire_async(types, cake__kind_collection(), name, ttl_ms, options, on_written, ask);
     case CAKE__OF_MEMBERS:
@@ -304,18 +170,18 @@ static int extend(ask_t *ask, uint64_t ttl_ms, const cake_write_options_t *optio
     }
 }
 
-static int clear(ask_t *ask, cake_consistency_t level)
+static int clear(cake__ask_t *ask, cake_consistency_t level)
 {
-    cake_types_t *types = types_of(ask->node, ask->place);
+    cake_types_t *types = cake__kind_types(ask->node, ask->place);
     const cake__kind_t kind = cake__kind_of(ask->place);
     return kind == CAKE__OF_FIELDS    ? cake_map_clear_async(types, cake__kind_collection(), level, on_written, ask)
            : kind == CAKE__OF_MEMBERS ? cake_set_clear_async(types, cake__kind_collection(), level, on_written, ask)
                                       : cake_sorted_clear_async(types, cake__kind_collection(), level, on_written, ask);
 }
 
-static int call(ask_t *ask, const cake__act_t *act, cake_consistency_t level)
+static int call(cake__ask_t *ask, const cake__act_t *act, cake_consistency_t level)
 {
-    cake_types_t *types = types_of(ask->node, ask->place);
+    cake_types_t *types = cake__kind_types(ask->node, ask->place);
     cake_write_options_t options = CAKE_WRITE_OPTIONS_INIT;
     options.level = level;
     switch (ask->kind) {
@@ -327,7 +193,7 @@ static int call(ask_t *ask, const cake__act_t *act, cake_consistency_t level)
     case CAKE__ACT_CLEAR:
         return clear(ask, level);
     case CAKE__ACT_DROP:
-        return cake_store_drop_async(ask->node->store, space_of(ask->place), &options, on_written, ask);
+        return cake_store_drop_async(ask->node->store, cake__kind_keyspace(ask->place), &options, on_written, ask);
     case CAKE__ACT_END:
         return cake_types_expire_async(types, cake__kind_public(ask->place), cake__kind_whole_key(ask->place),
                                        act->ttl_ms, level, on_written, ask);
@@ -363,7 +229,7 @@ static uint64_t draw_ttl(cake__trial_t *trial)
     }
 }
 
-/* CAKE__ACT_COUNT: none, as this kind is not allowed in this run, or the counter has had all that it can tell apart. */
+/* CAKE__ACT_COUNT: none, as this kind is not allowed in this run. */
 static cake__act_kind_t draw_act(cake__trial_t *trial, uint32_t place)
 {
     static const uint8_t of_documents[] = {CAKE__ACT_PUT,   CAKE__ACT_PUT, CAKE__ACT_PUT,    CAKE__ACT_PUT,
@@ -377,43 +243,42 @@ static cake__act_kind_t draw_act(cake__trial_t *trial, uint32_t place)
                                                     : (cake__act_kind_t)of_documents[below(trial, sizeof of_documents)];
     if (below(trial, 25) == 0)
         kind = CAKE__ACT_DROP;
-    bool is_full = (kind == CAKE__ACT_ADD && kinds->additions[place] == CAKE__ADDITIONS_MAX) ||
-                   (kind == CAKE__ACT_SET && kinds->settings[place] == CAKE__SETTINGS_MAX);
     bool is_possible = (kind != CAKE__ACT_CLEAR && kind != CAKE__ACT_END) || of != CAKE__OF_DOCUMENTS;
-    return is_possible && !is_full && (kinds->allowed >> kind & 1) != 0 ? kind : CAKE__ACT_COUNT;
+    return is_possible && (kinds->allowed >> kind & 1) != 0 ? kind : CAKE__ACT_COUNT;
 }
 
-static ask_t *new_act(cake__trial_node_t *node, uint32_t place, cake__act_kind_t kind)
+static cake__ask_t *new_act(cake__trial_node_t *node, uint32_t place, cake__act_kind_t kind)
 {
     struct cake__kinds *kinds = node->trial->kinds;
-    ask_t *ask = new_ask(node, place);
+    cake__ask_t *ask = cake__kinds_ask(node, place);
     ask->kind = kind;
-    ask->span.dropped_below = cake__cleared_below(node->store, cake__slice_str(space_of(place)));
+    ask->span.dropped_below = cake__cleared_below(node->store, cake__slice_str(cake__kind_keyspace(place)));
     ask->act.verb = verbs[kind];
     ask->act.value = ask->act.number = ++kinds->count;
     for (uint32_t other = 0; other < CAKE__KIND_PLACES; other++) {
         const bool is_dropped =
             kind == CAKE__ACT_DROP && cake__kind_space(other) == cake__kind_space(place) && cake__kind_name(other) == 0;
         cake__history_t *history = &kinds->keys[other];
-        if (is_dropped || history == history_of(node, place))
+        if (is_dropped || history == cake__kind_history(node, place))
             history->acts[history->count++] = &ask->act;
     }
     return ask;
 }
 
-static void act_on(cake__trial_node_t *node, uint32_t place)
+static void act_on(cake__trial_node_t *node, uint32_t place, cake__act_kind_t kind)
 {
     cake__trial_t *trial = node->trial;
     struct cake__kinds *kinds = trial->kinds;
-    cake__act_kind_t kind = draw_act(trial, place);
     if (is_about_ends(kinds) && (kind == CAKE__ACT_SET || kind == CAKE__ACT_UNSET))
         kind = node->id == 1 ? CAKE__ACT_END : CAKE__ACT_COUNT;
     if (is_about_ends(kinds) && kind == CAKE__ACT_END && node->id != 1 && below(trial, 3) != 0)
         kind = CAKE__ACT_COUNT; /* to end what is over makes that final */
     const cake_consistency_t level = below(trial, 2) == 0 ? CAKE_NONE : CAKE_QUORUM;
-    if (kind == CAKE__ACT_COUNT || kinds->count == CAKE__ACTS_MAX)
+    const bool is_full = (kind == CAKE__ACT_ADD && kinds->additions[place] == CAKE__ADDITIONS_MAX) ||
+                         (kind == CAKE__ACT_SET && kinds->settings[place] == CAKE__SETTINGS_MAX);
+    if (kind == CAKE__ACT_COUNT || is_full || kinds->count == CAKE__ACTS_MAX)
         return;
-    ask_t *ask = new_act(node, place, kind);
+    cake__ask_t *ask = new_act(node, place, kind);
     cake__act_t *act = &ask->act;
     act->has_quorum = level == CAKE_QUORUM;
     if (kind == CAKE__ACT_PUT || kind == CAKE__ACT_EXTEND || kind == CAKE__ACT_END)
@@ -425,148 +290,30 @@ static void act_on(cake__trial_node_t *node, uint32_t place)
     if (kind == CAKE__ACT_SET)
         act->value = ++kinds->settings[place];
     cake__note_of(node, CAKE__MARK_NONE, "operation %u %s %s %u, for %llu ms, at %s", (unsigned)act->number,
-                  act_names[kind], kind_names[cake__kind_of(place)], (unsigned)place, (unsigned long long)act->ttl_ms,
-                  cake_consistency_name(level));
+                  act_names[kind], cake__kind_names[cake__kind_of(place)], (unsigned)place,
+                  (unsigned long long)act->ttl_ms, cake_consistency_name(level));
     int err = call(ask, act, level);
     if (err != 0)
         end_act(ask, err, 0);
 }
 
-/* ---- reads --------------------------------------------------------------------------------------------------------*/
-
-static void on_value(const cake_result_t *result, int64_t value, void *arg)
-{
-    ask_t *ask = arg;
-    cake__note_of(ask->node, CAKE__MARK_NONE, "counter %u is %llx", (unsigned)ask->place, (unsigned long long)value);
-    if (result->err == 0 || result->err == CAKE_ENOTFOUND)
-        check(ask, show_counter(value));
-    end(ask);
-}
-
-static void on_ttl(const cake_result_t *result, int64_t ends_ms, void *arg)
-{
-    ask_t *ask = arg;
-    if (result->err == 0) {
-        cake__note_of(ask->node, CAKE__MARK_NONE, "the key of %s %u expires at %lld",
-                      kind_names[cake__kind_of(ask->place)], (unsigned)ask->place, (long long)ends_ms);
-        check_ttl(ask, (uint64_t)ends_ms);
-    }
-    end(ask);
-}
-
-static void on_read(const cake_result_t *result, void *arg)
-{
-    ask_t *ask = arg;
-    cake_doc_t *doc = result->doc_count > 0 ? result->docs[0] : NULL;
-    cake__shown_t shown = {0};
-    if (doc != NULL)
-        show(doc, 0, &shown);
-    if (result->err == 0 || result->err == CAKE_ENOTFOUND)
-        check(ask, shown);
-    cake_doc_free(doc);
-    end(ask);
-}
-
-static void read_at_quorum(cake__trial_node_t *node, uint32_t place)
-{
-    ask_t *ask = new_ask(node, place);
-    ask->span.reads_quorum = true;
-    if (cake_store_get_at_async(node->store, space_of(place), cake__kind_key(place), CAKE_QUORUM, on_read, ask) != 0)
-        end(ask);
-}
-
-static void read_value(cake__trial_node_t *node, uint32_t place)
-{
-    ask_t *ask = new_ask(node, place);
-    if (cake_counter_get_async(types_of(node, place), cake__kind_key(place), on_value, ask) != 0)
-        end(ask);
-}
-
-static void read_ttl(cake__trial_node_t *node, uint32_t place)
-{
-    ask_t *ask = new_ask(node, place);
-    if (cake_types_ends_async(types_of(node, place), cake__kind_public(place), cake__kind_whole_key(place), on_ttl,
-                              ask) != 0)
-        end(ask);
-}
-
-/* Has the node keep the set in memory from now on. */
-static void ask_for_order(cake__trial_node_t *node, uint32_t place)
-{
-    struct cake__kinds *kinds = node->trial->kinds;
-    uint64_t size;
-    if (kinds->is_waiting)
-        return;
-    kinds->is_waiting = true;
-    node->waiting++;
-    (void)cake_sorted_size(types_of(node, place), cake__kind_collection(), &size);
-    node->waiting--;
-    kinds->is_waiting = false;
-}
-
-static void read_here(cake__trial_node_t *node, uint32_t place)
-{
-    cake__shown_t shown;
-    ask_t ask;
-    begin_ask(&ask, node, place);
-    node->waiting++;
-    int err = read_place(node, place, &shown);
-    node->waiting--;
-    if (err == 0)
-        check(&ask, shown);
-}
-
-typedef struct {
-    cake__sight_t sight;
-    bool has_others;
-} scanned_t;
-
-static int on_scanned(void *arg, const cake_doc_t *doc)
-{
-    scanned_t *scanned = arg;
-    uint32_t at = cake__kind_find_key(cake_doc_key(doc));
-    scanned->has_others |= at == CAKE__KIND_NAMES || scanned->sight.places[at % CAKE__KIND_NAMES].hlc != 0;
-    show(doc, 0, &scanned->sight.places[at % CAKE__KIND_NAMES]);
-    return 0;
-}
-
-static void scan(cake__trial_node_t *node, uint32_t place)
-{
-    bool is_map = cake__kind_of(place) == CAKE__OF_FIELDS;
-    uint32_t first = place / CAKE__KIND_NAMES * CAKE__KIND_NAMES;
-    scanned_t scanned = {.sight.names = (1u << CAKE__KIND_NAMES) - 1};
-    ask_t ask;
-    begin_ask(&ask, node, first);
-    node->waiting++;
-    int err = (is_map ? cake_map_scan : cake_set_scan)(types_of(node, place), cake__kind_collection(), NULL, on_scanned,
-                                                       &scanned);
-    node->waiting--;
-    if (scanned.has_others)
-        cake__violation(node->trial, "kinds", "node %u listed %s %u twice, or listed unknown entries", node->id,
-                        kind_names[cake__kind_of(place)], (unsigned)first);
-    if (err == 0)
-        check_sight(&ask, &scanned.sight);
-}
-
-static void read(cake__trial_node_t *node, uint32_t place)
-{
-    const cake__kind_t kind = cake__kind_of(place);
-    bool is_other = below(node->trial, 4) == 0;
-    if (kind != CAKE__OF_DOCUMENTS && below(node->trial, 2) == 0)
-        read_ttl(node, place);
-    if (kind == CAKE__OF_COUNTERS)
-        read_value(node, place);
-    else if (kind == CAKE__OF_DOCUMENTS && is_other)
-        read_at_quorum(node, place);
-    else if (kind == CAKE__OF_SCORES && is_other)
-        ask_for_order(node, place);
-    else if ((kind == CAKE__OF_FIELDS || kind == CAKE__OF_MEMBERS) && below(node->trial, 2) == 0)
-        scan(node, place);
-    else
-        read_here(node, place);
-}
-
 /* ---- clients ------------------------------------------------------------------------------------------------------*/
+
+/* Half of all deletes race with a write to the same key on another node. */
+static void change(cake__trial_node_t *node, uint32_t place)
+{
+    cake__trial_t *trial = node->trial;
+    const cake__act_kind_t kind = draw_act(trial, place);
+    const bool deletes = kind == CAKE__ACT_DEL || kind == CAKE__ACT_CLEAR || kind == CAKE__ACT_UNSET;
+    cake__trial_node_t *other = trial->nodes[below(trial, trial->node_count)];
+    act_on(node, place, kind);
+    if (!deletes || below(trial, 2) == 0 || other->state != CAKE__IS_UP || other->waiting != 0)
+        return;
+    if (kind == CAKE__ACT_UNSET)
+        act_on(other, place, CAKE__ACT_ADD);
+    else
+        act_on(other, place - place % CAKE__KIND_NAMES + (place + 1) % CAKE__KIND_NAMES, CAKE__ACT_PUT);
+}
 
 static bool is_about_counters(const struct cake__kinds *kinds)
 {
@@ -578,12 +325,12 @@ static bool is_about_counters(const struct cake__kinds *kinds)
 static void replace_handle(cake__trial_node_t *node, uint32_t place)
 {
     struct cake__kinds *kinds = node->trial->kinds;
-    cake_types_t *old = types_of(node, place), *next;
+    cake_types_t *old = cake__kind_types(node, place), *next;
     if (kinds->is_waiting)
         return;
     kinds->is_waiting = true;
     node->waiting++;
-    if (cake_types_open(node->store, space_of(place), NULL, &next) == 0) {
+    if (cake_types_open(node->store, cake__kind_keyspace(place), NULL, &next) == 0) {
         node->types[cake__kind_space(place)] = next;
         (void)cake_types_close(old);
     }
@@ -612,11 +359,11 @@ static void on_client(void *arg)
                          ? trial->kinds->busy
                          : (uint32_t)below(trial, CAKE__KIND_PLACES);
     if (below(trial, 2) == 0)
-        read(node, place);
+        cake__kinds_read(node, place);
     else if (trial->kinds->is_about_folds && below(trial, 2) == 0)
         replace_handle(node, place);
     else
-        act_on(node, place);
+        change(node, place);
 }
 
 void cake__kinds_start(cake__trial_t *trial)
@@ -645,7 +392,7 @@ int cake__kinds_open(cake__trial_node_t *node)
 {
     int err = 0;
     for (uint32_t i = 0; node->trial->kinds != NULL && i < CAKE__KIND_SPACES && err == 0; i++)
-        err = cake_types_open(node->store, spaces[i], NULL, &node->types[i]);
+        err = cake_types_open(node->store, cake__kind_spaces[i], NULL, &node->types[i]);
     return err;
 }
 
@@ -655,11 +402,11 @@ void cake__kinds_gone(const cake__trial_node_t *node)
         return;
     CAKE_LIST_FOR_EACH_SAFE(link, &node->trial->kinds->running)
     {
-        ask_t *ask = CAKE_CONTAINER_OF(link, ask_t, link);
+        cake__ask_t *ask = CAKE_CONTAINER_OF(link, cake__ask_t, link);
         if (ask->node == node && ask->kind != CAKE__ACT_COUNT)
             end_act(ask, CAKE_ECLOSED, 0);
         else if (ask->node == node)
-            end(ask);
+            cake__kinds_free_ask(ask);
     }
 }
 
@@ -668,7 +415,8 @@ void cake__kinds_free(cake__trial_t *trial)
     if (trial->kinds != NULL)
         cake__list_splice(&trial->kinds->running, &trial->kinds->completed);
     while (trial->kinds != NULL && !cake__list_is_empty(&trial->kinds->running))
-        cake__free(&cake__libc_alloc, CAKE_CONTAINER_OF(cake__list_pop_front(&trial->kinds->running), ask_t, link));
+        cake__free(&cake__libc_alloc,
+                   CAKE_CONTAINER_OF(cake__list_pop_front(&trial->kinds->running), cake__ask_t, link));
     cake__free(&cake__libc_alloc, trial->kinds);
 }
 
@@ -679,7 +427,7 @@ uint64_t cake__kinds_live(const cake__trial_node_t *node)
     cake__held_t *keyspace;
     uint64_t live = 0;
     for (uint32_t i = 0; i < CAKE__KIND_SPACES; i++) {
-        if (cake__keyspace_find(node->store, cake__slice_str(spaces[i]), false, &keyspace) == 0)
+        if (cake__keyspace_find(node->store, cake__slice_str(cake__kind_spaces[i]), false, &keyspace) == 0)
             live += cake_orswot_live(keyspace->set);
     }
     return live;
@@ -702,87 +450,4 @@ bool cake__are_kinds_over(cake__trial_t *trial, char *why, size_t size)
         return false;
     }
     return true;
-}
-
-typedef struct {
-    const cake__trial_node_t *node;
-    const cake__shown_t *shown; /* of the members */
-    uint64_t count;
-    double last;
-} ordered_t;
-
-static int on_scored(void *arg, const cake_scored_t *scored)
-{
-    ordered_t *ordered = arg;
-    uint32_t at = cake__kind_find_key(scored->member);
-    const cake__shown_t *member = &ordered->shown[at % CAKE__KIND_NAMES];
-    if (at == CAKE__KIND_NAMES || member->hlc == 0 || member->put != (int64_t)scored->score ||
-        scored->place != ordered->count || scored->score < ordered->last)
-        cake__violation(ordered->node->trial, "kinds",
-                        "node %u returned score %g at rank %llu, which matches no member in that position",
-                        ordered->node->id, scored->score, (unsigned long long)scored->place);
-    ordered->last = scored->score;
-    ordered->count++;
-    return 0;
-}
-
-static void check_order(const cake__trial_node_t *node, uint32_t place, const cake__shown_t *shown)
-{
-    ordered_t ordered = {.node = node, .shown = shown};
-    uint64_t count = 0;
-    for (uint32_t i = 0; i < CAKE__KIND_NAMES; i++)
-        count += shown[i].hlc != 0;
-    int err = cake_sorted_range(types_of(node, place), cake__kind_collection(), NULL, on_scored, &ordered);
-    if (err != 0 || ordered.count != count)
-        cake__violation(node->trial, "kinds", "node %u returned %llu of %llu members of a sorted set: %s", node->id,
-                        (unsigned long long)ordered.count, (unsigned long long)count, cake_err_name(err));
-}
-
-static int check_place(cake__trial_node_t *node, uint32_t place, cake__shown_t *shown)
-{
-    const cake__kind_t kind = cake__kind_of(place);
-    uint64_t ends_ms = 0;
-    int64_t value = 0;
-    ask_t ask;
-    begin_ask(&ask, node, place);
-    ask.span.is_final = true;
-    int err = kind == CAKE__OF_COUNTERS ? cake_counter_get(types_of(node, place), cake__kind_key(place), &value)
-                                        : read_place(node, place, shown);
-    if (err != 0 && err != CAKE_ENOTFOUND)
-        return err;
-    if (kind == CAKE__OF_COUNTERS)
-        *shown = show_counter(value);
-    check(&ask, *shown);
-    if (kind == CAKE__OF_DOCUMENTS || !shown->exists)
-        return 0;
-    err = cake_types_ends(types_of(node, place), cake__kind_public(place), cake__kind_whole_key(place), &ends_ms);
-    if (err == 0)
-        check_ttl(&ask, ends_ms);
-    shown->ends_ms ^= cake__mix64(ends_ms); /* to compare nodes by */
-    return err;
-}
-
-static void check_node(cake__trial_node_t *node, cake__shown_t shown[CAKE__KIND_PLACES])
-{
-    for (uint32_t place = 0; place < CAKE__KIND_PLACES; place++) {
-        const int err = check_place(node, place, &shown[place]);
-        if (err != 0)
-            cake__violation(node->trial, "kinds", "a read on node %u failed: %s", node->id, cake_err_name(err));
-        if (cake__kind_of(place) == CAKE__OF_SCORES && place % CAKE__KIND_NAMES == CAKE__KIND_NAMES - 1)
-            check_order(node, place, &shown[place + 1 - CAKE__KIND_NAMES]);
-    }
-}
-
-void cake__check_kinds(cake__trial_t *trial)
-{
-    cake__shown_t first[CAKE__KIND_PLACES] = {0}, shown[CAKE__KIND_PLACES] = {0};
-    for (uint32_t i = 0; trial->kinds != NULL && i < trial->node_count; i++) {
-        check_node(trial->nodes[i], i == 0 ? first : shown);
-        for (uint32_t place = 0; i > 0 && place < CAKE__KIND_PLACES; place++) {
-            if (shown[place].hlc != first[place].hlc || shown[place].ends_ms != first[place].ends_ms ||
-                shown[place].put != first[place].put || shown[place].increments != first[place].increments)
-                cake__violation(trial, "kinds", "nodes 1 and %u disagree about %s %u", trial->nodes[i]->id,
-                                kind_names[cake__kind_of(place)], (unsigned)place);
-        }
-    }
 }

@@ -1,5 +1,7 @@
 /* kinds.h: clients of the C API use all that a keyspace can hold, in keyspaces that are dropped now and then: documents,
- * fields of a map, members of a set, scores of a sorted set, and counters. model.h decides which results are allowed. */
+ * fields of a map, members of a set, scores of a sorted set, and counters. model.h decides which results are allowed.
+ *
+ *   kinds.c          the clients and their writes        check_kinds.c    the reads, and the checker "kinds" */
 #ifndef CAKE_SIM_KINDS_H
 #define CAKE_SIM_KINDS_H
 
@@ -35,6 +37,31 @@ typedef enum cake__act_kind {
     CAKE__ACT_UNSET,
     CAKE__ACT_COUNT
 } cake__act_kind_t;
+
+/* An ask is one call. A read is freed when it completes, and any other call stays in the history of its key. */
+typedef struct cake__ask {
+    cake__list_t link;
+    cake__trial_node_t *node;
+    uint32_t place;
+    cake__act_kind_t kind; /* A read has the kind CAKE__ACT_COUNT. */
+    cake__span_t span;
+    cake__act_t act;
+} cake__ask_t;
+
+struct cake__kinds {
+    cake__list_t running, completed;
+    uint64_t events;
+    uint32_t count;      /* This many calls other than reads have been made. */
+    uint32_t allowed;    /* bits of acts; a run has not all of them */
+    bool is_about_folds; /* The clients only add to counters, and often replace their handles. */
+    bool is_waiting;     /* a call on a thread of its own */
+    uint32_t busy;       /* a place that many work on just now */
+    uint32_t additions[CAKE__KIND_PLACES], settings[CAKE__KIND_PLACES];
+    cake__history_t keys[CAKE__KIND_PLACES]; /* A collection uses the history of its first place. */
+};
+
+extern const char *const cake__kind_spaces[CAKE__KIND_SPACES];
+extern const char *const cake__kind_names[CAKE__KIND_COUNT];
 
 static inline uint32_t cake__kind_space(uint32_t place)
 {
@@ -90,10 +117,34 @@ static inline cake_key_t cake__kind_whole_key(uint32_t place)
     return cake__kind_of(place) == CAKE__OF_COUNTERS ? cake__kind_key(place) : cake__kind_collection();
 }
 
+static inline const char *cake__kind_keyspace(uint32_t place)
+{
+    return cake__kind_spaces[cake__kind_space(place)];
+}
+
+static inline cake_types_t *cake__kind_types(const cake__trial_node_t *node, uint32_t place)
+{
+    return node->types[cake__kind_space(place)];
+}
+
+static inline cake__history_t *cake__kind_history(const cake__trial_node_t *node, uint32_t place)
+{
+    return &node->trial->kinds->keys[place - cake__kind_name(place)];
+}
+
 /* Additions are of different powers of two, and settings of small numbers: so a value tells which ones it has. */
 static inline int64_t cake__addition(uint32_t number)
 {
     return INT64_C(256) << number;
 }
+
+/* ---- check_kinds.c ---- */
+
+/* Starts a read. The caller can turn it into a write. */
+cake__ask_t *cake__kinds_ask(cake__trial_node_t *node, uint32_t place);
+void cake__kinds_free_ask(cake__ask_t *ask);
+/* Checks that the call may have found this in its place. */
+void cake__kinds_check(cake__ask_t *ask, cake__shown_t shown);
+void cake__kinds_read(cake__trial_node_t *node, uint32_t place);
 
 #endif

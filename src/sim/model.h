@@ -101,7 +101,7 @@ typedef struct cake__act {
     bool has_target;          /* A TTL change is known to have found `target`. */
     cake__shown_t target;
     bool has_found_no_key; /* A write is known to have created its key. */
-    bool has_kept_ttl;     /* The key is known to have had a TTL directly after the write. */
+    bool has_kept_ttl;     /* A write is known not to have removed a TTL by creating its key again. */
     cake_hlc_t since;      /* The counter share that holds the increment began after this timestamp. */
     struct {
         uint64_t since; /* A read that ended at this event has shown the act. 0 means that none has. */
