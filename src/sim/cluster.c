@@ -26,6 +26,7 @@ static void on_membership(void *arg, cake_membership_kind_t kind, const cake_mem
 static void on_change(void *arg, const cake_change_t *change)
 {
     cake__check_change(arg, change);
+    cake__kinds_changed(arg, change);
     cake__redis_changed(arg, change);
 }
 

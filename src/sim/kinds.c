@@ -11,7 +11,8 @@
 #define TTL_MS       20000u
 #define LONG_MS      7200000u /* longer than any run, unless a day passes at once */
 #define HORIZON_MS   1800000u /* what ends later is not waited for */
-#define FOLDS_ONE_IN 6u
+#define FOLDS_ONE_IN 3u       /* of the runs with partitions */
+#define CUT_MS       4000u
 #define BUSY_FOR     24u /* calls */
 
 const char *const cake__kind_spaces[CAKE__KIND_SPACES] = {"kinds-1", "kinds-2"};
@@ -322,10 +323,11 @@ static bool is_about_counters(const struct cake__kinds *kinds)
 
 /* A closed handle leaves its shares behind, as a restart does. All nodes then fold and delete the shares of one counter
  * concurrently, which restarts alone would rarely achieve. */
-static void replace_handle(cake__trial_node_t *node, uint32_t place)
+static void add_and_replace_handle(cake__trial_node_t *node, uint32_t place)
 {
     struct cake__kinds *kinds = node->trial->kinds;
     cake_types_t *old = cake__kind_types(node, place), *next;
+    act_on(node, place, CAKE__ACT_ADD);
     if (kinds->is_waiting)
         return;
     kinds->is_waiting = true;
@@ -336,6 +338,35 @@ static void replace_handle(cake__trial_node_t *node, uint32_t place)
     }
     node->waiting--;
     kinds->is_waiting = false;
+}
+
+static void mend_link(void *arg)
+{
+    cake__trial_t *trial = arg;
+    struct cake__kinds *kinds = trial->kinds;
+    if (trial->is_chaotic)
+        cake__world_cut_both(trial->world, kinds->cut_from, kinds->cut_to, false);
+    kinds->cut_from = kinds->cut_to = 0;
+}
+
+/* A compaction has deleted a share. One link is cut, so that one replica lacks the delete while the others act on it. */
+void cake__kinds_changed(const cake__trial_node_t *node, const cake_change_t *change)
+{
+    cake__trial_t *trial = node->trial;
+    struct cake__kinds *kinds = trial->kinds;
+    if (kinds == NULL || !kinds->is_about_folds || !trial->is_chaotic || kinds->cut_from != 0 || !change->is_local ||
+        change->expires_ms != CAKE__GONE_MS || !cake__is_of_kinds(cake__slice_str(change->keyspace)))
+        return;
+    const cake__trial_node_t *other = trial->nodes[below(trial, trial->node_count)];
+    if (other->id == node->id)
+        return;
+    kinds->cut_from = cake__host_number(node->host);
+    kinds->cut_to = cake__host_number(other->host);
+    trial->result->partitions++;
+    cake__note(trial, "the link between nodes %u and %u is cut", node->id, other->id);
+    cake__world_cut_both(trial->world, kinds->cut_from, kinds->cut_to, true);
+    cake__world_at(trial->world, cake__world_now_ns(trial->world) + below(trial, CUT_MS) * CAKE_NS_PER_MS, mend_link,
+                   trial);
 }
 
 static void choose_busy(cake__trial_t *trial)
@@ -360,8 +391,8 @@ static void on_client(void *arg)
                          : (uint32_t)below(trial, CAKE__KIND_PLACES);
     if (below(trial, 2) == 0)
         cake__kinds_read(node, place);
-    else if (trial->kinds->is_about_folds && below(trial, 2) == 0)
-        replace_handle(node, place);
+    else if (trial->kinds->is_about_folds && cake__kind_of(place) == CAKE__OF_COUNTERS)
+        add_and_replace_handle(node, place);
     else
         change(node, place);
 }
@@ -373,7 +404,7 @@ void cake__kinds_start(cake__trial_t *trial)
     trial->kinds->allowed = (1u << CAKE__ACT_PUT | 1u << CAKE__ACT_ADD) |
                             (uint32_t)below(trial, 1u << CAKE__ACT_COUNT) |
                             (uint32_t)below(trial, 1u << CAKE__ACT_COUNT);
-    trial->kinds->is_about_folds = below(trial, FOLDS_ONE_IN) == 0;
+    trial->kinds->is_about_folds = below(trial, FOLDS_ONE_IN) == 0 && trial->plan.partition_ms != 0;
     if (trial->kinds->is_about_folds)
         trial->kinds->allowed = 1u << CAKE__ACT_ADD;
     on_client(trial);

@@ -51,11 +51,12 @@ typedef struct cake__ask {
 struct cake__kinds {
     cake__list_t running, completed;
     uint64_t events;
-    uint32_t count;      /* This many calls other than reads have been made. */
-    uint32_t allowed;    /* bits of acts; a run has not all of them */
-    bool is_about_folds; /* The clients only add to counters, and often replace their handles. */
-    bool is_waiting;     /* a call on a thread of its own */
-    uint32_t busy;       /* a place that many work on just now */
+    uint32_t count;            /* This many calls other than reads have been made. */
+    uint32_t allowed;          /* bits of acts; a run has not all of them */
+    bool is_about_folds;       /* The clients only add to counters, and often replace their handles. */
+    uint32_t cut_from, cut_to; /* The clients have cut the link between these hosts, unless both are 0. */
+    bool is_waiting;           /* a call on a thread of its own */
+    uint32_t busy;             /* a place that many work on just now */
     uint32_t additions[CAKE__KIND_PLACES], settings[CAKE__KIND_PLACES];
     cake__history_t keys[CAKE__KIND_PLACES]; /* A collection uses the history of its first place. */
 };

@@ -355,6 +355,7 @@ bool cake__are_names_known(cake__trial_t *trial, char *why, size_t size);
 void cake__kinds_new(cake__trial_t *trial);   /* before any node starts */
 void cake__kinds_start(cake__trial_t *trial); /* the clients */
 int cake__kinds_open(cake__trial_node_t *node);
+void cake__kinds_changed(const cake__trial_node_t *node, const cake_change_t *change);
 void cake__kinds_gone(const cake__trial_node_t *node); /* with the process */
 void cake__kinds_free(cake__trial_t *trial);
 bool cake__are_kinds_over(cake__trial_t *trial, char *why, size_t size);
