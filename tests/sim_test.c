@@ -20,8 +20,8 @@
 
 static uint64_t seed_under_way;
 
-/* Runs that have found a bug for which no scripted history exists: the seed, the faults that it may draw, whether all of them are on, and what it was.
- * They have no registers, with whose messages they would be other runs. */
+/* Runs that have found a bug for which no scripted history exists: the seed, the faults that it may draw, whether all
+ * of them are on, and what it was. They have no registers, with whose messages they would be other runs. */
 static const struct {
     uint64_t seed;
     const char *faults;

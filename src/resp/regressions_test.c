@@ -1,5 +1,5 @@
-/* The simulator has found these bugs of merging data. A seed stops showing its bug when the code changes, so each bug is
- * written as a scripted history. */
+/* The simulator has found these bugs of merging data. A seed stops showing its bug when the code changes, so each bug
+ * is written as a scripted history. */
 #include "resp/site_test.h"
 
 #include <datacake/types.h>

@@ -349,7 +349,8 @@ static void mend_link(void *arg)
     kinds->cut_from = kinds->cut_to = 0;
 }
 
-/* A compaction has deleted a share. One link is cut, so that one replica lacks the delete while the others act on it. */
+/* If a compaction deletes the share of another node, one link is cut. A third node then lacks the delete while the
+ * share's writer acts on it. */
 void cake__kinds_changed(const cake__trial_node_t *node, const cake_change_t *change)
 {
     cake__trial_t *trial = node->trial;
@@ -358,7 +359,8 @@ void cake__kinds_changed(const cake__trial_node_t *node, const cake_change_t *ch
         change->expires_ms != CAKE__GONE_MS || !cake__is_of_kinds(cake__slice_str(change->keyspace)))
         return;
     const cake__trial_node_t *other = trial->nodes[below(trial, trial->node_count)];
-    if (other->id == node->id)
+    const uint64_t writer = change->timestamp % CAKE__STAMP_CLASSES;
+    if (other->id == node->id || writer == node->id || writer == other->id)
         return;
     kinds->cut_from = cake__host_number(node->host);
     kinds->cut_to = cake__host_number(other->host);

@@ -1,5 +1,6 @@
-/* kinds.h: clients of the C API use all that a keyspace can hold, in keyspaces that are dropped now and then: documents,
- * fields of a map, members of a set, scores of a sorted set, and counters. model.h decides which results are allowed.
+/* kinds.h: clients of the C API use all that a keyspace can hold, in keyspaces that are dropped now and then:
+ * documents, fields of a map, members of a set, scores of a sorted set, and counters. model.h decides which results are
+ * allowed.
  *
  *   kinds.c          the clients and their writes        check_kinds.c    the reads, and the checker "kinds" */
 #ifndef CAKE_SIM_KINDS_H
@@ -144,7 +145,7 @@ static inline int64_t cake__addition(uint32_t number)
 /* Starts a read. The caller can turn it into a write. */
 cake__ask_t *cake__kinds_ask(cake__trial_node_t *node, uint32_t place);
 void cake__kinds_free_ask(cake__ask_t *ask);
-/* Checks that the call may have found this in its place. */
+/* Checks that the model allows the call to have found `shown`. */
 void cake__kinds_check(cake__ask_t *ask, cake__shown_t shown);
 void cake__kinds_read(cake__trial_node_t *node, uint32_t place);
 

@@ -250,7 +250,7 @@ static bool is_extended_in_time(const view_t *view, const act_t *change, cake__m
 }
 
 /* An expiry deletes all increments that the TTL change had seen, so a read that shows one of them is not affected by
- * it. A node that does not expire the counter by itself can receive the expiry from other nodes one share at a time. */
+ * it. A node that has not reached the expiry time can receive the expiry from other nodes one share at a time. */
 static bool is_expiry_disproved(const view_t *view, const act_t *change)
 {
     const cake__span_t *span = view->read->span;

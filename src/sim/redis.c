@@ -259,8 +259,8 @@ static void send_race_step(cake__trial_node_t *node, uint8_t name, const cake__v
 }
 
 /* Random clients soon create a deleted key again, which hides what the delete has done to the TTL. This client uses a
- * quiet collection instead. One node creates it with a TTL, and a second node reads it. The first node then writes while
- * the second one deletes, and the client reads the result. */
+ * quiet collection instead. One node creates it with a TTL, and a second node reads it. The first node then writes
+ * while the second one deletes, and the client reads the result. */
 static void on_race(void *arg)
 {
     static const cake__verb_t create[] = {CAKE__VERB_DEL, CAKE__VERB_PUT, CAKE__VERB_LOOK, CAKE__VERB_EXPIRE,
