@@ -255,10 +255,11 @@ static void check_group(const char *group, const json_t *replica, const survey_t
     const long long up = voters - (long long)down.count, tolerance = up - (voters / 2 + 1);
     if (lost.count > 0 && 2 * (long long)lost.count >= voters)
         findings_add(findings, "group_no_leader", SEVERITY_CRITICAL, lost,
-                     "Group %s has no leader and is unavailable, because its data on %s was lost or restored from a "
-                     "backup.\n"
+                     "Group %s has no leader and is unavailable, because its data on %s is lost, damaged or restored "
+                     "from a backup.\n"
                      "A rescue loses the writes that all running replicas lack, so first start every node that has a "
-                     "replica. Then run: datacake groups %s --rescue --confirm",
+                     "replica. A damaged log loses all writes after the damage, so a backup may be newer. To continue "
+                     "with the running replicas, run: datacake groups %s --rescue --confirm",
                      group, phrase_nodes(&lost).text, group);
     else if (tolerance < 0 && down.count > 0)
         findings_add(findings, "group_no_leader", SEVERITY_CRITICAL, down,

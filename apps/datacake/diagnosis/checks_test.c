@@ -120,6 +120,9 @@ static void split_lost_and_diverged_databases_are_reported(void **state)
     expect(cluster_with("{'groups':{'g':{'is_split':true,'why':'The name has two groups.'}}}"), "critical",
            "Group g is split: it was created twice, so its replicas on node 2 reject writes, and reads depend on the "
            "node.");
+    expect(cluster_with("{'groups':{'g':{'members':[{'id':1,'is_voter':true}]}}}"), "critical",
+           "Group g has no leader and is unavailable, because its data on node 1 is lost, damaged or restored from a "
+           "backup.");
     expect(cluster_with("{'group_host':{'has_lost_group':true},'redis':{'is_leaderless':true}}"), "critical",
            "The consistent Redis databases are lost, because no member has a replica of them.");
     expect(cluster_with("{'group_host':{'has_diverged':true}}"), "warning",
