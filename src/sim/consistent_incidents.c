@@ -149,12 +149,20 @@ static cake__trial_node_t *draw_node_with(const cake__consistent_run_t *run, boo
     return NULL;
 }
 
+static void start_node(cake__trial_node_t *node)
+{
+    cake__node_up(node, true);
+    if (node->state != CAKE__IS_UP)
+        cake__violation(node->trial, "restart", "node %u cannot start, although all faults are healed", node->id);
+}
+
 static void add_node(cake__trial_t *trial)
 {
     cake__trial_node_t *node = cake__cluster_add(trial);
     trial->result->joins++;
     cake__note(trial, "node %u is new", node->id);
-    cake__node_up(node, true);
+    node->disk.may_fail = false;
+    start_node(node);
 }
 
 static void append_to(cake__consistent_run_t *run, cake__trial_node_t *node, unsigned log)
@@ -188,7 +196,7 @@ static void start_watcher(restore_t *restore)
     cake__consistent_run_t *run = restore->run;
     if (cake__consistent_below(run, 4) == 0) {
         cake__node_crash(restore->witness, CAKE__CRASH_RESET);
-        cake__node_up(restore->witness, true);
+        start_node(restore->witness);
     }
     cake__pipeline_t *watcher = cake__pipeline_new(run, restore->witness);
     (void)cake__pipeline_add(watcher, (cake__demand_t){.kind = CAKE__DEMAND_WATCH, .target = restore->watched_log});
@@ -255,10 +263,10 @@ static void destroy_replicas(const restore_t *restore)
             destroy_files(restore, trial->nodes[i]);
     }
     if (restore->source->state == CAKE__IS_DOWN)
-        cake__node_up(restore->source, true);
+        start_node(restore->source);
     for (uint32_t i = 0; i < trial->node_count; i++) {
         if (trial->nodes[i]->state == CAKE__IS_DOWN)
-            cake__node_up(trial->nodes[i], true);
+            start_node(trial->nodes[i]);
     }
 }
 
@@ -305,9 +313,11 @@ static void restore_from_backup(cake__consistent_run_t *run)
     write_after_backup(&restore);
     if (restore.witness != NULL)
         start_watcher(&restore);
+    if (cake__has_failed(trial))
+        return;
     destroy_replicas(&restore);
     cake__forget_outcomes(run, first_lost);
-    if (!repair_cluster(run))
+    if (cake__has_failed(trial) || !repair_cluster(run))
         return;
     if (restore.watcher != NULL)
         finish_watcher(&restore);
