@@ -1,19 +1,45 @@
 /* These tests script histories in which the simulator once found that a request or a message was not delivered.
  * ctest: no-tsan: the simulated cluster has no threads */
+#include "resp/clients/scene_test.h"
 #include "resp/consistent/site_test.h"
+
+/* Node 1 leads, and node 3 has no replica. */
+static void open_with_two_replicas(site_t *site)
+{
+    voting_open(&site->test.voting, NODES);
+    for (int id = 1; id <= NODES; id++) {
+        open_redis(site, id);
+        redis_group_on(site, id)->opened_replicas = 2;
+    }
+    assert_int_equal(cake_groups_drain(site->test.nodes[3].groups, true), 0);
+    wait_ms(&site->test, 10000);
+    lead_from(site, 1);
+}
+
+/* The push is the last write of a client, so only the renewal of node 3's lease can reveal the gap. */
+static void a_node_without_a_replica_notices_effects_that_it_has_missed(void **state)
+{
+    site_t site = {0};
+    client_t worker;
+    open_with_two_replicas(&site);
+    client_open(&worker, &site.test.voting.cluster, 3);
+    say(&worker, "BLPOP jobs 0\r\n");
+    wait_ms(&site.test, 1000);
+    cluster_cut_off(&site.test.voting.cluster, 3, true);
+    wait_ms(&site.test, 3000);
+    assert_reply(&site, 1, "RPUSH jobs a\r\n", ":1\r\n");
+    cluster_cut_off(&site.test.voting.cluster, 3, false);
+    wait_ms(&site.test, 10000);
+    assert_reply(&site, 1, "LLEN jobs\r\n", ":0\r\n");
+    client_close(&worker);
+    test_close(&site.test);
+}
 
 /* The node without a replica notices neither election, and still names the first term in its request. */
 static void a_node_without_a_replica_learns_the_new_term_of_its_leader(void **state)
 {
     site_t site = {0};
-    voting_open(&site.test.voting, NODES);
-    for (int id = 1; id <= NODES; id++) {
-        open_redis(&site, id);
-        redis_group_on(&site, id)->opened_replicas = 2;
-    }
-    assert_int_equal(cake_groups_drain(site.test.nodes[3].groups, true), 0);
-    wait_ms(&site.test, 10000);
-    lead_from(&site, 1);
+    open_with_two_replicas(&site);
     assert_reply(&site, 3, "INCR n\r\n", ":1\r\n");
     assert_null(redis_group_on(&site, 3)->replica);
     lead_from(&site, 2);
@@ -71,6 +97,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_node_without_a_replica_learns_the_new_term_of_its_leader),
+        cmocka_unit_test(a_node_without_a_replica_notices_effects_that_it_has_missed),
         cmocka_unit_test(a_write_does_not_commit_without_its_keyspace_event),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
