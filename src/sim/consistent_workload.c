@@ -12,6 +12,10 @@
 #define BULK_LATENCY_NS       (20 * CAKE_NS_PER_MS) /* A bulk request needs dozens of round trips. */
 #define ALL_LOGS              ((1u << CAKE__LOGS) - 1)
 
+/* A node without a replica can miss the last write while its stream reconnects. The node notices that when it renews
+ * its lease, which it does every five seconds (resp/consistent/subscriptions.c). */
+#define GAP_NOTICED_NS (6000 * CAKE_NS_PER_MS)
+
 static uint32_t draw_below(const cake__consistent_run_t *run, uint64_t bound)
 {
     return cake__consistent_below(run, bound);
@@ -274,8 +278,10 @@ static void run_final_round(cake__consistent_run_t *run)
         cake__require_success(run, draw_node(run), (cake__demand_t){.kind = CAKE__DEMAND_BULK});
     const uint32_t demand_count = run->demand_count;
     cake__run_incidents(run);
-    if (run->demand_count != demand_count)
+    if (run->demand_count != demand_count) {
         require_progress(run);
+        cake__world_run_for(run->trial->world, GAP_NOTICED_NS);
+    }
     if (!cake__has_failed(run->trial) && (dataset = await_agreement(run)) != NULL)
         cake__check_consistent_history(run, dataset);
 }
