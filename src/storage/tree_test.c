@@ -128,10 +128,12 @@ static void rows_keep_their_fields_in_every_layout(void **state)
     (void)state;
     enum { ROWS = 1000 };
     static const size_t lengths[] = {0, 5, UINT16_MAX, UINT16_MAX + 1, 2000, 1, 9};
-    static const uint8_t value[UINT16_MAX + 1] = {1, 2, 3, [UINT16_MAX] = 4};
+    static uint8_t value[UINT16_MAX + 1]; /* The static analyzer needs minutes for an initializer of this size. */
     static char keys[ROWS][40];
     static cake_write_t writes[ROWS];
     cake__suite_t suite = {.keeps = false};
+    for (size_t i = 0; i < sizeof value; i++)
+        value[i] = (uint8_t)(i % 251 + 1);
     assert_int_equal(cake_memory_open(&suite.storage), 0);
     for (unsigned i = 0; i < ROWS; i++) {
         snprintf(keys[i], sizeof keys[i], i % 2 == 0 ? "%u" : "a key that no id holds %u", i);
