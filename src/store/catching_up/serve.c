@@ -276,7 +276,7 @@ static void fit_part(serving_t *serving)
     if (serving->sent_bytes < serving->part_bytes / 2 && took_ns <= PART_NS)
         return; /* a small part says little of the line */
     uint64_t fits = serving->sent_bytes * PART_NS / took_ns;
-    uint64_t share = PARTS_BYTES / count_of(serving->store, serving->node_id);
+    uint64_t share = PARTS_BYTES / cake__max_u64(count_of(serving->store, serving->node_id), 1);
     uint64_t most = cake__min_u64(serving->part_bytes * PART_GROWTH, cake__min_u64(share, CAKE__CHUNK_BYTES));
     serving->part_bytes = (size_t)cake__max_u64(cake__min_u64(fits, most), PART_BYTES_MIN);
 }
