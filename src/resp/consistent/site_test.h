@@ -28,7 +28,9 @@ typedef struct {
 static inline void open_redis(site_t *site, int id)
 {
     static const cake_redis_db_t dbs[] = {{.number = 0, .keyspace = "zero"}, {.number = 1, .keyspace = "one"}};
-    const cake_machine_t *machines[] = {cake_redis_machine()};
+    cake_machine_t machine = *cake_redis_machine();
+    const cake_machine_t *machines[] = {&machine};
+    machine.arg = &site->test.voting.cluster.members[id].node->env->alloc; /* A crash frees the heap of the host. */
     test_node_t *node = &site->test.nodes[id];
     cake_groups_options_t groups = site->test.options;
     groups.size = sizeof groups;
