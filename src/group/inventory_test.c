@@ -93,6 +93,36 @@ static void a_new_node_finds_the_group_after_a_rescue_of_the_registers(void **st
     test_close(&test);
 }
 
+static void keep_error(const cake_register_result_t *result, void *err)
+{
+    *(int *)err = result->err;
+}
+
+/* Node 4 has read a missing register before the group was created, and its write is still waiting for the acceptor. */
+static void a_creation_that_began_before_a_rescue_does_not_succeed_after_it(void **state)
+{
+    test_cluster_t test = {0};
+    int err = 1;
+    const cake_register_request_t creation = {.size = sizeof creation,
+                                              .verb = CAKE_REGISTER_PUT,
+                                              .condition = CAKE_REGISTER_IF_VERSION,
+                                              .keyspace = CAKE__GROUPS,
+                                              .key = cake_key_str("g"),
+                                              .value = cake_slice_str("second"),
+                                              .timeout_ms = 60000};
+    open_with_one_acceptor(&test, 5);
+    crash_replicas(&test);
+    crash_node(&test, 5);
+    assert_int_equal(cake_register_async(test.voting.nodes[4].registers, &creation, keep_error, &err), 0);
+    lose_disk(&test.voting, 5);
+    restart_node(&test, 5);
+    assert_int_equal(err, 1);
+    assert_int_equal(cake_registers_rescue(test.voting.nodes[5].registers, NULL), 0);
+    wait_ms(&test, SETTLE_MS);
+    assert_true(err == CAKE_EUNCERTAIN || err == CAKE_ENOTENOUGHNODES);
+    test_close(&test);
+}
+
 static void a_member_that_is_down_blocks_creation_until_it_returns(void **state)
 {
     test_cluster_t test = {0};
@@ -497,6 +527,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_new_node_finds_the_group_after_a_rescue_of_the_registers),
+        cmocka_unit_test(a_creation_that_began_before_a_rescue_does_not_succeed_after_it),
         cmocka_unit_test(a_member_that_is_down_blocks_creation_until_it_returns),
         cmocka_unit_test(a_removed_member_and_later_failures_do_not_block_creation),
         cmocka_unit_test(creation_waits_until_the_replicas_have_written_their_descriptors),

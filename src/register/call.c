@@ -5,9 +5,10 @@
 
 #include <stdio.h>
 
-#define OWN_MS        4000u /* at least: the set has to change, and leases to end, however short callers wait */
-#define SKEW_MS       5000u /* A clock that is further ahead of the majority does not determine marks. */
-#define LOOK_AGAIN_MS 20u   /* whether there are acceptors now */
+#define OWN_MS        4000u       /* at least: the set has to change, and leases to end, however short callers wait */
+#define SKEW_MS       5000u       /* A clock that is further ahead of the majority does not determine marks. */
+#define LOOK_AGAIN_MS 20u         /* whether there are acceptors now */
+#define OWN_KEYSPACES "datacake." /* The keyspaces of the library's own registers begin with this text. */
 
 /* ---- the end ----------------------------------------------------------------------------------------------------- */
 
@@ -138,11 +139,34 @@ void cake__register_pause(cake__register_call_t *call, uint64_t ms)
     cake__register_wake_at(call, ms);
 }
 
+/* A rescue can empty a register, after which an older compare-and-set would succeed although it has already lost. The
+ * groups would get a second descriptor in that way. Their changes therefore end with a rescue, and are never forwarded,
+ * because another node could still run them afterward. */
+static bool ends_with_rescue(const cake__register_call_t *call)
+{
+    const size_t len = strlen(OWN_KEYSPACES);
+    return call->change.verb != CAKE__PAXOS_READ && call->change.condition == CAKE__PAXOS_IF_VERSION &&
+           call->name.len > len && memcmp(call->name.data, OWN_KEYSPACES, len) == 0;
+}
+
+/* The callbacks run from the timers, because the caller may be in the middle of a message. */
+void cake__register_calls_on_rescue(cake_registers_t *registers)
+{
+    CAKE_LIST_FOR_EACH(link, &registers->calls->all)
+    {
+        cake__register_call_t *call = CAKE_CONTAINER_OF(link, cake__register_call_t, all_link);
+        if (ends_with_rescue(call)) {
+            call->deadline_ns = cake__now_ns(registers->env);
+            cake__register_pause(call, 0);
+        }
+    }
+}
+
 void cake__register_propose(cake__register_call_t *call)
 {
     cake_registers_t *registers = call->registers;
     detach(call);
-    if (call->kind <= CAKE__CALL_WAIT && cake__forward(call))
+    if (call->kind <= CAKE__CALL_WAIT && !ends_with_rescue(call) && cake__forward(call))
         return;
     cake__register_key_t *key = cake__key_get(registers, call->name);
     if (key == NULL) {

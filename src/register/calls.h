@@ -123,6 +123,8 @@ void cake__register_end(cake__register_call_t *call, const cake__found_t *found)
 void cake__register_fail(cake__register_call_t *call, int err);
 void cake__register_calls_init(cake_registers_t *registers);
 void cake__register_calls_stop(cake_registers_t *registers);
+/* Ends the changes that must not outlast a rescue of the acceptors. */
+void cake__register_calls_on_rescue(cake_registers_t *registers);
 
 /* read.c */
 void cake__read_ask(cake__register_call_t *call);

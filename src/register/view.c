@@ -1,6 +1,7 @@
 /* view.c: see view.h. A node publishes its storage and since (u64 each), is_stopped u8, and its configuration. */
 #include "register/view.h"
 
+#include "register/calls.h"
 #include "register/chores.h"
 #include "register/keeper.h"
 #include "store/replicas/peers.h"
@@ -135,6 +136,8 @@ void cake__configuration_learn(cake_registers_t *registers, const cake__configur
     }
     if (told->epoch <= stance->configuration.epoch)
         return;
+    if (stance->configuration.set != 0 && told->epoch >> 16 != stance->configuration.epoch >> 16)
+        cake__register_calls_on_rescue(registers);
     stance->configuration = *told;
     stance->is_stopped = false;
     const uint64_t since = own_since(registers);
