@@ -36,11 +36,15 @@ def split_with_released(cluster):
     return holder, acceptor
 
 
-def get_sides(node):
-    """Returns the IDs of the sides, with the smallest side first."""
-    groups = node.ask("GET", "/groups").json()["groups"]
-    groups.sort(key=lambda group: group["replicas"][0].get("stored_bytes", 0))
-    return [group["id"] for group in groups if group["split"] and "id" in group]
+def wait_for_sides(node, count=2):
+    """Returns the IDs of the sides, with the smallest side first. A node may not reach a restarted node yet."""
+    def get_sides():
+        groups = node.ask("GET", "/groups").json()["groups"]
+        groups.sort(key=lambda group: group["replicas"][0].get("stored_bytes", 0))
+        sides = [group["id"] for group in groups if group["split"] and "id" in group]
+        return sides if len(sides) == count else None
+
+    return wait_for("the sides", get_sides)
 
 
 def assert_refused(node, text, *words):
@@ -49,6 +53,7 @@ def assert_refused(node, text, *words):
 
 
 def assert_original_is_kept(cluster, side):
+    wait_for_sides(cluster.nodes[1])
     result = cluster.nodes[1].run("groups", GROUP, "--keep", side, "--confirm")
     assert result.status == 0, result.err
     for node in cluster.nodes:
@@ -62,16 +67,16 @@ def test_a_split_is_reported_and_loses_no_copy(cluster):
     upgrade(holder)
     assert wait_for("the finding", lambda: find(holder, "group_split"))["severity"] == "critical"
     assert_refused(holder, "is split", "--delete")
-    assert_refused(holder, "upgrade it first", "--keep", get_sides(holder)[0])
+    assert_refused(holder, "upgrade it first", "--keep", wait_for_sides(holder, 1)[0])
     upgrade(acceptor)
-    wait_for("both sides", lambda: find(holder, "group_split")["nodes"] == [1, 2])
+    wait_for("both sides", lambda: (find(holder, "group_split") or {}).get("nodes") == [1, 2])
     for node, value in (holder, b"paid"), (acceptor, b"new"):
         wait_for("the database", node.is_ready)
         assert str(Client(node)("SET", "order", "changed")).startswith("MISCONF")
         assert Client(node)("GET", "order") == value
         wait_for("the log", lambda node=node: b"is split" in (node.dir / "log").read_bytes())
         assert_refused(node, "is split", "--delete")
-    _, larger = get_sides(holder)
+    _, larger = wait_for_sides(holder)
     assert larger.encode() in holder.run("groups").out
     assert_original_is_kept(cluster, larger)
 
@@ -85,7 +90,7 @@ def test_the_upgrade_keeps_a_database_whose_rival_was_deleted(cluster):
     holder.start()
     upgrade(acceptor)
     wait_for("both sides", lambda: (find(holder, "group_split") or {}).get("nodes") == [1, 2])
-    assert_original_is_kept(cluster, get_sides(holder)[1])
+    assert_original_is_kept(cluster, wait_for_sides(holder)[1])
 
 
 def test_a_node_with_replicas_of_both_sides_serves_the_kept_side(cluster):
@@ -113,8 +118,7 @@ def test_a_node_with_replicas_of_both_sides_serves_the_kept_side(cluster):
     wait_for("both groups", lambda: len(nodes[0].ask("GET", "/groups").json()["groups"][0]["replicas"]) == 6)
     for node in nodes:
         upgrade(node)
-    wait_for("both sides", lambda: len(get_sides(nodes[0])) == 2)
-    assert_original_is_kept(cluster, get_sides(nodes[0])[1])
+    assert_original_is_kept(cluster, wait_for_sides(nodes[0])[1])
     wait_for_voters(nodes)
 
 
