@@ -5,10 +5,10 @@
 
 #include <stdio.h>
 
-#define OWN_MS        4000u       /* at least: the set has to change, and leases to end, however short callers wait */
-#define SKEW_MS       5000u       /* A clock that is further ahead of the majority does not determine marks. */
-#define LOOK_AGAIN_MS 20u         /* whether there are acceptors now */
-#define OWN_KEYSPACES "datacake." /* The keyspaces of the library's own registers begin with this text. */
+#define OWN_MS        4000u /* at least: the set has to change, and leases to end, however short callers wait */
+#define SKEW_MS       5000u /* A clock that is further ahead of the majority does not determine marks. */
+#define LOOK_AGAIN_MS 20u   /* whether there are acceptors now */
+#define GROUP_NAMES   "datacake.groups" /* The registers of this keyspace hold the descriptors of groups. */
 
 /* ---- the end ----------------------------------------------------------------------------------------------------- */
 
@@ -144,9 +144,8 @@ void cake__register_pause(cake__register_call_t *call, uint64_t ms)
  * because another node could still run them afterward. */
 static bool ends_with_rescue(const cake__register_call_t *call)
 {
-    const size_t len = strlen(OWN_KEYSPACES);
     return call->change.verb != CAKE__PAXOS_READ && call->change.condition == CAKE__PAXOS_IF_VERSION &&
-           call->name.len > len && memcmp(call->name.data, OWN_KEYSPACES, len) == 0;
+           call->name.len > sizeof GROUP_NAMES && memcmp(call->name.data, GROUP_NAMES, sizeof GROUP_NAMES) == 0;
 }
 
 /* The callbacks run from the timers, because the caller may be in the middle of a message. */
