@@ -118,7 +118,10 @@ def test_a_node_with_replicas_of_both_sides_serves_the_kept_side(cluster):
     wait_for("both groups", lambda: len(nodes[0].ask("GET", "/groups").json()["groups"][0]["replicas"]) == 6)
     for node in nodes:
         upgrade(node)
-    assert_original_is_kept(cluster, wait_for_sides(nodes[0])[1])
+    # A node that the command does not reach would bring the other side back.
+    wait_for("all replicas of both sides",
+             lambda: sum(len(side["replicas"]) for side in nodes[1].ask("GET", "/groups").json()["groups"]) == 6)
+    assert_original_is_kept(cluster, wait_for_sides(nodes[1])[1])
     wait_for_voters(nodes)
 
 
