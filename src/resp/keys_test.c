@@ -100,21 +100,29 @@ static void what_a_set_has_seen_stays_away_whatever_its_clock_says(void **state)
     assert_both(&pair, "GET n", "$3\r\n100\r\n");
 }
 
+/* Sends a SCAN to node 1, and replaces the command in `line` with the next one. Returns the reply. */
+static const char *scan_page(const pair_t *pair, char line[64])
+{
+    cake__buf_clear(&pair->one->in);
+    client_send(pair->one, cake__slice_str(line));
+    client_send(pair->one, cake__slice_str("\r\n"));
+    scene_pass(pair->scene, 100);
+    cake__put_u8(&pair->one->in, 0);
+    const char *page = (const char *)pair->one->in.data, *cursor = strchr(strchr(page, '$'), '\n') + 1;
+    (void)snprintf(line, 64, "SCAN %.*s", (int)strcspn(cursor, "\r"), cursor);
+    return page;
+}
+
 static void a_scan_tells_a_key_whose_kind_an_older_write_changes_meanwhile(void **state)
 {
     const pair_t pair = open_pair(state);
-    char line[64];
+    char line[64] = "SCAN 0 COUNT 1";
     part(&pair);
     assert_answer(pair.one, "ZADD k 1 a\r\nSADD z a", ":1\r\n:1\r\n");
     scene_pass(pair.scene, 5000);
     assert_answer(pair.two, "SADD k a", ":1\r\n");
     scene_pass(pair.scene, 5000);
-    client_send(pair.one, cake__slice_str("SCAN 0 COUNT 1\r\n"));
-    scene_pass(pair.scene, 100);
-    cake__put_u8(&pair.one->in, 0);
-    const char *page = (const char *)pair.one->in.data, *cursor = strchr(strchr(page, '$'), '\n') + 1;
-    assert_non_null(strstr(page, "*1\r\n$1\r\nz\r\n"));
-    (void)snprintf(line, sizeof line, "SCAN %.*s", (int)strcspn(cursor, "\r"), cursor);
+    assert_non_null(strstr(scan_page(&pair, line), "*1\r\n$1\r\nz\r\n"));
     meet(&pair);
     assert_answer(pair.one, "TYPE k", "+set\r\n");
     assert_answer(pair.one, line, "*2\r\n$1\r\n0\r\n*1\r\n$1\r\nk\r\n");
@@ -150,6 +158,21 @@ static void a_range_of_a_list_has_stored_and_pending_items(void **state)
 static cake__directory_t *directory_of(const pair_t *pair)
 {
     return &scene_server(pair->scene, 1)->dbs[0].keys.directory;
+}
+
+/* SET moves the counter behind the cursor. A failed allocation then discards the directory, which recorded the move. */
+static void a_scan_begins_again_when_its_moved_keys_are_lost(void **state)
+{
+    const pair_t pair = open_pair(state);
+    char line[64] = "SCAN 0 COUNT 1";
+    assert_answer(pair.one, "INCR a\r\nMSET b 1 c 1", ":1\r\n+OK\r\n");
+    assert_non_null(strstr(scan_page(&pair, line), ITEM(b)));
+    assert_answer(pair.one, "SET a 5", "+OK\r\n");
+    cake__directory_free(directory_of(&pair));
+    assert_null(strstr(scan_page(&pair, line), ITEM(a)));
+    assert_string_not_equal(line, "SCAN 0");
+    assert_non_null(strstr(scan_page(&pair, line), ITEM(a)));
+    assert_string_equal(line, "SCAN 0");
 }
 
 /* A reader thread can find an item deleted before the rank index has been notified. The extra entry imitates that. */
@@ -210,6 +233,7 @@ int main(void)
         ON_BOTH(what_a_node_adds_after_its_own_del_stays),
         ON_BOTH(what_a_set_has_seen_stays_away_whatever_its_clock_says),
         ON_BOTH(a_scan_tells_a_key_whose_kind_an_older_write_changes_meanwhile),
+        ON_BOTH(a_scan_begins_again_when_its_moved_keys_are_lost),
         ON_BOTH(a_string_from_a_peer_replaces_a_collection_that_was_read),
         ON_BOTH(a_range_of_a_list_has_stored_and_pending_items),
         ON_BOTH(a_range_omits_an_item_that_only_the_index_has),

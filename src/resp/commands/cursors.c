@@ -1,7 +1,8 @@
 #include "resp/commands/cursors.h"
 
 #define RESTARTS_MASK UINT64_C(31)
-#define RESTARTS_MAX  20u /* by then a page has all */
+#define RESTARTS_MAX  20u                 /* by then a page has all */
+#define RESTART_FLAG  (RESTARTS_MASK + 1) /* Numbers up to this flag and the mask are never known. */
 #define NUMBER_MASK   ((UINT64_C(1) << 53) - 1)
 
 typedef struct {
@@ -63,7 +64,7 @@ uint64_t cake__cursors_keep(cake__cursors_t *cursors, cake__txn_t *txn, const ca
     if (cursor->is_over)
         return 0;
     uint64_t number = 0;
-    while (number <= RESTARTS_MASK || cake__map_get_u64(&cursors->by_number, number) != NULL)
+    while (number <= (RESTART_FLAG | RESTARTS_MASK) || cake__map_get_u64(&cursors->by_number, number) != NULL)
         number = (cake__draw_u64(txn->store->env) & NUMBER_MASK & ~RESTARTS_MASK) | from->restarts;
     kept_t *kept = cake__malloc(cursors->by_number.alloc, sizeof *kept + cursor->len);
     if (kept == NULL || cake__map_put_u64(&cursors->by_number, number, kept) != 0) {
@@ -78,4 +79,9 @@ uint64_t cake__cursors_keep(cake__cursors_t *cursors, cake__txn_t *txn, const ca
     if (cursors->by_number.count > CAKE__CURSORS_MAX)
         forget_oldest(cursors);
     return number;
+}
+
+uint64_t cake__cursors_restart(const cake__scan_place_t *from)
+{
+    return RESTART_FLAG | from->restarts;
 }

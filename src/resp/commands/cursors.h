@@ -31,5 +31,7 @@ cake__scan_place_t cake__cursors_find(const cake__cursors_t *cursors, uint64_t n
 /* The number with which the scan that was at `from` continues; 0: it is over, or the transaction has failed. */
 uint64_t cake__cursors_keep(cake__cursors_t *cursors, cake__txn_t *txn, const cake__scan_place_t *from,
                             const cake__cursor_t *cursor);
+/* Returns a number with which the scan that was at `from` begins again. */
+uint64_t cake__cursors_restart(const cake__scan_place_t *from);
 
 #endif

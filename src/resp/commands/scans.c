@@ -202,6 +202,9 @@ static void tell_page(cake__resp_call_t *call, cake__key_kind_t kind, unsigned s
         listing->place = cake__cursors_find(cursors, number, call->txn->now_ms, &listing->cursor);
     gather(call, &walk, __builtin_mul_overflow(page, UINT64_C(1) << 2 * listing->place.restarts, &most) ? ALL : most);
     number = cake__cursors_keep(cursors, call->txn, &listing->place, &listing->cursor);
+    if (number == 0 && kind == CAKE__KEY_NONE && listing->place.number != 0 &&
+        !cake__keys_walk_is_complete(call->txn, listing->place.since_ms))
+        number = cake__cursors_restart(&listing->place);
     (void)snprintf(text, sizeof text, "%llu", (unsigned long long)number);
     cake__reply_array(&call->reply, 2);
     cake__reply_text(&call->reply, text);

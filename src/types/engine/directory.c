@@ -21,11 +21,13 @@ void cake__directory_free(cake__directory_t *directory)
     for (size_t cursor = 0; (entry = cake__map_next(&directory->keys, &cursor)) != NULL;)
         cake__free(directory->alloc, entry);
     cake__map_free(&directory->keys);
-    cake__buf_free(&directory->moved.log);
+    cake__moved_keys_drop(&directory->moved);
+    const cake__moved_keys_t moved = directory->moved;
     const uint64_t seed = directory->keys.seed;
     bool is_partial = directory->is_partial;
     cake__directory_init(directory, directory->alloc, directory->run);
     directory->is_partial = is_partial;
+    directory->moved = moved;
     cake__map_seed(&directory->keys, seed);
 }
 

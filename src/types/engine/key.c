@@ -226,3 +226,8 @@ void cake__keys_walk(cake__txn_t *txn, cake__cursor_t *cursor, size_t most, uint
     txn->may_pause = may_pause && txn->count == pending;
     txn->is_only_looking = is_only_looking;
 }
+
+bool cake__keys_walk_is_complete(const cake__txn_t *txn, uint64_t since_ms)
+{
+    return txn->direct != NULL || !txn->has_directory || since_ms > txn->db->directory.moved.lost_ms;
+}

@@ -116,5 +116,7 @@ void cake__list_read(cake__txn_t *txn, cake_slice_t key, cake__order_walk_t *ran
 typedef bool (*cake__key_fn)(void *arg, cake_slice_t key, cake__key_kind_t kind);
 void cake__keys_walk(cake__txn_t *txn, cake__cursor_t *cursor, size_t most, uint64_t since_ms, cake__key_fn fn,
                      void *arg);
+/* Returns false if the iteration that began at since_ms may have missed such a key, and must begin again. */
+bool cake__keys_walk_is_complete(const cake__txn_t *txn, uint64_t since_ms);
 
 #endif

@@ -5,11 +5,17 @@
 #define KEPT_MS   600000u
 #define LOG_BYTES (1u << 20)
 
-static void drop_older_half(cake__buf_t *log)
+static void lose_until(cake__moved_keys_t *moved, uint64_t ms)
 {
+    moved->lost_ms = cake__max_u64(moved->lost_ms, ms);
+}
+
+static void drop_older_half(cake__moved_keys_t *moved)
+{
+    cake__buf_t *log = &moved->log;
     cake__reader_t reader = cake__reader(log->data, log->len);
     while (cake__reader_left(&reader) > log->len / 2) {
-        (void)cake__get_u64(&reader);
+        lose_until(moved, cake__get_u64(&reader));
         (void)cake__get_string(&reader, CAKE_KEY_MAX);
     }
     const size_t kept = cake__reader_left(&reader);
@@ -32,21 +38,25 @@ void cake__moved_keys_add(cake__moved_keys_t *moved, cake_slice_t key)
     if (moved->scanned_ms == 0 || is_last_entry(moved, key))
         return;
     if (moved->log.len >= LOG_BYTES)
-        drop_older_half(&moved->log);
-    const size_t len = moved->log.len;
-    moved->last_at = len;
+        drop_older_half(moved);
+    moved->last_at = moved->log.len;
     cake__put_u64(&moved->log, moved->scanned_ms);
     cake__put_string(&moved->log, key);
-    moved->log.len = moved->log.err == 0 ? moved->log.len : len;
-    moved->log.err = 0;
+    if (moved->log.err != 0)
+        cake__moved_keys_drop(moved);
+}
+
+void cake__moved_keys_drop(cake__moved_keys_t *moved)
+{
+    lose_until(moved, moved->scanned_ms);
+    cake__buf_free(&moved->log);
+    moved->scanned_ms = 0;
 }
 
 void cake__moved_keys_trim(cake__moved_keys_t *moved, uint64_t now_ms)
 {
-    if (moved->scanned_ms != 0 && now_ms > moved->scanned_ms + KEPT_MS) {
-        cake__buf_free(&moved->log);
-        moved->scanned_ms = 0;
-    }
+    if (moved->scanned_ms != 0 && now_ms > moved->scanned_ms + KEPT_MS)
+        cake__moved_keys_drop(moved);
 }
 
 void cake__moved_keys_after_page(cake__moved_keys_t *moved, uint64_t now_ms, uint64_t since_ms, cake__moved_key_fn fn,
