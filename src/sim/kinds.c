@@ -321,21 +321,27 @@ static bool is_about_counters(const struct cake__kinds *kinds)
     return kinds->is_about_folds || is_about_ends(kinds);
 }
 
+bool cake__kinds_replace_handle(cake__trial_node_t *node, uint32_t place)
+{
+    cake_types_t *old = cake__kind_types(node, place), *next;
+    if (cake_types_open(node->store, cake__kind_keyspace(place), NULL, &next) != 0)
+        return false;
+    node->types[cake__kind_space(place)] = next;
+    (void)cake_types_close(old);
+    return true;
+}
+
 /* A closed handle leaves its shares behind, as a restart does. All nodes then fold and delete the shares of one counter
  * concurrently, which restarts alone would rarely achieve. */
 static void add_and_replace_handle(cake__trial_node_t *node, uint32_t place)
 {
     struct cake__kinds *kinds = node->trial->kinds;
-    cake_types_t *old = cake__kind_types(node, place), *next;
     act_on(node, place, CAKE__ACT_ADD);
     if (kinds->is_waiting)
         return;
     kinds->is_waiting = true;
     node->waiting++;
-    if (cake_types_open(node->store, cake__kind_keyspace(place), NULL, &next) == 0) {
-        node->types[cake__kind_space(place)] = next;
-        (void)cake_types_close(old);
-    }
+    (void)cake__kinds_replace_handle(node, place);
     node->waiting--;
     kinds->is_waiting = false;
 }

@@ -2,7 +2,8 @@
  * documents, fields of a map, members of a set, scores of a sorted set, and counters. model.h decides which results are
  * allowed.
  *
- *   kinds.c          the clients and their writes        check_kinds.c    the reads, and the checker "kinds" */
+ *   kinds.c          the clients and their writes        check_kinds.c    the reads, and the checker "kinds"
+ *   fold_incident.c  a staged race between the compactions of a counter */
 #ifndef CAKE_SIM_KINDS_H
 #define CAKE_SIM_KINDS_H
 
@@ -139,6 +140,17 @@ static inline int64_t cake__addition(uint32_t number)
 {
     return INT64_C(256) << number;
 }
+
+/* ---- kinds.c ---- */
+
+/* Gives the node a new handle for the keyspace of the place, and closes the old one. Returns false if no handle can be
+ * opened. Time passes in this function. */
+bool cake__kinds_replace_handle(cake__trial_node_t *node, uint32_t place);
+
+/* ---- fold_incident.c ---- */
+
+/* Stages the incident if the plan has it. All faults must be healed. Time passes in this function. */
+void cake__run_fold_incident(cake__trial_t *trial);
 
 /* ---- check_kinds.c ---- */
 

@@ -208,6 +208,13 @@ static bool has_merging_workload(const cake__trial_t *trial)
     return trial->workload.name == cake_sim_merging_workload()->name;
 }
 
+static void draw_merging(cake__trial_t *trial)
+{
+    cake__plan_t *plan = &trial->plan;
+    plan->has_kinds = plan->has_redis = true;
+    plan->has_fold_incident = cake__below(trial, CAKE__TRIAL_DRAW_WORKLOAD, 4) == 0 && is_on(trial, CAKE_SIM_PARTITION);
+}
+
 /* Wipes that are dropped while a node is away need much at once, which would meet in one run of 400: collections, nodes
  * that are forgotten, and queues so short that contexts have holes. */
 static bool draws_wipes(cake__trial_t *trial)
@@ -248,7 +255,7 @@ void cake__plan_draw(cake__trial_t *trial)
     trial->plan.has_redis =
         trial->plan.has_kinds && trial->options.workload == NULL && cake__below(trial, CAKE__TRIAL_DRAW_REDIS, 2) == 0;
     if (has_merging_workload(trial))
-        trial->plan.has_kinds = trial->plan.has_redis = true;
+        draw_merging(trial);
     if (has_wipes)
         draw_wipes(trial);
 }

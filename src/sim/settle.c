@@ -1,6 +1,7 @@
 /* After the chaos everything is mended. Then, each within a bound of virtual time, the replicas must become equal,
  * tombstones must go, and the nodes must stop and leave nothing. */
 #include "sim/groups.h"
+#include "sim/kinds.h"
 #include "store/documents/agent.h"
 #include "store/documents/lease.h"
 
@@ -267,6 +268,7 @@ void cake__settle(cake__trial_t *trial)
     cake__check_kinds(trial);
     cake__check_told(trial);
     cake__check_redis(trial);
+    cake__run_fold_incident(trial);
     if (!has_checked_workload(trial))
         return;
     uint64_t age_ms = trial->plan.tombstone_min_age_ms + trial->plan.clock_offset_ms * 2;

@@ -75,13 +75,14 @@ typedef struct cake__plan {
     uint32_t data_centers, chunk_records, calls, follower_credit; /* follower_credit 0: no followers */
     uint32_t wait_share;                                          /* percent of the starts */
     bool has_fetches;
-    bool has_names;      /* keys published through gossip */
-    bool has_kinds;      /* documents that expire, counters, collections, drops (kinds.h) */
-    bool has_redis;      /* and clients of Redis (redis.h) */
-    bool has_travellers; /* clients that go from node to node with the stamp of their last answer */
-    bool all_have_seeds; /* the first node, too: none is there before the others */
-    uint64_t unpacked;   /* bits of nodes that do not compress */
-    bool has_versions;   /* about half of the starts are of version 0.1.0 (node/features.h) */
+    bool has_names;         /* keys published through gossip */
+    bool has_kinds;         /* documents that expire, counters, collections, drops (kinds.h) */
+    bool has_redis;         /* and clients of Redis (redis.h) */
+    bool has_fold_incident; /* The run stages fold_incident.c after the faults. */
+    bool has_travellers;    /* clients that go from node to node with the stamp of their last answer */
+    bool all_have_seeds;    /* the first node, too: none is there before the others */
+    uint64_t unpacked;      /* bits of nodes that do not compress */
+    bool has_versions;      /* about half of the starts are of version 0.1.0 (node/features.h) */
     uint64_t tombstone_min_age_ms, hole_age_ms, timeout_ms, forget_after_ms, max_tombstones;
     uint32_t queue_bytes, batch_bytes, pending_bytes, max_sessions; /* 0: the defaults, which no run reaches */
 } cake__plan_t;
