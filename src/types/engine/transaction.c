@@ -443,18 +443,29 @@ static void forget_edits(cake__txn_t *txn, cake_slice_t prefix)
     }
 }
 
+/* The rank index may already contain the discarded edits, and cake__txn_end can no longer mark them as stale. The
+ * directory therefore learns of the collection tombstone first, and drops the index even if the transaction fails. */
+static void discard_collection_edits(cake__txn_t *txn, cake_slice_t prefix, const cake__wipe_key_t *wipe)
+{
+    cake__wipe_key_t lease;
+    if (txn->err != 0 || txn->count == 0)
+        return;
+    if (txn->has_directory)
+        txn->err = cake__directory_touch(&txn->db->directory, cake__slice(wipe->data, wipe->len), CAKE__TOUCH_PUT);
+    cake__lease_key(wipe, &lease);
+    forget_edits(txn, prefix);
+    forget_edits(txn, cake__slice(lease.data, lease.len));
+}
+
 /* The pending edits of the collection are discarded, so every pending edit that a later read finds is newer. */
 void cake__txn_wipe(cake__txn_t *txn, cake_slice_t prefix, cake_hlc_t as_of, cake__wipe_mode_t mode)
 {
-    cake__wipe_key_t wipe, lease;
+    cake__wipe_key_t wipe;
     CAKE_ASSERT(mode == CAKE__WIPE_WHOLE_SHARES || txn->writes_format_2);
     if (!cake__wipe_key(prefix, &wipe))
         return;
-    if (as_of == CAKE__PENDING) {
-        cake__lease_key(&wipe, &lease);
-        forget_edits(txn, prefix);
-        forget_edits(txn, cake__slice(lease.data, lease.len));
-    }
+    if (as_of == CAKE__PENDING)
+        discard_collection_edits(txn, prefix, &wipe);
     add(txn, cake__slice(wipe.data, wipe.len),
         &(cake__pending_t){.value =
                                cake__slice_str(mode == CAKE__WIPE_SEEN_SHARES ? CAKE__WIPE_VALUE_2 : CAKE__WIPE_VALUE),
