@@ -156,14 +156,10 @@ static void nothing_that_was_counted_gets_lost(void **state)
     range.done = on_seed;
     assert_int_equal(cake_sim_run_range(&range, &options), 0);
 
-    /* These seeds have failed before. In the first, a node wrote a share seconds after it had read it, and the counter
-     * had expired in between. In the second, a checker did not expect the reclaimer to write. */
-    static const uint64_t failed[] = {2050300181, 2050300255};
+    /* In this seed, a checker once did not expect the reclaimer to write. */
+    range.from = 2050300255;
     range.count = 1;
-    for (size_t i = 0; i < CAKE_COUNT_OF(failed); i++) {
-        range.from = failed[i];
-        assert_int_equal(cake_sim_run_range(&range, &options), 0);
-    }
+    assert_int_equal(cake_sim_run_range(&range, &options), 0);
 }
 
 int main(void)

@@ -20,8 +20,9 @@
 
 static uint64_t seed_under_way;
 
-/* Runs that have found a bug for which no scripted history exists: the seed, the faults that it may draw, whether all
- * of them are on, and what it was. They have no registers, with whose messages they would be other runs. */
+/* These runs have found bugs in the simulator or its checkers. A product bug gets a scripted history instead. Each row
+ * has the seed, the faults that it may draw, whether all of them are on, and the bug. The runs have no registers, with
+ * whose messages they would be other runs. */
 static const struct {
     uint64_t seed;
     const char *faults;
@@ -29,8 +30,6 @@ static const struct {
     const char *what;
     uint32_t nodes; /* 0: 5 */
 } regressions[] = {
-    {701005, "all", false,
-     "a node that crashed before it had stored that another one joined did not count it before the first gossip", 0},
     {412807, "all", false, "the checker missed what a repair had killed for a delete whose disk was lost then", 2},
     {500873, "all", false, "as healing began a clock was two days ahead for a moment", 3},
     {1001, "all", false,
@@ -42,9 +41,6 @@ static const struct {
     {920004140, "all", false, "the checker took batches that could not be fetched for written", 0},
     {2044, "disk-loss", true,
      "the checker missed that a part of a put_many was deleted and purged while a disk was lost", 2},
-    {57, "forget,crash,partition,loss", true, "forgetting, repairs and restarts together", 0},
-    {2241227875, "all", false, "a new node counted by the word of a node of version 0.1.0", 6},
-    {60243, "all", false, "two that came back did not count for what they had, and another disk was full", 5},
     {4001408, "all", false, "the checker looked just as a node wrote the end of a collection", 0},
 };
 
@@ -147,9 +143,7 @@ static void small_and_large_clusters_pass(void **state)
     for (size_t i = 0; i < sizeof sizes / sizeof sizes[0]; i++) {
         options.nodes = sizes[i];
         options.no_registers = sizes[i] > 5;
-        /* 9 nodes, seed 9: pings in answer to acknowledgements multiplied without end */
-        assert_int_equal(run(sizes[i] > 5 ? 8 : 1, (sizes[i] > 5 ? 2 : 10) / CAKE_TEST_PART + 1, &options, &repairs),
-                         0);
+        assert_int_equal(run(1, (sizes[i] > 5 ? 2 : 10) / CAKE_TEST_PART + 1, &options, &repairs), 0);
     }
 }
 
@@ -230,7 +224,6 @@ static void seeds_of_whole_runs_that_once_failed_pass(void **state)
         uint64_t seed;
         const char *what;
     } found[] = {
-        {248948820, "a wipe was dropped before what it had taken, and a node that had missed it kept that"},
         {9008196, "the checker compared sets before the tick that ends what is over"},
         {10007934, "the checker left a slow line no time for what is told of 162 keyspaces"},
         {3418452908, "a node with a full disk was left there, and checked as one that had been away"},

@@ -409,6 +409,37 @@ static void an_answer_lifts_a_death(void **state)
     }
 }
 
+/* Keeps the first ACK of the second node in cluster->arg, instead of delivering it. */
+static bool holds_back_ack(virtual_t *cluster, uint32_t from, uint32_t to, cake_slice_t frame)
+{
+    const uint8_t ack = 7, *bytes = frame.data;
+    if (cluster->arg != NULL || from != 1 || bytes[3] != ack)
+        return false;
+    virtual_item_t *item = virtual__item(VIRTUAL_DATAGRAM, frame.data, frame.len);
+    item->from = cluster->nodes[from].addr;
+    cluster->arg = item;
+    return true;
+}
+
+/* Every ping gets an ACK. If an ACK from a dead member caused a ping, the two frames would go back and forth until that
+ * member has refuted its death, and every duplicated datagram would start another such exchange. */
+static void an_ack_from_a_dead_member_is_not_answered(void **state)
+{
+    virtual_t cluster;
+    settle(&cluster, 2, 1);
+    cluster.is_datagram_lost = holds_back_ack;
+    virtual_run(&cluster, 3 * VIRTUAL_SECOND);
+    CHECK(&cluster, cluster.arg != NULL);
+    cluster.nodes[1].group = 1;
+    virtual_run(&cluster, 30 * VIRTUAL_SECOND);
+    CHECK(&cluster, virtual_status(&cluster, 0, 1) == CAKE__GOSSIP_DEAD);
+    const uint64_t bytes_out = cluster.nodes[0].bytes_out;
+    virtual__push(&cluster, cluster.now_ns, 0, cluster.arg);
+    virtual_run(&cluster, 1);
+    CHECK(&cluster, cluster.nodes[0].bytes_out == bytes_out);
+    virtual_free(&cluster);
+}
+
 static bool is_degraded_for(virtual_t *cluster, uint32_t viewer, uint32_t subject)
 {
     cake__gossip_member_t member;
@@ -656,6 +687,7 @@ int main(void)
         cmocka_unit_test(a_goodbye_reaches_the_seeds_that_never_answered),
         cmocka_unit_test(a_restart_replaces_the_old_run_at_once),
         cmocka_unit_test(an_answer_lifts_a_death),
+        cmocka_unit_test(an_ack_from_a_dead_member_is_not_answered),
         cmocka_unit_test(who_flaps_is_degraded),
         cmocka_unit_test(who_has_left_is_forgotten_everywhere),
         cmocka_unit_test(a_duplicate_id_is_refused_and_reported),

@@ -1,6 +1,7 @@
 /* A number consists of several records, but no read ever shows a value that nobody wrote. */
 #include "resp/history_test.h"
 #include "store/documents/keyspace.h"
+#include "types/engine/counter.h"
 #include "types/engine/db.h"
 #include "types/engine/key.h"
 #include "types/engine/reclaimer.h"
@@ -15,13 +16,18 @@ typedef struct {
     bool is_written;
 } script_t;
 
+static void begin_txn(script_t *script)
+{
+    cake__txn_begin(&script->txn);
+    cake__db_open_unindexed(&script->db, &script->txn);
+}
+
 static void begin_script(script_t *script, const site_t *site, int id)
 {
     cake__txn_init(&script->txn, site->cluster.members[id].store);
     cake__db_init(&script->db, script->txn.store, "data", script->txn.run);
     script->db.assumed = CAKE__HAS_ANY_PARTS | CAKE__HAS_ANY_LIFE | CAKE__HAS_SUMS;
-    cake__txn_begin(&script->txn);
-    cake__db_open_unindexed(&script->db, &script->txn);
+    begin_txn(script);
 }
 
 static void on_script_written(const cake_result_t *result, void *script)
@@ -29,7 +35,7 @@ static void on_script_written(const cake_result_t *result, void *script)
     ((script_t *)script)->is_written = result->err == 0;
 }
 
-static void end_script(script_t *script, const site_t *site)
+static void commit_txn(script_t *script, const site_t *site)
 {
     assert_int_equal(script->txn.err, 0);
     script->is_written = script->txn.count == 0;
@@ -38,6 +44,11 @@ static void end_script(script_t *script, const site_t *site)
     run_for_ms(site, 150);
     assert_true(script->is_written);
     cake__txn_end(&script->txn, true);
+}
+
+static void end_script(script_t *script, const site_t *site)
+{
+    commit_txn(script, site);
     cake__txn_free(&script->txn);
     cake__db_free(&script->db);
 }
@@ -128,6 +139,49 @@ static void a_share_stays_until_every_replica_has_its_fold(void **state)
     assert_int_equal(stats_of(&site, 2).live, 3);
 
     cake__context_free(&stable);
+    close_site(&site);
+}
+
+/* ---- expiry ------------------------------------------------------------------------------------------------------ */
+
+static void increment(script_t *script, int64_t by)
+{
+    const cake_slice_t key = cake__slice_str("k");
+    cake__string_t string = {0};
+    cake__parts_t shares;
+    cake__counter_t counter;
+    assert_true(cake__string_find_shares(&script->txn, key, &string, &shares));
+    cake__counter_open(&counter, &shares, NULL);
+    assert_true(cake__counter_add(&counter, by));
+    cake__string_flush_counter(&string, &counter);
+    cake__counter_free(&counter);
+}
+
+/* The first write of node 1 sets the TTL, and the second one makes the expiry final. */
+static bool has_written_again(void *cluster)
+{
+    return ((cluster_t *)cluster)->members[1].store->stats.writes > 1;
+}
+
+/* Node 3 reads its share of 10 before the expiry time. Node 1 then catches up with node 3 and makes the expiry final.
+ * Node 3 writes 11 before it receives the collection tombstone, so only the reset of node 1 shows that the 10 has expired. */
+static void a_late_write_of_a_share_does_not_bring_back_expired_increments(void **state)
+{
+    site_t site;
+    script_t script;
+    open_site(&site, 0, DATA);
+    begin_script(&script, &site, 3);
+    increment(&script, 10);
+    commit_txn(&script, &site);
+    begin_txn(&script);
+    increment(&script, 1);
+    send_and_replicate(&site, 1, "PEXPIRE k 1000", ":1\r\n");
+    cluster_wait(&site.cluster, has_written_again, 60000);
+    cluster_cut_off(&site.cluster, 3, true);
+    end_script(&script, &site);
+    assert_answer(&site.clients[1], "EXISTS k", ":0\r\n");
+    cluster_cut_off(&site.cluster, 3, false);
+    assert_everywhere(&site, "GET k", "$1\r\n1\r\n");
     close_site(&site);
 }
 
@@ -338,6 +392,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_folded_share_is_not_counted_twice),
         cmocka_unit_test(a_share_stays_until_every_replica_has_its_fold),
+        cmocka_unit_test(a_late_write_of_a_share_does_not_bring_back_expired_increments),
         cmocka_unit_test(documents_replace_their_counters_in_one_write),
         cmocka_unit_test(a_rejected_document_leaves_its_counter),
         cmocka_unit_test(an_increment_of_the_same_handle_may_race_with_a_document),

@@ -92,6 +92,28 @@ static void new_nodes_do_not_follow_one_node_of_the_first_release(void **state)
     cluster_close(&cluster);
 }
 
+/* The same, but the four new nodes have caught up with more than half of the seven replicas. Each of them has a base,
+ * because it has joined through node 1, and it must therefore catch up with a majority of nodes 1 to 3. */
+static void a_majority_of_new_nodes_does_not_follow_a_node_of_the_first_release(void **state)
+{
+    cluster_t cluster = {.members[1].is_released = true};
+    open_with_document(&cluster, 3);
+    for (int id = 4; id <= 7; id++)
+        cluster_add(&cluster);
+    cut(&cluster, "14567", "23");
+    assert_int_equal(put_text(&cluster, 2, "k", "new", CAKE_QUORUM), 0);
+    for (int id = 4; id <= 7; id++)
+        cluster_start(&cluster, id);
+    for (int i = 0; i < 30; i++) {
+        run_for_s(&cluster, 1);
+        assert_int_not_equal(read_document(&cluster, 4 + i % 4, CAKE_QUORUM), 0);
+    }
+    assert_text(&cluster, 4, "k", "old");
+    heal(&cluster);
+    assert_text(&cluster, 4, "k", "new");
+    cluster_close(&cluster);
+}
+
 static bool is_listing(void *peer)
 {
     return ((const cake__peer_t *)peer)->is_listing;
@@ -171,6 +193,27 @@ static void two_nodes_of_a_minority_do_not_settle_by_following_each_other(void *
     cluster_close(&cluster);
 }
 
+/* Nodes 3, 4 and 5 may have acknowledged a write that nodes 1 and 2 lack. Nodes 4 and 5 are removed, but they return
+ * with their disks and therefore with that write. The cluster does not have to wait for node 3. */
+static void removed_replicas_that_return_with_their_disks_complete_a_majority(void **state)
+{
+    cluster_t cluster = {0};
+    open_with_document(&cluster, 5);
+    cut(&cluster, "12", "345");
+    assert_int_equal(put_text(&cluster, 3, "k", "new", CAKE_QUORUM), 0);
+    cluster_crash(&cluster, 3);
+    run_for_s(&cluster, 30);
+    assert_int_equal(cake_store_forget(cluster.members[1].store, 4), 0);
+    assert_int_equal(cake_store_forget(cluster.members[1].store, 5), 0);
+    run_for_s(&cluster, 10);
+    assert_false(is_settled(&cluster, 1));
+    cake__world_heal(cluster.world);
+    run_for_s(&cluster, 60);
+    assert_int_equal(put_text(&cluster, 1, "other", "v", CAKE_QUORUM), 0);
+    assert_text(&cluster, 1, "k", "new");
+    cluster_close(&cluster);
+}
+
 static int fetch_nothing(cake_storage_t *storage, cake_slice_t keyspace, const cake_id_t *ids, size_t count,
                          cake_row_fn fn, void *arg)
 {
@@ -239,9 +282,11 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_new_node_counts_a_replica_that_is_down),
         cmocka_unit_test(new_nodes_do_not_follow_one_node_of_the_first_release),
+        cmocka_unit_test(a_majority_of_new_nodes_does_not_follow_a_node_of_the_first_release),
         cmocka_unit_test(a_joining_node_is_not_asked_repeatedly_for_its_keyspaces),
         cmocka_unit_test(a_replica_with_an_unknown_data_centre_prevents_a_local_quorum),
         cmocka_unit_test(two_nodes_of_a_minority_do_not_settle_by_following_each_other),
+        cmocka_unit_test(removed_replicas_that_return_with_their_disks_complete_a_majority),
         cmocka_unit_test(a_replica_that_is_no_longer_settled_is_not_followed),
         cmocka_unit_test(a_clock_that_was_ahead_does_not_shorten_a_later_absence),
     };

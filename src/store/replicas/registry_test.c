@@ -6,6 +6,8 @@
 #include "store/store.h"
 #include "store/writing/write.h"
 
+#include <stdlib.h>
+
 static void write_meta(cake_storage_t *storage, const char *name, cake_slice_t value)
 {
     const cake_meta_write_t meta = {cake__slice_str(name), value};
@@ -49,6 +51,43 @@ static void a_write_at_all_counts_a_replica_that_its_node_has_missed(void **stat
         assert_text(&cluster, 4, "c", "3");
         cluster_close(&cluster);
     }
+}
+
+/* A node starts no exchange of registries with a peer while it waits for the response to an earlier one. */
+static void delay_exchanges_of_first_node(cluster_t *cluster, bool is_delayed)
+{
+    for (uint16_t id = 2; id <= 3; id++) {
+        cake__peer_find(cluster->members[1].store, id)->is_exchanging = is_delayed;
+        cake__peer_find(cluster->members[id].store, 1)->is_exchanging = is_delayed;
+    }
+}
+
+/* Node 1 has not stored that node 4 has joined, and gossip cannot report node 4, which has been dead for too long. Only
+ * the responses of nodes 2 and 3 show that they know more replicas than node 1. */
+static void a_write_at_all_counts_a_replica_that_gossip_does_not_report(void **state)
+{
+    (void)state;
+    cluster_t cluster = {0};
+    cluster_open(&cluster, 3, 1, NULL);
+    cluster_wait(&cluster, cluster_takes_levels, 30000);
+    cluster_crash(&cluster, 1);
+    cluster_add(&cluster);
+    cluster_start(&cluster, 4);
+    cake__world_run_for(cluster.world, 30 * SECOND_NS);
+    cluster_crash(&cluster, 4);
+    cake__world_run_for(cluster.world, 1000 * SECOND_NS);
+    cluster_start(&cluster, 1);
+    delay_exchanges_of_first_node(&cluster, true);
+    cake__world_run_for(cluster.world, 2 * SECOND_NS);
+    assert_int_equal(put_text(&cluster, 1, "b", "2", CAKE_ALL), CAKE_ECONSISTENCY);
+    assert_text(&cluster, 2, "b", "2");
+    assert_text(&cluster, 3, "b", "2");
+    assert_false(knows(&cluster, 1, 4));
+    delay_exchanges_of_first_node(&cluster, false);
+    cake__world_run_for(cluster.world, 5 * SECOND_NS);
+    assert_true(knows(&cluster, 1, 4));
+    assert_int_not_equal(put_text(&cluster, 1, "c", "3", CAKE_ALL), 0);
+    cluster_close(&cluster);
 }
 
 /* Of four replicas, three are a majority. Of the three that node 1 knows, two would be one. */
@@ -699,6 +738,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_write_at_all_counts_a_replica_that_its_node_has_missed),
+        cmocka_unit_test(a_write_at_all_counts_a_replica_that_gossip_does_not_report),
         cmocka_unit_test(a_quorum_counts_replicas_that_its_node_has_missed),
         cmocka_unit_test(a_node_that_was_away_learns_who_was_forgotten),
         cmocka_unit_test(a_replica_is_not_forgotten_by_one_that_alone_has_missed_it),
@@ -718,5 +758,7 @@ int main(void)
         cmocka_unit_test(a_registry_that_makes_no_sense_changes_nothing),
         cmocka_unit_test(a_replica_that_was_just_heard_is_not_given_up_when_the_clock_is_set),
     };
+    if (getenv("CAKE_TEST_ONLY") != NULL)
+        cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
