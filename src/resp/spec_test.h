@@ -14,7 +14,12 @@
  * counter is 1. If node 1 runs DEL while node 2 runs EXPIRE, both orders delete the key, and no TTL remains.
  *
  * The model of Redis below implies the rest. A TTL belongs to the whole key and disappears with it. A key changes
- * without a command only at the time that TTL has reported, and content that was replaced never returns. */
+ * without a command only at the time that TTL has reported, and content that was replaced never returns.
+ *
+ * The simulator's model (sim/model.h) cannot replace this specification, because it answers a weaker question. Its
+ * clients never know that a node has not received a write, and it judges each write separately. It therefore accepts a
+ * missing key after DEL and INCR, and half of a hash after EXPIRE and PERSIST. The test of this specification cuts all
+ * links, so it knows that the commands are concurrent, and can require one order that explains the whole key. */
 #ifndef CAKE_RESP_SPEC_TEST_H
 #define CAKE_RESP_SPEC_TEST_H
 

@@ -9,7 +9,8 @@
  *   for the key        the expiry times that it may have as a whole, including "never"
  *
  * A client cannot observe everything. A timestamp is known only as a range, an act may have an unknown outcome, and a
- * node may have received more than it has shown. A result is allowed if any of these possibilities gives it. */
+ * node may have received more than it has shown. A result is allowed if any of these possibilities gives it.
+ * resp/spec_test.h has the stricter rules for the final result of commands that are known to be concurrent. */
 #ifndef CAKE_SIM_MODEL_H
 #define CAKE_SIM_MODEL_H
 
