@@ -213,6 +213,41 @@ static void check_cleared_collections(fixture_t *fixture)
     assert_cheap(fixture, "KEYS *", "*0\r\n");
 }
 
+/* Sends a command that changes the key in the middle of the last churn. */
+static void change_middle_key(fixture_t *fixture, int id, const char *command, const char *argument, const char *reply)
+{
+    char line[80];
+    snprintf(line, sizeof line, "%s k%05u %s", command, fixture->site.next_key - DELETED / 2, argument);
+    assert_answer(&fixture->site.clients[id], line, reply);
+    run_for_ms(&fixture->site, 500);
+}
+
+/* A deleted counter with a TTL leaves a reset, and an expired set keeps its member. Both are live rows. */
+static void check_dead_keys(fixture_t *fixture)
+{
+    cluster_answer(&fixture->site.cluster, 2);
+    client_open(&fixture->site.clients[2], &fixture->site.cluster, 2);
+    churn(fixture, "SADD @ m\r\nPEXPIRE @ 5000", ":1\r\n:1\r\n");
+    run_for_ms(&fixture->site, 8000);
+    assert_cheap_after_first(fixture, "DBSIZE", ":0\r\n");
+    change_middle_key(fixture, 2, "SADD", "n", ":1\r\n");
+    send_command(fixture, "DBSIZE", ":1\r\n");
+    change_middle_key(fixture, 1, "DEL", "", ":1\r\n");
+    churn(fixture, "INCR @\r\nEXPIRE @ 3600\r\nDEL @", ":1\r\n:1\r\n:1\r\n");
+    assert_cheap_after_first(fixture, "DBSIZE", ":0\r\n");
+    assert_cheap(fixture, "KEYS *", "*0\r\n");
+    assert_cheap(fixture, "SCAN 0 COUNT 20", "*2\r\n$1\r\n0\r\n*0\r\n");
+    assert_cheap(fixture, "RANDOMKEY", "$-1\r\n");
+    for (int id = 1; id <= 2; id++) {
+        change_middle_key(fixture, id, "INCR", "", ":1\r\n");
+        send_command(fixture, "DBSIZE", ":1\r\n");
+        change_middle_key(fixture, id, "DEL", "", ":1\r\n");
+        send_command(fixture, "DBSIZE", ":0\r\n");
+        assert_cheap(fixture, "DBSIZE", ":0\r\n");
+    }
+    client_close(&fixture->site.clients[2]);
+}
+
 static void check_backend(backend_t backend)
 {
     fixture_t fixture;
@@ -221,6 +256,9 @@ static void check_backend(backend_t backend)
     check_other_collections(&fixture);
     check_keyspace(&fixture);
     check_cleared_collections(&fixture);
+    close_fixture(&fixture);
+    open_fixture(&fixture, backend);
+    check_dead_keys(&fixture);
     close_fixture(&fixture);
 }
 

@@ -21,6 +21,7 @@ void cake__directory_free(cake__directory_t *directory)
     for (size_t cursor = 0; (entry = cake__map_next(&directory->keys, &cursor)) != NULL;)
         cake__free(directory->alloc, entry);
     cake__map_free(&directory->keys);
+    cake__dead_keys_free(&directory->dead);
     cake__moved_keys_drop(&directory->moved);
     const cake__moved_keys_t moved = directory->moved;
     const uint64_t seed = directory->keys.seed;
@@ -74,6 +75,7 @@ static bool may_move_key(const cake__directory_entry_t *entry, const cake__owner
 int cake__directory_touch_owner(cake__directory_t *directory, const cake__owner_t *owner, cake__touch_t touch)
 {
     cake__directory_entry_t *entry = cake__directory_find(directory, owner->key);
+    cake__dead_keys_touch(&directory->dead, owner);
     if (entry != NULL && touch == CAKE__TOUCH_PUT && may_move_key(entry, owner))
         cake__moved_keys_add(&directory->moved, owner->key);
     if (entry != NULL && owner->role == CAKE__ROLE_DOCUMENT)
@@ -219,6 +221,7 @@ void cake__directory_open(cake__directory_t *directory, cake__txn_t *txn)
 cake__cleanup_t cake__directory_trim(cake__directory_t *directory, uint64_t now_ms)
 {
     cake__moved_keys_trim(&directory->moved, now_ms);
+    cake__dead_keys_trim(&directory->dead, directory->keys.count);
     cake__rank_indexes_trim(&directory->indexes, now_ms);
     if (directory->doubted > directory->keys.count / 8)
         directory->owed = (size_t)cake__max_u64(directory->owed, cake__min_u64(directory->keys.count + 1, LOOKS_MAX));

@@ -11,6 +11,7 @@
 #ifndef CAKE_TYPES_DIRECTORY_H
 #define CAKE_TYPES_DIRECTORY_H
 
+#include "types/engine/dead_keys.h"
 #include "types/engine/moved_keys.h"
 #include "types/engine/rank_index.h"
 
@@ -50,6 +51,7 @@ typedef struct cake__directory {
     size_t owed;    /* So many checks are due. */
     size_t doubted; /* So many entries have another era than the directory. A partial directory ignores this. */
     cake__moved_keys_t moved;
+    cake__dead_keys_t dead;
 } cake__directory_t;
 
 void cake__directory_init(cake__directory_t *directory, const cake_alloc_t *alloc, uint64_t run);

@@ -184,11 +184,16 @@ static bool on_record(void *arg, const cake__found_t *found)
     }
     if (owner.role == CAKE__ROLE_DOCUMENT)
         return walk->fn(walk->arg, owner.key, CAKE__KEY_STRING);
+    cake__dead_keys_t *dead = &walk->txn->db->directory.dead;
+    const cake_slice_t prefix = cake__slice(found->key.data, found->key.len - owner.rest.len);
+    if (cake__dead_keys_skip(dead, walk->txn, prefix, walk->cursor))
+        return true;
     size_t held = walk->txn->read_count;
     cake__string_get(walk->txn, owner.key, &string);
     cake__key_kind_t kind = string.is_there ? CAKE__KEY_STRING : collection_kind(walk->txn, owner.key);
     cake__txn_release_to(walk->txn, held);
-    skip_records(walk->cursor, found->key.len - owner.rest.len);
+    skip_records(walk->cursor, prefix.len);
+    cake__dead_keys_note(dead, walk->txn, prefix, kind == CAKE__KEY_NONE);
     bool is_first = !string.has_document && kind == owner.kind;
     bool may_have_moved = walk->is_paged && (kind != owner.kind || is_from_peer(walk->txn, &string));
     bool is_reported = kind != CAKE__KEY_NONE && (is_first || may_have_moved);
@@ -219,7 +224,9 @@ void cake__keys_walk(cake__txn_t *txn, cake__cursor_t *cursor, size_t most, uint
     size_t pending = txn->count;
     txn->is_only_looking = true;
     txn->may_pause = false; /* A pause would leave the cursor after a key that was not reported. */
+    cake__dead_keys_begin_page(&txn->db->directory.dead, txn, walk.cursor);
     cake__txn_scan(txn, &(cake__range_t){.most = most, .keys_only = true}, walk.cursor, on_record, &walk);
+    cake__dead_keys_end_page(&txn->db->directory.dead, txn);
     if (since_ms != 0 && txn->has_directory)
         cake__moved_keys_after_page(&txn->db->directory.moved, txn->now_ms, walk.cursor->is_over ? since_ms : 0,
                                     on_moved, &walk);
