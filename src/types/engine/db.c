@@ -1,5 +1,6 @@
 #include "types/engine/db.h"
 
+#include "crdt/replica.h"
 #include "storage/storage.h"
 #include "store/documents/clearing.h"
 #include "store/documents/keyspace.h"
@@ -35,9 +36,10 @@ void cake__db_free(cake__db_t *db)
 /* If the copy fails, the older context stays, and a TTL that should have been removed may be kept. */
 void cake__db_copy_context(cake__db_t *db)
 {
+    const cake__held_t *keyspace = cake__keyspace_get(db->store, db->name);
+    db->repair_floor = keyspace == NULL ? 0 : cake__orswot_floor(keyspace->set);
     if (db->is_seen_current)
         return;
-    const cake__held_t *keyspace = cake__keyspace_get(db->store, db->name);
     db->is_seen_current = keyspace == NULL || !keyspace->has_deadlines ||
                           (cake__context_runs(cake__keyspace_context(keyspace)) <= SEEN_RUNS_MAX &&
                            cake__context_copy(&db->seen, cake__keyspace_context(keyspace)) == 0);
@@ -128,6 +130,13 @@ static void check_conflicts(cake__db_t *db, const cake__owner_t *owner, const ca
     cake__reclaimer_check_conflicts(db->reclaimer, owner, change, entry != NULL ? entry->has : 0);
 }
 
+/* A DEL during a repair may have left a lease without a mark (cake__elements_delete_seen). */
+static void check_leases(const cake__db_t *db, cake_slice_t key)
+{
+    for (cake__key_kind_t kind = CAKE__KEY_HASH; kind <= CAKE__KEY_LIST; kind++)
+        cake__reclaimer_check_lease(db->reclaimer, kind, key);
+}
+
 void cake__db_changed(cake__db_t *db, const cake_change_t *change, unsigned flags)
 {
     const bool is_own = (flags & CAKE__CHANGED_BY_OWNER) != 0;
@@ -141,6 +150,9 @@ void cake__db_changed(cake__db_t *db, const cake_change_t *change, unsigned flag
                                         .may_conflict = db->has_one_type_per_key && !is_own};
     if (db->evictor != NULL && !summary.is_delete)
         cake__evictor_written(db, owner.key, change->key.len + change->value.len);
+    if (owner.role == CAKE__ROLE_DOCUMENT && is_own && summary.is_delete && db->repair_floor != 0 &&
+        db->has_one_type_per_key && db->reclaimer != NULL)
+        check_leases(db, owner.key);
     if (owner.role == CAKE__ROLE_DOCUMENT && !summary.may_conflict)
         return;
     if (owner.role == CAKE__ROLE_PART && !summary.is_delete && db->reclaimer != NULL)

@@ -20,8 +20,9 @@ typedef struct cake__db {
     cake__list_t attached_link;        /* This links the struct into the list of the reclaimer. */
     bool has_one_type_per_key;         /* The keyspace is a Redis database. */
     cake__context_t seen;              /* The storage backend had these writes before the transaction began. */
-    bool is_seen_current; /* No part or lease has changed since `seen` was copied. Only the event loop uses this. */
-    bool is_off_loop;     /* A transaction reads on another thread, although the backend could be read on the loop. */
+    bool is_seen_current;    /* No part or lease has changed since `seen` was copied. Only the event loop uses this. */
+    cake_hlc_t repair_floor; /* A repair may still remove the versions up to this timestamp. It is 0 if none runs. */
+    bool is_off_loop; /* A transaction reads on another thread, although the backend could be read on the loop. */
 
     /* These members are used only by a cache with a memory limit (evictor.h). */
     struct cake__evictor *evictor;
@@ -44,7 +45,7 @@ enum {
 /* Call this function for every change that a watch of the keyspace reports. */
 void cake__db_changed(cake__db_t *db, const cake_change_t *change, unsigned flags);
 void cake__db_catch_up(cake__db_t *db);
-/* Updates db->seen. Call this function before a transaction that runs the commands of clients. */
+/* Updates db->seen and db->repair_floor. Call this function before a transaction that runs the commands of clients. */
 void cake__db_copy_context(cake__db_t *db);
 
 /* ---- in a transaction ---------------------------------------------------------------------------------------------*/

@@ -61,10 +61,12 @@ static void delete_records(deletion_t *deletion, cake__found_fn fn)
     cake__txn_scan(deletion->parts->txn, &range, &deletion->cursor, fn, deletion);
 }
 
+/* The store would reject a mark during a repair, so the reclaimer writes the mark afterward. */
 void cake__elements_delete_seen(cake__parts_t *parts)
 {
     delete_records(&(deletion_t){.parts = parts}, delete_seen);
-    cake__parts_leave_expiry(parts);
+    if (!cake__parts_lease_is_in_repair(parts))
+        cake__parts_leave_expiry(parts);
 }
 
 void cake__elements_clear(cake__parts_t *parts)

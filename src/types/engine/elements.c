@@ -318,6 +318,8 @@ void cake__elements_before_put(cake__parts_t *parts)
         cake__parts_are_in_transit(parts)) {
         txn->nonempty = parts->entry;
         cake__parts_cover_write(parts);
+    } else if (cake__parts_lease_is_in_repair(parts)) {
+        cake__parts_forget_expiry_as_of_delete(parts);
     } else {
         cake__parts_forget_expiry(parts);
     }
@@ -325,7 +327,8 @@ void cake__elements_before_put(cake__parts_t *parts)
 
 bool cake__elements_are_emptied(cake__parts_t *parts)
 {
-    return parts->expires_ms != 0 && cake__lease_is_emptied(&parts->lease) && !cake__elements_exist(parts);
+    return parts->expires_ms != 0 && (cake__lease_is_emptied(&parts->lease) || cake__parts_lease_is_in_repair(parts)) &&
+           !cake__elements_exist(parts);
 }
 
 void cake__elements_after_delete(cake__parts_t *parts)

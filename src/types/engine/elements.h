@@ -24,7 +24,8 @@ void cake__element_reset_counter(cake__parts_t *parts, const cake__record_key_t 
 bool cake__elements_exist(cake__parts_t *parts);
 /* Call this function before adding or changing elements, so that they get the TTL of the right life of the key. */
 void cake__elements_before_put(cake__parts_t *parts);
-/* Returns whether a delete has already emptied the collection and left its TTL behind. */
+/* Returns whether a delete has already emptied the collection and left its TTL behind. During a repair, the lease may
+ * lack the mark. */
 bool cake__elements_are_emptied(cake__parts_t *parts);
 /* Call this function after deleting elements, unless the collection was already emptied. */
 void cake__elements_after_delete(cake__parts_t *parts);

@@ -1,5 +1,7 @@
 #include "types/engine/parts.h"
 
+#include "storage/storage.h"
+#include "store/documents/keyspace.h"
 #include "types/engine/counter.h"
 
 /* A write this close to the end of a lease would probably be rejected as stale, so it renews the lease immediately. */
@@ -74,6 +76,7 @@ static bool open_parts(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key
     out->snapshot_id = 0;
     out->txn = txn;
     out->kind = kind;
+    out->key = key;
     out->final = out->current = (cake__cutoff_t){.written = txn->cleared_below, .begun = txn->cleared_below};
     out->expires_ms = 0;
     out->is_expired = false;
@@ -209,6 +212,48 @@ void cake__parts_forget_expiry(cake__parts_t *parts)
         delete_lease(parts, parts->lease_record.version +
                                 (may_be_marked && parts->lease_record.version != CAKE__PENDING ? 1 : 0));
     parts->expires_ms = 0;
+}
+
+bool cake__parts_lease_is_in_repair(const cake__parts_t *parts)
+{
+    return parts->expires_ms != 0 && parts->lease_record.version <= parts->txn->db->repair_floor;
+}
+
+static int keep_delete_time(void *out, const cake_row_t *row)
+{
+    *(cake_hlc_t *)out = row->is_tombstone && (row->dot.seq & CAKE__SEQ_EXPIRES) == 0 ? row->hlc : 0;
+    return 0;
+}
+
+/* Returns the timestamp of the tombstone that a DEL writes for the key's document, or 0. An expired document does not
+ * count. */
+static cake_hlc_t time_of_delete(const cake__parts_t *parts)
+{
+    cake__txn_t *txn = parts->txn;
+    cake_storage_t *storage = txn->store->storage;
+    cake__record_key_t room;
+    cake_slice_t document;
+    cake_id_t id;
+    cake_hlc_t deleted = 0;
+    if (!txn->db->has_one_type_per_key || !cake__document_of(parts->key, &room, &document))
+        return 0;
+    if (cake__txn_deletes(txn, document))
+        return CAKE__PENDING;
+    cake__txn_fail(txn, cake__key_id(document, &id));
+    if (txn->err == 0)
+        txn->err = storage->ops->fetch(storage, txn->db->name, &id, 1, keep_delete_time, &deleted);
+    return deleted;
+}
+
+void cake__parts_forget_expiry_as_of_delete(cake__parts_t *parts)
+{
+    const cake_hlc_t deleted = time_of_delete(parts);
+    if (deleted > parts->txn->db->repair_floor) {
+        delete_lease(parts, deleted);
+        parts->expires_ms = 0;
+    } else {
+        cake__parts_forget_expiry(parts);
+    }
 }
 
 /* Encodes the lease with another anchor. If `until` is 0, the store raises it above the timestamps of the write. */

@@ -63,6 +63,11 @@ void cake__parts_copy_expiry(cake__parts_t *parts, uint64_t expires_ms);
 void cake__parts_set_past_expiry(cake__parts_t *parts, uint64_t expires_ms);
 /* Removes the TTL of a key that has no parts left. A concurrent TTL change on another node is kept. */
 void cake__parts_forget_expiry(cake__parts_t *parts);
+/* Returns whether a repair may still remove the lease. Until then, the store rejects writes that take its place. */
+bool cake__parts_lease_is_in_repair(const cake__parts_t *parts);
+/* Works like cake__parts_forget_expiry, for such a lease. If the key has been deleted during the repair, the removal
+ * has the timestamp of that delete, and the store accepts it. A later TTL change on another node is kept. */
+void cake__parts_forget_expiry_as_of_delete(cake__parts_t *parts);
 /* Call this function when a delete has left a collection empty. The TTL stays for concurrent writes of other nodes. */
 void cake__parts_leave_expiry(cake__parts_t *parts);
 /* Sets or clears the mark of an emptied lease. The write loses against every change or removal of the TTL. */
