@@ -1,5 +1,7 @@
 /* A write that survives a concurrent delete keeps the TTL of its key, and a key that is created again has none. */
+#include "crdt/replica.h"
 #include "resp/history_test.h"
+#include "store/documents/keyspace.h"
 
 #define LARGE 300 /* A collection of this size is deleted with a collection tombstone. */
 
@@ -298,6 +300,90 @@ static void a_deleted_key_is_not_reported_as_expired(void **state)
     close_site(&site);
 }
 
+/* Fills the cache through node 1 until that node has evicted k. The new keys descend, so that the evictor
+ * reaches the end of the strings. */
+static void evict_key(site_t *site, uint64_t pause_ms)
+{
+    for (unsigned i = 4 * LIMIT / 1000 / PIPELINE; i > 0; i--) {
+        site->next_key = i * PIPELINE;
+        write_new_keys(site, 20, "SETRANGE @ 999 x", ":1000\r\n");
+        run_for_ms(site, pause_ms);
+    }
+    assert_answer(&site->clients[1], "EXISTS k", ":0\r\n");
+}
+
+/* The partition is too short for node 1 to stop waiting for node 3. */
+static void a_write_after_a_concurrent_eviction_keeps_the_ttl(void **state)
+{
+    for (const race_t *race = races; race < races + CAKE_COUNT_OF(races); race++) {
+        for (uint64_t pause_ms = 0; pause_ms <= 20; pause_ms += 20) {
+            site_t site;
+            open_site(&site, LIMIT, CACHE);
+            start_race(&site, race->create);
+            evict_key(&site, pause_ms);
+            run(&site, 3, race->write);
+            cluster_cut_off(&site.cluster, 3, false);
+            run_for_ms(&site, 10000);
+            assert_everywhere(&site, "EXISTS k", ":1\r\n");
+            run_for_ms(&site, 80000);
+            assert_everywhere(&site, "EXISTS k", ":0\r\n");
+            close_site(&site);
+        }
+    }
+}
+
+static void the_ttls_of_evicted_keys_do_not_fill_a_node_that_is_cut_off(void **state)
+{
+    site_t site;
+    open_site(&site, LIMIT, CACHE);
+    cluster_cut_off(&site.cluster, 1, true);
+    while (site.next_key < 10000) {
+        write_new_keys(&site, 20, "SADD @ m\r\nEXPIRE @ 3600", ":1\r\n:1\r\n");
+        run_for_ms(&site, 20);
+    }
+    close_site(&site);
+}
+
+static bool is_repairing(void *cluster)
+{
+    const cake__held_t *keyspace =
+        cake__keyspace_get(((cluster_t *)cluster)->members[3].store, cake__slice_str("data"));
+    return cake__orswot_floor(keyspace->set) != 0;
+}
+
+/* Node 3 is removed and misses a purge. Its repair is then interrupted, and stays open until the next heal. */
+static void interrupt_repair(site_t *site)
+{
+    converge(site);
+    cluster_cut_off(&site->cluster, 3, true);
+    run(site, 1, "DEL other");
+    run_for_ms(site, 30000);
+    assert_int_equal(cake_store_forget(site->cluster.members[1].store, 3), 0);
+    run_for_ms(site, 70000);
+    cluster_cut_off(&site->cluster, 3, false);
+    cluster_wait(&site->cluster, is_repairing, 60000);
+    cluster_cut_off(&site->cluster, 3, true);
+}
+
+static void a_collection_with_a_ttl_can_be_deleted_during_a_repair(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    run(&site, 1, "SADD k a\r\nSADD gone a\r\nSADD again a\r\nSADD multi a");
+    run(&site, 1, "EXPIRE k 3600\r\nEXPIRE gone 3600\r\nEXPIRE again 3600\r\nEXPIRE multi 3600");
+    interrupt_repair(&site);
+    assert_answer(&site.clients[3], "DEL k gone again", ":3\r\n");
+    assert_answer(&site.clients[3], "SREM gone a", ":0\r\n");
+    assert_answer(&site.clients[3], "SADD again b", ":1\r\n");
+    run(&site, 3, "MULTI\r\nDEL multi\r\nSADD multi b\r\nEXEC");
+    assert_true(is_repairing(&site.cluster));
+    run(&site, 1, "SADD k b");
+    heal_and_expect(&site, 4); /* Each of the three sets has one member, and k has its lease. */
+    assert_everywhere(&site, "TTL again\r\nTTL multi\r\nPERSIST gone", ":-1\r\n:-1\r\n:0\r\n");
+    assert_answer(&site.clients[1], "PERSIST k", ":1\r\n");
+    close_site(&site);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -316,6 +402,9 @@ int main(void)
         cmocka_unit_test(a_removal_on_a_slow_node_does_not_make_the_next_key_expire),
         cmocka_unit_test(the_ttl_is_reclaimed_after_concurrent_removals),
         cmocka_unit_test(a_deleted_key_is_not_reported_as_expired),
+        cmocka_unit_test(a_write_after_a_concurrent_eviction_keeps_the_ttl),
+        cmocka_unit_test(the_ttls_of_evicted_keys_do_not_fill_a_node_that_is_cut_off),
+        cmocka_unit_test(a_collection_with_a_ttl_can_be_deleted_during_a_repair),
     };
     if (getenv("CAKE_TEST_ONLY") != NULL)
         cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -2,7 +2,9 @@
 
 #include "types/engine/key.h"
 #include "types/engine/parts.h"
+#include "crdt/replica.h"
 #include "storage/storage.h"
+#include "store/documents/agent.h"
 #include "store/documents/keyspace.h"
 #include "store/frontend.h"
 
@@ -18,6 +20,8 @@
 /* These macros compute the two thresholds from the limit. */
 #define ROUNDS_ABOVE(bytes) ((bytes) / 100 * 90)
 #define STEPS_ABOVE(bytes)  ((bytes) / 100 * 97)
+/* The TTLs of evicted keys may occupy about this part of the limit. */
+#define LEASE_BUDGET(bytes) ((bytes) / 16)
 
 struct cake__evictor {
     cake_store_t *store;
@@ -172,13 +176,50 @@ static void move_hand(cake__txn_t *txn, size_t most, cake__key_fn fn, void *arg)
     db->has_evicted = false;
 }
 
-/* Unlike DEL, an eviction keeps no resets for concurrent increments, because the resets would occupy the freed
- * memory. */
+static bool is_repairing(const cake__db_t *db)
+{
+    const cake__held_t *keyspace = cake__keyspace_get(db->store, db->name);
+    return keyspace != NULL && cake__orswot_floor(keyspace->set) != 0;
+}
+
+/* Returns whether the parts have a TTL that should stay for a concurrent write of another node (parts.h). Such leases
+ * wait for the reclaimer, which cannot remove them on a node that is cut off, so their memory has a budget. Each
+ * waiting compaction and each pending edit counts as one lease. During a repair, the store may reject the deletes. */
+static bool keeps_ttl(const cake__parts_t *parts)
+{
+    const cake__txn_t *txn = parts->txn;
+    const cake__agent_t *reclaimer = cake__agent_find(txn->store, txn->db->keyspace);
+    if (parts->expires_ms == 0 || !txn->has_peers || !txn->writes_format_2 || reclaimer == NULL ||
+        txn->count > CAKE__MANY_MAX / 8 || is_repairing(txn->db))
+        return false;
+    const cake__evictor_t *evictor = txn->db->evictor;
+    const uint64_t lease_bytes = weigh_record(txn, &parts->lease_record);
+    return (reclaimer->backlog(reclaimer) + txn->count) * lease_bytes <=
+           LEASE_BUDGET(evictor->limit) / evictor->cache_count;
+}
+
+static bool keeps_any_ttl(cake__txn_t *txn, cake_slice_t key)
+{
+    cake__parts_t parts;
+    for (cake__key_kind_t kind = CAKE__KEY_STRING; kind <= CAKE__KEY_LIST; kind++) {
+        if (cake__parts_are_left(txn, kind, key, &parts) && keeps_ttl(&parts))
+            return true;
+    }
+    return false;
+}
+
+/* A key that keeps its TTL is deleted as by DEL. Other keys leave no resets for concurrent increments, because the
+ * resets would occupy the freed memory. */
 static void evict(cake__txn_t *txn, cake_slice_t key)
 {
     cake__record_key_t room;
     cake_slice_t document;
     cake__parts_t parts;
+    txn->db->has_evicted = true;
+    if (keeps_any_ttl(txn, key)) {
+        txn->db->evictor->count += cake__key_delete(txn, key);
+        return;
+    }
     txn->db->evictor->count += cake__key_kind(txn, key) != CAKE__KEY_NONE;
     if (cake__document_of(key, &room, &document))
         cake__txn_delete(txn, document);
@@ -186,7 +227,6 @@ static void evict(cake__txn_t *txn, cake_slice_t key)
         if (cake__parts_are_left(txn, kind, key, &parts))
             cake__txn_wipe(txn, cake__record_bytes(&parts.prefix), CAKE__PENDING, CAKE__WIPE_WHOLE_SHARES);
     }
-    txn->db->has_evicted = true;
 }
 
 typedef struct {
@@ -236,7 +276,10 @@ static void free_collection(urgent_t *urgent, cake_slice_t key, cake__key_kind_t
     if (!cake__parts_find(txn, kind, key, &parts) || has_pending_parts(&parts) || weigh_key(txn, key) == UINT64_MAX)
         return;
     cake__txn_scan(txn, &(cake__range_t){.prefix = cake__record_bytes(&parts.prefix)}, NULL, on_freed, urgent);
-    cake__parts_set_expiry(&parts, 0);
+    if (keeps_ttl(&parts))
+        cake__parts_leave_expiry(&parts);
+    else
+        cake__parts_set_expiry(&parts, 0);
     if (cake__key_kind(txn, key) != CAKE__KEY_NONE) /* The collection was hiding a value of another type. */
         (void)cake__key_delete(txn, key);
     else if (cake__document_of(key, &room, &document)) /* This deletes elements that arrive later (conflicts.c). */
