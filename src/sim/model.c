@@ -145,8 +145,14 @@ static uint64_t earliest_ms(const act_t *act)
     return expiry_ms(act, act->span->least);
 }
 
+/* The TTL of a collection or counter counts from the clock of the call. If that clock jumps back before the write gets
+ * its timestamp, the expiry time is later than the timestamp suggests. After a jump, `from_ms` of the span is 0. */
 static uint64_t latest_ms(const act_t *act)
 {
+    if (act->verb == CAKE__VERB_EXPIRE && act->ttl_ms != 0 && act->span->from_ms == 0) {
+        const uint64_t called_ms = cake__min_u64(act->span->to_ms, cake_hlc_unix_ms(UINT64_MAX));
+        return cake__max_u64(called_ms + act->ttl_ms, expiry_ms(act, act->span->most));
+    }
     return expiry_ms(act, act->span->most);
 }
 
