@@ -164,7 +164,7 @@ static bool has_written_again(void *cluster)
 }
 
 /* Node 3 reads its share of 10 before the expiry time. Node 1 then catches up with node 3 and makes the expiry final.
- * Node 3 writes 11 before it receives the collection tombstone, so only the reset of node 1 shows that the 10 has expired. */
+ * Node 3 writes 11 before it receives the collection tombstone, so only the reset of node 1 hides the 10. */
 static void a_late_write_of_a_share_does_not_bring_back_expired_increments(void **state)
 {
     site_t site;

@@ -1,6 +1,6 @@
 /* fold_incident.c stages a race between the compactions of two nodes after the random faults of the merging workload.
- * A compaction waits for a barrier that needs every replica, so random faults almost never let one node overtake another
- * and also hide the result from a third node.
+ * A compaction waits for a barrier that needs every replica, so random faults almost never let one node overtake
+ * another and also hide the result from a third node.
  *
  *   1. The writer folds its share B into its share A, and every node receives the new A.
  *   2. The link between the writer and the reader is cut, which holds up the writer's next compaction.
