@@ -1,5 +1,6 @@
 /* Clients: they ask the stores of all nodes for puts, deletes and reads at all levels, with few keys, and note the
  * answers. Each value has the number of its operation in it, so every row that is found later tells who wrote it. */
+#include "base/number.h"
 #include "sim/sim.h"
 #include "storage/storage.h"
 
@@ -34,7 +35,10 @@ bool cake__key_parse(cake_slice_t text, uint32_t *key)
 
 void cake__keyspace_name(uint32_t keyspace, char out[32])
 {
-    snprintf(out, 32, "space-%u", (unsigned)keyspace);
+    /* The checkers call this for every row that is written, and snprintf would be their largest cost. */
+    static const size_t head = sizeof "space-" - 1;
+    memcpy(out, "space-", head);
+    out[head + cake__number_text(keyspace, out + head)] = '\0';
 }
 
 bool cake__keyspace_parse(const cake__trial_t *trial, cake_slice_t name, uint32_t *keyspace)

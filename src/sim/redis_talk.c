@@ -1,5 +1,6 @@
 /* The connections of the clients of Redis (redis.h). They have a host of their own, which outlives the nodes, and whose
  * streams have the faults of the net. */
+#include "base/number.h"
 #include "sim/redis.h"
 #include "store/documents/keyspace.h"
 #include "store/documents/lane.h"
@@ -27,8 +28,10 @@ static void later(cake__talk_t *talk, uint64_t after_ns, cake_event_fn fn)
 
 static void put_length(cake__buf_t *out, char kind, size_t length)
 {
-    char text[32];
-    cake__put_bytes(out, text, (size_t)snprintf(text, sizeof text, "%c%zu\r\n", kind, length));
+    char text[CAKE__INTEGER_TEXT];
+    cake__put_u8(out, (uint8_t)kind);
+    cake__put_bytes(out, text, cake__number_text((int64_t)length, text));
+    cake__put_bytes(out, "\r\n", 2);
 }
 
 void cake__put_redis_command(cake__buf_t *out, const char *line)
