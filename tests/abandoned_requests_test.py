@@ -1,6 +1,7 @@
-"""Tests that the consistent databases drop the delayed HTTP requests of clients that have gone."""
+"""Tests that the consistent databases and the registers drop the delayed HTTP requests of clients that have gone."""
 import http.client
 import json
+import signal
 import socket
 import sys
 
@@ -40,6 +41,21 @@ def test_requests_are_dropped_only_during_an_outage(cluster: Cluster) -> None:
     assert read(transaction).code == "not_enough_nodes" and b"NOREPLICAS" in read(batch).body
     wait_for("a leader", lambda: first.ask("GET", ROOT + "/healthy").status == 200)
     assert [first.ask("GET", f"{ROOT}/{key}").status for key in ("transaction", "batch")] == [404, 404]
+
+
+def test_delayed_changes_of_registers_and_locks_are_dropped(cluster: Cluster) -> None:
+    """The patient request is the oldest one, so the other requests cannot have failed by a timeout."""
+    first, second = cluster.of(2, "--storage", "memory", "--timeout-ms", "60000")
+    wait_for("two acceptors", lambda: first.ask("PUT", "/acceptors", '{"ids":[1,2]}').status == 200)
+    assert read(send_and_end(first, "PUT", "/registers/app/healthy", "1")).status == 200
+    second.pause()
+    with first.connect() as patient:
+        patient.sendall(b"PUT /registers/app/patient HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n")
+        change = send_and_end(first, "PUT", "/registers/app/key", "1")
+        lock = send_and_end(first, "POST", "/locks/leader?lease=60", "")
+        assert {read(change).code, read(lock).code} <= {"not_enough_nodes", "uncertain"}
+        second.process.send_signal(signal.SIGCONT)
+        assert read(http.client.HTTPResponse(patient)).status == 200
 
 
 sys.exit(main(globals()))

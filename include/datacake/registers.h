@@ -259,6 +259,11 @@ typedef struct cake_register_request {
     const uint8_t *id;
     /* This is the timeout of the call, in milliseconds. Default: the timeout_ms option of the registers. */
     uint64_t timeout_ms;
+    /* Once the call has taken one second, cake_register_async calls this function regularly with its arg, on the event
+     * loop thread. If the function returns true, for example because a client has disconnected, the call ends with
+     * CAKE_ENOTENOUGHNODES, or with CAKE_EUNCERTAIN if its change has been sent. The function must not block.
+     * cake_register_call ignores it. Default: NULL. */
+    bool (*is_abandoned)(void *arg);
 } cake_register_request_t;
 
 /* This macro initializes a cake_register_request_t with the defaults. */

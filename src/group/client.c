@@ -7,13 +7,13 @@
  * instead of being sent. If the call was sent before, an empty item takes its place when the request is resent. The
  * sequence number lets only one of the two versions run, and the results of the other calls keep their positions. */
 #include "group/replica.h"
+#include "register/registers.h"
 
 #define REQUEST_CALLS  4096u
 #define RESEND_MS      250u
 #define RESEND_DOUBLES 3u
 #define SEARCH_MIN_MS  10u
 #define SEARCH_MAX_MS  500u
-#define DELAYED_MS     1000u /* A healthy group accepts a call within this time. */
 #define SWEEP_MS       250u
 #define RECHECK_MS     1000u /* A search that has taken this long also checks whether the group has been deleted. */
 
@@ -195,7 +195,8 @@ static void drop_abandoned_calls(cake_group_t *group, cake__group_queue_t *queue
     {
         cake__group_call_t *call = call_of(link);
         const bool was_sent = count++ < queue->sent_count;
-        const bool is_delayed = are_all_delayed || call->deadline_ns + DELAYED_MS * CAKE_NS_PER_MS <= new_deadline_ns;
+        const bool is_delayed =
+            are_all_delayed || call->deadline_ns + CAKE__DELAYED_MS * CAKE_NS_PER_MS <= new_deadline_ns;
         if (call->fn != NULL && call->is_abandoned != NULL && call->is_abandoned(call->arg, is_delayed))
             answer_call(call, was_sent ? CAKE_EUNCERTAIN : CAKE_ENOTENOUGHNODES, cake__slice(NULL, 0));
         if (was_sent)

@@ -10,18 +10,21 @@
  * The registers may have lost data, so a missing register proves neither a deletion nor a free name (inventory.h). */
 #include "group/inventory.h"
 #include "group/replica.h"
+#include "register/registers.h"
 
 #define WARNING_MS   5000u
 #define RECHECKS_MAX 64u /* A recheck does not start while this many calls to the registers are running. */
 
+/* A write that outlasted a rescue of the registers could give the name a second descriptor. */
 static void call_register(cake_group_t *group, cake_register_request_t request, cake_register_fn fn)
 {
     cake_groups_t *groups = group->groups;
+    const cake__register_extras_t extras = {.ends_with_rescue = request.verb == CAKE_REGISTER_PUT};
     request.size = sizeof request;
     request.keyspace = CAKE__GROUPS;
     request.key = cake_key_str(group->name);
     if (groups->phase != CAKE__GROUPS_RUNNING ||
-        cake_register_async(groups->options.registers, &request, fn, group) != 0)
+        cake__register_start(groups->options.registers, &request, extras, fn, group) != 0)
         return;
     group->lookup = CAKE__LOOKUP_RUNNING;
     groups->lookup_count++;

@@ -2,7 +2,7 @@
 #include "group/inventory.h"
 
 #include "group/peers.h"
-#include "register/registers.h"
+#include "register/keeper.h"
 
 #include <stdio.h>
 
@@ -53,12 +53,12 @@ static bool has_checked_all(const cake__inventory_t *inventory)
     return cake__list_is_empty(&inventory->unchecked) && cake__list_is_empty(&inventory->checking);
 }
 
-/* The upper bits of an epoch count the rescues and name the node of the latest one (cake__rescue_epoch). */
 static void follow_history(cake_groups_t *groups)
 {
     cake__inventory_t *inventory = groups->inventory;
     const cake__configuration_t *acceptors = cake__configuration(groups->options.registers);
-    const uint64_t history = acceptors->set == 0 ? 0 : cake__mix64(acceptors->set + (acceptors->epoch >> 16)) | 1;
+    const uint64_t history =
+        acceptors->set == 0 ? 0 : cake__mix64(acceptors->set + cake__rescue_of(acceptors->epoch)) | 1;
     if (history == inventory->history)
         return;
     inventory->history = history;

@@ -57,6 +57,8 @@ static int take_change(cake_registers_t *registers, const cake_register_request_
     return request->id == NULL || change->verb == CAKE__PAXOS_READ ? 0 : take_id(registers, request->id, change);
 }
 
+static void wake_waiter(const cake_register_result_t *result, void *arg);
+
 static void begin_posted(void *arg)
 {
     cake__register_call_t *call = arg;
@@ -65,8 +67,8 @@ static void begin_posted(void *arg)
     cake__callers_leave(&registers->callers);
 }
 
-int cake_register_async(cake_registers_t *registers, const cake_register_request_t *given, cake_register_fn fn,
-                        void *arg)
+int cake__register_start(cake_registers_t *registers, const cake_register_request_t *given,
+                         cake__register_extras_t extras, cake_register_fn fn, void *arg)
 {
     cake_register_request_t request = CAKE_REGISTER_REQUEST_INIT;
     if (registers == NULL || given == NULL || fn == NULL || cake__options_copy(&request, sizeof request, given) != 0)
@@ -89,12 +91,23 @@ int cake_register_async(cake_registers_t *registers, const cake_register_request
     call->is_counted = true;
     call->fn = fn;
     call->arg = arg;
+    call->ends_with_rescue = extras.ends_with_rescue;
+    call->is_abandoned = fn == wake_waiter ? NULL : request.is_abandoned;
+    if (call->is_abandoned != NULL)
+        call->delayed_ns =
+            extras.delayed_ns != 0 ? extras.delayed_ns : cake__deadline_ns(registers->env, CAKE__DELAYED_MS);
     call->post = (cake_post_t){.fn = begin_posted, .arg = call};
     if (registers->env->ops->on_loop(registers->env))
         begin_posted(call);
     else
         registers->env->ops->post(registers->env, &call->post);
     return 0;
+}
+
+int cake_register_async(cake_registers_t *registers, const cake_register_request_t *request, cake_register_fn fn,
+                        void *arg)
+{
+    return cake__register_start(registers, request, (cake__register_extras_t){0}, fn, arg);
 }
 
 void cake_register_id(cake_registers_t *registers, uint8_t out[CAKE_REGISTER_ID_LEN])
@@ -113,7 +126,7 @@ typedef struct waiting {
     cake_register_result_t *result;
 } waiting_t;
 
-static void on_result(const cake_register_result_t *result, void *arg)
+static void wake_waiter(const cake_register_result_t *result, void *arg)
 {
     waiting_t *waiting = arg;
     *waiting->result = *result;
@@ -128,7 +141,7 @@ static int wait_for(cake_registers_t *registers, const cake_register_request_t *
     cake_env_t *env = registers->env;
     waiting_t waiting = {.env = env, .result = result};
     env->ops->gate_init(env, &waiting.gate);
-    err = env->ops->on_loop(env) ? CAKE_EDEADLK : cake_register_async(registers, request, on_result, &waiting);
+    err = env->ops->on_loop(env) ? CAKE_EDEADLK : cake_register_async(registers, request, wake_waiter, &waiting);
     cake__callers_leave(&registers->callers);
     if (err == 0)
         env->ops->gate_wait(env, &waiting.gate);

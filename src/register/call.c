@@ -8,7 +8,7 @@
 #define OWN_MS        4000u /* at least: the set has to change, and leases to end, however short callers wait */
 #define SKEW_MS       5000u /* A clock that is further ahead of the majority does not determine marks. */
 #define LOOK_AGAIN_MS 20u   /* whether there are acceptors now */
-#define GROUP_NAMES   "datacake.groups" /* The registers of this keyspace hold the descriptors of groups. */
+#define ABANDON_MS    100u  /* A delayed call checks this often whether its caller has gone. */
 
 /* ---- the end ----------------------------------------------------------------------------------------------------- */
 
@@ -88,6 +88,7 @@ void cake__register_end(cake__register_call_t *call, const cake__found_t *found)
         return;
     }
     registers->env->ops->timer_cancel(registers->env, &call->timer);
+    registers->env->ops->timer_cancel(registers->env, &call->abandon_timer);
     cake__list_remove(&call->all_link);
     if (call->key != NULL) {
         cake__list_remove(&call->wait_link);
@@ -113,16 +114,13 @@ void cake__register_fail(cake__register_call_t *call, int err)
     cake__register_end(call, NULL);
 }
 
-void cake__register_abandon(cake_registers_t *registers, const void *arg)
+static void end_if_abandoned(void *arg)
 {
-    CAKE_LIST_FOR_EACH(link, &registers->calls->all)
-    {
-        cake__register_call_t *call = CAKE_CONTAINER_OF(link, cake__register_call_t, all_link);
-        if (call->arg == arg) {
-            cake__register_fail(call, CAKE_ENOTENOUGHNODES);
-            return;
-        }
-    }
+    cake__register_call_t *call = arg;
+    if (call->is_abandoned(call->arg))
+        cake__register_fail(call, CAKE_ENOTENOUGHNODES);
+    else
+        cake__timer_arm_ms(call->registers->env, &call->abandon_timer, ABANDON_MS);
 }
 
 /* ---- the way ----------------------------------------------------------------------------------------------------- */
@@ -139,22 +137,13 @@ void cake__register_pause(cake__register_call_t *call, uint64_t ms)
     cake__register_wake_at(call, ms);
 }
 
-/* A rescue can empty a register, after which an older compare-and-set would succeed although it has already lost. The
- * groups would get a second descriptor in that way. Their changes therefore end with a rescue, and are never forwarded,
- * because another node could still run them afterward. */
-static bool ends_with_rescue(const cake__register_call_t *call)
-{
-    return call->change.verb != CAKE__PAXOS_READ && call->change.condition == CAKE__PAXOS_IF_VERSION &&
-           call->name.len > sizeof GROUP_NAMES && memcmp(call->name.data, GROUP_NAMES, sizeof GROUP_NAMES) == 0;
-}
-
 /* The callbacks run from the timers, because the caller may be in the middle of a message. */
 void cake__register_calls_on_rescue(cake_registers_t *registers)
 {
     CAKE_LIST_FOR_EACH(link, &registers->calls->all)
     {
         cake__register_call_t *call = CAKE_CONTAINER_OF(link, cake__register_call_t, all_link);
-        if (ends_with_rescue(call)) {
+        if (call->ends_with_rescue) {
             call->deadline_ns = cake__now_ns(registers->env);
             cake__register_pause(call, 0);
         }
@@ -165,7 +154,7 @@ void cake__register_propose(cake__register_call_t *call)
 {
     cake_registers_t *registers = call->registers;
     detach(call);
-    if (call->kind <= CAKE__CALL_WAIT && !ends_with_rescue(call) && cake__forward(call))
+    if (call->kind <= CAKE__CALL_WAIT && !call->ends_with_rescue && cake__forward(call))
         return;
     cake__register_key_t *key = cake__key_get(registers, call->name);
     if (key == NULL) {
@@ -227,6 +216,7 @@ int cake__register_new(cake_registers_t *registers, cake_slice_t name, const cak
     }
     *call = (cake__register_call_t){.registers = registers,
                                     .timer = CAKE_TIMER_INIT(on_timer, call),
+                                    .abandon_timer = CAKE_TIMER_INIT(end_if_abandoned, call),
                                     .deadline_ns = cake__deadline_ns(registers->env, timeout_ms),
                                     .name = {call->bytes, name.len},
                                     .change = *change,
@@ -248,6 +238,8 @@ void cake__register_begin(cake__register_call_t *call)
     cake__paxos_change_t *change = &call->change;
     int err;
     cake__list_push_back(&registers->calls->all, &call->all_link);
+    if (call->is_abandoned != NULL)
+        registers->env->ops->timer_arm(registers->env, &call->abandon_timer, call->delayed_ns);
     if (change->twins == CAKE__TWINS_NONE) {
         cake__store_le(change->id, registers->run, 8);
         cake__store_le(change->id + 8, ++registers->calls->last_id, 8);

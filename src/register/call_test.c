@@ -349,6 +349,58 @@ static void calls_end_when_the_registers_close(void **state)
     voting_close(&voting);
 }
 
+typedef struct {
+    bool has_gone;
+    int err; /* The value is 1 until the call ends. */
+} caller_t;
+
+static bool has_caller_gone(void *caller)
+{
+    return ((const caller_t *)caller)->has_gone;
+}
+
+static void keep_error(const cake_register_result_t *result, void *caller)
+{
+    ((caller_t *)caller)->err = result->err;
+}
+
+static void start_put(voting_t *voting, const char *key, caller_t *caller)
+{
+    const cake_register_request_t request = {.size = sizeof request,
+                                             .verb = CAKE_REGISTER_PUT,
+                                             .keyspace = "ks",
+                                             .key = cake_key_str(key),
+                                             .timeout_ms = 60000,
+                                             .is_abandoned = has_caller_gone};
+    assert_int_equal(cake_register_async(voting->nodes[1].registers, &request, keep_error, caller), 0);
+}
+
+static void only_a_delayed_call_ends_when_its_caller_has_gone(void **state)
+{
+    voting_t voting = {0};
+    caller_t prompt = {true, 1}, gone = {false, 1}, patient = {false, 1};
+    cake_doc_t *doc;
+    voting_open(&voting, 3);
+    start_put(&voting, "prompt", &prompt);
+    pass_ms(&voting, 500);
+    assert_int_equal(prompt.err, 0);
+    crash(&voting, 2);
+    crash(&voting, 3);
+    start_put(&voting, "gone", &gone);
+    start_put(&voting, "patient", &patient);
+    pass_ms(&voting, 1050);
+    gone.has_gone = true;
+    pass_ms(&voting, 150);
+    assert_true(gone.err == CAKE_ENOTENOUGHNODES || gone.err == CAKE_EUNCERTAIN);
+    assert_int_equal(patient.err, 1);
+    restart(&voting, 2);
+    restart(&voting, 3);
+    pass_ms(&voting, 10000);
+    assert_int_equal(patient.err, 0);
+    assert_int_equal(cake_register_get(voting.nodes[2].registers, "ks", cake_key_str("gone"), &doc), CAKE_ENOTFOUND);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -364,6 +416,7 @@ int main(void)
         cmocka_unit_test(an_update_begins_again_if_another_came_between),
         cmocka_unit_test(bad_input_changes_nothing),
         cmocka_unit_test(calls_end_when_the_registers_close),
+        cmocka_unit_test(only_a_delayed_call_ends_when_its_caller_has_gone),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -38,8 +38,9 @@ typedef struct cake__register_call {
     uint64_t deadline_ns;
     cake__call_kind_t kind;
     cake__call_state_t state;
-    bool is_counted;    /* a caller's */
-    bool has_future_id; /* The time in the caller's ID is far ahead of most clocks of the cluster. */
+    bool is_counted;       /* a caller's */
+    bool has_future_id;    /* The time in the caller's ID is far ahead of most clocks of the cluster. */
+    bool ends_with_rescue; /* See cake__register_extras_t. */
     unsigned forwards;
     uint64_t pause_ms; /* the next one */
     bool has_read;     /* a wait, once at least */
@@ -56,7 +57,10 @@ typedef struct cake__register_call {
 
     cake_register_fn fn;
     void *arg;
-    cake__register_peer_t *sender; /* in place of these: it was forwarded to this node */
+    bool (*is_abandoned)(void *arg); /* The function may be NULL. */
+    uint64_t delayed_ns;             /* From this time on, abandon_timer calls is_abandoned. */
+    cake_timer_t abandon_timer;
+    cake__register_peer_t *sender; /* in place of fn: it was forwarded to this node */
     uint64_t sender_ticket;
     bool is_alone; /* so were the last calls for its key, and of the same node */
     size_t size;

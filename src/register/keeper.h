@@ -92,6 +92,12 @@ static inline uint64_t cake__rescue_epoch(uint64_t lost_epoch, uint16_t node_id)
     return ((lost_epoch >> 32) + 1) << 32 | (uint64_t)node_id << 16;
 }
 
+/* Returns a number that identifies the latest rescue up to an epoch, by its count and its node. */
+static inline uint64_t cake__rescue_of(uint64_t epoch)
+{
+    return epoch >> 16;
+}
+
 static inline bool cake__is_rescue_epoch(uint64_t epoch)
 {
     return epoch >> 32 != 0 && (uint16_t)epoch == 0;

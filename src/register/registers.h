@@ -21,6 +21,9 @@
 
 #define CAKE__REGISTERS "datacake.registers" /* the extension, its service, and what it publishes */
 
+/* Healthy acceptors and groups respond within this time. A slower call may be dropped if its caller has gone. */
+#define CAKE__DELAYED_MS 1000u
+
 /* What this node is to the set. It is on disk before an acceptor's answer rests on it. */
 typedef struct cake__stance {
     uint64_t storage; /* random; another one for a copy */
@@ -84,7 +87,16 @@ static inline cake__ballot_t cake__next_ballot(cake_registers_t *registers)
 int cake__registers_run(cake_registers_t *registers, cake__loop_fn fn, void *arg);
 void cake__locks_free(cake_registers_t *registers);
 
-/* Ends the call that has this arg as if it had timed out. The function runs on the event loop thread. */
-void cake__register_abandon(cake_registers_t *registers, const void *arg);
+/* The library's own layers can set these options in addition to those of a request. */
+typedef struct cake__register_extras {
+    /* A rescue can empty a register, after which an older compare-and-set would succeed although it has already lost.
+     * A call with this flag ends with a rescue, and is never forwarded, because another node could run it afterward. */
+    bool ends_with_rescue;
+    uint64_t delayed_ns; /* The first call of is_abandoned is at this time. Default: after CAKE__DELAYED_MS. */
+} cake__register_extras_t;
+
+/* Works like cake_register_async. */
+int cake__register_start(cake_registers_t *registers, const cake_register_request_t *request,
+                         cake__register_extras_t extras, cake_register_fn fn, void *arg);
 
 #endif

@@ -136,7 +136,7 @@ void cake__configuration_learn(cake_registers_t *registers, const cake__configur
     }
     if (told->epoch <= stance->configuration.epoch)
         return;
-    if (stance->configuration.set != 0 && told->epoch >> 16 != stance->configuration.epoch >> 16)
+    if (stance->configuration.set != 0 && cake__rescue_of(told->epoch) != cake__rescue_of(stance->configuration.epoch))
         cake__register_calls_on_rescue(registers);
     stance->configuration = *told;
     stance->is_stopped = false;

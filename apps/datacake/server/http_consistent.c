@@ -85,17 +85,12 @@ static void on_result(int err, cake_consistent_result_t *result, void *arg)
     request_resume(request);
 }
 
-bool consistent_is_abandoned(void *request)
-{
-    return httpd_has_gone(((const request_t *)request)->connection);
-}
-
 void consistent_submit(request_t *request, const cake_consistent_condition_t *conditions, size_t condition_count,
                        const cake_consistent_operation_t *operations, size_t operation_count)
 {
-    const cake_consistent_request_t transaction = {sizeof(transaction),    request->db, conditions,
-                                                   condition_count,        operations,  operation_count,
-                                                   consistent_is_abandoned};
+    const cake_consistent_request_t transaction = {sizeof(transaction), request->db, conditions,
+                                                   condition_count,     operations,  operation_count,
+                                                   request_is_abandoned};
     cake_consistent_result_free(request->result);
     request->result = NULL;
     int err = CAKE_ECLOSED;

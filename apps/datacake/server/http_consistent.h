@@ -29,7 +29,4 @@ void consistent_end_scan(request_t *request);
 httpd_next_t consistent_transact(request_t *request);
 void consistent_end_transaction(request_t *request);
 
-/* Returns whether the client of a suspended request has gone. The library calls this function for delayed requests. */
-bool consistent_is_abandoned(void *request);
-
 #endif

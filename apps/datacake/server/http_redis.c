@@ -9,7 +9,6 @@
 
 #include "command.h"
 #include "common/lines.h"
-#include "server/http_consistent.h"
 
 #include <stdlib.h>
 
@@ -58,7 +57,7 @@ static void on_replies(int err, cake_slice_t replies, void *arg)
 static void submit_commands(request_t *request, const cake_redis_command_t *list, size_t count)
 {
     const char *user = request->user == NULL ? NULL : cake_user_name(request->user);
-    const cake_redis_batch_t batch = {sizeof(batch), request->db, user, list, count, consistent_is_abandoned};
+    const cake_redis_batch_t batch = {sizeof(batch), request->db, user, list, count, request_is_abandoned};
     request_suspend(request);
     const int err = cake_redis_run_async(request->http->options.redis, &batch, on_replies, request);
     if (err != 0)

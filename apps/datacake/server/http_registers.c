@@ -178,6 +178,7 @@ static void call_registers(request_t *request)
         asked.ttl_ms = request->ttl_ms;
         asked.keeps_ttl = call->verb == CAKE_REGISTER_ADD;
         asked.id = call->has_id ? call->id : NULL;
+        asked.is_abandoned = request_is_abandoned;
     }
     int err = cake_register_async(request->http->options.registers, &asked, on_result, request);
     if (err != 0)

@@ -474,6 +474,11 @@ void request_done(const cake_result_t *result, void *arg)
     request_resume(arg);
 }
 
+bool request_is_abandoned(void *request)
+{
+    return httpd_has_gone(((const request_t *)request)->connection);
+}
+
 void request_not_started(request_t *request, int err)
 {
     request->answer.err = err;

@@ -270,6 +270,8 @@ void request_suspend(request_t *request);                           /* before th
 void request_done(const cake_result_t *, void *arg);                /* ...which gets this and the request */
 void request_note(request_t *request, const cake_result_t *result); /* the same, but the request goes on waiting */
 void request_not_started(request_t *request, int err); /* the call itself failed: finish runs again, with its error */
+/* Returns whether the client of a suspended request has gone. The library calls this function for delayed requests. */
+bool request_is_abandoned(void *request);
 
 /* Has the loop call start. False: this request is not gathered, so call it yourself. */
 bool gather_add(request_t *request, void (*start)(request_t *request));

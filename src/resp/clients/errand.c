@@ -14,8 +14,6 @@
 #include "resp/server.h"
 
 #define PATIENCE_MS 5000u /* of one that is overtaken again and again */
-#define DELAYED_MS  1000u /* Healthy acceptors finish a command within this time. */
-#define CHECK_MS    100u
 
 typedef struct rehearsal {
     cake__buf_t answer, messages, value;
@@ -38,7 +36,6 @@ typedef struct cake__errand {
     bool is_out;
     uint64_t until_ns;
     uint64_t delayed_ns;           /* The command counts as delayed from this time on. */
-    cake_timer_t timer;            /* While a delayed call is out, this timer checks whether the client has gone. */
     cake_register_result_t result; /* of the last call */
     rehearsal_t sent, otherwise;   /* otherwise: of a plain one whose condition does not hold */
 } errand_t;
@@ -189,19 +186,11 @@ static bool answer(const turn_t *turn, const rehearsal_t *rehearsal)
     return true;
 }
 
-static bool is_abandoned(const errand_t *errand)
+static bool is_abandoned(void *arg)
 {
+    const errand_t *errand = arg;
     return cake__now_ns(errand->server->store->env) >= errand->delayed_ns &&
            (errand->client == NULL || cake__client_has_gone(errand->client));
-}
-
-static void on_delayed(void *arg)
-{
-    errand_t *errand = arg;
-    if (is_abandoned(errand))
-        cake__register_abandon(errand->server->strong.registers, errand);
-    else
-        cake__timer_arm_ms(errand->server->store->env, &errand->timer, CHECK_MS);
 }
 
 static bool fail(const turn_t *turn, int err, const char *problem)
@@ -223,7 +212,6 @@ static void on_result(const cake_register_result_t *result, void *arg)
     cake_doc_free(errand->result.doc);
     errand->result = *result;
     errand->is_out = false;
-    server->store->env->ops->timer_cancel(server->store->env, &errand->timer);
     server->strong.calls--;
     if (errand->client != NULL)
         cake__client_go_on(errand->client);
@@ -238,12 +226,13 @@ static bool send(const turn_t *turn, stage_t stage, cake_register_request_t requ
     request.size = sizeof request;
     request.keyspace = errand->server->dbs[errand->client->db].keys.keyspace;
     request.key = cake_key_bytes(turn->key.data, turn->key.len);
-    int err = is_abandoned(errand) ? CAKE_ENOTENOUGHNODES
-                                   : cake_register_async(errand->server->strong.registers, &request, on_result, errand);
+    request.is_abandoned = is_abandoned;
+    const cake__register_extras_t extras = {.delayed_ns = errand->delayed_ns};
+    int err = is_abandoned(errand)
+                  ? CAKE_ENOTENOUGHNODES
+                  : cake__register_start(errand->server->strong.registers, &request, extras, on_result, errand);
     if (err != 0)
         return fail(turn, err, NULL);
-    cake_env_t *env = errand->server->store->env;
-    env->ops->timer_arm(env, &errand->timer, errand->delayed_ns);
     errand->stage = stage;
     errand->is_out = true;
     errand->server->strong.calls++;
@@ -361,8 +350,7 @@ static bool begin(turn_t *turn)
     turn->errand->server = server;
     turn->errand->client = client;
     turn->errand->until_ns = cake__deadline_ns(server->store->env, PATIENCE_MS);
-    turn->errand->delayed_ns = cake__deadline_ns(server->store->env, DELAYED_MS);
-    turn->errand->timer = CAKE_TIMER_INIT(on_delayed, turn->errand);
+    turn->errand->delayed_ns = cake__deadline_ns(server->store->env, CAKE__DELAYED_MS);
     reset_buffers(turn->errand);
     return is_plain(turn) ? begin_plainly(turn) : begin_reading(turn);
 }
