@@ -173,7 +173,7 @@ static void run_load(void *arg)
     machine_job_t *job = arg;
     cake__group_replica_t *replica = job->job.replica;
     job->job.err =
-        cake__group_machine_load(&replica->machine, replica->group->name, job->index == 0 ? NULL : &job->snapshot);
+        cake__group_machine_load(&replica->machine, job->job.group_name, job->index == 0 ? NULL : &job->snapshot);
     cake_doc_free(job->snapshot.doc);
 }
 

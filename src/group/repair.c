@@ -65,7 +65,7 @@ static void fail_copy(cake__group_replica_t *replica, int err)
 static void run_copy(void *arg)
 {
     copy_job_t *copy = arg;
-    const cake_groups_t *groups = copy->job.replica->group->groups;
+    const cake_groups_t *groups = copy->job.groups;
     const bool is_resumed = copy->partial != 0;
     unsigned number = is_resumed ? copy->partial - 1 : 0;
     do {

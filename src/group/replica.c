@@ -186,6 +186,8 @@ void cake__replica_submit(cake__group_job_t *job, cake_event_fn run)
 {
     cake_groups_t *groups = job->replica->group->groups;
     job->work = (cake_work_t){.run = run, .done = on_job_done, .arg = job};
+    job->groups = groups;
+    job->group_name = job->replica->group->name;
     job->replica->job_count++;
     if (job->worker != NULL)
         job->worker->stall_ns = cake__groups_after_ms(groups, CAKE__GROUP_STALL_MS);

@@ -96,6 +96,8 @@ struct cake__group_replica {
 typedef struct cake__group_job {
     cake_work_t work;
     cake__group_replica_t *replica;
+    cake_groups_t *groups; /* A lane uses this member and the next one, because replica->group can change meanwhile. */
+    const char *group_name;
     cake__group_worker_t *worker; /* This is NULL if the job runs on the snapshot lane. */
     cake_event_fn finish;         /* This callback runs on the event loop thread, even if the replica is retired. */
     int err;

@@ -122,7 +122,7 @@ static void run_save(void *arg)
 {
     snapshot_job_t *job = arg;
     const cake_machine_t *kind = job->job.replica->machine.kind;
-    cake__snapshot_disk_t *disk = &job->job.replica->group->groups->disk;
+    cake__snapshot_disk_t *disk = &job->job.groups->disk;
     cake__buf_t chunk = {.alloc = disk->alloc};
     cake_output_t output = {.buffer = &chunk,
                             .limit = CAKE__SNAPSHOT_CHUNK_BYTES,
@@ -239,8 +239,8 @@ void cake__group_snapshots_dispatch(cake_groups_t *groups)
 static void run_read(void *arg)
 {
     snapshot_job_t *job = arg;
-    job->job.err = cake__chunks_read(&job->job.replica->group->groups->disk, job->manifest.file.id,
-                                     (uint32_t)job->message.chunk, &job->doc, &job->message.chunk_data);
+    job->job.err = cake__chunks_read(&job->job.groups->disk, job->manifest.file.id, (uint32_t)job->message.chunk,
+                                     &job->doc, &job->message.chunk_data);
 }
 
 /* The state in memory is intact, so a new snapshot replaces a damaged one. An empty entry gives it a new index. */
@@ -286,8 +286,7 @@ void cake__replica_send_chunk(cake__group_replica_t *replica, const cake__raft_m
 static void run_store(void *arg)
 {
     snapshot_job_t *job = arg;
-    job->job.err =
-        cake__chunks_append(&job->job.replica->group->groups->disk, &job->manifest, &job->chunk, job->is_last_chunk);
+    job->job.err = cake__chunks_append(&job->job.groups->disk, &job->manifest, &job->chunk, job->is_last_chunk);
     cake__buf_free(&job->chunk);
 }
 
