@@ -124,6 +124,8 @@ void cake__group_doubt(cake_group_t *group);
 void cake__group_set_naming(cake_group_t *group, cake__group_naming_t naming);
 /* Returns whether the local replica must not be discarded merely because its name has a later incarnation. */
 bool cake__group_may_be_alive(const cake_group_t *group);
+/* Reports the splits that recovery has found in the log, and lets a census check them. */
+void cake__splits_resume(cake_groups_t *groups);
 /* Clears the tallies. Returns whether the name of any group is disputed. */
 bool cake__splits_begin(cake_groups_t *groups);
 void cake__splits_count(cake_groups_t *groups, uint16_t node_id, const cake_group_state_t *replica);

@@ -2,6 +2,7 @@
  * ctest: no-tsan: the simulated cluster has no threads */
 #include "group/cluster_test.h"
 #include "group/remote.h"
+#include "register/calls.h"
 
 #define SETTLE_MS 6000u
 
@@ -102,7 +103,8 @@ static void keep_error(const cake_register_result_t *result, void *err)
 static void a_creation_that_began_before_a_rescue_does_not_succeed_after_it(void **state)
 {
     test_cluster_t test = {0};
-    int err = 1;
+    int err = 1, lock_err = 1;
+    const cake__register_extras_t extras = {.ends_with_rescue = true};
     const cake_register_request_t creation = {.size = sizeof creation,
                                               .verb = CAKE_REGISTER_PUT,
                                               .condition = CAKE_REGISTER_IF_VERSION,
@@ -110,16 +112,50 @@ static void a_creation_that_began_before_a_rescue_does_not_succeed_after_it(void
                                               .key = cake_key_str("g"),
                                               .value = cake_slice_str("second"),
                                               .timeout_ms = 60000};
+    cake_register_request_t lock = creation;
+    lock.keyspace = CAKE_LOCKS;
     open_with_one_acceptor(&test, 5);
+    cake_registers_t *registers = test.voting.nodes[4].registers;
     crash_replicas(&test);
     crash_node(&test, 5);
-    assert_int_equal(cake_register_async(test.voting.nodes[4].registers, &creation, keep_error, &err), 0);
+    assert_int_equal(cake__register_start(registers, &creation, extras, keep_error, &err), 0);
+    assert_int_equal(cake_register_async(registers, &lock, keep_error, &lock_err), 0);
     lose_disk(&test.voting, 5);
     restart_node(&test, 5);
     assert_int_equal(err, 1);
     assert_int_equal(cake_registers_rescue(test.voting.nodes[5].registers, NULL), 0);
     wait_ms(&test, SETTLE_MS);
     assert_true(err == CAKE_EUNCERTAIN || err == CAKE_ENOTENOUGHNODES);
+    assert_int_equal(lock_err, 0);
+    test_close(&test);
+}
+
+static const cake__register_call_t *find_conditional_call(const cake_registers_t *registers)
+{
+    CAKE_LIST_FOR_EACH(link, &registers->calls->all)
+    {
+        const cake__register_call_t *call = CAKE_CONTAINER_OF(link, cake__register_call_t, all_link);
+        if (call->change.condition == CAKE__PAXOS_IF_VERSION)
+            return call;
+    }
+    return NULL;
+}
+
+static void ignore_result(int err, cake_slice_t result, void *arg)
+{
+}
+
+static void the_write_of_a_descriptor_is_marked_to_end_with_a_rescue(void **state)
+{
+    test_cluster_t test = {0};
+    const cake__register_call_t *call = NULL;
+    open_with_one_acceptor(&test, 4);
+    assert_int_equal(cake_group_submit_async(group_on(&test, 1, "other"), "", 0, ignore_result, NULL), 0);
+    for (int step = 0; step < 100000 && call == NULL; step++) {
+        cake__world_run_for(test.voting.cluster.world, 10000);
+        call = find_conditional_call(test.voting.nodes[1].registers);
+    }
+    assert_true(call != NULL && call->ends_with_rescue);
     test_close(&test);
 }
 
@@ -460,7 +496,7 @@ static void the_deletion_of_a_second_group_does_not_erase_the_first(void **state
     keep_side(6, 1, false);
 }
 
-/* A restart makes the nodes forget the split. Nodes 2 and 3 are members long before they have opened their groups. */
+/* Nodes 2 and 3 are members long before they have opened their groups. */
 static void a_slow_start_does_not_erase_the_earlier_side_of_a_split(void **state)
 {
     test_cluster_t test = {0};
@@ -523,11 +559,49 @@ static void the_side_that_the_register_names_stays_split_while_the_other_is_down
     test_close(&test);
 }
 
+static void restart_nodes(test_cluster_t *test, int first, int last)
+{
+    for (int id = first; id <= last; id++)
+        crash_node(test, id);
+    for (int id = first; id <= last; id++)
+        restart_node(test, id);
+}
+
+/* No census can find the split again, because the other side is down. */
+static void a_restart_does_not_end_a_split(void **state)
+{
+    test_cluster_t test = {0};
+    (void)split_group(&test, 6, 0);
+    crash_replicas(&test);
+    restart_nodes(&test, 4, 6);
+    assert_int_equal(add(&test, 4), CAKE_ECONFLICT);
+    wait_ms(&test, SETTLE_MS);
+    assert_int_equal(add(&test, 4), CAKE_ECONFLICT);
+    for (uint16_t id = 1; id <= 3; id++)
+        forget_node(&test, 4, id);
+    wait_ms(&test, 4 * SETTLE_MS);
+    assert_int_equal(add(&test, 4), 2);
+    test_close(&test);
+}
+
+static void a_restart_does_not_bring_back_a_split_that_has_ended(void **state)
+{
+    test_cluster_t test = {0};
+    const split_ids_t ids = split_group(&test, 6, 0);
+    assert_int_equal(operate(&test, 2, CAKE_GROUPS_KEEP, ids.second), 0);
+    crash_replicas(&test);
+    restart_nodes(&test, 4, 6);
+    wait_ms(&test, SETTLE_MS);
+    assert_int_equal(add(&test, 4), 2);
+    test_close(&test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_new_node_finds_the_group_after_a_rescue_of_the_registers),
         cmocka_unit_test(a_creation_that_began_before_a_rescue_does_not_succeed_after_it),
+        cmocka_unit_test(the_write_of_a_descriptor_is_marked_to_end_with_a_rescue),
         cmocka_unit_test(a_member_that_is_down_blocks_creation_until_it_returns),
         cmocka_unit_test(a_removed_member_and_later_failures_do_not_block_creation),
         cmocka_unit_test(creation_waits_until_the_replicas_have_written_their_descriptors),
@@ -545,6 +619,8 @@ int main(void)
         cmocka_unit_test(a_notice_of_the_previous_version_does_not_erase_a_working_group),
         cmocka_unit_test(a_split_outlasts_an_outage_and_ends_when_one_side_is_removed),
         cmocka_unit_test(the_side_that_the_register_names_stays_split_while_the_other_is_down),
+        cmocka_unit_test(a_restart_does_not_end_a_split),
+        cmocka_unit_test(a_restart_does_not_bring_back_a_split_that_has_ended),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
     return cmocka_run_group_tests(tests, NULL, NULL);

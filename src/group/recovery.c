@@ -9,6 +9,7 @@
  * A scan of a damaged file can skip rows or end early without an error, so recovery trusts no scan to be complete.
  * The rows have consecutive numbers, each row names the first required row, and a meta names the last row. A member
  * record names the snapshot of its replica, and a manifest gives the size of that snapshot. */
+#include "group/inventory.h"
 #include "group/replica.h"
 
 #define REPORT_BYTES 256u
@@ -104,7 +105,7 @@ static int restore_member(cake_groups_t *groups, const member_record_t *record, 
         cake__replica_retire(group->replica);
     group->member = record->member.id;
     group->member_row = row;
-    group->is_member_dirty = false;
+    group->is_member_dirty = group->is_split = false;
     return 0;
 }
 
@@ -141,6 +142,8 @@ static int read_record(recovery_t *recovery, cake__reader_t *reader, uint64_t ro
     cake__group_replica_t *replica = group != NULL && recovery->pass == CAKE__WAL_ENTRIES ? group->replica : NULL;
     if (replica != NULL && replica->origin != origin)
         replica = NULL;
+    if (kind == CAKE__WAL_ENTRIES && origin == 0 && group != NULL && recovery->pass == CAKE__WAL_MEMBER)
+        group->is_split = true;
     if (kind == CAKE__WAL_ENTRIES)
         return replay_entries(replica, reader, row);
     if (kind == CAKE__WAL_DELETION)
@@ -325,6 +328,8 @@ int cake__groups_recover(cake_groups_t *groups)
         err = check_unmarked_log(&recovery);
     if (err == 0)
         check_identity(&recovery);
+    if (err == 0)
+        cake__splits_resume(groups);
     cake__map_free(&recovery.files);
     return err;
 }

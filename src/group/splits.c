@@ -7,8 +7,8 @@
  *   The register names another group, which has no replicas.      The group takes the register back.
  *   No member has a replica.                                      The group is *lost* until an operator deletes it.
  *
- * The register cannot settle a split, because it often names the newer and empty group. A split is not stored. Each
- * node finds it again after a restart, and only a census that has reached all members can end it. */
+ * The register cannot settle a split, because it often names the newer and empty group. Each replica stores the
+ * split in the log (wal.h), and only an operator or a census that has reached all members can end it. */
 #include "group/inventory.h"
 #include "group/replica.h"
 
@@ -26,15 +26,34 @@ void cake__group_doubt(cake_group_t *group)
     group->groups->inventory->is_census_wanted = true;
 }
 
-static void mark_split(cake_group_t *group)
+static void report_split(const cake_group_t *group)
 {
-    if (!group->is_split)
-        cake__log(group->groups->node->log, CAKE_LOG_ERROR,
-                  "group \"%s\" is split: its name has been given to two groups, and this node knows the one with ID "
-                  "%016" PRIx64 "; both keep their data and reject writes; compare them with: datacake groups",
-                  group->name, group->id);
-    group->is_split = true;
+    cake__log(group->groups->node->log, CAKE_LOG_ERROR,
+              "group \"%s\" is split: its name has been given to two groups, and this node knows the one with ID "
+              "%016" PRIx64 "; both keep their data and reject writes; compare them with: datacake groups",
+              group->name, group->id);
+}
+
+static void set_split(cake_group_t *group, bool is_split)
+{
+    if (group->is_split == is_split)
+        return;
+    if (is_split)
+        report_split(group);
+    group->is_split = is_split;
+    group->is_member_dirty |= group->replica != NULL;
     cake__group_touch(group);
+}
+
+void cake__splits_resume(cake_groups_t *groups)
+{
+    CAKE__GROUPS_FOR_EACH(group, groups)
+    {
+        if (group->is_split) {
+            report_split(group);
+            cake__group_doubt(group);
+        }
+    }
 }
 
 /* A running census is older than the register's value, and could take a recently deleted group for a working one. */
@@ -45,7 +64,7 @@ void cake__group_set_naming(cake_group_t *group, cake__group_naming_t naming)
     if (naming != CAKE__NAMING_OWN)
         cake__group_doubt(group);
     if (naming == CAKE__NAMING_RIVAL && group->replica != NULL)
-        mark_split(group);
+        set_split(group, true);
 }
 
 bool cake__group_may_be_alive(const cake_group_t *group)
@@ -145,7 +164,7 @@ static void conclude_later(cake_group_t *group, bool is_complete)
     }
     if (cake__raft_config_is_quorum(&replica->raft.config, group->tally.holders)) {
         if (replica->raft.leader != 0)
-            mark_split(group);
+            set_split(group, true);
     } else if (!group->is_split && ((is_complete && !has_silent_voter(group)) || has_voter_left(group))) {
         (void)cake__group_discard(group);
     }
@@ -158,7 +177,7 @@ static void conclude_without_replicas(cake_group_t *group, bool is_complete)
     } else if (!is_complete || group->tally.has_rival || group->tally.has_successor) {
         group->empty_counts = 0;
     } else if (!cake__group_is_lost(group) && ++group->empty_counts == CAKE__GROUP_LOST_COUNTS) {
-        group->is_split = false;
+        set_split(group, false);
         cake__log(group->groups->node->log, CAKE_LOG_ERROR,
                   "group \"%s\" is lost, because no member has a replica of it; restore a backup, or start again with "
                   "an empty group by running: datacake groups %s --delete --confirm",
@@ -173,9 +192,10 @@ static void conclude_with_replicas(cake_group_t *group, bool is_complete)
     const bool is_alone = !tally->has_rival && !tally->has_successor && !tally->has_unknown;
     group->empty_counts = 0;
     if (tally->has_rival)
-        mark_split(group);
+        set_split(group, true);
     if (group->naming == CAKE__NAMING_OWN) {
-        group->is_split &= !(is_alone && is_complete);
+        if (is_alone && is_complete && group->confirmed_ns != 0) /* After a restart, the register may be unread. */
+            set_split(group, false);
         group->is_doubted = group->is_split || tally->has_successor;
     } else if (group->replica != NULL && is_alone &&
                (is_complete || (group->naming == CAKE__NAMING_EARLIER && !group->is_split))) {
@@ -241,7 +261,8 @@ static int discard_others(void *arg)
                 return CAKE_ENOMEM;
         }
         group->naming = CAKE__NAMING_OWN;
-        group->is_split = group->tally.is_counted = false;
+        set_split(group, false);
+        group->tally.is_counted = false;
         if (group->lookup == CAKE__LOOKUP_RUNNING)
             group->lookup = CAKE__LOOKUP_OUTDATED;
     }

@@ -165,6 +165,14 @@ bool cake__wal_note_deletion(cake_groups_t *groups, uint64_t group_id)
     return true;
 }
 
+static void encode_split_mark(const cake_group_t *group, cake__buf_t *out)
+{
+    encode_record_start(CAKE__WAL_ENTRIES, group->id, 0, out);
+    cake__put_varint(out, 0);
+    cake__put_varint(out, 0);
+    cake__put_varint(out, 0);
+}
+
 static void encode_member(const cake_group_t *group, cake__buf_t *out)
 {
     const cake__group_replica_t *replica = group->replica;
@@ -177,6 +185,8 @@ static void encode_member(const cake_group_t *group, cake__buf_t *out)
     cake__put_varint(out, replica->raft.hard.term);
     cake__put_varint(out, replica->raft.hard.voted_for);
     cake__put_varint(out, replica->raft.snapshot.index);
+    if (group->is_split)
+        encode_split_mark(group, out);
 }
 
 /* Encodes the entries that need writing and, if that succeeds, tells the core that the write has started. */

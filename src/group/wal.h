@@ -9,6 +9,9 @@
  *        ENTRIES   previous index, previous term, count, entries
  *        DELETION  nothing
  *
+ * The member record of a split group's replica is followed by a *split mark*, which is an ENTRIES record with the
+ * origin 0 and no entries. Version 0.3.0 skips the mark, because no replica has that origin.
+ *
  * The origin identifies a replica, and is 0 in the member record of a node that has none. A group *pins* the rows from
  * its latest member record, or from the first entry after its snapshot if that entry is older. Earlier rows are erased.
  *
