@@ -137,10 +137,15 @@ static bool is_blocking_stream_read(const cake_redis_command_t *command)
     return false;
 }
 
-bool cake_redis_is_batchable(const cake_redis_command_t *command)
+bool cake__command_may_block(const cake_redis_command_t *command)
 {
     static const char *const blocking[] = {"blmove",   "blmpop",   "blpop", "brpop",   "brpoplpush", "bzmpop",
                                            "bzpopmax", "bzpopmin", "wait",  "waitaof", NULL};
+    return cake__word_among(command->words[0], blocking) >= 0 || is_blocking_stream_read(command);
+}
+
+bool cake_redis_is_batchable(const cake_redis_command_t *command)
+{
     static const char *const pushing[] = {"monitor",   "psubscribe",   "punsubscribe", "ssubscribe",
                                           "subscribe", "sunsubscribe", "unsubscribe",  NULL};
     /* The port disconnects a client that sends POST or Host:, because that client is a browser. */
@@ -151,8 +156,8 @@ bool cake_redis_is_batchable(const cake_redis_command_t *command)
     const cake_slice_t name = command->words[0];
     if (command->count > 1 && cake__word_is(name, "client"))
         return cake__word_among(command->words[1], client_modes) < 0;
-    return cake__word_among(name, blocking) < 0 && cake__word_among(name, pushing) < 0 &&
-           cake__word_among(name, session) < 0 && !is_blocking_stream_read(command);
+    return !cake__command_may_block(command) && cake__word_among(name, pushing) < 0 &&
+           cake__word_among(name, session) < 0;
 }
 
 /* A request has the same encoding as a reply that is an array of strings. */

@@ -8,14 +8,19 @@
  *
  * The end of a client's input can mean that the client has gone, or that it only waits for its replies. Redis runs the
  * commands that it has received in both cases, except for a blocked one. This node does the same as long as the leader
- * accepts them promptly. Once an item is delayed, the item and all later commands of that client are dropped. */
+ * accepts them promptly. Once an item is delayed, the item and all later commands of that client are dropped.
+ *
+ * A worker whose socket times out disconnects long before that delay, and a pop would take a job that nobody receives.
+ * A blocking command at the end of the input therefore counts as delayed much sooner. */
 #include "group/group.h"
+#include "resp/clients/batch.h"
 #include "resp/clients/rights.h"
 #include "resp/clients/session.h"
 #include "resp/clients/tracking.h"
 
 #define PIPELINE_COMMANDS 1024u
 #define PIPELINE_BYTES    (256u << 10)
+#define BLOCKING_DELAY_MS 10u
 
 typedef enum forward_stage {
     FORWARD_IDLE,
@@ -29,7 +34,7 @@ typedef struct cake__forward {
     cake__resp_server_t *server;
     cake__resp_client_t *client; /* This is NULL if the client has gone while the item was out. */
     forward_stage_t stage;
-    bool is_resumed; /* The item repeats a blocked command. */
+    uint64_t blocked_ns; /* The item counts as a blocked command from this time on, which may be CAKE_NEVER. */
     int err;
     /* The command with this number, counting from 1, would take an element for which other clients wait. */
     uint64_t yielding_command;
@@ -120,10 +125,15 @@ static void on_result(int err, cake_slice_t bytes, void *arg)
     cake__client_go_on(forward->client);
 }
 
+static bool is_blocked(const forward_t *forward)
+{
+    return forward->blocked_ns != CAKE_NEVER && forward->blocked_ns <= cake__now_ns(forward->server->store->env);
+}
+
 static bool is_item_abandoned(void *arg, bool is_delayed)
 {
     const forward_t *forward = arg;
-    return (is_delayed || forward->is_resumed) && (forward->client == NULL || cake__client_has_gone(forward->client));
+    return (is_delayed || is_blocked(forward)) && (forward->client == NULL || cake__client_has_gone(forward->client));
 }
 
 static int send_item(cake__resp_client_t *client, const cake__item_t *item, forward_stage_t stage)
@@ -137,7 +147,7 @@ static int send_item(cake__resp_client_t *client, const cake__item_t *item, forw
     const int err = cake__consistent_submit(server, item, on_result, client->forward);
     if (err == 0)
         cake__group_client_allow_drop(server->consistent.executor.group, is_item_abandoned);
-    client->forward->is_resumed = item->attempt != CAKE__ATTEMPT_FIRST;
+    client->forward->blocked_ns = item->attempt == CAKE__ATTEMPT_FIRST ? CAKE_NEVER : 0;
     client->forward->stage = err == 0 ? stage : FORWARD_IDLE;
     client->forward->err = err;
     client->forward->count = item->count;
@@ -274,6 +284,13 @@ static void reply_unavailable(cake__resp_call_t *call, const cake__listed_t *lis
         cake__multi_end(call->client);
 }
 
+static bool is_last_and_may_block(const cake__resp_call_t *call, const cake__item_t *item)
+{
+    return item->attempt == CAKE__ATTEMPT_FIRST && item->count == 1 &&
+           call->client->at + item->body.len == call->client->in.len &&
+           cake__command_may_block(&(cake_redis_command_t){call->words, call->count});
+}
+
 bool cake__forward_command(cake__resp_call_t *call, const cake__listed_t *listed)
 {
     cake__resp_client_t *client = call->client;
@@ -308,11 +325,14 @@ bool cake__forward_command(cake__resp_call_t *call, const cake__listed_t *listed
         item.resume = cake__buf_slice(&client->resume);
     const int err = buffer.err != 0 ? buffer.err : send_item(client, &item, FORWARD_OUT);
     cake__buf_free(&buffer);
-    if (err != 0)
+    if (err != 0) {
         reply_unavailable(call, listed, err);
-    else
-        client->forward->yielding_command = fairness.would_overtake ? client->commands + item.count + 1 : 0;
-    return err != 0;
+        return true;
+    }
+    client->forward->yielding_command = fairness.would_overtake ? client->commands + item.count + 1 : 0;
+    if (is_last_and_may_block(call, &item))
+        client->forward->blocked_ns = cake__deadline_ns(client->server->store->env, BLOCKING_DELAY_MS);
+    return false;
 }
 
 /* ---- Replies ----------------------------------------------------------------------------------------------------- */
@@ -387,7 +407,7 @@ static bool take_error(forward_t *forward, cake__resp_call_t *call, const cake__
     const bool has_gone = cake__client_has_gone(client);
     const bool is_last = listed->command->run == cake__multi_exec || --forward->count == 0;
     forward->stage = is_last ? FORWARD_IDLE : FORWARD_ANSWERED;
-    client->wants_to_wait = has_gone && forward->is_resumed;
+    client->wants_to_wait = has_gone && is_blocked(forward);
     if (!client->wants_to_wait)
         reply_unavailable(call, listed, forward->err);
     client->ends |= is_last && (has_gone || cake__sentinel_is_stranded(client));

@@ -1,71 +1,41 @@
 /* These tests check that errors are true, and what happens to the commands of clients that have gone.
  * ctest: no-tsan: the simulated cluster has no threads */
-#include "group/cluster_test.h"
 #include "resp/clients/scene_test.h"
+#include "resp/consistent/site_test.h"
 
 #include <datacake/consistent.h>
 
-#define NODES 3
-
 /* Node 1 leads. The index of each array is the node ID. */
 typedef struct {
-    test_cluster_t test;
-    cake_redis_t *redis[NODES + 1];
+    site_t base;
     client_t clients[NODES + 1];
 } forward_site_t;
 
 static cluster_t *cluster_of(forward_site_t *site)
 {
-    return &site->test.voting.cluster;
+    return &site->base.test.voting.cluster;
 }
 
-static void open_node(forward_site_t *site, int id)
-{
-    static const cake_redis_db_t db = {.number = 0, .keyspace = "zero"};
-    const cake_machine_t *machines[] = {cake_redis_machine()};
-    test_node_t *node = &site->test.nodes[id];
-    const cake_groups_options_t groups = {sizeof groups,
-                                          site->test.voting.nodes[id].registers,
-                                          disk_open(&node->wal),
-                                          disk_open(&node->snapshots),
-                                          machines,
-                                          1};
-    char addr[32];
-    assert_int_equal(cake_groups_open(cluster_of(site)->members[id].node, &groups, &node->groups), 0);
-    (void)snprintf(addr, sizeof addr, "10.0.0.%d:%d", id, REDIS_PORT);
-    const cake_redis_options_t options = {
-        sizeof options, addr, &db, 1, .trusts_network = true, .groups = node->groups, .consistent_dbs = 1};
-    assert_int_equal(cake_redis_open(cluster_of(site)->members[id].store, &options, &site->redis[id]), 0);
-}
-
-static cake_group_t *redis_group_on(const forward_site_t *site, int id)
-{
-    return ((cake__resp_server_t *)site->redis[id])->consistent.executor.group;
-}
-
-static int open_site(void **state)
+static int open_clients(void **state)
 {
     forward_site_t *site = *state = calloc(1, sizeof *site);
-    voting_open(&site->test.voting, NODES);
-    for (int id = 1; id <= NODES; id++)
-        open_node(site, id);
-    wait_ms(&site->test, 5000);
+    open_site(&site->base);
     for (int id = 1; id <= NODES; id++) {
         client_open(&site->clients[id], cluster_of(site), id);
         assert_answer(&site->clients[id], "SET session 1", OK);
     }
-    wait_ms(&site->test, 5000);
-    assert_int_equal(cake_group_transfer(redis_group_on(site, 1), 1), 0);
-    wait_ms(&site->test, 1000);
+    wait_ms(&site->base.test, 5000);
+    lead_from(&site->base, 1);
+    wait_ms(&site->base.test, 1000);
     return 0;
 }
 
-static int close_site(void **state)
+static int close_clients(void **state)
 {
     forward_site_t *site = *state;
     for (int id = 1; id <= NODES; id++)
         client_close(&site->clients[id]);
-    test_close(&site->test);
+    test_close(&site->base.test);
     free(site);
     return 0;
 }
@@ -75,20 +45,20 @@ static void send_and_close(forward_site_t *site, int id, const char *commands)
     client_t client;
     client_open(&client, cluster_of(site), id);
     say(&client, commands);
-    wait_ms(&site->test, 5);
+    wait_ms(&site->base.test, 5);
     client_close(&client);
 }
 
 /* While the followers cannot write, the leader keeps leading, but commits nothing. */
 static void stall_followers(forward_site_t *site, bool is_stalled)
 {
-    site->test.nodes[2].wal.refusing.err = site->test.nodes[3].wal.refusing.err = is_stalled ? CAKE_EIO : 0;
+    site->base.test.nodes[2].wal.refusing.err = site->base.test.nodes[3].wal.refusing.err = is_stalled ? CAKE_EIO : 0;
 }
 
 static void heal(forward_site_t *site, int id)
 {
     cluster_cut_off(cluster_of(site), id, false);
-    wait_ms(&site->test, 15000);
+    wait_ms(&site->base.test, 15000);
 }
 
 /* ---- Errors ------------------------------------------------------------------------------------------------------ */
@@ -99,12 +69,12 @@ static bool fails_with(forward_site_t *site, const char *commands, const char *c
     client_t *client = &site->clients[1];
     cluster_cut_off(cluster_of(site), 1, true);
     say(client, commands);
-    wait_ms(&site->test, 11000);
+    wait_ms(&site->base.test, 11000);
     heal(site, 1);
     cake__put_u8(&client->in, 0);
     const bool has_code = strstr((const char *)client->in.data, code) != NULL;
     cake__buf_clear(&client->in);
-    assert_int_equal(cake_group_transfer(redis_group_on(site, 1), 1), 0);
+    lead_from(&site->base, 1);
     return has_code;
 }
 
@@ -127,7 +97,7 @@ static void a_write_that_was_never_sent_has_not_run(void **state)
 {
     forward_site_t *site = *state;
     cluster_cut_off(cluster_of(site), 3, true);
-    wait_ms(&site->test, 3000);
+    wait_ms(&site->base.test, 3000);
     assert_contains(&site->clients[3], "SET k v", "-NOREPLICAS ");
     heal(site, 3);
     assert_answer(&site->clients[3], "GET k", NIL);
@@ -138,7 +108,7 @@ static void an_outcome_that_fits_into_no_entry_fails_and_changes_nothing(void **
     forward_site_t *site = *state;
     assert_answer(&site->clients[2], "SETRANGE first 60000 x\r\nSETRANGE second 60000 x", ":60001\r\n:60001\r\n");
     for (int id = 1; id <= NODES; id++)
-        site->test.nodes[id].groups->peers->limits = cake__group_limits(4096);
+        site->base.test.nodes[id].groups->peers->limits = cake__group_limits(4096);
     assert_contains(&site->clients[2], "SETRANGE large 200000 x", "-ERR ");
     assert_contains(&site->clients[1], "MGET first second", "-ERR ");
     assert_answer(&site->clients[2], "EXISTS large\r\nSET small 1", ":0\r\n" OK);
@@ -154,7 +124,7 @@ static void a_healthy_node_runs_the_commands_of_a_closed_connection(void **state
     say(&site->clients[1], "INCR n\r\n");
     send_and_close(site, 1, "CLIENT REPLY OFF\r\nINCR n\r\nINCR n\r\nMULTI\r\nINCR n\r\nEXEC\r\n");
     stall_followers(site, false);
-    wait_ms(&site->test, 2000);
+    wait_ms(&site->base.test, 2000);
     assert_answer(&site->clients[2], "GET n", "$1\r\n4\r\n");
 }
 
@@ -162,12 +132,12 @@ static void a_node_that_is_cut_off_drops_the_commands_of_a_closed_connection(voi
 {
     forward_site_t *site = *state;
     cluster_cut_off(cluster_of(site), 3, true);
-    wait_ms(&site->test, 2500);
+    wait_ms(&site->base.test, 2500);
     say(&site->clients[3], "INCR patient\r\n");
     send_and_close(site, 3, "BRPOP jobs 1\r\nMULTI\r\nRPOP jobs\r\nEXEC\r\n");
     assert_answer(&site->clients[1], "LPUSH jobs a b", ":2\r\n");
-    wait_ms(&site->test, 300);
-    assert_int_equal(((cake__resp_server_t *)site->redis[3])->by_id.count, 1);
+    wait_ms(&site->base.test, 300);
+    assert_int_equal(server_on(&site->base, 3)->by_id.count, 1);
     heal(site, 3);
     assert_heard(&site->clients[3], ":1\r\n");
     assert_answer(&site->clients[1], "LLEN jobs", ":2\r\n");
@@ -179,10 +149,10 @@ static void commands_behind_a_stuck_request_are_dropped_with_their_successors(vo
     stall_followers(site, true);
     say(&site->clients[1], "LPUSH jobs a b\r\n");
     send_and_close(site, 1, "CLIENT REPLY OFF\r\nRPOP jobs\r\nMULTI\r\nRPOP jobs\r\nEXEC\r\n");
-    wait_ms(&site->test, 1100);
+    wait_ms(&site->base.test, 1100);
     stall_followers(site, false);
     assert_heard(&site->clients[1], ":2\r\n");
-    wait_ms(&site->test, 2000);
+    wait_ms(&site->base.test, 2000);
     assert_answer(&site->clients[1], "LLEN jobs", ":2\r\n");
 }
 
@@ -195,19 +165,19 @@ static void a_resent_request_omits_the_commands_of_a_closed_connection(void **st
     client_open(&patient, cluster_of(site), 1);
     stall_followers(site, true);
     say(&site->clients[1], "INCR first\r\n");
-    wait_ms(&site->test, 5);
+    wait_ms(&site->base.test, 5);
     say(&worker, "BRPOP jobs 0\r\n");
-    wait_ms(&site->test, 5);
+    wait_ms(&site->base.test, 5);
     say(&patient, "INCR patient\r\n");
-    wait_ms(&site->test, 5);
+    wait_ms(&site->base.test, 5);
     stall_followers(site, false);
-    const cake__group_calls_t *calls = redis_group_on(site, 1)->client.calls;
+    const cake__group_calls_t *calls = redis_group_on(&site->base, 1)->client.calls;
     while (calls->queues[CAKE__GROUP_EXECUTE].sent_count != 2)
         cake__world_run_for(cluster_of(site)->world, 10000);
     cluster_cut_off(cluster_of(site), 1, true);
     client_close(&worker);
     assert_answer(&site->clients[2], "LPUSH jobs a", ":1\r\n");
-    wait_ms(&site->test, 2000);
+    wait_ms(&site->base.test, 2000);
     heal(site, 1);
     assert_heard(&patient, ":1\r\n");
     assert_answer(&site->clients[2], "LLEN jobs", ":1\r\n");
@@ -221,15 +191,30 @@ static void a_blocked_command_of_a_closed_connection_is_not_repeated(void **stat
     client_t worker;
     client_open(&worker, cluster_of(site), 1);
     say(&worker, "BRPOP jobs 0.2\r\n");
-    wait_ms(&site->test, 100);
+    wait_ms(&site->base.test, 100);
     stall_followers(site, true);
     say(&site->clients[1], "LPUSH jobs a\r\n");
-    wait_ms(&site->test, 200);
+    wait_ms(&site->base.test, 200);
     client_close(&worker);
-    wait_ms(&site->test, 5);
+    wait_ms(&site->base.test, 5);
     stall_followers(site, false);
     assert_heard(&site->clients[1], ":1\r\n");
-    wait_ms(&site->test, 2000);
+    wait_ms(&site->base.test, 2000);
+    assert_answer(&site->clients[2], "LLEN jobs", ":1\r\n");
+}
+
+/* The first attempt of a pop waits behind the push when the socket of its worker times out. */
+static void a_queued_blocking_pop_of_a_closed_connection_is_not_sent(void **state)
+{
+    forward_site_t *site = *state;
+    stall_followers(site, true);
+    say(&site->clients[1], "LPUSH jobs a b\r\n");
+    wait_ms(&site->base.test, 5);
+    send_and_close(site, 1, "BRPOP jobs 1\r\n");
+    say(&site->clients[1], "BRPOP jobs 1\r\n");
+    wait_ms(&site->base.test, 50);
+    stall_followers(site, false);
+    assert_heard(&site->clients[1], ":2\r\n*2\r\n$4\r\njobs\r\n$1\r\na\r\n");
     assert_answer(&site->clients[2], "LLEN jobs", ":1\r\n");
 }
 
@@ -262,8 +247,8 @@ static void start_calls(forward_site_t *site, const char *key, caller_t *caller)
     const cake_slice_t words[] = {cake_slice_str("INCR"), cake_slice_str(key)};
     const cake_redis_command_t command = {words, CAKE_COUNT_OF(words)};
     const cake_redis_batch_t batch = {sizeof batch, .commands = &command, .count = 1, .is_abandoned = has_caller_gone};
-    assert_int_equal(cake_consistent_async(site->redis[3], &request, on_request_done, caller), 0);
-    assert_int_equal(cake_redis_run_async(site->redis[3], &batch, on_batch_done, caller), 0);
+    assert_int_equal(cake_consistent_async(site->base.redis[3], &request, on_request_done, caller), 0);
+    assert_int_equal(cake_redis_run_async(site->base.redis[3], &batch, on_batch_done, caller), 0);
 }
 
 static void only_abandoned_requests_and_batches_are_dropped(void **state)
@@ -271,16 +256,16 @@ static void only_abandoned_requests_and_batches_are_dropped(void **state)
     forward_site_t *site = *state;
     caller_t gone = {.has_gone = true}, patient = {.err = CAKE_EINTERNAL};
     cluster_cut_off(cluster_of(site), 3, true);
-    wait_ms(&site->test, 2500);
+    wait_ms(&site->base.test, 2500);
     start_calls(site, "gone", &gone);
     start_calls(site, "patient", &patient);
-    wait_ms(&site->test, 1500);
+    wait_ms(&site->base.test, 1500);
     heal(site, 3);
     assert_int_equal(patient.err, 0);
     assert_answer(&site->clients[1], "MGET gone patient", "*2\r\n" NIL "$1\r\n2\r\n");
 }
 
-#define ON_SITE(test) cmocka_unit_test_setup_teardown(test, open_site, close_site)
+#define ON_SITE(test) cmocka_unit_test_setup_teardown(test, open_clients, close_clients)
 
 int main(void)
 {
@@ -293,6 +278,7 @@ int main(void)
         ON_SITE(commands_behind_a_stuck_request_are_dropped_with_their_successors),
         ON_SITE(a_resent_request_omits_the_commands_of_a_closed_connection),
         ON_SITE(a_blocked_command_of_a_closed_connection_is_not_repeated),
+        ON_SITE(a_queued_blocking_pop_of_a_closed_connection_is_not_sent),
         ON_SITE(only_abandoned_requests_and_batches_are_dropped),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
