@@ -104,7 +104,7 @@ cake_layer(sqlite USES base storage disk LINKS cake::SQLITE)
 cake_layer(lmdb USES base storage disk LINKS cake::LMDB)
 cake_layer(node HEADERS node tasks USES base env hlc gossip rpc LINKS cake::OPENSSL TESTS_USE simenv uv)
 cake_layer(store ROOMS documents wire writing sending reading replicas catching_up watching verifying
-           USES base env hlc gossip rpc node crdt storage LINKS cake::ZSTD
+           USES base env hlc gossip rpc node crdt storage LINKS cake::ZSTD cake::OPENSSL
            TESTS_USE simenv uv)
 
 # Which other rooms of the store each may look into; all may use store/store.h.

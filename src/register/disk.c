@@ -105,7 +105,7 @@ static cake_write_t *next_write(cake__acceptor_disk_t *disk, const char *rows, c
     cake_write_t *write = &writes[disk->write_count];
     *write = (cake_write_t){
         .kind = CAKE_WRITE_ERASE, .keyspace = cake__slice_str(rows), .key = name, .hlc = 1, .dot = {1, 1}};
-    return cake__key_id(name, &write->id) == 0 ? write : NULL;
+    return cake__key_hasher_id(&disk->hasher, name, &write->id) == 0 ? write : NULL;
 }
 
 static uint64_t row_growth(const entry_t *entry, cake_slice_t bytes)
@@ -312,7 +312,7 @@ static int note_next_keyspace(void *arg, const char *name)
 static int note_old_row(void *arg, const cake_row_t *row)
 {
     erasing_t *erasing = arg;
-    return cake__key_id(row->key, &erasing->ids[erasing->count++]);
+    return cake__key_hasher_id(&erasing->disk->hasher, row->key, &erasing->ids[erasing->count++]);
 }
 
 /* Only once the stance is on disk: a restart must not find the voter of before, without its rows. */
@@ -404,6 +404,7 @@ void cake__acceptor_disk_write(cake__acceptor_disk_t *disk, cake__register_batch
     write_batch(disk, batch);
     if (batch->waiting.is_wanted)
         batch->waiting.err = find_waiting(disk, &batch->waiting);
+    cake__key_hasher_free(&disk->hasher); /* it is not of the environment's heap, which a simulated crash frees */
 }
 
 /* Rule 3. */

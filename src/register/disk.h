@@ -53,6 +53,7 @@ typedef struct cake__acceptor_disk {
     bool has_old_rows; /* may have */
     char rows[CAKE__ROWS_NAME_BYTES];
     cake__map_t pledges;
+    cake__key_hasher_t hasher;
     cake_write_t *writes; /* of the last batch; they point into its requests */
     size_t write_count, write_capacity;
 } cake__acceptor_disk_t;

@@ -232,14 +232,16 @@ static int prepend_wipes(serving_t *serving)
     cake_storage_t *storage = serving->store->storage;
     cake__reader_t keys = cake__reader(serving->wipe_keys.data, serving->wipe_keys.len);
     wipe_rows_t wipes = {.serving = serving};
+    cake__key_hasher_t hasher = {0};
     int err = serving->wipe_keys.err;
     cake__buf_init(&wipes.rows, serving->store->alloc);
     while (err == 0 && cake__reader_left(&keys) > 0) {
         cake_id_t id;
-        err = cake__key_id(cake__get_string(&keys, CAKE_KEY_MAX), &id);
+        err = cake__key_hasher_id(&hasher, cake__get_string(&keys, CAKE_KEY_MAX), &id);
         if (err == 0)
             err = storage->ops->fetch(storage, cake__slice_str(serving->keyspace->name), &id, 1, on_wipe_row, &wipes);
     }
+    cake__key_hasher_free(&hasher);
     cake__buf_clear(&serving->wipe_keys);
     serving->wipe_count = serving->last_wipe.len = 0;
     if (err != 0 || wipes.rows.len == 0) {

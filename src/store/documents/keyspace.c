@@ -2,7 +2,8 @@
 
 #include "store/documents/keyspace.h"
 
-#include "base/blake2s.h"
+#include <openssl/evp.h>
+
 #include "crdt/stored.h"
 #include "storage/storage.h"
 #include "store/catching_up/want.h"
@@ -25,18 +26,45 @@
 
 enum { IS_JOINED = 1, IS_PART = 2, HAS_DEADLINES = 4 }; /* first byte of the first meta */
 
-int cake__key_id(cake_slice_t key, cake_id_t *out)
+/* To look the algorithm up takes longer than the digest: so that is done once for each hasher. */
+static bool digest_key(cake__key_hasher_t *hasher, cake_slice_t key, uint8_t digest[EVP_MAX_MD_SIZE])
+{
+    const EVP_MD *algorithm = hasher->context == NULL ? EVP_blake2s256() : NULL;
+    if (hasher->context == NULL && (hasher->context = EVP_MD_CTX_new()) == NULL)
+        return false;
+    return EVP_DigestInit_ex2(hasher->context, algorithm, NULL) == 1 &&
+           EVP_DigestUpdate(hasher->context, key.data, key.len) == 1 &&
+           EVP_DigestFinal_ex(hasher->context, digest, NULL) == 1;
+}
+
+int cake__key_hasher_id(cake__key_hasher_t *hasher, cake_slice_t key, cake_id_t *out)
 {
     memset(out, 0, sizeof *out);
     if (key.len == 0 || key.len > CAKE_KEY_MAX)
         return CAKE_EINVAL;
     if (cake_id_of_key(key, out))
         return 0;
-    uint8_t digest[CAKE__BLAKE2S_BYTES];
-    cake__blake2s(key, digest);
+    uint8_t digest[EVP_MAX_MD_SIZE];
+    if (!digest_key(hasher, key, digest))
+        return CAKE_EINTERNAL;
     memcpy(out->bytes, digest, 15);
     out->bytes[15] = 0xff;
     return 0;
+}
+
+void cake__key_hasher_free(cake__key_hasher_t *hasher)
+{
+    if (hasher->context != NULL)
+        EVP_MD_CTX_free(hasher->context);
+    hasher->context = NULL;
+}
+
+int cake__key_id(cake_slice_t key, cake_id_t *out)
+{
+    cake__key_hasher_t hasher = {0};
+    int err = cake__key_hasher_id(&hasher, key, out);
+    cake__key_hasher_free(&hasher);
+    return err;
 }
 
 /* An id of zeroes counts as holding a key, and such an id is cheap to compute again. */
@@ -47,12 +75,15 @@ int cake__scanned_row_id(const cake_row_t *row, cake_id_t *out)
 }
 
 /* Other threads hash the key, because they would have to wait for the lock while the loop writes a batch. */
-int cake__stored_key_id(const cake_store_t *store, cake_slice_t keyspace, cake_slice_t key, cake_id_t *out)
+int cake__stored_key_id(const cake_store_t *store, cake__key_hasher_t *hasher, cake_slice_t keyspace, cake_slice_t key,
+                        cake_id_t *out)
 {
     if (cake_id_of_key(key, out))
         return 0;
     const bool may_ask = store->is_inline && store->env->ops->on_loop(store->env);
-    return may_ask && cake__memory_recall_id(store->storage, keyspace, key, out) ? 0 : cake__key_id(key, out);
+    return may_ask && cake__memory_recall_id(store->storage, keyspace, key, out)
+               ? 0
+               : cake__key_hasher_id(hasher, key, out);
 }
 
 /* ---- making and freeing -------------------------------------------------------------------------------------------*/

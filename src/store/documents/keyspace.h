@@ -94,11 +94,20 @@ void cake__keyspace_sums_meta(cake__held_t *keyspace, cake__buf_t *out, size_t *
 cake__acked_t *cake__keyspace_acked(cake__held_t *keyspace, uint16_t node_id, bool may_create);
 bool cake__acked_lacks_missed(const cake__acked_t *acked);
 void cake__keyspace_forget_acked(cake__held_t *keyspace, uint16_t node_id);
-int cake__key_id(cake_slice_t key, cake_id_t *out); /* any thread; CAKE_EINVAL: length */
+int cake__key_id(cake_slice_t key, cake_id_t *out); /* any thread; CAKE_EINVAL: length, CAKE_EINTERNAL */
+
+/* The same for many keys, in less than half the time. Zeroes: it has had none yet. */
+typedef struct cake__key_hasher {
+    void *context;
+} cake__key_hasher_t;
+
+int cake__key_hasher_id(cake__key_hasher_t *hasher, cake_slice_t key, cake_id_t *out);
+void cake__key_hasher_free(cake__key_hasher_t *hasher);
 /* Finds the id of a row from a scan. A storage backend may leave row->id zero there. */
 int cake__scanned_row_id(const cake_row_t *row, cake_id_t *out);
-/* Works like cake__key_id, but takes the id from the key's row if that is cheaper than hashing the key. */
-int cake__stored_key_id(const cake_store_t *store, cake_slice_t keyspace, cake_slice_t key, cake_id_t *out);
+/* Works like cake__key_hasher_id, but takes the id from the key's row if that is cheaper than hashing the key. */
+int cake__stored_key_id(const cake_store_t *store, cake__key_hasher_t *hasher, cake_slice_t keyspace, cake_slice_t key,
+                        cake_id_t *out);
 
 static inline const cake__context_t *cake__keyspace_context(const cake__held_t *keyspace)
 {

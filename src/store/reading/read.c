@@ -125,8 +125,10 @@ static int read_docs(const cake_store_t *store, cake_slice_t keyspace, const cak
     cake_hlc_t cleared_below = cake__cleared_below(store, keyspace);
     cake_id_t *ids = cake__malloc(store->alloc, count * sizeof *ids);
     int err = ids == NULL ? CAKE_ENOMEM : 0;
+    cake__key_hasher_t hasher = {0};
     for (size_t i = 0; i < count && err == 0; i++)
-        err = cake__stored_key_id(store, keyspace, keys[i], &ids[i]);
+        err = cake__stored_key_id(store, &hasher, keyspace, keys[i], &ids[i]);
+    cake__key_hasher_free(&hasher);
     fetch_t fetch = {.store = store,
                      .cleared_below = cleared_below,
                      .tells_wipes = tells_wipes,
@@ -424,7 +426,9 @@ int cake__store_visit(cake_store_t *store, cake_slice_t keyspace, cake_slice_t k
     visit_t visit = {store, cake__cleared_below(store, keyspace), as_of_ms, fn, arg, false};
     cake_id_t id;
     count_reads(store, 1);
-    int err = cake__stored_key_id(store, keyspace, key, &id);
+    cake__key_hasher_t hasher = {0};
+    int err = cake__stored_key_id(store, &hasher, keyspace, key, &id);
+    cake__key_hasher_free(&hasher);
     if (err == 0)
         err = store->storage->ops->fetch(store->storage, keyspace, &id, 1, visit_row, &visit);
     return err_of(lacked_data, err == 0 && !visit.is_found ? CAKE_ENOTFOUND : err, !visit.is_found);

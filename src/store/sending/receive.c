@@ -161,9 +161,11 @@ static int read_units(cake__reader_t reader, size_t unit_count, incoming_t *inco
 
 static int make_ids(incoming_t *incoming, size_t operations)
 {
+    cake__key_hasher_t hasher = {0};
     int err = 0;
     for (size_t i = 0; i < operations && err == 0; i++)
-        err = cake__key_id(incoming->values[i].key, &incoming->records[i].id);
+        err = cake__key_hasher_id(&hasher, incoming->values[i].key, &incoming->records[i].id);
+    cake__key_hasher_free(&hasher);
     return err;
 }
 

@@ -84,6 +84,7 @@ static uint8_t *copy_slice(uint8_t *at, cake_slice_t from, cake_slice_t *to)
 static int copy_documents(cake__write_call_t *write, const char *keyspace, const documents_t *documents)
 {
     uint8_t *at = (uint8_t *)&write->items[write->count];
+    cake__key_hasher_t hasher = {0};
     int err = 0;
     at = copy_slice(at, cake__slice_str(keyspace), &write->keyspace_name);
     for (size_t i = 0; i < write->count && err == 0; i++) {
@@ -111,8 +112,9 @@ static int copy_documents(cake__write_call_t *write, const char *keyspace, const
         item->is_delete = edit.is_delete;
         item->has_condition = edit.has_condition;
         item->expected = edit.expected;
-        err = cake__stored_key_id(write->store, write->keyspace_name, item->value.key, &item->id);
+        err = cake__stored_key_id(write->store, &hasher, write->keyspace_name, item->value.key, &item->id);
     }
+    cake__key_hasher_free(&hasher);
     return err;
 }
 
