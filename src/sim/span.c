@@ -2,13 +2,19 @@
 #include "sim/model.h"
 #include "store/replicas/features.h"
 
+/* The end of the faults sets every wall clock to the true time, which is one more jump. */
+static uint64_t count_jumps(const cake__trial_t *trial)
+{
+    return trial->result->jumps + ((trial->plan.kinds & CAKE_SIM_CLOCK) != 0 && trial->calm_since_ns != 0);
+}
+
 static void observe_wall_clocks(cake__span_t *span, const cake__trial_node_t *node)
 {
     const cake__trial_t *trial = node->trial;
     cake_env_t *env = cake__host_env(node->host);
     /* A clock that is ahead can make another node expire a key early. */
     const uint64_t skew_ms = (trial->plan.kinds & CAKE_SIM_CLOCK) == 0 ? 0 : 2 * trial->plan.clock_offset_ms + 1000;
-    const uint64_t now_ms = env == NULL || span->jumps != trial->result->jumps ? 0 : cake__wall_ms(env);
+    const uint64_t now_ms = env == NULL || span->jumps != count_jumps(trial) ? 0 : cake__wall_ms(env);
     span->from_ms = cake__min_u64(span->from_ms, now_ms);
     span->to_ms = cake__max_u64(span->to_ms, cake__max_u64(now_ms, cake__world_wall_ms(trial->world)) + skew_ms);
     if (trial->was_tomorrow && !span->is_final)
@@ -23,7 +29,7 @@ void cake__span_begin(cake__span_t *span, const cake__trial_node_t *node, uint64
                            .least = cake_clock_last(cake_node_clock(node->node)) + 1,
                            .most = UINT64_MAX,
                            .from_ms = UINT64_MAX,
-                           .jumps = node->trial->result->jumps,
+                           .jumps = count_jumps(node->trial),
                            .has_format_2 = cake__replicas_understand(node->store, CAKE__FEATURE_FORMAT_2)};
     observe_wall_clocks(span, node);
 }
