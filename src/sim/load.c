@@ -12,7 +12,6 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#define ONE_IN        4
 #define TICK_NS       (100 * CAKE_NS_PER_MS)
 #define WARM_UP_TICKS 250u
 #define WINDOW_TICKS  175u /* The averages of two windows of this length are compared. */
@@ -293,8 +292,8 @@ static void finish(load_t *load)
 static bool is_for_this_run(cake__trial_t *trial)
 {
     const cake__plan_t *plan = &trial->plan;
-    return trial->redis != NULL && below(trial, ONE_IN) == 0 && trial->node_count > 1 && !plan->has_versions &&
-           !plan->has_fetches && plan->queue_bytes == 0 && plan->latency_max_ns <= TICK_NS / 2;
+    return trial->redis != NULL && below(trial, plan->load_one_in) == 0 && trial->node_count > 1 &&
+           !plan->has_versions && !plan->has_fetches && plan->queue_bytes == 0 && plan->latency_max_ns <= TICK_NS / 2;
 }
 
 bool cake__sustain_load(cake__trial_t *trial)

@@ -212,6 +212,7 @@ static void draw_merging(cake__trial_t *trial)
 {
     cake__plan_t *plan = &trial->plan;
     plan->has_kinds = plan->has_redis = true;
+    plan->load_one_in = 16; /* The load costs as much as fifteen runs, and here every run has Redis clients. */
     plan->has_fold_incident = cake__below(trial, CAKE__TRIAL_DRAW_WORKLOAD, 4) == 0 && is_on(trial, CAKE_SIM_PARTITION);
 }
 
@@ -238,6 +239,7 @@ static void draw_wipes(cake__trial_t *trial)
 
 void cake__plan_draw(cake__trial_t *trial)
 {
+    trial->plan.load_one_in = 4;
     draw_kinds(trial);
     bool has_wipes = draws_wipes(trial);
     draw_net(trial);

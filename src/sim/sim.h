@@ -79,6 +79,7 @@ typedef struct cake__plan {
     bool has_kinds;         /* documents that expire, counters, collections, drops (kinds.h) */
     bool has_redis;         /* and clients of Redis (redis.h) */
     bool has_fold_incident; /* The run stages fold_incident.c after the faults. */
+    uint32_t load_one_in;   /* Of this many suitable runs, one has the sustained load of load.c. */
     bool has_travellers;    /* clients that go from node to node with the stamp of their last answer */
     bool all_have_seeds;    /* the first node, too: none is there before the others */
     uint64_t unpacked;      /* bits of nodes that do not compress */
