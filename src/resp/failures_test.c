@@ -1,4 +1,4 @@
-/* A transaction that fails leaves no trace in the directory or in a rank index, whichever allocation or read fails. */
+/* A failed allocation or read has no lasting effect on the counts of collections or on the purge of tombstones. */
 #include "resp/clients/scene_test.h"
 
 #define PONG "+PONG\r\n"
@@ -159,12 +159,35 @@ static void counts_match_the_elements_after_a_failed_read(void **state)
     fail_each_operation(state, fail_one_read);
 }
 
+/* ---- tombstones ---------------------------------------------------------------------------------------------------*/
+
+/* A collection tombstone waits for a round (store/documents/settled.h). If the round cannot begin, the next attempt
+ * must not count as a purge that has found nothing, because the pause after two such purges is 80 seconds. */
+static void a_failed_allocation_delays_a_purge_only_briefly(void **state)
+{
+    scene_t *scene = scene_open(state, 1);
+    client_t *client = scene_client(scene, 1);
+    cake_store_t *store = scene->cluster.members[1].store;
+    cake_store_stats_t stats;
+    store->options.tombstone_min_age_ms = 1;
+    for (uint64_t nth = 1; nth <= 20; nth++) {
+        assert_answer(client, "RPUSH k a", ":1\r\n");
+        assert_answer(client, "DEL k", ":1\r\n");
+        (void)fail_one_allocation(scene, nth);
+        scene_pass(scene, 40000);
+        (void)fail_one_allocation(scene, 0);
+        assert_int_equal(cake_store_stats(store, &stats), 0);
+        assert_int_equal(stats.tombstones, 0);
+    }
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
         ON_BOTH(counts_match_the_elements_after_a_failed_allocation),
         ON_BOTH(counts_match_the_elements_after_memory_has_run_out),
         ON_BOTH(counts_match_the_elements_after_a_failed_read),
+        IN_MEMORY(a_failed_allocation_delays_a_purge_only_briefly),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

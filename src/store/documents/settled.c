@@ -199,6 +199,8 @@ bool cake__settled_look(cake__held_t *keyspace)
         cake__context_swap(&settled->all, &settled->next);
         begin_round(keyspace);
         return !cake__context_covers(&settled->all, cake__keyspace_context(keyspace));
+    } else {
+        return false;
     }
-    return false;
+    return true; /* The round has only just begun, or there was no memory for it. */
 }

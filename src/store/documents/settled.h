@@ -32,7 +32,8 @@ void cake__settled_told(const cake__held_t *keyspace, cake__acked_t *peer, const
 bool cake__settled_since(cake__held_t *keyspace, uint64_t ns);
 /* Decides which unreachable replicas hold up too much garbage. Call this function periodically. */
 void cake__settled_review_peers(cake_store_t *store);
-/* Ends the round if it can, and begins the next one, or the first. True: that one will settle more. */
+/* Ends the round if it can, and begins the next one, or the first. Returns true if the new round may settle more, even
+ * if there was no memory to begin it. The caller should then look again soon. */
 bool cake__settled_look(cake__held_t *keyspace);
 void cake__settled_free(cake__held_t *keyspace);
 
