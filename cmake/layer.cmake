@@ -27,6 +27,8 @@ endif()
 if(CAKE_SANITIZE)
   add_compile_options(-fsanitize=${CAKE_SANITIZE} -fno-omit-frame-pointer -fno-sanitize-recover=all)
   add_link_options(-fsanitize=${CAKE_SANITIZE})
+  # Tests start thousands of processes, and each would first relocate the megabytes of data of the sanitizers.
+  add_link_options($<$<STREQUAL:$<TARGET_PROPERTY:TYPE>,EXECUTABLE>:-no-pie>)
 endif()
 if(CAKE_FUZZ) # Unlike gcc, clang reports NULL + 0. Only UBSAN_OPTIONS=halt_on_error=1 makes that report fatal.
   add_compile_options(-fsanitize-recover=pointer-overflow)
