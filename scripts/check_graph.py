@@ -77,7 +77,7 @@ def describe_for_ctest(step: Step, after: list[str]) -> str:
     limit_s = step.limit_s if niceness == 0 else 3600  # A step with a low priority can wait long for the CPU.
     command = ["bash", "-c", 'TIMEFORMAT="CPU seconds: %U + %S"; { time "$@"; } >"$0" 2>&1 </dev/null', ROOT / step.log,
                "env", *(f"{name}={value}" for name, value in step.environment.items()),
-               "nice", f"-n{niceness}", sys.executable, ROOT / "scripts/limit", limit_s, *step.command]
+               "nice", f"-n{niceness}", sys.executable, "-IS", ROOT / "scripts/limit", limit_s, *step.command]
     properties = {"FIXTURES_SETUP": step.name, "FIXTURES_REQUIRED": ";".join(step.needs), "DEPENDS": ";".join(after),
                   "RESOURCE_GROUPS": f"{pool}:{slots}", "RESOURCE_LOCK": step.lock, "RUN_SERIAL": step.is_exclusive,
                   "COST": step.cost, "SKIP_RETURN_CODE": EXIT_SKIPPED, "WORKING_DIRECTORY": step.directory}
