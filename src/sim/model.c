@@ -346,12 +346,22 @@ static bool may_remove(const view_t *view, const act_t *act, const act_t *write)
                             (write->verb == CAKE__VERB_ADD ? may_remove_increment : may_remove_put)(view, act, write));
 }
 
+/* Setting a counter deletes the old shares and writes a new one. A sync session can deliver a part of that batch, so
+ * another node may briefly have neither the old value nor the new one. */
+static bool may_be_half_replaced(const view_t *view, const act_t *act, const act_t *put)
+{
+    return put->type == CAKE__MODEL_COUNTER && put->verb == CAKE__VERB_PUT && act != put &&
+           overwrites_place(act, put) && !is_older(act, put) && !view->read->span->is_final &&
+           act->span->node_id != view->read->span->node_id;
+}
+
 /* A read may lack a put if it may find no put at all in that place. */
 static bool may_lack(const view_t *view, const act_t *write)
 {
     FOR_EACH_ACT(act, view)
     {
-        if (may_remove(view, act, write) || may_expire_write(view, act, write))
+        if (may_remove(view, act, write) || may_expire_write(view, act, write) ||
+            may_be_half_replaced(view, act, write))
             return true;
     }
     return write->verb == CAKE__VERB_PUT && may_version_have_expired(view, write);
