@@ -102,8 +102,10 @@ static bool is_explained(const cake__act_t *act, const cake__answer_t *error)
         return trial->replaced != NULL || (plan->kinds & CAKE_SIM_DUPLICATE_ID) != 0;
     if (is_error(error, "UNCERTAIN"))
         return has_level || has_gone(cake__talk_of(act));
+    /* The end of the faults sets each clock to the true time. A step back of up to a second has no effect. */
+    const bool has_jumped = trial->result->jumps > 0 || (trial->calm_since_ns != 0 && plan->clock_offset_ms > 1000);
     if (ends_with(error->text, cake_strerror(CAKE_ENOTFOUND)) || ends_with(error->text, cake_strerror(CAKE_ECONFLICT)))
-        return trial->result->jumps > 0; /* a clock that was put back shows what has ended: that cannot be extended */
+        return has_jumped; /* a clock that was put back shows what has ended: that cannot be extended */
     /* A new node needs some seconds to learn the versions of the others. At the start of a run, all nodes are new. */
     bool has_new_nodes =
         trial->result->joins + trial->result->disk_losses > 0 || cake__world_now_ns(trial->world) < 3 * CAKE__SECOND_NS;
