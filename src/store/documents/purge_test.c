@@ -23,15 +23,19 @@ static bool has_no_tombstones(void *cluster)
 
 /* ---- collection tombstones --------------------------------------------------------------------------------------- */
 
+static const char wipe_key[] = "\xffws1\0", share_key[] = "\xffs1\0\0/the/run", began_at_1[9] = {0, 1};
+
 /* Writes the collection tombstone of the counter "1" on node 1. */
+static void delete_counter_as(const cluster_t *cluster, const char *format)
+{
+    const cake_edit_t edit = {
+        .key = cake_key_bytes(wipe_key, sizeof wipe_key), .value = format, .len = strlen(format), .ttl_ms = 1};
+    assert_int_equal(cake_store_write(cluster->members[1].store, "ks", &edit, 1, NULL, NULL), 0);
+}
+
 static void delete_counter(const cluster_t *cluster)
 {
-    static const char key[] = "\xffws1\0";
-    const cake_edit_t edit = {.key = cake_key_bytes(key, sizeof key),
-                              .value = CAKE__WIPE_VALUE,
-                              .len = strlen(CAKE__WIPE_VALUE),
-                              .ttl_ms = 1};
-    assert_int_equal(cake_store_write(cluster->members[1].store, "ks", &edit, 1, NULL, NULL), 0);
+    delete_counter_as(cluster, CAKE__WIPE_VALUE);
 }
 
 static int fail_to_scan(cake_storage_t *storage, cake_slice_t keyspace, const cake_scan_t *range, cake_row_fn fn,
@@ -61,8 +65,7 @@ static bool has_sweep(void *cluster)
  * collection tombstone starts the sweep of that share again after a restart. */
 static void a_collection_tombstone_outlives_the_sweep_of_a_late_share(void **state)
 {
-    static const char share[] = "\xffs1\0\0/the/run", began_at_1[9] = {0, 1};
-    const cake_key_t key = cake_key_bytes(share, sizeof share - 1);
+    const cake_key_t key = cake_key_bytes(share_key, sizeof share_key - 1);
     cluster_t cluster = {0};
     refusing_t disks[3];
     cake_doc_t *doc = NULL;
@@ -86,6 +89,34 @@ static void a_collection_tombstone_outlives_the_sweep_of_a_late_share(void **sta
     cluster_start(&cluster, 1);
     run_for_s(&cluster, 20);
     assert_int_equal(cake_store_get(cluster.members[1].store, "ks", key, &doc), CAKE_ENOTFOUND);
+    cluster_close(&cluster);
+}
+
+/* One batch brings the share and purges the collection tombstone, so the sweep cannot read the tombstone's format. The
+ * test erases the row in place of that purge. */
+static void a_continued_share_survives_a_sweep_whose_tombstone_is_purged(void **state)
+{
+    const cake_key_t key = cake_key_bytes(share_key, sizeof share_key - 1);
+    cake_write_t erasure = {.kind = CAKE_WRITE_ERASE, .keyspace = cake__slice_str("ks")};
+    cluster_t cluster = {.options.tombstone_min_age_ms = 3600000};
+    refusing_t disk;
+    cake_doc_t *doc = NULL;
+    cluster_open(&cluster, 2, 1, NULL);
+    cluster_cut_off(&cluster, 2, true);
+    delete_counter_as(&cluster, CAKE__WIPE_VALUE_2);
+    run_for_s(&cluster, 5);
+    assert_int_equal(cake_store_put(cluster.members[2].store, "ks", key, began_at_1, sizeof began_at_1, CAKE_NONE), 0);
+    hold_sweeps(&cluster, 1, &disk);
+    cluster_cut_off(&cluster, 2, false);
+    cluster_wait(&cluster, has_sweep, 60000);
+    assert_int_equal(cake__key_id(cake__slice(wipe_key, sizeof wipe_key), &erasure.id), 0);
+    assert_int_equal(
+        disk.inner->write(cluster.members[1].storage, &(cake_batch_t){.writes = &erasure, .write_count = 1}), 0);
+    resume_sweeps(&disk);
+    run_for_s(&cluster, 5);
+    assert_false(has_sweep(&cluster));
+    assert_int_equal(cake_store_get(cluster.members[1].store, "ks", key, &doc), 0);
+    cake_doc_free(doc);
     cluster_close(&cluster);
 }
 
@@ -167,6 +198,7 @@ int main(void)
 {
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(a_collection_tombstone_outlives_the_sweep_of_a_late_share),
+        cmocka_unit_test(a_continued_share_survives_a_sweep_whose_tombstone_is_purged),
         cmocka_unit_test(a_round_that_leaves_work_is_followed_by_another_soon),
         cmocka_unit_test(a_change_in_another_keyspace_delays_no_purge),
         cmocka_unit_test(tombstones_are_purged_while_expired_keys_are_read),

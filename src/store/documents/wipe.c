@@ -321,13 +321,15 @@ static int on_wipe(void *arg, const cake_row_t *row)
     return 0;
 }
 
+/* The batch that brought a share may also have purged the collection tombstone. The share is then spared, as it would
+ * have been if it had arrived a moment later. */
 static int read_wipe_format(const cake_store_t *store, const cake__sweeping_t *sweeping)
 {
     cake__wipe_key_t wipe;
     cake_id_t id;
     if (!cake__wipe_key(cake__slice(sweeping->prefix, sweeping->prefix_len), &wipe))
         return CAKE_EINVAL;
-    store->wipes->spares_shares = false;
+    store->wipes->spares_shares = true;
     int err = cake__key_id(cake__slice(wipe.data, wipe.len), &id);
     return err != 0 ? err
                     : store->storage->ops->fetch(store->storage, cake__slice_str(sweeping->keyspace->name), &id, 1,
