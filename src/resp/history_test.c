@@ -503,20 +503,86 @@ static int copy_lease(void *store, const cake_doc_t *doc)
 }
 
 /* Node 3 gets the new lease alone, as it does in a session that sends the collection tombstone later. */
+static void send_only_lease(const site_t *site)
+{
+    const cake_scan_t leases = {.prefix = cake__slice_str("\xffl")};
+    cake_store_t *from = site->cluster.members[1].store, *to = site->cluster.members[3].store;
+    assert_int_equal(cake__store_scan(from, "data", &leases, 0, copy_lease, to), 0);
+}
+
+static void expire_without_node_3(site_t *site)
+{
+    converge(site);
+    cluster_cut_off(&site->cluster, 3, true);
+    run_for_ms(site, 4000);
+}
+
 static void expired_members_stay_hidden_under_a_new_ttl(void **state)
 {
     site_t site;
     open_site(&site, 0, DATA);
     assert_answer(&site.clients[1], "SADD set expired\r\nEXPIRE set 3", ":1\r\n:1\r\n");
-    converge(&site);
-    cluster_cut_off(&site.cluster, 3, true);
-    run_for_ms(&site, 4000);
+    expire_without_node_3(&site);
     assert_answer(&site.clients[1], "SADD set new\r\nEXPIRE set 100", ":1\r\n:1\r\n");
-    const cake_scan_t leases = {.prefix = cake__slice_str("\xffl")};
-    assert_int_equal(
-        cake__store_scan(site.cluster.members[1].store, "data", &leases, 0, copy_lease, site.cluster.members[3].store),
-        0);
+    send_only_lease(&site);
     assert_answer(&site.clients[3], "SMEMBERS set", "*0\r\n");
+    close_site(&site);
+}
+
+/* If the clock of node 2 is ahead, the increment has the last timestamp that expires. */
+static void expired_increments_stay_hidden_when_the_new_ttl_is_removed(void **state)
+{
+    for (int ahead_ms = 0; ahead_ms <= 10000; ahead_ms += 10000) {
+        site_t site;
+        open_site(&site, 0, DATA);
+        cake__host_jump_clock(site.cluster.members[2].host, ahead_ms);
+        send_and_replicate(&site, 2, "HSET k old 1", ":1\r\n");
+        assert_answer(&site.clients[1], "MULTI\r\nEXPIRE k 3\r\nHINCRBY k n 100\r\nEXEC",
+                      "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:1\r\n:100\r\n");
+        expire_without_node_3(&site);
+        assert_answer(&site.clients[1], "HSET k new 1\r\nEXPIRE k 100", ":1\r\n:1\r\n");
+        send_only_lease(&site);
+        assert_answer(&site.clients[3], "HLEN k\r\nDEL k\r\nHINCRBY k n 1", ":0\r\n:0\r\n:1\r\n");
+        assert_answer(&site.clients[3], "PERSIST k", ":0\r\n");
+        assert_answer(&site.clients[3], "HGETALL k", "*2\r\n$1\r\nn\r\n$1\r\n1\r\n");
+        cluster_cut_off(&site.cluster, 3, false);
+        assert_everywhere(&site, "HMGET k old n", "*2\r\n$-1\r\n$1\r\n1\r\n");
+        assert_answer(&site.clients[1], "DEL k", ":1\r\n");
+        heal_and_expect(&site, 0);
+        close_site(&site);
+    }
+}
+
+static cake_doc_t *get_tombstone_of_set(const site_t *site, int id)
+{
+    cake__record_key_t prefix;
+    cake__wipe_key_t wipe;
+    cake_doc_t *doc = NULL;
+    assert_true(cake__prefix_of(CAKE__KEY_SET, cake__slice_str("set"), &prefix));
+    assert_true(cake__wipe_key(cake__record_bytes(&prefix), &wipe));
+    const cake_key_t key = cake_key_bytes(wipe.data, wipe.len);
+    assert_int_equal(cake__store_get_with_wipes(site->cluster.members[id].store, "data", &key, 1, &doc), 0);
+    assert_non_null(doc);
+    return doc;
+}
+
+/* A peer may receive this write and have only the floor of the lease. */
+static void the_removal_of_a_ttl_repeats_the_collection_tombstone(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    assert_answer(&site.clients[1], "SADD set expired\r\nEXPIRE set 3", ":1\r\n:1\r\n");
+    expire_without_node_3(&site);
+    send_and_replicate(&site, 1, "SADD set new\r\nEXPIRE set 100", ":1\r\n:1\r\n");
+    cake_doc_t *before = get_tombstone_of_set(&site, 2);
+    send_and_replicate(&site, 1, "PERSIST set", ":1\r\n");
+    cake_doc_t *after = get_tombstone_of_set(&site, 2);
+    assert_false(cake__dot_equal(cake_doc_dot(before), cake_doc_dot(after)));
+    assert_int_equal(cake_doc_timestamp(before), cake_doc_timestamp(after));
+    assert_true(cake__slice_equal(cake_doc_value(before), cake_doc_value(after)));
+    cake_doc_free(before);
+    cake_doc_free(after);
+    heal_and_expect(&site, 1);
     close_site(&site);
 }
 
@@ -604,6 +670,8 @@ int main(void)
         cmocka_unit_test(no_key_expires_within_a_transaction),
         cmocka_unit_test(a_map_that_was_emptied_in_c_loses_its_ttl),
         cmocka_unit_test(expired_members_stay_hidden_under_a_new_ttl),
+        cmocka_unit_test(expired_increments_stay_hidden_when_the_new_ttl_is_removed),
+        cmocka_unit_test(the_removal_of_a_ttl_repeats_the_collection_tombstone),
         cmocka_unit_test(a_document_that_is_put_in_c_replaces_a_hash),
         cmocka_unit_test(a_write_of_another_type_is_rejected_in_c),
         cmocka_unit_test(serving_a_keyspace_keeps_values_that_share_a_key),

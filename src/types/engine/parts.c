@@ -6,7 +6,8 @@
 
 /* A write this close to the end of a lease would probably be rejected as stale, so it renews the lease immediately. */
 #define RENEWAL_MARGIN_MS 20u
-#define ANCHOR_RECORDS    4u /* The anchor of a lease is the newest of this many parts. */
+#define ANCHOR_RECORDS    4u   /* The anchor of a lease is the newest of this many parts. */
+#define FLOOR_RECORDS     256u /* The removal of a floor examines at most this many parts. */
 
 /* ---- opening ------------------------------------------------------------------------------------------------------*/
 
@@ -163,11 +164,58 @@ static void put_lease(cake__parts_t *parts, uint64_t expires_ms, cake_hlc_t unti
     parts->lease.is_copy = is_copy;
 }
 
+typedef struct {
+    cake__txn_t *txn;
+    cake_hlc_t floor;
+    bool hides_parts;
+} floor_t;
+
+static bool on_part_of_floor(void *arg, const cake__found_t *found)
+{
+    floor_t *floor = arg;
+    floor->hides_parts |= found->hlc < floor->floor;
+    if (found->hlc == floor->floor - 1)
+        cake__txn_delete_version(floor->txn, found->key, found->version);
+    return true;
+}
+
+/* A node that lacks a collection tombstone relies on the floor that repeats it, so the write that removes a floor
+ * includes a collection tombstone. If this node has the original, the write repeats it for the other nodes.
+ *
+ * Otherwise, the format of the original is unknown, and the substitute must lose against it. The substitute is
+ * therefore one timestamp older, and a part with that timestamp is deleted separately.
+ *
+ * During a repair, the store rejects old collection tombstones. The write then fails if the floor hides parts here. */
+static void replace_floor(const cake__parts_t *parts, cake_slice_t wipe_key, cake_hlc_t stamp)
+{
+    cake__txn_t *txn = parts->txn;
+    const cake__range_t range = {
+        .prefix = cake__record_bytes(&parts->prefix), .most = FLOOR_RECORDS, .keys_only = true};
+    floor_t floor = {.txn = txn, .floor = stamp};
+    cake__found_t wipe;
+    if (cake__txn_get(txn, wipe_key, &wipe) && wipe.hlc >= stamp) {
+        if (wipe.version != CAKE__PENDING && txn->has_peers && wipe.hlc > txn->db->repair_floor)
+            cake__txn_wipe(txn, range.prefix, wipe.hlc,
+                           cake__wipe_is_format_2(wipe.value) ? CAKE__WIPE_SEEN_SHARES : CAKE__WIPE_WHOLE_SHARES);
+        return;
+    }
+    cake__txn_scan(txn, &range, NULL, on_part_of_floor, &floor);
+    if (floor.hides_parts || (txn->has_peers && stamp - 1 > txn->db->repair_floor))
+        cake__txn_wipe(txn, range.prefix, stamp - 1, CAKE__WIPE_SEEN_SHARES);
+}
+
 static void delete_lease(const cake__parts_t *parts, cake_hlc_t version)
 {
+    cake__txn_t *txn = parts->txn;
     cake__wipe_key_t wipe_key, lease_key;
-    if (make_keys(parts, &wipe_key, &lease_key))
-        cake__txn_delete_version(parts->txn, bytes_of(&lease_key), version);
+    cake__found_t found;
+    cake__lease_t lease;
+    if (!make_keys(parts, &wipe_key, &lease_key))
+        return;
+    if (txn->writes_format_2 && cake__txn_get(txn, bytes_of(&lease_key), &found) &&
+        cake__lease_decode(found.key, found.value, &lease) && lease.floor > txn->cleared_below + 1)
+        replace_floor(parts, bytes_of(&wipe_key), lease.floor);
+    cake__txn_delete_version(txn, bytes_of(&lease_key), version);
 }
 
 static void replace_lease(cake__parts_t *parts, uint64_t expires_ms, bool is_copy)
