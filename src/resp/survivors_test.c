@@ -344,6 +344,37 @@ static void the_ttls_of_evicted_keys_do_not_fill_a_node_that_is_cut_off(void **s
     close_site(&site);
 }
 
+static void increment_fields(site_t *site, int id, const char *key, unsigned count)
+{
+    cake__buf_t commands = {.alloc = site->clients[id].in.alloc};
+    for (unsigned field = 0; field < count; field++)
+        cake__put_text(&commands, "HINCRBY %s f%03u 1\r\n", key, field);
+    cake__put_text(&commands, "EXPIRE %s 80", key);
+    cake__put_u8(&commands, 0);
+    run(site, id, (const char *)commands.data);
+    cake__buf_free(&commands);
+}
+
+/* A DEL on node 1 would write a reset for each increment of node 2, and the full cache has no room for them. */
+static void a_large_hash_of_counters_with_a_ttl_is_evicted(void **state)
+{
+    site_t site;
+    open_site(&site, LIMIT, CACHE);
+    increment_fields(&site, 2, "k", 3000);
+    converge(&site);
+    cluster_cut_off(&site.cluster, 2, true);
+    cluster_cut_off(&site.cluster, 3, true);
+    evict_key(&site, 20);
+    run(&site, 3, "HSET k b 1");
+    cluster_cut_off(&site.cluster, 2, false);
+    cluster_cut_off(&site.cluster, 3, false);
+    run_for_ms(&site, 10000);
+    assert_everywhere(&site, "HLEN k", ":1\r\n");
+    run_for_ms(&site, 80000);
+    assert_everywhere(&site, "EXISTS k", ":0\r\n");
+    close_site(&site);
+}
+
 static bool is_repairing(void *cluster)
 {
     const cake__held_t *keyspace =
@@ -404,6 +435,7 @@ int main(void)
         cmocka_unit_test(a_deleted_key_is_not_reported_as_expired),
         cmocka_unit_test(a_write_after_a_concurrent_eviction_keeps_the_ttl),
         cmocka_unit_test(the_ttls_of_evicted_keys_do_not_fill_a_node_that_is_cut_off),
+        cmocka_unit_test(a_large_hash_of_counters_with_a_ttl_is_evicted),
         cmocka_unit_test(a_collection_with_a_ttl_can_be_deleted_during_a_repair),
     };
     if (getenv("CAKE_TEST_ONLY") != NULL)

@@ -208,15 +208,16 @@ static bool keeps_any_ttl(cake__txn_t *txn, cake_slice_t key)
     return false;
 }
 
-/* A key that keeps its TTL is deleted as by DEL. Other keys leave no resets for concurrent increments, because the
- * resets would occupy the freed memory. */
+/* A small key that keeps its TTL is deleted as by DEL. Other keys leave no resets for concurrent increments, because
+ * the resets would occupy the freed memory. A full cache would even reject the resets of a large collection, because a
+ * collection tombstone frees no memory immediately. */
 static void evict(cake__txn_t *txn, cake_slice_t key)
 {
     cake__record_key_t room;
     cake_slice_t document;
     cake__parts_t parts;
     txn->db->has_evicted = true;
-    if (keeps_any_ttl(txn, key)) {
+    if (keeps_any_ttl(txn, key) && weigh_key(txn, key) != UINT64_MAX) {
         txn->db->evictor->count += cake__key_delete(txn, key);
         return;
     }
@@ -224,8 +225,11 @@ static void evict(cake__txn_t *txn, cake_slice_t key)
     if (cake__document_of(key, &room, &document))
         cake__txn_delete(txn, document);
     for (cake__key_kind_t kind = CAKE__KEY_STRING; kind <= CAKE__KEY_LIST; kind++) {
-        if (cake__parts_are_left(txn, kind, key, &parts))
-            cake__txn_wipe(txn, cake__record_bytes(&parts.prefix), CAKE__PENDING, CAKE__WIPE_WHOLE_SHARES);
+        if (!cake__parts_are_left(txn, kind, key, &parts))
+            continue;
+        cake__txn_wipe(txn, cake__record_bytes(&parts.prefix), CAKE__PENDING, CAKE__WIPE_WHOLE_SHARES);
+        if (kind != CAKE__KEY_STRING && keeps_ttl(&parts))
+            cake__parts_restore_expiry(&parts, CAKE__PENDING);
     }
 }
 
