@@ -503,10 +503,10 @@ static int copy_lease(void *store, const cake_doc_t *doc)
 }
 
 /* Node 3 gets the new lease alone, as it does in a session that sends the collection tombstone later. */
-static void send_only_lease(const site_t *site)
+static void send_only_lease(const site_t *site, int from_id)
 {
     const cake_scan_t leases = {.prefix = cake__slice_str("\xffl")};
-    cake_store_t *from = site->cluster.members[1].store, *to = site->cluster.members[3].store;
+    cake_store_t *from = site->cluster.members[from_id].store, *to = site->cluster.members[3].store;
     assert_int_equal(cake__store_scan(from, "data", &leases, 0, copy_lease, to), 0);
 }
 
@@ -524,7 +524,7 @@ static void expired_members_stay_hidden_under_a_new_ttl(void **state)
     assert_answer(&site.clients[1], "SADD set expired\r\nEXPIRE set 3", ":1\r\n:1\r\n");
     expire_without_node_3(&site);
     assert_answer(&site.clients[1], "SADD set new\r\nEXPIRE set 100", ":1\r\n:1\r\n");
-    send_only_lease(&site);
+    send_only_lease(&site, 1);
     assert_answer(&site.clients[3], "SMEMBERS set", "*0\r\n");
     close_site(&site);
 }
@@ -541,7 +541,7 @@ static void expired_increments_stay_hidden_when_the_new_ttl_is_removed(void **st
                       "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:1\r\n:100\r\n");
         expire_without_node_3(&site);
         assert_answer(&site.clients[1], "HSET k new 1\r\nEXPIRE k 100", ":1\r\n:1\r\n");
-        send_only_lease(&site);
+        send_only_lease(&site, 1);
         assert_answer(&site.clients[3], "HLEN k\r\nDEL k\r\nHINCRBY k n 1", ":0\r\n:0\r\n:1\r\n");
         assert_answer(&site.clients[3], "PERSIST k", ":0\r\n");
         assert_answer(&site.clients[3], "HGETALL k", "*2\r\n$1\r\nn\r\n$1\r\n1\r\n");
@@ -551,6 +551,26 @@ static void expired_increments_stay_hidden_when_the_new_ttl_is_removed(void **st
         heal_and_expect(&site, 0);
         close_site(&site);
     }
+}
+
+/* Node 3 makes the expiry final while it has only the lease. Node 1 continues its share without knowing the TTL. */
+static void an_expiry_covers_a_share_that_its_node_lacks(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    cluster_cut_off(&site.cluster, 3, true);
+    send_and_replicate(&site, 1, "INCRBY k 100", ":100\r\n");
+    cluster_cut_off(&site.cluster, 1, true);
+    send_and_replicate(&site, 2, "EXPIRE k 3", ":1\r\n");
+    send_only_lease(&site, 2);
+    run_for_ms(&site, 4000);
+    assert_answer(&site.clients[1], "INCRBY k 10", ":110\r\n");
+    assert_answer(&site.clients[3], "INCR k\r\nEXPIRE k 1000", ":1\r\n:1\r\n");
+    cake__world_heal(site.cluster.world);
+    assert_everywhere(&site, "GET k", "$2\r\n11\r\n");
+    run_for_ms(&site, 90000);
+    assert_everywhere(&site, "GET k", "$2\r\n11\r\n");
+    close_site(&site);
 }
 
 static cake_doc_t *get_tombstone_of_set(const site_t *site, int id)
@@ -671,6 +691,7 @@ int main(void)
         cmocka_unit_test(a_map_that_was_emptied_in_c_loses_its_ttl),
         cmocka_unit_test(expired_members_stay_hidden_under_a_new_ttl),
         cmocka_unit_test(expired_increments_stay_hidden_when_the_new_ttl_is_removed),
+        cmocka_unit_test(an_expiry_covers_a_share_that_its_node_lacks),
         cmocka_unit_test(the_removal_of_a_ttl_repeats_the_collection_tombstone),
         cmocka_unit_test(a_document_that_is_put_in_c_replaces_a_hash),
         cmocka_unit_test(a_write_of_another_type_is_rejected_in_c),

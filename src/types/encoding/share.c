@@ -22,6 +22,14 @@ void cake__baseline_encode(const cake__part_t *part, cake__buf_t *out)
     cake__put_u64(out, part->sum);
 }
 
+bool cake__baseline_next(cake__reader_t *baseline, cake__part_t *out)
+{
+    if (baseline->err != 0 || cake__reader_left(baseline) == 0)
+        return false;
+    *out = get_part(baseline);
+    return baseline->err == 0;
+}
+
 /* ---- all shares of a counter --------------------------------------------------------------------------------------*/
 
 /* Returns the index of the run's share, or the index at which the share would be inserted. */
@@ -92,11 +100,8 @@ static void compute_taken(const cake__shares_t *shares, const cake__cutoff_t *cu
             take_part(shares, &share->seen[k]);
     }
     cake__reader_t baseline = cake__reader(cutoff->baseline.data, cutoff->baseline.len);
-    while (baseline.err == 0 && cake__reader_left(&baseline) > 0) {
-        const cake__part_t seen = get_part(&baseline);
-        if (baseline.err == 0)
-            take_part(shares, &seen);
-    }
+    for (cake__part_t seen; cake__baseline_next(&baseline, &seen);)
+        take_part(shares, &seen);
 }
 
 /* Returns NULL if no setting counts. */

@@ -96,6 +96,8 @@ typedef struct cake__share_head {
 /* Returns false if the value is not a share. */
 bool cake__share_peek(cake_slice_t value, cake__share_head_t *out);
 void cake__baseline_encode(const cake__part_t *part, cake__buf_t *out);
+/* Reads the next part of a baseline. Returns false if no part is left. */
+bool cake__baseline_next(cake__reader_t *baseline, cake__part_t *out);
 
 /* ---- one share ----------------------------------------------------------------------------------------------------*/
 

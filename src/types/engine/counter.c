@@ -366,6 +366,12 @@ void cake__counter_reset_expired(cake__parts_t *parts)
         if (!cake__run_is_successor(share->part.run, txn->run) && !cake__share_is_reset(share))
             cake__put_bytes(&seen, &share->part, sizeof share->part);
     }
+    /* A node that is catching up may lack a share of the baseline, or have an older version of that share. */
+    cake__reader_t baseline = cake__reader(parts->lease.baseline.data, parts->lease.baseline.len);
+    for (cake__part_t part; cake__baseline_next(&baseline, &part);) {
+        if (!cake__run_is_successor(part.run, txn->run))
+            cake__put_bytes(&seen, &part, sizeof part);
+    }
     const cake__share_t head = {.part = own, .since = parts->lease.until, .is_set = true, .is_deleted = true};
     cake__share_t *reset = NULL;
     cake__txn_fail(txn, seen.err);
