@@ -496,7 +496,7 @@ static void a_map_that_was_emptied_in_c_loses_its_ttl(void **state)
     close_site(&site);
 }
 
-static int copy_lease(void *store, const cake_doc_t *doc)
+static int copy_record(void *store, const cake_doc_t *doc)
 {
     const cake_slice_t key = cake_doc_key(doc), value = cake_doc_value(doc);
     return cake_store_put(store, "data", cake_key_bytes(key.data, key.len), value.data, value.len, CAKE_NONE);
@@ -507,7 +507,7 @@ static void send_only_lease(const site_t *site, int from_id)
 {
     const cake_scan_t leases = {.prefix = cake__slice_str("\xffl")};
     cake_store_t *from = site->cluster.members[from_id].store, *to = site->cluster.members[3].store;
-    assert_int_equal(cake__store_scan(from, "data", &leases, 0, copy_lease, to), 0);
+    assert_int_equal(cake__store_scan(from, "data", &leases, 0, copy_record, to), 0);
 }
 
 static void expire_without_node_3(site_t *site)
@@ -570,6 +570,26 @@ static void an_expiry_covers_a_share_that_its_node_lacks(void **state)
     assert_everywhere(&site, "GET k", "$2\r\n11\r\n");
     run_for_ms(&site, 90000);
     assert_everywhere(&site, "GET k", "$2\r\n11\r\n");
+    close_site(&site);
+}
+
+/* Node 3 receives the next version of the share from node 2, but not the TTL extension from node 1. */
+static void an_expiry_covers_the_share_of_the_ttls_writer(void **state)
+{
+    const cake_scan_t shares = {.prefix = cake__slice_str("\xffs")};
+    site_t site;
+    open_site(&site, 0, DATA);
+    cake_store_t *from = site.cluster.members[2].store, *to = site.cluster.members[3].store;
+    send_and_replicate(&site, 2, "INCRBY k 100\r\nEXPIRE k 3", ":100\r\n:1\r\n");
+    cluster_cut_off(&site.cluster, 3, true);
+    send_and_replicate(&site, 1, "EXPIRE k 1000", ":1\r\n");
+    run_for_ms(&site, 4000);
+    assert_answer(&site.clients[2], "INCRBY k 10", ":110\r\n");
+    assert_int_equal(cake__store_scan(from, "data", &shares, 0, copy_record, to), 0);
+    run_for_ms(&site, 50);
+    assert_answer(&site.clients[3], "GET k\r\nEXPIRE k 2000", "$2\r\n10\r\n:1\r\n");
+    cluster_cut_off(&site.cluster, 3, false);
+    assert_everywhere(&site, "GET k", "$2\r\n10\r\n");
     close_site(&site);
 }
 
@@ -692,6 +712,7 @@ int main(void)
         cmocka_unit_test(expired_members_stay_hidden_under_a_new_ttl),
         cmocka_unit_test(expired_increments_stay_hidden_when_the_new_ttl_is_removed),
         cmocka_unit_test(an_expiry_covers_a_share_that_its_node_lacks),
+        cmocka_unit_test(an_expiry_covers_the_share_of_the_ttls_writer),
         cmocka_unit_test(the_removal_of_a_ttl_repeats_the_collection_tombstone),
         cmocka_unit_test(a_document_that_is_put_in_c_replaces_a_hash),
         cmocka_unit_test(a_write_of_another_type_is_rejected_in_c),

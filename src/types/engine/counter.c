@@ -323,16 +323,18 @@ bool cake__counters_show_removed_increment(const cake__parts_t *parts)
 /* ---- expiry -------------------------------------------------------------------------------------------------------*/
 
 /* Suppose that node 1 has added 5, and that node 2 sets a TTL while it is cut off. After the expiry time, node 1 adds
- * 10 to the same share. The baseline of 5 lets those 10 survive. A writer that knows the lease needs no baseline. */
+ * 10 to the same share. The baseline of 5 lets those 10 survive. The baseline also includes this writer, which may
+ * continue its share under a TTL extension that another node lacks. */
 void cake__counter_append_baseline(cake__parts_t *parts, cake__buf_t *out)
 {
     cake__counter_t counter;
-    if ((parts->has & CAKE__HAS_OTHERS) == 0)
+    const bool has_peers = parts->txn->has_peers;
+    if (!has_peers && (parts->has & CAKE__HAS_OTHERS) == 0)
         return;
     cake__counter_open(&counter, parts, NULL);
     for (size_t i = 0; i < counter.shares.count; i++) {
         const cake__share_t *share = counter.shares.items[i];
-        if (!cake__run_is_successor(share->part.run, parts->txn->run) && !cake__share_is_reset(share))
+        if ((has_peers || !cake__run_is_successor(share->part.run, parts->txn->run)) && !cake__share_is_reset(share))
             cake__baseline_encode(&share->part, out);
     }
     cake__counter_free(&counter);
