@@ -255,20 +255,19 @@ static bool is_extended_in_time(const view_t *view, const act_t *change, cake__m
            is_last_ttl_change(view, last);
 }
 
-/* An expiry deletes all increments that the TTL change had seen, so a read that shows one of them is not affected by
- * it. A node that has not reached the expiry time can receive the expiry from other nodes one share at a time. */
+/* An expiry deletes all increments that the TTL change had seen, so a final read that shows one of them is not affected
+ * by it. Before that, a node may have received only some of the TTL change, the collection tombstone, its reset and the
+ * shares that began after the expiry. */
 static bool is_expiry_disproved(const view_t *view, const act_t *change)
 {
-    const cake__span_t *span = view->read->span;
-    bool may_see_parts = span->from_ms < earliest_ms(change), shows_seen_increment = false;
-    if (change->type != CAKE__MODEL_COUNTER || view->sight == NULL)
+    if (change->type != CAKE__MODEL_COUNTER || view->sight == NULL || !view->read->span->is_final)
         return false;
     FOR_EACH_ACT(act, view)
     {
-        may_see_parts |= act->verb == CAKE__VERB_EXPIRE && cake_hlc_unix_ms(act->span->most) >= earliest_ms(change);
-        shows_seen_increment |= is_increment_shown(view, act) && knows(view, change, act);
+        if (is_increment_shown(view, act) && knows(view, change, act))
+            return true;
     }
-    return shows_seen_increment && (span->is_final || !may_see_parts);
+    return false;
 }
 
 /* A node whose wall clock has not reached the expiry time makes the expiry cover its own writes, and with them all
