@@ -573,20 +573,43 @@ static void an_expiry_covers_a_share_that_its_node_lacks(void **state)
     close_site(&site);
 }
 
+static void send_only_shares(const site_t *site, int from_id, int to_id)
+{
+    const cake_scan_t shares = {.prefix = cake__slice_str("\xffs")};
+    cake_store_t *from = site->cluster.members[from_id].store, *to = site->cluster.members[to_id].store;
+    assert_int_equal(cake__store_scan(from, "data", &shares, 0, copy_record, to), 0);
+    run_for_ms(site, 50);
+}
+
+/* Node 2 has the reset of node 1, which has seen the 100, and an older version of the share of node 3. */
+static void a_second_delete_keeps_what_the_first_has_seen(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    send_and_replicate(&site, 1, "INCR k", ":1\r\n");
+    send_and_replicate(&site, 3, "DEL k", ":1\r\n");
+    cluster_cut_off(&site.cluster, 2, true);
+    send_and_replicate(&site, 3, "INCRBY k 100", ":100\r\n");
+    cluster_cut_off(&site.cluster, 3, true);
+    send_and_replicate(&site, 1, "DEL k", ":1\r\n");
+    send_only_shares(&site, 1, 2);
+    send_and_replicate(&site, 2, "INCR k\r\nDEL k", ":1\r\n:1\r\n");
+    send_only_shares(&site, 3, 2);
+    assert_answer(&site.clients[2], "GET k", "$-1\r\n");
+    close_site(&site);
+}
+
 /* Node 3 receives the next version of the share from node 2, but not the TTL extension from node 1. */
 static void an_expiry_covers_the_share_of_the_ttls_writer(void **state)
 {
-    const cake_scan_t shares = {.prefix = cake__slice_str("\xffs")};
     site_t site;
     open_site(&site, 0, DATA);
-    cake_store_t *from = site.cluster.members[2].store, *to = site.cluster.members[3].store;
     send_and_replicate(&site, 2, "INCRBY k 100\r\nEXPIRE k 3", ":100\r\n:1\r\n");
     cluster_cut_off(&site.cluster, 3, true);
     send_and_replicate(&site, 1, "EXPIRE k 1000", ":1\r\n");
     run_for_ms(&site, 4000);
     assert_answer(&site.clients[2], "INCRBY k 10", ":110\r\n");
-    assert_int_equal(cake__store_scan(from, "data", &shares, 0, copy_record, to), 0);
-    run_for_ms(&site, 50);
+    send_only_shares(&site, 2, 3);
     assert_answer(&site.clients[3], "GET k\r\nEXPIRE k 2000", "$2\r\n10\r\n:1\r\n");
     cluster_cut_off(&site.cluster, 3, false);
     assert_everywhere(&site, "GET k", "$2\r\n10\r\n");
@@ -712,6 +735,7 @@ int main(void)
         cmocka_unit_test(expired_members_stay_hidden_under_a_new_ttl),
         cmocka_unit_test(expired_increments_stay_hidden_when_the_new_ttl_is_removed),
         cmocka_unit_test(an_expiry_covers_a_share_that_its_node_lacks),
+        cmocka_unit_test(a_second_delete_keeps_what_the_first_has_seen),
         cmocka_unit_test(an_expiry_covers_the_share_of_the_ttls_writer),
         cmocka_unit_test(the_removal_of_a_ttl_repeats_the_collection_tombstone),
         cmocka_unit_test(a_document_that_is_put_in_c_replaces_a_hash),

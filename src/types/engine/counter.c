@@ -201,15 +201,16 @@ cake__added_t cake__number_add(const cake_slice_t *number, int64_t by, int64_t *
 /* ---- resetting ----------------------------------------------------------------------------------------------------*/
 
 /* A seen entry is needed only for a writer that may be incrementing concurrently. This writer is not, and a share that
- * is itself a reset has already seen its own part. Returns whether an entry for another writer is left. */
+ * is itself a reset has already seen its own part. An entry for a later part stays, because this node lacks that
+ * version of the share. Returns whether an entry for another writer is left. */
 static bool prune_seen(const cake__counter_t *counter, cake__share_t *reset)
 {
     uint32_t kept = 0;
     for (uint32_t i = 0; i < reset->seen_count; i++) {
         const uint64_t run = reset->seen[i].run;
         cake__share_t **share = cake__shares_find(&counter->shares, run);
-        bool is_redundant =
-            cake__run_is_successor(run, counter->parts->txn->run) || (share != NULL && cake__share_is_reset(*share));
+        bool is_reset = share != NULL && cake__share_is_reset(*share) && reset->seen[i].writes <= (*share)->part.writes;
+        bool is_redundant = cake__run_is_successor(run, counter->parts->txn->run) || is_reset;
         if (run == reset->part.run || !is_redundant)
             reset->seen[kept++] = reset->seen[i];
     }
