@@ -5,7 +5,9 @@
  *      ttl      Every node reports the same expiry time for a key, and the key is gone after that time. No rate
  *               limiter stays behind without a TTL.
  *      redis    A counter that all nodes increment has every increment. */
+#include "crdt/set.h"
 #include "sim/redis.h"
+#include "storage/storage.h"
 #include "store/catching_up/serve.h"
 #include "store/documents/keyspace.h"
 
@@ -24,6 +26,7 @@
 #define COMMANDS_MAX  48u
 #define RECORDS_SLACK 200u
 #define HEAP_SLACK    (512u << 10)
+#define NOT_REPORTED  INT64_MIN /* An error has replaced the reply with the expiry time. */
 
 typedef enum {
     ANY_REPLY,
@@ -41,10 +44,12 @@ typedef struct {
 
 typedef struct cake__load {
     cake__trial_t *trial;
+    uint32_t tick;
     int64_t total; /* This is the number of increments that were sent to the hot counter. */
     int64_t expires_ms[TICKS];
     usage_t sums[2][CAKE__TRIAL_NODES_MAX];
     uint64_t live_before[CAKE__TRIAL_NODES_MAX];
+    bool leaves_gap[CAKE__TRIAL_NODES_MAX]; /* The disk has rejected the node's last write before the load. */
     cake__list_t pipelines;
 } load_t;
 
@@ -105,6 +110,18 @@ static void set_ttl(const pipeline_t *after, const char *increment)
     cake__talk_begin(pipeline->talk);
 }
 
+/* The first write after a disk error leaves a gap in the dots of its node, which peers close only in a sync session. A
+ * command that changes nothing waits for all earlier writes of its node, and the timeout may be too short for that. */
+static bool may_be_uncertain(const pipeline_t *pipeline, const cake__answer_t *reply)
+{
+    const load_t *load = pipeline->load;
+    bool has_gap = false;
+    for (uint32_t i = 0; i < load->trial->node_count; i++)
+        has_gap |= load->leaves_gap[i] && load->trial->nodes[i] == pipeline->talk->node;
+    return has_gap && load->tick < WARM_UP_TICKS && reply->kind == '-' &&
+           cake__slice_has_prefix(reply->text, cake__slice_str("UNCERTAIN"));
+}
+
 static void check_reply(const pipeline_t *pipeline, uint32_t at, const cake__answer_t *reply, cake_slice_t rest)
 {
     load_t *load = pipeline->load;
@@ -113,6 +130,13 @@ static void check_reply(const pipeline_t *pipeline, uint32_t at, const cake__ans
     int64_t *expires_ms = &load->expires_ms[pipeline->commands[at].tick];
     const unsigned id = pipeline->talk->node->id;
     cake__answer_t key;
+    if (may_be_uncertain(pipeline, reply)) {
+        if (expectation == SETS_TTL_IF_FIRST)
+            set_ttl(pipeline, command);
+        else if (expectation == REPORTS_EXPIRY)
+            *expires_ms = NOT_REPORTED;
+        return;
+    }
     if (reply->kind == '-')
         cake__violation(load->trial, "redis", "%s failed on node %u without any fault: %.*s", command, id,
                         (int)reply->text.len, (const char *)reply->text.data);
@@ -120,7 +144,7 @@ static void check_reply(const pipeline_t *pipeline, uint32_t at, const cake__ans
         set_ttl(pipeline, command);
     else if (expectation == REPORTS_EXPIRY)
         *expires_ms = reply->number;
-    else if ((expectation == SAME_EXPIRY && reply->number != *expires_ms) ||
+    else if ((expectation == SAME_EXPIRY && *expires_ms != NOT_REPORTED && reply->number != *expires_ms) ||
              (expectation == NO_KEY && reply->number != -2))
         cake__violation(load->trial, "ttl", "%s returned %lld on node %u %s the reported expiry time %lld", command,
                         (long long)reply->number, id, expectation == NO_KEY ? "after" : "before",
@@ -242,6 +266,7 @@ static void run_ticks(load_t *load)
 {
     cake__trial_t *trial = load->trial;
     for (uint32_t tick = 0; tick < TICKS && !cake__has_failed(trial); tick++) {
+        load->tick = tick;
         send_tick(load, tick);
         cake__world_run_for(trial->world, TICK_NS);
         if (tick >= WARM_UP_TICKS)
@@ -296,6 +321,13 @@ static bool is_for_this_run(cake__trial_t *trial)
            !plan->has_versions && !plan->has_fetches && plan->queue_bytes == 0 && plan->latency_max_ns <= TICK_NS / 2;
 }
 
+static bool has_rejected_dots(const cake__trial_node_t *node)
+{
+    const cake__held_t *keyspace = cake__keyspace_get(node->store, cake__slice_str(CAKE__REDIS_KEYSPACE));
+    return keyspace != NULL &&
+           keyspace->set->last_seq > cake__context_highest(cake__keyspace_context(keyspace), keyspace->actor);
+}
+
 bool cake__sustain_load(cake__trial_t *trial)
 {
     if (!is_for_this_run(trial))
@@ -309,6 +341,7 @@ bool cake__sustain_load(cake__trial_t *trial)
         /* With the tiny chunks of most runs, a sync session could never catch up with this load. */
         trial->nodes[i]->store->options.chunk_records = CAKE__CHUNK_RECORDS;
         load->live_before[i] = cake__redis_live(trial->nodes[i]);
+        load->leaves_gap[i] = has_rejected_dots(trial->nodes[i]);
         cake__host_jump_clock(trial->nodes[i]->host, (int64_t)below(trial, SKEW_MS));
     }
     run_ticks(load);
