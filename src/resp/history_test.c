@@ -616,6 +616,23 @@ static void an_expiry_covers_the_share_of_the_ttls_writer(void **state)
     close_site(&site);
 }
 
+/* The clock of node 3 is ahead, so the reset of node 2 has a timestamp after the expiry time. */
+static void an_expire_that_finds_only_its_own_reset_sets_no_ttl(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    cake__host_jump_clock(site.cluster.members[3].host, 10000);
+    send_and_replicate(&site, 3, "HINCRBY k n 1", ":1\r\n");
+    cluster_cut_off(&site.cluster, 3, true);
+    send_and_replicate(&site, 2, "EXPIRE k 1\r\nDEL k", ":1\r\n:1\r\n");
+    run_for_ms(&site, 2000);
+    send_and_replicate(&site, 3, "HINCRBY k other 1", ":1\r\n");
+    send_and_replicate(&site, 2, "EXPIRE k 1000", ":0\r\n");
+    cluster_cut_off(&site.cluster, 3, false);
+    assert_everywhere(&site, "TTL k", ":-1\r\n");
+    close_site(&site);
+}
+
 static cake_doc_t *get_tombstone_of_set(const site_t *site, int id)
 {
     cake__record_key_t prefix;
@@ -737,6 +754,7 @@ int main(void)
         cmocka_unit_test(an_expiry_covers_a_share_that_its_node_lacks),
         cmocka_unit_test(a_second_delete_keeps_what_the_first_has_seen),
         cmocka_unit_test(an_expiry_covers_the_share_of_the_ttls_writer),
+        cmocka_unit_test(an_expire_that_finds_only_its_own_reset_sets_no_ttl),
         cmocka_unit_test(the_removal_of_a_ttl_repeats_the_collection_tombstone),
         cmocka_unit_test(a_document_that_is_put_in_c_replaces_a_hash),
         cmocka_unit_test(a_write_of_another_type_is_rejected_in_c),

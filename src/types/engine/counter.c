@@ -285,7 +285,8 @@ static bool shows_removed_increment(const cake__parts_t *parts, const cake__shar
 {
     const uint64_t run = parts->txn->run;
     if (cake__run_is_successor(share->part.run, run))
-        return parts->is_expired && cake_hlc_unix_ms(share->since) >= parts->lease.ends_ms;
+        return parts->is_expired && cake_hlc_unix_ms(share->since) >= parts->lease.ends_ms &&
+               !cake__share_is_reset(share);
     for (uint32_t i = 0; i < share->seen_count && share->is_deleted && !parts->is_expired; i++) {
         if (cake__run_is_successor(share->seen[i].run, run))
             return true;
