@@ -117,8 +117,10 @@ typedef struct cake__resp_client {
     const char *last_command, *last_subcommand; /* NULL */
     uint64_t active_ms, commands;
     uint64_t nested_commands; /* The client's scripts have run this many commands on the leader. */
+    uint64_t last_write;      /* The client had run this many commands before its last write. */
     struct {
         uint64_t until;
+        uint64_t reads_until; /* Earlier reads fail too, because peers may send the client's later write back. */
         int err;
     } lost; /* what its commands up to there write was refused by the disk, and may be on other nodes: not again */
 

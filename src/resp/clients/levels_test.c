@@ -126,6 +126,19 @@ static void a_disk_that_refuses_again_and_again_adds_few_shares(void **state)
     assert_int_equal(count, scene->is_on_disk ? CAKE__REFUSED_AHEAD_MAX + 1 : 1);
 }
 
+/* The first read would run again after the error, when the peers may already have sent the item back. */
+static void a_read_before_a_rejected_write_that_peers_have_fails_too(void **state)
+{
+    scene_t *scene = scene_open(state, 3);
+    client_t *client = scene_client(scene, 1);
+    assert_answer(client, "SELECT 3\r\nSET k v", OK OK);
+    scene->storages[1].err = CAKE_EIO;
+    assert_answer(client, "LLEN l\r\nRPUSH l a\r\nLLEN l",
+                  scene->is_on_disk ? "-MISCONF input/output error\r\n-MISCONF input/output error\r\n:0\r\n"
+                                    : ":0\r\n-MISCONF input/output error\r\n:0\r\n");
+    scene->storages[1].err = 0;
+}
+
 static void a_retry_that_changes_nothing_waits_for_the_level(void **state)
 {
     scene_t *scene = scene_open(state, 3);
@@ -149,6 +162,7 @@ int main(void)
         ON_BOTH(a_client_or_its_node_may_end_while_a_level_is_waited_for),
         ON_BOTH(wait_hurries_and_counts_those_that_have_all),
         IN_MEMORY(wait_does_not_count_a_node_that_has_lost_it),
+        ON_BOTH(a_read_before_a_rejected_write_that_peers_have_fails_too),
         ON_BOTH(a_disk_that_refuses_again_and_again_adds_few_shares),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -201,9 +201,12 @@ static void refuse(cake__resp_server_t *server, int err)
 /* A batch is sent while the disk is busy with it. So to run its commands again might add or push twice. */
 static void lose_writes(cake__resp_server_t *server, int err)
 {
+    const bool was_sent = server->txn.has_peers && cake__txn_was_sent_ahead(&server->txn);
     CAKE_LIST_FOR_EACH(link, &server->step.clients)
     {
         cake__resp_client_t *client = client_at(link);
+        if (was_sent && client->has_written)
+            client->lost.reads_until = client->last_write;
         client->lost.until = cake__max_u64(client->lost.until, client->commands);
         client->lost.err = err;
     }

@@ -213,6 +213,11 @@ static void run_on_data(cake__resp_call_t *call, const cake__listed_t *listed)
         cake__read_set_add_command(call, listed);
 }
 
+static bool is_lost_read(const cake__resp_client_t *client, const cake__listed_t *listed)
+{
+    return client->commands < client->lost.reads_until && (listed->flags & CAKE__COMMAND_WATCHES) == 0;
+}
+
 static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *listed, cake__resp_db_t *db)
 {
     cake__resp_client_t *client = call->client;
@@ -221,7 +226,7 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
     size_t answer = client->out.len, published = server->messages.len;
     const uint64_t edits_before = call->txn->edits_made;
     bool does_write = writes(client, listed);
-    if (does_write && client->commands < client->lost.until) {
+    if (does_write ? client->commands < client->lost.until : db != NULL && is_lost_read(client, listed)) {
         if (is_exec(listed))
             cake__multi_end(client);
         cake__reply_failure(&call->reply, client->lost.err, NULL);
@@ -257,6 +262,7 @@ static outcome_t run_in_step(cake__resp_call_t *call, const cake__listed_t *list
         step->writer = client;
         step->wakes |= !is_empty && is_awaited(call, listed);
         client->has_written = true;
+        client->last_write = client->commands;
         if ((db->level != CAKE_NONE || step->drops != CAKE__DROPS_NONE) && step->is_answered)
             cake__level_owe(client, answer);
     }
@@ -313,7 +319,8 @@ static outcome_t run_somewhere(cake__resp_call_t *call, const cake__listed_t *li
     const bool is_forwarded = cake__forward_is_answered(client) || cake__is_forwarded(client, listed);
     if (is_forwarded && step->is_reading)
         return ELSEWHERE;
-    if (step->is_writing && (is_forwarded ? is_exec(listed) : !cake__may_overtake(call, listed))) {
+    if (step->is_writing &&
+        (is_forwarded ? is_exec(listed) : is_lost_read(client, listed) || !cake__may_overtake(call, listed))) {
         client->is_deferred = client->was_deferred = true;
         return AGAIN;
     }

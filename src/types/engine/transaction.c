@@ -123,11 +123,16 @@ void cake__txn_clear(cake__txn_t *txn)
     txn->problem = NULL;
 }
 
+bool cake__txn_was_sent_ahead(const cake__txn_t *txn)
+{
+    return txn->refused_ahead != txn->store->lanes->refused_ahead;
+}
+
 /* Peers may have received a write that the local disk has rejected. The next version of its shares would lack those
  * increments, so the writer continues under a new run. */
 void cake__txn_end(cake__txn_t *txn, bool is_written)
 {
-    if (!is_written && txn->has_shares && txn->refused_ahead != txn->store->lanes->refused_ahead)
+    if (!is_written && txn->has_shares && cake__txn_was_sent_ahead(txn))
         txn->run = cake__run_renew(txn->store, txn->run);
     for (cake__list_t *link = txn->edits.next; link != &txn->edits && !is_written && txn->has_directory;
          link = link->next)

@@ -105,6 +105,8 @@ void cake__txn_init(cake__txn_t *txn, cake_store_t *store);
 void cake__txn_init_reader(cake__txn_t *txn, cake_store_t *store);
 void cake__txn_free(cake__txn_t *txn);
 void cake__txn_begin(cake__txn_t *txn);
+/* Returns whether peers may have received a write that the local disk has rejected since the transaction began. */
+bool cake__txn_was_sent_ahead(const cake__txn_t *txn);
 /* Ends the transaction after its write has been committed locally or has failed. */
 void cake__txn_end(cake__txn_t *txn, bool is_written);
 
