@@ -120,9 +120,11 @@ static bool may_be_shown_as(const view_t *view, const act_t *put, const cake__sh
             (put->span->least <= shown->hlc && (shown->hlc <= put->span->most || view->now->may_lose_writes)));
 }
 
+/* A member of a set has no value, so only its timestamp can identify the put. */
 static bool is_shown_as(const view_t *view, const act_t *put, const cake__shown_t *shown)
 {
-    return may_be_shown_as(view, put, shown) && (shown->put != CAKE__ANY_PUT || put->span->least == put->span->most);
+    return may_be_shown_as(view, put, shown) &&
+           (shown->put != CAKE__ANY_PUT || (shown->hlc != 0 && put->span->least == put->span->most));
 }
 
 static bool is_increment_shown(const view_t *view, const act_t *act)
