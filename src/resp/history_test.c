@@ -581,6 +581,20 @@ static void send_only_shares(const site_t *site, int from_id, int to_id)
     run_for_ms(site, 50);
 }
 
+/* Node 2 has the document and the new share, but not the DEL between them. */
+static void a_lagging_node_gives_a_new_counter_no_old_ttl(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    send_and_replicate(&site, 1, "SET k 5 EX 1000", "+OK\r\n");
+    cake__world_cut_both(site.cluster.world, 1, 2, true);
+    send_and_replicate(&site, 1, "DEL k", ":1\r\n");
+    send_and_replicate(&site, 3, "INCR k", ":1\r\n");
+    cake__world_heal(site.cluster.world);
+    assert_everywhere(&site, "GET k\r\nTTL k", "$1\r\n1\r\n:-1\r\n");
+    close_site(&site);
+}
+
 /* Node 2 has the reset of node 1, which has seen the 100, and an older version of the share of node 3. */
 static void a_second_delete_keeps_what_the_first_has_seen(void **state)
 {
@@ -752,6 +766,7 @@ int main(void)
         cmocka_unit_test(expired_members_stay_hidden_under_a_new_ttl),
         cmocka_unit_test(expired_increments_stay_hidden_when_the_new_ttl_is_removed),
         cmocka_unit_test(an_expiry_covers_a_share_that_its_node_lacks),
+        cmocka_unit_test(a_lagging_node_gives_a_new_counter_no_old_ttl),
         cmocka_unit_test(a_second_delete_keeps_what_the_first_has_seen),
         cmocka_unit_test(an_expiry_covers_the_share_of_the_ttls_writer),
         cmocka_unit_test(an_expire_that_finds_only_its_own_reset_sets_no_ttl),

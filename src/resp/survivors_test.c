@@ -415,6 +415,26 @@ static void a_collection_with_a_ttl_can_be_deleted_during_a_repair(void **state)
     close_site(&site);
 }
 
+/* The process that has written the share is gone when the document reaches its node. */
+static void increments_of_a_restarted_node_expire_with_the_document(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    cluster_cut_off(&site.cluster, 2, true);
+    assert_answer(&site.clients[1], "SET k 5 EX 120", "+OK\r\n");
+    assert_answer(&site.clients[2], "INCR k", ":1\r\n");
+    client_close(&site.clients[2]);
+    cluster_crash(&site.cluster, 2);
+    cluster_start(&site.cluster, 2);
+    cluster_cut_off(&site.cluster, 2, false);
+    cluster_wait(&site.cluster, cluster_has_joined, 60000);
+    connect_again(&site, 2);
+    assert_everywhere(&site, "GET k", "$1\r\n6\r\n");
+    run_for_ms(&site, 120000);
+    assert_everywhere(&site, "GET k", "$-1\r\n");
+    close_site(&site);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -437,6 +457,7 @@ int main(void)
         cmocka_unit_test(the_ttls_of_evicted_keys_do_not_fill_a_node_that_is_cut_off),
         cmocka_unit_test(a_large_hash_of_counters_with_a_ttl_is_evicted),
         cmocka_unit_test(a_collection_with_a_ttl_can_be_deleted_during_a_repair),
+        cmocka_unit_test(increments_of_a_restarted_node_expire_with_the_document),
     };
     if (getenv("CAKE_TEST_ONLY") != NULL)
         cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

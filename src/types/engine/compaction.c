@@ -274,12 +274,23 @@ static bool compact_collection(cake__parts_t *parts, const cake__compaction_t *c
     return is_empty && !is_marked;
 }
 
-static bool is_delete_stable(const cake__counter_t *counter, const cake__compaction_t *compaction)
+static bool are_shares_stable(const cake__counter_t *counter, const cake__compaction_t *compaction)
 {
-    bool is_all_stable = is_lease_stable(counter->parts, compaction);
+    bool is_all_stable = true;
     for (size_t i = 0; i < counter->shares.count; i++)
         is_all_stable &= is_stable(counter->shares.items[i], compaction);
     return is_all_stable;
+}
+
+/* Returns the expiry time of a string's document if the increments lack it (conflicts.c), and otherwise 0. */
+static uint64_t find_missing_expiry(const cake__counter_t *counter, cake_slice_t key)
+{
+    const cake__parts_t *parts = counter->parts;
+    cake__string_t string = {0};
+    if (parts->kind != CAKE__KEY_STRING || parts->expires_ms != 0 || !counter->has_value)
+        return 0;
+    cake__string_get_for_counter(parts->txn, key, &string);
+    return string.has_document ? string.document.expires_ms : 0;
 }
 
 /* Returns whether a seen entry names a share that is deleted here, but perhaps not on every replica. Suppose that node
@@ -330,9 +341,13 @@ bool cake__compact(cake__txn_t *txn, cake_slice_t prefix, const cake__compaction
         return compact_collection(&parts, compaction);
     cake__counter_open(&counter, &parts, &record);
     const bool is_orphaned = has_orphaned_ttl(&counter, owner.key);
-    const bool must_wait = is_orphaned && !is_delete_stable(&counter, compaction);
+    const uint64_t missing_ms = find_missing_expiry(&counter, owner.key);
+    const bool must_wait = (is_orphaned && !is_lease_stable(&parts, compaction)) ||
+                           ((is_orphaned || missing_ms != 0) && !are_shares_stable(&counter, compaction));
     if (is_orphaned && !must_wait)
         cake__parts_forget_expiry(&parts);
+    else if (missing_ms != 0 && !must_wait)
+        cake__parts_copy_expiry(&parts, missing_ms);
     const bool has_more = must_wait || compact_shares(&counter, compaction);
     cake__counter_free(&counter);
     return has_more;

@@ -49,8 +49,12 @@ static void examine_collection(cake__txn_t *txn, cake__key_kind_t kind, cake_sli
     cake__txn_scan(txn, &range, NULL, on_element_record, contender);
 }
 
-/* The lease of a string's shares must repeat the TTL of its document, which may have expired before it arrived here. */
-static void align_lease(const cake__string_t *string, contender_t *shares)
+/* The lease of a string's shares must repeat the TTL of its document, which may have expired before it arrived here.
+ *
+ * Suppose that node 1 runs SET k 5 EX 10, DEL k and INCR k, and that node 2 receives the DEL last. Node 2 must not give
+ * the new key the old TTL. Only a writer of the shares knows that no DEL is missing, so it alone adds a lease
+ * immediately. The other nodes leave that to a compaction, which waits until the shares are causally stable. */
+static void align_lease(const cake__string_t *string, contender_t *shares, cake__conflict_t *conflict)
 {
     cake__parts_t *parts = &shares->parts;
     const uint64_t expired_ms = shares->conflict->document_expires_ms;
@@ -62,7 +66,9 @@ static void align_lease(const cake__string_t *string, contender_t *shares)
         /* A node that is catching up can have a lease without the TTL change of the document that came with it. */
         bool may_be_ahead = cake__parts_have_lease(parts) && parts->lease_record.hlc > string->document.version &&
                             parts->lease_record.dot.actor != shares->conflict->actor;
-        if ((shares->newest != 0 || parts->expires_ms != 0) && !may_be_ahead)
+        if (shares->newest != 0 && parts->expires_ms == 0 && !shares->is_ours && parts->txn->writes_format_2)
+            conflict->to_compact |= CAKE__HAS_PARTS(CAKE__KEY_STRING);
+        else if ((shares->newest != 0 || parts->expires_ms != 0) && !may_be_ahead)
             cake__parts_copy_expiry(parts, string->document.expires_ms);
     } else if (expired_ms == CAKE__GONE_MS) {
         /* Another type has replaced the document, on a node that had not seen the later increments. They replace that
@@ -132,7 +138,7 @@ static cake__key_kind_t resolve_types(cake__txn_t *txn, cake__conflict_t *confli
         const cake_hlc_t as_of = cake__max_u64(conflict->document_version, kind == winner ? 0 : all[winner].newest);
         if (all[kind].newest == 0 || all[kind].oldest >= as_of)
             continue;
-        conflict->deleted |= CAKE__HAS_PARTS(kind);
+        conflict->to_compact |= CAKE__HAS_PARTS(kind);
         if (kind == winner && !has_document)
             finish_delete(&all[kind], as_of);
         else
@@ -162,7 +168,7 @@ void cake__conflict_resolve(cake__txn_t *txn, cake_slice_t key, cake__conflict_t
     if (string.has_document)
         count_record(shares, string.document.hlc, string.document.dot);
     if (resolve_types(txn, conflict, string.has_document, all) == CAKE__KEY_STRING)
-        align_lease(&string, &increments);
+        align_lease(&string, &increments, conflict);
     else if (shares->newest != 0 && txn->writes_format_2)
         delete_string(&string, &counter);
     cake__counter_free(&counter);

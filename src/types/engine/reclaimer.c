@@ -348,8 +348,8 @@ static void end_batch(cake__reclaimer_t *reclaimer, int err)
         job_t *job = job_of(link);
         bool is_needed = job->is_due_again || job->has_more || (err != 0 && !is_permanent(err));
         job->is_running = job->is_due_again = job->has_more = false;
-        for (cake__key_kind_t kind = CAKE__KEY_HASH; kind <= CAKE__KEY_LIST; kind++) {
-            if ((job->conflict.deleted & CAKE__HAS_PARTS(kind)) != 0)
+        for (cake__key_kind_t kind = CAKE__KEY_STRING; kind <= CAKE__KEY_LIST; kind++) {
+            if ((job->conflict.to_compact & CAKE__HAS_PARTS(kind)) != 0)
                 cake__reclaimer_check_lease(reclaimer, kind, subject_of(job));
         }
         cake__list_remove(link);
@@ -629,5 +629,5 @@ void cake__reclaimer_detach(cake__db_t *db)
 
 bool cake__reclaimer_has_one_type_per_key(const cake__reclaimer_t *reclaimer)
 {
-    return __atomic_load_n(&reclaimer->has_one_type_per_key, __ATOMIC_RELAXED);
+    return reclaimer != NULL && __atomic_load_n(&reclaimer->has_one_type_per_key, __ATOMIC_RELAXED);
 }

@@ -59,7 +59,7 @@ typedef struct cake__conflict {
     bool is_document_ours;        /* This process has written that version. */
     bool has_seen_all;            /* It was written on this node by another interface, which left the parts alone. */
     uint64_t actor;               /* This process writes the keyspace under this actor. */
-    unsigned deleted;             /* The job sets CAKE__HAS_PARTS here for each type of which it deletes elements. */
+    unsigned to_compact;          /* The job sets CAKE__HAS_PARTS here for each type whose lease needs a compaction. */
 } cake__conflict_t;
 
 void cake__conflict_resolve(cake__txn_t *txn, cake_slice_t key, cake__conflict_t *conflict);
