@@ -513,13 +513,14 @@ static bool is_ttl_removed(const view_t *view, const act_t *change, cake__model_
     return false;
 }
 
-/* The increments of a Redis string can have any TTL that a document had, and that copy may expire later. */
+/* The increments of a Redis string can have any TTL that a document had, unless a TTL change has seen that document.
+ * The copy may expire later. */
 static bool may_give_key_ttl(const view_t *view, const act_t *act, const act_t *in_force, uint64_t ends_ms)
 {
     const cake__model_type_t type = view->sight->type;
     if ((act->verb != CAKE__VERB_EXPIRE && !is_document(act)) || ends_ms < earliest_ms(act))
         return false;
-    if (in_force == NULL && type == CAKE__MODEL_STRING)
+    if (type == CAKE__MODEL_STRING && (in_force == NULL || (is_document(act) && !has_records(view, in_force, act))))
         return true;
     return ends_ms <= latest_key_ms(act) && (in_force == NULL || act == in_force || !is_older(act, in_force)) &&
            (type == CAKE__MODEL_STRING || !is_ttl_removed(view, act, type));
