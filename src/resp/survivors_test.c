@@ -435,6 +435,25 @@ static void increments_of_a_restarted_node_expire_with_the_document(void **state
     close_site(&site);
 }
 
+/* Node 2 resolves the conflict in favor of its counter, and node 1 continues its share without knowing that. */
+static void increments_of_a_losing_type_do_not_come_back(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    cluster_cut_off(&site.cluster, 2, true);
+    send_and_replicate(&site, 1, "HINCRBY k f 100", ":100\r\n");
+    send_and_replicate(&site, 2, "INCR k", ":1\r\n");
+    cluster_cut_off(&site.cluster, 2, false);
+    cluster_cut_off(&site.cluster, 1, true);
+    run_for_ms(&site, 10000);
+    assert_answer(&site.clients[3], "TYPE k", "+string\r\n");
+    assert_answer(&site.clients[1], "HINCRBY k f 1", ":101\r\n");
+    cluster_cut_off(&site.cluster, 1, false);
+    run_for_ms(&site, 10000);
+    assert_everywhere(&site, "HGET k f", "$1\r\n1\r\n");
+    close_site(&site);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -458,6 +477,7 @@ int main(void)
         cmocka_unit_test(a_large_hash_of_counters_with_a_ttl_is_evicted),
         cmocka_unit_test(a_collection_with_a_ttl_can_be_deleted_during_a_repair),
         cmocka_unit_test(increments_of_a_restarted_node_expire_with_the_document),
+        cmocka_unit_test(increments_of_a_losing_type_do_not_come_back),
     };
     if (getenv("CAKE_TEST_ONLY") != NULL)
         cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

@@ -101,10 +101,18 @@ static void delete_string(const cake__string_t *string, cake__counter_t *counter
     cake__parts_forget_expiry(counter->parts);
 }
 
+/* The resets keep the deleted increments from counting again if their writer continues its share. */
 static void clear_older(cake__parts_t *parts, cake_hlc_t as_of)
 {
-    cake__txn_wipe(parts->txn, cake__record_bytes(&parts->prefix), as_of,
-                   parts->txn->writes_format_2 ? CAKE__WIPE_SEEN_SHARES : CAKE__WIPE_WHOLE_SHARES);
+    cake__txn_t *txn = parts->txn;
+    cake__buf_t resets;
+    cake__buf_init(&resets, txn->alloc);
+    const bool has_resets = txn->writes_format_2 && cake__counters_prepare_resets(parts, as_of, &resets);
+    cake__txn_wipe(txn, cake__record_bytes(&parts->prefix), as_of,
+                   txn->writes_format_2 ? CAKE__WIPE_SEEN_SHARES : CAKE__WIPE_WHOLE_SHARES);
+    if (has_resets)
+        cake__counters_put_resets(txn, cake__buf_slice(&resets));
+    cake__buf_free(&resets);
 }
 
 /* Applies a DEL to the older elements that its node had not seen. The TTL stays, as after any delete, unless that node

@@ -393,6 +393,7 @@ void cake__counter_reset_expired(cake__parts_t *parts)
 typedef struct {
     cake__counter_t counter; /* The scan is collecting the shares of this counter. */
     cake__buf_t *resets;     /* Each reset is its key, the length of its value as 32 bits, and the value. */
+    cake_hlc_t as_of;
 } clearing_t;
 
 static void finish_counter(clearing_t *clearing)
@@ -421,6 +422,9 @@ static bool on_cleared_record(void *arg, const cake__found_t *found)
     if (!cake__is_element_share(found->key))
         return true;
     const cake_slice_t prefix = cake__slice(found->key.data, found->key.len - sizeof(uint64_t));
+    const uint64_t run = cake__load_be((const uint8_t *)prefix.data + prefix.len, sizeof run);
+    if (clearing->as_of != CAKE__PENDING && found->hlc >= clearing->as_of && run != counter->parts->txn->run)
+        return true;
     if (!cake__slice_equal(prefix, cake__record_bytes(&counter->prefix))) {
         finish_counter(clearing);
         init_counter(counter, counter->parts, prefix);
@@ -428,10 +432,10 @@ static bool on_cleared_record(void *arg, const cake__found_t *found)
     return add_stored_share(counter, found);
 }
 
-bool cake__counters_prepare_resets(cake__parts_t *parts, cake__buf_t *resets)
+bool cake__counters_prepare_resets(cake__parts_t *parts, cake_hlc_t as_of, cake__buf_t *resets)
 {
     const cake__range_t range = {.prefix = cake__record_bytes(&parts->prefix), .most = CLEARED_RECORDS_MAX};
-    clearing_t clearing = {.resets = resets};
+    clearing_t clearing = {.resets = resets, .as_of = as_of};
     cake__cursor_t cursor = {0};
     if (!cake__parts_have_shares(parts))
         return true;

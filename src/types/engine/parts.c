@@ -410,7 +410,7 @@ void cake__parts_clear(cake__parts_t *parts)
 {
     cake__buf_t resets;
     cake__buf_init(&resets, parts->txn->alloc);
-    bool spares_shares = parts->txn->writes_format_2 && cake__counters_prepare_resets(parts, &resets);
+    bool spares_shares = parts->txn->writes_format_2 && cake__counters_prepare_resets(parts, CAKE__PENDING, &resets);
     cake__txn_wipe(parts->txn, cake__record_bytes(&parts->prefix), CAKE__PENDING,
                    spares_shares ? CAKE__WIPE_SEEN_SHARES : CAKE__WIPE_WHOLE_SHARES);
     if (spares_shares)
