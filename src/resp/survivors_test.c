@@ -454,6 +454,24 @@ static void increments_of_a_losing_type_do_not_come_back(void **state)
     close_site(&site);
 }
 
+/* Node 1 makes the first expiry final in the write that sets the second TTL. Node 3 receives that write, but not the
+ * increment of node 2. */
+static void a_ttl_that_overtakes_the_increment_after_an_expiry_stays(void **state)
+{
+    site_t site;
+    open_site(&site, 0, DATA);
+    send_and_replicate(&site, 3, "INCR k", ":1\r\n");
+    send_and_replicate(&site, 1, "PEXPIRE k 500", ":1\r\n");
+    run_for_ms(&site, 400);
+    cake__world_cut_both(site.cluster.world, 2, 3, true);
+    send_and_replicate(&site, 2, "INCRBY k 10", ":10\r\n");
+    send_and_replicate(&site, 1, "EXPIRE k 1000", ":1\r\n");
+    assert_answer(&site.clients[3], "INCR k", ":1\r\n");
+    cake__world_heal(site.cluster.world);
+    assert_everywhere(&site, "GET k\r\nEXPIRE k 1000 NX", "$2\r\n11\r\n:0\r\n");
+    close_site(&site);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -478,6 +496,7 @@ int main(void)
         cmocka_unit_test(a_collection_with_a_ttl_can_be_deleted_during_a_repair),
         cmocka_unit_test(increments_of_a_restarted_node_expire_with_the_document),
         cmocka_unit_test(increments_of_a_losing_type_do_not_come_back),
+        cmocka_unit_test(a_ttl_that_overtakes_the_increment_after_an_expiry_stays),
     };
     if (getenv("CAKE_TEST_ONLY") != NULL)
         cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));

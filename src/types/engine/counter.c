@@ -87,16 +87,35 @@ void cake__counter_free(cake__counter_t *counter)
     cake__shares_free(counter->parts->txn->alloc, &counter->shares);
 }
 
-cake_hlc_t cake__counter_written(const cake__counter_t *counter)
+/* Returns the newest share that adds to the value, or NULL. */
+static const cake__share_t *find_newest_share(const cake__counter_t *counter)
 {
-    cake_hlc_t written = 0;
+    const cake__share_t *newest = NULL;
     for (size_t i = 0; counter->has_value && i < counter->shares.count; i++) {
         const cake__share_t *share = counter->shares.items[i];
         if (!cake__share_is_dropped(share, &counter->parts->current) &&
-            (cake__share_has_remainder(share) || cake__share_has_setting(share)))
-            written = cake__max_u64(written, share->written);
+            (cake__share_has_remainder(share) || cake__share_has_setting(share)) &&
+            (newest == NULL || share->written > newest->written))
+            newest = share;
     }
-    return written;
+    return newest;
+}
+
+cake_hlc_t cake__counter_written(const cake__counter_t *counter)
+{
+    const cake__share_t *newest = find_newest_share(counter);
+    return newest == NULL ? 0 : newest->written;
+}
+
+bool cake__counter_find_anchor(cake__parts_t *parts, cake_dot_t *out)
+{
+    cake__counter_t counter;
+    cake__counter_open(&counter, parts, NULL);
+    const cake__share_t *newest = find_newest_share(&counter);
+    if (newest != NULL)
+        *out = newest->written == CAKE__PENDING ? (cake_dot_t){0} : newest->dot;
+    cake__counter_free(&counter);
+    return newest != NULL;
 }
 
 /* ---- incrementing -------------------------------------------------------------------------------------------------*/

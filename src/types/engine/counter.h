@@ -59,6 +59,9 @@ cake__added_t cake__number_add(const cake_slice_t *number, int64_t by, int64_t *
 void cake__counter_append_baseline(cake__parts_t *parts, cake__buf_t *out);
 /* Writes the reset that has to accompany the collection tombstone of an expired string. */
 void cake__counter_reset_expired(cake__parts_t *parts);
+/* Finds the anchor for the lease of a string or counter, which is the newest share that adds to its value. A reset or
+ * an expired share would not do, because a node that has only those finds no key. Returns false if there is none. */
+bool cake__counter_find_anchor(cake__parts_t *parts, cake_dot_t *out);
 /* Computes the resets that have to accompany the collection tombstone of a hash or a sorted set. as_of is the timestamp
  * of that tombstone, or CAKE__PENDING. Returns false if the collection has too many records for that. */
 bool cake__counters_prepare_resets(cake__parts_t *parts, cake_hlc_t as_of, cake__buf_t *resets);

@@ -126,12 +126,14 @@ static bool keep_newest(void *arg, const cake__found_t *found)
 }
 
 /* A pending part is replicated together with the lease, so the lease then needs no anchor. */
-static cake_dot_t find_anchor(const cake__parts_t *parts)
+static cake_dot_t find_anchor(cake__parts_t *parts)
 {
     const cake__range_t range = {
         .prefix = cake__record_bytes(&parts->prefix), .most = ANCHOR_RECORDS, .keys_only = true};
     anchor_t anchor = {0};
-    if (parts->txn->has_peers && parts->txn->writes_format_2)
+    if (!parts->txn->has_peers || !parts->txn->writes_format_2)
+        return (cake_dot_t){0};
+    if (parts->kind != CAKE__KEY_STRING || !cake__counter_find_anchor(parts, &anchor.dot))
         cake__txn_scan(parts->txn, &range, NULL, keep_newest, &anchor);
     return anchor.dot;
 }
