@@ -138,7 +138,7 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
     const bool may_be_slow = runner->is_on_worker || listed == NULL || cake__runs_scripts(listed);
     const uint64_t start_ns = may_be_slow ? cake__now_ns(runner->server->store->env) : 0;
     runner->direct.is_full = !cake__upkeep_evict(runner);
-    if (cake__runner_is_entry_full(runner))
+    if (cake__runner_is_entry_full(runner) || runner->direct.dataset->is_broken)
         return false;
     cake__runner_begin_unit(runner);
     runner->author = item->author;

@@ -54,6 +54,24 @@ static void evictions_before_a_slow_transaction_reach_the_log(void **state)
     test_close(&site.test);
 }
 
+/* A rollback that runs out of memory can leave a key that does not exist in the order by expiry time. */
+static void nothing_is_evicted_from_a_broken_dataset(void **state)
+{
+    site_t site = {0};
+    open_full_site(&site);
+    cake__runner_t *runner = server_on(&site, 1)->consistent.runner;
+    cake__dataset_t *dataset = runner->direct.dataset;
+    cake__scored_t stale = {.score = UINT64_MAX - 1, .name = S("missing")};
+    runner->status.settings[CAKE__SETTING_MAX_MEMORY] = 1;
+    runner->status.settings[CAKE__SETTING_POLICY] =
+        (uint64_t)cake__word_among(S("volatile-lru"), cake__eviction_policies);
+    assert_int_equal(cake__order_put(&dataset->pages, &dataset->dbs[0]->by_due, &stale, NULL), 0);
+    dataset->is_broken = true;
+    assert_true(cake__upkeep_evict(runner));
+    assert_int_equal(count_keys(&site, 1), KEYS);
+    test_close(&site.test);
+}
+
 /* Each entry then has room for two evictions, so the command is postponed several times, also on the worker. */
 static void a_command_waits_for_evictions_that_fill_their_entries(void **state)
 {
@@ -137,6 +155,7 @@ int main(void)
     const struct CMUnitTest tests[] = {
         cmocka_unit_test(evictions_before_a_slow_command_reach_the_log),
         cmocka_unit_test(evictions_before_a_slow_transaction_reach_the_log),
+        cmocka_unit_test(nothing_is_evicted_from_a_broken_dataset),
         cmocka_unit_test(a_command_waits_for_evictions_that_fill_their_entries),
         cmocka_unit_test(a_pipeline_ends_when_its_effects_fill_an_entry),
         cmocka_unit_test(a_split_group_serves_reads_and_rejects_writes),

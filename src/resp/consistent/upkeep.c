@@ -86,10 +86,11 @@ static victim_t choose_victim(const cake__runner_t *runner, uint64_t policy)
     return best;
 }
 
+/* The orders of a broken dataset can name keys that do not exist, so nothing is evicted from it. */
 static bool is_over_limit(const cake__runner_t *runner, const cake__dataset_t *dataset)
 {
     const uint64_t limit = runner->status.settings[CAKE__SETTING_MAX_MEMORY];
-    return limit != 0 && !runner->is_split && cake__dataset_bytes(dataset) > limit;
+    return limit != 0 && !runner->is_split && !dataset->is_broken && cake__dataset_bytes(dataset) > limit;
 }
 
 bool cake__upkeep_evict(cake__runner_t *runner)
