@@ -1,0 +1,137 @@
+/* serve_settings.c reads and checks the flags of `datacake serve`. */
+#include "common/text.h"
+#include "input/users_file.h"
+#include "server/addresses.h"
+#include "server/serve_flags.h"
+#include "server/server.h"
+
+#include <strings.h>
+
+#define NAME_MAX_BYTES  63u
+#define VALUE_MAX_MIB   46u /* of the 48 that the store takes at once, as with a bulk's other lines */
+#define PROCESS_MIN_MIB 64u
+
+static int read_tokens(server_t *server)
+{
+    const char *path = args_value(server->args, "http-token", NULL);
+    char message[PLAIN_MESSAGE_MAX];
+    if (path == NULL || tokens_read(path, &server->tokens, message) == 0)
+        return 0;
+    return fail(server->args, EXIT_USAGE, "--http-token %s: %s", path, message);
+}
+
+static int read_users(server_t *server)
+{
+    const char *path = args_value(server->args, "users", NULL);
+    char message[PLAIN_MESSAGE_MAX];
+    if (path != NULL && users_file_read(path, &server->users, message) != 0)
+        return fail(server->args, EXIT_USAGE, "--users %s: %s; see: datacake help user", path, message);
+    server->redis.users = server->users;
+    return 0;
+}
+
+static int read_numbers(server_t *server)
+{
+    const args_t *args = server->args;
+    server->lanes = 1;
+    server->timeout_ms = 2000;
+    server->max_value_mib = 16;
+    server->max_body_mib = 256;
+    server->max_connections = 1024;
+    server->idle_s = 30;
+    server->drain_s = 10;
+    if (!args_has(args, "node-id"))
+        return fail(args, EXIT_USAGE,
+                    "--node-id is required; choose a number from 1 to 65535 that no other node of the cluster uses");
+    if (args_number(args, "node-id", 1, UINT16_MAX, &server->node_id) != 0 ||
+        args_number(args, "lanes", 1, CAKE_STORAGE_LANES_MAX, &server->lanes) != 0 ||
+        args_number(args, "timeout-ms", 1, 3600000, &server->timeout_ms) != 0 ||
+        args_number(args, "max-memory-mib", 1, 1u << 30, &server->max_memory_mib) != 0 ||
+        args_number(args, "max-process-memory-mib", PROCESS_MIN_MIB, 1u << 30, &server->max_process_mib) != 0 ||
+        args_number(args, "max-value-mib", 1, VALUE_MAX_MIB, &server->max_value_mib) != 0 ||
+        args_number(args, "max-body-mib", 4, 1u << 20, &server->max_body_mib) != 0 ||
+        args_number(args, "max-connections", 1, 1u << 20, &server->max_connections) != 0 ||
+        args_number(args, "acceptors-patience-s", 1, 86400, &server->patience_s) != 0 ||
+        args_number(args, "max-tombstones", 1, UINT64_C(1) << 40, &server->max_tombstones) != 0 ||
+        args_number(args, "idle-s", 1, 3600, &server->idle_s) != 0 ||
+        args_number(args, "drain-s", 0, 3600, &server->drain_s) != 0)
+        return EXIT_USAGE;
+    if (server->max_body_mib < server->max_value_mib)
+        return fail(args, EXIT_USAGE, "--max-body-mib must be at least --max-value-mib");
+    return 0;
+}
+
+static int check_name(const args_t *args, const char *flag)
+{
+    const char *name = args_value(args, flag, "default");
+    size_t len = strlen(name);
+    if (len > 0 && len <= NAME_MAX_BYTES && is_utf8_name(name, len))
+        return 0;
+    return fail(args, EXIT_USAGE, "--%s must be 1 to %u bytes of UTF-8 without control characters", flag,
+                NAME_MAX_BYTES);
+}
+
+static const char *const storages[] = {"sqlite", "lmdb", "memory"};
+
+static int read_storage(server_t *server)
+{
+    const args_t *args = server->args;
+    const char *name = args_value(args, "storage", storages[0]);
+    for (size_t i = 0; i < sizeof(storages) / sizeof(storages[0]); i++)
+        if (strcasecmp(name, storages[i]) == 0)
+            server->storage_name = storages[i];
+    if (server->storage_name == NULL)
+        return fail(args, EXIT_USAGE, "--storage must be sqlite, lmdb or memory, not \"%s\"", name);
+    if (!is_in_memory(server) && !args_has(args, "data-dir"))
+        return fail(args, EXIT_USAGE, "--data-dir is required; to run without persistence, use --storage memory");
+    const char *limit = args_has(args, "max-memory-mib") ? "max-memory-mib" : "max-process-memory-mib";
+    if (!is_in_memory(server) && args_has(args, limit))
+        return fail(args, EXIT_USAGE, "--%s requires --storage memory; %s is limited only by disk space", limit,
+                    server->storage_name);
+    if (args_has(args, "max-memory-mib") && args_has(args, "max-process-memory-mib"))
+        return fail(args, EXIT_USAGE, "--max-memory-mib and --max-process-memory-mib cannot be used together");
+    return 0;
+}
+
+int server_read_flags(server_t *server)
+{
+    const args_t *args = server->args;
+    const char *level = args_value(args, "log-level", "info"), *format = args_value(args, "log-format", "text");
+    server->log.is_json = strcasecmp(format, "json") == 0;
+    if (log_level_parse(level, &server->log.least) != 0)
+        return fail(args, EXIT_USAGE, "--log-level must be debug, info, warn or error, not \"%s\"", level);
+    if (!server->log.is_json && strcasecmp(format, "text") != 0)
+        return fail(args, EXIT_USAGE, "--log-format must be text or json, not \"%s\"", format);
+    const char *acceptors = args_value(args, "acceptors", "auto");
+    server->has_manual_acceptors = strcasecmp(acceptors, "manual") == 0;
+    if (!server->has_manual_acceptors && strcasecmp(acceptors, "auto") != 0)
+        return fail(args, EXIT_USAGE, "--acceptors must be auto or manual, not \"%s\"; see: datacake help acceptors",
+                    acceptors);
+    if (read_storage(server) != 0)
+        return EXIT_USAGE;
+    if (args_values(args, "seed", NULL, 0) > SEEDS_MAX)
+        return fail(args, EXIT_USAGE, "too many --seed flags; the maximum is %u", SEEDS_MAX);
+    if (args_values(args, "http-name", server->http_names + 1, HTTP_NAMES_MAX) > HTTP_NAMES_MAX)
+        return fail(args, EXIT_USAGE, "too many --http-name flags; the maximum is %u", HTTP_NAMES_MAX);
+    server->http_names[0] = args_value(args, "http", DEFAULT_HTTP_ADDRESS);
+    server->hook = log_hook(&server->log);
+    int err = addresses_check_syntax(args);
+    if (err == 0)
+        err = check_name(args, "cluster-id");
+    if (err == 0)
+        err = check_name(args, "data-center");
+    if (err == 0)
+        err = read_numbers(server);
+    if (err == 0)
+        err = read_users(server);
+    if (err == 0)
+        err = redis_read(args, &server->redis);
+    if (err == 0 && (security_read(&server->security, args) != 0 ||
+                     security_read_http(&server->security, args, &server->certificate) != 0))
+        err = fail(args, EXIT_USAGE, "%s", server->security.message);
+    if (err == 0) {
+        security_warn(args, &server->log);
+        server->scheme = server->certificate == NULL ? "http" : "https";
+    }
+    return err != 0 ? err : read_tokens(server);
+}

@@ -1,0 +1,63 @@
+/* server.h declares the state of `datacake serve`, which three files share:
+ *
+ *   serve_settings.c  reads the flags    serve.c  opens and closes the parts    serve_signals.c  runs until a signal */
+#ifndef DATACAKE_SERVER_SERVER_H
+#define DATACAKE_SERVER_SERVER_H
+
+#include "command.h"
+#include "input/token.h"
+#include "server/datadir.h"
+#include "server/http.h"
+#include "server/http_diagnosis.h"
+#include "server/redis.h"
+#include "server/security.h"
+
+#include <signal.h>
+#include <string.h>
+
+#include <openssl/ssl.h>
+
+#define SEEDS_MAX 64u
+
+typedef struct server {
+    const args_t *args;
+    log_t log;
+    cake_log_t hook;
+    datadir_t datadir;
+    cake_env_t *env;
+    cake_storage_t *storage; /* until the store or the registers have it */
+    cake_node_t *node;
+    cake_store_t *store;
+    cake_registers_t *registers; /* NULL: there was no room for them */
+    unsigned max_workers;
+    bool has_manual_acceptors;
+    uint64_t patience_s, max_tombstones; /* 0: the default */
+    http_t *http;
+    diagnosis_t diagnosis;
+    uint64_t wanted_files; /* This open file limit would allow all configured connections. */
+    int http_socket;       /* -1: none, or the HTTP side's */
+    char http_address[HTTPD_ADDRESS_MAX];
+    const char *http_names[HTTP_NAMES_MAX + 2]; /* the host of --http first, NULL at the end */
+    const char *storage_name;
+    tokens_t tokens;
+    cake_users_t *users;  /* NULL: none */
+    security_t security;  /* of the start */
+    SSL_CTX *certificate; /* of the start; NULL: plain HTTP */
+    redis_flags_t redis;
+    char redis_address[CAKE_ADDR_TEXT_MAX];
+    const char *scheme; /* http, or https by that certificate */
+    uint64_t node_id, lanes, timeout_ms, max_memory_mib, max_process_mib, max_value_mib, max_body_mib, max_connections,
+        idle_s, drain_s;
+} server_t;
+
+static inline bool is_in_memory(const server_t *server)
+{
+    return strcmp(server->storage_name, "memory") == 0;
+}
+
+/* These functions return an exit status, and have printed a message if the status is not 0. */
+int server_read_flags(server_t *server);
+int server_fail_duplicate(server_t *server);
+int server_run(server_t *server, const sigset_t *signals);
+
+#endif
