@@ -131,15 +131,18 @@ cake_layer(raft USES base)
 cake_layer(group USES base env hlc gossip rpc node crdt storage store paxos register raft LINKS cake::XXHASH
            TESTS_USE simenv)
 
+cake_layer(cluster HEADERS cluster health USES base env hlc gossip rpc node crdt storage store paxos register raft group
+           TESTS_USE simenv)
+
 cake_layer(users USES base LINKS cake::OPENSSL)
 
 cake_layer(rdb USES base)
 
 cake_layer(resp ROOMS protocol commands clients scripts consistent HEADERS redis consistent
-           USES base env hlc gossip crdt rpc node storage store types paxos register raft group users rdb
+           USES base env hlc gossip crdt rpc node storage store types paxos register raft group cluster users rdb
            LINKS cake::LUA cake::OPENSSL m TESTS_USE simenv)
 
-cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types paxos register group resp simenv
+cake_layer(sim USES base env hlc gossip rpc node crdt storage disk sqlite store types paxos register group cluster resp simenv
            LINKS cake::SQLITE)
 
 cake_libraries()

@@ -115,7 +115,7 @@ function(cake_libraries)
 
   cake_library(datacake-crdt LAYERS base hlc crdt
     DESCRIPTION "Hybrid logical clock and replicated set of Datacake, alone")
-  cake_library(datacake LAYERS base hlc crdt env view rpc gossip storage disk node store types paxos register raft group users rdb resp uv
+  cake_library(datacake LAYERS base hlc crdt env view rpc gossip storage disk node store types paxos register raft group cluster users rdb resp uv
     DESCRIPTION "Eventually consistent distributed systems: membership, RPC and replicated keyspaces"
     LINKS cake::UV cake::NGHTTP2 cake::OPENSSL cake::ZSTD cake::XXHASH cake::LUA m pthread
     PKG libuv libnghttp2 openssl libzstd libxxhash lua5.1-cjson lua5.1-bitop lua5.1

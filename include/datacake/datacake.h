@@ -2,6 +2,7 @@
 #ifndef DATACAKE_DATACAKE_H
 #define DATACAKE_DATACAKE_H
 
+#include <datacake/cluster.h>
 #include <datacake/consistent.h>
 #include <datacake/env.h>
 #include <datacake/hlc.h>

@@ -21,6 +21,12 @@ static cake__node_extension_t *find_extension(cake_node_t *node, const char *nam
     return NULL;
 }
 
+void *cake__node_extension_arg(cake_node_t *node, const char *name)
+{
+    const cake__node_extension_t *entry = find_extension(node, name);
+    return entry == NULL || entry->is_stopping ? NULL : entry->arg;
+}
+
 /* An extension has stopped. If the node is stopping, the next one is asked to stop only now. */
 static void on_stopped(void *arg)
 {

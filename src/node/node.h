@@ -287,6 +287,8 @@ void cake__channels_lend_tls(cake_node_t *node);
 void cake__channels_reset(cake_node_t *node); /* their calls end at once */
 void cake__channels_close(cake_node_t *node);
 
+/* Returns the argument of an extension, or NULL if the extension is missing or stopping. Loop thread. */
+void *cake__node_extension_arg(cake_node_t *node, const char *name);
 void cake__extensions_stop(cake_node_t *node);  /* calls cake__extensions_stopped once all have */
 void cake__extensions_hurry(cake_node_t *node); /* stops the application's last one before its time */
 void cake__extensions_stopped(cake_node_t *node);

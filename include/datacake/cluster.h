@@ -1,0 +1,106 @@
+/* datacake/cluster.h declares the operations that change a cluster as a whole. Each operation covers the store, the
+ * registers and the groups that are open on the nodes, and runs through any member.
+ *
+ * An operation can be repeated after a timeout or a crash. The repetition continues the work, or finds it done. */
+#ifndef DATACAKE_CLUSTER_H
+#define DATACAKE_CLUSTER_H
+
+#include <datacake/health.h>
+
+#ifdef __cplusplus
+extern "C" {
+#endif
+
+/* These are the actions of cake_cluster_operate. */
+typedef enum cake_cluster_action {
+    /* This action waits until the calling node gives the signal. */
+    CAKE_CLUSTER_WAIT = 1,
+    /* This action removes node_id from the cluster, and moves its votes to other nodes. The node must be stopped unless
+     * drain is set. If no node can take over the votes, the quorums shrink, which requires confirm. */
+    CAKE_CLUSTER_FORGET,
+    /* This action changes the number of voters to count. If group is set, it changes only that group. */
+    CAKE_CLUSTER_REPLICAS,
+    /* This action continues the cluster on its live nodes after a majority has been lost. It can lose acknowledged
+     * writes, and therefore requires confirm. If a group is split, keep_id selects the side that survives. */
+    CAKE_CLUSTER_RECOVER
+} cake_cluster_action_t;
+
+/* This struct describes an operation. Initialize it with CAKE_CLUSTER_OPERATION_INIT. An action ignores the members
+ * that it does not mention, except for the timeout and the callbacks. */
+typedef struct cake_cluster_operation {
+    /* CAKE_CLUSTER_OPERATION_INIT sets this member to the size of the struct. */
+    size_t size;
+    /* This member selects the action. It is required. */
+    cake_cluster_action_t action;
+    /* This is the signal to wait for. Default: CAKE_SIGNAL_READY. */
+    cake_signal_t signal;
+    /* This is the ID of a node. */
+    uint16_t node_id;
+    /* If this member is true, the node may be running, and delivers its queued writes before it leaves. */
+    bool drain;
+    /* This member permits a step that can lose data or fault tolerance. */
+    bool confirm;
+    /* This is a number of voters. */
+    uint32_t count;
+    /* This is the name of a group, or NULL. */
+    const char *group;
+    /* This is the ID of a group, as in cake_group_state_t, or 0. */
+    uint64_t keep_id;
+    /* The operation fails with CAKE_ETIMEDOUT after this time. Default: 5 minutes. */
+    uint64_t timeout_ms;
+    /* If this callback is set, the event loop thread calls it with a sentence whenever the operation waits for
+     * something new. The sentence is valid until the callback returns. The callback must not block. */
+    void (*on_progress)(const char *message, void *arg);
+    /* If this callback is set, the event loop thread calls it regularly. The result true ends the operation with
+     * CAKE_ECANCELED, but does not undo its steps. The callback must not block. */
+    bool (*is_canceled)(void *arg);
+    /* This pointer is passed to on_progress and is_canceled. */
+    void *arg;
+} cake_cluster_operation_t;
+
+/* This macro initializes a cake_cluster_operation_t. */
+#define CAKE_CLUSTER_OPERATION_INIT CAKE_SIZED(cake_cluster_operation_t)
+
+/* This is the size of the message of an outcome, including the final zero byte. */
+#define CAKE_CLUSTER_MESSAGE_MAX 2048u
+
+/* This struct receives the outcome of an operation. Initialize it with CAKE_CLUSTER_OUTCOME_INIT. */
+typedef struct cake_cluster_outcome {
+    /* CAKE_CLUSTER_OUTCOME_INIT sets this member to the size of the struct. */
+    size_t size;
+    /* This member is true if the operation has changed nothing, and would proceed with confirm. */
+    bool needs_confirm;
+    /* This text says what the operation has done, or why it has failed and what to do. It may have several lines. */
+    char message[CAKE_CLUSTER_MESSAGE_MAX];
+} cake_cluster_outcome_t;
+
+/* This macro initializes a cake_cluster_outcome_t. */
+#define CAKE_CLUSTER_OUTCOME_INIT CAKE_SIZED(cake_cluster_outcome_t)
+
+/* Runs an operation to its end. outcome may be NULL.
+ *
+ * The call blocks. Returns 0 or one of these errors:
+ *
+ * - CAKE_ECONFLICT: The state of the cluster forbids the operation, or the operation needs confirm.
+ * - CAKE_ENOTFOUND: The node or the group does not exist.
+ * - CAKE_ENOTENOUGHNODES: Too few nodes are up.
+ * - CAKE_EVERSION: A member runs a version before 0.4.0.
+ * - CAKE_ETIMEDOUT or CAKE_ECANCELED: The operation is unfinished. Repeat it to continue.
+ * - CAKE_EBUSY: The node is already running 64 operations.
+ * - CAKE_EINVAL, CAKE_ENOMEM, CAKE_ECLOSED or CAKE_EDEADLK. */
+CAKE_API int cake_cluster_operate(cake_node_t *node, const cake_cluster_operation_t *operation,
+                                  cake_cluster_outcome_t *outcome);
+
+/* A function of this type receives the result of an operation on the event loop thread. *outcome is valid only until
+ * the function returns. */
+typedef void (*cake_cluster_outcome_fn)(int err, const cake_cluster_outcome_t *outcome, void *arg);
+
+/* Starts an operation from any thread, and copies *operation. If the call returns 0, fn later receives the result that
+ * cake_cluster_operate would return. Otherwise, fn is not called. */
+CAKE_API int cake_cluster_operate_async(cake_node_t *node, const cake_cluster_operation_t *operation,
+                                        cake_cluster_outcome_fn fn, void *arg);
+
+#ifdef __cplusplus
+}
+#endif
+#endif

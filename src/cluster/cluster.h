@@ -1,0 +1,24 @@
+/* The cluster layer presents the store, the registers and the groups as one cluster. It has no protocol of its own,
+ * and no program opens it: each call finds the parts that are open on the node.
+ *
+ *   parts.c      finds the open parts          operation.c  runs an operation step by step
+ *   wait.c, forget.c, replicas.c, recover.c    the steps of the four actions */
+#ifndef CAKE_CLUSTER_CLUSTER_H
+#define CAKE_CLUSTER_CLUSTER_H
+
+#include <datacake/cluster.h>
+#include <datacake/group.h>
+
+#include "node/node.h"
+
+/* A part is NULL if it is not open, or is closing. */
+typedef struct cake__cluster_parts {
+    cake_store_t *store;
+    cake_registers_t *registers;
+    cake_groups_t *groups;
+} cake__cluster_parts_t;
+
+/* The caller runs on the event loop thread, and may use the parts until it returns to the event loop. */
+cake__cluster_parts_t cake__cluster_parts(cake_node_t *node);
+
+#endif

@@ -1,0 +1,269 @@
+/* operation.c runs the steps of operations, and ends an operation on a timeout, a cancellation or the node's stop. */
+#include "cluster/operation.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+
+#define EXTENSION          "datacake.operations"
+#define TICK_MS            50u
+#define DEFAULT_TIMEOUT_MS 300000u
+
+/* The first operation of a node adds this extension, so that the node's stop waits for the operations. */
+typedef struct cake__operations {
+    cake_node_t *node;
+    size_t count;
+    cake_event_fn stopped; /* This callback is set while the extension stops. */
+    void *stopped_arg;
+} operations_t;
+
+static void format_line(char *text, size_t size, const char *format, va_list arguments)
+{
+    size_t len = strlen(text);
+    if (len > 0 && len + 1 < size)
+        text[len++] = '\n';
+    vsnprintf(text + len, size - len, format, arguments);
+}
+
+int cake__operation_say(cake__operation_t *operation, int result, const char *format, ...)
+{
+    va_list arguments;
+    va_start(arguments, format);
+    format_line(operation->outcome.message, sizeof operation->outcome.message, format, arguments);
+    va_end(arguments);
+    return result;
+}
+
+int cake__operation_wait(cake__operation_t *operation, const char *format, ...)
+{
+    char progress[sizeof operation->progress] = "";
+    va_list arguments;
+    va_start(arguments, format);
+    format_line(progress, sizeof progress, format, arguments);
+    va_end(arguments);
+    if (strcmp(progress, operation->progress) == 0)
+        return CAKE__OPERATION_WAITS;
+    memcpy(operation->progress, progress, sizeof progress);
+    if (operation->request.on_progress != NULL)
+        operation->request.on_progress(progress, operation->request.arg);
+    return CAKE__OPERATION_WAITS;
+}
+
+int cake__operation_ask_to_confirm(cake__operation_t *operation)
+{
+    operation->outcome.needs_confirm = true;
+    return CAKE_ECONFLICT;
+}
+
+void cake__operation_begin_call(cake__operation_t *operation)
+{
+    operation->pending++;
+}
+
+void cake__operation_end_call(cake__operation_t *operation)
+{
+    operation->pending--;
+}
+
+/* ---- Steps ------------------------------------------------------------------------------------------------------- */
+
+static void stop_if_idle(operations_t *all)
+{
+    if (all->stopped == NULL || all->count > 0)
+        return;
+    const cake_event_fn stopped = all->stopped;
+    void *stopped_arg = all->stopped_arg;
+    cake__free(all->node->alloc, all);
+    stopped(stopped_arg);
+}
+
+static void finish(cake__operation_t *operation)
+{
+    operations_t *all = operation->all;
+    if (operation->action->release != NULL)
+        operation->action->release(operation);
+    if (operation->result != 0 && operation->outcome.message[0] == 0)
+        cake__operation_say(operation, 0, "%s", cake_strerror(operation->result));
+    operation->fn(operation->result, &operation->outcome, operation->arg);
+    cake__free(all->node->alloc, operation);
+    all->count--;
+    stop_if_idle(all);
+}
+
+static int interrupt(cake__operation_t *operation, int err, const char *cause)
+{
+    return cake__operation_say(operation, err, "%s%s%s", cause, operation->progress[0] != 0 ? ": " : "",
+                               operation->progress);
+}
+
+/* The timeout is checked after the step, so that even the shortest timeout allows one step. */
+static int advance(cake__operation_t *operation)
+{
+    const cake_cluster_operation_t *request = &operation->request;
+    if (operation->all->stopped != NULL)
+        return interrupt(operation, CAKE_ECLOSED, "the node stopped before the operation had finished");
+    if (request->is_canceled != NULL && request->is_canceled(request->arg))
+        return interrupt(operation, CAKE_ECANCELED, "the operation was canceled");
+    operation->parts = cake__cluster_parts(operation->node);
+    const int result = operation->pending > 0 ? CAKE__OPERATION_WAITS : operation->action->step(operation);
+    if (result == CAKE__OPERATION_WAITS && cake__now_ns(operation->node->env) >= operation->deadline_ns)
+        return interrupt(operation, CAKE_ETIMEDOUT, "the operation timed out");
+    return result;
+}
+
+static void on_tick(void *arg)
+{
+    cake__operation_t *operation = arg;
+    if (operation->result == CAKE__OPERATION_WAITS) {
+        operation->result = advance(operation);
+        if (operation->result != CAKE__OPERATION_WAITS && operation->pending > 0 && operation->action->cancel != NULL)
+            operation->action->cancel(operation);
+    }
+    if (operation->result == CAKE__OPERATION_WAITS || operation->pending > 0)
+        cake__timer_arm_ms(operation->node->env, &operation->tick, TICK_MS);
+    else
+        finish(operation);
+}
+
+/* ---- Starting ---------------------------------------------------------------------------------------------------- */
+
+static int start_extension(cake_node_t *node, void *arg)
+{
+    return 0;
+}
+
+static void stop_extension(cake_node_t *node, void *arg, cake_event_fn stopped, void *stopped_arg)
+{
+    operations_t *all = arg;
+    all->stopped = stopped;
+    all->stopped_arg = stopped_arg;
+    stop_if_idle(all);
+}
+
+static int find_operations(cake_node_t *node, operations_t **out)
+{
+    static const cake_extension_t extension = {EXTENSION, start_extension, stop_extension};
+    if (cake__node_is_stopping(node))
+        return CAKE_ECLOSED;
+    operations_t *all = *out = cake__node_extension_arg(node, EXTENSION);
+    if (all != NULL)
+        return 0;
+    all = *out = cake__calloc(node->alloc, 1, sizeof *all);
+    if (all == NULL)
+        return CAKE_ENOMEM;
+    all->node = node;
+    const int err = cake_node_add_extension(node, &extension, all);
+    if (err != 0)
+        cake__free(node->alloc, all);
+    return err;
+}
+
+static const cake__cluster_action_t *find_action(cake_cluster_action_t action)
+{
+    switch (action) {
+    case CAKE_CLUSTER_WAIT:
+        return &cake__cluster_wait;
+    case CAKE_CLUSTER_FORGET:
+        return &cake__cluster_forget;
+    case CAKE_CLUSTER_REPLICAS:
+        return &cake__cluster_replicas;
+    case CAKE_CLUSTER_RECOVER:
+        return &cake__cluster_recover;
+    }
+    return NULL;
+}
+
+typedef struct {
+    cake_node_t *node;
+    const cake_cluster_operation_t *request;
+    cake_cluster_outcome_fn fn;
+    void *arg;
+} operation_start_t;
+
+typedef struct {
+    cake__operation_t operation;
+    max_align_t state[];
+} operation_block_t;
+
+static int start_operation(void *arg)
+{
+    const operation_start_t *start = arg;
+    cake_node_t *node = start->node;
+    cake_cluster_operation_t request;
+    if (start->request == NULL || cake__options_copy(&request, sizeof request, start->request) != 0)
+        return CAKE_EINVAL;
+    const cake__cluster_action_t *action = find_action(request.action);
+    if (action == NULL || (request.group != NULL && strlen(request.group) > CAKE_GROUP_NAME_MAX))
+        return CAKE_EINVAL;
+    operations_t *all;
+    const int err = find_operations(node, &all);
+    if (err != 0 || all->count == CAKE__OPERATIONS_MAX)
+        return err != 0 ? err : CAKE_EBUSY;
+    operation_block_t *block = cake__calloc(node->alloc, 1, sizeof *block + action->state_size);
+    if (block == NULL)
+        return CAKE_ENOMEM;
+    cake__operation_t *operation = &block->operation;
+    *operation = (cake__operation_t){
+        .node = node,
+        .request = request,
+        .started_ns = cake__now_ns(node->env),
+        .state = block->state,
+        .all = all,
+        .action = action,
+        .tick = CAKE_TIMER_INIT(on_tick, operation),
+        .deadline_ns = cake__deadline_ns(node->env, request.timeout_ms != 0 ? request.timeout_ms : DEFAULT_TIMEOUT_MS),
+        .result = CAKE__OPERATION_WAITS,
+        .outcome = CAKE_CLUSTER_OUTCOME_INIT,
+        .fn = start->fn,
+        .arg = start->arg};
+    if (request.group != NULL)
+        operation->request.group = memcpy(operation->group, request.group, strlen(request.group) + 1);
+    all->count++;
+    cake__timer_arm_ms(node->env, &operation->tick, 0);
+    return 0;
+}
+
+int cake_cluster_operate_async(cake_node_t *node, const cake_cluster_operation_t *operation, cake_cluster_outcome_fn fn,
+                               void *arg)
+{
+    operation_start_t start = {node, operation, fn, arg};
+    return fn == NULL ? CAKE_EINVAL : cake__node_call(node, start_operation, &start);
+}
+
+/* ---- The blocking call ------------------------------------------------------------------------------------------- */
+
+typedef struct {
+    cake_env_t *env;
+    cake_gate_t gate;
+    int err;
+    cake_cluster_outcome_t outcome;
+} operation_waiter_t;
+
+static void wake_waiter(int err, const cake_cluster_outcome_t *outcome, void *arg)
+{
+    operation_waiter_t *waiter = arg;
+    waiter->err = err;
+    waiter->outcome = *outcome;
+    waiter->env->ops->gate_open(waiter->env, &waiter->gate);
+}
+
+int cake_cluster_operate(cake_node_t *node, const cake_cluster_operation_t *operation, cake_cluster_outcome_t *outcome)
+{
+    if (outcome != NULL && outcome->size < sizeof *outcome)
+        return CAKE_EINVAL;
+    operation_waiter_t waiter = {.outcome = CAKE_CLUSTER_OUTCOME_INIT};
+    int err = cake__node_hold(node);
+    if (err == 0) {
+        operation_start_t start = {node, operation, wake_waiter, &waiter};
+        waiter.env = node->env;
+        err = cake__run_and_wait(node->env, start_operation, &start, &waiter.gate);
+        cake__node_release(node);
+    }
+    if (err != 0)
+        snprintf(waiter.outcome.message, sizeof waiter.outcome.message, "cannot start the operation: %s",
+                 cake_strerror(err));
+    if (outcome != NULL) {
+        waiter.outcome.size = outcome->size;
+        *outcome = waiter.outcome;
+    }
+    return err != 0 ? err : waiter.err;
+}
