@@ -372,6 +372,11 @@ int args_number(const args_t *args, const char *name, uint64_t least, uint64_t m
                 (unsigned long long)least, (unsigned long long)most, text);
 }
 
+uint64_t parse_group_id(const char *text)
+{
+    return strlen(text) == 16 && strspn(text, "0123456789abcdefABCDEF") == 16 ? strtoull(text, NULL, 16) : 0;
+}
+
 int args_time(const args_t *args, const char *name, uint64_t least_ms, uint64_t most_ms, uint64_t *ms)
 {
     const char *text = args_value(args, name, NULL);

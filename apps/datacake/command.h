@@ -75,6 +75,8 @@ int args_number(const args_t *args, const char *name, uint64_t least, uint64_t m
 int args_time(const args_t *args, const char *name, uint64_t least_ms, uint64_t most_ms, uint64_t *ms);
 /* 0 or -1; text may have a unit of that flag, as 30m. */
 int args_read_number(const char *name, const char *text, uint64_t least, uint64_t most, uint64_t *out);
+/* Returns the ID of a group, which is written as 16 hexadecimal digits, or 0 if the text is not such an ID. */
+uint64_t parse_group_id(const char *text);
 int parse_number(const char *text, uint64_t least, uint64_t most, uint64_t *out); /* 0 or -1; decimal digits only */
 
 /* One line on standard error: "datacake NAME: ...". Returns status. */
@@ -92,7 +94,7 @@ extern const command_t serve_command, put_command, expire_command, drop_command,
     keyspaces_command, import_command, export_command, members_command, status_command, watch_command, verify_command,
     forget_command, demo_command, bench_command, sim_command, keygen_command, backup_command, restore_command,
     count_command, user_command, register_command, lock_command, acceptors_command, groups_command, manual_command,
-    migrate_command, doctor_command;
+    migrate_command, doctor_command, wait_command, replicas_command, recover_command;
 
 extern const command_t *const commands[]; /* ends with NULL */
 extern const char exit_status_help[];

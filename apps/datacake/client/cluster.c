@@ -1,4 +1,4 @@
-/* cluster.c: members, status, verify, forget, acceptors: what a node knows of its cluster, and what an operator asks of
+/* cluster.c: members, status, verify, acceptors: what a node knows of its cluster, and what an operator asks of
  * it. */
 #include "client/ask.h"
 #include "common/lines.h"
@@ -236,21 +236,6 @@ static int run_verify(const args_t *args)
     return status;
 }
 
-static int run_forget(const args_t *args)
-{
-    char path[64];
-    uint64_t id;
-    json_t *root;
-    if (parse_number(args->operands[0], 1, UINT16_MAX, &id) != 0)
-        return fail(args, EXIT_USAGE, "the node ID must be a number from 1 to 65535, not \"%s\"", args->operands[0]);
-    snprintf(path, sizeof(path), "/members/%llu", (unsigned long long)id);
-    int status = ask(args, "DELETE", path, &root);
-    if (root != NULL && !args_has(args, "json"))
-        printf("node %llu was removed from the cluster\n", (unsigned long long)id);
-    json_decref(root);
-    return status;
-}
-
 /* "1,2,3" or "auto", as the node takes it. */
 static int read_acceptors(const args_t *args, const char *given, text_t *body)
 {
@@ -336,15 +321,4 @@ const command_t verify_command = {
     .flags = cluster_flags,
     .is_patient = true,
     .run = run_verify,
-};
-const command_t forget_command = {
-    .name = "forget",
-    .operands = "NODE_ID",
-    .least = 1,
-    .most = 1,
-    .summary = "remove (decommission) a node that is permanently down",
-    .details = "The removed node no longer counts as a replica for quorums and other consistency levels. Stop the\n"
-               "node before you remove it.",
-    .flags = cluster_flags,
-    .run = run_forget,
 };

@@ -211,6 +211,11 @@ httpd_next_t request_answer_error(request_t *request)
     return request_json(request, status, body, request->answer.timestamp);
 }
 
+unsigned request_error_status(int err)
+{
+    return row_of(err).status;
+}
+
 const char *request_error_code(int err)
 {
     return row_of(err).code;

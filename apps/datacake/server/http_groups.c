@@ -287,12 +287,6 @@ typedef struct {
     cake_groups_outcome_t outcome;
 } group_operation_t;
 
-/* An ID is a string, because JSON numbers cannot hold 64 bits. Returns 0 if the text is not an ID. */
-static uint64_t parse_group_id(const char *text)
-{
-    return strlen(text) == 16 && strspn(text, "0123456789abcdefABCDEF") == 16 ? strtoull(text, NULL, 16) : 0;
-}
-
 /* Reads the fields that the action requires. Returns NULL, or an example of a valid body if the body is invalid. */
 static const char *read_operation(json_t *body, cake_groups_operation_t *operation)
 {

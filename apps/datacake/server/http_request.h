@@ -253,6 +253,7 @@ httpd_next_t request_stream(request_t *request, const char *type, httpd_stream_f
                             void (*free_arg)(void *arg));
 httpd_next_t request_error(request_t *request, int err, const char *message);
 const char *request_error_code(int err);
+unsigned request_error_status(int err);
 httpd_next_t request_answer_error(request_t *request); /* of request->answer */
 json_t *request_error_body(const request_t *request, unsigned *status);
 

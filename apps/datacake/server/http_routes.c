@@ -1,5 +1,6 @@
 /* http_routes.c: what the server answers to, in one table. */
 #include "server/http_backup.h"
+#include "server/http_cluster.h"
 #include "server/http_consistent.h"
 #include "server/http_diagnosis.h"
 #include "server/http_page.h"
@@ -89,6 +90,15 @@ static const char *const group_queries[] = {"prefix", "unhealthy", NULL};
         .body = kv_take_body, .finish = finish_, .end = groups_end_operation                                           \
     }
 
+static const char *const progress_queries[] = {"progress", NULL};
+
+/* These routes pass a JSON body to cake_cluster_operate. */
+#define CLUSTER_OPERATION_ROUTE(path_, finish_)                                                                        \
+    {                                                                                                                  \
+        .path = (path_), .method = METHOD_POST, .access = CAKE_ACCESS_ADMIN, .max_body_bytes = 4096,                   \
+        .queries = progress_queries, .body = kv_take_body, .finish = (finish_), .end = cluster_end_operation           \
+    }
+
 const route_t http_routes[] = {
     {.path = "/", .method = METHOD_GET, .is_open = true, .finish = info_page},
     {.path = "/ui/{}", .method = METHOD_GET, .is_open = true, .finish = page_get_file},
@@ -99,6 +109,9 @@ const route_t http_routes[] = {
     {.path = "/metrics", .method = METHOD_GET, .access = CAKE_ACCESS_STATUS, .finish = info_metrics},
     {.path = "/members", .method = METHOD_GET, .access = CAKE_ACCESS_STATUS, .finish = info_members},
     {.path = "/members/{}", .method = METHOD_DELETE, .access = CAKE_ACCESS_ADMIN, .finish = job_forget},
+    CLUSTER_OPERATION_ROUTE("/cluster/forget", cluster_forget),
+    CLUSTER_OPERATION_ROUTE("/cluster/replicas", cluster_replicas),
+    CLUSTER_OPERATION_ROUTE("/cluster/recover", cluster_recover),
     {.path = "/status", .method = METHOD_GET, .access = CAKE_ACCESS_STATUS, .finish = info_status},
     {.path = "/verify",
      .method = METHOD_POST,
