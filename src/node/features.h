@@ -30,7 +30,9 @@
  *                     what is older of a collection (store/documents/wipe.h)
  *   SUMS              notes that a keyspace has shares of fields or scores (types/encoding/element.h)
  *   FORMAT_2          reads format 2 of collection tombstones and TTLs, and allows counter shares to be reclaimed
- *                     (docs/internals/types.md) */
+ *                     (docs/internals/types.md)
+ *   VOTERS            honors the cluster record (register/record.h), and reads replica counts in the logs of groups
+ *   FEEDS             answers the records LISTEN and RECEIPT of the groups (group/feed.h, group/stream.c) */
 #define CAKE__FEATURES(X)                                                                                              \
     X(TELLS, 0, "versions")                                                                                            \
     X(SETTLES, 1, "settling")                                                                                          \
@@ -41,7 +43,9 @@
     X(DEADLINES, 6, "documents with a TTL")                                                                            \
     X(DROPS, 7, "keyspace drops and collection tombstones")                                                            \
     X(SUMS, 8, "increments of fields and scores")                                                                      \
-    X(FORMAT_2, 9, "format 2 of collection tombstones and TTLs")
+    X(FORMAT_2, 9, "format 2 of collection tombstones and TTLs")                                                       \
+    X(VOTERS, 19, "draining and replica counts")                                                                       \
+    X(FEEDS, 22, "feeds of effects, and receipts for large records")
 
 typedef enum cake__feature {
 #define CAKE__FEATURE_ENUM(name, bit, text) CAKE__FEATURE_##name = (bit),
