@@ -130,7 +130,8 @@ static void check_conflicts(cake__db_t *db, const cake__owner_t *owner, const ca
     cake__reclaimer_check_conflicts(db->reclaimer, owner, change, entry != NULL ? entry->has : 0);
 }
 
-/* A DEL during a repair may have left a lease without a mark (cake__elements_delete_seen). */
+/* A DEL during a repair cannot always mark the lease of the collection as emptied (cake__elements_delete_seen).
+ * The reclaimer therefore checks whether a lease has outlived its elements. */
 static void check_leases(const cake__db_t *db, cake_slice_t key)
 {
     for (cake__key_kind_t kind = CAKE__KEY_HASH; kind <= CAKE__KEY_LIST; kind++)

@@ -19,7 +19,7 @@ typedef struct cake__dead_keys {
     uint64_t repairs;           /* Watches do not report a repair or a drop, so either one discards the ranges. */
     cake_hlc_t cleared_below;
     size_t run_cost;  /* The current run has cost as much as this many keys. The value 0 means that there is none. */
-    uint64_t run_ms;  /* The keys of the run were dead at this time. They may not have expired at an earlier time. */
+    uint64_t run_ms;  /* All keys of the run had expired by this time, so only later reads may skip the run. */
     bool is_end_dead; /* The walk has examined the key at run_end. Otherwise it has only skipped to that key. */
     cake__record_key_t run_start, run_end;
 } cake__dead_keys_t;
