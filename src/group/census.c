@@ -37,12 +37,34 @@ static bool is_live_peer(const cake_node_t *node, const cake_member_t *member)
     return member->node_id != node->id && cake__member_is_live(member);
 }
 
+static uint64_t hash_run(uint16_t node_id, uint64_t generation)
+{
+    return cake__mix64(generation ^ cake__mix64(node_id));
+}
+
+static bool has_announced(const cake_groups_t *groups, uint16_t node_id)
+{
+    size_t len = 0;
+    return cake_node_published(groups->node, node_id, CAKE__GROUPS, NULL, &len) != CAKE_ENOTFOUND;
+}
+
 uint64_t cake__census_count_live(const cake_groups_t *groups)
 {
     uint64_t count = 1;
     for (size_t i = 0; i < groups->node->told_count; i++)
         count += is_live_peer(groups->node, &groups->node->told[i].member);
     return count;
+}
+
+uint64_t cake__census_hash_live(const cake_groups_t *groups)
+{
+    uint64_t hash = 0;
+    for (size_t i = 0; i < groups->node->told_count; i++) {
+        const cake_member_t *member = &groups->node->told[i].member;
+        if (is_live_peer(groups->node, member))
+            hash += hash_run(member->node_id, member->generation) * (has_announced(groups, member->node_id) ? 3 : 1);
+    }
+    return hash | 1;
 }
 
 cake__delay_t cake__census_find_starting(const cake_groups_t *groups)
@@ -103,12 +125,10 @@ static void note_progress(const census_call_t *call, cake__inventory_progress_t 
 static void note_hostless(const census_call_t *call)
 {
     cake__census_t *census = &call->groups->inventory->census;
-    char kinds[1];
-    size_t len = sizeof kinds;
-    if (cake_node_published(call->groups->node, call->node_id, CAKE__GROUPS, kinds, &len) != CAKE_ENOTFOUND)
+    if (has_announced(call->groups, call->node_id))
         note_delay(&census->absent, CAKE__DELAY_STARTING, call->node_id);
     census->hostless = call->node_id;
-    census->hostless_hash += cake__mix64(call->generation ^ cake__mix64(call->node_id));
+    census->hostless_hash += hash_run(call->node_id, call->generation);
 }
 
 static void finish_census(cake_groups_t *groups)

@@ -64,6 +64,8 @@ static void follow_history(cake_groups_t *groups)
     inventory->history = history;
     inventory->history_ns = groups->now_ns;
     inventory->is_rescued = acceptors->epoch >> 32 != 0;
+    const bool is_founded = !inventory->is_rescued && groups->options.registers->is_founder;
+    inventory->founders_hash = is_founded ? cake__census_hash_live(groups) : 0;
     inventory->stage = CAKE__INVENTORY_NEEDED;
     inventory->delay = (cake__delay_t){CAKE__DELAY_NONE, 0};
     inventory->marker = CAKE__MARKER_UNREAD;
@@ -151,13 +153,14 @@ static void call_marker(cake_groups_t *groups, cake_register_verb_t verb, cake_r
     groups->pending++;
 }
 
-/* Only a rescue waits for members that may be starting, because forming the first acceptors has waited for them. */
+/* Forming the first acceptors has already waited for members that may be starting, unless they have restarted since. */
 static cake__delay_t find_delay(const cake_groups_t *groups)
 {
     const cake__inventory_t *inventory = groups->inventory;
     if (inventory->census.absent.cause != CAKE__DELAY_NONE)
         return inventory->census.absent;
-    if (inventory->census.unfinished.cause != CAKE__DELAY_NONE || !inventory->is_rescued)
+    if (inventory->census.unfinished.cause != CAKE__DELAY_NONE ||
+        inventory->founders_hash == cake__census_hash_live(groups))
         return inventory->census.unfinished;
     return cake__census_find_starting(groups);
 }

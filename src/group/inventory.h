@@ -69,6 +69,9 @@ typedef struct cake__inventory {
     uint64_t history;    /* This is 0 while the registers have no acceptors. */
     uint64_t history_ns; /* The node has learned of the history at this time. */
     bool is_rescued;
+    /* If this run of the node has formed the first acceptors, and so begun the history, this hash covers the runs of the
+     * members at that time. Otherwise it is 0. */
+    uint64_t founders_hash;
     cake__inventory_stage_t stage;
     cake__delay_t delay; /* This member keeps the stage at CAKE__INVENTORY_NEEDED. */
     cake__marker_state_t marker;
@@ -103,6 +106,8 @@ void cake__inventory_explain(const cake_groups_t *groups, char why[CAKE__GROUP_O
 /* census.c */
 /* Returns a member that is down and has not been removed, if there is one. */
 cake__delay_t cake__census_find_missing(const cake_groups_t *groups);
+/* Returns a hash that is never 0, and changes when a member starts or stops, or opens or closes its groups. */
+uint64_t cake__census_hash_live(const cake_groups_t *groups);
 uint64_t cake__census_count_live(const cake_groups_t *groups);
 /* Returns a member that has responded without groups, if that member may still be about to open them. */
 cake__delay_t cake__census_find_starting(const cake_groups_t *groups);

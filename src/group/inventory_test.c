@@ -230,6 +230,41 @@ static void a_member_that_is_still_opening_its_groups_blocks_creation(void **sta
     }
 }
 
+/* All nodes lose their registers and choose new acceptors. The replicas restart before the inventory has seen them. */
+static void a_member_that_restarts_after_a_new_bootstrap_blocks_creation(void **state)
+{
+    for (int restarts_too = 0; restarts_too <= 1; restarts_too++) {
+        test_cluster_t test = {.options.timeout_ms = 3000};
+        open_with_one_acceptor(&test, 4);
+        for (int id = 1; id <= 4; id++) {
+            crash_node(&test, id);
+            lose_disk(&test.voting, id);
+        }
+        for (int id = 1; id <= 3; id++) {
+            restart(&test.voting, id);
+            assert_int_equal(cake_node_publish(test.voting.cluster.members[id].node, CAKE__GROUPS, "", 1), 0);
+        }
+        restart_node(&test, 4);
+        wait_ms(&test, SETTLE_MS);
+        assert_int_equal(change_to(&test.voting, 4, "4"), 0);
+        wait_ms(&test, 1000);
+        for (int id = 1; id <= 3 + restarts_too; id++)
+            crash_node(&test, id);
+        for (int id = 1; id <= 3 + restarts_too; id++)
+            restart(&test.voting, id);
+        wait_ms(&test, 3000);
+        if (restarts_too)
+            open_groups(&test, 4);
+        assert_int_equal(add(&test, 4), CAKE_ENOTENOUGHNODES);
+        assert_delay(&test, 4, "may still be opening its groups");
+        for (int id = 1; id <= 3; id++)
+            open_groups(&test, id);
+        wait_ms(&test, SETTLE_MS);
+        assert_int_equal(add(&test, 4), 6);
+        test_close(&test);
+    }
+}
+
 static cake_node_t *opening_node;
 
 static bool has_announced_groups(cake_node_t *node)
@@ -606,6 +641,7 @@ int main(void)
         cmocka_unit_test(a_removed_member_and_later_failures_do_not_block_creation),
         cmocka_unit_test(creation_waits_until_the_replicas_have_written_their_descriptors),
         cmocka_unit_test(a_member_that_is_still_opening_its_groups_blocks_creation),
+        cmocka_unit_test(a_member_that_restarts_after_a_new_bootstrap_blocks_creation),
         cmocka_unit_test(a_node_announces_its_groups_while_it_reads_its_log),
         cmocka_unit_test(a_group_that_was_created_again_replaces_an_outdated_register),
         cmocka_unit_test(a_replica_that_missed_a_deletion_yields_to_the_next_group),

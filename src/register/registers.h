@@ -52,6 +52,7 @@ struct cake_registers {
     cake_registers_state_t counts;
 
     bool is_repair_disabled; /* Tests set this member to keep the acceptors different (repair.h). */
+    bool is_founder;         /* This run of the node has been asked to form the first acceptors. */
     bool is_stopping;
     size_t pending; /* callbacks that are still to come: calls to other nodes, work on lanes, the service */
 };

@@ -248,6 +248,7 @@ int cake__serve(cake_registers_t *registers, cake__way_t way, const cake__regist
                          .target = head->target,
                          .done = done,
                          .arg = arg};
+    registers->is_founder |= served->set == 0 && cake__configuration(registers)->set == 0;
     cake__buf_init(&served->request.answers, registers->alloc);
     cake__list_init(&served->request.link);
     cake__list_push_back(&lane->waiting, &served->request.link);
