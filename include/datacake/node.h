@@ -86,6 +86,8 @@ CAKE_API int cake_select_data_center_aware(cake_selection_t *selection, void *ar
 
 #define CAKE_CLUSTER_KEY_LEN  32
 #define CAKE_CLUSTER_KEYS_MAX 8
+/* This value of bootstrap_expect forbids the node to create a cluster. */
+#define CAKE_BOOTSTRAP_NEVER UINT64_MAX
 
 typedef struct cake_node_config {
     size_t size;
@@ -117,13 +119,18 @@ typedef struct cake_node_config {
     uint64_t connect_timeout_ms; /* default 2,000; of channels to members, as in cake_channel_config_t */
     uint32_t worker_lanes;       /* default 2; threads for blocking methods, as in cake_rpc_server_config_t */
     uint32_t max_blocking;       /* default 1,024; as in cake_rpc_server_config_t */
+    /* Empty nodes create a new cluster once all seeds have been up for about one second. This option also requires that
+     * many empty nodes, including this node. With CAKE_BOOTSTRAP_NEVER, the node only joins an existing cluster.
+     * Default: 0, which requires only the seeds. */
+    uint64_t bootstrap_expect;
 } cake_node_config_t;
 
 #define CAKE_NODE_CONFIG_INIT CAKE_SIZED(cake_node_config_t)
 
 /* A configuration for bindings of other languages, which then need no copy of the struct. Settings have the names of
  * its members, and are copied. An error changes nothing. cake_node_start judges them as a whole.
- *   numbers  node_id, generation, max_drift_ms, gossip_over_rpc, connect_timeout_ms, worker_lanes, max_blocking
+ *   numbers  node_id, generation, max_drift_ms, gossip_over_rpc, connect_timeout_ms, worker_lanes, max_blocking,
+ *            bootstrap_expect
  *   bytes    listen_addr, public_addr, cluster_id, data_center; of tls: cert_file, key_file, ca_file, peer_name;
  *            seed and cluster_key, of which each call adds one
  * CAKE_ENOTFOUND: there is no such setting of this kind. CAKE_EINVAL: a number out of range, a zero byte in text, a key

@@ -187,7 +187,7 @@ void cake__gossip_on_challenge(cake__gossip_t *gossip, cake__gossip_frame_t *fra
     for (size_t i = 0; i < gossip->seed_count; i++) {
         cake__gossip_seed_t *seed = &gossip->seeds[i];
         if (cake_addr_equal(&seed->addr, &addr))
-            *seed = (cake__gossip_seed_t){addr, tag, cookie};
+            *seed = (cake__gossip_seed_t){.addr = addr, .tag = tag, .cookie = cookie};
     }
     join_to(gossip, &addr, tag, cookie);
 }
@@ -307,6 +307,10 @@ void cake__gossip_on_welcome(cake__gossip_t *gossip, cake__gossip_frame_t *frame
     const cake__gossip_peer_t *sender = cake__gossip_peer_find(gossip, frame->from.node_id);
     if (gossip->is_over || sender == NULL || sender == gossip->self)
         return;
+    for (size_t i = 0; i < gossip->seed_count; i++) {
+        if (cake_addr_equal(&gossip->seeds[i].addr, &addr))
+            gossip->seeds[i].is_alias = !cake_addr_equal(&sender->addr, &addr);
+    }
     set_joined(gossip);
     cake__gossip_notices_again(gossip); /* until now others may have ignored ours as those of a stranger */
     cake__gossip_sync_with(gossip, sender);

@@ -4,10 +4,11 @@
  * forgotten by an operator. So the owner names such nodes, with the addresses that they had last, and they are looked
  * for as long as it does, seeds or not: by those that run, and by those that return.
  *
- *      contact ── not live: every second a short JOIN to each of its addresses ──> whoever is there answers
+ *      contact ── not live: every 300 ms a short JOIN to each of its addresses ──> whoever is there answers
  *
- * Of many live members only about three look for it within a second. So whoever appears at a known address is soon in
- * everybody's membership, and that costs the same in a large cluster as in a small one.
+ * Seeds that are not members get the same JOIN. A node that returns with an empty disk therefore hears of its cluster
+ * before it would create a second one (node/bootstrap.h). Only about three live members ask in each round, so a large
+ * cluster pays no more than a small one.
  *
  * A contact is remembered as a member, too: when its record would be forgotten, that stays, as DEAD or LEFT. One that
  * was not met since this node has started gets a DEAD one. So what is told of the members has a missing one until it is
@@ -15,9 +16,16 @@
 #include "base/link.h"
 #include "gossip/state.h"
 
-#define SEEK_MS   1000u
-#define SEEKERS   3.0 /* live members that look for a contact in a second */
-#define SEEKS_MAX 8u  /* JOINs in one round; the next one goes on behind them */
+#define SEEK_MS   300u
+#define IDLE_MS   1000u /* This is the pause between two rounds while no node is missing. */
+#define SEEKERS   3.0   /* live members that look for a contact in a round */
+#define SEEKS_MAX 8u    /* JOINs in one round; the next one goes on behind them */
+
+typedef struct round {
+    const cake_addr_t *asked[SEEKS_MAX + CAKE__GOSSIP_ADDRS_MAX];
+    size_t asked_count;
+    bool has_missing;
+} round_t;
 
 /* Its index, or that of the first one behind its place. */
 static size_t index_of(const cake__gossip_t *gossip, uint16_t node_id)
@@ -101,27 +109,29 @@ static void hold_dead(cake__gossip_t *gossip, const cake__gossip_contact_t *cont
     cake__gossip_peer_touch(gossip, peer);
 }
 
-static size_t ask(cake__gossip_t *gossip, const cake__gossip_contact_t *contact)
+/* Notes that a node is missing, and returns whether this member looks for that node in this round. */
+static bool takes_turn(cake__gossip_t *gossip, round_t *round)
 {
-    size_t asked = 0;
-    for (size_t i = 0; i < contact->addr_count; i++) {
-        const cake_addr_t *addr = &contact->addrs[i];
-        if (cake_addr_equal(addr, &gossip->self->addr) || cake__gossip_is_member_addr(gossip, addr))
-            continue; /* somebody else has it now */
-        cake__gossip_knock(gossip, addr);
-        asked++;
-    }
-    return asked;
+    const double chance = SEEKERS / (double)(gossip->live_count + 1);
+    round->has_missing = true;
+    return round->asked_count < SEEKS_MAX && (chance >= 1 || cake__random_unit(&gossip->random) < chance);
 }
 
-void cake__gossip_seek_run(cake__gossip_t *gossip)
+static void ask(cake__gossip_t *gossip, round_t *round, const cake_addr_t *addr)
 {
-    if (gossip->now_ns < gossip->next_seek_ns || gossip->contact_count == 0 || gossip->claim.is_active)
-        return;
-    uint64_t period_ns = cake__gossip_ms(SEEK_MS);
-    gossip->next_seek_ns = gossip->now_ns + period_ns / 20 * 19 + cake__random_below(&gossip->random, period_ns / 10);
-    double chance = SEEKERS / (double)(gossip->live_count + 1);
-    size_t start = gossip->seek_start, asked = 0;
+    if (cake_addr_equal(addr, &gossip->self->addr) || cake__gossip_is_member_addr(gossip, addr))
+        return; /* somebody else has it now */
+    for (size_t i = 0; i < round->asked_count; i++) {
+        if (cake_addr_equal(round->asked[i], addr))
+            return;
+    }
+    round->asked[round->asked_count++] = addr;
+    cake__gossip_knock(gossip, addr);
+}
+
+static void seek_contacts(cake__gossip_t *gossip, round_t *round)
+{
+    size_t start = gossip->seek_start;
     for (size_t i = 0; i < gossip->contact_count; i++) {
         size_t at = (start + i) % gossip->contact_count;
         cake__gossip_contact_t *contact = &gossip->contacts[at];
@@ -132,14 +142,41 @@ void cake__gossip_seek_run(cake__gossip_t *gossip)
         }
         if (peer == NULL && gossip->now_ns - contact->missed_ns >= cake__gossip_death_ns(gossip))
             hold_dead(gossip, contact);
-        if (asked >= SEEKS_MAX || (chance < 1 && cake__random_unit(&gossip->random) >= chance))
+        if (!takes_turn(gossip, round))
             continue;
-        asked += ask(gossip, contact);
+        for (size_t k = 0; k < contact->addr_count; k++)
+            ask(gossip, round, &contact->addrs[k]);
         gossip->seek_start = at + 1;
     }
 }
 
+/* A node that has never met a member is no survivor, and join.c tries its seeds. A name often has a second address of
+ * the other IP version, at which no member listens. */
+static void seek_seeds(cake__gossip_t *gossip, round_t *round)
+{
+    for (size_t i = 0; gossip->has_joined && i < gossip->seed_count; i++) {
+        const cake__gossip_seed_t *seed = &gossip->seeds[i];
+        if (!seed->is_alias && seed->addr.family == gossip->self->addr.family &&
+            !cake__gossip_is_member_addr(gossip, &seed->addr) && takes_turn(gossip, round))
+            ask(gossip, round, &seed->addr);
+    }
+}
+
+void cake__gossip_seek_run(cake__gossip_t *gossip)
+{
+    if (gossip->now_ns < cake__gossip_seek_due(gossip) || gossip->claim.is_active)
+        return;
+    round_t round = {.asked_count = 0};
+    seek_contacts(gossip, &round);
+    seek_seeds(gossip, &round);
+    uint64_t period_ns = cake__gossip_ms(round.has_missing ? SEEK_MS : IDLE_MS);
+    gossip->next_seek_ns = gossip->now_ns + period_ns / 20 * 19 + cake__random_below(&gossip->random, period_ns / 10);
+    gossip->seek_live_count = gossip->live_count;
+}
+
 uint64_t cake__gossip_seek_due(const cake__gossip_t *gossip)
 {
-    return gossip->contact_count == 0 ? CAKE__GOSSIP_NEVER : gossip->next_seek_ns;
+    if (gossip->contact_count == 0 && (gossip->seed_count == 0 || !gossip->has_joined))
+        return CAKE__GOSSIP_NEVER;
+    return gossip->live_count < gossip->seek_live_count ? gossip->now_ns : gossip->next_seek_ns;
 }

@@ -161,6 +161,7 @@ typedef struct cake__gossip_seed {
     cake_addr_t addr;
     uint32_t tag;    /* of the run that sent a CHALLENGE; 0: none yet, so we can't be a member there */
     uint64_t cookie; /* from that CHALLENGE */
+    bool is_alias;   /* A member with another address has responded there, for example behind a load balancer. */
 } cake__gossip_seed_t;
 
 /* A node that has to be found (seek.c). */
@@ -238,6 +239,7 @@ struct cake__gossip {
     size_t contact_count, contact_capacity;
     size_t seek_start; /* the next round of seek.c begins with this one */
     uint64_t next_seek_ns;
+    size_t seek_live_count; /* The last round of seek.c saw this live_count. */
     cake__gossip_asked_t asked[GOSSIP_JOINS];
     size_t next_asked;
     uint64_t cookie_secret;

@@ -131,6 +131,8 @@ static bool tell_member(cake_node_t *node, const cake__gossip_member_t *member)
     node->told[at].member = now;
     node->told[at].version = version;
     node->change_count++;
+    if (!is_known || before.generation != now.generation || before.status != now.status)
+        cake__bootstrap_restart(node);
     if (!cake__member_is_live(&now))
         cake__channel_drop(node, now.node_id); /* so that calls to it end at once, not at their time-outs */
     tell_change(node, is_known ? &before : NULL, &now);

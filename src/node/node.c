@@ -238,6 +238,7 @@ static int copy_config(cake_node_t *node, const cake_node_config_t *config)
     node->connect_timeout_ms = config->connect_timeout_ms;
     node->worker_lanes = config->worker_lanes;
     node->max_blocking = config->max_blocking;
+    node->bootstrap.expect = config->bootstrap_expect;
     node->carrier.is_for_all = config->gossip_over_rpc;
     cake_clock_init(&node->clock, config->max_drift_ms, 0);
     node->generation = config->generation != 0 ? config->generation : cake__wall_ms(node->env);

@@ -7,7 +7,7 @@
  *   seal.c        encrypts gossip                   channels.c    one channel per member
  *   extensions.c  adds and stops extensions         select.c      consistency levels and the default selector
  *   features.h    versions, and what each understands
- *   tasks.c       timers and background work
+ *   tasks.c       timers and background work        bootstrap.h   when empty nodes create a cluster
  *
  *      application threads ──post──> [ loop thread: gossip <─ datagrams, timer; rpc server; channels; extensions ] */
 #ifndef CAKE_NODE_NODE_H
@@ -23,6 +23,7 @@
 #include "base/map.h"
 #include "env/env.h"
 #include "gossip/gossip.h"
+#include "node/bootstrap.h"
 #include "node/features.h"
 #include "rpc/rpc.h"
 
@@ -174,7 +175,8 @@ struct cake_node {
     bool is_sealed, has_own_tls, is_tls_by_keys; /* as it was started */
     cake__refusal_t refusal;
     cake_timer_t gossip_timer, retry_timer, resolve_timer;
-    uint32_t resolve_pause_ms;
+    uint64_t resolved_ns; /* All names of seeds were last looked up at this time. */
+    cake__bootstrap_t bootstrap;
     cake__seed_t *seeds;
     size_t seed_count;
     cake__told_t *told;
@@ -238,6 +240,8 @@ const char *cake__node_missing_seed(const cake_node_t *node);
 /* Whether there are seeds besides this node's own address. A name other than localhost always counts as another node,
  * since it may lead elsewhere tomorrow. Any thread. */
 bool cake__node_has_other_seeds(const cake_node_t *node);
+/* Returns the number of other nodes that the seeds name. Loop thread. */
+size_t cake__node_count_seed_nodes(const cake_node_t *node);
 
 /* Chooses nodes by the node's selector. The caller sets level, candidates, count and nodes. */
 int cake__node_select(cake_node_t *node, cake_selection_t *selection);

@@ -9,6 +9,7 @@
 
 #include "node/node.h"
 
+#define RESOLVE_MS      400u /* The name of a seed that is not a member is looked up this often. */
 #define ASK_FIRST_MS    3000u
 #define ASK_AGAIN_MS    10000u
 #define ASK_TIMEOUT_MS  2000u
@@ -67,8 +68,8 @@ static void on_seed_resolved(void *arg, int err, const cake_addr_t *addrs, size_
     seed->resolve = NULL;
     if (err != 0 || count == 0) {
         if (!seed->is_missing)
-            cake__log(seed->node->log, CAKE_LOG_WARN, "cannot resolve seed %s: %s; retrying every %u s", seed->text,
-                      cake_strerror(err), CAKE__SEED_RESOLVE_MS / 1000);
+            cake__log(seed->node->log, CAKE_LOG_WARN, "cannot resolve seed %s: %s; retrying", seed->text,
+                      cake_strerror(err));
         seed->is_missing = true;
         return;
     }
@@ -93,38 +94,12 @@ static void look_up(cake__seed_t *seed)
     seed->is_missing |= err == CAKE_EPARSE;
 }
 
-/* Names are looked up again and again, since a seed may come back at another address. At first more often: seeds
- * that start with this node may not have their names yet. */
-static void resolve_seeds(void *arg)
-{
-    cake_node_t *node = arg;
-    bool has_names = false;
-    for (size_t i = 0; i < node->seed_count; i++) {
-        cake__seed_t *seed = &node->seeds[i];
-        if (cake_addr_parse(seed->text, &seed->addrs[0]) == 0) {
-            seed->addr_count = 1;
-            continue;
-        }
-        has_names = true;
-        look_up(seed);
-    }
-    node->resolve_pause_ms =
-        (uint32_t)cake__min_u64(node->resolve_pause_ms + CAKE__SEED_RESOLVE_MS / 20, CAKE__SEED_RESOLVE_MS);
-    if (has_names)
-        cake__timer_arm_ms(node->env, &node->resolve_timer, node->resolve_pause_ms);
-}
-
-static bool is_loopback(const cake_addr_t *addr)
-{
-    static const uint8_t one[16] = {[15] = 1};
-    return addr->family == 4 ? addr->ip[0] == 127 : memcmp(addr->ip, one, sizeof one) == 0;
-}
-
 /* Many machines resolve their own name to a loopback address. With our port that is this node, unless the cluster uses
  * loopback addresses itself. */
 static bool is_own(const cake_node_t *node, const cake_addr_t *addr)
 {
-    bool is_ours = is_loopback(addr) && !is_loopback(&node->public_addr) && addr->port == node->listen_addr.port;
+    bool is_ours = cake__addr_is_loopback(addr) && !cake__addr_is_loopback(&node->public_addr) &&
+                   addr->port == node->listen_addr.port;
     return is_ours || cake_addr_equal(addr, &node->public_addr) || cake_addr_equal(addr, &node->listen_addr);
 }
 
@@ -154,13 +129,70 @@ static bool are_of_members(const cake_node_t *node, const cake__seed_t *seed, ui
 }
 
 /* A member has one address, but its name may also have one of the other IP version, which no member has. */
+static bool is_member(const cake_node_t *node, const cake__seed_t *seed)
+{
+    return are_of_members(node, seed, 4) || are_of_members(node, seed, 6);
+}
+
+/* Names are looked up repeatedly, because a seed may come back at another address. A seed that is not a member may be
+ * waiting to bootstrap at its new address, or may have just received its name, so its name is looked up more often. */
+static void resolve_seeds(void *arg)
+{
+    cake_node_t *node = arg;
+    const uint64_t now_ns = cake__now_ns(node->env);
+    const bool are_all_due = now_ns - node->resolved_ns >= CAKE__SEED_RESOLVE_MS * CAKE_NS_PER_MS;
+    bool has_names = false;
+    for (size_t i = 0; i < node->seed_count; i++) {
+        cake__seed_t *seed = &node->seeds[i];
+        cake_addr_t addr;
+        if (cake_addr_parse(seed->text, &addr) == 0) {
+            seed->addrs[0] = addr;
+            seed->addr_count = 1;
+            continue;
+        }
+        has_names = true;
+        if (are_all_due || !is_member(node, seed))
+            look_up(seed);
+    }
+    if (are_all_due)
+        node->resolved_ns = now_ns;
+    if (has_names)
+        cake__timer_arm_ms(node->env, &node->resolve_timer, RESOLVE_MS);
+}
+
 const char *cake__node_missing_seed(const cake_node_t *node)
 {
     for (size_t i = 0; i < node->seed_count; i++) {
-        if (!are_of_members(node, &node->seeds[i], 4) && !are_of_members(node, &node->seeds[i], 6))
+        if (!is_member(node, &node->seeds[i]))
             return node->seeds[i].text;
     }
     return NULL;
+}
+
+static bool is_named_earlier(const cake_node_t *node, size_t index, const cake_addr_t *addr)
+{
+    for (size_t i = 0; i < index; i++) {
+        for (size_t k = 0; k < node->seeds[i].addr_count; k++) {
+            if (cake_addr_equal(&node->seeds[i].addrs[k], addr))
+                return true;
+        }
+    }
+    return false;
+}
+
+size_t cake__node_count_seed_nodes(const cake_node_t *node)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < node->seed_count; i++) {
+        const cake__seed_t *seed = &node->seeds[i];
+        count += seed->addr_count == 0;
+        for (size_t k = 0; k < seed->addr_count; k++) {
+            const cake_addr_t *addr = &seed->addrs[k];
+            count +=
+                addr->family == node->public_addr.family && !is_own(node, addr) && !is_named_earlier(node, i, addr);
+        }
+    }
+    return count;
 }
 
 bool cake__node_has_other_seeds(const cake_node_t *node)

@@ -60,6 +60,8 @@ int cake_node_config_set_number(cake_node_config_t *config, const char *name, ui
         kept = changed.worker_lanes = (uint32_t)number;
     else if (strcmp(name, "max_blocking") == 0)
         kept = changed.max_blocking = (uint32_t)number;
+    else if (strcmp(name, "bootstrap_expect") == 0)
+        kept = changed.bootstrap_expect = number;
     else
         return CAKE_ENOTFOUND;
     if (kept != number)

@@ -7,6 +7,79 @@
 #include "register/keeper.h"
 #include "register/view.h"
 
+#define TURN_MS                                                                                                        \
+    500u /* The other nodes leave the round to the lowest ID for this long, because rivals stop each other. */
+
+/* ---- When to form ------------------------------------------------------------------------------------------------ */
+
+typedef struct founders {
+    uint64_t count; /* The live nodes that have published their registers, including this node. */
+    bool is_first;  /* This node has the lowest ID among them. */
+    bool is_new;    /* Nothing suggests that the cluster has had voters before. */
+} founders_t;
+
+/* A member that has published nothing may still be opening its registers. */
+static founders_t find_founders(const cake_registers_t *registers)
+{
+    const cake_node_t *node = registers->node;
+    founders_t founders = {.count = 1, .is_first = true, .is_new = true};
+    for (size_t i = 0; i < node->told_count; i++) {
+        const cake_member_t *member = &node->told[i].member;
+        cake__stance_t stance;
+        if (member->node_id == node->id || member->status != CAKE_ALIVE)
+            continue;
+        const bool has_registers = cake__stance_of(registers, member->node_id, &stance);
+        founders.count += has_registers;
+        founders.is_first &= !has_registers || member->node_id > node->id;
+        founders.is_new &= has_registers;
+    }
+    return founders;
+}
+
+/* A program that sets patience_ms keeps the periods that registers.h documents for that option. */
+static uint64_t quiet_ms(const cake_registers_t *registers, bool is_new)
+{
+    const uint64_t patience_ms = registers->options.patience_ms;
+    if (is_new && !registers->has_patience)
+        return CAKE__BOOTSTRAP_QUIET_MS;
+    if (is_new && registers->options.store != NULL && cake__addr_is_loopback(&registers->node->listen_addr))
+        return cake__min_u64(patience_ms / 2, cake__max_u64(patience_ms / 30, CAKE__BOOTSTRAP_QUIET_MS));
+    return patience_ms / 2;
+}
+
+static cake__bootstrap_status_t poll_bootstrap(cake_registers_t *registers, founders_t founders)
+{
+    const int missing = cake__missing_node(registers);
+    const cake__bootstrap_view_t view = {.down_id = missing > 0 ? (uint16_t)missing : 0,
+                                         .empty_count = founders.count,
+                                         .quiet_ms =
+                                             quiet_ms(registers, founders.is_new) + (founders.is_first ? 0 : TURN_MS)};
+    cake__bootstrap_status_t status = cake__bootstrap_poll(registers->node, &view);
+    if (missing < 0 && status.cause == CAKE__BOOTSTRAP_PERMITTED)
+        status.cause = CAKE__BOOTSTRAP_LISTENING;
+    return status;
+}
+
+cake__bootstrap_status_t cake__forming_status(cake_registers_t *registers)
+{
+    return poll_bootstrap(registers, find_founders(registers));
+}
+
+/* A cluster that is not clearly new waits for a call, so that its other members can still get registers and vote. */
+bool cake__forming_is_due(cake_registers_t *registers)
+{
+    if (registers->options.is_manual)
+        return false;
+    const founders_t founders = find_founders(registers);
+    const cake__bootstrap_status_t status = poll_bootstrap(registers, founders);
+    if (status.cause == CAKE__BOOTSTRAP_PERMITTED)
+        return founders.is_new || registers->keeper->is_wanted;
+    cake__timer_arm_ms(registers->env, &registers->keeper->step, cake__bootstrap_poll_ms(&status));
+    return false;
+}
+
+/* ---- The round --------------------------------------------------------------------------------------------------- */
+
 static void ask_all(cake_registers_t *registers, cake__register_item_t item);
 
 static void end(cake_registers_t *registers)

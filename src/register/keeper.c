@@ -150,8 +150,8 @@ static cake__wanted_t own_wish(cake_registers_t *registers)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
     const cake__keeper_t *keeper = registers->keeper;
-    bool is_time = configuration->set == 0 ? keeper->is_wanted && cake__bootstrap_wait_ms(registers) == 0
-                                           : keeper->calm_ticks >= fit_ticks(configuration);
+    bool is_time =
+        configuration->set == 0 ? cake__forming_is_due(registers) : keeper->calm_ticks >= fit_ticks(configuration);
     for (unsigned i = 0; i < configuration->count; i++)
         is_time |= keeper->lost_ticks[i] >= CAKE__PATIENCE_TICKS;
     if (!is_time || registers->options.is_manual || (configuration->set != 0 && !decides(registers)))
@@ -269,7 +269,6 @@ static void tick(void *arg)
     cake__timer_arm_ms(registers->env, &registers->keeper->tick, cake__keeper_tick_ms(registers));
     cake__view_renew(registers);
     count_ticks(registers);
-    cake__bootstrap_tick(registers);
     cake__keys_tick(registers);
     cake__chores_tick(registers);
     if (!registers->keeper->step.is_armed)
@@ -280,7 +279,6 @@ static void on_member(void *arg, cake_membership_kind_t kind, const cake_member_
 {
     cake_registers_t *registers = arg;
     registers->env->ops->defer(registers->env, &registers->keeper->renew);
-    cake__bootstrap_wake(registers);
 }
 
 int cake__keeper_start(cake_registers_t *registers)
@@ -289,7 +287,6 @@ int cake__keeper_start(cake_registers_t *registers)
     keeper->renew = CAKE_DEFERRED_INIT(cake__view_renew, registers);
     keeper->tick = CAKE_TIMER_INIT(tick, registers);
     keeper->step = CAKE_TIMER_INIT(step, registers);
-    cake__bootstrap_init(registers);
     cake__repair_reset(registers);
     cake__timer_arm_ms(registers->env, &keeper->tick, 0);
     return cake_node_watch(registers->node, on_member, registers, &keeper->membership);
@@ -303,7 +300,6 @@ void cake__keeper_stop(cake_registers_t *registers)
     ops->defer_cancel(registers->env, &keeper->renew);
     ops->timer_cancel(registers->env, &keeper->tick);
     ops->timer_cancel(registers->env, &keeper->step);
-    ops->timer_cancel(registers->env, &keeper->bootstrap.timer);
     if (keeper->order != NULL)
         end_order(registers, CAKE_ECLOSED);
 }

@@ -9,7 +9,6 @@
 #ifndef CAKE_REGISTER_KEEPER_H
 #define CAKE_REGISTER_KEEPER_H
 
-#include "register/bootstrap.h"
 #include "register/link.h"
 #include "register/repair.h"
 
@@ -75,7 +74,6 @@ typedef struct cake__keeper {
     cake__order_t *order;
     uint64_t proposed_epoch;
     unsigned rivals_met; /* tries to form a set that were refused */
-    cake__bootstrap_t bootstrap;
     cake__repair_t repair;
     cake__forming_t forming;
     cake__moving_t moving;
@@ -112,6 +110,11 @@ cake__wanted_t cake__acceptors_at_once(cake_registers_t *registers); /* that it 
 
 /* orders.c: cake_registers_change on the loop, without its wait. After 0 the order is borrowed until it has ended. */
 int cake__order_give(cake_registers_t *registers, const uint16_t *ids, size_t count, cake__order_t *order);
+
+/* forming.c applies the rule of node/bootstrap.h to registers that have no voters and are not manual. */
+cake__bootstrap_status_t cake__forming_status(cake_registers_t *registers);
+/* Returns whether this node should choose the first voters now. If it must wait, the keeper's next step is armed. */
+bool cake__forming_is_due(cake_registers_t *registers);
 
 /* Both end with cake__keeper_go_on, maybe at once. */
 void cake__forming_begin(cake_registers_t *registers, const cake__wanted_t *wanted);

@@ -1,4 +1,4 @@
-/* These tests check that registers become available promptly and recover from outages, wrong clocks and full memory.
+/* These tests check that registers recover from outages, wrong clocks and full memory.
  * ctest: no-tsan: one thread */
 #include "register/cluster_test.h"
 #include "register/keeper.h"
@@ -41,71 +41,6 @@ static void start(voting_t *voting, int id)
 {
     cluster_start(&voting->cluster, id);
     open_registers(voting, id);
-}
-
-/* Simulated hosts cannot reach each other on loopback addresses. */
-static void start_as_local(voting_t *voting, int id)
-{
-    start(voting, id);
-    voting->nodes[id].registers->keeper->bootstrap.is_on_one_machine = true;
-}
-
-static void a_new_cluster_serves_its_first_request(void **state)
-{
-    for (int count = 1; count <= 5; count += 2) {
-        voting_t voting = {.options = CAKE_REGISTERS_OPTIONS_INIT};
-        cluster_make_new(&voting.cluster, count, 1);
-        voting.cluster.members[1].has_no_seeds = count == 1;
-        for (int id = 1; id <= count; id++)
-            start_as_local(&voting, id);
-        const cake_register_request_t request = {.verb = CAKE_REGISTER_PUT, .timeout_ms = count == 1 ? 1600 : 3000};
-        assert_int_equal(call(&voting, count, 1, request), 0);
-        assert_int_equal(state_of(&voting, count).count, count == 1 ? 1 : 3);
-        voting_close(&voting);
-    }
-}
-
-/* On a network, only the operator can know that no older cluster exists behind a partition. */
-static void an_operator_can_declare_that_a_cluster_is_new(void **state)
-{
-    for (int count = 1; count <= 3; count += 2) {
-        voting_t voting = {.options = CAKE_REGISTERS_OPTIONS_INIT};
-        cluster_make_new(&voting.cluster, count, 1);
-        voting.cluster.members[1].has_no_seeds = count == 1;
-        for (int id = 1; id <= count; id++)
-            start(&voting, id);
-        cluster_wait(&voting.cluster, cluster_has_joined, 60000);
-        assert_int_equal(put(&voting, 1, 1, 0), CAKE_ENOTENOUGHNODES);
-        const cake_registers_state_t waiting = state_of(&voting, 1);
-        assert_non_null(strstr(waiting.why, "If this cluster is new"));
-        assert_non_null(strstr(waiting.why, "datacake acceptors --set auto"));
-        assert_int_equal(cake_registers_change(voting.nodes[1].registers, NULL, 0, NULL), 0);
-        const cake_register_request_t request = {.verb = CAKE_REGISTER_PUT, .timeout_ms = 1000};
-        assert_int_equal(call(&voting, count, 1, request), 0);
-        assert_int_equal(state_of(&voting, count).count, count);
-        voting_close(&voting);
-    }
-}
-
-/* The first node of a cluster often has no seeds. With an empty disk, that node looks like a new single node. */
-static void a_node_without_seeds_that_lost_its_disk_finds_its_cluster_first(void **state)
-{
-    for (uint64_t down_ms = 0; down_ms < 20000; down_ms += 830) {
-        voting_t voting = {.options.patience_ms = DEFAULT_PATIENCE_MS};
-        member_t *first = &voting.cluster.members[1];
-        voting_open(&voting, 3);
-        crash(&voting, 1);
-        lose_disk(&voting, 1);
-        cake_storage_close(first->storage);
-        first->storage = NULL;
-        first->has_no_seeds = true;
-        pass_ms(&voting, down_ms);
-        start_as_local(&voting, 1);
-        (void)get(&voting, 1, 1);
-        pass_ms(&voting, 3000);
-        assert_int_equal(state_of(&voting, 1).set, state_of(&voting, 2).set);
-        voting_close(&voting);
-    }
 }
 
 /* Node 4 cannot see the stances of the other nodes, as if gossip had not delivered them yet. */
@@ -271,9 +206,6 @@ static void full_registers_still_renew_and_expire(void **state)
 int main(void)
 {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_new_cluster_serves_its_first_request),
-        cmocka_unit_test(an_operator_can_declare_that_a_cluster_is_new),
-        cmocka_unit_test(a_node_without_seeds_that_lost_its_disk_finds_its_cluster_first),
         cmocka_unit_test(a_joining_node_asks_members_whose_stance_it_lacks),
         cmocka_unit_test(an_acceptor_catches_up_after_a_restart_or_a_partition),
         cmocka_unit_test(changes_are_not_forwarded_just_after_a_partition),

@@ -165,6 +165,7 @@ static house_t *make_house(cake_node_t *node, const cake_registers_options_t *op
                                     .keeper = &house->keeper};
     registers->options.timeout_ms =
         cake__min_u64(options->timeout_ms != 0 ? options->timeout_ms : 2000, CAKE__TIME_MAX_MS);
+    registers->has_patience = options->patience_ms != 0;
     registers->options.patience_ms =
         cake__min_u64(options->patience_ms != 0 ? options->patience_ms : 60000, CAKE__TIME_MAX_MS);
     cake__register_calls_init(registers);

@@ -7,7 +7,7 @@
  *   between nodes link.c (outboxes, questions), exchange.c (one call and its answer), wire.c, witness.c
  *   an acceptor   serve.c (takes requests) ──lane──> disk.c (rules, rows, one sync for all); chores.c (leases, deletes)
  *   the set       view.c (who is there, which configuration holds), forming.c, moving.c, keeper.c, choice.c,
- *                 orders.c (of operators), bootstrap.c (when to form it), repair.c (catching up)
+ *                 orders.c (of operators), repair.c (catching up)
  *   on top        lock.c, list.c (the keys of a keyspace)
  *
  * All of it runs on the loop, but for disk.c. */
@@ -37,6 +37,7 @@ struct cake_registers {
     cake_env_t *env;
     const cake_alloc_t *alloc;
     cake_registers_options_t options;
+    bool has_patience; /* The program has set options.patience_ms. */
     cake__callers_t callers;
 
     cake__stance_t stance;

@@ -221,21 +221,6 @@ int cake__missing_node(cake_registers_t *registers)
     return missing;
 }
 
-bool cake__somebody_is_missing(cake_registers_t *registers, char why[CAKE_REGISTER_MESSAGE_MAX])
-{
-    static const char what_to_do[] = "is unreachable and may already have chosen some: start it, or choose the "
-                                     "acceptors yourself (datacake acceptors --set)";
-    const char *seed = cake__node_missing_seed(registers->node);
-    const int node_id = seed == NULL ? cake__missing_node(registers) : 0;
-    if (why != NULL && seed != NULL)
-        snprintf(why, CAKE_REGISTER_MESSAGE_MAX, "registers have no acceptors yet, and the seed %.100s %s", seed,
-                 what_to_do);
-    else if (why != NULL && node_id > 0)
-        snprintf(why, CAKE_REGISTER_MESSAGE_MAX, "registers have no acceptors yet, and node %d %s", node_id,
-                 what_to_do);
-    return seed != NULL || node_id != 0;
-}
-
 int cake__registers_refusal(const cake_registers_t *registers)
 {
     const cake__keeper_t *keeper = registers->keeper;
@@ -249,18 +234,19 @@ int cake__registers_refusal(const cake_registers_t *registers)
 
 static int trouble_of_forming(cake_registers_t *registers, char why[CAKE_REGISTER_MESSAGE_MAX])
 {
-    const uint64_t left_ms = cake__bootstrap_wait_ms(registers);
+    char awaited[CAKE__BOOTSTRAP_TEXT_MAX];
     if (registers->options.is_manual) {
         snprintf(why, CAKE_REGISTER_MESSAGE_MAX,
                  "registers have no acceptors yet: choose them with datacake acceptors --set");
         return CAKE_ENOTENOUGHNODES;
     }
-    snprintf(why, CAKE_REGISTER_MESSAGE_MAX,
-             "registers have no acceptors yet. They will be chosen in %" PRIu64
-             " s, unless a node that already has acceptors joins. If this cluster is new and all of its nodes are up, "
-             "skip the wait with: datacake acceptors --set auto",
-             (left_ms + 999) / 1000);
-    return cake__somebody_is_missing(registers, why) || left_ms > 0 ? CAKE_ENOTENOUGHNODES : 0;
+    const cake__bootstrap_status_t status = cake__forming_status(registers);
+    if (status.cause == CAKE__BOOTSTRAP_PERMITTED)
+        return 0;
+    cake__bootstrap_explain(&status, awaited);
+    snprintf(why, CAKE_REGISTER_MESSAGE_MAX, "registers have no acceptors yet: this node is waiting for %.197s",
+             awaited);
+    return CAKE_ENOTENOUGHNODES;
 }
 
 int cake__registers_trouble(cake_registers_t *registers, char why[CAKE_REGISTER_MESSAGE_MAX])

@@ -16,8 +16,6 @@ cake__voters_t cake__voters_alive(const cake_registers_t *registers); /* and on 
 int cake__registers_refusal(const cake_registers_t *registers);       /* why no call needs to be tried; 0: it may be */
 /* The same, or why it will probably fail; with what to do. */
 int cake__registers_trouble(cake_registers_t *registers, char why[CAKE_REGISTER_MESSAGE_MAX]);
-/* Whether a node may be missing that knows a set. why may be NULL. */
-bool cake__somebody_is_missing(cake_registers_t *registers, char why[CAKE_REGISTER_MESSAGE_MAX]);
 /* Returns a member or a replica of the store that is not alive and has not been removed. Returns 0 if there is none,
  * and -1 if the store cannot be asked. */
 int cake__missing_node(cake_registers_t *registers);

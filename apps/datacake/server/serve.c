@@ -139,6 +139,7 @@ static int start_node(server_t *server)
     config.cluster_id = args_value(args, "cluster-id", "datacake");
     config.data_center = args_value(args, "data-center", "default");
     config.generation = server->datadir.generation;
+    config.bootstrap_expect = server->bootstrap_expect;
     security_configure(&server->security, &config);
     if (args_has(args, "demo-faults") && faults_install(server->env) != 0)
         return fail(args, EXIT_OTHER, "out of memory");

@@ -54,6 +54,9 @@ const flag_t serve_flags[] = {
     {"seed", "HOST:PORT",
      "The address of a node to contact in order to join the cluster. Give all nodes the same two or three seeds. "
      "Repeatable."},
+    {"bootstrap-expect", "N",
+     "The number of empty nodes that must be up before they create a new cluster. With 0, the node only joins an "
+     "existing cluster. Default: the node waits only for its seeds."},
     {"data-center", "NAME", "The name of the data center in which this node runs. Default: \"default\"."},
     {"cluster-id", "NAME",
      "The name of the cluster. Nodes with a different cluster ID are ignored. Default: datacake."},

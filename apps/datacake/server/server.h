@@ -32,6 +32,7 @@ typedef struct server {
     unsigned max_workers;
     bool has_manual_acceptors;
     uint64_t patience_s, max_tombstones; /* 0: the default */
+    uint64_t bootstrap_expect;           /* as in cake_node_config_t */
     http_t *http;
     diagnosis_t diagnosis;
     uint64_t wanted_files; /* This open file limit would allow all configured connections. */

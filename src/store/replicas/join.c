@@ -9,13 +9,11 @@
  * It joins by a replica that is settled, if there is one. Other nodes that join at the same time say so: their answers
  * count for no majority (cake__level_takes_answer).
  *
- * A node without seeds has joined when it starts.
+ * A node without seeds has joined when it starts, unless it has the option bootstrap_expect.
  *
- * A cluster that is all new begins with the node of the lowest id, if nobody can be missing: every seed of every node
- * is a live member, every member has a store, and each of them says that it has nothing, and sees the same of its own
- * seeds. This has to hold for two seconds: whoever runs looks for all nodes that it knows every second, so that an old
- * replica is heard of before. The others then join that node. A seed that is down, cut off or still opening its store
- * may be a replica with documents: then nobody begins before join_timeout.
+ * A new cluster begins with the node of the lowest ID, by the rule of node/bootstrap.h. Every member must have a store,
+ * and must report that it has nothing and that it misses no seed. The other nodes then join that node. A member that is
+ * still opening its store may be a replica with documents, so it prevents the bootstrap too.
  *
  * A node that finds no joined replica within join_timeout, or does not catch up with more than half of them within
  * another one, declares itself joined, but it is alone: it takes writes at level NONE only. That ends when it has
@@ -41,7 +39,6 @@
 #include "store/writing/write.h"
 
 #define JOIN_TICK_MS        200u
-#define JOIN_SETTLE_MS      2000u
 #define JOIN_PATIENCE_PARTS 4u /* of join_timeout: so long for one that is settled */
 #define MISSING_EVERY_NS    (60000u * CAKE_NS_PER_MS)
 #define ALONE_TEXT                                                                                                     \
@@ -287,7 +284,7 @@ static const cake__peer_t *find_member_without_store(const cake_store_t *store)
     return NULL;
 }
 
-static bool sees_only_new(const cake_store_t *store)
+static bool are_peers_new(const cake_store_t *store)
 {
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
@@ -298,8 +295,22 @@ static bool sees_only_new(const cake_store_t *store)
         if (!is_harmless || !peer->has_store || !cake__peer_is_there(peer) || !cake__registry_agrees(peer))
             return false;
     }
-    bool is_harmless = store->is_joined || store->documents->digest == 0;
-    return is_harmless && !cake__list_is_empty(&store->peers->all) && cake__node_missing_seed(store->node) == NULL;
+    return true;
+}
+
+static cake__bootstrap_status_t poll_bootstrap(const cake_store_t *store)
+{
+    const cake__peer_t *missing = find_missing_replica(store);
+    cake__bootstrap_view_t view = {.down_id = missing == NULL ? 0 : missing->node_id,
+                                   .empty_count = 1,
+                                   .quiet_ms = CAKE__BOOTSTRAP_QUIET_MS,
+                                   .is_restored = false};
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        view.empty_count += cake__peer_is_there(peer) && peer->has_store;
+    }
+    return cake__bootstrap_poll(store->node, &view);
 }
 
 static bool is_first_of_new(const cake_store_t *store)
@@ -313,47 +324,41 @@ static bool is_first_of_new(const cake_store_t *store)
     return is_first;
 }
 
-static void look_for_new(cake_store_t *store)
+static void look_for_new(cake_store_t *store, cake__bootstrap_cause_t cause)
 {
-    uint64_t now_ns = cake__now_ns(store->env);
-    bool saw_new = store->joining->sees_new;
-    store->joining->sees_new = sees_only_new(store);
+    const bool saw_new = store->joining->sees_new, is_harmless = store->is_joined || store->documents->digest == 0;
+    store->joining->sees_new = cause >= CAKE__BOOTSTRAP_LISTENING && is_harmless && are_peers_new(store);
     if (store->joining->sees_new != saw_new)
         cake__pulse_all(store);
-    if (!is_first_of_new(store)) {
-        store->joining->all_new_since_ns = 0;
-    } else if (store->joining->all_new_since_ns == 0) {
-        store->joining->all_new_since_ns = now_ns;
-    } else if (now_ns - store->joining->all_new_since_ns >= JOIN_SETTLE_MS * CAKE_NS_PER_MS) {
-        cake__log(store->log, CAKE_LOG_INFO, "%s",
-                  "all seeds and members are new or restored: this node is bootstrapping the cluster");
-        if (store->is_joined)
-            end_alone(store);
-        else
-            declare_joined(store, false);
-    }
+    if (cause != CAKE__BOOTSTRAP_PERMITTED || !is_first_of_new(store) || store->joining->is_declaring)
+        return;
+    cake__log(store->log, CAKE_LOG_INFO, "%s",
+              "all seeds and members are new or restored: this node is bootstrapping the cluster");
+    if (store->is_joined)
+        end_alone(store);
+    else
+        declare_joined(store, false);
+}
+
+/* The first write of a single node does not wait for the quiet period. If the node has lost its disk, its cluster finds
+ * it, and the documents merge. */
+static bool starts_immediately(const cake_store_t *store)
+{
+    return !cake__node_has_other_seeds(store->node) && store->node->bootstrap.expect == 0;
 }
 
 bool cake__join_missing(const cake_store_t *store, char out[CAKE__MISSING_TEXT_MAX])
 {
-    const char *seed = cake__node_missing_seed(store->node);
-    const cake__peer_t *replica = find_missing_replica(store), *member = find_member_without_store(store);
-    if (seed != NULL)
-        (void)snprintf(
-            out, CAKE__MISSING_TEXT_MAX,
-            "seed %s, which is not a member: start it, or remove it from the seeds of all nodes if it will never join",
-            seed);
-    else if (replica != NULL)
-        (void)snprintf(
-            out, CAKE__MISSING_TEXT_MAX,
-            "node %u, a replica that is down: start it, or remove it (datacake forget) if it will never come back",
-            (unsigned)replica->node_id);
+    const cake__bootstrap_status_t status = poll_bootstrap(store);
+    const cake__peer_t *member = find_member_without_store(store);
+    if (status.cause < CAKE__BOOTSTRAP_LISTENING)
+        cake__bootstrap_explain(&status, out);
     else if (member != NULL)
         (void)snprintf(out, CAKE__MISSING_TEXT_MAX,
                        "node %u, a member without a store: open a store on that node, or stop it until the other nodes "
                        "accept writes",
                        (unsigned)member->node_id);
-    return seed != NULL || replica != NULL || member != NULL;
+    return status.cause < CAKE__BOOTSTRAP_LISTENING || member != NULL;
 }
 
 /* Nodes that are all new or restored wait for each of their seeds, and for the replicas that they know. If one of these
@@ -381,10 +386,12 @@ static void on_join_timer(void *arg)
         cake__join_watch(store);
         return;
     }
-    look_for_new(store);
+    const cake__bootstrap_status_t status = poll_bootstrap(store);
+    cake__timer_arm_ms(store->env, &store->joining->timer, cake__bootstrap_poll_ms(&status));
+    look_for_new(store, status.cause);
     tell_missing(store);
     bool is_waiting = store->joining->step == CAKE__JOIN_LOOKS && !store->joining->is_declaring;
-    if (is_waiting && !cake__node_has_other_seeds(store->node)) {
+    if (is_waiting && starts_immediately(store)) {
         declare_joined(store, false); /* the disk has refused that before */
     } else if (is_waiting && cake__now_ns(store->env) >= store->joining->deadline_ns) {
         cake__log(store->log, CAKE_LOG_WARN,
@@ -392,7 +399,6 @@ static void on_join_timer(void *arg)
                   (unsigned long long)store->options.join_timeout_ms);
         declare_joined(store, true);
     }
-    cake__join_watch(store);
 }
 
 void cake__join_watch(cake_store_t *store)
@@ -403,6 +409,12 @@ void cake__join_watch(cake_store_t *store)
     is_over &= !cake__settle_differs(CAKE_CONTAINER_OF(link, cake__peer_t, link));
     if (!is_over && store->state == CAKE__STORE_RUNNING && !store->joining->timer.is_armed)
         cake__timer_arm_ms(store->env, &store->joining->timer, JOIN_TICK_MS);
+}
+
+void cake__join_continue(cake_store_t *store)
+{
+    if (store->is_joined && store->is_alone)
+        end_alone(store);
 }
 
 bool cake__join_is_over(const cake_store_t *store)
@@ -417,10 +429,10 @@ void cake__join_start(cake_store_t *store)
     store->joining->patience_ns = cake__deadline_ns(store->env, store->options.join_timeout_ms / JOIN_PATIENCE_PARTS);
     if (store->is_joined)
         cake__registry_join(store);
-    bool has_seeds = cake__node_has_other_seeds(store->node);
-    if (store->is_joined && store->is_alone && !has_seeds && find_missing_replica(store) == NULL)
+    const bool is_single = starts_immediately(store);
+    if (store->is_joined && store->is_alone && is_single && find_missing_replica(store) == NULL)
         end_alone(store); /* it has no seeds, and misses no replica: it is the cluster */
-    if (!store->is_joined && !has_seeds)
+    if (!store->is_joined && is_single)
         declare_joined(store, false);
     cake__join_watch(store);
 }

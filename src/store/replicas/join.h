@@ -22,7 +22,6 @@ typedef struct cake__joining {
     uint64_t patience_ns;      /* until then only a replica that is settled is joined by */
     bool sees_new;             /* this node and all that it knows are new or alone */
     uint64_t missing_told_ns;  /* when it was last logged that a seed, replica or store is missing; 0: never */
-    uint64_t all_new_since_ns; /* since when all nodes see only new ones, and this one has the lowest id; 0: not so */
     uint64_t deadline_ns;      /* for finding whom to join */
     uint64_t part_deadline_ns; /* for becoming part of the cluster; 0: that has not begun */
     cake_timer_t timer;
@@ -34,6 +33,8 @@ void cake__join_start(cake_store_t *store);
 void cake__join_leave(cake_store_t *store, uint16_t node_id); /* if this node joins by that one, it looks for another */
 void cake__join_try(cake_store_t *store);                     /* something has changed that may help */
 void cake__join_watch(cake_store_t *store);                   /* looks again and again until this node is settled */
+/* Ends the wait of a restored or lone store for its seeds, because an operator has declared them lost. */
+void cake__join_continue(cake_store_t *store);
 /* Takes writes at all levels, or has waited join_timeout_ms for that. */
 bool cake__join_is_over(const cake_store_t *store);
 int cake__join_load(cake_store_t *store, cake_slice_t value); /* of CAKE_JOINED_META */

@@ -11,7 +11,7 @@
 void cake__store_readiness(const cake_store_t *store, cake_readiness_t *out);
 
 /* Whom a node that has not begun misses, and what to do, after "waits for " (join.c). False: nobody. */
-#define CAKE__MISSING_TEXT_MAX 256u
+#define CAKE__MISSING_TEXT_MAX CAKE__BOOTSTRAP_TEXT_MAX
 bool cake__join_missing(const cake_store_t *store, char out[CAKE__MISSING_TEXT_MAX]);
 
 #endif
