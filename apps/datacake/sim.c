@@ -23,8 +23,8 @@ static const flag_t flags[] = {
     {"from", "S", "Sets the first seed for --seeds. Default: 1."},
     {"workload", "NAME",
      "Selects what the clients test: store (documents, data types and registers), merging (only data types), "
-     "groups (Raft groups) or consistent (consistent Redis databases). With groups and consistent, the defaults are 30 "
-     "seconds, the memory backend and no "
+     "groups (Raft groups), consistent (consistent Redis databases) or operator (operations on the cluster). With "
+     "groups and consistent, the defaults are 30 seconds, the memory backend and no "
      "writes to the store. Default: store."},
     {"faults", "LIST",
      "Limits the faults that a seed may inject to a comma-separated list such as loss,crash. The words all and none "
@@ -447,11 +447,15 @@ static int read_workload(const args_t *args, cake_sim_options_t *options)
         return 0;
     }
     const bool is_consistent = strcasecmp(name, "consistent") == 0;
-    if (!is_consistent && strcasecmp(name, "groups") != 0)
-        return fail(args, EXIT_USAGE, "--workload must be store, merging, groups or consistent, not \"%s\"", name);
+    const bool is_operator = strcasecmp(name, "operator") == 0;
+    if (!is_consistent && !is_operator && strcasecmp(name, "groups") != 0)
+        return fail(args, EXIT_USAGE, "--workload must be store, merging, groups, consistent or operator, not \"%s\"",
+                    name);
     if (options->no_registers)
         return fail(args, EXIT_USAGE, "--workload %s requires registers; remove --no-registers", name);
-    options->workload = is_consistent ? cake_sim_consistent_workload() : cake_sim_group_workload();
+    options->workload = is_operator     ? cake_sim_operator_workload()
+                        : is_consistent ? cake_sim_consistent_workload()
+                                        : cake_sim_group_workload();
     if (options->seconds == 0)
         options->seconds = 30;
     if (options->storage == CAKE_SIM_STORAGE_DRAWN)

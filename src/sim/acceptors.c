@@ -39,6 +39,8 @@ static bool has_lost_registers(const cake__trial_t *trial)
 bool cake__may_miss_members(const cake__trial_t *trial)
 {
     bool have_few_seeds = trial->first_count == 1 || (trial->scenes != NULL && trial->scenes->seeds > 0);
+    if (cake__has_operator_workload(trial))
+        return false;
     return (trial->plan.kinds & CAKE_SIM_FORGET) != 0 || trial->was_taken_over ||
            (have_few_seeds && cake__has_lost_disks(trial));
 }
@@ -48,7 +50,7 @@ void cake__acceptors_see(const cake__trial_node_t *node)
     cake__trial_t *trial = node->trial;
     cake__acceptors_t *acceptors = &trial->registers->acceptors;
     const cake__configuration_t *known = node->registers == NULL ? NULL : cake__configuration(node->registers);
-    if (known == NULL || known->set == 0)
+    if (known == NULL || known->set == 0 || node->is_out_of_service)
         return;
     for (size_t i = acceptors->count; i > 0; i--) {
         const cake__configuration_t *seen = &acceptors->seen[i - 1];
@@ -73,6 +75,21 @@ void cake__acceptors_see(const cake__trial_node_t *node)
         snprintf(ids + strlen(ids), sizeof ids - strlen(ids), " %s%u", way, known->voters[i].node_id);
     }
     cake__note(trial, "the acceptors of epoch %" PRIu64 " are%s", known->epoch, ids);
+}
+
+bool cake__is_previous_disk_acceptor(const cake__trial_node_t *node)
+{
+    const cake__acceptors_t *acceptors = &node->trial->registers->acceptors;
+    CAKE__MEMBERS_FOR_EACH(member, node->trial)
+    {
+        cake__acceptors_see(member);
+    }
+    const cake__configuration_t *latest = acceptors->count == 0 ? NULL : &acceptors->seen[acceptors->count - 1];
+    for (unsigned i = 0; latest != NULL && i < latest->count; i++) {
+        if (latest->voters[i].node_id == node->id && latest->voters[i].storage != node->registers->stance.storage)
+            return true;
+    }
+    return false;
 }
 
 /* ---- orders -------------------------------------------------------------------------------------------------------*/

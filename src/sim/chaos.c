@@ -52,7 +52,7 @@ static void on_chain(void *arg)
 {
     happening_t happening = take(arg);
     cake__trial_t *trial = happening.trial;
-    if (!trial->is_chaotic || cake__has_failed(trial))
+    if (!trial->is_chaotic || happening.starts != trial->chaos_starts || cake__has_failed(trial))
         return;
     happening.fn(trial);
     later(trial, 1 + below(trial, (uint64_t)happening.mean_ms * 2), on_chain, happening);
@@ -62,7 +62,7 @@ static void start_chain(cake__trial_t *trial, uint32_t mean_ms, void (*fn)(cake_
 {
     if (mean_ms > 0)
         later(trial, 1 + below(trial, (uint64_t)mean_ms * 2), on_chain,
-              (happening_t){.trial = trial, .mean_ms = mean_ms, .fn = fn});
+              (happening_t){.trial = trial, .mean_ms = mean_ms, .starts = trial->chaos_starts, .fn = fn});
 }
 
 /* A node in this state that no thread waits for; NULL if there is none. */
@@ -176,7 +176,8 @@ static void on_back(void *arg)
 {
     happening_t happening = take(arg);
     cake__trial_node_t *node = happening.node;
-    if (!node->trial->is_chaotic || node->state == CAKE__IS_UP || node->state == CAKE__IS_STARTING)
+    if (!node->trial->is_chaotic || node->is_out_of_service || node->state == CAKE__IS_UP ||
+        node->state == CAKE__IS_STARTING)
         return;
     if (node->state == CAKE__IS_DOWN)
         cake__node_up_and_wait(node);
@@ -636,6 +637,16 @@ void cake__chaos_isolate(cake__trial_node_t *node, uint64_t duration_ms)
     later(trial, duration_ms, on_mended, (happening_t){.trial = trial});
 }
 
+void cake__chaos_crash(cake__trial_node_t *node)
+{
+    cake__trial_t *trial = node->trial;
+    if (!trial->is_chaotic || trial->plan.crash_ms == 0 || node->state != CAKE__IS_UP || node->waiting > 0)
+        return;
+    trial->result->crashes++;
+    cake__node_crash(node, CAKE__CRASH_DRAWN);
+    come_back(node);
+}
+
 static void on_power_cut(void *arg)
 {
     const happening_t happening = take(arg);
@@ -666,6 +677,7 @@ void cake__chaos_start(cake__trial_t *trial)
 {
     const cake__plan_t *plan = &trial->plan;
     trial->is_chaotic = true;
+    trial->chaos_starts++;
     cake__world_set_faults(trial->world, &plan->net);
     start_chain(trial, plan->partition_ms, partition);
     start_chain(trial, plan->pause_ms, pause_one);
@@ -723,9 +735,5 @@ void cake__chaos_end(cake__trial_t *trial)
         mend(trial->replaced);
     }
     cake__picture_look(trial, 0, CAKE__LOOKS_UP);
-    for (uint32_t i = 0; i < trial->node_count; i++) {
-        cake__node_unrefuse(trial->nodes[i]);
-        if (trial->nodes[i]->state == CAKE__IS_DOWN)
-            cake__node_up(trial->nodes[i], true);
-    }
+    cake__keep_up(trial);
 }

@@ -22,7 +22,7 @@ static bool is_quiet(const cake_store_t *store)
 
 bool cake__is_converged(cake__trial_t *trial, char *why, size_t size)
 {
-    const cake_store_t *first = trial->nodes[0]->store;
+    const cake_store_t *first = cake__first_member(trial)->store;
     for (uint32_t i = 0; i < trial->op_count; i++) {
         if (trial->ops[i]->state != CAKE__OP_PENDING)
             continue;
@@ -30,8 +30,8 @@ bool cake__is_converged(cake__trial_t *trial, char *why, size_t size)
                  (unsigned)i); /* on a slow host it may not even have begun */
         return false;
     }
-    for (uint32_t i = 0; i < trial->node_count; i++) {
-        cake__trial_node_t *node = trial->nodes[i];
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
         if (node->state != CAKE__IS_UP) {
             snprintf(why, size, "node %u is not up", (unsigned)node->id);
             return false;
@@ -46,7 +46,8 @@ bool cake__is_converged(cake__trial_t *trial, char *why, size_t size)
             return false;
         }
         if (node->store->documents->digest != first->documents->digest) {
-            snprintf(why, size, "the causal contexts of nodes 1 and %u differ", (unsigned)node->id);
+            snprintf(why, size, "the causal contexts of nodes %u and %u differ",
+                     (unsigned)cake__first_member(trial)->id, (unsigned)node->id);
             return false;
         }
         if (!is_quiet(node->store)) {
@@ -77,8 +78,9 @@ bool cake__are_tombstones_gone(cake__trial_t *trial, char *why, size_t size)
 static cake__stamp_t greatest(const cake__trial_t *trial, size_t at)
 {
     cake__stamp_t most = {0};
-    for (uint32_t i = 0; i < trial->node_count; i++) {
-        const cake__stamp_t *seen = &trial->nodes[i]->disk.seen[at];
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        const cake__stamp_t *seen = &node->disk.seen[at];
         if (cake__stamp_is_above(seen, &most))
             most = *seen;
     }
@@ -134,9 +136,9 @@ static void check_stats(cake__trial_t *trial, cake__trial_node_t *node, uint64_t
         cake__violation(trial, "convergence", "node %u counts %llu documents, but its disk has %llu", node->id,
                         (unsigned long long)stats.live, (unsigned long long)live);
     *fingerprint = stats.fingerprint;
-    if (stats.replicas != trial->node_count)
+    if (stats.replicas != cake__member_count(trial))
         cake__violation(trial, "convergence", "node %u counts %llu replicas instead of %u", node->id,
-                        (unsigned long long)stats.replicas, (unsigned)trial->node_count);
+                        (unsigned long long)stats.replicas, (unsigned)cake__member_count(trial));
     if (stats.sessions_running != 0)
         cake__violation(trial, "convergence", "node %u has sessions that never finish", node->id);
 }
@@ -178,18 +180,20 @@ static void name_difference(const cake__trial_node_t *node, const cake__trial_no
 void cake__check_final(cake__trial_t *trial)
 {
     shown_t first = {0};
-    for (uint32_t i = 0; i < trial->node_count; i++) {
+    const cake__trial_node_t *first_node = cake__first_member(trial);
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
         shown_t shown = {0};
-        check_node(trial, trial->nodes[i], &shown);
-        first = i == 0 ? shown : first;
+        check_node(trial, node, &shown);
+        first = node == first_node ? shown : first;
         bool are_equal = shown.fingerprint == first.fingerprint;
         for (uint32_t keyspace = 0; keyspace < trial->plan.keyspaces; keyspace++)
             are_equal &= shown.infos[keyspace].fingerprint == first.infos[keyspace].fingerprint;
         if (are_equal)
             continue;
-        name_difference(trial->nodes[0], trial->nodes[i]);
-        name_difference(trial->nodes[i], trial->nodes[0]);
-        cake__violation(trial, "convergence", "the fingerprints of nodes 1 and %u differ", trial->nodes[i]->id);
+        name_difference(first_node, node);
+        name_difference(node, first_node);
+        cake__violation(trial, "convergence", "the fingerprints of nodes %u and %u differ", first_node->id, node->id);
     }
 }
 

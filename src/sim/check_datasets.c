@@ -59,7 +59,7 @@ const cake__dataset_t *cake__agreed_dataset(const cake__consistent_run_t *run)
         first = first != NULL ? first : dataset;
         count += dataset != NULL;
     }
-    return count >= cake__min_u64(run->replicas, run->trial->node_count) ? first : NULL;
+    return count >= cake__min_u64(run->replicas, cake__member_count(run->trial)) ? first : NULL;
 }
 
 static void check_entry_sizes(const cake__consistent_run_t *run, const cake__group_replica_t *replica)
@@ -135,7 +135,7 @@ void cake__check_datasets(cake__consistent_run_t *run)
 {
     for (uint32_t i = 0; i < run->trial->node_count && !cake__may_groups_form_twice(run->trial); i++) {
         const cake__resp_server_t *port = run->trial->nodes[i]->state == CAKE__IS_UP ? run->ports[i] : NULL;
-        if (port == NULL)
+        if (port == NULL || run->trial->nodes[i]->is_out_of_service)
             continue;
         if (port->consistent.executor.group->replica != NULL)
             check_replica(run, &port->consistent);

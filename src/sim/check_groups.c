@@ -45,7 +45,8 @@ static uint64_t nodes_with_lost_disks(const cake__trial_t *trial)
 bool cake__may_groups_form_twice(const cake__trial_t *trial)
 {
     const struct cake__trial_groups *all = trial->groups;
-    if (all->is_restoring || !(trial->registers->acceptors.has_two_sets || all->has_lost_registers))
+    if (all->is_restoring || cake__has_operator_workload(trial) ||
+        !(trial->registers->acceptors.has_two_sets || all->has_lost_registers))
         return false;
     CAKE_LIST_FOR_EACH(link, &all->observed)
     {
@@ -146,7 +147,8 @@ void cake__observe_groups(cake__trial_node_t *node)
         group_of(link)->holders &= ~node_bit(node->id);
         group_of(link)->outdated_holders &= ~node_bit(node->id);
     }
-    (void)cake_groups_list(node->group_host->groups, on_replica, node);
+    if (!node->is_out_of_service)
+        (void)cake_groups_list(node->group_host->groups, on_replica, node);
 }
 
 /* ---- Recovery ---------------------------------------------------------------------------------------------------- */
@@ -163,7 +165,7 @@ static const cake_group_state_t *find_leader(const cake__trial_t *trial, const c
 /* A run loses at most one disk. If no replica has ever reported, that disk may have been the only member. */
 bool cake__is_group_lost(const cake__trial_t *trial, const cake__observed_group_t *group)
 {
-    uint64_t lost = nodes_with_lost_disks(trial);
+    uint64_t lost = cake__has_operator_workload(trial) ? 0 : nodes_with_lost_disks(trial);
     bool has_reported = false;
     for (uint32_t i = 0; i < trial->node_count; i++)
         has_reported |= group->states[i].member_count > 0;
@@ -222,13 +224,13 @@ static bool is_group_recovered(const cake__trial_t *trial, const cake__observed_
     const size_t voters = (size_t)__builtin_popcountll(voting_nodes(leader));
     snprintf(why, size, "group %s has %zu members and %zu voting nodes", group->name, leader->member_count, voters);
     return voters == leader->member_count &&
-           (group->replicas == 0 || voters == cake__min_u64(group->replicas, trial->node_count));
+           (group->replicas == 0 || voters == cake__min_u64(group->replicas, cake__member_count(trial)));
 }
 
 bool cake__are_groups_recovered(cake__trial_t *trial, char *why, size_t size)
 {
     for (uint32_t i = 0; i < trial->node_count; i++) {
-        if (trial->nodes[i]->state != CAKE__IS_UP) {
+        if (trial->nodes[i]->state != CAKE__IS_UP && !trial->nodes[i]->is_out_of_service) {
             snprintf(why, size, "node %u is not up", trial->nodes[i]->id);
             return false;
         }

@@ -46,7 +46,8 @@ void cake__check_membership_change(cake__trial_node_t *node, cake_membership_kin
     if (kind != CAKE_MEMBER_UPDATED && !member->is_self)
         cake__note_of(node, CAKE__MARK_EVENT, "node %u has %s (%s)", subject->id, names[kind],
                       cake_status_name(member->status));
-    bool runs = subject->state == CAKE__IS_UP && member->generation == subject->generation;
+    bool runs = !subject->is_out_of_service && !node->is_out_of_service && subject->state == CAKE__IS_UP &&
+                member->generation == subject->generation;
     if (member->status == CAKE_DEAD && runs && is_calm(trial) && node->state == CAKE__IS_UP)
         cake__violation(trial, "membership",
                         "node %u declared node %u dead, although that node is running without faults", node->id,
@@ -55,17 +56,18 @@ void cake__check_membership_change(cake__trial_node_t *node, cake_membership_kin
 
 bool cake__is_membership_exact(cake__trial_t *trial, char *why, size_t size)
 {
-    for (uint32_t i = 0; i < trial->node_count; i++) {
-        const cake_store_t *store = trial->nodes[i]->store;
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        const cake_store_t *store = node->store;
         uint32_t alive = 0;
         CAKE_LIST_FOR_EACH(link, &store->peers->all)
         {
             const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
             alive += peer->status == CAKE_ALIVE;
         }
-        if (alive != trial->node_count - 1) {
-            snprintf(why, size, "node %u sees only %u of %u other nodes as alive", (unsigned)trial->nodes[i]->id,
-                     (unsigned)alive, (unsigned)trial->node_count - 1);
+        if (alive != cake__member_count(trial) - 1) {
+            snprintf(why, size, "node %u sees only %u of %u other nodes as alive", (unsigned)node->id, (unsigned)alive,
+                     (unsigned)cake__member_count(trial) - 1);
             return false;
         }
     }

@@ -56,8 +56,9 @@ static bool is_empty(const cake__trial_node_t *node, char *why, size_t size)
 
 bool cake__are_queues_empty(cake__trial_t *trial, char *why, size_t size)
 {
-    for (uint32_t i = 0; i < trial->node_count; i++) {
-        if (!is_empty(trial->nodes[i], why, size))
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        if (!is_empty(node, why, size))
             return false;
     }
     return true;

@@ -58,9 +58,9 @@ void cake__check_peers(cake__trial_node_t *node)
         calm_since_ns = cake__max_u64(calm_since_ns, trial->nodes[i]->started_ns);
     uint64_t calm_ms = (cake__world_now_ns(trial->world) - calm_since_ns) / CAKE_NS_PER_MS;
     int err = cake_store_peers(node->store, &peers, &count);
-    if (err != 0 || count != trial->node_count - 1)
+    if (err != 0 || count != cake__member_count(trial) - 1)
         cake__violation(trial, "state", "node %u listed %zu of its %u peers: %s", node->id, count,
-                        (unsigned)trial->node_count - 1, cake_err_name(err));
+                        (unsigned)cake__member_count(trial) - 1, cake_err_name(err));
     for (size_t i = 0; i < count; i++) {
         const cake_peer_info_t *peer = &peers[i];
         if (!peer->is_replica || peer->queued_writes != 0 || peer->queued_bytes != 0 || peer->lag_ms != 0 ||

@@ -518,8 +518,9 @@ static void travel(cake__trial_t *trial, cake__trial_node_t *node, cake__op_t *o
         op->node_floor = cake__max_u64(op->node_floor, told);
 }
 
-static void ask_something(cake__trial_t *trial, cake__trial_node_t *node)
+void cake__ask_store(cake__trial_node_t *node)
 {
+    cake__trial_t *trial = node->trial;
     cake__op_t *op = cake__op_new(trial, node);
     draw_op(trial, op);
     if (op->kind == CAKE__OP_PUT && op->count > 1) /* a third of them deletes, too */
@@ -559,7 +560,7 @@ static void on_client(void *arg)
         cake__trial_node_t *other = choose_node(trial);
         node = node == NULL || !is_of_one ? other : node;
         if (node->state == CAKE__IS_UP && node->waiting == 0)
-            ask_something(trial, node);
+            cake__ask_store(node);
     }
     cake__world_at(trial->world, now_ns + cake__below(trial, CAKE__TRIAL_DRAW_CLIENTS, mean_ns * 2 + 2), on_client,
                    trial);

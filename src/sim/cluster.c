@@ -42,7 +42,7 @@ static size_t gather_seeds(cake__trial_node_t *node, const char **seeds)
     size_t count = 0;
     uint32_t most = trial->scenes != NULL && trial->scenes->seeds > 0 ? trial->scenes->seeds : trial->node_count;
     for (uint32_t i = 0; i < most; i++) {
-        if (trial->nodes[i] != node)
+        if (trial->nodes[i] != node && !trial->nodes[i]->is_out_of_service)
             seeds[count++] = trial->nodes[i]->address;
     }
     return count;
@@ -61,7 +61,8 @@ static cake__version_t draw_version(const cake__trial_node_t *node)
 static bool draw_upgrade(const cake__trial_node_t *node)
 {
     uint64_t drawn = cake__mix64(node->trial->seed ^ (uint64_t)node->id << 32 ^ node->starts);
-    return drawn % 8 == 0 && cake__scene_does_count(node) && node->store->settling->is_settled[CAKE__HERE];
+    return drawn % 8 == 0 && !cake__has_operator_workload(node->trial) && cake__scene_does_count(node) &&
+           node->store->settling->is_settled[CAKE__HERE];
 }
 
 static int start_node(cake__trial_node_t *node, bool with_seeds)
@@ -141,7 +142,7 @@ static void retry(void *arg)
 {
     cake__trial_node_t *node = arg;
     node->is_retrying = false;
-    if (node->trial->is_over || node->state == CAKE__IS_UP)
+    if (node->trial->is_over || node->is_out_of_service || node->state == CAKE__IS_UP)
         return;
     if (node->state == CAKE__IS_DOWN)
         cake__node_up(node, true);
@@ -350,8 +351,9 @@ bool cake__node_is_ready(const cake__trial_node_t *node)
     const cake__trial_t *trial = node->trial;
     if (node->state != CAKE__IS_UP || !node->store->is_joined)
         return false;
-    for (uint32_t i = 0; i < trial->node_count; i++) {
-        uint16_t id = trial->nodes[i]->id;
+    CAKE__MEMBERS_FOR_EACH(member, trial)
+    {
+        uint16_t id = member->id;
         if (id == node->id)
             continue;
         const cake__peer_t *peer = cake__peer_find(node->store, id);
@@ -359,6 +361,23 @@ bool cake__node_is_ready(const cake__trial_node_t *node)
             return false;
     }
     return true;
+}
+
+cake__trial_node_t *cake__next_member(const cake__trial_t *trial, const cake__trial_node_t *node)
+{
+    for (uint32_t i = node == NULL ? 0 : node->id; i < trial->node_count; i++) {
+        if (!trial->nodes[i]->is_out_of_service)
+            return trial->nodes[i];
+    }
+    return NULL;
+}
+
+uint32_t cake__member_count(const cake__trial_t *trial)
+{
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < trial->node_count; i++)
+        count += !trial->nodes[i]->is_out_of_service;
+    return count;
 }
 
 void cake__node_move(cake__trial_node_t *node)

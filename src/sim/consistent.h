@@ -162,6 +162,8 @@ void cake__pipeline_add_any(cake__pipeline_t *pipeline);
 void cake__send_any(cake__consistent_run_t *run, cake__trial_node_t *node, uint64_t patience_ms);
 /* Repeats a request until it succeeds. Reports a violation if the request still fails long after the faults. */
 void cake__require_success(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand);
+/* Waits until the replicas agree, and checks the whole history against their dataset. */
+void cake__check_database(cake__consistent_run_t *run);
 
 /* consistent_incidents.c. Time passes in these functions. */
 /* Rescues the registers, or has new acceptors chosen, if that is necessary. Returns false after a violation. */

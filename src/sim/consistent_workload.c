@@ -118,7 +118,7 @@ void cake__pipeline_add_any(cake__pipeline_t *pipeline)
 
 static cake__trial_node_t *draw_node(const cake__consistent_run_t *run)
 {
-    return run->trial->nodes[draw_below(run, run->trial->node_count)];
+    return cake__draw_member(run->trial, CAKE__TRIAL_DRAW_WORKLOAD);
 }
 
 static cake__pipeline_t *send_alone(cake__consistent_run_t *run, cake__trial_node_t *node, cake__demand_t demand,
@@ -251,6 +251,13 @@ static void count_outcomes(const cake__consistent_run_t *run, cake_sim_result_t 
     }
 }
 
+void cake__check_database(cake__consistent_run_t *run)
+{
+    const cake__dataset_t *dataset = cake__has_failed(run->trial) ? NULL : await_agreement(run);
+    if (dataset != NULL)
+        cake__check_consistent_history(run, dataset);
+}
+
 /* Returns false if the history proves nothing, or if no replica is left to compare it with. */
 static bool repair_damage(cake__consistent_run_t *run)
 {
@@ -282,8 +289,7 @@ static void run_final_round(cake__consistent_run_t *run)
         require_progress(run);
         cake__world_run_for(run->trial->world, GAP_NOTICED_NS);
     }
-    if (!cake__has_failed(run->trial) && (dataset = await_agreement(run)) != NULL)
-        cake__check_consistent_history(run, dataset);
+    cake__check_database(run);
 }
 
 static void check_run(void *run, cake_sim_t *sim)
@@ -413,6 +419,23 @@ const cake_sim_workload_t *cake_sim_consistent_workload(void)
                                                  .step = send_burst,
                                                  .check = check_run};
     return &workload;
+}
+
+/* The operator (operator.h) uses the same Redis ports, but has its own phases. */
+const cake_sim_workload_t *cake_sim_operator_workload(void)
+{
+    static const cake_sim_workload_t workload = {.size = sizeof workload,
+                                                 .name = "operator",
+                                                 .begin = begin_run,
+                                                 .end = end_run,
+                                                 .start = open_port,
+                                                 .gone = forget_port};
+    return &workload;
+}
+
+bool cake__has_operator_workload(const cake__trial_t *trial)
+{
+    return trial->workload.begin == begin_run && trial->workload.check == NULL;
 }
 
 bool cake__has_consistent_workload(const cake__trial_t *trial)

@@ -278,7 +278,9 @@ void cake__trial_groups_plan(cake__trial_t *trial)
     all->options.replace_after_ms = 500 + draw_below(trial, 8000);
     all->options.snapshot_after_bytes = UINT64_C(128) << draw_below(trial, 8);
     all->drain_ms = trial->plan.kinds != 0 && draw_below(trial, 3) == 0 ? 3000 : 0;
-    if (cake__has_group_workload(trial) || is_consistent)
+    if (cake__has_operator_workload(trial))
+        cake__operator_plan(trial);
+    else if (cake__has_group_workload(trial) || is_consistent)
         focus_plan(trial);
     if (trial->options.nodes < 3) /* The registers would not survive the loss of a disk. */
         trial->plan.disk_loss_ms = trial->plan.backup_ms = trial->plan.double_ms = 0;
@@ -338,8 +340,9 @@ void cake__trial_groups_lose(cake__disk_t *disk)
     if (disk->trial->groups == NULL)
         return;
     cake__votes_t *const choices[] = {NULL, disk->wal, disk->snapshots};
-    const cake__votes_t *survivor =
-        disk->backup != NULL ? NULL : choices[draw_below(disk->trial, CAKE_COUNT_OF(choices))];
+    const cake__votes_t *survivor = disk->backup != NULL || cake__has_operator_workload(disk->trial)
+                                        ? NULL
+                                        : choices[draw_below(disk->trial, CAKE_COUNT_OF(choices))];
     if (survivor != NULL)
         cake__note_of(disk->node, CAKE__MARK_EVENT, "the %s survive the loss of the disk", survivor->rows);
     if (survivor != disk->wal)

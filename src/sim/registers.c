@@ -232,6 +232,18 @@ static cake__wish_t *to_try_again(cake__history_t *history)
     return NULL;
 }
 
+void cake__ask_registers(cake__trial_node_t *node)
+{
+    cake__trial_t *trial = node->trial;
+    const struct cake__trial_registers *all = trial->registers;
+    cake__history_t *history = history_at(trial, below(trial, 1 + below(trial, all->keys))); /* some rest for long */
+    cake__wish_t *wish = to_try_again(history);
+    if (wish != NULL)
+        cake__wish_try(wish, node);
+    else
+        ask_anew(node, history);
+}
+
 static void on_client(void *arg)
 {
     cake__trial_t *trial = arg;
@@ -246,13 +258,21 @@ static void on_client(void *arg)
     if (trial->replaced != NULL && trial->replaced->id == node->id && trial->replaced->state == CAKE__IS_UP &&
         below(trial, 2) == 0)
         node = trial->replaced;
-    cake__history_t *history = history_at(trial, below(trial, 1 + below(trial, all->keys))); /* some rest for long */
-    cake__wish_t *wish = to_try_again(history);
     all->wishes_left--;
-    if (wish != NULL)
-        cake__wish_try(wish, node);
-    else
-        ask_anew(node, history);
+    cake__ask_registers(node);
+}
+
+static bool has_wish_ended(void *wish)
+{
+    return ((const cake__wish_t *)wish)->under_way == 0;
+}
+
+int cake__write_register(cake__trial_node_t *node)
+{
+    cake__wish_t *wish = cake__wish_new(history_at(node->trial, 0), CAKE_REGISTER_ADD);
+    cake__wish_try(wish, node);
+    (void)cake__world_run_until(node->trial->world, has_wish_ended, wish, CAKE_NEVER);
+    return wish->err;
 }
 
 void cake__registers_ask_any(cake__trial_node_t *node)
@@ -285,10 +305,12 @@ void cake__registers_last_round(cake__trial_t *trial)
     for (size_t i = 0; i < all->count; i++) {
         if (!all->histories[i]->is_void && all->histories[i]->count < CAKE__HISTORY_CALLS)
             cake__wish_try(cake__wish_new(all->histories[i], CAKE_REGISTER_GET),
-                           trial->nodes[below(trial, trial->node_count)]);
+                           cake__draw_member(trial, CAKE__TRIAL_DRAW_REGISTERS));
     }
-    for (uint32_t i = 0; i < trial->node_count; i++)
-        cake__wish_try(cake__wish_new(history_at(trial, i % all->keys), CAKE_REGISTER_ADD), trial->nodes[i]);
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        cake__wish_try(cake__wish_new(history_at(trial, (node->id - 1u) % all->keys), CAKE_REGISTER_ADD), node);
+    }
 }
 
 void cake__check_registers(cake__trial_t *trial)
@@ -348,6 +370,8 @@ void cake__registers_new(cake__trial_t *trial)
     all->chores_max = below(trial, 3) == 0 ? 1 + below(trial, 3) : CAKE__CHORES_MAX;
     cake__map_init(&all->leases, &cake__libc_alloc);
     all->round_from = UINT32_MAX;
+    if (cake__has_operator_workload(trial)) /* The timers keep their defaults, and no TTL hides a lost register. */
+        all->patience_ms = all->ttl_share = 0;
     if (trial->scenes != NULL) {
         all->mean_ms *= 2;
         all->order_ms *= 4;

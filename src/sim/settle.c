@@ -22,10 +22,10 @@
 #define FOLLOWER_NS    (60 * CAKE__SECOND_NS) /* followers grant at least one change a second */
 
 /* Starts nodes that are down: those that were stopping as the chaos ended, and those that were refused. */
-static void keep_up(cake__trial_t *trial)
+void cake__keep_up(cake__trial_t *trial)
 {
-    for (uint32_t i = 0; i < trial->node_count; i++) {
-        cake__trial_node_t *node = trial->nodes[i];
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
         cake__node_unrefuse(node);
         if (node->state == CAKE__IS_DOWN)
             cake__node_up(node, true);
@@ -48,7 +48,7 @@ static bool await(cake__trial_t *trial, const char *checker,
             return false;
         }
         cake__world_run_for(trial->world, POLL_NS);
-        keep_up(trial);
+        cake__keep_up(trial);
     }
     return false;
 }
@@ -73,13 +73,14 @@ static bool is_whole(cake__trial_t *trial, char *why, size_t size)
 /* The end of a collection is a write that no client asks for, and checks take some milliseconds. */
 static bool is_no_end_due(cake__trial_t *trial, char *why, size_t size)
 {
-    for (uint32_t i = 0; i < trial->node_count; i++) {
-        const cake_store_t *store = trial->nodes[i]->store;
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        const cake_store_t *store = node->store;
         const cake_timer_t *timer = &store->leases->timer;
         bool is_soon = timer->is_armed && timer->deadline_ns < cake__now_ns(store->env) + POLL_NS;
         if (store->leases->running == 0 && !is_soon)
             continue;
-        snprintf(why, size, "node %u is making no progress expiring collections", (unsigned)trial->nodes[i]->id);
+        snprintf(why, size, "node %u is making no progress expiring collections", (unsigned)node->id);
         return false;
     }
     return true;
@@ -88,13 +89,14 @@ static bool is_no_end_due(cake__trial_t *trial, char *why, size_t size)
 /* The reclaimers of counters also write without a client. */
 static bool is_no_agent_due(cake__trial_t *trial, char *why, size_t size)
 {
-    for (uint32_t i = 0; i < trial->node_count; i++) {
-        const cake_store_t *store = trial->nodes[i]->store;
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        const cake_store_t *store = node->store;
         const cake__agent_t *agent;
         for (size_t cursor = 0; (agent = cake__map_next(&store->agents, &cursor)) != NULL;) {
             if (!agent->is_due(agent, cake__now_ns(store->env) + CHECK_NS))
                 continue;
-            snprintf(why, size, "node %u does not finish reclaiming counters", (unsigned)trial->nodes[i]->id);
+            snprintf(why, size, "node %u does not finish reclaiming counters", (unsigned)node->id);
             return false;
         }
     }
@@ -178,7 +180,7 @@ static bool has_last_round(cake__trial_t *trial)
 }
 
 /* Stops all nodes at once, so that none is left to take anything over. */
-static bool stop_all(cake__trial_t *trial)
+bool cake__stop_all(cake__trial_t *trial)
 {
     char why[160] = "";
     uint64_t until_ns = cake__world_now_ns(trial->world) + STOP_NS;
@@ -303,13 +305,13 @@ void cake__settle(cake__trial_t *trial)
         !(await(trial, "memory", cake__is_load_reclaimed, RECLAIM_NS) &&
           await(trial, "convergence", is_still, convergence_ns(trial))))
         return;
-    if (cake__has_failed(trial) || trial->options.no_shutdown_check || !stop_all(trial))
+    if (cake__has_failed(trial) || trial->options.no_shutdown_check || !cake__stop_all(trial))
         return;
     if (cake__below(trial, CAKE__TRIAL_DRAW_PLAN, RESTART_ONE_IN) != 0)
         return;
     cake__note(trial, "all nodes restart");
     trial->is_over = false;
-    keep_up(trial);
+    cake__keep_up(trial);
     if (!have_groups_recovered(trial) || !await(trial, "restart", is_still, CONVERGENCE_NS))
         return;
     cake__check_final(trial);

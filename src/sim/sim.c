@@ -88,6 +88,10 @@ static void run_phases(cake__trial_t *trial)
     cake__kinds_new(trial);
     cake__redis_new(trial);
     cake__registers_new(trial);
+    if (cake__has_operator_workload(trial)) {
+        cake__operator_run(trial);
+        return;
+    }
     cake__cluster_new(trial);
     if (!cake__world_run_until(world, has_formed, trial, cake__world_now_ns(world) + FORMING_NS))
         cake__violation(trial, "forming", "the cluster did not form within a minute");

@@ -15,6 +15,7 @@
  *   trace.c      what happened, as lines                 picture.c    what happened, drawn
  *   load.c       sustained load, memory and TTLs         groups.h     Raft groups and their workload
  *   consistent.h the workload for consistent Redis databases
+ *   operator.h   the workload in which an operator performs the documented procedures
  *   range.c      many seeds, determinism, shrinking      explore.c    every interleaving of small cases
  *
  *      trial --- world of sim/env --- host n --- environment while it is up
@@ -192,6 +193,7 @@ struct cake__trial_node {
     cake__host_t *host;
     cake__process_state_t state;
     bool is_paused, is_slow, has_lost_disk;
+    bool is_out_of_service; /* An operator has stopped or removed the node, so nothing restarts or checks it. */
     uint32_t starts;
     uint64_t started_ns; /* This is the time of the last start. */
     uint64_t generation;
@@ -240,6 +242,13 @@ void cake__node_up(cake__trial_node_t *node, bool with_seeds); /* from outside o
 void cake__node_crash(cake__trial_node_t *node, cake__crash_t how);
 void cake__node_leave(cake__trial_node_t *node);          /* gracefully, in its own time */
 bool cake__node_is_ready(const cake__trial_node_t *node); /* up, joined, and knows all others as replicas */
+/* The members are the nodes that are not out of service. Returns the member after `node`, the first member if `node` is
+ * NULL, or NULL at the end. */
+cake__trial_node_t *cake__next_member(const cake__trial_t *trial, const cake__trial_node_t *node);
+uint32_t cake__member_count(const cake__trial_t *trial);
+
+#define CAKE__MEMBERS_FOR_EACH(node, trial)                                                                            \
+    for (cake__trial_node_t *node = cake__next_member(trial, NULL); node != NULL; node = cake__next_member(trial, node))
 
 /* ---- clients.c ----------------------------------------------------------------------------------------------------*/
 
@@ -266,6 +275,7 @@ typedef struct cake__op {
     bool was_seen;      /* on some disk */
     bool may_turn_up;   /* refused by a disk that cannot tell */
     bool is_of_refused; /* its node had been refused for its id before */
+    bool is_forfeited;  /* An operator has given up every disk that was promised to have the write. */
     uint16_t keys[CAKE__OP_ITEMS_MAX];
     uint32_t starts; /* of the node */
     int err;
@@ -296,7 +306,8 @@ static inline cake_hlc_t cake__stamp_of(const cake__op_t *op, uint32_t item)
 
 void cake__clients_start(cake__trial_t *trial);
 cake__op_t *cake__op_new(cake__trial_t *trial, cake__trial_node_t *node);
-void cake__op_ask(cake__op_t *op); /* once kind, level and keys are filled in */
+void cake__op_ask(cake__op_t *op);              /* once kind, level and keys are filled in */
+void cake__ask_store(cake__trial_node_t *node); /* Sends a random request. */
 void cake__clients_free(cake__trial_t *trial);
 void cake__clients_node_gone(cake__trial_node_t *node); /* its callbacks will not come */
 /* Keys, values and names of keyspaces: made, and read back. */
@@ -390,6 +401,11 @@ void cake__registers_last_round(cake__trial_t *trial);
 bool cake__have_registers_answered(cake__trial_t *trial, char *why, size_t size);
 void cake__check_registers(cake__trial_t *trial);
 bool cake__are_registers_gone(cake__trial_t *trial, char *why, size_t size);
+void cake__histories_end(cake__trial_t *trial);     /* checks them; clients go on with other keys */
+void cake__ask_registers(cake__trial_node_t *node); /* Sends a random call. */
+int cake__write_register(cake__trial_node_t *node); /* Waits for the result of a write, and returns it. */
+/* Returns whether the latest configuration counts an earlier disk of the node. */
+bool cake__is_previous_disk_acceptor(const cake__trial_node_t *node);
 /* Their storages; NULL is fine. */
 void cake__votes_new(cake__disk_t *disk);
 void cake__votes_lose(struct cake__votes *votes);
@@ -403,10 +419,13 @@ void cake__chaos_start(cake__trial_t *trial);
 void cake__chaos_free(cake__trial_t *trial);
 /* A workload calls the next two functions to inject a fault at a critical moment, if the run has that kind of fault. */
 void cake__chaos_isolate(cake__trial_node_t *node, uint64_t duration_ms);
+void cake__chaos_crash(cake__trial_node_t *node);
 /* All nodes crash together after the delay. Until then, the disks of the other nodes are full, if disks may fail. */
 void cake__chaos_cut_power(cake__trial_node_t *node, uint64_t delay_ms);
 void cake__chaos_end(cake__trial_t *trial); /* mends everything, starts whoever is down */
 void cake__settle(cake__trial_t *trial);    /* waits until all is well again, and checks it */
+void cake__keep_up(cake__trial_t *trial);   /* Starts the members that are down. */
+bool cake__stop_all(cake__trial_t *trial);  /* Returns false after a violation. */
 /* Uses all connections, which finds those that have died silently, and gives earlier calls the time to end. */
 void cake__use_connections(cake__trial_t *trial);
 
@@ -417,6 +436,12 @@ void cake__verify_some(cake__trial_t *trial);
 void cake__verify_damaged(cake__trial_t *trial);
 /* The node's disk has lost the row of this key: that is found, and mended. */
 void cake__verify_lost(cake__trial_node_t *node, uint32_t keyspace, uint32_t key);
+
+/* ---- operator.h ---------------------------------------------------------------------------------------------------*/
+
+bool cake__has_operator_workload(const cake__trial_t *trial);
+void cake__operator_plan(cake__trial_t *trial);
+void cake__operator_run(cake__trial_t *trial); /* Runs all phases, from the first start to the shutdown. */
 
 /* ---- last.c -------------------------------------------------------------------------------------------------------*/
 
@@ -445,7 +470,8 @@ void cake__check_kept(cake__trial_t *trial);
 bool cake__do_levels_hold(const cake__trial_t *trial);
 bool cake__do_quorums_hold(const cake__trial_t *trial);                    /* of all replicas; also after a lost disk */
 bool cake__disk_has(const cake__trial_node_t *node, const cake__op_t *op); /* or what came later */
-void cake__raise_floors(cake__trial_t *trial, const cake__op_t *op);       /* check_reads.c */
+bool cake__is_deleted_later(const cake__trial_t *trial, const cake__op_t *op);
+void cake__raise_floors(cake__trial_t *trial, const cake__op_t *op); /* check_reads.c */
 cake_hlc_t cake__floor_of_read(const cake__trial_t *trial, const cake__op_t *op);
 void cake__check_read(cake__trial_t *trial, const cake__op_t *op, const cake_result_t *result);
 void cake__check_scanned(cake__trial_t *trial, const cake__op_t *op, uint32_t key, const cake__stamp_t *before,
@@ -542,6 +568,7 @@ struct cake_sim {
     bool disks_hold;             /* the cluster is forming: disks do not fail yet */
     struct cake__scenes *scenes; /* scenes.h; NULL: this run has chaos */
     uint64_t chaos_ends_ns, calm_since_ns;
+    uint32_t chaos_starts;   /* The faults have started this many times. */
     cake__list_t happenings; /* of chaos.c, to come */
 
     cake__op_t **ops;
@@ -591,6 +618,20 @@ static inline uint64_t cake__below(cake__trial_t *trial, cake__trial_draw_t draw
 static inline bool cake__chance(cake__trial_t *trial, cake__trial_draw_t draw, double rate)
 {
     return cake__random_unit(&trial->draws[draw]) < rate;
+}
+
+static inline cake__trial_node_t *cake__first_member(const cake__trial_t *trial)
+{
+    return cake__next_member(trial, NULL);
+}
+
+static inline cake__trial_node_t *cake__draw_member(cake__trial_t *trial, cake__trial_draw_t draw)
+{
+    for (;;) {
+        cake__trial_node_t *node = trial->nodes[cake__below(trial, draw, trial->node_count)];
+        if (!node->is_out_of_service)
+            return node;
+    }
 }
 
 static inline bool cake__has_failed(const cake__trial_t *trial)

@@ -122,9 +122,11 @@ int main(int argc, char **argv)
         options.faults = shapes[shape].faults;
         options.force_faults = shapes[shape].faults != 0;
         options.storage = shapes[shape].storage;
-        if (strcmp(workload, "consistent") == 0)
+        const bool is_operator = strcmp(workload, "operator") == 0;
+        if (is_operator || strcmp(workload, "consistent") == 0)
             options = (cake_sim_options_t){.size = sizeof options,
-                                           .workload = cake_sim_consistent_workload(),
+                                           .workload = is_operator ? cake_sim_operator_workload()
+                                                                   : cake_sim_consistent_workload(),
                                            .seconds = 30,
                                            .faults = CAKE_SIM_ALL | CAKE_SIM_ALLOC,
                                            .storage = CAKE_SIM_STORAGE_MEMORY};

@@ -1,0 +1,105 @@
+/* check_signals.c implements the checker "signals" for the workload of operator.h. A ready node has its data, and no
+ * quorum counts its previous disk. The cluster stays available without a node that was safe to stop. */
+#include "sim/operator.h"
+
+#include "group/replica.h"
+#include "group/wal.h"
+
+#define RECOVERY_NS (30 * CAKE__SECOND_NS) /* Connections that a storm has broken silently can last this long. */
+#define POLL_NS     (20 * CAKE_NS_PER_MS)
+#define REPEAT_MS   500u
+
+/* ---- Readiness --------------------------------------------------------------------------------------------------- */
+
+static void check_documents(cake__trial_node_t *node)
+{
+    cake__trial_t *trial = node->trial;
+    for (uint32_t i = 0; i < trial->op_count; i++) {
+        const cake__op_t *op = trial->ops[i];
+        if (op->kind <= CAKE__OP_DEL && op->state == CAKE__OP_ACKED && op->level == CAKE_QUORUM && !op->is_forfeited &&
+            op->done_ns < node->started_ns && !cake__disk_has(node, op) && !cake__is_deleted_later(trial, op))
+            cake__violation(trial, "signals",
+                            "node %u is ready, but lacks operation %u, which a quorum acknowledged before its start",
+                            node->id, op->number);
+    }
+}
+
+/* Returns NULL if a member is down, because that member may know a newer configuration. */
+static const cake__raft_config_t *find_latest_config(cake__trial_t *trial)
+{
+    const cake__consistent_run_t *database = trial->run;
+    const cake__raft_t *newest = NULL;
+    CAKE__MEMBERS_FOR_EACH(member, trial)
+    {
+        if (member->state != CAKE__IS_UP)
+            return NULL;
+        const cake__group_replica_t *replica = database->ports[member->id - 1]->consistent.executor.group->replica;
+        if (replica != NULL && (newest == NULL || replica->raft.config_index > newest->config_index))
+            newest = &replica->raft;
+    }
+    return newest == NULL ? NULL : &newest->config;
+}
+
+static void check_database_votes(cake__trial_node_t *node)
+{
+    const cake__raft_config_t *config = find_latest_config(node->trial);
+    for (unsigned i = 0; config != NULL && i < config->count; i++) {
+        const bool is_voter = ((config->old_voters | config->new_voters) & cake__raft_bit(i)) != 0;
+        if (is_voter && cake__raft_node_of(config->members[i].id) == node->id &&
+            config->members[i].storage != node->group_host->groups->wal->position.storage)
+            cake__violation(node->trial, "signals", "node %u is ready, but the database still counts its previous disk",
+                            node->id);
+    }
+}
+
+void cake__check_ready(cake__trial_node_t *node)
+{
+    if (node->is_out_of_service) {
+        cake__violation(node->trial, "signals", "node %u is ready, although it was removed for good", node->id);
+        return;
+    }
+    check_documents(node);
+    if (cake__is_previous_disk_acceptor(node))
+        cake__violation(node->trial, "signals", "node %u is ready, but the registers still count its previous disk",
+                        node->id);
+    check_database_votes(node);
+}
+
+/* ---- Availability ------------------------------------------------------------------------------------------------ */
+
+static int write_document(cake__trial_node_t *node)
+{
+    cake__trial_t *trial = node->trial;
+    cake__op_t *op = cake__op_new(trial, node);
+    op->kind = CAKE__OP_PUT;
+    op->level = CAKE_QUORUM;
+    op->keys[op->count++] = (uint16_t)cake__below(trial, CAKE__TRIAL_DRAW_WORKLOAD, trial->plan.keys);
+    cake__op_ask(op);
+    while (op->state == CAKE__OP_PENDING)
+        cake__world_run_for(trial->world, POLL_NS);
+    return op->err;
+}
+
+static void require_write(cake__operator_run_t *run, cake__trial_node_t *node, const char *part,
+                          int (*write)(cake__trial_node_t *node))
+{
+    cake__trial_t *trial = run->trial;
+    while (!cake__has_failed(trial)) {
+        const bool must_succeed = cake__world_now_ns(trial->world) >= trial->calm_since_ns + RECOVERY_NS;
+        const int err = node->state == CAKE__IS_UP ? write(node) : CAKE_ECLOSED;
+        if (err == 0)
+            return;
+        if (must_succeed)
+            cake__violation(trial, "signals", "a write to the %s through node %u fails with %s without a fault", part,
+                            node->id, cake_err_name(err));
+        cake__operator_pass(run, REPEAT_MS);
+    }
+}
+
+void cake__check_available(cake__operator_run_t *run, cake__trial_node_t *node)
+{
+    cake__storm_end(run);
+    require_write(run, node, "store", write_document);
+    require_write(run, node, "registers", cake__write_register);
+    cake__require_success(run->database, node, (cake__demand_t){.kind = CAKE__DEMAND_MULTI, .reads = 1, .appends = 1});
+}

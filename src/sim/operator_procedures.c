@@ -1,0 +1,430 @@
+/* operator_procedures.c has the procedures of the simulated operator (operator.h), as the manual describes them. Each
+ * procedure begins and ends with a cluster whose members have all reported that they are ready. */
+#include "sim/operator.h"
+
+#define MEMBERS_MAX 6u
+#define MEETING_MS  5000u /* A removed node that returns has met the cluster after this time. */
+#define POLL_MS     20u
+#define TOUR_ONE_IN 3u /* Of this many clusters that start with one node, one grows to five and shrinks again. */
+
+static uint32_t draw_below(const cake__operator_run_t *run, uint64_t bound)
+{
+    return cake__operator_below(run, bound);
+}
+
+static cake__trial_node_t *draw_member(const cake__operator_run_t *run)
+{
+    return cake__draw_member(run->trial, CAKE__TRIAL_DRAW_WORKLOAD);
+}
+
+static uint32_t count_voters(const cake__operator_run_t *run)
+{
+    return (uint32_t)cake__min_u64(run->database->replicas, cake__member_count(run->trial));
+}
+
+/* ---- Processes and disks ----------------------------------------------------------------------------------------- */
+
+/* The checkers tolerate failed requests and suspected nodes for some time after this call. */
+static void restart_calm(cake__trial_t *trial)
+{
+    trial->calm_since_ns = cake__world_now_ns(trial->world);
+}
+
+static void start_node(cake__trial_node_t *node)
+{
+    node->is_out_of_service = false;
+    restart_calm(node->trial);
+    if (node->state == CAKE__IS_DOWN)
+        cake__node_up(node, true);
+}
+
+static void kill_node(cake__trial_node_t *node)
+{
+    node->is_out_of_service = true;
+    restart_calm(node->trial);
+    if (node->state != CAKE__IS_DOWN)
+        cake__node_crash(node, CAKE__CRASH_DRAWN);
+}
+
+static void stop_node(cake__operator_run_t *run, cake__trial_node_t *node)
+{
+    cake__trial_t *trial = run->trial;
+    node->is_out_of_service = true;
+    if (node->state == CAKE__IS_UP && draw_below(run, 2) == 0) {
+        const uint64_t until_ns = cake__world_now_ns(trial->world) + CAKE__OPERATOR_NS;
+        cake__node_leave(node);
+        while (node->state != CAKE__IS_DOWN && cake__world_now_ns(trial->world) < until_ns)
+            cake__operator_pass(run, POLL_MS);
+        if (node->state != CAKE__IS_DOWN)
+            cake__violation(trial, "progress", "node %u does not stop", node->id);
+    }
+    kill_node(node);
+}
+
+/* A write at the level `none` is promised to be on only one disk. */
+static void forfeit_local_writes(const cake__trial_node_t *node)
+{
+    for (uint32_t i = 0; i < node->trial->op_count; i++) {
+        cake__op_t *op = node->trial->ops[i];
+        op->is_forfeited |= op->node == node && op->level == CAKE_NONE;
+    }
+}
+
+/* The node gets its backup if it has one, and an empty disk otherwise. */
+static void replace_disk(cake__operator_run_t *run, cake__trial_node_t *node)
+{
+    const bool has_copy = node->disk.backup != NULL;
+    cake__note_of(node, CAKE__MARK_DEATH, "its disk is %s", has_copy ? "replaced by an old copy" : "erased");
+    run->trial->result->disk_losses++;
+    node->has_lost_disk = true;
+    node->has_counted = false;
+    node->write_floor = 0;
+    if (has_copy)
+        cake__backup_restore(&node->disk);
+    else
+        cake__disk_lose(&node->disk);
+    if (draw_below(run, 4) == 0)
+        cake__node_move(node);
+}
+
+static void check_availability_sometimes(cake__operator_run_t *run)
+{
+    if (draw_below(run, 3) == 0)
+        cake__check_available(run, draw_member(run));
+}
+
+/* ---- Starting and replacing nodes -------------------------------------------------------------------------------- */
+
+static void start_cluster(cake__operator_run_t *run)
+{
+    cake__trial_t *trial = run->trial;
+    cake__note(trial, "procedure: first start");
+    cake__storm_begin(run);
+    for (uint32_t i = 0; i < trial->node_count; i++) {
+        if (trial->nodes[i]->state == CAKE__IS_DOWN)
+            cake__node_up(trial->nodes[i], true);
+        cake__world_run_for(trial->world, draw_below(run, 500) * CAKE_NS_PER_MS);
+    }
+    if (cake__await_signal_of_all(run, CAKE_SIGNAL_READY))
+        cake__check_available(run, draw_member(run));
+}
+
+static void add_nodes(cake__operator_run_t *run, uint32_t count)
+{
+    cake__trial_t *trial = run->trial;
+    cake__note(trial, "procedure: add %u nodes", (unsigned)count);
+    for (uint32_t i = 0; i < count; i++) {
+        trial->result->joins++;
+        start_node(cake__cluster_add(trial));
+    }
+    (void)cake__await_signal_of_all(run, CAKE_SIGNAL_READY);
+}
+
+/* With fewer than three voters, a voter is never safe to stop, and the operator accepts the outage. */
+static void restart_nodes(cake__operator_run_t *run)
+{
+    const bool is_redundant = count_voters(run) >= 3;
+    const bool awaits_readiness = draw_below(run, 2) == 0;
+    cake__note(run->trial, "procedure: rolling restart");
+    CAKE__MEMBERS_FOR_EACH(node, run->trial)
+    {
+        if (is_redundant && !cake__await_signal(run, node, CAKE_SIGNAL_SAFE_TO_STOP))
+            return;
+        stop_node(run, node);
+        if (is_redundant)
+            check_availability_sometimes(run);
+        start_node(node);
+        if (awaits_readiness && !cake__await_signal(run, node, CAKE_SIGNAL_READY))
+            return;
+    }
+    (void)cake__await_signal_of_all(run, CAKE_SIGNAL_READY);
+}
+
+static void copy_disk(cake__operator_run_t *run, cake__trial_node_t *node)
+{
+    cake__note_of(node, CAKE__MARK_EVENT, "its disk is copied");
+    for (unsigned lane = 0; lane < node->disk.lane_count; lane++)
+        cake__backup_lane(&node->disk, lane);
+    cake__operator_pass(run, draw_below(run, 2000));
+}
+
+/* In a cluster that has all of its votes, either signal alone must make the next replacement safe. */
+static void replace_nodes(cake__operator_run_t *run)
+{
+    const bool trusts_readiness = draw_below(run, 2) == 0;
+    cake__note(run->trial, "procedure: replace nodes, and wait until they are %s",
+               trusts_readiness ? "ready" : "safe to stop");
+    if (!cake__await_signal_of_all(run, CAKE_SIGNAL_SAFE_TO_STOP))
+        return;
+    for (uint32_t left = 1 + draw_below(run, 3); left > 0; left--) {
+        cake__trial_node_t *node = draw_member(run);
+        if (left == 1 && draw_below(run, 4) == 0)
+            copy_disk(run, node);
+        if (!trusts_readiness && !cake__await_signal(run, node, CAKE_SIGNAL_SAFE_TO_STOP))
+            return;
+        stop_node(run, node);
+        forfeit_local_writes(node);
+        replace_disk(run, node);
+        check_availability_sometimes(run);
+        start_node(node);
+        if (trusts_readiness && !cake__await_signal(run, node, CAKE_SIGNAL_READY))
+            return;
+    }
+    (void)cake__await_signal_of_all(run, CAKE_SIGNAL_READY);
+}
+
+/* ---- Removing nodes ---------------------------------------------------------------------------------------------- */
+
+/* The node must not become ready, and the history shows whether it has served stale data or accepted a write. */
+static void return_fenced_node(cake__operator_run_t *run, cake__trial_node_t *node)
+{
+    cake__storm_end(run);
+    cake__note_of(node, CAKE__MARK_EVENT, "returns with its old disk");
+    cake__node_up(node, true);
+    cake__operator_pass(run, MEETING_MS);
+    if (node->state != CAKE__IS_UP)
+        return;
+    cake__send_any(run->database, node, 1000);
+    cake__ask_registers(node);
+    (void)cake__operate(run, (cake__instruction_t){.operation = {.action = CAKE_CLUSTER_WAIT, .timeout_ms = 1000},
+                                                   .through = node,
+                                                   .is_tried_once = true});
+    kill_node(node);
+}
+
+/* The operator confirms only if the remaining nodes are too few for the voters. */
+static cake__instruction_t removal_of(cake__operator_run_t *run, const cake__trial_node_t *node, uint32_t remaining)
+{
+    run->trial->result->forgotten++;
+    return (cake__instruction_t){
+        .operation = {.action = CAKE_CLUSTER_FORGET, .node_id = node->id, .drain = !node->is_out_of_service},
+        .may_confirm = remaining < run->database->replicas};
+}
+
+/* A node that was removed without --drain rejoins if it returns. */
+static void remove_dead_node(cake__operator_run_t *run)
+{
+    cake__trial_node_t *node = draw_member(run);
+    cake__note(run->trial, "procedure: remove the dead node %u", node->id);
+    if (!cake__await_signal(run, node, CAKE_SIGNAL_SAFE_TO_STOP))
+        return;
+    kill_node(node);
+    forfeit_local_writes(node);
+    if (!cake__operate(run, removal_of(run, node, cake__member_count(run->trial))))
+        return;
+    check_availability_sometimes(run);
+    if (draw_below(run, 4) != 0)
+        return;
+    cake__note_of(node, CAKE__MARK_EVENT, "returns with its old disk");
+    start_node(node);
+    (void)cake__await_signal(run, node, CAKE_SIGNAL_READY);
+}
+
+/* A second operator removes the same node or another node concurrently. */
+static void drain_nodes(cake__operator_run_t *run, size_t operators)
+{
+    cake__trial_node_t *nodes[CAKE__OPERATORS] = {draw_member(run)};
+    cake__instruction_t commands[CAKE__OPERATORS];
+    nodes[1] = operators > 1 && cake__member_count(run->trial) > 2 ? draw_member(run) : nodes[0];
+    const uint32_t remaining = cake__member_count(run->trial) - (nodes[0] == nodes[1] ? 1 : 2);
+    cake__note(run->trial, "procedure: drain node %u", nodes[0]->id);
+    for (size_t i = 0; i < operators; i++)
+        commands[i] = removal_of(run, nodes[i], remaining);
+    if (!cake__operate_together(run, commands, operators))
+        return;
+    for (size_t i = 0; i < operators; i++)
+        stop_node(run, nodes[i]);
+    check_availability_sometimes(run);
+    if (draw_below(run, 6) == 0)
+        return_fenced_node(run, nodes[0]);
+}
+
+/* ---- The replica count ------------------------------------------------------------------------------------------- */
+
+static uint32_t draw_replicas(const cake__operator_run_t *run)
+{
+    return 1 + 2 * draw_below(run, (cake__member_count(run->trial) + 1) / 2);
+}
+
+static cake__instruction_t replicas_command(uint32_t count)
+{
+    return (cake__instruction_t){.operation = {.action = CAKE_CLUSTER_REPLICAS, .count = count}, .may_confirm = true};
+}
+
+static void set_replicas(cake__operator_run_t *run, uint32_t count)
+{
+    cake__note(run->trial, "procedure: change to %u replicas", (unsigned)count);
+    (void)cake__operate(run, replicas_command(count));
+    run->database->replicas = cake__observed_group(run->trial, CAKE_REDIS_GROUP)->replicas = count;
+}
+
+/* Either operator may win or give up. One of them then repeats the command alone. */
+static void dispute_replicas(cake__operator_run_t *run)
+{
+    cake__instruction_t commands[CAKE__OPERATORS];
+    cake__note(run->trial, "procedure: two operators change the replica count");
+    for (size_t i = 0; i < CAKE__OPERATORS; i++) {
+        commands[i] = replicas_command(draw_replicas(run));
+        commands[i].operation.timeout_ms = 1 + draw_below(run, 3000);
+        commands[i].operation.confirm = commands[i].is_tried_once = true;
+    }
+    if (!cake__operate_together(run, commands, CAKE__OPERATORS))
+        return;
+    cake__operator_pause_clients(run);
+    run->are_clients_paused = false;
+    set_replicas(run, commands[0].operation.count);
+}
+
+/* ---- Recovery ---------------------------------------------------------------------------------------------------- */
+
+/* One replica of the database survives, but no majority does. Returns the set of the lost nodes. */
+static uint64_t lose_majority(cake__operator_run_t *run)
+{
+    cake__trial_t *trial = run->trial;
+    const uint64_t holders = cake__observed_group(trial, CAKE_REDIS_GROUP)->holders;
+    cake__trial_node_t *survivor = draw_member(run);
+    while ((holders >> (survivor->id - 1) & 1) == 0)
+        survivor = draw_member(run);
+    uint32_t spare_replicas = (uint32_t)__builtin_popcountll(holders) / 2 - 1;
+    uint64_t lost = 0;
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        const bool is_holder = (holders >> (node->id - 1) & 1) != 0;
+        if (node == survivor)
+            continue;
+        if (draw_below(run, 2) == 0 && (!is_holder || spare_replicas > 0)) {
+            spare_replicas -= is_holder;
+            continue;
+        }
+        lost |= UINT64_C(1) << (node->id - 1);
+        kill_node(node);
+    }
+    return lost;
+}
+
+/* A recovery may lose the writes that no survivor has. */
+static void forgive_losses(cake__operator_run_t *run, uint32_t first_demand)
+{
+    cake__trial_t *trial = run->trial;
+    cake__observed_group_t *group = cake__observed_group(trial, CAKE_REDIS_GROUP);
+    for (uint32_t i = 0; i < trial->op_count; i++) {
+        bool survives = false;
+        CAKE__MEMBERS_FOR_EACH(node, trial)
+        {
+            survives |= cake__disk_has(node, trial->ops[i]);
+        }
+        trial->ops[i]->is_forfeited |= !survives;
+    }
+    memset(trial->floors, 0, (size_t)trial->plan.keyspaces * trial->plan.keys * sizeof *trial->floors);
+    cake__histories_end(trial);
+    cake__forget_outcomes(run->database, first_demand);
+    memset(run->database->states, 0, sizeof run->database->states);
+    cake__map_free(&group->leaders);
+    group->commit_index = 0;
+}
+
+/* Only the inventory can then tell a new node that the database exists. */
+static void lose_registers(cake__trial_t *trial)
+{
+    trial->groups->has_lost_registers = true;
+    CAKE__MEMBERS_FOR_EACH(node, trial)
+    {
+        cake__note_of(node, CAKE__MARK_DEATH, "its registers are lost");
+        if (node->state != CAKE__IS_DOWN)
+            cake__node_crash(node, CAKE__CRASH_DRAWN);
+        cake__votes_lose(node->disk.votes);
+    }
+}
+
+/* `recover` removes every node that it cannot reach, so several survivors must stay connected. */
+static void recover_cluster(cake__operator_run_t *run)
+{
+    cake__trial_t *trial = run->trial;
+    cake__note(trial, "procedure: recover from a lost majority");
+    cake__operator_pause_clients(run);
+    if (!cake__await_recovery(trial))
+        return;
+    const uint32_t first_demand = run->database->demand_count;
+    run->are_clients_paused = false;
+    cake__operator_pass(run, draw_below(run, 1000));
+    const uint64_t lost = lose_majority(run);
+    if (draw_below(run, 4) == 0)
+        lose_registers(trial);
+    cake__operator_pause_clients(run);
+    forgive_losses(run, first_demand);
+    run->are_clients_paused = false;
+    trial->result->disk_losses++;
+    trial->result->rescues++;
+    if (cake__member_count(trial) == 1)
+        cake__storm_begin(run);
+    if (!cake__operate(run, (cake__instruction_t){.operation.action = CAKE_CLUSTER_RECOVER, .may_confirm = true}) ||
+        !cake__await_signal_of_all(run, CAKE_SIGNAL_READY))
+        return;
+    check_availability_sometimes(run);
+    cake__trial_node_t *old = trial->nodes[__builtin_ctzll(lost)];
+    if (draw_below(run, 2) == 0)
+        return_fenced_node(run, old);
+    if (draw_below(run, 2) == 0) {
+        replace_disk(run, old);
+        start_node(old);
+        (void)cake__await_signal(run, old, CAKE_SIGNAL_READY);
+    }
+}
+
+/* ---- Sequences --------------------------------------------------------------------------------------------------- */
+
+/* Returns false if the drawn procedure does not suit the cluster. */
+static bool try_any_procedure(cake__operator_run_t *run)
+{
+    const uint32_t members = cake__member_count(run->trial), voters = count_voters(run);
+    const uint32_t choice = draw_below(run, 12);
+    if (choice < 2 && members + 2 <= MEMBERS_MAX)
+        add_nodes(run, 1 + draw_below(run, 2));
+    else if (choice == 2)
+        restart_nodes(run);
+    else if ((choice == 3 || choice == 4) && voters >= 3)
+        replace_nodes(run);
+    else if (choice == 5 && voters >= 3)
+        remove_dead_node(run);
+    else if ((choice == 6 || choice == 7) && members >= 2)
+        drain_nodes(run, choice - 5);
+    else if (choice == 8 && members >= 3)
+        set_replicas(run, draw_replicas(run));
+    else if (choice == 9 && members >= 3)
+        dispute_replicas(run);
+    else if (choice >= 10 && voters >= 2)
+        recover_cluster(run);
+    else
+        return false;
+    return true;
+}
+
+static void resize_cluster(cake__operator_run_t *run, uint32_t size)
+{
+    cake__trial_t *trial = run->trial;
+    cake__storm_begin(run);
+    if (cake__member_count(trial) < size)
+        add_nodes(run, size - cake__member_count(trial));
+    cake__storm_begin(run);
+    set_replicas(run, size);
+    while (!cake__has_failed(trial) && cake__member_count(trial) > size) {
+        cake__storm_begin(run);
+        drain_nodes(run, 1);
+    }
+}
+
+void cake__run_procedures(cake__operator_run_t *run)
+{
+    static const uint8_t tour[] = {3, 5, 3, 1};
+    start_cluster(run);
+    if (run->trial->first_count == 1 && draw_below(run, TOUR_ONE_IN) == 0) {
+        for (size_t i = 0; i < CAKE_COUNT_OF(tour) && !cake__has_failed(run->trial); i++)
+            resize_cluster(run, tour[i]);
+        return;
+    }
+    for (uint32_t left = 1 + draw_below(run, 3); left > 0 && !cake__has_failed(run->trial); left--) {
+        cake__storm_begin(run);
+        while (!try_any_procedure(run))
+            continue;
+    }
+}
