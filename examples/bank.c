@@ -83,7 +83,6 @@ static cake_group_t *start_node(uint16_t id, const char *seed, cake_node_t **nod
     cake_node_config_t config = {.size = sizeof config, .node_id = id, .listen_addr = "127.0.0.1:0"};
     cake_groups_options_t options = {.size = sizeof options, .machines = &machine, .machine_count = 1};
     const cake_group_options_t on_all_nodes = {.size = sizeof on_all_nodes, .min_replicas = NODES};
-    const cake_registers_options_t quick_start = {.size = sizeof quick_start, .patience_ms = 2000};
     cake_storage_t *storage;
     cake_groups_t *groups;
     cake_group_t *group;
@@ -94,7 +93,7 @@ static cake_group_t *start_node(uint16_t id, const char *seed, cake_node_t **nod
     check(cake_memory_open(&storage), "open a storage backend"); /* Use cake_sqlite_open to keep data on disk. */
     check(cake_memory_open(&options.wal), "open the write-ahead log");
     check(cake_memory_open(&options.snapshots), "open the snapshots");
-    check(cake_registers_open(*node, storage, &quick_start, &options.registers), "open the registers");
+    check(cake_registers_open(*node, storage, NULL, &options.registers), "open the registers");
     check(cake_groups_open(*node, &options, &groups), "open the groups");
     check(cake_group_open(groups, "accounts", "bank", &on_all_nodes, &group), "open the group");
     return group;

@@ -21,16 +21,14 @@ int main(void)
     const uint16_t ids[NODES] = {1, 2, 3};
     for (int i = 0; i < NODES; i++) {
         cake_node_config_t config = CAKE_NODE_CONFIG_INIT;
-        cake_registers_options_t options = CAKE_REGISTERS_OPTIONS_INIT;
         cake_storage_t *storage;
         config.node_id = ids[i];
         config.listen_addr = "127.0.0.1:0";
         config.seeds = &seed;
         config.seed_count = i > 0;
-        options.patience_ms = 2000; /* the acceptors are chosen after half of it, not after 30 s */
         check(cake_node_start(&config, &nodes[i]));
         check(cake_memory_open(&storage)); /* a real one has to keep its votes: cake_sqlite_open */
-        check(cake_registers_open(nodes[i], storage, &options, &registers[i]));
+        check(cake_registers_open(nodes[i], storage, NULL, &registers[i]));
         seed = cake_node_address(nodes[0]);
     }
     check(cake_node_wait_for(nodes[0], ids, NODES, 60000));

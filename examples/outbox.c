@@ -152,7 +152,6 @@ static int open_data(outbox_t *outbox)
 
     cake_registers_options_t options = CAKE_REGISTERS_OPTIONS_INIT;
     options.store = outbox->store;
-    options.patience_ms = 4000; /* This setting shortens the wait before locks work in a new cluster. */
     snprintf(dir, sizeof dir, "node%u-registers", cake_node_id(outbox->node));
     err = cake_sqlite_open(dir, NULL, &storage);
     if (err == 0 && (err = cake_registers_open(outbox->node, storage, &options, &outbox->registers)) != 0)

@@ -17,6 +17,7 @@
 #include "gossip/state.h"
 
 #define SEEK_MS   300u
+#define JOIN_MS   125u  /* A round lasts this long per JOIN, which limits the cost of many missing nodes. */
 #define IDLE_MS   1000u /* This is the pause between two rounds while no node is missing. */
 #define SEEKERS   3.0   /* live members that look for a contact in a round */
 #define SEEKS_MAX 8u    /* JOINs in one round; the next one goes on behind them */
@@ -169,7 +170,8 @@ void cake__gossip_seek_run(cake__gossip_t *gossip)
     round_t round = {.asked_count = 0};
     seek_contacts(gossip, &round);
     seek_seeds(gossip, &round);
-    uint64_t period_ns = cake__gossip_ms(round.has_missing ? SEEK_MS : IDLE_MS);
+    uint64_t period_ns =
+        cake__gossip_ms(round.has_missing ? cake__max_u64(SEEK_MS, round.asked_count * JOIN_MS) : IDLE_MS);
     gossip->next_seek_ns = gossip->now_ns + period_ns / 20 * 19 + cake__random_below(&gossip->random, period_ns / 10);
     gossip->seek_live_count = gossip->live_count;
 }

@@ -63,6 +63,8 @@ class Node:
     :param machines: The state machine classes whose Raft groups this node can replicate. :meth:`group` requires this
         list, which is empty if the node only sends requests.
     :param snapshot_after_bytes: The growth of a Raft log that triggers a snapshot. Default: 16 KiB to 16 MiB.
+    :param bootstrap_expect: The number of empty nodes that must be up before they create a new cluster. With 0, the
+        node only joins an existing cluster. Default: the node waits only for its seeds.
     :raises InvalidError: A setting is invalid.
     :raises ConflictError: The address is in use, or the data directory belongs to another node.
     :raises BusyError: Another running node is using the data directory.
@@ -75,10 +77,12 @@ class Node:
                  storage: Literal["sqlite", "lmdb"] = "sqlite", advertise: str | None = None, cluster: str = "datacake",
                  data_center: str = "default", keys: Iterable[bytes] = (), tls: TLS | None = None,
                  timeout: Duration = 2, redis: str | None = None, extensions: Iterable[Extension] = (),
-                 machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None) -> None:
+                 machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None,
+                 bootstrap_expect: int | None = None) -> None:
         self._aio = aio.Node(id, listen, seeds=seeds, data=data, storage=storage, advertise=advertise, cluster=cluster,
                              data_center=data_center, keys=keys, tls=tls, timeout=timeout, redis=redis,
-                             machines=machines, snapshot_after_bytes=snapshot_after_bytes)
+                             machines=machines, snapshot_after_bytes=snapshot_after_bytes,
+                             bootstrap_expect=bootstrap_expect)
         block(self._aio.start())
         self.id, self.address, self.redis_address = id, self._aio.address, self._aio.redis_address
         try:
@@ -148,7 +152,7 @@ class Node:
     def database(self, number: int = 0, codec: Codec[Any] = BYTES) -> Database[Any]:
         """Return the consistent Redis database with this number, from 0 to 15.
 
-        The node must have been created with ``redis``. In a new cluster, call :meth:`choose_acceptors` first.
+        The node must have been created with ``redis``.
 
         :param codec: The codec that converts values to and from bytes. Default: values are ``bytes``.
         """
@@ -158,7 +162,7 @@ class Node:
               replicas: int = 3, min_replicas: int | None = None) -> Group:
         """Return a handle of the Raft group with this name. The first request creates the group if it does not exist.
 
-        The node must have been created with ``machines``. In a new cluster, call :meth:`choose_acceptors` first.
+        The node must have been created with ``machines``.
 
         :param machine: The class of the state machine, or the name of its kind. Default: use only an existing group.
         :param codec: The codec for commands, queries and results. Default: the ``codec`` of the class, or ``bytes``.
@@ -323,8 +327,8 @@ class Node:
     def choose_acceptors(self, *ids: int) -> None:
         """Make the nodes with these IDs the acceptors, which store registers and locks.
 
-        Without this call, a new cluster chooses its acceptors after all nodes have been up for 30 seconds, and
-        registers and locks are unavailable until then. Acceptors should have a data directory.
+        A cluster chooses its acceptors automatically, so most programs do not need this call.
+        Acceptors should have a data directory.
 
         :raises NotEnoughNodesError: A required node is not up.
         :raises BusyError: Another change of the acceptors is in progress.

@@ -3,7 +3,6 @@
 docs/start/python-tutorial.md explains this program step by step. Usage: python3 outbox.py 1|2|3
 """
 import contextlib
-import os
 import signal
 import sys
 import threading
@@ -78,13 +77,8 @@ class Outbox(datacake.Extension):
 
 
 def main(node_id: int) -> None:
-    data = f"node{node_id}"
-    is_new = not os.path.exists(data)
-    with Node(node_id, ADDRESSES[node_id - 1], seeds=ADDRESSES, data=data) as node:
+    with Node(node_id, ADDRESSES[node_id - 1], seeds=ADDRESSES, data=f"node{node_id}") as node:
         node.wait_ready()
-        if is_new and node_id == 1:
-            with contextlib.suppress(datacake.UnavailableError, datacake.UncertainError):
-                node.choose_acceptors(1, 2, 3)  # If this call fails, the cluster chooses them after 30 seconds.
         node.add_extension(Outbox())
         print(f"node {node_id} is ready", flush=True)
         signal.pause()

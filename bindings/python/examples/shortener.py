@@ -53,7 +53,6 @@ def write_report(node: Node) -> bool:
         reports["today"] = f"docs was clicked {clicks} times"
         return True
 
-node1.choose_acceptors(1, 2, 3)
 with ThreadPoolExecutor() as pool:
     print("reports written:", sum(pool.map(write_report, nodes)))
 if entry := node2.keyspace("reports", TEXT).entry("today", level=Level.QUORUM):

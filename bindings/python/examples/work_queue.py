@@ -42,9 +42,6 @@ node_id, listen, seeds = int(sys.argv[1]), sys.argv[2], sys.argv[3:]
 with datacake.Node(node_id, listen, seeds=seeds, data=f"queue-{node_id}", timeout=20, machines=[WorkQueue]) as node:
     print(node.address, flush=True)
     queue, reply = node.group("jobs", WorkQueue, min_replicas=3), None
-    if node_id == 1 and queue.state() is None:  # Node 1 sets up a new cluster.
-        node.wait_ready(1, 2, 3, timeout=None)
-        node.choose_acceptors(1, 2, 3)
     for line in sys.stdin:
         try:
             match line.split():

@@ -22,6 +22,7 @@ from ._registers import Lock, Register
 from ._store import Keyspace
 
 _FAILOVER_MS = 10_000  # A request to a Raft group must be able to outlast an election.
+_NEVER = 2**64 - 1  # CAKE_BOOTSTRAP_NEVER
 _GOSSIP_S = 3  # A node can be ready before the other nodes have learned that it has registers.
 
 
@@ -47,6 +48,8 @@ class Node:
     :param machines: The state machine classes whose Raft groups this node can replicate. :meth:`group` requires this
         list, which is empty if the node only sends requests.
     :param snapshot_after_bytes: The growth of a Raft log that triggers a snapshot. Default: 16 KiB to 16 MiB.
+    :param bootstrap_expect: The number of empty nodes that must be up before they create a new cluster. With 0, the
+        node only joins an existing cluster. Default: the node waits only for its seeds.
     :raises InvalidError: A setting is invalid.
     :raises ConflictError: The address is in use, or the data directory belongs to another node.
     :raises BusyError: Another running node is using the data directory.
@@ -59,7 +62,8 @@ class Node:
                  storage: Literal["sqlite", "lmdb"] = "sqlite", advertise: str | None = None, cluster: str = "datacake",
                  data_center: str = "default", keys: Iterable[bytes] = (), tls: TLS | None = None,
                  timeout: Duration = 2, redis: str | None = None, extensions: Iterable[Extension] = (),
-                 machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None) -> None:
+                 machines: Iterable[type[StateMachine]] | None = None, snapshot_after_bytes: int | None = None,
+                 bootstrap_expect: int | None = None) -> None:
         node_id(id)
         if storage not in ("sqlite", "lmdb"):
             raise errors.InvalidError(f"storage must be 'sqlite' or 'lmdb', not {storage!r}")
@@ -67,6 +71,8 @@ class Node:
             raise TypeError("seeds and keys must be lists, even if they have only one item")
         if snapshot_after_bytes is not None and _c.int64(snapshot_after_bytes) < 1:
             raise errors.InvalidError(f"snapshot_after_bytes must be at least 1, not {snapshot_after_bytes}")
+        if bootstrap_expect is not None and not 0 <= _c.int64(bootstrap_expect) <= 65535:
+            raise errors.InvalidError(f"bootstrap_expect must be from 0 to 65535, not {bootstrap_expect}")
         self.id, self.address = id, advertise or listen
         self.redis_address = redis
         self._listen, self._storage, self._timeout_ms = listen, storage, _c.milliseconds(timeout)
@@ -81,6 +87,8 @@ class Node:
             *([] if advertise is None else [("public_addr", advertise)]),
             *(("seed", seed) for seed in seeds), *(("cluster_key", key) for key in keys),
             *([] if tls is None else _tls_settings(tls))])
+        if bootstrap_expect is not None:
+            _c.check(lib.cake_node_config_set_number(self._config, b"bootstrap_expect", bootstrap_expect or _NEVER))
 
     def __repr__(self) -> str:
         return f"<Node {self.id} at {self.address}{', closed' if self.closed else ''}>"
@@ -169,7 +177,7 @@ class Node:
     def database(self, number: int = 0, codec: Codec[Any] = BYTES) -> Database[Any]:
         """Return the consistent Redis database with this number, from 0 to 15.
 
-        The node must have been created with ``redis``. In a new cluster, call :meth:`choose_acceptors` first.
+        The node must have been created with ``redis``.
 
         :param codec: The codec that converts values to and from bytes. Default: values are ``bytes``.
         """
@@ -181,7 +189,7 @@ class Node:
               replicas: int = 3, min_replicas: int | None = None) -> Group:
         """Return a handle of the Raft group with this name. The first request creates the group if it does not exist.
 
-        The node must have been created with ``machines``. In a new cluster, call :meth:`choose_acceptors` first.
+        The node must have been created with ``machines``.
 
         :param machine: The class of the state machine, or the name of its kind. Default: use only an existing group.
         :param codec: The codec for commands, queries and results. Default: the ``codec`` of the class, or ``bytes``.
@@ -363,8 +371,8 @@ class Node:
     async def choose_acceptors(self, *ids: int) -> None:
         """Make the nodes with these IDs the acceptors, which store registers and locks.
 
-        Without this call, a new cluster chooses its acceptors after all nodes have been up for 30 seconds, and
-        registers and locks are unavailable until then. Acceptors should have a data directory.
+        A cluster chooses its acceptors automatically, so most programs do not need this call.
+        Acceptors should have a data directory.
 
         :raises NotEnoughNodesError: A required node is not up.
         :raises BusyError: Another change of the acceptors is in progress.
