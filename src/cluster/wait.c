@@ -1,9 +1,41 @@
-/* wait.c will hold the steps of its action, which is not implemented yet. */
+/* wait.c waits until the node gives a signal. */
+#include "cluster/health.h"
 #include "cluster/operation.h"
+
+typedef struct {
+    cake__health_probe_t *probe; /* This is NULL unless only the confirmations of the other voters are missing. */
+} wait_t;
 
 static int step(cake__operation_t *operation)
 {
-    return cake__operation_say(operation, CAKE_EINVAL, "the action is not implemented");
+    static const char *const names[CAKE_SIGNAL_COUNT] = {
+        [CAKE_SIGNAL_READY] = "ready", [CAKE_SIGNAL_SERVING] = "serving", [CAKE_SIGNAL_SAFE_TO_STOP] = "safe to stop"};
+    wait_t *wait = operation->state;
+    const cake_signal_t signal = operation->request.signal;
+    if ((unsigned)signal >= CAKE_SIGNAL_COUNT)
+        return cake__operation_say(operation, CAKE_EINVAL, "the signal %d does not exist", (int)signal);
+    cake_health_t health;
+    (void)cake__checkup_run(operation->node, wait->probe, &health, NULL, NULL); /* An error denies all signals. */
+    const cake_signal_state_t *verdict = &health.signals[signal];
+    if (verdict->err == 0)
+        return cake__operation_say(operation, 0, "Node %u is %s.", operation->node->id, names[signal]);
+    if (signal == CAKE_SIGNAL_SAFE_TO_STOP && verdict->err == CAKE_ECONFLICT) /* Waiting adds no voters. */
+        return cake__operation_say(operation, CAKE_ECONFLICT, "%s", verdict->why);
+    if (signal != CAKE_SIGNAL_SAFE_TO_STOP || verdict->err != CAKE_EUNCERTAIN) {
+        cake__health_probe_release(wait->probe);
+        wait->probe = NULL;
+        return cake__operation_wait(operation, "%s", verdict->why);
+    }
+    if (wait->probe != NULL && !cake__health_probe_is_spent(wait->probe))
+        return CAKE__OPERATION_WAITS;
+    const bool has_asked = wait->probe != NULL;
+    wait->probe = cake__health_probe_start(operation->node, CAKE__PROBE_VOTERS, wait->probe);
+    return cake__operation_wait(operation, "%s", has_asked ? verdict->why : "Asking the other voters.");
 }
 
-const cake__cluster_action_t cake__cluster_wait = {.step = step};
+static void release(cake__operation_t *operation)
+{
+    cake__health_probe_release(((wait_t *)operation->state)->probe);
+}
+
+const cake__cluster_action_t cake__cluster_wait = {.state_size = sizeof(wait_t), .step = step, .release = release};

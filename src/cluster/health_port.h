@@ -1,0 +1,26 @@
+/* health_port.h connects the Redis port to the health of its node. The port is a higher layer, so it passes its facts
+ * down through a callback. All functions run on the event loop thread. */
+#ifndef CAKE_CLUSTER_HEALTH_PORT_H
+#define CAKE_CLUSTER_HEALTH_PORT_H
+
+#include <datacake/health.h>
+
+/* The facts of a port that serves are all zero. */
+typedef struct cake__port_facts {
+    uint64_t misconfigured_dbs; /* Bit N is set if database N has another mode on other nodes. */
+    bool is_leaderless; /* The node has heard no leader of the consistent databases for longer than an election. */
+    bool misses_notifications; /* The node hears the leader, but the leader's notifications do not arrive. */
+} cake__port_facts_t;
+
+typedef cake__port_facts_t (*cake__port_facts_fn)(void *port);
+
+/* Returns 0, CAKE_ENOMEM or CAKE_ECLOSED. */
+int cake__health_attach_port(cake_node_t *node, cake__port_facts_fn fn, void *port);
+/* The callback is not called afterward. The port does not have to be attached. */
+void cake__health_detach_port(cake_node_t *node);
+
+/* Computes only the signal "serving", which calls the port's callback. The cost does not depend on the number of
+ * groups. */
+cake_signal_state_t cake__health_serving(cake_node_t *node);
+
+#endif

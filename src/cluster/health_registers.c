@@ -1,0 +1,122 @@
+/* health_registers.c checks the voters of the registers, and this node's vote among them. */
+#include "cluster/health.h"
+#include "register/keeper.h"
+#include "register/view.h"
+#include "register/voters.h"
+
+static cake__node_set_t nodes_of(const cake__configuration_t *configuration, cake__voters_t voters)
+{
+    cake__node_set_t nodes = {0};
+    for (unsigned i = 0; i < configuration->count; i++) {
+        if ((voters >> i & 1) != 0)
+            cake__node_set_add(&nodes, configuration->voters[i].node_id);
+    }
+    return nodes;
+}
+
+static cake_quorum_t quorum_among(cake__voters_t voters, cake__voters_t alive)
+{
+    return cake__quorum_of((unsigned)__builtin_popcount(voters), (unsigned)__builtin_popcount(voters & alive));
+}
+
+/* During a change, registers need a majority of both the old and the new voters, so the weaker set counts. */
+static cake_quorum_t weakest_quorum(const cake__configuration_t *configuration, cake__voters_t alive)
+{
+    const cake_quorum_t old = quorum_among(configuration->old, alive), new = quorum_among(configuration->new, alive);
+    const bool is_new_weaker = new.failure_tolerance < old.failure_tolerance || 2 * new.up <= new.voters;
+    return configuration->new != 0 && is_new_weaker ? new : old;
+}
+
+static void check_voters(cake__checkup_t *checkup)
+{
+    const cake_registers_t *registers = checkup->parts.registers;
+    const cake__configuration_t *configuration = cake__configuration(registers);
+    const cake__voters_t alive = cake__voters_alive(registers), lost = registers->keeper->lost;
+    const cake_quorum_t quorum = checkup->result->registers = weakest_quorum(configuration, alive);
+    const cake__node_set_t down = nodes_of(configuration, (cake__voters_t)~alive);
+    const cake__node_set_t erased = nodes_of(configuration, lost);
+    const unsigned members = cake__count_live_members(checkup->node);
+    if (!cake__is_quorum(configuration, (cake__voters_t)~lost))
+        cake__checkup_report(checkup,
+                             (cake__problem_t){"registers_unavailable", CAKE_SEVERITY_CRITICAL, .nodes = &erased},
+                             "Registers and locks are unavailable, because their data on %s is lost or restored from a "
+                             "backup.\n"
+                             "To continue with the remaining data, run: datacake recover",
+                             cake__phrase_nodes(&erased).text);
+    else if (!cake__is_quorum(configuration, alive))
+        cake__checkup_report(checkup,
+                             (cake__problem_t){"registers_unavailable", CAKE_SEVERITY_CRITICAL, .nodes = &down},
+                             "Registers and locks are unavailable, because only %u of %u voters are up.\n"
+                             "%s. If the majority is permanently lost, run: datacake recover",
+                             quorum.up, quorum.voters, cake__phrase_revival(checkup->node, &down).text);
+    else if (quorum.up < quorum.voters)
+        cake__checkup_report(checkup, (cake__problem_t){"registers_redundancy", CAKE_SEVERITY_WARNING, .nodes = &down},
+                             "Only %u of %u voters are up, so registers and locks %s.\n"
+                             "%s. If a node is permanently lost, replace it, or run: datacake forget ID",
+                             quorum.up, quorum.voters, cake__phrase_tolerance(quorum).text,
+                             cake__phrase_revival(checkup->node, &down).text);
+    else if (quorum.voters < CAKE__REDUNDANT_VOTERS && members >= CAKE__REDUNDANT_VOTERS)
+        cake__checkup_report(checkup, (cake__problem_t){"registers_redundancy", CAKE_SEVERITY_ADVICE, .nodes = &down},
+                             "Registers and locks have only %u voter%s among %u nodes, so one failure can make them "
+                             "unavailable.\n"
+                             "Run: datacake replicas 3",
+                             quorum.voters, quorum.voters == 1 ? "" : "s", members);
+}
+
+static void check_own_vote(cake__checkup_t *checkup)
+{
+    cake_registers_t *registers = checkup->parts.registers;
+    const cake__configuration_t *configuration = cake__configuration(registers);
+    const cake__voter_facts_t facts = cake__voter_facts(registers);
+    const cake__problem_t behind = {"node_catching_up", CAKE_SEVERITY_WARNING, CAKE__UNREADY, CAKE_ENOTJOINED};
+    const char *remedy = !cake__is_quorum(configuration, (cake__voters_t)~registers->keeper->lost)
+                             ? "The majority is lost, so run: datacake recover"
+                         : registers->options.is_manual
+                             ? "The voters are chosen manually, so run: datacake acceptors --set auto"
+                             : "Keep the other nodes running, and run: datacake wait";
+    if (facts.has_previous_disk)
+        cake__checkup_report(checkup, behind, "The registers still count the previous disk of node %u as a voter.\n%s",
+                             checkup->node->id, remedy);
+    else if (!checkup->health->has_register_votes && facts.awaits_vote)
+        cake__checkup_report(checkup, behind, "Node %u is about to become a voter of the registers.\n%s",
+                             checkup->node->id, remedy);
+    checkup->health->has_register_votes |= cake__checkup_is_ready(checkup);
+}
+
+static void check_survival(cake__checkup_t *checkup)
+{
+    const cake_registers_t *registers = checkup->parts.registers;
+    const cake__configuration_t *configuration = cake__configuration(registers);
+    if (cake__own_voter(registers) < 0)
+        return;
+    cake__voters_t others = 0, confirmed = 0;
+    for (unsigned i = 0; i < configuration->count; i++) {
+        const cake__seat_t *voter = &configuration->voters[i];
+        const cake__probe_peer_t *asked = cake__health_probe_find(checkup->probe, voter->node_id);
+        if (voter->node_id != checkup->node->id)
+            others |= 1u << i;
+        if (asked != NULL && asked->has_voted && asked->vote_storage == voter->storage)
+            confirmed |= 1u << i;
+    }
+    const cake__voters_t expected = others & cake__voters_alive(registers);
+    const bool is_expected = cake__is_quorum(configuration, expected);
+    const cake__voters_t absent = is_expected ? expected & ~confirmed : others & ~expected;
+    cake__checkup_judge_survival(
+        checkup, &(cake__survival_t){.subject = "the registers",
+                                     .voters = checkup->result->registers.voters,
+                                     .is_expected = is_expected,
+                                     .is_confirmed = cake__is_quorum(configuration, expected & confirmed),
+                                     .absent = nodes_of(configuration, absent)});
+}
+
+void cake__health_check_registers(cake__checkup_t *checkup)
+{
+    const cake_registers_t *registers = checkup->parts.registers;
+    if (registers == NULL || cake__configuration(registers)->set == 0) {
+        checkup->health->has_register_votes = false;
+        return;
+    }
+    check_voters(checkup);
+    check_own_vote(checkup);
+    check_survival(checkup);
+}

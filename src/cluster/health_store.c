@@ -1,0 +1,152 @@
+/* health_store.c checks the store and its replicas. */
+#include "cluster/health.h"
+#include "store/replicas/peers.h"
+#include "store/replicas/ready.h"
+
+/* After its start, a node waits at most this long until the stores of all live members count it. */
+#define GREETING_MS 5000u
+
+#define STORE_FOR_EACH_PEER(peer, store)                                                                               \
+    for (const cake__peer_t *peer = next_peer(store, &(store)->peers->all); (peer) != NULL;                            \
+         (peer) = next_peer(store, &(peer)->link))
+
+static const cake__peer_t *next_peer(const cake_store_t *store, const cake__list_t *link)
+{
+    return link->next == &store->peers->all ? NULL : CAKE_CONTAINER_OF(link->next, cake__peer_t, link);
+}
+
+void cake__health_check_store_reads(cake__checkup_t *checkup)
+{
+    const cake_store_t *store = checkup->parts.store;
+    if (store == NULL || store->is_joined)
+        return;
+    cake_readiness_t readiness;
+    cake__store_readiness(store, &readiness);
+    cake__checkup_deny(checkup, CAKE__NOT_SERVING, readiness.err, "%s", readiness.why);
+}
+
+static void report_down(cake__checkup_t *checkup, uint16_t id)
+{
+    const cake_member_t *member = cake__node_told(checkup->node, id);
+    const cake__node_set_t nodes = {{id}, 1};
+    cake__checkup_report(checkup, (cake__problem_t){"node_down", CAKE_SEVERITY_WARNING, .nodes = &nodes},
+                         "Node %u%s%s %s.\n"
+                         "Start the node, or repair its network. If the node is permanently lost, run: datacake "
+                         "forget %u",
+                         id, member == NULL ? "" : " at ", member == NULL ? "" : member->address,
+                         member != NULL && member->status == CAKE_LEFT ? "is down because it was stopped"
+                                                                       : "is down or unreachable",
+                         id);
+}
+
+/* Returns whether a majority of the replicas is up. */
+static bool check_replicas(cake__checkup_t *checkup)
+{
+    const cake_quorum_t quorum = checkup->result->store;
+    const bool has_majority = 2 * quorum.up > quorum.voters;
+    cake__node_set_t down = {0};
+    STORE_FOR_EACH_PEER(peer, checkup->parts.store)
+    {
+        if (cake__peer_has_vote(peer) && !cake__peer_is_there(peer))
+            cake__node_set_add(&down, peer->node_id);
+    }
+    if (!has_majority)
+        cake__checkup_report(checkup, (cake__problem_t){"no_quorum", CAKE_SEVERITY_CRITICAL, .nodes = &down},
+                             "There is no majority: node %u reaches only %u of %u replicas, so quorum reads and writes "
+                             "fail.\n"
+                             "Start %s, or repair the network. If the majority is permanently lost, run: datacake "
+                             "recover",
+                             checkup->node->id, quorum.up, quorum.voters, cake__phrase_nodes(&down).text);
+    STORE_FOR_EACH_PEER(peer, checkup->parts.store)
+    {
+        if (peer->is_replica && !cake__peer_is_there(peer))
+            report_down(checkup, peer->node_id);
+    }
+    return has_majority;
+}
+
+static void check_writes(cake__checkup_t *checkup, const cake_readiness_t *readiness, bool has_majority)
+{
+    const int err = readiness->err;
+    const bool is_waiting = err == CAKE_ENOTJOINED || err == CAKE_ENOTENOUGHNODES || err == CAKE_ECLOSED;
+    if (err == 0)
+        return;
+    cake__checkup_deny(checkup, CAKE__UNREADY, err, "%s", readiness->why);
+    if (has_majority || !is_waiting)
+        cake__checkup_report(
+            checkup, (cake__problem_t){"node_not_ready", is_waiting ? CAKE_SEVERITY_WARNING : CAKE_SEVERITY_CRITICAL},
+            "Node %u rejects quorum writes. It reports: %s.\n%s the log of node %u.", checkup->node->id, readiness->why,
+            is_waiting ? "If the state persists, read" : "Fix the reported cause. For details, read",
+            checkup->node->id);
+}
+
+static bool has_met_live_members(const cake__checkup_t *checkup)
+{
+    const cake_node_t *node = checkup->node;
+    for (size_t i = 0; i < node->told_count; i++) {
+        const cake_member_t *member = &node->told[i].member;
+        const cake__peer_t *peer = cake__peer_find(checkup->parts.store, member->node_id);
+        if (member->node_id != node->id && member->status == CAKE_ALIVE && (peer == NULL || peer->actor == 0))
+            return false;
+    }
+    return true;
+}
+
+static void check_greeting(cake__checkup_t *checkup)
+{
+    const cake_store_t *store = checkup->parts.store;
+    cake__health_t *health = checkup->health;
+    if (health->has_met_stores || !cake__checkup_is_ready(checkup))
+        return;
+    health->has_met_stores = cake__now_ns(store->env) - store->settling->began_ns > GREETING_MS * CAKE_NS_PER_MS ||
+                             has_met_live_members(checkup);
+    if (!health->has_met_stores)
+        cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED,
+                           "this node has just started and is still contacting the other nodes");
+}
+
+static bool acknowledges_writes(const cake__peer_t *peer)
+{
+    return cake__peer_has_vote(peer) && cake__peer_is_there(peer) && peer->actor != 0 && !peer->refuses &&
+           cake__level_takes_answer(peer->store, CAKE_QUORUM, peer->registry, cake__peer_is_outside(peer));
+}
+
+static void check_survival(cake__checkup_t *checkup)
+{
+    const cake_store_t *store = checkup->parts.store;
+    const unsigned voters = checkup->result->store.voters;
+    const bool may_grow = !store->is_joined || store->is_alone || cake__count_live_members(checkup->node) > voters;
+    unsigned expected = 0, confirmed = 0;
+    cake__node_set_t unfit = {0}, silent = {0};
+    STORE_FOR_EACH_PEER(peer, store)
+    {
+        const cake__probe_peer_t *asked = cake__health_probe_find(checkup->probe, peer->node_id);
+        const bool is_fit = acknowledges_writes(peer);
+        const bool has_responded = asked != NULL && asked->is_pulsed && peer->answered_serial > asked->pulse_serial;
+        expected += is_fit;
+        confirmed += is_fit && has_responded;
+        if (cake__peer_has_vote(peer) && !(is_fit && has_responded))
+            cake__node_set_add(is_fit ? &silent : &unfit, peer->node_id);
+    }
+    cake__checkup_judge_survival(
+        checkup, &(cake__survival_t){.subject = "the store",
+                                     .remedy = may_grow ? NULL : "A cluster needs three nodes to survive a stop.",
+                                     .voters = voters,
+                                     .is_expected = 2 * expected > voters,
+                                     .is_confirmed = 2 * confirmed > voters,
+                                     .absent = 2 * expected > voters ? silent : unfit});
+}
+
+void cake__health_check_store(cake__checkup_t *checkup)
+{
+    if (checkup->parts.store == NULL) {
+        checkup->health->has_met_stores = false;
+        return;
+    }
+    cake_readiness_t readiness;
+    cake__store_readiness(checkup->parts.store, &readiness);
+    checkup->result->store = cake__quorum_of(readiness.replicas, readiness.replicas - readiness.replicas_away);
+    check_writes(checkup, &readiness, check_replicas(checkup));
+    check_greeting(checkup);
+    check_survival(checkup);
+}
