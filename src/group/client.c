@@ -312,7 +312,7 @@ static void route_request(cake_group_t *group, cake__group_request_kind_t kind, 
     if (client->leader != 0)
         send_request(group, kind, is_direct ? leader : cake__group_peer_find(group->groups, client->relay),
                      client->leader_term);
-    else if (kind == CAKE__GROUP_EXECUTE)
+    if (kind == CAKE__GROUP_EXECUTE && (client->leader == 0 || !cake__feed_state(group).hears_leader))
         sweep_if_due(group);
     /* A replica has its own search. A relay may not have noticed yet that its leader has failed. */
     if (replica == NULL && !is_direct)
@@ -340,6 +340,7 @@ void cake__group_client_advance(cake_group_t *group)
 {
     cake__group_client_t *client = &group->client;
     bool has_calls = false;
+    cake__feed_advance(group);
     if (group->has_kind_conflict)
         cake__group_client_fail(group, CAKE_ECONFLICT);
     else

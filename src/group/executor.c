@@ -1,4 +1,4 @@
-/* executor.c connects an executor to its group, and passes it the committed effects. */
+/* executor.c connects an executor to its group. */
 #include "group/replica.h"
 
 int cake__executor_attach(cake__executor_t *executor, cake_groups_t *groups, const char *name,
@@ -44,7 +44,9 @@ uint16_t cake__executor_leader(const cake__executor_t *executor)
     const cake__group_replica_t *replica = cake__group_active(executor->group);
     if (replica != NULL)
         return cake__raft_node_of(replica->raft.leader);
-    return executor->group == NULL ? 0 : executor->group->client.leader;
+    if (executor->group == NULL)
+        return 0;
+    return executor->feed.source != 0 ? executor->feed.leader : executor->group->client.leader;
 }
 
 /* New voters count only once their configuration is committed, because they may lack earlier entries until then. */
@@ -72,55 +74,4 @@ void cake__executor_avoid_leading(cake__executor_t *executor, bool avoids)
         return;
     executor->avoids_leading = avoids;
     cake__group_touch(executor->group);
-}
-
-static void deliver_effects(const cake_group_t *group, uint64_t history, uint64_t number, cake_slice_t effects)
-{
-    cake__executor_t *executor = cake__group_executor(group);
-    if (executor == NULL)
-        return;
-    if (executor->history != 0 && executor->history != history)
-        executor->on_reset(executor);
-    executor->history = history;
-    executor->on_committed(executor, number, effects);
-}
-
-void cake__group_on_effects(const cake_group_t *group, cake_slice_t body)
-{
-    cake__reader_t reader = cake__reader(body.data, body.len);
-    const uint64_t history = cake__get_u64(&reader), number = cake__get_varint(&reader);
-    if (reader.err == 0)
-        deliver_effects(group, history, number, cake__group_get_rest(&reader));
-}
-
-static bool has_member_on(const cake__raft_config_t *config, uint16_t node_id)
-{
-    for (unsigned i = 0; i < config->count; i++) {
-        if (cake__raft_node_of(config->members[i].id) == node_id)
-            return true;
-    }
-    return false;
-}
-
-/* The nodes without a replica have clients too, so the leader sends them the effects. */
-void cake__replica_publish_effects(cake__group_replica_t *replica, const cake__group_outcome_t *outcome)
-{
-    cake_group_t *group = replica->group;
-    const uint64_t history = cake__replica_history(replica);
-    deliver_effects(group, history, outcome->number, outcome->effects);
-    if (!cake__replica_leads(replica))
-        return;
-    (void)cake__replica_step(replica, (cake__raft_event_t){.kind = CAKE__RAFT_ANNOUNCE_COMMIT});
-    CAKE__GROUP_PEERS_FOR_EACH(peer, group->groups)
-    {
-        if (has_member_on(&replica->raft.config, peer->node_id) || !cake__group_peer_has_kind(peer, group->kind))
-            continue;
-        cake__buf_t *body = cake__group_record_begin(peer, CAKE__GROUP_EFFECTS, group->id);
-        if (body == NULL)
-            continue;
-        cake__put_u64(body, history);
-        cake__put_varint(body, outcome->number);
-        cake__put_bytes(body, outcome->effects.data, outcome->effects.len);
-        cake__group_record_end(peer);
-    }
 }

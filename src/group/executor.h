@@ -17,6 +17,7 @@
 #include <datacake/group.h>
 
 #include "base/bytes.h"
+#include "group/feed.h"
 
 #define CAKE__EXECUTED_KINDS    "datacake."
 #define CAKE__EXECUTED_ITEM_MAX (96u << 20)
@@ -51,10 +52,15 @@ struct cake__executor {
     /* This callback runs on every node for the committed effects, which are numbered from 1. A node repeats numbers
      * when it rebuilds its state, and skips numbers when it loads a snapshot or loses a message. */
     void (*on_committed)(cake__executor_t *executor, uint64_t number, cake_slice_t effects);
+    /* The effects up to this number are committed, and those that have not arrived never will. It may be NULL. */
+    void (*on_skipped)(cake__executor_t *executor, uint64_t number);
+    /* Returns whether a skip would do harm at this moment. NULL means that it always would. */
+    bool (*wants_effects)(cake__executor_t *executor);
     /* The group has been deleted or rescued, so the numbers of its effects may repeat with other contents. */
     void (*on_reset)(cake__executor_t *executor);
     void (*on_idle)(cake__executor_t *executor); /* is_busy has become false. */
     cake_group_t *group;
+    cake__feed_t feed;
     uint64_t history;    /* This number identifies the history of the latest effects. It is 0 before the first ones. */
     bool avoids_leading; /* The node leads only if no other member can. */
     bool is_busy;        /* A worker is using the executor, which must not be freed. */

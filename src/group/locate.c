@@ -167,6 +167,7 @@ void cake__group_on_status(cake_group_t *group, cake__group_peer_t *peer, cake_s
     if (!cake__group_status_decode(body, &status))
         return;
     note_leader(group, peer->node_id, &status);
+    cake__feed_on_status(group, peer, &status);
     check_members(group, peer, &status);
     cake__group_touch(group);
     if (replica == NULL)

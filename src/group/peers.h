@@ -30,11 +30,14 @@ struct cake__group_peer {
     cake__group_comparison_t led;
     cake__group_comparison_t followed;
     cake__group_peer_t *relay; /* This node has last forwarded a request of the peer. It may be NULL. */
+    uint64_t listening_ns;     /* The peer has last asked for effects at this time (feed.h). It may be 0. */
 
     cake_call_t *stream;
     cake__buf_t outbox;
     size_t record_start; /* The record that is being written starts at this offset of the outbox. */
     uint64_t inbound;    /* This is the number of the peer's latest incoming stream. */
+
+    struct cake__transit *transit; /* These large records may still be on their way (stream.c). It may be NULL. */
 };
 
 typedef struct cake__group_peers {

@@ -1,12 +1,22 @@
 /* stream.c carries records between nodes. Every write to a stream starts with a heartbeat, so a receiver always knows
- * the identity of the sender and the position of its disk. */
+ * the identity of the sender and the position of its disk.
+ *
+ * Senders repeat a record when its reply is late. On a slow link, the first copy of a large record is then still on its
+ * way, and each further copy would delay the reply to the next record even more. A stream therefore drops a copy of a
+ * large record until the peer has confirmed that the original has left the stream:
+ *
+ *      RECEIPT     u8 is_reply | varint number of the large records that precede the request */
 #include "group/remote.h"
 #include "group/replica.h"
+#include "node/features.h"
 
 #define LENGTH_BYTES 4u
 #define HEADER_BYTES (LENGTH_BYTES + 1u + 8u)
 #define OUTBOX_BYTES (16u << 20)  /* An outbox of this size accepts no further record. */
 #define KEEP_BYTES   (128u << 10) /* An empty buffer keeps at most this much memory. */
+#define LARGE_BYTES  (16u << 10)
+#define KEY_BYTES    512u /* These first bytes of a record hold the numbers that identify its contents. */
+#define TRANSIT_KEYS 256u
 
 /* An APPEND_ENTRIES message has 12 numbers and each entry has 3, of which each needs at most 10 bytes. */
 _Static_assert(HEADER_BYTES + (12 + 3) * 10 + CAKE__GROUP_ENTRY_MAX <= CAKE__GROUP_COMMON_RECORD_MAX,
@@ -23,6 +33,13 @@ typedef struct {
     cake__group_peer_t *peer; /* This is the sender according to the latest heartbeat, or NULL. */
     cake__buf_t bytes;        /* These bytes have arrived but are not a complete record yet. */
 } inbound_t;
+
+/* The large records of one outgoing stream are numbered from 0. */
+typedef struct cake__transit {
+    uint64_t count;
+    uint64_t confirmed;          /* This many records have left the stream. */
+    uint64_t keys[TRANSIT_KEYS]; /* The key of record N is at the position N % TRANSIT_KEYS. */
+} transit_t;
 
 static void empty_buffer(cake__buf_t *buffer)
 {
@@ -42,7 +59,7 @@ static void start_record(cake__group_peer_t *peer, cake__group_record_kind_t kin
 }
 
 /* A record that the peer would reject is dropped here, because it would break the stream of all groups. */
-void cake__group_record_end(cake__group_peer_t *peer)
+static void finish_record(cake__group_peer_t *peer)
 {
     cake__buf_t *outbox = &peer->outbox;
     if (outbox->len - peer->record_start > LENGTH_BYTES + peer->groups->peers->limits.record_bytes)
@@ -53,13 +70,66 @@ void cake__group_record_end(cake__group_peer_t *peer)
     cake__groups_schedule_turn(peer->groups);
 }
 
+static void send_receipt(cake__group_peer_t *peer, bool is_reply, uint64_t count)
+{
+    cake__buf_t *body = cake__group_record_begin(peer, CAKE__GROUP_RECEIPT, 0);
+    if (body == NULL)
+        return;
+    cake__put_u8(body, is_reply);
+    cake__put_varint(body, count);
+    finish_record(peer);
+}
+
+static void on_receipt(cake__group_peer_t *peer, cake_slice_t body)
+{
+    cake__reader_t reader = cake__reader(body.data, body.len);
+    const bool is_reply = cake__get_u8(&reader) != 0;
+    const uint64_t count = cake__get_varint(&reader);
+    if (reader.err == 0 && !is_reply)
+        send_receipt(peer, true, count);
+    else if (reader.err == 0 && peer->transit != NULL && count <= peer->transit->count)
+        peer->transit->confirmed = count;
+}
+
+/* Returns whether the current record repeats one that may be in transit, and otherwise remembers a large record.
+ * Effects are exempt, because no timer repeats them. */
+static bool is_in_transit(cake__group_peer_t *peer)
+{
+    const size_t len = peer->outbox.len - peer->record_start;
+    if (len < LARGE_BYTES || peer->outbox.err != 0 || peer->stream == NULL)
+        return false;
+    const uint8_t *record = peer->outbox.data + peer->record_start;
+    if (record[LENGTH_BYTES] == CAKE__GROUP_EFFECTS ||
+        !cake__node_understands(peer->groups->node, peer->node_id, CAKE__FEATURE_FEEDS) ||
+        (peer->transit == NULL && (peer->transit = cake__calloc(peer->groups->alloc, 1, sizeof(transit_t))) == NULL))
+        return false;
+    transit_t *transit = peer->transit;
+    const uint64_t key = cake__group_checksum(cake__slice(record, KEY_BYTES), len);
+    for (uint64_t n = transit->count; n > transit->confirmed && transit->count - n < TRANSIT_KEYS; n--) {
+        if (transit->keys[(n - 1) % TRANSIT_KEYS] == key)
+            return true;
+    }
+    transit->keys[transit->count++ % TRANSIT_KEYS] = key;
+    return false;
+}
+
+void cake__group_record_end(cake__group_peer_t *peer)
+{
+    if (!is_in_transit(peer)) {
+        finish_record(peer);
+        return;
+    }
+    peer->outbox.len = peer->record_start;
+    send_receipt(peer, false, peer->transit->count);
+}
+
 static void lead_with_heartbeat(cake__group_peer_t *peer)
 {
     if (peer->outbox.len > 0 || peer->stream == NULL)
         return;
     start_record(peer, CAKE__GROUP_HEARTBEAT, 0);
     cake__group_peer_encode_heartbeat(peer, &peer->outbox);
-    cake__group_record_end(peer);
+    finish_record(peer);
 }
 
 bool cake__group_peer_can_send(const cake__group_peer_t *peer)
@@ -88,6 +158,8 @@ static void on_outbound_ended(cake_reply_t *reply, void *arg)
     cake_reply_free(reply);
     cake_call_free(peer->stream);
     peer->stream = NULL;
+    cake__free(peer->groups->alloc, peer->transit);
+    peer->transit = NULL;
     peer->flags &= (uint8_t)~CAKE__GROUP_HEARS_YOU;
     cake__buf_free(&peer->outbox);
     cake__group_peer_update(peer);
@@ -122,6 +194,30 @@ void cake__group_streams_flush(cake_groups_t *groups)
 
 /* ---- Receiving --------------------------------------------------------------------------------------------------- */
 
+/* These records mean nothing to a node that does not know their group. */
+static void dispatch_to_group(cake_group_t *group, cake__group_peer_t *peer, unsigned kind, cake_slice_t body)
+{
+    switch (kind) {
+    case CAKE__GROUP_DELETED: /* Without memory, the group stays until it reads its register. */
+        cake__group_on_deleted(group, body);
+        break;
+    case CAKE__GROUP_STATUS:
+        cake__group_on_status(group, peer, body);
+        break;
+    case CAKE__GROUP_LISTEN:
+        cake__feed_on_listen(group, peer, body);
+        break;
+    case CAKE__GROUP_EFFECTS:
+        cake__feed_on_effects(group, body);
+        break;
+    case CAKE__GROUP_PROGRESS:
+        cake__feed_on_progress(group, peer, body);
+        break;
+    default:
+        break;
+    }
+}
+
 static void dispatch_record(cake__group_peer_t *peer, unsigned kind, uint64_t group_id, cake_slice_t body)
 {
     cake_group_t *group;
@@ -141,22 +237,15 @@ static void dispatch_record(cake__group_peer_t *peer, unsigned kind, uint64_t gr
     case CAKE__GROUP_REPLY:
         cake__group_on_reply(peer->groups, group_id, body);
         break;
-    case CAKE__GROUP_DELETED: /* Without memory, the group stays until it reads its register. */
-        if ((group = cake__map_get_u64(&peer->groups->by_id, group_id)) != NULL)
-            cake__group_on_deleted(group, body);
-        break;
     case CAKE__GROUP_AUDIT:
         cake__replica_on_audit(peer, group_id, body);
         break;
-    case CAKE__GROUP_EFFECTS:
-        if ((group = cake__map_get_u64(&peer->groups->by_id, group_id)) != NULL)
-            cake__group_on_effects(group, body);
-        break;
-    case CAKE__GROUP_STATUS:
-        if ((group = cake__map_get_u64(&peer->groups->by_id, group_id)) != NULL)
-            cake__group_on_status(group, peer, body);
+    case CAKE__GROUP_RECEIPT:
+        on_receipt(peer, body);
         break;
     default:
+        if ((group = cake__map_get_u64(&peer->groups->by_id, group_id)) != NULL)
+            dispatch_to_group(group, peer, kind, body);
         break;
     }
 }

@@ -67,6 +67,9 @@ typedef enum cake__group_record_kind {
     CAKE__GROUP_DELETED,   /* The sender has read the group's tombstone. The body is one byte, or empty in 0.3.0. */
     CAKE__GROUP_EFFECTS,   /* The body is a u64 history, a varint number and committed effects (executor.h). */
     CAKE__GROUP_AUDIT,     /* The replicas compare their states. audit.h describes the body. */
+    CAKE__GROUP_LISTEN,    /* The sender asks for a PROGRESS record, and possibly for effects (feed.h). */
+    CAKE__GROUP_PROGRESS,  /* The sender reports the number of its latest effects (feed.h). */
+    CAKE__GROUP_RECEIPT,   /* The sender asks for a receipt for its earlier records, or gives one (stream.c). */
 } cake__group_record_kind_t;
 
 /* A descriptor is fixed when its group is created. A *tombstone* has the ID 0 and no members after that one. */

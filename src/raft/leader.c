@@ -74,9 +74,9 @@ static void replicate_to(cake__raft_t *raft, cake__raft_id_t to, cake__raft_prog
         progress->is_due = true;
     }
     switch (progress->flow) {
-    case CAKE__RAFT_PROBING:
+    case CAKE__RAFT_PROBING: /* A repeated probe is empty, because its entry may be large and still on its way. */
         if (progress->is_due)
-            (void)send_entries(raft, to, progress, 1);
+            (void)send_entries(raft, to, progress, progress->idle_ticks > 1 ? 0 : 1);
         break;
     case CAKE__RAFT_PIPELINING: /* Thesis 10.2.2: if a message is lost, the follower rejects the next one. */
         while (progress->next <= raft->log.last && is_window_open(raft, progress))

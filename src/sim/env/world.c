@@ -332,6 +332,7 @@ static uint64_t pass_line(cake__sim_line_t *line, uint64_t now_ns, uint64_t at_n
     if (line->bytes_per_s == 0)
         return at_ns;
     uint64_t takes_ns = bytes * 1000 * CAKE_NS_PER_MS / line->bytes_per_s;
+    line->bytes += bytes;
     line->free_ns = cake__max_u64(line->free_ns, now_ns) + takes_ns;
     return cake__max_u64(line->free_ns, at_ns + takes_ns);
 }

@@ -87,6 +87,7 @@ typedef struct cake__sim_slot {
 typedef struct cake__sim_line {
     uint64_t bytes_per_s; /* 0: no limit */
     uint64_t free_ns;     /* when all is through that it was given */
+    uint64_t bytes;       /* The line has carried this many bytes since it was limited. */
 } cake__sim_line_t;
 
 typedef struct cake__sim_link {

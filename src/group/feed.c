@@ -1,0 +1,324 @@
+/* feed.c passes committed effects to the local executor and to the listeners. See feed.h. */
+#include "group/replica.h"
+#include "node/features.h"
+
+#define LISTEN_MS      500u
+#define SEARCH_MS      200u  /* A listener without a source asks all peers this often. */
+#define SOURCE_MS      1000u /* A listener looks for another source after this much silence. */
+#define LAG_MS         1000u /* A replica that is further behind than this time is not current. */
+#define HEARD_MS       1500u
+#define LEASE_MS       3000u /* A source sends effects for this long after the latest request. */
+#define FED_MS         3000u
+#define REPLAY_ENTRIES 65536u /* A listener that has missed more entries or bytes gets none of them. */
+#define REPLAY_BYTES   (8u << 20)
+
+static bool is_recent(const cake_group_t *group, uint64_t time_ns, uint64_t age_ms)
+{
+    return time_ns != 0 && cake__now_ns(group->groups->env) < time_ns + age_ms * CAKE_NS_PER_MS;
+}
+
+static bool has_feeds(const cake__group_peer_t *peer)
+{
+    const cake_node_t *node = peer->groups->node;
+    return cake__node_understands(node, node->id, CAKE__FEATURE_FEEDS) &&
+           cake__node_understands(node, peer->node_id, CAKE__FEATURE_FEEDS);
+}
+
+cake__feed_state_t cake__feed_state(const cake_group_t *group)
+{
+    const cake__executor_t *executor = group == NULL ? NULL : cake__group_executor(group);
+    if (executor == NULL)
+        return (cake__feed_state_t){.hears_leader = false};
+    const cake__group_replica_t *replica = cake__group_active(group);
+    const cake__feed_t *feed = &executor->feed;
+    return (cake__feed_state_t){.hears_leader = (replica != NULL && replica->raft.leader != 0) ||
+                                                is_recent(group, feed->heard_ns, HEARD_MS),
+                                .is_fed = is_recent(group, feed->fed_ns, FED_MS),
+                                .is_loading = replica != NULL && replica->raft.self != feed->loaded_member};
+}
+
+/* ---- The local executor ------------------------------------------------------------------------------------------ */
+
+static void enter_history(cake__executor_t *executor, uint64_t history)
+{
+    if (executor->history != 0 && executor->history != history) {
+        executor->feed.number = executor->feed.published = 0;
+        executor->on_reset(executor);
+    }
+    executor->history = history;
+}
+
+static void deliver_effects(const cake_group_t *group, uint64_t history, uint64_t number, cake_slice_t effects)
+{
+    cake__executor_t *executor = cake__group_executor(group);
+    if (executor == NULL)
+        return;
+    enter_history(executor, history);
+    executor->feed.number = cake__max_u64(executor->feed.number, number);
+    executor->on_committed(executor, number, effects);
+}
+
+static void skip_effects(cake__executor_t *executor, uint64_t history, uint64_t number)
+{
+    enter_history(executor, history);
+    if (number <= executor->feed.number)
+        return;
+    executor->feed.number = number;
+    if (executor->on_skipped != NULL)
+        executor->on_skipped(executor, number);
+}
+
+static bool wants_effects(cake__executor_t *executor)
+{
+    return executor->wants_effects == NULL || executor->wants_effects(executor);
+}
+
+/* ---- The local replica ------------------------------------------------------------------------------------------- */
+
+/* Returns whether the replica has learned the commit index from the leader of its term. */
+static bool knows_commit(const cake__raft_t *raft)
+{
+    if (raft->leading != NULL)
+        return raft->commit >= raft->leading->first_index;
+    return raft->leader != 0 && (raft->following.match != 0 || raft->following.snapshot_index != 0);
+}
+
+/* Under load, a replica may never have applied the very latest entry, so it pursues one goal at a time. A leader
+ * applies nothing while it runs a long item, but commits no further effects either. */
+static void measure_lag(cake__executor_t *executor, const cake__group_replica_t *replica)
+{
+    cake__feed_t *feed = &executor->feed;
+    const cake__raft_t *raft = &replica->raft;
+    if (replica->failure != 0 || !knows_commit(raft)) {
+        feed->goal_ns = 0;
+        return;
+    }
+    const uint64_t now_ns = replica->group->groups->now_ns;
+    const uint64_t commit =
+        cake__max_u64(raft->commit, cake__max_u64(raft->following.commit, raft->following.snapshot_index));
+    if (replica->applied >= commit || executor->is_busy)
+        feed->current_ns = now_ns;
+    else if (feed->goal_ns != 0 && replica->applied >= feed->goal)
+        feed->current_ns = feed->goal_ns;
+    else if (feed->goal_ns != 0)
+        return;
+    feed->goal = commit;
+    feed->goal_ns = now_ns;
+}
+
+static bool is_current(const cake__executor_t *executor)
+{
+    return cake__group_active(executor->group) != NULL && is_recent(executor->group, executor->feed.current_ns, LAG_MS);
+}
+
+/* A snapshot has no effects. Without the skip, an idle group would never reveal the changes in a snapshot. */
+static void follow_replica(cake__executor_t *executor, const cake__group_replica_t *replica)
+{
+    cake__feed_t *feed = &executor->feed;
+    measure_lag(executor, replica);
+    if (feed->goal_ns == 0 || !is_current(executor))
+        return;
+    feed->fed_ns = cake__max_u64(feed->fed_ns, feed->current_ns);
+    if (replica->applied > 0)
+        feed->loaded_member = replica->raft.self;
+    if (replica->phase != CAKE__MACHINE_IDLE || cake__replica_is_speculating(replica))
+        return;
+    skip_effects(executor, cake__replica_history(replica), replica->machine.command_count);
+    feed->published = replica->machine.command_count;
+}
+
+/* ---- Sources ----------------------------------------------------------------------------------------------------- */
+
+static void send_effects(const cake__group_replica_t *replica, cake__group_peer_t *peer,
+                         const cake__group_outcome_t *outcome)
+{
+    cake__buf_t *body = cake__group_record_begin(peer, CAKE__GROUP_EFFECTS, replica->group->id);
+    if (body == NULL)
+        return;
+    cake__put_u64(body, cake__replica_history(replica));
+    cake__put_varint(body, outcome->number);
+    cake__put_bytes(body, outcome->effects.data, outcome->effects.len);
+    cake__group_record_end(peer);
+}
+
+/* A lease ends with its connection, so that the listener gets the effects that the connection has lost. */
+static bool is_listening(const cake_group_t *group, const cake__group_peer_t *peer)
+{
+    return peer->listening_ns >= peer->changed_ns && is_recent(group, peer->listening_ns, LEASE_MS);
+}
+
+static bool has_member_on(const cake__raft_config_t *config, uint16_t node_id)
+{
+    for (unsigned i = 0; i < config->count; i++) {
+        if (cake__raft_node_of(config->members[i].id) == node_id)
+            return true;
+    }
+    return false;
+}
+
+void cake__replica_publish_effects(cake__group_replica_t *replica, const cake__group_outcome_t *outcome)
+{
+    cake_group_t *group = replica->group;
+    cake__executor_t *executor = cake__group_executor(group);
+    const bool leads = cake__replica_leads(replica);
+    deliver_effects(group, cake__replica_history(replica), outcome->number, outcome->effects);
+    if (executor != NULL)
+        executor->feed.published = outcome->number;
+    if (leads)
+        (void)cake__replica_step(replica, (cake__raft_event_t){.kind = CAKE__RAFT_ANNOUNCE_COMMIT});
+    CAKE__GROUP_PEERS_FOR_EACH(peer, group->groups)
+    {
+        if ((executor != NULL && is_listening(group, peer)) ||
+            (leads && !has_member_on(&replica->raft.config, peer->node_id) &&
+             cake__group_peer_has_kind(peer, group->kind)))
+            send_effects(replica, peer, outcome);
+    }
+}
+
+static bool read_outcome(const cake__raft_log_t *log, uint64_t index, cake__group_outcome_t *outcome)
+{
+    cake__group_request_t request;
+    uint64_t time_ms;
+    return cake__group_entry_decode(cake__raft_log_at(log, index), &request, &time_ms) &&
+           request.kind == CAKE__GROUP_EXECUTE && cake__group_outcome_decode(request.items, outcome);
+}
+
+/* Returns the index of the entry whose effects follow those with this number, or 0 if it is not within the limits. */
+static uint64_t find_successor(const cake__group_replica_t *replica, uint64_t number)
+{
+    const cake__raft_log_t *log = &replica->raft.log;
+    cake__group_outcome_t outcome;
+    for (uint64_t index = replica->applied; index > log->base && replica->applied - index < REPLAY_ENTRIES &&
+                                            cake__raft_log_bytes(log, index - 1, replica->applied) <= REPLAY_BYTES;
+         index--) {
+        if (read_outcome(log, index, &outcome) && outcome.number <= number + 1)
+            return outcome.number > number ? index : 0;
+    }
+    return 0;
+}
+
+static void replay_effects(const cake__group_replica_t *replica, cake__group_peer_t *peer, uint64_t number)
+{
+    cake__group_outcome_t outcome;
+    for (uint64_t index = find_successor(replica, number); index != 0 && index <= replica->applied; index++) {
+        if (read_outcome(&replica->raft.log, index, &outcome))
+            send_effects(replica, peer, &outcome);
+    }
+}
+
+static bool is_source(const cake__executor_t *executor)
+{
+    const cake__group_replica_t *replica = cake__group_active(executor->group);
+    return is_current(executor) && replica->raft.leader != 0 && executor->history == cake__replica_history(replica);
+}
+
+void cake__feed_on_listen(cake_group_t *group, cake__group_peer_t *peer, cake_slice_t body)
+{
+    const cake__executor_t *executor = cake__group_executor(group);
+    cake__reader_t reader = cake__reader(body.data, body.len);
+    const uint64_t history = cake__get_u64(&reader), number = cake__get_varint(&reader);
+    const bool includes_effects = cake__get_u8(&reader) != 0;
+    if (reader.err != 0 || executor == NULL || !is_source(executor))
+        return;
+    if (includes_effects && !is_listening(group, peer) && history == executor->history)
+        replay_effects(group->replica, peer, number);
+    peer->listening_ns = includes_effects ? group->groups->now_ns : 0;
+    cake__buf_t *reply = cake__group_record_begin(peer, CAKE__GROUP_PROGRESS, group->id);
+    if (reply == NULL)
+        return;
+    cake__put_u64(reply, executor->history);
+    cake__put_varint(reply, executor->feed.published);
+    cake__put_u8(reply, includes_effects);
+    cake__put_u16(reply, cake__raft_node_of(group->replica->raft.leader));
+    cake__group_record_end(peer);
+}
+
+/* ---- Listeners --------------------------------------------------------------------------------------------------- */
+
+static void send_listen(cake__executor_t *executor, cake__group_peer_t *peer)
+{
+    cake__buf_t *body = cake__group_record_begin(peer, CAKE__GROUP_LISTEN, executor->group->id);
+    if (body == NULL)
+        return;
+    cake__put_u64(body, executor->history);
+    cake__put_varint(body, executor->feed.number);
+    cake__put_u8(body, wants_effects(executor));
+    cake__group_record_end(peer);
+}
+
+static void listen_to_peers(cake__executor_t *executor)
+{
+    cake_group_t *group = executor->group;
+    cake__feed_t *feed = &executor->feed;
+    const bool has_heard = is_recent(group, feed->heard_ns, SOURCE_MS);
+    if (!has_heard)
+        feed->source = 0;
+    feed->listen_ns = cake__group_wake_after(group, has_heard ? LISTEN_MS : SEARCH_MS);
+    CAKE__GROUP_PEERS_FOR_EACH(peer, group->groups)
+    {
+        if (peer == group->groups->peers->self ||
+            (feed->source != 0 && peer->node_id != feed->source && peer->node_id != feed->leader))
+            continue;
+        if (has_feeds(peer))
+            send_listen(executor, peer);
+        else
+            cake__group_locate(group, peer);
+    }
+}
+
+void cake__feed_on_effects(const cake_group_t *group, cake_slice_t body)
+{
+    cake__reader_t reader = cake__reader(body.data, body.len);
+    const uint64_t history = cake__get_u64(&reader), number = cake__get_varint(&reader);
+    if (reader.err == 0)
+        deliver_effects(group, history, number, cake__group_get_rest(&reader));
+}
+
+/* If the executor has begun to want effects since it asked, the next LISTEN fetches them, so nothing is skipped. */
+void cake__feed_on_progress(cake_group_t *group, const cake__group_peer_t *peer, cake_slice_t body)
+{
+    cake__executor_t *executor = cake__group_executor(group);
+    cake__reader_t reader = cake__reader(body.data, body.len);
+    const uint64_t history = cake__get_u64(&reader), number = cake__get_varint(&reader);
+    const bool includes_effects = cake__get_u8(&reader) != 0;
+    const uint16_t leader = cake__get_u16(&reader);
+    if (reader.err != 0 || executor == NULL)
+        return;
+    cake__feed_t *feed = &executor->feed;
+    if (feed->source != 0 && feed->source != peer->node_id && leader != peer->node_id)
+        return;
+    feed->source = peer->node_id;
+    feed->leader = leader;
+    feed->heard_ns = feed->fed_ns = group->groups->now_ns;
+    if (includes_effects || !wants_effects(executor))
+        skip_effects(executor, history, number);
+}
+
+void cake__feed_on_status(const cake_group_t *group, const cake__group_peer_t *peer, const cake__group_status_t *status)
+{
+    cake__executor_t *executor = cake__group_executor(group);
+    if (executor == NULL || status->leader == 0 || status->leader == group->groups->node->id || has_feeds(peer))
+        return;
+    const bool is_leader = status->leader == peer->node_id;
+    /* A source that has fallen silent must not seem alive, so another node's word counts only without a source. */
+    if (executor->feed.source == 0)
+        executor->feed.heard_ns = group->groups->now_ns;
+    if (is_leader && group->replica == NULL)
+        executor->feed.fed_ns = group->groups->now_ns;
+}
+
+void cake__feed_advance(cake_group_t *group)
+{
+    cake__executor_t *executor = cake__group_executor(group);
+    const cake__group_replica_t *replica = cake__group_active(group);
+    if (executor == NULL || group->id == 0)
+        return;
+    if (replica != NULL)
+        follow_replica(executor, replica);
+    if (!cake__group_is_due(group, executor->feed.listen_ns))
+        return;
+    if (is_current(executor))
+        executor->feed.listen_ns = cake__group_wake_after(group, SEARCH_MS);
+    else
+        listen_to_peers(executor);
+}

@@ -1,0 +1,116 @@
+/* These tests count the bytes that cross a link of 4 Mbit/s, where every timer fires before a large record arrives.
+ * ctest: no-tsan: the simulated cluster has no threads */
+#include "group/cluster_test.h"
+#include "sim/env/world.h"
+
+#define LINE_BYTES_PER_S 500000u
+#define SNAPSHOT_BYTES   8000000u
+#define LARGE_BYTES      1000000u
+
+typedef struct {
+    test_cluster_t test;
+    cake__host_t *slow_host;
+} scene_t;
+
+static void slow_down(scene_t *scene, int id)
+{
+    scene->slow_host = scene->test.voting.cluster.members[id].host;
+    cake__host_limit_line(scene->slow_host, LINE_BYTES_PER_S);
+}
+
+static size_t count_bytes(const scene_t *scene)
+{
+    return (size_t)(scene->slow_host->line_in.bytes + scene->slow_host->line_out.bytes);
+}
+
+/* Node 3 returns behind the slow link, after the leader has compacted the entries that node 3 lacks. */
+static void start_transfer(scene_t *scene)
+{
+    test_cluster_t *test = &scene->test;
+    test->options.snapshot_after_bytes = 1;
+    test_open(test, 3);
+    crash_node(test, 3);
+    add_until(test, 1, 20);
+    test->nodes[1].padding_bytes = SNAPSHOT_BYTES;
+    for (int64_t count = 21; group_on(test, 1, "g")->replica->file.bytes < SNAPSHOT_BYTES; count++)
+        assert_int_equal(add(test, 1), count);
+    slow_down(scene, 3);
+    restart_node(test, 3);
+}
+
+static void finish_transfer(scene_t *scene)
+{
+    for (int second = 0; second < 600 && stats_on(&scene->test, 3).snapshots_received == 0; second++)
+        wait_ms(&scene->test, 1000);
+    wait_ms(&scene->test, 5000);
+    assert_three_healthy_voters(&scene->test, 3);
+    print_message("%zu bytes have crossed the link\n", count_bytes(scene));
+    assert_in_range(count_bytes(scene), SNAPSHOT_BYTES, SNAPSHOT_BYTES * 3 / 2);
+    test_close(&scene->test);
+}
+
+static void a_snapshot_crosses_the_link_once(void **state)
+{
+    scene_t scene = {0};
+    start_transfer(&scene);
+    finish_transfer(&scene);
+}
+
+static void a_snapshot_resumes_after_a_broken_connection(void **state)
+{
+    scene_t scene = {0};
+    start_transfer(&scene);
+    while (count_bytes(&scene) < SNAPSHOT_BYTES * 2 / 3)
+        wait_ms(&scene.test, 100);
+    cluster_cut_off(&scene.test.voting.cluster, 3, true);
+    wait_ms(&scene.test, 60000);
+    assert_int_equal(stats_on(&scene.test, 3).snapshots_received, 0);
+    cluster_cut_off(&scene.test.voting.cluster, 3, false);
+    finish_transfer(&scene);
+}
+
+/* The connection stays intact, so only a receipt lets the leader send the first chunk again. */
+static void a_chunk_that_the_follower_could_not_store_is_sent_again(void **state)
+{
+    scene_t scene = {0};
+    start_transfer(&scene);
+    scene.test.nodes[3].snapshots.refusing.err = CAKE_EIO;
+    while (count_bytes(&scene) < LARGE_BYTES * 3 / 2 && now_ms(&scene.test.voting) < 600000)
+        wait_ms(&scene.test, 100);
+    scene.test.nodes[3].snapshots.refusing.err = 0;
+    finish_transfer(&scene);
+}
+
+/* The leader confirms the command before its reply leaves, so the client repeats the command once. */
+static void copies_of_a_large_command_and_its_reply_do_not_pile_up(void **state)
+{
+    static const uint8_t command[LARGE_BYTES];
+    scene_t scene = {.test.nodes[4].lacks_kind = true};
+    cake_doc_t *result;
+    test_open(&scene.test, 4);
+    open_groups(&scene.test, 4);
+    assert_int_equal(add(&scene.test, 4), 1);
+    for (int id = 1; id <= 3; id++) {
+        scene.test.nodes[id].pads_results = true;
+        scene.test.nodes[id].padding_bytes = LARGE_BYTES;
+    }
+    slow_down(&scene, 4);
+    const int err = cake_group_submit(group_on(&scene.test, 4, "g"), command, sizeof command, &result);
+    assert_int_equal(number_of(err, &result), 2);
+    wait_ms(&scene.test, 10000);
+    print_message("%zu bytes have crossed the link\n", count_bytes(&scene));
+    assert_in_range(count_bytes(&scene), 2 * LARGE_BYTES, 7 * LARGE_BYTES / 2);
+    test_close(&scene.test);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_snapshot_crosses_the_link_once),
+        cmocka_unit_test(a_snapshot_resumes_after_a_broken_connection),
+        cmocka_unit_test(a_chunk_that_the_follower_could_not_store_is_sent_again),
+        cmocka_unit_test(copies_of_a_large_command_and_its_reply_do_not_pile_up),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
