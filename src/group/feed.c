@@ -33,8 +33,7 @@ cake__feed_state_t cake__feed_state(const cake_group_t *group)
     const cake__feed_t *feed = &executor->feed;
     return (cake__feed_state_t){.hears_leader = (replica != NULL && replica->raft.leader != 0) ||
                                                 is_recent(group, feed->heard_ns, HEARD_MS),
-                                .is_fed = is_recent(group, feed->fed_ns, FED_MS),
-                                .is_loading = replica != NULL && replica->raft.self != feed->loaded_member};
+                                .is_fed = is_recent(group, feed->fed_ns, FED_MS)};
 }
 
 /* ---- The local executor ------------------------------------------------------------------------------------------ */
@@ -119,8 +118,6 @@ static void follow_replica(cake__executor_t *executor, const cake__group_replica
     if (feed->goal_ns == 0 || !is_current(executor))
         return;
     feed->fed_ns = cake__max_u64(feed->fed_ns, feed->current_ns);
-    if (replica->applied > 0)
-        feed->loaded_member = replica->raft.self;
     if (replica->phase != CAKE__MACHINE_IDLE || cake__replica_is_speculating(replica))
         return;
     skip_effects(executor, cake__replica_history(replica), replica->machine.command_count);

@@ -31,16 +31,14 @@ typedef struct cake__feed {
     uint64_t current_ns; /* The local replica has applied all entries that it knew to be committed at this time. */
     uint64_t goal;       /* The local replica knew this index to be committed at goal_ns. */
     uint64_t goal_ns;
-    uint64_t listen_ns;            /* The node sends its next LISTEN records at this time. */
-    cake__raft_id_t loaded_member; /* The replica of this member has been current. */
-    uint16_t source;               /* This member and the next one are node IDs from the latest PROGRESS record. */
+    uint64_t listen_ns; /* The node sends its next LISTEN records at this time. */
+    uint16_t source;    /* This member and the next one are node IDs from the latest PROGRESS record. */
     uint16_t leader;
 } cake__feed_t;
 
 typedef struct cake__feed_state {
     bool hears_leader; /* The group has a leader that this node can reach, directly or through a follower. */
     bool is_fed;       /* The effects have arrived without interruption, or with one that an election explains. */
-    bool is_loading;   /* The node has a replica that has not been current yet. */
 } cake__feed_state_t;
 
 /* group may be NULL. */

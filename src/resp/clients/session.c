@@ -13,6 +13,8 @@ static void run_ping(cake__resp_call_t *call)
 {
     if (call->count > 2) {
         cake__reply_error(&call->reply, "ERR wrong number of arguments for 'ping' command");
+    } else if (cake__outage_affects(call->client)) {
+        cake__outage_reply(call);
     } else if (call->reply.version < 3 && cake__subscriptions(call->client) > 0) {
         cake__reply_array(&call->reply, 2);
         cake__reply_text(&call->reply, "pong");

@@ -21,7 +21,7 @@ int cake__consistent_submit(cake__resp_server_t *server, const cake__item_t *ite
 
 bool cake__consistent_is_ready(const cake__resp_server_t *server)
 {
-    return cake__executor_leader(&server->consistent.executor) != 0;
+    return cake__feed_state(server->consistent.executor.group).hears_leader;
 }
 
 static void on_setting_changed(int err, cake_slice_t result, void *arg)
@@ -96,6 +96,7 @@ static void on_tick(void *arg)
         update_status(server, dataset);
     start_upkeep(server);
     cake__subscriptions_renew(server);
+    cake__outage_check(server);
     cake__timer_arm_ms(server->store->env, &server->consistent.timer, TICK_MS);
 }
 
@@ -139,6 +140,8 @@ int cake__consistent_init(cake__resp_server_t *server, const cake_redis_options_
         .script_timeout_ms = (uint64_t)server->script_timeout_ms,
         .executor = {.execute = execute_item,
                      .on_committed = cake__notices_note,
+                     .on_skipped = cake__notices_skip,
+                     .wants_effects = cake__notices_are_wanted,
                      .on_reset = cake__notices_reset,
                      .on_idle = on_executor_idle},
         .status.settings = {server->events, options->max_memory_bytes, (uint64_t)policy, CAKE__STREAM_BATCH},
@@ -155,9 +158,10 @@ int cake__consistent_start(cake__resp_server_t *server)
 {
     cake__consistent_t *consistent = &server->consistent;
     const cake_group_options_t options = {sizeof options, .replicas = consistent->replicas, .min_replicas = 1};
-    if (consistent->dbs == 0)
-        return 0;
-    const int err = cake__executor_attach(&consistent->executor, consistent->groups, CAKE_REDIS_GROUP, &options);
+    int err = cake__outage_start(server);
+    if (err != 0 || consistent->dbs == 0)
+        return err;
+    err = cake__executor_attach(&consistent->executor, consistent->groups, CAKE_REDIS_GROUP, &options);
     if (err == 0)
         cake__timer_arm_ms(server->store->env, &consistent->timer, 0);
     return err;
@@ -165,6 +169,7 @@ int cake__consistent_start(cake__resp_server_t *server)
 
 void cake__consistent_stop(cake__resp_server_t *server)
 {
+    cake__outage_stop(server);
     if (server->consistent.dbs == 0)
         return;
     server->store->env->ops->timer_cancel(server->store->env, &server->consistent.timer);

@@ -8,10 +8,13 @@
  *   subscriptions.c  the subscriptions of all nodes         machine.c        the state machine
  *   nested.c         the statistics of nested commands      request.h        the requests of the C API
  *   busy.h           BUSY errors and SCRIPT KILL            history.c        the versions after a rescue
+ *   outage.c         the clients of a node that is not serving
  *
  * The functions here run on the event loop thread, and do nothing if no database is consistent. */
 #ifndef CAKE_RESP_CONSISTENT_H
 #define CAKE_RESP_CONSISTENT_H
+
+#include <stdatomic.h>
 
 #include "group/executor.h"
 #include "resp/clients/channels.h"
@@ -42,11 +45,15 @@ typedef struct cake__consistent {
     cake__buf_t changes;    /* These changed keys have the encoding of news.h, and wait like the messages. */
     cake__buf_t messages;   /* These messages wait until no step is running. */
     bool has_replaced_keys; /* All keys count as changed. */
+    bool has_stale_caches;  /* All caching clients have to flush their caches. */
     bool has_lost_messages;
     bool has_news; /* A step has to call cake__notices_tell. */
 
     uint64_t epoch;      /* A new epoch replaces all subscriptions of this node. It is 0 if one is needed. */
     uint64_t renewal_ns; /* The node renews the lease of its subscriptions at this time. */
+
+    uint64_t outage_ns; /* An outage begins at this time, unless the node serves before it. */
+    atomic_bool has_outage;
 } cake__consistent_t;
 
 #define CAKE__STREAM_BATCH 100u /* This is the default of stream-node-max-entries. */
@@ -61,7 +68,7 @@ int cake__consistent_start(struct cake__resp_server *server);
 /* The server must then wait until executor.is_busy is false. */
 void cake__consistent_stop(struct cake__resp_server *server);
 void cake__consistent_free(struct cake__resp_server *server);
-/* Returns whether this node knows a leader. */
+/* Returns whether this node hears a leader, directly or through a follower. */
 bool cake__consistent_is_ready(const struct cake__resp_server *server);
 /* Sends an item to the leader. If the function returns 0, fn receives an encoded cake__item_result_t or an error. */
 int cake__consistent_submit(struct cake__resp_server *server, const cake__item_t *item, cake_group_fn fn, void *arg);
@@ -94,10 +101,22 @@ bool cake__nested_replay(const cake__resp_call_t *call, cake_slice_t trace);
 uint64_t cake__author_of(const cake__resp_client_t *client);
 void cake__notices_reset(cake__executor_t *executor);
 void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_t effects);
+void cake__notices_skip(cake__executor_t *executor, uint64_t number);
+bool cake__notices_are_wanted(cake__executor_t *executor);
 /* Queues a message for the subscribers of this node only. */
 void cake__notices_publish(struct cake__resp_server *server, cake_slice_t channel, cake_slice_t text);
 /* Call this function while no step reads or writes, and after the clients have taken their replies. */
 void cake__notices_tell(struct cake__resp_server *server);
+
+/* outage.c */
+/* Every port reports its state to the health of its node, even without consistent databases. */
+int cake__outage_start(struct cake__resp_server *server);
+void cake__outage_stop(struct cake__resp_server *server);
+void cake__outage_check(struct cake__resp_server *server);
+/* Returns whether the client has selected a consistent database during an outage. A step may call this function and
+ * the next one on any thread. */
+bool cake__outage_affects(const cake__resp_client_t *client);
+void cake__outage_reply(cake__resp_call_t *call);
 
 /* subscriptions.c */
 /* Writes the body of an item that counts the names of a subscribing command as if it had run. */

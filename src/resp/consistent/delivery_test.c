@@ -3,20 +3,7 @@
 #include "resp/clients/scene_test.h"
 #include "resp/consistent/site_test.h"
 
-/* Node 1 leads, and node 3 has no replica. */
-static void open_with_two_replicas(site_t *site)
-{
-    voting_open(&site->test.voting, NODES);
-    for (int id = 1; id <= NODES; id++) {
-        open_redis(site, id);
-        redis_group_on(site, id)->opened_replicas = 2;
-    }
-    assert_int_equal(cake_groups_drain(site->test.nodes[3].groups, true), 0);
-    wait_ms(&site->test, 10000);
-    lead_from(site, 1);
-}
-
-/* The push is the last write of a client, so only the renewal of node 3's lease can reveal the gap. */
+/* The push is the last write of a client, so no later effects reveal the gap. */
 static void a_node_without_a_replica_notices_effects_that_it_has_missed(void **state)
 {
     site_t site = {0};

@@ -35,6 +35,7 @@ typedef struct cake__forward {
     cake__resp_client_t *client; /* This is NULL if the client has gone while the item was out. */
     forward_stage_t stage;
     uint64_t blocked_ns; /* The item counts as a blocked command from this time on, which may be CAKE_NEVER. */
+    bool is_optional;    /* The command can run without the result of the item. */
     int err;
     /* The command with this number, counting from 1, would take an element for which other clients wait. */
     uint64_t yielding_command;
@@ -133,6 +134,8 @@ static bool is_blocked(const forward_t *forward)
 static bool is_item_abandoned(void *arg, bool is_delayed)
 {
     const forward_t *forward = arg;
+    if (forward->is_optional && (is_delayed || !cake__consistent_is_ready(forward->server)))
+        return true;
     return (is_delayed || is_blocked(forward)) && (forward->client == NULL || cake__client_has_gone(forward->client));
 }
 
@@ -149,6 +152,7 @@ static int send_item(cake__resp_client_t *client, const cake__item_t *item, forw
         cake__group_client_allow_drop(server->consistent.executor.group, is_item_abandoned);
     client->forward->blocked_ns = item->attempt == CAKE__ATTEMPT_FIRST ? CAKE_NEVER : 0;
     client->forward->stage = err == 0 ? stage : FORWARD_IDLE;
+    client->forward->is_optional = false;
     client->forward->err = err;
     client->forward->count = item->count;
     client->is_woken = false;
@@ -466,7 +470,7 @@ static bool reports_status(const cake__resp_call_t *call, const cake__listed_t *
             cake__executor_quorum(&server->consistent.executor) == 0);
 }
 
-/* INFO has to work without a majority, so it waits only for a leader that is known. */
+/* INFO has to work without a majority, so it waits for a leader only while this node hears one. */
 bool cake__forward_prepare(const cake__resp_call_t *call, const cake__listed_t *listed)
 {
     cake__resp_client_t *client = call->client;
@@ -491,6 +495,8 @@ bool cake__forward_prepare(const cake__resp_call_t *call, const cake__listed_t *
     const cake__item_t item = {subscribes ? CAKE__ITEM_SUBSCRIPTIONS : CAKE__ITEM_SETTINGS,
                                .body = cake__buf_slice(&body)};
     const bool is_sent = body.err == 0 && send_item(client, &item, FORWARD_PREPARING) == 0;
+    if (is_sent)
+        client->forward->is_optional = listed->command->run == cake__run_info;
     if (!is_sent && client->forward != NULL)
         client->forward->err = CAKE_ENOMEM;
     if (subscribes && !is_sent)

@@ -1,4 +1,5 @@
 /* notices.c turns committed effects into news for the clients of this node: changed keys and published messages. */
+#include "resp/clients/tracking.h"
 #include "resp/server.h"
 #include "types/dataset/dataset.h"
 
@@ -79,6 +80,30 @@ void cake__notices_reset(cake__executor_t *executor)
     cake__step_want(server);
 }
 
+bool cake__notices_are_wanted(cake__executor_t *executor)
+{
+    const cake__resp_server_t *server = CAKE_CONTAINER_OF(executor, cake__resp_server_t, consistent.executor);
+    return may_await_keys(server) || cake__has_subscribers(server);
+}
+
+void cake__notices_skip(cake__executor_t *executor, uint64_t number)
+{
+    cake__resp_server_t *server = CAKE_CONTAINER_OF(executor, cake__resp_server_t, consistent.executor);
+    cake__consistent_t *consistent = &server->consistent;
+    if (number <= consistent->noted)
+        return;
+    consistent->noted = number;
+    if (may_await_keys(server))
+        consistent->has_replaced_keys = true;
+    else
+        consistent->passed = number;
+    consistent->has_lost_messages |= number > consistent->subscribed_at && cake__has_subscribers(server);
+    if (!consistent->has_replaced_keys && !consistent->has_lost_messages)
+        return;
+    consistent->has_news = true;
+    cake__step_want(server);
+}
+
 void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_t effects)
 {
     cake__resp_server_t *server = CAKE_CONTAINER_OF(executor, cake__resp_server_t, consistent.executor);
@@ -87,10 +112,7 @@ void cake__notices_note(cake__executor_t *executor, uint64_t number, cake_slice_
     const bool wants_messages = number > consistent->subscribed_at && cake__has_subscribers(server);
     if (number <= consistent->noted)
         return;
-    if (number > consistent->noted + 1) {
-        consistent->has_replaced_keys |= wants_keys;
-        consistent->has_lost_messages |= wants_messages && number > consistent->subscribed_at + 1;
-    }
+    cake__notices_skip(executor, number - 1);
     consistent->noted = number;
     if (!wants_keys)
         consistent->passed = number;
@@ -131,12 +153,14 @@ void cake__notices_tell(cake__resp_server_t *server)
         cake__news_tell_changes(server, cake__buf_slice(&consistent->changes));
     if (consistent->has_replaced_keys)
         cake__news_touch_all(server, consistent->dbs, false);
+    else if (consistent->has_stale_caches)
+        cake__invalidate_all(server);
     if (consistent->has_lost_messages)
         disconnect_subscribers(server);
     if (consistent->messages.err == 0)
         cake__messages_tell(server, cake__buf_slice(&consistent->messages), false);
     cake__buf_reuse(&consistent->changes);
     cake__buf_reuse(&consistent->messages);
-    consistent->has_replaced_keys = consistent->has_lost_messages = false;
+    consistent->has_replaced_keys = consistent->has_stale_caches = consistent->has_lost_messages = false;
     consistent->passed = consistent->noted;
 }

@@ -132,4 +132,17 @@ static inline void open_led_site(site_t *site)
     lead_from(site, 1);
 }
 
+/* Node 1 leads, and node 3 has no replica. */
+static inline void open_with_two_replicas(site_t *site)
+{
+    voting_open(&site->test.voting, NODES);
+    for (int id = 1; id <= NODES; id++) {
+        open_redis(site, id);
+        redis_group_on(site, id)->opened_replicas = 2;
+    }
+    assert_int_equal(cake_groups_drain(site->test.nodes[3].groups, true), 0);
+    wait_ms(&site->test, 10000);
+    lead_from(site, 1);
+}
+
 #endif

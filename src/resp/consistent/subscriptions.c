@@ -66,12 +66,12 @@ void cake__subscriptions_report(cake__resp_server_t *server, const cake__topic_t
         send_report(server, topic);
 }
 
-/* A node without a replica may lose the latest effects, and notices the gap only when further effects arrive. Renewing
- * the lease causes such effects. */
+/* A node without a replica may lose the latest effects. Replicas of version 0.3.0 report no progress (group/feed.h), so
+ * the node then notices the gap only when further effects arrive. Renewing the lease causes such effects. */
 static bool may_miss_changes(const cake__resp_server_t *server)
 {
     const size_t *counts = server->interests.counts;
-    return cake__executor_state(&server->consistent.executor) == NULL &&
+    return cake__executor_state(&server->consistent.executor) == NULL && server->consistent.executor.feed.source == 0 &&
            (server->step.is_reading || counts[CAKE__AWAITED] + counts[CAKE__TRACKER] + counts[CAKE__CACHED] > 0);
 }
 
