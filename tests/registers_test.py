@@ -126,7 +126,8 @@ def test_bad_requests_say_what_to_do_and_change_nothing(cluster: Cluster) -> Non
     bad(node.ask("PUT", path, b"x", change_id(ahead_s=3600)), 503, "clock_drift", "Idempotency-Key")
     assert node.ask("GET", path).body == b"text"
     bad(node.ask("GET", "/locks/l"), 404, "not_found")
-    for flag, value in (("--acceptors", "3"), ("--acceptors-patience-s", "0"), ("--max-tombstones", "0")):
+    for flag, value in (("--acceptors", "3"), ("--acceptors-patience-s", "0"), ("--max-tombstones", "0"),
+                        ("--bootstrap-expect", "-1")):
         refused(run("serve", "--node-id", "1", *MEMORY, flag, value), 2, flag)
 
 
@@ -249,13 +250,26 @@ def test_both_ends_of_a_connection_use_tcp_keepalive(cluster: Cluster) -> None:
 
 # ---- disks ------------------------------------------------------------------------------------------------------------
 
-def test_acceptors_are_chosen_by_the_first_use_unless_they_are_manual(cluster: Cluster) -> None:
+def test_acceptors_are_chosen_unless_they_are_manual(cluster: Cluster) -> None:
     node = cluster.add(*MEMORY, "--acceptors", "manual", "--acceptors-patience-s", "1")
     bad(node.ask("PUT", "/registers/k/a"), 503, "not_enough_nodes", "choose them with")
     assert node.is_ready() and not node.status()["registers"]["ready"]
     node.stop()
     node.flags = (*MEMORY, "--acceptors-patience-s", "1")
     good(node.start().ask("PUT", "/registers/k/a"))
+
+
+def test_bootstrap_expect_delays_or_forbids_a_new_cluster(cluster: Cluster) -> None:
+    first, second = cluster.nodes = [Node(cluster, node_id, *MEMORY, "--bootstrap-expect", "0") for node_id in (1, 2)]
+    first.start(wait=False)
+    wait_for("the refusal", lambda: "--bootstrap-expect is 0" in first.ask_ready().get("message", ""))
+    first.kill()
+    first.flags = second.flags = (*MEMORY, "--bootstrap-expect", "2")
+    first.start(wait=False)
+    wait_for("the count", lambda: "requires 2 empty nodes" in first.ask_ready().get("message", ""))
+    second.start()
+    wait_for("two voters", lambda: len(second.status()["registers"]["acceptors"]) == 2)
+    good(second.ask("PUT", "/registers/k/a"))
 
 
 def answers(node: Node) -> Node:

@@ -136,11 +136,32 @@ static void who_runs_meets_who_returns(void **state)
         restart(&cluster, 0, 0);
         uint64_t start_ns = cluster.now_ns;
         CHECK(&cluster, virtual_until(&cluster, is_first_known, 3 * VIRTUAL_SECOND));
-        CHECK(&cluster, cluster.count > 5 || cluster.now_ns - start_ns < 1200 * VIRTUAL_MS);
+        CHECK(&cluster, cluster.count > 5 || cluster.now_ns - start_ns < 700 * VIRTUAL_MS);
         worst_ns = cake__max_u64(worst_ns, cluster.now_ns - start_ns);
         virtual_free(&cluster);
     }
     print_message("who returns without seeds is known to all in %.0f ms at worst\n", (double)worst_ns / 1e6);
+}
+
+static bool has_first_joined(virtual_t *cluster)
+{
+    return virtual_status(cluster, 0, 1) == CAKE__GOSSIP_ALIVE;
+}
+
+/* The nodes have no stores and therefore no contacts, and they have forgotten the seed. */
+static void a_missing_seed_is_contacted_every_300_ms(void **state)
+{
+    for (uint64_t seed = 1; seed <= 10; seed++) {
+        virtual_t cluster;
+        virtual_init(&cluster, 3, seed);
+        virtual_start_all(&cluster, 1);
+        CHECK(&cluster, virtual_until(&cluster, virtual_all_see_all, 5 * VIRTUAL_SECOND));
+        virtual_crash(&cluster, 0);
+        virtual_run(&cluster, 20 * MINUTE + cake__random_below(&cluster.random, MINUTE));
+        restart(&cluster, 0, 0);
+        CHECK(&cluster, virtual_until(&cluster, has_first_joined, 350 * VIRTUAL_MS));
+        virtual_free(&cluster);
+    }
 }
 
 /* Looking for others takes little, also when most are away for good. */
@@ -218,6 +239,7 @@ int main(void)
         cmocka_unit_test(halves_find_each_other_after_any_time),
         cmocka_unit_test(a_goodbye_renews_an_old_death),
         cmocka_unit_test(who_runs_meets_who_returns),
+        cmocka_unit_test(a_missing_seed_is_contacted_every_300_ms),
         cmocka_unit_test(seeking_costs_little),
         cmocka_unit_test(figures_stay_until_their_cause_is_gone),
     };

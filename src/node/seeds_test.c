@@ -86,9 +86,9 @@ static void a_seed_that_starts_with_this_node_is_found_soon(void **state)
     use_names(&net, 1, &ops);
     seed_is = "nobody:7000";
     start_plain(&net, 1, "seed:7000");
-    assert_int_equal(cake_node_wait_for(net.nodes[1], ids, 2, 1000), CAKE_ETIMEDOUT);
+    assert_int_equal(cake_node_wait_for(net.nodes[1], ids, 2, 61000), CAKE_ETIMEDOUT);
     seed_is = "host-2:7000";
-    assert_int_equal(cake_node_wait_for(net.nodes[1], ids, 2, 3000), 0);
+    assert_int_equal(cake_node_wait_for(net.nodes[1], ids, 2, 600), 0);
     close_net(&net);
 }
 

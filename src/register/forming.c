@@ -6,6 +6,7 @@
  * registers. Every such member must confirm that directly during the prepare phase. */
 #include "register/keeper.h"
 #include "register/view.h"
+#include "store/replicas/join.h"
 
 #define TURN_MS                                                                                                        \
     500u /* The other nodes leave the round to the lowest ID for this long, because rivals stop each other. */
@@ -15,14 +16,13 @@
 typedef struct founders {
     uint64_t count; /* The live nodes that have published their registers, including this node. */
     bool is_first;  /* This node has the lowest ID among them. */
-    bool is_new;    /* Nothing suggests that the cluster has had voters before. */
+    bool has_all;   /* Every live member has published its registers. Other members may still be opening them. */
 } founders_t;
 
-/* A member that has published nothing may still be opening its registers. */
 static founders_t find_founders(const cake_registers_t *registers)
 {
     const cake_node_t *node = registers->node;
-    founders_t founders = {.count = 1, .is_first = true, .is_new = true};
+    founders_t founders = {.count = 1, .is_first = true, .has_all = true};
     for (size_t i = 0; i < node->told_count; i++) {
         const cake_member_t *member = &node->told[i].member;
         cake__stance_t stance;
@@ -31,18 +31,26 @@ static founders_t find_founders(const cake_registers_t *registers)
         const bool has_registers = cake__stance_of(registers, member->node_id, &stance);
         founders.count += has_registers;
         founders.is_first &= !has_registers || member->node_id > node->id;
-        founders.is_new &= has_registers;
+        founders.has_all &= has_registers;
     }
     return founders;
 }
 
-/* A program that sets patience_ms keeps the periods that registers.h documents for that option. */
-static uint64_t quiet_ms(const cake_registers_t *registers, bool is_new)
+/* A node that has belonged to a cluster may have lost only its registers, and may still be opening its groups. */
+static bool is_empty(const cake_registers_t *registers)
+{
+    const cake_store_t *store = registers->options.store;
+    return store == NULL || !store->joining->was_replica;
+}
+
+/* Only a cluster that is clearly new gets the short period. Otherwise, and if the program has set patience_ms, the
+ * periods are those that registers.h documents for that option. */
+static uint64_t quiet_ms(const cake_registers_t *registers, bool has_all)
 {
     const uint64_t patience_ms = registers->options.patience_ms;
-    if (is_new && !registers->has_patience)
+    if (has_all && is_empty(registers) && !registers->has_patience)
         return CAKE__BOOTSTRAP_QUIET_MS;
-    if (is_new && registers->options.store != NULL && cake__addr_is_loopback(&registers->node->listen_addr))
+    if (has_all && registers->options.store != NULL && cake__addr_is_loopback(&registers->node->listen_addr))
         return cake__min_u64(patience_ms / 2, cake__max_u64(patience_ms / 30, CAKE__BOOTSTRAP_QUIET_MS));
     return patience_ms / 2;
 }
@@ -53,7 +61,7 @@ static cake__bootstrap_status_t poll_bootstrap(cake_registers_t *registers, foun
     const cake__bootstrap_view_t view = {.down_id = missing > 0 ? (uint16_t)missing : 0,
                                          .empty_count = founders.count,
                                          .quiet_ms =
-                                             quiet_ms(registers, founders.is_new) + (founders.is_first ? 0 : TURN_MS)};
+                                             quiet_ms(registers, founders.has_all) + (founders.is_first ? 0 : TURN_MS)};
     cake__bootstrap_status_t status = cake__bootstrap_poll(registers->node, &view);
     if (missing < 0 && status.cause == CAKE__BOOTSTRAP_PERMITTED)
         status.cause = CAKE__BOOTSTRAP_LISTENING;
@@ -65,7 +73,7 @@ cake__bootstrap_status_t cake__forming_status(cake_registers_t *registers)
     return poll_bootstrap(registers, find_founders(registers));
 }
 
-/* A cluster that is not clearly new waits for a call, so that its other members can still get registers and vote. */
+/* While a member lacks registers, the round also waits for a call, because an upgrade may still add voters. */
 bool cake__forming_is_due(cake_registers_t *registers)
 {
     if (registers->options.is_manual)
@@ -73,7 +81,7 @@ bool cake__forming_is_due(cake_registers_t *registers)
     const founders_t founders = find_founders(registers);
     const cake__bootstrap_status_t status = poll_bootstrap(registers, founders);
     if (status.cause == CAKE__BOOTSTRAP_PERMITTED)
-        return founders.is_new || registers->keeper->is_wanted;
+        return founders.has_all || registers->keeper->is_wanted;
     cake__timer_arm_ms(registers->env, &registers->keeper->step, cake__bootstrap_poll_ms(&status));
     return false;
 }

@@ -28,6 +28,7 @@ typedef struct member {
     cake_store_t *store;
     cake_storage_t *storage; /* closed by its store; NULL after a graceful stop */
     const char *data_center;
+    uint64_t bootstrap_expect;
     bool has_no_seeds;
     bool is_released; /* pretends to be version 0.1.0 */
 } member_t;
@@ -75,6 +76,7 @@ static inline void cluster_start(cluster_t *cluster, int id)
     config.node_id = (uint16_t)id;
     config.listen_addr = listen;
     config.data_center = member->data_center;
+    config.bootstrap_expect = member->bootstrap_expect;
     config.seeds = seeds;
     config.seed_count = member->has_no_seeds || (id == 1 && member->storage == NULL) ? 0 : 2;
     const cake__version_t version = member->is_released ? CAKE__VERSION_RELEASED : cake__version_own();

@@ -427,6 +427,8 @@ void cake__join_start(cake_store_t *store)
     store->joining->timer = CAKE_TIMER_INIT(on_join_timer, store);
     store->joining->deadline_ns = cake__deadline_ns(store->env, store->options.join_timeout_ms);
     store->joining->patience_ns = cake__deadline_ns(store->env, store->options.join_timeout_ms / JOIN_PATIENCE_PARTS);
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    store->joining->was_replica |= !store->is_alone && CAKE_CONTAINER_OF(link, cake__peer_t, link)->is_replica;
     if (store->is_joined)
         cake__registry_join(store);
     const bool is_single = starts_immediately(store);

@@ -20,6 +20,7 @@ typedef struct cake__joining {
     uint16_t peer;
     bool is_declaring;         /* "joined" is on its way to the disk; nothing else happens until then */
     uint64_t patience_ns;      /* until then only a replica that is settled is joined by */
+    bool was_replica;          /* The store was a replica among others before this run, so its node is not empty. */
     bool sees_new;             /* this node and all that it knows are new or alone */
     uint64_t missing_told_ns;  /* when it was last logged that a seed, replica or store is missing; 0: never */
     uint64_t deadline_ns;      /* for finding whom to join */
