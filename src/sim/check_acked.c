@@ -69,7 +69,7 @@ static uint32_t count_holders(const cake__trial_t *trial, const cake__op_t *op, 
         if (center != EVERYWHERE && node->center != center)
             continue;
         *of += i < replicas(trial);
-        count += cake__disk_has(node, op) && (!node->is_out_of_service || cake__do_levels_hold(trial));
+        count += cake__disk_has(node, op);
     }
     return count;
 }
@@ -148,7 +148,7 @@ void cake__check_acked(cake__trial_t *trial, const cake__op_t *op)
 }
 
 /* Whether all of it was deleted later. The tombstones may be gone, and all disks that have seen them lost since. */
-bool cake__is_deleted_later(const cake__trial_t *trial, const cake__op_t *op)
+static bool is_deleted(const cake__trial_t *trial, const cake__op_t *op)
 {
     for (uint32_t i = 0; i < op->count; i++) {
         if (trial->deleted[cake__place(op, i)] < cake__stamp_of(op, i))
@@ -163,11 +163,9 @@ void cake__check_kept(cake__trial_t *trial)
     for (uint32_t i = 0; i < trial->op_count && cake__do_quorums_hold(trial); i++) {
         const cake__op_t *op = trial->ops[i];
         uint32_t of;
-        bool must_survive = op->kind <= CAKE__OP_DEL && op->state == CAKE__OP_ACKED && op->level != CAKE_NONE &&
-                            op->level != CAKE_LOCAL_QUORUM;
-        if (cake__has_operator_workload(trial))
-            must_survive = op->kind <= CAKE__OP_DEL && op->state == CAKE__OP_ACKED && !op->is_forfeited;
-        if (must_survive && count_holders(trial, op, EVERYWHERE, &of) == 0 && !cake__is_deleted_later(trial, op))
+        bool was_on_two = op->kind <= CAKE__OP_DEL && op->state == CAKE__OP_ACKED && op->level != CAKE_NONE &&
+                          op->level != CAKE_LOCAL_QUORUM;
+        if (was_on_two && count_holders(trial, op, EVERYWHERE, &of) == 0 && !is_deleted(trial, op))
             cake__violation(trial, "acknowledged", "acknowledged operation %u at %s on node %u was lost", op->number,
                             cake_consistency_name((cake_consistency_t)op->level), op->node_id);
     }

@@ -11,17 +11,26 @@
 
 /* ---- Readiness --------------------------------------------------------------------------------------------------- */
 
-static void check_documents(cake__trial_node_t *node)
+/* A node that has joined after a purge has seen neither the document nor its tombstone. */
+static bool has_write(const cake__trial_node_t *node, const cake__op_t *op)
 {
-    cake__trial_t *trial = node->trial;
-    for (uint32_t i = 0; i < trial->op_count; i++) {
-        const cake__op_t *op = trial->ops[i];
-        if (op->kind <= CAKE__OP_DEL && op->state == CAKE__OP_ACKED && op->level == CAKE_QUORUM && !op->is_forfeited &&
-            op->done_ns < node->started_ns && !cake__disk_has(node, op) && !cake__is_deleted_later(trial, op))
-            cake__violation(trial, "signals",
-                            "node %u is ready, but lacks operation %u, which a quorum acknowledged before its start",
-                            node->id, op->number);
+    for (uint32_t i = 0; i < op->count; i++) {
+        const size_t place = cake__place(op, i);
+        if (cake__max_u64(node->disk.seen[place].hlc, node->trial->deleted[place]) < cake__stamp_of(op, i))
+            return false;
     }
+    return true;
+}
+
+const cake__op_t *cake__find_missing_write(const cake__trial_node_t *node, cake_consistency_t level, uint64_t before_ns)
+{
+    for (uint32_t i = 0; i < node->trial->op_count; i++) {
+        const cake__op_t *op = node->trial->ops[i];
+        if (op->kind <= CAKE__OP_DEL && op->state == CAKE__OP_ACKED && op->level >= level && !op->is_forfeited &&
+            op->done_ns < before_ns && !has_write(node, op))
+            return op;
+    }
+    return NULL;
 }
 
 /* Returns NULL if a member is down, because that member may know a newer configuration. */
@@ -58,7 +67,11 @@ void cake__check_ready(cake__trial_node_t *node)
         cake__violation(node->trial, "signals", "node %u is ready, although it was removed for good", node->id);
         return;
     }
-    check_documents(node);
+    const cake__op_t *missing = cake__find_missing_write(node, CAKE_QUORUM, node->started_ns);
+    if (missing != NULL)
+        cake__violation(node->trial, "signals",
+                        "node %u is ready, but lacks operation %u, which a quorum acknowledged before its start",
+                        node->id, missing->number);
     if (cake__is_previous_disk_acceptor(node))
         cake__violation(node->trial, "signals", "node %u is ready, but the registers still count its previous disk",
                         node->id);

@@ -76,6 +76,9 @@ bool cake__await_signal_of_all(cake__operator_run_t *run, cake_signal_t signal);
 void cake__run_procedures(cake__operator_run_t *run);
 
 /* check_signals.c */
+/* Returns a write that the node lacks, although it was acknowledged before that time at that level or a higher one. */
+const cake__op_t *cake__find_missing_write(const cake__trial_node_t *node, cake_consistency_t level,
+                                           uint64_t before_ns);
 /* Checks a node that has just reported that it is ready. The caller runs on the node's event loop. */
 void cake__check_ready(cake__trial_node_t *node);
 /* Ends the storm, and requires that the store, the registers and the database accept a write through the node. */

@@ -170,7 +170,10 @@ static void check_final_state(cake__operator_run_t *run)
         return;
     cake__check_registers(trial);
     cake__check_final(trial);
-    cake__check_kept(trial);
+    const cake__op_t *lost = cake__find_missing_write(cake__first_member(trial), CAKE_NONE, CAKE_NEVER);
+    if (lost != NULL)
+        cake__violation(trial, "acknowledged", "acknowledged operation %u at %s on node %u was lost", lost->number,
+                        cake_consistency_name((cake_consistency_t)lost->level), lost->node_id);
     cake__check_database(run->database);
 }
 

@@ -470,8 +470,7 @@ void cake__check_kept(cake__trial_t *trial);
 bool cake__do_levels_hold(const cake__trial_t *trial);
 bool cake__do_quorums_hold(const cake__trial_t *trial);                    /* of all replicas; also after a lost disk */
 bool cake__disk_has(const cake__trial_node_t *node, const cake__op_t *op); /* or what came later */
-bool cake__is_deleted_later(const cake__trial_t *trial, const cake__op_t *op);
-void cake__raise_floors(cake__trial_t *trial, const cake__op_t *op); /* check_reads.c */
+void cake__raise_floors(cake__trial_t *trial, const cake__op_t *op);       /* check_reads.c */
 cake_hlc_t cake__floor_of_read(const cake__trial_t *trial, const cake__op_t *op);
 void cake__check_read(cake__trial_t *trial, const cake__op_t *op, const cake_result_t *result);
 void cake__check_scanned(cake__trial_t *trial, const cake__op_t *op, uint32_t key, const cake__stamp_t *before,
