@@ -242,12 +242,14 @@ int cake__checkup_run(cake_node_t *node, const cake__health_probe_t *probe, cake
     const int err = begin_checkup(&checkup);
     if (err != 0)
         return err;
+    cake__health_check_fitness(&checkup);
     cake__health_check_store_reads(&checkup);
     cake__health_check_store(&checkup);
     cake__health_check_groups(&checkup);
     cake__health_check_port(&checkup);
     cake__health_check_registers(&checkup);
     cake__health_check_group_votes(&checkup);
+    cake__health_check_bootstrap_risk(&checkup);
     return 0;
 }
 

@@ -109,6 +109,8 @@ unsigned cake__count_live_members(const cake_node_t *node);
 
 /* health_node.c */
 void cake__health_check_node(cake__checkup_t *checkup);
+void cake__health_check_fitness(cake__checkup_t *checkup);
+void cake__health_check_bootstrap_risk(cake__checkup_t *checkup);
 void cake__health_check_port(cake__checkup_t *checkup);
 
 /* health_store.c. The first function denies only the signal "serving", and reports no finding. */

@@ -104,10 +104,10 @@ static void check_replica(const cake_group_state_t *state, void *arg)
     if (state->is_split) {
         cake__checkup_report(
             checkup, (cake__problem_t){"group_split", CAKE_SEVERITY_CRITICAL, if_served, CAKE_ECONFLICT, state->name},
-            "Group %s is split: it was created twice, so its replica on node %u rejects writes, and reads depend on "
+            "Group %s is split: it was created twice, so its replicas reject writes, and reads depend on "
             "the node.\n"
             "No data has been discarded. Upgrade all nodes. To compare the sides and keep one, run: datacake recover",
-            state->name, id);
+            state->name);
         return;
     }
     if (state->is_settling)

@@ -1,11 +1,110 @@
 /* health_node.c checks the node itself and its Redis port. */
 #include "cluster/health.h"
+#include "group/fitness.h"
+#include "group/inventory.h"
+#include "node/bootstrap.h"
+#include "register/keeper.h"
+#include "register/voters.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define EXPLANATION_BYTES (CAKE__BOOTSTRAP_TEXT_MAX + 64u)
 
 void cake__health_check_node(cake__checkup_t *checkup)
 {
+    const unsigned id = checkup->node->id;
     if (cake_node_is_duplicate(checkup->node))
         cake__checkup_deny(checkup, CAKE__NOT_SERVING, CAKE_EDUPLICATE,
                            "another process has this node's id: stop one of the two processes");
+    if (checkup->parts.registers == NULL)
+        return;
+    const cake__voter_facts_t facts = cake__voter_facts(checkup->parts.registers);
+    if (facts.is_removed)
+        cake__checkup_report(checkup,
+                             (cake__problem_t){"node_removed", CAKE_SEVERITY_WARNING, CAKE__NOT_SERVING, CAKE_ECLOSED},
+                             "Node %u has been removed from the cluster.\nStop the node, and delete its data.", id);
+    else if (facts.is_draining)
+        cake__checkup_report(checkup,
+                             (cake__problem_t){"node_draining", CAKE_SEVERITY_WARNING, CAKE__UNREADY, CAKE_ECLOSED},
+                             "Node %u is being removed from the cluster.\n"
+                             "To follow the progress, run: datacake forget %u --drain",
+                             id, id);
+}
+
+/* The node still reads and deletes, or forwards commands to a leader, so it is serving. */
+void cake__health_check_fitness(cake__checkup_t *checkup)
+{
+    if (checkup->parts.groups == NULL)
+        return;
+    const cake__fitness_t fitness = cake__groups_fitness(checkup->parts.groups);
+    const unsigned id = checkup->node->id;
+    if (fitness.clock_offset_ms != 0)
+        cake__checkup_report(checkup,
+                             (cake__problem_t){"clock_wrong", CAKE_SEVERITY_CRITICAL, CAKE__UNREADY, CAKE_EDRIFT},
+                             "No majority confirms the clock of node %u, so the node leads no group. The clock is %lld "
+                             "s %s the clock of node %u.\n"
+                             "Synchronize the clocks with NTP.",
+                             id, llabs(fitness.clock_offset_ms / 1000),
+                             fitness.clock_offset_ms > 0 ? "ahead of" : "behind", fitness.clock_witness);
+    if (fitness.full_disk != NULL)
+        cake__checkup_report(checkup,
+                             (cake__problem_t){"disk_full", CAKE_SEVERITY_CRITICAL, CAKE__UNREADY, CAKE_ENOSPC},
+                             "The disk of node %u is full (%.300s). Reads and deletes still work.\n"
+                             "Delete keys, or enlarge the disk.",
+                             id, fitness.full_disk);
+}
+
+/* A node without seeds needs seeds first, which the server's diagnosis advises. */
+void cake__health_check_bootstrap_risk(cake__checkup_t *checkup)
+{
+    const unsigned members = cake__count_live_members(checkup->node);
+    if (cake__node_has_other_seeds(checkup->node) && cake__bootstrap_min_founders(checkup->node) <= members / 2)
+        cake__checkup_report(checkup, (cake__problem_t){"minority_bootstrap", CAKE_SEVERITY_ADVICE},
+                             "A minority of the nodes would create a second cluster if it lost its disks while the "
+                             "other nodes were unreachable.\n"
+                             "Now that the cluster exists, set --bootstrap-expect 0 on all nodes.");
+}
+
+/* ---- The Redis port ---------------------------------------------------------------------------------------------- */
+
+static void explain_missing_leader(const cake__checkup_t *checkup, const cake_group_t *group,
+                                   char remedy[EXPLANATION_BYTES])
+{
+    cake_registers_t *registers = checkup->parts.registers;
+    char obstacle[CAKE__BOOTSTRAP_TEXT_MAX] = "";
+    _Static_assert(CAKE__GROUP_OBSTACLE_BYTES <= sizeof obstacle, "both explanations must fit");
+    if (cake__configuration(registers)->set == 0 && !registers->options.is_manual) {
+        const cake__bootstrap_status_t status = cake__forming_status(registers);
+        if (status.cause != CAKE__BOOTSTRAP_PERMITTED)
+            cake__bootstrap_explain(&status, obstacle);
+        if (obstacle[0] != 0) {
+            snprintf(remedy, EXPLANATION_BYTES, "The node is waiting for %s.", obstacle);
+            return;
+        }
+    }
+    if (cake__group_obstacle(group, obstacle))
+        snprintf(remedy, EXPLANATION_BYTES, "The node reports: %s", obstacle);
+    else
+        snprintf(remedy, EXPLANATION_BYTES,
+                 "Start the missing nodes, or repair the network. If the majority is permanently lost, run: datacake "
+                 "recover");
+}
+
+/* A replica and a lost group have more specific findings. */
+static void report_missing_leader(cake__checkup_t *checkup)
+{
+    static const char cause[] = "The consistent Redis databases have no leader that the node can reach.";
+    const cake_groups_t *groups = checkup->parts.groups;
+    const cake_group_t *group = groups == NULL || groups->executor == NULL ? NULL : groups->executor->group;
+    char remedy[EXPLANATION_BYTES] = "";
+    if (group != NULL && checkup->parts.registers != NULL)
+        explain_missing_leader(checkup, group, remedy);
+    cake__checkup_deny(checkup, CAKE__NOT_SERVING, CAKE_ENOTENOUGHNODES, "%s %s", cause, remedy);
+    if (group != NULL && group->replica == NULL && !cake__group_is_lost(group))
+        cake__checkup_report(checkup,
+                             (cake__problem_t){"group_no_leader", CAKE_SEVERITY_CRITICAL, .group = group->name},
+                             "%s\n%s", cause, remedy);
 }
 
 void cake__health_check_port(cake__checkup_t *checkup)
@@ -20,15 +119,13 @@ void cake__health_check_port(cake__checkup_t *checkup)
                            "--redis-db flags",
                            __builtin_ctzll(facts.misconfigured_dbs));
     if (facts.is_leaderless)
-        cake__checkup_deny(checkup, CAKE__NOT_SERVING, CAKE_ENOTENOUGHNODES,
-                           "the consistent Redis databases have no leader that this node can reach; start the missing "
-                           "nodes, or run datacake doctor");
+        report_missing_leader(checkup);
     else if (facts.misses_notifications)
         cake__checkup_report(
             checkup,
             (cake__problem_t){"notifications_missing", CAKE_SEVERITY_WARNING, CAKE__NOT_SERVING, CAKE_ENOTENOUGHNODES},
-            "Node %u does not receive the notifications of the consistent Redis databases, so its "
-            "blocked, subscribed and caching clients miss changes.\n"
+            "Node %u does not receive the notifications of the consistent Redis databases, so its blocked, subscribed "
+            "and caching clients miss changes.\n"
             "Check the network between node %u and the voters.",
             checkup->node->id, checkup->node->id);
 }

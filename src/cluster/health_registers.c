@@ -80,7 +80,6 @@ static void check_own_vote(cake__checkup_t *checkup)
     else if (!checkup->health->has_register_votes && facts.awaits_vote)
         cake__checkup_report(checkup, behind, "Node %u is about to become a voter of the registers.\n%s",
                              checkup->node->id, remedy);
-    checkup->health->has_register_votes |= cake__checkup_is_ready(checkup);
 }
 
 static void check_survival(cake__checkup_t *checkup)
@@ -109,14 +108,38 @@ static void check_survival(cake__checkup_t *checkup)
                                      .absent = nodes_of(configuration, absent)});
 }
 
+/* Only a wait that ends by itself delays readiness, because the store needs no voters. Meanwhile, a survivor may find a
+ * node that has lost its disk. */
+static void check_forming(cake__checkup_t *checkup)
+{
+    cake_registers_t *registers = checkup->parts.registers;
+    if (registers->options.is_manual || checkup->health->has_register_votes)
+        return;
+    const cake__bootstrap_status_t status = cake__forming_status(registers);
+    const bool is_listening = status.cause == CAKE__BOOTSTRAP_LISTENING && status.left_ms <= CAKE__BOOTSTRAP_QUIET_MS;
+    if (is_listening || (status.cause == CAKE__BOOTSTRAP_PERMITTED && cake__forming_is_due(registers)))
+        cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED,
+                           "this node is looking for its cluster, and creates a new one if there is none");
+}
+
 void cake__health_check_registers(cake__checkup_t *checkup)
 {
-    const cake_registers_t *registers = checkup->parts.registers;
-    if (registers == NULL || cake__configuration(registers)->set == 0) {
+    cake_registers_t *registers = checkup->parts.registers;
+    char why[CAKE_REGISTER_MESSAGE_MAX];
+    if (registers == NULL) {
         checkup->health->has_register_votes = false;
         return;
     }
-    check_voters(checkup);
-    check_own_vote(checkup);
-    check_survival(checkup);
+    if (cake__configuration(registers)->set == 0) {
+        check_forming(checkup);
+    } else if (registers->stance.is_stopped && cake__registers_trouble(registers, why) != 0) {
+        cake__checkup_report(checkup, (cake__problem_t){"registers_unavailable", CAKE_SEVERITY_CRITICAL},
+                             "Registers and locks are unavailable on node %u.\nThe node reports: %s", checkup->node->id,
+                             why);
+    } else {
+        check_voters(checkup);
+        check_own_vote(checkup);
+        check_survival(checkup);
+    }
+    checkup->health->has_register_votes |= cake__checkup_is_ready(checkup);
 }

@@ -2,6 +2,8 @@
 #include "cluster/health.h"
 #include "cluster/operation.h"
 
+#define ASKING_MS 500u /* A voter is named only once it has had this long to confirm. */
+
 typedef struct {
     cake__health_probe_t *probe; /* This is NULL unless only the confirmations of the other voters are missing. */
 } wait_t;
@@ -26,11 +28,12 @@ static int step(cake__operation_t *operation)
         wait->probe = NULL;
         return cake__operation_wait(operation, "%s", verdict->why);
     }
-    if (wait->probe != NULL && !cake__health_probe_is_spent(wait->probe))
-        return CAKE__OPERATION_WAITS;
     const bool has_asked = wait->probe != NULL;
-    wait->probe = cake__health_probe_start(operation->node, CAKE__PROBE_VOTERS, wait->probe);
-    return cake__operation_wait(operation, "%s", has_asked ? verdict->why : "Asking the other voters.");
+    if (wait->probe == NULL || cake__health_probe_is_spent(wait->probe))
+        wait->probe = cake__health_probe_start(operation->node, CAKE__PROBE_VOTERS, wait->probe);
+    if (cake__now_ns(operation->node->env) - operation->started_ns < ASKING_MS * CAKE_NS_PER_MS)
+        return cake__operation_wait(operation, "Asking the other voters.");
+    return has_asked ? cake__operation_wait(operation, "%s", verdict->why) : CAKE__OPERATION_WAITS;
 }
 
 static void release(cake__operation_t *operation)

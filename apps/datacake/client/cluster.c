@@ -71,6 +71,8 @@ static void print_status(const json_t *root)
     if (json_object_get(root, "ready") != NULL) /* version 0.1.0 does not say */
         printf("ready            %s%s\n", json_is_true(json_object_get(root, "ready")) ? "yes" : "no: ",
                json_string_value(json_object_get(root, "not_ready")));
+    if (json_object_get(root, "serving") != NULL) /* Versions before 0.4.0 lack the field. */
+        printf("serving          %s%s\n", is_so(root, "serving") ? "yes" : "no: ", text_of(root, "not_serving"));
     printf("alive            %lld\nsuspect          %lld\ndead             %lld\nreplicas         %lld\n",
            number_of(cluster, "alive"), number_of(cluster, "suspect"), number_of(cluster, "dead"),
            number_of(store, "replicas"));

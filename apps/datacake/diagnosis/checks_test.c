@@ -88,47 +88,53 @@ static void lagging_replicas_are_named(void **state)
 {
     expect(cluster_with("{'lag_ms':{'1':15000,'3':16000}}"), "warning",
            "Node 3 lags 16 s behind the writes of node 2, so its local reads are stale.");
-    expect(cluster_with("{'groups':{'g':{'leader':2,'members':[{'id':1,'is_voter':true,'is_reachable':true},"
-                        "{'id':2,'is_voter':true,'is_reachable':true},"
-                        "{'id':3,'is_voter':true,'is_reachable':true,'lag':20000}]}}}"),
-           "warning", "Node 3 lags 20000 log entries behind the leader of group g.");
 }
 
-/* Frees the cluster, and compares the action of the last finding. */
-static void expect_action(test_cluster_t cluster, const char *action)
+#define FINDING "{'findings':[{'check':'c','severity':'critical','nodes':[2],'message':'m','action':'a',"
+
+/* Replaces the report of a node with a copy of the report of node 2. */
+static test_cluster_t repeated_on(test_cluster_t cluster, size_t index)
 {
-    json_t *diagnosis = checks_run(&(survey_t){.nodes = cluster.nodes, .count = 3, .local = &cluster.nodes[0]});
-    const json_t *findings = json_object_get(diagnosis, "findings");
-    assert_string_equal(text_of(json_array_get(findings, json_array_size(findings) - 1), "action"), action);
-    json_decref(diagnosis);
-    for (size_t i = 0; i < 3; i++)
-        json_decref(cluster.nodes[i].report);
+    json_decref(cluster.nodes[index].report);
+    cluster.nodes[index].report = json_deep_copy(cluster.nodes[1].report);
+    return cluster;
 }
 
-static void the_advice_depends_on_whether_the_node_of_an_acceptor_is_up(void **state)
+static void a_shared_problem_is_shown_as_the_local_node_sees_it(void **state)
 {
-    static const char report[] = "{'registers':{'acceptors':3,'down':[3]}}";
-    expect_action(cluster_with(report),
-                  "Read the log of node 3, or choose other acceptors with: datacake acceptors --set auto");
-    test_cluster_t cluster = cluster_with(report);
-    cluster.nodes[2].outcome = SURVEY_DOWN;
-    expect_action(cluster, "Start node 3, or add a node that can become an acceptor.");
+    expect(cluster_with(FINDING "'is_local':false}]}"), "ok", NULL);
+    expect(repeated_on(cluster_with(FINDING "'is_local':false}]}"), 0), "critical", "m");
 }
 
-static void split_lost_and_diverged_databases_are_reported(void **state)
+static void equal_problems_of_several_nodes_become_one_finding(void **state)
 {
-    expect(cluster_with("{'groups':{'g':{'is_split':true,'why':'The name has two groups.'}}}"), "critical",
-           "Group g is split: it was created twice, so its replicas on node 2 reject writes, and reads depend on the "
-           "node.");
-    expect(cluster_with("{'groups':{'g':{'members':[{'id':1,'is_voter':true}]}}}"), "critical",
-           "Group g has no leader and is unavailable, because its data on node 1 is lost, damaged or restored from a "
-           "backup.");
-    expect(cluster_with("{'group_host':{'has_lost_group':true},'redis':{'is_leaderless':true}}"), "critical",
-           "The consistent Redis databases are lost, because no member has a replica of them.");
+    expect(repeated_on(cluster_with(FINDING "'is_local':true}]}"), 2), "critical", "m");
+    expect(repeated_on(cluster_with(FINDING "'group':'lost'}]}"), 2), "critical", "m");
+}
+
+static void the_replica_with_the_highest_term_speaks_for_its_group(void **state)
+{
+    static const char report[] = FINDING "'group':'g'}],'groups':{'g':{'term':2}}}";
+    for (int term = 1; term <= 3; term += 2) {
+        test_cluster_t cluster = cluster_with(report);
+        json_decref(cluster.nodes[2].report);
+        cluster.nodes[2].report = json_pack("{s:[],s:{s:{s:i}}}", "findings", "groups", "g", "term", term);
+        expect(cluster, term == 1 ? "critical" : "ok", term == 1 ? "m" : NULL);
+    }
+}
+
+static void the_errors_of_version_0_3_0_are_reported(void **state)
+{
+    expect(cluster_with("{'store':{'error':-1,'why':'the disk is full'}}"), "warning",
+           "Node 2 rejects quorum writes. It reports: the disk is full.");
+    expect(cluster_with("{'groups':{'g':{'error':-1,'why':'The log is full.'}}}"), "warning",
+           "The replica of group g on node 2 has an error. The log is full.");
+}
+
+static void a_diverged_replica_is_reported(void **state)
+{
     expect(cluster_with("{'group_host':{'has_diverged':true}}"), "warning",
            "The replica of the consistent databases on node 2 has differed from the other replicas or from its log.");
-    expect_action(cluster_with("{'group_host':{'inventory_delay':'node 4 is down'},'redis':{'is_leaderless':true}}"),
-                  "The nodes report: node 4 is down");
 }
 
 static void an_open_port_needs_authentication_first_and_then_encryption(void **state)
@@ -164,8 +170,11 @@ int main(void)
         cmocka_unit_test(an_older_node_is_only_a_reason_for_advice),
         cmocka_unit_test(resources_are_compared_with_their_limits),
         cmocka_unit_test(lagging_replicas_are_named),
-        cmocka_unit_test(the_advice_depends_on_whether_the_node_of_an_acceptor_is_up),
-        cmocka_unit_test(split_lost_and_diverged_databases_are_reported),
+        cmocka_unit_test(a_shared_problem_is_shown_as_the_local_node_sees_it),
+        cmocka_unit_test(equal_problems_of_several_nodes_become_one_finding),
+        cmocka_unit_test(the_replica_with_the_highest_term_speaks_for_its_group),
+        cmocka_unit_test(the_errors_of_version_0_3_0_are_reported),
+        cmocka_unit_test(a_diverged_replica_is_reported),
         cmocka_unit_test(an_open_port_needs_authentication_first_and_then_encryption),
         cmocka_unit_test(a_long_list_of_nodes_is_shortened),
         cmocka_unit_test(nodes_are_named_in_the_order_of_their_ids),

@@ -53,17 +53,22 @@ phrase_t phrase_count(int64_t count, const char *noun)
     return phrase;
 }
 
-static json_t *create_finding(const char *check, severity_t severity, const node_set_t *nodes, const text_t *text)
+const char *severity_name(cake_severity_t severity)
 {
     static const char *const names[SEVERITY_COUNT] = {"critical", "warning", "advice"};
+    return names[severity];
+}
+
+static json_t *create_finding(const char *check, severity_t severity, const node_set_t *nodes, const text_t *text)
+{
     const char *line_break = text->failed ? NULL : strrchr(text->data, '\n');
     if (line_break == NULL)
         return NULL;
     json_t *ids = json_array();
     for (size_t i = 0; i < nodes->count && i < NODE_SET_MAX; i++)
         json_array_append_new(ids, json_integer(nodes->ids[i]));
-    return json_pack("{s:s,s:s,s:o,s:s%,s:s}", "check", check, "severity", names[severity], "nodes", ids, "message",
-                     text->data, (size_t)(line_break - text->data), "action", line_break + 1);
+    return json_pack("{s:s,s:s,s:o,s:s%,s:s}", "check", check, "severity", severity_name((cake_severity_t)severity),
+                     "nodes", ids, "message", text->data, (size_t)(line_break - text->data), "action", line_break + 1);
 }
 
 void findings_add(findings_t *findings, const char *check, severity_t severity, node_set_t nodes, const char *format,

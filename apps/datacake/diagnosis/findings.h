@@ -4,13 +4,13 @@
 
 #include "common/text.h"
 
+#include <datacake/health.h>
+
+/* Advice does not affect the status of the cluster. */
 typedef enum severity {
-    /* Requests fail now, or are about to fail. */
-    SEVERITY_CRITICAL,
-    /* The cluster works, but needs attention. */
-    SEVERITY_WARNING,
-    /* The configuration could be better. Advice does not affect the status of the cluster. */
-    SEVERITY_ADVICE,
+    SEVERITY_CRITICAL = CAKE_SEVERITY_CRITICAL,
+    SEVERITY_WARNING = CAKE_SEVERITY_WARNING,
+    SEVERITY_ADVICE = CAKE_SEVERITY_ADVICE,
     SEVERITY_COUNT
 } severity_t;
 
@@ -37,6 +37,8 @@ phrase_t phrase_nodes(const node_set_t *set);
 phrase_t phrase_bytes(int64_t bytes);
 /* Returns a count with its noun, such as "1 day" or "3 days". */
 phrase_t phrase_count(int64_t count, const char *noun);
+
+const char *severity_name(cake_severity_t severity);
 
 /* An empty collection is all zeros. */
 typedef struct findings {

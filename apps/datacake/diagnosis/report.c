@@ -1,8 +1,9 @@
 /* report.c collects the facts that report.h lists. No function here contacts another node. */
 #include "diagnosis/report.h"
 
+#include "diagnosis/findings.h"
 #include "server/http_diagnosis.h"
-#include "server/redundancy.h"
+#include "server/http_health.h"
 #include "server/resources.h"
 
 #include <limits.h>
@@ -77,7 +78,7 @@ static json_t *report_certificates(http_t *http)
     return certificates;
 }
 
-static json_t *report_registers(cake_registers_t *registers)
+static json_t *report_registers(cake_registers_t *registers, cake_quorum_t quorum)
 {
     cake_registers_state_t state = CAKE_REGISTERS_STATE_INIT;
     if (registers == NULL)
@@ -90,7 +91,7 @@ static json_t *report_registers(cake_registers_t *registers)
             json_array_append_new(down, json_integer(state.acceptors[i].node_id));
     }
     return json_pack("{s:s*,s:i,s:o,s:i}", "why", state.err == 0 ? NULL : state.why, "acceptors", (int)state.count,
-                     "down", down, "failure_tolerance", (int)acceptors_failure_tolerance(&state));
+                     "down", down, "failure_tolerance", (int)quorum.failure_tolerance);
 }
 
 static void add_replica(const cake_group_state_t *state, void *groups)
@@ -123,7 +124,8 @@ static bool has_diverged_copy(const http_options_t *options)
 {
     char path[PATH_MAX];
     return options->data_dir != NULL &&
-           snprintf(path, sizeof path, "%s/diverged", options->data_dir) < (int)sizeof path && access(path, F_OK) == 0;
+           snprintf(path, sizeof path, "%s/diverged/1", options->data_dir) < (int)sizeof path &&
+           access(path, F_OK) == 0;
 }
 
 static json_t *report_group_host(const http_options_t *options)
@@ -131,9 +133,7 @@ static json_t *report_group_host(const http_options_t *options)
     cake_groups_stats_t stats = CAKE_GROUPS_STATS_INIT;
     if (options->groups == NULL || cake_groups_stats(options->groups, &stats) != 0)
         return NULL;
-    return json_pack("{s:b,s:b,s:s*}", "has_lost_group", stats.lost > 0, "has_diverged",
-                     stats.divergences > 0 || has_diverged_copy(options), "inventory_delay",
-                     stats.inventory_delay[0] == 0 ? NULL : stats.inventory_delay);
+    return json_pack("{s:b}", "has_diverged", stats.divergences > 0 || has_diverged_copy(options));
 }
 
 static void add_quota(json_t *quotas, const char *flag, uint64_t used, uint64_t limit)
@@ -179,15 +179,29 @@ static json_t *report_redis(cake_redis_t *redis)
                      stats.misconfigured_dbs != 0);
 }
 
+static void add_finding(const cake_finding_t *finding, void *findings)
+{
+    json_t *nodes = json_array();
+    for (size_t i = 0; i < finding->node_count; i++)
+        json_array_append_new(nodes, json_integer(finding->nodes[i]));
+    json_array_append_new(findings,
+                          json_pack("{s:s,s:s,s:o,s:s,s:s,s:s*,s:b}", "check", finding->code, "severity",
+                                    severity_name(finding->severity), "nodes", nodes, "message", finding->cause,
+                                    "action", finding->remedy, "group", finding->group, "is_local", finding->is_local));
+}
+
 json_t *report_create(http_t *http)
 {
     const http_options_t *options = &http->options;
-    return json_pack("{s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o*,s:o*}", "configuration",
+    json_t *findings = json_array();
+    cake_health_t health;
+    health_read(http, &health, add_finding, findings);
+    return json_pack("{s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o,s:o*,s:o*}", "findings", findings, "configuration",
                      json_deep_copy(options->diagnosis->configuration), "store", report_store(options->store), "lag_ms",
                      report_lag(options->store), "resources", report_resources(http), "quotas", report_quotas(http),
-                     "certificates", report_certificates(http), "registers", report_registers(options->registers),
-                     "groups", report_groups(options->groups), "group_host", report_group_host(options), "redis",
-                     report_redis(options->redis));
+                     "certificates", report_certificates(http), "registers",
+                     report_registers(options->registers, health.registers), "groups", report_groups(options->groups),
+                     "group_host", report_group_host(options), "redis", report_redis(options->redis));
 }
 
 static void serve_report(cake_rpc_call_t *call, void *arg)

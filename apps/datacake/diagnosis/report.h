@@ -1,7 +1,8 @@
 /* report.h describes the local node for a diagnosis. A report is JSON, also between nodes, so a later version can add
  * members. A member that does not apply to the node is missing.
  *
- *   {"configuration": see configuration.h,
+ *   {"findings": [the node's findings from cake_cluster_health, with "group" and "is_local"],
+ *    "configuration": see configuration.h,
  *    "store": {"error": a CAKE_E code or 0, "why": "...", "replicas": 3, "replicas_down": 0},
  *    "lag_ms": {"2": 0, "3": 17000},
  *    "resources": {"disk_free_bytes", "disk_total_bytes", "memory_bytes", "memory_limit_bytes", "open_files",
@@ -13,8 +14,10 @@
  *    "groups": {"datacake.redis": {"leader": 1, "term": 2, "error": a CAKE_E code or 0, "why": "..." unless 0,
  *                                  "is_split": false,
  *                                  "members": [{"id": 1, "is_voter": true, "is_reachable": true, "lag": 0}]}},
- *    "group_host": {"has_lost_group": false, "has_diverged": false, "inventory_delay": "..." if there is one},
- *    "redis": {"is_leaderless": false, "rejects_databases": false}} */
+ *    "group_host": {"has_diverged": false},
+ *    "redis": {"is_leaderless": false, "rejects_databases": false}}
+ *
+ * Version 0.3.0 sends no findings, and derives its own from "store", "registers", "groups" and "redis". */
 #ifndef DATACAKE_APP_REPORT_H
 #define DATACAKE_APP_REPORT_H
 

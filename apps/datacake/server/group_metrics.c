@@ -2,9 +2,10 @@
 #include "server/group_metrics.h"
 
 #include "server/exposition.h"
-#include "server/redundancy.h"
 
 #include <stdio.h>
+
+#include <datacake/health.h>
 
 #define COLLECT_EVERY_MS 3000u
 
@@ -199,13 +200,14 @@ static void collect_replica(const cake_group_state_t *state, void *arg)
 {
     replica_samples_t *samples = arg;
     const bool is_leader = state->leader == samples->node_id;
+    const cake_quorum_t quorum = cake_group_quorum(state);
     const uint64_t values[REPLICA_MEMBER_LAG] = {[REPLICA_HAS_LEADER] = state->leader != 0,
                                                  [REPLICA_IS_LEADER] = is_leader,
                                                  [REPLICA_LEADER_CHANGES] = state->leader_changes,
                                                  [REPLICA_TERM] = state->term,
-                                                 [REPLICA_VOTERS] = group_voters(state),
-                                                 [REPLICA_REACHABLE_VOTERS] = group_reachable_voters(state),
-                                                 [REPLICA_FAILURE_TOLERANCE] = group_failure_tolerance(state)};
+                                                 [REPLICA_VOTERS] = quorum.voters,
+                                                 [REPLICA_REACHABLE_VOTERS] = quorum.up,
+                                                 [REPLICA_FAILURE_TOLERANCE] = quorum.failure_tolerance};
     text_t labels = TEXT_INIT(0);
     labels_add(&labels, "group", state->name);
     for (size_t i = 0; i < REPLICA_MEMBER_LAG && !labels.failed; i++)

@@ -51,19 +51,13 @@ typedef struct http_options {
     size_t strong_prefix_count;
 } http_options_t;
 
-#define HTTP_NAMES_MAX   16u
-#define HTTP_GREETING_MS 5000u
+#define HTTP_NAMES_MAX 16u
 #define HTTP_NO_REGISTERS                                                                                              \
     "registers are disabled on this node because its disk was nearly full at startup; free some disk space and "       \
     "restart the node"
 
 /* Takes the socket of httpd_listen over, also after an error. CAKE_ENOMEM, CAKE_EIO, CAKE_EINTERNAL. */
 int http_start(const http_options_t *options, int socket, http_t **out);
-
-/* Whether this node takes writes at quorum now, and if not, why: what cake_store_readiness says. After its start a node
- * also waits until it has spoken with the store of every live member, so that all count it; but for HTTP_GREETING_MS at
- * most, as one may be out of reach. */
-void http_readiness(http_t *http, cake_readiness_t *out);
 
 /* Replaces the tokens that clients have to send. */
 void http_set_tokens(http_t *http, const tokens_t *tokens);

@@ -1,8 +1,7 @@
 /* http_info.c: what a node says about itself and its cluster: members, keyspaces, status and health. */
 #include "server/figures.h"
 #include "server/http_consistent.h"
-#include "server/http_request.h"
-#include "server/redis.h"
+#include "server/http_health.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -187,7 +186,7 @@ json_t *info_status_json(http_t *http)
 {
     cake_store_stats_t store = {0};
     cake_node_stats_t node = {0};
-    cake_readiness_t readiness;
+    cake_health_t health;
     keyspace_list_t list = {.array = NULL, .max = STATUS_KEYSPACES_MAX};
     if (!http_enter(http))
         return NULL;
@@ -195,11 +194,13 @@ json_t *info_status_json(http_t *http)
     cake_node_stats(http->options.node, &node);
     cake_store_stats(http->options.store, &store);
     cake_store_keyspace_info(http->options.store, add_keyspace, &list);
-    http_readiness(http, &readiness);
+    health_read(http, &health, NULL, NULL);
     json_t *status = json_object();
     json_object_set_new(status, "node", node_json(http));
-    json_object_set_new(status, "ready", json_boolean(readiness.err == 0));
-    json_object_set_new(status, "not_ready", json_string(readiness.why));
+    json_object_set_new(status, "ready", json_boolean(health.signals[CAKE_SIGNAL_READY].err == 0));
+    json_object_set_new(status, "not_ready", json_string(health.signals[CAKE_SIGNAL_READY].why));
+    json_object_set_new(status, "serving", json_boolean(health.signals[CAKE_SIGNAL_SERVING].err == 0));
+    json_object_set_new(status, "not_serving", json_string(health.signals[CAKE_SIGNAL_SERVING].why));
     json_object_set_new(status, "cluster", cluster_json(&node));
     json_object_set_new(status, "members", members_json(http));
     json_object_set_new(status, "store", store_json(&store));
@@ -223,60 +224,4 @@ httpd_next_t info_status(request_t *request)
 httpd_next_t info_health(request_t *request)
 {
     return request_json(request, 200, json_pack("{s:s}", "status", "ok"), 0);
-}
-
-static bool has_met(const cake_peer_info_t *peers, size_t count, uint16_t id)
-{
-    for (size_t i = 0; i < count; i++)
-        if (peers[i].node_id == id)
-            return peers[i].last_heard_ms_ago != UINT64_MAX;
-    return false;
-}
-
-static bool has_met_all(http_t *http)
-{
-    cake_peer_info_t *peers = NULL;
-    cake_member_t *members = NULL;
-    size_t peer_count = 0, member_count = 0;
-    bool has = cake_store_peers(http->options.store, &peers, &peer_count) == 0 &&
-               cake_node_members(http->options.node, &members, &member_count) == 0;
-    for (size_t i = 0; has && i < member_count; i++)
-        has = members[i].is_self || members[i].status != CAKE_ALIVE || has_met(peers, peer_count, members[i].node_id);
-    cake_peers_free(peers);
-    cake_members_free(members);
-    return has;
-}
-
-void http_readiness(http_t *http, cake_readiness_t *out)
-{
-    *out = (cake_readiness_t)CAKE_READINESS_INIT;
-    int err = CAKE_ECLOSED;
-    if (http_enter(http)) {
-        err = cake_store_readiness(http->options.store, out);
-        bool has_greeted = err != 0 || out->err != 0 || atomic_load(&http->has_greeted) ||
-                           monotonic_ms() - http->started_ms > HTTP_GREETING_MS || has_met_all(http);
-        if (err == 0 && out->err == 0 && has_greeted)
-            atomic_store(&http->has_greeted, true);
-        if (!has_greeted) {
-            out->err = CAKE_ENOTJOINED;
-            snprintf(out->why, sizeof(out->why), "this node has just started and is still contacting the other nodes");
-        }
-        if (err == 0 && out->err == 0)
-            redis_check_readiness(http->options.redis, out);
-        http_leave(http);
-    }
-    if (err != 0) {
-        out->err = err;
-        snprintf(out->why, sizeof(out->why), "this node is stopping");
-    }
-}
-
-httpd_next_t info_ready(request_t *request)
-{
-    cake_readiness_t readiness;
-    http_readiness(request->http, &readiness);
-    if (readiness.err == 0)
-        return request_json(request, 200, json_pack("{s:s}", "status", "ready"), 0);
-    request_refuse(request, 503, request_error_code(readiness.err), "%s", readiness.why);
-    return request_error(request, readiness.err, NULL);
 }

@@ -7,7 +7,7 @@
 #include "server/group_metrics.h"
 #include "server/http_request.h"
 #include "server/redis_metrics.h"
-#include "server/redundancy.h"
+#include "server/http_health.h"
 #include "server/resources.h"
 
 #include <stdio.h>
@@ -44,28 +44,23 @@ static void write_figures(text_t *text, const void *stats, const figure_t *figur
         expose_metric(text, figures[i].metric, figures[i].help, (double)figure_in(stats, &figures[i]));
 }
 
-static void write_store(http_t *http, text_t *text)
+static void write_store(http_t *http, text_t *text, cake_quorum_t quorum)
 {
     cake_store_stats_t stats = {0};
-    cake_readiness_t readiness;
     if (cake_store_stats(http->options.store, &stats) != 0)
         return;
-    http_readiness(http, &readiness);
     write_figures(text, &stats, store_figures, store_figure_count);
     expose_metric(text, "datacake_joined",
                   "1 if this node has completed its initial sync with the cluster, otherwise 0.", stats.is_joined);
-    expose_metric(text, "datacake_ready",
-                  "1 if this node accepts quorum writes and can serve its Redis databases, otherwise 0.",
-                  readiness.err == 0);
     expose_metric(text, "datacake_replicas_away",
                   "Number of replicas that count for consistency levels but are down or unreachable.",
-                  readiness.replicas_away);
+                  quorum.voters - quorum.up);
     expose_metric(text, "datacake_replicas_failure_tolerance",
                   "Number of additional replicas that can fail without making quorum writes unavailable.",
-                  replicas_failure_tolerance(&readiness));
+                  quorum.failure_tolerance);
 }
 
-static void write_registers(text_t *text, const cake_registers_state_t *state)
+static void write_registers(text_t *text, const cake_registers_state_t *state, cake_quorum_t quorum)
 {
     unsigned away = 0;
     for (size_t i = 0; i < state->count; i++)
@@ -74,13 +69,13 @@ static void write_registers(text_t *text, const cake_registers_state_t *state)
     expose_metric(text, "datacake_registers_ready", "1 if registers are available on this node, otherwise 0.",
                   state->err == 0);
     expose_metric(text, "datacake_acceptors",
-                  "Number of acceptors, the nodes that store registers. 0 until registers are first used.",
+                  "Number of voters, the nodes that store registers. 0 until the voters are chosen.",
                   (double)state->count);
     expose_metric(text, "datacake_acceptors_away",
-                  "Number of acceptors that are down, are unreachable or have lost their data.", away);
+                  "Number of voters that are down, are unreachable or have lost their data.", away);
     expose_metric(text, "datacake_acceptors_failure_tolerance",
-                  "Number of additional acceptors that can fail without making registers unavailable.",
-                  acceptors_failure_tolerance(state));
+                  "Number of additional voters that can fail without making registers unavailable.",
+                  quorum.failure_tolerance);
 }
 
 /* registers is NULL if the node runs without them. */
@@ -293,9 +288,11 @@ httpd_next_t info_metrics(request_t *request)
     resources_t resources;
     resources_read(&http->options, &resources);
     write_info(http, &text);
-    write_store(http, &text);
+    cake_health_t health;
+    health_write_metrics(http, &text, &health);
+    write_store(http, &text, health.store);
     if (has_registers)
-        write_registers(&text, &registers);
+        write_registers(&text, &registers, health.registers);
     write_storage(http, &text, has_registers ? &registers : NULL);
     write_disk(&text, http->options.data_dir, &resources);
     group_metrics_write(http, &text);

@@ -176,9 +176,9 @@ struct http {
 
     atomic_bool is_stopping, is_draining;
     bool asks_token, has_users;
-    atomic_bool has_greeted; /* the other nodes (http_readiness) */
-    atomic_int inside;       /* threads that use the store right now */
-    atomic_uint group_jobs;  /* This many requests for groups are waiting for other nodes. */
+    atomic_uint asking_count; /* This many requests are asking the other voters whether a stop is safe. */
+    atomic_int inside;        /* threads that use the store right now */
+    atomic_uint group_jobs;   /* This many requests for groups are waiting for other nodes. */
     atomic_uint_fast64_t body_bytes;
     atomic_uint_fast64_t answers[HTTP_STATUS_MAX];
     atomic_uint_fast64_t received_bytes, sent_bytes;
@@ -355,7 +355,6 @@ httpd_next_t info_members(request_t *request);
 httpd_next_t info_status(request_t *request);
 httpd_next_t info_metrics(request_t *request);
 httpd_next_t info_health(request_t *request);
-httpd_next_t info_ready(request_t *request);
 httpd_next_t info_page(request_t *request);
 httpd_next_t info_description(request_t *request);
 /* Suspends the request, and gives it a thread of its own, which has to call http_leave and then to resume it. False:

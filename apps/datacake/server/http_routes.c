@@ -3,6 +3,7 @@
 #include "server/http_cluster.h"
 #include "server/http_consistent.h"
 #include "server/http_diagnosis.h"
+#include "server/http_health.h"
 #include "server/http_page.h"
 #include "server/http_redis.h"
 #include "server/http_register_list.h"
@@ -90,6 +91,7 @@ static const char *const group_queries[] = {"prefix", "unhealthy", NULL};
         .body = kv_take_body, .finish = finish_, .end = groups_end_operation                                           \
     }
 
+static const char *const signal_queries[] = {"serving", "safe-to-stop", NULL};
 static const char *const progress_queries[] = {"progress", NULL};
 
 /* These routes pass a JSON body to cake_cluster_operate. */
@@ -105,7 +107,12 @@ const route_t http_routes[] = {
     {.path = "/session", .method = METHOD_GET, .access = CAKE_ACCESS_LIST_KEYSPACES, .finish = page_get_session},
     {.path = "/openapi.json", .method = METHOD_GET, .is_open = true, .finish = info_description},
     {.path = "/healthz", .method = METHOD_GET, .is_open = true, .finish = info_health},
-    {.path = "/readyz", .method = METHOD_GET, .is_open = true, .finish = info_ready},
+    {.path = "/readyz",
+     .method = METHOD_GET,
+     .is_open = true,
+     .queries = signal_queries,
+     .finish = health_get_signal,
+     .end = health_end_signal},
     {.path = "/metrics", .method = METHOD_GET, .access = CAKE_ACCESS_STATUS, .finish = info_metrics},
     {.path = "/members", .method = METHOD_GET, .access = CAKE_ACCESS_STATUS, .finish = info_members},
     {.path = "/members/{}", .method = METHOD_DELETE, .access = CAKE_ACCESS_ADMIN, .finish = job_forget},

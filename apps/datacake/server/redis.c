@@ -288,21 +288,3 @@ uint64_t redis_limit_clients(redis_flags_t *flags, uint64_t files, const log_t *
     }
     return flags->max_clients + of_threads;
 }
-
-void redis_check_readiness(cake_redis_t *redis, cake_readiness_t *readiness)
-{
-    cake_redis_stats_t stats = CAKE_REDIS_STATS_INIT;
-    if (cake_redis_stats(redis, &stats) != 0)
-        return;
-    if (stats.misconfigured_dbs != 0) {
-        readiness->err = CAKE_ECONFLICT;
-        snprintf(readiness->why, sizeof(readiness->why),
-                 "Redis database %d has another mode on other nodes; start all nodes with the same --redis-db flags",
-                 __builtin_ctzll(stats.misconfigured_dbs));
-    } else if (stats.is_leaderless) {
-        readiness->err = CAKE_ENOTENOUGHNODES;
-        snprintf(readiness->why, sizeof(readiness->why),
-                 "the consistent Redis databases have no leader that this node can reach; a new cluster needs up to a "
-                 "minute to create them; otherwise, run datacake groups and start the missing members");
-    }
-}

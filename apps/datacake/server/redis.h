@@ -43,7 +43,5 @@ bool redis_reload(const args_t *args, redis_flags_t *flags, const log_t *log);
 uint64_t redis_count_files(const redis_flags_t *flags);
 /* Lowers max_clients to this number of file descriptors if necessary. Returns how many the Redis port may use. */
 uint64_t redis_limit_clients(redis_flags_t *flags, uint64_t files, const log_t *log);
-/* Fills in the error and its reason if the Redis port, which may be NULL, cannot serve one of its databases. */
-void redis_check_readiness(cake_redis_t *redis, cake_readiness_t *readiness);
 
 #endif

@@ -2,6 +2,7 @@
 #include "common/clock.h"
 #include "common/output.h"
 #include "input/users_file.h"
+#include "server/http_health.h"
 #include "server/faults.h"
 #include "server/memory.h"
 #include "server/server.h"
@@ -44,19 +45,20 @@ typedef struct {
 
 static void look_whether_ready(const server_t *server, watch_t *watch)
 {
-    cake_readiness_t readiness;
-    http_readiness(server->http, &readiness);
+    cake_health_t health;
+    health_read(server->http, &health, NULL, NULL);
+    const cake_signal_state_t readiness = health.signals[CAKE_SIGNAL_READY];
     if (readiness.err == 0) {
         if (!watch->was_ready) {
             say_ready(server);
             memory_release_start();
         } else if (watch->told_err != 0) {
-            log_line(&server->log, CAKE_LOG_INFO, "this node accepts quorum writes again");
+            log_line(&server->log, CAKE_LOG_INFO, "this node is ready, and accepts quorum writes again");
         }
         *watch = (watch_t){.was_ready = true, .ready_ms = monotonic_ms()};
     } else if (watch->told_err != readiness.err && monotonic_ms() - watch->ready_ms > UNREADY_TOLD_MS) {
         watch->told_err = readiness.err;
-        cake_readiness_t store = CAKE_READINESS_INIT; /* The reason may concern only the Redis port. */
+        cake_readiness_t store = CAKE_READINESS_INIT; /* The reason may not concern the store. */
         const bool is_store_ready = cake_store_readiness(server->store, &store) == 0 && store.err == 0;
         log_line(&server->log, CAKE_LOG_WARN, "this node %s: %s",
                  is_store_ready ? "is not ready" : "cannot accept quorum writes", readiness.why);

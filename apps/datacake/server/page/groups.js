@@ -65,7 +65,7 @@ function acceptorBadge({ id, alive, lost, joining, leaving }) {
 }
 
 const acceptorCard = ({ ready, why, acceptors }) =>
-  card("Acceptors", ready ? badge("Available", "ok") : badge("Unavailable", "critical"),
+  card("Voters", ready ? badge("Available", "ok") : badge("Unavailable", "critical"),
     h("p.muted", ready || !why ? "These nodes store the registers, locks and strong keys." : sentence(why)),
     h("div.chips", acceptors.map(acceptorBadge)));
 

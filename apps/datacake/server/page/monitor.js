@@ -51,7 +51,7 @@ async function pollCluster() {
   recordMetrics(metrics.text());
   // The node reuses a diagnosis for a moment, so the status can know of a failure first.
   if (diagnosis.status === "ok" && !status.ready) {
-    return { tone: "critical", title: "Not ready", summary: sentence(status.not_ready) };
+    return { tone: "critical", title: status.serving ? "Not ready" : "Not serving", summary: sentence(status.not_ready) };
   }
   const title = { ok: "Healthy", warning: "Degraded", critical: "Critical" }[diagnosis.status];
   return { tone: diagnosis.status, title, summary: diagnosis.summary };
