@@ -303,6 +303,8 @@ typedef struct cake_group_state {
     /* This member is true if the report describes no replica, but a known group whose replicas are all lost. Only
      * cake_groups_inspect reports such groups. */
     bool is_lost;
+    /* This member is true if the replica knows no leader, and cannot reach enough voters to elect one. */
+    bool lacks_majority;
 } cake_group_state_t;
 
 /* A function of this type receives the state of a replica. It runs on the event loop thread and must not block. *state
@@ -428,7 +430,7 @@ typedef enum cake_groups_action {
     /* This action deletes group, as cake_group_delete does. It also frees the name of a lost group. */
     CAKE_GROUPS_DELETE,
     /* This action ends a split of group. It keeps the group with the ID group_id, and erases the other groups with that
-     * name on all live nodes. */
+     * name on all live nodes. A node that has a diverged_dir first backs up to diverged_dir/split-ID. */
     CAKE_GROUPS_KEEP
 } cake_groups_action_t;
 

@@ -1,5 +1,5 @@
 /* operator.c reports the state of replicas, and drains, backs up and rescues them. */
-#include "group/inventory.h"
+#include "group/remote.h"
 #include "group/replica.h"
 #include "register/serve.h"
 
@@ -71,6 +71,22 @@ static bool is_settling(const cake__group_replica_t *replica, int err)
     return replica->group->groups->now_ns < replica->settled_ns && (err == 0 || replica->raft.config.is_deleted);
 }
 
+/* The other members may lack an uncommitted configuration, and then still need a quorum of the previous one. */
+static bool can_elect_leader(const cake__group_replica_t *replica)
+{
+    const cake__raft_t *raft = &replica->raft;
+    const cake__raft_set_t reachable = cake__replica_reachable(replica);
+    cake__raft_config_t previous = raft->config;
+    cake__raft_set_t remaining = 0;
+    if (raft->config_index > raft->commit)
+        (void)cake__raft_config_at(raft, raft->config_index - 1, &previous);
+    for (unsigned i = 0; i < raft->config.count; i++) {
+        if (reachable & cake__raft_bit(i))
+            remaining |= cake__raft_config_select(&previous, raft->config.members[i].id);
+    }
+    return cake__raft_config_is_quorum(&raft->config, reachable) && cake__raft_config_is_quorum(&previous, remaining);
+}
+
 static cake_group_state_t describe_replica(const cake__group_replica_t *replica, char why[WHY_BYTES])
 {
     const cake__raft_t *raft = &replica->raft;
@@ -97,7 +113,8 @@ static cake_group_state_t describe_replica(const cake__group_replica_t *replica,
                                 .id = replica->group->id,
                                 .stored_bytes = replica->file.bytes +
                                                 cake__raft_log_bytes(&raft->log, raft->snapshot.index, raft->log.last),
-                                .is_split = replica->group->is_split};
+                                .is_split = replica->group->is_split,
+                                .lacks_majority = raft->leader == 0 && !can_elect_leader(replica)};
     for (unsigned i = 0; i < raft->config.count; i++) {
         const cake__raft_id_t id = raft->config.members[i].id;
         state.members[i] = (cake_group_member_t){.node_id = cake__raft_node_of(id),
@@ -135,20 +152,37 @@ int cake_groups_list(cake_groups_t *groups, cake_group_state_fn fn, void *arg)
     return fn == NULL ? CAKE_EINVAL : cake__groups_run(groups, list_replicas, &(group_inquiry_t){groups, fn, arg});
 }
 
+static void report_without_replica(const cake_group_t *group, int err, const char *why, cake_group_state_fn fn,
+                                   void *arg)
+{
+    const cake_group_state_t state = {.name = group->name,
+                                      .kind = group->kind,
+                                      .err = err,
+                                      .why = why,
+                                      .incarnation = cake__group_describe(group).incarnation,
+                                      .id = group->id,
+                                      .is_lost = true};
+    fn(&state, arg);
+}
+
 void cake__groups_list_lost(const cake_groups_t *groups, cake_group_state_fn fn, void *arg)
 {
     CAKE__GROUPS_FOR_EACH(group, groups)
     {
-        if (!cake__group_is_lost(group))
+        if (cake__group_is_lost(group))
+            report_without_replica(group, CAKE_ECORRUPT, "The group is lost, because no member has a replica of it.",
+                                   fn, arg);
+    }
+}
+
+void cake__groups_list_suspects(const cake_groups_t *groups, cake_group_state_fn fn, void *arg)
+{
+    CAKE__GROUPS_FOR_EACH(group, groups)
+    {
+        if (group->id == 0 || group->replica != NULL || cake__group_is_lost(group))
             continue;
-        const cake_group_state_t state = {.name = group->name,
-                                          .kind = group->kind,
-                                          .err = CAKE_ECORRUPT,
-                                          .why = "The group is lost, because no member has a replica of it.",
-                                          .incarnation = cake__group_describe(group).incarnation,
-                                          .id = group->id,
-                                          .is_lost = true};
-        fn(&state, arg);
+        cake__group_doubt(group);
+        report_without_replica(group, CAKE_EUNAVAILABLE, "", fn, arg);
     }
 }
 
@@ -245,22 +279,6 @@ int cake_groups_backup(cake_groups_t *groups, const char *dir)
     err = groups->env->ops->on_loop(groups->env) ? CAKE_EDEADLK : cake__groups_back_up(groups, dir, false);
     cake__callers_leave(&groups->callers);
     return err;
-}
-
-/* The other members may lack an uncommitted configuration, and then still need a quorum of the previous one. */
-static bool can_elect_leader(const cake__group_replica_t *replica)
-{
-    const cake__raft_t *raft = &replica->raft;
-    const cake__raft_set_t reachable = cake__replica_reachable(replica);
-    cake__raft_config_t previous = raft->config;
-    cake__raft_set_t remaining = 0;
-    if (raft->config_index > raft->commit)
-        (void)cake__raft_config_at(raft, raft->config_index - 1, &previous);
-    for (unsigned i = 0; i < raft->config.count; i++) {
-        if (reachable & cake__raft_bit(i))
-            remaining |= cake__raft_config_select(&previous, raft->config.members[i].id);
-    }
-    return cake__raft_config_is_quorum(&raft->config, reachable) && cake__raft_config_is_quorum(&previous, remaining);
 }
 
 static int check_rescue(void *arg)

@@ -1,8 +1,7 @@
 /* remote.c calls the methods of remote.h on other nodes. The calling node does not need open groups. */
 #include "group/remote.h"
 
-#define INSPECT_TIMEOUT_MS 2000u
-#define CANCEL_POLL_MS     100u
+#define CANCEL_POLL_MS 100u
 
 typedef struct {
     cake_node_t *node;
@@ -73,27 +72,23 @@ static int await_call(remote_call_t *call)
     return call->err != 0 ? call->err : cake_reply_err(call->reply);
 }
 
-int cake__groups_call_operate(cake_node_t *node, uint16_t target, const cake_groups_operation_t *operation,
-                              uint64_t timeout_ms, int *result)
+int cake__groups_call_operate(cake_node_t *node, uint16_t target, const cake_groups_operation_t *operation, int *result)
 {
     cake__buf_t request = {.alloc = &node->env->alloc};
     cake__groups_operation_encode(operation, &request);
     remote_call_t call = {.node = node,
                           .target = target,
-                          .path = "/" CAKE__GROUPS "/operate",
+                          .path = CAKE__GROUPS_OPERATE_PATH,
                           .request = cake__buf_slice(&request),
-                          .timeout_ms = timeout_ms,
+                          .timeout_ms = cake__groups_action_timeout_ms(operation->action),
                           .operation = operation};
     int err = request.err;
     if (err == 0) {
         start_call(&call);
         err = await_call(&call);
     }
-    if (err == 0) {
-        cake__reader_t reply = cake__reader(cake_reply_body(call.reply).data, cake_reply_body(call.reply).len);
-        *result = (int32_t)cake__get_u32(&reply);
-        err = reply.err != 0 || *result > 0 ? CAKE_EPARSE : 0;
-    }
+    if (err == 0)
+        err = cake__groups_result_decode(cake_reply_body(call.reply), result);
     cake_reply_free(call.reply);
     cake__buf_free(&request);
     return err;
@@ -130,7 +125,7 @@ int cake__groups_inspect_members(cake_node_t *node, const char *prefix, cake_gro
                                          .target = members[i].node_id,
                                          .path = CAKE__GROUPS_INSPECT_PATH,
                                          .request = cake__buf_slice(&request),
-                                         .timeout_ms = INSPECT_TIMEOUT_MS};
+                                         .timeout_ms = CAKE__GROUPS_INSPECT_TIMEOUT_MS};
         start_call(&calls[started++]);
     }
     for (size_t i = 0; i < started; i++)

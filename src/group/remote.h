@@ -9,13 +9,16 @@
  *
  * Texts and records start with a varint length, and texts include their final zero byte. Readers ignore additional
  * bytes at the end of a request or record, so later versions can append fields. Version 0.4.0 has appended the
- * IDs of groups, the progress of the inventory, and a byte by which a census reports a disputed name. */
+ * IDs of groups, the progress of the inventory, and a byte with the cause of an inspection. */
 #ifndef CAKE_GROUP_REMOTE_H
 #define CAKE_GROUP_REMOTE_H
 
 #include "group/inventory.h"
 
-#define CAKE__GROUPS_INSPECT_PATH "/" CAKE__GROUPS "/inspect"
+#define CAKE__GROUPS_INSPECT_PATH       "/" CAKE__GROUPS "/inspect"
+#define CAKE__GROUPS_OPERATE_PATH       "/" CAKE__GROUPS "/operate"
+#define CAKE__GROUPS_INSPECT_TIMEOUT_MS 2000u
+#define CAKE__GROUPS_ACTION_TIMEOUT_MS  12000u /* This exceeds the default timeout of a group, whose error says more. */
 /* This limit leaves room for the names of a backup's files in a path of 1,024 bytes. */
 #define CAKE__GROUPS_DIR_MAX 900u
 
@@ -25,11 +28,27 @@ static inline bool cake__groups_acts_on_node(cake_groups_action_t action)
     return action == CAKE_GROUPS_DRAIN || action == CAKE_GROUPS_UNDRAIN || action == CAKE_GROUPS_BACKUP;
 }
 
+/* The actions that copy files have no timeout. */
+static inline uint64_t cake__groups_action_timeout_ms(cake_groups_action_t action)
+{
+    return action == CAKE_GROUPS_BACKUP || action == CAKE_GROUPS_KEEP ? CAKE_NO_TIMEOUT
+                                                                      : CAKE__GROUPS_ACTION_TIMEOUT_MS;
+}
+
+/* A caller may append one of these values to an inspection. Every cause except the first makes the node run a census. */
+typedef enum cake__inspection_cause {
+    CAKE__INSPECTION_PLAIN,
+    CAKE__INSPECTION_DISPUTE, /* The caller's census has found a disputed name. */
+    /* The node also reports each group that it knows without having a replica, and checks whether that group is lost.
+     * Such a report has is_lost, but its error is CAKE_EUNAVAILABLE until the loss is certain. */
+    CAKE__INSPECTION_RECOVERY,
+} cake__inspection_cause_t;
+
 /* remote_wire.c */
 /* If prefix is NULL, the request asks only for the metrics. */
 void cake__groups_inspection_encode(const char *prefix, cake__buf_t *out);
 bool cake__groups_inspection_decode(cake_slice_t bytes, const char **prefix);
-bool cake__groups_inspection_has_dispute(cake_slice_t bytes);
+cake__inspection_cause_t cake__groups_inspection_cause(cake_slice_t bytes);
 /* Appends the record of the metrics, with the progress of the node's inventory. */
 void cake__groups_metrics_encode(const cake_groups_report_t *report, const cake__inventory_progress_t *progress,
                                  cake__buf_t *scratch, cake__buf_t *out);
@@ -44,8 +63,16 @@ const char *cake__groups_operation_check(const cake_groups_operation_t *operatio
 void cake__groups_operation_encode(const cake_groups_operation_t *operation, cake__buf_t *out);
 /* Accepts only valid operations. The strings of *operation point into bytes. */
 bool cake__groups_operation_decode(cake_slice_t bytes, cake_groups_operation_t *operation);
+/* Reads the reply to an operation. Returns 0 or CAKE_EPARSE. */
+int cake__groups_result_decode(cake_slice_t bytes, int *result);
+
+/* operator.c */
+/* Reports and doubts the groups that this node knows without having a replica, unless they are known to be lost. */
+void cake__groups_list_suspects(const cake_groups_t *groups, cake_group_state_fn fn, void *arg);
 
 /* remote_serve.c */
+/* Appends this node's reply to an inspection. Returns 0 or an error. */
+int cake__groups_answer_inspection(cake_groups_t *groups, cake_slice_t request, cake__buf_t *reply);
 void cake__groups_serve_inspect(cake_rpc_call_t *call, void *arg);
 /* This handler blocks, so it runs on a worker thread. */
 void cake__groups_serve_operate(cake_rpc_call_t *call, void *arg);
@@ -55,6 +82,6 @@ void cake__groups_serve_operate(cake_rpc_call_t *call, void *arg);
 int cake__groups_inspect_members(cake_node_t *node, const char *prefix, cake_groups_report_fn fn, void *arg);
 /* Runs the operation on the target. Returns 0 if the target has replied, and then stores its result in *result. */
 int cake__groups_call_operate(cake_node_t *node, uint16_t target, const cake_groups_operation_t *operation,
-                              uint64_t timeout_ms, int *result);
+                              int *result);
 
 #endif

@@ -1,21 +1,19 @@
 /* remote_operate.c implements cake_groups_operate. It chooses the node that runs an action, and explains errors. */
 #include "group/remote.h"
+#include "group/survey.h"
 
 #include <stdarg.h>
 #include <stdio.h>
 
-#define ACTION_TIMEOUT_MS 12000u /* This exceeds the default timeout of a group, whose error says more. */
-#define RESCUE_WAIT_MS    15000u /* A node refuses a rescue for 5 seconds after its start. */
-#define RESCUE_PAUSE_MS   100u
-#define DAMAGED_MAX       32u /* A rescue skips at most this many damaged replicas. */
+#define RESCUE_WAIT_MS  15000u /* A node refuses a rescue for 5 seconds after its start. */
+#define RESCUE_PAUSE_MS 100u
 
 /* This struct holds one call of cake_groups_operate. */
 typedef struct {
     cake_node_t *node;
     cake_groups_operation_t operation;
     cake_groups_outcome_t outcome;
-    uint16_t damaged[DAMAGED_MAX]; /* These nodes have refused a rescue because their snapshot is damaged. */
-    size_t damaged_count;
+    cake__survey_terms_t terms;
 } operator_t;
 
 __attribute__((format(printf, 3, 4))) static int explain_failure(operator_t *self, int err, const char *format, ...)
@@ -43,10 +41,9 @@ static int explain_uncertainty(operator_t *self, int cause)
 /* Returns the target's result. If the target has not replied, the outcome also has a message. */
 static int run_on_node(operator_t *self, uint16_t target)
 {
-    const uint64_t timeout_ms = self->operation.action == CAKE_GROUPS_BACKUP ? CAKE_NO_TIMEOUT : ACTION_TIMEOUT_MS;
     int result = 0;
-    self->outcome.node_id = target;
-    const int err = cake__groups_call_operate(self->node, target, &self->operation, timeout_ms, &result);
+    self->outcome.node_id = self->terms.chosen = target;
+    const int err = cake__groups_call_operate(self->node, target, &self->operation, &result);
     if (err == CAKE_EUNAVAILABLE || err == CAKE_ENOTFOUND)
         return explain_failure(self, CAKE_ENOTFOUND,
                                "node %u is not a live node that hosts groups; check the ID with datacake members",
@@ -57,58 +54,11 @@ static int run_on_node(operator_t *self, uint16_t target)
 /* ---- Finding the replicas of a group ----------------------------------------------------------------------------- */
 
 typedef struct {
-    uint16_t node_id; /* This is 0 if there is no such replica. */
-    uint16_t leader;
-    bool is_healthy;
-    uint64_t last_term;
-    uint64_t last_index;
-    uint64_t commit_index;
-} found_replica_t;
-
-/* This struct sums up the reports of all nodes about one group. A node ID of 0 means that there is no such node. */
-typedef struct {
     const operator_t *owner;
-    uint16_t silent;          /* This live node has not reported its replicas. */
-    uint64_t incarnation;     /* The replicas below have this incarnation, which is the greatest that was reported. */
-    found_replica_t informed; /* This replica knows a leader if any replica does. */
-    found_replica_t newest;   /* This replica has the most up-to-date log of those that are not known to be damaged. */
-    found_replica_t chosen;   /* This is the replica on the node that has last run the action. */
-    uint64_t id;              /* This is the ID of the group, or 0 if no node has reported it. */
-    bool has_rivals;          /* The replicas belong to more than one group. */
-    uint16_t old_leader;      /* This leader runs version 0.3.0, and does not report the ID of its group. */
-    unsigned leader_count;
-    bool is_split;    /* A replica of any incarnation is marked as split. */
-    uint16_t lost_on; /* This node reports that the group is lost. */
+    cake__survey_t group;
+    uint16_t silent;    /* This live node has not reported its replicas. It may be 0. */
+    cake__buf_t *hosts; /* If this buffer is set, it receives the IDs of all nodes that host groups. */
 } survey_t;
-
-/* Logs are compared as in an election (Raft paper, section 5.4.1). The node ID breaks ties, so that two operators who
- * rescue a group concurrently choose the same replica. */
-static bool is_newer(const found_replica_t *a, const found_replica_t *b)
-{
-    if (a->last_term != b->last_term)
-        return a->last_term > b->last_term;
-    if (a->last_index != b->last_index)
-        return a->last_index > b->last_index;
-    return a->is_healthy != b->is_healthy ? a->is_healthy : a->node_id < b->node_id;
-}
-
-static bool is_damaged(const operator_t *self, uint16_t node_id)
-{
-    for (size_t i = 0; i < self->damaged_count; i++) {
-        if (self->damaged[i] == node_id)
-            return true;
-    }
-    return false;
-}
-
-static void note_identity(survey_t *survey, uint16_t node_id, const cake_group_state_t *state)
-{
-    survey->has_rivals |= state->id != 0 && survey->id != 0 && state->id != survey->id;
-    survey->id = state->id != 0 ? state->id : survey->id;
-    survey->leader_count += state->leader == node_id;
-    if (state->leader == node_id && state->id == 0)
-        survey->old_leader = node_id;
-}
 
 static void add_to_survey(const cake_groups_report_t *report, void *arg)
 {
@@ -116,34 +66,10 @@ static void add_to_survey(const cake_groups_report_t *report, void *arg)
     const cake_group_state_t *state = report->replica;
     if (report->err != 0)
         survey->silent = report->node_id;
-    if (state == NULL || strcmp(state->name, survey->owner->operation.group) != 0)
-        return;
-    survey->is_split |= state->is_split;
-    if (state->is_lost) {
-        survey->lost_on = report->node_id;
-        return;
-    }
-    if (state->incarnation < survey->incarnation) /* This replica is left over from a deleted group. */
-        return;
-    if (state->incarnation > survey->incarnation)
-        *survey = (survey_t){.owner = survey->owner,
-                             .silent = survey->silent,
-                             .incarnation = state->incarnation,
-                             .is_split = survey->is_split};
-    note_identity(survey, report->node_id, state);
-    const found_replica_t replica = {.node_id = report->node_id,
-                                     .leader = state->leader,
-                                     .is_healthy = state->err == 0,
-                                     .last_term = state->last_term,
-                                     .last_index = state->last_index,
-                                     .commit_index = state->commit_index};
-    if (survey->informed.node_id == 0 || replica.leader != 0)
-        survey->informed = replica;
-    if (!is_damaged(survey->owner, replica.node_id) &&
-        (survey->newest.node_id == 0 || is_newer(&replica, &survey->newest)))
-        survey->newest = replica;
-    if (replica.node_id == survey->owner->outcome.node_id)
-        survey->chosen = replica;
+    if (report->stats != NULL && survey->hosts != NULL)
+        cake__put_u16(survey->hosts, report->node_id);
+    if (state != NULL && strcmp(state->name, survey->owner->operation.group) == 0)
+        cake__survey_add(&survey->group, &survey->owner->terms, report->node_id, state);
 }
 
 static int take_survey(const operator_t *self, survey_t *survey)
@@ -155,15 +81,15 @@ static int take_survey(const operator_t *self, survey_t *survey)
 /* An action on a name would hit an arbitrary side of a split. */
 static int refuse_split(operator_t *self, const survey_t *survey)
 {
-    if (survey->is_split || survey->has_rivals)
+    if (cake__survey_is_split(&survey->group))
         return explain_failure(self, CAKE_ECONFLICT,
                                "the group is split, because its name has been given to two groups; compare them with "
                                "datacake groups, and choose one with --keep");
-    if (survey->old_leader != 0 && survey->leader_count > 1)
+    if (survey->group.latest.old_leader != 0 && survey->group.latest.leader_count > 1)
         return explain_failure(self, CAKE_ECONFLICT,
                                "the group has two leaders and may be split; try again, and upgrade node %u if the "
                                "error persists",
-                               survey->old_leader);
+                               survey->group.latest.old_leader);
     return 0;
 }
 
@@ -221,17 +147,17 @@ static int pause_before_retry(const operator_t *self, uint64_t deadline_ns)
 /* A silent node may have the newest replica or even a leader, so a rescue could lose more commands than necessary. */
 static int check_survey_for_rescue(operator_t *self, const survey_t *survey)
 {
-    if (survey->informed.leader != 0)
+    if (survey->group.latest.informed.leader != 0)
         return explain_failure(self, CAKE_ECONFLICT, "the group needs no rescue, because node %u leads it",
-                               survey->informed.leader);
+                               survey->group.latest.informed.leader);
     if (survey->silent != 0)
         return explain_failure(self, CAKE_ENOTENOUGHNODES,
                                "cannot rescue the group, because node %u did not respond and may have the newest "
                                "replica; wait until that node responds, or stop it and wait until it counts as dead",
                                survey->silent);
-    if (survey->informed.node_id == 0)
+    if (survey->group.latest.informed.node_id == 0)
         return explain_missing_group(self, survey);
-    if (survey->newest.node_id == 0 || self->damaged_count == DAMAGED_MAX)
+    if (cake__survey_is_damaged(&survey->group, &self->terms))
         return explain_failure(self, CAKE_ECORRUPT,
                                "cannot rescue the group, because the snapshots of all its replicas are damaged; start "
                                "a node on a backup, and try again");
@@ -245,12 +171,13 @@ static int rescue_newest_replica(operator_t *self)
     for (;;) {
         survey_t survey;
         int err = take_survey(self, &survey);
-        if (err == 0 && survey.silent != 0 && survey.informed.leader == 0 && pause_before_retry(self, deadline_ns) == 0)
+        if (err == 0 && survey.silent != 0 && survey.group.latest.informed.leader == 0 &&
+            pause_before_retry(self, deadline_ns) == 0)
             continue;
         if (err != 0 || (err = refuse_split(self, &survey)) != 0 || (err = check_survey_for_rescue(self, &survey)) != 0)
             return err;
-        const uint16_t target = survey.newest.node_id;
-        self->outcome.last_index = survey.newest.last_index;
+        const uint16_t target = survey.group.latest.newest.node_id;
+        self->outcome.last_index = survey.group.latest.newest.last_index;
         err = run_on_node(self, target);
         if (err == CAKE_ECONFLICT)
             return explain_failure(self, err,
@@ -261,7 +188,7 @@ static int rescue_newest_replica(operator_t *self)
             return explain_failure(self, err, "cannot rescue the group \"%s\", because it has been deleted",
                                    self->operation.group);
         if (err == CAKE_ECORRUPT)
-            self->damaged[self->damaged_count++] = target;
+            self->terms.damaged[self->terms.damaged_count++] = target;
         else if (err != CAKE_EBUSY)
             return err;
         else if (pause_before_retry(self, deadline_ns) != 0)
@@ -272,14 +199,13 @@ static int rescue_newest_replica(operator_t *self)
     }
 }
 
-/* A rescue appends a configuration to the log. A crash undoes the rescue until that entry is committed. */
 static int await_durable_rescue(operator_t *self)
 {
     const uint64_t deadline_ns = cake__deadline_ns(self->node->env, RESCUE_WAIT_MS);
     survey_t survey;
     int err = 0;
     while (err == 0 && (err = take_survey(self, &survey)) == 0) {
-        if (survey.chosen.leader != 0 && survey.chosen.commit_index > self->outcome.last_index)
+        if (cake__survey_shows_rescue(&survey.group, self->outcome.last_index))
             return 0;
         err = pause_before_retry(self, deadline_ns);
     }
@@ -294,54 +220,27 @@ static int rescue_from_any_node(operator_t *self)
 
 /* ---- Ending a split ---------------------------------------------------------------------------------------------- */
 
-/* A node ID of 0 means that there is no such node. */
-typedef struct {
-    const cake_groups_operation_t *operation;
-    cake__buf_t hosts; /* These are the IDs of all nodes that host groups, with two bytes each. */
-    uint16_t silent;
-    uint16_t old;    /* This node has a replica, but runs version 0.3.0. */
-    uint16_t keeper; /* This node has a replica of the group to keep. */
-    bool is_split;
-} sides_t;
-
-static void add_to_sides(const cake_groups_report_t *report, void *arg)
-{
-    sides_t *sides = arg;
-    const cake_group_state_t *state = report->replica;
-    if (report->err != 0)
-        sides->silent = report->node_id;
-    if (report->stats != NULL)
-        cake__put_u16(&sides->hosts, report->node_id);
-    if (state == NULL || state->is_lost || strcmp(state->name, sides->operation->group) != 0)
-        return;
-    sides->is_split |= state->is_split;
-    if (state->id == 0)
-        sides->old = report->node_id;
-    else if (state->id == sides->operation->group_id)
-        sides->keeper = report->node_id;
-}
-
-static int check_sides(operator_t *self, const sides_t *sides)
+static int check_sides(operator_t *self, const survey_t *sides)
 {
     if (sides->silent != 0)
         return explain_failure(self, CAKE_ENOTENOUGHNODES, "node %u did not report its replicas; try again later",
                                sides->silent);
-    if (sides->old != 0)
+    if (sides->group.old != 0)
         return explain_failure(self, CAKE_EVERSION, "node %u has a replica, but runs version 0.3.0; upgrade it first",
-                               sides->old);
-    if (sides->keeper == 0)
+                               sides->group.old);
+    if (sides->group.keeper == 0)
         return explain_failure(self, CAKE_ENOTFOUND,
                                "no live node has a replica with that name and ID; check both with datacake groups");
-    if (!sides->is_split)
+    if (!sides->group.has_split_mark)
         return explain_failure(self, CAKE_ECONFLICT, "the group is not split, so nothing has been changed");
-    return sides->hosts.err;
+    return sides->hosts->err;
 }
 
 /* A node of version 0.3.0 does not know the action, but check_sides has found no replica on it. */
-static int keep_on_hosts(operator_t *self, const sides_t *sides)
+static int keep_on_hosts(operator_t *self, const survey_t *sides)
 {
     int err = 0;
-    for (cake__reader_t hosts = cake__reader(sides->hosts.data, sides->hosts.len);
+    for (cake__reader_t hosts = cake__reader(sides->hosts->data, sides->hosts->len);
          (err == 0 || err == CAKE_EPARSE) && cake__reader_left(&hosts) > 0;)
         err = run_on_node(self, cake__get_u16(&hosts));
     return err == CAKE_EPARSE ? 0 : err;
@@ -351,13 +250,15 @@ static int keep_on_hosts(operator_t *self, const sides_t *sides)
  * such as inviting a new member. */
 static int keep_from_any_node(operator_t *self)
 {
-    sides_t sides = {.operation = &self->operation, .hosts.alloc = &self->node->env->alloc};
-    int err = cake__groups_inspect_members(self->node, self->operation.group, add_to_sides, &sides);
+    cake__buf_t hosts = {.alloc = &self->node->env->alloc};
+    survey_t sides = {.owner = self, .hosts = &hosts};
+    self->terms.keep_id = self->operation.group_id;
+    int err = cake__groups_inspect_members(self->node, self->operation.group, add_to_survey, &sides);
     if (err == 0 && (err = check_sides(self, &sides)) == 0)
-        err = run_on_node(self, sides.keeper);
+        err = run_on_node(self, sides.group.keeper);
     for (unsigned pass = 0; pass < 2 && err == 0; pass++)
         err = keep_on_hosts(self, &sides);
-    cake__buf_free(&sides.hosts);
+    cake__buf_free(&hosts);
     if (err == CAKE_ENOTENOUGHNODES && !is_explained(self))
         return explain_failure(self, err, "the registers are unavailable; check datacake acceptors, and try again");
     return err;
@@ -371,12 +272,12 @@ static int run_on_informed_replica(operator_t *self)
     int err = take_survey(self, &survey);
     if (err != 0 || (err = refuse_split(self, &survey)) != 0)
         return err;
-    if (survey.informed.node_id == 0 && survey.silent == 0 && survey.lost_on != 0 &&
+    if (survey.group.latest.informed.node_id == 0 && survey.silent == 0 && survey.group.lost_on != 0 &&
         self->operation.action == CAKE_GROUPS_DELETE)
-        return run_on_node(self, survey.lost_on);
-    if (survey.informed.node_id == 0)
+        return run_on_node(self, survey.group.lost_on);
+    if (survey.group.latest.informed.node_id == 0)
         return explain_missing_group(self, &survey);
-    return run_on_node(self, survey.informed.node_id);
+    return run_on_node(self, survey.group.latest.informed.node_id);
 }
 
 static int transfer_from_any_node(operator_t *self)

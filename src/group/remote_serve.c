@@ -1,17 +1,21 @@
 /* remote_serve.c handles the methods of remote.h on a node that hosts groups. */
 #include "group/remote.h"
 
+#include <inttypes.h>
+#include <stdio.h>
+
 typedef struct {
     const char *prefix; /* This is NULL if the caller wants only the metrics. */
+    cake__inspection_cause_t cause;
     cake__buf_t scratch;
-    cake__buf_t reply;
+    cake__buf_t *reply;
 } report_writer_t;
 
 static void write_replica(const cake_group_state_t *state, void *arg)
 {
     report_writer_t *writer = arg;
     if (strncmp(state->name, writer->prefix, strlen(writer->prefix)) == 0)
-        cake__groups_report_encode(&(cake_groups_report_t){.replica = state}, &writer->scratch, &writer->reply);
+        cake__groups_report_encode(&(cake_groups_report_t){.replica = state}, &writer->scratch, writer->reply);
 }
 
 static int write_reports(cake_groups_t *groups, report_writer_t *writer)
@@ -22,24 +26,69 @@ static int write_reports(cake_groups_t *groups, report_writer_t *writer)
         return err;
     const cake_groups_report_t report = {.stats = &stats, .is_draining = groups->is_draining};
     const cake__inventory_progress_t progress = cake__inventory_progress(groups);
-    cake__groups_metrics_encode(&report, &progress, &writer->scratch, &writer->reply);
+    cake__groups_metrics_encode(&report, &progress, &writer->scratch, writer->reply);
     if (writer->prefix != NULL) {
         err = cake_groups_list(groups, write_replica, writer);
         cake__groups_list_lost(groups, write_replica, writer);
+        if (writer->cause == CAKE__INSPECTION_RECOVERY)
+            cake__groups_list_suspects(groups, write_replica, writer);
     }
-    return err != 0 ? err : writer->reply.err;
+    return err != 0 ? err : writer->reply->err;
+}
+
+int cake__groups_answer_inspection(cake_groups_t *groups, cake_slice_t request, cake__buf_t *reply)
+{
+    report_writer_t writer = {
+        .cause = cake__groups_inspection_cause(request), .scratch.alloc = groups->alloc, .reply = reply};
+    groups->inventory->is_census_wanted |= writer.cause != CAKE__INSPECTION_PLAIN;
+    const int err =
+        cake__groups_inspection_decode(request, &writer.prefix) ? write_reports(groups, &writer) : CAKE_EPARSE;
+    cake__buf_free(&writer.scratch);
+    return err;
 }
 
 void cake__groups_serve_inspect(cake_rpc_call_t *call, void *arg)
 {
     cake_groups_t *groups = arg;
-    report_writer_t writer = {.scratch.alloc = groups->alloc, .reply.alloc = groups->alloc};
-    const bool is_valid = cake__groups_inspection_decode(cake_rpc_body(call), &writer.prefix);
-    groups->inventory->is_census_wanted |= cake__groups_inspection_has_dispute(cake_rpc_body(call));
-    const int err = is_valid ? write_reports(groups, &writer) : CAKE_EPARSE;
-    (void)(err != 0 ? cake_rpc_fail(call, err, NULL) : cake_rpc_reply(call, writer.reply.data, writer.reply.len));
-    cake__buf_free(&writer.scratch);
-    cake__buf_free(&writer.reply);
+    cake__buf_t reply = {.alloc = groups->alloc};
+    const int err = cake__groups_answer_inspection(groups, cake_rpc_body(call), &reply);
+    (void)(err != 0 ? cake_rpc_fail(call, err, NULL) : cake_rpc_reply(call, reply.data, reply.len));
+    cake__buf_free(&reply);
+}
+
+typedef struct {
+    cake_group_t *group;
+    uint64_t keep_id;
+    uint64_t other_id; /* This node has a replica of this other side. It is 0 if there is none. */
+} split_sides_t;
+
+static int find_other_side(void *arg)
+{
+    split_sides_t *sides = arg;
+    for (const cake_group_t *group = sides->group; group != NULL; group = group->namesake) {
+        if (group->replica != NULL && group->id != sides->keep_id)
+            sides->other_id = group->id;
+    }
+    return 0;
+}
+
+/* Both sides reject writes, so a repeated attempt can keep the parts that an earlier attempt has copied. */
+static int save_other_side(cake_group_t *group, uint64_t keep_id)
+{
+    cake_groups_t *groups = group->groups;
+    split_sides_t sides = {.group = group, .keep_id = keep_id};
+    char dir[CAKE__GROUPS_DIR_MAX];
+    const int err = cake__groups_run(groups, find_other_side, &sides);
+    if (err != 0 || sides.other_id == 0 || groups->options.diverged_dir == NULL)
+        return err;
+    const int len = snprintf(dir, sizeof dir, "%s/split-%016" PRIx64, groups->options.diverged_dir, sides.other_id);
+    return len < 0 || (size_t)len >= sizeof dir ? CAKE_EINVAL : cake__groups_back_up(groups, dir, true);
+}
+
+static int keep_side(cake_group_t *group, uint64_t keep_id)
+{
+    const int err = save_other_side(group, keep_id);
+    return err != 0 ? err : cake__group_keep(group, keep_id);
 }
 
 static int run_on_group(cake_groups_t *groups, const cake_groups_operation_t *operation)
@@ -53,7 +102,7 @@ static int run_on_group(cake_groups_t *groups, const cake_groups_operation_t *op
     else if (operation->action == CAKE_GROUPS_RESCUE)
         err = cake_group_rescue(group);
     else if (operation->action == CAKE_GROUPS_KEEP)
-        err = cake__group_keep(group, operation->group_id);
+        err = keep_side(group, operation->group_id);
     else if ((err = cake__group_delete_lost(group)) == CAKE_EUNAVAILABLE)
         err = cake_group_delete(group);
     cake_group_close(group);

@@ -35,7 +35,7 @@ static inline unsigned check_remote_messages(cake_slice_t bytes)
     if (is_reply)
         (void)cake__groups_progress_decode(bytes);
     const bool is_inspection = cake__groups_inspection_decode(bytes, &prefix);
-    CAKE_ASSERT(!cake__groups_inspection_has_dispute(bytes) || bytes.len >= 3);
+    CAKE_ASSERT(cake__groups_inspection_cause(bytes) == CAKE__INSPECTION_PLAIN || bytes.len >= 3);
     if (is_inspection && prefix != NULL)
         check_remote_text(prefix, CAKE_GROUP_NAME_MAX);
     const bool is_operation = cake__groups_operation_decode(bytes, &operation);

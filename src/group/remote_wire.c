@@ -57,12 +57,12 @@ bool cake__groups_inspection_decode(cake_slice_t bytes, const char **prefix)
     return reader.err == 0;
 }
 
-bool cake__groups_inspection_has_dispute(cake_slice_t bytes)
+cake__inspection_cause_t cake__groups_inspection_cause(cake_slice_t bytes)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
     (void)get_text(&reader, CAKE_GROUP_NAME_MAX);
     (void)cake__get_u8(&reader);
-    return cake__get_u8(&reader) != 0;
+    return (cake__inspection_cause_t)cake__get_u8(&reader);
 }
 
 static void encode_state(const cake_group_state_t *state, cake__buf_t *out)
@@ -92,6 +92,7 @@ static void encode_state(const cake_group_state_t *state, cake__buf_t *out)
     cake__put_varint(out, state->stored_bytes);
     cake__put_u8(out, state->is_split);
     cake__put_u8(out, state->is_lost);
+    cake__put_u8(out, state->lacks_majority);
 }
 
 static bool decode_state(cake__reader_t record, cake_group_state_t *state)
@@ -124,6 +125,7 @@ static bool decode_state(cake__reader_t record, cake_group_state_t *state)
         state->stored_bytes = cake__get_varint(&record);
         state->is_split = cake__get_u8(&record) != 0;
         state->is_lost = cake__get_u8(&record) != 0;
+        state->lacks_majority = cake__get_u8(&record) != 0;
     }
     return record.err == 0;
 }
@@ -262,4 +264,11 @@ bool cake__groups_operation_decode(cake_slice_t bytes, cake_groups_operation_t *
     if (operation->action == CAKE_GROUPS_KEEP)
         operation->group_id = cake__get_u64(&reader);
     return reader.err == 0 && cake__groups_operation_check(operation) == NULL;
+}
+
+int cake__groups_result_decode(cake_slice_t bytes, int *result)
+{
+    cake__reader_t reader = cake__reader(bytes.data, bytes.len);
+    *result = (int32_t)cake__get_u32(&reader);
+    return reader.err != 0 || *result > 0 ? CAKE_EPARSE : 0;
 }

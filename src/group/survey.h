@@ -1,0 +1,72 @@
+/* survey.h sums up what the nodes report about one name of a group, and chooses the replicas for an operator's action.
+ * The blocking cake_groups_operate and the steps of a cluster's recovery both decide from a survey. */
+#ifndef CAKE_GROUP_SURVEY_H
+#define CAKE_GROUP_SURVEY_H
+
+#include <datacake/group.h>
+
+#define CAKE__SURVEY_DAMAGED_MAX 32u /* A rescue skips at most this many damaged replicas. */
+
+/* This struct holds what an action knows besides the reports. It outlives the surveys of that action. */
+typedef struct cake__survey_terms {
+    uint64_t keep_id; /* The action keeps this side of a split. It may be 0. */
+    uint16_t chosen;  /* This node has last run the action. It may be 0. */
+    uint16_t damaged_count;
+    uint16_t damaged[CAKE__SURVEY_DAMAGED_MAX]; /* These nodes have refused a rescue, because of a damaged snapshot. */
+} cake__survey_terms_t;
+
+typedef struct cake__surveyed_replica {
+    uint16_t node_id; /* This is 0 if there is no such replica. */
+    uint16_t leader;
+    bool is_healthy;
+    bool lacks_majority;
+    uint64_t last_term;
+    uint64_t last_index;
+    uint64_t commit_index;
+} cake__surveyed_replica_t;
+
+/* This struct describes the replicas with the greatest incarnation. Earlier ones are left over from deleted groups. */
+typedef struct cake__surveyed_group {
+    uint64_t incarnation;
+    uint64_t id;                       /* This is 0 if no node has reported the ID. */
+    cake__surveyed_replica_t informed; /* This replica knows a leader if any replica does. */
+    cake__surveyed_replica_t newest;   /* This replica has the most up-to-date log, and is not known to be damaged. */
+    cake__surveyed_replica_t chosen;   /* This is the replica on the chosen node. */
+    bool has_rivals;                   /* The replicas belong to more than one group. */
+    uint16_t old_leader;               /* This leader runs version 0.3.0, and does not report the ID of its group. */
+    unsigned leader_count;
+} cake__surveyed_group_t;
+
+/* A survey begins as all zeros. A node ID of 0 means that there is no such node. */
+typedef struct cake__survey {
+    cake__surveyed_group_t latest;
+    bool has_split_mark; /* A replica of any incarnation is marked as split. */
+    uint16_t lost_on;    /* This node reports that the group is lost. */
+    uint16_t known_on;   /* This node knows the group, but has no replica. */
+    uint16_t old;        /* This node has a replica, but runs version 0.3.0. */
+    uint16_t keeper;     /* This node has a replica of the side to keep. */
+    uint16_t dissenter;  /* This node knows another side, or still marks its replica as split. */
+} cake__survey_t;
+
+void cake__survey_add(cake__survey_t *survey, const cake__survey_terms_t *terms, uint16_t node_id,
+                      const cake_group_state_t *state);
+
+static inline bool cake__survey_is_split(const cake__survey_t *survey)
+{
+    return survey->has_split_mark || survey->latest.has_rivals;
+}
+
+/* Returns whether the group has replicas, but only damaged ones. */
+static inline bool cake__survey_is_damaged(const cake__survey_t *survey, const cake__survey_terms_t *terms)
+{
+    return survey->latest.informed.node_id != 0 &&
+           (survey->latest.newest.node_id == 0 || terms->damaged_count == CAKE__SURVEY_DAMAGED_MAX);
+}
+
+/* A rescue appends a configuration after last_index. A crash undoes the rescue until that entry is committed. */
+static inline bool cake__survey_shows_rescue(const cake__survey_t *survey, uint64_t last_index)
+{
+    return survey->latest.chosen.leader != 0 && survey->latest.chosen.commit_index > last_index;
+}
+
+#endif
