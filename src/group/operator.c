@@ -1,6 +1,7 @@
 /* operator.c reports the state of replicas, and drains, backs up and rescues them. */
 #include "group/remote.h"
 #include "group/replica.h"
+#include "group/stored.h"
 #include "register/serve.h"
 
 #include <stdio.h>
@@ -296,27 +297,48 @@ static int check_rescue(void *arg)
 }
 
 /* The jump in serial numbers marks all earlier members as removed, including those that this replica never heard of. */
-static int rescue_group(void *arg)
+static int continue_alone(cake_group_t *group)
 {
-    cake_group_t *group = arg;
     cake_groups_t *groups = group->groups;
     cake__group_replica_t *replica = group->replica;
-    int err = check_rescue(group);
-    if (err != 0)
-        return err;
     cake__raft_config_t config = {.old_voters = 1, .new_voters = 1};
     config.last_serial =
         replica->raft.config.last_serial + RESCUE_SERIALS + cake__draw_u64(groups->env) % RESCUE_SERIALS;
     const cake__raft_id_t member = cake__raft_config_add(&config, groups->node->id, groups->wal->position.storage);
-    if ((err = cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_RESCUE, .config = &config})) != 0)
+    const int err = cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_RESCUE, .config = &config});
+    if (err != 0)
         return err;
     replica->storage = groups->wal->position.storage;
     group->member = member;
     group->is_member_dirty = true;
-    cake__log(groups->node->log, CAKE_LOG_WARN,
-              "group \"%s\" continues from this node's replica; commands after log entry %llu are lost", group->name,
-              (unsigned long long)replica->raft.log.last - 1);
     return 0;
+}
+
+static int rescue_group(void *arg)
+{
+    cake_group_t *group = arg;
+    int err = check_rescue(group);
+    if (err != 0)
+        return err;
+    const uint64_t last_index = group->replica->raft.log.last;
+    if ((err = continue_alone(group)) == 0)
+        cake__log(group->groups->node->log, CAKE_LOG_WARN,
+                  "group \"%s\" continues from this node's replica; commands after log entry %llu are lost",
+                  group->name, (unsigned long long)last_index);
+    return err;
+}
+
+/* A learner that has received nothing would turn a missing group into an empty one. */
+int cake__groups_found(cake_groups_t *groups)
+{
+    int err = 0;
+    CAKE__GROUPS_FOR_EACH(group, groups)
+    {
+        const cake__group_replica_t *replica = group->replica;
+        if (err == 0 && replica != NULL && replica->storage != CAKE__STORAGE_DAMAGED && replica->raft.log.last > 0)
+            err = continue_alone(group);
+    }
+    return err;
 }
 
 /* The disaster that requires a rescue may have hit the registers too, so the rescue does not depend on them. */

@@ -11,6 +11,8 @@
  * record names the snapshot of its replica, and a manifest gives the size of that snapshot. */
 #include "group/inventory.h"
 #include "group/replica.h"
+#include "group/stored.h"
+#include "store/replicas/found.h"
 
 #define REPORT_BYTES 256u
 #define UNKNOWN_ROWS (UINT64_C(1) << 40) /* No log has ever had this many rows. */
@@ -20,6 +22,7 @@ typedef struct {
     cake__wal_record_kind_t pass; /* The current scan applies the records of this kind. */
     const char *marker;           /* The storage backend that is being checked may have this meta. */
     bool is_backup;
+    bool is_founder; /* The data comes from the restore of a new cluster. */
     uint64_t place;
     uint64_t intact_from; /* All rows from this one to the current one are present and valid. */
     uint64_t last_row;    /* The meta names this row as the last one. It is 0 if the meta has no valid number. */
@@ -36,7 +39,8 @@ static int check_meta(void *arg, cake_slice_t name, cake_slice_t value)
         recovery->last_row = cake__load_be(value.data, 8);
     if (!cake__slice_equal(name, cake__slice_str(CAKE_JOINED_META)))
         return cake__slice_equal(name, cake__slice_str(recovery->marker)) ? 0 : CAKE_ECONFLICT;
-    recovery->is_backup |= cake__slice_equal(value, cake__slice_str(CAKE_JOINED_IN_COPY));
+    recovery->is_founder |= cake__slice_equal(value, cake__slice_str(CAKE__JOINED_FOUNDER));
+    recovery->is_backup |= recovery->is_founder || cake__slice_equal(value, cake__slice_str(CAKE_JOINED_IN_COPY));
     return 0;
 }
 
@@ -303,11 +307,11 @@ static void check_identity(const recovery_t *recovery)
     if (has_lost_tail)
         cake__wal_renew_identity(groups, "has lost its last rows");
     else if (groups->wal->row_count == 0)
-        cake__wal_renew_identity(groups, groups->stats.replicas == 0 ? NULL : "is missing");
+        cake__wal_renew_identity(groups, groups->stats.replicas == 0 || recovery->is_founder ? NULL : "is missing");
     else if (recovery->intact_from > groups->wal->identity_row)
         cake__wal_renew_identity(groups, "has missing or damaged rows");
     else if (recovery->is_backup || recovery->place != groups->options.place)
-        cake__wal_renew_identity(groups, "is a backup or a copy");
+        cake__wal_renew_identity(groups, recovery->is_founder ? NULL : "is a backup or a copy");
 }
 
 int cake__groups_recover(cake_groups_t *groups)
@@ -328,8 +332,91 @@ int cake__groups_recover(cake_groups_t *groups)
         err = check_unmarked_log(&recovery);
     if (err == 0)
         check_identity(&recovery);
+    if (err == 0 && recovery.is_founder)
+        err = cake__groups_found(groups);
     if (err == 0)
         cake__splits_resume(groups);
     cake__map_free(&recovery.files);
     return err;
+}
+
+/* ---- Looking into a backup --------------------------------------------------------------------------------------- */
+
+typedef struct {
+    cake_slice_t name;
+    uint64_t id; /* The latest member record with the name has this group ID and origin. */
+    cake__raft_id_t origin;
+    bool has_entries;
+    cake__stored_group_t *found;
+} group_search_t;
+
+static bool has_name(cake_slice_t descriptor, cake_slice_t name)
+{
+    cake__group_descriptor_t decoded;
+    return cake__group_descriptor_decode(descriptor, &decoded) && cake__slice_equal(decoded.name, name);
+}
+
+static void skip_header(cake__reader_t *reader)
+{
+    (void)cake__get_bytes(reader, 1 + 2 + 8 + 8);
+    (void)cake__get_varint(reader);
+    (void)cake__get_varint(reader);
+    (void)cake__get_u8(reader);
+    while (cake__get_u16(reader) != 0)
+        (void)cake__wal_position_decode(reader);
+}
+
+static int search_row(void *arg, const cake_row_t *row)
+{
+    group_search_t *search = arg;
+    cake_slice_t value = row->value;
+    if (!cake__group_row_unseal(row->key, &value))
+        return 0;
+    cake__reader_t reader = cake__reader(value.data, value.len);
+    for (skip_header(&reader); reader.err == 0 && cake__reader_left(&reader) > 0;) {
+        const uint8_t kind = cake__get_u8(&reader);
+        const uint64_t id = cake__get_u64(&reader);
+        const cake__raft_id_t origin = cake__get_varint(&reader);
+        if (kind == CAKE__WAL_ENTRIES) {
+            search->has_entries |= id == search->id && origin == search->origin && origin != 0;
+            (void)replay_entries(NULL, &reader, 0);
+        } else if (kind == CAKE__WAL_DELETION) {
+            search->id = id == search->id ? 0 : search->id;
+        } else if (has_name(decode_member(&reader, origin).descriptor, search->name)) {
+            search->has_entries &= id == search->id && origin == search->origin;
+            search->id = id;
+            search->origin = origin;
+        }
+    }
+    return reader.err != 0 ? CAKE_ECORRUPT : 0;
+}
+
+static int search_manifest(void *arg, const cake__manifest_t *manifest)
+{
+    const group_search_t *search = arg;
+    if (has_name(manifest->descriptor, search->name) && (search->id == 0 || search->origin == manifest->origin))
+        *search->found = (cake__stored_group_t){.is_known = true, .has_data = true};
+    return 0;
+}
+
+static int skip_file(void *arg, const cake__snapshot_file_t *file)
+{
+    return 0;
+}
+
+/* Compaction can leave entries before the member record, so the log is read twice. */
+int cake__groups_find_stored(cake_storage_t *wal, cake_storage_t *snapshots, const char *name,
+                             cake__stored_group_t *out)
+{
+    recovery_t owners = {.groups = NULL};
+    group_search_t search = {.name = cake__slice_str(name), .found = out};
+    int err = check_owner(&owners, wal, CAKE__WAL);
+    if (err == 0)
+        err = check_owner(&owners, snapshots, CAKE__SNAPSHOTS_META);
+    for (unsigned pass = 0; pass < 2 && err == 0; pass++)
+        err = wal->ops->scan(wal, cake__slice_str(CAKE__WAL), &(cake_scan_t){.limit = 0}, search_row, &search);
+    *out = (cake__stored_group_t){.is_known = search.id != 0, .has_data = search.id != 0 && search.has_entries};
+    return err != 0 ? err
+                    : cake__chunks_visit(&(cake__snapshot_disk_t){.storage = snapshots},
+                                         (cake__chunks_visitor_t){search_manifest, skip_file, &search});
 }

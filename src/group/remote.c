@@ -2,6 +2,7 @@
 #include "group/remote.h"
 
 #define CANCEL_POLL_MS 100u
+#define RETRY_PAUSE_MS 100u
 
 typedef struct {
     cake_node_t *node;
@@ -72,25 +73,73 @@ static int await_call(remote_call_t *call)
     return call->err != 0 ? call->err : cake_reply_err(call->reply);
 }
 
-int cake__groups_call_operate(cake_node_t *node, uint16_t target, const cake_groups_operation_t *operation, int *result)
+int cake__groups_call(cake_node_t *node, uint16_t target, const char *path, const cake__buf_t *request,
+                      uint64_t timeout_ms, const cake_groups_operation_t *operation, cake_reply_t **reply)
 {
-    cake__buf_t request = {.alloc = &node->env->alloc};
-    cake__groups_operation_encode(operation, &request);
     remote_call_t call = {.node = node,
                           .target = target,
-                          .path = CAKE__GROUPS_OPERATE_PATH,
-                          .request = cake__buf_slice(&request),
-                          .timeout_ms = cake__groups_action_timeout_ms(operation->action),
+                          .path = path,
+                          .request = cake__buf_slice(request),
+                          .timeout_ms = timeout_ms,
                           .operation = operation};
-    int err = request.err;
+    int err = request->err;
     if (err == 0) {
         start_call(&call);
         err = await_call(&call);
     }
+    *reply = call.reply;
+    return err;
+}
+
+int cake__groups_call_operate(cake_node_t *node, uint16_t target, const cake_groups_operation_t *operation, int *result)
+{
+    cake__buf_t request = {.alloc = &node->env->alloc};
+    cake_reply_t *reply;
+    cake__groups_operation_encode(operation, &request);
+    int err = cake__groups_call(node, target, CAKE__GROUPS_OPERATE_PATH, &request,
+                                cake__groups_action_timeout_ms(operation->action), operation, &reply);
     if (err == 0)
-        err = cake__groups_result_decode(cake_reply_body(call.reply), result);
-    cake_reply_free(call.reply);
+        err = cake__groups_result_decode(cake_reply_body(reply), result);
+    cake_reply_free(reply);
     cake__buf_free(&request);
+    return err;
+}
+
+/* ---- Pausing ----------------------------------------------------------------------------------------------------- */
+
+typedef struct {
+    const cake_groups_operation_t *operation;
+    cake_env_t *env;
+    cake_timer_t timer;
+    cake_gate_t gate;
+} pause_t;
+
+static void end_pause(void *arg)
+{
+    pause_t *pause = arg;
+    pause->env->ops->gate_open(pause->env, &pause->gate);
+}
+
+static int start_pause(void *arg)
+{
+    pause_t *pause = arg;
+    if (pause->operation->is_canceled != NULL && pause->operation->is_canceled(pause->operation->arg))
+        return CAKE_ECANCELED;
+    cake__timer_arm_ms(pause->env, &pause->timer, RETRY_PAUSE_MS);
+    return 0;
+}
+
+int cake__groups_pause(cake_node_t *node, const cake_groups_operation_t *operation, uint64_t deadline_ns)
+{
+    cake_env_t *env = node->env;
+    if (cake__now_ns(env) >= deadline_ns)
+        return CAKE_ETIMEDOUT;
+    pause_t pause = {.operation = operation, .env = env, .timer = CAKE_TIMER_INIT(end_pause, &pause)};
+    env->ops->gate_init(env, &pause.gate);
+    const int err = cake__node_call(node, start_pause, &pause);
+    if (err == 0)
+        env->ops->gate_wait(env, &pause.gate);
+    env->ops->gate_destroy(env, &pause.gate);
     return err;
 }
 

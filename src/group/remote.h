@@ -3,6 +3,7 @@
  *   method    request                                        reply
  *   inspect   a prefix of names, and whether to list them    a record of metrics, and one record for each replica
  *   operate   an action, a node ID, a name and a directory   the error code of the action
+ *   export    see export.h
  *
  *   remote_wire.c   the formats                 remote.c           calls to other nodes, and inspections
  *   remote_serve.c  the node that is called     remote_operate.c   choosing the node for an action
@@ -70,6 +71,9 @@ int cake__groups_result_decode(cake_slice_t bytes, int *result);
 /* Reports and doubts the groups that this node knows without having a replica, unless they are known to be lost. */
 void cake__groups_list_suspects(const cake_groups_t *groups, cake_group_state_fn fn, void *arg);
 
+/* export.c */
+void cake__groups_serve_export(cake_rpc_call_t *call, void *arg);
+
 /* remote_serve.c */
 /* Appends this node's reply to an inspection. Returns 0 or an error. */
 int cake__groups_answer_inspection(cake_groups_t *groups, cake_slice_t request, cake__buf_t *reply);
@@ -80,6 +84,11 @@ void cake__groups_serve_operate(cake_rpc_call_t *call, void *arg);
 /* remote.c: The functions block, and their caller holds the node (cake__node_hold). */
 /* If prefix is NULL, the nodes report only their metrics. */
 int cake__groups_inspect_members(cake_node_t *node, const char *prefix, cake_groups_report_fn fn, void *arg);
+/* Calls a method of the target's groups. operation->is_canceled can end the call. The caller always frees *reply. */
+int cake__groups_call(cake_node_t *node, uint16_t target, const char *path, const cake__buf_t *request,
+                      uint64_t timeout_ms, const cake_groups_operation_t *operation, cake_reply_t **reply);
+/* Waits briefly before the next attempt. Returns 0, CAKE_ETIMEDOUT after the deadline, CAKE_ECANCELED or CAKE_ECLOSED. */
+int cake__groups_pause(cake_node_t *node, const cake_groups_operation_t *operation, uint64_t deadline_ns);
 /* Runs the operation on the target. Returns 0 if the target has replied, and then stores its result in *result. */
 int cake__groups_call_operate(cake_node_t *node, uint16_t target, const cake_groups_operation_t *operation,
                               int *result);

@@ -5,8 +5,7 @@
 #include <stdarg.h>
 #include <stdio.h>
 
-#define RESCUE_WAIT_MS  15000u /* A node refuses a rescue for 5 seconds after its start. */
-#define RESCUE_PAUSE_MS 100u
+#define RESCUE_WAIT_MS 15000u /* A node refuses a rescue for 5 seconds after its start. */
 
 /* This struct holds one call of cake_groups_operate. */
 typedef struct {
@@ -106,44 +105,6 @@ static int explain_missing_group(operator_t *self, const survey_t *survey)
 
 /* ---- Rescuing ---------------------------------------------------------------------------------------------------- */
 
-typedef struct {
-    const cake_groups_operation_t *operation;
-    cake_env_t *env;
-    cake_timer_t timer;
-    cake_gate_t gate;
-} pause_t;
-
-static void end_pause(void *arg)
-{
-    pause_t *pause = arg;
-    pause->env->ops->gate_open(pause->env, &pause->gate);
-}
-
-static int start_pause(void *arg)
-{
-    pause_t *pause = arg;
-    if (pause->operation->is_canceled != NULL && pause->operation->is_canceled(pause->operation->arg))
-        return CAKE_ECANCELED;
-    cake__timer_arm_ms(pause->env, &pause->timer, RESCUE_PAUSE_MS);
-    return 0;
-}
-
-/* Waits briefly before the next attempt. Returns 0, CAKE_ETIMEDOUT after the deadline, CAKE_ECANCELED or
- * CAKE_ECLOSED. */
-static int pause_before_retry(const operator_t *self, uint64_t deadline_ns)
-{
-    cake_env_t *env = self->node->env;
-    if (cake__now_ns(env) >= deadline_ns)
-        return CAKE_ETIMEDOUT;
-    pause_t pause = {.operation = &self->operation, .env = env, .timer = CAKE_TIMER_INIT(end_pause, &pause)};
-    env->ops->gate_init(env, &pause.gate);
-    const int err = cake__node_call(self->node, start_pause, &pause);
-    if (err == 0)
-        env->ops->gate_wait(env, &pause.gate);
-    env->ops->gate_destroy(env, &pause.gate);
-    return err;
-}
-
 /* A silent node may have the newest replica or even a leader, so a rescue could lose more commands than necessary. */
 static int check_survey_for_rescue(operator_t *self, const survey_t *survey)
 {
@@ -172,7 +133,7 @@ static int rescue_newest_replica(operator_t *self)
         survey_t survey;
         int err = take_survey(self, &survey);
         if (err == 0 && survey.silent != 0 && survey.group.latest.informed.leader == 0 &&
-            pause_before_retry(self, deadline_ns) == 0)
+            cake__groups_pause(self->node, &self->operation, deadline_ns) == 0)
             continue;
         if (err != 0 || (err = refuse_split(self, &survey)) != 0 || (err = check_survey_for_rescue(self, &survey)) != 0)
             return err;
@@ -191,7 +152,7 @@ static int rescue_newest_replica(operator_t *self)
             self->terms.damaged[self->terms.damaged_count++] = target;
         else if (err != CAKE_EBUSY)
             return err;
-        else if (pause_before_retry(self, deadline_ns) != 0)
+        else if (cake__groups_pause(self->node, &self->operation, deadline_ns) != 0)
             return explain_failure(self, err,
                                    "cannot rescue the group, because node %u is still starting or cannot write its "
                                    "log; check that node's disk, and try again",
@@ -207,7 +168,7 @@ static int await_durable_rescue(operator_t *self)
     while (err == 0 && (err = take_survey(self, &survey)) == 0) {
         if (cake__survey_shows_rescue(&survey.group, self->outcome.last_index))
             return 0;
-        err = pause_before_retry(self, deadline_ns);
+        err = cake__groups_pause(self->node, &self->operation, deadline_ns);
     }
     return explain_uncertainty(self, err);
 }

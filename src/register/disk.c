@@ -3,6 +3,7 @@
 
 #include "base/sort.h"
 #include "storage/storage.h"
+#include "store/replicas/found.h"
 
 #include <stdio.h>
 
@@ -440,7 +441,8 @@ static int load_meta(void *arg, cake_slice_t name, cake_slice_t value)
     const loading_t *loading = arg;
     cake__acceptor_disk_t *disk = loading->disk;
     if (cake__slice_equal(name, cake__slice_str(CAKE_JOINED_META))) {
-        *loading->is_backup = cake__slice_equal(value, cake__slice_str(CAKE_JOINED_IN_COPY));
+        disk->is_founder = cake__slice_equal(value, cake__slice_str(CAKE__JOINED_FOUNDER));
+        *loading->is_backup = disk->is_founder || cake__slice_equal(value, cake__slice_str(CAKE_JOINED_IN_COPY));
         return 0;
     }
     if (!cake__slice_equal(name, cake__slice_str(META)))

@@ -6,7 +6,7 @@
  *           the uptime clock (serve.h), and as its actor the ID of that clock. A row with another ID waits since the
  *           start of this process.
  *   metas   "acceptor": format u8, serial, bound, gone (u64 each), then what serve.c has made of the stance
- *           CAKE_JOINED_META: 1, or 2 in a backup */
+ *           CAKE_JOINED_META: 1, or 2 in a backup, or CAKE__JOINED_FOUNDER */
 #ifndef CAKE_REGISTER_DISK_H
 #define CAKE_REGISTER_DISK_H
 
@@ -51,6 +51,7 @@ typedef struct cake__acceptor_disk {
     uint64_t memory_bytes;  /* This estimates the size of that backend after the current batch. */
     bool is_dirty;
     bool has_old_rows; /* may have */
+    bool is_founder;   /* The storage comes from the restore of a new cluster, and has not been written since. */
     char rows[CAKE__ROWS_NAME_BYTES];
     cake__map_t pledges;
     cake__key_hasher_t hasher;

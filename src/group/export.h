@@ -1,0 +1,30 @@
+/* export.h declares how a backup fetches a fresh snapshot of a group from its leader, through the RPC method "export".
+ *
+ *   request   group ID, term, least index, file ID, chunk number
+ *   reply     the error code, and after a success the descriptor, the snapshot, the file ID and the bytes of the chunk
+ *
+ * A first request has the file ID 0. The least index lies after the end of the leader's log, so a snapshot that covers
+ * it has every command that was acknowledged before the backup began. The leader replies with CAKE_EBUSY until it has
+ * such a snapshot. Further requests name that snapshot's file. The leader keeps no state for the caller. */
+#ifndef CAKE_GROUP_EXPORT_H
+#define CAKE_GROUP_EXPORT_H
+
+#include "group/group.h"
+
+#define CAKE__EXPORT_WAIT_MS 600000u /* A leader has this long to take a snapshot. */
+
+typedef struct cake__export_request {
+    uint64_t group_id;
+    uint64_t term;
+    uint64_t min_index;
+    uint64_t file_id;
+    uint32_t chunk;
+} cake__export_request_t;
+
+/* Copies a snapshot from the leader into the disk, as a replica of this node. The caller sets the first three members
+ * of the request, and holds the node. The call blocks. Returns 0, CAKE_ECANCELED, CAKE_ENOTENOUGHNODES if the leader
+ * has changed, CAKE_EUNAVAILABLE if it runs version 0.3.0, or an error of the call or of either disk. */
+int cake__group_export(cake_node_t *node, uint16_t leader, cake__export_request_t request,
+                       const cake_groups_operation_t *cancellation, cake__snapshot_disk_t *disk);
+
+#endif

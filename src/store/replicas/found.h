@@ -1,0 +1,16 @@
+/* found.h turns the copy of a store into the only replica of a new cluster. The functions block, and no node may have
+ * opened the storage backend. */
+#ifndef CAKE_STORE_FOUND_H
+#define CAKE_STORE_FOUND_H
+
+#include <datacake/storage.h>
+
+/* A restore gives CAKE_JOINED_META this value in the storage backends of the registers and of the groups' log. */
+#define CAKE__JOINED_FOUNDER "\3"
+
+/* Returns 0 if the backend contains a store, CAKE_ENOTFOUND if it does not, or the backend's error. */
+int cake__store_check_stored(cake_storage_t *storage);
+/* Erases all knowledge of the other nodes, and marks the store as joined. Returns 0 or the backend's error. */
+int cake__store_found(cake_storage_t *storage);
+
+#endif
