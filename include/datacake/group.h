@@ -149,7 +149,7 @@ typedef struct cake_groups_options {
     /* This is the timeout of each request, in milliseconds. Default: 10,000. */
     uint64_t timeout_ms;
     /* A replica whose node has been unreachable for this many milliseconds is replaced, if another node can take it.
-     * Default: 300,000. */
+     * Default: replace_after_ms of the registers. */
     uint64_t replace_after_ms;
     /* A replica takes a snapshot when its log has grown by this many bytes, and by at least the size of its previous
      * snapshot. Default: 64 MiB divided by the number of the node's replicas, but between 16 KiB and 16 MiB. */

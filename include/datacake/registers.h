@@ -18,8 +18,7 @@
  * - Registers have their own keyspaces. A register and a document with the same keyspace name and key are unrelated.
  * - Every put, addition or delete gives the key a version that is greater than all of its earlier versions, including
  *   the versions from before a delete. Version 0 means that the register does not exist.
- * - The first call in a cluster chooses the acceptors, once all nodes have been up for 30 seconds (see patience_ms).
- *   The cluster replaces lost acceptors automatically.
+ * - A new cluster chooses its acceptors automatically (see bootstrap_expect in node.h), and replaces lost acceptors.
  * - Any thread may call these functions. On the node's event loop thread, the blocking functions return CAKE_EDEADLK.
  *   Use cake_register_async there.
  *
@@ -83,18 +82,22 @@ typedef struct cake_registers_options {
     /* If this member is true, the node never chooses or replaces acceptors automatically, and you manage them with
      * cake_registers_change. Default: false. */
     bool is_manual;
-    /* This period, in milliseconds, controls the automatic choice of acceptors. An acceptor that has lost its disk, or
-     * whose node was removed, is replaced after one period. An acceptor that is down is replaced after 30 periods. The
-     * nodes must be up for half a period before the first acceptors are chosen. If store is set and the node listens
-     * on a loopback address, a thirtieth of a period is enough, but that wait is at least 2 seconds (1.5 on a single
-     * node). A node must be up for 10 periods before it replaces an acceptor, except after a rescue.
-     * Default: 60,000. */
+    /* If this period, in milliseconds, is set, it selects the timers of version 0.3.0 instead of replace_after_ms. An
+     * acceptor that has lost its disk, or whose node was removed with cake_store_forget, is then replaced after one
+     * period. An acceptor that is down is replaced after 30 periods. A node must be up for 10 periods before it becomes
+     * an acceptor, except after a rescue or an operation of <datacake/cluster.h>. A new cluster waits for half a period
+     * instead of one second before it chooses the first acceptors, or for a thirtieth of a period if store is set and
+     * the node listens on a loopback address. Default: not set. */
     uint64_t patience_ms;
     /* This number detects copies of the storage backend's files. Set it to a value that a copy would not share with the
      * original, such as the creation time of one of the files. If the value differs from the value at the previous
      * start, the node treats the files as a copy, like a restored backup. A copy never votes as the original acceptor.
      * Default: 0, which detects only backups. */
     uint64_t place;
+    /* An acceptor that has been down for this many milliseconds is replaced, if another node can take its place. A node
+     * without a store and without groups must be up for this long before it becomes an acceptor. All other changes
+     * start immediately. Default: 300,000. */
+    uint64_t replace_after_ms;
 } cake_registers_options_t;
 
 /* This macro initializes a cake_registers_options_t with the defaults. */

@@ -118,6 +118,7 @@ struct cake_group {
     bool is_member_dirty;   /* The next write includes a new member record. */
     bool is_copy_due;       /* The next write includes all live entries again, so that their old rows can be erased. */
     bool has_kind_conflict; /* The program has opened the group with a kind that differs from the descriptor's. */
+    bool has_count_option;  /* The program has passed a replica count to cake_group_open. */
     uint8_t replicas;
     uint8_t opened_replicas; /* This member and the next one are the options of cake_group_open, or 0 without a kind. */
     uint8_t min_replicas;
@@ -173,7 +174,9 @@ struct cake_groups {
     uint64_t start_ns;
     uint64_t warning_ns; /* No further warning about an unresolved group is logged before this time. */
     uint64_t last_sequence;
-    size_t lookup_count; /* This many calls to the registers are running. */
+    uint64_t voters_stamp; /* The leaders have reviewed their groups for this value of cake__voters_stamp. */
+    uint8_t warned_count;  /* The count option of the database has been compared with this count. */
+    size_t lookup_count;   /* This many calls to the registers are running. */
     cake_groups_stats_t stats;
 
     cake__list_t all;

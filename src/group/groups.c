@@ -1,12 +1,12 @@
 /* groups.c opens and closes the groups of a node, and runs the turn that group.h describes. */
 #include "group/inventory.h"
 #include "group/replica.h"
+#include "register/voters.h"
 
 #define TURN_PASSES        6u    /* After this many passes, the turn yields to the other work of the loop. */
 #define LEAVE_MS           1500u /* A closing node waits at most this long for its transfers and calls. */
 #define POLL_MS            2u
 #define DEFAULT_TIMEOUT_MS 10000u
-#define DEFAULT_REPLACE_MS 300000u
 
 typedef struct {
     cake_groups_t groups;
@@ -436,8 +436,10 @@ int cake_groups_open(cake_node_t *node, const cake_groups_options_t *options, ca
         return CAKE_EINVAL;
     chosen.timeout_ms =
         cake__min_u64(chosen.timeout_ms != 0 ? chosen.timeout_ms : DEFAULT_TIMEOUT_MS, CAKE__TIME_MAX_MS);
-    chosen.replace_after_ms =
-        cake__min_u64(chosen.replace_after_ms != 0 ? chosen.replace_after_ms : DEFAULT_REPLACE_MS, CAKE__TIME_MAX_MS);
+    if (chosen.replace_after_ms == 0)
+        chosen.replace_after_ms = chosen.registers->options.replace_after_ms;
+    chosen.replace_after_ms = cake__min_u64(
+        chosen.replace_after_ms != 0 ? chosen.replace_after_ms : CAKE__REPLACE_AFTER_MS, CAKE__TIME_MAX_MS);
     int err = cake__node_hold(node);
     if (err != 0)
         return err;

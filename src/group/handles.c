@@ -213,6 +213,7 @@ typedef struct {
     const char *name;
     const char *kind;
     cake_group_options_t options;
+    bool has_count;
     cake_group_t *group;
 } group_opening_t;
 
@@ -233,6 +234,7 @@ static int open_group(void *arg)
             return CAKE_ECONFLICT;
         if (group->kind == NULL && set_kind(group, cake__slice_str(opening->kind)) != 0)
             return CAKE_ENOMEM;
+        group->has_count_option = opening->has_count;
         group->opened_replicas = (uint8_t)opening->options.replicas;
         group->min_replicas = (uint8_t)opening->options.min_replicas;
         group->has_kind_conflict = false;
@@ -252,6 +254,7 @@ int cake_group_open(cake_groups_t *groups, const char *name, const char *kind, c
     *group = NULL;
     if (options != NULL && cake__options_copy(chosen, sizeof *chosen, options) != 0)
         return CAKE_EINVAL;
+    opening.has_count = chosen->replicas != 0;
     if (chosen->replicas == 0)
         chosen->replicas = DEFAULT_REPLICAS;
     if (chosen->min_replicas == 0)

@@ -1,5 +1,5 @@
 /* peers.c detects failures once for each pair of nodes, so that idle groups need no messages. */
-#include "group/replica.h"
+#include "group/placement.h"
 
 #define TICK_MS    200u
 #define SILENCE_NS (1200 * CAKE_NS_PER_MS) /* A peer is down after this much silence. */
@@ -28,11 +28,11 @@ cake__group_peer_t *cake__group_peer_add(cake_groups_t *groups, uint16_t node_id
     return peer;
 }
 
-bool cake__group_peer_has_kind(const cake__group_peer_t *peer, const char *kind)
+bool cake__group_kinds_have(cake_slice_t kinds, const char *kind)
 {
-    for (size_t at = 0, len; at < peer->kinds.len; at += len + 1) {
-        const char *name = (const char *)peer->kinds.data + at;
-        len = strnlen(name, peer->kinds.len - at);
+    for (size_t at = 0, len; at < kinds.len; at += len + 1) {
+        const char *name = (const char *)kinds.data + at;
+        len = strnlen(name, kinds.len - at);
         if (cake__slice_equal(cake__slice(name, len), cake__slice_str(kind)))
             return true;
     }
@@ -250,6 +250,7 @@ static void on_tick(void *arg)
         read_gossip(groups);
     if (groups->peers->are_hashes_stale)
         refresh_hashes(groups);
+    cake__placement_tick(groups);
     CAKE__GROUP_PEERS_FOR_EACH(peer, groups)
     {
         if (peer->heard_ns + SILENCE_NS <= groups->now_ns)

@@ -71,7 +71,14 @@ static inline cake__group_peer_t *cake__group_peer_find(const cake_groups_t *gro
 /* peers.c */
 /* Finds or adds a peer. Returns NULL if there is no memory. Peers stay until the groups close. */
 cake__group_peer_t *cake__group_peer_add(cake_groups_t *groups, uint16_t node_id);
-bool cake__group_peer_has_kind(const cake__group_peer_t *peer, const char *kind);
+/* Each name in kinds ends with a zero byte. */
+bool cake__group_kinds_have(cake_slice_t kinds, const char *kind);
+
+static inline bool cake__group_peer_has_kind(const cake__group_peer_t *peer, const char *kind)
+{
+    return cake__group_kinds_have(cake__buf_slice(&peer->kinds), kind);
+}
+
 /* Recomputes whether the peer is up, and informs the groups of a change. */
 void cake__group_peer_update(cake__group_peer_t *peer);
 void cake__group_peer_encode_heartbeat(const cake__group_peer_t *peer, cake__buf_t *out);

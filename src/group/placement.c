@@ -1,8 +1,9 @@
 /* placement.c decides which nodes hold a group and which node leads it.
  *
  * Every node has a pseudorandom score for every group (rendezvous hashing). A group prefers the nodes with the highest
- * scores, so replicas and leaders spread evenly without any coordination between groups. */
-#include "group/replica.h"
+ * scores, so replicas and leaders spread evenly without any coordination between groups. Only the
+ * database prefers the voters of the registers (placement.h). */
+#include "group/placement.h"
 
 #include <limits.h>
 
@@ -10,6 +11,8 @@
 #define TRANSFER_MS     1000u  /* A transfer is canceled after this time. */
 #define BACKOFF_MS      5000u  /* The next transfer starts this long after a canceled one. */
 #define LEARNER_MS      10000u /* A learner that is down for this long is removed. */
+#define ADOPTION_MS     500u
+#define NON_VOTER_COST  (2 * CAKE__RAFT_MEMBERS_MAX) /* This exceeds the cost of any data center. */
 #define CAUGHT_UP_BYTES (8u << 20)
 
 static uint64_t score_of(uint64_t group_id, uint16_t node_id)
@@ -122,6 +125,17 @@ static unsigned cost_of(const cake__group_peer_t *peer, const cake__raft_config_
     return has_lost_replica ? 0 : cost;
 }
 
+bool cake__group_peer_can_host(const cake__group_peer_t *peer, const cake_group_t *group)
+{
+    return peer->is_up && !(peer->flags & CAKE__GROUP_UNFIT) && cake__group_peer_has_kind(peer, group->kind) &&
+           !cake__is_departing(group->groups->options.registers, peer->node_id);
+}
+
+static bool is_out_of_place(const cake_group_t *group, uint16_t node_id)
+{
+    return cake__group_is_database(group) && !cake__is_voter(group->groups->options.registers, node_id);
+}
+
 /* Adds the best node as a learner. Returns false if no node is suitable. */
 static bool add_best_node(const cake_group_t *group, uint64_t group_id, cake__raft_config_t *config,
                           cake__raft_set_t leaving)
@@ -130,9 +144,9 @@ static bool add_best_node(const cake_group_t *group, uint64_t group_id, cake__ra
     unsigned least = UINT_MAX;
     CAKE__GROUP_PEERS_FOR_EACH(peer, group->groups)
     {
-        if (!peer->is_up || (peer->flags & CAKE__GROUP_UNFIT) || !cake__group_peer_has_kind(peer, group->kind))
-            continue;
-        const unsigned cost = cost_of(peer, config, leaving);
+        unsigned cost = cake__group_peer_can_host(peer, group) ? cost_of(peer, config, leaving) : UINT_MAX;
+        if (cost != UINT_MAX && is_out_of_place(group, peer->node_id))
+            cost += NON_VOTER_COST;
         if (cost < least ||
             (cost == least && best != NULL && score_of(group_id, peer->node_id) > score_of(group_id, best->node_id))) {
             best = peer;
@@ -157,11 +171,11 @@ bool cake__group_place(const cake_group_t *group, uint64_t group_id, cake__raft_
 bool cake__replica_lacks_voters(const cake__group_replica_t *replica)
 {
     cake__raft_config_t config = replica->raft.config;
-    return __builtin_popcount(config.new_voters) < replica->group->replicas &&
+    return (unsigned)__builtin_popcount(config.new_voters) < cake__replica_wanted_voters(replica) &&
            add_best_node(replica->group, replica->group->id, &config, (cake__raft_set_t)~config.new_voters);
 }
 
-/* Returns the members that have lost their data, are draining, or have been down for too long. */
+/* Returns the members that have lost their data, are draining or removed, or have been down for too long. */
 static cake__raft_set_t find_leaving(cake__group_replica_t *replica, cake__raft_set_t reachable)
 {
     const cake__raft_config_t *config = &replica->raft.config;
@@ -171,8 +185,9 @@ static cake__raft_set_t find_leaving(cake__group_replica_t *replica, cake__raft_
         const cake__group_peer_t *peer = cake__replica_peer(replica, config->members[i].id);
         const uint64_t patience_ms =
             config->new_voters & bit ? replica->group->groups->options.replace_after_ms : LEARNER_MS;
-        if (peer != NULL && peer->is_up ? !(reachable & bit) || (peer->flags & CAKE__GROUP_DRAINING)
-                                        : has_stayed(replica, peer, patience_ms))
+        if (cake__is_departing(replica->group->groups->options.registers, cake__raft_node_of(config->members[i].id)) ||
+            (peer != NULL && peer->is_up ? !(reachable & bit) || (peer->flags & CAKE__GROUP_DRAINING)
+                                         : has_stayed(replica, peer, patience_ms)))
             leaving |= bit;
     }
     return leaving;
@@ -191,19 +206,99 @@ static cake__raft_set_t choose_replaced(const cake__raft_config_t *config, unsig
     return choices == 0 ? 0 : cake__raft_bit((unsigned)__builtin_ctz(choices));
 }
 
+/* Returns the voters of the database that are not voters of the registers, if one of the latter could replace them. */
+static cake__raft_set_t find_misplaced(const cake__group_replica_t *replica)
+{
+    const cake_group_t *group = replica->group;
+    const cake__raft_config_t *config = &replica->raft.config;
+    cake__raft_config_t next = *config;
+    cake__raft_set_t misplaced = 0;
+    if (!cake__group_follows_voters(group))
+        return 0;
+    cake__raft_config_remove(&next, (cake__raft_set_t)~config->new_voters);
+    if (!add_best_node(group, group->id, &next, 0) ||
+        is_out_of_place(group, cake__raft_node_of(next.members[next.count - 1].id)))
+        return 0;
+    for (unsigned i = 0; i < config->count; i++) {
+        if (is_out_of_place(group, cake__raft_node_of(config->members[i].id)))
+            misplaced |= cake__raft_bit(i);
+    }
+    return misplaced & config->new_voters;
+}
+
+/* The database waits for the coordinator's choice, because a choice of its own could cost a second snapshot. A program
+ * that has given the two different timers gets no such wait. */
+static bool awaits_coordinator(cake__group_replica_t *replica)
+{
+    const cake_groups_t *groups = replica->group->groups;
+    cake_registers_t *registers = groups->options.registers;
+    if (!cake__group_follows_voters(replica->group) || !cake__has_majority(registers) ||
+        cake__replace_after_ms(registers) != groups->options.replace_after_ms || !cake__voters_are_unsettled(registers))
+        return false;
+    review_soon(replica);
+    return true;
+}
+
+/* Removes the least useful of the candidates, unless the remaining voters would have no reachable majority. */
+static bool remove_voter(const cake__group_replica_t *replica, cake__raft_config_t *next, cake__raft_set_t candidates,
+                         cake__raft_set_t leaving)
+{
+    const cake__raft_set_t reachable = cake__replica_reachable(replica);
+    cake__raft_set_t removed = 0;
+    unsigned highest = 0;
+    for (unsigned i = 0; i < next->count; i++) {
+        const cake__raft_set_t bit = cake__raft_bit(i);
+        const uint16_t node_id = cake__raft_node_of(next->members[i].id);
+        unsigned cost = (unsigned)!(reachable & bit) << 8 | (unsigned)((leaving & bit) != 0) << 7 |
+                        (unsigned)is_out_of_place(replica->group, node_id) << 6 |
+                        (next->members[i].id != replica->raft.self);
+        for (unsigned k = 0; k < next->count; k++)
+            cost +=
+                2u * share_data_center(replica->group->groups->node, node_id, cake__raft_node_of(next->members[k].id));
+        if ((candidates & bit) && cost >= highest) {
+            highest = cost;
+            removed = bit;
+        }
+    }
+    next->new_voters &= (cake__raft_set_t)~removed;
+    return removed != 0 && cake__raft_config_is_quorum(next, reachable);
+}
+
+/* Starts the next change of a group whose members are all voters. Returns whether there is one. */
+static bool plan_change(cake__group_replica_t *replica, cake__raft_config_t *next, cake__raft_set_t leaving)
+{
+    const cake_group_t *group = replica->group;
+    const unsigned chosen = cake__replica_chosen_voters(replica);
+    if (chosen != 0 && next->count > chosen)
+        return !awaits_coordinator(replica) && remove_voter(replica, next, next->new_voters, leaving);
+    const bool needs_node =
+        next->count < cake__replica_wanted_voters(replica) || leaving != 0 || find_misplaced(replica) != 0;
+    if (needs_node && add_best_node(group, group->id, next, leaving))
+        return !is_out_of_place(group, cake__raft_node_of(next->members[next->count - 1].id)) ||
+               !awaits_coordinator(replica);
+    cake__raft_set_t confirmed = 0;
+    for (unsigned i = 0; i < next->count; i++) {
+        if (cake__may_shrink(group->groups->options.registers, cake__raft_node_of(next->members[i].id)))
+            confirmed |= cake__raft_bit(i);
+    }
+    return confirmed != 0 && remove_voter(replica, next, confirmed, leaving);
+}
+
 /* Computes the next configuration, and returns whether it differs. A group has at most one learner, its last member. */
 static bool plan_members(cake__group_replica_t *replica, cake__raft_config_t *next)
 {
-    const cake_group_t *group = replica->group;
-    const cake__raft_set_t reachable = cake__replica_reachable(replica), leaving = find_leaving(replica, reachable);
+    const cake__raft_set_t reachable = cake__replica_reachable(replica);
+    cake__raft_set_t leaving = find_leaving(replica, reachable);
     CAKE_ASSERT(next->count > 0);
     const unsigned learner = next->count - 1u;
     const cake__raft_set_t last = cake__raft_bit(learner);
-    const bool is_short = __builtin_popcount(next->new_voters) < group->replicas;
+    const bool is_short = (unsigned)__builtin_popcount(next->new_voters) < cake__replica_wanted_voters(replica);
     if (!cake__raft_config_is_quorum(next, reachable))
         return false;
     if (next->new_voters & last)
-        return (is_short || leaving != 0) && add_best_node(group, group->id, next, leaving);
+        return plan_change(replica, next, leaving);
+    if (leaving == 0 && !is_short)
+        leaving = find_misplaced(replica);
     /* With an even number of voters, one more voter tolerates at least as many failures as a replacement would. */
     const bool should_grow = is_short && __builtin_popcount(next->new_voters) % 2 == 0;
     const cake__raft_set_t replaced = choose_replaced(next, learner, should_grow ? 0 : leaving, reachable);
@@ -294,5 +389,7 @@ void cake__replica_review(cake__group_replica_t *replica)
     replica->review_ns = CAKE_NEVER;
     review_leader(replica);
     review_members(replica);
+    if (cake__replica_adopt_voters(replica))
+        review_after(replica, replica->group->groups->now_ns, ADOPTION_MS);
     (void)cake__group_is_due(replica->group, replica->review_ns);
 }

@@ -1,7 +1,7 @@
 /* serve.c handles the requests that reach a replica. Any request may be dropped, because the client resends it.
  *
  * If only the link between a client's node and the leader is broken, a follower relays the request and the reply. */
-#include "group/replica.h"
+#include "group/placement.h"
 
 #define TIME_BYTES     8u  /* An entry consists of the leader's wall clock time and a request. */
 #define RECENT_ENTRIES 64u /* The search for a resent request examines this many entries. */
@@ -133,12 +133,25 @@ static bool can_lead(const cake__group_replica_t *replica, uint16_t node_id)
     return false;
 }
 
+static void reply_with_code(cake__group_replica_t *replica, const cake__group_request_t *request, int err)
+{
+    uint8_t result[8] = {0};
+    cake__store_le(result, (uint32_t)err, 4);
+    const cake__group_reply_t reply = {
+        request->node_id, request->run, request->sequence, 0, cake__slice(result, sizeof result), 0};
+    cake__group_send_reply(replica->group, &reply);
+}
+
 /* The leader only records the preference, and placement.c acts on it. The new leader replies to a resent request. */
 static void request_transfer(cake__group_replica_t *replica, const cake__group_request_t *request)
 {
     const cake__raft_t *raft = &replica->raft;
     cake__reader_t items = cake__reader(request->items.data, request->items.len);
-    if (cake__get_varint(&items) != sizeof(uint16_t))
+    const uint64_t len = cake__get_varint(&items);
+    const int result = len == CAKE__COUNT_REQUEST_BYTES ? cake__replica_request_count(replica, items) : 1;
+    if (result <= 0)
+        reply_with_code(replica, request, result);
+    if (len != sizeof(uint16_t))
         return;
     const uint16_t target = cake__get_u16(&items);
     const int err = target == 0 || can_lead(replica, target) ? 0 : CAKE_EUNAVAILABLE;
@@ -149,11 +162,7 @@ static void request_transfer(cake__group_replica_t *replica, const cake__group_r
         next.preferred_node = target;
         (void)cake__replica_step(replica, (cake__raft_event_t){CAKE__RAFT_RECONFIGURE, .config = &next});
     } else if (err != 0 || is_done) {
-        uint8_t result[8] = {0};
-        cake__store_le(result, (uint32_t)err, 4);
-        const cake__group_reply_t reply = {
-            request->node_id, request->run, request->sequence, 0, cake__slice(result, sizeof result), 0};
-        cake__group_send_reply(replica->group, &reply);
+        reply_with_code(replica, request, err);
     }
 }
 

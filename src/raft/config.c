@@ -38,8 +38,10 @@ cake__raft_id_t cake__raft_config_add(cake__raft_config_t *config, uint16_t node
 
 void cake__raft_config_remove(cake__raft_config_t *config, cake__raft_set_t removed)
 {
-    cake__raft_config_t rest = {
-        .last_serial = config->last_serial, .preferred_node = config->preferred_node, .is_deleted = config->is_deleted};
+    cake__raft_config_t rest = {.last_serial = config->last_serial,
+                                .preferred_node = config->preferred_node,
+                                .is_deleted = config->is_deleted,
+                                .replicas = config->replicas};
     for (unsigned i = 0; i < config->count; i++) {
         if (removed & cake__raft_bit(i))
             continue;
@@ -95,7 +97,7 @@ void cake__raft_config_encode(const cake__raft_config_t *config, cake__buf_t *ou
 {
     cake__put_varint(out, config->last_serial);
     cake__put_u16(out, config->preferred_node);
-    cake__put_u8(out, config->is_deleted);
+    cake__put_u8(out, (uint8_t)(config->replicas << 1 | config->is_deleted)); /* Version 0.3.0 accepts only 0 and 1. */
     cake__put_u8(out, config->old_voters);
     cake__put_u8(out, config->new_voters);
     cake__put_u8(out, config->count);
@@ -109,8 +111,9 @@ void cake__raft_config_decode(cake__reader_t *reader, cake__raft_config_t *out)
 {
     *out = (cake__raft_config_t){.last_serial = cake__get_varint(reader)};
     out->preferred_node = cake__get_u16(reader);
-    const unsigned is_deleted = cake__get_u8(reader);
-    out->is_deleted = is_deleted != 0;
+    const uint8_t intents = cake__get_u8(reader);
+    out->is_deleted = (intents & 1) != 0;
+    out->replicas = intents >> 1;
     out->old_voters = cake__get_u8(reader);
     out->new_voters = cake__get_u8(reader);
     const unsigned count = cake__get_u8(reader);
@@ -118,6 +121,6 @@ void cake__raft_config_decode(cake__reader_t *reader, cake__raft_config_t *out)
         out->members[out->count].id = cake__get_varint(reader);
         out->members[out->count].storage = cake__get_u64(reader);
     }
-    if (out->count != count || is_deleted > 1 || !cake__raft_config_is_valid(out))
+    if (out->count != count || out->replicas >= CAKE__RAFT_MEMBERS_MAX || !cake__raft_config_is_valid(out))
         reader->err = CAKE_EPARSE;
 }

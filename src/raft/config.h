@@ -32,6 +32,7 @@ typedef struct cake__raft_config {
     uint64_t last_serial;                                /* This is the serial number of the last member added. */
     uint16_t preferred_node; /* An operator wants this node to lead, unless it is 0. Only the host interprets it. */
     bool is_deleted;         /* The group accepts no further requests. Only the host interprets this member. */
+    uint8_t replicas;        /* An operator wants this many voters, unless it is 0. Only the host interprets it. */
     uint8_t count;
     cake__raft_set_t old_voters;
     cake__raft_set_t new_voters;

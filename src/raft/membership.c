@@ -140,7 +140,9 @@ int cake__raft_rescue(cake__raft_t *raft, const cake__raft_config_t *config)
     if (raft->is_storing_chunk) /* The arriving snapshot would replace the log, and with it the new configuration. */
         return CAKE_EBUSY;
     cake__raft_become_follower(raft, raft->hard.term + RESCUE_TERMS, 0);
-    const int err = append_config(raft, config);
+    cake__raft_config_t alone = *config;
+    alone.replicas = raft->config.replicas;
+    const int err = append_config(raft, &alone);
     if (err != 0)
         return err;
     raft->self = config->members[0].id;

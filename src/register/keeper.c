@@ -7,9 +7,11 @@
 
 #include <stdio.h>
 
-#define AGAIN_MS   200u /* at most, after a step that has failed */
-#define RIVALS_MAX 6u   /* each doubles that, while there is no set: forming takes all nodes, so any rival stops it */
-#define STALL_MS   30000u
+#define AGAIN_MS         200u /* at most, after a step that has failed */
+#define RIVALS_MAX       6u /* each doubles that, while there is no set: forming takes all nodes, so any rival stops it */
+#define STALL_MS         30000u
+#define RECORD_PERIOD_MS 30000u /* The coordinator reads the record this often. */
+#define RECORD_FRESH_MS  5000u  /* This exceeds the timeout of a read. */
 
 cake_slice_t cake__successor_name(uint64_t epoch, char out[CAKE__SUCCESSOR_NAME_LEN])
 {
@@ -69,63 +71,7 @@ static void propose(cake_registers_t *registers, cake__configuration_t next)
     cake__buf_free(&value);
 }
 
-/* ---- who should be ----------------------------------------------------------------------------------------------- */
-
-static bool is_due(const cake__keeper_t *keeper, unsigned voter, bool is_at_once)
-{
-    if (is_at_once)
-        return (keeper->alive >> voter & 1) == 0;
-    return keeper->lost_ticks[voter] >= CAKE__PATIENCE_TICKS || keeper->away_ticks[voter] >= CAKE__AWAY_TICKS;
-}
-
-/* A rescue can leave the only copy of the registers on one node, so any node that is up is better than none. */
-static unsigned fit_ticks(const cake__configuration_t *configuration)
-{
-    return cake__is_rescue_epoch(configuration->epoch) ? CAKE__RESCUE_TICKS : CAKE__FIT_TICKS;
-}
-
-static bool is_fit(cake_registers_t *registers, uint16_t node_id, bool is_at_once, cake__stance_t *stance)
-{
-    const cake__configuration_t *configuration = cake__configuration(registers);
-    const cake__register_peer_t *peer = cake__map_get_u64(&registers->links->peers, node_id);
-    unsigned ticks = is_at_once ? 0 : fit_ticks(configuration);
-    if (!cake__stance_of(registers, node_id, stance) || stance->is_stopped ||
-        (stance->configuration.set != 0 && stance->configuration.set != configuration->set) ||
-        cake__voter_find(configuration, node_id, stance->storage) >= 0)
-        return false;
-    for (unsigned i = 0; i < configuration->count; i++)
-        if (configuration->voters[i].node_id == node_id) /* it has lost its disk */
-            ticks = is_due(registers->keeper, i, is_at_once) ? 0 : UINT32_MAX;
-    return (peer == NULL ? 0 : peer->up_ticks) >= ticks;
-}
-
-/* is_at_once: without waiting for anybody. count 0: no memory. */
-static cake__wanted_t choose(cake_registers_t *registers, bool is_at_once)
-{
-    const cake__configuration_t *configuration = cake__configuration(registers);
-    const cake_node_t *node = registers->node;
-    cake__nominee_t *nominees =
-        cake__calloc(registers->alloc, configuration->count + node->told_count, sizeof *nominees);
-    size_t count = 0;
-    if (nominees == NULL)
-        return (cake__wanted_t){.count = 0};
-    for (unsigned i = 0; i < configuration->count; i++) {
-        const cake_member_t *member = cake__node_told(node, configuration->voters[i].node_id);
-        nominees[count++] =
-            (cake__nominee_t){configuration->voters[i], member == NULL ? "" : member->data_center,
-                              is_due(registers->keeper, i, is_at_once) ? CAKE__NOMINEE_MAY_GO : CAKE__NOMINEE_STAYS};
-    }
-    for (size_t i = 0; i < node->told_count; i++) {
-        const cake_member_t *member = &node->told[i].member;
-        cake__stance_t stance;
-        if (is_fit(registers, member->node_id, is_at_once, &stance))
-            nominees[count++] =
-                (cake__nominee_t){{member->node_id, stance.storage, 0}, member->data_center, CAKE__NOMINEE_IS_FIT};
-    }
-    const cake__wanted_t wanted = cake__choose_acceptors(nominees, count);
-    cake__free(registers->alloc, nominees);
-    return wanted;
-}
+/* ---- steps ------------------------------------------------------------------------------------------------------- */
 
 static bool is_as_wanted(const cake__configuration_t *configuration, const cake__wanted_t *wanted)
 {
@@ -135,31 +81,34 @@ static bool is_as_wanted(const cake__configuration_t *configuration, const cake_
     return is;
 }
 
-/* The live acceptor with the lowest id. If two think so, the register lets one win. */
-static bool decides(const cake_registers_t *registers)
+/* Returns whether this node has read the record recently. If it has not, a read starts, and another step follows. */
+static bool has_fresh_record(cake_registers_t *registers, uint64_t age_ms)
 {
-    const cake__configuration_t *configuration = cake__configuration(registers);
-    bool does = cake__own_voter(registers) >= 0;
-    for (unsigned i = 0; does && i < configuration->count; i++)
-        does = (registers->keeper->alive >> i & 1) == 0 || configuration->voters[i].node_id >= registers->node->id;
-    return does;
+    const uint64_t read_ns = registers->keeper->copy.read_ns;
+    if (read_ns != 0 && cake__now_ns(registers->env) - read_ns < age_ms * CAKE_NS_PER_MS)
+        return true;
+    cake__record_sync(registers, NULL);
+    return false;
 }
 
-/* count 0: nothing is to be done. */
+/* count 0: nothing is to be done. An outdated record could make a node a voter just as it leaves. */
 static cake__wanted_t own_wish(cake_registers_t *registers)
 {
     const cake__configuration_t *configuration = cake__configuration(registers);
-    const cake__keeper_t *keeper = registers->keeper;
-    bool is_time =
-        configuration->set == 0 ? cake__forming_is_due(registers) : keeper->calm_ticks >= fit_ticks(configuration);
-    for (unsigned i = 0; i < configuration->count; i++)
-        is_time |= keeper->lost_ticks[i] >= CAKE__PATIENCE_TICKS;
-    if (!is_time || registers->options.is_manual || (configuration->set != 0 && !decides(registers)))
-        return (cake__wanted_t){.count = 0};
-    return choose(registers, configuration->set == 0);
+    const cake__wanted_t nothing = {.count = 0};
+    if (configuration->set == 0)
+        return cake__forming_is_due(registers) ? cake__acceptors_at_once(registers) : nothing;
+    if (!cake__is_coordinator(registers))
+        return nothing;
+    const cake__record_t *record = cake__record(registers);
+    bool is_draining = false; /* A drained node may leave before gossip has spread its last change of the record. */
+    for (unsigned i = 0; i < record->count; i++)
+        is_draining |= record->departures[i].stage == CAKE__IS_DRAINING;
+    (void)has_fresh_record(registers, is_draining ? RECORD_FRESH_MS : RECORD_PERIOD_MS);
+    const cake__wanted_t wanted = cake__choose_voters(registers);
+    const bool is_change = wanted.count > 0 && !is_as_wanted(configuration, &wanted);
+    return is_change && has_fresh_record(registers, RECORD_FRESH_MS) ? wanted : nothing;
 }
-
-/* ---- steps ------------------------------------------------------------------------------------------------------- */
 
 static void end_order(cake_registers_t *registers, int err)
 {
@@ -198,7 +147,7 @@ static void step(void *arg)
     if (keeper->is_busy || cake__registers_refusal(registers) == CAKE_EDUPLICATE)
         return;
     if (configuration->new != 0) {
-        keeper->is_busy = keeper->order != NULL || decides(registers);
+        keeper->is_busy = keeper->order != NULL || cake__is_coordinator(registers);
         if (keeper->is_busy && keeper->moving.epoch == configuration->epoch && keeper->moving.is_done)
             propose(registers, cake__configuration_final(configuration));
         else if (keeper->is_busy)
@@ -225,42 +174,26 @@ void cake__acceptors_wanted(cake_registers_t *registers)
 void cake__keeper_renew(cake_registers_t *registers)
 {
     cake__keeper_t *keeper = registers->keeper;
-    keeper->calm_ticks = keeper->rivals_met = 0;
+    keeper->rivals_met = 0;
+    keeper->copy.read_ns = 0;
     cake__repair_reset(registers);
-    memset(keeper->away_ticks, 0, sizeof keeper->away_ticks);
-    memset(keeper->lost_ticks, 0, sizeof keeper->lost_ticks);
+    cake__choice_renew(registers);
     cake__timer_arm_ms(registers->env, &keeper->step, 0);
 }
 
 /* ---- ticks ------------------------------------------------------------------------------------------------------- */
 
-static void count_while(unsigned *ticks, bool holds)
+/* The members, the configuration or the record have changed. */
+static void renew(void *arg)
 {
-    *ticks = !holds ? 0 : *ticks + (*ticks < CAKE__AWAY_TICKS);
-}
-
-static void count_ticks(cake_registers_t *registers)
-{
-    const cake__configuration_t *configuration = cake__configuration(registers);
+    cake_registers_t *registers = arg;
     cake__keeper_t *keeper = registers->keeper;
-    for (size_t i = 0; i < registers->node->told_count; i++) {
-        const cake_member_t *member = &registers->node->told[i].member;
-        cake__stance_t stance;
-        bool is_there = cake__stance_of(registers, member->node_id, &stance);
-        cake__register_peer_t *peer = cake__register_peer(registers, member->node_id);
-        if (peer != NULL) {
-            count_while(&peer->up_ticks, is_there && peer->generation == member->generation);
-            peer->generation = member->generation;
-        }
-    }
-    count_while(&keeper->calm_ticks, true);
-    for (unsigned i = 0; i < configuration->count; i++) {
-        bool is_away = (keeper->alive >> i & 1) == 0;
-        count_while(&keeper->away_ticks[i], is_away);
-        count_while(&keeper->lost_ticks[i],
-                    (keeper->lost >> i & 1) != 0 ||
-                        (is_away && cake__is_forgotten(registers, configuration->voters[i].node_id)));
-    }
+    cake__view_renew(registers);
+    cake__record_hear(registers);
+    if (!keeper->leaving.timer.is_armed)
+        cake__timer_arm_ms(registers->env, &keeper->leaving.timer, 0);
+    if (!keeper->step.is_armed && cake__configuration(registers)->set != 0)
+        cake__timer_arm_ms(registers->env, &keeper->step, 0);
 }
 
 static void tick(void *arg)
@@ -268,7 +201,10 @@ static void tick(void *arg)
     cake_registers_t *registers = arg;
     cake__timer_arm_ms(registers->env, &registers->keeper->tick, cake__keeper_tick_ms(registers));
     cake__view_renew(registers);
-    count_ticks(registers);
+    cake__record_hear(registers);
+    cake__choice_tick(registers);
+    if (!registers->keeper->leaving.timer.is_armed)
+        cake__departures_advance(registers);
     cake__keys_tick(registers);
     cake__chores_tick(registers);
     if (!registers->keeper->step.is_armed)
@@ -284,7 +220,8 @@ static void on_member(void *arg, cake_membership_kind_t kind, const cake_member_
 int cake__keeper_start(cake_registers_t *registers)
 {
     cake__keeper_t *keeper = registers->keeper;
-    keeper->renew = CAKE_DEFERRED_INIT(cake__view_renew, registers);
+    keeper->renew = CAKE_DEFERRED_INIT(renew, registers);
+    keeper->leaving.timer = CAKE_TIMER_INIT(cake__departures_advance, registers);
     keeper->tick = CAKE_TIMER_INIT(tick, registers);
     keeper->step = CAKE_TIMER_INIT(step, registers);
     cake__repair_reset(registers);
@@ -300,11 +237,7 @@ void cake__keeper_stop(cake_registers_t *registers)
     ops->defer_cancel(registers->env, &keeper->renew);
     ops->timer_cancel(registers->env, &keeper->tick);
     ops->timer_cancel(registers->env, &keeper->step);
+    ops->timer_cancel(registers->env, &keeper->leaving.timer);
     if (keeper->order != NULL)
         end_order(registers, CAKE_ECLOSED);
-}
-
-cake__wanted_t cake__acceptors_at_once(cake_registers_t *registers)
-{
-    return choose(registers, true);
 }

@@ -11,14 +11,13 @@
 
 #include "register/link.h"
 #include "register/repair.h"
+#include "register/voters.h"
 
 /* Waits are counted in ticks, not by a clock: a node that was paused has not watched anybody meanwhile. */
 #define CAKE__PATIENCE_TICKS 60u
-#define CAKE__RESCUE_TICKS   3u /* This replaces CAKE__FIT_TICKS after a rescue. */
-#define CAKE__FIT_TICKS      (10 * CAKE__PATIENCE_TICKS)
-#define CAKE__AWAY_TICKS     (30 * CAKE__PATIENCE_TICKS)
 
 #define CAKE__SUCCESSOR_NAME_LEN 14u
+#define CAKE__GROUPS_KEY         "datacake.groups" /* A node with groups publishes this name. */
 
 typedef struct cake__wanted {
     cake__seat_t voters[CAKE__ACCEPTORS_MAX];
@@ -61,6 +60,23 @@ typedef struct cake__moving {
     cake__load_t loads[CAKE__VOTERS_MAX];
 } cake__moving_t;
 
+typedef struct cake__choice {
+    unsigned calm_ticks; /* This counts the ticks since the configuration changed. */
+    unsigned away_ticks[CAKE__VOTERS_MAX], lost_ticks[CAKE__VOTERS_MAX];
+    uint64_t joint_epoch; /* This is the latest joint epoch that the node has seen. */
+    unsigned count;       /* This is the number of voters after the latest change. */
+    /* If that change added no voter, it may have left nodes out deliberately. The hold lasts while the record has the
+     * same counts. */
+    bool is_held;
+    unsigned held_ticks, held_counts;
+} cake__choice_t;
+
+typedef struct cake__leaving {
+    cake_timer_t timer;
+    bool has_no_replicas; /* The groups have reported that. */
+    bool has_left;
+} cake__leaving_t;
+
 typedef struct cake__keeper {
     cake_watch_t *membership;
     cake_deferred_t renew;
@@ -69,8 +85,9 @@ typedef struct cake__keeper {
 
     cake_timer_t tick, step;
     bool is_wanted, is_busy;
-    unsigned calm_ticks; /* This counts the ticks since the configuration changed. */
-    unsigned away_ticks[CAKE__VOTERS_MAX], lost_ticks[CAKE__VOTERS_MAX];
+    cake__record_copy_t copy;
+    cake__choice_t choice;
+    cake__leaving_t leaving;
     cake__order_t *order;
     uint64_t proposed_epoch;
     unsigned rivals_met; /* tries to form a set that were refused */
@@ -120,13 +137,13 @@ bool cake__forming_is_due(cake_registers_t *registers);
 void cake__forming_begin(cake_registers_t *registers, const cake__wanted_t *wanted);
 void cake__moving_page(cake_registers_t *registers);
 
-/* choice.c: who the acceptors should be. Pure. */
-typedef struct cake__nominee {
-    cake__seat_t voter;
-    const char *data_center;
-    enum { CAKE__NOMINEE_STAYS, CAKE__NOMINEE_IS_FIT, CAKE__NOMINEE_MAY_GO } as; /* the first and last are acceptors */
-} cake__nominee_t;
+/* choice.c decides which nodes should vote. A result with the count 0 means that nothing is to be done. */
+bool cake__is_coordinator(const cake_registers_t *registers);
+cake__wanted_t cake__choose_voters(cake_registers_t *registers);
+void cake__choice_tick(cake_registers_t *registers);
+void cake__choice_renew(cake_registers_t *registers); /* The configuration has changed. */
 
-cake__wanted_t cake__choose_acceptors(const cake__nominee_t *nominees, size_t count);
+/* departure.c carries out the departures of the record. The function is also the callback of its own timer. */
+void cake__departures_advance(void *arg);
 
 #endif

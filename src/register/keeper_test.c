@@ -55,7 +55,6 @@ static void first_uses_at_once_form_one_set(void **state)
         int winners = 0;
         voting_begin(&voting, count, centers);
         pass_ms(&voting, 2 * PATIENCE_MS);
-        assert_int_equal(state_of(&voting, 1).set, 0);
         for (int id = 1; id <= count; id++)
             put_later(&voting, id, cake_key_str("a"), &winners);
         pass_ms(&voting, 2000);
@@ -95,7 +94,7 @@ static void nothing_is_formed_while_a_replica_is_missing(void **state)
     voting_begin(&voting, 4, NULL);
     crash(&voting, 4);
     pass_ms(&voting, 20 * 60000); /* gossip has forgotten it */
-    assert_refused(&voting, 1, CAKE_ENOTENOUGHNODES, "node 4 is unreachable and may already");
+    assert_refused(&voting, 1, CAKE_ENOTENOUGHNODES, "waiting for node 4");
     assert_int_equal(cake_store_forget(voting.cluster.members[1].store, 4), 0);
     pass_ms(&voting, PATIENCE_MS);
     assert_acceptors(&voting, 2, "123");
@@ -175,6 +174,7 @@ static void of_two_sets_that_meet_the_later_stops(void **state)
     assert_int_equal(change_to(&voting, 1, "13"), CAKE_ENOTENOUGHNODES);
     assert_int_equal(change_to(&voting, 1, "12"), 0);
     assert_int_equal(change_to(&voting, 3, "3"), 0);
+    pass_ms(&voting, 1000);
     cluster_cut_off(&voting.cluster, 3, false);
     pass_ms(&voting, 30000);
     assert_int_equal(put_if(&voting, 1, "a", "earlier", 0, NULL), 0);

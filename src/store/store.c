@@ -24,6 +24,7 @@
 #include "store/replicas/join.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/registry.h"
+#include "store/replicas/retire.h"
 #include "store/replicas/settle.h"
 #include "store/sending/distributor.h"
 #include "store/sending/origin.h"
@@ -119,6 +120,8 @@ static int call_path(cake_store_t *store, uint16_t node_id, const char *path, co
         return CAKE_ECLOSED;
     if (cake_node_is_duplicate(store->node))
         return CAKE_EDUPLICATE;
+    if (store->is_retired)
+        return CAKE_ENOTJOINED;
     int err = cake_node_channel(store->node, node_id, &channel);
     if (err != 0)
         return err;
@@ -180,6 +183,7 @@ static void free_store(cake_store_t *store)
     cake__servings_free(store);
     cake__watches_free(store);
     cake__leases_free(store);
+    cake__retirement_free(store);
     for (size_t cursor = 0; (keyspace = cake__map_next(&store->documents->keyspaces, &cursor)) != NULL;)
         cake__keyspace_free(keyspace);
     cake__map_free(&store->documents->keyspaces);
@@ -451,6 +455,8 @@ static int on_own_meta(void *arg, cake_slice_t name, cake_slice_t value)
         opening->err = cake__join_load(store, value);
     else if (cake__slice_equal(name, cake__slice_str("clock")))
         opening->err = load_clock_bound(store, value);
+    else if (cake__slice_equal(name, cake__slice_str(CAKE__RETIRED_META)))
+        opening->err = cake__retirement_refuse(store);
     return opening->err;
 }
 

@@ -100,6 +100,8 @@ struct cake_store {
     uint64_t refused_stamp_ns; /* when one was last refused while this node led; 0: never (stamps.h) */
     bool was_behind;           /* its time of day, when a peer last told its own */
     bool is_confirmed;         /* its time of day: most replicas have agreed in this run (stamps.h) */
+    bool is_retiring;          /* The store rejects writes, because its node is leaving the cluster. */
+    bool is_retired;           /* The store no longer calls other nodes. */
     cake_store_stats_t stats;
     cake__callers_t callers; /* calls under way on threads of the application */
     uint32_t borrowers;      /* open types and Redis servers; only the loop changes it */
@@ -124,7 +126,8 @@ struct cake_store {
     struct cake__wants *wants;
     struct cake__servings *servings;
     struct cake__watching *watching;
-    struct cake__ending *ending; /* store.c */
+    struct cake__retirement *retirement; /* This is NULL unless the node is leaving (replicas/retire.h). */
+    struct cake__ending *ending;         /* store.c */
 };
 
 static inline void cake__store_lend(cake_store_t *store)

@@ -206,6 +206,7 @@ static int open_registers(server_t *server)
     options.timeout_ms = server->timeout_ms;
     options.is_manual = server->has_manual_acceptors;
     options.patience_ms = server->patience_s * 1000;
+    options.replace_after_ms = server->replace_after_s * 1000;
     options.place = place.number;
     err = cake_registers_open(server->node, server->storage, &options, &server->registers);
     if (err != 0)

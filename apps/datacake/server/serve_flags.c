@@ -69,8 +69,10 @@ const flag_t serve_flags[] = {
      "auto or manual. Selects how the acceptors, the nodes that store registers, are chosen and replaced. With manual, "
      "you do that with datacake acceptors --set. Default: auto."},
     {"acceptors-patience-s", "N",
-     "How long to wait before replacing an acceptor that has lost its data, in seconds. An acceptor that is only down "
-     "is replaced after 30 times as long. Default: 60."},
+     "Selects the timers of version 0.3.0 for the registers: an acceptor that has lost its data is replaced after this "
+     "many seconds, and an acceptor that is only down after 30 times as long. Default: not set."},
+    {"replace-after", "SECONDS",
+     "How long a node may be unreachable before its votes move to another node. Default: 300."},
     {"max-memory-mib", "N",
      "The maximum total size of keys and values, in MiB. Requires --storage memory. Default: no limit."},
     {"max-process-memory-mib", "N",

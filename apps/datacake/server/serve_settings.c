@@ -52,6 +52,7 @@ static int read_numbers(server_t *server)
         args_number(args, "max-body-mib", 4, 1u << 20, &server->max_body_mib) != 0 ||
         args_number(args, "max-connections", 1, 1u << 20, &server->max_connections) != 0 ||
         args_number(args, "acceptors-patience-s", 1, 86400, &server->patience_s) != 0 ||
+        args_number(args, "replace-after", 1, 31536000, &server->replace_after_s) != 0 ||
         args_number(args, "bootstrap-expect", 0, UINT16_MAX, &server->bootstrap_expect) != 0 ||
         args_number(args, "max-tombstones", 1, UINT64_C(1) << 40, &server->max_tombstones) != 0 ||
         args_number(args, "idle-s", 1, 3600, &server->idle_s) != 0 ||

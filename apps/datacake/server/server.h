@@ -32,6 +32,7 @@ typedef struct server {
     unsigned max_workers;
     bool has_manual_acceptors;
     uint64_t patience_s, max_tombstones; /* 0: the default */
+    uint64_t replace_after_s;            /* 0: the default */
     uint64_t bootstrap_expect;           /* as in cake_node_config_t */
     http_t *http;
     diagnosis_t diagnosis;

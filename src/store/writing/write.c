@@ -633,7 +633,9 @@ static void on_posted(void *arg)
         fail(write, cake__store_is_stopping(store) ? CAKE_ECLOSED : CAKE_EDUPLICATE);
         return;
     }
-    if (!cake__writes_may_begin(store, write->level)) {
+    if (store->is_retiring) {
+        fail(write, CAKE_ENOTJOINED);
+    } else if (!cake__writes_may_begin(store, write->level)) {
         write->phase = CAKE__WRITE_HELD;
         store->env->ops->timer_arm(store->env, &write->timer, write->deadline_ns);
     } else {

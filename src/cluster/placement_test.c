@@ -1,0 +1,477 @@
+/* These tests remove nodes and change replica counts in simulated clusters. ctest: no-tsan: one thread */
+#include "cluster/cluster.h"
+#include "group/cluster_test.h"
+#include "group/placement.h"
+
+#define DATABASE CAKE__DATABASE_GROUP
+
+static cake_registers_t *registers_on(test_cluster_t *test, int id)
+{
+    return test->voting.nodes[id].registers;
+}
+
+static cake_node_t *node_of(test_cluster_t *test, int id)
+{
+    return test->voting.cluster.members[id].node;
+}
+
+static void add_node(test_cluster_t *test, int id)
+{
+    if (id > test->voting.cluster.count)
+        cluster_add(&test->voting.cluster);
+    cluster_start(&test->voting.cluster, id);
+    open_registers(&test->voting, id);
+    open_groups(test, id);
+}
+
+/* The nodes have the default timers, the database, and the group "g" if they are enough. */
+static void open_cluster(test_cluster_t *test, int count)
+{
+    const cake_group_options_t options = {sizeof options, .min_replicas = 1};
+    cake_group_t *group;
+    test->voting.options.size = sizeof test->voting.options;
+    cluster_open(&test->voting.cluster, count, 1, NULL);
+    for (int id = 1; id <= count; id++) {
+        open_registers(&test->voting, id);
+        open_groups(test, id);
+    }
+    wait_ms(test, 4000);
+    for (int i = 0; i < 2; i++) {
+        const char *name = i == 0 ? DATABASE : "g";
+        cake_doc_t *result;
+        assert_int_equal(cake_group_open(test->nodes[1].groups, name, "tally", &options, &group), 0);
+        assert_int_equal(number_of(cake_group_submit(group, "add", 3, &result), &result), 1);
+    }
+    wait_ms(test, 2000);
+}
+
+/* The set has bit N for node N. */
+static unsigned set_of(const char *digits)
+{
+    unsigned set = 0;
+    for (; *digits != 0; digits++)
+        set |= 1u << (*digits - '0');
+    return set;
+}
+
+/* Returns the voters according to the group's leader, whose members must all vote. */
+static unsigned group_voters(test_cluster_t *test, const char *name)
+{
+    unsigned set = 0;
+    for (int id = 1; id <= CLUSTER_MAX; id++) {
+        cake_groups_t *groups = test->nodes[id].groups;
+        const cake_group_t *group = groups == NULL ? NULL : cake__map_get(&groups->by_name, cake__slice_str(name));
+        if (group == NULL || group->replica == NULL || !cake__replica_leads(group->replica))
+            continue;
+        const cake__raft_config_t *config = &group->replica->raft.config;
+        assert_int_equal(__builtin_popcount(config->old_voters & config->new_voters), config->count);
+        for (unsigned i = 0; i < config->count; i++)
+            set |= 1u << cake__raft_node_of(config->members[i].id);
+    }
+    return set;
+}
+
+static unsigned register_voters(test_cluster_t *test, int id)
+{
+    const cake_registers_state_t state = state_of(&test->voting, id);
+    unsigned set = 0;
+    for (size_t i = 0; i < state.count; i++) {
+        assert_false(state.acceptors[i].is_lost || state.acceptors[i].is_joining || state.acceptors[i].is_leaving);
+        set |= 1u << state.acceptors[i].node_id;
+    }
+    return set;
+}
+
+static void assert_voters(test_cluster_t *test, const char *digits)
+{
+    assert_int_equal(register_voters(test, digits[0] - '0'), set_of(digits));
+    assert_int_equal(group_voters(test, DATABASE), set_of(digits));
+}
+
+typedef struct {
+    int err;
+    bool is_done;
+    cake_cluster_outcome_t outcome;
+} operated_t;
+
+static void on_operated(int err, const cake_cluster_outcome_t *outcome, void *arg)
+{
+    *(operated_t *)arg = (operated_t){err, true, *outcome};
+}
+
+static void start(test_cluster_t *test, int id, cake_cluster_operation_t operation, operated_t *operated)
+{
+    operation.size = sizeof operation;
+    operation.timeout_ms = operation.timeout_ms != 0 ? operation.timeout_ms : 30000;
+    *operated = (operated_t){.is_done = false};
+    assert_int_equal(cake_cluster_operate_async(node_of(test, id), &operation, on_operated, operated), 0);
+}
+
+static void await(test_cluster_t *test, const operated_t *operated)
+{
+    while (!operated->is_done)
+        wait_ms(test, 50);
+}
+
+static bool expect(test_cluster_t *test, int id, cake_cluster_operation_t operation, int err, const char *words)
+{
+    operated_t operated;
+    start(test, id, operation, &operated);
+    await(test, &operated);
+    if (operated.err != err || strstr(operated.outcome.message, words) == NULL)
+        fail_msg("expected \"%s\", but got %s: %s", words, cake_err_name(operated.err), operated.outcome.message);
+    return operated.outcome.needs_confirm;
+}
+
+static cake_cluster_operation_t forget(int id, bool confirm)
+{
+    return (cake_cluster_operation_t){.action = CAKE_CLUSTER_FORGET, .node_id = (uint16_t)id, .confirm = confirm};
+}
+
+static cake_cluster_operation_t drain(int id, bool confirm)
+{
+    cake_cluster_operation_t operation = forget(id, confirm);
+    operation.drain = true;
+    return operation;
+}
+
+static cake_cluster_operation_t replicas(uint32_t count, const char *group)
+{
+    return (cake_cluster_operation_t){.action = CAKE_CLUSTER_REPLICAS, .count = count, .group = group};
+}
+
+static void kill_node(test_cluster_t *test, int id)
+{
+    crash_node(test, id);
+    wait_ms(test, 20000);
+}
+
+static void wipe_node(test_cluster_t *test, int id)
+{
+    member_t *member = &test->voting.cluster.members[id];
+    crash_node(test, id);
+    lose_disk(&test->voting, id);
+    disk_lose(&test->nodes[id].wal);
+    disk_lose(&test->nodes[id].snapshots);
+    cake_storage_close(member->storage);
+    assert_int_equal(cake_memory_open(&member->storage), 0);
+}
+
+static uint64_t store_replicas(test_cluster_t *test, int id)
+{
+    cake_store_stats_t stats;
+    assert_int_equal(cake_store_stats(test->voting.cluster.members[id].store, &stats), 0);
+    return stats.replicas;
+}
+
+/* ---- Timers ------------------------------------------------------------------------------------------------------ */
+
+static void a_lost_disk_is_replaced_immediately_and_a_silent_node_later(void **state)
+{
+    test_cluster_t test = {.voting.options.replace_after_ms = 60000};
+    open_cluster(&test, 5);
+    assert_voters(&test, "123");
+    wipe_node(&test, 2);
+    add_node(&test, 2);
+    wait_ms(&test, 8000);
+    assert_voters(&test, "123");
+    assert_true(cake__voter_facts(registers_on(&test, 2)).is_voter);
+    crash_node(&test, 1);
+    wait_ms(&test, 55000);
+    assert_voters(&test, "231");
+    wait_ms(&test, 20000);
+    assert_voters(&test, "234");
+    assert_int_equal(stats_on(&test, 5).replicas, (group_voters(&test, "g") >> 5) & 1);
+    test_close(&test);
+}
+
+static void a_node_with_only_registers_votes_late(void **state)
+{
+    test_cluster_t test = {.voting.options.replace_after_ms = 60000};
+    open_cluster(&test, 2);
+    member_t *member = &test.voting.cluster.members[3];
+    cluster_add(&test.voting.cluster);
+    cluster_start(&test.voting.cluster, 3);
+    assert_int_equal(cake_store_close(member->store), 0);
+    member->store = NULL;
+    open_registers(&test.voting, 3);
+    wait_ms(&test, 50000);
+    assert_voters(&test, "12");
+    assert_false(cake__voter_facts(registers_on(&test, 3)).awaits_vote);
+    wait_ms(&test, 20000);
+    assert_int_equal(register_voters(&test, 1), set_of("123"));
+    test_close(&test);
+}
+
+static void nodes_that_an_order_has_left_out_return_late(void **state)
+{
+    test_cluster_t test = {.voting.options.replace_after_ms = 60000};
+    open_cluster(&test, 3);
+    assert_int_equal(change_to(&test.voting, 3, "2"), 0);
+    wait_ms(&test, 50000);
+    assert_int_equal(register_voters(&test, 1), set_of("2"));
+    assert_int_equal(group_voters(&test, DATABASE), set_of("123"));
+    wait_ms(&test, 20000);
+    assert_voters(&test, "123");
+    test_close(&test);
+}
+
+static void the_database_follows_an_order(void **state)
+{
+    test_cluster_t test = {0};
+    open_cluster(&test, 5);
+    assert_int_equal(change_to(&test.voting, 1, "345"), 0);
+    wait_ms(&test, 10000);
+    assert_voters(&test, "345");
+    test_close(&test);
+}
+
+/* Only nodes 3 to 5 have groups when the database is created, as can happen in version 0.3.0. */
+static void the_registers_first_move_to_the_database(void **state)
+{
+    test_cluster_t test = {.voting.options.size = sizeof test.voting.options};
+    cluster_open(&test.voting.cluster, 5, 1, NULL);
+    for (int id = 1; id <= 5; id++) {
+        open_registers(&test.voting, id);
+        if (id >= 3)
+            open_groups(&test, id);
+    }
+    wait_ms(&test, 40000);
+    assert_int_equal(register_voters(&test, 1), set_of("123"));
+    assert_int_equal(add_to(&test, 3, DATABASE), 1);
+    open_groups(&test, 1);
+    wait_ms(&test, 10000);
+    assert_voters(&test, "345");
+    test_close(&test);
+}
+
+/* ---- Removing ---------------------------------------------------------------------------------------------------- */
+
+static void the_votes_of_a_forgotten_node_move(void **state)
+{
+    for (int is_released = 0; is_released <= 1; is_released++) {
+        test_cluster_t test = {0};
+        open_cluster(&test, 4);
+        const int gone = __builtin_ctz(group_voters(&test, "g") & set_of("23"));
+        expect(&test, 1, forget(gone, false), CAKE_ECONFLICT, "stop it first, or add --drain");
+        expect(&test, 1, forget(7, false), CAKE_ENOTFOUND, "there is no such replica");
+        kill_node(&test, gone);
+        if (is_released) {
+            assert_int_equal(cake_store_forget(test.voting.cluster.members[4].store, (uint16_t)gone), 0);
+            wait_ms(&test, 5000);
+        } else {
+            expect(&test, 4, forget(gone, false), 0, "was removed from the cluster");
+        }
+        assert_voters(&test, gone == 2 ? "413" : "412");
+        assert_int_equal(group_voters(&test, "g"), set_of("1234") & ~(1u << gone));
+        kill_node(&test, 1);
+        assert_int_equal(add_to(&test, 4, DATABASE), 2);
+        test_close(&test);
+    }
+}
+
+static void a_stopped_node_shrinks_the_quorums_only_with_confirm(void **state)
+{
+    test_cluster_t test = {0};
+    open_cluster(&test, 3);
+    kill_node(&test, 3);
+    expect(&test, 2, forget(3, false), 0, "repeat with --confirm");
+    wait_ms(&test, 400000);
+    assert_int_equal(store_replicas(&test, 1), 2);
+    assert_voters(&test, "123");
+    expect(&test, 2, forget(3, true), 0, "node 3 was removed");
+    assert_voters(&test, "21");
+    assert_int_equal(group_voters(&test, "g"), set_of("12"));
+    restart_node(&test, 3);
+    wait_ms(&test, 10000);
+    assert_voters(&test, "123");
+    assert_int_equal(cake__record(registers_on(&test, 2))->count, 0);
+    test_close(&test);
+}
+
+static void without_a_majority_only_the_store_changes(void **state)
+{
+    test_cluster_t test = {0};
+    open_cluster(&test, 3);
+    kill_node(&test, 3);
+    expect(&test, 1, drain(2, true), CAKE_ENOTENOUGHNODES, "would have no majority without node 2");
+    kill_node(&test, 2);
+    expect(&test, 1, forget(3, true), 0, "datacake recover");
+    expect(&test, 1, replicas(1, NULL), CAKE_ENOTENOUGHNODES, "datacake recover");
+    assert_int_equal(store_replicas(&test, 1), 2);
+    assert_int_equal(register_voters(&test, 1), set_of("123"));
+    test_close(&test);
+}
+
+static void a_cluster_grows_from_one_node_to_five_and_back(void **state)
+{
+    test_cluster_t test = {0};
+    open_cluster(&test, 1);
+    assert_int_equal(put_if(&test.voting, 1, "a", "kept", 0, NULL), 0);
+    expect(&test, 1, drain(1, true), CAKE_ENOTENOUGHNODES, "would have no majority");
+    add_node(&test, 2);
+    add_node(&test, 3);
+    wait_ms(&test, 8000);
+    assert_voters(&test, "123");
+    expect(&test, 1, replicas(5, NULL), CAKE_ENOTENOUGHNODES, "only 3 can vote");
+    add_node(&test, 4);
+    add_node(&test, 5);
+    wait_ms(&test, 8000);
+    assert_voters(&test, "123");
+    expect(&test, 4, replicas(5, NULL), 0, "the replica count is 5");
+    assert_voters(&test, "45123");
+    expect(&test, 2, replicas(3, NULL), 0, "the replica count is 3");
+    assert_voters(&test, "213");
+    for (int id = 1; id <= 4; id++) {
+        if (id >= 3)
+            assert_true(expect(&test, 5, drain(id, false), CAKE_ECONFLICT, "repeat with --confirm"));
+        expect(&test, id == 2 ? id : 5, drain(id, id >= 3), 0, "was removed from the cluster");
+        kill_node(&test, id);
+        assert_int_equal(store_replicas(&test, 5), 5 - id);
+        assert_voters(&test, id == 1 ? "234" : "12345" + id);
+    }
+    assert_int_equal(group_voters(&test, "g"), set_of("5"));
+    assert_int_equal(add(&test, 5), 2);
+    assert_int_equal(add_to(&test, 5, DATABASE), 2);
+    assert_register(&test.voting, 5, "a", "kept");
+    test_close(&test);
+}
+
+static void a_drained_node_delivers_its_writes_and_never_returns(void **state)
+{
+    test_cluster_t test = {0};
+    open_cluster(&test, 4);
+    member_t *members = test.voting.cluster.members;
+    refusing_t refusing[4];
+    for (int id = 1; id <= 3; id++)
+        refuse_documents(members[id].storage, &refusing[id], CAKE_EIO);
+    assert_int_equal(put_text(&test.voting.cluster, 4, "a", "x", CAKE_NONE), 0);
+    expect(&test, 1, drain(4, false), CAKE_ETIMEDOUT, "waiting for node 4 to deliver its writes");
+    assert_true(cake__voter_facts(registers_on(&test, 4)).is_draining);
+    assert_int_equal(put_text(&test.voting.cluster, 4, "a", "x", CAKE_NONE), CAKE_ENOTJOINED);
+    kill_node(&test, 4);
+    expect(&test, 1, drain(4, false), CAKE_ETIMEDOUT, "may have undelivered writes");
+    restart_node(&test, 4);
+    wait_ms(&test, 20000);
+    for (int id = 1; id <= 3; id++)
+        refusing[id].err = 0;
+    wait_ms(&test, 60000);
+    assert_true(cake__voter_facts(registers_on(&test, 4)).is_removed);
+    assert_int_equal(store_replicas(&test, 2), 3);
+    assert_text(&test.voting.cluster, 2, "a", "x");
+    refuse_documents(members[4].storage, &refusing[0], 0);
+    refusing[0].ops.close = keep_open;
+    assert_int_equal(cake_groups_close(test.nodes[4].groups), 0);
+    assert_int_equal(cake_registers_close(registers_on(&test, 4)), 0);
+    assert_int_equal(cake_store_close(members[4].store), 0);
+    assert_int_equal(cake_store_open(members[4].node, members[4].storage, NULL, &members[4].store), CAKE_ENOTJOINED);
+    refusing[0].inner->close(members[4].storage);
+    test_close(&test);
+}
+
+/* ---- Replica counts ---------------------------------------------------------------------------------------------- */
+
+static void a_group_keeps_its_own_count(void **state)
+{
+    test_cluster_t test = {0};
+    open_cluster(&test, 5);
+    expect(&test, 1, replicas(0, NULL), CAKE_EINVAL, "1 to 7");
+    expect(&test, 1, replicas(5, DATABASE), CAKE_EINVAL, "omit the group");
+    expect(&test, 1, replicas(5, "h"), CAKE_ENOTFOUND, "there is no group h");
+    expect(&test, 1, replicas(7, "g"), CAKE_ENOTENOUGHNODES, "fewer than 7 nodes");
+    expect(&test, 1, replicas(5, "g"), 0, "of group g is 5");
+    assert_int_equal(group_voters(&test, "g"), set_of("12345"));
+    assert_voters(&test, "123");
+    expect(&test, 2, replicas(1, "g"), 0, "of group g is 1");
+    expect(&test, 2, replicas(1, NULL), 0, "the replica count is 1");
+    const uint64_t epoch = state_of(&test.voting, 1).epoch;
+    for (int id = 1; id <= 5; id++)
+        crash_node(&test, id);
+    for (int id = 5; id >= 1; id--)
+        add_node(&test, id);
+    wait_ms(&test, 20000);
+    assert_int_equal(__builtin_popcount(group_voters(&test, "g")), 1);
+    assert_voters(&test, "1");
+    assert_int_equal(state_of(&test.voting, 1).epoch, epoch);
+    assert_int_equal(add(&test, 3), 2);
+    test_close(&test);
+}
+
+/* ---- Rivals and crashes ------------------------------------------------------------------------------------------ */
+
+static void two_operators_do_not_share_one_successor(void **state)
+{
+    test_cluster_t test = {0};
+    operated_t first, second;
+    open_cluster(&test, 4);
+    start(&test, 1, drain(2, false), &first);
+    start(&test, 4, drain(3, false), &second);
+    await(&test, &first);
+    await(&test, &second);
+    assert_int_equal(first.err + second.err, CAKE_ECONFLICT);
+    assert_true(first.outcome.needs_confirm || second.outcome.needs_confirm);
+    assert_voters(&test, first.err == 0 ? "134" : "124");
+    test_close(&test);
+}
+
+static void of_two_counts_one_wins(void **state)
+{
+    test_cluster_t test = {0};
+    operated_t first, second;
+    open_cluster(&test, 5);
+    start(&test, 2, replicas(5, NULL), &first);
+    start(&test, 4, replicas(1, NULL), &second);
+    await(&test, &first);
+    await(&test, &second);
+    wait_ms(&test, 5000);
+    assert_int_equal(first.err + second.err, CAKE_ECONFLICT);
+    assert_voters(&test, first.err == 0 ? "12345" : "1");
+    test_close(&test);
+}
+
+/* Node 1 is the coordinator, node 2 is being drained, and node 4 runs the operation and is the successor. */
+static void a_drain_resumes_after_any_crash(void **state)
+{
+    for (int round = 0; round < 27; round++) {
+        test_cluster_t test = {0};
+        operated_t operated;
+        const int victim = 1 << (round % 3);
+        open_cluster(&test, 4);
+        start(&test, 4, drain(2, false), &operated);
+        wait_ms(&test, 40u + (uint64_t)(round / 3 * (round / 3)) * 30u);
+        const bool has_left = test.voting.cluster.members[2].store->is_retired;
+        crash_node(&test, victim);
+        if (victim != 2 || !has_left)
+            add_node(&test, victim);
+        wait_ms(&test, 30000);
+        if (cake__record(registers_on(&test, 3))->count == 0)
+            expect(&test, 3, drain(2, false), 0, "node 2 was removed");
+        wait_ms(&test, 10000);
+        assert_voters(&test, "134");
+        assert_int_equal(group_voters(&test, "g"), set_of("134"));
+        assert_int_equal(store_replicas(&test, 3), 3);
+        assert_int_equal(add_to(&test, 3, DATABASE), 2);
+        test_close(&test);
+    }
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(a_lost_disk_is_replaced_immediately_and_a_silent_node_later),
+        cmocka_unit_test(a_node_with_only_registers_votes_late),
+        cmocka_unit_test(nodes_that_an_order_has_left_out_return_late),
+        cmocka_unit_test(the_database_follows_an_order),
+        cmocka_unit_test(the_registers_first_move_to_the_database),
+        cmocka_unit_test(the_votes_of_a_forgotten_node_move),
+        cmocka_unit_test(a_stopped_node_shrinks_the_quorums_only_with_confirm),
+        cmocka_unit_test(without_a_majority_only_the_store_changes),
+        cmocka_unit_test(a_cluster_grows_from_one_node_to_five_and_back),
+        cmocka_unit_test(a_drained_node_delivers_its_writes_and_never_returns),
+        cmocka_unit_test(a_group_keeps_its_own_count),
+        cmocka_unit_test(two_operators_do_not_share_one_successor),
+        cmocka_unit_test(of_two_counts_one_wins),
+        cmocka_unit_test(a_drain_resumes_after_any_crash),
+    };
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}

@@ -1,0 +1,22 @@
+/* roll.h declares the roll call, by which an operation learns the members of the groups on all live nodes. */
+#ifndef CAKE_CLUSTER_ROLL_H
+#define CAKE_CLUSTER_ROLL_H
+
+#include "cluster/operation.h"
+
+typedef struct cake__roll {
+    cake__operation_t *operation;
+    cake_groups_report_fn fn;
+    uint64_t started_ns; /* This is 0 before the first roll call. */
+    uint16_t silent;     /* This node has not reported its replicas, unless it is 0. */
+} cake__roll_t;
+
+/* Passes each replica whose name starts with the prefix to fn, whose argument is the operation. The roll call is
+ * complete at the operation's next step. */
+void cake__roll_call(cake__roll_t *roll, cake__operation_t *operation, const char *prefix, cake_groups_report_fn fn);
+/* Returns whether the previous roll call is old enough for another one. */
+bool cake__roll_is_due(const cake__roll_t *roll, const cake__operation_t *operation);
+/* Returns whether the member is up, has this kind of state machine, and is not leaving. The registers must be open. */
+bool cake__roll_can_host(const cake__operation_t *operation, const cake_member_t *member, const char *kind);
+
+#endif

@@ -1,0 +1,107 @@
+/* departure.c carries out the departures in the cluster record. A drain has these steps, and resumes after any crash:
+ *
+ *   1. The coordinator and the leaders of the groups move the node's votes (choice.c and group/placement.c).
+ *   2. The node rejects writes, and waits until the other replicas have its documents (store/replicas/retire.h).
+ *   3. The node changes its departure from "draining" to "removed".
+ *   4. The node marks its disk, and leaves the membership.
+ *   5. Any other node removes it from the replicas of the store.
+ *
+ * The coordinator deletes a departure when its node joins again. */
+#include "register/keeper.h"
+#include "register/view.h"
+#include "store/replicas/peers.h"
+#include "store/replicas/retire.h"
+
+#define RETRY_MS 100u
+
+const cake__departure_t *cake__departure_of(const cake_registers_t *registers, uint16_t node_id)
+{
+    const cake__departure_t *departure = cake__record_find(cake__record(registers), node_id);
+    cake__stance_t stance;
+    if (departure == NULL)
+        return NULL;
+    const cake_member_t *member = cake__node_told(registers->node, node_id);
+    const bool has_returned = departure->stage == CAKE__IS_FORGOTTEN ? member != NULL && member->status == CAKE_ALIVE
+                                                                     : cake__stance_of(registers, node_id, &stance) &&
+                                                                           stance.storage != departure->storage;
+    return has_returned ? NULL : departure;
+}
+
+bool cake__is_departing(const cake_registers_t *registers, uint16_t node_id)
+{
+    cake_store_t *store = registers->options.store;
+    const cake__peer_t *peer = store == NULL ? NULL : cake__peer_find(store, node_id);
+    return cake__departure_of(registers, node_id) != NULL || (peer != NULL && cake__peer_is_forgotten(peer));
+}
+
+bool cake__may_shrink(const cake_registers_t *registers, uint16_t node_id)
+{
+    const cake__departure_t *departure = cake__departure_of(registers, node_id);
+    return departure != NULL && departure->may_shrink;
+}
+
+void cake__departure_note_replicas(cake_registers_t *registers, bool has_replicas)
+{
+    registers->keeper->leaving.has_no_replicas = !has_replicas;
+}
+
+static bool holds_votes(cake_registers_t *registers)
+{
+    size_t len = 0;
+    const bool has_groups =
+        cake_node_published(registers->node, registers->node->id, CAKE__GROUPS_KEY, NULL, &len) != CAKE_ENOTFOUND;
+    return cake__own_voter(registers) >= 0 || (has_groups && !registers->keeper->leaving.has_no_replicas);
+}
+
+static void advance_own_departure(cake_registers_t *registers, cake__departure_t departure)
+{
+    cake_store_t *store = registers->options.store;
+    const bool is_retired = store != NULL && store->is_retired;
+    if (!is_retired && (holds_votes(registers) || (store != NULL && !cake__store_deliver(store))))
+        return;
+    if (departure.stage == CAKE__IS_DRAINING) {
+        cake__record_t next = *cake__record(registers);
+        departure.stage = CAKE__IS_REMOVED;
+        (void)cake__record_put(&next, departure);
+        cake__record_sync(registers, &next);
+    } else if (store == NULL || cake__store_retire(store)) {
+        registers->keeper->leaving.has_left = true;
+        cake__log(registers->node->log, CAKE_LOG_WARN,
+                  "this node has been drained and removed from the cluster: stop it, and delete its data");
+        cake__membership_leave(registers->node);
+    }
+}
+
+/* Returns whether the departure needs another look soon. */
+static bool advance_departure(cake_registers_t *registers, const cake__departure_t *departure)
+{
+    cake_store_t *store = registers->options.store;
+    const cake__peer_t *peer = store == NULL ? NULL : cake__peer_find(store, departure->node_id);
+    if (cake__departure_of(registers, departure->node_id) == NULL) {
+        if (!cake__is_coordinator(registers))
+            return false;
+        cake__record_t next = *cake__record(registers);
+        cake__record_remove(&next, departure->node_id);
+        cake__record_sync(registers, &next);
+        return true;
+    }
+    if (departure->node_id == registers->node->id) {
+        advance_own_departure(registers, *departure);
+        return true;
+    }
+    if (departure->stage == CAKE__IS_REMOVED && peer != NULL && peer->is_replica)
+        (void)cake_store_forget(store, departure->node_id); /* The store refuses while the node is up. */
+    return false;
+}
+
+void cake__departures_advance(void *arg)
+{
+    cake_registers_t *registers = arg;
+    cake__leaving_t *leaving = &registers->keeper->leaving;
+    const cake__record_t *record = cake__record(registers);
+    bool is_unfinished = false;
+    for (unsigned i = 0; i < record->count && !leaving->has_left; i++)
+        is_unfinished |= advance_departure(registers, &record->departures[i]);
+    if (is_unfinished)
+        cake__timer_arm_ms(registers->env, &leaving->timer, RETRY_MS);
+}

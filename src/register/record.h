@@ -1,0 +1,68 @@
+/* record.h declares the cluster record, one register that holds the intents of the operators.
+ *
+ * The record changes only by compare-and-set. A node that has read or written it publishes its copy by gossip, and the
+ * other nodes adopt the latest copy. The coordinator also reads the register regularly, because the writer may have
+ * crashed before it could publish. All functions run on the event loop thread. */
+#ifndef CAKE_REGISTER_RECORD_H
+#define CAKE_REGISTER_RECORD_H
+
+#include "register/registers.h"
+
+#define CAKE__DEPARTURES_MAX 64u
+
+typedef enum cake__departure_stage {
+    CAKE__IS_DRAINING,  /* The node is running, gives up its votes, and then delivers its writes. */
+    CAKE__IS_REMOVED,   /* The node has been drained, and must never use that disk again. */
+    CAKE__IS_FORGOTTEN, /* The node was removed while it was down, and joins again if it returns. */
+} cake__departure_stage_t;
+
+typedef struct cake__departure {
+    uint64_t storage; /* This number identifies the disk of the node's registers, unless the node is forgotten. */
+    cake__departure_stage_t stage;
+    uint16_t node_id;
+    bool may_shrink; /* The node's votes end even if no other node can take them. */
+} cake__departure_t;
+
+typedef struct cake__record {
+    uint8_t replicas;          /* An operator has chosen this number of voters, unless it is 0. */
+    uint8_t database_replicas; /* The database was created with this count. If it is not 0, it follows the voters. */
+    uint8_t count;
+    cake__departure_t departures[CAKE__DEPARTURES_MAX]; /* The oldest departure is first. */
+} cake__record_t;
+
+/* This struct is a node's copy of the record. */
+typedef struct cake__record_copy {
+    cake__record_t record;
+    uint64_t set, rescue; /* Versions are comparable only within one set of voters, and between two rescues. */
+    uint64_t version;
+    uint64_t read_ns; /* This node's latest successful read began at this time, or 0. */
+    unsigned call_count;
+    bool is_known, is_unpublished;
+} cake__record_copy_t;
+
+typedef void (*cake__record_fn)(int err, void *arg);
+
+/* Returns this node's copy, which is empty while the record is unknown. */
+const cake__record_t *cake__record(const cake_registers_t *registers);
+bool cake__record_is_known(const cake_registers_t *registers);
+
+/* Both functions update this node's copy, and then call fn, unless they return an error. */
+int cake__record_read(cake_registers_t *registers, cake__record_fn fn, void *arg);
+/* fn receives CAKE_ECONFLICT if this node's copy was outdated. */
+int cake__record_write(cake_registers_t *registers, const cake__record_t *next, cake__record_fn fn, void *arg);
+/* Reads the record in the background if next is NULL, and otherwise writes it. A running call prevents both. */
+void cake__record_sync(cake_registers_t *registers, const cake__record_t *next);
+/* Adopts the copies that other nodes have published, and discards a copy from before a rescue. */
+void cake__record_hear(cake_registers_t *registers);
+
+/* Returns NULL if the record has no departure of the node. */
+const cake__departure_t *cake__record_find(const cake__record_t *record, uint16_t node_id);
+void cake__record_remove(cake__record_t *record, uint16_t node_id);
+/* A full record drops its oldest finished departure. Returns false if all departures are draining. */
+bool cake__record_put(cake__record_t *record, cake__departure_t departure);
+
+#define CAKE__RECORD_OBSTACLE_BYTES 128u
+/* Returns whether a member is too old to honor the record, and then writes the reason to why. */
+bool cake__record_needs_upgrade(const cake_registers_t *registers, char why[CAKE__RECORD_OBSTACLE_BYTES]);
+
+#endif
