@@ -131,7 +131,8 @@ cake_layer(raft USES base)
 cake_layer(group USES base env hlc gossip rpc node crdt storage store paxos register raft LINKS cake::XXHASH
            TESTS_USE simenv)
 
-cake_layer(cluster HEADERS cluster health USES base env hlc gossip rpc node crdt storage store paxos register raft group
+cake_layer(cluster HEADERS cluster health backup
+           USES base env hlc gossip rpc node crdt storage store paxos register raft group
            TESTS_USE simenv)
 
 cake_layer(users USES base LINKS cake::OPENSSL)
