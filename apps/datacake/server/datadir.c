@@ -131,8 +131,10 @@ void datadir_find_staging(const char *dir, unsigned node_id, char path[DATADIR_S
 
 void datadir_remove_staging(const char *dir, unsigned node_id)
 {
-    char path[DATADIR_STAGING_MAX], draft[DATADIR_STAGING_MAX + sizeof(DATADIR_DRAFT_SUFFIX)];
+    char path[DATADIR_STAGING_MAX], draft[DATADIR_STAGING_MAX + sizeof(DATADIR_PARTS_SUFFIX)];
     datadir_find_staging(dir, node_id, path);
+    snprintf(draft, sizeof(draft), "%s" DATADIR_PARTS_SUFFIX, path);
+    datadir_remove_tree(draft);
     snprintf(draft, sizeof(draft), "%s" DATADIR_DRAFT_SUFFIX, path);
     datadir_remove_tree(draft);
     datadir_remove_tree(path);

@@ -32,6 +32,7 @@
 #define DATADIR_STAGING      "staging"
 #define DATADIR_STAGING_MAX  (DATADIR_PATH_MAX + 32)
 #define DATADIR_DRAFT_SUFFIX ".new"
+#define DATADIR_PARTS_SUFFIX ".parts"
 
 typedef struct datadir_owner {
     unsigned node_id;
@@ -81,7 +82,7 @@ void datadir_remove_tree(const char *path);
 
 /* Returns the path of the node's staging directory. */
 void datadir_find_staging(const char *dir, unsigned node_id, char path[DATADIR_STAGING_MAX]);
-/* Removes the staging directory and its draft. datadir_open does the same, because a crash can leave them behind. */
+/* Removes the staging directory, its draft and its parts. datadir_open does the same, because a crash can leave them. */
 void datadir_remove_staging(const char *dir, unsigned node_id);
 
 #endif
