@@ -28,13 +28,17 @@
 /* This struct describes one item of a request. */
 typedef struct cake__execution {
     void *state;
-    cake_slice_t item;   /* An empty item stands for a call that its node has dropped, and must do nothing. */
-    uint64_t number;     /* The state includes the effects with this number, and all earlier ones. */
-    uint64_t history;    /* This number changes with each rescue or new creation of the group. Until then, it is 0. */
-    size_t batch_bytes;  /* No further item runs once the results and the effects have this size together. */
-    bool is_first;       /* The item is the first one of its request. */
-    bool is_split;       /* The name belongs to two groups, so the item must not write. */
-    bool is_on_worker;   /* The item may take long. If it is postponed nevertheless, it starts over. */
+    cake_slice_t item;  /* An empty item stands for a call that its node has dropped, and must do nothing. */
+    uint64_t number;    /* The state includes the effects with this number, and all earlier ones. */
+    uint64_t history;   /* This number changes with each rescue or new creation of the group. Until then, it is 0. */
+    size_t batch_bytes; /* No further item runs once the results and the effects have this size together. */
+    bool is_first;      /* The item is the first one of its request. */
+    bool is_split;      /* The name belongs to two groups, so the item must not write. */
+    bool is_on_worker;  /* The item may take long. If it is postponed nevertheless, it starts over. */
+    /* If full_disk is set, the effects of the request may add at most room_bytes of data. Deletes are always allowed.
+     * The string is the error for an item that adds more. */
+    const char *full_disk;
+    uint64_t room_bytes;
     cake__buf_t *result; /* The executor appends to this buffer and to the next one. */
     cake__buf_t *effects;
 } cake__execution_t;

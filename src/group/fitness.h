@@ -1,4 +1,5 @@
-/* fitness.h: the conditions under which a node should not lead, as facts for the health report. */
+/* fitness.h: the conditions under which a node should not lead, as facts for the health report. clocks.h and room.h
+ * detect them, and cake__replica_is_fit acts on them. */
 #ifndef CAKE_GROUP_FITNESS_H
 #define CAKE_GROUP_FITNESS_H
 
@@ -20,5 +21,7 @@ typedef struct cake__fitness {
 
 /* Visits all groups of the node, so the call is too slow for each request. It runs on the event loop thread. */
 cake__fitness_t cake__groups_fitness(cake_groups_t *groups);
+/* Lets all replicas react to a change of a clock or a disk. */
+void cake__groups_review_fitness(cake_groups_t *groups);
 
 #endif

@@ -17,6 +17,7 @@ cake__group_peer_t *cake__group_peer_add(cake_groups_t *groups, uint16_t node_id
     *peer = (cake__group_peer_t){.groups = groups,
                                  .node_id = node_id,
                                  .changed_ns = groups->now_ns,
+                                 .room_bytes = UINT64_MAX,
                                  .kinds.alloc = groups->alloc,
                                  .outbox.alloc = groups->alloc};
     if (cake__map_put_u64(&groups->peers->by_id, node_id, peer) != 0) {
@@ -89,15 +90,19 @@ void cake__group_peer_update(cake__group_peer_t *peer)
 void cake__group_peer_encode_heartbeat(const cake__group_peer_t *peer, cake__buf_t *out)
 {
     const cake_groups_t *groups = peer->groups;
-    const cake__group_heartbeat_t heartbeat = {
+    const cake__group_peer_t *self = groups->peers->self;
+    cake__group_heartbeat_t heartbeat = {
         .node_id = groups->node->id,
         .process = cake__node_run(groups->node),
-        .flags = (uint8_t)(groups->peers->self->flags | (peer->heard_ns != 0 ? CAKE__GROUP_HEARS_YOU : 0)),
+        .flags = (uint8_t)(self->flags | (peer->heard_ns != 0 ? CAKE__GROUP_HEARS_YOU : 0)),
         .start_row = groups->wal->start_row,
         .own = groups->wal->position,
         .yours = peer->position,
         .led_hash = peer->led.ours,
-        .followed_hash = peer->followed.ours};
+        .followed_hash = peer->followed.ours,
+        .room_bytes = self->room_bytes,
+        .disk_path = cake__slice_str(self->room_bytes / 2 <= CAKE__GROUP_ENTRY_MAX ? self->disk_path : "")};
+    cake__clocks_stamp(peer, &heartbeat);
     cake__group_heartbeat_encode(&heartbeat, out);
 }
 
@@ -140,6 +145,8 @@ cake__group_peer_t *cake__group_on_heartbeat(cake_groups_t *groups, uint64_t inb
     peer->position = heartbeat.own;
     peer->led.theirs = heartbeat.followed_hash;
     peer->followed.theirs = heartbeat.led_hash;
+    cake__clocks_on_heartbeat(peer, &heartbeat);
+    cake__room_note(peer, heartbeat.room_bytes, heartbeat.disk_path);
     if (has_changed)
         cake__group_stream_beat(peer);
     update_peer(peer, has_changed);
@@ -246,6 +253,8 @@ static void on_tick(void *arg)
     cake_groups_t *groups = arg;
     groups->now_ns = cake__now_ns(groups->env);
     cake__timer_arm_ms(groups->env, &groups->peers->tick, TICK_MS);
+    cake__clocks_refresh(groups);
+    cake__room_advance(groups, 0);
     if (groups->peers->is_gossip_stale)
         read_gossip(groups);
     if (groups->peers->are_hashes_stale)

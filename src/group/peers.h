@@ -5,7 +5,7 @@
 #ifndef CAKE_GROUP_PEERS_H
 #define CAKE_GROUP_PEERS_H
 
-#include "group/group.h"
+#include "group/clocks.h"
 
 /* Two nodes compare hashes of the same set of replicas: those that one of the nodes leads on the other. */
 typedef struct cake__group_comparison {
@@ -27,6 +27,9 @@ struct cake__group_peer {
     uint64_t heard_ns;   /* This is when the last bytes arrived, or 0 if the peer is silent. */
     cake__wal_position_t position;
     cake__buf_t kinds; /* Each name ends with a zero byte. */
+    cake__peer_clock_t clock;
+    uint64_t room_bytes; /* The peer's disk has this much room (room.h). The disk is full if the number is 0. */
+    char disk_path[CAKE__SPACE_PATH_BYTES];
     cake__group_comparison_t led;
     cake__group_comparison_t followed;
     cake__group_peer_t *relay; /* This node has last forwarded a request of the peer. It may be NULL. */
@@ -44,6 +47,7 @@ typedef struct cake__group_peers {
     cake__list_t all;
     cake__map_t by_id;
     cake__group_peer_t *self;
+    cake__group_clocks_t clocks;
     cake_timer_t tick;
     cake_watch_t *watch;
     bool is_gossip_stale;

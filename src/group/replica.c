@@ -240,7 +240,8 @@ bool cake__replica_is_fit(const cake__group_replica_t *replica)
     const bool lacks_executor = replica->speculation != NULL && (executor == NULL || executor->avoids_leading);
     return replica->failure == 0 && !is_stalled && !lacks_executor && !replica->has_diverged &&
            cake__audit_problem(replica) == NULL && !cake__replica_is_log_full(replica) &&
-           (groups->peers->self->flags & CAKE__GROUP_UNFIT) == 0;
+           (groups->peers->self->flags & CAKE__GROUP_UNFIT) == 0 && !cake__replica_has_skewed_clock(replica) &&
+           !cake__replica_is_crowded(replica);
 }
 
 void cake__replica_on_message(cake__group_peer_t *peer, uint64_t group_id, cake_slice_t body)

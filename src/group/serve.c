@@ -73,7 +73,8 @@ static void propose_request(cake__group_replica_t *replica, const cake__group_re
 {
     cake_groups_t *groups = replica->group->groups;
     cake__buf_t *entry = &groups->scratch;
-    if (replica->failure != 0 || cake__replica_is_backlogged(replica) || is_pending(replica, request))
+    if (replica->failure != 0 || cake__replica_is_backlogged(replica) || is_pending(replica, request) ||
+        !cake__replica_may_use_clock(replica))
         return;
     cake__buf_clear(entry);
     cake__group_entry_encode(groups, request, entry);

@@ -33,6 +33,7 @@ typedef struct attempt {
     cake__buf_t items;           /* A worker has its own copy of the items. */
     cake__buf_t results;
     cake__buf_t effects;
+    char full_disk[CAKE__FULL_DISK_BYTES];
 } attempt_t;
 
 /* ---- Slots ------------------------------------------------------------------------------------------------------- */
@@ -111,16 +112,20 @@ void cake__replica_queue_execution(cake__group_replica_t *replica, const cake__g
 
 /* ---- Attempts ---------------------------------------------------------------------------------------------------- */
 
-static cake__execution_t describe_execution(const cake__group_replica_t *replica)
+static void prepare_execution(attempt_t *attempt)
 {
+    const cake__group_replica_t *replica = attempt->job.replica;
+    const uint64_t room_bytes = cake__replica_room(replica, attempt->full_disk);
     const bool is_first_history =
         !replica->speculation->has_predecessor && cake__replica_history(replica) == replica->group->id;
-    return (cake__execution_t){.history = is_first_history ? 0 : cake__replica_history(replica),
-                               .state = replica->machine.state,
-                               .number = replica->machine.command_count,
-                               .batch_bytes = replica->group->groups->peers->limits.batch_bytes,
-                               .is_first = true,
-                               .is_split = replica->group->is_split};
+    attempt->execution = (cake__execution_t){.history = is_first_history ? 0 : cake__replica_history(replica),
+                                             .state = replica->machine.state,
+                                             .number = replica->machine.command_count,
+                                             .batch_bytes = replica->group->groups->peers->limits.batch_bytes,
+                                             .is_first = true,
+                                             .is_split = replica->group->is_split,
+                                             .full_disk = attempt->full_disk[0] != '\0' ? attempt->full_disk : NULL,
+                                             .room_bytes = room_bytes};
 }
 
 /* A worker runs only the first item, so that the other clients get their results in the next request. */
@@ -208,11 +213,15 @@ static void reject_if_too_large(attempt_t *attempt)
     cake__buf_clear(&attempt->effects);
 }
 
-/* The effects of an attempt either reach the log, or are undone by rebuilding the state. */
+/* The effects of an attempt either reach the log, or are undone by rebuilding the state. The clock may have jumped
+ * between its check and its use by the executor, so it is checked again. */
 static int settle_effects(attempt_t *attempt, bool is_current)
 {
     const bool has_effects = attempt->effects.len > 0;
     int err = attempt->outcome == CAKE__STATE_BROKEN ? CAKE_ENOMEM : attempt->results.err;
+    cake__clocks_refresh(attempt->job.replica->group->groups);
+    if (err == 0 && cake__replica_has_wrong_clock(attempt->job.replica))
+        err = CAKE_EDRIFT;
     if (err == 0 && has_effects)
         err = is_current ? log_attempt(attempt) : CAKE_EUNAVAILABLE;
     if (err != 0 && (has_effects || attempt->outcome == CAKE__STATE_BROKEN))
@@ -292,11 +301,11 @@ static void move_to_worker(const attempt_t *postponed, slot_t *slot)
                            .executor = postponed->executor,
                            .request = postponed->request,
                            .generation = postponed->generation,
-                           .execution = describe_execution(replica),
                            .items = items,
                            .results.alloc = groups->alloc,
                            .effects.alloc = groups->alloc};
     attempt->request.items = cake__buf_slice(&items);
+    prepare_execution(attempt);
     attempt->executor->is_busy = true;
     slot->stage = SLOT_RUNNING;
     replica->phase = CAKE__MACHINE_BUSY;
@@ -310,12 +319,12 @@ static void start_attempt(cake__group_replica_t *replica, slot_t *slot)
     attempt_t attempt = {.job.replica = replica,
                          .executor = cake__group_executor(replica->group),
                          .request = slot->request,
-                         .execution = describe_execution(replica),
                          .results.alloc = alloc,
                          .effects.alloc = alloc};
     cake__group_reply_t known = {.sequence = slot->request.sequence};
     const bool is_new = cake__group_machine_admits(&replica->machine, &slot->request, &known);
     attempt.generation = known.generation;
+    prepare_execution(&attempt);
     if (is_new)
         run_items(&attempt, false);
     else if (known.sequence == slot->request.sequence)
@@ -364,7 +373,7 @@ void cake__replica_execute(cake__group_replica_t *replica)
             slot->barrier.index <= replica->raft.commit)
             send_slot_reply(replica, slot);
         else if (slot->stage == SLOT_QUEUED && may_execute(replica) && !cake__audit_doubts_leader(replica) &&
-                 cake__audit_verify(replica))
+                 cake__replica_may_use_clock(replica) && cake__audit_verify(replica))
             start_attempt(replica, slot);
     }
 }

@@ -4,6 +4,7 @@
 
 #define ROW_BYTES      (8u << 20) /* A row takes no further group once it has this size. */
 #define ERASE_ROWS     32u        /* One write erases at most this many rows, which limits its latency. */
+#define IDLE_ROWS      2u         /* Erasing writes a row too, so a log of this length is left alone. */
 #define GROUP_BYTES    256u       /* This is an estimate for the size of a member record. */
 #define CHECK_BYTES    (1u << 20)
 #define COPY_BYTES     (1u << 20)  /* A longer log is shortened by a snapshot, if possible, instead of being copied. */
@@ -113,6 +114,16 @@ static void update_pinned_row(cake_groups_t *groups)
         if (row < horizon)
             unpin_group(group);
     }
+}
+
+void cake__wal_release_rows(cake_groups_t *groups)
+{
+    cake__wal_t *wal = groups->wal;
+    wal->unchecked_bytes = UINT64_MAX / 2;
+    if (wal->state != CAKE__WAL_IDLE || wal->row_count - wal->first_row <= IDLE_ROWS)
+        return;
+    update_pinned_row(groups);
+    cake__groups_schedule_turn(groups);
 }
 
 static size_t count_erasable_rows(const cake__wal_t *wal)
@@ -286,6 +297,7 @@ static void finish_row(cake_groups_t *groups)
         cake__group_touch(group);
     }
     update_pinned_row(groups);
+    cake__room_advance(groups, wal->rows[wal->row_count - 1].bytes);
     cake__group_peer_update(groups->peers->self);
     cake__groups_schedule_turn(groups);
 }

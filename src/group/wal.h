@@ -23,7 +23,7 @@
 #ifndef CAKE_GROUP_WAL_H
 #define CAKE_GROUP_WAL_H
 
-#include "group/group.h"
+#include "group/room.h"
 
 #define CAKE__WAL "group-wal" /* This names the keyspace of the rows and the meta with the last row's number. */
 
@@ -56,6 +56,8 @@ typedef struct cake__wal {
     cake__buf_t deletions;    /* The next row starts with these records, before it can erase rows of their groups. */
     bool has_deletions;       /* This node has discarded the member record of at least one deleted group. */
 
+    cake__group_room_t room;
+
     /* The remaining members describe the current write. */
     cake__wal_state_t state;
     cake__list_t writing;
@@ -86,6 +88,8 @@ void cake__wal_offer(cake_group_t *group);
 bool cake__wal_note_deletion(cake_groups_t *groups, uint64_t group_id);
 void cake__wal_flush(cake_groups_t *groups);
 void cake__wal_retry(cake_groups_t *groups);
+/* Erases the rows that no group needs now, instead of after the log has grown further. */
+void cake__wal_release_rows(cake_groups_t *groups);
 bool cake__wal_is_stalled(const cake_groups_t *groups);
 /* Takes a new storage ID. cause is for the log, and is NULL for a new disk. */
 void cake__wal_renew_identity(cake_groups_t *groups, const char *cause);

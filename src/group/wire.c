@@ -71,12 +71,19 @@ void cake__group_heartbeat_encode(const cake__group_heartbeat_t *heartbeat, cake
     cake__wal_position_encode(&heartbeat->yours, out);
     cake__put_u64(out, heartbeat->led_hash);
     cake__put_u64(out, heartbeat->followed_hash);
+    if (!heartbeat->has_clock)
+        return;
+    cake__put_u64(out, heartbeat->wall_ms);
+    cake__put_u64(out, heartbeat->sent_ns);
+    cake__put_u64(out, heartbeat->echo_ns);
+    cake__put_u64(out, heartbeat->room_bytes);
+    cake__put_string(out, heartbeat->disk_path);
 }
 
 bool cake__group_heartbeat_decode(cake_slice_t bytes, cake__group_heartbeat_t *out)
 {
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
-    out->node_id = cake__get_u16(&reader);
+    *out = (cake__group_heartbeat_t){.node_id = cake__get_u16(&reader), .room_bytes = UINT64_MAX};
     out->process = cake__get_u32(&reader);
     out->flags = cake__get_u8(&reader);
     out->start_row = cake__get_u64(&reader);
@@ -84,6 +91,14 @@ bool cake__group_heartbeat_decode(cake_slice_t bytes, cake__group_heartbeat_t *o
     out->yours = cake__wal_position_decode(&reader);
     out->led_hash = cake__get_u64(&reader);
     out->followed_hash = cake__get_u64(&reader);
+    out->has_clock = reader.err == 0 && cake__reader_left(&reader) > 0;
+    if (out->has_clock) {
+        out->wall_ms = cake__get_u64(&reader);
+        out->sent_ns = cake__get_u64(&reader);
+        out->echo_ns = cake__get_u64(&reader);
+        out->room_bytes = cake__get_u64(&reader);
+        out->disk_path = cake__get_string(&reader, CAKE__SPACE_PATH_BYTES - 1);
+    }
     return reader.err == 0;
 }
 

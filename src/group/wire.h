@@ -12,6 +12,7 @@
 #include <datacake/group.h>
 
 #include "raft/config.h"
+#include "storage/space.h"
 
 #define CAKE__GROUP_FORMAT      1u
 #define CAKE__GROUP_BATCH_BYTES (1u << 20) /* A request or a reply takes no further item once it has this size. */
@@ -104,6 +105,12 @@ typedef struct cake__group_heartbeat {
     cake__wal_position_t yours; /* This is the latest position that the sender has seen of the receiver. */
     uint64_t led_hash;          /* This hash covers the receiver's replicas that the sender leads. */
     uint64_t followed_hash;     /* This hash covers the sender's replicas that follow the receiver. */
+    bool has_clock;             /* Version 0.3.0 neither sends nor reads the remaining members. */
+    uint64_t wall_ms;
+    uint64_t sent_ns;       /* This is the sender's monotonic clock (clocks.h). */
+    uint64_t echo_ns;       /* This is sent_ns of the latest heartbeat in the other direction, or 0. */
+    uint64_t room_bytes;    /* The sender's disk has this much room (room.h). UINT64_MAX means no known limit. */
+    cake_slice_t disk_path; /* The path is empty while the disk has room for the largest entry. */
 } cake__group_heartbeat_t;
 
 typedef enum cake__group_request_kind {

@@ -7,6 +7,7 @@
  * file. A write raises `commits` before it returns, so a read that begins later gets a new snapshot. While a commit is
  * under way every read gets a new one: so of two reads in a row, the second never sees less than the first. */
 #include "sqlite/sqlite.h"
+#include "storage/space.h"
 
 #define POOL_MAX         16u
 #define READER_CACHE_KIB "16384"
@@ -401,6 +402,8 @@ int cake__sqlite_metas(cake_storage_t *storage, unsigned number, cake_slice_t pr
     if (number >= sqlite->lane_count)
         return CAKE_EINVAL;
     cake__sqlite_lane_t *lane = &sqlite->lanes[number];
+    if (cake__space_is_asked(prefix))
+        return cake__sqlite_report_space(lane, fn, arg);
     int code = SQLITE_OK, err = cake__sqlite_reader_take(lane, &reader);
     if (err != 0)
         return err;

@@ -172,6 +172,13 @@ static inline cake__sqlite_t *cake__sqlite_of(cake_storage_t *storage)
     return CAKE_CONTAINER_OF(storage, cake__sqlite_t, base);
 }
 
+/* ---- space.c ----------------------------------------------------------------------------------------------------- */
+
+/* Answers the question of storage/space.h. Any thread may call this function. */
+int cake__sqlite_report_space(cake__sqlite_lane_t *lane, cake_meta_fn fn, void *arg);
+/* Returns whether the disk is so full that the log should be merged early, instead of growing further. */
+bool cake__sqlite_log_crowds_disk(const cake__sqlite_lane_t *lane);
+
 /* ---- schema.c ---------------------------------------------------------------------------------------------------- */
 
 /* an SQL function of every connection: whether the id of this key holds it */

@@ -13,6 +13,7 @@
 
 #define WAL_PAGES_MAX      64000 /* 256 MiB */
 #define CHECKPOINT_RETRY   1000  /* pages until the next attempt, if one did not finish */
+#define SPACE_CHECK_PAGES  256   /* The free space is checked whenever the log has grown by this many pages. */
 #define CHECKPOINT_WAIT_MS 200
 #define LARGE_VALUE_BYTES  (1u << 20)
 #define JOURNAL_BYTES_KEPT "67108864"
@@ -277,13 +278,15 @@ int cake__sqlite_write(cake_storage_t *storage, const cake_batch_t *batch)
     if (err != 0 || batch->write_count + batch->meta_count == 0)
         return err;
     cake__sqlite_lane_t *lane = &sqlite->lanes[batch->lane];
+    const int earlier_pages = lane->wal_pages;
     err = write_batch(lane, batch);
     if (err != 0)
         return err;
     cake__sqlite_count_save(lane);
     lane->synced_commits += !sqlite->is_relaxed;
     if (lane->wal_pages >= lane->checkpoint_at || lane->synced_commits >= CAKE__SQLITE_CHECKPOINT_COMMITS ||
-        (!sqlite->is_relaxed && lane->wal_pages < sqlite->checkpoint_pages && has_large_value(batch)))
+        (!sqlite->is_relaxed && lane->wal_pages < sqlite->checkpoint_pages && has_large_value(batch)) ||
+        (lane->wal_pages / SPACE_CHECK_PAGES > earlier_pages / SPACE_CHECK_PAGES && cake__sqlite_log_crowds_disk(lane)))
         (void)checkpoint(lane, usual_mode(lane));
     return 0;
 }

@@ -93,10 +93,15 @@ bool cake__command_check(cake__resp_call_t *call, const cake__command_t *command
     return command != NULL && may_run(call, cake__listed_find(table, call->words[0]), call->client->db);
 }
 
-/* As in Redis, a script that has begun to write may finish even if memory is full. */
+/* As in Redis, a script that has begun to write may finish even if memory is full. A full disk undoes the whole
+ * script or transaction instead. */
 static bool admit_to_dataset(cake__resp_call_t *call, const cake__listed_t *listed)
 {
     cake__direct_t *direct = call->txn->direct;
+    if (direct->full_disk != NULL && cake__may_grow(listed)) {
+        cake__direct_reject_growth(call->txn, direct->full_disk);
+        return cake__answer_error(call, "MISCONF the disk is full");
+    }
     if (direct->is_full && cake__may_grow(listed))
         return cake__answer_error(call, CAKE__OVER_MAXMEMORY);
     direct->is_full &= (listed->flags & CAKE__COMMAND_WRITES) == 0;

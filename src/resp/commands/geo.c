@@ -387,6 +387,8 @@ static bool may_store_radius(cake__resp_call_t *call)
 {
     if (!call->is_consistent)
         return cake__answer_error(call, "ERR STORE and STOREDIST are not supported: use GEOSEARCHSTORE");
+    if (call->txn->direct->full_disk != NULL)
+        cake__direct_reject_growth(call->txn, call->txn->direct->full_disk);
     return !call->txn->direct->is_full || cake__answer_error(call, CAKE__OVER_MAXMEMORY);
 }
 

@@ -123,6 +123,10 @@ static void write_key(request_run_t *run, const cake_consistent_operation_t *wri
     cake__txn_t *txn = call->txn;
     const uint64_t expires_ms =
         write->expires_ms != 0 || write->ttl_ms == 0 ? write->expires_ms : txn->now_ms + write->ttl_ms;
+    if (txn->direct->full_disk != NULL) {
+        cake__direct_reject_growth(txn, txn->direct->full_disk);
+        return;
+    }
     if (write->verb == CAKE_CONSISTENT_RESTORE) {
         restore_key(call, write, expires_ms);
     } else if (expires_ms != 0 && expires_ms <= txn->now_ms) {
@@ -209,6 +213,7 @@ bool cake__request_run(cake__runner_t *runner, const cake__item_t *item, cake__b
         txn->problem = "the consistent databases have reached maxmemory, so nothing was written; delete keys or raise "
                        "the limit";
     }
+    cake__runner_check_room(runner);
     if (txn->err == 0 && runner->is_split && cake__runner_has_written(runner)) {
         txn->err = CAKE_EUNAVAILABLE;
         txn->problem = CAKE__SPLIT_PROBLEM;

@@ -11,6 +11,7 @@
 #define REPLY_MAX      (128u << 20)
 #define TRACES_MAX     (16u << 20) /* Further nested commands of an item are not reported. */
 #define SETTING_RECORD "setting/0"
+#define SMALL_GROWTH   (64u << 10)
 #define ENTRY_BATCHES  8u /* Effects of this many batches fill a log entry. */
 
 _Static_assert(ENTRY_BATCHES *CAKE__GROUP_BATCH_BYTES + CAKE__EFFECTS_MAX + CAKE__UNREAD_MAX + REPLY_MAX + TRACES_MAX <
@@ -26,9 +27,24 @@ void cake__runner_begin_unit(cake__runner_t *runner)
     runner->direct.budget = runner->given_budget = runner->is_on_worker ? SIZE_MAX : runner->loop_budget;
     runner->direct.db = runner->client->db;
     runner->earlier_writes = runner->direct.changes - runner->direct.expiries;
+    runner->direct.full_disk = runner->direct.command_start >= runner->room_bytes ? runner->full_disk : NULL;
+    runner->earlier_bytes = runner->full_disk == NULL ? 0 : cake__dataset_bytes(runner->direct.dataset);
     runner->author = 0;
     txn->err = 0;
     txn->problem = NULL;
+}
+
+/* A command that may add data never starts on a full disk. Other commands, such as EXPIRE or a script that is cached,
+ * may add a little, because clients need them to delete data. */
+void cake__runner_check_room(cake__runner_t *runner)
+{
+    const cake__direct_t *direct = &runner->direct;
+    if (runner->full_disk == NULL)
+        return;
+    const uint64_t bytes = cake__dataset_bytes(direct->dataset);
+    const uint64_t growth = bytes - cake__min_u64(bytes, runner->earlier_bytes);
+    if (growth > SMALL_GROWTH && cake__max_u64(growth, direct->effects.bytes.len) > runner->room_bytes)
+        cake__direct_reject_growth(&runner->server->txn, runner->full_disk);
 }
 
 int cake__runner_end_unit(cake__runner_t *runner)
@@ -150,6 +166,7 @@ static bool run_unit(cake__runner_t *runner, const cake__item_t *item, const cak
     if (client->out.err == CAKE_ETOOBIG)
         cake__txn_refuse(call.txn, "the reply would exceed 128 MiB: request the data in smaller parts");
     cake__txn_fail(call.txn, client->out.err != 0 ? client->out.err : client->resume.err);
+    cake__runner_check_room(runner);
     if (runner->is_split && cake__runner_has_written(runner))
         cake__txn_fail(call.txn, CAKE_EUNAVAILABLE);
     const int err = cake__runner_end_unit(runner);
@@ -372,6 +389,8 @@ static void begin_request(cake__runner_t *runner, const cake__execution_t *execu
     runner->direct.dataset = execution->state;
     runner->is_on_worker = server->step.is_on_script_thread = execution->is_on_worker;
     runner->is_split = execution->is_split;
+    runner->full_disk = execution->full_disk;
+    runner->room_bytes = execution->room_bytes;
     runner->work = 0;
     runner->first_version = 0;
     runner->entry_bytes = ENTRY_BATCHES * execution->batch_bytes;

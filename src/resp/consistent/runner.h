@@ -31,6 +31,9 @@ typedef struct cake__runner {
     size_t given_budget;     /* The current unit has started with this budget. */
     uint64_t first_version;  /* The current history starts at this version (history.c), or 0. */
     uint64_t earlier_writes; /* The units before the current one have made this many changes besides expiries. */
+    const char *full_disk;   /* This member and the next one come from the current cake__execution_t. */
+    uint64_t room_bytes;
+    uint64_t earlier_bytes; /* The dataset had this size before the current unit, if full_disk is set. */
     bool is_monitored;
     uint64_t author; /* This number marks the effects of the current unit. It is reset if a key expires. */
     cake__buf_t trace;
@@ -63,6 +66,8 @@ void cake__runner_describe(const cake__runner_t *runner, const cake__dataset_t *
 void cake__runner_begin_unit(cake__runner_t *runner);
 /* Returns 0, or the error for which the unit has been undone. */
 int cake__runner_end_unit(cake__runner_t *runner);
+/* Fails the current unit of a client if it has added more data than the disks have room for. */
+void cake__runner_check_room(cake__runner_t *runner);
 /* Publishes a keyspace event for a key in the database of runner->direct. */
 void cake__runner_notify(cake__runner_t *runner, char class, const char *event, cake_slice_t key);
 

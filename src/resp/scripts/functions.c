@@ -352,6 +352,10 @@ static void load(lua_State *lua, cake__resp_call_t *call)
         cake__reply_error(&call->reply, "ERR Library '%.*s' already exists", (int)name.len, (const char *)name.data);
         return;
     }
+    if (call->is_consistent && call->txn->direct->full_disk != NULL) {
+        cake__direct_reject_growth(call->txn, call->txn->direct->full_disk);
+        return;
+    }
     if (call->is_consistent && call->txn->direct->is_full) {
         cake__reply_error(&call->reply, CAKE__OVER_MAXMEMORY);
         return;

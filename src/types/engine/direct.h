@@ -23,6 +23,7 @@ typedef struct cake__direct {
     /* The transaction pauses after this many more operations. The caller then rolls the command back, and repeats it
      * where it may take longer. */
     size_t budget;
+    const char *full_disk; /* If the disk is full, a command that may add data fails with this error. */
     bool is_full;          /* The dataset is over its memory limit, and the current command has not begun to write. */
     bool keeps_idle_times; /* Looking up a key does not count as a use. */
     uint64_t changes;      /* This number grows with every change. */
@@ -61,5 +62,13 @@ void cake__direct_walk(cake__txn_t *txn, cake__key_kind_t kind, cake_slice_t key
 bool cake__direct_get_record(cake__txn_t *txn, cake_slice_t key, cake__found_t *out);
 void cake__direct_put_record(cake__txn_t *txn, cake_slice_t key, const cake_slice_t *value);
 void cake__direct_scan_records(cake__txn_t *txn, cake_slice_t prefix, cake__found_fn fn, void *arg);
+
+/* Fails the transaction, because the disk has no room for its data. */
+static inline void cake__direct_reject_growth(cake__txn_t *txn, const char *problem)
+{
+    if (txn->err == 0)
+        txn->problem = problem;
+    cake__txn_fail(txn, CAKE_ENOSPC);
+}
 
 #endif
