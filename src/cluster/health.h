@@ -18,6 +18,9 @@
 #define CAKE__REDUNDANT_VOTERS 3u
 #define CAKE__NODE_SET_MAX     64u
 
+#define CAKE__WAIT_REMEDY "Keep the other nodes running, and run: datacake wait"
+#define CAKE__CONTACTING  "this node has just started and is still contacting the other nodes"
+
 /* These bits select the signals to deny. A node that is not serving is not ready either. */
 enum {
     CAKE__UNREADY = 1u << CAKE_SIGNAL_READY,
@@ -31,7 +34,7 @@ typedef struct cake__health {
     cake_node_t *node;
     cake__port_facts_fn port_facts; /* This is NULL without a Redis port. */
     void *port;
-    bool has_met_stores;
+    bool has_documents;
     bool has_register_votes;
     bool has_group_votes;
     cake__health_probe_t *probe; /* This probe asks which groups wait for this node. It may be NULL. */

@@ -73,7 +73,7 @@ static void check_own_vote(cake__checkup_t *checkup)
                              ? "The majority is lost, so run: datacake recover"
                          : registers->options.is_manual
                              ? "The voters are chosen manually, so run: datacake acceptors --set auto"
-                             : "Keep the other nodes running, and run: datacake wait";
+                             : CAKE__WAIT_REMEDY;
     if (facts.has_previous_disk)
         cake__checkup_report(checkup, behind, "The registers still count the previous disk of node %u as a voter.\n%s",
                              checkup->node->id, remedy);
@@ -108,8 +108,8 @@ static void check_survival(cake__checkup_t *checkup)
                                      .absent = nodes_of(configuration, absent)});
 }
 
-/* Only a wait that ends by itself delays readiness, because the store needs no voters. Meanwhile, a survivor may find a
- * node that has lost its disk. */
+/* A store needs no voters, so only a short wait delays its readiness. Meanwhile, a survivor may find a node that has
+ * lost its disk. */
 static void check_forming(cake__checkup_t *checkup)
 {
     cake_registers_t *registers = checkup->parts.registers;
@@ -120,6 +120,11 @@ static void check_forming(cake__checkup_t *checkup)
     if (is_listening || (status.cause == CAKE__BOOTSTRAP_PERMITTED && cake__forming_is_due(registers)))
         cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED,
                            "this node is looking for its cluster, and creates a new one if there is none");
+    if (checkup->parts.store == NULL && status.cause < CAKE__BOOTSTRAP_LISTENING) {
+        char awaited[CAKE__BOOTSTRAP_TEXT_MAX];
+        cake__bootstrap_explain(&status, awaited);
+        cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED, "this node is waiting for %s", awaited);
+    }
 }
 
 void cake__health_check_registers(cake__checkup_t *checkup)

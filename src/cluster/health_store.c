@@ -1,5 +1,7 @@
 /* health_store.c checks the store and its replicas. */
 #include "cluster/health.h"
+#include "store/catching_up/want.h"
+#include "store/documents/stamps.h"
 #include "store/replicas/peers.h"
 #include "store/replicas/ready.h"
 
@@ -92,17 +94,44 @@ static bool has_met_live_members(const cake__checkup_t *checkup)
     return true;
 }
 
-static void check_greeting(cake__checkup_t *checkup)
+/* A replica that is outside the cluster, or whose clock is ahead, may never deliver its writes. */
+static bool can_deliver(const cake__peer_t *peer)
+{
+    return cake__peer_is_there(peer) && peer->has_store && peer->is_replica && !cake__peer_is_outside(peer) &&
+           !cake__stamps_refuse(peer);
+}
+
+/* A majority has every write that a quorum has acknowledged, so one slow replica does not delay the node. */
+static void check_missed_writes(cake__checkup_t *checkup)
 {
     const cake_store_t *store = checkup->parts.store;
-    cake__health_t *health = checkup->health;
-    if (health->has_met_stores || !cake__checkup_is_ready(checkup))
+    cake__node_set_t sources = {0};
+    unsigned compared = 1;
+    STORE_FOR_EACH_PEER(peer, store)
+    {
+        if (can_deliver(peer) && peer->is_compared && !cake__lacks_listed(store, peer->node_id))
+            compared++;
+        else if (cake__peer_is_there(peer) && peer->is_replica && (peer->actor == 0 || can_deliver(peer)))
+            cake__node_set_add(&sources, peer->node_id);
+    }
+    if (2 * compared <= checkup->result->store.voters && sources.count > 0)
+        cake__checkup_report(
+            checkup, (cake__problem_t){"node_catching_up", CAKE_SEVERITY_WARNING, CAKE__UNREADY, CAKE_ENOTJOINED},
+            "Node %u is fetching the writes that it has missed from %s.\n" CAKE__WAIT_REMEDY, checkup->node->id,
+            cake__phrase_nodes(&sources).text);
+}
+
+static void check_start(cake__checkup_t *checkup)
+{
+    const cake_store_t *store = checkup->parts.store;
+    if (checkup->health->has_documents || !cake__checkup_is_ready(checkup))
         return;
-    health->has_met_stores = cake__now_ns(store->env) - store->settling->began_ns > GREETING_MS * CAKE_NS_PER_MS ||
-                             has_met_live_members(checkup);
-    if (!health->has_met_stores)
-        cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED,
-                           "this node has just started and is still contacting the other nodes");
+    if (cake__now_ns(store->env) - store->settling->began_ns <= GREETING_MS * CAKE_NS_PER_MS &&
+        !has_met_live_members(checkup))
+        cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED, CAKE__CONTACTING);
+    else
+        check_missed_writes(checkup);
+    checkup->health->has_documents = cake__checkup_is_ready(checkup);
 }
 
 static bool acknowledges_writes(const cake__peer_t *peer)
@@ -140,13 +169,13 @@ static void check_survival(cake__checkup_t *checkup)
 void cake__health_check_store(cake__checkup_t *checkup)
 {
     if (checkup->parts.store == NULL) {
-        checkup->health->has_met_stores = false;
+        checkup->health->has_documents = false;
         return;
     }
     cake_readiness_t readiness;
     cake__store_readiness(checkup->parts.store, &readiness);
     checkup->result->store = cake__quorum_of(readiness.replicas, readiness.replicas - readiness.replicas_away);
     check_writes(checkup, &readiness, check_replicas(checkup));
-    check_greeting(checkup);
+    check_start(checkup);
     check_survival(checkup);
 }

@@ -9,7 +9,6 @@
 
 /* A live member that the groups have not reached within this time after their start counts as down. */
 #define CONTACT_MS 3000u
-#define WAIT       "Keep the other nodes running, and run: datacake wait"
 
 static cake__problem_t catching_up(const char *group)
 {
@@ -75,7 +74,7 @@ static void check_replica(cake__checkup_t *checkup, const cake__group_replica_t 
         cake__checkup_report(checkup, catching_up(name),
                              "Group %s still counts the previous disk of node %u as a voter.\n%s", name, id,
                              cake__raft_config_is_quorum(&replica->raft.config, cake__replica_reachable(replica))
-                                 ? WAIT
+                                 ? CAKE__WAIT_REMEDY
                                  : "Start the other nodes. If the majority is permanently lost, run: datacake recover");
         return;
     }
@@ -83,13 +82,14 @@ static void check_replica(cake__checkup_t *checkup, const cake__group_replica_t 
         return;
     const uint64_t target = find_target(checkup->health, replica);
     if (!votes(&replica->raft))
-        cake__checkup_report(checkup, catching_up(name), "Node %u is copying group %s, and does not vote yet.\n" WAIT,
-                             id, name);
+        cake__checkup_report(checkup, catching_up(name),
+                             "Node %u is copying group %s, and does not vote yet.\n" CAKE__WAIT_REMEDY, id, name);
     else if (target == 0 && replica->raft.leader == 0)
         cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTENOUGHNODES, "Node %u is waiting for a leader of group %s.",
                            id, name);
     else if (target == 0 || replica->applied < target)
-        cake__checkup_report(checkup, catching_up(name), "Node %u is loading the data of group %s.\n" WAIT, id, name);
+        cake__checkup_report(checkup, catching_up(name), "Node %u is loading the data of group %s.\n" CAKE__WAIT_REMEDY,
+                             id, name);
 }
 
 /* A member that has replied must also be in contact, because the groups count it toward their majorities only then. */
@@ -141,11 +141,10 @@ static void check_expectations(cake__checkup_t *checkup)
         end_catching_up(health);
     } else if (health->expecting_group[0] != 0) {
         cake__checkup_report(checkup, catching_up(health->expecting_group),
-                             "Group %s is waiting for a replica on node %u.\n" WAIT, health->expecting_group,
-                             checkup->node->id);
+                             "Group %s is waiting for a replica on node %u.\n" CAKE__WAIT_REMEDY,
+                             health->expecting_group, checkup->node->id);
     } else {
-        cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED,
-                           "this node has just started and is still contacting the other nodes");
+        cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED, CAKE__CONTACTING);
     }
 }
 
