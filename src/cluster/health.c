@@ -178,7 +178,7 @@ static int find_health(cake_node_t *node, cake__health_t **out)
     cake__health_t *health = *out = cake__malloc(node->alloc, sizeof *health);
     if (health == NULL)
         return CAKE_ENOMEM;
-    *health = (cake__health_t){.node = node};
+    *health = (cake__health_t){.node = node, .started_ns = cake__now_ns(node->env)};
     cake__map_init(&health->targets, node->alloc);
     const int err = cake_node_add_extension(node, &extension, health);
     if (err != 0)
@@ -250,6 +250,10 @@ int cake__checkup_run(cake_node_t *node, const cake__health_probe_t *probe, cake
     cake__health_check_registers(&checkup);
     cake__health_check_group_votes(&checkup);
     cake__health_check_bootstrap_risk(&checkup);
+    cake__health_t *health = checkup.health;
+    const bool is_ready = cake__checkup_is_ready(&checkup);
+    health->has_documents = checkup.parts.store != NULL && (health->has_documents || is_ready);
+    health->has_register_votes = checkup.parts.registers != NULL && (health->has_register_votes || is_ready);
     return 0;
 }
 

@@ -32,6 +32,7 @@ enum {
  * must not become unready when it is assigned further votes. */
 typedef struct cake__health {
     cake_node_t *node;
+    uint64_t started_ns;
     cake__port_facts_fn port_facts; /* This is NULL without a Redis port. */
     void *port;
     bool has_documents;

@@ -17,14 +17,14 @@ void cake__health_check_node(cake__checkup_t *checkup)
     if (cake_node_is_duplicate(checkup->node))
         cake__checkup_deny(checkup, CAKE__NOT_SERVING, CAKE_EDUPLICATE,
                            "another process has this node's id: stop one of the two processes");
-    if (checkup->parts.registers == NULL)
+    cake_registers_t *registers = checkup->parts.registers;
+    if (registers == NULL)
         return;
-    const cake__voter_facts_t facts = cake__voter_facts(checkup->parts.registers);
-    if (facts.is_removed)
+    if (registers->keeper->leaving.has_left)
         cake__checkup_report(checkup,
-                             (cake__problem_t){"node_removed", CAKE_SEVERITY_WARNING, CAKE__NOT_SERVING, CAKE_ECLOSED},
+                             (cake__problem_t){"node_removed", CAKE_SEVERITY_CRITICAL, CAKE__NOT_SERVING, CAKE_ECLOSED},
                              "Node %u has been removed from the cluster.\nStop the node, and delete its data.", id);
-    else if (facts.is_draining)
+    else if (cake__departure_of(registers, checkup->node->id) != NULL)
         cake__checkup_report(checkup,
                              (cake__problem_t){"node_draining", CAKE_SEVERITY_WARNING, CAKE__UNREADY, CAKE_ECLOSED},
                              "Node %u is being removed from the cluster.\n"

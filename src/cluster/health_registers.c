@@ -4,6 +4,8 @@
 #include "register/view.h"
 #include "register/voters.h"
 
+#define LISTENING_MS 2000u /* A survivor finds an empty node within this time (node/bootstrap.h). */
+
 static cake__node_set_t nodes_of(const cake__configuration_t *configuration, cake__voters_t voters)
 {
     cake__node_set_t nodes = {0};
@@ -74,6 +76,8 @@ static void check_own_vote(cake__checkup_t *checkup)
                          : registers->options.is_manual
                              ? "The voters are chosen manually, so run: datacake acceptors --set auto"
                              : CAKE__WAIT_REMEDY;
+    if (facts.has_previous_disk) /* The node may have been ready on its own before it met its cluster. */
+        checkup->health->has_documents = checkup->health->has_register_votes = checkup->health->has_group_votes = false;
     if (facts.has_previous_disk)
         cake__checkup_report(checkup, behind, "The registers still count the previous disk of node %u as a voter.\n%s",
                              checkup->node->id, remedy);
@@ -101,11 +105,15 @@ static void check_survival(cake__checkup_t *checkup)
     const bool is_expected = cake__is_quorum(configuration, expected);
     const cake__voters_t absent = is_expected ? expected & ~confirmed : others & ~expected;
     cake__checkup_judge_survival(
-        checkup, &(cake__survival_t){.subject = "the registers",
-                                     .voters = checkup->result->registers.voters,
-                                     .is_expected = is_expected,
-                                     .is_confirmed = cake__is_quorum(configuration, expected & confirmed),
-                                     .absent = nodes_of(configuration, absent)});
+        checkup,
+        &(cake__survival_t){.subject = "the registers",
+                            .remedy = cake__voter_facts(checkup->parts.registers).wanted < CAKE__REDUNDANT_VOTERS
+                                          ? "To add voters, run: datacake replicas 3"
+                                          : NULL,
+                            .voters = checkup->result->registers.voters,
+                            .is_expected = is_expected,
+                            .is_confirmed = cake__is_quorum(configuration, expected & confirmed),
+                            .absent = nodes_of(configuration, absent)});
 }
 
 /* A store needs no voters, so only a short wait delays its readiness. Meanwhile, a survivor may find a node that has
@@ -116,25 +124,25 @@ static void check_forming(cake__checkup_t *checkup)
     if (registers->options.is_manual || checkup->health->has_register_votes)
         return;
     const cake__bootstrap_status_t status = cake__forming_status(registers);
-    const bool is_listening = status.cause == CAKE__BOOTSTRAP_LISTENING && status.left_ms <= CAKE__BOOTSTRAP_QUIET_MS;
-    if (is_listening || (status.cause == CAKE__BOOTSTRAP_PERMITTED && cake__forming_is_due(registers)))
-        cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED,
-                           "this node is looking for its cluster, and creates a new one if there is none");
+    const bool is_listening =
+        cake__now_ns(registers->env) - checkup->health->started_ns < LISTENING_MS * CAKE_NS_PER_MS ||
+        (status.cause == CAKE__BOOTSTRAP_LISTENING && status.left_ms <= LISTENING_MS);
     if (checkup->parts.store == NULL && status.cause < CAKE__BOOTSTRAP_LISTENING) {
         char awaited[CAKE__BOOTSTRAP_TEXT_MAX];
         cake__bootstrap_explain(&status, awaited);
         cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED, "this node is waiting for %s", awaited);
     }
+    if (is_listening || (status.cause == CAKE__BOOTSTRAP_PERMITTED && cake__forming_is_due(registers)))
+        cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED,
+                           "this node is looking for its cluster, and creates a new one if there is none");
 }
 
 void cake__health_check_registers(cake__checkup_t *checkup)
 {
     cake_registers_t *registers = checkup->parts.registers;
     char why[CAKE_REGISTER_MESSAGE_MAX];
-    if (registers == NULL) {
-        checkup->health->has_register_votes = false;
+    if (registers == NULL)
         return;
-    }
     if (cake__configuration(registers)->set == 0) {
         check_forming(checkup);
     } else if (registers->stance.is_stopped && cake__registers_trouble(registers, why) != 0) {
@@ -146,5 +154,4 @@ void cake__health_check_registers(cake__checkup_t *checkup)
         check_own_vote(checkup);
         check_survival(checkup);
     }
-    checkup->health->has_register_votes |= cake__checkup_is_ready(checkup);
 }

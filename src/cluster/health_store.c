@@ -131,7 +131,6 @@ static void check_start(cake__checkup_t *checkup)
         cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED, CAKE__CONTACTING);
     else
         check_missed_writes(checkup);
-    checkup->health->has_documents = cake__checkup_is_ready(checkup);
 }
 
 static bool acknowledges_writes(const cake__peer_t *peer)
@@ -168,10 +167,8 @@ static void check_survival(cake__checkup_t *checkup)
 
 void cake__health_check_store(cake__checkup_t *checkup)
 {
-    if (checkup->parts.store == NULL) {
-        checkup->health->has_documents = false;
+    if (checkup->parts.store == NULL)
         return;
-    }
     cake_readiness_t readiness;
     cake__store_readiness(checkup->parts.store, &readiness);
     checkup->result->store = cake__quorum_of(readiness.replicas, readiness.replicas - readiness.replicas_away);

@@ -111,7 +111,9 @@ static void a_restarted_node_is_ready_once_it_has_loaded_its_data(void **state)
     crash_node(&test, 3);
     start_node(&test, 3);
     cake__group_replica_t *replica = group_on(&test, 3, "g")->replica;
-    assert_int_equal(replica->applied, 0);
+    while (replica->phase != CAKE__MACHINE_IDLE)
+        assert_true(cake__world_step(test.voting.cluster.world));
+    assert_true(replica->applied < applied);
     replica->phase = CAKE__MACHINE_UNLOADED;
     replica->phase_ns = CAKE_NEVER;
     assert_int_equal(await_signal(&test, 3, CAKE_SIGNAL_READY, 10000), CAKE_ETIMEDOUT);
@@ -180,17 +182,17 @@ static void a_group_without_a_majority_is_critical_but_does_not_block_readiness(
     test_close(&test);
 }
 
-static cake_group_t *open_single(test_cluster_t *test)
+static void open_single(test_cluster_t *test)
 {
+    const cake_group_options_t options = {sizeof options, .replicas = 1};
     cake_group_t *group;
     voting_begin(&test->voting, 1, NULL);
     open_groups(test, 1);
     await_ready(test, 1);
-    const cake_group_options_t options = {sizeof options, .replicas = 1};
     assert_int_equal(cake_group_open(test->nodes[1].groups, "g", "tally", &options, &group), 0);
+    assert_int_equal(cake_group_transfer(group, 1), 0);
     add_until(test, 1, 1);
     assert_int_equal(signal_of(test, 1, CAKE_SIGNAL_READY).err, 0);
-    return group;
 }
 
 static void a_single_node_with_a_stopped_replica_is_not_ready(void **state)

@@ -3,7 +3,7 @@
  * An empty node cannot see that a group still counts its previous disk, or is about to invite it. A node therefore asks
  * the other members once after its start, and is ready only when none of their replicas waits for it. */
 #include "cluster/health.h"
-#include "group/replica.h"
+#include "group/placement.h"
 
 #include <stdio.h>
 
@@ -133,6 +133,12 @@ static void end_catching_up(cake__health_t *health)
     cake__map_init(&health->targets, health->node->alloc);
 }
 
+static void report_expectation(cake__checkup_t *checkup, const char *group)
+{
+    cake__checkup_report(checkup, catching_up(group),
+                         "Group %s is waiting for a replica on node %u.\n" CAKE__WAIT_REMEDY, group, checkup->node->id);
+}
+
 static void check_expectations(cake__checkup_t *checkup)
 {
     cake__health_t *health = checkup->health;
@@ -140,9 +146,7 @@ static void check_expectations(cake__checkup_t *checkup)
     if (health->has_group_votes) {
         end_catching_up(health);
     } else if (health->expecting_group[0] != 0) {
-        cake__checkup_report(checkup, catching_up(health->expecting_group),
-                             "Group %s is waiting for a replica on node %u.\n" CAKE__WAIT_REMEDY,
-                             health->expecting_group, checkup->node->id);
+        report_expectation(checkup, health->expecting_group);
     } else {
         cake__checkup_deny(checkup, CAKE__UNREADY, CAKE_ENOTJOINED, CAKE__CONTACTING);
     }
@@ -178,7 +182,7 @@ static void check_survival(cake__checkup_t *checkup, const cake__group_replica_t
                                  .voters = (unsigned)__builtin_popcount(config->new_voters),
                                  .is_expected = cake__raft_config_is_quorum(config, expected),
                                  .is_confirmed = is_confirmed(raft, asked, expected)};
-    if (replica->group->replicas < CAKE__REDUNDANT_VOTERS && config->count == survival.voters)
+    if (cake__replica_wanted_voters(replica) < CAKE__REDUNDANT_VOTERS && config->count == survival.voters)
         survival.remedy = "To add voters, see: datacake help replicas";
     const cake__raft_set_t silent = asked == NULL ? 0 : expected & ~asked->confirmed;
     const cake__raft_set_t absent = !survival.is_expected ? others & ~expected : silent != 0 ? silent : expected;
@@ -207,6 +211,8 @@ void cake__health_check_group_votes(cake__checkup_t *checkup)
         const cake__group_replica_t *replica = group->replica;
         if (replica != NULL && affects_readiness(replica))
             check_replica(checkup, replica);
+        else if (!health->has_group_votes && cake__group_executor(group) != NULL && cake__group_awaits_vote(group))
+            report_expectation(checkup, group->name);
         if (cake__group_active(group) != NULL && !replica->raft.config.is_deleted)
             check_survival(checkup, replica);
     }
