@@ -51,9 +51,17 @@ static void write_news(site_t *site, int id)
     assert_reply(site, id, "RPUSH jobs a\r\nXADD events 1-1 f v\r\nPUBLISH news hello\r\nSET price 2\r\n", OK);
 }
 
+/* A blocked command is repeated once a minute anyway, so the job has to arrive sooner. */
+static void assert_job_heard(client_t *worker)
+{
+    cake__world_run_for(worker->cluster->world, 20 * SECOND_NS);
+    assert_int_not_equal(worker->in.len, 0);
+    assert_heard(worker, "*2\r\n$4\r\njobs\r\n$1\r\na\r\n");
+}
+
 static void assert_keys_heard(waiting_t *waiting)
 {
-    assert_heard(&waiting->worker, "*2\r\n$4\r\njobs\r\n$1\r\na\r\n");
+    assert_job_heard(&waiting->worker);
     assert_heard(&waiting->consumer,
                  "*1\r\n*2\r\n$6\r\nevents\r\n*1\r\n*2\r\n$3\r\n1-1\r\n*2\r\n$1\r\nf\r\n$1\r\nv\r\n");
 }
@@ -76,6 +84,7 @@ static void relay_to_node_3(site_t *site)
 {
     waiting_t waiting;
     open_waiting(&waiting, site, 3);
+    wait_ms(&site->test, 5000); /* No lease on an earlier leader is left. */
     cake__world_cut_both(cluster_of(site)->world, 1, 3, true);
     write_news(site, 1);
     assert_news_heard(&waiting);
@@ -172,11 +181,11 @@ static void compact_a_push(site_t *site)
     client_open(&worker, cluster_of(site), 3);
     say(&worker, "BLPOP jobs 0\r\n");
     wait_ms(&site->test, 1000);
-    cluster_cut_off(cluster_of(site), 3, true);
-    wait_ms(&site->test, 1500);
-    assert_reply(site, 1, "RPUSH jobs a\r\n", ":1\r\n");
     cake__consistent_t *consistent = &server_on(site, 3)->consistent;
-    consistent->renewal_ns = consistent->outage_ns = CAKE_NEVER;
+    consistent->renewal_ns = CAKE_NEVER;
+    cluster_cut_off(cluster_of(site), 3, true);
+    wait_ms(&site->test, 2500);
+    assert_reply(site, 1, "RPUSH jobs a\r\n", ":1\r\n");
     if (redis_group_on(site, 3)->replica != NULL) /* No source reveals the gap before the snapshot does. */
         consistent->executor.feed.listen_ns = CAKE_NEVER;
     const cake__raft_t *leader = &redis_group_on(site, 1)->replica->raft;
@@ -185,8 +194,9 @@ static void compact_a_push(site_t *site)
         assert_reply(site, 1, "INCR other\r\nSET another value\r\n", OK);
         wait_ms(&site->test, 20);
     }
+    redis_group_on(site, 1)->replica->speculation->audit.poll.next_ns = CAKE_NEVER; /* A checkpoint has effects. */
     cluster_cut_off(cluster_of(site), 3, false);
-    assert_heard(&worker, "*2\r\n$4\r\njobs\r\n$1\r\na\r\n");
+    assert_job_heard(&worker);
     client_close(&worker);
     test_close(&site->test);
 }
@@ -266,7 +276,7 @@ static void a_new_node_notices_effects_that_old_replicas_have_lost(void **state)
     client_close(&waiting.subscriber); /* Its lease would cause effects too. */
     wait_ms(&site.test, 1000);
     cluster_cut_off(cluster_of(&site), 3, true);
-    wait_ms(&site.test, 1500);
+    wait_ms(&site.test, 2500);
     write_news(&site, 1);
     cluster_cut_off(cluster_of(&site), 3, false);
     assert_keys_heard(&waiting);
