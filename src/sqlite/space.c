@@ -1,4 +1,5 @@
-/* space.c measures the disk of a lane. */
+/* space.c measures the disk of a lane. The files of another VFS, such as the simulator's, need not be on the disk that
+ * their paths name, so their space is unknown. */
 #include "sqlite/sqlite.h"
 
 #include <stdio.h>
@@ -17,7 +18,7 @@ static uint64_t free_bytes_of(const struct statvfs *disk)
 bool cake__sqlite_log_crowds_disk(const cake__sqlite_lane_t *lane)
 {
     struct statvfs disk;
-    return statvfs(lane->path, &disk) == 0 && disk.f_blocks != 0 &&
+    return lane->storage->vfs[0] == '\0' && statvfs(lane->path, &disk) == 0 && disk.f_blocks != 0 &&
            free_bytes_of(&disk) / LOG_SHARE < (uint64_t)(lane->wal_pages * lane->page_bytes);
 }
 
@@ -40,6 +41,8 @@ int cake__sqlite_report_space(cake__sqlite_lane_t *lane, cake_meta_fn fn, void *
     struct stat file;
     struct statvfs disk;
     int64_t pages = 0, free_pages = 0;
+    if (lane->storage->vfs[0] != '\0')
+        return 0;
     if (stat(lane->path, &file) != 0 || statvfs(lane->path, &disk) != 0)
         return CAKE_EIO;
     const int err = count_pages(lane, &pages, &free_pages);

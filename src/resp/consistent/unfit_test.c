@@ -1,4 +1,6 @@
 /* These tests give the nodes of a consistent database wrong clocks and small disks. */
+#include <datacake/consistent.h>
+
 #include "group/fitness.h"
 #include "resp/consistent/site_test.h"
 
@@ -211,21 +213,35 @@ static void the_only_candidate_leads_until_a_successor_has_its_log(void **state)
     site_t site = {0};
     open_led_site(&site);
     lead_from(&site, 2);
-    site.test.nodes[3].wal.refusing.err = CAKE_EIO;
+    cluster_cut_off(&site.test.voting.cluster, 3, true);
+    wait_ms(&site.test, 2000);
     assert_reply(&site, 2, "SET session x EX 3600\r\n", "+OK\r\n");
-    crash_node(&site.test, 3);
-    site.test.nodes[3].wal.refusing.err = 0;
+    jump_clock(&site, 1, 2 * HOUR_MS);
     crash_node(&site.test, 2);
+    const uint64_t elections = stats_on(&site.test, 1).elections_won;
+    cluster_cut_off(&site.test.voting.cluster, 3, false);
+    wait_ms(&site.test, 10000);
+    assert_int_equal(stats_on(&site.test, 1).elections_won, elections + 1);
+    assert_int_equal(leader_seen_by(&site, 1), 3);
+    assert_reply(&site, 1, "EXISTS session\r\n", ":1\r\n");
+    test_close(&site.test);
+}
+
+/* Node 3 has not heard node 2 since its start, so nodes 1 and 3 cannot tell whose clock is wrong. */
+static void two_nodes_that_disagree_wait_for_a_third(void **state)
+{
+    site_t site = {0};
+    open_led_site(&site);
+    assert_reply(&site, 2, "SET session x EX 3600\r\n", "+OK\r\n");
+    crash_node(&site.test, 2);
+    crash_node(&site.test, 3);
     jump_clock(&site, 1, 2 * HOUR_MS);
     restart_with_clock(&site, 3, 0);
     wait_ms(&site.test, 10000);
-
-    /* Node 3 has not heard node 2 since its start, so the two nodes cannot tell whose clock is wrong. */
     assert_int_not_equal(send_commands(&site, 3, "EXISTS session\r\n").err, 0);
     assert_int_not_equal(fitness_of(&site, 3).clock_offset_ms, 0);
     restart_with_clock(&site, 2, 0);
     assert_reply(&site, 3, "EXISTS session\r\n", ":1\r\n");
-    assert_in_range(leader_seen_by(&site, 3), 2, 3);
     test_close(&site.test);
 }
 
@@ -270,6 +286,29 @@ static void the_group_of_a_program_gets_no_wrong_time(void **state)
     test_close(&test);
 }
 
+static void a_heartbeat_of_version_0_3_has_no_clock_and_no_limit(void **state)
+{
+    static const uint8_t bytes[2 + 4 + 1 + 9 * 8] = {7};
+    cake__group_heartbeat_t heartbeat;
+    assert_true(cake__group_heartbeat_decode(cake__slice(bytes, sizeof bytes), &heartbeat));
+    assert_false(heartbeat.has_clock);
+    assert_int_equal(heartbeat.room_bytes, UINT64_MAX);
+}
+
+/* ---- Replicas ---------------------------------------------------------------------------------------------------- */
+
+static void a_stopped_replica_hands_over_and_is_reported(void **state)
+{
+    test_cluster_t test = {0};
+    test_open(&test, 3);
+    test.nodes[1].apply_err = CAKE_EINTERNAL;
+    assert_int_equal(add(&test, 1), 1);
+    assert_in_range(replica_on(&test, 2).leader, 2, 3);
+    assert_string_equal(cake__groups_fitness(test.nodes[1].groups).stopped_group, "g");
+    assert_null(cake__groups_fitness(test.nodes[2].groups).stopped_group);
+    test_close(&test);
+}
+
 /* ---- Disks ------------------------------------------------------------------------------------------------------- */
 
 static void full_disks_reject_growth_and_deletes_make_room(void **state)
@@ -283,9 +322,13 @@ static void full_disks_reject_growth_and_deletes_make_room(void **state)
     assert_reply(site, 3, "STRLEN k0\r\n", ":20000\r\n");
     assert_rejected(send_commands(site, 3, "LPUSH list a\r\n"));
     assert_rejected(send_commands(site, 3, "EVAL \"redis.call('DEL','k0') redis.pcall('SET','a','b')\" 0\r\n"));
+    assert_rejected(send_commands(site, 3, "GEORADIUS places 0 0 1 km STORE near\r\n"));
+    assert_rejected(send_commands(site, 3, "FUNCTION LOAD \"#!lua name=a\\n\"\r\n"));
+    assert_int_equal(cake_consistent_put(site->redis[3], 0, S("k1"), S("x"), 0, NULL, NULL), CAKE_ENOSPC);
+    assert_int_equal(cake_consistent_delete(site->redis[3], 0, S("k1"), NULL), 0);
     assert_reply(site, 3, "EVAL \"return redis.call('DEL','k0')\" 0\r\n", ":1\r\n");
 
-    for (int key = 1; key < count / 2; key++) {
+    for (int key = 2; key < count / 2; key++) {
         char command[32];
         (void)snprintf(command, sizeof command, "DEL k%d\r\n", key);
         assert_reply(site, 3, command, ":1\r\n");
@@ -354,6 +397,9 @@ int main(void)
         cmocka_unit_test(a_leader_whose_clock_jumps_ahead_expires_nothing),
         cmocka_unit_test(a_lock_outlives_the_correction_of_a_clock),
         cmocka_unit_test(the_only_candidate_leads_until_a_successor_has_its_log),
+        cmocka_unit_test(two_nodes_that_disagree_wait_for_a_third),
+        cmocka_unit_test(a_heartbeat_of_version_0_3_has_no_clock_and_no_limit),
+        cmocka_unit_test(a_stopped_replica_hands_over_and_is_reported),
         cmocka_unit_test(a_voter_that_is_down_remains_a_witness),
         cmocka_unit_test(small_skews_and_common_jumps_cause_no_outage),
         cmocka_unit_test(the_group_of_a_program_gets_no_wrong_time),
