@@ -178,6 +178,14 @@ CAKE_API const char *cake_node_data_center(const cake_node_t *node);
 CAKE_API const char *cake_node_cluster_id(const cake_node_t *node);
 CAKE_API cake_env_t *cake_node_env(const cake_node_t *node);
 
+/* This is the size of a UUID as text, including the final zero byte. */
+#define CAKE_UUID_TEXT_MAX 37u
+
+/* Writes the UUID of the node's cluster to text. Unlike the cluster ID, the UUID differs between any two clusters, and
+ * changes with a recovery. Returns 0, CAKE_EINVAL, CAKE_ECLOSED, or CAKE_ENOTFOUND if the node has no UUID yet. A
+ * cluster in which no node opens registers never has one. */
+CAKE_API int cake_node_cluster_uuid(cake_node_t *node, char text[CAKE_UUID_TEXT_MAX]);
+
 /* ---- the cluster's clock: never blocks --------------------------------------------------------------------------- */
 CAKE_API cake_hlc_t cake_node_now(cake_node_t *node);             /* greater than all that this node has seen before */
 CAKE_API int cake_node_observe(cake_node_t *node, cake_hlc_t ts); /* CAKE_EDRIFT: too far ahead, and ignored */

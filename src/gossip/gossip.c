@@ -456,6 +456,15 @@ static int on_key(cake__gossip_t *gossip, const cake__gossip_event_t *event)
     return err;
 }
 
+static void on_forget(cake__gossip_t *gossip, uint16_t node_id)
+{
+    cake__gossip_peer_t *peer = cake__gossip_peer_find(gossip, node_id);
+    if (peer != NULL && peer != gossip->self)
+        cake__gossip_peer_forget(gossip, peer);
+    if (gossip->live_count == 0 && gossip->seed_count > 0)
+        gossip->next_join_ns = gossip->now_ns;
+}
+
 static int take_event(cake__gossip_t *gossip, const cake__gossip_event_t *event)
 {
     switch (event->kind) {
@@ -475,6 +484,12 @@ static int take_event(cake__gossip_t *gossip, const cake__gossip_event_t *event)
         return 0;
     case CAKE__GOSSIP_LEAVE:
         cake__gossip_leave_start(gossip);
+        return 0;
+    case CAKE__GOSSIP_FORGET:
+        on_forget(gossip, event->forgotten_id);
+        return 0;
+    case CAKE__GOSSIP_KNOCK:
+        cake__gossip_knock(gossip, &event->knocked_addr);
         return 0;
     }
     return CAKE_EINVAL;

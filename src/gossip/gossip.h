@@ -28,6 +28,7 @@
 #define CAKE__GOSSIP_KEYS_MAX     256u          /* keys per member, tombstones included */
 #define CAKE__GOSSIP_NAME_MAX     127u          /* bytes of a data centre's or cluster's name; at least 1 */
 #define CAKE__GOSSIP_NONCE_LEN    16u
+#define CAKE__GOSSIP_UUID_LEN     16u
 #define CAKE__GOSSIP_SEEDS_MAX    64u /* seed addresses; further ones are ignored */
 #define CAKE__GOSSIP_NEVER        UINT64_MAX
 #define CAKE__GOSSIP_ADDRS_MAX    4u /* addresses at which a node is sought */
@@ -92,6 +93,14 @@ typedef struct cake__gossip_config {
     cake__gossip_params_t params;
 } cake__gossip_config_t;
 
+/* This struct decides which nodes may join (cluster.c). */
+typedef struct cake__gossip_cluster {
+    bool is_enabled;                     /* Otherwise, the node behaves like version 0.3.0, and admits every node. */
+    bool is_closed;                      /* The node admits no node without a UUID. */
+    bool refuses_old;                    /* The node admits no node of version 0.3.0 or earlier. */
+    uint8_t uuid[CAKE__GOSSIP_UUID_LEN]; /* If all bytes are 0, the node takes the UUID of a node that it admits. */
+} cake__gossip_cluster_t;
+
 /* ---- members ----------------------------------------------------------------------------------------------------- */
 
 typedef enum cake__gossip_status {
@@ -143,6 +152,8 @@ typedef enum cake__gossip_event_kind {
     CAKE__GOSSIP_DELETE_KEY, /* CAKE_ENOTFOUND */
     CAKE__GOSSIP_PINGED,     /* the answer to a CAKE__GOSSIP_PING action */
     CAKE__GOSSIP_LEAVE,      /* say goodbye; CAKE__GOSSIP_LEAVE_DONE follows within leave_ms */
+    CAKE__GOSSIP_FORGET,     /* Drop the record of a member of another cluster, even if it is alive. */
+    CAKE__GOSSIP_KNOCK,      /* Try once to join the node at an address. */
 } cake__gossip_event_kind_t;
 
 typedef struct cake__gossip_event {
@@ -165,6 +176,8 @@ typedef struct cake__gossip_event {
             bool is_answered;          /* false: no connection, time-out, error */
             cake__gossip_who_t answer; /* the run that answered */
         } pinged;
+        uint16_t forgotten_id;
+        cake_addr_t knocked_addr;
     };
 } cake__gossip_event_t;
 
@@ -179,6 +192,7 @@ typedef enum cake__gossip_action_kind {
     CAKE__GOSSIP_DUPLICATE,  /* two live processes use one node id */
     CAKE__GOSSIP_ISOLATED,   /* is_isolated changed: whether most members do not answer this node, dead ones included */
     CAKE__GOSSIP_LEAVE_DONE, /* the others were told: the core does nothing any more */
+    CAKE__GOSSIP_STRANGER,   /* A node of another cluster was refused. */
 } cake__gossip_action_kind_t;
 
 typedef enum cake__gossip_change {
@@ -214,6 +228,11 @@ typedef struct cake__gossip_action {
             bool is_self_refused;      /* this node is the other: stop it; the core does nothing any more */
             bool was_self_away;        /* and it was there first, but was away when the one that stays came */
         } duplicate;
+        struct {
+            uint16_t node_id;
+            cake_addr_t addr;
+            bool is_old; /* The node's version knows no UUIDs. */
+        } stranger;
         bool is_isolated;
     };
 } cake__gossip_action_t;
@@ -237,6 +256,11 @@ int cake__gossip_step(cake__gossip_t *gossip, uint64_t now_ns, const cake__gossi
  * our own id, or too many addresses; CAKE_ENOSPC: members_max are sought already; CAKE_ENOMEM. */
 int cake__gossip_seek(cake__gossip_t *gossip, uint16_t node_id, const char *data_center, const cake_addr_t *addrs,
                       size_t count);
+
+/* These functions are no steps, and may be called while actions are carried out. */
+void cake__gossip_set_cluster(cake__gossip_t *gossip, const cake__gossip_cluster_t *cluster);
+const cake__gossip_cluster_t *cake__gossip_cluster(const cake__gossip_t *gossip);
+bool cake__gossip_is_sought_at(const cake__gossip_t *gossip, uint16_t node_id, const cake_addr_t *addr);
 
 /* When the next tick is due; CAKE__GOSSIP_NEVER once this node has left or was refused. */
 uint64_t cake__gossip_deadline(const cake__gossip_t *gossip);

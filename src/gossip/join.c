@@ -42,7 +42,8 @@
 #include "gossip/state.h"
 
 #define JOIN_VERIFIED   0x01u
-#define HELD_AWAY       0x01u /* its receiver was away when the holder came */
+#define WELCOME_BADGE   (UINT64_C(1) << 63) /* No frame has such a seq. */
+#define HELD_AWAY       0x01u               /* its receiver was away when the holder came */
 #define CLAIM_REPLY     0x01u
 #define CLAIM_STAY      0x02u      /* in a reply: its sender stays. Without it: its receiver should */
 #define CLAIM_AWAY      0x04u      /* its sender was away when the other came */
@@ -73,6 +74,7 @@ static void send_join(cake__gossip_t *gossip, const cake_addr_t *to, uint32_t ta
     cake__put_u64(frame, cookie);
     (void)cake__gossip_put_record(gossip, frame, gossip->self, true);
     cake__put_u32(frame, gossip->asked_tag);
+    cake__gossip_put_badge(gossip, frame);
     size_t padding = size > frame->len ? size - frame->len : 0;
     uint8_t *zeroes = cake__buf_extend(frame, padding);
     if (zeroes != NULL)
@@ -193,13 +195,15 @@ void cake__gossip_on_challenge(cake__gossip_t *gossip, cake__gossip_frame_t *fra
 }
 
 static void send_welcome(cake__gossip_t *gossip, const cake__gossip_frame_t *join, const cake_addr_t *from,
-                         const cake__gossip_peer_t *joiner)
+                         const cake__gossip_peer_t *joiner, bool has_badge)
 {
     cake__buf_t *frame = &gossip->frame;
     size_t max = frame->max;
     cake__gossip_frame_begin(gossip, frame, GOSSIP_WELCOME);
     frame->max = cake__min_u64(max, join->size - GOSSIP_FRAME_CHECK);
-    cake__put_u64(frame, join->seq);
+    cake__put_u64(frame, join->seq | (has_badge ? WELCOME_BADGE : 0));
+    if (has_badge)
+        cake__gossip_put_badge(gossip, frame);
     (void)cake__gossip_put_record(gossip, frame, gossip->self, true);
     if (joiner->status != CAKE__GOSSIP_ALIVE)
         (void)cake__gossip_put_record(gossip, frame, joiner, true); /* so that it refutes */
@@ -253,6 +257,11 @@ void cake__gossip_on_join(cake__gossip_t *gossip, cake__gossip_frame_t *frame, c
         gossip->counters.frames_malformed++;
         return;
     }
+    cake__reader_t padding = frame->body;
+    (void)cake__get_u32(&padding); /* has_asked reads the tag. */
+    const cake__gossip_cluster_t badge = cake__gossip_get_badge(&padding);
+    if (!cake__gossip_admits(gossip, &badge, record.who.node_id, &record.addr))
+        return;
     if (record.who.node_id == gossip->self->who.node_id) {
         if (!cake__gossip_same_process(&record.who, &gossip->self->who))
             cake__gossip_answer_held(gossip, frame, from, gossip->self);
@@ -268,11 +277,12 @@ void cake__gossip_on_join(cake__gossip_t *gossip, cake__gossip_frame_t *frame, c
         send_challenge(gossip, frame, from);
         return;
     }
+    cake__gossip_take_badge(gossip, &badge);
     cake__gossip_merge(gossip, &record, GOSSIP_FROM_JOIN);
     set_joined(gossip);
     peer = cake__gossip_peer_find(gossip, record.who.node_id);
     if (peer != NULL && peer->who.generation == record.who.generation) /* else: no memory, or too many members */
-        send_welcome(gossip, frame, from, peer);
+        send_welcome(gossip, frame, from, peer, badge.is_enabled && gossip->cluster.is_enabled);
 }
 
 /* Whoever answers a JOIN may have the id of another live process itself. Then it is told so, as if it had sent the
@@ -292,7 +302,11 @@ static bool has_held_id(cake__gossip_t *gossip, const cake__gossip_frame_t *fram
 void cake__gossip_on_welcome(cake__gossip_t *gossip, cake__gossip_frame_t *frame, const cake_addr_t *from)
 {
     uint64_t seq = cake__get_u64(&frame->body);
+    cake__gossip_cluster_t badge = {0};
     cake_addr_t addr;
+    if ((seq & WELCOME_BADGE) != 0)
+        badge = cake__gossip_get_badge(&frame->body);
+    seq &= ~WELCOME_BADGE;
     if (frame->body.err != 0 || !cake__gossip_are_records(frame->body)) {
         gossip->counters.frames_malformed++;
         return;
@@ -301,8 +315,9 @@ void cake__gossip_on_welcome(cake__gossip_t *gossip, cake__gossip_frame_t *frame
         gossip->counters.frames_unknown++;
         return;
     }
-    if (has_held_id(gossip, frame, from))
+    if (!cake__gossip_admits(gossip, &badge, frame->from.node_id, &addr) || has_held_id(gossip, frame, from))
         return;
+    cake__gossip_take_badge(gossip, &badge);
     cake__gossip_merge_all(gossip, frame->body, GOSSIP_FROM_SYNC);
     const cake__gossip_peer_t *sender = cake__gossip_peer_find(gossip, frame->from.node_id);
     if (gossip->is_over || sender == NULL || sender == gossip->self)
@@ -378,8 +393,10 @@ void cake__gossip_send_held(cake__gossip_t *gossip, cake__gossip_dest_t to, cons
 void cake__gossip_answer_held(cake__gossip_t *gossip, const cake__gossip_frame_t *frame, const cake_addr_t *from,
                               const cake__gossip_peer_t *holder)
 {
+    /* Only a JOIN shows the sender's cluster. A node of another cluster may have the same ID, and must not claim it. */
+    const bool needs_badge = frame->type != GOSSIP_JOIN && cake__gossip_has_uuid(&gossip->cluster);
     begin_held(gossip, holder);
-    if (gossip->frame.len + GOSSIP_FRAME_CHECK > frame->size)
+    if (needs_badge || gossip->frame.len + GOSSIP_FRAME_CHECK > frame->size)
         cake__gossip_send_who(gossip, frame, from);
     else
         cake__gossip_frame_send(gossip, &gossip->frame, cake__gossip_sender(frame, from));

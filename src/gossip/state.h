@@ -212,6 +212,7 @@ struct cake__gossip {
     cake__random_t random;
     char *cluster_id;
     uint64_t cluster_hash;
+    cake__gossip_cluster_t cluster;
     uint64_t born; /* the generation that this node was started with */
     cake__gossip_peer_t *self;
 
@@ -350,8 +351,8 @@ uint32_t cake__gossip_log2(size_t n); /* rounded up; at least 1 */
 /* ---- frame.c ----------------------------------------------------------------------------------------------------- */
 
 typedef enum cake__gossip_frame_type {
-    GOSSIP_JOIN = 1,  /* flags, cookie, own record, tag; padded, so that no answer is larger */
-    GOSSIP_WELCOME,   /* seq of the JOIN, records */
+    GOSSIP_JOIN = 1,  /* flags, cookie, own record, tag, badge; padded, so that no answer is larger */
+    GOSSIP_WELCOME,   /* seq of the JOIN, badge if the highest bit of seq is set, records */
     GOSSIP_WHO,       /* seq of the frame that it answers: "I do not know you, send a JOIN" */
     GOSSIP_HELD,      /* record: the run that holds your node id */
     GOSSIP_CLAIM,     /* flags, born, uptime, holder's nonce, own address */
@@ -507,6 +508,15 @@ void cake__gossip_on_sync(cake__gossip_t *gossip, cake__gossip_frame_t *frame, c
 void cake__gossip_on_buckets(cake__gossip_t *gossip, cake__gossip_frame_t *frame, cake__gossip_peer_t *sender);
 void cake__gossip_on_digest(cake__gossip_t *gossip, cake__gossip_frame_t *frame, cake__gossip_peer_t *sender);
 size_t cake__gossip_stale_size(void);
+
+/* cluster.c. A badge whose is_enabled is false stands for a node that has sent none. */
+bool cake__gossip_has_uuid(const cake__gossip_cluster_t *cluster);
+void cake__gossip_put_badge(const cake__gossip_t *gossip, cake__buf_t *frame);
+cake__gossip_cluster_t cake__gossip_get_badge(cake__reader_t *reader);
+/* Returns whether the node may become a member, and reports it to the owner if not. */
+bool cake__gossip_admits(cake__gossip_t *gossip, const cake__gossip_cluster_t *badge, uint16_t node_id,
+                         const cake_addr_t *addr);
+void cake__gossip_take_badge(cake__gossip_t *gossip, const cake__gossip_cluster_t *badge);
 
 /* seek.c */
 void cake__gossip_seek_run(cake__gossip_t *gossip);

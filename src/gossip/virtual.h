@@ -279,6 +279,8 @@ static inline void virtual__act(virtual_t *cluster, uint32_t index, const cake__
     case CAKE__GOSSIP_LEAVE_DONE:
         node->has_left = true;
         break;
+    case CAKE__GOSSIP_STRANGER:
+        break;
     }
 }
 

@@ -1,5 +1,6 @@
 /* api.c accepts the calls of the program on any thread, and passes them to the event loop thread. */
 #include "group/group.h"
+#include "node/identity.h"
 
 #define CALL_BYTES_MAX (256u << 20)
 
@@ -21,6 +22,10 @@ int cake__group_start_call(cake_group_t *group, cake__group_request_kind_t kind,
     cake_groups_t *groups = group->groups;
     if (cake__callers_enter(&groups->callers) != 0)
         return CAKE_ECLOSED;
+    if (cake__identity_is_stopped(groups->node)) {
+        cake__callers_leave(&groups->callers);
+        return CAKE_EUNAVAILABLE;
+    }
     const size_t size = sizeof(cake__group_call_t) + data.len;
     const bool is_full = atomic_fetch_add_explicit(&groups->call_bytes, size, memory_order_relaxed) >= CALL_BYTES_MAX;
     cake__group_call_t *call = is_full ? NULL : cake__malloc(groups->alloc, size);

@@ -1,4 +1,5 @@
 /* groups.c opens and closes the groups of a node, and runs the turn that group.h describes. */
+#include "group/identity.h"
 #include "group/inventory.h"
 #include "group/replica.h"
 #include "register/voters.h"
@@ -397,6 +398,8 @@ static int open_groups(cake_node_t *node, const cake_groups_options_t *options, 
     int err = copy_kinds(&opening.extension->groups);
     if (err == 0)
         err = cake__groups_recover(&opening.extension->groups);
+    if (err == 0)
+        err = cake__groups_load_identity(&opening.extension->groups);
     if (err == 0)
         err = cake__run_and_wait(node->env, add_extension, &opening, &opening.gate);
     if (err != 0)

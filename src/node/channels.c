@@ -1,5 +1,5 @@
 /* channels.c: one channel per member, shared by the node, its extensions and the application. */
-#include "node/node.h"
+#include "node/identity_state.h"
 
 /* The greatest stamp of a write, which is what must be carried on. The time of day is not: where that is wrong for a
  * moment, nodes that write nothing would spread it. */
@@ -32,6 +32,7 @@ cake_channel_t *cake__channel_make(cake_node_t *node, const cake_addr_t *addr, c
     config.hooks = cake__node_hooks(node);
     if (cake_channel_open(text, &config, &channel) != 0)
         return NULL;
+    cake__channel_set_fence(channel, &node->identity->fence);
     if (node->tls != NULL)
         cake__channel_lend_tls(channel, node->tls);
     return channel;

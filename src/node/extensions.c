@@ -1,5 +1,5 @@
 /* extensions.c: extensions are added while the node runs, and stopped one after another in reverse order. */
-#include "node/node.h"
+#include "node/identity_state.h"
 
 #define OWN_PREFIX "datacake."
 
@@ -34,6 +34,7 @@ static void on_stopped(void *arg)
     cake_node_t *node = entry->node;
     cake_event_fn removed = entry->removed;
     void *removed_arg = entry->removed_arg;
+    cake__identity_on_extension(node, entry->name, false);
     free_extension(entry);
     if (removed != NULL)
         removed(removed_arg);
@@ -111,6 +112,7 @@ static int add_extension(void *arg)
     node->is_extending = true;
     int err = entry->extension.init(node, entry->arg);
     node->is_extending = was_extending;
+    cake__identity_on_extension(node, entry->name, err == 0);
     if (err != 0)
         free_extension(entry);
     return err;

@@ -31,6 +31,7 @@
  *   SUMS              notes that a keyspace has shares of fields or scores (types/encoding/element.h)
  *   FORMAT_2          reads format 2 of collection tombstones and TTLs, and allows counter shares to be reclaimed
  *                     (docs/internals/types.md)
+ *   IDENTITY          stores the UUID of its cluster, and refuses other clusters (identity.h)
  *   VOTERS            honors the cluster record (register/record.h), and reads replica counts in the logs of groups
  *   FEEDS             answers the records LISTEN and RECEIPT of the groups (group/feed.h, group/stream.c) */
 #define CAKE__FEATURES(X)                                                                                              \
@@ -44,6 +45,7 @@
     X(DROPS, 7, "keyspace drops and collection tombstones")                                                            \
     X(SUMS, 8, "increments of fields and scores")                                                                      \
     X(FORMAT_2, 9, "format 2 of collection tombstones and TTLs")                                                       \
+    X(IDENTITY, 16, "cluster UUIDs")                                                                                   \
     X(VOTERS, 19, "draining and replica counts")                                                                       \
     X(FEEDS, 22, "feeds of effects, and receipts for large records")
 

@@ -2,7 +2,7 @@
  *
  * What watchers are told comes from comparing the gossip core with `told`. So if there is no memory, events are late,
  * but never lost: retry_timer has both compared again. */
-#include "node/node.h"
+#include "node/identity_state.h"
 
 static void check_waits(cake_node_t *node);
 
@@ -139,9 +139,24 @@ static bool tell_member(cake_node_t *node, const cake__gossip_member_t *member)
     return true;
 }
 
+/* Gossip forgets a live member only if that member belongs to another cluster. */
+static void tell_expelled(cake_node_t *node)
+{
+    for (size_t i = 0; i < node->told_count; i++) {
+        cake__gossip_member_t member;
+        cake_member_t *told = &node->told[i].member;
+        if (!cake__member_is_live(told) || cake__gossip_find_member(node->gossip, told->node_id, &member))
+            continue;
+        told->status = CAKE_DEAD;
+        node->change_count++;
+        tell(node, CAKE_MEMBER_LEFT, told);
+    }
+}
+
 static void forget_told(cake_node_t *node)
 {
     size_t kept = 0;
+    tell_expelled(node);
     for (size_t i = 0; i < node->told_count; i++) {
         cake__gossip_member_t member;
         if (cake__gossip_find_member(node->gossip, node->told[i].member.node_id, &member))
@@ -169,7 +184,7 @@ void cake__tell_watchers(cake_node_t *node)
 {
     if (node->is_duplicate)
         check_waits(node); /* no change will come that does it */
-    if (!node->tell_again || node->is_telling || node->gossip == NULL)
+    if (!node->tell_again || node->is_telling || node->identity == NULL || node->identity->is_reviewing)
         return;
     node->is_telling = true;
     while (node->tell_again) {

@@ -1,7 +1,7 @@
 /* membership.c: drives the gossip core. Datagrams, ticks, answers to pings and seeds go in; its actions are carried out
  * here, and members.c tells the watchers. */
 #include "base/link.h"
-#include "node/node.h"
+#include "node/identity_state.h"
 #include "rpc/resume.h"
 
 static void run_actions(cake_node_t *node, const cake__gossip_action_t *actions, size_t count);
@@ -24,6 +24,8 @@ static int step(cake_node_t *node, const cake__gossip_event_t *event)
         else
             node->env->ops->timer_arm(node->env, &node->gossip_timer, deadline);
     }
+    if (node->tell_again)
+        cake__meeting_review(node);
     cake__tell_watchers(node);
     return err;
 }
@@ -128,6 +130,9 @@ static void run_actions(cake_node_t *node, const cake__gossip_action_t *actions,
             cake__log(node->log, CAKE_LOG_WARN,
                       action->is_isolated ? "isolated: most members do not respond to this node"
                                           : "no longer isolated");
+            break;
+        case CAKE__GOSSIP_STRANGER:
+            cake__meeting_on_stranger(node, action);
             break;
         case CAKE__GOSSIP_LEAVE_DONE:
             has_left = true;
@@ -236,7 +241,8 @@ int cake__membership_start(cake_node_t *node)
     int err = cake__gossip_new(&config, cake__now_ns(node->env), &node->gossip);
     if (err != 0)
         return err;
-    const cake_rpc_method_t methods[] = {{"ping", handle_ping, 0}, {"frame", handle_frame, 0}};
+    const cake_rpc_method_t methods[] = {
+        {"ping", handle_ping, 0}, {"frame", handle_frame, 0}, {"meet", cake__meeting_serve, 0}};
     const cake_rpc_service_t service = {CAKE__GOSSIP_SERVICE, methods, CAKE_COUNT_OF(methods), node, NULL};
     err = cake_rpc_add_service(node->server, &service);
     if (err != 0)
@@ -250,6 +256,16 @@ int cake__membership_set_key(cake_node_t *node, cake_slice_t key, cake_slice_t v
     const cake__gossip_event_t event = {.kind = value.data == NULL ? CAKE__GOSSIP_DELETE_KEY : CAKE__GOSSIP_SET_KEY,
                                         .key = {.key = key, .value = value}};
     return step(node, &event);
+}
+
+void cake__membership_forget(cake_node_t *node, uint16_t node_id)
+{
+    step(node, &(cake__gossip_event_t){.kind = CAKE__GOSSIP_FORGET, .forgotten_id = node_id});
+}
+
+void cake__membership_knock(cake_node_t *node, const cake_addr_t *addr)
+{
+    step(node, &(cake__gossip_event_t){.kind = CAKE__GOSSIP_KNOCK, .knocked_addr = *addr});
 }
 
 void cake__membership_leave(cake_node_t *node)

@@ -10,6 +10,8 @@
  * once; calls to members end when the handlers' own calls are cut. */
 #include "node/node.h"
 
+#include "node/identity_state.h"
+
 #define PORT_ATTEMPTS   16
 #define CALLERS_TICK_MS 1u
 
@@ -75,6 +77,7 @@ static void free_node(cake_node_t *node)
     cake__seeds_free(node);
     cake__security_free(node);
     cake__map_free(&node->channels);
+    cake__free(node->alloc, node->identity);
     cake__free(node->alloc, node->cluster_id);
     cake__free(node->alloc, node->data_center);
     cake__free(node->alloc, node);
@@ -102,6 +105,7 @@ static void close_everything(cake_node_t *node)
     CAKE_ASSERT(node->state < CAKE__NODE_CLOSING);
     node->state = CAKE__NODE_CLOSING;
     cake__node_closing(node); /* given back by release_last, so that the count does not reach 0 before */
+    cake__identity_close(node);
     cake__membership_close(node);
     cake__seeds_close(node);
     cake__channels_close(node);
@@ -324,6 +328,8 @@ static int start_on_loop(void *arg)
         err = open_ports(node);
     if (err == 0)
         err = cake__membership_start(node);
+    if (err == 0)
+        err = cake__identity_start(node);
     if (err == 0)
         err = cake__features_publish(node);
     if (err != 0)

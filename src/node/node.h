@@ -7,6 +7,7 @@
  *   seal.c        encrypts gossip                   channels.c    one channel per member
  *   extensions.c  adds and stops extensions         select.c      consistency levels and the default selector
  *   features.h    versions, and what each understands
+ *   identity.h    the cluster's UUID, and meetings with other clusters
  *   tasks.c       timers and background work        bootstrap.h   when empty nodes create a cluster
  *
  *      application threads ──post──> [ loop thread: gossip <─ datagrams, timer; rpc server; channels; extensions ] */
@@ -174,6 +175,7 @@ struct cake_node {
     cake_tls_t *tls;                             /* lent to server and channels; NULL: calls are plain */
     bool is_sealed, has_own_tls, is_tls_by_keys; /* as it was started */
     cake__refusal_t refusal;
+    struct cake__identity_state *identity;
     cake_timer_t gossip_timer, retry_timer, resolve_timer;
     uint64_t resolved_ns; /* All names of seeds were last looked up at this time. */
     cake__bootstrap_t bootstrap;

@@ -1,6 +1,7 @@
 /* disk.c: see disk.h. */
 #include "register/disk.h"
 
+#include "node/identity.h"
 #include "base/sort.h"
 #include "storage/storage.h"
 #include "store/replicas/found.h"
@@ -345,7 +346,7 @@ static int erase_old_rows(cake__acceptor_disk_t *disk)
 
 /* ---- batches ----------------------------------------------------------------------------------------------------- */
 
-static int save(cake__acceptor_disk_t *disk, cake_slice_t stance)
+static int save(cake__acceptor_disk_t *disk, cake_slice_t stance, cake_slice_t identity)
 {
     cake__buf_t value;
     cake__buf_init(&value, disk->alloc);
@@ -356,9 +357,11 @@ static int save(cake__acceptor_disk_t *disk, cake_slice_t stance)
     cake__put_u64(&value, disk->acceptor.gone);
     cake__put_bytes(&value, stance.data, stance.len);
     const cake_meta_write_t metas[] = {{cake__slice_str(META), cake__buf_slice(&value)},
-                                       {cake__slice_str(CAKE_JOINED_META), cake__slice("\1", 1)}};
+                                       {cake__slice_str(CAKE_JOINED_META), cake__slice("\1", 1)},
+                                       {cake__slice_str(CAKE__CLUSTER_META), identity}};
+    const size_t meta_count = !disk->is_dirty ? 1 : identity.len == 0 ? 2 : 3;
     const cake_batch_t batch = {
-        .writes = disk->writes, .write_count = disk->write_count, .metas = metas, .meta_count = disk->is_dirty ? 2 : 1};
+        .writes = disk->writes, .write_count = disk->write_count, .metas = metas, .meta_count = meta_count};
     int err = value.err != 0 ? value.err : disk->storage->ops->write(disk->storage, &batch);
     cake__buf_free(&value);
     return err;
@@ -387,7 +390,9 @@ static void write_batch(cake__acceptor_disk_t *disk, cake__register_batch_t *bat
     batch->has_written = disk->is_dirty || disk->write_count > 0 || disk->acceptor.bound != disk->saved.bound;
     batch->err = 0;
     if (batch->has_written)
-        batch->err = batch->stance.err != 0 ? batch->stance.err : save(disk, cake__buf_slice(&batch->stance));
+        batch->err = batch->stance.err != 0 ? batch->stance.err : batch->identity.err;
+    if (batch->has_written && batch->err == 0)
+        batch->err = save(disk, cake__buf_slice(&batch->stance), cake__buf_slice(&batch->identity));
     /* Rule 4. The storage may bring a failed batch back after a restart, unless a later one has succeeded. */
     disk->is_dirty = batch->err != 0;
     if (batch->err != 0) {
@@ -446,7 +451,7 @@ static int load_meta(void *arg, cake_slice_t name, cake_slice_t value)
         return 0;
     }
     if (!cake__slice_equal(name, cake__slice_str(META)))
-        return CAKE_ECONFLICT; /* a store's */
+        return cake__slice_equal(name, cake__slice_str(CAKE__CLUSTER_META)) ? 0 : CAKE_ECONFLICT; /* a store's */
     cake__reader_t reader = cake__reader(value.data, value.len);
     uint8_t format = cake__get_u8(&reader);
     disk->serial = cake__get_u64(&reader);

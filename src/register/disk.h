@@ -6,7 +6,8 @@
  *           the uptime clock (serve.h), and as its actor the ID of that clock. A row with another ID waits since the
  *           start of this process.
  *   metas   "acceptor": format u8, serial, bound, gone (u64 each), then what serve.c has made of the stance
- *           CAKE_JOINED_META: 1, or 2 in a backup, or CAKE__JOINED_FOUNDER */
+ *           CAKE_JOINED_META: 1, or 2 in a backup, or CAKE__JOINED_FOUNDER
+ *           CAKE__CLUSTER_META: see identity.h */
 #ifndef CAKE_REGISTER_DISK_H
 #define CAKE_REGISTER_DISK_H
 
@@ -68,6 +69,8 @@ typedef struct cake__register_batch {
     cake__buf_t stance;        /* for writes, like the next */
     bool has_news;             /* the stance has to be written, whatever else is */
     int err;                   /* then no answer may leave */
+    cake__buf_t identity;      /* This is empty unless the identity needs a meta. */
+    uint64_t identity_version;
     bool has_written;
     bool has_rejected; /* A row did not fit into the memory limit. */
     uint64_t now_ms;   /* its requests have come by then */

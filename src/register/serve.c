@@ -6,6 +6,7 @@
 
 #include "register/calls.h"
 #include "register/chores.h"
+#include "register/identity.h"
 #include "register/link.h"
 #include "store/histogram.h"
 
@@ -184,8 +185,10 @@ static void end_batch(void *arg)
     cake_registers_t *registers = lane->registers;
     if (is_writer(lane)) {
         take_written(registers, &lane->batch);
+        cake__registers_identity_written(registers, &lane->batch);
         cake__chores_take_page(registers, &lane->batch.waiting);
         cake__buf_free(&lane->batch.waiting.rows);
+        cake__buf_free(&lane->batch.identity);
     }
     end_all(registers, &lane->batch.requests, lane->batch.err != 0);
     lane->is_running = false;
@@ -218,6 +221,7 @@ static void start_batch(void *arg)
         lane->started_ns = cake__now_ns(registers->env);
         batch->now_ms = next_ms(registers);
         put_stance(registers, &batch->stance);
+        cake__registers_put_identity(registers, batch);
         batch->has_news = serving->has_news;
         serving->has_news = false;
         cake__chores_ask_page(registers, &batch->waiting);
@@ -284,6 +288,7 @@ static void init_lane(cake_registers_t *registers, cake__register_lane_t *lane)
     cake__list_init(&lane->waiting);
     cake__list_init(&lane->batch.requests);
     cake__buf_init(&lane->batch.stance, registers->alloc);
+    cake__buf_init(&lane->batch.identity, registers->alloc);
     cake__buf_init(&lane->batch.waiting.rows, registers->alloc);
 }
 
@@ -313,6 +318,9 @@ int cake__serving_load(cake_registers_t *registers, cake_storage_t *storage)
         err = check_storage(registers, storage);
     if (err == 0 && batch->stance.len > 0)
         err = get_stance(registers, cake__buf_slice(&batch->stance), is_backup);
+    name_rows(&registers->stance, batch->rows);
+    if (err == 0)
+        err = cake__registers_load_identity(registers, batch->rows);
     serving->serial = serving->first_serial = serving->disk.serial;
     serving->acceptor = serving->disk.acceptor;
     serving->has_news = registers->stance.storage == drawn;

@@ -3,6 +3,7 @@
 
 #include "register/calls.h"
 #include "register/chores.h"
+#include "register/identity.h"
 #include "register/keeper.h"
 #include "store/replicas/peers.h"
 #include "store/store.h"
@@ -128,7 +129,7 @@ void cake__configuration_learn(cake_registers_t *registers, const cake__configur
 {
     cake__stance_t *stance = &registers->stance;
     char old[8 * CAKE__ACCEPTORS_MAX], new[sizeof old];
-    if (told->set == 0 || registers->is_stopping)
+    if (told->set == 0 || registers->is_stopping || !cake__registers_admit_set(registers, told))
         return;
     if (stance->configuration.set != 0 && told->set != stance->configuration.set) {
         meet_other_set(registers, told);
@@ -224,7 +225,8 @@ int cake__missing_node(cake_registers_t *registers)
 int cake__registers_refusal(const cake_registers_t *registers)
 {
     const cake__keeper_t *keeper = registers->keeper;
-    if (registers->stance.is_stopped || cake_node_is_duplicate(registers->node))
+    if (registers->stance.is_stopped || cake_node_is_duplicate(registers->node) ||
+        cake__identity_is_stopped(registers->node))
         return CAKE_EDUPLICATE;
     bool may_answer = cake__configuration(registers)->set == 0
                           ? !registers->options.is_manual
@@ -254,8 +256,12 @@ int cake__registers_trouble(cake_registers_t *registers, char why[CAKE_REGISTER_
     const cake__configuration_t *configuration = cake__configuration(registers);
     const cake__keeper_t *keeper = registers->keeper;
     char away[8 * CAKE__VOTERS_MAX];
+    cake__conflict_t conflict;
     int err = 0;
-    if (cake__registers_refusal(registers) == CAKE_EDUPLICATE) {
+    if (cake__identity_conflict(registers->node, &conflict) && conflict.is_stopped) {
+        snprintf(why, CAKE_REGISTER_MESSAGE_MAX, "%.*s", (int)CAKE_REGISTER_MESSAGE_MAX - 1, conflict.cause);
+        err = CAKE_EDUPLICATE;
+    } else if (cake__registers_refusal(registers) == CAKE_EDUPLICATE) {
         snprintf(why, CAKE_REGISTER_MESSAGE_MAX, "%s",
                  registers->stance.is_stopped ? STOPPED : "another process has this node's id");
         err = CAKE_EDUPLICATE;

@@ -369,6 +369,11 @@ static void on_header(void *arg, cake__h2_stream_t *stream, cake_slice_t name, c
     } else if (cake__slice_equal(name, CAKE__NAME_CLUSTER)) {
         if (server->cluster_id != NULL && !cake__slice_equal(value, cake__slice_str(server->cluster_id)))
             err = CAKE_ECONFLICT;
+    } else if (cake__slice_equal(name, CAKE__NAME_UUID)) {
+        const cake__rpc_fence_t *fence = server->fence;
+        if (call->head_err == 0 && fence != NULL && !cake__slice_equal(value, fence->uuid) &&
+            !fence->admits(fence->arg, cake__slice(call->path, call->path_len), value))
+            err = CAKE_ECONFLICT;
     } else if (cake__slice_equal(name, CAKE__NAME_LENGTH)) {
         if (cake__decimal_read(value, &number))
             call->in.length = number;

@@ -362,7 +362,7 @@ static cake__h2_headers_t timeout_header(const cake_call_t *call, uint64_t now_n
 static int send_request(cake_call_t *call, cake__conn_t *conn, uint64_t now_ns)
 {
     const cake_channel_t *channel = call->channel;
-    cake__h2_headers_t headers[8];
+    cake__h2_headers_t headers[9];
     cake__header_text_t clock, length;
     size_t count = 0, body_len = call->stream.out.pending;
     headers[count++] = cake__shared(channel->kind.tls == NULL ? CAKE__HEADER(":method\0POST\0:scheme", "http")
@@ -371,6 +371,8 @@ static int send_request(cake_call_t *call, cake__conn_t *conn, uint64_t now_ns)
     headers[count++] = cake__shared(call->path);
     if (channel->cluster.count > 0)
         headers[count++] = cake__shared(cake__buf_slice(&channel->cluster.buf));
+    if (channel->fence != NULL && channel->fence->header_len > 0)
+        headers[count++] = cake__shared(cake__slice(channel->fence->header, channel->fence->header_len));
     if (call->deadline_ns != CAKE_NEVER)
         headers[count++] = timeout_header(call, now_ns);
     if (call->headers.count > 0)

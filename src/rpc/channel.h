@@ -50,6 +50,7 @@ struct cake_channel {
     cake__channel_address_t *addresses;               /* all that it has had */
     _Atomic(const cake__channel_address_t *) address; /* the one that it has */
     cake__headers_t authority, cluster;               /* headers that all calls have */
+    const cake__rpc_fence_t *fence;                   /* This may be NULL. */
     cake__header_text_t timeout_text;
     cake_slice_t timeout_header; /* in timeout_text, made for the latest call; most calls have the same */
     uint64_t timeout_header_ms;

@@ -54,6 +54,7 @@ static inline cake__h2_headers_t cake__unique(cake_slice_t text)
 
 #define CAKE__NAME_CLOCK   CAKE__LITERAL("datacake-clock")
 #define CAKE__NAME_CLUSTER CAKE__LITERAL("datacake-cluster")
+#define CAKE__NAME_UUID    CAKE__LITERAL("datacake-uuid")
 #define CAKE__NAME_TIMEOUT CAKE__LITERAL("datacake-timeout")
 #define CAKE__NAME_ERROR   CAKE__LITERAL("datacake-error")
 #define CAKE__NAME_MESSAGE CAKE__LITERAL("datacake-message")

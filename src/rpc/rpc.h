@@ -50,6 +50,24 @@ int cake__channel_move(cake_channel_t *channel, const char *address);
 void cake__channel_lend_tls(cake_channel_t *channel, cake_tls_t *tls);
 void cake__rpc_server_lend_tls(cake_rpc_server_t *server, cake_tls_t *tls);
 
+#define CAKE__FENCE_BYTES 64u
+
+/* A fence keeps the calls of different clusters apart. Channels send its UUID, and a server asks `admits` about each
+ * call that has another one. A call without a UUID is accepted. The owner keeps the fence until they are closed. */
+typedef struct cake__rpc_fence {
+    char header[CAKE__FENCE_BYTES];
+    size_t header_len; /* This is 0 while there is no UUID. */
+    cake_slice_t uuid;
+    bool (*admits)(void *arg, cake_slice_t path, cake_slice_t uuid);
+    void *arg;
+} cake__rpc_fence_t;
+
+void cake__rpc_fence_set(cake__rpc_fence_t *fence, const char *uuid); /* uuid may be NULL. */
+void cake__channel_set_fence(cake_channel_t *channel, const cake__rpc_fence_t *fence);
+void cake__rpc_server_set_fence(cake_rpc_server_t *server, const cake__rpc_fence_t *fence);
+/* Closes all connections, and so ends the streams that were admitted under an earlier UUID. */
+void cake__rpc_server_disconnect(cake_rpc_server_t *server);
+
 /* An environment of the real machine, for owners that are given none. Close it with env->ops->close(env). Any thread.
  * CAKE_ENOMEM, CAKE_EINTERNAL. */
 int cake__default_env(cake_env_t **env);

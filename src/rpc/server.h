@@ -61,6 +61,7 @@ struct cake_rpc_server {
     bool owns_env;
     cake_rpc_hooks_t hooks;
     char *cluster_id;
+    const cake__rpc_fence_t *fence; /* This may be NULL. */
     uint32_t worker_lanes, max_blocking, blocking;
     uint64_t drain_ms;
     char address[CAKE_ADDR_TEXT_MAX];

@@ -20,6 +20,7 @@
 #include "store/documents/release.h"
 #include "store/documents/room.h"
 #include "store/reading/read.h"
+#include "store/replicas/cluster_uuid.h"
 #include "store/replicas/contacts.h"
 #include "store/replicas/join.h"
 #include "store/replicas/peers.h"
@@ -486,6 +487,8 @@ static int load_store(cake_store_t *store)
     for (unsigned lane = 0; err == 0 && lane < store->lanes->count; lane++)
         err = store->storage->ops->metas(store->storage, lane, cake__slice("", 0), on_own_meta, &opening);
     err = opening.err != 0 ? opening.err : err;
+    if (err == 0)
+        err = cake__store_load_identity(store);
     if (err == 0 && !opening.has_identity)
         err = write_identity(store);
     if (err == 0)

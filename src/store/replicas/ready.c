@@ -1,5 +1,6 @@
 #include "store/replicas/ready.h"
 
+#include "node/identity.h"
 #include "store/documents/lane.h"
 #include "store/documents/stamps.h"
 #include "store/replicas/join.h"
@@ -163,12 +164,15 @@ static void say_stuck(const cake__commit_lane_t *lane, cake_readiness_t *out)
 void cake__store_readiness(const cake_store_t *store, cake_readiness_t *out)
 {
     const cake__commit_lane_t *stuck = find_stuck(store);
+    cake__conflict_t conflict;
     *out = (cake_readiness_t)CAKE_READINESS_INIT;
     count_replicas(store, out);
     if (cake__store_is_stopping(store))
         say(out, CAKE_ECLOSED, "this node is stopping");
     else if (cake_node_is_duplicate(store->node))
         say(out, CAKE_EDUPLICATE, "another process has this node's id: stop one of the two processes");
+    else if (cake__identity_conflict(store->node, &conflict) && conflict.is_stopped)
+        say(out, CAKE_EUNAVAILABLE, "%s", conflict.cause);
     else if (stuck != NULL)
         say_stuck(stuck, out);
     else if (!cake__stamps_are_right(store)) /* nor does it get what the others have */

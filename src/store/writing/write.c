@@ -2,6 +2,7 @@
 
 #include "store/writing/write.h"
 
+#include "node/identity.h"
 #include "crdt/set.h"
 #include "hlc/classes.h"
 #include "store/documents/expiry.h"
@@ -633,7 +634,9 @@ static void on_posted(void *arg)
         fail(write, cake__store_is_stopping(store) ? CAKE_ECLOSED : CAKE_EDUPLICATE);
         return;
     }
-    if (store->is_retiring) {
+    if (cake__identity_is_stopped(store->node)) {
+        fail(write, CAKE_EUNAVAILABLE);
+    } else if (store->is_retiring) {
         fail(write, CAKE_ENOTJOINED);
     } else if (!cake__writes_may_begin(store, write->level)) {
         write->phase = CAKE__WRITE_HELD;
