@@ -1,9 +1,394 @@
-/* recover.c will hold the steps of its action, which is not implemented yet. */
-#include "cluster/operation.h"
+/* recover.c runs the steps of a recovery in the order that recover.h describes. */
+#include "cluster/recover.h"
+
+#include "node/identity.h"
+#include "register/keeper.h"
+#include "register/view.h"
+#include "store/replicas/join.h"
+#include "store/replicas/peers.h"
+#include "store/store.h"
+
+#include <inttypes.h>
+
+#define SURVEY_PAUSE_MS 100u
+#define GROUPS_PER_MS   5u     /* The pause after a survey grows with its size, which limits its share of the CPU. */
+#define SEARCH_MS       3000u  /* A node that has just started finds the live members within this time. */
+#define STARTING_MS     10000u /* A node that has run for this long without opening its groups has none. */
+
+/* ---- What the cluster lacks -------------------------------------------------------------------------------------- */
+
+typedef struct {
+    char live[CAKE__NODE_LIST_BYTES];
+    char lost[CAKE__NODE_LIST_BYTES]; /* The store or the registers count on these nodes, which are down. */
+    uint16_t unseen;                  /* Gossip has never reported this lost node. It may be 0. */
+    unsigned replicas, live_replicas;
+    bool is_store_stuck;
+    bool are_registers_stuck;
+    unsigned needs[CAKE__GROUP_NEEDS]; /* This many groups have each need. */
+    bool has_kept_side;                /* A live node has a replica with the operator's keep_id. */
+} damage_t;
+
+static bool is_live(const cake_node_t *node, uint16_t node_id)
+{
+    const cake_member_t *member = cake__node_told(node, node_id);
+    return node_id == node->id || (member != NULL && cake__member_is_live(member));
+}
+
+static void note_lost(const cake_node_t *node, uint16_t node_id, damage_t *damage)
+{
+    cake__node_list_add(damage->lost, node_id);
+    if (cake__node_told(node, node_id) == NULL)
+        damage->unseen = node_id;
+}
+
+/* A copy of a store also waits for all of its seeds, which may never return. */
+static void assess_store(const cake_store_t *store, damage_t *damage)
+{
+    damage->replicas = damage->live_replicas = 1;
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        damage->replicas += peer->is_replica;
+        if (peer->is_replica && is_live(store->node, peer->node_id))
+            damage->live_replicas++;
+        else if (peer->is_replica)
+            note_lost(store->node, peer->node_id, damage);
+    }
+    damage->is_store_stuck =
+        2 * damage->live_replicas <= damage->replicas || (store->is_alone && damage->live_replicas == 1);
+}
+
+/* The store has already listed its lost replicas, and a voter that the store has removed is no longer a member. */
+static void assess_registers(cake_registers_t *registers, damage_t *damage)
+{
+    const cake__configuration_t *voters = cake__configuration(registers);
+    cake__view_renew(registers);
+    damage->are_registers_stuck = voters->set != 0 && !cake__is_quorum(voters, cake__voters_alive(registers));
+    for (unsigned i = 0; i < voters->count && registers->options.store == NULL; i++) {
+        if (!is_live(registers->node, voters->voters[i].node_id))
+            note_lost(registers->node, voters->voters[i].node_id, damage);
+    }
+}
+
+static damage_t assess(const cake__operation_t *operation)
+{
+    const cake__recovery_t *recovery = operation->state;
+    const cake_node_t *node = operation->node;
+    damage_t damage = {.unseen = 0};
+    for (size_t i = 0; i < node->told_count; i++) {
+        if (is_live(node, node->told[i].member.node_id))
+            cake__node_list_add(damage.live, node->told[i].member.node_id);
+    }
+    if (operation->parts.store != NULL)
+        assess_store(operation->parts.store, &damage);
+    if (operation->parts.registers != NULL)
+        assess_registers(operation->parts.registers, &damage);
+    CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
+    {
+        damage.needs[cake__recovery_need(group)]++;
+        damage.has_kept_side |= group->survey.keeper != 0;
+    }
+    return damage;
+}
+
+/* Returns a live voter that has not opened its registers yet, or 0. */
+static uint16_t find_starting_voter(cake_registers_t *registers)
+{
+    const cake__configuration_t *voters = cake__configuration(registers);
+    for (unsigned i = 0; i < voters->count; i++) {
+        cake__stance_t stance;
+        const uint16_t node_id = voters->voters[i].node_id;
+        if (is_live(registers->node, node_id) && !cake__stance_of(registers, node_id, &stance))
+            return node_id;
+    }
+    return 0;
+}
+
+/* The operator has confirmed a plan with all survivors, so a recovery does not continue without one of them. */
+static uint16_t find_missing_survivor(const cake__operation_t *operation,
+                                      bool (*is_present)(const cake_node_t *, uint16_t))
+{
+    const cake__recovery_t *recovery = operation->state;
+    const uint16_t *survivors = (const void *)recovery->survivors.data;
+    for (size_t i = 0; i < recovery->survivors.len / sizeof *survivors; i++) {
+        if (!is_present(operation->node, survivors[i]))
+            return survivors[i];
+    }
+    return 0;
+}
+
+static uint16_t find_starting_host(cake__operation_t *operation)
+{
+    cake__recovery_t *recovery = operation->state;
+    const uint64_t now_ns = cake__now_ns(operation->node->env);
+    if (recovery->hostless == 0 || recovery->hosted_ns == 0)
+        recovery->hosted_ns = now_ns;
+    return now_ns - recovery->hosted_ns < STARTING_MS * CAKE_NS_PER_MS ? recovery->hostless : 0;
+}
+
+/* A live node that says nothing may have the newest data, or may complete a majority. Returns 0 if there is none. */
+static int check_members(cake__operation_t *operation)
+{
+    const cake__recovery_t *recovery = operation->state;
+    cake_node_t *node = operation->node;
+    const uint16_t dead = find_missing_survivor(operation, is_live);
+    uint16_t silent = find_starting_host(operation);
+    if (dead != 0)
+        return cake__operation_wait(
+            operation,
+            "waiting for node %u, which has failed during the recovery; start it, or repeat the recovery without it",
+            dead);
+    if (recovery->silent != 0)
+        silent = recovery->silent;
+    for (size_t i = 0; i < node->told_count; i++) {
+        const cake_member_t *member = &node->told[i].member;
+        if (member->status == CAKE_SUSPECT)
+            silent = member->node_id;
+        if (member->status != CAKE_ALIVE || member->node_id == silent)
+            continue;
+        if (!cake__node_understands(node, member->node_id, CAKE__FEATURE_IDENTITY))
+            return cake__operation_say(operation, CAKE_EVERSION,
+                                       "node %u runs a version before 0.4.0; upgrade it first", member->node_id);
+        if (operation->parts.registers == NULL && member->node_id != node->id &&
+            cake__node_publishes(node, member->node_id, CAKE__REGISTERS))
+            return cake__operation_say(operation, CAKE_ECONFLICT,
+                                       "this node has not opened the registers; recover through node %u",
+                                       member->node_id);
+    }
+    if (silent == 0 && operation->parts.registers != NULL)
+        silent = find_starting_voter(operation->parts.registers);
+    if (silent != 0)
+        return cake__operation_wait(operation, "waiting until node %u responds or counts as dead", silent);
+    return 0;
+}
+
+/* ---- Planning ---------------------------------------------------------------------------------------------------- */
+
+/* A copy of a voter's disk does not vote, but its data counts for a rescue. */
+static bool has_surviving_voter(const cake_registers_t *registers)
+{
+    const cake__configuration_t *voters = cake__configuration(registers);
+    for (unsigned i = 0; i < voters->count; i++) {
+        cake__stance_t stance;
+        if ((voters->old >> i & 1) != 0 && cake__stance_of(registers, voters->voters[i].node_id, &stance) &&
+            stance.since == voters->voters[i].since)
+            return true;
+    }
+    return false;
+}
+
+static unsigned count_missing_groups(const damage_t *damage)
+{
+    return damage->needs[CAKE__NEEDS_VERDICT] + damage->needs[CAKE__NEEDS_DELETION];
+}
+
+static bool has_lost_majority(const cake__operation_t *operation, const damage_t *damage)
+{
+    return damage->is_store_stuck || damage->are_registers_stuck || damage->needs[CAKE__NEEDS_RESCUE] > 0 ||
+           (damage->lost[0] != 0 && count_missing_groups(damage) > 0) || cake__identity_is_stopped(operation->node);
+}
+
+static void describe_losses(cake__operation_t *operation, const damage_t *damage)
+{
+    cake__operation_say(operation, 0, "The cluster would continue with a new UUID on these nodes: %s.", damage->live);
+    if (damage->lost[0] != 0)
+        cake__operation_say(operation, 0,
+                            "These nodes are down and would be removed: %s. They could only rejoin with an empty data "
+                            "directory. Documents that only they have received would be lost.",
+                            damage->lost);
+    if (damage->are_registers_stuck)
+        cake__operation_say(
+            operation, 0, "%s",
+            has_surviving_voter(operation->parts.registers)
+                ? "Registers and locks would continue with the surviving voters. Their latest changes could be lost."
+                : "Registers and locks would start again empty, because no voter has survived.");
+}
+
+static int finish_without_change(cake__operation_t *operation, const damage_t *damage)
+{
+    if (damage->lost[0] != 0 && operation->request.keep_id == 0)
+        return cake__operation_say(
+            operation, CAKE_ECONFLICT,
+            "a majority is up, so the cluster needs no recovery; start the nodes that are down (%s), "
+            "or remove them with datacake forget",
+            damage->lost);
+    return cake__operation_say(operation, 0, "The cluster needs no recovery.");
+}
+
+static int begin_fencing(cake__operation_t *operation)
+{
+    cake__recovery_t *recovery = operation->state;
+    cake_node_t *node = operation->node;
+    cake__buf_t *survivors = &recovery->survivors;
+    for (size_t i = 0; i < node->told_count; i++) {
+        if (is_live(node, node->told[i].member.node_id))
+            cake__put_bytes(survivors, &node->told[i].member.node_id, sizeof(uint16_t));
+    }
+    int err = survivors->err;
+    if (err == 0)
+        err = cake__identity_supersede(node, (const void *)survivors->data, survivors->len / sizeof(uint16_t));
+    if (err != 0)
+        return cake__operation_say(operation, err, "cannot give the cluster a new UUID: %s", cake_strerror(err));
+    recovery->stage = CAKE__RECOVERY_FENCING;
+    return cake__operation_wait(operation, "storing a new UUID on the surviving nodes");
+}
+
+/* A handle can outlive its deleted group, until the node has read the register. */
+static bool is_early(const cake__operation_t *operation, const damage_t *damage)
+{
+    return (damage->unseen != 0 || damage->needs[CAKE__NEEDS_VERDICT] > 0) &&
+           cake__now_ns(operation->node->env) < operation->started_ns + SEARCH_MS * CAKE_NS_PER_MS;
+}
+
+static int plan(cake__operation_t *operation)
+{
+    cake__recovery_t *recovery = operation->state;
+    const damage_t damage = assess(operation);
+    const bool needs_fence = has_lost_majority(operation, &damage);
+    cake__conflict_t conflict;
+    if (is_early(operation, &damage))
+        return cake__operation_wait(operation, "looking for further live nodes and replicas");
+    if (cake__identity_conflict(operation->node, &conflict) && conflict.is_stopped && conflict.has_majority)
+        return cake__operation_say(operation, CAKE_ECONFLICT,
+                                   "cannot recover, because another cluster has a majority: %s; %s", conflict.cause,
+                                   conflict.remedy);
+    if (operation->request.keep_id != 0 && !damage.has_kept_side)
+        return cake__operation_say(operation, CAKE_ENOTFOUND,
+                                   "no live node has a replica with the ID %016" PRIx64
+                                   "; datacake recover lists the sides of a split",
+                                   operation->request.keep_id);
+    if (!needs_fence && count_missing_groups(&damage) + damage.needs[CAKE__NEEDS_KEEP] == 0) {
+        if (damage.needs[CAKE__NEEDS_CHOICE] == 0)
+            return finish_without_change(operation, &damage);
+        cake__recovery_describe_plan(operation);
+        return CAKE_ECONFLICT;
+    }
+    if (!operation->request.confirm) {
+        if (needs_fence)
+            describe_losses(operation, &damage);
+        cake__recovery_describe_plan(operation);
+        return cake__operation_ask_to_confirm(operation);
+    }
+    if (needs_fence)
+        return begin_fencing(operation);
+    recovery->stage = CAKE__RECOVERY_REPAIRING;
+    return CAKE__OPERATION_WAITS;
+}
+
+/* ---- Changing the cluster ---------------------------------------------------------------------------------------- */
+
+static void remove_lost_replicas(cake__operation_t *operation, cake_store_t *store)
+{
+    char removed[CAKE__NODE_LIST_BYTES] = "";
+    CAKE_LIST_FOR_EACH(link, &store->peers->all)
+    {
+        const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
+        if (peer->is_replica && !is_live(store->node, peer->node_id) && cake_store_forget(store, peer->node_id) == 0)
+            cake__node_list_add(removed, peer->node_id);
+    }
+    cake__join_continue(store);
+    if (removed[0] != 0)
+        cake__operation_say(operation, 0,
+                            "These nodes were removed, and can rejoin only with an empty data directory: %s.", removed);
+}
+
+/* No data changes before the fence stands. */
+static int finish_fencing(cake__operation_t *operation)
+{
+    cake__recovery_t *recovery = operation->state;
+    const uint16_t unfenced = find_missing_survivor(operation, cake__identity_is_shared);
+    if (unfenced != 0)
+        return cake__operation_wait(operation, "waiting until node %u has stored the new UUID", unfenced);
+    cake__operation_say(operation, 0, "The cluster continues with a new UUID.");
+    if (operation->parts.store != NULL)
+        remove_lost_replicas(operation, operation->parts.store);
+    if (assess(operation).are_registers_stuck) {
+        char message[CAKE_REGISTER_MESSAGE_MAX];
+        const int err = cake_registers_rescue(operation->parts.registers, message);
+        if (err != 0)
+            return cake__operation_say(operation, err, "cannot continue the registers: %s", message);
+        cake__operation_say(operation, 0, "Registers and locks continue, but may lack their latest changes.");
+    }
+    recovery->stage = CAKE__RECOVERY_REPAIRING;
+    return CAKE__OPERATION_WAITS;
+}
+
+static void on_registers_read(const cake_register_result_t *result, void *arg)
+{
+    cake__operation_t *operation = arg;
+    cake__recovery_t *recovery = operation->state;
+    recovery->do_registers_serve = result->err == 0 || result->err == CAKE_ENOTFOUND;
+    cake_doc_free(result->doc);
+    cake__operation_end_call(operation);
+}
+
+/* The voters respond only after they have stored their configuration, so a read proves that the rescue is durable. */
+static int await_registers(cake__operation_t *operation)
+{
+    const cake_register_request_t request = {.size = sizeof request,
+                                             .verb = CAKE_REGISTER_GET,
+                                             .keyspace = "datacake.recovery",
+                                             .key = cake_key_str("probe")};
+    if (cake_register_async(operation->parts.registers, &request, on_registers_read, operation) == 0)
+        cake__operation_begin_call(operation);
+    return cake__operation_wait(operation, "waiting until the registers respond");
+}
+
+static int repair(cake__operation_t *operation)
+{
+    const cake__recovery_t *recovery = operation->state;
+    const cake__cluster_parts_t *parts = &operation->parts;
+    if (parts->store != NULL && parts->store->settling->stored_registry != parts->store->settling->registry)
+        return cake__operation_wait(operation, "storing the removal of the lost nodes");
+    if (parts->registers != NULL && cake__configuration(parts->registers)->set != 0 && !recovery->do_registers_serve)
+        return await_registers(operation);
+    return cake__recovery_repair_groups(operation);
+}
+
+/* ---- The action -------------------------------------------------------------------------------------------------- */
 
 static int step(cake__operation_t *operation)
 {
-    return cake__operation_say(operation, CAKE_EINVAL, "the action is not implemented");
+    cake__recovery_t *recovery = operation->state;
+    cake_env_t *env = operation->node->env;
+    if (recovery->by_name.alloc == NULL) {
+        cake__list_init(&recovery->calls);
+        cake__list_init(&recovery->groups);
+        cake__map_init_unordered(&recovery->by_name, operation->node->alloc);
+        cake__buf_init(&recovery->survivors, operation->node->alloc);
+    }
+    if (!recovery->has_survey) {
+        recovery->has_survey = cake__now_ns(env) >= recovery->survey_ns;
+        if (recovery->has_survey)
+            cake__recovery_start_survey(operation);
+        return CAKE__OPERATION_WAITS;
+    }
+    recovery->has_survey = false;
+    recovery->survey_ns = cake__deadline_ns(env, SURVEY_PAUSE_MS + recovery->by_name.count / GROUPS_PER_MS);
+    if (recovery->err != 0)
+        return cake__operation_say(operation, recovery->err, "cannot survey the groups: %s",
+                                   cake_strerror(recovery->err));
+    const int obstacle = check_members(operation);
+    if (obstacle != 0)
+        return obstacle;
+    if (recovery->stage == CAKE__RECOVERY_PLANNING)
+        return plan(operation);
+    return recovery->stage == CAKE__RECOVERY_FENCING ? finish_fencing(operation) : repair(operation);
 }
 
-const cake__cluster_action_t cake__cluster_recover = {.step = step};
+static void release(cake__operation_t *operation)
+{
+    cake__recovery_t *recovery = operation->state;
+    if (recovery->by_name.alloc == NULL)
+        return;
+    while (!cake__list_is_empty(&recovery->groups)) {
+        cake__recovered_group_t *group = cake__recovered_group_after(recovery, &recovery->groups);
+        cake__list_remove(&group->link);
+        cake__free(operation->node->alloc, group);
+    }
+    cake__map_free(&recovery->by_name);
+    cake__buf_free(&recovery->survivors);
+}
+
+const cake__cluster_action_t cake__cluster_recover = {
+    .state_size = sizeof(cake__recovery_t), .step = step, .cancel = cake__recovery_cancel, .release = release};

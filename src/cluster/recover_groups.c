@@ -1,0 +1,176 @@
+/* recover_groups.c decides from a survey what each group needs in a recovery, and describes those needs. */
+#include "cluster/recover.h"
+
+#include <inttypes.h>
+
+#define ACTIONS_MAX 16u /* Each running action occupies a worker thread of its node. */
+#define LISTED_MAX  4u  /* A message names at most this many groups, and counts the remaining ones. */
+
+cake__group_need_t cake__recovery_need(const cake__recovered_group_t *group)
+{
+    const cake__survey_t *survey = &group->survey;
+    const cake__surveyed_group_t *latest = &survey->latest;
+    if (survey->keeper != 0 && survey->dissenter != 0 &&
+        (cake__survey_is_split(survey) || group->done == CAKE_GROUPS_KEEP))
+        return CAKE__NEEDS_KEEP;
+    if (cake__survey_is_split(survey))
+        return CAKE__NEEDS_CHOICE;
+    if (latest->informed.node_id == 0)
+        return survey->lost_on != 0    ? CAKE__NEEDS_DELETION
+               : survey->known_on != 0 ? CAKE__NEEDS_VERDICT
+                                       : CAKE__NEEDS_NOTHING;
+    if (group->is_deleted)
+        return CAKE__NEEDS_NOTHING;
+    if (latest->informed.leader == 0 && cake__survey_is_damaged(survey, &group->terms))
+        return CAKE__NEEDS_BACKUP;
+    if (latest->informed.leader == 0 && latest->newest.lacks_majority)
+        return CAKE__NEEDS_RESCUE;
+    const bool is_uncommitted = group->done == CAKE_GROUPS_RESCUE && latest->chosen.node_id != 0 &&
+                                !cake__survey_shows_rescue(survey, group->rescued_index);
+    return is_uncommitted ? CAKE__NEEDS_COMMIT : CAKE__NEEDS_NOTHING;
+}
+
+/* ---- Messages ---------------------------------------------------------------------------------------------------- */
+
+/* A function of this type adds the lines about a group, and returns false if it has nothing to say. If is_shown is
+ * false, the function only returns that result. */
+typedef bool (*describe_fn)(cake__operation_t *operation, const cake__recovered_group_t *group, bool is_shown);
+
+static void describe_groups(cake__operation_t *operation, describe_fn describe)
+{
+    const cake__recovery_t *recovery = operation->state;
+    size_t count = 0;
+    CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
+    count += describe(operation, group, count < LISTED_MAX);
+    if (count > LISTED_MAX)
+        cake__operation_say(operation, 0, "%zu further groups are affected; datacake groups lists them.",
+                            count - LISTED_MAX);
+}
+
+static void describe_sides(cake__operation_t *operation, const cake__recovered_group_t *group)
+{
+    for (const cake__split_side_t *side = group->sides; side < group->sides + CAKE__RECOVERY_SIDES_MAX && side->id != 0;
+         side++)
+        cake__operation_say(operation, 0, "  Side %016" PRIx64 " has %" PRIu64 " bytes, on these nodes: %s.", side->id,
+                            side->stored_bytes, side->nodes);
+}
+
+static bool describe_obstacle(cake__operation_t *operation, const cake__recovered_group_t *group, bool is_shown)
+{
+    const cake__group_need_t need = cake__recovery_need(group);
+    if (is_shown && need == CAKE__NEEDS_CHOICE) {
+        cake__operation_say(operation, 0,
+                            "The group \"%s\" is split, and rejects writes until you choose a side with: datacake "
+                            "recover --keep ID --confirm",
+                            group->name);
+        describe_sides(operation, group);
+    } else if (is_shown && need == CAKE__NEEDS_BACKUP) {
+        cake__operation_say(operation, 0,
+                            "The group \"%s\" cannot continue, because the snapshots of all its replicas are damaged. "
+                            "Restore a backup.",
+                            group->name);
+    }
+    return need == CAKE__NEEDS_CHOICE || need == CAKE__NEEDS_BACKUP;
+}
+
+static bool describe_intent(cake__operation_t *operation, const cake__recovered_group_t *group, bool is_shown)
+{
+    const cake__surveyed_replica_t *newest = &group->survey.latest.newest;
+    const cake__group_need_t need = cake__recovery_need(group);
+    if (!is_shown)
+        return need != CAKE__NEEDS_NOTHING;
+    if (need == CAKE__NEEDS_RESCUE) {
+        cake__operation_say(operation, 0,
+                            "The group \"%s\" would continue from node %u. Writes after its log entry %" PRIu64
+                            " would be lost.",
+                            group->name, newest->node_id, newest->last_index);
+    } else if (need == CAKE__NEEDS_VERDICT || need == CAKE__NEEDS_DELETION) {
+        cake__operation_say(
+            operation, 0,
+            "The group \"%s\" has no replica on a live node. It would lose all its data, and start again empty.",
+            group->name);
+    } else if (need == CAKE__NEEDS_KEEP) {
+        cake__operation_say(operation, 0,
+                            "The split group \"%s\" would keep side %016" PRIx64
+                            ". Each node of another side would copy "
+                            "that side to its directory \"diverged\", if it has one, and then erase it.",
+                            group->name, group->terms.keep_id);
+        describe_sides(operation, group);
+    } else {
+        return describe_obstacle(operation, group, true);
+    }
+    return true;
+}
+
+void cake__recovery_describe_plan(cake__operation_t *operation)
+{
+    describe_groups(operation, describe_intent);
+}
+
+static bool describe_result(cake__operation_t *operation, const cake__recovered_group_t *group, bool is_shown)
+{
+    if (is_shown && group->done == CAKE_GROUPS_RESCUE)
+        cake__operation_say(operation, 0, "The group \"%s\" continues from log entry %" PRIu64 " of node %u.",
+                            group->name, group->rescued_index, group->terms.chosen);
+    else if (is_shown && group->done == CAKE_GROUPS_DELETE)
+        cake__operation_say(operation, 0, "The group \"%s\" was lost, and starts again empty.", group->name);
+    else if (is_shown && group->done == CAKE_GROUPS_KEEP)
+        cake__operation_say(operation, 0, "The group \"%s\" continues with side %016" PRIx64 ".", group->name,
+                            group->terms.keep_id);
+    return group->done != 0;
+}
+
+static void report_progress(cake__operation_t *operation, const cake__recovered_group_t *group, cake__group_need_t need)
+{
+    const char *what = need == CAKE__NEEDS_KEEP       ? "ending the split of"
+                       : need == CAKE__NEEDS_VERDICT  ? "asking all members for a replica of"
+                       : need == CAKE__NEEDS_DELETION ? "freeing the name of"
+                                                      : "rescuing";
+    if (group->failure == 0 || group->failure == CAKE_EBUSY)
+        cake__operation_wait(operation, "%s the group \"%s\"", what, group->name);
+    else
+        cake__operation_wait(operation, "%s the group \"%s\", which has failed on node %u: %s", what, group->name,
+                             group->terms.chosen, cake_strerror(group->failure));
+}
+
+/* ---- Actions ----------------------------------------------------------------------------------------------------- */
+
+/* The keeper of a split acts first, because it writes the register. */
+static void start_action(cake__operation_t *operation, cake__recovered_group_t *group, cake__group_need_t need)
+{
+    const cake__survey_t *survey = &group->survey;
+    if (need == CAKE__NEEDS_RESCUE) {
+        group->rescued_index = survey->latest.newest.last_index;
+        cake__recovery_start_action(operation, group, CAKE_GROUPS_RESCUE, survey->latest.newest.node_id);
+    } else if (need == CAKE__NEEDS_DELETION) {
+        cake__recovery_start_action(operation, group, CAKE_GROUPS_DELETE, survey->lost_on);
+    } else if (need == CAKE__NEEDS_KEEP) {
+        cake__recovery_start_action(operation, group, CAKE_GROUPS_KEEP,
+                                    group->done != CAKE_GROUPS_KEEP ? survey->keeper : survey->dissenter);
+    }
+}
+
+int cake__recovery_repair_groups(cake__operation_t *operation)
+{
+    const cake__recovery_t *recovery = operation->state;
+    bool is_waiting = false;
+    int result = 0;
+    CAKE__RECOVERED_GROUPS_FOR_EACH(group, recovery)
+    {
+        const cake__group_need_t need = cake__recovery_need(group);
+        if (need == CAKE__NEEDS_CHOICE || need == CAKE__NEEDS_BACKUP) {
+            result = need == CAKE__NEEDS_CHOICE ? CAKE_ECONFLICT : CAKE_ECORRUPT;
+        } else if (need != CAKE__NEEDS_NOTHING) {
+            if (!is_waiting)
+                report_progress(operation, group, need);
+            is_waiting = true;
+            if (operation->pending < ACTIONS_MAX)
+                start_action(operation, group, need);
+        }
+    }
+    if (is_waiting)
+        return CAKE__OPERATION_WAITS;
+    describe_groups(operation, describe_result);
+    describe_groups(operation, describe_obstacle);
+    return result;
+}

@@ -1,0 +1,414 @@
+/* These tests cover the recovery of a cluster that has lost a majority, a group, or the uniqueness of a group.
+ * ctest: no-tsan: the simulated cluster has no threads */
+#include "group/cluster_test.h"
+#include "node/identity.h"
+
+#include <datacake/cluster.h>
+
+#include <inttypes.h>
+
+#define DEATH_MS  20000u /* Gossip has declared a crashed node dead after this time. */
+#define SETTLE_MS 6000u
+
+typedef struct {
+    int err; /* This is 1 while the operation runs. */
+    cake_cluster_outcome_t outcome;
+} recovery_run_t;
+
+static cake_node_t *node_of(test_cluster_t *test, int id)
+{
+    return test->voting.cluster.members[id].node;
+}
+
+static void keep_outcome(int err, const cake_cluster_outcome_t *outcome, void *run)
+{
+    *(recovery_run_t *)run = (recovery_run_t){err, *outcome};
+}
+
+static void start_recovery(test_cluster_t *test, int id, bool confirm, uint64_t keep_id, recovery_run_t *run)
+{
+    const cake_cluster_operation_t operation = {.size = sizeof operation,
+                                                .action = CAKE_CLUSTER_RECOVER,
+                                                .confirm = confirm,
+                                                .keep_id = keep_id,
+                                                .timeout_ms = 60000};
+    run->err = 1;
+    assert_int_equal(cake_cluster_operate_async(node_of(test, id), &operation, keep_outcome, run), 0);
+}
+
+static void assert_outcome(test_cluster_t *test, const recovery_run_t *run, int err, const char *text)
+{
+    while (run->err == 1)
+        wait_ms(test, 1);
+    if (run->err != err || strstr(run->outcome.message, text) == NULL)
+        fail_msg("expected %d and \"%s\", but got %d and \"%s\"", err, text, run->err, run->outcome.message);
+}
+
+static recovery_run_t recover(test_cluster_t *test, int id, bool confirm, uint64_t keep_id, int err, const char *text)
+{
+    recovery_run_t run;
+    start_recovery(test, id, confirm, keep_id, &run);
+    assert_outcome(test, &run, err, text);
+    return run;
+}
+
+static cake__identity_t identity_on(test_cluster_t *test, int id)
+{
+    assert_non_null(cake__identity(node_of(test, id)));
+    return *cake__identity(node_of(test, id));
+}
+
+static bool has_uuid(test_cluster_t *test, int id, const cake__identity_t *identity)
+{
+    return cake__uuid_equal(&cake__identity(node_of(test, id))->uuid, &identity->uuid);
+}
+
+static void open_with_data(test_cluster_t *test, int count)
+{
+    test_open(test, count);
+    add_until(test, 1, 5);
+    assert_int_equal(put_if(&test->voting, 1, "lock", "held", 0, NULL), 0);
+    assert_int_equal(put_text(&test->voting.cluster, 1, "doc", "old", CAKE_ALL), 0);
+    wait_ms(test, 1000);
+}
+
+static void crash_nodes(test_cluster_t *test, int first, int last)
+{
+    for (int id = first; id <= last; id++)
+        crash_node(test, id);
+}
+
+static void replace_node(test_cluster_t *test, int id)
+{
+    member_t *member = &test->voting.cluster.members[id];
+    cake_storage_close(member->storage);
+    assert_int_equal(cake_memory_open(&member->storage), 0);
+    lose_disk(&test->voting, id);
+    disk_lose(&test->nodes[id].wal);
+    disk_lose(&test->nodes[id].snapshots);
+    restart_node(test, id);
+}
+
+static void assert_serving(test_cluster_t *test, int id, int64_t count)
+{
+    assert_int_equal(add(test, id), count + 1);
+    assert_register(&test->voting, id, "lock", "held");
+    assert_text(&test->voting.cluster, id, "doc", "old");
+    assert_int_equal(put_text(&test->voting.cluster, id, "new", "new", CAKE_QUORUM), 0);
+}
+
+static void one_of_three_nodes_continues_after_the_confirmation(void **state)
+{
+    test_cluster_t test = {0};
+    open_with_data(&test, 3);
+    const cake__identity_t before = identity_on(&test, 1);
+    crash_nodes(&test, 2, 3);
+    const recovery_run_t plan = recover(&test, 1, false, 0, CAKE_ECONFLICT, "would be removed: 2, 3.");
+    assert_true(plan.outcome.needs_confirm);
+    assert_non_null(strstr(plan.outcome.message, "\"g\" would continue from node 1"));
+    assert_true(has_uuid(&test, 1, &before));
+    assert_int_equal(state_of(&test.voting, 1).count, 3);
+    assert_int_equal(replica_on(&test, 1).member_count, 3);
+    assert_int_equal(put_text(&test.voting.cluster, 1, "new", "new", CAKE_QUORUM), CAKE_ENOTENOUGHNODES);
+
+    recover(&test, 1, true, 0, 0, "\"g\" continues");
+    crash_node(&test, 1);
+    restart_node(&test, 1);
+    assert_false(has_uuid(&test, 1, &before));
+    assert_serving(&test, 1, 5);
+    recover(&test, 1, true, 0, 0, "needs no recovery");
+    for (int id = 2; id <= 3; id++)
+        replace_node(&test, id);
+    wait_ms(&test, 3 * SETTLE_MS);
+    assert_three_healthy_voters(&test, 3);
+    assert_serving(&test, 3, 6);
+    test_close(&test);
+}
+
+static void a_recovery_is_refused_while_a_majority_is_up(void **state)
+{
+    test_cluster_t test = {0};
+    open_with_data(&test, 3);
+    const cake__identity_t before = identity_on(&test, 2);
+    recover(&test, 2, true, 0, 0, "needs no recovery");
+    recover(&test, 2, true, 42, CAKE_ENOTFOUND, "000000000000002a");
+    crash_node(&test, 1);
+    assert_false(recover(&test, 2, true, 0, CAKE_ECONFLICT, "a majority is up").outcome.needs_confirm);
+    assert_true(has_uuid(&test, 2, &before));
+    restart_node(&test, 1);
+    assert_serving(&test, 1, 5);
+    test_close(&test);
+}
+
+/* The node has not found the other nodes yet, and later they have not opened their registers and groups. */
+static void a_recovery_waits_for_nodes_that_are_starting(void **state)
+{
+    test_cluster_t test = {0};
+    recovery_run_t run;
+    open_with_data(&test, 3);
+    const cake__identity_t before = identity_on(&test, 1);
+    crash_nodes(&test, 1, 3);
+    cluster_start(&test.voting.cluster, 1);
+    open_registers(&test.voting, 1);
+    open_groups(&test, 1);
+    start_recovery(&test, 1, true, 0, &run);
+    wait_ms(&test, 500);
+    for (int id = 2; id <= 3; id++) {
+        cluster_start(&test.voting.cluster, id);
+        assert_int_equal(cake_node_publish(node_of(&test, id), CAKE_GROUPS_PUBLISHED, "", 1), 0);
+    }
+    wait_ms(&test, 2 * SETTLE_MS);
+    for (int id = 2; id <= 3; id++) {
+        open_registers(&test.voting, id);
+        open_groups(&test, id);
+    }
+    assert_outcome(&test, &run, 0, "needs no recovery");
+    assert_true(has_uuid(&test, 1, &before));
+    test_close(&test);
+}
+
+static void old_nodes_that_return_stop_serving(void **state)
+{
+    test_cluster_t test = {0};
+    open_with_data(&test, 3);
+    crash_nodes(&test, 2, 3);
+    recover(&test, 1, true, 0, 0, "");
+    assert_serving(&test, 1, 5);
+    for (int id = 2; id <= 3; id++)
+        restart_node(&test, id);
+    wait_ms(&test, SETTLE_MS);
+    for (int id = 2; id <= 3; id++) {
+        assert_true(cake__identity_is_stopped(node_of(&test, id)));
+        assert_true(add(&test, id) < 0);
+    }
+    recover(&test, 2, true, 0, CAKE_ECONFLICT, "another cluster has a majority");
+    assert_serving(&test, 1, 6);
+    test_close(&test);
+}
+
+/* Nodes 1, 4 and 5 are lost. Nodes 2 and 3 have replicas that cannot vote, and that of node 2 lacks commands. */
+static void lose_three_of_five(test_cluster_t *test)
+{
+    test->voting.options.is_manual = true;
+    test_open(test, 5);
+    assert_int_equal(change_to(&test->voting, 1, "12345"), 0);
+    assert_int_equal(put_if(&test->voting, 1, "lock", "held", 0, NULL), 0);
+    assert_int_equal(put_text(&test->voting.cluster, 1, "doc", "old", CAKE_ALL), 0);
+    add_until(test, 1, 2);
+    assert_int_equal(cake_groups_close(test->nodes[2].groups), 0);
+    add_until(test, 1, 5);
+    crash_node(test, 1);
+    crash_nodes(test, 3, 5);
+    test->options.place = 7;
+    open_groups(test, 2);
+    restart_node(test, 3);
+    wait_ms(test, DEATH_MS);
+}
+
+static void a_recovery_can_be_repeated_after_a_crash_at_any_moment(void **state)
+{
+    bool has_finished = false;
+    for (uint64_t crash_ms = 0; !has_finished; crash_ms += 70) {
+        test_cluster_t test = {0};
+        recovery_run_t run;
+        lose_three_of_five(&test);
+        start_recovery(&test, 2, true, 0, &run);
+        wait_ms(&test, crash_ms);
+        has_finished = run.err != 1;
+        const int victim = crash_ms / 70 % 2 == 0 ? 2 : 3;
+        crash_node(&test, victim);
+        restart_node(&test, victim);
+        recover(&test, 3, true, 0, 0, "");
+        wait_ms(&test, SETTLE_MS);
+        const cake__identity_t identity = identity_on(&test, 3);
+        assert_true(has_uuid(&test, 2, &identity));
+        assert_serving(&test, 3, 5);
+        test_close(&test);
+    }
+}
+
+static void a_recovery_does_not_continue_without_a_survivor(void **state)
+{
+    test_cluster_t test = {0};
+    recovery_run_t run;
+    lose_three_of_five(&test);
+    const cake__identity_t before = identity_on(&test, 2);
+    start_recovery(&test, 2, true, 0, &run);
+    while (has_uuid(&test, 2, &before))
+        wait_ms(&test, 1);
+    crash_node(&test, 3);
+    assert_outcome(&test, &run, CAKE_ETIMEDOUT, "node 3, which has failed during the recovery");
+    restart_node(&test, 3);
+    recover(&test, 2, true, 0, 0, "of node 3");
+    assert_serving(&test, 3, 5);
+    test_close(&test);
+}
+
+static void two_recoveries_continue_from_the_same_newest_replica(void **state)
+{
+    for (uint64_t delay_ms = 0; delay_ms <= 900; delay_ms += 150) {
+        test_cluster_t test = {0};
+        recovery_run_t first, second;
+        lose_three_of_five(&test);
+        start_recovery(&test, 2, true, 0, &first);
+        wait_ms(&test, delay_ms);
+        start_recovery(&test, 3, true, 0, &second);
+        assert_outcome(&test, &first, 0, "");
+        assert_outcome(&test, &second, 0, "");
+        wait_ms(&test, SETTLE_MS);
+        const cake__identity_t identity = identity_on(&test, 3);
+        assert_true(has_uuid(&test, 2, &identity));
+        assert_serving(&test, 2, 5);
+        assert_serving(&test, 3, 6);
+        test_close(&test);
+    }
+}
+
+static void two_replaced_nodes_join_the_recovery(void **state)
+{
+    test_cluster_t test = {0};
+    open_with_data(&test, 3);
+    crash_nodes(&test, 2, 3);
+    for (int id = 2; id <= 3; id++)
+        replace_node(&test, id);
+    recover(&test, 3, true, 0, 0, "of node 1");
+    wait_ms(&test, 3 * SETTLE_MS);
+    for (int id = 1; id <= 3; id++)
+        assert_serving(&test, id, 4 + id);
+    test_close(&test);
+}
+
+static void a_copy_of_a_single_node_comes_back(void **state)
+{
+    test_cluster_t test = {0};
+    open_with_data(&test, 3);
+    crash_nodes(&test, 2, 3);
+    recover(&test, 1, true, 0, 0, "");
+    crash_node(&test, 1);
+    test.options.place = test.voting.options.place = 7;
+    restart_node(&test, 1);
+    assert_true(add(&test, 1) < 0);
+    recover(&test, 1, false, 0, CAKE_ECONFLICT, "would continue with the surviving voters");
+    recover(&test, 1, true, 0, 0, "\"g\" continues");
+    assert_serving(&test, 1, 5);
+    test_close(&test);
+}
+
+static void a_group_without_replicas_starts_again_empty(void **state)
+{
+    test_cluster_t test = {.voting.options.is_manual = true};
+    open_with_data(&test, 4);
+    open_groups(&test, 4);
+    assert_int_equal(count_on(&test, 4), 5);
+    crash_nodes(&test, 1, 3);
+    const recovery_run_t plan = recover(&test, 4, false, 0, CAKE_ECONFLICT, "would lose all its data");
+    assert_non_null(strstr(plan.outcome.message, "no voter has survived"));
+    recover(&test, 4, true, 0, 0, "\"g\" was lost");
+    for (int id = 1; id <= 2; id++)
+        replace_node(&test, id);
+    wait_ms(&test, SETTLE_MS);
+    assert_int_equal(add(&test, 4), 1);
+    test_close(&test);
+}
+
+/* ---- Splits ------------------------------------------------------------------------------------------------------ */
+
+static void announce_kinds(test_cluster_t *test, const char *kinds, size_t len)
+{
+    for (int id = 1; id <= 3; id++)
+        assert_int_equal(cake_node_publish(node_of(test, id), CAKE__GROUPS, kinds, len), 0);
+    wait_ms(test, 3000);
+}
+
+/* Frees the name, as a rescue of the registers did in 0.3.0, and lets nodes 4 to 6 create a second group. */
+static void split_group(test_cluster_t *test)
+{
+    cake__buf_t tombstone = {.alloc = &cake__libc_alloc};
+    open_with_data(test, 6);
+    for (int id = 4; id <= 6; id++)
+        open_groups(test, id);
+    announce_kinds(test, "", 1);
+    cake__group_descriptor_encode(&(cake__group_descriptor_t){.incarnation = 0}, &tombstone);
+    assert_int_equal(cake_register_put(test->voting.nodes[4].registers, CAKE__GROUPS, cake_key_str("g"), tombstone.data,
+                                       tombstone.len, NULL),
+                     0);
+    cake__buf_free(&tombstone);
+    assert_int_equal(add(test, 4), 1);
+    announce_kinds(test, "tally\0", sizeof "tally\0");
+    crash_node(test, 1);
+    restart_node(test, 1);
+    wait_ms(test, SETTLE_MS);
+}
+
+typedef struct {
+    refusing_t refusing; /* This member is first, so that storage->ops leads back to the struct. */
+    int err;
+    unsigned count;
+} saving_disk_t;
+
+static int save_copy(cake_storage_t *storage, const char *dir)
+{
+    saving_disk_t *disk = (saving_disk_t *)(uintptr_t)storage->ops;
+    assert_non_null(strstr(dir, "/diverged/split-"));
+    disk->count += disk->err == 0;
+    return disk->err;
+}
+
+static void let_save(saving_disk_t *disk, cake_storage_t *storage, int err)
+{
+    *disk = (saving_disk_t){.refusing = *(const refusing_t *)storage->ops, .err = err};
+    disk->refusing.ops.backup = save_copy;
+    storage->ops = &disk->refusing.ops;
+}
+
+static void a_split_ends_after_the_other_side_has_been_saved(void **state)
+{
+    test_cluster_t test = {.options.diverged_dir = "/diverged", .voting.options.is_manual = true};
+    saving_disk_t wals[7], snapshots[7];
+    recovery_run_t run;
+    char side[64];
+    split_group(&test);
+    const cake__identity_t before = identity_on(&test, 2);
+    const uint64_t kept = replica_on(&test, 2).id;
+    for (int id = 1; id <= 6; id++) {
+        let_save(&wals[id], test.nodes[id].wal.storage, id == 5 ? CAKE_ENOSPC : 0);
+        let_save(&snapshots[id], test.nodes[id].snapshots.storage, 0);
+    }
+    snprintf(side, sizeof side, "Side %016" PRIx64, kept);
+    assert_false(recover(&test, 2, true, 0, CAKE_ECONFLICT, side).outcome.needs_confirm);
+    assert_true(recover(&test, 2, false, kept, CAKE_ECONFLICT, "nodes: 4, 5, 6.").outcome.needs_confirm);
+    assert_int_equal(count_on(&test, 4), 1);
+
+    start_recovery(&test, 2, true, kept, &run);
+    wait_ms(&test, SETTLE_MS);
+    assert_int_equal(run.err, 1);
+    assert_int_equal(replica_on(&test, 5).err, CAKE_ECONFLICT);
+    wals[5].err = 0;
+    assert_outcome(&test, &run, 0, "continues with side");
+    for (int id = 1; id <= 6; id++) {
+        assert_int_equal(wals[id].count > 0, id >= 4);
+        assert_int_equal(add(&test, id), 5 + id);
+    }
+    assert_true(has_uuid(&test, 2, &before));
+    recover(&test, 2, true, kept, 0, "needs no recovery");
+    test_close(&test);
+}
+
+int main(void)
+{
+    const struct CMUnitTest tests[] = {
+        cmocka_unit_test(one_of_three_nodes_continues_after_the_confirmation),
+        cmocka_unit_test(a_recovery_is_refused_while_a_majority_is_up),
+        cmocka_unit_test(a_recovery_waits_for_nodes_that_are_starting),
+        cmocka_unit_test(old_nodes_that_return_stop_serving),
+        cmocka_unit_test(a_recovery_can_be_repeated_after_a_crash_at_any_moment),
+        cmocka_unit_test(a_recovery_does_not_continue_without_a_survivor),
+        cmocka_unit_test(two_recoveries_continue_from_the_same_newest_replica),
+        cmocka_unit_test(two_replaced_nodes_join_the_recovery),
+        cmocka_unit_test(a_copy_of_a_single_node_comes_back),
+        cmocka_unit_test(a_group_without_replicas_starts_again_empty),
+        cmocka_unit_test(a_split_ends_after_the_other_side_has_been_saved),
+    };
+    cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
