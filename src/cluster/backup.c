@@ -1,0 +1,290 @@
+/* backup.c implements cake_backup. The order of the parts keeps references intact: the groups follow the registers, so
+ * they include every group that the registers name. The store is last, so it has the documents that the other parts
+ * name, and a backup with a store is complete. */
+#include <datacake/backup.h>
+
+#include "cluster/outcome.h"
+#include "group/export.h"
+#include "group/remote.h"
+#include "register/archive.h"
+#include "store/store.h"
+
+#include <stdio.h>
+
+#define DIR_BYTES      4096u
+#define LEADER_WAIT_MS 5000u
+
+typedef struct {
+    cake__list_t link;
+    uint64_t incarnation;
+    bool is_seen; /* This member and the next three come from the latest inspection. */
+    bool is_split;
+    uint16_t leader;
+    cake__export_request_t request;
+    bool is_copied;
+    char name[];
+} backup_group_t;
+
+typedef struct {
+    cake_node_t *node;
+    cake_backup_options_t options;
+    cake_groups_operation_t cancellation;
+    cake_cluster_outcome_t outcome;
+    cake__cluster_parts_t parts; /* The backup is a caller of the store and the registers, so neither can be freed. */
+    cake__list_t groups;
+    cake__map_t by_name;
+    int inspection_err;
+    cake__snapshot_disk_t disk;
+    char path[DIR_BYTES + 16];
+} backup_t;
+
+static const char *part_path(backup_t *backup, const char *part)
+{
+    snprintf(backup->path, sizeof backup->path, "%s/%s", backup->options.dir, part);
+    return backup->path;
+}
+
+static int refuse_meta(void *arg, cake_slice_t name, cake_slice_t value)
+{
+    return CAKE_ECONFLICT;
+}
+
+static int create_part(backup_t *backup, const char *part, cake_storage_t **storage)
+{
+    int err = backup->options.open(part_path(backup, part), storage, backup->options.arg);
+    if (err != 0) {
+        *storage = NULL;
+        return cake__outcome_say(&backup->outcome, err, "cannot create %s: %s", backup->path, cake_strerror(err));
+    }
+    err = (*storage)->ops->lanes(*storage) != 1
+              ? CAKE_EINVAL
+              : (*storage)->ops->metas(*storage, 0, cake__slice("", 0), refuse_meta, NULL);
+    if (err != 0)
+        cake__outcome_say(&backup->outcome, err,
+                          "%s is not an empty storage backend with one lane; back up into a new directory",
+                          backup->path);
+    return err;
+}
+
+/* ---- Registers --------------------------------------------------------------------------------------------------- */
+
+static int back_up_registers(backup_t *backup)
+{
+    cake_storage_t *storage;
+    int err = create_part(backup, "registers", &storage);
+    if (err == 0 && (err = cake__registers_export(backup->parts.registers, storage, backup->options.is_canceled,
+                                                  backup->options.arg)) != 0)
+        cake__outcome_say(&backup->outcome, err, "cannot back up the registers: %s",
+                          err == CAKE_ENOTENOUGHNODES ? "a majority of the voters does not respond"
+                                                      : cake_strerror(err));
+    cake_storage_close(storage);
+    return err;
+}
+
+/* ---- Groups ------------------------------------------------------------------------------------------------------ */
+
+static backup_group_t *find_group(backup_t *backup, const char *name)
+{
+    backup_group_t *group = cake__map_get(&backup->by_name, cake__slice_str(name));
+    if (group != NULL || (group = cake__calloc(backup->node->alloc, 1, sizeof *group + strlen(name) + 1)) == NULL)
+        return group;
+    memcpy(group->name, name, strlen(name) + 1);
+    if (cake__map_put(&backup->by_name, cake__slice_str(group->name), group) != 0) {
+        cake__free(backup->node->alloc, group);
+        return NULL;
+    }
+    cake__list_init(&group->link);
+    cake__list_push_back(&backup->groups, &group->link);
+    return group;
+}
+
+/* A replica with CAKE_ENOTFOUND belongs to a group that is being deleted. */
+static void note_replica(const cake_groups_report_t *report, void *arg)
+{
+    backup_t *backup = arg;
+    const cake_group_state_t *replica = report->replica;
+    if (replica == NULL || replica->is_lost || replica->err == CAKE_ENOTFOUND)
+        return;
+    backup_group_t *group = find_group(backup, replica->name);
+    if (group == NULL) {
+        backup->inspection_err = CAKE_ENOMEM;
+        return;
+    }
+    group->is_seen = true;
+    group->is_split |= replica->is_split;
+    if (replica->leader != report->node_id || replica->incarnation < group->incarnation ||
+        (group->leader != 0 && replica->incarnation == group->incarnation && replica->term < group->request.term))
+        return;
+    group->incarnation = replica->incarnation;
+    group->leader = report->node_id;
+    group->request =
+        (cake__export_request_t){.group_id = replica->id, .term = replica->term, .min_index = replica->last_index + 1};
+}
+
+/* A snapshot is a whole replica, so the log stays empty. */
+static int create_group_parts(backup_t *backup)
+{
+    cake_storage_t *wal;
+    const int err = create_part(backup, "wal", &wal);
+    cake_storage_close(wal);
+    return err != 0 ? err : create_part(backup, "snapshots", &backup->disk.storage);
+}
+
+static int back_up_group(backup_t *backup, backup_group_t *group)
+{
+    if (group->is_split)
+        return cake__outcome_say(&backup->outcome, CAKE_ECONFLICT,
+                                 "cannot back up the group \"%s\", because it is split; run datacake recover",
+                                 group->name);
+    if (group->leader == 0)
+        return CAKE_ENOTENOUGHNODES;
+    if (group->request.group_id == 0)
+        return cake__outcome_say(
+            &backup->outcome, CAKE_EVERSION,
+            "cannot back up the group \"%s\", because its leader, node %u, runs a version before 0.4.0", group->name,
+            group->leader);
+    int err = backup->disk.storage == NULL ? create_group_parts(backup) : 0;
+    if (err != 0)
+        return err;
+    err = cake__group_export(backup->node, group->leader, group->request, &backup->cancellation, &backup->disk);
+    group->is_copied = err == 0;
+    if (err == 0 || err == CAKE_ENOTENOUGHNODES || err == CAKE_ECONNECTION || err == CAKE_EUNAVAILABLE)
+        return err == 0 ? 0 : CAKE_ENOTENOUGHNODES;
+    return cake__outcome_say(&backup->outcome, err, "cannot copy a snapshot of the group \"%s\" from node %u: %s",
+                             group->name, group->leader, cake_strerror(err));
+}
+
+/* Copies the remaining groups that have a leader. *leaderless receives one of the other groups, or NULL. */
+static int back_up_led_groups(backup_t *backup, const backup_group_t **leaderless)
+{
+    const char *prefix = backup->options.group_prefix != NULL ? backup->options.group_prefix : "";
+    CAKE_LIST_FOR_EACH(link, &backup->groups)
+    {
+        backup_group_t *group = CAKE_CONTAINER_OF(link, backup_group_t, link);
+        group->is_seen = group->is_split = false;
+        group->leader = 0;
+    }
+    const int inspection_err = cake_groups_inspect(backup->node, prefix, note_replica, backup);
+    if (inspection_err != 0 || backup->inspection_err != 0)
+        return inspection_err != 0 ? inspection_err : backup->inspection_err;
+    *leaderless = NULL;
+    CAKE_LIST_FOR_EACH(link, &backup->groups)
+    {
+        backup_group_t *group = CAKE_CONTAINER_OF(link, backup_group_t, link);
+        const int err = group->is_seen && !group->is_copied ? back_up_group(backup, group) : 0;
+        if (err == CAKE_ENOTENOUGHNODES)
+            *leaderless = group;
+        else if (err != 0)
+            return err;
+    }
+    return 0;
+}
+
+static int back_up_groups(backup_t *backup)
+{
+    const backup_group_t *leaderless = NULL;
+    int err = back_up_led_groups(backup, &leaderless);
+    const uint64_t deadline_ns = cake__deadline_ns(backup->node->env, LEADER_WAIT_MS);
+    while (err == 0 && leaderless != NULL) {
+        err = cake__groups_pause(backup->node, &backup->cancellation, deadline_ns);
+        if (err == CAKE_ETIMEDOUT)
+            return cake__outcome_say(&backup->outcome, CAKE_ENOTENOUGHNODES,
+                                     "cannot back up the group \"%s\", because it has no leader", leaderless->name);
+        if (err == 0)
+            err = back_up_led_groups(backup, &leaderless);
+    }
+    return err;
+}
+
+/* ---- The store --------------------------------------------------------------------------------------------------- */
+
+static int back_up_store(backup_t *backup)
+{
+    cake_store_t *store = backup->parts.store;
+    int err = cake_store_sync_cancelable(store, backup->options.is_canceled, backup->options.arg);
+    if (err != 0)
+        return cake__outcome_say(&backup->outcome, err, "cannot fetch the documents of the other nodes: %s",
+                                 cake_strerror(err));
+    if ((err = store->storage->ops->backup(store->storage, part_path(backup, "store"))) != 0)
+        return cake__outcome_say(&backup->outcome, err, "cannot copy the store to %s: %s", backup->path,
+                                 cake_strerror(err));
+    return 0;
+}
+
+/* ---- The call ---------------------------------------------------------------------------------------------------- */
+
+static int enter_parts(void *arg)
+{
+    backup_t *backup = arg;
+    const cake__cluster_parts_t parts = cake__cluster_parts(backup->node);
+    int err = 0;
+    if (parts.store != NULL && (backup->options.parts & CAKE_BACKUP_STORE) &&
+        (err = cake__store_enter(parts.store)) == 0)
+        backup->parts.store = parts.store;
+    if (err == 0 && parts.registers != NULL && (backup->options.parts & CAKE_BACKUP_REGISTERS) &&
+        cake__configuration(parts.registers)->set != 0 && (err = cake__callers_enter(&parts.registers->callers)) == 0)
+        backup->parts.registers = parts.registers;
+    return err;
+}
+
+static int back_up_parts(backup_t *backup)
+{
+    int err = cake__node_call(backup->node, enter_parts, backup);
+    if (err == 0 && backup->parts.store != NULL && backup->parts.store->storage->ops->backup == NULL)
+        err = cake__outcome_say(&backup->outcome, CAKE_EUNAVAILABLE,
+                                "the store's storage backend does not support backups");
+    if (err == 0 && backup->parts.registers != NULL)
+        err = back_up_registers(backup);
+    if (backup->parts.registers != NULL)
+        cake__callers_leave(&backup->parts.registers->callers);
+    if (err == 0 && (backup->options.parts & CAKE_BACKUP_GROUPS))
+        err = back_up_groups(backup);
+    cake_storage_close(backup->disk.storage);
+    if (err == 0 && backup->parts.store != NULL)
+        err = back_up_store(backup);
+    if (backup->parts.store != NULL)
+        cake__store_leave(backup->parts.store);
+    return err;
+}
+
+static int run_backup(backup_t *backup)
+{
+    cake_node_t *node = backup->node;
+    if (node->env->ops->on_loop(node->env))
+        return CAKE_EDEADLK;
+    backup->cancellation =
+        (cake_groups_operation_t){.is_canceled = backup->options.is_canceled, .arg = backup->options.arg};
+    backup->disk.env = node->env;
+    backup->disk.alloc = node->alloc;
+    cake__lock_init(&backup->disk.lock);
+    cake__list_init(&backup->groups);
+    cake__map_init_unordered(&backup->by_name, node->alloc);
+    const int err = back_up_parts(backup);
+    for (cake__list_t *link; (link = cake__list_pop_front(&backup->groups)) != NULL;)
+        cake__free(node->alloc, CAKE_CONTAINER_OF(link, backup_group_t, link));
+    cake__map_free(&backup->by_name);
+    return err;
+}
+
+static bool take_options(cake_backup_options_t *chosen, const cake_backup_options_t *options)
+{
+    const unsigned all = CAKE_BACKUP_STORE | CAKE_BACKUP_REGISTERS | CAKE_BACKUP_GROUPS;
+    if (options == NULL || cake__options_copy(chosen, sizeof *chosen, options) != 0)
+        return false;
+    chosen->parts = chosen->parts != 0 ? chosen->parts : all;
+    return chosen->dir != NULL && chosen->dir[0] != 0 && strlen(chosen->dir) <= DIR_BYTES &&
+           (chosen->parts & ~all) == 0 && (chosen->open != NULL || chosen->parts == CAKE_BACKUP_STORE);
+}
+
+int cake_backup(cake_node_t *node, const cake_backup_options_t *options, cake_cluster_outcome_t *outcome)
+{
+    backup_t backup = {.node = node};
+    if (!cake__outcome_is_valid(outcome))
+        return CAKE_EINVAL;
+    int err = take_options(&backup.options, options) ? cake__node_hold(node) : CAKE_EINVAL;
+    if (err == 0) {
+        err = run_backup(&backup);
+        cake__node_release(node);
+    }
+    return cake__outcome_deliver(&backup.outcome, err, outcome);
+}
