@@ -24,6 +24,7 @@ typedef struct {
     cake__intent_t intent;
     cake__roll_t roll;
     char groups[OUTLOOKS][CAKE_GROUP_NAME_MAX + 1]; /* The latest roll call has found a group with this outlook. */
+    unsigned outlooks, previous_outlooks;           /* These sets belong to the latest two roll calls. */
     bool is_draining;                               /* The record has had the node's drain. */
     bool is_removed;                                /* The drain has finished, or the node was stopped. */
     uint64_t storage;                               /* The drain concerns this disk. */
@@ -71,8 +72,9 @@ static void on_replica(const cake_groups_report_t *report, void *arg)
 {
     const cake__operation_t *operation = arg;
     removal_t *removal = operation->state;
-    snprintf(removal->groups[judge_group(operation, report->replica)], sizeof removal->groups[0], "%s",
-             report->replica->name);
+    const outlook_t outlook = judge_group(operation, report->replica);
+    removal->outlooks |= 1u << outlook;
+    snprintf(removal->groups[outlook], sizeof removal->groups[0], "%s", report->replica->name);
 }
 
 static outlook_t judge_registers(cake_registers_t *registers, uint16_t node_id)
@@ -119,15 +121,20 @@ static int call_roll(cake__operation_t *operation)
     if (removal->roll.silent != 0)
         (void)cake__operation_wait(operation, "waiting for node %u to report its replicas", removal->roll.silent);
     if (cake__roll_is_due(&removal->roll, operation)) {
+        removal->previous_outlooks = removal->outlooks;
+        removal->outlooks = 0;
         memset(removal->groups, 0, sizeof removal->groups);
         cake__roll_call(&removal->roll, operation, "", on_replica);
     }
     return CAKE__OPERATION_WAITS;
 }
 
+/* During joint consensus, a group reports the node and its successor as voters, and so seems to lack a successor. An
+ * obstacle therefore counts only after two roll calls. */
 static bool has_roll(const removal_t *removal)
 {
-    return removal->roll.started_ns != 0 && removal->roll.silent == 0;
+    return removal->roll.started_ns != 0 && removal->roll.silent == 0 &&
+           (removal->outlooks & ~removal->previous_outlooks) >> CAN_SHRINK == 0;
 }
 
 static int wait_for_vote(cake__operation_t *operation, const verdict_t *verdict)
@@ -267,7 +274,7 @@ static int watch_drain(cake__operation_t *operation, const cake__departure_t *de
     if (operation->request.confirm && !departure->may_shrink)
         return store_departure(operation, CAKE__IS_DRAINING);
     const verdict_t verdict = judge_votes(operation, HAS_NO_MAJORITY);
-    if (verdict.outlook > (departure->may_shrink ? CAN_SHRINK : CAN_MOVE))
+    if (verdict.outlook > (departure->may_shrink ? CAN_SHRINK : CAN_MOVE) && has_roll(operation->state))
         (void)cake__operation_wait(operation, "waiting for a node that can take the vote of node %u in %s", node_id,
                                    verdict.quorum);
     else if (verdict.outlook != HAS_MOVED)

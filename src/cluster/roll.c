@@ -23,7 +23,11 @@ static bool find_kinds(const cake_node_t *node, const cake_member_t *member, cak
 
 bool cake__roll_can_host(const cake__operation_t *operation, const cake_member_t *member, const char *kind)
 {
+    const cake_groups_t *groups = operation->parts.groups;
+    const cake__group_peer_t *peer = groups == NULL ? NULL : cake__group_peer_find(groups, member->node_id);
     cake_slice_t kinds;
+    if (peer != NULL && (peer->flags & CAKE__GROUP_DRAINING))
+        return false;
     return find_kinds(operation->node, member, &kinds) && cake__group_kinds_have(kinds, kind) &&
            !cake__is_departing(operation->parts.registers, member->node_id);
 }
