@@ -129,6 +129,34 @@ def test_one_backup_restores_a_cluster_on_empty_directories(cluster):
     assert jobs == [b"a", b"b"], jobs
 
 
+def test_a_differing_replica_count_names_the_command(cluster):
+    node = cluster.add(*CONSISTENT)
+    wait_for_voters([node])
+    node.stop()
+    assert "--redis-replicas" not in (node.dir / "log").read_text()
+    node.flags = (*CONSISTENT, "--redis-replicas", "5")
+    node.start()
+    wait_for("the warning", lambda: "run: datacake replicas 5" in (node.dir / "log").read_text())
+
+
+def test_three_nodes_are_drained_down_to_one(cluster):
+    first, second, third = start_together(cluster, *CONSISTENT)
+    assert Client(first)("SET", "order", "paid") == b"OK"
+    for node, operator in ((first, first), (second, third)):
+        unconfirmed = operator.run("forget", str(node.id), "--drain")
+        assert unconfirmed.status != 0 and "--confirm" in unconfirmed.err, vars(unconfirmed)
+        drained = operator.run("forget", str(node.id), "--drain", "--confirm")
+        assert drained.status == 0, vars(drained)
+        node.stop()
+    wait_for_voters([third])
+    assert Client(third)("GET", "order") == b"paid"
+    assert third.put("docs", "key", b"value", level="all").status == 200
+    second.start(wait=False)
+    wait_for("the refusal", lambda: second.process.poll() is not None)
+    second.process = None
+    assert "start it with an empty data directory" in (second.dir / "log").read_text()
+
+
 def test_invalid_flags_are_refused(cluster):
     for flags, text in ((["--redis-db=*=cache"], "*=consistent"),
                         (["--redis-db=0=consistent,level=quorum"], "consistency level"),

@@ -2,6 +2,7 @@
  * and no program opens it: each call finds the parts that are open on the node.
  *
  *   parts.c      finds the open parts          operation.c  runs an operation step by step
+ *   roll.c       lists the members of groups   intent.c     reads and writes the cluster record
  *   wait.c, forget.c, replicas.c, recover.c    the steps of the four actions */
 #ifndef CAKE_CLUSTER_CLUSTER_H
 #define CAKE_CLUSTER_CLUSTER_H

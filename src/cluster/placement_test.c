@@ -2,6 +2,7 @@
 #include "cluster/cluster.h"
 #include "group/cluster_test.h"
 #include "group/placement.h"
+#include "register/keeper.h"
 
 #define DATABASE CAKE__DATABASE_GROUP
 
@@ -24,7 +25,7 @@ static void add_node(test_cluster_t *test, int id)
     open_groups(test, id);
 }
 
-/* The nodes have the default timers, the database, and the group "g" if they are enough. */
+/* The nodes have the default timers, the database and the group "g". */
 static void open_cluster(test_cluster_t *test, int count)
 {
     const cake_group_options_t options = {sizeof options, .min_replicas = 1};
@@ -397,6 +398,26 @@ static void a_group_keeps_its_own_count(void **state)
     test_close(&test);
 }
 
+static void the_record_waits_for_the_last_upgrade(void **state)
+{
+    test_cluster_t test = {0};
+    open_cluster(&test, 4);
+    cluster_add(&test.voting.cluster);
+    test.voting.cluster.members[5].is_released = true;
+    cluster_start(&test.voting.cluster, 5);
+    wait_ms(&test, 10000);
+    expect(&test, 1, drain(2, true), CAKE_EVERSION, "node 5");
+    kill_node(&test, 5);
+    expect(&test, 1, replicas(1, NULL), CAKE_EVERSION, "node 5");
+    expect(&test, 1, replicas(1, "g"), CAKE_EVERSION, "node 5");
+    kill_node(&test, 2);
+    expect(&test, 1, forget(2, true), 0, "upgrade that node");
+    assert_int_equal(cake__record(registers_on(&test, 1))->count, 0);
+    expect(&test, 1, forget(5, false), 0, "node 5 was removed");
+    expect(&test, 1, replicas(1, NULL), 0, "the replica count is 1");
+    test_close(&test);
+}
+
 /* ---- Rivals and crashes ------------------------------------------------------------------------------------------ */
 
 static void two_operators_do_not_share_one_successor(void **state)
@@ -426,6 +447,50 @@ static void of_two_counts_one_wins(void **state)
     wait_ms(&test, 5000);
     assert_int_equal(first.err + second.err, CAKE_ECONFLICT);
     assert_voters(&test, first.err == 0 ? "12345" : "1");
+    test_close(&test);
+}
+
+static int record_own_drain(void *arg)
+{
+    cake_registers_t *registers = arg;
+    cake__record_t record = *cake__record(registers);
+    const cake__departure_t departure = {registers->stance.storage, CAKE__IS_DRAINING, registers->node->id, true};
+    assert_true(cake__record_put(&record, departure));
+    cake__record_sync(registers, &record);
+    return 0;
+}
+
+static void a_concurrent_intent_does_not_overwrite_the_record(void **state)
+{
+    test_cluster_t test = {0};
+    open_cluster(&test, 3);
+    const uint64_t version = registers_on(&test, 2)->keeper->copy.version;
+    expect(&test, 1, replicas(3, NULL), 0, "the replica count is 3");
+    wait_ms(&test, 3000);
+    cake__record_copy_t *copy = &registers_on(&test, 2)->keeper->copy;
+    copy->version = version; /* Node 2 has not heard of the count yet. */
+    copy->record.replicas = 0;
+    assert_int_equal(cake__registers_run(registers_on(&test, 2), record_own_drain, registers_on(&test, 2)), 0);
+    wait_ms(&test, 5000);
+    assert_int_equal(cake__record(registers_on(&test, 3))->replicas, 3);
+    assert_int_equal(cake__record(registers_on(&test, 3))->count, 0);
+    test_close(&test);
+}
+
+/* Node 3 fails just after the operation has checked that nodes 1 and 3 can continue without node 2. */
+static void a_shrink_waits_for_a_majority_of_the_remaining_voters(void **state)
+{
+    test_cluster_t test = {0};
+    open_cluster(&test, 3);
+    kill_node(&test, 3);
+    assert_int_equal(cake__registers_run(registers_on(&test, 2), record_own_drain, registers_on(&test, 2)), 0);
+    wait_ms(&test, 10000);
+    assert_int_equal(put_if(&test.voting, 1, "a", "x", 0, NULL), 0);
+    assert_int_equal(add(&test, 1), 2);
+    restart_node(&test, 3);
+    wait_ms(&test, 15000);
+    assert_voters(&test, "13");
+    assert_true(cake__voter_facts(registers_on(&test, 2)).is_removed);
     test_close(&test);
 }
 
@@ -471,6 +536,9 @@ int main(void)
         cmocka_unit_test(a_group_keeps_its_own_count),
         cmocka_unit_test(two_operators_do_not_share_one_successor),
         cmocka_unit_test(of_two_counts_one_wins),
+        cmocka_unit_test(the_record_waits_for_the_last_upgrade),
+        cmocka_unit_test(a_concurrent_intent_does_not_overwrite_the_record),
+        cmocka_unit_test(a_shrink_waits_for_a_majority_of_the_remaining_voters),
         cmocka_unit_test(a_drain_resumes_after_any_crash),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

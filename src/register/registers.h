@@ -7,7 +7,7 @@
  *   between nodes link.c (outboxes, questions), exchange.c (one call and its answer), wire.c, witness.c
  *   an acceptor   serve.c (takes requests) ──lane──> disk.c (rules, rows, one sync for all); chores.c (leases, deletes)
  *   the set       view.c (who is there, which configuration holds), forming.c, moving.c, keeper.c, choice.c,
- *                 orders.c (of operators), repair.c (catching up)
+ *                 orders.c (of operators), repair.c (catching up), record.c and departure.c (operators' intents)
  *   on top        lock.c, list.c (the keys of a keyspace)
  *
  * All of it runs on the loop, but for disk.c. */

@@ -26,7 +26,7 @@ const flag_t serve_flags[] = {
      "none unless you set them. Repeatable. Default: 0=data."},
     {"redis-replicas", "N",
      "The number of nodes that store the consistent databases, from 1 to 7. It applies when the cluster first creates "
-     "them. Default: 3."},
+     "them. To change it later, run datacake replicas. Default: 3."},
     {"redis-maxmemory", "SIZE",
      "The maximum memory of all consistent databases together, in MiB or with a unit such as 4gb. Default: no limit."},
     {"redis-maxmemory-policy", "POLICY",
