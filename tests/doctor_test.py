@@ -50,7 +50,7 @@ def test_failures_of_nodes_turn_the_status_to_warning_and_critical(cluster: Clus
     second.stop()
     wait_finding(first, "node_down", "warning", [2])
     wait_finding(first, "no_quorum", "critical", [2, 3], "1 of 3 replicas", "Start nodes 2 and 3")
-    wait_finding(first, "registers_unavailable", "critical", [2, 3], "1 of 3 acceptors")
+    wait_finding(first, "registers_unavailable", "critical", [2, 3], "1 of 3 voters")
     wait_for("no leader", lambda: any(f["check"] == "group_no_leader" for f in diagnose(first)["findings"]))
     result = run("doctor", "--json", "--http", f"127.0.0.1:{second.http}", "--http", f"127.0.0.1:{first.http}")
     diagnosis = json.loads(result.out)

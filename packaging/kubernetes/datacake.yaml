@@ -6,8 +6,8 @@
 #   kubectl create secret generic datacake --from-file=cluster.key --from-file=token
 #   kubectl apply -f datacake.yaml
 #
-# Clients connect to http://datacake:8001 and send the token. After you reduce the number of replicas, remove the
-# deleted nodes from the cluster with `datacake forget`.
+# Clients connect to http://datacake:8001 and send the token. Before you reduce the number of replicas, remove the
+# nodes with the highest IDs from the cluster with `datacake forget ID --drain`.
 apiVersion: v1
 kind: Service
 metadata:
@@ -28,6 +28,7 @@ spec:
   ports:
     - {name: calls, port: 7001, protocol: TCP}
     - {name: gossip, port: 7001, protocol: UDP}
+    - {name: http, port: 8001, targetPort: http}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -57,7 +58,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      terminationGracePeriodSeconds: 30 # This must exceed the preStop sleep plus --drain-s.
+      terminationGracePeriodSeconds: 330 # This must exceed the longest preStop hook plus --drain-s.
       securityContext:
         runAsNonRoot: true
         runAsUser: 7001
@@ -107,13 +108,17 @@ spec:
             httpGet: {path: /healthz, port: http}
             timeoutSeconds: 5
             failureThreshold: 6
-          readinessProbe:
+          readinessProbe: # A node with a full disk is not ready. To delete keys there, use the headless service.
             httpGet: {path: /readyz, port: http}
             periodSeconds: 2
             failureThreshold: 2 # A node is briefly not ready while it syncs with a node that joins.
           lifecycle:
-            preStop: # The node refuses new connections after SIGTERM, so first let the service stop routing to it.
-              sleep: {seconds: 5}
+            # The node refuses new connections after SIGTERM, so the sleep lets the service stop routing to it. The
+            # second command waits for the other pods, because a parallel StatefulSet can update a pod while another
+            # pod is not ready. With fewer than three nodes, the command fails immediately, and the pod stops.
+            preStop:
+              exec:
+                command: [sh, -c, "sleep 5; datacake wait --safe-to-stop --timeout 300s"]
           resources:
             requests: {cpu: 250m, memory: 512Mi}
           securityContext:
