@@ -47,6 +47,7 @@ def test_a_voter_that_has_just_failed_makes_a_stop_unsafe(cluster: Cluster) -> N
     metrics = first.ask("GET", "/metrics").body
     assert b"\ndatacake_serving 0\n" in metrics
     assert b'\ndatacake_findings{check="group_no_leader",severity="critical"} 1\n' in metrics
+    first.kill()
 
 
 if __name__ == "__main__":

@@ -42,6 +42,26 @@ groups:
           summary: '{{ $labels.instance }} is not ready.'
           runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakenotready
 
+      # A new node serves only after its first copy of the data, which may take long.
+      - alert: DatacakeNotServing
+        expr: datacake_serving == 0 and datacake_joined == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.instance }} cannot serve its clients.'
+          runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakenotserving
+
+      # The excluded checks have their own alerts.
+      - alert: DatacakeCriticalFinding
+        expr: datacake_findings{severity="critical", check!~"no_quorum|registers_unavailable|group_no_leader"} > 0
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: '{{ $labels.instance }} reports {{ $labels.check }}.'
+          runbook_url: file:///usr/share/doc/datacake/docs/operations/alerts.md#datacakecriticalfinding
+
       - alert: DatacakeIsolated
         expr: datacake_isolated == 1
         for: 1m

@@ -18,6 +18,22 @@ tests:
           - {labels: '{alertname="DatacakeNoQuorum", instance="b"}', value: 1}
           - {labels: '{alertname="DatacakeNoQuorum", instance="c"}', value: 1}
 
+  - name: A node that is still joining, and a finding with its own alert, raise no further alert
+    interval: 10s
+    input_series:
+      - {series: 'datacake_serving{instance="a"}', values: 0x9}
+      - {series: 'datacake_joined{instance="a"}', values: 0x9}
+      - {series: 'datacake_serving{instance="b"}', values: 0x9}
+      - {series: 'datacake_joined{instance="b"}', values: 1x9}
+      - {series: 'datacake_findings{instance="a", check="no_quorum", severity="critical"}', values: 1x9}
+      - {series: 'datacake_findings{instance="c", check="disk_full", severity="critical"}', values: 1x9}
+    promql_expr_test:
+      - expr: *firing
+        eval_time: 90s
+        exp_samples:
+          - {labels: '{alertname="DatacakeNotServing", instance="b"}', value: 1}
+          - {labels: '{alertname="DatacakeCriticalFinding", instance="c"}', value: 1}
+
   - name: Only the node with the wrong clock is blamed
     interval: 10s
     input_series:

@@ -69,9 +69,10 @@ static const shared_flag_t shared_flags[] = {
     {"--redis-strong", SEVERITY_WARNING, "a key can be linearizable on one node and not on another"},
     {"--redis-maxmemory", SEVERITY_WARNING, "the memory limit depends on which node is the leader"},
     {"--redis-maxmemory-policy", SEVERITY_WARNING, "the eviction policy depends on which node is the leader"},
-    {"--redis-replicas", SEVERITY_ADVICE, "the number of replicas depends on which node creates the databases"},
+    {"--redis-replicas", SEVERITY_ADVICE,
+     "new databases get the count of their creator; to change it, run: datacake replicas N"},
     {"--max-value-mib", SEVERITY_ADVICE, "some nodes reject values that other nodes accept"},
-    {"--acceptors", SEVERITY_ADVICE, "some nodes can replace acceptors that you have chosen manually"},
+    {"--acceptors", SEVERITY_ADVICE, "some nodes can replace voters that you have chosen manually"},
     {"--users", SEVERITY_ADVICE, "the rights of a client depend on the node that it connects to"},
     {"--http-token", SEVERITY_ADVICE, "a token works on only some nodes"},
 };
