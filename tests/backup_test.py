@@ -301,6 +301,7 @@ def test_a_backup_says_what_it_lacks(cluster: Cluster) -> None:
     first, other = cluster.of(2, "--acceptors", "manual")
     wait_for("one acceptor", lambda: first.run("acceptors", "--set", str(first.id)).status == 0)
     wait_for("the list of acceptors", lambda: len(other.ask("GET", "/acceptors").json()["acceptors"]) == 1)
+    first.kill()
     for result in back_up(other, cluster.dir / "backup"), verify(cluster.dir / "backup"):
         assert result.status == 0 and "warning: registers and locks are missing" in result.err, result.err
 

@@ -94,6 +94,9 @@ static void a_backup_through_any_node_restores_as_a_working_cluster(void **state
     restart_node(&test, 1);
     for (int id = 1; id <= 3; id++)
         test.nodes[id].padding_bytes = 5u << 19;
+    add_until(&test, 2, 2);
+    assert_int_equal(back_up(&test, 4, CAKE_BACKUP_GROUPS, &backup), 0); /* The leader now has an old snapshot. */
+    discard(&backup);
     add_until(&test, 2, 5);
     assert_int_equal(add_to(&test, 2, "other"), 1);
     assert_int_equal(put_text(&test.voting.cluster, 1, "doc", "old", CAKE_ALL), 0);

@@ -2,13 +2,13 @@
 #include "register/archive.h"
 
 #include "register/keeper.h"
+#include "register/record.h"
 #include "register/stance.h"
 #include "register/view.h"
 #include "store/replicas/found.h"
 
 #include <stdio.h>
 
-#define RECORD_NAME  "\1record\0r"
 #define ATTEMPTS_MAX 3u /* A change of the voters ends an attempt. */
 
 /* ---- Backups ----------------------------------------------------------------------------------------------------- */
@@ -232,7 +232,7 @@ int cake__registers_mark_founder(cake_storage_t *storage)
     cake_write_t erase = {.kind = CAKE_WRITE_ERASE, .keyspace = cake__slice_str(rows)};
     if (err != 0 && err != CAKE_ENOTFOUND && err != CAKE_EUNAVAILABLE)
         return err;
-    (void)cake_id_of_key(cake__slice(RECORD_NAME, sizeof RECORD_NAME - 1), &erase.id);
+    (void)cake_id_of_key(cake__slice(CAKE__RECORD_NAME, sizeof CAKE__RECORD_NAME - 1), &erase.id);
     return storage->ops->write(
         storage, &(cake_batch_t){.writes = &erase, .write_count = err == 0, .metas = &mark, .meta_count = 1});
 }

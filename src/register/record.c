@@ -12,7 +12,6 @@
 #include <stdio.h>
 
 #define PUBLISHED "datacake.record"
-#define NAME      "\1record\0r" /* No keyspace has such a name. */
 
 _Static_assert(CAKE__RECORD_OBSTACLE_BYTES >= CAKE__LACKING_TEXT, "the reason of the store must fit");
 
@@ -217,7 +216,8 @@ static int call_register(cake_registers_t *registers, const cake__record_t *next
                                         .value = cake__buf_slice(&value)};
     }
     const int err = value.err != 0 ? value.err
-                                   : cake__register_own(registers, CAKE__CALL_PLAIN, cake__slice(NAME, sizeof NAME - 1),
+                                   : cake__register_own(registers, CAKE__CALL_PLAIN,
+                                                        cake__slice(CAKE__RECORD_NAME, sizeof CAKE__RECORD_NAME - 1),
                                                         &change, on_result, call);
     cake__buf_free(&value);
     copy->call_count += err == 0;

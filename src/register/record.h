@@ -61,6 +61,7 @@ void cake__record_remove(cake__record_t *record, uint16_t node_id);
 /* A full record drops its oldest finished departure. Returns false if all departures are draining. */
 bool cake__record_put(cake__record_t *record, cake__departure_t departure);
 
+#define CAKE__RECORD_NAME           "\1record\0r" /* No keyspace has such a name. */
 #define CAKE__RECORD_OBSTACLE_BYTES 128u
 /* Returns whether a member is too old to honor the record, and then writes the reason to why. */
 bool cake__record_needs_upgrade(const cake_registers_t *registers, char why[CAKE__RECORD_OBSTACLE_BYTES]);

@@ -1,16 +1,13 @@
-/* serve.c: see serve.h.
- *
- * The stance, as it is saved: node id u16, cluster id, place, storage, since (u64 each), is_stopped u8, the
- * configuration, and what witness.c keeps. */
+/* serve.c: see serve.h. stance.h has the saved form of the stance. */
 #include "register/serve.h"
 
 #include "register/calls.h"
 #include "register/chores.h"
 #include "register/identity.h"
 #include "register/link.h"
+#include "register/stance.h"
 #include "store/histogram.h"
 
-#include <inttypes.h>
 #include <stdio.h>
 
 #define WAITING_BYTES     (128u << 20)
@@ -60,15 +57,8 @@ static void end_all(cake_registers_t *registers, cake__list_t *requests, bool ha
 
 static void put_stance(const cake_registers_t *registers, cake__buf_t *out)
 {
-    const cake__stance_t *stance = &registers->stance;
     cake__buf_clear(out);
-    cake__put_u16(out, registers->node->id);
-    cake__put_string(out, cake__slice_str(registers->node->cluster_id));
-    cake__put_u64(out, registers->options.place);
-    cake__put_u64(out, stance->storage);
-    cake__put_u64(out, stance->since);
-    cake__put_u8(out, stance->is_stopped);
-    cake__put_configuration(out, &stance->configuration);
+    cake__stance_encode(registers->node, registers->options.place, &registers->stance, out);
     const cake__progress_t uptime = {.run = registers->serving->disk.run,
                                      .serial = registers->serving->writer.batch.now_ms};
     cake__witness_save(registers, &uptime, out);
@@ -88,37 +78,31 @@ static int get_stance(cake_registers_t *registers, cake_slice_t bytes, bool is_b
     cake__stance_t *stance = &registers->stance;
     const cake_node_t *node = registers->node;
     cake__reader_t reader = cake__reader(bytes.data, bytes.len);
-    uint16_t node_id = cake__get_u16(&reader);
-    cake_slice_t cluster_id = cake__get_string(&reader, CAKE__NODE_NAME_MAX);
-    uint64_t place = cake__get_u64(&reader), storage = cake__get_u64(&reader);
-    stance->since = cake__get_u64(&reader);
-    stance->is_stopped = cake__get_u8(&reader) != 0;
-    cake__get_configuration(&reader, &stance->configuration);
+    cake__saved_stance_t saved = {.stance = *stance};
+    const uint64_t drawn = stance->storage;
+    cake__stance_decode(&reader, &saved);
+    *stance = saved.stance;
+    stance->storage = drawn;
     cake__progress_t uptime = {0};
     int err = cake__witness_load(registers, &reader, &uptime);
     if (err != 0 || !cake__reader_done(&reader))
         return err != 0 ? err : CAKE_ECORRUPT;
-    if (node_id != node->id || !cake__slice_equal(cluster_id, cake__slice_str(node->cluster_id))) {
+    if (saved.node_id != node->id || !cake__slice_equal(saved.cluster_id, cake__slice_str(node->cluster_id))) {
         cake__log(
             node->log, CAKE_LOG_ERROR,
             "the register storage belongs to node %u of cluster \"%.*s\": give this node its own register storage",
-            node_id, (int)cluster_id.len, (const char *)cluster_id.data);
+            saved.node_id, (int)saved.cluster_id.len, (const char *)saved.cluster_id.data);
         return CAKE_ECONFLICT;
     }
     if (uptime.run != 0)
         uptime_resume(registers, uptime.run, uptime.serial);
-    if (!is_backup && place == registers->options.place)
-        stance->storage = storage;
+    if (!is_backup && saved.place == registers->options.place)
+        stance->storage = saved.stance.storage;
     else if (stance->since != 0)
         cake__log(node->log, CAKE_LOG_WARN,
                   "this node's registers are a copy (restored or moved), so they do not vote in place of the original "
                   "acceptor");
     return 0;
-}
-
-static void name_rows(const cake__stance_t *stance, char out[CAKE__ROWS_NAME_BYTES])
-{
-    snprintf(out, CAKE__ROWS_NAME_BYTES, "%" PRIx64 "-%" PRIx64, stance->configuration.set, stance->since);
 }
 
 /* ---- batches ----------------------------------------------------------------------------------------------------- */
@@ -214,7 +198,7 @@ static void start_batch(void *arg)
         lane->waiting_bytes -= served->request.items.len + sizeof *served;
         cake__list_push_back(is_for_now(registers, served) ? &batch->requests : &refused, &served->request.link);
     }
-    name_rows(&registers->stance, batch->rows);
+    cake__name_rows(&registers->stance, batch->rows);
     batch->is_joint = cake__configuration(registers)->new != 0;
     batch->acceptor = serving->acceptor;
     if (is_writer(lane)) {
@@ -318,7 +302,7 @@ int cake__serving_load(cake_registers_t *registers, cake_storage_t *storage)
         err = check_storage(registers, storage);
     if (err == 0 && batch->stance.len > 0)
         err = get_stance(registers, cake__buf_slice(&batch->stance), is_backup);
-    name_rows(&registers->stance, batch->rows);
+    cake__name_rows(&registers->stance, batch->rows);
     if (err == 0)
         err = cake__registers_load_identity(registers, batch->rows);
     serving->serial = serving->first_serial = serving->disk.serial;

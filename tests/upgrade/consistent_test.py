@@ -173,17 +173,18 @@ def test_backups(cluster):
     old, new = (json.loads((backup / "backup.json").read_text()) for backup in (local, upgraded))
     assert old.keys() <= new.keys(), (old, new)
 
-    node.kill()
-    node.dir = cluster.dir / "restored"
-    node.dir.mkdir()
-    command(DATACAKE, "restore", "--data-dir", str(node.dir / "data"), str(local))
-    node.start(wait=False)
-    for words in (["groups", GROUP, "--rescue", "--confirm"], ["acceptors", "--rescue"]):
-        wait_for(" ".join(words), lambda words=words: node.run(*words).status == 0)
-    wait_for_voters([node])
-    assert_same(read_everything(node, marks), expected, "the restored backup")
-    assert node.get("docs", "key").body == b"document"
-    wait_for("the register", lambda: node.ask("GET", "/registers/ids/next").body == b"42")
+    for backup, flags in (local, []), (upgraded, []), (local, ["--new-cluster"]), (remote, ["--new-cluster"]):
+        node.kill()
+        node.dir = cluster.dir / f"restored-{backup.name}-{len(flags)}"
+        node.dir.mkdir()
+        command(DATACAKE, "restore", *flags, "--data-dir", str(node.dir / "data"), str(backup))
+        node.start(wait=False)
+        for words in [] if flags else [["groups", GROUP, "--rescue", "--confirm"], ["acceptors", "--rescue"]]:
+            wait_for(" ".join(words), lambda words=words: node.run(*words).status == 0)
+        wait_for_voters([node])
+        assert_same(read_everything(node, marks), expected, "the restored backup")
+        assert node.get("docs", "key").body == b"document"
+        wait_for("the register", lambda: node.ask("GET", "/registers/ids/next").body == b"42")
 
 
 # ---- mixed clusters -------------------------------------------------------------------------------------------------

@@ -22,6 +22,8 @@ typedef struct draft {
     /* This is the directory or the URL that is copied. */
     char from[DATADIR_PATH_MAX];
     char to[DATADIR_PATH_MAX];
+    /* The databases in this directory are copied instead of those with the same names in `from`. It may be NULL. */
+    const char *parts;
     /* draft_run sets this member to the directory that receives the files. */
     char path[DATADIR_PATH_MAX + 8];
 } draft_t;

@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <unistd.h>
 
+#include <datacake/backup.h>
 #include <datacake/lmdb.h>
 #include <datacake/sqlite.h>
 
@@ -94,6 +95,13 @@ static void remove_lock_files(const char *dir, unsigned lanes)
     }
 }
 
+static void close_copy(const database_copy_t *copy, cake_storage_t *storage)
+{
+    const unsigned lanes = storage != NULL ? storage->ops->lanes(storage) : 0;
+    cake_storage_close(storage);
+    remove_lock_files(copy->to, lanes);
+}
+
 static int check_copy(database_copy_t *copy)
 {
     cake_storage_t *storage = NULL;
@@ -102,9 +110,7 @@ static int check_copy(database_copy_t *copy)
         err = storage->ops->check(storage, copy->detail, sizeof copy->detail);
     if (err == 0)
         err = count_documents(copy, storage);
-    const unsigned lanes = err == 0 ? storage->ops->lanes(storage) : 0;
-    cake_storage_close(storage);
-    remove_lock_files(copy->to, lanes);
+    close_copy(copy, storage);
     return err;
 }
 
@@ -130,11 +136,21 @@ static int report_failure(database_copy_t *copy, const char *action, int err)
                 copy->detail[0] != 0 ? copy->detail : cake_strerror(err));
 }
 
+/* Returns whether the database may exist. */
+static bool find_database(const draft_t *draft, const char *name, char path[BACKUP_PATH_MAX])
+{
+    if (draft->parts != NULL && snprintf(path, BACKUP_PATH_MAX, "%s/%s", draft->parts, name) > 0 &&
+        access(path, F_OK) == 0)
+        return true;
+    snprintf(path, BACKUP_PATH_MAX, "%s/%s", draft->from, name);
+    return access(path, F_OK) == 0 || errno != ENOENT;
+}
+
 /* Copies and checks the database in the subdirectory `name`. info may be NULL, and receives the counts otherwise. */
 static int copy_database(const draft_t *draft, const char *name, bool is_sqlite, bool is_optional, backup_info_t *info)
 {
     database_copy_t copy = {.draft = draft, .is_sqlite = is_sqlite, .log = {keep_first_error, &copy, CAKE_LOG_ERROR}};
-    snprintf(copy.from, sizeof copy.from, "%s/%s", draft->from, name);
+    (void)find_database(draft, name, copy.from);
     snprintf(copy.to, sizeof copy.to, "%s/%s", draft->path, name);
     int err = CAKE_EBUSY;
     for (unsigned attempt = 0; attempt < ATTEMPTS_MAX && err == CAKE_EBUSY; attempt++) {
@@ -166,8 +182,7 @@ static int copy_consistent_dbs(const draft_t *draft, backup_info_t *info)
     if (numbers != 0 && datadir_write_consistent(draft->path, numbers) != 0)
         return fail(draft->args, EXIT_OTHER, "cannot write %s/" DATADIR_CONSISTENT ": %s", draft->path,
                     strerror(errno));
-    snprintf(path, sizeof path, "%s/" DATADIR_WAL, draft->from);
-    info->has_consistent_dbs = access(path, F_OK) == 0 || errno != ENOENT;
+    info->has_consistent_dbs = find_database(draft, DATADIR_WAL, path);
     if (!info->has_consistent_dbs)
         return 0;
     const int status = copy_database(draft, DATADIR_WAL, true, false, NULL);
@@ -191,5 +206,34 @@ int snapshot_copy(const draft_t *draft, backup_info_t *info)
         status = copy_database(draft, "store", is_sqlite, false, info);
     if (status == 0 && datadir_write_owner(draft->path, &owner) != 0)
         status = fail(draft->args, EXIT_OTHER, "cannot write %s/node: %s", draft->path, strerror(errno));
+    return status;
+}
+
+/* ---- Founding a cluster ------------------------------------------------------------------------------------------ */
+
+int snapshot_found_cluster(const draft_t *draft, const backup_info_t *info)
+{
+    static const char *const names[] = {"store", "registers", DATADIR_WAL, DATADIR_SNAPSHOTS};
+    cake_restore_options_t options = CAKE_RESTORE_OPTIONS_INIT;
+    cake_storage_t **const storages[] = {&options.store, &options.registers, &options.wal, &options.snapshots};
+    database_copy_t copies[sizeof names / sizeof *names];
+    cake_cluster_outcome_t outcome = CAKE_CLUSTER_OUTCOME_INIT;
+    datadir_owner_t owner;
+    size_t count = 0;
+    int status = snapshot_read_owner(draft, &owner);
+    for (; status == 0 && count < (info->has_consistent_dbs ? 4u : 2u); count++) {
+        database_copy_t *copy = &copies[count];
+        *copy = (database_copy_t){.draft = draft,
+                                  .is_sqlite = count >= 2 || strcmp(owner.storage, "sqlite") == 0,
+                                  .log = {keep_first_error, copy, CAKE_LOG_ERROR}};
+        snprintf(copy->from, sizeof copy->from, "%s/%s", draft->from, names[count]);
+        snprintf(copy->to, sizeof copy->to, "%s/%s", draft->path, names[count]);
+        const int err = open_copy(copy, storages[count]);
+        status = err == 0 ? 0 : report_failure(copy, "open the copy of", err);
+    }
+    if (status == 0 && cake_restore(&options, &outcome) != 0)
+        status = fail(draft->args, EXIT_OTHER, "cannot restore %s as a new cluster: %s", draft->from, outcome.message);
+    for (size_t i = 0; i < count; i++)
+        close_copy(&copies[i], *storages[i]);
     return status;
 }

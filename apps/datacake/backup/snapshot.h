@@ -17,4 +17,7 @@ int snapshot_read_owner(const draft_t *draft, datadir_owner_t *owner);
 /* Copies draft->from into draft->path, and sets the node ID and the counts in *info. */
 int snapshot_copy(const draft_t *draft, backup_info_t *info);
 
+/* Turns the finished copy in draft->path into the data directory of a new cluster with one node. */
+int snapshot_found_cluster(const draft_t *draft, const backup_info_t *info);
+
 #endif

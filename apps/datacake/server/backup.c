@@ -2,7 +2,8 @@
  *
  *   backup --data-dir   takes a snapshot of the data directory (snapshot.h), and adds the checksums (manifest.h).
  *   backup --http       downloads the result of the same command, which the node runs (backup_staging.h).
- *   restore             verifies the checksums of a backup, and takes a snapshot of the backup.
+ *   restore             verifies the checksums of a backup, and takes a snapshot of the backup. With --new-cluster,
+ *                       cake_restore then rewrites that snapshot.
  *   backup --verify     restores into a temporary directory, because opening a database would change its files. */
 #include "backup/download.h"
 #include "backup/snapshot.h"
@@ -61,6 +62,12 @@ static int restore_backup(const draft_t *draft, backup_info_t *info)
     return status != 0 ? status : snapshot_copy(draft, info);
 }
 
+static int restore_new_cluster(const draft_t *draft, backup_info_t *info)
+{
+    const int status = restore_backup(draft, info);
+    return status != 0 ? status : snapshot_found_cluster(draft, info);
+}
+
 /* The root of a file system may have a lost+found. */
 static bool has_entries(DIR *directory)
 {
@@ -89,6 +96,7 @@ static int run_restore(const args_t *args)
 {
     draft_t draft = {.args = args};
     backup_info_t info;
+    const bool is_new_cluster = args_has(args, "new-cluster");
     if (!args_has(args, "data-dir"))
         return fail(args, EXIT_USAGE, "--data-dir is required");
     int status = take_path(args, args_value(args, "data-dir", NULL), draft.to);
@@ -99,10 +107,11 @@ static int run_restore(const args_t *args)
     if (status == 0)
         status = find_place(&draft);
     if (status == 0)
-        status = draft_run(&draft, restore_backup, &info);
+        status = draft_run(&draft, is_new_cluster ? restore_new_cluster : restore_backup, &info);
     if (status != 0)
         return status;
-    printf("restored node %u from %s into %s", info.node_id, draft.from, draft.to);
+    printf("restored node %u%s from %s into %s", info.node_id, is_new_cluster ? " as a new cluster" : "", draft.from,
+           draft.to);
     print_contents(args, &info);
     return 0;
 }
@@ -165,7 +174,7 @@ static int run_backup(const args_t *args)
         return fail(args, EXIT_OTHER, "the node that started this backup has exited");
 
     const bool is_local = args_has(args, "data-dir");
-    draft_t draft = {.args = args};
+    draft_t draft = {.args = args, .parts = node_pid != NULL ? getenv(STAGING_PARTS_VARIABLE) : NULL};
     backup_info_t info;
     struct stat existing;
     int status = take_path(args, args->operands[0], draft.to);
@@ -198,6 +207,7 @@ static const flag_t backup_flags[] = {
 
 static const flag_t restore_flags[] = {
     {"data-dir", "DIR", "The data directory to restore into. It must be empty or not exist. Required."},
+    {"new-cluster", NULL, "Restores the whole cluster, as a new cluster with one node that empty nodes can join."},
     {NULL, NULL, NULL},
 };
 
@@ -208,9 +218,9 @@ const command_t backup_command = {
     .most = 1,
     .summary = "back up a node, or verify a backup",
     .details = "Downloads a backup of a running node into the new directory TO, which requires admin rights. With\n"
-               "--data-dir, the command reads the node's files instead. The backup is a compacted and checked\n"
-               "snapshot of each worker lane, and has SHA-256 checksums. It includes the registers if the node is an\n"
-               "acceptor, and the consistent Redis databases if the node has a replica.\n\n"
+               "--data-dir, the command reads the node's files instead. The backup is compacted and checked, and\n"
+               "has SHA-256 checksums. A download from any node has the documents, the registers and the consistent\n"
+               "Redis databases. With --data-dir, the backup has the last two only if the node is a voter.\n\n"
                "With --verify, the command checks that a backup is complete and matches its checksums, and that its\n"
                "databases pass their integrity checks. This needs room for a copy in $TMPDIR. Default: /var/tmp.",
     .flags = backup_flags,
@@ -224,13 +234,11 @@ const command_t restore_command = {
     .least = 1,
     .most = 1,
     .summary = "restore a data directory from a backup",
-    .details = "Verifies the checksums of the backup in the directory FROM, and creates a data directory from it.\n"
-               "When the restored node starts, it fetches the writes that it missed from the other nodes, and then\n"
-               "counts for quorums again. The other nodes receive any data that only the backup has.\n\n"
-               "A restored acceptor does not vote on registers, and the other acceptors replace it. If a majority of\n"
-               "the acceptors were restored or are empty, start all nodes and then run datacake acceptors --rescue.\n\n"
-               "The same applies to the replicas of the consistent Redis databases. If a majority of them were\n"
-               "restored or are empty, then run datacake groups datacake.redis --rescue --confirm.",
+    .details = "Verifies the checksums of the backup in the directory FROM, and creates a data directory from it.\n\n"
+               "With --new-cluster, the node starts as a working cluster of one node with a new UUID. Start that node\n"
+               "first, and then the other nodes with empty data directories.\n\n"
+               "Without --new-cluster, the node rejoins its original cluster, fetches the writes that it missed, and\n"
+               "then counts for quorums again. The other nodes receive any documents that only the backup has.",
     .flags = restore_flags,
     .run = run_restore,
 };

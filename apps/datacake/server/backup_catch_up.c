@@ -6,6 +6,8 @@
 #include <stdio.h>
 #include <string.h>
 
+#include <datacake/backup.h>
+
 #define LOG_WAIT_MS  5000u
 #define LOG_PAUSE_NS 20000000
 
@@ -56,11 +58,12 @@ static void note_leader(const cake_groups_report_t *report, void *arg)
 }
 
 /* A leader's log contains every acknowledged write, so the end of that log is the target. Only the leader can report
- * whether the target is reached. The local last_index also counts entries that are not on disk yet. */
-static void catch_up_consistent_dbs(const http_options_t *server, const staging_t *staging,
+ * whether the target is reached. The local last_index also counts entries that are not on disk yet. A
+ * fetch that has found no leader has already waited for one. */
+static void catch_up_consistent_dbs(const http_options_t *server, const staging_t *staging, int fetch_err,
                                     char warnings[BACKUP_WARNING_MAX])
 {
-    const uint64_t deadline_ms = monotonic_ms() + LOG_WAIT_MS;
+    const uint64_t deadline_ms = monotonic_ms() + (fetch_err == CAKE_ENOTENOUGHNODES ? 0 : LOG_WAIT_MS);
     uint64_t target = UINT64_MAX;
     while (monotonic_ms() < deadline_ms && !staging->is_canceled(staging->arg)) {
         leader_view_t view = {.local_id = cake_node_id(server->node)};
@@ -81,7 +84,7 @@ static void catch_up_consistent_dbs(const http_options_t *server, const staging_
                           "catch up with a leader; check datacake groups, or back up another node");
 }
 
-/* An acceptor catches up automatically, so this function only reports. */
+/* A voter catches up automatically, so this function only reports. */
 static void check_registers(const http_options_t *server, char warnings[BACKUP_WARNING_MAX])
 {
     cake_registers_state_t state = CAKE_REGISTERS_STATE_INIT;
@@ -94,18 +97,23 @@ static void check_registers(const http_options_t *server, char warnings[BACKUP_W
         is_acceptor |= acceptor->node_id == cake_node_id(server->node) && !acceptor->is_lost && !acceptor->is_joining;
     }
     if (!is_acceptor)
-        add_warning(warnings, "registers and locks are missing or outdated, because the node is not an acceptor; back "
-                              "up a node that datacake acceptors lists");
+        add_warning(warnings,
+                    "registers and locks are missing or outdated, because the node is not a voter and could not "
+                    "fetch them; check datacake doctor, or back up a voter");
     else if (state.err != 0)
         add_warning(warnings, "recent changes to registers may be missing, because the registers were unavailable; "
-                              "check datacake acceptors");
+                              "check datacake doctor");
 }
 
 int backup_catch_up(const http_options_t *server, const staging_t *staging, char warnings[BACKUP_WARNING_MAX])
 {
     warnings[0] = 0;
+    (void)staging_fetch_part(staging, server->node, CAKE_BACKUP_REGISTERS, strcmp(server->storage_name, "lmdb") == 0);
+    if (!staging_has_part(staging, "registers"))
+        check_registers(server, warnings);
+    const int err = staging_fetch_part(staging, server->node, CAKE_BACKUP_GROUPS, false);
+    if (!staging_has_part(staging, DATADIR_SNAPSHOTS))
+        catch_up_consistent_dbs(server, staging, err, warnings);
     catch_up_documents(server, staging, warnings);
-    catch_up_consistent_dbs(server, staging, warnings);
-    check_registers(server, warnings);
     return staging->is_canceled(staging->arg) ? CAKE_ECLOSED : 0;
 }

@@ -6,9 +6,13 @@
 #ifndef DATACAKE_APP_BACKUP_STAGING_H
 #define DATACAKE_APP_BACKUP_STAGING_H
 
+#include <datacake/node.h>
+
 #include "backup/tar.h"
 
-/* The node passes its process ID and the warnings for backup.json to the child in these environment variables. */
+/* The node passes its process ID, the directory of the fetched parts and the warnings for backup.json to the child in
+ * these environment variables. */
+#define STAGING_PARTS_VARIABLE    "DATACAKE_BACKUP_PARTS"
 #define STAGING_PARENT_VARIABLE   "DATACAKE_BACKUP_PARENT"
 #define STAGING_WARNINGS_VARIABLE "DATACAKE_BACKUP_WARNINGS"
 
@@ -27,8 +31,14 @@ typedef struct staging {
     char message[STAGING_MESSAGE_MAX];
 } staging_t;
 
-/* Takes a snapshot, and opens it as an archive. The call blocks, and leaves no files behind. Returns 0, CAKE_ECLOSED if
- * the snapshot was canceled, CAKE_ENOSPC or CAKE_EIO. */
+/* Fetches the registers or the consistent databases from the cluster, so that the snapshot takes them instead of the
+ * node's own files. part is a flag of cake_backup. The call blocks. Returns 0 or an error of cake_backup. */
+int staging_fetch_part(const staging_t *staging, cake_node_t *node, unsigned part, bool is_lmdb);
+/* Returns whether a fetched part has this directory. */
+bool staging_has_part(const staging_t *staging, const char *name);
+
+/* Takes a snapshot, and opens it as an archive. The call blocks, and the caller then removes the staging directory.
+ * Returns 0, CAKE_ECLOSED if the snapshot was canceled, CAKE_ENOSPC or CAKE_EIO. */
 int staging_take_snapshot(staging_t *staging, tar_packer_t **archive);
 
 #endif

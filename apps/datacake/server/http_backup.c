@@ -41,10 +41,12 @@ static void *prepare_archive(void *arg)
                                .warnings = job->warnings,
                                .is_canceled = is_canceled,
                                .arg = request};
+    datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
     cake_result_t result = {.err = backup_catch_up(&http->options, &job->staging, job->warnings),
                             .message = job->staging.message};
     if (result.err == 0)
         result.err = staging_take_snapshot(&job->staging, &job->archive);
+    datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
     if (result.err == CAKE_ECLOSED)
         result.message = atomic_load(&http->is_stopping)
                              ? "this node is stopping; run the backup again later, or back up another node"
