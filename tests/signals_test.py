@@ -17,7 +17,8 @@ def test_a_single_node_is_ready_but_never_safe_to_stop(cluster: Cluster) -> None
     answer = node.ask("GET", "/readyz?safe-to-stop")
     assert answer.status == 409 and "three nodes" in answer.json()["error"]["message"]
     refused(node.run("wait", "--safe-to-stop"), 5, "no other voter")
-    assert b"\nserving          yes\n" in node.run("status").out
+    status = node.run("status").out.decode()
+    assert "\nserving          yes\n" in status and node.status()["node"]["cluster_uuid"] in status
     assert b"\ndatacake_serving 1\n" in node.ask("GET", "/metrics").body
 
 

@@ -145,11 +145,12 @@ void cake__checkup_judge_survival(cake__checkup_t *checkup, const cake__survival
                            survival->voters == 1 ? "is no other voter" : "is only one other voter",
                            survival->remedy != NULL ? survival->remedy : "Wait until more nodes vote.");
     else
-        cake__checkup_deny(checkup, CAKE__UNSAFE, CAKE_ENOTENOUGHNODES,
-                           "Without node %u, %s would have no majority, because %s cannot vote now. %s, and wait for "
-                           "readiness.",
-                           id, survival->subject, cake__phrase_nodes(&survival->absent).text,
-                           cake__phrase_revival(checkup->node, &survival->absent).text);
+        cake__checkup_deny(
+            checkup, CAKE__UNSAFE, CAKE_ENOTENOUGHNODES,
+            "Without node %u, %s would have no majority, because the vote of %s is unavailable. %s, and wait for "
+            "readiness.",
+            id, survival->subject, cake__phrase_nodes(&survival->absent).text,
+            cake__phrase_revival(checkup->node, &survival->absent).text);
 }
 
 /* ---- The extension ----------------------------------------------------------------------------------------------- */

@@ -3,17 +3,32 @@
 #include "group/fitness.h"
 #include "group/inventory.h"
 #include "node/bootstrap.h"
+#include "node/identity.h"
 #include "register/keeper.h"
 #include "register/voters.h"
 
+#include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
 
 #define EXPLANATION_BYTES (CAKE__BOOTSTRAP_TEXT_MAX + 64u)
 
+static void check_identity(cake__checkup_t *checkup)
+{
+    cake__conflict_t conflict;
+    if (!cake__identity_conflict(checkup->node, &conflict))
+        return;
+    conflict.remedy[0] = (char)toupper((unsigned char)conflict.remedy[0]);
+    cake__checkup_report(checkup,
+                         (cake__problem_t){"cluster_conflict", CAKE_SEVERITY_CRITICAL,
+                                           conflict.is_stopped ? CAKE__NOT_SERVING : 0, CAKE_EUNAVAILABLE},
+                         "Node %u reports that %s.\n%s.", checkup->node->id, conflict.cause, conflict.remedy);
+}
+
 void cake__health_check_node(cake__checkup_t *checkup)
 {
     const unsigned id = checkup->node->id;
+    check_identity(checkup);
     if (cake_node_is_duplicate(checkup->node))
         cake__checkup_deny(checkup, CAKE__NOT_SERVING, CAKE_EDUPLICATE,
                            "another process has this node's id: stop one of the two processes");

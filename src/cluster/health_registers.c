@@ -1,5 +1,6 @@
 /* health_registers.c checks the voters of the registers, and this node's vote among them. */
 #include "cluster/health.h"
+#include "node/identity.h"
 #include "register/keeper.h"
 #include "register/view.h"
 #include "register/voters.h"
@@ -65,14 +66,18 @@ static void check_voters(cake__checkup_t *checkup)
                              quorum.voters, quorum.voters == 1 ? "" : "s", members);
 }
 
+/* Registers without a majority replace no voter. If no client has ever written to them, the cluster uses only its store,
+ * which must stay in service. */
 static void check_own_vote(cake__checkup_t *checkup)
 {
     cake_registers_t *registers = checkup->parts.registers;
-    const cake__configuration_t *configuration = cake__configuration(registers);
+    const cake__identity_t *identity = cake__identity(checkup->node);
+    const bool is_lost = !cake__is_quorum(cake__configuration(registers), (cake__voters_t)~registers->keeper->lost);
+    if (is_lost && checkup->parts.store != NULL && identity != NULL && !identity->has_writes)
+        return;
     const cake__voter_facts_t facts = cake__voter_facts(registers);
     const cake__problem_t behind = {"node_catching_up", CAKE_SEVERITY_WARNING, CAKE__UNREADY, CAKE_ENOTJOINED};
-    const char *remedy = !cake__is_quorum(configuration, (cake__voters_t)~registers->keeper->lost)
-                             ? "The majority is lost, so run: datacake recover"
+    const char *remedy = is_lost ? "The majority is lost, so run: datacake recover"
                          : registers->options.is_manual
                              ? "The voters are chosen manually, so run: datacake acceptors --set auto"
                              : CAKE__WAIT_REMEDY;
@@ -145,7 +150,8 @@ void cake__health_check_registers(cake__checkup_t *checkup)
         return;
     if (cake__configuration(registers)->set == 0) {
         check_forming(checkup);
-    } else if (registers->stance.is_stopped && cake__registers_trouble(registers, why) != 0) {
+    } else if (registers->stance.is_stopped) {
+        (void)cake__registers_trouble(registers, why);
         cake__checkup_report(checkup, (cake__problem_t){"registers_unavailable", CAKE_SEVERITY_CRITICAL},
                              "Registers and locks are unavailable on node %u.\nThe node reports: %s", checkup->node->id,
                              why);

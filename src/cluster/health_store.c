@@ -1,5 +1,6 @@
 /* health_store.c checks the store and its replicas. */
 #include "cluster/health.h"
+#include "node/identity.h"
 #include "store/catching_up/want.h"
 #include "store/documents/stamps.h"
 #include "store/replicas/peers.h"
@@ -71,7 +72,7 @@ static void check_writes(cake__checkup_t *checkup, const cake_readiness_t *readi
 {
     const int err = readiness->err;
     const bool is_waiting = err == CAKE_ENOTJOINED || err == CAKE_ENOTENOUGHNODES || err == CAKE_ECLOSED;
-    if (err == 0)
+    if (err == 0 || cake__identity_is_stopped(checkup->node)) /* A stop has its own finding. */
         return;
     cake__checkup_deny(checkup, CAKE__UNREADY, err, "%s", readiness->why);
     if (has_majority || !is_waiting)

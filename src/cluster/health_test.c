@@ -182,6 +182,61 @@ static void a_group_without_a_majority_is_critical_but_does_not_block_readiness(
     test_close(&test);
 }
 
+static void lost_registers_block_readiness_only_if_they_were_used(void **state)
+{
+    for (int is_used = 0; is_used <= 1; is_used++) {
+        test_cluster_t test = {0};
+        voting_open(&test.voting, 3);
+        if (is_used)
+            assert_int_equal(put_if(&test.voting, 1, "key", "value", 0, NULL), 0);
+        erase_node(&test, 2);
+        erase_node(&test, 3);
+        start_registers(&test, 2);
+        start_registers(&test, 3);
+        assert_int_equal(await_signal(&test, 2, CAKE_SIGNAL_READY, 30000), is_used ? CAKE_ETIMEDOUT : 0);
+        assert_finding(&test, 2, "registers_unavailable", "their data on nodes 2 and 3 is lost");
+        test_close(&test);
+    }
+}
+
+static void ignore_outcome(int err, const cake_cluster_outcome_t *outcome, void *arg)
+{
+}
+
+static void a_drained_node_first_becomes_unready_and_then_stops_serving(void **state)
+{
+    const cake_cluster_operation_t drain = {sizeof drain, CAKE_CLUSTER_FORGET, .node_id = 3, .drain = true};
+    test_cluster_t test = {0};
+    voting_open(&test.voting, 4);
+    await_ready(&test, 3);
+    assert_int_equal(cake_cluster_operate_async(node_on(&test, 1), &drain, ignore_outcome, NULL), 0);
+    for (int i = 0; i < 30000 && signal_of(&test, 3, CAKE_SIGNAL_READY).err == 0; i++)
+        wait_ms(&test, 1);
+    assert_unready(&test, 3, "Node 3 is being removed");
+    assert_int_equal(signal_of(&test, 3, CAKE_SIGNAL_SERVING).err, 0);
+    wait_ms(&test, 30000);
+    assert_finding(&test, 3, "node_removed", "critical: Node 3 has been removed");
+    assert_int_equal(signal_of(&test, 3, CAKE_SIGNAL_SERVING).err, CAKE_ECLOSED);
+    test_close(&test);
+}
+
+static void an_empty_node_says_why_it_waits_and_a_minority_of_seeds_is_advice(void **state)
+{
+    test_cluster_t test = {0};
+    voting_open(&test.voting, 5);
+    assert_finding(&test, 2, "minority_bootstrap", "advice: A minority of the nodes would create a second cluster");
+    erase_node(&test, 2);
+    cluster_cut_off(&test.voting.cluster, 2, true);
+    test.voting.cluster.members[2].bootstrap_expect = CAKE_BOOTSTRAP_NEVER;
+    start_registers(&test, 2);
+    wait_ms(&test, 5000);
+    assert_unready(&test, 2, "--bootstrap-expect is 0");
+    cluster_cut_off(&test.voting.cluster, 2, false);
+    await_ready(&test, 2);
+    assert_finding(&test, 2, "minority_bootstrap", NULL);
+    test_close(&test);
+}
+
 static void open_single(test_cluster_t *test)
 {
     const cake_group_options_t options = {sizeof options, .replicas = 1};
@@ -358,6 +413,9 @@ int main(void)
         cmocka_unit_test(a_restarted_node_is_ready_once_it_has_the_missed_documents),
         cmocka_unit_test(a_later_replica_does_not_make_a_node_unready),
         cmocka_unit_test(a_group_without_a_majority_is_critical_but_does_not_block_readiness),
+        cmocka_unit_test(lost_registers_block_readiness_only_if_they_were_used),
+        cmocka_unit_test(a_drained_node_first_becomes_unready_and_then_stops_serving),
+        cmocka_unit_test(an_empty_node_says_why_it_waits_and_a_minority_of_seeds_is_advice),
         cmocka_unit_test(a_single_node_with_a_stopped_replica_is_not_ready),
         cmocka_unit_test(a_single_node_that_cannot_write_its_log_is_not_ready),
         cmocka_unit_test(a_node_of_a_small_cluster_is_never_safe_to_stop),

@@ -6,6 +6,7 @@
 #include "group/placement.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 
 /* A live member that the groups have not reached within this time after their start counts as down. */
 #define CONTACT_MS 3000u
@@ -154,6 +155,21 @@ static void check_expectations(cake__checkup_t *checkup)
 
 /* ---- Safety of a stop -------------------------------------------------------------------------------------------- */
 
+/* A reachable node with a wrong clock or a full disk still votes, but no majority should depend on it. */
+static cake__raft_set_t find_fit(const cake__group_replica_t *replica)
+{
+    const uint64_t skew_ms =
+        cake__replica_has_wrong_clock(replica) ? UINT64_MAX : replica->group->groups->node->clock.max_drift_ms;
+    cake__raft_set_t fit = cake__replica_reachable(replica);
+    for (unsigned i = 0; i < replica->raft.config.count; i++) {
+        const cake__group_peer_t *peer = cake__replica_peer(replica, replica->raft.config.members[i].id);
+        if (peer != NULL && ((peer->flags & CAKE__GROUP_UNFIT) || peer->room_bytes == 0 ||
+                             (uint64_t)llabs(cake__clocks_offset_ms(peer)) > skew_ms))
+            fit &= (cake__raft_set_t)~cake__raft_bit(i);
+    }
+    return fit;
+}
+
 /* The confirmed voters must also reach each other, or one of them could not win an election. */
 static bool is_confirmed(const cake__raft_t *raft, const cake__probe_group_t *group, cake__raft_set_t expected)
 {
@@ -175,7 +191,7 @@ static void check_survival(cake__checkup_t *checkup, const cake__group_replica_t
     const cake__probe_group_t *asked =
         checkup->probe == NULL ? NULL : cake__map_get_u64(&checkup->probe->groups, replica->group->id);
     const cake__raft_set_t others = cake__raft_config_voters(config) & ~members_on(config, checkup->node->id);
-    const cake__raft_set_t expected = others & cake__replica_reachable(replica);
+    const cake__raft_set_t expected = others & find_fit(replica);
     char subject[CAKE_GROUP_NAME_MAX + sizeof "group "];
     snprintf(subject, sizeof subject, "group %s", replica->group->name);
     cake__survival_t survival = {.subject = subject,

@@ -1,6 +1,6 @@
 /* These tests let simulated clusters meet. A host's number is its address, and may differ from its node ID. */
+#include "cluster/health_test.h"
 #include "cluster/new_identity.h"
-#include "group/cluster_test.h"
 #include "group/identity.h"
 #include "register/voters.h"
 #include "store/replicas/cluster_uuid.h"
@@ -123,6 +123,8 @@ static void assert_conflict(scene_t *scene, int host, cake__ruling_t verdict)
     cake__conflict_t conflict = {.verdict = CAKE__MEET_SAME};
     (void)cake__identity_conflict(node_of(scene, host), &conflict);
     assert_int_equal(conflict.verdict, verdict);
+    assert_finding(&scene->test, host, "cluster_conflict", verdict == CAKE__MEET_SAME ? NULL : conflict.cause);
+    assert_int_equal(signal_of(&scene->test, host, CAKE_SIGNAL_SERVING).err == CAKE_EUNAVAILABLE, conflict.is_stopped);
 }
 
 static int put_register(scene_t *scene, int host, const char *key)

@@ -86,6 +86,8 @@ static void print_status(const json_t *root)
            number_of(store, "sessions_running"), number_of(store, "sessions_finished"),
            number_of(store, "sessions_failed"), number_of(store, "repairs_finished"));
     printf("version          %s\n", text_of(node, "version"));
+    if (json_object_get(node, "cluster_uuid") != NULL)
+        printf("cluster-uuid     %s\n", text_of(node, "cluster_uuid"));
     print_peers(json_object_get(root, "peers"));
     if (json_is_true(json_object_get(cluster, "isolated")))
         printf("warning          isolated: half of this node's probes get no response\n");

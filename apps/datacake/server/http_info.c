@@ -176,10 +176,12 @@ static json_t *events_json(http_t *http)
 static json_t *node_json(http_t *http)
 {
     cake_node_t *node = http->options.node;
-    return json_pack("{s:i,s:s,s:s,s:s,s:s,s:s,s:s,s:o}", "id", http->node_id, "address", cake_node_address(node),
+    char uuid[CAKE_UUID_TEXT_MAX];
+    return json_pack("{s:i,s:s,s:s,s:s,s:s,s:s*,s:s,s:s,s:o}", "id", http->node_id, "address", cake_node_address(node),
                      "http", http->address, "data_center", cake_node_data_center(node), "cluster_id",
-                     cake_node_cluster_id(node), "storage", http->options.storage_name, "version", cake_version(),
-                     "uptime_ms", number(monotonic_ms() - http->started_ms));
+                     cake_node_cluster_id(node), "cluster_uuid", cake_node_cluster_uuid(node, uuid) == 0 ? uuid : NULL,
+                     "storage", http->options.storage_name, "version", cake_version(), "uptime_ms",
+                     number(monotonic_ms() - http->started_ms));
 }
 
 json_t *info_status_json(http_t *http)

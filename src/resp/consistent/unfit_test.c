@@ -1,6 +1,7 @@
 /* These tests give the nodes of a consistent database wrong clocks and small disks. */
 #include <datacake/consistent.h>
 
+#include "cluster/health_test.h"
 #include "group/fitness.h"
 #include "resp/consistent/site_test.h"
 
@@ -169,6 +170,8 @@ static void a_node_that_starts_with_a_wrong_clock_does_not_lead(void **state)
     assert_reply(&site, 1, "EXISTS session\r\n", ":1\r\n");
     assert_in_range(fitness_of(&site, 1).clock_offset_ms, 2 * HOUR_MS - 1000, 2 * HOUR_MS);
     assert_int_equal(fitness_of(&site, 2).clock_offset_ms, 0);
+    assert_unready(&site.test, 1, "No majority confirms the clock of node 1");
+    assert_int_equal(signal_of(&site.test, 2, CAKE_SIGNAL_SAFE_TO_STOP).err, CAKE_ENOTENOUGHNODES);
 
     jump_clock(&site, 1, -2 * HOUR_MS);
     wait_ms(&site.test, 8000);
@@ -318,6 +321,8 @@ static void full_disks_reject_growth_and_deletes_make_room(void **state)
     const int count = fill(site);
     assert_true(count > (int)(DISK_BYTES / 5 / 20000));
     assert_string_equal(fitness_of(site, 1).full_disk, "/small");
+    assert_unready(&site->test, 1, "The disk of node 1 is full (/small).");
+    assert_int_equal(signal_of(&site->test, 1, CAKE_SIGNAL_SERVING).err, 0);
     assert_int_equal(leader_seen_by(site, 2), 1);
     assert_reply(site, 3, "STRLEN k0\r\n", ":20000\r\n");
     assert_rejected(send_commands(site, 3, "LPUSH list a\r\n"));
