@@ -255,6 +255,40 @@ static void nodes_that_have_lost_only_their_registers_are_not_new(void **state)
     voting_close(&voting);
 }
 
+static void an_emptied_node_that_has_adopted_a_uuid_is_not_new(void **state)
+{
+    voting_t voting;
+    (void)form(&voting, 1);
+    erase(&voting, 1);
+    for (int id = 2; id <= 3; id++) {
+        crash(&voting, id);
+        lose_disk(&voting, id);
+    }
+    start_all(&voting);
+    pass_ms(&voting, 29000);
+    assert_int_equal(state_of(&voting, 1).set, 0);
+    voting_close(&voting);
+}
+
+static void restored_stores_continue_although_bootstrapping_is_forbidden(void **state)
+{
+    voting_t voting;
+    (void)form(&voting, 1);
+    for (int id = 1; id <= 3; id++) {
+        member_t *member = &voting.cluster.members[id];
+        const cake_meta_write_t copied = {cake__slice_str(CAKE_JOINED_META), cake__slice("\2", 1)};
+        const cake_batch_t batch = {.metas = &copied, .meta_count = 1};
+        crash(&voting, id);
+        assert_int_equal(member->storage->ops->write(member->storage, &batch), 0);
+        member->bootstrap_expect = CAKE_BOOTSTRAP_NEVER;
+    }
+    start_all(&voting);
+    assert_true(voting.cluster.members[1].store->is_alone);
+    pass_ms(&voting, 5000);
+    assert_serves(&voting, 1);
+    voting_close(&voting);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -269,6 +303,8 @@ int main(void)
         cmocka_unit_test(nodes_that_may_not_bootstrap_outlast_a_partition),
         cmocka_unit_test(a_member_that_is_still_opening_its_registers_is_awaited),
         cmocka_unit_test(nodes_that_have_lost_only_their_registers_are_not_new),
+        cmocka_unit_test(an_emptied_node_that_has_adopted_a_uuid_is_not_new),
+        cmocka_unit_test(restored_stores_continue_although_bootstrapping_is_forbidden),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

@@ -4,12 +4,13 @@
  *
  * Gossip may not have delivered a member's stance yet, so a missing stance does not prove that the member has no
  * registers. Every such member must confirm that directly during the prepare phase. */
+#include "node/identity.h"
 #include "register/keeper.h"
 #include "register/view.h"
 #include "store/replicas/join.h"
 
-#define TURN_MS                                                                                                        \
-    500u /* The other nodes leave the round to the lowest ID for this long, because rivals stop each other. */
+/* The other nodes leave the round to the lowest ID for this long, because rivals stop each other. */
+#define TURN_MS 500u
 
 /* ---- When to form ------------------------------------------------------------------------------------------------ */
 
@@ -40,7 +41,7 @@ static founders_t find_founders(const cake_registers_t *registers)
 static bool is_empty(const cake_registers_t *registers)
 {
     const cake_store_t *store = registers->options.store;
-    return store == NULL || !store->joining->was_replica;
+    return cake__identity(registers->node) == NULL && (store == NULL || !store->joining->was_replica);
 }
 
 /* Only a cluster that is clearly new gets the short period. Otherwise, and if the program has set patience_ms, the

@@ -26,6 +26,7 @@
  * Meta "joined" (CAKE_JOINED_META): 1, or 2 while the node is alone, and in copies. */
 #include "store/replicas/join.h"
 
+#include "node/identity.h"
 #include "store/catching_up/pulse.h"
 #include "store/catching_up/want.h"
 #include "store/documents/keyspace.h"
@@ -304,7 +305,7 @@ static cake__bootstrap_status_t poll_bootstrap(const cake_store_t *store)
     cake__bootstrap_view_t view = {.down_id = missing == NULL ? 0 : missing->node_id,
                                    .empty_count = 1,
                                    .quiet_ms = CAKE__BOOTSTRAP_QUIET_MS,
-                                   .is_restored = false};
+                                   .is_restored = store->is_alone && cake__identity(store->node) != NULL};
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
