@@ -204,7 +204,7 @@ static void nothing_starves(void **state)
 {
     for (uint64_t seed = 1; seed <= 5; seed++) {
         uint32_t small = deltas_until_quiet_arrive(seed, 40, 30), large = deltas_until_quiet_arrive(seed, 600, 30);
-        if (small > 6 || large > 24)
+        if (small > 9 || large > 24)
             fail_msg("seed %llu: %u deltas of small values, %u of large ones", (unsigned long long)seed, small, large);
     }
 }

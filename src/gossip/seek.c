@@ -20,7 +20,7 @@
 #define JOIN_MS   125u  /* A round lasts this long per JOIN, which limits the cost of many missing nodes. */
 #define IDLE_MS   1000u /* This is the pause between two rounds while no node is missing. */
 #define SEEKERS   3.0   /* live members that look for a contact in a round */
-#define SEEKS_MAX 8u    /* JOINs in one round; the next one goes on behind them */
+#define SEEKS_MAX 8u    /* JOINs in one round; the next round continues after them */
 
 typedef struct round {
     const cake_addr_t *asked[SEEKS_MAX + CAKE__GOSSIP_ADDRS_MAX];
