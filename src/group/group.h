@@ -9,6 +9,7 @@
  *   locate.c     finding leaders and inviting members   remote.h     operating the groups of other nodes
  *   prefetch.c   overlapping cache misses               executor.h   commands that run only on the leader
  *   splits.c     groups that are split or lost          inventory.h  which groups exist
+ *                                                       feed.h       effects for nodes without a current replica
  *
  * An event, such as a message, a timer or a finished write, only changes state and *touches* the affected group. At the
  * end of the loop's step, the *turn* advances every touched group, which does whatever its state requires. The turn
@@ -227,9 +228,6 @@ static inline cake__executor_t *cake__group_executor(const cake_group_t *group)
 /* api.c. Any thread may call this function. */
 int cake__group_start_call(cake_group_t *group, cake__group_request_kind_t kind, cake_slice_t data, cake_group_fn fn,
                            void *arg);
-
-/* executor.c */
-void cake__group_on_effects(const cake_group_t *group, cake_slice_t body);
 
 /* groups.c */
 void cake__groups_schedule_turn(cake_groups_t *groups);
