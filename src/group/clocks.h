@@ -1,9 +1,9 @@
 /* clocks.h compares the wall clock of this node with those of its peers, because the leader's clock expires keys.
  *
- * A heartbeat carries the sender's wall clock and monotonic clock, and echoes the receiver's monotonic clock. As in NTP,
- * the sender has read its wall clock between the echoed time and the arrival, so a delay only widens the estimate. The
- * estimate is relative to this node's monotonic clock. A jump of the local wall clock therefore shows immediately, and
- * a peer that is down remains a witness. */
+ * A heartbeat carries the sender's wall clock and monotonic clock, and echoes the receiver's monotonic clock.
+ * As in NTP, the sender has read its wall clock between the echoed time and the arrival, so a delay only widens the
+ * estimate. The estimate is relative to this node's monotonic clock. A jump of the local wall clock therefore shows
+ * immediately, and a peer that is down remains a witness. */
 #ifndef CAKE_GROUP_CLOCKS_H
 #define CAKE_GROUP_CLOCKS_H
 
