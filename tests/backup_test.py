@@ -16,7 +16,7 @@ import tarfile
 import threading
 from collections.abc import Callable, Iterator
 
-from consistent_server_test import GROUP, REDIS, get_info, start_together, wait_for_voters
+from consistent_server_test import REDIS, get_info, start_together, wait_for_voters
 from processes import DATACAKE, ENVIRONMENT, PATIENCE_S, Cluster, Node, Result, Tls, main, refused, run, wait_for
 from redis_client import Client
 from storage_test import SmallDisk
@@ -104,13 +104,9 @@ def test_a_backup_of_a_follower_under_load_restores_the_cluster(cluster: Cluster
         node.start(wait=False)
     wait_for("all members", lambda: all(node.ask_ready().get("code") != "no_answer" and
                                         node.status()["cluster"]["alive"] == 3 for node in nodes))
-    rescues = [f"groups {GROUP} --rescue --confirm", "acceptors --rescue"]
-    wait_for("the advice to rescue", lambda: rescues == [
-        line.strip().removeprefix("datacake ") for line in follower.run("doctor").out.decode().splitlines()
-        if "--rescue" in line])
-    for command in rescues:
-        result = follower.run(*command.split())
-        assert result.status == 0, result.err
+    wait_for("the advice to recover", lambda: b"datacake recover" in follower.run("doctor").out)
+    result = follower.run("recover", "--confirm")
+    assert result.status == 0, result.err
     wait_for_voters(nodes)
     assert Client(leader)("MGET", *keys_before) == [b"%d" % number for number in keys_before]
     for number in documents_before:

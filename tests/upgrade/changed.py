@@ -125,7 +125,25 @@ CHANGED_SINCE_0_2_0: list[Change] = [
 ]
 
 
-CHANGED_SINCE_0_3_0: list[Change] = []
+CHANGED_SINCE_0_3_0: list[Change] = [
+    Change(
+        "backup_test.py",
+        """    wait_for("the advice to rescue", lambda: rescues == [
+        line.strip().removeprefix("datacake ") for line in follower.run("doctor").out.decode().splitlines()
+        if "--rescue" in line])
+""",
+        """    wait_for("the advice to recover", lambda: b"datacake recover" in follower.run("doctor").out)
+""",
+        "doctor recommends one command instead of two rescues",
+    ),
+    Change(
+        "backup_test.py",
+        """    for result in back_up(other, cluster.dir / "backup"), verify""",
+        """    first.kill()
+    for result in back_up(other, cluster.dir / "backup"), verify""",
+        "a backup lacks the registers only if the node cannot fetch them from the voters",
+    ),
+]
 
 CHANGES = {"0.1.0": CHANGED_SINCE_0_1_0, "0.2.0": CHANGED_SINCE_0_2_0, "0.3.0": CHANGED_SINCE_0_3_0}
 

@@ -34,6 +34,8 @@ static void discard_draft(const draft_t *draft)
     char marker[BACKUP_PATH_MAX];
     join_marker_path(draft->path, marker);
     manifest_remove_files(draft->path);
+    if (draft->parts != NULL) /* The node that has fetched the parts may have died. */
+        datadir_remove_tree(draft->parts);
     (void)unlink(marker);
     if (draft->kind != DRAFT_IN_PLACE)
         (void)rmdir(draft->path);

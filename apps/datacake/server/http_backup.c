@@ -13,6 +13,8 @@
 #include "server/backup_staging.h"
 
 #include <errno.h>
+#include <pthread.h>
+#include <signal.h>
 #include <stdlib.h>
 
 #define ARCHIVE_TYPE "application/x-tar"
@@ -31,6 +33,15 @@ static bool is_canceled(void *arg)
     return atomic_load(&request->http->is_stopping) || httpd_has_gone(request->connection);
 }
 
+/* A file size limit then fails the backup instead of killing the node. */
+static void block_file_size_signal(void)
+{
+    sigset_t signals;
+    sigemptyset(&signals);
+    sigaddset(&signals, SIGXFSZ);
+    pthread_sigmask(SIG_BLOCK, &signals, NULL);
+}
+
 static void *prepare_archive(void *arg)
 {
     request_t *request = arg;
@@ -41,6 +52,7 @@ static void *prepare_archive(void *arg)
                                .warnings = job->warnings,
                                .is_canceled = is_canceled,
                                .arg = request};
+    block_file_size_signal();
     datadir_remove_staging(job->staging.data_dir, job->staging.node_id);
     cake_result_t result = {.err = backup_catch_up(&http->options, &job->staging, job->warnings),
                             .message = job->staging.message};
