@@ -280,10 +280,10 @@ def answers(node: Node) -> Node:
 
 
 def is_lost_until_a_rescue(node: Node) -> None:
-    bad(node.start().ask("PUT", "/registers/k/a", b"second", NEW), 503, "not_enough_nodes", "--rescue")
+    bad(answers(node).ask("PUT", "/registers/k/a", b"second", NEW), 503, "not_enough_nodes", "--rescue")
     assert ids_of(node, "lost") == [1]
     node.kill()
-    assert ids_of(node.start(), "lost") == [1]
+    assert ids_of(answers(node), "lost") == [1]
     assert "data of 1 of 1" in good(node.ask("POST", "/acceptors/rescue"))["message"]
     assert node.ask("GET", "/registers/k/a").body == b"first"
     good(node.ask("POST", "/registers/k/n"))

@@ -21,7 +21,6 @@ def setUpModule() -> None:
         unittest.addModuleCleanup(nodes[-1].close)
     for node in nodes:
         node.wait_ready(1, 2, 3)
-    nodes[0].choose_acceptors(1, 2, 3)
 
 
 def ask_redis(node: Node, command: str) -> bytes:
@@ -82,7 +81,6 @@ class Databases(unittest.TestCase):
         async def write_and_restart(data: str) -> None:
             async with aio.Node(1, data=data, timeout=PATIENCE, redis=REDIS) as node:
                 await node.wait_ready()
-                await node.choose_acceptors(1)
                 db = node.database()
                 version = await db.put("key", b"value")
             with self.assertRaises(datacake.ClosedError):

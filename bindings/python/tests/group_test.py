@@ -117,7 +117,6 @@ def setUpModule():
         unittest.addModuleCleanup(nodes[-1].close)
     for node in nodes:
         node.wait_ready(1, 2, 3)
-    nodes[0].choose_acceptors(1, 2, 3)
 
 
 class Cluster(unittest.TestCase):
@@ -207,7 +206,6 @@ class SingleNode(unittest.TestCase):
     def start(self, **options):
         node = self.enterContext(Node(1, timeout=PATIENCE, machines=[Journal], snapshot_after_bytes=1000, **options))
         node.wait_ready()
-        node.choose_acceptors(1)
         return node, node.group("journal", Journal, replicas=1)
 
     def test_snapshots_and_restarts_beside_redis(self):
@@ -256,7 +254,6 @@ class SingleNode(unittest.TestCase):
         async def main():
             async with aio.Node(1, timeout=PATIENCE, machines=[Journal]) as node:
                 await node.wait_ready()
-                await node.choose_acceptors(1)
                 async with node.group("journal", Journal, replicas=1) as group:
                     self.assertEqual(await asyncio.gather(*map(group.submit, range(200))), list(range(1, 201)))
                     canceled = asyncio.create_task(group.submit(200))
@@ -289,7 +286,6 @@ class Machine:
     query = save = load = lambda self, *arguments: b""
 node = datacake.Node(1, timeout=60, machines=[Machine])
 node.wait_ready()
-node.choose_acceptors(1)
 group = node.group("group", Machine, replicas=1)
 def fails(command):
     try:

@@ -237,6 +237,18 @@ class OnDisk(unittest.TestCase):
                     self.assertEqual((node.keyspace("k")["a"], node.register("ids", "next").add()), (b"\0", 2))
 
 
+class Bootstrapping(unittest.TestCase):
+    def test_a_new_cluster_waits_for_the_expected_nodes(self):
+        self.assertRaises(datacake.InvalidError, Node, 1, bootstrap_expect=-1)
+        with Node(1, bootstrap_expect=0) as node:
+            self.assertRaisesRegex(datacake.TimedOutError, "bootstrap-expect is 0", node.wait_ready, timeout=0.1)
+        first = self.enterContext(Node(1, bootstrap_expect=2, timeout=PATIENCE))
+        self.assertRaisesRegex(datacake.TimedOutError, "requires 2 empty nodes", first.wait_ready, timeout=0.1)
+        self.enterContext(Node(2, seeds=[first.address]))
+        with first.lock("lock", timeout=PATIENCE):
+            first.wait_ready(1, 2)
+
+
 class WithCertificates(unittest.TestCase):
     def certify(self, name):
         directory = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))

@@ -16,7 +16,6 @@ PRELUDE = """
 import os, signal, sys, threading, datacake
 node = datacake.Node(1, timeout=60)
 node.wait_ready()
-node.choose_acceptors(1)
 docs, lock, register = node.keyspace("docs"), node.lock("lock"), node.register("r", "r")
 watch, quiet = docs.watch(), node.keyspace("quiet").watch()
 lock.acquire()
