@@ -13,6 +13,7 @@
  * A worker whose socket times out disconnects long before that delay, and a pop would take a job that nobody receives.
  * A blocking command at the end of the input therefore counts as delayed much sooner. */
 #include "group/group.h"
+#include "node/identity.h"
 #include "resp/clients/batch.h"
 #include "resp/clients/rights.h"
 #include "resp/clients/session.h"
@@ -273,7 +274,11 @@ static void reply_unavailable(cake__resp_call_t *call, const cake__listed_t *lis
     const bool is_exec = listed->command->run == cake__multi_exec;
     const cake_group_t *group = call->client->server->consistent.executor.group;
     char why[CAKE__GROUP_OBSTACLE_BYTES];
-    if (err == CAKE_ENOTENOUGHNODES && group != NULL && cake__group_obstacle(group, why))
+    cake__conflict_t conflict;
+    if (err == CAKE_EUNAVAILABLE && cake__identity_conflict(call->client->server->store->node, &conflict) &&
+        conflict.is_stopped)
+        cake__reply_error(&call->reply, "MISCONF %s; run datacake doctor", conflict.cause);
+    else if (err == CAKE_ENOTENOUGHNODES && group != NULL && cake__group_obstacle(group, why))
         cake__reply_error(&call->reply, "NOREPLICAS %s; the command has not run", why);
     else if (err == CAKE_EUNCERTAIN &&
              !(is_exec ? cake__multi_all(call->client, is_without_effects) : cake__has_no_effects(listed)))

@@ -2,6 +2,7 @@
  * ctest: no-tsan: the simulated cluster has no threads */
 #include "cluster/health_port.h"
 #include "node/features.h"
+#include "node/identity.h"
 #include "resp/clients/scene_test.h"
 #include "resp/consistent/site_test.h"
 
@@ -305,6 +306,30 @@ static void info_does_not_wait_for_a_lost_leader(void **state)
     info_on_node_3_needs_no_majority(&proxy);
 }
 
+static int supersede_without_node_3(void *node)
+{
+    static const uint16_t survivors[] = {1, 2};
+    return cake__identity_supersede(node, survivors, CAKE_COUNT_OF(survivors));
+}
+
+static void a_superseded_node_names_the_cause_and_releases_its_clients(void **state)
+{
+    site_t site = {0};
+    waiting_t waiting;
+    client_t client;
+    open_led_site(&site);
+    open_waiting(&waiting, &site, 3);
+    cake_node_t *survivor = cluster_of(&site)->members[1].node;
+    assert_int_equal(cake__run_on_loop(survivor->env, supersede_without_node_3, survivor), 0);
+    wait_ms(&site.test, 40000);
+    assert_int_equal(count_closed(&waiting), 4);
+    client_open(&client, cluster_of(&site), 3);
+    assert_contains(&client, "GET price", "-MISCONF ");
+    client_close(&client);
+    close_waiting(&waiting);
+    test_close(&site.test);
+}
+
 int main(void)
 {
     const struct CMUnitTest tests[] = {
@@ -318,6 +343,7 @@ int main(void)
         cmocka_unit_test(a_node_whose_replica_has_stopped_listens_to_the_leader),
         cmocka_unit_test(old_replicas_serve_a_new_node_or_make_it_release_its_clients),
         cmocka_unit_test(a_new_node_notices_effects_that_old_replicas_have_lost),
+        cmocka_unit_test(a_superseded_node_names_the_cause_and_releases_its_clients),
         cmocka_unit_test(info_does_not_wait_for_a_lost_leader),
     };
     cmocka_set_test_filter(getenv("CAKE_TEST_ONLY"));
