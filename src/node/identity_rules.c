@@ -138,24 +138,24 @@ static bool recognizes(const cake__card_t *card)
            (card->recognition == CAKE__RECOGNIZED_SEED && card->has_majority);
 }
 
-/* A working cluster must not give up its registers for those of a stray disk, which has no majority. */
-static bool adopts(const cake__card_t *own, const cake__card_t *other)
-{
-    if (own->identity.has_writes)
-        return false;
-    if (other->identity.has_writes)
-        return other->has_majority || (other->recognition != CAKE__UNRECOGNIZED && !recognizes(own) && own->is_alone);
-    if (own->has_majority != other->has_majority)
-        return other->has_majority;
-    return is_older(&other->identity.uuid, &own->identity.uuid);
-}
-
 /* A node that has lost its disk creates its cluster after the original one. An older cluster of several nodes only
  * happens to use the ID of a missing member. */
 static bool has_lost_disk(const cake__card_t *own, const cake__card_t *other)
 {
     return recognizes(other) && !recognizes(own) &&
            (own->is_alone || is_older(&other->identity.root, &own->identity.root));
+}
+
+/* A working cluster must not give up its registers for those of a stray disk, which has no majority. */
+static bool adopts(const cake__card_t *own, const cake__card_t *other)
+{
+    if (own->identity.has_writes)
+        return false;
+    if (other->identity.has_writes)
+        return other->has_majority || has_lost_disk(own, other);
+    if (own->has_majority != other->has_majority)
+        return other->has_majority;
+    return is_older(&other->identity.uuid, &own->identity.uuid);
 }
 
 cake__ruling_t cake__identity_judge(const cake__card_t *own, const cake__card_t *other)

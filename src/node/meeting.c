@@ -290,12 +290,16 @@ static void judge(cake_node_t *node, const cake__card_t *own, const cake__card_t
 
 static void meet(cake_node_t *node, const cake__card_t *other)
 {
+    cake__gossip_member_t member;
     cake__card_t own;
     make_card(node, other->node_id, &other->addr, &own);
     judge(node, &own, other);
     cake__meeting_review(node);
     if (cake__uuid_equal(&node->identity->identity.uuid, &other->identity.uuid))
         cake__membership_knock(node, &other->addr);
+    else if (cake__gossip_find_member(node->gossip, other->node_id, &member) && is_live(&member) &&
+             cake_addr_equal(&member.addr, &other->addr))
+        cake__membership_forget(node, other->node_id); /* It joined before it had read its disk. */
 }
 
 /* A node without an identity sends an empty body. */
