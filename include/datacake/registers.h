@@ -31,8 +31,8 @@
  * - CAKE_EBUSY: Too many calls are in progress.
  * - CAKE_ECONFLICT: The condition of the change is not met.
  * - CAKE_ENOTENOUGHNODES: No majority of the acceptors responded, or the cluster has no acceptors yet.
- * - CAKE_EDUPLICATE: Another process uses this node's ID, or the cluster has an older set of acceptors than the set
- *   that this node belongs to.
+ * - CAKE_EDUPLICATE: Another process uses this node's ID, or the node has stopped serving after meeting another
+ *   cluster or an older set of acceptors.
  *
  * One more common error, CAKE_EUNCERTAIN, means that the outcome is unknown: the change may have taken effect, or may
  * still take effect later. Read the register, or retry the change with the same id (see cake_register_request_t). */

@@ -93,6 +93,7 @@ static void run_turn(void *arg)
         cake__group_streams_deliver_local(groups);
         advance_touched(groups);
     }
+    cake__groups_note_writes(groups);
     cake__wal_flush(groups);
     groups->is_in_turn = false;
     cake__group_streams_flush(groups);

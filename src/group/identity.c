@@ -2,6 +2,7 @@
 #include "group/identity.h"
 
 #include "group/replica.h"
+#include "register/voters.h"
 
 #define KEY "uuid"
 
@@ -83,19 +84,47 @@ static int abandon(void *holder)
     return 0;
 }
 
-/* The library creates only the group of the Redis databases by itself. */
-static bool has_writes(void *holder)
+static bool is_client_write(const cake_group_t *group, const cake__raft_entry_t *entry)
 {
-    const cake_groups_t *groups = holder;
-    CAKE__GROUPS_FOR_EACH(group, groups)
-    {
-        const cake__group_replica_t *replica = group->replica;
-        if (group->id != 0 && strncmp(group->name, CAKE__EXECUTED_KINDS, strlen(CAKE__EXECUTED_KINDS)) != 0)
-            return true;
-        if (replica != NULL && replica->phase == CAKE__MACHINE_IDLE && replica->machine.command_count > 0)
+    const cake__executor_t *executor = cake__group_executor(group);
+    cake__group_request_t request;
+    cake__group_outcome_t outcome;
+    uint64_t time_ms;
+    if (!cake__group_entry_decode(entry, &request, &time_ms))
+        return false;
+    if (request.kind != CAKE__GROUP_EXECUTE)
+        return request.kind == CAKE__GROUP_SUBMIT;
+    return executor != NULL && cake__group_outcome_decode(request.items, &outcome) &&
+           (executor->is_client_write == NULL || executor->is_client_write(outcome.effects));
+}
+
+/* The library creates only the group of the Redis databases by itself. A snapshot may hold anything. */
+static bool has_new_write(const cake_group_t *group)
+{
+    if (group->id != 0 && strcmp(group->name, CAKE__DATABASE_GROUP) != 0)
+        return true;
+    if (group->replica == NULL)
+        return false;
+    const cake__raft_log_t *log = &group->replica->raft.log;
+    for (uint64_t index = log->last; index > cake__max_u64(log->base, log->stable); index--) {
+        if (is_client_write(group, cake__raft_log_at(log, index)))
             return true;
     }
-    return false;
+    return group->replica->file.id != 0;
+}
+
+void cake__groups_note_writes(cake_groups_t *groups)
+{
+    const cake__identity_t *identity = cake__identity(groups->node);
+    if (identity == NULL || identity->has_writes)
+        return;
+    CAKE__GROUPS_FOR_EACH(group, groups)
+    {
+        if (has_new_write(group)) {
+            cake__identity_note_write(groups->node);
+            return;
+        }
+    }
 }
 
 /* The replicas of an upgraded node are not loaded yet, and may hold anything. */
@@ -105,8 +134,7 @@ int cake__groups_load_identity(cake_groups_t *groups)
                                            .extension = CAKE__GROUPS,
                                            .name = "group storage",
                                            .save = save,
-                                           .abandon = abandon,
-                                           .has_writes = has_writes};
+                                           .abandon = abandon};
     cake__identity_t stored;
     const int err = cake__wal_read_identity(groups->wal->storage, &stored);
     if (err != 0 && err != CAKE_ENOTFOUND)

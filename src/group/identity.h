@@ -12,4 +12,7 @@ int cake__wal_write_identity(cake_storage_t *storage, cake_slice_t encoded);
 /* Checks the storage of groups that are being opened, after their recovery. */
 int cake__groups_load_identity(cake_groups_t *groups);
 
+/* Records the cluster's first client write, ahead of the row of the log that holds this write. */
+void cake__groups_note_writes(cake_groups_t *groups);
+
 #endif

@@ -1,7 +1,6 @@
 /* identity.c keeps the node's identity, gossips it, and has each open storage backend record it. */
 #include "node/identity_state.h"
 
-#define POLL_MS    500u  /* A cluster without client writes checks for the first one this often. */
 #define RETRY_MS   200u  /* A failed write of the identity is repeated after this time. */
 #define VISIT_MS   2000u /* A stopped node asks the other cluster for its state this often. */
 #define HEARSAY_MS 5000u /* A node waits this long for the card of a UUID that it has heard. */
@@ -104,14 +103,6 @@ bool cake__identity_propose(cake_node_t *node, const cake__uuid_t *uuid)
     return true;
 }
 
-void cake__identity_note_write(cake_node_t *node)
-{
-    if (cake__identity(node) == NULL || node->identity->identity.has_writes)
-        return;
-    node->identity->identity.has_writes = true;
-    changed(node);
-}
-
 static void log_stop(cake_node_t *node)
 {
     cake__conflict_t conflict;
@@ -206,13 +197,17 @@ static bool update_holder(cake_node_t *node, cake__holder_t *holder)
     return true;
 }
 
-void cake__identity_poll_writes(cake_node_t *node)
+/* The write of the identity starts immediately, so that a backend has it before the client's data. */
+void cake__identity_note_write(cake_node_t *node)
 {
-    for (size_t i = 0; i < CAKE__HOLDER_KINDS && !node->identity->identity.has_writes; i++) {
-        const cake__holder_t *holder = &node->identity->holders[i];
-        void *arg = cake__holder_arg(node, holder);
-        if (arg != NULL && holder->ops->has_writes != NULL && holder->ops->has_writes(arg))
-            cake__identity_note_write(node);
+    cake__identity_state_t *state = node->identity;
+    if (cake__identity(node) == NULL || state->identity.has_writes)
+        return;
+    state->identity.has_writes = true;
+    changed(node);
+    for (size_t i = 0; i < CAKE__HOLDER_KINDS; i++) {
+        state->holders[i].is_saving = false;
+        (void)update_holder(node, &state->holders[i]);
     }
 }
 
@@ -383,7 +378,6 @@ static void on_timer(void *arg)
         cake__channels_reset(node);
         cake__rpc_server_disconnect(node->server);
     }
-    cake__identity_poll_writes(node);
     bool must_retry = false;
     for (size_t i = 0; i < CAKE__HOLDER_KINDS; i++)
         must_retry |= update_holder(node, &state->holders[i]);
@@ -392,10 +386,9 @@ static void on_timer(void *arg)
         cake__meeting_begin(node, state->identity.rival.node_id, &state->identity.rival.addr);
     }
     publish(node);
-    const bool awaits_write = !state->identity.has_writes && state->holders[CAKE__HOLDER_GROUPS].is_open;
     if (node->state < CAKE__NODE_CLOSING && !state->timer.is_armed &&
-        (must_retry || awaits_write || cake__has_stopped(&state->identity)))
-        cake__timer_arm_ms(node->env, &state->timer, must_retry ? RETRY_MS : POLL_MS);
+        (must_retry || cake__has_stopped(&state->identity)))
+        cake__timer_arm_ms(node->env, &state->timer, must_retry ? RETRY_MS : VISIT_MS);
 }
 
 int cake__identity_start(cake_node_t *node)

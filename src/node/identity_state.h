@@ -55,7 +55,6 @@ void cake__identity_stop(cake_node_t *node, cake__ruling_t verdict, const cake__
 void cake__identity_set_fence(cake_node_t *node, const cake__uuid_t *uuid);
 /* Fills in what the node publishes. The node must have an identity. */
 void cake__identity_card(const cake_node_t *node, cake__card_t *out);
-void cake__identity_poll_writes(cake_node_t *node);
 /* Returns the argument of the extension, or NULL unless it is open. */
 void *cake__holder_arg(cake_node_t *node, const cake__holder_t *holder);
 

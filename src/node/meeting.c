@@ -250,7 +250,6 @@ static void make_card(cake_node_t *node, uint16_t stranger_id, const cake_addr_t
     void *arg = cake__holder_arg(node, registers);
     cake__gossip_counters_t counters;
     cake__gossip_counters(node->gossip, &counters);
-    cake__identity_poll_writes(node);
     cake__identity_card(node, out);
     out->has_majority = arg != NULL && !cake__has_stopped(&out->identity) && registers->ops->has_majority(arg);
     out->is_alone = counters.live == 1;

@@ -142,6 +142,7 @@ int cake__consistent_init(cake__resp_server_t *server, const cake_redis_options_
                      .on_committed = cake__notices_note,
                      .on_skipped = cake__notices_skip,
                      .wants_effects = cake__notices_are_wanted,
+                     .is_client_write = cake__is_client_write,
                      .on_reset = cake__notices_reset,
                      .on_idle = on_executor_idle},
         .status.settings = {server->events, options->max_memory_bytes, (uint64_t)policy, CAKE__STREAM_BATCH},

@@ -124,6 +124,8 @@ void cake__subscriptions_anticipate(const cake__resp_call_t *call, cake__interes
 /* Reports the number of subscribers of a topic to the leader. */
 void cake__subscriptions_report(struct cake__resp_server *server, const cake__topic_t *topic);
 void cake__subscriptions_renew(struct cake__resp_server *server);
+/* Returns whether the effects change anything but the records of subscribers. */
+bool cake__is_client_write(cake_slice_t effects);
 /* The next two functions run on the leader, in any thread. */
 void cake__subscriptions_store(cake__txn_t *txn, cake_slice_t body);
 uint64_t cake__subscriptions_count(cake__txn_t *txn, const cake__message_t *message);

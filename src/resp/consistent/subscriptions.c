@@ -7,6 +7,7 @@
  *
  * The subscribers of a node count only while it renews its lease. A new epoch deletes all of its earlier records. */
 #include "resp/server.h"
+#include "types/dataset/dataset.h"
 
 #define LEASE       "lease/"
 #define SUBSCRIBERS "subscribers/"
@@ -93,6 +94,25 @@ void cake__subscriptions_anticipate(const cake__resp_call_t *call, cake__interes
         if (cake__interest_find(call->client, kind, call->words[i], 0) == NULL)
             put_topic(body, kind, call->words[i], topic == NULL ? 1 : topic->count + 1);
     }
+}
+
+static bool is_record_of(cake_slice_t key, const char *prefix)
+{
+    return key.len >= strlen(prefix) && memcmp(key.data, prefix, strlen(prefix)) == 0;
+}
+
+bool cake__is_client_write(cake_slice_t effects)
+{
+    cake__reader_t reader = cake__reader(effects.data, effects.len);
+    for (cake__effect_t effect = {0}; cake__effect_read(&reader, &effect);) {
+        if (effect.type == CAKE__EFFECT_MESSAGE || effect.type == CAKE__EFFECT_COMMIT ||
+            effect.type == CAKE__EFFECT_AUTHOR)
+            continue;
+        if (effect.db != CAKE__DATASET_META ||
+            !(is_record_of(effect.key, LEASE) || is_record_of(effect.key, SUBSCRIBERS)))
+            return true;
+    }
+    return false;
 }
 
 /* ---- On the leader ----------------------------------------------------------------------------------------------- */
