@@ -185,7 +185,9 @@ def test_a_whole_cluster_is_restored_and_rescued(cluster):
         assert server.ask("PUT", "/registers/app/owner", b"ada").status == 200
         create_backups(server, hosts)
     server.stop()
-    server.start()
+    server.flags += ("--bootstrap-expect", "0")  # The empty server has no seeds, and would found another cluster.
+    server.start(wait=False)
+    wait_for("the HTTP port", lambda: server.ask_ready().get("code") != "no_answer")
     with running_hosts(server, "backup", [2, 3, 4]) as hosts:
         wait_for("the restored replicas", lambda: [len(group["replicas"]) for group in get_listing(server)["groups"]] == [3, 3])
         assert re.match("accounts continues from the replica on node [34];", operate(server, NAMES[0], "--rescue", "--confirm"))
