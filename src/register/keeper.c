@@ -7,9 +7,10 @@
 
 #include <stdio.h>
 
-#define AGAIN_MS         200u /* at most, after a step that has failed */
-#define RIVALS_MAX       6u /* each doubles that, while there is no set: forming takes all nodes, so any rival stops it */
-#define STALL_MS         30000u
+#define AGAIN_MS   200u /* at most, after a step that has failed */
+#define RIVALS_MAX 6u   /* each doubles that, while there is no set: forming takes all nodes, so any rival stops it */
+#define STALL_MS   30000u
+
 #define RECORD_PERIOD_MS 30000u /* The coordinator reads the record this often. */
 #define RECORD_FRESH_MS  5000u  /* This exceeds the timeout of a read. */
 

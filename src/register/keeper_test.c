@@ -166,6 +166,7 @@ static void of_two_sets_that_meet_the_later_stops(void **state)
 {
     voting_t voting = {0};
     voting.options.is_manual = true;
+    voting.cluster.members[3].is_released = true; /* A node with a cluster UUID would adopt the earlier set. */
     voting_begin(&voting, 3, NULL);
     pass_ms(&voting, PATIENCE_MS);
     assert_refused(&voting, 1, CAKE_ENOTENOUGHNODES, "choose them with");

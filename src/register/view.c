@@ -191,7 +191,7 @@ static bool is_alive(const cake_registers_t *registers, uint16_t node_id)
     return node_id == registers->node->id || (member != NULL && member->status == CAKE_ALIVE);
 }
 
-bool cake__is_forgotten(cake_registers_t *registers, uint16_t node_id)
+static bool is_forgotten(cake_registers_t *registers, uint16_t node_id)
 {
     cake_peer_info_t *peers = NULL;
     size_t count = 0;
@@ -211,7 +211,7 @@ int cake__missing_node(cake_registers_t *registers)
     int missing = 0;
     for (size_t i = 0; missing == 0 && i < node->told_count; i++) {
         const uint16_t id = node->told[i].member.node_id;
-        missing = is_alive(registers, id) || cake__is_forgotten(registers, id) ? 0 : id;
+        missing = is_alive(registers, id) || is_forgotten(registers, id) ? 0 : id;
     }
     if (missing == 0 && registers->options.store != NULL &&
         cake_store_peers(registers->options.store, &peers, &count) != 0)

@@ -19,7 +19,6 @@ int cake__registers_trouble(cake_registers_t *registers, char why[CAKE_REGISTER_
 /* Returns a member or a replica of the store that is not alive and has not been removed. Returns 0 if there is none,
  * and -1 if the store cannot be asked. */
 int cake__missing_node(cake_registers_t *registers);
-bool cake__is_forgotten(cake_registers_t *registers, uint16_t node_id);
 
 /* Returns the timestamp, unless most replicas have reported clocks that are more than tolerance_ms behind it. In that
  * case, the result is the latest of those clocks. A mark from the future would end up in `gone`, and would put the IDs
