@@ -36,6 +36,7 @@ void cake__operator_plan(cake__trial_t *trial)
     plan->levels = 1u << CAKE_NONE | 1u << CAKE_QUORUM;
     plan->scan_share = plan->wait_share = 0;
     plan->keyspaces = plan->data_centers = 1;
+    plan->has_reserve = cake__below(trial, CAKE__TRIAL_DRAW_WORKLOAD, 2) == 0;
     plan->max_value_bytes = 100;
     trial->options.storage = CAKE_SIM_STORAGE_MEMORY;
     trial->groups->drain_ms = 0;

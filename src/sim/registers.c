@@ -3,6 +3,7 @@
 #include "sim/registers.h"
 
 #include "register/chores.h"
+#include "sim/groups.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -394,8 +395,13 @@ int cake__registers_open(cake__trial_node_t *node)
     const struct cake__trial_registers *all = node->trial->registers;
     if (all == NULL)
         return 0;
-    const cake_registers_options_t options = {
-        .size = sizeof options, .store = node->store, .timeout_ms = all->timeout_ms, .patience_ms = all->patience_ms};
+    const cake_registers_options_t options = {.size = sizeof options,
+                                              .store = node->store,
+                                              .timeout_ms = all->timeout_ms,
+                                              .patience_ms = all->patience_ms,
+                                              .replace_after_ms = cake__has_operator_workload(node->trial)
+                                                                      ? node->trial->groups->options.replace_after_ms
+                                                                      : 0};
     cake__votes_open(node->disk.votes);
     int err = cake_registers_open(node->node, &node->disk.votes->base, &options, &node->registers);
     node->disk.votes->is_open = err == 0;

@@ -76,9 +76,10 @@ typedef struct cake__plan {
     uint32_t data_centers, chunk_records, calls, follower_credit; /* follower_credit 0: no followers */
     uint32_t wait_share;                                          /* percent of the starts */
     bool has_fetches;
-    bool has_names;         /* keys published through gossip */
-    bool has_kinds;         /* documents that expire, counters, collections, drops (kinds.h) */
-    bool has_redis;         /* and clients of Redis (redis.h) */
+    bool has_names;   /* keys published through gossip */
+    bool has_kinds;   /* documents that expire, counters, collections, drops (kinds.h) */
+    bool has_redis;   /* and clients of Redis (redis.h) */
+    bool has_reserve; /* A full disk reports its free space to the groups, and accepts their writes into a reserve. */
     bool has_fold_incident; /* The run stages fold_incident.c after the faults. */
     uint32_t load_one_in;   /* Of this many suitable runs, one has the sustained load of load.c. */
     bool has_travellers;    /* clients that go from node to node with the stamp of their last answer */

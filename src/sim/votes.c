@@ -5,6 +5,9 @@
 #include "sim/groups.h"
 #include "sim/registers.h"
 #include "storage/copy.h"
+#include "storage/space.h"
+
+#define DISK_BYTES (UINT64_C(64) << 20)
 
 static cake__votes_t *votes_of(cake_storage_t *storage)
 {
@@ -39,6 +42,11 @@ static void check_lease(cake__trial_t *trial, cake_slice_t bytes)
             "a lease was renewed with a new expiry time but the same ID, which the acceptors are already timing");
 }
 
+static bool has_reserve(const cake__votes_t *votes)
+{
+    return votes->disk->trial->plan.has_reserve && votes != votes->disk->votes;
+}
+
 static int votes_write(cake_storage_t *storage, const cake_batch_t *batch)
 {
     cake__votes_t *votes = votes_of(storage);
@@ -49,7 +57,7 @@ static int votes_write(cake_storage_t *storage, const cake_batch_t *batch)
         cake__trial_groups_visit(votes->disk->node);
     for (size_t i = 0; votes == votes->disk->votes && i < batch->write_count; i++)
         check_lease(trial, batch->writes[i].value);
-    if (votes->disk->is_full)
+    if (votes->disk->is_full && !has_reserve(votes))
         return CAKE_ENOSPC;
     if (!fails(votes, trial->plan.write_error_rate)) {
         cake__pending_drop(&votes->pending);
@@ -119,6 +127,13 @@ static int votes_keyspaces(cake_storage_t *storage, cake_name_fn fn, void *arg)
 
 static int votes_metas(cake_storage_t *storage, unsigned lane, cake_slice_t prefix, cake_meta_fn fn, void *arg)
 {
+    const cake__votes_t *votes = votes_of(storage);
+    const cake__space_t space = {.disk_id = 1,
+                                 .total_bytes = DISK_BYTES,
+                                 .free_bytes = votes->disk->is_full ? 0 : DISK_BYTES / 2,
+                                 .path = "disk"};
+    if (has_reserve(votes) && cake__space_is_asked(prefix))
+        return cake__space_answer(&space, fn, arg);
     cake_storage_t *kept = to_read(storage);
     return kept == NULL ? CAKE_EIO : kept->ops->metas(kept, lane, prefix, fn, arg);
 }
