@@ -106,8 +106,8 @@ static void on_client(void *arg)
         return;
     const uint64_t delay_ms = 1 + cake__operator_below(run, 2 * run->client_ms);
     cake__world_at(trial->world, cake__world_now_ns(trial->world) + delay_ms * CAKE_NS_PER_MS, on_client, run);
-    cake__trial_node_t *node = cake__draw_member(trial, CAKE__TRIAL_DRAW_WORKLOAD);
-    if (run->are_clients_paused || node->state != CAKE__IS_UP)
+    cake__trial_node_t *node = trial->nodes[cake__operator_below(run, trial->node_count)];
+    if (run->are_clients_paused || node->is_out_of_service || node->state != CAKE__IS_UP)
         return;
     if (++trial->result->steps % 8 == 0)
         cake__check_datasets(run->database);
