@@ -77,6 +77,11 @@ void cake__acceptors_see(const cake__trial_node_t *node)
     cake__note(trial, "the acceptors of epoch %" PRIu64 " are%s", known->epoch, ids);
 }
 
+void cake__acceptors_forget(cake__trial_t *trial)
+{
+    trial->registers->acceptors.count = 0;
+}
+
 bool cake__is_previous_disk_acceptor(const cake__trial_node_t *node)
 {
     const cake__acceptors_t *acceptors = &node->trial->registers->acceptors;

@@ -42,7 +42,8 @@ static bool is_empty(const cake__trial_node_t *node, char *why, size_t size)
     CAKE_LIST_FOR_EACH(link, &store->peers->all)
     {
         const cake__peer_t *peer = CAKE_CONTAINER_OF(link, cake__peer_t, link);
-        bool has_all = cake__peer_oldest_ns(peer) == CAKE_NEVER;
+        bool has_all = cake__peer_oldest_ns(peer) == CAKE_NEVER ||
+                       (!peer->is_replica && node->trial->nodes[peer->node_id - 1]->is_out_of_service);
         if (peer->queue_bytes == 0 && peer->queue_count == 0 && peer->flight_count == 0 && has_all)
             continue;
         snprintf(why, size,

@@ -320,7 +320,8 @@ static void check_reply(cake__pipeline_t *pipeline, cake__demand_t *demand, cake
     demand->reply_tick = ++run->ticks;
     if (answer.kind == '-') {
         demand->outcome = has_prefix(answer.text, "UNCERTAIN ") ? CAKE__DEMAND_UNCERTAIN : CAKE__DEMAND_REJECTED;
-        (void)cake__demand_require(run, demand->number, is_error_expected(run, demand, answer.text),
+        (void)cake__demand_require(run, demand->number,
+                                   pipeline->node->is_out_of_service || is_error_expected(run, demand, answer.text),
                                    "has failed unexpectedly");
     } else if (demand->kind == CAKE__DEMAND_MULTI && is_null(answer)) {
         demand->outcome = CAKE__DEMAND_REJECTED;

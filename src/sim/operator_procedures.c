@@ -326,7 +326,6 @@ static void forgive_losses(cake__operator_run_t *run, uint32_t first_demand)
 /* Only the inventory can then tell a new node that the database exists. */
 static void lose_registers(cake__trial_t *trial)
 {
-    trial->groups->has_lost_registers = true;
     CAKE__MEMBERS_FOR_EACH(node, trial)
     {
         cake__note_of(node, CAKE__MARK_DEATH, "its registers are lost");
@@ -334,6 +333,7 @@ static void lose_registers(cake__trial_t *trial)
             cake__node_crash(node, CAKE__CRASH_DRAWN);
         cake__votes_lose(node->disk.votes);
     }
+    cake__acceptors_forget(trial);
 }
 
 /* `recover` removes every node that it cannot reach, so several survivors must stay connected. */

@@ -47,7 +47,7 @@ static bool is_explained(const cake__wish_t *wish, int err)
         return (kinds & CAKE_SIM_CLOCK) != 0 || trial->scenes != NULL;
     case CAKE_EDUPLICATE:
         return (kinds & CAKE_SIM_DUPLICATE_ID) != 0 || trial->replaced != NULL ||
-               trial->registers->acceptors.has_two_sets;
+               trial->nodes[wish->node_id - 1]->is_out_of_service || trial->registers->acceptors.has_two_sets;
     default:
         return false;
     }

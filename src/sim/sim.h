@@ -405,6 +405,7 @@ bool cake__are_registers_gone(cake__trial_t *trial, char *why, size_t size);
 void cake__histories_end(cake__trial_t *trial);     /* checks them; clients go on with other keys */
 void cake__ask_registers(cake__trial_node_t *node); /* Sends a random call. */
 int cake__write_register(cake__trial_node_t *node); /* Waits for the result of a write, and returns it. */
+void cake__acceptors_forget(cake__trial_t *trial);  /* No member knows the configurations anymore. */
 /* Returns whether the latest configuration counts an earlier disk of the node. */
 bool cake__is_previous_disk_acceptor(const cake__trial_node_t *node);
 /* Their storages; NULL is fine. */
