@@ -26,11 +26,6 @@ static int read_timeout(const args_t *args, uint64_t *timeout_ms)
     return args_time(args, "timeout", 1, TIMEOUT_MAX_MS, timeout_ms);
 }
 
-static void print_progress(const char *message)
-{
-    fprintf(stderr, "waiting: %s\n", message);
-}
-
 /* ---- wait -------------------------------------------------------------------------------------------------------- */
 
 /* Returns EXIT_DONE if the node gives the signal. Otherwise, *is_final says whether waiting cannot help. */
@@ -74,7 +69,7 @@ static int await_signal(const args_t *args, client_t *client, const char *path, 
         if (is_final || monotonic_ms() >= deadline_ms)
             return fail(args, status, "the node is not %s: %s", name, reason);
         if (is_new_reason(reason, printed))
-            print_progress(memcpy(printed, reason, sizeof printed));
+            fprintf(stderr, "waiting: %s\n", (char *)memcpy(printed, reason, sizeof printed));
         nanosleep(&(struct timespec){.tv_nsec = POLL_NS}, NULL);
     }
 }
@@ -117,7 +112,7 @@ static int read_lines(void *arg, const char *data, size_t len)
             return CAKE_EPARSE;
         reader->line.len = 0;
         if (json_object_get(line, "progress") != NULL)
-            print_progress(text_of(line, "progress"));
+            fprintf(stderr, "%s\n", text_of(line, "progress"));
         else if (reader->outcome == NULL)
             reader->outcome = json_incref(line);
         json_decref(line);
@@ -181,7 +176,7 @@ static int run_operation(const args_t *args, const char *path, json_t *body, int
     client_t *client = NULL;
     int status = read_timeout(args, &timeout_ms);
     const bool is_complete = json_object_set_new(body, "timeout_ms", json_integer((json_int_t)timeout_ms)) == 0 &&
-                             json_object_set_new(body, "confirm", json_boolean(args_has(args, "confirm"))) == 0;
+                             (!args_has(args, "confirm") || json_object_set_new(body, "confirm", json_true()) == 0);
     char *text = is_complete ? json_dumps(body, JSON_COMPACT) : NULL;
     if (status == 0)
         status = text == NULL ? fail(args, EXIT_OTHER, "out of memory") : client_from_args(args, &client);
@@ -258,7 +253,6 @@ static const flag_t forget_flags[] = {
 
 static const flag_t replicas_flags[] = {
     {"group", "NAME", "Changes only the number of replicas of this group."},
-    {"confirm", NULL, "Accepts a count that tolerates no failure."},
     OPERATION_FLAGS,
     {NULL, NULL, NULL},
 };

@@ -154,8 +154,8 @@ static const char *read_operation(json_t *body, cake_cluster_operation_t *operat
         operation->node_id = (uint16_t)number;
     } else if (operation->action == CAKE_CLUSTER_REPLICAS) {
         example = "{\"count\":5} or {\"count\":5,\"group\":\"accounts\"}, with a positive count";
-        is_valid = json_unpack(body, "{s:I,s?s,s?b,s?I!}", "count", &number, "group", &operation->group, "confirm",
-                               &confirm, "timeout_ms", &timeout_ms) == 0;
+        is_valid = json_unpack(body, "{s:I,s?s,s?I!}", "count", &number, "group", &operation->group, "timeout_ms",
+                               &timeout_ms) == 0;
         operation->count = (uint32_t)number;
     } else {
         example = "{\"confirm\":true} or {\"confirm\":true,\"keep\":\"5f3a9c0e12d47b61\"}, with the 16 hexadecimal "
