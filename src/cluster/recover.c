@@ -135,14 +135,12 @@ static int check_members(cake__operation_t *operation)
     uint16_t silent = find_starting_host(operation);
     if (dead != 0)
         return cake__operation_wait(
-            operation,
-            "waiting for node %u, which has failed during the recovery; start it, or repeat the recovery without it",
-            dead);
+            operation, "node %u has failed during the recovery; start it, or repeat the recovery without it", dead);
     if (recovery->silent != 0)
         silent = recovery->silent;
     for (size_t i = 0; i < node->told_count; i++) {
         const cake_member_t *member = &node->told[i].member;
-        if (member->status == CAKE_SUSPECT)
+        if (member->status == CAKE_SUSPECT && member->node_id > silent)
             silent = member->node_id;
         if (member->status != CAKE_ALIVE || member->node_id == silent)
             continue;
@@ -158,7 +156,8 @@ static int check_members(cake__operation_t *operation)
     if (silent == 0 && operation->parts.registers != NULL)
         silent = find_starting_voter(operation->parts.registers);
     if (silent != 0)
-        return cake__operation_wait(operation, "waiting until node %u responds or counts as dead", silent);
+        return cake__operation_wait(operation, "node %u is starting or does not respond, but does not count as dead",
+                                    silent);
     return 0;
 }
 
@@ -201,7 +200,8 @@ static void describe_losses(cake__operation_t *operation, const damage_t *damage
             operation, 0, "%s",
             has_surviving_voter(operation->parts.registers)
                 ? "Registers and locks would continue with the surviving voters. Their latest changes could be lost."
-                : "Registers and locks would start again empty, because no voter has survived.");
+                : "Registers and locks would start again empty, because no voter has survived. So would any consistent "
+                  "database or group without a replica on a live node.");
 }
 
 static int finish_without_change(cake__operation_t *operation, const damage_t *damage)
@@ -261,12 +261,13 @@ static int plan(cake__operation_t *operation)
         if (damage.needs[CAKE__NEEDS_CHOICE] == 0)
             return finish_without_change(operation, &damage);
         cake__recovery_describe_plan(operation);
-        return CAKE_ECONFLICT;
+        return cake__operation_say(operation, CAKE_ECONFLICT, "Nothing has been changed.");
     }
     if (!operation->request.confirm) {
         if (needs_fence)
             describe_losses(operation, &damage);
         cake__recovery_describe_plan(operation);
+        cake__operation_say(operation, 0, "Nothing has been changed. To accept these losses, repeat with --confirm.");
         return cake__operation_ask_to_confirm(operation);
     }
     if (needs_fence)
@@ -298,7 +299,7 @@ static int finish_fencing(cake__operation_t *operation)
     cake__recovery_t *recovery = operation->state;
     const uint16_t unfenced = find_missing_survivor(operation, cake__identity_is_shared);
     if (unfenced != 0)
-        return cake__operation_wait(operation, "waiting until node %u has stored the new UUID", unfenced);
+        return cake__operation_wait(operation, "node %u has not stored the new UUID yet", unfenced);
     cake__operation_say(operation, 0, "The cluster continues with a new UUID.");
     if (operation->parts.store != NULL)
         remove_lost_replicas(operation, operation->parts.store);
@@ -331,7 +332,7 @@ static int await_registers(cake__operation_t *operation)
                                              .key = cake_key_str("probe")};
     if (cake_register_async(operation->parts.registers, &request, on_registers_read, operation) == 0)
         cake__operation_begin_call(operation);
-    return cake__operation_wait(operation, "waiting until the registers respond");
+    return cake__operation_wait(operation, "the registers do not respond yet");
 }
 
 static int repair(cake__operation_t *operation)

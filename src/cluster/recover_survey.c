@@ -141,7 +141,7 @@ static void on_inspected(cake_reply_t *reply, void *arg)
     if (err == 0)
         err = cake__groups_reports_decode(call->node_id, cake_reply_body(reply), on_report, call->operation);
     if (err != 0 && (err != CAKE_EUNAVAILABLE || hosts_groups(call->operation->node, call->node_id)))
-        recovery->silent = call->node_id;
+        recovery->silent = (uint16_t)cake__max_u64(recovery->silent, call->node_id); /* The message stays the same. */
     end_call(call, reply);
 }
 

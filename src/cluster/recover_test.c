@@ -237,7 +237,7 @@ static void a_recovery_does_not_continue_without_a_survivor(void **state)
     while (has_uuid(&test, 2, &before))
         wait_ms(&test, 1);
     crash_node(&test, 3);
-    assert_outcome(&test, &run, CAKE_ETIMEDOUT, "node 3, which has failed during the recovery");
+    assert_outcome(&test, &run, CAKE_ETIMEDOUT, "node 3 has failed during the recovery");
     restart_node(&test, 3);
     recover(&test, 2, true, 0, 0, "of node 3");
     assert_serving(&test, 3, 5);
