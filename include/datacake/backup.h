@@ -21,8 +21,8 @@ typedef struct cake_backup_options {
     size_t size;
     /* The backup goes to this new directory. The path has at most 4,096 bytes. It is required. */
     const char *dir;
-    /* This callback creates a storage backend with one lane in the directory `path`, as cake_sqlite_open does. It runs on
-     * the calling thread. It is required for the registers and the groups. The store uses its own backend. */
+    /* This callback creates a storage backend with one lane in the directory `path`, as cake_sqlite_open does. It runs
+     * on the calling thread. It is required for the registers and the groups. The store uses its own backend. */
     int (*open)(const char *path, cake_storage_t **storage, void *arg);
     /* This is a combination of the flags above. Default: all parts. */
     unsigned parts;
@@ -53,8 +53,8 @@ typedef struct cake_backup_options {
  * - CAKE_EINVAL, CAKE_ENOMEM, CAKE_ETIMEDOUT, CAKE_ECANCELED, CAKE_ECLOSED or CAKE_EDEADLK. */
 CAKE_API int cake_backup(cake_node_t *node, const cake_backup_options_t *options, cake_cluster_outcome_t *outcome);
 
-/* This struct lists the storage backends of a restore. Initialize it with CAKE_RESTORE_OPTIONS_INIT. Each backend is open
- * on a copy of the backup's directory with the same name, and is NULL if the program does not use that part. */
+/* This struct lists the storage backends of a restore. Initialize it with CAKE_RESTORE_OPTIONS_INIT. Each backend is
+ * open on a copy of the backup's directory with the same name, and is NULL if the program does not use that part. */
 typedef struct cake_restore_options {
     /* CAKE_RESTORE_OPTIONS_INIT sets this member to the size of the struct. */
     size_t size;

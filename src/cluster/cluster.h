@@ -3,7 +3,8 @@
  *
  *   parts.c      finds the open parts          operation.c  runs an operation step by step
  *   roll.c       lists the members of groups   intent.c     reads and writes the cluster record
- *   wait.c, forget.c, replicas.c, recover.c    the steps of the four actions */
+ *   wait.c, forget.c, replicas.c, recover.c    the steps of the four actions
+ *   backup.c, restore.c                        cake_backup and cake_restore */
 #ifndef CAKE_CLUSTER_CLUSTER_H
 #define CAKE_CLUSTER_CLUSTER_H
 

@@ -1,8 +1,8 @@
 /* restore.c implements cake_restore. It gives the data a new UUID, and erases the store's knowledge of other nodes.
  *
  * The registers and the groups tie their votes to the place of their files, which only the node knows. The restore
- * therefore only marks them with CAKE__JOINED_FOUNDER. A node that loads this mark becomes the only voter, and its first
- * write replaces the mark. */
+ * therefore only marks them with CAKE__JOINED_FOUNDER. A node that loads this mark becomes the only voter, and its
+ * first write replaces the mark. */
 #include <datacake/backup.h>
 
 #include "cluster/new_identity.h"

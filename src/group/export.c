@@ -131,20 +131,28 @@ static cake__raft_id_t find_origin(const cake__raft_config_t *config, uint16_t n
     return origin;
 }
 
-static int store_chunk(export_fetch_t *fetch, cake_slice_t body)
+int cake__export_reply_decode(cake_slice_t body, cake__manifest_t *manifest, cake_slice_t *chunk)
 {
     int result;
     if (cake__groups_result_decode(body, &result) != 0 || result != 0)
         return result < 0 ? result : CAKE_EPARSE;
     cake__reader_t reader = cake__reader(body.data, body.len);
-    cake__manifest_t manifest = {.file = fetch->file};
     (void)cake__get_u32(&reader);
-    manifest.descriptor = cake__get_string(&reader, UINT16_MAX);
-    cake__raft_snapshot_decode(&reader, &manifest.snapshot);
-    manifest.file.id = fetch->request.file_id = cake__get_u64(&reader);
-    const cake_slice_t bytes = cake__get_string(&reader, CAKE__SNAPSHOT_CHUNK_BYTES);
-    if (reader.err != 0 || manifest.file.id == 0 || fetch->request.chunk >= manifest.snapshot.chunk_count)
-        return CAKE_EPARSE;
+    manifest->descriptor = cake__get_string(&reader, UINT16_MAX);
+    cake__raft_snapshot_decode(&reader, &manifest->snapshot);
+    manifest->file.id = cake__get_u64(&reader);
+    *chunk = cake__get_string(&reader, CAKE__SNAPSHOT_CHUNK_BYTES);
+    return reader.err != 0 || manifest->file.id == 0 ? CAKE_EPARSE : 0;
+}
+
+static int store_chunk(export_fetch_t *fetch, cake_slice_t body)
+{
+    cake__manifest_t manifest = {.file = fetch->file};
+    cake_slice_t bytes;
+    const int result = cake__export_reply_decode(body, &manifest, &bytes);
+    if (result != 0 || fetch->request.chunk >= manifest.snapshot.chunk_count)
+        return result != 0 ? result : CAKE_EPARSE;
+    fetch->request.file_id = manifest.file.id;
     manifest.origin = find_origin(&manifest.snapshot.config, fetch->node->id);
     fetch->is_complete = ++fetch->request.chunk == manifest.snapshot.chunk_count;
     cake__buf_t chunk = {.alloc = fetch->disk->alloc};

@@ -21,6 +21,9 @@ typedef struct cake__export_request {
     uint32_t chunk;
 } cake__export_request_t;
 
+/* Sets the descriptor, the snapshot and the file ID in *manifest. Returns 0, the leader's error or CAKE_EPARSE. */
+int cake__export_reply_decode(cake_slice_t body, cake__manifest_t *manifest, cake_slice_t *chunk);
+
 /* Copies a snapshot from the leader into the disk, as a replica of this node. The caller sets the first three members
  * of the request, and holds the node. The call blocks. Returns 0, CAKE_ECANCELED, CAKE_ENOTENOUGHNODES if the leader
  * has changed, CAKE_EUNAVAILABLE if it runs version 0.3.0, or an error of the call or of either disk. */

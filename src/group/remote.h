@@ -6,7 +6,7 @@
  *   export    see export.h
  *
  *   remote_wire.c   the formats                 remote.c           calls to other nodes, and inspections
- *   remote_serve.c  the node that is called     remote_operate.c   choosing the node for an action
+ *   remote_serve.c  the node that is called     remote_operate.c   choosing the node for an action (survey.h)
  *
  * Texts and records start with a varint length, and texts include their final zero byte. Readers ignore additional
  * bytes at the end of a request or record, so later versions can append fields. Version 0.4.0 has appended the
@@ -36,7 +36,8 @@ static inline uint64_t cake__groups_action_timeout_ms(cake_groups_action_t actio
                                                                       : CAKE__GROUPS_ACTION_TIMEOUT_MS;
 }
 
-/* A caller may append one of these values to an inspection. Every cause except the first makes the node run a census. */
+/* A caller may append one of these values to an inspection. Every cause except the first makes the node run a
+ * census. */
 typedef enum cake__inspection_cause {
     CAKE__INSPECTION_PLAIN,
     CAKE__INSPECTION_DISPUTE, /* The caller's census has found a disputed name. */
@@ -87,7 +88,8 @@ int cake__groups_inspect_members(cake_node_t *node, const char *prefix, cake_gro
 /* Calls a method of the target's groups. operation->is_canceled can end the call. The caller always frees *reply. */
 int cake__groups_call(cake_node_t *node, uint16_t target, const char *path, const cake__buf_t *request,
                       uint64_t timeout_ms, const cake_groups_operation_t *operation, cake_reply_t **reply);
-/* Waits briefly before the next attempt. Returns 0, CAKE_ETIMEDOUT after the deadline, CAKE_ECANCELED or CAKE_ECLOSED. */
+/* Waits briefly before the next attempt. Returns 0, CAKE_ETIMEDOUT after the deadline, CAKE_ECANCELED or
+ * CAKE_ECLOSED. */
 int cake__groups_pause(cake_node_t *node, const cake_groups_operation_t *operation, uint64_t deadline_ns);
 /* Runs the operation on the target. Returns 0 if the target has replied, and then stores its result in *result. */
 int cake__groups_call_operate(cake_node_t *node, uint16_t target, const cake_groups_operation_t *operation,

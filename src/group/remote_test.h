@@ -3,6 +3,7 @@
 #ifndef CAKE_GROUP_REMOTE_TEST_H
 #define CAKE_GROUP_REMOTE_TEST_H
 
+#include "group/export.h"
 #include "group/remote.h"
 
 static inline void check_remote_text(const char *text, size_t max_len)
@@ -44,6 +45,10 @@ static inline unsigned check_remote_messages(cake_slice_t bytes)
         check_remote_text(operation.dir, CAKE__GROUPS_DIR_MAX);
         CAKE_ASSERT(operation.action != CAKE_GROUPS_BACKUP || operation.dir[0] == '/');
     }
+    cake__manifest_t manifest;
+    cake_slice_t chunk;
+    if (cake__export_reply_decode(bytes, &manifest, &chunk) == 0)
+        CAKE_ASSERT(manifest.snapshot.config.count <= CAKE__RAFT_MEMBERS_MAX && chunk.len < bytes.len);
     return (unsigned)is_reply + is_inspection + is_operation;
 }
 

@@ -7,8 +7,9 @@
 
 #include "register/registers.h"
 
-/* Fills an empty storage backend, which then opens as a copy of this node's registers. is_canceled may be NULL. The call
- * blocks. Returns 0, CAKE_ENOTENOUGHNODES, CAKE_ECANCELED, CAKE_ECLOSED, CAKE_ENOMEM or an error of the backend. */
+/* Fills an empty storage backend, which then opens as a copy of this node's registers. is_canceled may be NULL. The
+ * call blocks. Returns 0, CAKE_ENOTENOUGHNODES, CAKE_ECANCELED, CAKE_ECLOSED, CAKE_ENOMEM or an error of the
+ * backend. */
 int cake__registers_export(cake_registers_t *registers, cake_storage_t *storage, bool (*is_canceled)(void *arg),
                            void *arg);
 

@@ -82,7 +82,8 @@ void datadir_remove_tree(const char *path);
 
 /* Returns the path of the node's staging directory. */
 void datadir_find_staging(const char *dir, unsigned node_id, char path[DATADIR_STAGING_MAX]);
-/* Removes the staging directory, its draft and its parts. datadir_open does the same, because a crash can leave them. */
+/* Removes the staging directory, its draft and its parts. datadir_open does the same, because a crash can leave
+ * them. */
 void datadir_remove_staging(const char *dir, unsigned node_id);
 
 #endif
