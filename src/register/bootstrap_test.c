@@ -1,4 +1,5 @@
-/* These tests check the rule of node/bootstrap.h for the store and the registers together. ctest: no-tsan: one thread */
+/* These tests check the rule of node/bootstrap.h for the store and the registers together.
+ * ctest: no-tsan: one thread */
 #include "register/cluster_test.h"
 #include "register/keeper.h"
 
