@@ -91,7 +91,7 @@ def test_a_lost_database_is_created_again_only_on_request(cluster):
     holder.kill()
     shutil.rmtree(holder.dir / "data")
     start_listening(holder)
-    assert "--delete" in wait_for("the finding", lambda: find(acceptor, "group_lost"))["action"]
+    assert "datacake recover" in wait_for("the finding", lambda: find(acceptor, "group_lost"))["action"]
     assert b"The group is lost" in acceptor.run("groups").out
     refused(acceptor.run("groups", GROUP, "--keep", "7", "--confirm"), 2, "16 hexadecimal digits")
     assert acceptor.run("groups", GROUP, "--delete", "--confirm").status == 0

@@ -66,14 +66,15 @@ static void check_voters(cake__checkup_t *checkup)
                              quorum.voters, quorum.voters == 1 ? "" : "s", members);
 }
 
-/* Registers without a majority replace no voter. If no client has ever written to them, the cluster uses only its store,
- * which must stay in service. */
+/* Registers without a majority replace no voter, so waiting would only take the store out of service. A node stays in
+ * service if it runs on a copy of its rows, or if no client has ever written to the registers. */
 static void check_own_vote(cake__checkup_t *checkup)
 {
     cake_registers_t *registers = checkup->parts.registers;
     const cake__identity_t *identity = cake__identity(checkup->node);
     const bool is_lost = !cake__is_quorum(cake__configuration(registers), (cake__voters_t)~registers->keeper->lost);
-    if (is_lost && checkup->parts.store != NULL && identity != NULL && !identity->has_writes)
+    const bool lacks_nothing = registers->stance.since != 0 || (identity != NULL && !identity->has_writes);
+    if (is_lost && lacks_nothing && checkup->parts.store != NULL)
         return;
     const cake__voter_facts_t facts = cake__voter_facts(registers);
     const cake__problem_t behind = {"node_catching_up", CAKE_SEVERITY_WARNING, CAKE__UNREADY, CAKE_ENOTJOINED};

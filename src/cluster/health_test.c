@@ -74,6 +74,19 @@ static void a_replaced_node_is_ready_once_it_votes_in_the_registers(void **state
     test_close(&test);
 }
 
+/* Node 3 lacks the state machine, so it gets no invitation. Only the other nodes know that the group needs it. */
+static void a_replaced_node_is_not_ready_before_its_invitation(void **state)
+{
+    test_cluster_t test = {0};
+    open_ready(&test);
+    erase_node(&test, 3);
+    test.nodes[3].lacks_kind = true;
+    start_node(&test, 3);
+    assert_int_equal(await_signal(&test, 3, CAKE_SIGNAL_READY, 20000), CAKE_ETIMEDOUT);
+    assert_unready(&test, 3, "Group g is waiting for a replica on node 3.");
+    test_close(&test);
+}
+
 /* The test keeps the leader from reviewing its members, so the learner catches up but is not promoted. */
 static void a_learner_is_not_ready(void **state)
 {
@@ -408,6 +421,7 @@ int main(void)
         cmocka_unit_test(a_healthy_cluster_gives_all_signals),
         cmocka_unit_test(a_replaced_node_is_ready_once_it_votes),
         cmocka_unit_test(a_replaced_node_is_ready_once_it_votes_in_the_registers),
+        cmocka_unit_test(a_replaced_node_is_not_ready_before_its_invitation),
         cmocka_unit_test(a_learner_is_not_ready),
         cmocka_unit_test(a_restarted_node_is_ready_once_it_has_loaded_its_data),
         cmocka_unit_test(a_restarted_node_is_ready_once_it_has_the_missed_documents),
