@@ -13,6 +13,7 @@ typedef struct {
     const char *seeds[CLUSTER_MAX + 1]; /* Each digit is the number of a host. */
     bool is_old[CLUSTER_MAX + 1];       /* The host runs a version without UUIDs. */
     bool uses_rpc_gossip;
+    uint64_t seed;
 } scene_t;
 
 static member_t *member_of(scene_t *scene, int host)
@@ -29,7 +30,7 @@ static void scene_open(scene_t *scene)
 {
     scene->test.voting.options =
         (cake_registers_options_t){.size = sizeof(cake_registers_options_t), .patience_ms = PATIENCE_MS};
-    cluster_make_new(&scene->test.voting.cluster, CLUSTER_MAX, 1);
+    cluster_make_new(&scene->test.voting.cluster, CLUSTER_MAX, 1 + scene->seed);
 }
 
 static void start_node(scene_t *scene, int host)
@@ -326,15 +327,17 @@ static void clusters_with_writes_exchange_nothing(void **state)
 
 static void an_empty_node_does_not_connect_two_clusters(void **state)
 {
-    scene_t scene = {0};
-    open_twins(&scene);
-    const cake__uuid_t first = uuid_of(&scene, 1), second = uuid_of(&scene, 4);
-    run(&scene, "7", "14");
-    const cake__uuid_t chosen = uuid_of(&scene, 7);
-    assert_cluster(&scene, cake__uuid_equal(&chosen, &first) ? "1237" : "123", first);
-    assert_cluster(&scene, cake__uuid_equal(&chosen, &second) ? "4567" : "456", second);
-    assert_document(&scene, 4, "first", false);
-    test_close(&scene.test);
+    for (uint64_t seed = 0; seed < 8; seed++) {
+        scene_t scene = {.seed = seed};
+        open_twins(&scene);
+        const cake__uuid_t first = uuid_of(&scene, 1), second = uuid_of(&scene, 4);
+        run(&scene, "7", "14");
+        const cake__uuid_t chosen = uuid_of(&scene, 7);
+        assert_cluster(&scene, cake__uuid_equal(&chosen, &first) ? "1237" : "123", first);
+        assert_cluster(&scene, cake__uuid_equal(&chosen, &second) ? "4567" : "456", second);
+        assert_document(&scene, 4, "first", false);
+        test_close(&scene.test);
+    }
 }
 
 static void calls_of_another_cluster_are_rejected(void **state)
