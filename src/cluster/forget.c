@@ -10,6 +10,8 @@
 
 #include <stdio.h>
 
+#define SUCCESSOR_MS 10000u /* A successor that is only restarting returns within this time. */
+
 /* A quorum is that of the registers or of a group. The later outlooks are worse. */
 typedef enum {
     HAS_MOVED,       /* The quorum does not count the node. */
@@ -28,6 +30,7 @@ typedef struct {
     bool is_draining;                               /* The record has had the node's drain. */
     bool is_removed;                                /* The drain has finished, or the node was stopped. */
     uint64_t storage;                               /* The drain concerns this disk. */
+    uint64_t confirm_ns; /* A drain that has lost its successor asks for confirm at this time, unless it is 0. */
 } removal_t;
 
 /* ---- The node's votes -------------------------------------------------------------------------------------------- */
@@ -240,6 +243,15 @@ static int remove_stopped(cake__operation_t *operation)
 
 /* ---- A running node ---------------------------------------------------------------------------------------------- */
 
+static int ask_to_shrink(cake__operation_t *operation, const verdict_t *verdict)
+{
+    (void)cake__operation_say(operation, 0,
+                              "no other node can take the vote of node %u, so %s would have fewer voters and "
+                              "tolerate fewer failures; add a node first, or repeat with --confirm",
+                              operation->request.node_id, verdict->quorum);
+    return cake__operation_ask_to_confirm(operation);
+}
+
 static int begin_drain(cake__operation_t *operation)
 {
     removal_t *removal = operation->state;
@@ -256,24 +268,26 @@ static int begin_drain(cake__operation_t *operation)
         return cake__operation_say(operation, CAKE_ENOTENOUGHNODES,
                                    "%s would have no majority without node %u: first start or add another node",
                                    verdict.quorum, node_id);
-    if (verdict.outlook == CAN_SHRINK && !operation->request.confirm) {
-        (void)cake__operation_say(operation, 0,
-                                  "no other node can take the vote of node %u, so %s would have fewer voters and "
-                                  "tolerate fewer failures; add a node first, or repeat with --confirm",
-                                  node_id, verdict.quorum);
-        return cake__operation_ask_to_confirm(operation);
-    }
+    if (verdict.outlook == CAN_SHRINK && !operation->request.confirm)
+        return ask_to_shrink(operation, &verdict);
     return store_departure(operation, CAKE__IS_DRAINING);
 }
 
 static int watch_drain(cake__operation_t *operation, const cake__departure_t *departure)
 {
+    removal_t *removal = operation->state;
     const uint16_t node_id = operation->request.node_id;
     if (departure->stage == CAKE__IS_REMOVED)
         return cake__operation_wait(operation, "waiting for node %u to leave", node_id);
     if (operation->request.confirm && !departure->may_shrink)
         return store_departure(operation, CAKE__IS_DRAINING);
     const verdict_t verdict = judge_votes(operation, HAS_NO_MAJORITY);
+    if (verdict.outlook != CAN_SHRINK || departure->may_shrink)
+        removal->confirm_ns = 0;
+    else if (removal->confirm_ns == 0)
+        removal->confirm_ns = cake__deadline_ns(operation->node->env, SUCCESSOR_MS);
+    else if (cake__now_ns(operation->node->env) >= removal->confirm_ns)
+        return ask_to_shrink(operation, &verdict);
     if (verdict.outlook > (departure->may_shrink ? CAN_SHRINK : CAN_MOVE) && has_roll(operation->state))
         (void)cake__operation_wait(operation, "waiting for a node that can take the vote of node %u in %s", node_id,
                                    verdict.quorum);
@@ -312,15 +326,19 @@ static int drain_running(cake__operation_t *operation)
     return departure == NULL ? begin_drain(operation) : watch_drain(operation, departure);
 }
 
-/* A node that fails during its drain may have writes that no other node has. */
+/* A node that is down may have writes that no other node has. It may also just seem down to a node that has restarted.
+ * Only a current record can show that the drain has finished. */
 static int drain_stopped(cake__operation_t *operation)
 {
     removal_t *removal = operation->state;
     cake_registers_t *registers = operation->parts.registers;
-    if (cake__has_majority(registers) && !cake__intent_read(&removal->intent, operation))
+    if (!cake__intent_read(&removal->intent, operation))
         return CAKE__OPERATION_WAITS;
     const cake__departure_t *departure = cake__record_find(cake__record(registers), operation->request.node_id);
-    if (departure == NULL ? !removal->is_draining : departure->stage != CAKE__IS_DRAINING)
+    cake_store_t *store = operation->parts.store;
+    const cake__peer_t *peer = store == NULL ? NULL : cake__peer_find(store, operation->request.node_id);
+    const cake__departure_stage_t stage = departure == NULL ? CAKE__IS_FORGOTTEN : departure->stage;
+    if (stage == CAKE__IS_REMOVED || (stage == CAKE__IS_FORGOTTEN && (peer == NULL || !peer->is_replica)))
         return remove_stopped(operation);
     return cake__operation_wait(operation,
                                 "node %u is down, and may have undelivered writes: start it, or repeat without --drain",

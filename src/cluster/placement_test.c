@@ -370,6 +370,23 @@ static void a_drained_node_delivers_its_writes_and_never_returns(void **state)
     test_close(&test);
 }
 
+static void a_drain_waits_for_a_node_that_is_down(void **state)
+{
+    test_cluster_t test = {0};
+    open_cluster(&test, 4);
+    kill_node(&test, 4);
+    expect(&test, 1, drain(4, false), CAKE_ETIMEDOUT, "may have undelivered writes");
+    assert_int_equal(store_replicas(&test, 1), 4);
+    restart_node(&test, 4);
+    crash_node(&test, 1);
+    add_node(&test, 1);
+    expect(&test, 1, drain(4, false), 0, "node 4 was removed");
+    assert_true(test.voting.cluster.members[4].store->is_retired);
+    expect(&test, 2, drain(4, false), 0, "node 4 was removed");
+    expect(&test, 2, drain(9, false), CAKE_ENOTFOUND, "no such replica");
+    test_close(&test);
+}
+
 /* ---- Replica counts ---------------------------------------------------------------------------------------------- */
 
 static void a_group_keeps_its_own_count(void **state)
@@ -432,6 +449,23 @@ static void two_operators_do_not_share_one_successor(void **state)
     assert_int_equal(first.err + second.err, CAKE_ECONFLICT);
     assert_true(first.outcome.needs_confirm || second.outcome.needs_confirm);
     assert_voters(&test, first.err == 0 ? "134" : "124");
+    test_close(&test);
+}
+
+static void a_drain_whose_successor_is_gone_asks_to_confirm(void **state)
+{
+    test_cluster_t test = {0};
+    operated_t first;
+    open_cluster(&test, 4);
+    start(&test, 2, drain(1, false), &first);
+    while (cake__record(registers_on(&test, 2))->count == 0)
+        assert_true(cake__world_step(test.voting.cluster.world));
+    crash_node(&test, 4);
+    await(&test, &first);
+    assert_true(first.outcome.needs_confirm);
+    expect(&test, 2, forget(4, true), 0, "node 4 was removed");
+    expect(&test, 2, drain(1, true), 0, "node 1 was removed");
+    assert_voters(&test, "23");
     test_close(&test);
 }
 
@@ -533,8 +567,10 @@ int main(void)
         cmocka_unit_test(without_a_majority_only_the_store_changes),
         cmocka_unit_test(a_cluster_grows_from_one_node_to_five_and_back),
         cmocka_unit_test(a_drained_node_delivers_its_writes_and_never_returns),
+        cmocka_unit_test(a_drain_waits_for_a_node_that_is_down),
         cmocka_unit_test(a_group_keeps_its_own_count),
         cmocka_unit_test(two_operators_do_not_share_one_successor),
+        cmocka_unit_test(a_drain_whose_successor_is_gone_asks_to_confirm),
         cmocka_unit_test(of_two_counts_one_wins),
         cmocka_unit_test(the_record_waits_for_the_last_upgrade),
         cmocka_unit_test(a_concurrent_intent_does_not_overwrite_the_record),
