@@ -105,8 +105,10 @@ static void start_cluster(cake__operator_run_t *run)
             cake__node_up(trial->nodes[i], true);
         cake__world_run_for(trial->world, draw_below(run, 500) * CAKE_NS_PER_MS);
     }
-    if (cake__await_signal_of_all(run, CAKE_SIGNAL_READY))
-        cake__check_available(run, draw_member(run));
+    if (!cake__await_signal_of_all(run, CAKE_SIGNAL_READY))
+        return;
+    trial->first_count = trial->node_count;
+    cake__check_available(run, draw_member(run));
 }
 
 static void add_nodes(cake__operator_run_t *run, uint32_t count)

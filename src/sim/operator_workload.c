@@ -182,8 +182,8 @@ void cake__operator_run(cake__trial_t *trial)
 {
     cake__operator_run_t run = {.trial = trial, .database = trial->run};
     simplify_clients(&run);
-    trial->first_count = trial->options.nodes;
-    for (uint32_t i = 0; i < trial->first_count; i++)
+    trial->first_count = 1; /* A node that fails during the first start need not count as a replica. */
+    for (uint32_t i = 0; i < trial->options.nodes; i++)
         (void)cake__cluster_add(trial);
     on_client(&run);
     cake__run_procedures(&run);
