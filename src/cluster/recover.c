@@ -24,6 +24,7 @@ typedef struct {
     unsigned replicas, live_replicas;
     bool is_store_stuck;
     bool are_registers_stuck;
+    bool has_no_voters; /* No survivor knows any voters, and a bootstrap would wait for the lost nodes. */
     unsigned needs[CAKE__GROUP_NEEDS]; /* This many groups have each need. */
     bool has_kept_side;                /* A live node has a replica with the operator's keep_id. */
 } damage_t;
@@ -63,6 +64,8 @@ static void assess_registers(cake_registers_t *registers, damage_t *damage)
 {
     const cake__configuration_t *voters = cake__configuration(registers);
     cake__view_renew(registers);
+    damage->has_no_voters = voters->set == 0 && !registers->options.is_manual &&
+                            (cake__identity(registers->node) != NULL || damage->lost[0] != 0);
     damage->are_registers_stuck = voters->set != 0 && !cake__is_quorum(voters, cake__voters_alive(registers));
     for (unsigned i = 0; i < voters->count && registers->options.store == NULL; i++) {
         if (!is_live(registers->node, voters->voters[i].node_id))
@@ -183,8 +186,9 @@ static unsigned count_missing_groups(const damage_t *damage)
 
 static bool has_lost_majority(const cake__operation_t *operation, const damage_t *damage)
 {
-    return damage->is_store_stuck || damage->are_registers_stuck || damage->needs[CAKE__NEEDS_RESCUE] > 0 ||
-           (damage->lost[0] != 0 && count_missing_groups(damage) > 0) || cake__identity_is_stopped(operation->node);
+    return damage->is_store_stuck || damage->are_registers_stuck || damage->has_no_voters ||
+           damage->needs[CAKE__NEEDS_RESCUE] > 0 || (damage->lost[0] != 0 && count_missing_groups(damage) > 0) ||
+           cake__identity_is_stopped(operation->node);
 }
 
 static void describe_losses(cake__operation_t *operation, const damage_t *damage)
@@ -195,7 +199,7 @@ static void describe_losses(cake__operation_t *operation, const damage_t *damage
                             "These nodes are down and would be removed: %s. They could only rejoin with an empty data "
                             "directory. Documents that only they have received would be lost.",
                             damage->lost);
-    if (damage->are_registers_stuck)
+    if (damage->are_registers_stuck || damage->has_no_voters)
         cake__operation_say(
             operation, 0, "%s",
             has_surviving_voter(operation->parts.registers)
@@ -236,7 +240,7 @@ static int begin_fencing(cake__operation_t *operation)
 /* A handle can outlive its deleted group, until the node has read the register. */
 static bool is_early(const cake__operation_t *operation, const damage_t *damage)
 {
-    return (damage->unseen != 0 || damage->needs[CAKE__NEEDS_VERDICT] > 0) &&
+    return (damage->unseen != 0 || damage->has_no_voters || damage->needs[CAKE__NEEDS_VERDICT] > 0) &&
            cake__now_ns(operation->node->env) < operation->started_ns + SEARCH_MS * CAKE_NS_PER_MS;
 }
 
@@ -335,12 +339,27 @@ static int await_registers(cake__operation_t *operation)
     return cake__operation_wait(operation, "the registers do not respond yet");
 }
 
+static void on_voters_chosen(const cake_register_result_t *result, void *operation)
+{
+    cake__operation_end_call(operation);
+}
+
+/* The choice does not wait for missing seeds, as a bootstrap would. */
+static int choose_first_voters(cake__operation_t *operation)
+{
+    if (cake_registers_change_async(operation->parts.registers, NULL, 0, on_voters_chosen, operation) == 0)
+        cake__operation_begin_call(operation);
+    return cake__operation_wait(operation, "choosing new voters");
+}
+
 static int repair(cake__operation_t *operation)
 {
     const cake__recovery_t *recovery = operation->state;
     const cake__cluster_parts_t *parts = &operation->parts;
     if (parts->store != NULL && parts->store->settling->stored_registry != parts->store->settling->registry)
         return cake__operation_wait(operation, "storing the removal of the lost nodes");
+    if (assess(operation).has_no_voters)
+        return choose_first_voters(operation);
     if (parts->registers != NULL && cake__configuration(parts->registers)->set != 0 && !recovery->do_registers_serve)
         return await_registers(operation);
     return cake__recovery_repair_groups(operation);

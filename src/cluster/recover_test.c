@@ -294,6 +294,21 @@ static void a_copy_of_a_single_node_comes_back(void **state)
     test_close(&test);
 }
 
+/* Node 2 is a seed, so the registers would never bootstrap again. */
+static void a_survivor_without_registers_gets_new_voters(void **state)
+{
+    test_cluster_t test = {0};
+    open_with_data(&test, 3);
+    crash_nodes(&test, 1, 3);
+    lose_disk(&test.voting, 1);
+    restart_node(&test, 1);
+    recover(&test, 1, false, 0, CAKE_ECONFLICT, "no voter has survived");
+    recover(&test, 1, true, 0, 0, "\"g\" continues");
+    assert_int_equal(put_if(&test.voting, 1, "lock", "held", 0, NULL), 0);
+    assert_serving(&test, 1, 5);
+    test_close(&test);
+}
+
 static void a_group_without_replicas_starts_again_empty(void **state)
 {
     test_cluster_t test = {.voting.options.is_manual = true};
@@ -406,6 +421,7 @@ int main(void)
         cmocka_unit_test(two_recoveries_continue_from_the_same_newest_replica),
         cmocka_unit_test(two_replaced_nodes_join_the_recovery),
         cmocka_unit_test(a_copy_of_a_single_node_comes_back),
+        cmocka_unit_test(a_survivor_without_registers_gets_new_voters),
         cmocka_unit_test(a_group_without_replicas_starts_again_empty),
         cmocka_unit_test(a_split_ends_after_the_other_side_has_been_saved),
     };
